@@ -2,19 +2,19 @@
 
 import type { JSX } from 'preact'
 import type { AttemptView } from '../src/model/task/views.ts'
-import { formatDuration, nodeText, secondsText } from './format.ts'
-import { Shape } from './marks.tsx'
+import { formatDuration, nodeText, timeWithSecondsText } from './format.ts'
+import { OutcomeShape } from './marks.tsx'
 import { outcomeOfAttempt } from './outcomes.ts'
 import { useWidth } from './parts.tsx'
-import { assignTracks, padded, ticksOf } from './span.ts'
+import { assignTracks, padSpan, ticksOf } from './span.ts'
 
-const LINE_PX = 26
-const BAR_PX = 13
+const ROW_HEIGHT_PX = 26
+const BAR_HEIGHT_PX = 13
 const MARGIN_LEFT = 84
 /** Leaves room for the last axis label. */
 const MARGIN_RIGHT = 12
 
-export function Attempts({
+export function AttemptsTimeline({
   at,
   attempts,
   now,
@@ -41,11 +41,11 @@ export function Attempts({
   const from = Math.min(at, ...bars.map(bar => bar.from))
   const to = Math.max(...bars.map(bar => bar.to))
   const bounds = { from, to: from + Math.max(10, (to - from) * 1.04) }
-  const span = padded(bounds, bounds, 0, 10)
+  const span = padSpan(bounds, bounds, 0, 10)
   const plotWidth = Math.max(1, width - MARGIN_LEFT - MARGIN_RIGHT)
   const xOf = (instant: number): number =>
     MARGIN_LEFT + ((instant - span.from) / (span.to - span.from)) * plotWidth
-  const height = tracks.length * LINE_PX
+  const height = tracks.length * ROW_HEIGHT_PX
   return (
     <div ref={containerRef} class="attempts">
       {width > 0 && (
@@ -54,12 +54,12 @@ export function Attempts({
             <g key={ms}>
               <line class="grid" x1={xOf(from + ms)} x2={xOf(from + ms)} y1={0} y2={height} />
               <text x={xOf(from + ms)} y={height + 16} text-anchor={ms === 0 ? 'start' : 'middle'}>
-                {ms === 0 ? secondsText(from) : formatDuration(ms)}
+                {ms === 0 ? timeWithSecondsText(from) : formatDuration(ms)}
               </text>
             </g>
           ))}
           {tracks.map(({ node, isFirst, bars: own }, line) => {
-            const middle = line * LINE_PX + LINE_PX / 2
+            const middle = line * ROW_HEIGHT_PX + ROW_HEIGHT_PX / 2
             return (
               <g key={`${node} ${line}`}>
                 {isFirst && (
@@ -75,14 +75,14 @@ export function Attempts({
                       <rect
                         class={`tone-${outcome} full`}
                         x={xOf(start)}
-                        y={middle - BAR_PX / 2}
+                        y={middle - BAR_HEIGHT_PX / 2}
                         width={long}
-                        height={BAR_PX}
+                        height={BAR_HEIGHT_PX}
                         rx={2}
                       />
                       {outcome !== 'ok' && outcome !== 'running' && (
                         <g class="ended">
-                          <Shape outcome={outcome} x={xOf(start) + long + 9} y={middle} />
+                          <OutcomeShape outcome={outcome} x={xOf(start) + long + 9} y={middle} />
                         </g>
                       )}
                     </g>

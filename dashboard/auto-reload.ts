@@ -14,7 +14,7 @@ const CHECK_INTERVAL_MS = 60_000
  * within seconds.
  */
 const FIRST_RECHECK_MS = 2000
-const IDLE_MS = 60_000
+const IDLE_BEFORE_RELOAD_MS = 60_000
 const RELOADED_VERSION_KEY = 'carillon-loaded-for'
 const ACTIVITY_EVENTS = ['pointerdown', 'keydown', 'wheel', 'touchmove'] as const
 /** Matches the work that a reload would discard: a dialog, the task form, a selection or a focused input. */
@@ -34,8 +34,8 @@ export function useAutoReload({ view, id }: Route): void {
     }
     const check = async (): Promise<void> => {
       if (document.visibilityState === 'visible') {
-        newer.current = await newerVersion()
-        if (performance.now() - lastActivityAt.current > IDLE_MS) reloadIfSafe(newer.current)
+        newer.current = await fetchNewerVersion()
+        if (performance.now() - lastActivityAt.current > IDLE_BEFORE_RELOAD_MS) reloadIfSafe(newer.current)
       }
       scheduleCheck(2 * pauseMs)
     }
@@ -55,7 +55,7 @@ export function useAutoReload({ view, id }: Route): void {
   }, [mesh])
   useEffect(() => {
     // Check again, because the node may have stopped since the last check.
-    if (newer.current !== undefined) void newerVersion().then(reloadIfSafe)
+    if (newer.current !== undefined) void fetchNewerVersion().then(reloadIfSafe)
   }, [view, id])
 }
 
@@ -68,7 +68,7 @@ const loadedVersion = (
 )?.serverTiming?.find(({ name }) => name === 'page')?.description
 
 /** Returns the version that the node now serves, or undefined if it is unchanged or the node does not respond. */
-async function newerVersion(): Promise<string | undefined> {
+async function fetchNewerVersion(): Promise<string | undefined> {
   try {
     const { ok, headers } = await fetch(location.pathname, { method: 'HEAD', cache: 'no-store' })
     const latest = /page;desc="([^"]+)"/.exec(headers.get('server-timing') ?? '')?.[1]

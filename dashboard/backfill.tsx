@@ -4,7 +4,7 @@ import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
 import { DAY_MS } from '../src/model/task/schedule/zone.ts'
 import { type BackfillView, backfillTagOf, type TaskView } from '../src/model/task/views.ts'
-import { isWhen } from '../src/model/task/when.ts'
+import { isDependencySchedule } from '../src/model/task/when.ts'
 import { Dialog } from './dialog.tsx'
 import { dateText, pluralize } from './format.ts'
 import { useLoaded, useMesh } from './mesh.ts'
@@ -15,10 +15,12 @@ const REFRESH_MS = 5000
 const EXCLUSIONS_SHOWN = 3
 
 export function mayBackfill({ schedule }: TaskView): boolean {
-  return schedule.kind === 'every' ? schedule.from === 'phase' && !isWhen(schedule) : schedule.kind !== 'at'
+  return schedule.kind === 'every'
+    ? schedule.from === 'phase' && !isDependencySchedule(schedule)
+    : schedule.kind !== 'at'
 }
 
-export function Backfill({ task, close }: { task: TaskView; close: () => void }): JSX.Element {
+export function BackfillDialog({ task, close }: { task: TaskView; close: () => void }): JSX.Element {
   const { calls } = useMesh()
   const { id, schedule } = task
   const now = useNow()

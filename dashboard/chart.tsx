@@ -16,8 +16,8 @@ export interface Series {
 
 const HEIGHT = 120
 
-const INTEGER_STEPS = Array.from({ length: 27 }, (_, i) => [1, 2, 5][i % 3]! * 10 ** Math.floor(i / 3))
-const DECADES = [1, 10, 100, 1000, 10_000, 100_000, 1_000_000, 10_000_000, 100_000_000]
+const INTEGER_TICK_STEPS = Array.from({ length: 27 }, (_, i) => [1, 2, 5][i % 3]! * 10 ** Math.floor(i / 3))
+const LOG_SCALE_TICKS = [1, 10, 100, 1000, 10_000, 100_000, 1_000_000, 10_000_000, 100_000_000]
 
 function isolatedPoints(plot: uPlot, index: number): number[] {
   const values = plot.data[index] ?? []
@@ -100,11 +100,11 @@ export function Chart({
               ...axis,
               size: 44,
               ...(isLogarithmic && {
-                splits: (_, __, least, most) => DECADES.filter(ms => ms >= least && ms <= most),
+                splits: (_, __, least, most) => LOG_SCALE_TICKS.filter(ms => ms >= least && ms <= most),
               }),
               space: 34,
               // Use integer ticks, because run counts are never fractional.
-              incrs: INTEGER_STEPS,
+              incrs: INTEGER_TICK_STEPS,
               values: (_, ticks) => ticks.map(tick => (tick === null ? '' : latest.current.text(tick))),
             },
           ],

@@ -15,7 +15,7 @@ import { checkCalendars } from '../src/model/task/schedule/calendars/names.ts'
 import { calendarsOf } from '../src/model/task/schedule/schedule.ts'
 import { localFields } from '../src/model/task/schedule/zone.ts'
 import type { TaskView } from '../src/model/task/views.ts'
-import { isWhen } from '../src/model/task/when.ts'
+import { isDependencySchedule } from '../src/model/task/when.ts'
 import { calendars } from './calendars.ts'
 import { BROWSER_ZONE, formatExactDuration } from './format.ts'
 import { errorOf } from './mesh.ts'
@@ -23,13 +23,13 @@ import { errorOf } from './mesh.ts'
 /** The tag of tasks created in the dashboard. It shows that no application will overwrite the task at startup. */
 export const MANUAL_TAG = 'by-hand'
 
-export type When = 'now' | 'after' | 'at' | 'every' | 'cron' | 'rrule' | 'when'
+export type ScheduleKind = 'now' | 'after' | 'at' | 'every' | 'cron' | 'rrule' | 'when'
 
-const EMPTY = {
+const DEFAULT_DRAFT = {
   id: '',
   name: '',
   payload: '',
-  when: 'cron' as When,
+  when: 'cron' as ScheduleKind,
   after: '10m',
   at: '',
   every: '15m',
@@ -62,12 +62,12 @@ const EMPTY = {
   keep: '',
 }
 
-export type Draft = Readonly<typeof EMPTY>
+export type Draft = Readonly<typeof DEFAULT_DRAFT>
 export type Field = keyof Draft
 
 /** Returns the draft for a new task. */
 export function emptyDraft(more: Partial<Draft> = {}): Draft {
-  return { ...EMPTY, ...more }
+  return { ...DEFAULT_DRAFT, ...more }
 }
 
 export function draftOf(task: TaskView): Draft {
@@ -87,12 +87,12 @@ export function draftOf(task: TaskView): Draft {
     only = '',
     otherwise = 'skip',
   } = schedule.kind === 'at' ? {} : schedule
-  const when = isWhen(schedule) ? 'when' : 'isRrule' in schedule ? 'rrule' : schedule.kind
-  const local = (at: number | undefined): string => (at === undefined ? '' : localText(at, tz))
+  const when = isDependencySchedule(schedule) ? 'when' : 'isRrule' in schedule ? 'rrule' : schedule.kind
+  const local = (at: number | undefined): string => (at === undefined ? '' : formatDateTimeInput(at, tz))
   const length = (ms: number | undefined): string =>
     ms === undefined || ms === 0 ? '' : formatExactDuration(ms)
   return {
-    ...EMPTY,
+    ...DEFAULT_DRAFT,
     id: task.id,
     name: task.name,
     payload: payload === undefined ? '' : JSON.stringify(payload, null, 2),
@@ -105,7 +105,7 @@ export function draftOf(task: TaskView): Draft {
     ...(schedule.kind === 'cron' ? { [when]: schedule.pattern } : {}),
     ...(schedule.kind === 'cron' ? { gap: schedule.dst.gap, twice: schedule.dst.overlap } : {}),
     ...{ first, except: except.join(', '), only, otherwise },
-    ...(isWhen(schedule) ? { awaited: schedule.when.all.join(', ') } : {}),
+    ...(isDependencySchedule(schedule) ? { awaited: schedule.when.all.join(', ') } : {}),
     start: when === 'when' ? '' : local(start),
     end: local(end),
     max: max === undefined ? '' : String(max),
@@ -130,7 +130,7 @@ const TIME_FIELDS: readonly Field[] =
     ' ',
   ) as Field[]
 /** The task options that correspond to `TIME_FIELDS`. */
-const TIME_OPTIONS =
+const TIME_OPTION_NAMES =
   'after at every from anchor cron rrule when tz dst start end max jitter first except only otherwise'.split(
     ' ',
   )
@@ -141,31 +141,31 @@ const RETRY_FIELDS: readonly Field[] = ['attempts', 'retryKind', 'retryBase', 'r
  * everything else.
  */
 export function optionsOf(draft: Draft, task?: TaskView): TaskOptions {
-  const before = task === undefined ? EMPTY : draftOf(task)
+  const before = task === undefined ? DEFAULT_DRAFT : draftOf(task)
   const isEdited = (...fields: readonly Field[]): boolean =>
     fields.some(field => draft[field] !== before[field])
   const changed = (field: Field, value: () => unknown): object =>
     isEdited(field) ? { [field]: value() } : {}
   const known = Object.entries(task === undefined ? {} : currentOptions(task))
   const times = Object.fromEntries(
-    known.filter(([option]) => TIME_OPTIONS.includes(option)),
+    known.filter(([option]) => TIME_OPTION_NAMES.includes(option)),
   ) as Partial<TaskOptions>
   const rest = Object.fromEntries(
-    known.filter(([option]) => !TIME_OPTIONS.includes(option)),
+    known.filter(([option]) => !TIME_OPTION_NAMES.includes(option)),
   ) as Partial<TaskOptions>
   const hasTimes = task !== undefined && !isEdited(...TIME_FIELDS)
   return omitUndefined({
     ...rest,
     id: trimmedOrUndefined(draft.id),
     name: draft.name.trim(),
-    ...(hasTimes ? times : timesOf(draft, draft.every === before.every ? times.anchor : undefined)),
+    ...(hasTimes ? times : scheduleOptionsOf(draft, draft.every === before.every ? times.anchor : undefined)),
     ...changed('payload', () => parsePayload(draft.payload)),
-    ...(isEdited('guarantee', ...RETRY_FIELDS) ? { retry: retryOf(draft) } : {}),
+    ...(isEdited('guarantee', ...RETRY_FIELDS) ? { retry: retryOptionOf(draft) } : {}),
     ...changed('timeout', () => trimmedOrUndefined(draft.timeout)),
     ...changed('misfire', () => draft.misfire),
     ...changed('guarantee', () => draft.guarantee),
     ...changed('precision', () => draft.precision),
-    ...changed('priority', () => numberOf(draft.priority) ?? 0),
+    ...changed('priority', () => parseNumberField(draft.priority) ?? 0),
     ...changed('keep', () => trimmedOrUndefined(draft.keep)),
     ...(isEdited('overlap', 'when') ? { overlap: draft.overlap } : {}),
     ...(isRecurring(draft) || draft.when === 'when' ? {} : { overlap: undefined }),
@@ -186,14 +186,14 @@ export function isRecurring({ when }: Draft): boolean {
   return when === 'cron' || when === 'rrule' || when === 'every'
 }
 
-function timesOf(draft: Draft, anchor: TaskOptions['anchor']): object {
+function scheduleOptionsOf(draft: Draft, anchor: TaskOptions['anchor']): object {
   const { when, after, at, every, cron, gap, twice, start, end, max, jitter } = draft
   const tz = trimmedOrUndefined(draft.tz)
   if (when === 'now') return {}
   if (when === 'after') return { after: after.trim() }
   if (when === 'at') return { at, tz }
   if (when === 'when')
-    return { when: { all: draft.awaited.split(/[\s,]+/).filter(Boolean) }, max: numberOf(max) }
+    return { when: { all: draft.awaited.split(/[\s,]+/).filter(Boolean) }, max: parseNumberField(max) }
   const except = trimmedOrUndefined(draft.except)
     ?.split(/[\s,]+/)
     .filter(Boolean)
@@ -203,7 +203,7 @@ function timesOf(draft: Draft, anchor: TaskOptions['anchor']): object {
     ...{
       start: trimmedOrUndefined(start),
       end: trimmedOrUndefined(end),
-      max: numberOf(max),
+      max: parseNumberField(max),
       jitter: trimmedOrUndefined(jitter),
       first: trimmedOrUndefined(draft.first),
     },
@@ -217,10 +217,10 @@ function timesOf(draft: Draft, anchor: TaskOptions['anchor']): object {
 }
 
 /** Builds the `retry` option from the form's fields. At-most-once tasks accept only `retry: false`. */
-function retryOf({ guarantee, attempts, retryKind, retryBase, retryMaxDelay }: Draft): unknown {
+function retryOptionOf({ guarantee, attempts, retryKind, retryBase, retryMaxDelay }: Draft): unknown {
   if (guarantee === 'at-most-once' || attempts.trim() === '1') return false
   return omitUndefined({
-    max: numberOf(attempts),
+    max: parseNumberField(attempts),
     kind: retryKind,
     base: trimmedOrUndefined(retryBase),
     maxDelay: trimmedOrUndefined(retryMaxDelay),
@@ -228,7 +228,7 @@ function retryOf({ guarantee, attempts, retryKind, retryBase, retryMaxDelay }: D
 }
 
 /** Parses a numeric form field. Non-numeric text is returned as a string, so that the validation error can quote it. */
-function numberOf(text: string): number | string | undefined {
+function parseNumberField(text: string): number | string | undefined {
   const written = trimmedOrUndefined(text)
   return written === undefined || Number.isNaN(Number(written)) ? written : Number(written)
 }
@@ -283,7 +283,7 @@ export function validateDraft(
   }
 }
 
-const FIELD_OF: Readonly<Record<string, Field>> = {
+const FORM_FIELD_BY_OPTION: Readonly<Record<string, Field>> = {
   'retry.max': 'attempts',
   'retry.base': 'retryBase',
   'retry.maxDelay': 'retryMaxDelay',
@@ -292,13 +292,17 @@ const FIELD_OF: Readonly<Record<string, Field>> = {
 }
 
 /** Returns the form field next to which the error is shown. */
-export function fieldOf({ field = '' }: CarillonError): Field | undefined {
+export function formFieldOfError({ field = '' }: CarillonError): Field | undefined {
   const [top = ''] = field.split(/[.[]/)
-  return FIELD_OF[field] ?? FIELD_OF[top] ?? (Object.hasOwn(EMPTY, top) ? (top as Field) : undefined)
+  return (
+    FORM_FIELD_BY_OPTION[field] ??
+    FORM_FIELD_BY_OPTION[top] ??
+    (Object.hasOwn(DEFAULT_DRAFT, top) ? (top as Field) : undefined)
+  )
 }
 
 /** Formats a time for an `<input type="datetime-local">`. */
-export function localText(at: number, tz: string): string {
+export function formatDateTimeInput(at: number, tz: string): string {
   const { year, month, day, hour, minute, second } = localFields(tz, Math.floor(at))
   const two = (value: number): string => String(value).padStart(2, '0')
   const date = `${String(year).padStart(4, '0')}-${two(month)}-${two(day)}T${two(hour)}:${two(minute)}`

@@ -9,7 +9,7 @@ import type { RunView } from '../src/model/task/views.ts'
 import { EditPayloadDialog } from './edit-payload-dialog.tsx'
 import type { ErrorGroup } from './error-groups.ts'
 import { dateText, numberText, pluralize, shortJson } from './format.ts'
-import { Mark } from './marks.tsx'
+import { OutcomeIcon } from './marks.tsx'
 import { errorOf, useMesh } from './mesh.ts'
 import { useNotify } from './parts.tsx'
 import { redrive, redriveSummary } from './redrive.ts'
@@ -61,7 +61,7 @@ export function ErrorCard({
     selected.length > 0 ? ` ${numberText(selected.length)} selected` : runs.length > 1 ? ' all' : ''
   return (
     <li class="need">
-      <Mark outcome="failed" />
+      <OutcomeIcon outcome="failed" />
       <div>
         <h3>{shortJson(error?.message ?? 'No error was recorded', 300)}</h3>
         <p>

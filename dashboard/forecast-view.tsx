@@ -6,10 +6,10 @@ import type { JSX } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
 import type { CarillonError } from '../src/errors.ts'
 import {
+  contributesToSpike,
   FORECAST_MINUTES,
   Forecast,
-  type Herd,
-  isInHerd,
+  type LoadSpike,
   OTHER_HANDLERS,
   suggestedJitterMs,
 } from '../src/model/task/schedule/forecast.ts'
@@ -19,7 +19,7 @@ import { Chart } from './chart.tsx'
 import { Dialog } from './dialog.tsx'
 import { currentOptions } from './draft.ts'
 import { clockText, formatDuration, formatExactDuration, numberText, pluralize } from './format.ts'
-import { Mark } from './marks.tsx'
+import { OutcomeIcon } from './marks.tsx'
 import { errorOf, type Mesh, useDisconnectedSince, useMesh, useReportOutage } from './mesh.ts'
 import { isDefinedInCode } from './origin.tsx'
 import { ErrorBanner, useNotify } from './parts.tsx'
@@ -29,8 +29,8 @@ import { hrefOf } from './route.ts'
 const PAGE_SIZE = 1000
 const RETRY_DELAY_MS = 5000
 const MINUTE_MS = 60_000
-const HERDS_SHOWN = 6
-const NAMES_SHOWN = 12
+const LOAD_SPIKES_SHOWN = 6
+const HANDLERS_SHOWN = 12
 
 interface ForecastProgress {
   readonly forecast: Forecast
@@ -117,8 +117,8 @@ export function ForecastPage(): JSX.Element {
         <section aria-labelledby="herds">
           <h2 id="herds">Load spikes</h2>
           <ul class="errors">
-            {herds.slice(0, HERDS_SHOWN).map(herd => (
-              <HerdCard key={herd.key} herd={herd} usual={usual} again={again} />
+            {herds.slice(0, LOAD_SPIKES_SHOWN).map(herd => (
+              <LoadSpikeCard key={herd.key} herd={herd} usual={usual} again={again} />
             ))}
           </ul>
         </section>
@@ -155,7 +155,7 @@ async function loadForecast(
   }
 }
 
-function headline(total: number, most: number, herds: readonly Herd[]): string {
+function headline(total: number, most: number, herds: readonly LoadSpike[]): string {
   if (total === 0) return 'Nothing is scheduled for the next 24 hours.'
   const runs = `${pluralize(total, 'run')} ${total === 1 ? 'is' : 'are'} scheduled in the next 24 hours`
   if (herds.length === 0) return `${runs}, at most ${numberText(most)} per minute.`
@@ -164,7 +164,15 @@ function headline(total: number, most: number, herds: readonly Herd[]): string {
   return `${runs}, with ${numberText(minutes)} spikes of up to ${numberText(most)} per minute.`
 }
 
-function HerdCard({ herd, usual, again }: { herd: Herd; usual: number; again: () => void }): JSX.Element {
+function LoadSpikeCard({
+  herd,
+  usual,
+  again,
+}: {
+  herd: LoadSpike
+  usual: number
+  again: () => void
+}): JSX.Element {
   const mesh = useMesh()
   const notify = useNotify()
   const may = useHasRole('worker')
@@ -174,12 +182,12 @@ function HerdCard({ herd, usual, again }: { herd: Herd; usual: number; again: ()
   const spreadMs = suggestedJitterMs(herd, usual)
   const shown = at.slice(0, 3).map(each => clockText(each))
   const when =
-    at.length > 3 ? `${shown.join(', ')} and ${pluralize(at.length - 3, 'more minute')}` : listed(shown)
+    at.length > 3 ? `${shown.join(', ')} and ${pluralize(at.length - 3, 'more minute')}` : joinWithAnd(shown)
   const findTasks = async (): Promise<void> => {
     if (isBusy) return
     setBusy(true)
     try {
-      const tasks = await tasksIn(mesh, herd)
+      const tasks = await fetchTasksInSpike(mesh, herd)
       if (tasks.length === 0)
         notify(
           'Only recurring tasks can be spread. Schedule these one-off tasks at different times instead.',
@@ -193,7 +201,7 @@ function HerdCard({ herd, usual, again }: { herd: Herd; usual: number; again: ()
   }
   return (
     <li class="need">
-      <Mark outcome="late" word="warning:" />
+      <OutcomeIcon outcome="late" word="warning:" />
       <div>
         <h3>
           {numberText(count)} runs start at {when}
@@ -223,16 +231,16 @@ function HerdCard({ herd, usual, again }: { herd: Herd; usual: number; again: ()
   )
 }
 
-function listed(texts: readonly string[]): string {
+function joinWithAnd(texts: readonly string[]): string {
   return texts.length < 2 ? texts.join() : `${texts.slice(0, -1).join(', ')} and ${texts.at(-1)}`
 }
 
-async function tasksIn(mesh: Mesh, { name, at }: Herd): Promise<readonly TaskView[]> {
+async function fetchTasksInSpike(mesh: Mesh, { name, at }: LoadSpike): Promise<readonly TaskView[]> {
   const [minute = 0] = at
   const found: TaskView[] = []
   for (let after: string | undefined; ; ) {
     const page = await mesh.tasks({ name }, PAGE_SIZE, after)
-    found.push(...page.items.filter(task => isInHerd(task, minute, calendars)))
+    found.push(...page.items.filter(task => contributesToSpike(task, minute, calendars)))
     if (page.after === null) return found
     after = page.after
   }
@@ -308,10 +316,11 @@ function HandlerTotals({ forecast }: { forecast: Forecast }): JSX.Element | null
   return (
     <section aria-labelledby="names">
       <h2 id="names">
-        By handler <span>{names.length > NAMES_SHOWN ? `top ${NAMES_SHOWN} of ${names.length}` : ''}</span>
+        By handler{' '}
+        <span>{names.length > HANDLERS_SHOWN ? `top ${HANDLERS_SHOWN} of ${names.length}` : ''}</span>
       </h2>
       <ul class="card list">
-        {names.slice(0, NAMES_SHOWN).map(({ name, total, most }) => (
+        {names.slice(0, HANDLERS_SHOWN).map(({ name, total, most }) => (
           <li key={name}>
             {name === OTHER_HANDLERS ? name : <a href={hrefOf('tasks', undefined, { name })}>{name}</a>}
             <span>

@@ -7,11 +7,11 @@ import { jitterText } from '../src/model/task/schedule/auto-jitter.ts'
 import { exceptionsText } from '../src/model/task/schedule/calendars/exceptions-text.ts'
 import { formatExactDuration } from '../src/model/task/schedule/duration.ts'
 import type { Schedule } from '../src/model/task/schedule/schedule.ts'
-import { isWhen, whenText } from '../src/model/task/when.ts'
+import { describeDependencies, isDependencySchedule } from '../src/model/task/when.ts'
 
 export { formatDuration, formatExactDuration }
 
-const NUMBER = new Intl.NumberFormat('en')
+const NUMBER_FORMAT = new Intl.NumberFormat('en')
 const HOUR_MS = 3_600_000
 
 export const BROWSER_ZONE = new Intl.DateTimeFormat().resolvedOptions().timeZone
@@ -23,39 +23,39 @@ const DATE_FORMATS = {
   night: { weekday: 'short', day: 'numeric', month: 'short', year: 'numeric' },
   farDay: { day: 'numeric', month: 'short', year: 'numeric' },
 } as const satisfies Record<string, Intl.DateTimeFormatOptions>
-const formats = new Map<string, Intl.DateTimeFormat>()
+const dateFormatCache = new Map<string, Intl.DateTimeFormat>()
 
 /** Caches each `Intl.DateTimeFormat`, because creating one is slow. */
-function formatted(kind: keyof typeof DATE_FORMATS, at: number, zone: string): string {
+function formatDateAs(kind: keyof typeof DATE_FORMATS, at: number, zone: string): string {
   const key = `${kind} ${zone}`
-  let format = formats.get(key)
+  let format = dateFormatCache.get(key)
   if (format === undefined) {
     format = new Intl.DateTimeFormat('en-GB', { ...DATE_FORMATS[kind], timeZone: zone })
-    formats.set(key, format)
+    dateFormatCache.set(key, format)
   }
   return format.format(at).replace(',', '')
 }
 
 export function clockText(at: number, zone = BROWSER_ZONE): string {
-  return formatted('clock', at, zone)
+  return formatDateAs('clock', at, zone)
 }
 
 /** Formats a date, such as 'Sun 28 Mar 2027'. */
 export function dayText(at: number, zone = BROWSER_ZONE): string {
-  return formatted('night', at, zone)
+  return formatDateAs('night', at, zone)
 }
 
-export function secondsText(at: number): string {
-  return formatted('seconds', at, BROWSER_ZONE)
+export function timeWithSecondsText(at: number): string {
+  return formatDateAs('seconds', at, BROWSER_ZONE)
 }
 
 /** Formats a time like 'Mon 21 Dec, 09:00'. Today's date is omitted, and distant dates include the year. */
 export function dateText(at: number, now: number, zone = BROWSER_ZONE): string {
-  const day = formatted('day', at, zone)
-  if (Math.abs(at - now) < 24 * HOUR_MS && day === formatted('day', now, zone))
-    return formatted('seconds', at, zone)
+  const day = formatDateAs('day', at, zone)
+  if (Math.abs(at - now) < 24 * HOUR_MS && day === formatDateAs('day', now, zone))
+    return formatDateAs('seconds', at, zone)
   const isFar = Math.abs(at - now) > 300 * 24 * HOUR_MS
-  return `${isFar ? formatted('farDay', at, zone) : day}, ${clockText(at, zone)}`
+  return `${isFar ? formatDateAs('farDay', at, zone) : day}, ${clockText(at, zone)}`
 }
 
 /**
@@ -72,7 +72,7 @@ export function relativeTimeText(at: number, now: number): string {
 }
 
 export function numberText(count: number): string {
-  return NUMBER.format(count)
+  return NUMBER_FORMAT.format(count)
 }
 
 /** Formats a count with its noun, such as '1 task' or '2,000 tasks'. */
@@ -81,7 +81,7 @@ export function pluralize(count: number, what: string, many = `${what}s`): strin
 }
 
 /** Capitalizes a message, and adds a full stop if it has none. */
-export function sentence(text: string): string {
+export function toSentence(text: string): string {
   return `${text.charAt(0).toUpperCase()}${text.slice(1)}${/[.?!]$/.test(text) ? '' : '.'}`
 }
 
@@ -89,9 +89,9 @@ export function issuesText(count: number): string {
   return `${pluralize(count, 'issue needs', 'issues need')} attention.`
 }
 
-export const MEMBER_STATES = { live: 'live', away: 'unreachable', gone: 'presumed lost' } as const
-export const MISFIRE = { once: 'catch up once', all: 'catch up all', skip: 'skip' } as const
-export const OVERLAP = {
+export const MEMBER_STATE_LABELS = { live: 'live', away: 'unreachable', gone: 'presumed lost' } as const
+export const MISFIRE_LABELS = { once: 'catch up once', all: 'catch up all', skip: 'skip' } as const
+export const OVERLAP_LABELS = {
   allow: 'run concurrently',
   skip: 'skip the new run',
   'queue-one': 'queue one run',
@@ -99,15 +99,15 @@ export const OVERLAP = {
 } as const
 
 /** Gives nodes the same display names as `carillon peers`, based on the latest mesh status. */
-let namer = nodeNamer()
+let displayNameOfNode = nodeNamer()
 
 export function setNodeNames(nodes: readonly NamedNode[] | undefined): void {
-  namer = nodeNamer(nodes)
+  displayNameOfNode = nodeNamer(nodes)
 }
 
 /** Returns a node's display name. `worker` is the worker of an attempt on that node, if known. */
 export function nodeText(node: string, worker?: string): string {
-  return namer(node, worker)
+  return displayNameOfNode(node, worker)
 }
 
 /** Describes a schedule, such as 'At 09:00, Monday through Friday, Europe/Paris'. */
@@ -123,7 +123,7 @@ export function scheduleInWords(schedule: Schedule, now: number): string {
 }
 
 export function scheduleText(schedule: Schedule, now: number): string {
-  if (isWhen(schedule)) return whenText(schedule.when.all)
+  if (isDependencySchedule(schedule)) return describeDependencies(schedule.when.all)
   if (schedule.kind === 'at') return `once, ${dateText(schedule.at, now)}`
   const base =
     schedule.kind === 'every'

@@ -5,7 +5,7 @@ import { useState } from 'preact/hooks'
 import { ConfirmDialog } from './dialog.tsx'
 import { pluralize } from './format.ts'
 import type { Issue } from './issues.ts'
-import { Mark } from './marks.tsx'
+import { OutcomeIcon } from './marks.tsx'
 import { useMesh } from './mesh.ts'
 import { CallButton } from './parts.tsx'
 import { useHasRole } from './role.tsx'
@@ -47,7 +47,7 @@ function IssueCard({
   }
   return (
     <li class="need">
-      <Mark outcome={isBad ? 'failed' : 'late'} word={isBad ? 'error:' : 'warning:'} />
+      <OutcomeIcon outcome={isBad ? 'failed' : 'late'} word={isBad ? 'error:' : 'warning:'} />
       <div>
         <h2>{title}</h2>
         <p>{reason}</p>

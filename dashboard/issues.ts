@@ -3,9 +3,9 @@
 import { frozenText, nodesText } from '../src/model/task/freeze.ts'
 import { hangingKeyOf, hangingReason, hangingTitle } from '../src/model/task/hanging.ts'
 import { heldTitle } from '../src/model/task/held.ts'
-import { FAILURES_MAX } from '../src/model/task/states.ts'
+import { CONSECUTIVE_FAILURES_MAX } from '../src/model/task/states.ts'
 import type { LastRun, RingView, RunView, StatusView, TaskView } from '../src/model/task/views.ts'
-import { dateText, pluralize, sentence, shortJson } from './format.ts'
+import { dateText, pluralize, shortJson, toSentence } from './format.ts'
 import { labelOf } from './labels.ts'
 import { meshIssues } from './mesh-issues.ts'
 
@@ -59,22 +59,22 @@ export function failingTasks(tasks: readonly TaskView[]): TaskView[] {
 }
 
 /** Limits on the failed runs to scan and on the tasks to fetch for them. */
-const FAILED_RUNS = 200
-const TASKS_READ = 50
+const FAILED_RUNS_SCANNED_MAX = 200
+const FAILED_TASKS_FETCHED_MAX = 50
 
 /** Uses the run history to find recently failed tasks that are not among the tasks already loaded. */
 export async function findRecentlyFailed(
-  { history, task }: FailedCalls,
+  { history, task }: FailureLookupApi,
   seen: readonly TaskView[],
 ): Promise<TaskView[]> {
   const known = new Set(seen.map(({ id }) => id))
-  const { items } = await history({ state: 'failed', since: '24h' }, FAILED_RUNS)
+  const { items } = await history({ state: 'failed', since: '24h' }, FAILED_RUNS_SCANNED_MAX)
   const ids = [...new Set(items.map(run => run.task))].filter(id => !known.has(id))
-  const found = await Promise.all(ids.slice(0, TASKS_READ).map(task))
+  const found = await Promise.all(ids.slice(0, FAILED_TASKS_FETCHED_MAX).map(task))
   return found.filter(each => each !== null)
 }
 
-export interface FailedCalls {
+export interface FailureLookupApi {
   readonly history: (
     filter: { readonly state: 'failed'; readonly since: string },
     limit: number,
@@ -87,8 +87,8 @@ export function isFailing(lastRun: LastRun | undefined): boolean {
 }
 
 /** Formats a count of consecutive failures, such as '7 times'. Adds 'at least' once the counter has reached its cap. */
-export function timesText(failures: number): string {
-  return `${failures < FAILURES_MAX ? '' : 'at least '}${pluralize(failures, 'time')}`
+export function failureCountText(failures: number): string {
+  return `${failures < CONSECUTIVE_FAILURES_MAX ? '' : 'at least '}${pluralize(failures, 'time')}`
 }
 
 export function findIssues({
@@ -112,7 +112,7 @@ export function findIssues({
       key: 'work',
       isBad: true,
       title: 'This node is rejecting new tasks',
-      reason: `${sentence(refusal ?? 'The disk is full, or the node is shutting down')} Existing tasks are retained.`,
+      reason: `${toSentence(refusal ?? 'The disk is full, or the node is shutting down')} Existing tasks are retained.`,
     })
   for (const { name, waiting } of withoutWorker)
     issues.push({
@@ -124,7 +124,7 @@ export function findIssues({
       see: { view: 'tasks', query: { name } },
     })
   for (const [name, tasks] of Map.groupBy(dead, task => task.name)) {
-    const error = errorOf(tasks, errors)
+    const error = firstKnownError(tasks, errors)
     const count = `${pluralize(tasks.length, 'task')}${hasMoreDead ? ' or more' : ''}`
     issues.push({
       key: `dead ${name}`,
@@ -142,7 +142,7 @@ export function findIssues({
     })
   }
   for (const [name, tasks] of Map.groupBy(failing, task => task.name)) {
-    const error = errorOf(tasks, errors)
+    const error = firstKnownError(tasks, errors)
     const [first] = tasks as [TaskView]
     const { failures = 1, endedAt = now } = first.lastRun ?? {}
     const last = `at ${dateText(endedAt, now)}`
@@ -153,7 +153,7 @@ export function findIssues({
         tasks.length > 1
           ? `The latest runs of ${pluralize(tasks.length, 'task')} failed (handler ${name})`
           : failures > 1
-            ? `${labelOf(first)} failed ${timesText(failures)} in a row, most recently ${last}`
+            ? `${labelOf(first)} failed ${failureCountText(failures)} in a row, most recently ${last}`
             : `The last run of ${labelOf(first)} failed ${last}`,
       reason: error === undefined ? 'All attempts have failed.' : shortJson(error.message, 300),
       dead: tasks.map(({ id }) => id),
@@ -184,7 +184,7 @@ function hangingIssues({ hanging = [], now: nodeNow }: StatusView, now: number):
     key: `hanging ${hangingKeyOf(each)}`,
     isBad: true,
     title: hangingTitle(each, nodeNow, clock),
-    reason: sentence(hangingReason(each, nodeNow, clock)),
+    reason: toSentence(hangingReason(each, nodeNow, clock)),
     end: each.run,
     see: { view: 'tasks', id: each.task },
   }))
@@ -202,6 +202,6 @@ function replayMismatchIssues({ held = [] }: StatusView): Issue[] {
 }
 
 /** Returns the first known error. The tasks of one handler usually fail for the same reason. */
-function errorOf(tasks: readonly TaskView[], errors: IssueInputs['errors']): RunView['error'] {
+function firstKnownError(tasks: readonly TaskView[], errors: IssueInputs['errors']): RunView['error'] {
   return tasks.map(({ id }) => errors.get(id)).find(error => error !== undefined)
 }

@@ -4,7 +4,7 @@ import { commandOf, isUserSuppliedId } from '../src/model/task/task-label.ts'
 import type { TaskView } from '../src/model/task/views.ts'
 import { shortJson } from './format.ts'
 
-const LENGTH_MAX = 120
+const LABEL_LENGTH_MAX = 120
 
 export function isCrontabTask(id: string): boolean {
   return id.startsWith('crontab:') || id.startsWith('reboot:')
@@ -12,5 +12,5 @@ export function isCrontabTask(id: string): boolean {
 
 export function labelOf({ id, payload }: Pick<TaskView, 'id' | 'payload'>): string {
   const command = isUserSuppliedId(id) ? '' : commandOf(payload)
-  return command === '' ? id : shortJson(command, LENGTH_MAX)
+  return command === '' ? id : shortJson(command, LABEL_LENGTH_MAX)
 }

@@ -5,9 +5,9 @@ import { useEffect, useMemo, useState } from 'preact/hooks'
 import type { StatusView } from '../src/model/task/views.ts'
 import type { MeshEvent } from '../src/model/wire/events.ts'
 import { useAutoReload } from './auto-reload.ts'
-import { Bell } from './bell.tsx'
+import { BellLogo } from './bell.tsx'
 import { ForecastPage } from './forecast-view.tsx'
-import { BROWSER_ZONE, nodeText, secondsText, setNodeNames } from './format.ts'
+import { BROWSER_ZONE, nodeText, setNodeNames, timeWithSecondsText } from './format.ts'
 import { errorOf, Mesh, MeshContext, useDisconnectedSince, useLoaded, useMesh } from './mesh.ts'
 import { MeshPage } from './mesh-view.tsx'
 import { Overview } from './overview.tsx'
@@ -15,9 +15,9 @@ import { NotificationProvider } from './parts.tsx'
 import { RoleProvider } from './role.tsx'
 import { hrefOf, type Route } from './route.ts'
 import { Runs } from './runs.tsx'
-import { BASE_URL, IS_IN_APP, SIGN_IN } from './served.ts'
+import { BASE_URL, IS_MOUNTED_IN_APP, SIGN_IN_METHOD } from './served.ts'
 import { forgetToken, requestTokenFromTabs, storedToken, storeToken } from './session.ts'
-import { SignIn, SignInElsewhere } from './sign-in.tsx'
+import { SignIn, SignInToAppNotice } from './sign-in.tsx'
 import { Task } from './task.tsx'
 import { TaskForm } from './task-form.tsx'
 import { Tasks } from './tasks.tsx'
@@ -58,13 +58,13 @@ const APP_SESSION_TOKEN = ''
  * A new tab asks the other open dashboard tabs for their token. This is how long it still accepts a late reply after it
  * has shown the sign-in form.
  */
-const LATE_TAB_MS = 5000
+const TOKEN_FROM_TAB_TIMEOUT_MS = 5000
 
 function App({ first }: { first: string | undefined }): JSX.Element {
   const [token, setToken] = useState(first)
   const [why, setWhy] = useState('')
   const mesh = useMemo(
-    () => (token === undefined ? undefined : new Mesh(BASE_URL, token || undefined, IS_IN_APP)),
+    () => (token === undefined ? undefined : new Mesh(BASE_URL, token || undefined, IS_MOUNTED_IN_APP)),
     [token],
   )
   useEffect(() => {
@@ -72,14 +72,14 @@ function App({ first }: { first: string | undefined }): JSX.Element {
     return () => mesh?.stop()
   }, [mesh])
   useEffect(() => {
-    if (first !== undefined || SIGN_IN === 'app') return
-    void requestTokenFromTabs(LATE_TAB_MS).then(late => {
+    if (first !== undefined || SIGN_IN_METHOD === 'app') return
+    void requestTokenFromTabs(TOKEN_FROM_TAB_TIMEOUT_MS).then(late => {
       if (late === undefined || storedToken() !== undefined) return
       storeToken(late)
       setToken(late)
     })
   }, [first])
-  if (mesh === undefined && SIGN_IN === 'app') return <SignInElsewhere />
+  if (mesh === undefined && SIGN_IN_METHOD === 'app') return <SignInToAppNotice />
   if (mesh === undefined) {
     const signedIn = (given: string): void => {
       storeToken(given)
@@ -127,7 +127,7 @@ function Layout({ signOut }: { signOut: (why?: string) => void }): JSX.Element {
       </button>
       <header class="frame">
         <a class="name" href={hrefOf('')}>
-          <Bell /> Carillon
+          <BellLogo /> Carillon
         </a>
         <nav aria-label="Views">
           {VIEWS.filter(({ within }) => within === undefined).map(({ view, title }) => (
@@ -140,9 +140,9 @@ function Layout({ signOut }: { signOut: (why?: string) => void }): JSX.Element {
             </a>
           ))}
         </nav>
-        <Connection signOut={signOut} />
+        <ConnectionStatus signOut={signOut} />
         <span class="zone">Times in {BROWSER_ZONE}</span>
-        {SIGN_IN !== 'app' && (
+        {SIGN_IN_METHOD !== 'app' && (
           <button type="button" class="quiet" onClick={() => signOut()}>
             Sign out
           </button>
@@ -150,8 +150,8 @@ function Layout({ signOut }: { signOut: (why?: string) => void }): JSX.Element {
       </header>
       {silentSince !== undefined && (
         <p class="as-of" role="alert">
-          No response since {secondsText(silentSince)}. The dashboard shows the last known data and reconnects
-          automatically.
+          No response since {timeWithSecondsText(silentSince)}. The dashboard shows the last known data and
+          reconnects automatically.
         </p>
       )}
       <div id="content" tabIndex={-1}>
@@ -174,7 +174,7 @@ function onSearchShortcut(event: KeyboardEvent): void {
   setTimeout(() => document.getElementById('find')?.focus(), 50)
 }
 
-function Connection({ signOut }: { signOut: (why: string) => void }): JSX.Element {
+function ConnectionStatus({ signOut }: { signOut: (why: string) => void }): JSX.Element {
   const mesh = useMesh()
   const silentSince = useDisconnectedSince()
   const { error } = useLoaded('connection', signal => mesh.calls.caller({ signal }), 5000)
@@ -185,7 +185,7 @@ function Connection({ signOut }: { signOut: (why: string) => void }): JSX.Elemen
     if (!isUnauthorized) return undefined
     // The node that the dashboard failed over to rejects the token. The token may be valid only on the original node,
     // so wait for that node to return instead of signing out.
-    if (mesh.url !== BASE_URL) return mesh.stayAtOrigin()
+    if (mesh.url !== BASE_URL) return mesh.disableFailover()
     // Delay the sign-out, because a node that has just lost its peers may not know the token yet.
     const timer = setTimeout(() => signOut('The token is no longer valid. Sign in again.'), 6000)
     return () => clearTimeout(timer)
@@ -197,7 +197,7 @@ function Connection({ signOut }: { signOut: (why: string) => void }): JSX.Elemen
       </span>
     )
   }
-  const node = status === undefined ? undefined : nodeOf(status)
+  const node = status === undefined ? undefined : connectedNodeName(status)
   const isFailedOver = mesh.url !== BASE_URL
   return (
     <span class="live" role="status">
@@ -208,7 +208,7 @@ function Connection({ signOut }: { signOut: (why: string) => void }): JSX.Elemen
   )
 }
 
-function nodeOf({ mesh, store, name }: StatusView): string {
+function connectedNodeName({ mesh, store, name }: StatusView): string {
   const own = mesh?.stores.find(each => each.store === store)
   return own === undefined ? (name ?? store.slice(0, 8)) : nodeText(own.node)
 }
@@ -227,7 +227,7 @@ function authenticateViaApp(): Promise<string | undefined> {
 const root = document.getElementById('page')
 if (root !== null) {
   const first =
-    SIGN_IN === 'app' ? await authenticateViaApp() : (storedToken() ?? (await requestTokenFromTabs()))
+    SIGN_IN_METHOD === 'app' ? await authenticateViaApp() : (storedToken() ?? (await requestTokenFromTabs()))
   if (first) storeToken(first)
   root.replaceChildren()
   render(<App first={first} />, root)

@@ -4,7 +4,7 @@ import type { JSX } from 'preact'
 import { OUTCOME_LABELS, type Outcome } from './outcomes.ts'
 
 /** `size` is half the icon's width. */
-export function Shape({
+export function OutcomeShape({
   outcome,
   x,
   y,
@@ -83,7 +83,7 @@ export function Shape({
 }
 
 /** An outcome icon with its label. Without `isNamed`, the label is available only to screen readers. */
-export function Mark({
+export function OutcomeIcon({
   outcome,
   word = OUTCOME_LABELS[outcome],
   isNamed = false,
@@ -95,7 +95,7 @@ export function Mark({
   return (
     <span class="mark">
       <svg width="14" height="12" viewBox="0 0 14 12" aria-hidden="true">
-        <Shape outcome={outcome} x={7} y={6} />
+        <OutcomeShape outcome={outcome} x={7} y={6} />
       </svg>
       {isNamed ? word : <span class="unseen">{word}</span>}
     </span>
@@ -106,7 +106,7 @@ export function Legend({ outcomes }: { outcomes: readonly Outcome[] }): JSX.Elem
   return (
     <p class="legend">
       {outcomes.map(outcome => (
-        <Mark key={outcome} outcome={outcome} isNamed />
+        <OutcomeIcon key={outcome} outcome={outcome} isNamed />
       ))}
     </p>
   )

@@ -5,16 +5,16 @@
 
 import { FREEZE_UNKNOWN_CODE } from '../src/model/task/freeze.ts'
 import type { MeshView, RingView, StatusView } from '../src/model/task/views.ts'
-import { formatDuration, MEMBER_STATES, nodeText, numberText, pluralize, sentence } from './format.ts'
+import { formatDuration, MEMBER_STATE_LABELS, nodeText, numberText, pluralize, toSentence } from './format.ts'
 import type { Issue } from './issues.ts'
 
 /**
  * The clock skew between nodes at which the dashboard warns. Each node starts tasks by its own clock, so skew makes
  * tasks start early or late.
  */
-const SKEW_MS = 500
+const NODE_SKEW_WARNING_MS = 500
 /** The tolerance for the browser's clock is larger, because the measurement includes request latency. */
-const BROWSER_SKEW_MS = 10_000
+const BROWSER_SKEW_WARNING_MS = 10_000
 
 export function meshIssues({ mesh, now: nodeNow }: StatusView, ring: RingView | null, now: number): Issue[] {
   const issues =
@@ -27,7 +27,7 @@ export function meshIssues({ mesh, now: nodeNow }: StatusView, ring: RingView | 
           ...clockIssues(mesh),
         ]
   const offMs = nodeNow - now
-  if (Math.abs(offMs) > BROWSER_SKEW_MS)
+  if (Math.abs(offMs) > BROWSER_SKEW_WARNING_MS)
     issues.push({
       key: 'clock here',
       isBad: false,
@@ -45,7 +45,7 @@ function availabilityIssues({ ready, missing, ranges, refusals }: MeshView): Iss
       key: 'ready',
       isBad: true,
       title: 'The mesh is not ready on this node',
-      reason: `${sentence(missing ?? 'Too few nodes are reachable')} Start any stopped nodes, and check the network between the nodes.`,
+      reason: `${toSentence(missing ?? 'Too few nodes are reachable')} Start any stopped nodes, and check the network between the nodes.`,
       see,
     })
   else if (ranges.belowQuorum > 0)
@@ -61,7 +61,7 @@ function availabilityIssues({ ready, missing, ranges, refusals }: MeshView): Iss
       key: line,
       isBad: code === FREEZE_UNKNOWN_CODE,
       title: `${code === FREEZE_UNKNOWN_CODE ? 'A node cannot start runs' : 'A node was rejected'}: ${code}`,
-      reason: `${sentence(line)} See the error reference for this code.`,
+      reason: `${toSentence(line)} See the error reference for this code.`,
       see,
     })
   return issues
@@ -101,7 +101,7 @@ function replicaIssues({ stores, ranges }: MeshView, ring: RingView | null): Iss
     return {
       key: `away ${store}`,
       isBad: false,
-      title: `Node ${nodeText(node)} is ${MEMBER_STATES[state]}`,
+      title: `Node ${nodeText(node)} is ${MEMBER_STATE_LABELS[state]}`,
       reason: `Other nodes are running its tasks${copies}. Restart the node, or remove it with "Forget node" if it is permanently lost.`,
       see: { view: 'mesh' },
       forget: store,
@@ -111,7 +111,7 @@ function replicaIssues({ stores, ranges }: MeshView, ring: RingView | null): Iss
 
 function clockIssues({ stores }: MeshView): Issue[] {
   return stores.flatMap(({ node, state, skewMs }) => {
-    if (state !== 'live' || skewMs === null || Math.abs(skewMs) < SKEW_MS) return []
+    if (state !== 'live' || skewMs === null || Math.abs(skewMs) < NODE_SKEW_WARNING_MS) return []
     return [
       {
         key: `clock ${node}`,

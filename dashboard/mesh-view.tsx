@@ -5,7 +5,7 @@ import type { MeshView, RingView, StatusView } from '../src/model/task/views.ts'
 import {
   formatDuration,
   issuesText,
-  MEMBER_STATES,
+  MEMBER_STATE_LABELS,
   nodeText,
   numberText,
   pluralize,
@@ -64,10 +64,10 @@ export function MeshPage(): JSX.Element {
       ) : (
         <div class="card whole">
           <Ring ring={ring} />
-          <Nodes mesh={status.mesh} ring={ring} self={status.store} now={now} />
+          <NodesTable mesh={status.mesh} ring={ring} self={status.store} now={now} />
         </div>
       )}
-      {status.mesh !== null && <Notes mesh={status.mesh} />}
+      {status.mesh !== null && <ConfigurationNotes mesh={status.mesh} />}
     </main>
   )
 }
@@ -99,7 +99,7 @@ function replicationText({ ranges, quorum, stores }: MeshView, ring: RingView | 
   return `${whole}${copying === 0 ? '' : `. Transferring ${pluralize(copying, 'range')}`}.`
 }
 
-function Nodes({
+function NodesTable({
   mesh,
   ring,
   self,
@@ -151,7 +151,7 @@ function Nodes({
                 </span>
               </th>
               <td data-of="state" class={isLive && !suspect ? '' : 'bad'}>
-                {suspect ? 'not responding' : MEMBER_STATES[state]}
+                {suspect ? 'not responding' : MEMBER_STATE_LABELS[state]}
               </td>
               <td data-of="owned">{numberText(owned)}</td>
               <td data-of="replicas">{numberText(kept)}</td>
@@ -174,7 +174,7 @@ function skewText(ms: number): string {
 }
 
 /** Shows background information about the mesh's configuration. */
-function Notes({ mesh }: { mesh: MeshView }): JSX.Element | null {
+function ConfigurationNotes({ mesh }: { mesh: MeshView }): JSX.Element | null {
   const { quorum, stores, ranges } = mesh
   if (quorum === null) return null
   const versions = new Set(

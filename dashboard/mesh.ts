@@ -44,7 +44,7 @@ let failoverUrls: readonly string[] = []
 
 export class Mesh {
   readonly calls: HttpClient
-  readonly #origin: string
+  readonly #originUrl: string
   /**
    * True if the dashboard is mounted in an application. Its single URL reaches any live instance, so no failover is
    * needed.
@@ -52,7 +52,7 @@ export class Mesh {
   readonly #isInApp: boolean
   readonly #transport: Transport
   readonly #eventListeners = new Set<(events: readonly MeshEvent[]) => void>()
-  readonly #stopped = new AbortController()
+  readonly #stopController = new AbortController()
   readonly #cache = new Map<string, Cached<unknown>>()
   /**
    * Holds one placeholder object for each view whose requests get no response. The dashboard counts as disconnected
@@ -63,12 +63,12 @@ export class Mesh {
   /** The time of the last response before the current outage. Undefined while all views get responses. */
   disconnectedSince: number | undefined
   readonly #connectionListeners = new Set<() => void>()
-  #isAtOrigin = false
+  #isFailoverDisabled = false
   #pendingEvents: MeshEvent[] = []
 
   /** Throws INVALID for a malformed token. The token is undefined if the host application authenticates the user. */
   constructor(url: string, token: string | undefined, isInApp = false) {
-    this.#origin = url
+    this.#originUrl = url
     this.#isInApp = isInApp
     this.#transport = new Transport({
       url: [url, ...failoverUrls],
@@ -174,7 +174,7 @@ export class Mesh {
 
   /** Streams events until `stop()`, reconnecting after failures. */
   async watch(): Promise<void> {
-    const { signal } = this.#stopped
+    const { signal } = this.#stopController
     const timer = setInterval(() => this.#flushEvents(), 500)
     const search = setInterval(() => void this.#discoverNodes(), DISCOVERY_INTERVAL_MS)
     void this.#discoverNodes()
@@ -200,21 +200,21 @@ export class Mesh {
   }
 
   stop(): void {
-    this.#stopped.abort()
+    this.#stopController.abort()
   }
 
   /** Disables failover. Called when the other nodes reject the token. */
-  stayAtOrigin(): void {
-    this.#isAtOrigin = true
-    this.#transport.useUrls([this.#origin])
+  disableFailover(): void {
+    this.#isFailoverDisabled = true
+    this.#transport.useUrls([this.#originUrl])
   }
 
   /** Fetches the other nodes' URLs in advance, because they cannot be requested once this node has failed. */
   async #discoverNodes(): Promise<void> {
     if (this.#isInApp) return
     try {
-      const members = await this.calls.members({ signal: this.#stopped.signal })
-      const peers = members.filter(({ state, urls }) => state !== 'gone' && !urls.includes(this.#origin))
+      const members = await this.calls.members({ signal: this.#stopController.signal })
+      const peers = members.filter(({ state, urls }) => state !== 'gone' && !urls.includes(this.#originUrl))
       // Try every node's preferred URL before any node's second URL.
       const most = Math.max(0, ...peers.map(({ urls }) => urls.length))
       const urls = Array.from({ length: most }, (_, i) =>
@@ -224,7 +224,7 @@ export class Mesh {
       failoverUrls = [...new Set(urls)].filter(
         url => location.protocol !== 'https:' || url.startsWith('https:'),
       )
-      if (!this.#isAtOrigin) this.#transport.useUrls([this.#origin, ...failoverUrls])
+      if (!this.#isFailoverDisabled) this.#transport.useUrls([this.#originUrl, ...failoverUrls])
     } catch {
       // Keep the known URLs. Earlier versions do not have this route.
     }
@@ -308,7 +308,7 @@ interface Cached<T> {
  */
 export const LOAD_ONCE = 2 ** 31 - 1
 
-export interface Loaded<T> {
+export interface LoadState<T> {
   /**
    * The last loaded value. It remains available during a reload or an error, and comes from the cache while
    * disconnected.
@@ -330,7 +330,7 @@ export function useLoaded<T>(
   load: (signal: AbortSignal) => Promise<T>,
   everyMs: number,
   isRelevant?: (event: MeshEvent) => boolean,
-): Loaded<T> {
+): LoadState<T> {
   const mesh = useMesh()
   const [answer, setAnswer] = useState<{ key: string; known?: Cached<T>; error?: CarillonError }>({ key })
   const latest = useRef({ load, isNews: isRelevant })

@@ -2,7 +2,7 @@
 
 import type { JSX } from 'preact'
 import type { RingView, StatusView } from '../src/model/task/views.ts'
-import { MEMBER_STATES, nodeText, pluralize } from './format.ts'
+import { MEMBER_STATE_LABELS, nodeText, pluralize } from './format.ts'
 import { nodeColour, Ring } from './ring.tsx'
 import { hrefOf } from './route.ts'
 
@@ -35,7 +35,7 @@ export function Nodes({ status, ring }: { status: StatusView; ring: RingView | n
                       {nodeText(node)}
                     </b>
                     <span class={state === undefined ? '' : 'bad'}>
-                      {state === undefined ? pluralize(owned, 'range') : MEMBER_STATES[state]}
+                      {state === undefined ? pluralize(owned, 'range') : MEMBER_STATE_LABELS[state]}
                     </span>
                   </li>
                 )

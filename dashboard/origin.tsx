@@ -4,7 +4,7 @@
  */
 
 import type { JSX } from 'preact'
-import { rangePartOf } from '../src/lib/id-generator.ts'
+import { hashedSuffixStart } from '../src/lib/id-generator.ts'
 import type { TaskView } from '../src/model/task/views.ts'
 import { MANUAL_TAG } from './draft.ts'
 
@@ -14,7 +14,9 @@ import { MANUAL_TAG } from './draft.ts'
  */
 export function isDefinedInCode({ id, schedule, policy, origin }: TaskView): boolean {
   const isElsewhere = origin === undefined || policy.tags.some(tag => tag.startsWith('crontab:'))
-  return schedule.kind !== 'at' && rangePartOf(id) === 0 && !policy.tags.includes(MANUAL_TAG) && isElsewhere
+  return (
+    schedule.kind !== 'at' && hashedSuffixStart(id) === 0 && !policy.tags.includes(MANUAL_TAG) && isElsewhere
+  )
 }
 
 export function DefinedInCodeNote({ task }: { task: TaskView }): JSX.Element {

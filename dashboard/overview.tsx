@@ -12,16 +12,16 @@ import { labelOf } from './labels.ts'
 import { type Page, useLoaded, useMesh } from './mesh.ts'
 import { Nodes } from './nodes.tsx'
 import { ErrorBanner, useNow } from './parts.tsx'
-import { RecentRuns, SPAN_MS, type TotalView } from './recent-runs.ts'
+import { type LastHourStats, RECENT_WINDOW_MS, RecentRuns } from './recent-runs.ts'
 import { useHasRole } from './role.tsx'
 import { hrefOf } from './route.ts'
 import { Timeline } from './timeline.tsx'
 import { nextOccurrences, timelineRows } from './timeline-rows.ts'
 
-const TASKS_LOADED = 1000
-const DEAD_TASKS_LOADED = 200
+const TASKS_LOADED_MAX = 1000
+const DEAD_TASKS_LOADED_MAX = 200
 const ROWS_SHOWN = 10
-const ERRORS_LOADED = 5
+const ERRORS_LOADED_MAX = 5
 /** The maximum number of run history pages to load. The charts start at the oldest loaded run. */
 const HISTORY_PAGES = 5
 const RELOAD_THROTTLE_MS = 20_000
@@ -37,7 +37,7 @@ interface OverviewData {
   readonly ring: RingView | null
 }
 
-const isRelevant = ({ type }: MeshEvent): boolean =>
+const affectsOverview = ({ type }: MeshEvent): boolean =>
   type === 'scheduled' || type === 'failing' || type === 'no-worker' || type === 'member' || type === 'gap'
 
 export function Overview(): JSX.Element {
@@ -54,8 +54,8 @@ export function Overview(): JSX.Element {
       const at = Date.now()
       const [status, tasks, dead] = await Promise.all([
         mesh.calls.status({ signal }),
-        mesh.tasks({}, TASKS_LOADED, undefined, signal),
-        mesh.tasks({ state: 'dead' }, DEAD_TASKS_LOADED, undefined, signal),
+        mesh.tasks({}, TASKS_LOADED_MAX, undefined, signal),
+        mesh.tasks({ state: 'dead' }, DEAD_TASKS_LOADED_MAX, undefined, signal),
       ])
       const ring = status.mesh === null ? null : await mesh.calls.ring(undefined, { signal })
       const others =
@@ -69,7 +69,7 @@ export function Overview(): JSX.Element {
               tasks.items,
             )
       const failing = failingTasks([...tasks.items, ...others])
-      const ids = [dead.items, failing].flatMap(onePerHandler)
+      const ids = [dead.items, failing].flatMap(oneTaskIdPerHandler)
       const errors = await Promise.all(
         ids.map(async id => {
           const runs = await mesh.calls.runs(id, { limit: 5, signal })
@@ -79,7 +79,7 @@ export function Overview(): JSX.Element {
       return { at, status, tasks, dead, failing, ring, errors: new Map(errors) }
     },
     10_000,
-    isRelevant,
+    affectsOverview,
   )
   const recent = useRecentRuns()
   if (value === undefined) {
@@ -101,11 +101,12 @@ export function Overview(): JSX.Element {
     askedAt: at,
     now,
   })
-  const span = { from: now - SPAN_MS, to: now + SPAN_MS }
+  const span = { from: now - RECENT_WINDOW_MS, to: now + RECENT_WINDOW_MS }
   const lines = timelineRows(tasks.items, recent.all(), span)
   const minutes = recent.minutes(now)
   const total = recent.total(now)
-  const since = recent.from > now - SPAN_MS + 60_000 ? `since ${clockText(recent.from)}` : 'last hour'
+  const since =
+    recent.from > now - RECENT_WINDOW_MS + 60_000 ? `since ${clockText(recent.from)}` : 'last hour'
   const busiest = Math.max(0, ...minutes.map(({ ended }) => ended ?? 0))
   const isEmpty = tasks.items.length === 0 && total.ended === 0
   const open = tasks.items.flatMap(task => task.open)
@@ -214,7 +215,7 @@ export function Overview(): JSX.Element {
             </dd>
           </dl>
           {tasks.after !== null && (
-            <p class="soft small">Based on the first {numberText(TASKS_LOADED)} tasks</p>
+            <p class="soft small">Based on the first {numberText(TASKS_LOADED_MAX)} tasks</p>
           )}
         </section>
         <Nodes status={status} ring={ring} />
@@ -228,9 +229,9 @@ export function Overview(): JSX.Element {
  * Picks one failed task ID per handler, so that its error can be fetched. The tasks of one handler usually fail for the
  * same reason.
  */
-function onePerHandler(failed: readonly TaskView[]): string[] {
+function oneTaskIdPerHandler(failed: readonly TaskView[]): string[] {
   const groups = [...Map.groupBy(failed, ({ name }) => name).values()]
-  return groups.slice(0, ERRORS_LOADED).flatMap(([first]) => first?.id ?? [])
+  return groups.slice(0, ERRORS_LOADED_MAX).flatMap(([first]) => first?.id ?? [])
 }
 
 /** Loads the last hour's runs and keeps them current from the event stream. */
@@ -253,14 +254,14 @@ function useRecentRuns(): RecentRuns {
       for (let page = 0; page < HISTORY_PAGES && (page === 0 || after !== null); page++) {
         const next: Page<RunView> = await mesh.history(
           { since: '1h' },
-          TASKS_LOADED,
+          TASKS_LOADED_MAX,
           after ?? undefined,
           ended.signal,
         )
         found.push(...next.items)
         after = next.after
         runs.add(found)
-        const oldest = after === null ? loadedAt - SPAN_MS : (found.at(-1)?.endedAt ?? loadedAt)
+        const oldest = after === null ? loadedAt - RECENT_WINDOW_MS : (found.at(-1)?.endedAt ?? loadedAt)
         runs.from = Math.min(runs.from, oldest)
         mesh.cache('recent runs', runs)
         isLoaded.current = true
@@ -326,7 +327,7 @@ function Summary({
   now,
 }: {
   tasks: Page<TaskView>
-  total: TotalView
+  total: LastHourStats
   since: string
   now: number
 }): JSX.Element {
@@ -337,7 +338,7 @@ function Summary({
     <>
       {total.ended === 0 ? `No runs finished ${since === 'last hour' ? 'in the last hour' : since}. ` : null}
       {total.ended > 0 &&
-        `${total.isWhole ? '' : 'At least '}${pluralize(total.ended, 'run')} ${since === 'last hour' ? 'in the last hour' : since}${punctuality(total)}. `}
+        `${total.isWhole ? '' : 'At least '}${pluralize(total.ended, 'run')} ${since === 'last hour' ? 'in the last hour' : since}${punctualityText(total)}. `}
       {next !== undefined && (
         <>
           Next: <a href={hrefOf('tasks', next.id)}>{labelOf(next)}</a>{' '}
@@ -348,7 +349,7 @@ function Summary({
   )
 }
 
-function punctuality({ ended, onTime, latest }: TotalView): string {
+function punctualityText({ ended, onTime, latest }: LastHourStats): string {
   if (onTime === null) return ''
   if (onTime === 1) return ended === 1 ? ', on time' : ', all on time'
   if (ended < 100) return `, maximum lag ${formatDuration(latest)}`

@@ -1,8 +1,8 @@
 /** The selectable periods of the Runs view. Each starts on the hour, because run counts are stored per hour. */
 
 const HOUR_MS = 3_600_000
-const EVENING = 18
-const MORNING = 8
+const NIGHT_START_HOUR = 18
+const NIGHT_END_HOUR = 8
 
 export const PERIODS = [
   // The start is rounded down to the hour, so "Last hour" can cover almost two hours. It has no `words`, which makes
@@ -28,9 +28,9 @@ export function periodOf(id: string, now: number): Period {
     return { since: Math.floor(now / HOUR_MS - hours) * HOUR_MS, until: undefined }
   }
   const [evening, morning] = [new Date(now), new Date(now)]
-  morning.setHours(MORNING, 0, 0, 0)
+  morning.setHours(NIGHT_END_HOUR, 0, 0, 0)
   // Even after 18:00, "last night" starts on the previous day.
   evening.setDate(evening.getDate() - 1)
-  evening.setHours(EVENING, 0, 0, 0)
+  evening.setHours(NIGHT_START_HOUR, 0, 0, 0)
   return { since: evening.getTime(), until: morning.getTime() < now ? morning.getTime() : undefined }
 }

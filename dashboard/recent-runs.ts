@@ -14,12 +14,12 @@ type RunProgressEvent = Extract<
 >
 
 const MINUTE_MS = 60_000
-export const SPAN_MS = 60 * MINUTE_MS
-const RUNS_MAX = 4000
+export const RECENT_WINDOW_MS = 60 * MINUTE_MS
+const RETAINED_RUNS_MAX = 4000
 /** The number of lateness samples per minute, which is enough for a stable 99th percentile. */
 const LATENESS_SAMPLES_MAX = 500
 
-interface Minute {
+interface MinuteBucket {
   ended: number
   failed: number
   /** A uniform reservoir sample of the `measured` lateness values. */
@@ -36,7 +36,7 @@ export interface MinuteView {
   readonly p99: number | null
 }
 
-export interface TotalView {
+export interface LastHourStats {
   /** False if events were dropped, in which case the counts are lower bounds. */
   readonly isWhole: boolean
   readonly ended: number
@@ -51,11 +51,11 @@ export interface TotalView {
 
 export class RecentRuns {
   readonly #runs = new Map<string, DisplayedRun>()
-  readonly #minutes = new Map<number, Minute>()
+  readonly #bucketsByMinute = new Map<number, MinuteBucket>()
   /** The earliest time for which data is available. */
   from: number
   /** The last time that the event stream dropped events. */
-  #gapAt = Number.NEGATIVE_INFINITY
+  #eventsDroppedAt = Number.NEGATIVE_INFINITY
 
   constructor(from: number) {
     this.from = from
@@ -66,19 +66,19 @@ export class RecentRuns {
    * each minute uses the source with the higher count.
    */
   add(runs: readonly DisplayedRun[]): void {
-    const minutes = new Map<number, Minute>()
+    const minutes = new Map<number, MinuteBucket>()
     for (const run of runs) {
       if (run.endedAt !== null) countRun(minutes, run, run.endedAt)
       const known = this.#runs.get(run.id)
-      if (known === undefined || known.endedAt === null) this.#store(run)
+      if (known === undefined || known.endedAt === null) this.#storeRun(run)
     }
     for (const [at, minute] of minutes)
-      if (minute.ended > (this.#minutes.get(at)?.ended ?? 0)) this.#minutes.set(at, minute)
+      if (minute.ended > (this.#bucketsByMinute.get(at)?.ended ?? 0)) this.#bucketsByMinute.set(at, minute)
   }
 
   applyEvents(events: readonly MeshEvent[]): void {
     for (const event of events) {
-      if (event.type === 'gap' && event.count > 0) this.#gapAt = event.at
+      if (event.type === 'gap' && event.count > 0) this.#eventsDroppedAt = event.at
       if (!isRunEvent(event)) continue
       const { run: id, task, name, scheduledAt, attempt, at } = event
       const before = this.#runs.get(id)
@@ -86,9 +86,9 @@ export class RecentRuns {
       const latenessMs =
         first ?? (event.type === 'start' && attempt === 1 ? Math.max(0, at - scheduledAt) : undefined)
       const base = { id, task, name, scheduledAt, attempt, latenessMs }
-      if (event.type === 'start') this.#store({ ...base, state: 'running', startedAt: at, endedAt: null })
+      if (event.type === 'start') this.#storeRun({ ...base, state: 'running', startedAt: at, endedAt: null })
       else if (event.type !== 'run')
-        this.#store({
+        this.#storeRun({
           ...base,
           state: STATE_AFTER_EVENT[event.type],
           startedAt: before?.startedAt ?? null,
@@ -97,8 +97,8 @@ export class RecentRuns {
       else if (before?.endedAt === null || before === undefined) {
         const { state, startedAt, error } = event
         const ended = { ...base, state, startedAt, endedAt: at, error }
-        this.#store(ended)
-        countRun(this.#minutes, ended, at)
+        this.#storeRun(ended)
+        countRun(this.#bucketsByMinute, ended, at)
       }
     }
   }
@@ -110,9 +110,13 @@ export class RecentRuns {
   /** Returns the statistics for each minute of the last hour. */
   minutes(now: number): MinuteView[] {
     const views: MinuteView[] = []
-    for (let at = minuteOf(now - SPAN_MS) + MINUTE_MS; at <= now; at += MINUTE_MS) {
+    for (let at = minuteOf(now - RECENT_WINDOW_MS) + MINUTE_MS; at <= now; at += MINUTE_MS) {
       const none = at < minuteOf(this.from) ? null : 0
-      const { ended, failed, lateness } = this.#minutes.get(at) ?? { ended: none, failed: none, lateness: [] }
+      const { ended, failed, lateness } = this.#bucketsByMinute.get(at) ?? {
+        ended: none,
+        failed: none,
+        lateness: [],
+      }
       const sorted = [...lateness].sort((a, b) => a - b)
       views.push({ at, ended, failed, p50: percentile(sorted, 0.5), p99: percentile(sorted, 0.99) })
     }
@@ -120,14 +124,14 @@ export class RecentRuns {
   }
 
   /** Returns the statistics for the last hour as a whole. */
-  total(now: number): TotalView {
-    const known = [...this.#minutes]
-      .filter(([at]) => at > now - SPAN_MS - MINUTE_MS)
+  total(now: number): LastHourStats {
+    const known = [...this.#bucketsByMinute]
+      .filter(([at]) => at > now - RECENT_WINDOW_MS - MINUTE_MS)
       .map(([, minute]) => minute)
     const sorted = known.flatMap(({ lateness }) => lateness).sort((a, b) => a - b)
     const onTime = sorted.findLastIndex(ms => ms <= 1000) + 1
     return {
-      isWhole: this.#gapAt < now - SPAN_MS,
+      isWhole: this.#eventsDroppedAt < now - RECENT_WINDOW_MS,
       ended: known.reduce((sum, { ended }) => sum + ended, 0),
       failed: known.reduce((sum, { failed }) => sum + failed, 0),
       onTime: sorted.length === 0 ? null : onTime / sorted.length,
@@ -137,10 +141,10 @@ export class RecentRuns {
     }
   }
 
-  #store(run: DisplayedRun): void {
+  #storeRun(run: DisplayedRun): void {
     this.#runs.delete(run.id)
     this.#runs.set(run.id, run)
-    if (this.#runs.size <= RUNS_MAX) return
+    if (this.#runs.size <= RETAINED_RUNS_MAX) return
     this.#downsample()
   }
 
@@ -158,13 +162,13 @@ export class RecentRuns {
   }
 }
 
-function countRun(minutes: Map<number, Minute>, run: DisplayedRun, endedAt: number): void {
+function countRun(minutes: Map<number, MinuteBucket>, run: DisplayedRun, endedAt: number): void {
   const at = minuteOf(endedAt)
   let minute = minutes.get(at)
   if (minute === undefined) {
     minute = { ended: 0, failed: 0, lateness: [], measured: 0 }
     minutes.set(at, minute)
-    for (const old of minutes.keys()) if (old < at - SPAN_MS - MINUTE_MS) minutes.delete(old)
+    for (const old of minutes.keys()) if (old < at - RECENT_WINDOW_MS - MINUTE_MS) minutes.delete(old)
   }
   minute.ended++
   if (run.state === 'failed' || run.state === 'unknown' || run.state === 'missed') minute.failed++

@@ -11,7 +11,7 @@ import { currentOptions, MANUAL_TAG } from './draft.ts'
 import { numberText, pluralize } from './format.ts'
 import { errorOf } from './mesh.ts'
 
-type Calls = Pick<HttpClient, 'each' | 'retry' | 'task' | 'scheduleEach'>
+type RedriveApi = Pick<HttpClient, 'each' | 'retry' | 'task' | 'scheduleEach'>
 
 /** Computes the retry's payload from the task's payload. */
 export type PayloadEdit = (payload: unknown) => unknown
@@ -27,10 +27,10 @@ export interface RedriveResult {
 }
 
 /** These error codes mean that the run is no longer failed. They do not count as rejections. */
-const RESOLVED_CODES: ReadonlySet<string> = new Set<ErrorCode>(['CONFLICT', 'NOT_FOUND'])
+const NO_LONGER_FAILED_CODES: ReadonlySet<string> = new Set<ErrorCode>(['CONFLICT', 'NOT_FOUND'])
 
 export async function redrive(
-  calls: Calls,
+  calls: RedriveApi,
   runs: readonly RunView[],
   edit?: PayloadEdit,
 ): Promise<RedriveResult> {
@@ -46,10 +46,10 @@ export async function redrive(
       }),
     )
   }
-  const rejections = [...refused.values()].filter(({ code }) => !RESOLVED_CODES.has(code))
+  const rejections = [...refused.values()].filter(({ code }) => !NO_LONGER_FAILED_CODES.has(code))
   return {
     started: [...byId.values()].filter(({ id }) => !refused.has(id)),
-    well: [...byId.values()].filter(({ id }) => RESOLVED_CODES.has(refused.get(id)?.code ?? '')),
+    well: [...byId.values()].filter(({ id }) => NO_LONGER_FAILED_CODES.has(refused.get(id)?.code ?? '')),
     refused: rejections.length,
     why: rejections[0]?.message,
   }
@@ -65,7 +65,7 @@ export function redriveSummary({ started, well, refused, why }: RedriveResult): 
   return parts.join(', ')
 }
 
-async function retryWithEdit(calls: Calls, run: RunView, edit: PayloadEdit): Promise<void> {
+async function retryWithEdit(calls: RedriveApi, run: RunView, edit: PayloadEdit): Promise<void> {
   const task = await calls.task(run.task)
   if (task === null) throw new CarillonError('NOT_FOUND', `Task ${run.task} has already finished.`)
   const payload = edit(task.payload)

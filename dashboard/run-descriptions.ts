@@ -8,8 +8,8 @@ import {
   nodeText,
   pluralize,
   relativeTimeText,
-  secondsText,
-  sentence,
+  timeWithSecondsText,
+  toSentence,
 } from './format.ts'
 import { latenessOf } from './outcomes.ts'
 
@@ -22,8 +22,8 @@ export function describeRun(run: RunView, task: TaskView | null, now: number): s
   const call = manual ? 'Triggered manually. ' : backfillOf === undefined ? '' : `Backfill of ${backfillOf}. `
   const began = (): string => {
     if (startedAt === null) return 'The run started'
-    if (attempt > 1) return `Attempt ${attempt} started at ${secondsText(startedAt)}${where}`
-    if (backfillOf !== undefined) return `The run started at ${secondsText(startedAt)}${where}`
+    if (attempt > 1) return `Attempt ${attempt} started at ${timeWithSecondsText(startedAt)}${where}`
+    if (backfillOf !== undefined) return `The run started at ${timeWithSecondsText(startedAt)}${where}`
     if (lateMs === undefined || lateMs <= limitMs) return `The run started on time${where}`
     return `The run started ${formatDuration(lateMs)} late${where}`
   }
@@ -69,7 +69,7 @@ const STATES_EXPLAINED_BY_NODE: ReadonlySet<string> = new Set(['queued', 'missed
  * The reason codes of `explain()` that are not shown separately, because this file's own description of the run already
  * says the same.
  */
-const COVERED_REASONS: ReadonlySet<string> = new Set([
+const REDUNDANT_REASON_CODES: ReadonlySet<string> = new Set([
   ...['completed', 'failed', 'cancelled', 'late', 'attempt-failed', 'attempt-lost', 'ran-twice'],
   ...['running', 'retry', 'lost', 'steps', 'held'],
 ])
@@ -81,19 +81,19 @@ export function describeExplanation(explanation: Explanation, task: TaskView | n
   const isInAttempts = startedAttempts.length > 1 && run !== null && run.endedAt !== null
   const others = reasons.filter(
     ({ code }) =>
-      !COVERED_REASONS.has(code) &&
+      !REDUNDANT_REASON_CODES.has(code) &&
       (code !== 'clock' || (run?.node !== undefined && startedAttempts.length > 0)) &&
       // The description of the attempts already names each attempt's node.
       (code !== 'taken-over' || !isInAttempts),
   )
-  const further = others.map(({ text }) => sentence(withTimes(text, now)))
+  const further = others.map(({ text }) => toSentence(humanizeTimesAndNodes(text, now)))
   if (run === null || (STATES_EXPLAINED_BY_NODE.has(run.state) && further.length > 0))
-    return [`${VERDICTS[explanation.verdict]}.`, ...further].join(' ')
+    return [`${VERDICT_SENTENCES[explanation.verdict]}.`, ...further].join(' ')
   const story = isInAttempts ? describeAttempts(explanation, startedAttempts) : describeRun(run, task, now)
   return [story, ...further].join(' ')
 }
 
-const VERDICTS = {
+const VERDICT_SENTENCES = {
   ran: 'This occurrence ran',
   'did-not-run': 'This occurrence did not run',
   running: 'This occurrence is running',
@@ -103,7 +103,7 @@ const VERDICTS = {
   unknown: 'The outcome is unknown',
 } as const satisfies Record<Explanation['verdict'], string>
 
-const ENDS: Readonly<Record<string, string>> = {
+const ATTEMPT_END_PHRASES: Readonly<Record<string, string>> = {
   completed: 'completed after',
   failed: 'failed after',
   timeout: 'timed out after',
@@ -130,7 +130,7 @@ function describeAttempts({ reasons, run, at }: Explanation, attempts: readonly 
           ? 'immediately'
           : `${formatDuration(since)} later`
     const lasted = formatDuration(Math.max(0, (endedAt ?? startedAt ?? 0) - (startedAt ?? 0)))
-    return `Attempt ${attempt} started ${when}${where} and ${ENDS[end] ?? 'ended after'} ${lasted}${error === undefined ? '' : ` (${error})`}.`
+    return `Attempt ${attempt} started ${when}${where} and ${ATTEMPT_END_PHRASES[end] ?? 'ended after'} ${lasted}${error === undefined ? '' : ` (${error})`}.`
   })
   const left = sentences.length - ATTEMPTS_DESCRIBED
   if (left > 1) sentences.splice(2, left, `${pluralize(left, 'more attempt')} followed.`)
@@ -141,7 +141,7 @@ function describeAttempts({ reasons, run, at }: Explanation, attempts: readonly 
 }
 
 /** Replaces the ISO timestamps and node IDs in a reason with readable forms. */
-export function withTimes(text: string, now: number): string {
+export function humanizeTimesAndNodes(text: string, now: number): string {
   return text
     .replaceAll(/\d{4}-\d\d-\d\dT[\d:.]+Z/g, instant => dateText(Date.parse(instant), now))
     .replaceAll(/\b12D3KooW\w{44}\b/g, node => nodeText(node))

@@ -8,10 +8,10 @@ import { useState } from 'preact/hooks'
 import { isRunEnd } from '../src/model/task/states.ts'
 import type { RunView, StepView, TaskView } from '../src/model/task/views.ts'
 import type { MeshEvent } from '../src/model/wire/events.ts'
-import { Attempts } from './attempts.tsx'
+import { AttemptsTimeline } from './attempts.tsx'
 import { EditPayloadDialog } from './edit-payload-dialog.tsx'
-import { dateText, formatDuration, secondsText, shortJson } from './format.ts'
-import { Mark } from './marks.tsx'
+import { dateText, formatDuration, shortJson, timeWithSecondsText } from './format.ts'
+import { OutcomeIcon } from './marks.tsx'
 import { useLoaded, useMesh } from './mesh.ts'
 import { outcomeOf } from './outcomes.ts'
 import { CallButton, ErrorBanner } from './parts.tsx'
@@ -59,13 +59,13 @@ export function RunDetails({
       </h2>
       <div class="card">
         <p class="why">
-          <Mark outcome={outcome} />{' '}
+          <OutcomeIcon outcome={outcome} />{' '}
           {explanation !== undefined && isCurrent
             ? describeExplanation({ ...explanation, run }, task, now)
             : describeRun(run, task, now)}
         </p>
         {explanation !== undefined && explanation.attempts.length > 1 && (
-          <Attempts at={scheduledAt} attempts={explanation.attempts} now={now} />
+          <AttemptsTimeline at={scheduledAt} attempts={explanation.attempts} now={now} />
         )}
         {hasFailed && <RetryButtons run={run} task={task} again={again} />}
         {isOpen && (
@@ -101,15 +101,15 @@ export function RunDetails({
             <pre>
               {logs.map(({ at, line }, i) => (
                 <span key={`${at} ${i}`}>
-                  <i>{secondsText(at)}</i> {line}
+                  <i>{timeWithSecondsText(at)}</i> {line}
                   {'\n'}
                 </span>
               ))}
             </pre>
           </>
         )}
-        {progress !== undefined && !isRunEnd(state) && <Value title="Progress" value={progress} />}
-        {result !== undefined && result !== null && <Value title="Result" value={result} />}
+        {progress !== undefined && !isRunEnd(state) && <TitledJson title="Progress" value={progress} />}
+        {result !== undefined && result !== null && <TitledJson title="Result" value={result} />}
         {error !== undefined && state !== 'skipped' && state !== 'missed' && (
           <>
             <h3>Error</h3>
@@ -178,7 +178,7 @@ export function OccurrenceDetails({
       {value !== undefined && (
         <div class="card">
           <p class="why">
-            <Mark outcome={value.verdict === 'will-run' ? 'next' : 'none'} word="" />{' '}
+            <OutcomeIcon outcome={value.verdict === 'will-run' ? 'next' : 'none'} word="" />{' '}
             {describeExplanation(value, task, now)}
           </p>
         </div>
@@ -187,7 +187,7 @@ export function OccurrenceDetails({
   )
 }
 
-function Value({ title, value }: { title: string; value: unknown }): JSX.Element {
+function TitledJson({ title, value }: { title: string; value: unknown }): JSX.Element {
   return (
     <>
       <h3>{title}</h3>
@@ -196,7 +196,7 @@ function Value({ title, value }: { title: string; value: unknown }): JSX.Element
   )
 }
 
-const KINDS = {
+const STEP_KIND_LABELS = {
   step: '',
   sleep: 'sleep',
   wait: 'wait for',
@@ -206,13 +206,17 @@ const KINDS = {
 
 function Step({ step, now }: { step: StepView; now: number }): JSX.Element {
   const { name, kind, state, endedAt, ms, attempt = 1, result, error, until } = step
-  const words = kind === 'sleep' || kind === 'all' ? KINDS[kind] : `${KINDS[kind]} ${name}`.trim()
+  const words =
+    kind === 'sleep' || kind === 'all' ? STEP_KIND_LABELS[kind] : `${STEP_KIND_LABELS[kind]} ${name}`.trim()
   return (
     <li>
-      <Mark outcome={state === 'completed' ? 'ok' : state === 'failed' ? 'failed' : 'waiting'} word={state} />
+      <OutcomeIcon
+        outcome={state === 'completed' ? 'ok' : state === 'failed' ? 'failed' : 'waiting'}
+        word={state}
+      />
       <b>{words}</b>
       <span class="soft">
-        {endedAt !== null && secondsText(endedAt)}
+        {endedAt !== null && timeWithSecondsText(endedAt)}
         {ms !== undefined && `, took ${formatDuration(ms)}`}
         {attempt > 1 && `, attempt ${attempt}`}
         {step.unasked === true && ', no longer called by the handler'}

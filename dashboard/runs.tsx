@@ -12,7 +12,7 @@ import { errorGroups } from './error-groups.ts'
 import { Filters, setFilter } from './filters.tsx'
 import { clockText, dateText, formatDuration, nodeText, numberText, shortJson } from './format.ts'
 import { isCrontabTask, labelOf } from './labels.ts'
-import { Mark } from './marks.tsx'
+import { OutcomeIcon } from './marks.tsx'
 import { type Page, useLoaded, useMesh } from './mesh.ts'
 import { outcomeSummary } from './outcome-summary.ts'
 import { latenessOf, outcomeOf } from './outcomes.ts'
@@ -21,8 +21,8 @@ import { PERIODS, periodOf } from './periods.ts'
 import { hrefOf, type Route } from './route.ts'
 
 const PAGE_SIZE = 50
-const FAILURES_LOADED = 1000
-const COMMANDS_LOADED = 1000
+const FAILURES_LOADED_MAX = 1000
+const COMMAND_TASKS_LOADED_MAX = 1000
 const HOUR_MS = 3_600_000
 
 export function Runs({ place }: { place: Route }): JSX.Element {
@@ -40,7 +40,7 @@ export function Runs({ place }: { place: Route }): JSX.Element {
       const period = { since: String(since), ...(until !== undefined && { until: String(until) }) }
       const own = Object.entries({ state, task, name, tag, node }).filter(([, text]) => text !== '')
       const endedAs = (end: string): Promise<Page<RunView>> =>
-        mesh.history({ ...period, state: end, retried: 'false' }, FAILURES_LOADED, undefined, signal)
+        mesh.history({ ...period, state: end, retried: 'false' }, FAILURES_LOADED_MAX, undefined, signal)
       const [listed, failures, lost, counts] = await Promise.all([
         mesh.history({ ...period, ...Object.fromEntries(own) }, PAGE_SIZE * count, undefined, signal),
         endedAs('failed'),
@@ -51,7 +51,7 @@ export function Runs({ place }: { place: Route }): JSX.Element {
       const isNamed = !listed.items.some(run => isCrontabTask(run.task))
       const commands = isNamed
         ? []
-        : (await mesh.tasks({ name: 'command' }, COMMANDS_LOADED, undefined, signal)).items
+        : (await mesh.tasks({ name: 'command' }, COMMAND_TASKS_LOADED_MAX, undefined, signal)).items
       const labels = new Map(commands.map(task => [task.id, labelOf(task)]))
       const isWhole = failures.after === null && lost.after === null
       // Sort again, because runs can finish during the query and because two lists are merged.
@@ -102,7 +102,7 @@ export function Runs({ place }: { place: Route }): JSX.Element {
             <span>
               {value?.isWhole === true
                 ? 'grouped by error'
-                : `latest ${numberText(FAILURES_LOADED)}, grouped by error`}
+                : `latest ${numberText(FAILURES_LOADED_MAX)}, grouped by error`}
             </span>
           </h2>
           <ul class="errors">
@@ -262,7 +262,7 @@ function Row({ run, label, now }: { run: RunView; label: string; now: number }):
         </a>
       </td>
       <td class="state">
-        <Mark
+        <OutcomeIcon
           outcome={outcome}
           word={outcome === 'late' ? `${formatDuration(latenessOf(run) ?? 0)} late` : state}
           isNamed

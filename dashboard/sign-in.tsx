@@ -2,9 +2,9 @@
 
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
-import { Bell } from './bell.tsx'
+import { BellLogo } from './bell.tsx'
 import { errorOf, Mesh } from './mesh.ts'
-import { BASE_URL, SIGN_IN } from './served.ts'
+import { BASE_URL, SIGN_IN_METHOD } from './served.ts'
 
 /** Hints on where to find the token. A node that uses a database has no token file. */
 const TOKEN_HINTS = {
@@ -29,12 +29,12 @@ const TOKEN_HINTS = {
 }
 
 /** Replaces the form when the host application handles authentication. */
-export function SignInElsewhere(): JSX.Element {
+export function SignInToAppNotice(): JSX.Element {
   return (
     <main class="sign-in">
       <form>
         <h1>
-          <Bell /> Carillon
+          <BellLogo /> Carillon
         </h1>
         <p role="alert">Access denied. Sign in to the application, then reload this page.</p>
       </form>
@@ -63,7 +63,7 @@ export function SignIn({ why, signedIn }: { why: string; signedIn: (token: strin
     <main class="sign-in">
       <form onSubmit={event => void submit(event)}>
         <h1>
-          <Bell /> Carillon
+          <BellLogo /> Carillon
         </h1>
         {/* Password managers need a user name under which to store the token. */}
         <input
@@ -92,7 +92,7 @@ export function SignIn({ why, signedIn }: { why: string; signedIn: (token: strin
           Sign in
         </button>
         <p id="where" class="soft">
-          {SIGN_IN !== 'app' && TOKEN_HINTS[SIGN_IN]} To create a personal access key, run{' '}
+          {SIGN_IN_METHOD !== 'app' && TOKEN_HINTS[SIGN_IN_METHOD]} To create a personal access key, run{' '}
           <code>carillon keys add</code>.
         </p>
       </form>

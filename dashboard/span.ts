@@ -19,13 +19,13 @@ const TICK_INTERVALS: readonly number[] = [
 /** Returns tick times at multiples of a round interval, far enough apart to fit their labels. */
 export function ticksOf({ from, to }: Span, widthPx: number, labelPx = 90): number[] {
   const least = ((to - from) * labelPx) / Math.max(widthPx, 1)
-  const step = stepOf(least)
+  const step = roundTickInterval(least)
   const ticks: number[] = []
   for (let n = Math.ceil(from / step); n * step <= to; n++) ticks.push(n * step)
   return ticks
 }
 
-function stepOf(least: number): number {
+function roundTickInterval(least: number): number {
   const known = least > SECOND / 2 ? TICK_INTERVALS.find(step => step >= least) : undefined
   if (known !== undefined) return known
   const power = 10 ** Math.floor(Math.log10(least))
@@ -33,25 +33,25 @@ function stepOf(least: number): number {
 }
 
 /** Zooms while keeping `at` at the same position. A `factor` below 1 zooms in. */
-export function zoomed({ from, to }: Span, bounds: Span, at: number, factor: number): Span {
+export function zoomSpan({ from, to }: Span, bounds: Span, at: number, factor: number): Span {
   const length = Math.min(Math.max((to - from) * factor, SPAN_MS_MIN), bounds.to - bounds.from)
   const share = (at - from) / (to - from)
-  return within({ from: at - share * length, to: at + (1 - share) * length }, bounds)
+  return clampSpan({ from: at - share * length, to: at + (1 - share) * length }, bounds)
 }
 
-export function panned({ from, to }: Span, bounds: Span, ms: number): Span {
-  return within({ from: from + ms, to: to + ms }, bounds)
+export function panSpan({ from, to }: Span, bounds: Span, ms: number): Span {
+  return clampSpan({ from: from + ms, to: to + ms }, bounds)
 }
 
 /** Extends both sides of the span by the fraction `share` of its length, to a total of at least `leastMs`. */
-export function padded({ from, to }: Span, bounds: Span, share: number, leastMs: number): Span {
+export function padSpan({ from, to }: Span, bounds: Span, share: number, leastMs: number): Span {
   const length = Math.max((to - from) * (1 + 2 * share), leastMs)
   const middle = (from + to) / 2
-  return within({ from: middle - length / 2, to: middle + length / 2 }, bounds)
+  return clampSpan({ from: middle - length / 2, to: middle + length / 2 }, bounds)
 }
 
 /** Shifts or shortens the span to fit within the bounds. */
-export function within({ from, to }: Span, bounds: Span): Span {
+export function clampSpan({ from, to }: Span, bounds: Span): Span {
   const length = Math.min(Math.max(to - from, SPAN_MS_MIN), bounds.to - bounds.from)
   const start = Math.min(Math.max(from, bounds.from), bounds.to - length)
   return { from: start, to: start + length }

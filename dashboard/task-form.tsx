@@ -5,7 +5,7 @@ import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
 import { CarillonError } from '../src/errors.ts'
 import { nearest } from '../src/lib/nearest.ts'
 import type { TaskView } from '../src/model/task/views.ts'
-import { isWhen } from '../src/model/task/when.ts'
+import { isDependencySchedule } from '../src/model/task/when.ts'
 import { calendars, effectiveRecurrence, refreshCalendars } from './calendars.ts'
 import {
   type Draft,
@@ -13,12 +13,12 @@ import {
   draftOf,
   emptyDraft,
   type Field,
-  fieldOf,
+  formFieldOfError,
   isRecurring,
+  type ScheduleKind,
   validateDraft,
-  type When,
 } from './draft.ts'
-import { MISFIRE, OVERLAP, scheduleInWords } from './format.ts'
+import { MISFIRE_LABELS, OVERLAP_LABELS, scheduleInWords } from './format.ts'
 import { errorOf, LOAD_ONCE, useLoaded, useMesh } from './mesh.ts'
 import { DefinedInCodeNote, isDefinedInCode } from './origin.tsx'
 import { ErrorBanner, useNotify, useNow } from './parts.tsx'
@@ -83,7 +83,7 @@ function Form({
   const result = useMemo(() => validateDraft(draft, task, Date.now()), [draft, task])
   const problem = saveError ?? result.error
   const canSchedule = useHasRole('worker')
-  const isFormError = problem !== undefined && fieldOf(problem) === undefined
+  const isFormError = problem !== undefined && formFieldOfError(problem) === undefined
   const parts: FormParts = {
     draft,
     problem,
@@ -138,7 +138,7 @@ function Form({
         <aside>
           <Preview result={result} now={now} id={draft.id} />
         </aside>
-        <Retries parts={parts} />
+        <RetryFields parts={parts} />
         <AdvancedFields parts={parts} isNew={task === undefined} />
         {isFormError && (
           <p class="bad" role="alert">
@@ -177,14 +177,14 @@ function TaskFields({
     <fieldset>
       <legend>Task</legend>
       <div class="pair">
-        <Text parts={parts} field="name" label="Handler" list="handlers" autoFocus={isNew}>
+        <TextField parts={parts} field="name" label="Handler" list="handlers" autoFocus={isNew}>
           {isUnknown &&
             `This node does not have this handler. Runs wait unless another process has it.${near === undefined ? '' : ` Did you mean ${near}?`}`}
-        </Text>
+        </TextField>
         {isNew && (
-          <Text parts={parts} field="id" label="ID" placeholder="auto-generated">
+          <TextField parts={parts} field="id" label="ID" placeholder="auto-generated">
             Optional. A custom ID makes the task easier to find.
-          </Text>
+          </TextField>
         )}
       </div>
       <datalist id="handlers">
@@ -192,12 +192,12 @@ function TaskFields({
           <option key={each} value={each} />
         ))}
       </datalist>
-      <Text parts={parts} field="payload" label="Payload (JSON)" rows={3} placeholder="none" />
+      <TextField parts={parts} field="payload" label="Payload (JSON)" rows={3} placeholder="none" />
     </fieldset>
   )
 }
 
-const SCHEDULE_KINDS: readonly { readonly when: When; readonly title: string }[] = [
+const SCHEDULE_KINDS: readonly { readonly when: ScheduleKind; readonly title: string }[] = [
   { when: 'cron', title: 'Cron' },
   { when: 'rrule', title: 'RRULE' },
   { when: 'every', title: 'Interval' },
@@ -207,7 +207,7 @@ const SCHEDULE_KINDS: readonly { readonly when: When; readonly title: string }[]
   { when: 'when', title: 'After other tasks' },
 ]
 
-const PATTERNS = [
+const CRON_SUGGESTIONS = [
   ['0 9 * * 1-5', 'weekdays at 09:00'],
   ['0 2 * * *', 'daily at 02:00'],
   ['0 * * * *', 'every hour'],
@@ -241,41 +241,43 @@ function ScheduleFields({ parts }: { parts: FormParts }): JSX.Element {
       </div>
       <div class="pair">
         {when === 'cron' && (
-          <Text parts={parts} field="cron" label="Cron expression" list="patterns">
+          <TextField parts={parts} field="cron" label="Cron expression" list="patterns">
             Minute, hour, day, month and weekday. An optional extra first field sets the seconds.
-          </Text>
+          </TextField>
         )}
         {when === 'rrule' && (
-          <Text parts={parts} field="rrule" label="iCalendar recurrence rule" rows={2}>
+          <TextField parts={parts} field="rrule" label="iCalendar recurrence rule" rows={2}>
             The rule starts at its DTSTART or at “Start time”. Put RDATE and EXDATE on separate lines.
-          </Text>
+          </TextField>
         )}
         {when === 'every' && (
-          <Text parts={parts} field="every" label="Interval">
+          <TextField parts={parts} field="every" label="Interval">
             For example, 90s, 15m, 1h30m or 2d.
-          </Text>
+          </TextField>
         )}
         {when === 'at' && (
-          <Text parts={parts} field="at" label="Date and time" type="datetime-local" step={1} />
+          <TextField parts={parts} field="at" label="Date and time" type="datetime-local" step={1} />
         )}
         {when === 'after' && (
-          <Text parts={parts} field="after" label="Delay">
+          <TextField parts={parts} field="after" label="Delay">
             For example, 90s, 15m, 1h30m or 2d.
-          </Text>
+          </TextField>
         )}
         {when === 'when' && (
           <>
-            <Text parts={parts} field="awaited" label="Task IDs" placeholder="load, rates">
+            <TextField parts={parts} field="awaited" label="Task IDs" placeholder="load, rates">
               The task runs whenever all these tasks have completed since its last run.
-            </Text>
-            <Text parts={parts} field="max" label="Maximum runs" inputMode="numeric" />
+            </TextField>
+            <TextField parts={parts} field="max" label="Maximum runs" inputMode="numeric" />
           </>
         )}
-        {hasZone && <Text parts={parts} field="tz" label="Time zone" list="zones" />}
-        {when === 'every' && <Choice parts={parts} field="from" label="Interval mode" values={FROM} />}
+        {hasZone && <TextField parts={parts} field="tz" label="Time zone" list="zones" />}
+        {when === 'every' && (
+          <SelectField parts={parts} field="from" label="Interval mode" values={INTERVAL_MODE_LABELS} />
+        )}
       </div>
       <datalist id="patterns">
-        {PATTERNS.map(([pattern, words]) => (
+        {CRON_SUGGESTIONS.map(([pattern, words]) => (
           <option key={pattern} value={pattern}>
             {words}
           </option>
@@ -290,22 +292,27 @@ function ScheduleFields({ parts }: { parts: FormParts }): JSX.Element {
         <details open={[draft.start, draft.end, draft.max, draft.jitter, draft.first].some(Boolean)}>
           <summary>Start, end, jitter and daylight saving time</summary>
           <div class="pair">
-            <Text parts={parts} field="start" label="Start time" type="datetime-local" />
-            <Text parts={parts} field="end" label="End time" type="datetime-local" />
-            <Text parts={parts} field="max" label="Maximum runs" inputMode="numeric" />
-            <Text parts={parts} field="jitter" label="Jitter">
+            <TextField parts={parts} field="start" label="Start time" type="datetime-local" />
+            <TextField parts={parts} field="end" label="End time" type="datetime-local" />
+            <TextField parts={parts} field="max" label="Maximum runs" inputMode="numeric" />
+            <TextField parts={parts} field="jitter" label="Jitter">
               Delays the task by a fixed offset within this duration, to spread load. Enter “auto” to pick the
               least busy minute of the hour when you save.
-            </Text>
-            <Choice parts={parts} field="first" label="First run" values={FIRST} />
+            </TextField>
+            <SelectField parts={parts} field="first" label="First run" values={FIRST_RUN_LABELS} />
             {isLocal && (
               <>
-                <Choice parts={parts} field="gap" label="If a clock change skips the time" values={GAP} />
-                <Choice
+                <SelectField
+                  parts={parts}
+                  field="gap"
+                  label="If a clock change skips the time"
+                  values={DST_GAP_LABELS}
+                />
+                <SelectField
                   parts={parts}
                   field="twice"
                   label="If a clock change repeats the time"
-                  values={TWICE}
+                  values={DST_OVERLAP_LABELS}
                 />
               </>
             )}
@@ -314,10 +321,27 @@ function ScheduleFields({ parts }: { parts: FormParts }): JSX.Element {
       )}
       {isRecurring(draft) && (calendars.size > 0 || hasCalendars) && (
         <div class="pair">
-          <Text parts={parts} field="except" label="Exclude calendars" list="calendars" placeholder="none" />
-          <Text parts={parts} field="only" label="Restrict to calendar" list="calendars" placeholder="none" />
+          <TextField
+            parts={parts}
+            field="except"
+            label="Exclude calendars"
+            list="calendars"
+            placeholder="none"
+          />
+          <TextField
+            parts={parts}
+            field="only"
+            label="Restrict to calendar"
+            list="calendars"
+            placeholder="none"
+          />
           {hasCalendars && (
-            <Choice parts={parts} field="otherwise" label="Excluded occurrences" values={OTHERWISE} />
+            <SelectField
+              parts={parts}
+              field="otherwise"
+              label="Excluded occurrences"
+              values={EXCLUDED_OCCURRENCE_LABELS}
+            />
           )}
           <datalist id="calendars">
             {[...calendars.keys()].map(name => (
@@ -330,29 +354,29 @@ function ScheduleFields({ parts }: { parts: FormParts }): JSX.Element {
   )
 }
 
-const FROM = { phase: 'fixed rate', completion: 'fixed delay after each run' }
-const FIRST = { '': 'on schedule', now: 'when the task is created' }
-const OTHERWISE = {
+const INTERVAL_MODE_LABELS = { phase: 'fixed rate', completion: 'fixed delay after each run' }
+const FIRST_RUN_LABELS = { '': 'on schedule', now: 'when the task is created' }
+const EXCLUDED_OCCURRENCE_LABELS = {
   skip: 'skip',
   next: 'move to the next allowed time',
   previous: 'move to the previous allowed time',
 }
-const GAP = { auto: 'same as cron', skip: 'skip', shift: 'run later' }
-const TWICE = {
+const DST_GAP_LABELS = { auto: 'same as cron', skip: 'skip', shift: 'run later' }
+const DST_OVERLAP_LABELS = {
   auto: 'same as cron',
   first: 'run the first time',
   second: 'run the second time',
   both: 'run both times',
 }
-const KINDS = { exponential: 'exponential', fixed: 'fixed', immediate: 'none' }
-const GUARANTEE = {
+const BACKOFF_LABELS = { exponential: 'exponential', fixed: 'fixed', immediate: 'none' }
+const GUARANTEE_LABELS = {
   'at-least-once': 'at least once',
   'at-most-once': 'at most once',
   'exactly-once': 'exactly once',
 }
-const PRECISION = { high: 'high', normal: 'normal', low: 'low' }
+const PRECISION_LABELS = { high: 'high', normal: 'normal', low: 'low' }
 
-function Retries({ parts }: { parts: FormParts }): JSX.Element {
+function RetryFields({ parts }: { parts: FormParts }): JSX.Element {
   const { guarantee, attempts, retryKind } = parts.draft
   const isOnce = guarantee === 'at-most-once'
   return (
@@ -362,13 +386,15 @@ function Retries({ parts }: { parts: FormParts }): JSX.Element {
         <p class="soft">At-most-once tasks are never retried automatically.</p>
       ) : (
         <div class="pair">
-          <Text parts={parts} field="attempts" label="Maximum attempts" inputMode="numeric" />
+          <TextField parts={parts} field="attempts" label="Maximum attempts" inputMode="numeric" />
           {attempts.trim() !== '1' && (
             <>
-              <Choice parts={parts} field="retryKind" label="Backoff" values={KINDS} />
-              {retryKind !== 'immediate' && <Text parts={parts} field="retryBase" label="Initial delay" />}
+              <SelectField parts={parts} field="retryKind" label="Backoff" values={BACKOFF_LABELS} />
+              {retryKind !== 'immediate' && (
+                <TextField parts={parts} field="retryBase" label="Initial delay" />
+              )}
               {retryKind === 'exponential' && (
-                <Text parts={parts} field="retryMaxDelay" label="Maximum delay" />
+                <TextField parts={parts} field="retryMaxDelay" label="Maximum delay" />
               )}
             </>
           )}
@@ -380,7 +406,7 @@ function Retries({ parts }: { parts: FormParts }): JSX.Element {
 
 function AdvancedFields({ parts, isNew }: { parts: FormParts; isNew: boolean }): JSX.Element {
   const { draft, problem } = parts
-  const at = problem === undefined ? undefined : fieldOf(problem)
+  const at = problem === undefined ? undefined : formFieldOfError(problem)
   const advancedFields = [
     'timeout',
     'misfire',
@@ -395,16 +421,21 @@ function AdvancedFields({ parts, isNew }: { parts: FormParts; isNew: boolean }):
     <details open={at !== undefined && advancedFields.includes(at)}>
       <summary>Advanced: timeout, overlap, tags</summary>
       <div class="pair">
-        <Text parts={parts} field="timeout" label="Timeout per attempt" placeholder="none" />
+        <TextField parts={parts} field="timeout" label="Timeout per attempt" placeholder="none" />
         {isRecurring(draft) && (
-          <Choice parts={parts} field="overlap" label="If runs overlap" values={OVERLAP} />
+          <SelectField parts={parts} field="overlap" label="If runs overlap" values={OVERLAP_LABELS} />
         )}
-        <Choice parts={parts} field="misfire" label="Missed runs (misfire policy)" values={MISFIRE} />
-        {isNew && <Choice parts={parts} field="guarantee" label="Guarantee" values={GUARANTEE} />}
-        <Choice parts={parts} field="precision" label="Precision" values={PRECISION} />
-        <Text parts={parts} field="priority" label="Priority (-100 to 100)" inputMode="numeric" />
-        <Text parts={parts} field="tags" label="Tags (comma-separated)" />
-        <Text parts={parts} field="keep" label="Run history retention" placeholder="node default" />
+        <SelectField
+          parts={parts}
+          field="misfire"
+          label="Missed runs (misfire policy)"
+          values={MISFIRE_LABELS}
+        />
+        {isNew && <SelectField parts={parts} field="guarantee" label="Guarantee" values={GUARANTEE_LABELS} />}
+        <SelectField parts={parts} field="precision" label="Precision" values={PRECISION_LABELS} />
+        <TextField parts={parts} field="priority" label="Priority (-100 to 100)" inputMode="numeric" />
+        <TextField parts={parts} field="tags" label="Tags (comma-separated)" />
+        <TextField parts={parts} field="keep" label="Run history retention" placeholder="node default" />
       </div>
     </details>
   )
@@ -420,7 +451,7 @@ interface FieldAttributes {
 }
 
 /** A text field that shows either its hint or its validation error. */
-function Text({
+function TextField({
   parts: { draft, set, problem },
   field,
   label,
@@ -434,7 +465,7 @@ function Text({
   rows?: number
   children?: ComponentChildren
 }): JSX.Element {
-  const isWrong = problem !== undefined && fieldOf(problem) === field
+  const isWrong = problem !== undefined && formFieldOfError(problem) === field
   const own = {
     id: `of-${field}`,
     value: draft[field],
@@ -468,7 +499,7 @@ function Text({
   )
 }
 
-function Choice({
+function SelectField({
   parts: { draft, set },
   field,
   label,
@@ -499,7 +530,7 @@ function Preview({ result, now, id }: { result: DraftValidation; now: number; id
   latest.current = result.defined ?? latest.current
   const schedule = latest.current?.schedule
   const instants = useMemo(() => {
-    if (schedule === undefined || isWhen(schedule)) return []
+    if (schedule === undefined || isDependencySchedule(schedule)) return []
     if (schedule.kind === 'at') return [schedule.at]
     const recurrence = effectiveRecurrence(schedule, id)
     const found: number[] = []
@@ -517,7 +548,9 @@ function Preview({ result, now, id }: { result: DraftValidation; now: number; id
       )}
       <h2 id="preview">{schedule.kind === 'at' ? 'Scheduled time' : 'Upcoming runs'}</h2>
       <p class="why">{scheduleInWords(schedule, now)}</p>
-      {!isWhen(schedule) && <UpcomingOccurrences schedule={schedule} instants={instants} now={now} />}
+      {!isDependencySchedule(schedule) && (
+        <UpcomingOccurrences schedule={schedule} instants={instants} now={now} />
+      )}
     </section>
   )
 }

@@ -35,11 +35,11 @@ export class TaskList {
   readonly #search: string
   readonly #searchLowerCase: string
   readonly #onChange: () => void
-  readonly #stopped = new AbortController()
-  #after: string | undefined
+  readonly #stopController = new AbortController()
+  #nextPageCursor: string | undefined
   /** The tasks whose idempotency key equals the search text. A search by ID would miss them. */
-  #keyMatches: readonly TaskView[] | undefined
-  #reading: Promise<void> | undefined
+  #idempotencyKeyMatches: readonly TaskView[] | undefined
+  #pageRequest: Promise<void> | undefined
   rows: TaskRow[] = []
   /** The number of tasks fetched, including those that do not match the search. */
   seen = 0
@@ -57,14 +57,15 @@ export class TaskList {
 
   /** Loads pages until the list has `count` rows or no tasks remain. */
   fill(count: number): Promise<void> {
-    if (this.#reading !== undefined) return this.#reading.then(() => this.fill(count))
-    if (this.isWhole || this.rows.length >= count || this.#stopped.signal.aborted) return Promise.resolve()
-    this.#reading = this.#readPage(
+    if (this.#pageRequest !== undefined) return this.#pageRequest.then(() => this.fill(count))
+    if (this.isWhole || this.rows.length >= count || this.#stopController.signal.aborted)
+      return Promise.resolve()
+    this.#pageRequest = this.#readPage(
       count - this.rows.length > PAGE_SIZE ? LARGE_PAGE_SIZE : PAGE_SIZE,
     ).finally(() => {
-      this.#reading = undefined
+      this.#pageRequest = undefined
     })
-    return this.#reading.then(() => (this.error === undefined ? this.fill(count) : undefined))
+    return this.#pageRequest.then(() => (this.error === undefined ? this.fill(count) : undefined))
   }
 
   /** Updates a task's row. Removes the row if `task` is null or no longer matches the state filter. */
@@ -79,7 +80,7 @@ export class TaskList {
   }
 
   stop(): void {
-    this.#stopped.abort()
+    this.#stopController.abort()
   }
 
   /** Sorts a list that fits in one page by next run. Longer lists keep the server's order. */
@@ -88,24 +89,24 @@ export class TaskList {
   }
 
   async #readPage(limit: number): Promise<void> {
-    const { signal } = this.#stopped
+    const { signal } = this.#stopController
     try {
-      if (this.#keyMatches === undefined) {
+      if (this.#idempotencyKeyMatches === undefined) {
         const key = this.#search.trim()
-        this.#keyMatches =
+        this.#idempotencyKeyMatches =
           key === ''
             ? []
             : (await this.#mesh.tasks({ ...this.#filter, key }, PAGE_SIZE, undefined, signal)).items
-        this.rows = this.#keyMatches.map(rowOf)
+        this.rows = this.#idempotencyKeyMatches.map(rowOf)
       }
-      const known = new Set(this.#keyMatches.map(({ id }) => id))
-      const { items, after } = await this.#mesh.tasks(this.#filter, limit, this.#after, signal)
+      const known = new Set(this.#idempotencyKeyMatches.map(({ id }) => id))
+      const { items, after } = await this.#mesh.tasks(this.#filter, limit, this.#nextPageCursor, signal)
       const fits = (task: TaskView): boolean =>
         [task.id, labelOf(task)].some(text => text.toLowerCase().includes(this.#searchLowerCase))
       const fitting = items.filter(task => !known.has(task.id) && fits(task))
       this.rows = [...this.rows, ...fitting.map(rowOf)]
       this.seen += items.length
-      this.#after = after ?? undefined
+      this.#nextPageCursor = after ?? undefined
       this.isWhole = after === null
       this.error = undefined
       this.#sortIfSmall()

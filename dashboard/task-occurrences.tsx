@@ -8,20 +8,20 @@ import type { Precision } from '../src/model/task/policy.ts'
 import type { RunView } from '../src/model/task/views.ts'
 import { ExplainTimeForm } from './explain-time-form.tsx'
 import { dateText, formatDuration } from './format.ts'
-import { Legend, Mark, Shape } from './marks.tsx'
+import { Legend, OutcomeIcon, OutcomeShape } from './marks.tsx'
 import { useLoaded, useMesh } from './mesh.ts'
 import { latenessOf, OUTCOMES, type Outcome, outcomeOf } from './outcomes.ts'
 import { useWidth } from './parts.tsx'
 import { hrefOf } from './route.ts'
 
-const POINTS_MAX = 40
-const UPCOMING_MAX = 6
+const CHART_POINTS_MAX = 40
+const UPCOMING_POINTS_MAX = 6
 /** The maximum number of retried runs that are checked for a lost attempt. */
 const EXPLAINED_RUNS_MAX = 8
 const LISTED_RUNS = 8
 const HEIGHT = 150
-const FLOOR = 116
-const LEFT = 44
+const BASELINE_Y = 116
+const MARGIN_LEFT = 44
 
 export function TaskOccurrences({
   id,
@@ -42,13 +42,13 @@ export function TaskOccurrences({
   now: number
 }): JSX.Element {
   const [containerRef, width] = useWidth<HTMLDivElement>()
-  const places = Math.max(6, Math.min(POINTS_MAX, Math.floor((width - LEFT) / 18)))
-  const upcoming = next.slice(0, Math.min(UPCOMING_MAX, Math.floor(places / 4)))
+  const places = Math.max(6, Math.min(CHART_POINTS_MAX, Math.floor((width - MARGIN_LEFT) / 18)))
+  const upcoming = next.slice(0, Math.min(UPCOMING_POINTS_MAX, Math.floor(places / 4)))
   const shown = runs.slice(0, places - upcoming.length).reverse()
-  const step = (width - LEFT) / Math.max(12, shown.length + upcoming.length)
-  const nowX = LEFT + step * shown.length
+  const step = (width - MARGIN_LEFT) / Math.max(12, shown.length + upcoming.length)
+  const nowX = MARGIN_LEFT + step * shown.length
   const top = Math.max(1000, ...shown.map(run => latenessOf(run) ?? 0))
-  const yOf = (ms: number): number => FLOOR - (Math.log10(Math.max(1, ms)) / Math.log10(top * 1.5)) * 100
+  const yOf = (ms: number): number => BASELINE_Y - (Math.log10(Math.max(1, ms)) / Math.log10(top * 1.5)) * 100
   const marks = [1, 10, 100, 1000, 60_000, 3_600_000, 86_400_000].filter(ms => ms <= top)
   const twice = useDuplicateStarts(shown)
   const outcome = (run: RunView): Outcome => (twice.has(run.id) ? 'twice' : outcomeOf(run, precision))
@@ -70,26 +70,26 @@ export function TaskOccurrences({
             <svg class="past" width={width} height={HEIGHT} aria-hidden="true">
               {marks.map(ms => (
                 <g key={ms}>
-                  <line class="grid" x1={LEFT} x2={width} y1={yOf(ms)} y2={yOf(ms)} />
+                  <line class="grid" x1={MARGIN_LEFT} x2={width} y1={yOf(ms)} y2={yOf(ms)} />
                   <text x={0} y={yOf(ms) + 4}>
                     {formatDuration(ms)}
                   </text>
                 </g>
               ))}
               {shown.map((run, i) => {
-                const [x, y] = [LEFT + step * (i + 0.5), yOf(latenessOf(run) ?? 1)]
+                const [x, y] = [MARGIN_LEFT + step * (i + 0.5), yOf(latenessOf(run) ?? 1)]
                 return (
                   <a key={run.id} href={hrefOf('tasks', id, { run: run.id })} tabindex={-1}>
                     <title>{dateText(run.scheduledAt, now)}</title>
-                    <rect class="hit" x={x - step / 2} y={0} width={step} height={FLOOR + 8} />
+                    <rect class="hit" x={x - step / 2} y={0} width={step} height={BASELINE_Y + 8} />
                     {run.id === chosen?.id && <circle class="chosen" cx={x} cy={y} r={9} />}
-                    <Shape outcome={outcome(run)} x={x} y={y} size={4.4} />
+                    <OutcomeShape outcome={outcome(run)} x={x} y={y} size={4.4} />
                   </a>
                 )
               })}
               {upcoming.length > 0 && (
                 <>
-                  <line class="now" x1={nowX} x2={nowX} y1={4} y2={FLOOR + 8} />
+                  <line class="now" x1={nowX} x2={nowX} y1={4} y2={BASELINE_Y + 8} />
                   <text class="ink" x={nowX} y={HEIGHT - 4} text-anchor="middle">
                     now
                   </text>
@@ -100,14 +100,14 @@ export function TaskOccurrences({
                 return (
                   <a key={at} href={hrefOf('tasks', id, { at: String(at) })} tabindex={-1}>
                     <title>{dateText(at, now)}</title>
-                    <rect class="hit" x={x - step / 2} y={0} width={step} height={FLOOR + 8} />
+                    <rect class="hit" x={x - step / 2} y={0} width={step} height={BASELINE_Y + 8} />
                     {at === chosenAt && <circle class="chosen" cx={x} cy={yOf(1)} r={9} />}
-                    <Shape outcome="next" x={x} y={yOf(1)} size={4.4} />
+                    <OutcomeShape outcome="next" x={x} y={yOf(1)} size={4.4} />
                   </a>
                 )
               })}
               {oldest !== undefined && (
-                <text x={LEFT} y={HEIGHT - 4}>
+                <text x={MARGIN_LEFT} y={HEIGHT - 4}>
                   {dateText(oldest.scheduledAt, now)}
                 </text>
               )}
@@ -137,7 +137,7 @@ export function TaskOccurrences({
                   {lateMs !== undefined && lateMs >= 1000 && `${formatDuration(lateMs)} late, `}
                   {lasted !== undefined && `took ${formatDuration(lasted)}`}
                 </span>
-                <Mark outcome={outcome(run)} isNamed />
+                <OutcomeIcon outcome={outcome(run)} isNamed />
               </li>
             )
           })}

@@ -4,22 +4,22 @@ import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
 import { isPendingOneShot } from '../src/model/task/pending.ts'
 import type { RunView, TaskView } from '../src/model/task/views.ts'
-import { isWhen } from '../src/model/task/when.ts'
-import { Backfill, mayBackfill } from './backfill.tsx'
+import { isDependencySchedule } from '../src/model/task/when.ts'
+import { BackfillDialog, mayBackfill } from './backfill.tsx'
 import { refreshCalendars } from './calendars.ts'
 import { ConfirmDialog, Dialog } from './dialog.tsx'
 import { parsePayload } from './draft.ts'
 import {
   dateText,
   formatDuration,
-  MISFIRE,
-  OVERLAP,
+  MISFIRE_LABELS,
+  OVERLAP_LABELS,
   relativeTimeText,
   scheduleInWords,
   scheduleText,
-  sentence,
+  toSentence,
 } from './format.ts'
-import { isFailing, timesText } from './issues.ts'
+import { failureCountText, isFailing } from './issues.ts'
 import { labelOf } from './labels.ts'
 import { errorOf, useLoaded, useMesh } from './mesh.ts'
 import { isDefinedInCode } from './origin.tsx'
@@ -32,7 +32,7 @@ import { TaskOccurrences } from './task-occurrences.tsx'
 import { nextOccurrences } from './timeline-rows.ts'
 import { UpcomingOccurrences } from './upcoming.tsx'
 
-const RUNS_LOADED = 100
+const RUNS_LOADED_MAX = 100
 const UPCOMING_SHOWN = 6
 
 /** `chosen` is the ID of the selected run. `at` selects a time instead, which need not have a run. */
@@ -57,7 +57,7 @@ export function Task({
     async signal => {
       const [task, runs] = await Promise.all([
         mesh.calls.task(id, { signal }),
-        mesh.calls.runs(id, { limit: RUNS_LOADED, signal }),
+        mesh.calls.runs(id, { limit: RUNS_LOADED_MAX, signal }),
       ])
       await refreshCalendars(mesh.calls, [task])
       // The API lists unfinished runs first, even if they are older than finished ones.
@@ -70,7 +70,7 @@ export function Task({
     return (
       <main>
         <h1>{id}</h1>
-        {error?.code === 'NOT_FOUND' ? <NoTask id={id} /> : <ErrorBanner error={error} again={again} />}
+        {error?.code === 'NOT_FOUND' ? <TaskNotFound id={id} /> : <ErrorBanner error={error} again={again} />}
         <Loading error={error} />
       </main>
     )
@@ -90,7 +90,7 @@ export function Task({
             <a href={hrefOf('tasks')}>Tasks</a>
           </p>
           <h1>{task === null ? id : labelOf(task)}</h1>
-          <p class="soft">{task === null ? endedText(runs) : aboutText(task, now)}</p>
+          <p class="soft">{task === null ? missingTaskText(runs) : taskSummaryText(task, now)}</p>
         </div>
         {task !== null && <Actions task={task} again={again} />}
       </header>
@@ -125,7 +125,7 @@ export function Task({
   )
 }
 
-function NoTask({ id }: { id: string }): JSX.Element {
+function TaskNotFound({ id }: { id: string }): JSX.Element {
   return (
     <>
       <p class="nothing soft">
@@ -138,7 +138,7 @@ function NoTask({ id }: { id: string }): JSX.Element {
   )
 }
 
-function aboutText(task: TaskView, now: number): string {
+function taskSummaryText(task: TaskView, now: number): string {
   const { schedule, name, state, nextAt, lastRun } = task
   const words = scheduleInWords(schedule, now)
   const next =
@@ -150,11 +150,11 @@ function aboutText(task: TaskView, now: number): string {
           ? ''
           : `Next run ${relativeTimeText(nextAt, now)}.`
   const failures = isFailing(lastRun) ? (lastRun?.failures ?? 0) : 0
-  const failed = failures > 1 ? ` Failed ${timesText(failures)} in a row.` : ''
-  return `${sentence(words)} Handler: ${name}. ${next}${failed}`
+  const failed = failures > 1 ? ` Failed ${failureCountText(failures)} in a row.` : ''
+  return `${toSentence(words)} Handler: ${name}. ${next}${failed}`
 }
 
-function endedText([latest]: readonly RunView[]): string {
+function missingTaskText([latest]: readonly RunView[]): string {
   return latest === undefined
     ? 'Task not found. The task never existed, or it finished and is no longer retained.'
     : 'This task has finished. Its run history is shown below.'
@@ -257,7 +257,7 @@ function Actions({ task, again }: { task: TaskView; again: () => void }): JSX.El
           You cannot undo this.
         </ConfirmDialog>
       )}
-      {openDialog === 'backfill' && <Backfill task={task} close={close} />}
+      {openDialog === 'backfill' && <BackfillDialog task={task} close={close} />}
       {openDialog === 'message' && <MessageDialog id={id} name={message ?? ''} close={close} again={again} />}
     </div>
   )
@@ -335,7 +335,7 @@ function UpcomingSection({
 }): JSX.Element | null {
   const { calls } = useMesh()
   const { id, schedule, state } = task
-  if (isWhen(schedule)) return <Dependencies task={task} all={schedule.when.all} />
+  if (isDependencySchedule(schedule)) return <Dependencies task={task} all={schedule.when.all} />
   const hasSkips = 'skips' in schedule
   const instants = nextOccurrences(task, Number.POSITIVE_INFINITY, UPCOMING_SHOWN)
   if (instants.length === 0 && !hasSkips) {
@@ -432,11 +432,11 @@ function Settings({ task, now }: { task: TaskView; now: number }): JSX.Element {
         <dt>precision</dt>
         <dd>{precision}</dd>
         <dt>missed runs</dt>
-        <dd>{MISFIRE[misfire.kind]}</dd>
+        <dd>{MISFIRE_LABELS[misfire.kind]}</dd>
         {schedule.kind !== 'at' && (
           <>
             <dt>overlap</dt>
-            <dd>{OVERLAP[overlap]}</dd>
+            <dd>{OVERLAP_LABELS[overlap]}</dd>
           </>
         )}
         {tags.length > 0 && (

@@ -11,8 +11,8 @@ import { type Column, TableHead } from './columns.tsx'
 import { Dialog } from './dialog.tsx'
 import { Filters, setFilter } from './filters.tsx'
 import { numberText, pluralize, relativeTimeText, scheduleText } from './format.ts'
-import { timesText } from './issues.ts'
-import { Mark } from './marks.tsx'
+import { failureCountText } from './issues.ts'
+import { OutcomeIcon } from './marks.tsx'
 import { errorOf, type Mesh, useDisconnectedSince, useLoaded, useMesh, useReportOutage } from './mesh.ts'
 import type { Outcome } from './outcomes.ts'
 import { ErrorBanner, Loading, useNotify, useNow } from './parts.tsx'
@@ -28,7 +28,7 @@ const OVERSCAN_ROWS = 12
 const REFRESH_THROTTLE_MS = 1000
 const RETRY_DELAY_MS = 3000
 
-const OUTCOME_OF: Readonly<Record<TaskState, Outcome>> = {
+const OUTCOME_BY_TASK_STATE: Readonly<Record<TaskState, Outcome>> = {
   scheduled: 'next',
   running: 'running',
   waiting: 'waiting',
@@ -185,7 +185,7 @@ export function Tasks({ place }: { place: Route }): JSX.Element {
           </th>
         </TableHead>
         <tbody>
-          <Gap rows={first} rowPx={rowPx} />
+          <SpacerRow rows={first} rowPx={rowPx} />
           {rows.slice(first, behind).map((row, i) => (
             <Row
               key={row.id}
@@ -197,7 +197,7 @@ export function Tasks({ place }: { place: Route }): JSX.Element {
               pick={pick}
             />
           ))}
-          <Gap rows={Math.max(0, rows.length - behind)} rowPx={rowPx} />
+          <SpacerRow rows={Math.max(0, rows.length - behind)} rowPx={rowPx} />
         </tbody>
       </table>
     </main>
@@ -237,7 +237,7 @@ function Row({
         </a>
       </td>
       <td class="state">
-        <StateMark row={row} isServed={isServed} />
+        <TaskStateIcon row={row} isServed={isServed} />
       </td>
       <td class="handler soft">{name}</td>
       <td class="schedule soft" title={scheduleText(schedule, now)}>
@@ -254,25 +254,29 @@ const isWorkerEvent = ({ type }: MeshEvent): boolean => type === 'no-worker'
  * The icon and label in a task's State column. A missing handler or a failed run is shown instead of the state, because
  * a task that fails every night is still `scheduled`.
  */
-function StateMark({
+function TaskStateIcon({
   row: { state, open, failures },
   isServed,
 }: {
   row: TaskRow
   isServed: boolean
 }): JSX.Element {
-  if (!isServed && open === 'waiting') return <Mark outcome="missed" word="no handler" isNamed />
+  if (!isServed && open === 'waiting') return <OutcomeIcon outcome="missed" word="no handler" isNamed />
   if (failures > 0 && state !== 'paused' && state !== 'dead')
     return (
-      <Mark outcome="failed" word={failures === 1 ? 'failed' : `failed ${timesText(failures)}`} isNamed />
+      <OutcomeIcon
+        outcome="failed"
+        word={failures === 1 ? 'failed' : `failed ${failureCountText(failures)}`}
+        isNamed
+      />
     )
   const isOpen = state === 'scheduled' && open !== null
-  const outcome = isOpen || state === 'running' ? (open ?? 'running') : OUTCOME_OF[state]
-  if (isOpen || state === 'running') return <Mark outcome={outcome} isNamed />
-  return <Mark outcome={outcome} word={state} isNamed />
+  const outcome = isOpen || state === 'running' ? (open ?? 'running') : OUTCOME_BY_TASK_STATE[state]
+  if (isOpen || state === 'running') return <OutcomeIcon outcome={outcome} isNamed />
+  return <OutcomeIcon outcome={outcome} word={state} isNamed />
 }
 
-function Gap({ rows, rowPx }: { rows: number; rowPx: number }): JSX.Element | null {
+function SpacerRow({ rows, rowPx }: { rows: number; rowPx: number }): JSX.Element | null {
   if (rows === 0) return null
   return (
     <tr class="gap">
@@ -354,14 +358,14 @@ function useLiveUpdates(
   }, [mesh])
 }
 
-interface Action {
+interface BulkAction {
   readonly needs: 'worker' | 'operator'
   readonly word: string
   readonly done: string
   readonly call: BulkOperation
 }
 
-const ACTIONS: readonly Action[] = [
+const BULK_ACTIONS: readonly BulkAction[] = [
   { needs: 'worker', word: 'Run now', done: 'started', call: 'trigger' },
   { needs: 'operator', word: 'Pause', done: 'paused', call: 'pause' },
   { needs: 'operator', word: 'Resume', done: 'resumed', call: 'resume' },
@@ -384,11 +388,11 @@ function BulkActions({
   const notify = useNotify()
   const isOperator = useHasRole('operator')
   const [processed, setProcessed] = useState<number | undefined>()
-  const [confirming, setConfirming] = useState<Action | undefined>()
+  const [confirming, setConfirming] = useState<BulkAction | undefined>()
   if (picked.size === 0) return null
-  const secondRuns = ({ call }: Action): number =>
+  const secondRuns = ({ call }: BulkAction): number =>
     call === 'trigger' ? rows.filter(row => picked.has(row.id) && isPendingOneShot(row)).length : 0
-  const execute = async (action: Action): Promise<void> => {
+  const execute = async (action: BulkAction): Promise<void> => {
     setConfirming(undefined)
     setProcessed(0)
     let [count, refused] = [0, 0]
@@ -417,7 +421,7 @@ function BulkActions({
           ? `${numberText(picked.size)} selected`
           : `${numberText(processed)} of ${numberText(picked.size)}`}
       </b>
-      {ACTIONS.filter(({ needs }) => isOperator || needs === 'worker').map(action => (
+      {BULK_ACTIONS.filter(({ needs }) => isOperator || needs === 'worker').map(action => (
         <button
           key={action.word}
           type="button"

@@ -5,7 +5,7 @@
  */
 
 import type { TaskView } from '../src/model/task/views.ts'
-import { isWhen } from '../src/model/task/when.ts'
+import { isDependencySchedule } from '../src/model/task/when.ts'
 import { effectiveRecurrence } from './calendars.ts'
 import { labelOf } from './labels.ts'
 import { type DisplayedRun, OUTCOMES, type Outcome, outcomeOf, worstOf } from './outcomes.ts'
@@ -33,7 +33,7 @@ export interface Segment {
 }
 
 /** The minimum number of consecutive slots that are drawn as a bar. */
-const BAR_SLOTS = 4
+const SLOTS_PER_BAR_MIN = 4
 
 /** The maximum number of occurrences per task. More would be less than a pixel apart. */
 const OCCURRENCES_MAX = 2000
@@ -44,7 +44,7 @@ export function nextOccurrences(
   until: number,
   max = OCCURRENCES_MAX,
 ): number[] {
-  if (nextAt === null || state === 'paused' || isWhen(schedule)) return []
+  if (nextAt === null || state === 'paused' || isDependencySchedule(schedule)) return []
   const instants = nextAt <= until ? [nextAt] : []
   if (schedule.kind === 'at' || (schedule.kind === 'every' && schedule.from === 'completion')) return instants
   const recurrence = effectiveRecurrence(schedule, id)
@@ -100,14 +100,14 @@ export function timelineRows(
     })
     .sort(
       (a, b) =>
-        rankOf(b.worst) - rankOf(a.worst) ||
+        severityOf(b.worst) - severityOf(a.worst) ||
         (a.next[0] ?? Number.POSITIVE_INFINITY) - (b.next[0] ?? Number.POSITIVE_INFINITY) ||
         a.key.localeCompare(b.key),
     )
 }
 
 /** All healthy outcomes share rank 0, so those rows are sorted by next occurrence. */
-function rankOf(outcome: Outcome): number {
+function severityOf(outcome: Outcome): number {
   return Math.max(0, OUTCOMES.indexOf(outcome) - OUTCOMES.indexOf('running'))
 }
 
@@ -139,7 +139,7 @@ export function segmentsOf(line: TimelineRow, span: Span, slots: number, now: nu
     const last = row.at(-1)
     if (first === undefined || last === undefined) return
     const at = (slot: number): number => (slot + 0.5) / slots
-    if (row.length < BAR_SLOTS)
+    if (row.length < SLOTS_PER_BAR_MIN)
       segments.push(...row.map(({ slot, ...rest }) => ({ from: at(slot), to: at(slot), ...rest })))
     else {
       const count = row.reduce((sum, each) => sum + each.count, 0)

@@ -5,7 +5,7 @@
 
 import type { JSX } from 'preact'
 import { clockText, pluralize, relativeTimeText } from './format.ts'
-import { Legend, Shape } from './marks.tsx'
+import { Legend, OutcomeShape } from './marks.tsx'
 import { OUTCOME_LABELS, OUTCOMES } from './outcomes.ts'
 import { useWidth } from './parts.tsx'
 import { hrefOf } from './route.ts'
@@ -55,7 +55,7 @@ export function Timeline({
               <g key={at}>
                 <line class="grid" x1={xOf(at)} x2={xOf(at)} y1={0} y2={height} />
                 {Math.abs(xOf(at) - xOf(now)) > 40 && (
-                  <text x={xOf(at)} y={height + 18} text-anchor={anchorOf(xOf(at), width)}>
+                  <text x={xOf(at)} y={height + 18} text-anchor={textAnchorAt(xOf(at), width)}>
                     {clockText(at)}
                   </text>
                 )}
@@ -85,10 +85,10 @@ export function Timeline({
 
 function SegmentShape({ piece, y, width }: { piece: Segment; y: number; width: number }): JSX.Element {
   const { from, to, outcome, count, isOpen = false } = piece
-  if (isOpen) return <OpenSegment piece={piece} y={y} width={width} />
+  if (isOpen) return <UnfinishedRunBar piece={piece} y={y} width={width} />
   if (from === to)
     return (
-      <Shape
+      <OutcomeShape
         outcome={outcome}
         x={from * width}
         y={y}
@@ -106,7 +106,7 @@ function SegmentShape({ piece, y, width }: { piece: Segment; y: number; width: n
  * Draws an unfinished run as a bar that extends to now. The bar is thick if the run is running and thin if it is
  * waiting.
  */
-function OpenSegment({ piece, y, width }: { piece: Segment; y: number; width: number }): JSX.Element {
+function UnfinishedRunBar({ piece, y, width }: { piece: Segment; y: number; width: number }): JSX.Element {
   const { from, to, outcome } = piece
   const [x, high] = [Math.max(5, from * width), outcome === 'running' ? 6 : 1.6]
   return (
@@ -119,7 +119,7 @@ function OpenSegment({ piece, y, width }: { piece: Segment; y: number; width: nu
         height={high}
         rx={high / 2}
       />
-      <Shape outcome={outcome} x={x} y={y} />
+      <OutcomeShape outcome={outcome} x={x} y={y} />
     </g>
   )
 }
@@ -133,7 +133,7 @@ function rowSummary({ runs, next, worst }: TimelineRow, now: number): string {
   return first === undefined ? past : `${past}; next ${relativeTimeText(first, now)}`
 }
 
-function anchorOf(x: number, width: number): 'start' | 'middle' | 'end' {
+function textAnchorAt(x: number, width: number): 'start' | 'middle' | 'end' {
   if (x < 18) return 'start'
   return x > width - 18 ? 'end' : 'middle'
 }

@@ -24,14 +24,14 @@ export class Arrivals {
 
   start(): void {
     this.#isStopped = false
-    this.#next()
+    this.#scheduleNextArrival()
   }
 
   stop(): void {
     this.#isStopped = true
   }
 
-  #next(): void {
+  #scheduleNextArrival(): void {
     const { clock, gapMs, act } = this.#parts
     const random = streamOf(this.#parts.random, 'arrivals')
     // Arrival times have their own random stream. `act` draws a varying amount of random numbers, which would otherwise
@@ -39,7 +39,7 @@ export class Arrivals {
     clock.setTimer(-Math.log(1 - random.float()) * gapMs, () => {
       if (this.#isStopped) return
       act()
-      this.#next()
+      this.#scheduleNextArrival()
     })
   }
 }

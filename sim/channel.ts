@@ -8,7 +8,7 @@ import { CopyBuffers } from '../src/lib/bytes.ts'
 import { type Random, streamOf } from '../src/ports/random.ts'
 import type { WorkerChannel, WorkerChannelEvents } from '../src/ports/worker-channel.ts'
 import type { SimulatedProcess } from './process.ts'
-import { KIND } from './trace.ts'
+import { TRACE_EVENT_KIND } from './trace.ts'
 import type { VirtualClock } from './virtual-clock.ts'
 
 /** Maximum latency of a frame, unless the receiving process is paused. */
@@ -21,7 +21,7 @@ interface ChannelPorts {
   readonly latencyMs?: (random: Random) => number
 }
 
-const copies = new CopyBuffers(16 * 1024)
+const frameCopyBuffers = new CopyBuffers(16 * 1024)
 
 /** Creates the two ends of a channel between the processes `a` and `b`. */
 export function channelPair(
@@ -29,8 +29,8 @@ export function channelPair(
   a: SimulatedProcess,
   b: SimulatedProcess,
 ): [ChannelEnd, ChannelEnd] {
-  const left = new ChannelEnd(ports, a, KIND.frameIn)
-  const right = new ChannelEnd(ports, b, KIND.frameOut)
+  const left = new ChannelEnd(ports, a, TRACE_EVENT_KIND.frameIn)
+  const right = new ChannelEnd(ports, b, TRACE_EVENT_KIND.frameOut)
   left.peer = right
   right.peer = left
   return [left, right]
@@ -42,20 +42,20 @@ export class ChannelEnd implements WorkerChannel {
   readonly #random: Random
   readonly #latencyMs: (random: Random) => number
   readonly #process: SimulatedProcess
-  readonly #kind: number
+  readonly #traceKind: number
   #events: WorkerChannelEvents | undefined
   /** Events that arrived before `start()` was called. */
   #earlyEvents: Array<() => void> = []
   #closed = false
   /** Arrival time of the latest frame. Later frames must not overtake it. */
-  #arrivesAt = 0
+  #lastArrivalAt = 0
 
   constructor(ports: ChannelPorts, process: SimulatedProcess, kind: number) {
     this.#clock = ports.clock
     this.#random = streamOf(ports.random, kind)
     this.#latencyMs = ports.latencyMs ?? localLatency
     this.#process = process
-    this.#kind = kind
+    this.#traceKind = kind
   }
 
   start(events: WorkerChannelEvents): void {
@@ -66,9 +66,9 @@ export class ChannelEnd implements WorkerChannel {
 
   send(bytes: Uint8Array): void {
     if (this.#closed || this.#process.isDead) return
-    const frame = copies.copy(bytes)
-    this.#process.trace.markBytes(this.#kind, frame)
-    this.peer.#arrive(events => events.frame(frame))
+    const frame = frameCopyBuffers.copy(bytes)
+    this.#process.trace.markBytes(this.#traceKind, frame)
+    this.peer.#deliverAfterLatency(events => events.frame(frame))
     // The sender must not reuse a buffer after sending it. Overwrite the buffer to expose any reuse.
     bytes.fill(0xaa)
   }
@@ -76,7 +76,7 @@ export class ChannelEnd implements WorkerChannel {
   close(): void {
     if (this.#closed) return
     this.#closed = true
-    this.peer.#arrive(events => {
+    this.peer.#deliverAfterLatency(events => {
       this.peer.#closed = true
       events.closed()
     })
@@ -87,10 +87,10 @@ export class ChannelEnd implements WorkerChannel {
     this.close()
   }
 
-  #arrive(what: (events: WorkerChannelEvents) => void): void {
+  #deliverAfterLatency(what: (events: WorkerChannelEvents) => void): void {
     const latency = this.#latencyMs(this.#random)
-    const at = Math.max(this.#arrivesAt, this.#clock.monotonic() + latency)
-    this.#arrivesAt = at
+    const at = Math.max(this.#lastArrivalAt, this.#clock.monotonic() + latency)
+    this.#lastArrivalAt = at
     this.#clock.setTimer(at - this.#clock.monotonic(), () => {
       if (this.#closed) return
       this.#process.deliver(() => {

@@ -12,9 +12,9 @@ import type { CallRequest, CallResponses, EngineEvent } from '../src/model/wire/
 import { SCHEDULE_STATUS } from '../src/model/wire/frame.ts'
 import type { Random } from '../src/ports/random.ts'
 import type { WorkerChannel } from '../src/ports/worker-channel.ts'
-import { CallFailed, callBytes, definitionBytes, scheduleBytes } from './frames.ts'
-import type { History, Op, Spec, TaskLog } from './history.ts'
-import { UNSENT } from './history.ts'
+import { CallFailed, encodeCall, encodeScheduleCall, encodeTaskDefinition } from './frames.ts'
+import type { History, Op, TaskLog, TaskSpec } from './history.ts'
+import { UNSENT_CALL_FIELDS } from './history.ts'
 import { SimulatedProcess } from './process.ts'
 import type { Trace } from './trace.ts'
 import type { VirtualClock } from './virtual-clock.ts'
@@ -61,12 +61,12 @@ export class SimulatedClient {
   readonly #history: History
   readonly #trace: Trace
   process: SimulatedProcess
-  #nextCall = 1
-  #nextNumber = 0
+  #nextCallId = 1
+  #nextRequestNumber = 0
   /** Numbers of the requests that have no final response yet. */
-  readonly #unanswered = new Set<number>()
-  readonly #requests = new Map<number, Request>()
-  readonly #open = new Set<Request>()
+  readonly #unansweredRequestNumbers = new Set<number>()
+  readonly #requestsByCallId = new Map<number, Request>()
+  readonly #pendingRequests = new Set<Request>()
   readonly #queries = new Map<number, Query>()
   /** Set when the simulation ends, to stop all retries. */
   isOver = false
@@ -96,7 +96,7 @@ export class SimulatedClient {
   }
 
   get openCount(): number {
-    return this.#open.size
+    return this.#pendingRequests.size
   }
 
   // --- the connection
@@ -109,7 +109,7 @@ export class SimulatedClient {
       closed: () => this.#onDisconnected(),
     })
     this.#worker.send()
-    for (const request of this.#open) this.#resendAfter(request, 200 * this.#random.float())
+    for (const request of this.#pendingRequests) this.#resendAfter(request, 200 * this.#random.float())
   }
 
   /** Kills the client's process and its handlers. Pending requests survive and are retried. */
@@ -128,7 +128,7 @@ export class SimulatedClient {
   }
 
   #onDisconnected(): void {
-    this.#requests.clear()
+    this.#requestsByCallId.clear()
     for (const query of this.#queries.values()) query.reject(new Error('the connection was lost'))
     this.#queries.clear()
     this.#worker.disconnected()
@@ -137,18 +137,18 @@ export class SimulatedClient {
   // --- mutating calls
 
   /** Schedules the tasks in one batch call. */
-  schedule(items: ReadonlyArray<{ readonly story: TaskLog; readonly spec: Spec }>): Op[] {
+  schedule(items: ReadonlyArray<{ readonly story: TaskLog; readonly spec: TaskSpec }>): Op[] {
     const definitions: Uint8Array[] = []
     const ops = items.map(({ story: taskLog, spec }) => {
       const op = this.#createOp('schedule', taskLog, taskLog.id, spec, spec.madeAtWall)
-      definitions.push(definitionBytes(taskLog.id, spec, this.#callerBytes, op.n))
+      definitions.push(encodeTaskDefinition(taskLog.id, spec, this.#callerBytes, op.n))
       return op
     })
-    this.#begin({
+    this.#startRequest({
       ops,
       call: 0,
       done: false,
-      bytes: (call, mark) => scheduleBytes(definitions, call, mark),
+      bytes: (call, mark) => encodeScheduleCall(definitions, call, mark),
     })
     return ops
   }
@@ -156,7 +156,7 @@ export class SimulatedClient {
   change(method: Exclude<Op['method'], 'schedule' | 'send'>, taskLog: TaskLog, target = taskLog.id): Op {
     const op = this.#createOp(method, taskLog, target, undefined, this.#clock.now())
     const request: CallRequest = { method, id: target, caller: this.caller, n: op.n, madeAt: op.madeAtWall }
-    this.#begin({ ops: [op], call: 0, done: false, bytes: call => callBytes(call, request) })
+    this.#startRequest({ ops: [op], call: 0, done: false, bytes: call => encodeCall(call, request) })
     return op
   }
 
@@ -164,28 +164,28 @@ export class SimulatedClient {
     method: Op['method'],
     taskLog: TaskLog,
     target: string,
-    spec: Spec | undefined,
+    spec: TaskSpec | undefined,
     madeAtWall: number,
   ): Op {
     const op: Op = {
       method,
       story: taskLog,
       caller: this.caller,
-      n: this.#nextNumber++,
+      n: this.#nextRequestNumber++,
       target,
       spec,
       sentAt: this.#clock.monotonic(),
       madeAtWall,
-      ...UNSENT,
+      ...UNSENT_CALL_FIELDS,
     }
     taskLog.ops.push(op)
-    this.#unanswered.add(op.n)
+    this.#unansweredRequestNumbers.add(op.n)
     this.#history.count(method)
     return op
   }
 
-  #begin(request: Request): void {
-    this.#open.add(request)
+  #startRequest(request: Request): void {
+    this.#pendingRequests.add(request)
     this.#send(request)
     if (this.#random.float() < this.options.repeatShare) {
       this.#resendAfter(request, this.#random.float() * 20)
@@ -194,13 +194,13 @@ export class SimulatedClient {
 
   #send(request: Request): void {
     if (request.done || !this.isConnected || this.isOver) return
-    const call = this.#nextCall++
+    const call = this.#nextCallId++
     request.call = call
-    this.#requests.set(call, request)
+    this.#requestsByCallId.set(call, request)
     for (const op of request.ops) op.sendCount++
     let mark = Number.POSITIVE_INFINITY
-    for (const n of this.#unanswered) mark = Math.min(mark, n)
-    const bytes = request.bytes(call, Number.isFinite(mark) ? mark : this.#nextNumber)
+    for (const n of this.#unansweredRequestNumbers) mark = Math.min(mark, n)
+    const bytes = request.bytes(call, Number.isFinite(mark) ? mark : this.#nextRequestNumber)
     this.#worker.send(bytes)
   }
 
@@ -214,27 +214,27 @@ export class SimulatedClient {
     results: ReadonlyArray<string | CallFailed>,
     answer?: Record<string, unknown>,
   ): void {
-    if (request.done) return this.#compare(request, results)
+    if (request.done) return this.#checkDuplicateResponse(request, results)
     if (results.some(each => each instanceof CallFailed && RETRYABLE_CODES.has(each.code))) {
       this.#history.count('refused for now')
-      this.#record(request, results, answer, true)
+      this.#recordAcknowledgements(request, results, answer, true)
       return this.#resendAfter(request, RETRY_MS * (0.5 + this.#random.float()))
     }
     // Occasionally treat the response as lost and retry. A request that had no effect is not journaled, so its retry
     // may take effect after a crash.
     const isLost =
       request.ops.every(op => op.sendCount < 4) && this.#random.float() < this.options.repeatShare
-    this.#record(request, results, answer, isLost)
+    this.#recordAcknowledgements(request, results, answer, isLost)
     if (isLost) {
       this.#history.count('lost answers')
       return this.#resendAfter(request, 30_000 * this.#random.float() ** 3)
     }
     request.done = true
-    this.#open.delete(request)
-    for (const op of request.ops) this.#unanswered.delete(op.n)
+    this.#pendingRequests.delete(request)
+    for (const op of request.ops) this.#unansweredRequestNumbers.delete(op.n)
   }
 
-  #record(
+  #recordAcknowledgements(
     request: Request,
     results: ReadonlyArray<string | CallFailed>,
     answer: Record<string, unknown> | undefined,
@@ -253,7 +253,7 @@ export class SimulatedClient {
   }
 
   /** Compares a duplicate response with the first response to the same request. */
-  #compare(request: Request, results: ReadonlyArray<string | CallFailed>): void {
+  #checkDuplicateResponse(request: Request, results: ReadonlyArray<string | CallFailed>): void {
     for (const [i, op] of request.ops.entries()) {
       const result = results[i] as string | CallFailed
       const outcome = result instanceof CallFailed ? result.code : result
@@ -276,27 +276,27 @@ export class SimulatedClient {
   ): Promise<CallResponses[M]> {
     return new Promise((resolve, reject) => {
       if (!this.isConnected) return reject(new Error('not connected'))
-      const call = this.#nextCall++
+      const call = this.#nextCallId++
       this.#queries.set(call, { request, resolve: resolve as (answer: unknown) => void, reject })
-      this.#worker.send(callBytes(call, request))
+      this.#worker.send(encodeCall(call, request))
     })
   }
 
   // --- incoming messages
 
   #onScheduled(call: number, results: ReadonlyArray<string | CallFailed>): void {
-    const request = this.#requests.get(call)
+    const request = this.#requestsByCallId.get(call)
     if (request === undefined) return this.#history.fault(`an answer to call ${call}, which nobody made`)
-    this.#requests.delete(call)
+    this.#requestsByCallId.delete(call)
     if (results.length !== request.ops.length)
       this.#history.fault(`${results.length} answers to ${request.ops.length} items`)
     else this.#onResults(request, results)
   }
 
   #onAnswer(call: number, answer: Record<string, unknown> | CallFailed): void {
-    const request = this.#requests.get(call)
+    const request = this.#requestsByCallId.get(call)
     if (request !== undefined) {
-      this.#requests.delete(call)
+      this.#requestsByCallId.delete(call)
       if (answer instanceof CallFailed) this.#onResults(request, [answer])
       else this.#onResults(request, ['done'], answer)
       return

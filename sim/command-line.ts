@@ -101,7 +101,7 @@ export function readOptions(args: string[]): Options {
       `--mix is "${mix}"; expected one of these ${isMesh ? 'mesh ' : ''}mixes: ${mixes.join(', ')}`,
     )
   }
-  const jobs = number('jobs', values.jobs, 1, 1)
+  const jobs = parseIntegerOption('jobs', values.jobs, 1, 1)
   if (jobs > 1 && (values.verbose || values.mutants))
     throw new Error(`--jobs is ${jobs}; it must be 1 with --${values.verbose ? 'verbose' : 'mutants'}`)
   checkMutants(values.mutant, values.mutants, isMesh)
@@ -115,17 +115,18 @@ export function readOptions(args: string[]): Options {
       throw new Error(`--${option} is "${file}": the directory ${dirname(file)} does not exist`)
   }
   return {
-    seed: number('seed', values.seed, scenario?.content.seed ?? 1, 0),
-    seeds: number('seeds', values.seeds, values.mutants ? 2000 : 1, 1),
+    seed: parseIntegerOption('seed', values.seed, scenario?.content.seed ?? 1, 0),
+    seeds: parseIntegerOption('seeds', values.seeds, values.mutants ? 2000 : 1, 1),
     jobs,
-    timeoutMs: values.timeout === undefined ? undefined : 1000 * number('timeout', values.timeout, 0, 1),
+    timeoutMs:
+      values.timeout === undefined ? undefined : 1000 * parseIntegerOption('timeout', values.timeout, 0, 1),
     minutes: scenario?.content.minutes ?? parseMinutes(values.minutes ?? (values.mutants ? '2' : '3')),
     mix,
     isMesh,
     scenario,
     saveScenario: values['save-scenario'],
     shrink: values.shrink,
-    tries: number('tries', values.tries, 300, 1),
+    tries: parseIntegerOption('tries', values.tries, 300, 1),
     nodes: parseNodeCount(values.nodes),
     json: values.json,
     html: values.html,
@@ -134,7 +135,7 @@ export function readOptions(args: string[]): Options {
     determinism: values['check-determinism'],
     mutant: values.mutant,
     mutants: values.mutants,
-    hunts: number('hunts', values.hunts, 1, 1),
+    hunts: parseIntegerOption('hunts', values.hunts, 1, 1),
     help: values.help,
   }
 }
@@ -180,7 +181,7 @@ function parseNodeCount(text: string | undefined): number | undefined {
   return Number(text)
 }
 
-function number(name: string, text: string | undefined, fallback: number, least: number): number {
+function parseIntegerOption(name: string, text: string | undefined, fallback: number, least: number): number {
   if (text === undefined) return fallback
   const value = Number(text)
   if (!Number.isSafeInteger(value) || value < least)

@@ -8,9 +8,9 @@ import { writeDefinition } from '../src/model/task/definition.ts'
 import { DEFAULT_POLICY, type Policy } from '../src/model/task/policy.ts'
 import { withTenant } from '../src/model/task/policy-text.ts'
 import type { CallRequest, EngineEvent } from '../src/model/wire/calls.ts'
-import { MESSAGE, SAME_ERROR, SCHEDULE_STATUS, type WireError } from '../src/model/wire/frame.ts'
+import { MESSAGE, REPEATED_ERROR_STATUS, SCHEDULE_STATUS, type WireError } from '../src/model/wire/frame.ts'
 import { type Hello, type RunMessage, readRun } from '../src/model/wire/worker-protocol.ts'
-import type { Spec } from './history.ts'
+import type { TaskSpec } from './history.ts'
 
 /** An error response from the engine. It does not extend Error, because capturing stack traces is slow. */
 export class CallFailed {
@@ -24,7 +24,12 @@ export class CallFailed {
 }
 
 /** Encodes a task definition. `callerBytes` and `n` form its request ID. */
-export function definitionBytes(id: string, spec: Spec, callerBytes: Uint8Array, n: number): Uint8Array {
+export function encodeTaskDefinition(
+  id: string,
+  spec: TaskSpec,
+  callerBytes: Uint8Array,
+  n: number,
+): Uint8Array {
   const out = new ByteWriter(256)
   const { isGenerated, ifAbsent, keyTtlMs, name, madeAtWall: madeAt, schedule, payload } = spec
   const own = policyTextOf(spec.policy)
@@ -38,7 +43,11 @@ export function definitionBytes(id: string, spec: Spec, callerBytes: Uint8Array,
   return out.take()
 }
 
-export function scheduleBytes(definitions: readonly Uint8Array[], call: number, mark: number): Uint8Array {
+export function encodeScheduleCall(
+  definitions: readonly Uint8Array[],
+  call: number,
+  mark: number,
+): Uint8Array {
   const out = new ByteWriter(512)
   out.u8(MESSAGE.schedule)
   out.varuint(call)
@@ -51,7 +60,7 @@ export function scheduleBytes(definitions: readonly Uint8Array[], call: number, 
   return out.take()
 }
 
-export function callBytes(call: number, request: CallRequest): Uint8Array {
+export function encodeCall(call: number, request: CallRequest): Uint8Array {
   const out = new ByteWriter(256)
   out.u8(MESSAGE.call)
   out.varuint(call)
@@ -118,7 +127,8 @@ function readResults(reader: ByteReader): Array<string | CallFailed> {
     const code = special ? reader.u8() : 0
     const status = SCHEDULE_STATUS[code]
     if (status === 'error') results.push(new CallFailed(JSON.parse(reader.utf8(2 ** 24)) as WireError))
-    else if (code === SAME_ERROR) results.push(results.findLast(each => each instanceof CallFailed) ?? '?')
+    else if (code === REPEATED_ERROR_STATUS)
+      results.push(results.findLast(each => each instanceof CallFailed) ?? '?')
     else results.push(status ?? '?')
   }
   return results

@@ -38,7 +38,7 @@ export const DEFAULT_BEHAVIOR: HandlerBehavior = {
 }
 
 /** The content of a schedule call. */
-export interface Spec {
+export interface TaskSpec {
   readonly name: string
   readonly tenant?: string
   readonly schedule: Schedule
@@ -63,7 +63,7 @@ export interface Op {
   readonly n: number
   /** The task id, or a run id. */
   readonly target: string
-  readonly spec: Spec | undefined
+  readonly spec: TaskSpec | undefined
   readonly sentAt: number
   readonly madeAtWall: number
   sendCount: number
@@ -77,7 +77,7 @@ export interface Op {
 }
 
 /** Initial field values of a call that has not been sent. */
-export const UNSENT = {
+export const UNSENT_CALL_FIELDS = {
   sendCount: 0,
   ackAt: undefined,
   outcome: undefined,
@@ -96,7 +96,7 @@ export interface TaskLog<O extends Op = Op> {
   /** Number of occurrences that the engine reported as missed. */
   missed: number
   /** For a follow-up task, the run that created it. */
-  parent: { readonly runId: string; readonly spec: Spec; readonly attempts: Attempt[] } | undefined
+  parent: { readonly runId: string; readonly spec: TaskSpec; readonly attempts: Attempt[] } | undefined
 }
 
 export function newTaskLog<O extends Op>(id: string, loose = false): TaskLog<O> {
@@ -115,7 +115,7 @@ export function getOrCreateTaskLog<O extends Op>(
 }
 
 /** Returns the definition from the task's latest schedule call. */
-export function lastSpecOf(taskLog: TaskLog): Spec | undefined {
+export function lastSpecOf(taskLog: TaskLog): TaskSpec | undefined {
   return taskLog.ops.findLast(op => op.spec !== undefined)?.spec
 }
 
@@ -180,7 +180,7 @@ interface FaultInterval {
 }
 
 /** One incarnation of the engine, from its start to its exit. */
-export interface Boot {
+export interface EngineIncarnation {
   readonly number: number
   readonly startedAt: number
   readyAt: number | undefined
@@ -191,22 +191,22 @@ export interface Boot {
 export class History extends SimulationHistory {
   /** The log of each task, by task ID. */
   readonly stories = new Map<string, TaskLog>()
-  readonly boots: Boot[] = []
-  readonly disturbances: FaultInterval[] = []
+  readonly boots: EngineIncarnation[] = []
+  readonly faultIntervals: FaultInterval[] = []
   /** One entry per wall-clock jump. From `at` onwards, wall time = monotonic time + `offset`. */
-  readonly offsets: Array<{ readonly at: number; readonly offset: number }> = []
+  readonly wallClockOffsets: Array<{ readonly at: number; readonly offset: number }> = []
   /** Worker connections that were lost while the engine was running. */
   readonly workersLost: Array<{ readonly at: number; readonly client: number }> = []
-  /** The full result of `tasks()` at the end. `listedAgain` is the result after one more restart. */
+  /** The full result of `tasks()` at the end. `tasksAfterRestart` is the result after one more restart. */
   listed: readonly TaskView[] = []
-  listedAgain: readonly TaskView[] = []
+  tasksAfterRestart: readonly TaskView[] = []
   status: StatusView | undefined
   /** The engine's queue, or its memory, is so small that due runs may wait until they count as missed. */
-  queueIsShort = false
+  hasSmallQueue = false
 
   constructor(clock: VirtualClock) {
     super(clock)
-    this.offsets.push({ at: 0, offset: clock.wallOffset })
+    this.wallClockOffsets.push({ at: 0, offset: clock.wallOffset })
   }
 
   taskLog(id: string, loose = false): TaskLog {
@@ -218,32 +218,32 @@ export class History extends SimulationHistory {
   }
 
   recordClockJump(): void {
-    this.offsets.push({ at: this.now, offset: this.clock.wallOffset })
+    this.wallClockOffsets.push({ at: this.now, offset: this.clock.wallOffset })
   }
 
   /** Records the start of a fault. Returns a function that records its end. */
   beginFault(kind: string): () => void {
     const disturbance: FaultInterval = { kind, from: this.now, to: Number.POSITIVE_INFINITY }
-    this.disturbances.push(disturbance)
+    this.faultIntervals.push(disturbance)
     return () => {
       disturbance.to = this.now
     }
   }
 
-  get boot(): Boot | undefined {
+  get boot(): EngineIncarnation | undefined {
     return this.boots.at(-1)
   }
 
   wallAt(at: number): number {
-    let offset = this.offsets[0]?.offset ?? 0
-    for (const each of this.offsets) if (each.at <= at) offset = each.offset
+    let offset = this.wallClockOffsets[0]?.offset ?? 0
+    for (const each of this.wallClockOffsets) if (each.at <= at) offset = each.offset
     return at + offset
   }
 
   /** Returns the first monotonic time at or after `from` when the wall clock has reached `wall`, or Infinity. */
-  reachedAt(wall: number, from: number): number {
-    for (const [i, { at, offset }] of this.offsets.entries()) {
-      const until = this.offsets[i + 1]?.at ?? Number.POSITIVE_INFINITY
+  whenWallClockReached(wall: number, from: number): number {
+    for (const [i, { at, offset }] of this.wallClockOffsets.entries()) {
+      const until = this.wallClockOffsets[i + 1]?.at ?? Number.POSITIVE_INFINITY
       if (until <= from) continue
       const reached = Math.max(wall - offset, at, from)
       if (reached < until) return reached
@@ -254,9 +254,9 @@ export class History extends SimulationHistory {
   /** Returns the highest wall-clock reading between `since` and `at`. */
   highestWall(at: number, since = Number.NEGATIVE_INFINITY): number {
     let highest = Number.NEGATIVE_INFINITY
-    for (const [i, each] of this.offsets.entries()) {
+    for (const [i, each] of this.wallClockOffsets.entries()) {
       if (each.at > at) break
-      const until = Math.min(at, this.offsets[i + 1]?.at ?? Number.POSITIVE_INFINITY)
+      const until = Math.min(at, this.wallClockOffsets[i + 1]?.at ?? Number.POSITIVE_INFINITY)
       if (until >= since) highest = Math.max(highest, until + each.offset)
     }
     return highest
@@ -264,7 +264,7 @@ export class History extends SimulationHistory {
 
   /** Returns the lowest wall-clock reading between `since` and `until`. */
   lowestWall(since: number, until: number): number {
-    const set = this.offsets.filter(({ at }) => at > since && at <= until)
+    const set = this.wallClockOffsets.filter(({ at }) => at > since && at <= until)
     return Math.min(this.wallAt(since), ...set.map(({ at, offset }) => at + offset))
   }
 
@@ -274,7 +274,7 @@ export class History extends SimulationHistory {
     let moved = true
     while (moved) {
       moved = false
-      for (const each of this.disturbances) {
+      for (const each of this.faultIntervals) {
         if (each.from - marginMs <= calm && calm < each.to + marginMs) {
           calm = each.to + marginMs
           moved = true
@@ -288,7 +288,7 @@ export class History extends SimulationHistory {
    * Returns the handler's backlog at the end. Returns 0 if no run started recently, because the handler is then stuck
    * instead of busy.
    */
-  waitingAtEnd(name: string): number {
+  backlogAtEnd(name: string): number {
     const lately = this.endedAt - 5000
     const isBusy = [...this.stories.values()].some(({ attempts }) =>
       attempts.some(each => each.startedAt > lately && each.version?.spec?.name === name),
@@ -300,17 +300,17 @@ export class History extends SimulationHistory {
 
   /** Whether a fault was active in [from, to]. */
   hadFault(from: number, to: number, kind?: string): boolean {
-    return this.disturbances.some(
+    return this.faultIntervals.some(
       each => each.from <= to && each.to >= from && (kind === undefined || each.kind === kind),
     )
   }
 
   /** Whether the engine exited or a worker was lost in [from, to]. */
-  lostBetween(from: number, to: number): boolean {
-    return this.lossesBetween(from, to) > 0
+  hadEngineOrWorkerLoss(from: number, to: number): boolean {
+    return this.countEngineOrWorkerLosses(from, to) > 0
   }
 
-  lossesBetween(from: number, to: number): number {
+  countEngineOrWorkerLosses(from: number, to: number): number {
     const isIn = (at: number | undefined): boolean => at !== undefined && at >= from && at <= to
     return (
       this.boots.filter(boot => isIn(boot.endedAt)).length +

@@ -84,7 +84,7 @@ export async function runHunts(
 }
 
 /** Hunts every selected mutant. Returns true if all were detected. */
-export async function huntAll(options: Options): Promise<boolean> {
+export async function huntAllMutants(options: Options): Promise<boolean> {
   const { seed, seeds, hunts: count, minutes, json } = options
   const all = selectTargets(options)
   console.log(

@@ -35,7 +35,7 @@ export async function* runJobs(
     for (const job of jobs) yield await runJob(job, runner)
     return
   }
-  const pool = new Pool(processes, args, timeoutMs)
+  const pool = new ProcessPool(processes, args, timeoutMs)
   const results: Promise<SeedResult>[] = []
   try {
     for (const job of jobs) {
@@ -66,20 +66,20 @@ interface PendingJob {
   readonly done: (result: SeedResult) => void
 }
 
-interface Process {
+interface PooledProcess {
   readonly child: ChildProcess
   /** The running job, or undefined if the process is idle. */
   current: PendingJob | undefined
   watchdog?: NodeJS.Timeout
 }
 
-class Pool {
+class ProcessPool {
   readonly #args: readonly string[]
   readonly #size: number
   readonly #timeoutMs: number | undefined
-  readonly #processes = new Set<Process>()
-  readonly #waiting: PendingJob[] = []
-  #isOver = false
+  readonly #processes = new Set<PooledProcess>()
+  readonly #queuedJobs: PendingJob[] = []
+  #isClosed = false
 
   constructor(size: number, args: readonly string[], timeoutMs: number | undefined) {
     this.#timeoutMs = timeoutMs
@@ -94,23 +94,23 @@ class Pool {
    */
   run(job: Job): Promise<SeedResult> {
     return new Promise(done => {
-      this.#waiting.push({ job, done })
+      this.#queuedJobs.push({ job, done })
       this.#dispatchNext()
     })
   }
 
   end(): void {
-    this.#isOver = true
+    this.#isClosed = true
     for (const signal of SIGNALS) process.off(signal, this.#onSignal)
     for (const { child } of this.#processes) child.kill('SIGKILL')
   }
 
   #dispatchNext(): void {
-    if (this.#isOver || this.#waiting.length === 0) return
+    if (this.#isClosed || this.#queuedJobs.length === 0) return
     const idle = [...this.#processes].find(({ current }) => current === undefined)
-    const worker = idle ?? (this.#processes.size < this.#size ? this.#start() : undefined)
+    const worker = idle ?? (this.#processes.size < this.#size ? this.#forkProcess() : undefined)
     if (worker === undefined) return
-    worker.current = this.#waiting.shift()
+    worker.current = this.#queuedJobs.shift()
     worker.child.send(worker.current?.job as JobRequest)
     const timeoutMs = this.#timeoutMs
     if (timeoutMs === undefined) return
@@ -123,12 +123,12 @@ class Pool {
     }, timeoutMs)
   }
 
-  #start(): Process {
+  #forkProcess(): PooledProcess {
     const child = fork(join(import.meta.dirname, 'job-process.ts'), this.#args, {
       // Results contain values that JSON cannot represent.
       serialization: 'advanced',
     })
-    const worker: Process = { child, current: undefined }
+    const worker: PooledProcess = { child, current: undefined }
     this.#processes.add(worker)
     const finished = (result: SeedResult): void => {
       const { current } = worker

@@ -19,7 +19,7 @@ import { Dialler, type DiallerOwner } from './network/dialler.ts'
 import type { HostedNetwork, SimulatedHost, Socket } from './network/host.ts'
 import { SimulatedTopics } from './network/topics.ts'
 import type { SimulatedProcess } from './process.ts'
-import { KIND } from './trace.ts'
+import { TRACE_EVENT_KIND } from './trace.ts'
 
 export interface NetworkOptions {
   /** This node's id. */
@@ -54,7 +54,7 @@ export class SimulatedNetwork implements Network, DiallerOwner {
   /** Open sockets by peer ID. */
   readonly #sockets = new Map<string, Socket>()
   /** Inbound sockets whose handshake has not finished. */
-  readonly #opening = new Set<Socket>()
+  readonly #openingSockets = new Set<Socket>()
   /** Sockets closed by `disconnect()` whose `disconnected` event is still pending, by peer ID. */
   readonly #pendingDisconnects = new Map<string, Socket>()
 
@@ -117,7 +117,7 @@ export class SimulatedNetwork implements Network, DiallerOwner {
   }
 
   isFirstContactPending(address: string): boolean {
-    return this.#diallers.get(address)?.isSought === true
+    return this.#diallers.get(address)?.isFirstContactPending === true
   }
 
   disconnect(peer: string): void {
@@ -159,27 +159,27 @@ export class SimulatedNetwork implements Network, DiallerOwner {
   }
 
   dialFailed(address: string, why: DialFailure): void {
-    this.process.trace.mark(KIND.connection, why.length)
+    this.process.trace.mark(TRACE_EVENT_KIND.connection, why.length)
     this.#events?.dialFailed(address, why)
   }
 
   // --- called by peers and by this network's sockets
 
   expect(end: Socket): void {
-    this.#opening.add(end)
+    this.#openingSockets.add(end)
   }
 
   accept(end: Socket): void {
-    this.#opening.delete(end)
+    this.#openingSockets.delete(end)
     if (this.#state === 'up' && end.state === 'opening') this.#openSocket(end)
   }
 
   received(end: Socket, plane: NetworkChannel, frame: Uint8Array): void {
     if (frame.length > this.frameBytesMax[plane]) {
-      this.#drop(end, 'closed')
+      this.#dropSocket(end, 'closed')
       return
     }
-    this.process.trace.markBytes(KIND.frameIn, frame)
+    this.process.trace.markBytes(TRACE_EVENT_KIND.frameIn, frame)
     this.#events?.frame(end.peer, plane, frame)
   }
 
@@ -189,14 +189,14 @@ export class SimulatedNetwork implements Network, DiallerOwner {
 
   lost(end: Socket, why: DisconnectReason): void {
     // A socket that never opened had no `connected` event, so it needs no `disconnected` event.
-    if (this.#opening.delete(end)) end.close(true)
-    else this.#drop(end, why)
+    if (this.#openingSockets.delete(end)) end.close(true)
+    else this.#dropSocket(end, why)
   }
 
   #openSocket(end: Socket): void {
     const { peer } = end
     const old = this.#sockets.get(peer)
-    if (old !== undefined) this.#drop(old, 'reset')
+    if (old !== undefined) this.#dropSocket(old, 'reset')
     this.#flushDisconnect(peer)
     // A `disconnected` listener may have stopped the network.
     if (this.#state !== 'up') {
@@ -205,12 +205,12 @@ export class SimulatedNetwork implements Network, DiallerOwner {
     }
     this.#sockets.set(peer, end)
     end.open()
-    this.process.trace.mark(KIND.connection, 0)
+    this.process.trace.mark(TRACE_EVENT_KIND.connection, 0)
     this.topics.connected(end)
     this.#events?.connected(peer, end.address)
   }
 
-  #drop(end: Socket, why: DisconnectReason): void {
+  #dropSocket(end: Socket, why: DisconnectReason): void {
     this.#sockets.delete(end.peer)
     end.close(true)
     this.#emitDisconnected(end, why)
@@ -224,7 +224,7 @@ export class SimulatedNetwork implements Network, DiallerOwner {
   }
 
   #emitDisconnected(end: Socket, why: DisconnectReason): void {
-    this.process.trace.mark(KIND.connection, why.length)
+    this.process.trace.mark(TRACE_EVENT_KIND.connection, why.length)
     this.topics.disconnected(end)
     this.#events?.disconnected(end.peer, why)
   }
@@ -234,7 +234,7 @@ export class SimulatedNetwork implements Network, DiallerOwner {
       if (powerCut) this.host.powerOff([])
       return
     }
-    const others = [...this.#sockets.values(), ...this.#opening].map(end => end.other)
+    const others = [...this.#sockets.values(), ...this.#openingSockets].map(end => end.other)
     this.#shutDown(!powerCut)
     if (!powerCut) return
     this.host.powerOff(others)
@@ -248,9 +248,9 @@ export class SimulatedNetwork implements Network, DiallerOwner {
     for (const dialler of this.#diallers.values()) dialler.cancel()
     this.#diallers.clear()
     this.#pendingDisconnects.clear()
-    const ends = [...this.#sockets.values(), ...this.#opening]
+    const ends = [...this.#sockets.values(), ...this.#openingSockets]
     this.#sockets.clear()
-    this.#opening.clear()
+    this.#openingSockets.clear()
     for (const end of ends) end.close(sendsReset)
   }
 

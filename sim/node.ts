@@ -9,7 +9,7 @@ import { isCarillonError } from '../src/errors.ts'
 import type { Random } from '../src/ports/random.ts'
 import { channelPair } from './channel.ts'
 import type { SimulatedClient } from './client.ts'
-import type { Boot, History } from './history.ts'
+import type { EngineIncarnation, History } from './history.ts'
 import { ProcessStore, SimulatedProcess, type StoreHook } from './process.ts'
 import { SeededRandom } from './seeded-random.ts'
 import { type CrashOptions, type SimulatedDisk, SimulatedStore } from './simulated-store.ts'
@@ -31,18 +31,18 @@ export class SimulatedNode {
   readonly #ports: NodePorts
   readonly #options: Partial<EngineOptions>
   readonly #clients: readonly SimulatedClient[]
-  readonly #hook: StoreHook
+  readonly #wrapStore: StoreHook
   engine: Engine | undefined
   process: SimulatedProcess | undefined
   /** Set by a fault that is expected to stop the engine. Any other engine failure is a violation. */
   expectedFailure: string | undefined
-  #boot: Boot | undefined
+  #boot: EngineIncarnation | undefined
   #endOutage: (() => void) | undefined
   #ready = false
   /** Whether the node restarts automatically, as under a service manager. */
   restarts = true
   /** Whether the engine died unexpectedly, which ends the simulation. */
-  isLost = false
+  hasDiedUnexpectedly = false
   #isRestartScheduled = false
 
   constructor(
@@ -54,7 +54,7 @@ export class SimulatedNode {
     this.#ports = ports
     this.#clients = clients
     this.#options = options
-    this.#hook = hook
+    this.#wrapStore = hook
   }
 
   get isReady(): boolean {
@@ -70,10 +70,10 @@ export class SimulatedNode {
     const { clock, history, trace, disk, random } = this.#ports
     this.#endOutage ??= history.beginFault('down')
     const process = new SimulatedProcess(clock, trace, random)
-    const store = new ProcessStore(this.#hook(new SimulatedStore(disk)), process)
+    const store = new ProcessStore(this.#wrapStore(new SimulatedStore(disk)), process)
     const seed = Math.floor(random.float() * 2 ** 32)
     const engine = new Engine({ clock: process.clock, random: new SeededRandom(seed), store }, this.#options)
-    const boot: Boot = {
+    const boot: EngineIncarnation = {
       number: history.boots.length + 1,
       startedAt: clock.monotonic(),
       readyAt: undefined,
@@ -95,7 +95,7 @@ export class SimulatedNode {
       )
   }
 
-  #onStarted(engine: Engine, process: SimulatedProcess, boot: Boot): void {
+  #onStarted(engine: Engine, process: SimulatedProcess, boot: EngineIncarnation): void {
     const { clock, trace } = this.#ports
     if (this.engine !== engine) return
     boot.readyAt = clock.monotonic()
@@ -127,7 +127,7 @@ export class SimulatedNode {
   }
 
   /** Whether a write to this key may be torn. The engine must tolerate torn journal writes. */
-  static mayTear(key: Uint8Array): boolean {
+  static allowsTornWrite(key: Uint8Array): boolean {
     return key[0] === JOURNAL_KEY_PREFIX
   }
 
@@ -143,7 +143,7 @@ export class SimulatedNode {
       const stack =
         error instanceof Error ? (error.cause instanceof Error ? error.cause.stack : error.stack) : ''
       history.fault(`the engine died: ${why}\n${stack ?? ''}`)
-      this.isLost = true
+      this.hasDiedUnexpectedly = true
       this.restarts = false
     } else history.count(`died: ${this.expectedFailure}`)
     this.expectedFailure = undefined
@@ -160,7 +160,7 @@ export class SimulatedNode {
     if (this.engine === engine) this.#onExit('stopped', { powerCut: true })
   }
 
-  #onExit(how: NonNullable<Boot['how']>, options: CrashOptions): void {
+  #onExit(how: NonNullable<EngineIncarnation['how']>, options: CrashOptions): void {
     const { clock, disk, history } = this.#ports
     if (this.#boot !== undefined) {
       this.#boot.endedAt = clock.monotonic()

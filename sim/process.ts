@@ -8,27 +8,27 @@
 import type { Clock, Timer } from '../src/ports/clock.ts'
 import { type Random, streamOf } from '../src/ports/random.ts'
 import type { CursorOptions, KeyRange, Store, StoreCursor, StoreOp } from '../src/ports/store.ts'
-import { KIND, type Trace } from './trace.ts'
+import { TRACE_EVENT_KIND, type Trace } from './trace.ts'
 import type { VirtualClock } from './virtual-clock.ts'
 
 /**
  * Maximum number of random generators for timer jitter per process. A timer uses its delay modulo this prime, so round
  * delays get different generators.
  */
-const JITTER_STREAMS = 1009
+const JITTER_STREAM_COUNT = 1009
 
 export class SimulatedProcess {
   readonly clock: ProcessClock
   readonly trace: Trace
   #dead = false
   #stopped = false
-  #waiting: Array<() => void> = []
-  readonly #virtual: VirtualClock
+  #eventsQueuedWhilePaused: Array<() => void> = []
+  readonly #virtualClock: VirtualClock
   /** Delay that is currently added to every event. */
   #lagMs = 0
   /** Delayed events. Each timer delivers the oldest one, which preserves their order. */
   readonly #delayedEvents: Array<() => void> = []
-  #lateUntil = Number.NEGATIVE_INFINITY
+  #lastDelayedEventAt = Number.NEGATIVE_INFINITY
   #deathListeners: Array<(powerCut: boolean) => void> = []
   /** Timers that were active when the process ended. */
   timersAtEnd = 0
@@ -39,7 +39,7 @@ export class SimulatedProcess {
   /** With `jitter`, timers fire up to 1 ms early or 2 ms late, as in Node.js. */
   constructor(clock: VirtualClock, trace: Trace, jitter?: Random) {
     this.trace = trace
-    this.#virtual = clock
+    this.#virtualClock = clock
     this.clock = new ProcessClock(clock, this, jitter)
   }
 
@@ -56,7 +56,7 @@ export class SimulatedProcess {
     if (this.#dead) return
     this.timersAtEnd = this.clock.pending
     this.#dead = true
-    this.#waiting = []
+    this.#eventsQueuedWhilePaused = []
     this.#delayedEvents.length = 0
     this.clock.cancelAll()
     for (const listener of this.#deathListeners.splice(0)) listener(powerCut)
@@ -71,14 +71,14 @@ export class SimulatedProcess {
   stop(stopped: boolean): void {
     this.#stopped = stopped
     if (stopped) return
-    const waiting = this.#waiting
-    this.#waiting = []
+    const waiting = this.#eventsQueuedWhilePaused
+    this.#eventsQueuedWhilePaused = []
     for (const callback of waiting) this.clock.defer(callback)
   }
 
   /** Suspends or wakes the machine. Unlike a pause, a suspension also stops the monotonic clock. */
   suspend(suspended: boolean): void {
-    const now = this.#virtual.monotonic()
+    const now = this.#virtualClock.monotonic()
     if (suspended) this.#asleepSince = now
     else if (this.#asleepSince !== undefined) {
       this.#sleptMs += now - this.#asleepSince
@@ -109,15 +109,15 @@ export class SimulatedProcess {
   /** Like `deliver`, but without lag. Used for callbacks that the process itself deferred. */
   deliverNow(callback: () => void): void {
     if (this.#dead) return
-    if (this.#stopped) this.#waiting.push(callback)
+    if (this.#stopped) this.#eventsQueuedWhilePaused.push(callback)
     else callback()
   }
 
   #deliverLate(callback: () => void): void {
-    const now = this.#virtual.monotonic()
-    this.#lateUntil = Math.max(this.#lateUntil, now + this.#lagMs)
+    const now = this.#virtualClock.monotonic()
+    this.#lastDelayedEventAt = Math.max(this.#lastDelayedEventAt, now + this.#lagMs)
     this.#delayedEvents.push(callback)
-    this.#virtual.setTimer(this.#lateUntil - now, () => {
+    this.#virtualClock.setTimer(this.#lastDelayedEventAt - now, () => {
       const first = this.#delayedEvents.shift()
       if (first !== undefined) this.deliverNow(first)
     })
@@ -176,7 +176,7 @@ class ProcessClock implements Clock {
             timer = wait(leftMs)
             return
           }
-          this.#process.trace.mark(KIND.timer, delayMs)
+          this.#process.trace.mark(TRACE_EVENT_KIND.timer, delayMs)
           callback()
         })
       })
@@ -199,7 +199,7 @@ class ProcessClock implements Clock {
    */
   #jitterOf(delayMs: number): number {
     if (this.#jitter === undefined || delayMs <= 0) return 0
-    return streamOf(this.#jitter, Math.round(delayMs) % JITTER_STREAMS).float() * 3 - 1
+    return streamOf(this.#jitter, Math.round(delayMs) % JITTER_STREAM_COUNT).float() * 3 - 1
   }
 
   defer(callback: () => void): void {
@@ -233,10 +233,10 @@ export class ProcessStore implements Store {
 
   write(ops: readonly StoreOp[], options: { readonly sync: boolean }): Promise<void> {
     const { trace } = this.#process
-    trace.mark(KIND.write, options.sync ? 1 : 0)
+    trace.mark(TRACE_EVENT_KIND.write, options.sync ? 1 : 0)
     for (const op of ops) {
-      trace.markBytes(KIND.write, op.key)
-      if (op.type === 'put') trace.markBytes(KIND.write, op.value)
+      trace.markBytes(TRACE_EVENT_KIND.write, op.key)
+      if (op.type === 'put') trace.markBytes(TRACE_EVENT_KIND.write, op.value)
     }
     return this.#process.wrapPromise(this.#store.write(ops, options))
   }
@@ -246,7 +246,7 @@ export class ProcessStore implements Store {
   }
 
   getMany(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
-    this.#process.trace.mark(KIND.read, keys.length)
+    this.#process.trace.mark(TRACE_EVENT_KIND.read, keys.length)
     return this.#process.wrapPromise(this.#store.getMany(keys))
   }
 
@@ -259,7 +259,7 @@ export class ProcessStore implements Store {
   }
 
   clear(range: KeyRange): Promise<void> {
-    this.#process.trace.mark(KIND.write, 2)
+    this.#process.trace.mark(TRACE_EVENT_KIND.write, 2)
     return this.#process.wrapPromise(this.#store.clear(range))
   }
 

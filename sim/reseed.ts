@@ -11,7 +11,7 @@ import { runPlan } from './mesh/run.ts'
 import { planOf, readScenario, type Scenario, writeScenario } from './mesh/scenario.ts'
 import { checkerNameOf } from './mesh/shrink.ts'
 
-const FOLDER = join(import.meta.dirname, 'scenarios')
+const SCENARIOS_FOLDER = join(import.meta.dirname, 'scenarios')
 const TRIES_MAX = 300
 
 async function failingCheckers(scenario: Scenario, mutant: string | undefined): Promise<readonly string[]> {
@@ -38,11 +38,11 @@ async function findSeed(scenario: Scenario): Promise<number | undefined> {
   return undefined
 }
 
-const chosen = process.argv.slice(2).map(name => basename(name, '.json'))
-for (const file of readdirSync(FOLDER)) {
+const selectedScenarioNames = process.argv.slice(2).map(name => basename(name, '.json'))
+for (const file of readdirSync(SCENARIOS_FOLDER)) {
   const name = basename(file, '.json')
-  if (chosen.length > 0 && !chosen.includes(name)) continue
-  const path = join(FOLDER, file)
+  if (selectedScenarioNames.length > 0 && !selectedScenarioNames.includes(name)) continue
+  const path = join(SCENARIOS_FOLDER, file)
   const scenario = readScenario(path)
   const seed = await findSeed(scenario)
   if (seed === undefined) {

@@ -8,7 +8,7 @@ import { distinctFailures, type Failure, type FailureKind } from './failures.ts'
 import type { Mutant } from './mutants/mutant.ts'
 import type { StoreHook } from './process.ts'
 import type { SeedResult } from './seed-runner.ts'
-import { portableStacks } from './stack-traces.ts'
+import { installDeterministicStacks } from './stack-traces.ts'
 import { Trace } from './trace.ts'
 import type { Recording } from './viewer/recording.ts'
 import type { VirtualClock } from './virtual-clock.ts'
@@ -69,7 +69,7 @@ export interface World {
 
 /** Maximum number of violations reported per checker. */
 const REPORTED_VIOLATIONS_MAX = 5
-const ABORTED = 'the simulation itself failed'
+const ABORTED_MESSAGE = 'the simulation itself failed'
 
 /** Runs one simulation and its checkers. `random` is passed to the injected bug, if there is one. */
 export async function runWorld(
@@ -85,10 +85,10 @@ export async function runWorld(
     history.fault(`${what}: ${error instanceof Error ? error.stack : String(error)}`)
   const rejected = (error: unknown): void => failed('unhandled rejection', error)
   process.on('unhandledRejection', rejected)
-  const restoreStacks = portableStacks()
+  const restoreStacks = installDeterministicStacks()
   const mutant = options.mutant?.apply({ clock, random })
   const world = make(trace, mutant?.store)
-  await world.run().catch((error: unknown) => failed(ABORTED, error))
+  await world.run().catch((error: unknown) => failed(ABORTED_MESSAGE, error))
   await new Promise(resolve => setImmediate(resolve))
   process.off('unhandledRejection', rejected)
   restoreStacks()
@@ -110,7 +110,11 @@ export async function runWorld(
     violations.push({ kind: 'inconclusive', checker: 'too little work', text: tooLittle })
   }
   for (const text of history.faults)
-    violations.push({ kind: text.includes(ABORTED) ? 'inconclusive' : 'safety', checker: 'runtime', text })
+    violations.push({
+      kind: text.includes(ABORTED_MESSAGE) ? 'inconclusive' : 'safety',
+      checker: 'runtime',
+      text,
+    })
   const { hash, latest, events } = trace
   return {
     ...{ seed, hash, faults, latest, events },

@@ -30,11 +30,11 @@ export async function runSeeds(
   const results = runJobs(jobsOf(all, runsTwice), runner, { processes, args, timeoutMs: options.timeoutMs })
   try {
     for (const seed of all) {
-      const result = await nextOf(results)
+      const result = await nextSeedResult(results)
       const faults = [...result.faults]
       const failures = [...result.failures]
       if (runsTwice(seed)) {
-        const again = await nextOf(results)
+        const again = await nextSeedResult(results)
         sums.addWork(again)
         if (again.hash !== result.hash) {
           const text = `not deterministic: ${result.hash}, then ${again.hash}`
@@ -48,7 +48,7 @@ export async function runSeeds(
       const replay = `npm run sim -- --seed ${seed}${runner.options}`
       if (!hasFailedBefore && result.recording !== undefined)
         shown = { result, recording: result.recording, faults, replay }
-      if (faults.length > 0) report(result, faults, replay, runner.canShrink)
+      if (faults.length > 0) printSeedFailure(result, faults, replay, runner.canShrink)
       if (verbose || seeds <= 20)
         console.log(
           `seed ${seed}: ${faults.length === 0 ? 'passed' : 'FAILED'}, hash ${result.hash}, ${runner.work(result)}`,
@@ -62,10 +62,10 @@ export async function runSeeds(
     await results.return(undefined)
   }
   const figures = { first, seeds, title, ...sums.figures, wallMs: performance.now() - from }
-  console.log(summary(figures))
+  console.log(formatSummary(figures))
   if (json !== undefined) writeFileSync(json, JSON.stringify(figures, null, 2))
   if (html !== undefined && shown !== undefined) {
-    writeFileSync(html, renderViewerHtml(partsOf(shown, title)))
+    writeFileSync(html, renderViewerHtml(viewerPageParts(shown, title)))
     console.log(`page of seed ${shown.result.seed}: ${html}`)
   }
   return sums.failed.length === 0
@@ -79,7 +79,7 @@ function jobsOf(seeds: readonly number[], runsTwice: (seed: number) => boolean):
   })
 }
 
-async function nextOf(results: AsyncGenerator<SeedResult>): Promise<SeedResult> {
+async function nextSeedResult(results: AsyncGenerator<SeedResult>): Promise<SeedResult> {
   const { value } = await results.next()
   invariant(value !== undefined, 'each job has its result')
   return value
@@ -127,7 +127,7 @@ interface ViewerSeed {
   readonly replay: string
 }
 
-function partsOf({ result, recording, faults, replay }: ViewerSeed, options: string): PageParts {
+function viewerPageParts({ result, recording, faults, replay }: ViewerSeed, options: string): PageParts {
   const { seed, hash, virtualMs } = result
   return {
     title: `Seed ${seed}, ${options}`,
@@ -153,7 +153,7 @@ interface SummaryStats {
   readonly totals: Readonly<Record<string, number>>
 }
 
-function summary({
+function formatSummary({
   first,
   seeds,
   title,
@@ -176,7 +176,12 @@ function summary({
   ].join('\n')
 }
 
-function report(result: SeedResult, faults: readonly string[], replay: string, canShrink: boolean): void {
+function printSeedFailure(
+  result: SeedResult,
+  faults: readonly string[],
+  replay: string,
+  canShrink: boolean,
+): void {
   console.log(`\nseed ${result.seed} FAILED:`)
   for (const fault of faults) console.log(`  - ${fault}`)
   if (result.drawn !== undefined) console.log(`it drew ${result.drawn}`)

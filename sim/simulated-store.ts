@@ -48,7 +48,7 @@ export function diskLatency(call: 'open' | 'read' | 'write' | 'sync', bytes: num
 }
 
 /** The undo record of a write: the changed keys in order, with their previous values. */
-type Undo = Array<[key: string, before: Uint8Array | undefined]>
+type UndoRecord = Array<[key: string, before: Uint8Array | undefined]>
 
 interface PendingWrite {
   readonly sync: boolean
@@ -72,8 +72,8 @@ export class SimulatedDisk {
   syncCount = 0
   readonly #map = new OrderedMap<Uint8Array>()
   /** Undo records of the unsynced writes, oldest first. */
-  #unsynced: Undo[] = []
-  #holder: SimulatedStore | undefined
+  #unsynced: UndoRecord[] = []
+  #attachedStore: SimulatedStore | undefined
   #full = false
   #failNextSync = false
   /** The batch that failed because the disk was full. It may still appear after a reopen. */
@@ -112,7 +112,7 @@ export class SimulatedDisk {
     const value = this.#map.get(toLatin1(key))
     if (value === undefined || value.length === 0) return false
     const flipped = new Uint8Array(value)
-    const bit = this.#below(value.length * 8)
+    const bit = this.#randomIntBelow(value.length * 8)
     flipped[bit >> 3] = (flipped[bit >> 3] as number) ^ (1 << (bit & 7))
     this.#map.set(toLatin1(key), flipped)
     return true
@@ -120,32 +120,32 @@ export class SimulatedDisk {
 
   /** Crashes the process that has the disk open. Another store can open the disk immediately. */
   crash(options: CrashOptions = {}): void {
-    const inFlight = this.#holder?.die() ?? []
-    this.#holder = undefined
+    const inFlight = this.#attachedStore?.die() ?? []
+    this.#attachedStore = undefined
     // A random prefix of the writes in flight reached the page cache.
     const parts = inFlight.flatMap(pending => pending.parts())
-    for (const part of parts.slice(0, this.#below(parts.length + 1))) this.#apply(part)
+    for (const part of parts.slice(0, this.#randomIntBelow(parts.length + 1))) this.#apply(part)
     const powerCut = options.powerCut ?? true
     if (powerCut) {
-      const survivors = this.#below(this.#unsynced.length + 1)
+      const survivors = this.#randomIntBelow(this.#unsynced.length + 1)
       // The batch that failed on a full disk is newer than these writes, so it cannot survive without them.
       if (survivors < this.#unsynced.length) this.#indeterminateBatch = []
       while (this.#unsynced.length > survivors) this.#undoNewest()
     }
-    if (options.tear !== undefined && options.tear !== false) this.#tear(options.tear)
+    if (options.tear !== undefined && options.tear !== false) this.#tearLastWrite(options.tear)
     if (powerCut) this.#unsynced = []
   }
 
   /** Locks the disk for a store that is opening. */
   attach(store: SimulatedStore): void {
-    if (this.#holder !== undefined) {
+    if (this.#attachedStore !== undefined) {
       throw new CarillonError('STORE_LOCKED', 'another store has this simulated disk')
     }
-    this.#holder = store
+    this.#attachedStore = store
   }
 
   detach(store: SimulatedStore): void {
-    if (this.#holder === store) this.#holder = undefined
+    if (this.#attachedStore === store) this.#attachedStore = undefined
   }
 
   /** Executes a write. Returns the error if it fails. */
@@ -184,7 +184,7 @@ export class SimulatedDisk {
   }
 
   #apply(ops: readonly StoreOp[]): void {
-    const undo: Undo = ops.map(op => {
+    const undo: UndoRecord = ops.map(op => {
       const key = toLatin1(op.key)
       return [key, op.type === 'put' ? this.#map.set(key, new Uint8Array(op.value)) : this.#map.delete(key)]
     })
@@ -198,19 +198,19 @@ export class SimulatedDisk {
     }
   }
 
-  #tear(which: true | ((key: Uint8Array) => boolean)): void {
+  #tearLastWrite(which: true | ((key: Uint8Array) => boolean)): void {
     const keys = this.#unsynced.at(-1)?.map(([key]) => key) ?? []
     const key = keys.findLast(key => this.#map.get(key) !== undefined)
     if (key === undefined || (which !== true && !which(fromLatin1(key)))) return
     const value = this.#map.get(key) as Uint8Array
-    const cut = this.#below(value.length)
+    const cut = this.#randomIntBelow(value.length)
     const torn = this.random.float() < 0.5 ? value.slice(0, cut) : new Uint8Array(value)
     if (torn.length === value.length)
       torn.set(streamOf(this.random, 'garbage').bytes(value.length - cut), cut)
     this.#map.set(key, torn)
   }
 
-  #below(bound: number): number {
+  #randomIntBelow(bound: number): number {
     return Math.floor(this.random.float() * bound)
   }
 }
@@ -230,7 +230,7 @@ export class SimulatedStore implements Store {
   }
 
   async open(): Promise<void> {
-    if (this.#state === 'dead') return never()
+    if (this.#state === 'dead') return neverSettles()
     invariant(this.#state === 'closed', 'a simulated store is opened once')
     this.#disk.attach(this)
     await this.#simulateLatency('open', 0)
@@ -281,7 +281,7 @@ export class SimulatedStore implements Store {
     else this.#snapshots.add(snapshot)
     return {
       next: async max => {
-        if (this.#state === 'dead') return never()
+        if (this.#state === 'dead') return neverSettles()
         if (!this.#snapshots.has(snapshot)) throw storeError('CLOSED', 'the cursor is closed')
         const source = isLive ? this.#disk.snapshot() : snapshot
         const entries = reverse ? source.descending(gte, lt, max) : source.ascending(gte, lt, max)
@@ -304,7 +304,7 @@ export class SimulatedStore implements Store {
   }
 
   async reopen(): Promise<void> {
-    if (this.#state === 'dead') return never()
+    if (this.#state === 'dead') return neverSettles()
     this.#assertUsable()
     if (this.#failure !== undefined && this.#failure.code !== 'STORE_FULL') throw this.#failure
     await this.#untilIdle()
@@ -323,7 +323,7 @@ export class SimulatedStore implements Store {
   }
 
   async close(): Promise<void> {
-    if (this.#state === 'dead') return never()
+    if (this.#state === 'dead') return neverSettles()
     if (this.#state === 'open') this.#state = 'closed'
     this.#closeSnapshots()
     await this.#untilIdle()
@@ -350,7 +350,7 @@ export class SimulatedStore implements Store {
   }
 
   #enqueue(sync: boolean, bytes: number, parts: () => Array<readonly StoreOp[]>): Promise<void> {
-    if (this.#state === 'dead') return never()
+    if (this.#state === 'dead') return neverSettles()
     return new Promise((resolve, reject) => {
       this.#assertUsable()
       if (this.#failure !== undefined) throw this.#failure
@@ -383,7 +383,7 @@ export class SimulatedStore implements Store {
 
   /** Resolves after the operation's latency, or never if the process dies first. */
   #simulateLatency(call: 'open' | 'read', bytes: number): Promise<void> {
-    if (this.#state === 'dead') return never()
+    if (this.#state === 'dead') return neverSettles()
     return new Promise(resolve => {
       this.#disk.clock.setTimer(this.#disk.latencyMs(call, bytes), () => {
         if (this.#state !== 'dead') resolve()
@@ -398,7 +398,7 @@ function copyOp(op: StoreOp): StoreOp {
   return op.type === 'put' ? { type: 'put', key, value: new Uint8Array(op.value) } : { type: 'del', key }
 }
 
-function never(): Promise<never> {
+function neverSettles(): Promise<never> {
   return new Promise(() => {})
 }
 

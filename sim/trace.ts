@@ -28,9 +28,9 @@ function formatLine({ at, wall, text }: Line): string {
 
 export class Trace {
   readonly #clock: VirtualClock
-  #low = 0x811c9dc5
-  #high = 0x01000193
-  #latest: Line[] = []
+  #hashLow = 0x811c9dc5
+  #hashHigh = 0x01000193
+  #recentLines: Line[] = []
   readonly #file: number | undefined
   readonly verbose: boolean
   readonly #keepsNotes: boolean
@@ -55,61 +55,72 @@ export class Trace {
   /** Adds an event to the hash without logging it. */
   mark(kind: number, value: number): void {
     this.events++
-    this.#mix(kind)
-    this.#mix(this.#clock.monotonic() * 1000)
-    this.#mix(value)
+    this.#hashNumber(kind)
+    this.#hashNumber(this.#clock.monotonic() * 1000)
+    this.#hashNumber(value)
   }
 
   markBytes(kind: number, bytes: Uint8Array): void {
     this.mark(kind, bytes.length)
     let at = 0
     for (; at + 4 <= bytes.length; at += 4)
-      this.#mix32(
+      this.#hashInt32(
         (bytes[at] as number) |
           ((bytes[at + 1] as number) << 8) |
           ((bytes[at + 2] as number) << 16) |
           ((bytes[at + 3] as number) << 24),
       )
-    for (; at < bytes.length; at++) this.#mix32(bytes[at] as number)
+    for (; at < bytes.length; at++) this.#hashInt32(bytes[at] as number)
   }
 
   /** Adds an event to the hash, and logs its text for failure reports. */
   note(text: string): void {
     this.mark(1, text.length)
-    for (let i = 0; i < text.length; i++) this.#mix32(text.charCodeAt(i))
+    for (let i = 0; i < text.length; i++) this.#hashInt32(text.charCodeAt(i))
     const line = { at: this.#clock.monotonic(), wall: this.#clock.now(), text }
     if (this.#keepsNotes) this.notes.push({ at: line.at, text })
-    if (this.#latest.push(line) > LINES_MAX * 2) this.#latest = this.#latest.slice(-LINES_MAX)
+    if (this.#recentLines.push(line) > LINES_MAX * 2) this.#recentLines = this.#recentLines.slice(-LINES_MAX)
     if (this.#file !== undefined) writeSync(this.#file, `${formatLine(line)}\n`)
     if (this.verbose) process.stdout.write(`${formatLine(line)}\n`)
   }
 
   get latest(): readonly string[] {
-    return this.#latest.slice(-LINES_MAX).map(formatLine)
+    return this.#recentLines.slice(-LINES_MAX).map(formatLine)
   }
 
   get hash(): string {
-    return (this.#high >>> 0).toString(16).padStart(8, '0') + (this.#low >>> 0).toString(16).padStart(8, '0')
+    return (
+      (this.#hashHigh >>> 0).toString(16).padStart(8, '0') +
+      (this.#hashLow >>> 0).toString(16).padStart(8, '0')
+    )
   }
 
   close(): void {
     if (this.#file !== undefined) closeSync(this.#file)
   }
 
-  #mix(value: number): void {
+  #hashNumber(value: number): void {
     const whole = Math.floor(value)
-    this.#mix32(whole | 0)
-    this.#mix32((whole / 2 ** 32) | 0)
+    this.#hashInt32(whole | 0)
+    this.#hashInt32((whole / 2 ** 32) | 0)
   }
 
   /**
    * Updates the low half of the hash with FNV-1a, and the high half with a rotating variant. This is fast, and makes
    * collisions unlikely.
    */
-  #mix32(value: number): void {
-    this.#low = Math.imul(this.#low ^ value, 0x01000193)
-    this.#high = Math.imul((this.#high << 5) ^ (this.#high >>> 27) ^ value, 0x9e3779b1)
+  #hashInt32(value: number): void {
+    this.#hashLow = Math.imul(this.#hashLow ^ value, 0x01000193)
+    this.#hashHigh = Math.imul((this.#hashHigh << 5) ^ (this.#hashHigh >>> 27) ^ value, 0x9e3779b1)
   }
 }
 
-export const KIND = { note: 1, timer: 2, write: 3, frameIn: 4, frameOut: 5, read: 6, connection: 7 } as const
+export const TRACE_EVENT_KIND = {
+  note: 1,
+  timer: 2,
+  write: 3,
+  frameIn: 4,
+  frameOut: 5,
+  read: 6,
+  connection: 7,
+} as const

@@ -46,12 +46,12 @@ export class VirtualClock implements Clock {
   #wallOffsetMs: number
   #sequence = 0
   #pendingCount = 0
-  #driven = false
-  readonly #loopEvery: number
+  #isRunningEvents = false
+  readonly #eventsPerYield: number
 
   constructor(options: VirtualClockOptions = {}) {
     this.#options = options
-    this.#loopEvery = options.loopEvery ?? 1
+    this.#eventsPerYield = options.loopEvery ?? 1
     this.#monotonicMs = options.monotonicMs ?? 0
     this.#wallOffsetMs = (options.wallMs ?? 1_735_689_600_000) - this.#monotonicMs
   }
@@ -107,17 +107,17 @@ export class VirtualClock implements Clock {
 
   /** Runs all pending promise continuations without advancing time. */
   async settle(): Promise<void> {
-    await this.#drive(() => false)
+    await this.#runEventsWhile(() => false)
   }
 
   /** Runs the next event and its promise continuations. Returns false if there is no event. */
   async step(): Promise<boolean> {
-    return this.#drive(stepped => stepped === 0)
+    return this.#runEventsWhile(stepped => stepped === 0)
   }
 
   /** Advances to the monotonic time `at`, running all events that become due. */
   async advanceTo(at: number): Promise<void> {
-    await this.#drive(() => (this.#peek()?.at ?? Infinity) <= at)
+    await this.#runEventsWhile(() => (this.#peek()?.at ?? Infinity) <= at)
     this.#monotonicMs = Math.max(this.#monotonicMs, at)
   }
 
@@ -136,7 +136,7 @@ export class VirtualClock implements Clock {
   /** Like `runUntil`, but `limit` is an absolute monotonic time. */
   async runUntilAt(predicate: () => boolean, limit: number): Promise<boolean> {
     let met = false
-    await this.#drive(() => {
+    await this.#runEventsWhile(() => {
       met = predicate()
       return !met && (this.#peek()?.at ?? Infinity) <= limit
     })
@@ -147,9 +147,9 @@ export class VirtualClock implements Clock {
   /**
    * Runs events while `more` returns true, draining promise continuations after each. Returns true if any event ran.
    */
-  async #drive(more: (stepped: number) => boolean): Promise<boolean> {
-    invariant(!this.#driven, 'a virtual clock has one driver at a time')
-    this.#driven = true
+  async #runEventsWhile(more: (stepped: number) => boolean): Promise<boolean> {
+    invariant(!this.#isRunningEvents, 'a virtual clock has one driver at a time')
+    this.#isRunningEvents = true
     try {
       let stepped = 0
       await yieldToEventLoop()
@@ -163,11 +163,11 @@ export class VirtualClock implements Clock {
         event.callback = undefined
         callback?.()
         stepped++
-        await (stepped % this.#loopEvery === 0 ? yieldToEventLoop() : tick())
+        await (stepped % this.#eventsPerYield === 0 ? yieldToEventLoop() : tick())
       }
       return stepped > 0
     } finally {
-      this.#driven = false
+      this.#isRunningEvents = false
     }
   }
 
@@ -211,7 +211,7 @@ class EventHeap {
     while (at > 0) {
       const parentAt = (at - 1) >> 1
       const parent = events[parentAt] as Event
-      if (before(parent, event)) break
+      if (firesBefore(parent, event)) break
       events[at] = parent
       at = parentAt
     }
@@ -226,10 +226,10 @@ class EventHeap {
     for (;;) {
       let childAt = 2 * at + 1
       if (childAt >= events.length) break
-      if (childAt + 1 < events.length && before(events[childAt + 1] as Event, events[childAt] as Event))
+      if (childAt + 1 < events.length && firesBefore(events[childAt + 1] as Event, events[childAt] as Event))
         childAt++
       const child = events[childAt] as Event
-      if (before(last, child)) break
+      if (firesBefore(last, child)) break
       events[at] = child
       at = childAt
     }
@@ -237,6 +237,6 @@ class EventHeap {
   }
 }
 
-function before(a: Event, b: Event): boolean {
+function firesBefore(a: Event, b: Event): boolean {
   return a.at < b.at || (a.at === b.at && a.sequence < b.sequence)
 }

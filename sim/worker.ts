@@ -16,8 +16,8 @@ import {
 } from '../src/model/wire/worker-protocol.ts'
 import { type Random, streamOf } from '../src/ports/random.ts'
 import type { WorkerChannel } from '../src/ports/worker-channel.ts'
-import { definitionBytes, type FrameEvents, readFrame, writeHello } from './frames.ts'
-import type { Attempt, HandlerBehavior, Op, Spec, TaskLog } from './history.ts'
+import { encodeTaskDefinition, type FrameEvents, readFrame, writeHello } from './frames.ts'
+import type { Attempt, HandlerBehavior, Op, TaskLog, TaskSpec } from './history.ts'
 import { DEFAULT_BEHAVIOR } from './history.ts'
 import type { SimulatedProcess } from './process.ts'
 import type { Trace } from './trace.ts'
@@ -74,7 +74,7 @@ export class SimulatedWorker {
   readonly #process: () => SimulatedProcess
   readonly #out = new ByteWriter(1024)
   channel: WorkerChannel | undefined
-  #connections = 0
+  #connectionCount = 0
   #isFlushing = false
   readonly #queued: RunMessage[] = []
   readonly #running = new Map<number, RunningAttempt>()
@@ -103,7 +103,7 @@ export class SimulatedWorker {
       closed: () => this.channel === channel && owner.closed(),
     })
     writeHello(this.#out, {
-      worker: `worker-${number}-${++this.#connections}`,
+      worker: `worker-${number}-${++this.#connectionCount}`,
       window,
       handlers: handlers.map(({ name, window }) => ({ name, window })),
       running: [],
@@ -134,7 +134,7 @@ export class SimulatedWorker {
   /** Records all running attempts as killed, because the worker's process died. */
   die(): void {
     for (const { attempt } of this.#running.values()) {
-      if (attempt.end === undefined) this.#end(attempt, 'killed')
+      if (attempt.end === undefined) this.#recordAttemptEnd(attempt, 'killed')
     }
     this.#running.clear()
   }
@@ -173,12 +173,12 @@ export class SimulatedWorker {
     }
     const { window } = this.#options.handlers[run.handler] as { window: number }
     const ofHandler =
-      this.#queued.filter(each => each.handler === run.handler).length + this.#runningOf(run.handler)
+      this.#queued.filter(each => each.handler === run.handler).length + this.#runningCountOf(run.handler)
     if (ofHandler > window) this.#history.fault(`${ofHandler} attempts of ${name}, its window is ${window}`)
     this.#startQueued()
   }
 
-  #runningOf(handler: number): number {
+  #runningCountOf(handler: number): number {
     let count = 0
     for (const { run } of this.#running.values()) if (run.handler === handler) count++
     return count
@@ -188,7 +188,7 @@ export class SimulatedWorker {
     for (let i = 0; i < this.#queued.length; ) {
       const run = this.#queued[i] as RunMessage
       const { concurrency } = this.#options.handlers[run.handler] as { concurrency: number }
-      if (this.#runningOf(run.handler) >= concurrency) {
+      if (this.#runningCountOf(run.handler) >= concurrency) {
         i++
         continue
       }
@@ -245,7 +245,7 @@ export class SimulatedWorker {
     taskLog: TaskLog,
     payload: string,
     name: string,
-  ): { version: Op | undefined; fault: string | undefined; spec: Spec | undefined } {
+  ): { version: Op | undefined; fault: string | undefined; spec: TaskSpec | undefined } {
     const { parent } = taskLog
     if (parent !== undefined) {
       const fault = (parent.spec.payload ?? '') === payload ? undefined : `payload ${payload.slice(0, 200)}`
@@ -262,7 +262,7 @@ export class SimulatedWorker {
   }
 
   /** Simulates the handler by choosing a duration and an outcome. */
-  #simulateHandler(started: RunningAttempt, spec: Spec | undefined): void {
+  #simulateHandler(started: RunningAttempt, spec: TaskSpec | undefined): void {
     const { attempt } = started
     const conduct = spec?.conduct ?? FAST_BEHAVIOR
     const healed = this.#history.healedAt <= this.#clock.monotonic()
@@ -289,11 +289,11 @@ export class SimulatedWorker {
     }
   }
 
-  #finish(started: RunningAttempt, kind: OutcomeKind, spec: Spec | undefined): void {
+  #finish(started: RunningAttempt, kind: OutcomeKind, spec: TaskSpec | undefined): void {
     const { run, attempt } = started
-    if (this.#running.get(run.handle) !== started) return this.#end(attempt, 'orphaned')
+    if (this.#running.get(run.handle) !== started) return this.#recordAttemptEnd(attempt, 'orphaned')
     this.#running.delete(run.handle)
-    this.#end(attempt, kind === 'completed' || kind === 'fatal' ? kind : 'failed')
+    this.#recordAttemptEnd(attempt, kind === 'completed' || kind === 'fatal' ? kind : 'failed')
     const now = this.#clock.now()
     const body =
       kind === 'completed'
@@ -305,7 +305,7 @@ export class SimulatedWorker {
           })
         : JSON.stringify({ name: 'Error', message: `attempt ${attempt.attempt} failed as it was told to` })
     if (kind === 'completed') attempt.result = body
-    const followUps = kind === 'completed' ? this.#followUps(attempt, spec) : []
+    const followUps = kind === 'completed' ? this.#createFollowUps(attempt, spec) : []
     this.#out.u8(MESSAGE.outcomes)
     this.#out.varuint(1)
     writeOutcome(this.#out, run.handle, kind, attempt.startedWall, now, body, followUps)
@@ -313,7 +313,7 @@ export class SimulatedWorker {
     this.#startQueued()
   }
 
-  #end(attempt: Attempt, end: NonNullable<Attempt['end']>): void {
+  #recordAttemptEnd(attempt: Attempt, end: NonNullable<Attempt['end']>): void {
     if (attempt.end !== undefined) return
     attempt.end = end
     attempt.endedAt = this.#clock.monotonic()
@@ -322,13 +322,13 @@ export class SimulatedWorker {
     this.#trace.note(`end ${attempt.runId} attempt ${attempt.attempt}: ${end}`)
   }
 
-  #followUps(attempt: Attempt, spec: Spec | undefined): Uint8Array[] {
+  #createFollowUps(attempt: Attempt, spec: TaskSpec | undefined): Uint8Array[] {
     const definitions: Uint8Array[] = []
     for (let k = 0; spec !== undefined && k < spec.conduct.followUps; k++) {
       const id = `${attempt.runId}/${k}`
       const taskLog = this.#history.taskLog(id)
       const at = attempt.startedWall + 50 * k
-      const child: Spec = taskLog.parent?.spec ?? {
+      const child: TaskSpec = taskLog.parent?.spec ?? {
         name: 'quick',
         schedule: { kind: 'at', at },
         policy: DEFAULT_POLICY,
@@ -341,7 +341,7 @@ export class SimulatedWorker {
       }
       taskLog.parent ??= { runId: attempt.runId, spec: child, attempts: [] }
       taskLog.parent.attempts.push(attempt)
-      definitions.push(definitionBytes(id, child, callerIdOfRun(attempt.runId), k + 1))
+      definitions.push(encodeTaskDefinition(id, child, callerIdOfRun(attempt.runId), k + 1))
     }
     return definitions
   }

@@ -25,8 +25,8 @@ import {
   lastSpecOf,
   type Op,
   recurs,
-  type Spec,
   type TaskLog,
+  type TaskSpec,
 } from './history.ts'
 import type { VirtualClock } from './virtual-clock.ts'
 
@@ -68,7 +68,7 @@ export class Workload {
   #serial = 0
   readonly #arrivals: Arrivals
   /** Tasks with explicit IDs. The workload changes only these. */
-  readonly #named: TaskLog[] = []
+  readonly #namedTasks: TaskLog[] = []
   readonly #oneShots: TaskLog[] = []
 
   constructor(
@@ -99,10 +99,10 @@ export class Workload {
     else if (roll < 0.45) this.#scheduleBatch(client)
     else if (roll < 0.5) this.#scheduleKeyed(client)
     else if (roll < 0.62) this.#scheduleRecurring(client)
-    else if (roll < 0.7) this.#namedOneShot(client)
-    else if (roll < 0.92) this.#change(client)
+    else if (roll < 0.7) this.#scheduleNamedOneOff(client)
+    else if (roll < 0.92) this.#changeRandomTask(client)
     else if (roll < 0.97) this.#awaitResult(client)
-    else if (roll < 0.985) this.#deploy(client)
+    else if (roll < 0.985) this.#simulateDeploy(client)
     else this.#randomQuery(client)
   }
 
@@ -112,17 +112,20 @@ export class Workload {
     const taskLog = this.#history.taskLog(this.#generateId())
     this.#oneShots.push(taskLog)
     client.schedule([
-      { story: taskLog, spec: this.#spec(taskLog.id, { at: this.#randomDueTime() }, { isGenerated: true }) },
+      {
+        story: taskLog,
+        spec: this.#randomSpec(taskLog.id, { at: this.#randomDueTime() }, { isGenerated: true }),
+      },
     ])
   }
 
   #scheduleBatch(client: SimulatedClient): void {
-    const count = 5 + this.#below(60)
+    const count = 5 + this.#randomIntBelow(60)
     const items = Array.from({ length: count }, () => {
       const taskLog = this.#history.taskLog(this.#generateId())
       return {
         story: taskLog,
-        spec: this.#spec(taskLog.id, { at: this.#randomDueTime() }, { isGenerated: true }),
+        spec: this.#randomSpec(taskLog.id, { at: this.#randomDueTime() }, { isGenerated: true }),
       }
     })
     client.schedule(items)
@@ -133,35 +136,36 @@ export class Workload {
    * collide.
    */
   #scheduleKeyed(client: SimulatedClient): void {
-    const taskLog = this.#history.taskLog(`key-${this.#below(12)}`, true)
+    const taskLog = this.#history.taskLog(`key-${this.#randomIntBelow(12)}`, true)
     const keyTtlMs = 20_000
-    const at = this.#random.float() < 0.6 ? this.#clock.now() : this.#clock.now() + this.#below(20_000)
+    const at =
+      this.#random.float() < 0.6 ? this.#clock.now() : this.#clock.now() + this.#randomIntBelow(20_000)
     client.schedule([
       {
         story: taskLog,
-        spec: this.#spec(taskLog.id, { at }, { keyTtlMs, ifAbsent: true, guarantee: 'at-least-once' }),
+        spec: this.#randomSpec(taskLog.id, { at }, { keyTtlMs, ifAbsent: true, guarantee: 'at-least-once' }),
       },
     ])
   }
 
   #scheduleRecurring(client: SimulatedClient): void {
-    const active = this.#named.filter(taskLog => recurs(taskLog) && !isCancelled(taskLog))
-    if (active.length >= this.#options.recurringMax) return this.#change(client)
+    const active = this.#namedTasks.filter(taskLog => recurs(taskLog) && !isCancelled(taskLog))
+    if (active.length >= this.#options.recurringMax) return this.#changeRandomTask(client)
     const taskLog = this.#newNamedTask()
-    client.schedule([{ story: taskLog, spec: this.#spec(taskLog.id, this.#recurringSchedule()) }])
+    client.schedule([{ story: taskLog, spec: this.#randomSpec(taskLog.id, this.#recurringSchedule()) }])
   }
 
-  #namedOneShot(client: SimulatedClient): void {
+  #scheduleNamedOneOff(client: SimulatedClient): void {
     const taskLog = this.#newNamedTask()
-    client.schedule([{ story: taskLog, spec: this.#spec(taskLog.id, { at: this.#randomDueTime() }) }])
+    client.schedule([{ story: taskLog, spec: this.#randomSpec(taskLog.id, { at: this.#randomDueTime() }) }])
   }
 
   /**
    * Makes a random change to an existing task. Unless the task allows concurrent calls, it does nothing while an
    * earlier call has no known outcome.
    */
-  #change(client: SimulatedClient): void {
-    const taskLog = this.#pick(this.#named)
+  #changeRandomTask(client: SimulatedClient): void {
+    const taskLog = this.#pick(this.#namedTasks)
     if (taskLog === undefined) return this.#scheduleOneOff(client)
     const last = taskLog.ops.at(-1) as Op
     if (!taskLog.hasConcurrentCalls && (last.ackAt === undefined || last.unknown)) return
@@ -178,7 +182,7 @@ export class Workload {
 
   /** Schedules an ID again. This replaces the task, starts a new generation or has no effect. */
   #reschedule(client: SimulatedClient, taskLog: TaskLog): void {
-    const before = lastSpecOf(taskLog) as Spec
+    const before = lastSpecOf(taskLog) as TaskSpec
     const { guarantee } = before.policy
     if (this.#random.float() < 0.15) {
       const spec = { ...before, madeAtWall: this.#clock.now() }
@@ -188,12 +192,12 @@ export class Workload {
     const recurring = before.schedule.kind !== 'at'
     const schedule =
       recurring !== this.#random.float() < 0.1 ? this.#recurringSchedule() : { at: this.#randomDueTime() }
-    client.schedule([{ story: taskLog, spec: this.#spec(taskLog.id, schedule, { guarantee }) }])
+    client.schedule([{ story: taskLog, spec: this.#randomSpec(taskLog.id, schedule, { guarantee }) }])
   }
 
   /** Simulates a deploy, which schedules all recurring tasks again with a new payload. */
-  #deploy(client: SimulatedClient): void {
-    const active = this.#named.filter(taskLog => {
+  #simulateDeploy(client: SimulatedClient): void {
+    const active = this.#namedTasks.filter(taskLog => {
       const last = taskLog.ops.at(-1) as Op
       return (
         !taskLog.hasConcurrentCalls &&
@@ -205,7 +209,7 @@ export class Workload {
     })
     if (active.length === 0) return this.#randomQuery(client)
     const items = active.map(taskLog => {
-      const before = lastSpecOf(taskLog) as Spec
+      const before = lastSpecOf(taskLog) as TaskSpec
       const payload = JSON.stringify({ ...JSON.parse(before.payload ?? '{}'), serial: this.#serial++ })
       return { story: taskLog, spec: { ...before, payload, madeAtWall: this.#clock.now() } }
     })
@@ -225,7 +229,7 @@ export class Workload {
   }
 
   #randomQuery(client: SimulatedClient): void {
-    const taskLog = this.#pick(this.#named)
+    const taskLog = this.#pick(this.#namedTasks)
     if (taskLog === undefined) return
     const noted = (): void => this.#history.count('looks')
     const failed = (): void => this.#history.count('looks in vain')
@@ -242,7 +246,7 @@ export class Workload {
   #newNamedTask(): TaskLog {
     const loose = this.#random.float() < this.#options.looseShare
     const taskLog = this.#history.taskLog(`${loose ? 'loose' : 'task'}-${this.#serial++}`, loose)
-    this.#named.push(taskLog)
+    this.#namedTasks.push(taskLog)
     return taskLog
   }
 
@@ -258,59 +262,65 @@ export class Workload {
     const now = this.#clock.now()
     const roll = this.#random.float()
     if (roll < 0.45) return now
-    if (roll < 0.75) return now + this.#below(8000)
-    if (roll < 0.93) return now + this.#below(120_000)
-    if (roll < 0.96) return now + 3_600_000 + this.#below(86_400_000)
-    return now - this.#below(90_000)
+    if (roll < 0.75) return now + this.#randomIntBelow(8000)
+    if (roll < 0.93) return now + this.#randomIntBelow(120_000)
+    if (roll < 0.96) return now + 3_600_000 + this.#randomIntBelow(86_400_000)
+    return now - this.#randomIntBelow(90_000)
   }
 
   #recurringSchedule(): Schedule {
     const now = this.#clock.now()
     const limits = {
-      ...(this.#random.float() < 0.3 ? { max: 1 + this.#below(20) } : {}),
-      ...(this.#random.float() < 0.15 ? { end: now + 5000 + this.#below(120_000) } : {}),
-      ...(this.#random.float() < 0.15 ? { start: now + this.#below(20_000) } : {}),
+      ...(this.#random.float() < 0.3 ? { max: 1 + this.#randomIntBelow(20) } : {}),
+      ...(this.#random.float() < 0.15 ? { end: now + 5000 + this.#randomIntBelow(120_000) } : {}),
+      ...(this.#random.float() < 0.15 ? { start: now + this.#randomIntBelow(20_000) } : {}),
     }
     const roll = this.#random.float()
     if (roll < 0.65) {
-      const everyMs = roll < 0.15 ? 300 + this.#below(1500) : 2000 + this.#below(25_000)
+      const everyMs = roll < 0.15 ? 300 + this.#randomIntBelow(1500) : 2000 + this.#randomIntBelow(25_000)
       const from = this.#random.float() < 0.35 ? 'completion' : 'phase'
       return {
         kind: 'every',
         everyMs,
         from,
-        anchor: this.#random.float() < 0.5 ? 0 : now - this.#below(50_000),
+        anchor: this.#random.float() < 0.5 ? 0 : now - this.#randomIntBelow(50_000),
         ...limits,
       }
     }
-    return { kind: 'cron', pattern: this.#pattern(), tz: this.#pick(ZONES), dst: this.#dst(), ...limits }
+    return {
+      kind: 'cron',
+      pattern: this.#randomCronPattern(),
+      tz: this.#pick(ZONES),
+      dst: this.#randomDstPolicy(),
+      ...limits,
+    }
   }
 
-  #pattern(): string {
+  #randomCronPattern(): string {
     const roll = this.#random.float()
     if (roll < 0.45) return `*/${this.#pick([2, 3, 5, 7, 10, 15, 20])} * * * * *`
     if (roll < 0.75) return `*/${this.#pick([1, 2, 3, 5])} * * * *`
-    if (roll < 0.85) return `${this.#below(60)} * * * * *`
-    const soon = new Date(this.#clock.now() + this.#below(300_000))
+    if (roll < 0.85) return `${this.#randomIntBelow(60)} * * * * *`
+    const soon = new Date(this.#clock.now() + this.#randomIntBelow(300_000))
     if (roll < 0.93) return `${soon.getUTCMinutes()} * * * *`
-    return `${soon.getUTCMinutes()} ${this.#below(24)} * * *`
+    return `${soon.getUTCMinutes()} ${this.#randomIntBelow(24)} * * *`
   }
 
-  #dst(): CronSchedule['dst'] {
+  #randomDstPolicy(): CronSchedule['dst'] {
     return {
       gap: this.#pick(['auto', 'skip', 'shift']),
       overlap: this.#pick(['auto', 'first', 'second', 'both']),
     }
   }
 
-  #spec(
+  #randomSpec(
     id: string,
     schedule: Schedule | { readonly at: number },
     rest: { isGenerated?: boolean; ifAbsent?: boolean; keyTtlMs?: number; guarantee?: Guarantee } = {},
-  ): Spec {
-    const policy = this.#policy(rest.guarantee)
-    const [name, conduct] = this.#handler(policy)
-    const size = this.#random.float() < 0.01 ? 30_000 : this.#below(120)
+  ): TaskSpec {
+    const policy = this.#randomPolicy(rest.guarantee)
+    const [name, conduct] = this.#randomHandler(policy)
+    const size = this.#random.float() < 0.01 ? 30_000 : this.#randomIntBelow(120)
     return {
       name,
       schedule: 'kind' in schedule ? schedule : { kind: 'at', at: schedule.at },
@@ -324,7 +334,7 @@ export class Workload {
     }
   }
 
-  #policy(wanted?: Guarantee): Policy {
+  #randomPolicy(wanted?: Guarantee): Policy {
     const roll = this.#random.float()
     const strict = roll < this.#options.strictShare
     const guarantee =
@@ -335,49 +345,56 @@ export class Workload {
       guarantee,
       precision: this.#pick(['high', 'normal', 'normal', 'low']),
       priority: this.#pick([0, 0, 0, 5, -5, 100]),
-      retry: guarantee === 'at-most-once' ? { ...this.#retry(), max: 1 } : this.#retry(),
+      retry:
+        guarantee === 'at-most-once' ? { ...this.#randomRetryPolicy(), max: 1 } : this.#randomRetryPolicy(),
       timeoutMs: 0,
-      misfire: this.#misfire(),
+      misfire: this.#randomMisfirePolicy(),
       overlap: this.#pick<Overlap>(['allow', 'allow', 'skip', 'queue-one', 'cancel-old']),
       tags: this.#random.float() < 0.1 ? ['tagged'] : [],
     }
   }
 
-  #retry(): RetryPolicy {
+  #randomRetryPolicy(): RetryPolicy {
     const kind = this.#pick<RetryPolicy['kind']>(['immediate', 'fixed', 'exponential'])
-    const baseMs = 50 + this.#below(2000)
-    return { kind, baseMs, maxDelayMs: 10_000, max: 1 + this.#below(5), jitter: this.#random.float() < 0.5 }
+    const baseMs = 50 + this.#randomIntBelow(2000)
+    return {
+      kind,
+      baseMs,
+      maxDelayMs: 10_000,
+      max: 1 + this.#randomIntBelow(5),
+      jitter: this.#random.float() < 0.5,
+    }
   }
 
-  #misfire(): MisfirePolicy {
+  #randomMisfirePolicy(): MisfirePolicy {
     const kind = this.#pick<MisfirePolicy['kind']>(['once', 'once', 'all', 'skip'])
-    return { kind, max: 1 + this.#below(10), afterMs: this.#pick([5000, 20_000, 60_000]) }
+    return { kind, max: 1 + this.#randomIntBelow(10), afterMs: this.#pick([5000, 20_000, 60_000]) }
   }
 
   /** Picks a handler and its behaviour. For a hanging handler, it also sets a timeout on `policy`. */
-  #handler(policy: Policy): [string, HandlerBehavior] {
+  #randomHandler(policy: Policy): [string, HandlerBehavior] {
     const roll = this.#random.float()
-    const followUps = this.#random.float() < 0.06 ? 1 + this.#below(3) : 0
+    const followUps = this.#random.float() < 0.06 ? 1 + this.#randomIntBelow(3) : 0
     if (!this.#options.badHandlers || roll < 0.55) return ['quick', { ...DEFAULT_BEHAVIOR, followUps }]
     if (roll < 0.7) return ['slow', { ...DEFAULT_BEHAVIOR, durationMs: [50, 3000], followUps }]
     if (roll < 0.75) return ['seldom', { ...DEFAULT_BEHAVIOR, durationMs: [5, 200] }]
     if (roll < 0.9) {
-      const failFirst = this.#below(4)
+      const failFirst = this.#randomIntBelow(4)
       return [
         'flaky',
         { ...DEFAULT_BEHAVIOR, durationMs: [1, 100], failShare: 0.3, failFirst, fatalShare: 0.1, followUps },
       ]
     }
     if (policy === DEFAULT_POLICY) return ['quick', DEFAULT_BEHAVIOR]
-    ;(policy as { timeoutMs: number }).timeoutMs = 200 + this.#below(5000)
+    ;(policy as { timeoutMs: number }).timeoutMs = 200 + this.#randomIntBelow(5000)
     return ['hanging', { ...DEFAULT_BEHAVIOR, durationMs: [1, 8000], hangShare: 0.4 }]
   }
 
-  #below(bound: number): number {
+  #randomIntBelow(bound: number): number {
     return Math.floor(this.#random.float() * bound)
   }
 
   #pick<T>(items: readonly T[]): T {
-    return items[this.#below(items.length)] as T
+    return items[this.#randomIntBelow(items.length)] as T
   }
 }

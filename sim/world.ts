@@ -70,10 +70,10 @@ export function runSeed(options: NodeRunOptions): Promise<SeedResult> {
   const history = new History(clock)
   const make = (trace: Trace, hook: StoreHook | undefined): World =>
     new StandaloneWorld(options, draw, { clock, trace, history }, hook)
-  return runWorld(options, history, stream(options, 'mutant'), make)
+  return runWorld(options, history, randomStreamFor(options, 'mutant'), make)
 }
 
-function stream(options: NodeRunOptions, name: string): Random {
+function randomStreamFor(options: NodeRunOptions, name: string): Random {
   return new SeededRandom(hash32(`${name} ${options.seed}`))
 }
 
@@ -86,7 +86,7 @@ class StandaloneWorld implements World {
   readonly #clients: readonly SimulatedClient[]
   readonly #workload: Workload
   readonly #faults: FaultInjector
-  readonly #draw: Random
+  readonly #setupRandom: Random
 
   constructor(
     options: NodeRunOptions,
@@ -96,16 +96,16 @@ class StandaloneWorld implements World {
   ) {
     const { clock, trace, history } = ports
     this.#options = options
-    this.#draw = draw
+    this.#setupRandom = draw
     this.#clock = clock
     this.#history = history
     this.#trace = trace
     const diskSlowdown = { factor: 1 }
     const disk = new SimulatedDisk(
-      { clock, random: stream(options, 'disk') },
+      { clock, random: randomStreamFor(options, 'disk') },
       { latencyMs: (call, bytes, random) => diskLatency(call, bytes, random) * diskSlowdown.factor },
     )
-    const random = stream(options, 'clients')
+    const random = randomStreamFor(options, 'clients')
     const count = 1 + Math.floor(draw.float() * 3)
     this.#clients = Array.from({ length: count }, (_, number) => {
       // The first client has all handlers, and the others have a random subset.
@@ -118,23 +118,27 @@ class StandaloneWorld implements World {
       )
     })
     const engine = engineOptions(draw)
-    history.queueIsShort = engine.dispatcher.queueMax < 1000 || engine.dueLoader.loadedMax < 1000
+    history.hasSmallQueue = engine.dispatcher.queueMax < 1000 || engine.dueLoader.loadedMax < 1000
     this.#node = new SimulatedNode(
-      { clock, random: stream(options, 'node'), history, trace, disk },
+      { clock, random: randomStreamFor(options, 'node'), history, trace, disk },
       this.#clients,
       engine,
       hook,
     )
-    this.#workload = new Workload({ clock, random: stream(options, 'workload'), history }, this.#clients, {
-      gapMs: 60 + draw.float() * 300,
-      recurringMax: 4 + Math.floor(draw.float() * 16),
-      strictShare: draw.float() < 0.7 ? 0.25 : 0,
-      looseShare: 0.1,
-      badHandlers: draw.float() < 0.8,
-    })
+    this.#workload = new Workload(
+      { clock, random: randomStreamFor(options, 'workload'), history },
+      this.#clients,
+      {
+        gapMs: 60 + draw.float() * 300,
+        recurringMax: 4 + Math.floor(draw.float() * 16),
+        strictShare: draw.float() < 0.7 ? 0.25 : 0,
+        looseShare: 0.1,
+        badHandlers: draw.float() < 0.8,
+      },
+    )
     this.#faults = new FaultInjector({
       clock,
-      random: stream(options, 'faults'),
+      random: randomStreamFor(options, 'faults'),
       history,
       trace,
       disk,
@@ -164,17 +168,17 @@ class StandaloneWorld implements World {
     const { minutes, mix } = this.#options
     const names = MIXES[mix] ?? []
     const enabled = FAULTS.filter(
-      fault => names.includes(fault.name) && (mix !== 'all' || this.#draw.float() < 0.5),
+      fault => names.includes(fault.name) && (mix !== 'all' || this.#setupRandom.float() < 0.5),
     )
     this.#trace.note(`faults: ${enabled.map(fault => fault.name).join(' ')}`)
     this.#node.start()
-    await this.#until('the first start', () => this.#node.isReady, 60_000)
+    await this.#runUntilOrThrow('the first start', () => this.#node.isReady, 60_000)
     this.#workload.start()
-    this.#faults.start(enabled, 0.5 + this.#draw.float() * 2)
-    if (await this.#clock.runUntil(() => this.#node.isLost, minutes * 60_000)) return
+    this.#faults.start(enabled, 0.5 + this.#setupRandom.float() * 2)
+    if (await this.#clock.runUntil(() => this.#node.hasDiedUnexpectedly, minutes * 60_000)) return
     await this.#heal()
-    if (this.#node.isLost) return
-    await this.#list()
+    if (this.#node.hasDiedUnexpectedly) return
+    await this.#recordFinalTasksAndStatus()
     await this.#stopAndStart()
   }
 
@@ -183,22 +187,22 @@ class StandaloneWorld implements World {
     this.#faults.heal()
     this.#trace.note('healing')
     this.#node.start()
-    await this.#until('the node is up after healing', () => this.#node.isReady, 300_000)
+    await this.#runUntilOrThrow('the node is up after healing', () => this.#node.isReady, 300_000)
     for (const client of this.#clients) this.#node.connect(client)
     this.#history.healedAt = this.#clock.monotonic()
-    await this.#clock.runUntil(() => this.#node.isLost, RECOVERY_PHASE_MS)
+    await this.#clock.runUntil(() => this.#node.hasDiedUnexpectedly, RECOVERY_PHASE_MS)
     const open = (): number => this.#clients.reduce((sum, client) => sum + client.openCount, 0)
-    await this.#until('every request has an answer', () => open() === 0, DRAIN_TIMEOUT_MS)
-    await this.#clock.runUntil(() => this.#node.isLost, 10_000)
-    if (this.#node.isLost) return
+    await this.#runUntilOrThrow('every request has an answer', () => open() === 0, DRAIN_TIMEOUT_MS)
+    await this.#clock.runUntil(() => this.#node.hasDiedUnexpectedly, 10_000)
+    if (this.#node.hasDiedUnexpectedly) return
     this.#history.endedAt = this.#clock.monotonic()
     this.#trace.note('healed')
   }
 
-  async #list(): Promise<void> {
+  async #recordFinalTasksAndStatus(): Promise<void> {
     const [client] = this.#clients as [SimulatedClient]
-    this.#history.listed = await this.#tasks(client)
-    const { status } = await this.#wait('status', client.query({ method: 'status' }))
+    this.#history.listed = await this.#listAllTasks(client)
+    const { status } = await this.#runUntilSettled('status', client.query({ method: 'status' }))
     this.#history.status = status
   }
 
@@ -207,18 +211,18 @@ class StandaloneWorld implements World {
     const { process } = this.#node
     this.#node.restarts = false
     for (const client of this.#clients) client.isOver = true
-    await this.#wait('an orderly stop', this.#node.stop(5000))
+    await this.#runUntilSettled('an orderly stop', this.#node.stop(5000))
     this.#history.timersLeft = process?.timersAtEnd ?? 0
     for (const client of this.#clients) client.disconnect()
     this.#node.start()
-    await this.#until('the last start', () => this.#node.isReady, 60_000)
+    await this.#runUntilOrThrow('the last start', () => this.#node.isReady, 60_000)
     const [client] = this.#clients as [SimulatedClient]
-    this.#history.listedAgain = await this.#tasks(client)
-    await this.#wait('the last stop', this.#node.stop(0))
+    this.#history.tasksAfterRestart = await this.#listAllTasks(client)
+    await this.#runUntilSettled('the last stop', this.#node.stop(0))
   }
 
   /** Lists all tasks, including the finished tasks with a key that the default filter hides. */
-  async #tasks(client: SimulatedClient): Promise<TaskView[]> {
+  async #listAllTasks(client: SimulatedClient): Promise<TaskView[]> {
     const tasks = await this.#allPages(client, {})
     const ids = new Set(tasks.map(({ id }) => id))
     const all = await this.#allPages(client, { whole: true })
@@ -233,7 +237,7 @@ class StandaloneWorld implements World {
     let after: string | undefined
     do {
       const query = client.query({ method: 'tasks', filter, after, limit: 100 })
-      const page = await this.#wait('a page of tasks', query)
+      const page = await this.#runUntilSettled('a page of tasks', query)
       tasks.push(...page.tasks)
       after = page.after ?? undefined
     } while (after !== undefined)
@@ -241,18 +245,18 @@ class StandaloneWorld implements World {
   }
 
   /** Drives the clock until the promise settles. */
-  async #wait<T>(what: string, promise: Promise<T>): Promise<T> {
+  async #runUntilSettled<T>(what: string, promise: Promise<T>): Promise<T> {
     let settled = false
     const done = (): void => {
       settled = true
     }
     promise.then(done, done)
-    await this.#until(what, () => settled, 60_000)
+    await this.#runUntilOrThrow(what, () => settled, 60_000)
     return promise
   }
 
-  async #until(what: string, predicate: () => boolean, limitMs: number): Promise<void> {
-    const over = (): boolean => this.#node.isLost || predicate()
+  async #runUntilOrThrow(what: string, predicate: () => boolean, limitMs: number): Promise<void> {
+    const over = (): boolean => this.#node.hasDiedUnexpectedly || predicate()
     if (!(await this.#clock.runUntil(over, limitMs)))
       throw new Error(`${what}: not within ${limitMs} virtual ms`)
   }

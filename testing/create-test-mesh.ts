@@ -5,11 +5,11 @@ import type { Handlers, NoHandlers } from '../src/api/types.ts'
 import { invalid } from '../src/model/task/options/schema.ts'
 import { instantOf } from '../src/model/task/options/validate.ts'
 import { PROFILES } from '../src/model/task/policy.ts'
-import { checkNames } from './checks.ts'
+import { checkOptionNames } from './checks.ts'
 import { type MeshSettings, SimulatedTestMesh } from './test-mesh.ts'
 import type { TestMesh, TestMeshOptions } from './types.ts'
 
-const OPTIONS: readonly (keyof TestMeshOptions)[] = [
+const KNOWN_OPTION_NAMES: readonly (keyof TestMeshOptions)[] = [
   'handlers',
   'nodes',
   'seed',
@@ -45,7 +45,7 @@ export async function createTestMesh<const H extends Handlers = NoHandlers>(
 }
 
 function settingsOf(options: TestMeshOptions<Handlers>): MeshSettings {
-  checkNames('options', options, OPTIONS)
+  checkOptionNames('options', options, KNOWN_OPTION_NAMES)
   checkHandlers(options.handlers)
   const { nodes = 1, seed = 1, profile = 'balanced', fakeDate = false, handlerMs = 2000 } = options
   if (typeof seed !== 'number' && typeof seed !== 'string')

@@ -13,7 +13,7 @@
 
 import type { VirtualClock } from '../sim/virtual-clock.ts'
 import { CarillonError } from '../src/errors.ts'
-import { realNow, realSleep, realTimer, realTurn } from './real-time.ts'
+import { nextRealLoopTurn, realNow, realSleep, realTimer } from './real-time.ts'
 import type { RunLog } from './run-log.ts'
 import { CLOCK_POLL_MS, IDLE_AFTER_MS, LOOKAHEAD_MS, type SimulatedNode } from './simulated-node.ts'
 import { SETTLE_MS, type UserTimers, type WorkTimers } from './timers.ts'
@@ -35,19 +35,19 @@ interface DriverParts {
  * When idle time is skipped, the skip ends this long before a task is due, so that the engines read their clocks in
  * time.
  */
-const SKIP_MARGIN_MS = CLOCK_POLL_MS + 50
+const IDLE_SKIP_MARGIN_MS = CLOCK_POLL_MS + 50
 /** The shortest idle period that the clock jumps over. Shorter periods are simulated event by event. */
-const SKIP_MS_MIN = 500
+const IDLE_SKIP_MS_MIN = 500
 /** The interval between checks of whether all nodes are idle. */
 const IDLE_CHECK_MS = 200
 /** The most virtual time that a call may consume. The engine's own timeouts are much shorter. */
 const CALL_MS_MAX = 120_000
 /** After this much real time without progress, warn that the test may have forgotten to advance the clock. */
-const HINT_MS = 1000
+const STALLED_CLOCK_WARNING_MS = 1000
 /** The number of event-loop turns to wait for a handler before falling back to 1 ms sleeps. */
-const SPIN_TURNS = 100
+const LOOP_TURNS_BEFORE_SLEEP = 100
 /** The most real time that one event-loop turn can count towards `handlerMs`. */
-const STALL_MS = 100
+const COUNTED_TURN_MS_MAX = 100
 
 export class Driver {
   readonly #parts: DriverParts
@@ -56,7 +56,7 @@ export class Driver {
   /** The monotonic time of the next idle check. */
   #nextIdleCheckAt = 0
   /** The monotonic time by which the mesh has recovered from the latest fault. Idle time is not skipped before then. */
-  #settledAt = 0
+  #recoveredAt = 0
   /** The epoch time up to which the clock may jump because nothing is due, or undefined if the mesh is not idle. */
   #idleUntil: number | undefined
   /** Skipped time that the engines have not been notified of. */
@@ -66,18 +66,18 @@ export class Driver {
   #isAdvancing = false
   /** The number of `advance()` and `until()` calls so far. */
   #advanceCount = 0
-  #background: Promise<void> | undefined
+  #backgroundLoop: Promise<void> | undefined
   #hasPendingWork = false
   #failure: { readonly error: unknown } | undefined
-  readonly #failed = Promise.withResolvers<never>()
+  readonly #failureSignal = Promise.withResolvers<never>()
 
   constructor(parts: DriverParts, options: DriverOptions) {
     this.#parts = parts
     this.#options = options
-    this.#failed.promise.catch(() => undefined)
+    this.#failureSignal.promise.catch(() => undefined)
   }
 
-  get #nowAt(): number {
+  get #exactWallTime(): number {
     const { clock } = this.#parts
     return clock.monotonic() + clock.wallOffset
   }
@@ -95,7 +95,7 @@ export class Driver {
    */
   recordFault(): void {
     this.recordActivity()
-    this.#settledAt = this.#lastActivityAt + SETTLE_MS
+    this.#recoveredAt = this.#lastActivityAt + SETTLE_MS
   }
 
   /** Stops skipping idle time, and notifies the engines and user timers of the time that was skipped. */
@@ -111,7 +111,7 @@ export class Driver {
   /** Fails all current and future calls, for example because an engine stopped unexpectedly. */
   fail(error: unknown): void {
     this.#failure ??= { error }
-    this.#failed.reject(error)
+    this.#failureSignal.reject(error)
   }
 
   /** Tracks a node call, and advances virtual time as needed until it settles. */
@@ -120,7 +120,7 @@ export class Driver {
     this.endSkip()
     this.#startBackgroundLoop()
     try {
-      return await Promise.race([promise, this.#failed.promise])
+      return await Promise.race([promise, this.#failureSignal.promise])
     } finally {
       this.#callsInFlight--
       this.recordActivity()
@@ -131,7 +131,7 @@ export class Driver {
   async wait<T>(promise: Promise<T>, what: string): Promise<T> {
     this.#startBackgroundLoop()
     const moved = this.#advanceCount
-    const cancelHint = realTimer(HINT_MS, () => {
+    const cancelHint = realTimer(STALLED_CLOCK_WARNING_MS, () => {
       if (this.#isAdvancing || this.#advanceCount !== moved || this.#parts.log.isRunning) return
       process.emitWarning(
         `The test is waiting for ${what}, but virtual time is not advancing. Call await mesh.advance(...) first, or use mesh.until(task.result()).`,
@@ -139,7 +139,7 @@ export class Driver {
       )
     })
     try {
-      return await Promise.race([promise, this.#failed.promise])
+      return await Promise.race([promise, this.#failureSignal.promise])
     } finally {
       cancelHint()
     }
@@ -147,15 +147,15 @@ export class Driver {
 
   /** Runs all events up to and including time `at`. */
   async advanceTo(at: number): Promise<void> {
-    await this.#advancing(() => this.#run(at, () => false))
+    await this.#withExclusiveAdvance(() => this.#run(at, () => false))
   }
 
   /** Advances until `isDone` returns true. Resolves with false if time `at` is reached first. */
   until(isDone: () => boolean, at: number): Promise<boolean> {
-    return this.#advancing(() => this.#run(at, isDone))
+    return this.#withExclusiveAdvance(() => this.#run(at, isDone))
   }
 
-  async #advancing<T>(act: () => Promise<T>): Promise<T> {
+  async #withExclusiveAdvance<T>(act: () => Promise<T>): Promise<T> {
     if (this.#parts.log.isInsideHandler)
       throw new CarillonError(
         'CONFLICT',
@@ -169,7 +169,7 @@ export class Driver {
     this.#isAdvancing = true
     this.#advanceCount++
     try {
-      await this.#background
+      await this.#backgroundLoop
       return await act()
     } finally {
       this.#isAdvancing = false
@@ -180,12 +180,12 @@ export class Driver {
   /** Starts the background loop, which completes pending calls and runs the tasks that are already due. */
   #startBackgroundLoop(): void {
     this.#hasPendingWork = true
-    if (this.#isAdvancing || this.#background !== undefined) return
-    this.#background = this.#parts.log
+    if (this.#isAdvancing || this.#backgroundLoop !== undefined) return
+    this.#backgroundLoop = this.#parts.log
       .runOutsideHandler(() => this.#runBackgroundLoop())
       .catch((error: unknown) => this.fail(error))
       .finally(() => {
-        this.#background = undefined
+        this.#backgroundLoop = undefined
         if (this.#hasPendingWork && this.#failure === undefined) this.#startBackgroundLoop()
       })
   }
@@ -194,8 +194,8 @@ export class Driver {
     while (this.#hasPendingWork && !this.#isAdvancing) {
       this.#hasPendingWork = false
       const isOver = (): boolean => this.#isAdvancing || this.#callsInFlight === 0
-      if (!isOver()) await this.#run(this.#nowAt + CALL_MS_MAX, isOver)
-      await this.#run(this.#nowAt, () => this.#isAdvancing)
+      if (!isOver()) await this.#run(this.#exactWallTime + CALL_MS_MAX, isOver)
+      await this.#run(this.#exactWallTime, () => this.#isAdvancing)
     }
   }
 
@@ -231,12 +231,12 @@ export class Driver {
     const { log } = this.#parts
     let [last, waitedMs] = [realNow(), 0]
     for (let turns = 0; log.blockingRun !== undefined && this.#failure === undefined; turns++) {
-      if (turns < SPIN_TURNS) await realTurn()
+      if (turns < LOOP_TURNS_BEFORE_SLEEP) await nextRealLoopTurn()
       else await realSleep(1)
       const { blockingRun: holder } = log
       const now = realNow()
       // Do not charge the handler for time in which the process was suspended, as on an overloaded machine.
-      waitedMs += Math.min(now - last, STALL_MS)
+      waitedMs += Math.min(now - last, COUNTED_TURN_MS_MAX)
       last = now
       if (holder === undefined || waitedMs < this.#options.handlerMs) continue
       const { handler, task, node } = holder
@@ -251,7 +251,7 @@ export class Driver {
   #skipTowards(at: number): boolean {
     if (this.#idleUntil === undefined) return true
     const { clock, userTimers } = this.#parts
-    const end = Math.min(this.#idleUntil, Math.floor(userTimers.nextAt) - SKIP_MARGIN_MS)
+    const end = Math.min(this.#idleUntil, Math.floor(userTimers.nextAt) - IDLE_SKIP_MARGIN_MS)
     const ms = Math.max(0, Math.min(at, end) - clock.now())
     clock.jump(ms)
     this.#skippedMs += ms
@@ -266,14 +266,14 @@ export class Driver {
   #endOfIdleTime(): number | undefined {
     const { clock, log, nodes, workTimers, userTimers } = this.#parts
     const now = clock.monotonic()
-    if (this.#callsInFlight > 0 || log.isRunning || now < this.#nextIdleCheckAt || now < this.#settledAt)
+    if (this.#callsInFlight > 0 || log.isRunning || now < this.#nextIdleCheckAt || now < this.#recoveredAt)
       return undefined
     const isStandalone = nodes.length === 1
     const quietMs = now - this.#lastActivityAt
     if ((!isStandalone && quietMs < IDLE_AFTER_MS) || workTimers.isPending) return undefined
     const due = nodes.reduce((first, node) => Math.min(first, node.nextDueAt), userTimers.nextAt)
-    const end = Math.floor(Math.min(due - SKIP_MARGIN_MS, this.#nowAt + LOOKAHEAD_MS / 4))
-    if (end - this.#nowAt < SKIP_MS_MIN) return undefined
+    const end = Math.floor(Math.min(due - IDLE_SKIP_MARGIN_MS, this.#exactWallTime + LOOKAHEAD_MS / 4))
+    if (end - this.#exactWallTime < IDLE_SKIP_MS_MIN) return undefined
     if (isStandalone || nodes.every(({ idleAfterMs: restMs }) => quietMs >= restMs)) return end
     this.#nextIdleCheckAt = now + IDLE_CHECK_MS
     return undefined

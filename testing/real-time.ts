@@ -3,23 +3,28 @@
  * They are needed while a handler waits for real I/O.
  */
 
-const { setImmediate: immediate, setTimeout: timeout, clearTimeout: clear, performance: machine } = globalThis
+const {
+  setImmediate: realSetImmediate,
+  setTimeout: realSetTimeout,
+  clearTimeout: realClearTimeout,
+  performance: realPerformance,
+} = globalThis
 
 /** Resolves after one turn of the real event loop. */
-export function realTurn(): Promise<void> {
-  return new Promise(resolve => immediate(resolve))
+export function nextRealLoopTurn(): Promise<void> {
+  return new Promise(resolve => realSetImmediate(resolve))
 }
 
 export function realSleep(ms: number): Promise<void> {
-  return new Promise(resolve => timeout(resolve, ms))
+  return new Promise(resolve => realSetTimeout(resolve, ms))
 }
 
 export function realNow(): number {
-  return machine.now()
+  return realPerformance.now()
 }
 
 /** Sets a real timer and returns a function that cancels it. */
 export function realTimer(ms: number, callback: () => void): () => void {
-  const timer = timeout(callback, ms)
-  return () => clear(timer)
+  const timer = realSetTimeout(callback, ms)
+  return () => realClearTimeout(timer)
 }

@@ -27,14 +27,14 @@ export class RunLog {
   readonly #now: () => number
   readonly #entries: Entry[] = []
   /** The invocations whose outcome has not been reported, in invocation order. */
-  readonly #open = new Set<Invocation>()
+  readonly #unreportedInvocations = new Set<Invocation>()
   /**
    * The workflow invocations whose runs are still on a worker. Steps and compensations can continue after the handler
    * has returned.
    */
-  readonly #withSteps = new Set<Invocation>()
-  readonly #lost = new WeakSet<Invocation>()
-  readonly #current = new AsyncLocalStorage<Invocation>()
+  readonly #workflowInvocations = new Set<Invocation>()
+  readonly #crashedInvocations = new WeakSet<Invocation>()
+  readonly #currentInvocation = new AsyncLocalStorage<Invocation>()
 
   constructor(now: () => number) {
     this.#now = now
@@ -75,14 +75,14 @@ export class RunLog {
 
   /** The first run whose handler is working in real time and therefore blocking virtual time. */
   get blockingRun(): TestRun | undefined {
-    for (const { report, waiting, entries } of this.#open)
+    for (const { report, waiting, entries } of this.#unreportedInvocations)
       if (report === undefined && waiting === 0) return entries[0]
     return undefined
   }
 
   /** True if a handler has settled and its outcome has not been reported. */
   get hasUnreportedOutcomes(): boolean {
-    for (const { report } of this.#open) if (report !== undefined) return true
+    for (const { report } of this.#unreportedInvocations) if (report !== undefined) return true
     return false
   }
 
@@ -90,30 +90,30 @@ export class RunLog {
    * Reports the settled handlers to their workers in invocation order. Called when no handler is blocking virtual time.
    */
   report(): void {
-    for (const invocation of this.#open) {
+    for (const invocation of this.#unreportedInvocations) {
       if (invocation.report === undefined) continue
-      this.#open.delete(invocation)
+      this.#unreportedInvocations.delete(invocation)
       invocation.report()
     }
   }
 
   /** True while any handler is in flight and could time out. */
   get isRunning(): boolean {
-    return this.#open.size > 0 || this.#withSteps.size > 0
+    return this.#unreportedInvocations.size > 0 || this.#workflowInvocations.size > 0
   }
 
   get isInsideHandler(): boolean {
-    return this.#current.getStore() !== undefined
+    return this.#currentInvocation.getStore() !== undefined
   }
 
   /** Runs `act` outside the async context of the calling handler, if there is one. */
   runOutsideHandler<T>(act: () => T): T {
-    return this.#current.exit(act)
+    return this.#currentInvocation.exit(act)
   }
 
   /** Marks the calling handler as waiting for the mesh, so that virtual time can advance until the promise settles. */
   awaitMesh<T>(promise: Promise<T>): Promise<T> {
-    const invocation = this.#current.getStore()
+    const invocation = this.#currentInvocation.getStore()
     if (invocation === undefined) return promise
     invocation.waiting++
     return promise.finally(() => invocation.waiting--)
@@ -121,23 +121,23 @@ export class RunLog {
 
   /** Returns a function that reports whether the calling handler's node has since crashed. */
   createCrashCheck(): () => boolean {
-    const invocation = this.#current.getStore()
-    return () => invocation !== undefined && this.#lost.has(invocation)
+    const invocation = this.#currentInvocation.getStore()
+    return () => invocation !== undefined && this.#crashedInvocations.has(invocation)
   }
 
   /** Stops tracking all handlers, because the mesh is closing. */
   releaseAll(): void {
-    this.#open.clear()
-    this.#withSteps.clear()
+    this.#unreportedInvocations.clear()
+    this.#workflowInvocations.clear()
   }
 
   /** Marks the invocations on a node as lost, because its process has ended. */
   markNodeLost(node: number): void {
-    for (const invocation of [...this.#open, ...this.#withSteps]) {
+    for (const invocation of [...this.#unreportedInvocations, ...this.#workflowInvocations]) {
       if (invocation.entries[0]?.node !== node) continue
-      this.#lost.add(invocation)
-      this.#withSteps.delete(invocation)
-      this.#open.delete(invocation)
+      this.#crashedInvocations.add(invocation)
+      this.#workflowInvocations.delete(invocation)
+      this.#unreportedInvocations.delete(invocation)
       for (const entry of invocation.entries) this.#recordEnd(entry, 'lost')
     }
   }
@@ -174,24 +174,24 @@ export class RunLog {
       for (const entry of entries) this.#recordEnd(entry, 'failed', error)
     }
     // Register the invocation before calling the handler, because `run.restart()` can end the run synchronously.
-    this.#open.add(invocation)
+    this.#unreportedInvocations.add(invocation)
     let result: unknown
     try {
-      result = this.#current.run(invocation, call)
+      result = this.#currentInvocation.run(invocation, call)
     } catch (error) {
-      this.#open.delete(invocation)
+      this.#unreportedInvocations.delete(invocation)
       failed(error)
       throw error
     }
     if (!isThenable(result)) {
-      this.#open.delete(invocation)
+      this.#unreportedInvocations.delete(invocation)
       completed(result)
       return result
     }
     return new Promise((resolve, reject) => {
       const settle = (report: () => void): void => {
         // Runs of a node that crashed meanwhile are not reported.
-        if (this.#open.has(invocation)) invocation.report = report
+        if (this.#unreportedInvocations.has(invocation)) invocation.report = report
       }
       Promise.resolve(result).then(
         value =>
@@ -245,16 +245,16 @@ export class RunLog {
       async (...args: Args): Promise<unknown> => {
         const work: Invocation = { entries: invocation.entries, waiting: 0, report: undefined }
         works.add(work)
-        this.#open.add(work)
+        this.#unreportedInvocations.add(work)
         try {
-          return await this.#current.run(work, fn, ...args)
+          return await this.#currentInvocation.run(work, fn, ...args)
         } finally {
           works.delete(work)
-          this.#open.delete(work)
+          this.#unreportedInvocations.delete(work)
         }
       }
     run.step = (name, fn, options) => {
-      this.#withSteps.add(invocation)
+      this.#workflowInvocations.add(invocation)
       const undo = typeof options?.undo === 'function' ? { ...options, undo: watched(options.undo) } : options
       return this.awaitMesh(
         step.call(run, name, typeof fn === 'function' ? watched(fn) : fn, undo as never),
@@ -265,9 +265,9 @@ export class RunLog {
     run.waitFor = (name, options) => this.awaitMesh(waitFor.call(run, name, options))
     run.all = ((tasks: never, options: never) => this.awaitMesh(all.call(run, tasks, options))) as never
     run.onEnd = () => {
-      this.#withSteps.delete(invocation)
-      for (const work of works) this.#open.delete(work)
-      if (!this.#open.delete(invocation)) return
+      this.#workflowInvocations.delete(invocation)
+      for (const work of works) this.#unreportedInvocations.delete(work)
+      if (!this.#unreportedInvocations.delete(invocation)) return
       for (const entry of invocation.entries) this.#recordEnd(entry, 'waiting')
     }
   }

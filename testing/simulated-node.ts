@@ -74,9 +74,9 @@ export class SimulatedNode {
   readonly #events: NodeEvents
   #disk: SimulatedDisk
   #diskCount = 0
-  #incarnations = 0
+  #incarnationCount = 0
   #process: SimulatedProcess | undefined
-  #died: ((error: CarillonError) => void) | undefined
+  #reportEngineDeath: ((error: CarillonError) => void) | undefined
   #engine: Engine | undefined
   #skewMs = 0
 
@@ -147,32 +147,32 @@ export class SimulatedNode {
   /** Starts a new process. Rejects if its engine does not start. */
   async start(expect: number | undefined): Promise<Node> {
     const { clock, random, host, workTimers, userTimers } = this.#ports
-    this.#incarnations++
+    this.#incarnationCount++
     const process = new SimulatedProcess(clock, new Trace(clock, {}))
     this.#process = process
-    const processRandom = random.fork(`life ${this.#incarnations}`)
+    const processRandom = random.fork(`life ${this.#incarnationCount}`)
     const store = this.#observeWrites(new ProcessStore(new SimulatedStore(this.#disk), process))
     const network = host && new SimulatedNetwork(host, process, { self: host.name })
-    const engineClock = this.#skewed(process.clock, (ms, callback) =>
+    const engineClock = this.#withClockSkew(process.clock, (ms, callback) =>
       workTimers.track(process.clock.setTimer(ms, callback), ms),
     )
     const engine = new Engine(
       { clock: engineClock, random: processRandom, store, network, Mesh },
-      this.#options(expect),
+      this.#engineOptions(expect),
     )
     // Skipping idle time causes `clock-jump` events, so they do not count as activity.
     engine.events.subscribe({ read: ({ type }) => type === 'clock-jump' || this.#events.onActivity() })
     this.#engine = engine
     engine.stopped.then(
-      () => this.#end(process, undefined),
-      (error: unknown) => this.#end(process, error),
+      () => this.#onEngineStopped(process, undefined),
+      (error: unknown) => this.#onEngineStopped(process, error),
     )
     await store.open()
     await engine.start()
-    const userClock = this.#skewed(process.clock, (ms, callback) =>
+    const userClock = this.#withClockSkew(process.clock, (ms, callback) =>
       userTimers.set(process.clock, ms, callback),
     )
-    return this.#attach(engine, process, processRandom, userClock)
+    return this.#createApiNode(engine, process, processRandom, userClock)
   }
 
   kill(powerCut: boolean): void {
@@ -180,12 +180,14 @@ export class SimulatedNode {
     if (process === undefined || process.isDead) return
     process.die(powerCut)
     this.#disk.crash({ powerCut })
-    this.#died?.(new CarillonError('ENGINE_STOPPED', `Node ${this.number} was crashed by the test.`))
+    this.#reportEngineDeath?.(
+      new CarillonError('ENGINE_STOPPED', `Node ${this.number} was crashed by the test.`),
+    )
     this.#events.ended(undefined)
   }
 
   /** Applies the node's skew to a clock. The engine and the application thread see the same skew. */
-  #skewed(clock: Clock, setTimer: Clock['setTimer']): Clock {
+  #withClockSkew(clock: Clock, setTimer: Clock['setTimer']): Clock {
     return {
       now: () => clock.now() + this.skewMs,
       monotonic: () => clock.monotonic(),
@@ -194,18 +196,18 @@ export class SimulatedNode {
     }
   }
 
-  #attach(engine: Engine, process: SimulatedProcess, random: SeededRandom, clock: Clock): Node {
+  #createApiNode(engine: Engine, process: SimulatedProcess, random: SeededRandom, clock: Clock): Node {
     const ports = { clock: this.#ports.clock, random, latencyMs: () => 0 }
     const [theirs, ours] = channelPair(ports, process, process)
     engine.attach(theirs)
     const died = new Promise<never>((_, reject) => {
-      this.#died = reject
+      this.#reportEngineDeath = reject
     })
     died.catch(() => undefined)
     // There is no worker thread. `died` simulates its exit, and `close()` has nothing to wait for.
     const thread = { threadId: -1, once: () => undefined } as unknown as BaseClientParts['thread']
     const { concurrency, profile, handlers } = this.#settings
-    const worker = `node-${this.number}-${this.#incarnations}`
+    const worker = `node-${this.number}-${this.#incarnationCount}`
     return new LocalNode(
       { channel: ours, random: random.fork('front'), clock, thread, died },
       { worker, profile, concurrency, handlers },
@@ -213,14 +215,14 @@ export class SimulatedNode {
     ) as unknown as Node
   }
 
-  #end(process: SimulatedProcess, error: unknown): void {
+  #onEngineStopped(process: SimulatedProcess, error: unknown): void {
     if (process.isDead) return
     if (error !== undefined) this.#disk.crash({ powerCut: false })
     process.die()
     this.#events.ended(error)
   }
 
-  #options(expect: number | undefined): Partial<EngineOptions> {
+  #engineOptions(expect: number | undefined): Partial<EngineOptions> {
     const { store, timers, dueLoader, mesh } = DEFAULT_OPTIONS
     const { join, replicas } = this.#settings
     return {

@@ -11,9 +11,9 @@ import { invalid } from '../src/model/task/options/schema.ts'
 import { instantOf } from '../src/model/task/options/validate.ts'
 import type { Profile } from '../src/model/task/policy.ts'
 import { parseDuration } from '../src/model/task/schedule/duration.ts'
-import { checkNames } from './checks.ts'
+import { checkOptionNames } from './checks.ts'
 import { Driver } from './driver.ts'
-import { realTimer, realTurn } from './real-time.ts'
+import { nextRealLoopTurn, realTimer } from './real-time.ts'
 import { RunLog } from './run-log.ts'
 import { RANGES, SimulatedNode } from './simulated-node.ts'
 import { UserTimers, WorkTimers } from './timers.ts'
@@ -59,9 +59,9 @@ export class SimulatedTestMesh implements TestMesh {
   readonly #settings: MeshSettings
   readonly #clock: VirtualClock
   readonly #switch: SimulatedSwitch
-  readonly #simulated: readonly SimulatedNode[]
+  readonly #simulatedNodes: readonly SimulatedNode[]
   readonly #apiNodes: Node[] = []
-  readonly #log: RunLog
+  readonly #runLog: RunLog
   readonly #userTimers: UserTimers
   readonly #driver: Driver
   #restoreDate: (() => void) | undefined
@@ -76,37 +76,40 @@ export class SimulatedTestMesh implements TestMesh {
     this.#userTimers = new UserTimers(() => clock.monotonic() + clock.wallOffset)
     const timers = { workTimers: new WorkTimers(clock), userTimers: this.#userTimers }
     const random = new SeededRandom(`test mesh ${seed}`)
-    this.#log = new RunLog(() => clock.now())
+    this.#runLog = new RunLog(() => clock.now())
     this.#switch = new SimulatedSwitch({ clock, random: random.fork('switch') }, { conditions: IDEAL_LINK })
     const hosts = Array.from({ length: nodes }, (_, i) =>
       nodes === 1 ? undefined : this.#switch.host(`node-${i}`),
     )
     const join = hosts.flatMap(host => (host === undefined ? [] : [host.address]))
-    this.#simulated = hosts.map((host, i) => {
+    this.#simulatedNodes = hosts.map((host, i) => {
       const handlers: Record<string, Handler> = {}
       for (const [name, handler] of Object.entries(settings.handlers))
-        handlers[name] = this.#log.wrapHandler(i, handler)
+        handlers[name] = this.#runLog.wrapHandler(i, handler)
       return new SimulatedNode(
         i,
         { clock, random: random.fork(`node ${i}`), host, ...timers },
         { handlers, concurrency, profile, replicas, join },
         {
-          reachable: () => this.#reachable(host),
+          reachable: () => this.#countReachableNodes(host),
           onActivity: () => this.#driver.recordActivity(),
           ended: error => {
-            this.#log.markNodeLost(i)
+            this.#runLog.markNodeLost(i)
             this.#driver.recordFault()
             if (error !== undefined) this.#driver.fail(error)
           },
         },
       )
     })
-    this.#driver = new Driver({ clock, log: this.#log, nodes: this.#simulated, ...timers }, { handlerMs })
+    this.#driver = new Driver(
+      { clock, log: this.#runLog, nodes: this.#simulatedNodes, ...timers },
+      { handlerMs },
+    )
   }
 
   /** Bootstraps the mesh and advances to `startAt`. Rejects with the engine's error if a node fails to start. */
   async begin(): Promise<void> {
-    const nodes = this.#simulated
+    const nodes = this.#simulatedNodes
     const { startAt } = this.#settings
     const starting = nodes.map(node => this.#start(node, nodes.length))
     await this.#driver.call(Promise.all(starting))
@@ -124,7 +127,7 @@ export class SimulatedTestMesh implements TestMesh {
     const node = this.#apiNodes[
       Math.max(
         0,
-        this.#simulated.findIndex(({ isUp }) => isUp),
+        this.#simulatedNodes.findIndex(({ isUp }) => isUp),
       )
     ] as Node
     const stored: StoredTask[] = []
@@ -137,7 +140,7 @@ export class SimulatedTestMesh implements TestMesh {
       handlers,
       {
         now: () => this.now,
-        defer: callback => void realTurn().then(callback),
+        defer: callback => void nextRealLoopTurn().then(callback),
         setTimer: (ms, callback) => ({ cancel: realTimer(ms, callback) }),
       },
       0,
@@ -176,7 +179,7 @@ export class SimulatedTestMesh implements TestMesh {
   }
 
   async until<T>(what: PromiseLike<T> | (() => T), options: UntilOptions = {}): Promise<Awaited<T>> {
-    checkNames('options', options, ['within'])
+    checkOptionNames('options', options, ['within'])
     if (typeof what !== 'function' && typeof what?.then !== 'function')
       throw invalid(
         'what',
@@ -208,18 +211,18 @@ export class SimulatedTestMesh implements TestMesh {
   }
 
   get runs(): readonly TestRun[] {
-    return this.#log.ran({})
+    return this.#runLog.ran({})
   }
 
   ran(filter: string | RunFilter = {}): readonly TestRun[] {
-    if (typeof filter === 'string') return this.#log.ran({ handler: filter })
-    checkNames('filter', filter, ['handler', 'task', 'node', 'outcome'])
-    return this.#log.ran(filter)
+    if (typeof filter === 'string') return this.#runLog.ran({ handler: filter })
+    checkOptionNames('filter', filter, ['handler', 'task', 'node', 'outcome'])
+    return this.#runLog.ran(filter)
   }
 
   sleep(duration: Duration, { signal }: SleepOptions = {}): Promise<void> {
     const { promise, resolve, reject } = Promise.withResolvers<void>()
-    const isLost = this.#log.createCrashCheck()
+    const isLost = this.#runLog.createCrashCheck()
     const timer = this.#userTimers.set(
       this.#clock,
       parseDuration(duration, 'duration'),
@@ -231,11 +234,11 @@ export class SimulatedTestMesh implements TestMesh {
     }
     if (signal?.aborted === true) abort()
     else signal?.addEventListener('abort', abort, { once: true })
-    return this.#log.awaitMesh(promise.finally(() => signal?.removeEventListener('abort', abort)))
+    return this.#runLog.awaitMesh(promise.finally(() => signal?.removeEventListener('abort', abort)))
   }
 
   meanwhile<T>(promise: PromiseLike<T>): Promise<T> {
-    return this.#log.awaitMesh(Promise.resolve(promise))
+    return this.#runLog.awaitMesh(Promise.resolve(promise))
   }
 
   partition(...groups: ReadonlyArray<readonly number[]>): () => void {
@@ -245,7 +248,7 @@ export class SimulatedTestMesh implements TestMesh {
     const named = groups.flat().map(number => this.#nodeAt(number, 'partition'))
     if (new Set(named).size < named.length)
       throw invalid('partition', groups, 'groups that have no node in common')
-    const rest = this.#simulated.filter(node => !named.includes(node))
+    const rest = this.#simulatedNodes.filter(node => !named.includes(node))
     const sides = [...groups.map(group => group.map(number => this.#nodeAt(number, 'partition'))), rest]
     const hosts = sides.map(side => side.flatMap(({ host }) => host ?? []))
     const heals = hosts.flatMap((one, i) =>
@@ -264,7 +267,7 @@ export class SimulatedTestMesh implements TestMesh {
   }
 
   crash(number: number, options: CrashOptions = {}): void {
-    checkNames('options', options, ['powerCut'])
+    checkOptionNames('options', options, ['powerCut'])
     const { powerCut = false } = options
     const node = this.#nodeAt(number, 'node')
     if (!node.isUp)
@@ -274,7 +277,7 @@ export class SimulatedTestMesh implements TestMesh {
   }
 
   async restart(number: number, options: RestartOptions = {}): Promise<Node> {
-    checkNames('options', options, ['wipe'])
+    checkOptionNames('options', options, ['wipe'])
     const { wipe = false } = options
     const node = this.#nodeAt(number, 'node')
     if (node.isUp)
@@ -308,14 +311,14 @@ export class SimulatedTestMesh implements TestMesh {
 
   async #close(): Promise<void> {
     try {
-      this.#log.releaseAll()
-      const up = this.#apiNodes.filter((_, i) => this.#simulated[i]?.isUp === true)
+      this.#runLog.releaseAll()
+      const up = this.#apiNodes.filter((_, i) => this.#simulatedNodes[i]?.isUp === true)
       await Promise.all(up.map(apiNode => apiNode.close({ graceMs: 0 })))
     } catch (error) {
       // A stuck handler has already been reported to the call that was waiting for it.
       if (!isCarillonError(error, 'STUCK')) throw error
     } finally {
-      for (const node of this.#simulated) node.kill(false)
+      for (const node of this.#simulatedNodes) node.kill(false)
       this.#restoreDate?.()
     }
   }
@@ -323,15 +326,15 @@ export class SimulatedTestMesh implements TestMesh {
   async #start(node: SimulatedNode, expect: number | undefined): Promise<void> {
     const apiNode = await node.start(expect)
     this.#apiNodes[node.number] = trackedNode(apiNode, {
-      call: promise => this.#log.awaitMesh(this.#driver.call(promise)),
-      wait: (promise, what) => this.#log.awaitMesh(this.#driver.wait(promise, what)),
-      recorded: (handler, takesBatches) => this.#log.wrapHandler(node.number, handler, takesBatches),
+      call: promise => this.#runLog.awaitMesh(this.#driver.call(promise)),
+      wait: (promise, what) => this.#runLog.awaitMesh(this.#driver.wait(promise, what)),
+      wrapHandler: (handler, takesBatches) => this.#runLog.wrapHandler(node.number, handler, takesBatches),
       skewMs: () => node.skewMs,
     })
   }
 
-  #reachable(from: SimulatedHost | undefined): number {
-    const up = this.#simulated.filter(({ isUp }) => isUp)
+  #countReachableNodes(from: SimulatedHost | undefined): number {
+    const up = this.#simulatedNodes.filter(({ isUp }) => isUp)
     return up.filter(
       ({ host }) =>
         host === from ||
@@ -340,9 +343,9 @@ export class SimulatedTestMesh implements TestMesh {
   }
 
   #nodeAt(number: number, field: string): SimulatedNode {
-    const node = this.#simulated[number]
+    const node = this.#simulatedNodes[number]
     if (node === undefined)
-      throw invalid(field, number, `a node index from 0 to ${this.#simulated.length - 1}`)
+      throw invalid(field, number, `a node index from 0 to ${this.#simulatedNodes.length - 1}`)
     return node
   }
 }

@@ -15,14 +15,14 @@ export const SETTLE_MS = 35_000
 export class WorkTimers {
   readonly #clock: Clock
   /** The monotonic due time of each tracked timer. */
-  readonly #pending = new Map<Timer, number>()
+  readonly #pendingTimers = new Map<Timer, number>()
   /**
    * The timers that were set at the time `#recentAt`. They are tracked only if the engine also did work at that time,
    * which distinguishes them from heartbeats.
    */
-  readonly #recent = new Map<Timer, number>()
+  readonly #recentTimers = new Map<Timer, number>()
   #recentAt = Number.NaN
-  #activeAt = Number.NaN
+  #lastActivityAt = Number.NaN
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -30,23 +30,25 @@ export class WorkTimers {
 
   get isPending(): boolean {
     this.#promoteRecentTimers()
-    return this.#pending.size > 0 || (this.#activeAt === this.#recentAt && this.#recent.size > 0)
+    return (
+      this.#pendingTimers.size > 0 || (this.#lastActivityAt === this.#recentAt && this.#recentTimers.size > 0)
+    )
   }
 
   noteActivity(): void {
     this.#promoteRecentTimers()
-    this.#activeAt = this.#clock.monotonic()
+    this.#lastActivityAt = this.#clock.monotonic()
   }
 
   track(timer: Timer, delayMs: number): Timer {
     if (delayMs > SETTLE_MS) return timer
     this.#promoteRecentTimers()
-    this.#recent.set(timer, this.#recentAt + delayMs)
+    this.#recentTimers.set(timer, this.#recentAt + delayMs)
     return {
       cancel: () => {
         timer.cancel()
-        this.#recent.delete(timer)
-        this.#pending.delete(timer)
+        this.#recentTimers.delete(timer)
+        this.#pendingTimers.delete(timer)
       },
     }
   }
@@ -54,11 +56,11 @@ export class WorkTimers {
   #promoteRecentTimers(): void {
     const now = this.#clock.monotonic()
     if (now === this.#recentAt) return
-    if (this.#activeAt === this.#recentAt)
-      for (const [timer, at] of this.#recent) this.#pending.set(timer, at)
-    this.#recent.clear()
+    if (this.#lastActivityAt === this.#recentAt)
+      for (const [timer, at] of this.#recentTimers) this.#pendingTimers.set(timer, at)
+    this.#recentTimers.clear()
     this.#recentAt = now
-    for (const [timer, at] of this.#pending) if (at <= now) this.#pending.delete(timer)
+    for (const [timer, at] of this.#pendingTimers) if (at <= now) this.#pendingTimers.delete(timer)
   }
 }
 

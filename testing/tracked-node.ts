@@ -10,12 +10,12 @@ import type { RunHistory, RunsFilter } from '../src/model/task/options/run-filte
 import { readCalendar } from '../src/model/task/schedule/calendars/read.ts'
 import type { EngineEvent } from '../src/model/wire/calls.ts'
 
-interface Tracker {
+interface CallTracker {
   /** Tracks a call, advancing virtual time until it settles. */
   call<T>(promise: Promise<T>): Promise<T>
   /** Awaits a result without advancing virtual time. */
   wait<T>(promise: Promise<T>, what: string): Promise<T>
-  recorded(handler: Handler, takesBatches: boolean): Handler
+  wrapHandler(handler: Handler, takesBatches: boolean): Handler
   /** Returns how far the node's clock is ahead of the virtual time. */
   skewMs(): number
 }
@@ -25,7 +25,7 @@ const CLOCK_JUMP_MS_MIN = 1000
 
 type Listener = (event: EngineEvent) => void
 
-export function trackedNode(node: Node, tracker: Tracker): Node {
+export function trackedNode(node: Node, tracker: CallTracker): Node {
   const listeners = new Map<Listener, Listener>()
 
   /**
@@ -47,7 +47,7 @@ export function trackedNode(node: Node, tracker: Tracker): Node {
   const overrides: Readonly<Record<string, (...args: never[]) => unknown>> = {
     handle(name: string, handler: Handler, options?: HandlerOptions) {
       const isOwn = typeof handler === 'function'
-      const recorded = isOwn ? tracker.recorded(handler, options?.batch !== undefined) : handler
+      const recorded = isOwn ? tracker.wrapHandler(handler, options?.batch !== undefined) : handler
       return node.handle(name, recorded, options as HandlerOptions & { readonly batch?: undefined })
     },
     result: (id: string, options?: CallOptions) => tracker.wait(node.result(id, options), `the end of ${id}`),

@@ -7,7 +7,7 @@
 import type { CronSchedule, EverySchedule } from '../../src/model/task/schedule/schedule.ts'
 
 const MINUTE_MS = 60_000
-const QUARTER_MS = 15 * MINUTE_MS
+const QUARTER_HOUR_MS = 15 * MINUTE_MS
 /** Margin around the searched interval. No UTC offset change is larger. */
 const OFFSET_CHANGE_MS_MAX = 3 * 3_600_000
 
@@ -42,7 +42,9 @@ function cronOccurrences(
 ): number[] {
   const fields = pattern.split(' ')
   const [second, minute, hour] = (fields.length === 5 ? ['0', ...fields] : fields) as [string, string, string]
-  const seconds = Array.from({ length: 60 }, (_, value) => value).filter(value => matches(second, value))
+  const seconds = Array.from({ length: 60 }, (_, value) => value).filter(value =>
+    matchesCronField(second, value),
+  )
   const star = hour.startsWith('*')
   const shifts = dst.gap === 'auto' ? !star : dst.gap === 'shift'
   const overlap = dst.overlap !== 'auto' ? dst.overlap : star ? 'both' : 'first'
@@ -54,7 +56,7 @@ function cronOccurrences(
   )
   const fires = (local: number): boolean => {
     const date = new Date(local)
-    return matches(minute, date.getUTCMinutes()) && matches(hour, date.getUTCHours())
+    return matchesCronField(minute, date.getUTCMinutes()) && matchesCronField(hour, date.getUTCHours())
   }
   for (const [local, at] of instants) {
     if (!fires(local)) continue
@@ -69,7 +71,7 @@ function cronOccurrences(
   return [...new Set(minutes.flatMap(at => seconds.map(value => at + value * 1000)))]
 }
 
-function matches(field: string, value: number): boolean {
+function matchesCronField(field: string, value: number): boolean {
   if (field === '*') return true
   if (field.startsWith('*/')) return value % Number(field.slice(2)) === 0
   return Number(field) === value
@@ -98,23 +100,23 @@ function scanLocalMinutes(
   return { instants, missing }
 }
 
-const formats = new Map<string, Intl.DateTimeFormat>()
-const offsets = new Map<string, number>()
+const formatsByZone = new Map<string, Intl.DateTimeFormat>()
+const utcOffsetCache = new Map<string, number>()
 
 /** Returns local time minus UTC, in ms. Results are cached per quarter hour, because offsets change only then. */
 export function offsetOf(tz: string, at: number): number {
-  const quarter = Math.floor(at / QUARTER_MS) * QUARTER_MS
+  const quarter = Math.floor(at / QUARTER_HOUR_MS) * QUARTER_HOUR_MS
   const key = `${tz} ${quarter}`
-  let offset = offsets.get(key)
+  let offset = utcOffsetCache.get(key)
   if (offset === undefined) {
     offset = readOffset(tz, quarter)
-    offsets.set(key, offset)
+    utcOffsetCache.set(key, offset)
   }
   return offset
 }
 
 function readOffset(tz: string, at: number): number {
-  let format = formats.get(tz)
+  let format = formatsByZone.get(tz)
   if (format === undefined) {
     const numeric = '2-digit'
     format = new Intl.DateTimeFormat('en-US', {
@@ -126,7 +128,7 @@ function readOffset(tz: string, at: number): number {
       hour: numeric,
       minute: numeric,
     })
-    formats.set(tz, format)
+    formatsByZone.set(tz, format)
   }
   // The formatted text looks like "03/31/2024, 03:00".
   const text = format.format(at)

@@ -5,9 +5,9 @@
 
 import type { Op } from '../history.ts'
 import type { Checker } from './checker.ts'
-import { IN_FLIGHT_MS, manualRuns, mayBeRedriven, maybeManual, seconds } from './task-log.ts'
+import { formatTime, IN_FLIGHT_MS, manualRuns, mayBeManuallyTriggered, mayBeRedriven } from './task-log.ts'
 
-export const cancel: Checker = {
+export const cancelChecker: Checker = {
   name: 'cancel',
   check(history, fail) {
     for (const taskLog of history.stories.values()) {
@@ -31,15 +31,16 @@ export const cancel: Checker = {
         for (const attempt of taskLog.attempts) {
           if (attempt.startedAt <= from || attempt.startedAt >= to) continue
           if (op.method === 'pause') {
-            if (history.reachedAt(attempt.instant, 0) <= from || manual.has(attempt.runId)) continue
+            if (history.whenWallClockReached(attempt.instant, 0) <= from || manual.has(attempt.runId))
+              continue
             if (
-              maybeManual(history, taskLog, attempt.instant) ||
+              mayBeManuallyTriggered(history, taskLog, attempt.instant) ||
               mayBeRedriven(taskLog, 0, attempt.startedAt)
             )
               continue
           }
           fail(
-            `${attempt.runId} started at ${seconds(attempt.startedAt)}, though a ${op.method} was acknowledged at ${seconds(op.ackAt)}`,
+            `${attempt.runId} started at ${formatTime(attempt.startedAt)}, though a ${op.method} was acknowledged at ${formatTime(op.ackAt)}`,
           )
           break
         }

@@ -5,14 +5,21 @@
 
 import type { Attempt, History, TaskLog } from '../history.ts'
 import type { Checker } from './checker.ts'
-import { mayBeRedriven, mayReplace, runsOf, seconds, type Version, versionsOf } from './task-log.ts'
+import {
+  formatTime,
+  mayBeRedriven,
+  mayHaveReplacedTask,
+  runsOf,
+  type TaskVersion,
+  versionsOf,
+} from './task-log.ts'
 
 /** Tasks that become due within this time of the simulation's end need not have finished. */
 export const END_MARGIN_MS = 25_000
 /** Time that the node may take to recover from a fault. */
 export const RECOVERY_MS = 3000
 /** A handler with more queued runs than this at the end is overloaded, so its low-priority runs may starve. */
-const OVERLOAD_THRESHOLD = 10
+const OVERLOAD_QUEUED_RUNS = 10
 /** A run may be discarded if its task is replaced or cancelled within this time after the run became due. */
 export const DISCARD_WINDOW_MS = 40_000
 /**
@@ -21,7 +28,7 @@ export const DISCARD_WINDOW_MS = 40_000
  */
 const QUARANTINE_MS = 63_000
 
-export const completion: Checker = {
+export const completionChecker: Checker = {
   name: 'completion',
   check(history, fail) {
     const listed = new Map(history.listed.map(task => [task.id, task]))
@@ -49,7 +56,7 @@ export const completion: Checker = {
  * Returns the runs of an occurrence in any task generation, including runs shifted by a few ms to avoid an ID
  * collision.
  */
-export function runsAt(taskLog: TaskLog, instant: number): Attempt[][] {
+export function runsOfOccurrence(taskLog: TaskLog, instant: number): Attempt[][] {
   return [...runsOf(taskLog).values()].filter(([first]) => {
     const at = (first as Attempt).instant
     return at >= instant && at <= instant + (taskLog.ops.length > 1 ? 3 : 0)
@@ -68,7 +75,7 @@ export function exemptionFor(
   history: History,
   taskLog: TaskLog,
   attempts: readonly Attempt[],
-  version: Version,
+  version: TaskVersion,
   due: number,
 ): string | undefined {
   const { policy } = version.spec
@@ -77,26 +84,26 @@ export function exemptionFor(
   if (attempts.length > 0 && policy.guarantee === 'at-most-once') return 'started'
   if (
     policy.guarantee === 'at-most-once' &&
-    history.lostBetween(due - 5000, history.faultFreeFrom(due, RECOVERY_MS) + DISCARD_WINDOW_MS)
+    history.hadEngineOrWorkerLoss(due - 5000, history.faultFreeFrom(due, RECOVERY_MS) + DISCARD_WINDOW_MS)
   )
     return 'claimed, and lost'
   if (attempts.some(each => each.end === 'fatal')) return 'fatal'
   // A crash can also lose the record that an attempt started. The run then looks late, and the misfire policy skips it.
   // The same applies to an attempt that had not reached its handler yet.
   const seenAt = attempts.at(-1)?.startedAt ?? due
-  if (policy.misfire.kind === 'skip' && history.lostBetween(seenAt, history.endedAt))
+  if (policy.misfire.kind === 'skip' && history.hadEngineOrWorkerLoss(seenAt, history.endedAt))
     return 'lost, and missed'
   if (max >= policy.retry.max && attempts.length > 0) return 'out of attempts'
   // Attempts that were lost before they reached a handler also count towards `retry.max`.
   const from = attempts.at(-1)?.startedAt ?? due
-  const lost = history.lossesBetween(from, from + DISCARD_WINDOW_MS)
+  const lost = history.countEngineOrWorkerLosses(from, from + DISCARD_WINDOW_MS)
   if (lost > 0 && policy.retry.max > 1 && max + lost >= policy.retry.max)
     return 'out of attempts, the last of which no handler saw'
   if (taskLog.ends.some(end => end.state === 'failed' && attempts[0]?.runId === end.runId)) return 'failed'
   if (mayBeRedriven(taskLog, due, history.endedAt)) return 'driven by hand'
-  if (history.waitingAtEnd(version.spec.name) > OVERLOAD_THRESHOLD)
+  if (history.backlogAtEnd(version.spec.name) > OVERLOAD_QUEUED_RUNS)
     return 'its handler has more to do than it can'
-  if (attempts.length === 0 && history.queueIsShort && policy.misfire.kind === 'skip') {
+  if (attempts.length === 0 && history.hasSmallQueue && policy.misfire.kind === 'skip') {
     if (taskLog.missed > 0 || taskLog.ends.some(end => end.state === 'missed')) return 'found no room in time'
   }
   return undefined
@@ -106,7 +113,7 @@ export function exemptionFor(
 export function isExemptByOverlap(
   history: History,
   taskLog: TaskLog,
-  version: Version,
+  version: TaskVersion,
   each: { readonly instant: number; readonly due: number; readonly handled: number },
   attempts: readonly Attempt[],
 ): boolean {
@@ -121,7 +128,7 @@ export function isExemptByOverlap(
       last === undefined ? each.handled + 2000 : (last.abortedAt ?? last.endedAt ?? Number.POSITIVE_INFINITY)
     return others.some(([other]) => {
       const first = other as Attempt
-      const opened = history.reachedAt(first.instant, version.sentAt)
+      const opened = history.whenWallClockReached(first.instant, version.sentAt)
       return first.instant > each.instant && opened <= until + 60_000
     })
   }
@@ -129,14 +136,17 @@ export function isExemptByOverlap(
     const first = other[0] as Attempt
     const last = other.at(-1) as Attempt
     const endedAt = last.endedAt ?? Number.POSITIVE_INFINITY
-    return history.reachedAt(first.instant, version.sentAt) <= each.handled + 100 && endedAt >= each.due - 100
+    return (
+      history.whenWallClockReached(first.instant, version.sentAt) <= each.handled + 100 &&
+      endedAt >= each.due - 100
+    )
   })
 }
 
 function checkOneShot(
   history: History,
   taskLog: TaskLog,
-  version: Version,
+  version: TaskVersion,
   listed: ReadonlyMap<string, { readonly state: string }>,
   fail: (text: string) => void,
 ): void {
@@ -144,7 +154,7 @@ function checkOneShot(
   if (schedule.kind !== 'at') return
   // The clock may have been set back while the call was in flight.
   const from = history.hadFault(version.sentAt, version.ackAt, 'clock-jump') ? version.ackAt : version.sentAt
-  const due = Math.max(history.reachedAt(schedule.at, from), from)
+  const due = Math.max(history.whenWallClockReached(schedule.at, from), from)
   if (due > history.endedAt - END_MARGIN_MS) return
   const handled = history.faultFreeFrom(Math.max(due, version.ackAt), RECOVERY_MS)
   const endsAt = version.endedBy === undefined ? Number.POSITIVE_INFINITY : version.endedBy.sentAt
@@ -160,10 +170,10 @@ function checkOneShot(
       i > 0 && startedAt >= due && startedAt <= handled && history.boots[i - 1]?.how !== 'stopped',
   )
   if (hasCrashed && endsAt < handled + QUARANTINE_MS) return
-  const attempts = runsAt(taskLog, schedule.at).flat()
+  const attempts = runsOfOccurrence(taskLog, schedule.at).flat()
   // If the replaced schedule had already reached a later time, the run is moved just past that time. Match it by
   // payload.
-  if (mayReplace(version))
+  if (mayHaveReplacedTask(version))
     attempts.push(...taskLog.attempts.filter(each => each.version?.spec?.payload === version.spec.payload))
   const late = history.wallAt(resumed) - schedule.at
   if (attempts.length === 0 && policy.misfire.kind === 'skip' && late > policy.misfire.afterMs - RECOVERY_MS)
@@ -182,9 +192,13 @@ function checkOneShot(
   )
     return
   // A run can exhaust its attempts without reaching a handler, if every attempt is lost in transit.
-  if (listed.get(taskLog.id)?.state === 'dead' && history.lostBetween(version.sentAt, history.endedAt)) return
+  if (
+    listed.get(taskLog.id)?.state === 'dead' &&
+    history.hadEngineOrWorkerLoss(version.sentAt, history.endedAt)
+  )
+    return
   fail(
-    `${taskLog.id} was acknowledged at ${seconds(version.ackAt)} and due at ${seconds(due)}, but has not completed: ${describeAttempts(attempts)}`,
+    `${taskLog.id} was acknowledged at ${formatTime(version.ackAt)} and due at ${formatTime(due)}, but has not completed: ${describeAttempts(attempts)}`,
   )
 }
 
@@ -192,7 +206,7 @@ function checkOneShot(
 function checkListed(
   history: History,
   taskLog: TaskLog,
-  version: Version,
+  version: TaskVersion,
   listed: ReadonlyMap<string, { readonly state: string; readonly nextAt: number | null }>,
   fail: (text: string) => void,
 ): void {
@@ -200,7 +214,7 @@ function checkListed(
   if (version.endedBy !== undefined || taskLog.ops.at(-1)?.method === 'cancel') return
   const task = listed.get(taskLog.id)
   if (schedule.kind === 'at') {
-    const due = history.reachedAt(schedule.at, version.sentAt)
+    const due = history.whenWallClockReached(schedule.at, version.sentAt)
     const paused = version.pauses.at(-1)?.to === Number.POSITIVE_INFINITY
     if (due > history.endedAt + 5000) {
       if (task === undefined) fail(`${taskLog.id} is due at ${schedule.at}, but is not listed`)
@@ -210,7 +224,7 @@ function checkListed(
     }
     if (paused || taskLog.ops.length > 1) return
     if (task !== undefined && task.state === 'scheduled' && due < history.endedAt - END_MARGIN_MS) {
-      fail(`${taskLog.id} was due at ${seconds(due)}, but is still listed as scheduled`)
+      fail(`${taskLog.id} was due at ${formatTime(due)}, but is still listed as scheduled`)
     }
     const completed = taskLog.attempts.some(
       each => hasCompleted(each) && (each.endedAt as number) < history.endedAt - 5000,
@@ -220,7 +234,7 @@ function checkListed(
       completed &&
       version.spec.keyTtlMs === 0 &&
       task.state !== 'dead' &&
-      !history.lostBetween(version.sentAt, history.endedAt)
+      !history.hadEngineOrWorkerLoss(version.sentAt, history.endedAt)
     ) {
       fail(`${taskLog.id} has completed, but is listed as ${task.state}`)
     }
@@ -248,7 +262,7 @@ function checkFollowUp(history: History, taskLog: TaskLog, fail: (text: string) 
     fail(`${taskLog.id} started, but no run scheduled it as a follow-up`)
   if (accepted !== undefined && accepted.at < history.endedAt - END_MARGIN_MS && !done) {
     fail(
-      `${taskLog.id} is a follow-up of a run that was reported completed at ${seconds(accepted.at)}, but has not completed`,
+      `${taskLog.id} is a follow-up of a run that was reported completed at ${formatTime(accepted.at)}, but has not completed`,
     )
   }
 }
@@ -264,6 +278,6 @@ function mayStayDead(taskLog: TaskLog): boolean {
 export function describeAttempts(attempts: readonly Attempt[]): string {
   if (attempts.length === 0) return 'it never started'
   return attempts
-    .map(each => `${each.attempt} at ${seconds(each.startedAt)} ${each.end ?? 'runs'}`)
+    .map(each => `${each.attempt} at ${formatTime(each.startedAt)} ${each.end ?? 'runs'}`)
     .join(', ')
 }

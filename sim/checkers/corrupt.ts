@@ -1,16 +1,16 @@
 /** Checks that handlers receive the payload that was sent, and that every reported result came from a handler. */
 
 import type { Checker } from './checker.ts'
-import { seconds } from './task-log.ts'
+import { formatTime } from './task-log.ts'
 
-export const corrupt: Checker = {
+export const corruptionChecker: Checker = {
   name: 'corrupt',
   check(history, fail) {
     for (const taskLog of history.stories.values()) {
       for (const attempt of taskLog.attempts) {
         if (attempt.payloadFault !== undefined) {
           fail(
-            `${attempt.runId} at ${seconds(attempt.startedAt)} received a payload that no client sent: ${attempt.payloadFault}`,
+            `${attempt.runId} at ${formatTime(attempt.startedAt)} received a payload that no client sent: ${attempt.payloadFault}`,
           )
         }
         if (taskLog.ops.length === 0 && taskLog.parent === undefined)

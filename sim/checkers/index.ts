@@ -1,26 +1,26 @@
 /** All checkers of the standalone simulation. Those with the most informative failures come first. */
 
-import { cancel } from './cancel.ts'
+import { cancelChecker } from './cancel.ts'
 import type { Checker } from './checker.ts'
-import { completion } from './completion.ts'
-import { corrupt } from './corrupt.ts'
-import { duplicates } from './duplicates.ts'
-import { keys } from './keys.ts'
-import { limits } from './limits.ts'
-import { pendingRetries } from './pending-retries.ts'
-import { recurrence } from './recurrence.ts'
-import { strict } from './strict.ts'
-import { timeliness } from './timeliness.ts'
+import { completionChecker } from './completion.ts'
+import { corruptionChecker } from './corrupt.ts'
+import { duplicatesChecker } from './duplicates.ts'
+import { dedupKeysChecker } from './keys.ts'
+import { finalStateChecker } from './limits.ts'
+import { pendingRetriesChecker } from './pending-retries.ts'
+import { recurrenceChecker } from './recurrence.ts'
+import { strictChecker } from './strict.ts'
+import { timelinessChecker } from './timeliness.ts'
 
 export const CHECKERS: readonly Checker[] = [
-  completion,
-  strict,
-  corrupt,
-  cancel,
-  duplicates,
-  recurrence,
-  pendingRetries,
-  keys,
-  timeliness,
-  limits,
+  completionChecker,
+  strictChecker,
+  corruptionChecker,
+  cancelChecker,
+  duplicatesChecker,
+  recurrenceChecker,
+  pendingRetriesChecker,
+  dedupKeysChecker,
+  timelinessChecker,
+  finalStateChecker,
 ]

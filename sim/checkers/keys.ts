@@ -4,14 +4,14 @@
 
 import type { Attempt } from '../history.ts'
 import type { Checker } from './checker.ts'
-import { runsOf, seconds } from './task-log.ts'
+import { formatTime, runsOf } from './task-log.ts'
 
-const GRACE_MS = 1000
+const KEY_EXPIRY_TOLERANCE_MS = 1000
 
-export const keys: Checker = {
+export const dedupKeysChecker: Checker = {
   name: 'keys',
   check(history, fail) {
-    if (history.offsets.length > 1) return // A clock jump changes when keys expire.
+    if (history.wallClockOffsets.length > 1) return // A clock jump changes when keys expire.
     for (const taskLog of history.stories.values()) {
       if (!taskLog.id.startsWith('key-')) continue
       let before: readonly Attempt[] | undefined
@@ -26,9 +26,9 @@ export const keys: Checker = {
           // A request that was retried after its response may have taken effect only on the retry.
           const repeated = (first.version?.sendCount ?? 2) > 1
           const madeBy = repeated ? first.startedAt : (first.version?.ackAt ?? first.startedAt)
-          if (Math.min(madeBy, first.startedAt) + GRACE_MS < until) {
+          if (Math.min(madeBy, first.startedAt) + KEY_EXPIRY_TOLERANCE_MS < until) {
             fail(
-              `${runId} started at ${seconds(first.startedAt)}, while ${(before[0] as Attempt).runId} had the key until ${seconds(until)}`,
+              `${runId} started at ${formatTime(first.startedAt)}, while ${(before[0] as Attempt).runId} had the key until ${formatTime(until)}`,
             )
           }
         }

@@ -2,7 +2,7 @@
 
 import type { Checker } from './checker.ts'
 
-export const limits: Checker = {
+export const finalStateChecker: Checker = {
   name: 'limits',
   check(history, fail) {
     if (history.timersLeft > 0)
@@ -18,8 +18,8 @@ export const limits: Checker = {
     }
     const before = new Map(history.listed.map(task => [task.id, task]))
     if (before.size !== history.listed.length) fail('a task is listed twice')
-    const after = new Map(history.listedAgain.map(task => [task.id, task]))
-    if (after.size !== history.listedAgain.length) fail('a task is listed twice after a restart')
+    const after = new Map(history.tasksAfterRestart.map(task => [task.id, task]))
+    if (after.size !== history.tasksAfterRestart.length) fail('a task is listed twice after a restart')
     for (const id of after.keys()) {
       if (!before.has(id) && !id.includes('/')) fail(`${id} is listed after a restart, and was not before`)
     }

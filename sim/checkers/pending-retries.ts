@@ -6,9 +6,9 @@
 import type { Attempt, History, TaskLog } from '../history.ts'
 import type { Checker } from './checker.ts'
 import { describeAttempts, END_MARGIN_MS, exemptionFor, RECOVERY_MS } from './completion.ts'
-import { runsOf, type Version, versionsOf } from './task-log.ts'
+import { runsOf, type TaskVersion, versionsOf } from './task-log.ts'
 
-export const pendingRetries: Checker = {
+export const pendingRetriesChecker: Checker = {
   name: 'owed',
   check(history, fail) {
     for (const taskLog of history.stories.values()) {
@@ -28,7 +28,7 @@ export const pendingRetries: Checker = {
 }
 
 /** Whether the task was never cancelled, and all its definitions are recurring and let every run finish. */
-function mustFinishAllRuns(taskLog: TaskLog, versions: readonly Version[]): boolean {
+function mustFinishAllRuns(taskLog: TaskLog, versions: readonly TaskVersion[]): boolean {
   return (
     taskLog.ops.every(({ method }) => method !== 'cancel') &&
     versions.every(
@@ -42,7 +42,7 @@ function mustFinishAllRuns(taskLog: TaskLog, versions: readonly Version[]): bool
 function isRetryMissing(
   history: History,
   taskLog: TaskLog,
-  last: Version,
+  last: TaskVersion,
   attempts: readonly Attempt[],
 ): boolean {
   const latest = attempts.at(-1) as Attempt

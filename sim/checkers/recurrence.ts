@@ -14,20 +14,20 @@ import {
   exemptionFor,
   isExemptByOverlap,
   RECOVERY_MS,
-  runsAt,
+  runsOfOccurrence,
 } from './completion.ts'
 import {
+  formatTime,
   manualRuns,
-  maybeManual,
-  mayReplace,
+  mayBeManuallyTriggered,
+  mayHaveReplacedTask,
   poisonedAt,
   runsOf,
-  seconds,
-  type Version,
+  type TaskVersion,
   versionsOf,
 } from './task-log.ts'
 
-export const recurrence: Checker = {
+export const recurrenceChecker: Checker = {
   name: 'recurrence',
   check(history, fail) {
     for (const taskLog of history.stories.values()) {
@@ -38,7 +38,7 @@ export const recurrence: Checker = {
         const { schedule } = version.spec
         if (schedule.kind === 'at') continue
         if (schedule.kind === 'every' && schedule.from === 'completion')
-          checkChain(history, taskLog, version, fail)
+          checkIntervalFromCompletion(history, taskLog, version, fail)
         else checkCalendar(history, taskLog, version, fail)
       }
     }
@@ -62,7 +62,7 @@ function checkNoExtraRuns(history: History, taskLog: TaskLog, fail: (text: strin
   if (calendars.includes(undefined)) return
   for (const [runId, [attempt]] of runsOf(taskLog)) {
     const { instant } = attempt as Attempt
-    if (manual.has(runId) || maybeManual(history, taskLog, instant)) continue
+    if (manual.has(runId) || mayBeManuallyTriggered(history, taskLog, instant)) continue
     const moved = specs.length > 1 ? 3 : 0
     const known = calendars.some(calendar =>
       Array.from({ length: moved + 1 }, (_, i) => i).some(i => calendar?.has(instant - i)),
@@ -73,10 +73,10 @@ function checkNoExtraRuns(history: History, taskLog: TaskLog, fail: (text: strin
 }
 
 /** Checks a `from: 'completion'` schedule. Its runs must be at least one interval apart, and must not stop. */
-function checkChain(
+function checkIntervalFromCompletion(
   history: History,
   taskLog: TaskLog,
-  version: Version,
+  version: TaskVersion,
   fail: (text: string) => void,
 ): void {
   const { schedule, policy } = version.spec
@@ -90,10 +90,10 @@ function checkChain(
         each.startedAt >= version.sentAt &&
         each.startedAt < until &&
         !manual.has(each.runId) &&
-        !maybeManual(history, taskLog, each.instant),
+        !mayBeManuallyTriggered(history, taskLog, each.instant),
     )
   // The new definition also runs occurrences that were already due under the previous one. Exclude those.
-  const reachedAt = mayReplace(version) ? history.wallAt(version.ackAt) : Number.NEGATIVE_INFINITY
+  const reachedAt = mayHaveReplacedTask(version) ? history.wallAt(version.ackAt) : Number.NEGATIVE_INFINITY
   const ofVersion = seen.filter(each => belongsToVersion(each, version) && each.instant > reachedAt)
   for (const [i, attempt] of ofVersion.entries()) {
     const before = ofVersion[i - 1]
@@ -115,7 +115,7 @@ function checkChain(
   )
     return
   const last = taskLog.attempts.findLast(each => belongsToVersion(each, version))
-  const startsAt = Math.max(version.ackAt, history.reachedAt(schedule.start ?? 0, 0))
+  const startsAt = Math.max(version.ackAt, history.whenWallClockReached(schedule.start ?? 0, 0))
   const quietFrom = Math.max(startsAt, last?.startedAt ?? 0)
   const allowed = schedule.everyMs + END_MARGIN_MS + RECOVERY_MS
   const calm = history.faultFreeFrom(quietFrom, RECOVERY_MS)
@@ -125,7 +125,7 @@ function checkChain(
     history.endedAt - history.healedAt > allowed
   ) {
     fail(
-      `${taskLog.id} has not run since ${seconds(quietFrom)}, although its interval is ${schedule.everyMs} ms from completion`,
+      `${taskLog.id} has not run since ${formatTime(quietFrom)}, although its interval is ${schedule.everyMs} ms from completion`,
     )
   }
 }
@@ -134,7 +134,7 @@ function checkChain(
  * Whether the attempt ran under this definition of its task. Payloads are compared instead of calls, because a later
  * call may have sent the same definition.
  */
-function belongsToVersion(attempt: Attempt, version: Version): boolean {
+function belongsToVersion(attempt: Attempt, version: TaskVersion): boolean {
   return attempt.version?.spec?.payload === version.spec.payload
 }
 
@@ -149,14 +149,14 @@ interface DueOccurrence {
 function checkCalendar(
   history: History,
   taskLog: TaskLog,
-  version: Version,
+  version: TaskVersion,
   fail: (text: string) => void,
 ): void {
   const { schedule, policy, madeAtWall } = version.spec
   if (schedule.kind === 'at') return
   const upTo = history.highestWall(history.endedAt)
   const instants = expectedOccurrences(schedule, madeAtWall, upTo)
-  checkCount(history, taskLog, version, fail)
+  checkMaxOccurrences(history, taskLog, version, fail)
   // Runs of earlier definitions also count towards `max`, and the checker cannot know how many were stored.
   const isFirst = taskLog.ops.find(({ method }) => method === 'schedule') === version.op
   if (schedule.max !== undefined && !(isFirst && version.op.sendCount === 1)) return
@@ -174,11 +174,11 @@ function checkCalendar(
   const batches = new Map<number, DueOccurrence[]>()
   for (const [i, instant] of instants.entries()) {
     if (schedule.max !== undefined && (i >= schedule.max || missedSome)) break
-    const due = Math.max(history.reachedAt(instant, version.sentAt), version.sentAt)
+    const due = Math.max(history.whenWallClockReached(instant, version.sentAt), version.sentAt)
     const handled = history.faultFreeFrom(Math.max(due, version.ackAt), RECOVERY_MS)
     if (handled + margin >= endsAt) break
     // A replacement schedule starts after the last occurrence that the previous schedule reached.
-    if (mayReplace(version) && (due < version.ackAt || instant <= reached)) {
+    if (mayHaveReplacedTask(version) && (due < version.ackAt || instant <= reached)) {
       missedSome = true
       continue
     }
@@ -197,11 +197,11 @@ function checkCalendar(
     if (batch === undefined) batches.set(handled, [each])
     else batch.push(each)
   }
-  for (const batch of batches.values()) checkBatch(history, taskLog, version, batch, fail)
+  for (const batch of batches.values()) checkOccurrenceBatch(history, taskLog, version, batch, fail)
 }
 
 /** Returns the time since which the task has had this version's schedule, ignoring `max` and `end`. */
-function scheduleUnchangedSince({ ops }: TaskLog, { op, spec, sentAt }: Version): number {
+function scheduleUnchangedSince({ ops }: TaskLog, { op, spec, sentAt }: TaskVersion): number {
   const patternOf = (schedule: Schedule): string =>
     JSON.stringify({ ...schedule, max: undefined, end: undefined })
   let since = sentAt
@@ -218,10 +218,10 @@ function scheduleUnchangedSince({ ops }: TaskLog, { op, spec, sentAt }: Version)
  * Checks occurrences that the node processed together. The misfire policy applies if they are late or more than one.
  * Otherwise the occurrence must have run.
  */
-function checkBatch(
+function checkOccurrenceBatch(
   history: History,
   taskLog: TaskLog,
-  version: Version,
+  version: TaskVersion,
   batch: readonly DueOccurrence[],
   fail: (text: string) => void,
 ): void {
@@ -237,31 +237,31 @@ function checkBatch(
     )
       return
     if (version.pauses.length > 0) return
-    const some = batch.some(({ instant }) => runsAt(taskLog, instant).length > 0)
+    const some = batch.some(({ instant }) => runsOfOccurrence(taskLog, instant).length > 0)
     const { instant, handled } = batch.at(-1) as DueOccurrence
     if (!some)
       fail(
-        `${taskLog.id} missed ${batch.length} occurrences up to ${instant}, but had no catch-up run (the misfire was handled at ${seconds(handled)} at the latest)`,
+        `${taskLog.id} missed ${batch.length} occurrences up to ${instant}, but had no catch-up run (the misfire was handled at ${formatTime(handled)} at the latest)`,
       )
     return
   }
   // A run that waited too long for space in the queue counts as a misfire.
-  if (history.queueIsShort && taskLog.missed > 0) return
+  if (history.hasSmallQueue && taskLog.missed > 0) return
   for (const each of batch) {
-    const attempts = runsAt(taskLog, each.instant).flat()
+    const attempts = runsOfOccurrence(taskLog, each.instant).flat()
     const why = exemptionFor(history, taskLog, attempts, version, each.due)
     if (why !== undefined || isExemptByOverlap(history, taskLog, version, each, attempts)) continue
     fail(
-      `${taskLog.id}@${each.instant} was due at ${seconds(each.due)}, and has not completed: ${describeAttempts(attempts)}; its schedule is ${JSON.stringify(version.spec.schedule)}`,
+      `${taskLog.id}@${each.instant} was due at ${formatTime(each.due)}, and has not completed: ${describeAttempts(attempts)}; its schedule is ${JSON.stringify(version.spec.schedule)}`,
     )
   }
 }
 
 /** Checks that the task ran at most `max` occurrences. */
-function checkCount(
+function checkMaxOccurrences(
   history: History,
   taskLog: TaskLog,
-  version: Version,
+  version: TaskVersion,
   fail: (text: string) => void,
 ): void {
   const { schedule } = version.spec
@@ -275,13 +275,13 @@ function checkCount(
           each.instant > version.spec.madeAtWall &&
           belongsToVersion(each, version) &&
           !manual.has(each.runId) &&
-          !maybeManual(history, taskLog, each.instant),
+          !mayBeManuallyTriggered(history, taskLog, each.instant),
       )
       .map(each => each.runId),
   )
   // A run that started just before a crash may not have been counted.
   const until = version.endedBy?.ackAt ?? history.endedAt
-  const lost = history.lossesBetween(version.sentAt, until)
+  const lost = history.countEngineOrWorkerLosses(version.sentAt, until)
   // The run count could not be stored while the disk was full.
   if (lost > 0 && history.hadFault(version.sentAt, until, 'disk-full')) return
   if (runs.size > schedule.max + lost)

@@ -4,9 +4,9 @@
  */
 
 import type { Checker } from './checker.ts'
-import { runsOf, seconds, specOf } from './task-log.ts'
+import { formatTime, runsOf, specOf } from './task-log.ts'
 
-export const strict: Checker = {
+export const strictChecker: Checker = {
   name: 'strict',
   check(history, fail) {
     for (const taskLog of history.stories.values()) {
@@ -17,7 +17,7 @@ export const strict: Checker = {
         if (guarantee === undefined) continue
         if (guarantee === 'at-most-once' && attempts.length > 1) {
           fail(
-            `${runId} is at-most-once, and was started at ${attempts.map(each => seconds(each.startedAt)).join(', ')}`,
+            `${runId} is at-most-once, and was started at ${attempts.map(each => formatTime(each.startedAt)).join(', ')}`,
           )
         }
         let fence = ''

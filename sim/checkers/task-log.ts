@@ -1,7 +1,7 @@
 /** Helpers for checkers that reconstruct a task's definitions, pauses and runs from its recorded calls and attempts. */
 
 import { LATENCY_MS_MAX } from '../channel.ts'
-import type { Attempt, History, Op, Spec, TaskLog } from '../history.ts'
+import type { Attempt, History, Op, TaskLog, TaskSpec } from '../history.ts'
 
 /**
  * A run that was already dispatched can reach its handler up to this long after a response or event reaches the client.
@@ -9,9 +9,9 @@ import type { Attempt, History, Op, Spec, TaskLog } from '../history.ts'
 export const IN_FLIGHT_MS = 2 * LATENCY_MS_MAX + 1
 
 /** One definition of a task. It took effect at some time between `sentAt` and `ackAt`. */
-export interface Version {
+export interface TaskVersion {
   readonly op: Op
-  readonly spec: Spec
+  readonly spec: TaskSpec
   readonly sentAt: number
   readonly ackAt: number
   /** The call that replaced or cancelled this version, if any. */
@@ -26,10 +26,10 @@ export interface Version {
 /**
  * Returns the task's versions up to the first call with an unknown effect. `isWhole` is true if there is no such call.
  */
-export function versionsOf(taskLog: TaskLog): { versions: Version[]; isWhole: boolean } {
-  const versions: Version[] = []
+export function versionsOf(taskLog: TaskLog): { versions: TaskVersion[]; isWhole: boolean } {
+  const versions: TaskVersion[] = []
   let isWhole = true
-  let current: Version | undefined
+  let current: TaskVersion | undefined
   let pausedBefore = false
   for (const op of taskLog.ops) {
     if (op.ackAt === undefined || op.unknown) {
@@ -38,7 +38,7 @@ export function versionsOf(taskLog: TaskLog): { versions: Version[]; isWhole: bo
       isWhole = false
       break
     }
-    const paused: Version['pauses'][number] | undefined = current?.pauses.at(-1)
+    const paused: TaskVersion['pauses'][number] | undefined = current?.pauses.at(-1)
     if (op.method === 'schedule' && op.spec !== undefined) {
       if (op.outcome !== 'created' && op.outcome !== 'replaced') continue
       const same = current !== undefined && sameContent(current.spec, op.spec)
@@ -66,7 +66,7 @@ export function versionsOf(taskLog: TaskLog): { versions: Version[]; isWhole: bo
 }
 
 /** Whether the version may have replaced another. The response to a retried request does not show that. */
-export function mayReplace({ op }: Version): boolean {
+export function mayHaveReplacedTask({ op }: TaskVersion): boolean {
   return op.outcome === 'replaced' || op.sendCount > 1
 }
 
@@ -89,7 +89,7 @@ export function poisonedAt(history: History, taskLog: TaskLog): number {
     const latestAt = (attempts.at(-1) as Attempt).startedAt
     const dueAt = Math.min(
       lost.receivedAt,
-      history.reachedAt(lost.instant, taskLog.ops[0]?.sentAt ?? lost.receivedAt),
+      history.whenWallClockReached(lost.instant, taskLog.ops[0]?.sentAt ?? lost.receivedAt),
     )
     return ends.filter(at => at >= dueAt).find((at, i) => i > 0 && at >= latestAt) ?? []
   })
@@ -104,7 +104,7 @@ export function manualRuns(taskLog: TaskLog): Set<string> {
 }
 
 /** Whether a trigger call whose first response is unknown could have created a run with this timestamp. */
-export function maybeManual(history: History, taskLog: TaskLog, instant: number): boolean {
+export function mayBeManuallyTriggered(history: History, taskLog: TaskLog, instant: number): boolean {
   return taskLog.ops.some(
     op =>
       op.method === 'trigger' &&
@@ -115,7 +115,7 @@ export function maybeManual(history: History, taskLog: TaskLog, instant: number)
 }
 
 /** Returns the task definition under which the attempt ran. */
-export function specOf(attempt: Attempt): Spec | undefined {
+export function specOf(attempt: Attempt): TaskSpec | undefined {
   return attempt.version?.spec ?? attempt.story.parent?.spec
 }
 
@@ -124,10 +124,10 @@ export function mayBeRedriven(taskLog: TaskLog, from: number, to: number): boole
   return taskLog.ops.some(op => op.method === 'retry' && op.sentAt <= to && (op.ackAt ?? to) >= from)
 }
 
-function sameContent(a: Spec, b: Spec): boolean {
+function sameContent(a: TaskSpec, b: TaskSpec): boolean {
   return a.payload === b.payload && JSON.stringify(a.schedule) === JSON.stringify(b.schedule)
 }
 
-export function seconds(at: number): string {
+export function formatTime(at: number): string {
   return at.toFixed(3)
 }

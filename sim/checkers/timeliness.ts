@@ -5,14 +5,14 @@
 
 import type { Attempt, History } from '../history.ts'
 import type { Checker } from './checker.ts'
-import { runsOf, seconds, specOf } from './task-log.ts'
+import { formatTime, runsOf, specOf } from './task-log.ts'
 
 /** Maximum start delay after all faults have ended. */
 const LATE_MS_MAX = 1500
 const JUMP_DETECTION_MS = 1100
 const SETTLE_MS = 30_000
 
-export const timeliness: Checker = {
+export const timelinessChecker: Checker = {
   name: 'timeliness',
   check(history, fail) {
     for (const taskLog of history.stories.values()) {
@@ -29,13 +29,13 @@ export const timeliness: Checker = {
           )
           if (attempt.instant > wall + grace && !unseen) {
             fail(
-              `${runId} started at ${seconds(attempt.startedAt)}, ${attempt.instant - wall} ms before its scheduled time`,
+              `${runId} started at ${formatTime(attempt.startedAt)}, ${attempt.instant - wall} ms before its scheduled time`,
             )
           }
         }
         for (const [i, attempt] of attempts.entries())
           if (i > 0) checkBackoff(history, attempts[i - 1] as Attempt, attempt, fail)
-        checkLate(history, attempts[0] as Attempt, fail)
+        checkStartDelay(history, attempts[0] as Attempt, fail)
       }
     }
   },
@@ -74,12 +74,12 @@ function checkBackoff(
     )
 }
 
-function checkLate(history: History, attempt: Attempt, fail: (text: string) => void): void {
+function checkStartDelay(history: History, attempt: Attempt, fail: (text: string) => void): void {
   const spec = specOf(attempt)
   if (spec === undefined || spec.policy.overlap === 'queue-one' || spec.name !== 'quick') return
   if (attempt.story.ops.some(op => op.method === 'resume')) return
   const madeAt = attempt.story.parent?.attempts.find(each => each.end === 'completed')?.endedAt ?? 0
-  const due = Math.max(madeAt, history.reachedAt(attempt.instant, history.healedAt))
+  const due = Math.max(madeAt, history.whenWallClockReached(attempt.instant, history.healedAt))
   if (due < history.healedAt + SETTLE_MS || due > history.endedAt || attempt.startedAt < due) return
   const late = attempt.startedAt - due
   history.recordMax('lateness max', Math.ceil(late))

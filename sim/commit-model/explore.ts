@@ -17,15 +17,15 @@ export interface Exploration {
   readonly violation?: { readonly property: string; readonly trace: readonly string[] }
 }
 
-interface Path {
+interface ActionPath {
   readonly action: string
-  readonly before: Path | undefined
+  readonly before: ActionPath | undefined
 }
 
 export function explore<State>(model: Model<State>, properties: Properties<State>): Exploration {
   const checks = Object.entries(properties)
   const seen = new Set([model.key(model.initial)])
-  let frontier: Array<readonly [State, Path | undefined]> = [[model.initial, undefined]]
+  let frontier: Array<readonly [State, ActionPath | undefined]> = [[model.initial, undefined]]
   while (frontier.length > 0) {
     const level = frontier
     frontier = []
@@ -41,6 +41,6 @@ export function explore<State>(model: Model<State>, properties: Properties<State
   return { states: seen.size }
 }
 
-function traceOf(path: Path | undefined): string[] {
+function traceOf(path: ActionPath | undefined): string[] {
   return path === undefined ? [] : [...traceOf(path.before), path.action]
 }

@@ -1,8 +1,8 @@
 /** The properties that must hold in every state of the commit model. */
 
 import type { Properties } from './explore.ts'
-import { isCaughtUp, isMarked, nextCommitted } from './replica.ts'
-import { EMPTY_NODE, has, type Node, type State } from './state.ts'
+import { isCaughtUp, isCoveredByCommit, nextIntentToPublish } from './replica.ts'
+import { EMPTY_NODE, hasDecision, type Node, type State } from './state.ts'
 
 export const PROPERTIES = {
   /**
@@ -13,7 +13,9 @@ export const PROPERTIES = {
     sent.every(
       entry =>
         entry.kind !== 'intent' ||
-        (committed.includes(entry) ? !has(sent, 'removal', entry) : !isMarked(committed, entry)),
+        (committed.includes(entry)
+          ? !hasDecision(sent, 'removal', entry)
+          : !isCoveredByCommit(committed, entry)),
     ),
 
   /**
@@ -31,14 +33,16 @@ export const PROPERTIES = {
 
   'a follow-up shares the fate of its completion': ({ nodes, committed }) =>
     nodes.every(({ disk: { log, outbox } }) => {
-      const ends = committed.filter(intent => intent.task.phase === 'completed' && has(log, 'change', intent))
+      const ends = committed.filter(
+        intent => intent.task.phase === 'completed' && hasDecision(log, 'change', intent),
+      )
       return ends.length === outbox.length && ends.every(({ task }) => outbox.includes(task.fence))
     }),
 
   /** Each replica has applied a prefix of the committed changes, and its record is the result of that prefix. */
   'one linear history': ({ nodes, committed }) =>
     nodes.every(({ disk: { log, task } }) => {
-      const applied = committed.filter(intent => has(log, 'change', intent))
+      const applied = committed.filter(intent => hasDecision(log, 'change', intent))
       const { phase, fence } = (applied.at(-1) ?? EMPTY_NODE.disk).task
       return (
         applied.every((intent, i) => intent === committed[i]) && task.phase === phase && task.fence === fence
@@ -80,7 +84,7 @@ function canCatchUp({ sent, committed }: State, survivors: readonly Node[]): boo
     entry => entry.kind === 'removal' || survivors.some(({ disk }) => disk.log.includes(entry)),
   )
   while (!isCaughtUp(log, committed)) {
-    const intent = nextCommitted(log, committed)
+    const intent = nextIntentToPublish(log, committed)
     if (intent === undefined) return false
     log.push({ kind: 'change', id: 0, name: intent.name, causes: [], intent })
   }

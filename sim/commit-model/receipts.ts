@@ -16,17 +16,17 @@ export const RECEIPT_RULES = [
   'verify-old-deliveries',
 ] as const
 
-type Condition = (typeof RECEIPT_RULES)[number]
-type Outbox = 'unwritten' | 'waiting' | 'removed'
+type ReceiptRule = (typeof RECEIPT_RULES)[number]
+type OutboxEntryState = 'unwritten' | 'waiting' | 'removed'
 
 interface State {
   /** The committed state of the outbox entry. */
-  readonly outbox: Outbox
+  readonly outbox: OutboxEntryState
   /**
    * The outbox entry as each successive owner of the source range sees it, oldest first. Only the last owner is
    * current.
    */
-  readonly holders: ReadonlyArray<Outbox | 'resigned'>
+  readonly holders: ReadonlyArray<OutboxEntryState | 'resigned'>
   /** A delivery in flight may arrive any number of times. */
   readonly isInFlight: boolean
   readonly receipt: 'none' | 'kept' | 'expiring' | 'dropped'
@@ -40,7 +40,7 @@ export const RECEIPT_PROPERTIES = {
   'a follow-up is created at most once': ({ creations }) => creations <= 1,
 } satisfies Properties<State>
 
-export function receiptModel(without?: Condition): Model<State> {
+export function receiptModel(without?: ReceiptRule): Model<State> {
   return {
     initial: {
       outbox: 'unwritten',
@@ -55,7 +55,7 @@ export function receiptModel(without?: Condition): Model<State> {
   }
 }
 
-function* sourceSteps(state: State, without?: Condition): Iterable<Step<State>> {
+function* sourceSteps(state: State, without?: ReceiptRule): Iterable<Step<State>> {
   const { holders, outbox, receipt, creations } = state
   if (holders.length < EPOCHS)
     yield [`holder ${holders.length + 1} begins its tenure`, { ...state, holders: [...holders, outbox] }]
@@ -80,7 +80,7 @@ function* sourceSteps(state: State, without?: Condition): Iterable<Step<State>> 
   }
 }
 
-function* targetSteps(state: State, without?: Condition): Iterable<Step<State>> {
+function* targetSteps(state: State, without?: ReceiptRule): Iterable<Step<State>> {
   const { outbox, isInFlight, receipt, isRemembered, creations } = state
   // A delivery that arrives after its deduplication receipt was dropped is so old that the target first asks the source
   // whether it is still pending.

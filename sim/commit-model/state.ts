@@ -14,7 +14,7 @@ export interface Task {
   readonly fence: number
 }
 
-interface Replicated {
+interface ReplicatedEntry {
   readonly id: number
   readonly name: string
   /** The entries that this entry depends on. A replica applies them first. */
@@ -25,7 +25,7 @@ interface Replicated {
  * A proposal to change the record to `task`. It is identified by its writer (`actor`) and that writer's sequence number
  * `n`.
  */
-export interface Intent extends Replicated {
+export interface Intent extends ReplicatedEntry {
   readonly kind: 'intent'
   readonly epoch: number
   readonly actor: number
@@ -34,23 +34,23 @@ export interface Intent extends Replicated {
 }
 
 /** A log entry that resolves a proposal: `change` publishes it, and `removal` discards it. */
-interface Decision extends Replicated {
+interface IntentDecision extends ReplicatedEntry {
   readonly kind: 'change' | 'removal'
   readonly intent: Intent
 }
 
 /** A log entry with the outcome of an attempt whose node lost ownership while the attempt ran. */
-interface Report extends Replicated {
+interface OutcomeReport extends ReplicatedEntry {
   readonly kind: 'report'
   readonly fence: number
 }
 
-export type Entry = Intent | Decision | Report
+export type Entry = Intent | IntentDecision | OutcomeReport
 
 /** A set of entries, sorted by id. */
 export type Log = readonly Entry[]
 
-export interface Tenure {
+export interface OwnerState {
   readonly draft: Task
   /** Unpublished proposals, oldest first. */
   readonly pending: readonly Intent[]
@@ -74,7 +74,7 @@ export interface Node {
   readonly epoch: number
   /** The committed proposals that a new owner must apply before it may act. Raft returns them with the epoch. */
   readonly needs: readonly Intent[]
-  readonly tenure: Tenure | undefined
+  readonly tenure: OwnerState | undefined
   /** The latest proposal of this process. */
   readonly last: Intent | undefined
   /** The fences of started attempts whose outcome is neither published nor reported. */
@@ -106,7 +106,7 @@ export const EMPTY_NODE: Node = {
   attempts: [],
 }
 
-export const INITIAL: Omit<State, 'disksToLose'> = {
+export const INITIAL_STATE: Omit<State, 'disksToLose'> = {
   nodes: [EMPTY_NODE, EMPTY_NODE, EMPTY_NODE],
   epoch: 0,
   committed: [],
@@ -115,18 +115,18 @@ export const INITIAL: Omit<State, 'disksToLose'> = {
   starts: [],
 }
 
-export function including<T extends Entry>(set: readonly T[], entry: T): readonly T[] {
+export function withEntry<T extends Entry>(set: readonly T[], entry: T): readonly T[] {
   if (set.includes(entry)) return set
   return set.toSpliced(set.findLastIndex(({ id }) => id < entry.id) + 1, 0, entry)
 }
 
-export function has(log: Log, kind: Decision['kind'], intent: Intent): boolean {
+export function hasDecision(log: Log, kind: IntentDecision['kind'], intent: Intent): boolean {
   return log.some(entry => entry.kind === kind && entry.intent === intent)
 }
 
 /** Creates entries. Equal entries are the same object, whichever node writes them. */
-export class Entries {
-  readonly #known = new Map<string, Entry>()
+export class EntryFactory {
+  readonly #internedEntries = new Map<string, Entry>()
 
   intent(epoch: number, actor: number, n: number, task: Task, causes: Log): Intent {
     const name = `intent ${actor}.${n} (${task.phase}, fence ${task.fence}, epoch ${epoch})`
@@ -148,19 +148,19 @@ export class Entries {
   }
 
   get #nextId(): number {
-    if (this.#known.size === 0xffff)
+    if (this.#internedEntries.size === 0xffff)
       throw new Error('The bounds are too large: entry ids must fit in 16 bits.')
-    return this.#known.size + 1
+    return this.#internedEntries.size + 1
   }
 
   #intern<T extends Entry>(entry: T): T {
     const key = `${entry.name}:${entry.causes.map(({ id }) => id)}`
-    if (!this.#known.has(key)) this.#known.set(key, entry)
-    return this.#known.get(key) as T
+    if (!this.#internedEntries.has(key)) this.#internedEntries.set(key, entry)
+    return this.#internedEntries.get(key) as T
   }
 }
 
-export function keyOf(state: State): string {
+export function stateKey(state: State): string {
   const { nodes, epoch, disksToLose, starts, committed, submitted, sent } = state
   const codes = [epoch, disksToLose, starts.length, ...starts]
   for (const list of [committed, submitted, sent]) pushIds(codes, list)

@@ -8,7 +8,7 @@ import type { Fault } from './fault.ts'
 
 /** The first byte of a record's key in the index. */
 const RECORD_KEY_PREFIX = 0x74
-const ARMED_MS = 4000
+const FLUSH_WAIT_MS_MAX = 4000
 
 export const crashInFlush: Fault = {
   name: 'crash-in-spill',
@@ -28,7 +28,7 @@ export const crashInFlush: Fault = {
       }
       return failed
     }
-    return { lastsMs: ARMED_MS, end }
+    return { lastsMs: FLUSH_WAIT_MS_MAX, end }
   },
 }
 

@@ -8,7 +8,7 @@ export const crash: Fault = {
   meanMs: 25_000,
   inject({ node, random }) {
     const powerCut = random.float() < 0.7
-    node.crash({ powerCut, tear: random.float() < 0.3 ? SimulatedNode.mayTear : false })
+    node.crash({ powerCut, tear: random.float() < 0.3 ? SimulatedNode.allowsTornWrite : false })
     return undefined
   },
 }

@@ -30,7 +30,7 @@ export const FAULTS: readonly Fault[] = [
 
 export class FaultInjector {
   readonly #context: FaultContext
-  readonly #ends = new Set<() => void>()
+  readonly #endFaultCallbacks = new Set<() => void>()
   #healed = false
 
   constructor(context: FaultContext) {
@@ -45,7 +45,7 @@ export class FaultInjector {
   /** Ends all active faults and stops injecting new ones. */
   heal(): void {
     this.#healed = true
-    for (const end of [...this.#ends]) end()
+    for (const end of [...this.#endFaultCallbacks]) end()
   }
 
   #scheduleNext(fault: Fault, frequency: number): void {
@@ -57,9 +57,9 @@ export class FaultInjector {
       history.count(`fault ${fault.name}`)
       if (lasting !== undefined) {
         const end = (): void => {
-          if (this.#ends.delete(end)) lasting.end()
+          if (this.#endFaultCallbacks.delete(end)) lasting.end()
         }
-        this.#ends.add(end)
+        this.#endFaultCallbacks.add(end)
         clock.setTimer(lasting.lastsMs, end)
       }
       this.#scheduleNext(fault, frequency)

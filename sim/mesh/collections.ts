@@ -72,7 +72,7 @@ class FieldReader {
 
   of(object: object): [string, unknown][] {
     this.#bridge.values = [object]
-    const { objectId } = this.#call('function () { return this.values[0] }', [])
+    const { objectId } = this.#callOnBridge('function () { return this.values[0] }', [])
     const { result, privateProperties = [] } = this.#post<{
       result: Property[]
       privateProperties?: Property[]
@@ -80,7 +80,7 @@ class FieldReader {
     const objects = [...result, ...privateProperties].filter(
       ({ value }) => value?.type === 'object' && value.objectId !== undefined,
     )
-    this.#call(
+    this.#callOnBridge(
       'function (...values) { this.values = values }',
       objects.map(({ value }) => ({ objectId: value?.objectId })),
     )
@@ -93,7 +93,7 @@ class FieldReader {
     Reflect.deleteProperty(globalThis, 'carillonHand')
   }
 
-  #call(functionDeclaration: string, values: readonly object[]): RemoteObject {
+  #callOnBridge(functionDeclaration: string, values: readonly object[]): RemoteObject {
     const params = { objectId: this.#bridgeId, functionDeclaration, arguments: values }
     return this.#post<{ result: RemoteObject }>('Runtime.callFunctionOn', params).result
   }

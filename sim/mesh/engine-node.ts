@@ -75,7 +75,7 @@ const CORRUPTIBLE_PREFIXES = ['j', 't']
 /** A leaving node waits at most this long for the others to copy its records. */
 const LEAVE_MS_MAX = 20_000
 /** Disk latency grows in steps of this size (0.13 ms each), so slightly larger records do not change the order of events. */
-const TRANSFER_BYTES = 65_536
+const DISK_LATENCY_STEP_BYTES = 65_536
 
 export class EngineNode implements MeshNode, TaskNode {
   readonly number: number
@@ -85,10 +85,10 @@ export class EngineNode implements MeshNode, TaskNode {
   readonly #events: NodeEvents
   readonly #options: StartOptionsFactory
   #disk: SimulatedDisk
-  #disks = 1
-  #incarnations = 0
+  #diskCount = 1
+  #incarnationCount = 0
   /** The number of channels that were opened to the current process. */
-  #channels = { direct: 0, forwarding: 0 }
+  #channelCounts = { direct: 0, forwarding: 0 }
   #skewMs = 0
   #process: SimulatedProcess | undefined
   #engine: Engine | undefined
@@ -103,7 +103,7 @@ export class EngineNode implements MeshNode, TaskNode {
   /** Whether an fsync failure was injected, so that the engine is expected to stop. */
   #mayFailSync = false
   /** Whether a bit on the disk was flipped. The engine may detect that at any time, and must then stop. */
-  #flipped: 'no' | 'yes' | 'repaired' = 'no'
+  #bitFlipState: 'no' | 'yes' | 'repaired' = 'no'
   store: StoreId | undefined
   boot = 0
   wire = 1
@@ -116,7 +116,7 @@ export class EngineNode implements MeshNode, TaskNode {
     this.#ports = ports
     this.#options = options
     this.#events = events
-    this.#disk = this.#emptyDisk()
+    this.#disk = this.#createEmptyDisk()
   }
 
   get isUp(): boolean {
@@ -141,7 +141,7 @@ export class EngineNode implements MeshNode, TaskNode {
   }
 
   get life(): number | undefined {
-    return this.isUp && this.#isReady ? this.#incarnations : undefined
+    return this.isUp && this.#isReady ? this.#incarnationCount : undefined
   }
 
   get membership(): Membership | undefined {
@@ -169,20 +169,23 @@ export class EngineNode implements MeshNode, TaskNode {
   #start(repair: boolean): void {
     if (this.#isAlive || this.#isRetired) return
     const { clock, trace, host, random, storeHook = (plain: Store) => plain } = this.#ports
-    this.#incarnations++
-    this.#channels = { direct: 0, forwarding: 0 }
-    const process = new SimulatedProcess(clock, trace, random.fork(`timers ${this.#incarnations}`))
+    this.#incarnationCount++
+    this.#channelCounts = { direct: 0, forwarding: 0 }
+    const process = new SimulatedProcess(clock, trace, random.fork(`timers ${this.#incarnationCount}`))
     process.lag(this.#lagMs)
     this.#process = process
     this.#stopping = undefined
     this.#isReady = false
     const store = new ProcessStore(storeHook(new SimulatedStore(this.#disk)), process)
-    const network = new SimulatedNetwork(host, process, { self: this.name, secret: wireName(this.wire) })
+    const network = new SimulatedNetwork(host, process, {
+      self: this.name,
+      secret: secretForWireVersion(this.wire),
+    })
     this.#network = network
     const engine = new Engine(
       {
         clock: nodeClock(process.clock, this.#ports.clock, () => this.#skewMs),
-        random: random.fork(`life ${this.#incarnations}`),
+        random: random.fork(`life ${this.#incarnationCount}`),
         store,
         network,
         Mesh,
@@ -190,7 +193,7 @@ export class EngineNode implements MeshNode, TaskNode {
       },
       {
         store: { ...DEFAULT_OPTIONS.store, ranges: RANGES, repair, past: FULL_HISTORY },
-        mesh: { ...DEFAULT_OPTIONS.mesh, ...this.#options(this.#disks === 1) },
+        mesh: { ...DEFAULT_OPTIONS.mesh, ...this.#options(this.#diskCount === 1) },
       },
     )
     engine.events.subscribe({ read: event => this.#recordEvent(event), wantsRuns: this.#ports.hasStrict })
@@ -212,11 +215,11 @@ export class EngineNode implements MeshNode, TaskNode {
   }
 
   kill(): void {
-    this.#end('is killed', false)
+    this.#terminateProcess('is killed', false)
   }
 
   powerCut(isTorn = false): void {
-    this.#end('loses its power', true, { isTorn })
+    this.#terminateProcess('loses its power', true, { isTorn })
   }
 
   stop(graceMs = 0): Promise<void> {
@@ -253,7 +256,7 @@ export class EngineNode implements MeshNode, TaskNode {
       await before?.(mesh)
       await engine.stop(graceMs)
       history.timersLeft += process?.clock.pending ?? 0
-      this.#end('has stopped', false, { isOrderly: true })
+      this.#terminateProcess('has stopped', false, { isOrderly: true })
     })()
     this.#events.changed(this, false)
     return this.#stopping
@@ -295,9 +298,9 @@ export class EngineNode implements MeshNode, TaskNode {
   }
 
   wipe(): void {
-    this.#flipped = 'no'
-    this.#disks++
-    this.#disk = this.#emptyDisk()
+    this.#bitFlipState = 'no'
+    this.#diskCount++
+    this.#disk = this.#createEmptyDisk()
     this.#ports.trace.note(`${this.name} has an empty disk`)
   }
 
@@ -309,8 +312,8 @@ export class EngineNode implements MeshNode, TaskNode {
   }
 
   restore({ entries }: DiskImage): void {
-    this.#disks++
-    this.#disk = this.#emptyDisk()
+    this.#diskCount++
+    this.#disk = this.#createEmptyDisk()
     const ops = entries.map(([key, value]) => ({ type: 'put' as const, key: fromLatin1(key), value }))
     this.#disk.carryOut([ops], true)
     this.#ports.trace.note(`${this.name} has an old disk`)
@@ -342,7 +345,7 @@ export class EngineNode implements MeshNode, TaskNode {
     const keys = entries.map(([key]) => key).filter(key => CORRUPTIBLE_PREFIXES.includes(key[0] as string))
     const key = keys[Math.floor(this.#ports.random.float() * keys.length)]
     if (key === undefined || !this.#disk.flipBit(fromLatin1(key))) return false
-    this.#flipped = 'yes'
+    this.#bitFlipState = 'yes'
     this.#ports.trace.note(`${this.name} has a flipped bit under ${key[0]}`)
     return true
   }
@@ -363,7 +366,9 @@ export class EngineNode implements MeshNode, TaskNode {
     if (this.life === undefined || engine === undefined || own === undefined) return undefined
     const { clock } = this.#ports
     const kind = direct ? 'direct' : 'forwarding'
-    const random = this.#ports.random.fork(`${kind} channel ${this.#incarnations}.${++this.#channels[kind]}`)
+    const random = this.#ports.random.fork(
+      `${kind} channel ${this.#incarnationCount}.${++this.#channelCounts[kind]}`,
+    )
     const [ours, theirs] = channelPair({ clock, random }, own, process)
     // The machine closes the connections of a killed process; a machine without power sends nothing.
     own.onDeath(powerCut => {
@@ -415,7 +420,7 @@ export class EngineNode implements MeshNode, TaskNode {
         const { type: _, ...self } = event
         this.store = self.store
         this.boot = self.boot
-        history.starts.push({ at: clock.monotonic(), node, ...self, disk: this.#disks })
+        history.starts.push({ at: clock.monotonic(), node, ...self, disk: this.#diskCount })
         return
       }
       case 'view': {
@@ -452,13 +457,13 @@ export class EngineNode implements MeshNode, TaskNode {
     }
   }
 
-  #end(how: string, powerCut: boolean, { isOrderly = false, isTorn = false } = {}): void {
+  #terminateProcess(how: string, powerCut: boolean, { isOrderly = false, isTorn = false } = {}): void {
     if (!this.#isAlive) return
     const { trace, history } = this.#ports
     trace.note(`${this.name} ${how}`)
     history.ends.push({ at: history.now, node: this.number, isOrderly })
     this.#process?.die(powerCut)
-    this.#disk.crash({ powerCut, tear: isTorn ? SimulatedNode.mayTear : false })
+    this.#disk.crash({ powerCut, tear: isTorn ? SimulatedNode.allowsTornWrite : false })
     this.#stopping = undefined
     this.#isReady = false
     this.#events.changed(this, false)
@@ -471,14 +476,14 @@ export class EngineNode implements MeshNode, TaskNode {
     const { clock, history } = this.#ports
     if (this.#mayFailSync && isCarillonError(error, 'STORE_FAILED')) {
       this.#mayFailSync = false
-      return this.#end('died of a failed sync', false)
+      return this.#terminateProcess('died of a failed sync', false)
     }
-    if (this.#flipped !== 'no' && isCarillonError(error, 'STORE_CORRUPT'))
+    if (this.#bitFlipState !== 'no' && isCarillonError(error, 'STORE_CORRUPT'))
       return this.#onCorruption(error.message)
     // Startup needs some disk space, so retry until there is some.
     if (!this.#isReady && isCarillonError(error, 'STORE_FULL')) {
       history.count('starts without space')
-      this.#end(`can't start: ${error.message}`, false)
+      this.#terminateProcess(`can't start: ${error.message}`, false)
       clock.setTimer(RESTART_DELAY_MS, () => this.start())
       return
     }
@@ -492,28 +497,28 @@ export class EngineNode implements MeshNode, TaskNode {
       store: this.store as StoreId,
       code: 'ROLLED_BACK',
     })
-    this.#end(`went back: ${error.message}`, false)
+    this.#terminateProcess(`went back: ${error.message}`, false)
     clock.setTimer(RESTART_DELAY_MS, () => this.start())
   }
 
   /** Restarts the node in repair mode, as an operator would. Wipes the disk if it was already repaired once. */
   #onCorruption(why: string): void {
     const { clock, history } = this.#ports
-    this.#end(`finds its disk broken: ${why}`, false)
+    this.#terminateProcess(`finds its disk broken: ${why}`, false)
     history.count('broken disks found out')
-    const isRepaired = this.#flipped === 'repaired'
+    const isRepaired = this.#bitFlipState === 'repaired'
     if (isRepaired) this.wipe()
-    else this.#flipped = 'repaired'
+    else this.#bitFlipState = 'repaired'
     clock.setTimer(RESTART_DELAY_MS, () => this.#start(!isRepaired))
   }
 
-  #emptyDisk(): SimulatedDisk {
+  #createEmptyDisk(): SimulatedDisk {
     const { clock, random } = this.#ports
     return new SimulatedDisk(
-      { clock, random: random.fork(`disk ${this.#disks}`) },
+      { clock, random: random.fork(`disk ${this.#diskCount}`) },
       {
         latencyMs: (call, bytes, stream) =>
-          diskLatency(call, bytes - (bytes % TRANSFER_BYTES), stream) * this.#diskSlowdown,
+          diskLatency(call, bytes - (bytes % DISK_LATENCY_STEP_BYTES), stream) * this.#diskSlowdown,
       },
     )
   }
@@ -527,6 +532,6 @@ function isSimulatorObject(each: object): boolean {
 }
 
 /** Returns the network secret for a wire version, so that nodes with different versions reject each other. */
-function wireName(wire: number): string {
+function secretForWireVersion(wire: number): string {
   return wire === 1 ? '' : `wire ${wire}`
 }

@@ -21,13 +21,13 @@ export interface NodeSample extends ResourceUsage {
   readonly withoutWorker: readonly string[]
 }
 
-interface GaugedNode extends TaskNode {
+interface SampledNode extends TaskNode {
   readonly held: ResourceUsage
 }
 
 /** Takes a sample over a temporary connection. Returns undefined if the node does not respond. */
 export async function sampleNode(
-  node: GaugedNode,
+  node: SampledNode,
   clientProcess: SimulatedProcess,
   fault: (text: string) => void,
 ): Promise<NodeSample | undefined> {

@@ -9,7 +9,7 @@ import { SimulationHistory } from '../run.ts'
 import type { TaskHistory } from './tasks/task-history.ts'
 
 /** One process start, with the member ID and boot number from its disk. */
-export interface StoreStart {
+export interface NodeStart {
   readonly at: number
   readonly node: number
   readonly store: StoreId
@@ -26,7 +26,7 @@ export interface ViewReport {
 }
 
 /** Records that a node declared the current incarnation of another member away or gone. */
-export interface Alarm {
+export interface UnreachableAlarm {
   readonly at: number
   /** The node whose view changed. `about` is the node that it declared unreachable. */
   readonly node: number
@@ -68,13 +68,13 @@ export interface InjectedFault {
 }
 
 export class MeshHistory extends SimulationHistory {
-  readonly starts: StoreStart[] = []
+  readonly starts: NodeStart[] = []
   /** All process exits. `isOrderly` marks graceful shutdowns. */
   readonly ends: { readonly at: number; readonly node: number; readonly isOrderly?: boolean }[] = []
   /** The start of each graceful shutdown, with its grace period. */
   readonly stops: { readonly at: number; readonly node: number; readonly graceMs: number }[] = []
   readonly views: ViewReport[] = []
-  readonly alarms: Alarm[] = []
+  readonly alarms: UnreachableAlarm[] = []
   readonly founded: BootstrapReport[] = []
   /** The state of each node over time (node-states.ts). */
   readonly states: { readonly at: number; readonly node: number; readonly state: NodeState }[] = []

@@ -5,7 +5,7 @@
 
 import type { CollectionSizes } from './collections.ts'
 import type { MeshHistory } from './history.ts'
-import type { MeshTasks } from './tasks/mesh-tasks.ts'
+import type { MeshWorkloads } from './tasks/mesh-tasks.ts'
 
 const HOUR_MS = 3_600_000
 /** Idle time at the end of each hour, in which pending work finishes. */
@@ -24,7 +24,7 @@ interface HourlyNode {
 export async function runHours(
   lastsMs: number,
   run: (ms: number) => Promise<boolean>,
-  users: MeshTasks,
+  users: MeshWorkloads,
   nodes: readonly HourlyNode[],
   history: MeshHistory,
 ): Promise<number> {

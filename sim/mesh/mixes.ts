@@ -163,7 +163,7 @@ const TIMING_MIXES: Readonly<Record<string, Mix>> = Object.fromEntries(
     .map(([name, mix]) => [name.replace('task-', 'timing-'), { ...mix, hasTiming: true }]),
 )
 
-const AUDIT: Mix = { faults: ['halves', 'isolate'], hasTasks: true, isAuditOnly: true, nodesMax: 5 }
+const AUDIT_MIX: Mix = { faults: ['halves', 'isolate'], hasTasks: true, isAuditOnly: true, nodesMax: 5 }
 
 export const MESH_MIXES: Readonly<Record<string, Mix>> = {
   ...MEMBERSHIP_MIXES,
@@ -171,8 +171,8 @@ export const MESH_MIXES: Readonly<Record<string, Mix>> = {
   ...STRICT_MIXES,
   ...FLOW_MIXES,
   ...TIMING_MIXES,
-  'task-audit': AUDIT,
-  'strict-audit': { ...AUDIT, hasStrict: true },
+  'task-audit': AUDIT_MIX,
+  'strict-audit': { ...AUDIT_MIX, hasStrict: true },
 }
 
 /**

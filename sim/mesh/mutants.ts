@@ -8,7 +8,7 @@ import { ScheduleCalls } from '../../src/engine/requests/schedule.ts'
 import { Lifecycle } from '../../src/engine/runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../../src/engine/runs/live-run.ts'
 import { Occurrences } from '../../src/engine/runs/occurrences.ts'
-import { Children } from '../../src/engine/runs/steps/children.ts'
+import { ChildTasks } from '../../src/engine/runs/steps/children.ts'
 import { CleanUps } from '../../src/engine/runs/steps/clean-ups.ts'
 import { StepRecorder } from '../../src/engine/runs/steps.ts'
 import { Takeover } from '../../src/engine/runs/takeover.ts'
@@ -33,10 +33,14 @@ import { RangeReplica } from '../../src/protocols/replication/range/range-replic
 import { VersionVector } from '../../src/protocols/replication/version-vector.ts'
 import { ENGINE_MUTANTS } from '../mutants/engine-mutants.ts'
 import type { Mutant } from '../mutants/mutant.ts'
-import { combineMutants, patched } from '../mutants/patched.ts'
+import { combineMutants, patchMutant } from '../mutants/patched.ts'
 import { STORAGE_MUTANTS } from '../mutants/storage-mutants.ts'
 import { AUDIT_MUTANTS } from './audit/audit-mutants.ts'
-import { TIMING_MUTANTS, UNCOMMITTED_COMPLETION, UNCONFIRMED_FREEZE } from './timing/timing-mutants.ts'
+import {
+  TIMING_MUTANTS,
+  UNCOMMITTED_COMPLETION_MUTANT,
+  UNCONFIRMED_FREEZE_MUTANT,
+} from './timing/timing-mutants.ts'
 
 interface MeshMutant extends Mutant {
   /** Whether a one-node mesh is enough to expose the bug. */
@@ -55,7 +59,7 @@ const SINGLE_NODE_MUTANTS: readonly Mutant[] = [
   fromStandalone('no-sync', 'task-disks'),
   fromStandalone('early-clock', 'task-calm', 'early-fire'),
   fromStandalone('recurrence-from-now', 'task-calm'),
-  patched(
+  patchMutant(
     'requests-forgotten',
     'a repeated request is executed again',
     MeshRequestLog.prototype,
@@ -63,7 +67,7 @@ const SINGLE_NODE_MUTANTS: readonly Mutant[] = [
     () => () => undefined,
     'task-crash',
   ),
-  patched(
+  patchMutant(
     'dst-ignored',
     'the dst option is ignored: times in a gap are always skipped, and times in an overlap run once',
     Occurrences.prototype,
@@ -77,7 +81,7 @@ const SINGLE_NODE_MUTANTS: readonly Mutant[] = [
     },
     'task-night',
   ),
-  patched(
+  patchMutant(
     'follow-ups-dropped',
     'a completion is stored, but its follow-ups are not created',
     ScheduleCalls.prototype,
@@ -88,7 +92,7 @@ const SINGLE_NODE_MUTANTS: readonly Mutant[] = [
 ]
 
 const WORKFLOW_MUTANTS: readonly Mutant[] = [
-  patched(
+  patchMutant(
     'step-given-early',
     'a handler receives a step result before the result is written',
     StepRecorder.prototype,
@@ -107,7 +111,7 @@ const WORKFLOW_MUTANTS: readonly Mutant[] = [
     },
     'task-crash',
   ),
-  patched(
+  patchMutant(
     'child-end-untold',
     'a parent is not notified when its child task ends',
     StepRecorder.prototype,
@@ -115,7 +119,7 @@ const WORKFLOW_MUTANTS: readonly Mutant[] = [
     () => () => [],
     'task-calm',
   ),
-  patched(
+  patchMutant(
     'late-step-dropped',
     'a step that finishes after its run was cancelled is left out of the cleanup',
     CleanUps.prototype,
@@ -123,10 +127,10 @@ const WORKFLOW_MUTANTS: readonly Mutant[] = [
     () => () => undefined,
     'task-calm',
   ),
-  patched(
+  patchMutant(
     'failed-child-anew',
     'retrying a parent restarts its failed child from scratch instead of resuming it',
-    Children.prototype,
+    ChildTasks.prototype,
     'executeRetryRequest',
     // Inject the bug in only half of the retries. Otherwise the child would never succeed, and its parent would retry
     // until the simulation times out.
@@ -136,7 +140,7 @@ const WORKFLOW_MUTANTS: readonly Mutant[] = [
       },
     'task-calm',
   ),
-  patched(
+  patchMutant(
     'message-taken-twice',
     'a received message is not marked as consumed',
     Steps.prototype,
@@ -149,7 +153,7 @@ const WORKFLOW_MUTANTS: readonly Mutant[] = [
     },
     'task-calm',
   ),
-  patched(
+  patchMutant(
     'waits-not-adopted',
     'a new or restarted owner does not wake waiting runs',
     Lifecycle.prototype,
@@ -165,21 +169,21 @@ const WORKFLOW_MUTANTS: readonly Mutant[] = [
 ]
 
 const MULTI_NODE_MUTANTS: readonly Mutant[] = [
-  patched(
+  patchMutant(
     'past-runs-of-others-dropped',
     "a member's run history omits the runs that other members finished",
     RunHistoryStore.prototype,
     'add',
     add => {
       return function (this: unknown, ...args) {
-        const { startNodes } = this as RunHistoryStore
+        const { nodesByStartId: startNodes } = this as RunHistoryStore
         const { actor } = args[1] as Run
         return hexOf(startNodes.of(actor)) === hexOf(startNodes.own) && add.apply(this, args)
       }
     },
     'task-crash',
   ),
-  patched(
+  patchMutant(
     'take-over-not-armed',
     'a node that takes over a range sets no timers for its tasks',
     Takeover.prototype,
@@ -187,7 +191,7 @@ const MULTI_NODE_MUTANTS: readonly Mutant[] = [
     () => () => undefined,
     'task-crash',
   ),
-  patched(
+  patchMutant(
     'attempts-of-the-dead-left',
     'an attempt on a dead node is not restarted',
     Takeover.prototype,
@@ -195,7 +199,7 @@ const MULTI_NODE_MUTANTS: readonly Mutant[] = [
     () => () => undefined,
     'task-crash',
   ),
-  patched(
+  patchMutant(
     'cancel-not-applied',
     'a replicated cancellation is journaled and confirmed, but not applied',
     ChangeApplier.prototype,
@@ -212,7 +216,7 @@ const MULTI_NODE_MUTANTS: readonly Mutant[] = [
     },
     'task-crash',
   ),
-  patched(
+  patchMutant(
     'outbox-not-relayed',
     'a follow-up for another range is never delivered',
     FollowUpDelivery.prototype,
@@ -220,7 +224,7 @@ const MULTI_NODE_MUTANTS: readonly Mutant[] = [
     () => () => undefined,
     'task-calm',
   ),
-  patched(
+  patchMutant(
     'ack-at-w-1',
     'a change is acknowledged with one replica fewer than the write quorum',
     Acknowledgements.prototype,
@@ -242,7 +246,7 @@ const MULTI_NODE_MUTANTS: readonly Mutant[] = [
     },
     'task-lone',
   ),
-  patched(
+  patchMutant(
     'gap-accepted',
     'a change is applied although its predecessors and causal dependencies are missing',
     RangeReplica.prototype,
@@ -263,7 +267,7 @@ const MULTI_NODE_MUTANTS: readonly Mutant[] = [
     'task-crash',
   ),
   {
-    ...patched(
+    ...patchMutant(
       'sessions-left',
       'the session of a disconnected client or node is never removed',
       Subscribers.prototype,
@@ -278,11 +282,11 @@ const MULTI_NODE_MUTANTS: readonly Mutant[] = [
     'a suspected member is marked unreachable even if it refutes the suspicion',
     'gentle',
     [
-      patched('withdraw', '', Suspicion.prototype, 'withdraw', () => () => false),
-      patched('startedAt', '', Suspicion.prototype, 'startedAt', () => () => Number.POSITIVE_INFINITY),
+      patchMutant('withdraw', '', Suspicion.prototype, 'withdraw', () => () => false),
+      patchMutant('startedAt', '', Suspicion.prototype, 'startedAt', () => () => Number.POSITIVE_INFINITY),
       // A suspected node refutes the suspicion by gossiping that it is live. Make that message look outdated, so that it
       // is ignored.
-      patched('changed', '', Detector.prototype, 'changed', changed => {
+      patchMutant('changed', '', Detector.prototype, 'changed', changed => {
         return function (this: unknown, ...args) {
           const [record] = args as [MemberRecord]
           return changed.call(this, record.state === 'live' ? { ...record, boot: 0, incarnation: 0 } : record)
@@ -296,8 +300,8 @@ export const MESH_MUTANTS: readonly MeshMutant[] = [
   ...SINGLE_NODE_MUTANTS.map(mutant => ({ ...mutant, isLocal: true })),
   ...WORKFLOW_MUTANTS.map(mutant => ({ ...mutant, isLocal: true })),
   ...TIMING_MUTANTS.map(mutant => ({ ...mutant, isLocal: true })),
-  { ...UNCOMMITTED_COMPLETION, isLocal: false },
-  { ...UNCONFIRMED_FREEZE, isLocal: false },
+  { ...UNCOMMITTED_COMPLETION_MUTANT, isLocal: false },
+  { ...UNCONFIRMED_FREEZE_MUTANT, isLocal: false },
   ...AUDIT_MUTANTS.map(mutant => ({ ...mutant, isLocal: false })),
   ...MULTI_NODE_MUTANTS.map(mutant => ({ ...mutant, isLocal: false })),
 ]

@@ -8,7 +8,7 @@ export class NodeStates {
   readonly #nodes: readonly EngineNode[]
   readonly #truth: GroundTruth
   readonly #history: MeshHistory
-  readonly #latest = new Map<number, NodeState>()
+  readonly #latestStateByNode = new Map<number, NodeState>()
 
   constructor(nodes: readonly EngineNode[], truth: GroundTruth, history: MeshHistory) {
     this.#nodes = nodes
@@ -20,8 +20,8 @@ export class NodeStates {
   update(): void {
     for (const node of this.#nodes) {
       const state = this.#stateOf(node)
-      if (this.#latest.get(node.number) === state) continue
-      this.#latest.set(node.number, state)
+      if (this.#latestStateByNode.get(node.number) === state) continue
+      this.#latestStateByNode.set(node.number, state)
       this.#history.states.push({ at: this.#history.now, node: node.number, state })
     }
   }

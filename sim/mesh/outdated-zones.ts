@@ -20,7 +20,7 @@ export function outdatedZone(tz: string, rule: () => OutdatedZoneRule | undefine
       const old = rule()
       if (old?.tz !== tz) return zone.segmentAt(instant)
       const { at, wasAt } = old
-      const segment = zone.segmentAt(asOf(old, instant))
+      const segment = zone.segmentAt(timeWithOutdatedOffset(old, instant))
       const moved = (border: number): number => (border === at ? wasAt : border)
       return { ...segment, start: moved(segment.start), end: moved(segment.end) }
     },
@@ -29,11 +29,11 @@ export function outdatedZone(tz: string, rule: () => OutdatedZoneRule | undefine
 
 /** Returns the outdated offset function for the checkers, which share no code with `src`. */
 export function outdatedOffsets(rule: OutdatedZoneRule): typeof offsetOf {
-  return (tz, instant) => offsetOf(tz, asOf(rule, instant))
+  return (tz, instant) => offsetOf(tz, timeWithOutdatedOffset(rule, instant))
 }
 
 /** Returns a time whose true UTC offset equals the outdated rule's offset at `instant`. */
-function asOf({ at, wasAt }: OutdatedZoneRule, instant: number): number {
+function timeWithOutdatedOffset({ at, wasAt }: OutdatedZoneRule, instant: number): number {
   if (instant >= at && instant < wasAt) return at - 1
   return instant >= wasAt && instant < at ? at : instant
 }

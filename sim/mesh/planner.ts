@@ -12,7 +12,7 @@ import { quorumOf, type TimingProfile } from '../../src/protocols/membership/tim
 import { LAN, type LinkConditions, WAN } from '../network/link.ts'
 import { below, SeededRandom } from '../seeded-random.ts'
 import { type MeshFault, type PlannedFault, randomPermutation } from './faults/fault.ts'
-import { meshFault } from './faults/index.ts'
+import { getMeshFault } from './faults/index.ts'
 import { ANY_MIX, drawMix, MESH_MIXES, type Mix } from './mixes.ts'
 import { DST_TRANSITIONS, type DstTransition } from './tasks/dst-schedules.ts'
 import type { TaskPlan } from './tasks/task-workload.ts'
@@ -69,7 +69,7 @@ export interface MeshPlan {
 }
 
 /** Maximum number of nodes that join later. */
-const RESERVES_MAX = 6
+const SPARE_NODES_MAX = 6
 /** A chunk size that fits only a few members, to test chunking in small meshes. A real frame fits hundreds. */
 const SMALL_CHUNK_BYTES = 400
 /** Faults that block some links. Two of them together may leave a node without a majority. */
@@ -90,18 +90,18 @@ const REPLICATION_MS_MAX = 40_000
  */
 const DST_RECURRING_MAX = 30
 /** Choices for the mean time between two calls, across all clients. */
-const GAPS_MS = [150, 300, 600]
+const CALL_GAP_CHOICES_MS = [150, 300, 600]
 /**
  * Choices for the mean time between two calls in long simulations. These make fewer calls, because calls cost the most
  * CPU time.
  */
-const LONG_GAPS_MS = [600, 2000, 4000]
-const RUSH_GAPS_MS = [40, 60]
-export const LONG_MINUTES = 3
+const LONG_RUN_CALL_GAPS_MS = [600, 2000, 4000]
+const HIGH_LOAD_CALL_GAPS_MS = [40, 60]
+export const LONG_SIMULATION_MINUTES = 3
 /** Simulations of at least this length multiply the fault rate by `SOAK_FAULT_RATE`. */
 const SOAK_MINUTES = 60
 const SOAK_FAULT_RATE = 0.05
-const SOAK_GAPS_MS = [4000]
+const SOAK_CALL_GAPS_MS = [4000]
 /** Nodes that stay up in multi-hour simulations, because only a long-lived process can reveal a leak. */
 const LONG_LIVED_NODES = [0, 1]
 /**
@@ -117,12 +117,12 @@ const HARMLESS_FAULTS = [
 ]
 
 /** Fraction of the seeds with tasks that also run workflows. */
-const STEPS_SHARE = 0.5
+const WORKFLOW_SEED_FRACTION = 0.5
 /**
  * Choices for the replica count, weighted towards the default of 3. Even 2 tolerates a lost disk, because both replicas
  * must acknowledge each write.
  */
-const REPLICAS = [2, 3, 3, 3, 5]
+const REPLICA_COUNT_CHOICES = [2, 3, 3, 3, 5]
 
 export function planMesh(options: PlanOptions): MeshPlan {
   const name = options.mix === ANY_MIX ? drawMix(options.seed, options.nodes) : options.mix
@@ -140,14 +140,14 @@ export function planMesh(options: PlanOptions): MeshPlan {
   // Each part of the plan has its own random generator, so that adding a random choice to one part does not change the
   // others.
   const shape = new SeededRandom(`mesh shape ${options.seed}`)
-  const drawn = REPLICAS[below(shape, REPLICAS.length)] as number
+  const drawn = REPLICA_COUNT_CHOICES[below(shape, REPLICA_COUNT_CHOICES.length)] as number
   const replicas = mix.isKeptOnce === true ? 1 : drawn
   const isLocal = !isWan && shape.float() < 0.25
   const reserves = Array.from(
-    { length: faults.includes('join') ? 1 + below(own, RESERVES_MAX) : 0 },
+    { length: faults.includes('join') ? 1 + below(own, SPARE_NODES_MAX) : 0 },
     (_, at) => size + at,
   )
-  const strikes = planFaults(random, faults.map(meshFault), {
+  const strikes = planFaults(random, faults.map(getMeshFault), {
     size,
     mix,
     lastsMs: options.minutes * 60_000,
@@ -162,11 +162,11 @@ export function planMesh(options: PlanOptions): MeshPlan {
   const beforeMs = Math.floor(20_000 + dstRandom.float() * options.minutes * 60_000)
   return {
     mix: name,
-    nodes: [...planNodes(random, size, founding), ...reserves.map(() => RESERVE)],
+    nodes: [...planNodes(random, size, founding), ...reserves.map(() => SPARE_NODE_PLAN)],
     replicas,
     ...(mix.isKeptOnce === true ? { isKeptOnce: true } : {}),
     profile,
-    conditions: CONDITIONS[profile],
+    conditions: LINK_CONDITIONS_BY_PROFILE[profile],
     faults,
     isGentle: mix.isGentle === true,
     strikes,
@@ -180,8 +180,13 @@ export function planMesh(options: PlanOptions): MeshPlan {
     tasks:
       mix.hasTasks === true
         ? {
-            ...planTasks(own, mix.isRush ? RUSH_GAPS_MS : gapsOf(options.minutes), night, mix.hasBadHandlers),
-            ...(new SeededRandom(`mesh steps ${options.seed}`).float() < STEPS_SHARE
+            ...planTasks(
+              own,
+              mix.isRush ? HIGH_LOAD_CALL_GAPS_MS : callGapChoices(options.minutes),
+              night,
+              mix.hasBadHandlers,
+            ),
+            ...(new SeededRandom(`mesh steps ${options.seed}`).float() < WORKFLOW_SEED_FRACTION
               ? { hasSteps: true, hasSagas: true }
               : {}),
             ...(mix.hasStrict === true ? { hasStrict: true } : {}),
@@ -213,13 +218,13 @@ export function describeTopology({ nodes, replicas, profile }: Omit<MeshPlan, 'm
 }
 
 /** Fault-free link conditions for each timing profile. */
-export const CONDITIONS: Readonly<Record<TimingProfile, LinkConditions>> = {
+export const LINK_CONDITIONS_BY_PROFILE: Readonly<Record<TimingProfile, LinkConditions>> = {
   local: LAN,
   lan: LAN,
   wan: { ...WAN, loss: 0 },
 }
 
-export const RESERVE: NodePlan = {
+export const SPARE_NODE_PLAN: NodePlan = {
   startAtMs: Number.POSITIVE_INFINITY,
   expect: undefined,
   isFounder: false,
@@ -227,9 +232,9 @@ export const RESERVE: NodePlan = {
   isReserve: true,
 }
 
-function gapsOf(minutes: number): readonly number[] {
-  if (minutes >= SOAK_MINUTES) return SOAK_GAPS_MS
-  return minutes < LONG_MINUTES ? GAPS_MS : LONG_GAPS_MS
+function callGapChoices(minutes: number): readonly number[] {
+  if (minutes >= SOAK_MINUTES) return SOAK_CALL_GAPS_MS
+  return minutes < LONG_SIMULATION_MINUTES ? CALL_GAP_CHOICES_MS : LONG_RUN_CALL_GAPS_MS
 }
 
 function planTasks(
@@ -296,7 +301,7 @@ function planFaults(
     if (lastsHours && fault.disablesNodes && LONG_LIVED_NODES.some(node => shape.nodes.includes(node)))
       continue
     const strike = { fault: fault.name, atMs, ...shape }
-    if (strikes.some(other => collide(strike, other, isGentle, size))) continue
+    if (strikes.some(other => faultsConflict(strike, other, isGentle, size))) continue
     if (hasTasks && risksDataLoss(strike, strikes)) continue
     if (fault.removesMember === true) removalsLeft--
     strikes.push(strike)
@@ -305,12 +310,17 @@ function planFaults(
 }
 
 /** Whether the later fault conflicts with the earlier one and must be dropped. */
-function collide(later: PlannedFault, earlier: PlannedFault, isGentle: boolean, size: number): boolean {
+function faultsConflict(
+  later: PlannedFault,
+  earlier: PlannedFault,
+  isGentle: boolean,
+  size: number,
+): boolean {
   const overlaps = later.atMs < earlier.atMs + earlier.lastsMs
-  if (overlaps && later.fault === earlier.fault && !meshFault(later.fault).disablesNodes) return true
+  if (overlaps && later.fault === earlier.fault && !getMeshFault(later.fault).disablesNodes) return true
   const worst = size < RELAY_SAFE_MESH_SIZE ? [...LINK_BLOCKING_FAULTS, 'loss'] : LINK_BLOCKING_FAULTS
   if (overlaps && isGentle && worst.includes(later.fault) && worst.includes(earlier.fault)) return true
-  if (!meshFault(later.fault).disablesNodes || !meshFault(earlier.fault).disablesNodes) return false
+  if (!getMeshFault(later.fault).disablesNodes || !getMeshFault(earlier.fault).disablesNodes) return false
   const isClose = later.atMs < earlier.atMs + earlier.lastsMs + FAULT_COOLDOWN_MS
   return isClose && later.nodes.some(node => earlier.nodes.includes(node))
 }
@@ -320,7 +330,7 @@ function collide(later: PlannedFault, earlier: PlannedFault, isGentle: boolean, 
  * because acknowledged changes have at least two replicas.
  */
 function risksDataLoss(later: PlannedFault, earlier: readonly PlannedFault[]): boolean {
-  const renews = ({ fault }: PlannedFault): boolean => meshFault(fault).removesMember === true
+  const renews = ({ fault }: PlannedFault): boolean => getMeshFault(fault).removesMember === true
   if (!renews(later) || !earlier.some(renews)) return false
   return earlier.some(other => {
     if (HARMLESS_FAULTS.includes(other.fault)) return false

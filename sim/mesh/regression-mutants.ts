@@ -17,11 +17,11 @@ import { RangeReplica } from '../../src/protocols/replication/range/range-replic
 import type { RecordHead } from '../../src/protocols/replication/replica-host.ts'
 import type { VersionVector } from '../../src/protocols/replication/version-vector.ts'
 import type { Mutant } from '../mutants/mutant.ts'
-import { patched } from '../mutants/patched.ts'
+import { patchMutant } from '../mutants/patched.ts'
 import { MESH_MUTANTS } from './mutants.ts'
 
 export const REGRESSION_MUTANTS: readonly Mutant[] = [
-  patched(
+  patchMutant(
     'suspend-unseen',
     'the clock does not detect that the machine was suspended',
     MonotonicClock.prototype,
@@ -29,7 +29,7 @@ export const REGRESSION_MUTANTS: readonly Mutant[] = [
     () => () => 0,
     'task-crash',
   ),
-  patched(
+  patchMutant(
     'ended-and-deleted',
     'a range is deleted while it holds a run outcome that no other node has received',
     HeldOutcomes.prototype,
@@ -37,7 +37,7 @@ export const REGRESSION_MUTANTS: readonly Mutant[] = [
     () => () => false,
     'task-crash',
   ),
-  patched(
+  patchMutant(
     'trace-53',
     'a new owner does not wait for previous owners to release the range',
     Activation.prototype,
@@ -45,7 +45,7 @@ export const REGRESSION_MUTANTS: readonly Mutant[] = [
     () => () => true,
     'task-moves',
   ),
-  patched(
+  patchMutant(
     'trace-65',
     'each new change postpones the retransmission of lost changes',
     PeerProgress.prototype,
@@ -60,7 +60,7 @@ export const REGRESSION_MUTANTS: readonly Mutant[] = [
     },
     'task-rush',
   ),
-  patched(
+  patchMutant(
     'trace-69',
     'a replica skips the end of a task although its index has a record of the task',
     IndexReader.prototype,
@@ -68,7 +68,7 @@ export const REGRESSION_MUTANTS: readonly Mutant[] = [
     () => () => true,
     'task-rush',
   ),
-  patched(
+  patchMutant(
     'acts-with-half',
     'a new owner activates before it has applied all received changes to its records',
     RemoteChanges.prototype,
@@ -76,7 +76,7 @@ export const REGRESSION_MUTANTS: readonly Mutant[] = [
     () => () => true,
     'task-crash',
   ),
-  patched(
+  patchMutant(
     'trace-66',
     'a repair trusts a range state that was written after the lost data',
     RangeStates.prototype,
@@ -89,7 +89,7 @@ export const REGRESSION_MUTANTS: readonly Mutant[] = [
     },
     'task-rot',
   ),
-  patched(
+  patchMutant(
     'trace-67',
     'an owner announces its release of a range before its writes are synced',
     OutgoingMessages.prototype,
@@ -97,7 +97,7 @@ export const REGRESSION_MUTANTS: readonly Mutant[] = [
     () => () => undefined,
     'task-crash',
   ),
-  patched(
+  patchMutant(
     'trace-72',
     'a new owner does not wait for the changes of an owner that has released the range',
     PeerProgress.prototype,
@@ -105,7 +105,7 @@ export const REGRESSION_MUTANTS: readonly Mutant[] = [
     () => () => undefined,
     'task-busy',
   ),
-  patched(
+  patchMutant(
     'trace-73',
     'a range copy names the node of the previous attempt if the current attempt is not journaled yet',
     Takeover.prototype,
@@ -113,7 +113,7 @@ export const REGRESSION_MUTANTS: readonly Mutant[] = [
     () => () => undefined,
     'task-moves',
   ),
-  patched(
+  patchMutant(
     'trace-74',
     'an owner continues after a long suspension without reactivating its ranges',
     RangeReplica.prototype,
@@ -121,7 +121,7 @@ export const REGRESSION_MUTANTS: readonly Mutant[] = [
     () => () => undefined,
     'task-crash',
   ),
-  patched(
+  patchMutant(
     'trace-76',
     'a purged task that an isolated member has run is mistaken for a new task',
     CopyReceiver.prototype,

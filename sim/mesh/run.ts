@@ -49,7 +49,7 @@ export async function runPlan(
           if (options.keepsCalls === true) calls = world.calls
         }),
       runCheckers: fail => {
-        for (const { name, check } of meshCheckers(world.windowMs))
+        for (const { name, check } of meshCheckers(world.falseAlarmWindowMs))
           check(history, plan, (text, kind) => fail(name, text, kind))
       },
       tooLittleWork: () => tooLittleWork(plan, history, options.minutes),

@@ -10,7 +10,7 @@ import { createValidator } from '../../src/model/task/options/schema.ts'
 import type { TimingProfile } from '../../src/protocols/membership/timings.ts'
 import type { PlannedFault } from './faults/fault.ts'
 import { MESH_FAULTS, TASK_FAULTS } from './faults/index.ts'
-import { CONDITIONS, type MeshPlan, type NodePlan, RESERVE } from './planner.ts'
+import { LINK_CONDITIONS_BY_PROFILE, type MeshPlan, type NodePlan, SPARE_NODE_PLAN } from './planner.ts'
 import type { PlannedCall } from './tasks/planned-calls.ts'
 import type { TaskPlan } from './tasks/task-workload.ts'
 
@@ -60,7 +60,7 @@ export interface ScenarioNode {
 /** Workload settings. If `calls` is present, it replaces the randomly generated calls. */
 type ScenarioTasks = Partial<TaskPlan> & { readonly calls?: readonly PlannedCall[] | undefined }
 
-const FAULTS = [...MESH_FAULTS, ...TASK_FAULTS].map(({ name }) => name)
+const FAULT_NAMES = [...MESH_FAULTS, ...TASK_FAULTS].map(({ name }) => name)
 /** Faults that need a second group of nodes in `others`. */
 const TWO_SIDED_FAULTS = ['halves', 'bridge', 'isolate', 'one-way', 'flip-flop', 'clog']
 const NODES_MAX = 100
@@ -86,22 +86,24 @@ export function writeScenario(file: string, scenario: Scenario): void {
 
 /** Formats a scenario with one line per fault, node and call, so that it is easy to read and diff. */
 export function formatScenario(scenario: Scenario): string {
-  return `${linesOf(withoutUndefined(scenario), '')}\n`
+  return `${formatMultilineJson(withoutUndefined(scenario), '')}\n`
 }
 
-function linesOf(value: unknown, indent: string): string {
+function formatMultilineJson(value: unknown, indent: string): string {
   const deeper = `${indent}  `
   if (Array.isArray(value) && value.some(each => typeof each === 'object')) {
-    return `[\n${value.map(each => `${deeper}${onOneLine(each)}`).join(',\n')}\n${indent}]`
+    return `[\n${value.map(each => `${deeper}${formatInlineJson(each)}`).join(',\n')}\n${indent}]`
   }
   // Only the top-level object and a workload with calls span several lines.
   const isLong = typeof value === 'object' && value !== null && ('calls' in value || indent === '')
-  if (!isLong) return onOneLine(value)
-  const fields = Object.entries(value).map(([key, each]) => `${deeper}"${key}": ${linesOf(each, deeper)}`)
+  if (!isLong) return formatInlineJson(value)
+  const fields = Object.entries(value).map(
+    ([key, each]) => `${deeper}"${key}": ${formatMultilineJson(each, deeper)}`,
+  )
   return `{\n${fields.join(',\n')}\n${indent}}`
 }
 
-function onOneLine(value: unknown): string {
+function formatInlineJson(value: unknown): string {
   return JSON.stringify(value, null, 1).replace(/\n\s*/g, ' ')
 }
 
@@ -156,7 +158,7 @@ export function planOf(scenario: Scenario): MeshPlan {
     nodes: nodesOf(nodes),
     replicas,
     profile,
-    conditions: CONDITIONS[profile],
+    conditions: LINK_CONDITIONS_BY_PROFILE[profile],
     faults: [...new Set(strikes.map(({ fault }) => fault))],
     isGentle: false,
     strikes: strikes.toSorted((a, b) => a.atMs - b.atMs),
@@ -217,7 +219,7 @@ export function scenarioOf(
 function nodesOf(nodes: Scenario['nodes']): NodePlan[] {
   const list = typeof nodes === 'number' ? Array.from({ length: nodes }, (_, i) => defaultNode(i)) : nodes
   return list.map(({ startAtMs = 0, expect, isFounder = false, zone = '', isReserve }) =>
-    isReserve === true ? { ...RESERVE, zone } : { startAtMs, expect, isFounder, zone },
+    isReserve === true ? { ...SPARE_NODE_PLAN, zone } : { startAtMs, expect, isFounder, zone },
   )
 }
 
@@ -232,19 +234,24 @@ function withoutUndefined<T>(value: T): T {
 // --- schema
 
 const stringSchema = (description: string, max = 2000): Schema => Type.String({ maxLength: max, description })
-const ms = (): Schema => Type.Number({ minimum: 0, description: 'a number of milliseconds from 0' })
-const anyMs = (): Schema => Type.Number({ description: 'a number of milliseconds' })
-const instant = (): Schema => Type.Integer({ minimum: 0, description: 'a whole number of epoch ms' })
+const durationSchema = (): Schema =>
+  Type.Number({ minimum: 0, description: 'a number of milliseconds from 0' })
+const signedDurationSchema = (): Schema => Type.Number({ description: 'a number of milliseconds' })
+const timestampSchema = (): Schema => Type.Integer({ minimum: 0, description: 'a whole number of epoch ms' })
 const fractionSchema = (): Schema =>
   Type.Number({ minimum: 0, maximum: 1, description: 'a number from 0 to 1' })
 const integerSchema = (least: number, most: number): Schema =>
   Type.Integer({ minimum: least, maximum: most, description: `a whole number from ${least} to ${most}` })
-const flag = (): Schema => Type.Boolean({ description: 'true or false' })
+const booleanSchema = (): Schema => Type.Boolean({ description: 'true or false' })
 const oneOf = (names: readonly string[]): Schema =>
   Type.Enum(names, { description: `one of ${names.join(', ')}` })
 const list = (items: Schema, description: string): Schema => Type.Array(items, { description })
-const numbers = (): Schema => list(integerSchema(0, NODES_MAX - 1), 'an array of numbers of nodes')
-const object = (needed: Record<string, Schema>, rest: Record<string, Schema>, description: string): Schema =>
+const nodeNumbersSchema = (): Schema => list(integerSchema(0, NODES_MAX - 1), 'an array of numbers of nodes')
+const objectSchema = (
+  needed: Record<string, Schema>,
+  rest: Record<string, Schema>,
+  description: string,
+): Schema =>
   Type.Object(
     {
       ...needed,
@@ -253,25 +260,33 @@ const object = (needed: Record<string, Schema>, rest: Record<string, Schema>, de
     { additionalProperties: false, description },
   )
 
-const NODE = object(
+const NODE_SCHEMA = objectSchema(
   {},
   {
-    startAtMs: ms(),
+    startAtMs: durationSchema(),
     expect: integerSchema(1, NODES_MAX),
-    isFounder: flag(),
+    isFounder: booleanSchema(),
     zone: stringSchema('up to 20 characters', 20),
-    isReserve: flag(),
+    isReserve: booleanSchema(),
   },
   'an object { startAtMs, expect, isFounder, zone, isReserve }',
 )
 
-const FAULT_SCHEMA = object(
-  { fault: oneOf(FAULTS), atMs: ms(), lastsMs: ms(), nodes: numbers() },
-  { others: numbers(), amount: Type.Number({ description: "a number, in the fault's own measure" }) },
+const FAULT_SCHEMA = objectSchema(
+  {
+    fault: oneOf(FAULT_NAMES),
+    atMs: durationSchema(),
+    lastsMs: durationSchema(),
+    nodes: nodeNumbersSchema(),
+  },
+  {
+    others: nodeNumbersSchema(),
+    amount: Type.Number({ description: "a number, in the fault's own measure" }),
+  },
   'an object { fault, atMs, lastsMs, nodes, others, amount }',
 )
 
-const BEHAVIOR_SCHEMA = object(
+const BEHAVIOR_SCHEMA = objectSchema(
   {},
   {
     durationMs: Type.Array(Type.Number({ minimum: 0 }), {
@@ -288,26 +303,26 @@ const BEHAVIOR_SCHEMA = object(
   'an object { durationMs, failShare, failFirst, hangShare, fatalShare, followUps }',
 )
 
-const POLICY = object(
+const POLICY_SCHEMA = objectSchema(
   {},
   {
     guarantee: oneOf(['at-least-once', 'at-most-once', 'exactly-once']),
     precision: oneOf(['high', 'normal', 'low']),
     priority: Type.Integer({ minimum: -100, maximum: 100, description: 'a whole number from -100 to 100' }),
-    retry: object(
+    retry: objectSchema(
       {
         kind: oneOf(['immediate', 'fixed', 'exponential']),
-        baseMs: ms(),
-        maxDelayMs: ms(),
+        baseMs: durationSchema(),
+        maxDelayMs: durationSchema(),
         max: integerSchema(1, 1000),
-        jitter: flag(),
+        jitter: booleanSchema(),
       },
       {},
       'an object { kind, baseMs, maxDelayMs, max, jitter }',
     ),
-    timeoutMs: ms(),
-    misfire: object(
-      { kind: oneOf(['once', 'all', 'skip']), max: integerSchema(1, 1_000_000), afterMs: ms() },
+    timeoutMs: durationSchema(),
+    misfire: objectSchema(
+      { kind: oneOf(['once', 'all', 'skip']), max: integerSchema(1, 1_000_000), afterMs: durationSchema() },
       {},
       'an object { kind, max, afterMs }',
     ),
@@ -317,11 +332,11 @@ const POLICY = object(
   'an object of a policy: guarantee, precision, priority, retry, timeoutMs, misfire, overlap, tags',
 )
 
-const CRON = object(
+const CRON_SCHEMA = objectSchema(
   {
     pattern: stringSchema('a cron pattern', 200),
     tz: stringSchema('an IANA zone', 100),
-    dst: object(
+    dst: objectSchema(
       {
         gap: oneOf(['auto', 'skip', 'shift']),
         overlap: oneOf(['auto', 'first', 'second', 'both']),
@@ -334,31 +349,31 @@ const CRON = object(
   'an object { pattern, tz, dst }',
 )
 
-const SPEC = object(
+const TASK_SPEC_SCHEMA = objectSchema(
   {},
   {
-    inMs: anyMs(),
-    cron: CRON,
+    inMs: signedDurationSchema(),
+    cron: CRON_SCHEMA,
     everyMs: Type.Number({ minimum: 1, description: 'a number of milliseconds from 1' }),
-    anchorInMs: anyMs(),
+    anchorInMs: signedDurationSchema(),
     max: integerSchema(1, 1_000_000),
     handler: stringSchema('the name of a handler', 100),
     conduct: BEHAVIOR_SCHEMA,
-    policy: POLICY,
+    policy: POLICY_SCHEMA,
     payload: stringSchema('a text'),
-    isGenerated: flag(),
-    keyTtlMs: ms(),
+    isGenerated: booleanSchema(),
+    keyTtlMs: durationSchema(),
   },
   'an object { inMs, cron, everyMs, anchorInMs, max, handler, conduct, policy, payload, isGenerated, keyTtlMs }',
 )
 
-const CALL = object(
+const CALL_SCHEMA = objectSchema(
   {
-    atMs: ms(),
+    atMs: durationSchema(),
     client: integerSchema(0, 99),
     method: oneOf(['schedule', 'cancel', 'pause', 'resume', 'trigger', 'retry']),
     tasks: list(
-      object({ id: stringSchema('an id', 200) }, { spec: SPEC }, 'an object { id, spec }'),
+      objectSchema({ id: stringSchema('an id', 200) }, { spec: TASK_SPEC_SCHEMA }, 'an object { id, spec }'),
       'an array of tasks',
     ),
   },
@@ -370,25 +385,25 @@ const REQUIRED_FIELDS: Readonly<Record<string, Schema>> = {
   about: stringSchema('a text that says what it is there for'),
   seed: Type.Integer({ minimum: 0, description: 'a whole number from 0' }),
   minutes: Type.Number({ minimum: 0, description: 'a number of virtual minutes from 0' }),
-  nodes: Type.Union([integerSchema(1, NODES_MAX), list(NODE, 'an array of nodes')], {
+  nodes: Type.Union([integerSchema(1, NODES_MAX), list(NODE_SCHEMA, 'an array of nodes')], {
     description: `a whole number from 1 to ${NODES_MAX}, or an array of { startAtMs, expect, isFounder, zone, isReserve }`,
   }),
   strikes: list(FAULT_SCHEMA, 'an array of strikes'),
 }
 
-const SCENARIO = object(
+const SCENARIO_SCHEMA = objectSchema(
   REQUIRED_FIELDS,
   {
     replicas: integerSchema(1, 16),
-    profile: oneOf(Object.keys(CONDITIONS)),
-    isEarly: flag(),
-    isCrowded: flag(),
-    isRush: flag(),
-    isKeptOnce: flag(),
+    profile: oneOf(Object.keys(LINK_CONDITIONS_BY_PROFILE)),
+    isEarly: booleanSchema(),
+    isCrowded: booleanSchema(),
+    isRush: booleanSchema(),
+    isKeptOnce: booleanSchema(),
     chunkBytes: integerSchema(300, 1_000_000),
-    leftDead: numbers(),
-    wallMs: instant(),
-    tasks: object(
+    leftDead: nodeNumbersSchema(),
+    wallMs: timestampSchema(),
+    tasks: objectSchema(
       {},
       {
         clients: integerSchema(1, 100),
@@ -396,15 +411,19 @@ const SCENARIO = object(
         recurringMax: integerSchema(0, 1000),
         repeatShare: fractionSchema(),
         embeddedShare: fractionSchema(),
-        isBad: flag(),
-        hasSteps: flag(),
-        hasSagas: flag(),
-        hasFlow: flag(),
-        hasTiming: flag(),
-        hasStrict: flag(),
-        hasAudit: flag(),
-        night: object({ tz: stringSchema('an IANA zone', 100), at: instant() }, {}, 'an object { tz, at }'),
-        calls: list(CALL, 'an array of calls'),
+        isBad: booleanSchema(),
+        hasSteps: booleanSchema(),
+        hasSagas: booleanSchema(),
+        hasFlow: booleanSchema(),
+        hasTiming: booleanSchema(),
+        hasStrict: booleanSchema(),
+        hasAudit: booleanSchema(),
+        night: objectSchema(
+          { tz: stringSchema('an IANA zone', 100), at: timestampSchema() },
+          {},
+          'an object { tz, at }',
+        ),
+        calls: list(CALL_SCHEMA, 'an array of calls'),
       },
       'an object { clients, gapMs, recurringMax, repeatShare, embeddedShare, isBad, hasSteps, hasSagas, hasFlow, hasTiming, hasStrict, hasAudit, night, calls }',
     ),
@@ -414,4 +433,4 @@ const SCENARIO = object(
   'an object { about, seed, minutes, nodes, strikes, replicas, profile, ... }',
 )
 
-const checkShape = createValidator(SCENARIO)
+const checkShape = createValidator(SCENARIO_SCHEMA)

@@ -42,13 +42,13 @@ export async function shrink(
 }
 
 /** Smallest reduction of the duration that is worth trying. */
-const MINUTES_GRAIN = 0.02
+const MIN_REDUCTION_MINUTES = 0.02
 const NODES_MIN = 3
 
 class Shrinker {
   readonly #ports: ShrinkPorts
   readonly #options: ShrinkOptions
-  readonly #tried = new Set<string>()
+  readonly #triedScenarios = new Set<string>()
   best: Scenario
   tries = 0
 
@@ -67,19 +67,20 @@ class Shrinker {
       await this.#simplifyValues()
       await this.#reduceCalls()
       this.#ports.log(`round ${round}: ${describeSize(this.best)} after ${this.tries} runs`)
-      if (JSON.stringify(this.best) === before || this.#isOver) return
+      if (JSON.stringify(this.best) === before || this.#isOutOfTries) return
     }
   }
 
-  get #isOver(): boolean {
+  get #isOutOfTries(): boolean {
     return this.tries >= this.#options.triesMax
   }
 
   /** Runs a candidate, and adopts it as the best scenario if it still fails. */
-  async #try(candidate: Scenario): Promise<boolean> {
+  async #adoptIfStillFailing(candidate: Scenario): Promise<boolean> {
     const text = JSON.stringify(candidate)
-    if (this.#isOver || this.#tried.has(text) || text === JSON.stringify(this.best)) return false
-    this.#tried.add(text)
+    if (this.#isOutOfTries || this.#triedScenarios.has(text) || text === JSON.stringify(this.best))
+      return false
+    this.#triedScenarios.add(text)
     this.tries++
     const { faults } = await this.#ports.run(candidate, false)
     if (!faults.some(fault => checkerNameOf(fault) === this.#options.judge)) return false
@@ -95,17 +96,17 @@ class Shrinker {
     make: (some: readonly T[]) => Scenario,
   ): Promise<void> {
     let left = all
-    if (least === 0 && left.length > 0 && (await this.#try(make([])))) left = []
+    if (least === 0 && left.length > 0 && (await this.#adoptIfStillFailing(make([])))) left = []
     for (let size = Math.ceil(left.length / 2); size >= 1 && left.length > 0; ) {
       let isSmaller = false
-      for (let at = 0; at < left.length && !this.#isOver; ) {
+      for (let at = 0; at < left.length && !this.#isOutOfTries; ) {
         const fewer = [...left.slice(0, at), ...left.slice(at + size)]
-        if (fewer.length >= least && (await this.#try(make(fewer)))) {
+        if (fewer.length >= least && (await this.#adoptIfStillFailing(make(fewer)))) {
           left = fewer
           isSmaller = true
         } else at += size
       }
-      if (this.#isOver || (size === 1 && !isSmaller)) break
+      if (this.#isOutOfTries || (size === 1 && !isSmaller)) break
       size = size === 1 ? 1 : Math.ceil(size / 2)
     }
     if (left.length < all.length) this.#ports.log(`${name}: ${left.length} of ${all.length} are left`)
@@ -122,8 +123,8 @@ class Shrinker {
     const leastMinutes = (lastMs + 1) / 60_000
     for (const share of [0, 0.25, 0.5, 0.75]) {
       const minutes = round(leastMinutes + (this.best.minutes - leastMinutes) * share, 1000)
-      if (this.best.minutes - minutes < MINUTES_GRAIN) continue
-      if (minutes >= leastMinutes && (await this.#try({ ...this.best, minutes }))) break
+      if (this.best.minutes - minutes < MIN_REDUCTION_MINUTES) continue
+      if (minutes >= leastMinutes && (await this.#adoptIfStillFailing({ ...this.best, minutes }))) break
     }
     for (const [i, strike] of this.best.strikes.entries()) {
       const lastsMs = Math.ceil(strike.lastsMs / 2)
@@ -133,13 +134,13 @@ class Shrinker {
 
   /** Tries to remove each node, renumbering the nodes after it. */
   async #reduceNodes(): Promise<void> {
-    for (let node = this.#count() - 1; node >= 0 && this.#count() > NODES_MIN; node--) {
+    for (let node = this.#nodeCount() - 1; node >= 0 && this.#nodeCount() > NODES_MIN; node--) {
       const fewer = withoutNode(this.best, node)
-      if (fewer !== undefined) await this.#try(fewer)
+      if (fewer !== undefined) await this.#adoptIfStillFailing(fewer)
     }
   }
 
-  #count(): number {
+  #nodeCount(): number {
     const { nodes } = this.best
     return typeof nodes === 'number' ? nodes : nodes.length
   }
@@ -147,12 +148,17 @@ class Shrinker {
   /** Tries to replace random values with defaults, and to round times. */
   async #simplifyValues(): Promise<void> {
     const { best } = this
-    await this.#try({ ...best, nodes: this.#count(), isEarly: undefined, isCrowded: undefined })
+    await this.#adoptIfStillFailing({
+      ...best,
+      nodes: this.#nodeCount(),
+      isEarly: undefined,
+      isCrowded: undefined,
+    })
     if (typeof this.best.nodes !== 'number') {
       const nodes = this.best.nodes.map(({ zone: _, startAtMs: __, ...node }) => node)
-      await this.#try({ ...this.best, nodes })
+      await this.#adoptIfStillFailing({ ...this.best, nodes })
     }
-    await this.#try({
+    await this.#adoptIfStillFailing({
       ...this.best,
       replicas: undefined,
       profile: undefined,
@@ -165,7 +171,7 @@ class Shrinker {
       lastsMs: Math.ceil(strike.lastsMs),
       ...(strike.amount === undefined ? {} : { amount: round(strike.amount, 100) }),
     }))
-    await this.#try({ ...this.best, strikes })
+    await this.#adoptIfStillFailing({ ...this.best, strikes })
     for (const [i, { nodes, others }] of this.best.strikes.entries()) {
       if (others === undefined && nodes.length > 1)
         for (const node of nodes) {
@@ -177,16 +183,16 @@ class Shrinker {
 
   async #tryFaultChange(i: number, changes: Partial<Scenario['strikes'][number]>): Promise<void> {
     const strikes = this.best.strikes.map((strike, at) => (at === i ? { ...strike, ...changes } : strike))
-    await this.#try({ ...this.best, strikes })
+    await this.#adoptIfStillFailing({ ...this.best, strikes })
   }
 
   /** Simplifies the random workload, then converts it to an explicit list of calls and minimizes that list. */
   async #reduceCalls(): Promise<void> {
     const { tasks } = this.best
     if (tasks === undefined) return
-    if (await this.#try({ ...this.best, tasks: undefined })) return
+    if (await this.#adoptIfStillFailing({ ...this.best, tasks: undefined })) return
     const { hasAudit, ...unaudited } = tasks
-    if (hasAudit === true) await this.#try({ ...this.best, tasks: unaudited })
+    if (hasAudit === true) await this.#adoptIfStillFailing({ ...this.best, tasks: unaudited })
     if (tasks.calls === undefined) {
       await this.#tryWorkloadChange({ repeatShare: 0 })
       await this.#tryWorkloadChange({ embeddedShare: 1 })
@@ -203,9 +209,9 @@ class Shrinker {
     // Keep at least one call, because an empty workload fails for a different reason.
     await this.#minimizeList('calls', calls, 1, make)
     const left = (): readonly PlannedCall[] => this.best.tasks?.calls ?? []
-    await this.#try(make(left().map(call => ({ ...call, atMs: Math.round(call.atMs) }))))
+    await this.#adoptIfStillFailing(make(left().map(call => ({ ...call, atMs: Math.round(call.atMs) }))))
     for (const field of ['policy', 'payload', 'conduct', 'handler', 'isGenerated'] as const)
-      await this.#try(make(left().map(call => without(call, field))))
+      await this.#adoptIfStillFailing(make(left().map(call => withoutSpecField(call, field))))
     for (const [i, { tasks: all }] of left().entries()) {
       const makeOne = (some: PlannedCall['tasks']): Scenario =>
         make(left().map((call, at) => (at === i ? { ...call, tasks: some } : call)))
@@ -214,24 +220,24 @@ class Shrinker {
   }
 
   async #tryWorkloadChange(changes: Scenario['tasks']): Promise<void> {
-    await this.#try({ ...this.best, tasks: { ...this.best.tasks, ...changes } })
+    await this.#adoptIfStillFailing({ ...this.best, tasks: { ...this.best.tasks, ...changes } })
   }
 
   /** Tries to replace the random workload with a recording of the calls that it made. */
   async #recordCalls(): Promise<void> {
-    if (this.#isOver) return
+    if (this.#isOutOfTries) return
     this.tries++
     const { calls } = await this.#ports.run(this.best, true)
     if (calls === undefined) return
     // `gapMs` stays, because it also paces the workloads whose calls are not recorded.
     const { recurringMax: _, ...rest } = this.best.tasks ?? {}
-    const isSame = await this.#try({ ...this.best, tasks: { ...rest, calls } })
+    const isSame = await this.#adoptIfStillFailing({ ...this.best, tasks: { ...rest, calls } })
     if (!isSame) this.#ports.log('the calls, written down one by one, do not fail: they stay a draw')
   }
 }
 
 /** Returns the call with one field reset to its default. */
-function without(call: PlannedCall, field: keyof PlannedSpec): PlannedCall {
+function withoutSpecField(call: PlannedCall, field: keyof PlannedSpec): PlannedCall {
   const tasks = call.tasks.map(task => {
     if (task.spec === undefined) return task
     const { [field]: _, ...spec } = task.spec

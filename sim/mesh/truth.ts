@@ -4,7 +4,7 @@
  *
  * - A node is **healthy** if it is running, neither paused nor overloaded, and has good two-way links to a majority of
  *   the running nodes (including itself). A good link is not blocked, joins equal wire versions, loses at most {@link
- *   LOSS_MAX}, and is fast enough for probes.
+ *   PACKET_LOSS_MAX}, and is fast enough for probes.
  * - A running node that is overloaded or lacks such a majority is **misled**. It may legitimately declare others dead
  *   and gossip that. It stays misled, even across a restart, until it has been healthy for `windowMs`.
  * - A lossy link is **jammed** if a frame has waited longer than the shortest suspicion timeout. Probes queue behind
@@ -23,7 +23,7 @@ import type { SimulatedSwitch } from '../network/switch.ts'
 import type { MeshNode } from './node.ts'
 
 /** The highest packet loss rate that the design tolerates. */
-const LOSS_MAX = 0.3
+const PACKET_LOSS_MAX = 0.3
 
 interface Health {
   /** When the node became healthy, or undefined if it is unhealthy. */
@@ -43,7 +43,7 @@ export class GroundTruth {
   readonly #switch: SimulatedSwitch
   readonly #nodes: readonly MeshNode[]
   readonly #health: Health[]
-  readonly #windowMs: number
+  readonly #falseAlarmWindowMs: number
   readonly #latencyMsMax: number
   /**
    * For each link, the time until which it counts as blocked by retransmissions. Keys are pairs of host names, such as
@@ -63,7 +63,7 @@ export class GroundTruth {
     latencyMsMax = Number.POSITIVE_INFINITY,
     heldMsMax = Number.POSITIVE_INFINITY,
   ) {
-    this.#windowMs = windowMs
+    this.#falseAlarmWindowMs = windowMs
     this.#latencyMsMax = latencyMsMax
     this.#switch = theSwitch
     this.#nodes = nodes
@@ -79,7 +79,7 @@ export class GroundTruth {
     const up = this.#nodes.filter(node => node.isUp)
     for (const node of this.#nodes) {
       const health = this.#health[node.number] as Health
-      this.#expireMisled(health, now)
+      this.#expireFalseAlarmExemption(health, now)
       if (node.isUp) health.downSince = undefined
       else health.downSince ??= now
       const isReachable = node.isUp && this.#reachesMajority(node, up)
@@ -89,7 +89,7 @@ export class GroundTruth {
       if (node.isUp && up.some(other => this.#isPoorlyConnected(node, other, up)))
         health.poorUntil = Number.POSITIVE_INFINITY
       else if (health.poorUntil !== undefined)
-        health.poorUntil = Math.min(health.poorUntil, now + this.#windowMs)
+        health.poorUntil = Math.min(health.poorUntil, now + this.#falseAlarmWindowMs)
     }
   }
 
@@ -107,21 +107,21 @@ export class GroundTruth {
   }
 
   /** Returns the name of a node that may legitimately have gossiped a false alarm, if any. */
-  findMisledNode(): string | undefined {
+  findPossibleFalseAlarmSource(): string | undefined {
     const now = this.#now()
     for (const node of this.#nodes) {
       const health = this.#health[node.number] as Health
-      this.#expireMisled(health, now)
+      this.#expireFalseAlarmExemption(health, now)
       // A node that has been down for the whole window has no gossip in flight.
-      const isSilent = health.downSince !== undefined && now - health.downSince > this.#windowMs
+      const isSilent = health.downSince !== undefined && now - health.downSince > this.#falseAlarmWindowMs
       if (health.isMisled && !isSilent) return node.name
-      if (health.jammedAt !== undefined && now - health.jammedAt < this.#windowMs) return node.name
+      if (health.jammedAt !== undefined && now - health.jammedAt < this.#falseAlarmWindowMs) return node.name
     }
     return undefined
   }
 
   /** The node's name, if the node was poorly connected within the window. */
-  poorlyConnected(number: number): string | undefined {
+  nameIfPoorlyConnected(number: number): string | undefined {
     const until = this.#health[number]?.poorUntil
     return until !== undefined && this.#now() < until ? this.#nodes[number]?.name : undefined
   }
@@ -150,8 +150,8 @@ export class GroundTruth {
     }
   }
 
-  #expireMisled(health: Health, now: number): void {
-    if (health.healthySince !== undefined && now - health.healthySince >= this.#windowMs)
+  #expireFalseAlarmExemption(health: Health, now: number): void {
+    if (health.healthySince !== undefined && now - health.healthySince >= this.#falseAlarmWindowMs)
       health.isMisled = false
   }
 
@@ -174,7 +174,7 @@ export class GroundTruth {
     return (
       !isBlocked &&
       from.wire === to.wire &&
-      loss < LOSS_MAX + 1e-9 &&
+      loss < PACKET_LOSS_MAX + 1e-9 &&
       latencyMs + jitterMs <= this.#latencyMsMax
     )
   }

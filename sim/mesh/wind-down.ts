@@ -12,14 +12,14 @@ import { type EngineNode, RANGES } from './engine-node.ts'
 import { type NodeSample, sampleNode } from './gauges.ts'
 import type { MeshHistory } from './history.ts'
 import { fetchExplanations, fetchRunHistory } from './run-history.ts'
-import type { MeshTasks } from './tasks/mesh-tasks.ts'
+import type { MeshWorkloads } from './tasks/mesh-tasks.ts'
 import type { Inspection, TaskHistory } from './tasks/task-history.ts'
 
-export const REST_MS = 60_000
+export const WIND_DOWN_WAIT_MS = 60_000
 /** Time limit for the membership views to settle, which includes declaring lost members gone. */
 const SETTLE_MS_MAX = 120_000
 /** The views count as settled after this long without a change. */
-const QUIET_MS = 5000
+const QUIET_PERIOD_MS = 5000
 /** Time limit, after the views settle, for each range to have one owner and equal replicas. */
 const CONVERGE_MS_MAX = 10_000
 /** Time limit, after the views agree, for a partitioned node to catch up while calls continue. */
@@ -27,9 +27,9 @@ const CATCH_UP_MS_MAX = 15_000
 /** Time limit for former replicas to delete their records. */
 const CLEANUP_MS_MAX = 45_000
 /** Maximum number of runs for which `explain` is called at the end. */
-const EXPLAINED_MAX = 40
+const EXPLAINED_RUNS_MAX = 40
 /** All runs that are quarantined after a crash start within this time (src/engine/runs/quarantine.ts). */
-const BACKLOG_MS_MAX = 63_000
+const BACKLOG_DRAIN_MS_MAX = 63_000
 /** Time allowed for the last due tasks to run. */
 const FINAL_RUNS_MS = 32_000
 /**
@@ -45,7 +45,7 @@ interface WindDownParts {
   readonly trace: Trace
   readonly history: MeshHistory
   readonly nodes: readonly EngineNode[]
-  readonly users: MeshTasks
+  readonly users: MeshWorkloads
   /** Advances time until the predicate is true. Returns false if the limit is reached first. */
   runUntil(predicate: () => boolean, limitMs: number): Promise<boolean>
   /** Like `runUntil`, but throws if the limit is reached. */
@@ -66,14 +66,14 @@ export class WindDown {
   async run(tasks: TaskHistory, isRush: boolean): Promise<void> {
     const { clock, history, trace } = this.#parts
     if (isRush) {
-      const { apart, tookMs } = await this.#converge(tasks, CATCH_UP_MS_MAX)
+      const { apart, tookMs } = await this.#waitForConvergence(tasks, CATCH_UP_MS_MAX)
       tasks.laggingRanges = apart
       history.recordMax('catching up max, ms', Math.ceil(tookMs))
     }
     this.#parts.users.stopNewCalls()
     const answered = (): Promise<boolean> =>
-      this.#parts.runUntil(() => this.#parts.users.openCount === 0, REST_MS)
-    const isAnswered = (await answered()) || ((await this.#recover()) && (await answered()))
+      this.#parts.runUntil(() => this.#parts.users.openCount === 0, WIND_DOWN_WAIT_MS)
+    const isAnswered = (await answered()) || ((await this.#recoverRaftQuorum()) && (await answered()))
     if (!isAnswered) history.count('calls never answered', this.#parts.users.openCount)
     await this.#detectCorruption()
     const quietFor = (): number => clock.monotonic() - (history.views.at(-1)?.at ?? 0)
@@ -83,10 +83,10 @@ export class WindDown {
       const seen = this.#parts.nodes.find(node => node.isUp)?.membership?.view.stores ?? []
       return seen.some(({ state }) => state === 'away')
     }
-    await this.#parts.runUntil(() => quietFor() >= QUIET_MS && !isAnybodyAway(), SETTLE_MS_MAX)
+    await this.#parts.runUntil(() => quietFor() >= QUIET_PERIOD_MS && !isAnybodyAway(), SETTLE_MS_MAX)
     tasks.settledAt = clock.monotonic()
     trace.note('the views are at rest')
-    const { apart, tookMs } = await this.#converge(tasks, CONVERGE_MS_MAX)
+    const { apart, tookMs } = await this.#waitForConvergence(tasks, CONVERGE_MS_MAX)
     tasks.unconvergedRanges = apart
     if (apart.size === 0 && tasks.inspections.length > 0) {
       tasks.convergedAt = clock.monotonic()
@@ -111,18 +111,18 @@ export class WindDown {
     const { clock, history, users } = this.#parts
     while (history.faults.length === 0 && clock.monotonic() < settledAt + FINISH_MS_MAX) {
       const idleMs = clock.monotonic() - Math.max(settledAt, users.progressAt)
-      if (idleMs >= (users.isPending ? STALL_MS : QUIET_MS)) break
+      if (idleMs >= (users.isPending ? STALL_MS : QUIET_PERIOD_MS)) break
       await clock.advanceBy(1000)
     }
     let isOver = false
     void users.end().finally(() => {
       isOver = true
     })
-    await this.#parts.until('the final reads', () => isOver, REST_MS)
+    await this.#parts.until('the final reads', () => isOver, WIND_DOWN_WAIT_MS)
   }
 
   /** Runs the operator's recovery command, because a wiped disk may have belonged to the only Raft voter. */
-  async #recover(): Promise<boolean> {
+  async #recoverRaftQuorum(): Promise<boolean> {
     let recovered: boolean | undefined
     const act = async (): Promise<boolean> => {
       for (const node of this.#parts.nodes) if (node.isUp && (await node.recover())) return true
@@ -131,7 +131,7 @@ export class WindDown {
     act().then(is => {
       recovered = is
     })
-    await this.#parts.runUntil(() => recovered !== undefined, REST_MS)
+    await this.#parts.runUntil(() => recovered !== undefined, WIND_DOWN_WAIT_MS)
     if (recovered !== true) return false
     const { history } = this.#parts
     history.count('recovered')
@@ -148,12 +148,12 @@ export class WindDown {
     for (let before = ''; before !== incarnations(); ) {
       before = incarnations()
       await this.#inspectRanges()
-      await this.#parts.runUntil(() => this.#parts.nodes.every(isThere), REST_MS)
+      await this.#parts.runUntil(() => this.#parts.nodes.every(isThere), WIND_DOWN_WAIT_MS)
     }
   }
 
   /** Polls until each range has been seen converged once. Returns the ranges that never were, with the reasons. */
-  async #converge(
+  async #waitForConvergence(
     tasks: TaskHistory,
     limitMs: number,
   ): Promise<{ readonly apart: Map<number, string>; readonly tookMs: number }> {
@@ -191,14 +191,14 @@ export class WindDown {
     }
     // An engine that stops on a corrupt record never responds.
     const isOver = (): boolean => [...open].every(({ node, life }) => node.life !== life)
-    await this.#parts.until('a look at all ranges', isOver, REST_MS)
+    await this.#parts.until('a look at all ranges', isOver, WIND_DOWN_WAIT_MS)
     return found
   }
 
   /** Waits until no run is queued, because the last run to start may need all of `FINAL_RUNS_MS`. */
   async #drainBacklog(first: readonly NodeSample[]): Promise<void> {
     const { clock, history } = this.#parts
-    const until = clock.monotonic() + BACKLOG_MS_MAX
+    const until = clock.monotonic() + BACKLOG_DRAIN_MS_MAX
     for (let gauges = first; gauges.some(({ queued }) => queued > 0); gauges = await this.#sampleNodes()) {
       if (clock.monotonic() >= until || history.faults.length > 0) return
       await clock.advanceBy(3000)
@@ -217,7 +217,7 @@ export class WindDown {
         .then(each => each !== undefined && gauges.push(each))
         .finally(() => left--)
     }
-    await this.#parts.until('the state of all nodes', () => left === 0, REST_MS)
+    await this.#parts.until('the state of all nodes', () => left === 0, WIND_DOWN_WAIT_MS)
     return gauges
   }
 
@@ -231,15 +231,15 @@ export class WindDown {
       tasks.pastRuns = runs
       isOver = true
     })
-    await this.#parts.until('the past runs', () => isOver, REST_MS)
+    await this.#parts.until('the past runs', () => isOver, WIND_DOWN_WAIT_MS)
     const runs = [...tasks.stories.values()].flatMap(({ attempts }) => attempts.map(({ runId }) => runId))
     isOver = false
-    fetchExplanations(node, clientProcess, [...new Set(runs)].slice(0, EXPLAINED_MAX), text =>
+    fetchExplanations(node, clientProcess, [...new Set(runs)].slice(0, EXPLAINED_RUNS_MAX), text =>
       history.fault(text),
     ).then(explanations => {
       tasks.explanations = explanations
       isOver = true
     })
-    await this.#parts.until('the explanations', () => isOver, REST_MS)
+    await this.#parts.until('the explanations', () => isOver, WIND_DOWN_WAIT_MS)
   }
 }

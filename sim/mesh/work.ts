@@ -3,9 +3,9 @@
  * would count as a pass.
  */
 
-import { HOURS_MIN, longLivedProcesses } from './checkers/hourly-growth.ts'
+import { HOURLY_SAMPLES_MIN, longLivedProcesses } from './checkers/hourly-growth.ts'
 import type { MeshHistory } from './history.ts'
-import { LONG_MINUTES, type MeshPlan } from './planner.ts'
+import { LONG_SIMULATION_MINUTES, type MeshPlan } from './planner.ts'
 
 /**
  * Minimum acknowledged calls per minute for a simulation to count. It is well below the lowest rate observed in sixty
@@ -14,10 +14,10 @@ import { LONG_MINUTES, type MeshPlan } from './planner.ts'
 const CALLS_A_MINUTE_MIN = 20
 const ATTEMPTS_A_MINUTE_MIN = 20
 /** Scales the minimums for long simulations, which make calls less often. */
-const LONG_SHARE = 0.15
+const LONG_RUN_WORK_FACTOR = 0.15
 /** Shorter simulations get lower minimums, because their call counts vary more. */
-const SHORT_MINUTES = 0.5
-const SHORT_SHARE = 0.5
+const SHORT_SIMULATION_MINUTES = 0.5
+const SHORT_RUN_WORK_FACTOR = 0.5
 
 /** Describes what a finished simulation failed to exercise, or returns undefined if it did enough. */
 export function tooLittleWork(plan: MeshPlan, history: MeshHistory, minutes: number): string | undefined {
@@ -33,16 +33,16 @@ export function tooLittleWork(plan: MeshPlan, history: MeshHistory, minutes: num
   // The minimum rates do not apply to an explicit list of calls.
   if (plan.tasks.calls !== undefined)
     return calls === 0 && plan.tasks.calls.length > 0 ? 'no call was acknowledged' : undefined
-  const share = minutes * shareOf(minutes)
+  const share = minutes * minimumWorkFactor(minutes)
   if (calls < share * CALLS_A_MINUTE_MIN) return `${calls} acknowledged calls in ${minutes} minutes`
   const attempts = counters.attempts ?? 0
   if (attempts < share * ATTEMPTS_A_MINUTE_MIN) return `${attempts} attempts in ${minutes} minutes`
-  if (minutes >= HOURS_MIN * 60 && longLivedProcesses(history.tasks?.hours ?? []).size === 0)
-    return `no process lived for ${HOURS_MIN} hours`
+  if (minutes >= HOURLY_SAMPLES_MIN * 60 && longLivedProcesses(history.tasks?.hours ?? []).size === 0)
+    return `no process lived for ${HOURLY_SAMPLES_MIN} hours`
   return undefined
 }
 
-function shareOf(minutes: number): number {
-  if (minutes < SHORT_MINUTES) return SHORT_SHARE
-  return minutes < LONG_MINUTES ? 1 : LONG_SHARE
+function minimumWorkFactor(minutes: number): number {
+  if (minutes < SHORT_SIMULATION_MINUTES) return SHORT_RUN_WORK_FACTOR
+  return minutes < LONG_SIMULATION_MINUTES ? 1 : LONG_RUN_WORK_FACTOR
 }

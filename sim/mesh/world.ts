@@ -14,25 +14,25 @@ import type { SeededRandom } from '../seeded-random.ts'
 import type { Trace } from '../trace.ts'
 import type { VirtualClock } from '../virtual-clock.ts'
 import { EngineNode } from './engine-node.ts'
-import type { MeshContext, PlannedFault } from './faults/fault.ts'
-import { meshFault } from './faults/index.ts'
+import type { MeshFaultContext, PlannedFault } from './faults/fault.ts'
+import { getMeshFault } from './faults/index.ts'
 import type { MeshHistory } from './history.ts'
 import { runHours } from './hours.ts'
 import type { MeshNode } from './node.ts'
 import { NodeStates } from './node-states.ts'
 import { describeTopology, GONE_AFTER_MS, type MeshPlan, type NodePlan } from './planner.ts'
-import { MeshTasks } from './tasks/mesh-tasks.ts'
+import { MeshWorkloads } from './tasks/mesh-tasks.ts'
 import type { PlannedCall } from './tasks/planned-calls.ts'
 import { TaskHistory } from './tasks/task-history.ts'
 import { GroundTruth } from './truth.ts'
-import { REST_MS, WindDown } from './wind-down.ts'
+import { WIND_DOWN_WAIT_MS, WindDown } from './wind-down.ts'
 
 const BOOTSTRAP_TIMEOUT_MS = 120_000
 const STOP_MS_MAX = 30_000
 /** How long to wait when more nodes start than `expect`. They need not agree, but get time to violate an invariant. */
-const CROWD_MS = 20_000
+const EXCESS_NODES_WAIT_MS = 20_000
 /** A frame that takes at least this long is recorded as congestion. A call waits equally long for its write quorum. */
-const JAM_MS = 5000
+const CONGESTION_THRESHOLD_MS = 5000
 
 interface WorldPorts {
   readonly clock: VirtualClock
@@ -49,15 +49,15 @@ export class MeshWorld {
   readonly #nodes: readonly EngineNode[]
   readonly #truth: GroundTruth
   readonly #states: NodeStates
-  readonly #context: MeshContext
+  readonly #faultContext: MeshFaultContext
   readonly #activeFaults = new Set<() => void>()
-  readonly #tasks: MeshTasks | undefined
+  readonly #workloads: MeshWorkloads | undefined
   readonly #latestViews = new Map<number, MemberView>()
   /**
    * Declaring a member unreachable is a false alarm if the member has been healthy for this long. The time covers the
    * failure detector's longest timeout plus the gossip delay.
    */
-  readonly windowMs: number
+  readonly falseAlarmWindowMs: number
   /**
    * Time limit for agreeing on one view after the faults end. It covers failure detection, reconnect backoff and
    * gossip.
@@ -71,13 +71,13 @@ export class MeshWorld {
     this.#ports = ports
     const timings = TIMINGS[plan.profile]
     const suspicionMs = suspicionMsMax(timings, plan.nodes.length)
-    this.windowMs = suspicionMs + 20 * timings.probeMs
-    this.#agreeMsMax = this.windowMs + 2 * plan.nodes.length * timings.probeMs + 20_000
+    this.falseAlarmWindowMs = suspicionMs + 20 * timings.probeMs
+    this.#agreeMsMax = this.falseAlarmWindowMs + 2 * plan.nodes.length * timings.probeMs + 20_000
     this.#switch = new SimulatedSwitch(
       { clock, random: random.fork('switch') },
       { conditions: plan.conditions },
     )
-    this.#switch.onInFlight = (sentAt, until) => this.#recordJam(sentAt, until)
+    this.#switch.onInFlight = (sentAt, until) => this.#recordCongestion(sentAt, until)
     const hasStrict = plan.tasks?.hasStrict === true || plan.tasks?.hasTiming === true
     const hosts = plan.nodes.map((_, number) => this.#switch.host(`n${number}`))
     const addresses = hosts.map(host => host.address)
@@ -92,11 +92,11 @@ export class MeshWorld {
             viewChanged: (node, view) => this.#viewChanged(node, view),
             ready: ({ number }) => {
               this.#states.update()
-              this.#tasks?.nodeReady(number)
+              this.#workloads?.nodeReady(number)
             },
-            ended: ({ number }, powerCut) => this.#tasks?.nodeEnded(number, powerCut),
-            paused: ({ number }, paused) => this.#tasks?.nodePaused(number, paused),
-            lagged: ({ number }, ms) => this.#tasks?.nodeLagged(number, ms),
+            ended: ({ number }, powerCut) => this.#workloads?.nodeEnded(number, powerCut),
+            paused: ({ number }, paused) => this.#workloads?.nodePaused(number, paused),
+            lagged: ({ number }, ms) => this.#workloads?.nodeLagged(number, ms),
           },
         ),
     )
@@ -106,12 +106,18 @@ export class MeshWorld {
       const tasks = new TaskHistory(clock.wallOffset)
       history.tasks = tasks
       const own = { clock, trace, history, tasks, random: random.fork('tasks'), nodes: this.#nodes }
-      this.#tasks = new MeshTasks(plan.tasks, own)
+      this.#workloads = new MeshWorkloads(plan.tasks, own)
     }
     const heldMsMax = suspicionMsMin(timings, plan.nodes.length)
-    this.#truth = new GroundTruth(this.#switch, this.#nodes, this.windowMs, timings.ackMs / 3, heldMsMax)
+    this.#truth = new GroundTruth(
+      this.#switch,
+      this.#nodes,
+      this.falseAlarmWindowMs,
+      timings.ackMs / 3,
+      heldMsMax,
+    )
     this.#states = new NodeStates(this.#nodes, this.#truth, history)
-    this.#context = {
+    this.#faultContext = {
       clock,
       trace,
       history,
@@ -120,20 +126,20 @@ export class MeshWorld {
       night: plan.tasks?.night,
       disturb: (from, to, disturbance) => {
         const end = this.#switch.disturb(hostsOf(from), hostsOf(to), disturbance)
-        this.#update()
+        this.#updateNodeHealth()
         return () => {
           end()
-          this.#update()
+          this.#updateNodeHealth()
         }
       },
-      loseWorker: (node, dies) => this.#tasks?.loseWorker(node.number, dies) ?? (() => {}),
+      loseWorker: (node, dies) => this.#workloads?.loseWorker(node.number, dies) ?? (() => {}),
       nodesOf: numbers => (numbers ?? []).map(number => this.#nodes[number] as MeshNode),
     }
   }
 
   /** The calls that clients have made so far. */
   get calls(): readonly PlannedCall[] {
-    return this.#tasks?.calls ?? []
+    return this.#workloads?.calls ?? []
   }
 
   async run(faultsMs: number): Promise<void> {
@@ -147,8 +153,9 @@ export class MeshWorld {
     for (const [number, { startAtMs, isReserve }] of nodes.entries()) {
       if (isReserve !== true) clock.setTimer(startAtMs, () => this.#nodes[number]?.start())
     }
-    if (!isEarly) await this.#until('the mesh is founded', () => this.#viewsAgree(), BOOTSTRAP_TIMEOUT_MS)
-    this.#tasks?.start()
+    if (!isEarly)
+      await this.#runUntilOrThrow('the mesh is founded', () => this.#viewsAgree(), BOOTSTRAP_TIMEOUT_MS)
+    this.#workloads?.start()
     for (const strike of strikes) clock.setTimer(strike.atMs, () => this.#injectFault(strike))
     await this.#runFaults(faultsMs)
     if (history.faults.length > 0) return
@@ -178,7 +185,7 @@ export class MeshWorld {
     const { clock, history } = this.#ports
     const run = (ms: number): Promise<boolean> => clock.runUntil(() => history.faults.length > 0, ms)
     // Skip hourly sampling for explicit calls, because they would continue during the idle periods.
-    const users = this.#plan.tasks?.calls === undefined ? this.#tasks : undefined
+    const users = this.#plan.tasks?.calls === undefined ? this.#workloads : undefined
     const doneMs = users === undefined ? 0 : await runHours(lastsMs, run, users, this.#nodes, history)
     await run(lastsMs - doneMs)
   }
@@ -190,8 +197,8 @@ export class MeshWorld {
     const { fault, nodes, others = [] } = strike
     const report = { fault, nodes, others, from: history.now, to: Number.POSITIVE_INFINITY }
     history.injectedFaults.push(report)
-    const random = streamOf(this.#context.random, `${fault} ${nodes}`)
-    const endFault = meshFault(fault).strike({ ...this.#context, random }, strike)
+    const random = streamOf(this.#faultContext.random, `${fault} ${nodes}`)
+    const endFault = getMeshFault(fault).strike({ ...this.#faultContext, random }, strike)
     const end = (): void => {
       if (!this.#activeFaults.delete(end)) return
       report.to = history.now
@@ -201,8 +208,8 @@ export class MeshWorld {
     clock.setTimer(strike.lastsMs, end)
   }
 
-  #recordJam(from: number, to: number): void {
-    if (to - from < JAM_MS) return
+  #recordCongestion(from: number, to: number): void {
+    if (to - from < CONGESTION_THRESHOLD_MS) return
     const { congestionPeriods: jams } = this.#ports.history
     const last = jams.at(-1)
     if (last === undefined || last.to < from) jams.push({ from, to })
@@ -220,19 +227,19 @@ export class MeshWorld {
     for (const node of this.#nodes) {
       node.pause(false)
       node.lag(0)
-      if (this.#tasks !== undefined) node.resetClock()
+      if (this.#workloads !== undefined) node.resetClock()
       if (!dead.includes(node)) node.start()
       else if (random.float() < 0.5) node.kill()
       else node.powerCut()
     }
-    this.#update()
+    this.#updateNodeHealth()
     history.healedAt = history.now
   }
 
   async #runUntilAgreed(): Promise<boolean> {
     const { clock, history, trace } = this.#ports
     // The limit includes the suspicion timeout needed to detect the last crashes.
-    const limitMs = this.#plan.isCrowded ? CROWD_MS : this.#agreeMsMax
+    const limitMs = this.#plan.isCrowded ? EXCESS_NODES_WAIT_MS : this.#agreeMsMax
     const met = await this.#runUntil(() => this.#viewsAgree(), limitMs)
     if (met) history.agreedAt = clock.monotonic()
     trace.note(met ? 'all agree' : 'they do not agree')
@@ -241,16 +248,16 @@ export class MeshWorld {
 
   async #settle(): Promise<void> {
     const { clock, history } = this.#ports
-    if (this.#tasks === undefined || history.tasks === undefined) {
-      await clock.runUntil(() => history.faults.length > 0, REST_MS)
+    if (this.#workloads === undefined || history.tasks === undefined) {
+      await clock.runUntil(() => history.faults.length > 0, WIND_DOWN_WAIT_MS)
       return
     }
     await new WindDown({
       ...this.#ports,
       nodes: this.#nodes,
-      users: this.#tasks,
+      users: this.#workloads,
       runUntil: (...args) => this.#runUntil(...args),
-      until: (...args) => this.#until(...args),
+      until: (...args) => this.#runUntilOrThrow(...args),
     }).run(history.tasks, this.#plan.isRush === true)
   }
 
@@ -260,7 +267,7 @@ export class MeshWorld {
       left++
       void node.stop().then(() => left--)
     }
-    await this.#until('an orderly stop', () => left === 0, STOP_MS_MAX)
+    await this.#runUntilOrThrow('an orderly stop', () => left === 0, STOP_MS_MAX)
   }
 
   /** Whether all running nodes have the same view, in which exactly those nodes are live. */
@@ -282,11 +289,11 @@ export class MeshWorld {
       this.#latestViews.delete(node.number)
       this.#truth.restarted(node)
     }
-    this.#update()
+    this.#updateNodeHealth()
   }
 
   /** Recomputes node health and states after a node or link changes. */
-  #update(): void {
+  #updateNodeHealth(): void {
     this.#truth.update()
     this.#states.update()
   }
@@ -311,7 +318,7 @@ export class MeshWorld {
         about: about.number,
         state,
         healthyMs: this.#truth.healthyMs(about.number),
-        excuse: this.#truth.findMisledNode() ?? this.#truth.poorlyConnected(about.number),
+        excuse: this.#truth.findPossibleFalseAlarmSource() ?? this.#truth.nameIfPoorlyConnected(about.number),
       })
     }
   }
@@ -339,7 +346,7 @@ export class MeshWorld {
     }
   }
 
-  async #until(what: string, predicate: () => boolean, limitMs: number): Promise<void> {
+  async #runUntilOrThrow(what: string, predicate: () => boolean, limitMs: number): Promise<void> {
     if (!(await this.#runUntil(predicate, limitMs))) {
       throw new Error(`${what}: not within ${limitMs} virtual ms\n${this.#describeViews()}`)
     }

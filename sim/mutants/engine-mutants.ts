@@ -17,10 +17,10 @@ import { Definition } from '../../src/model/task/definition.ts'
 import { type Run, TaskRecord } from '../../src/model/task/record.ts'
 import { MESSAGE } from '../../src/model/wire/frame.ts'
 import type { Mutant } from './mutant.ts'
-import { combineMutants, patched } from './patched.ts'
+import { combineMutants, patchMutant } from './patched.ts'
 
 export const ENGINE_MUTANTS: readonly Mutant[] = [
-  patched(
+  patchMutant(
     'replay-trusts-index',
     'replay assumes that an index record already includes all journal entries',
     TaskRecord.prototype,
@@ -28,14 +28,14 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
     () => () => true,
     'spill',
   ),
-  patched(
+  patchMutant(
     'requests-forgotten',
     'a repeated request is executed again',
     RequestLog.prototype,
     'find',
     () => () => undefined,
   ),
-  patched(
+  patchMutant(
     'horizon-holds-nothing',
     'a flush evicts records that are due before the horizon',
     DueLoader.prototype,
@@ -43,7 +43,7 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
     () => () => false,
     'calm',
   ),
-  patched(
+  patchMutant(
     'early-clock',
     'the scheduler is 30 ms ahead of the wall clock',
     WallClock.prototype,
@@ -55,7 +55,7 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
     },
     'calm',
   ),
-  patched(
+  patchMutant(
     'recurrence-from-now',
     'the next occurrence is computed from the current time instead of the previous occurrence',
     Occurrences.prototype,
@@ -71,7 +71,7 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
     },
     'calm',
   ),
-  patched(
+  patchMutant(
     'retries-replaced',
     'replacing a definition drops its pending retries',
     TaskRecord.prototype,
@@ -85,7 +85,7 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
     },
     'all',
   ),
-  patched(
+  patchMutant(
     'claim-not-awaited',
     'a strict attempt starts before its claim is on the disk',
     ClaimGate.prototype,
@@ -99,7 +99,7 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
     },
     'stall',
   ),
-  patched(
+  patchMutant(
     'constant-fence',
     'every attempt has the same fence',
     Journal.prototype,
@@ -112,7 +112,7 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
     'a cancellation journals its request ID, but not the cancellation itself',
     'crash',
     [
-      patched('updated', '', TaskStore.prototype, 'updated', updated => {
+      patchMutant('updated', '', TaskStore.prototype, 'updated', updated => {
         return function (this: unknown, ...args) {
           const [record, update] = args as [TaskRecord, Update]
           if (update.register !== 'cancelled') return updated.apply(this, args)
@@ -121,7 +121,7 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
         }
       }),
       // Hide the cancelled record in memory, although it is still on disk.
-      patched('peek', '', TaskStore.prototype, 'peek', peek => {
+      patchMutant('peek', '', TaskStore.prototype, 'peek', peek => {
         return function (this: unknown, ...args) {
           const found = peek.apply(this, args)
           return found instanceof TaskRecord && found.gone ? 'absent' : found
@@ -129,7 +129,7 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
       }),
     ],
   ),
-  patched(
+  patchMutant(
     'keys-ignored',
     'scheduling with an existing key replaces the task instead of keeping it',
     Definition.prototype,
@@ -137,7 +137,7 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
     () => () => false,
     'calm',
   ),
-  patched(
+  patchMutant(
     'key-free-once-due',
     'a key counts as free once its task is due, even if the task has not run',
     Definition.prototype,
@@ -149,7 +149,7 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
     },
     'calm',
   ),
-  patched(
+  patchMutant(
     'horizon-after-cursor',
     'the horizon advances only after the index scan, so records flushed during the scan are missed',
     DueLoader.prototype,
@@ -161,8 +161,8 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
     },
     'calm',
   ),
-  remainingDelay(),
-  patched(
+  restartedDelayMutant(),
+  patchMutant(
     'wheel-turn-too-many',
     "timers in the last slot of the wheel's second level fire one rotation late",
     TimingWheel.prototype,
@@ -176,7 +176,7 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
     },
     'calm',
   ),
-  patched(
+  patchMutant(
     'credit-leak',
     'a finished attempt occasionally does not release its credit',
     WorkerConnection.prototype,
@@ -191,7 +191,7 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
     },
     'calm',
   ),
-  patched(
+  patchMutant(
     'lost-means-started',
     'a lost at-most-once attempt is retried',
     Lifecycle.prototype,
@@ -205,7 +205,7 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
       }
     },
   ),
-  patched(
+  patchMutant(
     'closed-forgotten',
     'the watermark of finished occurrences is not stored',
     TaskRecord.prototype,
@@ -219,7 +219,7 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
       }
     },
   ),
-  patched(
+  patchMutant(
     'timers-left',
     'stopping the engine does not cancel its timers',
     RecordTimers.prototype,
@@ -235,20 +235,20 @@ const WHEEL_SLOTS = 256
 type Connection = WorkerConnection<DueRun>
 
 /** A mutant that makes a one-off task wait for its full delay again after a restart. */
-function remainingDelay(): Mutant {
+function restartedDelayMutant(): Mutant {
   const startedAt = new WeakMap<object, number>()
   return combineMutants(
     'remaining-delay-stored',
     'a due time is stored as a delay, which starts again after a restart',
     'crash',
     [
-      patched('start', '', RecordTimers.prototype, 'start', (start, { clock }) => {
+      patchMutant('start', '', RecordTimers.prototype, 'start', (start, { clock }) => {
         return function (this: unknown) {
           startedAt.set(this as object, clock.now())
           return start.call(this)
         }
       }),
-      patched('arm', '', RecordTimers.prototype, 'arm', arm => {
+      patchMutant('arm', '', RecordTimers.prototype, 'arm', arm => {
         return function (this: unknown, ...args) {
           const [record, at] = args as [TaskRecord, number]
           const { madeAt, recurring } = record.definition

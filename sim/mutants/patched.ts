@@ -5,7 +5,7 @@ import type { Mutant, MutantPorts } from './mutant.ts'
 type Method = (this: unknown, ...args: unknown[]) => unknown
 
 /** Creates a mutant that replaces a method or getter. `make` receives the original and returns the replacement. */
-export function patched<Target extends object>(
+export function patchMutant<Target extends object>(
   name: string,
   breaks: string,
   target: Target,

@@ -6,7 +6,7 @@
 import type { DisconnectReason, NetworkChannel } from '../../src/ports/network.ts'
 import type { Random } from '../../src/ports/random.ts'
 import type { CloseListener, HostedNetwork, SimulatedHost, Socket } from './host.ts'
-import { type LinkState, SILENCE_MS } from './link.ts'
+import { IDLE_TIMEOUT_MS, type LinkState } from './link.ts'
 import { Pipe } from './pipe.ts'
 
 export function connectionBetween(
@@ -117,7 +117,7 @@ export class ConnectionEnd implements Socket {
       this.#silenceTimer = undefined
     } else if (this.#silenceTimer === undefined) {
       const { clock } = this.host.switch
-      this.#silenceTimer = clock.setTimer(SILENCE_MS + this.randomOf('silence').float() * 1000, () =>
+      this.#silenceTimer = clock.setTimer(IDLE_TIMEOUT_MS + this.randomOf('silence').float() * 1000, () =>
         this.timedOut(),
       )
     }

@@ -8,7 +8,7 @@ import type { Timer } from '../../src/ports/clock.ts'
 import type { DialFailure } from '../../src/ports/network.ts'
 import type { CloseListener, HostedNetwork, Socket } from './host.ts'
 
-const DIAL = {
+const DIAL_TIMINGS = {
   /** A dial fails if it gets no response within this time. */
   timeoutMs: 5000,
   /** Delay after the first failure. It doubles up to `backoffMsMax`, and half of each delay is jitter. */
@@ -26,53 +26,53 @@ export interface DiallerOwner extends HostedNetwork {
 
 export class Dialler implements CloseListener {
   /** True until a dial succeeds, or fails for a reason other than a timeout. */
-  isSought = true
-  readonly #holder: DiallerOwner
+  isFirstContactPending = true
+  readonly #network: DiallerOwner
   readonly #address: string
   #timer: Timer | undefined
   #failures = 0
   /** The number of the current dial; packets of an older one are ignored. */
-  #round = 0
-  #end: Socket | undefined
+  #dialNumber = 0
+  #socket: Socket | undefined
   #isCancelled = false
 
   constructor(holder: DiallerOwner, address: string) {
-    this.#holder = holder
+    this.#network = holder
     this.#address = address
     this.#scheduleDial(0)
   }
 
   cancel(): void {
     this.#isCancelled = true
-    this.#round++
+    this.#dialNumber++
     this.#timer?.cancel()
-    this.#end?.watchers.delete(this)
+    this.#socket?.watchers.delete(this)
   }
 
   connectionEnded(): void {
-    this.#end = undefined
+    this.#socket = undefined
     this.#failures = 0
     this.#backOff()
   }
 
   #scheduleDial(delayMs: number): void {
     this.#timer?.cancel()
-    this.#timer = this.#holder.process.clock.setTimer(delayMs, () => this.#dial())
+    this.#timer = this.#network.process.clock.setTimer(delayMs, () => this.#dial())
   }
 
   #backOff(): void {
-    const most = Math.min(DIAL.backoffMs * 2 ** this.#failures, DIAL.backoffMsMax)
-    const { host } = this.#holder
+    const most = Math.min(DIAL_TIMINGS.backoffMs * 2 ** this.#failures, DIAL_TIMINGS.backoffMsMax)
+    const { host } = this.#network
     this.#scheduleDial(
       most * (0.5 + 0.5 * host.switch.randomOf(host.address, this.#address, 'backoff').float()),
     )
   }
 
   #dial(): void {
-    const { host, process } = this.#holder
+    const { host, process } = this.#network
     const { switch: theSwitch } = host
-    const round = ++this.#round
-    const isOver = (): boolean => round !== this.#round || process.isDead
+    const round = ++this.#dialNumber
+    const isOver = (): boolean => round !== this.#dialNumber || process.isDead
     const fail = (why: DialFailure): void => {
       process.deliver(() => {
         if (!isOver()) this.#onDialFailed(why)
@@ -80,7 +80,7 @@ export class Dialler implements CloseListener {
     }
     host.traffic.dials++
     const target = theSwitch.hostAt(this.#address)
-    this.#timer = process.clock.setTimer(target === undefined ? 1 : DIAL.timeoutMs, () =>
+    this.#timer = process.clock.setTimer(target === undefined ? 1 : DIAL_TIMINGS.timeoutMs, () =>
       fail(target === undefined ? 'unreachable' : 'timeout'),
     )
     if (target === undefined) return
@@ -102,31 +102,31 @@ export class Dialler implements CloseListener {
     }
     const finishHandshake = (listener: HostedNetwork): void => {
       if (isOver()) return
-      const { self, secret } = this.#holder
+      const { self, secret } = this.#network
       if (listener.self === self || listener.secret !== secret) this.#onDialFailed('rejected')
       else if (!listener.isListening) this.#onDialFailed('refused')
       else this.#onHandshakeDone(listener)
     }
-    sendRequest(syn, DIAL.synAgainMs)
+    sendRequest(syn, DIAL_TIMINGS.synAgainMs)
   }
 
   #onHandshakeDone(listener: HostedNetwork): void {
-    this.#round++
-    this.isSought = false
+    this.#dialNumber++
+    this.isFirstContactPending = false
     this.#timer?.cancel()
     this.#failures = 0
-    this.#end = this.#holder.establishConnection(listener, this.#address)
+    this.#socket = this.#network.establishConnection(listener, this.#address)
     // A `connected` listener may have cancelled this dialler or closed the connection.
     if (this.#isCancelled) return
-    if (this.#end.state === 'closed') this.connectionEnded()
-    else this.#end.watchers.add(this)
+    if (this.#socket.state === 'closed') this.connectionEnded()
+    else this.#socket.watchers.add(this)
   }
 
   #onDialFailed(why: DialFailure): void {
-    this.#round++
-    if (why !== 'timeout') this.isSought = false
+    this.#dialNumber++
+    if (why !== 'timeout') this.isFirstContactPending = false
     this.#backOff()
     this.#failures++
-    this.#holder.dialFailed(this.#address, why)
+    this.#network.dialFailed(this.#address, why)
   }
 }

@@ -34,7 +34,7 @@ export const LAN: LinkConditions = {
 export const WAN: LinkConditions = { ...LAN, latencyMs: 40, jitterMs: 4, loss: 0.001, bytesPerMs: 12_500 }
 
 /** The greatest delay of a late liveness frame, ms. */
-export const LATE_MS_MAX = 3000
+export const REORDER_DELAY_MS_MAX = 3000
 
 /** The effect of one fault on a link. Effects of concurrent faults are combined. */
 export interface LinkFault {
@@ -96,7 +96,7 @@ function combinedProbability(
 }
 
 /** A connection times out after receiving nothing for this long. */
-export const SILENCE_MS = 15_000
+export const IDLE_TIMEOUT_MS = 15_000
 
 /** A lost packet is retransmitted after `firstMs`. The delay doubles up to `maxMs`. */
 export const RETRANSMISSION = { firstMs: 200, maxMs: 3200 } as const

@@ -12,10 +12,10 @@ import { Deque } from '../../src/lib/deque.ts'
 import type { NetworkChannel } from '../../src/ports/network.ts'
 import { streamOf } from '../../src/ports/random.ts'
 import type { Socket } from './host.ts'
-import { LATE_MS_MAX, type LinkState, latencyOf, RETRANSMISSION, SILENCE_MS } from './link.ts'
+import { IDLE_TIMEOUT_MS, type LinkState, latencyOf, REORDER_DELAY_MS_MAX, RETRANSMISSION } from './link.ts'
 import { FRAME_OVERHEAD_BYTES } from './traffic.ts'
 
-const copies = new CopyBuffers(16 * 1024)
+const frameCopyBuffers = new CopyBuffers(16 * 1024)
 
 interface Frame {
   readonly plane: NetworkChannel
@@ -23,7 +23,7 @@ interface Frame {
   readonly sentAt: number
 }
 
-class Credit {
+class FlowControlWindow {
   /** Sent bytes for which the receiver has not returned credit yet. */
   inFlightBytes = 0
   /** Whether a send was rejected, so that the sender waits for a `drained` event. */
@@ -33,17 +33,17 @@ class Credit {
 }
 
 export class Pipe {
-  readonly #end: Socket
+  readonly #socket: Socket
   readonly #credits = {
-    liveness: new Credit(),
-    replication: new Credit(),
-    bulk: new Credit(),
-    calls: new Credit(),
+    liveness: new FlowControlWindow(),
+    replication: new FlowControlWindow(),
+    bulk: new FlowControlWindow(),
+    calls: new FlowControlWindow(),
   }
   /** Frames in flight. Each arrival timer takes the oldest frame, so rounding of times cannot reorder them. */
   readonly #inFlight = new Deque<Frame>()
   /** Frames that wait for a retransmission, a blocked link or a socket that is still opening. */
-  readonly #waiting = new Deque<Frame>()
+  readonly #queuedFrames = new Deque<Frame>()
   #waitingSince = 0
   #retransmitMs: number = RETRANSMISSION.firstMs
   #retransmitTimer: { cancel(): void } | undefined
@@ -53,11 +53,11 @@ export class Pipe {
   arrivesAt = 0
 
   constructor(end: Socket) {
-    this.#end = end
+    this.#socket = end
   }
 
   send(plane: NetworkChannel, bytes: Uint8Array): boolean {
-    const { holder, host, link } = this.#end
+    const { holder, host, link } = this.#socket
     const credit = this.#credits[plane]
     if (credit.inFlightBytes + bytes.length > holder.creditBytes[plane]) {
       credit.isSenderBlocked = true
@@ -69,20 +69,20 @@ export class Pipe {
       return true
     }
     credit.inFlightBytes += bytes.length
-    const frame = { plane, bytes: copies.copy(bytes), sentAt: host.switch.clock.monotonic() }
-    if (this.#waiting.length > 0 || !this.#transmit(frame)) this.#wait(frame)
+    const frame = { plane, bytes: frameCopyBuffers.copy(bytes), sentAt: host.switch.clock.monotonic() }
+    if (this.#queuedFrames.length > 0 || !this.#transmit(frame)) this.#queueForRetransmit(frame)
     return true
   }
 
   /** Transmits as many waiting frames as possible. */
   flush(): void {
-    while (this.#waiting.length > 0) {
-      if (!this.#transmit(this.#waiting.peek() as Frame)) {
+    while (this.#queuedFrames.length > 0) {
+      if (!this.#transmit(this.#queuedFrames.peek() as Frame)) {
         this.#scheduleRetransmit()
         return
       }
-      this.#waiting.shift()
-      this.#waitingSince = this.#end.host.switch.clock.monotonic()
+      this.#queuedFrames.shift()
+      this.#waitingSince = this.#socket.host.switch.clock.monotonic()
       this.#retransmitMs = RETRANSMISSION.firstMs
     }
     this.#retransmitTimer?.cancel()
@@ -91,57 +91,59 @@ export class Pipe {
 
   close(): void {
     this.#retransmitTimer?.cancel()
-    this.#waiting.clear()
+    this.#queuedFrames.clear()
   }
 
   /** Puts a frame on the link and schedules its arrival. Returns false if the frame must be retransmitted. */
   #transmit(frame: Frame): boolean {
-    const { link, other, host } = this.#end
+    const { link, other, host } = this.#socket
     const { clock } = host.switch
-    const random = this.#end.randomOf(frame.plane)
+    const random = this.#socket.randomOf(frame.plane)
     if (other.state === 'opening' || link.isBlocked) return false
     const now = clock.monotonic()
     this.#wireFreeAt =
       Math.max(now, this.#wireFreeAt) + (frame.bytes.length + FRAME_OVERHEAD_BYTES) / link.bytesPerMs
     if (link.loss > 0 && streamOf(random, 'loss').float() < link.loss) {
       host.traffic.lost(frame.plane)
-      if (frame.plane === 'liveness') clock.setTimer(0, () => this.#release(frame.plane, frame.bytes.length))
+      if (frame.plane === 'liveness')
+        clock.setTimer(0, () => this.#releaseCredit(frame.plane, frame.bytes.length))
       return frame.plane === 'liveness'
     }
     const silentFrom = Math.max(this.arrivesAt, this.#wireFreeAt)
     this.arrivesAt = Math.max(this.arrivesAt, this.#wireFreeAt + latencyOf(link, random))
-    if (this.arrivesAt - silentFrom >= SILENCE_MS)
-      clock.setTimer(silentFrom + SILENCE_MS - now, () => other.timedOut())
+    if (this.arrivesAt - silentFrom >= IDLE_TIMEOUT_MS)
+      clock.setTimer(silentFrom + IDLE_TIMEOUT_MS - now, () => other.timedOut())
     host.switch.onInFlight?.(frame.sentAt, this.arrivesAt)
     this.#inFlight.push(frame)
-    clock.setTimer(this.arrivesAt - now, () => this.#arrive(this.#inFlight.shift() as Frame, link))
+    clock.setTimer(this.arrivesAt - now, () => this.#onFrameArrival(this.#inFlight.shift() as Frame, link))
     return true
   }
 
-  #wait(frame: Frame): void {
-    if (this.#waiting.length === 0) {
-      this.#waitingSince = this.#end.host.switch.clock.monotonic()
+  #queueForRetransmit(frame: Frame): void {
+    if (this.#queuedFrames.length === 0) {
+      this.#waitingSince = this.#socket.host.switch.clock.monotonic()
       this.#retransmitMs = RETRANSMISSION.firstMs
       this.#scheduleRetransmit()
     }
-    this.#waiting.push(frame)
+    this.#queuedFrames.push(frame)
   }
 
   #scheduleRetransmit(): void {
-    const { clock } = this.#end.host.switch
+    const { clock } = this.#socket.host.switch
     this.#retransmitTimer?.cancel()
     this.#retransmitTimer = clock.setTimer(this.#retransmitMs, () => {
       this.#reportDelay()
       this.flush()
-      const isStuck = this.#waiting.length > 0 && clock.monotonic() - this.#waitingSince >= SILENCE_MS
-      if (isStuck) this.#end.timedOut()
+      const isStuck =
+        this.#queuedFrames.length > 0 && clock.monotonic() - this.#waitingSince >= IDLE_TIMEOUT_MS
+      if (isStuck) this.#socket.timedOut()
     })
     this.#retransmitMs = Math.min(this.#retransmitMs * 2, RETRANSMISSION.maxMs)
   }
 
   #reportDelay(): void {
-    const { host, other, link } = this.#end
-    const oldest = this.#waiting.peek()
+    const { host, other, link } = this.#socket
+    const oldest = this.#queuedFrames.peek()
     if (oldest === undefined || link.loss === 0) return
     host.switch.onInFlight?.(oldest.sentAt, host.switch.clock.monotonic() + this.#retransmitMs)
     host.switch.onHeldUp?.(host, other.host, host.switch.clock.monotonic() - oldest.sentAt)
@@ -151,21 +153,22 @@ export class Pipe {
    * Delivers a frame to the receiver. A liveness frame may be delayed or duplicated according to `link`, the link's
    * state when the frame was sent.
    */
-  #arrive({ plane, bytes }: Frame, link: LinkState): void {
+  #onFrameArrival({ plane, bytes }: Frame, link: LinkState): void {
     if (plane !== 'liveness') return this.#deliver(plane, bytes, () => this.#onConsumed(plane, bytes.length))
-    const { clock } = this.#end.host.switch
-    const random = this.#end.randomOf('reordering')
+    const { clock } = this.#socket.host.switch
+    const random = this.#socket.randomOf('reordering')
     const maybeLate = (deliver: () => void): void => {
-      if (link.late > 0 && random.float() < link.late) clock.setTimer(random.float() * LATE_MS_MAX, deliver)
+      if (link.late > 0 && random.float() < link.late)
+        clock.setTimer(random.float() * REORDER_DELAY_MS_MAX, deliver)
       else deliver()
     }
     const again = link.duplicate > 0 && random.float() < link.duplicate ? bytes.slice() : undefined
-    maybeLate(() => this.#deliver(plane, bytes, () => this.#release(plane, bytes.length)))
+    maybeLate(() => this.#deliver(plane, bytes, () => this.#releaseCredit(plane, bytes.length)))
     if (again !== undefined) maybeLate(() => this.#deliver(plane, again))
   }
 
   #deliver(plane: NetworkChannel, bytes: Uint8Array, taken?: () => void): void {
-    const { other } = this.#end
+    const { other } = this.#socket
     other.holder.process.deliver(() => {
       if (other.state !== 'open') return
       taken?.()
@@ -175,24 +178,24 @@ export class Pipe {
   }
 
   #onConsumed(plane: NetworkChannel, bytes: number): void {
-    const { holder, other, host } = this.#end
+    const { holder, other, host } = this.#socket
     const credit = this.#credits[plane]
     credit.consumedBytes += bytes
     if (credit.consumedBytes < holder.creditBytes[plane] / 2) return
     const announced = credit.consumedBytes
     credit.consumedBytes = 0
-    const isOver = (): boolean => this.#end.state === 'closed' || other.state === 'closed'
-    host.switch.packet('credit', other.host, host, isOver, () => this.#release(plane, announced))
+    const isOver = (): boolean => this.#socket.state === 'closed' || other.state === 'closed'
+    host.switch.packet('credit', other.host, host, isOver, () => this.#releaseCredit(plane, announced))
   }
 
-  #release(plane: NetworkChannel, bytes: number): void {
-    const { holder } = this.#end
+  #releaseCredit(plane: NetworkChannel, bytes: number): void {
+    const { holder } = this.#socket
     const credit = this.#credits[plane]
     credit.inFlightBytes -= bytes
     if (!credit.isSenderBlocked || credit.inFlightBytes > holder.creditBytes[plane] / 2) return
     credit.isSenderBlocked = false
     holder.process.deliver(() => {
-      if (this.#end.state === 'open') holder.onDrained(this.#end, plane)
+      if (this.#socket.state === 'open') holder.onDrained(this.#socket, plane)
     })
   }
 }

@@ -22,7 +22,7 @@ export interface SwitchOptions {
   readonly conditions?: LinkConditions | ((from: SimulatedHost, to: SimulatedHost) => LinkConditions)
 }
 
-interface Rule {
+interface LinkFaultRule {
   readonly from: ReadonlySet<SimulatedHost>
   readonly to: ReadonlySet<SimulatedHost>
   readonly disturbance: LinkFault
@@ -37,7 +37,7 @@ export class SimulatedSwitch implements Switch {
   onInFlight: ((sentAt: number, until: number) => void) | undefined
   readonly #options: SwitchOptions
   readonly #hosts = new Map<string, SimulatedHost>()
-  readonly #rules = new Set<Rule>()
+  readonly #rules = new Set<LinkFaultRule>()
   #version = 0
 
   constructor(ports: { readonly clock: VirtualClock; readonly random: Random }, options: SwitchOptions = {}) {
@@ -73,9 +73,9 @@ export class SimulatedSwitch implements Switch {
   disturb(from: Iterable<SimulatedHost>, to: Iterable<SimulatedHost>, disturbance: LinkFault): () => void {
     const rule = { from: new Set(from), to: new Set(to), disturbance }
     this.#rules.add(rule)
-    this.#changed(rule)
+    this.#notifyAffectedHosts(rule)
     return () => {
-      if (this.#rules.delete(rule)) this.#changed(rule)
+      if (this.#rules.delete(rule)) this.#notifyAffectedHosts(rule)
     }
   }
 
@@ -94,7 +94,7 @@ export class SimulatedSwitch implements Switch {
   heal(): void {
     for (const rule of [...this.#rules]) {
       this.#rules.delete(rule)
-      this.#changed(rule)
+      this.#notifyAffectedHosts(rule)
     }
   }
 
@@ -137,7 +137,7 @@ export class SimulatedSwitch implements Switch {
     }
   }
 
-  #changed({ from, to }: Rule): void {
+  #notifyAffectedHosts({ from, to }: LinkFaultRule): void {
     this.#version++
     for (const [hosts, others] of [
       [from, to],

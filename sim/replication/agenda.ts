@@ -1,6 +1,6 @@
 /** A synchronous event queue in virtual time. It avoids promises, so that minutes can be simulated in milliseconds. */
 
-interface Item {
+interface ScheduledEvent {
   readonly at: number
   readonly seq: number
   readonly run: () => void
@@ -9,7 +9,7 @@ interface Item {
 export class Agenda {
   now = 0
   #seq = 0
-  readonly #heap: Item[] = []
+  readonly #heap: ScheduledEvent[] = []
 
   after(ms: number, run: () => void): void {
     const heap = this.#heap
@@ -18,8 +18,8 @@ export class Agenda {
     let i = heap.length - 1
     while (i > 0) {
       const parent = (i - 1) >> 1
-      if (!isBefore(item, heap[parent] as Item)) break
-      heap[i] = heap[parent] as Item
+      if (!isBefore(item, heap[parent] as ScheduledEvent)) break
+      heap[i] = heap[parent] as ScheduledEvent
       i = parent
     }
     heap[i] = item
@@ -37,21 +37,25 @@ export class Agenda {
 
   #pop(): void {
     const heap = this.#heap
-    const last = heap.pop() as Item
+    const last = heap.pop() as ScheduledEvent
     if (heap.length === 0) return
     let i = 0
     for (;;) {
       let child = 2 * i + 1
       if (child >= heap.length) break
-      if (child + 1 < heap.length && isBefore(heap[child + 1] as Item, heap[child] as Item)) child++
-      if (!isBefore(heap[child] as Item, last)) break
-      heap[i] = heap[child] as Item
+      if (
+        child + 1 < heap.length &&
+        isBefore(heap[child + 1] as ScheduledEvent, heap[child] as ScheduledEvent)
+      )
+        child++
+      if (!isBefore(heap[child] as ScheduledEvent, last)) break
+      heap[i] = heap[child] as ScheduledEvent
       i = child
     }
     heap[i] = last
   }
 }
 
-function isBefore(a: Item, b: Item): boolean {
+function isBefore(a: ScheduledEvent, b: ScheduledEvent): boolean {
   return a.at < b.at || (a.at === b.at && a.seq < b.seq)
 }

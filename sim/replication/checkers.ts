@@ -6,9 +6,9 @@ import { parseRunId } from '../../src/model/task/ids.ts'
 import { hasEnded } from '../../src/model/task/merge.ts'
 import type { Cluster } from './cluster.ts'
 import type { Mix } from './environment.ts'
-import type { Completion, Op, Start } from './history.ts'
+import type { Completion, Op, RunStart } from './history.ts'
 
-export function check(world: Cluster, when: 'healed' | 'end'): string[] {
+export function checkInvariants(world: Cluster, when: 'healed' | 'end'): string[] {
   if (when === 'healed') return checkSingleOwner(world)
   return [
     ...checkSingleOwner(world),
@@ -28,7 +28,7 @@ export function check(world: Cluster, when: 'healed' | 'end'): string[] {
 function checkSingleOwner(world: Cluster): string[] {
   const violations: string[] = []
   for (let range = 0; range < world.options.ranges; range++) {
-    const armed = world.upSites().filter(({ process }) => process?.acting.has(range))
+    const armed = world.runningMembers().filter(({ process }) => process?.acting.has(range))
     if (armed.length !== 1)
       violations.push(`A8: range ${range} has ${armed.length} owners (${armed.map(s => s.disk.store)})`)
   }
@@ -40,7 +40,7 @@ function checkConvergence(world: Cluster): string[] {
   const violations: string[] = []
   for (let range = 0; range < world.options.ranges; range++) {
     const states = new Map<string, string>()
-    for (const { disk, process } of world.upSites()) {
+    for (const { disk, process } of world.runningMembers()) {
       if (process === undefined) continue
       const list = process.replication.view.list(range)
       const live = [...process.records.of(range).values()].filter(record => !hasEnded(record))
@@ -75,7 +75,7 @@ function checkResponses(world: Cluster): string[] {
     .map(op => `liveness: ${op.kind} of ${op.id} (request ${op.request}) has no answer`)
 }
 
-function opsOf(world: Cluster): Map<string, Op[]> {
+function opsByTaskId(world: Cluster): Map<string, Op[]> {
   const byId = new Map<string, Op[]>()
   for (const op of world.history.ops) {
     const ops = byId.get(op.id)
@@ -94,7 +94,7 @@ function isAcrossPartition({ options }: Cluster, op: Op, last: Op): boolean {
 function checkDurability(world: Cluster): string[] {
   const violations: string[] = []
   const done = new Set(world.history.completions.map(({ id, instant }) => `${id} ${instant}`))
-  for (const [id, ops] of opsOf(world)) {
+  for (const [id, ops] of opsByTaskId(world)) {
     const last = ops
       .filter(op => op.kind === 'create' && op.outcome === 'done')
       .sort((a, b) => b.invokedAt - a.invokedAt)[0]
@@ -136,7 +136,7 @@ function checkFollowUps(world: Cluster): string[] {
  * after the acknowledgement. The exception is a change acknowledged under a replica list that existed only on the other
  * side of a partition.
  */
-function mustHaveSeen(world: Cluster, start: Start, ackedAt: number, list: string): boolean {
+function ownerMustHaveSeenChange(world: Cluster, start: RunStart, ackedAt: number, list: string): boolean {
   if (start.unsure || !(start.actingSince > ackedAt)) return false
   return !hasPartitions(world.options.mix) || (start.lists.get(list) ?? Number.NEGATIVE_INFINITY) >= ackedAt
 }
@@ -156,7 +156,7 @@ function checkCancellations(world: Cluster): string[] {
     for (const start of world.history.starts) {
       if (start.id !== op.id || start.life !== op.life || start.at <= op.answeredAt) continue
       const isFirm = start.at > op.fullyReplicatedAt && !start.unsure
-      if (isFirm || mustHaveSeen(world, start, op.answeredAt, op.list) || isFaultFree(world))
+      if (isFirm || ownerMustHaveSeenChange(world, start, op.answeredAt, op.list) || isFaultFree(world))
         violations.push(
           `cancel: ${op.id} was started by ${start.store} at ${start.at}, cancelled at ${op.answeredAt}`,
         )
@@ -173,7 +173,7 @@ function isFaultFree(world: Cluster): boolean {
 function checkNotFound(world: Cluster): string[] {
   if (hasPartitions(world.options.mix) || world.history.unsure > 0) return []
   const violations: string[] = []
-  for (const [id, ops] of opsOf(world)) {
+  for (const [id, ops] of opsByTaskId(world)) {
     const [create, ...creates] = ops.filter(op => op.kind === 'create')
     if (create === undefined || creates.length > 0 || create.outcome !== 'done') continue
     const done = world.history.completions.filter(each => each.id === id)
@@ -201,7 +201,7 @@ function checkNoDuplicates(world: Cluster): string[] {
     const before = acked.get(key(each))?.ackedAt ?? Number.POSITIVE_INFINITY
     if (each.ackedAt < before) acked.set(key(each), each)
   }
-  const first = new Map<string, Start>()
+  const first = new Map<string, RunStart>()
   for (const start of starts) {
     const before = first.get(key(start))
     if (before === undefined) {
@@ -212,7 +212,7 @@ function checkNoDuplicates(world: Cluster): string[] {
     const completion = acked.get(key(start))
     if (completion === undefined || mayBeCreatedTwice(world, start.id)) continue
     const { ackedAt, list } = completion
-    if (mustHaveSeen(world, start, ackedAt, list))
+    if (ownerMustHaveSeenChange(world, start, ackedAt, list))
       violations.push(
         `duplicate: ${key(start)} started by ${start.store} at ${start.at}, completed at ${ackedAt}`,
       )
@@ -227,7 +227,7 @@ function checkNoDuplicates(world: Cluster): string[] {
 function mayBeCreatedTwice(world: Cluster, id: string): boolean {
   const { history } = world
   if (history.unsure === 0) return false
-  if (hasDuplicateParent(world, id) || history.relayedUnsure.has(id)) return true
+  if (hasDuplicateParent(world, id) || history.followUpsCreatedWithoutQuorum.has(id)) return true
   return history.ops.some(op => op.id === id && op.kind === 'create' && !(op.answeredAt < op.invokedAt + 450))
 }
 
@@ -250,7 +250,7 @@ function checkCreatedOnce(world: Cluster): string[] {
     known.add(life)
     lives.set(id, known)
   }
-  for (const [id, ops] of opsOf(world)) {
+  for (const [id, ops] of opsByTaskId(world)) {
     const creates = ops.filter(op => op.kind === 'create').length
     const seen = lives.get(id)?.size ?? 0
     if (seen > creates)

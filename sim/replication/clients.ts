@@ -6,8 +6,8 @@ import type { Cluster } from './cluster.ts'
 import type { Reply, Request } from './engine.ts'
 import type { Op, OpKind } from './history.ts'
 
-const HOPS_MAX = 2
-const out = new ByteWriter(1024)
+const FORWARDING_HOPS_MAX = 2
+const scratchWriter = new ByteWriter(1024)
 
 /** The task that a caller creates. */
 interface Task {
@@ -26,7 +26,7 @@ export class Clients {
   responseLossRate = 0.15
   retryMs = 500
   readonly #world: Cluster
-  readonly #ids: string[] = []
+  readonly #namedTaskIds: string[] = []
   #nextRequestNumber = 0
   #nextTaskNumber = 0
 
@@ -45,31 +45,39 @@ export class Clients {
   call(kind: OpKind, id: string, store?: string, task: Partial<Task> = {}): Op {
     if (kind === 'create')
       return this.#schedule(id, { ...TASK_DEFAULTS, at: this.#world.wall, ...task }, store)
-    const op = this.#op(kind, id, [], 0, false)
+    const op = this.#recordNewCall(kind, id, [], 0, false)
     this.#send(op, undefined, store)
     return op
   }
 
   #makeRandomCall(): void {
     const { random } = this.#world
-    const known = this.#world.pick(this.#ids)
+    const known = this.#world.pick(this.#namedTaskIds)
     const roll = random.float()
     if (known === undefined || roll < 0.45)
-      return this.#create(`t${this.#nextTaskNumber++}`, random.float() < 0.2)
-    if (roll < 0.6) return this.#create(known, false)
+      return this.#createRandomTask(`t${this.#nextTaskNumber++}`, random.float() < 0.2)
+    if (roll < 0.6) return this.#createRandomTask(known, false)
     if (roll < 0.65) {
       // Recreate the same ID several times, around the time when the task finishes.
       const id = `c${this.#nextTaskNumber++}`
-      this.#create(id, false, true)
+      this.#createRandomTask(id, false, true)
       for (let i = 1; i < 4; i++)
-        this.#world.agenda.after(i * (30 + 700 * random.float()), () => this.#create(id, false, true))
+        this.#world.agenda.after(i * (30 + 700 * random.float()), () =>
+          this.#createRandomTask(id, false, true),
+        )
       return
     }
     const kind: OpKind = roll < 0.82 ? 'cancel' : roll < 0.88 ? 'pause' : roll < 0.94 ? 'resume' : 'trigger'
-    this.#send(this.#op(kind, known, [], 0, false), undefined)
+    this.#send(this.#recordNewCall(kind, known, [], 0, false), undefined)
   }
 
-  #op(kind: OpKind, id: string, instants: readonly number[], followUps: number, isGenerated: boolean): Op {
+  #recordNewCall(
+    kind: OpKind,
+    id: string,
+    instants: readonly number[],
+    followUps: number,
+    isGenerated: boolean,
+  ): Op {
     const op: Op = {
       ...{ kind, id, instants, followUps, isGenerated, request: `${this.#nextRequestNumber}` },
       invokedAt: this.#world.agenda.now,
@@ -83,9 +91,9 @@ export class Clients {
     return op
   }
 
-  #create(id: string, isGenerated: boolean, isShort = false): void {
+  #createRandomTask(id: string, isGenerated: boolean, isShort = false): void {
     const { random, wall } = this.#world
-    if (!this.#ids.includes(id) && !isGenerated) this.#ids.push(id)
+    if (!this.#namedTaskIds.includes(id) && !isGenerated) this.#namedTaskIds.push(id)
     // Simulate clock skew between callers.
     const skewMs = isShort ? 4000 : 400
     const madeAt = Math.floor(wall + (random.float() - 0.5) * skewMs)
@@ -103,10 +111,10 @@ export class Clients {
     const madeAt = task.madeAt ?? Math.floor(this.#world.wall)
     const payload = JSON.stringify({ everyMs, count, runMs, followUps })
     const instants = Array.from({ length: count }, (_, i) => at + i * everyMs)
-    const op = this.#op('create', id, instants, followUps, isGenerated)
-    out.reset()
+    const op = this.#recordNewCall('create', id, instants, followUps, isGenerated)
+    scratchWriter.reset()
     writeDefinition(
-      out,
+      scratchWriter,
       {
         ...{
           id,
@@ -123,25 +131,25 @@ export class Clients {
             ? { kind: 'every', everyMs, from: 'phase', anchor: at, max: count }
             : { kind: 'at', at },
       },
-      CALLER,
+      CALLER_ID_BYTES,
       this.#nextRequestNumber,
     )
-    this.#send(op, out.take(), store)
+    this.#send(op, scratchWriter.take(), store)
     return op
   }
 
   #send(op: Op, definition: Uint8Array | undefined, store?: string): void {
     const n = this.#nextRequestNumber++
     const madeAt = Math.floor(this.#world.wall)
-    this.#try({ op, caller: CALLER_TEXT, n, madeAt, definition, isRepeated: false }, store)
+    this.#sendUntilAnswered({ op, caller: CALLER_ID_HEX, n, madeAt, definition, isRepeated: false }, store)
   }
 
-  #try(request: Request, at?: string): void {
+  #sendUntilAnswered(request: Request, at?: string): void {
     const { agenda } = this.#world
-    const store = at ?? this.#world.pick(this.#world.upSites())?.disk.store
-    if (store !== undefined) this.#deliver(request, store, HOPS_MAX)
+    const store = at ?? this.#world.pick(this.#world.runningMembers())?.disk.store
+    if (store !== undefined) this.#deliver(request, store, FORWARDING_HOPS_MAX)
     agenda.after(this.retryMs, () => {
-      if (Number.isNaN(request.op.answeredAt)) this.#try({ ...request, isRepeated: true })
+      if (Number.isNaN(request.op.answeredAt)) this.#sendUntilAnswered({ ...request, isRepeated: true })
     })
   }
 
@@ -150,7 +158,7 @@ export class Clients {
     agenda.after(0.2 + random.float(), () => {
       const process = this.#world.process(store)
       if (process === undefined || !process.isUp) return
-      const taken = process.engine.call(request, (...answer) => this.#reply(request.op, ...answer))
+      const taken = process.engine.call(request, (...answer) => this.#onResponse(request.op, ...answer))
       if (taken || hops === 0) return
       const owner = process.replication.owner(this.#world.rangeOf(request.op.id))
       if (owner === undefined || owner === store || this.#world.network.isCut(store, owner)) return
@@ -158,7 +166,7 @@ export class Clients {
     })
   }
 
-  #reply(op: Op, ...[outcome, life, list]: Parameters<Reply>): void {
+  #onResponse(op: Op, ...[outcome, life, list]: Parameters<Reply>): void {
     const { agenda, random } = this.#world
     // Some answers are lost, and the request is repeated.
     if (random.float() < this.responseLossRate) return
@@ -170,5 +178,5 @@ export class Clients {
   }
 }
 
-const CALLER = Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 8)
-const CALLER_TEXT = '0102030405060708'
+const CALLER_ID_BYTES = Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 8)
+const CALLER_ID_HEX = '0102030405060708'

@@ -11,19 +11,19 @@ import type { WorldOptions } from './environment.ts'
 import type { InjectedBugs } from './flaws.ts'
 import { History } from './history.ts'
 import { LossyNetwork } from './network.ts'
-import { Process, type ProcessEnvironment, type Site } from './process.ts'
+import { Process, type ProcessEnvironment, type SimulatedMember } from './process.ts'
 import { MemberTable } from './view.ts'
 
 const START_EPOCH_MS = 1_700_000_000_000
 /** Maximum clock skew of a member. */
 const SKEW_MS = 200
 const TICK_MS = 60
-const PROBE_MS = 150
-const AWAY_MS = 900
-const GONE_MS = 2500
+const LIVENESS_CHECK_INTERVAL_MS = 150
+const DECLARE_AWAY_AFTER_MS = 900
+const DECLARE_GONE_AFTER_MS = 2500
 
 /** Protocol timeouts and limits, scaled down to fit a simulation of a few seconds. */
-const PROTOCOL: ReplicationOptions = {
+const SCALED_REPLICATION_OPTIONS: ReplicationOptions = {
   ...REPLICATION_DEFAULTS,
   log: { changesMax: 40, bytesMax: 64 * 1024 },
   copy: { chunkRecordsMax: 2, chunkBytesMax: 4096, retryMs: 200, patienceMs: 2000 },
@@ -51,11 +51,11 @@ export class Cluster implements ProcessEnvironment {
   readonly actors = new Actors([])
   readonly history = new History()
   readonly network: LossyNetwork
-  readonly protocol: ReplicationOptions = { ...PROTOCOL }
-  readonly sites = new Map<string, Site>()
-  readonly #dots = new Map<string, Uint8Array>()
+  readonly protocol: ReplicationOptions = { ...SCALED_REPLICATION_OPTIONS }
+  readonly sites = new Map<string, SimulatedMember>()
+  readonly #changeBytesByDot = new Map<string, Uint8Array>()
   readonly #startIds = new Map<string, Uint8Array>()
-  #stores = 0
+  #memberCount = 0
 
   constructor(options: WorldOptions, flaws: InjectedBugs = {}) {
     this.options = options
@@ -98,7 +98,7 @@ export class Cluster implements ProcessEnvironment {
     return list[this.int(list.length)]
   }
 
-  upSites(): Site[] {
+  runningMembers(): SimulatedMember[] {
     return [...this.sites.values()].filter(site => site.process?.isUp === true)
   }
 
@@ -106,31 +106,36 @@ export class Cluster implements ProcessEnvironment {
 
   /** Starts the initial members, which all know each other. */
   begin(): void {
-    const initialMembers: Site[] = []
+    const initialMembers: SimulatedMember[] = []
     for (let i = 0; i < this.options.stores; i++)
-      initialMembers.push(this.#site(this.newStore(), true, new MemberTable()))
+      initialMembers.push(this.#createMember(this.nextMemberId(), true, new MemberTable()))
     for (const a of initialMembers) {
       for (const { disk } of initialMembers)
         a.table.join({ store: disk.store, boot: 1, incarnation: 0, state: 'live', at: 0 })
     }
     for (const site of initialMembers) this.start(site)
-    this.#every(PROBE_MS, () => this.#probe())
+    this.#repeatEvery(LIVENESS_CHECK_INTERVAL_MS, () => this.#checkLivenessAndGossip())
   }
 
-  #every(ms: number, run: () => void): void {
+  #repeatEvery(ms: number, run: () => void): void {
     this.agenda.after(ms, () => {
       run()
-      this.#every(ms, run)
+      this.#repeatEvery(ms, run)
     })
   }
 
-  newStore(): string {
-    this.#stores++
-    return `s${this.#stores}`
+  nextMemberId(): string {
+    this.#memberCount++
+    return `s${this.#memberCount}`
   }
 
-  #site(store: string, isFounder: boolean, table: MemberTable, entries: Entry[] = []): Site {
-    const site: Site = {
+  #createMember(
+    store: string,
+    isFounder: boolean,
+    table: MemberTable,
+    entries: Entry[] = [],
+  ): SimulatedMember {
+    const site: SimulatedMember = {
       disk: new Disk(store, entries),
       table,
       skewMs: this.int(2 * SKEW_MS) - SKEW_MS,
@@ -144,15 +149,15 @@ export class Cluster implements ProcessEnvironment {
   }
 
   /** Adds a new member, which joins through the existing member `by`. */
-  admit(by: Site, entries: Entry[] = []): Site {
+  admit(by: SimulatedMember, entries: Entry[] = []): SimulatedMember {
     const table = new MemberTable()
     table.exchange(by.table)
-    const site = this.#site(this.newStore(), false, table, entries)
+    const site = this.#createMember(this.nextMemberId(), false, table, entries)
     this.start(site)
     return site
   }
 
-  start(site: Site): void {
+  start(site: SimulatedMember): void {
     const { disk, table, isFounder, skewMs } = site
     const process = new Process(this, disk, skewMs, isFounder)
     site.process = process
@@ -178,7 +183,7 @@ export class Cluster implements ProcessEnvironment {
     })
   }
 
-  crash(site: Site): void {
+  crash(site: SimulatedMember): void {
     const { process, disk } = site
     if (process === undefined || !process.isUp) return
     process.crash(this.int(disk.entries.length - disk.synced + 1))
@@ -210,29 +215,29 @@ export class Cluster implements ProcessEnvironment {
 
   // --- membership
 
-  #probe(): void {
+  #checkLivenessAndGossip(): void {
     const { now } = this.agenda
     const at = this.wall
-    for (const site of this.upSites()) {
+    for (const site of this.runningMembers()) {
       let hasChanged = false
-      for (const other of this.upSites()) {
-        if (other === site || !this.#reaches(site, other)) continue
+      for (const other of this.runningMembers()) {
+        if (other === site || !this.#canCommunicate(site, other)) continue
         site.lastContactAt.set(other.disk.store, now)
         if (this.random.float() < 0.5 && site.table.exchange(other.table)) hasChanged = true
       }
       for (const member of [...site.table.members.values()]) {
         const silent = now - (site.lastContactAt.get(member.store) ?? now)
         if (member.store === site.disk.store) continue
-        if (silent > AWAY_MS && member.state === 'live')
+        if (silent > DECLARE_AWAY_AFTER_MS && member.state === 'live')
           hasChanged = site.table.join({ ...member, state: 'away', at }) || hasChanged
-        else if (member.state === 'away' && silent > GONE_MS)
+        else if (member.state === 'away' && silent > DECLARE_GONE_AFTER_MS)
           hasChanged = site.table.join({ ...member, state: 'gone', at }) || hasChanged
       }
       if (hasChanged) this.#publishView(site)
     }
   }
 
-  #reaches(a: Site, b: Site): boolean {
+  #canCommunicate(a: SimulatedMember, b: SimulatedMember): boolean {
     const { network } = this
     const isOpen = (from: string, to: string): boolean =>
       !network.isCut(from, to) && !network.isClogged(from, to)
@@ -243,7 +248,7 @@ export class Cluster implements ProcessEnvironment {
    * Passes the new membership view to the process. If the view lists this member as unreachable, the member first marks
    * itself as live again.
    */
-  #publishView(site: Site): void {
+  #publishView(site: SimulatedMember): void {
     const { process, table, disk } = site
     const own = table.members.get(disk.store)
     if (own !== undefined && own.state !== 'live')
@@ -254,14 +259,15 @@ export class Cluster implements ProcessEnvironment {
   exchangeViews(a: string, b: string): void {
     const [from, to] = [this.sites.get(a), this.sites.get(b)]
     this.agenda.after(2, () => {
-      if (from?.process?.isUp !== true || to?.process?.isUp !== true || !this.#reaches(from, to)) return
+      if (from?.process?.isUp !== true || to?.process?.isUp !== true || !this.#canCommunicate(from, to))
+        return
       if (from.table.exchange(to.table)) this.#publishView(from)
       if (to.table.exchange(from.table)) this.#publishView(to)
     })
   }
 
   remove(store: string): void {
-    for (const site of this.upSites()) {
+    for (const site of this.runningMembers()) {
       if (site.table.removed.has(store)) continue
       site.table.removed.add(store)
       this.#publishView(site)
@@ -273,8 +279,8 @@ export class Cluster implements ProcessEnvironment {
   /** Invariant A1: a dot (actor and sequence number) never identifies two different changes. */
   checkDot(range: number, actor: number, n: number, bytes: Uint8Array): void {
     const key = `${range} ${actor} ${n}`
-    const before = this.#dots.get(key)
-    if (before === undefined) this.#dots.set(key, bytes)
+    const before = this.#changeBytesByDot.get(key)
+    if (before === undefined) this.#changeBytesByDot.set(key, bytes)
     else if (before !== bytes && Buffer.compare(before, bytes) !== 0)
       this.history.violations.push(
         `A1: two changes have the dot ${this.actors.nameOf(actor)} ${n} of range ${range}`,

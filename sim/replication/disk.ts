@@ -46,9 +46,9 @@ export class GroupCommitter {
   readonly #disk: Disk
   readonly #agenda: Agenda
   readonly #syncMs: () => number
-  #waiting: Array<() => void> = []
-  #isBusy = false
-  #isOver = false
+  #syncCallbacks: Array<() => void> = []
+  #isSyncing = false
+  #isStopped = false
 
   constructor(disk: Disk, agenda: Agenda, syncMs: () => number) {
     this.#disk = disk
@@ -57,32 +57,32 @@ export class GroupCommitter {
   }
 
   afterSync(done: () => void): void {
-    this.#waiting.push(done)
-    this.#start()
+    this.#syncCallbacks.push(done)
+    this.#startSync()
   }
 
-  #start(): void {
-    if (this.#isBusy || this.#waiting.length === 0) return
-    this.#isBusy = true
+  #startSync(): void {
+    if (this.#isSyncing || this.#syncCallbacks.length === 0) return
+    this.#isSyncing = true
     const upTo = this.#disk.entries.length
-    const callbacks = this.#waiting
-    this.#waiting = []
+    const callbacks = this.#syncCallbacks
+    this.#syncCallbacks = []
     this.#agenda.after(this.#syncMs(), () => {
-      if (this.#isOver) return
+      if (this.#isStopped) return
       this.#disk.synced = Math.max(this.#disk.synced, upTo)
-      this.#isBusy = false
+      this.#isSyncing = false
       for (const done of callbacks) done()
-      this.#start()
+      this.#startSync()
     })
   }
 
   stop(): void {
-    this.#isOver = true
+    this.#isStopped = true
   }
 }
 
 /** Replays journal entries and returns the final state of each range. */
-export function statesOf(entries: readonly Entry[]): Map<number, RangeState> {
+export function replayRangeStates(entries: readonly Entry[]): Map<number, RangeState> {
   const states = new Map<number, RangeState>()
   for (const entry of entries) {
     const { range } = entry

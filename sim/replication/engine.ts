@@ -21,11 +21,11 @@ import type { Completion, Op } from './history.ts'
 import { type Records, requestKey } from './records.ts'
 
 /** A new owner treats the previous owner's running attempts as lost after this time. */
-const ORPHAN_MS = 400
+const LOST_ATTEMPT_TIMEOUT_MS = 400
 
 const NOT_OWNED: Ownership = { since: Number.NaN, unsure: true, lists: new Map() }
 
-const out = new ByteWriter(4096)
+const scratchWriter = new ByteWriter(4096)
 
 /** A task's payload: what its handler does, and the recurrence. */
 interface Payload {
@@ -74,8 +74,8 @@ export interface Ownership {
 
 export class Engine {
   readonly #process: EngineHost
-  readonly #executing = new Set<string>()
-  readonly #delivering = new Set<string>()
+  readonly #executingRunKeys = new Set<string>()
+  readonly #followUpsInDelivery = new Set<string>()
   #hlc = 0
 
   constructor(process: EngineHost) {
@@ -84,12 +84,13 @@ export class Engine {
 
   /** Whether this process is running an attempt in the range. */
   isBusy(range: number): boolean {
-    for (const key of this.#executing) if (key.startsWith(`${range} `)) return true
+    for (const key of this.#executingRunKeys) if (key.startsWith(`${range} `)) return true
     return false
   }
 
   forget(range: number): void {
-    for (const key of this.#executing) if (key.startsWith(`${range} `)) this.#executing.delete(key)
+    for (const key of this.#executingRunKeys)
+      if (key.startsWith(`${range} `)) this.#executingRunKeys.delete(key)
   }
 
   #nextHlc(): number {
@@ -103,13 +104,13 @@ export class Engine {
     const { acting, made: records } = this.#process
     const now = this.#process.now()
     for (const [range, { since }] of acting) {
-      const mayAdopt = this.#process.monotonic() - since >= ORPHAN_MS
+      const mayAdopt = this.#process.monotonic() - since >= LOST_ATTEMPT_TIMEOUT_MS
       for (const record of [...records.of(range).values()]) {
-        if (hasEnded(record) || records.isOutbox(range, record.id)) continue
+        if (hasEnded(record) || records.isUndeliveredFollowUp(range, record.id)) continue
         if (record.nextAt === NEVER && !record.hasOpenRun && !(record.paused && record.next !== NEVER)) {
           this.#update(range, records.draft(record), { times: true, dropped: true })
         } else if (!record.paused && record.nextAt <= now) this.#fireOccurrence(range, record)
-        else this.#startOpen(range, record, mayAdopt)
+        else this.#startUnfinishedRun(range, record, mayAdopt)
       }
     }
   }
@@ -133,9 +134,9 @@ export class Engine {
     this.#start(range, draft, run)
   }
 
-  #startOpen(range: number, record: TaskRecord, mayAdopt: boolean): void {
+  #startUnfinishedRun(range: number, record: TaskRecord, mayAdopt: boolean): void {
     for (const { instant, manual, state } of record.runs) {
-      if (this.#executing.has(keyOf(range, record, instant, manual))) continue
+      if (this.#executingRunKeys.has(runKey(range, record, instant, manual))) continue
       const run = findRun(record, instant, manual)
       if (run === undefined || !record.isOpen(run) || (state === 'running' && !mayAdopt)) continue
       const draft = this.#process.made.draft(record)
@@ -158,11 +159,11 @@ export class Engine {
       ...{ id, life, instant, manual, store, at, actingSince, unsure, lists },
       fenced: acting !== undefined,
     })
-    const key = keyOf(range, draft, instant, manual)
-    this.#executing.add(key)
+    const key = runKey(range, draft, instant, manual)
+    this.#executingRunKeys.add(key)
     const process = this.#process
     world.agenda.after(payloadOf(draft.definition).runMs, () => {
-      if (!process.isUp || !this.#executing.delete(key)) return
+      if (!process.isUp || !this.#executingRunKeys.delete(key)) return
       this.#onCompleted(range, { id, life, instant, manual })
     })
   }
@@ -181,7 +182,7 @@ export class Engine {
     const followUps: string[] = []
     const runId = runIdOf(id, life, record.firstLife, instant)
     for (let k = 0; k < payloadOf(record.definition).followUps; k++)
-      followUps.push(this.#followUp(range, runId, instant, k))
+      followUps.push(this.#writeFollowUp(range, runId, instant, k))
     const completion: Completion = {
       ...{ id, life, instant, manual, store, followUps },
       at: this.#process.monotonic(),
@@ -206,7 +207,7 @@ export class Engine {
    * Writes a follow-up before its parent's completion, so that every replica with the completion also has the
    * follow-up.
    */
-  #followUp(source: number, runId: string, instant: number, k: number): string {
+  #writeFollowUp(source: number, runId: string, instant: number, k: number): string {
     const id = `${runId}/${k}`
     const { made: records } = this.#process
     const caller = callerOf(runId)
@@ -215,9 +216,9 @@ export class Engine {
       schedule: { kind: 'at' as const, at: instant + 50 },
       payload: JSON.stringify({ everyMs: 0, count: 1, runMs: 10, followUps: 0 }),
     }
-    out.reset()
-    writeDefinition(out, input, caller, k + 1)
-    const bytes = out.take()
+    scratchWriter.reset()
+    writeDefinition(scratchWriter, input, caller, k + 1)
+    const bytes = scratchWriter.take()
     const definition = definitionFrom(bytes)
     const known = records.requests.has(requestKey(source, definition.caller, k + 1))
     if (!known && records.get(source, id) === undefined) this.#create(source, definition, undefined)
@@ -227,20 +228,21 @@ export class Engine {
   deliverFollowUp({ range, id, definition: bytes }: FollowUp, done: () => void): void {
     const { made: records, replication, world } = this.#process
     const replica = replication.replica(range)
-    if (replica?.isOpen !== true || this.#delivering.has(id)) return
+    if (replica?.isOpen !== true || this.#followUpsInDelivery.has(id)) return
     const definition = definitionFrom(bytes)
     const known = records.requests.get(requestKey(range, definition.caller, definition.requestNumber))
     const there = records.get(range, id)
     const isNew = known === undefined && there === undefined
-    if (isNew && this.#process.acting.get(range)?.unsure === true) world.history.relayedUnsure.add(id)
+    if (isNew && this.#process.acting.get(range)?.unsure === true)
+      world.history.followUpsCreatedWithoutQuorum.add(id)
     const dot =
       known ??
       (there === undefined
         ? this.#create(range, definition, undefined)
         : { actor: there.dotActor, n: there.dotN })
-    this.#delivering.add(id)
+    this.#followUpsInDelivery.add(id)
     replication.acknowledge(range, dot, 'majority', () => {
-      this.#delivering.delete(id)
+      this.#followUpsInDelivery.delete(id)
       done()
     })
     replication.flush()
@@ -356,7 +358,7 @@ export class Engine {
     const writer = { actor: replication.writerOf(range).actor, actors: world.actors }
     let { runs } = update
     if (update.times === true) {
-      draft.raiseClosed()
+      draft.advanceClosedWatermark()
       const named = runs ?? []
       const unnamed = draft.runs.filter(run => run.n === 0 && !isRunEnd(run.state) && !named.includes(run))
       if (unnamed.length > 0) runs = [...unnamed, ...named].sort((a, b) => a.instant - b.instant)
@@ -367,14 +369,14 @@ export class Engine {
 
   #write(range: number, write: (bytes: ByteWriter) => void): Dot {
     const { actor, nextN: n } = this.#process.replication.writerOf(range)
-    out.reset()
-    write(out)
-    this.#process.write(range, actor, n, out.take())
+    scratchWriter.reset()
+    write(scratchWriter)
+    this.#process.write(range, actor, n, scratchWriter.take())
     return { actor, n }
   }
 }
 
-function keyOf(range: number, { id, life }: TaskRecord, instant: number, manual: boolean): string {
+function runKey(range: number, { id, life }: TaskRecord, instant: number, manual: boolean): string {
   return `${range} ${id} ${life} ${instant} ${manual}`
 }
 

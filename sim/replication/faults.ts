@@ -1,9 +1,9 @@
 /** Schedules and injects the faults of the replication explorer. */
 
 import type { Cluster } from './cluster.ts'
-import type { Site } from './process.ts'
+import type { SimulatedMember } from './process.ts'
 
-type Kind =
+type FaultKind =
   | 'crash'
   | 'cut'
   | 'one-way'
@@ -22,7 +22,7 @@ type Kind =
   | 'clog'
   | 'return'
 
-const KINDS: Readonly<Record<Cluster['options']['mix'], readonly Kind[]>> = {
+const FAULT_KINDS_BY_MIX: Readonly<Record<Cluster['options']['mix'], readonly FaultKind[]>> = {
   calm: [],
   crashes: ['crash', 'crash', 'slow', 'slow-crash', 'slow-crash', 'power', 'slow-power'],
   cuts: ['cut', 'cut', 'one-way', 'lossy'],
@@ -38,10 +38,10 @@ const KINDS: Readonly<Record<Cluster['options']['mix'], readonly Kind[]>> = {
 
 export class Faults {
   readonly #world: Cluster
-  readonly #gone = new Set<Site>()
+  readonly #lostMembers = new Set<SimulatedMember>()
   #disksLost = 0
-  #joined = 0
-  #left = 0
+  #joinCount = 0
+  #leaveCount = 0
   #isOver = false
 
   constructor(world: Cluster) {
@@ -50,26 +50,26 @@ export class Faults {
 
   begin(stormMs: number): void {
     const { options, random } = this.#world
-    const kinds = KINDS[options.mix]
+    const kinds = FAULT_KINDS_BY_MIX[options.mix]
     if (kinds.length === 0) return
     const count = 2 + this.#world.int(6)
     for (let i = 0; i < count; i++) {
-      const kind = this.#world.pick(kinds) as Kind
-      this.#later(200 + random.float() * (stormMs - 500), () => this.#inject(kind))
+      const kind = this.#world.pick(kinds) as FaultKind
+      this.#afterUnlessHealed(200 + random.float() * (stormMs - 500), () => this.#inject(kind))
     }
   }
 
   /** Calls `run` after `ms`, unless the fault phase has ended by then. */
-  #later(ms: number, run: () => void): void {
+  #afterUnlessHealed(ms: number, run: () => void): void {
     this.#world.agenda.after(ms, () => {
       if (!this.#isOver) run()
     })
   }
 
-  #inject(kind: Kind): void {
+  #inject(kind: FaultKind): void {
     const world = this.#world
     const { agenda, random, history, network } = world
-    const up = world.upSites()
+    const up = world.runningMembers()
     const site = world.pick(up)
     if (site === undefined) return
     history.fault(kind, agenda.now)
@@ -86,7 +86,7 @@ export class Faults {
         // Slow the disk before the crash, so that peers receive changes that this member has not synced.
         const hit = kind === 'slow-crash' ? [site] : up
         for (const each of hit) each.slowUntil = agenda.now + 700
-        return this.#later(200 + random.float() * 500, () => {
+        return this.#afterUnlessHealed(200 + random.float() * 500, () => {
           for (const each of hit) this.#crashFor(each, 50 + random.float() * 500)
         })
       }
@@ -97,7 +97,7 @@ export class Faults {
           network.cut(site.disk.store, other.disk.store)
           network.cut(other.disk.store, site.disk.store)
         }
-        return this.#later(1200 + random.float() * 2000, () => {
+        return this.#afterUnlessHealed(1200 + random.float() * 2000, () => {
           this.#loseDisk('wipe', site)
           network.heal()
         })
@@ -109,7 +109,7 @@ export class Faults {
         network.lossRate = 0.3 * random.float()
         network.duplicateRate = 0.1
         network.delayRate = 0.2 * random.float()
-        return this.#later(500 + random.float() * 3000, () => network.resetRates())
+        return this.#afterUnlessHealed(500 + random.float() * 3000, () => network.resetRates())
       case 'cut':
       case 'one-way': {
         const side = new Set(up.filter(() => random.float() < 0.5))
@@ -119,16 +119,16 @@ export class Faults {
             if (kind === 'cut' || side.has(a)) network.cut(a.disk.store, b.disk.store)
           }
         }
-        return this.#later(300 + random.float() * 5000, () => network.heal())
+        return this.#afterUnlessHealed(300 + random.float() * 5000, () => network.heal())
       }
       case 'clog':
-        return this.#clog(site, up)
+        return this.#stallMessagesTo(site, up)
       case 'parts':
         return this.#rotatePartitions(3 + world.int(3))
       case 'return':
         return this.#returnThenLeave(site)
       case 'join':
-        if (this.#joined++ < 2) world.admit(site)
+        if (this.#joinCount++ < 2) world.admit(site)
         return
       case 'leave':
         return this.#leave(site, up)
@@ -146,7 +146,7 @@ export class Faults {
     const { network, agenda, random } = this.#world
     network.heal()
     if (times === 0 || this.#isOver) return
-    const many = this.#world.upSites()
+    const many = this.#world.runningMembers()
     const few = [1, 2].flatMap(() => many.splice(this.#world.int(many.length), 1))
     for (const a of few) {
       for (const b of many) {
@@ -161,7 +161,7 @@ export class Faults {
    * Delays all messages to a member and delivers them in a burst. They include stale responses, possibly from a peer
    * that has since crashed.
    */
-  #clog(site: Site, up: readonly Site[]): void {
+  #stallMessagesTo(site: SimulatedMember, up: readonly SimulatedMember[]): void {
     const { network, agenda, random } = this.#world
     const ms = 1000 + random.float() * 3000
     const until = agenda.now + ms
@@ -172,46 +172,50 @@ export class Faults {
     }
     const next = this.#world.pick(others)
     if (next === undefined || random.float() < 0.3) return
-    this.#later(ms - 100 * random.float(), () => this.#crashFor(next, 500 + random.float() * 3000))
+    this.#afterUnlessHealed(ms - 100 * random.float(), () =>
+      this.#crashFor(next, 500 + random.float() * 3000),
+    )
   }
 
   /**
    * Takes a member down long enough for others to replicate its ranges, which they delete when it returns. Then
    * restarts the others and makes the member leave.
    */
-  #returnThenLeave(site: Site): void {
+  #returnThenLeave(site: SimulatedMember): void {
     const { random } = this.#world
     const ms = 3000 + random.float() * 1500
     this.#crashFor(site, ms)
     const startsAgainMs = ms + 200 + random.float() * 1500
-    this.#later(startsAgainMs, () => {
-      for (const each of this.#world.upSites())
+    this.#afterUnlessHealed(startsAgainMs, () => {
+      for (const each of this.#world.runningMembers())
         if (each !== site) this.#crashFor(each, 50 + random.float() * 300)
     })
-    this.#later(startsAgainMs + 500 + random.float() * 1000, () => this.#leave(site, this.#world.upSites()))
+    this.#afterUnlessHealed(startsAgainMs + 500 + random.float() * 1000, () =>
+      this.#leave(site, this.#world.runningMembers()),
+    )
   }
 
-  #crashFor(site: Site, ms: number): void {
+  #crashFor(site: SimulatedMember, ms: number): void {
     this.#world.crash(site)
-    this.#later(ms, () => {
-      if (site.process === undefined && !this.#gone.has(site)) this.#world.start(site)
+    this.#afterUnlessHealed(ms, () => {
+      if (site.process === undefined && !this.#lostMembers.has(site)) this.#world.start(site)
     })
   }
 
-  #leave(site: Site, up: readonly Site[]): void {
-    if (this.#left > 0 || up.length <= this.#world.options.replicas) return
-    this.#left++
+  #leave(site: SimulatedMember, up: readonly SimulatedMember[]): void {
+    if (this.#leaveCount > 0 || up.length <= this.#world.options.replicas) return
+    this.#leaveCount++
     const { process } = site
     if (process === undefined) return
     process.replication.handOver()
-    this.#later(500, () => this.#world.remove(site.disk.store))
+    this.#afterUnlessHealed(500, () => this.#world.remove(site.disk.store))
   }
 
   /** Wipes or rolls back at most one disk per simulation, because losing two may lose an acknowledged change. */
-  #loseDisk(kind: 'wipe' | 'rollback', site: Site): void {
+  #loseDisk(kind: 'wipe' | 'rollback', site: SimulatedMember): void {
     const world = this.#world
     if (this.#disksLost > 0) return
-    const others = world.upSites().filter(each => each !== site)
+    const others = world.runningMembers().filter(each => each !== site)
     const by = others.find(each => each.table.members.has(site.disk.store))
     if (by === undefined) return
     this.#disksLost++
@@ -227,16 +231,16 @@ export class Faults {
       })
       return
     }
-    this.#gone.add(site)
+    this.#lostMembers.add(site)
     site.disk.entries.length = 0
     site.disk.synced = 0
     world.agenda.after(500, () => {
-      world.admit(this.#anyUp() ?? by, kept)
+      world.admit(this.#firstRunningMember() ?? by, kept)
     })
   }
 
-  #anyUp(): Site | undefined {
-    return this.#world.upSites()[0]
+  #firstRunningMember(): SimulatedMember | undefined {
+    return this.#world.runningMembers()[0]
   }
 
   heal(): void {
@@ -247,7 +251,7 @@ export class Faults {
     network.resetRates()
     for (const site of sites.values()) {
       site.slowUntil = 0
-      if (site.process === undefined && !this.#gone.has(site)) this.#world.start(site)
+      if (site.process === undefined && !this.#lostMembers.has(site)) this.#world.start(site)
     }
   }
 }

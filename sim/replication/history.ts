@@ -21,7 +21,7 @@ export interface Op {
   readonly isGenerated: boolean
 }
 
-export interface Start {
+export interface RunStart {
   readonly id: string
   readonly life: number
   readonly instant: number
@@ -61,7 +61,7 @@ interface Fault {
 
 export class History {
   readonly ops: Op[] = []
-  readonly starts: Start[] = []
+  readonly starts: RunStart[] = []
   readonly completions: Completion[] = []
   readonly faults: Fault[] = []
   /** Invariant violations detected while the simulation ran. */
@@ -69,7 +69,7 @@ export class History {
   /** How often a member became an owner without reaching a quorum. */
   unsure = 0
   /** Follow-ups created by an owner that activated without a quorum. Another owner may also have created them. */
-  readonly relayedUnsure = new Set<string>()
+  readonly followUpsCreatedWithoutQuorum = new Set<string>()
 
   fault(kind: string, at: number): void {
     this.faults.push({ kind, at })

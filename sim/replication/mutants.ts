@@ -3,7 +3,7 @@
  * must detect it. A mutant patches a method or enables a bug in the explorer's engine, so `src` needs no test switches.
  */
 
-import { NOT_YET, type TaskRecord } from '../../src/model/task/record.ts'
+import { BEFORE_ALL_TIMES, type TaskRecord } from '../../src/model/task/record.ts'
 import { FormerReplicaSets } from '../../src/protocols/replication/former-replica-sets.ts'
 import { Activation } from '../../src/protocols/replication/range/activation.ts'
 import { ActiveCopies } from '../../src/protocols/replication/range/active-copies.ts'
@@ -241,8 +241,8 @@ export const REPLICATION_MUTANTS: readonly ReplicationMutant[] = [
     flaws: {
       applied: (record: TaskRecord) => {
         const { schedule, at } = record.definition
-        record.lastAt = NOT_YET
-        record.closed = NOT_YET
+        record.lastAt = BEFORE_ALL_TIMES
+        record.closed = BEFORE_ALL_TIMES
         record.next = schedule.kind === 'every' ? schedule.anchor : at
       },
     },

@@ -18,9 +18,9 @@ interface NetworkEnvironment extends Environment {
 export class LossyNetwork {
   readonly #world: NetworkEnvironment
   /** Partitioned links, keyed as `"<from> <to>"`. */
-  readonly #cut = new Set<string>()
+  readonly #partitionedLinks = new Set<string>()
   /** The time until which each congested link holds its messages, keyed as `"<from> <to>"`. */
-  readonly #clogged = new Map<string, number>()
+  readonly #stalledUntilByLink = new Map<string, number>()
   lossRate = 0
   duplicateRate = 0
   delayRate = 0
@@ -31,29 +31,29 @@ export class LossyNetwork {
   }
 
   cut(from: string, to: string): void {
-    this.#cut.add(`${from} ${to}`)
+    this.#partitionedLinks.add(`${from} ${to}`)
   }
 
   isCut(from: string, to: string): boolean {
-    return this.#cut.has(`${from} ${to}`)
+    return this.#partitionedLinks.has(`${from} ${to}`)
   }
 
   /** Holds all messages on the link until the given time, without breaking the connection. */
   clog(from: string, to: string, until: number): void {
-    this.#clogged.set(`${from} ${to}`, until)
+    this.#stalledUntilByLink.set(`${from} ${to}`, until)
   }
 
   isClogged(from: string, to: string): boolean {
-    return this.#clogMs(from, to) > 0
+    return this.#remainingStallMs(from, to) > 0
   }
 
-  #clogMs(from: string, to: string): number {
-    return Math.max(0, (this.#clogged.get(`${from} ${to}`) ?? 0) - this.#world.agenda.now)
+  #remainingStallMs(from: string, to: string): number {
+    return Math.max(0, (this.#stalledUntilByLink.get(`${from} ${to}`) ?? 0) - this.#world.agenda.now)
   }
 
   heal(): void {
-    this.#cut.clear()
-    this.#clogged.clear()
+    this.#partitionedLinks.clear()
+    this.#stalledUntilByLink.clear()
   }
 
   resetRates(): void {
@@ -74,7 +74,7 @@ export class LossyNetwork {
     const { agenda, random } = this.#world
     const receiver = this.#world.process(to)
     const delay = random.float() < this.delayRate ? 20 + 400 * random.float() : 0.3 + 2 * random.float()
-    agenda.after(this.#clogMs(from, to) + delay, () => {
+    agenda.after(this.#remainingStallMs(from, to) + delay, () => {
       const now = this.#world.process(to)
       // Drop the message if the receiver has crashed or restarted since it was sent.
       if (now === undefined || now !== receiver || !now.isUp || this.isCut(from, to)) return

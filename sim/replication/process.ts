@@ -16,7 +16,7 @@ import type {
 } from '../../src/protocols/replication/replica-host.ts'
 import { Replication } from '../../src/protocols/replication/replication.ts'
 import type { VersionVector } from '../../src/protocols/replication/version-vector.ts'
-import { type Disk, type Entry, GroupCommitter, statesOf } from './disk.ts'
+import { type Disk, type Entry, GroupCommitter, replayRangeStates } from './disk.ts'
 import { Engine, type Ownership } from './engine.ts'
 import type { Environment } from './environment.ts'
 import type { LossyNetwork } from './network.ts'
@@ -25,9 +25,9 @@ import { Records } from './records.ts'
 import type { MemberTable, SimView } from './view.ts'
 
 /** Maximum number of ranges with deferred changes, which a replica has journaled but not yet applied to its records. */
-const DEFERRED_MAX = 3
+const DEFERRED_RANGES_MAX = 3
 
-export interface Site {
+export interface SimulatedMember {
   readonly disk: Disk
   readonly table: MemberTable
   readonly skewMs: number
@@ -41,7 +41,7 @@ export interface Site {
 export interface ProcessEnvironment extends Environment {
   readonly network: LossyNetwork
   readonly protocol: ReplicationOptions
-  readonly sites: ReadonlyMap<string, Site>
+  readonly sites: ReadonlyMap<string, SimulatedMember>
   readonly prunes: boolean
   readonly wall: number
   agendaAt(wall: number): number
@@ -53,7 +53,7 @@ export interface ProcessEnvironment extends Environment {
   checkDot(range: number, actor: number, n: number, bytes: Uint8Array): void
 }
 
-function listText(members: readonly string[]): string {
+function replicaSetKey(members: readonly string[]): string {
   return [...members].sort().join(' ')
 }
 
@@ -69,11 +69,11 @@ export class Process implements ReplicaRecords, FollowUpHost {
   /** The ranges that this member owns. */
   readonly acting = new Map<number, Ownership>()
   readonly #skewMs: number
-  readonly #commits: GroupCommitter
+  readonly #groupCommitter: GroupCommitter
   readonly #actorCounts = new Map<number, number>()
   readonly #actor: number
   /** Changes to ranges that this member does not own. They are applied when their records are needed. */
-  readonly #deferred = new Map<number, ChangeBatch[]>()
+  readonly #deferredChangesByRange = new Map<number, ChangeBatch[]>()
   isUp = true
 
   constructor(world: ProcessEnvironment, disk: Disk, skewMs: number, isFounder: boolean) {
@@ -82,7 +82,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
     this.#skewMs = skewMs
     disk.boot++
     this.#actor = world.mintActor(disk)
-    this.#commits = new GroupCommitter(disk, world.agenda, () => world.syncMs(disk.store))
+    this.#groupCommitter = new GroupCommitter(disk, world.agenda, () => world.syncMs(disk.store))
     const { actors, options, flaws } = world
     this.made = new Records(actors, options.ranges, flaws)
     this.made.replay(disk.entries)
@@ -103,7 +103,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
       self: disk.store,
       ranges: options.ranges,
       firstNumber: world.random.uint32(),
-      states: statesOf(disk.entries),
+      states: replayRangeStates(disk.entries),
       withRecords: this.made.withRecords(),
       // As in the real engine, only a member with an empty disk can bootstrap.
       isFounder: isFounder && disk.entries.length === 0,
@@ -133,7 +133,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
   /** Crashes the process. `extra` is the number of unsynced journal entries that survive. */
   crash(extra: number): void {
     this.isUp = false
-    this.#commits.stop()
+    this.#groupCommitter.stop()
     this.disk.truncateUnsynced(extra)
   }
 
@@ -152,7 +152,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
   }
 
   afterSync(done: () => void): void {
-    this.#commits.afterSync(() => {
+    this.#groupCommitter.afterSync(() => {
       if (this.isUp) done()
     })
   }
@@ -215,7 +215,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
       this.world.checkDot(range, actor, n, bytes)
       this.#journal({ kind: 'change', range, actor, n, bytes })
     }
-    this.#deferred.set(range, [...(this.#deferred.get(range) ?? []), batch])
+    this.#deferredChangesByRange.set(range, [...(this.#deferredChangesByRange.get(range) ?? []), batch])
   }
 
   /**
@@ -223,27 +223,27 @@ export class Process implements ReplicaRecords, FollowUpHost {
    * cases.
    */
   mayDefer(): boolean {
-    return this.#deferred.size < DEFERRED_MAX
+    return this.#deferredChangesByRange.size < DEFERRED_RANGES_MAX
   }
 
   hasDeferred(range: number): boolean {
-    return this.#deferred.has(range)
+    return this.#deferredChangesByRange.has(range)
   }
 
   #applyDeferred(range: number): void {
-    for (const batch of this.#deferred.get(range) ?? [])
+    for (const batch of this.#deferredChangesByRange.get(range) ?? [])
       for (const { actor, n, bytes } of changesOf(batch)) this.made.apply(range, actor, n, bytes)
-    this.#deferred.delete(range)
+    this.#deferredChangesByRange.delete(range)
   }
 
   /** The task records with all deferred changes applied, for the checkers. */
   get records(): Records {
-    for (const range of [...this.#deferred.keys()]) this.#applyDeferred(range)
+    for (const range of [...this.#deferredChangesByRange.keys()]) this.#applyDeferred(range)
     return this.made
   }
 
   listOf(range: number): string {
-    return listText(this.replication.replica(range)?.list ?? [])
+    return replicaSetKey(this.replication.replica(range)?.list ?? [])
   }
 
   /** Journals and applies a local change in the same way as a replicated one. */
@@ -299,7 +299,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
 
   deleteRecords(range: number): void {
     this.#checkSafeToDelete(range)
-    this.#deferred.delete(range)
+    this.#deferredChangesByRange.delete(range)
     this.made.deleteAll(range)
     this.engine.forget(range)
     this.#journal({ kind: 'delete-records', range })
@@ -314,7 +314,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
     const applied = this.replication.replica(range)?.applied
     if (applied === undefined || applied.isEmpty) return
     const holders = [...sites.values()].filter(
-      site => site.disk !== this.disk && contextOf(site, range)?.contains(applied) === true,
+      site => site.disk !== this.disk && versionVectorOf(site, range)?.contains(applied) === true,
     )
     if (holders.length < 2)
       history.violations.push(
@@ -353,7 +353,8 @@ export class Process implements ReplicaRecords, FollowUpHost {
 
   acquire(range: number, unsure: boolean): void {
     if (unsure) this.world.history.unsure++
-    if (this.#deferred.has(range)) this.world.history.violations.push(`deferred: range ${range} is not whole`)
+    if (this.#deferredChangesByRange.has(range))
+      this.world.history.violations.push(`deferred: range ${range} is not whole`)
     const replica = this.replication.replica(range)
     const since = replica?.round?.startedAt ?? this.world.agenda.now
     const lists = new Map([[this.listOf(range), Number.POSITIVE_INFINITY]])
@@ -366,7 +367,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
     )) {
       // Other members may have used a retired list again later, so it counts only up to its retirement.
       const isOver = retiredAt >= formerAt
-      lists.set(listText(members), isOver ? this.world.agendaAt(retiredAt) : Number.POSITIVE_INFINITY)
+      lists.set(replicaSetKey(members), isOver ? this.world.agendaAt(retiredAt) : Number.POSITIVE_INFINITY)
     }
     this.acting.set(range, { since, unsure, lists })
   }
@@ -379,7 +380,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
     this.#applyDeferred(range)
     const at = this.now() - beforeMs
     for (const record of this.made.of(range).values()) {
-      if (hasEnded(record) || this.made.isOutbox(range, record.id)) continue
+      if (hasEnded(record) || this.made.isUndeliveredFollowUp(range, record.id)) continue
       if (!record.paused && record.nextAt <= at && record.nextAt !== NEVER) return record.id
     }
     return undefined
@@ -390,7 +391,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
     const list: FollowUp[] = []
     for (const { id, definition } of this.made.of(range).values()) {
       const record = this.made.get(range, id) as TaskRecord
-      if (hasEnded(record) || !this.made.isOutbox(range, id)) continue
+      if (hasEnded(record) || !this.made.isUndeliveredFollowUp(range, id)) continue
       const { source, start, end } = definition
       list.push({
         source: range,
@@ -412,7 +413,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
 }
 
 /** Returns a member's version vector for a range. For a crashed member, reads it from the synced journal. */
-function contextOf({ process, disk }: Site, range: number): VersionVector | undefined {
+function versionVectorOf({ process, disk }: SimulatedMember, range: number): VersionVector | undefined {
   if (process?.isUp === true) return process.replication.replica(range)?.applied
-  return statesOf(disk.entries.slice(0, disk.synced)).get(range)?.vector
+  return replayRangeStates(disk.entries.slice(0, disk.synced)).get(range)?.vector
 }

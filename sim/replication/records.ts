@@ -12,13 +12,13 @@ import type { Entry } from './disk.ts'
 import type { InjectedBugs } from './flaws.ts'
 
 const makeRun = (_: TaskRecord, instant: number, manual: boolean): Run => new Run(instant, manual)
-const out = new ByteWriter(4096)
+const scratchWriter = new ByteWriter(4096)
 
 export class Records {
   readonly #actors: Actors
   readonly #ranges: number
-  readonly #flaws: InjectedBugs
-  readonly #byRange = new Map<number, Map<string, TaskRecord>>()
+  readonly #injectedBugs: InjectedBugs
+  readonly #recordsByRange = new Map<number, Map<string, TaskRecord>>()
   /** Maps each executed request to the ID of its change: the writer and sequence number. */
   readonly requests = new Map<string, Dot & { readonly range: number }>()
   /** Ranges in which another member re-executed a create request whose task this member has already dropped. */
@@ -27,30 +27,30 @@ export class Records {
   constructor(actors: Actors, ranges: number, flaws: InjectedBugs) {
     this.#actors = actors
     this.#ranges = ranges
-    this.#flaws = flaws
+    this.#injectedBugs = flaws
   }
 
   of(range: number): Map<string, TaskRecord> {
-    let records = this.#byRange.get(range)
+    let records = this.#recordsByRange.get(range)
     if (records === undefined) {
       records = new Map()
-      this.#byRange.set(range, records)
+      this.#recordsByRange.set(range, records)
     }
     return records
   }
 
   get(range: number, id: string): TaskRecord | undefined {
-    return this.#byRange.get(range)?.get(id)
+    return this.#recordsByRange.get(range)?.get(id)
   }
 
   withRecords(): Set<number> {
     const ranges = new Set<number>()
-    for (const [range, records] of this.#byRange) if (records.size > 0) ranges.add(range)
+    for (const [range, records] of this.#recordsByRange) if (records.size > 0) ranges.add(range)
     return ranges
   }
 
   /** Whether the record is an undelivered follow-up, which is stored in its parent's range. */
-  isOutbox(range: number, id: string): boolean {
+  isUndeliveredFollowUp(range: number, id: string): boolean {
     return rangeOf(id, this.#ranges) !== range
   }
 
@@ -67,13 +67,13 @@ export class Records {
 
   apply(range: number, actor: number, n: number, bytes: Uint8Array): Change {
     const change = readChange(new ByteReader(bytes), this.#actors)
-    this.#remember(change, { range, actor, n })
+    this.#rememberRequest(change, { range, actor, n })
     const compareActors = this.#actors.compare
     const base = this.get(range, change.id)
-    if (base !== undefined) this.#flaws.before?.(base)
+    if (base !== undefined) this.#injectedBugs.before?.(base)
     const merged = applyChange(base, change, { actor, n, range, makeRun, compareActors })
     if (merged.kind !== 'none') {
-      this.#flaws.applied?.(merged.record)
+      this.#injectedBugs.applied?.(merged.record)
       this.#put(range, merged.record)
     }
     return change
@@ -83,7 +83,7 @@ export class Records {
     this.of(range).set(record.id, record)
   }
 
-  #remember({ definition, request }: Change, dot: Dot & { readonly range: number }): void {
+  #rememberRequest({ definition, request }: Change, dot: Dot & { readonly range: number }): void {
     if (definition !== undefined) {
       const key = requestKey(dot.range, definition.caller, definition.requestNumber)
       this.#detectRecreation(key, definition.id, dot)
@@ -109,21 +109,21 @@ export class Records {
     if (dot !== undefined && !this.requests.has(key)) this.requests.set(key, { ...dot, range })
     const mine = this.get(range, other.id)
     const compareActors = this.#actors.compare
-    const merge = this.#flaws.merge ?? mergeRecords
+    const merge = this.#injectedBugs.merge ?? mergeRecords
     this.#put(range, mine === undefined ? other : merge(mine, other, { makeRun, compareActors }))
   }
 
   drop(range: number, id: string): void {
-    this.#byRange.get(range)?.delete(id)
+    this.#recordsByRange.get(range)?.delete(id)
   }
 
   deleteAll(range: number): void {
-    this.#byRange.delete(range)
+    this.#recordsByRange.delete(range)
   }
 
   encode(range: number, id: string): Uint8Array | undefined {
     const record = this.get(range, id)
-    return record && encodeSnapshot(out, record, this.#actors)
+    return record && encodeSnapshot(scratchWriter, record, this.#actors)
   }
 
   decode(range: number, bytes: Uint8Array): TaskRecord {
@@ -132,7 +132,7 @@ export class Records {
 
   /** Returns an editable copy. The stored record changes only when the resulting change is applied. */
   draft(record: TaskRecord): TaskRecord {
-    return this.decode(record.range, encodeSnapshot(out, record, this.#actors))
+    return this.decode(record.range, encodeSnapshot(scratchWriter, record, this.#actors))
   }
 
   /** Serializes a record so that equal records compare equal, regardless of the order of their changes. */
@@ -149,11 +149,11 @@ export class Records {
       (a, b) => a.version.rev - b.version.rev || a.version.hlc - b.version.hlc || a.closed - b.closed,
     )
     copy.runs.sort((a, b) => a.instant - b.instant || Number(a.manual) - Number(b.manual))
-    return Buffer.from(encodeSnapshot(out, copy, this.#actors)).toString('base64')
+    return Buffer.from(encodeSnapshot(scratchWriter, copy, this.#actors)).toString('base64')
   }
 
   heads(range: number, after: string | undefined, limit: number): RecordHead[] {
-    const records = this.#byRange.get(range)
+    const records = this.#recordsByRange.get(range)
     if (records === undefined) return []
     const ids = [...records.keys()].filter(id => after === undefined || id > after).sort()
     return ids.slice(0, limit).map(id => headOf(records.get(id) as TaskRecord))

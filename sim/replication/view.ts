@@ -59,28 +59,28 @@ export class SimView implements ReplicationView {
   readonly quorum: number
   readonly stores: readonly Member[]
   readonly #replicas: number
-  readonly #byStore: Map<string, Member>
-  readonly #lists = new Map<number, readonly string[]>()
+  readonly #membersById: Map<string, Member>
+  readonly #replicasByRange = new Map<number, readonly string[]>()
 
   constructor(stores: readonly Member[], replicas: number, counted: number) {
     this.stores = [...stores].sort((a, b) => (a.store < b.store ? -1 : 1))
     this.#replicas = replicas
-    this.#byStore = new Map(stores.map(member => [member.store, member]))
+    this.#membersById = new Map(stores.map(member => [member.store, member]))
     this.quorum = Math.floor(Math.min(replicas, counted) / 2) + 1
     const text = this.stores.map(({ store, boot, state }) => `${store} ${boot} ${state}`).join()
     this.id = hash32(text, 1).toString(16).padStart(8, '0') + hash32(text, 2).toString(16).padStart(8, '0')
   }
 
   list(range: number): readonly string[] {
-    let list = this.#lists.get(range)
+    let list = this.#replicasByRange.get(range)
     if (list === undefined) {
-      list = this.#place(range)
-      this.#lists.set(range, list)
+      list = this.#chooseReplicas(range)
+      this.#replicasByRange.set(range, list)
     }
     return list
   }
 
-  #place(range: number): string[] {
+  #chooseReplicas(range: number): string[] {
     const walk = this.stores
       .filter(({ state }) => state !== 'gone')
       .map(({ store }) => store)
@@ -100,7 +100,7 @@ export class SimView implements ReplicationView {
   }
 
   isLive(store: string): boolean {
-    return this.#byStore.get(store)?.state === 'live'
+    return this.#membersById.get(store)?.state === 'live'
   }
 
   roster(): string[] {
@@ -112,7 +112,7 @@ export class SimView implements ReplicationView {
   }
 
   goneSince(store: string): number | undefined {
-    const member = this.#byStore.get(store)
+    const member = this.#membersById.get(store)
     // A member that is no longer listed has handed over all its ranges, so treat it as gone since the beginning.
     if (member === undefined) return Number.NEGATIVE_INFINITY
     return member.state === 'gone' ? member.at : undefined

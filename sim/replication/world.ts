@@ -1,7 +1,7 @@
 /** Runs one seed: drives a cluster with clients and faults, then checks its history. */
 
 import { SeededRandom } from '../seeded-random.ts'
-import { check } from './checkers.ts'
+import { checkInvariants } from './checkers.ts'
 import { Clients } from './clients.ts'
 import { Cluster } from './cluster.ts'
 import { MIXES, type Mix, OPT_IN_MIXES } from './environment.ts'
@@ -21,9 +21,9 @@ export class World extends Cluster {
     faults.heal()
     const { violations: broken } = this.history
     this.agenda.runUntil(stormMs + healMs * 0.7)
-    broken.push(...check(this, 'healed'))
+    broken.push(...checkInvariants(this, 'healed'))
     this.agenda.runUntil(stormMs + healMs)
-    broken.push(...check(this, 'end'))
+    broken.push(...checkInvariants(this, 'end'))
     return broken
   }
 }

@@ -7,8 +7,8 @@ import { readFileSync } from 'node:fs'
 import { stripTypeScriptTypes } from 'node:module'
 import { dirname, join } from 'node:path'
 
-const IMPORT = /^import\s[^'"]*?from '(\.[^']+)'\n?/gm
-const EXPORT = /^export (?=(?:async )?(?:function|class|const|let)\b)/gm
+const RELATIVE_IMPORT_PATTERN = /^import\s[^'"]*?from '(\.[^']+)'\n?/gm
+const EXPORT_KEYWORD_PATTERN = /^export (?=(?:async )?(?:function|class|const|let)\b)/gm
 
 export function bundle(entry: string): string {
   const parts: string[] = []
@@ -17,11 +17,12 @@ export function bundle(entry: string): string {
     if (seen.has(path)) return
     seen.add(path)
     const code = stripTypes(readFileSync(path, 'utf8'))
-    for (const [, specifier] of code.matchAll(IMPORT)) add(join(dirname(path), specifier as string))
+    for (const [, specifier] of code.matchAll(RELATIVE_IMPORT_PATTERN))
+      add(join(dirname(path), specifier as string))
     parts.push(
       code
-        .replaceAll(IMPORT, '')
-        .replaceAll(EXPORT, '')
+        .replaceAll(RELATIVE_IMPORT_PATTERN, '')
+        .replaceAll(EXPORT_KEYWORD_PATTERN, '')
         .replaceAll(/[ \t]+$/gm, '')
         .trim(),
     )

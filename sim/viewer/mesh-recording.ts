@@ -39,7 +39,7 @@ export function recordMesh(history: MeshHistory, plan: MeshPlan, notes: readonly
   const from = notes[0]?.at ?? 0
   const ranges = tasks === undefined ? 0 : (history.views[0]?.view.ranges ?? 0)
   const items = [
-    ...phases(history, from),
+    ...phaseItems(history, from),
     ...faultItems(history),
     ...states(history),
     ...viewItems(history.views, history.ends, nodeLane),
@@ -48,7 +48,7 @@ export function recordMesh(history: MeshHistory, plan: MeshPlan, notes: readonly
       all: MESH_LANE,
       stopsAt: history.endedAt,
     }),
-    ...marks(history),
+    ...pointEventItems(history),
     ...notes.filter(({ text }) => !REDUNDANT_NOTE.test(text)).map(noteItem),
   ]
   if (tasks !== undefined) {
@@ -72,7 +72,7 @@ function nodeLane(number: number): number {
   return FIRST_NODE_LANE + number
 }
 
-function phases({ healedAt, agreedAt, endedAt, tasks, now }: MeshHistory, from: number): Item[] {
+function phaseItems({ healedAt, agreedAt, endedAt, tasks, now }: MeshHistory, from: number): Item[] {
   const instants: [string, number | undefined][] = [
     ['founding', from],
     ['faults and calls', tasks?.beganAt],
@@ -148,7 +148,7 @@ function states({ states: all, starts, now }: MeshHistory): Item[] {
   )
 }
 
-function marks(history: MeshHistory): Item[] {
+function pointEventItems(history: MeshHistory): Item[] {
   const { alarms, suspicions, founded, rejections: refusals, starts, tasks } = history
   const holderOf = new Map(starts.map(({ store, node }) => [store, node]))
   return [

@@ -1,6 +1,6 @@
 /** Converts a standalone simulation's history to a timeline, with one lane for the engine and one per client. */
 
-import type { Boot, History } from '../history.ts'
+import type { EngineIncarnation, History } from '../history.ts'
 import type { TraceNote } from '../trace.ts'
 import type { Kind } from './kinds.ts'
 import { type Item, type Recording, sortAndClip } from './recording.ts'
@@ -9,7 +9,7 @@ import { taskItems } from './task-items.ts'
 const ENGINE_LANE = 0
 const FIRST_CLIENT_LANE = 1
 
-const DISTURBANCE_KINDS: Readonly<Record<string, Kind>> = {
+const ITEM_KIND_BY_FAULT: Readonly<Record<string, Kind>> = {
   'slow-disk': 'fault-disk',
   'disk-full': 'fault-disk',
   'clock-jump': 'fault-clock',
@@ -24,7 +24,7 @@ export function recordNode(
   notes: readonly TraceNote[],
   to: number,
 ): Recording {
-  const wallOffset = history.offsets[0]?.offset ?? 0
+  const wallOffset = history.wallClockOffsets[0]?.offset ?? 0
   const from = notes[0]?.at ?? 0
   const numbers = new Map(clients.map(({ caller }, number) => [caller, number]))
   const places = {
@@ -36,30 +36,30 @@ export function recordNode(
     worker: (number: number) => FIRST_CLIENT_LANE + number,
     node: () => ENGINE_LANE,
     atOf: (wall: number) => {
-      const at = history.reachedAt(wall, 0)
+      const at = history.whenWallClockReached(wall, 0)
       return Number.isFinite(at) ? at : wall - wallOffset
     },
   }
   const items: Item[] = [
-    ...phases(history, from, to),
+    ...phaseItems(history, from, to),
     ...history.boots.flatMap((boot, index) => stateItems(boot, history.boots[index + 1], to)),
-    ...history.disturbances
+    ...history.faultIntervals
       .filter(({ kind }) => kind !== 'down')
       .map(
         (each): Item => ({
-          kind: DISTURBANCE_KINDS[each.kind] ?? 'fault',
+          kind: ITEM_KIND_BY_FAULT[each.kind] ?? 'fault',
           lane: ENGINE_LANE,
           from: each.from,
           to: each.to,
           text: each.kind,
         }),
       ),
-    ...history.offsets.slice(1).map(
+    ...history.wallClockOffsets.slice(1).map(
       ({ at, offset }, index): Item => ({
         kind: 'clock',
         lane: ENGINE_LANE,
         from: at,
-        text: `the wall clock jumps by ${(offset - (history.offsets[index]?.offset ?? 0)).toFixed(0)} ms`,
+        text: `the wall clock jumps by ${(offset - (history.wallClockOffsets[index]?.offset ?? 0)).toFixed(0)} ms`,
       }),
     ),
     ...history.workersLost.map(
@@ -88,7 +88,7 @@ export function recordNode(
   }
 }
 
-function phases({ healedAt, endedAt }: History, from: number, to: number): Item[] {
+function phaseItems({ healedAt, endedAt }: History, from: number, to: number): Item[] {
   const instants: [string, number][] = [
     ['faults and calls', from],
     ['healed: comes to rest', healedAt],
@@ -104,7 +104,7 @@ function phases({ healedAt, endedAt }: History, from: number, to: number): Item[
   }))
 }
 
-function stateItems(boot: Boot, next: Boot | undefined, runTo: number): Item[] {
+function stateItems(boot: EngineIncarnation, next: EngineIncarnation | undefined, runTo: number): Item[] {
   const { number, startedAt, readyAt, how } = boot
   const nextAt = next?.startedAt ?? runTo
   const endedAt = boot.endedAt ?? nextAt

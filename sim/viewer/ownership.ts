@@ -12,7 +12,7 @@ interface OwnershipReport {
   readonly acts: boolean
 }
 
-interface OwnershipPlaces {
+interface OwnershipLanes {
   /** The lane of a node. */
   node(number: number): number
   /** The lane of the whole mesh. */
@@ -28,7 +28,7 @@ interface OwnershipPlaces {
 export function ownershipItems(
   acting: readonly OwnershipReport[],
   ends: readonly { readonly at: number; readonly node: number }[],
-  places: OwnershipPlaces,
+  places: OwnershipLanes,
 ): Item[] {
   const steps = [
     ...acting,
@@ -55,23 +55,23 @@ export function ownershipItems(
 
 class RangeOwners {
   readonly #range: number
-  readonly #places: OwnershipPlaces
+  readonly #lanes: OwnershipLanes
   readonly #items: Item[]
-  readonly #since = new Map<number, number>()
+  readonly #ownedSinceByNode = new Map<number, number>()
   /** The last owner, and when it released the range, if it has. */
-  #last: { readonly node: number; ceasedAt: number | undefined } | undefined
+  #lastOwner: { readonly node: number; ceasedAt: number | undefined } | undefined
   #unownedSince: number | undefined
-  #doubleSince: { readonly at: number; readonly nodes: readonly number[] } | undefined
+  #multipleOwnersSince: { readonly at: number; readonly nodes: readonly number[] } | undefined
 
-  constructor(range: number, places: OwnershipPlaces, items: Item[]) {
+  constructor(range: number, places: OwnershipLanes, items: Item[]) {
     this.#range = range
-    this.#places = places
+    this.#lanes = places
     this.#items = items
   }
 
   onAcquired(node: number, at: number): void {
-    if (this.#since.has(node)) return
-    const last = this.#last
+    if (this.#ownedSinceByNode.has(node)) return
+    const last = this.#lastOwner
     if (last !== undefined && last.node !== node) {
       const when =
         last.ceasedAt === undefined
@@ -79,61 +79,68 @@ class RangeOwners {
           : `which ceased ${((at - last.ceasedAt) / 1000).toFixed(3)} s before`
       this.#items.push({
         kind: 'takeover',
-        lane: this.#places.node(node),
+        lane: this.#lanes.node(node),
         range: this.#range,
         from: at,
         text: `n${node} takes range ${this.#range} over from n${last.node}, ${when}`,
-        others: [this.#places.node(last.node)],
+        others: [this.#lanes.node(last.node)],
       })
     }
-    this.#since.set(node, at)
-    this.#last = { node, ceasedAt: undefined }
+    this.#ownedSinceByNode.set(node, at)
+    this.#lastOwner = { node, ceasedAt: undefined }
     this.#onOwnersChanged(at)
   }
 
   onReleased(node: number, at: number): void {
-    const from = this.#since.get(node)
+    const from = this.#ownedSinceByNode.get(node)
     if (from === undefined) return
-    this.#since.delete(node)
+    this.#ownedSinceByNode.delete(node)
     this.#addOwnerSpan(node, from, at)
-    if (this.#last?.node === node) this.#last.ceasedAt = at
+    if (this.#lastOwner?.node === node) this.#lastOwner.ceasedAt = at
     this.#onOwnersChanged(at)
   }
 
   /** Closes all open periods at the end of the simulation. */
   close(): void {
-    for (const [node, from] of this.#since) this.#addOwnerSpan(node, from, Number.POSITIVE_INFINITY)
+    for (const [node, from] of this.#ownedSinceByNode)
+      this.#addOwnerSpan(node, from, Number.POSITIVE_INFINITY)
     this.#onOwnersChanged(Number.POSITIVE_INFINITY, true)
   }
 
   #addOwnerSpan(node: number, from: number, to: number): void {
-    const lane = this.#places.node(node)
+    const lane = this.#lanes.node(node)
     const text = `n${node} acts for range ${this.#range}`
     this.#items.push({ kind: 'acts', lane, range: this.#range, from, to, text })
   }
 
   /** Updates the periods with zero or several owners. */
   #onOwnersChanged(at: number, isClosing = false): void {
-    const nodes = [...this.#since.keys()]
+    const nodes = [...this.#ownedSinceByNode.keys()]
     if (this.#unownedSince !== undefined && (nodes.length > 0 || isClosing)) {
-      this.#span('unowned', this.#unownedSince, at, `nobody acts for range ${this.#range}`, [])
+      this.#addAnomalySpan('unowned', this.#unownedSince, at, `nobody acts for range ${this.#range}`, [])
       this.#unownedSince = undefined
     }
-    if (this.#doubleSince !== undefined) {
-      const { at: from, nodes: two } = this.#doubleSince
+    if (this.#multipleOwnersSince !== undefined) {
+      const { at: from, nodes: two } = this.#multipleOwnersSince
       const text = `${two.map(node => `n${node}`).join(' and ')} act for range ${this.#range}`
-      this.#span('double', from, at, text, two)
-      this.#doubleSince = undefined
+      this.#addAnomalySpan('double', from, at, text, two)
+      this.#multipleOwnersSince = undefined
     }
     if (isClosing) return
     if (nodes.length === 0) this.#unownedSince ??= at
-    if (nodes.length > 1) this.#doubleSince = { at, nodes }
+    if (nodes.length > 1) this.#multipleOwnersSince = { at, nodes }
   }
 
-  #span(kind: 'unowned' | 'double', from: number, to: number, text: string, nodes: readonly number[]): void {
-    const until = Math.min(to, this.#places.stopsAt)
+  #addAnomalySpan(
+    kind: 'unowned' | 'double',
+    from: number,
+    to: number,
+    text: string,
+    nodes: readonly number[],
+  ): void {
+    const until = Math.min(to, this.#lanes.stopsAt)
     if (until <= from) return
-    const others = nodes.map(node => this.#places.node(node))
-    this.#items.push({ kind, lane: this.#places.all, range: this.#range, from, to: until, text, others })
+    const others = nodes.map(node => this.#lanes.node(node))
+    this.#items.push({ kind, lane: this.#lanes.all, range: this.#range, from, to: until, text, others })
   }
 }

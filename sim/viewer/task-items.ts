@@ -98,7 +98,7 @@ function detailsOf({ spec, answer, sendCount, madeAtWall }: Op, places: TaskLane
   if (spec === undefined) return details
   const { name, schedule, policy, conduct, keyTtlMs, ifAbsent } = spec
   details.push(['handler', name], ['schedule', JSON.stringify(schedule)])
-  if (schedule.kind === 'at') details.push(['due', instant(schedule.at, places)])
+  if (schedule.kind === 'at') details.push(['due', formatWallAndVirtualTime(schedule.at, places)])
   if (ifAbsent) details.push(['if absent', keyTtlMs > 0 ? `key kept ${keyTtlMs} ms` : 'yes'])
   details.push(['policy', JSON.stringify(policy)], ['its handler will', JSON.stringify(conduct)])
   return details
@@ -121,7 +121,7 @@ function attemptItems(attempt: Attempt, of: Pick<Item, 'task' | 'range'>, places
         ['run', runId],
         ['attempt', String(attempt.attempt)],
         ['end', end ?? 'it runs'],
-        ['its instant', instant(attempt.instant, places)],
+        ['its instant', formatWallAndVirtualTime(attempt.instant, places)],
         ['late', `${(startedAt - places.atOf(attempt.instant)).toFixed(0)} ms`],
         ['its clock showed', wall(attempt.startedWall)],
         ['received', `${((startedAt - attempt.receivedAt) / 1000).toFixed(3)} s before`],
@@ -145,7 +145,7 @@ function attemptItems(attempt: Attempt, of: Pick<Item, 'task' | 'range'>, places
   return items
 }
 
-function instant(at: number, places: TaskLanes): string {
+function formatWallAndVirtualTime(at: number, places: TaskLanes): string {
   return `${wall(at)}, ${(places.atOf(at) / 1000).toFixed(3)} s`
 }
 

@@ -3,14 +3,14 @@
 import type { MemberView, ViewMember } from '../../src/protocols/membership/view.ts'
 import type { Item } from './recording.ts'
 
-interface Report {
+interface NodeViewReport {
   readonly at: number
   readonly node: number
   readonly view: MemberView
 }
 
 export function viewItems(
-  reports: readonly Report[],
+  reports: readonly NodeViewReport[],
   ends: readonly { readonly at: number; readonly node: number }[],
   laneOf: (node: number) => number,
 ): Item[] {
@@ -25,19 +25,19 @@ export function viewItems(
         lane: laneOf(node),
         from: at,
         to: Math.min(next, end),
-        text: `${view.id.slice(0, 6)}: ${countsOf(view)}`,
+        text: `${view.id.slice(0, 6)}: ${formatMemberCounts(view)}`,
         details: [
           ['view', view.id],
           ['mesh', view.meshId ?? 'none yet'],
           ...changesOf(own[index - 1]?.view, view).map(text => ['changed', text] as const),
-          ...view.stores.map(store => [store.state, memberOf(store)] as const),
+          ...view.stores.map(store => [store.state, describeMember(store)] as const),
         ],
       }
     })
   })
 }
 
-function countsOf({ stores }: MemberView): string {
+function formatMemberCounts({ stores }: MemberView): string {
   const counts = ['live', 'away', 'gone'].flatMap(state => {
     const these = stores.filter(each => each.state === state)
     const names = state === 'live' ? '' : ` (${these.map(({ node }) => node).join(' ')})`
@@ -46,7 +46,7 @@ function countsOf({ stores }: MemberView): string {
   return counts.join(', ') || 'nobody'
 }
 
-function memberOf({ node, boot, store, zone }: ViewMember): string {
+function describeMember({ node, boot, store, zone }: ViewMember): string {
   return `${node} boot ${boot}, store ${store.slice(0, 6)}${zone === '' ? '' : `, zone ${zone}`}`
 }
 

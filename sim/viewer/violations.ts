@@ -7,9 +7,9 @@ import { rangeOf } from '../../src/lib/hash.ts'
 import type { Recording, Violation } from './recording.ts'
 
 /** Matches a time in a mesh checker's message, such as `61.250 s`, but not a duration such as `for 5.000 s`. */
-const IN_SECONDS = /(?<!for )\b(\d+\.\d{3}) s\b/g
+const TIME_IN_SECONDS_PATTERN = /(?<!for )\b(\d+\.\d{3}) s\b/g
 /** Matches a time in milliseconds in a standalone simulation's message, such as `at 61250.125`. */
-const IN_MS = /\b(?:at|of) (\d+\.\d{3})\b(?! s\b)/g
+const TIME_IN_MS_PATTERN = /\b(?:at|of) (\d+\.\d{3})\b(?! s\b)/g
 
 export function violationsOf(faults: readonly string[], recording: Recording): Violation[] {
   const tasks = [...new Set(recording.items.flatMap(({ task }) => (task === undefined ? [] : [task])))]
@@ -62,8 +62,8 @@ function timeSpanOf(
 ): { from: number; to: number } {
   const isInRun = (at: number): boolean => at >= from - 1 && at <= to + 1
   const instants = [
-    ...[...message.matchAll(IN_SECONDS)].map(([, seconds]) => Number(seconds) * 1000),
-    ...[...message.matchAll(IN_MS)].map(([, ms]) => Number(ms)),
+    ...[...message.matchAll(TIME_IN_SECONDS_PATTERN)].map(([, seconds]) => Number(seconds) * 1000),
+    ...[...message.matchAll(TIME_IN_MS_PATTERN)].map(([, ms]) => Number(ms)),
   ].filter(isInRun)
   if (instants.length > 0) return { from: Math.min(...instants), to: Math.max(...instants) }
   // The message mentions no time, so use the task's last event or the end of the simulation.

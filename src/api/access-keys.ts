@@ -26,7 +26,7 @@ const SETTING = 'access-keys'
 const KEY_BYTES = 32
 const NAME_PATTERN = /^[A-Za-z0-9_.:@-]{1,100}$/
 /** The node unsubscribes from the setting if no request has used a key for this long. */
-const IDLE_MS = 60_000
+const UNSUBSCRIBE_AFTER_IDLE_MS = 60_000
 /** Minimum time between reloads, so that requests with invalid keys cannot overload the mesh. */
 const RELOAD_INTERVAL_MS = 200
 const READ_TIMEOUT_MS = 5000
@@ -67,7 +67,7 @@ export class AccessKeys implements AccessKeyCalls {
   }
 
   async list(): Promise<readonly AccessKeyView[]> {
-    return [...byHash(await this.#settings.read(SETTING)).values()]
+    return [...indexKeysByHash(await this.#settings.read(SETTING)).values()]
   }
 
   async add({ name, role, ttl }: NewAccessKey): Promise<AccessKeyView & { readonly key: string }> {
@@ -124,7 +124,7 @@ export class AccessKeys implements AccessKeyCalls {
   }
 
   #updateCache(entries: SettingEntries): void {
-    this.#keysByHash = byHash(entries)
+    this.#keysByHash = indexKeysByHash(entries)
   }
 
   #subscribe(): void {
@@ -134,11 +134,11 @@ export class AccessKeys implements AccessKeyCalls {
       this.#unsubscribe?.()
       this.#unsubscribe = undefined
       this.#idleTimer = undefined
-    }, IDLE_MS).unref()
+    }, UNSUBSCRIBE_AFTER_IDLE_MS).unref()
   }
 }
 
-function byHash(entries: SettingEntries): Map<string, AccessKeyView> {
+function indexKeysByHash(entries: SettingEntries): Map<string, AccessKeyView> {
   const keys = new Map<string, AccessKeyView>()
   for (const [name, { value }] of entries) {
     const { hash, role, createdAt, endsAt } = value as StoredKey

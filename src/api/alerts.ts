@@ -3,9 +3,9 @@
 import {
   type AlertOptions,
   type AlertView,
-  alertOf,
   alertView,
   checkAlertName,
+  parseAlertOptions,
 } from '../engine/alerts/options.ts'
 import { CarillonError } from '../errors.ts'
 import type { Alert, AlertMessage } from '../model/task/alert.ts'
@@ -33,7 +33,7 @@ export class AlertCalls implements Alerts {
 
   async set(name: string, alert: AlertOptions, options?: CallOptions): Promise<AlertView> {
     const checked = checkAlertName(name)
-    const exact = alertOf(alert)
+    const exact = parseAlertOptions(alert)
     // The JSON round trip removes undefined properties.
     const value = JSON.parse(JSON.stringify(exact)) as Alert
     await this.#settings.update('alerts', checked, () => value, options)

@@ -62,8 +62,8 @@ export class HttpAddresses implements MemberApis {
   readonly #parts: HttpAddressesParts
   readonly #stopped = new AbortController()
   readonly #reloader: SingleFlight
-  #own: OwnApi | undefined
-  #store = ''
+  #ownApi: OwnApi | undefined
+  #ownMemberId = ''
   #members: readonly CachedMember[] = []
   /** Allowed dashboard origins: the URLs of current and recently departed members. */
   #dashboardOrigins: readonly string[] = []
@@ -77,7 +77,7 @@ export class HttpAddresses implements MemberApis {
 
   /** Publishes this node's API address in the background, and retries until the mesh accepts the write. */
   announce(own: OwnApi): void {
-    this.#own = own
+    this.#ownApi = own
     void this.#announce(own)
   }
 
@@ -108,7 +108,7 @@ export class HttpAddresses implements MemberApis {
    * have been replaced or its node may have left.
    */
   async isMemberToken(text: string): Promise<boolean> {
-    if (this.#own === undefined || this.#own.ownTokenOnly) return false
+    if (this.#ownApi === undefined || this.#ownApi.ownTokenOnly) return false
     const hash = tokenHash(text)
     const isKnown = (): boolean => this.#members.some(({ token }) => token === hash)
     if (isKnown() && this.#isFresh()) return true
@@ -123,13 +123,13 @@ export class HttpAddresses implements MemberApis {
   /** Reloads the members' addresses. Keeps the cached addresses if the mesh does not respond. */
   async #reload(): Promise<void> {
     const { settings, ring, status, isStandalone: isAlone } = this.#parts
-    const own = this.#own
+    const own = this.#ownApi
     if (own === undefined) return
     const signal = AbortSignal.any([this.#stopped.signal, AbortSignal.timeout(READ_TIMEOUT_MS)])
     try {
-      if (this.#store === '') this.#store = (await status({ signal })).store
+      if (this.#ownMemberId === '') this.#ownMemberId = (await status({ signal })).store
       const self: CachedMember = {
-        ...{ node: this.#store, store: this.#store, state: 'live', self: true, urls: own.urls },
+        ...{ node: this.#ownMemberId, store: this.#ownMemberId, state: 'live', self: true, urls: own.urls },
         token: tokenHash(own.token),
       }
       if (this.#members.length === 0) {
@@ -142,7 +142,7 @@ export class HttpAddresses implements MemberApis {
         const urlsOf = ({ urls, machine }: AddressEntry): readonly string[] =>
           urls.filter(url => machine === own.machine || !isLoopback(url))
         this.#members = stores.flatMap((member): CachedMember[] => {
-          if (member.store === this.#store) return [{ ...self, ...member }]
+          if (member.store === this.#ownMemberId) return [{ ...self, ...member }]
           const announced = entries.get(member.store)?.value as AddressEntry | undefined
           if (announced === undefined) return []
           return [{ ...member, self: false, urls: urlsOf(announced), token: announced.token }]

@@ -4,7 +4,7 @@
  */
 
 import type { Worker as Thread } from 'node:worker_threads'
-import { TaskOrder } from '../engine/requests/call-order.ts'
+import { TaskCallSequencer } from '../engine/requests/call-order.ts'
 import { CarillonError } from '../errors.ts'
 import type { DefinitionInput } from '../model/task/definition.ts'
 import { idOfKey } from '../model/task/derived-ids.ts'
@@ -87,9 +87,9 @@ export interface BaseClientOptions {
   readonly autoBootstraps?: boolean | undefined
 }
 
-const WORKER_WINDOW = 4000
-const OUTSTANDING_MAX = 200_000
-const GRACE_MS = 10_000
+const WORKER_FLOW_CONTROL_WINDOW = 4000
+const PENDING_CALLS_MAX = 200_000
+const DEFAULT_CLOSE_GRACE_MS = 10_000
 
 /** The differences between a node and a client. `on()` rejects an event type that is not in `events`. */
 interface ClientKind {
@@ -103,7 +103,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   readonly closed: Promise<void>
   readonly #link: EngineLink
   readonly #engineCalls: EngineCalls
-  readonly #readyWait: ReadinessGate
+  readonly #readinessGate: ReadinessGate
   readonly #waitForQueuedCalls: ((ms: number) => Promise<unknown> | undefined) | undefined
   readonly #worker: Worker
   protected readonly listeners = new Listeners()
@@ -125,7 +125,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   readonly #kind: ClientKind
   readonly #sender: CallSender
   #closing: Promise<void> | undefined
-  #settle!: { resolve: () => void; reject: (error: CarillonError) => void }
+  #closedResolvers!: { resolve: () => void; reject: (error: CarillonError) => void }
 
   constructor(parts: BaseClientParts, options: BaseClientOptions, kind: ClientKind) {
     const { clock } = parts
@@ -133,28 +133,28 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     const link = new EngineLink(parts.channel)
     const engineCalls = new EngineCalls(
       { link, random: parts.random, now },
-      { outstandingMax: OUTSTANDING_MAX },
+      { outstandingMax: PENDING_CALLS_MAX },
       event => this.#onEvent(event),
     )
     const readyWait = new ReadinessGate(waitMs => engineCalls.call({ method: 'ready', waitMs }), {
       isOpen: kind.isStandalone,
-      queuedMax: OUTSTANDING_MAX,
+      queuedMax: PENDING_CALLS_MAX,
     })
-    const order = new TaskOrder()
+    const order = new TaskCallSequencer()
     const sender = new CallSender(engineCalls, readyWait, order)
     super(sender, clock)
     this.#link = link
     this.#engineCalls = engineCalls
-    this.#readyWait = readyWait
+    this.#readinessGate = readyWait
     this.#sender = sender
     this.#kind = kind
     this.#thread = parts.thread
     this.closed = new Promise<void>((resolve, reject) => {
-      this.#settle = { resolve, reject }
+      this.#closedResolvers = { resolve, reject }
     })
     this.closed.catch(() => undefined)
     if (options.autoBootstraps === true)
-      this.#waitForQueuedCalls = ms => this.#readyWait.whenQueueEmpty(clock, ms)
+      this.#waitForQueuedCalls = ms => this.#readinessGate.whenQueueEmpty(clock, ms)
     this.settings = new SharedSettings({
       engineCalls,
       runWhenReady: (act, signal) => readyWait.runWhenReady(act, 1, signal),
@@ -176,7 +176,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     )
     this.#worker = new Worker(
       { link, clock, random: parts.random },
-      { worker, window: WORKER_WINDOW, concurrency, labels },
+      { worker, window: WORKER_FLOW_CONTROL_WINDOW, concurrency, labels },
       this.childDefinitions,
     )
     this.#link.start(this.#engineCalls, this.#worker)
@@ -209,7 +209,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       .filter(each => each !== undefined)
     if (handlersReady.length > 0) this.handlersReady = Promise.all(handlersReady).then(() => undefined)
     this.handlersReady?.catch(() => undefined)
-    this.#readyWait.start()
+    this.#readinessGate.start()
     parts.died.catch((error: CarillonError) => this.#onThreadDied(error))
   }
 
@@ -262,12 +262,12 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
 
   async ready(options?: CallOptions): Promise<void> {
     const { signal } = checkedCallOptions(options, ['signal'])
-    return this.#readyWait.ready(signal)
+    return this.#readinessGate.ready(signal)
   }
 
   /** Why the mesh has not become ready yet. Undefined once it has been ready, and on a standalone node. */
   get waitsFor(): string | undefined {
-    return this.#readyWait.isOpen ? undefined : this.#readyWait.notReadyReason
+    return this.#readinessGate.isOpen ? undefined : this.#readinessGate.notReadyReason
   }
 
   /**
@@ -327,7 +327,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   close(options?: { readonly graceMs?: number | undefined }): Promise<void> {
     let graceMs: number
     try {
-      graceMs = parseGraceMs(options) ?? GRACE_MS
+      graceMs = parseGraceMs(options) ?? DEFAULT_CLOSE_GRACE_MS
     } catch (error) {
       return Promise.reject(error)
     }
@@ -350,7 +350,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     const closed = new CarillonError('CLOSED', `The ${this.#kind.what} was closed.`)
     this.settings.stop()
     this.feed.stop()
-    this.#readyWait.stop(closed)
+    this.#readinessGate.stop(closed)
     await this.closeExtensions(false)
     const ended = new Promise<void>(resolve => this.#thread.once('exit', () => resolve()))
     // Return prefetched runs first, so that an at-most-once run that never started is not recorded as lost.
@@ -366,23 +366,23 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     this.#handlers.close()
     if (this.#thread.threadId !== -1) await ended
     this.#link.close()
-    this.#settle.resolve()
+    this.#closedResolvers.resolve()
   }
 
   #onThreadDied(error: CarillonError): void {
     if (this.#closing !== undefined) return
     this.settings.stop()
     this.feed.stop()
-    this.#readyWait.stop(error)
+    this.#readinessGate.stop(error)
     this.#engineCalls.stop(error)
     this.#link.close()
-    this.#settle.reject(error)
+    this.#closedResolvers.reject(error)
     void this.closeExtensions()
   }
 
   #onEvent(event: EngineEvent): void {
     if (event.type === 'stopped' && event.error !== null && this.#closing === undefined) {
-      this.#settle.reject(
+      this.#closedResolvers.reject(
         new CarillonError('ENGINE_STOPPED', `The scheduler engine stopped: ${event.error.message}`),
       )
       void this.closeExtensions()

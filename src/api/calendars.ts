@@ -5,9 +5,9 @@
 import { CarillonError } from '../errors.ts'
 import { invalid } from '../model/task/options/invalid-input.ts'
 import { type Calendar, type CalendarView, calendarView } from '../model/task/schedule/calendars/calendar.ts'
-import { CALENDAR_NAME, CALENDAR_NAME_TEXT } from '../model/task/schedule/calendars/names.ts'
+import { CALENDAR_NAME, CALENDAR_NAME_HINT } from '../model/task/schedule/calendars/names.ts'
 import type { CalendarOptions } from '../model/task/schedule/calendars/options.ts'
-import type { ReadCalendar } from '../model/task/schedule/calendars/read.ts'
+import type { ParsedCalendar } from '../model/task/schedule/calendars/read.ts'
 import type { CalendarResult } from '../model/task/schedule/calendars/report.ts'
 import { calendarsOf } from '../model/task/schedule/schedule.ts'
 import { FINAL_TASK_STATES } from '../model/task/states.ts'
@@ -48,7 +48,7 @@ export class CalendarCalls implements Calendars {
   /** Stores a calendar that has already been parsed. */
   async keep(
     name: string,
-    { report, ...value }: ReadCalendar,
+    { report, ...value }: ParsedCalendar,
     options?: CallOptions,
   ): Promise<CalendarResult> {
     const { settings } = this.#parts
@@ -86,5 +86,5 @@ export class CalendarCalls implements Calendars {
 }
 
 function checkCalendarName(name: unknown): void {
-  if (typeof name !== 'string' || !CALENDAR_NAME.test(name)) throw invalid('name', name, CALENDAR_NAME_TEXT)
+  if (typeof name !== 'string' || !CALENDAR_NAME.test(name)) throw invalid('name', name, CALENDAR_NAME_HINT)
 }

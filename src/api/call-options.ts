@@ -6,7 +6,7 @@
 import { invalid, unknownOptionsError } from '../model/task/options/invalid-input.ts'
 import { TASK_SCHEMA } from '../model/task/options/options.ts'
 
-const NONE = Object.freeze({})
+const EMPTY_OPTIONS = Object.freeze({})
 
 /**
  * Returns the options, or an empty object for undefined. Throws INVALID for an unknown option or an invalid signal.
@@ -15,9 +15,9 @@ const NONE = Object.freeze({})
 export function checkedCallOptions<T extends object>(
   options: T | undefined,
   known: readonly (keyof T & string)[],
-  advice: (name: string) => string | undefined = adviceForCall,
+  advice: (name: string) => string | undefined = hintForUnknownOption,
 ): T {
-  if (options === undefined) return NONE as T
+  if (options === undefined) return EMPTY_OPTIONS as T
   if (typeof options !== 'object' || options === null || Array.isArray(options))
     throw invalid('options', options, `an object { ${known.join(', ')} }`)
   for (const name in options) {
@@ -55,7 +55,7 @@ function isSignal(value: unknown): value is AbortSignal {
 
 const TIMEOUT_OPTION_NAMES = ['timeout', 'timeoutms', 'wait', 'waitms', 'maxwait', 'deadline']
 
-function adviceForCall(name: string): string | undefined {
+function hintForUnknownOption(name: string): string | undefined {
   if (TIMEOUT_OPTION_NAMES.includes(name.toLowerCase()))
     return 'to set a timeout for the call, write signal: AbortSignal.timeout(5000)'
   return isTaskOption(name)

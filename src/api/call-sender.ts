@@ -1,6 +1,6 @@
 /** Sends one API call to the engine, after waiting for mesh readiness and for earlier calls on the same task. */
 
-import type { TaskOrder } from '../engine/requests/call-order.ts'
+import type { TaskCallSequencer } from '../engine/requests/call-order.ts'
 import { CarillonError, isCarillonError } from '../errors.ts'
 import { wireMethod } from '../model/task/compatibility-codec.ts'
 import { checkId } from '../model/task/options/validate.ts'
@@ -22,14 +22,14 @@ const CALL_OPTIONS = ['signal'] as const
 
 export class CallSender {
   readonly #engineCalls: EngineCalls
-  readonly #readyWait: ReadinessGate
+  readonly #readinessGate: ReadinessGate
   /** Makes a change wait for an earlier `schedule()` of the same task that is still querying the mesh. */
-  readonly #order: TaskOrder
+  readonly #perTaskCallOrder: TaskCallSequencer
 
-  constructor(engineCalls: EngineCalls, readyWait: ReadinessGate, order: TaskOrder) {
+  constructor(engineCalls: EngineCalls, readyWait: ReadinessGate, order: TaskCallSequencer) {
     this.#engineCalls = engineCalls
-    this.#readyWait = readyWait
-    this.#order = order
+    this.#readinessGate = readyWait
+    this.#perTaskCallOrder = order
   }
 
   /** Sends a call that changes no task. Calls that read tasks wait until the mesh is ready. Throws INVALID. */
@@ -43,7 +43,7 @@ export class CallSender {
     if (kind === 'question') checkId((fields as { id?: unknown }).id)
     const query = (): Promise<CallResponses[M]> =>
       this.#engineCalls.call<M>({ method, ...fields } as CallRequest<M>, signal)
-    return kind === 'node' ? query() : this.#readyWait.runWhenReady(query, 1, signal)
+    return kind === 'node' ? query() : this.#readinessGate.runWhenReady(query, 1, signal)
   }
 
   /** Sends a call that any mesh member can answer, even before the mesh is ready. */
@@ -56,7 +56,7 @@ export class CallSender {
       return await this.query(method, fields, options)
     } catch (error) {
       if (!isCarillonError(error, 'NOT_OWNER')) throw error
-      await this.#readyWait.ready(options?.signal)
+      await this.#readinessGate.ready(options?.signal)
       return this.query(method, fields, options)
     }
   }
@@ -74,7 +74,9 @@ export class CallSender {
     const isAutoKey = requestId === undefined || requestId.startsWith(AUTO_KEY_PREFIX)
     const change = (): Promise<CallResponses[M]> =>
       this.#engineCalls.change(method, id, signal, fields, request, isAutoKey)
-    return Promise.resolve(this.#order.after([{ id }], () => this.#readyWait.runWhenReady(change, 1, signal)))
+    return Promise.resolve(
+      this.#perTaskCallOrder.after([{ id }], () => this.#readinessGate.runWhenReady(change, 1, signal)),
+    )
   }
 }
 

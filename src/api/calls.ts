@@ -76,26 +76,26 @@ interface PendingCall {
 }
 
 /** A batch ends once it reaches this many tasks or bytes. */
-const BATCH_ITEMS = 10_000
-const BATCH_BYTES = 512 * 1024
+const BATCH_TASKS_MAX = 10_000
+const BATCH_BYTES_MAX = 512 * 1024
 /**
  * A batch of this size is sent before the event-loop turn ends, so the engine can work in parallel. A lower value
  * causes more wake-ups and disk syncs.
  */
-const EARLY_FLUSH_ITEMS = 500
+const EARLY_FLUSH_TASK_COUNT = 500
 
 export class EngineCalls implements LinkUser {
   readonly #link: EngineLink
   readonly #options: CallerOptions
   readonly #now: () => number
   readonly #onEvent: (event: EngineEvent) => void
-  readonly #caller: Uint8Array
+  readonly #callerId: Uint8Array
   readonly #callerHex: string
   readonly #ids: IdGenerator
   #nextRequestNumber = 0
   #lastCallId = 0
   /** The encoded task definitions of the current batch. */
-  readonly #items = new ByteWriter(16 * 1024)
+  readonly #batchDefinitions = new ByteWriter(16 * 1024)
   #batch: Batch = newBatch(0)
   /** The messages waiting for the next flush, in call order. */
   readonly #messages = new ByteWriter(16 * 1024)
@@ -103,8 +103,8 @@ export class EngineCalls implements LinkUser {
   readonly #calls = new Map<number, PendingCall>()
   /** Request numbers of in-flight writes other than `schedule()`. */
   readonly #pendingWrites = new Set<number>()
-  readonly #repeats = new RetryDeduplicator()
-  #outstanding = 0
+  readonly #retryDeduplicator = new RetryDeduplicator()
+  #unacknowledgedTaskCount = 0
   #stopError: CarillonError | undefined
 
   constructor(
@@ -116,9 +116,9 @@ export class EngineCalls implements LinkUser {
     this.#now = ports.now
     this.#options = options
     this.#onEvent = onEvent
-    this.#caller = ports.random.bytes(CALLER_BYTES)
-    this.#callerHex = Buffer.from(this.#caller).toString('hex')
-    this.#ids = new IdGenerator(this.#caller, ports.now)
+    this.#callerId = ports.random.bytes(CALLER_BYTES)
+    this.#callerHex = Buffer.from(this.#callerId).toString('hex')
+    this.#ids = new IdGenerator(this.#callerId, ports.now)
   }
 
   /**
@@ -138,15 +138,15 @@ export class EngineCalls implements LinkUser {
 
   /** Schedules the tasks in order. Resolves with their outcomes once the engine acknowledges them. */
   schedule(inputs: readonly DefinitionInput[], signal?: AbortSignal): Promise<ScheduleOutcomes> {
-    const rejection = this.#rejectionFor(inputs.length, signal)
+    const rejection = this.#errorIfCannotSend(inputs.length, signal)
     if (rejection !== undefined) return Promise.reject(rejection)
-    this.#outstanding += inputs.length
+    this.#unacknowledgedTaskCount += inputs.length
     const promise = inputs.length === 1 ? this.#enqueueChunk(inputs) : this.#enqueueInChunks(inputs)
-    if (this.#batch.count >= EARLY_FLUSH_ITEMS) this.#link.flush()
+    if (this.#batch.count >= EARLY_FLUSH_TASK_COUNT) this.#link.flush()
     else this.#link.flushSoon()
     if (signal === undefined) return promise
     return abortable(promise, signal, () => {
-      for (const { id, isGenerated } of inputs) if (!isGenerated) this.#repeats.recordAborted(id)
+      for (const { id, isGenerated } of inputs) if (!isGenerated) this.#retryDeduplicator.recordAborted(id)
     })
   }
 
@@ -157,7 +157,7 @@ export class EngineCalls implements LinkUser {
     let length = 0
     for (let to = 1; to <= inputs.length; to++) {
       length += inputs[to - 1]?.payload?.length ?? 0
-      if (to < inputs.length && to - from < BATCH_ITEMS && length < BATCH_BYTES) continue
+      if (to < inputs.length && to - from < BATCH_TASKS_MAX && length < BATCH_BYTES_MAX) continue
       if (parts.length > 0) this.#link.flush()
       const part = from === 0 && to === inputs.length ? inputs : inputs.slice(from, to)
       parts.push({ count: part.length, answers: this.#enqueueChunk(part) })
@@ -174,7 +174,7 @@ export class EngineCalls implements LinkUser {
     const answers = new Promise<ScheduleOutcomes>((resolve, reject) =>
       waiting.push({ count: inputs.length, resolve, reject }),
     )
-    if (count >= BATCH_ITEMS || this.#items.position >= BATCH_BYTES) this.#sealBatch()
+    if (count >= BATCH_TASKS_MAX || this.#batchDefinitions.position >= BATCH_BYTES_MAX) this.#sealBatch()
     return answers
   }
 
@@ -184,16 +184,20 @@ export class EngineCalls implements LinkUser {
     inputs: readonly DefinitionInput[],
     signal?: AbortSignal,
   ): Promise<ScheduleOutcomes> {
-    const rejection = this.#rejectionFor(inputs.length, signal)
+    const rejection = this.#errorIfCannotSend(inputs.length, signal)
     if (rejection !== undefined) return Promise.reject(rejection)
-    this.#outstanding += inputs.length
+    this.#unacknowledgedTaskCount += inputs.length
     this.#sealBatch()
     const parts: Array<{ count: number; answers: Promise<ScheduleOutcomes> }> = []
     for (let n = 0; n < inputs.length; ) {
       const from = n
       this.#batch = newBatch(this.#nextRequestNumber)
       this.#batch.hasUserRequestId = true
-      while (n < inputs.length && n - from < BATCH_ITEMS && this.#items.position < BATCH_BYTES) {
+      while (
+        n < inputs.length &&
+        n - from < BATCH_TASKS_MAX &&
+        this.#batchDefinitions.position < BATCH_BYTES_MAX
+      ) {
         this.#write(inputs[n] as DefinitionInput, request, n)
         n++
       }
@@ -222,7 +226,7 @@ export class EngineCalls implements LinkUser {
   }
 
   #send<M extends Method>(request: CallRequest<M>, signal?: AbortSignal): Promise<CallResponses[M]> {
-    const rejection = this.#rejectionFor(0, signal)
+    const rejection = this.#errorIfCannotSend(0, signal)
     if (rejection !== undefined) return Promise.reject(rejection)
     const call = ++this.#lastCallId
     return new Promise<CallResponses[M]>((resolve, reject) => {
@@ -257,11 +261,12 @@ export class EngineCalls implements LinkUser {
   ): Promise<CallResponses[M]> {
     // End the current batch first, because request numbers within a batch must be consecutive.
     this.#sealBatch()
-    if (method === 'cancel') this.#repeats.forget(parseRunId(id)?.taskId ?? id)
+    if (method === 'cancel') this.#retryDeduplicator.forget(parseRunId(id)?.taskId ?? id)
     const now = this.#now()
     const fingerprint =
       isAutoKey && CALLS[method].adds === true ? JSON.stringify([method, id, fields]) : undefined
-    const known = fingerprint === undefined ? undefined : this.#repeats.findUnresolvedWrite(fingerprint, now)
+    const known =
+      fingerprint === undefined ? undefined : this.#retryDeduplicator.findUnresolvedWrite(fingerprint, now)
     const stamp: ChangeRequest = known ?? {
       ...(explicitId === undefined
         ? { caller: this.#callerHex, n: this.#nextRequestNumber++ }
@@ -273,10 +278,10 @@ export class EngineCalls implements LinkUser {
     const request = { ...stamp, method, id, ...fields } as unknown as CallRequest<M>
     try {
       const answer = await this.call<M>(request, signal)
-      if (fingerprint !== undefined) this.#repeats.recordWriteOutcome(fingerprint, stamp)
+      if (fingerprint !== undefined) this.#retryDeduplicator.recordWriteOutcome(fingerprint, stamp)
       return answer
     } catch (error) {
-      if (fingerprint !== undefined) this.#repeats.recordWriteOutcome(fingerprint, stamp, error)
+      if (fingerprint !== undefined) this.#retryDeduplicator.recordWriteOutcome(fingerprint, stamp, error)
       throw error
     } finally {
       if (isOwn) this.#pendingWrites.delete(stamp.n)
@@ -336,22 +341,22 @@ export class EngineCalls implements LinkUser {
     const batch = this.#batch
     if (batch.count === 0) batch.firstN = this.#nextRequestNumber
     const index = batch.count++
-    if (input.isGenerated) this.#write(input, this.#caller, this.#nextRequestNumber++)
+    if (input.isGenerated) this.#write(input, this.#callerId, this.#nextRequestNumber++)
     else this.#appendWithUserId(input, index)
   }
 
   #write(input: DefinitionInput, caller: Uint8Array, n: number): void {
-    const at = this.#items.position
-    this.#items.u32le(0)
-    writeDefinition(this.#items, input, caller, n)
-    this.#items.patchU32(at, this.#items.position - at - 4)
+    const at = this.#batchDefinitions.position
+    this.#batchDefinitions.u32le(0)
+    writeDefinition(this.#batchDefinitions, input, caller, n)
+    this.#batchDefinitions.patchU32(at, this.#batchDefinitions.position - at - 4)
   }
 
   #appendWithUserId(input: DefinitionInput, index: number): void {
-    const outgoing = this.#repeats.prepare(input)
+    const outgoing = this.#retryDeduplicator.prepare(input)
     const n = outgoing.n ?? this.#nextRequestNumber++
-    this.#write(outgoing.input, this.#caller, n)
-    this.#repeats.recordSent(outgoing, n)
+    this.#write(outgoing.input, this.#callerId, n)
+    this.#retryDeduplicator.recordSent(outgoing, n)
     this.#batch.tasksWithUserId ??= []
     this.#batch.tasksWithUserId.push({ index, id: input.id, n })
   }
@@ -365,17 +370,17 @@ export class EngineCalls implements LinkUser {
     const out = this.#messages
     out.u8(MESSAGE.schedule)
     out.varuint(call)
-    out.varuint(batch.hasUserRequestId ? 0 : this.#acknowledgedBelow())
+    out.varuint(batch.hasUserRequestId ? 0 : this.#lowestUnansweredRequest())
     out.varuint(batch.count)
-    out.bytes(this.#items.view())
-    this.#items.reset()
+    out.bytes(this.#batchDefinitions.view())
+    this.#batchDefinitions.reset()
     this.#batch = newBatch(this.#nextRequestNumber)
   }
 
-  #acknowledgedBelow(): number {
+  #lowestUnansweredRequest(): number {
     let least = Math.min(
       this.#nextRequestNumber,
-      this.#repeats.acknowledgedBelow(this.#callerHex, this.#now()),
+      this.#retryDeduplicator.acknowledgedBelow(this.#callerHex, this.#now()),
     )
     for (const batch of this.#batches.values()) {
       least = Math.min(least, batch.firstN)
@@ -394,7 +399,7 @@ export class EngineCalls implements LinkUser {
     const batch = this.#batches.get(call)
     if (batch === undefined) return
     this.#batches.delete(call)
-    this.#outstanding -= count
+    this.#unacknowledgedTaskCount -= count
     const answers = this.#markRepeatedTasks(batch, results)
     const all = { answers, copies }
     let at = 0
@@ -416,7 +421,8 @@ export class EngineCalls implements LinkUser {
     let answers: ScheduleOutcome[] | undefined
     for (const { index, id, n } of named) {
       const result = results?.[index]
-      if (!this.#repeats.recordResponse(id, n, result) || (result ?? 'created') !== 'created') continue
+      if (!this.#retryDeduplicator.recordResponse(id, n, result) || (result ?? 'created') !== 'created')
+        continue
       answers ??= results === undefined ? new Array<ScheduleOutcome>(count).fill('created') : [...results]
       answers[index] = 'exists'
     }
@@ -435,17 +441,17 @@ export class EngineCalls implements LinkUser {
     else pending.reject(fromWireError(JSON.parse(text)))
   }
 
-  #rejectionFor(count: number, signal: AbortSignal | undefined): CarillonError | undefined {
+  #errorIfCannotSend(count: number, signal: AbortSignal | undefined): CarillonError | undefined {
     if (this.#stopError !== undefined) {
       const { code, message, cause } = this.#stopError
       // Create a new error, so that it has this call's stack trace.
       return new CarillonError(code, message, { cause })
     }
     if (signal?.aborted === true) return abortError(signal)
-    if (this.#outstanding + count > this.#options.outstandingMax) {
+    if (this.#unacknowledgedTaskCount + count > this.#options.outstandingMax) {
       return new CarillonError(
         'TOO_MANY',
-        `Cannot schedule more tasks: ${this.#outstanding} tasks are waiting for acknowledgement, and the limit is ${this.#options.outstandingMax}. Await earlier schedule() calls first.`,
+        `Cannot schedule more tasks: ${this.#unacknowledgedTaskCount} tasks are waiting for acknowledgement, and the limit is ${this.#options.outstandingMax}. Await earlier schedule() calls first.`,
       )
     }
     return undefined

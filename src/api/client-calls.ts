@@ -34,7 +34,7 @@ import type {
   StatusView,
   TaskView,
 } from '../model/task/views.ts'
-import type { BackupCut, BackupPage, BackupRead, Inbox } from '../model/wire/backup.ts'
+import type { BackupPage, BackupReadRequest, BackupSnapshotSet, Inbox } from '../model/wire/backup.ts'
 import type { CallFields, CallResponses, ForgottenStore, TaskFilter } from '../model/wire/calls.ts'
 import type { CopiedRuns } from '../model/wire/history.ts'
 import { checkedCallOptions, checkSignal } from './call-options.ts'
@@ -249,11 +249,11 @@ export class ClientCalls {
   }
 
   /** Takes consistent snapshots on all nodes, for `carillon backup`. */
-  openBackup(options?: CallOptions): Promise<BackupCut> {
+  openBackup(options?: CallOptions): Promise<BackupSnapshotSet> {
     return this.#sender.query('backup-open', {}, options).catch(rethrowBackupError)
   }
 
-  readBackup(backup: string, read: BackupRead, options?: CallOptions): Promise<BackupPage> {
+  readBackup(backup: string, read: BackupReadRequest, options?: CallOptions): Promise<BackupPage> {
     return this.#sender.query('backup-read', { backup, ...read }, options)
   }
 

@@ -140,7 +140,7 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
   if (node.handlersReady !== undefined || address !== undefined)
     await node.bufferEventsUntil(
       waitForHandlers(node).then(() =>
-        address === undefined ? undefined : openApi(node, address, givenUrl, options, log),
+        address === undefined ? undefined : startHttpApi(node, address, givenUrl, options, log),
       ),
     )
   if (options.signals === true) closeOnSignals(node)
@@ -166,7 +166,7 @@ async function waitForHandlers(node: LocalNode): Promise<void> {
 }
 
 /** Opens the HTTP API. Closes the node if that fails. */
-async function openApi(
+async function startHttpApi(
   node: LocalNode,
   address: Endpoint,
   givenUrl: string | undefined,

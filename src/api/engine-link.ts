@@ -20,9 +20,9 @@ export interface LinkUser {
 
 export class EngineLink {
   readonly #channel: WorkerChannel
-  readonly #users: LinkUser[] = []
+  readonly #components: LinkUser[] = []
   readonly #out = new ByteWriter(16 * 1024)
-  #flushing = false
+  #isFlushScheduled = false
   #open = true
 
   constructor(channel: WorkerChannel) {
@@ -31,16 +31,16 @@ export class EngineLink {
 
   /** Registers the components and starts the channel. Call this only once. */
   start(...users: LinkUser[]): void {
-    this.#users.push(...users)
+    this.#components.push(...users)
     this.#channel.start({ frame: bytes => this.#onFrame(bytes), closed: () => this.#onClosed() })
   }
 
   /** Schedules a flush in a microtask. */
   flushSoon(): void {
-    if (this.#flushing || !this.#open) return
-    this.#flushing = true
+    if (this.#isFlushScheduled || !this.#open) return
+    this.#isFlushScheduled = true
     queueMicrotask(() => {
-      this.#flushing = false
+      this.#isFlushScheduled = false
       this.flush()
     })
   }
@@ -55,7 +55,7 @@ export class EngineLink {
   /** Sends pending messages immediately, for example when a large batch should not wait for the microtask. */
   flush(): void {
     if (!this.#open) return
-    for (const user of this.#users) user.flush(this.#out)
+    for (const user of this.#components) user.flush(this.#out)
     if (this.#out.position === 0) return
     this.#channel.send(this.#out.take())
     this.#out.reset()
@@ -71,7 +71,8 @@ export class EngineLink {
       const reader = new ByteReader(bytes)
       while (reader.remaining > 0) {
         const type = reader.u8()
-        if (!this.#users.some(user => user.message(type, reader))) throw new CorruptBytes(`message ${type}`)
+        if (!this.#components.some(user => user.message(type, reader)))
+          throw new CorruptBytes(`message ${type}`)
       }
     } catch (error) {
       if (!(error instanceof CorruptBytes) && !(error instanceof SyntaxError)) throw error
@@ -82,6 +83,6 @@ export class EngineLink {
   #onClosed(): void {
     if (!this.#open) return
     this.#open = false
-    for (const user of this.#users) user.closed()
+    for (const user of this.#components) user.closed()
   }
 }

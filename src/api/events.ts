@@ -27,13 +27,13 @@ interface EventFeedParts {
 const LONG_POLL_MS = 5000
 const RETRY_DELAY_MS = 500
 /** The pause between polls, which lets events accumulate into one response. */
-const PAUSE_MS = 20
+const POLL_PAUSE_MS = 20
 /** Maximum number of (node, topic) pairs whose sequence numbers are tracked. A restarted node counts as a new node. */
-const SOURCES_MAX = 10_000
+const TRACKED_EVENT_SOURCES_MAX = 10_000
 
 export class EventFeed {
   readonly #parts: EventFeedParts
-  readonly #recent = new RecentEvents()
+  readonly #recentEvents = new RecentEvents()
   /** The next expected sequence number, keyed by node incarnation and topic. */
   readonly #nextSequence = new Map<string, number>()
   readonly #watcherClosers = new Set<() => void>()
@@ -50,13 +50,13 @@ export class EventFeed {
 
   /** Opens a reader. `onEvents` is called whenever new events are available. */
   read(filter: EventFilter, onEvents: () => void): EventReader {
-    const wanted = new Set([...this.#recent.topics, ...topicsOf(filter)])
+    const wanted = new Set([...this.#recentEvents.topics, ...topicsOf(filter)])
     if (wanted.size > WATCHED_TOPICS_MAX)
       throw new CarillonError(
         'TOO_MANY',
         `Cannot watch the events of more than ${WATCHED_TOPICS_MAX} handlers by name. Omit \`name\` and filter the events yourself.`,
       )
-    const reader = this.#recent.read(filter, onEvents)
+    const reader = this.#recentEvents.read(filter, onEvents)
     this.#readersChanged()
     return {
       take: lengthMax => reader.take(lengthMax),
@@ -130,7 +130,7 @@ export class EventFeed {
   }
 
   #readersChanged(): void {
-    const wanted = this.#recent.topics
+    const wanted = this.#recentEvents.topics
     const topics = [...wanted]
     if (topics.length === this.#topics.length && topics.every(topic => this.#topics.includes(topic))) return
     this.#topics = topics
@@ -153,7 +153,7 @@ export class EventFeed {
     const polling = new AbortController()
     this.#polling = polling
     while (this.#polling === polling) {
-      let pauseMs = PAUSE_MS
+      let pauseMs = POLL_PAUSE_MS
       try {
         const request = { method: 'watch', topics, after: this.#cursor, waitMs: LONG_POLL_MS } as const
         const response = await ask(request, polling.signal)
@@ -188,11 +188,11 @@ export class EventFeed {
     const expected = this.#nextSequence.get(source)
     // Gossip can reorder batches. Drop a late batch, because its events were already reported as a gap.
     if (expected !== undefined && first < expected) return
-    if (this.#nextSequence.size >= SOURCES_MAX) this.#nextSequence.clear()
+    if (this.#nextSequence.size >= TRACKED_EVENT_SOURCES_MAX) this.#nextSequence.clear()
     this.#nextSequence.set(source, first + events.length)
     const missing = expected === undefined ? 0 : first - expected
     const gap: MeshEvent[] = missing > 0 ? [{ type: 'gap', count: missing, at, node }] : []
-    this.#recent.add(topic, [...gap, ...events], text.length)
+    this.#recentEvents.add(topic, [...gap, ...events], text.length)
   }
 }
 
@@ -210,8 +210,8 @@ interface EventReader {
 }
 
 /** Buffer limits, in events and in characters. Higher limits tolerate slower readers but use more memory. */
-const EVENTS_MAX = 20_000
-const LENGTH_MAX = 8 * 1024 * 1024
+const BUFFERED_EVENTS_MAX = 20_000
+const BUFFERED_CHARS_MAX = 8 * 1024 * 1024
 
 class BufferedEvent implements DeliveredEvent {
   readonly topic: string
@@ -237,9 +237,9 @@ class BufferedEvent implements DeliveredEvent {
  */
 export class RecentEvents {
   #buffer: BufferedEvent[] = []
-  #length = 0
+  #bufferedChars = 0
   /** The absolute position of the oldest buffered event. */
-  #first = 0
+  #oldestPosition = 0
   readonly #readers = new Set<{ readonly topics: readonly string[]; readonly onEvents: () => void }>()
 
   /** The topics that have at least one reader. */
@@ -252,17 +252,17 @@ export class RecentEvents {
     const topics = topicsOf(filter)
     const reader = { topics, onEvents: onEvents }
     this.#readers.add(reader)
-    let position = this.#end
+    let position = this.#endPosition
     return {
       take: (lengthMax = Number.POSITIVE_INFINITY) => {
         const taken: DeliveredEvent[] = []
         let length = 0
-        if (position < this.#first) {
-          taken.push(gapEvent(this.#first - position, this.#buffer[0]?.event.at))
-          position = this.#first
+        if (position < this.#oldestPosition) {
+          taken.push(gapEvent(this.#oldestPosition - position, this.#buffer[0]?.event.at))
+          position = this.#oldestPosition
         }
-        for (; position < this.#end && length < lengthMax; position++) {
-          const buffered = this.#buffer[position - this.#first] as BufferedEvent
+        for (; position < this.#endPosition && length < lengthMax; position++) {
+          const buffered = this.#buffer[position - this.#oldestPosition] as BufferedEvent
           if (!topics.includes(buffered.topic) || !matchesEvent(buffered.event, filter)) continue
           taken.push(buffered)
           length += buffered.length
@@ -277,23 +277,26 @@ export class RecentEvents {
   add(topic: string, events: readonly MeshEvent[], length: number): void {
     const each = length / Math.max(1, events.length)
     for (const event of events) this.#buffer.push(new BufferedEvent(topic, event, each))
-    this.#length += length
+    this.#bufferedChars += length
     this.#evict()
     for (const reader of [...this.#readers]) if (reader.topics.includes(topic)) reader.onEvents()
   }
 
-  get #end(): number {
-    return this.#first + this.#buffer.length
+  get #endPosition(): number {
+    return this.#oldestPosition + this.#buffer.length
   }
 
   /** Evicts half of a full buffer at a time, because every eviction copies the remaining events. */
   #evict(): void {
-    if (this.#buffer.length <= EVENTS_MAX && this.#length <= LENGTH_MAX) return
+    if (this.#buffer.length <= BUFFERED_EVENTS_MAX && this.#bufferedChars <= BUFFERED_CHARS_MAX) return
     let over = 0
-    while (this.#buffer.length - over > EVENTS_MAX / 2 || this.#length > LENGTH_MAX / 2)
-      this.#length -= (this.#buffer[over++] as BufferedEvent).length
+    while (
+      this.#buffer.length - over > BUFFERED_EVENTS_MAX / 2 ||
+      this.#bufferedChars > BUFFERED_CHARS_MAX / 2
+    )
+      this.#bufferedChars -= (this.#buffer[over++] as BufferedEvent).length
     this.#buffer = this.#buffer.slice(over)
-    this.#first += over
+    this.#oldestPosition += over
   }
 }
 

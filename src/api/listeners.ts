@@ -39,7 +39,7 @@ const BUFFERED_EVENTS_MAX = 10_000
 type AnyListener = (event: EngineEvent) => void
 
 export class Listeners {
-  readonly #byType = new Map<string, Set<AnyListener>>()
+  readonly #listenersByType = new Map<string, Set<AnyListener>>()
   /** Events emitted before `createNode()` has resolved. */
   #buffered: EngineEvent[] | undefined
   #observer: AnyListener | undefined
@@ -56,7 +56,7 @@ export class Listeners {
   }
 
   hasListener(type: EngineEvent['type']): boolean {
-    return this.#byType.has(type)
+    return this.#listenersByType.has(type)
   }
 
   /** Sets an observer that receives every event, even if the event has no listener. */
@@ -66,19 +66,21 @@ export class Listeners {
 
   /** Whether run events have listeners, or may soon have them. The engine sends run events only on request. */
   get wantsRunEvents(): boolean {
-    return this.#buffered !== undefined || this.#byType.has('run') || this.#byType.has('retry')
+    return (
+      this.#buffered !== undefined || this.#listenersByType.has('run') || this.#listenersByType.has('retry')
+    )
   }
 
   add<Type extends keyof NodeEvents>(type: Type, listener: NodeEvents[Type]): void {
-    const known = this.#byType.get(type)
+    const known = this.#listenersByType.get(type)
     if (known !== undefined) known.add(listener as AnyListener)
-    else this.#byType.set(type, new Set([listener as AnyListener]))
+    else this.#listenersByType.set(type, new Set([listener as AnyListener]))
   }
 
   remove<Type extends keyof NodeEvents>(type: Type, listener: NodeEvents[Type]): void {
-    const known = this.#byType.get(type)
+    const known = this.#listenersByType.get(type)
     known?.delete(listener as AnyListener)
-    if (known?.size === 0) this.#byType.delete(type)
+    if (known?.size === 0) this.#listenersByType.delete(type)
   }
 
   emit(event: EngineEvent): void {
@@ -86,7 +88,7 @@ export class Listeners {
       if (this.#buffered.length < BUFFERED_EVENTS_MAX) this.#buffered.push(event)
       return
     }
-    for (const listener of this.#byType.get(event.type) ?? []) callListener(listener, event)
+    for (const listener of this.#listenersByType.get(event.type) ?? []) callListener(listener, event)
     if (this.#observer !== undefined) callListener(this.#observer, event)
   }
 }

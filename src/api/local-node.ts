@@ -42,7 +42,7 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
   #http: (OpenApi & { readonly server: HttpServer }) | undefined
   #httpClosed: Promise<void> | undefined
   /** The dashboards that are mounted in the application's own servers. */
-  readonly #mounted: MountedApi[] = []
+  readonly #mountedDashboards: MountedApi[] = []
   #isDashboardClosed = false
   #log: Log | undefined
 
@@ -88,7 +88,7 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
       const { mountApi } = await loadHttp()
       const api = mountApi(this, settings, this.#log)
       if (this.#isDashboardClosed) api.close()
-      this.#mounted.push(api)
+      this.#mountedDashboards.push(api)
       return api
     })
   }
@@ -103,7 +103,7 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
 
   closeDashboard(): void {
     this.#isDashboardClosed = true
-    for (const api of this.#mounted) api.close()
+    for (const api of this.#mountedDashboards) api.close()
   }
 
   /** Buffers events until the event-loop turn after `startup` settles, so that the user has time to add listeners. */

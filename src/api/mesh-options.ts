@@ -110,7 +110,7 @@ export function parseJoinSettings(
   // An address or token from a file or a variable may end with a line break.
   const join = written.map(each => each.trim())
   const secrets = secretsOf(mesh)
-  const token = tokenOf(join, secrets)
+  const token = findJoinToken(join, secrets)
   if (token !== undefined) return { join: [], token, name: mesh.name, secrets }
   for (const [i, address] of join.entries()) checkJoinAddress(address, `join[${i}]`)
   if (new Set(join.filter(isLocal)).size > 1)
@@ -131,11 +131,11 @@ function secretsOf(mesh: object): readonly string[] | undefined {
       secret,
       'a string of at least 16 characters, the same on all nodes. If the value comes from an environment variable, check that the variable is set',
     )
-  return typeof secret === 'string' ? (parseSecretFile(secret) ?? withoutLineEnd(secret)) : secret
+  return typeof secret === 'string' ? (parseSecretFile(secret) ?? withAndWithoutLineEnd(secret)) : secret
 }
 
 /** A secret from a file or a variable may end with a line break on this node and not on others, so both forms are accepted. */
-function withoutLineEnd(secret: string): readonly string[] {
+function withAndWithoutLineEnd(secret: string): readonly string[] {
   const bare = secret.replace(/[\r\n]+$/, '')
   return bare === secret || bare.length < SECRET_LENGTH_MIN ? [secret] : [secret, bare]
 }
@@ -154,7 +154,7 @@ function parseSecretFile(text: string): readonly string[] | undefined {
   }
 }
 
-function tokenOf(join: readonly string[], secrets: readonly string[] | undefined): string | undefined {
+function findJoinToken(join: readonly string[], secrets: readonly string[] | undefined): string | undefined {
   const token = join.find(each => each.startsWith(TOKEN_PREFIX))
   if (token === undefined) return undefined
   if (join.length > 1)

@@ -18,7 +18,7 @@ import type { Handlers, NamedLimits } from './types.ts'
 
 /** Validates the `handlers` option. Throws INVALID. */
 export function checkHandlers(handlers: Handlers | undefined): void {
-  if (handlers !== undefined && Object.keys(handlers).length === 0 && !isPlain(handlers))
+  if (handlers !== undefined && Object.keys(handlers).length === 0 && !isPlainObject(handlers))
     throw invalid(
       'handlers',
       handlers,
@@ -32,7 +32,7 @@ export function checkHandlers(handlers: Handlers | undefined): void {
 
 /** Parses the `limits` option into a map by handler name. Throws INVALID. */
 export function checkedLimits(limits: NamedLimits | undefined): ReadonlyMap<string, HandlerLimit> {
-  if (limits !== undefined && (typeof limits !== 'object' || limits === null || !isPlain(limits)))
+  if (limits !== undefined && (typeof limits !== 'object' || limits === null || !isPlainObject(limits)))
     throw invalid('limits', limits, "an object like { mail: { concurrency: 5, rate: '100/m' } }")
   return new Map(
     Object.entries(limits ?? {}).map(([name, limit]) => {
@@ -42,13 +42,15 @@ export function checkedLimits(limits: NamedLimits | undefined): ReadonlyMap<stri
   )
 }
 
-function isPlain(value: object): boolean {
+function isPlainObject(value: object): boolean {
   const prototype = Object.getPrototypeOf(value) as object | null
   return prototype === null || Object.getPrototypeOf(prototype) === null
 }
 
-const KINDS = DATABASE_KINDS.map(({ name, schemes }) => `${name} (${schemes[0]}://)`).join(', ')
-const STORES_ALLOWED = `a database URL like 'postgres://user@host:5432/name'. Supported databases: ${KINDS}`
+const SUPPORTED_DATABASES_TEXT = DATABASE_KINDS.map(({ name, schemes }) => `${name} (${schemes[0]}://)`).join(
+  ', ',
+)
+const EXPECTED_STORE_TEXT = `a database URL like 'postgres://user@host:5432/name'. Supported databases: ${SUPPORTED_DATABASES_TEXT}`
 
 /**
  * Validates the `store` option, and returns undefined if the node uses no database. Errors show only the URL's scheme,
@@ -61,18 +63,18 @@ export function storeUrl(options: CreateNodeOptions<Handlers>): string | undefin
     // An explicit undefined is probably an unset variable. Falling back to memory would silently lose tasks.
     if (Object.hasOwn(options, 'store') && dataDir === undefined)
       throw invalidStoreError(
-        `undefined. If the value comes from an environment variable, check that the variable is set. Expected ${STORES_ALLOWED}`,
+        `undefined. If the value comes from an environment variable, check that the variable is set. Expected ${EXPECTED_STORE_TEXT}`,
       )
     return undefined
   }
   if (typeof store !== 'string')
-    throw invalidStoreError(`of type ${typeof store}. Expected ${STORES_ALLOWED}`)
+    throw invalidStoreError(`of type ${typeof store}. Expected ${EXPECTED_STORE_TEXT}`)
   const url = store.trim()
   const [, scheme] = /^([a-z][a-z\d+.-]*):\/\//i.exec(url) ?? []
   if (scheme === undefined)
-    throw invalidStoreError(`not a URL (the value is not shown). Expected ${STORES_ALLOWED}`)
+    throw invalidStoreError(`not a URL (the value is not shown). Expected ${EXPECTED_STORE_TEXT}`)
   if (databaseKindOf(url) === undefined)
-    throw invalidStoreError(`a URL with the unsupported scheme ${scheme}. Expected ${STORES_ALLOWED}`)
+    throw invalidStoreError(`a URL with the unsupported scheme ${scheme}. Expected ${EXPECTED_STORE_TEXT}`)
   if (dataDir !== undefined)
     throw invalidStoreError(
       'set together with dataDir. A node stores its tasks in one place, so remove one of the two options',
@@ -85,14 +87,19 @@ function invalidStoreError(what: string): CarillonError {
 }
 
 const KEY_LENGTH_MIN = 32
-const KEYS_MAX = 8
+const ENCRYPTION_KEYS_MAX = 8
 
 /** Returns the encryption keys, or undefined if encryption is off. Throws INVALID, without revealing any key. */
 export function encryptionKeys({ encryption }: CreateNodeOptions<Handlers>): readonly string[] | undefined {
   if (encryption === undefined) return undefined
   const { keys, ...others } = (encryption ?? {}) as { readonly keys?: unknown }
-  if (!Array.isArray(keys) || keys.length === 0 || keys.length > KEYS_MAX || Object.keys(others).length > 0) {
-    const why = `encryption is invalid (the value is not shown). Expected { keys: [newest, ...older] } with 1 to ${KEYS_MAX} keys.`
+  if (
+    !Array.isArray(keys) ||
+    keys.length === 0 ||
+    keys.length > ENCRYPTION_KEYS_MAX ||
+    Object.keys(others).length > 0
+  ) {
+    const why = `encryption is invalid (the value is not shown). Expected { keys: [newest, ...older] } with 1 to ${ENCRYPTION_KEYS_MAX} keys.`
     throw new CarillonError('INVALID', why, { field: 'encryption' })
   }
   return Array.from(keys, (key: unknown, i) => {
@@ -146,7 +153,8 @@ export function monitorEventLoopDelay({ userLoop }: MonitorSettings, closed: Pro
   closed.then(stop, stop)
 }
 
-const ADDRESS_ALLOWED = "a host and port, like '127.0.0.1:7410' or '[::1]:7410' (port 0 selects a free port)"
+const EXPECTED_ADDRESS_TEXT =
+  "a host and port, like '127.0.0.1:7410' or '[::1]:7410' (port 0 selects a free port)"
 
 /** Parses an option that is either an address or an object with a `listen` address. Throws INVALID. */
 export function parseListen(
@@ -162,18 +170,18 @@ export function parseListen(
 
 /** Parses 'host:port' or '[ipv6]:port'. Throws INVALID. */
 export function parseAddress(text: string, field: string): Endpoint {
-  if (text.includes('@')) throw invalid(field, redactUrl(text), ADDRESS_ALLOWED)
+  if (text.includes('@')) throw invalid(field, redactUrl(text), EXPECTED_ADDRESS_TEXT)
   if (/^\[?[0-9a-f:.]*:[0-9a-f:.]*%/i.test(text))
     throw invalid(
       field,
       text,
-      `${ADDRESS_ALLOWED}. Remove the interface name (%), which a URL cannot contain`,
+      `${EXPECTED_ADDRESS_TEXT}. Remove the interface name (%), which a URL cannot contain`,
     )
   const [, ipv6, other, digits] = /^(?:\[([0-9a-fA-F:.]+)\]|([^\s:[\]/]+)):(\d{1,5})$/.exec(text) ?? []
   const host = ipv6 ?? other
   const port = Number(digits)
   if (host === undefined || port > 65_535 || (ipv6 !== undefined && isIP(ipv6) !== 6))
-    throw invalid(field, text, ADDRESS_ALLOWED)
+    throw invalid(field, text, EXPECTED_ADDRESS_TEXT)
   return { host, port }
 }
 

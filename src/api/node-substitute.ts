@@ -1,22 +1,22 @@
 /** Lets `carillon check --app` load an application without starting its node or client. */
 
-type Substitute = (options: { readonly handlers?: object | undefined }) => unknown
+type NodeStubFactory = (options: { readonly handlers?: object | undefined }) => unknown
 
 /**
  * The global key of the function that creates stub nodes during `carillon check --app`. All copies of the package share
  * it, because the application may bundle its own.
  */
-const SUBSTITUTE = Symbol.for('carillon.substitute')
-const global = globalThis as { [SUBSTITUTE]?: Substitute }
+const STUB_FACTORY_KEY = Symbol.for('carillon.substitute')
+const global = globalThis as { [STUB_FACTORY_KEY]?: NodeStubFactory }
 
-export function substituteNodes(substitute: Substitute): void {
-  global[SUBSTITUTE] = substitute
+export function substituteNodes(substitute: NodeStubFactory): void {
+  global[STUB_FACTORY_KEY] = substitute
 }
 
 /**
  * Returns the stub that replaces a real node or client while `carillon check --app` loads an application. Returns
  * undefined in normal operation.
  */
-export function substituteFor(options: Parameters<Substitute>[0]): unknown {
-  return global[SUBSTITUTE]?.(options)
+export function substituteFor(options: Parameters<NodeStubFactory>[0]): unknown {
+  return global[STUB_FACTORY_KEY]?.(options)
 }

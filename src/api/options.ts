@@ -397,7 +397,7 @@ export const TOKEN = Type.String({
 const PEM_FILE = Type.String({ minLength: 1, description: 'the path of a PEM file' })
 const JOIN_ENTRY = text(4096, `${MESH_ADDRESS_TEXT}, or local, mdns or a join token`)
 
-const HTTP = {
+const HTTP_FIELD_SCHEMAS = {
   ...{ listen: LISTEN, token: TOKEN, cert: PEM_FILE, key: PEM_FILE },
   url: text(200, API_URL_TEXT),
   ownTokenOnly: FLAG,
@@ -408,14 +408,14 @@ const METRICS_TOKEN = Type.Union(
   `${TOKEN_TEXT}, or false to make the metrics public`,
 )
 
-const KEEP = {
+const RETENTION_FIELD_SCHEMAS = {
   age: DURATION,
   failures: DURATION,
   runs: integer(0, 1_000_000),
   bytes: integer(1_000_000, 1_000_000_000_000),
 } satisfies Fields<KeepRunsOptions>
 
-const MESH = {
+const MESH_FIELD_SCHEMAS = {
   name: text(100, 'a name of 1 to 100 characters'),
   secret: Type.Union(
     [Type.String(), Type.Array(Type.String(), { minItems: 1, maxItems: 2 })],
@@ -457,7 +457,7 @@ export const NODE_SCHEMA = object(
       description: "1 to 64 letters, digits and _.:-, like 'web.1'",
     }),
     keep: Type.Union(
-      [DURATION, object(KEEP, 'an object')],
+      [DURATION, object(RETENTION_FIELD_SCHEMAS, 'an object')],
       "a duration like '14d', or { age, failures, runs, bytes }",
     ),
     ...WORKER_OPTIONS,
@@ -466,7 +466,10 @@ export const NODE_SCHEMA = object(
     encryption: Type.Unknown(),
     repair: FLAG,
     signals: FLAG,
-    http: Type.Union([ADDRESS, object(HTTP)], `${ADDRESS_TEXT}, or { ${Object.keys(HTTP).join(', ')} }`),
+    http: Type.Union(
+      [ADDRESS, object(HTTP_FIELD_SCHEMAS)],
+      `${ADDRESS_TEXT}, or { ${Object.keys(HTTP_FIELD_SCHEMAS).join(', ')} }`,
+    ),
     monitor: Type.Union(
       [ADDRESS, object({ listen: LISTEN, token: METRICS_TOKEN })],
       `${ADDRESS_TEXT}, or { listen, token }`,
@@ -477,7 +480,7 @@ export const NODE_SCHEMA = object(
       maxItems: 100,
       description: 'an array of at most 100 addresses, or an array with one join token',
     }),
-    mesh: object(MESH),
+    mesh: object(MESH_FIELD_SCHEMAS),
     network: oneOf(['local', 'lan', 'wan']),
     log: Type.Unknown(),
     commands: Type.Union(
@@ -495,7 +498,7 @@ const CLIENT_SCHEMA = object(
       maxItems: 100,
       description: 'an array of 1 to 100 node addresses, or an array with one join token',
     }),
-    mesh: object({ name: MESH.name, secret: MESH.secret }),
+    mesh: object({ name: MESH_FIELD_SCHEMAS.name, secret: MESH_FIELD_SCHEMAS.secret }),
     ...WORKER_OPTIONS,
     waitMs: Type.Integer({ minimum: 1, maximum: 86_400_000, description: 'milliseconds from 1 to 86400000' }),
     signal: Type.Any('an AbortSignal'),

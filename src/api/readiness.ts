@@ -39,12 +39,12 @@ export class ReadinessGate {
   readonly #query: ReadinessQuery
   readonly #options: ReadinessGateOptions
   readonly #queue = new Set<QueuedCall>()
-  #count = 0
+  #queuedItemCount = 0
   #isOpen: boolean
   #isWatching = false
   /** The in-flight readiness query, shared by all waiting calls. */
   #pendingQuery: Promise<CallResponses['ready']> | undefined
-  #stopped: CarillonError | undefined
+  #stopError: CarillonError | undefined
   #notReadyReason: string | null = null
 
   constructor(query: ReadinessQuery, options: ReadinessGateOptions) {
@@ -59,18 +59,18 @@ export class ReadinessGate {
 
   /** Starts polling for readiness, even if no call is queued yet. Call this once. */
   start(): void {
-    void this.#watch()
+    void this.#pollUntilReady()
   }
 
   /** Calls `act` now if the gate is open, and otherwise queues it. `count` is the number of tasks in the call. */
   runWhenReady<T>(act: () => Promise<T>, count: number, signal: AbortSignal | undefined): Promise<T> {
     // After a stop or an abort, `act` rejects with the appropriate error itself.
-    if (this.#isOpen || this.#stopped !== undefined || signal?.aborted === true) return act()
-    if (this.#count + count > this.#options.queuedMax) return Promise.reject(this.#tooMany())
+    if (this.#isOpen || this.#stopError !== undefined || signal?.aborted === true) return act()
+    if (this.#queuedItemCount + count > this.#options.queuedMax) return Promise.reject(this.#queueFullError())
     return new Promise<T>((resolve, reject) => {
       const dequeue = (): void => {
         this.#queue.delete(queued)
-        this.#count -= count
+        this.#queuedItemCount -= count
         signal?.removeEventListener('abort', abort)
       }
       const queued: QueuedCall = {
@@ -88,8 +88,8 @@ export class ReadinessGate {
         queued.reject(abortedWhileWaiting(signal as AbortSignal, this.#notReadyReason))
       signal?.addEventListener('abort', abort, { once: true })
       this.#queue.add(queued)
-      this.#count += count
-      void this.#watch()
+      this.#queuedItemCount += count
+      void this.#pollUntilReady()
     })
   }
 
@@ -128,17 +128,17 @@ export class ReadinessGate {
 
   /** Rejects all queued calls, because the engine has stopped or is closing. */
   stop(error: CarillonError): void {
-    if (this.#stopped !== undefined) return
-    this.#stopped = error
+    if (this.#stopError !== undefined) return
+    this.#stopError = error
     for (const queued of [...this.#queue]) queued.reject(error)
   }
 
   /** Polls until the mesh is ready. If every other node rejects this node, polling stops until the next call. */
-  async #watch(): Promise<void> {
+  async #pollUntilReady(): Promise<void> {
     if (this.#isWatching || this.#isOpen) return
     this.#isWatching = true
     try {
-      for (let waitMs = 0; !this.#isOpen && this.#stopped === undefined; waitMs = LONG_POLL_MS) {
+      for (let waitMs = 0; !this.#isOpen && this.#stopError === undefined; waitMs = LONG_POLL_MS) {
         const { isShutOut, missing: notReadyReason } = await this.#sharedPoll(waitMs)
         if (!isShutOut) continue
         for (const queued of [...this.#queue]) queued.reject(joinRejectedError(notReadyReason))
@@ -184,10 +184,10 @@ export class ReadinessGate {
     this.#isOpen = true
   }
 
-  #tooMany(): CarillonError {
+  #queueFullError(): CarillonError {
     return new CarillonError(
       'TOO_MANY',
-      `Too many requests are queued until the mesh is ready (${this.#count} queued, limit ${this.#options.queuedMax}). Await ready() first. The mesh is not ready: ${this.notReadyReason}`,
+      `Too many requests are queued until the mesh is ready (${this.#queuedItemCount} queued, limit ${this.#options.queuedMax}). Await ready() first. The mesh is not ready: ${this.notReadyReason}`,
     )
   }
 }

@@ -35,10 +35,10 @@ interface SentRequest extends PreparedRequest {
 }
 
 /** How long a retry reuses the original request ID. This is the engine's one-minute window minus time for delivery. */
-const REUSE_REQUEST_MS = 40_000
+const REQUEST_ID_REUSE_MS = 40_000
 /** How long a repeated call is treated as a retry and keeps the original due time. */
 const RETRY_WINDOW_MS = 15 * 60_000
-const UNRESOLVED_MAX = 10_000
+const UNKNOWN_OUTCOMES_MAX = 10_000
 
 const UNKNOWN_OUTCOME_CODES: ReadonlySet<string> = new Set([
   'NOT_DURABLE',
@@ -50,9 +50,9 @@ const UNKNOWN_OUTCOME_CODES: ReadonlySet<string> = new Set([
 
 export class RetryDeduplicator {
   /** The latest request for each user-supplied task ID. Calls with generated IDs cannot be repeated. */
-  readonly #sent = new Map<string, SentRequest>()
+  readonly #lastRequestByTaskId = new Map<string, SentRequest>()
   /** Requests whose outcome the caller may not know, by task ID. */
-  readonly #unresolved = new Map<string, SentRequest>()
+  readonly #unknownOutcomeRequests = new Map<string, SentRequest>()
   /** Other non-idempotent writes with an unknown outcome, keyed by their method and arguments. */
   readonly #unresolvedWrites = new Map<string, ChangeRequest>()
 
@@ -60,31 +60,32 @@ export class RetryDeduplicator {
   prepare(input: DefinitionInput): PreparedRequest {
     const { schedule, madeAt } = input
     const delayMs = schedule.kind === 'at' ? schedule.at - madeAt : Number.NaN
-    const before = this.#unresolved.get(input.id)
+    const before = this.#unknownOutcomeRequests.get(input.id)
     if (
       before === undefined ||
       madeAt - before.input.madeAt > RETRY_WINDOW_MS ||
-      !isSameTime(before, input, delayMs)
+      !isSameSchedule(before, input, delayMs)
     )
       return { input, n: undefined, delayMs }
-    if (madeAt - before.input.madeAt <= REUSE_REQUEST_MS && isSame(before.input, input)) return before
+    if (madeAt - before.input.madeAt <= REQUEST_ID_REUSE_MS && isSameDefinition(before.input, input))
+      return before
     return { input: { ...input, schedule: before.input.schedule }, n: undefined, delayMs: before.delayMs }
   }
 
   recordSent({ input, delayMs }: PreparedRequest, n: number): void {
-    const before = this.#unresolved.get(input.id)
+    const before = this.#unknownOutcomeRequests.get(input.id)
     const isRetry = before?.n === n
     const entry = { input, n, delayMs, isWritten: isRetry && before.isWritten, isAwaited: true }
-    this.#sent.set(input.id, entry)
+    this.#lastRequestByTaskId.set(input.id, entry)
     // A retry stays in the map of requests with an unknown outcome until it gets a response. Otherwise, engines could
     // discard the request ID that deduplicates it.
-    if (isRetry) this.#unresolved.set(input.id, entry)
-    else this.#unresolved.delete(input.id)
+    if (isRetry) this.#unknownOutcomeRequests.set(input.id, entry)
+    else this.#unknownOutcomeRequests.delete(input.id)
   }
 
   /** Records that the caller aborted the call and will not see the response. */
   recordAborted(id: string): void {
-    const entry = this.#sent.get(id)
+    const entry = this.#lastRequestByTaskId.get(id)
     if (entry === undefined) return
     entry.isAwaited = false
     this.#markUnresolved(entry)
@@ -92,10 +93,10 @@ export class RetryDeduplicator {
 
   /** Records a response. Returns true if an earlier try of this request had already created the task. */
   recordResponse(id: string, n: number, answer: unknown): boolean {
-    const entry = this.#sent.get(id)
+    const entry = this.#lastRequestByTaskId.get(id)
     if (entry?.n !== n) return false
     const { isWritten } = entry
-    if (isOutcomeUnknown(answer, this.#unresolved.has(id))) {
+    if (isOutcomeUnknown(answer, this.#unknownOutcomeRequests.has(id))) {
       entry.isWritten ||= answer.code === 'NOT_DURABLE'
       this.#markUnresolved(entry)
     } else if (entry.isAwaited || isCarillonError(answer)) this.forget(id)
@@ -104,14 +105,14 @@ export class RetryDeduplicator {
 
   /** Treats the next call for this task as new, because the task was cancelled or the outcome is known. */
   forget(id: string): void {
-    this.#sent.delete(id)
-    this.#unresolved.delete(id)
+    this.#lastRequestByTaskId.delete(id)
+    this.#unknownOutcomeRequests.delete(id)
   }
 
   /** Returns the request ID of a recent identical write whose outcome is unknown. */
   findUnresolvedWrite(fingerprint: string, now: number): ChangeRequest | undefined {
     const stamp = this.#unresolvedWrites.get(fingerprint)
-    return stamp !== undefined && now - stamp.madeAt <= REUSE_REQUEST_MS ? stamp : undefined
+    return stamp !== undefined && now - stamp.madeAt <= REQUEST_ID_REUSE_MS ? stamp : undefined
   }
 
   recordWriteOutcome(fingerprint: string, stamp: ChangeRequest, error?: unknown): void {
@@ -125,21 +126,21 @@ export class RetryDeduplicator {
   /** Returns the lowest request number that this caller may resend. Engines may discard lower numbers. */
   acknowledgedBelow(caller: string, now: number): number {
     let least = Number.POSITIVE_INFINITY
-    for (const { input, n } of this.#unresolved.values()) {
+    for (const { input, n } of this.#unknownOutcomeRequests.values()) {
       const age = now - input.madeAt
-      if (age <= REUSE_REQUEST_MS) least = Math.min(least, n)
+      if (age <= REQUEST_ID_REUSE_MS) least = Math.min(least, n)
       else if (age > RETRY_WINDOW_MS) this.forget(input.id)
     }
     for (const [fingerprint, { caller: by, n, madeAt }] of this.#unresolvedWrites) {
-      if (now - madeAt > REUSE_REQUEST_MS) this.#unresolvedWrites.delete(fingerprint)
+      if (now - madeAt > REQUEST_ID_REUSE_MS) this.#unresolvedWrites.delete(fingerprint)
       else if (by === caller) least = Math.min(least, n)
     }
     return least
   }
 
   #markUnresolved(entry: SentRequest): void {
-    this.#unresolved.set(entry.input.id, entry)
-    for (const id of evictOldest(this.#unresolved)) this.#sent.delete(id)
+    this.#unknownOutcomeRequests.set(entry.input.id, entry)
+    for (const id of evictOldest(this.#unknownOutcomeRequests)) this.#lastRequestByTaskId.delete(id)
   }
 }
 
@@ -158,7 +159,7 @@ function isOutcomeUnknown(answer: unknown, isRetry: boolean): answer is Carillon
 function evictOldest(map: Map<string, unknown>): string[] {
   const dropped: string[] = []
   for (const id of map.keys()) {
-    if (map.size <= UNRESOLVED_MAX) break
+    if (map.size <= UNKNOWN_OUTCOMES_MAX) break
     map.delete(id)
     dropped.push(id)
   }
@@ -169,14 +170,18 @@ function evictOldest(map: Map<string, unknown>): string[] {
  * Returns whether two calls request the same schedule. For a create-only call (`ifAbsent`, set by the `key` option),
  * the schedule does not matter.
  */
-function isSameTime({ input: before, delayMs }: SentRequest, input: DefinitionInput, delay: number): boolean {
+function isSameSchedule(
+  { input: before, delayMs }: SentRequest,
+  input: DefinitionInput,
+  delay: number,
+): boolean {
   if (input.ifAbsent) return true
   if (before.schedule.kind !== 'at' || input.schedule.kind !== 'at')
     return JSON.stringify(before.schedule) === JSON.stringify(input.schedule)
   return before.schedule.at === input.schedule.at || Math.abs(delayMs - delay) < 1
 }
 
-function isSame(before: DefinitionInput, input: DefinitionInput): boolean {
+function isSameDefinition(before: DefinitionInput, input: DefinitionInput): boolean {
   return (
     before.name === input.name &&
     before.payload === input.payload &&
@@ -209,7 +214,7 @@ export function hashRequestId(requestId: string, method: string, ids: readonly s
   return createHash('sha256').update(text).digest().subarray(0, CALLER_BYTES)
 }
 
-function idOf(parts: readonly (string | number)[]): string {
+function deriveTaskId(parts: readonly (string | number)[]): string {
   return `req-${hashText(parts.join('\0'))}`
 }
 
@@ -221,11 +226,11 @@ export function withDeterministicIds(
   return inputs.map((input, i) => {
     if (!input.isGenerated) return input
     const parts = [requestId, input.name, i]
-    const first = idOf(parts)
+    const first = deriveTaskId(parts)
     // An `inOrder` task must stay in the same range as the other tasks of its FIFO queue.
     const isInOrder = input.policyText.includes('"inOrder":true')
     const id = isInOrder
-      ? findIdInSlot(hashSlotOfId(input.id), n => (n === 0 ? first : idOf([...parts, n])))
+      ? findIdInSlot(hashSlotOfId(input.id), n => (n === 0 ? first : deriveTaskId([...parts, n])))
       : first
     return { ...input, id, isGenerated: false, ifAbsent: true }
   })

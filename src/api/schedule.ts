@@ -3,7 +3,7 @@
  * ready.
  */
 
-import type { TaskOrder } from '../engine/requests/call-order.ts'
+import type { TaskCallSequencer } from '../engine/requests/call-order.ts'
 import { CarillonError, isCarillonError, withCallerStack } from '../errors.ts'
 import { inParallel } from '../lib/in-parallel.ts'
 import { nodeText } from '../lib/text.ts'
@@ -39,14 +39,14 @@ interface SchedulingParts {
   readonly handlers: HandlerRegistry
   readonly when: DependencyScheduler
   readonly quietMinutes: AutoJitterPlanner
-  readonly order: TaskOrder
+  readonly order: TaskCallSequencer
   task(id: string, options: CallOptions): Promise<TaskView | null>
   status(options: CallOptions): Promise<StatusView>
 }
 
 const SCHEDULE_OPTIONS = ['signal', 'requestId', 'whenFull'] as const
 /** The default `startWithin` of a broadcast task, whose target process may exit before running it. */
-const BROADCAST_WITHIN = '1m'
+const BROADCAST_START_DEADLINE = '1m'
 /**
  * How many times `broadcast()` queries the mesh status while a live node has not reported its handlers. Each query
  * waits half a second for an unresponsive node.
@@ -99,9 +99,9 @@ export class Scheduling {
         'id and key to be omitted in a broadcast, because each process gets its own task',
       )
     // Validate the task even if no process has the handler.
-    this.#define([task], {}, () => '')
+    this.#buildDefinitions([task], {}, () => '')
     await this.#parts.readinessGate.ready(signal)
-    const { processes = [], handlers } = await this.#completeStatus(signal)
+    const { processes = [], handlers } = await this.#statusFromAllNodes(signal)
     const wanted = queueNameOf(task.name, task.label)
     const targets = processes.filter(each => each.handlers.includes(wanted))
     if (targets.length === 0 && handlers.includes(task.name))
@@ -112,7 +112,7 @@ export class Scheduling {
       )
     const each = targets.map(({ label }) =>
       this.#scheduleOne(
-        { ...task, label, startWithin: task.startWithin ?? BROADCAST_WITHIN },
+        { ...task, label, startWithin: task.startWithin ?? BROADCAST_START_DEADLINE },
         { signal, requestId: requestId && `${requestId} ${label}` },
       ),
     )
@@ -121,7 +121,7 @@ export class Scheduling {
   }
 
   /** Returns a status that includes a report from every live node, retrying while a node is too busy to respond. */
-  async #completeStatus(signal: AbortSignal | undefined): Promise<StatusView> {
+  async #statusFromAllNodes(signal: AbortSignal | undefined): Promise<StatusView> {
     for (let asked = 1; ; asked++) {
       const status = await this.#parts.status({ signal })
       const silent = status.mesh?.stores.find(({ state, told }) => state === 'live' && told === undefined)
@@ -145,7 +145,7 @@ export class Scheduling {
   ): Promise<ReadonlyArray<ScheduledBody | CarillonError>> {
     const call = checkedChangeOptions(options)
     if (list.some(isExported)) return this.#import(list, call, origin)
-    const defined = this.#define(list, call, i => (list.length === 1 ? '' : `[${i}]`))
+    const defined = this.#buildDefinitions(list, call, i => (list.length === 1 ? '' : `[${i}]`))
     return this.#sendEach(defined, call, origin)
   }
 
@@ -160,7 +160,7 @@ export class Scheduling {
       isExported(task) ? [importedTask(task, defaults, list.length === 1 ? '' : `[${i}]`)] : [],
     )
     const others = list.filter(task => !isExported(task))
-    const defined = this.#define(others, call, i =>
+    const defined = this.#buildDefinitions(others, call, i =>
       list.length === 1 ? '' : `[${list.indexOf(others[i]!)}]`,
     )
     await readyWait.ready(call.signal)
@@ -207,7 +207,7 @@ export class Scheduling {
   }
 
   #send(inputs: readonly DefinitionInput[], call: ScheduleOptions): Promise<ScheduleOutcomes> {
-    if (inputs.some(hasWhen)) return this.#sendWithWhen(inputs, call)
+    if (inputs.some(hasWhen)) return this.#sendWithDependencies(inputs, call)
     const { order } = this.#parts
     if (!inputs.some(hasAutoJitter) && !order.hasPendingChange(inputs)) return this.#sendNow(inputs, call)
     return Promise.resolve(order.change(inputs, () => this.#sendWithJitter(inputs, call)))
@@ -226,7 +226,10 @@ export class Scheduling {
     )
   }
 
-  async #sendWithWhen(inputs: readonly DefinitionInput[], call: ScheduleOptions): Promise<ScheduleOutcomes> {
+  async #sendWithDependencies(
+    inputs: readonly DefinitionInput[],
+    call: ScheduleOptions,
+  ): Promise<ScheduleOutcomes> {
     const answers: ScheduleOutcome[] = []
     let copies = Number.POSITIVE_INFINITY
     const send = async (indices: readonly number[]): Promise<void> => {
@@ -280,7 +283,7 @@ export class Scheduling {
     return this.#parts.readinessGate.runWhenReady(() => send(fresh()), inputs.length, signal)
   }
 
-  #define(
+  #buildDefinitions(
     list: readonly TaskOptions[],
     { requestId }: ChangeOptions,
     at: (i: number) => string,
@@ -295,17 +298,17 @@ export class Scheduling {
   }
 
   async #scheduleOne(options: TaskOptions, call: ScheduleOptions): Promise<Task> {
-    const inputs = this.#define([options], call, () => '')
+    const inputs = this.#buildDefinitions([options], call, () => '')
     const [input] = inputs as readonly [DefinitionInput]
     const { answers, copies } = await this.#send(inputs, call)
     const ended = answers && (await this.#findFinished(inputs, answers, call.signal))
-    const task = this.#taskOf(input, answers?.[0], copies, ended?.has(0))
+    const task = this.#createTaskHandle(input, answers?.[0], copies, ended?.has(0))
     this.#reportRecurringWithoutId(inputs)
     return task
   }
 
   async #scheduleAll(list: readonly TaskOptions[], call: ScheduleOptions): Promise<Task[]> {
-    const inputs = this.#define(list, call, i => `[${i}]`)
+    const inputs = this.#buildDefinitions(list, call, i => `[${i}]`)
     if (inputs.length === 0) return []
     const { answers, copies } = await this.#send(inputs, call)
     const rejected = answers?.find(answer => answer instanceof CarillonError)
@@ -315,7 +318,7 @@ export class Scheduling {
     }
     this.#reportRecurringWithoutId(inputs)
     const ended = answers && (await this.#findFinished(inputs, answers, call.signal))
-    return inputs.map((input, i) => this.#taskOf(input, answers?.[i], copies, ended?.has(i)))
+    return inputs.map((input, i) => this.#createTaskHandle(input, answers?.[i], copies, ended?.has(i)))
   }
 
   #reportRecurringWithoutId(inputs: readonly DefinitionInput[]): void {
@@ -354,7 +357,7 @@ export class Scheduling {
     return findFinishedTasks(inputs, answers, id => this.#parts.task(id, { signal }))
   }
 
-  #taskOf(
+  #createTaskHandle(
     input: DefinitionInput,
     answer: ScheduleOutcome | undefined,
     copies: number,
@@ -423,7 +426,7 @@ async function findFinishedTasks(
   answers: readonly ScheduleOutcome[],
   task: (id: string) => Promise<TaskView | null>,
 ): Promise<ReadonlySet<number>> {
-  if (!answers.includes('exists')) return NONE
+  if (!answers.includes('exists')) return NO_INDICES
   const ended = new Set<number>()
   const lookups: Promise<unknown>[] = []
   for (const [i, { id, schedule, madeAt, ifAbsent }] of inputs.entries()) {
@@ -439,7 +442,7 @@ async function findFinishedTasks(
   return ended
 }
 
-const NONE: ReadonlySet<number> = new Set()
+const NO_INDICES: ReadonlySet<number> = new Set()
 
 /** A missing task counts as finished, because completed tasks may be deleted. */
 function isFinished(task: TaskView | null): boolean {

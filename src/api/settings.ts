@@ -143,25 +143,25 @@ export class SharedSettings {
  */
 export class SingleFlight {
   readonly #query: () => Promise<void>
-  readonly #everyMs: number
+  readonly #minIntervalMs: number
   #lastQueryAt = Number.NEGATIVE_INFINITY
   /** The query that is scheduled but has not started yet. */
-  #next: Promise<void> | undefined
+  #scheduledQuery: Promise<void> | undefined
 
   constructor(query: () => Promise<void>, everyMs: number) {
     this.#query = query
-    this.#everyMs = everyMs
+    this.#minIntervalMs = everyMs
   }
 
   refresh(): Promise<void> {
-    this.#next ??= this.#queryAfterDelay()
-    return this.#next
+    this.#scheduledQuery ??= this.#queryAfterDelay()
+    return this.#scheduledQuery
   }
 
   async #queryAfterDelay(): Promise<void> {
-    const waitMs = this.#lastQueryAt + this.#everyMs - performance.now()
+    const waitMs = this.#lastQueryAt + this.#minIntervalMs - performance.now()
     await new Promise<void>(resolve => (waitMs > 0 ? setTimeout(resolve, waitMs) : queueMicrotask(resolve)))
-    this.#next = undefined
+    this.#scheduledQuery = undefined
     this.#lastQueryAt = performance.now()
     return this.#query()
   }

@@ -30,7 +30,7 @@ interface ThreadData {
   readonly 'client-thread': ClientThreadData
 }
 
-type NotStarted = EngineThreadReady & { readonly ready: false }
+type StartupFailure = EngineThreadReady & { readonly ready: false }
 
 interface StartedThread {
   readonly channel: WorkerChannel
@@ -53,7 +53,7 @@ interface StartOptions {
 
 /** How long startup is retried while the database is starting or full. */
 const RETRY_MS_MAX = 5000
-const PAUSE_MS = 200
+const STARTUP_RETRY_DELAY_MS = 200
 
 /**
  * Starts the thread, or rejects with the startup error or ABORTED. Transient failures are retried in a new thread, so
@@ -73,7 +73,7 @@ export function startThread<File extends keyof ThreadData>(
     throw error
   }
   return tryAgain(REAL_TIME, start, {
-    ...{ pauseMs: PAUSE_MS, forMs: RETRY_MS_MAX },
+    ...{ pauseMs: STARTUP_RETRY_DELAY_MS, forMs: RETRY_MS_MAX },
     isTransient: error => error === transientError,
     onFirstRetry: ({ message }) => log?.(`Startup is delayed and will be retried: ${message}`),
   })
@@ -83,7 +83,7 @@ async function startOnce<File extends keyof ThreadData>(
   file: File,
   dataWith: (port: MessagePort) => ThreadData[File],
   { signal, log }: StartOptions,
-): Promise<StartedThread | NotStarted> {
+): Promise<StartedThread | StartupFailure> {
   const { port1, port2 } = new MessageChannel()
   const thread = newThread(file, dataWith(port2), port2)
   // Sanitize these messages, because they may contain user-supplied text that Node.js would print verbatim.
@@ -132,7 +132,7 @@ const YOUNG_GENERATION_MB = 96
 const SMALL_YOUNG_GENERATION_MB = 3
 
 function newThread(file: string, workerData: ThreadData[keyof ThreadData], port: MessagePort): Thread {
-  const entry = entryOf(file)
+  const entry = threadEntryUrl(file)
   // A thread inherits the process's flags, and `--input-type` (used with `node -e`) prevents it from loading a file.
   const hasInputTypeFlag = process.execArgv.some(flag => flag.startsWith('--input-type'))
   const { mesh } = workerData
@@ -148,7 +148,7 @@ function newThread(file: string, workerData: ThreadData[keyof ThreadData], port:
   })
 }
 
-function entryOf(file: string): URL {
+function threadEntryUrl(file: string): URL {
   // `import.meta.url` is undefined in some CommonJS bundles.
   const here = import.meta.url as string | undefined
   const entry = here === undefined ? null : URL.parse(`../adapters/threads/${file}${extname(here)}`, here)
@@ -186,7 +186,7 @@ function threadDied(file: keyof ThreadData, cause: unknown): CarillonError {
 /** By default, a handler gets one worker per CPU up to this limit, because even idle workers use memory. */
 const DEFAULT_WORKERS_MAX = 4
 /** How long process exit waits for the engine to write pending run logs. */
-const SAVE_MS_MAX = 1000
+const EXIT_LOG_FLUSH_TIMEOUT_MS = 1000
 
 /** Callbacks for the process's 'exit' event, such as after `process.exit()` or an uncaught exception. */
 const exitHooks = new Set<() => void>()
@@ -219,7 +219,7 @@ export class HandlerWorkers {
       if (!flush()) return
       const saved = new Int32Array(new SharedArrayBuffer(4))
       this.#thread.postMessage({ saved } satisfies FlushLogsRequest)
-      Atomics.wait(saved, 0, 0, SAVE_MS_MAX)
+      Atomics.wait(saved, 0, 0, EXIT_LOG_FLUSH_TIMEOUT_MS)
     }
     if (exitHooks.size === 0) process.on('exit', runExitHooks)
     exitHooks.add(onExit)

@@ -1,7 +1,7 @@
 /** Logs each operational problem once, by default to stderr. Problems whose event has a listener are not logged. */
 
 import { isDeepStrictEqual } from 'node:util'
-import { haveSameCaller, rangePartOf } from '../lib/id-generator.ts'
+import { hashedSuffixStart, haveSameCaller } from '../lib/id-generator.ts'
 import { nodeNamer, printable } from '../lib/text.ts'
 import { heldAdvice } from '../model/task/held.ts'
 import { MissingReplicaMonitor } from '../model/task/missing-replicas.ts'
@@ -30,19 +30,19 @@ export const MISSING_REPLICAS_DELAY_MS = 30_000
  * The delay before warning that the mesh is not ready. Nodes that start together need several seconds to form a mesh.
  */
 export const NOT_READY_DELAY_MS = 10_000
-const TEXT_MAX = 300
+const LOGGED_TEXT_LENGTH_MAX = 300
 
-const short = (text: string): string => printable(text.slice(0, TEXT_MAX))
+const truncateForLog = (text: string): string => printable(text.slice(0, LOGGED_TEXT_LENGTH_MAX))
 
 export class Warnings {
   readonly #parts: WarningsParts
   /** The number of waiting runs for each handler name that no process has registered. */
-  readonly #withoutHandler = new Map<string, number>()
+  readonly #waitingRunsByMissingHandler = new Map<string, number>()
   readonly #loggedRejections = new Set<string>()
   readonly #handlerWarnings = new Set<string>()
   #isReplicaCheckScheduled = false
   #isUnderReplicated = false
-  readonly #replicas = new MissingReplicaMonitor()
+  readonly #replicaMonitor = new MissingReplicaMonitor()
 
   constructor(parts: WarningsParts) {
     this.#parts = parts
@@ -55,7 +55,7 @@ export class Warnings {
     else if (event.type === 'failing' && !hasListener('run')) log(failureText(event))
     else if (event.type === 'held')
       log(
-        `Run ${short(event.run)} of ${short(event.name)} is blocked ${printable(event.text)}. To continue, ${heldAdvice(short(event.run))}.`,
+        `Run ${truncateForLog(event.run)} of ${truncateForLog(event.name)} is blocked ${printable(event.text)}. To continue, ${heldAdvice(truncateForLog(event.run))}.`,
       )
     else if (event.type === 'member') this.#scheduleReplicaCheck()
     else if (event.type === 'store-full')
@@ -66,7 +66,9 @@ export class Warnings {
       )
     else if (event.type === 'refused') this.#logRejection(event.code, event.line)
     else if (event.type === 'stopped' && event.error !== null)
-      log(`The scheduler engine stopped, so this node runs no more tasks: ${short(event.error.message)}`)
+      log(
+        `The scheduler engine stopped, so this node runs no more tasks: ${truncateForLog(event.error.message)}`,
+      )
   }
 
   /** Call once at startup. Without this warning, calls would wait silently if too few nodes were started. */
@@ -74,7 +76,7 @@ export class Warnings {
     this.#parts.later(() => {
       const missing = this.#parts.waitsFor()
       if (missing !== undefined)
-        this.#parts.log(`The mesh is not ready yet, so calls are waiting: ${short(missing)}`)
+        this.#parts.log(`The mesh is not ready yet, so calls are waiting: ${truncateForLog(missing)}`)
     }, NOT_READY_DELAY_MS)
   }
 
@@ -96,17 +98,17 @@ export class Warnings {
   }
 
   #onNoWorker(name: string, waiting: number): void {
-    const isNew = !this.#withoutHandler.has(name)
+    const isNew = !this.#waitingRunsByMissingHandler.has(name)
     if (waiting === 0) {
-      this.#withoutHandler.delete(name)
+      this.#waitingRunsByMissingHandler.delete(name)
       return
     }
-    this.#withoutHandler.set(name, waiting)
+    this.#waitingRunsByMissingHandler.set(name, waiting)
     if (isNew) this.#parts.later(() => this.#warnOfMissingHandler(name), MISSING_HANDLER_DELAY_MS)
   }
 
   #warnOfMissingHandler(name: string): void {
-    const waiting = this.#withoutHandler.get(name)
+    const waiting = this.#waitingRunsByMissingHandler.get(name)
     if (waiting === undefined || this.#parts.hasListener('no-worker')) return
     const runs = waiting === 1 ? '1 run is waiting' : `${waiting} runs are waiting`
     this.#parts.log(
@@ -115,7 +117,7 @@ export class Warnings {
   }
 
   #logRejection(code: string, line: string): void {
-    const text = `${code}: ${short(line)}`
+    const text = `${code}: ${truncateForLog(line)}`
     if (this.#loggedRejections.has(text) || this.#loggedRejections.size > 100) return
     this.#loggedRejections.add(text)
     this.#parts.log(text)
@@ -136,7 +138,7 @@ export class Warnings {
   #checkReplicas({ mesh, now }: StatusView): void {
     const { hasListener, log } = this.#parts
     if (mesh === null || hasListener('member')) return
-    const missing = this.#replicas.check(mesh, now)
+    const missing = this.#replicaMonitor.check(mesh, now)
     if (missing === undefined) {
       if (this.#isUnderReplicated) log('All tasks are fully replicated again.')
       this.#isUnderReplicated = false
@@ -155,7 +157,7 @@ export class Warnings {
 
 function failureText({ run, count }: Extract<EngineEvent, { type: 'failing' }>): string {
   const tries = run.attempt === 1 ? '1 attempt' : `${run.attempt} attempts`
-  const why = run.error === undefined ? '' : `: ${short(`${run.error.name}: ${run.error.message}`)}`
+  const why = run.error === undefined ? '' : `: ${truncateForLog(`${run.error.name}: ${run.error.message}`)}`
   const more = count === 1 ? '' : ` (${count - 1} more of this handler's runs failed since the last warning)`
   return `Run ${run.id} of "${printable(run.name)}" failed permanently after ${tries}${why}${more}`
 }
@@ -168,8 +170,8 @@ interface ScheduleCheckParts {
 }
 
 /** Maximum tasks checked per handler name. Checking more would reveal nothing new. */
-const TASKS_MAX = 100
-const NAMES_MAX = 1000
+const CHECKED_TASKS_PER_HANDLER_MAX = 100
+const CHECKED_HANDLERS_MAX = 1000
 
 /**
  * Warns about recurring tasks without an explicit ID, which every application start duplicates. Duplicates cause extra
@@ -177,7 +179,7 @@ const NAMES_MAX = 1000
  */
 export class DuplicateScheduleCheck {
   readonly #parts: ScheduleCheckParts
-  readonly #names = new Set<string>()
+  readonly #checkedHandlerNames = new Set<string>()
 
   constructor(parts: ScheduleCheckParts) {
     this.#parts = parts
@@ -185,15 +187,18 @@ export class DuplicateScheduleCheck {
 
   /** Starts a background check for a recurring task that has a generated ID. */
   onScheduled({ id, name }: { readonly id: string; readonly name: string }): void {
-    if (this.#names.has(name) || this.#names.size >= NAMES_MAX) return
-    this.#names.add(name)
+    if (this.#checkedHandlerNames.has(name) || this.#checkedHandlerNames.size >= CHECKED_HANDLERS_MAX) return
+    this.#checkedHandlerNames.add(name)
     // The check is best-effort, because the task is already scheduled.
     this.#check(id, name).catch(() => undefined)
   }
 
   async #check(id: string, name: string): Promise<void> {
     const { log, task, tasksOf } = this.#parts
-    const [own, { tasks, after }] = await Promise.all([task(id), tasksOf(name, TASKS_MAX)])
+    const [own, { tasks, after }] = await Promise.all([
+      task(id),
+      tasksOf(name, CHECKED_TASKS_PER_HANDLER_MAX),
+    ])
     if (own === null) return
     const duplicates = tasks.filter(each => isDuplicate(each, own)).map(each => each.id)
     if (duplicates.every(each => haveSameCaller(each, id))) return
@@ -209,7 +214,7 @@ export class DuplicateScheduleCheck {
  * between deploys.
  */
 function isDuplicate(task: TaskView, own: TaskView): boolean {
-  return rangePartOf(task.id) > 0 && isDeepStrictEqual(identifyingFields(task), identifyingFields(own))
+  return hashedSuffixStart(task.id) > 0 && isDeepStrictEqual(identifyingFields(task), identifyingFields(own))
 }
 
 function identifyingFields({ schedule, payload, tenant, policy }: TaskView): readonly unknown[] {

@@ -8,22 +8,22 @@ import {
 } from '../model/task/schedule/calendars/report.ts'
 import { pluralize } from './arguments.ts'
 
-const NAMES_MAX = 100
+const LISTED_NAMES_MAX = 100
 /**
  * The maximum number of titles to list for events outside the imported date range. It is low because old events are
  * rarely of interest.
  */
-const OUT_OF_RANGE_MAX = 5
+const OUT_OF_RANGE_TITLES_MAX = 5
 
 export function reportLines({ taken, leftOut }: CalendarReport): string[] {
   const categories = [...new Set([...taken, ...leftOut].flatMap(group => group.categories))]
   const lines = taken.length === 0 ? [] : [`imported ${countText(taken, 'event')}: ${titlesText(taken)}`]
   for (const [reason, groups] of Map.groupBy(leftOut, group => group.reason)) {
     const count = countText(groups, reason === 'heading' ? 'line' : 'event')
-    const titles = titlesText(groups, reason === 'out-of-range' ? OUT_OF_RANGE_MAX : NAMES_MAX)
+    const titles = titlesText(groups, reason === 'out-of-range' ? OUT_OF_RANGE_TITLES_MAX : LISTED_NAMES_MAX)
     lines.push(`ignored ${count} ${REASON_TEXTS[reason]}: ${titles}`)
   }
-  if (categories.length > 0) lines.push(`categories: ${listText(categories, NAMES_MAX)}`)
+  if (categories.length > 0) lines.push(`categories: ${listText(categories, LISTED_NAMES_MAX)}`)
   return lines.map(line => printable(line))
 }
 
@@ -34,7 +34,7 @@ function countText(groups: readonly EventGroup[], noun: string): string {
   )
 }
 
-function titlesText(groups: readonly EventGroup[], max = NAMES_MAX): string {
+function titlesText(groups: readonly EventGroup[], max = LISTED_NAMES_MAX): string {
   const titles = groups.map(({ title, count, line }) =>
     count === 1 ? title || `untitled (line ${line})` : `${title || 'untitled'} (${count})`,
   )

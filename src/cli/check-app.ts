@@ -13,20 +13,20 @@ import { substituteNodes } from '../api/node-substitute.ts'
 import { loadModule } from './up/handlers-file.ts'
 
 /** Startup counts as complete when no handler has been registered for this long. */
-const QUIET_MS = 2000
+const STARTUP_QUIET_PERIOD_MS = 2000
 /**
  * The shorter wait for more handlers that applies once the application has called `listen()`, which usually ends its
  * startup.
  */
 const LISTENING_QUIET_MS = 200
-const START_MS_MAX = 30_000
+const STARTUP_TIMEOUT_MS = 30_000
 const POLL_MS = 50
-const NEVER = new Promise<never>(() => undefined)
+const NEVER_SETTLES = new Promise<never>(() => undefined)
 
 export async function handlersOfApp(path: string): Promise<Record<string, unknown>> {
   const handlers: Record<string, unknown> = {}
   let registeredAt: number | undefined
-  let quietMs = QUIET_MS
+  let quietMs = STARTUP_QUIET_PERIOD_MS
   const register = (name: string, handler: unknown, options?: HandlerAtOptions): Promise<void> => {
     handlers[name] = withOptions(handler, options)
     registeredAt = performance.now()
@@ -34,7 +34,7 @@ export async function handlersOfApp(path: string): Promise<Record<string, unknow
   }
   substituteNodes(options => {
     for (const [name, handler] of Object.entries(options.handlers ?? {})) void register(name, handler)
-    return idleNode(register)
+    return createStubNode(register)
   })
   disableListening(() => {
     quietMs = LISTENING_QUIET_MS
@@ -46,12 +46,12 @@ export async function handlersOfApp(path: string): Promise<Record<string, unknow
     loadModule(path, 'the application').catch(reject)
     process.once('unhandledRejection', reject)
   })
-  const deadline = performance.now() + START_MS_MAX
+  const deadline = performance.now() + STARTUP_TIMEOUT_MS
   while (performance.now() < Math.min(deadline, (registeredAt ?? deadline) + quietMs))
     await Promise.race([failure, sleep(POLL_MS)])
   if (registeredAt !== undefined) return handlers
   throw new Error(
-    `${path} registered no handler within ${START_MS_MAX / 1000} s. If the application needs a connection to start, add --with-effects.`,
+    `${path} registered no handler within ${STARTUP_TIMEOUT_MS / 1000} s. If the application needs a connection to start, add --with-effects.`,
   )
 }
 
@@ -62,14 +62,14 @@ function withOptions(handler: unknown, options: HandlerAtOptions | undefined): u
 }
 
 /** Accepts the calls that applications make while they start, and behaves like a node without tasks. */
-function idleNode(handle: unknown): object {
+function createStubNode(handle: unknown): object {
   const nothing = async (): Promise<void> => undefined
   const emptyList = () => Object.assign(Promise.resolve([]), { async *[Symbol.asyncIterator]() {} })
   const settings = new Proxy({}, { get: (_, key) => (key === 'list' ? emptyList : nothing) })
-  const scheduled = ({ id = '' }) => ({ id, status: 'created', result: () => NEVER })
+  const scheduled = ({ id = '' }) => ({ id, status: 'created', result: () => NEVER_SETTLES })
   const node: Record<PropertyKey, unknown> = {
     handle,
-    closed: NEVER,
+    closed: NEVER_SETTLES,
     schedule: async (tasks: object) => (Array.isArray(tasks) ? tasks.map(scheduled) : scheduled(tasks)),
     task: async () => null,
     page: () => nothing,

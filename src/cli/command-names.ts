@@ -16,14 +16,14 @@ interface CommandMatch {
   readonly flags: readonly string[]
 }
 
-interface Name {
+interface CommandName {
   readonly spec: CommandSpec
   readonly words: readonly string[]
   readonly flags: readonly string[]
 }
 
 /** All command names and aliases. Two-word names come first so that the longest match wins. */
-const NAMES: readonly Name[] = COMMANDS.flatMap(spec =>
+const NAMES_AND_ALIASES: readonly CommandName[] = COMMANDS.flatMap(spec =>
   [spec.name, ...(spec.also ?? [])].map(text => {
     const parts = text.split(' ')
     const [words, flags] = [
@@ -47,7 +47,7 @@ const AMBIGUOUS_COMMAND_HINTS: Readonly<Record<string, string>> = {
 /** Finds the command named by the first arguments. */
 export function findCommand(words: readonly string[]): CommandMatch | undefined {
   for (const isSame of [(a: string, b: string) => a === b, equalsIgnoringPlural])
-    for (const { spec, words: name, flags } of NAMES)
+    for (const { spec, words: name, flags } of NAMES_AND_ALIASES)
       if (name.every((part, i) => isSame(part, words[i] ?? ''))) return { spec, taken: name.length, flags }
   return undefined
 }
@@ -60,7 +60,7 @@ function equalsIgnoringPlural(a: string, b: string): boolean {
 /** Returns the aliases that start with `typed`, for shell completion. Returns none if a command name matches. */
 export function matchingAliases(typed: string): ReadonlyArray<readonly [name: string, summary: string]> {
   if (typed === '' || COMMANDS.some(({ name }) => name.startsWith(typed))) return []
-  return NAMES.flatMap(({ spec, words: [first = '', second] }) =>
+  return NAMES_AND_ALIASES.flatMap(({ spec, words: [first = '', second] }) =>
     second === undefined && first.startsWith(typed) ? [[first, spec.summary] as const] : [],
   )
 }
@@ -130,7 +130,7 @@ export function suggestCommand(word: string, hasSuggestion: boolean): string | u
   if (hasSuggestion) return undefined
   const near = nearest(
     word,
-    NAMES.map(({ words }) => words[0] as string),
+    NAMES_AND_ALIASES.map(({ words }) => words[0] as string),
   )
   // All short words have a small edit distance, so their first letters must also match.
   return near === undefined || (word.length < 5 && near[0] !== word[0]) ? undefined : `did you mean ${near}?`

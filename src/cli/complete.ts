@@ -27,7 +27,7 @@ interface Candidates {
   readonly paths: 'file' | 'directory' | 'none'
 }
 
-const NONE: Candidates = { values: [], paths: 'none' }
+const NO_CANDIDATES: Candidates = { values: [], paths: 'none' }
 
 /**
  * Runs the hidden command `carillon complete -- <words>`. The words are those after `carillon`, up to the word at the
@@ -43,9 +43,15 @@ export async function runComplete(words: readonly string[], world: CliEnvironmen
   return EXIT.done
 }
 
-type QueryNode = (kind: 'task' | 'handler', typed: string) => Promise<readonly (readonly [string, string])[]>
+type FetchNodeCandidates = (
+  kind: 'task' | 'handler',
+  typed: string,
+) => Promise<readonly (readonly [string, string])[]>
 
-export async function candidatesOf(words: readonly string[], queryNode: QueryNode): Promise<Candidates> {
+export async function candidatesOf(
+  words: readonly string[],
+  queryNode: FetchNodeCandidates,
+): Promise<Candidates> {
   const typed = words.at(-1) ?? ''
   const before = words.slice(0, -1)
   if (before[0] === 'help') return commandCandidates(before.slice(1), typed)
@@ -56,18 +62,18 @@ export async function candidatesOf(words: readonly string[], queryNode: QueryNod
   const assigned = /^(--[a-z-]+)=(.*)$/s.exec(typed)
   if (assigned !== null) {
     const option = optionOf(spec, assigned[1] as string)
-    if (option === undefined) return NONE
-    const found = await valuesOf(option, assigned[2] as string, queryNode)
+    if (option === undefined) return NO_CANDIDATES
+    const found = await valueCandidates(option, assigned[2] as string, queryNode)
     return { ...found, values: found.values.map(([value, text]) => [`${assigned[1]}=${value}`, text]) }
   }
   const last = rest.at(-1)
   const open = last === undefined ? undefined : optionOf(spec, last)
-  if (open !== undefined && takesValue(open)) return valuesOf(open, typed, queryNode)
-  if (typed.startsWith('-')) return optionsOf(spec, rest, typed)
+  if (open !== undefined && takesValue(open)) return valueCandidates(open, typed, queryNode)
+  if (typed.startsWith('-')) return flagCandidates(spec, rest, typed)
   const position = countPositionals(spec, rest)
   const word = spec.words[position] ?? (spec.words.at(-1)?.many === true ? spec.words.at(-1) : undefined)
-  if (word !== undefined) return valuesOf(word, typed, queryNode)
-  return typed === '' ? optionsOf(spec, rest, '--') : NONE
+  if (word !== undefined) return valueCandidates(word, typed, queryNode)
+  return typed === '' ? flagCandidates(spec, rest, '--') : NO_CANDIDATES
 }
 
 function commandCandidates(before: readonly string[], typed: string): Candidates {
@@ -100,7 +106,7 @@ function takesValue(option: OptionSpec): boolean {
   return /[<[]/.test(option.flags)
 }
 
-function optionsOf(spec: CommandSpec, used: readonly string[], typed: string): Candidates {
+function flagCandidates(spec: CommandSpec, used: readonly string[], typed: string): Candidates {
   const free = spec.options.filter(
     option =>
       option.aliasOf === undefined &&
@@ -122,10 +128,10 @@ function countPositionals(spec: CommandSpec, words: readonly string[]): number {
   return count
 }
 
-async function valuesOf(
+async function valueCandidates(
   of: { readonly choices?: readonly string[]; readonly completion?: Completion; readonly text: string },
   typed: string,
-  queryNode: QueryNode,
+  queryNode: FetchNodeCandidates,
 ): Promise<Candidates> {
   const { choices, completion: kind, text } = of
   if (kind === 'file' || kind === 'directory') return { values: [], paths: kind }
@@ -147,7 +153,7 @@ async function fetchCandidates(
 ): Promise<(readonly [string, string])[]> {
   // Joining a mesh takes too long for a completion.
   if (words.some(word => /^--join(=|$)/.test(word))) return []
-  context.flags = nodeFlags(words)
+  context.flags = parseConnectionFlags(words)
   const node = await findNode(context, { waits: false })
   const found: (readonly [string, string])[] = []
   const request = kind === 'handler' ? addHandlers(node, found) : addTasks(node, typed, found)
@@ -173,7 +179,7 @@ async function addTasks(
 }
 
 /** Extracts the connection flags that the user has typed so far. */
-function nodeFlags(words: readonly string[]): Flags {
+function parseConnectionFlags(words: readonly string[]): Flags {
   const value = (flag: string): string | undefined => {
     const at = words.indexOf(flag)
     return at >= 0 ? words[at + 1] : words.find(word => word.startsWith(`${flag}=`))?.slice(flag.length + 1)

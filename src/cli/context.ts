@@ -40,7 +40,7 @@ export interface CliEnvironment {
 
 export type Style = 'bold' | 'dim' | 'red' | 'green' | 'yellow' | 'cyan'
 
-const UNREACHABLE = new Set([
+const CONNECTION_ERROR_CODES = new Set([
   'UNREACHABLE',
   'UNAUTHORIZED',
   'NOT_CONNECTED',
@@ -52,22 +52,22 @@ const UNREACHABLE = new Set([
 const STDIN_BYTES_MAX = 256 * 1024 * 1024
 
 /** The flags that select the node to which a command connects. */
-const NODE_FLAGS: readonly Flag[] = ['--data', '--url', '--token-file', '--join', '--mesh']
+const CONNECTION_FLAGS: readonly Flag[] = ['--data', '--url', '--token-file', '--join', '--mesh']
 
 export class CommandContext {
   /** The process's streams, environment variables and clock. */
   readonly world: CliEnvironment
   readonly json: boolean
-  readonly #outColour: boolean
-  readonly #errColour: boolean
+  readonly #stdoutHasColour: boolean
+  readonly #stderrHasColour: boolean
   readonly #cleanups: (() => Promise<void>)[] = []
   flags = new Flags()
 
   constructor(world: CliEnvironment, json: boolean) {
     this.world = world
     this.json = json
-    this.#outColour = hasColour(world.stdout, world.env)
-    this.#errColour = hasColour(world.stderr, world.env)
+    this.#stdoutHasColour = hasColour(world.stdout, world.env)
+    this.#stderrHasColour = hasColour(world.stderr, world.env)
   }
 
   get now(): number {
@@ -107,7 +107,7 @@ export class CommandContext {
         .join('')
     return advice.replace(/`(carillon (?!help )(\w+)(?![^`]*--(?:help|data))[^`]*)`/g, (_, command, name) => {
       // `carillon up` starts a node instead of connecting to one, so only `--data` applies to it.
-      return `\`${command}${flagsOf(name === 'up' ? ['--data'] : NODE_FLAGS)}\``
+      return `\`${command}${flagsOf(name === 'up' ? ['--data'] : CONNECTION_FLAGS)}\``
     })
   }
 
@@ -134,7 +134,7 @@ export class CommandContext {
   }
 
   paint(style: Style, text: string): string {
-    return this.#outColour ? styleText(style, text, { validateStream: false }) : text
+    return this.#stdoutHasColour ? styleText(style, text, { validateStream: false }) : text
   }
 
   /** Reports the error that ended the command, in one line, and returns the exit code. */
@@ -143,7 +143,9 @@ export class CommandContext {
     const { stderr, env } = this.world
     if (this.json) stderr.write(`${JSON.stringify({ error: { code, message } })}\n`)
     else {
-      const name = this.#errColour ? styleText('red', 'carillon:', { validateStream: false }) : 'carillon:'
+      const name = this.#stderrHasColour
+        ? styleText('red', 'carillon:', { validateStream: false })
+        : 'carillon:'
       stderr.write(`${name} ${message}\n`)
     }
     if (env.CARILLON_DEBUG === '1' && error instanceof Error) stderr.write(`${redact(error.stack ?? '')}\n`)
@@ -220,7 +222,8 @@ export function toCliFailure(error: unknown): CliFailure {
     return { code: error.code, message: oneLine(error.message), exit: error.exit }
   if (isCarillonError(error)) {
     const code: string = error.code
-    const exit = code === 'INVALID' ? EXIT.usage : UNREACHABLE.has(code) ? EXIT.unreachable : EXIT.failed
+    const exit =
+      code === 'INVALID' ? EXIT.usage : CONNECTION_ERROR_CODES.has(code) ? EXIT.unreachable : EXIT.failed
     return { code, message: oneLine(error.message), exit }
   }
   const why = error instanceof Error ? `${error.name}: ${error.message}` : String(error)

@@ -36,7 +36,7 @@ interface FindOptions {
   readonly waits?: boolean
 }
 
-interface Api {
+interface ApiEndpoint {
   readonly url: string
   readonly token: string
 }
@@ -111,7 +111,7 @@ async function tokenFor(context: CommandContext, url: string): Promise<string | 
   // Fall back to the data directory's token, but only if its node has this address.
   const { nodes } = context.world
   const dataDir = dataDirOf(context)
-  for (const directory of [dataDir, ...(await slotsOf(dataDir))]) {
+  for (const directory of [dataDir, ...(await listSlotDirectories(dataDir))]) {
     const api = await nodes.findApi(directory).catch(() => undefined)
     const isSame = api !== undefined && URL.parse(api.url)?.origin === URL.parse(url)?.origin
     if (isSame && nodes.isAlive(api.pid, api.start)) return api.token
@@ -138,12 +138,12 @@ async function waitForApi(
   dataDir: string,
   isGiven: boolean,
   { whose, waits }: Required<FindOptions>,
-): Promise<Api> {
+): Promise<ApiEndpoint> {
   const start = `Start a node with \`carillon up${isGiven ? ` --data ${dataDir}` : ''}\`, or connect to one with --url.`
   for (let polls = 0; ; polls++) {
     const found = await findLiveApi(context, dataDir, whose)
     if (found instanceof Object) return found
-    const directories = [dataDir, ...(await slotsOf(dataDir))]
+    const directories = [dataDir, ...(await listSlotDirectories(dataDir))]
     const isStarting = await isAnyStarting(context, directories)
     if (!isStarting)
       for (const directory of directories) {
@@ -162,13 +162,13 @@ async function findLiveApi(
   context: CommandContext,
   dataDir: string,
   whose: 'any' | 'one',
-): Promise<Api | string> {
+): Promise<ApiEndpoint | string> {
   const { nodes } = context.world
   const found = await stat(dataDir).catch((error: NodeJS.ErrnoException) => error)
   if (found instanceof Error) {
     if (found.code === 'ENOENT')
       return `No node was found, because the data directory ${dataDir} does not exist.`
-    throw noPermission(dataDir, found)
+    throw permissionError(dataDir, found)
   }
   if (!found.isDirectory())
     throw new CliError(
@@ -177,13 +177,13 @@ async function findLiveApi(
       `${dataDir} is not a directory. Pass the node's data directory to --data.`,
     )
   const api = await nodes.findApi(dataDir).catch(error => {
-    if (isDenied(error)) throw noPermission(dataDir, error)
+    if (isPermissionError(error)) throw permissionError(dataDir, error)
     throw error
   })
   if (api !== undefined && nodes.isAlive(api.pid, api.start)) return api
-  const slots = await slotsOf(dataDir)
+  const slots = await listSlotDirectories(dataDir)
   if (slots.length === 0) return `No node is running in ${dataDir}.`
-  return (await slotApi(context, slots, whose)) ?? `No node is running in any slot of ${dataDir}.`
+  return (await findApiInSlots(context, slots, whose)) ?? `No node is running in any slot of ${dataDir}.`
 }
 
 /** Whether a node has just opened one of the directories. */
@@ -192,7 +192,7 @@ async function isAnyStarting(
   directories: readonly string[],
 ): Promise<boolean> {
   for (const directory of directories) {
-    const owner = await ownerOf(directory)
+    const owner = await readOwnerFile(directory)
     if (owner === undefined || owner.host !== hostname() || !world.nodes.isAlive(owner.pid, undefined))
       continue
     const openMs = now - owner.startedAt
@@ -205,7 +205,7 @@ async function isAnyStarting(
 async function explainMissingApi({ world }: CommandContext, dataDir: string): Promise<CliError | undefined> {
   const { nodes } = world
   const api = await nodes.findApi(dataDir).catch(() => undefined)
-  const owner = await ownerOf(dataDir)
+  const owner = await readOwnerFile(dataDir)
   const isHere = owner?.host === hostname()
   if (owner !== undefined && !isHere && api !== undefined) {
     // The node may be in a container, where its process cannot be checked from here.
@@ -227,7 +227,7 @@ async function explainMissingApi({ world }: CommandContext, dataDir: string): Pr
  * Returns the API of the first live node in the slots. Slots are the `slot-N` subdirectories that let several processes
  * share one data directory.
  */
-async function slotApi(
+async function findApiInSlots(
   context: CommandContext,
   slots: readonly string[],
   whose: 'any' | 'one',
@@ -237,8 +237,8 @@ async function slotApi(
   let denied: CliError | undefined
   for (const path of slots) {
     const api = await nodes.findApi(path).catch(error => {
-      if (!isDenied(error)) throw error
-      denied = noPermission(path, error)
+      if (!isPermissionError(error)) throw error
+      denied = permissionError(path, error)
       return undefined
     })
     if (api !== undefined && nodes.isAlive(api.pid, api.start)) living.push({ path, api })
@@ -261,41 +261,43 @@ async function slotApi(
  * Returns a data directory's `slot-N` subdirectories in numeric order. Each process that shares the directory uses one
  * slot.
  */
-export async function slotsOf(dataDir: string): Promise<string[]> {
+export async function listSlotDirectories(dataDir: string): Promise<string[]> {
   const names = await readdir(dataDir).catch(() => [])
-  const numbers = names.map(name => Number(SLOT.exec(name)?.[1] ?? Number.NaN)).filter(n => !Number.isNaN(n))
+  const numbers = names
+    .map(name => Number(SLOT_DIRECTORY_PATTERN.exec(name)?.[1] ?? Number.NaN))
+    .filter(n => !Number.isNaN(n))
   return numbers.sort((a, b) => a - b).map(slot => slotPath(dataDir, slot))
 }
 
-const SLOT = /^slot-([1-9]\d*)$/
+const SLOT_DIRECTORY_PATTERN = /^slot-([1-9]\d*)$/
 
-interface Owner {
+interface DataDirOwner {
   readonly pid: number
   readonly host: string
   /** Epoch milliseconds, or NaN if unknown. */
   readonly startedAt: number
 }
 
-async function ownerOf(dataDir: string): Promise<Owner | undefined> {
+async function readOwnerFile(dataDir: string): Promise<DataDirOwner | undefined> {
   try {
     const { pid, host, startedAt } = JSON.parse(await readFile(join(dataDir, 'OWNER'), 'utf8')) as {
-      readonly [field in keyof Owner]?: unknown
+      readonly [field in keyof DataDirOwner]?: unknown
     }
     return typeof pid === 'number' && typeof host === 'string'
       ? { pid, host, startedAt: Date.parse(String(startedAt)) }
       : undefined
   } catch (error) {
-    if (isDenied(error)) throw noPermission(dataDir, error)
+    if (isPermissionError(error)) throw permissionError(dataDir, error)
     return undefined
   }
 }
 
-function isDenied(error: unknown): boolean {
+function isPermissionError(error: unknown): boolean {
   const { code, cause } = error as { code?: unknown; cause?: { code?: unknown } }
   return [code, cause?.code].some(each => each === 'EACCES' || each === 'EPERM')
 }
 
-function noPermission(dataDir: string, error: unknown): CliError {
+function permissionError(dataDir: string, error: unknown): CliError {
   const { code = '' } = error as { code?: string }
   return unreachable(
     `No permission to read the data directory ${dataDir}${/^E[A-Z]+$/.test(code) ? ` (${code})` : ''}. Run this command as the user that runs the node, or use --url and --token-file.`,

@@ -22,13 +22,13 @@ interface TimeReference {
   readonly since?: number | undefined
 }
 
-const NEAR_DAYS = ['yesterday', 'today', 'tomorrow']
+const RELATIVE_DAY_NAMES = ['yesterday', 'today', 'tomorrow']
 const WEEKDAYS = ['sunday', 'monday', 'tuesday', 'wednesday', 'thursday', 'friday', 'saturday']
-const DAY = String.raw`(\d{4}-\d{2}-\d{2}|${[...NEAR_DAYS, ...WEEKDAYS].join('|')})(?:$|[ T](?:at )?)`
-const CLOCK = String.raw`(\d{1,2})(?::([0-5]\d)(?::([0-5]\d))?)? ?(am|pm)?`
-const ZONE = String.raw`(?: ?(z|utc|gmt|[+-]\d{2}:?\d{2})| ?([a-z]+/[\w/+-]+))?`
+const DAY_PATTERN = String.raw`(\d{4}-\d{2}-\d{2}|${[...RELATIVE_DAY_NAMES, ...WEEKDAYS].join('|')})(?:$|[ T](?:at )?)`
+const TIME_OF_DAY_PATTERN = String.raw`(\d{1,2})(?::([0-5]\d)(?::([0-5]\d))?)? ?(am|pm)?`
+const TIME_ZONE_PATTERN = String.raw`(?: ?(z|utc|gmt|[+-]\d{2}:?\d{2})| ?([a-z]+/[\w/+-]+))?`
 /** Matches values such as 'yesterday', '22:00', 'tomorrow 9am' and '2030-01-31 22:00 Europe/Paris'. */
-const DAY_AND_TIME = new RegExp(`^(?:${DAY})?(?:${CLOCK})?${ZONE}$`, 'i')
+const DAY_AND_TIME = new RegExp(`^(?:${DAY_PATTERN})?(?:${TIME_OF_DAY_PATTERN})?${TIME_ZONE_PATTERN}$`, 'i')
 const EXPECTED_FORMATS =
   "a time like 2030-01-31T09:00, '2030-01-31 09:00', 22:00 or yesterday, or a relative time like 24h"
 
@@ -76,8 +76,8 @@ export function parseDayArg(text: string, { now, zone }: TimeReference): string 
   const { year, month, day: today, weekday } = localFields(zone, now)
   const name = day.toLowerCase()
   if (/^\d/.test(day)) return nonexistentDateReason(day) === undefined ? day : undefined
-  const days = NEAR_DAYS.includes(name)
-    ? NEAR_DAYS.indexOf(name) - 1
+  const days = RELATIVE_DAY_NAMES.includes(name)
+    ? RELATIVE_DAY_NAMES.indexOf(name) - 1
     : (WEEKDAYS.indexOf(name) - weekday + 7) % 7
   return new Date(Date.UTC(year, month - 1, today + days)).toISOString().slice(0, 10)
 }
@@ -112,7 +112,7 @@ function parseDayAndTime(text: string, flag: string, reference: TimeReference): 
   }
   if (day === undefined) return nearest([-1, 0, 1])
   const name = day.toLowerCase()
-  if (NEAR_DAYS.includes(name)) return at(inDays(NEAR_DAYS.indexOf(name) - 1))
+  if (RELATIVE_DAY_NAMES.includes(name)) return at(inDays(RELATIVE_DAY_NAMES.indexOf(name) - 1))
   if (!WEEKDAYS.includes(name)) return at(day)
   const ahead = WEEKDAYS.indexOf(name) - new Date(Date.UTC(year, month - 1, today)).getUTCDay()
   return nearest([ahead - 7, ahead, ahead + 7])

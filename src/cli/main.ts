@@ -13,7 +13,7 @@ try {
 }
 
 const argv = process.argv.slice(2)
-if (argv[0] === 'up' && process.pid === 1) (await import('./process-one.ts')).leaveProcessOne()
+if (argv[0] === 'up' && process.pid === 1) (await import('./process-one.ts')).restartUnderInitShell()
 const { machine } = await import('./machine.ts')
 const world = machine()
 const exit =

@@ -11,7 +11,7 @@ const SHELL = '/bin/sh'
  * The script loops because a signal also interrupts `wait`. The last `wait` returns 127 if the shell has already
  * collected the exit code.
  */
-const SCRIPT = `"$@" <&0 &
+const INIT_SCRIPT = `"$@" <&0 &
 node=$!
 for signal in HUP INT QUIT TERM USR1 USR2; do trap "kill -$signal $node 2>/dev/null" "$signal"; done
 while wait "$node"; code=$?; kill -0 "$node" 2>/dev/null; do :; done
@@ -24,8 +24,8 @@ exit "$code"`
  * Replaces this process with a shell that runs the program as its child. Returns only if there is no shell or no
  * `process.execve`.
  */
-export function leaveProcessOne(): void {
+export function restartUnderInitShell(): void {
   if (process.execve === undefined || !existsSync(SHELL)) return
   const program = [process.execPath, ...process.execArgv, ...process.argv.slice(1)]
-  process.execve(SHELL, [SHELL, '-c', SCRIPT, SHELL, ...program], process.env)
+  process.execve(SHELL, [SHELL, '-c', INIT_SCRIPT, SHELL, ...program], process.env)
 }

@@ -14,11 +14,12 @@ import type { CommandSpec } from './specs/command.ts'
 import { COMMANDS, groupSummary } from './specs/commands.ts'
 import { COMMAND_GROUPS } from './specs/groups.ts'
 
-const WIDTH = 100
-const ABOUT =
+const DEFAULT_HELP_WIDTH = 100
+const PROGRAM_DESCRIPTION =
   'Schedule tasks, run crontabs and inspect their runs.\n\nCommands connect to a node using the first of these that is set: --join, --url,\nCARILLON_URL, or a local data directory (--data, CARILLON_DATA, ./carillon-data).'
 const HELP_TEXT = "Run `carillon help COMMAND` for a command's options, examples and aliases.\n"
-const EXIT_TEXT = 'Exit codes: 0 success, 1 rejected or failed, 2 invalid usage or input, 3 node unreachable.'
+const EXIT_CODES_HELP =
+  'Exit codes: 0 success, 1 rejected or failed, 2 invalid usage or input, 3 node unreachable.'
 const EXAMPLES = [
   'carillon up --handlers handlers.ts --crontab crontab',
   'carillon schedule email.send --after 10m',
@@ -26,12 +27,12 @@ const EXAMPLES = [
   "carillon preview '0 9 * * 1-5' --tz Europe/Paris",
 ]
 
-const PROGRAM_TAIL = helpTail(EXAMPLES, HELP_TEXT + EXIT_TEXT)
+const PROGRAM_HELP_FOOTER = helpFooter(EXAMPLES, HELP_TEXT + EXIT_CODES_HELP)
 
 /** Runs a command line, given without the program name. Resolves with the exit code. */
 export async function runProgram(given: readonly string[], world: CliEnvironment): Promise<number> {
   const argv = normalizeArgv(given)
-  const context = new CommandContext(world, isJson(argv))
+  const context = new CommandContext(world, hasJsonFlag(argv))
   let exit: number = EXIT.done
   const program = buildProgram(world, async (spec, words, values) => {
     const action = await spec.load()
@@ -39,7 +40,7 @@ export async function runProgram(given: readonly string[], world: CliEnvironment
     exit = await action(context, words)
   })
   try {
-    if (argv.length === 0) await context.print(program.helpInformation() + PROGRAM_TAIL)
+    if (argv.length === 0) await context.print(program.helpInformation() + PROGRAM_HELP_FOOTER)
     else await program.parseAsync(argv, { from: 'user' })
     return exit
   } catch (error) {
@@ -99,16 +100,17 @@ function buildProgram(world: Pick<CliEnvironment, 'stdout' | 'stderr' | 'env'>, 
         // Silence Commander's error output, because `runProgram` reports errors itself.
         writeErr: () => undefined,
         outputError: () => undefined,
-        getOutHelpWidth: () => (world.stdout.isTTY === true ? (world.stdout.columns ?? WIDTH) : WIDTH),
+        getOutHelpWidth: () =>
+          world.stdout.isTTY === true ? (world.stdout.columns ?? DEFAULT_HELP_WIDTH) : DEFAULT_HELP_WIDTH,
         getOutHasColors: () => hasColour(world.stdout, world.env),
       })
       .showSuggestionAfterError()
   const program = configure(new Command('carillon'))
-    .description(ABOUT)
+    .description(PROGRAM_DESCRIPTION)
     .usage('<command> [options]')
     .configureHelp({ subcommandTerm: command => command.name() })
     .version(VERSION, '-V, --version', 'print the version')
-    .addHelpText('after', PROGRAM_TAIL)
+    .addHelpText('after', PROGRAM_HELP_FOOTER)
   const groups = new Map<string, Command>()
   const listed = COMMAND_GROUPS.flatMap(({ title, commands }) => commands.map(spec => ({ title, spec })))
   for (const { title, spec } of listed) {
@@ -126,7 +128,7 @@ function buildProgram(world: Pick<CliEnvironment, 'stdout' | 'stderr' | 'env'>, 
           ? `${capitalize(spec.summary)}.`
           : `${capitalize(spec.summary)}.\n\n${spec.details}`,
       )
-      .addHelpText('after', helpTail(spec.examples, aliasesText(spec)))
+      .addHelpText('after', helpFooter(spec.examples, aliasesText(spec)))
     for (const word of spec.words) {
       const name = word.many === true ? `${word.name}...` : word.name
       const argument = new Argument(word.optional === true ? `[${name}]` : `<${name}>`, word.text)
@@ -174,7 +176,7 @@ function optionOf(spec: OptionSpec): Option {
 }
 
 /** Formats the examples and notes at the end of a help page. */
-function helpTail(examples: readonly string[], more = ''): string {
+function helpFooter(examples: readonly string[], more = ''): string {
   const list = examples.map(example => `  $ ${example}`).join('\n')
   return `\nExamples:\n${list}${more === '' ? '' : `\n\n${more}`}`
 }
@@ -254,7 +256,7 @@ function flagHint(message: string, command: string | undefined): string | undefi
   return known.some(({ flags }) => flags.split(/[ ,]+/).includes(flag)) ? `use ${flag}` : undefined
 }
 
-function isJson(argv: readonly string[]): boolean {
+function hasJsonFlag(argv: readonly string[]): boolean {
   const end = argv.indexOf('--')
   return argv.slice(0, end < 0 ? argv.length : end).includes('--json')
 }

@@ -47,7 +47,7 @@ export async function pollForEnd(
 }
 
 /** Returns `--wait-max` in milliseconds. */
-export function waitMaxOf(flags: Flags): number {
+export function waitTimeoutOf(flags: Flags): number {
   return flags.duration('--wait-max') ?? 3_600_000
 }
 
@@ -104,7 +104,7 @@ export function outcomeText(run: RunView, lengthMax = 200): string {
   return run.progress === undefined ? '' : `progress ${shortJson(run.progress, lengthMax)}`
 }
 
-const STYLES: Readonly<Record<string, Style>> = {
+const STYLE_BY_STATE: Readonly<Record<string, Style>> = {
   completed: 'green',
   scheduled: 'green',
   running: 'cyan',
@@ -122,11 +122,11 @@ const STYLES: Readonly<Record<string, Style>> = {
 }
 
 export function paintState(context: CommandContext, state: string, text = state): string {
-  const style = STYLES[state.trim()]
+  const style = STYLE_BY_STATE[state.trim()]
   return style === undefined ? text : context.paint(style, text)
 }
 
-const SHOWN_AFTER_MS = 1000
+const PROGRESS_BAR_DELAY_MS = 1000
 const REDRAW_INTERVAL_MS = 100
 const BAR_WIDTH = 24
 
@@ -152,7 +152,7 @@ export class ProgressBar {
     if (
       json ||
       world.stderr.isTTY !== true ||
-      elapsedMs < SHOWN_AFTER_MS ||
+      elapsedMs < PROGRESS_BAR_DELAY_MS ||
       now - this.#drawnAt < REDRAW_INTERVAL_MS
     )
       return

@@ -18,50 +18,50 @@ const STATE_SYNONYMS = {
   active: 'running',
 }
 /** The states of unfinished runs. */
-const OPEN_STATES: readonly RunState[] = ['running', 'queued', 'retrying', 'waiting']
+const UNFINISHED_RUN_STATES: readonly RunState[] = ['running', 'queued', 'retrying', 'waiting']
 /** The states that `ls` derives from a task's runs. */
 const DERIVED_STATES = ['queued', 'retrying', 'failed'] as const
 
-type ShownState = TaskState | (typeof DERIVED_STATES)[number]
-export type ShownFilter = Omit<TasksFilter, 'state'> & { readonly state?: ShownState | undefined }
+type DisplayState = TaskState | (typeof DERIVED_STATES)[number]
+export type DisplayStateFilter = Omit<TasksFilter, 'state'> & { readonly state?: DisplayState | undefined }
 
 /**
  * The `--state` flag of the commands that change or export tasks. It accepts a task's own state, but not the states
  * that `ls` derives from its runs, such as `retrying`.
  */
-export const TASK_STATE: OptionSpec = {
+export const TASK_STATE_OPTION: OptionSpec = {
   flags: '--state <state>',
   text: 'only tasks in this state',
   choices: TASK_STATES,
   also: { ...STATE_SYNONYMS, pending: 'scheduled', failed: 'dead' },
 }
-export const SHOWN_STATE: OptionSpec = {
-  ...TASK_STATE,
+export const DISPLAY_STATE_OPTION: OptionSpec = {
+  ...TASK_STATE_OPTION,
   choices: [...TASK_STATES, ...DERIVED_STATES],
   also: { ...STATE_SYNONYMS, pending: 'scheduled' },
 }
-export const RUN_STATE: OptionSpec = {
+export const RUN_STATE_OPTION: OptionSpec = {
   flags: '--state <state>',
   text: 'only runs in this state',
-  choices: [...OPEN_STATES, ...RUN_ENDS],
+  choices: [...UNFINISHED_RUN_STATES, ...RUN_ENDS],
   also: { ...STATE_SYNONYMS, dead: 'failed', pending: 'queued' },
 }
 
 /** Lists tasks by displayed state. `failed` matches dead tasks and active tasks whose last run failed. */
-export async function* tasksShown(
+export async function* listTasksByDisplayState(
   node: RemoteNode,
-  { state, ...filter }: ShownFilter,
+  { state, ...filter }: DisplayStateFilter,
 ): AsyncGenerator<TaskView> {
   if (state !== undefined && isStoredState(state)) return yield* node.tasks({ ...filter, state })
   for await (const task of node.tasks(filter))
-    if (state === undefined ? !isHiddenAsEnded(task, filter) : matchesShownState(task, state)) yield task
+    if (state === undefined ? !isHiddenAsEnded(task, filter) : matchesDisplayState(task, state)) yield task
 }
 
-function isStoredState(state: ShownState): state is TaskState {
+function isStoredState(state: DisplayState): state is TaskState {
   return (TASK_STATES as readonly string[]).includes(state)
 }
 
-function matchesShownState(task: TaskView, state: ShownState): boolean {
+function matchesDisplayState(task: TaskView, state: DisplayState): boolean {
   if (state !== 'failed') return displayState(task) === state
   return task.state === 'dead' || task.lastRun?.state === 'failed'
 }

@@ -16,7 +16,7 @@ interface Column {
   readonly least?: number
 }
 
-const GAP = 2
+const COLUMN_GAP = 2
 const DEFAULT_MIN_WIDTH = 8
 
 /**
@@ -41,7 +41,7 @@ export function tableLines(
     })
     return parts
       .filter((_, i) => (widths[i] as number) > 0)
-      .join(' '.repeat(GAP))
+      .join(' '.repeat(COLUMN_GAP))
       .trimEnd()
   })
 }
@@ -56,7 +56,7 @@ function fitWidths(
   if (width === undefined) return widths
   const total = (): number => {
     const shown = widths.filter(each => each > 0)
-    return shown.reduce((sum, each) => sum + each, 0) + GAP * Math.max(0, shown.length - 1)
+    return shown.reduce((sum, each) => sum + each, 0) + COLUMN_GAP * Math.max(0, shown.length - 1)
   }
   const order = columns
     .map((column, i) => ({ i, yields: column.yields ?? 0, least: column.least ?? DEFAULT_MIN_WIDTH }))

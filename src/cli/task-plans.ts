@@ -7,7 +7,7 @@ import type { defineTask } from '../model/task/options/validate.ts'
  * Returns the defaults for validating a task in the CLI. The policy is empty, because the real policy defaults come
  * from the node that receives the task.
  */
-export function bareDefaults(now: number, id = ''): Parameters<typeof defineTask>[1] {
+export function offlineTaskDefaults(now: number, id = ''): Parameters<typeof defineTask>[1] {
   return { policy: {}, policyText: '', mintId: () => id, idOfKey, now: () => now }
 }
 

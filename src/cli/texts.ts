@@ -10,7 +10,7 @@ import type { Schedule } from '../model/task/schedule/schedule.ts'
 import { localFields } from '../model/task/schedule/zone.ts'
 import { commandOf } from '../model/task/task-label.ts'
 import type { RunView, TaskView } from '../model/task/views.ts'
-import { isWhen, whenText } from '../model/task/when.ts'
+import { describeDependencies, isDependencySchedule } from '../model/task/when.ts'
 import type { RemoteNode } from './remote.ts'
 
 /** Formats a duration with its two largest units, such as '3h 12m'. Short durations look like '1.9s' or '250ms'. */
@@ -40,7 +40,7 @@ export function relativeText(at: number, now: number): string {
 }
 
 /** Formats the wall-clock time in the zone, such as '2026-11-28 09:00:00'. */
-export function wallText(at: number, zone: string): string {
+export function wallClockText(at: number, zone: string): string {
   if (!Number.isFinite(at)) return '-'
   const { year, month, day, hour, minute, second } = localFields(zone, Math.floor(at))
   return `${pad(year, 4)}-${pad(month)}-${pad(day)} ${pad(hour)}:${pad(minute)}:${pad(second)}`
@@ -48,8 +48,8 @@ export function wallText(at: number, zone: string): string {
 
 /** Formats the wall-clock time, omitting the date if `other` is on the same day. */
 export function timeText(at: number, other: number, zone: string): string {
-  const text = wallText(at, zone)
-  return text.slice(0, 10) === wallText(other, zone).slice(0, 10) ? text.slice(11) : text
+  const text = wallClockText(at, zone)
+  return text.slice(0, 10) === wallClockText(other, zone).slice(0, 10) ? text.slice(11) : text
 }
 
 /** Formats a time like '2026-11-28T08:00:00Z'. Milliseconds appear only if they are not zero. */
@@ -59,13 +59,13 @@ export function utcText(at: number): string {
 
 /** Formats a time in both relative and absolute form, such as 'in 3h 12m (2026-11-28 09:00:00)'. */
 export function instantText(at: number | null, now: number, zone: string): string {
-  return at === null ? '-' : `${relativeText(at, now)} (${wallText(at, zone)})`
+  return at === null ? '-' : `${relativeText(at, now)} (${wallClockText(at, zone)})`
 }
 
 /** Formats a schedule in the notation in which it was defined. */
 export function scheduleText(schedule: Schedule, zone: string): string {
-  if (isWhen(schedule)) return whenText(schedule.when.all)
-  if (schedule.kind === 'at') return `once at ${wallText(schedule.at, zone)}`
+  if (isDependencySchedule(schedule)) return describeDependencies(schedule.when.all)
+  if (schedule.kind === 'at') return `once at ${wallClockText(schedule.at, zone)}`
   const base =
     schedule.kind === 'every'
       ? `every ${formatExactDuration(schedule.everyMs)}${schedule.from === 'completion' ? ' after each run finishes' : ''}`
@@ -75,8 +75,10 @@ export function scheduleText(schedule: Schedule, zone: string): string {
 }
 
 /** Converts the UTC timestamps in a node's message to the given time zone. */
-export function withWallTimes(text: string, zone: string): string {
-  return text.replace(/\b\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z/g, at => wallText(Date.parse(at), zone))
+export function localizeTimestamps(text: string, zone: string): string {
+  return text.replace(/\b\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z/g, at =>
+    wallClockText(Date.parse(at), zone),
+  )
 }
 
 /** Formats a size, such as '1.2 GiB'. */

@@ -52,18 +52,21 @@ export interface YamlDialect {
  * Limits how far YAML aliases can expand a file, to prevent a "billion laughs" attack. The limit is this many values,
  * plus `EXPANDED_VALUES_PER_CHARACTER` for each character of the file.
  */
-const VALUES_MIN = 100_000
-const VALUES_PER_CHARACTER = 10
+const EXPANDED_VALUES_BASE_LIMIT = 100_000
+const EXPANDED_VALUES_PER_CHARACTER = 10
 const DEPTH_MAX = 200
 
-const INVISIBLE = '[\\u00a0\\u2000-\\u200b\\u202f\\u2060\\u3000\\ufeff]'
+const INVISIBLE_CHARACTER_CLASS = '[\\u00a0\\u2000-\\u200b\\u202f\\u2060\\u3000\\ufeff]'
 /** An invisible character in a position where YAML expects a space. */
-const FALSE_SPACE = new RegExp(`(?:^[ -]*|: *)(${INVISIBLE})|(${INVISIBLE})(?:$|#)`, 'm')
+const LOOKALIKE_SPACE_PATTERN = new RegExp(
+  `(?:^[ -]*|: *)(${INVISIBLE_CHARACTER_CLASS})|(${INVISIBLE_CHARACTER_CLASS})(?:$|#)`,
+  'm',
+)
 const SLASH_COMMENT = /(?:^|\s)(?=\/\/ |\/\* \w)/
 const SLASH_COMMENT_MESSAGE =
   'Neither YAML nor JSON has // or /* comments. Remove the comment, or begin it with #.'
 /** What Python and JavaScript print for values that JSON lacks. YAML reads these words as strings. */
-const NOT_JSON = /^(?:NaN|-?Infinity|None|undefined)$/
+const NON_JSON_LITERAL_PATTERN = /^(?:NaN|-?Infinity|None|undefined)$/
 
 /** Lines must end with LF. */
 export function parseYaml(text: string, dialect: YamlDialect): YamlDocument[] {
@@ -74,14 +77,14 @@ export function parseYaml(text: string, dialect: YamlDialect): YamlDocument[] {
     dialect,
     looksLikeJson,
     lineCounter,
-    valuesLeft: VALUES_MIN + VALUES_PER_CHARACTER * text.length,
+    valuesLeft: EXPANDED_VALUES_BASE_LIMIT + EXPANDED_VALUES_PER_CHARACTER * text.length,
   }
   const options = { lineCounter, prettyErrors: false, uniqueKeys: false }
   return parseAllDocuments(text, options).map(document => {
     try {
       return new DocumentReader(file).read(document)
     } catch (error) {
-      if (!(error instanceof Unreadable)) throw error
+      if (!(error instanceof YamlReadError)) throw error
       return { error: { line: lineCounter.linePos(error.offset).line, message: error.message } }
     }
   })
@@ -95,7 +98,7 @@ interface SourceFile {
   valuesLeft: number
 }
 
-class Unreadable extends Error {
+class YamlReadError extends Error {
   readonly offset: number
 
   constructor(offset: number, message: string) {
@@ -106,7 +109,7 @@ class Unreadable extends Error {
 
 class DocumentReader {
   readonly #file: SourceFile
-  readonly #targets = new Map<Alias, Node>()
+  readonly #nodeByAlias = new Map<Alias, Node>()
   readonly #warnings: YamlWarning[] = []
   readonly #path: Array<string | number> = []
   #depth = 0
@@ -118,70 +121,76 @@ class DocumentReader {
   read(document: Document.Parsed): YamlDocument {
     const [error] = document.errors
     if (error !== undefined)
-      throw this.#pasteError(document, error.pos[1]) ?? new Unreadable(error.pos[0], `${error.message}.`)
+      throw (
+        this.#diagnosePastedText(document, error.pos[1]) ??
+        new YamlReadError(error.pos[0], `${error.message}.`)
+      )
     for (const { code, pos, message } of document.warnings)
       if (code !== 'TAG_RESOLVE_FAILED' || !this.#file.dialect.hasFunctionTags)
         this.#warn('syntax', pos[0], `${message}.`)
     const anchors = new Map<string, Node>()
     visit(document, {
       Node: (_, node, ancestors) => {
-        if (ancestors.length > 2 * DEPTH_MAX) throw tooDeep(node)
+        if (ancestors.length > 2 * DEPTH_MAX) throw nestingTooDeepError(node)
         if (isAlias(node)) {
           const target = anchors.get(node.source)
           if (target === undefined)
-            throw new Unreadable(startOf(node), `The alias *${node.source} has no matching anchor.`)
-          this.#targets.set(node, target)
+            throw new YamlReadError(startOf(node), `The alias *${node.source} has no matching anchor.`)
+          this.#nodeByAlias.set(node, target)
         } else if (node.anchor !== undefined) anchors.set(node.anchor, node)
       },
     })
-    return { value: this.#value(document.contents), warnings: this.#warnings }
+    return { value: this.#convertNode(document.contents), warnings: this.#warnings }
   }
 
   /**
    * Returns a clearer error if a syntax error appears to come from pasted text: a Markdown code fence, a `//` comment
    * or an invisible character.
    */
-  #pasteError({ range: [start, , end] }: Document.Parsed, errorEnd: number): Unreadable | undefined {
+  #diagnosePastedText(
+    { range: [start, , end] }: Document.Parsed,
+    errorEnd: number,
+  ): YamlReadError | undefined {
     const text = this.#file.text.slice(start, Math.max(end, errorEnd))
     const fence = text.search(/^(?:```|~~~)/m)
     if (fence >= 0)
-      return new Unreadable(
+      return new YamlReadError(
         start + fence,
         'This line is a Markdown code fence. Keep only the YAML between the fences.',
       )
     const comment = text.search(SLASH_COMMENT)
-    if (comment >= 0) return new Unreadable(start + comment + 1, SLASH_COMMENT_MESSAGE)
-    const space = FALSE_SPACE.exec(text)
-    return space === null ? undefined : new Unreadable(start + space.index, falseSpaceMessage(space))
+    if (comment >= 0) return new YamlReadError(start + comment + 1, SLASH_COMMENT_MESSAGE)
+    const space = LOOKALIKE_SPACE_PATTERN.exec(text)
+    return space === null ? undefined : new YamlReadError(start + space.index, lookalikeSpaceMessage(space))
   }
 
-  #value(given: unknown): unknown {
-    const node = isAlias(given) ? this.#targets.get(given) : given
+  #convertNode(given: unknown): unknown {
+    const node = isAlias(given) ? this.#nodeByAlias.get(given) : given
     if (!isNode(node)) return null
     if (--this.#file.valuesLeft < 0)
-      throw new Unreadable(startOf(node), 'The aliases in this file expand to too many values.')
-    if (++this.#depth > DEPTH_MAX) throw tooDeep(node)
+      throw new YamlReadError(startOf(node), 'The aliases in this file expand to too many values.')
+    if (++this.#depth > DEPTH_MAX) throw nestingTooDeepError(node)
     const { tag = '' } = node
     if (/^tag:yaml.org,2002:(?:set|omap|pairs)$/.test(tag))
-      throw new Unreadable(startOf(node), `JSON has no equivalent of ${tag}. Write a list or a map.`)
+      throw new YamlReadError(startOf(node), `JSON has no equivalent of ${tag}. Write a list or a map.`)
     let value: unknown
-    if (isMap(node)) value = this.#placeholder(node) ?? this.#map(node)
-    else if (isSeq(node)) value = node.items.map((item, index) => this.#child(index, item))
-    else value = this.#scalar(node as Scalar)
+    if (isMap(node)) value = this.#readTemplatePlaceholder(node) ?? this.#convertMap(node)
+    else if (isSeq(node)) value = node.items.map((item, index) => this.#convertChild(index, item))
+    else value = this.#convertScalar(node as Scalar)
     this.#depth--
     if (!this.#file.dialect.hasFunctionTags || !/^!./.test(tag)) return value
     return { [tag === '!Ref' ? 'Ref' : `Fn::${tag.slice(1)}`]: value }
   }
 
-  #child(key: string | number, node: unknown): unknown {
+  #convertChild(key: string | number, node: unknown): unknown {
     this.#path.push(key)
-    const value = this.#value(node)
+    const value = this.#convertNode(node)
     this.#path.pop()
     return value
   }
 
   /** YAML reads an unquoted `{{ x }}` as nested maps. This returns the placeholder as it was written. */
-  #placeholder(node: YAMLMap): string | undefined {
+  #readTemplatePlaceholder(node: YAMLMap): string | undefined {
     if (!node.flow || !this.#file.text.startsWith('{{', startOf(node))) return undefined
     const source = this.#sourceOf(node)
     this.#warn(
@@ -192,15 +201,15 @@ class DocumentReader {
     return source
   }
 
-  #map(node: YAMLMap): Record<string, unknown> {
+  #convertMap(node: YAMLMap): Record<string, unknown> {
     const entries = new Map<string, unknown>()
     const ownKeys = new Set<string>()
     for (const { key, value } of node.items) {
-      const name = this.#key(key)
+      const name = this.#readMapKey(key)
       if (name === '<<' && isScalar(key) && key.type === 'PLAIN') {
-        for (const source of [this.#value(value)].flat()) {
+        for (const source of [this.#convertNode(value)].flat()) {
           if (!isObject(source))
-            throw new Unreadable(startOf(key), 'The merge key << accepts only maps, such as *defaults.')
+            throw new YamlReadError(startOf(key), 'The merge key << accepts only maps, such as *defaults.')
           for (const [each, merged] of Object.entries(source))
             if (!entries.has(each)) entries.set(each, merged)
         }
@@ -215,14 +224,14 @@ class DocumentReader {
           `'${name}' is read as a key without a value. Between { and }, put quotes around values that contain a comma, and a space after each colon.`,
         )
       ownKeys.add(name)
-      entries.set(name, this.#child(name, value))
+      entries.set(name, this.#convertChild(name, value))
     }
     return Object.fromEntries(entries)
   }
 
   /** Reads a map key as a string, exactly as written. A key such as `007` or `1.10` is not converted to a number. */
-  #key(given: unknown): string {
-    const node = isAlias(given) ? this.#targets.get(given) : given
+  #readMapKey(given: unknown): string {
+    const node = isAlias(given) ? this.#nodeByAlias.get(given) : given
     if (!isNode(node)) return ''
     if (isScalar(node)) {
       if (node.type === 'PLAIN') this.#checkCharacters(node)
@@ -232,7 +241,7 @@ class DocumentReader {
     return this.#sourceOf(node)
   }
 
-  #scalar(node: Scalar): unknown {
+  #convertScalar(node: Scalar): unknown {
     const { value, source = '' } = node
     const isPlain = node.type === 'PLAIN' && node.tag === undefined
     if (isPlain && this.#file.dialect.isYaml11) {
@@ -275,11 +284,11 @@ class DocumentReader {
 
   #checkCharacters(node: Scalar): void {
     const source = this.#sourceOf(node)
-    const space = FALSE_SPACE.exec(source)
-    if (space !== null) this.#warn('syntax', startOf(node) + space.index, falseSpaceMessage(space))
+    const space = LOOKALIKE_SPACE_PATTERN.exec(source)
+    if (space !== null) this.#warn('syntax', startOf(node) + space.index, lookalikeSpaceMessage(space))
     else if (this.#file.looksLikeJson && SLASH_COMMENT.test(source))
       this.#warn('syntax', startOf(node), SLASH_COMMENT_MESSAGE)
-    else if (this.#file.looksLikeJson && NOT_JSON.test(source))
+    else if (this.#file.looksLikeJson && NON_JSON_LITERAL_PATTERN.test(source))
       this.#warn(
         'syntax',
         startOf(node),
@@ -328,14 +337,14 @@ function startOf(node: unknown): number {
   return (isNode(node) ? node.range?.[0] : undefined) ?? 0
 }
 
-function tooDeep(node: Node): Unreadable {
-  return new Unreadable(
+function nestingTooDeepError(node: Node): YamlReadError {
+  return new YamlReadError(
     startOf(node),
     `A value contains itself, or is nested more than ${DEPTH_MAX} levels deep.`,
   )
 }
 
-function falseSpaceMessage([, before, after]: RegExpExecArray): string {
+function lookalikeSpaceMessage([, before, after]: RegExpExecArray): string {
   const code = (before ?? after ?? '').charCodeAt(0)
   const name = code === 0xa0 || code === 0x202f ? 'a no-break space' : 'an invisible character'
   const point = code.toString(16).toUpperCase().padStart(4, '0')

@@ -4,7 +4,7 @@ import { isJson } from '../lib/json.ts'
 import { usageError } from './arguments.ts'
 import type { YamlDialect, YamlDocument, YamlProblem, YamlWarning } from './yaml-parser.ts'
 
-type ForeignDocument =
+type LenientDocument =
   | { readonly value: unknown; readonly warnings: readonly YamlWarning[] }
   | { readonly error: string }
 
@@ -13,7 +13,10 @@ type ForeignDocument =
  * duplicate key wins, an unquoted `{{ placeholder }}` stays a string, and a CloudFormation tag such as `!Ref x` becomes
  * `{ Ref: 'x' }`.
  */
-export async function foreignDocuments(text: string, dialect: YamlDialect = {}): Promise<ForeignDocument[]> {
+export async function lenientYamlDocuments(
+  text: string,
+  dialect: YamlDialect = {},
+): Promise<LenientDocument[]> {
   return (await parse(text, { hasFunctionTags: true, ...dialect })).map(document =>
     'error' in document ? { error: `line ${document.error.line}: ${document.error.message}` } : document,
   )

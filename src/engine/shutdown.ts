@@ -143,7 +143,7 @@ export class Shutdown {
     this.#handOverSteps()
     forwardedRuns.close()
     await this.#waitUntil(
-      () => dispatcher.runningHere + forwardedRuns.detached.size === 0 && isAnswered(),
+      () => dispatcher.localAttemptCount + forwardedRuns.detached.size === 0 && isAnswered(),
       until,
     )
     if (ports.isStandIn !== true)

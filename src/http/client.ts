@@ -37,11 +37,11 @@ import {
 } from '../model/task/options/run-filter.ts'
 import type { OccurrenceSpec } from '../model/task/schedule/recurrence.ts'
 import type * as views from '../model/task/views.ts'
-import type { BackupCut, BackupPage, BackupRead, Inbox } from '../model/wire/backup.ts'
+import type { BackupPage, BackupReadRequest, BackupSnapshotSet, Inbox } from '../model/wire/backup.ts'
 import type { ForgottenStore } from '../model/wire/calls.ts'
 import type { MeshEvent } from '../model/wire/events.ts'
 import type { CopiedRuns } from '../model/wire/history.ts'
-import { TASKS_MAX } from './contract.ts'
+import { TASKS_PER_REQUEST_MAX } from './contract.ts'
 import type { FailureFilter, Failures, Retried, RetryFilter } from './failures.ts'
 import type { BulkOperation } from './route.ts'
 import type { Api } from './routes.ts'
@@ -51,7 +51,7 @@ import { type HttpRequest, pause, Transport, type TransportOptions } from './tra
 /**
  * Maximum characters per bulk request. At up to 3 UTF-8 bytes per character, this stays below the server's body limit.
  */
-const CHUNK_LENGTH = 2 * 1024 * 1024
+const BULK_REQUEST_CHARS_MAX = 2 * 1024 * 1024
 const PAGE_SIZE = 500
 const IDS_PER_REQUEST = 500
 /** How long `watch()` tries to reconnect after losing its node, and the pause between tries. */
@@ -62,7 +62,7 @@ const LONG_POLL_MS = 30_000
 const READY_POLL_MS = 500
 
 type ResponseOf<At extends keyof Api> = Awaited<ReturnType<Api[At]['handle']>>
-type RequestTo<At extends keyof Api> = Omit<HttpRequest, 'query'> & {
+type RouteRequestOptions<At extends keyof Api> = Omit<HttpRequest, 'query'> & {
   /** The value of the path parameter, such as `{id}`. */
   readonly id?: string
   readonly query?: {
@@ -80,7 +80,10 @@ export class HttpClient implements CommonCalls {
   }
 
   /** Calls a route. The query and response types are inferred from the route definition without importing its code. */
-  async #call<At extends keyof Api>(at: At, { id, ...request }: RequestTo<At> = {}): Promise<ResponseOf<At>> {
+  async #call<At extends keyof Api>(
+    at: At,
+    { id, ...request }: RouteRequestOptions<At> = {},
+  ): Promise<ResponseOf<At>> {
     const [method, path] = at.split(' ') as [string, string]
     const filled = path.replace(/\{(\w+)\}/, (_, field: string) => {
       // URLs treat '.' and '..' as relative path segments, even when they are percent-encoded.
@@ -152,7 +155,7 @@ export class HttpClient implements CommonCalls {
   }
 
   #history({ signal, since, until, limit, cursor, ...fields }: RunsFilter): RunHistory {
-    const period = { since: textOf(since), until: textOf(until), name: fields.name }
+    const period = { since: timeToQueryParam(since), until: timeToQueryParam(until), name: fields.name }
     const source: HistorySource = {
       page: (after, limit) =>
         this.#call('GET /v1/runs', { query: { ...fields, ...period, after, limit }, signal }),
@@ -161,11 +164,11 @@ export class HttpClient implements CommonCalls {
     return new PagedHistory(source, { limit, cursor })
   }
 
-  openBackup(): Promise<BackupCut> {
+  openBackup(): Promise<BackupSnapshotSet> {
     return this.#call('POST /v1/backups')
   }
 
-  readBackup(id: string, read: BackupRead): Promise<BackupPage> {
+  readBackup(id: string, read: BackupReadRequest): Promise<BackupPage> {
     return this.#call('GET /v1/backups/{id}', { id, query: read })
   }
 
@@ -186,7 +189,7 @@ export class HttpClient implements CommonCalls {
   }
 
   explain(id: string, at?: Instant, call?: CallOptions): Promise<views.Explanation> {
-    return this.#call('GET /v1/tasks/{id}/explain', { ...call, id, query: { at: textOf(at) } })
+    return this.#call('GET /v1/tasks/{id}/explain', { ...call, id, query: { at: timeToQueryParam(at) } })
   }
 
   async logs(id: string, call?: CallOptions): Promise<views.RunLog> {
@@ -400,7 +403,7 @@ export class HttpClient implements CommonCalls {
   }
 }
 
-function textOf(instant: RunsFilter['since']): string | undefined {
+function timeToQueryParam(instant: RunsFilter['since']): string | undefined {
   return instant instanceof Date ? instant.toISOString() : instant === undefined ? undefined : String(instant)
 }
 
@@ -411,7 +414,10 @@ function* chunksOf(tasks: readonly object[]): Generator<{ from: number; bodies: 
   for (const task of tasks) {
     const body = jsonOf(task)
     const length = body.length + 1
-    if (bodies.length === TASKS_MAX || (bodies.length > 0 && bytes + length > CHUNK_LENGTH)) {
+    if (
+      bodies.length === TASKS_PER_REQUEST_MAX ||
+      (bodies.length > 0 && bytes + length > BULK_REQUEST_CHARS_MAX)
+    ) {
       yield { from, bodies }
       from += bodies.length
       bodies = []
@@ -450,7 +456,7 @@ function offsetErrorIndex(error: unknown, from: number): unknown {
  */
 const EVENT_LENGTH_MAX = 1024 * 1024
 /** A node sends a keep-alive about every 15 s. A longer silence means that it died without closing the connection. */
-const SILENCE_MS_MAX = 45_000
+const STREAM_IDLE_TIMEOUT_MS = 45_000
 
 /**
  * Parses server-sent events and yields the JSON data of each. Rejects with UNREACHABLE if the stream is interrupted,
@@ -458,7 +464,7 @@ const SILENCE_MS_MAX = 45_000
  */
 export async function* readServerSentEvents(
   body: ReadableStream<Uint8Array>,
-  silenceMsMax = SILENCE_MS_MAX,
+  silenceMsMax = STREAM_IDLE_TIMEOUT_MS,
 ): AsyncGenerator<unknown> {
   const reader = body.getReader()
   const decoder = new TextDecoder()

@@ -3,9 +3,9 @@
 import type { Role } from '../api/contracts/access.ts'
 
 /** Maximum number of tasks in one schedule request. */
-export const TASKS_MAX = 10_000
+export const TASKS_PER_REQUEST_MAX = 10_000
 /** Maximum number of IDs in one bulk request, such as `POST /v1/each/pause`. */
-export const IDS_MAX = 1000
+export const IDS_PER_REQUEST_MAX = 1000
 
 /**
  * Identifies what scheduled a task: `program`, or an origin from model/task/policy-text.ts. Older nodes ignore this
@@ -20,7 +20,7 @@ export const PROGRAM_ORIGIN = 'program'
  */
 export const IMPORT_ROLE: Role = 'operator'
 /** The role that may write past runs into the history. */
-export const HISTORY_ROLE: Role = 'admin'
+export const RESTORE_HISTORY_ROLE: Role = 'admin'
 
 /**
  * How users sign in to the dashboard. The server embeds this value in the HTML.

@@ -67,7 +67,7 @@ async function readDashboard(file: URL, signIn: SignInKind): Promise<DashboardAs
     plain: new Uint8Array(bytes),
     gzipped: new Uint8Array(gzipped),
     hash: hashOf(html),
-    policy: policyOf(html),
+    policy: contentSecurityPolicyOf(html),
   }
 }
 
@@ -98,7 +98,7 @@ function headersOf(
   }
 }
 
-function policyOf(html: string): readonly string[] {
+function contentSecurityPolicyOf(html: string): readonly string[] {
   const [, style = ''] = /<style>(.*?)<\/style>/s.exec(html) ?? []
   const [, script = ''] = /<script type="module">(.*?)<\/script>/s.exec(html) ?? []
   return [

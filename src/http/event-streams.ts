@@ -26,12 +26,12 @@ export const STREAMS_MAX = 1000
  * Pending events are flushed to all clients in batches. The interval between flushes is this base value plus an
  * increment per client. Lower values reduce latency but cause more writes.
  */
-const ROUND_MS = 50
-const ROUND_MS_PER_STREAM = 0.4
+const FLUSH_INTERVAL_MS = 50
+const FLUSH_INTERVAL_MS_PER_STREAM = 0.4
 /** How long a flush may write to clients before it yields to the event loop. */
-const SLICE_MS = 1
+const FLUSH_TIME_SLICE_MS = 1
 /** Maximum characters per write. A client with a larger backlog gets the rest after its socket drains. */
-const WRITE_MAX = 32 * 1024
+const CHARS_PER_WRITE_MAX = 32 * 1024
 /** An idle stream gets a comment line this often, which keeps proxies from closing it and detects dead clients. */
 const KEEP_ALIVE_MS = 15_000
 
@@ -54,9 +54,9 @@ export class EventStreams {
   readonly #source: EventSource
   readonly #streams = new Set<Stream>()
   /** Streams with pending events, in the order in which they will be served. */
-  readonly #waiting = new Set<Stream>()
-  #round: NodeJS.Timeout | NodeJS.Immediate | undefined
-  #roundAt = Number.NEGATIVE_INFINITY
+  readonly #streamsToFlush = new Set<Stream>()
+  #flushTimer: NodeJS.Timeout | NodeJS.Immediate | undefined
+  #lastFlushAt = Number.NEGATIVE_INFINITY
   #keepAliveTimer: NodeJS.Timeout | undefined
   /** The last encoded write. It is cached because most clients receive the same events. */
   #lastWrite: { readonly events: PendingEvents; readonly bytes: Buffer } | undefined
@@ -76,13 +76,13 @@ export class EventStreams {
         'TOO_MANY',
         `This node already serves ${STREAMS_MAX} event streams, the maximum. Connect to another node.`,
       )
-    const reader = this.#source.read(filter, () => this.#wake(stream))
+    const reader = this.#source.read(filter, () => this.#scheduleFlush(stream))
     const stream: Stream = { response, reader, sentAt: performance.now() }
     this.#streams.add(stream)
-    response.on('drain', () => this.#wake(stream))
+    response.on('drain', () => this.#scheduleFlush(stream))
     response.on('close', () => {
       this.#streams.delete(stream)
-      this.#waiting.delete(stream)
+      this.#streamsToFlush.delete(stream)
       reader.close()
       if (this.#streams.size === 0) clearInterval(this.#keepAliveTimer)
     })
@@ -100,25 +100,27 @@ export class EventStreams {
     for (const { response } of [...this.#streams]) response.end()
   }
 
-  #wake(stream: Stream): void {
-    this.#waiting.add(stream)
-    if (this.#round !== undefined) return
-    const roundMs = ROUND_MS + this.#streams.size * ROUND_MS_PER_STREAM
-    const leftMs = this.#roundAt + roundMs - performance.now()
-    this.#round =
-      leftMs <= 0 ? setImmediate(() => this.#serve(true)) : setTimeout(() => this.#serve(true), leftMs)
+  #scheduleFlush(stream: Stream): void {
+    this.#streamsToFlush.add(stream)
+    if (this.#flushTimer !== undefined) return
+    const roundMs = FLUSH_INTERVAL_MS + this.#streams.size * FLUSH_INTERVAL_MS_PER_STREAM
+    const leftMs = this.#lastFlushAt + roundMs - performance.now()
+    this.#flushTimer =
+      leftMs <= 0
+        ? setImmediate(() => this.#flushStreams(true))
+        : setTimeout(() => this.#flushStreams(true), leftMs)
   }
 
   /** Writes to the waiting streams until the time slice runs out. */
-  #serve(isFirst: boolean): void {
+  #flushStreams(isFirst: boolean): void {
     const from = performance.now()
-    if (isFirst) this.#roundAt = from
-    this.#round = undefined
-    for (const stream of this.#waiting) {
-      this.#waiting.delete(stream)
+    if (isFirst) this.#lastFlushAt = from
+    this.#flushTimer = undefined
+    for (const stream of this.#streamsToFlush) {
+      this.#streamsToFlush.delete(stream)
       this.#write(stream)
-      if (this.#waiting.size > 0 && performance.now() - from >= SLICE_MS) {
-        this.#round = setImmediate(() => this.#serve(false))
+      if (this.#streamsToFlush.size > 0 && performance.now() - from >= FLUSH_TIME_SLICE_MS) {
+        this.#flushTimer = setImmediate(() => this.#flushStreams(false))
         return
       }
     }
@@ -127,16 +129,16 @@ export class EventStreams {
   #write(stream: Stream): void {
     const { response, reader } = stream
     if (response.writableNeedDrain || response.writableEnded) return
-    const events = reader.take(WRITE_MAX)
+    const events = reader.take(CHARS_PER_WRITE_MAX)
     if (events.length === 0) return
-    const bytes = this.#bytesOf(events)
+    const bytes = this.#encodeEvents(events)
     stream.sentAt = performance.now()
     response.write(bytes)
     // More events may be pending. If the socket is full, its 'drain' event wakes the stream instead.
-    if (bytes.length >= WRITE_MAX && !response.writableNeedDrain) this.#wake(stream)
+    if (bytes.length >= CHARS_PER_WRITE_MAX && !response.writableNeedDrain) this.#scheduleFlush(stream)
   }
 
-  #bytesOf(events: PendingEvents): Buffer {
+  #encodeEvents(events: PendingEvents): Buffer {
     const latest = this.#lastWrite
     const isSame =
       latest?.events.length === events.length && events.every((event, i) => event === latest.events[i])

@@ -13,21 +13,29 @@ import { hashText } from '../model/task/derived-ids.ts'
 import type { RunView, TaskView } from '../model/task/views.ts'
 import { errorPattern } from './contract.ts'
 import { collectRejections, type NodeCalls } from './route.ts'
-import { BY_NAME, BY_TAG, CURSOR, HANDLER, instant, REJECTED_IDS, text } from './schemas/shared.ts'
+import {
+  CURSOR,
+  HANDLER_FILTER_PARAM,
+  HANDLER_NAME_SCHEMA,
+  REJECTED_IDS,
+  TAG_FILTER_PARAM,
+  text,
+  timestampSchema,
+} from './schemas/shared.ts'
 
 type Calls = Pick<NodeCalls, 'taskPage' | 'end' | 'task' | 'runs' | 'retry'>
 
 export const FAILURE_FILTER = {
   since: text(40, 'a timestamp or a duration before now, such as 24h: only runs that failed since then'),
-  name: BY_NAME,
-  tag: BY_TAG,
+  name: HANDLER_FILTER_PARAM,
+  tag: TAG_FILTER_PARAM,
 }
 export type FailureFilter = ObjectOf<typeof FAILURE_FILTER>
 
 /** A group of runs that failed with the same error. */
-const FAILURE = Type.Object({
+const FAILURE_GROUP_SCHEMA = Type.Object({
   id: Type.String('identifies this group of errors'),
-  name: HANDLER,
+  name: HANDLER_NAME_SCHEMA,
   error: Type.Object({
     name: Type.String(),
     message: Type.String('the error message with numbers and ids removed'),
@@ -36,30 +44,34 @@ const FAILURE = Type.Object({
   // Optional because older nodes do not send this field.
   message: Type.Optional(Type.String('the original message of the latest failure')),
   count: Type.Integer(),
-  firstAt: instant('time of the first failure'),
-  lastAt: instant('time of the latest failure'),
+  firstAt: timestampSchema('time of the first failure'),
+  lastAt: timestampSchema('time of the latest failure'),
   tasks: Type.Array(Type.String(), 'ids of up to 5 affected tasks'),
 })
-type Failure = Static<typeof FAILURE>
+type FailureGroup = Static<typeof FAILURE_GROUP_SCHEMA>
 
-export const FAILURES = Type.Object({
-  failures: Type.Array(FAILURE),
+export const FAILURES_SCHEMA = Type.Object({
+  failures: Type.Array(FAILURE_GROUP_SCHEMA),
   isWhole: Type.Boolean('false if the scan stopped at its limit of 100,000 runs'),
 })
-export type Failures = Static<typeof FAILURES>
+export type Failures = Static<typeof FAILURES_SCHEMA>
 
 export const RETRY_FILTER = {
   failure: text(40, 'the id of an error group from GET /v1/failures (default: all groups)'),
-  name: BY_NAME,
-  tag: BY_TAG,
+  name: HANDLER_FILTER_PARAM,
+  tag: TAG_FILTER_PARAM,
   after: text(300, 'the cursor from the previous response'),
 }
 export type RetryFilter = ObjectOf<typeof RETRY_FILTER>
 
-export const RETRIED = Type.Object({ retried: Type.Integer(), refused: REJECTED_IDS, after: CURSOR })
-export type Retried = Static<typeof RETRIED>
+export const RETRY_RESULT_SCHEMA = Type.Object({
+  retried: Type.Integer(),
+  refused: REJECTED_IDS,
+  after: CURSOR,
+})
+export type Retried = Static<typeof RETRY_RESULT_SCHEMA>
 
-export const RETRY_CHANGE = Type.Closed(
+export const RETRY_BODY_SCHEMA = Type.Closed(
   {
     payload: Type.Optional(Type.Unknown()),
     merge: Type.Optional(Type.Unknown()),
@@ -75,7 +87,7 @@ export const RETRY_CHANGE = Type.Closed(
 /** Maximum number of runs scanned per request, which bounds the response time. */
 const SCANNED_RUNS_MAX = 100_000
 const PAGE_SIZE = 500
-const SHOWN_TASKS = 5
+const SAMPLE_TASKS_PER_GROUP = 5
 const MESSAGE_LENGTH_MAX = 300
 /** Runs with an unknown outcome also count as failures. */
 const FAILED_STATES = ['failed', 'unknown'] as const
@@ -85,12 +97,12 @@ export async function groupFailures(
   filter: FailureFilter,
   { signal }: CallOptions = {},
 ): Promise<Failures> {
-  const groups = new Map<string, { -readonly [Field in keyof Failure]: Failure[Field] }>()
+  const groups = new Map<string, { -readonly [Field in keyof FailureGroup]: FailureGroup[Field] }>()
   let scanned = 0
   for (const state of FAILED_STATES) {
     for await (const run of node.runs({ ...filter, state, retried: false, signal })) {
       if (++scanned > SCANNED_RUNS_MAX) return { failures: sorted(groups.values()), isWhole: false }
-      const { id, name, error } = failureOf(run)
+      const { id, name, error } = failureGroupOf(run)
       const at = run.endedAt ?? run.scheduledAt
       const known = groups.get(id)
       if (known === undefined) {
@@ -107,7 +119,7 @@ export async function groupFailures(
       known.firstAt = Math.min(known.firstAt, at)
       known.lastAt = Math.max(known.lastAt, at)
       // The history is scanned newest first, so this collects the most recent tasks.
-      if (known.tasks.length < SHOWN_TASKS && !known.tasks.includes(run.task))
+      if (known.tasks.length < SAMPLE_TASKS_PER_GROUP && !known.tasks.includes(run.task))
         known.tasks = [...known.tasks, run.task]
     }
   }
@@ -115,7 +127,7 @@ export async function groupFailures(
 }
 
 /** Sorts the groups by frequency, highest first. */
-function sorted(groups: Iterable<Failure>): Failure[] {
+function sorted(groups: Iterable<FailureGroup>): FailureGroup[] {
   return [...groups].sort((a, b) => b.count - a.count || b.lastAt - a.lastAt)
 }
 
@@ -134,15 +146,15 @@ export async function retryFailures(
     ignoresStepChanges(change) === true
       ? await mismatchedRunsPage(node, filter, after, options)
       : position === null
-        ? await deadPage(node, filter, after, options)
-        : await recurringPage(
+        ? await deadTasksPage(node, filter, after, options)
+        : await failedRecurringTasksPage(
             node,
             filter,
             position[1] as (typeof FAILED_STATES)[number],
             position[2] as string,
             options,
           )
-  const selected = page.runs.filter(run => failure === undefined || failureOf(run).id === failure)
+  const selected = page.runs.filter(run => failure === undefined || failureGroupOf(run).id === failure)
   const refused = await collectRejections(
     selected.map(({ id, task, held }) => (held === undefined ? task : id)),
     id => node.retry(id, { ...change, ...options }),
@@ -177,7 +189,7 @@ async function mismatchedRunsPage(
   }
 }
 
-async function deadPage(
+async function deadTasksPage(
   node: Calls,
   filter: Omit<FailureFilter, 'since'>,
   after: string | undefined,
@@ -204,7 +216,7 @@ async function lastFailures(
   return runs
 }
 
-async function recurringPage(
+async function failedRecurringTasksPage(
   node: Calls,
   filter: Omit<FailureFilter, 'since'>,
   state: (typeof FAILED_STATES)[number],
@@ -239,7 +251,10 @@ function truncatedMessage({ error = UNKNOWN_OUTCOME_ERROR }: RunView): string {
   return error.message.slice(0, MESSAGE_LENGTH_MAX)
 }
 
-function failureOf({ name, error = UNKNOWN_OUTCOME_ERROR }: RunView): Pick<Failure, 'id' | 'name' | 'error'> {
+function failureGroupOf({
+  name,
+  error = UNKNOWN_OUTCOME_ERROR,
+}: RunView): Pick<FailureGroup, 'id' | 'name' | 'error'> {
   const message = errorPattern(error.message.slice(0, MESSAGE_LENGTH_MAX))
   const id = hashText([name, error.name, error.code ?? '', message].join('\0')).slice(0, 12)
   const { name: kind, code } = error

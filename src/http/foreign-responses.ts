@@ -12,7 +12,7 @@ export class RequestTooLarge extends CarillonError {}
  * Creates the error for a response that did not come from a Carillon node. The response body is never quoted, because
  * it may echo the request and its token.
  */
-export function foreignError(url: string, status: number): CarillonError {
+export function nonCarillonResponseError(url: string, status: number): CarillonError {
   if (status === 413)
     return new RequestTooLarge(
       'INVALID',

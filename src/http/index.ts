@@ -87,9 +87,9 @@ export interface HttpNode<H = NoHandlers> extends CommonCalls, Pick<Client<H>, '
 }
 
 const TIMEOUT_MS = 15_000
-const REPEAT_MS = 30_000
+const DEFAULT_RETRY_WINDOW_MS = 30_000
 /** Nodes deduplicate a request for one minute, so the last retry must arrive before then. */
-const REPEAT_MS_MAX = 40_000
+const RETRY_WINDOW_MS_MAX = 40_000
 
 /**
  * Creates a client for a node's HTTP API. The client needs only `fetch`, and sends no request until you call
@@ -102,7 +102,7 @@ const REPEAT_MS_MAX = 40_000
  * ```
  */
 export function createHttpClient<H = NoHandlers>(options: HttpClientOptions): HttpNode<H> {
-  const { url, token, timeoutMs = TIMEOUT_MS, repeatMs = REPEAT_MS, fetch } = options ?? {}
+  const { url, token, timeoutMs = TIMEOUT_MS, repeatMs = DEFAULT_RETRY_WINDOW_MS, fetch } = options ?? {}
   const urls = typeof url === 'string' ? [url] : url
   if (!Array.isArray(urls) || urls.length === 0 || !urls.every(isUrl))
     throw invalid('url', url, "the URL of a node, like 'http://127.0.0.1:7410', or an array of URLs")
@@ -110,8 +110,8 @@ export function createHttpClient<H = NoHandlers>(options: HttpClientOptions): Ht
     throw invalid('token', typeof token, 'the API token or an access key, as a string')
   if (!(timeoutMs > 0 && timeoutMs <= 86_400_000))
     throw invalid('timeoutMs', timeoutMs, 'a positive number of milliseconds, up to 1 day')
-  if (!(repeatMs >= 0 && repeatMs <= REPEAT_MS_MAX))
-    throw invalid('repeatMs', repeatMs, `milliseconds from 0 to ${REPEAT_MS_MAX}`)
+  if (!(repeatMs >= 0 && repeatMs <= RETRY_WINDOW_MS_MAX))
+    throw invalid('repeatMs', repeatMs, `milliseconds from 0 to ${RETRY_WINDOW_MS_MAX}`)
   return new HttpCalls({ url: urls, token, timeoutMs, repeatMs, fetch }, repeatMs) as unknown as HttpNode<H>
 }
 
@@ -120,11 +120,11 @@ function isUrl(url: unknown): boolean {
 }
 
 class HttpCalls extends HttpClient {
-  readonly #repeatMs: number
+  readonly #retryWindowMs: number
 
   constructor(options: ConstructorParameters<typeof HttpClient>[0], repeatMs: number) {
     super(options)
-    this.#repeatMs = repeatMs
+    this.#retryWindowMs = repeatMs
   }
 
   async schedule(
@@ -140,7 +140,7 @@ class HttpCalls extends HttpClient {
       const error = errorOf(rejected)
       throw isList ? Object.assign(error, { results: answers.map(resultOf) }) : withoutIndex(error)
     }
-    const scheduled = (answers as readonly ScheduledBody[]).map(answer => this.#taskOf(answer))
+    const scheduled = (answers as readonly ScheduledBody[]).map(answer => this.#createTaskHandle(answer))
     return isList ? scheduled : (scheduled[0] as Task)
   }
 
@@ -149,7 +149,7 @@ class HttpCalls extends HttpClient {
     tasks: readonly TaskOptions[],
     { signal, requestId = generateRequestId() }: ChangeOptions,
   ): Promise<ReadonlyArray<ScheduledBody | ErrorBody>> {
-    const until = Date.now() + this.#repeatMs
+    const until = Date.now() + this.#retryWindowMs
     for (let pauseMs = 200; ; pauseMs *= 2) {
       const answers = await this.scheduleEach(tasks, { signal, requestId }, PROGRAM_ORIGIN).catch(
         (error: unknown) => {
@@ -164,7 +164,7 @@ class HttpCalls extends HttpClient {
     }
   }
 
-  #taskOf({ id, name, status, copies, ended }: ScheduledBody): Task {
+  #createTaskHandle({ id, name, status, copies, ended }: ScheduledBody): Task {
     return {
       id,
       name,

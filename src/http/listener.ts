@@ -9,7 +9,7 @@ import type { Endpoint } from '../adapters/network/addresses.ts'
 import { addressText, CONNECTION_TIMEOUTS, limitConnections, urlOf } from '../adapters/system/http-server.ts'
 import type { TlsFiles } from '../api/contracts/server.ts'
 import { CarillonError } from '../errors.ts'
-import { linesOfFile } from '../lib/text.ts'
+import { decodeFileLeniently } from '../lib/text.ts'
 import { handleParserErrors } from './error-responses.ts'
 import { STREAMS_MAX } from './event-streams.ts'
 
@@ -136,7 +136,7 @@ function watchFiles(files: TlsFiles, onChange: (texts: TlsCredentials) => void):
 async function read(files: TlsFiles, field: 'cert' | 'key'): Promise<Buffer> {
   try {
     // Strip any byte order mark, which would hide the first PEM line from OpenSSL.
-    return Buffer.from(linesOfFile(await readFile(files[field]), field))
+    return Buffer.from(decodeFileLeniently(await readFile(files[field]), field))
   } catch (cause) {
     throw new CarillonError('INVALID', `Cannot read http.${field}: ${(cause as Error).message}`, {
       field: `http.${field}`,

@@ -4,21 +4,21 @@ import { isJsonCompatible } from '../lib/json-schema.ts'
 import { TASK_SCHEMA } from '../model/task/options/options.ts'
 import { PROBLEM_TYPE } from './error-responses.ts'
 import type { Route } from './route.ts'
-import { ERROR, EVENT, PROBLEM, SCHEDULED } from './schemas/shared.ts'
-import { DRAIN, RING, RUN, STATUS, TASK } from './schemas/views.ts'
+import { ERROR, EVENT, PROBLEM_DETAILS_SCHEMA, SCHEDULED_TASK_SCHEMA } from './schemas/shared.ts'
+import { DRAIN_PROGRESS_SCHEMA, RING, RUN, STATUS, TASK } from './schemas/views.ts'
 
 /** Schemas that are emitted once as named components and referenced elsewhere. */
 const NAMED_SCHEMAS: ReadonlyMap<object, string> = new Map<object, string>([
   [TASK_SCHEMA, 'TaskOptions'],
   [TASK, 'Task'],
   [RUN, 'Run'],
-  [SCHEDULED, 'ScheduledTask'],
+  [SCHEDULED_TASK_SCHEMA, 'ScheduledTask'],
   [STATUS, 'Status'],
   [RING, 'Ring'],
-  [DRAIN, 'Drain'],
+  [DRAIN_PROGRESS_SCHEMA, 'Drain'],
   [EVENT, 'Event'],
   [ERROR, 'Error'],
-  [PROBLEM, 'Problem'],
+  [PROBLEM_DETAILS_SCHEMA, 'Problem'],
 ])
 
 function pathParameters({ path }: Route): object[] {
@@ -34,7 +34,7 @@ function pathParameters({ path }: Route): object[] {
   return [{ name, in: 'path', required: true, ...(description && { description }), schema }]
 }
 
-const REQUEST_ID = {
+const IDEMPOTENCY_KEY_PARAMETER = {
   name: 'Idempotency-Key',
   in: 'header',
   required: false,
@@ -89,14 +89,14 @@ function operationOf(route: Route): object {
   const parameters = [
     ...pathParameters(route),
     ...queryParameters(route),
-    ...(route.isRepeatable === true ? [REQUEST_ID] : []),
+    ...(route.isRepeatable === true ? [IDEMPOTENCY_KEY_PARAMETER] : []),
   ]
   const content =
     events === undefined
       ? { 'application/json': { schema: toOpenApiSchema(answer) } }
       : { 'text/event-stream': { schema: toOpenApiSchema(events) } }
   const statuses = otherStatus === undefined ? [200] : [200, otherStatus.status]
-  const responses = statuses.map(status => [status, { description: DESCRIPTIONS[status], content }])
+  const responses = statuses.map(status => [status, { description: DESCRIPTION_BY_STATUS[status], content }])
   return {
     operationId: call,
     summary,
@@ -116,7 +116,7 @@ function operationOf(route: Route): object {
   }
 }
 
-const DESCRIPTIONS: Readonly<Record<string, string>> = {
+const DESCRIPTION_BY_STATUS: Readonly<Record<string, string>> = {
   200: 'Success.',
   202: 'The run has not finished yet. Repeat the request.',
   503: 'The node is not ready.',

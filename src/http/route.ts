@@ -20,7 +20,7 @@ import { createValidator, type HintProvider } from '../model/task/options/schema
 import type { Origin } from '../model/task/policy-text.ts'
 import type { OccurrenceSpec } from '../model/task/schedule/recurrence.ts'
 import type { DrainView, RunView } from '../model/task/views.ts'
-import type { BackupCut, BackupPage, BackupRead, Inbox } from '../model/wire/backup.ts'
+import type { BackupPage, BackupReadRequest, BackupSnapshotSet, Inbox } from '../model/wire/backup.ts'
 import type { CallResponses, EngineEvent, TaskFilter } from '../model/wire/calls.ts'
 import type { CopiedRuns } from '../model/wire/history.ts'
 import type { EventSource } from './event-streams.ts'
@@ -54,8 +54,8 @@ export interface NodeCalls extends CommonCalls {
     page: { readonly after: string | undefined; readonly limit: number },
     options?: CallOptions,
   ): Promise<CallResponses['tasks']>
-  openBackup(options?: CallOptions): Promise<BackupCut>
-  readBackup(id: string, read: BackupRead, options?: CallOptions): Promise<BackupPage>
+  openBackup(options?: CallOptions): Promise<BackupSnapshotSet>
+  readBackup(id: string, read: BackupReadRequest, options?: CallOptions): Promise<BackupPage>
   closeBackup(id: string, options?: CallOptions): Promise<void>
   restoreInbox(id: string, inbox: Inbox, options?: CallOptions): Promise<void>
   copyHistory(after: string | undefined, options?: CallOptions): Promise<CopiedRuns>

@@ -37,7 +37,7 @@ export interface HttpOptions extends Endpoint {
 /** A higher limit would allow larger bulk requests, but each connection could use more memory. */
 const BODY_BYTES_MAX = 8 * 1024 * 1024
 /** How often the credentials of an open event stream are rechecked. */
-const KEY_RECHECK_MS = 1000
+const CREDENTIALS_RECHECK_MS = 1000
 /** The application's login is rechecked less often, because it may query a database. */
 const LOGIN_RECHECK_MS = 30_000
 
@@ -182,7 +182,7 @@ function createApp(
   })
   app.use('/v1/*', async (context, next) => {
     const caller = await callerOf(context)
-    if (caller === undefined && isProbe(context) && !closing.aborted) {
+    if (caller === undefined && isReadinessProbe(context) && !closing.aborted) {
       // Health probes send no token, so they get the readiness without the reason.
       const isReady = (await node.missing({ signal: closing })) === null
       return json(context, { ready: isReady }, isReady ? 200 : 503)
@@ -206,7 +206,7 @@ function createApp(
     return undefined
   })
   for (const route of ROUTES) {
-    app.on(route.method, pathOf(route), context => handle(parts, route, context))
+    app.on(route.method, honoPathOf(route), context => handle(parts, route, context))
   }
   app.get('/', async ({ req, env }) => {
     const members = env.outgoing === undefined ? [] : await node.members.list()
@@ -260,10 +260,12 @@ function openStream({ streams, callerOf }: Parts, context: AppContext, filter: E
     outgoing?.removeHeader('transfer-encoding')
     outgoing?.writeHead(200, { ...STREAM_HEADERS, connection: 'close' })
   })
-  endWhenUnauthorized(response, context.env.login === undefined ? KEY_RECHECK_MS : LOGIN_RECHECK_MS, () =>
-    callerOf(context),
+  endWhenUnauthorized(
+    response,
+    context.env.login === undefined ? CREDENTIALS_RECHECK_MS : LOGIN_RECHECK_MS,
+    () => callerOf(context),
   )
-  if (!(response instanceof PassThrough)) return SENT_ALREADY.clone()
+  if (!(response instanceof PassThrough)) return ALREADY_SENT_RESPONSE.clone()
   // Nobody will read the stream if the client has disconnected or sent a HEAD request.
   if (context.req.raw.signal.aborted || context.req.raw.method === 'HEAD') response.destroy()
   context.req.raw.signal.addEventListener('abort', () => response.destroy())
@@ -290,7 +292,7 @@ function endWhenUnauthorized(
 }
 
 /** Tells Hono that the response is being written directly to the socket. */
-const SENT_ALREADY = new Response(null, { headers: { 'x-hono-already-sent': 'true' } })
+const ALREADY_SENT_RESPONSE = new Response(null, { headers: { 'x-hono-already-sent': 'true' } })
 
 /** Returns whether the route emits an audit event. Routes for the `viewer` role never change anything. */
 function isAudited({ method, role, isWork }: Route): boolean {
@@ -316,7 +318,7 @@ function authorizationOf({ req }: AppContext): string | undefined {
   return req.header('authorization')
 }
 
-function isProbe({ req }: AppContext): boolean {
+function isReadinessProbe({ req }: AppContext): boolean {
   return req.path === '/v1/ready' && (req.method === 'GET' || req.method === 'HEAD')
 }
 
@@ -332,7 +334,7 @@ function json(context: AppContext, body: object, status: number, type = 'applica
   return context.body(`${JSON.stringify(body)}\n`, status as 200)
 }
 
-const checkers = new Map(ROUTES.map(route => [route, createValidator(route.query)]))
+const queryValidatorByRoute = new Map(ROUTES.map(route => [route, createValidator(route.query)]))
 
 /** Validates the query parameters and converts integers from strings. */
 function queryOf(route: Route, context: AppContext): Record<string, unknown> {
@@ -345,7 +347,7 @@ function queryOf(route: Route, context: AppContext): Record<string, unknown> {
     query[name] = isNumber && /^-?\d{1,15}$/.test(value as string) ? Number(value) : value
   }
   const plain = { ...query }
-  checkers.get(route)?.(plain)
+  queryValidatorByRoute.get(route)?.(plain)
   return plain
 }
 
@@ -472,7 +474,7 @@ function internalErrorBody(why: string): ErrorBody {
   return { error: { code: 'INTERNAL', message: `Internal error: ${why}` } }
 }
 
-function pathOf(route: Route): string {
+function honoPathOf(route: Route): string {
   return route.path.replace(/\{(\w+)\}/, ':$1')
 }
 

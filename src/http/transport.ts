@@ -13,7 +13,7 @@ import { backoffMs, sleep } from '../lib/try-again.ts'
 import { invalid } from '../model/task/options/invalid-input.ts'
 import type { Origin } from '../model/task/policy-text.ts'
 import { ORIGIN_HEADER, type PROGRAM_ORIGIN } from './contract.ts'
-import { foreignError } from './foreign-responses.ts'
+import { nonCarillonResponseError } from './foreign-responses.ts'
 
 export interface TransportOptions {
   /** The URL of one node, or the URLs of several nodes in the same mesh. */
@@ -53,7 +53,7 @@ const REQUEST_ID_PATTERN = /^[\x20-\x7e]{1,255}$/
  * If the user repeats a write whose outcome is unknown within this time, the write reuses its idempotency key. Nodes
  * deduplicate requests for the same time.
  */
-const KEY_REUSE_MS = 60_000
+const IDEMPOTENCY_KEY_REUSE_MS = 60_000
 /** The exponential backoff that applies after every node has been tried. */
 const RETRY_BACKOFF = { firstMs: 100, maxMs: 2000 }
 
@@ -102,14 +102,15 @@ export class Transport {
     const { signal, isOnce = false } = request
     const isChange = method !== 'GET' && !isOnce
     const fingerprint = `${method} ${path} ${request.body ?? ''}`
-    const autoKey = isChange && request.requestId === undefined ? this.#autoKeyFor(fingerprint) : undefined
+    const autoKey =
+      isChange && request.requestId === undefined ? this.#idempotencyKeyFor(fingerprint) : undefined
     const requestId = isChange ? (request.requestId ?? autoKey?.requestId) : undefined
     if (requestId !== undefined && !REQUEST_ID_PATTERN.test(requestId))
       throw invalid('requestId', requestId, '1 to 255 printable ASCII characters')
     const until = Date.now() + (isOnce ? 0 : (this.#options.repeatMs ?? 0))
     for (let tries = 1; ; tries++) {
       const at = this.#urlIndex
-      const answer = await this.#attempt<T>(method, path, request, requestId)
+      const answer = await this.#sendOnce<T>(method, path, request, requestId)
       if ('body' in answer) return answer.body
       const rounds = tries / this.#urls.length
       const pauseMs = Number.isInteger(rounds) ? backoffMs(RETRY_BACKOFF, rounds - 1, Math.random()) : 0
@@ -123,10 +124,10 @@ export class Transport {
     }
   }
 
-  #autoKeyFor(fingerprint: string): { readonly requestId: string; readonly madeAt: number } {
+  #idempotencyKeyFor(fingerprint: string): { readonly requestId: string; readonly madeAt: number } {
     const now = Date.now()
     for (const [each, { madeAt }] of this.#unresolvedWrites)
-      if (now - madeAt > KEY_REUSE_MS) this.#unresolvedWrites.delete(each)
+      if (now - madeAt > IDEMPOTENCY_KEY_REUSE_MS) this.#unresolvedWrites.delete(each)
     const autoKey = this.#unresolvedWrites.get(fingerprint) ?? {
       requestId: generateRequestId(),
       madeAt: now,
@@ -159,7 +160,10 @@ export class Transport {
               }
       } catch (error) {
         if (signal?.aborted === true) throw aborted(signal)
-        failure = { isTransient: true, error: unreachable(`Cannot reach ${url}: ${reasonOf(error)}`, error) }
+        failure = {
+          isTransient: true,
+          error: unreachable(`Cannot reach ${url}: ${describeNetworkError(error)}`, error),
+        }
       } finally {
         clearTimeout(timer)
       }
@@ -201,7 +205,7 @@ export class Transport {
     })
   }
 
-  async #attempt<T>(
+  async #sendOnce<T>(
     method: string,
     path: string,
     request: HttpRequest,
@@ -219,7 +223,7 @@ export class Transport {
       text = await response.text()
     } catch (error) {
       if (signal?.aborted === true) throw aborted(signal)
-      const why = timeoutSignal.aborted ? `no response within ${timeoutMs} ms` : reasonOf(error)
+      const why = timeoutSignal.aborted ? `no response within ${timeoutMs} ms` : describeNetworkError(error)
       return { isTransient: true, error: unreachable(`Cannot reach ${url}: ${why}`, error) }
     }
     if (status === 0 || (status >= 300 && status < 400))
@@ -261,7 +265,7 @@ function parseResponse<T>(
   return {
     // A proxy returns these statuses while it is rate limiting or the node is down.
     isTransient: status === 429 || status >= 500,
-    error: foreignError(url, status),
+    error: nonCarillonResponseError(url, status),
   }
 }
 
@@ -280,7 +284,7 @@ export async function pause(ms: number, signal: AbortSignal | undefined): Promis
   if (signal?.aborted === true) throw aborted(signal)
 }
 
-const REASONS: Readonly<Record<string, string>> = {
+const NETWORK_ERROR_TEXTS: Readonly<Record<string, string>> = {
   ECONNREFUSED: 'connection refused. Is the node running?',
   ECONNRESET: 'the connection was closed unexpectedly',
   UND_ERR_SOCKET: 'the connection was closed unexpectedly',
@@ -291,10 +295,10 @@ const REASONS: Readonly<Record<string, string>> = {
   ERR_INVALID_URL: 'the URL is invalid',
 }
 
-function reasonOf(error: unknown): string {
+function describeNetworkError(error: unknown): string {
   let cause: unknown = error
   while (cause instanceof Error && cause.cause instanceof Error) cause = cause.cause
   const { code = '', message = '' } = cause as { code?: string; message?: string }
   if (/^HPE_/.test(code) || /does not match the HTTP/.test(message)) return 'the response is not valid HTTP'
-  return REASONS[code] ?? (message === '' ? String(error) : message)
+  return NETWORK_ERROR_TEXTS[code] ?? (message === '' ? String(error) : message)
 }

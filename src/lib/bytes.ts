@@ -25,13 +25,13 @@ export function tryDecode<T>(read: () => T): T | undefined {
 }
 
 /** {@link ByteWriter.reset} shrinks a mostly unused buffer to this size. */
-const RETAINED_BYTES = 1 << 20
+const RETAINED_BUFFER_BYTES = 1 << 20
 /** Up to this length a loop writes a string faster than a native call. */
-const LOOP_LENGTH_MAX = 16
+const SHORT_STRING_LENGTH_MAX = 16
 /** Strings of at least this length are measured exactly, instead of reserving three bytes per character. */
-const COUNT_LENGTH_MIN = 1024
+const LONG_STRING_LENGTH_MIN = 1024
 
-const NOT_ASCII = 'holds a character that is not ASCII'
+const NOT_ASCII_MESSAGE = 'holds a character that is not ASCII'
 
 /** Buffer's native string functions, which @types/node leaves out. They take byte positions. */
 interface NativeStrings {
@@ -74,14 +74,14 @@ export class ByteWriter {
   #bytes: Buffer
   /** Caches `#bytes.buffer`, because that getter is a call into V8. */
   #buffer: ArrayBuffer
-  #data: DataView
+  #dataView: DataView
   #position = 0
 
   constructor(initialBytes = 1024) {
     this.#initialBytes = Math.max(64, initialBytes)
     this.#bytes = Buffer.allocUnsafeSlow(this.#initialBytes)
     this.#buffer = this.#bytes.buffer as ArrayBuffer
-    this.#data = new DataView(this.#buffer)
+    this.#dataView = new DataView(this.#buffer)
   }
 
   /** How many bytes were written. */
@@ -92,7 +92,7 @@ export class ByteWriter {
   /** Empties the writer and invalidates earlier views. Releases a large buffer that was mostly unused. */
   reset(): void {
     const size = this.#bytes.length
-    const keep = Math.max(RETAINED_BYTES, this.#initialBytes)
+    const keep = Math.max(RETAINED_BUFFER_BYTES, this.#initialBytes)
     if (size > keep && this.#position < size / 8) this.#allocate(keep)
     this.#position = 0
   }
@@ -121,7 +121,7 @@ export class ByteWriter {
 
   u32le(value: number): void {
     this.#reserve(4)
-    this.#data.setUint32(this.#position, value, true)
+    this.#dataView.setUint32(this.#position, value, true)
     this.#position += 4
   }
 
@@ -129,19 +129,19 @@ export class ByteWriter {
   patchU32(at: number, value: number): void {
     if (!(at >= 0 && at + 4 <= this.#position))
       throw new RangeError(`Cannot patch position ${at} of ${this.#position} bytes.`)
-    this.#data.setUint32(at, value, true)
+    this.#dataView.setUint32(at, value, true)
   }
 
   f64(value: number): void {
     this.#reserve(8)
-    this.#data.setFloat64(this.#position, value, true)
+    this.#dataView.setFloat64(this.#position, value, true)
     this.#position += 8
   }
 
   /** LEB128 of an integer from 0 to 2^53-1: 1 to 8 bytes. */
   varuint(value: number): void {
     this.#reserve(8)
-    this.#varuint(value)
+    this.#writeVaruintUnchecked(value)
   }
 
   bytes(bytes: Uint8Array): void {
@@ -161,7 +161,7 @@ export class ByteWriter {
   /** Writes a varuint length followed by the bytes. */
   lenBytes(bytes: Uint8Array): void {
     this.#reserve(8 + bytes.length)
-    this.#varuint(bytes.length)
+    this.#writeVaruintUnchecked(bytes.length)
     this.#bytes.set(bytes, this.#position)
     this.#position += bytes.length
   }
@@ -175,10 +175,10 @@ export class ByteWriter {
     if (length > 255) throw new RangeError(`A string of ${length} characters exceeds the limit of 255.`)
     this.#reserve(1 + 3 * length)
     const start = this.#position + 1
-    if (length <= LOOP_LENGTH_MAX) {
-      if (!this.#asciiLoop(text, start)) throw new RangeError(`"${text}" ${NOT_ASCII}`)
+    if (length <= SHORT_STRING_LENGTH_MAX) {
+      if (!this.#tryWriteAscii(text, start)) throw new RangeError(`"${text}" ${NOT_ASCII_MESSAGE}`)
     } else if (native.utf8Write.call(this.#bytes, text, start) !== length) {
-      throw new RangeError(`"${text}" ${NOT_ASCII}`)
+      throw new RangeError(`"${text}" ${NOT_ASCII_MESSAGE}`)
     }
     this.#bytes[this.#position] = length
     this.#position = start + length
@@ -187,10 +187,10 @@ export class ByteWriter {
   /** varuint length in bytes, then the text as UTF-8 (a lone surrogate becomes U+FFFD). */
   utf8(text: string): void {
     const length = text.length
-    if (length >= COUNT_LENGTH_MIN) {
+    if (length >= LONG_STRING_LENGTH_MIN) {
       const byteLength = Buffer.byteLength(text)
       this.#reserve(8 + byteLength)
-      this.#varuint(byteLength)
+      this.#writeVaruintUnchecked(byteLength)
       this.#position += native.utf8Write.call(this.#bytes, text, this.#position)
       return
     }
@@ -201,14 +201,14 @@ export class ByteWriter {
     const width = length < 128 ? 1 : 2
     const written = this.#writeUtf8(text, head + width)
     if (width === 1 && written >= 128) this.#bytes.copyWithin(head + 2, head + 1, head + 1 + written)
-    this.#varuint(written)
+    this.#writeVaruintUnchecked(written)
     this.#position += written
   }
 
   /** The text as UTF-8 without its length. */
   rawUtf8(text: string): void {
     const length = text.length
-    if (length >= COUNT_LENGTH_MIN) this.#reserve(Buffer.byteLength(text))
+    if (length >= LONG_STRING_LENGTH_MIN) this.#reserve(Buffer.byteLength(text))
     else this.#reserve(3 * length)
     this.#position += this.#writeUtf8(text, this.#position)
   }
@@ -218,7 +218,7 @@ export class ByteWriter {
    * byte length, or 3 bytes per character.
    */
   #writeUtf8(text: string, at: number): number {
-    if (text.length <= LOOP_LENGTH_MAX && this.#asciiLoop(text, at)) return text.length
+    if (text.length <= SHORT_STRING_LENGTH_MAX && this.#tryWriteAscii(text, at)) return text.length
     return native.utf8Write.call(this.#bytes, text, at)
   }
 
@@ -226,7 +226,7 @@ export class ByteWriter {
    * Writes the string at position `at`, one byte per character. Returns false if the string is not ASCII, in which case
    * the written bytes are invalid.
    */
-  #asciiLoop(text: string, at: number): boolean {
+  #tryWriteAscii(text: string, at: number): boolean {
     const bytes = this.#bytes
     let seen = 0
     for (let i = 0; i < text.length; i++) {
@@ -238,7 +238,7 @@ export class ByteWriter {
   }
 
   /** Writes a variable-length integer without checking for space. The caller must have reserved 8 bytes. */
-  #varuint(value: number): void {
+  #writeVaruintUnchecked(value: number): void {
     const bytes = this.#bytes
     let at = this.#position
     let rest = value
@@ -272,7 +272,7 @@ export class ByteWriter {
   #allocate(size: number): void {
     this.#bytes = Buffer.allocUnsafeSlow(size)
     this.#buffer = this.#bytes.buffer as ArrayBuffer
-    this.#data = new DataView(this.#buffer)
+    this.#dataView = new DataView(this.#buffer)
   }
 }
 
@@ -364,7 +364,7 @@ export class ByteReader {
    * `maxLength`.
    */
   lenBytes(maxLength: number): Uint8Array {
-    return this.bytes(this.#length(maxLength))
+    return this.bytes(this.#readLength(maxLength))
   }
 
   ascii(): string {
@@ -373,7 +373,7 @@ export class ByteReader {
     const source = this.source
     let seen = 0
     for (let i = start; i < start + length; i++) seen |= source[i] as number
-    if (seen > 127) throw new CorruptBytes(`text ${NOT_ASCII}`)
+    if (seen > 127) throw new CorruptBytes(`text ${NOT_ASCII_MESSAGE}`)
     if (length === GENERATED_ID_LENGTH) return decodeGeneratedId(source, start)
     if (length <= 12) return decodeShortAscii(source, start, length)
     return native.latin1Slice.call(source, start, start + length)
@@ -392,12 +392,12 @@ export class ByteReader {
 
   /** Reads what {@link ByteWriter.utf8} wrote. Throws CorruptBytes for invalid UTF-8 or more than `maxLength` bytes. */
   utf8(maxLength: number): string {
-    const length = this.#length(maxLength)
+    const length = this.#readLength(maxLength)
     const start = this.#advance(length)
     return utf8Of(this.source, start, start + length)
   }
 
-  #length(maxLength: number): number {
+  #readLength(maxLength: number): number {
     const length = this.varuint()
     if (length > maxLength) throw new CorruptBytes(`length ${length} exceeds the limit of ${maxLength}`)
     return length
@@ -470,12 +470,14 @@ export function readCount(reader: ByteReader, max: number, bytesEach: number): n
 
 // --- Ids as hex text, and as bytes on the wire and on disk.
 
-const HEX: readonly string[] = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, '0'))
+const HEX_BY_BYTE: readonly string[] = Array.from({ length: 256 }, (_, byte) =>
+  byte.toString(16).padStart(2, '0'),
+)
 
 /** Two lower-case digits for each byte. */
 export function hexOf(bytes: Uint8Array): string {
   let text = ''
-  for (let i = 0; i < bytes.length; i++) text += HEX[bytes[i] as number] as string
+  for (let i = 0; i < bytes.length; i++) text += HEX_BY_BYTE[bytes[i] as number] as string
   return text
 }
 
@@ -485,14 +487,14 @@ export function hexOf(bytes: Uint8Array): string {
 export function writeHex(out: ByteWriter, text: string, length: number): void {
   if (text.length !== length * 2) throw new RangeError(`"${text}" is not ${length} bytes in hex`)
   for (let i = 0; i < text.length; i += 2) {
-    const byte = digit(text.charCodeAt(i)) * 16 + digit(text.charCodeAt(i + 1))
+    const byte = hexDigitValue(text.charCodeAt(i)) * 16 + hexDigitValue(text.charCodeAt(i + 1))
     if (!(byte >= 0)) throw new RangeError(`"${text}" is not hex`)
     out.u8(byte)
   }
 }
 
 /** Returns NaN if the character is not a lower-case hex digit. */
-function digit(code: number): number {
+function hexDigitValue(code: number): number {
   if (code >= 48 && code <= 57) return code - 48
   return code >= 97 && code <= 102 ? code - 87 : Number.NaN
 }
@@ -512,30 +514,32 @@ export function fromBase64(text: string): Uint8Array {
 }
 
 // --- Order-preserving number encoding for store keys. Comparing the bytes as unsigned values gives the numeric order.
-// `getF64` throws CorruptBytes, because its input may come from a damaged disk.
+// `readSortableF64` throws CorruptBytes, because its input may come from a damaged disk.
 
 /** Writes 8 bytes at `at` and returns the next position. Accepts any number except NaN, and encodes -0 as 0. */
-export function putF64(out: Uint8Array, at: number, value: number): number {
+export function writeSortableF64(out: Uint8Array, at: number, value: number): number {
   if (Number.isNaN(value)) throw new RangeError('Cannot encode NaN as a sort key.')
   scratch.setFloat64(0, value + 0) // -0 + 0 is 0
   const high = scratch.getUint32(0)
   const low = scratch.getUint32(4)
   // IEEE 754 sorts by its bits except for the sign: positive numbers get the top bit, negative ones are inverted.
-  return high >= SIGN ? putWords(out, at, ~high >>> 0, ~low >>> 0) : putWords(out, at, high + SIGN, low)
+  return high >= SIGN_BIT
+    ? writeUint32Pair(out, at, ~high >>> 0, ~low >>> 0)
+    : writeUint32Pair(out, at, high + SIGN_BIT, low)
 }
 
-export function getF64(bytes: Uint8Array, at: number): number {
-  const high = getWord(bytes, at)
-  const low = getWord(bytes, at + 4)
-  scratch.setUint32(0, high >= SIGN ? high - SIGN : ~high)
-  scratch.setUint32(4, high >= SIGN ? low : ~low)
+export function readSortableF64(bytes: Uint8Array, at: number): number {
+  const high = readUint32BE(bytes, at)
+  const low = readUint32BE(bytes, at + 4)
+  scratch.setUint32(0, high >= SIGN_BIT ? high - SIGN_BIT : ~high)
+  scratch.setUint32(4, high >= SIGN_BIT ? low : ~low)
   return scratch.getFloat64(0)
 }
 
-const SIGN = 0x8000_0000
+const SIGN_BIT = 0x8000_0000
 const scratch = new DataView(new ArrayBuffer(8))
 
-function putWords(out: Uint8Array, at: number, high: number, low: number): number {
+function writeUint32Pair(out: Uint8Array, at: number, high: number, low: number): number {
   if (!(at >= 0 && at + 8 <= out.length))
     throw new RangeError(`Cannot write 8 bytes at position ${at} of ${out.length}.`)
   out[at] = high >>> 24
@@ -549,7 +553,7 @@ function putWords(out: Uint8Array, at: number, high: number, low: number): numbe
   return at + 8
 }
 
-function getWord(bytes: Uint8Array, at: number): number {
+function readUint32BE(bytes: Uint8Array, at: number): number {
   if (!(at >= 0 && at + 4 <= bytes.length))
     throw new CorruptBytes(`cannot read 4 bytes at position ${at} of ${bytes.length}`)
   const top = bytes[at] as number

@@ -8,7 +8,7 @@ import { crc32 as zlibCrc32 } from 'node:zlib'
 import { CarillonError } from '../errors.ts'
 import { ByteReader, CorruptBytes, utf8Of } from './bytes.ts'
 
-const SUM_BYTES = 4
+const CHECKSUM_BYTES = 4
 
 export function toChecksummedJson(value: unknown): Uint8Array {
   return addChecksum(Buffer.from(JSON.stringify(value)))
@@ -16,16 +16,16 @@ export function toChecksummedJson(value: unknown): Uint8Array {
 
 /** Prefixes the bytes with their checksum. */
 export function addChecksum(bytes: Uint8Array): Uint8Array {
-  const sealed = Buffer.allocUnsafeSlow(SUM_BYTES + bytes.length)
+  const sealed = Buffer.allocUnsafeSlow(CHECKSUM_BYTES + bytes.length)
   sealed.writeUInt32LE(crc32(bytes))
-  sealed.set(bytes, SUM_BYTES)
+  sealed.set(bytes, CHECKSUM_BYTES)
   return sealed
 }
 
 /** Returns the payload. Throws CorruptBytes if the checksum does not match. */
 export function verifyChecksum(sealed: Uint8Array): Uint8Array {
   const sum = new ByteReader(sealed).u32le()
-  const bytes = sealed.subarray(SUM_BYTES)
+  const bytes = sealed.subarray(CHECKSUM_BYTES)
   if (sum !== crc32(bytes)) throw new CorruptBytes('the data does not match its checksum')
   return bytes
 }

@@ -2,10 +2,10 @@
 
 import { brotliCompressSync, brotliDecompressSync, constants } from 'node:zlib'
 
-const FASTEST = { params: { [constants.BROTLI_PARAM_QUALITY]: 0 } }
+const FASTEST_BROTLI_OPTIONS = { params: { [constants.BROTLI_PARAM_QUALITY]: 0 } }
 
 export function compress(bytes: Uint8Array): Uint8Array {
-  return new Uint8Array(brotliCompressSync(bytes, FASTEST))
+  return new Uint8Array(brotliCompressSync(bytes, FASTEST_BROTLI_OPTIONS))
 }
 
 export function decompress(bytes: Uint8Array): Uint8Array {

@@ -6,13 +6,13 @@
 import type { Clock, Timer } from '../ports/clock.ts'
 
 /** Added to each delay, because Node timers can fire this much early. */
-const EARLY_MS = 1
+const EARLY_FIRING_MARGIN_MS = 1
 
 export class EarliestTimer {
   readonly #clock: Pick<Clock, 'monotonic' | 'setTimer'>
   readonly #onFire: (at: number) => void
   #timer: Timer | undefined
-  #at = Number.POSITIVE_INFINITY
+  #deadline = Number.POSITIVE_INFINITY
   #isStopped = false
 
   /** `onFire` receives the time for which the timer was set. */
@@ -23,21 +23,21 @@ export class EarliestTimer {
 
   /** The current deadline in monotonic ms, or Infinity if the timer is not set. */
   get at(): number {
-    return this.#at
+    return this.#deadline
   }
 
   /** Sets the timer, unless it is set for an earlier time. */
   fireBy(at: number): void {
-    if (at < this.#at) this.set(at)
+    if (at < this.#deadline) this.set(at)
   }
 
   /** Sets the timer, even if that postpones it. */
   set(at: number): void {
     if (this.#isStopped) return
     this.cancel()
-    this.#at = at
-    this.#timer = this.#clock.setTimer(at - this.#clock.monotonic() + EARLY_MS, () => {
-      this.#at = Number.POSITIVE_INFINITY
+    this.#deadline = at
+    this.#timer = this.#clock.setTimer(at - this.#clock.monotonic() + EARLY_FIRING_MARGIN_MS, () => {
+      this.#deadline = Number.POSITIVE_INFINITY
       this.#timer = undefined
       this.#onFire(at)
     })
@@ -52,7 +52,7 @@ export class EarliestTimer {
   cancel(): void {
     this.#timer?.cancel()
     this.#timer = undefined
-    this.#at = Number.POSITIVE_INFINITY
+    this.#deadline = Number.POSITIVE_INFINITY
   }
 }
 

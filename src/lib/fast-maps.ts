@@ -4,32 +4,32 @@
  * A Map that caches its last lookup. Consecutive tasks usually have the same handler and caller, and a key that is read
  * is often updated next.
  */
-export class RecentMap<K, V> extends Map<K, V> {
-  #key: K | undefined
-  #value: V | undefined
+export class LastLookupCachingMap<K, V> extends Map<K, V> {
+  #lastKey: K | undefined
+  #lastValue: V | undefined
 
   override get(key: K): V | undefined {
-    if (key !== this.#key) {
-      this.#key = key
-      this.#value = super.get(key)
+    if (key !== this.#lastKey) {
+      this.#lastKey = key
+      this.#lastValue = super.get(key)
     }
-    return this.#value
+    return this.#lastValue
   }
 
   override set(key: K, value: V): this {
-    this.#key = key
-    this.#value = value
+    this.#lastKey = key
+    this.#lastValue = value
     return super.set(key, value)
   }
 
   override delete(key: K): boolean {
-    this.#key = key
-    this.#value = undefined
+    this.#lastKey = key
+    this.#lastValue = undefined
     return super.delete(key)
   }
 
   override clear(): void {
-    this.#value = undefined
+    this.#lastValue = undefined
     super.clear()
   }
 }
@@ -43,9 +43,9 @@ export class RecentMap<K, V> extends Map<K, V> {
  * deletion.
  */
 export class ChurnMap<K, V> {
-  readonly #slots = new RecentMap<K, number>()
+  readonly #slotByKey = new LastLookupCachingMap<K, number>()
   #values: Array<V | undefined> = []
-  #free: number[] = []
+  #freeSlots: number[] = []
 
   constructor() {
     // Reassign both arrays now. Otherwise V8 treats the fields as constants and deoptimizes all callers after the first
@@ -54,57 +54,58 @@ export class ChurnMap<K, V> {
   }
 
   get size(): number {
-    return this.#slots.size
+    return this.#slotByKey.size
   }
 
   has(key: K): boolean {
-    return this.#slots.get(key) !== undefined
+    return this.#slotByKey.get(key) !== undefined
   }
 
   get(key: K): V | undefined {
-    const slot = this.#slots.get(key)
+    const slot = this.#slotByKey.get(key)
     return slot === undefined ? undefined : this.#values[slot]
   }
 
   set(key: K, value: V): void {
-    let slot = this.#slots.get(key)
+    let slot = this.#slotByKey.get(key)
     if (slot === undefined) {
-      slot = this.#free.pop() ?? this.#values.length
-      this.#slots.set(key, slot)
+      slot = this.#freeSlots.pop() ?? this.#values.length
+      this.#slotByKey.set(key, slot)
     }
     this.#values[slot] = value
   }
 
   delete(key: K): boolean {
-    const slot = this.#slots.get(key)
+    const slot = this.#slotByKey.get(key)
     if (slot === undefined) return false
-    this.#slots.delete(key)
+    this.#slotByKey.delete(key)
     this.#values[slot] = undefined
-    this.#free.push(slot)
-    if (this.#free.length > FREE_MAX + 8 * this.#slots.size) this.#shrink()
+    this.#freeSlots.push(slot)
+    if (this.#freeSlots.length > FREE_SLOTS_MAX + 8 * this.#slotByKey.size) this.#shrink()
     return true
   }
 
   clear(): void {
-    this.#slots.clear()
+    this.#slotByKey.clear()
     this.#shrink()
   }
 
   /** Iterates in insertion order. As with a Map, changes during iteration are allowed. */
   keys(): IterableIterator<K> {
-    return this.#slots.keys()
+    return this.#slotByKey.keys()
   }
 
   *values(): IterableIterator<V> {
-    for (const slot of this.#slots.values()) yield this.#values[slot] as V
+    for (const slot of this.#slotByKey.values()) yield this.#values[slot] as V
   }
 
   /** Compacts the value array to release memory after a burst. */
   #shrink(): void {
     const values: V[] = []
-    for (const [key, slot] of this.#slots) this.#slots.set(key, values.push(this.#values[slot] as V) - 1)
+    for (const [key, slot] of this.#slotByKey)
+      this.#slotByKey.set(key, values.push(this.#values[slot] as V) - 1)
     this.#values = values
-    this.#free = []
+    this.#freeSlots = []
   }
 }
 
@@ -112,7 +113,7 @@ export class ChurnMap<K, V> {
  * ChurnMap compacts its value array only when more than this many slots are free, so small changes in load cause no
  * compaction.
  */
-const FREE_MAX = 16_384
+const FREE_SLOTS_MAX = 16_384
 
 /**
  * Looks up the items of a list by ID. Most lookups are for a new ID above all existing IDs, so the index is built only
@@ -121,14 +122,14 @@ const FREE_MAX = 16_384
 export class LazyIndex<T extends { readonly id: string }> {
   readonly #items: () => Iterable<T>
   #byId: ChurnMap<string, T> | undefined
-  #idMax = ''
+  #highestId = ''
 
   constructor(items: () => Iterable<T>) {
     this.#items = items
   }
 
   get(id: string): T | undefined {
-    if (id > this.#idMax) return undefined
+    if (id > this.#highestId) return undefined
     if (this.#byId === undefined) {
       this.#byId = new ChurnMap()
       for (const item of this.#items()) this.#byId.set(item.id, item)
@@ -137,7 +138,7 @@ export class LazyIndex<T extends { readonly id: string }> {
   }
 
   added(item: T): void {
-    if (item.id > this.#idMax) this.#idMax = item.id
+    if (item.id > this.#highestId) this.#highestId = item.id
     this.#byId?.set(item.id, item)
   }
 
@@ -147,7 +148,7 @@ export class LazyIndex<T extends { readonly id: string }> {
 
   emptied(): void {
     this.#byId = undefined
-    this.#idMax = ''
+    this.#highestId = ''
   }
 }
 
@@ -159,7 +160,7 @@ export class LazyIndex<T extends { readonly id: string }> {
 export class HandleMap<V> {
   #handles: number[] = []
   #values: Array<V | undefined> = []
-  readonly #displaced = new Map<number, V>()
+  readonly #overflowEntries = new Map<number, V>()
   size = 0
 
   constructor() {
@@ -172,15 +173,16 @@ export class HandleMap<V> {
 
   get(handle: number): V | undefined {
     const at = handle & (this.#values.length - 1)
-    return this.#handles[at] === handle ? this.#values[at] : this.#displaced.get(handle)
+    return this.#handles[at] === handle ? this.#values[at] : this.#overflowEntries.get(handle)
   }
 
   set(handle: number, value: V): void {
     if (this.size === this.#values.length && this.size < SLOTS_MAX) this.#resize(2 * this.size)
     const at = handle & (this.#values.length - 1)
     const before = this.#handles[at] as number
-    if (before !== handle && !(this.#displaced.size > 0 && this.#displaced.delete(handle))) this.size++
-    if (before !== handle && before !== NO_HANDLE) this.#displaced.set(before, this.#values[at] as V)
+    if (before !== handle && !(this.#overflowEntries.size > 0 && this.#overflowEntries.delete(handle)))
+      this.size++
+    if (before !== handle && before !== NO_HANDLE) this.#overflowEntries.set(before, this.#values[at] as V)
     this.#handles[at] = handle
     this.#values[at] = value
   }
@@ -190,7 +192,7 @@ export class HandleMap<V> {
     if (this.#handles[at] === handle) {
       this.#handles[at] = NO_HANDLE
       this.#values[at] = undefined
-    } else if (!this.#displaced.delete(handle)) return false
+    } else if (!this.#overflowEntries.delete(handle)) return false
     this.size--
     return true
   }
@@ -203,7 +205,7 @@ export class HandleMap<V> {
   keys(): number[] {
     if (this.size === 0) return []
     const placed = this.#handles.filter(handle => handle !== NO_HANDLE)
-    return [...placed, ...this.#displaced.keys()].sort((a, b) => a - b)
+    return [...placed, ...this.#overflowEntries.keys()].sort((a, b) => a - b)
   }
 
   /** Iterates in key order, skipping entries that are deleted during iteration. */
@@ -218,7 +220,7 @@ export class HandleMap<V> {
     const entries = this.keys().map(handle => [handle, this.get(handle) as V] as const)
     this.#handles = new Array<number>(slots).fill(NO_HANDLE)
     this.#values = new Array<V | undefined>(slots).fill(undefined)
-    this.#displaced.clear()
+    this.#overflowEntries.clear()
     this.size = 0
     for (const [handle, value] of entries) this.set(handle, value)
   }

@@ -4,13 +4,13 @@
  * can all fall into one range.
  */
 
-import { GENERATED_ID_LENGTH, rangePartOf } from './id-generator.ts'
+import { GENERATED_ID_LENGTH, hashedSuffixStart } from './id-generator.ts'
 
 /**
  * The separator in the ID of a notice, which is an internal message to a task: `<target task ID>/><suffix>`.
  * User-supplied IDs cannot contain a slash.
  */
-export const NOTICE_MARK = '/>'
+export const NOTICE_ID_SEPARATOR = '/>'
 
 /** Hashes `text` from index `from` to an unsigned 32-bit integer. Only the low 8 bits of each character are used. */
 export function hash32(text: string, seed = 0, from = 0): number {
@@ -19,7 +19,7 @@ export function hash32(text: string, seed = 0, from = 0): number {
   const tail = from + (length & ~3)
   let h = seed | 0
   for (let i = from; i < tail; i += 4) {
-    h ^= scrambled(
+    h ^= scrambleWord(
       (text.charCodeAt(i) & 255) |
         ((text.charCodeAt(i + 1) & 255) << 8) |
         ((text.charCodeAt(i + 2) & 255) << 16) |
@@ -31,7 +31,7 @@ export function hash32(text: string, seed = 0, from = 0): number {
   if (end > tail) {
     let k = 0
     for (let i = end - 1; i >= tail; i--) k = (k << 8) | (text.charCodeAt(i) & 255)
-    h ^= scrambled(k)
+    h ^= scrambleWord(k)
   }
   h ^= length
   h = Math.imul(h ^ (h >>> 16), 0x85ebca6b)
@@ -48,12 +48,12 @@ export const RANGES_MAX = 65_536
  * (model/task/notices.ts) belongs to that task's range.
  */
 export function rangeOf(id: string, ranges: number): number {
-  const mark = id.length > GENERATED_ID_LENGTH ? id.indexOf(NOTICE_MARK) : -1
+  const mark = id.length > GENERATED_ID_LENGTH ? id.indexOf(NOTICE_ID_SEPARATOR) : -1
   if (mark >= 0) return rangeOf(id.slice(0, mark), ranges)
-  return Math.floor((hash32(id, 0, rangePartOf(id)) * ranges) / 0x1_0000_0000)
+  return Math.floor((hash32(id, 0, hashedSuffixStart(id)) * ranges) / 0x1_0000_0000)
 }
 
-function scrambled(word: number): number {
+function scrambleWord(word: number): number {
   const k = Math.imul(word, 0xcc9e2d51)
   return Math.imul((k << 15) | (k >>> 17), 0x1b873593)
 }
@@ -96,33 +96,33 @@ export function hash128(
   let h3 = h1
   let h4 = h1
   for (let i = 0; i < tail; i += 16) {
-    h1 = (Math.imul(rotated(h1 ^ scrambled1(word(bytes, i)), 19) + h2, 5) + 0x561ccd1b) | 0
-    h2 = (Math.imul(rotated(h2 ^ scrambled2(word(bytes, i + 4)), 17) + h3, 5) + 0x0bcaa747) | 0
-    h3 = (Math.imul(rotated(h3 ^ scrambled3(word(bytes, i + 8)), 15) + h4, 5) + 0x96cd1c35) | 0
-    h4 = (Math.imul(rotated(h4 ^ scrambled4(word(bytes, i + 12)), 13) + h1, 5) + 0x32ac3b17) | 0
+    h1 = (Math.imul(rotateLeft(h1 ^ scrambleLane1(word(bytes, i)), 19) + h2, 5) + 0x561ccd1b) | 0
+    h2 = (Math.imul(rotateLeft(h2 ^ scrambleLane2(word(bytes, i + 4)), 17) + h3, 5) + 0x0bcaa747) | 0
+    h3 = (Math.imul(rotateLeft(h3 ^ scrambleLane3(word(bytes, i + 8)), 15) + h4, 5) + 0x96cd1c35) | 0
+    h4 = (Math.imul(rotateLeft(h4 ^ scrambleLane4(word(bytes, i + 12)), 13) + h1, 5) + 0x32ac3b17) | 0
   }
   // Hash the last, incomplete block. Its missing bytes are read as zeros, which do not change the hash.
   if (length > tail) {
-    h1 ^= scrambled1(word(bytes, tail))
-    h2 ^= scrambled2(word(bytes, tail + 4))
-    h3 ^= scrambled3(word(bytes, tail + 8))
-    h4 ^= scrambled4(word(bytes, tail + 12))
+    h1 ^= scrambleLane1(word(bytes, tail))
+    h2 ^= scrambleLane2(word(bytes, tail + 4))
+    h3 ^= scrambleLane3(word(bytes, tail + 8))
+    h4 ^= scrambleLane4(word(bytes, tail + 12))
   }
   h1 ^= length
   h2 ^= length
   h3 ^= length
   h4 ^= length
   h1 = (h1 + h2 + h3 + h4) | 0
-  h2 = mixed32(h2 + h1)
-  h3 = mixed32(h3 + h1)
-  h4 = mixed32(h4 + h1)
-  h1 = mixed32(h1)
+  h2 = murmurFinalize32(h2 + h1)
+  h3 = murmurFinalize32(h3 + h1)
+  h4 = murmurFinalize32(h4 + h1)
+  h1 = murmurFinalize32(h1)
   h1 = (h1 + h2 + h3 + h4) >>> 0
   return [h1, (h2 + h1) >>> 0, (h3 + h1) >>> 0, (h4 + h1) >>> 0]
 }
 
 /** The final step of MurmurHash3: every bit of a 32-bit word affects all others. One to one; 0 stays 0. */
-export function mixed32(word: number): number {
+export function murmurFinalize32(word: number): number {
   let h = word
   h = Math.imul(h ^ (h >>> 16), 0x85ebca6b)
   h = Math.imul(h ^ (h >>> 13), 0xc2b2ae35)
@@ -139,27 +139,27 @@ function word(bytes: Uint8Array, at: number): number {
   )
 }
 
-function rotated(value: number, bits: number): number {
+function rotateLeft(value: number, bits: number): number {
   return (value << bits) | (value >>> (32 - bits))
 }
 
-const C1 = 0x239b961b
-const C2 = 0xab0e9789
-const C3 = 0x38b34ae5
-const C4 = 0xa1e38b93
+const MURMUR_C1 = 0x239b961b
+const MURMUR_C2 = 0xab0e9789
+const MURMUR_C3 = 0x38b34ae5
+const MURMUR_C4 = 0xa1e38b93
 
-function scrambled1(k: number): number {
-  return Math.imul(rotated(Math.imul(k, C1), 15), C2)
+function scrambleLane1(k: number): number {
+  return Math.imul(rotateLeft(Math.imul(k, MURMUR_C1), 15), MURMUR_C2)
 }
 
-function scrambled2(k: number): number {
-  return Math.imul(rotated(Math.imul(k, C2), 16), C3)
+function scrambleLane2(k: number): number {
+  return Math.imul(rotateLeft(Math.imul(k, MURMUR_C2), 16), MURMUR_C3)
 }
 
-function scrambled3(k: number): number {
-  return Math.imul(rotated(Math.imul(k, C3), 17), C4)
+function scrambleLane3(k: number): number {
+  return Math.imul(rotateLeft(Math.imul(k, MURMUR_C3), 17), MURMUR_C4)
 }
 
-function scrambled4(k: number): number {
-  return Math.imul(rotated(Math.imul(k, C4), 18), C1)
+function scrambleLane4(k: number): number {
+  return Math.imul(rotateLeft(Math.imul(k, MURMUR_C4), 18), MURMUR_C1)
 }

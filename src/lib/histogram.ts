@@ -3,13 +3,13 @@
  * percentile is wrong by at most 1.6 %. It always takes 32 KiB.
  */
 
-const SUB_BUCKETS = 64
+const BUCKETS_PER_POWER_OF_TWO = 64
 /** The histogram covers values from 2^-10 ms (about a microsecond) to 2^50 ms. */
 const EXPONENT_MIN = -10
-const EXPONENTS = 60
+const EXPONENT_COUNT = 60
 
 export class Histogram {
-  readonly #counts = new Float64Array(EXPONENTS * SUB_BUCKETS)
+  readonly #counts = new Float64Array(EXPONENT_COUNT * BUCKETS_PER_POWER_OF_TWO)
   #count = 0
   #max = 0
 
@@ -36,7 +36,7 @@ export class Histogram {
     if (this.#count === 0) return 0
     for (const [at, count] of this.#counts.entries()) {
       left -= count
-      if (left <= 0 && count > 0) return Math.min(this.#max, upperOf(at))
+      if (left <= 0 && count > 0) return Math.min(this.#max, upperBoundOf(at))
     }
     return this.#max
   }
@@ -51,14 +51,17 @@ function bucketOf(value: number): number {
   const high = bits.getUint32(0)
   const exponent = (high >>> 20) - 1023 - EXPONENT_MIN
   return Math.min(
-    EXPONENTS * SUB_BUCKETS - 1,
-    exponent * SUB_BUCKETS + (((high & 0xfffff) * SUB_BUCKETS) >>> 20),
+    EXPONENT_COUNT * BUCKETS_PER_POWER_OF_TWO - 1,
+    exponent * BUCKETS_PER_POWER_OF_TWO + (((high & 0xfffff) * BUCKETS_PER_POWER_OF_TWO) >>> 20),
   )
 }
 
-function upperOf(bucket: number): number {
-  const exponent = Math.floor(bucket / SUB_BUCKETS)
-  return 2 ** (exponent + EXPONENT_MIN) * (1 + ((bucket % SUB_BUCKETS) + 1) / SUB_BUCKETS)
+function upperBoundOf(bucket: number): number {
+  const exponent = Math.floor(bucket / BUCKETS_PER_POWER_OF_TWO)
+  return (
+    2 ** (exponent + EXPONENT_MIN) *
+    (1 + ((bucket % BUCKETS_PER_POWER_OF_TWO) + 1) / BUCKETS_PER_POWER_OF_TWO)
+  )
 }
 
 // --- A histogram with fixed bounds, for exported metrics. Most values are small, so a linear search from the lowest

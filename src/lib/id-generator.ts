@@ -21,7 +21,7 @@
  */
 
 /** First character of every generated ID, until the time needs all nine digits in 2059. */
-export const GENERATED_ID_FIRST = '0'
+export const GENERATED_ID_FIRST_CHAR = '0'
 export const GENERATED_ID_LENGTH = 22
 /**
  * The maximum size of a group: consecutive IDs that share a suffix, and therefore a range (shard). Long task lists use
@@ -32,15 +32,15 @@ export const GROUP_IDS_MAX = 32
  * A long list of tasks is split into this many groups, and the IDs of each group share a range (shard). More groups are
  * used if a group would exceed LIST_GROUP_IDS_MAX.
  */
-const LIST_GROUPS = 16
+const GROUPS_PER_LONG_LIST = 16
 const LIST_GROUP_IDS_MAX = 128
 /**
  * When many long task lists are scheduled in quick succession, more IDs share each range (shard), which makes write
  * batches larger. The IDs of the last BURST_WINDOW_MS are spread over this many groups, of up to about
  * BURST_GROUP_IDS_MAX IDs each.
  */
-const BURST_GROUPS = 64
-const BURST_MS = 2000
+const GROUPS_PER_BURST = 64
+const BURST_WINDOW_MS = 2000
 const BURST_GROUP_IDS_MAX = 1024
 
 /**
@@ -49,18 +49,21 @@ const BURST_GROUP_IDS_MAX = 1024
  */
 const LOCAL_GROUP_MS = 1000
 /** How many ID suffixes are tried to find one that hashes to a range that the local engine owns. */
-const TRIES_MAX = 4096
+const LOCAL_SUFFIX_TRIES_MAX = 4096
 
 const TIME_LENGTH = 9
-const MARK = '_'
-const MARK_AT = TIME_LENGTH + 3
-const CALLER_AT = MARK_AT + 1 + 3
-const FIRST_CODE = GENERATED_ID_FIRST.charCodeAt(0)
-const MARK_CODE = MARK.charCodeAt(0)
-const LETTERS = '0123456789abcdefghijklmnopqrstuvwxyz'
-const PAIRS = Array.from({ length: 36 * 36 }, (_, i) => letterOf(Math.floor(i / 36)) + letterOf(i % 36))
+const SUFFIX_SEPARATOR = '_'
+const SEPARATOR_INDEX = TIME_LENGTH + 3
+const CALLER_ID_INDEX = SEPARATOR_INDEX + 1 + 3
+const FIRST_CHAR_CODE = GENERATED_ID_FIRST_CHAR.charCodeAt(0)
+const SEPARATOR_CHAR_CODE = SUFFIX_SEPARATOR.charCodeAt(0)
+const BASE36_DIGITS = '0123456789abcdefghijklmnopqrstuvwxyz'
+const BASE36_DIGIT_PAIRS = Array.from(
+  { length: 36 * 36 },
+  (_, i) => base36Digit(Math.floor(i / 36)) + base36Digit(i % 36),
+)
 /** Three base-36 digits allow 46,656 IDs per millisecond, and as many groups before the group number wraps. */
-const COUNTS = 36 ** 3
+const COUNTER_MODULUS = 36 ** 3
 
 /** Returns the ID prefix for a time in epoch ms. The prefix sorts before every ID generated at or after that time. */
 export function idTimePrefix(ms: number): string {
@@ -71,63 +74,63 @@ export function idTimePrefix(ms: number): string {
  * Returns the index of the first character that determines the ID's range. This is a hot path, so it does not validate
  * the whole format.
  */
-export function rangePartOf(id: string): number {
+export function hashedSuffixStart(id: string): number {
   const isGenerated =
     id.length === GENERATED_ID_LENGTH &&
-    id.charCodeAt(MARK_AT) === MARK_CODE &&
-    id.charCodeAt(0) === FIRST_CODE
-  return isGenerated ? MARK_AT + 1 : 0
+    id.charCodeAt(SEPARATOR_INDEX) === SEPARATOR_CHAR_CODE &&
+    id.charCodeAt(0) === FIRST_CHAR_CODE
+  return isGenerated ? SEPARATOR_INDEX + 1 : 0
 }
 
 /** Returns true if the same node or client instance generated both IDs. */
 export function haveSameCaller(a: string, b: string): boolean {
-  return a.slice(CALLER_AT) === b.slice(CALLER_AT)
+  return a.slice(CALLER_ID_INDEX) === b.slice(CALLER_ID_INDEX)
 }
 
 /** Generates the ids of one caller. */
 export class IdGenerator {
   readonly #now: () => number
   readonly #caller: string
-  #ms = -1
-  #head = ''
+  #timestampMs = -1
+  #timePrefix = ''
   #count = 0
   #group = 0
   /** Capacity and current size of the current group. */
   #groupCapacity = 1
-  #groupCount = 0
+  #idsInGroup = 0
   /**
    * How many consecutive IDs share a suffix while a long list of tasks is being scheduled. The value is 0 at other
    * times.
    */
   #listGroupCapacity = 0
   /** Exponentially decaying count of the IDs in recent long lists, and the time of its last update. */
-  #burstIds = 0
+  #recentIdCount = 0
   #burstUpdatedAt = Number.NEGATIVE_INFINITY
   /** The current ID suffix, such as `_0005ewlky`: an underscore, the group number and the caller's random ID. */
-  #tail: string
+  #suffix: string
   #isLocal: ((id: string) => boolean) | undefined
-  #localTail = ''
+  #localSuffix = ''
   /** Cached ID suffix for each `place` passed to `nextAt`. */
-  readonly #tails = new Map<number, string>()
-  #localCount = 0
-  #localUntil = Number.NEGATIVE_INFINITY
+  readonly #suffixByHashSlot = new Map<number, string>()
+  #idsInLocalGroup = 0
+  #localSuffixExpiresAt = Number.NEGATIVE_INFINITY
 
   /** `caller`: at least 6 random bytes. */
   constructor(caller: Uint8Array, now: () => number) {
     this.#now = now
-    this.#caller = Array.from(caller.subarray(0, 6), byte => letterOf(byte % 36)).join('')
-    this.#tail = MARK + toThreeDigits(0) + this.#caller
+    this.#caller = Array.from(caller.subarray(0, 6), byte => base36Digit(byte % 36)).join('')
+    this.#suffix = SUFFIX_SEPARATOR + toThreeDigits(0) + this.#caller
   }
 
   /** Sets the predicate that identifies IDs in ranges that the engine owns. Pass undefined if ownership is unknown. */
   setLocalPredicate(isLocal: ((id: string) => boolean) | undefined): void {
     this.#isLocal = isLocal
-    this.#localUntil = Number.NEGATIVE_INFINITY
+    this.#localSuffixExpiresAt = Number.NEGATIVE_INFINITY
   }
 
   /** Prepares to generate IDs for a list of `length` tasks, by choosing how many consecutive IDs share a range. */
   beginList(length: number): void {
-    const isLong = length > LIST_GROUPS * GROUP_IDS_MAX
+    const isLong = length > GROUPS_PER_LONG_LIST * GROUP_IDS_MAX
     if (!isLong && this.#listGroupCapacity === 0) return
     this.#listGroupCapacity = isLong ? this.#groupCapacityForList(length) : 0
     this.#nextGroup(this.#listGroupCapacity || 1)
@@ -135,83 +138,83 @@ export class IdGenerator {
 
   #groupCapacityForList(length: number): number {
     const now = this.#now()
-    this.#burstIds =
-      length + (this.#burstIds * Math.exp(-Math.abs(now - this.#burstUpdatedAt) / BURST_MS) || 0)
+    this.#recentIdCount =
+      length + (this.#recentIdCount * Math.exp(-Math.abs(now - this.#burstUpdatedAt) / BURST_WINDOW_MS) || 0)
     this.#burstUpdatedAt = now
     const capacity = Math.max(
-      Math.min(length / LIST_GROUPS, LIST_GROUP_IDS_MAX),
-      Math.min(this.#burstIds / BURST_GROUPS, BURST_GROUP_IDS_MAX),
+      Math.min(length / GROUPS_PER_LONG_LIST, LIST_GROUP_IDS_MAX),
+      Math.min(this.#recentIdCount / GROUPS_PER_BURST, BURST_GROUP_IDS_MAX),
     )
     // Use equal group sizes, because a small remainder would cost as much as a full group.
     return Math.ceil(length / Math.max(1, Math.round(length / capacity)))
   }
 
   next(): string {
-    this.#tick()
-    if (this.#groupCount === this.#groupCapacity)
+    this.#advanceTime()
+    if (this.#idsInGroup === this.#groupCapacity)
       this.#nextGroup(this.#listGroupCapacity || Math.min(this.#groupCapacity + 1, GROUP_IDS_MAX))
-    this.#groupCount++
-    return idOf(this.#head, this.#count++, this.#tail)
+    this.#idsInGroup++
+    return buildId(this.#timePrefix, this.#count++, this.#suffix)
   }
 
   /** Returns an ID in a range that the engine owns, if ownership is known. */
   nextLocal(): string {
     if (this.#isLocal === undefined) return this.next()
-    this.#tick()
-    if (this.#localCount === GROUP_IDS_MAX || this.#ms >= this.#localUntil)
+    this.#advanceTime()
+    if (this.#idsInLocalGroup === GROUP_IDS_MAX || this.#timestampMs >= this.#localSuffixExpiresAt)
       this.#startLocalGroup(this.#isLocal)
-    this.#localCount++
-    return idOf(this.#head, this.#count++, this.#localTail)
+    this.#idsInLocalGroup++
+    return buildId(this.#timePrefix, this.#count++, this.#localSuffix)
   }
 
   /** Returns an ID that satisfies `isThere`. All IDs for the same `place` share one group, and therefore one range. */
   nextAt(place: number, isThere: (id: string) => boolean): string {
-    this.#tick()
-    let tail = this.#tails.get(place)
+    this.#advanceTime()
+    let tail = this.#suffixByHashSlot.get(place)
     if (tail === undefined) {
-      do tail = this.#nextTail()
-      while (!isThere(`${this.#head}000${tail}`))
-      this.#tails.set(place, tail)
+      do tail = this.#nextSuffix()
+      while (!isThere(`${this.#timePrefix}000${tail}`))
+      this.#suffixByHashSlot.set(place, tail)
     }
-    return idOf(this.#head, this.#count++, tail)
+    return buildId(this.#timePrefix, this.#count++, tail)
   }
 
   #startLocalGroup(isLocal: (id: string) => boolean): void {
-    this.#localCount = 0
-    this.#localUntil = this.#ms + LOCAL_GROUP_MS
-    for (let tries = 0; tries < TRIES_MAX; tries++) {
-      this.#localTail = this.#nextTail()
-      if (isLocal(`${this.#head}000${this.#localTail}`)) break
+    this.#idsInLocalGroup = 0
+    this.#localSuffixExpiresAt = this.#timestampMs + LOCAL_GROUP_MS
+    for (let tries = 0; tries < LOCAL_SUFFIX_TRIES_MAX; tries++) {
+      this.#localSuffix = this.#nextSuffix()
+      if (isLocal(`${this.#timePrefix}000${this.#localSuffix}`)) break
     }
   }
 
-  #tick(): void {
+  #advanceTime(): void {
     const now = this.#now()
-    if (now > this.#ms) this.#setTime(now)
-    else if (this.#count === COUNTS) this.#setTime(this.#ms + 1)
+    if (now > this.#timestampMs) this.#setTime(now)
+    else if (this.#count === COUNTER_MODULUS) this.#setTime(this.#timestampMs + 1)
   }
 
   /** Ends the event-loop turn, which resets the group size to 1. */
   endTurn(): void {
     this.beginList(0)
-    if (this.#groupCount > 0) this.#nextGroup(1)
+    if (this.#idsInGroup > 0) this.#nextGroup(1)
   }
 
   #nextGroup(capacity: number): void {
     this.#groupCapacity = capacity
-    this.#groupCount = 0
-    this.#tail = this.#nextTail()
+    this.#idsInGroup = 0
+    this.#suffix = this.#nextSuffix()
   }
 
   /** Returns the ID suffix of a new group. */
-  #nextTail(): string {
-    this.#group = (this.#group + 1) % COUNTS
-    return MARK + toThreeDigits(this.#group) + this.#caller
+  #nextSuffix(): string {
+    this.#group = (this.#group + 1) % COUNTER_MODULUS
+    return SUFFIX_SEPARATOR + toThreeDigits(this.#group) + this.#caller
   }
 
   #setTime(ms: number): void {
-    this.#ms = ms
-    this.#head = idTimePrefix(ms)
+    this.#timestampMs = ms
+    this.#timePrefix = idTimePrefix(ms)
     this.#count = 0
   }
 }
@@ -219,23 +222,23 @@ export class IdGenerator {
 /**
  * Builds the ID as a flat string. Concatenation would create a V8 rope, which the first write would have to flatten.
  */
-function idOf(head: string, count: number, tail: string): string {
+function buildId(head: string, count: number, tail: string): string {
   if (head.length !== TIME_LENGTH) return head + toThreeDigits(count) + tail
-  const pair = PAIRS[Math.floor(count / 36)] as string
+  const pair = BASE36_DIGIT_PAIRS[Math.floor(count / 36)] as string
   // biome-ignore format: a table
   return String.fromCharCode(
     head.charCodeAt(0), head.charCodeAt(1), head.charCodeAt(2), head.charCodeAt(3), head.charCodeAt(4),
     head.charCodeAt(5), head.charCodeAt(6), head.charCodeAt(7), head.charCodeAt(8),
-    pair.charCodeAt(0), pair.charCodeAt(1), LETTERS.charCodeAt(count % 36),
+    pair.charCodeAt(0), pair.charCodeAt(1), BASE36_DIGITS.charCodeAt(count % 36),
     tail.charCodeAt(0), tail.charCodeAt(1), tail.charCodeAt(2), tail.charCodeAt(3), tail.charCodeAt(4),
     tail.charCodeAt(5), tail.charCodeAt(6), tail.charCodeAt(7), tail.charCodeAt(8), tail.charCodeAt(9),
   )
 }
 
 function toThreeDigits(n: number): string {
-  return (PAIRS[Math.floor(n / 36)] as string) + letterOf(n % 36)
+  return (BASE36_DIGIT_PAIRS[Math.floor(n / 36)] as string) + base36Digit(n % 36)
 }
 
-function letterOf(n: number): string {
-  return LETTERS[n] as string
+function base36Digit(n: number): string {
+  return BASE36_DIGITS[n] as string
 }

@@ -6,13 +6,13 @@
 
 import { isObject } from './json.ts'
 
-declare const VALUE: unique symbol
+declare const VALUE_TYPE_BRAND: unique symbol
 const OPTIONAL: unique symbol = Symbol('optional')
-const NO_JSON: unique symbol = Symbol('no JSON')
+const NON_JSON_MARKER: unique symbol = Symbol('no JSON')
 
 /** `T`: the type of valid values. */
 export interface Schema<T = unknown> {
-  readonly [VALUE]: T
+  readonly [VALUE_TYPE_BRAND]: T
 }
 
 export interface OptionalSchema<T = unknown> extends Schema<T> {
@@ -67,7 +67,7 @@ export const Type = {
   /** Any object. */
   Any: <T extends object>(about?: SchemaOptions): Schema<T> => buildSchema({ type: 'object' }, about),
   /** An object that cannot be passed as JSON. Published JSON schemas omit it. */
-  Instance: <T extends object>(): Schema<T> => buildSchema({ type: 'object', [NO_JSON]: true }),
+  Instance: <T extends object>(): Schema<T> => buildSchema({ type: 'object', [NON_JSON_MARKER]: true }),
   Array: <T>(items: Schema<T>, about?: SchemaOptions): Schema<readonly T[]> =>
     buildSchema({ type: 'array', items }, about),
   Union: <S extends readonly Schema[]>(
@@ -90,14 +90,14 @@ function buildSchema<S extends Schema>(schema: object, about?: SchemaOptions): S
 
 /** Returns true if values of this schema can be passed as JSON. */
 export function isJsonCompatible(schema: unknown): boolean {
-  return typeof schema !== 'object' || schema === null || !(NO_JSON in schema)
+  return typeof schema !== 'object' || schema === null || !(NON_JSON_MARKER in schema)
 }
 
 /** A part of a value that its schema does not allow. */
 interface Violation {
   /** A JSON pointer to the part. */
   readonly path: string
-  /** The object's unexpected property names, up to UNKNOWN_MAX. */
+  /** The object's unexpected property names, up to REPORTED_UNKNOWN_KEYS_MAX. */
   readonly unknown?: readonly string[]
 }
 
@@ -108,19 +108,19 @@ interface Checker {
 }
 
 /** Limits the cost of reporting an object with a huge number of unknown properties. */
-const UNKNOWN_MAX = 100
+const REPORTED_UNKNOWN_KEYS_MAX = 100
 
 /**
  * Returns true if the value is valid. If `found` is given, collects all violations in it instead of stopping at the
  * first.
  */
-type Rule = (value: unknown, found?: Violation[], path?: string) => boolean
+type ValidateFunction = (value: unknown, found?: Violation[], path?: string) => boolean
 
 export function compile(schema: Schema): Checker {
-  let compiled: Rule | undefined
-  const rule: Rule = (value, found) => {
+  let compiled: ValidateFunction | undefined
+  const rule: ValidateFunction = (value, found) => {
     // Compile lazily, because most schemas are never used in a given process.
-    compiled ??= ruleOf(schema)
+    compiled ??= compileValidator(schema)
     return compiled(value, found)
   }
   return {
@@ -133,7 +133,7 @@ export function compile(schema: Schema): Checker {
   }
 }
 
-interface Rules extends Keywords {
+interface SchemaKeywords extends Keywords {
   readonly type?: string
   readonly enum?: readonly unknown[]
   readonly const?: unknown
@@ -143,12 +143,12 @@ interface Rules extends Keywords {
   readonly required?: readonly string[]
 }
 
-function ruleOf(schema: Schema): Rule {
-  const { anyOf, items, properties } = schema as Rules
-  const rules = [ownRule(schema as Rules)]
-  if (properties !== undefined) rules.push(propertiesRule(schema as Rules, properties))
-  if (items !== undefined) rules.push(itemsRule(schema as Rules, ruleOf(items)))
-  if (anyOf !== undefined) rules.push(anyRule(anyOf.map(ruleOf)))
+function compileValidator(schema: Schema): ValidateFunction {
+  const { anyOf, items, properties } = schema as SchemaKeywords
+  const rules = [shallowValidator(schema as SchemaKeywords)]
+  if (properties !== undefined) rules.push(objectValidator(schema as SchemaKeywords, properties))
+  if (items !== undefined) rules.push(arrayValidator(schema as SchemaKeywords, compileValidator(items)))
+  if (anyOf !== undefined) rules.push(anyOfValidator(anyOf.map(compileValidator)))
   const [only] = rules
   if (rules.length === 1 && only !== undefined) return only
   return (value, found, path) => {
@@ -163,7 +163,7 @@ function ruleOf(schema: Schema): Rule {
 }
 
 /** Validates the value itself, ignoring its properties and items. */
-function ownRule(schema: Rules): Rule {
+function shallowValidator(schema: SchemaKeywords): ValidateFunction {
   const { type, minimum, maximum, minLength = 0, maxLength = Infinity } = schema
   const pattern = schema.pattern === undefined ? undefined : new RegExp(schema.pattern, 'u')
   const isAllowed = (value: unknown): boolean => {
@@ -173,7 +173,7 @@ function ownRule(schema: Rules): Rule {
     if (typeof value === 'number')
       return (minimum === undefined || value >= minimum) && (maximum === undefined || value <= maximum)
     if (typeof value !== 'string') return true
-    return hasLength(value, minLength, maxLength) && (pattern === undefined || pattern.test(value))
+    return isLengthWithin(value, minLength, maxLength) && (pattern === undefined || pattern.test(value))
   }
   return (value, found, path = '') => {
     if (isAllowed(value)) return true
@@ -192,13 +192,13 @@ function isOfType(value: unknown, type: string): boolean {
 }
 
 /** Only plain objects can use the fast path. Class instances may have non-enumerable properties, such as getters. */
-function isPlain(value: object): boolean {
+function isPlainObject(value: object): boolean {
   const parent: unknown = Object.getPrototypeOf(value)
   return parent === Object.prototype || parent === null
 }
 
 /** Checks the length in code points, which take one or two UTF-16 units. */
-function hasLength(text: string, least: number, most: number): boolean {
+function isLengthWithin(text: string, least: number, most: number): boolean {
   const { length } = text
   if (length >= 2 * least && length <= most) return true
   if (length < least || length > 2 * most) return false
@@ -206,8 +206,11 @@ function hasLength(text: string, least: number, most: number): boolean {
   return letters >= least && letters <= most
 }
 
-function propertiesRule({ required = [], additionalProperties }: Rules, properties: Properties): Rule {
-  const rules = new Map(Object.entries(properties).map(([name, schema]) => [name, ruleOf(schema)]))
+function objectValidator(
+  { required = [], additionalProperties }: SchemaKeywords,
+  properties: Properties,
+): ValidateFunction {
+  const rules = new Map(Object.entries(properties).map(([name, schema]) => [name, compileValidator(schema)]))
   const isOpen = additionalProperties !== false
   /** Fast path that checks only the properties that are present, which are usually few. */
   const passesFastCheck = (value: Record<string, unknown>): boolean => {
@@ -219,10 +222,10 @@ function propertiesRule({ required = [], additionalProperties }: Rules, properti
     return required.every(name => value[name] !== undefined)
   }
   return (value, found, path = '') => {
-    if (!isObject(value) || (isPlain(value) && passesFastCheck(value))) return true
+    if (!isObject(value) || (isPlainObject(value) && passesFastCheck(value))) return true
     const faults: Violation[] = []
     const unknown = isOpen ? [] : Object.keys(value).filter(name => !rules.has(name))
-    if (unknown.length > 0) faults.push({ path, unknown: unknown.slice(0, UNKNOWN_MAX) })
+    if (unknown.length > 0) faults.push({ path, unknown: unknown.slice(0, REPORTED_UNKNOWN_KEYS_MAX) })
     for (const [name, rule] of rules) {
       const isRequired = required.includes(name)
       if (isRequired && !(name in value)) faults.push({ path })
@@ -234,7 +237,10 @@ function propertiesRule({ required = [], additionalProperties }: Rules, properti
 }
 
 /** Builds the validator for an array's length and items. If the length is invalid, the items are not checked. */
-function itemsRule({ minItems = 0, maxItems = Infinity }: Rules, rule: Rule): Rule {
+function arrayValidator(
+  { minItems = 0, maxItems = Infinity }: SchemaKeywords,
+  rule: ValidateFunction,
+): ValidateFunction {
   return (value, found, path = '') => {
     if (!Array.isArray(value)) return true
     if (value.length < minItems || value.length > maxItems) {
@@ -251,7 +257,7 @@ function itemsRule({ minItems = 0, maxItems = Infinity }: Rules, rule: Rule): Ru
   }
 }
 
-function anyRule(rules: readonly Rule[]): Rule {
+function anyOfValidator(rules: readonly ValidateFunction[]): ValidateFunction {
   return (value, found, path) => {
     if (rules.some(rule => rule(value))) return true
     if (found !== undefined) for (const rule of rules) rule(value, found, path)

@@ -25,10 +25,10 @@ export function readJson(text: string, what: string): unknown {
 }
 
 /** Matches a numeric value that is long or has an exponent. It may also match inside a string. */
-const LONG_NUMBER = /(?<![^\s:,[])-?(?=[\d.]{16}|[\d.]+[eE])\d[\d.]*(?:[eE][+-]?\d+)?(?![^\s,\]}])/g
+const LONG_NUMBER_PATTERN = /(?<![^\s:,[])-?(?=[\d.]{16}|[\d.]+[eE])\d[\d.]*(?:[eE][+-]?\d+)?(?![^\s,\]}])/g
 
 function mayLosePrecision(text: string): boolean {
-  for (const [written] of text.matchAll(LONG_NUMBER)) if (!isExactNumber(written)) return true
+  for (const [written] of text.matchAll(LONG_NUMBER_PATTERN)) if (!isExactNumber(written)) return true
   return false
 }
 
@@ -59,20 +59,24 @@ function rejectImpreciseNumber(text: string, what: string): void {
 export function isExactNumber(written: string): boolean {
   const value = Number(written)
   if (!Number.isFinite(value)) return false
-  const wanted = decimalOf(written)
-  if (decimalOf(String(value)) === wanted) return true
+  const wanted = normalizeNumberLiteral(written)
+  if (normalizeNumberLiteral(String(value)) === wanted) return true
   const length = wanted.indexOf('e')
-  return length >= 1 && length <= DOUBLE_DIGITS && decimalOf(value.toPrecision(length)) === wanted
+  return (
+    length >= 1 &&
+    length <= DOUBLE_SIGNIFICANT_DIGITS &&
+    normalizeNumberLiteral(value.toPrecision(length)) === wanted
+  )
 }
 
 /** 17 significant digits are enough to distinguish any two doubles. */
-const DOUBLE_DIGITS = 17
+const DOUBLE_SIGNIFICANT_DIGITS = 17
 
 /**
  * Normalizes a number literal to its significant digits and an exponent. Zeros are trimmed by a loop, because a regular
  * expression for trailing zeros is quadratic and takes minutes on 100,000 digits.
  */
-function decimalOf(written: string): string {
+function normalizeNumberLiteral(written: string): string {
   const [, whole = '', part = '', exponent = '0'] =
     /^-?(\d*)(?:\.(\d*))?(?:[eE]([+-]?\d+))?$/.exec(written) ?? []
   const digits = `${whole}${part}`

@@ -14,17 +14,17 @@ export interface Layout<T> {
 
 export type ValueOf<L> = L extends Layout<infer T> ? T : never
 
-const shared = new ByteWriter()
+const sharedWriter = new ByteWriter()
 
 export function encode<T>(layout: Layout<T>, value: NoInfer<T>): Uint8Array {
   // Calls can be nested, because a layout may call `encode` for one of its parts.
-  const start = shared.position
+  const start = sharedWriter.position
   try {
-    layout.write(shared, value)
-    return shared.view(start).slice()
+    layout.write(sharedWriter, value)
+    return sharedWriter.view(start).slice()
   } finally {
-    if (start === 0) shared.reset()
-    else shared.truncate(start)
+    if (start === 0) sharedWriter.reset()
+    else sharedWriter.truncate(start)
   }
 }
 
@@ -142,13 +142,13 @@ export function optional<T>(layout: Layout<T>, isPresent = bool): Layout<T | und
 }
 
 /** Part of a struct: either named field layouts, or an object layout whose fields are merged in. */
-type Part = Layout<object> | Readonly<Record<string, Layout<unknown>>>
+type StructPart = Layout<object> | Readonly<Record<string, Layout<unknown>>>
 type FieldsOf<P> = P extends Layout<infer T> ? T : { readonly [K in keyof P]: ValueOf<P[K]> }
 type AllFieldsOf<P> = P extends [infer First, ...infer Rest] ? FieldsOf<First> & AllFieldsOf<Rest> : unknown
 type Flat<T> = T extends unknown ? { readonly [K in keyof T]: T[K] } : never
 
 /** An object: the fields of all parts, in the order in which they are declared. */
-export function struct<P extends Part[]>(...parts: P): Layout<Flat<AllFieldsOf<P>>> {
+export function struct<P extends StructPart[]>(...parts: P): Layout<Flat<AllFieldsOf<P>>> {
   const fields = parts.flatMap(
     (part): Array<[name: string | undefined, layout: Layout<unknown>]> =>
       isLayout(part) ? [[undefined, part]] : Object.entries(part),
@@ -182,13 +182,13 @@ export function constant(what: string, ...expected: number[]): Layout<object> {
 }
 
 /** A bit mask for a boolean field, or a mask with the field's values for a set and a clear bit. */
-type Bit = number | readonly [bit: number, set: unknown, clear: unknown]
+type FlagBitSpec = number | readonly [bit: number, set: unknown, clear: unknown]
 type FlagsOf<B> = {
   readonly [K in keyof B]: B[K] extends readonly [number, ...infer V] ? V[number] : boolean
 }
 
 /** Packs fields into the bits of one byte. A byte greater than the sum of the masks is corrupt. */
-export function flags<const B extends Readonly<Record<string, Bit>>>(bits: B): Layout<FlagsOf<B>> {
+export function flags<const B extends Readonly<Record<string, FlagBitSpec>>>(bits: B): Layout<FlagsOf<B>> {
   const all = Object.entries(bits).map(([name, each]) => {
     const [bit, set, clear] = typeof each === 'number' ? [each, true, false] : each
     return { name, bit, set, clear }
@@ -204,17 +204,23 @@ export function flags<const B extends Readonly<Record<string, Bit>>>(bits: B): L
   )
 }
 
-type CaseOf<K extends string, C, S> = { [N in keyof C]: Flat<Record<K, N> & S & FieldsOf<C[N]>> }[keyof C]
+type UnionValueOf<K extends string, C, S> = {
+  [N in keyof C]: Flat<Record<K, N> & S & FieldsOf<C[N]>>
+}[keyof C]
 
 /**
  * A union discriminated by the field `key`. It is encoded as a tag byte, the common `head` fields, and the fields of
  * the case. The tag is the case's position unless `tags` overrides it, so add new cases at the end.
  */
-export function union<K extends string, C extends Readonly<Record<string, Part>>, S extends object = object>(
+export function union<
+  K extends string,
+  C extends Readonly<Record<string, StructPart>>,
+  S extends object = object,
+>(
   key: K,
   cases: C,
   { head, tags }: { readonly head?: Layout<S>; readonly tags?: Readonly<Record<keyof C, number>> } = {},
-): Layout<CaseOf<K, C, S>> {
+): Layout<UnionValueOf<K, C, S>> {
   const all = Object.entries(cases).map(([name, part], at) => {
     const layout = head !== undefined ? struct(head, part) : isLayout(part) ? part : struct(part)
     return { name, tag: tags?.[name] ?? at, layout: layout as Layout<Record<string, unknown>> }
@@ -233,12 +239,12 @@ export function union<K extends string, C extends Readonly<Record<string, Part>>
       if (found === undefined) throw new CorruptBytes(`an unknown ${key}: ${tag}`)
       const value = found.layout.read(reader)
       value[key] = found.name
-      return value as CaseOf<K, C, S>
+      return value as UnionValueOf<K, C, S>
     },
   }
 }
 
-function isLayout(part: Part): part is Layout<object> {
+function isLayout(part: StructPart): part is Layout<object> {
   return typeof part.read === 'function'
 }
 

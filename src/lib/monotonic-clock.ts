@@ -28,7 +28,7 @@ interface MachineClocks {
  * The smallest wall clock jump that is checked for a machine suspension. A shorter suspension is harmless, because
  * other nodes take several seconds to take over this node's tasks.
  */
-const JUMP_MS = 1000
+const CLOCK_JUMP_THRESHOLD_MS = 1000
 /** The possible error of an uptime in whole seconds. */
 const UPTIME_RESOLUTION_MS = 1000
 /**
@@ -42,7 +42,7 @@ export class MonotonicClock {
   /**
    * The wall clock minus the system's monotonic clock, at the last reading. A change in this difference reveals a jump.
    */
-  #offset: number
+  #wallClockOffset: number
   /** The uptime minus the running clock at construction. */
   readonly #uptimeOffset: number | undefined
   #suspendedMs = 0
@@ -50,7 +50,7 @@ export class MonotonicClock {
   constructor(clocks: MachineClocks) {
     this.#clocks = clocks
     const running = clocks.running()
-    this.#offset = clocks.wall() - running
+    this.#wallClockOffset = clocks.wall() - running
     const uptime = clocks.uptime()
     this.#uptimeOffset = uptime === undefined ? undefined : uptime - running
   }
@@ -59,9 +59,9 @@ export class MonotonicClock {
   now(): number {
     const running = this.#clocks.running()
     const offset = this.#clocks.wall() - running
-    const jumpMs = offset - this.#offset
-    this.#offset = offset
-    if (jumpMs >= JUMP_MS)
+    const jumpMs = offset - this.#wallClockOffset
+    this.#wallClockOffset = offset
+    if (jumpMs >= CLOCK_JUMP_THRESHOLD_MS)
       this.#suspendedMs += Math.max(0, this.suspendedMsIn(jumpMs, running) - WALL_RESOLUTION_MS)
     return running + this.#suspendedMs
   }

@@ -27,9 +27,9 @@ export class OrderedMap<V> {
   #chunks: Chunk<V>[] = []
   #size = 0
   #epoch = 0
-  #snapshots = 0
+  #openSnapshotCount = 0
   /** True while a snapshot may hold the list of chunks itself. */
-  #listShared = false
+  #isChunkListShared = false
 
   get size(): number {
     return this.#size
@@ -44,9 +44,10 @@ export class OrderedMap<V> {
 
   /** Sets the value, and returns the previous one. */
   set(key: string, value: V): V | undefined {
-    if (this.#chunks.length === 0) this.#list().push({ keys: [], values: [], epoch: this.#epoch })
+    if (this.#chunks.length === 0)
+      this.#writableChunkList().push({ keys: [], values: [], epoch: this.#epoch })
     const index = chunkIndex(this.#chunks, key)
-    const chunk = this.#writable(index)
+    const chunk = this.#writableChunk(index)
     const at = lowerBound(chunk.keys, key)
     if (chunk.keys[at] === key) {
       const old = chunk.values[at]
@@ -72,12 +73,12 @@ export class OrderedMap<V> {
     if (found === undefined) return undefined
     const at = lowerBound(found.keys, key)
     if (found.keys[at] !== key) return undefined
-    const chunk = this.#writable(index)
+    const chunk = this.#writableChunk(index)
     const old = chunk.values[at]
     chunk.keys.splice(at, 1)
     chunk.values.splice(at, 1)
     this.#size--
-    if (chunk.keys.length < chunkLengthMax / 8) this.#shrink(index, chunk)
+    if (chunk.keys.length < chunkLengthMax / 8) this.#removeOrMergeChunk(index, chunk)
     return old
   }
 
@@ -95,43 +96,44 @@ export class OrderedMap<V> {
       if (from === to) return
       this.#size -= to - from
       if (from === 0 && to === chunk.keys.length) {
-        this.#list().splice(at, 1)
+        this.#writableChunkList().splice(at, 1)
         continue
       }
-      const writable = this.#writable(at)
+      const writable = this.#writableChunk(at)
       writable.keys.splice(from, to - from)
       writable.values.splice(from, to - from)
-      if (to - from < chunkLengthMax && writable.keys.length < chunkLengthMax / 8) this.#shrink(at, writable)
+      if (to - from < chunkLengthMax && writable.keys.length < chunkLengthMax / 8)
+        this.#removeOrMergeChunk(at, writable)
     }
   }
 
   /** Returns an immutable snapshot. The caller must close it, because writes copy chunks while it is open. */
   snapshot(): OrderedMapSnapshot<V> {
     this.#epoch++
-    this.#snapshots++
-    this.#listShared = true
+    this.#openSnapshotCount++
+    this.#isChunkListShared = true
     return new OrderedMapSnapshot(this.#chunks, () => {
-      this.#snapshots--
-      invariant(this.#snapshots >= 0, 'a snapshot is closed once')
-      if (this.#snapshots === 0) this.#listShared = false
+      this.#openSnapshotCount--
+      invariant(this.#openSnapshotCount >= 0, 'a snapshot is closed once')
+      if (this.#openSnapshotCount === 0) this.#isChunkListShared = false
     })
   }
 
   /** The list of chunks, copied first if a snapshot shares it. */
-  #list(): Chunk<V>[] {
-    if (this.#listShared) {
+  #writableChunkList(): Chunk<V>[] {
+    if (this.#isChunkListShared) {
       this.#chunks = this.#chunks.slice()
-      this.#listShared = false
+      this.#isChunkListShared = false
     }
     return this.#chunks
   }
 
-  #writable(index: number): Chunk<V> {
+  #writableChunk(index: number): Chunk<V> {
     const chunk = this.#chunks[index]
     invariant(chunk !== undefined, 'a key has a chunk')
-    if (this.#snapshots === 0 || chunk.epoch === this.#epoch) return chunk
+    if (this.#openSnapshotCount === 0 || chunk.epoch === this.#epoch) return chunk
     const copy = { keys: chunk.keys.slice(), values: chunk.values.slice(), epoch: this.#epoch }
-    this.#list()[index] = copy
+    this.#writableChunkList()[index] = copy
     return copy
   }
 
@@ -140,20 +142,20 @@ export class OrderedMap<V> {
     const appended = insertedAt === chunk.keys.length - 1
     const half = appended ? chunk.keys.length - 1 : chunk.keys.length >> 1
     const right = { keys: chunk.keys.splice(half), values: chunk.values.splice(half), epoch: this.#epoch }
-    this.#list().splice(index + 1, 0, right)
+    this.#writableChunkList().splice(index + 1, 0, right)
   }
 
   /** Removes an empty chunk, or merges a small chunk with the next one. */
-  #shrink(index: number, chunk: Chunk<V>): void {
+  #removeOrMergeChunk(index: number, chunk: Chunk<V>): void {
     if (chunk.keys.length === 0) {
-      this.#list().splice(index, 1)
+      this.#writableChunkList().splice(index, 1)
       return
     }
     const next = this.#chunks[index + 1]
     if (next === undefined || chunk.keys.length + next.keys.length > chunkLengthMax / 2) return
     chunk.keys.push(...next.keys)
     chunk.values.push(...next.values)
-    this.#list().splice(index + 1, 1)
+    this.#writableChunkList().splice(index + 1, 1)
   }
 }
 

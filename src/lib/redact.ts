@@ -4,34 +4,34 @@ const MASK = '***'
 
 /** A reference to a secret, such as `$TOKEN`, `${token}` or `$(cat file)`, or a value that is already masked. */
 const PLACEHOLDER = /^(?:\$[A-Z_][A-Z\d_]*|\$\{\w+\}|\$\(.*|\*+|…)[.,;)]?$/
-const SECRET_NAME = '(?:password|passwd|passphrase|secret|token|(?:api|access|secret)[_-]?key)'
-const HOST = String.raw`(?:[a-z_[]|\d+[a-z-]|\d+\.\d+\.\d)`
-const URL_USER = String.raw`:\/\/[^\s:/[]{0,200}:`
+const SECRET_NAME_PATTERN = '(?:password|passwd|passphrase|secret|token|(?:api|access|secret)[_-]?key)'
+const HOST_START_PATTERN = String.raw`(?:[a-z_[]|\d+[a-z-]|\d+\.\d+\.\d)`
+const URL_USER_PATTERN = String.raw`:\/\/[^\s:/[]{0,200}:`
 
 /** The first group of each pattern is kept, and the rest of the match is masked unless it is a placeholder. */
-const CREDENTIALS: readonly RegExp[] = [
+const CREDENTIAL_PATTERNS: readonly RegExp[] = [
   // These two patterns match the password in `scheme://user:password@host`. A password may contain an unescaped /, @ or
   // space, so the match extends to the last @ of its last word. A port number is not matched.
-  new RegExp(String.raw`(${URL_USER})(?!password@|\d{1,5}[/?"',])\S{1,2000}(?=@)`, 'g'),
+  new RegExp(String.raw`(${URL_USER_PATTERN})(?!password@|\d{1,5}[/?"',])\S{1,2000}(?=@)`, 'g'),
   new RegExp(
-    String.raw`(${URL_USER})(?! |\d{1,5}\b)(?:(?!:\/\/)[^@\n]){1,100} (?:(?!:\/\/)\S){0,200}(?=@${HOST})`,
+    String.raw`(${URL_USER_PATTERN})(?! |\d{1,5}\b)(?:(?!:\/\/)[^@\n]){1,100} (?:(?!:\/\/)\S){0,200}(?=@${HOST_START_PATTERN})`,
     'gi',
   ),
   // Matches a URL password that starts like a port number, as in `://user:123/abc@host`. URLs that clearly have a port
   // and a path, such as `://localhost:80/a@b`, are excluded.
   new RegExp(
-    String.raw`((?!:\/\/(?:localhost|[\d.]+):)${URL_USER})(?!\d+\/(?:v\d\/|[#@]))\d{1,5}[/?"',](?:(?!:\/\/|",")\S){0,2000}(?=@${HOST})`,
+    String.raw`((?!:\/\/(?:localhost|[\d.]+):)${URL_USER_PATTERN})(?!\d+\/(?:v\d\/|[#@]))\d{1,5}[/?"',](?:(?!:\/\/|",")\S){0,2000}(?=@${HOST_START_PATTERN})`,
     'gi',
   ),
   // These two patterns match a token in place of a URL's user name, as in `https://TOKEN@host`. The first covers
   // protocols in which a real user name would need a password. The second covers any long name that contains a digit.
   /((?:https?|wss?|rediss?|nats):\/\/)[^\s:/?#@"']{1,2000}(?=:?@)/gi,
   /(:\/\/)(?=[\w.~%+=-]{0,200}\d)[\w.~%+=-]{20,2000}(?=(?::[^\s/@]{0,200})?@)/g,
-  new RegExp(String.raw`(${SECRET_NAME}(?: ?= ?|": ?)")(?:\\.|[^"\\\n])+`, 'gi'),
-  new RegExp(String.raw`(${SECRET_NAME} ?= ?')(?:\\.|[^'\\\n])+`, 'gi'),
+  new RegExp(String.raw`(${SECRET_NAME_PATTERN}(?: ?= ?|": ?)")(?:\\.|[^"\\\n])+`, 'gi'),
+  new RegExp(String.raw`(${SECRET_NAME_PATTERN} ?= ?')(?:\\.|[^'\\\n])+`, 'gi'),
   // A quoted value inside a JSON string.
-  new RegExp(String.raw`(${SECRET_NAME}=\\")(?:(?!\\").)+`, 'gi'),
-  new RegExp(String.raw`(${SECRET_NAME}=)(?!\\")(?:\\ |[^\s&'"\x60])+`, 'gi'),
+  new RegExp(String.raw`(${SECRET_NAME_PATTERN}=\\")(?:(?!\\").)+`, 'gi'),
+  new RegExp(String.raw`(${SECRET_NAME_PATTERN}=)(?!\\")(?:\\ |[^\s&'"\x60])+`, 'gi'),
   /(\bcurl\b[^\n|;]{0,500} (?:-u ?|--user[ =])["']?[^\s:]{0,200}:)[^\s"']+/g,
   /(authorization: (?:bearer|basic) )[\w.~+/=-]{8,}/gi,
   // Access keys and join tokens.
@@ -42,7 +42,7 @@ const CREDENTIALS: readonly RegExp[] = [
 export function redact(text: string): string {
   const masked = (match: string, kept: string): string =>
     PLACEHOLDER.test(match.slice(kept.length)) ? match : kept + MASK
-  return CREDENTIALS.reduce((rest, pattern) => rest.replace(pattern, masked), text)
+  return CREDENTIAL_PATTERNS.reduce((rest, pattern) => rest.replace(pattern, masked), text)
 }
 
 /** Keeps only the scheme and host of a URL, even of a malformed one. The path of a webhook is a secret too. */

@@ -35,7 +35,7 @@ export function textOfFile(bytes: Uint8Array, what: string): string {
  * Decodes a file of independent lines. In a line that is not valid UTF-8, each non-ASCII byte becomes a lone surrogate.
  * Callers can then reject only that line, using {@link firstInvalidByte}.
  */
-export function linesOfFile(bytes: Uint8Array, what: string): string {
+export function decodeFileLeniently(bytes: Uint8Array, what: string): string {
   const text = utf16Text(bytes, what)
   if (text !== undefined) return text
   try {
@@ -45,14 +45,14 @@ export function linesOfFile(bytes: Uint8Array, what: string): string {
     for (let at = 0; at <= bytes.length; ) {
       const newline = bytes.indexOf(0x0a, at)
       const end = newline < 0 ? bytes.length : newline
-      lines.push(lineOf(bytes.subarray(at, end)))
+      lines.push(decodeLineLeniently(bytes.subarray(at, end)))
       at = end + 1
     }
     return lines.join('\n')
   }
 }
 
-function lineOf(bytes: Uint8Array): string {
+function decodeLineLeniently(bytes: Uint8Array): string {
   try {
     return decoder.decode(bytes)
   } catch {
@@ -130,7 +130,7 @@ function isValidUtf8Prefix(bytes: Uint8Array): boolean {
 
 // --- Truncation in the middle, because the start and end of a log or error are the most informative parts.
 
-const GAP = '\n[...]\n'
+const TRUNCATION_MARKER = '\n[...]\n'
 
 /**
  * Truncates the string so that its JSON encoding, including quotes, fits in `bytesMax` UTF-8 bytes. Returns '' if
@@ -138,18 +138,18 @@ const GAP = '\n[...]\n'
  */
 export function truncateMiddle(text: string, bytesMax: number): string {
   let cut = text
-  let bytes = jsonBytes(cut)
+  let bytes = jsonByteLength(cut)
   // Characters differ in byte size, so repeat the proportional truncation until the string fits.
-  for (let length = text.length; bytes > bytesMax; bytes = jsonBytes(cut)) {
-    length = Math.floor((length * bytesMax) / bytes) - GAP.length
+  for (let length = text.length; bytes > bytesMax; bytes = jsonByteLength(cut)) {
+    length = Math.floor((length * bytesMax) / bytes) - TRUNCATION_MARKER.length
     if (length < 2) return ''
     const half = length >> 1
-    cut = `${text.slice(0, half)}${GAP}${text.slice(-half)}`.toWellFormed()
+    cut = `${text.slice(0, half)}${TRUNCATION_MARKER}${text.slice(-half)}`.toWellFormed()
   }
   return cut
 }
 
-export function jsonBytes(text: string): number {
+export function jsonByteLength(text: string): number {
   return new TextEncoder().encode(JSON.stringify(text)).length
 }
 
@@ -206,14 +206,17 @@ export function nodeNamer(nodes: readonly NamedNode[] = []): NodeNamer {
 /** C0, DEL, C1, line and paragraph separators, and the marks that change direction. */
 // biome-ignore lint/suspicious/noControlCharactersInRegex: those are what is looked for
 const UNPRINTABLE = /[\u0000-\u001f\u007f-\u009f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff]/g
-const PLAIN = /^[\x20-\x7e]*$/
-const SHORT: Readonly<Record<string, string>> = { '\n': '\\n', '\r': '\\r', '\t': '\\t' }
+const PRINTABLE_ASCII_PATTERN = /^[\x20-\x7e]*$/
+const SHORT_ESCAPES: Readonly<Record<string, string>> = { '\n': '\\n', '\r': '\\r', '\t': '\\t' }
 
 export function printable(text: string): string {
-  if (PLAIN.test(text)) return text
+  if (PRINTABLE_ASCII_PATTERN.test(text)) return text
   return text
     .toWellFormed()
-    .replace(UNPRINTABLE, char => SHORT[char] ?? `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`)
+    .replace(
+      UNPRINTABLE,
+      char => SHORT_ESCAPES[char] ?? `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`,
+    )
 }
 
 /** Formats a timestamp for engine messages, with millisecond precision. */

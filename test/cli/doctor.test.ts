@@ -6,7 +6,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import { findApi } from '../../src/adapters/system/api-files.ts'
 import { CommandContext } from '../../src/cli/context.ts'
 import type { Finding } from '../../src/cli/doctor/finding.ts'
-import { adviceToWrite } from '../../src/cli/doctor/machine-checks.ts'
+import { adviceForWriteError } from '../../src/cli/doctor/machine-checks.ts'
 import { checkClockSkew, checkPeers } from '../../src/cli/doctor/node-checks.ts'
 import { Flags } from '../../src/cli/flags.ts'
 import { createNode } from '../../src/index.ts'
@@ -132,7 +132,7 @@ test.each([
   ['EACCES', /must belong to the user/],
   ['EIO', /^Check the disk for errors/],
 ])('doctor gives specific advice for the write error %s', (code, advice) => {
-  expect(adviceToWrite(code)).toMatch(advice)
+  expect(adviceForWriteError(code)).toMatch(advice)
 })
 
 test('doctor fails if a port is in use', async () => {

@@ -6,7 +6,7 @@
 import type { CliEnvironment } from '../../src/cli/context.ts'
 import { runProgram } from '../../src/cli/program.ts'
 import type { Address, MeshJoinOptions, RemoteNode, RemoteScheduleResult } from '../../src/cli/remote.ts'
-import { type AlertView, alertOf, alertView } from '../../src/engine/alerts/options.ts'
+import { type AlertView, alertView, parseAlertOptions } from '../../src/engine/alerts/options.ts'
 import { CarillonError } from '../../src/errors.ts'
 import { errorBody } from '../../src/http/error-responses.ts'
 import type { Failures, Retried } from '../../src/http/failures.ts'
@@ -257,7 +257,7 @@ export class FakeNode implements RemoteNode {
   readonly alerts: RemoteNode['alerts'] = {
     list: async () => [...this.alertsByName.values()],
     set: async (name, alert) => {
-      const view = alertView(name, alertOf(alert))
+      const view = alertView(name, parseAlertOptions(alert))
       this.alertsByName.set(name, view)
       return view
     },

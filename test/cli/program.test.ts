@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import fc from 'fast-check'
 import { afterAll, describe, expect, test } from 'vitest'
 import { COMMANDS } from '../../src/cli/specs/commands.ts'
-import { formatDuration, relativeText, scheduleText, utcText, wallText } from '../../src/cli/texts.ts'
+import { formatDuration, relativeText, scheduleText, utcText, wallClockText } from '../../src/cli/texts.ts'
 import { nearest } from '../../src/lib/nearest.ts'
 import { formatExactDuration, parseDuration } from '../../src/model/task/schedule/duration.ts'
 import { carillon, FakeNode, NOW, run } from './fake-node.ts'
@@ -371,7 +371,7 @@ describe('text helpers', () => {
     expect(relativeText(NOW - 90_000, NOW)).toBe('1m 30s ago')
     expect(relativeText(NOW + 5900, NOW)).toBe('in 5s')
     expect(relativeText(NOW + 10, NOW)).toBe('now')
-    expect(wallText(NOW, 'Asia/Kolkata')).toBe('2026-11-27 17:30:00')
+    expect(wallClockText(NOW, 'Asia/Kolkata')).toBe('2026-11-27 17:30:00')
     expect(utcText(NOW + 5)).toBe('2026-11-27T12:00:00.005Z')
     expect(
       scheduleText(

@@ -5,7 +5,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { inspect } from 'node:util'
 import { expect, onTestFinished, test, vi } from 'vitest'
-import { alertOf } from '../../src/engine/alerts/options.ts'
+import { parseAlertOptions } from '../../src/engine/alerts/options.ts'
 import { createHttpClient } from '../../src/http/index.ts'
 import { createNode } from '../../src/index.ts'
 import { redact } from '../../src/lib/redact.ts'
@@ -62,7 +62,7 @@ test.each<[string, () => unknown]>([
   ['a URL in place of the options', () => createNode(SECRET_URL as never)],
   ['a nested secret', () => createNode({ mesh: [{ secret: 'hunter2' }] as never })],
   ['the URL of a client', () => createHttpClient({ url: [SECRET_URL], token: '' })],
-  ['a webhook without a scheme', () => alertOf({ url: 'hooks.invalid/services/hunter2' })],
+  ['a webhook without a scheme', () => parseAlertOptions({ url: 'hooks.invalid/services/hunter2' })],
 ])('the error for %s hides the secret', async (_, act) => {
   const error = await Promise.resolve()
     .then(act)

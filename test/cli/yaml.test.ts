@@ -3,7 +3,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { stringify } from 'yaml'
-import { foreignDocuments, strictYamlDocuments } from '../../src/cli/yaml.ts'
+import { lenientYamlDocuments, strictYamlDocuments } from '../../src/cli/yaml.ts'
 import { fileOf } from './commands/real-node.ts'
 import { carillon } from './fake-node.ts'
 
@@ -75,7 +75,7 @@ test('an anchor may have any number of aliases, but may not expand exponentially
 
 test("another tool's file is read as that tool reads it", async () => {
   const text = 'a: 1\na: yes\nb: {{ .Values.b }}\nc: &c !Sub x\nd: *c\ne: 0644'
-  expect(await foreignDocuments(text, { isYaml11: true })).toMatchObject([
+  expect(await lenientYamlDocuments(text, { isYaml11: true })).toMatchObject([
     {
       value: { a: true, b: '{{ .Values.b }}', d: { 'Fn::Sub': 'x' }, e: 0o644 },
       warnings: [
@@ -91,7 +91,7 @@ test('any JSON value survives being written as YAML', async () => {
     fc.asyncProperty(fc.json(), async json => {
       fc.pre(!json.includes('"<<"'))
       const value: unknown = JSON.parse(json)
-      expect(await foreignDocuments(stringify(value))).toEqual([{ value, warnings: expect.any(Array) }])
+      expect(await lenientYamlDocuments(stringify(value))).toEqual([{ value, warnings: expect.any(Array) }])
     }),
   )
 })

@@ -5,7 +5,7 @@
 
 import { afterEach, describe, expect, test } from 'vitest'
 import {
-  type Connect,
+  type ConnectDatabase,
   DatabaseStore,
   type DatabaseStoreOptions,
 } from '../../src/adapters/stores/databases/database-store.ts'
@@ -14,7 +14,7 @@ import { type ConformanceOptions, type StoreUnderTest, storeConformance } from '
 
 export interface DatabaseUnderTest {
   /** Each call connects as if from a separate process. */
-  readonly connect: Connect
+  readonly connect: ConnectDatabase
   readonly server?: StoreUnderTest['server']
 }
 
@@ -24,7 +24,7 @@ export const NEVER_MS = 2 ** 30
 /** `make` must return an empty database. */
 export function databaseConformance(
   name: string,
-  make: () => Promise<Connect | DatabaseUnderTest>,
+  make: () => Promise<ConnectDatabase | DatabaseUnderTest>,
   options: ConformanceOptions = { runs: 10 },
 ): void {
   const made = async (): Promise<DatabaseUnderTest> => {
@@ -47,7 +47,7 @@ export function databaseConformance(
     afterEach(() => Promise.all(stores.splice(0).map(store => store.close())))
 
     async function opened(
-      connect: Connect,
+      connect: ConnectDatabase,
       given: Partial<DatabaseStoreOptions> = {},
     ): Promise<DatabaseStore> {
       const store = new DatabaseStore(connect, given)

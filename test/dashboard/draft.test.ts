@@ -4,7 +4,7 @@ import { expect, test } from 'vitest'
 import {
   draftOf,
   emptyDraft,
-  fieldOf,
+  formFieldOfError,
   optionsOf,
   parsePayload,
   validateDraft,
@@ -70,7 +70,7 @@ test.each([
 ] as const)('a validation error is assigned to its field: %j', (wrong, field) => {
   const { error } = validateDraft(emptyDraft({ name: 'work', ...wrong }), undefined, NOW)
   expect(error?.code).toBe('INVALID')
-  expect(error && fieldOf(error)).toBe(field)
+  expect(error && formFieldOfError(error)).toBe(field)
 })
 
 test('a missing name is reported only on submit', () => {

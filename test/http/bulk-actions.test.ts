@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import { IDS_MAX } from '../../src/http/contract.ts'
+import { IDS_PER_REQUEST_MAX } from '../../src/http/contract.ts'
 import { ApiFixture } from './api-fixture.ts'
 
 let bed: ApiFixture
@@ -40,7 +40,7 @@ test('a bulk request reports rejected ids and still applies the others', async (
 })
 
 test('a bulk request without a valid id list changes nothing', async () => {
-  for (const body of [[], {}, [1], Array.from({ length: IDS_MAX + 1 }, () => 't1')])
+  for (const body of [[], {}, [1], Array.from({ length: IDS_PER_REQUEST_MAX + 1 }, () => 't1')])
     expect((await bed.request('POST', '/v1/each/cancel', body)).status).toBe(400)
   expect(await bed.node.task('t1')).not.toBeNull()
 })

@@ -1,8 +1,8 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
-import { ChurnMap, HandleMap, LazyIndex, RecentMap } from '../../src/lib/fast-maps.ts'
+import { ChurnMap, HandleMap, LastLookupCachingMap, LazyIndex } from '../../src/lib/fast-maps.ts'
 
-describe.each([RecentMap, ChurnMap].map(Kind => [Kind.name, Kind] as const))('%s', (_, Kind) => {
+describe.each([LastLookupCachingMap, ChurnMap].map(Kind => [Kind.name, Kind] as const))('%s', (_, Kind) => {
   test('behaves like a Map for any sequence of calls', () => {
     const names = fc.constantFrom('get', 'get', 'has', 'set', 'set', 'set', 'delete', 'delete', 'clear')
     fc.assert(

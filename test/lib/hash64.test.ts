@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
-import { hash64, hash64Hex, hash128, mixed32 } from '../../src/lib/hash.ts'
+import { hash64, hash64Hex, hash128, murmurFinalize32 } from '../../src/lib/hash.ts'
 
 const hexOf = (lanes: readonly number[]) => lanes.map(lane => lane.toString(16).padStart(8, '0')).join('')
 
@@ -58,7 +58,7 @@ describe('hash64', () => {
       const key = new Uint8Array(length)
       for (let sample = 0; sample < samples; sample++) {
         for (let i = 0; i < length; i += 4) {
-          const word = mixed32(Math.imul(sample + 1, 0x9e3779b9) ^ (i << 8))
+          const word = murmurFinalize32(Math.imul(sample + 1, 0x9e3779b9) ^ (i << 8))
           for (let j = 0; j < 4 && i + j < length; j++) key[i + j] = word >>> (8 * j)
         }
         const from = hash64(key)
@@ -83,8 +83,8 @@ describe('hash64', () => {
 })
 
 test('mixed32 is one to one, and zero stays zero', () => {
-  expect(mixed32(0)).toBe(0)
+  expect(murmurFinalize32(0)).toBe(0)
   const seen = new Set<number>()
-  for (let i = 0; i < 100_000; i++) seen.add(mixed32(i))
+  for (let i = 0; i < 100_000; i++) seen.add(murmurFinalize32(i))
   expect(seen.size).toBe(100_000)
 })

@@ -4,9 +4,9 @@ import { rangeOf } from '../../src/lib/hash.ts'
 import {
   GENERATED_ID_LENGTH,
   GROUP_IDS_MAX,
+  hashedSuffixStart,
   IdGenerator,
   idTimePrefix,
-  rangePartOf,
 } from '../../src/lib/id-generator.ts'
 
 const NOW = Date.UTC(2026, 10, 28)
@@ -163,7 +163,7 @@ describe('the range of generated IDs', () => {
     ['a run', '0mwzfgccv000_0005ewlky@1795810921000'],
     ['a follow-up', '0mwzfgccv000_0005ewlky@1795810921000/1'],
   ])('depends on the whole ID for other formats: %s', (_what, id) => {
-    expect(rangePartOf(id)).toBe(0)
+    expect(hashedSuffixStart(id)).toBe(0)
   })
 
   test('spreads the groups of one caller evenly', () => {
@@ -214,10 +214,10 @@ describe('an ID generated for a locally owned range', () => {
 
   test('is like any other if the owned ranges are unknown, or there are none', () => {
     const ids = idsOf(8)
-    expect(rangePartOf(ids.nextLocal())).toBeGreaterThan(0)
+    expect(hashedSuffixStart(ids.nextLocal())).toBeGreaterThan(0)
     ids.setLocalPredicate(() => false)
-    expect(rangePartOf(ids.nextLocal())).toBeGreaterThan(0)
+    expect(hashedSuffixStart(ids.nextLocal())).toBeGreaterThan(0)
     ids.setLocalPredicate(undefined)
-    expect(rangePartOf(ids.nextLocal())).toBeGreaterThan(0)
+    expect(hashedSuffixStart(ids.nextLocal())).toBeGreaterThan(0)
   })
 })

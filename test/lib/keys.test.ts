@@ -1,10 +1,10 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
-import { CorruptBytes, getF64, putF64 } from '../../src/lib/bytes.ts'
+import { CorruptBytes, readSortableF64, writeSortableF64 } from '../../src/lib/bytes.ts'
 
 const f64Key = (value: number): Uint8Array => {
   const key = new Uint8Array(8)
-  putF64(key, 0, value)
+  writeSortableF64(key, 0, value)
   return key
 }
 
@@ -19,18 +19,18 @@ describe('keys', () => {
       fc.property(number, number, (a, b) => {
         const order = a === b ? 0 : a < b ? -1 : 1
         expect(Math.sign(Buffer.compare(f64Key(a), f64Key(b)))).toBe(order)
-        expect(getF64(f64Key(a), 0)).toBe(a + 0)
+        expect(readSortableF64(f64Key(a), 0)).toBe(a + 0)
       }),
       { numRuns: 2000 },
     )
     expect(() => f64Key(Number.NaN)).toThrow(RangeError)
-    expect(() => putF64(new Uint8Array(8), 1, 0)).toThrow(RangeError)
-    expect(() => getF64(new Uint8Array(8), 1)).toThrow(CorruptBytes)
+    expect(() => writeSortableF64(new Uint8Array(8), 1, 0)).toThrow(RangeError)
+    expect(() => readSortableF64(new Uint8Array(8), 1)).toThrow(CorruptBytes)
   })
 
-  test('putF64 returns the offset for the next write', () => {
+  test('writeSortableF64 returns the offset for the next write', () => {
     const out = new Uint8Array(17)
-    expect(putF64(out, putF64(out, 1, -5), 7)).toBe(17)
-    expect([getF64(out, 1), getF64(out, 9)]).toEqual([-5, 7])
+    expect(writeSortableF64(out, writeSortableF64(out, 1, -5), 7)).toBe(17)
+    expect([readSortableF64(out, 1), readSortableF64(out, 9)]).toEqual([-5, 7])
   })
 })

@@ -2,7 +2,7 @@
 
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import { channelPair } from '../../sim/channel.ts'
-import { definitionBytes, readFrame, scheduleBytes } from '../../sim/frames.ts'
+import { encodeScheduleCall, encodeTaskDefinition, readFrame } from '../../sim/frames.ts'
 import { DEFAULT_BEHAVIOR } from '../../sim/history.ts'
 import { SimulatedProcess } from '../../sim/process.ts'
 import { SeededRandom } from '../../sim/seeded-random.ts'
@@ -133,7 +133,7 @@ async function scheduledRaw(id: string, schedule: Schedule): Promise<string[]> {
     closed: none,
   })
   const spec = { ...SPEC, schedule, madeAtWall: bed.clock.now() }
-  ours.send(scheduleBytes([definitionBytes(id, spec, callerIdOfRun('raw'), 1)], 1, 0))
+  ours.send(encodeScheduleCall([encodeTaskDefinition(id, spec, callerIdOfRun('raw'), 1)], 1, 0))
   await bed.clock.advanceBy(100)
   ours.close()
   return said

@@ -1,11 +1,11 @@
 import { describe, expect, it } from 'vitest'
 import { explore, type Model } from '../../sim/commit-model/explore.ts'
 import { PROPERTIES } from '../../sim/commit-model/properties.ts'
-import { type Bounds, CommitModel, RULES, type Rule } from '../../sim/commit-model/protocol.ts'
+import { CommitModel, type ExplorationBounds, RULES, type Rule } from '../../sim/commit-model/protocol.ts'
 import { RECEIPT_PROPERTIES, RECEIPT_RULES, receiptModel } from '../../sim/commit-model/receipts.ts'
-import { keyOf, type State } from '../../sim/commit-model/state.ts'
+import { type State, stateKey } from '../../sim/commit-model/state.ts'
 
-interface Scenario extends Bounds {
+interface Scenario extends ExplorationBounds {
   /** The exploration starts after these actions. */
   readonly prefix: readonly RegExp[]
 }
@@ -71,7 +71,8 @@ describe('the commit model', () => {
   it('reaches the same states of Raft and the holders without symmetry and postponed deliveries', () => {
     const bounds = { epochs: 2, proposals: 1, lostDisks: 1 }
     const full = new CommitModel({ ...bounds, allDeliveries: true })
-    const key = (state: State): string => state.nodes.map(node => keyOf({ ...state, nodes: [node] })).join()
+    const key = (state: State): string =>
+      state.nodes.map(node => stateKey({ ...state, nodes: [node] })).join()
     const unreduced = holderStates({ initial: full.initial, steps: state => full.steps(state), key })
     expect(holderStates(new CommitModel(bounds))).toEqual(unreduced)
   })

@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
-import { portableStacks } from '../../sim/stack-traces.ts'
+import { installDeterministicStacks } from '../../sim/stack-traces.ts'
 import { VirtualClock } from '../../sim/virtual-clock.ts'
 import { CarillonError } from '../../src/errors.ts'
 
-test('portableStacks omits directories and clock frames, and can be undone', async () => {
+test('installDeterministicStacks omits directories and clock frames, and can be undone', async () => {
   const before = { ...Error }
-  const restore = portableStacks()
+  const restore = installDeterministicStacks()
   const clock = new VirtualClock()
   let stack = ''
   clock.setTimer(1, function due() {
@@ -18,7 +18,7 @@ test('portableStacks omits directories and clock frames, and can be undone', asy
 })
 
 test('a CarillonError has no stack frames, so simulations do not depend on line numbers', () => {
-  const restore = portableStacks()
+  const restore = installDeterministicStacks()
   const { stack } = new CarillonError('NOT_FOUND', 'no such task')
   restore()
   expect(stack).toBe('CarillonError: no such task')

@@ -8,7 +8,7 @@ import { SeededRandom } from '../../sim/seeded-random.ts'
 import { SimulatedDisk, SimulatedStore } from '../../sim/simulated-store.ts'
 import { Trace } from '../../sim/trace.ts'
 import { VirtualClock } from '../../sim/virtual-clock.ts'
-import { startIdentity } from '../../src/engine/store/meta.ts'
+import { registerBoot } from '../../src/engine/store/meta.ts'
 import { hexOf } from '../../src/lib/bytes.ts'
 import type { StoreOp } from '../../src/ports/store.ts'
 import { Membership } from '../../src/protocols/membership/membership.ts'
@@ -70,7 +70,7 @@ export class MemberFixture {
     const store = new ProcessStore(new SimulatedStore(this.disk), process)
     const life = async () => {
       await store.open()
-      const identity = await startIdentity({ store, random }, { ranges: 16, renew })
+      const identity = await registerBoot({ store, random }, { ranges: 16, renew })
       this.store = identity.meta.store as StoreId
       this.boot = identity.meta.boot
       const membership = new Membership(

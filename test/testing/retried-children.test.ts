@@ -3,7 +3,7 @@
 import { expect, test, vi } from 'vitest'
 import type { Run } from '../../src/api/handlers/run.ts'
 import type { LocalNode } from '../../src/api/local-node.ts'
-import { Children } from '../../src/engine/runs/steps/children.ts'
+import { ChildTasks } from '../../src/engine/runs/steps/children.ts'
 import { meshOf } from './meshes.ts'
 
 vi.setConfig({ restoreMocks: true })
@@ -41,7 +41,7 @@ test.each<[string, (run: Run) => unknown]>([
   ['was compensated', run => run.step('reserve', () => 1, { undo: () => undefined })],
   ['has restarted', run => run.attempt === 2 && run.payload === undefined && run.restart(1)],
 ])('the outcome notice of a child that %s identifies the retry', async (_, work) => {
-  const ended = vi.spyOn(Children.prototype, 'ended')
+  const ended = vi.spyOn(ChildTasks.prototype, 'ended')
   await failedTwice(work)
   expect(ended.mock.calls.map(([, notice]) => typeof notice.retriedAs)).toEqual(['undefined', 'string'])
 })

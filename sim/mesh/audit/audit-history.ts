@@ -21,7 +21,7 @@ export interface Call {
 }
 
 /** Identifies a child task or a follow-up by the invocation, or the step result, that created it. */
-export interface Origin {
+export interface TaskOrigin {
   readonly role: 'child' | 'follow-up' | 'step follow-up'
   readonly ticket: number
   readonly index: number
@@ -42,7 +42,7 @@ export interface Invocation {
   readonly fence: string | undefined
   readonly guarantee: Guarantee
   /** For a child task or follow-up, identifies its creator. Undefined for the top-level task. */
-  readonly origin: Origin | undefined
+  readonly origin: TaskOrigin | undefined
   /** The results that `run.step()` and `run.all()` returned, by name. */
   readonly steps: Map<string, number>
   /** The ids of the follow-ups that the invocation scheduled outside its steps. */
@@ -77,7 +77,7 @@ export interface AuditedTask {
 export class AuditHistory {
   readonly tasks = new Map<string, AuditedTask>()
   readonly now: () => number
-  #tickets = 0
+  #lastTicketNumber = 0
 
   constructor(now: () => number) {
     this.now = now
@@ -90,7 +90,7 @@ export class AuditHistory {
   }
 
   ticket(): number {
-    return ++this.#tickets
+    return ++this.#lastTicketNumber
   }
 }
 

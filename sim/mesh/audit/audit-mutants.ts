@@ -2,30 +2,30 @@
  * Mutants that break a guarantee during a network partition. The audit workload's checkers must detect each of them.
  */
 
-import { Intents } from '../../../src/engine/mesh/ranges/intents.ts'
+import { IntentStore } from '../../../src/engine/mesh/ranges/intents.ts'
 import { Owners } from '../../../src/engine/mesh/ranges/owners.ts'
 import { Proposals } from '../../../src/engine/mesh/ranges/proposals.ts'
-import { Reconciliation } from '../../../src/engine/runs/reconciliation.ts'
+import { PartitionReconciler } from '../../../src/engine/runs/reconciliation.ts'
 import { Drafts, type RangeDrafts } from '../../../src/engine/store/drafts.ts'
 import { MeshRecords } from '../../../src/engine/store/mesh-records.ts'
 import type { Update } from '../../../src/model/task/change.ts'
 import { isFollowUpId } from '../../../src/model/task/derived-ids.ts'
 import type { Run, TaskRecord } from '../../../src/model/task/record.ts'
-import { StrictRanges } from '../../../src/protocols/consensus/strict-ranges.ts'
+import { EpochHolder } from '../../../src/protocols/consensus/strict-ranges.ts'
 import type { RangeReplica } from '../../../src/protocols/replication/range/range-replica.ts'
 import type { Mutant } from '../../mutants/mutant.ts'
-import { combineMutants, patched } from '../../mutants/patched.ts'
+import { combineMutants, patchMutant } from '../../mutants/patched.ts'
 
-const MIX = 'strict-audit'
+const AUDIT_FAULT_MIX = 'strict-audit'
 
 /**
  * Decides whether a mutant applies a change without committing it. `update` is undefined if the change creates the
  * task.
  */
-type Selector = (record: TaskRecord, update: Update | undefined) => boolean
+type ChangeSelector = (record: TaskRecord, update: Update | undefined) => boolean
 
-const ofRun =
-  (matches: (run: Run) => boolean): Selector =>
+const selectRunUpdates =
+  (matches: (run: Run) => boolean): ChangeSelector =>
   (_, update) =>
     update?.runs?.some(matches) === true
 
@@ -43,35 +43,35 @@ export const AUDIT_MUTANTS: readonly Mutant[] = [
   uncommittedWriteMutant(
     'void-miss',
     'a missed deadline',
-    ofRun(({ state }) => state === 'missed'),
+    selectRunUpdates(({ state }) => state === 'missed'),
   ),
   uncommittedWriteMutant(
     'void-step',
     'a step result',
-    ofRun(({ state, steps }) => state === 'running' && steps !== undefined),
+    selectRunUpdates(({ state, steps }) => state === 'running' && steps !== undefined),
   ),
   uncommittedWriteMutant(
     'void-trigger',
     'a triggered run',
-    ofRun(({ state, manual }) => manual && state === 'queued'),
+    selectRunUpdates(({ state, manual }) => manual && state === 'queued'),
   ),
   uncommittedWriteMutant(
     'void-completion',
     'a completion',
-    ofRun(({ state }) => state === 'completed'),
+    selectRunUpdates(({ state }) => state === 'completed'),
   ),
-  patched(
+  patchMutant(
     'unmarked',
     'a strict change is published once it has its replicas, without a Raft commit',
-    StrictRanges.prototype,
+    EpochHolder.prototype,
     'commit',
-    () => request => (request as Parameters<StrictRanges['commit']>[0]).committed(),
-    MIX,
+    () => request => (request as Parameters<EpochHolder['commit']>[0]).committed(),
+    AUDIT_FAULT_MIX,
   ),
-  patched(
+  patchMutant(
     'epochless',
     'a new owner serves strict tasks without waiting for the committed changes',
-    Intents.prototype,
+    IntentStore.prototype,
     'catchUp',
     catchUp =>
       function (this: unknown, replica) {
@@ -79,15 +79,15 @@ export const AUDIT_MUTANTS: readonly Mutant[] = [
       },
     'strict-partition',
   ),
-  patched(
+  patchMutant(
     'pause-not-inherited',
     'a creation that is retried on the other side of a partition undoes a pause, cancel or skip',
-    Reconciliation.prototype,
+    PartitionReconciler.prototype,
     'applied',
     () => () => undefined,
     'task-audit',
   ),
-  patched(
+  patchMutant(
     'notice-dropped',
     "a temporary owner without the parent's record drops the completion of a child",
     Owners.prototype,
@@ -101,8 +101,8 @@ export const AUDIT_MUTANTS: readonly Mutant[] = [
  * Creates a mutant in which an isolated owner keeps working, and applies the selected changes even if their commit
  * fails.
  */
-function uncommittedWriteMutant(name: string, what: string, selects: Selector): Mutant {
-  let catchingUp: { readonly intents: Intents; readonly replica: RangeReplica }
+function uncommittedWriteMutant(name: string, what: string, selects: ChangeSelector): Mutant {
+  let catchingUp: { readonly intents: IntentStore; readonly replica: RangeReplica }
   const tenures = new WeakMap<object, typeof catchingUp>()
   /**
    * An extra writer ID (actor) per node for its uncommitted changes, so that their sequence numbers do not collide with
@@ -110,7 +110,7 @@ function uncommittedWriteMutant(name: string, what: string, selects: Selector): 
    */
   const actors = new WeakMap<object, number>()
   const leak = (method: 'created' | 'updated'): Mutant =>
-    patched(method, '', Drafts.prototype, method, propose => {
+    patchMutant(method, '', Drafts.prototype, method, propose => {
       return function (this: unknown, ...args) {
         const [drafts, record, update] = args as [RangeDrafts<Run>, TaskRecord, Update | undefined]
         const { out } = drafts.current
@@ -126,9 +126,9 @@ function uncommittedWriteMutant(name: string, what: string, selects: Selector): 
         }, true)
       }
     })
-  return combineMutants(name, `an isolated owner applies ${what} without a commit`, MIX, [
-    patched('isStalled', '', Proposals.prototype, 'isStalled', () => () => false),
-    patched('newActor', '', MeshRecords.prototype, 'newActor', newActor => {
+  return combineMutants(name, `an isolated owner applies ${what} without a commit`, AUDIT_FAULT_MIX, [
+    patchMutant('isStalled', '', Proposals.prototype, 'isStalled', () => () => false),
+    patchMutant('newActor', '', MeshRecords.prototype, 'newActor', newActor => {
       return function (this: unknown) {
         const { drafts } = this as MeshRecords<Run>
         if (!actors.has(drafts)) actors.set(drafts, newActor.call(this) as number)
@@ -136,13 +136,13 @@ function uncommittedWriteMutant(name: string, what: string, selects: Selector): 
       }
     }),
     // Remember the replica for `open`, which a new owner calls immediately after catching up.
-    patched('catchUp', '', Intents.prototype, 'catchUp', catchUp => {
+    patchMutant('catchUp', '', IntentStore.prototype, 'catchUp', catchUp => {
       return function (this: unknown, ...args) {
-        catchingUp = { intents: this as Intents, replica: args[0] as RangeReplica }
+        catchingUp = { intents: this as IntentStore, replica: args[0] as RangeReplica }
         return catchUp.apply(this, args)
       }
     }),
-    patched('open', '', Drafts.prototype, 'open', open => {
+    patchMutant('open', '', Drafts.prototype, 'open', open => {
       return function (this: unknown, ...args) {
         const drafts = open.apply(this, args) as object
         tenures.set(drafts, catchingUp)

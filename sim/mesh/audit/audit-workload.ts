@@ -9,7 +9,7 @@ import { isRunEnd } from '../../../src/model/task/states.ts'
 import type { RunView } from '../../../src/model/task/views.ts'
 import { Arrivals } from '../../arrivals.ts'
 import { below, type SeededRandom } from '../../seeded-random.ts'
-import { AUDIT_HANDLER, SCARCE_HANDLER, taskOptionsOf } from './audit-handlers.ts'
+import { AUDIT_HANDLER, EVEN_NODES_HANDLER, taskOptionsOf } from './audit-handlers.ts'
 import { type AuditedTask, type AuditHistory, acksOf, type Call, type ReportedEnd } from './audit-history.ts'
 import { drawJob, type OneOffJob, type RecurringJob } from './jobs.ts'
 import { type BalancerPorts, LoadBalancer, type Request } from './load-balancer.ts'
@@ -27,26 +27,26 @@ interface AuditOptions {
 /** Nodes remember a `requestId` for a minute. Retries stop early enough to arrive within that time. */
 const RETRY_WINDOW_MS = 40_000
 const RESEND_SHARE = 0.6
-const FINAL_READS = 2
+const FINAL_READS_PER_TASK = 2
 /** A schedule that never becomes due, because no simulation reaches this date. */
-const YEARLY = { cron: '0 9 25 7 *', tz: 'UTC' }
+const NEVER_DUE_SCHEDULE = { cron: '0 9 25 7 *', tz: 'UTC' }
 
 export class AuditWorkload {
   readonly #ports: AuditPorts
   readonly #balancer: LoadBalancer
   readonly #arrivals: Arrivals
-  #pending = 0
+  #pendingWorkCount = 0
   #isOver = false
 
   constructor(ports: AuditPorts, { gapMs, hasStrict }: AuditOptions) {
     this.#ports = ports
     this.#balancer = new LoadBalancer(ports)
-    this.#arrivals = new Arrivals({ ...ports, gapMs, act: () => this.#begin(hasStrict) })
+    this.#arrivals = new Arrivals({ ...ports, gapMs, act: () => this.#startRandomTask(hasStrict) })
   }
 
   /** Whether any user is still retrying a call or waiting for a result. */
   get isPending(): boolean {
-    return this.#pending > 0
+    return this.#pendingWorkCount > 0
   }
 
   start(): void {
@@ -64,21 +64,21 @@ export class AuditWorkload {
     const { history, random } = this.#ports
     const read = async (task: AuditedTask): Promise<void> => {
       const own = random.fork(`final ${task.id}`)
-      for (let i = 0; i < FINAL_READS; i++) {
+      for (let i = 0; i < FINAL_READS_PER_TASK; i++) {
         if (task.job.kind === 'lottery') await this.#readResult(task, own, false)
-        await this.#read(task, own, true)
+        await this.#readTaskAndRuns(task, own, true)
       }
     }
     await Promise.all([...history.tasks.values()].map(read))
   }
 
-  #begin(hasStrict: boolean): void {
+  #startRandomTask(hasStrict: boolean): void {
     const label = `audit-${this.#ports.history.tasks.size}`
     const random = this.#ports.random.fork(label)
     const job = drawJob(random, hasStrict)
     const id = job.kind === 'lottery' && job.hasKey ? idOfKey(handlerOf(job), label) : label
     const task = this.#ports.history.add(id, job)
-    this.#track(
+    this.#trackPendingWork(
       job.kind === 'lottery'
         ? this.#runOneOff(task, job, label, random)
         : this.#runRecurring(task, job, random),
@@ -94,13 +94,14 @@ export class AuditWorkload {
       name: handlerOf(job),
       startWithin: startWithinMs,
     }
-    const isCreated = await this.#call(task, 'schedule', async (client, signal) => {
+    const isCreated = await this.#callWithRetries(task, 'schedule', async (client, signal) => {
       await client.schedule(options, hasKey ? { signal } : { signal, requestId: label })
     })
     if (!isCreated) return
-    if (cancelAfterMs !== undefined) this.#track(this.#change(task, 'cancel', cancelAfterMs))
+    if (cancelAfterMs !== undefined)
+      this.#trackPendingWork(this.#changeTaskAfter(task, 'cancel', cancelAfterMs))
     while (!this.#isOver && !(await this.#readResult(task, random, true))) {
-      await this.#read(task, random, false)
+      await this.#readTaskAndRuns(task, random, false)
       if (acksOf(task, 'cancel').some(({ value }) => value === true)) return
       await this.#sleep(3000)
     }
@@ -112,20 +113,21 @@ export class AuditWorkload {
     random: SeededRandom,
   ): Promise<void> {
     const { id, job } = task
-    const schedule = kind === 'skip' || kind === 'trigger' ? YEARLY : { every: 5000 + below(random, 15_000) }
+    const schedule =
+      kind === 'skip' || kind === 'trigger' ? NEVER_DUE_SCHEDULE : { every: 5000 + below(random, 15_000) }
     const options = { ...taskOptionsOf({ root: id, guarantee: job.guarantee }), ...schedule, id }
-    const isCreated = await this.#call(task, 'schedule', async (client, signal) => {
+    const isCreated = await this.#callWithRetries(task, 'schedule', async (client, signal) => {
       await client.schedule(options, { signal, requestId: id })
     })
     if (!isCreated) return
-    await this.#change(task, kind, afterMs)
-    if (kind === 'trigger') await this.#change(task, kind, afterMs)
+    await this.#changeTaskAfter(task, kind, afterMs)
+    if (kind === 'trigger') await this.#changeTaskAfter(task, kind, afterMs)
   }
 
-  async #change(task: AuditedTask, method: RecurringJob['kind'], afterMs: number): Promise<void> {
+  async #changeTaskAfter(task: AuditedTask, method: RecurringJob['kind'], afterMs: number): Promise<void> {
     await this.#sleep(afterMs)
     const requestId = `${method} ${task.calls.length}`
-    await this.#call(task, method, async (client, signal) =>
+    await this.#callWithRetries(task, method, async (client, signal) =>
       method === 'skip'
         ? (await client.skip(task.id, undefined, { signal, requestId })).instants[0]
         : client[method](task.id, { signal, requestId }),
@@ -133,7 +135,11 @@ export class AuditWorkload {
   }
 
   /** Resolves with true at the first acknowledgement, and with false if the retry window ends without one. */
-  async #call(task: AuditedTask, method: Call['method'], request: Request<unknown>): Promise<boolean> {
+  async #callWithRetries(
+    task: AuditedTask,
+    method: Call['method'],
+    request: Request<unknown>,
+  ): Promise<boolean> {
     const { clock, trace } = this.#ports
     const random = this.#ports.random.fork(`${task.id} call ${task.calls.length}`)
     const call: Call = { method, sentAt: clock.monotonic(), replies: [] }
@@ -155,7 +161,7 @@ export class AuditWorkload {
     }
     for (; mayRetry(); await this.#sleep(below(random, 1000 * call.replies.length))) {
       if (!(await send())) continue
-      this.#track(resend())
+      this.#trackPendingWork(resend())
       return true
     }
     return false
@@ -167,25 +173,25 @@ export class AuditWorkload {
       client.end(task.id, { wait, signal }),
     )
     if (run === undefined || run === null) return false
-    this.#record(task, 'result()', run)
+    this.#recordRunEnd(task, 'result()', run)
     return true
   }
 
-  async #read(task: AuditedTask, random: SeededRandom, isFinal: boolean): Promise<void> {
+  async #readTaskAndRuns(task: AuditedTask, random: SeededRandom, isFinal: boolean): Promise<void> {
     const runs = await this.#balancer.send(random, (client, signal) => client.runs(task.id, { signal }))
-    for (const run of runs.value ?? []) if (isRunEnd(run.state)) this.#record(task, 'runs()', run)
+    for (const run of runs.value ?? []) if (isRunEnd(run.state)) this.#recordRunEnd(task, 'runs()', run)
     const read = await this.#balancer.send(random, (client, signal) => client.task(task.id, { signal }))
     task.reads.push({ ...read, isFinal })
   }
 
-  #record(task: AuditedTask, source: ReportedEnd['source'], run: RunView): void {
+  #recordRunEnd(task: AuditedTask, source: ReportedEnd['source'], run: RunView): void {
     task.ends.push({ ...run, source, runId: run.id, at: this.#ports.clock.monotonic() })
   }
 
   /** Counts pending work. A rejection is deliberately left unhandled, so that it fails the simulation. */
-  #track(work: Promise<void>): void {
-    this.#pending++
-    void work.finally(() => this.#pending--)
+  #trackPendingWork(work: Promise<void>): void {
+    this.#pendingWorkCount++
+    void work.finally(() => this.#pendingWorkCount--)
   }
 
   #sleep(ms: number): Promise<void> {
@@ -194,5 +200,5 @@ export class AuditWorkload {
 }
 
 function handlerOf({ startWithinMs }: OneOffJob): string {
-  return startWithinMs === undefined ? AUDIT_HANDLER : SCARCE_HANDLER
+  return startWithinMs === undefined ? AUDIT_HANDLER : EVEN_NODES_HANDLER
 }

@@ -9,11 +9,17 @@ import type { FailureKind } from '../../failures.ts'
 import { newTaskLog } from '../../history.ts'
 import { type AuditedTask, acksOf, type Invocation, type ReportedEnd } from '../audit/audit-history.ts'
 import type { MeshHistory } from '../history.ts'
-import { type MeshChecker, seconds } from './checker.ts'
-import { conflictingEnds, describeEnd, fenceViolation, isFailure, publishedEnds } from './strict-run.ts'
-import { formatTimeline, waitsForClock } from './task-log.ts'
+import { formatSeconds, type MeshChecker } from './checker.ts'
+import {
+  describeEnd,
+  fenceViolation,
+  findOutcomeConflict,
+  isFailure,
+  reportedOutcomesByTask,
+} from './strict-run.ts'
+import { formatTimeline, mayBeDelayedByClockReset } from './task-log.ts'
 
-interface Evidence {
+interface TaskObservations {
   readonly history: MeshHistory
   readonly task: AuditedTask
   /** The invocations of the task itself, without its children and follow-ups. */
@@ -23,26 +29,26 @@ interface Evidence {
 }
 
 /** Yields a sentence for each violation. */
-type Rule = (evidence: Evidence) => Iterable<string>
+type AuditRule = (evidence: TaskObservations) => Iterable<string>
 
 /** Nodes remember the request that created a follow-up for at least this long. */
 const DEDUP_WINDOW_MS = 60_000
 
 export const AUDIT_CHECKERS: readonly MeshChecker[] = [
-  checkerOf('starts', starts),
-  checkerOf('results', results),
-  checkerOf('follow-ups', followUps),
-  checkerOf('step-results', stepResults),
-  checkerOf('triggers', triggers),
-  checkerOf('acknowledged', acknowledged),
-  checkerOf('completion', completion, 'liveness'),
+  checkerOf('starts', startViolations),
+  checkerOf('results', resultViolations),
+  checkerOf('follow-ups', followUpViolations),
+  checkerOf('step-results', stepResultViolations),
+  checkerOf('triggers', triggerViolations),
+  checkerOf('acknowledged', undoneCallViolations),
+  checkerOf('completion', completionViolations, 'liveness'),
 ]
 
 /**
  * A strict one-off task has one run, however often its creation is retried. An at-most-once run starts once. Fencing
  * tokens increase.
  */
-function* starts({ task, own }: Evidence): Iterable<string> {
+function* startViolations({ task, own }: TaskObservations): Iterable<string> {
   const { job, invocations, calls } = task
   const cancelledAt = calls.find(({ method }) => method === 'cancel')?.sentAt ?? Number.POSITIVE_INFINITY
   for (const [taskId, all] of Map.groupBy(invocations.filter(isStrict), each => each.taskId)) {
@@ -65,13 +71,13 @@ function* starts({ task, own }: Evidence): Iterable<string> {
 }
 
 /** Every reported outcome has a cause. All nodes and APIs always report the same outcome for a strict run. */
-function* results({ task, own, endsOf }: Evidence): Iterable<string> {
+function* resultViolations({ task, own, endsOf }: TaskObservations): Iterable<string> {
   const ends = endsOf(task.id)
-  for (const end of ends) if (!hasCause(task, own, end)) yield `${describeEnd(end)} without a cause`
+  for (const end of ends) if (!isOutcomeJustified(task, own, end)) yield `${describeEnd(end)} without a cause`
   if (!isStrict(task.job)) return
   for (const id of new Set([task.id, ...task.invocations.filter(isStrict).map(({ taskId }) => taskId)])) {
     for (const [runId, reports] of Map.groupBy(endsOf(id), end => end.runId)) {
-      const conflict = conflictingEnds(reports)
+      const conflict = findOutcomeConflict(reports)
       if (conflict !== undefined) yield `${runId} ${conflict}`
     }
   }
@@ -85,7 +91,11 @@ function* results({ task, own, endsOf }: Evidence): Iterable<string> {
   if (end.state === 'completed' && isCancelled(task)) yield `cancel() returned true, but ${describeEnd(end)}`
 }
 
-function hasCause({ job, calls }: AuditedTask, own: readonly Invocation[], end: ReportedEnd): boolean {
+function isOutcomeJustified(
+  { job, calls }: AuditedTask,
+  own: readonly Invocation[],
+  end: ReportedEnd,
+): boolean {
   switch (end.state) {
     case 'completed':
       return own.some(({ ticket, returnedAt }) => ticket === end.result && returnedAt !== undefined)
@@ -105,7 +115,7 @@ function hasCause({ job, calls }: AuditedTask, own: readonly Invocation[], end: 
  * Checks that the follow-up tasks of the attempt that was reported as completed have started. For a strict run, no
  * other attempt's follow-ups may start.
  */
-function* followUps({ history, task, own, endsOf }: Evidence): Iterable<string> {
+function* followUpViolations({ history, task, own, endsOf }: TaskObservations): Iterable<string> {
   const ends = endsOf(task.id)
   // An at-least-once completion is only known to be durable once result() has reported it.
   const end = isStrict(task.job) ? ends[0] : ends.find(({ source }) => source === 'result()')
@@ -113,7 +123,7 @@ function* followUps({ history, task, own, endsOf }: Evidence): Iterable<string> 
   for (const { taskId, origin } of isStrict(task.job) ? started : [])
     if (origin?.ticket !== end?.result)
       yield `${taskId} follows invocation ${origin?.ticket}, but ${end === undefined ? 'no end is reported' : describeEnd(end)}`
-  if (waitsForClock(history, task.progressAt)) return
+  if (mayBeDelayedByClockReset(history, task.progressAt)) return
   for (const id of own.find(({ ticket }) => ticket === end?.result)?.followUps ?? []) {
     history.count('audited follow-ups')
     const isUnknown = endsOf(id).some(({ state }) => state === 'unknown')
@@ -125,7 +135,7 @@ function* followUps({ history, task, own, endsOf }: Evidence): Iterable<string> 
  * Checks that a step of a strict run returns the same result in every replay, and that only this result created tasks.
  * Also checks that parents receive their children's real results.
  */
-function* stepResults({ task, own, endsOf }: Evidence): Iterable<string> {
+function* stepResultViolations({ task, own, endsOf }: TaskObservations): Iterable<string> {
   const committed = new Map<string, number>()
   for (const [name, value] of own.flatMap(({ steps }) => [...steps])) {
     const before = committed.get(name) ?? value
@@ -154,7 +164,7 @@ function* stepResults({ task, own, endsOf }: Evidence): Iterable<string> {
  * Checks that every acknowledged `trigger()` starts a run. For a strict task, all retries of the call must return the
  * same single run.
  */
-function* triggers({ history, task, own, endsOf }: Evidence): Iterable<string> {
+function* triggerViolations({ history, task, own, endsOf }: TaskObservations): Iterable<string> {
   if (task.job.kind !== 'trigger') return
   const requests = task.calls.filter(({ method }) => method === 'trigger')
   const runs = new Set<unknown>(own.map(({ runId }) => runId))
@@ -164,7 +174,11 @@ function* triggers({ history, task, own, endsOf }: Evidence): Iterable<string> {
   for (const { replies } of requests) {
     const named = [...new Set(replies.flatMap(({ value }) => value ?? []))]
     if (isStrict(task.job) && named.length > 1) yield `one trigger was answered with ${named.join(' and ')}`
-    if (named.length > 0 && !named.some(run => runs.has(run)) && !waitsForClock(history, task.progressAt))
+    if (
+      named.length > 0 &&
+      !named.some(run => runs.has(run)) &&
+      !mayBeDelayedByClockReset(history, task.progressAt)
+    )
       yield `the triggered run ${named[0]} never started`
   }
 }
@@ -173,7 +187,7 @@ function* triggers({ history, task, own, endsOf }: Evidence): Iterable<string> {
  * An acknowledged creation, pause, cancellation or skip of a recurring task stays in effect when the creation is
  * retried.
  */
-function* acknowledged({ history, task, own }: Evidence): Iterable<string> {
+function* undoneCallViolations({ history, task, own }: TaskObservations): Iterable<string> {
   const { kind } = task.job
   if (kind === 'lottery' || acksOf(task, 'schedule').length === 0) return
   const ack = acksOf(task, kind).find(({ value }) => value !== false)
@@ -188,23 +202,24 @@ function* acknowledged({ history, task, own }: Evidence): Iterable<string> {
       trigger: false,
     }[kind]
     if (isUndone)
-      yield `the ${kind} of ${seconds(ack.at)} is undone: n${node} reports the task as ${view.state}`
+      yield `the ${kind} of ${formatSeconds(ack.at)} is undone: n${node} reports the task as ${view.state}`
   }
   if (ack === undefined || kind === 'trigger' || !isStrict(task.job)) return
   const late = own.find(({ scheduledAt }) => scheduledAt > (history.tasks?.highestWall(ack.at) ?? 0))
-  if (late !== undefined) yield `${late.runId} started, but was due after the ${kind} of ${seconds(ack.at)}`
+  if (late !== undefined)
+    yield `${late.runId} started, but was due after the ${kind} of ${formatSeconds(ack.at)}`
 }
 
 /** Liveness: after recovery, reads succeed and every acknowledged one-off task has finished. */
-function* completion({ history, task, endsOf }: Evidence): Iterable<string> {
+function* completionViolations({ history, task, endsOf }: TaskObservations): Iterable<string> {
   history.count(`audited tasks, ${task.job.guarantee}`)
   const reads = task.reads.filter(({ isFinal }) => isFinal)
   for (const { error, node } of reads) if (error !== undefined) yield `n${node} answers task() with ${error}`
   if (task.job.kind !== 'lottery' || acksOf(task, 'schedule').length === 0) return
-  if (waitsForClock(history, task.progressAt)) return
+  if (mayBeDelayedByClockReset(history, task.progressAt)) return
   for (const { value } of reads)
     if (value && !FINAL_TASK_STATES.includes(value.state))
-      yield `the task is still ${value.state}, without progress since ${seconds(task.progressAt)}`
+      yield `the task is still ${value.state}, without progress since ${formatSeconds(task.progressAt)}`
   // A task that is cancelled before it is due has no run.
   if (endsOf(task.id).length === 0 && !task.calls.some(({ method }) => method === 'cancel'))
     yield 'no end of the acknowledged task is reported'
@@ -215,11 +230,11 @@ function isCancelled(task: AuditedTask): boolean {
 }
 
 /** Turns a rule into a checker that reports the first violation for each audited task. */
-function checkerOf(name: string, rule: Rule, kind?: FailureKind): MeshChecker {
+function checkerOf(name: string, rule: AuditRule, kind?: FailureKind): MeshChecker {
   return {
     name,
     check(history, _plan, fail) {
-      const published = publishedEnds(history)
+      const published = reportedOutcomesByTask(history)
       for (const task of history.tasks?.audit?.tasks.values() ?? []) {
         const own = task.invocations.filter(({ origin }) => origin === undefined)
         const endsOf = (id: string): ReportedEnd[] => [
@@ -235,11 +250,11 @@ function checkerOf(name: string, rule: Rule, kind?: FailureKind): MeshChecker {
   }
 }
 
-function timelineOf({ history, task, endsOf }: Evidence): string {
+function timelineOf({ history, task, endsOf }: TaskObservations): string {
   const calls = task.calls.flatMap(({ method, replies }, index) =>
     replies.map(({ at, sentAt, node, error, value }) => ({
       at,
-      text: `call ${index}, ${method}, sent to n${node} at ${seconds(sentAt)}: ${error ?? value ?? 'acknowledged'}`,
+      text: `call ${index}, ${method}, sent to n${node} at ${formatSeconds(sentAt)}: ${error ?? value ?? 'acknowledged'}`,
     })),
   )
   const invocations = task.invocations.flatMap(

@@ -7,28 +7,30 @@
  */
 
 import type { StoreId } from '../../../src/protocols/membership/view.ts'
-import type { MeshHistory, StoreStart, ViewReport } from '../history.ts'
-import { type MeshChecker, seconds } from './checker.ts'
+import type { MeshHistory, NodeStart, ViewReport } from '../history.ts'
+import { formatSeconds, type MeshChecker } from './checker.ts'
 import { overloadDelayMs } from './fault-queries.ts'
 
 /** Upper bound on the duration of a synced write. */
 const SYNC_MS_MAX = 1000
 
-export const boots: MeshChecker = {
+export const bootCounterChecker: MeshChecker = {
   name: 'boots',
   check(history, plan, fail) {
     const persistedBoots = new Map<string, number>()
     const seen = new Map<string, number>()
     for (const report of history.views) {
       const { at, node, view } = report
-      const start = startOf(history, node, at)
+      const start = latestNodeStart(history, node, at)
       const isPersisted = wasPersisted(history, report)
       for (const { store, boot } of view.stores) {
         const ofDisk = `${node} ${start?.disk} ${store}`
         const ofProcess = `${ofDisk} ${start?.at}`
         const before = Math.max(persistedBoots.get(ofDisk) ?? 0, seen.get(ofProcess) ?? 0)
         if (boot < before) {
-          fail(`node ${node} saw boot ${boot} of store ${store} at ${seconds(at)}, after boot ${before}`)
+          fail(
+            `node ${node} saw boot ${boot} of store ${store} at ${formatSeconds(at)}, after boot ${before}`,
+          )
         }
         if (isPersisted) persistedBoots.set(ofDisk, Math.max(boot, before))
         seen.set(ofProcess, Math.max(boot, before))
@@ -42,7 +44,7 @@ export const boots: MeshChecker = {
       if (isNoticed || !isKnownToOthers(history, start)) continue
       // The member may have died before it contacted any peer. It must then not be live in the final view.
       const end = history.views.at(-1)?.view.stores.find(({ store }) => store === start.store)
-      const isLast = startOf(history, start.node, Number.POSITIVE_INFINITY)?.store === start.store
+      const isLast = latestNodeStart(history, start.node, Number.POSITIVE_INFINITY)?.store === start.store
       if (isLast || end?.state === 'live') {
         fail(
           `store ${start.store} of node ${start.node} was rolled back to boot ${start.boot}, but no node detected it`,
@@ -53,7 +55,7 @@ export const boots: MeshChecker = {
 }
 
 /** Returns the starts that reused a boot number. */
-function startedFromOldDisks(history: MeshHistory): StoreStart[] {
+function startedFromOldDisks(history: MeshHistory): NodeStart[] {
   const highest = new Map<StoreId, number>()
   return history.starts.filter(({ store, boot }) => {
     const before = highest.get(store) ?? 0
@@ -63,11 +65,11 @@ function startedFromOldDisks(history: MeshHistory): StoreStart[] {
 }
 
 /** Whether another node had stored this boot number, on a disk that it still has. */
-function isKnownToOthers(history: MeshHistory, { store, boot, node, at }: StoreStart): boolean {
+function isKnownToOthers(history: MeshHistory, { store, boot, node, at }: NodeStart): boolean {
   return history.views.some(report => {
     if (report.node === node || report.at >= at || !wasPersisted(history, report)) return false
-    const disk = startOf(history, report.node, report.at)?.disk
-    if (disk !== startOf(history, report.node, Number.POSITIVE_INFINITY)?.disk) return false
+    const disk = latestNodeStart(history, report.node, report.at)?.disk
+    if (disk !== latestNodeStart(history, report.node, Number.POSITIVE_INFINITY)?.disk) return false
     return report.view.stores.some(each => each.store === store && each.boot >= boot)
   })
 }
@@ -82,6 +84,6 @@ function wasPersisted(history: MeshHistory, { at, node }: ViewReport): boolean {
   return !history.ends.some(end => end.node === node && end.at >= at && end.at - since < syncMs)
 }
 
-function startOf(history: MeshHistory, node: number, at: number): StoreStart | undefined {
+function latestNodeStart(history: MeshHistory, node: number, at: number): NodeStart | undefined {
   return history.starts.findLast(start => start.node === node && start.at <= at)
 }

@@ -3,21 +3,23 @@
  * its ID.
  */
 
-import { type MeshChecker, seconds } from './checker.ts'
+import { formatSeconds, type MeshChecker } from './checker.ts'
 
-export const singleBootstrap: MeshChecker = {
+export const singleBootstrapChecker: MeshChecker = {
   name: 'founding',
   check(history, _plan, fail) {
     const first = history.founded[0]
     for (const { at, node, meshId } of history.founded) {
       if (meshId === first?.meshId) continue
       fail(
-        `node ${node} belongs to mesh ${meshId} at ${seconds(at)}, node ${first?.node} to ${first?.meshId}`,
+        `node ${node} belongs to mesh ${meshId} at ${formatSeconds(at)}, node ${first?.node} to ${first?.meshId}`,
       )
     }
     for (const { at, node, view } of history.views) {
       if (view.meshId === undefined || view.meshId === first?.meshId) continue
-      fail(`node ${node} reports mesh ${view.meshId} at ${seconds(at)}, but no node bootstrapped that mesh`)
+      fail(
+        `node ${node} reports mesh ${view.meshId} at ${formatSeconds(at)}, but no node bootstrapped that mesh`,
+      )
     }
   },
 }

@@ -10,19 +10,21 @@ import type { CronSchedule, EverySchedule } from '../../../src/model/task/schedu
 import { expectedOccurrences } from '../../checkers/calendar.ts'
 import { outdatedOffsets } from '../outdated-zones.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
-import { latestWall } from './manual-runs.ts'
+import { wallClockUpperBound } from './manual-runs.ts'
 
 export class Calendars {
   /** The occurrences according to current time zone data. */
   readonly instants: readonly number[]
   /** The calendars of hosts that used outdated time zone data until they were updated. */
   readonly #outdatedCalendars: readonly ReadonlySet<number>[]
-  readonly #shared: readonly number[]
+  readonly #agreedOccurrences: readonly number[]
 
   constructor(tasks: TaskHistory, schedule: CronSchedule | EverySchedule, after: number, upTo: number) {
     this.instants = expectedOccurrences(schedule, after, upTo)
-    const skewMs = latestWall(tasks, 0) - tasks.wallOffset
-    const rules = tasks.oldRules.filter(({ rule }) => schedule.kind === 'cron' && schedule.tz === rule.tz)
+    const skewMs = wallClockUpperBound(tasks, 0) - tasks.wallOffset
+    const rules = tasks.outdatedZoneRules.filter(
+      ({ rule }) => schedule.kind === 'cron' && schedule.tz === rule.tz,
+    )
     this.#outdatedCalendars = rules.map(({ rule, to }) => {
       const old = expectedOccurrences(schedule, after, upTo, outdatedOffsets(rule))
       const ends = to + tasks.wallOffset + skewMs
@@ -31,7 +33,7 @@ export class Calendars {
       // A node that catches up also applies the old data to occurrences from before the fault began.
       return new Set([...old.filter(at => at <= last), ...this.instants.filter(at => at > last)])
     })
-    this.#shared = this.instants.filter(at => this.isShared(at))
+    this.#agreedOccurrences = this.instants.filter(at => this.isInAllCalendars(at))
   }
 
   get all(): ReadonlySet<number> {
@@ -44,7 +46,7 @@ export class Calendars {
     )
   }
 
-  isShared(instant: number): boolean {
+  isInAllCalendars(instant: number): boolean {
     return this.#outdatedCalendars.every(each => each.has(instant))
   }
 
@@ -52,9 +54,9 @@ export class Calendars {
    * Returns the nearest occurrences before and after `instant` on which all versions of the time zone data agree.
    * Returns undefined if either is missing, or if some version has no occurrence between them.
    */
-  enclosingShared(instant: number): readonly [number, number] | undefined {
-    const before = this.#shared.findLast(at => at < instant)
-    const after = this.#shared.find(at => at > instant)
+  enclosingAgreedOccurrences(instant: number): readonly [number, number] | undefined {
+    const before = this.#agreedOccurrences.findLast(at => at < instant)
+    const after = this.#agreedOccurrences.find(at => at > instant)
     if (before === undefined || after === undefined) return undefined
     const isIn = this.#outdatedCalendars.every(each => [...each].some(at => at > before && at < after))
     return isIn ? [before, after] : undefined

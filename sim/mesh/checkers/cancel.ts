@@ -12,12 +12,12 @@
 import { IN_FLIGHT_MS } from '../../checkers/task-log.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshOp, MeshTaskLog } from '../tasks/mesh-op.ts'
-import { type MeshChecker, seconds } from './checker.ts'
+import { formatSeconds, type MeshChecker } from './checker.ts'
 import {
   explainRestart,
   maxNodesDown,
   QUORUM_LOSS_COUNT,
-  ranWithin,
+  wasNodeRunning,
   wasOverloaded,
   wasPartitionedOrPaused,
   wereSeveralDown,
@@ -30,7 +30,7 @@ import { formatTimeline, guaranteeOf } from './task-log.ts'
  */
 const DISPATCH_TRANSIT_MS = 300
 
-export const cancel: MeshChecker = {
+export const cancelChecker: MeshChecker = {
   name: 'cancel',
   check(history, plan, fail) {
     for (const taskLog of history.tasks?.stories.values() ?? []) {
@@ -40,13 +40,13 @@ export const cancel: MeshChecker = {
         if (ackAt === undefined || op.outcome !== 'done') continue
         const tookEffect = method === 'cancel' ? answer?.cancelled === true : method === 'pause'
         const wayMs = plan.isKeptOnce === true ? DISPATCH_TRANSIT_MS : 0
-        if (tookEffect) checkStarts(history, taskLog, { op, wayMs }, at, fail)
+        if (tookEffect) checkNoStartsAfterCall(history, taskLog, { op, wayMs }, at, fail)
       }
     }
   },
 }
 
-function checkStarts(
+function checkNoStartsAfterCall(
   history: MeshHistory,
   taskLog: MeshTaskLog,
   { op, wayMs }: { readonly op: MeshOp; readonly wayMs: number },
@@ -84,7 +84,7 @@ function checkStarts(
       continue
     }
     return fail(
-      `${attempt.runId} started on n${client} at ${seconds(startedAt)}, though a ${isFirm ? 'firm ' : ''}${op.method} was acknowledged at ${seconds(op.ackAt as number)}\n${formatTimeline(history, taskLog)}`,
+      `${attempt.runId} started on n${client} at ${formatSeconds(startedAt)}, though a ${isFirm ? 'firm ' : ''}${op.method} was acknowledged at ${formatSeconds(op.ackAt as number)}\n${formatTimeline(history, taskLog)}`,
     )
   }
 }
@@ -123,7 +123,7 @@ function hasNoConcurrentChange(history: MeshHistory, taskLog: MeshTaskLog, op: M
   const sends = taskLog.ops.flatMap(each => (each === op ? [] : each.sends))
   const ackAt = op.ackAt as number
   const isAway = ({ at, node }: MeshOp['sends'][number]): boolean =>
-    at <= op.sentAt && wereSeveralDown(history, at) && !ranWithin(history, node, ackAt, ackAt)
+    at <= op.sentAt && wereSeveralDown(history, at) && !wasNodeRunning(history, node, ackAt, ackAt)
   if (sends.some(isAway)) return false
   return taskLog.ops.every(
     each => !wasPartitionedOrPaused(history, each.answers.at(-1)?.node ?? 0, each.ackAt ?? 0),

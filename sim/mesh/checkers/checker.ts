@@ -10,6 +10,6 @@ export interface MeshChecker {
   check(history: MeshHistory, plan: MeshPlan, fail: (text: string, kind?: FailureKind) => void): void
 }
 
-export function seconds(ms: number): string {
+export function formatSeconds(ms: number): string {
   return `${(ms / 1000).toFixed(3)} s`
 }

@@ -9,7 +9,7 @@
 import type { Inspection } from '../tasks/task-history.ts'
 import type { MeshChecker } from './checker.ts'
 
-export const convergence: MeshChecker = {
+export const convergenceChecker: MeshChecker = {
   name: 'convergence',
   check({ tasks }, _plan, fail) {
     if (tasks === undefined || tasks.inspections.length === 0) return
@@ -30,7 +30,7 @@ export const convergence: MeshChecker = {
   },
 }
 
-const NONE: ReadonlySet<string> = new Set()
+const NO_TASK_IDS: ReadonlySet<string> = new Set()
 
 /**
  * Returns the ranges that have not converged, each with a reason. With `isEnd`, it checks that non-replicas have no
@@ -39,7 +39,7 @@ const NONE: ReadonlySet<string> = new Set()
 export function findUnconvergedRanges(
   inspections: readonly Inspection[],
   isEnd = false,
-  waiting = NONE,
+  waiting = NO_TASK_IDS,
 ): Map<number, string> {
   const ranges = new Map<number, Inspection[]>()
   for (const each of inspections) {
@@ -62,15 +62,16 @@ function describeDivergence(
 ): string | undefined {
   const owners = stores.filter(({ owns }) => owns)
   if (owners.length !== 1) {
-    return owners.length === 0 ? 'no node owns it' : `it has several owners: ${names(owners)}`
+    return owners.length === 0 ? 'no node owns it' : `it has several owners: ${formatNodeNames(owners)}`
   }
   const left = stores.filter(({ isListed, records }) => !isListed && records.size > 0)
-  if (isEnd && left.length > 0) return `${names(left)} are not replicas, but still have records`
+  if (isEnd && left.length > 0) return `${formatNodeNames(left)} are not replicas, but still have records`
   const listed = stores.filter(({ isListed }) => isListed)
   if (listed.length === 0) return 'it has no replicas'
-  if (!owners.every(({ isListed }) => isListed)) return `${names(owners)} owns it, but is not a replica`
+  if (!owners.every(({ isListed }) => isListed))
+    return `${formatNodeNames(owners)} owns it, but is not a replica`
   if (isEnd) return undefined
-  const later = owners[0]?.waiting ?? NONE
+  const later = owners[0]?.waiting ?? NO_TASK_IDS
   const first = listed[0] as Inspection
   for (const other of listed.slice(1)) {
     const ids = new Set([...first.records.keys(), ...other.records.keys()])
@@ -84,6 +85,6 @@ function describeDivergence(
   return undefined
 }
 
-function names(stores: readonly Inspection[]): string {
+function formatNodeNames(stores: readonly Inspection[]): string {
   return stores.map(({ node }) => `n${node}`).join(' ')
 }

@@ -57,7 +57,7 @@ export function explainDuplicate(
   const since = before.receivedAt
   const until = again.startedAt
   const endedAt = hasCompleted(before) ? (before.endedAt as number) : Number.POSITIVE_INFINITY
-  const replicatedAt = Math.min(until, replicatedBy(history, endedAt))
+  const replicatedAt = Math.min(until, replicationDeadline(history, endedAt))
   const dispatchers = possibleDispatchers(history, before)
   const involvedNodes = [
     ...dispatchers,
@@ -68,7 +68,7 @@ export function explainDuplicate(
     dispatchers.includes(node) && at >= since && at <= replicatedAt
   if (history.tasks?.workerLosses.some(each => isHere(each) && each.at <= endedAt + IN_FLIGHT_MS))
     return 'worker loss'
-  if (wasStopped(history, before, dispatchers, endedAt, until)) return 'orderly stop'
+  if (outlastedShutdownGrace(history, before, dispatchers, endedAt, until)) return 'orderly stop'
   // A run that was dispatched just before a crash can still reach its worker.
   const isDead = ({ at, node }: { readonly at: number; readonly node: number }): boolean =>
     (dispatchers.includes(node) && at >= since - transitMs(history, before, node) && at <= replicatedAt) ||
@@ -81,7 +81,8 @@ export function explainDuplicate(
     return 'pause'
   if (history.alarms.some(each => wasWronglyDeclaredAway(history, each, involvedNodes, since, until)))
     return 'held for away'
-  if (involvedNodes.some(node => wasOutOfReach(history, node, involvedNodes, until))) return 'out of reach'
+  if (involvedNodes.some(node => mayHaveMissedPeerAtStartup(history, node, involvedNodes, until)))
+    return 'out of reach'
   if (maxNodesDown(history, since, until) >= QUORUM_LOSS_COUNT) return 'several down'
   return undefined
 }
@@ -107,7 +108,7 @@ export function explainSplitBrain(
   if (wasPaused) return 'pause'
   if (history.alarms.some(each => wasWronglyDeclaredAway(history, each, nodes, since, until)))
     return 'held for away'
-  if (nodes.some(node => wasOutOfReach(history, node, nodes, until))) return 'out of reach'
+  if (nodes.some(node => mayHaveMissedPeerAtStartup(history, node, nodes, until))) return 'out of reach'
   return maxNodesDown(history, since, until) >= QUORUM_LOSS_COUNT ? 'several down' : undefined
 }
 
@@ -131,7 +132,7 @@ function wasUnreachable(history: MeshHistory, node: number, since: number, until
 }
 
 /** Returns the time by which a completion must have reached a write quorum. */
-export function replicatedBy(history: MeshHistory, endedAt: number): number {
+export function replicationDeadline(history: MeshHistory, endedAt: number): number {
   return latestDeliveryAt(history, endedAt, endedAt + REPLICATION_MS_MAX)
 }
 
@@ -153,7 +154,7 @@ function transitMs(history: MeshHistory, { client, receivedAt }: Attempt, node: 
 }
 
 /** Whether a graceful shutdown's grace period expired while the attempt was running. */
-function wasStopped(
+function outlastedShutdownGrace(
   history: MeshHistory,
   before: Attempt,
   dispatchers: readonly number[],
@@ -221,7 +222,7 @@ export function wasWronglyDeclaredAway(
 }
 
 /** Whether the node had just started, and may have timed out connecting to an overloaded peer. */
-function wasOutOfReach(
+function mayHaveMissedPeerAtStartup(
   history: MeshHistory,
   node: number,
   involvedNodes: readonly number[],

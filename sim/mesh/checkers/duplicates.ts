@@ -8,7 +8,7 @@ import { IN_FLIGHT_MS, runsOf } from '../../checkers/task-log.ts'
 import type { Attempt } from '../../history.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshTaskLog } from '../tasks/mesh-op.ts'
-import { type MeshChecker, seconds } from './checker.ts'
+import { formatSeconds, type MeshChecker } from './checker.ts'
 import { explainDuplicate } from './duplicate-causes.ts'
 import { overloadDelayMs } from './fault-queries.ts'
 import { formatTimeline, hasCompleted, timeoutAt } from './task-log.ts'
@@ -16,7 +16,7 @@ import { formatTimeline, hasCompleted, timeoutAt } from './task-log.ts'
 /** Tolerance for the rounding of timers and start times. */
 const ROUNDING_TOLERANCE_MS = 2
 
-export const duplicates: MeshChecker = {
+export const duplicatesChecker: MeshChecker = {
   name: 'duplicates',
   check(history, _plan, fail) {
     for (const taskLog of history.tasks?.stories.values() ?? []) {
@@ -76,6 +76,6 @@ function checkDuplicate(
   const kind = hasCompleted(before) ? 'completed twice' : 'twice at once'
   if (reason !== undefined) return history.count(`duplicates, ${kind}: ${reason}`)
   fail(
-    `${attempt.runId} started on n${attempt.client} at ${seconds(attempt.startedAt)}; the attempt of ${seconds(before.startedAt)} on n${before.client} ${before.end === undefined ? 'still runs' : `is ${before.end}`}, and no fault explains the duplicate\n${formatTimeline(history, taskLog)}`,
+    `${attempt.runId} started on n${attempt.client} at ${formatSeconds(attempt.startedAt)}; the attempt of ${formatSeconds(before.startedAt)} on n${before.client} ${before.end === undefined ? 'still runs' : `is ${before.end}`}, and no fault explains the duplicate\n${formatTimeline(history, taskLog)}`,
   )
 }

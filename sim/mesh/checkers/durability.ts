@@ -11,12 +11,18 @@ import { RANGES } from '../engine-node.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
-import { type MeshChecker, seconds } from './checker.ts'
-import { FORWARDING_MS_MAX, ownersOf, replicatedBy } from './duplicate-causes.ts'
-import { hadAnyFault, hadPartition, mayHaveSplitBrain, ranWithin, wasOverloaded } from './fault-queries.ts'
+import { formatSeconds, type MeshChecker } from './checker.ts'
+import { FORWARDING_MS_MAX, ownersOf, replicationDeadline } from './duplicate-causes.ts'
+import {
+  hadAnyFault,
+  hadPartition,
+  mayHaveSplitBrain,
+  wasNodeRunning,
+  wasOverloaded,
+} from './fault-queries.ts'
 import { isLostManualRun, mayBeLostWithDisk } from './manual-runs.ts'
 import { clockCaughtUpAt } from './own-clock.ts'
-import { isPoison, unfoundedPoison } from './poison.ts'
+import { findUnjustifiedPoisonRuns, isPoison } from './poison.ts'
 import {
   type FinalTaskState,
   finalStateOf,
@@ -37,7 +43,7 @@ export const END_MARGIN_MS = 30_000
 /** Maximum number of consecutive attempts that may be lost with their workers before they reach a handler. */
 const UNSEEN_ATTEMPTS_MAX = 2
 
-export const durability: MeshChecker = {
+export const durabilityChecker: MeshChecker = {
   name: 'durability',
   check(history, plan, fail) {
     const { tasks } = history
@@ -46,7 +52,7 @@ export const durability: MeshChecker = {
       const lost = findLostWork(history, tasks, taskLog)
       if (lost !== undefined) fail(`${lost}\n${formatTimeline(history, taskLog)}`)
     }
-    for (const text of unfoundedPoison(history, tasks)) fail(text)
+    for (const text of findUnjustifiedPoisonRuns(history, tasks)) fail(text)
     if (
       plan.tasks !== undefined &&
       tasks.stories.size + (tasks.audit?.tasks.size ?? 0) + (tasks.timing?.entries.length ?? 0) === 0
@@ -57,22 +63,23 @@ export const durability: MeshChecker = {
 
 /** Describes the task's lost work, or returns undefined if nothing was lost. */
 function findLostWork(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTaskLog): string | undefined {
-  if (taskLog.parent !== undefined) return lostFollowUp(history, tasks, taskLog)
-  if (taskLog.hasConcurrentCalls) return lostKeyedTask(history, taskLog)
+  if (taskLog.parent !== undefined) return findLostFollowUp(history, tasks, taskLog)
+  if (taskLog.hasConcurrentCalls) return findLostKeyedTask(history, taskLog)
   const finalState = finalStateOf(history, taskLog)
-  if (finalState === 'nothing' || finalState === 'unknown') return lostTrigger(history, tasks, taskLog)
+  if (finalState === 'nothing' || finalState === 'unknown') return findLostTrigger(history, tasks, taskLog)
   const { schedule } = finalState.op.spec as NonNullable<FinalTaskState['op']['spec']>
   if (schedule.kind === 'at')
     return (
-      lostOneShot(history, tasks, taskLog, finalState, schedule.at) ?? lostTrigger(history, tasks, taskLog)
+      findLostOneOffTask(history, tasks, taskLog, finalState, schedule.at) ??
+      findLostTrigger(history, tasks, taskLog)
     )
   if (schedule.max === undefined && !isOnAllReplicas(tasks, taskLog.id)) {
     return `${taskLog.id} is a recurring task, but ${describeReplicas(tasks, taskLog.id)}`
   }
-  return lostTrigger(history, tasks, taskLog)
+  return findLostTrigger(history, tasks, taskLog)
 }
 
-function lostOneShot(
+function findLostOneOffTask(
   history: MeshHistory,
   tasks: TaskHistory,
   taskLog: MeshTaskLog,
@@ -90,13 +97,13 @@ function lostOneShot(
   if (finalState.isPaused || due > history.endedAt + 5000) {
     if (attempts.length > 0 || isOnAllReplicas(tasks, taskLog.id)) return undefined
     if (mayHaveMisfired(history, tasks, finalState, instant)) return undefined
-    return `${taskLog.id} was acknowledged at ${seconds(finalState.ackAt)} and is not due yet, but ${describeReplicas(tasks, taskLog.id)}`
+    return `${taskLog.id} was acknowledged at ${formatSeconds(finalState.ackAt)} and is not due yet, but ${describeReplicas(tasks, taskLog.id)}`
   }
   if (due > history.endedAt - END_MARGIN_MS) return undefined
   const triedAt = lastAttemptEndedAt(tasks, attempts)
   if (triedAt > history.endedAt - END_MARGIN_MS) {
     if (isOnAllReplicas(tasks, taskLog.id)) return undefined
-    return `${taskLog.id} awaits a retry after ${seconds(triedAt)}, but ${describeReplicas(tasks, taskLog.id)}`
+    return `${taskLog.id} awaits a retry after ${formatSeconds(triedAt)}, but ${describeReplicas(tasks, taskLog.id)}`
   }
   const misfire = op.spec?.policy.misfire
   // A task that is resumed after its misfire threshold also counts as missed.
@@ -109,7 +116,7 @@ function lostOneShot(
     isOnAllReplicas(tasks, taskLog.id)
   )
     return undefined
-  return `${taskLog.id} was acknowledged at ${seconds(finalState.ackAt)} and due at ${seconds(due)}, but was not executed`
+  return `${taskLog.id} was acknowledged at ${formatSeconds(finalState.ackAt)} and due at ${formatSeconds(due)}, but was not executed`
 }
 
 /**
@@ -157,12 +164,12 @@ function mayHaveMisfired(
   return tasks.skews.some(({ at, node, ms }, i) => {
     const until = tasks.skewEnd(i) ?? history.endedAt
     const since = Math.max(at, op.sentAt, lateAt - ms)
-    return since < until && ranWithin(history, node, since, until)
+    return since < until && wasNodeRunning(history, node, since, until)
   })
 }
 
 /** Reports an acknowledged trigger that never ran, unless the task was later replaced or cancelled. */
-function lostTrigger(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTaskLog): string | undefined {
+function findLostTrigger(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTaskLog): string | undefined {
   const runs = runsOf(taskLog)
   for (const [at, op] of taskLog.ops.entries()) {
     if (op.method !== 'trigger' || op.outcome !== 'done' || op.ackAt === undefined) continue
@@ -174,13 +181,13 @@ function lostTrigger(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTask
     if (changed || due > history.endedAt - END_MARGIN_MS) continue
     if (mayHaveFinished(history, runs.get(run) ?? []) || isPoison(history, run)) continue
     if (unknownRunsOf(tasks, taskLog).includes(run)) continue
-    return `${run} was triggered manually and acknowledged at ${seconds(op.ackAt)}, but was not executed`
+    return `${run} was triggered manually and acknowledged at ${formatSeconds(op.ackAt)}, but was not executed`
   }
   return undefined
 }
 
 /** Reports a task with a deduplication key that was acknowledged as created and never ran. */
-function lostKeyedTask(history: MeshHistory, taskLog: MeshTaskLog): string | undefined {
+function findLostKeyedTask(history: MeshHistory, taskLog: MeshTaskLog): string | undefined {
   const creation = taskLog.ops.find(
     ({ outcome, ackAt, spec }) =>
       outcome === 'created' && ackAt !== undefined && spec?.policy.misfire.kind !== 'skip',
@@ -199,14 +206,18 @@ function lostKeyedTask(history: MeshHistory, taskLog: MeshTaskLog): string | und
     hasPoisonRun(history, taskLog)
   )
     return undefined
-  return `${taskLog.id} was created at ${seconds(creation.ackAt)}, but was never executed`
+  return `${taskLog.id} was created at ${formatSeconds(creation.ackAt)}, but was never executed`
 }
 
 /**
  * Reports a follow-up that never ran. Follow-ups are stored with the parent's completion, and a parent whose completion
  * is lost runs again.
  */
-function lostFollowUp(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTaskLog): string | undefined {
+function findLostFollowUp(
+  history: MeshHistory,
+  tasks: TaskHistory,
+  taskLog: MeshTaskLog,
+): string | undefined {
   const parentAttempts = taskLog.parent?.attempts ?? []
   if (taskLog.attempts.length > 0 && !parentAttempts.some(hasCompleted))
     return `${taskLog.id} started, but no run scheduled it as a follow-up`
@@ -234,7 +245,7 @@ function lostFollowUp(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTas
     return `${taskLog.id} is a follow-up of ${last.runId} and is not due yet, but ${describeReplicas(tasks, taskLog.id)}`
   }
   if (due > history.endedAt - END_MARGIN_MS) return undefined
-  return `${taskLog.id} is a follow-up of ${last.runId}, which completed at ${seconds(last.endedAt as number)}, but was not executed`
+  return `${taskLog.id} is a follow-up of ${last.runId}, which completed at ${formatSeconds(last.endedAt as number)}, but was not executed`
 }
 
 /**
@@ -281,7 +292,7 @@ function mayHaveLostOutcome(history: MeshHistory, attempt: Attempt): boolean {
   const { client, story: taskLog, receivedAt, endedAt = 0 } = attempt
   const owners = ownersOf(history, rangeOf(taskLog.id, RANGES), receivedAt - FORWARDING_MS_MAX, receivedAt)
   const nodes = owners.includes(client) ? [client] : [client, ...owners]
-  const until = replicatedBy(history, endedAt)
+  const until = replicationDeadline(history, endedAt)
   const died = history.ends.some(({ node, at }) => nodes.includes(node) && at >= receivedAt && at <= until)
   const isDelayed =
     (nodes.length > 1 && mayHaveSplitBrain(history, endedAt, endedAt + FORWARDING_MS_MAX)) ||

@@ -4,16 +4,16 @@
  * gossiped it.
  */
 
-import { type MeshChecker, seconds } from './checker.ts'
+import { formatSeconds, type MeshChecker } from './checker.ts'
 
-export function falseAlarm(windowMs: number): MeshChecker {
+export function falseAlarmChecker(windowMs: number): MeshChecker {
   return {
     name: 'false-alarm',
     check(history, _plan, fail) {
       for (const { at, node, about, state, healthyMs, excuse } of history.alarms) {
         if (healthyMs === undefined || healthyMs < windowMs || excuse !== undefined) continue
         fail(
-          `node ${node} marked node ${about} as ${state} at ${seconds(at)}, although that node had been healthy for ${seconds(healthyMs)}`,
+          `node ${node} marked node ${about} as ${state} at ${formatSeconds(at)}, although that node had been healthy for ${formatSeconds(healthyMs)}`,
           'liveness',
         )
       }

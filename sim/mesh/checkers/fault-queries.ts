@@ -15,7 +15,7 @@ const CONGESTION_FAULTS = ['clog', 'swizzle']
 /** A node may act on stale data for this long after a partition or pause has ended. */
 export const CATCH_UP_MS = 15_000
 /** Maximum event delay on an overloaded machine (busy-machine.ts). */
-const BUSY_MS_MAX = 8000
+const OVERLOAD_DELAY_MS_MAX = 8000
 /** Faults that shut a process down gracefully. */
 const SHUTDOWN_FAULTS = ['restart', 'restart-all', 'leave', 'replace', 'upgrade']
 /** Faults that stop so many nodes that the remaining ones may lack acknowledged changes. */
@@ -84,13 +84,16 @@ export function hadSlowLinks(history: MeshHistory, node: number, since: number, 
 export function wasOverloaded(history: MeshHistory, node: number, since: number, until: number): boolean {
   return history.injectedFaults.some(
     ({ fault, nodes, from, to }) =>
-      fault === 'busy-machine' && nodes.includes(node) && from <= until && to + BUSY_MS_MAX >= since,
+      fault === 'busy-machine' &&
+      nodes.includes(node) &&
+      from <= until &&
+      to + OVERLOAD_DELAY_MS_MAX >= since,
   )
 }
 
 /** Returns the maximum delay of the node's events from overload in the interval. */
 export function overloadDelayMs(history: MeshHistory, node: number, since: number, until: number): number {
-  return wasOverloaded(history, node, since, until) ? BUSY_MS_MAX : 0
+  return wasOverloaded(history, node, since, until) ? OVERLOAD_DELAY_MS_MAX : 0
 }
 
 /**
@@ -121,7 +124,7 @@ export function hadAnyFault(history: MeshHistory, since: number, until: number):
   )
 }
 
-interface RepeatSpan {
+interface RunRestartWindow {
   /** The node that ran the earlier attempt or responded to the call. */
   readonly node: number
   readonly since: number
@@ -136,7 +139,7 @@ interface RepeatSpan {
  */
 export function explainRestart(
   history: MeshHistory,
-  { node, since, settledAt, until }: RepeatSpan,
+  { node, since, settledAt, until }: RunRestartWindow,
 ): string | undefined {
   const ofNode = (each: { readonly node: number }): boolean => each.node === node
   if (hasEventIn(history.tasks?.workerLosses.filter(ofNode) ?? [], since, settledAt)) return 'worker loss'
@@ -159,7 +162,7 @@ export function explainRestart(
 }
 
 /** Whether the node was running at any time in the interval. */
-export function ranWithin(history: MeshHistory, node: number, since: number, until: number): boolean {
+export function wasNodeRunning(history: MeshHistory, node: number, since: number, until: number): boolean {
   return history.starts.some(start => {
     if (start.node !== node || start.at > until) return false
     const end = history.ends.find(each => each.node === node && each.at >= start.at)

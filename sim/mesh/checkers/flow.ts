@@ -9,12 +9,16 @@
 
 import { rangeOf } from '../../../src/lib/hash.ts'
 import { RANGES } from '../engine-node.ts'
-import { PACED_MAX, PACED_RATE, PACED_TENANT_MAX } from '../flow/flow-handlers.ts'
+import {
+  HANDLER_CONCURRENCY_LIMIT,
+  HANDLER_RATE_LIMIT,
+  TENANT_CONCURRENCY_LIMIT,
+} from '../flow/flow-handlers.ts'
 import type { FlowHistory, FlowInvocation, FlowTask } from '../flow/flow-history.ts'
 import type { MeshHistory } from '../history.ts'
-import { type MeshChecker, seconds } from './checker.ts'
+import { formatSeconds, type MeshChecker } from './checker.ts'
 import { explainSplitBrain, ownersOf } from './duplicate-causes.ts'
-import { linkFaultsOf, ranWithin, wasOverloaded } from './fault-queries.ts'
+import { linkFaultsOf, wasNodeRunning, wasOverloaded } from './fault-queries.ts'
 import { clockCaughtUpAt } from './own-clock.ts'
 import { formatTimeline, hasPoisonRun } from './task-log.ts'
 
@@ -27,7 +31,7 @@ const PERMIT_LEASE_MS = 3000
 /** A node reports its starts to the limit coordinator within this time. */
 const REPORT_DELAY_MS = 500
 
-export const flow: MeshChecker = {
+export const flowControlChecker: MeshChecker = {
   name: 'flow',
   check(history, _plan, fail) {
     const flowHistory = history.tasks?.flow
@@ -85,7 +89,7 @@ function* orderViolations(
       const reason = isStrict ? undefined : explainSplitBrain(history, [...nodes, ...owners], since, entry.at)
       history.count(`overtaken: ${reason ?? 'no reason'}`)
       if (reason !== undefined) continue
-      yield `${taskLog.id} of ${tenant} began at ${seconds(entry.at)} on n${entry.node}, before its predecessor ${id} had completed\n${formatFlowTimeline(history, flowHistory, [id, taskLog.id])}`
+      yield `${taskLog.id} of ${tenant} began at ${formatSeconds(entry.at)} on n${entry.node}, before its predecessor ${id} had completed\n${formatFlowTimeline(history, flowHistory, [id, taskLog.id])}`
     }
   }
 }
@@ -94,17 +98,17 @@ function* concurrencyViolations(history: MeshHistory, flowHistory: FlowHistory):
   const paced = flowHistory.entries.filter(({ handler }) => handler === 'paced')
   for (const [at, entry] of paced.entries()) {
     const others = paced.slice(0, at).filter(({ endedAt, lostAt }) => endedAt > entry.at && lostAt > entry.at)
-    const together = [...others, entry].filter(each => isCounted(history, each, entry, entry.at))
+    const together = [...others, entry].filter(each => countsAgainstLimit(history, each, entry, entry.at))
     const ofTenant = together.filter(({ tenant }) => tenant === entry.tenant)
     history.count('runs under limits')
-    if (together.length <= PACED_MAX && ofTenant.length <= PACED_TENANT_MAX) continue
+    if (together.length <= HANDLER_CONCURRENCY_LIMIT && ofTenant.length <= TENANT_CONCURRENCY_LIMIT) continue
     const ids = together.map(({ taskId }) => taskId)
-    yield `${together.length} concurrent runs under a limit of ${PACED_MAX}, ${ofTenant.length} of tenant ${entry.tenant}, at ${seconds(entry.at)}\n${formatFlowTimeline(history, flowHistory, ids)}`
+    yield `${together.length} concurrent runs under a limit of ${HANDLER_CONCURRENCY_LIMIT}, ${ofTenant.length} of tenant ${entry.tenant}, at ${formatSeconds(entry.at)}\n${formatFlowTimeline(history, flowHistory, ids)}`
   }
 }
 
 function* rateViolations(history: MeshHistory, flowHistory: FlowHistory): Iterable<string> {
-  const { max, periodMs } = PACED_RATE
+  const { max, periodMs } = HANDLER_RATE_LIMIT
   const paced = flowHistory.entries.filter(({ handler }) => handler === 'paced')
   for (const [at, entry] of paced.entries()) {
     const recent = paced
@@ -112,20 +116,25 @@ function* rateViolations(history: MeshHistory, flowHistory: FlowHistory): Iterab
       .filter(
         each =>
           each.at + periodMs > entry.at &&
-          isCounted(history, each, entry, Math.min(entry.at, each.at + REPORT_DELAY_MS)),
+          countsAgainstLimit(history, each, entry, Math.min(entry.at, each.at + REPORT_DELAY_MS)),
       )
     if (recent.length <= max) continue
     const ids = recent.map(({ taskId }) => taskId)
-    yield `${recent.length} runs started in the window up to ${seconds(entry.at)}, despite a rate limit of ${max} in ${periodMs} ms\n${formatFlowTimeline(history, flowHistory, ids)}`
+    yield `${recent.length} runs started in the window up to ${formatSeconds(entry.at)}, despite a rate limit of ${max} in ${periodMs} ms\n${formatFlowTimeline(history, flowHistory, ids)}`
   }
 }
 
 /** Whether `run` counts against the limit when `next` starts. The nodes of `run` must have stayed reachable up to `until`. */
-function isCounted(history: MeshHistory, run: FlowInvocation, next: FlowInvocation, until: number): boolean {
+function countsAgainstLimit(
+  history: MeshHistory,
+  run: FlowInvocation,
+  next: FlowInvocation,
+  until: number,
+): boolean {
   const nodes = [
     run.node,
     ...ownersOf(history, rangeOf(run.taskId, RANGES), run.at, run.at).filter(node =>
-      ranWithin(history, node, run.at - REPORT_DELAY_MS, run.at),
+      wasNodeRunning(history, node, run.at - REPORT_DELAY_MS, run.at),
     ),
   ]
   if (

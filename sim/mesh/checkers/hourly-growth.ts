@@ -6,16 +6,16 @@
 import type { HourlySample } from '../tasks/task-history.ts'
 
 /** Minimum number of hourly samples of one process that can distinguish a leak from noise. */
-export const HOURS_MIN = 5
+export const HOURLY_SAMPLES_MIN = 5
 /** Total growth up to this many entries is treated as noise. */
-const GROWTH_MAX = 10
+const TOLERATED_ENTRY_GROWTH = 10
 
 /** Collections that are allowed to grow throughout a simulation. */
 const ALLOWED_TO_GROW: readonly RegExp[] = [
   // Recent results and the request log are bounded by count and age.
   /^(RecentResults|MeshRequestLog|RequestSpans)\b/,
   // A range's version vector retains every process that has written to it (docs/internals/replication.md).
-  /^(Actors|Context|LocalChanges)\b/,
+  /^Actors\b/,
   // Recent process starts are bounded at 1000 in total and 16 per member.
   /^IncarnationTracker\.#former$|\bhello\.starts$/,
   // Former replica lists are retained for two days after they are retired.
@@ -29,7 +29,7 @@ export function findLeaks(hours: readonly HourlySample[]): string[] {
     return [...names].flatMap(name => {
       const counts = own.map(({ collections }) => collections.get(name) ?? 0)
       const mayGrow = ALLOWED_TO_GROW.some(pattern => pattern.test(name))
-      return mayGrow || !grows(counts)
+      return mayGrow || !growsSteadily(counts)
         ? []
         : [`${life} has more ${name} from hour to hour: ${counts.join(' ')}`]
     })
@@ -39,14 +39,19 @@ export function findLeaks(hours: readonly HourlySample[]): string[] {
 /** Groups the samples by process, omitting processes with too few samples. */
 export function longLivedProcesses(hours: readonly HourlySample[]): Map<string, HourlySample[]> {
   const lives = Map.groupBy(hours, ({ node, boot }) => `n${node} in boot ${boot}`)
-  return new Map([...lives].filter(([, own]) => own.length >= HOURS_MIN))
+  return new Map([...lives].filter(([, own]) => own.length >= HOURLY_SAMPLES_MIN))
 }
 
 /** Whether the size never fell, rose in most hours, and was still rising near the end. */
-function grows(counts: readonly number[]): boolean {
+function growsSteadily(counts: readonly number[]): boolean {
   const [first, last] = [counts[0] as number, counts.at(-1) as number]
   const rises = counts.slice(1).map((count, i) => count - (counts[i] as number))
   const rose = rises.filter(rise => rise > 0).length
   const neverFell = rises.every(rise => rise >= 0)
-  return neverFell && rose > rises.length / 2 && last - first > GROWTH_MAX && last > (counts.at(-3) as number)
+  return (
+    neverFell &&
+    rose > rises.length / 2 &&
+    last - first > TOLERATED_ENTRY_GROWTH &&
+    last > (counts.at(-3) as number)
+  )
 }

@@ -1,50 +1,50 @@
 /** All checkers of the mesh simulation. Those with the most informative failures come first. */
 
-import { backfill, freeze, skip, when } from '../timing/timing-checkers.ts'
+import { backfill, dependencyChecker, freezeChecker, skipChecker } from '../timing/timing-checkers.ts'
 import { AUDIT_CHECKERS } from './audit.ts'
-import { boots } from './boots.ts'
-import { singleBootstrap } from './bootstrap.ts'
-import { cancel } from './cancel.ts'
+import { bootCounterChecker } from './boots.ts'
+import { singleBootstrapChecker } from './bootstrap.ts'
+import { cancelChecker } from './cancel.ts'
 import type { MeshChecker } from './checker.ts'
-import { convergence } from './convergence.ts'
-import { duplicates } from './duplicates.ts'
-import { durability } from './durability.ts'
-import { falseAlarm } from './false-alarm.ts'
-import { flow } from './flow.ts'
-import { keys } from './keys.ts'
+import { convergenceChecker } from './convergence.ts'
+import { duplicatesChecker } from './duplicates.ts'
+import { durabilityChecker } from './durability.ts'
+import { falseAlarmChecker } from './false-alarm.ts'
+import { flowControlChecker } from './flow.ts'
+import { dedupKeysChecker } from './keys.ts'
 import { noLeakedTimers } from './leaked-timers.ts'
-import { limits } from './limits.ts'
-import { oneView } from './one-view.ts'
-import { recurrence } from './recurrence.ts'
-import { requests } from './requests.ts'
-import { pastRuns } from './run-history.ts'
-import { sagas } from './sagas.ts'
+import { resourceLeakChecker } from './limits.ts'
+import { viewAgreementChecker } from './one-view.ts'
+import { recurrenceChecker } from './recurrence.ts'
+import { requestsChecker } from './requests.ts'
+import { runHistoryChecker } from './run-history.ts'
+import { sagasChecker } from './sagas.ts'
 import { steps } from './steps.ts'
-import { strict } from './strict.ts'
-import { timeliness } from './timeliness.ts'
-import { viewIds } from './view-ids.ts'
+import { strictChecker } from './strict.ts'
+import { timelinessChecker } from './timeliness.ts'
+import { viewIdsChecker } from './view-ids.ts'
 
 /** The checkers of user-visible task behaviour. */
 export const TASK_CHECKERS: readonly MeshChecker[] = [
-  strict,
-  keys,
-  durability,
-  cancel,
-  duplicates,
-  requests,
-  timeliness,
-  recurrence,
-  convergence,
-  pastRuns,
+  strictChecker,
+  dedupKeysChecker,
+  durabilityChecker,
+  cancelChecker,
+  duplicatesChecker,
+  requestsChecker,
+  timelinessChecker,
+  recurrenceChecker,
+  convergenceChecker,
+  runHistoryChecker,
   steps,
-  sagas,
+  sagasChecker,
   ...AUDIT_CHECKERS,
-  flow,
-  freeze,
-  skip,
+  flowControlChecker,
+  freezeChecker,
+  skipChecker,
   backfill,
-  when,
-  limits,
+  dependencyChecker,
+  resourceLeakChecker,
 ]
 
 /**
@@ -52,6 +52,13 @@ export const TASK_CHECKERS: readonly MeshChecker[] = [
  * `windowMs`.
  */
 export function meshCheckers(windowMs: number): MeshChecker[] {
-  const ofMembership = [singleBootstrap, boots, viewIds, falseAlarm(windowMs), oneView, noLeakedTimers]
+  const ofMembership = [
+    singleBootstrapChecker,
+    bootCounterChecker,
+    viewIdsChecker,
+    falseAlarmChecker(windowMs),
+    viewAgreementChecker,
+    noLeakedTimers,
+  ]
   return [...ofMembership, ...TASK_CHECKERS]
 }

@@ -5,10 +5,10 @@
 
 import { runsOf } from '../../checkers/task-log.ts'
 import type { Attempt } from '../../history.ts'
-import { type MeshChecker, seconds } from './checker.ts'
+import { formatSeconds, type MeshChecker } from './checker.ts'
 import { formatTimeline, guaranteeOf } from './task-log.ts'
 
-export const keys: MeshChecker = {
+export const dedupKeysChecker: MeshChecker = {
   name: 'keys',
   check(history, _plan, fail) {
     const { tasks } = history
@@ -27,7 +27,7 @@ export const keys: MeshChecker = {
         const since = Math.min(last.startedAt, reported?.at ?? last.startedAt)
         if (tasks.highestWall(next.startedAt) >= tasks.lowestWall(since, next.startedAt) + keyTtlMs) continue
         fail(
-          `${next.runId} started at ${seconds(next.startedAt)}, while ${last.runId} held the key until ${seconds(since + keyTtlMs)}\n${formatTimeline(history, taskLog)}`,
+          `${next.runId} started at ${formatSeconds(next.startedAt)}, while ${last.runId} held the key until ${formatSeconds(since + keyTtlMs)}\n${formatTimeline(history, taskLog)}`,
         )
       }
     }

@@ -4,44 +4,44 @@
  */
 
 import type { MeshHistory } from '../history.ts'
-import { type MeshChecker, seconds } from './checker.ts'
+import { formatSeconds, type MeshChecker } from './checker.ts'
 import { findLeaks } from './hourly-growth.ts'
 
 /** Maximum number of timers on an idle node. About five is normal, whatever the size of the mesh. */
 const TIMERS_MAX = 25
 /** Allowed growth of the timer count over half a minute. Leaking one timer every three seconds exceeds it. */
-const GROWTH_MAX = 10
-const RUNNING_MAX = 100
+const TIMER_GROWTH_MAX = 10
+const RUNNING_ATTEMPTS_MAX = 100
 /**
  * Maximum number of queued runs on an idle node. After a crash, the interrupted runs and up to 100 possibly started
  * runs stay queued for up to a minute (src/engine/runs/crash-recovery.ts).
  */
-const QUEUED_MAX = RUNNING_MAX + 100
+const QUEUED_RUNS_MAX = RUNNING_ATTEMPTS_MAX + 100
 /** Time that a node may take to notice free disk space. It polls once per second. */
 const SPACE_DETECTION_MS = 1500
 
-export const limits: MeshChecker = {
+export const resourceLeakChecker: MeshChecker = {
   name: 'limits',
   check(history, _plan, fail) {
     const gauges = history.tasks?.gauges ?? []
     for (const gauge of gauges) {
       const { node, at, timers, connections, queued, running, takesWork, withoutWorker } = gauge
       const others = new Set(gauges.map(each => each.node)).size - 1
-      const name = `n${node} at ${seconds(at)}, with no active fault,`
+      const name = `n${node} at ${formatSeconds(at)}, with no active fault,`
       if (timers > TIMERS_MAX) fail(`${name} has ${timers} timers`)
       if (connections > others) fail(`${name} has ${connections} connections for ${others} peers`)
-      if (queued > QUEUED_MAX) fail(`${name} has ${queued} queued runs`, 'liveness')
-      if (running > RUNNING_MAX) fail(`${name} has ${running} attempts in flight`)
-      if (!takesWork && !wasFull(history, node, at)) fail(`${name} is not ready`, 'liveness')
+      if (queued > QUEUED_RUNS_MAX) fail(`${name} has ${queued} queued runs`, 'liveness')
+      if (running > RUNNING_ATTEMPTS_MAX) fail(`${name} has ${running} attempts in flight`)
+      if (!takesWork && !wasDiskRecentlyFull(history, node, at)) fail(`${name} is not ready`, 'liveness')
       if (withoutWorker.length > 0)
         fail(`${name} finds no worker for runs of ${withoutWorker.join(' ')}`, 'liveness')
     }
     for (const [node, [first, last]] of firstAndLastSamples(history)) {
       const more = last.timers - first.timers
       history.recordMax('timers at rest max', last.timers)
-      if (more > GROWTH_MAX)
+      if (more > TIMER_GROWTH_MAX)
         fail(
-          `n${node} has ${more} more timers than ${seconds(last.at - first.at)} ago, although no fault occurred`,
+          `n${node} has ${more} more timers than ${formatSeconds(last.at - first.at)} ago, although no fault occurred`,
         )
     }
     for (const growth of findLeaks(history.tasks?.hours ?? [])) fail(growth)
@@ -49,17 +49,19 @@ export const limits: MeshChecker = {
 }
 
 /** Whether the node's disk was full too recently for the node to have recovered. */
-function wasFull({ injectedFaults: strikes }: MeshHistory, node: number, at: number): boolean {
+function wasDiskRecentlyFull({ injectedFaults: strikes }: MeshHistory, node: number, at: number): boolean {
   return strikes.some(
     ({ fault, nodes, to }) => fault === 'disk-full' && nodes.includes(node) && to > at - SPACE_DETECTION_MS,
   )
 }
 
-type Gauges = NonNullable<MeshHistory['tasks']>['gauges']
+type ResourceSamples = NonNullable<MeshHistory['tasks']>['gauges']
 
 /** Returns the first and last resource sample of each node. */
-function firstAndLastSamples(history: MeshHistory): Map<number, readonly [Gauges[number], Gauges[number]]> {
-  const found = new Map<number, readonly [Gauges[number], Gauges[number]]>()
+function firstAndLastSamples(
+  history: MeshHistory,
+): Map<number, readonly [ResourceSamples[number], ResourceSamples[number]]> {
+  const found = new Map<number, readonly [ResourceSamples[number], ResourceSamples[number]]>()
   for (const gauge of history.tasks?.gauges ?? [])
     found.set(gauge.node, [found.get(gauge.node)?.[0] ?? gauge, gauge])
   return found

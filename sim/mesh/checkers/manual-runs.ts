@@ -4,8 +4,8 @@ import type { Attempt } from '../../history.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
-import { replicatedBy } from './duplicate-causes.ts'
-import { latestDeliveryAt, ranWithin, wereSeveralDown } from './fault-queries.ts'
+import { replicationDeadline } from './duplicate-causes.ts'
+import { latestDeliveryAt, wasNodeRunning, wereSeveralDown } from './fault-queries.ts'
 import { guaranteeOf } from './task-log.ts'
 import { COLLISION_SHIFT_MS } from './timeliness.ts'
 
@@ -36,7 +36,7 @@ export function mayBeManualRun(
       return true
     if (answer !== undefined && sendCount === 1 && !isRouted) return false
     const at = tasks.toMonotonic(instant)
-    const skewMs = latestWall(tasks, 0) - tasks.wallOffset
+    const skewMs = wallClockUpperBound(tasks, 0) - tasks.wallOffset
     const doneAt = outcome === 'done' ? undefined : answers.find(({ code }) => code === 'done')?.at
     const until = latestDeliveryAt(history, sentAt, doneAt ?? ackAt ?? history.endedAt)
     return at >= sentAt - skewMs - COLLISION_SHIFT_MS && at <= until + skewMs + COLLISION_SHIFT_MS
@@ -44,7 +44,7 @@ export function mayBeManualRun(
 }
 
 /** Returns an upper bound on any node's wall clock at the monotonic time `at`. */
-export function latestWall({ skews, wallOffset }: TaskHistory, at: number): number {
+export function wallClockUpperBound({ skews, wallOffset }: TaskHistory, at: number): number {
   return at + wallOffset + Math.max(0, ...skews.map(({ ms }) => Math.abs(ms)))
 }
 
@@ -61,11 +61,11 @@ export function isLostManualRun(history: MeshHistory, tasks: TaskHistory, attemp
 
 /** Whether a disk was lost before the attempt's outcome had to be replicated, or before any other node was running. */
 export function mayBeLostWithDisk(history: MeshHistory, { endedAt = 0 }: Attempt): boolean {
-  const until = replicatedBy(history, endedAt)
+  const until = replicationDeadline(history, endedAt)
   const nodes = new Set(history.starts.map(({ node }) => node))
   return history.starts.some(({ at, node, disk }) => {
     if (at < endedAt) return false
-    if (at > until && [...nodes].some(other => other !== node && ranWithin(history, other, endedAt, at)))
+    if (at > until && [...nodes].some(other => other !== node && wasNodeRunning(history, other, endedAt, at)))
       return false
     const before = history.starts.findLast(each => each.node === node && each.at < endedAt)
     return before !== undefined && before.disk !== disk

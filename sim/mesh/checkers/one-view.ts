@@ -4,12 +4,12 @@
  */
 
 import type { MemberState, MemberView } from '../../../src/protocols/membership/view.ts'
-import { type MeshChecker, seconds } from './checker.ts'
+import { formatSeconds, type MeshChecker } from './checker.ts'
 
 /** Time within which all nodes learn of a restart. */
 const RESTART_PROPAGATION_MS = 5000
 
-export const oneView: MeshChecker = {
+export const viewAgreementChecker: MeshChecker = {
   name: 'one-view',
   check(history, plan, fail) {
     if (history.agreedAt === undefined) {
@@ -25,16 +25,16 @@ export const oneView: MeshChecker = {
       const before = latest.get(node)
       latest.set(node, view)
       if (before === undefined || at < restsAt || at > history.endedAt) continue
-      const change = worstChange(before, view)
+      const change = classifyViewChange(before, view)
       // The change from `away` to `gone` is allowed, because it is caused by a timeout alone.
       if (change !== undefined && change !== 'gone') {
-        fail(`node ${node} changed its view at ${seconds(at)} without a recent fault`, 'liveness')
+        fail(`node ${node} changed its view at ${formatSeconds(at)} without a recent fault`, 'liveness')
       }
     }
   },
 }
 
-function worstChange(before: MemberView, after: MemberView): MemberState | 'other' | undefined {
+function classifyViewChange(before: MemberView, after: MemberView): MemberState | 'other' | undefined {
   const states = new Map(before.stores.map(({ store, boot, state }) => [store, { boot, state }]))
   let worst: 'gone' | undefined
   for (const { store, boot, state } of after.stores) {

@@ -4,7 +4,7 @@
  */
 
 import type { RunView } from '../../../src/model/task/views.ts'
-import { FLOW_HANDLERS } from '../flow/flow-handlers.ts'
+import { FLOW_CONTROL_HANDLER_NAMES } from '../flow/flow-handlers.ts'
 import type { MeshHistory } from '../history.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
 import { TIMED_HANDLER } from '../timing/timing-history.ts'
@@ -17,9 +17,9 @@ export function isPoison(history: MeshHistory, runId: string): boolean {
 }
 
 /** Describes each run that the history lists as poison without cause. */
-export function* unfoundedPoison(history: MeshHistory, tasks: TaskHistory): Iterable<string> {
+export function* findUnjustifiedPoisonRuns(history: MeshHistory, tasks: TaskHistory): Iterable<string> {
   for (const run of poisonRuns(history)) {
-    const starts = startsOf(tasks, run)
+    const starts = handlerStartTimes(tasks, run)
     if (starts === undefined) continue
     history.count('poison runs')
     if (starts.length === 0) {
@@ -28,7 +28,7 @@ export function* unfoundedPoison(history: MeshHistory, tasks: TaskHistory): Iter
     }
     const since = Math.min(tasks.toMonotonic(run.scheduledAt), ...starts) - FORWARDING_MS_MAX
     const crashes = history.ends.filter(
-      ({ at, node, isOrderly }) => isOrderly !== true && noticedAt(history, node, at) >= since,
+      ({ at, node, isOrderly }) => isOrderly !== true && crashDetectedAt(history, node, at) >= since,
     ).length
     const wasUnreachable =
       mayHaveSplitBrain(history, since, history.endedAt) ||
@@ -38,7 +38,7 @@ export function* unfoundedPoison(history: MeshHistory, tasks: TaskHistory): Iter
 }
 
 /** When a node first saw that the crashed process had ended. Runs that became due before then count as possibly started (docs/reference/edge-cases.md). */
-function noticedAt({ starts, views }: MeshHistory, node: number, crashedAt: number): number {
+function crashDetectedAt({ starts, views }: MeshHistory, node: number, crashedAt: number): number {
   const crashed = starts.findLast(start => start.node === node && start.at <= crashedAt)?.startId
   const first = views.find(
     ({ at, view }) =>
@@ -48,9 +48,12 @@ function noticedAt({ starts, views }: MeshHistory, node: number, crashedAt: numb
 }
 
 /** When the run's handler was invoked. Undefined if the run belongs to another workload. */
-function startsOf({ stories, flow, timing }: TaskHistory, { id, task, name }: RunView): number[] | undefined {
+function handlerStartTimes(
+  { stories, flow, timing }: TaskHistory,
+  { id, task, name }: RunView,
+): number[] | undefined {
   if (name === TIMED_HANDLER) return timing?.entries.filter(({ run }) => run === id).map(({ at }) => at)
-  if (FLOW_HANDLERS.includes(name))
+  if (FLOW_CONTROL_HANDLER_NAMES.includes(name))
     return flow?.entries.filter(({ taskId }) => taskId === task).map(({ at }) => at)
   return stories
     .get(task)

@@ -12,11 +12,11 @@ import type { MeshHistory } from '../history.ts'
 import type { MeshOp, MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
 import { Calendars } from './calendars.ts'
-import { type MeshChecker, seconds } from './checker.ts'
+import { formatSeconds, type MeshChecker } from './checker.ts'
 import { explainSplitBrain } from './duplicate-causes.ts'
 import { END_MARGIN_MS, mayHaveFinished } from './durability.ts'
 import { hadAnyFault } from './fault-queries.ts'
-import { latestWall, mayBeManualRun } from './manual-runs.ts'
+import { mayBeManualRun, wallClockUpperBound } from './manual-runs.ts'
 import {
   type FinalTaskState,
   finalStateOf,
@@ -25,12 +25,12 @@ import {
   poisonRuns,
   unknownRunsOf,
 } from './task-log.ts'
-import { COLLISION_SHIFT_MS, LATE_MS_MAX, SETTLE_MS } from './timeliness.ts'
+import { COLLISION_SHIFT_MS, SETTLE_MS, START_DELAY_MS_MAX } from './timeliness.ts'
 
 /** Longest time for which a range can have no owner. It bounds the number of occurrences to catch up. */
 const OUTAGE_MS_MAX = 300_000
 
-export const recurrence: MeshChecker = {
+export const recurrenceChecker: MeshChecker = {
   name: 'recurrence',
   check(history, _plan, fail) {
     const { tasks } = history
@@ -50,7 +50,7 @@ export const recurrence: MeshChecker = {
 function findExtraRun(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTaskLog): string | undefined {
   const specs = taskLog.ops.flatMap(op => (op.spec === undefined ? [] : [{ ...op.spec, op }]))
   if (!specs.some(({ schedule }) => schedule.kind !== 'at')) return undefined
-  const upTo = latestWall(tasks, history.endedAt) + COLLISION_SHIFT_MS
+  const upTo = wallClockUpperBound(tasks, history.endedAt) + COLLISION_SHIFT_MS
   const known = new Set<number>()
   for (const { schedule, madeAtWall, op } of specs) {
     if (schedule.kind === 'at') {
@@ -82,7 +82,7 @@ function findMissedOccurrence(
   tasks: TaskHistory,
   taskLog: MeshTaskLog,
 ): string | undefined {
-  const finalState = recurringOf(history, taskLog)
+  const finalState = finalRecurringState(history, taskLog)
   if (finalState === undefined) return undefined
   const { op, ackAt, resumedAt, isPaused, schedule } = finalState
   if (isPaused) return undefined
@@ -110,29 +110,29 @@ function findMissedOccurrence(
   // A poison run pauses its task. Occurrences that were still open then may wait too.
   const poison = poisonRuns(history).filter(({ task }) => task === taskLog.id)
   const pausedFrom = Math.min(...poison.map(({ scheduledAt }) => scheduledAt - END_MARGIN_MS))
-  const reached = reachedBefore(history, tasks, taskLog, op, ackAt)
+  const reached = previousSchedulePosition(history, tasks, taskLog, op, ackAt)
   for (const [at, instant] of all.slice(0, schedule.max).entries()) {
     const due = tasks.toMonotonic(instant)
     if (due < from || instant <= reached) continue
-    const isCaughtUp = kind === 'all' && resumedAt === undefined && spanOf(all, at, max) > awayMs
+    const isCaughtUp = kind === 'all' && resumedAt === undefined && occurrenceSpanMs(all, at, max) > awayMs
     const hadFault =
-      hadAnyFault(history, due - SETTLE_MS, due + LATE_MS_MAX) ||
+      hadAnyFault(history, due - SETTLE_MS, due + START_DELAY_MS_MAX) ||
       wasSkippedByClockJump(history, tasks, due, policy.misfire.afterMs)
     if (hadFault && !isCaughtUp) continue
     let hasRun =
-      !calendars.isShared(instant) &&
+      !calendars.isInAllCalendars(instant) &&
       !areAllAlternativesMissing(history, tasks, calendars, { instant, from, ran })
     for (let by = 0; by <= COLLISION_SHIFT_MS; by++) hasRun ||= ran.has(instant + by)
     if (!hasRun && instant < pausedFrom) {
       const how = hadFault ? 'never caught up' : 'skipped'
-      return `${taskLog.id} was due at ${seconds(due)}, but that occurrence was ${how}; its schedule is ${JSON.stringify(schedule)}`
+      return `${taskLog.id} was due at ${formatSeconds(due)}, but that occurrence was ${how}; its schedule is ${JSON.stringify(schedule)}`
     }
   }
   return undefined
 }
 
 /** Returns the time covered by `count` occurrences from index `at`, extrapolating beyond the end of the list. */
-function spanOf(all: readonly number[], at: number, count: number): number {
+function occurrenceSpanMs(all: readonly number[], at: number, count: number): number {
   const [first = 0, next] = [all[at], all[at + count]]
   if (next !== undefined) return next - first
   const [start = 0, end = 0] = [all[0], all.at(-1)]
@@ -143,7 +143,7 @@ function spanOf(all: readonly number[], at: number, count: number): number {
  * Returns the latest time that the previous definition had processed. The new definition starts after it. The time can
  * be in the future if a fast clock was corrected.
  */
-function reachedBefore(
+function previousSchedulePosition(
   history: MeshHistory,
   tasks: TaskHistory,
   { attempts, ops }: MeshTaskLog,
@@ -172,10 +172,12 @@ function areAllAlternativesMissing(
     ran,
   }: { readonly instant: number; readonly from: number; readonly ran: ReadonlySet<number> },
 ): boolean {
-  const span = calendars.enclosingShared(instant)
+  const span = calendars.enclosingAgreedOccurrences(instant)
   if (span === undefined || tasks.toMonotonic(span[0]) < from) return false
   const [before, after] = span
-  if (hadAnyFault(history, tasks.toMonotonic(before) - SETTLE_MS, tasks.toMonotonic(after) + LATE_MS_MAX))
+  if (
+    hadAnyFault(history, tasks.toMonotonic(before) - SETTLE_MS, tasks.toMonotonic(after) + START_DELAY_MS_MAX)
+  )
     return false
   return ![...ran].some(at => at > before && at < after)
 }
@@ -202,7 +204,7 @@ function wasSkippedByClockJump(
  * Reports more runs than `max`. Two owners of an at-least-once task may count separately around a crash or partition.
  */
 function findExcessRuns(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTaskLog): string | undefined {
-  const finalState = recurringOf(history, taskLog)
+  const finalState = finalRecurringState(history, taskLog)
   if (finalState === undefined || finalState.schedule.max === undefined) return undefined
   const { op, schedule } = finalState
   if (guaranteeOf(taskLog) === 'at-least-once') {
@@ -226,7 +228,7 @@ function findExcessRuns(history: MeshHistory, tasks: TaskHistory, taskLog: MeshT
     : undefined
 }
 
-function recurringOf(
+function finalRecurringState(
   history: MeshHistory,
   taskLog: MeshTaskLog,
 ): (FinalTaskState & { readonly schedule: CronSchedule | EverySchedule }) | undefined {

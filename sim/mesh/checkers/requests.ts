@@ -11,7 +11,7 @@ import { wasWronglyDeclaredAway } from './duplicate-causes.ts'
 import { explainRestart, findPartitionOrPause, maxNodesDown, QUORUM_LOSS_COUNT } from './fault-queries.ts'
 import { formatTimeline, guaranteeOf } from './task-log.ts'
 
-export const requests: MeshChecker = {
+export const requestsChecker: MeshChecker = {
   name: 'requests',
   check(history, _plan, fail) {
     for (const taskLog of history.tasks?.stories.values() ?? []) {
@@ -47,7 +47,7 @@ export const requests: MeshChecker = {
       const triggers = taskLog.ops.filter(({ method }) => method === 'trigger')
       if (runs.size <= 1 + triggers.length) continue
       const reason = triggers.map(op => explainDoubleExecution(history, op)).find(each => each !== undefined)
-      if (!isStrict && reason !== undefined && wasRepeated(history, taskLog))
+      if (!isStrict && reason !== undefined && mayHaveTriggeredTwice(history, taskLog))
         history.count(`runs by hand made twice: ${reason}`)
       else {
         fail(
@@ -72,7 +72,7 @@ function explainDoubleCreation(history: MeshHistory, op: MeshOp): string | undef
 }
 
 /** Whether a trigger may have reached several nodes or a process that died, so that its retry was not recognized. */
-function wasRepeated(history: MeshHistory, taskLog: MeshTaskLog): boolean {
+function mayHaveTriggeredTwice(history: MeshHistory, taskLog: MeshTaskLog): boolean {
   return taskLog.ops.some(
     op =>
       op.method === 'trigger' &&

@@ -6,17 +6,17 @@
 import { runsOf } from '../../checkers/task-log.ts'
 import type { Attempt } from '../../history.ts'
 import { AUDIT_HANDLERS } from '../audit/audit-handlers.ts'
-import { FLOW_HANDLERS } from '../flow/flow-handlers.ts'
+import { FLOW_CONTROL_HANDLER_NAMES } from '../flow/flow-handlers.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 import { TIMED_HANDLER } from '../timing/timing-history.ts'
 import type { MeshChecker } from './checker.ts'
-import { replicatedBy } from './duplicate-causes.ts'
+import { replicationDeadline } from './duplicate-causes.ts'
 import { mayBeLostWithDisk } from './manual-runs.ts'
 import { isWorkflowRun } from './steps.ts'
 import { formatTimeline, hasCompleted } from './task-log.ts'
 
-export const pastRuns: MeshChecker = {
+export const runHistoryChecker: MeshChecker = {
   name: 'past-runs',
   check(history, _plan, fail) {
     const { tasks } = history
@@ -32,7 +32,8 @@ export const pastRuns: MeshChecker = {
       if (endedAt === null || endedAt > before)
         fail(`${id} ended at ${endedAt}, but is listed after an older run that ended at ${before}`)
       before = endedAt ?? before
-      if (isWorkflowRun(run) || FLOW_HANDLERS.includes(run.name) || run.name === TIMED_HANDLER) continue
+      if (isWorkflowRun(run) || FLOW_CONTROL_HANDLER_NAMES.includes(run.name) || run.name === TIMED_HANDLER)
+        continue
       if (AUDIT_HANDLERS.includes(run.name)) continue
       const states = listed.get(id)
       if (states === undefined) listed.set(id, new Set([state]))
@@ -92,7 +93,7 @@ function mayHaveCompleted({ end }: Attempt): boolean {
 /** Whether the attempt's outcome must have reached the owner and been replicated. */
 function mustBeRecorded(history: MeshHistory, attempt: Attempt): boolean {
   const { client, endedAt = 0, abortReason } = attempt
-  const until = replicatedBy(history, endedAt)
+  const until = replicationDeadline(history, endedAt)
   if (abortReason !== undefined || until > history.endedAt) return false
   const died = history.ends.some(({ node, at }) => node === client && at >= attempt.startedAt && at <= until)
   // Cancelling or replacing the task may have ended the run first.

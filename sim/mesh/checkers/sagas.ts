@@ -13,25 +13,25 @@ import { rangeOf } from '../../../src/lib/hash.ts'
 import { RANGES } from '../engine-node.ts'
 import type { MeshHistory } from '../history.ts'
 import { itemKey } from '../steps/sagas.ts'
-import type { Batch, SagaTask, StepEvent, Trip, WorkflowInvocation } from '../steps/step-history.ts'
+import type { BatchSaga, SagaTask, StepEvent, TripSaga, WorkflowInvocation } from '../steps/step-history.ts'
 import type { MeshChecker } from './checker.ts'
-import { explainSplitBrain, ownersOf, replicatedBy } from './duplicate-causes.ts'
-import { failureKindOf, formatStepTimeline, UNFINISHED } from './steps.ts'
-import { waitsForClock } from './task-log.ts'
+import { explainSplitBrain, ownersOf, replicationDeadline } from './duplicate-causes.ts'
+import { failureKindOf, formatStepTimeline, UNFINISHED_MESSAGE } from './steps.ts'
+import { mayBeDelayedByClockReset } from './task-log.ts'
 
-export const sagas: MeshChecker = {
+export const sagasChecker: MeshChecker = {
   name: 'sagas',
   check(history, _plan, fail) {
     const { steps: stepHistory, pastRuns = [] } = history.tasks ?? {}
     for (const task of stepHistory?.sagas ?? []) {
       const { story, saga } = task
-      const entries = stepHistory?.familyOf(story.id) ?? []
+      const entries = stepHistory?.invocationsWithChildren(story.id) ?? []
       if (stepHistory === undefined || entries.length === 0) continue
       const failedByCrashes = pastRuns.some(
         ({ task: id, error }) => id.split('@')[0] === story.id && error?.code === 'ATTEMPT_LOST',
       )
       const log = new SagaLog(history, entries, failedByCrashes)
-      const why = saga.kind === 'trip' ? checkTrip(log, task, saga) : checkBatch(log, task, saga)
+      const why = saga.kind === 'trip' ? checkTripSaga(log, task, saga) : checkBatchSaga(log, task, saga)
       if (why !== undefined)
         fail(
           `${story.id} ${why}\n      ${JSON.stringify(saga)}\n${formatStepTimeline(history, stepHistory, story)}`,
@@ -65,7 +65,7 @@ class SagaLog {
   /**
    * Returns the violation `what`, or undefined if the saga is at-least-once and may have had two independent owners.
    */
-  unexplained(what: string, until: number): string | undefined {
+  unlessExplainedBySplitBrain(what: string, until: number): string | undefined {
     const { history, entries } = this
     const { at: since, isStrict } = entries[0] as WorkflowInvocation
     if (isStrict) return what
@@ -90,16 +90,18 @@ class SagaLog {
 /** Maximum time for a step result to reach the task's owner. */
 const STEP_REPORT_MS_MAX = 10_000
 
-function checkTrip(log: SagaLog, { story }: SagaTask, { bookings }: Trip): string | undefined {
+function checkTripSaga(log: SagaLog, { story }: SagaTask, { bookings }: TripSaga): string | undefined {
   const { history } = log
   if (log.notes('begins', 'ship').length > 0) return 'has shipped'
   const cancel = story.ops.find(({ answer }) => answer?.cancelled === true)
   const cancelledAt = cancel?.ackAt ?? Number.POSITIVE_INFINITY
-  if (cancel === undefined || waitsForClock(history, cancelledAt) || log.failedByCrashes) return undefined
+  if (cancel === undefined || mayBeDelayedByClockReset(history, cancelledAt) || log.failedByCrashes)
+    return undefined
   history.count('sagas, cancelled')
   const [firstUndo] = log.notes('begins', /^undo /)
   const late = log.notes('begins', /^book /).find(({ at }) => firstUndo !== undefined && at > firstUndo.at)
-  if (late !== undefined) return log.unexplained(`executes ${late.key} after a compensation`, late.at)
+  if (late !== undefined)
+    return log.unlessExplainedBySplitBrain(`executes ${late.key} after a compensation`, late.at)
   let before = log.notes('ends', 'unlock')[0]
   for (let at = bookings.length - 1; at >= 0; at--) {
     const key = `book ${at}`
@@ -109,24 +111,28 @@ function checkTrip(log: SagaLog, { story }: SagaTask, { bookings }: Trip): strin
     const isGiven = log.notes('given', key).length > 0
     const since = (log.notes('begins', key).at(-1) as StepEvent).at
     // A partition delays the commit of the step, so a later crash or failover can still lose the step.
-    if (undone === undefined && !isGiven && log.hadCrashOrFailover(since, replicatedBy(history, done.at)))
+    if (
+      undone === undefined &&
+      !isGiven &&
+      log.hadCrashOrFailover(since, replicationDeadline(history, done.at))
+    )
       continue
     if (undone === undefined)
-      return log.unexplained(`has not compensated ${key}`, cancelledAt + STEP_REPORT_MS_MAX)
+      return log.unlessExplainedBySplitBrain(`has not compensated ${key}`, cancelledAt + STEP_REPORT_MS_MAX)
     if (before === undefined && at === bookings.length - 1)
-      return log.unexplained('has not unlocked', undone.at)
+      return log.unlessExplainedBySplitBrain('has not unlocked', undone.at)
     if (before !== undefined && undone.at < before.at)
-      return log.unexplained(`has compensated ${key} before ${before.key}`, before.at)
+      return log.unlessExplainedBySplitBrain(`has compensated ${key} before ${before.key}`, before.at)
     history.count('sagas, undone steps')
     before = undone
   }
   return undefined
 }
 
-function checkBatch(
+function checkBatchSaga(
   log: SagaLog,
   { story, wasStuck }: SagaTask,
-  { items, abandonMs }: Batch,
+  { items, abandonMs }: BatchSaga,
 ): string | undefined {
   const { history, entries } = log
   const ends = entries.filter(({ taskId }) => taskId === story.id).flatMap(({ notes }) => notes)
@@ -139,12 +145,13 @@ function checkBatch(
       return `got ${unexpected} for item ${n}, but no execution of that item returned it`
     // Children that were unfinished when their parent failed are cancelled, and restart from the beginning.
     const again = log.notes('begins', itemKey(n)).find(({ at }) => at > (given[0]?.at ?? at))
-    const why = again && abandonMs === 0 && log.unexplained(`has executed item ${n} again`, again.at)
+    const why =
+      again && abandonMs === 0 && log.unlessExplainedBySplitBrain(`has executed item ${n} again`, again.at)
     if (typeof why === 'string') return why
   }
   const lastAt = Math.max(...entries.map(({ at }) => at))
   if (returned.length > 0) history.count('sagas, batches')
   if (wasStuck && history.injectedFaults.length === 0) return 'did not resume after manual retries'
-  const isLate = waitsForClock(history, lastAt)
-  return returned.length > 0 || isLate || log.failedByCrashes ? undefined : UNFINISHED
+  const isLate = mayBeDelayedByClockReset(history, lastAt)
+  return returned.length > 0 || isLate || log.failedByCrashes ? undefined : UNFINISHED_MESSAGE
 }

@@ -26,15 +26,15 @@ import {
   type WorkflowTask,
 } from '../steps/step-history.ts'
 import type { MeshOp } from '../tasks/mesh-op.ts'
-import { type MeshChecker, seconds } from './checker.ts'
+import { formatSeconds, type MeshChecker } from './checker.ts'
 import { explainSplitBrain, FORWARDING_MS_MAX, ownersOf } from './duplicate-causes.ts'
 import { overloadDelayMs } from './fault-queries.ts'
-import { formatTimeline, guaranteeOf, waitsForClock } from './task-log.ts'
+import { formatTimeline, guaranteeOf, mayBeDelayedByClockReset } from './task-log.ts'
 
-export const UNFINISHED = 'has not ended'
+export const UNFINISHED_MESSAGE = 'has not ended'
 
 export function failureKindOf(violation: string): FailureKind {
-  return violation === UNFINISHED ? 'liveness' : 'safety'
+  return violation === UNFINISHED_MESSAGE ? 'liveness' : 'safety'
 }
 
 export const steps: MeshChecker = {
@@ -42,7 +42,7 @@ export const steps: MeshChecker = {
   check(history, _plan, fail) {
     const { steps: stepHistory, pastRuns } = history.tasks ?? {}
     if (stepHistory === undefined) return
-    for (const [round, entries] of roundsOf(stepHistory)) {
+    for (const [round, entries] of invocationsByRound(stepHistory)) {
       const why = findRepeatedStep(history, entries)
       if (why !== undefined)
         fail(
@@ -77,7 +77,7 @@ export function isWorkflowRun({ name }: Pick<RunView, 'name'>): boolean {
 }
 
 /** Groups the invocations that share step results, which are those of the same run and restart round. */
-function roundsOf({ entries }: StepHistory): Map<string, WorkflowInvocation[]> {
+function invocationsByRound({ entries }: StepHistory): Map<string, WorkflowInvocation[]> {
   const rounds = new Map<string, WorkflowInvocation[]>()
   for (const entry of entries) {
     const name = `${entry.runId} round ${entry.round}`
@@ -106,12 +106,12 @@ function findRepeatedStep(history: MeshHistory, entries: readonly WorkflowInvoca
       if (reason !== undefined) continue
       const what = isAgain
         ? 'was executed again'
-        : `returned ${value} instead of ${before.note.value} (returned at ${seconds(before.note.at)})`
-      return `step ${key} ${what} in the attempt of ${seconds(entry.at)} on n${entry.node}`
+        : `returned ${value} instead of ${before.note.value} (returned at ${formatSeconds(before.note.at)})`
+      return `step ${key} ${what} in the attempt of ${formatSeconds(entry.at)} on n${entry.node}`
     }
     // Attempts can overlap, so the next attempt must only reproduce step results from before its start.
     const next = entries[at + 1]
-    for (const known of entries.slice(0, at + 1).flatMap(bindingResults))
+    for (const known of entries.slice(0, at + 1).flatMap(resultsThatMustReplay))
       if (next !== undefined && known.note.at < next.at && !given.has(known.note.key))
         given.set(known.note.key, known)
   }
@@ -122,7 +122,7 @@ function findRepeatedStep(history: MeshHistory, entries: readonly WorkflowInvoca
  * Returns the step results that later replays must reproduce: those of steps that this invocation executed, and those
  * followed by another step.
  */
-function bindingResults(entry: WorkflowInvocation): StepObservation[] {
+function resultsThatMustReplay(entry: WorkflowInvocation): StepObservation[] {
   const last = entry.notes.findLastIndex(({ kind }) => kind === 'begins' || kind === 'restarts')
   const isStep = ({ key }: StepEvent): boolean =>
     entry.notes.some(note => note.kind === 'begins' && note.key === key)
@@ -179,9 +179,9 @@ function checkOutcome(
   if (taskLog.ops[0]?.outcome !== 'created') return undefined
   history.count('runs with steps')
   if (run === undefined) {
-    const progressAt = lastProgressAt(history.tasks?.steps?.familyOf(taskLog.id) ?? [])
-    if (waitsForClock(history, progressAt)) return undefined
-    return hasReturned ? 'has returned, but is not in the run history' : UNFINISHED
+    const progressAt = lastProgressAt(history.tasks?.steps?.invocationsWithChildren(taskLog.id) ?? [])
+    if (mayBeDelayedByClockReset(history, progressAt)) return undefined
+    return hasReturned ? 'has returned, but is not in the run history' : UNFINISHED_MESSAGE
   }
   const { state, error, result } = run
   const isFailing = script.actions.at(-1)?.do === 'fail'

@@ -3,15 +3,15 @@
 import { parseRunId } from '../../../src/model/task/ids.ts'
 import type { ReportedEnd } from '../audit/audit-history.ts'
 import type { MeshHistory } from '../history.ts'
-import { seconds } from './checker.ts'
+import { formatSeconds } from './checker.ts'
 
-interface Fenced {
+interface FencedAttempt {
   readonly attempt: number
   readonly fence: string | undefined
 }
 
 /** Returns the outcomes that events and the run history report, by task ID. */
-export function publishedEnds({
+export function reportedOutcomesByTask({
   tasks,
   endedAt,
 }: MeshHistory): ReadonlyMap<string | undefined, ReportedEnd[]> {
@@ -25,7 +25,7 @@ export function publishedEnds({
 /**
  * Checks that all reports of a run agree on its outcome, and that neither events nor the run history report it twice.
  */
-export function conflictingEnds(reported: readonly ReportedEnd[]): string | undefined {
+export function findOutcomeConflict(reported: readonly ReportedEnd[]): string | undefined {
   // A failed run is kept until a user retries or cancels it, so a cancel may follow a failure.
   const ends = reported.some(isFailure) ? reported.filter(({ state }) => state !== 'cancelled') : reported
   const [first] = ends
@@ -40,7 +40,7 @@ export function conflictingEnds(reported: readonly ReportedEnd[]): string | unde
 }
 
 export function describeEnd(end: ReportedEnd): string {
-  return `${end.source} reports ${outcomeOf(end)} at ${seconds(end.at)}`
+  return `${end.source} reports ${outcomeOf(end)} at ${formatSeconds(end.at)}`
 }
 
 export function isFailure({ state }: ReportedEnd): boolean {
@@ -54,7 +54,7 @@ function outcomeOf({ state, result }: ReportedEnd): string {
 /**
  * Checks that fencing tokens increase. Attempts are compared by number, because the start of a handler can be delayed.
  */
-export function fenceViolation(attempts: readonly Fenced[]): string | undefined {
+export function fenceViolation(attempts: readonly FencedAttempt[]): string | undefined {
   for (const { attempt, fence } of attempts) {
     if (fence === undefined) return 'an attempt has no fence'
     const earlier = attempts.find(each => each.attempt < attempt && (each.fence ?? '') >= fence)

@@ -9,15 +9,15 @@ import type { Attempt } from '../../history.ts'
 import type { ReportedEnd } from '../audit/audit-history.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshTaskLog } from '../tasks/mesh-op.ts'
-import { type MeshChecker, seconds } from './checker.ts'
-import { conflictingEnds, describeEnd, fenceViolation, publishedEnds } from './strict-run.ts'
+import { formatSeconds, type MeshChecker } from './checker.ts'
+import { describeEnd, fenceViolation, findOutcomeConflict, reportedOutcomesByTask } from './strict-run.ts'
 import { formatTimeline, guaranteeOf } from './task-log.ts'
 
-export const strict: MeshChecker = {
+export const strictChecker: MeshChecker = {
   name: 'strict',
   check(history, _plan, fail) {
     const accepted = completionTimes(history)
-    const published = publishedEnds(history)
+    const published = reportedOutcomesByTask(history)
     for (const taskLog of history.tasks?.stories.values() ?? []) {
       const guarantee = guaranteeOf(taskLog)
       if (guarantee === 'at-least-once') continue
@@ -54,11 +54,12 @@ function checkAttempts(
   if (guarantee === 'at-most-once')
     return attempts.length > 1 ? `was started ${attempts.length} times` : undefined
   // A failed run can be retried manually, but a completed run cannot.
-  if (accepted.length > 1) return `completed ${accepted.length} times, at ${accepted.map(seconds).join(', ')}`
+  if (accepted.length > 1)
+    return `completed ${accepted.length} times, at ${accepted.map(formatSeconds).join(', ')}`
   const [endedAt = Number.POSITIVE_INFINITY] = accepted
   const late = attempts.find(({ startedAt }) => startedAt > endedAt + IN_FLIGHT_MS)
   if (late === undefined) return undefined
-  return `started on n${late.client} at ${seconds(late.startedAt)}, although its outcome was committed at ${seconds(endedAt)}`
+  return `started on n${late.client} at ${formatSeconds(late.startedAt)}, although its outcome was committed at ${formatSeconds(endedAt)}`
 }
 
 function checkOutcome(
@@ -71,7 +72,7 @@ function checkOutcome(
   const isRetried = taskLog.ops.some(({ method }) => method === 'retry')
   const ends = reported.filter(({ state }) => !isRetried || state !== 'failed')
   const [end] = ends
-  const conflict = conflictingEnds(ends)
+  const conflict = findOutcomeConflict(ends)
   if (end === undefined || conflict !== undefined) return conflict
   if (end.state === 'completed') {
     const isReturned = attempts.some(({ result }) => result === JSON.stringify(end.result))

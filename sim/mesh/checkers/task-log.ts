@@ -6,7 +6,7 @@ import type { MeshHistory } from '../history.ts'
 import { INDETERMINATE_CODES } from '../tasks/mesh-client.ts'
 import type { MeshOp, MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
-import { seconds } from './checker.ts'
+import { formatSeconds } from './checker.ts'
 import { mayHaveSplitBrain } from './fault-queries.ts'
 
 /** A response that takes at least this long probably waited for unreachable peers. */
@@ -34,7 +34,7 @@ export function finalStateOf(
   const changes = taskLog.ops.filter(({ method }) => method !== 'trigger' && method !== 'retry')
   // The changes of a strict task form one linear history, whatever faults occur.
   const mayConflict = (op: MeshOp, at: number): boolean =>
-    mayBeConcurrent(history, op, changes[at - 1]) || mayLoseTo(history, op, changes[at - 1])
+    mayBeConcurrent(history, op, changes[at - 1]) || mayLoseToEarlierChange(history, op, changes[at - 1])
   if (guaranteeOf(taskLog) === 'at-least-once' && changes.some(mayConflict)) return 'unknown'
   let finalState: FinalTaskState | undefined
   for (const op of changes) {
@@ -79,7 +79,7 @@ function mayBeConcurrent(history: MeshHistory, op: MeshOp, before: MeshOp | unde
  * Whether the earlier change may win the merge because a fast clock timestamped it. That requires that an isolated node
  * executed `op`, which shows as a slow or indeterminate response.
  */
-function mayLoseTo({ tasks }: MeshHistory, op: MeshOp, before: MeshOp | undefined): boolean {
+function mayLoseToEarlierChange({ tasks }: MeshHistory, op: MeshOp, before: MeshOp | undefined): boolean {
   const { sends, answers, ackAt: until = Number.POSITIVE_INFINITY } = op
   if (tasks === undefined || before?.ackAt === undefined) return false
   const sentAt = sends.findLast(({ at }) => at <= until)?.at ?? until
@@ -132,16 +132,16 @@ export function guaranteeOf({ ops, parent }: MeshTaskLog): string {
 }
 
 /** The longest sleep or delay of any simulated handler, with a margin. */
-const WAIT_MS_MAX = 30_000
+const HANDLER_WAIT_MS_MAX = 30_000
 
 /**
  * Whether a wait that began at `since` may outlast the simulation. That happens if its deadline came from a clock that
  * was ahead and was later set back.
  */
-export function waitsForClock({ tasks, endedAt }: MeshHistory, since: number): boolean {
+export function mayBeDelayedByClockReset({ tasks, endedAt }: MeshHistory, since: number): boolean {
   return (tasks?.skews ?? []).some(({ ms }, index) => {
     const until = tasks?.skewEnd(index) ?? endedAt
-    return ms > 0 && until >= since - WAIT_MS_MAX && until + ms + WAIT_MS_MAX > endedAt
+    return ms > 0 && until >= since - HANDLER_WAIT_MS_MAX && until + ms + HANDLER_WAIT_MS_MAX > endedAt
   })
 }
 
@@ -156,7 +156,7 @@ function isFailedOrLost({ end }: Attempt): boolean {
   return end === 'failed' || end === 'orphaned' || end === 'killed'
 }
 
-interface Line {
+interface TimelineEntry {
   readonly at: number
   readonly text: string
 }
@@ -165,7 +165,7 @@ interface Line {
 export function formatTimeline(
   history: MeshHistory,
   taskLog: MeshTaskLog,
-  extraLines: readonly Line[] = [],
+  extraLines: readonly TimelineEntry[] = [],
 ): string {
   const lines = [...extraLines]
   const parentLog = taskLog.parent?.attempts[0]?.story as MeshTaskLog | undefined
@@ -189,9 +189,9 @@ export function formatTimeline(
     const name = `${each.runId} attempt ${each.attempt} on n${each.client}`
     lines.push({ at: each.startedAt, text: `${name} starts, its clock shows ${each.startedWall}` })
     if (each.endedAt !== undefined)
-      lines.push({ at: each.endedAt, text: `${name} is ${each.end}${reason(each)}` })
+      lines.push({ at: each.endedAt, text: `${name} is ${each.end}${formatAbortReason(each)}` })
   }
-  const instants = [...lines.map(({ at }) => at), ...dueOf(history, taskLog)]
+  const instants = [...lines.map(({ at }) => at), ...oneOffDueTimes(history, taskLog)]
   const [from, to] = [
     Math.min(...instants),
     Math.min(history.endedAt, Math.max(...instants) + TIMELINE_MARGIN_MS),
@@ -210,22 +210,23 @@ export function formatTimeline(
     if (at >= from && at <= to) lines.push({ at, text: `- n${node} loses its worker` })
   const all = lines
     .sort((a, b) => a.at - b.at)
-    .map(({ at, text }) => `      ${seconds(at).padStart(12)} ${text}`)
+    .map(({ at, text }) => `      ${formatSeconds(at).padStart(12)} ${text}`)
   // Omit the middle of a long timeline, because recurring tasks have many events.
-  if (all.length > LINES_MAX) all.splice(LINES_MAX / 4, all.length - LINES_MAX, '               ...')
+  if (all.length > TIMELINE_LINES_MAX)
+    all.splice(TIMELINE_LINES_MAX / 4, all.length - TIMELINE_LINES_MAX, '               ...')
   return all.join('\n')
 }
 
-const LINES_MAX = 80
+const TIMELINE_LINES_MAX = 80
 /** The timeline includes faults up to this long after the task's last event, because they may explain a missing run. */
 const TIMELINE_MARGIN_MS = 5000
 
-function dueOf(history: MeshHistory, taskLog: MeshTaskLog): number[] {
+function oneOffDueTimes(history: MeshHistory, taskLog: MeshTaskLog): number[] {
   return taskLog.ops.flatMap(({ spec }) =>
     spec?.schedule.kind === 'at' ? [history.tasks?.toMonotonic(spec.schedule.at) ?? 0] : [],
   )
 }
 
-function reason({ abortReason }: Attempt): string {
+function formatAbortReason({ abortReason }: Attempt): string {
   return abortReason === undefined ? '' : `, after it was aborted: ${abortReason}`
 }

@@ -8,37 +8,37 @@ import type { Attempt } from '../../history.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
-import { type MeshChecker, seconds } from './checker.ts'
+import { formatSeconds, type MeshChecker } from './checker.ts'
 import { hadAnyFault } from './fault-queries.ts'
 import { formatTimeline } from './task-log.ts'
 
 /** Maximum start delay without faults. Tasks have a precision of one second. */
-export const LATE_MS_MAX = 1500
+export const START_DELAY_MS_MAX = 1500
 /** Lateness is not checked for this long after a fault, because a takeover may wait for unresponsive nodes. */
 export const SETTLE_MS = 30_000
 /** Maximum shift of a run's timestamp to avoid a collision with another run, after a trigger or replacement. */
 export const COLLISION_SHIFT_MS = 5
 
-export const timeliness: MeshChecker = {
+export const timelinessChecker: MeshChecker = {
   name: 'timeliness',
   check(history, _plan, fail) {
     const { tasks } = history
     if (tasks === undefined) return
     for (const taskLog of tasks.stories.values()) {
-      const early = earlyStart(tasks, taskLog)
-      const found = early ?? lateStart(history, tasks, taskLog)
+      const early = findEarlyStart(tasks, taskLog)
+      const found = early ?? findLateStart(history, tasks, taskLog)
       if (found !== undefined)
         fail(`${found}\n${formatTimeline(history, taskLog)}`, early === undefined ? 'liveness' : 'safety')
     }
   },
 }
 
-function earlyStart(tasks: TaskHistory, taskLog: MeshTaskLog): string | undefined {
+function findEarlyStart(tasks: TaskHistory, taskLog: MeshTaskLog): string | undefined {
   const grace = taskLog.ops.length > 1 ? COLLISION_SHIFT_MS : 0
   for (const { runId, instant, client, startedAt } of taskLog.attempts) {
     const wall = Math.floor(highestClockReading(tasks, startedAt))
     if (instant > wall + grace)
-      return `${runId} started on n${client} at ${seconds(startedAt)}, ${instant - wall} ms before its scheduled time`
+      return `${runId} started on n${client} at ${formatSeconds(startedAt)}, ${instant - wall} ms before its scheduled time`
   }
   return undefined
 }
@@ -51,7 +51,7 @@ function highestClockReading(tasks: TaskHistory, at: number): number {
   return tasks.wallOffset + Math.max(at, ...shown)
 }
 
-function lateStart(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTaskLog): string | undefined {
+function findLateStart(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTaskLog): string | undefined {
   // A resume or manual retry legitimately starts a run long after its due time.
   if (
     taskLog.hasConcurrentCalls ||
@@ -60,17 +60,17 @@ function lateStart(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTaskLo
     return undefined
   for (const [runId, attempts] of runsOf(taskLog)) {
     const first = attempts[0] as Attempt
-    const due = Math.max(tasks.toMonotonic(first.instant), knownSince(taskLog, first))
+    const due = Math.max(tasks.toMonotonic(first.instant), runKnownSince(taskLog, first))
     const late = first.startedAt - due
     if (late <= 0 || hadAnyFault(history, due - SETTLE_MS, first.startedAt)) continue
     history.recordMax('lateness max, ms', Math.ceil(late))
-    if (late > LATE_MS_MAX) return `${runId} started ${late.toFixed(0)} ms late without a recent fault`
+    if (late > START_DELAY_MS_MAX) return `${runId} started ${late.toFixed(0)} ms late without a recent fault`
   }
   return undefined
 }
 
 /** Returns the latest time at which the mesh may have learned of the run. */
-function knownSince(taskLog: MeshTaskLog, first: Attempt): number {
+function runKnownSince(taskLog: MeshTaskLog, first: Attempt): number {
   if (taskLog.parent !== undefined) {
     const ends = taskLog.parent.attempts.map(({ endedAt }) => endedAt ?? 0)
     return Math.max(...ends)

@@ -3,7 +3,7 @@
 import type { MemberView } from '../../../src/protocols/membership/view.ts'
 import type { MeshChecker } from './checker.ts'
 
-export const viewIds: MeshChecker = {
+export const viewIdsChecker: MeshChecker = {
   name: 'view-ids',
   check(history, _plan, fail) {
     const byId = new Map<string, string>()

@@ -41,7 +41,7 @@ interface PlanContext {
   readonly reserves: readonly number[]
 }
 
-export interface MeshContext {
+export interface MeshFaultContext {
   readonly clock: VirtualClock
   readonly random: Random
   readonly trace: Trace
@@ -73,7 +73,7 @@ export interface MeshFault {
   /** Plans one injection. Returns undefined if the fault does not apply to this mesh. */
   plan(context: PlanContext): FaultParameters | undefined
   /** Injects the fault. Returns a function that ends it. */
-  strike(context: MeshContext, strike: PlannedFault): () => void
+  strike(context: MeshFaultContext, strike: PlannedFault): () => void
 }
 
 /** The numbers 0 to size-1 in random order. */
@@ -89,7 +89,7 @@ export function randomPermutation(random: Random, size: number): number[] {
 }
 
 /** Picks one node, and a group of others small enough that the node still reaches a majority without them. */
-export function oneAndMinority(random: Random, size: number): { one: number; few: number[] } {
+export function pickNodeAndMinority(random: Random, size: number): { one: number; few: number[] } {
   const [one, ...rest] = randomPermutation(random, size) as [number, ...number[]]
   const most = Math.ceil(size / 2) - 1
   return { one, few: rest.slice(0, 1 + below(random, most)) }

@@ -3,7 +3,7 @@
 import { below } from '../../seeded-random.ts'
 import { type MeshFault, namesOf, randomDuration, randomPermutation } from './fault.ts'
 
-export const halves: MeshFault = {
+export const twoGroupPartition: MeshFault = {
   name: 'halves',
   meanMs: 60_000,
   disablesNodes: false,

@@ -4,25 +4,25 @@
  */
 
 import { bitFlip } from './bit-flip.ts'
-import { bridge } from './bridge.ts'
+import { bridgedPartition } from './bridge.ts'
 import { busyMachine } from './busy-machine.ts'
 import { clockDrift } from './clock-drift.ts'
 import { clockSkew } from './clock-skew.ts'
 import { clockStep } from './clock-step.ts'
-import { clog } from './clog.ts'
+import { stalledLinks } from './clog.ts'
 import { crash } from './crash.ts'
 import { diskFull } from './disk-full.ts'
 import { failedSync } from './failed-sync.ts'
 import type { MeshFault } from './fault.ts'
-import { flipFlop } from './flip-flop.ts'
-import { halves } from './halves.ts'
+import { flappingLinks } from './flip-flop.ts'
+import { twoGroupPartition } from './halves.ts'
 import { isolate } from './isolate.ts'
 import { join } from './join.ts'
 import { leave } from './leave.ts'
-import { loneWipe } from './lone-wipe.ts'
-import { loss } from './loss.ts'
+import { isolateThenWipe } from './lone-wipe.ts'
+import { packetLoss } from './loss.ts'
 import { massCrash } from './mass-crash.ts'
-import { oldZones } from './old-zones.ts'
+import { outdatedTimeZones } from './old-zones.ts'
 import { oneWay } from './one-way.ts'
 import { pause } from './pause.ts'
 import { powerCut } from './power-cut.ts'
@@ -33,7 +33,7 @@ import { rollback } from './rollback.ts'
 import { rollingRestart } from './rolling-restart.ts'
 import { slowDisk } from './slow-disk.ts'
 import { slowLinks } from './slow-links.ts'
-import { swizzle } from './swizzle.ts'
+import { staggeredLinkStalls } from './swizzle.ts'
 import { tornWrite } from './torn-write.ts'
 import { upgrade } from './upgrade.ts'
 import { wipe } from './wipe.ts'
@@ -47,13 +47,13 @@ export const MESH_FAULTS: readonly MeshFault[] = [
   wipe,
   rollback,
   pause,
-  halves,
+  twoGroupPartition,
   isolate,
   oneWay,
-  loss,
-  flipFlop,
+  packetLoss,
+  flappingLinks,
   slowLinks,
-  clog,
+  stalledLinks,
   clockStep,
 ]
 
@@ -67,22 +67,22 @@ export const TASK_FAULTS: readonly MeshFault[] = [
   failedSync,
   rollingRestart,
   busyMachine,
-  bridge,
-  swizzle,
+  bridgedPartition,
+  staggeredLinkStalls,
   clockSkew,
   clockDrift,
   diskFull,
   tornWrite,
   bitFlip,
   upgrade,
-  loneWipe,
-  oldZones,
+  isolateThenWipe,
+  outdatedTimeZones,
 ]
 
-const BY_NAME = new Map([...MESH_FAULTS, ...TASK_FAULTS].map(fault => [fault.name, fault]))
+const FAULTS_BY_NAME = new Map([...MESH_FAULTS, ...TASK_FAULTS].map(fault => [fault.name, fault]))
 
-export function meshFault(name: string): MeshFault {
-  const fault = BY_NAME.get(name)
+export function getMeshFault(name: string): MeshFault {
+  const fault = FAULTS_BY_NAME.get(name)
   if (fault === undefined) throw new Error(`there is no fault ${name}`)
   return fault
 }

@@ -5,7 +5,7 @@
 
 import { type MeshFault, randomDuration, randomPermutation } from './fault.ts'
 
-export const loneWipe: MeshFault = {
+export const isolateThenWipe: MeshFault = {
   name: 'lone-wipe',
   meanMs: 40_000,
   disablesNodes: true,

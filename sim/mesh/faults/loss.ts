@@ -2,7 +2,7 @@
 
 import { type MeshFault, randomDuration } from './fault.ts'
 
-export const loss: MeshFault = {
+export const packetLoss: MeshFault = {
   name: 'loss',
   meanMs: 40_000,
   disablesNodes: false,

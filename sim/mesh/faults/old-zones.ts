@@ -8,7 +8,7 @@ import { type MeshFault, namesOf, randomDuration, randomPermutation } from './fa
 
 const WEEK_MS = 7 * 86_400_000
 
-export const oldZones: MeshFault = {
+export const outdatedTimeZones: MeshFault = {
   name: 'old-zones',
   meanMs: 25_000,
   disablesNodes: false,
@@ -24,7 +24,7 @@ export const oldZones: MeshFault = {
     trace.note(`${namesOf(nodes)} have older data of ${night.tz}`)
     for (const node of nodes) node.oldRule = rule
     const report = { rule, to: Number.POSITIVE_INFINITY }
-    history.tasks?.oldRules.push(report)
+    history.tasks?.outdatedZoneRules.push(report)
     return () => {
       for (const node of nodes) node.oldRule = undefined
       report.to = history.now

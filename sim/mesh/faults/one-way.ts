@@ -1,13 +1,13 @@
 /** Drops many or all messages from one node to some others. The opposite direction is unaffected. */
 
-import { type MeshFault, namesOf, oneAndMinority, randomDuration } from './fault.ts'
+import { type MeshFault, namesOf, pickNodeAndMinority, randomDuration } from './fault.ts'
 
 export const oneWay: MeshFault = {
   name: 'one-way',
   meanMs: 30_000,
   disablesNodes: false,
   plan({ random, size }) {
-    const { one, few } = oneAndMinority(random, size)
+    const { one, few } = pickNodeAndMinority(random, size)
     const amount = random.float() < 0.6 ? 1 : 0.3 + 0.7 * random.float()
     return { nodes: [one], others: few, lastsMs: randomDuration(random, 2000, 90_000), amount }
   },

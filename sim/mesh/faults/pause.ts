@@ -7,7 +7,7 @@ import { below } from '../../seeded-random.ts'
 import { type MeshFault, randomDuration } from './fault.ts'
 
 /** Maximum time that a suspended machine needs to reconnect to the network after it wakes up. */
-const NETWORK_MS_MAX = 12_000
+const WAKE_RECONNECT_MS_MAX = 12_000
 
 export const pause: MeshFault = {
   name: 'pause',
@@ -18,7 +18,7 @@ export const pause: MeshFault = {
     // The duration's fractional part serves as a random number here. Drawing another one would change the faults of
     // existing seeds.
     const [isSuspended, share] = [shape.lastsMs % 1 < 0.5, (shape.lastsMs * 2) % 1]
-    return isGentle || !isSuspended ? shape : { ...shape, amount: share * share * NETWORK_MS_MAX }
+    return isGentle || !isSuspended ? shape : { ...shape, amount: share * share * WAKE_RECONNECT_MS_MAX }
   },
   /** If `amount` is set, the machine is suspended, and its network returns `amount` ms after it wakes up. */
   strike({ nodes: all, nodesOf, disturb, clock }, { nodes, amount }) {

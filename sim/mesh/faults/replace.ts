@@ -4,7 +4,7 @@
  */
 
 import { below } from '../../seeded-random.ts'
-import { type MeshContext, type MeshFault, randomDuration } from './fault.ts'
+import { type MeshFault, type MeshFaultContext, randomDuration } from './fault.ts'
 
 /** Retry interval for `forget`, which fails while the mesh still considers the member live. */
 const FORGET_RETRY_MS = 3000
@@ -34,14 +34,15 @@ export const replace: MeshFault = {
       node.kill()
       node.wipe()
       node.start()
-      if (!isGraceful && store !== undefined) forget(context, store, node.number, FORGET_ATTEMPTS)
+      if (!isGraceful && store !== undefined)
+        forgetMemberWithRetries(context, store, node.number, FORGET_ATTEMPTS)
     }
   },
 }
 
-function forget(
-  context: MeshContext,
-  store: Parameters<MeshContext['nodes'][number]['forget']>[0],
+function forgetMemberWithRetries(
+  context: MeshFaultContext,
+  store: Parameters<MeshFaultContext['nodes'][number]['forget']>[0],
   replacedNode: number,
   attemptsLeft: number,
 ): void {
@@ -49,7 +50,9 @@ function forget(
   if (attemptsLeft === 0) return
   const other = nodes.find(each => each.isUp && !each.isPaused && each.number !== replacedNode)
   const again = (): void => {
-    clock.setTimer(FORGET_RETRY_MS, () => forget(context, store, replacedNode, attemptsLeft - 1))
+    clock.setTimer(FORGET_RETRY_MS, () =>
+      forgetMemberWithRetries(context, store, replacedNode, attemptsLeft - 1),
+    )
   }
   if (other === undefined) return again()
   other.forget(store).then(() => history.count('stores forgotten'), again)

@@ -2,7 +2,7 @@
 
 import { type MeshFault, randomDuration, randomPermutation } from './fault.ts'
 
-const SPREAD_MS_MAX = 8000
+const RESTART_STAGGER_MS_MAX = 8000
 
 export const restartAll: MeshFault = {
   name: 'restart-all',
@@ -23,7 +23,7 @@ export const restartAll: MeshFault = {
     })
     return () => {
       for (const [at, node] of up.entries()) {
-        const spread = random.float() * SPREAD_MS_MAX
+        const spread = random.float() * RESTART_STAGGER_MS_MAX
         void stopped[at]?.then(() => clock.setTimer(spread, () => node.start()))
       }
     }

@@ -8,9 +8,9 @@ import { GRACE_MS } from './restart.ts'
 
 /** Bounds for each node's downtime, and for the gap before the next node stops. */
 const DOWNTIME_MS = [200, 2000] as const
-const GAP_MS = [500, 4000] as const
+const RESTART_GAP_RANGE_MS = [500, 4000] as const
 /** Time budgeted for each shutdown. */
-const STOP_MS = 1500
+const SHUTDOWN_BUDGET_MS = 1500
 
 export const rollingRestart: MeshFault = {
   name: 'rolling-restart',
@@ -20,7 +20,7 @@ export const rollingRestart: MeshFault = {
     const amount = random.float()
     return {
       nodes: randomPermutation(random, size),
-      lastsMs: size * (STOP_MS + DOWNTIME_MS[1] + GAP_MS[1]),
+      lastsMs: size * (SHUTDOWN_BUDGET_MS + DOWNTIME_MS[1] + RESTART_GAP_RANGE_MS[1]),
       amount,
     }
   },
@@ -40,7 +40,7 @@ export const rollingRestart: MeshFault = {
       void ended.then(() => {
         clock.setTimer(between(DOWNTIME_MS), () => {
           node.start()
-          clock.setTimer(between(GAP_MS), () => next(at + 1))
+          clock.setTimer(between(RESTART_GAP_RANGE_MS), () => next(at + 1))
         })
       })
     }

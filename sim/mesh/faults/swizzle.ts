@@ -6,7 +6,7 @@
 import { below } from '../../seeded-random.ts'
 import { type MeshFault, namesOf, randomDuration, randomPermutation } from './fault.ts'
 
-export const swizzle: MeshFault = {
+export const staggeredLinkStalls: MeshFault = {
   name: 'swizzle',
   meanMs: 45_000,
   disablesNodes: false,

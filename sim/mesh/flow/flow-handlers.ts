@@ -8,15 +8,18 @@ import { type HandlerLimit, parseHandlerLimit, type Rate, rateText } from '../..
 import type { Application } from '../tasks/application-worker.ts'
 import type { FlowHandler, FlowHistory } from './flow-history.ts'
 
-export const FLOW_HANDLERS: readonly string[] = ['paced', 'sequence'] satisfies readonly FlowHandler[]
+export const FLOW_CONTROL_HANDLER_NAMES: readonly string[] = [
+  'paced',
+  'sequence',
+] satisfies readonly FlowHandler[]
 
 /** Mesh-wide concurrency limit of the `paced` handler. */
-export const PACED_MAX = 3
+export const HANDLER_CONCURRENCY_LIMIT = 3
 /** Per-tenant concurrency limit of the `paced` handler. */
-export const PACED_TENANT_MAX = 1
+export const TENANT_CONCURRENCY_LIMIT = 1
 
 /** Rate limit of the `paced` handler. */
-export const PACED_RATE: Rate = { max: 3, periodMs: 1000 }
+export const HANDLER_RATE_LIMIT: Rate = { max: 3, periodMs: 1000 }
 
 export interface FlowPayload {
   readonly tenant: string
@@ -25,12 +28,12 @@ export interface FlowPayload {
   readonly fails: number
 }
 
-const LIMITS: ReadonlyMap<string, HandlerLimit> = new Map([
+const LIMITS_BY_HANDLER: ReadonlyMap<string, HandlerLimit> = new Map([
   [
     'paced',
     parseHandlerLimit([
-      { concurrency: PACED_MAX, rate: rateText(PACED_RATE) },
-      { concurrency: PACED_TENANT_MAX, per: 'tenant' },
+      { concurrency: HANDLER_CONCURRENCY_LIMIT, rate: rateText(HANDLER_RATE_LIMIT) },
+      { concurrency: TENANT_CONCURRENCY_LIMIT, per: 'tenant' },
     ]),
   ],
 ])
@@ -38,7 +41,7 @@ const LIMITS: ReadonlyMap<string, HandlerLimit> = new Map([
 export function flowApplication(node: number, history: FlowHistory): Application {
   return {
     name: 'flow',
-    limits: LIMITS,
+    limits: LIMITS_BY_HANDLER,
     lost: () => history.recordDisconnect(node),
     handlers: sleep => {
       const handle =

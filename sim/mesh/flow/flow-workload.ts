@@ -34,7 +34,7 @@ export class FlowWorkload {
   constructor(ports: WorkloadPorts, clients: readonly MeshClient[], gapMs: number) {
     this.#ports = ports
     this.#clients = clients
-    this.#arrivals = new Arrivals({ ...ports, gapMs, act: () => this.#begin() })
+    this.#arrivals = new Arrivals({ ...ports, gapMs, act: () => this.#scheduleRandomTask() })
   }
 
   start(): void {
@@ -45,7 +45,7 @@ export class FlowWorkload {
     this.#arrivals.stop()
   }
 
-  #begin(): void {
+  #scheduleRandomTask(): void {
     const { random, history } = this.#ports
     const tenant = pickOf(this.#ports.random, TENANTS)
     if (random.float() < 0.5)

@@ -11,8 +11,8 @@ import type { MeshClient } from '../tasks/mesh-client.ts'
 import type { MeshOp, MeshTaskLog } from '../tasks/mesh-op.ts'
 import { PERSISTENT_RETRY, specOf } from '../tasks/planned-calls.ts'
 import { drawSaga } from './sagas.ts'
-import { type Batch, lastProgressAt, type SagaTask, type WorkflowInvocation } from './step-history.ts'
-import { guaranteeAt, type WorkloadPorts } from './step-workload.ts'
+import { type BatchSaga, lastProgressAt, type SagaTask, type WorkflowInvocation } from './step-history.ts'
+import { guaranteeOfNthTask, type WorkloadPorts } from './step-workload.ts'
 
 /** Interval at which a simulated user checks a saga. */
 const POLL_INTERVAL_MS = 1500
@@ -28,7 +28,7 @@ export class SagaWorkload {
   constructor(ports: WorkloadPorts, clients: readonly MeshClient[], gapMs: number) {
     this.#ports = ports
     this.#clients = clients
-    this.#arrivals = new Arrivals({ ...ports, gapMs, act: () => this.#begin() })
+    this.#arrivals = new Arrivals({ ...ports, gapMs, act: () => this.#startRandomSaga() })
   }
 
   /**
@@ -39,7 +39,7 @@ export class SagaWorkload {
     const { history } = this.#ports
     return history.sagas.some(({ story: taskLog, saga }) => {
       const entries = history
-        .familyOf(taskLog.id)
+        .invocationsWithChildren(taskLog.id)
         .filter(({ taskId }) => saga.kind === 'trip' || taskId === taskLog.id)
       const notes = entries.flatMap(entry => entry.notes)
       if (saga.kind === 'batch') return entries.length > 0 && !notes.some(({ kind }) => kind === 'returns')
@@ -61,11 +61,11 @@ export class SagaWorkload {
     this.#isOver = true
   }
 
-  get #client(): MeshClient {
+  get #randomClient(): MeshClient {
     return pickOf(streamOf(this.#ports.random, 'clients'), this.#clients)
   }
 
-  #begin(): void {
+  #startRandomSaga(): void {
     const { clock, random, history } = this.#ports
     const saga = drawSaga(random)
     const taskLog = newTaskLog<MeshOp>(`saga-${history.sagas.length}`)
@@ -74,39 +74,40 @@ export class SagaWorkload {
     const hasSingleAttempt = saga.kind === 'batch' && saga.retried !== 'itself'
     const policy = {
       retry: hasSingleAttempt ? { ...PERSISTENT_RETRY, max: 1 } : PERSISTENT_RETRY,
-      guarantee: guaranteeAt(this.#ports, history.sagas.length),
+      guarantee: guaranteeOfNthTask(this.#ports, history.sagas.length),
     }
     const spec = specOf(
       taskLog.id,
       { handler: saga.kind, policy, payload: JSON.stringify(saga) },
       clock.now(),
     )
-    this.#client.schedule([{ story: taskLog, spec }])
-    if (saga.kind === 'trip') this.#later(saga.cancelMs, () => this.#cancel(taskLog))
-    else if (hasSingleAttempt) this.#later(POLL_INTERVAL_MS, () => this.#retry(task, saga, new Map()))
+    this.#randomClient.schedule([{ story: taskLog, spec }])
+    if (saga.kind === 'trip') this.#runAfterDelay(saga.cancelMs, () => this.#cancelUntilConfirmed(taskLog))
+    else if (hasSingleAttempt)
+      this.#runAfterDelay(POLL_INTERVAL_MS, () => this.#pollAndRetryBatch(task, saga, new Map()))
   }
 
   /** Repeats the cancellation until a node confirms it, because a partitioned node may not know the task. */
-  #cancel(taskLog: MeshTaskLog): void {
+  #cancelUntilConfirmed(taskLog: MeshTaskLog): void {
     const last = taskLog.ops.at(-1)
     if (last?.answer?.cancelled === true || last?.unknown === true) return
-    if (last?.ackAt !== undefined) this.#client.change('cancel', taskLog)
-    this.#later(POLL_INTERVAL_MS, () => this.#cancel(taskLog))
+    if (last?.ackAt !== undefined) this.#randomClient.change('cancel', taskLog)
+    this.#runAfterDelay(POLL_INTERVAL_MS, () => this.#cancelUntilConfirmed(taskLog))
   }
 
   /** Polls a batch and retries its failures. `stories` holds the call logs of the retried children. */
-  #retry(task: SagaTask, batch: Batch, stories: Map<string, MeshTaskLog>): void {
+  #pollAndRetryBatch(task: SagaTask, batch: BatchSaga, stories: Map<string, MeshTaskLog>): void {
     const { clock, history } = this.#ports
     const { story: taskLog } = task
-    const entries = history.familyOf(taskLog.id)
+    const entries = history.invocationsWithChildren(taskLog.id)
     if (entries.some(({ taskId, notes }) => taskId === taskLog.id && notes.at(-1)?.kind === 'returns')) return
-    this.#later(POLL_INTERVAL_MS, () => this.#retry(task, batch, stories))
+    this.#runAfterDelay(POLL_INTERVAL_MS, () => this.#pollAndRetryBatch(task, batch, stories))
     const latest = new Map(entries.map(entry => [entry.taskId, entry]))
     const quietMs = clock.monotonic() - lastProgressAt(entries)
     const hasThrown = (entry: WorkflowInvocation | undefined): boolean =>
       entry?.notes.at(-1)?.kind === 'throws'
     const retry = (of: MeshTaskLog): void => {
-      if (of.ops.every(({ ackAt }) => ackAt !== undefined)) this.#client.change('retry', of)
+      if (of.ops.every(({ ackAt }) => ackAt !== undefined)) this.#randomClient.change('retry', of)
     }
     const isStuck = entries.length > 0 && quietMs > STALL_TIMEOUT_MS
     if (isStuck) task.wasStuck = true
@@ -120,7 +121,7 @@ export class SagaWorkload {
     }
   }
 
-  #later(ms: number, act: () => void): void {
+  #runAfterDelay(ms: number, act: () => void): void {
     this.#ports.clock.setTimer(ms, () => {
       if (!this.#isOver) act()
     })

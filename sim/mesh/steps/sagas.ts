@@ -8,9 +8,9 @@ import type { Run } from '../../../src/api/handlers/run.ts'
 import type { Handlers } from '../../../src/api/types.ts'
 import type { Random } from '../../../src/ports/random.ts'
 import { childGuarantee, type HandlerPorts, runRecordedStep } from './step-handlers.ts'
-import type { Batch, Saga, Trip, WorkflowInvocation } from './step-history.ts'
+import type { BatchSaga, Saga, TripSaga, WorkflowInvocation } from './step-history.ts'
 
-type Item = Batch['items'][number] & { readonly n: number }
+type Item = BatchSaga['items'][number] & { readonly n: number }
 
 /** The step key that identifies a batch's nth item in the history. */
 export const itemKey = (n: number): string => `item ${n}`
@@ -23,7 +23,7 @@ export function drawSaga(random: Random): Saga {
     return { kind: 'trip', bookings, looks: random.float() < 0.3, cancelMs: below(6000) }
   }
   const items = some(() => ({ ms: below(1500), fails: below(3) }))
-  const retried = (['itself', 'parent', 'child'] as const)[below(3)] as Batch['retried']
+  const retried = (['itself', 'parent', 'child'] as const)[below(3)] as BatchSaga['retried']
   const abandonMs = retried === 'parent' && random.float() < 0.4 ? 1 + below(1500) : 0
   return { kind: 'batch', items, retried, abandonMs }
 }
@@ -33,7 +33,7 @@ export function sagaHandlers(ports: HandlerPorts): Handlers {
   const enter = ({ id: runId, taskId, attempt, fence }: Run): WorkflowInvocation =>
     history.recordStart({ runId, taskId, round: 1, attempt, node, isStrict: fence !== undefined })
   return {
-    trip: async (run: Run<Trip>) => {
+    trip: async (run: Run<TripSaga>) => {
       const entry = enter(run)
       if (run.payload.looks) run.signal.throwIfAborted()
       for (const [at, { ms, sleepMs }] of run.payload.bookings.entries()) {
@@ -47,7 +47,7 @@ export function sagaHandlers(ports: HandlerPorts): Handlers {
         await runRecordedStep(run, entry, ports, 'unlock', 100, { always: true })
       }
     },
-    batch: async (run: Run<Batch>) => {
+    batch: async (run: Run<BatchSaga>) => {
       const entry = enter(run)
       const { items, abandonMs } = run.payload
       const abandon = async (): Promise<void> => {

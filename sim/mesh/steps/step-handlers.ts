@@ -26,8 +26,8 @@ export interface ReceivedMessages {
 type OrderPayload = Script & { readonly got?: ReceivedMessages }
 
 const LARGE_RESULT_EVERY = 40
-const LARGE_LENGTH = 270_000
-const RETRY = { kind: 'fixed', base: 300, max: 4 } as const
+const LARGE_RESULT_LENGTH = 270_000
+const STEP_RETRY_POLICY = { kind: 'fixed', base: 300, max: 4 } as const
 
 export function stepHandlers(ports: HandlerPorts): Handlers {
   const { history, node } = ports
@@ -72,9 +72,9 @@ export async function runRecordedStep(
     return made
   }
   // Occasionally return a result so large that it is stored in chunks.
-  const filler = ms % LARGE_RESULT_EVERY === 1 ? 'x'.repeat(LARGE_LENGTH) : ''
+  const filler = ms % LARGE_RESULT_EVERY === 1 ? 'x'.repeat(LARGE_RESULT_LENGTH) : ''
   const stored = await run.step(key, async ({ attempt }) => `${await executeStep(key, attempt)}${filler}`, {
-    ...(fails > 0 ? { retry: RETRY } : {}),
+    ...(fails > 0 ? { retry: STEP_RETRY_POLICY } : {}),
     always,
     ...(undo ? { undo: (_, { attempt }) => executeStep(`undo ${key}`, attempt + fails) } : {}),
   })
@@ -86,25 +86,26 @@ export async function runRecordedStep(
 /** Executes the script for one invocation of the `order` handler. */
 class ScriptRunner {
   readonly #run: Run<OrderPayload>
-  readonly #entry: WorkflowInvocation
+  readonly #invocation: WorkflowInvocation
   readonly #ports: HandlerPorts
   readonly #messages: Array<readonly [string, number]>
 
   constructor(run: Run<OrderPayload>, entry: WorkflowInvocation, ports: HandlerPorts) {
     this.#run = run
-    this.#entry = entry
+    this.#invocation = entry
     this.#ports = ports
     this.#messages = [...(run.payload.got?.messages ?? [])]
   }
 
   async execute(): Promise<ReceivedMessages> {
     const { history } = this.#ports
-    for (const [at, action] of this.#run.payload.actions.entries()) await this.#act(String(at), action)
-    history.note(this.#entry, 'returns', '')
+    for (const [at, action] of this.#run.payload.actions.entries())
+      await this.#performAction(String(at), action)
+    history.note(this.#invocation, 'returns', '')
     return { messages: this.#messages }
   }
 
-  async #act(key: string, action: Action): Promise<void> {
+  async #performAction(key: string, action: Action): Promise<void> {
     const run = this.#run
     const { history } = this.#ports
     switch (action.do) {
@@ -116,16 +117,16 @@ class ScriptRunner {
       case 'sleep':
         return run.sleep(action.ms)
       case 'wait':
-        return this.#received(key, action.name, await run.waitFor<number>(action.name))
+        return this.#recordReceivedMessage(key, action.name, await run.waitFor<number>(action.name))
       case 'hurry': {
         const value = await run.waitFor<number>(action.name, { timeout: action.ms }).catch(ignoreTimeout)
-        this.#received(key, action.name, value)
+        this.#recordReceivedMessage(key, action.name, value)
         return void (await this.#step(`${key} then`, 50))
       }
       case 'race': {
         const late = run.sleep(action.ms).then(() => undefined)
         const name = `${RACE_PREFIX}${key}`
-        this.#received(key, name, await Promise.race([run.waitFor<number>(name), late]))
+        this.#recordReceivedMessage(key, name, await Promise.race([run.waitFor<number>(name), late]))
         return void (await this.#step(`${key} then`, 50))
       }
       case 'all': {
@@ -139,20 +140,20 @@ class ScriptRunner {
         const text = ends.map(end =>
           end.status === 'fulfilled' ? String(end.value) : failureOf(end.reason as Error),
         )
-        return history.note(this.#entry, 'given', key, text.join(', '))
+        return history.note(this.#invocation, 'given', key, text.join(', '))
       }
       case 'throw':
         if (run.attempt > action.upTo) return
-        history.note(this.#entry, 'throws', key)
+        history.note(this.#invocation, 'throws', key)
         throw new Error(`attempt ${run.attempt} throws`)
       case 'restart': {
         const { payload } = run
         if (payload.round >= payload.rounds) return
-        history.note(this.#entry, 'restarts', key)
+        history.note(this.#invocation, 'restarts', key)
         return run.restart({ ...payload, round: payload.round + 1, got: { messages: this.#messages } })
       }
       case 'fail':
-        history.note(this.#entry, 'throws', key)
+        history.note(this.#invocation, 'throws', key)
         throw Object.assign(new Error('it was to fail'), { retryable: false })
     }
   }
@@ -162,11 +163,11 @@ class ScriptRunner {
     ms: number,
     options?: { readonly fails: number; readonly undo: boolean },
   ): Promise<number> {
-    return runRecordedStep(this.#run, this.#entry, this.#ports, key, ms, options)
+    return runRecordedStep(this.#run, this.#invocation, this.#ports, key, ms, options)
   }
 
-  #received(key: string, name: string, value: number | undefined): void {
-    this.#ports.history.note(this.#entry, 'given', key, String(value))
+  #recordReceivedMessage(key: string, name: string, value: number | undefined): void {
+    this.#ports.history.note(this.#invocation, 'given', key, String(value))
     if (value !== undefined) this.#messages.push([name, value])
   }
 }

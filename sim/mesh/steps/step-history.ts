@@ -59,8 +59,8 @@ export class StepHistory {
   readonly entries: WorkflowInvocation[] = []
   readonly tasks: WorkflowTask[] = []
   readonly sagas: SagaTask[] = []
-  readonly #families = new Map<string, WorkflowInvocation[]>()
-  #values = 0
+  readonly #invocationsByRootTask = new Map<string, WorkflowInvocation[]>()
+  #lastUniqueValue = 0
 
   constructor(now: () => number) {
     this.#now = now
@@ -70,13 +70,13 @@ export class StepHistory {
     const entered: WorkflowInvocation = { ...entry, at: this.#now(), notes: [] }
     this.entries.push(entered)
     const [task = ''] = entry.taskId.split('@')
-    this.#families.set(task, [...this.familyOf(task), entered])
+    this.#invocationsByRootTask.set(task, [...this.invocationsWithChildren(task), entered])
     return entered
   }
 
   /** Returns the invocations of a top-level task and its children. */
-  familyOf(task: string): readonly WorkflowInvocation[] {
-    return this.#families.get(task) ?? []
+  invocationsWithChildren(task: string): readonly WorkflowInvocation[] {
+    return this.#invocationsByRootTask.get(task) ?? []
   }
 
   note(entry: WorkflowInvocation, kind: StepEventKind, key: string, value = ''): void {
@@ -85,7 +85,7 @@ export class StepHistory {
 
   /** Returns a unique number. */
   value(): number {
-    return ++this.#values
+    return ++this.#lastUniqueValue
   }
 }
 
@@ -94,7 +94,7 @@ export function lastProgressAt(entries: readonly WorkflowInvocation[]): number {
   return entries.reduce((latest, { at, notes }) => Math.max(latest, notes.at(-1)?.at ?? at), 0)
 }
 
-export interface Trip {
+export interface TripSaga {
   readonly kind: 'trip'
   /** Each booking is an optional sleep, followed by a step with a compensation. */
   readonly bookings: ReadonlyArray<{ readonly ms: number; readonly sleepMs: number }>
@@ -103,7 +103,7 @@ export interface Trip {
   readonly cancelMs: number
 }
 
-export interface Batch {
+export interface BatchSaga {
   readonly kind: 'batch'
   /** The child tasks. The first `fails` attempts of each throw after completing their step. */
   readonly items: ReadonlyArray<{ readonly ms: number; readonly fails: number }>
@@ -116,4 +116,4 @@ export interface Batch {
   readonly abandonMs: number
 }
 
-export type Saga = Trip | Batch
+export type Saga = TripSaga | BatchSaga

@@ -23,7 +23,7 @@ export interface WorkloadPorts {
 }
 
 /** Returns the guarantee of the nth task. If strict tasks are enabled, every second task is exactly-once. */
-export function guaranteeAt({ hasStrict }: WorkloadPorts, serial: number): Guarantee {
+export function guaranteeOfNthTask({ hasStrict }: WorkloadPorts, serial: number): Guarantee {
   return hasStrict && serial % 2 === 0 ? 'exactly-once' : 'at-least-once'
 }
 
@@ -40,11 +40,11 @@ export class StepWorkload {
   constructor(ports: WorkloadPorts, clients: readonly MeshClient[], gapMs: number) {
     this.#ports = ports
     this.#clients = clients
-    this.#arrivals = new Arrivals({ ...ports, gapMs, act: () => this.#begin() })
+    this.#arrivals = new Arrivals({ ...ports, gapMs, act: () => this.#startRandomWorkflow() })
   }
 
   get isPending(): boolean {
-    return this.#ports.history.tasks.some(task => this.#isOpen(task))
+    return this.#ports.history.tasks.some(task => this.#isUnfinished(task))
   }
 
   start(): void {
@@ -60,7 +60,7 @@ export class StepWorkload {
     this.#isOver = true
   }
 
-  #begin(): void {
+  #startRandomWorkflow(): void {
     const { clock, random, history } = this.#ports
     const { script, messages } = drawScript(random)
     const id = `steps-${history.tasks.length}`
@@ -71,15 +71,15 @@ export class StepWorkload {
     const planned = {
       inMs: isEarly ? 3000 : 0,
       handler: 'order',
-      policy: { retry: PERSISTENT_RETRY, guarantee: guaranteeAt(this.#ports, history.tasks.length) },
+      policy: { retry: PERSISTENT_RETRY, guarantee: guaranteeOfNthTask(this.#ports, history.tasks.length) },
       payload: JSON.stringify(script),
     }
     const spec = specOf(id, planned, clock.now())
     pickOf(this.#ports.random, this.#clients).schedule([{ story: taskLog, spec }])
-    this.#afterResponse(task, () => this.#send(task, messages))
+    this.#afterResponse(task, () => this.#sendMessagesInOrder(task, messages))
   }
 
-  #send(task: WorkflowTask, [next, ...rest]: readonly PlannedMessage[]): void {
+  #sendMessagesInOrder(task: WorkflowTask, [next, ...rest]: readonly PlannedMessage[]): void {
     if (next === undefined) return
     const { clock, history } = this.#ports
     clock.setTimer(next.afterMs, () => {
@@ -93,17 +93,17 @@ export class StepWorkload {
       task.sent.push({ name: next.name, value, op })
       this.#afterResponse(task, () => {
         // A partitioned node may not know the task. The run still needs a message, so the user sends a new one.
-        const isMissing = op.outcome !== 'done' && this.#isOpen(task)
-        this.#send(task, isMissing ? [{ ...next, afterMs: RESEND_MS }, ...rest] : rest)
+        const isMissing = op.outcome !== 'done' && this.#isUnfinished(task)
+        this.#sendMessagesInOrder(task, isMissing ? [{ ...next, afterMs: RESEND_MS }, ...rest] : rest)
       })
     })
   }
 
   /** Whether the task was created, and no invocation has reached the end of its script. */
-  #isOpen({ story: taskLog, script: { actions } }: WorkflowTask): boolean {
+  #isUnfinished({ story: taskLog, script: { actions } }: WorkflowTask): boolean {
     const isEnd = ({ kind, key }: StepEvent): boolean =>
       kind === 'returns' || (kind === 'throws' && actions[Number(key)]?.do === 'fail')
-    const entries = this.#ports.history.familyOf(taskLog.id)
+    const entries = this.#ports.history.invocationsWithChildren(taskLog.id)
     return (
       taskLog.ops[0]?.outcome === 'created' &&
       !entries.some(({ taskId, notes }) => taskId === taskLog.id && notes.some(isEnd))

@@ -28,7 +28,7 @@ export interface DstTransition {
 
 const OTHER_ZONES = ['UTC', 'Asia/Kolkata', 'America/St_Johns']
 const MINUTE_MS = 60_000
-const AROUND_MS = 10 * MINUTE_MS
+const OFFSET_SAMPLE_DISTANCE_MS = 10 * MINUTE_MS
 
 /** Returns a random cron schedule that targets the next few minutes. */
 export function randomCronNear(night: DstTransition, now: number, random: Random): CronSchedule {
@@ -59,7 +59,9 @@ function randomPatternNear(
   if (roll < 0.5) return `${second} */${pick([1, 2, 3])} * * * *`
   // Pick a local time in the near future, using the UTC offset from either before or after the transition.
   const at = now + 5000 + random.float() * 5 * MINUTE_MS
-  const local = new Date(at + offsetOf(tz, pick([now - AROUND_MS, now + AROUND_MS])))
+  const local = new Date(
+    at + offsetOf(tz, pick([now - OFFSET_SAMPLE_DISTANCE_MS, now + OFFSET_SAMPLE_DISTANCE_MS])),
+  )
   const [hour, minute] = [local.getUTCHours(), local.getUTCMinutes()]
   if (roll < 0.65) return `*/20 ${minute} ${hour} * * *`
   if (roll < 0.8) return `${minute} ${hour} * * *`

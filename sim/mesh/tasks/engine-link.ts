@@ -5,7 +5,7 @@
 
 import type { CallRequest, CallResponses } from '../../../src/model/wire/calls.ts'
 import type { WorkerChannel } from '../../../src/ports/worker-channel.ts'
-import { CallFailed, callBytes, readFrame } from '../../frames.ts'
+import { CallFailed, encodeCall, readFrame } from '../../frames.ts'
 import type { SimulatedProcess } from '../../process.ts'
 
 /** The part of a node that clients and workers use. */
@@ -37,8 +37,8 @@ export class EngineLink {
   readonly node: TaskNode
   readonly life: number
   readonly #channel: WorkerChannel
-  readonly #waiting = new Map<number, PendingCall>()
-  #nextCall = 1
+  readonly #pendingCalls = new Map<number, PendingCall>()
+  #nextCallId = 1
   #isOpen = true
 
   constructor(node: TaskNode, channel: WorkerChannel, fault: (text: string) => void) {
@@ -73,8 +73,8 @@ export class EngineLink {
   }
 
   send(bytes: (call: number) => Uint8Array, waiting: PendingCall): void {
-    const call = this.#nextCall++
-    this.#waiting.set(call, waiting)
+    const call = this.#nextCallId++
+    this.#pendingCalls.set(call, waiting)
     this.#channel.send(bytes(call))
   }
 
@@ -83,7 +83,7 @@ export class EngineLink {
     request: CallRequest & { readonly method: M },
   ): Promise<CallResponses[M] | undefined> {
     return new Promise(resolve =>
-      this.send(call => callBytes(call, request), {
+      this.send(call => encodeCall(call, request), {
         answered: ({ answer }) => resolve(answer as CallResponses[M] | undefined),
         lost: () => resolve(undefined),
       }),
@@ -102,16 +102,16 @@ export class EngineLink {
   }
 
   #deliverReply(call: number, reply: Reply, fault: (text: string) => void): void {
-    const waiting = this.#waiting.get(call)
+    const waiting = this.#pendingCalls.get(call)
     if (waiting === undefined) return fault(`an answer to call ${call}, which nobody made`)
-    this.#waiting.delete(call)
+    this.#pendingCalls.delete(call)
     waiting.answered(reply)
   }
 
   #onClosed(): void {
     this.#isOpen = false
-    const waiting = [...this.#waiting.values()]
-    this.#waiting.clear()
+    const waiting = [...this.#pendingCalls.values()]
+    this.#pendingCalls.clear()
     for (const { lost } of waiting) lost()
   }
 }

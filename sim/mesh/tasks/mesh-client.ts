@@ -6,8 +6,8 @@
 
 import type { CallRequest } from '../../../src/model/wire/calls.ts'
 import { type Random, streamOf } from '../../../src/ports/random.ts'
-import { CallFailed, callBytes, definitionBytes, scheduleBytes } from '../../frames.ts'
-import { type Op, type Spec, UNSENT } from '../../history.ts'
+import { CallFailed, encodeCall, encodeScheduleCall, encodeTaskDefinition } from '../../frames.ts'
+import { type Op, type TaskSpec, UNSENT_CALL_FIELDS } from '../../history.ts'
 import { SimulatedProcess } from '../../process.ts'
 import type { Trace } from '../../trace.ts'
 import type { VirtualClock } from '../../virtual-clock.ts'
@@ -43,19 +43,19 @@ export const INDETERMINATE_CODES = new Set([
   'lost',
 ])
 /** Fraction of calls that are sent directly to the owner, if it is known. */
-const OWNER_SHARE = 0.8
+const DIRECT_TO_OWNER_FRACTION = 0.8
 /** Bounds for the call timeout. It may expire before or after the engine responds with NOT_DURABLE. */
 const TIMEOUT_RANGE_MS = [1500, 7000] as const
 const BACKOFF_FACTOR_MAX = 8
 
-interface Item {
+interface RequestItem {
   readonly op: MeshOp
   readonly definition: Uint8Array | undefined
   isDone: boolean
 }
 
 interface Request {
-  readonly items: readonly Item[]
+  readonly items: readonly RequestItem[]
   readonly call: CallRequest | undefined
   /** Whether this is a duplicate of an acknowledged request. */
   readonly isRepeat: boolean
@@ -72,21 +72,21 @@ export class MeshClient {
   readonly #links = new Map<number, EngineLink>()
   /** Abandoned links, which stay open to receive late responses. */
   readonly #formerLinks: EngineLink[] = []
-  readonly #open = new Set<Request>()
-  readonly #repeatShare: number
+  readonly #pendingRequests = new Set<Request>()
+  readonly #duplicateCallFraction: number
   /** Whether nodes forward this client's calls. Otherwise, the client must find the owner itself. */
-  readonly #isRouted: boolean
-  #nextNumber = 0
+  readonly #isForwardedByNodes: boolean
+  #nextRequestNumber = 0
   /** The lowest request number without a final response, or undefined if it must be recomputed. */
-  #cachedWatermark: number | undefined
+  #cachedLowestPending: number | undefined
   /** Set when the simulation ends, to stop all retries. */
   isOver = false
 
   constructor(number: number, ports: ClientPorts, repeatShare: number) {
     this.number = number
     this.#ports = ports
-    this.#repeatShare = repeatShare
-    this.#isRouted = number % 2 === 1
+    this.#duplicateCallFraction = repeatShare
+    this.#isForwardedByNodes = number % 2 === 1
     this.#callerBytes = ports.random.bytes(8)
     this.caller = Buffer.from(this.#callerBytes).toString('hex')
     this.#process = new SimulatedProcess(ports.clock, ports.trace)
@@ -95,17 +95,21 @@ export class MeshClient {
   /** Number of calls without a final response. */
   get openCount(): number {
     let count = 0
-    for (const request of this.#open) if (!request.isRepeat) count++
+    for (const request of this.#pendingRequests) if (!request.isRepeat) count++
     return count
   }
 
   /** Schedules the tasks in one batch call. Each task gets its own result. */
-  schedule(tasks: ReadonlyArray<{ readonly story: MeshTaskLog; readonly spec: Spec }>): void {
+  schedule(tasks: ReadonlyArray<{ readonly story: MeshTaskLog; readonly spec: TaskSpec }>): void {
     const items = tasks.map(({ story: taskLog, spec }) => {
       const op = this.#createOp('schedule', taskLog, spec, spec.madeAtWall)
-      return { op, definition: definitionBytes(taskLog.id, spec, this.#callerBytes, op.n), isDone: false }
+      return {
+        op,
+        definition: encodeTaskDefinition(taskLog.id, spec, this.#callerBytes, op.n),
+        isDone: false,
+      }
     })
-    this.#begin({ items, call: undefined, isRepeat: false, sending: 0 })
+    this.#startRequest({ items, call: undefined, isRepeat: false, sending: 0 })
   }
 
   change(method: Exclude<Op['method'], 'schedule' | 'send'>, taskLog: MeshTaskLog): void {
@@ -129,22 +133,27 @@ export class MeshClient {
     const op = this.#createOp(method, taskLog, undefined, this.#ports.clock.now())
     const call = callOf({ id: taskLog.id, caller: this.caller, n: op.n, madeAt: op.madeAtWall })
     const items = [{ op, definition: undefined, isDone: false }]
-    this.#begin({ items, call, isRepeat: false, sending: 0 })
+    this.#startRequest({ items, call, isRepeat: false, sending: 0 })
     return op
   }
 
-  #createOp(method: Op['method'], taskLog: MeshTaskLog, spec: Spec | undefined, madeAtWall: number): MeshOp {
+  #createOp(
+    method: Op['method'],
+    taskLog: MeshTaskLog,
+    spec: TaskSpec | undefined,
+    madeAtWall: number,
+  ): MeshOp {
     const op: MeshOp = {
       method,
-      isRouted: this.#isRouted,
+      isRouted: this.#isForwardedByNodes,
       story: taskLog,
       caller: this.caller,
-      n: this.#nextNumber++,
+      n: this.#nextRequestNumber++,
       target: taskLog.id,
       spec,
       sentAt: this.#ports.clock.monotonic(),
       madeAtWall,
-      ...UNSENT,
+      ...UNSENT_CALL_FIELDS,
       sends: [],
       answers: [],
     }
@@ -153,8 +162,8 @@ export class MeshClient {
     return op
   }
 
-  #begin(request: Request): void {
-    this.#open.add(request)
+  #startRequest(request: Request): void {
+    this.#pendingRequests.add(request)
     this.#send(request)
   }
 
@@ -181,7 +190,7 @@ export class MeshClient {
         this.#onNoResponse(request, items, link, 'silence', sending)
       },
     )
-    link.send(call => this.#bytes(request, items, call), {
+    link.send(call => this.#encodeRequest(request, items, call), {
       answered: reply => {
         timeout.cancel()
         this.#onResponse(request, items, link, reply, isLate ? -1 : sending)
@@ -193,22 +202,22 @@ export class MeshClient {
     })
   }
 
-  #bytes({ call: change }: Request, items: readonly Item[], call: number): Uint8Array {
-    if (change !== undefined) return callBytes(call, change)
-    return scheduleBytes(
+  #encodeRequest({ call: change }: Request, items: readonly RequestItem[], call: number): Uint8Array {
+    if (change !== undefined) return encodeCall(call, change)
+    return encodeScheduleCall(
       items.map(item => item.definition as Uint8Array),
       call,
-      this.#watermark(),
+      this.#lowestPendingNumber(),
     )
   }
 
   /** Returns the lowest request number that has no final response. */
-  #watermark(): number {
-    if (this.#cachedWatermark !== undefined) return this.#cachedWatermark
-    let mark = this.#nextNumber
-    for (const { items } of this.#open)
+  #lowestPendingNumber(): number {
+    if (this.#cachedLowestPending !== undefined) return this.#cachedLowestPending
+    let mark = this.#nextRequestNumber
+    for (const { items } of this.#pendingRequests)
       for (const { op, isDone } of items) if (!isDone) mark = Math.min(mark, op.n)
-    this.#cachedWatermark = mark
+    this.#cachedLowestPending = mark
     return mark
   }
 
@@ -219,11 +228,11 @@ export class MeshClient {
     const live = nodes.filter(node => node.life !== undefined)
     const any = live[Math.floor(random.float() * live.length)]
     if (any === undefined) return undefined
-    const owner = random.float() < OWNER_SHARE ? any.ownerOf(id) : undefined
+    const owner = random.float() < DIRECT_TO_OWNER_FRACTION ? any.ownerOf(id) : undefined
     const node = live.find(({ number }) => number === owner) ?? any
     const known = this.#links.get(node.number)
     if (known?.isOpen) return known
-    const channel = node.attach(this.#process, !this.#isRouted)
+    const channel = node.attach(this.#process, !this.#isForwardedByNodes)
     if (channel === undefined) return undefined
     const link = new EngineLink(node, channel, text => history.fault(text))
     if (known !== undefined) this.#formerLinks.push(known)
@@ -233,7 +242,7 @@ export class MeshClient {
 
   #onResponse(
     request: Request,
-    items: readonly Item[],
+    items: readonly RequestItem[],
     link: EngineLink,
     reply: Reply,
     sending: number,
@@ -263,7 +272,7 @@ export class MeshClient {
 
   #onNoResponse(
     request: Request,
-    items: readonly Item[],
+    items: readonly RequestItem[],
     link: EngineLink,
     code: string,
     sending: number,
@@ -275,14 +284,14 @@ export class MeshClient {
 
   #completeItem(
     request: Request,
-    item: Item,
+    item: RequestItem,
     code: string,
     answer: Record<string, unknown> | undefined,
   ): void {
     const { clock, history, trace } = this.#ports
     const { op } = item
     item.isDone = true
-    this.#cachedWatermark = undefined
+    this.#cachedLowestPending = undefined
     if (request.isRepeat) {
       if (code !== op.outcome) history.count('repeated, and answered otherwise')
       return
@@ -298,13 +307,13 @@ export class MeshClient {
   #completeRequest(request: Request): void {
     const { clock, history } = this.#ports
     const random = this.#randomOf(request)
-    if (!this.#open.delete(request)) return
-    if (request.isRepeat || random.float() >= this.#repeatShare) return
+    if (!this.#pendingRequests.delete(request)) return
+    if (request.isRepeat || random.float() >= this.#duplicateCallFraction) return
     history.count('calls sent once more')
     const items = request.items.map(({ op, definition }) => ({ op, definition, isDone: false }))
     const repeat: Request = { items, call: request.call, isRepeat: true, sending: 0 }
-    this.#open.add(repeat)
-    this.#cachedWatermark = undefined
+    this.#pendingRequests.add(repeat)
+    this.#cachedLowestPending = undefined
     clock.setTimer(20_000 * random.float() ** 2, () => this.#send(repeat))
   }
 

@@ -24,11 +24,11 @@ import { ApplicationWorker } from './application-worker.ts'
 import type { TaskNode } from './engine-link.ts'
 import { MeshClient } from './mesh-client.ts'
 import { MeshWorker } from './mesh-worker.ts'
-import { callsOf, type PlannedCall, PlannedCalls } from './planned-calls.ts'
+import { type PlannedCall, PlannedCalls, toPlannedCalls } from './planned-calls.ts'
 import type { TaskHistory } from './task-history.ts'
 import { type TaskPlan, TaskWorkload } from './task-workload.ts'
 
-interface MeshTasksPorts {
+interface MeshWorkloadsPorts {
   readonly clock: VirtualClock
   readonly random: SeededRandom
   readonly trace: Trace
@@ -38,8 +38,8 @@ interface MeshTasksPorts {
 }
 
 /** Number of clients that create workflows. */
-const STEP_CLIENTS = 3
-const FLOW_CLIENTS = 2
+const WORKFLOW_CLIENT_COUNT = 3
+const FLOW_CONTROL_CLIENT_COUNT = 2
 /** Minimum mean gap between flow-control tasks, whose limits allow only two or three runs per second. */
 const FLOW_GAP_MS_MIN = 800
 /** Workflows are created this many times less often than ordinary calls, because each makes several calls. */
@@ -47,21 +47,21 @@ const WORKFLOW_GAP_FACTOR = 12
 /** Minimum mean gap between audited tasks when another workload also runs. */
 const AUDIT_GAP_MS_MIN = 1000
 
-export class MeshTasks {
+export class MeshWorkloads {
   readonly #workload: { start(): void; stop(): void; cancelAll?(): void }
   /** All clients, including those of the workflow and flow-control workloads. */
   readonly #clients: readonly MeshClient[]
-  readonly #steps: StepWorkload | undefined
-  readonly #sagas: SagaWorkload | undefined
-  readonly #flow: FlowWorkload | undefined
-  readonly #timing: TimingWorkload | undefined
-  readonly #audit: AuditWorkload | undefined
+  readonly #stepWorkload: StepWorkload | undefined
+  readonly #sagaWorkload: SagaWorkload | undefined
+  readonly #flowControlWorkload: FlowWorkload | undefined
+  readonly #timingWorkload: TimingWorkload | undefined
+  readonly #auditWorkload: AuditWorkload | undefined
   readonly #workers: readonly MeshWorker[]
-  readonly #tasks: TaskHistory
+  readonly #taskHistory: TaskHistory
   readonly #now: () => number
 
-  constructor(plan: TaskPlan, { clock, random, trace, history, tasks, nodes }: MeshTasksPorts) {
-    this.#tasks = tasks
+  constructor(plan: TaskPlan, { clock, random, trace, history, tasks, nodes }: MeshWorkloadsPorts) {
+    this.#taskHistory = tasks
     this.#now = () => clock.monotonic()
     const clientOf = (number: number): MeshClient => {
       const ports = { clock, random: random.fork(`client ${number}`), trace, history, nodes }
@@ -73,11 +73,11 @@ export class MeshTasks {
     const steps = plan.hasSteps === true ? new StepHistory(() => clock.monotonic()) : undefined
     if (steps !== undefined) {
       tasks.steps = steps
-      const stepClients = Array.from({ length: STEP_CLIENTS }, (_, i) => clientOf(plan.clients + i))
+      const stepClients = Array.from({ length: WORKFLOW_CLIENT_COUNT }, (_, i) => clientOf(plan.clients + i))
       const ports = { clock, random: random.fork('steps'), history: steps, hasStrict }
-      this.#steps = new StepWorkload(ports, stepClients, WORKFLOW_GAP_FACTOR * plan.gapMs)
+      this.#stepWorkload = new StepWorkload(ports, stepClients, WORKFLOW_GAP_FACTOR * plan.gapMs)
       if (plan.hasSagas === true)
-        this.#sagas = new SagaWorkload(
+        this.#sagaWorkload = new SagaWorkload(
           { ...ports, random: random.fork('sagas') },
           stepClients,
           WORKFLOW_GAP_FACTOR * plan.gapMs,
@@ -88,19 +88,19 @@ export class MeshTasks {
     if (flow !== undefined) {
       tasks.flow = flow
       const first = clients.length
-      const flowClients = Array.from({ length: FLOW_CLIENTS }, (_, i) => clientOf(first + i))
+      const flowClients = Array.from({ length: FLOW_CONTROL_CLIENT_COUNT }, (_, i) => clientOf(first + i))
       const ports = { clock, random: random.fork('flow'), history: flow }
-      this.#flow = new FlowWorkload(ports, flowClients, Math.max(FLOW_GAP_MS_MIN, plan.gapMs))
+      this.#flowControlWorkload = new FlowWorkload(ports, flowClients, Math.max(FLOW_GAP_MS_MIN, plan.gapMs))
       clients.push(...flowClients)
     }
     const timing = plan.hasTiming === true ? new TimingHistory() : undefined
     tasks.timing = timing
-    this.#timing =
+    this.#timingWorkload =
       timing &&
       new TimingWorkload({ clock, random: random.fork('timing'), trace, history, seen: timing, nodes })
     const audit = plan.hasAudit === true ? new AuditHistory(this.#now) : undefined
     tasks.audit = audit
-    this.#audit =
+    this.#auditWorkload =
       audit &&
       new AuditWorkload(
         { clock, random: random.fork('audit'), trace, history: audit, nodes },
@@ -140,47 +140,47 @@ export class MeshTasks {
 
   /** The calls made so far, in a form that a scenario can replay. */
   get calls(): PlannedCall[] {
-    return callsOf(
-      this.#tasks,
+    return toPlannedCalls(
+      this.#taskHistory,
       this.#clients.map(({ caller }) => caller),
     )
   }
 
   /** Number of calls without a final response. */
   get openCount(): number {
-    return this.#clients.reduce((sum, client) => sum + client.openCount, this.#timing?.openCount ?? 0)
+    return this.#clients.reduce((sum, client) => sum + client.openCount, this.#timingWorkload?.openCount ?? 0)
   }
 
   /** Whether any workflow or audited task is unfinished. */
   get isPending(): boolean {
-    return [this.#steps, this.#sagas, this.#audit].some(workload => workload?.isPending)
+    return [this.#stepWorkload, this.#sagaWorkload, this.#auditWorkload].some(workload => workload?.isPending)
   }
 
   /** When a run with steps or an audited task last made progress. */
   get progressAt(): number {
-    const { steps, audit } = this.#tasks
+    const { steps, audit } = this.#taskHistory
     const audited = [...(audit?.tasks.values() ?? [])].map(({ progressAt }) => progressAt)
     return Math.max(lastProgressAt(steps?.entries ?? []), ...audited)
   }
 
   start(): void {
-    this.#tasks.beganAt = Math.min(this.#tasks.beganAt, this.#now())
+    this.#taskHistory.beganAt = Math.min(this.#taskHistory.beganAt, this.#now())
     this.#workload.start()
-    this.#steps?.start()
-    this.#sagas?.start()
-    this.#flow?.start()
-    this.#timing?.start()
-    this.#audit?.start()
+    this.#stepWorkload?.start()
+    this.#sagaWorkload?.start()
+    this.#flowControlWorkload?.start()
+    this.#timingWorkload?.start()
+    this.#auditWorkload?.start()
   }
 
   /** Stops making new calls. Pending calls are still retried. */
   stopNewCalls(): void {
     this.#workload.stop()
-    this.#steps?.stop()
-    this.#sagas?.stop()
-    this.#flow?.stop()
-    this.#timing?.stop()
-    this.#audit?.stop()
+    this.#stepWorkload?.stop()
+    this.#sagaWorkload?.stop()
+    this.#flowControlWorkload?.stop()
+    this.#timingWorkload?.stop()
+    this.#auditWorkload?.stop()
   }
 
   /** Cancels all future tasks, and closes abandoned connections. */
@@ -191,11 +191,11 @@ export class MeshTasks {
 
   /** Ends all calls of users. Resolves after the final reads of the audited tasks. */
   async end(): Promise<void> {
-    this.#steps?.end()
-    this.#sagas?.end()
-    this.#timing?.end()
+    this.#stepWorkload?.end()
+    this.#sagaWorkload?.end()
+    this.#timingWorkload?.end()
     for (const client of this.#clients) client.isOver = true
-    await this.#audit?.end()
+    await this.#auditWorkload?.end()
   }
 
   nodeReady(number: number): void {

@@ -21,7 +21,7 @@ interface MeshWorkerPorts {
   readonly tasks: TaskHistory
 }
 
-const WINDOW = 400
+const WORKER_CREDIT_WINDOW = 400
 const MESH_HANDLERS = ['quick', 'slow', 'flaky'].map(name => ({
   name,
   window: 120,
@@ -69,7 +69,7 @@ export class MeshWorker {
           fault: text => history.fault(text),
         },
       },
-      { number: node.number, handlers: MESH_HANDLERS, window: WINDOW, events: false },
+      { number: node.number, handlers: MESH_HANDLERS, window: WORKER_CREDIT_WINDOW, events: false },
       () => this.#process,
     )
   }

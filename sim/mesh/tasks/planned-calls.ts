@@ -9,7 +9,7 @@
 import { DEFAULT_POLICY, type Policy } from '../../../src/model/task/policy.ts'
 import type { RetryPolicy } from '../../../src/model/task/retry.ts'
 import type { CronSchedule, Schedule } from '../../../src/model/task/schedule/schedule.ts'
-import { DEFAULT_BEHAVIOR, type HandlerBehavior, type Method, type Spec } from '../../history.ts'
+import { DEFAULT_BEHAVIOR, type HandlerBehavior, type Method, type TaskSpec } from '../../history.ts'
 import type { VirtualClock } from '../../virtual-clock.ts'
 import type { MeshClient } from './mesh-client.ts'
 import type { MeshOp, MeshTaskLog } from './mesh-op.ts'
@@ -79,7 +79,7 @@ export class PlannedCalls {
   start(): void {
     for (const call of this.#calls) {
       this.#ports.clock.setTimer(call.atMs, () => {
-        if (!this.#isStopped) this.#make(call)
+        if (!this.#isStopped) this.#makeCall(call)
       })
     }
   }
@@ -88,7 +88,7 @@ export class PlannedCalls {
     this.#isStopped = true
   }
 
-  #make({ client: number, method, tasks }: PlannedCall): void {
+  #makeCall({ client: number, method, tasks }: PlannedCall): void {
     const client = this.#clients[number]
     if (client === undefined) return
     const now = this.#ports.clock.now()
@@ -115,7 +115,7 @@ export function isLastCallSettled(taskLog: MeshTaskLog): boolean {
 }
 
 /** Converts a history to replayable calls. `callers` lists the clients' caller IDs by client number. */
-export function callsOf({ stories, beganAt }: TaskHistory, callers: readonly string[]): PlannedCall[] {
+export function toPlannedCalls({ stories, beganAt }: TaskHistory, callers: readonly string[]): PlannedCall[] {
   const ops = [...stories.values()].flatMap(({ ops, hasConcurrentCalls: loose }) =>
     ops.map(op => ({ op, loose })),
   )
@@ -136,7 +136,7 @@ export function callsOf({ stories, beganAt }: TaskHistory, callers: readonly str
   return calls
 }
 
-export function specOf(id: string, planned: PlannedSpec, now: number): Spec {
+export function specOf(id: string, planned: PlannedSpec, now: number): TaskSpec {
   const { keyTtlMs, isGenerated = false } = planned
   return {
     name: planned.handler ?? 'quick',
@@ -158,7 +158,7 @@ function scheduleOf({ inMs = 0, cron, everyMs, anchorInMs = 0, max }: PlannedSpe
   return { kind: 'every', everyMs, from: 'phase', anchor: now + anchorInMs, ...atMost }
 }
 
-function whenOf(schedule: Schedule, since: number): Partial<PlannedSpec> {
+function toPlannedSchedule(schedule: Schedule, since: number): Partial<PlannedSpec> {
   if (schedule.kind === 'at') return { inMs: schedule.at - since }
   const { max } = schedule
   if (schedule.kind === 'every')
@@ -167,10 +167,10 @@ function whenOf(schedule: Schedule, since: number): Partial<PlannedSpec> {
   return { cron: { pattern, tz, dst }, max }
 }
 
-function toPlannedSpec(op: MeshOp, spec: Spec, loose: boolean): PlannedSpec {
+function toPlannedSpec(op: MeshOp, spec: TaskSpec, loose: boolean): PlannedSpec {
   const { schedule, policy, conduct, payload } = spec
   return {
-    ...whenOf(schedule, op.madeAtWall),
+    ...toPlannedSchedule(schedule, op.madeAtWall),
     handler: spec.name,
     conduct: nonDefaultFields(conduct, DEFAULT_BEHAVIOR),
     policy: nonDefaultFields(policy, DEFAULT_POLICY),

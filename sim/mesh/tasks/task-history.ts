@@ -24,14 +24,14 @@ export interface Inspection extends RangeInspection {
 }
 
 /** A run's outcome, as the task's owner reported it in an event. */
-interface AcceptedEnd extends Pick<RunView, 'state' | 'result'> {
+interface RunEndEvent extends Pick<RunView, 'state' | 'result'> {
   readonly at: number
   readonly node: number
   readonly runId: string
 }
 
 /** A change of a node's wall clock. From `at` onwards, the clock shows the true time plus `ms`. */
-interface Skew {
+interface ClockSkew {
   readonly at: number
   readonly node: number
   readonly ms: number
@@ -50,11 +50,11 @@ export class TaskHistory {
   readonly stories = new Map<string, MeshTaskLog>()
   /** Worker connections that were lost while the engine was running. */
   readonly workerLosses: { readonly at: number; readonly node: number }[] = []
-  readonly skews: Skew[] = []
+  readonly skews: ClockSkew[] = []
   /** Outcomes reported by events. They are recorded only in simulations with strict tasks. */
-  readonly accepted: AcceptedEnd[] = []
+  readonly accepted: RunEndEvent[] = []
   /** The outdated time zone rules that some nodes used, and until when. */
-  readonly oldRules: { readonly rule: OutdatedZoneRule; to: number }[] = []
+  readonly outdatedZoneRules: { readonly rule: OutdatedZoneRule; to: number }[] = []
   /** The true wall clock minus the monotonic clock. */
   readonly wallOffset: number
   /** When the clients started making calls. */

@@ -16,7 +16,7 @@ import {
   isPaused,
   lastSpecOf,
   recurs,
-  type Spec,
+  type TaskSpec,
 } from '../../history.ts'
 import type { VirtualClock } from '../../virtual-clock.ts'
 import { type DstTransition, randomCronNear } from './dst-schedules.ts'
@@ -61,7 +61,7 @@ interface WorkloadPorts {
   readonly tasks: TaskHistory
 }
 
-const KEYS = 8
+const DEDUP_KEY_COUNT = 8
 const HOUR_MS = 3_600_000
 
 export class TaskWorkload {
@@ -70,7 +70,7 @@ export class TaskWorkload {
   readonly #plan: TaskPlan
   readonly #arrivals: Arrivals
   /** Tasks with explicit IDs. The workload changes only these. */
-  readonly #named: MeshTaskLog[] = []
+  readonly #namedTasks: MeshTaskLog[] = []
   #serial = 0
 
   constructor(ports: WorkloadPorts, clients: readonly MeshClient[], plan: TaskPlan) {
@@ -99,40 +99,41 @@ export class TaskWorkload {
 
   #makeRandomCall(): void {
     const client = this.#pick(this.#clients)
-    if (this.#plan.night !== undefined && this.#float() < 0.4) return this.#scheduleRecurring(client)
-    const roll = this.#float()
+    if (this.#plan.night !== undefined && this.#randomFloat() < 0.4) return this.#scheduleRecurring(client)
+    const roll = this.#randomFloat()
     if (roll < 0.3) this.#scheduleWithGeneratedId(client)
-    else if (roll < 0.34) this.#scheduleBatch(client, 3 + this.#below(Math.min(20, this.#plan.gapMs / 10)))
-    else if (roll < 0.44) this.#create(client, this.#randomDueTime())
+    else if (roll < 0.34)
+      this.#scheduleBatch(client, 3 + this.#randomIntBelow(Math.min(20, this.#plan.gapMs / 10)))
+    else if (roll < 0.44) this.#scheduleNamedTask(client, this.#randomDueTime())
     else if (roll < 0.5) this.#scheduleKeyed(client)
     else if (roll < 0.6) this.#scheduleRecurring(client)
     else if (roll < 0.7) this.#scheduleAndCancel(client)
-    else this.#change(client)
+    else this.#changeRandomTask(client)
   }
 
   // --- new tasks
 
   #scheduleWithGeneratedId(client: MeshClient): void {
-    client.schedule([this.#once(`m.${Buffer.from(this.#ports.random.bytes(9)).toString('hex')}`)])
+    client.schedule([this.#randomOneOffTask(`m.${Buffer.from(this.#ports.random.bytes(9)).toString('hex')}`)])
   }
 
   /** Schedules a batch with IDs from the real generator, which places groups of IDs in the same range. */
   #scheduleBatch(client: MeshClient, count: number): void {
     const { clock, random } = this.#ports
     const ids = new IdGenerator(random.bytes(9), () => clock.now())
-    client.schedule(Array.from({ length: count }, () => this.#once(ids.next())))
+    client.schedule(Array.from({ length: count }, () => this.#randomOneOffTask(ids.next())))
   }
 
-  #once(id: string): { readonly story: MeshTaskLog; readonly spec: Spec } {
+  #randomOneOffTask(id: string): { readonly story: MeshTaskLog; readonly spec: TaskSpec } {
     return {
       story: this.#ports.tasks.taskLog(id),
-      spec: this.#spec(id, { kind: 'at', at: this.#randomDueTime() }, { isGenerated: true }),
+      spec: this.#randomSpec(id, { kind: 'at', at: this.#randomDueTime() }, { isGenerated: true }),
     }
   }
 
-  #create(client: MeshClient, at: number): MeshTaskLog {
+  #scheduleNamedTask(client: MeshClient, at: number): MeshTaskLog {
     const taskLog = this.#newNamedTask()
-    client.schedule([{ story: taskLog, spec: this.#spec(taskLog.id, { kind: 'at', at }) }])
+    client.schedule([{ story: taskLog, spec: this.#randomSpec(taskLog.id, { kind: 'at', at }) }])
     return taskLog
   }
 
@@ -141,25 +142,25 @@ export class TaskWorkload {
    * collide.
    */
   #scheduleKeyed(client: MeshClient): void {
-    const taskLog = this.#ports.tasks.taskLog(`key-${this.#below(KEYS)}`, true)
-    const at = this.#ports.clock.now() + this.#below(15_000)
-    const spec = this.#spec(taskLog.id, { kind: 'at', at }, { ifAbsent: true, keyTtlMs: 20_000 })
+    const taskLog = this.#ports.tasks.taskLog(`key-${this.#randomIntBelow(DEDUP_KEY_COUNT)}`, true)
+    const at = this.#ports.clock.now() + this.#randomIntBelow(15_000)
+    const spec = this.#randomSpec(taskLog.id, { kind: 'at', at }, { ifAbsent: true, keyTtlMs: 20_000 })
     client.schedule([{ story: taskLog, spec }])
   }
 
   #scheduleRecurring(client: MeshClient): void {
-    const active = this.#named.filter(taskLog => recurs(taskLog) && !isCancelled(taskLog))
-    if (active.length >= this.#plan.recurringMax) return this.#change(client)
+    const active = this.#namedTasks.filter(taskLog => recurs(taskLog) && !isCancelled(taskLog))
+    if (active.length >= this.#plan.recurringMax) return this.#changeRandomTask(client)
     const taskLog = this.#newNamedTask()
-    client.schedule([{ story: taskLog, spec: this.#spec(taskLog.id, this.#recurrence()) }])
+    client.schedule([{ story: taskLog, spec: this.#randomSpec(taskLog.id, this.#randomRecurrence()) }])
   }
 
   /** Schedules a one-off task, and cancels it close to its due time. */
   #scheduleAndCancel(client: MeshClient): void {
-    const inMs = 1500 + this.#below(5000)
-    const taskLog = this.#create(client, this.#ports.clock.now() + inMs)
+    const inMs = 1500 + this.#randomIntBelow(5000)
+    const taskLog = this.#scheduleNamedTask(client, this.#ports.clock.now() + inMs)
     const other = this.#pick(this.#clients)
-    const atMs = Math.max(1, inMs - 600 + this.#below(900))
+    const atMs = Math.max(1, inMs - 600 + this.#randomIntBelow(900))
     this.#ports.clock.setTimer(atMs, () => {
       if (!this.#arrivals.isStopped && isLastCallSettled(taskLog)) other.change('cancel', taskLog)
     })
@@ -167,10 +168,10 @@ export class TaskWorkload {
 
   // --- changes of existing tasks
 
-  #change(client: MeshClient): void {
-    const taskLog = this.#pick(this.#named.slice(-60))
+  #changeRandomTask(client: MeshClient): void {
+    const taskLog = this.#pick(this.#namedTasks.slice(-60))
     if (taskLog === undefined || !isLastCallSettled(taskLog)) return this.#scheduleWithGeneratedId(client)
-    const roll = this.#float()
+    const roll = this.#randomFloat()
     if (isPaused(taskLog) && roll < 0.6) client.change('resume', taskLog)
     else if (roll < 0.2) client.change('cancel', taskLog)
     else if (roll < 0.34) client.change('pause', taskLog)
@@ -180,9 +181,9 @@ export class TaskWorkload {
     else {
       // This replaces the task, or starts a new generation if it has finished.
       const schedule: Schedule = recurs(taskLog)
-        ? this.#recurrence()
+        ? this.#randomRecurrence()
         : { kind: 'at', at: this.#randomDueTime() }
-      client.schedule([{ story: taskLog, spec: this.#spec(taskLog.id, schedule) }])
+      client.schedule([{ story: taskLog, spec: this.#randomSpec(taskLog.id, schedule) }])
     }
   }
 
@@ -190,48 +191,49 @@ export class TaskWorkload {
 
   #newNamedTask(): MeshTaskLog {
     const taskLog = this.#ports.tasks.taskLog(`task-${this.#serial++}`)
-    this.#named.push(taskLog)
+    this.#namedTasks.push(taskLog)
     return taskLog
   }
 
   /** Picks a due time: now, soon, later, or after the simulation's end. */
   #randomDueTime(): number {
     const now = this.#ports.clock.now()
-    const roll = this.#float()
+    const roll = this.#randomFloat()
     if (roll < 0.25) return now
-    if (roll < 0.65) return now + this.#below(10_000)
-    if (roll < 0.9) return now + this.#below(90_000)
-    return now + HOUR_MS + this.#below(24 * HOUR_MS)
+    if (roll < 0.65) return now + this.#randomIntBelow(10_000)
+    if (roll < 0.9) return now + this.#randomIntBelow(90_000)
+    return now + HOUR_MS + this.#randomIntBelow(24 * HOUR_MS)
   }
 
-  #recurrence(): Schedule {
+  #randomRecurrence(): Schedule {
     const { night } = this.#plan
     const { random, clock } = this.#ports
-    if (night === undefined || this.#float() < 0.2) return this.#every()
+    if (night === undefined || this.#randomFloat() < 0.2) return this.#randomIntervalSchedule()
     return randomCronNear(night, clock.now(), random)
   }
 
-  #every(): Schedule {
+  #randomIntervalSchedule(): Schedule {
     return {
       kind: 'every',
-      everyMs: 2000 + this.#below(20_000),
+      everyMs: 2000 + this.#randomIntBelow(20_000),
       from: 'phase',
-      anchor: this.#ports.clock.now() - this.#below(30_000),
-      ...(this.#float() < 0.3 ? { max: 1 + this.#below(10) } : {}),
+      anchor: this.#ports.clock.now() - this.#randomIntBelow(30_000),
+      ...(this.#randomFloat() < 0.3 ? { max: 1 + this.#randomIntBelow(10) } : {}),
     }
   }
 
-  #spec(
+  #randomSpec(
     id: string,
     schedule: Schedule,
     rest: { isGenerated?: boolean; ifAbsent?: boolean; keyTtlMs?: number } = {},
-  ): Spec {
-    const [name, conduct, timeoutMs] = this.#plan.isBad === true ? this.#badHandler() : this.#handler()
+  ): TaskSpec {
+    const [name, conduct, timeoutMs] =
+      this.#plan.isBad === true ? this.#randomFaultyHandler() : this.#randomHandler()
     return {
       name,
       schedule,
       policy: {
-        ...this.#policy(),
+        ...this.#randomPolicy(),
         timeoutMs,
         ...(this.#plan.hasStrict === true ? guaranteePolicyFor(id) : {}),
       },
@@ -244,9 +246,9 @@ export class TaskWorkload {
     }
   }
 
-  #policy(): Policy {
-    const baseMs = 200 + this.#below(1500)
-    const isFixed = this.#float() < 0.5
+  #randomPolicy(): Policy {
+    const baseMs = 200 + this.#randomIntBelow(1500)
+    const isFixed = this.#randomFloat() < 0.5
     return {
       ...DEFAULT_POLICY,
       retry: { kind: isFixed ? 'fixed' : 'exponential', baseMs, maxDelayMs: 5000, max: 5, jitter: !isFixed },
@@ -255,33 +257,37 @@ export class TaskWorkload {
   }
 
   /** Picks a handler that may hang or fail fatally. A hanging handler gets a timeout, so that its attempt ends. */
-  #badHandler(): [string, HandlerBehavior, number] {
-    const known = this.#handler()
-    const roll = this.#float()
+  #randomFaultyHandler(): [string, HandlerBehavior, number] {
+    const known = this.#randomHandler()
+    const roll = this.#randomFloat()
     const conduct = { ...DEFAULT_BEHAVIOR, durationMs: [1, 100] as const }
-    if (roll < 0.1) return ['flaky', { ...conduct, hangShare: 0.7 }, 500 + this.#below(4000)]
+    if (roll < 0.1) return ['flaky', { ...conduct, hangShare: 0.7 }, 500 + this.#randomIntBelow(4000)]
     if (roll < 0.2) return ['flaky', { ...conduct, failShare: 0.5, fatalShare: 0.4 }, 0]
     return known
   }
 
-  #handler(): [string, HandlerBehavior, number] {
-    const roll = this.#float()
-    const followUps = this.#float() < 0.08 ? 1 + this.#below(3) : 0
+  #randomHandler(): [string, HandlerBehavior, number] {
+    const roll = this.#randomFloat()
+    const followUps = this.#randomFloat() < 0.08 ? 1 + this.#randomIntBelow(3) : 0
     if (roll < 0.65) return ['quick', { ...DEFAULT_BEHAVIOR, followUps }, 0]
     if (roll < 0.85) return ['slow', { ...DEFAULT_BEHAVIOR, durationMs: [100, 5000], followUps }, 0]
-    return ['flaky', { ...DEFAULT_BEHAVIOR, durationMs: [1, 100], failFirst: this.#below(4), followUps }, 0]
+    return [
+      'flaky',
+      { ...DEFAULT_BEHAVIOR, durationMs: [1, 100], failFirst: this.#randomIntBelow(4), followUps },
+      0,
+    ]
   }
 
-  #float(): number {
+  #randomFloat(): number {
     return this.#ports.random.float()
   }
 
-  #below(bound: number): number {
-    return Math.floor(this.#float() * bound)
+  #randomIntBelow(bound: number): number {
+    return Math.floor(this.#randomFloat() * bound)
   }
 
   #pick<T>(items: readonly T[]): T {
-    return items[this.#below(items.length)] as T
+    return items[this.#randomIntBelow(items.length)] as T
   }
 }
 

@@ -4,14 +4,14 @@
 
 import { rangeOf } from '../../../src/lib/hash.ts'
 import { parseRunId } from '../../../src/model/task/ids.ts'
-import { type MeshChecker, seconds } from '../checkers/checker.ts'
-import { explainSplitBrain, ownersOf, replicatedBy } from '../checkers/duplicate-causes.ts'
+import { formatSeconds, type MeshChecker } from '../checkers/checker.ts'
+import { explainSplitBrain, ownersOf, replicationDeadline } from '../checkers/duplicate-causes.ts'
 import { explainRestart } from '../checkers/fault-queries.ts'
 import { clockCaughtUpAt } from '../checkers/own-clock.ts'
 import { hasPoisonRun, poisonRuns } from '../checkers/task-log.ts'
 import { RANGES } from '../engine-node.ts'
 import type { MeshHistory } from '../history.ts'
-import type { DependentTask, Gate, TimedInvocation, TimingHistory } from './timing-history.ts'
+import type { DependencyPair, DependentTask, TimedInvocation, TimingHistory } from './timing-history.ts'
 
 /** Work that becomes due within this time of the simulation's end need not have run. */
 const END_MARGIN_MS = 25_000
@@ -22,7 +22,7 @@ const END_MARGIN_MS = 25_000
  *
  * Exception: a node restarted on a disk from before the freeze, and cannot reach the others.
  */
-export const freeze: MeshChecker = {
+export const freezeChecker: MeshChecker = {
   name: 'freeze',
   check(history, _plan, fail) {
     const timingHistory = history.tasks?.timing
@@ -30,11 +30,11 @@ export const freeze: MeshChecker = {
     for (const { from, to } of timingHistory.freezes) {
       history.count('still, s', Math.round((Math.min(to, history.endedAt) - from) / 1000))
       const entry = timingHistory.entries.find(
-        each => each.at > from && each.at < to && !hasOldDisk(history, each, from),
+        each => each.at > from && each.at < to && !wasRolledBackPastFreeze(history, each, from),
       )
       if (entry !== undefined)
         fail(
-          `${describeInvocation(entry)}, although the mesh was frozen from ${seconds(from)} to ${seconds(to)}`,
+          `${describeInvocation(entry)}, although the mesh was frozen from ${formatSeconds(from)} to ${formatSeconds(to)}`,
         )
     }
     const last = timingHistory.entries.at(-1)
@@ -49,7 +49,7 @@ export const freeze: MeshChecker = {
  *
  * Exception for at-least-once tasks: a partitioned node may not have received the skip yet.
  */
-export const skip: MeshChecker = {
+export const skipChecker: MeshChecker = {
   name: 'skip',
   check(history, _plan, fail) {
     const timingHistory = history.tasks?.timing
@@ -62,7 +62,7 @@ export const skip: MeshChecker = {
         const reason = isStrict ? undefined : reasonForTwoOwners(history, [entry], entry.at)
         history.count(`begun though skipped: ${reason ?? 'no reason'}`)
         if (reason === undefined)
-          fail(`${describeInvocation(entry)}, though it was skipped at ${seconds(answeredAt)}`)
+          fail(`${describeInvocation(entry)}, though it was skipped at ${formatSeconds(answeredAt)}`)
       }
       if (isOverdue(history, entries.at(-1)?.at ?? 0) && !hasPoisonRun(history, { id: task }))
         fail(`${task} did not resume after its skipped occurrences`, 'liveness')
@@ -100,7 +100,7 @@ export const backfill: MeshChecker = {
         const missing = isDue ? made.all.find(at => !isOver(at)) : undefined
         if (missing !== undefined)
           fail(
-            `occurrence ${missing} of ${task}, acknowledged at ${seconds(made?.at ?? 0)}, has not completed`,
+            `occurrence ${missing} of ${task}, acknowledged at ${formatSeconds(made?.at ?? 0)}, has not completed`,
           )
         const firsts = (made?.fresh ?? []).flatMap(at => byInstant.get(at)?.[0] ?? [])
         for (const [i, entry] of firsts.entries()) {
@@ -136,13 +136,13 @@ export const backfill: MeshChecker = {
  * Exceptions: an attempt is repeated after a crash or partition. Both sides of a partition may create a run of an
  * at-least-once task.
  */
-export const when: MeshChecker = {
+export const dependencyChecker: MeshChecker = {
   name: 'when',
   check(history, _plan, fail) {
     const timingHistory = history.tasks?.timing
     for (const gate of timingHistory?.gates ?? [])
       for (const text of gateViolations(history, timingHistory as TimingHistory, gate)) fail(text)
-    for (const waiter of timingHistory?.waiters ?? [])
+    for (const waiter of timingHistory?.dependentTasks ?? [])
       for (const text of dependencyViolations(history, timingHistory as TimingHistory, waiter)) {
         const entries = [waiter.id, ...waiter.all]
           .flatMap(id => timingHistory?.invocationsOf(id) ?? [])
@@ -159,7 +159,7 @@ export const when: MeshChecker = {
 function* gateViolations(
   history: MeshHistory,
   timingHistory: TimingHistory,
-  { check, release, isCancelled }: Gate,
+  { check, release, isCancelled }: DependencyPair,
 ): Iterable<string> {
   const [first, second] = timingHistory.runsOf(release)
   const attempts = timingHistory.invocationsOf(check)
@@ -221,7 +221,7 @@ function* dependencyViolations(
       [id, ...all].includes(task) && (history.tasks?.toMonotonic(endedAt ?? 0) ?? 0) > since,
   )
   if (to === Number.POSITIVE_INFINITY && isOverdue(history, dueAt) && !isHeldUp)
-    yield `${id} has not run, although all its dependencies had completed by ${seconds(dueAt)}`
+    yield `${id} has not run, although all its dependencies had completed by ${formatSeconds(dueAt)}`
 }
 
 /** Reports unexplained duplicates among the invocations of one run. */
@@ -229,7 +229,7 @@ function* duplicateViolations(history: MeshHistory, entries: readonly TimedInvoc
   yield* strictViolations(history, entries)
   for (const [i, again] of entries.slice(1).entries()) {
     const { node, at: since, completedAt } = entries[i] as TimedInvocation
-    const settledAt = Math.min(again.at, replicatedBy(history, completedAt))
+    const settledAt = Math.min(again.at, replicationDeadline(history, completedAt))
     const reason =
       explainRestart(history, { node, since, settledAt, until: again.at }) ??
       explainSplitBrain(history, [node, again.node], since, again.at) ??
@@ -254,7 +254,7 @@ function* strictViolations(history: MeshHistory, entries: readonly TimedInvocati
     yield `two attempts of ${last.run} have the same fence`
   const end = history.tasks?.accepted.find(({ runId, state }) => runId === last.run && state === 'completed')
   if (end !== undefined && end.at < last.at)
-    yield `${describeInvocation(last)}, after its completion was committed at ${seconds(end.at)}`
+    yield `${describeInvocation(last)}, after its completion was committed at ${formatSeconds(end.at)}`
 }
 
 /** The attempt with the highest fence, or the latest attempt of an at-least-once run. */
@@ -280,7 +280,7 @@ function reasonForTwoOwners(
   return explainSplitBrain(history, nodes, since, until)
 }
 
-function hasOldDisk(history: MeshHistory, { at }: TimedInvocation, frozenAt: number): boolean {
+function wasRolledBackPastFreeze(history: MeshHistory, { at }: TimedInvocation, frozenAt: number): boolean {
   return history.injectedFaults.some(
     ({ fault, nodes, from, to }) =>
       fault === 'rollback' &&
@@ -302,6 +302,6 @@ function hasCompleted({ completedAt }: TimedInvocation): boolean {
 
 function describeInvocation(entry: TimedInvocation | undefined): string {
   if (entry === undefined) return ''
-  const end = hasCompleted(entry) ? ` and completed at ${seconds(entry.completedAt)}` : ''
-  return `${entry.run} began on n${entry.node} at ${seconds(entry.at)}${end}`
+  const end = hasCompleted(entry) ? ` and completed at ${formatSeconds(entry.completedAt)}` : ''
+  return `${entry.run} began on n${entry.node} at ${formatSeconds(entry.at)}${end}`
 }

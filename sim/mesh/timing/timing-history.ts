@@ -65,7 +65,7 @@ export interface DependentTask {
 }
 
 /** The IDs of two exactly-once tasks. The task `release` may run only after the one-off task `check` has completed. */
-export interface Gate {
+export interface DependencyPair {
   readonly check: string
   readonly release: string
   /** Whether `cancel()` succeeded for the `check` task. Undefined until the response arrives. */
@@ -76,10 +76,10 @@ export class TimingHistory {
   /** All invocations in chronological order. */
   readonly entries: TimedInvocation[] = []
   readonly freezes: FreezeInterval[] = []
-  readonly gates: Gate[] = []
+  readonly gates: DependencyPair[] = []
   readonly skips: AcknowledgedSkip[] = []
   readonly backfills: BackfillCall[] = []
-  readonly waiters: DependentTask[] = []
+  readonly dependentTasks: DependentTask[] = []
 
   invocationsOf(task: string): TimedInvocation[] {
     return this.entries.filter(entry => entry.task === task)

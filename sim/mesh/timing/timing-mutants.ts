@@ -9,11 +9,11 @@ import { TaskStore } from '../../../src/engine/store/task-store.ts'
 import { withSchedule } from '../../../src/model/task/definition.ts'
 import type { FreezeProgress } from '../../../src/model/task/freeze.ts'
 import type { Mutant } from '../../mutants/mutant.ts'
-import { patched } from '../../mutants/patched.ts'
+import { patchMutant } from '../../mutants/patched.ts'
 
 /** Mutants that a one-node mesh can expose. */
 export const TIMING_MUTANTS: readonly Mutant[] = [
-  patched(
+  patchMutant(
     'freeze-forgotten',
     'a node that starts does not read the freeze from its disk',
     Freeze.prototype,
@@ -22,7 +22,7 @@ export const TIMING_MUTANTS: readonly Mutant[] = [
     // This mix restarts nodes often.
     'timing-lone',
   ),
-  patched(
+  patchMutant(
     'skip-in-memory',
     'the owner keeps a skip in memory, but stores the definition without it',
     TaskStore.prototype,
@@ -43,7 +43,7 @@ export const TIMING_MUTANTS: readonly Mutant[] = [
     },
     'timing-crash',
   ),
-  patched(
+  patchMutant(
     'backfill-forgotten',
     'a backfilled occurrence is forgotten once it has completed',
     RunWriter.prototype,
@@ -57,7 +57,7 @@ export const TIMING_MUTANTS: readonly Mutant[] = [
     },
     'timing-calm',
   ),
-  patched(
+  patchMutant(
     'completion-reused',
     'a completion that the last run consumed is counted again when another task completes',
     MarkerIndex.prototype,
@@ -76,7 +76,7 @@ export const TIMING_MUTANTS: readonly Mutant[] = [
     },
     'timing-calm',
   ),
-  patched(
+  patchMutant(
     'completion-told-later',
     'dependent tasks are notified after a completion is written, instead of in the same write',
     RunWriter.prototype,
@@ -84,7 +84,7 @@ export const TIMING_MUTANTS: readonly Mutant[] = [
     (writeWith, { clock }) => {
       return function (this: unknown, ...args) {
         const [run, marks, write] = args as [{ record: LiveRecord }, Uint8Array[], () => void]
-        if (!isAwaited(this, run.record) || !('instant' in run)) return writeWith.apply(this, args)
+        if (!hasDependentTasks(this, run.record) || !('instant' in run)) return writeWith.apply(this, args)
         write()
         return clock.setTimer(3000, () => writeWith.call(this, run, marks, () => undefined))
       }
@@ -94,7 +94,7 @@ export const TIMING_MUTANTS: readonly Mutant[] = [
 ]
 
 /** An injected bug that confirms a freeze before all nodes have responded. Exposing it needs several nodes. */
-export const UNCONFIRMED_FREEZE: Mutant = patched(
+export const UNCONFIRMED_FREEZE_MUTANT: Mutant = patchMutant(
   'silence-as-consent',
   'a freeze is confirmed though a node has not answered',
   Freeze.prototype,
@@ -111,7 +111,7 @@ export const UNCONFIRMED_FREEZE: Mutant = patched(
  * An injected bug that starts dependent tasks before a strict completion is committed. Exposing it needs a partition
  * that isolates the task's owner.
  */
-export const UNCOMMITTED_COMPLETION: Mutant = patched(
+export const UNCOMMITTED_COMPLETION_MUTANT: Mutant = patchMutant(
   'when-before-commit',
   'a strict completion triggers its `when` tasks even if the completion is never committed',
   RunWriter.prototype,
@@ -119,7 +119,7 @@ export const UNCOMMITTED_COMPLETION: Mutant = patched(
   writeWith =>
     function (this: unknown, ...args) {
       const [run, marks, write] = args as [{ record: LiveRecord }, Uint8Array[], () => void]
-      if (!isAwaited(this, run.record) || !('instant' in run)) return writeWith.apply(this, args)
+      if (!hasDependentTasks(this, run.record) || !('instant' in run)) return writeWith.apply(this, args)
       // Disguise the task as at-least-once, so that its completion markers are written immediately, without waiting for
       // the commit.
       const record = {
@@ -133,6 +133,6 @@ export const UNCOMMITTED_COMPLETION: Mutant = patched(
   'timing-partition',
 )
 
-function isAwaited(writer: unknown, record: LiveRecord): boolean {
+function hasDependentTasks(writer: unknown, record: LiveRecord): boolean {
   return ((writer as RunWriter).context.host as Execution).lifecycle.when.isAwaited(record)
 }

@@ -21,14 +21,14 @@ interface UserPorts {
 }
 
 const CALL_TIMEOUT_MS = 20_000
-const RETRY = { kind: 'fixed', base: 200, max: 1000 } as const
+const RETRY_POLICY = { kind: 'fixed', base: 200, max: 1000 } as const
 
 export class TimingUser {
   readonly random: SeededRandom
   readonly #ports: UserPorts
   readonly #process: SimulatedProcess
   readonly #name: string
-  #calls = 0
+  #callCount = 0
 
   constructor(ports: UserPorts, process: SimulatedProcess, name: string) {
     this.random = ports.random.fork(name)
@@ -38,7 +38,7 @@ export class TimingUser {
   }
 
   task(id: string, guarantee: TaskOptions['guarantee']): TaskOptions {
-    return { id, name: TIMED_HANDLER, guarantee, retry: RETRY, payload: this.payload() }
+    return { id, name: TIMED_HANDLER, guarantee, retry: RETRY_POLICY, payload: this.payload() }
   }
 
   payload(): { ms: number } {
@@ -71,7 +71,7 @@ export class TimingUser {
     const { promise: died, reject: die } = Promise.withResolvers<never>()
     const client = new BaseClient(
       {
-        ...{ channel, died, random: random.fork(`call ${++this.#calls}`), thread: undefined as never },
+        ...{ channel, died, random: random.fork(`call ${++this.#callCount}`), thread: undefined as never },
         clock: {
           now: () => node.wallNow(),
           monotonic: () => clock.monotonic(),
@@ -79,7 +79,7 @@ export class TimingUser {
           setTimer: (ms, callback) => clock.setTimer(ms, callback),
         },
       },
-      { worker: `${this.#name}-${this.#calls}`, profile: 'balanced', concurrency: 1, handlers: {} },
+      { worker: `${this.#name}-${this.#callCount}`, profile: 'balanced', concurrency: 1, handlers: {} },
       { what: 'client', events: {}, isStandalone: false },
     )
     const end = (): void => die(new CarillonError('CLOSED', 'the command has ended'))

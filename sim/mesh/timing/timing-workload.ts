@@ -12,7 +12,7 @@ import type { Trace } from '../../trace.ts'
 import type { VirtualClock } from '../../virtual-clock.ts'
 import type { MeshHistory } from '../history.ts'
 import type { TaskNode } from '../tasks/engine-link.ts'
-import type { BackfillCall, Gate, TimingHistory } from './timing-history.ts'
+import type { BackfillCall, DependencyPair, TimingHistory } from './timing-history.ts'
 import { TimingUser } from './timing-user.ts'
 
 interface WorkloadPorts {
@@ -25,17 +25,17 @@ interface WorkloadPorts {
 }
 
 const HOUR_MS = 3_600_000
-const SKIPPED_EVERY_MS = 2000
+const SKIP_TASK_INTERVAL_MS = 2000
 const GUARANTEES = ['at-least-once', 'exactly-once'] as const
 /** Number of concurrent simulated users who create tasks that depend on other tasks (the `when` option). */
-const WAITERS = 3
-const ROUNDS = 3
+const DEPENDENCY_USER_COUNT = 3
+const RUNS_PER_DEPENDENT_TASK = 3
 /**
  * Number of pairs of a task and its dependent per round. With several, a partition is likely to isolate the owner of
  * one.
  */
-const GATES = 5
-const CHECK_MS = 4000
+const DEPENDENCY_PAIRS_PER_ROUND = 5
+const CHECK_TASK_DURATION_MS = 4000
 
 export class TimingWorkload {
   readonly #ports: WorkloadPorts
@@ -52,10 +52,10 @@ export class TimingWorkload {
   start(): void {
     const users = [
       this.#runFreezes(),
-      this.#runGates(),
+      this.#runDependencyCancelRaces(),
       ...GUARANTEES.map((guarantee, i) => this.#runBackfills(`past-${i}`, guarantee, 1 + 2 * i)),
       ...GUARANTEES.map((guarantee, i) => this.#runSkips(`skipping-${i}`, guarantee)),
-      ...Array.from({ length: WAITERS }, (_, i) => this.#runDependencies(i)),
+      ...Array.from({ length: DEPENDENCY_USER_COUNT }, (_, i) => this.#runDependencies(i)),
     ]
     for (const user of users)
       user.catch((error: unknown) => this.#ports.history.fault(`a user failed: ${error}`))
@@ -71,7 +71,7 @@ export class TimingWorkload {
 
   async #runFreezes(): Promise<void> {
     const { clock, seen, history } = this.#ports
-    const user = this.#user('freezes')
+    const user = this.#createUser('freezes')
     const busy = ['tick', 'strict', 'steps'].map((id, i) => ({
       ...user.task(id, i === 1 ? 'exactly-once' : 'at-least-once'),
       ...{ every: 1000 + 700 * i, payload: { ms: 300 * i, sleepMs: id === 'steps' ? 1500 : undefined } },
@@ -104,13 +104,14 @@ export class TimingWorkload {
    */
   async #runSkips(task: string, guarantee: TaskOptions['guarantee']): Promise<void> {
     const { clock, seen } = this.#ports
-    const user = this.#user(task)
+    const user = this.#createUser(task)
     const { random } = user
     const deploy = (client: BaseClient) =>
-      client.schedule({ ...user.task(task, guarantee), every: SKIPPED_EVERY_MS, misfire: 'all' })
+      client.schedule({ ...user.task(task, guarantee), every: SKIP_TASK_INTERVAL_MS, misfire: 'all' })
     await user.callUntilSuccess(deploy)
     while (!this.#isStopped) {
-      const instant = (Math.ceil(clock.now() / SKIPPED_EVERY_MS) + below(random, 12)) * SKIPPED_EVERY_MS
+      const instant =
+        (Math.ceil(clock.now() / SKIP_TASK_INTERVAL_MS) + below(random, 12)) * SKIP_TASK_INTERVAL_MS
       const response = await user.call(client => client.skip(task, instant).catch(ignorePastOccurrence))
       const isStrict = guarantee === 'exactly-once'
       if (response !== undefined) seen.skips.push({ task, isStrict, instant, answeredAt: clock.monotonic() })
@@ -121,7 +122,7 @@ export class TimingWorkload {
 
   async #runBackfills(task: string, guarantee: TaskOptions['guarantee'], concurrency: number): Promise<void> {
     const { clock, seen } = this.#ports
-    const user = this.#user(task)
+    const user = this.#createUser(task)
     const { random } = user
     await user.callUntilSuccess(client => client.schedule({ ...user.task(task, guarantee), every: HOUR_MS }))
     const origin = Math.floor(clock.now() / HOUR_MS) * HOUR_MS - 10_000 * HOUR_MS
@@ -146,7 +147,7 @@ export class TimingWorkload {
   /** Exercises `when`. Each dependency completes once per round, so a lost completion blocks this user permanently. */
   async #runDependencies(number: number): Promise<void> {
     const { clock, seen } = this.#ports
-    const user = this.#user(`waiter-${number}`)
+    const user = this.#createUser(`waiter-${number}`)
     const { random } = user
     for (let n = 0; !this.#isStopped; n++) {
       const [id, recurring, once] = ['report', 'load', 'rates'].map(name => `${name}-${number}-${n}`) as [
@@ -162,9 +163,9 @@ export class TimingWorkload {
         )
       await deploy(waiting)
       const waiter = { id, all: waiting.when.all, from: clock.monotonic(), to: Number.POSITIVE_INFINITY }
-      seen.waiters.push(waiter)
+      seen.dependentTasks.push(waiter)
       await deploy(yearly)
-      for (let round = 1; round <= ROUNDS && !this.#isStopped; round++) {
+      for (let round = 1; round <= RUNS_PER_DEPENDENT_TASK && !this.#isStopped; round++) {
         const runs = seen.runsOf(id).length
         const acts = [
           () => user.callUntilSuccess(client => client.trigger(recurring)),
@@ -184,13 +185,13 @@ export class TimingWorkload {
   }
 
   /** Cancels exactly-once `check` tasks around the time of their completion, while a `release` task depends on each. */
-  async #runGates(): Promise<void> {
+  async #runDependencyCancelRaces(): Promise<void> {
     const { seen } = this.#ports
-    const user = this.#user('gates')
+    const user = this.#createUser('gates')
     for (let round = 0; !this.#isStopped; round++) {
       const gates = Array.from(
-        { length: GATES },
-        (_, i): Gate => ({ check: `check-${round}-${i}`, release: `release-${round}-${i}` }),
+        { length: DEPENDENCY_PAIRS_PER_ROUND },
+        (_, i): DependencyPair => ({ check: `check-${round}-${i}`, release: `release-${round}-${i}` }),
       )
       const releases = gates.map(({ check, release }) => ({
         ...user.task(release, 'exactly-once'),
@@ -202,13 +203,13 @@ export class TimingWorkload {
       // ended.
       const checks = gates.map(({ check }) => ({
         ...user.task(check, 'exactly-once'),
-        payload: { ms: CHECK_MS },
+        payload: { ms: CHECK_TASK_DURATION_MS },
       }))
       if ((await user.call(client => client.schedule(checks))) === undefined) continue
       while (gates.every(({ check }) => seen.invocationsOf(check).length === 0)) await user.pause(500, 500)
       await Promise.all(
         gates.map(async gate => {
-          await user.pause(CHECK_MS - 1000, CHECK_MS + 500)
+          await user.pause(CHECK_TASK_DURATION_MS - 1000, CHECK_TASK_DURATION_MS + 500)
           gate.isCancelled = await user.callUntilSuccess(client =>
             client.cancel(gate.check).catch(ignoreNotFound),
           )
@@ -217,7 +218,7 @@ export class TimingWorkload {
     }
   }
 
-  #user(name: string): TimingUser {
+  #createUser(name: string): TimingUser {
     return new TimingUser(this.#ports, this.#process, name)
   }
 }

@@ -16,36 +16,36 @@ const HIT_RADIUS_PX = 4
 export class Chart {
   readonly #state: PageState
   readonly #canvas = byId('lanes', HTMLCanvasElement)
-  readonly #scroll = byId('scroll', HTMLElement)
+  readonly #scrollContainer = byId('scroll', HTMLElement)
   readonly #spacer = byId('spacer', HTMLElement)
   #lanes: readonly PlacedLane[] = []
-  #laidOut = ''
+  #layoutDensity = ''
 
   constructor(state: PageState) {
     this.#state = state
-    this.#scroll.addEventListener('scroll', () => this.draw())
-    new ResizeObserver(() => state.changed()).observe(this.#scroll)
+    this.#scrollContainer.addEventListener('scroll', () => this.draw())
+    new ResizeObserver(() => state.changed()).observe(this.#scrollContainer)
     state.subscribe(() => this.draw())
   }
 
   get #width(): number {
-    return Math.max(this.#scroll.clientWidth - GUTTER_PX, 50)
+    return Math.max(this.#scrollContainer.clientWidth - GUTTER_PX, 50)
   }
 
   draw(): void {
     const { density, recording } = this.#state
-    if (this.#laidOut !== density) {
+    if (this.#layoutDensity !== density) {
       const { lanes, height } = layoutOf(recording, this.#state.rows, density)
       this.#lanes = lanes
-      this.#laidOut = density
+      this.#layoutDensity = density
       this.#spacer.dataset.height = String(height)
     }
-    const height = this.#scroll.clientHeight
+    const height = this.#scrollContainer.clientHeight
     const all = Number(this.#spacer.dataset.height) + RULER_PX
     this.#spacer.style.height = `${Math.max(0, all - height)}px`
     this.#canvas.style.height = `${height}px`
-    const sheet = prepareCanvas(this.#canvas, this.#scroll.clientWidth, height)
-    const top = this.#scroll.scrollTop - RULER_PX
+    const sheet = prepareCanvas(this.#canvas, this.#scrollContainer.clientWidth, height)
+    const top = this.#scrollContainer.scrollTop - RULER_PX
     const brush: PaintContext = {
       context: sheet.context,
       state: this.#state,
@@ -85,12 +85,12 @@ export class Chart {
   }
 
   laneAt(clientY: number): number | undefined {
-    return this.#placeAt(clientY)?.lane.lane
+    return this.#laneAndRowAt(clientY)?.lane.lane
   }
 
   /** Returns the item under the pointer. Prefers search matches, and then points over spans. */
   itemAt(clientX: number, clientY: number): number | undefined {
-    const place = this.#placeAt(clientY)
+    const place = this.#laneAndRowAt(clientY)
     if (place?.row === undefined || this.isGutter(clientX)) return undefined
     const { row } = place
     const { items } = this.#state.recording
@@ -119,21 +119,21 @@ export class Chart {
   reveal(lane: number): void {
     const placed = this.#lanes[lane]
     if (placed === undefined) return
-    const { scrollTop, clientHeight } = this.#scroll
-    if (placed.y < scrollTop) this.#scroll.scrollTop = placed.y
+    const { scrollTop, clientHeight } = this.#scrollContainer
+    if (placed.y < scrollTop) this.#scrollContainer.scrollTop = placed.y
     else if (placed.y + placed.height > scrollTop + clientHeight - RULER_PX)
-      this.#scroll.scrollTop = placed.y + placed.height - clientHeight + RULER_PX
+      this.#scrollContainer.scrollTop = placed.y + placed.height - clientHeight + RULER_PX
   }
 
   scrollBy(px: number): void {
-    this.#scroll.scrollTop += px
+    this.#scrollContainer.scrollTop += px
   }
 
   #yOf(clientY: number): number {
-    return clientY - this.#canvas.getBoundingClientRect().top + this.#scroll.scrollTop - RULER_PX
+    return clientY - this.#canvas.getBoundingClientRect().top + this.#scrollContainer.scrollTop - RULER_PX
   }
 
-  #placeAt(clientY: number): ReturnType<typeof placeAt> {
+  #laneAndRowAt(clientY: number): ReturnType<typeof placeAt> {
     if (clientY - this.#canvas.getBoundingClientRect().top < RULER_PX) return undefined
     return placeAt(this.#lanes, this.#yOf(clientY))
   }
@@ -164,14 +164,14 @@ export class Chart {
       context.font = '600 12px system-ui, sans-serif'
       context.textBaseline = 'middle'
       context.fillText(recording.lanes[lane]?.name ?? '', 9, y - top + height / 2, GUTTER_PX - 12)
-      this.#paintCount(context, lane, y - top + height / 2 + 14)
+      this.#paintOwnedRangeCount(context, lane, y - top + height / 2 + 14)
       context.fillStyle = colourOf('line')
       context.fillRect(0, y - top + height - 1, width, 1)
     }
   }
 
   /** Draws the number of ranges that the node owns at the pointer's time, or at the centre of the view. */
-  #paintCount(context: CanvasRenderingContext2D, lane: number, y: number): void {
+  #paintOwnedRangeCount(context: CanvasRenderingContext2D, lane: number, y: number): void {
     const { pointerAt, span, recording } = this.#state
     const row = this.#lanes[lane]?.rows.find(each => each.items.row === 'acts')?.items
     if (row === undefined) return

@@ -7,10 +7,10 @@ import { type Header, toggle } from './header.ts'
 import type { PageState } from './page-state.ts'
 
 /** A pointer movement up to this distance counts as a click. */
-const DRAG_PX = 4
-const WHEEL_FACTOR = 1.0015
+const DRAG_THRESHOLD_PX = 4
+const ZOOM_PER_WHEEL_PX = 1.0015
 
-export function controls(state: PageState, chart: Chart, header: Header): void {
+export function bindControls(state: PageState, chart: Chart, header: Header): void {
   const canvas = byId('lanes', HTMLCanvasElement)
   bindPointer(state, chart, canvas)
   canvas.addEventListener(
@@ -23,7 +23,7 @@ export function controls(state: PageState, chart: Chart, header: Header): void {
       const delta = isHorizontal && event.deltaX !== 0 ? event.deltaX : event.deltaY
       const px = event.deltaMode === WheelEvent.DOM_DELTA_PIXEL ? delta : delta * 30
       if (isHorizontal) state.pan((px * chart.msPerPx) / (state.span.to - state.span.from))
-      else state.zoom(WHEEL_FACTOR ** px, chart.timeAt(event.clientX))
+      else state.zoom(ZOOM_PER_WHEEL_PX ** px, chart.timeAt(event.clientX))
     },
     { passive: false },
   )
@@ -50,7 +50,7 @@ function bindPointer(state: PageState, chart: Chart, canvas: HTMLCanvasElement):
   canvas.addEventListener('pointermove', event => {
     const { clientX: x, clientY: y } = event
     if (drag === undefined) return hover(state, chart, event)
-    if (Math.hypot(x - drag.fromX, y - drag.fromY) > DRAG_PX) drag.isMoving = true
+    if (Math.hypot(x - drag.fromX, y - drag.fromY) > DRAG_THRESHOLD_PX) drag.isMoving = true
     if (!drag.isMoving || drag.isMarking) return
     state.pan((-(x - drag.x) * chart.msPerPx) / (state.span.to - state.span.from))
     chart.scrollBy(drag.y - y)

@@ -10,7 +10,7 @@ import type { PageState } from './page-state.ts'
 export class Details {
   readonly #state: PageState
   readonly #container = byId('details', HTMLElement)
-  #shown: number | undefined | null = null
+  #shownItemIndex: number | undefined | null = null
 
   constructor(state: PageState) {
     this.#state = state
@@ -19,8 +19,8 @@ export class Details {
 
   draw(): void {
     const { selected } = this.#state
-    if (selected === this.#shown) return
-    this.#shown = selected
+    if (selected === this.#shownItemIndex) return
+    this.#shownItemIndex = selected
     if (selected === undefined) {
       const hint =
         'Click on something to see all of it, and the whole story of its task or range. n and p walk through what was found.'
@@ -31,7 +31,7 @@ export class Details {
     this.#container.replaceChildren(
       createElement('h2', '', item.text),
       this.#buttons(selected, item),
-      listOf([...this.#facts(item), ...(item.details ?? [])]),
+      renderDetailList([...this.#commonDetails(item), ...(item.details ?? [])]),
     )
   }
 
@@ -54,7 +54,7 @@ export class Details {
     return buttons
   }
 
-  #facts(item: Item): Detail[] {
+  #commonDetails(item: Item): Detail[] {
     const { recording } = this.#state
     const { kind, from, to, lane, task, range, others = [] } = item
     const facts: Detail[] = [
@@ -74,7 +74,7 @@ export class Details {
   }
 }
 
-function listOf(details: readonly Detail[]): HTMLElement {
+function renderDetailList(details: readonly Detail[]): HTMLElement {
   return createElement(
     'dl',
     '',

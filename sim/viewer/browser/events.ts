@@ -13,54 +13,54 @@ export class EventList {
   readonly #scroll = byId('events-scroll', HTMLElement)
   readonly #spacer = byId('events-spacer', HTMLElement)
   readonly #rows = byId('events-rows', HTMLElement)
-  #first = 0
+  #firstIndex = 0
   #endIndex = 0
-  #key = ''
-  #revealed: number | undefined
+  #renderCacheKey = ''
+  #scrolledToItem: number | undefined
 
   constructor(state: PageState) {
     this.#state = state
     this.#scroll.addEventListener('scroll', () => this.#renderRows())
     new ResizeObserver(() => state.changed()).observe(this.#scroll)
     this.#rows.addEventListener('click', event => {
-      const index = indexOf(event)
+      const index = targetItemIndex(event)
       if (index === undefined) return
-      this.#revealed = index
+      this.#scrolledToItem = index
       state.select(index, true)
     })
     this.#rows.addEventListener('dblclick', event => {
-      const index = indexOf(event)
+      const index = targetItemIndex(event)
       if (index !== undefined) state.zoomToItem(index)
     })
-    this.#rows.addEventListener('pointerover', event => state.hover(indexOf(event), undefined))
+    this.#rows.addEventListener('pointerover', event => state.hover(targetItemIndex(event), undefined))
     this.#rows.addEventListener('pointerleave', () => state.hover(undefined, undefined))
     state.subscribe(() => this.draw())
   }
 
   draw(): void {
-    const { found, span, query, hidden, withAround } = this.#state
+    const { found, span, query, hidden, includesContext: withAround } = this.#state
     const [first, endIndex] = entriesIn(found, span)
     const key = `${first} ${endIndex} ${found.length} ${query} ${withAround} ${hidden.size}`
-    if (key !== this.#key) {
-      this.#key = key
-      this.#first = first
+    if (key !== this.#renderCacheKey) {
+      this.#renderCacheKey = key
+      this.#firstIndex = first
       this.#endIndex = endIndex
       this.#spacer.style.height = `${(endIndex - first) * ROW_PX}px`
       const all = endIndex - first === found.length ? '' : ` of ${found.length.toLocaleString('en')}`
       this.#head.textContent = `${(endIndex - first).toLocaleString('en')}${all} events in what is shown`
     }
-    this.#reveal()
+    this.#scrollToSelection()
     this.#renderRows()
   }
 
   /** Scrolls to a newly selected item. */
-  #reveal(): void {
+  #scrollToSelection(): void {
     const { selected, found } = this.#state
-    if (selected === this.#revealed) return
-    this.#revealed = selected
+    if (selected === this.#scrolledToItem) return
+    this.#scrolledToItem = selected
     if (selected === undefined) return
-    const place = found.findIndex(({ item }) => item === selected) - this.#first
-    if (place < 0 || place >= this.#endIndex - this.#first) return
+    const place = found.findIndex(({ item }) => item === selected) - this.#firstIndex
+    if (place < 0 || place >= this.#endIndex - this.#firstIndex) return
     const { clientHeight, scrollTop } = this.#scroll
     const y = place * ROW_PX
     if (y < scrollTop || y > scrollTop + clientHeight - ROW_PX) this.#scroll.scrollTop = y - clientHeight / 2
@@ -68,15 +68,15 @@ export class EventList {
 
   #renderRows(): void {
     const { scrollTop, clientHeight } = this.#scroll
-    const from = this.#first + Math.max(0, Math.floor(scrollTop / ROW_PX) - 3)
+    const from = this.#firstIndex + Math.max(0, Math.floor(scrollTop / ROW_PX) - 3)
     const to = Math.min(this.#endIndex, from + Math.ceil(clientHeight / ROW_PX) + 6)
     const rows = this.#state.found
       .slice(from, to)
-      .map((entry, at) => this.#row(entry, (from - this.#first + at) * ROW_PX))
+      .map((entry, at) => this.#renderRow(entry, (from - this.#firstIndex + at) * ROW_PX))
     this.#rows.replaceChildren(...rows)
   }
 
-  #row(entry: Entry, y: number): HTMLElement {
+  #renderRow(entry: Entry, y: number): HTMLElement {
     const { item: index, at, isEnd } = entry
     const state = this.#state
     const item = state.item(index)
@@ -101,7 +101,7 @@ export class EventList {
   }
 }
 
-function indexOf(event: Event): number | undefined {
+function targetItemIndex(event: Event): number | undefined {
   const row = event.target instanceof Element ? event.target.closest<HTMLElement>('.event') : null
   const text = row?.dataset.item
   return text === undefined ? undefined : Number(text)

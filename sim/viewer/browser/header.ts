@@ -8,7 +8,7 @@ import { kindsIn, type PageState } from './page-state.ts'
 
 /** Maximum number of task IDs that the search box suggests. */
 const SUGGESTIONS_MAX = 2000
-const KEYS: readonly (readonly [keys: string, what: string])[] = [
+const SHORTCUT_HELP: readonly (readonly [keys: string, what: string])[] = [
   ['wheel', 'closer or wider, at the pointer'],
   ['Shift wheel', 'earlier or later'],
   ['drag', 'earlier or later, up and down'],
@@ -29,11 +29,11 @@ const KEYS: readonly (readonly [keys: string, what: string])[] = [
 
 export class Header {
   readonly #state: PageState
-  readonly #search = byId('search', HTMLInputElement)
-  readonly #around = byId('around', HTMLInputElement)
-  readonly #found = byId('found', HTMLElement)
-  readonly #density = byId('density', HTMLButtonElement)
-  readonly #cards: { readonly violation: Violation; readonly card: HTMLElement }[] = []
+  readonly #searchInput = byId('search', HTMLInputElement)
+  readonly #contextCheckbox = byId('around', HTMLInputElement)
+  readonly #matchCountLabel = byId('found', HTMLElement)
+  readonly #densityButton = byId('density', HTMLButtonElement)
+  readonly #violationCards: { readonly violation: Violation; readonly card: HTMLElement }[] = []
 
   constructor(state: PageState) {
     this.#state = state
@@ -41,11 +41,13 @@ export class Header {
     this.#renderViolations()
     this.#fillSuggestions()
     this.#fillLegend()
-    this.#search.addEventListener('input', () => state.search(this.#search.value))
-    this.#search.addEventListener('keydown', event => {
+    this.#searchInput.addEventListener('input', () => state.search(this.#searchInput.value))
+    this.#searchInput.addEventListener('keydown', event => {
       if (event.key === 'Enter') state.zoomToMatches()
     })
-    this.#around.addEventListener('change', () => state.search(state.query, this.#around.checked))
+    this.#contextCheckbox.addEventListener('change', () =>
+      state.search(state.query, this.#contextCheckbox.checked),
+    )
     const clicked = (id: string, what: () => void): void =>
       byId(id, HTMLButtonElement).addEventListener('click', what)
     clicked('closer', () => state.zoom(0.5))
@@ -59,19 +61,19 @@ export class Header {
 
   draw(): void {
     const { query, found, violation, density, isSearching } = this.#state
-    if (this.#search.value !== query) this.#search.value = query
+    if (this.#searchInput.value !== query) this.#searchInput.value = query
     const items = new Set(found.map(({ item }) => item))
     const own = isSearching ? [...items].filter(item => this.#state.rankOf(item) === 2).length : 0
-    this.#found.textContent = isSearching
+    this.#matchCountLabel.textContent = isSearching
       ? `${own.toLocaleString('en')} found${items.size > own ? `, ${(items.size - own).toLocaleString('en')} around` : ''}`
       : ''
-    this.#density.textContent = density === 'dense' ? 'Roomy' : 'Dense'
-    for (const each of this.#cards) each.card.classList.toggle('shown', each.violation === violation)
+    this.#densityButton.textContent = density === 'dense' ? 'Roomy' : 'Dense'
+    for (const each of this.#violationCards) each.card.classList.toggle('shown', each.violation === violation)
   }
 
   focusSearch(): void {
-    this.#search.focus()
-    this.#search.select()
+    this.#searchInput.focus()
+    this.#searchInput.select()
   }
 
   toggleDensity(): void {
@@ -124,7 +126,7 @@ export class Header {
             createElement('pre', '', more),
           ),
         )
-      this.#cards.push({ violation, card })
+      this.#violationCards.push({ violation, card })
       place.append(card)
     }
   }
@@ -162,7 +164,9 @@ export class Header {
       place.append(createElement('label', '', box, colour, KINDS[kind].title, count))
     }
     byId('help', HTMLElement).append(
-      ...KEYS.map(([keys, what]) => createElement('div', '', createElement('kbd', '', keys), ` ${what}`)),
+      ...SHORTCUT_HELP.map(([keys, what]) =>
+        createElement('div', '', createElement('kbd', '', keys), ` ${what}`),
+      ),
     )
   }
 }

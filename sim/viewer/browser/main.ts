@@ -6,7 +6,7 @@
 import { formatVirtualTime } from '../model/instants.ts'
 import type { PageData } from '../recording.ts'
 import { Chart } from './chart.ts'
-import { controls } from './controls.ts'
+import { bindControls } from './controls.ts'
 import { Details } from './details.ts'
 import { byId, onColourSchemeChange } from './dom.ts'
 import { EventList } from './events.ts'
@@ -22,7 +22,7 @@ function open(): void {
   const chart = new Chart(state)
   new Details(state)
   new EventList(state)
-  controls(state, chart, header)
+  bindControls(state, chart, header)
   onColourSchemeChange(() => state.changed())
   const [violation] = data.violations
   if (violation !== undefined) state.zoomToViolation(violation)

@@ -1,19 +1,19 @@
 /** A minimap of the whole simulation that shows activity, faults, violations and the visible time span. */
 
-import { within } from '../../../dashboard/span.ts'
+import { clampSpan } from '../../../dashboard/span.ts'
 import { KINDS } from '../kinds.ts'
 import { endOf } from '../model/rows.ts'
 import { GUTTER_PX } from './chart.ts'
 import { byId, colourOf, type DrawingSurface, prepareCanvas } from './dom.ts'
 import type { PageState } from './page-state.ts'
 
-const FAULTS_PX = 12
-const COLUMN = 2
+const FAULT_BAND_HEIGHT_PX = 12
+const OVERVIEW_COLUMN_WIDTH_PX = 2
 
 export class Overview {
   readonly #state: PageState
   readonly #canvas = byId('overview', HTMLCanvasElement)
-  #counts: { readonly key: string; readonly columns: readonly number[] } = { key: '', columns: [] }
+  #cachedHistogram: { readonly key: string; readonly columns: readonly number[] } = { key: '', columns: [] }
 
   constructor(state: PageState) {
     this.#state = state
@@ -21,10 +21,10 @@ export class Overview {
     new ResizeObserver(() => state.changed()).observe(this.#canvas)
     this.#canvas.addEventListener('pointerdown', event => {
       this.#canvas.setPointerCapture(event.pointerId)
-      this.#centre(event)
+      this.#centreOnPointer(event)
     })
     this.#canvas.addEventListener('pointermove', event => {
-      if (event.buttons === 1) this.#centre(event)
+      if (event.buttons === 1) this.#centreOnPointer(event)
     })
   }
 
@@ -62,12 +62,17 @@ export class Overview {
   }
 
   #paintCounts({ context, width, height }: DrawingSurface): void {
-    const columns = this.#countsFor(Math.ceil((width - GUTTER_PX) / COLUMN))
+    const columns = this.#countsFor(Math.ceil((width - GUTTER_PX) / OVERVIEW_COLUMN_WIDTH_PX))
     const most = columns.reduce((max, each) => Math.max(max, each), 1)
     context.fillStyle = colourOf('quiet')
     for (const [column, count] of columns.entries()) {
-      const high = (count / most) * (height - FAULTS_PX - 4)
-      context.fillRect(GUTTER_PX + column * COLUMN, height - high, COLUMN, high)
+      const high = (count / most) * (height - FAULT_BAND_HEIGHT_PX - 4)
+      context.fillRect(
+        GUTTER_PX + column * OVERVIEW_COLUMN_WIDTH_PX,
+        height - high,
+        OVERVIEW_COLUMN_WIDTH_PX,
+        high,
+      )
     }
   }
 
@@ -75,7 +80,7 @@ export class Overview {
   #countsFor(count: number): readonly number[] {
     const { query, bounds, found } = this.#state
     const key = `${count} ${query} ${found.length}`
-    if (this.#counts.key === key) return this.#counts.columns
+    if (this.#cachedHistogram.key === key) return this.#cachedHistogram.columns
     const columns = new Array<number>(Math.max(count, 1)).fill(0)
     for (const { at, item } of found) {
       const { row } = KINDS[this.#state.item(item).kind]
@@ -83,7 +88,7 @@ export class Overview {
       const column = Math.floor(((at - bounds.from) / (bounds.to - bounds.from)) * count)
       columns[column] = (columns[column] ?? 0) + 1
     }
-    this.#counts = { key, columns }
+    this.#cachedHistogram = { key, columns }
     return columns
   }
 
@@ -99,18 +104,18 @@ export class Overview {
           x,
           2,
           Math.max(xOf(Math.min(endOf(item), this.#state.bounds.to)) - x, 1),
-          FAULTS_PX - 4,
+          FAULT_BAND_HEIGHT_PX - 4,
         )
       }
     }
     context.globalAlpha = 1
   }
 
-  #centre({ offsetX }: PointerEvent): void {
+  #centreOnPointer({ offsetX }: PointerEvent): void {
     const { bounds, span } = this.#state
     const share = (offsetX - GUTTER_PX) / (this.#canvas.clientWidth - GUTTER_PX)
     const at = bounds.from + share * (bounds.to - bounds.from)
     const half = (span.to - span.from) / 2
-    this.#state.setSpan(within({ from: at - half, to: at + half }, bounds))
+    this.#state.setSpan(clampSpan({ from: at - half, to: at + half }, bounds))
   }
 }

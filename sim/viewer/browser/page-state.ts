@@ -1,6 +1,6 @@
 /** The viewer's UI state: the visible time span, the search and the selection. Views subscribe to its changes. */
 
-import { padded, panned, type Span, within, zoomed } from '../../../dashboard/span.ts'
+import { clampSpan, padSpan, panSpan, type Span, zoomSpan } from '../../../dashboard/span.ts'
 import { KINDS, type Kind } from '../kinds.ts'
 import { type Entry, entriesOf, matchingEntries } from '../model/entries.ts'
 import type { Density } from '../model/layout.ts'
@@ -9,8 +9,8 @@ import { endOf, type RowItems, rowsOf } from '../model/rows.ts'
 import { type Item, type PageData, type Recording, unpackRecording, type Violation } from '../recording.ts'
 
 /** Recordings with more lanes than this open in the dense layout. */
-const DENSE_LANES = 9
-const AROUND_VIOLATION_MS_MIN = 4000
+const DENSE_LAYOUT_LANE_THRESHOLD = 9
+const VIOLATION_ZOOM_MS_MIN = 4000
 
 export class PageState {
   readonly data: PageData
@@ -18,12 +18,12 @@ export class PageState {
   readonly rows: readonly RowItems[]
   readonly bounds: Span
   readonly #entries: readonly Entry[]
-  readonly #views: (() => void)[] = []
+  readonly #redrawCallbacks: (() => void)[] = []
   #isRedrawScheduled = false
-  #ranks: Uint8Array
+  #searchRanks: Uint8Array
   span: Span
   query = ''
-  withAround = true
+  includesContext = true
   found: readonly Entry[]
   density: Density
   readonly hidden = new Set<Kind>()
@@ -42,14 +42,14 @@ export class PageState {
     this.bounds = { from, to: Math.max(to, from + 1) }
     this.span = this.bounds
     this.found = this.#entries
-    this.#ranks = new Uint8Array(0)
-    this.density = this.recording.lanes.length > DENSE_LANES ? 'dense' : 'roomy'
+    this.#searchRanks = new Uint8Array(0)
+    this.density = this.recording.lanes.length > DENSE_LAYOUT_LANE_THRESHOLD ? 'dense' : 'roomy'
     this.search('')
   }
 
   /** Registers a callback that redraws a view after a change, at most once per animation frame. */
   subscribe(view: () => void): void {
-    this.#views.push(view)
+    this.#redrawCallbacks.push(view)
   }
 
   changed(): void {
@@ -57,7 +57,7 @@ export class PageState {
     this.#isRedrawScheduled = true
     requestAnimationFrame(() => {
       this.#isRedrawScheduled = false
-      for (const view of this.#views) view()
+      for (const view of this.#redrawCallbacks) view()
     })
   }
 
@@ -70,7 +70,7 @@ export class PageState {
   }
 
   rankOf(index: number): Rank {
-    return (this.#ranks[index] ?? 0) as Rank
+    return (this.#searchRanks[index] ?? 0) as Rank
   }
 
   isShown(index: number): boolean {
@@ -92,30 +92,30 @@ export class PageState {
   // --- time
 
   zoom(factor: number, at = (this.span.from + this.span.to) / 2): void {
-    this.setSpan(zoomed(this.span, this.bounds, at, factor))
+    this.setSpan(zoomSpan(this.span, this.bounds, at, factor))
   }
 
   pan(share: number): void {
-    this.setSpan(panned(this.span, this.bounds, share * (this.span.to - this.span.from)))
+    this.setSpan(panSpan(this.span, this.bounds, share * (this.span.to - this.span.from)))
   }
 
   setSpan(span: Span): void {
-    this.span = within(span, this.bounds)
+    this.span = clampSpan(span, this.bounds)
     this.changed()
   }
 
   // --- the search
 
-  search(query: string, withAround = this.withAround): void {
+  search(query: string, includesContext = this.includesContext): void {
     this.query = query
-    this.withAround = withAround
-    this.#ranks = ranksOf(termsOf(query, this.recording), this.recording, withAround)
-    this.#find()
+    this.includesContext = includesContext
+    this.#searchRanks = ranksOf(termsOf(query, this.recording), this.recording, includesContext)
+    this.#updateMatches()
   }
 
   toggle(kind: Kind): void {
     if (!this.hidden.delete(kind)) this.hidden.add(kind)
-    this.#find()
+    this.#updateMatches()
   }
 
   /** Zooms to fit all search matches. */
@@ -123,7 +123,7 @@ export class PageState {
     const own = this.found.filter(({ item }) => this.rankOf(item) === 2)
     const [first, last] = [own[0], own.at(-1)]
     if (first === undefined || last === undefined) return
-    this.setSpan(padded({ from: first.at, to: last.at }, this.bounds, 0.08, 1000))
+    this.setSpan(padSpan({ from: first.at, to: last.at }, this.bounds, 0.08, 1000))
   }
 
   /** Searches for a task, range or lane, and zooms to fit its events. */
@@ -132,8 +132,8 @@ export class PageState {
     this.zoomToMatches()
   }
 
-  #find(): void {
-    this.found = matchingEntries(this.#entries, this.#ranks).filter(({ item }) => this.isShown(item))
+  #updateMatches(): void {
+    this.found = matchingEntries(this.#entries, this.#searchRanks).filter(({ item }) => this.isShown(item))
     this.changed()
   }
 
@@ -155,7 +155,7 @@ export class PageState {
   zoomToItem(index: number): void {
     const item = this.item(index)
     const to = Math.min(endOf(item), this.bounds.to)
-    this.setSpan(padded({ from: item.from, to }, this.bounds, 0.4, 200))
+    this.setSpan(padSpan({ from: item.from, to }, this.bounds, 0.4, 200))
   }
 
   /** Selects the next or previous search match. */
@@ -174,7 +174,7 @@ export class PageState {
     const { from } = this.item(index)
     const length = this.span.to - this.span.from
     if (from >= this.span.from && from <= this.span.to) return
-    this.span = within({ from: from - length / 2, to: from + length / 2 }, this.bounds)
+    this.span = clampSpan({ from: from - length / 2, to: from + length / 2 }, this.bounds)
   }
 
   // --- violations
@@ -188,7 +188,7 @@ export class PageState {
     else if (range !== undefined) this.search(`range:${range}`)
     else if (lane !== undefined) this.search(this.recording.lanes[lane]?.name.replace(' ', '-') ?? '')
     else this.search('')
-    this.setSpan(padded({ from, to }, this.bounds, 0.3, AROUND_VIOLATION_MS_MIN))
+    this.setSpan(padSpan({ from, to }, this.bounds, 0.3, VIOLATION_ZOOM_MS_MIN))
   }
 
   nextViolation(): void {

@@ -22,13 +22,13 @@ const CONTEXT_ALPHA = 0.75
 const COLUMN_PX = 3
 const LABEL_PX_MIN = 34
 /** Minimum height of a range's ownership bar if it matches the search. */
-const STRIP_PX_FOUND = 3
+const MATCHED_STRIP_PX_MIN = 3
 /** Above this many items per pixel, runs are drawn as a histogram. */
 const HISTOGRAM_THRESHOLD = 0.5
 
 export function paintRow(brush: PaintContext, row: PlacedRow): void {
   const { row: name } = row.items
-  if (name === 'runs' && isCrowded(brush, row)) return paintColumns(brush, row)
+  if (name === 'runs' && needsHistogram(brush, row)) return paintColumns(brush, row)
   const { state, width } = brush
   const rank = (item: number): number =>
     state.isShown(item) ? 1 + state.rankOf(item) + (item === state.selected ? 1 : 0) : 0
@@ -39,7 +39,7 @@ export function paintRow(brush: PaintContext, row: PlacedRow): void {
   for (const mark of marks) if (isFound(mark)) paintMark(brush, row, mark)
 }
 
-function isCrowded({ state, width }: PaintContext, row: PlacedRow): boolean {
+function needsHistogram({ state, width }: PaintContext, row: PlacedRow): boolean {
   if (state.isSearching) return false
   const [first, endIndex] = visibleIndexRange(row.items, state.recording.items, state.span)
   return endIndex - first > width * HISTOGRAM_THRESHOLD
@@ -60,7 +60,7 @@ function paintMark(brush: PaintContext, row: PlacedRow, { x, width, track, item:
     const isFound = state.isSearching && state.rankOf(index) !== 0
     const height =
       isStrip === true
-        ? Math.max(row.trackPx, isFound ? STRIP_PX_FOUND : 1)
+        ? Math.max(row.trackPx, isFound ? MATCHED_STRIP_PX_MIN : 1)
         : row.trackPx - (row.trackPx > 3 ? 1 : 0)
     const bar = Math.max(width, 1)
     context.fillRect(left + x, y, bar, height)
@@ -165,7 +165,7 @@ function paintColumns(brush: PaintContext, row: PlacedRow): void {
   const most = columns.reduce((max, { count }) => Math.max(max, count), 1)
   for (const { x, tones } of columns) {
     let y = row.y - top + row.height
-    for (const [tone, count] of [...tones].sort(([a], [b]) => orderOf(a) - orderOf(b))) {
+    for (const [tone, count] of [...tones].sort(([a], [b]) => stackPositionOf(a) - stackPositionOf(b))) {
       const height = Math.max((count / most) * row.height, 1)
       y -= height
       context.fillStyle = colourOf(tone)
@@ -174,8 +174,8 @@ function paintColumns(brush: PaintContext, row: PlacedRow): void {
   }
 }
 
-const TONES = ['ok', 'call', 'warn', 'orphan', 'bad']
+const COLOUR_STACK_ORDER = ['ok', 'call', 'warn', 'orphan', 'bad']
 
-function orderOf(tone: string): number {
-  return TONES.indexOf(tone)
+function stackPositionOf(tone: string): number {
+  return COLOUR_STACK_ORDER.indexOf(tone)
 }

@@ -28,7 +28,7 @@ interface RowSize {
   readonly tracksMax: number
 }
 
-const SIZES: Readonly<Record<Density, Readonly<Record<Row, RowSize>>>> = {
+const ROW_SIZES_BY_DENSITY: Readonly<Record<Density, Readonly<Record<Row, RowSize>>>> = {
   roomy: {
     phases: { trackPx: 15, tracksMax: 1 },
     faults: { trackPx: 13, tracksMax: 4 },
@@ -87,7 +87,7 @@ function sizeOf(
   ranges: number,
   density: Density,
 ): Pick<PlacedRow, 'height' | 'trackPx' | 'trackCount'> {
-  const { trackPx, tracksMax } = SIZES[density][row]
+  const { trackPx, tracksMax } = ROW_SIZES_BY_DENSITY[density][row]
   if (row === 'acts' || row === 'owners') {
     const height = Math.min(Math.max(trackPx * ranges, 6), STRIPS_PX_MAX)
     return { height, trackPx: height / Math.max(ranges, 1), trackCount: ranges }

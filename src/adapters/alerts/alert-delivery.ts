@@ -19,7 +19,7 @@ const COMMAND_TIMEOUT_MS = 60_000
 /**
  * Maximum length of the alert text. Error messages can be huge, and Linux limits an environment variable to 128 KiB.
  */
-const TEXT_MAX = 4000
+const ALERT_TEXT_LENGTH_MAX = 4000
 
 /**
  * Sends an alert to its webhook, its shell command or both, and rejects if that fails. `commands` is the node's
@@ -30,12 +30,16 @@ export async function deliverAlert(
   message: AlertMessage,
   commands: boolean | readonly string[],
 ): Promise<void> {
-  const sent = { ...message, text: redact(message.text).slice(0, TEXT_MAX).toWellFormed(), host: hostname() }
-  if (url !== undefined) await post(url, sent)
-  if (command !== undefined) await run(command, sent, commands)
+  const sent = {
+    ...message,
+    text: redact(message.text).slice(0, ALERT_TEXT_LENGTH_MAX).toWellFormed(),
+    host: hostname(),
+  }
+  if (url !== undefined) await postToWebhook(url, sent)
+  if (command !== undefined) await runAlertCommand(command, sent, commands)
 }
 
-async function post(url: string, message: SentMessage): Promise<void> {
+async function postToWebhook(url: string, message: SentMessage): Promise<void> {
   const { target, authorization } = splitCredentials(url)
   let status: number
   try {
@@ -84,7 +88,7 @@ function escapeForChat(text: string): string {
   return text.replaceAll('&', '&amp;').replaceAll('<', '&lt;').replaceAll('>', '&gt;')
 }
 
-async function run(
+async function runAlertCommand(
   command: string,
   { alert, kind, subject, text, at, host, link = '', isOver }: SentMessage,
   allow: boolean | readonly string[],

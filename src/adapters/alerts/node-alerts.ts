@@ -29,7 +29,7 @@ export function watchAlerts(engine: Engine, { clock, deliver, log, ownUrl }: Nod
   const { events, mesh, status } = engine
   const { internalCalls: own, calls, settings } = engine.requests
   const { calendars, freeze } = engine.execution
-  const node = mesh === undefined ? status.store : ownNode(engine)
+  const node = mesh === undefined ? status.store : ownNodeId(engine)
   const names = new NodeNames(engine, node)
   const alerts = new Alerts({
     clock,
@@ -81,8 +81,8 @@ class NodeNames {
   readonly #engine: Engine
   readonly #self: string
   /** Announcements by member ID. */
-  #announced: ReadonlyMap<string, ApiAnnouncement> = new Map()
-  #view = ''
+  #apiAnnouncements: ReadonlyMap<string, ApiAnnouncement> = new Map()
+  #membershipViewAtRefresh = ''
   #refreshedAt = Number.NEGATIVE_INFINITY
 
   constructor(engine: Engine, self: string) {
@@ -93,14 +93,20 @@ class NodeNames {
   /** Reloads the announcements if the membership has changed or they are stale. */
   async refresh(): Promise<void> {
     const { mesh, now } = this.#engine.status
-    if (mesh === null || (mesh.view === this.#view && now - this.#refreshedAt < REFRESH_INTERVAL_MS)) return
+    if (
+      mesh === null ||
+      (mesh.view === this.#membershipViewAtRefresh && now - this.#refreshedAt < REFRESH_INTERVAL_MS)
+    )
+      return
     this.#refreshedAt = now
     const request = { method: 'setting', id: settingId('http-addresses') } as const
     const answer = await this.#engine.requests.internalCalls.ask<'setting'>(request).catch(() => undefined)
     if (answer === undefined) return
     const entries = entriesOf(readSetting(answer.setting ?? '[]'))
-    this.#announced = new Map([...entries].map(([store, { value }]) => [store, value as ApiAnnouncement]))
-    this.#view = mesh.view
+    this.#apiAnnouncements = new Map(
+      [...entries].map(([store, { value }]) => [store, value as ApiAnnouncement]),
+    )
+    this.#membershipViewAtRefresh = mesh.view
   }
 
   of(node: string): string {
@@ -111,7 +117,8 @@ class NodeNames {
     const { name } = this.#engine.status
     if (found === undefined) return (node === this.#self ? name : undefined) ?? shortNode(node)
     const host =
-      this.#announced.get(found.store)?.machine?.split(' ')[0] ?? (node === this.#self ? name : undefined)
+      this.#apiAnnouncements.get(found.store)?.machine?.split(' ')[0] ??
+      (node === this.#self ? name : undefined)
     const [address = shortNode(node)] = found.addresses
     return host === undefined ? address : `${host} (${address})`
   }
@@ -120,10 +127,10 @@ class NodeNames {
   get url(): string | undefined {
     const stores = this.#engine.status.mesh?.stores ?? []
     const live = stores.filter(({ state }) => state === 'live')
-    return live.flatMap(({ store }) => this.#announced.get(store)?.urls ?? [])[0]
+    return live.flatMap(({ store }) => this.#apiAnnouncements.get(store)?.urls ?? [])[0]
   }
 }
 
-function ownNode({ status }: Engine): string {
+function ownNodeId({ status }: Engine): string {
   return status.mesh?.stores.find(({ store }) => store === status.store)?.node ?? status.store
 }

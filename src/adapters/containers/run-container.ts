@@ -38,7 +38,7 @@ interface ContainerExit {
 const CLEANUP_SCRIPT = `"$1" $2
 [ -z "$3" ] || rm -rf "$3"`
 /** Unterminated stderr lines are truncated at this length to bound memory use. */
-const LINE_MAX = 8 * 1024
+const STDERR_LINE_LENGTH_MAX = 8 * 1024
 
 /** Resolves after the container has been removed. Rejects if the runtime cannot be started. */
 export async function runContainer(spec: ContainerSpec, run: ContainerRun): Promise<ContainerExit> {
@@ -93,13 +93,13 @@ function kill(child: ChildProcess): void {
 }
 
 class BoundedOutput {
-  readonly #max: number
+  readonly #maxBytes: number
   readonly #onOverflow: () => void
   readonly #chunks: Buffer[] = []
   #bytes = 0
 
   constructor(max: number, tooLong: () => void) {
-    this.#max = max
+    this.#maxBytes = max
     this.#onOverflow = tooLong
   }
 
@@ -111,7 +111,7 @@ class BoundedOutput {
   }
 
   get isTooLong(): boolean {
-    return this.#bytes > this.#max
+    return this.#bytes > this.#maxBytes
   }
 
   get text(): string {
@@ -125,8 +125,8 @@ function readLines({ stderr }: ChildProcess, line: (text: string) => void): void
   const take = (text: string): void => {
     const lines = (rest + text).split('\n')
     rest = lines.pop() as string
-    if (rest.length > LINE_MAX) lines.push(rest.slice(0, LINE_MAX))
-    if (rest.length > LINE_MAX) rest = ''
+    if (rest.length > STDERR_LINE_LENGTH_MAX) lines.push(rest.slice(0, STDERR_LINE_LENGTH_MAX))
+    if (rest.length > STDERR_LINE_LENGTH_MAX) rest = ''
     for (const each of lines) if (each.trim() !== '') line(each)
   }
   stderr?.on('data', (chunk: Buffer) => take(decoder.write(chunk)))

@@ -35,7 +35,7 @@ interface ContainerCommands {
 }
 
 /** Docker cannot read an env file with longer lines. */
-const LINE_BYTES_MAX = 60 * 1024
+const ENV_FILE_LINE_BYTES_MAX = 60 * 1024
 
 /**
  * Builds the runtime commands for one run. `env` is added to the handler's environment. `folder` is a temporary path,
@@ -80,7 +80,7 @@ export function buildContainerCommands(
 }
 
 function fitsEnvFileLine(value: string): boolean {
-  return !/[\r\n]/.test(value) && Buffer.byteLength(value) <= LINE_BYTES_MAX
+  return !/[\r\n]/.test(value) && Buffer.byteLength(value) <= ENV_FILE_LINE_BYTES_MAX
 }
 
 function runcCommands(

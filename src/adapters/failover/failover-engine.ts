@@ -21,9 +21,9 @@ import type { EngineThreadData, MeshSettings } from '../threads/thread-data.ts'
 import type { FailoverTarget, SlotEngine } from './failover.ts'
 
 /** Time for running attempts to finish before the slot is released. A longer time would delay the slot's new runs. */
-const GRACE_MS = 1000
+const SHUTDOWN_GRACE_MS = 1000
 /** Shutdown timeout, so that an unreachable database cannot prevent this node from closing. */
-const STOP_MS_MAX = 15_000
+const SHUTDOWN_TIMEOUT_MS = 15_000
 /**
  * If no instance claims the slot within this time, the scale-down counts as permanent and the member drains. A shorter
  * time would move tasks needlessly during a slow deploy.
@@ -100,8 +100,8 @@ export async function startFailoverEngine(host: FailoverHost, target: FailoverTa
   return {
     ended,
     stop: () => {
-      stopTimer ??= setTimeout(giveUp, STOP_MS_MAX).unref()
-      engine.stop(GRACE_MS).catch(giveUp)
+      stopTimer ??= setTimeout(giveUp, SHUTDOWN_TIMEOUT_MS).unref()
+      engine.stop(SHUTDOWN_GRACE_MS).catch(giveUp)
       return ended
     },
   }

@@ -70,7 +70,7 @@ const STARTUP_DELAY_MS = 1000
  * Nodes are ranked by the number of slots that they hold. Each rank waits this much longer before a takeover, so the
  * least loaded node tries first.
  */
-const RANK_DELAY_MS = 100
+const TAKEOVER_DELAY_PER_RANK_MS = 100
 /** Time reserved for an instance to acquire a slot that it has requested. */
 const HANDOVER_GRACE_MS = 1000
 /** Delay before retrying a slot that failed to open or whose engine failed. */
@@ -83,7 +83,7 @@ export class Failover {
   readonly #self = thisProcess()
   readonly #engines = new Map<number, SlotEngine>()
   /** For each abandoned slot, its epoch and the time at which it was first seen abandoned. */
-  readonly #abandoned = new Map<number, { readonly epoch: string; readonly since: number }>()
+  readonly #abandonedSlots = new Map<number, { readonly epoch: string; readonly since: number }>()
   /** The earliest time of the next takeover attempt, by slot. */
   readonly #retryAt = new Map<number, number>()
   /** The last observed epoch of each slot, and when it was first observed. */
@@ -94,13 +94,13 @@ export class Failover {
    */
   readonly #lastLiveTokens = new Map<number, string | undefined>()
   /** When each member became unreachable, by member ID. */
-  #awaySince = new Map<string, number>()
+  #unreachableSince = new Map<string, number>()
   /** The first slot listing that this node received. */
   #initialSlots: readonly KnownSlot[] | undefined
   /** The last logged takeover error, used to suppress repeats. */
   #lastLoggedError = ''
   #timer: NodeJS.Timeout | undefined
-  #starting: Promise<void> | undefined
+  #takeoverInProgress: Promise<void> | undefined
   #unwatch: (() => void) | undefined
   #isStopped = false
 
@@ -114,7 +114,9 @@ export class Failover {
     if (isKeptOnce !== true || this.#isStopped) return
     const now = performance.now()
     const away = stores.filter(({ state }) => state !== 'live')
-    this.#awaySince = new Map(away.map(({ store }) => [store, this.#awaySince.get(store) ?? now]))
+    this.#unreachableSince = new Map(
+      away.map(({ store }) => [store, this.#unreachableSince.get(store) ?? now]),
+    )
     this.#unwatch ??= this.#parts.shared.watchSlots((slots, queriedAt) => this.#checkSlots(slots, queriedAt))
     this.#schedulePoll(0)
   }
@@ -124,7 +126,7 @@ export class Failover {
     this.#isStopped = true
     clearTimeout(this.#timer)
     this.#unwatch?.()
-    await this.#starting
+    await this.#takeoverInProgress
     await Promise.all([...this.#engines.values()].map(each => each.stop()))
   }
 
@@ -146,17 +148,17 @@ export class Failover {
     if (this.#isStopped) return
     const stores = this.#parts.view()?.stores ?? []
     const now = performance.now()
-    const rankMs = rankOf(this.#self, slots) * RANK_DELAY_MS
+    const rankMs = takeoverRankOf(this.#self, slots) * TAKEOVER_DELAY_PER_RANK_MS
     let pollMs = Number.POSITIVE_INFINITY
     for (const known of slots) {
       const { slot, held } = known
-      this.#noteEpoch(known, queriedAt)
+      this.#detectEpochRollback(known, queriedAt)
       const engine = this.#engines.get(slot)
       if (held?.holder.isAskedFor === true) void engine?.stop()
       const member = stores.find(({ store }) => store === known.store)
       if (member === undefined || engine !== undefined || slot === this.#parts.shared.slot) continue
-      const at = this.#freeAt({ known, member }, now) + rankMs
-      const awaySince = this.#awaySince.get(member.store) ?? Number.NEGATIVE_INFINITY
+      const at = this.#earliestTakeoverAt({ known, member }, now) + rankMs
+      const awaySince = this.#unreachableSince.get(member.store) ?? Number.NEGATIVE_INFINITY
       if (at <= now) this.#startTakeover({ known, member })
       else
         pollMs = Math.min(
@@ -168,7 +170,7 @@ export class Failover {
     if (pollMs < Number.POSITIVE_INFINITY) this.#schedulePoll(pollMs)
   }
 
-  #noteEpoch({ slot, epoch }: KnownSlot, queriedAt: number): void {
+  #detectEpochRollback({ slot, epoch }: KnownSlot, queriedAt: number): void {
     const now = performance.now()
     const before = this.#epochs.get(slot)
     if (before !== undefined && BigInt(epoch) < before.epoch) {
@@ -180,7 +182,7 @@ export class Failover {
   }
 
   /** Returns the earliest time at which any node may take over the slot, or Infinity if the slot is still in use. */
-  #freeAt({ known, member }: FailoverTarget, now: number): number {
+  #earliestTakeoverAt({ known, member }: FailoverTarget, now: number): number {
     const { slot, epoch, held, isAwaited } = known
     // Treat the member as gone if its lease has expired and was never renewed since this node started. Failure
     // detection would be slow here, because this node has never contacted the member.
@@ -193,20 +195,20 @@ export class Failover {
       wasHeard: this.#lastLiveTokens.get(slot) === held?.token,
     }
     if (!isSlotAbandoned(held, { ...seen, isSteady: this.#parts.shared.isSteady })) {
-      this.#abandoned.delete(slot)
+      this.#abandonedSlots.delete(slot)
       return Number.POSITIVE_INFINITY
     }
-    const before = this.#abandoned.get(slot)
+    const before = this.#abandonedSlots.get(slot)
     const since =
       before?.epoch === epoch ? before.since : now + (this.#initialSlots === undefined ? STARTUP_DELAY_MS : 0)
-    this.#abandoned.set(slot, { epoch, since })
+    this.#abandonedSlots.set(slot, { epoch, since })
     return Math.max(since + (isAwaited === true ? HANDOVER_GRACE_MS : 0), this.#retryAt.get(slot) ?? 0)
   }
 
   /** Starts one takeover at a time, because each takeover can change which node has the fewest slots. */
   #startTakeover(target: FailoverTarget): void {
-    this.#starting ??= this.#failOver(target).finally(() => {
-      this.#starting = undefined
+    this.#takeoverInProgress ??= this.#failOver(target).finally(() => {
+      this.#takeoverInProgress = undefined
       this.#schedulePoll(FAST_POLL_INTERVAL_MS)
     })
   }
@@ -241,7 +243,7 @@ export class Failover {
   }
 }
 
-interface HolderEvidence {
+interface HolderLiveness {
   /** Whether the database has been reachable for long enough to trust lease expiry. */
   readonly isSteady: boolean
   /** Whether membership considers the slot's member unreachable. */
@@ -253,7 +255,7 @@ interface HolderEvidence {
 /** Returns whether the slot has no active holder, based on the lease, membership and local processes. */
 export function isSlotAbandoned(
   held: HeldSlot | undefined,
-  { isSteady, isAway, wasHeard }: HolderEvidence,
+  { isSteady, isAway, wasHeard }: HolderLiveness,
 ): boolean {
   if (held === undefined || hasHolderExited(held)) return true
   // No holder could renew its lease while the database was unreachable.
@@ -265,7 +267,10 @@ export function isSlotAbandoned(
 }
 
 /** Returns this process's position when live processes are sorted by slot count. The lowest slot number breaks ties. */
-export function rankOf(self: Pick<SlotHolder, 'machine' | 'pid'>, slots: readonly KnownSlot[]): number {
+export function takeoverRankOf(
+  self: Pick<SlotHolder, 'machine' | 'pid'>,
+  slots: readonly KnownSlot[],
+): number {
   const keyOf = ({ machine, pid }: Pick<SlotHolder, 'machine' | 'pid'>): string => `${machine} ${pid}`
   const counts = new Map<string, number>()
   for (const { held } of slots)

@@ -4,14 +4,14 @@
  * by reading, so independent scrapers see the same value.
  */
 
-const BEAT_MS = 100
+const SAMPLE_INTERVAL_MS = 100
 const WINDOW_MS = 30_000
 
 /** Indexes into the shared array. Timestamps come from `now()`. */
-const BEAT_AT = 0
-const WINDOW_AT = 1
-const LONGEST_MS = 2
-const LONGEST_BEFORE_MS = 3
+const LAST_SAMPLE_TIME_INDEX = 0
+const WINDOW_START_INDEX = 1
+const MAX_DELAY_INDEX = 2
+const PREVIOUS_MAX_DELAY_INDEX = 3
 const FIELD_COUNT = 4
 
 export class LoopDelay {
@@ -28,7 +28,7 @@ export class LoopDelay {
   /** Starts measuring this thread's event loop delay. The timer does not keep the process alive. */
   start(): this {
     this.#fields.set([now(), now()])
-    this.#timer = setInterval(() => this.#beat(), BEAT_MS).unref()
+    this.#timer = setInterval(() => this.#sampleDelay(), SAMPLE_INTERVAL_MS).unref()
     return this
   }
 
@@ -39,20 +39,20 @@ export class LoopDelay {
   /** The longest delay in the last 30 to 60 seconds, including a delay that is still in progress. */
   get longestMs(): number {
     const [beatAt = 0, , longestMs = 0, longestBeforeMs = 0] = this.#fields
-    return Math.max(longestMs, longestBeforeMs, now() - beatAt - BEAT_MS)
+    return Math.max(longestMs, longestBeforeMs, now() - beatAt - SAMPLE_INTERVAL_MS)
   }
 
-  #beat(): void {
+  #sampleDelay(): void {
     const at = now()
     const fields = this.#fields
-    const delayMs = at - (fields[BEAT_AT] as number) - BEAT_MS
-    if (at - (fields[WINDOW_AT] as number) >= WINDOW_MS) {
-      fields[LONGEST_BEFORE_MS] = fields[LONGEST_MS] as number
-      fields[LONGEST_MS] = 0
-      fields[WINDOW_AT] = at
+    const delayMs = at - (fields[LAST_SAMPLE_TIME_INDEX] as number) - SAMPLE_INTERVAL_MS
+    if (at - (fields[WINDOW_START_INDEX] as number) >= WINDOW_MS) {
+      fields[PREVIOUS_MAX_DELAY_INDEX] = fields[MAX_DELAY_INDEX] as number
+      fields[MAX_DELAY_INDEX] = 0
+      fields[WINDOW_START_INDEX] = at
     }
-    fields[LONGEST_MS] = Math.max(fields[LONGEST_MS] as number, delayMs)
-    fields[BEAT_AT] = at
+    fields[MAX_DELAY_INDEX] = Math.max(fields[MAX_DELAY_INDEX] as number, delayMs)
+    fields[LAST_SAMPLE_TIME_INDEX] = at
   }
 }
 

@@ -6,7 +6,7 @@ import type { Buckets } from '../../lib/histogram.ts'
 
 export const CONTENT_TYPE: string = Registry.PROMETHEUS_CONTENT_TYPE
 
-interface Value {
+interface PrometheusSample {
   readonly metricName?: string
   readonly labels: Readonly<Record<string, string | number>>
   readonly value: number
@@ -15,7 +15,7 @@ interface Value {
 export function metricsText(metrics: readonly Metric[]): Promise<string> {
   const registry = new Registry()
   for (const { name, help, type, samples } of metrics) {
-    const values = samples.flatMap(sample => valuesOf(name, sample))
+    const values = samples.flatMap(sample => toPrometheusSamples(name, sample))
     const metric = { name, help, type, aggregator: 'sum', values }
     // prom-client's metric classes do their own counting. The registry needs only `get`, so pass it precomputed values.
     registry.registerMetric({ ...metric, get: async () => metric } as unknown as Parameters<
@@ -26,12 +26,16 @@ export function metricsText(metrics: readonly Metric[]): Promise<string> {
   return registry.metrics()
 }
 
-function valuesOf(name: string, { labels, value }: Sample): Value[] {
+function toPrometheusSamples(name: string, { labels, value }: Sample): PrometheusSample[] {
   return typeof value === 'number' ? [{ labels, value }] : histogramValues(name, labels, value)
 }
 
 /** Converts a histogram to Prometheus samples, whose bucket counts are cumulative. */
-function histogramValues(name: string, labels: Sample['labels'], { bounds, counts, sum }: Buckets): Value[] {
+function histogramValues(
+  name: string,
+  labels: Sample['labels'],
+  { bounds, counts, sum }: Buckets,
+): PrometheusSample[] {
   let count = 0
   const buckets = Array.from(counts, (each, i) => {
     count += each

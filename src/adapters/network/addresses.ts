@@ -26,7 +26,7 @@ const DEFAULT_PORT = 7400
 const EXPECTED_FORMAT =
   "host and port, like '10.0.0.2:7400', '[fd00::2]:7400' or 'node-1.example:7400'. The port defaults to 7400"
 /** Maximum number of IP addresses to try for one DNS name. */
-const RESOLVED_MAX = 64
+const IPS_PER_HOSTNAME_MAX = 64
 
 const LOCAL = 'local'
 const MDNS = 'mdns'
@@ -44,7 +44,7 @@ export const LOOPBACK = '127.0.0.1'
 export function parseAddress(text: string, field: string): Endpoint {
   if (text.includes('@'))
     throw invalid(field, `${JSON.stringify(redactUrl(text).slice(0, 100))}. Expected ${EXPECTED_FORMAT}`)
-  checkScope(text, field)
+  rejectScopedIPv6(text, field)
   const [, six, host = six, digits = String(DEFAULT_PORT)] =
     /^(?:\[([0-9a-fA-F:.]+)\]|([^\s:[\]/]+))(?::(\d{1,5}))?$/.exec(text) ?? []
   const bare = isIPv6(text) ? text : undefined
@@ -60,7 +60,7 @@ export function parseAddress(text: string, field: string): Endpoint {
  * Rejects link-local and scoped IPv6 addresses. They depend on a local interface name, so they cannot be shared with
  * other nodes.
  */
-function checkScope(text: string, field: string): void {
+function rejectScopedIPv6(text: string, field: string): void {
   const isLinkLocal = /^\[?fe[89ab][0-9a-f]:/i.test(text)
   if (!isLinkLocal && !/^\[?[0-9a-f:.]*:[0-9a-f:.]*%/i.test(text)) return
   throw invalid(
@@ -69,7 +69,7 @@ function checkScope(text: string, field: string): void {
   )
 }
 
-function endpointOf(address: string): Endpoint | undefined {
+function tryParseAddress(address: string): Endpoint | undefined {
   try {
     return parseAddress(address, 'address')
   } catch {
@@ -96,18 +96,18 @@ export function isLocal(address: string): boolean {
 
 /** Returns the loopback endpoint for a `local` address, or undefined for any other address. */
 export function localEndpoint(address: string): Endpoint | undefined {
-  const endpoint = endpointOf(address)
+  const endpoint = tryParseAddress(address)
   return endpoint?.host === LOCAL ? { host: LOOPBACK, port: endpoint.port } : undefined
 }
 
-const URL_OF_DATABASE = /^(postgres(ql)?|rediss?|mongodb(\+srv)?|cassandra|etcds?):\/\//i
+const DATABASE_URL_PATTERN = /^(postgres(ql)?|rediss?|mongodb(\+srv)?|cassandra|etcds?):\/\//i
 /** The error text for a database URL in `join`. It omits the URL, which may contain a password. */
 const DATABASE_URL_HINT =
   "a database URL. Expected the address of a node. Nodes with listen: 'database' have no address. Use their HTTP API (createHttpClient from carillon/http, or `--url` in the CLI), or start a node with this URL as its `store` and listen: 'database'"
 
 /** Throws INVALID if the address is not a valid `join` target. */
 export function checkJoinAddress(address: string, field: string): void {
-  if (URL_OF_DATABASE.test(address)) throw invalid(field, DATABASE_URL_HINT)
+  if (DATABASE_URL_PATTERN.test(address)) throw invalid(field, DATABASE_URL_HINT)
   const { host, port } = parseAddress(address, field)
   const shown = JSON.stringify(address)
   if (port === 0) throw invalid(field, `${shown}. Expected the port that the node listens on, not 0`)
@@ -126,7 +126,7 @@ export async function resolve(address: Endpoint): Promise<Endpoint[]> {
   try {
     const found = await lookup(host, { all: true, order: 'verbatim' })
     const hosts = new Set(found.map(each => each.address))
-    return [...hosts].slice(0, RESOLVED_MAX).map(each => ({ host: each, port }))
+    return [...hosts].slice(0, IPS_PER_HOSTNAME_MAX).map(each => ({ host: each, port }))
   } catch {
     return []
   }
@@ -134,18 +134,18 @@ export async function resolve(address: Endpoint): Promise<Endpoint[]> {
 
 /** Returns the addresses at which peers can dial a local endpoint. `0.0.0.0` and `::` expand to interface addresses. */
 export function dialableAddresses({ host, port }: Endpoint): string[] {
-  const isAny = host === '0.0.0.0' || isAnyV6(host)
+  const isAny = host === '0.0.0.0' || isIPv6Wildcard(host)
   if (!isAny) return [endpointText({ host, port })]
   const own = Object.values(networkInterfaces())
     .flatMap(addresses => addresses ?? [])
     .filter(({ internal, address }) => !internal && !/^(?:fe80:|169\.254\.)/i.test(address))
-    .filter(({ family }) => family === 'IPv4' || isAnyV6(host))
+    .filter(({ family }) => family === 'IPv4' || isIPv6Wildcard(host))
     .map(({ address }) => address)
-  const hosts = own.length > 0 ? own : [isAnyV6(host) ? '::1' : '127.0.0.1']
+  const hosts = own.length > 0 ? own : [isIPv6Wildcard(host) ? '::1' : '127.0.0.1']
   return [...new Set(hosts)].map(each => endpointText({ host: each, port }))
 }
 
-function isAnyV6(host: string): boolean {
+function isIPv6Wildcard(host: string): boolean {
   return isIPv6(host) && /^[0:]+$/.test(host)
 }
 
@@ -164,7 +164,7 @@ export interface DatabaseFinder extends PeerFinder {
 }
 
 /** Discovers mesh members on the LAN and announces this node to them. */
-export interface Lan extends PeerFinder {
+export interface LanDiscovery extends PeerFinder {
   /** Starts discovery. If `listensAt` is undefined, this node does not announce itself. */
   start(listensAt: Endpoint | undefined): void
   /** Returns the known endpoints. Just after startup, waits briefly for the first response. */
@@ -223,7 +223,7 @@ export function createAddressLookup(
   const rendezvous = localEndpoint(address)
   if (rendezvous !== undefined)
     return { ...always({ endpoints: [rendezvous], isWhole: true }), backoffMsMax: LOCAL_BACKOFF_MS_MAX }
-  const endpoint = endpointOf(address)
+  const endpoint = tryParseAddress(address)
   if (endpoint === undefined) return { ...always(NO_ENDPOINTS), isFixed: false }
   const find = async (): Promise<FoundEndpoints> => ({ endpoints: await resolve(endpoint), isWhole: true })
   if (database?.isOnlyWay === true)

@@ -39,7 +39,7 @@ export const MESSAGE_BYTES_MAX = 640
 export const CONNECTIONS_MAX = 8
 
 /** Rejection reasons in wire order, numbered from 1. An unknown number decodes to undefined. */
-const REASONS = [
+const REJECTION_REASONS = [
   'version',
   'mesh',
   'secret',
@@ -48,15 +48,15 @@ const REASONS = [
   'token unknown',
   'not ready',
 ] as const
-export type RejectionReason = (typeof REASONS)[number]
+export type RejectionReason = (typeof REJECTION_REASONS)[number]
 
 const nonce = bytes(NONCE_BYTES)
 const proof = bytes(32)
 const token = struct({ id: bytes(TOKEN_ID_BYTES), expiresAt: varuint })
 const reason = mapped(
   u8,
-  n => REASONS[n - 1],
-  known => (known === undefined ? 0 : REASONS.indexOf(known) + 1),
+  n => REJECTION_REASONS[n - 1],
+  known => (known === undefined ? 0 : REJECTION_REASONS.indexOf(known) + 1),
 )
 const hello = struct({
   /** A random ID that changes whenever the sender restarts. */
@@ -69,12 +69,23 @@ const hello = struct({
   ),
 })
 
-const OPENING = struct(constant('an opening that begins with', ...Buffer.from('CRLN')), { version: u8 })
-const TAGS = { open: 1, challenge: 2, prove: 3, welcome: 4, hello: 5, verdict: 6, secrets: 7, refuse: 255 }
-const MESSAGE = union(
+const OPEN_MESSAGE_PREFIX = struct(constant('an opening that begins with', ...Buffer.from('CRLN')), {
+  version: u8,
+})
+const MESSAGE_TYPE_TAGS = {
+  open: 1,
+  challenge: 2,
+  prove: 3,
+  welcome: 4,
+  hello: 5,
+  verdict: 6,
+  secrets: 7,
+  refuse: 255,
+}
+const MESSAGE_CODEC = union(
   'type',
   {
-    open: struct(OPENING, {
+    open: struct(OPEN_MESSAGE_PREFIX, {
       nameHash: bytes(32),
       nonce,
       token: optional(token, mapped(u8, Boolean, Number)),
@@ -88,7 +99,7 @@ const MESSAGE = union(
     secrets: { proof, secrets: list(utf8(SECRET_BYTES_MAX), SECRETS_MAX, u8) },
     refuse: { version: u8, reason },
   },
-  { tags: TAGS },
+  { tags: MESSAGE_TYPE_TAGS },
 )
 
 /** One side's connection state, which lets both sides agree on which duplicate connection to keep. */
@@ -96,19 +107,22 @@ export type ConnectionHello = ValueOf<typeof hello>
 export type TokenClaim = ValueOf<typeof token>
 /** A decoded message. `foreign` is an `open` from another protocol version, whose remaining fields cannot be parsed. */
 export type AdmissionMessage =
-  | ValueOf<typeof MESSAGE>
+  | ValueOf<typeof MESSAGE_CODEC>
   | { readonly type: 'foreign'; readonly version: number }
 
 /** Encodes a message with a two-byte length prefix. */
-export function encodeAdmission(message: ValueOf<typeof MESSAGE>): Uint8Array {
-  const body = encode(MESSAGE, message)
+export function encodeAdmission(message: ValueOf<typeof MESSAGE_CODEC>): Uint8Array {
+  const body = encode(MESSAGE_CODEC, message)
   return Uint8Array.of(body.length >> 8, body.length, ...body)
 }
 
 /** Decodes a message without its length prefix. Throws CorruptBytes if it is malformed. */
 export function decodeAdmission(body: Uint8Array): AdmissionMessage {
   // Ignore trailing bytes, because a later version may add details to a rejection.
-  if (body[0] === TAGS.refuse) return MESSAGE.read(new ByteReader(body))
-  const version = body[0] === TAGS.open ? OPENING.read(new ByteReader(body, 1)).version : ADMISSION_VERSION
-  return version === ADMISSION_VERSION ? decode(MESSAGE, body) : { type: 'foreign', version }
+  if (body[0] === MESSAGE_TYPE_TAGS.refuse) return MESSAGE_CODEC.read(new ByteReader(body))
+  const version =
+    body[0] === MESSAGE_TYPE_TAGS.open
+      ? OPEN_MESSAGE_PREFIX.read(new ByteReader(body, 1)).version
+      : ADMISSION_VERSION
+  return version === ADMISSION_VERSION ? decode(MESSAGE_CODEC, body) : { type: 'foreign', version }
 }

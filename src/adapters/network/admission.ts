@@ -109,8 +109,8 @@ async function dial(context: AdmissionContext, messages: AdmissionStream): Promi
   const challenge = expectType(await messages.read(), 'challenge')
   if (challenge.version !== ADMISSION_VERSION)
     throw new AdmissionRejected('version', false, challenge.version)
-  const transcript = transcriptOf(nameHash, self, peer, nonce, challenge.nonce, claim)
-  if (claim !== undefined) return redeem(claim, transcript, messages)
+  const transcript = hashHandshakeTranscript(nameHash, self, peer, nonce, challenge.nonce, claim)
+  if (claim !== undefined) return redeemJoinToken(claim, transcript, messages)
   const known = keys?.keys ?? []
   messages.write({ type: 'prove', proofs: known.map(key => proofOf(key, 'dialler', transcript)) })
   const welcome = expectType(await messages.read(), 'welcome')
@@ -130,7 +130,7 @@ async function dial(context: AdmissionContext, messages: AdmissionStream): Promi
 }
 
 /** Exchanges a join token for the mesh secrets. */
-async function redeem(
+async function redeemJoinToken(
   token: JoinToken,
   transcript: Uint8Array,
   messages: AdmissionStream,
@@ -151,7 +151,7 @@ async function listen(context: AdmissionContext, messages: AdmissionStream): Pro
   if (!constantTimeEqual(open.nameHash, keys.nameHash)) throw new AdmissionRejected('mesh', false)
   const nonce = random.bytes(NONCE_BYTES)
   messages.write({ type: 'challenge', version: ADMISSION_VERSION, nonce })
-  const transcript = transcriptOf(keys.nameHash, peer, self, open.nonce, nonce, open.token)
+  const transcript = hashHandshakeTranscript(keys.nameHash, peer, self, open.nonce, nonce, open.token)
   const { proofs } = expectType(await messages.read(), 'prove')
   if (open.token !== undefined) return admitToken(context, keys, open.token, { proofs, transcript, messages })
   const key = keys.keys.find(each =>
@@ -194,7 +194,7 @@ async function admitToken(
   return { kind: 'token taken' }
 }
 
-function transcriptOf(
+function hashHandshakeTranscript(
   nameHash: Uint8Array,
   dialler: string,
   listener: string,
@@ -244,10 +244,10 @@ function expectType<T extends AdmissionMessage['type']>(
 class AdmissionStream {
   readonly #stream: ByteStream
   readonly #messages: AdmissionMessage[] = []
-  #rest: Uint8Array = new Uint8Array(0)
-  #bytes = 0
+  #unparsedBytes: Uint8Array = new Uint8Array(0)
+  #receivedByteCount = 0
   #fault: Error | undefined
-  #wake: () => void = () => {}
+  #wakeReader: () => void = () => {}
 
   constructor(stream: ByteStream) {
     this.#stream = stream
@@ -271,43 +271,47 @@ class AdmissionStream {
       if (message !== undefined) return message
       if (this.#fault !== undefined) throw this.#fault
       await new Promise<void>(resolve => {
-        this.#wake = resolve
+        this.#wakeReader = resolve
       })
     }
   }
 
   #onData(bytes: Uint8Array): void {
-    this.#bytes += bytes.length
+    this.#receivedByteCount += bytes.length
     if (this.#fault !== undefined) return
-    if (this.#bytes > HANDSHAKE_BYTES_MAX) {
+    if (this.#receivedByteCount > HANDSHAKE_BYTES_MAX) {
       this.#fail(new CorruptBytes('more than admission takes'))
       return
     }
-    this.#rest = Buffer.concat([this.#rest, bytes])
+    this.#unparsedBytes = Buffer.concat([this.#unparsedBytes, bytes])
     try {
-      for (let message = this.#next(); message !== undefined; message = this.#next()) {
+      for (
+        let message = this.#takeCompleteMessage();
+        message !== undefined;
+        message = this.#takeCompleteMessage()
+      ) {
         this.#messages.push(decodeAdmission(message))
       }
     } catch (error) {
       if (!(error instanceof CorruptBytes)) throw error
       this.#fail(error)
     }
-    this.#wake()
+    this.#wakeReader()
   }
 
-  #next(): Uint8Array | undefined {
-    if (this.#rest.length < 2) return undefined
-    const length = ((this.#rest[0] as number) << 8) | (this.#rest[1] as number)
+  #takeCompleteMessage(): Uint8Array | undefined {
+    if (this.#unparsedBytes.length < 2) return undefined
+    const length = ((this.#unparsedBytes[0] as number) << 8) | (this.#unparsedBytes[1] as number)
     if (length === 0 || length > MESSAGE_BYTES_MAX) throw new CorruptBytes(`a message of ${length} bytes`)
-    if (this.#rest.length < 2 + length) return undefined
-    const message = this.#rest.subarray(2, 2 + length)
-    this.#rest = this.#rest.subarray(2 + length)
+    if (this.#unparsedBytes.length < 2 + length) return undefined
+    const message = this.#unparsedBytes.subarray(2, 2 + length)
+    this.#unparsedBytes = this.#unparsedBytes.subarray(2 + length)
     return message
   }
 
   #fail(error: Error): void {
     this.#fault ??= error
-    this.#wake()
+    this.#wakeReader()
   }
 }
 

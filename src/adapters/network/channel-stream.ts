@@ -29,7 +29,7 @@ export interface ChannelLimits {
 }
 
 /** The largest write that fits into one Noise message together with the yamux header. */
-const WRITE_BYTES = 65_507
+const WRITE_BYTES_MAX = 65_507
 /** The largest credit that is accepted from a peer. */
 const CREDIT_BYTES_MAX = 64 * 1024 * 1024
 
@@ -37,17 +37,17 @@ export class ChannelStream {
   readonly #stream: ByteStream
   readonly #limits: ChannelLimits
   readonly #host: ChannelHost
-  readonly #waiting = new Deque<Uint8Array>()
+  readonly #queuedFrames = new Deque<Uint8Array>()
   #isFlushing = false
   #isStopped = false
   #isReady = false
   /** Bytes that the peer still lets this side send. */
-  #credit = 0
+  #sendCreditBytes = 0
   /** Whether a send failed for lack of credit, so that `drained` must be called when credit arrives. */
   #needsDrain = false
   /** Bytes that the peer may still send. */
-  #granted = 0
-  #consumed = 0
+  #peerCreditBytes = 0
+  #bytesConsumedSinceGrant = 0
   /** Total size of the frames that `send` has accepted. */
   sentBytes = 0
 
@@ -82,19 +82,19 @@ export class ChannelStream {
       drain: () => this.flush(),
       closed: () => this.#end('lost'),
     })
-    this.#grant(this.#limits.creditBytes)
+    this.#grantCredit(this.#limits.creditBytes)
   }
 
   /** Queues a frame. Returns false if credit is insufficient, in which case `drained` is called later. */
   send(frame: Uint8Array): boolean {
     if (this.#isStopped) return false
-    if (frame.length > this.#credit) {
+    if (frame.length > this.#sendCreditBytes) {
       this.#needsDrain = true
       return false
     }
-    this.#credit -= frame.length
+    this.#sendCreditBytes -= frame.length
     this.sentBytes += frame.length
-    this.#waiting.push(frame)
+    this.#queuedFrames.push(frame)
     if (!this.#isFlushing) {
       this.#isFlushing = true
       queueMicrotask(() => this.flush())
@@ -105,7 +105,7 @@ export class ChannelStream {
   /** Writes waiting frames until the stream is full. */
   flush(): void {
     this.#isFlushing = false
-    while (!this.#isStopped && this.#waiting.length > 0 && !this.#stream.isFull)
+    while (!this.#isStopped && this.#queuedFrames.length > 0 && !this.#stream.isFull)
       this.#stream.send(this.#nextWrite())
   }
 
@@ -116,19 +116,19 @@ export class ChannelStream {
   /** Stops all events and discards queued frames. */
   stop(): void {
     this.#isStopped = true
-    this.#waiting.clear()
+    this.#queuedFrames.clear()
   }
 
   /** Encodes as many queued frames as fit into one write, but at least one. */
   #nextWrite(): Uint8Array {
     const frames: Uint8Array[] = []
     let bytes = 0
-    for (let next = this.#waiting.peek(); next !== undefined; next = this.#waiting.peek()) {
+    for (let next = this.#queuedFrames.peek(); next !== undefined; next = this.#queuedFrames.peek()) {
       const more = FRAME_HEADER_BYTES + next.length
-      if (frames.length > 0 && bytes + more > WRITE_BYTES) break
+      if (frames.length > 0 && bytes + more > WRITE_BYTES_MAX) break
       frames.push(next)
       bytes += more
-      this.#waiting.shift()
+      this.#queuedFrames.shift()
     }
     const write = Buffer.allocUnsafeSlow(bytes)
     let at = 0
@@ -142,24 +142,25 @@ export class ChannelStream {
 
   #onFrame(frame: Uint8Array): void {
     if (this.#isStopped) return
-    this.#granted -= frame.length
-    if (this.#granted < 0) throw new CorruptBytes('more than the credit')
+    this.#peerCreditBytes -= frame.length
+    if (this.#peerCreditBytes < 0) throw new CorruptBytes('more than the credit')
     this.#host.frame(frame)
-    this.#consumed += frame.length
-    if (this.#consumed < this.#limits.creditBytes / 2 || this.#isStopped) return
-    this.#grant(this.#consumed)
-    this.#consumed = 0
+    this.#bytesConsumedSinceGrant += frame.length
+    if (this.#bytesConsumedSinceGrant < this.#limits.creditBytes / 2 || this.#isStopped) return
+    this.#grantCredit(this.#bytesConsumedSinceGrant)
+    this.#bytesConsumedSinceGrant = 0
   }
 
-  #grant(bytes: number): void {
-    this.#granted += bytes
+  #grantCredit(bytes: number): void {
+    this.#peerCreditBytes += bytes
     this.#stream.send(creditFrame(bytes))
   }
 
   #onCredit(bytes: number): void {
     if (this.#isStopped) return
-    this.#credit += bytes
-    if (this.#credit > CREDIT_BYTES_MAX) throw new CorruptBytes(`a credit of ${this.#credit} bytes`)
+    this.#sendCreditBytes += bytes
+    if (this.#sendCreditBytes > CREDIT_BYTES_MAX)
+      throw new CorruptBytes(`a credit of ${this.#sendCreditBytes} bytes`)
     if (!this.#isReady) {
       this.#isReady = true
       this.#host.onReady()

@@ -65,7 +65,7 @@ export class Connector {
     address: string,
     signal: AbortSignal,
   ): Promise<DialResult> {
-    const dialling = this.#deadline(this.#options.dialMs, signal)
+    const dialling = this.#createTimeoutSignal(this.#options.dialMs, signal)
     const link = await wire.dial(endpoint, dialling.signal)
     dialling.clear()
     if (link === 'self') return { kind: 'self' }
@@ -82,7 +82,7 @@ export class Connector {
       void link.close()
       return { kind: 'failed', why: 'rejected' }
     }
-    const admitting = this.#deadline(this.#options.admissionMs, signal)
+    const admitting = this.#createTimeoutSignal(this.#options.admissionMs, signal)
     admitting.signal.addEventListener('abort', () => {
       if (pending.connection?.state !== 'up') link.abort()
     })
@@ -127,7 +127,7 @@ export class Connector {
     } catch {
       return { kind: 'broken' }
     }
-    return admitAsDialler(this.#context(pending, address), stream)
+    return admitAsDialler(this.#createAdmissionContext(pending, address), stream)
   }
 
   async #finishDial(
@@ -179,7 +179,7 @@ export class Connector {
 
   async #handleAdmission(pending: PendingLink, stream: ByteStream): Promise<void> {
     const { link } = pending
-    const outcome = await admitAsListener(this.#context(pending, undefined), stream)
+    const outcome = await admitAsListener(this.#createAdmissionContext(pending, undefined), stream)
     const { connection } = pending
     switch (outcome.kind) {
       case 'taken':
@@ -206,7 +206,7 @@ export class Connector {
     }
   }
 
-  #context(pending: PendingLink, address: string | undefined): AdmissionContext {
+  #createAdmissionContext(pending: PendingLink, address: string | undefined): AdmissionContext {
     const host = this.#host
     const { link } = pending
     return {
@@ -224,7 +224,7 @@ export class Connector {
     }
   }
 
-  #deadline(ms: number, outer: AbortSignal): { signal: AbortSignal; clear: () => void } {
+  #createTimeoutSignal(ms: number, outer: AbortSignal): { signal: AbortSignal; clear: () => void } {
     const controller = new AbortController()
     const abort = (): void => controller.abort()
     const timer = this.#ports.clock.setTimer(ms, abort)

@@ -52,7 +52,7 @@ export class FileCredentials implements Credentials {
       const text = await readIfExists(path)
       if (text !== undefined) {
         await assertPrivate(path, 'key file', 'delete the file to give the node a new id')
-        return seedOf(text, path)
+        return parseKeyFile(text, path)
       }
       const seed = generateNodeKey()
       await writeAtomically(this.#directory, KEY_FILE, `ed25519:${Buffer.from(seed).toString('base64url')}\n`)
@@ -115,7 +115,7 @@ export function generateNodeKey(): Uint8Array {
   return randomBytes(SEED_BYTES)
 }
 
-function seedOf(text: string, path: string): Uint8Array {
+function parseKeyFile(text: string, path: string): Uint8Array {
   const [, digits] = KEY_FILE_PATTERN.exec(text.trim()) ?? []
   const seed = Buffer.from(digits ?? '', 'base64url')
   if (seed.length === SEED_BYTES) return seed
@@ -177,7 +177,7 @@ export class DatabaseCredentials implements Credentials {
 const BASE58_ALPHABET = '123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz'
 /** The PKCS #8 prefix that precedes the 32-byte seed of an Ed25519 key. */
 const PKCS8_PREFIX = Buffer.from('302e020100300506032b657004220420', 'hex')
-const PUBLIC_BYTES = 32
+const PUBLIC_KEY_BYTES = 32
 /** The peer ID prefix: a 36-byte identity multihash that wraps a 32-byte Ed25519 public key. */
 const PEER_ID_PREFIX = Buffer.from('002408011220', 'hex')
 
@@ -188,7 +188,7 @@ const PEER_ID_PREFIX = Buffer.from('002408011220', 'hex')
 export function nodeIdOf(seed: Uint8Array): string {
   const secret = createPrivateKey({ key: Buffer.concat([PKCS8_PREFIX, seed]), format: 'der', type: 'pkcs8' })
   const der = createPublicKey(secret).export({ format: 'der', type: 'spki' })
-  return base58(Buffer.concat([PEER_ID_PREFIX, der.subarray(-PUBLIC_BYTES)]))
+  return base58(Buffer.concat([PEER_ID_PREFIX, der.subarray(-PUBLIC_KEY_BYTES)]))
 }
 
 function base58(bytes: Buffer): string {

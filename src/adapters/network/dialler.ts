@@ -129,7 +129,7 @@ export class Dialler {
   }
 }
 
-function isConclusive(result: DialResult): boolean {
+function isDialAnswered(result: DialResult): boolean {
   if (result.kind === 'failed') return result.why !== 'timeout'
   return result.kind === 'attached' || result.kind === 'self'
 }
@@ -177,7 +177,7 @@ export class EndpointDial {
     this.state = 'dialling'
     const result = await this.#host.dial(this.#endpoint, this.#dialler.address, this.#abort.signal)
     if (this.#isCancelled()) return
-    if (isConclusive(result)) this.isSought = false
+    if (isDialAnswered(result)) this.isSought = false
     switch (result.kind) {
       case 'attached':
         this.state = 'attached'

@@ -21,41 +21,42 @@ export class DuplicateConnections<T extends KnownConnection> {
   readonly #startId: string
   #seq = 0
   /** All admitted connections by peer, the current one included. */
-  readonly #all = new Map<string, Set<T>>()
-  readonly #current = new Map<string, T>()
+  readonly #connectionsByPeer = new Map<string, Set<T>>()
+  readonly #activeConnectionByPeer = new Map<string, T>()
 
   constructor(startId: string) {
     this.#startId = startId
   }
 
   add(connection: T): void {
-    const all = this.#all.get(connection.peer)
-    if (all === undefined) this.#all.set(connection.peer, new Set([connection]))
+    const all = this.#connectionsByPeer.get(connection.peer)
+    if (all === undefined) this.#connectionsByPeer.set(connection.peer, new Set([connection]))
     else all.add(connection)
   }
 
   delete(connection: T): void {
-    const all = this.#all.get(connection.peer)
+    const all = this.#connectionsByPeer.get(connection.peer)
     all?.delete(connection)
-    if (all?.size === 0) this.#all.delete(connection.peer)
-    if (this.#current.get(connection.peer) === connection) this.#current.delete(connection.peer)
+    if (all?.size === 0) this.#connectionsByPeer.delete(connection.peer)
+    if (this.#activeConnectionByPeer.get(connection.peer) === connection)
+      this.#activeConnectionByPeer.delete(connection.peer)
   }
 
   current(peer: string): T | undefined {
-    return this.#current.get(peer)
+    return this.#activeConnectionByPeer.get(peer)
   }
 
   get all(): readonly T[] {
-    return [...this.#all.values()].flatMap(all => [...all])
+    return [...this.#connectionsByPeer.values()].flatMap(all => [...all])
   }
 
   get currents(): Iterable<T> {
-    return this.#current.values()
+    return this.#activeConnectionByPeer.values()
   }
 
   hello(peer: string): ConnectionHello {
-    const current = this.#current.get(peer)
-    const others = [...(this.#all.get(peer) ?? [])].filter(each => each !== current)
+    const current = this.#activeConnectionByPeer.get(peer)
+    const others = [...(this.#connectionsByPeer.get(peer) ?? [])].filter(each => each !== current)
     const newest = others.slice(1 - CONNECTIONS_MAX)
     const connections = [...newest, ...(current === undefined ? [] : [current])].map(({ id }) => id)
     return { startId: this.#startId, seq: this.#seq++, connections }
@@ -63,7 +64,7 @@ export class DuplicateConnections<T extends KnownConnection> {
 
   /** Returns whether this connection should become the current one. Only the node with the lower ID calls this. */
   becomesCurrent(connection: T): boolean {
-    const current = this.#current.get(connection.peer)
+    const current = this.#activeConnectionByPeer.get(connection.peer)
     if (current === undefined || current === connection) return true
     const [before, now] = [current.theirs, connection.theirs]
     if (before === undefined || now === undefined || before.startId !== now.startId) return true
@@ -72,8 +73,8 @@ export class DuplicateConnections<T extends KnownConnection> {
 
   /** Makes the connection current. Returns the previous connection, which the caller must close. */
   makeCurrent(connection: T): T | undefined {
-    const old = this.#current.get(connection.peer)
-    this.#current.set(connection.peer, connection)
+    const old = this.#activeConnectionByPeer.get(connection.peer)
+    this.#activeConnectionByPeer.set(connection.peer, connection)
     return old === connection ? undefined : old
   }
 }

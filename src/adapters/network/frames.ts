@@ -13,10 +13,10 @@ import { CorruptBytes } from '../../lib/bytes.ts'
 export const FRAME_HEADER_BYTES = 8
 const MAGIC = 0xca
 const VERSION = 1
-const FRAME = { data: 1, credit: 2, ping: 3, pong: 4 } as const
-const CREDIT_BYTES = 4
+const FRAME_TYPE_CODES = { data: 1, credit: 2, ping: 3, pong: 4 } as const
+const CREDIT_FRAME_BODY_BYTES = 4
 
-type FrameType = keyof typeof FRAME
+type FrameType = keyof typeof FRAME_TYPE_CODES
 
 interface FrameSink {
   /** Receives the body of a data frame. The buffer is not reused, so the receiver may keep it. */
@@ -29,7 +29,7 @@ interface FrameSink {
 export function writeFrameHeader(target: Uint8Array, at: number, type: FrameType, length: number): void {
   target[at] = MAGIC
   target[at + 1] = VERSION
-  target[at + 2] = FRAME[type]
+  target[at + 2] = FRAME_TYPE_CODES[type]
   target[at + 3] = 0
   target[at + 4] = length >>> 24
   target[at + 5] = length >>> 16
@@ -38,8 +38,8 @@ export function writeFrameHeader(target: Uint8Array, at: number, type: FrameType
 }
 
 export function creditFrame(bytes: number): Uint8Array {
-  const frame = new Uint8Array(FRAME_HEADER_BYTES + CREDIT_BYTES)
-  writeFrameHeader(frame, 0, 'credit', CREDIT_BYTES)
+  const frame = new Uint8Array(FRAME_HEADER_BYTES + CREDIT_FRAME_BODY_BYTES)
+  writeFrameHeader(frame, 0, 'credit', CREDIT_FRAME_BODY_BYTES)
   new DataView(frame.buffer).setUint32(FRAME_HEADER_BYTES, bytes)
   return frame
 }
@@ -121,16 +121,16 @@ export class FrameDecoder {
       (((head[at + 5] as number) << 16) | ((head[at + 6] as number) << 8) | (head[at + 7] as number))
     this.#type = head[at + 2] as number
     switch (this.#type) {
-      case FRAME.data:
+      case FRAME_TYPE_CODES.data:
         if (length < 1 || length > this.#bytesMax) {
           throw new CorruptBytes(`a frame of ${length} bytes, at most ${this.#bytesMax}`)
         }
         return length
-      case FRAME.credit:
-        if (length !== CREDIT_BYTES) throw new CorruptBytes(`a credit of ${length} bytes`)
+      case FRAME_TYPE_CODES.credit:
+        if (length !== CREDIT_FRAME_BODY_BYTES) throw new CorruptBytes(`a credit of ${length} bytes`)
         return length
-      case FRAME.ping:
-      case FRAME.pong:
+      case FRAME_TYPE_CODES.ping:
+      case FRAME_TYPE_CODES.pong:
         if (length !== 0) throw new CorruptBytes(`a ping of ${length} bytes`)
         return length
       default:
@@ -140,13 +140,13 @@ export class FrameDecoder {
 
   #deliver(body: Uint8Array): void {
     switch (this.#type) {
-      case FRAME.data:
+      case FRAME_TYPE_CODES.data:
         this.#sink.data(body)
         return
-      case FRAME.credit:
+      case FRAME_TYPE_CODES.credit:
         this.#sink.credit(new DataView(body.buffer).getUint32(0))
         return
-      case FRAME.ping:
+      case FRAME_TYPE_CODES.ping:
         this.#sink.ping()
         return
       default:

@@ -25,7 +25,7 @@ export class HandshakeLimits {
   readonly #limits: HandshakeLimitOptions
   readonly #handshakes = new WeakMap<object, Handshake>()
   #pendingCount = 0
-  #inbound = 0
+  #inboundCount = 0
 
   constructor(limits: HandshakeLimitOptions) {
     this.#limits = limits
@@ -34,13 +34,13 @@ export class HandshakeLimits {
   /** Registers an inbound connection. Returns false if a limit has been reached. */
   tryAccept(raw: RawConnection): boolean {
     const { strangersMax, inboundMax } = this.#limits
-    if (this.#pendingCount >= strangersMax || this.#inbound >= inboundMax) return false
+    if (this.#pendingCount >= strangersMax || this.#inboundCount >= inboundMax) return false
     const handshake = this.limitBytes(raw)
     this.#pendingCount++
-    this.#inbound++
+    this.#inboundCount++
     handshake.release = () => this.#pendingCount--
     raw.addEventListener('close', () => {
-      this.#inbound--
+      this.#inboundCount--
       handshake.release()
       handshake.release = () => {}
     })

@@ -31,10 +31,10 @@ export const TOKEN_ID_BYTES = 16
 export const TOKEN_TTL_MS = 600_000
 const PREFIX = 'crl1.'
 const ADDRESSES_MAX = 16
-const LENGTH_MAX = 4096
+const TOKEN_LENGTH_MAX = 4096
 
-const text = utf8(LENGTH_MAX)
-const TOKEN = struct({
+const text = utf8(TOKEN_LENGTH_MAX)
+const TOKEN_CODEC = struct({
   id: bytes(TOKEN_ID_BYTES),
   /** Expiry time on the issuer's wall clock, in epoch milliseconds. */
   expiresAt: varuint,
@@ -45,7 +45,7 @@ const TOKEN = struct({
   /** Where the issuer can be dialled. */
   addresses: clipped(list(text, 255, u8), all => all.slice(0, ADDRESSES_MAX)),
 })
-export type JoinToken = ValueOf<typeof TOKEN>
+export type JoinToken = ValueOf<typeof TOKEN_CODEC>
 
 /** The key of a token, which only members can compute from its id and expiry. */
 export function tokenKey(meshKey: Uint8Array, id: Uint8Array, expiresAt: number): Uint8Array {
@@ -53,23 +53,23 @@ export function tokenKey(meshKey: Uint8Array, id: Uint8Array, expiresAt: number)
 }
 
 export function writeToken(token: JoinToken): string {
-  return PREFIX + Buffer.from(encode(TOKEN, token)).toString('base64url')
+  return PREFIX + Buffer.from(encode(TOKEN_CODEC, token)).toString('base64url')
 }
 
 /** Parses a token, and throws INVALID if it is malformed. Only the issuer can check whether it is still redeemable. */
 export function readToken(text: string): JoinToken {
-  if (!text.startsWith(PREFIX) || text.length > LENGTH_MAX) throw invalid()
+  if (!text.startsWith(PREFIX) || text.length > TOKEN_LENGTH_MAX) throw malformedTokenError()
   try {
-    const token = decode(TOKEN, Buffer.from(text.slice(PREFIX.length), 'base64url'))
+    const token = decode(TOKEN_CODEC, Buffer.from(text.slice(PREFIX.length), 'base64url'))
     for (const address of token.addresses) parseAddress(address, 'token')
     return token
   } catch (error) {
-    if (error instanceof CorruptBytes || error instanceof CarillonError) throw invalid()
+    if (error instanceof CorruptBytes || error instanceof CarillonError) throw malformedTokenError()
     throw error
   }
 }
 
-function invalid(): CarillonError {
+function malformedTokenError(): CarillonError {
   const message = `The join token is malformed. Copy the complete output of \`carillon token\`, which starts with ${PREFIX}`
   return new CarillonError('INVALID', message, { field: 'token' })
 }
@@ -113,12 +113,12 @@ function isUsedToken(each: unknown): each is UsedToken {
 }
 
 /** Maximum number of remembered tokens. At the limit, new tokens are rejected until some entries expire. */
-const USED_MAX = 10_000
+const REDEEMED_TOKENS_MAX = 10_000
 
 export class UsedTokens {
   readonly #store: UsedTokenStore | undefined
   readonly #used = new Map<string, UsedToken>()
-  #saved: Promise<void> = Promise.resolve()
+  #lastSave: Promise<void> = Promise.resolve()
 
   constructor(store: UsedTokenStore | undefined) {
     this.#store = store
@@ -138,12 +138,12 @@ export class UsedTokens {
     const id = Buffer.from(bytes).toString('hex')
     for (const [other, each] of this.#used) if (each.expiresAt <= now) this.#used.delete(other)
     const known = this.#used.get(id)
-    if (known === undefined ? this.#used.size >= USED_MAX : known.by !== by) return false
+    if (known === undefined ? this.#used.size >= REDEEMED_TOKENS_MAX : known.by !== by) return false
     this.#used.set(id, { id, expiresAt, by })
     // Serialize saves, so that an older list cannot overwrite a newer one.
     const save = async (): Promise<void> => this.#store?.save([...this.#used.values()])
-    const saved = this.#saved.then(save)
-    this.#saved = saved.catch(() => {})
+    const saved = this.#lastSave.then(save)
+    this.#lastSave = saved.catch(() => {})
     await saved
     return true
   }

@@ -19,7 +19,7 @@
 
 import type { Clock, Timer } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
-import { type Endpoint, endpointText, type FoundEndpoints, type Lan } from './addresses.ts'
+import { type Endpoint, endpointText, type FoundEndpoints, type LanDiscovery } from './addresses.ts'
 import { hashOf } from './mesh-secret.ts'
 import type { Multicast, MulticastEvents } from './multicast.ts'
 
@@ -27,7 +27,7 @@ import type { Multicast, MulticastEvents } from './multicast.ts'
 const ENDPOINTS_MAX = 64
 const ENDPOINTS_PER_HOST_MAX = 16
 /** Maximum number of records read from each section of a packet. Carillon's packets have two records. */
-const RECORDS_MAX = 32
+const RECORDS_PER_SECTION_MAX = 32
 /** The first query is repeated, because packets from a machine that has just booted are often lost. */
 const INITIAL_QUERY_DELAYS_MS = [0, 300, 1000] as const
 /** Time after startup by which all nodes on the LAN should have responded. */
@@ -40,7 +40,7 @@ const JITTER_MS = 100
 const TTL_S = 75
 
 const SERVICE = '_carillon._tcp.local'
-const INSTANCE = /^[0-9a-f]{16}\._carillon\._tcp\.local$/i
+const INSTANCE_NAME_PATTERN = /^[0-9a-f]{16}\._carillon\._tcp\.local$/i
 
 interface LanPorts {
   readonly clock: Clock
@@ -62,23 +62,23 @@ interface DiscoveredPeer {
   readonly until: number
 }
 
-export class MdnsLan implements Lan {
+export class MdnsLan implements LanDiscovery {
   readonly #ports: LanPorts
-  readonly #group: string
+  readonly #meshServiceName: string
   readonly #instance: string
   readonly #multicast: ReturnType<LanPorts['multicast']>
-  readonly #known = new Map<string, DiscoveredPeer>()
+  readonly #discoveredPeers = new Map<string, DiscoveredPeer>()
   readonly #timers = new Set<Timer>()
   #listensAt: Endpoint | undefined
   #state: 'new' | 'up' | 'over' = 'new'
   #isDiscoveryDone = false
   #responseTimer: Timer | undefined
   #respondedAt = Number.NEGATIVE_INFINITY
-  #waiting: (() => void)[] = []
+  #discoveryWaiters: (() => void)[] = []
 
   constructor(ports: LanPorts, { name, warn: tell }: LanOptions) {
     this.#ports = ports
-    this.#group = `${tagOf(name)}._sub.${SERVICE}`
+    this.#meshServiceName = `${tagOf(name)}._sub.${SERVICE}`
     this.#instance = `${Buffer.from(ports.random.bytes(8)).toString('hex')}.${SERVICE}`
     this.#multicast = ports.multicast({
       query: packet => this.#onQuery(packet),
@@ -93,18 +93,18 @@ export class MdnsLan implements Lan {
   start(listensAt: Endpoint | undefined): void {
     this.#state = 'up'
     this.#listensAt = listensAt
-    for (const ms of INITIAL_QUERY_DELAYS_MS) this.#after(ms, () => this.#sendQuery())
-    this.#after(INITIAL_DISCOVERY_MS, () => {
+    for (const ms of INITIAL_QUERY_DELAYS_MS) this.#runAfter(ms, () => this.#sendQuery())
+    this.#runAfter(INITIAL_DISCOVERY_MS, () => {
       this.#isDiscoveryDone = true
       this.#wake()
     })
-    this.#after(QUERY_INTERVAL_MS, () => this.#queryPeriodically())
+    this.#runAfter(QUERY_INTERVAL_MS, () => this.#queryPeriodically())
     this.#scheduleResponse()
   }
 
   async find(): Promise<FoundEndpoints> {
     if (!this.#isDiscoveryDone && this.#livePeers().length === 0 && this.#state !== 'over')
-      await new Promise<void>(resolve => this.#waiting.push(resolve))
+      await new Promise<void>(resolve => this.#discoveryWaiters.push(resolve))
     return { endpoints: this.#livePeers().map(({ endpoint }) => endpoint), isWhole: this.#isDiscoveryDone }
   }
 
@@ -120,17 +120,23 @@ export class MdnsLan implements Lan {
 
   #sendQuery(): void {
     this.#multicast.look()
-    this.#multicast.query({ questions: [{ name: this.#group, type: 'PTR' }] })
+    this.#multicast.query({ questions: [{ name: this.#meshServiceName, type: 'PTR' }] })
   }
 
   #queryPeriodically(): void {
     this.#sendQuery()
-    this.#after(QUERY_INTERVAL_MS * (0.9 + this.#ports.random.float() * 0.2), () => this.#queryPeriodically())
+    this.#runAfter(QUERY_INTERVAL_MS * (0.9 + this.#ports.random.float() * 0.2), () =>
+      this.#queryPeriodically(),
+    )
   }
 
   #onQuery(packet: unknown): void {
     const questions = recordsOf(packet, 'questions')
-    if (questions.some(({ name, type }) => isName(name, this.#group) && (type === 'PTR' || type === 'ANY')))
+    if (
+      questions.some(
+        ({ name, type }) => dnsNameEquals(name, this.#meshServiceName) && (type === 'PTR' || type === 'ANY'),
+      )
+    )
       this.#scheduleResponse()
   }
 
@@ -148,7 +154,7 @@ export class MdnsLan implements Lan {
   #announce(ttl: number): void {
     const at = this.#listensAt
     if (at === undefined) return
-    const pointer = { name: this.#group, type: 'PTR', ttl, data: this.#instance }
+    const pointer = { name: this.#meshServiceName, type: 'PTR', ttl, data: this.#instance }
     const target = this.#instance.replace(`.${SERVICE}`, '.local')
     const service = { name: this.#instance, type: 'SRV', ttl, data: { port: at.port, target } }
     this.#multicast.respond(address =>
@@ -160,9 +166,9 @@ export class MdnsLan implements Lan {
     if (this.#state !== 'up') return
     const records = [...recordsOf(packet, 'answers'), ...recordsOf(packet, 'additionals')]
     for (const { name, type, data, ttl } of records) {
-      if (type !== 'PTR' || !isName(name, this.#group) || typeof data !== 'string') continue
-      if (!INSTANCE.test(data) || isName(data, this.#instance)) continue
-      const service = records.find(each => each.type === 'SRV' && isName(each.name, data))
+      if (type !== 'PTR' || !dnsNameEquals(name, this.#meshServiceName) || typeof data !== 'string') continue
+      if (!INSTANCE_NAME_PATTERN.test(data) || dnsNameEquals(data, this.#instance)) continue
+      const service = records.find(each => each.type === 'SRV' && dnsNameEquals(each.name, data))
       const { port } = (service?.data ?? {}) as { port?: unknown }
       if (typeof port !== 'number' || !Number.isInteger(port) || port < 1 || port > 65_535) continue
       this.#recordEndpoint({ host, port }, data.toLowerCase(), ttl)
@@ -172,10 +178,10 @@ export class MdnsLan implements Lan {
   #recordEndpoint(endpoint: Endpoint, instance: string, ttl: unknown): void {
     const key = endpointText(endpoint)
     const seconds = typeof ttl === 'number' && ttl >= 0 ? Math.min(ttl, TTL_S) : TTL_S
-    const known = this.#known.get(key)
+    const known = this.#discoveredPeers.get(key)
     if (seconds === 0) {
       // A new node at this endpoint may have announced itself before the goodbye of the old one arrived.
-      if (known?.instance === instance) this.#known.delete(key)
+      if (known?.instance === instance) this.#discoveredPeers.delete(key)
       return
     }
     const others = this.#livePeers()
@@ -184,21 +190,21 @@ export class MdnsLan implements Lan {
       others.filter(each => each.endpoint.host === endpoint.host).length >= ENDPOINTS_PER_HOST_MAX
     if (known === undefined && isFull) return
     const until = this.#ports.clock.monotonic() + seconds * 1000
-    this.#known.set(key, { endpoint, instance, until })
+    this.#discoveredPeers.set(key, { endpoint, instance, until })
     this.#wake()
   }
 
   #livePeers(): DiscoveredPeer[] {
     const now = this.#ports.clock.monotonic()
-    for (const [key, { until }] of this.#known) if (until <= now) this.#known.delete(key)
-    return [...this.#known.values()]
+    for (const [key, { until }] of this.#discoveredPeers) if (until <= now) this.#discoveredPeers.delete(key)
+    return [...this.#discoveredPeers.values()]
   }
 
   #wake(): void {
-    for (const resolve of this.#waiting.splice(0)) resolve()
+    for (const resolve of this.#discoveryWaiters.splice(0)) resolve()
   }
 
-  #after(ms: number, act: () => void): void {
+  #runAfter(ms: number, act: () => void): void {
     const timer = this.#ports.clock.setTimer(ms, () => {
       this.#timers.delete(timer)
       if (this.#state === 'up') act()
@@ -219,19 +225,22 @@ function isReachableAt({ host }: Endpoint, address: string): boolean {
   return host === address || host === '0.0.0.0' || /^[0:]+$/.test(host)
 }
 
-interface LooseRecord {
+interface UnvalidatedDnsRecord {
   readonly name?: unknown
   readonly type?: unknown
   readonly ttl?: unknown
   readonly data?: unknown
 }
 
-function recordsOf(packet: unknown, section: 'questions' | 'answers' | 'additionals'): LooseRecord[] {
+function recordsOf(
+  packet: unknown,
+  section: 'questions' | 'answers' | 'additionals',
+): UnvalidatedDnsRecord[] {
   const list: unknown = (packet as Record<string, unknown> | null | undefined)?.[section]
   if (!Array.isArray(list)) return []
-  return list.slice(0, RECORDS_MAX).filter(each => typeof each === 'object' && each !== null)
+  return list.slice(0, RECORDS_PER_SECTION_MAX).filter(each => typeof each === 'object' && each !== null)
 }
 
-function isName(name: unknown, wanted: string): boolean {
+function dnsNameEquals(name: unknown, wanted: string): boolean {
   return typeof name === 'string' && name.toLowerCase() === wanted.toLowerCase()
 }

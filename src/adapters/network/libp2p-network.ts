@@ -70,8 +70,8 @@ export class Libp2pNetwork implements Network {
   readonly #ports: NetworkPorts
   readonly #options: Libp2pNetworkOptions
   readonly #limits: NetworkLimits
-  readonly #wire: LinkTransport
-  readonly #listen: Endpoint | undefined
+  readonly #transport: LinkTransport
+  readonly #requestedEndpoint: Endpoint | undefined
   readonly #connector: Connector
   readonly #rejections: RejectionReporter
   readonly #usedTokens: UsedTokens
@@ -87,7 +87,7 @@ export class Libp2pNetwork implements Network {
   readonly #diallers = new Map<string, Dialler>()
   readonly #dialHost: DialHost
   /** The dials to notify when a connection is lost, by peer ID. */
-  readonly #attached = new Map<string, Set<EndpointDial>>()
+  readonly #dialsByConnectedPeer = new Map<string, Set<EndpointDial>>()
   readonly #dialPermits: Semaphore
   readonly #rendezvous: Rendezvous | undefined
 
@@ -98,7 +98,7 @@ export class Libp2pNetwork implements Network {
   static async open(ports: NetworkPorts, options: Libp2pNetworkOptions): Promise<Libp2pNetwork> {
     const token = options.token === undefined ? undefined : readToken(options.token)
     const listen = options.listen === undefined ? undefined : await listenEndpoint(options.listen)
-    for (const address of advertised(options)) checkAdvertised(address)
+    for (const address of advertisedAddresses(options)) checkAdvertised(address)
     const hasSecret = (options.mesh?.secrets.length ?? 0) > 0
     if (!hasSecret && token === undefined) {
       throw new CarillonError(
@@ -141,8 +141,8 @@ export class Libp2pNetwork implements Network {
     this.#ports = ports
     this.#options = options
     this.#limits = parts.limits
-    this.#wire = parts.wire
-    this.#listen = parts.listen
+    this.#transport = parts.wire
+    this.#requestedEndpoint = parts.listen
     this.#keys = parts.keys
     this.#token = parts.token
     this.self = parts.wire.self
@@ -183,13 +183,13 @@ export class Libp2pNetwork implements Network {
       ...ports,
       lookup: address => createAddressLookup(address, options),
       dial: (endpoint, address, signal) => this.#dial(endpoint, address, signal),
-      attached: (peer, dial) => this.#attach(peer, dial),
+      attached: (peer, dial) => this.#registerConnectedDial(peer, dial),
       failed: (address, why) => this.#events?.dialFailed(address, why),
     }
   }
 
   get topics(): Topics {
-    return this.#wire.topics
+    return this.#transport.topics
   }
 
   get addresses(): readonly string[] {
@@ -208,12 +208,12 @@ export class Libp2pNetwork implements Network {
     this.#events = events
     await this.#usedTokens.load(this.#ports.clock.now())
     try {
-      await this.#wire.start(link => this.#connector.accept(link))
-      if (this.#listen !== undefined) await this.#listenAt(this.#listen)
+      await this.#transport.start(link => this.#connector.accept(link))
+      if (this.#requestedEndpoint !== undefined) await this.#listenAt(this.#requestedEndpoint)
     } catch (error) {
       this.#state = 'over'
       this.#events = undefined
-      await this.#wire.stop().catch(() => undefined)
+      await this.#transport.stop().catch(() => undefined)
       throw error
     }
     this.#options.lan?.start(this.#listensAt)
@@ -292,10 +292,10 @@ export class Libp2pNetwork implements Network {
   }
 
   async #listenAt(wanted: Endpoint): Promise<void> {
-    const port = await this.#wire.listen(wanted).catch((error: unknown) => {
+    const port = await this.#transport.listen(wanted).catch((error: unknown) => {
       const why = listenError(error)
       if (why === 'EADDRINUSE' && this.#options.movesPort === true)
-        return this.#wire.listen({ ...wanted, port: 0 })
+        return this.#transport.listen({ ...wanted, port: 0 })
       throw new CarillonError(
         'LISTEN_FAILED',
         `Cannot listen on ${endpointText(wanted)}: ${why}. Choose another address, or stop the process that is using it.`,
@@ -303,7 +303,7 @@ export class Libp2pNetwork implements Network {
       )
     })
     this.#listensAt = { ...wanted, port }
-    const own = advertised(this.#options)
+    const own = advertisedAddresses(this.#options)
     this.#addresses = own.length > 0 ? own : dialableAddresses(this.#listensAt)
   }
 
@@ -316,7 +316,7 @@ export class Libp2pNetwork implements Network {
     const endpoint = local === undefined ? undefined : localEndpoint(local)
     if (local === undefined || endpoint === undefined || listen === undefined) return undefined
     return new Rendezvous(local, endpoint, {
-      listen: at => this.#wire.listen(at),
+      listen: at => this.#transport.listen(at),
       warn: line => this.#rejections.addUnreachable(local, line),
     })
   }
@@ -328,18 +328,18 @@ export class Libp2pNetwork implements Network {
     this.#silenceTimer?.cancel()
     for (const dialler of this.#diallers.values()) dialler.cancel()
     this.#diallers.clear()
-    this.#attached.clear()
+    this.#dialsByConnectedPeer.clear()
     if (!wasUp) return
     const lanStopped = this.#options.lan?.stop()
     await Promise.all([lanStopped, ...this.#connections.all.map(connection => connection.finish())])
-    await this.#wire.stop()
+    await this.#transport.stop()
   }
 
   async #dial(endpoint: Endpoint, address: string, signal: AbortSignal): Promise<DialResult> {
     await this.#dialPermits.acquire()
     try {
       if (signal.aborted || this.#state !== 'up') return { kind: 'later' }
-      const result = await this.#connector.dial(this.#wire, endpoint, address, signal)
+      const result = await this.#connector.dial(this.#transport, endpoint, address, signal)
       const isCancelled = signal.aborted || this.#state !== 'up'
       return isCancelled || address !== this.#options.local || this.#rendezvous === undefined
         ? result
@@ -367,13 +367,13 @@ export class Libp2pNetwork implements Network {
     void connection.finish()
   }
 
-  #attach(peer: string, dial: EndpointDial): void {
+  #registerConnectedDial(peer: string, dial: EndpointDial): void {
     if (this.#connections.current(peer) === undefined) {
       dial.ended(0)
       return
     }
-    const dials = this.#attached.get(peer)
-    if (dials === undefined) this.#attached.set(peer, new Set([dial]))
+    const dials = this.#dialsByConnectedPeer.get(peer)
+    if (dials === undefined) this.#dialsByConnectedPeer.set(peer, new Set([dial]))
     else dials.add(dial)
   }
 
@@ -381,8 +381,8 @@ export class Libp2pNetwork implements Network {
   #notifyDiallers(connection: PeerConnection): void {
     const { peer, upAt } = connection
     if (this.#connections.current(peer) !== undefined) return
-    const dials = this.#attached.get(peer)
-    this.#attached.delete(peer)
+    const dials = this.#dialsByConnectedPeer.get(peer)
+    this.#dialsByConnectedPeer.delete(peer)
     const uptimeMs = upAt === 0 ? 0 : this.#ports.clock.monotonic() - upAt
     for (const dial of dials ?? []) dial.ended(uptimeMs)
   }
@@ -445,7 +445,7 @@ export class Libp2pNetwork implements Network {
   }
 }
 
-function advertised({ advertise }: Libp2pNetworkOptions): readonly string[] {
+function advertisedAddresses({ advertise }: Libp2pNetworkOptions): readonly string[] {
   return advertise === undefined ? [] : typeof advertise === 'string' ? [advertise] : advertise
 }
 
@@ -474,16 +474,16 @@ async function listenEndpoint(text: string): Promise<Endpoint> {
 
 /** A FIFO semaphore that admits `count` callers at a time. */
 class Semaphore {
-  #free: number
+  #freePermits: number
   readonly #waiting: (() => void)[] = []
 
   constructor(count: number) {
-    this.#free = count
+    this.#freePermits = count
   }
 
   acquire(): Promise<void> {
-    if (this.#free > 0) {
-      this.#free--
+    if (this.#freePermits > 0) {
+      this.#freePermits--
       return Promise.resolve()
     }
     return new Promise(resolve => this.#waiting.push(resolve))
@@ -491,7 +491,7 @@ class Semaphore {
 
   release(): void {
     const next = this.#waiting.shift()
-    if (next === undefined) this.#free++
+    if (next === undefined) this.#freePermits++
     else next()
   }
 }

@@ -50,7 +50,7 @@ export function coalesceWrites(raw: object): void {
 }
 
 /** The message size from which Node's native cipher is faster than the WebAssembly cipher. */
-const NATIVE_BYTES_MIN = 1200
+const NATIVE_CIPHER_BYTES_MIN = 1200
 
 /**
  * Creates a Noise encrypter that avoids internal exceptions, whose stack traces cost more than the encryption. For each
@@ -68,11 +68,11 @@ export function noiseWithoutThrows(): ReturnType<typeof noise> {
     crypto: {
       ...defaultCrypto,
       chaCha20Poly1305Encrypt: (text, nonce, ad, key) =>
-        text.byteLength < NATIVE_BYTES_MIN
+        text.byteLength < NATIVE_CIPHER_BYTES_MIN
           ? asCrypto.chaCha20Poly1305Encrypt(text, nonce, ad, key)
           : nodeCrypto.chaCha20Poly1305Encrypt(text, nonce, ad, objectOf(key)),
       chaCha20Poly1305Decrypt: (text, nonce, ad, key, into) =>
-        text.byteLength < NATIVE_BYTES_MIN
+        text.byteLength < NATIVE_CIPHER_BYTES_MIN
           ? asCrypto.chaCha20Poly1305Decrypt(text, nonce, ad, key, into)
           : nodeCrypto.chaCha20Poly1305Decrypt(text, nonce, ad, objectOf(key)),
     },
@@ -94,7 +94,7 @@ interface NoiseStream {
   decrypt(message: { readonly byteLength: number }): unknown
 }
 
-const TAG_BYTES = 16
+const AUTH_TAG_BYTES = 16
 
 function optimizeReads<T extends { readonly connection: object }>(secured: T): T {
   const stream = secured.connection as NoiseStream
@@ -105,7 +105,7 @@ function optimizeReads<T extends { readonly connection: object }>(secured: T): T
   // Decrypt the message directly. Noise's own method would first concatenate the chunks into an output buffer that
   // Node's cipher never uses.
   stream.decrypt = message => {
-    if (message.byteLength < TAG_BYTES)
+    if (message.byteLength < AUTH_TAG_BYTES)
       throw new RangeError('the encrypted message has no authentication tag')
     return handshake.decrypt(message)
   }
@@ -120,7 +120,7 @@ interface YamuxWindow {
   sendWindowUpdate(): void
 }
 
-const ESTABLISHED = 3
+const YAMUX_STATE_ESTABLISHED = 3
 
 /**
  * Suppresses yamux window updates while at least half of the window remains. By default, yamux sends an update for
@@ -132,6 +132,7 @@ export function throttleWindowUpdates(raw: object): void {
   const update = window.sendWindowUpdate
   if (typeof update !== 'function' || typeof window.recvWindowCapacity !== 'number') return
   window.sendWindowUpdate = function (this: YamuxWindow): void {
-    if (this.state !== ESTABLISHED || this.recvWindowCapacity < this.recvWindow / 2) update.call(this)
+    if (this.state !== YAMUX_STATE_ESTABLISHED || this.recvWindowCapacity < this.recvWindow / 2)
+      update.call(this)
   }
 }

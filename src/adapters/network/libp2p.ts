@@ -128,7 +128,7 @@ export async function createLinkTransport(options: LinkTransportOptions): Promis
   // Make `::` accept IPv4 too. libp2p forwards `ipv6Only` to Node, although its types omit the option.
   const listenOptions = { ...socketOptions, ipv6Only: false }
   const privateKey = await generateKeyPairFromSeed('Ed25519', options.seed)
-  const logger = { forComponent: () => SILENT }
+  const logger = { forComponent: () => SILENT_LOGGER }
   const node = await createLibp2p<{ transports: Transports }>({
     start: false,
     privateKey,
@@ -219,7 +219,7 @@ class Libp2pTransport implements LinkTransport {
         this.topics.opened(stream as GossipStream, connection as GossipConnection),
       )
     this.#node.addEventListener('connection:open', ({ detail: connection }) => {
-      const link = this.#link(connection)
+      const link = this.#createLink(connection)
       if (connection.direction === 'inbound') inbound(link)
     })
     await this.#node.start()
@@ -248,7 +248,7 @@ class Libp2pTransport implements LinkTransport {
       const connection = await this.#node.dial(multiaddr(multiaddrText(endpoint)), { signal, force: true })
       return this.#links.get(connection) ?? 'rejected'
     } catch (error) {
-      return signal.aborted ? 'timeout' : failureOf(error)
+      return signal.aborted ? 'timeout' : classifyDialError(error)
     }
   }
 
@@ -257,7 +257,7 @@ class Libp2pTransport implements LinkTransport {
     await this.#node.stop()
   }
 
-  #link(connection: Libp2pConnection): Libp2pLink {
+  #createLink(connection: Libp2pConnection): Libp2pLink {
     const link = new Libp2pLink(connection, this.#handshakeLimits, this.topics, this.#options.closeMs)
     this.#links.set(connection, link)
     connection.addEventListener('close', ({ error }) => {
@@ -279,7 +279,7 @@ class Libp2pLink implements EncryptedLink {
   #events: LinkEvents | undefined
   /** Streams that were opened before `listen`; yamux limits their number. */
   #earlyStreams: [string, ByteStream][] = []
-  #end: LinkCloseReason | undefined
+  #closeReason: LinkCloseReason | undefined
   #isClosedLocally = false
 
   constructor(
@@ -291,7 +291,7 @@ class Libp2pLink implements EncryptedLink {
     this.peer = connection.remotePeer.toString()
     const parts = connection.remoteAddr.getComponents()
     const value = (...names: string[]): string => parts.find(({ name }) => names.includes(name))?.value ?? ''
-    this.remote = { host: unmapped(value('ip4', 'ip6')), port: Number(value('tcp')) }
+    this.remote = { host: unmapIPv4Address(value('ip4', 'ip6')), port: Number(value('tcp')) }
     this.#connection = connection
     this.#handshakeLimits = handshakeLimits
     this.#topics = topics
@@ -302,7 +302,7 @@ class Libp2pLink implements EncryptedLink {
     this.#events = events
     queueMicrotask(() => {
       for (const [protocol, stream] of this.#earlyStreams.splice(0)) events.stream(protocol, stream)
-      if (this.#end !== undefined) this.#emitClosed(this.#end)
+      if (this.#closeReason !== undefined) this.#emitClosed(this.#closeReason)
     })
   }
 
@@ -338,8 +338,8 @@ class Libp2pLink implements EncryptedLink {
   }
 
   ended(error: unknown): void {
-    this.#end ??= this.#isClosedLocally ? 'closed' : isTimeout(error) ? 'timeout' : 'reset'
-    if (this.#events !== undefined) this.#emitClosed(this.#end)
+    this.#closeReason ??= this.#isClosedLocally ? 'closed' : isTimeout(error) ? 'timeout' : 'reset'
+    if (this.#events !== undefined) this.#emitClosed(this.#closeReason)
   }
 
   #emitClosed(why: LinkCloseReason): void {
@@ -403,14 +403,14 @@ function multiaddrText({ host, port }: Endpoint): string {
 }
 
 /** An IPv4 address without the IPv6 prefix that a dual-stack socket gives it. */
-function unmapped(host: string): string {
+function unmapIPv4Address(host: string): string {
   const [, high, low] = /^::ffff:([0-9a-f]{1,4}):([0-9a-f]{1,4})$/i.exec(host) ?? []
   if (high === undefined || low === undefined) return host.replace(/^::ffff:(?=\d+\.)/i, '')
   const [a, b] = [Number.parseInt(high, 16), Number.parseInt(low, 16)]
   return [a >> 8, a & 255, b >> 8, b & 255].join('.')
 }
 
-const UNREACHABLE = new Set([
+const UNREACHABLE_ERROR_CODES = new Set([
   'EHOSTUNREACH',
   'ENETUNREACH',
   'EHOSTDOWN',
@@ -424,12 +424,12 @@ const UNREACHABLE = new Set([
   'ENFILE',
 ])
 
-function failureOf(error: unknown): LinkFailure {
+function classifyDialError(error: unknown): LinkFailure {
   const { name, code, message } = error as { name?: unknown; code?: unknown; message?: unknown }
   if (name === 'InvalidPeerIdError' && String(message).includes('self')) return 'self'
   if (code === 'ECONNREFUSED') return 'refused'
   if (isTimeout(error)) return 'timeout'
-  if (typeof code === 'string' && UNREACHABLE.has(code)) return 'unreachable'
+  if (typeof code === 'string' && UNREACHABLE_ERROR_CODES.has(code)) return 'unreachable'
   // The machine is reachable, but it closed the connection or is not a Carillon node.
   return 'rejected'
 }
@@ -448,11 +448,11 @@ export function listenError(error: unknown): string {
 
 type Libp2pLog = ReturnType<NonNullable<Libp2pOptions['logger']>['forComponent']>
 const noop = (): void => {}
-const SILENT: Libp2pLog = Object.assign(() => {}, {
+const SILENT_LOGGER: Libp2pLog = Object.assign(() => {}, {
   enabled: false,
   error: noop,
   trace: noop,
-  newScope: (): Libp2pLog => SILENT,
+  newScope: (): Libp2pLog => SILENT_LOGGER,
 })
 
 /** Creates a datastore that discards everything, so that records of past peers do not accumulate. */

@@ -12,7 +12,7 @@ import { networkInterfaces } from 'node:os'
 import makeResponder from 'multicast-dns'
 
 /** A local IPv4 address and its subnet mask. */
-interface Interface {
+interface NetworkInterface {
   readonly address: string
   readonly netmask: string
 }
@@ -27,7 +27,7 @@ export interface MulticastEvents {
 
 interface MulticastOptions {
   readonly port: number
-  readonly interfaces: () => readonly Interface[]
+  readonly interfaces: () => readonly NetworkInterface[]
 }
 
 /** Interfaces beyond this number are ignored. */
@@ -41,7 +41,7 @@ export class Multicast {
   readonly #events: MulticastEvents
   readonly #responders = new Map<string, MdnsResponder>()
   readonly #reportedErrors = new Set<string>()
-  #interfaces: readonly Interface[] = []
+  #interfaces: readonly NetworkInterface[] = []
 
   constructor(events: MulticastEvents, options: Partial<MulticastOptions> = {}) {
     this.#options = { port: MDNS_PORT, interfaces: machineInterfaces, ...options }
@@ -58,7 +58,7 @@ export class Multicast {
 
   query(packet: object): void {
     for (const [address, responder] of this.#responders)
-      this.#guard(address, () => responder.query(packet, this.#sendCallback(address)))
+      this.#catchSocketErrors(address, () => responder.query(packet, this.#sendCallback(address)))
   }
 
   /** Sends a response on each interface for which `packetFor` returns a packet. */
@@ -66,7 +66,7 @@ export class Multicast {
     for (const [address, responder] of this.#responders) {
       const packet = packetFor(address)
       if (packet !== undefined)
-        this.#guard(address, () => responder.respond(packet, this.#sendCallback(address)))
+        this.#catchSocketErrors(address, () => responder.respond(packet, this.#sendCallback(address)))
     }
   }
 
@@ -79,7 +79,7 @@ export class Multicast {
 
   #listen(address: string): void {
     const { port } = this.#options
-    this.#guard(address, () => {
+    this.#catchSocketErrors(address, () => {
       const socket = createSocket({ type: 'udp4', reuseAddr: true })
       // The package calls these as the socket opens, where an exception would be uncaught.
       socket.setMulticastTTL = ignoringErrors(socket.setMulticastTTL.bind(socket))
@@ -106,7 +106,7 @@ export class Multicast {
 
   /** A valid response comes from the local subnet and from the mDNS port (RFC 6762, sections 6 and 11). */
   #isValidSource({ address, port }: RemoteInfo): boolean {
-    return port === this.#options.port && this.#interfaces.some(each => isOnLink(address, each))
+    return port === this.#options.port && this.#interfaces.some(each => isInSubnet(address, each))
   }
 
   #sendCallback(address: string): (error?: Error | null) => void {
@@ -139,7 +139,7 @@ export class Multicast {
     }
   }
 
-  #guard(address: string, act: () => void): void {
+  #catchSocketErrors(address: string, act: () => void): void {
     try {
       act()
     } catch (error) {
@@ -149,7 +149,7 @@ export class Multicast {
 }
 
 /** The interfaces that others can reach, or the loopback if there are none. */
-function machineInterfaces(): Interface[] {
+function machineInterfaces(): NetworkInterface[] {
   const all = Object.values(networkInterfaces())
     .flatMap(addresses => addresses ?? [])
     .filter(({ family }) => family === 'IPv4')
@@ -157,13 +157,13 @@ function machineInterfaces(): Interface[] {
   return outer.length > 0 ? outer : all
 }
 
-export function isOnLink(address: string, { address: own, netmask }: Interface): boolean {
+export function isInSubnet(address: string, { address: own, netmask }: NetworkInterface): boolean {
   if (!isIPv4(address)) return false
-  const mask = bitsOf(netmask)
-  return ((bitsOf(address) & mask) ^ (bitsOf(own) & mask)) === 0
+  const mask = ipv4ToInteger(netmask)
+  return ((ipv4ToInteger(address) & mask) ^ (ipv4ToInteger(own) & mask)) === 0
 }
 
-function bitsOf(address: string): number {
+function ipv4ToInteger(address: string): number {
   return address.split('.').reduce((bits, part) => (bits << 8) | Number(part), 0)
 }
 

@@ -14,7 +14,7 @@ import {
   endpointText,
   isLocal,
   isMdns,
-  type Lan,
+  type LanDiscovery,
   OTHERS_IN_DATABASE,
   type PeerFinder,
   parseAddress,
@@ -162,7 +162,7 @@ function createDatabaseFinder(database: SharedDatabase): PeerFinder {
 }
 
 /** The multicast code is loaded only if `join` names mdns. */
-async function createLanDiscovery(name: string, warn: (line: string) => void): Promise<Lan> {
+async function createLanDiscovery(name: string, warn: (line: string) => void): Promise<LanDiscovery> {
   const [{ MdnsLan }, { Multicast }] = await Promise.all([import('./lan.ts'), import('./multicast.ts')])
   const ports = { clock: new SystemClock(), random: new SystemRandom() }
   return new MdnsLan({ ...ports, multicast: events => new Multicast(events) }, { name, warn })

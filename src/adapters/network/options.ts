@@ -1,7 +1,7 @@
 /** Options and limits of the network, with their defaults. */
 
 import type { NetworkChannel } from '../../ports/network.ts'
-import type { DatabaseFinder, Lan } from './addresses.ts'
+import type { DatabaseFinder, LanDiscovery } from './addresses.ts'
 import type { UsedTokenStore } from './join-token.ts'
 import type { MeshAccess } from './mesh-secret.ts'
 import type { ConnectionRejection } from './rejection-reporter.ts'
@@ -25,7 +25,7 @@ export interface Libp2pNetworkOptions {
   /** An address for `connect` that names this host's well-known port: see rendezvous.ts. */
   readonly local?: string | undefined
   /** Finds members on the LAN, for the address `mdns`. Started and stopped with the network. */
-  readonly lan?: Lan | undefined
+  readonly lan?: LanDiscovery | undefined
   /** Finds the nodes whose stores are in the same database, for the address OTHERS_IN_DATABASE. */
   readonly database?: DatabaseFinder | undefined
   /** Persists redeemed join tokens. If omitted, a restart makes unexpired tokens redeemable again. */

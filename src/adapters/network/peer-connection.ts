@@ -50,13 +50,13 @@ export class PeerConnection {
   readonly #clock: Clock
   readonly #host: PeerConnectionHost
   readonly #channels = new Map<NetworkChannel, ChannelStream>()
-  readonly #ready = new Set<NetworkChannel>()
+  readonly #readyChannels = new Set<NetworkChannel>()
   /** Frames that arrived before this side was up. The peer's credit bounds their size. */
   #earlyFrames: { readonly plane: NetworkChannel; readonly frame: Uint8Array }[] = []
   #openTimer: Timer | undefined
   #lastReceivedAt: number
   /** The total of bytes sent at the time when data last arrived from the peer. */
-  #sentBytes = 0
+  #sentBytesAtLastReceive = 0
   #pingedAt: number | undefined
 
   constructor(link: EncryptedLink, facts: ConnectionInfo, clock: Clock, host: PeerConnectionHost) {
@@ -113,7 +113,8 @@ export class PeerConnection {
   /** Pings or disconnects a silent peer. `now` is monotonic. */
   checkSilence(now: number, silenceMs: number): void {
     if (this.state !== 'up') return
-    const isSilent = now - this.#lastReceivedAt >= silenceMs && this.#allSentBytes() > this.#sentBytes
+    const isSilent =
+      now - this.#lastReceivedAt >= silenceMs && this.#allSentBytes() > this.#sentBytesAtLastReceive
     if (!isSilent) return
     if (this.#pingedAt === undefined) {
       this.#pingedAt = now
@@ -153,8 +154,8 @@ export class PeerConnection {
   }
 
   #onChannelReady(channel: NetworkChannel): void {
-    this.#ready.add(channel)
-    if (this.#ready.size < CHANNELS_BY_PRIORITY.length || this.state !== 'opening') return
+    this.#readyChannels.add(channel)
+    if (this.#readyChannels.size < CHANNELS_BY_PRIORITY.length || this.state !== 'opening') return
     this.state = 'up'
     this.upAt = this.#clock.monotonic()
     this.#openTimer?.cancel()
@@ -170,7 +171,7 @@ export class PeerConnection {
   #onActivity(): void {
     this.#lastReceivedAt = this.#clock.monotonic()
     this.#pingedAt = undefined
-    this.#sentBytes = this.#allSentBytes()
+    this.#sentBytesAtLastReceive = this.#allSentBytes()
   }
 
   #allSentBytes(): number {

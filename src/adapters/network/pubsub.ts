@@ -23,15 +23,15 @@ type Registrar = GossipSubComponents['registrar']
 type Topology = Parameters<Registrar['register']>[1]
 type Handler = Parameters<Registrar['handle']>[1]
 /** The GossipSub type omits its lifecycle methods. */
-type Startable = GossipSub & { start(): Promise<void>; stop(): Promise<void> }
+type StartableGossipSub = GossipSub & { start(): Promise<void>; stop(): Promise<void> }
 export type GossipStream = Parameters<Handler>[0]
 export type GossipConnection = Parameters<Handler>[1]
 
 /** A message ID consists of the publisher's random tag and a counter. */
-const TAG_BYTES = 8
-const ID_BYTES = TAG_BYTES + 4
+const MESSAGE_ID_PREFIX_BYTES = 8
+const ID_BYTES = MESSAGE_ID_PREFIX_BYTES + 4
 /** Messages up to this size, such as subscriptions, are queued even when the peer's stream is full. */
-const SHORT_BYTES = 512
+const UNDROPPABLE_MESSAGE_BYTES_MAX = 512
 
 const OPTIONS = {
   fallbackToFloodsub: false,
@@ -59,7 +59,7 @@ const OPTIONS = {
 
 export class GossipTopics implements Topics {
   readonly #identity: GossipIdentity
-  readonly #tag: Uint8Array
+  readonly #messageIdPrefix: Uint8Array
   readonly #subscriptions = new Set<string>()
   readonly #topicsWithSubscribers = new Set<string>()
   /** The active connection of each peer. */
@@ -69,14 +69,14 @@ export class GossipTopics implements Topics {
   #events: TopicEvents | undefined
   #topology: Topology | undefined
   #handler: Handler | undefined
-  #gossip: Startable | undefined
+  #gossip: StartableGossipSub | undefined
   #isStarted = false
-  #count = 0
+  #publishedCount = 0
   #isStopped = false
 
   constructor(identity: GossipIdentity, random: Random) {
     this.#identity = identity
-    this.#tag = random.bytes(TAG_BYTES)
+    this.#messageIdPrefix = random.bytes(MESSAGE_ID_PREFIX_BYTES)
   }
 
   // --- Topics
@@ -103,8 +103,8 @@ export class GossipTopics implements Topics {
   publish(topic: string, bytes: Uint8Array): void {
     if (!this.#topicsWithSubscribers.has(topic)) return
     const out = new ByteWriter(ID_BYTES + bytes.length)
-    out.bytes(this.#tag)
-    out.u32le(this.#count++ >>> 0)
+    out.bytes(this.#messageIdPrefix)
+    out.u32le(this.#publishedCount++ >>> 0)
     out.bytes(bytes)
     this.#gossip?.publish(topic, out.take()).catch(() => undefined)
   }
@@ -165,9 +165,9 @@ export class GossipTopics implements Topics {
     const gossip = gossipsub(OPTIONS)({
       ...this.#identity,
       registrar: this.#registrar,
-      peerStore: NOT_USED as GossipSubComponents['peerStore'],
-      connectionManager: NOT_USED as GossipSubComponents['connectionManager'],
-    }) as Startable
+      peerStore: UNUSED_COMPONENT_STUB as GossipSubComponents['peerStore'],
+      connectionManager: UNUSED_COMPONENT_STUB as GossipSubComponents['connectionManager'],
+    }) as StartableGossipSub
     this.#gossip = gossip
     gossip.addEventListener('message', ({ detail: { topic, data } }) => {
       if (data.length > ID_BYTES && this.#subscriptions.has(topic))
@@ -230,11 +230,12 @@ function withLoadShedding(connection: GossipConnection): GossipConnection {
   const newStream: GossipConnection['newStream'] = async (_, options) => {
     const stream = await connection.newStream(GOSSIP_PROTOCOL, options)
     const send = stream.send.bind(stream)
-    stream.send = data => (stream.writableNeedsDrain && data.byteLength > SHORT_BYTES ? false : send(data))
+    stream.send = data =>
+      stream.writableNeedsDrain && data.byteLength > UNDROPPABLE_MESSAGE_BYTES_MAX ? false : send(data)
     return stream
   }
   const wrapped = { remotePeer, remoteAddr, direction, newStream, status: 'open' }
   return wrapped as unknown as GossipConnection
 }
 
-const NOT_USED: object = {}
+const UNUSED_COMPONENT_STUB: object = {}

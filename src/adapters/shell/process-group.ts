@@ -27,7 +27,7 @@ export class ProcessGroup {
   /** `id` is the PID of the group leader. */
   constructor(id: number) {
     this.id = id
-    if (groups.size === 0) process.on('exit', endAtExit)
+    if (groups.size === 0) process.on('exit', terminateGroupsOnExit)
     groups.add(this)
   }
 
@@ -45,7 +45,7 @@ export class ProcessGroup {
 
   /** Stops tracking a command that exited normally. Background processes that redirected their output keep running. */
   release(): void {
-    if (this.#killAt === undefined) this.#forget()
+    if (this.#killAt === undefined) this.#stopTracking()
   }
 
   /** The time until SIGKILL, or 0 before `end` is called. */
@@ -65,13 +65,13 @@ export class ProcessGroup {
   #poll(): void {
     if (this.signal(0) && this.leftMs > 0) return
     this.signal('SIGKILL')
-    this.#forget()
+    this.#stopTracking()
   }
 
-  #forget(): void {
+  #stopTracking(): void {
     clearInterval(this.#timer)
     groups.delete(this)
-    if (groups.size === 0) process.off('exit', endAtExit)
+    if (groups.size === 0) process.off('exit', terminateGroupsOnExit)
   }
 }
 
@@ -90,7 +90,7 @@ while [ "$left" -gt 0 ]; do
 done
 for group; do kill -9 -"$group"; done`
 
-function endAtExit(): void {
+function terminateGroupsOnExit(): void {
   for (const group of groups) group.end(EXIT_KILL_AFTER_MS)
   const left = [...groups].filter(group => group.signal(0))
   if (left.length === 0) return

@@ -116,13 +116,18 @@ interface CommandEnvironment {
 
 type Variables = Readonly<Record<string, string>>
 
-const SECRETS = ['CARILLON_SECRET', 'CARILLON_TOKEN', 'CARILLON_METRICS_TOKEN', 'CARILLON_ENCRYPTION_KEYS']
+const SECRET_ENV_NAMES = [
+  'CARILLON_SECRET',
+  'CARILLON_TOKEN',
+  'CARILLON_METRICS_TOKEN',
+  'CARILLON_ENCRYPTION_KEYS',
+]
 /** The folders in which cron looks for programs. */
 const CRON_PATH = ['/usr/bin', '/bin']
 
 export function nodeEnvironment(own: Variables = {}): CommandEnvironment {
   const env = { ...process.env }
-  for (const name of SECRETS) delete env[name]
+  for (const name of SECRET_ENV_NAMES) delete env[name]
   return { env: { ...env, ...own }, cwd: undefined }
 }
 

@@ -62,7 +62,7 @@ function lastLine(text: string): string {
 const OUTPUT_MAX_BYTES = 64 * 1024
 const KILL_AFTER_MS = 5000
 /** How long to wait for the output to close after SIGKILL. A process outside the group may be holding it open. */
-const DRAIN_MS = 1000
+const OUTPUT_CLOSE_TIMEOUT_MS = 1000
 
 /** Resolves when the command exits, even if it fails. Rejects only if the shell cannot be started. */
 export async function runCommand(spec: ShellCommand, signal: AbortSignal): Promise<CommandResult> {
@@ -89,7 +89,7 @@ export async function runCommand(spec: ShellCommand, signal: AbortSignal): Promi
       drainTimer = setTimeout(() => {
         output.stdout.destroy()
         output.stderr.destroy()
-      }, killAfterMs + DRAIN_MS)
+      }, killAfterMs + OUTPUT_CLOSE_TIMEOUT_MS)
     }
     child.once('close', (exitCode, ended) => {
       signal.removeEventListener('abort', abort)
@@ -129,7 +129,8 @@ export function shellHandler(options: ShellHandlerOptions): (run: ShellRun) => P
   return async run => {
     const spec = parseShellCommand(run.payload)
     if (!isAllowed(spec.command, options.allow)) await options.complete
-    if (!isAllowed(spec.command, options.allow)) throw fatal(commandNotAllowedMessage(spec.command))
+    if (!isAllowed(spec.command, options.allow))
+      throw nonRetryableError(commandNotAllowedMessage(spec.command))
     const result = await runCommand(
       { ...spec, env: { ...occurrenceEnv(run, spec), ...spec.env } },
       run.signal,
@@ -166,15 +167,17 @@ export function isAllowed(command: string, allow: ShellHandlerOptions['allow']):
 function parseShellCommand(payload: unknown): ShellCommand {
   const { command, shell, cwd, env, stdin, as } = (payload ?? {}) as Record<string, unknown>
   if (typeof command !== 'string' || command === '')
-    throw fatal('A shell task needs a command: { command: "..." }')
+    throw nonRetryableError('A shell task needs a command: { command: "..." }')
   for (const [field, value] of Object.entries({ shell, cwd, stdin })) {
     if (value !== undefined && typeof value !== 'string')
-      throw fatal(`${field} of a shell task must be a string, not ${typeof value}.`)
+      throw nonRetryableError(`${field} of a shell task must be a string, not ${typeof value}.`)
   }
   const isEnv =
     typeof env === 'object' && env !== null && Object.values(env).every(value => typeof value === 'string')
-  if (env !== undefined && !isEnv) throw fatal('env of a shell task must be an object with string values.')
-  if (as !== undefined && as !== 'cron') throw fatal("`as` of a shell task must be 'cron' or undefined.")
+  if (env !== undefined && !isEnv)
+    throw nonRetryableError('env of a shell task must be an object with string values.')
+  if (as !== undefined && as !== 'cron')
+    throw nonRetryableError("`as` of a shell task must be 'cron' or undefined.")
   return {
     command,
     as,
@@ -186,29 +189,29 @@ function parseShellCommand(payload: unknown): ShellCommand {
 }
 
 /** An error that is not retried. */
-function fatal(message: string): Error {
+function nonRetryableError(message: string): Error {
   return Object.assign(new Error(message), { retryable: false })
 }
 
 /** Retains the start and the end of a stream, with half of `maxBytes` for each. */
 class HeadTailBuffer {
-  readonly #half: number
+  readonly #bytesPerEnd: number
   #head: Buffer = Buffer.alloc(0)
   #tail: Buffer = Buffer.alloc(0)
   truncated = false
 
   constructor(maxBytes: number) {
-    this.#half = Math.max(1, Math.floor(maxBytes / 2))
+    this.#bytesPerEnd = Math.max(1, Math.floor(maxBytes / 2))
   }
 
   add(chunk: Buffer): void {
-    const room = this.#half - this.#head.length
+    const room = this.#bytesPerEnd - this.#head.length
     if (room > 0) this.#head = Buffer.concat([this.#head, chunk.subarray(0, room)])
     const rest = chunk.subarray(Math.max(0, room))
     if (rest.length === 0) return
-    const tail = Buffer.concat([this.#tail, rest.subarray(-this.#half)])
-    if (tail.length > this.#half || rest.length > this.#half) this.truncated = true
-    this.#tail = tail.subarray(-this.#half)
+    const tail = Buffer.concat([this.#tail, rest.subarray(-this.#bytesPerEnd)])
+    if (tail.length > this.#bytesPerEnd || rest.length > this.#bytesPerEnd) this.truncated = true
+    this.#tail = tail.subarray(-this.#bytesPerEnd)
   }
 
   text(): string {

@@ -22,11 +22,11 @@ const ALGORITHM = 'aes-256-gcm'
 const SALT_BYTES = 12
 const HEADER_BYTES = SALT_BYTES + 4
 /** The nonce is the last 12 bytes of the header. */
-const NONCE_AT = HEADER_BYTES - 12
+const NONCE_OFFSET = HEADER_BYTES - 12
 const TAG_BYTES = 16
-const COUNT_MAX = 2 ** 30
+const ENCRYPTIONS_PER_KEY_MAX = 2 ** 30
 /** Maximum number of cached derived keys. Each past startup that wrote values has its own key. */
-const DERIVED_MAX = 1000
+const CACHED_KEYS_MAX = 1000
 /** Prefix for values that fail to decrypt. No storage format starts with eight zeros, so decoding them fails. */
 const CORRUPT_PREFIX = new Uint8Array(8)
 
@@ -34,10 +34,10 @@ export class Cipher {
   /** A fingerprint that identifies the key without revealing it. */
   readonly id: string
   readonly #secret: string
-  readonly #derived = new Map<string, KeyObject>()
-  #head: Buffer = Buffer.alloc(HEADER_BYTES)
+  readonly #derivedKeysBySalt = new Map<string, KeyObject>()
+  #header: Buffer = Buffer.alloc(HEADER_BYTES)
   #writeKey: KeyObject | undefined
-  #count = 0
+  #nonceCounter = 0
 
   constructor(secret: string) {
     this.#secret = secret
@@ -47,14 +47,16 @@ export class Cipher {
   /** Encrypts a value. Empty values stay empty, because they have no content to protect. */
   encrypt(storageKey: Uint8Array, value: Uint8Array): Uint8Array {
     if (value.length === 0) return value
-    if (this.#writeKey === undefined || this.#count === COUNT_MAX) {
-      this.#head = randomBytes(HEADER_BYTES)
-      this.#writeKey = this.#deriveKey(this.#head)
-      this.#count = 0
+    if (this.#writeKey === undefined || this.#nonceCounter === ENCRYPTIONS_PER_KEY_MAX) {
+      this.#header = randomBytes(HEADER_BYTES)
+      this.#writeKey = this.#deriveKey(this.#header)
+      this.#nonceCounter = 0
     }
-    this.#head.writeUInt32BE(this.#count++, SALT_BYTES)
-    const cipher = createCipheriv(ALGORITHM, this.#writeKey, this.#head.subarray(NONCE_AT)).setAAD(storageKey)
-    return Buffer.concat([this.#head, cipher.update(value), cipher.final(), cipher.getAuthTag()])
+    this.#header.writeUInt32BE(this.#nonceCounter++, SALT_BYTES)
+    const cipher = createCipheriv(ALGORITHM, this.#writeKey, this.#header.subarray(NONCE_OFFSET)).setAAD(
+      storageKey,
+    )
+    return Buffer.concat([this.#header, cipher.update(value), cipher.final(), cipher.getAuthTag()])
   }
 
   /**
@@ -71,7 +73,7 @@ export class Cipher {
     const decipher = createDecipheriv(
       ALGORITHM,
       this.#deriveKey(stored),
-      stored.subarray(NONCE_AT, HEADER_BYTES),
+      stored.subarray(NONCE_OFFSET, HEADER_BYTES),
     )
     decipher.setAAD(storageKey).setAuthTag(stored.subarray(-TAG_BYTES))
     const value = decipher.update(stored.subarray(HEADER_BYTES, -TAG_BYTES))
@@ -86,11 +88,11 @@ export class Cipher {
   #deriveKey(head: Uint8Array): KeyObject {
     const salt = Buffer.from(head.buffer, head.byteOffset, SALT_BYTES)
     const name = salt.toString('latin1')
-    let key = this.#derived.get(name)
+    let key = this.#derivedKeysBySalt.get(name)
     if (key === undefined) {
       key = createSecretKey(Buffer.from(hkdfSync('sha256', this.#secret, salt, 'carillon values', 32)))
-      if (this.#derived.size >= DERIVED_MAX) this.#derived.clear()
-      this.#derived.set(name, key)
+      if (this.#derivedKeysBySalt.size >= CACHED_KEYS_MAX) this.#derivedKeysBySalt.clear()
+      this.#derivedKeysBySalt.set(name, key)
     }
     return key
   }

@@ -42,8 +42,8 @@ interface DataDir {
 
 const format = 1
 const product = 'carillon'
-const RETRY_MS = 100
-const WAIT_MS = 5000
+const LOCK_RETRY_MS = 100
+const DEFAULT_LOCK_WAIT_MS = 5000
 
 /**
  * Opens the data directory, creating it if necessary. Rejects with `STORE_LOCKED` if another node is using it, with
@@ -198,10 +198,10 @@ interface LockedStore {
 }
 
 async function openStore(path: string, options: DataDirOptions): Promise<LockedStore> {
-  const { clock, waitMs = WAIT_MS } = options
+  const { clock, waitMs = DEFAULT_LOCK_WAIT_MS } = options
   try {
     return await tryAgain(clock, () => openLocked(path), {
-      pauseMs: RETRY_MS,
+      pauseMs: LOCK_RETRY_MS,
       forMs: waitMs,
       isTransient: isLocked,
     })
@@ -215,7 +215,7 @@ function isLocked(error: unknown): error is CarillonError {
 }
 
 async function openLocked(path: string): Promise<LockedStore> {
-  const lock = lockFormat(path)
+  const lock = lockFormatFile(path)
   try {
     const database = join(path, 'db')
     // This process may already have the database open through version 0.1.0, or on a platform that cannot lock FORMAT.
@@ -231,7 +231,7 @@ async function openLocked(path: string): Promise<LockedStore> {
   }
 }
 
-function lockFormat(path: string): FileLock {
+function lockFormatFile(path: string): FileLock {
   const formatPath = join(path, 'FORMAT')
   let lock: FileLock | undefined
   try {
@@ -275,7 +275,7 @@ interface OpenSlot extends DataDir {
 export async function openSlot(givenPath: string, count: number, options: DataDirOptions): Promise<OpenSlot> {
   const path = resolve(givenPath)
   await assertNotDataDir(path)
-  const { clock, waitMs = WAIT_MS } = options
+  const { clock, waitMs = DEFAULT_LOCK_WAIT_MS } = options
   const openLowest = async (): Promise<OpenSlot> => {
     for (let slot = 1; ; slot++) {
       try {
@@ -286,7 +286,7 @@ export async function openSlot(givenPath: string, count: number, options: DataDi
       }
     }
   }
-  return tryAgain(clock, openLowest, { pauseMs: RETRY_MS, forMs: waitMs, isTransient: isLocked })
+  return tryAgain(clock, openLowest, { pauseMs: LOCK_RETRY_MS, forMs: waitMs, isTransient: isLocked })
 }
 
 /** Rejects a directory that was used without slots, because its tasks would never run again. */

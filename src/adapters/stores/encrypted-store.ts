@@ -11,7 +11,7 @@
  */
 
 import { META_KEY } from '../../engine/store/keys.ts'
-import { ENCRYPTED, readStoreIds } from '../../engine/store/meta.ts'
+import { ENCRYPTED_FORMAT, readStoreIds } from '../../engine/store/meta.ts'
 import { CarillonError } from '../../errors.ts'
 import { hexOf } from '../../lib/bytes.ts'
 import { parseChecksummedJson, toChecksummedJson } from '../../lib/checksum.ts'
@@ -21,7 +21,7 @@ import type { KnownSlot } from './databases/slots.ts'
 
 /** The value of META_KEY. */
 interface EncryptedMeta {
-  readonly format: typeof ENCRYPTED
+  readonly format: typeof ENCRYPTED_FORMAT
   readonly store: string
   /** The ID of the encryption key. */
   readonly key: string
@@ -41,7 +41,7 @@ const END_KEY = Uint8Array.of(255)
 /** Limits for one batch of a rewrite. Larger batches need fewer syncs but more memory. */
 const BATCH_VALUES = 2000
 const BATCH_BYTES = 4 * 1024 * 1024
-const PAGE = 200
+const CURSOR_PAGE_ENTRIES = 200
 
 /**
  * Wraps an open store to encrypt it with the first of `keys`. `slots` lists the slots of its database, if any. Rejects
@@ -60,10 +60,10 @@ export async function withEncryption(
   if (bytes === undefined) return new EncryptedStore(store, newest)
   const read = parseMeta(bytes)
   const known = key === undefined ? undefined : (read as EncryptedMeta)
-  if (known?.rest !== undefined) await rewrite(store, known, ciphers, tell)
+  if (known?.rest !== undefined) await reencryptStore(store, known, ciphers, tell)
   if (key !== newest.id) {
     const rest = { from: FIRST_KEY, key: key ?? null }
-    await rewrite(store, { ...wrapMeta(known?.meta ?? read, newest), rest }, ciphers, tell)
+    await reencryptStore(store, { ...wrapMeta(known?.meta ?? read, newest), rest }, ciphers, tell)
   }
   return new EncryptedStore(store, newest)
 }
@@ -82,7 +82,7 @@ function missingKeyError(what: string, id: string, ciphers: readonly Cipher[]): 
   )
 }
 
-async function rewrite(
+async function reencryptStore(
   store: Store,
   state: EncryptedMeta,
   ciphers: readonly Cipher[],
@@ -101,12 +101,14 @@ async function rewrite(
     value: toChecksummedJson({ ...state, rest }),
   })
   for (let from = first; ; ) {
-    const entries = await batchFrom(store, Buffer.from(from, 'hex'))
+    const entries = await readBatchFrom(store, Buffer.from(from, 'hex'))
     const last = entries.at(-1)
     if (last === undefined) break
     from = `${hexOf(last[0])}00`
     const ops = entries
-      .filter(([storageKey, value]) => value.length > 0 && !isMeta(storageKey) && !isPlain(storageKey))
+      .filter(
+        ([storageKey, value]) => value.length > 0 && !isMeta(storageKey) && !isStoredUnencrypted(storageKey),
+      )
       .map(([storageKey, value]): StoreOp => {
         const plain = former?.decrypt(storageKey, value) ?? value
         return { type: 'put', key: storageKey, value: next.encrypt(storageKey, plain) }
@@ -121,12 +123,12 @@ async function rewrite(
 }
 
 /** Reads one batch with a new cursor. A long-lived cursor's snapshot would keep all old values on disk. */
-async function batchFrom(store: Store, gte: Uint8Array): Promise<Array<[Uint8Array, Uint8Array]>> {
+async function readBatchFrom(store: Store, gte: Uint8Array): Promise<Array<[Uint8Array, Uint8Array]>> {
   const entries: Array<[Uint8Array, Uint8Array]> = []
   const cursor = store.cursor({ gte, lt: END_KEY })
   try {
     for (let bytes = 0; entries.length < BATCH_VALUES && bytes < BATCH_BYTES; ) {
-      const page = await cursor.next(PAGE)
+      const page = await cursor.next(CURSOR_PAGE_ENTRIES)
       if (page.length === 0) break
       entries.push(...page)
       for (const [, value] of page) bytes += value.length
@@ -197,17 +199,17 @@ export class EncryptedStore implements Store {
 
   #encode(key: Uint8Array, value: Uint8Array): Uint8Array {
     if (isMeta(key)) return toChecksummedJson(wrapMeta(parseMeta(value), this.#cipher))
-    return isPlain(key) ? value : this.#cipher.encrypt(key, value)
+    return isStoredUnencrypted(key) ? value : this.#cipher.encrypt(key, value)
   }
 
   #decode(key: Uint8Array, value: Uint8Array): Uint8Array {
     if (isMeta(key)) return toChecksummedJson((parseMeta(value) as EncryptedMeta).meta)
-    return isPlain(key) ? value : this.#cipher.decrypt(key, value)
+    return isStoredUnencrypted(key) ? value : this.#cipher.decrypt(key, value)
   }
 }
 
 function wrapMeta(meta: EncryptedMeta['meta'], { id }: Cipher): EncryptedMeta {
-  return { format: ENCRYPTED, store: meta.store, key: id, meta }
+  return { format: ENCRYPTED_FORMAT, store: meta.store, key: id, meta }
 }
 
 function parseMeta(bytes: Uint8Array): EncryptedMeta['meta'] {
@@ -222,6 +224,6 @@ function isMeta(key: Uint8Array): boolean {
  * Returns whether the key belongs to the node's credentials, which are stored unencrypted. A node reads and writes them
  * before the metadata record that identifies the encryption key, even if its startup then fails.
  */
-function isPlain(key: Uint8Array): boolean {
+function isStoredUnencrypted(key: Uint8Array): boolean {
   return key[0] === CREDENTIALS_PREFIX
 }

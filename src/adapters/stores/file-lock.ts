@@ -22,7 +22,7 @@ interface Binding {
 }
 
 /** Lock a byte far beyond the end of the file, because Windows blocks reads of locked ranges. */
-const OFFSET = 2 ** 30
+const LOCKED_BYTE_OFFSET = 2 ** 30
 
 /**
  * Locks a file, or returns undefined if any process already has the lock. Without the native addon (as on Alpine and
@@ -30,7 +30,7 @@ const OFFSET = 2 ** 30
  */
 export function lockFile(path: string): FileLock | undefined {
   const fd = openSync(path, 'r+')
-  if (tryLock(fd, OFFSET, 1) !== 'taken') return lockHandle(fd)
+  if (tryLock(fd, LOCKED_BYTE_OFFSET, 1) !== 'taken') return lockHandle(fd)
   closeSync(fd)
   return undefined
 }
@@ -103,24 +103,24 @@ function tryLock(fd: number, offset: number, length: number): 'locked' | 'taken'
   }
 }
 
-let loaded: { readonly binding: Binding | undefined } | undefined
+let cachedAddon: { readonly binding: Binding | undefined } | undefined
 
 /** Loads the native addon directly, because the package's own loader adds 20 to 40 ms to every startup. */
 function binding(): Binding | undefined {
-  if (loaded !== undefined) return loaded.binding
+  if (cachedAddon !== undefined) return cachedAddon.binding
   if (process.platform === 'linux' && !hasGlibc()) {
-    loaded = { binding: undefined }
+    cachedAddon = { binding: undefined }
     return undefined
   }
   const require = createRequire(import.meta.url)
   try {
     const directory = dirname(require.resolve('fs-native-extensions'))
     const platform = `${process.platform}-${process.arch}`
-    loaded = { binding: require(join(directory, 'prebuilds', platform, 'fs-native-extensions.node')) }
+    cachedAddon = { binding: require(join(directory, 'prebuilds', platform, 'fs-native-extensions.node')) }
   } catch {
-    loaded = { binding: undefined }
+    cachedAddon = { binding: undefined }
   }
-  return loaded.binding
+  return cachedAddon.binding
 }
 
 /** The Linux addon requires glibc. It also loads under musl, but its first call crashes the process. */

@@ -87,7 +87,7 @@ const SMALL_DISK_BYTES = 1024 * MIB
 const LOW_SPACE_BYTES = 256 * MIB
 const LOW_SPACE_FRACTION = 0.65
 /** Stores above this size are not compacted for space, because a full compaction would take too long. */
-const COMPACTED_BYTES_MAX = 512 * MIB
+const COMPACTABLE_STORE_BYTES_MAX = 512 * MIB
 /** After a compaction, the next one waits for this multiple of its duration. */
 const COMPACTION_PAUSE_FACTOR = 10
 
@@ -105,7 +105,7 @@ export class LevelStore implements Store {
   /** When the next compaction may start, monotonic ms. */
   #nextCompactionAt = 0
   readonly #queue: PendingWrite[] = []
-  #drained: Promise<void> | undefined
+  #writeLoop: Promise<void> | undefined
   /** True if the last write was not synced. */
   #unsynced = false
   /** The error of a failed write. Later writes fail with it until `reopen` succeeds. */
@@ -123,7 +123,7 @@ export class LevelStore implements Store {
     const { freeBytes, totalBytes } = await this.#spaceOf(dirname(this.#path))
     const scale = Math.min(1, totalBytes / SMALL_DISK_BYTES)
     this.#writeBufferSize = this.#options.writeBufferSize ?? Math.max(scale * WRITE_BUFFER_SIZE, MIB / 4)
-    if (freeBytes < (await this.#openingBytes())) await this.#ballast.release()
+    if (freeBytes < (await this.#bytesNeededToOpen())) await this.#ballast.release()
     const { ClassicLevel } = await import('classic-level')
     const level = new ClassicLevel<Uint8Array, Uint8Array>(this.#path, {
       keyEncoding: 'view',
@@ -139,7 +139,7 @@ export class LevelStore implements Store {
       await level.open()
     } catch (error) {
       await level.close()
-      throw this.#translate(error, 'open')
+      throw this.#translateError(error, 'open')
     }
     this.#lock = replaceProcessLock(join(this.#path, 'LOCK'))
     if (this.#lock === undefined) {
@@ -173,17 +173,17 @@ export class LevelStore implements Store {
 
   async get(key: Uint8Array): Promise<Uint8Array | undefined> {
     try {
-      return plain(await this.#requireOpen().get(key))
+      return toPlainBytes(await this.#requireOpen().get(key))
     } catch (error) {
-      throw this.#translate(error, 'read')
+      throw this.#translateError(error, 'read')
     }
   }
 
   async getMany(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
     try {
-      return (await this.#requireOpen().getMany(keys as Uint8Array[])).map(plain)
+      return (await this.#requireOpen().getMany(keys as Uint8Array[])).map(toPlainBytes)
     } catch (error) {
-      throw this.#translate(error, 'read')
+      throw this.#translateError(error, 'read')
     }
   }
 
@@ -196,14 +196,14 @@ export class LevelStore implements Store {
       values,
       highWaterMarkBytes: PAGE_BYTES,
     })
-    return new LevelCursor(iterator, error => this.#translate(error, 'read'))
+    return new LevelCursor(iterator, error => this.#translateError(error, 'read'))
   }
 
   async reopen(): Promise<void> {
     if (this.#failure !== undefined && this.#failure.code !== 'STORE_FULL') throw this.#failure
-    await this.#drained
+    await this.#writeLoop
     // Check the space before closing, so that reads keep working while the disk is full.
-    const neededBytes = await this.#openingBytes()
+    const neededBytes = await this.#bytesNeededToOpen()
     let { freeBytes } = await this.#spaceOf(this.#path)
     if (freeBytes < neededBytes) {
       await this.#ballast.release()
@@ -225,12 +225,12 @@ export class LevelStore implements Store {
     try {
       await (await openFile(join(this.#path, 'CURRENT'), 'r')).close()
     } catch (error) {
-      throw this.#translate(error, 'open')
+      throw this.#translateError(error, 'open')
     }
   }
 
   /** Returns the space that opening may need: LevelDB converts its log to a table and starts a new log. */
-  async #openingBytes(): Promise<number> {
+  async #bytesNeededToOpen(): Promise<number> {
     if (this.#options.reopenFreeBytesMin !== undefined) return this.#options.reopenFreeBytesMin
     return Math.max(this.#writeBufferSize, ...(await this.#logSizes())) + this.#writeBufferSize
   }
@@ -272,7 +272,7 @@ export class LevelStore implements Store {
     this.#nextCompactionAt = Number.POSITIVE_INFINITY
     const compaction = this.#enqueue(false, async level => {
       const from = performance.now()
-      if ((await level.approximateSize(firstKey, lastKey)) <= COMPACTED_BYTES_MAX)
+      if ((await level.approximateSize(firstKey, lastKey)) <= COMPACTABLE_STORE_BYTES_MAX)
         await level.compactRange(firstKey, lastKey)
       const now = performance.now()
       this.#needsCompaction = false
@@ -290,7 +290,7 @@ export class LevelStore implements Store {
       if (blocks === 0) return { freeBytes: Number.POSITIVE_INFINITY, totalBytes: Number.POSITIVE_INFINITY }
       return { freeBytes: bavail * bsize, totalBytes: blocks * bsize }
     } catch (error) {
-      throw this.#translate(error, 'check the free space for')
+      throw this.#translateError(error, 'check the free space for')
     }
   }
 
@@ -302,7 +302,7 @@ export class LevelStore implements Store {
     const [level, lock] = [this.#level, this.#lock]
     this.#level = undefined
     this.#lock = undefined
-    await this.#drained
+    await this.#writeLoop
     await level?.close()
     lock?.release()
   }
@@ -317,7 +317,7 @@ export class LevelStore implements Store {
     return new Promise((resolve, reject) => {
       this.#requireOpen()
       this.#queue.push({ work, sync, resolve, reject })
-      this.#drained ??= this.#drain()
+      this.#writeLoop ??= this.#drain()
     })
   }
 
@@ -336,11 +336,11 @@ export class LevelStore implements Store {
         this.#unsynced = !write.sync
         write.resolve()
       } catch (error) {
-        this.#failure = this.#translate(error, 'write to')
+        this.#failure = this.#translateError(error, 'write to')
         write.reject(this.#failure)
       }
     }
-    this.#drained = undefined
+    this.#writeLoop = undefined
   }
 
   /** Rejects data files without a CURRENT file. LevelDB would treat the directory as new and delete them. */
@@ -367,7 +367,7 @@ export class LevelStore implements Store {
     }
   }
 
-  #translate(error: unknown, doing: string): CarillonError {
+  #translateError(error: unknown, doing: string): CarillonError {
     if (isCarillonError(error)) return error
     return storeError(error, `Cannot ${doing} the database in ${this.#path}`)
   }
@@ -396,22 +396,25 @@ function apply(level: LevelDatabase, ops: readonly StoreOp[], sync: boolean): Pr
 
 class LevelCursor implements StoreCursor {
   readonly #iterator: LevelIterator<LevelDatabase, Uint8Array, Uint8Array>
-  readonly #translate: (error: unknown) => CarillonError
+  readonly #translateError: (error: unknown) => CarillonError
 
   constructor(
     iterator: LevelIterator<LevelDatabase, Uint8Array, Uint8Array>,
     translate: (error: unknown) => CarillonError,
   ) {
     this.#iterator = iterator
-    this.#translate = translate
+    this.#translateError = translate
   }
 
   async next(max: number): Promise<Array<[key: Uint8Array, value: Uint8Array]>> {
     try {
       const entries = await this.#iterator.nextv(max)
-      return entries.map(([key, value]) => [plain(key), value === undefined ? noValue : plain(value)])
+      return entries.map(([key, value]) => [
+        toPlainBytes(key),
+        value === undefined ? noValue : toPlainBytes(value),
+      ])
     } catch (error) {
-      throw this.#translate(error)
+      throw this.#translateError(error)
     }
   }
 
@@ -421,7 +424,7 @@ class LevelCursor implements StoreCursor {
 }
 
 /** Returns a plain Uint8Array view of a Buffer, because callers expect slice() to copy. */
-function plain<T extends Uint8Array | undefined>(bytes: T): T {
+function toPlainBytes<T extends Uint8Array | undefined>(bytes: T): T {
   return (bytes && plainBytes(bytes)) as T
 }
 

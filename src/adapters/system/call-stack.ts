@@ -25,7 +25,7 @@ interface FunctionSource {
 
 const FRAMES_MAX = 40
 /** The cache is cleared when it holds this many functions. */
-const SOURCES_MAX = 2000
+const CACHED_SOURCES_MAX = 2000
 const LINE_END = /\r\n|[\n\r\u2028\u2029]/g
 
 const sources = new Map<string, FunctionSource | undefined>()
@@ -72,7 +72,7 @@ export function branchOf(stack: CallStack): string {
 /** The functions on the stack, innermost first. Empty if the inspector is unavailable. */
 export function callersOf(stack: CallStack): Caller[] {
   const frames = stack.filter(frame => frame.getScriptHash?.() && !frame.getFileName()?.startsWith('node:'))
-  if (sources.size > SOURCES_MAX) sources.clear()
+  if (sources.size > CACHED_SOURCES_MAX) sources.clear()
   const missing = frames.filter(frame => !sources.has(functionId(frame)))
   if (missing.length > 0) readSources(missing)
   return frames.flatMap(frame => {
@@ -95,7 +95,7 @@ function readSources(frames: CallStack): void {
     session.connect()
     const scripts = new Map<string, Debugger.ScriptParsedEventDataType>()
     session.on('Debugger.scriptParsed', ({ params }) => scripts.set(params.hash, params))
-    post(session, 'Debugger.enable', {})
+    sendInspectorCommand(session, 'Debugger.enable', {})
     for (const frame of frames) {
       const script = scripts.get(frame.getScriptHash())
       if (script !== undefined) sources.set(functionId(frame), readSource(session, script, frame))
@@ -121,13 +121,21 @@ function readSource(
     lineNumber: (line ?? 1) - 1,
     columnNumber: (column ?? 1) - 1,
   })
-  const last = post<Debugger.GetPossibleBreakpointsReturnType>(session, 'Debugger.getPossibleBreakpoints', {
-    start: locationOf(frame.getLineNumber(), frame.getColumnNumber()),
-    restrictToFunction: true,
-  })?.locations.at(-1)
-  const script = post<Debugger.GetScriptSourceReturnType>(session, 'Debugger.getScriptSource', {
-    scriptId,
-  })?.scriptSource
+  const last = sendInspectorCommand<Debugger.GetPossibleBreakpointsReturnType>(
+    session,
+    'Debugger.getPossibleBreakpoints',
+    {
+      start: locationOf(frame.getLineNumber(), frame.getColumnNumber()),
+      restrictToFunction: true,
+    },
+  )?.locations.at(-1)
+  const script = sendInspectorCommand<Debugger.GetScriptSourceReturnType>(
+    session,
+    'Debugger.getScriptSource',
+    {
+      scriptId,
+    },
+  )?.scriptSource
   if (last === undefined || script === undefined) return undefined
   const lineStarts = [
     -startColumn,
@@ -156,7 +164,7 @@ function endOfBlock(script: string, from: number): number {
 }
 
 /** Sends an inspector command and returns its result. A session in the same thread responds synchronously. */
-function post<T>(session: Session, method: string, params: object): T | undefined {
+function sendInspectorCommand<T>(session: Session, method: string, params: object): T | undefined {
   let response: T | undefined
   session.post(method, params, (error, result) => {
     if (error === null) response = result as T

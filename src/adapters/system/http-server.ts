@@ -39,7 +39,7 @@ const KEEP_ALIVE_MS = 70_000
  */
 const REQUEST_MS_MAX = KEEP_ALIVE_MS + 5000
 /** How often Node checks these timeouts. */
-const CHECK_MS = 5000
+const TIMEOUT_CHECK_INTERVAL_MS = 5000
 /** Idle connections are closed once this fraction of the connection limit is in use. */
 const EVICT_IDLE_FRACTION = 0.8
 
@@ -47,7 +47,7 @@ export const CONNECTION_TIMEOUTS = {
   keepAliveTimeout: KEEP_ALIVE_MS,
   headersTimeout: REQUEST_MS_MAX,
   requestTimeout: REQUEST_MS_MAX,
-  connectionsCheckingInterval: CHECK_MS,
+  connectionsCheckingInterval: TIMEOUT_CHECK_INTERVAL_MS,
 } as const satisfies ServerOptions
 
 /**

@@ -43,7 +43,7 @@ export async function openEngine(
   const { mesh } = data
   let engine!: Engine
   const onRejected: Engine['refused'] = (...rejection) => engine.refused(...rejection)
-  const network = mesh === undefined ? undefined : await networkOf(mesh, open, onRejected)
+  const network = mesh === undefined ? undefined : await openMeshNetwork(mesh, open, onRejected)
   engine = new Engine(
     {
       clock,
@@ -56,7 +56,7 @@ export async function openEngine(
     },
     // A failover engine keeps the name of the node that it replaces.
     {
-      ...optionsOf(data, open, network, (await open.store.space()).totalBytes),
+      ...buildEngineOptions(data, open, network, (await open.store.space()).totalBytes),
       name: isFailover ? undefined : data.nodeName,
     },
   )
@@ -85,14 +85,14 @@ export async function startWithStoreTimeout(
   }
 }
 
-async function networkOf(
+async function openMeshNetwork(
   mesh: MeshSettings,
   open: OpenStore,
   onRejected: Engine['refused'],
 ): Promise<OpenedNetwork> {
   const { shared, store, slot } = open
   if (mesh.listen !== DATABASE || shared === undefined)
-    return openNetwork(meshOfSlot(mesh, slot), await networkStorageOf(open), onRejected)
+    return openNetwork(withSlotPorts(mesh, slot), await networkStorageOf(open), onRejected)
   const { openDatabaseNetwork } = await import('../network/database/network.ts')
   return openDatabaseNetwork(new DatabaseCredentials(store, shared), shared)
 }
@@ -105,7 +105,7 @@ async function networkStorageOf({ path, store, shared }: OpenStore): Promise<Net
   return path === undefined ? {} : { credentials: new FileCredentials(path) }
 }
 
-function meshOfSlot(mesh: MeshSettings, slot: number | undefined): MeshSettings {
+function withSlotPorts(mesh: MeshSettings, slot: number | undefined): MeshSettings {
   const { listen, advertise } = mesh
   if (slot === undefined) return mesh
   return {
@@ -121,7 +121,7 @@ function addressOfSlot(field: string, address: string | undefined, slot: number)
   return endpointText({ host, port: portOfSlot(port, slot) })
 }
 
-function optionsOf(
+function buildEngineOptions(
   data: Pick<EngineThreadData, 'store' | 'mesh' | 'durability' | 'repair' | 'past'>,
   { shared }: OpenStore,
   network: OpenedNetwork | undefined,

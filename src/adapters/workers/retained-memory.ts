@@ -16,8 +16,8 @@ const MIB = 1024 * 1024
  * threshold, a replacement worker starts. At the second, this worker stops accepting runs. Lower values replace workers
  * more often, and higher values let them exceed their limit further.
  */
-const REPLACE_AT = 0.25
-const FULL_AT = 0.5
+const REPLACE_WORKER_FRACTION = 0.25
+const STOP_ACCEPTING_FRACTION = 0.5
 /** The V8 heap limit is this multiple of a run's limit, to leave room for retained memory. */
 const HEAP_FACTOR = 1.5
 /** Minimum interval between memory checks, which keeps them cheap for very short runs. */
@@ -44,15 +44,15 @@ export interface RetainedMemoryEvents {
 
 export class RetainedMemoryMonitor {
   readonly #events: RetainedMemoryEvents
-  readonly #size: () => number
+  readonly #measureUsedBytes: () => number
   readonly #limit: number
   readonly #initialBytes: number
-  #allowed: number
-  #isFirst = true
-  #replaceAt: number
-  #fullAt: number
+  #allowedBytes: number
+  #needsBaseline = true
+  #replaceThresholdBytes: number
+  #stopThresholdBytes: number
   #nextCheckAt = 0
-  #collectAt = 0
+  #nextGcAt = 0
   #state: 'fine' | 'replaced' | 'full' = 'fine'
 
   /**
@@ -61,52 +61,57 @@ export class RetainedMemoryMonitor {
    */
   constructor(memoryMb: number | undefined, isProcess: boolean, events: RetainedMemoryEvents) {
     this.#events = events
-    this.#size = isProcess && memoryMb !== undefined ? process.memoryUsage.rss : heapBytes
+    this.#measureUsedBytes = isProcess && memoryMb !== undefined ? process.memoryUsage.rss : heapBytes
     this.#limit = memoryMb === undefined ? getHeapStatistics().heap_size_limit : memoryMb * MIB
-    this.#initialBytes = this.#size()
-    this.#allowed = this.#limit
-    this.#replaceAt = this.#initialBytes + this.#headroom(this.#initialBytes) * REPLACE_AT
-    this.#fullAt = Number.POSITIVE_INFINITY
+    this.#initialBytes = this.#measureUsedBytes()
+    this.#allowedBytes = this.#limit
+    this.#replaceThresholdBytes =
+      this.#initialBytes + this.#headroom(this.#initialBytes) * REPLACE_WORKER_FRACTION
+    this.#stopThresholdBytes = Number.POSITIVE_INFINITY
   }
 
   /** Checks the retained memory. Call this between runs. */
   check(): void {
     const now = performance.now()
-    if (this.#state === 'full' || (now < this.#nextCheckAt && !this.#isFirst)) return
-    let size = this.#size()
-    if (size > this.#replaceAt && this.#state === 'fine' && (size > this.#limit || now >= this.#collectAt)) {
+    if (this.#state === 'full' || (now < this.#nextCheckAt && !this.#needsBaseline)) return
+    let size = this.#measureUsedBytes()
+    if (
+      size > this.#replaceThresholdBytes &&
+      this.#state === 'fine' &&
+      (size > this.#limit || now >= this.#nextGcAt)
+    ) {
       collectGarbage()
-      size = this.#size()
+      size = this.#measureUsedBytes()
       const end = performance.now()
-      if (this.#isFirst) this.#setBaseline(size)
-      else if (size > this.#replaceAt) {
+      if (this.#needsBaseline) this.#setBaseline(size)
+      else if (size > this.#replaceThresholdBytes) {
         this.#state = 'replaced'
         this.#events.replace()
-      } else this.#collectAt = end + GC_PAUSE_FACTOR * (end - now)
-    } else if (this.#isFirst) this.#setBaseline(size)
+      } else this.#nextGcAt = end + GC_PAUSE_FACTOR * (end - now)
+    } else if (this.#needsBaseline) this.#setBaseline(size)
     this.#nextCheckAt = performance.now() + CHECK_INTERVAL_MS
-    this.#allow(size)
-    if (this.#state === 'fine' || size <= this.#fullAt) return
+    this.#updateAllowance(size)
+    if (this.#state === 'fine' || size <= this.#stopThresholdBytes) return
     this.#state = 'full'
     this.#events.full()
   }
 
   /** Sets the thresholds from the memory in use after the first run. */
   #setBaseline(size: number): void {
-    this.#isFirst = false
-    this.#replaceAt = size + this.#headroom(size) * REPLACE_AT
-    this.#fullAt = size + this.#headroom(size) * FULL_AT
+    this.#needsBaseline = false
+    this.#replaceThresholdBytes = size + this.#headroom(size) * REPLACE_WORKER_FRACTION
+    this.#stopThresholdBytes = size + this.#headroom(size) * STOP_ACCEPTING_FRACTION
   }
 
   #headroom(size: number): number {
     return Math.max(this.#limit / 2, this.#limit - size)
   }
 
-  #allow(size: number): void {
+  #updateAllowance(size: number): void {
     const allowed = Math.max(this.#limit, size + this.#limit - this.#initialBytes)
     // A small change is not worth a message.
-    if (Math.abs(allowed - this.#allowed) < this.#limit / 64) return
-    this.#allowed = allowed
+    if (Math.abs(allowed - this.#allowedBytes) < this.#limit / 64) return
+    this.#allowedBytes = allowed
     this.#events.allow(allowed)
   }
 }

@@ -39,9 +39,9 @@ export type WorkerReady = { readonly ready: true } | { readonly ready: false; re
 export const DRAIN_FRAME: Uint8Array = new Uint8Array(0)
 
 /** An empty frame from a worker process requests a replacement. */
-export const REPLACE_FRAME: Uint8Array = new Uint8Array(0)
+export const REPLACEMENT_REQUEST_FRAME: Uint8Array = new Uint8Array(0)
 /** The message with which a worker thread requests a replacement. */
-export const REPLACE_THREAD = 'replace'
+export const REPLACEMENT_REQUEST_MESSAGE = 'replace'
 /**
  * The first byte of a worker process's control frame that sets its memory allowance. A double with the byte count
  * follows.
@@ -49,7 +49,7 @@ export const REPLACE_THREAD = 'replace'
 export const MEMORY_ALLOWANCE_TAG = 0
 
 /** Returns the URL of the workers' entry point. It belongs to the `api` module, which adapters may not import. */
-export function workerHost(): URL {
+export function workerEntryUrl(): URL {
   return new URL(`../../api/workers/worker-host${extname(import.meta.url)}`, import.meta.url)
 }
 
@@ -82,7 +82,7 @@ export class StartedWorker implements WorkerChannel {
   readonly needsReplacement: Promise<void>
   readonly #handle: WorkerHandle
   #events: WorkerChannelEvents | undefined
-  #waiting: Uint8Array[] = []
+  #bufferedFrames: Uint8Array[] = []
   #exitReason: string | undefined
   #isReady = false
   #isClosed = false
@@ -99,7 +99,7 @@ export class StartedWorker implements WorkerChannel {
     handle.start({
       replace: full.resolve,
       frame: bytes => {
-        if (this.#isReady) return this.#frame(bytes)
+        if (this.#isReady) return this.#onFrame(bytes)
         const message = JSON.parse(Buffer.from(bytes).toString()) as WorkerReady
         this.#isReady = true
         if (message.ready) ready.resolve()
@@ -119,7 +119,7 @@ export class StartedWorker implements WorkerChannel {
 
   start(events: WorkerChannelEvents): void {
     this.#events = events
-    for (const bytes of this.#waiting.splice(0)) events.frame(bytes)
+    for (const bytes of this.#bufferedFrames.splice(0)) events.frame(bytes)
     if (this.#exitReason === undefined || this.#isClosed) return
     this.#isClosed = true
     events.closed(this.#exitReason)
@@ -134,9 +134,9 @@ export class StartedWorker implements WorkerChannel {
     this.#handle.kill()
   }
 
-  #frame(bytes: Uint8Array): void {
+  #onFrame(bytes: Uint8Array): void {
     if (this.#isClosed) return
-    if (this.#events === undefined) this.#waiting.push(bytes)
+    if (this.#events === undefined) this.#bufferedFrames.push(bytes)
     else this.#events.frame(bytes)
   }
 }

@@ -19,10 +19,10 @@ import { allocateFrameRing, type FrameMessage, SharedFrameReader } from './share
 import {
   inheritableNodeFlags,
   MEMORY_ALLOWANCE_TAG,
-  REPLACE_THREAD,
+  REPLACEMENT_REQUEST_MESSAGE,
   type WorkerHandle,
   type WorkerSpec,
-  workerHost,
+  workerEntryUrl,
 } from './started-worker.ts'
 
 export interface ThreadWorkerData {
@@ -33,7 +33,7 @@ export interface ThreadWorkerData {
 export function startWorkerThread(spec: WorkerSpec): WorkerHandle {
   const { memoryMb } = spec
   const memory = allocateFrameRing()
-  const thread = new Thread(workerHost(), {
+  const thread = new Thread(workerEntryUrl(), {
     workerData: { spec, memory } satisfies ThreadWorkerData,
     name: `carillon ${spec.name}`,
     execArgv: inheritableNodeFlags(),
@@ -43,8 +43,8 @@ export function startWorkerThread(spec: WorkerSpec): WorkerHandle {
     start({ frame, closed, replace }) {
       let exitReason: string | undefined
       const frames = new SharedFrameReader(memory, frame)
-      thread.on('message', (message: FrameMessage | typeof REPLACE_THREAD) =>
-        message === REPLACE_THREAD ? replace() : frames.message(message),
+      thread.on('message', (message: FrameMessage | typeof REPLACEMENT_REQUEST_MESSAGE) =>
+        message === REPLACEMENT_REQUEST_MESSAGE ? replace() : frames.message(message),
       )
       thread.on('error', error => {
         exitReason = describeThreadCrash(error, memoryMb)
@@ -85,7 +85,7 @@ export function startWorkerProcess(spec: WorkerSpec): WorkerHandle {
     process.execPath,
     ...inheritableNodeFlags(),
     ...heap,
-    fileURLToPath(workerHost()),
+    fileURLToPath(workerEntryUrl()),
     JSON.stringify(spec),
   ]
   const child = spawn(file, [...args, file, ...program], {

@@ -43,7 +43,7 @@ export class WorkerPools {
   readonly #parts: PoolsParts
   /** All pools that may still have workers, including replaced pools. */
   readonly #pools = new Set<WorkerPool>()
-  readonly #current = new Map<string, WorkerPool>()
+  readonly #activePoolByHandler = new Map<string, WorkerPool>()
   /** The last queued request of each handler. Requests for one handler run sequentially. */
   readonly #requestQueues = new Map<string, Promise<void>>()
   #isStopped = false
@@ -79,7 +79,7 @@ export class WorkerPools {
   /** Replaces a handler's pool. The old pool keeps working until the new one has loaded the handler. */
   async #replace(name: string, spec: WorkerSpec | undefined): Promise<void> {
     if (this.#isStopped) return
-    const former = this.#current.get(name)
+    const former = this.#activePoolByHandler.get(name)
     if (spec !== undefined) {
       const pool = new WorkerPool(name, {
         ...this.#parts,
@@ -87,8 +87,8 @@ export class WorkerPools {
       })
       this.#pools.add(pool)
       await pool.start(spec.count)
-      this.#current.set(name, pool)
-    } else this.#current.delete(name)
+      this.#activePoolByHandler.set(name, pool)
+    } else this.#activePoolByHandler.delete(name)
     former?.drain()
   }
 }

@@ -5,11 +5,11 @@ import { RUNS_MAX, WAIT_MS_MAX } from './constants.ts'
 
 const DURATION = (text: string): Schema<string | number> =>
   Type.Union([Type.String(`a duration: ${text}`), Type.Number('a duration in milliseconds')])
-const LEASE = Type.String({
+const LEASE_ID_SCHEMA = Type.String({
   description: 'the lease id that fetch returned for this attempt',
   maxLength: 100,
 })
-const LOG = Type.Optional(
+const LOG_LINES_SCHEMA = Type.Optional(
   Type.Array(Type.String(), { description: 'an array of up to 1000 log lines', maxItems: 1000 }),
 )
 
@@ -45,8 +45,8 @@ export const HEARTBEAT_BODY = Type.Object(
     runs: Type.Array(
       Type.Object(
         {
-          lease: LEASE,
-          log: LOG,
+          lease: LEASE_ID_SCHEMA,
+          log: LOG_LINES_SCHEMA,
           progress: Type.Optional(Type.Unknown()),
         },
         {
@@ -68,7 +68,7 @@ export const END_BODY = Type.Object(
     runs: Type.Array(
       Type.Object(
         {
-          lease: LEASE,
+          lease: LEASE_ID_SCHEMA,
           result: Type.Optional(Type.Unknown()),
           error: Type.Optional(
             Type.Union([
@@ -84,7 +84,7 @@ export const END_BODY = Type.Object(
           returned: Type.Optional(
             Type.Boolean('a boolean: true requeues a run that the worker has not started'),
           ),
-          log: LOG,
+          log: LOG_LINES_SCHEMA,
         },
         {
           description: 'an object with the field lease, and optionally result, error, returned and log',
@@ -104,7 +104,7 @@ export const END_BODY = Type.Object(
 export const FETCH_RESPONSE = Type.Object({
   runs: Type.Array(
     Type.Object({
-      lease: LEASE,
+      lease: LEASE_ID_SCHEMA,
       run: Type.String('the run id, which is the same for every attempt and can serve as an idempotency key'),
       task: Type.String(),
       name: Type.String('the handler name'),
@@ -124,7 +124,7 @@ export const FETCH_RESPONSE = Type.Object({
 export const HEARTBEAT_RESPONSE = Type.Object({
   over: Type.Array(
     Type.Object({
-      lease: LEASE,
+      lease: LEASE_ID_SCHEMA,
       reason: Type.String('cancelled, timeout, replaced, overlap, closing, elsewhere or lost'),
     }),
     'the runs that the worker must stop, because their leases have ended',
@@ -132,7 +132,7 @@ export const HEARTBEAT_RESPONSE = Type.Object({
 })
 export const END_RESPONSE = Type.Object({
   done: Type.Integer(),
-  refused: Type.Array(Type.Object({ lease: LEASE, code: Type.String(), message: Type.String() })),
+  refused: Type.Array(Type.Object({ lease: LEASE_ID_SCHEMA, code: Type.String(), message: Type.String() })),
 })
 
 export type FetchOptions = Static<typeof FETCH_BODY>

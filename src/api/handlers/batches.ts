@@ -131,13 +131,13 @@ export class BatchExecutor implements Executor {
     this.#parts.onCapacityChanged()
     const runs: HandlerRun[] = []
     for (const run of taken) {
-      Object.assign(run, WITHOUT_STEPS)
+      Object.assign(run, DISABLED_WORKFLOW_METHODS)
       host.started(run)
       if (await this.#validatePayload(run, host)) runs.push(run)
     }
     if (runs.length > 0)
       try {
-        const results = resultsOf(await handler(runs), runs.length)
+        const results = checkBatchResults(await handler(runs), runs.length)
         for (const [i, run] of runs.entries()) {
           const result = results[i]
           if (result instanceof Error) failAttempt(run, host, result, true)
@@ -166,22 +166,22 @@ export class BatchExecutor implements Executor {
 }
 
 /** Batch handlers cannot use workflow methods, because suspended runs resume individually. */
-const noSteps = (): never => {
+const throwStepsUnsupported = (): never => {
   throw new CarillonError(
     'UNSUPPORTED',
     'A batch handler cannot use steps, sleeps, waits or child tasks. Remove the `batch` option from this handler.',
   )
 }
-const WITHOUT_STEPS = {
-  step: noSteps,
-  sleep: noSteps,
-  sleepUntil: noSteps,
-  waitFor: noSteps,
-  all: noSteps,
-  restart: noSteps,
+const DISABLED_WORKFLOW_METHODS = {
+  step: throwStepsUnsupported,
+  sleep: throwStepsUnsupported,
+  sleepUntil: throwStepsUnsupported,
+  waitFor: throwStepsUnsupported,
+  all: throwStepsUnsupported,
+  restart: throwStepsUnsupported,
 }
 
-function resultsOf(results: unknown, count: number): readonly unknown[] {
+function checkBatchResults(results: unknown, count: number): readonly unknown[] {
   if (results === undefined) return []
   if (Array.isArray(results) && results.length === count) return results
   const what = Array.isArray(results) ? `${results.length} results` : `a ${typeof results}`

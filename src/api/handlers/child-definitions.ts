@@ -20,7 +20,7 @@ export class ChildDefinitions
   readonly #defaults: TaskDefaults
   readonly #hostKind: string
   readonly #engineCalls: Pick<EngineCalls, 'call'>
-  readonly #check: (task: DefinitionInput) => void
+  readonly #validatePayload: (task: DefinitionInput) => void
 
   /**
    * `hostKind` is 'node' or 'client', for error messages. `check` throws if a local handler's schema rejects the
@@ -32,7 +32,7 @@ export class ChildDefinitions
     engineCalls: Pick<EngineCalls, 'call'>,
     check: (task: DefinitionInput) => void = () => undefined,
   ) {
-    this.#check = check
+    this.#validatePayload = check
     this.#defaults = defaults
     this.#hostKind = hostKind
     this.#engineCalls = engineCalls
@@ -80,7 +80,7 @@ export class ChildDefinitions
     const baseId = followUpId(`${followUpIdPrefix(run.idempotencyKey)}${stepSuffix}`, index)
     const trace = tracing()?.current()
     const defined = defineTask(task, this.#defaults)
-    this.#check(defined)
+    this.#validatePayload(defined)
     const { inOrder, tenant = '' } = task
     const id =
       inOrder === true
@@ -104,7 +104,7 @@ export class ChildDefinitions
     if (key !== undefined && (typeof key !== 'string' || key === ''))
       throw invalid('key', key, 'a non-empty string')
     const input = defineTask(rest, this.#defaults)
-    this.#check(input)
+    this.#validatePayload(input)
     if (task.inOrder === true)
       throw invalid(
         'inOrder',

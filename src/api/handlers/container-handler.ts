@@ -18,7 +18,7 @@ const EXIT_INVALID_PAYLOAD = 65
 /** The exit code of Docker and Podman when they cannot start the container. */
 const EXIT_START_FAILED = 125
 /** Matches the generic help line that Docker and Podman print after the actual error. */
-const HELP_LINE = /^(?:Run|See) '(?:docker|podman) /
+const USAGE_HINT_PATTERN = /^(?:Run|See) '(?:docker|podman) /
 /** The exit code that shells report for SIGKILL (128 + 9). */
 const EXIT_KILLED = 137
 
@@ -33,19 +33,19 @@ export function containerHandler(spec: ContainerSpec, graceMs: number): AnyHandl
       graceMs,
       signal,
       line: text => {
-        if (!HELP_LINE.test(text)) last = text
+        if (!USAGE_HINT_PATTERN.test(text)) last = text
         run.log('%s', text)
       },
     })
     if (isOutputTooLong)
-      throw fatal(
+      throw nonRetryableError(
         `The container wrote more than ${RESULT_BYTES_MAX} bytes to stdout, which is the limit for a result. Write logs to stderr.`,
       )
     if (signal.aborted) throw signal.reason
     if (exitCode === 0) return resultOf(output)
     const why = last === '' ? '' : `: ${last.slice(0, 500)}`
     if (exitCode === EXIT_INVALID_PAYLOAD)
-      throw fatal(`The container rejected its payload (exit code ${EXIT_INVALID_PAYLOAD})${why}`)
+      throw nonRetryableError(`The container rejected its payload (exit code ${EXIT_INVALID_PAYLOAD})${why}`)
     if (exitCode === EXIT_START_FAILED && spec.runtime !== 'runc')
       throw new Error(`${spec.runtime} could not run the container${why}`)
     throw new Error(`The container exited with code ${exitCode}${describeKill(exitCode, spec)}${why}`)
@@ -110,6 +110,6 @@ function describeKill(exitCode: number | null, { memoryMb }: ContainerSpec): str
     : ` (killed, probably for exceeding its memory limit of ${memoryMb} MB)`
 }
 
-function fatal(message: string): Error {
+function nonRetryableError(message: string): Error {
   return Object.assign(new Error(message), { retryable: false })
 }

@@ -210,7 +210,7 @@ const OPTION_NAMES = ['concurrency', 'limit', 'version', 'capture', 'payload', '
 
 /** Validates handler options. Throws INVALID. */
 export function handlerOptionsOf(options: HandlerOptions | undefined): HandlerOptions {
-  const checked = checkedCallOptions(options, OPTION_NAMES, adviceForHandler)
+  const checked = checkedCallOptions(options, OPTION_NAMES, hintForUnknownOption)
   checkCount('concurrency', checked.concurrency, CONCURRENCY_MAX)
   if (checked.limit !== undefined) parseHandlerLimit(checked.limit)
   checkCount('version', checked.version, VERSION_MAX)
@@ -253,7 +253,7 @@ const TASK_OPTION_ALIASES = [
   'every',
 ]
 
-function adviceForHandler(name: string): string | undefined {
+function hintForUnknownOption(name: string): string | undefined {
   const plain = name.toLowerCase()
   if (CONCURRENCY_ALIASES.includes(plain)) return 'write concurrency'
   if (plain === 'limiter' || plain === 'ratelimit') return "write limit, like limit: { rate: '100/m' }"

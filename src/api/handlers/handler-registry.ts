@@ -40,7 +40,7 @@ export class HandlerRegistry {
   readonly #names = new Set<string>()
   readonly #options: HandlerRegistryOptions
   /** Names of the handlers whose dedicated workers are running or starting. */
-  readonly #dedicatedNames = new Set<string>()
+  readonly #namesWithDedicatedWorkers = new Set<string>()
 
   readonly #closeCallbacks = new Set<() => void>()
   /** Payload schemas by handler name. */
@@ -122,7 +122,7 @@ export class HandlerRegistry {
       worker.add(name, executor, executor.capacity, version, broadcast)
       changed()
     }
-    if (!this.#dedicatedNames.delete(name)) return undefined
+    if (!this.#namesWithDedicatedWorkers.delete(name)) return undefined
     // Ignore errors, because nobody awaits the registration of a plain function. Closing the node stops the workers
     // anyway.
     return this.#parts.handlerWorkers?.end(name).catch(() => undefined)
@@ -143,7 +143,7 @@ export class HandlerRegistry {
       )
     const { concurrency = HandlerWorkers.defaultCount, version = 1, broadcast } = options
     const { capture = this.#options.capture } = options
-    this.#dedicatedNames.add(name)
+    this.#namesWithDedicatedWorkers.add(name)
     await handlerWorkers.start({
       ...place,
       ...{

@@ -57,7 +57,7 @@ export class HttpHandler {
   readonly #target: HttpTarget
   readonly #agent: http.Agent
   /** An agent without keep-alive, which avoids idle connections that the service may already have closed. */
-  readonly #freshAgent: http.Agent
+  readonly #noKeepAliveAgent: http.Agent
   readonly #request: typeof http.request
   /** The time from the last Retry-After header, in epoch ms. No request is sent before this time. */
   #pausedUntil = 0
@@ -69,7 +69,7 @@ export class HttpHandler {
     )
     this.#target = target
     this.#agent = new Agent({ keepAlive: true })
-    this.#freshAgent = new Agent()
+    this.#noKeepAliveAgent = new Agent()
     this.#request = request
   }
 
@@ -107,7 +107,7 @@ export class HttpHandler {
     const body = Buffer.from(run.payload === undefined ? '' : JSON.stringify(run.payload))
     const { isOnce = false, isLast = false } = run.message
     const connectUntil = Date.now() + (isOnce ? Math.min(CONNECT_RETRY_MS_MAX, this.#target.timeoutMs) : 0)
-    let agent = isLast ? this.#freshAgent : this.#agent
+    let agent = isLast ? this.#noKeepAliveAgent : this.#agent
     for (;;) {
       const { state, answer } = this.#send(run, body, agent)
       try {
@@ -118,7 +118,7 @@ export class HttpHandler {
         const { code = '' } = error as NodeJS.ErrnoException
         // The service probably closed the idle keep-alive connection, so retry on a new connection.
         if (isReused && !isAnswered && CONNECTION_CLOSED_CODES.includes(code)) {
-          agent = this.#freshAgent
+          agent = this.#noKeepAliveAgent
           continue
         }
         if (!isConnected && Date.now() + CONNECT_RETRY_DELAY_MS < connectUntil) {
@@ -128,7 +128,9 @@ export class HttpHandler {
         const failed =
           error instanceof CarillonError
             ? error
-            : new Error(`No response from ${this.#target.url.origin}: ${textOf(error)}`, { cause: error })
+            : new Error(`No response from ${this.#target.url.origin}: ${errorMessageOf(error)}`, {
+                cause: error,
+              })
         throw isOnce && isConnected && isRetryable(error) ? new OutcomeUnknownError(failed) : failed
       }
     }
@@ -243,7 +245,9 @@ function resultOf({ headers, body }: ServiceResponse): unknown {
   } catch (cause) {
     // Do not retry, because the service has already done the work.
     throw Object.assign(
-      new Error(`The response has a JSON content type, but its body is not valid JSON: ${textOf(cause)}`),
+      new Error(
+        `The response has a JSON content type, but its body is not valid JSON: ${errorMessageOf(cause)}`,
+      ),
       {
         retryable: false,
       },
@@ -259,7 +263,7 @@ function responseTooLargeError(): Error {
   return Object.assign(error, { retryable: false })
 }
 
-function textOf(error: unknown): string {
+function errorMessageOf(error: unknown): string {
   // Node.js throws an AggregateError if all addresses of a host fail. Report the first error.
   const { errors } = error as { errors?: readonly unknown[] }
   const first = errors?.[0] ?? error

@@ -166,24 +166,24 @@ export function serializeResult(result: unknown): string | undefined {
   return text
 }
 
-const METHODS = ['log', 'info', 'warn', 'error', 'debug'] as const
+const CAPTURED_CONSOLE_METHODS = ['log', 'info', 'warn', 'error', 'debug'] as const
 
-let runs: AsyncLocalStorage<HandlerRun> | undefined
+let currentRunStorage: AsyncLocalStorage<HandlerRun> | undefined
 
 /**
  * Wraps a handler so that its console output is also written to the run's log. AsyncLocalStorage attributes each line
  * to the correct run when runs are concurrent.
  */
 export function withConsoleCapture(handle: AnyHandler): AnyHandler {
-  runs ??= patchConsole()
-  const storage = runs
+  currentRunStorage ??= patchConsole()
+  const storage = currentRunStorage
   return run => storage.run(run, handle, run)
 }
 
 /** Patches the console methods. This happens only if a handler uses `capture`. */
 function patchConsole(): AsyncLocalStorage<HandlerRun> {
   const storage = new AsyncLocalStorage<HandlerRun>()
-  for (const method of METHODS) {
+  for (const method of CAPTURED_CONSOLE_METHODS) {
     const print = console[method]
     console[method] = (...values: unknown[]): void => {
       storage.getStore()?.log(...values)

@@ -79,14 +79,14 @@ export function withValidatedPayload(
   return checked instanceof Promise ? checked.then(applyResult) : applyResult(checked)
 }
 
-const ISSUES_MAX = 5
+const REPORTED_ISSUES_MAX = 5
 
 function validationError(issues: readonly Issue[], name: string, field: string): CarillonError {
-  const texts = issues.slice(0, ISSUES_MAX).map(({ message, path = [] }) => {
+  const texts = issues.slice(0, REPORTED_ISSUES_MAX).map(({ message, path = [] }) => {
     const keys = path.map(each => String(typeof each === 'object' ? each.key : each))
     return [...(keys.length === 0 ? [] : [keys.join('.')]), message].join(': ')
   })
-  const rest = issues.length > ISSUES_MAX ? `, and ${issues.length - ISSUES_MAX} more` : ''
+  const rest = issues.length > REPORTED_ISSUES_MAX ? `, and ${issues.length - REPORTED_ISSUES_MAX} more` : ''
   return new CarillonError(
     'INVALID',
     `${field} does not match the schema of handler "${name}": ${texts.join('; ')}${rest}`,

@@ -298,18 +298,18 @@ export function parseContainerOptions(at: unknown, given: ContainerOptions): Par
       flags,
       isRunc ? 'no flags, because runc does not support them' : 'an array of strings',
     )
-  const image = isRunc ? folderOf(at) : imageOf(at)
+  const image = isRunc ? parseRootFsPath(at) : parseImageName(at)
   const spec = { runtime, image, command, memoryMb, cpus, network, env, flags }
   return { options, spec, graceMs: checkedGrace(grace) }
 }
 
-function imageOf(at: unknown): string {
+function parseImageName(at: unknown): string {
   // Reject a leading dash, because the container runtime would parse the name as a flag.
   if (typeof at === 'string' && /^[a-z0-9]\S*$/i.test(at)) return at
   throw invalid('handler', at, "the name of an image, like 'alpine:3.20'")
 }
 
-function folderOf(at: unknown): string {
+function parseRootFsPath(at: unknown): string {
   if (at instanceof URL && at.protocol === 'file:') return fileURLToPath(at)
   throw invalid('handler', at, 'the file URL of a root file system, like new URL("./root/", import.meta.url)')
 }

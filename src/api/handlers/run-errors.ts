@@ -43,7 +43,7 @@ export function isRetryable(error: unknown): boolean {
   }
 }
 
-const CAUSES_MAX = 4
+const CAUSE_DEPTH_MAX = 4
 const CODE_LENGTH_MAX = 100
 
 /** Converts any thrown value to its stored form. Never throws. */
@@ -67,7 +67,7 @@ export function serializeThrown(error: unknown): WireError {
 function stackOf(error: Error): string {
   let text = String(error.stack ?? error)
   let cause = error.cause
-  for (let i = 0; i < CAUSES_MAX && cause !== undefined && cause !== null; i++) {
+  for (let i = 0; i < CAUSE_DEPTH_MAX && cause !== undefined && cause !== null; i++) {
     text += `\ncaused by: ${cause instanceof Error ? String(cause.stack ?? cause) : textOf(cause)}`
     cause = cause instanceof Error ? cause.cause : undefined
   }
@@ -85,7 +85,7 @@ function textOf(value: unknown): string {
   return String(value)
 }
 
-const END_CODES = {
+const ERROR_CODE_BY_RUN_STATE = {
   failed: 'RUN_FAILED',
   cancelled: 'RUN_CANCELLED',
   missed: 'RUN_MISSED',
@@ -95,7 +95,7 @@ const END_CODES = {
 
 /** The error of `task.result()` for a run that did not complete. */
 export function runOutcomeError(run: RunView): CarillonError {
-  const code = END_CODES[run.state as keyof typeof END_CODES] ?? 'NO_RESULT'
+  const code = ERROR_CODE_BY_RUN_STATE[run.state as keyof typeof ERROR_CODE_BY_RUN_STATE] ?? 'NO_RESULT'
   const cause = run.error === undefined ? undefined : rebuildHandlerError(run.error)
   const why = cause === undefined ? '' : `: ${cause.message}`
   return new CarillonError(

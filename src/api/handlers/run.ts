@@ -94,11 +94,11 @@ export interface ExecutorHost {
   ended(run: HandlerRun, kind: OutcomeKind, body: string | undefined, isAsync: boolean): void
 }
 
-const LINE_MAX = 8 * 1024
-const LINES_MAX = 1000
+const LOG_LINE_LENGTH_MAX = 8 * 1024
+const LOG_LINES_PER_ATTEMPT_MAX = 1000
 /** Returned by workflow methods after the attempt has ended or been suspended, so that the handler cannot continue. */
 const NEVER_SETTLED = new Promise<never>(() => undefined)
-const NOT_READ = Symbol('not read')
+const PAYLOAD_NOT_PARSED = Symbol('not read')
 const NO_FOLLOW_UPS: readonly Uint8Array[] = []
 
 /** One registration of a handler. Replacing the handler creates a new registration. */
@@ -124,9 +124,9 @@ export class HandlerRun implements Run {
   /** When the handler was invoked, in epoch ms. */
   startedAt = 0
   readonly #host: RunHost
-  #payload: unknown = NOT_READ
+  #payload: unknown = PAYLOAD_NOT_PARSED
   #controller: AbortController | undefined
-  #lines = 0
+  #logLineCount = 0
   #followUps: Uint8Array[] | undefined
   #followUpBytes = 0
   #steps: RunSteps | undefined
@@ -143,7 +143,7 @@ export class HandlerRun implements Run {
   }
 
   get payload(): unknown {
-    if (this.#payload === NOT_READ) {
+    if (this.#payload === PAYLOAD_NOT_PARSED) {
       const text = this.payloadText
       this.#payload = text === '' ? undefined : JSON.parse(text)
     }
@@ -264,10 +264,10 @@ export class HandlerRun implements Run {
   progress(value: unknown): void {
     if (this.#ended) return
     const json = JSON.stringify(value) ?? 'null'
-    if (json.length > LINE_MAX)
+    if (json.length > LOG_LINE_LENGTH_MAX)
       throw new CarillonError(
         'INVALID',
-        `progress is ${json.length} characters as JSON, which exceeds the limit of ${LINE_MAX}. Report a smaller value.`,
+        `progress is ${json.length} characters as JSON, which exceeds the limit of ${LOG_LINE_LENGTH_MAX}. Report a smaller value.`,
         {
           field: 'progress',
         },
@@ -278,14 +278,19 @@ export class HandlerRun implements Run {
 
   log(...values: unknown[]): void {
     // Drop lines during replay, because an earlier invocation already logged them.
-    if (this.#ended || this.#lines >= LINES_MAX || (this.hasSteps && this.steps.isReplaying)) return
-    this.#lines++
-    const line = format(...values).slice(0, LINE_MAX)
+    if (
+      this.#ended ||
+      this.#logLineCount >= LOG_LINES_PER_ATTEMPT_MAX ||
+      (this.hasSteps && this.steps.isReplaying)
+    )
+      return
+    this.#logLineCount++
+    const line = format(...values).slice(0, LOG_LINE_LENGTH_MAX)
     this.#host.log(this.message.handle, JSON.stringify({ at: this.#host.now(), line }))
   }
 
   get hasLogged(): boolean {
-    return this.#lines > 0
+    return this.#logLineCount > 0
   }
 
   schedule(task: TaskOptions): string {

@@ -124,7 +124,7 @@ export class RunSpans {
   /** Trace contexts by run handle, retained until the attempt starts or is returned to the engine. */
   readonly #traces = new Map<number, string>()
   /** The functions that end the spans of running attempts, by run handle. */
-  readonly #ends = new Map<number, EndSpan>()
+  readonly #endSpanByHandle = new Map<number, EndSpan>()
 
   /** Whether the engine should send trace contexts. The worker reports this in every hello message. */
   get isEnabled(): boolean {
@@ -140,15 +140,15 @@ export class RunSpans {
     const trace = this.#traces.get(handle)
     this.#traces.delete(handle)
     const { name, taskId, attempt, idempotencyKey } = run
-    const onEnd = (end: EndSpan): void => void this.#ends.set(handle, end)
+    const onEnd = (end: EndSpan): void => void this.#endSpanByHandle.set(handle, end)
     spans.traceAttempt({ name, taskId, attempt, idempotencyKey, trace, onEnd }, start)
   }
 
   /** Called when an attempt ends or is returned to the engine. */
   ended(handle: number, kind: OutcomeKind, body?: string): void {
     if (this.#traces.size > 0) this.#traces.delete(handle)
-    if (this.#ends.size === 0) return
-    this.#ends.get(handle)?.(kind, body)
-    this.#ends.delete(handle)
+    if (this.#endSpanByHandle.size === 0) return
+    this.#endSpanByHandle.get(handle)?.(kind, body)
+    this.#endSpanByHandle.delete(handle)
   }
 }

@@ -26,7 +26,7 @@ import {
 import { forecastRecurrence, stableJitter } from '../../model/task/schedule/recurrence.ts'
 import { calendarsOf, type Schedule } from '../../model/task/schedule/schedule.ts'
 import type { TaskView } from '../../model/task/views.ts'
-import { isWhen } from '../../model/task/when.ts'
+import { isDependencySchedule } from '../../model/task/when.ts'
 
 interface AutoJitterPlannerParts {
   readonly now: () => number
@@ -46,7 +46,7 @@ interface TaskSnapshot {
 }
 
 /** Maximum number of tasks that are read to forecast the load per minute. In a larger mesh, these serve as a sample. */
-const TASKS_MAX = 20_000
+const SAMPLED_TASKS_MAX = 20_000
 const SNAPSHOT_TTL_MS = 10_000
 /**
  * The time between the starts of consecutive load forecasts. It is shorter than a forecast, so forecasts overlap and
@@ -85,7 +85,10 @@ export class AutoJitterPlanner {
       snapshot.calendars = indexCalendars(await this.#parts.calendars())
     return inputs.map(input => {
       if (!hasAutoJitter(input)) return input
-      return { ...input, schedule: placed.get(input) ?? this.#choose(input, snapshot as TaskSnapshot) }
+      return {
+        ...input,
+        schedule: placed.get(input) ?? this.#chooseQuietestMinute(input, snapshot as TaskSnapshot),
+      }
     })
   }
 
@@ -94,19 +97,22 @@ export class AutoJitterPlanner {
     const before = this.#snapshot
     const snapshot = await before?.catch(() => undefined)
     if (snapshot !== undefined && Math.abs(this.#parts.now() - snapshot.at) < SNAPSHOT_TTL_MS) return snapshot
-    if (this.#snapshot === before) this.#snapshot = this.#read()
+    if (this.#snapshot === before) this.#snapshot = this.#loadSnapshot()
     return this.#snapshot as Promise<TaskSnapshot>
   }
 
-  async #read(): Promise<TaskSnapshot> {
+  async #loadSnapshot(): Promise<TaskSnapshot> {
     const tasks: ForecastTask[] = []
     for await (const { id, name, schedule, state, nextAt, occurrences } of this.#parts.tasks())
-      if (tasks.push({ id, name, schedule, state, nextAt, occurrences }) >= TASKS_MAX) break
+      if (tasks.push({ id, name, schedule, state, nextAt, occurrences }) >= SAMPLED_TASKS_MAX) break
     const calendars = indexCalendars(tasks.some(hasCalendars) ? await this.#parts.calendars() : [])
     return { at: this.#parts.now(), tasks, calendars, forecasts: new Map() }
   }
 
-  #choose({ id, name, madeAt, schedule: given }: DefinitionInput, snapshot: TaskSnapshot): Recurring {
+  #chooseQuietestMinute(
+    { id, name, madeAt, schedule: given }: DefinitionInput,
+    snapshot: TaskSnapshot,
+  ): Recurring {
     const wanted = given as Recurring
     const windowMs = jitterWindowWithinCalendars(wanted, snapshot.calendars, madeAt)
     const recurrence = forecastRecurrence({ ...wanted, jitterMs: undefined }, id, snapshot.calendars)
@@ -155,7 +161,7 @@ function forecastAt(snapshot: TaskSnapshot, at: number): Forecast {
 function addToForecast(forecast: Forecast, task: ForecastTask, calendars: CalendarsByName): void {
   const { id, schedule, nextAt } = task
   if (nextAt === null || nextAt >= forecast.from) forecast.add(task)
-  else if (schedule.kind !== 'at' && !isWhen(schedule))
+  else if (schedule.kind !== 'at' && !isDependencySchedule(schedule))
     forecast.add({
       ...task,
       nextAt: forecastRecurrence(schedule, id, calendars).next(forecast.from - 1) ?? null,

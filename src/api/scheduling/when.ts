@@ -5,7 +5,7 @@
  * A dependency may be due immediately, so other changes to the tasks involved wait until the subscriptions exist.
  */
 
-import type { TaskOrder } from '../../engine/requests/call-order.ts'
+import type { TaskCallSequencer } from '../../engine/requests/call-order.ts'
 import { CarillonError } from '../../errors.ts'
 import { backoffMs, sleep } from '../../lib/try-again.ts'
 import type { DefinitionInput } from '../../model/task/definition.ts'
@@ -13,9 +13,9 @@ import type { TaskView } from '../../model/task/views.ts'
 import { cycleError, dependencyIdsOf, findDependencyCycle } from '../../model/task/when.ts'
 import type { Clock } from '../../ports/clock.ts'
 
-interface WhenParts {
+interface DependencySchedulerParts {
   /** Serializes this process's calls per task. */
-  readonly order: TaskOrder
+  readonly order: TaskCallSequencer
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
   task(id: string, signal: AbortSignal | undefined): Promise<TaskView | null>
 }
@@ -34,9 +34,9 @@ export function hasWhen({ schedule }: TaskSchedule): boolean {
 }
 
 export class DependencyScheduler {
-  readonly #parts: WhenParts
+  readonly #parts: DependencySchedulerParts
 
-  constructor(parts: WhenParts) {
+  constructor(parts: DependencySchedulerParts) {
     this.#parts = parts
   }
 

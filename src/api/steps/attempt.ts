@@ -19,7 +19,7 @@ export class WorkflowAttempt implements StepsAttempt {
   readonly #host: Pick<StepsHost, 'suspend'>
   readonly #log: StepLog
   /** The number of steps in flight, plus results that are about to be delivered. */
-  #active = 0
+  #pendingWorkCount = 0
   /** Callbacks that wait until no step is in flight. */
   readonly #idleCallbacks: Array<() => void> = []
   #isAborted = false
@@ -44,17 +44,17 @@ export class WorkflowAttempt implements StepsAttempt {
   }
 
   get isBusy(): boolean {
-    return this.#active > 0
+    return this.#pendingWorkCount > 0
   }
 
   beginWork(): void {
-    this.#active++
+    this.#pendingWorkCount++
   }
 
   endWork(): void {
-    this.#active--
+    this.#pendingWorkCount--
     if (this.#isAborted) this.#suspendIfAborted()
-    if (this.#active > 0) return
+    if (this.#pendingWorkCount > 0) return
     if (this.#idleCallbacks.length > 0) for (const done of this.#idleCallbacks.splice(0)) done()
     this.waits.suspendIfIdle()
   }
@@ -66,7 +66,7 @@ export class WorkflowAttempt implements StepsAttempt {
   }
 
   whenIdle(done: () => void): void {
-    if (this.#active === 0) done()
+    if (this.#pendingWorkCount === 0) done()
     else this.#idleCallbacks.push(done)
   }
 
@@ -94,7 +94,7 @@ export class WorkflowAttempt implements StepsAttempt {
    */
   #suspendIfAborted(): void {
     const { pendingCommitCount: savingCount } = this.#log
-    if (this.#hasEnded || savingCount < this.#active) return
+    if (this.#hasEnded || savingCount < this.#pendingWorkCount) return
     if (savingCount > 0 || this.#isBlocked) this.suspend()
   }
 

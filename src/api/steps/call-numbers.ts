@@ -14,7 +14,7 @@ import { BRANCH_NOTE_PREFIX, noteEntry } from '../../model/task/steps/notes.ts'
 import type { StepLog } from './step-log.ts'
 
 /** The numbering state for all workflow calls with the same kind, name and label, such as all steps named `charge`. */
-export interface CallSeries {
+export interface SameNameCalls {
   readonly kind: StepKind
   readonly name: string
   readonly label: string
@@ -26,25 +26,25 @@ export interface CallSeries {
 }
 
 class StoredBranches {
-  readonly byNumber = new Map<number, string>()
+  readonly branchByNumber = new Map<number, string>()
   /**
    * The call numbers that each parallel branch received in earlier invocations, highest first. A number is removed once
    * this replay has used it.
    */
-  readonly byBranch = new Map<string, number[]>()
-  lowest = 0
+  readonly numbersByBranch = new Map<string, number[]>()
+  lowestNumber = 0
   /**
    * The next candidate number for a call whose branch has no recorded number. All lower numbers are used or reserved
    * for other branches.
    */
-  unassigned = 1
+  nextUnreservedNumber = 1
   /** True once a recorded branch has made a call in this invocation. */
   isConfirmed = false
   /**
    * Set if the only branch that used this name now has a different index in its `Promise.all`, because the array was
    * reordered. Holds the new index.
    */
-  movedTo: string | undefined
+  newBranchIndex: string | undefined
 }
 
 export class CallNumbers {
@@ -52,28 +52,35 @@ export class CallNumbers {
   branch = ''
   readonly #log: StepLog
   readonly #warn: (name: string) => void
-  readonly #series = new Map<string, CallSeries>()
+  readonly #series = new Map<string, SameNameCalls>()
   /** The recorded branches, keyed by the hash of the call series. */
-  #stored: Map<string, StoredBranches> | undefined
-  #hasNoted = false
+  #storedBranchesBySeries: Map<string, StoredBranches> | undefined
+  #hasRecordedBranch = false
 
   /** `warn` is called with the name of a call that may receive the result of another branch. */
   constructor(log: StepLog, warn: (name: string) => void) {
     this.#log = log
     this.#warn = warn
-    if (log.steps.size > 0) this.#readNotes()
+    if (log.steps.size > 0) this.#loadStoredBranches()
   }
 
   /** True if any parallel branch of this run has awaited I/O or a timer outside of steps. */
   get hasBranches(): boolean {
-    return this.#hasNoted || this.#stored !== undefined
+    return this.#hasRecordedBranch || this.#storedBranchesBySeries !== undefined
   }
 
-  seriesOf(kind: StepKind, name: string, label = ''): CallSeries {
-    const id = idOf(kind, name, label)
+  seriesOf(kind: StepKind, name: string, label = ''): SameNameCalls {
+    const id = seriesIdOf(kind, name, label)
     let series = this.#series.get(id)
     if (series === undefined) {
-      series = { kind, name, label, next: 1, taken: undefined, stored: this.#stored?.get(hashOf(id)) }
+      series = {
+        kind,
+        name,
+        label,
+        next: 1,
+        taken: undefined,
+        stored: this.#storedBranchesBySeries?.get(hashOf(id)),
+      }
       this.#series.set(id, series)
     }
     return series
@@ -84,29 +91,33 @@ export class CallNumbers {
    * They were recorded by one branch with another index. That branch may simply be slower, or it may be this branch
    * after the array was reordered.
    */
-  isAmbiguous({ stored }: CallSeries): boolean {
+  isAmbiguous({ stored }: SameNameCalls): boolean {
     if (stored === undefined || this.branch === '' || stored.isConfirmed) return false
-    return stored.byBranch.size === 1 && !stored.byBranch.has(this.branch)
+    return stored.numbersByBranch.size === 1 && !stored.numbersByBranch.has(this.branch)
   }
 
   /** The number that the current call would get. */
-  peek(series: CallSeries): number {
+  peek(series: SameNameCalls): number {
     const { kind, stored, next } = series
     if (stored === undefined || this.branch === '' || this.isAmbiguous(series)) return next
-    if (!stored.byNumber.has(next) && this.#isStored(series, next)) return next
+    if (!stored.branchByNumber.has(next) && this.#hasStoredEntry(series, next)) return next
     // If the first calls recorded no branch, the handler probably uses a promise pool, which starts several steps
     // synchronously. Any branch of a pool may take the next item, so number the calls by arrival.
-    if (kind === 'step' && stored.lowest > 2) return next
-    const own = stored.byBranch.get(this.branch) ?? []
-    while (own.length > 0 && isTaken(series, own.at(-1) as number)) own.pop()
-    while (isTaken(series, stored.unassigned) || stored.byNumber.has(stored.unassigned)) stored.unassigned++
-    return own.at(-1) ?? stored.unassigned
+    if (kind === 'step' && stored.lowestNumber > 2) return next
+    const own = stored.numbersByBranch.get(this.branch) ?? []
+    while (own.length > 0 && isNumberTaken(series, own.at(-1) as number)) own.pop()
+    while (
+      isNumberTaken(series, stored.nextUnreservedNumber) ||
+      stored.branchByNumber.has(stored.nextUnreservedNumber)
+    )
+      stored.nextUnreservedNumber++
+    return own.at(-1) ?? stored.nextUnreservedNumber
   }
 
-  take(series: CallSeries): number {
+  take(series: SameNameCalls): number {
     const number = this.peek(series)
     if (series.kind !== 'all' && (this.branch !== '' || series.stored !== undefined))
-      this.#assign(series, number)
+      this.#recordBranchOfCall(series, number)
     if (number === series.next) {
       do series.next++
       while (series.taken?.delete(series.next) === true)
@@ -117,25 +128,30 @@ export class CallNumbers {
     return number
   }
 
-  #assign(series: CallSeries, number: number): void {
+  #recordBranchOfCall(series: SameNameCalls, number: number): void {
     const { kind, name, label, stored } = series
     let { branch } = this
     if (stored !== undefined) {
-      if (this.isAmbiguous(series)) stored.movedTo ??= branch
-      else if (stored.byBranch.has(branch)) stored.isConfirmed = true
-      if (kind !== 'sleep' && this.#isUncertain(series, stored, number)) this.#warn(name)
-      if (branch === stored.movedTo) branch = stored.byNumber.get(stored.lowest) as string
+      if (this.isAmbiguous(series)) stored.newBranchIndex ??= branch
+      else if (stored.numbersByBranch.has(branch)) stored.isConfirmed = true
+      if (kind !== 'sleep' && this.#mayGetOtherBranchResult(series, stored, number)) this.#warn(name)
+      if (branch === stored.newBranchIndex) branch = stored.branchByNumber.get(stored.lowestNumber) as string
     }
-    if (branch === '' || stored?.byNumber.has(number) === true || this.#isStored(series, number)) return
-    this.#hasNoted = true
+    if (branch === '' || stored?.branchByNumber.has(number) === true || this.#hasStoredEntry(series, number))
+      return
+    this.#hasRecordedBranch = true
     this.#log.append(
-      noteEntry(this.#log.steps, `${BRANCH_NOTE_PREFIX}${hashOf(idOf(kind, name, label))} ${number}`, branch),
+      noteEntry(
+        this.#log.steps,
+        `${BRANCH_NOTE_PREFIX}${hashOf(seriesIdOf(kind, name, label))} ${number}`,
+        branch,
+      ),
     )
   }
 
-  #isUncertain(
-    { next }: CallSeries,
-    { byNumber, byBranch, movedTo }: StoredBranches,
+  #mayGetOtherBranchResult(
+    { next }: SameNameCalls,
+    { branchByNumber: byNumber, numbersByBranch: byBranch, newBranchIndex: movedTo }: StoredBranches,
     number: number,
   ): boolean {
     if (movedTo !== undefined) return this.branch !== '' && this.branch !== movedTo
@@ -146,34 +162,34 @@ export class CallNumbers {
     return (byNumber.get(number) ?? this.branch) !== this.branch
   }
 
-  #isStored({ kind, name, label }: CallSeries, number: number): boolean {
+  #hasStoredEntry({ kind, name, label }: SameNameCalls, number: number): boolean {
     return this.#log.steps.get(kind, stepKeyOf(kind, name, number, 1, label)) !== undefined
   }
 
-  #readNotes(): void {
+  #loadStoredBranches(): void {
     for (const { kind, key, body } of this.#log.steps.values()) {
       if (kind !== 'begin' || !key.startsWith(BRANCH_NOTE_PREFIX)) continue
       const [hash = '', number] = key.slice(BRANCH_NOTE_PREFIX.length).split(' ')
-      this.#stored ??= new Map()
-      const stored = this.#stored.get(hash) ?? new StoredBranches()
-      this.#stored.set(hash, stored)
-      stored.byNumber.set(Number(number), parseEntryBody(body) as string)
+      this.#storedBranchesBySeries ??= new Map()
+      const stored = this.#storedBranchesBySeries.get(hash) ?? new StoredBranches()
+      this.#storedBranchesBySeries.set(hash, stored)
+      stored.branchByNumber.set(Number(number), parseEntryBody(body) as string)
     }
-    for (const stored of this.#stored?.values() ?? [])
-      for (const [number, branch] of [...stored.byNumber].sort(([a], [b]) => b - a)) {
-        const numbers = stored.byBranch.get(branch) ?? []
-        stored.byBranch.set(branch, numbers)
+    for (const stored of this.#storedBranchesBySeries?.values() ?? [])
+      for (const [number, branch] of [...stored.branchByNumber].sort(([a], [b]) => b - a)) {
+        const numbers = stored.numbersByBranch.get(branch) ?? []
+        stored.numbersByBranch.set(branch, numbers)
         numbers.push(number)
-        stored.lowest = number
+        stored.lowestNumber = number
       }
   }
 }
 
-function isTaken({ next, taken }: CallSeries, number: number): boolean {
+function isNumberTaken({ next, taken }: SameNameCalls, number: number): boolean {
   return number < next || taken?.has(number) === true
 }
 
-function idOf(kind: StepKind, name: string, label: string): string {
+function seriesIdOf(kind: StepKind, name: string, label: string): string {
   return kind === 'step' ? name : `${kind} ${name}${label === '' ? '' : `#${label}`}`
 }
 

@@ -16,7 +16,7 @@ export interface TrackedCall {
   readonly added: boolean
 }
 
-export interface ReceivedCall {
+export interface DeliveredResult {
   readonly call: TrackedCall
   /** The number of results that the handler had received when it made the call. */
   readonly madeAfter: number
@@ -37,27 +37,27 @@ const RESOLVED = Promise.resolve()
 
 export class CallOrder {
   /** The latest result. */
-  last: ReceivedCall | undefined
+  last: DeliveredResult | undefined
   /** True if the current call is the first, or follows a result with no timer or I/O in between. */
-  isDirect = true
-  /** True if `isDirect` was true for every call so far. */
+  followsResultDirectly = true
+  /** True if `followsResultDirectly` was true for every call so far. */
   isDeterministic = true
   /** True if the handler awaited a timer or I/O outside of steps just before the current call. */
-  startsTurn = false
+  followsOutsideWork = false
   callCount = 0
   resultCount = 0
   #microtasksLeft = 0
-  readonly #onResult: (received: ReceivedCall) => void
+  readonly #onResult: (received: DeliveredResult) => void
 
-  constructor(onResult: (received: ReceivedCall) => void) {
+  constructor(onResult: (received: DeliveredResult) => void) {
     this.#onResult = onResult
   }
 
   /** Registers the start of a call. */
   recordCall(): void {
-    this.startsTurn = this.callCount++ > 0 && this.#microtasksLeft === 0
-    if (this.startsTurn) this.isDirect = this.isDeterministic = false
-    this.#countDown(MICROTASKS_AFTER_CALL)
+    this.followsOutsideWork = this.callCount++ > 0 && this.#microtasksLeft === 0
+    if (this.followsOutsideWork) this.followsResultDirectly = this.isDeterministic = false
+    this.#startMicrotaskCountdown(MICROTASKS_AFTER_CALL)
   }
 
   track<T>(call: TrackedCall, result: Promise<T>): Promise<T> {
@@ -74,15 +74,15 @@ export class CallOrder {
     )
   }
 
-  #recordResult(received: ReceivedCall): void {
+  #recordResult(received: DeliveredResult): void {
     this.resultCount++
     this.last = received
-    this.isDirect = true
+    this.followsResultDirectly = true
     this.#onResult(received)
-    this.#countDown(MICROTASKS_AFTER_RESULT)
+    this.#startMicrotaskCountdown(MICROTASKS_AFTER_RESULT)
   }
 
-  #countDown(microtasks: number): void {
+  #startMicrotaskCountdown(microtasks: number): void {
     if (this.#microtasksLeft === 0) void RESOLVED.then(this.#tick)
     this.#microtasksLeft = microtasks
   }

@@ -9,7 +9,7 @@ import {
 import { stepKeyOf } from '../../model/task/steps/keys.ts'
 import { CallNumbers } from './call-numbers.ts'
 import type { CallOrder } from './call-order.ts'
-import { isConstantSleep, sleepExpression, sourcesOn } from './handler-source.ts'
+import { functionSourcesOnStack, isConstantSleep, sleepExpression } from './handler-source.ts'
 import type { StepLog } from './step-log.ts'
 import type { StepsHost } from './step-options.ts'
 
@@ -22,15 +22,15 @@ export class CallSite {
   readonly #log: StepLog
   readonly #isReplay: boolean
   #stack: CallStack | undefined
-  #firstStack = NO_STACK
-  #warned: Set<string> | undefined
+  #firstCallStack = NO_STACK
+  #warnedStepNames: Set<string> | undefined
 
   constructor(host: Pick<StepsHost, 'source' | 'warn'>, log: StepLog, order: CallOrder) {
     this.#host = host
     this.#order = order
     this.#log = log
     this.#isReplay = log.steps.size > 0
-    this.numbers = new CallNumbers(log, name => this.#warn(name))
+    this.numbers = new CallNumbers(log, name => this.#warnOfSharedName(name))
   }
 
   /** Registers the start of a call. Must be called synchronously from the handler's code. */
@@ -39,8 +39,9 @@ export class CallSite {
     order.recordCall()
     this.#stack = undefined
     const isFirst = order.callCount === 1
-    if (isFirst && this.#isReplay) this.#firstStack = this.stack
-    const mayVary = !isHandlerStarting() && (isFirst || !order.isDirect || this.numbers.hasBranches)
+    if (isFirst && this.#isReplay) this.#firstCallStack = this.stack
+    const mayVary =
+      !isHandlerStarting() && (isFirst || !order.followsResultDirectly || this.numbers.hasBranches)
     this.numbers.branch = mayVary ? branchOf(this.stack) : ''
   }
 
@@ -60,7 +61,7 @@ export class CallSite {
 
   captureSources(): () => readonly string[] {
     const { stack } = this
-    return () => [this.#host.source, ...sourcesOn(stack, this.#firstStack)]
+    return () => [this.#host.source, ...functionSourcesOnStack(stack, this.#firstCallStack)]
   }
 
   isConstantSleep(): boolean {
@@ -76,16 +77,16 @@ export class CallSite {
    * the second starts after untracked I/O, in a parallel branch that cannot be identified.
    */
   checkOverlap(name: string): void {
-    if (!this.#order.startsTurn || this.numbers.branch !== '') return
+    if (!this.#order.followsOutsideWork || this.numbers.branch !== '') return
     const { next } = this.numbers.seriesOf('step', name)
     if (next > 1 && this.#log.steps.get('step', stepKeyOf('step', name, next - 1)) === undefined)
-      this.#warn(name)
+      this.#warnOfSharedName(name)
   }
 
-  #warn(name: string): void {
-    this.#warned ??= new Set()
-    if (this.#warned.has(name)) return
-    this.#warned.add(name)
+  #warnOfSharedName(name: string): void {
+    this.#warnedStepNames ??= new Set()
+    if (this.#warnedStepNames.has(name)) return
+    this.#warnedStepNames.add(name)
     this.#host.warn(
       `Parallel branches share the step name '${name}', so their results may be mixed up when the workflow resumes. Make each name unique, for example by adding an id.`,
     )

@@ -21,10 +21,15 @@ import {
   parseEntryBody,
   STEP_ENTRY_DEFAULTS,
   type StepEntry,
-  sizeOfGroup,
+  totalChildCount,
 } from '../../model/task/steps/entries.ts'
 import { groupOfChild, originalKeyOf, parseStepKey, stepKeyOf } from '../../model/task/steps/keys.ts'
-import { noteEntry, noteOf, retriedChildNote, substituteNote } from '../../model/task/steps/notes.ts'
+import {
+  noteEntry,
+  noteOf,
+  retriedChildNoteKey,
+  substituteChildNoteKey,
+} from '../../model/task/steps/notes.ts'
 import type { Steps } from '../../model/task/steps.ts'
 import { FOLLOW_UPS_MAX } from '../../model/wire/worker-protocol.ts'
 import { checkedCallOptions } from '../call-options.ts'
@@ -73,7 +78,7 @@ export interface RequestedChildren {
 }
 
 /** Validates the arguments of `run.all()` and applies the defaults. */
-export function childrenPlan(
+export function parseChildrenOptions(
   tasks: readonly TaskOptions[],
   options: ChildrenOptions | undefined,
 ): ChildrenPlan {
@@ -93,19 +98,19 @@ export class ChildGroups {
   readonly #steps: Steps
   readonly #host: GroupsHost
   /** Recorded children, indexed by identity and by position in their call. Built on first use. */
-  #recorded: Map<string, ChildRef> | undefined
+  #recordedChildren: Map<string, ChildRef> | undefined
   /** Recorded children by position, regardless of which handler code started them. */
-  readonly #byPosition = new Map<string, ChildRef>()
+  readonly #childrenByPosition = new Map<string, ChildRef>()
   /**
    * Children that failed permanently, by the hash of their definition. If the parent requests one again, the new task
    * is linked to the original child's key and retry round.
    */
   readonly #failedChildren = new Map<string, { readonly key: string; readonly round: number }>()
-  readonly #claimed = new Set<string>()
+  readonly #matchedChildKeys = new Set<string>()
   /** The hash of the function that started each group, by group key. */
-  readonly #callers = new Map<string, string | undefined>()
+  readonly #callerHashByGroup = new Map<string, string | undefined>()
   /** How many times each child identity has been requested. */
-  readonly #counts = new Map<string, number>()
+  readonly #requestCountByIdentity = new Map<string, number>()
 
   constructor(host: GroupsHost, steps: Steps) {
     this.#host = host
@@ -114,30 +119,34 @@ export class ChildGroups {
 
   /** Matches the tasks to recorded children. `call` is the key of this `run.all()` call. */
   find(call: string, tasks: readonly TaskOptions[], { name, until }: ChildrenPlan): MatchedChildren {
-    this.#recorded ??= this.#index()
-    const known = this.#recorded
-    const ids = tasks.map(task => this.#idOf(task, name))
+    this.#recordedChildren ??= this.#indexRecordedChildren()
+    const known = this.#recordedChildren
+    const ids = tasks.map(task => this.#nextChildIdentity(task, name))
     const take = (child: ChildRef | undefined): ChildRef | undefined => {
-      if (child === undefined || this.#claimed.has(keyOfChild(child))) return undefined
-      this.#claimed.add(keyOfChild(child))
+      if (child === undefined || this.#matchedChildKeys.has(keyOfChild(child))) return undefined
+      this.#matchedChildKeys.add(keyOfChild(child))
       return child
     }
     const found = ids.map(id => take(known.get(id)))
-    const caller = found.includes(undefined) ? this.#caller() : undefined
+    const caller = found.includes(undefined) ? this.#hashCallingFunction() : undefined
     const ofSameCaller = (child: ChildRef | undefined): ChildRef | undefined =>
-      child === undefined || caller === undefined || (this.#callers.get(child.all) ?? caller) === caller
+      child === undefined ||
+      caller === undefined ||
+      (this.#callerHashByGroup.get(child.all) ?? caller) === caller
         ? child
         : undefined
     const children = found.map(
       (child, i) =>
         child ??
-        take(ofSameCaller(known.get(positionOrKey(call, i, ids[i] as string)))) ??
+        take(ofSameCaller(known.get(fallbackMatchKey(call, i, ids[i] as string)))) ??
         take(this.#legacyChildAt(call, i)),
     )
     const keys = new Set(children.flatMap(child => (child === undefined ? [] : [child.all])))
-    const groups = [...keys].map(all => this.#steps.get('all', all) as StepEntry).filter(isCurrent)
+    const groups = [...keys].map(all => this.#steps.get('all', all) as StepEntry).filter(isNotAbandoned)
     if (groups.length === 0)
-      groups.push(...this.#startedGroups(call).filter(entry => isCurrent(entry) && this.#sizeOf(entry) === 0))
+      groups.push(
+        ...this.#startedGroups(call).filter(entry => isNotAbandoned(entry) && this.#sizeOf(entry) === 0),
+      )
     const newCount = children.filter(child => child === undefined).length
     const isRecorded = newCount === 0 && groups.length > 0
     const requested = isRecorded
@@ -150,7 +159,7 @@ export class ChildGroups {
    * Hashes the function that calls `run.all()`. If the handler is only a wrapper, its own source would not reveal a
    * code change.
    */
-  #caller(): string | undefined {
+  #hashCallingFunction(): string | undefined {
     if (startsChildren(this.#host.source)) return undefined
     const caller = callersOf(captureStack()).find(
       ({ source, call }) => /^all\b/.test(call) && startsChildren(source),
@@ -163,11 +172,16 @@ export class ChildGroups {
    * definition. A count above zero suggests that the workflow's code has changed.
    */
   countReplaced({ call, ids, children }: MatchedChildren): number {
-    if (this.#byPosition.size === 0) return 0
+    if (this.#childrenByPosition.size === 0) return 0
     return ids.filter((id, i) => {
-      const former = children[i] === undefined ? this.#byPosition.get(positionKey(call, i, id)) : undefined
+      const former =
+        children[i] === undefined ? this.#childrenByPosition.get(positionKey(call, i, id)) : undefined
       // An explicit key declares that this is a different task, so it is not a mismatch.
-      return former !== undefined && !id.includes(KEYED_SUFFIX) && !this.#claimed.has(keyOfChild(former))
+      return (
+        former !== undefined &&
+        !id.includes(EXPLICIT_KEY_SUFFIX) &&
+        !this.#matchedChildKeys.has(keyOfChild(former))
+      )
     }).length
   }
 
@@ -179,7 +193,7 @@ export class ChildGroups {
   ): NewGroup {
     const all = stepKeyOf('all', ...parseStepKey(call), this.#startedGroups(call).length + 1)
     const at = children.flatMap((child, i) => (child === undefined ? [i] : []))
-    const prefix = this.#prefixOf(all)
+    const prefix = this.#childIdPrefixOf(all)
     const firstKeys: Record<number, string> = {}
     const firstIds: Record<number, string> = {}
     const notes: StepEntry[] = []
@@ -189,11 +203,11 @@ export class ChildGroups {
       if (dead === undefined) return this.#host.child(task, `${prefix}${n}`, `${all}/${n}`)
       const group = groupOfChild(dead)
       const again =
-        noteOf<string>(this.#steps, substituteNote(dead)) ??
-        `${this.#prefixOf(group)}${dead.slice(group.length + 1)}`
+        noteOf<string>(this.#steps, substituteChildNoteKey(dead)) ??
+        `${this.#childIdPrefixOf(group)}${dead.slice(group.length + 1)}`
       firstKeys[n] = dead
       firstIds[n] = again
-      notes.push(noteEntry(this.#steps, retriedChildNote(dead), `${all}/${n}`))
+      notes.push(noteEntry(this.#steps, retriedChildNoteKey(dead), `${all}/${n}`))
       return this.#host.child(task, retryIdOf(`${prefix}${n}`, again), `${all}/${n}`, {
         again,
         againRound: round,
@@ -227,15 +241,16 @@ export class ChildGroups {
     }
   }
 
-  #prefixOf(all: string): string {
-    return `${childIdPrefix(this.#host.id, this.#steps.generation)}${idPart(all)}.`
+  #childIdPrefixOf(all: string): string {
+    return `${childIdPrefix(this.#host.id, this.#steps.generation)}${groupIdSegment(all)}.`
   }
 
   /** Returns true if the `run.all()` call can settle. */
   canSettle({ children, groups, until }: RequestedChildren): boolean {
     const steps = this.#steps
     const endOf = (child: ChildRef): StepEntry | undefined => steps.get('child', keyOfChild(child))
-    const mayHaveFailed = until === 'first-failure' && groups.some(all => steps.childrenOf(all).failed > 0)
+    const mayHaveFailed =
+      until === 'first-failure' && groups.some(all => steps.childOutcomeCounts(all).failed > 0)
     if (mayHaveFailed && children.some(child => endOf(child)?.state === 'failed')) return true
     // This runs after every child finishes, so search from the end, where unfinished children are most likely.
     const isOpen = (child: ChildRef): boolean =>
@@ -248,8 +263,8 @@ export class ChildGroups {
    * open, because a later `run.all()` call may still request their children.
    */
   ended({ groups, until }: RequestedChildren): readonly StepEntry[] {
-    return this.#open(groups).filter(entry => {
-      const { ended, failed } = this.#steps.childrenOf(entry.key)
+    return this.#openGroupEntries(groups).filter(entry => {
+      const { ended, failed } = this.#steps.childOutcomeCounts(entry.key)
       return ended >= this.#sizeOf(entry) || (until === 'first-failure' && failed > 0)
     })
   }
@@ -259,12 +274,12 @@ export class ChildGroups {
    * finishes wakes the run to check again.
    */
   wakeEntries({ children, groups, until }: RequestedChildren): readonly StepEntry[] {
-    return this.#open(groups).map(entry => {
+    return this.#openGroupEntries(groups).map(entry => {
       const size = this.#sizeOf(entry)
       const isWhole = children.filter(({ all }) => all === entry.key).length === size
-      const { ended, failed } = this.#steps.childrenOf(entry.key)
+      const { ended, failed } = this.#steps.childOutcomeCounts(entry.key)
       // This group is complete, so only the other groups should wake the run.
-      if (ended >= size) return pausedGroup(entry)
+      if (ended >= size) return withWakeDisabled(entry)
       const mode = until === 'first-failure' && failed > 0 ? 'all' : until
       return withWakeCount(entry, isWhole ? size : ended + 1, mode)
     })
@@ -276,7 +291,7 @@ export class ChildGroups {
       const { state, body = NO_BODY } = this.#steps.get('all', all) ?? {}
       // The group failed although none of its children is failed. Either the children could not be created, or they
       // were retried successfully after the handler had seen the failure. Throw the group's stored error.
-      if (state === 'failed' && this.#steps.childrenOf(all).failed === 0) throw decodeStepError(body)
+      if (state === 'failed' && this.#steps.childOutcomeCounts(all).failed === 0) throw decodeStepError(body)
     }
     const ends = children.map(child => this.#steps.get('child', keyOfChild(child)))
     if (until === 'settled') {
@@ -293,7 +308,7 @@ export class ChildGroups {
     throw new CarillonError('RUN_FAILED', text, { cause })
   }
 
-  #open(groups: readonly string[]): StepEntry[] {
+  #openGroupEntries(groups: readonly string[]): StepEntry[] {
     return groups.flatMap(all => {
       const entry = this.#steps.get('all', all)
       return entry?.state === 'open' ? [entry] : []
@@ -311,13 +326,13 @@ export class ChildGroups {
   }
 
   /** Returns a child's identity: a hash of its definition, plus a counter for duplicates. */
-  #idOf(task: TaskOptions, group: string): string {
+  #nextChildIdentity(task: TaskOptions, group: string): string {
     const { name, tenant, payload, key } = task ?? {}
     const handler = hashText(JSON.stringify([name, tenant])).slice(0, HANDLER_HASH_LENGTH)
     const what = hashText(textOf([group === 'all' ? '' : group, key === undefined ? payload : { key }]))
-    const id = `${handler}${what.slice(0, 12)}${key === undefined ? '' : KEYED_SUFFIX}`
-    const count = (this.#counts.get(id) ?? 0) + 1
-    this.#counts.set(id, count)
+    const id = `${handler}${what.slice(0, 12)}${key === undefined ? '' : EXPLICIT_KEY_SUFFIX}`
+    const count = (this.#requestCountByIdentity.get(id) ?? 0) + 1
+    this.#requestCountByIdentity.set(id, count)
     return count === 1 ? id : `${id}#${count}`
   }
 
@@ -330,17 +345,17 @@ export class ChildGroups {
     const members = this.#membersOf(entry.key)
     if (members !== undefined) return members.of.length
     return entry.state === 'open'
-      ? sizeOfGroup(awaitedChildrenOf(entry))
-      : this.#steps.childrenOf(entry.key).ended
+      ? totalChildCount(awaitedChildrenOf(entry))
+      : this.#steps.childOutcomeCounts(entry.key).ended
   }
 
-  #index(): Map<string, ChildRef> {
+  #indexRecordedChildren(): Map<string, ChildRef> {
     const known = new Map<string, ChildRef>()
     for (const entry of [...this.#steps.values()]) {
       const members = entry.kind === 'all' ? this.#membersOf(entry.key) : undefined
       if (members === undefined) continue
       const { of, at, by, again, caller } = members
-      this.#callers.set(entry.key, caller)
+      this.#callerHashByGroup.set(entry.key, caller)
       for (const [i, id] of of.entries()) {
         const child = { all: entry.key, n: i + 1 }
         if (!this.#isReusable(child)) {
@@ -348,7 +363,7 @@ export class ChildGroups {
           // one, and 0 means that it cannot be retried.
           const end = this.#steps.get('child', keyOfChild(child))
           if (end === undefined || end.tries === 0) continue
-          const isSubstitute = noteOf(this.#steps, substituteNote(end.key)) !== undefined
+          const isSubstitute = noteOf(this.#steps, substituteChildNoteKey(end.key)) !== undefined
           this.#failedChildren.set(id, {
             key: isSubstitute ? end.key : (again?.[child.n] ?? end.key),
             round: end.tries - 1,
@@ -356,11 +371,11 @@ export class ChildGroups {
           continue
         }
         known.set(id, child)
-        this.#byPosition.set(positionKey(originalKeyOf(entry.key), at?.[i] ?? i, id), child)
+        this.#childrenByPosition.set(positionKey(originalKeyOf(entry.key), at?.[i] ?? i, id), child)
         // A child's payload may differ on every replay, for example if it contains a timestamp. If the parent's code
         // and payload are unchanged, children are therefore also matched by array position.
         if (by === this.#host.fingerprint)
-          known.set(positionOrKey(originalKeyOf(entry.key), at?.[i] ?? i, id), child)
+          known.set(fallbackMatchKey(originalKeyOf(entry.key), at?.[i] ?? i, id), child)
       }
     }
     return known
@@ -375,14 +390,14 @@ export class ChildGroups {
     if (end?.state === 'done') return true
     const group = this.#steps.get('all', all)
     if (group === undefined || isAbandonedEntry(group)) return false
-    return end !== undefined || group.state !== 'done' || this.#steps.childrenOf(all).failed > 0
+    return end !== undefined || group.state !== 'done' || this.#steps.childOutcomeCounts(all).failed > 0
   }
 
   /** Returns the child at this position in a group that an older Carillon version created. */
   #legacyChildAt(all: string, at: number): ChildRef | undefined {
     const group = this.#steps.get('all', all)
     if (group === undefined || this.#steps.get('begin', all) !== undefined) return undefined
-    const hasFailed = group.state === 'done' && this.#steps.childrenOf(all).failed > 0
+    const hasFailed = group.state === 'done' && this.#steps.childOutcomeCounts(all).failed > 0
     const child = { all, n: at + 1 }
     return (hasFailed || at < this.#sizeOf(group)) && this.#isReusable(child) ? child : undefined
   }
@@ -410,32 +425,32 @@ interface NewGroup {
 /**
  * Returns a group entry that never wakes the run. The children keep running while the handler waits for something else.
  */
-export function pausedGroup(entry: StepEntry): StepEntry {
-  return withWakeCount(entry, sizeOfGroup(awaitedChildrenOf(entry)) + 1, 'all')
+export function withWakeDisabled(entry: StepEntry): StepEntry {
+  return withWakeCount(entry, totalChildCount(awaitedChildrenOf(entry)) + 1, 'all')
 }
 
 const NEVER = Number.POSITIVE_INFINITY
 const HANDLER_HASH_LENGTH = 6
 /** The suffix on the identity of a child that has an explicit `key`. */
-const KEYED_SUFFIX = 'k'
+const EXPLICIT_KEY_SUFFIX = 'k'
 
 /** Returns the group entry, updated to wake the run once `count` children have finished. */
 function withWakeCount(entry: StepEntry, count: number, mode: AwaitedChildren['mode']): StepEntry {
   const wanted = awaitedChildrenOf(entry)
   if (wanted.count === count && wanted.mode === mode) return entry
-  const body = jsonBody({ ...wanted, count, mode, size: sizeOfGroup(wanted) } satisfies AwaitedChildren)
+  const body = jsonBody({ ...wanted, count, mode, size: totalChildCount(wanted) } satisfies AwaitedChildren)
   return { ...entry, tries: entry.tries + 1, body }
 }
 
-const isCurrent = (entry: StepEntry): boolean => !isAbandonedEntry(entry)
+const isNotAbandoned = (entry: StepEntry): boolean => !isAbandonedEntry(entry)
 
 function keyOfChild({ all, n }: ChildRef): string {
   return `${all}/${n}`
 }
 
 /** Returns the index key for matching a child by position. A child with an explicit key is matched only by that key. */
-function positionOrKey(call: string, at: number, id: string): string {
-  return id.includes(KEYED_SUFFIX) ? id : positionKey(call, at, id)
+function fallbackMatchKey(call: string, at: number, id: string): string {
+  return id.includes(EXPLICIT_KEY_SUFFIX) ? id : positionKey(call, at, id)
 }
 
 function positionKey(call: string, at: number, id: string): string {
@@ -443,7 +458,7 @@ function positionKey(call: string, at: number, id: string): string {
 }
 
 /** Returns the segment that identifies the group in its children's task IDs. */
-function idPart(all: string): string {
+function groupIdSegment(all: string): string {
   const [isPlain, number = '1'] = /^all(?:#(\d+))?$/.exec(all) ?? []
   return isPlain === undefined ? hashText(all).slice(0, 12) : number
 }

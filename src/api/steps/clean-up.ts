@@ -24,24 +24,24 @@ interface CleanUpParts {
 }
 
 /** How long the handler may spend on cleanup before compensation starts anyway. */
-const GRACE_MS = 30_000
+const CLEANUP_TIMEOUT_MS = 30_000
 /**
  * Maximum number of cancellation errors thrown into one handler. This stops a loop that catches every error and tries
  * again.
  */
-const THROWS_MAX = 1000
+const CANCELLATION_ERRORS_MAX = 1000
 
 export class CancellationCleanup {
   readonly #parts: CleanUpParts
   readonly #reason: Error
-  #throws = 0
+  #cancellationErrorCount = 0
   /**
    * The names of the calls that received the cancellation error since the last cleanup step (`always: true`). The next
    * cleanup step moves them to `#namesRejectedBeforeCleanup`. A call that repeats one of those names is in a loop and
    * is stopped.
    */
   readonly #rejectedNames: string[] = []
-  readonly #cleanedUp = new Set<string>()
+  readonly #namesRejectedBeforeCleanup = new Set<string>()
 
   constructor(parts: CleanUpParts) {
     this.#parts = parts
@@ -54,7 +54,7 @@ export class CancellationCleanup {
   }
 
   /** True if the run was cancelled during a wait, rather than right after its last recorded result. */
-  get #hasWaited(): boolean {
+  get #wasCancelledDuringWait(): boolean {
     return noteOf(this.#parts.log.steps, NOTE.waited) === true
   }
 
@@ -67,7 +67,7 @@ export class CancellationCleanup {
     attempt.beginWork()
     void attempt.commit().then(() => {
       if (!this.#delaysAbort) host.cancel(this.#reason)
-      const timer = host.setTimer(GRACE_MS, undo)
+      const timer = host.setTimer(CLEANUP_TIMEOUT_MS, undo)
       attempt.onEnd = () => timer.cancel()
       invoke()
       attempt.endWork()
@@ -76,12 +76,13 @@ export class CancellationCleanup {
 
   /** Called when the handler receives a recorded result. */
   onResultReplayed(): void {
-    if (!this.#parts.history.hasUndelivered && !this.#hasWaited) this.#parts.host.cancel(this.#reason)
+    if (!this.#parts.history.hasUndelivered && !this.#wasCancelledDuringWait)
+      this.#parts.host.cancel(this.#reason)
   }
 
   /** Called when the handler reaches a step with `always`. */
   onAlwaysStep(): void {
-    for (const name of this.#rejectedNames.splice(0)) this.#cleanedUp.add(name)
+    for (const name of this.#rejectedNames.splice(0)) this.#namesRejectedBeforeCleanup.add(name)
   }
 
   /**
@@ -89,11 +90,15 @@ export class CancellationCleanup {
    * original winner.
    */
   cancellation(name: string): Promise<never> {
-    if (++this.#throws > THROWS_MAX || this.#cleanedUp.has(name)) return NEVER_SETTLES
+    if (
+      ++this.#cancellationErrorCount > CANCELLATION_ERRORS_MAX ||
+      this.#namesRejectedBeforeCleanup.has(name)
+    )
+      return NEVER_SETTLES
     this.#rejectedNames.push(name)
     const { host, waits } = this.#parts
     const cancellation = new HandledPromise<never>((_, reject) => {
-      waits.add(WAIT, () => {
+      waits.add(PLACEHOLDER_WAIT_ENTRY, () => {
         host.cancel(this.#reason)
         reject(this.#reason)
         return true
@@ -109,7 +114,8 @@ export class CancellationCleanup {
    */
   requestReplayIfNeeded(lacksUndo: boolean): boolean {
     const { log, history } = this.#parts
-    const isEarly = this.#throws === 0 && (this.#hasWaited || history.hasUndelivered)
+    const isEarly =
+      this.#cancellationErrorCount === 0 && (this.#wasCancelledDuringWait || history.hasUndelivered)
     if (this.#delaysAbort || !(isEarly || lacksUndo)) return false
     log.append(noteEntry(log.steps, NOTE.cleanUp, 'late'))
     log.flush()
@@ -117,7 +123,7 @@ export class CancellationCleanup {
   }
 }
 
-const WAIT: StepEntry = {
+const PLACEHOLDER_WAIT_ENTRY: StepEntry = {
   ...STEP_ENTRY_DEFAULTS,
   kind: 'wait',
   key: '',

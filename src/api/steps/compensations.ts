@@ -41,9 +41,9 @@ interface CompensationsParts {
   readonly cleanUp: CancellationCleanup | undefined
 }
 
-const TRIES = 3
+const COMPENSATION_ATTEMPTS_MAX = 3
 const RETRY_MS = 1000
-const UNREGISTERED_MESSAGE =
+const MISSING_UNDO_MESSAGE =
   'the handler did not call this step when the workflow resumed, so its undo function is unknown'
 
 export class Compensations {
@@ -97,12 +97,12 @@ export class Compensations {
       const body = encodeStepError({
         name: 'CarillonError',
         code: 'STEPS_CHANGED',
-        message: UNREGISTERED_MESSAGE,
+        message: MISSING_UNDO_MESSAGE,
       })
       for (const { key } of unregistered) await this.#commit({ kind: 'undo', key }, 'failed', body)
     }
     const problems = unregistered.map(
-      ({ key }) => `step "${key}" could not be undone: ${UNREGISTERED_MESSAGE}`,
+      ({ key }) => `step "${key}" could not be undone: ${MISSING_UNDO_MESSAGE}`,
     )
     for (const each of this.#completed.sort((a, b) => b.order - a.order)) {
       // During a shutdown, suspend the run so that another process executes the remaining compensations. Stay here if a
@@ -128,7 +128,7 @@ export class Compensations {
         await this.#commit(entry, 'done', NO_BODY)
         return undefined
       } catch (error) {
-        if (tries < TRIES && isRetryable(error)) {
+        if (tries < COMPENSATION_ATTEMPTS_MAX && isRetryable(error)) {
           await sleep(host, RETRY_MS * tries)
           continue
         }

@@ -25,13 +25,14 @@ export interface NamedCall {
 }
 
 const STRINGS_AND_COMMENTS = /((['"`])(?:(?!\2)[^\\\n]){0,400}\2)|\/\*.*?(?:\*\/|$)|\/\/[^\n]*/gs
-const CALLS = /\b(step|waitFor)\s*(?:<[^()]{0,200}>\s*)?\(\s*(['"`])((?:(?!\2)[^\\\n]){1,400})\2\s*[,)]/g
-const FORMER_NAMES = /\bwas\s*:\s*(\[[^\]]{0,2000}\]|(['"`])(?:(?!\2)[^\\\n]){1,400}\2)\s*[,}]/g
-const STRINGS = /(['"`])((?:(?!\1)[^\\\n]){1,400})\1/g
-const CHOICE = /[?:]\s*(?:await\s+)?[\w.]*$/
+const STEP_OR_WAIT_CALL_PATTERN =
+  /\b(step|waitFor)\s*(?:<[^()]{0,200}>\s*)?\(\s*(['"`])((?:(?!\2)[^\\\n]){1,400})\2\s*[,)]/g
+const WAS_OPTION_PATTERN = /\bwas\s*:\s*(\[[^\]]{0,2000}\]|(['"`])(?:(?!\2)[^\\\n]){1,400}\2)\s*[,}]/g
+const STRING_LITERAL_PATTERN = /(['"`])((?:(?!\1)[^\\\n]){1,400})\1/g
+const TERNARY_BRANCH_PATTERN = /[?:]\s*(?:await\s+)?[\w.]*$/
 const PLACEHOLDER = /\$\{[^}]*\}/
-const LOOP = /\b(?:for|while|do|map|flatMap|forEach|reduce|from)\b/
-const UNNAMED_SLEEPS = /\.sleep\(\s*(['"`])([^'"`$]{1,64})\1\s*\)/g
+const LOOP_KEYWORD_PATTERN = /\b(?:for|while|do|map|flatMap|forEach|reduce|from)\b/
+const UNNAMED_SLEEP_PATTERN = /\.sleep\(\s*(['"`])([^'"`$]{1,64})\1\s*\)/g
 /**
  * Matches a `sleep()` call with a constant duration: a string literal, or arithmetic on numbers and UPPER_CASE
  * constants.
@@ -42,7 +43,7 @@ const CONSTANT_SLEEP = /^sleep\(\s*(?:(['"`])[^'"`$]{1,64}\1|(?:[A-Z\d_.*+/\s]|(
  * parentheses.
  */
 const SLEEP_ARGUMENT = /^sleep(?:Until)?\((?:[^(),]|\([^()]{0,200}\)){0,200}/
-const STARTS_CHILDREN = /(?<!Promise|steps)\.all\s*[(<]/
+const RUN_ALL_CALL_PATTERN = /(?<!Promise|steps)\.all\s*[(<]/
 
 export class FunctionSource {
   readonly #text: string
@@ -52,18 +53,19 @@ export class FunctionSource {
   constructor(source: string) {
     const text = source.replace(STRINGS_AND_COMMENTS, '$1')
     this.#text = text
-    this.#hasLoop = LOOP.test(text)
-    this.#calls = [...text.matchAll(CALLS)].flatMap(({ 1: method, 2: quote, 3: literal = '', index: at }) =>
-      patternOf(quote, literal).map(name => ({
-        kind: method === 'step' ? 'step' : 'wait',
-        name,
-        at,
-        isChoice: CHOICE.test(text.slice(Math.max(0, at - 60), at)),
-      })),
+    this.#hasLoop = LOOP_KEYWORD_PATTERN.test(text)
+    this.#calls = [...text.matchAll(STEP_OR_WAIT_CALL_PATTERN)].flatMap(
+      ({ 1: method, 2: quote, 3: literal = '', index: at }) =>
+        namePatternOfLiteral(quote, literal).map(name => ({
+          kind: method === 'step' ? 'step' : 'wait',
+          name,
+          at,
+          isChoice: TERNARY_BRANCH_PATTERN.test(text.slice(Math.max(0, at - 60), at)),
+        })),
     )
-    for (const { 1: names = '', index: at } of text.matchAll(FORMER_NAMES))
-      for (const { 1: quote, 2: literal = '' } of names.matchAll(STRINGS))
-        for (const name of patternOf(quote, literal))
+    for (const { 1: names = '', index: at } of text.matchAll(WAS_OPTION_PATTERN))
+      for (const { 1: quote, 2: literal = '' } of names.matchAll(STRING_LITERAL_PATTERN))
+        for (const name of namePatternOfLiteral(quote, literal))
           this.#calls.push({ kind: undefined, name, at, isChoice: false })
   }
 
@@ -86,7 +88,7 @@ export class FunctionSource {
 
   /** The durations of the sleeps that have a string literal and no options, in source order. */
   get unnamedSleeps(): string[] {
-    return Array.from(this.#text.matchAll(UNNAMED_SLEEPS), ({ 2: duration = '' }) => duration)
+    return Array.from(this.#text.matchAll(UNNAMED_SLEEP_PATTERN), ({ 2: duration = '' }) => duration)
   }
 }
 
@@ -94,7 +96,7 @@ export class FunctionSource {
  * Returns the source code of the functions on the stack. A `then` callback runs without its enclosing function on the
  * stack, so enclosing functions are added from `first`, the stack of the handler's first workflow call.
  */
-export function sourcesOn(stack: CallStack, first: CallStack): string[] {
+export function functionSourcesOnStack(stack: CallStack, first: CallStack): string[] {
   const current = callersOf(stack).map(({ source }) => source)
   const enclosing = callersOf(first).flatMap(({ source }) =>
     current.some(each => source.includes(each)) ? source : [],
@@ -115,10 +117,10 @@ export function sleepExpression(stack: CallStack): string {
 }
 
 export function startsChildren(source: string): boolean {
-  return STARTS_CHILDREN.test(source)
+  return RUN_ALL_CALL_PATTERN.test(source)
 }
 
-function patternOf(quote: string | undefined, literal: string): RegExp[] {
+function namePatternOfLiteral(quote: string | undefined, literal: string): RegExp[] {
   const parts = quote === '`' ? literal.split(PLACEHOLDER) : [literal]
   // Ignore a template literal without fixed text, because it would match every step name. Also ignore one with many
   // placeholders, because its pattern would be slow.

@@ -11,7 +11,12 @@ import { Run, type TaskRecord } from '../../model/task/record.ts'
 import { mayRetry } from '../../model/task/retry.ts'
 import { fromChunks } from '../../model/task/steps/chunks.ts'
 import { NO_BODY, parseEntryBody } from '../../model/task/steps/entries.ts'
-import { type Hold, holdText, NOTE, namesText } from '../../model/task/steps/notes.ts'
+import {
+  describeReplayMismatch,
+  formatMissingStepNames,
+  NOTE,
+  type ReplayMismatch,
+} from '../../model/task/steps/notes.ts'
 import type { Steps } from '../../model/task/steps.ts'
 import type { WireError } from '../../model/wire/frame.ts'
 import { decodeSteps, encodeRecordedSteps, encodeStepUpdate } from '../../model/wire/steps.ts'
@@ -84,19 +89,19 @@ const REPLAY_TIMEOUT_MS = 10_000
  * contain IDs would make every finding unique.
  */
 const FINDINGS_MAX = 10
-const RUNS_SHOWN = 3
+const EXAMPLE_RUNS_PER_FINDING = 3
 
 export class ReplayCheck {
   readonly #handlers: Readonly<Record<string, unknown>>
   readonly #clock: ReplayCheckClock
-  readonly #number: number
+  readonly #registrationNumber: number
   readonly #registrations = new Map<string, Promise<HandlerRegistration | undefined>>()
 
   /**
    * `number` is the handlers' registration number: 1 in a new process, and higher if they replace registered handlers.
    */
   constructor(handlers: Readonly<Record<string, unknown>>, clock: ReplayCheckClock, number = 1) {
-    this.#number = number
+    this.#registrationNumber = number
     this.#handlers = handlers
     this.#clock = clock
   }
@@ -135,7 +140,7 @@ export class ReplayCheck {
       return {
         name,
         version,
-        number: this.#number,
+        number: this.#registrationNumber,
         edition: 'rehearsal',
         executor: new InlineExecutor(handle, sourceOf(handle)),
       }
@@ -156,7 +161,7 @@ export class ReplayCheck {
     const { instant } = stored
     const { promise, resolve } = Promise.withResolvers<RunVerdict>()
     const begun = stored.state === 'waiting' ? 0 : 1
-    let hold: Hold | undefined
+    let hold: ReplayMismatch | undefined
     const timer = clock.setTimer(REPLAY_TIMEOUT_MS, () =>
       end({
         verdict: 'unknown',
@@ -171,7 +176,7 @@ export class ReplayCheck {
     const onStepUpdate = (bytes: Uint8Array): void => {
       const { entries, wanted } = decodeSteps(bytes)
       for (const { kind, key, body } of entries)
-        if (kind === 'begin' && key === NOTE.hold) hold = parseEntryBody(body) as Hold | undefined
+        if (kind === 'begin' && key === NOTE.hold) hold = parseEntryBody(body) as ReplayMismatch | undefined
       const fetched = wanted?.map(entry => fromChunks({ task, instant }, entry, id => pieces[id]))
       if (fetched !== undefined)
         clock.defer(() => run.steps.receiveUpdate(encodeStepUpdate({ committed: 0, entries: [], fetched })))
@@ -187,8 +192,12 @@ export class ReplayCheck {
         sendSteps: (_, bytes) => onStepUpdate(bytes),
         child: () => NO_BODY,
         suspend: () =>
-          end(hold === undefined ? predictVerdict(run) : { verdict: 'held', text: holdText(hold) }),
-        failed: (_, error) => end(failureOf(error)),
+          end(
+            hold === undefined
+              ? predictVerdict(run)
+              : { verdict: 'held', text: describeReplayMismatch(hold) },
+          ),
+        failed: (_, error) => end(verdictForError(error)),
         random: () => 0,
         defer: callback => clock.defer(callback),
         setTimer: (ms, callback) => clock.setTimer(Math.min(ms, REPLAY_TIMEOUT_MS / 2), callback),
@@ -215,7 +224,7 @@ export class ReplayCheck {
     )
     handler.executor.start(run, {
       started: () => undefined,
-      ended: (_, kind, body) => end(kind === 'completed' ? CONTINUES : failureOf(body ?? '{}')),
+      ended: (_, kind, body) => end(kind === 'completed' ? VERDICT_CONTINUES : verdictForError(body ?? '{}')),
     })
     return promise
   }
@@ -223,7 +232,7 @@ export class ReplayCheck {
 
 type RunVerdict = Pick<CheckedRun, 'verdict' | 'text'>
 
-const CONTINUES: RunVerdict = { verdict: 'goes-on', text: '' }
+const VERDICT_CONTINUES: RunVerdict = { verdict: 'goes-on', text: '' }
 
 /**
  * Predicts the outcome after the replay has stopped. An unreplayed step that is missing from the source would block the
@@ -231,9 +240,10 @@ const CONTINUES: RunVerdict = { verdict: 'goes-on', text: '' }
  */
 function predictVerdict(run: HandlerRun): RunVerdict {
   const { at, isNew, left, doubtful } = run.steps.prediction
-  if (doubtful !== undefined) return { verdict: 'held', text: holdText(ambiguousHoldReason(doubtful)) }
-  if (left.length === 0 || at === '') return CONTINUES
-  const names = namesText(createHoldReason('end', at, left))
+  if (doubtful !== undefined)
+    return { verdict: 'held', text: describeReplayMismatch(ambiguousHoldReason(doubtful)) }
+  if (left.length === 0 || at === '') return VERDICT_CONTINUES
+  const names = formatMissingStepNames(createHoldReason('end', at, left))
   if (!isNew) return { verdict: 'held', text: `after '${at}' (the handler no longer calls ${names})` }
   return {
     verdict: 'unknown',
@@ -241,7 +251,7 @@ function predictVerdict(run: HandlerRun): RunVerdict {
   }
 }
 
-function failureOf(json: string): RunVerdict {
+function verdictForError(json: string): RunVerdict {
   const { message = '', stack = '' } = JSON.parse(json) as Partial<WireError>
   if (!`${message} ${stack}`.includes(SANDBOX_ERROR_TEXT))
     return { verdict: 'fails', text: `with: ${message.slice(0, 200)}` }
@@ -275,7 +285,7 @@ export class CheckTally {
       runs: [],
     }
     this.#findings.set(`${verdict} ${name} ${text}`, finding)
-    if (finding.count++ < RUNS_SHOWN) finding.runs.push(run)
+    if (finding.count++ < EXAMPLE_RUNS_PER_FINDING) finding.runs.push(run)
   }
 
   get report(): CheckReport {

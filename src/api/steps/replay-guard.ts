@@ -10,7 +10,14 @@
 
 import type { StepEntry, StepKind } from '../../model/task/steps/entries.ts'
 import { parseStepKey, stepDisplayName } from '../../model/task/steps/keys.ts'
-import { droppedNote, type Hold, holdNote, NOTE, noteEntry, noteOf } from '../../model/task/steps/notes.ts'
+import {
+  droppedStepNoteKey,
+  NOTE,
+  noteEntry,
+  noteOf,
+  type ReplayMismatch,
+  replayMismatchNote,
+} from '../../model/task/steps/notes.ts'
 import type { Timer } from '../../ports/clock.ts'
 import type { StepHistory } from './replayed-steps.ts'
 import type { StepLog } from './step-log.ts'
@@ -27,7 +34,7 @@ interface ReplayGuardParts {
   captureSources(): () => readonly string[]
 }
 
-export type HoldReason = Pick<Hold, 'why' | 'at' | 'left' | 'count' | 'version' | 'isDoubtful'>
+export type HoldReason = Pick<ReplayMismatch, 'why' | 'at' | 'left' | 'count' | 'version' | 'isDoubtful'>
 
 /** Bounds on how long a new step waits for recorded steps to be replayed. The run occupies a worker slot meanwhile. */
 const BRANCH_WAIT_MS_MIN = 1000
@@ -39,22 +46,22 @@ const RECHECK_MS_MAX = 120_000
  * Limits on what a blocked run stores: the IDs of the handler registrations that could not replay it, and the names of
  * the steps that were not replayed.
  */
-const EDITIONS_MAX = 16
-const NAMES_MAX = 5
+const STORED_REGISTRATION_IDS_MAX = 16
+const REPORTED_STEP_NAMES_MAX = 5
 
 export class ReplayGuard {
   readonly #parts: ReplayGuardParts
   /** Why the run was blocked before this attempt began, or undefined if it was not blocked. */
-  readonly #previousHold: Hold | undefined
+  readonly #previousBlock: ReplayMismatch | undefined
   /** True if the user retried the run with `ignoreStepChanges`. */
   readonly ignoresStepChanges: boolean
   /** The number of new steps that are waiting for recorded steps to be replayed. */
-  #waiting = 0
+  #waitingStepCount = 0
   #isCheckScheduled = false
 
   constructor(parts: ReplayGuardParts) {
     this.#parts = parts
-    this.#previousHold = noteOf<Hold>(parts.log.steps, NOTE.hold)
+    this.#previousBlock = noteOf<ReplayMismatch>(parts.log.steps, NOTE.hold)
     this.ignoresStepChanges = noteOf(parts.log.steps, NOTE.asItIs) === true
   }
 
@@ -62,13 +69,13 @@ export class ReplayGuard {
   allowsInvocation(): boolean {
     const { host, log } = this.#parts
     const { steps } = log
-    const before = this.#previousHold
+    const before = this.#previousBlock
     if (before?.by.includes(host.edition) === true && before.why !== 'pieces' && !this.ignoresStepChanges)
       return this.hold(before)
-    if (before !== undefined) log.append(holdNote(steps, undefined))
+    if (before !== undefined) log.append(replayMismatchNote(steps, undefined))
     if (this.ignoresStepChanges) log.append(noteEntry(steps, NOTE.asItIs, undefined))
     const { version } = steps
-    const older = droppedNote({ kind: 'begin', key: '' })
+    const older = droppedStepNoteKey({ kind: 'begin', key: '' })
     if (version <= host.handlerVersion || noteOf(steps, older) === true) return true
     if (!this.ignoresStepChanges) return this.hold({ why: 'version', at: '', left: [], count: 0, version })
     log.append(noteEntry(steps, older, true))
@@ -77,7 +84,7 @@ export class ReplayGuard {
 
   /** Blocks the run and suspends the handler immediately. */
   hold(reason: HoldReason): false {
-    this.#parts.waits.suspendBlocked(this.#noteOf(reason))
+    this.#parts.waits.suspendBlocked(this.#createBlockedEntry(reason))
     return false
   }
 
@@ -86,7 +93,7 @@ export class ReplayGuard {
     if (!this.ignoresStepChanges) return false
     const { log, history } = this.#parts
     for (const entry of entries) {
-      log.append(noteEntry(log.steps, droppedNote(entry), true))
+      log.append(noteEntry(log.steps, droppedStepNoteKey(entry), true))
       history.unreplayed.delete(entry.kind, entry.key)
     }
     return true
@@ -97,7 +104,7 @@ export class ReplayGuard {
    * waits until the handler has replayed all stored steps that it might replace. If that does not happen, the run is
    * blocked.
    */
-  beforeNew<T>(kind: StepKind, name: string, begin: () => Promise<T>): Promise<T> {
+  guardNewCall<T>(kind: StepKind, name: string, begin: () => Promise<T>): Promise<T> {
     const { host, history, captureSources } = this.#parts
     const candidates = history.unreplayed.replacedBy(kind, name, [host.source])
     if (candidates.length === 0) return begin()
@@ -110,7 +117,7 @@ export class ReplayGuard {
     if (this.ignoresStepChanges && this.dropIfIgnored(left())) return begin()
     const isFree = (): boolean =>
       candidates.every(({ size }) => size === 0) || replaced().every(({ size }) => size === 0)
-    return this.#startOrHold(isFree, () => createHoldReason('step', name, left()), begin)
+    return this.#startOrBlockRun(isFree, () => createHoldReason('step', name, left()), begin)
   }
 
   /**
@@ -118,7 +125,7 @@ export class ReplayGuard {
    * flight finish first.
    */
   holdAsAmbiguous(entry: StepEntry): Promise<never> {
-    return this.#startOrHold(
+    return this.#startOrBlockRun(
       () => false,
       () => ambiguousHoldReason(entry),
       () => NEVER_SETTLES,
@@ -131,16 +138,16 @@ export class ReplayGuard {
     return Math.min(BRANCH_WAIT_MS_MAX, BRANCH_WAIT_MS_MIN + 4 * slowMs)
   }
 
-  /** Like `beforeNew`, for child tasks. `left` counts the recorded children that the new tasks would replace. */
-  beforeTasks<T>(name: string, left: () => number, begin: () => Promise<T>): Promise<T> {
+  /** Like `guardNewCall`, for child tasks. `left` counts the recorded children that the new tasks would replace. */
+  guardNewChildren<T>(name: string, left: () => number, begin: () => Promise<T>): Promise<T> {
     if (this.ignoresStepChanges || left() === 0) return begin()
     const reason = (): HoldReason => ({ why: 'tasks', at: name, left: [], count: left() })
-    return this.#startOrHold(() => left() === 0, reason, begin)
+    return this.#startOrBlockRun(() => left() === 0, reason, begin)
   }
 
   /** Rechecks the waiting steps after the handler has made a call, which may have replayed an entry. */
   onCall(): void {
-    if (this.#waiting === 0 || this.#isCheckScheduled) return
+    if (this.#waitingStepCount === 0 || this.#isCheckScheduled) return
     this.#isCheckScheduled = true
     this.#parts.host.defer(() => {
       this.#isCheckScheduled = false
@@ -148,7 +155,7 @@ export class ReplayGuard {
     })
   }
 
-  #startOrHold<T>(isFree: () => boolean, reason: () => HoldReason, begin: () => Promise<T>): Promise<T> {
+  #startOrBlockRun<T>(isFree: () => boolean, reason: () => HoldReason, begin: () => Promise<T>): Promise<T> {
     const { host, attempt, log, waits } = this.#parts
     let timer: Timer | undefined
     const end = (): void => {
@@ -159,11 +166,11 @@ export class ReplayGuard {
     }
     attempt.beginWork()
     timer = host.setTimer(this.branchWaitMs, end)
-    this.#waiting++
+    this.#waitingStepCount++
     return new Promise((resolve, reject) => {
       const tryStart = (): boolean => {
         if (!isFree()) return false
-        this.#waiting--
+        this.#waitingStepCount--
         // Start in a microtask, because `begin` may add a wait while the waits are being iterated.
         attempt.beginWork()
         Promise.resolve().then(begin).then(resolve, reject)
@@ -171,16 +178,18 @@ export class ReplayGuard {
         end()
         return true
       }
-      waits.add(holdNote(log.steps, undefined), tryStart, () => [this.#noteOf(reason())])
+      waits.add(replayMismatchNote(log.steps, undefined), tryStart, () => [
+        this.#createBlockedEntry(reason()),
+      ])
     })
   }
 
-  #noteOf({ why, at, left, count, version, isDoubtful }: HoldReason): StepEntry {
+  #createBlockedEntry({ why, at, left, count, version, isDoubtful }: HoldReason): StepEntry {
     const { host, log } = this.#parts
     const now = host.now()
-    const { since = Math.floor(now), by = [] } = this.#previousHold ?? {}
-    const editions = [...new Set([...by, host.edition])].slice(-EDITIONS_MAX)
-    const hold: Hold = {
+    const { since = Math.floor(now), by = [] } = this.#previousBlock ?? {}
+    const editions = [...new Set([...by, host.edition])].slice(-STORED_REGISTRATION_IDS_MAX)
+    const hold: ReplayMismatch = {
       why,
       at,
       left,
@@ -193,7 +202,7 @@ export class ReplayGuard {
     const ms = Math.min(RECHECK_MS_MAX, Math.max(RECHECK_MS_MIN, (now - since) / 10))
     // Round the time, so that runs blocked by the same deploy are rechecked together.
     const grid = ms === RECHECK_MS_MAX ? RECHECK_MS_MAX / 2 : RECHECK_MS_MIN / 2
-    return holdNote(log.steps, hold, Math.floor((now + ms) / grid) * grid)
+    return replayMismatchNote(log.steps, hold, Math.floor((now + ms) / grid) * grid)
   }
 }
 
@@ -201,7 +210,11 @@ export function ambiguousHoldReason(entry: StepEntry): HoldReason {
   return { ...createHoldReason('step', parseStepKey(entry.key)[0], [entry]), isDoubtful: true }
 }
 
-export function createHoldReason(why: Hold['why'], at: string, entries: readonly StepEntry[]): HoldReason {
-  const first = entries.toSorted((a, b) => a.order - b.order).slice(0, NAMES_MAX)
+export function createHoldReason(
+  why: ReplayMismatch['why'],
+  at: string,
+  entries: readonly StepEntry[],
+): HoldReason {
+  const first = entries.toSorted((a, b) => a.order - b.order).slice(0, REPORTED_STEP_NAMES_MAX)
   return { why, at, left: first.map(stepDisplayName), count: entries.length }
 }

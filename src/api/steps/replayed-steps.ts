@@ -9,19 +9,19 @@ import {
   type StepKind,
 } from '../../model/task/steps/entries.ts'
 import { originalKeyOf, stepKeyOf } from '../../model/task/steps/keys.ts'
-import { droppedNote, noteOf } from '../../model/task/steps/notes.ts'
+import { droppedStepNoteKey, noteOf } from '../../model/task/steps/notes.ts'
 import type { Steps } from '../../model/task/steps.ts'
 import type { CallNumbers } from './call-numbers.ts'
 import { UnreplayedSteps } from './unreplayed-steps.ts'
 
-const NONE: readonly StepEntry[] = Object.freeze([])
+const NO_ENTRIES: readonly StepEntry[] = Object.freeze([])
 /** Entry kinds that do not correspond to a call in the handler. */
 const INTERNAL_KINDS: readonly StepKind[] = ['begin', 'child', 'message', 'undo', 'failure']
 /** Entry kinds with a side effect or a value. Unlike sleeps, a handler must replay them. */
 const MUST_REPLAY_KINDS: readonly StepKind[] = ['step', 'wait', 'all']
 
 const NO_NAMES: readonly string[] = Object.freeze([])
-const NOTHING_LEFT = new UnreplayedSteps(NONE)
+const NO_UNREPLAYED_STEPS = new UnreplayedSteps(NO_ENTRIES)
 
 /** The result of looking up a call: its key, and its recorded entry if there is one. */
 export interface StepLookup {
@@ -42,7 +42,7 @@ interface QueuedResult {
 export class StepHistory {
   /** Recorded results in the order in which they settled. Those before `#position` have been delivered. */
   readonly #results: readonly StepEntry[]
-  #position = 0
+  #nextResultIndex = 0
   /**
    * Stored results that were delivered out of order, before `#nextResultIndex` reached them. They are identified by
    * kind and key, because fetching a large result replaces the entry object.
@@ -55,10 +55,10 @@ export class StepHistory {
   readonly numbers: CallNumbers
   readonly unreplayed: UnreplayedSteps
   /** The keys of the `run.all()` calls so far. One call may have started several groups. */
-  #calls: Set<string> | undefined
+  #runAllCallKeys: Set<string> | undefined
   readonly #recorded: Steps | undefined
   /** True until the replay passes the wait at which the run was suspended. */
-  #isBeforeWait: boolean
+  #isBeforeResumePoint: boolean
   readonly #defer: (callback: () => void) => void
 
   /** `source` is the handler's source code. */
@@ -71,10 +71,10 @@ export class StepHistory {
     this.numbers = numbers
     this.#defer = defer
     this.#recorded = known
-    this.#isBeforeWait = known !== undefined && isSuspendedAtWait(known)
+    this.#isBeforeResumePoint = known !== undefined && isSuspendedAtWait(known)
     this.#results =
       known === undefined
-        ? NONE
+        ? NO_ENTRIES
         : [...known.values()]
             .filter(
               entry =>
@@ -83,13 +83,13 @@ export class StepHistory {
             .sort((a, b) => a.order - b.order)
     let handler: string | undefined
     const isLeft = (entry: StepEntry): boolean => {
-      const dropped = MUST_REPLAY_KINDS.includes(entry.kind) ? noteOf(known, droppedNote(entry)) : true
+      const dropped = MUST_REPLAY_KINDS.includes(entry.kind) ? noteOf(known, droppedStepNoteKey(entry)) : true
       if (typeof dropped !== 'string') return dropped !== true
       handler ??= hashText(source)
       return dropped !== handler
     }
     this.unreplayed =
-      this.#results.length === 0 ? NOTHING_LEFT : new UnreplayedSteps(this.#results.filter(isLeft))
+      this.#results.length === 0 ? NO_UNREPLAYED_STEPS : new UnreplayedSteps(this.#results.filter(isLeft))
   }
 
   /** The stored results, in the order in which they were settled. */
@@ -108,17 +108,17 @@ export class StepHistory {
 
   /** True while some recorded results have not been delivered. */
   get hasUndelivered(): boolean {
-    return this.#position < this.#results.length
+    return this.#nextResultIndex < this.#results.length
   }
 
   /** True while the handler is re-executing code that an earlier invocation already ran. */
   get isReplaying(): boolean {
-    return this.hasUndelivered || this.#isBeforeWait
+    return this.hasUndelivered || this.#isBeforeResumePoint
   }
 
   /** Called when a wait ends or a new call starts. The code after that point runs for the first time. */
   markResumed(): void {
-    this.#isBeforeWait = false
+    this.#isBeforeResumePoint = false
   }
 
   get #hasQueued(): boolean {
@@ -141,7 +141,7 @@ export class StepHistory {
     const count = this.count(kind, name, label)
     if (this.#recorded === undefined)
       return { key: stepKeyOf(kind, name, count, 1, label), known: undefined, isNew: true }
-    let lookup = find(this.#recorded, kind, name, count, label)
+    let lookup = findStoredEntry(this.#recorded, kind, name, count, label)
     for (const former of was) {
       if (lookup.isNew) lookup = this.#lookUpPreviousName(lookup, kind, former, label)
       if (lookup.isNew && label !== '') lookup = this.#lookUpPreviousName(lookup, kind, name, former)
@@ -160,7 +160,7 @@ export class StepHistory {
    */
   #lookUpPreviousName(own: StepLookup, kind: StepKind, name: string, label: string): StepLookup {
     const count = this.numbers.peek(this.numbers.seriesOf(kind, name, label))
-    const found = find(this.#recorded as Steps, kind, name, count, label)
+    const found = findStoredEntry(this.#recorded as Steps, kind, name, count, label)
     if (found.isNew) return own
     this.count(kind, name, label)
     return { ...found, ownKey: own.key }
@@ -173,8 +173,8 @@ export class StepHistory {
 
   /** Marks these groups as replayed by a `run.all()` call. */
   markGroupsReplayed(call: string, groups: readonly StepEntry[]): void {
-    this.#calls ??= new Set()
-    this.#calls.add(call)
+    this.#runAllCallKeys ??= new Set()
+    this.#runAllCallKeys.add(call)
     for (const { key } of groups) this.unreplayed.delete('all', key)
   }
 
@@ -184,8 +184,8 @@ export class StepHistory {
    */
   missingCalls(entries = this.unreplayed.values()): StepEntry[] {
     return entries
-      .filter(({ kind, key }) => kind !== 'all' || this.#calls?.has(originalKeyOf(key)) !== true)
-      .filter(entry => noteOf(this.#recorded, droppedNote(entry)) === undefined)
+      .filter(({ kind, key }) => kind !== 'all' || this.#runAllCallKeys?.has(originalKeyOf(key)) !== true)
+      .filter(entry => noteOf(this.#recorded, droppedStepNoteKey(entry)) === undefined)
   }
 
   /**
@@ -193,7 +193,7 @@ export class StepHistory {
    * so that races between steps keep their original winner.
    */
   deliver(entry: StepEntry, deliver: () => void): void {
-    if (isSame(this.#results[this.#position], entry) && !this.#hasJustDelivered) {
+    if (isSameEntry(this.#results[this.#nextResultIndex], entry) && !this.#hasJustDelivered) {
       this.#hasJustDelivered = true
       queueMicrotask(() => {
         this.#hasJustDelivered = false
@@ -215,12 +215,12 @@ export class StepHistory {
   }
 
   #markDelivered(entry: StepEntry): void {
-    if (isSame(this.#results[this.#position], entry)) this.#position++
+    if (isSameEntry(this.#results[this.#nextResultIndex], entry)) this.#nextResultIndex++
     else this.#deliveredEarly.add(`${entry.kind} ${entry.key}`)
     for (
-      let next = this.#results[this.#position];
+      let next = this.#results[this.#nextResultIndex];
       this.#deliveredEarly.size > 0 && next !== undefined;
-      next = this.#results[++this.#position]
+      next = this.#results[++this.#nextResultIndex]
     )
       if (!this.#deliveredEarly.delete(`${next.kind} ${next.key}`)) return
   }
@@ -230,7 +230,13 @@ export class StepHistory {
  * Finds the stored entry of a call. A call whose entry was abandoned, for example after a failed attempt, gets a new
  * key. If the abandoned entry was unfinished, it continues under that key. Otherwise the call starts again.
  */
-function find(steps: Steps, kind: StepKind, name: string, count: number, label: string): StepLookup {
+function findStoredEntry(
+  steps: Steps,
+  kind: StepKind,
+  name: string,
+  count: number,
+  label: string,
+): StepLookup {
   let key = stepKeyOf(kind, name, count, 1, label)
   let known = steps.get(kind, key)
   const isNew = known === undefined
@@ -243,7 +249,7 @@ function find(steps: Steps, kind: StepKind, name: string, count: number, label: 
   return { key, known, isNew }
 }
 
-function isSame(kept: StepEntry | undefined, { kind, key }: StepEntry): boolean {
+function isSameEntry(kept: StepEntry | undefined, { kind, key }: StepEntry): boolean {
   return kept?.key === key && kept.kind === kind
 }
 

@@ -17,14 +17,14 @@ import {
   stepDisplayName,
   stepKeyOf,
 } from '../../model/task/steps/keys.ts'
-import { droppedNote, isCleanUp, NOTE, noteEntry, noteOf } from '../../model/task/steps/notes.ts'
+import { droppedStepNoteKey, isCleanUp, NOTE, noteEntry, noteOf } from '../../model/task/steps/notes.ts'
 import { Steps } from '../../model/task/steps.ts'
 import { decodeStepUpdate } from '../../model/wire/steps.ts'
 import { RESULT_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
 import { WorkflowAttempt } from './attempt.ts'
 import { CallOrder, type TrackedCall } from './call-order.ts'
 import { CallSite } from './call-site.ts'
-import { childrenPlan } from './child-groups.ts'
+import { parseChildrenOptions } from './child-groups.ts'
 import { ChildWaits } from './child-waits.ts'
 import { ChunkFetcher } from './chunk-fetcher.ts'
 import { CancellationCleanup } from './clean-up.ts'
@@ -44,7 +44,7 @@ import {
   type StepPlan,
   type StepsHost,
   type WaitOptions,
-  withLimits,
+  withRetryAndTimeout,
 } from './step-options.ts'
 import { resultOf } from './step-values.ts'
 import { deadlineOf, type ParsedWait, sleepCall, sleepUntilCall, waitCall } from './wait-calls.ts'
@@ -52,7 +52,7 @@ import { WaitIdentity } from './wait-identity.ts'
 import type { Waits } from './waits.ts'
 
 /** A gap this long between a result and the next call means that the handler did work outside of steps. */
-const OUTSIDE_WORK_MS = 20
+const NON_STEP_WORK_THRESHOLD_MS = 20
 /** How many sleeps a replay check skips to find out whether recorded steps follow them. */
 const SKIPPED_SLEEPS_MAX = 100
 
@@ -64,9 +64,9 @@ export class RunSteps {
    * Blocks the run if the handler's code no longer matches its recorded steps. Undefined if the run has no recorded
    * steps.
    */
-  readonly #guard: ReplayGuard | undefined
+  readonly #replayGuard: ReplayGuard | undefined
   readonly #cleanUp: CancellationCleanup | undefined
-  #lazyChunks: ChunkFetcher | undefined
+  #lazyChunkFetcher: ChunkFetcher | undefined
   /** The call at which a replay check stopped. */
   #stopPoint: StopPoint | undefined
   #skippedSleeps = 0
@@ -74,18 +74,20 @@ export class RunSteps {
   readonly #waits: Waits
   readonly #attempt: WorkflowAttempt
   readonly #calls: StepCalls
-  readonly #order: CallOrder
-  readonly #site: CallSite
-  #lazyIdentity: WaitIdentity | undefined
+  readonly #callOrder: CallOrder
+  readonly #callSite: CallSite
+  #lazyWaitMatcher: WaitIdentity | undefined
   #lazyChildren: ChildWaits | undefined
   #lazyCompensations: Compensations | undefined
 
   constructor(host: StepsHost, known: Steps | undefined) {
     this.#host = host
     this.#log = new StepLog(host, known ?? new Steps(), known !== undefined)
-    this.#order = new CallOrder(received => known && this.#identity.received(received))
-    this.#site = new CallSite(host, this.#log, this.#order)
-    this.#history = new StepHistory(known, host.source, this.#site.numbers, callback => host.defer(callback))
+    this.#callOrder = new CallOrder(received => known && this.#waitMatcher.onResultReceived(received))
+    this.#callSite = new CallSite(host, this.#log, this.#callOrder)
+    this.#history = new StepHistory(known, host.source, this.#callSite.numbers, callback =>
+      host.defer(callback),
+    )
     this.#attempt = new WorkflowAttempt(host, this.#log, this.#history)
     this.#waits = this.#attempt.waits
     const parts = this.#parts
@@ -95,17 +97,17 @@ export class RunSteps {
     })
     this.#invokedAt = this.#waits.lastResultAt
     if (known === undefined) return
-    this.#guard = new ReplayGuard({ ...parts, captureSources: () => this.#site.captureSources() })
+    this.#replayGuard = new ReplayGuard({ ...parts, captureSources: () => this.#callSite.captureSources() })
     if (isCleanUp(known)) this.#cleanUp = new CancellationCleanup({ ...parts, undo: () => this.undo() })
   }
 
   /** Prepares a run with recorded steps, and then calls `invoke` unless the run is blocked. */
   prepare(invoke: () => void): void {
-    if (this.#guard?.allowsInvocation() === false) return
+    if (this.#replayGuard?.allowsInvocation() === false) return
     const cleanUp = this.#cleanUp
     const go = cleanUp === undefined ? invoke : () => cleanUp.begin(invoke)
     if (this.#log.steps.chunkedCount === 0) go()
-    else this.#chunks.fetchRecorded(go)
+    else this.#chunkFetcher.fetchRecorded(go)
   }
 
   get isCleanUp(): boolean {
@@ -130,15 +132,15 @@ export class RunSteps {
   /** Returns the recorded steps that the handler has not replayed. */
   missingSteps(): readonly StepEntry[] {
     const entries = this.#history.missingCalls()
-    return this.#guard?.dropIfIgnored(entries) === true ? [] : entries
+    return this.#replayGuard?.dropIfIgnored(entries) === true ? [] : entries
   }
 
   holdAtEnd(missingSteps: readonly StepEntry[]): void {
-    this.#guard?.hold(createHoldReason('end', '', missingSteps))
+    this.#replayGuard?.hold(createHoldReason('end', '', missingSteps))
   }
 
   get prediction(): ReplayPrediction {
-    return predictReplay(this.#stopPoint, this.#log.steps, this.#history, this.#identity)
+    return predictReplay(this.#stopPoint, this.#log.steps, this.#history, this.#waitMatcher)
   }
 
   /** The step whose function is the current async context, if any. */
@@ -165,11 +167,11 @@ export class RunSteps {
     if (typeof fn !== 'function') throw invalid('fn', fn, 'a function that executes the step')
     const plan = parseStepOptions(options)
     if (plan.always) this.#cleanUp?.onAlwaysStep()
-    return this.#inBranch('step', name, '', () => {
-      this.#site.checkOverlap(name)
+    return this.#callInParallelBranch('step', name, '', () => {
+      this.#callSite.checkOverlap(name)
       const lookup = this.#lookUp('step', name, '', plan.was)
       const { key, known } = lookup
-      return this.#tracked({ kind: 'step', key, known, added: plan.added }, () =>
+      return this.#trackCall({ kind: 'step', key, known, added: plan.added }, () =>
         this.#step(name, lookup, fn, plan, options),
       )
     })
@@ -187,7 +189,7 @@ export class RunSteps {
       if (plan.undo !== undefined && known.state === 'done') this.#compensations.add(known, plan.undo)
       return this.#replayResult(known)
     }
-    const limited = withLimits(plan, options)
+    const limited = withRetryAndTimeout(plan, options)
     const execute = (): Promise<T> => this.#calls.execute(key, fn, limited, known)
     if (
       plan.always &&
@@ -196,7 +198,7 @@ export class RunSteps {
       this.#lazyCompensations?.hasBegun !== true
     )
       return execute()
-    return this.#unlessHeld('step', name, lookup, plan.added, () => {
+    return this.#startUnlessCodeChanged('step', name, lookup, plan.added, () => {
       const blocked = this.#blockIfNeeded(name, known, 1, plan.added)
       return (
         blocked ??
@@ -208,19 +210,19 @@ export class RunSteps {
   }
 
   sleep(duration: string | number, options?: SleepOptions): Promise<void> {
-    return this.#anySleep(sleepCall(duration, options))
+    return this.#startSleep(sleepCall(duration, options))
   }
 
   sleepUntil(time: Instant, options?: SleepOptions): Promise<void> {
-    return this.#anySleep(sleepUntilCall(time, options))
+    return this.#startSleep(sleepUntilCall(time, options))
   }
 
-  #anySleep(call: ParsedWait): Promise<void> {
+  #startSleep(call: ParsedWait): Promise<void> {
     const within = this.#calls.current
-    if (within === undefined) return this.#verified(call, lookup => this.#sleep(call, lookup))
+    if (within === undefined) return this.#matchAndStartWait(call, lookup => this.#sleep(call, lookup))
     // This sleep is inside a step. A replay skips finished steps, so number the sleep within its step. Otherwise it
     // would shift the numbers of later sleeps.
-    this.#site.numbers.branch = ''
+    this.#callSite.numbers.branch = ''
     return this.#sleep(call, this.#lookUp('sleep', call.name, originalKeyOf(within.key)))
   }
 
@@ -257,7 +259,7 @@ export class RunSteps {
   waitFor<T>(name: string, options?: WaitOptions): Promise<T> {
     this.#assertNotInStep('the wait for ', name)
     const call = waitCall(name, options)
-    return this.#verified(call, lookup => this.#wait<T>(call, lookup))
+    return this.#matchAndStartWait(call, lookup => this.#wait<T>(call, lookup))
   }
 
   #wait<T>(call: ParsedWait, lookup: StepLookup): Promise<T> {
@@ -267,7 +269,7 @@ export class RunSteps {
     const at = this.#deadlineOf(call, known)
     // The key must contain the current message name, because the key determines which message wakes the run.
     const key = nameOfKey(lookup.key) === name ? lookup.key : (lookup.ownKey ?? lookup.key)
-    return this.#unlessHeld('wait', name, lookup, added, () => {
+    return this.#startUnlessCodeChanged('wait', name, lookup, added, () => {
       // If the wait has a `name` option, `was` lists previous wait names instead of message names.
       const names = call.isNamed ? [name] : [...was, name]
       // A wait normally needs room for one more stored entry. It needs none if its message has already arrived, because
@@ -289,8 +291,8 @@ export class RunSteps {
 
   all(tasks: readonly TaskOptions[], options?: ChildrenOptions): Promise<unknown[]> {
     this.#assertNotInStep('run.all()')
-    const plan = childrenPlan(tasks, options)
-    this.#site.enter()
+    const plan = parseChildrenOptions(tasks, options)
+    this.#callSite.enter()
     const call = stepKeyOf('all', plan.name, this.#history.count('all', plan.name))
     const found = this.#children.groups.find(call, tasks, plan)
     const { requested, groups } = found
@@ -303,14 +305,14 @@ export class RunSteps {
     const [key = call] = groups
       .map(each => originalKeyOf(each.key))
       .sort((a, b) => parseStepKey(a)[1] - parseStepKey(b)[1])
-    return this.#tracked({ kind: 'all', key, known: requested && last, added: plan.added }, () => {
+    return this.#trackCall({ kind: 'all', key, known: requested && last, added: plan.added }, () => {
       if (requested !== undefined && last !== undefined && groups.every(({ state }) => state !== 'open'))
         return this.#replayResult(last, () => this.#children.groups.results(requested))
       const begin = (): Promise<unknown[]> =>
         this.#blockIfNeeded(plan.name, requested && last, 1 + found.newCount, plan.added) ??
         this.#children.wait(requested ?? this.#children.begin(found, tasks, plan))
-      if (this.#guard === undefined || plan.added || this.#isStopping) return begin()
-      return this.#guard.beforeTasks(
+      if (this.#replayGuard === undefined || plan.added || this.#isStopping) return begin()
+      return this.#replayGuard.guardNewChildren(
         stepDisplayName({ key: call }),
         () => this.#children.groups.countReplaced(found),
         begin,
@@ -324,12 +326,15 @@ export class RunSteps {
    * Makes a workflow call from a parallel branch. If the stored result for this name may belong to a slower branch, the
    * call is delayed so that the other branch can claim the result first.
    */
-  #inBranch<T>(kind: StepKind, name: string, label: string, call: () => Promise<T>): Promise<T> {
-    const site = this.#site
+  #callInParallelBranch<T>(kind: StepKind, name: string, label: string, call: () => Promise<T>): Promise<T> {
+    const site = this.#callSite
     site.enter()
-    if (this.#guard === undefined || !site.numbers.isAmbiguous(site.numbers.seriesOf(kind, name, label)))
+    if (
+      this.#replayGuard === undefined ||
+      !site.numbers.isAmbiguous(site.numbers.seriesOf(kind, name, label))
+    )
       return call()
-    const { branchWaitMs: patienceMs } = this.#guard
+    const { branchWaitMs: patienceMs } = this.#replayGuard
     const ms = Math.min(patienceMs, Math.ceil(this.#invokedAt + patienceMs - this.#host.now()))
     if (ms <= 0) return call()
     const { stack } = site
@@ -348,14 +353,14 @@ export class RunSteps {
    * Finds the stored entry of a sleep or wait and starts the call with it. Entries whose calls a deploy has removed are
    * skipped, and an ambiguous match blocks the run.
    */
-  #verified<T>(call: ParsedWait, start: (lookup: StepLookup) => Promise<T>): Promise<T> {
+  #matchAndStartWait<T>(call: ParsedWait, start: (lookup: StepLookup) => Promise<T>): Promise<T> {
     const { kind, name, label, was, added } = call
-    const identity = this.#identity
+    const identity = this.#waitMatcher
     // Skip the check for code changes if the wait has a `name` option, which identifies it reliably, or if the run is
     // aborted or compensating.
-    const guard = label !== '' || this.#isStopping ? undefined : this.#guard
-    return this.#inBranch(kind, name, label, () => {
-      const displaced = guard && identity.displaced(call)
+    const guard = label !== '' || this.#isStopping ? undefined : this.#replayGuard
+    return this.#callInParallelBranch(kind, name, label, () => {
+      const displaced = guard && identity.findEntryTakenByInsertedCall(call)
       if (guard && displaced) {
         if (!guard.ignoresStepChanges) return guard.holdAsAmbiguous(displaced)
         identity.reassign(displaced)
@@ -363,11 +368,11 @@ export class RunSteps {
       for (;;) {
         const lookup = this.#lookUp(kind, name, label, was)
         const { key, known } = lookup
-        const isSkipped = label === '' && this.#guard !== undefined && identity.isSkipped({ kind, key })
+        const isSkipped = label === '' && this.#replayGuard !== undefined && identity.isSkipped({ kind, key })
         const verdict = isSkipped ? 'removed' : guard && known ? identity.verify(call, known) : 'same'
         if (verdict === 'same') {
           if (label === '') identity.accept(call, lookup)
-          return this.#tracked({ kind, key, known, added }, () => start(lookup))
+          return this.#trackCall({ kind, key, known, added }, () => start(lookup))
         }
         if (verdict === 'doubtful' && guard && known && !guard.ignoresStepChanges)
           return guard.holdAsAmbiguous(known)
@@ -377,9 +382,9 @@ export class RunSteps {
     })
   }
 
-  #tracked<T>(call: TrackedCall, start: () => Promise<T>): Promise<T> {
-    if (this.#guard !== undefined) this.#identity.recordCall(call)
-    return this.#order.track(call, start())
+  #trackCall<T>(call: TrackedCall, start: () => Promise<T>): Promise<T> {
+    if (this.#replayGuard !== undefined) this.#waitMatcher.recordCall(call)
+    return this.#callOrder.track(call, start())
   }
 
   /**
@@ -394,8 +399,8 @@ export class RunSteps {
     const lookup = this.#history.lookUp(kind, name, label, was)
     const { steps } = this.#log
     const { known } = lookup
-    if (known !== undefined && noteOf(steps, droppedNote(known)) === true)
-      this.#log.append(noteEntry(steps, droppedNote(known), undefined))
+    if (known !== undefined && noteOf(steps, droppedStepNoteKey(known)) === true)
+      this.#log.append(noteEntry(steps, droppedStepNoteKey(known), undefined))
     if (kind !== 'sleep') this.#log.trackCall(kind, lookup.key)
     this.#recordCallTiming()
     return lookup
@@ -406,23 +411,23 @@ export class RunSteps {
    * branches.
    */
   #recordCallTiming(): void {
-    this.#guard?.onCall()
+    this.#replayGuard?.onCall()
     const now = this.#host.now()
-    if (now - this.#waits.lastResultAt < OUTSIDE_WORK_MS) return
+    if (now - this.#waits.lastResultAt < NON_STEP_WORK_THRESHOLD_MS) return
     const { steps } = this.#log
     const ms = Math.ceil(now - this.#invokedAt)
     if (ms > 2 * (noteOf<number>(steps, NOTE.slow) ?? 0)) this.#log.append(noteEntry(steps, NOTE.slow, ms))
   }
 
-  #unlessHeld<T>(
+  #startUnlessCodeChanged<T>(
     kind: StepKind,
     name: string,
     { isNew }: StepLookup,
     added: boolean,
     begin: () => Promise<T>,
   ): Promise<T> {
-    const isFree = this.#guard === undefined || !isNew || added || this.#isStopping
-    return isFree ? begin() : this.#guard.beforeNew(kind, name, begin)
+    const isFree = this.#replayGuard === undefined || !isNew || added || this.#isStopping
+    return isFree ? begin() : this.#replayGuard.guardNewCall(kind, name, begin)
   }
 
   /** True if the attempt is aborted or compensating, so that no ordinary step will start. */
@@ -479,7 +484,12 @@ export class RunSteps {
     }
     if (this.#host.isReplayCheck) {
       if (this.#stopPoint?.isNew !== true)
-        this.#stopPoint = { name, isNew: known === undefined, added, sources: this.#site.captureSources() }
+        this.#stopPoint = {
+          name,
+          isNew: known === undefined,
+          added,
+          sources: this.#callSite.captureSources(),
+        }
       return this.#waits.forever()
     }
     this.#log.markErrorsCaught()
@@ -520,11 +530,11 @@ export class RunSteps {
   /** Handles an update from the engine: messages, child outcomes, fetched chunks and commit progress. */
   receiveUpdate(bytes: Uint8Array): void {
     const { committed, entries, fetched } = decodeStepUpdate(bytes)
-    if (fetched !== undefined) return this.#lazyChunks?.receivePage(fetched)
+    if (fetched !== undefined) return this.#lazyChunkFetcher?.receivePage(fetched)
     if (entries[0]?.kind === 'begin' && entries[0].key === NOTE.handOver)
       this.#waits.isHandOverRequested = true
     this.#log.onCommitted(committed)
-    if (entries.some(isChunked)) return this.#chunks.take(entries, () => this.#waits.poll())
+    if (entries.some(isChunked)) return this.#chunkFetcher.take(entries, () => this.#waits.poll())
     for (const entry of entries) this.#log.steps.take(entry)
     if (entries.length > 0) this.#waits.poll()
   }
@@ -539,7 +549,7 @@ export class RunSteps {
 
   /** Aborts the attempt, so that no further step starts. */
   abort(): void {
-    this.#attempt.abort(this.#lazyChunks?.isWaiting === true)
+    this.#attempt.abort(this.#lazyChunkFetcher?.isWaiting === true)
   }
 
   /** Called when the handler returns. Sends the remaining entries, which are stored with the run's result. */
@@ -586,14 +596,14 @@ export class RunSteps {
     return this.#lazyCompensations
   }
 
-  get #identity(): WaitIdentity {
-    this.#lazyIdentity ??= new WaitIdentity({
+  get #waitMatcher(): WaitIdentity {
+    this.#lazyWaitMatcher ??= new WaitIdentity({
       ...this.#parts,
-      order: this.#order,
-      isConstant: () => this.#site.isConstantSleep(),
-      expression: () => this.#site.sleepExpression(),
+      order: this.#callOrder,
+      isConstant: () => this.#callSite.isConstantSleep(),
+      expression: () => this.#callSite.sleepExpression(),
     })
-    return this.#lazyIdentity
+    return this.#lazyWaitMatcher
   }
 
   get #children(): ChildWaits {
@@ -601,11 +611,11 @@ export class RunSteps {
     return this.#lazyChildren
   }
 
-  get #chunks(): ChunkFetcher {
-    this.#lazyChunks ??= new ChunkFetcher(this.#log, this.#attempt, missing =>
-      this.#guard?.hold(createHoldReason('pieces', stepDisplayName(missing), [])),
+  get #chunkFetcher(): ChunkFetcher {
+    this.#lazyChunkFetcher ??= new ChunkFetcher(this.#log, this.#attempt, missing =>
+      this.#replayGuard?.hold(createHoldReason('pieces', stepDisplayName(missing), [])),
     )
-    return this.#lazyChunks
+    return this.#lazyChunkFetcher
   }
 
   get #parts() {

@@ -55,7 +55,7 @@ export class StepCalls {
     return step?.owner === this && !step.hasEnded ? step : undefined
   }
 
-  #begin(key: string): ActiveStep {
+  #createActiveStep(key: string): ActiveStep {
     return { owner: this, key, followUps: undefined, hasEnded: false }
   }
 
@@ -72,7 +72,7 @@ export class StepCalls {
     if (attempt.hasEnded) return NEVER_SETTLES
     const startedAt = host.now()
     attempt.beginWork()
-    const step = this.#begin(key)
+    const step = this.#createActiveStep(key)
     let result: T | Promise<T>
     try {
       result = activeStep.run(step, fn, new LazyStepContext(host, this.#idempotencySuffix(key), 1))
@@ -103,7 +103,7 @@ export class StepCalls {
     try {
       const body = encodeStepResult(value)
       log.checkCapacity(0, body.length)
-      log.settleNew(entryOf(key, 1, host.now() - startedAt, false), 'done', body)
+      log.settleNew(createStepEntry(key, 1, host.now() - startedAt, false), 'done', body)
       // Return the JSON form that a replay would return, in which a Date is a string and NaN is null.
       const given = isPlain(value) ? value : (parseEntryBody(body) as T)
       return attempt.commit(step.followUps).then(() => {
@@ -120,7 +120,7 @@ export class StepCalls {
     const turn = attempt.turns.waitForTurn()
     if (turn !== undefined) await turn
     if (attempt.hasEnded) return NEVER_SETTLES
-    const failed = log.fail(entryOf(key, 1, 0, false), stepError(error))
+    const failed = log.fail(createStepEntry(key, 1, 0, false), stepError(error))
     this.#onDelivered()
     throw failed
   }
@@ -147,17 +147,18 @@ export class StepCalls {
       if (pending !== undefined && attemptNumber > 1) await waits.until(pending)
       const blocked = attempt.hasEnded ? NEVER_SETTLES : attempt.blockIfAborted()
       if (blocked !== undefined) return blocked
-      if (waits.handsOver) return waits.postpone(pending ?? { ...entryOf(key, 0, 0, false), at: host.now() })
+      if (waits.handsOver)
+        return waits.postpone(pending ?? { ...createStepEntry(key, 0, 0, false), at: host.now() })
       const startedAt = host.now()
       attempt.beginWork()
-      const step = this.#begin(key)
+      const step = this.#createActiveStep(key)
       try {
         const body = encodeStepResult(await this.call(key, fn, attemptNumber, timeoutMs, step))
         const turn = attempt.turns.waitForResultTurn()
         if (turn !== undefined) await turn
         if (attempt.hasEnded) return NEVER_SETTLES
         log.checkCapacity(0, body.length)
-        const entry = entryOf(key, attemptNumber, host.now() - startedAt, undo !== undefined)
+        const entry = createStepEntry(key, attemptNumber, host.now() - startedAt, undo !== undefined)
         const settled = log.settle(entry, 'done', body)
         if (undo !== undefined) addCompensation(settled, undo)
         await attempt.commit(step.followUps)
@@ -167,7 +168,7 @@ export class StepCalls {
         const turn = isLast ? attempt.turns.waitForTurn() : undefined
         if (turn !== undefined) await turn
         if (attempt.hasEnded) return NEVER_SETTLES
-        const entry = entryOf(key, attemptNumber, 0, false)
+        const entry = createStepEntry(key, attemptNumber, 0, false)
         if (isLast) throw log.fail(entry, stepError(error))
         const at = host.now() + retryDelayMs(retry, attemptNumber - 1, () => host.random())
         const failed = { ...entry, at, body: encodeStepError(serializeThrown(error)) }
@@ -187,7 +188,7 @@ export class StepCalls {
     fn: StepFunction<T>,
     tries: number,
     timeoutMs: number,
-    step = this.#begin(key),
+    step = this.#createActiveStep(key),
   ): Promise<T> {
     const { host } = this.#parts
     const name = this.#idempotencySuffix(key)
@@ -244,7 +245,7 @@ class LazyStepContext implements StepContext {
   }
 }
 
-function entryOf(key: string, tries: number, ms: number, undo: boolean): Writable<StepEntry> {
+function createStepEntry(key: string, tries: number, ms: number, undo: boolean): Writable<StepEntry> {
   return {
     kind: 'step',
     key,

@@ -16,7 +16,7 @@ import {
   type StepEntry,
   type StepKind,
 } from '../../model/task/steps/entries.ts'
-import { droppedNote, noteEntry, noteOf } from '../../model/task/steps/notes.ts'
+import { droppedStepNoteKey, noteEntry, noteOf } from '../../model/task/steps/notes.ts'
 import type { Steps } from '../../model/task/steps.ts'
 import type { WireError } from '../../model/wire/frame.ts'
 import { encodeSteps } from '../../model/wire/steps.ts'
@@ -24,7 +24,7 @@ import type { StepsHost } from './step-options.ts'
 import { decodeStepError, encodeStepError } from './step-values.ts'
 
 const NEVER = Number.POSITIVE_INFINITY
-const DONE = Promise.resolve()
+const RESOLVED_PROMISE = Promise.resolve()
 
 type LogHost = Pick<StepsHost, 'now' | 'defer' | 'sendSteps' | 'handlerVersion' | 'source'>
 export type Writable<T> = { -readonly [Key in keyof T]: T[Key] }
@@ -32,7 +32,7 @@ export type Writable<T> = { -readonly [Key in keyof T]: T[Key] }
 export class StepLog {
   readonly steps: Steps
   readonly #host: LogHost
-  #order = 0
+  #lastSettledOrder = 0
   /** Entries buffered for the next write. */
   #unsent: StepEntry[] = []
   /** The total size of the buffered message bodies. */
@@ -41,7 +41,7 @@ export class StepLog {
    * Entries whose errors were delivered to the handler but are not known to be caught yet. They are not sent until
    * then. Each maps to the entry's previous state.
    */
-  #uncaught: Map<StepEntry, StepEntry | undefined> | undefined
+  #uncaughtFailures: Map<StepEntry, StepEntry | undefined> | undefined
   /**
    * Maps each error that the handler received to the step that produced it, and to the index in `#callsAfterError` at
    * which the calls after that error begin.
@@ -54,12 +54,12 @@ export class StepLog {
   /** The write number that must be committed before everything the handler has seen is durable. */
   #requiredCommit = 0
   /** All writes up to this number are committed. */
-  #committed = 0
+  #committedThrough = 0
   /** Callbacks that wait for the commit of a write number. */
   readonly #commitWaiters = new Deque<{ readonly number: number; readonly done: () => void }>()
   /** True if a commit callback has just run, or the next one is scheduled. */
   #isDelivering = false
-  #latest: Promise<void> | undefined
+  #latestCommit: Promise<void> | undefined
 
   /** `isReplay` means that the steps come from earlier invocations. Some of them may not be committed yet. */
   constructor(host: LogHost, steps: Steps, isReplay: boolean) {
@@ -67,12 +67,12 @@ export class StepLog {
     this.steps = steps
     if (!isReplay) return
     this.#requiredCommit = 1
-    this.#order = steps.nextOrder - 1
+    this.#lastSettledOrder = steps.nextOrder - 1
   }
 
   /** True if the handler has received a result that is not committed yet. */
   get hasUncommitted(): boolean {
-    return this.#requiredCommit > this.#committed
+    return this.#requiredCommit > this.#committedThrough
   }
 
   /** The number of writes that are waiting for their commit. */
@@ -144,8 +144,8 @@ export class StepLog {
     const known = this.steps.get(entry.kind, entry.key)
     const ended = { ...entry }
     this.#settle(ended, state, body)
-    this.#uncaught ??= new Map()
-    this.#uncaught.set(ended, known)
+    this.#uncaughtFailures ??= new Map()
+    this.#uncaughtFailures.set(ended, known)
     return this.trackError(ended, error)
   }
 
@@ -165,7 +165,7 @@ export class StepLog {
 
   #settle(entry: Writable<StepEntry>, state: 'done' | 'failed', body: Uint8Array): void {
     entry.state = state
-    entry.order = ++this.#order
+    entry.order = ++this.#lastSettledOrder
     entry.at = this.#host.now()
     entry.body = body
     this.steps.take(entry)
@@ -178,9 +178,9 @@ export class StepLog {
   }
 
   recordErrors(): void {
-    if (this.#uncaught === undefined) return
-    for (const entry of this.#uncaught.keys()) this.#unsent.push(entry)
-    this.#uncaught = undefined
+    if (this.#uncaughtFailures === undefined) return
+    for (const entry of this.#uncaughtFailures.keys()) this.#unsent.push(entry)
+    this.#uncaughtFailures = undefined
     this.#requiredCommit = this.#lastWrite + 1
   }
 
@@ -208,10 +208,10 @@ export class StepLog {
   commit(followUps?: readonly Uint8Array[]): Promise<void> {
     const number = ++this.#lastWrite
     this.#send(number, followUps)
-    this.#latest = new Promise(done => {
+    this.#latestCommit = new Promise(done => {
       this.#commitWaiters.push({ number, done })
     })
-    return this.#latest
+    return this.#latestCommit
   }
 
   /** Requests the bodies of entries that are stored in chunks. */
@@ -242,11 +242,11 @@ export class StepLog {
       const [entry] = this.#errorSources?.get(error) ?? []
       if (entry !== undefined) toRepeat.add(entry)
     }
-    const errors = [...(this.#uncaught ?? [])]
-    this.#uncaught = undefined
+    const errors = [...(this.#uncaughtFailures ?? [])]
+    this.#uncaughtFailures = undefined
     const failedEntries = errors.flatMap(([entry]) => (entry.state === 'failed' ? [entry] : []))
     if (failedEntries.length > 0) this.reportFailedTries(...failedEntries)
-    this.#markCatchCalls(new Set([...toRepeat, ...failedEntries]))
+    this.#markCatchCallsOptional(new Set([...toRepeat, ...failedEntries]))
     for (const [entry, known] of errors) {
       if (entry.state === 'done' && !toRepeat.has(entry)) this.#unsent.push(entry)
       else if (entry.kind === 'all') toRepeat.add(entry)
@@ -257,7 +257,7 @@ export class StepLog {
         if (entry.kind === 'step' && known !== undefined) this.#unsent.push(withFreshRetries(known))
       }
     }
-    for (const entry of toRepeat) this.#supersede(entry)
+    for (const entry of toRepeat) this.#markForReexecution(entry)
     this.flushIfNeeded()
   }
 
@@ -265,19 +265,19 @@ export class StepLog {
    * Marks the calls that followed these errors as optional. If the errors do not recur, the next attempt skips its
    * `catch` blocks, which is not a code change.
    */
-  #markCatchCalls(forgotten: ReadonlySet<StepEntry>): void {
+  #markCatchCallsOptional(forgotten: ReadonlySet<StepEntry>): void {
     const [, from] = [...(this.#errorSources?.values() ?? [])].find(([entry]) => forgotten.has(entry)) ?? []
     if (from === undefined || this.#callsAfterError === undefined) return
     const handler = hashText(this.#host.source)
-    for (const note of this.#callsAfterError.slice(from).map(droppedNote))
+    for (const note of this.#callsAfterError.slice(from).map(droppedStepNoteKey))
       if (noteOf(this.steps, note) !== handler) this.append(noteEntry(this.steps, note, handler))
   }
 
   /**
    * Marks an entry to be executed again. A wait keeps its deadline, and can still receive a message that arrived late.
    */
-  #supersede(entry: StepEntry): void {
-    const order = entry.kind === 'wait' ? 0 : ++this.#order
+  #markForReexecution(entry: StepEntry): void {
+    const order = entry.kind === 'wait' ? 0 : ++this.#lastSettledOrder
     this.append({ ...entry, state: 'failed', order, tries: entry.tries + 1, body: NO_BODY })
   }
 
@@ -320,13 +320,13 @@ export class StepLog {
   // --- Commit notifications
 
   onCommitted(number: number): void {
-    if (number > this.#committed) this.#committed = number
+    if (number > this.#committedThrough) this.#committedThrough = number
     if (!this.#isDelivering) this.#deliverCommitted()
   }
 
   /** Resolves when the latest step result is delivered. Undefined if it was delivered in an earlier event-loop turn. */
   get saved(): Promise<void> | undefined {
-    return this.#isDelivering || this.#commitWaiters.length > 0 ? this.#latest : undefined
+    return this.#isDelivering || this.#commitWaiters.length > 0 ? this.#latestCommit : undefined
   }
 
   /**
@@ -336,14 +336,14 @@ export class StepLog {
     this.#isDelivering = this.#hasCommitted()
     if (!this.#isDelivering) return
     this.#commitWaiters.shift()?.done()
-    void DONE.then(() => {
+    void RESOLVED_PROMISE.then(() => {
       this.#isDelivering = this.#hasCommitted()
       if (this.#isDelivering) this.#host.defer(() => this.#deliverCommitted())
     })
   }
 
   #hasCommitted(): boolean {
-    return (this.#commitWaiters.peek()?.number ?? NEVER) <= this.#committed
+    return (this.#commitWaiters.peek()?.number ?? NEVER) <= this.#committedThrough
   }
 }
 
@@ -356,13 +356,13 @@ function withFreshRetries(entry: StepEntry): StepEntry {
   return { ...entry, tries, ms: tries, body: NO_BODY }
 }
 
-const CAUSES_MAX = 10
+const CAUSE_DEPTH_MAX = 10
 
 /** Collects an error with its causes and aggregated errors. Never throws. */
 function collectErrors(error: unknown): Set<object> {
   const found = new Set<object>()
   const visit = (each: unknown, depth: number): void => {
-    if (typeof each !== 'object' || each === null || found.has(each) || depth > CAUSES_MAX) return
+    if (typeof each !== 'object' || each === null || found.has(each) || depth > CAUSE_DEPTH_MAX) return
     found.add(each)
     const { cause, errors } = each as { cause?: unknown; errors?: unknown }
     visit(cause, depth + 1)

@@ -178,7 +178,7 @@ export function parseStepOptions<T>(options: StepOptions<T> | undefined): StepPl
     retry: NO_RETRY,
     timeoutMs: 0,
     undo: undo as StepPlan['undo'],
-    always: flagOf(always, 'always'),
+    always: parseBooleanOption(always, 'always'),
     ...parseDeployHints(checked),
   }
 }
@@ -187,7 +187,7 @@ export function parseStepOptions<T>(options: StepOptions<T> | undefined): StepPl
  * Validates and adds the `retry` and `timeout` options of a step that is about to execute. Replayed steps skip this,
  * because a value such as `deadline - Date.now()` may have become negative.
  */
-export function withLimits<T>(plan: StepPlan, options: StepOptions<T> | undefined): StepPlan {
+export function withRetryAndTimeout<T>(plan: StepPlan, options: StepOptions<T> | undefined): StepPlan {
   const retry = options?.retry
   const timeout = options?.timeout
   if (retry === undefined && timeout === undefined) return plan
@@ -200,10 +200,10 @@ export function withLimits<T>(plan: StepPlan, options: StepOptions<T> | undefine
 
 export function parseDeployHints({ was = [], added }: DeployOptions): DeployHints {
   const names = (Array.isArray(was) ? was : [was]).map(name => checkStepName(name, 'was'))
-  return { was: names, added: flagOf(added, 'added') }
+  return { was: names, added: parseBooleanOption(added, 'added') }
 }
 
-function flagOf(value: unknown, field: string): boolean {
+function parseBooleanOption(value: unknown, field: string): boolean {
   if (value !== undefined && typeof value !== 'boolean') throw invalid(field, value, 'true or false')
   return value === true
 }

@@ -44,7 +44,7 @@ interface StepError extends WireError {
 
 /** Maximum JSON length of the fields and causes that are stored with an error. */
 const ERROR_DETAILS_MAX = 16 * 1024
-const CAUSES_MAX = 4
+const CAUSE_DEPTH_MAX = 4
 
 export function encodeStepError({ fields, cause, ...error }: StepError): Uint8Array {
   const text = errorText(error)
@@ -86,10 +86,10 @@ export function stepError(error: unknown, depth = 0): StepError {
   const more: { fields?: StepError['fields']; cause?: StepError['cause'] } = {}
   try {
     if (error instanceof Error) {
-      const fields = fieldsOf(error, wire)
+      const fields = extraErrorFields(error, wire)
       if (Object.keys(fields).length > 0) more.fields = fields
       const { cause } = error
-      if (cause instanceof Error && depth < CAUSES_MAX) more.cause = stepError(cause, depth + 1)
+      if (cause instanceof Error && depth < CAUSE_DEPTH_MAX) more.cause = stepError(cause, depth + 1)
       else if (cause !== undefined && isJson(cause)) more.cause = { value: cause }
     }
   } catch {
@@ -98,7 +98,7 @@ export function stepError(error: unknown, depth = 0): StepError {
   return { ...wire, ...more, ...(isRetryable(error) ? {} : { retryable: false }) }
 }
 
-function fieldsOf(error: Error, wire: WireError): Record<string, unknown> {
+function extraErrorFields(error: Error, wire: WireError): Record<string, unknown> {
   const known = new Set(['retryable', 'cause', ...Object.keys(wire)])
   return Object.fromEntries(
     Object.entries(error).filter(([name, value]) => !known.has(name) && isJson(value)),

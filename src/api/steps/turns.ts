@@ -29,7 +29,7 @@ export class OutcomeSequencer {
    */
   #queued: { readonly results: Resume[]; readonly others: Resume[] } | undefined
   /** The callers that the current round has yet to resume, one per event-loop turn. The last element goes first. */
-  #round: Resume[] = []
+  #pendingResumes: Resume[] = []
   #onAbort: Resume | undefined
 
   constructor(parts: OutcomeSequencerParts) {
@@ -56,7 +56,7 @@ export class OutcomeSequencer {
    * the caller that was just resumed may use this.
    */
   next(): Promise<void> {
-    return new Promise(resume => this.#round.push(resume))
+    return new Promise(resume => this.#pendingResumes.push(resume))
   }
 
   /** Stops waiting for commits, which never arrive after an abort. */
@@ -70,10 +70,10 @@ export class OutcomeSequencer {
     this.#queued = { results, others }
     while (results.length + others.length > 0) {
       if (others.length > 0) await this.#afterLatestResult()
-      this.#round = [...others.splice(0), ...results.splice(0)].reverse()
-      while (this.#round.length > 0 && !this.#parts.attempt.hasEnded) {
-        this.#round.pop()?.()
-        await this.#deferred()
+      this.#pendingResumes = [...others.splice(0), ...results.splice(0)].reverse()
+      while (this.#pendingResumes.length > 0 && !this.#parts.attempt.hasEnded) {
+        this.#pendingResumes.pop()?.()
+        await this.#nextEventLoopTurn()
       }
     }
     this.#queued = undefined
@@ -87,10 +87,10 @@ export class OutcomeSequencer {
         this.#onAbort = resolve
         void saved.then(resolve)
       })
-    await this.#deferred()
+    await this.#nextEventLoopTurn()
   }
 
-  #deferred(): Promise<void> {
+  #nextEventLoopTurn(): Promise<void> {
     return new Promise(resolve => this.#parts.host.defer(resolve))
   }
 }

@@ -11,7 +11,7 @@ import { parseStepKey } from '../../model/task/steps/keys.ts'
 import { FunctionSource, type NamedCall } from './handler-source.ts'
 
 /** Stored steps or waits whose names match the same calls in the handler's source code. */
-interface Group {
+interface EntriesForSameCalls {
   readonly kind: StepKind
   /** The matching calls in each analysed function. */
   readonly calls: ReadonlyArray<readonly NamedCall[]>
@@ -20,16 +20,16 @@ interface Group {
   readonly entries: Set<StepEntry>
 }
 
-interface Analysis {
+interface SourceAnalysis {
   readonly functions: readonly FunctionSource[]
-  readonly groups: readonly Group[]
+  readonly groups: readonly EntriesForSameCalls[]
 }
 
 export class UnreplayedSteps {
   /** The unreplayed entries, by kind and key. */
   readonly #entries = new Map<string, StepEntry>()
   /** Cached source analyses, keyed by the source code. Most runs never need one. */
-  readonly #analyses = new Map<string, Analysis>()
+  readonly #analyses = new Map<string, SourceAnalysis>()
 
   constructor(entries: readonly StepEntry[]) {
     for (const entry of entries) this.#entries.set(`${entry.kind} ${entry.key}`, entry)
@@ -53,7 +53,7 @@ export class UnreplayedSteps {
   replacedBy(kind: StepKind, name: string, sources: readonly string[]): Array<ReadonlySet<StepEntry>> {
     if (this.#entries.size === 0) return []
     const { functions, groups } = this.#analyse(sources)
-    const isExpected = ({ calls, isRepeat }: Group): boolean =>
+    const isExpected = ({ calls, isRepeat }: EntriesForSameCalls): boolean =>
       functions.some((each, i) =>
         calls[i]?.some(call => each.mayFollow(call, each.callsOf(kind, name), isRepeat)),
       )
@@ -70,11 +70,11 @@ export class UnreplayedSteps {
     )
   }
 
-  #analyse(sources: readonly string[]): Analysis {
+  #analyse(sources: readonly string[]): SourceAnalysis {
     const known = this.#analyses.get(sources.join())
     if (known !== undefined) return known
     const functions = sources.map(source => new FunctionSource(source))
-    const groups = new Map<string, Group>()
+    const groups = new Map<string, EntriesForSameCalls>()
     for (const entry of this.#entries.values()) {
       const { kind, key } = entry
       const [name, count] = parseStepKey(key)

@@ -16,16 +16,16 @@ export interface ParsedWait extends WaitCall {
   readonly error?: unknown
 }
 
-type End = Pick<ParsedWait, 'form' | 'length' | 'error'>
+type WaitDeadline = Pick<ParsedWait, 'form' | 'length' | 'error'>
 
-const NO_END: End = { form: 'none', length: 0 }
+const NO_DEADLINE: WaitDeadline = { form: 'none', length: 0 }
 
 export function sleepCall(duration: Duration, options?: SleepOptions): ParsedWait {
-  return sleepOf(endAfter(duration, 'duration'), options)
+  return buildSleepCall(parseRelativeDeadline(duration, 'duration'), options)
 }
 
 export function sleepUntilCall(time: Instant, options?: SleepOptions): ParsedWait {
-  return sleepOf(endAt(time, 'time'), options)
+  return buildSleepCall(parseAbsoluteDeadline(time, 'time'), options)
 }
 
 export function waitCall(name: string, options?: WaitOptions): ParsedWait {
@@ -35,10 +35,10 @@ export function waitCall(name: string, options?: WaitOptions): ParsedWait {
     throw invalid('deadline', deadline, 'either timeout or deadline, not both')
   const end =
     timeout !== undefined
-      ? endAfter(timeout, 'timeout')
+      ? parseRelativeDeadline(timeout, 'timeout')
       : deadline !== undefined
-        ? endAt(deadline, 'deadline')
-        : NO_END
+        ? parseAbsoluteDeadline(deadline, 'deadline')
+        : NO_DEADLINE
   return {
     kind: 'wait',
     name: checkStepName(name, 'name'),
@@ -56,7 +56,7 @@ export function deadlineOf({ form, length, error }: ParsedWait, now: number): nu
   return form === 'time' ? Math.max(now, length) : now + length
 }
 
-function sleepOf(end: End, options: SleepOptions | undefined): ParsedWait {
+function buildSleepCall(end: WaitDeadline, options: SleepOptions | undefined): ParsedWait {
   const checked = checkedCallOptions(options, ['name', 'was'])
   const { name = 'sleep' } = checked
   return {
@@ -69,15 +69,17 @@ function sleepOf(end: End, options: SleepOptions | undefined): ParsedWait {
   }
 }
 
-function endAfter(duration: Duration, field: string): End {
-  return endOf(typeof duration === 'string' ? 'string' : 'number', () => parseDuration(duration, field))
+function parseRelativeDeadline(duration: Duration, field: string): WaitDeadline {
+  return tryParseDeadline(typeof duration === 'string' ? 'string' : 'number', () =>
+    parseDuration(duration, field),
+  )
 }
 
-function endAt(time: Instant, field: string): End {
-  return endOf('time', () => readInstant(time, field))
+function parseAbsoluteDeadline(time: Instant, field: string): WaitDeadline {
+  return tryParseDeadline('time', () => readInstant(time, field))
 }
 
-function endOf(form: End['form'], parse: () => number): End {
+function tryParseDeadline(form: WaitDeadline['form'], parse: () => number): WaitDeadline {
   try {
     return { form, length: parse() }
   } catch (error) {

@@ -10,8 +10,14 @@
 
 import type { StepEntry, StepKind } from '../../model/task/steps/entries.ts'
 import { originalKeyOf, parseStepKey, stepDisplayName, stepKeyOf } from '../../model/task/steps/keys.ts'
-import { NOTE, noteEntry, noteOf, originNote, skippedNote } from '../../model/task/steps/notes.ts'
-import type { CallOrder, ReceivedCall, TrackedCall } from './call-order.ts'
+import {
+  callOriginNoteKey,
+  NOTE,
+  noteEntry,
+  noteOf,
+  skippedCallNoteKey,
+} from '../../model/task/steps/notes.ts'
+import type { CallOrder, DeliveredResult, TrackedCall } from './call-order.ts'
 import type { StepHistory, StepLookup } from './replayed-steps.ts'
 import type { StepLog } from './step-log.ts'
 import type { StepsHost } from './step-options.ts'
@@ -33,7 +39,7 @@ export interface WaitCall {
   readonly length: number | undefined
 }
 
-export type Verdict = 'same' | 'removed' | 'doubtful'
+export type WaitMatch = 'same' | 'removed' | 'doubtful'
 
 /**
  * The evidence stored with a sleep or wait, which lets a replay recognize the call after a code change:
@@ -43,7 +49,7 @@ export type Verdict = 'same' | 'removed' | 'doubtful'
  *   if only earlier calls did, and 2 if none did.
  * - `expression` is a hash of the argument's source text.
  */
-type Origin = readonly [length: number, predecessor: string, certainty: number, expression?: string]
+type WaitEvidence = readonly [length: number, predecessor: string, certainty: number, expression?: string]
 
 interface WaitIdentityParts {
   readonly host: Pick<StepsHost, 'now' | 'scheduledAt'>
@@ -60,46 +66,46 @@ interface WaitIdentityParts {
  * Only this many sleeps and waits per run are checked for code changes, because each stores extra evidence. A change to
  * a longer loop already shows in its first iterations.
  */
-const VERIFIED_MAX = 200
+const VERIFIED_WAITS_MAX = 200
 /** Deadlines this close count as equal, ms. */
-const TOLERANCE_MS = 5000
+const DEADLINE_TOLERANCE_MS = 5000
 /**
  * A step normally starts right after the preceding wait ends. After a longer gap than this, a later deploy may have
  * inserted the step, so its stored order is not trusted.
  */
-const SUCCESSOR_MS = 1000
+const NEXT_STEP_GAP_MS_MAX = 1000
 const FAILED_PREFIX = '!'
 
 export class WaitIdentity {
   readonly #parts: WaitIdentityParts
-  #count = 0
+  #matchedWaitCount = 0
   /**
    * The order in which the handler received each result in this invocation, by call ID. The empty ID stands for the
    * start of the handler.
    */
-  readonly #receivedAt = new Map([['', 0]])
-  #lastNotAdded = ''
+  readonly #resultPositions = new Map([['', 0]])
+  #lastPreexistingResultId = ''
   /** Maps each stored result's `order` to its index in the history. */
-  readonly #indexes = new Map<number, number>()
-  #lastIndex = -1
+  readonly #historyIndexByOrder = new Map<number, number>()
+  #lastReplayedIndex = -1
   /** The stored, finished sleeps and waits that this replay has not reached yet, by kind and key. */
-  readonly #pending = new Set<string>()
+  readonly #unreplayedWaits = new Set<string>()
   /**
    * Stored sleeps and waits that this replay has jumped over, which suggests that their calls were removed. Each maps
    * to the stored entry that was replayed next.
    */
-  readonly #bypassed = new Map<string, StepEntry>()
+  readonly #bypassedWaits = new Map<string, StepEntry>()
   /**
    * For each name, the stored entry that the latest call was matched to although their duration or position differed. A
    * later call may turn out to be the entry's real owner.
    */
-  readonly #inexact = new Map<string, { readonly entry: StepEntry; readonly taker: Origin }>()
+  readonly #inexactMatches = new Map<string, { readonly entry: StepEntry; readonly taker: WaitEvidence }>()
 
   constructor(parts: WaitIdentityParts) {
     this.#parts = parts
     for (const [index, entry] of parts.history.results.entries()) {
-      this.#indexes.set(entry.order, index)
-      if (entry.kind === 'sleep' || entry.kind === 'wait') this.#pending.add(entryId(entry))
+      this.#historyIndexByOrder.set(entry.order, index)
+      if (entry.kind === 'sleep' || entry.kind === 'wait') this.#unreplayedWaits.add(entryId(entry))
     }
   }
 
@@ -109,65 +115,70 @@ export class WaitIdentity {
    */
   recordCall(call: TrackedCall): void {
     const { log } = this.#parts
-    if (this.#pending.size === 0) return
-    this.#pending.delete(entryId(call))
-    if (this.#pending.size > 0 && !isInOrder(call) && noteOf(log.steps, NOTE.reordered) === undefined)
+    if (this.#unreplayedWaits.size === 0) return
+    this.#unreplayedWaits.delete(entryId(call))
+    if (
+      this.#unreplayedWaits.size > 0 &&
+      !isStoredInCodeOrder(call) &&
+      noteOf(log.steps, NOTE.reordered) === undefined
+    )
       log.append(noteEntry(log.steps, NOTE.reordered, log.steps.nextOrder))
   }
 
-  received(received: ReceivedCall): void {
-    if (this.#count >= VERIFIED_MAX) return
+  onResultReceived(onResultReceived: DeliveredResult): void {
+    if (this.#matchedWaitCount >= VERIFIED_WAITS_MAX) return
     const { log, history, order } = this.#parts
-    const { call } = received
-    const id = resultId(received)
-    this.#receivedAt.set(id, order.resultCount)
-    if (!call.added) this.#lastNotAdded = id
-    if (this.#pending.size === 0 || call.known === undefined || !isInOrder(call)) return
+    const { call } = onResultReceived
+    const id = resultId(onResultReceived)
+    this.#resultPositions.set(id, order.resultCount)
+    if (!call.added) this.#lastPreexistingResultId = id
+    if (this.#unreplayedWaits.size === 0 || call.known === undefined || !isStoredInCodeOrder(call)) return
     const reordered = noteOf<number>(log.steps, NOTE.reordered) ?? Number.POSITIVE_INFINITY
     if ((call.known.order || log.steps.nextOrder) >= reordered) return
-    const index = this.#indexes.get(call.known.order) ?? history.results.length
-    const between = history.results.slice(this.#lastIndex + 1, index).map(entryId)
-    if (between.every(each => this.#pending.has(each)))
-      for (const each of between) this.#bypassed.set(each, call.known)
-    this.#lastIndex = Math.max(this.#lastIndex, index)
+    const index = this.#historyIndexByOrder.get(call.known.order) ?? history.results.length
+    const between = history.results.slice(this.#lastReplayedIndex + 1, index).map(entryId)
+    if (between.every(each => this.#unreplayedWaits.has(each)))
+      for (const each of between) this.#bypassedWaits.set(each, call.known)
+    this.#lastReplayedIndex = Math.max(this.#lastReplayedIndex, index)
   }
 
   /**
    * Decides whether a stored sleep or wait belongs to this call ('same'), belongs to a call that a deploy removed
    * ('removed'), or cannot be attributed ('doubtful').
    */
-  verify(call: WaitCall, entry: StepEntry): Verdict {
-    if (this.#count >= VERIFIED_MAX || call.was.length > 0) return 'same'
-    const origin = this.#originOf(entry)
-    if (origin === undefined) return this.#verifyWithoutNote(call, entry)
+  verify(call: WaitCall, entry: StepEntry): WaitMatch {
+    if (this.#matchedWaitCount >= VERIFIED_WAITS_MAX || call.was.length > 0) return 'same'
+    const origin = this.#storedEvidenceOf(entry)
+    if (origin === undefined) return this.#verifyLegacyEntry(call, entry)
     const { order, isConstant } = this.#parts
     const [, predecessor, certainty] = origin
     const isOpen = entry.state === 'open'
     const isDeterministic = order.isDeterministic && certainty === 2
-    const differs = this.#differs(call, entry)
-    if (!this.#hasMoved(predecessor))
-      return differs && !call.isNamed && this.#mayBeNeighbour(call, entry) ? 'doubtful' : 'same'
-    const isLater = this.#isAfter(predecessor)
-    const isBypassed = isLater && this.#bypassed.has(entryId(entry))
+    const differs = this.#hasDifferentDuration(call, entry)
+    if (!this.#hasDifferentPredecessor(predecessor))
+      return differs && !call.isNamed && this.#mayBelongToAdjacentSleep(call, entry) ? 'doubtful' : 'same'
+    const isLater = this.#isPastResult(predecessor)
+    const isBypassed = isLater && this.#bypassedWaits.has(entryId(entry))
     if (call.isNamed) return isBypassed && differs && isDeterministic ? 'doubtful' : 'same'
     if (differs && ((isDeterministic && (call.form !== 'number' || isBypassed)) || isConstant())) {
       // The entry belongs to a `catch` block whose error did not recur.
-      const wasInCatch = predecessor.startsWith(FAILED_PREFIX) && this.#receivedAt.has(predecessor.slice(1))
+      const wasInCatch =
+        predecessor.startsWith(FAILED_PREFIX) && this.#resultPositions.has(predecessor.slice(1))
       const isGone = isOpen ? isLater : call.kind === 'sleep' && (isBypassed || wasInCatch)
       return isGone ? 'removed' : 'doubtful'
     }
-    if (isBypassed && order.isDirect && certainty > 0) return 'doubtful'
-    if (differs && isOpen && this.#isRewritten(entry)) return 'doubtful'
+    if (isBypassed && order.followsResultDirectly && certainty > 0) return 'doubtful'
+    if (differs && isOpen && this.#hasArgumentSourceChanged(entry)) return 'doubtful'
     const mayEndEarly =
       differs || (call.kind === 'sleep' && call.form !== 'time' && call.length === origin[0])
     return isOpen && isLater && isDeterministic && mayEndEarly ? 'doubtful' : 'same'
   }
 
-  #verifyWithoutNote(call: WaitCall, entry: StepEntry): Verdict {
+  #verifyLegacyEntry(call: WaitCall, entry: StepEntry): WaitMatch {
     const { order, isConstant } = this.#parts
     if (call.isNamed) return 'same'
-    const successor = this.#bypassed.get(entryId(entry))
-    if (call.kind === 'sleep' && this.#differs(call, entry) && isConstant()) {
+    const successor = this.#bypassedWaits.get(entryId(entry))
+    if (call.kind === 'sleep' && this.#hasDifferentDuration(call, entry) && isConstant()) {
       const isOpen = entry.state === 'open'
       const followsNewCall = order.last !== undefined && order.last.call.known === undefined
       if (successor !== undefined || (isOpen && followsNewCall)) return 'removed'
@@ -175,7 +186,7 @@ export class WaitIdentity {
     }
     if (successor === undefined || !order.isDeterministic) return 'same'
     const isRepeated = originalKeyOf(successor.key) !== successor.key
-    const startedLate = successor.at - successor.ms - entry.at > SUCCESSOR_MS
+    const startedLate = successor.at - successor.ms - entry.at > NEXT_STEP_GAP_MS_MAX
     return successor.kind === 'step' && (isRepeated || startedLate) ? 'same' : 'doubtful'
   }
 
@@ -183,12 +194,12 @@ export class WaitIdentity {
    * Detects that a deploy inserted a sleep or wait before this call, and that the inserted call was matched to this
    * call's stored entry. Returns that entry, if any.
    */
-  displaced(call: WaitCall): StepEntry | undefined {
+  findEntryTakenByInsertedCall(call: WaitCall): StepEntry | undefined {
     const { order, isConstant } = this.#parts
-    const { entry, taker } = this.#inexact.get(seriesId(call)) ?? {}
-    const origin = entry && this.#originOf(entry)
+    const { entry, taker } = this.#inexactMatches.get(seriesId(call)) ?? {}
+    const origin = entry && this.#storedEvidenceOf(entry)
     if (entry === undefined || origin === undefined || call.was.length > 0) return undefined
-    const isAtItsPlace = !this.#hasMoved(origin[1]) && this.#isAfter(callId(entry))
+    const isAtItsPlace = !this.#hasDifferentPredecessor(origin[1]) && this.#isPastResult(callId(entry))
     if (isAtItsPlace && order.isDeterministic && origin[2] === 2) return entry
     const isAdjacent = resultId(order.last) === callId(entry)
     return isAdjacent && call.length === origin[0] && taker?.[0] !== origin[0] && isConstant()
@@ -199,40 +210,41 @@ export class WaitIdentity {
   /** Matches the call to this entry. For a new entry, stores the evidence that later replays verify. */
   accept(call: WaitCall, { key, known }: StepLookup): void {
     const { log, order } = this.#parts
-    if (this.#count++ >= VERIFIED_MAX) return this.#inexact.clear()
-    this.#inexact.delete(seriesId(call))
-    const own: Origin = [
+    if (this.#matchedWaitCount++ >= VERIFIED_WAITS_MAX) return this.#inexactMatches.clear()
+    this.#inexactMatches.delete(seriesId(call))
+    const own: WaitEvidence = [
       call.length ?? 0,
       resultId(order.last),
-      Number(order.isDirect) + Number(order.isDeterministic),
+      Number(order.followsResultDirectly) + Number(order.isDeterministic),
       known === undefined && call.kind === 'sleep' && !call.isNamed ? this.#parts.expression() : '',
     ]
     if (known === undefined)
-      return log.append(noteEntry(log.steps, originNote({ kind: call.kind, key }), own))
-    const origin = call.isNamed || call.was.length > 0 ? undefined : this.#originOf(known)
-    if (origin !== undefined && (origin[0] !== call.length || this.#hasMoved(origin[1])))
-      this.#inexact.set(seriesId(call), { entry: known, taker: own })
+      return log.append(noteEntry(log.steps, callOriginNoteKey({ kind: call.kind, key }), own))
+    const origin = call.isNamed || call.was.length > 0 ? undefined : this.#storedEvidenceOf(known)
+    if (origin !== undefined && (origin[0] !== call.length || this.#hasDifferentPredecessor(origin[1])))
+      this.#inexactMatches.set(seriesId(call), { entry: known, taker: own })
   }
 
   /**
    * Permanently gives a stored entry to the newly inserted call that was matched to it. Used when the user retries with
    * `ignoreStepChanges`.
    */
-  reassign(displaced: StepEntry): void {
+  reassign(findEntryTakenByInsertedCall: StepEntry): void {
     const { log } = this.#parts
-    for (const { entry, taker } of this.#inexact.values())
-      if (entry === displaced) log.append(noteEntry(log.steps, originNote(entry), taker))
+    for (const { entry, taker } of this.#inexactMatches.values())
+      if (entry === findEntryTakenByInsertedCall)
+        log.append(noteEntry(log.steps, callOriginNoteKey(entry), taker))
   }
 
   isSkipped(entry: Pick<StepEntry, 'kind' | 'key'>): boolean {
-    return this.#parts.log.steps.get('begin', skippedNote(entry)) !== undefined
+    return this.#parts.log.steps.get('begin', skippedCallNoteKey(entry)) !== undefined
   }
 
   /** Records that the call of this stored sleep or wait was removed, so that all later replays skip the entry. */
   skip(entry: Pick<StepEntry, 'kind' | 'key'>): void {
     const { log } = this.#parts
-    this.#pending.delete(entryId(entry))
-    if (!this.isSkipped(entry)) log.append(noteEntry(log.steps, skippedNote(entry), true))
+    this.#unreplayedWaits.delete(entryId(entry))
+    if (!this.isSkipped(entry)) log.append(noteEntry(log.steps, skippedCallNoteKey(entry), true))
   }
 
   /**
@@ -241,19 +253,20 @@ export class WaitIdentity {
    */
   wouldBeAmbiguous(call: WaitCall, entry: StepEntry, next: 'stored' | 'new' | 'added'): boolean {
     const { order, history } = this.#parts
-    if (this.#count >= VERIFIED_MAX || !order.isDeterministic || this.isSkipped(entry)) return false
-    if (call.kind === 'sleep' && this.#differs(call, entry)) return false
+    if (this.#matchedWaitCount >= VERIFIED_WAITS_MAX || !order.isDeterministic || this.isSkipped(entry))
+      return false
+    if (call.kind === 'sleep' && this.#hasDifferentDuration(call, entry)) return false
     // An order of 0 means that the entry is unfinished. Its state cannot show that here, because suspending the replay
     // marked unreached waits as abandoned.
     if (entry.order === 0)
       return (
         call.kind === 'sleep' &&
         next === 'new' &&
-        this.#receivedAt.has(this.#originOf(entry)?.[1] ?? FAILED_PREFIX)
+        this.#resultPositions.has(this.#storedEvidenceOf(entry)?.[1] ?? FAILED_PREFIX)
       )
-    const isNext = history.results[this.#lastIndex + 1]?.order === entry.order
+    const isNext = history.results[this.#lastReplayedIndex + 1]?.order === entry.order
     return (
-      this.#bypassed.has(entryId(entry)) ||
+      this.#bypassedWaits.has(entryId(entry)) ||
       (isNext &&
         next === 'stored' &&
         noteOf(this.#parts.log.steps, NOTE.reordered) === undefined &&
@@ -261,14 +274,16 @@ export class WaitIdentity {
     )
   }
 
-  #differs({ kind, form, length }: WaitCall, entry: StepEntry): boolean {
+  #hasDifferentDuration({ kind, form, length }: WaitCall, entry: StepEntry): boolean {
     const { host } = this.#parts
     if (length === undefined || (kind === 'wait' && entry.state === 'done')) return false
-    const origin = this.#originOf(entry)
+    const origin = this.#storedEvidenceOf(entry)
     // Entries from older releases store only the end time. The original duration was at most the time from the run's
     // due time to that end, so a longer duration must come from another call.
-    if (origin === undefined) return form !== 'time' && length > entry.at - host.scheduledAt + TOLERANCE_MS
-    const hasSameDeadline = form === 'number' && Math.abs(host.now() + length - entry.at) < TOLERANCE_MS
+    if (origin === undefined)
+      return form !== 'time' && length > entry.at - host.scheduledAt + DEADLINE_TOLERANCE_MS
+    const hasSameDeadline =
+      form === 'number' && Math.abs(host.now() + length - entry.at) < DEADLINE_TOLERANCE_MS
     return length !== origin[0] && !hasSameDeadline
   }
 
@@ -276,44 +291,48 @@ export class WaitIdentity {
    * Returns whether the stored entry may belong to an adjacent sleep. If a deploy removes the first of two consecutive
    * sleeps, the second one finds the entry of the first.
    */
-  #mayBeNeighbour({ kind, name, form, length = 0 }: WaitCall, entry: StepEntry): boolean {
+  #mayBelongToAdjacentSleep({ kind, name, form, length = 0 }: WaitCall, entry: StepEntry): boolean {
     if (kind !== 'sleep') return false
     const { order, isConstant } = this.#parts
     if (entry.state === 'open') {
-      const [storedLength = 0, , certainty] = this.#originOf(entry) ?? []
+      const [storedLength = 0, , certainty] = this.#storedEvidenceOf(entry) ?? []
       // Infer which method created the entry. `sleepUntil` stores an epoch timestamp, and `sleep` stores a duration,
       // which is much smaller.
       const wasDuration = storedLength < entry.at / 2
       const endsLater = !wasDuration || length > storedLength
       if (form !== 'time')
-        return (length > storedLength && isConstant()) || (endsLater && this.#isRewritten(entry))
-      if (length > entry.at + TOLERANCE_MS && this.#isRewritten(entry)) return true
-      return wasDuration && length > entry.at + TOLERANCE_MS && order.isDeterministic && certainty === 2
+        return (length > storedLength && isConstant()) || (endsLater && this.#hasArgumentSourceChanged(entry))
+      if (length > entry.at + DEADLINE_TOLERANCE_MS && this.#hasArgumentSourceChanged(entry)) return true
+      return (
+        wasDuration && length > entry.at + DEADLINE_TOLERANCE_MS && order.isDeterministic && certainty === 2
+      )
     }
-    const next = this.#originOf({ kind, key: stepKeyOf(kind, name, parseStepKey(entry.key)[1] + 1) })
-    return next?.[0] === length && (form === 'time' || isConstant() || this.#isRewritten(entry))
+    const next = this.#storedEvidenceOf({ kind, key: stepKeyOf(kind, name, parseStepKey(entry.key)[1] + 1) })
+    return next?.[0] === length && (form === 'time' || isConstant() || this.#hasArgumentSourceChanged(entry))
   }
 
   /** The current sleep has a different argument in the source than the sleep that created the entry. */
-  #isRewritten(entry: StepEntry): boolean {
-    const stored = this.#originOf(entry)?.[3] ?? ''
+  #hasArgumentSourceChanged(entry: StepEntry): boolean {
+    const stored = this.#storedEvidenceOf(entry)?.[3] ?? ''
     return stored !== '' && ![stored, ''].includes(this.#parts.expression())
   }
 
-  #hasMoved(predecessor: string): boolean {
-    return predecessor !== resultId(this.#parts.order.last) && predecessor !== this.#lastNotAdded
+  #hasDifferentPredecessor(predecessor: string): boolean {
+    return predecessor !== resultId(this.#parts.order.last) && predecessor !== this.#lastPreexistingResultId
   }
 
   /**
    * Returns whether the handler has moved past the result `id`, meaning that a call that it made after receiving that
    * result has also finished. Calls that ran in parallel with `id` do not count.
    */
-  #isAfter(id: string): boolean {
-    return (this.#parts.order.last?.madeAfter ?? -1) >= (this.#receivedAt.get(id) ?? Number.POSITIVE_INFINITY)
+  #isPastResult(id: string): boolean {
+    return (
+      (this.#parts.order.last?.madeAfter ?? -1) >= (this.#resultPositions.get(id) ?? Number.POSITIVE_INFINITY)
+    )
   }
 
-  #originOf(entry: Pick<StepEntry, 'kind' | 'key'>): Origin | undefined {
-    return noteOf<Origin>(this.#parts.log.steps, originNote(entry))
+  #storedEvidenceOf(entry: Pick<StepEntry, 'kind' | 'key'>): WaitEvidence | undefined {
+    return noteOf<WaitEvidence>(this.#parts.log.steps, callOriginNoteKey(entry))
   }
 }
 
@@ -321,7 +340,7 @@ export class WaitIdentity {
  * Returns whether the call's stored position reflects the order of the code. That holds if an earlier invocation made
  * the call and it is not being retried.
  */
-function isInOrder({ kind, key, known }: TrackedCall): boolean {
+function isStoredInCodeOrder({ kind, key, known }: TrackedCall): boolean {
   if (known === undefined) return false
   return known.state !== 'open' || kind === 'all' || (known.tries === 0 && originalKeyOf(key) === key)
 }
@@ -338,7 +357,7 @@ function callId(call: Pick<StepEntry, 'kind' | 'key'>): string {
   return `${call.kind} ${stepDisplayName(call)}`
 }
 
-function resultId(received: ReceivedCall | undefined): string {
+function resultId(received: DeliveredResult | undefined): string {
   return received === undefined ? '' : `${received.hasFailed ? FAILED_PREFIX : ''}${callId(received.call)}`
 }
 

@@ -13,7 +13,7 @@ import {
 } from '../../model/task/steps/entries.ts'
 import { isCleanUp, NOTE } from '../../model/task/steps/notes.ts'
 import type { Timer } from '../../ports/clock.ts'
-import { pausedGroup } from './child-groups.ts'
+import { withWakeDisabled } from './child-groups.ts'
 import type { StepHistory } from './replayed-steps.ts'
 import type { StepLog } from './step-log.ts'
 import { NEVER_SETTLES, type StepsAttempt, type StepsHost } from './step-options.ts'
@@ -28,12 +28,12 @@ const SHORT_WAIT_MS = 1000
  * After a result, how long a handler may work outside of steps before a parallel wait suspends the run. A higher value
  * occupies worker slots, and a lower value interrupts slow work between steps.
  */
-const OUTSIDE_WORK_MS = 60_000
+const NON_STEP_WORK_GRACE_MS = 60_000
 /**
  * How long a handler may keep working outside of steps before its run is suspended and moved to another process during
  * a shutdown. A higher value delays the shutdown.
  */
-const HAND_OVER_WORK_MS = 250
+const HANDOVER_GRACE_MS = 250
 /**
  * A run with at least this many stored entries stays in memory for SHORT_WAIT_MS when it awaits messages or children,
  * instead of being suspended immediately. Each resumption replays all entries, so a stream of messages would otherwise
@@ -66,10 +66,10 @@ export class Waits {
   #isSuspendScheduled = false
   #isPollScheduled = false
   /** True while a poll is queued behind earlier outcomes. */
-  #isQueued = false
+  #isPollQueued = false
   /** True if the handler received a result and has not started a wait since, so it may be working outside of steps. */
   #mayBeWorking = false
-  #workTimer: Timer | undefined
+  #suspendDelayTimer: Timer | undefined
   /** When the handler last received a result, in epoch ms. */
   lastResultAt: number
   /**
@@ -78,7 +78,7 @@ export class Waits {
    */
   isHandOverRequested = false
   /** True if a step or a sleep was postponed for the process that takes over the run. */
-  #hasPostponed = false
+  #hasPostponedForHandover = false
 
   constructor(parts: WaitsParts) {
     this.#parts = parts
@@ -99,7 +99,7 @@ export class Waits {
    * the run resumes without delay.
    */
   postpone(step: StepEntry): Promise<never> {
-    this.#hasPostponed = true
+    this.#hasPostponedForHandover = true
     this.add(
       { ...step, at: NEVER },
       () => false,
@@ -110,7 +110,8 @@ export class Waits {
 
   /** Suspends the run if the handler has returned without awaiting a postponed step. */
   suspendIfPostponed(): boolean {
-    const isPending = this.#hasPostponed && [...this.#waits].some(({ entry }) => entry.kind === 'step')
+    const isPending =
+      this.#hasPostponedForHandover && [...this.#waits].some(({ entry }) => entry.kind === 'step')
     if (isPending) this.#suspend()
     return isPending
   }
@@ -127,7 +128,7 @@ export class Waits {
         this.onResultDelivered()
       }
       const isPostponed = leftMs > 0 && this.handsOver
-      if (isPostponed) this.#hasPostponed = true
+      if (isPostponed) this.#hasPostponedForHandover = true
       if (leftMs > SHORT_WAIT_MS || isPostponed) {
         this.add(entry, () => {
           if (host.now() < entry.at) return false
@@ -180,8 +181,8 @@ export class Waits {
   onResultDelivered(mayWork = true): void {
     this.#mayBeWorking = mayWork
     if (mayWork) this.lastResultAt = this.#parts.host.now()
-    this.#workTimer?.cancel()
-    this.#workTimer = undefined
+    this.#suspendDelayTimer?.cancel()
+    this.#suspendDelayTimer = undefined
   }
 
   /** Checks whether any pending wait can settle. */
@@ -191,7 +192,7 @@ export class Waits {
     if (this.#isPollScheduled) return
     const { attempt, history } = this.#parts
     history.afterQueuedResults(() => {
-      if (this.#waits.size === 0 || this.#isQueued) return
+      if (this.#waits.size === 0 || this.#isPollQueued) return
       const turn = attempt.turns.waitForTurn()
       if (turn !== undefined) void this.#pollAfter(turn)
       else if (this.#settleFirstReady()) this.#schedulePoll()
@@ -200,10 +201,10 @@ export class Waits {
 
   async #pollAfter(turn: Promise<void>): Promise<void> {
     const { attempt } = this.#parts
-    this.#isQueued = true
+    this.#isPollQueued = true
     attempt.beginWork()
     await turn
-    this.#isQueued = false
+    this.#isPollQueued = false
     // Go idle before polling, so that a handler that has finished in the meantime does not consume a message.
     attempt.endWork()
     if (this.#settleFirstReady()) void this.#pollAfter(attempt.turns.next())
@@ -256,18 +257,18 @@ export class Waits {
       this.#isSuspendScheduled = false
       if (attempt.hasEnded || attempt.isBusy || this.#waits.size === 0) return
       const soon = host.now() + SHORT_WAIT_MS
-      if (!this.#hasPostponed) for (const { entry } of this.#waits) if (entry.at <= soon) return
-      const workMs = this.#hasPostponed ? HAND_OVER_WORK_MS : OUTSIDE_WORK_MS
-      const lingerMs = this.#mayBeWorking ? workMs : this.#lingerMs()
+      if (!this.#hasPostponedForHandover) for (const { entry } of this.#waits) if (entry.at <= soon) return
+      const workMs = this.#hasPostponedForHandover ? HANDOVER_GRACE_MS : NON_STEP_WORK_GRACE_MS
+      const lingerMs = this.#mayBeWorking ? workMs : this.#suspendDelayMs()
       if (lingerMs <= 0) return this.#suspend()
-      this.#workTimer ??= host.setTimer(lingerMs, () => {
+      this.#suspendDelayTimer ??= host.setTimer(lingerMs, () => {
         this.onResultDelivered(false)
         this.suspendIfIdle()
       })
     })
   }
 
-  #lingerMs(): number {
+  #suspendDelayMs(): number {
     const { host, log } = this.#parts
     if (log.steps.size < LARGE_RUN_ENTRIES) return 0
     const mayCome = [...this.#waits].some(({ entry }) => entry.kind === 'wait' || entry.kind === 'all')
@@ -306,7 +307,9 @@ export class Waits {
     for (const entry of log.steps.open())
       if (CALL_KINDS.includes(entry.kind) && !open.has(`${entry.kind} ${entry.key}`)) {
         const paused =
-          entry.kind === 'all' ? pausedGroup(entry) : ({ ...entry, state: 'failed', body: NO_BODY } as const)
+          entry.kind === 'all'
+            ? withWakeDisabled(entry)
+            : ({ ...entry, state: 'failed', body: NO_BODY } as const)
         if (paused !== entry) log.append(paused)
       }
     log.flush()
@@ -324,7 +327,7 @@ export class Waits {
   }
 
   stop(): void {
-    this.#workTimer?.cancel()
+    this.#suspendDelayTimer?.cancel()
     this.#timer?.cancel()
     this.#waits.clear()
   }

@@ -65,14 +65,14 @@ export class LeasedRuns implements WorkerCalls {
   readonly #leases = new Map<string, ActiveLease>()
   /** Leases whose outcome was accepted, oldest first. */
   readonly #finishedLeases = new Set<string>()
-  readonly #startId: string
+  readonly #leaseIdPrefix: string
   #leaseCount = 0
   #timer: Timer | undefined
   #isClosing = false
 
   constructor(parts: LeasedRunsParts) {
     this.#parts = parts
-    this.#startId = Buffer.from(parts.random.bytes(6)).toString('hex')
+    this.#leaseIdPrefix = Buffer.from(parts.random.bytes(6)).toString('hex')
   }
 
   async fetch(options: FetchOptions, signal: AbortSignal): Promise<readonly FetchedRun[]> {
@@ -83,7 +83,7 @@ export class LeasedRuns implements WorkerCalls {
     const leaseMs = parseBoundedDuration(options.lease ?? DEFAULT_LEASE, 'lease', LEASE_MS_MIN, LEASE_MS_MAX)
     if (this.#isClosing)
       throw new CarillonError('CLOSED', 'The node is closing. Fetch runs from another node.')
-    const worker = this.#workerOf(name)
+    const worker = this.#getOrCreateWorker(name)
     const timeout = new AbortController()
     const timer = this.#parts.clock.setTimer(waitMs, () => timeout.abort())
     const leasedRuns = await worker.fetch(
@@ -123,7 +123,7 @@ export class LeasedRuns implements WorkerCalls {
   end(runs: readonly RunEnd[]): EndResponse {
     const refused: EndResponse['refused'][number][] = []
     for (const end of runs) {
-      const error = this.#end(end)
+      const error = this.#applyOutcome(end)
       if (error !== undefined) refused.push({ lease: end.lease, code: error.code, message: error.message })
     }
     return { done: runs.length - refused.length, refused }
@@ -141,7 +141,7 @@ export class LeasedRuns implements WorkerCalls {
   }
 
   /** Applies a worker's outcome. Returns an error if the outcome is rejected. */
-  #end({ lease, result, error, returned = false, log = [] }: RunEnd): CarillonError | undefined {
+  #applyOutcome({ lease, result, error, returned = false, log = [] }: RunEnd): CarillonError | undefined {
     const leased = this.#leases.get(lease)?.leased
     if (leased === undefined)
       return this.#finishedLeases.has(lease) ? undefined : leaseLost(lease, 'the lease expired')
@@ -174,7 +174,7 @@ export class LeasedRuns implements WorkerCalls {
     held.worker.end(held.leased, kind, body)
   }
 
-  #workerOf(name: string): PullWorker {
+  #getOrCreateWorker(name: string): PullWorker {
     const known = this.#workers.get(name)
     if (known !== undefined) return known
     if (this.#workers.size >= WORKERS_MAX)
@@ -186,7 +186,7 @@ export class LeasedRuns implements WorkerCalls {
     const worker = new PullWorker(name, {
       ...parts,
       channel: connect(),
-      mintLease: () => `${this.#startId}-${(++this.#leaseCount).toString(36)}`,
+      mintLease: () => `${this.#leaseIdPrefix}-${(++this.#leaseCount).toString(36)}`,
       closed: () => {
         for (const { lease } of worker.runs) this.#leases.delete(lease)
         this.#workers.delete(name)

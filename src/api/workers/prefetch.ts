@@ -20,7 +20,7 @@ export class Prefetch {
   /** How many runs actually overlap. This is 1 for a synchronous handler. */
   #parallelism: number
   #sampleSize = SAMPLE_SIZE_MIN
-  #count = 0
+  #sampledRunCount = 0
   #totalMs = 0
   #isAsync = false
   #isFixed = false
@@ -58,11 +58,11 @@ export class Prefetch {
     if (this.#isFixed) return false
     if (isAsync) this.#isAsync = true
     this.#totalMs += Math.max(0, ms)
-    if (++this.#count < this.#sampleSize && this.#totalMs < SAMPLE_MS) return false
+    if (++this.#sampledRunCount < this.#sampleSize && this.#totalMs < SAMPLE_MS) return false
     this.#sampleSize = Math.min(SAMPLE_SIZE_MAX, this.#sampleSize * 2)
     const before = this.window
     const parallelism = this.#isAsync ? this.concurrency : 1
-    const prefetch = prefetchOf(parallelism, this.#totalMs / this.#count)
+    const prefetch = prefetchCountFor(parallelism, this.#totalMs / this.#sampledRunCount)
     this.#resetSample()
     const newWindow = parallelism + prefetch
     // A small change is not worth a message to the engine.
@@ -80,13 +80,13 @@ export class Prefetch {
   }
 
   #resetSample(): void {
-    this.#count = 0
+    this.#sampledRunCount = 0
     this.#totalMs = 0
     this.#isAsync = false
   }
 }
 
 /** Returns how many runs can start within PREFETCH_MS, if `parallelism` runs of `runMs` each execute concurrently. */
-export function prefetchOf(parallelism: number, runMs: number): number {
+export function prefetchCountFor(parallelism: number, runMs: number): number {
   return Math.round(Math.min(PREFETCH_MAX, (parallelism * PREFETCH_MS) / Math.max(runMs, 0.01)))
 }

@@ -53,7 +53,7 @@ export class PullWorker {
   readonly #runs = new Set<LeasedRun>()
   /** The number of leased and requested runs, by handler. */
   readonly #capacities = new Map<string, number>()
-  #window = 0
+  #totalCapacity = 0
   readonly #executor: Executor = {
     start: (run, host) => this.#start(run, host),
     abort: (run, reason) => {
@@ -169,9 +169,9 @@ export class PullWorker {
 
   /** Changes the capacity of these handlers by `delta`, and announces the new windows to the engine. */
   #adjustWindows(handlers: Iterable<string>, delta: number): void {
-    this.#window += delta
+    this.#totalCapacity += delta
     for (const name of handlers) this.#addCapacity(name, delta)
-    this.#worker.setWindows(this.#window, this.#capacities)
+    this.#worker.setWindows(this.#totalCapacity, this.#capacities)
   }
 
   #addCapacity(name: string, delta: number): void {

@@ -12,7 +12,7 @@ import { type RetainedMemoryEvents, RetainedMemoryMonitor } from '../../adapters
 import { ThreadChannel } from '../../adapters/workers/shared-frames.ts'
 import {
   MEMORY_ALLOWANCE_TAG,
-  REPLACE_FRAME,
+  REPLACEMENT_REQUEST_FRAME,
   type WorkerReady,
   type WorkerSpec,
 } from '../../adapters/workers/started-worker.ts'
@@ -35,9 +35,9 @@ import { Worker, type WorkerOptions } from './worker.ts'
  * Maximum number of runs that the engine may send to this worker ahead of time. More saves messages for fast handlers,
  * but prefetched runs are stuck while a run blocks the thread.
  */
-const WINDOW = 256
+const ASSIGNED_RUNS_MAX = 256
 /** The limit for engine calls, which a handler makes through `run.assertOwned()`. */
-const CALLS_MAX = 100
+const PENDING_ENGINE_CALLS_MAX = 100
 /** The file descriptors on which a child process receives and sends frames. */
 const INPUT_FD = 3
 const OUTPUT_FD = 4
@@ -78,10 +78,14 @@ async function runWorkerHost(
   const now = (): number => clock.now()
   const defaults = createTaskDefaults(profile, { mintId: () => name, idOfKey, now })
   const random = new SystemRandom()
-  const engineCalls = new EngineCalls({ link, random, now }, { outstandingMax: CALLS_MAX }, () => undefined)
+  const engineCalls = new EngineCalls(
+    { link, random, now },
+    { outstandingMax: PENDING_ENGINE_CALLS_MAX },
+    () => undefined,
+  )
   const worker = new Worker(
     { link, clock, random },
-    { worker: of, window: WINDOW, concurrency: 1, labels, tellsStarts: true, noteStart, graceMs },
+    { worker: of, window: ASSIGNED_RUNS_MAX, concurrency: 1, labels, tellsStarts: true, noteStart, graceMs },
     new ChildDefinitions(defaults, 'node', engineCalls),
   )
   const shutDown = async (): Promise<void> => {
@@ -134,7 +138,7 @@ if (parentPort !== null) {
   input.once('close', () => process.exit())
   const send = createSyncSender(OUTPUT_FD)
   const memoryEvents = {
-    replace: () => send(REPLACE_FRAME),
+    replace: () => send(REPLACEMENT_REQUEST_FRAME),
     allow(bytes: number) {
       const frame = Buffer.alloc(9, MEMORY_ALLOWANCE_TAG)
       frame.writeDoubleLE(bytes, 1)

@@ -16,7 +16,7 @@ import type { HandlerLimit } from '../../model/task/limits.ts'
 import { processLabel, queueNameOf, TENANT_BYTES_MAX } from '../../model/task/policy-text.ts'
 import { STEP_BYTES_MAX } from '../../model/task/steps/entries.ts'
 import { MESSAGE } from '../../model/wire/frame.ts'
-import { STEPS_MESSAGE_MAX } from '../../model/wire/steps.ts'
+import { STEPS_MESSAGE_BYTES_MAX } from '../../model/wire/steps.ts'
 import {
   ABORT_REASONS,
   type AbortReason,
@@ -77,9 +77,9 @@ export interface WorkerOptions {
 }
 
 /** Prefetched runs are returned if their handler has not started a run for this long. */
-const STALLED_MS = 100
+const PREFETCH_STALL_MS = 100
 /** How long the worker keeps starting runs before it yields to the event loop. */
-const SLICE_MS = 2
+const TIME_SLICE_MS = 2
 
 export class Worker implements LinkUser, ExecutorHost {
   readonly #link: EngineLink
@@ -88,8 +88,8 @@ export class Worker implements LinkUser, ExecutorHost {
   readonly #clock: WorkerClock
   readonly #handlers: HandlerState[] = []
   /** Queue names, indexed by the handler number in the protocol. A handler has an extra name for each label. */
-  readonly #names: Array<{ readonly name: string; readonly handler: HandlerState }> = []
-  readonly #byName = new Map<string, HandlerState>()
+  readonly #queues: Array<{ readonly name: string; readonly handler: HandlerState }> = []
+  readonly #handlersByName = new Map<string, HandlerState>()
   /** Mesh-wide limits, by handler name. */
   readonly #limits = new Map<string, HandlerLimit>()
   /** The tenants of the runs in the next `runs` message, by run handle. */
@@ -103,12 +103,12 @@ export class Worker implements LinkUser, ExecutorHost {
   #wantsEvents = false
   /** While draining, incoming runs are returned immediately. */
   #draining = false
-  #handsOver = false
+  #isHandingOverWorkflows = false
   /** Receives warnings about handlers. They also appear in the log of the run. */
   onWarning: ((line: string) => void) | undefined
   #window: number
   #sliceStartedAt = Number.NEGATIVE_INFINITY
-  #deferred = false
+  #isYielding = false
   /** The index of the handler that goes first in the next time slice (round-robin). */
   #nextHandlerIndex = 0
   /** The number of prefetched runs across all handlers. */
@@ -144,7 +144,9 @@ export class Worker implements LinkUser, ExecutorHost {
         // During a shutdown, workflow runs move to another process between steps. At-most-once runs stay, because
         // resuming would repeat their code outside of steps. Broadcast runs stay because they target this process.
         handsOver: (run, isRequested) =>
-          (this.#handsOver || isRequested) && run.message.isOnce !== true && !this.#isBroadcast(run),
+          (this.#isHandingOverWorkflows || isRequested) &&
+          run.message.isOnce !== true &&
+          !this.#isBroadcast(run),
         warn: line => this.onWarning?.(line),
         random: () => ports.random.float(),
         defer: callback => ports.clock.defer(callback),
@@ -161,7 +163,7 @@ export class Worker implements LinkUser, ExecutorHost {
     version = 1,
     hasBroadcasts = false,
   ): void {
-    const known = this.#byName.get(name)
+    const known = this.#handlersByName.get(name)
     const registration: HandlerRegistration = {
       name,
       executor,
@@ -187,12 +189,12 @@ export class Worker implements LinkUser, ExecutorHost {
       }
       this.#handlers.push(handler)
       for (const label of new Set([undefined, ...(this.#options.labels ?? [])]))
-        this.#names.push({ name: queueNameOf(name, label), handler })
-      this.#byName.set(name, handler)
+        this.#queues.push({ name: queueNameOf(name, label), handler })
+      this.#handlersByName.set(name, handler)
     }
     const own = queueNameOf(name, processLabel(this.#options.worker))
-    if (hasBroadcasts && !this.#names.some(each => each.name === own))
-      this.#names.push({ name: own, handler: this.#byName.get(name) as HandlerState })
+    if (hasBroadcasts && !this.#queues.some(each => each.name === own))
+      this.#queues.push({ name: own, handler: this.#handlersByName.get(name) as HandlerState })
     this.announce()
   }
 
@@ -208,7 +210,7 @@ export class Worker implements LinkUser, ExecutorHost {
     // The handler has been replaced.
     if (handler === undefined) return
     handler.prefetch.setFixed(capacity)
-    this.#returnExcess(handler, capacity)
+    this.#requeueExcessRuns(handler, capacity)
     this.#startWaiting(handler)
     this.announce()
   }
@@ -225,10 +227,10 @@ export class Worker implements LinkUser, ExecutorHost {
 
   /** Hands a handler over to other workers of this node. Runs in flight continue here. */
   release(name: string): void {
-    if (!this.#byName.has(name)) this.add(name, PLACEHOLDER_EXECUTOR)
-    const handler = this.#byName.get(name) as HandlerState
+    if (!this.#handlersByName.has(name)) this.add(name, PLACEHOLDER_EXECUTOR)
+    const handler = this.#handlersByName.get(name) as HandlerState
     handler.isReleased = true
-    this.#returnWaiting(handler)
+    this.#requeuePrefetchedRuns(handler)
     handler.registration.executor.release?.()
     this.announce()
   }
@@ -237,19 +239,19 @@ export class Worker implements LinkUser, ExecutorHost {
   drain(): void {
     this.#draining = true
     for (const handler of this.#handlers) {
-      this.#returnWaiting(handler)
+      this.#requeuePrefetchedRuns(handler)
       handler.registration.executor.release?.()
     }
   }
 
   /** Makes workflow runs stop before their next step, so that they continue in another process. */
   handOverSteps(): void {
-    this.#handsOver = true
+    this.#isHandingOverWorkflows = true
   }
 
   /** Returns true for a broadcast run, which no other process could continue. */
   #isBroadcast({ name, message }: HandlerRun): boolean {
-    return this.#names[message.handler]?.name === queueNameOf(name, processLabel(this.#options.worker))
+    return this.#queues[message.handler]?.name === queueNameOf(name, processLabel(this.#options.worker))
   }
 
   /** Resolves once this worker has no running or prefetched runs. */
@@ -290,7 +292,7 @@ export class Worker implements LinkUser, ExecutorHost {
       this.#abort(handle, ABORT_REASONS[reader.u8()] ?? 'cancelled')
     } else if (type === MESSAGE.news) {
       const run = this.#runs.get(reader.varuint())
-      const bytes = reader.lenBytes(STEPS_MESSAGE_MAX)
+      const bytes = reader.lenBytes(STEPS_MESSAGE_BYTES_MAX)
       if (run?.hasSteps === true) run.steps.receiveUpdate(bytes)
     } else return false
     return true
@@ -300,7 +302,7 @@ export class Worker implements LinkUser, ExecutorHost {
     if (this.#helloDue) {
       this.#helloDue = false
       out.u8(MESSAGE.hello)
-      out.utf8(JSON.stringify(this.#hello()))
+      out.utf8(JSON.stringify(this.#buildHelloMessage()))
     }
     // Send logs and progress first, because the engine forgets an attempt once it has the outcome.
     if (this.#messages.position > 0) {
@@ -361,7 +363,7 @@ export class Worker implements LinkUser, ExecutorHost {
     const before = prefetch.window
     if (wasInvoked && prefetch.recordRun(endedAt - startedAt, isAsync)) {
       this.announce()
-      if (prefetch.window < before) this.#returnExcess(handler, prefetch.window)
+      if (prefetch.window < before) this.#requeueExcessRuns(handler, prefetch.window)
     }
     this.#startWaiting(handler)
     this.#notifyIfIdle()
@@ -371,17 +373,17 @@ export class Worker implements LinkUser, ExecutorHost {
     if (this.#runs.size === 0 && this.#waitingCount === 0) this.#whenIdle?.()
   }
 
-  #returnWaiting({ waiting }: HandlerState): void {
+  #requeuePrefetchedRuns({ waiting }: HandlerState): void {
     for (const { handle } of waiting) this.#returnUnstarted(handle)
     this.#waitingCount -= waiting.length
     waiting.clear()
   }
 
   #handlerAt(index: number): HandlerState {
-    return this.#names[index]?.handler as HandlerState
+    return this.#queues[index]?.handler as HandlerState
   }
 
-  #hello(): Hello {
+  #buildHelloMessage(): Hello {
     const { worker, tellsStarts, graceMs } = this.#options
     return {
       worker,
@@ -389,7 +391,7 @@ export class Worker implements LinkUser, ExecutorHost {
       ...(tellsStarts === true ? { tellsStarts, graceMs } : {}),
       // A handler that runs in dedicated threads or processes is listed here with a capacity (window) of 0. The engine
       // then knows that the handler exists, even while none of those workers is alive.
-      handlers: this.#names.map(({ name, handler: { registration, prefetch, isReleased } }) => ({
+      handlers: this.#queues.map(({ name, handler: { registration, prefetch, isReleased } }) => ({
         name,
         window: isReleased ? 0 : prefetch.window,
         limit: this.#limits.get(registration.name),
@@ -405,7 +407,7 @@ export class Worker implements LinkUser, ExecutorHost {
   }
 
   #enqueue(message: RunMessage): void {
-    const handler = this.#names[message.handler]?.handler
+    const handler = this.#queues[message.handler]?.handler
     if (handler === undefined || handler.isReleased || this.#draining) this.#returnUnstarted(message.handle)
     else {
       const tenant = this.#tenants.size === 0 ? undefined : this.#tenants.get(message.handle)
@@ -436,7 +438,7 @@ export class Worker implements LinkUser, ExecutorHost {
     handler.starting = true
     try {
       while (handler.running < handler.prefetch.concurrency && handler.waiting.length > 0) {
-        if (this.#sliceIsOver()) return false
+        if (this.#yieldIfTimeSliceOver()) return false
         this.#waitingCount--
         this.#start(handler, handler.waiting.shift() as RunMessage)
       }
@@ -446,12 +448,12 @@ export class Worker implements LinkUser, ExecutorHost {
     }
   }
 
-  #sliceIsOver(): boolean {
-    if (this.#deferred) return true
-    if (this.#clock.monotonic() - this.#sliceStartedAt < SLICE_MS) return false
-    this.#deferred = true
+  #yieldIfTimeSliceOver(): boolean {
+    if (this.#isYielding) return true
+    if (this.#clock.monotonic() - this.#sliceStartedAt < TIME_SLICE_MS) return false
+    this.#isYielding = true
     this.#clock.defer(() => {
-      this.#deferred = false
+      this.#isYielding = false
       this.#sliceStartedAt = this.#clock.monotonic()
       this.#startAll()
     })
@@ -473,7 +475,7 @@ export class Worker implements LinkUser, ExecutorHost {
    * Gives prefetched runs that exceed the handler's capacity back to the engine. They are sent in reverse, because the
    * engine puts each at the front of its queue.
    */
-  #returnExcess(handler: HandlerState, window: number): void {
+  #requeueExcessRuns(handler: HandlerState, window: number): void {
     const { waiting } = handler
     const kept = Math.max(0, window - handler.running)
     if (waiting.length <= kept) return
@@ -487,16 +489,20 @@ export class Worker implements LinkUser, ExecutorHost {
   #scheduleStallCheck(): void {
     if (this.#isStallCheckScheduled) return
     this.#isStallCheckScheduled = true
-    this.#clock.setTimer(STALLED_MS, () => {
+    this.#clock.setTimer(PREFETCH_STALL_MS, () => {
       this.#isStallCheckScheduled = false
       const now = this.#clock.now()
       for (const handler of this.#handlers) {
         const { waiting, prefetch, running, startedAt } = handler
-        if (waiting.length === 0 || running < prefetch.concurrency || Math.abs(now - startedAt) < STALLED_MS)
+        if (
+          waiting.length === 0 ||
+          running < prefetch.concurrency ||
+          Math.abs(now - startedAt) < PREFETCH_STALL_MS
+        )
           continue
         prefetch.onStalled()
         this.announce()
-        this.#returnExcess(handler, 0)
+        this.#requeueExcessRuns(handler, 0)
       }
       if (this.#waitingCount > 0) this.#scheduleStallCheck()
     })

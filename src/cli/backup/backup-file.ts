@@ -94,10 +94,10 @@ export interface Backup {
   lines(): AsyncIterable<BackupLine>
 }
 
-const FORMAT = 1
-const HEAD = '{"carillon":"backup","format":'
-const END = '{"end":'
-const LINE_END = 10
+const FORMAT_VERSION = 1
+const HEADER_PREFIX = '{"carillon":"backup","format":'
+const TRAILER_PREFIX = '{"end":'
+const NEWLINE_BYTE = 10
 const CHUNK_BYTES = 1024 * 1024
 
 /** Writes the lines that `fill` passes to `add`. If `fill` rejects, an existing file stays unchanged. */
@@ -112,10 +112,10 @@ export async function writeBackup(
       hash.update(`${text}\n`)
       return writeLine(text)
     }
-    await add(`${HEAD}${FORMAT}}`)
+    await add(`${HEADER_PREFIX}${FORMAT_VERSION}}`)
     const summary = await fill(line => add(JSON.stringify(line)))
     const end = JSON.stringify(summary)
-    await writeLine(`${END}${end},"sha256":"${hash.update(end).digest('hex')}"}`)
+    await writeLine(`${TRAILER_PREFIX}${end},"sha256":"${hash.update(end).digest('hex')}"}`)
     return summary
   }
   return path === '-' ? write(text => context.print(text)) : writeAtomically(path, write)
@@ -179,8 +179,8 @@ export async function openBackup(context: CommandContext, path: string): Promise
     async *lines() {
       for await (const line of splitLines(chunks())) {
         const text = line.toString()
-        if (text.startsWith(END)) return
-        if (!text.startsWith(HEAD)) yield JSON.parse(text) as BackupLine
+        if (text.startsWith(TRAILER_PREFIX)) return
+        if (!text.startsWith(HEADER_PREFIX)) yield JSON.parse(text) as BackupLine
       }
       throw new CliError(
         EXIT.failed,
@@ -193,16 +193,16 @@ export async function openBackup(context: CommandContext, path: string): Promise
 
 function checkHeader(line: Buffer, path: string): void {
   const text = line.toString('latin1', 0, 100)
-  if (!text.startsWith(HEAD) && !HEAD.startsWith(text))
+  if (!text.startsWith(HEADER_PREFIX) && !HEADER_PREFIX.startsWith(text))
     throw usageError(
       `${path} is not a Carillon backup. If the file is compressed, decompress it first. To load an export, use \`carillon schedule --file\`.`,
     )
-  const format = Number.parseInt(text.slice(HEAD.length), 10)
-  if (format > FORMAT)
+  const format = Number.parseInt(text.slice(HEADER_PREFIX.length), 10)
+  if (format > FORMAT_VERSION)
     throw new CliError(
       EXIT.failed,
       'STORE_FORMAT',
-      `The backup has format ${format}, but this version of Carillon reads only formats up to ${FORMAT}. Restore it with the version that wrote it.`,
+      `The backup has format ${format}, but this version of Carillon reads only formats up to ${FORMAT_VERSION}. Restore it with the version that wrote it.`,
     )
 }
 
@@ -247,7 +247,7 @@ async function* splitLines(chunks: Chunks): AsyncGenerator<Buffer> {
   let parts: Buffer[] = []
   for await (const chunk of chunks) {
     let from = 0
-    for (let end = chunk.indexOf(LINE_END); end >= 0; end = chunk.indexOf(LINE_END, from)) {
+    for (let end = chunk.indexOf(NEWLINE_BYTE); end >= 0; end = chunk.indexOf(NEWLINE_BYTE, from)) {
       yield Buffer.concat([...parts, chunk.subarray(from, end + 1)])
       parts = []
       from = end + 1

@@ -8,26 +8,26 @@ import { isCarillonError } from '../../errors.ts'
 import { fromBase64 } from '../../lib/bytes.ts'
 import { paginate } from '../../model/task/options/run-filter.ts'
 import type { StatusView } from '../../model/task/views.ts'
-import type { BackupCut } from '../../model/wire/backup.ts'
+import type { BackupSnapshotSet } from '../../model/wire/backup.ts'
 import type { CopiedRuns } from '../../model/wire/history.ts'
 import { EXIT, pluralize, usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import type { RemoteNode } from '../remote.ts'
 import { type BackupLine, type BackupSummary, writeBackup } from './backup-file.ts'
-import { linesOfListing, linesOfSnapshot } from './task-lines.ts'
+import { linesOfSnapshot, linesWithoutSnapshot } from './task-lines.ts'
 
-type Add = (line: BackupLine) => Promise<void>
+type AddBackupLine = (line: BackupLine) => Promise<void>
 
 /** The target length of a run history line, in characters. A restore sends each line as one request. */
-const LINE_LENGTH = 1_000_000
+const HISTORY_LINE_TARGET_LENGTH = 1_000_000
 const SUCCESSES_PER_LINE = 2000
 const LISTED_NAMES_MAX = 5
 /**
  * The maximum number of backup attempts. A retry is needed when a node fails or restarts, because it loses its
  * snapshot.
  */
-const ATTEMPTS = 4
+const BACKUP_ATTEMPTS_MAX = 4
 
 export async function backup(context: CommandContext, [path = '']: readonly string[]): Promise<number> {
   if (path === '-' && context.json)
@@ -46,16 +46,16 @@ async function writeWithRetries(
   path: string,
 ): Promise<BackupSummary> {
   for (let attempt = 1; ; attempt++) {
-    let cut: BackupCut | undefined
-    let canRetry = attempt < ATTEMPTS
+    let cut: BackupSnapshotSet | undefined
+    let canRetry = attempt < BACKUP_ATTEMPTS_MAX
     try {
       const before = await node.status()
       cut = await openSnapshot(node)
-      if (canRetry && !mayBeMissingWrites(before) && inDoubtOf(cut).length > 0) continue
+      if (canRetry && !mayBeMissingWrites(before) && unacknowledgedFollowUpHandlers(cut).length > 0) continue
       // A backup to stdout cannot be retried from here on, because the lines of the failed attempt would remain in the
       // output.
       if (path === '-') canRetry = false
-      return await writeBackup(context, path, add => addAll(context, node, add, before, cut))
+      return await writeBackup(context, path, add => writeBackupContent(context, node, add, before, cut))
     } catch (error) {
       if (!canRetry || !isCarillonError(error, 'NOT_OWNER')) throw error
     } finally {
@@ -69,7 +69,7 @@ async function writeWithRetries(
  * Returns undefined if a node's version does not support snapshots. The called node then lacks the route (NOT_FOUND) or
  * reports an older member (CONFLICT).
  */
-async function openSnapshot(node: RemoteNode): Promise<BackupCut | undefined> {
+async function openSnapshot(node: RemoteNode): Promise<BackupSnapshotSet | undefined> {
   try {
     return await node.openBackup()
   } catch (error) {
@@ -78,21 +78,21 @@ async function openSnapshot(node: RemoteNode): Promise<BackupCut | undefined> {
   }
 }
 
-function inDoubtOf(cut: BackupCut | undefined): string[] {
+function unacknowledgedFollowUpHandlers(cut: BackupSnapshotSet | undefined): string[] {
   return [...new Set(cut?.snapshots.flatMap(({ inDoubt }) => inDoubt))]
 }
 
-async function addAll(
+async function writeBackupContent(
   context: CommandContext,
   node: RemoteNode,
-  add: Add,
+  add: AddBackupLine,
   before: StatusView,
-  cut: BackupCut | undefined,
+  cut: BackupSnapshotSet | undefined,
 ): Promise<BackupSummary> {
   const hasHistory = !context.flags.has('--without-history')
   const isUnsure = [before, await node.status()].some(mayBeMissingWrites)
   let [tasks, runs] = [0, 0]
-  for await (const line of cut === undefined ? linesOfListing(node) : linesOfSnapshot(node, cut)) {
+  for await (const line of cut === undefined ? linesWithoutSnapshot(node) : linesOfSnapshot(node, cut)) {
     if ('history' in line && !hasHistory) continue
     if ('history' in line) runs += line.history.runs.length
     if ('task' in line) tasks++
@@ -109,7 +109,13 @@ async function addAll(
   ])
   return {
     ...{ began: before.now, at, tasks, calendars: calendars.length, runs, alerts, keys },
-    ...{ isConsistent: cut !== undefined, inDoubt: inDoubtOf(cut), isUnsure, torn: [], chains: [] },
+    ...{
+      isConsistent: cut !== undefined,
+      inDoubt: unacknowledgedFollowUpHandlers(cut),
+      isUnsure,
+      torn: [],
+      chains: [],
+    },
   }
 }
 
@@ -158,7 +164,11 @@ function mayBeMissingWrites({ mesh }: StatusView): boolean {
  * Adds the run history and returns the number of runs. Runs that finished after the snapshot are omitted, because the
  * backup still lists them as pending.
  */
-async function addHistory(node: RemoteNode, add: Add, cut: BackupCut | undefined): Promise<number> {
+async function addHistory(
+  node: RemoteNode,
+  add: AddBackupLine,
+  cut: BackupSnapshotSet | undefined,
+): Promise<number> {
   const cutAt = new Map(cut?.snapshots.flatMap(({ ranges, at }) => ranges.map(range => [range, at] as const)))
   const isBeforeCut = ([, place]: CopiedRuns['runs'][number]): boolean => {
     const { range, endedAt } = decodePosition(fromBase64(place))
@@ -178,7 +188,7 @@ async function addHistory(node: RemoteNode, add: Add, cut: BackupCut | undefined
     let [from, length] = [0, 0]
     for (const [i, [, place, value, notes]] of runs.entries()) {
       length += place.length + value.length + notes.length
-      if (length < LINE_LENGTH && i < runs.length - 1) continue
+      if (length < HISTORY_LINE_TARGET_LENGTH && i < runs.length - 1) continue
       await addPart({ runs: runs.slice(from, i + 1), starts })
       ;[from, length] = [i + 1, 0]
     }

@@ -7,35 +7,35 @@ import { pluralize } from '../arguments.ts'
 import type { RemoteNode } from '../remote.ts'
 import type { Backup } from './backup-file.ts'
 
-interface Omitted {
+interface OmittedHistory {
   runs: number
   /** Set if any part of the history was too large even on its own. */
   reason?: string
 }
 
 /** A part of a page that cannot be split further. */
-type Unit = Partial<Pick<CopiedRuns, 'runs' | 'counts' | 'successes'>>
+type PageFragment = Partial<Pick<CopiedRuns, 'runs' | 'counts' | 'successes'>>
 
 export async function restoreHistory(
   node: RemoteNode,
   { lines }: Backup,
   taskCount: number,
-): Promise<Omitted> {
-  const omitted: Omitted = { runs: 0 }
+): Promise<OmittedHistory> {
+  const omitted: OmittedHistory = { runs: 0 }
   const send = async (page: CopiedRuns): Promise<void> => {
     try {
       await node.restoreHistory(page)
     } catch (error) {
       if (!(error instanceof RequestTooLarge)) throw error
-      const units = unitsOf(page)
+      const units = splitPage(page)
       if (units.length <= 1) {
         omitted.runs += page.runs.length
         omitted.reason = error.message
         return
       }
       const half = units.length >> 1
-      await send(pageOf(page, units.slice(0, half)))
-      await send(pageOf(page, units.slice(half)))
+      await send(joinFragments(page, units.slice(0, half)))
+      await send(joinFragments(page, units.slice(half)))
     }
   }
   try {
@@ -53,7 +53,7 @@ export async function restoreHistory(
  * Splits a page of history into the smallest parts that can be sent separately. The run counts of one hour and handler
  * stay together, because a node adds up the counts within a request but takes the maximum across requests.
  */
-function unitsOf({ runs, counts, successes = [] }: CopiedRuns): Unit[] {
+function splitPage({ runs, counts, successes = [] }: CopiedRuns): PageFragment[] {
   const byHandler = counts.flatMap(([hour, range, all]) =>
     Object.entries(all).map(([name, states]) => [hour, range, { [name]: states }] as const),
   )
@@ -65,7 +65,7 @@ function unitsOf({ runs, counts, successes = [] }: CopiedRuns): Unit[] {
   ]
 }
 
-function pageOf(whole: CopiedRuns, units: readonly Unit[]): CopiedRuns {
+function joinFragments(whole: CopiedRuns, units: readonly PageFragment[]): CopiedRuns {
   return {
     ...whole,
     runs: units.flatMap(({ runs = [] }) => runs),

@@ -9,7 +9,7 @@
  */
 
 import { isCarillonError } from '../../errors.ts'
-import { HISTORY_ROLE, IMPORT_ROLE } from '../../http/contract.ts'
+import { IMPORT_ROLE, RESTORE_HISTORY_ROLE } from '../../http/contract.ts'
 import { printable } from '../../lib/text.ts'
 import { FINAL_TASK_STATES, type TaskState } from '../../model/task/states.ts'
 import type { Inbox } from '../../model/wire/backup.ts'
@@ -28,7 +28,7 @@ import { abbreviateList, contentText, namesIfPermitted, warnIfIncomplete } from 
 import { type Backup, openBackup, type TaskLine } from './backup-file.ts'
 import { restoreHistory } from './restore-history.ts'
 
-interface Plan {
+interface RestorePlan {
   readonly calendars: readonly CalendarLine[]
   /** The IDs of tasks to skip, because they already exist or have run here since the backup. */
   readonly known: ReadonlySet<string>
@@ -50,7 +50,7 @@ const START_REASONS: Readonly<Record<TaskLine['starts'][number]['why'], string>>
   wakes: 'sleep or wait is over',
   instant: 'missed an occurrence',
 }
-const SHOWN_MAX = 20
+const TASKS_SHOWN_MAX = 20
 const BATCH_TASKS_MAX = 500
 const BATCH_LENGTH_MAX = 2_000_000
 /**
@@ -83,7 +83,7 @@ export async function restore(context: CommandContext, [path = '']: readonly str
     if (hasHistory)
       await requireRole(
         node,
-        HISTORY_ROLE,
+        RESTORE_HISTORY_ROLE,
         'restoring run history',
         '. Pass --without-history to restore only the tasks',
       )
@@ -105,17 +105,17 @@ export async function restore(context: CommandContext, [path = '']: readonly str
   await context.printUnlessJson(
     `restored ${pluralize(restored.tasks, 'task')} and ${pluralize(restored.runs, 'past run')}`,
   )
-  for (const { id, message } of refused.slice(0, SHOWN_MAX))
+  for (const { id, message } of refused.slice(0, TASKS_SHOWN_MAX))
     context.warn(`carillon: Task ${id} was rejected: ${message}`)
-  if (refused.length > SHOWN_MAX)
+  if (refused.length > TASKS_SHOWN_MAX)
     context.warn(
-      `carillon: ${refused.length - SHOWN_MAX} more tasks were rejected. Use --json to list them all.`,
+      `carillon: ${refused.length - TASKS_SHOWN_MAX} more tasks were rejected. Use --json to list them all.`,
     )
   if (omitted.reason !== undefined)
     context.warn(
       `carillon: Part of the run history was not restored. Fix the cause and repeat the restore. Cause: ${omitted.reason}`,
     )
-  await warnOfMissing(context, node, backup)
+  await warnOfMissingAlertsAndKeys(context, node, backup)
   return refused.length === 0 && omitted.reason === undefined ? EXIT.done : EXIT.failed
 }
 
@@ -123,7 +123,7 @@ function isEmpty({ runs, counts, successes = [] }: CopiedRuns): boolean {
   return runs.length + counts.length + successes.length === 0
 }
 
-async function planRestore({ summary, lines }: Backup, node: RemoteNode, now: number): Promise<Plan> {
+async function planRestore({ summary, lines }: Backup, node: RemoteNode, now: number): Promise<RestorePlan> {
   const existing = new Map<string, TaskState>()
   for await (const { id, state } of node.tasks({ whole: true })) existing.set(id, state)
   // Read the runs after the tasks, so that a task that finishes in between appears in at least one list.
@@ -134,9 +134,9 @@ async function planRestore({ summary, lines }: Backup, node: RemoteNode, now: nu
   const calendars: CalendarLine[] = []
   const known = new Set<string>()
   const unpaused: string[] = []
-  const states: Plan['states'] = {}
-  const atOnce: Array<Plan['atOnce'][number]> = []
-  const inboxes: Array<Plan['inboxes'][number]> = []
+  const states: RestorePlan['states'] = {}
+  const atOnce: Array<RestorePlan['atOnce'][number]> = []
+  const inboxes: Array<RestorePlan['inboxes'][number]> = []
   const waiting = new Map<string, { readonly name: string; readonly awaited: number | undefined }>()
   let hasHistory = false
   for await (const line of lines()) {
@@ -185,7 +185,7 @@ function wouldWake({ notices = [], when }: Inbox, awaited: number | undefined): 
   )
 }
 
-async function printPlan(context: CommandContext, { summary }: Backup, plan: Plan): Promise<void> {
+async function printPlan(context: CommandContext, { summary }: Backup, plan: RestorePlan): Promise<void> {
   const { now, zone, width } = context
   const { known, states, atOnce } = plan
   await context.printUnlessJson(
@@ -200,16 +200,16 @@ async function printPlan(context: CommandContext, { summary }: Backup, plan: Pla
   if (atOnce.length === 0) return context.printUnlessJson('No tasks would run immediately.')
   await context.printUnlessJson(`${pluralize(atOnce.length, 'task')} would run immediately:`)
   const rows = atOnce
-    .slice(0, SHOWN_MAX)
+    .slice(0, TASKS_SHOWN_MAX)
     .map(({ id, name, why, at }) => [id, name, START_REASONS[why], relativeText(at, now)])
   const columns = [{ title: 'ID', yields: 1 }, { title: 'NAME' }, { title: 'REASON' }, { title: 'SINCE' }]
   await context.printUnlessJson(tableLines(columns, rows, width).join('\n'))
-  if (atOnce.length <= SHOWN_MAX) return
+  if (atOnce.length <= TASKS_SHOWN_MAX) return
   const byName = [...Map.groupBy(atOnce, ({ name }) => name)].map(
     ([name, { length }]) => `${length} for ${name}`,
   )
   await context.printUnlessJson(
-    `and ${atOnce.length - SHOWN_MAX} more (use --json to list all). Totals by handler: ${printable(byName.join(', '))}`,
+    `and ${atOnce.length - TASKS_SHOWN_MAX} more (use --json to list all). Totals by handler: ${printable(byName.join(', '))}`,
   )
 }
 
@@ -218,7 +218,7 @@ async function restoreTasks(
   context: CommandContext,
   node: RemoteNode,
   { summary, lines }: Backup,
-  { known, inboxes }: Plan,
+  { known, inboxes }: RestorePlan,
 ): Promise<ReadonlyArray<{ readonly id: string; readonly message: string }>> {
   if (summary.tasks === known.size && inboxes.length === 0) return []
   const freeze = await createRestoreFreeze(context, node)
@@ -265,7 +265,7 @@ async function restoreTasks(
     }
     for (const { id } of dependents) {
       await freeze.renew()
-      await untilSubscribed(context, node, id)
+      await waitUntilSubscribed(context, node, id)
     }
   } finally {
     bar.end()
@@ -297,7 +297,7 @@ async function restoreInbox(
  * Waits until a task has subscribed to its `when` dependencies. The mesh must stay frozen until then, or the task could
  * miss the completion of a dependency.
  */
-async function untilSubscribed(context: CommandContext, node: RemoteNode, id: string): Promise<void> {
+async function waitUntilSubscribed(context: CommandContext, node: RemoteNode, id: string): Promise<void> {
   const until = context.now + SUBSCRIBE_TIMEOUT_MS
   while ((await node.task(id))?.isUntold === true) {
     if (context.now >= until)
@@ -333,7 +333,11 @@ async function createRestoreFreeze(
   }
 }
 
-async function warnOfMissing(context: CommandContext, node: RemoteNode, { summary }: Backup): Promise<void> {
+async function warnOfMissingAlertsAndKeys(
+  context: CommandContext,
+  node: RemoteNode,
+  { summary }: Backup,
+): Promise<void> {
   for (const [what, names, listed, command] of [
     ['alerts', summary.alerts, node.alerts, 'alert set'],
     ['access keys', summary.keys, node.keys, 'keys add'],

@@ -5,7 +5,7 @@ import { isNotice } from '../../model/task/notices.ts'
 import { paginate } from '../../model/task/options/run-filter.ts'
 import type { RunView, TaskView } from '../../model/task/views.ts'
 import { dependencyIdsOf } from '../../model/task/when.ts'
-import type { BackupCut, BackupPage, BackupTask } from '../../model/wire/backup.ts'
+import type { BackupPage, BackupSnapshotSet, BackupTask } from '../../model/wire/backup.ts'
 import { exportWithChunks } from '../commands/export.ts'
 import type { RemoteNode } from '../remote.ts'
 import type { BackupLine, TaskLine } from './backup-file.ts'
@@ -13,7 +13,7 @@ import type { BackupLine, TaskLine } from './backup-file.ts'
 /** A restore sends each line of last runs as one request, so the lines must stay small. */
 const LAST_RUNS_PER_LINE = 10
 
-export async function* linesOfSnapshot(node: RemoteNode, cut: BackupCut): AsyncGenerator<BackupLine> {
+export async function* linesOfSnapshot(node: RemoteNode, cut: BackupSnapshotSet): AsyncGenerator<BackupLine> {
   const delivered = new Set<string>()
   const undelivered = new Map<string, BackupTask>()
   const waiting: BackupTask[] = []
@@ -50,7 +50,7 @@ export async function* linesOfSnapshot(node: RemoteNode, cut: BackupCut): AsyncG
 }
 
 /** The fallback for nodes that do not support snapshots. Each task is read at a different time. */
-export async function* linesOfListing(node: RemoteNode): AsyncGenerator<BackupLine> {
+export async function* linesWithoutSnapshot(node: RemoteNode): AsyncGenerator<BackupLine> {
   for await (const view of node.tasks({ whole: true }))
     if (!isNotice(view)) yield* linesOfTask(node, { view })
 }
@@ -77,10 +77,12 @@ async function* linesOfTask(
   // `paused` field. Add `paused` if there is no record.
   const fields = { id, ...(record === undefined && { paused: view.state === 'paused' }) }
   for await (const line of exportWithChunks(pieces, view))
-    yield line.id === id ? { ...lineOf(view, { ...line, ...fields }), isRestart } : { piece: line, of: id }
+    yield line.id === id
+      ? { ...toTaskLine(view, { ...line, ...fields }), isRestart }
+      : { piece: line, of: id }
 }
 
-function lineOf({ state, schedule, nextAt, open, policy }: TaskView, task: TaskLine['task']): TaskLine {
+function toTaskLine({ state, schedule, nextAt, open, policy }: TaskView, task: TaskLine['task']): TaskLine {
   const { kind, afterMs } = policy.misfire
   const why = schedule.kind === 'at' ? 'due' : 'instant'
   const next: TaskLine['starts'] =
@@ -88,11 +90,11 @@ function lineOf({ state, schedule, nextAt, open, policy }: TaskView, task: TaskL
   return {
     ...{ task, state },
     instant: schedule.kind === 'at' ? (nextAt ?? open[0]?.scheduledAt) : undefined,
-    starts: state === 'paused' ? [] : [...open.flatMap(startOf), ...next],
+    starts: state === 'paused' ? [] : [...open.flatMap(pendingStartsOf), ...next],
   }
 }
 
-function startOf({ state, scheduledAt, startedAt, retryAt, wakeAt }: RunView): TaskLine['starts'] {
+function pendingStartsOf({ state, scheduledAt, startedAt, retryAt, wakeAt }: RunView): TaskLine['starts'] {
   if (state === 'running') return [{ why: 'running', at: startedAt ?? scheduledAt }]
   if (state === 'retrying') return [{ why: 'retry', at: retryAt ?? scheduledAt }]
   if (state !== 'waiting') return [{ why: 'due', at: scheduledAt }]

@@ -7,15 +7,15 @@ import { EXIT, omitUndefined, pluralize, usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import { parseEndTimeArg, parseTimeArg } from '../instants.ts'
-import { outcomeText, paintState, pollForEnd, waitMaxOf } from '../progress.ts'
+import { outcomeText, paintState, pollForEnd, waitTimeoutOf } from '../progress.ts'
 import type { RemoteNode } from '../remote.ts'
-import { formatDuration, wallText } from '../texts.ts'
+import { formatDuration, wallClockText } from '../texts.ts'
 import { warnIfFrozen } from './freeze.ts'
 
 type Occurrences = BackfillView['instants']
 
 /** The maximum number of lines to print. A longer list is shortened in the middle. */
-const SHOWN_MAX = 40
+const PRINTED_LINES_MAX = 40
 
 export async function backfill(context: CommandContext, [id = '']: readonly string[]): Promise<number> {
   const { flags, now } = context
@@ -55,9 +55,13 @@ async function printBackfill(context: CommandContext, view: BackfillView, zone: 
     })),
   ]
     .sort((a, b) => a.at - b.at)
-    .map(({ at, text }) => `${wallText(at, zone)}  ${text}`)
-  if (lines.length > SHOWN_MAX)
-    lines.splice(SHOWN_MAX / 2, lines.length - SHOWN_MAX, `... ${lines.length - SHOWN_MAX} more`)
+    .map(({ at, text }) => `${wallClockText(at, zone)}  ${text}`)
+  if (lines.length > PRINTED_LINES_MAX)
+    lines.splice(
+      PRINTED_LINES_MAX / 2,
+      lines.length - PRINTED_LINES_MAX,
+      `... ${lines.length - PRINTED_LINES_MAX} more`,
+    )
   for (const line of lines) await context.print(line)
   if (leftOut.some(({ why }) => why === SKIPPED_TEXT))
     await context.printUnlessJson(
@@ -104,7 +108,7 @@ async function waitForAll(
   instants: Occurrences,
   zone: string,
 ): Promise<number> {
-  const maxMs = waitMaxOf(context.flags)
+  const maxMs = waitTimeoutOf(context.flags)
   const until = context.now + maxMs
   let exit: number = EXIT.done
   for (const { at, id, state } of instants) {
@@ -117,7 +121,7 @@ async function waitForAll(
       return EXIT.failed
     }
     if (run.state !== 'completed') exit = EXIT.failed
-    const line = `${wallText(at, zone)}  ${paintState(context, run.state)}  ${outcomeText(run, 100)}`
+    const line = `${wallClockText(at, zone)}  ${paintState(context, run.state)}  ${outcomeText(run, 100)}`
     await (context.json ? context.printJson(run) : context.print(line.trimEnd()))
   }
   return exit

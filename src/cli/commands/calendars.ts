@@ -18,11 +18,11 @@ import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import { parseDayArg, parseTimeArg } from '../instants.ts'
 import { tableLines } from '../table.ts'
-import { relativeText, wallText, withWallTimes } from '../texts.ts'
+import { localizeTimestamps, relativeText, wallClockText } from '../texts.ts'
 
 /** The maximum number of occurrences or dates that the output lists individually. */
-const LISTED_MAX = 3
-const URL_START = /^\w+:\/\//
+const LISTED_DATES_MAX = 3
+const URL_SCHEME_PATTERN = /^\w+:\/\//
 
 export async function skip(context: CommandContext, [id = '', ...words]: readonly string[]): Promise<number> {
   const { flags, now } = context
@@ -42,7 +42,7 @@ export async function skip(context: CommandContext, [id = '', ...words]: readonl
   const result = await node.skip(id, at, { undo, tz }).catch((error: unknown) => {
     throw isCarillonError(error, 'INVALID')
       ? usageError(
-          `Cannot skip ${text} (${tz}) for task ${id}: ${withWallTimes(error.message.replace(/^.*?its day: /, ''), tz)}`,
+          `Cannot skip ${text} (${tz}) for task ${id}: ${localizeTimestamps(error.message.replace(/^.*?its day: /, ''), tz)}`,
         )
       : error
   })
@@ -51,16 +51,17 @@ export async function skip(context: CommandContext, [id = '', ...words]: readonl
   else if (instants.length === 0)
     await context.print(`Task ${id} has no skipped occurrences${text === '' ? '' : ' at that time'}.`)
   else {
-    const [first, last] = [instants[0]!, instants.at(-1)!].map(each => wallText(each, tz))
+    const [first, last] = [instants[0]!, instants.at(-1)!].map(each => wallClockText(each, tz))
     const all =
       instants.length < 100
         ? `${instants.length} runs from ${first} to ${last}`
         : `100 or more runs starting at ${first}`
-    const which = instants.length > LISTED_MAX ? all : instants.map(each => wallText(each, tz)).join(', ')
+    const which =
+      instants.length > LISTED_DATES_MAX ? all : instants.map(each => wallClockText(each, tz)).join(', ')
     const next =
       nextAt === null
         ? 'no further runs are scheduled'
-        : `next ${relativeText(nextAt, now)} (${wallText(nextAt, tz)})`
+        : `next ${relativeText(nextAt, now)} (${wallClockText(nextAt, tz)})`
     await context.print(
       context.withConnectionFlags(`${id} ${undo ? 'no longer skips' : 'skips'} ${which} ${tz}; ${next}`),
     )
@@ -83,9 +84,9 @@ export async function setCalendar(
   const { flags, now } = context
   const path = flags.text('--file')
   const hours = flags.list('--hours') ?? []
-  const file = URL_START.test(path ?? '')
+  const file = URL_SCHEME_PATTERN.test(path ?? '')
     ? path
-    : dates.find(word => /\.(?:ics|csv|txt|json)$/i.test(word) || URL_START.test(word))
+    : dates.find(word => /\.(?:ics|csv|txt|json)$/i.test(word) || URL_SCHEME_PATTERN.test(word))
   if (file !== undefined)
     throw usageError(
       file.includes('://')
@@ -130,7 +131,7 @@ export async function setCalendar(
     )
     const coming = upcomingDates(view, now)
     if (coming.length > 0)
-      await context.print(`upcoming: ${printable(coming.slice(0, LISTED_MAX).join('; '))}`)
+      await context.print(`upcoming: ${printable(coming.slice(0, LISTED_DATES_MAX).join('; '))}`)
     if (view.report !== undefined) for (const line of reportLines(view.report)) await context.print(line)
     if (
       path !== undefined &&
@@ -211,7 +212,7 @@ export async function listCalendars(context: CommandContext): Promise<number> {
     contentText(view),
     view.tz ?? 'per task',
     upcomingDates(view, now)[0] ?? '-',
-    view.endsAt === null ? 'never' : wallText(view.endsAt - 1, view.tz ?? 'UTC').slice(0, 10),
+    view.endsAt === null ? 'never' : wallClockText(view.endsAt - 1, view.tz ?? 'UTC').slice(0, 10),
   ])
   if (context.json) for (const calendar of calendars) await context.printJson(calendar)
   else if (rows.length === 0)

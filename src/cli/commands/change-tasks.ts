@@ -8,7 +8,7 @@ import { FINAL_TASK_STATES } from '../../model/task/states.ts'
 import { CliError, EXIT, omitUndefined, parseJsonArg, pluralize, usageError } from '../arguments.ts'
 import { type CommandContext, toCliFailure } from '../context.ts'
 import { findNode } from '../find-node.ts'
-import { waitForEnd, waitMaxOf } from '../progress.ts'
+import { waitForEnd, waitTimeoutOf } from '../progress.ts'
 import type { RemoteNode } from '../remote.ts'
 import { instantText } from '../texts.ts'
 import { fetchFreezeState, warnIfFrozen } from './freeze.ts'
@@ -16,7 +16,7 @@ import { toTaskId } from './show.ts'
 import { awaitedMessages } from './steps.ts'
 
 /** The maximum number of requests in flight. */
-const CALLS_MAX = 32
+const CONCURRENT_REQUESTS_MAX = 32
 
 interface ActionResult {
   readonly text: string
@@ -62,7 +62,7 @@ async function* mapConcurrently<T>(
 ): AsyncGenerator<Settled<T>> {
   const open = new Map<string, Promise<Settled<T>>>()
   for await (const id of ids) {
-    while (open.size >= CALLS_MAX || open.has(id)) yield await takeOldest(open)
+    while (open.size >= CONCURRENT_REQUESTS_MAX || open.has(id)) yield await takeOldest(open)
     open.set(
       id,
       act(id).then(
@@ -81,7 +81,7 @@ async function takeOldest<T>(open: Map<string, Promise<Settled<T>>>): Promise<Se
   return known
 }
 
-interface Change {
+interface TaskOperation {
   readonly verb: string
   /** The past tense of the verb, such as 'paused'. */
   readonly did: string
@@ -94,7 +94,7 @@ interface Change {
 async function change(
   context: CommandContext,
   ids: readonly string[],
-  { verb, did, call, one }: Change,
+  { verb, did, call, one }: TaskOperation,
 ): Promise<number> {
   const all = context.flags.has('--all')
   const filter = context.flags.texts<TasksFilter>('--state', '--name', '--tag', '--tenant')
@@ -104,7 +104,9 @@ async function change(
   const node = await findNode(context)
   if (!all) return each(context, ids, id => one(node, id))
   let [changed, refused] = [0, 0]
-  for await (const { id, done, error } of mapConcurrently(idsOf(node, filter), id => call(node, id))) {
+  for await (const { id, done, error } of mapConcurrently(matchingTaskIds(node, filter), id =>
+    call(node, id),
+  )) {
     if (error !== undefined) {
       const fault = toCliFailure(error)
       if (fault.exit === EXIT.unreachable) throw error
@@ -124,7 +126,7 @@ async function change(
   return refused === 0 ? EXIT.done : EXIT.failed
 }
 
-async function* idsOf(node: RemoteNode, filter: TasksFilter): AsyncGenerator<string> {
+async function* matchingTaskIds(node: RemoteNode, filter: TasksFilter): AsyncGenerator<string> {
   for await (const { id, state, tenant } of node.tasks(filter)) {
     // Nodes of earlier versions ignore the tenant filter.
     if (filter.tenant !== undefined && tenant !== filter.tenant) continue
@@ -266,8 +268,8 @@ export async function retry(context: CommandContext, ids: readonly string[]): Pr
 async function printRetryPlans(context: CommandContext, ids: readonly string[]): Promise<number> {
   const node = await findNode(context)
   const list = (names: readonly string[]): string =>
-    names.length > NAMES_MAX
-      ? `${names.slice(0, NAMES_MAX).join(', ')} and ${names.length - NAMES_MAX} more`
+    names.length > LISTED_STEPS_MAX
+      ? `${names.slice(0, LISTED_STEPS_MAX).join(', ')} and ${names.length - LISTED_STEPS_MAX} more`
       : names.join(', ') || 'nothing'
   return each(context, ids, async id => {
     const plan = await node.retry(id, { from: context.flags.text('--from'), dryRun: true })
@@ -279,7 +281,7 @@ async function printRetryPlans(context: CommandContext, ids: readonly string[]):
   })
 }
 
-const NAMES_MAX = 20
+const LISTED_STEPS_MAX = 20
 
 async function runNow(
   context: CommandContext,
@@ -288,7 +290,7 @@ async function runNow(
   call: (node: RemoteNode, id: string) => Promise<string>,
   confirm?: (node: RemoteNode) => Promise<void>,
 ): Promise<number> {
-  const maxMs = waitMaxOf(context.flags)
+  const maxMs = waitTimeoutOf(context.flags)
   const node = await findNode(context)
   await confirm?.(node)
   const frozen = fetchFreezeState(node)

@@ -21,17 +21,18 @@ import { parseTaskFile } from './schedule.ts'
  * The task count and size limits of a batch. A batch is checked concurrently, because each replay mismatch takes a
  * second to detect.
  */
-const BATCH_TASKS = 1000
-const BATCH_LENGTH = 32 * 1024 * 1024
+const BATCH_TASKS_MAX = 1000
+const BATCH_CHARS_MAX = 32 * 1024 * 1024
 
 export async function check(context: CommandContext, [path = '']: readonly string[]): Promise<number> {
   const { flags } = context
   const [file, name] = [flags.text('--file'), flags.text('--name')]
-  const host = startHost(path, !flags.has('--with-effects'), flags.has('--app'))
+  const host = forkReplayProcess(path, !flags.has('--with-effects'), flags.has('--app'))
   const tally = new CheckTally()
   try {
     await nextResponse(host)
-    const lines = file === undefined ? linesOfNode(context, name) : await linesOfFile(context, file)
+    const lines =
+      file === undefined ? exportWorkflowTasks(context, name) : await readExportFile(context, file)
     for await (const batch of batchesOf(lines, name)) {
       host.send(batch)
       for (const run of await nextResponse(host)) tally.add(run)
@@ -51,7 +52,7 @@ export async function check(context: CommandContext, [path = '']: readonly strin
   return report.ok ? EXIT.done : EXIT.failed
 }
 
-function startHost(path: string, isGuarded: boolean, isApp: boolean): ChildProcess {
+function forkReplayProcess(path: string, isGuarded: boolean, isApp: boolean): ChildProcess {
   const permission = process.allowedNodeEnvironmentFlags.has('--permission')
     ? '--permission'
     : '--experimental-permission'
@@ -95,13 +96,16 @@ function nextResponse(host: ChildProcess): Promise<Extract<CheckResponse, { runs
   })
 }
 
-async function* linesOfNode(context: CommandContext, name: string | undefined): AsyncGenerator<ExportedTask> {
+async function* exportWorkflowTasks(
+  context: CommandContext,
+  name: string | undefined,
+): AsyncGenerator<ExportedTask> {
   const node = await findNode(context)
   for await (const task of node.tasks({ ...omitUndefined({ name }), whole: true }))
     if (task.open.some(({ steps }) => steps !== undefined)) yield* exportWithChunks(node, task)
 }
 
-async function linesOfFile(context: CommandContext, path: string): Promise<readonly ExportedTask[]> {
+async function readExportFile(context: CommandContext, path: string): Promise<readonly ExportedTask[]> {
   const text = await context.read(path, 'the export')
   // The export of a node without tasks is empty.
   const lines = text.trim() === '' ? [] : (parseTaskFile(text, path).tasks as readonly ExportedTask[])
@@ -127,7 +131,7 @@ async function* batchesOf(
     if (only === undefined || name === only) batch.push({ record, pieces })
     pieces = {}
     length += record.length
-    if (batch.length < BATCH_TASKS && length < BATCH_LENGTH) continue
+    if (batch.length < BATCH_TASKS_MAX && length < BATCH_CHARS_MAX) continue
     yield batch
     batch = []
     length = 0

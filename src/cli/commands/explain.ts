@@ -6,7 +6,7 @@ import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import { parseTimeArg } from '../instants.ts'
 import { tableLines } from '../table.ts'
-import { formatDuration, instantText, wallText, withWallTimes } from '../texts.ts'
+import { formatDuration, instantText, localizeTimestamps, wallClockText } from '../texts.ts'
 import { fetchNodeNamer, resolveIdOrKey } from './show.ts'
 
 const VERDICT_TEXT = {
@@ -30,10 +30,11 @@ export async function explain(context: CommandContext, [word = '']: readonly str
   }
   const nameOf = await fetchNodeNamer(node)
   const waitsForOthers = explanation.reasons[0]?.code === 'when'
-  const when = explanation.at === null || waitsForOthers ? '' : `, ${wallText(explanation.at, zone)}`
+  const when = explanation.at === null || waitsForOthers ? '' : `, ${wallClockText(explanation.at, zone)}`
   const verdict = waitsForOthers ? 'waiting for its dependencies' : VERDICT_TEXT[explanation.verdict]
   await context.print(`${context.paint('bold', printable(explanation.task))}${when}: ${verdict}`)
-  for (const { text } of explanation.reasons) await context.print(`  ${printable(withWallTimes(text, zone))}`)
+  for (const { text } of explanation.reasons)
+    await context.print(`  ${printable(localizeTimestamps(text, zone))}`)
   if (explanation.attempts.length > 0) {
     const columns = [
       { title: 'TRY', right: true, least: 3 },
@@ -46,7 +47,7 @@ export async function explain(context: CommandContext, [word = '']: readonly str
     ]
     const rows = explanation.attempts.map(each => [
       String(each.attempt),
-      each.startedAt === null ? '-' : wallText(each.startedAt, zone),
+      each.startedAt === null ? '-' : wallClockText(each.startedAt, zone),
       each.latenessMs === null ? '' : formatDuration(each.latenessMs),
       each.end,
       nameOf(each.node, each.worker),

@@ -11,12 +11,12 @@ import { findNode } from '../find-node.ts'
 import { parseTimeArg } from '../instants.ts'
 import { commandOutputLines } from '../progress.ts'
 import type { RemoteNode } from '../remote.ts'
-import { wallText } from '../texts.ts'
+import { wallClockText } from '../texts.ts'
 import { toTaskId } from './show.ts'
 
 const FOLLOW_POLL_MS = 500
 /** The number of recent runs whose command output is printed. A node returns log lines for the same number of runs. */
-const RUNS_MAX = 10
+const RECENT_RUNS_MAX = 10
 
 interface Line {
   readonly run: string
@@ -58,20 +58,22 @@ export async function logs(context: CommandContext, [id = '']: readonly string[]
 async function fetchLines(node: RemoteNode, id: string): Promise<readonly Line[]> {
   const lines = await node.logs(id)
   if (lines.length > 0) return lines
-  const runs = await node.runs(id, { limit: RUNS_MAX }).catch(error => {
+  const runs = await node.runs(id, { limit: RECENT_RUNS_MAX }).catch(error => {
     if (toCliFailure(error).code === 'NOT_FOUND') return []
     throw error
   })
-  return runs.toReversed().flatMap(printedLinesOf)
+  return runs.toReversed().flatMap(outputAsLogLines)
 }
 
-function printedLinesOf(run: RunView): Line[] {
+function outputAsLogLines(run: RunView): Line[] {
   return commandOutputLines(run).map(line => ({ run: run.id, at: run.endedAt ?? run.scheduledAt, line }))
 }
 
 async function printLogLine(context: CommandContext, line: Line): Promise<void> {
   if (context.json) return context.printJson(line)
-  await context.print(`${context.paint('dim', wallText(line.at, context.zone))}  ${printable(line.line)}`)
+  await context.print(
+    `${context.paint('dim', wallClockText(line.at, context.zone))}  ${printable(line.line)}`,
+  )
 }
 
 /** Distinguishes a wrong id from a task without logs. Rejects with NOT_FOUND. */

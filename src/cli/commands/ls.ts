@@ -1,25 +1,25 @@
 /** `carillon ls`: lists tasks with their state, last outcome and next run. */
 
-import { FAILURES_MAX } from '../../model/task/states.ts'
+import { CONSECUTIVE_FAILURES_MAX } from '../../model/task/states.ts'
 import type { TaskView } from '../../model/task/views.ts'
 import { EXIT } from '../arguments.ts'
 import { type CommandContext, printJsonArray } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import { paintState } from '../progress.ts'
-import { displayState, type ShownFilter, tasksShown } from '../states.ts'
+import { type DisplayStateFilter, displayState, listTasksByDisplayState } from '../states.ts'
 import { tableLines } from '../table.ts'
 import { commandOfTask, formatDuration, instantText, relativeText, scheduleText } from '../texts.ts'
 import { fetchFreezeState, warnIfFrozen } from './freeze.ts'
-import { nextWait } from './steps.ts'
+import { currentWaitOf } from './steps.ts'
 
 /** The minimum terminal width for showing absolute times. */
 const WIDE_TERMINAL_COLUMNS = 110
-const [STATE, LAST, COMMAND] = [2, 3, 6]
+const [STATE_COLUMN, LAST_RUN_COLUMN, COMMAND_COLUMN] = [2, 3, 6]
 
 /** A node lists tasks unsorted. Even with a smaller `--limit`, up to this many are read to find the ones due next. */
-const SORTED_MAX = 10_000
+const TASKS_TO_SORT_MAX = 10_000
 
-interface Line {
+interface SortableRow {
   readonly at: number
   readonly row: readonly string[]
 }
@@ -27,33 +27,38 @@ interface Line {
 export async function ls(context: CommandContext): Promise<number> {
   const limit = context.flags.number('--limit', 1, 10_000_000) ?? Infinity
   const node = await findNode(context)
-  const filter = context.flags.texts<ShownFilter>('--state', '--name', '--tag', '--tenant', '--key')
+  const filter = context.flags.texts<DisplayStateFilter>('--state', '--name', '--tag', '--tenant', '--key')
   if (context.json) {
-    await printJsonArray(context, takeFirst(tasksShown(node, filter), limit))
+    await printJsonArray(context, takeFirst(listTasksByDisplayState(node, filter), limit))
     return EXIT.done
   }
   const frozen = fetchFreezeState(node)
-  const exit = await lsTable(context, tasksShown(node, filter), limit, Object.keys(filter).length > 0)
+  const exit = await printTaskTable(
+    context,
+    listTasksByDisplayState(node, filter),
+    limit,
+    Object.keys(filter).length > 0,
+  )
   warnIfFrozen(context, await frozen)
   return exit
 }
 
-async function lsTable(
+async function printTaskTable(
   context: CommandContext,
   tasks: AsyncIterable<TaskView>,
   limit: number,
   isFiltered: boolean,
 ): Promise<number> {
   const { now, zone, width } = context
-  const lines: Line[] = []
+  const lines: SortableRow[] = []
   const timeText = (at: number): string =>
     width === undefined || width >= WIDE_TERMINAL_COLUMNS ? instantText(at, now, zone) : relativeText(at, now)
-  for await (const task of takeFirst(tasks, Math.max(limit, SORTED_MAX))) {
+  for await (const task of takeFirst(tasks, Math.max(limit, TASKS_TO_SORT_MAX))) {
     const command = commandOfTask(task)
-    const next = nextText(task, now, timeText)
+    const next = nextRunText(task, now, timeText)
     const when = scheduleText(task.schedule, zone)
     const schedule = task.policy.backfill === undefined ? when : when.replace('once at', 'backfill of')
-    const row = [task.id, task.name, displayState(task), lastText(task), next, schedule]
+    const row = [task.id, task.name, displayState(task), lastRunText(task), next, schedule]
     lines.push({ at: sortKey(task), row: [...row, command] })
   }
   const rows = lines
@@ -68,22 +73,22 @@ async function lsTable(
   }
   // All shell commands share one handler name. On a narrow terminal, drop the name in favour of the ID, which needs 36
   // characters for a crontab entry.
-  const areCommands = rows.every(row => row[COMMAND] !== '')
+  const areCommands = rows.every(row => row[COMMAND_COLUMN] !== '')
   const columns = [
     { title: 'ID', least: areCommands ? 36 : 12 },
     { title: 'NAME', yields: areCommands ? 4 : 1, least: 10 },
     { title: 'STATE', least: 9 },
     // Hide this column if no task has run yet.
-    { title: rows.some(row => row[LAST] !== '') ? 'LAST' : '', least: 'failed 20x'.length },
+    { title: rows.some(row => row[LAST_RUN_COLUMN] !== '') ? 'LAST' : '', least: 'failed 20x'.length },
     { title: 'NEXT', least: 'in 17h 31m'.length, yields: 2 },
     { title: 'SCHEDULE', yields: 3, least: 12 },
   ]
-  if (rows.some(row => row[COMMAND] !== ''))
+  if (rows.some(row => row[COMMAND_COLUMN] !== ''))
     columns.push({ title: 'COMMAND', yields: 1, least: areCommands ? 18 : 12 })
   const table = tableLines(columns, rows, width, (text, column, row) =>
     row < 0
       ? context.paint('bold', text)
-      : column === STATE || column === LAST
+      : column === STATE_COLUMN || column === LAST_RUN_COLUMN
         ? paintState(context, (rows[row]?.[column] ?? '').replace(/ .*/, ''), text)
         : text,
   )
@@ -105,26 +110,26 @@ async function* takeFirst<T>(all: AsyncIterable<T>, limit: number): AsyncGenerat
   }
 }
 
-function lastText({ lastRun }: TaskView): string {
+function lastRunText({ lastRun }: TaskView): string {
   if (lastRun === undefined) return ''
   const { state, failures } = lastRun
-  return failures > 1 ? `${state} ${failures}${failures < FAILURES_MAX ? '' : '+'}x` : state
+  return failures > 1 ? `${state} ${failures}${failures < CONSECUTIVE_FAILURES_MAX ? '' : '+'}x` : state
 }
 
 /** Formats a failure count, such as '7 runs' or '20 runs or more'. */
 export function failuresText(failures: number): string {
-  return `${failures} runs${failures < FAILURES_MAX ? '' : ' or more'}`
+  return `${failures} runs${failures < CONSECUTIVE_FAILURES_MAX ? '' : ' or more'}`
 }
 
 /** Formats the NEXT column: when the task runs or resumes, or how long it has been running or due. */
-function nextText(task: TaskView, now: number, timeText: (at: number) => string): string {
+function nextRunText(task: TaskView, now: number, timeText: (at: number) => string): string {
   if (task.nextAt !== null && task.policy.backfill !== undefined && task.state !== 'paused')
     return 'in backfill queue'
   const skips = 'skips' in task.schedule ? (task.schedule.skips ?? []) : []
   // The SCHEDULE column lists the skips too, but it may be truncated.
   const mark = skips.some(({ from }) => from < (task.nextAt ?? 0)) ? ', after a skip' : ''
   if (task.nextAt !== null) return task.state === 'paused' ? '-' : `${timeText(task.nextAt)}${mark}`
-  const wait = nextWait(task)
+  const wait = currentWaitOf(task)
   if (wait !== undefined) return 'text' in wait ? wait.text : timeText(wait.at)
   const [run] = task.open
   if (run === undefined) return '-'

@@ -10,7 +10,7 @@ import type { RemoteNode } from '../remote.ts'
 import { tableLines } from '../table.ts'
 import { formatDuration } from '../texts.ts'
 
-const COLUMNS = [
+const PEER_COLUMNS = [
   { title: 'node' },
   { title: 'state' },
   { title: 'address', yields: 1 },
@@ -41,7 +41,7 @@ export async function peers(context: CommandContext): Promise<number> {
     String(each.weight),
     each.store === store ? 'this node' : '',
   ])
-  for (const line of tableLines(COLUMNS, rows, context.width)) await context.print(line)
+  for (const line of tableLines(PEER_COLUMNS, rows, context.width)) await context.print(line)
   const { owned, unsure, kept, of } = mesh.ranges
   const unconfirmed = unsure === 0 ? '' : ` (${unsure} unconfirmed)`
   await context.print(
@@ -148,7 +148,7 @@ const NODE_COLUMNS = [
   { title: 'replicas', right: true },
 ] as const
 
-const LIST_COLUMNS = [{ title: 'node' }, { title: 'state' }, { title: 'replica' }, { title: '' }] as const
+const REPLICA_COLUMNS = [{ title: 'node' }, { title: 'state' }, { title: 'replica' }, { title: '' }] as const
 
 /** `carillon ring`: shows how hash ranges are distributed over the nodes, or the owner and replicas for one task ID. */
 export async function ring(context: CommandContext, [id]: readonly string[]): Promise<number> {
@@ -170,7 +170,7 @@ async function showNodes(context: CommandContext, view: RingView): Promise<void>
   ])
   for (const line of tableLines(NODE_COLUMNS, rows, context.width)) await context.print(line)
   await context.print(
-    `\n${view.ranges} hash ranges, with up to ${view.replicas} replicas each. ${balanceOf(view)}`,
+    `\n${view.ranges} hash ranges, with up to ${view.replicas} replicas each. ${describeRingBalance(view)}`,
   )
   if (view.unowned > 0)
     await context.print(
@@ -182,7 +182,7 @@ async function showNodes(context: CommandContext, view: RingView): Promise<void>
  * Describes how evenly the hash ranges are spread, by comparing the busiest node's ranges with its fair share by
  * weight.
  */
-function balanceOf({ nodes, ranges }: RingView): string {
+function describeRingBalance({ nodes, ranges }: RingView): string {
   const live = nodes.filter(({ stores }) => stores.some(({ state }) => state === 'live'))
   const weights = live.reduce((sum, { weight }) => sum + weight, 0)
   const most = Math.max(0, ...live.map(({ owned, weight }) => (owned * weights) / (ranges * weight)))
@@ -201,7 +201,7 @@ async function showRange(
     ready === null ? 'unknown' : ready ? 'ready' : 'syncing',
     acts ? 'owner' : '',
   ])
-  for (const line of tableLines(LIST_COLUMNS, rows, context.width)) await context.print(line)
+  for (const line of tableLines(REPLICA_COLUMNS, rows, context.width)) await context.print(line)
   if (!list.some(({ acts }) => acts))
     await context.print(
       context.paint('yellow', '\nNo node is currently responsible for scheduling this task.'),

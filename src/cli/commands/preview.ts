@@ -21,15 +21,15 @@ import {
 } from '../../model/task/schedule/recurrence.ts'
 import { calendarsOf, type RecurringSchedule, zoneNameOf } from '../../model/task/schedule/schedule.ts'
 import { checkZone } from '../../model/task/schedule/zone.ts'
-import { idsText, isWhen } from '../../model/task/when.ts'
+import { formatIdList, isDependencySchedule } from '../../model/task/when.ts'
 import { CliError, EXIT, parseDurationArg, usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import type { Flag } from '../flags.ts'
 import { parseTimeArg } from '../instants.ts'
 import type { RemoteNode } from '../remote.ts'
-import { formatDuration, relativeText, scheduleText, utcText, wallText } from '../texts.ts'
-import { isLocalRule, warnIfQuartzDiffers } from './schedule.ts'
+import { formatDuration, relativeText, scheduleText, utcText, wallClockText } from '../texts.ts'
+import { rruleUsesLocalZone, warnIfQuartzDiffers } from './schedule.ts'
 
 export async function preview(context: CommandContext, [word]: readonly string[]): Promise<number> {
   const { flags, now } = context
@@ -78,9 +78,9 @@ export async function preview(context: CommandContext, [word]: readonly string[]
     while (leftOut[0] !== undefined && leftOut[0].at < at)
       await context.print(context.paint('yellow', exclusionLine(leftOut.shift() as Exclusion, zone)))
     // Print a DST transition before all occurrences of its day, including those that precede the transition.
-    while (nights[0] !== undefined && nights[0].day <= wallText(at, nights[0].tz).slice(0, 10))
+    while (nights[0] !== undefined && nights[0].day <= wallClockText(at, nights[0].tz).slice(0, 10))
       await context.print(context.paint('yellow', transitionLine(nights.shift() as DstTransition)))
-    const local = zone === 'UTC' ? '' : `${wallText(at, zone)} ${zone}  `
+    const local = zone === 'UTC' ? '' : `${wallClockText(at, zone)} ${zone}  `
     await context.print(`${local}${utcText(at)}  ${context.paint('dim', relativeText(at, context.now))}`)
   }
   for (const each of leftOut) await context.print(context.paint('yellow', exclusionLine(each, zone)))
@@ -100,7 +100,7 @@ function relevantTransitions({ schedule, instants }: Preview, from: number): Dst
   const last = instants.at(-1)
   if (schedule === undefined || schedule.kind !== 'cron' || last === undefined) return []
   const { tz } = schedule
-  const dayOf = (at: number): string => wallText(at, tz).slice(0, 10)
+  const dayOf = (at: number): string => wallClockText(at, tz).slice(0, 10)
   const days = new Set(instants.map(dayOf))
   const nights: DstTransition[] = []
   for (
@@ -147,7 +147,7 @@ async function previewFromFlags(
   wanted: PreviewRequest,
 ): Promise<Preview> {
   const { flags, now } = context
-  const isLocalZone = isLocalRule(flags, (given as { rrule?: string }).rrule ?? flags.text('--rrule'))
+  const isLocalZone = rruleUsesLocalZone(flags, (given as { rrule?: string }).rrule ?? flags.text('--rrule'))
   const tz = flags.text('--tz') ?? (isLocalZone ? context.zone : undefined)
   try {
     checkZone(tz ?? 'UTC')
@@ -193,8 +193,8 @@ async function previewTask(
   const what = scheduleText(schedule, context.zone)
   const zone = flags.text('--tz') ?? ('tz' in schedule ? schedule.tz : undefined) ?? context.zone
   const { nextAt, waitsFor = [] } = task
-  if (isWhen(schedule)) {
-    const missing = waitsFor.length === 0 ? '' : ` It is waiting for ${idsText(waitsFor)}.`
+  if (isDependencySchedule(schedule)) {
+    const missing = waitsFor.length === 0 ? '' : ` It is waiting for ${formatIdList(waitsFor)}.`
     return { instants: [], zone, what, note: `Task ${id} has no scheduled times. It runs ${what}.${missing}` }
   }
   if (nextAt === null) return { instants: [], zone, what }
@@ -288,6 +288,6 @@ function findExclusions(
 }
 
 function exclusionLine({ at, why, movedTo, isSeveral }: Exclusion, zone: string): string {
-  const what = movedTo === undefined ? 'no run' : `moved to ${wallText(movedTo, zone)}`
-  return printable(`${wallText(at, zone)}${isSeveral ? ' onward' : ''}  ${what}: ${why}`)
+  const what = movedTo === undefined ? 'no run' : `moved to ${wallClockText(movedTo, zone)}`
+  return printable(`${wallClockText(at, zone)}${isSeveral ? ' onward' : ''}  ${what}: ${why}`)
 }

@@ -16,7 +16,7 @@ import { parseTimeArg } from '../instants.ts'
 import { outcomeText, paintState, shortJson } from '../progress.ts'
 import type { RemoteNode } from '../remote.ts'
 import { tableLines } from '../table.ts'
-import { commandOfTask, fetchCommands, formatDuration, relativeText, wallText } from '../texts.ts'
+import { commandOfTask, fetchCommands, formatDuration, relativeText, wallClockText } from '../texts.ts'
 import { fetchNodeNamer, resolveIdOrKey, runLines, runs as runsOfTask } from './show.ts'
 
 const DEFAULT_LIMIT = 100
@@ -137,7 +137,7 @@ function historyLines(
     { title: 'OUTCOME', yields: 4, least: 10 },
   ]
   const rows = runs.map(run => [
-    wallText(run.endedAt ?? run.scheduledAt, context.zone),
+    wallClockText(run.endedAt ?? run.scheduledAt, context.zone),
     run.state,
     run.name,
     run.task,
@@ -149,7 +149,7 @@ function historyLines(
     // readable form.
     run.backfillOf === undefined
       ? outcomeText(run)
-      : `for ${wallText(run.scheduledAt, context.zone)} ${outcomeText(run)}`.trim(),
+      : `for ${wallClockText(run.scheduledAt, context.zone)} ${outcomeText(run)}`.trim(),
   ])
   return tableLines(columns, rows, context.width, (text, column, row) =>
     row < 0 ? context.paint('bold', text) : column === 1 ? paintState(context, rows[row]![1]!, text) : text,
@@ -172,7 +172,7 @@ async function printCounts(context: CommandContext, counts: readonly RunCount[])
     ...states.map(state => ({ title: state.toUpperCase(), right: true, least: 6 })),
   ]
   const rows = counts.map(count => [
-    wallText(count.hour, context.zone),
+    wallClockText(count.hour, context.zone),
     count.name,
     ...states.map(state => (count[state] === 0 ? '-' : String(count[state]))),
   ])
@@ -182,13 +182,13 @@ async function printCounts(context: CommandContext, counts: readonly RunCount[])
   return EXIT.done
 }
 
-interface RunningFilter extends Pick<RunsFilter, 'name' | 'tag' | 'key' | 'node'> {
+interface UnfinishedRunFilter extends Pick<RunsFilter, 'name' | 'tag' | 'key' | 'node'> {
   /** The state of an unfinished run. */
   readonly state: RunState
   readonly id: string | undefined
 }
 
-interface Running {
+interface UnfinishedRun {
   readonly run: RunView
   /** The shell command, or '' for other handlers. */
   readonly command: string
@@ -211,7 +211,7 @@ const RUNNING_COLUMNS = [
 async function printUnfinishedRuns(
   context: CommandContext,
   node: RemoteNode,
-  filter: RunningFilter,
+  filter: UnfinishedRunFilter,
   limit: number,
 ): Promise<number> {
   const all = await fetchUnfinishedRuns(node, filter)
@@ -235,7 +235,7 @@ async function printUnfinishedRuns(
   )
   const rows = shown.map(
     ({ run: { startedAt, scheduledAt, name, task, attempt, node: ranBy, worker, progress }, command }) => [
-      wallText(startedAt ?? scheduledAt, zone),
+      wallClockText(startedAt ?? scheduledAt, zone),
       formatDuration(Math.max(0, now - (startedAt ?? scheduledAt))),
       name,
       task,
@@ -259,9 +259,9 @@ async function printUnfinishedRuns(
 
 async function fetchUnfinishedRuns(
   node: RemoteNode,
-  { state, id, name, tag, key, node: wanted = '' }: RunningFilter,
-): Promise<Running[]> {
-  const runs: Running[] = []
+  { state, id, name, tag, key, node: wanted = '' }: UnfinishedRunFilter,
+): Promise<UnfinishedRun[]> {
+  const runs: UnfinishedRun[] = []
   const tasks = node.tasks({ ...(state === 'running' ? { state } : {}), name, tag, key })
   for await (const task of tasks)
     for (const run of task.open) {
@@ -269,10 +269,10 @@ async function fetchUnfinishedRuns(
       const { node: at = '' } = run
       if (at.startsWith(wanted) || at.endsWith(wanted)) runs.push({ run, command: commandOfTask(task) })
     }
-  return runs.sort((a, b) => sinceOf(a) - sinceOf(b))
+  return runs.sort((a, b) => startedOrScheduledAt(a) - startedOrScheduledAt(b))
 }
 
-function sinceOf({ run: { startedAt, scheduledAt } }: Running): number {
+function startedOrScheduledAt({ run: { startedAt, scheduledAt } }: UnfinishedRun): number {
   return startedAt ?? scheduledAt
 }
 

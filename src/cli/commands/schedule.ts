@@ -14,14 +14,14 @@ import { parseInterval } from '../../model/task/schedule/cron-advice.ts'
 import { quartzInterpretation } from '../../model/task/schedule/foreign/cron-fields.ts'
 import type { RecurringSchedule } from '../../model/task/schedule/schedule.ts'
 import { CHUNK_TASK_NAME } from '../../model/task/steps/chunks.ts'
-import { dependencyIdsOf, whenText } from '../../model/task/when.ts'
+import { dependencyIdsOf, describeDependencies } from '../../model/task/when.ts'
 import { CliError, EXIT, omitUndefined, parseDurationArg, parseJsonArg, usageError } from '../arguments.ts'
 import { reportLines } from '../calendar-report.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import { type Flag, type Flags, longFlag } from '../flags.ts'
 import { dependsOnZone, parseEndTimeArg, parseTimeArg } from '../instants.ts'
-import { ProgressBar, waitForEnd, waitMaxOf } from '../progress.ts'
+import { ProgressBar, waitForEnd, waitTimeoutOf } from '../progress.ts'
 import { type RemoteNode, scheduleAll } from '../remote.ts'
 import { requireImportRole } from '../require-role.ts'
 import { CONNECTION_OPTIONS } from '../specs/options.ts'
@@ -29,8 +29,8 @@ import { instantText } from '../texts.ts'
 import { warnIfFrozen } from './freeze.ts'
 
 const BATCH_TASKS_MAX = 500
-const BATCH_LENGTH_MAX = 2_000_000
-const TASKS_MAX = 1_000_000
+const BATCH_CHARS_MAX = 2_000_000
+const TASKS_PER_FILE_MAX = 1_000_000
 /** The maximum number of rejections to print. Every task in a long file may have the same mistake. */
 const REJECTIONS_SHOWN_MAX = 20
 
@@ -45,7 +45,7 @@ export async function schedule(context: CommandContext, [name]: readonly string[
       'schedule needs exactly one of: a handler name, --command or --file. Example: carillon schedule email.send --after 10m',
     )
   if (file !== undefined) return scheduleFile(context, file)
-  const waitMaxMs = waitMaxOf(flags)
+  const waitMaxMs = waitTimeoutOf(flags)
   const task = await taskFromFlags(context, name)
   const node = await findNode(context)
   if (!flags.has('--force')) await checkHandlers(context, node, [name ?? 'command'])
@@ -79,7 +79,7 @@ async function printScheduledTask(
   context: CommandContext,
   node: RemoteNode,
   response: ScheduledBody,
-  { at, first }: FlagTask,
+  { at, first }: TaskOptionsFromFlags,
 ): Promise<void> {
   if (context.json) return context.printJson(response)
   const task = await node.task(response.id)
@@ -93,7 +93,7 @@ async function printScheduledTask(
     instant === null
       ? awaited === undefined
         ? ''
-        : `, to run ${whenText(awaited)}`
+        : `, to run ${describeDependencies(awaited)}`
       : `, ${what} ${instantText(instant, now, zone)}`
   const copies = response.copies > 1 ? `, stored on ${response.copies} nodes` : ''
   const same = response.ended === true ? 'already finished, not restarted:' : 'already exists, unchanged:'
@@ -142,13 +142,16 @@ function hasEnd(flags: Flags): boolean {
  * The task options that are built from command-line flags. The type is partial because a `--command` task has no
  * handler name.
  */
-type FlagTask = Partial<TaskOptions>
+type TaskOptionsFromFlags = Partial<TaskOptions>
 
 /**
  * Builds the task from the flags. Most flags map directly to an option (specs/tasks.ts), and this function converts the
  * rest.
  */
-async function taskFromFlags(context: CommandContext, name: string | undefined): Promise<FlagTask> {
+async function taskFromFlags(
+  context: CommandContext,
+  name: string | undefined,
+): Promise<TaskOptionsFromFlags> {
   const { flags, now, zone } = context
   const payload = await payloadOf(context)
   if (flags.has('--command') && payload !== undefined)
@@ -169,21 +172,21 @@ async function taskFromFlags(context: CommandContext, name: string | undefined):
     throw usageError(
       `--after is '${after}'. Expected a duration like 10m. To run after other tasks, use --when ${after}.`,
     )
-  const options = flags.options<FlagTask>(instant)
+  const options = flags.options<TaskOptionsFromFlags>(instant)
   const every = flags.read('--every', (text, flag) => parseDurationArg(text, flag, parseInterval))
   return omitUndefined({
     name,
     payload,
     ...options,
     every,
-    when: whenOf(flags),
-    jitter: flags.read('--jitter', jitterOf),
+    when: parseWhenFlag(flags),
+    jitter: flags.read('--jitter', parseJitterFlag),
     tz,
-    retry: retryOf(flags, options.retry as RetryOptions),
+    retry: parseRetryFlags(flags, options.retry as RetryOptions),
   })
 }
 
-function whenOf(flags: Flags): TaskOptions['when'] {
+function parseWhenFlag(flags: Flags): TaskOptions['when'] {
   const given = flags.value('--when') as readonly string[] | undefined
   if (given === undefined) return undefined
   const time = given.find(text => /\*|^@|^\d\d?:\d\d|^\d{4}-\d\d-\d\d/.test(text))
@@ -194,7 +197,7 @@ function whenOf(flags: Flags): TaskOptions['when'] {
   return { all: given }
 }
 
-function jitterOf(text: string, flag: string): TaskOptions['jitter'] {
+function parseJitterFlag(text: string, flag: string): TaskOptions['jitter'] {
   if (text === 'auto') return text
   if (!/\d/.test(text)) throw usageError(`${flag} is '${text}'. Expected auto or a duration like 10m.`)
   return parseDurationArg(text, flag)
@@ -216,7 +219,7 @@ async function payloadOf(context: CommandContext): Promise<unknown> {
 /** Returns true if a time was given without a UTC offset and therefore uses the local time zone. */
 function usesLocalZone(flags: Flags): boolean {
   if (flags.has('--cron')) return false
-  if (flags.has('--rrule')) return isLocalRule(flags, flags.text('--rrule'))
+  if (flags.has('--rrule')) return rruleUsesLocalZone(flags, flags.text('--rrule'))
   return (['--at', '--start', '--end', '--anchor'] as const).some(flag => flags.read(flag, dependsOnZone))
 }
 
@@ -224,12 +227,12 @@ function usesLocalZone(flags: Flags): boolean {
  * Returns true if the RRULE takes its time of day from a `--start` without an offset. Such a rule uses this machine's
  * time zone.
  */
-export function isLocalRule(flags: Flags, rule: string | undefined): boolean {
+export function rruleUsesLocalZone(flags: Flags, rule: string | undefined): boolean {
   return rule !== undefined && !/DTSTART/i.test(rule) && flags.read('--start', dependsOnZone) === true
 }
 
 /** Builds the `retry` option from `--retry`. `more` holds the values of the other `--retry-*` flags. */
-function retryOf(flags: Flags, more: RetryOptions | undefined): TaskOptions['retry'] {
+function parseRetryFlags(flags: Flags, more: RetryOptions | undefined): TaskOptions['retry'] {
   if (flags.text('--retry') === 'off') {
     if (more !== undefined) throw usageError('--retry off cannot be combined with other --retry flags.')
     return false
@@ -368,9 +371,9 @@ export function parseTaskFile(text: string, path: string): TaskFile {
     : texts.map((each, i) => parseJsonArg(each, `${path}:${found[i]?.number}`))
   if (values.length === 0)
     throw usageError(`${path} contains no tasks. Expected a JSON array of tasks, or one task per line.`)
-  if (values.length > TASKS_MAX)
+  if (values.length > TASKS_PER_FILE_MAX)
     throw usageError(
-      `${path} contains ${values.length} tasks, but the maximum is ${TASKS_MAX}. Split the file.`,
+      `${path} contains ${values.length} tasks, but the maximum is ${TASKS_PER_FILE_MAX}. Split the file.`,
     )
   const wrong = values.findIndex(value => typeof value !== 'object' || value === null || Array.isArray(value))
   if (wrong >= 0)
@@ -393,7 +396,7 @@ function batchSize(sizes: readonly number[], from: number): number {
   let count = 1
   for (let size = sizes[from] ?? 0; count < BATCH_TASKS_MAX && from + count < sizes.length; count++) {
     size += sizes[from + count] ?? 0
-    if (size > BATCH_LENGTH_MAX) break
+    if (size > BATCH_CHARS_MAX) break
   }
   return count
 }

@@ -2,7 +2,7 @@
 
 import { type NodeNamer, nodeNamer, printable } from '../../lib/text.ts'
 import type { LastRun, RunView, TaskView } from '../../model/task/views.ts'
-import { isWhen } from '../../model/task/when.ts'
+import { isDependencySchedule } from '../../model/task/when.ts'
 import { CliError, EXIT } from '../arguments.ts'
 import { type CommandContext, toCliFailure } from '../context.ts'
 import { findNode } from '../find-node.ts'
@@ -10,7 +10,7 @@ import { commandOutputLines, errorOutputLines, outcomeText, paintState, shortJso
 import type { RemoteNode } from '../remote.ts'
 import { displayState } from '../states.ts'
 import { tableLines } from '../table.ts'
-import { formatDuration, instantText, relativeText, scheduleText, wallText } from '../texts.ts'
+import { formatDuration, instantText, relativeText, scheduleText, wallClockText } from '../texts.ts'
 import { failuresText } from './ls.ts'
 import { runText, stepLines } from './steps.ts'
 
@@ -116,8 +116,10 @@ function taskLines(context: CommandContext, task: TaskView): string[] {
       ? ''
       : [
           schedule.first === undefined ? '' : 'first run on creation',
-          schedule.start === undefined || isWhen(schedule) ? '' : `from ${wallText(schedule.start, zone)}`,
-          schedule.end === undefined ? '' : `until ${wallText(schedule.end, zone)}`,
+          schedule.start === undefined || isDependencySchedule(schedule)
+            ? ''
+            : `from ${wallClockText(schedule.start, zone)}`,
+          schedule.end === undefined ? '' : `until ${wallClockText(schedule.end, zone)}`,
           schedule.max === undefined ? '' : `at most ${schedule.max} times`,
           schedule.kind === 'cron' ? `DST gap ${schedule.dst.gap}, overlap ${schedule.dst.overlap}` : '',
         ]
@@ -153,7 +155,7 @@ function taskLines(context: CommandContext, task: TaskView): string[] {
     ['tags', policy.tags.map(printable).join(', ')],
     ['payload', task.payload === undefined ? '' : shortJson(task.payload, 2000)],
     ['source', originText(task)],
-    ['created', `${relativeText(task.createdAt, now)} (${wallText(task.createdAt, zone)})`],
+    ['created', `${relativeText(task.createdAt, now)} (${wallClockText(task.createdAt, zone)})`],
   ]
   const lines = rows
     .filter(([, text]) => text !== '')
@@ -202,7 +204,7 @@ export function runLines(context: CommandContext, list: readonly RunView[]): str
   const rows = list.map(run => [
     run.id,
     run.state,
-    `${wallText(run.scheduledAt, zone)}${run.manual ? ' manual' : run.backfillOf === undefined ? '' : ' backfilled'}`,
+    `${wallClockText(run.scheduledAt, zone)}${run.manual ? ' manual' : run.backfillOf === undefined ? '' : ' backfilled'}`,
     run.startedAt === null || run.attempt > 1 || run.backfillOf !== undefined
       ? ''
       : formatDuration(Math.max(0, run.startedAt - run.scheduledAt)),

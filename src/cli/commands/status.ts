@@ -10,7 +10,7 @@ import { CLOCK_SKEW_TOLERANCE_MS } from '../../ports/clock.ts'
 import { EXIT, pluralize } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
-import { bytesText, formatDuration, timeText, wallText } from '../texts.ts'
+import { bytesText, formatDuration, timeText, wallClockText } from '../texts.ts'
 
 function limitText({ name, per, concurrency, rate, waitingMax, running, waiting }: LimitView): string {
   const bounds = [
@@ -35,7 +35,7 @@ export async function status(context: CommandContext): Promise<number> {
   const rows: StatusRow[] = [
     [
       'node',
-      `up for ${formatDuration(view.now - view.startedAt)}, since ${wallText(view.startedAt, context.zone)}`,
+      `up for ${formatDuration(view.now - view.startedAt)}, since ${wallClockText(view.startedAt, context.zone)}`,
     ],
     [
       'storage',

@@ -10,9 +10,9 @@ import { pluralize } from '../arguments.ts'
 import { type CommandContext, shellQuote } from '../context.ts'
 import { outcomeText, paintState, shortJson } from '../progress.ts'
 import { tableLines } from '../table.ts'
-import { formatDuration, instantText, wallText } from '../texts.ts'
+import { formatDuration, instantText, wallClockText } from '../texts.ts'
 
-const SHOWN_MAX = 30
+const STEPS_SHOWN_MAX = 30
 const RESULT_LENGTH_MAX = 200
 
 /** Returns true if the run has started and is now suspended. */
@@ -33,17 +33,17 @@ function waitText(context: CommandContext, run: RunView): string {
 function stepWaitText({ now, zone }: CommandContext, step: StepView): string {
   const until = step.until ?? null
   if (step.kind === 'sleep') return `sleeping, resumes ${instantText(until, now, zone)}`
-  if (step.kind === 'all') return `waiting for ${tasksText(step)}`
+  if (step.kind === 'all') return `waiting for ${childTasksText(step)}`
   if (step.kind === 'step')
     return `retrying step ${step.name} ${instantText(until, now, zone)}: ${errorText(step)}`
-  return `waiting for message ${messageOf(step)}${until === null ? '' : ` until ${wallText(until, zone)}`}`
+  return `waiting for message ${awaitedMessageName(step)}${until === null ? '' : ` until ${wallClockText(until, zone)}`}`
 }
 
 /**
  * Returns what a task's suspended workflow run is waiting for: a time or a short description. `carillon ls` shows it in
  * the NEXT column.
  */
-export function nextWait({
+export function currentWaitOf({
   open,
 }: TaskView): { readonly at: number } | { readonly text: string } | undefined {
   const run = open.find(isWaiting)
@@ -51,7 +51,7 @@ export function nextWait({
   if (run.held !== undefined) return { text: 'replay mismatch' }
   const step = waitingSteps(run).find(({ kind }) => kind === 'wait' || kind === 'all')
   if (step !== undefined)
-    return { text: step.kind === 'wait' ? `message ${messageOf(step)}` : tasksText(step) }
+    return { text: step.kind === 'wait' ? `message ${awaitedMessageName(step)}` : childTasksText(step) }
   return typeof run.wakeAt === 'number' ? { at: run.wakeAt } : undefined
 }
 
@@ -60,13 +60,18 @@ export function stepLines(
   context: CommandContext,
   run: RunView,
   task: TaskView | null,
-  maxSteps = SHOWN_MAX,
+  maxSteps = STEPS_SHOWN_MAX,
 ): string[] {
   const { steps = [] } = run
   if (steps.length === 0 && run.held === undefined) return []
   const { zone, paint } = { zone: context.zone, paint: context.paint.bind(context) }
   const shown = steps.slice(-maxSteps)
-  const rows = shown.map(step => [stepLabel(step), stateOf(step), whenText(context, step), detailOf(step)])
+  const rows = shown.map(step => [
+    stepLabel(step),
+    stateOf(step),
+    stepTimeText(context, step),
+    stepResultText(step),
+  ])
   const columns = [
     { title: 'STEP', yields: 1, least: 12 },
     { title: 'STATE', least: 9 },
@@ -79,7 +84,7 @@ export function stepLines(
   const left = steps.length - shown.length
   return [
     '',
-    `${paint('bold', 'steps')} (${run.id}${run.startedAt === null ? '' : `, since ${wallText(run.startedAt, zone)}`})`,
+    `${paint('bold', 'steps')} (${run.id}${run.startedAt === null ? '' : `, since ${wallClockText(run.startedAt, zone)}`})`,
     ...(left > 0 ? [`... ${pluralize(left, 'earlier step')} (list all with \`carillon steps\`)`] : []),
     ...lines,
     ...resumeHintLines(context, run, task),
@@ -102,7 +107,7 @@ function resumeHintLines(context: CommandContext, run: RunView, task: TaskView |
   for (const step of waitingSteps(run)) {
     if (step.kind === 'wait')
       lines.push(
-        `carillon send ${task?.open.length === 1 ? run.task : run.id} ${shellQuote(messageOf(step))} VALUE   (VALUE is the JSON value that the handler expects)`,
+        `carillon send ${task?.open.length === 1 ? run.task : run.id} ${shellQuote(awaitedMessageName(step))} VALUE   (VALUE is the JSON value that the handler expects)`,
       )
     else if (step.kind === 'all')
       for (const id of step.tasks?.open ?? [])
@@ -118,7 +123,7 @@ function resumeHintLines(context: CommandContext, run: RunView, task: TaskView |
 function timeoutText(run: RunView, at: number): string {
   const next = waitingSteps(run).find(({ until }) => until === at)
   if (next === undefined) return ', when the task times out'
-  return next.kind === 'wait' ? `, with the error TIMEOUT for ${messageOf(next)}` : ''
+  return next.kind === 'wait' ? `, with the error TIMEOUT for ${awaitedMessageName(next)}` : ''
 }
 
 function waitingSteps({ steps = [] }: RunView): readonly StepView[] {
@@ -133,21 +138,21 @@ export function awaitedMessages(run: RunView): readonly string[] {
   if (!isWaiting(run)) return []
   return waitingSteps(run)
     .filter(({ kind }) => kind === 'wait')
-    .map(messageOf)
+    .map(awaitedMessageName)
 }
 
 /** Returns the message name of a wait step, without the `#N` suffix of a repeated wait. */
-function messageOf({ name }: StepView): string {
+function awaitedMessageName({ name }: StepView): string {
   return name.replace(/#\d+$/, '')
 }
 
-function tasksText({ tasks }: StepView): string {
+function childTasksText({ tasks }: StepView): string {
   if (tasks === undefined) return 'tasks'
   const { count, ended, failed } = tasks
   return `${count - ended} of ${pluralize(count, 'task')}${failed === 0 ? '' : `, ${failed} failed`}`
 }
 
-const KINDS: Readonly<Record<StepView['kind'], string>> = {
+const STEP_LABEL_PREFIXES: Readonly<Record<StepView['kind'], string>> = {
   step: '',
   sleep: '',
   wait: 'message ',
@@ -156,7 +161,7 @@ const KINDS: Readonly<Record<StepView['kind'], string>> = {
 }
 
 export function stepLabel({ kind, name }: Pick<StepView, 'kind' | 'name'>): string {
-  return kind === 'all' ? name.replace('all', 'tasks') : `${KINDS[kind]}${name}`
+  return kind === 'all' ? name.replace('all', 'tasks') : `${STEP_LABEL_PREFIXES[kind]}${name}`
 }
 
 function stateOf({ state, kind, unasked }: StepView): string {
@@ -165,16 +170,16 @@ function stateOf({ state, kind, unasked }: StepView): string {
   return state === 'completed' ? 'done' : state
 }
 
-function whenText({ now, zone }: CommandContext, { endedAt, until = null, ms }: StepView): string {
+function stepTimeText({ now, zone }: CommandContext, { endedAt, until = null, ms }: StepView): string {
   if (endedAt !== null)
-    return `${wallText(endedAt, zone)}${ms === undefined ? '' : `, took ${formatDuration(ms)}`}`
+    return `${wallClockText(endedAt, zone)}${ms === undefined ? '' : `, took ${formatDuration(ms)}`}`
   return until === null
     ? ''
-    : `until ${wallText(until, zone)} (${instantText(until, now, zone).replace(/ \(.*/, '')})`
+    : `until ${wallClockText(until, zone)} (${instantText(until, now, zone).replace(/ \(.*/, '')})`
 }
 
-function detailOf(step: StepView): string {
-  if (step.state === 'waiting' && step.kind === 'all') return `waiting for ${tasksText(step)}`
+function stepResultText(step: StepView): string {
+  if (step.state === 'waiting' && step.kind === 'all') return `waiting for ${childTasksText(step)}`
   if (step.error !== undefined) return errorText(step)
   if (step.bytes !== undefined) return `(${step.bytes} bytes)`
   return step.result === undefined ? '' : shortJson(step.result, RESULT_LENGTH_MAX)

@@ -6,11 +6,11 @@ import type { EventType, MeshEvent } from '../../model/wire/events.ts'
 import { EXIT } from '../arguments.ts'
 import type { CommandContext, Style } from '../context.ts'
 import { findNode } from '../find-node.ts'
-import { formatDuration, instantText, wallText } from '../texts.ts'
+import { formatDuration, instantText, wallClockText } from '../texts.ts'
 import { fetchNodeNamer } from './show.ts'
 import { stepLabel } from './steps.ts'
 
-const TYPE_WIDTH = 'scheduled'.length
+const EVENT_LABEL_WIDTH = 'scheduled'.length
 
 export async function watch(context: CommandContext): Promise<number> {
   const { flags } = context
@@ -24,17 +24,17 @@ export async function watch(context: CommandContext): Promise<number> {
   for await (const event of node.watch(filter)) {
     if (!context.json && NODE_EVENT_TYPES.includes(event.type)) nameOf = await fetchNodeNamer(node)
     if (context.json) await context.printJson(event)
-    else await context.print(lineOf(context, event, nameOf))
+    else await context.print(formatEventLine(context, event, nameOf))
   }
   return EXIT.done
 }
 
 const NODE_EVENT_TYPES: readonly EventType[] = ['member', 'clock-jump', 'store-full']
 
-function lineOf(context: CommandContext, event: MeshEvent, nameOf: NodeNamer): string {
-  const time = context.paint('dim', wallText(event.at, context.zone))
-  const type = context.paint(styleOf(event), eventLabel(event).padEnd(TYPE_WIDTH))
-  return `${time}  ${type}  ${printable(textOf(event, context, nameOf))}`
+function formatEventLine(context: CommandContext, event: MeshEvent, nameOf: NodeNamer): string {
+  const time = context.paint('dim', wallClockText(event.at, context.zone))
+  const type = context.paint(styleOf(event), eventLabel(event).padEnd(EVENT_LABEL_WIDTH))
+  return `${time}  ${type}  ${printable(describeEvent(event, context, nameOf))}`
 }
 
 /** A finished run is labelled with its final state, and any other event with its type. */
@@ -62,7 +62,7 @@ function styleOf(event: MeshEvent): Style {
   }
 }
 
-function textOf(event: MeshEvent, { now, zone }: CommandContext, nameOf: NodeNamer): string {
+function describeEvent(event: MeshEvent, { now, zone }: CommandContext, nameOf: NodeNamer): string {
   switch (event.type) {
     case 'scheduled':
       return `${event.task} (${event.name})${event.nextAt === null ? '' : `, ${instantText(event.nextAt, now, zone)}`}`

@@ -20,15 +20,15 @@ import type { Schedule } from '../../model/task/schedule/schedule.ts'
 import { DAY_MS, zoneOf } from '../../model/task/schedule/zone.ts'
 import { commandOf } from '../../model/task/task-label.ts'
 import type { TaskView } from '../../model/task/views.ts'
-import { isWhen } from '../../model/task/when.ts'
+import { isDependencySchedule } from '../../model/task/when.ts'
 import { pluralize } from '../arguments.ts'
-import { bareDefaults, jsonRoundTrip } from '../task-plans.ts'
+import { jsonRoundTrip, offlineTaskDefaults } from '../task-plans.ts'
 
 const NAME_LENGTH_MAX = 60
 const HASH_LENGTH = 16
 
 /** A line that becomes a task. */
-interface TaskEntry extends LineJob {
+interface TaskEntry extends MatchableLine {
   readonly line: number
   readonly options: TaskOptions & { readonly id: string; readonly name: 'command' }
   /** The command as written, including trailing whitespace. */
@@ -109,7 +109,7 @@ export function tasksFromEntries(
       ...(label === undefined ? {} : { label }),
     }
     try {
-      const defined = defineTask(options, bareDefaults(now, id))
+      const defined = defineTask(options, offlineTaskDefaults(now, id))
       const recurring = defined.schedule as Exclude<Schedule, { kind: 'at' }>
       const nextAt = recurrenceOf(recurring, id).next(now) ?? null
       const { first, rest } = splitFirstWord(written)
@@ -126,10 +126,10 @@ export function tasksFromEntries(
   return { lines, reboots, refused }
 }
 
-export type Verdict = 'added' | 'changed' | 'unchanged'
+export type LineChangeKind = 'added' | 'changed' | 'unchanged'
 
 interface PlannedLine extends TaskEntry {
-  readonly verdict: Verdict
+  readonly verdict: LineChangeKind
   /** The first occurrence that differs, if the line's schedule changed. */
   readonly moved?: OccurrenceShift & { readonly before: Schedule }
   /**
@@ -162,7 +162,7 @@ export function planImport(
   const lines = wanted.map((line, i) => {
     const task = tasks[i]
     if (task !== undefined) return compareWithTask(withId(line, task.id, now), task, now)
-    const id = freeId(line.id, taken)
+    const id = findUnusedId(line.id, taken)
     taken.add(id)
     return { ...withId(line, id, now), verdict: 'added' as const }
   })
@@ -189,7 +189,7 @@ function withId(line: TaskEntry, id: string, now: number): TaskEntry {
   return { ...line, id, options: { ...line.options, id }, nextAt }
 }
 
-function freeId(wanted: string, taken: ReadonlySet<string>): string {
+function findUnusedId(wanted: string, taken: ReadonlySet<string>): string {
   if (!taken.has(wanted)) return wanted
   const base = wanted.replace(/-\d+$/, '')
   let count = 2
@@ -198,7 +198,7 @@ function freeId(wanted: string, taken: ReadonlySet<string>): string {
 }
 
 function compareWithTask(line: TaskEntry, task: TaskView, now: number): PlannedLine {
-  if (isWhen(task.schedule)) return { ...line, verdict: 'changed' }
+  if (isDependencySchedule(task.schedule)) return { ...line, verdict: 'changed' }
   const isAlike = hasSameOptions(line, task)
   if (isAlike && isDeepStrictEqual(jsonRoundTrip(task.schedule), jsonRoundTrip(line.schedule)))
     return { ...line, verdict: 'unchanged' }
@@ -294,7 +294,7 @@ function hasSameOptions(line: TaskEntry, task: TaskView): boolean {
 // matched by command, closest match first, so that no job ends up with two tasks.
 
 /** The parts of a crontab line that are used for matching. */
-interface LineJob {
+interface MatchableLine {
   readonly id: string
   readonly user: string
   readonly command: string
@@ -306,12 +306,12 @@ interface LineJob {
 
 /** Returns the matching task, or undefined, for each line. A task matches at most one line. */
 function matchTasksToLines(
-  lines: readonly LineJob[],
+  lines: readonly MatchableLine[],
   existing: readonly TaskView[],
 ): readonly (TaskView | undefined)[] {
   const found: (TaskView | undefined)[] = lines.map(() => undefined)
   let free: readonly TaskView[] = existing
-  for (const { ofLine, ofTask } of ROUNDS) {
+  for (const { ofLine, ofTask } of MATCHING_ROUNDS) {
     if (free.length === 0) break
     const byKey = new Map<string, TaskView[]>()
     for (const task of free) {
@@ -333,30 +333,31 @@ function matchTasksToLines(
 }
 
 interface MatchingRound {
-  readonly ofLine: (line: LineJob) => string | undefined
+  readonly ofLine: (line: MatchableLine) => string | undefined
   readonly ofTask: (task: TaskView) => string
 }
 
 type MatchedPart = 'id' | 'time' | 'zone'
 
-const ROUNDS: readonly MatchingRound[] = [
+const MATCHING_ROUNDS: readonly MatchingRound[] = [
   ...(
     [['id', 'time', 'zone'], ['time', 'zone'], ['id', 'time'], ['time'], ['id'], []] satisfies MatchedPart[][]
   ).map(parts => ({
-    ofLine: (line: LineJob) => keyOf(parts, line, textOf(line.command, line.stdin)),
-    ofTask: (task: TaskView) => keyOf(parts, task, textOfTask(task)),
+    ofLine: (line: MatchableLine) => matchKeyOf(parts, line, normalizeCommand(line.command, line.stdin)),
+    ofTask: (task: TaskView) => matchKeyOf(parts, task, normalizedCommandOf(task)),
   })),
   {
     // The earlier import parsed the user name as part of the command.
-    ofLine: ({ user, command, stdin }) => (user === '' ? undefined : textOf(`${user} ${command}`, stdin)),
-    ofTask: textOfTask,
+    ofLine: ({ user, command, stdin }) =>
+      user === '' ? undefined : normalizeCommand(`${user} ${command}`, stdin),
+    ofTask: normalizedCommandOf,
   },
   // Fall back to matching by ID, which finds a task whose command was edited after the import.
   { ofLine: ({ id }) => id, ofTask: ({ id }) => id },
   { ofLine: ({ idWithUser }) => idWithUser, ofTask: ({ id }) => id.replace(/-\d+$/, '') },
 ]
 
-function keyOf(
+function matchKeyOf(
   parts: readonly MatchedPart[],
   { id, schedule }: Pick<TaskView, 'id' | 'schedule'>,
   text: string,
@@ -368,12 +369,12 @@ function keyOf(
   return [text, ...parts.map(part => values[part])].join('\0')
 }
 
-function textOfTask({ payload }: TaskView): string {
+function normalizedCommandOf({ payload }: TaskView): string {
   const { command, stdin } = (payload ?? {}) as { command?: unknown; stdin?: unknown }
-  return textOf(String(command ?? ''), String(stdin ?? ''))
+  return normalizeCommand(String(command ?? ''), String(stdin ?? ''))
 }
 
-function textOf(command: string, stdin: string): string {
+function normalizeCommand(command: string, stdin: string): string {
   return `${collapseWhitespace(command)}\0${collapseWhitespace(stdin)}`
 }
 
@@ -388,7 +389,7 @@ function splitFirstWord(command: string): { first: string; rest: string } {
 
 /** How far ahead the old and the new schedule are compared. More than a year covers every DST transition. */
 const LOOKAHEAD_MS = 400 * DAY_MS
-const STEPS_MAX = 1000
+const COMPARED_OCCURRENCES_MAX = 1000
 
 interface OccurrenceShift {
   /**
@@ -411,7 +412,7 @@ export function firstShiftedOccurrence(
   if (before.kind === 'at' || after.kind === 'at') return undefined
   const [was, is] = [recurrenceOf(before, id), recurrenceOf(after, id)]
   const walk = (start: number, end: number): OccurrenceShift | undefined => {
-    for (let at = start, step = 0; step < STEPS_MAX; step++) {
+    for (let at = start, step = 0; step < COMPARED_OCCURRENCES_MAX; step++) {
       const [from, to] = [was.next(at), is.next(at)]
       if (Math.min(from ?? end, to ?? end) >= end) return undefined
       if (from !== to) return { from: from ?? null, to: to ?? null }

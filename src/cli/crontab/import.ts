@@ -14,23 +14,23 @@ import { findNode } from '../find-node.ts'
 import { ProgressBar } from '../progress.ts'
 import { type RemoteNode, type RemoteScheduleResult, scheduleInChunks } from '../remote.ts'
 import { tableLines } from '../table.ts'
-import { instantText, relativeText, wallText } from '../texts.ts'
+import { instantText, relativeText, wallClockText } from '../texts.ts'
 import {
   detectDamage,
   type ImportPlan,
   importTag,
+  type LineChangeKind,
   planImport,
   type SuspectedDamage,
-  type Verdict,
 } from './import-plan.ts'
-import { type CrontabChoices, type LoadedCrontab, readCrontab } from './read-crontab.ts'
+import { type CrontabReadOptions, type LoadedCrontab, readCrontab } from './read-crontab.ts'
 
 const BATCH_SIZE = 200
 
 /** The node methods that an import uses. The target is a remote node or the local node of `carillon up`. */
 type ImportTarget = Pick<RemoteNode, 'tasks' | 'scheduleTasks' | 'cancel'>
 
-interface ComparedPlan extends ImportPlan {
+interface PlanWithExistingTasks extends ImportPlan {
   readonly existing: readonly TaskView[]
   /** Set if the crontab looks truncated or has lost most of its lines. */
   readonly doubt?: SuspectedDamage
@@ -44,7 +44,7 @@ export async function planCrontabImport(
   target: ImportTarget | undefined,
   crontab: LoadedCrontab,
   now: number,
-): Promise<ComparedPlan> {
+): Promise<PlanWithExistingTasks> {
   const existing: TaskView[] = []
   const tasks = target?.tasks({ tag: importTag(crontab.name) }) ?? []
   for await (const task of tasks) existing.push(task)
@@ -54,7 +54,7 @@ export async function planCrontabImport(
 }
 
 /** Lists the lines whose run times have changed, whether or not they were edited. */
-export function movedLines(plan: ImportPlan): { line: number; reason: string }[] {
+export function linesWithChangedTimes(plan: ImportPlan): { line: number; reason: string }[] {
   return plan.lines.flatMap(({ line, schedule, moved }) => {
     if (moved === undefined) return []
     const { before, from, to } = moved
@@ -79,7 +79,7 @@ function shiftReason(before: Schedule, after: Schedule): string {
 function zonedTimeText(at: number | null, schedule: Schedule): string {
   if (at === null) return 'no time'
   const zone = schedule.kind === 'cron' ? schedule.tz : 'UTC'
-  return `${wallText(at, zone).slice(0, 16)} ${zone}`
+  return `${wallClockText(at, zone).slice(0, 16)} ${zone}`
 }
 
 interface ImportOutcome {
@@ -113,10 +113,14 @@ export async function importCrontab(
   [file = '-']: readonly string[],
 ): Promise<number> {
   const { flags } = context
-  const crontab = await readCrontab(context, file, flags.texts<CrontabChoices>('--name', '--tz', '--form'))
+  const crontab = await readCrontab(
+    context,
+    file,
+    flags.texts<CrontabReadOptions>('--name', '--tz', '--form'),
+  )
   const isDryRun = flags.has('--dry-run')
   const node = isDryRun ? await findOptionalNode(context, 'the file') : await findNode(context)
-  if (node !== undefined) await checkCommands(context, node, isDryRun)
+  if (node !== undefined) await checkShellCommandsEnabled(context, node, isDryRun)
   const plan = await planCrontabImport(node, crontab, context.now)
   const prune = flags.has('--prune')
   // Without --prune, missing lines are harmless. A truncated line is always rejected, because it would run a different
@@ -139,19 +143,19 @@ export async function importCrontab(
   return isIncomplete ? EXIT.failed : EXIT.done
 }
 
-const NO_COMMANDS =
+const COMMANDS_DISABLED_MESSAGE =
   'This node does not run shell commands. Start it with `carillon up --commands`, then import again.'
 
 /** Throws if the node does not run shell commands. A dry run only prints a warning. */
-export async function checkCommands(
+export async function checkShellCommandsEnabled(
   context: CommandContext,
   node: RemoteNode,
   isDryRun: boolean,
 ): Promise<void> {
   const { handlers } = await node.status()
   if (handlers.includes('command')) return
-  if (!isDryRun) throw new CliError(EXIT.failed, 'NOT_FOUND', NO_COMMANDS)
-  context.warn(`carillon: ${NO_COMMANDS}`)
+  if (!isDryRun) throw new CliError(EXIT.failed, 'NOT_FOUND', COMMANDS_DISABLED_MESSAGE)
+  context.warn(`carillon: ${COMMANDS_DISABLED_MESSAGE}`)
 }
 
 /**
@@ -197,7 +201,7 @@ async function report(
 ): Promise<void> {
   const { now, zone, width } = context
   const refused = skippedLines(crontab)
-  const moved = movedLines(plan)
+  const moved = linesWithChangedTimes(plan)
   const gone = plan.gone.map(task => ({ ...task, removed: done.removed.has(task.id) }))
   if (context.json) {
     await context.printJson({
@@ -264,7 +268,7 @@ async function report(
 }
 
 export function summary(plan: ImportPlan, done: ImportOutcome, refused: number, isDryRun: boolean): string {
-  const count = (verdict: Verdict): number =>
+  const count = (verdict: LineChangeKind): number =>
     plan.lines.filter(line => line.verdict === verdict && !done.failed.has(line.id)).length
   const kept = plan.gone.length - done.removed.size
   const parts = [`${count('added')} added`, `${count('changed')} changed`, `${count('unchanged')} unchanged`]

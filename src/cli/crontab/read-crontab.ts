@@ -6,7 +6,7 @@
 import { hostname } from 'node:os'
 import { resolve } from 'node:path'
 import { isCarillonError } from '../../errors.ts'
-import { linesOfFile } from '../../lib/text.ts'
+import { decodeFileLeniently } from '../../lib/text.ts'
 import { splitLines } from '../../model/task/crontab/lines.ts'
 import { CRONTAB_LINES_MAX, type Crontab, parseCrontab } from '../../model/task/crontab/parse.ts'
 import type { CrontabForm } from '../../model/task/crontab/user-column.ts'
@@ -41,7 +41,7 @@ export interface LoadedCrontab extends CrontabTasks {
   readonly commands: readonly string[]
 }
 
-export interface CrontabChoices {
+export interface CrontabReadOptions {
   readonly name?: string | undefined
   readonly tz?: string | undefined
   readonly form?: 'auto' | CrontabForm | undefined
@@ -52,7 +52,7 @@ export interface CrontabChoices {
 /** Returns the import name, which appears in the IDs and the tag of the file's tasks. */
 export function crontabName(
   path: string,
-  { name: given = importName(path), machine }: CrontabChoices,
+  { name: given = importName(path), machine }: CrontabReadOptions,
 ): string {
   if (importName(given) !== given)
     throw usageError(`--name is '${given}'. Expected 1 to 60 letters, digits, underscores, dots or hyphens.`)
@@ -63,12 +63,12 @@ export function crontabName(
 export async function readCrontab(
   context: CommandContext,
   path: string,
-  choices: CrontabChoices = {},
+  choices: CrontabReadOptions = {},
 ): Promise<LoadedCrontab> {
   const { tz, form = 'auto', machine } = choices
   const name = crontabName(path, choices)
   const label = machine === undefined ? undefined : machineLabel(machine)
-  const text = await context.read(path, 'the crontab', linesOfFile).catch(error => {
+  const text = await context.read(path, 'the crontab', decodeFileLeniently).catch(error => {
     throw new CrontabDamaged(toCliFailure(error).message)
   })
   if (text.includes('\0'))
@@ -76,7 +76,7 @@ export async function readCrontab(
       `The crontab ${path} contains NUL characters. Check that the file is intact and saved as UTF-8.`,
     )
   const crontab = parse(text, {
-    form: form === 'auto' ? (formByPath(path) ?? 'auto') : form,
+    form: form === 'auto' ? (inferFormatFromPath(path) ?? 'auto') : form,
     tz: tz ?? context.zone,
   })
   const wanted = tasksFromEntries(crontab.entries, name, context.now, label)
@@ -118,7 +118,7 @@ function parse(text: string, options: { form: 'auto' | CrontabForm; tz: string }
  * Infers from the directory whether the crontab has a user column, as cron does. Copies such as `backup/etc/cron.d/php`
  * are recognized too. Returns undefined for other paths.
  */
-function formByPath(path: string): CrontabForm | undefined {
+function inferFormatFromPath(path: string): CrontabForm | undefined {
   if (path === '-') return undefined
   const full = resolve(path).replaceAll('\\', '/')
   if (/\/etc\/(?:crontab|cron\.d\/[^/]+)$/.test(full)) return 'system'
@@ -156,7 +156,7 @@ function userWarnings({ entries }: Crontab): Crontab['warnings'] {
  * How many word positions of an invalid line are tried as the start of its command. This covers five schedule fields, a
  * surplus field and a user name.
  */
-const SUFFIXES_MAX = 8
+const COMMAND_GUESSES_MAX = 8
 
 /**
  * Guesses the command of an invalid crontab line, by returning the rest of the line after each of its first words. The
@@ -167,7 +167,7 @@ const SUFFIXES_MAX = 8
 function possibleCommands(text: string): string[] {
   const [head = ''] = text.split(/(?<!\\)%/)
   const line = head.replaceAll('\\%', '%').trim()
-  const starts = [...line.matchAll(/(?<=\s)\S/g)].slice(0, SUFFIXES_MAX)
+  const starts = [...line.matchAll(/(?<=\s)\S/g)].slice(0, COMMAND_GUESSES_MAX)
   return line.endsWith('*') ? [] : starts.map(({ index }) => line.slice(index))
 }
 

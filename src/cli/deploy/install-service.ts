@@ -13,7 +13,7 @@ import { redact } from '../../lib/redact.ts'
 import { CliError, EXIT, usageError } from '../arguments.ts'
 import { type CommandContext, unreadableFileError } from '../context.ts'
 import type { Flag, Flags } from '../flags.ts'
-import { checkUpFlags, GRACE_MS } from '../up/up-settings.ts'
+import { checkUpFlags, DEFAULT_SHUTDOWN_GRACE_MS } from '../up/up-settings.ts'
 
 const UNIT_DIRECTORY = '/etc/systemd/system'
 const INSTALLER_FLAGS: readonly Flag[] = ['--name', '--user', '--writable', '--to', '--print', '--force']
@@ -69,7 +69,7 @@ export async function installService(context: CommandContext): Promise<number> {
     throw usageError(
       `${exposed.split('=')[0]} contains a password or a token, and unit files are world-readable. Move the secret to an upper-case environment variable in ${envFilePath(name)}.`,
     )
-  const files = await filesOf(flags)
+  const files = await requiredFilesOf(flags)
   const program = [process.execPath, mainFile()]
   const unit = renderUnit(flags, name, program)
 
@@ -103,11 +103,13 @@ export async function installService(context: CommandContext): Promise<number> {
 
 function renderUnit(flags: Flags, name: string, program: readonly string[]): string {
   const user = flags.text('--user')
-  const command = [...program, 'up', ...upArguments(flags)].map(word => quoted(word).replaceAll('$', '$$$$'))
+  const command = [...program, 'up', ...upArguments(flags)].map(word =>
+    quoteUnitWord(word).replaceAll('$', '$$$$'),
+  )
   // systemd passes the keys to the service as a credential, so only root needs access to the file.
   const keys = flags.text('--encryption-keys')
   if (keys !== undefined) command.push(`--encryption-keys=\${CREDENTIALS_DIRECTORY}/${KEYS_CREDENTIAL}`)
-  const stopS = Math.ceil((flags.duration('--grace') ?? GRACE_MS) / 1000) + SHUTDOWN_MARGIN_S
+  const stopS = Math.ceil((flags.duration('--grace') ?? DEFAULT_SHUTDOWN_GRACE_MS) / 1000) + SHUTDOWN_MARGIN_S
   const service = [
     'Type=notify',
     'NotifyAccess=all',
@@ -131,7 +133,7 @@ function renderUnit(flags: Flags, name: string, program: readonly string[]): str
     'LimitNOFILE=65536',
     '',
     user === undefined ? 'DynamicUser=yes' : `User=${user}`,
-    ...(flags.list('--writable') ?? []).map(path => `ReadWritePaths=${quoted(resolve(path))}`),
+    ...(flags.list('--writable') ?? []).map(path => `ReadWritePaths=${quoteUnitWord(resolve(path))}`),
     HARDENING,
   ]
   return `# Written by \`carillon install-service\`. Use \`systemctl edit ${name}\` for changes that survive a reinstall.
@@ -157,7 +159,7 @@ function upArguments({ given }: Flags): string[] {
 }
 
 /** Returns the files that the node reads at startup. Rejects if a file is missing. */
-async function filesOf(flags: Flags): Promise<string[]> {
+async function requiredFilesOf(flags: Flags): Promise<string[]> {
   const files: string[] = []
   for (const flag of ['--handlers', '--crontab', '--http-cert', '--http-key', '--encryption-keys'] as const)
     for (const path of [flags.value(flag) ?? []].flat().map(String)) {
@@ -212,6 +214,6 @@ function escapeUnitValue(text: string): string {
   return text.replaceAll('%', '%%')
 }
 
-function quoted(word: string): string {
+function quoteUnitWord(word: string): string {
   return /^[\w@+=:,./-]+$/.test(word) ? word : `"${escapeUnitValue(word).replace(/["\\]/g, '\\$&')}"`
 }

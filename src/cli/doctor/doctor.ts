@@ -3,7 +3,7 @@
 import { printable } from '../../lib/text.ts'
 import { EXIT } from '../arguments.ts'
 import { type CommandContext, type Style, toCliFailure } from '../context.ts'
-import { DEFAULT_HTTP_ADDRESS, dataDirOf, findNode, slotsOf } from '../find-node.ts'
+import { DEFAULT_HTTP_ADDRESS, dataDirOf, findNode, listSlotDirectories } from '../find-node.ts'
 import { checkDataDirectory } from './data-checks.ts'
 import { type Finding, failure, unknown } from './finding.ts'
 import { checkDisk, checkEnvironment, checkSystemClock, port } from './machine-checks.ts'
@@ -18,7 +18,7 @@ export async function doctor(context: CommandContext): Promise<number> {
   let isRunning = isNamed
   if (!isNamed) {
     const directory = dataDirOf(context)
-    const slots = await slotsOf(directory)
+    const slots = await listSlotDirectories(directory)
     for (const each of slots.length === 0 ? [directory] : slots) {
       const { findings: found, isInUse, mayWrite } = await checkDataDirectory(context, each)
       findings.push(...found, ...(await checkDisk(each, mayWrite)))

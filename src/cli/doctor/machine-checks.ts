@@ -12,16 +12,16 @@ import { type Finding, failure, ok, unknown, warning } from './finding.ts'
 
 /** Every connection and every table file of the store uses a file descriptor. */
 const OPEN_FILES_MIN = 4096
-const THREADS_MIN = 4
+const THREAD_POOL_SIZE_MIN = 4
 const FREE_BYTES_MIN = 128 * 2 ** 20
-const FREE_SHARE_LOW = 0.05
+const LOW_FREE_DISK_FRACTION = 0.05
 const FSYNC_SAMPLES = 10
 /**
  * The fsync latency at which `carillon doctor` warns. Each individually awaited `schedule()` call waits for one fsync.
  */
-const SYNC_MS_SLOW = 50
+const SLOW_FSYNC_MS = 50
 /** Network file systems by their statfs(2) type. Their locks and fsync are less reliable than those of a local disk. */
-const NETWORK_TYPES: Readonly<Record<number, string>> = {
+const NETWORK_FILE_SYSTEMS: Readonly<Record<number, string>> = {
   26985: 'NFS',
   4283649346: 'SMB',
   4266872130: 'SMB',
@@ -43,7 +43,7 @@ export async function checkEnvironment({ world }: CommandContext): Promise<Findi
       ),
     )
   const threads = Number(world.env.UV_THREADPOOL_SIZE ?? Number.NaN)
-  if (threads < THREADS_MIN)
+  if (threads < THREAD_POOL_SIZE_MIN)
     findings.push(
       warning(
         'environment',
@@ -81,7 +81,7 @@ export async function checkDisk(directory: string, mayWrite: boolean): Promise<F
   const path = await nearestExistingPath(resolve(directory))
   const { type, bavail, blocks, bsize, files, ffree } = await statfs(path)
   const findings: Finding[] = []
-  const network = NETWORK_TYPES[type]
+  const network = NETWORK_FILE_SYSTEMS[type]
   if (network !== undefined)
     findings.push(
       failure(
@@ -97,7 +97,7 @@ export async function checkDisk(directory: string, mayWrite: boolean): Promise<F
     findings.push(
       failure('disk', `${space}, too little to accept new tasks`, `Free at least ${bytesText(least)}.`),
     )
-  else if (blocks > 0 && freeBytes < totalBytes * FREE_SHARE_LOW)
+  else if (blocks > 0 && freeBytes < totalBytes * LOW_FREE_DISK_FRACTION)
     findings.push(
       warning(
         'disk',
@@ -130,11 +130,11 @@ async function checkFsyncLatency(path: string): Promise<Finding> {
     }
   } catch (error) {
     const { code, message } = error as NodeJS.ErrnoException
-    return failure('disk', `cannot write to ${path}: ${message}`, adviceToWrite(code))
+    return failure('disk', `cannot write to ${path}: ${message}`, adviceForWriteError(code))
   }
   const median = times.sort((a, b) => a - b)[FSYNC_SAMPLES >> 1] as number
   const text = `fsync takes ${median.toFixed(1)} ms`
-  return median < SYNC_MS_SLOW
+  return median < SLOW_FSYNC_MS
     ? ok('disk', text)
     : warning(
         'disk',
@@ -144,7 +144,7 @@ async function checkFsyncLatency(path: string): Promise<Finding> {
 }
 
 /** Returns the remedy for a write error with this errno code. */
-export function adviceToWrite(code: string | undefined): string {
+export function adviceForWriteError(code: string | undefined): string {
   if (code === 'ENOSPC') return 'The disk is full. Free some space or inodes.'
   if (code === 'EDQUOT') return 'Free some space, or raise the quota of the user that runs the node.'
   if (code === 'EROFS') return 'Mount the file system read-write, or choose another directory with --data.'

@@ -11,7 +11,7 @@ import { pluralize } from '../arguments.ts'
 import { formatDuration, timeText } from '../texts.ts'
 import { type Finding, failure, ok, warning } from './finding.ts'
 
-const LATE_MS = 10_000
+const START_DELAY_WARNING_MS = 10_000
 /** A two-member mesh acknowledges writes with a single replica. */
 const TWO_MEMBERS = 2
 
@@ -69,7 +69,7 @@ export function checkWorkload(status: StatusView): Finding[] {
       warning('work', `the mesh is ${printable(text)}`, 'To end the freeze now, run `carillon thaw`.'),
     )
   }
-  if (latenessMs.p99 > LATE_MS)
+  if (latenessMs.p99 > START_DELAY_WARNING_MS)
     findings.push(
       warning(
         'work',
@@ -144,7 +144,7 @@ export function checkClockSkew({ mesh, now }: StatusView, localNow: number): Fin
       ),
     )
   }
-  if (Math.abs(now - localNow) > CLOCK_SKEW_TOLERANCE_MS + LATE_MS)
+  if (Math.abs(now - localNow) > CLOCK_SKEW_TOLERANCE_MS + START_DELAY_WARNING_MS)
     findings.push(
       warning(
         'clock',

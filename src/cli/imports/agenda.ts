@@ -5,10 +5,10 @@
 
 import { isObject } from '../../lib/json.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
-import { cronParserTimes } from '../../model/task/schedule/foreign/dialects.ts'
-import { Fields, handlerOf, priorityOf } from './fields.ts'
+import { parseCronParserDialect } from '../../model/task/schedule/foreign/dialects.ts'
+import { clampPriority, Fields, toHandlerName } from './fields.ts'
 import { exactNumber, jsonValues, stringifyExact } from './json.ts'
-import { type Draft, type Importer, NotImportable } from './reading.ts'
+import { type Importer, NotImportable, type TaskDraft } from './reading.ts'
 
 const UNIT_SECONDS = new Map(
   Object.entries({
@@ -21,16 +21,16 @@ const UNIT_SECONDS = new Map(
     year: 31_536_000,
   }),
 )
-const NUMBERS = 'zero one two three four five six seven eight nine ten eleven twelve'.split(' ')
-const TENS = 'twenty thirty forty fifty sixty seventy eighty ninety'.split(' ')
-const TEENS = 'thirteen fourteen fifteen sixteen seventeen eighteen nineteen'.split(' ')
+const NUMBER_WORDS = 'zero one two three four five six seven eight nine ten eleven twelve'.split(' ')
+const TENS_WORDS = 'twenty thirty forty fifty sixty seventy eighty ninety'.split(' ')
+const TEEN_WORDS = 'thirteen fourteen fifteen sixteen seventeen eighteen nineteen'.split(' ')
 const BSON_TYPE = /(?<=\{")\$(?:oid|date|numberDecimal|binary|uuid|regex|regularExpression|timestamp)(?=":)/g
 
 export const readAgenda: Importer = async (context, files, reading) => {
   let ended = 0
   for (const from of files) {
     const text = await context.read(from, 'the export')
-    for (const document of reading.attempt({ from, name: '' }, () => jsonValues(text).flat()) ?? []) {
+    for (const document of reading.tryOrReject({ from, name: '' }, () => jsonValues(text).flat()) ?? []) {
       const fields = new Fields(plainJson(document))
       const types = isObject(document) ? stringifyExact(document.data ?? null).match(BSON_TYPE) : null
       if (types !== null)
@@ -52,14 +52,20 @@ export const readAgenda: Importer = async (context, files, reading) => {
       reading.addDraft({ from, name: name === '' ? (id ?? '') : own }, () => {
         if (name === '' || id === undefined)
           throw new NotImportable('A document has no name or no _id, so it is not an Agenda job.')
-        return draftOf(fields, isRepeated, tz => reading.zoneOr(tz, context, 'the machine that runs Agenda'))
+        return jobToDraft(fields, isRepeated, tz =>
+          reading.resolveTimeZone(tz, context, 'the machine that runs Agenda'),
+        )
       })
     }
   }
   if (ended > 0) reading.notes.add(`Completed or failed jobs that were not imported: ${ended}`)
 }
 
-function draftOf(fields: Fields, isRepeated: boolean, zoneOr: (tz: string | undefined) => string): Draft {
+function jobToDraft(
+  fields: Fields,
+  isRepeated: boolean,
+  zoneOr: (tz: string | undefined) => string,
+): TaskDraft {
   const nextAt = fields.instant('nextRunAt')
   if (!isRepeated && nextAt === undefined)
     throw new NotImportable('The job is running. Wait for it to finish, then export again.')
@@ -75,15 +81,17 @@ function draftOf(fields: Fields, isRepeated: boolean, zoneOr: (tz: string | unde
   if (!isRepeated) fields.drop('a worker had claimed the job, so it may also run in Agenda', 'lockedAt')
   fields.ignoreDefaults({ fork: false })
   fields.ignore('progress', 'result', 'shouldSaveResult')
-  const { times, ...when } = isRepeated ? repeatOf(fields, nextAt, zoneOr) : { at: nextAt, times: undefined }
+  const { times, ...when } = isRepeated
+    ? recurrenceOptionsOf(fields, nextAt, zoneOr)
+    : { at: nextAt, times: undefined }
   const isStopped = isRepeated && nextAt === undefined
   if (isStopped) fields.remark('nextRunAt', 'is empty, which stops the job in Agenda, so the task is paused')
   return {
     options: {
-      name: handlerOf(fields, 'name'),
+      name: toHandlerName(fields, 'name'),
       payload: fields.value('data'),
       ...when,
-      priority: priorityOf(fields, fields.number('priority', -(2 ** 31)) ?? 0),
+      priority: clampPriority(fields, fields.number('priority', -(2 ** 31)) ?? 0),
       retry: false,
     },
     times,
@@ -96,11 +104,11 @@ function draftOf(fields: Fields, isRepeated: boolean, zoneOr: (tz: string | unde
   }
 }
 
-function repeatOf(
+function recurrenceOptionsOf(
   fields: Fields,
   nextAt: number | undefined,
   zoneOr: (tz: string | undefined) => string,
-): Omit<TaskOptions, 'name'> & Pick<Draft, 'times'> {
+): Omit<TaskOptions, 'name'> & Pick<TaskDraft, 'times'> {
   const tz = fields.text('repeatTimezone')
   // A job is locked while it runs. If it becomes due meanwhile, it runs again when the lock is released.
   const shared = {
@@ -111,9 +119,12 @@ function repeatOf(
   const text = fields.text('repeatInterval')?.trim()
   if (text === undefined) fields.drop('does not apply to repeatAt, as in Agenda', 'repeatTimezone')
   if (text === undefined)
-    return { ...shared, times: [cronParserTimes(dailyAt(fields.text('repeatAt') ?? ''), zoneOr(undefined))] }
+    return {
+      ...shared,
+      times: [parseCronParserDialect(timeOfDayToCron(fields.text('repeatAt') ?? ''), zoneOr(undefined))],
+    }
   const every = intervalOf(text)
-  if (every === undefined) return { ...shared, times: [cronParserTimes(text, zoneOr(tz))] }
+  if (every === undefined) return { ...shared, times: [parseCronParserDialect(text, zoneOr(tz))] }
   return { ...shared, every, anchor: new Date((nextAt ?? 0) % every).toISOString() }
 }
 
@@ -123,7 +134,9 @@ function intervalOf(text: string): number | undefined {
   let [ms, count]: [number, number | undefined] = [0, undefined]
   for (const word of text.toLowerCase().match(/\d*\.?\d+|[a-z]+|[^\s,-]/g) ?? []) {
     const unit = UNIT_SECONDS.get(word.replace(/s$/, ''))
-    const named = TENS.includes(word) ? 20 + 10 * TENS.indexOf(word) : [...NUMBERS, ...TEENS].indexOf(word)
+    const named = TENS_WORDS.includes(word)
+      ? 20 + 10 * TENS_WORDS.indexOf(word)
+      : [...NUMBER_WORDS, ...TEEN_WORDS].indexOf(word)
     if (unit !== undefined) [ms, count] = [ms + (count ?? 1) * unit * 1000, undefined]
     else if (named >= 0 || /\d/.test(word)) count = (count ?? 0) + (named >= 0 ? named : Number(word))
     else if (!['and', 'a', 'an'].includes(word)) return undefined
@@ -132,7 +145,7 @@ function intervalOf(text: string): number | undefined {
 }
 
 /** Converts a time such as `3:30pm`, `at 15:30` or `noon` to a daily cron pattern. */
-function dailyAt(text: string): string {
+function timeOfDayToCron(text: string): string {
   const plain = text.toLowerCase().replace('noon', '12pm').replace('midnight', '12am')
   const [, hour, minute = '0', half] = /^\s*(?:at\s+)?(\d\d?)(?::(\d\d))?\s*(am|pm)?\s*$/.exec(plain) ?? []
   if (hour === undefined)

@@ -6,24 +6,30 @@
 import { type RedisReader, readRedis } from '../../adapters/stores/databases/foreign-data.ts'
 import { isObject } from '../../lib/json.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
-import { cronParserTimes } from '../../model/task/schedule/foreign/dialects.ts'
+import { parseCronParserDialect } from '../../model/task/schedule/foreign/dialects.ts'
 import { DAY_MS } from '../../model/task/schedule/zone.ts'
-import { attemptsOf, Fields, handlerOf, priorityOf } from './fields.ts'
+import { clampAttempts, clampPriority, Fields, toHandlerName } from './fields.ts'
 import { parseExact } from './json.ts'
-import { type Draft, type ImportCollector, type Importer, NotImportable, type Origin } from './reading.ts'
+import {
+  type ImportCollector,
+  type Importer,
+  NotImportable,
+  type SourceLocation,
+  type TaskDraft,
+} from './reading.ts'
 
-type Hash = Readonly<Record<string, string>>
+type RedisHash = Readonly<Record<string, string>>
 
 interface Job {
   readonly id: string
-  readonly hash: Hash
+  readonly hash: RedisHash
   readonly at: number
 }
 
 /** A delayed job's score is its due time, followed by 12 bits that order jobs within a millisecond. */
 const SCORES_PER_MS = 4096
 /** The abbreviated option names that BullMQ stores in Redis. */
-const SHORT_OPTIONS: Hash = {
+const OPTION_BY_ABBREVIATION: RedisHash = {
   de: 'deduplication',
   kl: 'keepLogs',
   tm: 'telemetry',
@@ -33,7 +39,7 @@ const SHORT_OPTIONS: Hash = {
   rdof: 'removeDependencyOnFailure',
 }
 /** Job fields that record history or duplicate an option. */
-const JOB_HISTORY =
+const IGNORED_JOB_FIELDS =
   'timestamp delay progress processedOn finishedOn failedReason stacktrace returnvalue ats stc pb rjk nrjid parent'.split(
     ' ',
   )
@@ -87,7 +93,7 @@ export const readBullmq: Importer = (context, [url = ''], reading) =>
         'max',
         'duration',
       )
-      const inQueue = (draft: Draft): Draft => ({
+      const inQueue = (draft: TaskDraft): TaskDraft => ({
         ...draft,
         queue,
         consumer: `${draft.consumer} in ${queue}`,
@@ -101,9 +107,16 @@ export const readBullmq: Importer = (context, [url = ''], reading) =>
         const hash = await redis.hash(`${base}repeat:${key}`)
         const next = jobsByScheduler.get(key)?.[0]
         const zoneOr = (tz: string | undefined): string =>
-          reading.zoneOr(tz, context, 'the machine that runs the workers')
+          reading.resolveTimeZone(tz, context, 'the machine that runs the workers')
         reading.addDraft({ from, name: `${queue}:${key}` }, () =>
-          inQueue(schedulerOf(Object.keys(hash).length > 0 ? hash : fieldsOfKey(key), score, next, zoneOr)),
+          inQueue(
+            schedulerToDraft(
+              Object.keys(hash).length > 0 ? hash : parseLegacyRepeatKey(key),
+              score,
+              next,
+              zoneOr,
+            ),
+          ),
         )
       }
       if (flags.has('--schedules-only')) continue
@@ -113,7 +126,7 @@ export const readBullmq: Importer = (context, [url = ''], reading) =>
         if (scores.has(job.hash.rjk) && job.id.endsWith(`:${scores.get(job.hash.rjk)}`)) continue
         // Include the timestamp, because job IDs restart after a queue is obliterated.
         const name = `${queue}:${job.id}:${job.hash.timestamp}`
-        reading.addDraft({ from, name }, () => inQueue(jobOf(job)))
+        reading.addDraft({ from, name }, () => inQueue(jobToDraft(job)))
       }
       await reportOtherJobs(redis, base, { from, name: queue }, reading)
     }
@@ -123,7 +136,7 @@ export const readBullmq: Importer = (context, [url = ''], reading) =>
 async function reportOtherJobs(
   redis: RedisReader,
   base: string,
-  { from, name }: Origin,
+  { from, name }: SourceLocation,
   reading: ImportCollector,
 ): Promise<void> {
   for (const id of await redis.list(`${base}active`))
@@ -161,7 +174,7 @@ async function waitingJobs(redis: RedisReader, base: string): Promise<Job[]> {
 }
 
 /** Before BullMQ 5.10, all settings were encoded in the key as `name:id:endDate:tz:pattern`. */
-function fieldsOfKey(key: string): Hash {
+function parseLegacyRepeatKey(key: string): RedisHash {
   const [, name, endDate = '', tz = '', when = ''] = /^(.*):[^:]*:(\d*):([^:]*):([^:]+)$/.exec(key) ?? []
   if (name === undefined) throw new NotImportable("The job scheduler's settings are missing from Redis.")
   return { name, endDate, tz, [/^\d+$/.test(when) ? 'every' : 'pattern']: when }
@@ -171,12 +184,12 @@ function fieldsOfKey(key: string): Hash {
  * Converts a BullMQ job scheduler to a recurring task. `next` is the job queued for the scheduler's next occurrence.
  * Older repeatable jobs store their data and options only in that job.
  */
-function schedulerOf(
-  hash: Hash,
+function schedulerToDraft(
+  hash: RedisHash,
   nextAt: number,
   next: Job | undefined,
   zoneOr: (tz: string | undefined) => string,
-): Draft {
+): TaskDraft {
   const nextOptions = jsonOf(next?.hash.opts)
   const repeat = new Fields(nextOptions).at('repeat')
   const fields = new Fields({ ...hash, opts: optionsOf(jsonOf(hash.opts) ?? nextOptions) })
@@ -201,7 +214,7 @@ function schedulerOf(
   fields.ignore('data', 'offset')
   return {
     options: {
-      name: handlerOf(fields, 'name'),
+      name: toHandlerName(fields, 'name'),
       payload: jsonOf(hash.data ?? next?.hash.data) ?? {},
       ...(every !== undefined && { every, anchor: new Date(nextAt % every).toISOString() }),
       // BullMQ treats the `startDate` of a cron pattern as exclusive.
@@ -209,24 +222,24 @@ function schedulerOf(
       ...(max === undefined || max > 0 ? { max, end } : { end: 0 }),
       ...policyOf(fields.at('opts'), 0),
     },
-    times: pattern === undefined ? undefined : [cronParserTimes(pattern, zoneOr(tz))],
+    times: pattern === undefined ? undefined : [parseCronParserDialect(pattern, zoneOr(tz))],
     storedNextAt: nextAt,
     consumer: hash.name,
     remarks: [...fields.remarks(), ...repeat.remarks()],
   }
 }
 
-function jobOf({ hash, at }: Job): Draft {
+function jobToDraft({ hash, at }: Job): TaskDraft {
   const { opts, data, priority, ...rest } = hash
   const fields = new Fields({ ...rest, opts: optionsOf(jsonOf(opts), priority) })
-  fields.ignore(...JOB_HISTORY, 'attemptsMade')
+  fields.ignore(...IGNORED_JOB_FIELDS, 'attemptsMade')
   fields.drop(
     'the link to the parent job is not imported, so the parent keeps waiting in BullMQ',
     'parentKey',
   )
   const policy = policyOf(fields.at('opts'), fields.number('atm') ?? fields.number('attemptsMade') ?? 0)
   return {
-    options: { name: handlerOf(fields, 'name'), payload: jsonOf(data), at, ...policy },
+    options: { name: toHandlerName(fields, 'name'), payload: jsonOf(data), at, ...policy },
     isJob: true,
     consumer: hash.name,
     remarks: fields.remarks(),
@@ -236,7 +249,9 @@ function jobOf({ hash, at }: Job): Draft {
 /** Expands the stored options. `priority` is the job's current priority, which overrides the original option. */
 function optionsOf(stored: unknown, priority?: string): object {
   const entries = Object.entries(isObject(stored) ? stored : {})
-  const options = Object.fromEntries(entries.map(([name, value]) => [SHORT_OPTIONS[name] ?? name, value]))
+  const options = Object.fromEntries(
+    entries.map(([name, value]) => [OPTION_BY_ABBREVIATION[name] ?? name, value]),
+  )
   if (typeof options.backoff === 'number') options.backoff = { delay: options.backoff }
   return priority === undefined ? options : { ...options, priority }
 }
@@ -248,11 +263,11 @@ function policyOf(options: Fields, attemptsMade: number): Pick<TaskOptions, 'ret
     'removeOnComplete',
     'removeOnFail',
   )
-  const max = attemptsOf(options, 'attempts', (options.number('attempts') ?? 1) - attemptsMade)
+  const max = clampAttempts(options, 'attempts', (options.number('attempts') ?? 1) - attemptsMade)
   const backoff = options.at('backoff')
   options.ignoreDefaults({
     lifo: false,
-    ...Object.fromEntries(Object.values(SHORT_OPTIONS).map(name => [name, false])),
+    ...Object.fromEntries(Object.values(OPTION_BY_ABBREVIATION).map(name => [name, false])),
   })
   const delay = backoff.number('delay') ?? 0
   const type = backoff.text('type') ?? 'fixed'
@@ -266,7 +281,7 @@ function policyOf(options: Fields, attemptsMade: number): Pick<TaskOptions, 'ret
     backoff.remark('delay', 'is capped at one day in Carillon')
   return {
     // In BullMQ, lower numbers run first, and jobs without a priority precede all others.
-    priority: priorityOf(options, -(options.number('priority') ?? 0)),
+    priority: clampPriority(options, -(options.number('priority') ?? 0)),
     retry: max > 1 && {
       kind,
       max,

@@ -19,36 +19,36 @@ import {
   variableFile,
 } from './terraform.ts'
 
-export interface Stack {
+export interface InfrastructureDocument {
   readonly from: string
   readonly value: unknown
 }
 
 /** Terraform loads these variable files automatically, in this order and before all others. */
 const AUTO_LOADED_FILES = [/^terraform\.tfvars(?:\.json)?$/, /\.auto\.tfvars(?:\.json)?$/]
-const OVERRIDE = /(?:^|_)override\.tf(?:\.json)?$/
-const FORMAT: DocumentFormat = {
+const OVERRIDE_FILE_PATTERN = /(?:^|_)override\.tf(?:\.json)?$/
+const TEMPLATE_FORMAT: DocumentFormat = {
   isRelevant: path =>
     path.length < 2 ||
     /schedule|events|target|input|parameters|mappings|custom|properties$/i.test(path.join('.')),
 }
-const PAUSED = 'so the task is paused'
+const PAUSED_SUFFIX = 'so the task is paused'
 
 export async function loadStacks(
   context: CommandContext,
   files: readonly string[],
   reading: ImportCollector,
-): Promise<Stack[]> {
-  const stacks: Stack[] = []
+): Promise<InfrastructureDocument[]> {
+  const stacks: InfrastructureDocument[] = []
   const terraform: TerraformFile[] = []
   for (const from of files) {
     const text = await context.read(from, 'the file')
     const isTerraform =
       /\.(?:tf|tfvars|tofu|hcl)$/.test(from) ||
       (!/\.(?:ya?ml|json)$/.test(from) && /^\s*(?:resource|module)\s+"/m.test(text))
-    if (isTerraform) reading.attempt({ from, name: '' }, () => terraform.push(parseTerraform(from, text)))
+    if (isTerraform) reading.tryOrReject({ from, name: '' }, () => terraform.push(parseTerraform(from, text)))
     else
-      for (const value of await documentsOf(text, from, reading, FORMAT)) {
+      for (const value of await documentsOf(text, from, reading, TEMPLATE_FORMAT)) {
         const fields = new Fields(value)
         if (fields.text('nextToken'))
           reading.omissions.add(
@@ -62,7 +62,10 @@ export async function loadStacks(
   return [...stacks, ...terraformStacks(terraform, reading)]
 }
 
-function terraformStacks(files: readonly TerraformFile[], reading: ImportCollector): Stack[] {
+function terraformStacks(
+  files: readonly TerraformFile[],
+  reading: ImportCollector,
+): InfrastructureDocument[] {
   const rank = ({ from }: TerraformFile): number =>
     [...AUTO_LOADED_FILES, /^/].findIndex(name => name.test(basename(from)))
   const ordered = files.toSorted(
@@ -73,7 +76,7 @@ function terraformStacks(files: readonly TerraformFile[], reading: ImportCollect
   const shared = [...folders.values()].filter(own => own.every(({ from }) => isVariableFile(from))).flat()
   return [...folders].flatMap(([folder, own]) => {
     for (const name of own.some(({ from }) => from.endsWith('.tf')) ? readdirSync(folder) : []) {
-      if (OVERRIDE.test(name))
+      if (OVERRIDE_FILE_PATTERN.test(name))
         reading.omissions.add(`The overrides in ${name} are not merged into the resources.`)
       else if (
         AUTO_LOADED_FILES.some(each => each.test(name)) &&
@@ -87,7 +90,7 @@ function terraformStacks(files: readonly TerraformFile[], reading: ImportCollect
 }
 
 /** The folders of the local modules that the stacks call. */
-export function calledModules(stacks: readonly Stack[]): Set<string> {
+export function calledModules(stacks: readonly InfrastructureDocument[]): Set<string> {
   return new Set(
     stacks.flatMap(({ from, value }) =>
       Object.values(new Fields(value).value('module') ?? {}).flatMap(call => {
@@ -118,10 +121,10 @@ export function isDeployed(objects: readonly unknown[], report: Fields): boolean
       if (value === true || value === 1) continue
       isCertain = false
       if (value === false || value === 0)
-        report.remark(name, `disables this resource in the imported files, ${PAUSED}`)
+        report.remark(name, `disables this resource in the imported files, ${PAUSED_SUFFIX}`)
       else if (typeof value === 'number')
-        report.remark(name, `is ${value}, but only one task is created, ${PAUSED}`)
-      else report.remark(name, `cannot be determined from these files, ${PAUSED}`)
+        report.remark(name, `is ${value}, but only one task is created, ${PAUSED_SUFFIX}`)
+      else report.remark(name, `cannot be determined from these files, ${PAUSED_SUFFIX}`)
     }
   return isCertain
 }

@@ -1,6 +1,6 @@
 /** Reads the documents of a YAML or JSON file for an importer. An unreadable document is reported with its line, and the other documents are imported. */
 
-import { foreignDocuments } from '../yaml.ts'
+import { lenientYamlDocuments } from '../yaml.ts'
 import type { YamlDialect, YamlWarning } from '../yaml-parser.ts'
 import { jsonValues } from './json.ts'
 import { type ImportCollector, NotImportable } from './reading.ts'
@@ -25,9 +25,9 @@ export async function documentsOf(
     // Try YAML before reporting the error, because a YAML document can also start with `{` or `[`.
     jsonError = error.message
   }
-  let documents = await foreignDocuments(text, dialect)
+  let documents = await lenientYamlDocuments(text, dialect)
   if (documents.some(document => 'error' in document)) {
-    const repaired = await foreignDocuments(withIndentedContinuations(text), dialect)
+    const repaired = await lenientYamlDocuments(withIndentedContinuations(text), dialect)
     if (repaired.length === documents.length)
       documents = documents.map((document, i) => ('error' in document ? (repaired[i] ?? document) : document))
   }

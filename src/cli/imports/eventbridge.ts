@@ -7,11 +7,11 @@
 import { dirname, resolve } from 'node:path'
 import { isObject } from '../../lib/json.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
-import { eventBridgeTimes } from '../../model/task/schedule/foreign/dialects.ts'
+import { parseEventBridgeCron } from '../../model/task/schedule/foreign/dialects.ts'
 import { calledModules, isDeployed, loadStacks } from './deployment.ts'
-import { attemptsOf, Fields, handlerOf, normalizeFieldName } from './fields.ts'
+import { clampAttempts, Fields, normalizeFieldName, toHandlerName } from './fields.ts'
 import { parseExact, stringifyExact } from './json.ts'
-import { type Draft, type ImportCollector, type Importer, NotImportable, safeName } from './reading.ts'
+import { type ImportCollector, type Importer, NotImportable, safeName, type TaskDraft } from './reading.ts'
 import { isUnresolved, isVariableFile } from './terraform.ts'
 
 interface FoundSchedule {
@@ -28,7 +28,7 @@ interface FoundSchedule {
   readonly type: string | undefined
 }
 
-const EXPRESSION = /^\s*(cron|rate|at)\s*\((.*)\)\s*$/s
+const SCHEDULE_EXPRESSION_PATTERN = /^\s*(cron|rate|at)\s*\((.*)\)\s*$/s
 const EVENTBRIDGE_TYPE =
   /^(?:aws_scheduler_schedule|awscc_(?:scheduler|events)_\w+|aws_cloudwatch_event_rule|AWS::(?:Events::Rule|Scheduler::Schedule)|Schedule(?:V2)?)$/
 /** Top-level sections that define values, as opposed to resources. */
@@ -58,7 +58,7 @@ const STRUCTURAL_KEYS = [
  * Matches the template paths that can contain schedule definitions, such as `functions.NAME.events`. An unresolved
  * variable at such a path may hide schedules.
  */
-const CONTAINER =
+const SCHEDULE_CONTAINER_PATH =
   /^(?:functions(?:\.[^.]+(?:\.events)?)?|resources|Resources(?:\..+\.Events(?:\.[^.]+)?)?|module\.[^.]+\.(?:schedules|rules))$/
 const UNIT_MS = new Map([
   ['minute', 60_000],
@@ -72,12 +72,16 @@ export const readEventBridge: Importer = async (context, files, reading) => {
   const all = documents.flatMap(({ from, value }) =>
     findSchedules(value, { from, path: [], parents: [], type: undefined }, reading),
   )
-  const used = new Set(all.filter(found => !isValue(found)).map(({ expression }) => expression))
+  const used = new Set(all.filter(found => !isVariableDefinition(found)).map(({ expression }) => expression))
   const isResolved = used.size > 0 && ![...used].some(isUnresolved)
   const counts = new Map<string, number>()
   for (const found of all) {
-    if (isValue(found) && (used.has(found.expression) || !EXPRESSION.test(found.expression))) continue
-    if (isValue(found) && isResolved) {
+    if (
+      isVariableDefinition(found) &&
+      (used.has(found.expression) || !SCHEDULE_EXPRESSION_PATTERN.test(found.expression))
+    )
+      continue
+    if (isVariableDefinition(found) && isResolved) {
       reading.omissions.add(
         `${found.from}: ${[...found.path, found.key].join('.')} is not imported, because no schedule was found that uses ${found.expression}.`,
       )
@@ -91,7 +95,7 @@ export const readEventBridge: Importer = async (context, files, reading) => {
       const count = (counts.get(`${found.from}\0${own}`) ?? 0) + 1
       counts.set(`${found.from}\0${own}`, count)
       reading.addDraft({ from: found.from, name: count === 1 ? own : `${own}:${count}` }, () =>
-        draftOf(found, target, modules.has(resolve(dirname(found.from)))),
+        scheduleToDraft(found, target, modules.has(resolve(dirname(found.from)))),
       )
     }
   }
@@ -108,7 +112,7 @@ export const readEventBridge: Importer = async (context, files, reading) => {
   )
 }
 
-function isValue({ from, path }: FoundSchedule): boolean {
+function isVariableDefinition({ from, path }: FoundSchedule): boolean {
   return isVariableFile(from) || VALUE_SECTIONS.includes(path[0] ?? '')
 }
 
@@ -119,7 +123,7 @@ function findSchedules(
 ): FoundSchedule[] {
   const { from, path, parents, type } = place
   if (Array.isArray(value)) return value.flatMap(each => findSchedules(each, place, reading))
-  if (isUnresolved(value) && CONTAINER.test(path.join('.')))
+  if (isUnresolved(value) && SCHEDULE_CONTAINER_PATH.test(path.join('.')))
     reading.omissions.add(
       `${from}: ${path.join('.')} is ${value}, which is not evaluated and may contain schedules.`,
     )
@@ -141,7 +145,9 @@ function findSchedules(
       (/^(?:schedule|rate)$/i.test(key) && (path.includes('events') || EVENTBRIDGE_TYPE.test(own ?? '')))
     const expressions = [each]
       .flat()
-      .filter(text => typeof text === 'string' && (isNamed ? text !== '' : EXPRESSION.test(text)))
+      .filter(
+        text => typeof text === 'string' && (isNamed ? text !== '' : SCHEDULE_EXPRESSION_PATTERN.test(text)),
+      )
     if (expressions.length === 0) {
       if (
         normalizeFieldName(key) === 'scheduleexpression' &&
@@ -206,7 +212,7 @@ function targetsOf({ object, path, parents }: FoundSchedule, documents: readonly
   return all.length === 0 ? [undefined] : all
 }
 
-function draftOf(found: FoundSchedule, given: unknown, isInModule: boolean): Draft {
+function scheduleToDraft(found: FoundSchedule, given: unknown, isInModule: boolean): TaskDraft {
   const { object, key, expression, type, path } = found
   if (type !== undefined && !EVENTBRIDGE_TYPE.test(type))
     throw new NotImportable(`The resource type is ${type}, which is not an EventBridge schedule.`)
@@ -250,13 +256,13 @@ function draftOf(found: FoundSchedule, given: unknown, isInModule: boolean): Dra
         'maximumEventAgeInSeconds',
         'is imported as the startWithin option, which limits the wait for the first attempt but not the retries',
       )
-  const { times, ...when } = whenOf(expression, fields)
+  const { times, ...when } = scheduleOptionsOf(expression, fields)
   return {
     options: {
-      name: handlerOf(target, 'arn', handler ?? safeName(nameOf(found))),
+      name: toHandlerName(target, 'arn', handler ?? safeName(nameOf(found))),
       payload: payloadOf(target),
       ...when,
-      retry: retries === undefined ? undefined : attemptsOf(target, 'retryPolicy', retries + 1),
+      retry: retries === undefined ? undefined : clampAttempts(target, 'retryPolicy', retries + 1),
       startWithin: age === undefined ? undefined : `${age}s`,
     },
     times,
@@ -277,10 +283,10 @@ function isActive(found: FoundSchedule, given: unknown, fields: Fields, target: 
       : !isObject(given)
   if (hasNoTarget)
     fields.remark('targets', 'no target for this rule was found in the imported files, so the task is paused')
-  if (isValue(found))
+  if (isVariableDefinition(found))
     fields.remark(found.key, 'is a variable that no resource in these files uses, so the task is paused')
   return [
-    !hasNoTarget && !isValue(found),
+    !hasNoTarget && !isVariableDefinition(found),
     isDeployed([...found.parents, found.object], fields),
     isDeployed([given], target),
     ...['state', 'enabled', 'isEnabled'].map(
@@ -289,8 +295,11 @@ function isActive(found: FoundSchedule, given: unknown, fields: Fields, target: 
   ].every(Boolean)
 }
 
-function whenOf(expression: string, fields: Fields): Omit<TaskOptions, 'name'> & Pick<Draft, 'times'> {
-  const [, kind, inner = ''] = EXPRESSION.exec(expression) ?? []
+function scheduleOptionsOf(
+  expression: string,
+  fields: Fields,
+): Omit<TaskOptions, 'name'> & Pick<TaskDraft, 'times'> {
+  const [, kind, inner = ''] = SCHEDULE_EXPRESSION_PATTERN.exec(expression) ?? []
   if (kind === undefined)
     throw new NotImportable(`The schedule is '${expression}'. Expected cron(…), rate(…) or at(…).`)
   const tz = fields.string('scheduleExpressionTimezone') ?? fields.string('timezone') ?? 'UTC'
@@ -320,7 +329,7 @@ function whenOf(expression: string, fields: Fields): Omit<TaskOptions, 'name'> &
     end: fields.instant('endDate', 'seconds'),
     jitter,
   }
-  if (kind === 'cron') return { ...bounds, times: [eventBridgeTimes(inner, tz)] }
+  if (kind === 'cron') return { ...bounds, times: [parseEventBridgeCron(inner, tz)] }
   const [, count, unit = ''] = /^\s*(\d+)\s+([a-z]+?)s?\s*$/i.exec(inner) ?? []
   const unitMs = UNIT_MS.get(unit.toLowerCase())
   if (unitMs === undefined)

@@ -8,9 +8,9 @@
  */
 
 import { isObject } from '../../lib/json.ts'
-import { NotImportable, type Remark, safeName } from './reading.ts'
+import { type FieldWarning, NotImportable, safeName } from './reading.ts'
 
-export interface Syntax {
+export interface SourceSyntax {
   /** Names must match exactly. By default, case and underscores are ignored, because formats spell the same field in several ways. */
   readonly isCaseSensitive?: boolean
   /** Matches a template placeholder. A string that contains a placeholder is reported when it is read. */
@@ -21,13 +21,13 @@ const ISO_DATE = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?) ?(Z|[
 
 export class Fields {
   readonly #path: string
-  readonly #syntax: Syntax
-  readonly #entries = new Map<string, { readonly name: string; readonly value: unknown }>()
+  readonly #syntax: SourceSyntax
+  readonly #fieldsByKey = new Map<string, { readonly name: string; readonly value: unknown }>()
   /** The fields that were read, with their nested objects. A field that was consumed whole has an empty list. */
-  readonly #read = new Map<string, readonly Fields[]>()
-  readonly #remarks: Remark[] = []
+  readonly #readFields = new Map<string, readonly Fields[]>()
+  readonly #remarks: FieldWarning[] = []
 
-  constructor(value: unknown, path = '', syntax: Syntax = {}) {
+  constructor(value: unknown, path = '', syntax: SourceSyntax = {}) {
     this.#path = path
     this.#syntax = syntax
     if (!isObject(value) && !isEmpty(value))
@@ -36,16 +36,16 @@ export class Fields {
       if (each === null || each === undefined) continue
       if (this.has(name))
         this.#remarks.push({ field: this.#pathOf(name), reason: `not imported: ${name} replaces it` })
-      this.#entries.set(this.#keyOf(name), { name, value: each })
+      this.#fieldsByKey.set(this.#keyOf(name), { name, value: each })
     }
   }
 
   names(): string[] {
-    return [...this.#entries.values()].map(({ name }) => name)
+    return [...this.#fieldsByKey.values()].map(({ name }) => name)
   }
 
   has(name: string): boolean {
-    return this.#entries.has(this.#keyOf(name))
+    return this.#fieldsByKey.has(this.#keyOf(name))
   }
 
   /**
@@ -138,11 +138,11 @@ export class Fields {
   list(name: string, path = this.#pathOf(name)): readonly Fields[] {
     const value = this.#peek(name) ?? []
     const parts =
-      this.#read.get(this.#keyOf(name)) ??
+      this.#readFields.get(this.#keyOf(name)) ??
       (Array.isArray(value)
         ? value.map((each, i) => new Fields(each, `${path}[${i}]`, this.#syntax))
         : [new Fields(value, path, this.#syntax)])
-    this.#read.set(this.#keyOf(name), parts)
+    this.#readFields.set(this.#keyOf(name), parts)
     return parts
   }
 
@@ -151,7 +151,7 @@ export class Fields {
     const [first] = this.list(name, path)
     if (first !== undefined) return first
     const empty = new Fields({}, path, this.#syntax)
-    this.#read.set(this.#keyOf(name), [empty])
+    this.#readFields.set(this.#keyOf(name), [empty])
     return empty
   }
 
@@ -160,7 +160,8 @@ export class Fields {
    * whether, when or how a task runs.
    */
   ignore(...names: readonly string[]): void {
-    for (const key of names.map(name => this.#keyOf(name))) if (!this.#read.has(key)) this.#read.set(key, [])
+    for (const key of names.map(name => this.#keyOf(name)))
+      if (!this.#readFields.has(key)) this.#readFields.set(key, [])
   }
 
   /** Ignores each field only if it has the given value. */
@@ -185,17 +186,21 @@ export class Fields {
    * Returns all warnings for the user: those added explicitly, and one for each field that was never read, including in
    * nested objects.
    */
-  remarks(): Remark[] {
-    const unread = [...this.#entries].filter(([key, { value }]) => !this.#read.has(key) && !isEmpty(value))
+  remarks(): FieldWarning[] {
+    const unread = [...this.#fieldsByKey].filter(
+      ([key, { value }]) => !this.#readFields.has(key) && !isEmpty(value),
+    )
     return [
       ...this.#remarks,
-      ...[...this.#read.values()].flat().flatMap(part => part.remarks()),
+      ...[...this.#readFields.values()].flat().flatMap(part => part.remarks()),
       ...unread.map(([, { name }]) => ({ field: this.#pathOf(name), reason: this.#unreadReason(name) })),
     ]
   }
 
   #unreadReason(name: string): string {
-    const meant = [...this.#read.keys()].find(key => normalizeFieldName(key) === normalizeFieldName(name))
+    const meant = [...this.#readFields.keys()].find(
+      key => normalizeFieldName(key) === normalizeFieldName(name),
+    )
     return meant === undefined
       ? 'not imported'
       : `not imported: the original scheduler only recognizes the spelling ${meant}`
@@ -212,7 +217,7 @@ export class Fields {
   }
 
   #peek(name: string): unknown {
-    return this.#entries.get(this.#keyOf(name))?.value
+    return this.#fieldsByKey.get(this.#keyOf(name))?.value
   }
 
   #keyOf(name: string): string {
@@ -220,7 +225,7 @@ export class Fields {
   }
 
   #pathOf(name: string): string {
-    const written = this.#entries.get(this.#keyOf(name))?.name ?? name
+    const written = this.#fieldsByKey.get(this.#keyOf(name))?.name ?? name
     return this.#path === '' ? written : `${this.#path}.${written}`
   }
 }
@@ -235,7 +240,7 @@ function isEmpty(value: unknown): boolean {
 }
 
 /** Converts the name in the source's `field` to a valid handler name, and reports any change. */
-export function handlerOf(fields: Fields, field: string, name = fields.text(field) ?? ''): string {
+export function toHandlerName(fields: Fields, field: string, name = fields.text(field) ?? ''): string {
   // The handler `command` runs shell commands, so job data must never reach it.
   const handler = name === 'command' ? 'command-job' : safeName(name)
   if (handler !== name)
@@ -244,13 +249,13 @@ export function handlerOf(fields: Fields, field: string, name = fields.text(fiel
 }
 
 /** Clamps a priority to Carillon's range. The caller must convert it so that higher values run first. */
-export function priorityOf(fields: Fields, priority: number): number | undefined {
+export function clampPriority(fields: Fields, priority: number): number | undefined {
   if (Math.abs(priority) > 100) fields.remark('priority', 'is clamped to the range -100 to 100')
   return Math.max(-100, Math.min(100, priority)) || undefined
 }
 
 /** Clamps the total number of attempts, and reports a reduction under `field`. */
-export function attemptsOf(fields: Fields, field: string, count: number): number {
+export function clampAttempts(fields: Fields, field: string, count: number): number {
   if (count > 1000) fields.remark(field, 'is capped at 1000 attempts')
   return Math.max(1, Math.min(1000, count))
 }

@@ -5,15 +5,15 @@
 
 import { type PostgresReader, readPostgres } from '../../adapters/stores/databases/foreign-data.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
-import { graphileTimes } from '../../model/task/schedule/foreign/dialects.ts'
-import { attemptsOf, Fields, handlerOf, priorityOf } from './fields.ts'
+import { parseGraphileCron } from '../../model/task/schedule/foreign/dialects.ts'
+import { clampAttempts, clampPriority, Fields, toHandlerName } from './fields.ts'
 import { exactNumber, parseExact } from './json.ts'
-import { type Draft, type Importer, NotImportable } from './reading.ts'
+import { type Importer, NotImportable, type TaskDraft } from './reading.ts'
 import { timeSpan } from './time-span.ts'
 
 type Row = Record<string, unknown>
 
-const LINE = /^((?:[\d*/,-]+\s+){5})([_a-zA-Z][\w:/-]*)(?:\s+\?(\S+))?(?:\s+(\{.*\}))?$/
+const CRONTAB_LINE_PATTERN = /^((?:[\d*/,-]+\s+){5})([_a-zA-Z][\w:/-]*)(?:\s+\?(\S+))?(?:\s+(\{.*\}))?$/
 
 export const readGraphileWorker: Importer = async (context, sources, reading) => {
   for (const source of sources) {
@@ -26,14 +26,14 @@ export const readGraphileWorker: Importer = async (context, sources, reading) =>
             { from, name: '' },
             `The schema ${schema} has no jobs table. If graphile-worker uses another schema, pass --schema.`,
           )
-        for (const row of jobs ?? []) reading.addDraft({ from, name: String(row.id) }, () => jobOf(row))
+        for (const row of jobs ?? []) reading.addDraft({ from, name: String(row.id) }, () => jobToDraft(row))
       })
       continue
     }
     const lines = (await context.read(source, 'the crontab')).split(/\r\n?|\n/).map(line => line.trim())
     for (const [i, line] of lines.entries()) {
       if (line === '' || line.startsWith('#')) continue
-      const [, pattern, task = '', query, payload] = LINE.exec(line) ?? []
+      const [, pattern, task = '', query, payload] = CRONTAB_LINE_PATTERN.exec(line) ?? []
       const parameters = new URLSearchParams(query)
       const options = Object.fromEntries(parameters)
       reading.addDraft({ from: `${source}:${i + 1}`, name: options.id ?? task }, () => {
@@ -46,7 +46,7 @@ export const readGraphileWorker: Importer = async (context, sources, reading) =>
         for (const name of parameters.keys())
           if (parameters.getAll(name).length > 1)
             fields.remark(name, 'is given more than once: the last value is used')
-        return lineOf(pattern, fields, payload)
+        return crontabLineToDraft(pattern, fields, payload)
       })
     }
   }
@@ -56,7 +56,7 @@ export const readGraphileWorker: Importer = async (context, sources, reading) =>
     )
 }
 
-function lineOf(pattern: string, fields: Fields, payload: string | undefined): Draft {
+function crontabLineToDraft(pattern: string, fields: Fields, payload: string | undefined): TaskDraft {
   fields.ignore('id')
   const fill = fields.text('fill')
   const fillMs = fill === undefined ? 0 : timeSpan(fill)
@@ -68,13 +68,13 @@ function lineOf(pattern: string, fields: Fields, payload: string | undefined): D
     )
   return {
     options: {
-      name: handlerOf(fields, 'task'),
+      name: toHandlerName(fields, 'task'),
       payload: payload === undefined ? {} : parseJson5(payload),
       ...(fillMs > 0 ? { misfire: { kind: 'all', max: 1000 }, startWithin: fillMs } : { misfire: 'skip' }),
-      ...policyOf(fields, 'queue', attemptsOf(fields, 'max', fields.number('max') ?? 25)),
+      ...policyOf(fields, 'queue', clampAttempts(fields, 'max', fields.number('max') ?? 25)),
     },
     consumer: fields.text('task'),
-    times: [graphileTimes(pattern)],
+    times: [parseGraphileCron(pattern)],
     remarks: fields.remarks(),
   }
 }
@@ -95,7 +95,7 @@ async function readJobs(database: PostgresReader, schema: string): Promise<Row[]
   }))
 }
 
-function jobOf(row: Row): Draft {
+function jobToDraft(row: Row): TaskDraft {
   const left = Number(row.max_attempts) - Number(row.attempts)
   if (row.locked_at) throw new NotImportable('The job is running. Wait for it to finish, then import again.')
   if (left <= 0) throw new NotImportable('The job has failed permanently.')
@@ -104,10 +104,10 @@ function jobOf(row: Row): Draft {
   fields.ignore('created_at', 'updated_at', 'last_error', 'revision', 'locked_by')
   return {
     options: {
-      name: handlerOf(fields, 'task_identifier'),
+      name: toHandlerName(fields, 'task_identifier'),
       payload: fields.value('payload'),
       at: fields.instant('run_at'),
-      ...policyOf(fields, 'queue_name', attemptsOf(fields, 'max_attempts', left)),
+      ...policyOf(fields, 'queue_name', clampAttempts(fields, 'max_attempts', left)),
     },
     isJob: true,
     consumer: fields.text('task_identifier'),
@@ -126,7 +126,7 @@ function policyOf(
     queue,
   )
   return {
-    priority: priorityOf(fields, -(fields.number('priority', -(2 ** 31)) ?? 0)),
+    priority: clampPriority(fields, -(fields.number('priority', -(2 ** 31)) ?? 0)),
     // Approximates Graphile Worker's delays of e, e², … seconds, which are capped at six hours.
     retry: max > 1 && { max, base: '3s', maxDelay: '6h', jitter: false },
     tenant: fields.text(queue),

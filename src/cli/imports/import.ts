@@ -7,7 +7,7 @@ import { checkZone } from '../../model/task/schedule/zone.ts'
 import type { TaskView } from '../../model/task/views.ts'
 import { EXIT, pluralize, usageError } from '../arguments.ts'
 import { type CommandContext, toCliFailure } from '../context.ts'
-import { checkCommands, findOptionalNode } from '../crontab/import.ts'
+import { checkShellCommandsEnabled, findOptionalNode } from '../crontab/import.ts'
 import { findNode } from '../find-node.ts'
 import { ProgressBar } from '../progress.ts'
 import { type RemoteNode, scheduleInChunks } from '../remote.ts'
@@ -15,8 +15,8 @@ import { requireImportRole } from '../require-role.ts'
 import type { Action } from '../specs/command.ts'
 import { tableLines } from '../table.ts'
 import { commandOfTask, instantText, scheduleText } from '../texts.ts'
-import { type PlannedTask, planTasks, type Verdict } from './plan.ts'
-import { ImportCollector, type Importer, type Origin } from './reading.ts'
+import { type PlannedTask, planTasks, type TaskChangeKind } from './plan.ts'
+import { ImportCollector, type Importer, type SourceLocation } from './reading.ts'
 
 const BATCH_SIZE = 200
 /** The maximum number of queued jobs in the table. `--json` lists all of them. */
@@ -69,7 +69,7 @@ async function checkHandlers(
       verdict === 'past' || handlers.includes(name) ? [] : [name],
     ),
   )
-  if (missing.delete('command')) await checkCommands(context, node, isDryRun)
+  if (missing.delete('command')) await checkShellCommandsEnabled(context, node, isDryRun)
   if (missing.size > 0)
     reading.notes.add(
       `Handlers missing on this node: ${[...missing].join(', ')}. Their runs will wait for a worker.`,
@@ -139,7 +139,7 @@ async function report(
   if (rows.length > 0) for (const line of tableLines(columns, rows, width, paint)) await context.print(line)
   if (jobs.length > JOBS_SHOWN_MAX)
     await context.print(`and ${pluralize(jobs.length - JOBS_SHOWN_MAX, 'more job')}`)
-  for (const line of remarkLines(tasks)) context.warn(line)
+  for (const line of fieldWarningLines(tasks)) context.warn(line)
   for (const each of notTaken) context.warn(`${originText(each)} was not imported: ${each.reason}`)
   for (const note of [...omissions, ...notes]) context.warn(note)
   await context.print(`${isChanged ? '' : 'Nothing was changed: '}${summary(tasks, notTaken.length)}`)
@@ -149,7 +149,7 @@ async function report(
  * Formats the warnings about fields that were not imported exactly. Fields with the same reason share a line, and
  * queued jobs are grouped by handler.
  */
-function remarkLines(tasks: readonly PlannedTask[]): string[] {
+function fieldWarningLines(tasks: readonly PlannedTask[]): string[] {
   const groups = Map.groupBy(tasks, ({ isJob, options }) => (isJob ? `jobs of ${options.name}` : options.id))
   return [...groups].flatMap(([title, group]) => {
     const remarks = group.flatMap(task => task.remarks)
@@ -160,13 +160,13 @@ function remarkLines(tasks: readonly PlannedTask[]): string[] {
   })
 }
 
-function originText({ from, name }: Origin): string {
+function originText({ from, name }: SourceLocation): string {
   return name === '' ? from : `${name} (${from})`
 }
 
 function summary(tasks: readonly PlannedTask[], notTaken: number): string {
   if (tasks.length + notTaken === 0) return 'the source has nothing to import'
-  const count = (wanted: Verdict): number => tasks.filter(({ verdict }) => verdict === wanted).length
+  const count = (wanted: TaskChangeKind): number => tasks.filter(({ verdict }) => verdict === wanted).length
   const parts = [`${count('added')} added`, `${count('changed')} changed`, `${count('unchanged')} unchanged`]
   if (count('past') > 0) parts.push(`${count('past')} already ended`)
   if (notTaken > 0) parts.push(`${notTaken} not imported`)

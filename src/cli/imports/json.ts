@@ -1,6 +1,6 @@
 /** Parses JSON from other schedulers without rounding. An integer beyond 2^53 stays a bigint until `exactPayload` converts and reports it. */
 
-import { NotImportable, type Remark } from './reading.ts'
+import { type FieldWarning, NotImportable } from './reading.ts'
 
 export function parseExact(text: string): unknown {
   if (!/\d{16}/.test(text)) return JSON.parse(text)
@@ -20,7 +20,7 @@ export function stringifyExact(value: unknown): string {
 }
 
 /** The payload as plain JSON, with a remark for each kind of number that a JavaScript handler cannot receive unchanged. */
-export function exactPayload(given: unknown): { payload: unknown; remarks: Remark[] } {
+export function exactPayload(given: unknown): { payload: unknown; remarks: FieldWarning[] } {
   const reasons = new Set<string>()
   const text = JSON.stringify(given, (_, value: unknown) => {
     if (typeof value === 'number' && !Number.isFinite(value))

@@ -6,37 +6,40 @@
 
 import { isObject } from '../../lib/json.ts'
 import type { Overlap } from '../../model/task/policy.ts'
-import { kubernetesTimes } from '../../model/task/schedule/foreign/dialects.ts'
+import { parseKubernetesCron } from '../../model/task/schedule/foreign/dialects.ts'
 import type { CommandContext } from '../context.ts'
 import { type DocumentFormat, documentsOf } from './documents.ts'
-import { attemptsOf, Fields } from './fields.ts'
+import { clampAttempts, Fields } from './fields.ts'
 import { stringifyExact } from './json.ts'
-import { type ConfigMaps, commandOf, PLACEHOLDER } from './pod-command.ts'
-import { type Draft, type ImportCollector, type Importer, NotImportable } from './reading.ts'
+import { type ConfigMapLookup, commandOf, PLACEHOLDER } from './pod-command.ts'
+import { type ImportCollector, type Importer, NotImportable, type TaskDraft } from './reading.ts'
 import { timeSpan } from './time-span.ts'
 
 type Manifest = Record<string, unknown>
 
-const OVERLAPS = new Map<string, Overlap>([
+const OVERLAP_BY_CONCURRENCY_POLICY = new Map<string, Overlap>([
   ['Allow', 'allow'],
   // With `Forbid`, Kubernetes delays a due job until the running job has finished. That matches `queue-one`, not
   // `skip`.
   ['Forbid', 'queue-one'],
   ['Replace', 'cancel-old'],
 ])
-const FORMAT: DocumentFormat = {
+const MANIFEST_FORMAT: DocumentFormat = {
   isYaml11: true,
   isRelevant: (path, document) =>
     /^(?:CronJob|ScheduledJob|ConfigMap|Template|\w*List|)$/.test(
       String(isObject(document) ? (document.kind ?? '') : ''),
     ) && !path.some(name => name === 'labels' || name === 'annotations'),
 }
-const SYNTAX = { isCaseSensitive: true, placeholder: /\{\{[^{}]*\}\}|<no value>|%!\w\(|<path:[^<>]*>/ }
+const MANIFEST_SYNTAX = {
+  isCaseSensitive: true,
+  placeholder: /\{\{[^{}]*\}\}|<no value>|%!\w\(|<path:[^<>]*>/,
+}
 /**
  * Matches the annotations that are safe to ignore. All others produce a warning, because they can change how a pod
  * runs, for example by injecting secrets.
  */
-const BOOKKEEPING =
+const IGNORED_ANNOTATION_PATTERN =
   /^(?:kubectl\.kubernetes\.io\/|meta\.helm\.sh\/|checksum\/|argocd\.argoproj\.io\/tracking-id$|(?:kubernetes\.io\/)?description$)/
 
 export const readKubernetes: Importer = async (context, files, reading) => {
@@ -47,7 +50,7 @@ export const readKubernetes: Importer = async (context, files, reading) => {
       await context.read(from, 'the manifest'),
       from,
       reading,
-      FORMAT,
+      MANIFEST_FORMAT,
     )) {
       isEmpty = false
       for (const manifest of manifestsOf(document, reason => reading.omissions.add(`${from}: ${reason}`)))
@@ -60,7 +63,7 @@ export const readKubernetes: Importer = async (context, files, reading) => {
   )
   for (const { from, manifest } of all) {
     const { kind, spec } = manifest
-    const configMaps: ConfigMaps = name => {
+    const configMaps: ConfigMapLookup = name => {
       const found = maps.get(nameOf(manifest, name ?? ''))?.map(({ data }) => (isObject(data) ? data : {}))
       if (new Set(found?.map(stringifyExact)).size > 1)
         reading.omissions.add(
@@ -70,7 +73,7 @@ export const readKubernetes: Importer = async (context, files, reading) => {
     }
     if (kind === 'CronJob' || kind === 'ScheduledJob')
       reading.addDraft({ from, name: nameOf(manifest) }, () =>
-        draftOf(manifest, configMaps, context, reading),
+        cronJobToDraft(manifest, configMaps, context, reading),
       )
     else if (kind === 'Kustomization' || kind === 'HelmRelease')
       reading.omissions.add(`${from}: A ${kind} cannot be imported directly. Import its rendered output.`)
@@ -87,7 +90,7 @@ function manifestsOf(document: unknown, omit: (reason: string) => void): Manifes
     omit('A document is not imported. It has no kind, so it is not a Kubernetes manifest.')
     return []
   }
-  if (document.kind === 'Template') return manifestsOf(withParameters(document, omit), omit)
+  if (document.kind === 'Template') return manifestsOf(expandTemplateParameters(document, omit), omit)
   if (!Array.isArray(document.items)) return [document]
   if (new Fields(document).at('metadata').text('continue'))
     omit(
@@ -102,7 +105,10 @@ function manifestsOf(document: unknown, omit: (reason: string) => void): Manifes
 }
 
 /** The objects of a template, with the default values of its parameters. */
-function withParameters({ objects = [], parameters }: Manifest, omit: (reason: string) => void): unknown {
+function expandTemplateParameters(
+  { objects = [], parameters }: Manifest,
+  omit: (reason: string) => void,
+): unknown {
   const values = new Map(
     new Fields({ parameters }).list('parameters').map(each => [each.text('name'), each.text('value')]),
   )
@@ -128,15 +134,15 @@ function nameOf(manifest: Manifest, name?: string): string {
   return namespace === 'default' || PLACEHOLDER.test(namespace) ? own : `${namespace}:${own}`
 }
 
-function draftOf(
+function cronJobToDraft(
   manifest: Manifest,
-  maps: ConfigMaps,
+  maps: ConfigMapLookup,
   context: CommandContext,
   reading: ImportCollector,
-): Draft {
+): TaskDraft {
   if (nameOf(manifest) === nameOf(manifest, ''))
     throw new NotImportable('A CronJob has no name. Set metadata.name, or render the template first.')
-  const root = new Fields(manifest, '', SYNTAX)
+  const root = new Fields(manifest, '', MANIFEST_SYNTAX)
   const spec = root.at('spec', '')
   const template = spec.at('jobTemplate')
   const job = template.at('spec', 'job')
@@ -156,12 +162,14 @@ function draftOf(
   const every = pattern.startsWith('@every ') ? timeSpan(pattern.slice(7)) : undefined
   if (every !== undefined)
     spec.remark('schedule', 'the interval is aligned to the Unix epoch, not to the creation of the CronJob')
-  const tz = (): string => reading.zoneOr(inline ?? zone, context, "the cluster's controller", 'UTC')
-  const times = every === undefined ? [kubernetesTimes(pattern, tz())] : undefined
+  const tz = (): string => reading.resolveTimeZone(inline ?? zone, context, "the cluster's controller", 'UTC')
+  const times = every === undefined ? [parseKubernetesCron(pattern, tz())] : undefined
 
   const policy = spec.text('concurrencyPolicy') ?? 'Allow'
-  const overlap = [...OVERLAPS].find(([name]) => name.toLowerCase() === policy.toLowerCase())?.[1]
-  if (!OVERLAPS.has(policy))
+  const overlap = [...OVERLAP_BY_CONCURRENCY_POLICY].find(
+    ([name]) => name.toLowerCase() === policy.toLowerCase(),
+  )?.[1]
+  if (!OVERLAP_BY_CONCURRENCY_POLICY.has(policy))
     spec.remark(
       'concurrencyPolicy',
       `is '${policy}', which Kubernetes rejects. The task uses overlap: '${overlap ?? 'allow'}'`,
@@ -173,7 +181,7 @@ function draftOf(
     ...['parallelism', 'completions'].map(name => job.number(name) === 0),
     root.at('metadata').has('deletionTimestamp'),
   ]
-  const attempts = attemptsOf(job, 'backoffLimit', (job.number('backoffLimit') ?? 6) + 1)
+  const attempts = clampAttempts(job, 'backoffLimit', (job.number('backoffLimit') ?? 6) + 1)
   const [whole, each] = [job, pod].map(fields => fields.number('activeDeadlineSeconds', 1))
   if (whole !== undefined && attempts > 1)
     job.remark('activeDeadlineSeconds', 'becomes the timeout of each attempt, not of all attempts together')
@@ -211,5 +219,5 @@ function checkMetadata(metadata: Fields): void {
   metadata.ignore('managedFields', 'ownerReferences', 'finalizers')
   metadata.drop('the CronJob is being deleted, so the task is paused', 'deletionTimestamp')
   const annotations = metadata.at('annotations')
-  annotations.ignore(...annotations.names().filter(name => BOOKKEEPING.test(name)))
+  annotations.ignore(...annotations.names().filter(name => IGNORED_ANNOTATION_PATTERN.test(name)))
 }

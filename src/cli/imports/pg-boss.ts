@@ -2,22 +2,22 @@
 
 import { readPostgres } from '../../adapters/stores/databases/foreign-data.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
-import { cronParserTimes } from '../../model/task/schedule/foreign/dialects.ts'
+import { parseCronParserDialect } from '../../model/task/schedule/foreign/dialects.ts'
 import { DAY_MS } from '../../model/task/schedule/zone.ts'
-import { attemptsOf, Fields, handlerOf, priorityOf } from './fields.ts'
+import { clampAttempts, clampPriority, Fields, toHandlerName } from './fields.ts'
 import { parseExact } from './json.ts'
-import { type Draft, type Importer, NotImportable } from './reading.ts'
+import { type Importer, NotImportable, type TaskDraft } from './reading.ts'
 
 type Row = Record<string, unknown>
 
 /** Columns that only record a row's history. */
-const HISTORY =
+const HISTORY_COLUMN_PATTERN =
   /^(?:(?:created|updated|started|completed|heartbeat|sent)_?on|last_job_id|output|source_\w+|trace_context)$/
 /** Columns of a queue that hold statistics or describe its storage. */
-const QUEUE_STATE =
+const QUEUE_STATE_COLUMN_PATTERN =
   /_(?:count|on|delta|bins)$|^(?:ready_\w+|delta_seconds|warning_queued|singletons_active|partition(?:_name)?|table_name|notify)$/
 const RETENTION_DAYS = 14
-const DEFAULTS = { retentionSeconds: RETENTION_DAYS * 86_400, deletionSeconds: 7 * 86_400 }
+const RETENTION_DEFAULTS = { retentionSeconds: RETENTION_DAYS * 86_400, deletionSeconds: 7 * 86_400 }
 
 export const readPgBoss: Importer = (context, [url = ''], reading) =>
   readPostgres(url, parseExact, async (database, from) => {
@@ -35,7 +35,7 @@ export const readPgBoss: Importer = (context, [url = ''], reading) =>
     const isPaused = ({ name }: Row): boolean => Boolean(queues.get(name)?.paused_on)
     for (const row of schedules.filter(isWanted))
       reading.addDraft({ from, name: row.key ? `${row.name}:${row.key}` : String(row.name) }, () => ({
-        ...scheduleOf(row, queues.get(row.name) ?? {}),
+        ...scheduleToDraft(row, queues.get(row.name) ?? {}),
         isPaused: isPaused(row),
       }))
     // Before version 10, pg-boss had no table of queues.
@@ -47,13 +47,16 @@ export const readPgBoss: Importer = (context, [url = ''], reading) =>
     const jobs = await database.rows(schema, 'job', "state::text IN ('created', 'retry', 'active')")
     if (jobs === undefined) reading.reject({ from, name: '' }, `The database has no table ${schema}.job.`)
     for (const row of jobs?.filter(isWanted) ?? [])
-      reading.addDraft({ from, name: String(row.id) }, () => ({ ...jobOf(row), isPaused: isPaused(row) }))
+      reading.addDraft({ from, name: String(row.id) }, () => ({
+        ...jobToDraft(row),
+        isPaused: isPaused(row),
+      }))
   })
 
 function fieldsOf(row: Row): Fields {
   const fields = new Fields(row)
-  fields.ignore(...fields.names().filter(name => HISTORY.test(name)))
-  fields.ignoreDefaults(DEFAULTS)
+  fields.ignore(...fields.names().filter(name => HISTORY_COLUMN_PATTERN.test(name)))
+  fields.ignoreDefaults(RETENTION_DEFAULTS)
   const policy = fields.text('policy') ?? 'standard'
   if (policy !== 'standard')
     fields.remark(
@@ -63,7 +66,7 @@ function fieldsOf(row: Row): Fields {
   return fields
 }
 
-function scheduleOf({ cron, timezone, data, options, ...row }: Row, queue: Row): Draft {
+function scheduleToDraft({ cron, timezone, data, options, ...row }: Row, queue: Row): TaskDraft {
   const own = new Fields(options)
   const inherited = Object.entries(queue)
     // In version 10, a queue without a retry limit retries twice.
@@ -74,7 +77,7 @@ function scheduleOf({ cron, timezone, data, options, ...row }: Row, queue: Row):
           name === 'retry_limit' ? (value ?? 2) : value,
         ] as const,
     )
-    .filter(([name]) => !QUEUE_STATE.test(name) && !own.has(name))
+    .filter(([name]) => !QUEUE_STATE_COLUMN_PATTERN.test(name) && !own.has(name))
   const fields = fieldsOf({ ...Object.fromEntries(inherited), ...(options as object), ...row })
   fields.ignore('tz', 'key')
   fields.choice('kind', ['cron', 'rrule'])
@@ -82,10 +85,10 @@ function scheduleOf({ cron, timezone, data, options, ...row }: Row, queue: Row):
   const isRule = pattern.includes('=')
   const isBySecond = fields.choice('precision', ['minute', 'second']) === 'second'
   // pg-boss skips times in a DST gap, and by default sends at most one job per minute.
-  const times = isRule ? undefined : cronParserTimes(pattern, tz, 'skip')
+  const times = isRule ? undefined : parseCronParserDialect(pattern, tz, 'skip')
   return {
     options: {
-      name: handlerOf(fields, 'name'),
+      name: toHandlerName(fields, 'name'),
       payload: data ?? undefined,
       ...(isRule && { rrule: pattern, tz: /DTSTART;TZID/i.test(pattern) ? undefined : tz }),
       misfire: fields.choice('missed', ['once', 'skip']) ?? 'skip',
@@ -98,7 +101,7 @@ function scheduleOf({ cron, timezone, data, options, ...row }: Row, queue: Row):
   }
 }
 
-function jobOf(row: Row): Draft {
+function jobToDraft(row: Row): TaskDraft {
   if (row.state === 'active')
     throw new NotImportable('The job is running. Wait for it to finish, then import again.')
   if (row.blocked === true)
@@ -115,7 +118,7 @@ function jobOf(row: Row): Draft {
   const attemptsMade = (fields.number('retryCount') ?? 0) + (row.state === 'retry' ? 1 : 0)
   return {
     options: {
-      name: handlerOf(fields, 'name'),
+      name: toHandlerName(fields, 'name'),
       payload: fields.value('data'),
       at,
       ...policyOf(fields, fields.number('expireSeconds', 1), attemptsMade),
@@ -132,7 +135,7 @@ function policyOf(
   seconds: number | undefined,
   attemptsMade = 0,
 ): Pick<TaskOptions, 'retry' | 'priority' | 'timeout'> {
-  const max = attemptsOf(fields, 'retryLimit', (fields.number('retryLimit') ?? 0) + 1 - attemptsMade)
+  const max = clampAttempts(fields, 'retryLimit', (fields.number('retryLimit') ?? 0) + 1 - attemptsMade)
   const isGrowing = fields.flag('retryBackoff') === true
   const delay = Math.max(fields.number('retryDelay') ?? 0, isGrowing ? 1 : 0)
   const maxDelay = `${Math.max(delay, fields.number('retryDelayMax') ?? 86_400)}s`
@@ -149,7 +152,7 @@ function policyOf(
     'deadLetter',
   )
   return {
-    priority: priorityOf(fields, fields.number('priority', -(2 ** 31)) ?? 0),
+    priority: clampPriority(fields, fields.number('priority', -(2 ** 31)) ?? 0),
     retry: max > 1 && { max, ...(delay === 0 ? { kind: 'immediate' } : waits) },
     timeout: seconds === undefined ? undefined : `${seconds}s`,
   }

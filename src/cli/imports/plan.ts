@@ -16,30 +16,30 @@ import { recurrenceOf } from '../../model/task/schedule/recurrence.ts'
 import type { RecurringSchedule, Schedule } from '../../model/task/schedule/schedule.ts'
 import { checkZone, DAY_MS, instantOfLocal } from '../../model/task/schedule/zone.ts'
 import type { TaskView } from '../../model/task/views.ts'
-import { bareDefaults, jsonRoundTrip } from '../task-plans.ts'
+import { jsonRoundTrip, offlineTaskDefaults } from '../task-plans.ts'
 import { utcText } from '../texts.ts'
 import { HandlerNames, queueTag } from './handlers.ts'
 import { exactPayload } from './json.ts'
 import {
-  type Draft,
+  type FieldWarning,
   type ImportCollector,
   NotImportable,
-  type Origin,
-  type Remark,
+  type SourceLocation,
   safeName,
+  type TaskDraft,
 } from './reading.ts'
 import { firstDifference, mergeTimes } from './times.ts'
 
 const COMPARISON_PERIOD_MS = 366 * DAY_MS
-const NEXT_COUNT = 5
+const PREVIEW_OCCURRENCE_COUNT = 5
 /** How long a finished job is remembered for deduplication. */
 const JOB_KEY_TTL = '30d'
 
 /** `past` means that the schedule has no future occurrences, so no task is created. */
-export type Verdict = 'added' | 'changed' | 'unchanged' | 'past'
+export type TaskChangeKind = 'added' | 'changed' | 'unchanged' | 'past'
 
-export interface PlannedTask extends Origin {
-  verdict: Verdict
+export interface PlannedTask extends SourceLocation {
+  verdict: TaskChangeKind
   readonly options: ExportedTask & { readonly id: string }
   readonly schedule: Schedule | undefined
   readonly isJob: boolean
@@ -47,7 +47,7 @@ export interface PlannedTask extends Origin {
   readonly next: readonly number[]
   /** Whether the task's run times match the source's for the next year. Undefined for schedules without a pattern. */
   readonly sameTimes: boolean | undefined
-  readonly remarks: readonly Remark[]
+  readonly remarks: readonly FieldWarning[]
 }
 
 interface PlanOptions {
@@ -69,14 +69,14 @@ export function planTasks(reading: ImportCollector, options: PlanOptions): Plann
   const handlers = new HandlerNames(reading.drafts, options.existing.values())
   return reading.drafts.flatMap(
     draft =>
-      reading.attempt(draft, () => {
+      reading.tryOrReject(draft, () => {
         const id = idOf(draft, options.name)
         if (origins.has(id))
           throw new NotImportable(
             `${origins.get(id)} already has a schedule with this name. Import this schedule separately with another --name.`,
           )
         const parts = draft.times === undefined ? [undefined] : mergeTimes(draft.times)
-        const handler = handlers.of(draft, options.existing.get(id))
+        const handler = handlers.chooseName(draft, options.existing.get(id))
         const { payload, remarks } = exactPayload(draft.options.payload)
         const checked = {
           ...draft,
@@ -95,7 +95,7 @@ export function planTasks(reading: ImportCollector, options: PlanOptions): Plann
   )
 }
 
-function idOf({ name, isJob, options }: Origin & Draft, importName: string): string {
+function idOf({ name, isJob, options }: SourceLocation & TaskDraft, importName: string): string {
   if (isJob === true) return idOfKey(options.name, `${importName}:${name}`)
   const safe = safeName(name)
   // The hash keeps names distinct if they differ only in characters that IDs do not allow.
@@ -103,7 +103,7 @@ function idOf({ name, isJob, options }: Origin & Draft, importName: string): str
 }
 
 function planTask(
-  draft: Origin & Draft,
+  draft: SourceLocation & TaskDraft,
   id: string,
   times: ScheduleFields | undefined,
   plan: PlanOptions,
@@ -115,7 +115,7 @@ function planTask(
   const options = jsonRoundTrip({
     id,
     ...draft.options,
-    ...(times !== undefined && { ...toScheduleOptions(times), ...boundsOf(draft, times) }),
+    ...(times !== undefined && { ...toScheduleOptions(times), ...startAndEndOf(draft, times) }),
     ...(isJob && { keyTtl: JOB_KEY_TTL }),
     tags: [`import:${plan.name}`, ...(draft.queue === undefined ? [] : [queueTag(draft.queue)])],
   }) as PlannedTask['options']
@@ -129,15 +129,15 @@ function planTask(
     remarks: [],
   } as const
   if (typeof options.end === 'number' && options.end <= now) return past
-  const defined = defineTask(options, bareDefaults(now, id))
+  const defined = defineTask(options, offlineTaskDefaults(now, id))
   const { schedule } = defined
-  const next = schedule.kind === 'at' ? [schedule.at] : nextOf(schedule, now)
+  const next = schedule.kind === 'at' ? [schedule.at] : nextOccurrencesOf(schedule, now)
   if (!isJob && !next.some(at => at > now)) return past
 
   const remarks = [...draft.remarks]
   let sameTimes: boolean | undefined
   if (times !== undefined && schedule.kind !== 'at') {
-    const differences = differencesOf(times, schedule, now, storedNextAt)
+    const differences = describeTimeDifferences(times, schedule, now, storedNextAt)
     remarks.push(...differences.map(reason => ({ field: 'schedule', reason })))
     sameTimes = differences.length === 0
   }
@@ -163,7 +163,10 @@ function planTask(
 }
 
 /** Converts a pattern's years to start and end times, narrowed by the source's own start and end. */
-function boundsOf({ options }: Draft, { years, tz }: ScheduleFields): { start?: number; end?: number } {
+function startAndEndOf(
+  { options }: TaskDraft,
+  { years, tz }: ScheduleFields,
+): { start?: number; end?: number } {
   if (years === undefined) return {}
   checkZone(tz)
   return {
@@ -172,16 +175,16 @@ function boundsOf({ options }: Draft, { years, tz }: ScheduleFields): { start?: 
   }
 }
 
-function nextOf(schedule: RecurringSchedule, now: number): number[] {
+function nextOccurrencesOf(schedule: RecurringSchedule, now: number): number[] {
   const recurrence = recurrenceOf({ ...schedule, jitterMs: 0 }, '')
-  const count = Math.min(NEXT_COUNT, schedule.max ?? NEXT_COUNT)
+  const count = Math.min(PREVIEW_OCCURRENCE_COUNT, schedule.max ?? PREVIEW_OCCURRENCE_COUNT)
   const next: number[] = []
   for (let at = recurrence.next(now); at !== undefined && next.length < count; at = recurrence.next(at))
     next.push(at)
   return next
 }
 
-function differencesOf(
+function describeTimeDifferences(
   times: ScheduleFields,
   schedule: RecurringSchedule,
   now: number,

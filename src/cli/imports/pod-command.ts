@@ -1,10 +1,10 @@
 /** Converts a Kubernetes pod into a shell command that runs its containers. Every word that comes from the manifest is quoted. */
 
 import type { Fields } from './fields.ts'
-import { NotImportable, quoted } from './reading.ts'
+import { NotImportable, quoteShellWord } from './reading.ts'
 
 /** Looks up the data of a ConfigMap among the imported files. */
-export type ConfigMaps = (name: string | undefined) => Record<string, unknown> | undefined
+export type ConfigMapLookup = (name: string | undefined) => Record<string, unknown> | undefined
 
 /**
  * Matches an unfilled template placeholder, such as `${TAG}` or `<IMAGE>`. It would also match shell variables, so use
@@ -16,7 +16,7 @@ export const PLACEHOLDER = /\$\{|\{\{|\$[A-Z_]{2}|<[A-Z_]+>/
  * The command runs the init containers sequentially and then the other containers in parallel. It fails if any
  * container fails.
  */
-export function commandOf(pod: Fields, maps: ConfigMaps, runtime: string): string {
+export function commandOf(pod: Fields, maps: ConfigMapLookup, runtime: string): string {
   pod.choice('restartPolicy', ['Never', 'OnFailure'])
   pod.ignoreDefaults({ hostNetwork: false, hostPID: false, hostIPC: false, shareProcessNamespace: false })
   pod.ignoreDefaults({ automountServiceAccountToken: false, enableServiceLinks: false })
@@ -39,7 +39,7 @@ export function commandOf(pod: Fields, maps: ConfigMaps, runtime: string): strin
   return [...first, `{ e=0; ${starts}${waits}exit $e; }`].join(' && ')
 }
 
-function runArguments(container: Fields, pod: Fields, maps: ConfigMaps): string[] {
+function runArguments(container: Fields, pod: Fields, maps: ConfigMapLookup): string[] {
   const image = container.string('image') ?? ''
   if (!/^[^\s-]/.test(image)) throw new NotImportable('A container has no image.')
   if (PLACEHOLDER.test(image))
@@ -52,11 +52,11 @@ function runArguments(container: Fields, pod: Fields, maps: ConfigMaps): string[
   container.drop('not imported: the container runs without volumes', 'volumeMounts')
   const variables = variablesOf(container, maps)
   const [command, args] = ['command', 'args'].map(name =>
-    container.strings(name).map(word => expanded(word, variables)),
+    container.strings(name).map(word => expandToShellWord(word, variables)),
   )
   const isScript = [...(command ?? []), ...(args ?? [])].some(word => /^-[a-z]*c[a-z]*$/.test(word))
   for (const name of isScript ? ['workingDir'] : ['workingDir', 'command', 'args'])
-    checkSubstitution(container, name)
+    warnOfPlaceholder(container, name)
   const [entrypoint, ...rest] = command ?? []
   const [user, group] = ['runAsUser', 'runAsGroup'].map(name => {
     const [own, shared] = [container, pod].map(fields => fields.at('securityContext').number(name))
@@ -76,11 +76,13 @@ function runArguments(container: Fields, pod: Fields, maps: ConfigMaps): string[
   }
   return [
     ...Object.entries(flags).flatMap(([flag, value]) =>
-      value === undefined ? [] : [`--${flag}`, quoted(`${value}`)],
+      value === undefined ? [] : [`--${flag}`, quoteShellWord(`${value}`)],
     ),
-    ...[...variables].map(([name, word]) => `-e ${quoted(name)}${word === undefined ? '' : `=${word}`}`),
+    ...[...variables].map(
+      ([name, word]) => `-e ${quoteShellWord(name)}${word === undefined ? '' : `=${word}`}`,
+    ),
     ...(entrypoint === undefined ? [] : ['--entrypoint', entrypoint]),
-    quoted(image),
+    quoteShellWord(image),
     ...rest,
     ...(args ?? []),
   ]
@@ -96,21 +98,21 @@ function pullPolicyOf(container: Fields, image: string): string | undefined {
 }
 
 /** Kubernetes does not expand `${NAME}`. Outside a script, it is usually meant for envsubst or Flux. */
-function checkSubstitution(fields: Fields, name: string): void {
+function warnOfPlaceholder(fields: Fields, name: string): void {
   const found = /\$\{[^{}]+\}|^\$[A-Z_]{2,}$|<[A-Z_]{2,}>/m.exec([fields.value(name)].flat().join('\n'))?.[0]
   if (found !== undefined)
     fields.remark(name, `contains ${found}, which is passed literally: if it is a placeholder, fill it in`)
 }
 
 /** Maps each environment variable to a shell word, or to undefined if it is inherited from the node's environment. */
-function variablesOf(container: Fields, maps: ConfigMaps): Map<string, string | undefined> {
+function variablesOf(container: Fields, maps: ConfigMapLookup): Map<string, string | undefined> {
   const variables = new Map<string, string | undefined>()
   for (const source of container.list('envFrom')) {
     const data = maps(source.at('configMapRef').text('name'))
     const prefix = source.string('prefix') ?? ''
     source.at('configMapRef').ignore('optional')
     for (const [name, value] of Object.entries(data ?? {}))
-      variables.set(prefix + name, quoted(source.string(`configMapRef.${name}`, value) ?? ''))
+      variables.set(prefix + name, quoteShellWord(source.string(`configMapRef.${name}`, value) ?? ''))
     if (data === undefined)
       source.drop(
         'not imported: the container runs without these environment variables',
@@ -125,8 +127,8 @@ function variablesOf(container: Fields, maps: ConfigMaps): Map<string, string | 
         "An environment variable of a container has no name, or a name that contains '='.",
       )
     if (!variable.has('valueFrom')) {
-      variables.set(name, expanded(variable.string('value') ?? '', variables))
-      checkSubstitution(variable, 'value')
+      variables.set(name, expandToShellWord(variable.string('value') ?? '', variables))
+      warnOfPlaceholder(variable, 'value')
       continue
     }
     const source = variable.at('valueFrom')
@@ -135,7 +137,7 @@ function variablesOf(container: Fields, maps: ConfigMaps): Map<string, string | 
     reference.ignore('optional')
     const [data = {}, key = ''] = [maps(reference.text('name')), reference.text('key')]
     const value = Object.hasOwn(data, key) ? (container.string(`env.${name}`, data[key]) ?? '') : undefined
-    variables.set(name, value === undefined ? undefined : quoted(value))
+    variables.set(name, value === undefined ? undefined : quoteShellWord(value))
     if (value === undefined)
       container.remark(`env.${name}`, "is taken from the node's environment, so set the variable there")
   }
@@ -146,17 +148,19 @@ function variablesOf(container: Fields, maps: ConfigMaps): Map<string, string | 
  * Converts text to a shell word. Like Kubernetes, it expands `$(NAME)` for the container's variables and reads `$$` as
  * `$`.
  */
-function expanded(text: string, variables: ReadonlyMap<string, string | undefined>): string {
+function expandToShellWord(text: string, variables: ReadonlyMap<string, string | undefined>): string {
   let [word, literal] = ['', '']
   for (const part of text.split(/(\$\$|\$\([^)]*\))/)) {
     const name = part.slice(2, -1)
     if (/^\$\(.+\)$/.test(part) && variables.has(name)) {
-      const inherited = /^[A-Za-z_]\w*$/.test(name) ? `"$${name}"` : `"$(printenv -- ${quoted(name)})"`
-      word += `${literal === '' ? '' : quoted(literal)}${variables.get(name) ?? inherited}`
+      const inherited = /^[A-Za-z_]\w*$/.test(name)
+        ? `"$${name}"`
+        : `"$(printenv -- ${quoteShellWord(name)})"`
+      word += `${literal === '' ? '' : quoteShellWord(literal)}${variables.get(name) ?? inherited}`
       literal = ''
     } else literal += part === '$$' ? '$' : part
   }
-  return literal === '' && word !== '' ? word : word + quoted(literal)
+  return literal === '' && word !== '' ? word : word + quoteShellWord(literal)
 }
 
 /** Parses a Kubernetes quantity such as `512Mi`, `1G` or `250m`. */

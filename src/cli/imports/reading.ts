@@ -5,12 +5,12 @@ import type { TaskOptions } from '../../model/task/options/options.ts'
 import type { ScheduleFields } from '../../model/task/schedule/foreign/times.ts'
 import { type CommandContext, shellQuote } from '../context.ts'
 
-export interface Remark {
+export interface FieldWarning {
   readonly field: string
   readonly reason: string
 }
 
-export interface Draft {
+export interface TaskDraft {
   /** The task options without an ID. They also omit the schedule if `times` is set. */
   readonly options: TaskOptions
   /** The run times according to the source scheduler's own rules. */
@@ -27,10 +27,10 @@ export interface Draft {
    * depending on their queue.
    */
   readonly queue?: string
-  readonly remarks: readonly Remark[]
+  readonly remarks: readonly FieldWarning[]
 }
 
-export interface Origin {
+export interface SourceLocation {
   /** The file or the database. */
   readonly from: string
   /** The name of the schedule or job in the source. Empty for a whole file. */
@@ -47,9 +47,9 @@ export type Importer = (
 export class NotImportable extends Error {}
 
 export class ImportCollector {
-  readonly drafts: (Origin & Draft)[] = []
+  readonly drafts: (SourceLocation & TaskDraft)[] = []
   /** The schedules and jobs that could not be imported. */
-  readonly notTaken: (Origin & { readonly reason: string })[] = []
+  readonly notTaken: (SourceLocation & { readonly reason: string })[] = []
   /** Notes that apply to many tasks and are printed once. */
   readonly notes = new Set<string>()
   /**
@@ -59,11 +59,11 @@ export class ImportCollector {
   readonly omissions = new Set<string>()
 
   /** Adds the draft that `make` returns. If `make` throws `NotImportable` or INVALID, records the rejection instead. */
-  addDraft(origin: Origin, make: () => Draft): void {
-    this.attempt(origin, () => this.drafts.push({ ...origin, ...make() }))
+  addDraft(origin: SourceLocation, make: () => TaskDraft): void {
+    this.tryOrReject(origin, () => this.drafts.push({ ...origin, ...make() }))
   }
 
-  attempt<T>(origin: Origin, read: () => T): T | undefined {
+  tryOrReject<T>(origin: SourceLocation, read: () => T): T | undefined {
     try {
       return read()
     } catch (error) {
@@ -73,7 +73,7 @@ export class ImportCollector {
     }
   }
 
-  reject({ from, name }: Origin, reason: string): void {
+  reject({ from, name }: SourceLocation, reason: string): void {
     this.notTaken.push({ from, name, reason })
   }
 
@@ -81,7 +81,7 @@ export class ImportCollector {
    * Returns the given time zone, or else `--tz`, or else the default with a note. `zoneSource` names where the source
    * gets its zone.
    */
-  zoneOr(
+  resolveTimeZone(
     given: string | undefined,
     context: CommandContext,
     zoneSource: string,
@@ -102,7 +102,7 @@ export function safeName(text: string): string {
 }
 
 /** Quotes the text as a single shell word. */
-export function quoted(text: string): string {
+export function quoteShellWord(text: string): string {
   if (text.includes('\0')) throw new NotImportable('The command contains a NUL character.')
   return shellQuote(text)
 }

@@ -10,17 +10,23 @@ import { onCalendarTimes } from '../../model/task/schedule/foreign/on-calendar.t
 import type { ScheduleFields } from '../../model/task/schedule/foreign/times.ts'
 import type { CommandContext } from '../context.ts'
 import { Fields } from './fields.ts'
-import { type Draft, type ImportCollector, type Importer, NotImportable, quoted } from './reading.ts'
-import { withSpecifiers } from './unit-commands.ts'
+import {
+  type ImportCollector,
+  type Importer,
+  NotImportable,
+  quoteShellWord,
+  type TaskDraft,
+} from './reading.ts'
+import { expandNameSpecifiers } from './unit-commands.ts'
 import { isDisabled, isUserUnit, readUnit, templateOf, type Unit } from './unit-files.ts'
-import { serviceToOptions, spanOf } from './unit-service.ts'
+import { readTimeSpanMs, serviceToOptions } from './unit-service.ts'
 
 export const readSystemd: Importer = async (context, files, reading) => {
   /** The files that were named for each timer, by its path. */
   const timers = new Map<string, string[]>()
   for (const file of files) {
     if (/\.service(?:\.d[\\/][^\\/]+)?$/.test(file)) continue
-    const timer = timerOf(file)
+    const timer = timerPathOf(file)
     timers.set(timer, [...(timers.get(timer) ?? []), file])
   }
   if (timers.size === 0)
@@ -31,22 +37,26 @@ export const readSystemd: Importer = async (context, files, reading) => {
   for (const [path, named] of timers) {
     const timer = await readUnit(context, path, named)
     const name = basename(path, '.timer')
-    const serviceName = withSpecifiers(
+    const serviceName = expandNameSpecifiers(
       String(timer?.sections.Timer?.Unit ?? `${name}.service`),
       basename(path),
     )
     const service = context.flags.has('--systemctl')
       ? undefined
-      : await serviceOf(context, basename(serviceName), path, files)
+      : await readServiceUnit(context, basename(serviceName), path, files)
     reading.addDraft({ from: named[0] ?? path, name }, () => {
       const fault = timer?.fault ?? service?.fault
       if (fault !== undefined) throw new NotImportable(fault)
-      if (timer?.sections.Timer === undefined) throw incomplete('The unit has no [Timer] section', timer)
+      if (timer?.sections.Timer === undefined)
+        throw incompleteUnitError('The unit has no [Timer] section', timer)
       if (!Object.keys(timer.sections.Timer).some(key => key.startsWith('On')))
-        throw incomplete('The timer has no OnCalendar and no other trigger (names are case-sensitive)', timer)
+        throw incompleteUnitError(
+          'The timer has no OnCalendar and no other trigger (names are case-sensitive)',
+          timer,
+        )
       if (service !== undefined && service.sections.Service?.ExecStart === undefined)
-        throw incomplete(`${serviceName} has no ExecStart`, service)
-      return draftOf(path, timer, service, serviceName, context, reading)
+        throw incompleteUnitError(`${serviceName} has no ExecStart`, service)
+      return timerToDraft(path, timer, service, serviceName, context, reading)
     })
   }
 }
@@ -55,13 +65,13 @@ export const readSystemd: Importer = async (context, files, reading) => {
  * Creates the error for a unit that lacks a required setting. The message mentions the unit's first malformed line,
  * which is the likely cause.
  */
-function incomplete(reason: string, unit: Unit | undefined): NotImportable {
+function incompleteUnitError(reason: string, unit: Unit | undefined): NotImportable {
   const [first] = unit?.remarks ?? []
   return new NotImportable(first === undefined ? `${reason}.` : `${reason}. ${first.field} ${first.reason}.`)
 }
 
 /** Prefers the service in the timer's folder to a file of the same name elsewhere. */
-async function serviceOf(
+async function readServiceUnit(
   context: CommandContext,
   name: string,
   timer: string,
@@ -79,7 +89,7 @@ async function serviceOf(
  * Returns the timer to which a file belongs. A drop-in is matched by its `.timer.d` directory, or else by its file
  * name.
  */
-function timerOf(file: string): string {
+function timerPathOf(file: string): string {
   if (file.endsWith('.timer')) return file
   if (dirname(file).endsWith('.timer.d')) return dirname(file).slice(0, -2)
   const name = file === '-' ? 'stdin' : basename(file).replace(/(?:\.timer)?(?:[-._]override)?\.\w+$/, '')
@@ -95,21 +105,23 @@ function fieldsOf(unit: Unit | undefined): Fields {
   return fields
 }
 
-function draftOf(
+function timerToDraft(
   path: string,
   timerUnit: Unit,
   serviceUnit: Unit | undefined,
   serviceName: string,
   context: CommandContext,
   reading: ImportCollector,
-): Draft {
+): TaskDraft {
   const [timerFile, serviceFile] = [fieldsOf(timerUnit), fieldsOf(serviceUnit)]
   const timer = timerFile.at('Timer')
   const service = serviceFile.at('Service')
   // Tasks start on time, which satisfies any AccuracySec.
   timer.ignore('Unit', 'AccuracySec', 'RemainAfterElapse')
 
-  const times = calendarOf(timer, zone => reading.zoneOr(zone, context, 'the machine that runs the timers'))
+  const times = parseOnCalendar(timer, zone =>
+    reading.resolveTimeZone(zone, context, 'the machine that runs the timers'),
+  )
   const interval = times.length === 0 ? intervalOf(timer) : {}
   if (times.length > 0)
     timer.drop('not imported: the task follows only OnCalendar', 'OnUnitActiveSec', 'OnUnitInactiveSec')
@@ -120,7 +132,7 @@ function draftOf(
     'OnStartupSec',
   )
   const [delay = 0, offset = 0] = ['RandomizedDelaySec', 'RandomizedOffsetSec'].map(name =>
-    spanOf(timer, name),
+    readTimeSpanMs(timer, name),
   )
   if (timer.flag('FixedRandomDelay') !== true && delay > 0)
     timer.remark(
@@ -150,7 +162,7 @@ function draftOf(
   const work =
     serviceUnit === undefined
       ? {
-          payload: { command: `systemctl ${isUser ? '--user ' : ''}start -- ${quoted(serviceName)}` },
+          payload: { command: `systemctl ${isUser ? '--user ' : ''}start -- ${quoteShellWord(serviceName)}` },
           retry: false,
         }
       : serviceToOptions(service, serviceName, isUser)
@@ -184,7 +196,7 @@ function intervalOf(timer: Fields): Pick<TaskOptions, 'every' | 'from'> {
     throw new NotImportable(
       'The timer has neither OnCalendar nor an interval. To run a command once at startup, use an @reboot line with `carillon up --crontab`.',
     )
-  const every = spanOf(timer, name)
+  const every = readTimeSpanMs(timer, name)
   if (every === undefined)
     throw new NotImportable(`${name} is '${timer.value(name)}', which is not a time span.`)
   if (name === 'OnUnitInactiveSec') return { every, from: 'completion' }
@@ -195,7 +207,7 @@ function intervalOf(timer: Fields): Pick<TaskOptions, 'every' | 'from'> {
 /**
  * Parses the timer's `OnCalendar=` expressions. Like systemd, it skips an invalid expression if another one is valid.
  */
-function calendarOf(timer: Fields, zoneOr: (named: string | undefined) => string): ScheduleFields[] {
+function parseOnCalendar(timer: Fields, zoneOr: (named: string | undefined) => string): ScheduleFields[] {
   const events = timer.strings('OnCalendar')
   let invalid = 0
   return events.flatMap(event => {

@@ -11,19 +11,19 @@ import { NotImportable } from './reading.ts'
 type Scope = Readonly<Record<string, unknown>>
 type Expression = (scope: Scope) => unknown
 
-interface Body {
+interface BlockBody {
   readonly attributes: Map<string, Expression>
-  readonly blocks: { readonly words: readonly string[]; readonly body: Body }[]
+  readonly blocks: { readonly words: readonly string[]; readonly body: BlockBody }[]
 }
 
 export interface TerraformFile {
   readonly from: string
-  readonly body: Body
+  readonly body: BlockBody
 }
 
-const BLANKS = /(?:[ \t\r]|(?:#|\/\/)[^\n]*|\/\*[\s\S]*?\*\/)*/y
-const LINES = /(?:\s|(?:#|\/\/)[^\n]*|\/\*[\s\S]*?\*\/)*/y
-const NAME = /[A-Za-z_][\w-]*(?:::[\w-]+)*/y
+const INLINE_WHITESPACE = /(?:[ \t\r]|(?:#|\/\/)[^\n]*|\/\*[\s\S]*?\*\/)*/y
+const MULTILINE_WHITESPACE = /(?:\s|(?:#|\/\/)[^\n]*|\/\*[\s\S]*?\*\/)*/y
+const IDENTIFIER_PATTERN = /[A-Za-z_][\w-]*(?:::[\w-]+)*/y
 const DEPTH_MAX = 100
 
 /** Returns true if the value is a string with an unresolved expression. */
@@ -76,17 +76,17 @@ export function terraformValues(files: readonly TerraformFile[]): Record<string,
   }
   const assigned = Object.assign(
     {},
-    ...files.filter(({ from }) => isVariableFile(from)).map(({ body }) => valuesOf(body, {})),
+    ...files.filter(({ from }) => isVariableFile(from)).map(({ body }) => evaluateBody(body, {})),
   )
   Object.assign(scope.var, assigned)
   const isOverridden = ([kind, name = '']: readonly string[]): boolean =>
     kind === 'variable' && Object.hasOwn(assigned, name)
   return files.map(({ body }) =>
-    valuesOf({ ...body, blocks: body.blocks.filter(({ words }) => !isOverridden(words)) }, scope),
+    evaluateBody({ ...body, blocks: body.blocks.filter(({ words }) => !isOverridden(words)) }, scope),
   )
 }
 
-function valuesOf({ attributes, blocks }: Body, scope: Scope): Record<string, unknown> {
+function evaluateBody({ attributes, blocks }: BlockBody, scope: Scope): Record<string, unknown> {
   const values: Record<string, unknown> = Object.create(null)
   for (const [name, expression] of attributes) values[name] = expression(scope)
   for (const { words, body } of blocks) {
@@ -98,13 +98,13 @@ function valuesOf({ attributes, blocks }: Body, scope: Scope): Record<string, un
     const name = words.at(-1) ?? ''
     const each = words[0] === 'dynamic' ? undefined : body.attributes.get('for_each')?.(scope)
     if (typeof each !== 'object' || each === null)
-      parent[name] = { ...(parent[name] as object), ...valuesOf(body, scope) }
-    else if (Object.keys(each).length === 0) parent[name] = { ...valuesOf(body, scope), for_each: false }
+      parent[name] = { ...(parent[name] as object), ...evaluateBody(body, scope) }
+    else if (Object.keys(each).length === 0) parent[name] = { ...evaluateBody(body, scope), for_each: false }
     else
       for (const [index, value] of Object.entries(each)) {
         const key = Array.isArray(each) && typeof value !== 'object' ? value : index
         parent[`${name}:${key}`] = {
-          ...valuesOf(body, { ...scope, each: { key, value } }),
+          ...evaluateBody(body, { ...scope, each: { key, value } }),
           for_each: isUnresolved(key) ? key : undefined,
         }
       }
@@ -162,37 +162,37 @@ class Parser {
   /** Ordered from lowest to highest precedence. */
   static readonly #OPERATORS = [/\|\|/y, /&&/y, /[=!]=/y, /[<>]=?|[-+*/%]/y]
   readonly #text: string
-  #at = 0
+  #offset = 0
   #depth = 0
   /** The whitespace to skip between tokens. Inside brackets, it includes newlines. */
-  #blanks = BLANKS
+  #whitespacePattern = INLINE_WHITESPACE
 
   constructor(text: string) {
     this.#text = text
   }
 
-  body(isInner: boolean): Body {
-    const body: Body = { attributes: new Map(), blocks: [] }
+  body(isInner: boolean): BlockBody {
+    const body: BlockBody = { attributes: new Map(), blocks: [] }
     for (;;) {
-      this.#match(LINES)
-      if (isInner ? this.#take(/\}/y) : this.#at === this.#text.length) return body
-      const words = [this.#expect(NAME)]
-      if (this.#take(/=/y)) {
-        body.attributes.set(words[0] as string, this.#expression())
+      this.#match(MULTILINE_WHITESPACE)
+      if (isInner ? this.#acceptToken(/\}/y) : this.#offset === this.#text.length) return body
+      const words = [this.#expect(IDENTIFIER_PATTERN)]
+      if (this.#acceptToken(/=/y)) {
+        body.attributes.set(words[0] as string, this.#parseExpression())
         continue
       }
-      while (!this.#take(/\{/y)) words.push(this.#expect(/"[^"\n]*"|[\w-]+/y).replaceAll('"', ''))
-      body.blocks.push({ words, body: this.#within(BLANKS, () => this.body(true)) })
+      while (!this.#acceptToken(/\{/y)) words.push(this.#expect(/"[^"\n]*"|[\w-]+/y).replaceAll('"', ''))
+      body.blocks.push({ words, body: this.#parseNested(INLINE_WHITESPACE, () => this.body(true)) })
     }
   }
 
-  #expression(): Expression {
+  #parseExpression(): Expression {
     return this.#withSourceFallback(() => {
-      const condition = this.#operation(0)
-      if (!this.#take(/\?/y)) return condition
-      const yes = this.#within(LINES, () => this.#expression())
+      const condition = this.#parseBinaryOperation(0)
+      if (!this.#acceptToken(/\?/y)) return condition
+      const yes = this.#parseNested(MULTILINE_WHITESPACE, () => this.#parseExpression())
       this.#expect(/:/y)
-      const no = this.#expression()
+      const no = this.#parseExpression()
       return scope => {
         const value = condition(scope)
         return typeof value === 'boolean' ? (value ? yes : no)(scope) : undefined
@@ -200,53 +200,53 @@ class Parser {
     })
   }
 
-  #operation(level: number): Expression {
+  #parseBinaryOperation(level: number): Expression {
     const operators = Parser.#OPERATORS[level]
-    if (operators === undefined) return this.#withSourceFallback(() => this.#path())
-    let left = this.#operation(level + 1)
-    for (let operator = this.#take(operators); operator; operator = this.#take(operators)) {
-      const [name, a, b] = [operator, left, this.#operation(level + 1)]
+    if (operators === undefined) return this.#withSourceFallback(() => this.#parsePropertyAccess())
+    let left = this.#parseBinaryOperation(level + 1)
+    for (let operator = this.#acceptToken(operators); operator; operator = this.#acceptToken(operators)) {
+      const [name, a, b] = [operator, left, this.#parseBinaryOperation(level + 1)]
       left = this.#withSourceFallback(() => scope => applyOperator(name, a(scope), b(scope)))
     }
     return left
   }
 
-  #path(): Expression {
-    let value = this.#term()
+  #parsePropertyAccess(): Expression {
+    let value = this.#parseTerm()
     for (;;) {
-      const name = this.#take(/\.(?:[\w-]+|\*)|\[\*\]/y)?.slice(1)
-      if (name === undefined && !this.#take(/\[/y)) return value
-      const [whole, key] = [value, name === undefined ? this.#list(/\]/y)[0] : () => name]
+      const name = this.#acceptToken(/\.(?:[\w-]+|\*)|\[\*\]/y)?.slice(1)
+      if (name === undefined && !this.#acceptToken(/\[/y)) return value
+      const [whole, key] = [value, name === undefined ? this.#parseList(/\]/y)[0] : () => name]
       value = scope => propertyOf(whole(scope), key?.(scope))
     }
   }
 
-  #term(): Expression {
-    const number = this.#take(/-?\d+(?:\.\d+)?(?:e[-+]?\d+)?/iy)
+  #parseTerm(): Expression {
+    const number = this.#acceptToken(/-?\d+(?:\.\d+)?(?:e[-+]?\d+)?/iy)
     if (number !== undefined) return () => exactNumber(number)
-    const sign = this.#take(/[!-]/y)
+    const sign = this.#acceptToken(/[!-]/y)
     if (sign !== undefined) {
-      const value = this.#within(this.#blanks, () => this.#path())
+      const value = this.#parseNested(this.#whitespacePattern, () => this.#parsePropertyAccess())
       return scope => (sign === '!' ? applyOperator('==', value(scope) ?? '${', false) : undefined)
     }
-    if (this.#take(/"/y)) return this.#template(/"/y, true)
-    const heredoc = this.#take(/<<-?[\w-]+\r?\n/y)
+    if (this.#acceptToken(/"/y)) return this.#parseStringTemplate(/"/y, true)
+    const heredoc = this.#acceptToken(/<<-?[\w-]+\r?\n/y)
     if (heredoc !== undefined) {
       const end = new RegExp(`(?<=\\n)[ \\t]*${heredoc.replace(/^<<-?|\s/g, '')}(?=[ \\t\\r]*(?:\\n|$))`, 'y')
-      const text = this.#template(end, false)
+      const text = this.#parseStringTemplate(end, false)
       return heredoc.startsWith('<<-') ? scope => dedented(text(scope)) : text
     }
-    if (this.#take(/\(/y)) return this.#list(/\)/y)[0] ?? (() => undefined)
-    if (this.#take(/[[{]\s*for\s/y)) return this.#loop()
-    if (this.#take(/\[/y)) {
-      const items = this.#list(/\]/y)
+    if (this.#acceptToken(/\(/y)) return this.#parseList(/\)/y)[0] ?? (() => undefined)
+    if (this.#acceptToken(/[[{]\s*for\s/y)) return this.#skipForExpression()
+    if (this.#acceptToken(/\[/y)) {
+      const items = this.#parseList(/\]/y)
       return scope => items.map(item => item(scope))
     }
-    if (this.#take(/\{/y)) return this.#within(BLANKS, () => this.#object())
-    const name = this.#expect(NAME)
+    if (this.#acceptToken(/\{/y)) return this.#parseNested(INLINE_WHITESPACE, () => this.#parseObject())
+    const name = this.#expect(IDENTIFIER_PATTERN)
     if (['true', 'false', 'null'].includes(name)) return () => JSON.parse(name)
-    if (!this.#take(/\(/y)) return scope => propertyOf(scope, name)
-    const values = this.#list(/\)/y)
+    if (!this.#acceptToken(/\(/y)) return scope => propertyOf(scope, name)
+    const values = this.#parseList(/\)/y)
     return scope =>
       callFunction(
         name,
@@ -255,42 +255,43 @@ class Parser {
   }
 
   /** Parses a `for` expression without evaluating it. */
-  #loop(): Expression {
-    this.#within(LINES, () => {
-      while (!this.#take(/[\]}]/y)) if (!this.#take(/[,:]|=>|\.\.\.|i[nf]\b/y)) this.#expression()
+  #skipForExpression(): Expression {
+    this.#parseNested(MULTILINE_WHITESPACE, () => {
+      while (!this.#acceptToken(/[\]}]/y))
+        if (!this.#acceptToken(/[,:]|=>|\.\.\.|i[nf]\b/y)) this.#parseExpression()
     })
     return () => undefined
   }
 
-  #object(): Expression {
+  #parseObject(): Expression {
     const entries: (readonly [Expression, Expression])[] = []
-    for (this.#match(LINES); !this.#take(/\}/y); this.#match(LINES)) {
-      const name = this.#take(/[A-Za-z_][\w-]*(?=\s*[=:])/y)
-      const key = name === undefined ? this.#expression() : () => name
+    for (this.#match(MULTILINE_WHITESPACE); !this.#acceptToken(/\}/y); this.#match(MULTILINE_WHITESPACE)) {
+      const name = this.#acceptToken(/[A-Za-z_][\w-]*(?=\s*[=:])/y)
+      const key = name === undefined ? this.#parseExpression() : () => name
       this.#expect(/[=:]/y)
-      entries.push([key, this.#expression()])
-      this.#match(LINES)
-      this.#take(/,/y)
+      entries.push([key, this.#parseExpression()])
+      this.#match(MULTILINE_WHITESPACE)
+      this.#acceptToken(/,/y)
     }
     return scope => Object.fromEntries(entries.map(([key, value]) => [String(key(scope)), value(scope)]))
   }
 
-  #list(end: RegExp): Expression[] {
-    return this.#within(LINES, () => {
+  #parseList(end: RegExp): Expression[] {
+    return this.#parseNested(MULTILINE_WHITESPACE, () => {
       const items: Expression[] = []
-      while (!this.#take(end)) {
-        items.push(this.#expression())
-        this.#take(/,|\.\.\./y)
+      while (!this.#acceptToken(end)) {
+        items.push(this.#parseExpression())
+        this.#acceptToken(/,|\.\.\./y)
       }
       return items
     })
   }
 
-  #template(end: RegExp, hasEscapes: boolean): Expression {
+  #parseStringTemplate(end: RegExp, hasEscapes: boolean): Expression {
     const parts: Expression[] = []
     while (this.#match(end) === undefined) {
       if (this.#match(/\$\{~?/y)) {
-        parts.push(...this.#list(/~?\}/y))
+        parts.push(...this.#parseList(/~?\}/y))
         continue
       }
       // Copy a template directive such as `%{ if ... }` as plain text. Match it whole, because a quote inside it must
@@ -315,50 +316,50 @@ class Parser {
 
   /** Makes an expression evaluate to `${its source text}` when its value is unknown. */
   #withSourceFallback(read: () => Expression): Expression {
-    const from = this.#at
+    const from = this.#offset
     const expression = read()
-    const text = `\${${this.#text.slice(from, this.#at).trim()}}`
+    const text = `\${${this.#text.slice(from, this.#offset).trim()}}`
     return scope => {
       const value = expression(scope)
       return value === undefined ? text : value
     }
   }
 
-  #within<T>(blanks: RegExp, read: () => T): T {
-    const before = this.#blanks
-    this.#blanks = blanks
+  #parseNested<T>(blanks: RegExp, read: () => T): T {
+    const before = this.#whitespacePattern
+    this.#whitespacePattern = blanks
     if (++this.#depth > DEPTH_MAX) throw this.#syntaxError()
     const result = read()
     this.#depth--
-    this.#blanks = before
+    this.#whitespacePattern = before
     return result
   }
 
   #match(pattern: RegExp): string | undefined {
-    pattern.lastIndex = this.#at
+    pattern.lastIndex = this.#offset
     const found = pattern.exec(this.#text)?.[0]
-    this.#at += found?.length ?? 0
+    this.#offset += found?.length ?? 0
     return found
   }
 
   /** Skips whitespace and matches the pattern. Consumes nothing if the pattern does not match. */
-  #take(pattern: RegExp): string | undefined {
-    const from = this.#at
-    this.#match(this.#blanks)
+  #acceptToken(pattern: RegExp): string | undefined {
+    const from = this.#offset
+    this.#match(this.#whitespacePattern)
     const found = this.#match(pattern)
-    if (found === undefined) this.#at = from
+    if (found === undefined) this.#offset = from
     return found
   }
 
   #expect(pattern: RegExp): string {
-    const found = this.#take(pattern)
+    const found = this.#acceptToken(pattern)
     if (found === undefined) throw this.#syntaxError()
     return found
   }
 
   #syntaxError(): NotImportable {
     return new NotImportable(
-      `Cannot parse line ${this.#text.slice(0, this.#at).split('\n').length} as Terraform.`,
+      `Cannot parse line ${this.#text.slice(0, this.#offset).split('\n').length} as Terraform.`,
     )
   }
 }

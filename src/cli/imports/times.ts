@@ -36,7 +36,7 @@ export function mergeTimes(all: readonly ScheduleFields[]): ScheduleFields[] {
  */
 const COMPARED_PER_DAY_MAX = 48
 
-export interface Difference {
+export interface OccurrenceMismatch {
   /** The source's occurrence, or undefined if it has none in the compared period. */
   readonly theirs: number | undefined
   readonly ours: number | undefined
@@ -48,7 +48,7 @@ export function firstDifference(
   ours: Recurrence,
   from: number,
   to: number,
-): Difference | undefined {
+): OccurrenceMismatch | undefined {
   const zone = zoneOf(times.tz)
   const clock = times.hours.flatMap(hour =>
     times.minutes.flatMap(minute => times.seconds.map(second => ((hour * 60 + minute) * 60 + second) * 1000)),

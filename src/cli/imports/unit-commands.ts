@@ -4,11 +4,11 @@
  * parsed and quoted again.
  */
 
-import { NotImportable, quoted } from './reading.ts'
+import { NotImportable, quoteShellWord } from './reading.ts'
 import { appendWords } from './unit-environment.ts'
 
 /** The setting that is being converted. */
-export interface Setting {
+export interface SettingContext {
   readonly unit: string
   readonly remark: (reason: string) => void
 }
@@ -38,7 +38,7 @@ const RUNTIME_SPECIFIERS: Readonly<Record<string, string>> = {
   T: '/tmp',
   V: '/var/tmp',
 }
-const ESCAPES: Readonly<Record<string, string>> = {
+const CHARACTER_BY_ESCAPE: Readonly<Record<string, string>> = {
   a: '\x07',
   b: '\b',
   f: '\f',
@@ -48,12 +48,13 @@ const ESCAPES: Readonly<Record<string, string>> = {
   t: '\t',
   v: '\v',
 }
-const WORD = /(?:"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|\\.?|[^ \t"'\\])+(["'])?|(["'])/gs
-const ESCAPE = /(?:\\x[\da-fA-F]{2}|\\[0-3][0-7]{2})+|\\u[\da-fA-F]{4}|\\U000[\da-fA-F]{5}|\\.|["']/gs
-const VARIABLE = /^[A-Za-z_]\w*$/
+const WORD_PATTERN = /(?:"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|\\.?|[^ \t"'\\])+(["'])?|(["'])/gs
+const ESCAPE_OR_QUOTE_PATTERN =
+  /(?:\\x[\da-fA-F]{2}|\\[0-3][0-7]{2})+|\\u[\da-fA-F]{4}|\\U000[\da-fA-F]{5}|\\.|["']/gs
+const VARIABLE_NAME_PATTERN = /^[A-Za-z_]\w*$/
 
 /** Expands the specifiers that derive from the unit's name, and leaves the others unchanged. */
-export function withSpecifiers(text: string, unit: string): string {
+export function expandNameSpecifiers(text: string, unit: string): string {
   const [, whole = '', prefix = '', instance = ''] = /^(([^@]*)(?:@(.*))?)\.\w+$/.exec(unit) ?? []
   const unescaped = (name: string): string =>
     name.replaceAll('-', '/').replace(/(?:\\x[\da-fA-F]{2})+/g, decodedBytes)
@@ -65,7 +66,7 @@ export function withSpecifiers(text: string, unit: string): string {
 }
 
 /** The shell commands for one `Exec…=` line, in which a lone `;` separates commands. */
-export function shellCommands(line: string, setting: Setting, environment: UnitEnvironment): string[] {
+export function shellCommands(line: string, setting: SettingContext, environment: UnitEnvironment): string[] {
   const { words, isClosed } = wordsOf(line)
   if (!isClosed) throw new NotImportable(`${setting.unit} has a quote that is not closed.`)
   if (words.some(({ written }) => written === '#'))
@@ -98,7 +99,7 @@ export function shellCommands(line: string, setting: Setting, environment: UnitE
 function processCommand(
   [program = '', ...args]: readonly string[],
   isLiteral: boolean,
-  setting: Setting,
+  setting: SettingContext,
   { variables, loads }: UnitEnvironment,
 ): string {
   if (/^\$|\$\{/.test(program))
@@ -108,23 +109,23 @@ function processCommand(
   if (!/^[/%]/.test(program) && variables.has('PATH'))
     setting.remark(`${program} is looked up in the unit's PATH, not in systemd's fixed search path`)
   const isUsable = (name: string): boolean => {
-    if (!VARIABLE.test(name))
+    if (!VARIABLE_NAME_PATTERN.test(name))
       setting.remark(`'${name}' is not a variable name: it expands to nothing, as in systemd`)
     else if (loads.length === 0 && !variables.has(name))
       setting.remark(`the unit does not set ${name}: its value comes from the node's environment`)
-    return VARIABLE.test(name)
+    return VARIABLE_NAME_PATTERN.test(name)
   }
   const expanded = (part: string, i: number): string => {
-    if (i % 2 === 0) return part && valueWord(part, setting)
-    if (part === '$$') return quoted('$')
-    const name = withSpecifiers(part.slice(2, -1), setting.unit)
+    if (i % 2 === 0) return part && valueToShellWord(part, setting)
+    if (part === '$$') return quoteShellWord('$')
+    const name = expandNameSpecifiers(part.slice(2, -1), setting.unit)
     return isUsable(name) ? `"\${${name}}"` : ''
   }
   const steps = [...loads]
-  let words = [valueWord(program, setting)]
+  let words = [valueToShellWord(program, setting)]
   for (const arg of args) {
-    const name = withSpecifiers(arg.slice(1), setting.unit)
-    if (isLiteral) words.push(valueWord(arg, setting))
+    const name = expandNameSpecifiers(arg.slice(1), setting.unit)
+    if (isLiteral) words.push(valueToShellWord(arg, setting))
     else if (!/^\$(?![{$])/.test(arg))
       words.push(
         arg
@@ -146,36 +147,37 @@ function processCommand(
  * Converts a unit file value to one quoted shell word. It expands systemd specifiers such as `%h`, but no variables or
  * wildcards.
  */
-export function valueWord(text: string, { unit, remark }: Setting): string {
+export function valueToShellWord(text: string, { unit, remark }: SettingContext): string {
   let [word, literal] = ['', '']
   for (const [i, part] of text.split(/(%.)/).entries()) {
     const atRun = RUNTIME_SPECIFIERS[part.slice(1)]
     if (i % 2 === 0) literal += part
     else if (part === '%%') literal += '%'
-    else if (atRun !== undefined) [word, literal] = [`${word}${literal && quoted(literal)}${atRun}`, '']
+    else if (atRun !== undefined)
+      [word, literal] = [`${word}${literal && quoteShellWord(literal)}${atRun}`, '']
     else {
-      const value = withSpecifiers(part, unit)
+      const value = expandNameSpecifiers(part, unit)
       if (value === part) remark(`the specifier ${part} is not expanded`)
       literal += value
     }
   }
-  return literal === '' && word !== '' ? word : word + quoted(literal)
+  return literal === '' && word !== '' ? word : word + quoteShellWord(literal)
 }
 
 /**
  * Converts a path to a shell word. Wildcards stay unquoted so that they match files, as they do in `EnvironmentFile=`.
  */
-export function pathWord(text: string, setting: Setting): string {
+export function globToShellWord(text: string, setting: SettingContext): string {
   return text
     .split(/([*?]|\[!?[\w.-]+\])/)
-    .map((part, i) => (i % 2 === 1 ? part : part && valueWord(part, setting)))
+    .map((part, i) => (i % 2 === 1 ? part : part && valueToShellWord(part, setting)))
     .join('')
 }
 
 /** The words of a setting, up to the first unclosed quote. */
 export function wordsOf(line: string): { words: UnitWord[]; isClosed: boolean } {
   const words: UnitWord[] = []
-  for (const [written, inside, alone] of line.matchAll(WORD)) {
+  for (const [written, inside, alone] of line.matchAll(WORD_PATTERN)) {
     if ((inside ?? alone) !== undefined) return { words, isClosed: false }
     words.push({ written, text: written === '\\;' ? ';' : unquoted(written) })
   }
@@ -184,13 +186,13 @@ export function wordsOf(line: string): { words: UnitWord[]; isClosed: boolean } 
 
 function unquoted(written: string): string {
   let quote = ''
-  return written.replace(ESCAPE, token => {
+  return written.replace(ESCAPE_OR_QUOTE_PATTERN, token => {
     const letter = token.charAt(1)
     if (token.length > 2)
       return /u/i.test(letter)
         ? String.fromCodePoint(Number.parseInt(token.slice(2), 16))
         : decodedBytes(token)
-    if (letter !== '') return ESCAPES[letter] ?? (`\\"'`.includes(letter) ? letter : token)
+    if (letter !== '') return CHARACTER_BY_ESCAPE[letter] ?? (`\\"'`.includes(letter) ? letter : token)
     if (quote !== '' && quote !== token) return token
     quote = quote === '' ? token : ''
     return ''

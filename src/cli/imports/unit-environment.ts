@@ -9,10 +9,10 @@
  * An awk function that escapes a character for a single-quoted shell string. The awk programs are themselves
  * single-quoted, so they write a single quote as \047.
  */
-const QUOTE = String.raw`function q(c) { return c == "\047" ? "\047\\\047\047" : c }`
+const AWK_QUOTE_FUNCTION = String.raw`function q(c) { return c == "\047" ? "\047\\\047\047" : c }`
 
 /** Prints an `export` for each assignment. A quote is special only at the start of a value or after another quoted part. */
-const ASSIGNMENTS = String.raw`
+const AWK_PARSE_ENV_FILE = String.raw`
   function emit() {
     if (key ~ /^[ \t]*[A-Za-z_][A-Za-z0-9_]*[ \t]*$/) { gsub(/[ \t]/, "", key); print "export " key "=\047" value "\047" }
     key = value = blanks = state = quote = ""
@@ -35,7 +35,7 @@ const ASSIGNMENTS = String.raw`
   END { if (state != "") emit() }`
 
 /** Prints the words of $TEXT. Quotes group words and are removed, and a backslash escapes the next character. */
-const WORDS = String.raw`
+const AWK_SPLIT_WORDS = String.raw`
   BEGIN {
     text = ENVIRON["TEXT"];
     for (i = 1; i <= length(text); i++) {
@@ -53,13 +53,13 @@ const WORDS = String.raw`
 
 /** `command -p` finds awk even if the unit sets its own PATH. */
 function awk(program: string): string {
-  return `LC_ALL=C command -p awk '${QUOTE}${program.replace(/\n\s*/g, ' ')}'`
+  return `LC_ALL=C command -p awk '${AWK_QUOTE_FUNCTION}${program.replace(/\n\s*/g, ' ')}'`
 }
 
-const FUNCTIONS = {
-  load_env: `while [ $# -gt 0 ]; do eval "$(${awk(ASSIGNMENTS)} < "$1" || echo false)" || return; shift; done`,
+const SHELL_FUNCTIONS = {
+  load_env: `while [ $# -gt 0 ]; do eval "$(${awk(AWK_PARSE_ENV_FILE)} < "$1" || echo false)" || return; shift; done`,
   try_load_env: 'while [ $# -gt 0 ]; do [ ! -e "$1" ] || load_env "$1" || return; shift; done',
-  split_words: `TEXT="$1" ${awk(WORDS)} || echo '&& false'`,
+  split_words: `TEXT="$1" ${awk(AWK_SPLIT_WORDS)} || echo '&& false'`,
 }
 
 /** A command that exports the variables of the files that the shell word `files` matches. */
@@ -76,8 +76,8 @@ export function appendWords(name: string): string {
  * Wraps `command` in a script that defines the shell functions that it calls. The command comes first, so that it
  * remains visible when a task list truncates the script.
  */
-export function withFunctions(command: string): string {
-  const used = Object.entries(FUNCTIONS).filter(([name]) => command.includes(`${name} `))
+export function addShellFunctions(command: string): string {
+  const used = Object.entries(SHELL_FUNCTIONS).filter(([name]) => command.includes(`${name} `))
   if (used.length === 0) return command
   return `${[['unit', command], ...used].map(([name, body]) => `${name}() { ${body}; }; `).join('')}unit`
 }

@@ -2,9 +2,9 @@
 
 import { existsSync, readdirSync, statSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
-import { firstInvalidByte, linesOfFile } from '../../lib/text.ts'
+import { decodeFileLeniently, firstInvalidByte } from '../../lib/text.ts'
 import type { CommandContext } from '../context.ts'
-import type { Remark } from './reading.ts'
+import type { FieldWarning } from './reading.ts'
 
 type Section = Record<string, string | string[]>
 
@@ -12,12 +12,12 @@ export interface Unit {
   /** The settings by section name. A repeatable setting, such as `ExecStart=`, has an array of values. */
   readonly sections: Record<string, Section>
   /** Lines that are not settings, or that look damaged. */
-  readonly remarks: Remark[]
+  readonly remarks: FieldWarning[]
   /** Why the unit cannot be imported. */
   fault?: string
 }
 
-const TRIGGERS = [
+const TIMER_TRIGGER_SETTINGS = [
   'OnCalendar',
   'OnActiveSec',
   'OnBootSec',
@@ -25,8 +25,8 @@ const TRIGGERS = [
   'OnUnitActiveSec',
   'OnUnitInactiveSec',
 ]
-const LISTS = [
-  ...TRIGGERS,
+const REPEATABLE_SETTINGS = [
+  ...TIMER_TRIGGER_SETTINGS,
   'Environment',
   'EnvironmentFile',
   'ExecCondition',
@@ -44,7 +44,7 @@ export async function readUnit(
   named: readonly string[],
 ): Promise<Unit | undefined> {
   const name = basename(path)
-  const folders = foldersOf(path)
+  const folders = searchDirectoriesOf(path)
   const candidates = [name, templateOf(name)].flatMap(each => folders.map(folder => join(folder, each)))
   const main = candidates.find(existsSync) ?? named.find(file => file === path)
   if (main === undefined && named.length === 0) return undefined
@@ -62,9 +62,9 @@ export async function readUnit(
   const others = named.filter(file => file !== path && !ordered.some(each => resolve(each) === resolve(file)))
   const unit: Unit = { sections: Object.create(null), remarks: [] }
   for (const file of [...(main === undefined ? [] : [main]), ...ordered, ...others]) {
-    const text = await context.read(file, 'the unit', linesOfFile)
+    const text = await context.read(file, 'the unit', decodeFileLeniently)
     if (file === main && text === '') unit.fault = `${file} is empty or masked, so systemd does not run it.`
-    readInto(unit, text, basename(file))
+    parseIntoUnit(unit, text, basename(file))
   }
   return unit
 }
@@ -80,7 +80,7 @@ export function isUserUnit(path: string): boolean {
 
 /** Whether the unit's folders have the links that `systemctl enable` creates, but no link for this unit. */
 export function isDisabled(path: string): boolean {
-  const links = foldersOf(path).flatMap(folder =>
+  const links = searchDirectoriesOf(path).flatMap(folder =>
     filesIn(folder)
       .filter(name => /\.(?:wants|requires|upholds)$/.test(name))
       .map(name => filesIn(join(folder, name))),
@@ -92,7 +92,7 @@ export function isDisabled(path: string): boolean {
  * Returns the directories to search for a unit and its overrides. For a unit in a standard location such as
  * /usr/lib/systemd/system, these include its counterparts under /etc and /run.
  */
-function foldersOf(path: string): string[] {
+function searchDirectoriesOf(path: string): string[] {
   const pattern = new RegExp(`^(.*?/)(?:${SEARCH_PATH.join('|')})/(systemd/(?:system|user))$`)
   const [, root, tail = ''] = pattern.exec(resolve(dirname(path))) ?? []
   return root === undefined ? [dirname(path)] : SEARCH_PATH.map(each => join(root, each, tail))
@@ -102,7 +102,7 @@ function filesIn(folder: string): string[] {
   return existsSync(folder) && statSync(folder).isDirectory() ? readdirSync(folder) : []
 }
 
-function readInto(unit: Unit, text: string, file: string): void {
+function parseIntoUnit(unit: Unit, text: string, file: string): void {
   // `systemctl cat` prints the path of each unit as a comment.
   if ((text.match(/^# \/\S+\.timer$/gm)?.length ?? 0) > 1 && text.split(/^\[Timer\]/m).length > 2)
     unit.fault = 'The input contains several timers. Pass each timer as its own file.'
@@ -120,17 +120,19 @@ function readInto(unit: Unit, text: string, file: string): void {
           'has a no-break space, a zero-width space or a typographic quote, which is an ordinary character to systemd',
       })
     if (title !== undefined) section = unit.sections[title] ??= Object.create(null)
-    else if (name !== undefined && section !== undefined) assign(section, name, value)
+    else if (name !== undefined && section !== undefined) applySetting(section, name, value)
     else unit.remarks.push({ field, reason: 'is ignored: it is not a NAME=VALUE setting inside a [Section]' })
   }
 }
 
-function assign(section: Section, name: string, value: string): void {
+function applySetting(section: Section, name: string, value: string): void {
   // TimeoutSec is a shorthand that also sets TimeoutStartSec.
   if (name === 'TimeoutSec') delete section.TimeoutStartSec
   // An empty value resets a setting. For a timer trigger such as `OnCalendar=`, systemd resets all other triggers too.
-  if (value === '') for (const each of TRIGGERS.includes(name) ? TRIGGERS : [name]) delete section[each]
-  else section[name] = LISTS.includes(name) ? [...(section[name] ?? []), value] : value
+  if (value === '')
+    for (const each of TIMER_TRIGGER_SETTINGS.includes(name) ? TIMER_TRIGGER_SETTINGS : [name])
+      delete section[each]
+  else section[name] = REPEATABLE_SETTINGS.includes(name) ? [...(section[name] ?? []), value] : value
 }
 
 /** Joins continuation lines, and drops comments and blank lines. Each line comes with the number of its last physical line. */

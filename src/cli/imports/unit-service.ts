@@ -4,20 +4,26 @@ import type { TaskOptions } from '../../model/task/options/options.ts'
 import type { Fields } from './fields.ts'
 import { NotImportable } from './reading.ts'
 import { timeSpan } from './time-span.ts'
-import { pathWord, type Setting, shellCommands, valueWord, wordsOf } from './unit-commands.ts'
-import { loadEnvironment, withFunctions } from './unit-environment.ts'
+import {
+  globToShellWord,
+  type SettingContext,
+  shellCommands,
+  valueToShellWord,
+  wordsOf,
+} from './unit-commands.ts'
+import { addShellFunctions, loadEnvironment } from './unit-environment.ts'
 
 export function serviceToOptions(
   service: Fields,
   unit: string,
   isUser: boolean,
 ): Pick<TaskOptions, 'payload' | 'retry' | 'timeout'> {
-  const setting = (name: string): Setting => ({ unit, remark: reason => service.remark(name, reason) })
+  const setting = (name: string): SettingContext => ({ unit, remark: reason => service.remark(name, reason) })
   const variables = variablesOf(service.strings('Environment'), setting('Environment'))
   const loads = service.strings('EnvironmentFile').flatMap(file => {
     if (/^-?[/%]/.test(file))
       return loadEnvironment(
-        pathWord(file.replace(/^-/, ''), setting('EnvironmentFile')),
+        globToShellWord(file.replace(/^-/, ''), setting('EnvironmentFile')),
         file.startsWith('-'),
       )
     service.remark('EnvironmentFile', `${file} is ignored, as in systemd: the path is not absolute`)
@@ -33,7 +39,7 @@ export function serviceToOptions(
   const folder = service.text('WorkingDirectory') ?? (isUser ? '~' : '/')
   if (!/^-?(?:[/%]|~$)/.test(folder))
     throw new NotImportable(`WorkingDirectory of ${unit} is '${folder}', which is not an absolute path.`)
-  const cd = `cd ${valueWord(folder.replace(/^-/, '').replace(/^~/, '%h'), setting('WorkingDirectory'))}`
+  const cd = `cd ${valueToShellWord(folder.replace(/^-/, '').replace(/^~/, '%h'), setting('WorkingDirectory'))}`
   const steps = [
     folder.startsWith('-') ? `{ ${cd} 2>/dev/null || cd /; }` : cd,
     ...[...variables].map(([name, word]) => `export ${name}=${word}`),
@@ -51,18 +57,21 @@ export function serviceToOptions(
   for (const name of ['StandardOutput', 'StandardError'])
     if (!/^(?:journal|syslog|inherit)/.test(service.text(name) ?? 'journal'))
       service.remark(name, "not imported: use `carillon logs` to see the command's output")
-  return { payload: { command: withFunctions(steps.join(' && ')) }, ...policyOf(service, commands.length) }
+  return {
+    payload: { command: addShellFunctions(steps.join(' && ')) },
+    ...policyOf(service, commands.length),
+  }
 }
 
 /** Parses `Environment=` lines into a map from variable name to shell-quoted value. */
-function variablesOf(lines: readonly string[], setting: Setting): Map<string, string> {
+function variablesOf(lines: readonly string[], setting: SettingContext): Map<string, string> {
   const variables = new Map<string, string>()
   for (const line of lines) {
     const { words, isClosed } = wordsOf(line)
     if (!isClosed) setting.remark('has an unclosed quote: the rest of the line is ignored, as in systemd')
     for (const { text } of words) {
       const [, name, value = ''] = /^([A-Za-z_]\w*)=(.*)$/s.exec(text) ?? []
-      if (name !== undefined) variables.set(name, valueWord(value, setting))
+      if (name !== undefined) variables.set(name, valueToShellWord(value, setting))
       else setting.remark('has a word that is not NAME=VALUE: the word is ignored, as in systemd')
     }
   }
@@ -87,18 +96,18 @@ function policyOf(service: Fields, commandCount: number): Pick<TaskOptions, 'ret
     service.drop('runs after ExecStart has exited, not while ExecStart runs', 'ExecStartPost')
   const limit =
     type !== 'oneshot' ? 'RuntimeMaxSec' : service.has('TimeoutStartSec') ? 'TimeoutStartSec' : 'TimeoutSec'
-  const timeout = spanOf(service, limit) || undefined
+  const timeout = readTimeSpanMs(service, limit) || undefined
   if (timeout !== undefined && commandCount > 1)
     service.remark(limit, 'becomes one timeout for all commands together')
   const restart = service.choice('Restart', ['no', 'on-failure', 'always']) ?? 'no'
   if (restart === 'no') return { timeout, retry: false }
   service.remark('Restart', 'becomes a retry policy that retries only failures, with at most 5 attempts')
-  const base = spanOf(service, 'RestartSec') ?? 100
+  const base = readTimeSpanMs(service, 'RestartSec') ?? 100
   return { timeout, retry: { kind: 'fixed', base, ...(base > 3_600_000 && { maxDelay: base }) } }
 }
 
 /** A time span in milliseconds. If the setting has several, returns the shortest, which elapses first. */
-export function spanOf(fields: Fields, name: string): number | undefined {
+export function readTimeSpanMs(fields: Fields, name: string): number | undefined {
   const spans = [fields.value(name) ?? []].flat().flatMap(text => {
     const ms = timeSpan(String(text))
     if (ms === undefined && text !== 'infinity')

@@ -3,17 +3,17 @@
  * Leading whitespace has no meaning in such lines, so indenting them makes the file valid without changing a value or a line number.
  */
 
-const ENTRY = /^( *(?:- +)*)((?:[\w./:-]+|"[^"]*"|'[^']*') *:(?: +|$))?(?:[!&]\S*(?: +|$))*(.*)$/s
+const YAML_LINE_PATTERN = /^( *(?:- +)*)((?:[\w./:-]+|"[^"]*"|'[^']*') *:(?: +|$))?(?:[!&]\S*(?: +|$))*(.*)$/s
 
 export function withIndentedContinuations(text: string): string {
-  let flow = new FlowScanner()
+  let flow = new BracketAndQuoteTracker()
   let padding = ''
   /** The column of the last key or list item. */
   let parent = -1
   let isInScalar = false
   const indented = (line: string): string => {
     if (/^---(?:\s|$)/.test(line)) {
-      flow = new FlowScanner()
+      flow = new BracketAndQuoteTracker()
       isInScalar = false
       return line
     }
@@ -22,7 +22,7 @@ export function withIndentedContinuations(text: string): string {
       return padding + line
     }
     if (/^\s*(?:#|$)/.test(line) || (isInScalar && line.search(/[^ ]/) > parent)) return line
-    const [, lead = '', key, value = ''] = ENTRY.exec(line) ?? []
+    const [, lead = '', key, value = ''] = YAML_LINE_PATTERN.exec(line) ?? []
     if (key !== undefined) parent = lead.length
     else if (lead.includes('-')) parent = lead.lastIndexOf('-')
     isInScalar = /^[^"'[{#]/.test(value) && value !== '-'
@@ -37,7 +37,7 @@ export function withIndentedContinuations(text: string): string {
 }
 
 /** Tracks the open brackets and the open quote across lines. */
-class FlowScanner {
+class BracketAndQuoteTracker {
   #depth = 0
   #quote = ''
 

@@ -28,11 +28,11 @@ import { readSchedules, type SchedulesFile, tagOf } from './schedules-file.ts'
 /** Tasks per call. If the node rejects a call, its tasks are sent again one by one. */
 const BATCH_SIZE = 500
 /** Concurrent batches of cancellations, which share their disk syncs. */
-const CANCEL_LANES = 8
+const CONCURRENT_CANCEL_BATCHES = 8
 /** Listing this many tasks costs about as much as fetching one by its id. */
-const LISTED_PER_LOOKUP = 20
+const LOOKUP_COST_IN_LISTED_TASKS = 20
 /** Fewer ids than this are always fetched one by one. */
-const LIST_FROM_IDS = 50
+const MIN_IDS_FOR_FULL_LISTING = 50
 
 interface Comparison {
   readonly node: RemoteNode
@@ -46,7 +46,7 @@ export async function plan(context: CommandContext, [path = '-']: readonly strin
   const { file, tasks, doubt } = await compare(context, path)
   if (doubt !== undefined) context.warn(`carillon: ${doubt}. Applying this file will require --force.`)
   await report(context, file, tasks, false)
-  const differs = tasks.some(({ action }) => action in MARKS)
+  const differs = tasks.some(({ action }) => action in SYMBOL_BY_ACTION)
   return tasks.some(hasError) || (differs && context.flags.has('--check')) ? EXIT.failed : EXIT.done
 }
 
@@ -98,8 +98,8 @@ async function compare(context: CommandContext, path: string): Promise<Compariso
 async function findTasks(node: RemoteNode, ids: ReadonlySet<string>): Promise<TaskView[]> {
   const found: TaskView[] = []
   const missing = new Set(ids)
-  if (ids.size >= LIST_FROM_IDS) {
-    let budget = ids.size * LISTED_PER_LOOKUP
+  if (ids.size >= MIN_IDS_FOR_FULL_LISTING) {
+    let budget = ids.size * LOOKUP_COST_IN_LISTED_TASKS
     for await (const task of node.tasks()) {
       if (missing.delete(task.id)) found.push(task)
       if (--budget === 0) break
@@ -120,7 +120,7 @@ async function executePlan(
   planned: readonly PlannedTask[],
 ): Promise<PlannedTask[]> {
   const tasks = new Map(planned.map(task => [task.id, task]))
-  const wanted = file.tasks.filter(({ definition }) => tasks.get(definition.id)!.action in MARKS)
+  const wanted = file.tasks.filter(({ definition }) => tasks.get(definition.id)!.action in SYMBOL_BY_ACTION)
   for await (const [task, response] of scheduleInChunks(node, wanted, BATCH_SIZE)) {
     const { id } = task.definition
     if ('error' in response) tasks.set(id, { ...tasks.get(id)!, error: response.error.message })
@@ -140,7 +140,7 @@ async function executePlan(
 
 /** Returns the tasks that could not be cancelled. */
 async function cancelAll(node: RemoteNode, ids: readonly string[]): Promise<RejectedIds> {
-  const lanes = Map.groupBy(ids, (_, index) => Math.floor(index / BATCH_SIZE) % CANCEL_LANES)
+  const lanes = Map.groupBy(ids, (_, index) => Math.floor(index / BATCH_SIZE) % CONCURRENT_CANCEL_BATCHES)
   return (await Promise.all(Array.from(lanes.values(), lane => cancelInBatches(node, lane)))).flat()
 }
 
@@ -158,9 +158,9 @@ function hasError({ error }: PlannedTask): boolean {
 // --- The report.
 
 /** The symbol and colour of each action that changes a task. */
-const MARKS = { add: ['+', 'green'], change: ['~', 'yellow'], end: ['-', 'red'] } as const
-const DONE = { add: 'added', change: 'changed', end: 'ended' } as const
-const DURATIONS = ['every', 'jitter', 'timeout', 'startWithin']
+const SYMBOL_BY_ACTION = { add: ['+', 'green'], change: ['~', 'yellow'], end: ['-', 'red'] } as const
+const PAST_TENSE_BY_ACTION = { add: 'added', change: 'changed', end: 'ended' } as const
+const DURATION_OPTIONS = ['every', 'jitter', 'timeout', 'startWithin']
 const VALUE_LENGTH_MAX = 200
 
 async function report(
@@ -172,7 +172,7 @@ async function report(
   if (context.json) return context.printJson({ name, applied: isApplied, tasks })
   for (const { id, action, changes, error } of tasks) {
     if (action === 'unchanged' || action === 'over') continue
-    const [mark, style] = error === undefined ? MARKS[action] : (['!', 'red'] as const)
+    const [mark, style] = error === undefined ? SYMBOL_BY_ACTION[action] : (['!', 'red'] as const)
     // A task that has used up its `max` runs looks like a new task in the plan. The node remembers that the task has
     // finished, but reports this only when the plan is applied.
     const mayHaveFinished = !isApplied && action === 'add' && changes.some(({ option }) => option === 'max')
@@ -187,7 +187,7 @@ async function report(
   }
   const count = (action: Action): number => tasks.filter(task => task.action === action && !task.error).length
   const parts = (['add', 'change', 'end'] as const).map(
-    action => `${count(action)} ${isApplied ? DONE[action] : `to ${action}`}`,
+    action => `${count(action)} ${isApplied ? PAST_TENSE_BY_ACTION[action] : `to ${action}`}`,
   )
   parts.push(`${count('unchanged')} unchanged`)
   if (count('over') > 0) parts.push(`${count('over')} already finished`)
@@ -198,7 +198,7 @@ async function report(
 function changeText({ option, from, to }: Change, action: Action): string {
   const textOf = (value: unknown): string => {
     if (value === undefined) return '(none)'
-    if (typeof value === 'number' && DURATIONS.includes(option)) return formatExactDuration(value)
+    if (typeof value === 'number' && DURATION_OPTIONS.includes(option)) return formatExactDuration(value)
     const text = typeof value === 'string' && option !== 'payload' ? value : JSON.stringify(value)
     return printable(text.length > VALUE_LENGTH_MAX ? `${text.slice(0, VALUE_LENGTH_MAX)}...` : text)
   }

@@ -13,7 +13,7 @@ import { defineTask } from '../../model/task/options/validate.ts'
 import { DEFAULT_POLICY } from '../../model/task/policy.ts'
 import { usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
-import { bareDefaults } from '../task-plans.ts'
+import { offlineTaskDefaults } from '../task-plans.ts'
 import { loadModule } from '../up/handlers-file.ts'
 import { strictYamlDocuments } from '../yaml.ts'
 
@@ -96,7 +96,7 @@ function parseSchedules(content: unknown, now: number): SchedulesFile {
 }
 
 function parseDeclaredTask(given: unknown, at: string, name: string, now: number): DeclaredTask {
-  const defaults = bareDefaults(now)
+  const defaults = offlineTaskDefaults(now)
   const task = given as TaskOptions
   const { schedule } = defineTask(task, defaults, at)
   if (task.id === undefined)

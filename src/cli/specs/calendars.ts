@@ -1,9 +1,9 @@
 /** Specs of the commands that manage skips and calendars. */
 
 import type { CommandSpec } from './command.ts'
-import { CONNECTION_OPTIONS, TASK, TZ } from './options.ts'
+import { CONNECTION_OPTIONS, TASK_ID_ARGUMENT, TZ_OPTION } from './options.ts'
 
-const NAME = { name: 'name', text: 'name of the calendar' }
+const CALENDAR_NAME_ARGUMENT = { name: 'name', text: 'name of the calendar' }
 
 export const CALENDAR_COMMANDS: readonly CommandSpec[] = [
   {
@@ -17,7 +17,7 @@ task has none.
 Skips survive deploys and appear in \`carillon ls\`. For holidays, use
 \`carillon calendar set\`.`,
     words: [
-      TASK,
+      TASK_ID_ARGUMENT,
       {
         name: 'when',
         text: "day, time or range to skip: 2030-12-24, '2030-12-24 02:30', tomorrow, friday, 2030-12-24..2030-12-31",
@@ -27,7 +27,7 @@ Skips survive deploys and appear in \`carillon ls\`. For holidays, use
     ],
     options: [
       { flags: '--undo', text: "cancel the skip, or all of the task's skips if no time is given" },
-      { ...TZ, text: "time zone of the date or time (default: the task's zone)" },
+      { ...TZ_OPTION, text: "time zone of the date or time (default: the task's zone)" },
       ...CONNECTION_OPTIONS,
     ],
     examples: [
@@ -53,7 +53,7 @@ exactly.
 Dates and hours use each task's time zone unless you pass --tz. Configured
 alerts warn you when a calendar's last date is less than 60 days away.`,
     words: [
-      NAME,
+      CALENDAR_NAME_ARGUMENT,
       {
         name: 'dates',
         text: "dates or ranges: 2030-12-25, '2030-12-25 Christmas', 2030-12-24..2031-01-01, 2030-12-24T12:00..18:00",
@@ -83,7 +83,7 @@ alerts warn you when a calendar's last date is less than 60 days away.`,
         text: "weekly hours or days, like 'mon-fri 09:00-17:00' or sat,sun (repeatable)",
         many: true,
       },
-      { ...TZ, text: "time zone of the dates and hours (default: each task's zone)" },
+      { ...TZ_OPTION, text: "time zone of the dates and hours (default: each task's zone)" },
       ...CONNECTION_OPTIONS,
     ],
     examples: [
@@ -109,7 +109,7 @@ alerts warn you when a calendar's last date is less than 60 days away.`,
     summary: 'show the dates and hours of a calendar',
     details: `To copy a calendar, pass the --json output to
 \`carillon calendar set NAME --file\`.`,
-    words: [NAME],
+    words: [CALENDAR_NAME_ARGUMENT],
     options: CONNECTION_OPTIONS,
     examples: ['carillon calendar show france'],
     load: async () => (await import('../commands/calendars.ts')).showCalendar,
@@ -118,7 +118,7 @@ alerts warn you when a calendar's last date is less than 60 days away.`,
     name: 'calendar remove',
     also: ['calendar rm', 'calendar delete'],
     summary: 'remove a calendar that no task uses',
-    words: [NAME],
+    words: [CALENDAR_NAME_ARGUMENT],
     options: CONNECTION_OPTIONS,
     examples: ['carillon calendar remove france'],
     load: async () => (await import('../commands/calendars.ts')).removeCalendar,

@@ -23,7 +23,7 @@ export const COMMANDS: readonly CommandSpec[] = [
   ...DEPLOY_COMMANDS,
 ]
 
-const GROUPS: Readonly<Record<string, string>> = {
+const GROUP_DESCRIPTIONS: Readonly<Record<string, string>> = {
   import: 'import from another scheduler',
   calendar: 'manage holidays and office hours',
   keys: 'manage access keys to the HTTP API',
@@ -35,5 +35,5 @@ export function groupSummary(group: string): string {
   const names = COMMANDS.flatMap(({ name }) =>
     name.startsWith(`${group} `) ? name.slice(group.length + 1) : [],
   )
-  return `${GROUPS[group] ?? 'subcommands'}: ${names.join(', ')}`
+  return `${GROUP_DESCRIPTIONS[group] ?? 'subcommands'}: ${names.join(', ')}`
 }

@@ -17,47 +17,47 @@ export const COMMAND_GROUPS: readonly CommandGroup[] = [
     id: 'nodes',
     title: 'Set up and run a node',
     summary: 'Create a project, start a node and check its health.',
-    commands: named('init', 'up', 'status', 'doctor', 'install-service', 'completion'),
+    commands: commandsNamed('init', 'up', 'status', 'doctor', 'install-service', 'completion'),
   },
   {
     id: 'tasks',
     title: 'Manage tasks',
     summary: 'Schedule, list, pause and cancel tasks.',
-    commands: named('schedule', 'ls', 'show', 'trigger', 'pause', 'resume', 'cancel'),
+    commands: commandsNamed('schedule', 'ls', 'show', 'trigger', 'pause', 'resume', 'cancel'),
   },
   {
     id: 'schedules',
     title: 'Manage recurring schedules',
     summary: 'Preview, skip and backfill occurrences, define calendars and apply schedule files.',
-    commands: named('preview', 'skip', 'backfill', 'calendar', 'plan', 'apply'),
+    commands: commandsNamed('preview', 'skip', 'backfill', 'calendar', 'plan', 'apply'),
   },
   {
     id: 'runs',
     title: 'Monitor and retry runs',
     summary: 'Read run history and logs, retry failed runs and configure alerts.',
-    commands: named('runs', 'logs', 'watch', 'explain', 'failures', 'retry', 'alert'),
+    commands: commandsNamed('runs', 'logs', 'watch', 'explain', 'failures', 'retry', 'alert'),
   },
   {
     id: 'workflows',
     title: 'Manage workflows',
     summary: 'Inspect workflow steps, send messages to runs and check new handler code before a deploy.',
-    commands: named('steps', 'send', 'check'),
+    commands: commandsNamed('steps', 'send', 'check'),
   },
   {
     id: 'mesh',
     title: 'Operate a mesh (cluster)',
     summary: 'Add and remove nodes, manage access keys and suspend all work for maintenance.',
-    commands: named('peers', 'ring', 'token', 'keys', 'freeze', 'thaw', 'drain', 'forget', 'recover'),
+    commands: commandsNamed('peers', 'ring', 'token', 'keys', 'freeze', 'thaw', 'drain', 'forget', 'recover'),
   },
   {
     id: 'data',
     title: 'Back up and migrate',
     summary: 'Back up, restore and export tasks, or import them from another scheduler.',
-    commands: named('backup', 'restore', 'export', 'import'),
+    commands: commandsNamed('backup', 'restore', 'export', 'import'),
   },
 ]
 
 /** Returns the commands with these names, including their subcommands. */
-function named(...names: readonly string[]): CommandSpec[] {
+function commandsNamed(...names: readonly string[]): CommandSpec[] {
   return names.flatMap(first => COMMANDS.filter(({ name }) => name.split(' ')[0] === first))
 }

@@ -3,9 +3,9 @@
 import type { OptionSpec } from '../flags.ts'
 import type { Importer } from '../imports/reading.ts'
 import type { Action, CommandSpec } from './command.ts'
-import { CONNECTION_OPTIONS, TZ } from './options.ts'
+import { CONNECTION_OPTIONS, TZ_OPTION } from './options.ts'
 
-const SHARED: readonly OptionSpec[] = [
+const SHARED_IMPORT_OPTIONS: readonly OptionSpec[] = [
   { flags: '--dry-run', text: 'show the planned tasks and any unsupported settings without importing' },
   {
     flags: '--paused',
@@ -18,18 +18,22 @@ const SHARED: readonly OptionSpec[] = [
   { flags: '--strict', text: 'import nothing and exit with code 1 if any setting cannot be converted' },
   ...CONNECTION_OPTIONS,
 ]
-const MACHINE_TZ: OptionSpec = {
-  ...TZ,
+const MACHINE_TZ_OPTION: OptionSpec = {
+  ...TZ_OPTION,
   text: "time zone for schedules that specify none (default: this machine's zone)",
 }
-const SCHEDULES_ONLY: OptionSpec = {
+const SCHEDULES_ONLY_OPTION: OptionSpec = {
   flags: '--schedules-only',
   text: 'import only recurring schedules, not waiting jobs',
 }
-const QUEUE: OptionSpec = { flags: '--queue <name>', text: 'import only this queue (repeatable)', many: true }
-const FILES = { name: 'files', completion: 'file', many: true } as const
+const QUEUE_OPTION: OptionSpec = {
+  flags: '--queue <name>',
+  text: 'import only this queue (repeatable)',
+  many: true,
+}
+const FILES_ARGUMENT = { name: 'files', completion: 'file', many: true } as const
 
-async function action(source: string, importer: Importer): Promise<Action> {
+async function loadImportAction(source: string, importer: Importer): Promise<Action> {
   return (await import('../imports/import.ts')).importCommand(source, importer)
 }
 
@@ -41,21 +45,22 @@ export const IMPORT_COMMANDS: readonly CommandSpec[] = [
     details: `Each CronJob becomes a shell command that runs its containers. Start the node
 with \`carillon up --commands\` to allow shell commands. Secret values are not
 copied.`,
-    words: [{ ...FILES, text: 'YAML or JSON manifests (- for stdin)' }],
+    words: [{ ...FILES_ARGUMENT, text: 'YAML or JSON manifests (- for stdin)' }],
     options: [
-      { ...TZ, text: 'time zone for CronJobs without a timeZone (default: UTC)' },
+      { ...TZ_OPTION, text: 'time zone for CronJobs without a timeZone (default: UTC)' },
       {
         flags: '--runtime <program>',
         text: 'container runtime (default: docker)',
         choices: ['docker', 'podman'],
       },
-      ...SHARED,
+      ...SHARED_IMPORT_OPTIONS,
     ],
     examples: [
       'carillon import kubernetes jobs/*.yaml --dry-run',
       'kubectl get cronjobs -A -o yaml | carillon import kubernetes - --paused',
     ],
-    load: async () => action('kubernetes', (await import('../imports/kubernetes.ts')).readKubernetes),
+    load: async () =>
+      loadImportAction('kubernetes', (await import('../imports/kubernetes.ts')).readKubernetes),
   },
   {
     name: 'import eventbridge',
@@ -65,16 +70,17 @@ target's input as its payload. Also pass any files that define variables. The
 command does not contact AWS.`,
     words: [
       {
-        ...FILES,
+        ...FILES_ARGUMENT,
         text: 'Terraform, CloudFormation, SAM, serverless.yml or AWS CLI JSON files (- for stdin)',
       },
     ],
-    options: SHARED,
+    options: SHARED_IMPORT_OPTIONS,
     examples: [
       'carillon import eventbridge *.tf prod.tfvars --dry-run',
       'aws events list-rules | carillon import eventbridge -',
     ],
-    load: async () => action('eventbridge', (await import('../imports/eventbridge.ts')).readEventBridge),
+    load: async () =>
+      loadImportAction('eventbridge', (await import('../imports/eventbridge.ts')).readEventBridge),
   },
   {
     name: 'import systemd',
@@ -82,17 +88,17 @@ command does not contact AWS.`,
     details: `The command also reads the service unit and drop-ins in the timer's directory.
 Each task runs the service's commands as the node's user. Start the node with
 \`carillon up --commands\` to allow shell commands.`,
-    words: [{ ...FILES, text: 'timer units, plus any services or drop-ins in other directories' }],
+    words: [{ ...FILES_ARGUMENT, text: 'timer units, plus any services or drop-ins in other directories' }],
     options: [
-      MACHINE_TZ,
+      MACHINE_TZ_OPTION,
       {
         flags: '--systemctl',
         text: 'run each service through systemctl, which preserves its user and sandbox',
       },
-      ...SHARED,
+      ...SHARED_IMPORT_OPTIONS,
     ],
     examples: ['carillon import systemd /etc/systemd/system/*.timer --dry-run'],
-    load: async () => action('systemd', (await import('../imports/systemd.ts')).readSystemd),
+    load: async () => loadImportAction('systemd', (await import('../imports/systemd.ts')).readSystemd),
   },
   {
     name: 'import bullmq',
@@ -102,10 +108,10 @@ modify Redis.`,
     words: [{ name: 'url', text: 'Redis URL, like redis://HOST:6379' }],
     options: [
       { flags: '--prefix <prefix>', text: 'BullMQ key prefix (default: bull)' },
-      ...[QUEUE, SCHEDULES_ONLY, MACHINE_TZ, ...SHARED],
+      ...[QUEUE_OPTION, SCHEDULES_ONLY_OPTION, MACHINE_TZ_OPTION, ...SHARED_IMPORT_OPTIONS],
     ],
     examples: ['carillon import bullmq "$REDIS_URL" --queue mail --dry-run'],
-    load: async () => action('bullmq', (await import('../imports/bullmq.ts')).readBullmq),
+    load: async () => loadImportAction('bullmq', (await import('../imports/bullmq.ts')).readBullmq),
   },
   {
     name: 'import pg-boss',
@@ -115,35 +121,35 @@ modify the database.`,
     words: [{ name: 'url', text: 'database URL, like postgres://USER@HOST/DATABASE' }],
     options: [
       { flags: '--schema <name>', text: 'schema of the pg-boss tables (default: pgboss)' },
-      QUEUE,
-      SCHEDULES_ONLY,
-      ...SHARED,
+      QUEUE_OPTION,
+      SCHEDULES_ONLY_OPTION,
+      ...SHARED_IMPORT_OPTIONS,
     ],
     examples: ['carillon import pg-boss "$DATABASE_URL" --dry-run'],
-    load: async () => action('pg-boss', (await import('../imports/pg-boss.ts')).readPgBoss),
+    load: async () => loadImportAction('pg-boss', (await import('../imports/pg-boss.ts')).readPgBoss),
   },
   {
     name: 'import graphile-worker',
     summary: 'import a Graphile Worker crontab and waiting jobs',
     details: `Stop Graphile Worker first. Importing jobs needs the pg package and does not
 modify the database.`,
-    words: [{ ...FILES, name: 'sources', text: 'crontab file, database URL, or both' }],
+    words: [{ ...FILES_ARGUMENT, name: 'sources', text: 'crontab file, database URL, or both' }],
     options: [
       { flags: '--schema <name>', text: 'schema of the Graphile Worker tables (default: graphile_worker)' },
-      ...SHARED,
+      ...SHARED_IMPORT_OPTIONS,
     ],
     examples: ['carillon import graphile-worker crontab "$DATABASE_URL" --dry-run'],
     load: async () =>
-      action('graphile-worker', (await import('../imports/graphile-worker.ts')).readGraphileWorker),
+      loadImportAction('graphile-worker', (await import('../imports/graphile-worker.ts')).readGraphileWorker),
   },
   {
     name: 'import agenda',
     summary: 'import Agenda jobs',
     details: `Stop Agenda, export its jobs collection with mongoexport, and pass the export
 to this command.`,
-    words: [{ ...FILES, text: 'output of mongoexport (- for stdin)' }],
-    options: [SCHEDULES_ONLY, MACHINE_TZ, ...SHARED],
+    words: [{ ...FILES_ARGUMENT, text: 'output of mongoexport (- for stdin)' }],
+    options: [SCHEDULES_ONLY_OPTION, MACHINE_TZ_OPTION, ...SHARED_IMPORT_OPTIONS],
     examples: ['mongoexport --db agenda --collection agendaJobs | carillon import agenda - --dry-run'],
-    load: async () => action('agenda', (await import('../imports/agenda.ts')).readAgenda),
+    load: async () => loadImportAction('agenda', (await import('../imports/agenda.ts')).readAgenda),
   },
 ]

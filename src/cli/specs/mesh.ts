@@ -1,7 +1,7 @@
 /** Specs of the commands that operate a mesh and its members. */
 
 import type { CommandSpec } from './command.ts'
-import { CONNECTION_OPTIONS, TASK, withDeprecatedAlias } from './options.ts'
+import { CONNECTION_OPTIONS, TASK_ID_ARGUMENT, withDeprecatedAlias } from './options.ts'
 
 export const MESH_COMMANDS: readonly CommandSpec[] = [
   {
@@ -69,7 +69,7 @@ private, because the node that uses it receives the mesh secret.`,
     details: `Each task belongs to one hash range. A range has one owner, which schedules
 its tasks, and replicas, which store them. Pass a task ID to see the owner and
 replicas of that task.`,
-    words: [{ ...TASK, optional: true }],
+    words: [{ ...TASK_ID_ARGUMENT, optional: true }],
     options: CONNECTION_OPTIONS,
     examples: ['carillon ring', 'carillon ring nightly', 'carillon ring --json'],
     load: async () => (await import('../commands/mesh.ts')).ring,

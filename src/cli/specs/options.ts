@@ -10,7 +10,9 @@ import { type Flag, longFlag, type OptionSpec } from '../flags.ts'
  * repeatability. The option name defaults to the flag in camel case. Pass `option` to override it, as for `tags` or
  * `retry.kind`.
  */
-export function flagsFor(options: Schema): (flags: string, text: string, option?: string) => OptionSpec {
+export function createFlagFactory(
+  options: Schema,
+): (flags: string, text: string, option?: string) => OptionSpec {
   return (flags, text, option) => {
     const camel = longFlag({ flags })
       .slice(2)
@@ -32,10 +34,10 @@ export function withDeprecatedAlias(alias: Flag, option: Pick<OptionSpec, 'flags
   ]
 }
 
-export const taskFlag = flagsFor(TASK_SCHEMA)
+export const taskFlag = createFlagFactory(TASK_SCHEMA)
 
-export const JSON_OUT: OptionSpec = { flags: '--json', text: 'print machine-readable JSON' }
-export const DATA: OptionSpec = {
+export const JSON_OPTION: OptionSpec = { flags: '--json', text: 'print machine-readable JSON' }
+export const DATA_DIR_OPTION: OptionSpec = {
   flags: '--data <dir>',
   text: 'data directory (env: CARILLON_DATA, default: ./carillon-data)',
   completion: 'directory',
@@ -57,20 +59,23 @@ export const CONNECTION_OPTIONS: readonly OptionSpec[] = [
     text: 'file containing the API token (or put the token in CARILLON_TOKEN)',
     completion: 'file',
   },
-  { ...DATA, text: 'data directory of a local node (env: CARILLON_DATA, default: ./carillon-data)' },
-  JSON_OUT,
+  {
+    ...DATA_DIR_OPTION,
+    text: 'data directory of a local node (env: CARILLON_DATA, default: ./carillon-data)',
+  },
+  JSON_OPTION,
 ]
-export const WAIT: readonly OptionSpec[] = [
+export const WAIT_OPTIONS: readonly OptionSpec[] = [
   { flags: '--wait', text: 'wait for the run, print its result, and exit with code 1 if it fails' },
   { flags: '--wait-max <duration>', text: 'time limit for --wait (default: 1h)' },
 ]
-export const TZ: OptionSpec = { flags: '--tz <zone>', text: 'IANA time zone', completion: 'zone' }
-export const FORM: OptionSpec = {
+export const TZ_OPTION: OptionSpec = { flags: '--tz <zone>', text: 'IANA time zone', completion: 'zone' }
+export const CRONTAB_FORMAT_OPTION: OptionSpec = {
   flags: '--form <form>',
   text: 'crontab format: system has a user field, user has none (default: auto-detect)',
   choices: ['auto', 'user', 'system'],
 }
-export const DST: readonly OptionSpec[] = [
+export const DST_OPTIONS: readonly OptionSpec[] = [
   taskFlag('--dst-gap <policy>', 'how to handle local times that daylight saving time skips', 'dst.gap'),
   taskFlag(
     '--dst-overlap <policy>',
@@ -78,7 +83,7 @@ export const DST: readonly OptionSpec[] = [
     'dst.overlap',
   ),
 ]
-export const LIMIT: OptionSpec = { flags: '-n, --limit <n>', text: 'maximum number of results' }
-export const TASK = { name: 'id', text: 'task ID', completion: 'task' } as const
-export const TASK_OR_RUN = { ...TASK, text: 'task ID or run ID' } as const
-export const TASKS = { name: 'ids', text: 'task IDs', completion: 'task', many: true } as const
+export const LIMIT_OPTION: OptionSpec = { flags: '-n, --limit <n>', text: 'maximum number of results' }
+export const TASK_ID_ARGUMENT = { name: 'id', text: 'task ID', completion: 'task' } as const
+export const TASK_OR_RUN_ID_ARGUMENT = { ...TASK_ID_ARGUMENT, text: 'task ID or run ID' } as const
+export const TASK_IDS_ARGUMENT = { name: 'ids', text: 'task IDs', completion: 'task', many: true } as const

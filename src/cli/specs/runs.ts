@@ -1,9 +1,16 @@
 /** Specs of the commands that inspect and retry runs. */
 
 import { EVENT_TYPES } from '../../model/wire/events.ts'
-import { RUN_STATE } from '../states.ts'
+import { RUN_STATE_OPTION } from '../states.ts'
 import type { CommandSpec } from './command.ts'
-import { CONNECTION_OPTIONS, LIMIT, TASK_OR_RUN, TASKS, WAIT, withDeprecatedAlias } from './options.ts'
+import {
+  CONNECTION_OPTIONS,
+  LIMIT_OPTION,
+  TASK_IDS_ARGUMENT,
+  TASK_OR_RUN_ID_ARGUMENT,
+  WAIT_OPTIONS,
+  withDeprecatedAlias,
+} from './options.ts'
 
 export const RUN_COMMANDS: readonly CommandSpec[] = [
   {
@@ -16,20 +23,20 @@ finished runs of all tasks, newest first. A run must match every filter.
 --state running lists in-flight runs, longest-running first, with their start
 time, node and attempt. Use queued, retrying or waiting to list other
 unfinished runs.`,
-    words: [{ ...TASK_OR_RUN, optional: true }],
+    words: [{ ...TASK_OR_RUN_ID_ARGUMENT, optional: true }],
     options: [
       {
         flags: '--since <time>',
         text: 'only runs that finished since this time: 22:00, yesterday, 24h, 2030-01-31T09:00',
       },
       { flags: '--until <time>', text: 'only runs that finished before this time' },
-      RUN_STATE,
+      RUN_STATE_OPTION,
       { flags: '--name <name>', text: 'only runs of this handler', completion: 'handler' },
       { flags: '--tag <tag>', text: 'only runs of tasks with this tag' },
       { flags: '--key <key>', text: 'only runs of the task with this idempotency key' },
       { flags: '--node <node>', text: 'only runs on this node (full name or suffix)' },
       { flags: '--counts', text: 'count finished runs by handler and hour' },
-      LIMIT,
+      LIMIT_OPTION,
       ...CONNECTION_OPTIONS,
     ],
     examples: [
@@ -63,7 +70,7 @@ time without an offset uses this machine's time zone.`,
     summary: 'print run.log() messages and shell command output',
     details: `For a task ID, the command prints the logs of the latest ten runs. The output
 of a shell command appears after the command exits, with stdout before stderr.`,
-    words: [TASK_OR_RUN],
+    words: [TASK_OR_RUN_ID_ARGUMENT],
     options: [
       { flags: '-f, --follow', text: 'keep printing new lines until the task finishes' },
       { flags: '-n, --lines <n>', text: 'print only the last n existing lines' },
@@ -116,7 +123,7 @@ retry's outcome.`,
   {
     name: 'steps',
     summary: 'list the steps of a workflow run',
-    words: [TASK_OR_RUN],
+    words: [TASK_OR_RUN_ID_ARGUMENT],
     options: CONNECTION_OPTIONS,
     examples: ['carillon steps order-17'],
     load: async () => (await import('../commands/show.ts')).steps,
@@ -169,7 +176,9 @@ different idempotency key.
 
 To edit many failed tasks, run \`carillon export --state dead\`, edit the output
 and load it with \`carillon schedule --file\`.`,
-    words: [{ ...TASKS, text: 'run IDs, or task IDs to retry the latest failed run', optional: true }],
+    words: [
+      { ...TASK_IDS_ARGUMENT, text: 'run IDs, or task IDs to retry the latest failed run', optional: true },
+    ],
     options: [
       { flags: '--payload <json>', text: 'replace the payload (one-shot tasks only)' },
       {
@@ -196,7 +205,7 @@ and load it with \`carillon schedule --file\`.`,
         completion: 'handler',
       },
       { flags: '--tag <tag>', text: 'limit --all or --failure to tasks with this tag' },
-      ...WAIT,
+      ...WAIT_OPTIONS,
       ...CONNECTION_OPTIONS,
     ],
     examples: [

@@ -3,12 +3,12 @@
 import type { CommandSpec } from './command.ts'
 import { CONNECTION_OPTIONS, withDeprecatedAlias } from './options.ts'
 
-const FILE = {
+const SCHEDULE_FILE_ARGUMENT = {
   name: 'file',
   text: 'schedule file in YAML, JSON, TypeScript or JavaScript (- for stdin)',
   completion: 'file',
 } as const
-const ADOPT = {
+const ADOPT_OPTION = {
   flags: '--adopt',
   text: 'take over existing tasks with the same IDs that this file did not create',
 }
@@ -20,10 +20,10 @@ export const SCHEDULES_COMMANDS: readonly CommandSpec[] = [
     details: `A schedule file has a \`name\` and a \`tasks\` list of recurring tasks, each with
 an \`id\`. A TypeScript or JavaScript file is executed to obtain them. The exit
 code is 1 if the file cannot be applied.`,
-    words: [FILE],
+    words: [SCHEDULE_FILE_ARGUMENT],
     options: [
       { flags: '--check', text: 'also exit with code 1 if anything would change' },
-      ADOPT,
+      ADOPT_OPTION,
       ...CONNECTION_OPTIONS,
     ],
     examples: ['carillon plan schedules.yaml', 'carillon plan schedules.ts --check'],
@@ -36,9 +36,9 @@ code is 1 if the file cannot be applied.`,
 that tag that are no longer in the file are cancelled. Other tasks are not
 affected. Pauses and skips are preserved. If the plan contains an error,
 nothing is changed.`,
-    words: [FILE],
+    words: [SCHEDULE_FILE_ARGUMENT],
     options: [
-      ADOPT,
+      ADOPT_OPTION,
       ...withDeprecatedAlias('--anyway', {
         flags: '--force',
         text: "apply even if more than half of the file's tasks would be cancelled",

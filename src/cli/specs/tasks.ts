@@ -1,27 +1,27 @@
 /** Specs of the commands that create, show and change tasks. */
 
 import type { OptionSpec } from '../flags.ts'
-import { SHOWN_STATE, TASK_STATE } from '../states.ts'
+import { DISPLAY_STATE_OPTION, TASK_STATE_OPTION } from '../states.ts'
 import type { CommandSpec } from './command.ts'
 import {
   CONNECTION_OPTIONS,
-  DST,
-  FORM,
-  LIMIT,
-  TASK,
-  TASK_OR_RUN,
-  TASKS,
-  TZ,
+  CRONTAB_FORMAT_OPTION,
+  DST_OPTIONS,
+  LIMIT_OPTION,
+  TASK_ID_ARGUMENT,
+  TASK_IDS_ARGUMENT,
+  TASK_OR_RUN_ID_ARGUMENT,
+  TZ_OPTION,
   taskFlag,
-  WAIT,
+  WAIT_OPTIONS,
   withDeprecatedAlias,
 } from './options.ts'
 
-const RRULE = taskFlag(
+const RRULE_OPTION = taskFlag(
   '--rrule <rule>',
   "repeat by an iCalendar rule, like 'FREQ=WEEKLY;INTERVAL=2;BYDAY=MO;BYHOUR=9'",
 )
-const CALENDARS: readonly OptionSpec[] = [
+const CALENDAR_FLAGS: readonly OptionSpec[] = [
   {
     ...taskFlag('--except <calendar>', "do not run during this calendar's dates and hours (repeatable)"),
     many: true,
@@ -36,7 +36,7 @@ const CALENDARS: readonly OptionSpec[] = [
     'skip an occurrence that a calendar excludes (default), or move it to an allowed time',
   ),
 ]
-const FILTERS: readonly OptionSpec[] = [
+const FILTER_OPTIONS: readonly OptionSpec[] = [
   { flags: '--name <name>', text: 'only tasks of this handler', completion: 'handler' },
   { flags: '--tag <tag>', text: 'only tasks with this tag' },
   { flags: '--tenant <name>', text: 'only tasks for this tenant' },
@@ -44,8 +44,8 @@ const FILTERS: readonly OptionSpec[] = [
 /** The flags that select tasks by filter instead of by ID. */
 const BULK_OPTIONS: readonly OptionSpec[] = [
   { flags: '--all', text: 'select all tasks that match the filters below' },
-  TASK_STATE,
-  ...FILTERS,
+  TASK_STATE_OPTION,
+  ...FILTER_OPTIONS,
 ]
 
 export const TASK_COMMANDS: readonly CommandSpec[] = [
@@ -92,16 +92,19 @@ preserved. Check the result with \`carillon preview\`.`,
         '--cron <pattern>',
         'repeat by a cron pattern: 5 fields, 6 with leading seconds, or a macro like @daily (days support L, L-3, 15W and LW)',
       ),
-      RRULE,
+      RRULE_OPTION,
       {
         flags: '--when <ids>',
         text: 'run each time all of these tasks have completed (comma-separated IDs)',
         many: true,
         commas: true,
       },
-      { ...TZ, text: 'time zone for --cron and --rrule (default: UTC), and for times without an offset' },
+      {
+        ...TZ_OPTION,
+        text: 'time zone for --cron and --rrule (default: UTC), and for times without an offset',
+      },
       taskFlag('--first <when>', 'also run a recurring task once when it is first created'),
-      ...CALENDARS,
+      ...CALENDAR_FLAGS,
       taskFlag('--start <time>', 'do not run before this time'),
       taskFlag('--end <time>', 'do not run after this time (a date includes the whole day)'),
       taskFlag('--max <n>', 'maximum number of occurrences'),
@@ -134,7 +137,7 @@ preserved. Check the result with \`carillon preview\`.`,
         'what to do when an occurrence is due before the previous run has finished',
       ),
       taskFlag('--misfire <policy>', 'how to catch up on missed occurrences'),
-      ...DST,
+      ...DST_OPTIONS,
       taskFlag('--tag <tag>', 'add a tag (repeatable)', 'tags'),
       taskFlag('--key <key>', 'idempotency key: tasks with the same handler and key are deduplicated'),
       taskFlag(
@@ -153,7 +156,7 @@ preserved. Check the result with \`carillon preview\`.`,
         flags: '--force',
         text: 'schedule the task even if no worker has its handler yet',
       }),
-      ...WAIT,
+      ...WAIT_OPTIONS,
       ...CONNECTION_OPTIONS,
     ],
     examples: [
@@ -173,10 +176,10 @@ preserved. Check the result with \`carillon preview\`.`,
     summary: 'list tasks, next due first',
     words: [],
     options: [
-      SHOWN_STATE,
-      ...FILTERS,
+      DISPLAY_STATE_OPTION,
+      ...FILTER_OPTIONS,
       { flags: '--key <key>', text: 'only the task with this idempotency key' },
-      LIMIT,
+      LIMIT_OPTION,
       ...CONNECTION_OPTIONS,
     ],
     examples: ['carillon ls', 'carillon ls --state dead', 'carillon ls --json | head -n 20'],
@@ -195,7 +198,7 @@ results, but no run history. It also includes the tasks' calendars, which are
 created at the destination if they are missing.`,
     words: [],
     options: [
-      TASK_STATE,
+      TASK_STATE_OPTION,
       { flags: '--name <name>', text: 'only tasks of this handler', completion: 'handler' },
       { flags: '--tag <tag>', text: 'only tasks with this tag' },
       ...CONNECTION_OPTIONS,
@@ -207,7 +210,7 @@ created at the destination if they are missing.`,
     name: 'show',
     also: ['get', 'describe', 'inspect', 'task'],
     summary: "show a task's schedule, policies, runs and last error",
-    words: [TASK_OR_RUN],
+    words: [TASK_OR_RUN_ID_ARGUMENT],
     options: CONNECTION_OPTIONS,
     examples: ['carillon show nightly', 'carillon show nightly --json'],
     load: async () => (await import('../commands/show.ts')).show,
@@ -216,7 +219,7 @@ created at the destination if they are missing.`,
     name: 'cancel',
     also: ['rm', 'remove', 'delete', 'kill'],
     summary: 'cancel tasks or runs, aborting any that are in flight',
-    words: [{ ...TASKS, text: 'task IDs or run IDs', optional: true }],
+    words: [{ ...TASK_IDS_ARGUMENT, text: 'task IDs or run IDs', optional: true }],
     options: [...BULK_OPTIONS, ...CONNECTION_OPTIONS],
     examples: ['carillon cancel nightly', 'carillon cancel --all --tag old'],
     load: async () => (await import('../commands/change-tasks.ts')).cancel,
@@ -225,7 +228,7 @@ created at the destination if they are missing.`,
     name: 'pause',
     also: ['suspend', 'disable'],
     summary: 'pause tasks, so that no scheduled runs start',
-    words: [{ ...TASKS, optional: true }],
+    words: [{ ...TASK_IDS_ARGUMENT, optional: true }],
     options: [...BULK_OPTIONS, ...CONNECTION_OPTIONS],
     examples: ['carillon pause nightly', 'carillon pause --all --tenant acme'],
     load: async () => (await import('../commands/change-tasks.ts')).pause,
@@ -234,7 +237,7 @@ created at the destination if they are missing.`,
     name: 'resume',
     also: ['unpause', 'continue', 'enable'],
     summary: 'resume paused tasks',
-    words: [{ ...TASKS, optional: true }],
+    words: [{ ...TASK_IDS_ARGUMENT, optional: true }],
     options: [...BULK_OPTIONS, ...CONNECTION_OPTIONS],
     examples: ['carillon resume nightly', 'carillon resume --all --state paused'],
     load: async () => (await import('../commands/change-tasks.ts')).resume,
@@ -246,10 +249,10 @@ created at the destination if they are missing.`,
     details: `Triggering an unfinished one-shot task starts a second run. In a terminal, the
 command asks for confirmation first. With redirected input or output, it warns
 and continues.`,
-    words: [TASKS],
+    words: [TASK_IDS_ARGUMENT],
     options: [
       { flags: '--yes', text: 'start a second run of a one-shot task without asking' },
-      ...WAIT,
+      ...WAIT_OPTIONS,
       ...CONNECTION_OPTIONS,
     ],
     examples: ['carillon trigger nightly', 'carillon trigger nightly --wait'],
@@ -267,7 +270,7 @@ command reads it from $CARILLON_SCHEDULED_AT.
 
 The task's calendars and skips still apply. Changing a task discards its skips
 older than 30 days.`,
-    words: [TASK],
+    words: [TASK_ID_ARGUMENT],
     options: [
       {
         flags: '--since <time>',
@@ -280,7 +283,7 @@ older than 30 days.`,
       { flags: '--concurrency <n>', text: 'maximum number of concurrent runs (default: 1)' },
       { flags: '--key <key>', text: 'idempotency key: use a new key to repeat an earlier backfill' },
       { flags: '--dry-run', text: 'list the occurrences without running them' },
-      ...WAIT,
+      ...WAIT_OPTIONS,
       ...CONNECTION_OPTIONS,
     ],
     examples: [
@@ -296,7 +299,7 @@ older than 30 days.`,
 that arrives early is stored until the handler asks for it. With a task ID,
 the message goes to the task's unfinished run, or else to its next run.`,
     words: [
-      TASK_OR_RUN,
+      TASK_OR_RUN_ID_ARGUMENT,
       { name: 'name', text: 'name of the message, as in run.waitFor(name)' },
       { name: 'value', text: 'JSON value passed to the handler (default: null)', optional: true },
     ],
@@ -322,17 +325,17 @@ to use calendars.`,
     options: [
       { flags: '--every <duration>', text: 'preview this interval' },
       taskFlag('--cron <pattern>', 'preview this cron pattern'),
-      RRULE,
+      RRULE_OPTION,
       taskFlag('--start <time>', 'start time of the schedule or rule'),
-      ...CALENDARS,
+      ...CALENDAR_FLAGS,
       { flags: '--id <id>', text: 'preview the schedule of this task', completion: 'task' },
-      { ...TZ, text: 'time zone of the pattern (default: UTC)' },
+      { ...TZ_OPTION, text: 'time zone of the pattern (default: UTC)' },
       {
         flags: '--from <time>',
         text: 'start the preview at this time: 2030-03-30, yesterday, 24h (default: now)',
       },
       { flags: '--count <n>', text: 'number of occurrences to show (default: 5)' },
-      ...DST,
+      ...DST_OPTIONS,
       ...CONNECTION_OPTIONS,
     ],
     examples: [
@@ -366,8 +369,8 @@ started with only --crontab rejects commands that are not in its own crontab.`,
         text: 'import even if the file is empty, truncated or much shorter than before',
       }),
       { flags: '--name <name>', text: 'name of the import (default: name of the file)' },
-      { ...TZ, text: "time zone for lines before any CRON_TZ (default: this machine's zone)" },
-      FORM,
+      { ...TZ_OPTION, text: "time zone for lines before any CRON_TZ (default: this machine's zone)" },
+      CRONTAB_FORMAT_OPTION,
       { flags: '--strict', text: 'exit with code 1 if a line cannot be imported' },
       ...CONNECTION_OPTIONS,
     ],

@@ -2,9 +2,15 @@
 
 import { NODE_SCHEMA } from '../../api/options.ts'
 import type { CommandSpec } from './command.ts'
-import { DATA, FORM, flagsFor, JSON_OUT, TZ } from './options.ts'
+import {
+  CRONTAB_FORMAT_OPTION,
+  createFlagFactory,
+  DATA_DIR_OPTION,
+  JSON_OPTION,
+  TZ_OPTION,
+} from './options.ts'
 
-const nodeFlag = flagsFor(NODE_SCHEMA)
+const nodeFlag = createFlagFactory(NODE_SCHEMA)
 
 export const UP_COMMANDS: readonly CommandSpec[] = [
   {
@@ -57,7 +63,7 @@ start, unless they are at-most-once. A second signal exits immediately with
 code 130 or 143. A handler that blocks the event loop delays the shutdown.`,
     words: [],
     options: [
-      DATA,
+      DATA_DIR_OPTION,
       {
         flags: '--store <url>',
         text: 'store tasks in this database, like postgres://… (env: CARILLON_STORE)',
@@ -79,8 +85,8 @@ code 130 or 143. A handler that blocks the event loop delays the shutdown.`,
         flags: '--crontab-here [machine]',
         text: 'run the crontabs only on this machine instead of on any node (the value names the machine, default: the host name)',
       },
-      { ...TZ, text: "time zone for crontabs without CRON_TZ (default: this machine's zone)" },
-      FORM,
+      { ...TZ_OPTION, text: "time zone for crontabs without CRON_TZ (default: this machine's zone)" },
+      CRONTAB_FORMAT_OPTION,
       {
         flags: '--http <address>',
         text: 'HOST:PORT of the HTTP API and dashboard, or off (default: 127.0.0.1:7410)',
@@ -162,7 +168,7 @@ code 130 or 143. A handler that blocks the event loop delays the shutdown.`,
         text: 'log as text or as structured JSON lines with levels (default: text)',
         choices: ['text', 'json'],
       },
-      JSON_OUT,
+      JSON_OPTION,
     ],
     examples: [
       'carillon up --handlers handlers.ts',

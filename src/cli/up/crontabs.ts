@@ -14,38 +14,38 @@ import { usageError } from '../arguments.ts'
 import { type CommandContext, shellQuote, toCliFailure } from '../context.ts'
 import {
   executeImport,
+  linesWithChangedTimes,
   localImportTarget,
-  movedLines,
   planCrontabImport,
   summary,
   workingDirectoryWarning,
 } from '../crontab/import.ts'
 import { importName, importTag } from '../crontab/import-plan.ts'
 import {
-  type CrontabChoices,
   CrontabDamaged,
+  type CrontabReadOptions,
   crontabName,
   type LoadedCrontab,
   readCrontab,
 } from '../crontab/read-crontab.ts'
 import { DEFAULT_DATA_DIR } from '../find-node.ts'
-import { formatDuration, relativeText, wallText } from '../texts.ts'
+import { formatDuration, relativeText, wallClockText } from '../texts.ts'
 import type { UpReport } from './up-report.ts'
 
-const NEXT_SHOWN_MAX = 20
+const UPCOMING_RUNS_SHOWN_MAX = 20
 
 export interface CrontabSettings {
   readonly report: UpReport
   readonly crontabPaths: readonly string[]
   /** How the crontabs are read. */
-  readonly crontabChoices: CrontabChoices
+  readonly crontabChoices: CrontabReadOptions
   /** The command allowlist, which grows when a crontab is reloaded. Undefined if all commands or none are allowed. */
   readonly allowed: string[] | undefined
   readonly dataDir: string | undefined
 }
 
 /** A crontab as read at startup. */
-export interface StartCrontab {
+export interface CrontabAtStartup {
   readonly file: string
   readonly name: string
   /** The parsed crontab, or the error that prevented reading it. */
@@ -59,10 +59,10 @@ export interface StartCrontab {
 export async function readCrontabsAtStart(
   context: CommandContext,
   paths: readonly string[],
-  choices: CrontabChoices,
+  choices: CrontabReadOptions,
   { dataDir, store }: { readonly dataDir: string | undefined; readonly store: string | undefined },
-): Promise<readonly StartCrontab[]> {
-  const found: StartCrontab[] = []
+): Promise<readonly CrontabAtStartup[]> {
+  const found: CrontabAtStartup[] = []
   const mayHaveTasks = store !== undefined || (dataDir !== undefined && existsSync(dataDir))
   for (const file of paths) {
     const name = crontabName(file, choices)
@@ -87,7 +87,7 @@ export async function readCrontabsAtStart(
 export async function applyCrontabsAtStart(
   context: CommandContext,
   node: Node,
-  crontabs: readonly StartCrontab[],
+  crontabs: readonly CrontabAtStartup[],
   settings: CrontabSettings,
 ): Promise<readonly LoadedCrontab[]> {
   const applied: LoadedCrontab[] = []
@@ -115,7 +115,7 @@ function keepExistingTasks(
   { report, allowed, dataDir }: CrontabSettings,
 ): void {
   const commands = tasks.map(({ id, payload }) => ({ id, command: commandOf(payload) }))
-  allow(
+  addToAllowlist(
     allowed,
     commands.map(({ command }) => command),
   )
@@ -149,7 +149,7 @@ async function applyCrontab(
     return false
   }
   // The tasks of invalid lines are retained, so their commands must stay allowed.
-  allow(allowed, [...crontab.commands, ...plan.held.map(({ command }) => command)])
+  addToAllowlist(allowed, [...crontab.commands, ...plan.held.map(({ command }) => command)])
   report.name([...plan.lines, ...plan.held, ...crontab.reboots])
   const done = await executeImport(target, plan, { prune: true })
   for (const { line, reason } of refused)
@@ -157,7 +157,7 @@ async function applyCrontab(
   for (const { line, reason } of warnings) report.printUnlessQuiet(`  ${file}:${line} ${printable(reason)}`)
   const place = workingDirectoryWarning(plan)
   if (place !== undefined) report.print(`  ${file}: ${place}`)
-  const moved = movedLines(plan)
+  const moved = linesWithChangedTimes(plan)
   for (const { line, reason } of moved) report.print(`  ${file}:${line} ${printable(reason)}`)
   for (const { line, id } of plan.lines) {
     const why = done.failed.get(id)
@@ -178,7 +178,7 @@ async function applyCrontab(
 }
 
 /** Returns the command that imports the file despite the suspected damage. */
-function forceImportCommand({ file, name }: LoadedCrontab, { tz, form }: CrontabChoices): string {
+function forceImportCommand({ file, name }: LoadedCrontab, { tz, form }: CrontabReadOptions): string {
   const flags = [
     ...(name === importName(file) ? [] : ['--name', name]),
     ...(tz === undefined ? [] : ['--tz', tz]),
@@ -191,13 +191,13 @@ function forceImportCommand({ file, name }: LoadedCrontab, { tz, form }: Crontab
  * Adds shell commands to the allowlist. The node holds a reference to the same array, so additions take effect
  * immediately.
  */
-function allow(allowed: string[] | undefined, commands: readonly string[]): void {
+function addToAllowlist(allowed: string[] | undefined, commands: readonly string[]): void {
   const known = new Set(allowed)
   for (const command of commands) if (!known.has(command)) allowed?.push(command)
 }
 
 /** Runs the `@reboot` lines. Their IDs are stable, so a run left over from an interrupted start is not duplicated. */
-export async function runReboots(node: Node, crontab: LoadedCrontab): Promise<void> {
+export async function runRebootLines(node: Node, crontab: LoadedCrontab): Promise<void> {
   for (const { id, idAsWritten, payload } of crontab.reboots) {
     // Reuse the old ID format if an earlier version left a task for this line.
     const hasLegacyTask = idAsWritten !== id && (await node.task(idAsWritten)) !== null
@@ -219,18 +219,19 @@ export function printUpcoming(
     if (next.length === 0) continue
     report.printUnlessQuiet(`\n  next from ${file}:`)
     next.sort((a, b) => a.at - b.at)
-    for (const { at, tz, command } of next.slice(0, NEXT_SHOWN_MAX)) {
-      const there = tz === zone ? '' : `(${wallText(at, tz).slice(11, 16)} ${tz}) `
+    for (const { at, tz, command } of next.slice(0, UPCOMING_RUNS_SHOWN_MAX)) {
+      const there = tz === zone ? '' : `(${wallClockText(at, tz).slice(11, 16)} ${tz}) `
       report.printUnlessQuiet(
-        `    ${wallText(at, zone).slice(0, 16)}  ${relativeText(at, now).padEnd(10)}  ${there}${printable(command.slice(0, 60))}`,
+        `    ${wallClockText(at, zone).slice(0, 16)}  ${relativeText(at, now).padEnd(10)}  ${there}${printable(command.slice(0, 60))}`,
       )
     }
-    if (next.length > NEXT_SHOWN_MAX) report.printUnlessQuiet(`    and ${next.length - NEXT_SHOWN_MAX} more`)
+    if (next.length > UPCOMING_RUNS_SHOWN_MAX)
+      report.printUnlessQuiet(`    and ${next.length - UPCOMING_RUNS_SHOWN_MAX} more`)
   }
 }
 
 /** On SIGHUP, reloads the crontabs or calls `end`. A crontab that fails to reload leaves its tasks unchanged. */
-export function watchHangUps(
+export function installSighupHandler(
   context: CommandContext,
   node: Node,
   settings: CrontabSettings,

@@ -30,12 +30,15 @@ interface LoadParts extends Runtime {
   readonly load: (url: string) => Promise<Record<string, unknown>>
 }
 
-export const SYSTEM_LOAD: LoadParts = {
+export const REAL_MODULE_LOADER: LoadParts = {
   load: url => import(url) as Promise<Record<string, unknown>>,
   ...CURRENT_RUNTIME,
 }
 
-export async function loadHandlers(path: string, parts: LoadParts = SYSTEM_LOAD): Promise<HandlersFile> {
+export async function loadHandlers(
+  path: string,
+  parts: LoadParts = REAL_MODULE_LOADER,
+): Promise<HandlersFile> {
   return collectExports(await loadModule(path, 'the handlers file', parts), path)
 }
 
@@ -43,7 +46,7 @@ export async function loadHandlers(path: string, parts: LoadParts = SYSTEM_LOAD)
 export async function loadModule(
   path: string,
   what: string,
-  parts: LoadParts = SYSTEM_LOAD,
+  parts: LoadParts = REAL_MODULE_LOADER,
 ): Promise<Record<string, unknown>> {
   const full = resolve(path)
   const found = await stat(full).catch(error => Promise.reject(unreadableFileError(error, path, what)))

@@ -9,7 +9,7 @@ import { pluralize } from '../arguments.ts'
 import { type CommandContext, toCliFailure } from '../context.ts'
 import { outcomeText, paintState } from '../progress.ts'
 import { truncate } from '../table.ts'
-import { formatDuration, timeText, wallText } from '../texts.ts'
+import { formatDuration, timeText, wallClockText } from '../texts.ts'
 import type { UpLog } from './up-log.ts'
 
 const COMMAND_WIDTH_MAX = 40
@@ -30,9 +30,9 @@ export class UpReport {
   readonly #context: CommandContext
   readonly #options: ReportOptions
   /** Event lines that are buffered until the startup banner has been printed. */
-  #buffered: string[] | undefined = []
+  #bufferedLines: string[] | undefined = []
   /** The crontab command of each task ID. Run events do not include the command. */
-  readonly #commands = new Map<string, string>()
+  readonly #commandByTaskId = new Map<string, string>()
 
   constructor(context: CommandContext, options: ReportOptions) {
     this.#context = context
@@ -41,7 +41,7 @@ export class UpReport {
 
   /** Makes the output identify the runs of these tasks by their commands. */
   name(tasks: Iterable<{ readonly id: string; readonly command: string }>): void {
-    for (const { id, command } of tasks) this.#commands.set(id, redact(command))
+    for (const { id, command } of tasks) this.#commandByTaskId.set(id, redact(command))
   }
 
   /** Prints a line immediately, unless the output is JSON. */
@@ -78,8 +78,8 @@ export class UpReport {
 
   /** Prints the buffered lines and stops buffering. */
   flush(): void {
-    const held = this.#buffered ?? []
-    this.#buffered = undefined
+    const held = this.#bufferedLines ?? []
+    this.#bufferedLines = undefined
     for (const line of held) this.#write(line)
   }
 
@@ -88,37 +88,37 @@ export class UpReport {
     const { type, ...fields } = event
     if (type === 'no-worker' && (event.waiting === 0 || this.#options.own.has(event.name))) return
     const { log } = this.#options
-    const text = this.#textOf(event)
+    const text = this.#describeEvent(event)
     if (log !== undefined) return log.event(event, text ?? type)
     if (this.#context.json)
       return this.#printOrBuffer(JSON.stringify({ at: this.#context.now, type, ...fields }))
     if (text === undefined) return
     // A run's line already starts with its scheduled time.
     if (type === 'run' || type === 'retry') return this.#printOrBuffer(`  ${text}`)
-    const line = `  ${wallText(this.#context.now, this.#context.zone)}  ${text}`
+    const line = `  ${wallClockText(this.#context.now, this.#context.zone)}  ${text}`
     const isRoutine = type === 'changed' || (event.type === 'member' && event.state === 'live')
     this.#printOrBuffer(isRoutine ? line : this.#context.paint('yellow', line))
   }
 
   #printOrBuffer(line: string): void {
-    if (this.#buffered === undefined) this.#write(line)
-    else this.#buffered.push(line)
+    if (this.#bufferedLines === undefined) this.#write(line)
+    else this.#bufferedLines.push(line)
   }
 
   #write(line: string): void {
     this.#context.world.stdout.write(`${line}\n`)
   }
 
-  #textOf(event: EngineEvent): string | undefined {
+  #describeEvent(event: EngineEvent): string | undefined {
     const { zone } = this.#context
     switch (event.type) {
       case 'run': {
-        return this.#options.quiet && endedNormally(event.run) ? undefined : this.#runLine(event.run)
+        return this.#options.quiet && endedNormally(event.run) ? undefined : this.#formatRunLine(event.run)
       }
       case 'retry':
-        return `${this.#runLine(event.run)}; attempt ${event.run.attempt + 1} at ${timeText(event.nextAt, event.run.scheduledAt, zone)}`
+        return `${this.#formatRunLine(event.run)}; attempt ${event.run.attempt + 1} at ${timeText(event.nextAt, event.run.scheduledAt, zone)}`
       case 'missed':
-        return `caught up: ${printable(event.task)} missed ${pluralize(event.count, 'occurrence')} from ${wallText(event.from, zone)} to ${timeText(event.to, event.from, zone)}${event.why === undefined ? ' while no node was available' : `: ${printable(event.why)}`}`
+        return `caught up: ${printable(event.task)} missed ${pluralize(event.count, 'occurrence')} from ${wallClockText(event.from, zone)} to ${timeText(event.to, event.from, zone)}${event.why === undefined ? ' while no node was available' : `: ${printable(event.why)}`}`
       case 'no-worker':
         return `no worker has the handler '${printable(event.name)}': ${event.waiting} waiting`
       case 'late-end':
@@ -147,18 +147,18 @@ export class UpReport {
     }
   }
 
-  #runLine(run: RunView): string {
+  #formatRunLine(run: RunView): string {
     const isFirst = run.startedAt !== null && run.attempt <= 1 && run.backfillOf === undefined
     const late = isFirst ? latenessText((run.startedAt as number) - run.scheduledAt) : ''
     const outcome = redact(outcomeText(run, 120))
     const isText = run.error !== undefined || (run.name === 'command' && outcome !== '')
-    const state = `${paintState(this.#context, run.state)}${this.#failureOf(run)}${isText ? ':' : ''}`
-    const time = wallText(run.scheduledAt, this.#context.zone)
-    return `${time}  ${late.padEnd(7)}  ${this.#nameOf(run)} ${state} ${outcome}`.trimEnd()
+    const state = `${paintState(this.#context, run.state)}${this.#failureTimeText(run)}${isText ? ':' : ''}`
+    const time = wallClockText(run.scheduledAt, this.#context.zone)
+    return `${time}  ${late.padEnd(7)}  ${this.#runLabel(run)} ${state} ${outcome}`.trimEnd()
   }
 
   /** Formats the time at which an attempt failed, which may be hours after the scheduled time. */
-  #failureOf({ state, attempt, scheduledAt, endedAt }: RunView): string {
+  #failureTimeText({ state, attempt, scheduledAt, endedAt }: RunView): string {
     if (state === 'completed' || state === 'cancelled') return ''
     const at = timeText(endedAt ?? this.#context.now, scheduledAt, this.#context.zone)
     return ` at ${at}${state === 'retrying' || state === 'failed' ? ` (attempt ${attempt})` : ''}`
@@ -168,9 +168,9 @@ export class UpReport {
    * Returns the label of a run in the log, which is normally its handler name. Shell tasks all have the same handler,
    * so their label is the command.
    */
-  #nameOf(run: RunView): string {
+  #runLabel(run: RunView): string {
     const { name, task } = run
-    const command = name === 'command' ? this.#commands.get(task) : undefined
+    const command = name === 'command' ? this.#commandByTaskId.get(task) : undefined
     // The trailing space separates the command's last word from the state that follows.
     const shown =
       command === undefined ? printable(name) : `$ ${truncate(printable(command), COMMAND_WIDTH_MAX)} `

@@ -8,10 +8,10 @@ import type { CreateNodeOptions } from '../../api/options.ts'
 import type { Handlers, LimitOptions, NamedLimits } from '../../api/types.ts'
 import { omitUndefined, usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
-import { type CrontabChoices, labelsOf, machineOf } from '../crontab/read-crontab.ts'
+import { type CrontabReadOptions, labelsOf, machineOf } from '../crontab/read-crontab.ts'
 import { DEFAULT_HTTP_ADDRESS, dataDirOf } from '../find-node.ts'
 import type { Flags } from '../flags.ts'
-import { type CrontabSettings, readCrontabsAtStart, type StartCrontab } from './crontabs.ts'
+import { type CrontabAtStartup, type CrontabSettings, readCrontabsAtStart } from './crontabs.ts'
 import { loadHandlers } from './handlers-file.ts'
 import { isLocalOnly, meshOptions } from './mesh-options.ts'
 import type { UpLog } from './up-log.ts'
@@ -22,14 +22,14 @@ const EXAMPLE_MONITOR_ADDRESS = '0.0.0.0:7411'
  * With `--join local`, several nodes share a host, so each uses a free port. Commands find a node through its data
  * directory.
  */
-const LOCAL_HTTP = '127.0.0.1:0'
-export const GRACE_MS = 10_000
+const FREE_PORT_HTTP_ADDRESS = '127.0.0.1:0'
+export const DEFAULT_SHUTDOWN_GRACE_MS = 10_000
 
 export interface Settings extends CrontabSettings {
   readonly node: CreateNodeOptions<Handlers>
   /** The database URL, if a database replaces the data directory. */
   readonly store: string | undefined
-  readonly crontabs: readonly StartCrontab[]
+  readonly crontabs: readonly CrontabAtStartup[]
   readonly tasks: readonly { readonly path: string; readonly tasks: readonly object[] }[]
   readonly graceMs: number
   /** True if the API token is configured or stored, so that clients can authenticate. */
@@ -46,16 +46,19 @@ export async function loadSettings(context: CommandContext): Promise<Settings> {
   const { flags } = context
   if (flags.has('--memory') && flags.has('--data'))
     throw usageError('--memory cannot be combined with --data.')
-  const store = storeOf(context)
+  const store = databaseUrlOf(context)
   const dataDir = flags.has('--memory') || store !== undefined ? undefined : dataDirOf(context)
-  const graceMs = flags.duration('--grace') ?? GRACE_MS
+  const graceMs = flags.duration('--grace') ?? DEFAULT_SHUTDOWN_GRACE_MS
   if (graceMs > 86_400_000) throw usageError(`--grace is '${flags.text('--grace')}'. Expected at most 24h.`)
   const forMs = flags.duration('--for')
   if (forMs !== undefined && forMs > 2_147_483_647)
     throw usageError(`--for is '${flags.text('--for')}'. Expected at most 24d.`)
   const options = flags.options<CreateNodeOptions<Handlers>>()
-  const listen = httpOf(flags, isLocalOnly(options.join) ? LOCAL_HTTP : DEFAULT_HTTP_ADDRESS)
-  const monitor = monitorOf(flags)
+  const listen = httpAddressOf(
+    flags,
+    isLocalOnly(options.join) ? FREE_PORT_HTTP_ADDRESS : DEFAULT_HTTP_ADDRESS,
+  )
+  const monitor = monitorOptionsOf(flags)
 
   const handlers: Record<string, (run: never) => unknown> = {}
   const tasks: { path: string; tasks: readonly object[] }[] = []
@@ -72,7 +75,7 @@ export async function loadSettings(context: CommandContext): Promise<Settings> {
 
   const crontabPaths = flags.list('--crontab') ?? []
   const machine = machineOf(flags)
-  const crontabChoices = { ...flags.texts<CrontabChoices>('--tz', '--form'), machine }
+  const crontabChoices = { ...flags.texts<CrontabReadOptions>('--tz', '--form'), machine }
   const crontabs = await readCrontabsAtStart(context, crontabPaths, crontabChoices, { dataDir, store })
   const read = crontabs.flatMap(each => (each.read instanceof Error ? [] : [each.read]))
   const all = flags.value('--commands') === true
@@ -114,7 +117,7 @@ export async function loadSettings(context: CommandContext): Promise<Settings> {
 }
 
 /** Returns the database URL, if any. CARILLON_STORE applies only if no flag selects the storage. */
-function storeOf({ world, flags }: CommandContext): string | undefined {
+function databaseUrlOf({ world, flags }: CommandContext): string | undefined {
   const store = flags.text('--store')
   const isElsewhere = flags.has('--data') || flags.has('--memory')
   if (store === undefined) return isElsewhere ? undefined : world.env.CARILLON_STORE?.trim() || undefined
@@ -140,13 +143,13 @@ async function createLog({ world, json, flags }: CommandContext): Promise<UpLog 
   return new UpLog({ quiet: flags.has('--quiet'), write: line => void world.stdout.write(line) })
 }
 
-function monitorOf(flags: Flags): CreateNodeOptions<Handlers>['monitor'] {
+function monitorOptionsOf(flags: Flags): CreateNodeOptions<Handlers>['monitor'] {
   const monitor = flags.text('--monitor')
   if (monitor === undefined) {
     if (flags.has('--public-metrics')) throw usageError('--public-metrics requires --monitor.')
     return undefined
   }
-  const listen = listenOf('--monitor', monitor, EXAMPLE_MONITOR_ADDRESS)
+  const listen = parseListenFlag('--monitor', monitor, EXAMPLE_MONITOR_ADDRESS)
   if (listen === undefined) return undefined
   const token = flags.has('--public-metrics') ? false : undefined
   return { listen, token }
@@ -160,20 +163,20 @@ export function checkUpFlags(flags: Flags): void {
   if (mesh?.advertise !== undefined) parseAddress(mesh.advertise, '--advertise')
   checkApiUrl(options.http)
   parseLimitFlags(flags.list('--limit') ?? [])
-  parseListen(httpOf(flags, DEFAULT_HTTP_ADDRESS), '--http')
-  parseListen(monitorOf(flags), '--monitor')
+  parseListen(httpAddressOf(flags, DEFAULT_HTTP_ADDRESS), '--http')
+  parseListen(monitorOptionsOf(flags), '--monitor')
 }
 
 /** Returns the HTTP listen address, or undefined for `off`. */
-function httpOf(flags: Flags, defaultAddress: string): string | undefined {
-  const listen = listenOf('--http', flags.text('--http') ?? defaultAddress, DEFAULT_HTTP_ADDRESS)
+function httpAddressOf(flags: Flags, defaultAddress: string): string | undefined {
+  const listen = parseListenFlag('--http', flags.text('--http') ?? defaultAddress, DEFAULT_HTTP_ADDRESS)
   if (listen !== undefined && flags.has('--http-cert') !== flags.has('--http-key'))
     throw usageError('--http-cert and --http-key must be used together.')
   return listen
 }
 
 /** Parses `HOST:PORT` or a bare port. Returns undefined for `off`. */
-function listenOf(flag: string, text: string, example: string): string | undefined {
+function parseListenFlag(flag: string, text: string, example: string): string | undefined {
   if (text === 'off') return undefined
   const [, host = '127.0.0.1', port] = /^(?:(.+):|:)?(\d{1,5})$/.exec(text) ?? []
   if (port !== undefined && Number(port) <= 65_535) return `${host}:${port}`

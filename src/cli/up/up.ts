@@ -18,7 +18,7 @@ import { hasPendingRuns } from '../../model/task/views.ts'
 import type { EngineEvent } from '../../model/wire/calls.ts'
 import { CliError, EXIT, pluralize, usageError } from '../arguments.ts'
 import { type CommandContext, toCliFailure } from '../context.ts'
-import { applyCrontabsAtStart, printUpcoming, runReboots, watchHangUps } from './crontabs.ts'
+import { applyCrontabsAtStart, installSighupHandler, printUpcoming, runRebootLines } from './crontabs.ts'
 import { nodeText, portFallbackNotice, waitUntilMeshReady } from './mesh-options.ts'
 import type { UpReport } from './up-report.ts'
 import { loadSettings, type Settings } from './up-settings.ts'
@@ -40,7 +40,7 @@ const REPORTED_EVENTS = [
  * Follows the API's URL in the startup output if nobody can know the token. Without a data directory, the generated
  * token is not written to any file.
  */
-const NO_TOKEN =
+const UNSTORED_TOKEN_NOTICE =
   ', with a token that is not stored anywhere. To use the API, set CARILLON_TOKEN for the node and its clients.'
 /** Counting the stored tasks at startup stops at this number. */
 const COUNTED_TASKS_MAX = 10_000
@@ -100,7 +100,7 @@ async function run(context: CommandContext, settings: Settings): Promise<number>
     },
   })
   context.world.onBrokenPipe = () => void node.close({ graceMs }).catch(() => undefined)
-  const rereading = watchHangUps(context, node, settings, () => stop('SIGHUP'))
+  const rereading = installSighupHandler(context, node, settings, () => stop('SIGHUP'))
   const timer =
     settings.forMs === undefined
       ? undefined
@@ -117,7 +117,7 @@ async function run(context: CommandContext, settings: Settings): Promise<number>
       report.printJson('port-taken', { line: moved })
     }
     if (url !== undefined)
-      report.printUnlessQuiet(`  HTTP API at ${url}${settings.isApiOpen ? '' : NO_TOKEN}`)
+      report.printUnlessQuiet(`  HTTP API at ${url}${settings.isApiOpen ? '' : UNSTORED_TOKEN_NOTICE}`)
     if (node.monitor !== undefined) report.printUnlessQuiet(`  metrics and health at ${node.monitor.url}`)
     report.printUnlessQuiet('')
     if (!(await waitUntilMeshReady(node, report, settings.node))) {
@@ -158,7 +158,7 @@ async function run(context: CommandContext, settings: Settings): Promise<number>
     allowed.resolve()
     for (const { path, tasks } of settings.tasks)
       await retryStartupStep(report, () => scheduleAtStart(node, path, tasks))
-    for (const crontab of applied) await retryStartupStep(report, () => runReboots(node, crontab))
+    for (const crontab of applied) await retryStartupStep(report, () => runRebootLines(node, crontab))
     printUpcoming(context, applied, report)
     report.printUnlessQuiet('\n  fired                late     what')
     report.flush()

@@ -12,7 +12,7 @@ export interface PendingNotice extends ReportedIncident {
 }
 
 /** The incident kinds, ordered so that causes precede their effects. */
-const KINDS_BY_CAUSE: readonly AlertKind[] = [
+const KIND_DISPLAY_ORDER: readonly AlertKind[] = [
   'outage',
   'disk',
   'clock',
@@ -23,22 +23,22 @@ const KINDS_BY_CAUSE: readonly AlertKind[] = [
   'dead',
   'calendar',
 ]
-const LABELS_MAX = 3
-const TEXTS_MAX = 5
+const LABELS_SHOWN_MAX = 3
+const INCIDENTS_SHOWN_MAX = 5
 
-export function messageOf(
+export function buildAlertMessage(
   alert: string,
   notices: readonly PendingNotice[],
   at: number,
   link: string | undefined,
 ): AlertMessage {
   const rank = ({ kind, isOver }: PendingNotice): number =>
-    KINDS_BY_CAUSE.indexOf(kind) + (isOver === true ? KINDS_BY_CAUSE.length : 0)
+    KIND_DISPLAY_ORDER.indexOf(kind) + (isOver === true ? KIND_DISPLAY_ORDER.length : 0)
   const sorted = notices.toSorted((a, b) => rank(a) - rank(b))
   const [first] = sorted as [PendingNotice]
   const texts = groupTexts(sorted)
-  const more = texts.length - TEXTS_MAX
-  const shown = more > 1 ? [...texts.slice(0, TEXTS_MAX), `and ${more} more`] : texts
+  const more = texts.length - INCIDENTS_SHOWN_MAX
+  const shown = more > 1 ? [...texts.slice(0, INCIDENTS_SHOWN_MAX), `and ${more} more`] : texts
   const isOver = sorted.every(each => each.isOver === true)
   return {
     ...{ alert, kind: first.kind, subject: first.subject, at },
@@ -64,7 +64,7 @@ function groupTexts(notices: readonly PendingNotice[]): string[] {
     const [{ text, label }] = all as [PendingNotice]
     if (all.length === 1 || rest === text) return text
     const names = all.map(each => each.label)
-    const named = names.length > LABELS_MAX + 1 ? names.slice(0, LABELS_MAX) : names.slice(0, -1)
+    const named = names.length > LABELS_SHOWN_MAX + 1 ? names.slice(0, LABELS_SHOWN_MAX) : names.slice(0, -1)
     const left = names.length - named.length
     return `${named.join(', ')} and ${left === 1 ? names.at(-1) : `${left} more`}${rest}`.replace(
       /^, /,

@@ -23,17 +23,17 @@ import {
   type SettingName,
 } from '../../model/wire/settings.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
-import { messageOf } from './message.ts'
+import { buildAlertMessage } from './message.ts'
 import {
-  keyOf,
+  type AlertQueue,
+  INCIDENT_STALE_MS,
+  incidentKeyOf,
   markSent,
   pendingNoticeOf,
-  type Queue,
   queueToStore,
   REFIRE_DELAY_MS,
   SEND_LEASE_KEY,
-  STALE_MS,
-  waitingIn,
+  unsentEntriesOf,
   withIncidents,
   withoutStale,
   withResolved,
@@ -102,20 +102,20 @@ const DIRECT_SEND_AFTER_MS = 30_000
  * How soon this node tries again to mark a delivered alert as sent in the shared queue. The delay is short, because the
  * fact exists only in memory until then.
  */
-const RECORD_RETRY_MS = 2000
+const MARK_SENT_RETRY_MS = 2000
 /** A new alert also reports failures from this long before it was added. */
 const FAILURE_LOOKBACK_MS = 600_000
 /** The maximum number of incidents per alert and check. */
 const INCIDENTS_MAX = 50
 /** These incidents are side effects of a storage outage, so they are suppressed until it ends. */
-const SECONDARY_KINDS: ReadonlySet<AlertKind> = new Set(['late', 'never-ran', 'copies'])
+const OUTAGE_SIDE_EFFECT_KINDS: ReadonlySet<AlertKind> = new Set(['late', 'never-ran', 'copies'])
 
 export class Alerts {
   readonly #parts: AlertsParts
   #alerts: ReadonlyMap<string, SettingEntry> = new Map()
   #rules: AlertRules | undefined
   /** The alert names at the last check, joined with commas. */
-  #names = ''
+  #lastAlertNames = ''
   #timer: Timer | undefined
   #isStopped = false
   #isChecking = false
@@ -123,9 +123,9 @@ export class Alerts {
   #knowsPeerUptime = false
   readonly #startedAt: number
   /** This node's latest copy of each alert's queue. */
-  readonly #queues = new Map<string, Queue>()
+  readonly #queues = new Map<string, AlertQueue>()
   /** The entries that this node has sent but not yet recorded in the shared queue. */
-  readonly #unrecordedSent = new Map<string, Queue>()
+  readonly #sentButNotStored = new Map<string, AlertQueue>()
   /** When the next notification is due. */
   #dueAt = Number.POSITIVE_INFINITY
   /** When the current check started, and since when the queues have been unwritable, in monotonic ms. */
@@ -186,8 +186,8 @@ export class Alerts {
         : IDLE_CHECK_INTERVAL_MS
     const soonMs = !this.#knowsPeerUptime
       ? PEER_POLL_MS
-      : this.#unrecordedSent.size > 0
-        ? RECORD_RETRY_MS
+      : this.#sentButNotStored.size > 0
+        ? MARK_SENT_RETRY_MS
         : idleMs
     const waitMs = Math.min(idleMs, soonMs, Math.max(1, this.#dueAt - now))
     this.#timer = clock.setTimer(waitMs, () => void this.#check())
@@ -206,7 +206,7 @@ export class Alerts {
   /** Reloads the alert settings. If they are unavailable, the previous settings stay in effect. */
   async #readAlerts(): Promise<void> {
     try {
-      this.#alerts = await this.#read('alerts')
+      this.#alerts = await this.#readSettingEntries('alerts')
     } catch (error) {
       if (this.#alerts.size === 0 || !isCarillonError(error)) throw error
     }
@@ -223,9 +223,9 @@ export class Alerts {
   #reset(): void {
     this.#parts.listen(undefined)
     this.#rules = undefined
-    this.#names = ''
+    this.#lastAlertNames = ''
     this.#queues.clear()
-    this.#unrecordedSent.clear()
+    this.#sentButNotStored.clear()
   }
 
   async #evaluate(): Promise<void> {
@@ -236,12 +236,12 @@ export class Alerts {
     if (this.#parts.isLeaving()) return
     if (this.#outage === 'unknown') this.#outage = outageOf(seen, await others()) ?? 'unknown'
     if (!seen.status.takesWork) this.#lastNotReadyAt = clock.now()
-    const isCutOff = clock.now() - this.#lastNotReadyAt < STALE_MS
+    const isCutOff = clock.now() - this.#lastNotReadyAt < INCIDENT_STALE_MS
     const enqueued = [...this.#alerts].map(([name, { value }]) => {
       const alert = { ...DEFAULT_ALERT, ...(value as Alert) }
       const incidents = rules.incidents(alert, seen)
       if (typeof this.#outage === 'object' && alert.on.includes('outage')) incidents.push(this.#outage)
-      const found = isCutOff ? incidents.filter(({ kind }) => !SECONDARY_KINDS.has(kind)) : incidents
+      const found = isCutOff ? incidents.filter(({ kind }) => !OUTAGE_SIDE_EFFECT_KINDS.has(kind)) : incidents
       return this.#enqueue(name, alert, found.slice(0, INCIDENTS_MAX), seen)
     })
     // If a queue could not be written, keep the incidents for the next check.
@@ -257,8 +257,9 @@ export class Alerts {
     listen(this.#rules)
     const names = [...this.#alerts.keys()].join()
     // Ignore errors, because the history is unavailable while the store is unreachable.
-    if (names !== this.#names) await tellFailedSince(clock.now() - FAILURE_LOOKBACK_MS).catch(() => undefined)
-    this.#names = names
+    if (names !== this.#lastAlertNames)
+      await tellFailedSince(clock.now() - FAILURE_LOOKBACK_MS).catch(() => undefined)
+    this.#lastAlertNames = names
     return this.#rules
   }
 
@@ -273,16 +274,16 @@ export class Alerts {
     // block.
     if (seen.isCutOff === true && this.#unwritableSince !== undefined)
       return this.#sendDirectly(name, alert, incidents, seen)
-    const found = new Set(incidents.map(keyOf))
-    let due: Queue | undefined
+    const found = new Set(incidents.map(incidentKeyOf))
+    let due: AlertQueue | undefined
     try {
-      await this.#update(name, async (queue, now) => {
+      await this.#updateSharedQueue(name, async (queue, now) => {
         const next = await withResolved(
           withIncidents(queue, incidents, now, alert.againMs),
           now,
           (key, ...passed) => !found.has(key) && this.#isResolved(seen, ...passed),
         )
-        due = this.#dueIn(next, alert)
+        due = this.#entriesDueToSend(next, alert)
         return due === undefined ? next : { ...next, [SEND_LEASE_KEY]: { at: now + SEND_LEASE_MS } }
       })
     } catch (error) {
@@ -309,14 +310,18 @@ export class Alerts {
   ): Promise<false> {
     const { clock, others } = this.#parts
     const now = clock.now()
-    const sent = this.#unrecordedSent.get(name) ?? {}
+    const sent = this.#sentButNotStored.get(name) ?? {}
     const queue = withIncidents(withSent(this.#queues.get(name) ?? {}, sent), incidents, now, alert.againMs)
     this.#queues.set(name, queue)
-    if (this.#unrecordedSent.has(name)) this.#unrecordedSent.set(name, pickEntries(queue, Object.keys(sent)))
+    if (this.#sentButNotStored.has(name))
+      this.#sentButNotStored.set(name, pickEntries(queue, Object.keys(sent)))
     const waitMs = DIRECT_SEND_AFTER_MS + (isCutOff === true ? this.#senderRank * REFIRE_DELAY_MS : 0)
     if (clock.monotonic() - (this.#unwritableSince ?? 0) < waitMs) return false
     if ((await others()).some(({ store }) => store < status.store)) return false
-    const due = this.#dueIn(pickEntries(queue, [SEND_LEASE_KEY, ...incidents.map(keyOf)]), alert)
+    const due = this.#entriesDueToSend(
+      pickEntries(queue, [SEND_LEASE_KEY, ...incidents.map(incidentKeyOf)]),
+      alert,
+    )
     if (due === undefined) return false
     this.#queues.set(name, { ...queue, [SEND_LEASE_KEY]: { at: now + SEND_LEASE_MS } })
     void this.#send(name, alert, due)
@@ -333,15 +338,15 @@ export class Alerts {
     subject: string,
     since: number,
   ): Promise<boolean> {
-    if (seen.now - seen.status.startedAt < STALE_MS) return false
+    if (seen.now - seen.status.startedAt < INCIDENT_STALE_MS) return false
     if (kind !== 'failed' && kind !== 'never-ran') return canConfirmResolved(kind, subject, seen)
     return (await this.#parts.succeededAt(subject)) > since
   }
 
   /** Returns the entries to send, or undefined if none are due or this node may not send the alert. */
-  #dueIn(queue: Queue, { command = '' }: Alert): Queue | undefined {
+  #entriesDueToSend(queue: AlertQueue, { command = '' }: Alert): AlertQueue | undefined {
     const now = this.#parts.clock.now()
-    const { waiting, dueAt } = waitingIn(queue, now)
+    const { waiting, dueAt } = unsentEntriesOf(queue, now)
     if (this.#forbiddenCommands.has(command)) return undefined
     if (dueAt <= now) return waiting
     this.#dueAt = Math.min(this.#dueAt, dueAt)
@@ -351,16 +356,16 @@ export class Alerts {
   /**
    * Delivers a message and records the result. Callers do not await it, because delivery must not delay the next check.
    */
-  async #send(name: string, alert: Alert, due: Queue): Promise<void> {
+  async #send(name: string, alert: Alert, due: AlertQueue): Promise<void> {
     const { clock, linkTo, deliver, failed } = this.#parts
     const entries = Object.entries(due)
     const tasks = new Set(entries.map(([, { task }]) => task))
     const link = await linkTo(tasks.size === 1 ? [...tasks][0] : undefined).catch(() => undefined)
-    const message = messageOf(name, entries.map(pendingNoticeOf), clock.now(), link)
+    const message = buildAlertMessage(name, entries.map(pendingNoticeOf), clock.now(), link)
     let pauseMs = SEND_INTERVAL_MS_MIN
     try {
       await deliver(alert, message)
-      this.#unrecordedSent.set(name, { ...this.#unrecordedSent.get(name), ...markSent(due, clock.now()) })
+      this.#sentButNotStored.set(name, { ...this.#sentButNotStored.get(name), ...markSent(due, clock.now()) })
     } catch (error) {
       const { retryable, message: why } = error as Error & { readonly retryable?: boolean }
       const isForbidden = retryable === false && alert.command !== undefined
@@ -371,14 +376,19 @@ export class Alerts {
     }
     const lease = { [SEND_LEASE_KEY]: { at: clock.now() + pauseMs } }
     this.#queues.set(name, { ...this.#queues.get(name), ...lease })
-    await this.#update(name, queue => ({ ...queue, ...lease })).catch(error => this.#reportError(error))
+    await this.#updateSharedQueue(name, queue => ({ ...queue, ...lease })).catch(error =>
+      this.#reportError(error),
+    )
   }
 
-  async #update(alert: string, make: (queue: Queue, now: number) => Queue | Promise<Queue>): Promise<void> {
+  async #updateSharedQueue(
+    alert: string,
+    make: (queue: AlertQueue, now: number) => AlertQueue | Promise<AlertQueue>,
+  ): Promise<void> {
     for (;;) {
-      const entry = (await this.#read('alerts-told')).get(alert)
-      const stored = (entry?.value ?? {}) as Queue
-      const sent = this.#unrecordedSent.get(alert)
+      const entry = (await this.#readSettingEntries('alerts-told')).get(alert)
+      const stored = (entry?.value ?? {}) as AlertQueue
+      const sent = this.#sentButNotStored.get(alert)
       const now = this.#parts.clock.now()
       const queue = await make(withSent(withoutStale(stored, now), sent), now)
       const value = queueToStore(stored, queue)
@@ -390,17 +400,17 @@ export class Alerts {
         throw error
       }
       this.#queues.set(alert, queue)
-      if (this.#unrecordedSent.get(alert) === sent) this.#unrecordedSent.delete(alert)
+      if (this.#sentButNotStored.get(alert) === sent) this.#sentButNotStored.delete(alert)
       return
     }
   }
 
-  async #read(name: SettingName): Promise<ReadonlyMap<string, SettingEntry>> {
+  async #readSettingEntries(name: SettingName): Promise<ReadonlyMap<string, SettingEntry>> {
     const { setting } = await this.#parts.read(name)
     return entriesOf(readSetting(setting ?? '[]'))
   }
 }
 
-function pickEntries(queue: Queue, keys: readonly string[]): Queue {
+function pickEntries(queue: AlertQueue, keys: readonly string[]): AlertQueue {
   return Object.fromEntries(Object.entries(queue).filter(([key]) => keys.includes(key)))
 }

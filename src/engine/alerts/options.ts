@@ -4,7 +4,7 @@ import { Type } from '../../lib/json-schema.ts'
 import { redact } from '../../lib/redact.ts'
 import { ALERT_KINDS, type Alert, type AlertKind, DEFAULT_ALERT } from '../../model/task/alert.ts'
 import { NAME_PATTERN } from '../../model/task/ids.ts'
-import { type Duration, durationOr } from '../../model/task/options/options.ts'
+import { type Duration, parseDurationOrDefault } from '../../model/task/options/options.ts'
 import { createValidator, invalid, NAME_TEXT } from '../../model/task/options/schema.ts'
 
 /** Options for `node.alerts.set()`. */
@@ -67,10 +67,10 @@ export interface AlertView extends Alert {
   readonly name: string
 }
 
-const duration = Type.Optional(
+const durationSchema = Type.Optional(
   Type.Union([Type.String(), Type.Number()], { description: "a duration, like '10m', or milliseconds" }),
 )
-const count = (minimum: number, text: string) =>
+const countSchema = (minimum: number, text: string) =>
   Type.Optional(Type.Integer({ minimum, maximum: 2 ** 50, description: text }))
 
 export const ALERT_OPTIONS = Type.Object(
@@ -91,38 +91,38 @@ export const ALERT_OPTIONS = Type.Object(
         description: 'an array of 1 to 100 handler names',
       }),
     ),
-    late: duration,
-    neverRan: duration,
-    dead: count(1, 'a whole number of at least 1'),
-    skew: duration,
-    free: count(0, 'a number of bytes'),
-    again: duration,
+    late: durationSchema,
+    neverRan: durationSchema,
+    dead: countSchema(1, 'a whole number of at least 1'),
+    skew: durationSchema,
+    free: countSchema(0, 'a number of bytes'),
+    again: durationSchema,
   },
   { additionalProperties: false, description: 'an object { url or command, on, handlers, late, … }' },
 )
 
-const check = createValidator(ALERT_OPTIONS)
+const validateOptions = createValidator(ALERT_OPTIONS)
 /** The lowest allowed value of `again`. Incidents are only checked every 10 seconds. */
 const REPEAT_INTERVAL_MS_MIN = 60_000
 
 /** Validates the options and applies the defaults. Throws INVALID. */
-export function alertOf(options: AlertOptions): Alert {
+export function parseAlertOptions(options: AlertOptions): Alert {
   if (typeof options !== 'object' || options === null) throw invalid('alert', options, 'an object of options')
-  check(options)
+  validateOptions(options)
   const { url, command, on, handlers, late, neverRan, dead, skew, free, again } = options
   if ((url === undefined) === (command === undefined))
     throw invalid('url', url === undefined ? undefined : 'given with a command', 'either a url or a command')
   if (url !== undefined && !/^https?:$/.test(URL.parse(url)?.protocol ?? ''))
     throw invalid('url', url, 'an http:// or https:// URL')
-  const againMs = durationOr(again, 'again', DEFAULT_ALERT.againMs)
+  const againMs = parseDurationOrDefault(again, 'again', DEFAULT_ALERT.againMs)
   if (againMs < REPEAT_INTERVAL_MS_MIN) throw invalid('again', again, 'a duration of 1 min or more')
   return {
     ...{ url, command, handlers },
     on: on ?? DEFAULT_ALERT.on,
-    lateMs: durationOr(late, 'late', DEFAULT_ALERT.lateMs),
-    neverRanMs: durationOr(neverRan, 'neverRan', DEFAULT_ALERT.neverRanMs),
+    lateMs: parseDurationOrDefault(late, 'late', DEFAULT_ALERT.lateMs),
+    neverRanMs: parseDurationOrDefault(neverRan, 'neverRan', DEFAULT_ALERT.neverRanMs),
     dead: dead ?? DEFAULT_ALERT.dead,
-    skewMs: durationOr(skew, 'skew', DEFAULT_ALERT.skewMs),
+    skewMs: parseDurationOrDefault(skew, 'skew', DEFAULT_ALERT.skewMs),
     freeBytes: free ?? DEFAULT_ALERT.freeBytes,
     againMs,
   }

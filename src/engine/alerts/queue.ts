@@ -20,9 +20,9 @@ import { type PendingNotice, resolvedText } from './message.ts'
 import type { Incident } from './rules.ts'
 
 /** The entries by incident key, plus the lease under SEND_LEASE_KEY. */
-export type Queue = Readonly<Record<string, Entry>>
+export type AlertQueue = Readonly<Record<string, AlertQueueEntry>>
 
-export interface Entry {
+export interface AlertQueueEntry {
   /** When the entry was queued or, after delivery, when it was sent. */
   readonly at: number
   /** The text that is waiting to be sent. */
@@ -48,10 +48,10 @@ export const SEND_LEASE_KEY = ''
 /** The delay before sending, in which other nodes can add related incidents. */
 const GROUP_WAIT_MS = 12_000
 /**
- * How often an ongoing incident is refreshed. After STALE_MS without a refresh, it is no longer known to be ongoing.
+ * How often an ongoing incident is refreshed. After INCIDENT_STALE_MS without a refresh, it is no longer known to be ongoing.
  */
-const RENEW_MS = 15_000
-export const STALE_MS = 30_000
+const INCIDENT_REFRESH_MS = 15_000
+export const INCIDENT_STALE_MS = 30_000
 /** An ongoing incident is sent again after this time. Other unsent incidents expire after it. */
 const REMIND_MS = 86_400_000
 /** The reminder interval for an expiring calendar, which can be an incident for months. */
@@ -62,14 +62,14 @@ export const REFIRE_DELAY_MS = 300_000
  * The maximum length of an incident's text. This length and the number of entries are limited because the queues of all
  * alerts share 256 KiB.
  */
-const TEXT_MAX = 500
+const INCIDENT_TEXT_CHARS_MAX = 500
 const ENTRIES_MAX = 200
 /** The incident kinds that continue until they are no longer observed. */
 const ONGOING_KINDS: ReadonlySet<string> = new Set<AlertKind>(['disk', 'clock', 'copies', 'never-ran'])
 
 /** Returns the stored queue without its stale notifications. */
-export function withoutStale(stored: Queue, now: number): Queue {
-  const queue: Record<string, Entry> = {}
+export function withoutStale(stored: AlertQueue, now: number): AlertQueue {
+  const queue: Record<string, AlertQueueEntry> = {}
   for (const [key, entry] of Object.entries(stored)) {
     const { telling, isOver, ...rest } = entry
     const { at, sent, last = at } = entry
@@ -78,7 +78,7 @@ export function withoutStale(stored: Queue, now: number): Queue {
     // This is an unsent "resolved" message in the format of an older release. Reopen the incident, so that the
     // resolution is confirmed before it is sent.
     else if (isOver === true) queue[key] = { ...rest, sent: sent ?? at }
-    else if (now - last < (ONGOING_KINDS.has(kind) ? STALE_MS : REMIND_MS)) queue[key] = entry
+    else if (now - last < (ONGOING_KINDS.has(kind) ? INCIDENT_STALE_MS : REMIND_MS)) queue[key] = entry
     else if (sent !== undefined) queue[key] = rest
   }
   return queue
@@ -86,17 +86,17 @@ export function withoutStale(stored: Queue, now: number): Queue {
 
 /** Returns the queue with this node's current incidents added or refreshed. */
 export function withIncidents(
-  queue: Queue,
+  queue: AlertQueue,
   incidents: readonly Incident[],
   now: number,
   againMs: number,
-): Queue {
-  const next: Record<string, Entry> = { ...queue }
+): AlertQueue {
+  const next: Record<string, AlertQueueEntry> = { ...queue }
   for (const incident of incidents) {
     const { kind, text, label, task, since = now, at = now } = incident
-    const key = keyOf(incident)
+    const key = incidentKeyOf(incident)
     const known = next[key]
-    const telling = text.slice(0, TEXT_MAX)
+    const telling = text.slice(0, INCIDENT_TEXT_CHARS_MAX)
     const isOpen = known !== undefined && known.isOver !== true
     const pauseMs = known?.isOver
       ? Math.min(againMs, REFIRE_DELAY_MS)
@@ -117,7 +117,7 @@ export function withIncidents(
     if (
       !isOpen ||
       unseenMs <= 0 ||
-      (ONGOING_KINDS.has(kind) && known.passed === undefined && unseenMs < RENEW_MS)
+      (ONGOING_KINDS.has(kind) && known.passed === undefined && unseenMs < INCIDENT_REFRESH_MS)
     )
       continue
     const { passed: _, ...open } = known
@@ -131,20 +131,20 @@ export function withIncidents(
  * resolution notice, and an unreported one is removed.
  */
 export async function withResolved(
-  queue: Queue,
+  queue: AlertQueue,
   now: number,
   isResolved: (key: string, kind: AlertKind, subject: string, since: number) => boolean | Promise<boolean>,
-): Promise<Queue> {
-  const next: Record<string, Entry> = { ...queue }
+): Promise<AlertQueue> {
+  const next: Record<string, AlertQueueEntry> = { ...queue }
   for (const [key, { telling, ...entry }] of Object.entries(queue)) {
     const { at, sent, passed, isOver, label, from = at, last = at } = entry
     const [kind, subject] = parseIncidentKey(key)
     const wasSent = telling === undefined || sent !== undefined
     // Only the affected node observes its disk and clock, so there is no need to wait for other nodes.
-    const isUnseen = kind === 'disk' || kind === 'clock' || (wasSent && now - last >= STALE_MS)
+    const isUnseen = kind === 'disk' || kind === 'clock' || (wasSent && now - last >= INCIDENT_STALE_MS)
     const isResolvable =
       (ONGOING_KINDS.has(kind) || kind === 'failed') && isOver !== true && label !== undefined
-    if (!isResolvable || !isUnseen || now - (passed ?? 0) < RENEW_MS) continue
+    if (!isResolvable || !isUnseen || now - (passed ?? 0) < INCIDENT_REFRESH_MS) continue
     if (!(await isResolved(key, kind, subject, kind === 'failed' ? last : from))) continue
     if (wasSent) next[key] = { ...entry, passed: now, at: passed === undefined ? now : at }
     else delete next[key]
@@ -153,9 +153,13 @@ export async function withResolved(
 }
 
 /** Returns the entries that are waiting to be sent, and the earliest time to send them. */
-export function waitingIn(queue: Queue, now: number): { readonly waiting: Queue; readonly dueAt: number } {
+export function unsentEntriesOf(
+  queue: AlertQueue,
+  now: number,
+): { readonly waiting: AlertQueue; readonly dueAt: number } {
   const all = Object.entries(queue).filter(
-    ([, { telling, passed = Number.NEGATIVE_INFINITY }]) => telling !== undefined || now - passed < STALE_MS,
+    ([, { telling, passed = Number.NEGATIVE_INFINITY }]) =>
+      telling !== undefined || now - passed < INCIDENT_STALE_MS,
   )
   const gatheredAt = Math.min(...all.map(([, { at }]) => at)) + GROUP_WAIT_MS
   return { waiting: Object.fromEntries(all), dueAt: Math.max(gatheredAt, queue[SEND_LEASE_KEY]?.at ?? 0) }
@@ -163,7 +167,7 @@ export function waitingIn(queue: Queue, now: number): { readonly waiting: Queue;
 
 export function pendingNoticeOf([key, { telling, label = '', from = 0, last = 0 }]: [
   string,
-  Entry,
+  AlertQueueEntry,
 ]): PendingNotice {
   const [kind, subject] = parseIncidentKey(key)
   if (telling !== undefined) return { kind, subject, label, text: telling }
@@ -171,8 +175,8 @@ export function pendingNoticeOf([key, { telling, label = '', from = 0, last = 0 
 }
 
 /** Returns the entries marked as sent. */
-export function markSent(waiting: Queue, now: number): Queue {
-  const asSent = ({ telling, passed: _, ...rest }: Entry): Entry => ({
+export function markSent(waiting: AlertQueue, now: number): AlertQueue {
+  const asSent = ({ telling, passed: _, ...rest }: AlertQueueEntry): AlertQueueEntry => ({
     ...{ ...rest, at: now, sent: now },
     ...(telling === undefined ? { isOver: true } : {}),
   })
@@ -180,8 +184,8 @@ export function markSent(waiting: Queue, now: number): Queue {
 }
 
 /** Merges the entries that this node has sent into the queue. */
-export function withSent(queue: Queue, sentEntries: Queue = {}): Queue {
-  const next: Record<string, Entry> = { ...queue }
+export function withSent(queue: AlertQueue, sentEntries: AlertQueue = {}): AlertQueue {
+  const next: Record<string, AlertQueueEntry> = { ...queue }
   for (const [key, entry] of Object.entries(sentEntries)) {
     const known = next[key]
     const isEnded = known?.isOver === true && known.at >= (entry.from ?? entry.at)
@@ -192,16 +196,16 @@ export function withSent(queue: Queue, sentEntries: Queue = {}): Queue {
 }
 
 /** Returns the queue to store, limited to its newest entries, or undefined if nothing has changed. */
-export function queueToStore(stored: Queue, queue: Queue): Queue | undefined {
+export function queueToStore(stored: AlertQueue, queue: AlertQueue): AlertQueue | undefined {
   const keys = Object.keys(queue)
   if (keys.length === Object.keys(stored).length && keys.every(key => queue[key] === stored[key]))
     return undefined
-  const age = ([, { at, last = at }]: [string, Entry]): number => -Math.max(at, last)
+  const age = ([, { at, last = at }]: [string, AlertQueueEntry]): number => -Math.max(at, last)
   const newest = Object.entries(queue).sort((a, b) => age(a) - age(b))
   return Object.fromEntries(newest.slice(0, ENTRIES_MAX))
 }
 
-export function keyOf({ kind, subject }: Pick<Incident, 'kind' | 'subject'>): string {
+export function incidentKeyOf({ kind, subject }: Pick<Incident, 'kind' | 'subject'>): string {
   return subject === '' ? kind : `${kind} ${subject}`
 }
 

@@ -65,11 +65,11 @@ const STARTUP_GRACE_MS = 120_000
 /** Missing replicas are reported only after this time, so that a restart does not fire an alert. */
 const MISSING_REPLICAS_DELAY_MS = 120_000
 /** The maximum number of subjects per kind. Further subjects are ignored until these have been reported. */
-const SUBJECTS_MAX = 100
+const INCIDENTS_PER_KIND_MAX = 100
 /** Overdue tasks are reported every few seconds. A task without a report for this long is no longer overdue. */
 const OVERDUE_EXPIRY_MS = 30_000
 /** A stalled run is reported after this time, or after `neverRan` if that is shorter. */
-const HANGING_MS = 60_000
+const STALLED_ALERT_DELAY_MS = 60_000
 /**
  * How long a workflow run must be blocked before it fires an alert. A run is blocked when the handler's code no longer
  * matches the recorded steps.
@@ -86,10 +86,10 @@ export class AlertRules implements FailureReader {
   readonly #blockedByDependency = new Map<string, Incident>()
   #failedAt = Number.NEGATIVE_INFINITY
   /** Each handler's start-delay histogram at the last check. */
-  readonly #lags = new Map<string, Float64Array>()
-  #deadBaseline: number | undefined
+  readonly #previousStartDelays = new Map<string, Float64Array>()
+  #deadTaskCountBaseline: number | undefined
   #hasReportedDead = false
-  readonly #copiesWatch = new MissingReplicaMonitor()
+  readonly #replicaMonitor = new MissingReplicaMonitor()
   /** Since when this node has been rejecting new tasks. */
   #rejectingSince: number | undefined
   /** Since when each handler has had no worker. */
@@ -120,7 +120,7 @@ export class AlertRules implements FailureReader {
 
   blockedByDependency(task: string, handler: string, by: string, error: string): void {
     const text = `${task} is late because its dependency ${by} failed permanently: ${error}`
-    if (this.#blockedByDependency.size < SUBJECTS_MAX)
+    if (this.#blockedByDependency.size < INCIDENTS_PER_KIND_MAX)
       this.#blockedByDependency.set(task, {
         kind: 'late',
         subject: `${task}/when`,
@@ -135,7 +135,7 @@ export class AlertRules implements FailureReader {
     const { id, handler, recurring } = task
     const subject = recurring ? id : handler
     let problem = problems.get(subject)
-    if (problem === undefined && problems.size < SUBJECTS_MAX) {
+    if (problem === undefined && problems.size < INCIDENTS_PER_KIND_MAX) {
       problem = {
         ...{ handler, count: 0, task: id, text: '' },
         label: recurring ? (task.label?.() ?? id) : handler,
@@ -156,12 +156,14 @@ export class AlertRules implements FailureReader {
     const since = this.#rejectingSince === undefined ? {} : { since: this.#rejectingSince }
     const found = [
       ...diskIncidents(alert, observed).map(each => ({ ...each, ...since })),
-      ...hangingRuns(alert, status),
-      ...heldRuns(status),
+      ...stalledRunIncidents(alert, status),
+      ...replayMismatchIncidents(status),
       ...calendars(observed),
       ...clock(alert, observed),
       ...this.#missingReplicas(observed),
-      ...(isStarting ? [] : [...this.#neverRan(alert, observed), ...this.#late(alert, observed)]),
+      ...(isStarting
+        ? []
+        : [...this.#neverRanIncidents(alert, observed), ...this.#lateRunIncidents(alert, observed)]),
       ...this.#blockedByDependency.values(),
       ...failures,
       // Avoid reporting the same tasks as both failed and dead.
@@ -181,12 +183,14 @@ export class AlertRules implements FailureReader {
   acknowledge({ status, totals, now }: NodeObservation, keepLate = false): void {
     this.#failed.clear()
     if (!keepLate) this.#blockedByDependency.clear()
-    if (!keepLate) for (const { name, lag } of totals) this.#lags.set(name, lag.counts.slice())
+    if (!keepLate) for (const { name, lag } of totals) this.#previousStartDelays.set(name, lag.counts.slice())
     for (const [name, { seenAt }] of this.#overdue)
       if (now - seenAt > OVERDUE_EXPIRY_MS) this.#overdue.delete(name)
     const { dead } = status.tasks
     // After a report, the number of dead tasks must grow by the threshold again.
-    this.#deadBaseline = this.#hasReportedDead ? dead : Math.min(this.#deadBaseline ?? dead, dead)
+    this.#deadTaskCountBaseline = this.#hasReportedDead
+      ? dead
+      : Math.min(this.#deadTaskCountBaseline ?? dead, dead)
     this.#hasReportedDead = false
     const unserved = new Set(status.withoutWorker.map(({ name }) => name))
     for (const name of this.#withoutWorkerSince.keys())
@@ -209,11 +213,11 @@ export class AlertRules implements FailureReader {
     })
   }
 
-  #late({ lateMs }: Alert, { totals, status }: NodeObservation): Incident[] {
+  #lateRunIncidents({ lateMs }: Alert, { totals, status }: NodeObservation): Incident[] {
     const incidents: Incident[] = []
     for (const { name, lag } of totals) {
-      if (hasRate(status, name)) continue
-      const before = this.#lags.get(name)
+      if (hasRateLimit(status, name)) continue
+      const before = this.#previousStartDelays.get(name)
       let count = 0
       for (const [i, all] of lag.counts.entries())
         if ((lag.bounds[i - 1] ?? 0) >= lateMs) count += all - (before?.[i] ?? 0)
@@ -225,11 +229,11 @@ export class AlertRules implements FailureReader {
     return incidents
   }
 
-  #neverRan({ neverRanMs }: Alert, { status, now, frozenUntil = 0 }: NodeObservation): Incident[] {
+  #neverRanIncidents({ neverRanMs }: Alert, { status, now, frozenUntil = 0 }: NodeObservation): Incident[] {
     if (now - frozenUntil < neverRanMs) return []
     const incidents: Incident[] = []
     for (const [subject, { handler, label, dueAt }] of this.#overdue) {
-      if (now - dueAt < neverRanMs || hasRate(status, handler)) continue
+      if (now - dueAt < neverRanMs || hasRateLimit(status, handler)) continue
       const text = `${label} was due ${formatRoughDuration(now - dueAt)} ago and has not started`
       incidents.push({ kind: 'never-ran', subject, label, handler, text, since: dueAt })
     }
@@ -247,14 +251,14 @@ export class AlertRules implements FailureReader {
   }
 
   #deadTasks({ dead }: Alert, { tasks }: StatusView): Incident[] {
-    const more = tasks.dead - (this.#deadBaseline ?? tasks.dead)
+    const more = tasks.dead - (this.#deadTaskCountBaseline ?? tasks.dead)
     if (more < dead) return []
     const text = `${more} more tasks have failed permanently (${tasks.dead} dead tasks in total). List them with \`carillon ls --state dead\``
     return [{ kind: 'dead', subject: '', label: '', text }]
   }
 
   #missingReplicas({ status, now, nameOf = shortNode }: NodeObservation): Incident[] {
-    const missing = this.#copiesWatch.check(status.mesh, now)
+    const missing = this.#replicaMonitor.check(status.mesh, now)
     if (missing === undefined || missing.forMs < MISSING_REPLICAS_DELAY_MS) return []
     const away = missing.away.map(({ node }) => nameOf(node))
     const text =
@@ -266,7 +270,7 @@ export class AlertRules implements FailureReader {
 }
 
 /** Whether the handler has a rate limit, in which case delays are intended. */
-function hasRate({ limits = [] }: StatusView, handler: string): boolean {
+function hasRateLimit({ limits = [] }: StatusView, handler: string): boolean {
   return limits.some(({ name, rate }) => name === handler && rate !== undefined)
 }
 
@@ -297,14 +301,14 @@ export function canConfirmResolved(
  * Reports stalled runs by the same rule as the dashboard. Times are in UTC, because readers may be in different time
  * zones.
  */
-function hangingRuns({ neverRanMs }: Alert, { hanging = [], now }: StatusView): Incident[] {
+function stalledRunIncidents({ neverRanMs }: Alert, { hanging = [], now }: StatusView): Incident[] {
   const clock = (at: number): string => {
     const text = new Date(at).toISOString()
     const day = now - at < 43_200_000 ? '' : `${text.slice(0, 10)} `
     return `${day}${text.slice(11, 16)} UTC`
   }
   return hanging
-    .filter(({ startedAt }) => now - startedAt >= Math.min(neverRanMs, HANGING_MS))
+    .filter(({ startedAt }) => now - startedAt >= Math.min(neverRanMs, STALLED_ALERT_DELAY_MS))
     .map(each => {
       const text = `${hangingTitle(each, now, clock)}; ${hangingReason(each, now, clock)}`
       const { label, name: handler, task, startedAt: since } = each
@@ -313,7 +317,7 @@ function hangingRuns({ neverRanMs }: Alert, { hanging = [], now }: StatusView): 
 }
 
 /** Reports replay mismatches after a delay, because a rolling deploy can block a run briefly. */
-function heldRuns({ held = [], now }: StatusView): Incident[] {
+function replayMismatchIncidents({ held = [], now }: StatusView): Incident[] {
   return held
     .filter(({ since }) => now - since >= MISMATCH_DELAY_MS)
     .map(each => {
@@ -395,7 +399,7 @@ const OUTAGE_WINDOW_MS = 900_000
 const CATCH_UP_MS_MIN = 30_000
 const CATCH_UP_MS_MAX = 600_000
 /** Missed occurrences within a shorter downtime count as a restart, not an outage. */
-const RESTART_MS = 60_000
+const OUTAGE_DURATION_MS_MIN = 60_000
 
 /** Returns the time since which at least one node has been up continuously. */
 export function upSinceOf(all: readonly StatusView[]): number {
@@ -415,8 +419,8 @@ export function outageOf(
   if (upMs < CATCH_UP_MS_MIN || (isBusy && upMs < CATCH_UP_MS_MAX)) return undefined
   const missed = sumOf(all, ({ counters }) => counters.missed)
   const late = sumOf(all, ({ counters }) => counters.late ?? 0)
-  const missedMs = Math.max(...all.map(({ counters }) => counters.missedMs ?? RESTART_MS))
-  if (late === 0 && (missed === 0 || missedMs < RESTART_MS)) return 'none'
+  const missedMs = Math.max(...all.map(({ counters }) => counters.missedMs ?? OUTAGE_DURATION_MS_MIN))
+  if (late === 0 && (missed === 0 || missedMs < OUTAGE_DURATION_MS_MIN)) return 'none'
   const latest = Math.max(...all.map(({ latenessMs }) => latenessMs.max))
   const what = all.length === 1 ? 'the node was' : `all ${all.length} nodes were`
   const caught =

@@ -11,7 +11,7 @@ import { ForwardedRuns } from '../dispatch/forwarded-runs.ts'
 import { Limits } from '../limits/limits.ts'
 import type { InternalCalls } from '../mesh/peers/internal-calls.ts'
 import { CalendarCache } from '../requests/calendars.ts'
-import { Freeze, RUNS_NAMED_MAX } from '../requests/freeze.ts'
+import { Freeze, RUN_IDS_LISTED_MAX } from '../requests/freeze.ts'
 import type { ResultCalls } from '../requests/results.ts'
 import type { Settings } from '../requests/settings.ts'
 import { ClockRewind } from '../runs/clock-rewind.ts'
@@ -20,7 +20,7 @@ import { Recovery } from '../runs/crash-recovery.ts'
 import type { FollowUpScheduler, LifecycleHost } from '../runs/lifecycle/host.ts'
 import { Lifecycle } from '../runs/lifecycle.ts'
 import type { LiveRun } from '../runs/live-run.ts'
-import { Reconciliation } from '../runs/reconciliation.ts'
+import { PartitionReconciler } from '../runs/reconciliation.ts'
 import { RecordCache } from '../runs/record-cache.ts'
 import type { AttemptEvent } from '../runs/strict/report.ts'
 import { Takeover } from '../runs/takeover.ts'
@@ -54,7 +54,7 @@ export class Execution implements LifecycleHost {
   readonly dispatcher: Dispatcher<LiveRun | ForwardedRun>
   readonly takeover: Takeover
   readonly clockRewind: ClockRewind
-  readonly reconciliation: Reconciliation
+  readonly reconciliation: PartitionReconciler
   /** The latest write of the client registrations. Shutdown waits for it. */
   registrationsWritten: Promise<unknown> | undefined
   readonly #engine: ExecutionHost
@@ -75,7 +75,7 @@ export class Execution implements LifecycleHost {
     this.takeover = this.#createTakeover(context)
     this.clockRewind = new ClockRewind({ ...context, lifecycle })
     const { requestWindowMs } = options.store
-    this.reconciliation = new Reconciliation({ ...context, lifecycle, requestWindowMs })
+    this.reconciliation = new PartitionReconciler({ ...context, lifecycle, requestWindowMs })
   }
 
   get followUps(): FollowUpScheduler {
@@ -122,11 +122,11 @@ export class Execution implements LifecycleHost {
         return {
           // Report at least one running attempt while a client may still be running attempts from a failed engine.
           atWorkers: Math.max(
-            dispatcher.runningHere,
+            dispatcher.localAttemptCount,
             Number(dispatcher.reconciler.mayHaveAnyUntrackedAttempts),
           ),
           handedOut: dispatcher.counts().running - (dispatcher.runningRuns().length - own.length),
-          runs: own.slice(0, RUNS_NAMED_MAX).map(run => this.lifecycle.runId(run)),
+          runs: own.slice(0, RUN_IDS_LISTED_MAX).map(run => this.lifecycle.runId(run)),
         }
       },
     })

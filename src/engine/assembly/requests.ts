@@ -5,7 +5,7 @@ import { hexOf } from '../../lib/bytes.ts'
 import type { StatusView } from '../../model/task/views.ts'
 import { MeshEvents } from '../events/mesh-events.ts'
 import { InternalCalls } from '../mesh/peers/internal-calls.ts'
-import { TaskOrder } from '../requests/call-order.ts'
+import { TaskCallSequencer } from '../requests/call-order.ts'
 import { Calls } from '../requests/calls.ts'
 import { RequestRouter, Subscribers } from '../requests/request-router.ts'
 import { ScheduleCalls } from '../requests/schedule.ts'
@@ -34,7 +34,7 @@ export class Requests {
   readonly settings: Settings
   readonly meshEvents: MeshEvents
   readonly #engine: RequestsHost
-  readonly #order = new TaskOrder()
+  readonly #order = new TaskCallSequencer()
 
   constructor(engine: RequestsHost, context: EngineContext) {
     this.#engine = engine

@@ -70,11 +70,11 @@ export class AttemptReconciler<R extends DueRun> {
   /** The registered clients by worker name. */
   readonly #clients = new Map<string, TrackedClient<R>>()
   /** The reported attempts by attempt name. */
-  readonly #reported = new Map<string, ReportedAttempt<R>>()
+  readonly #reportedAttempts = new Map<string, ReportedAttempt<R>>()
   #queryCount = 0
   #hasPendingQueries = false
   #hasEnded = false
-  #stored = '[]'
+  #storedRegistrationsJson = '[]'
   /** When a client last had attempts waiting to be resumed, in monotonic ms. */
   #lastUnclaimedAt = Number.NEGATIVE_INFINITY
   #expiryTimer: Timer | undefined
@@ -85,13 +85,13 @@ export class AttemptReconciler<R extends DueRun> {
 
   /** True if there are no registered clients and no reported attempts. */
   get isEmpty(): boolean {
-    return this.#clients.size + this.#reported.size === 0
+    return this.#clients.size + this.#reportedAttempts.size === 0
   }
 
   /** Waits for the clients that were registered with the previous engine. */
   expect(registrations: readonly StoredRegistration[]): void {
     const until = this.#parts.clock.monotonic() + RECONNECT_TIMEOUT_MS
-    this.#stored = JSON.stringify(registrations)
+    this.#storedRegistrationsJson = JSON.stringify(registrations)
     for (const { worker, handlers } of registrations) {
       const seat = { worker, handlers, session: 0 }
       this.#clients.set(worker, {
@@ -150,8 +150,8 @@ export class AttemptReconciler<R extends DueRun> {
       tracked.via.queryAttempts({ asker: '', worker, number: tracked.queryNumber })
       asked.add(worker)
     }
-    for (const [name, { client }] of this.#reported)
-      if (asked.has(client?.worker ?? '')) this.#reported.delete(name)
+    for (const [name, { client }] of this.#reportedAttempts)
+      if (asked.has(client?.worker ?? '')) this.#reportedAttempts.delete(name)
   }
 
   /**
@@ -168,8 +168,8 @@ export class AttemptReconciler<R extends DueRun> {
     tracked.respondedAt = this.#parts.clock.monotonic()
     for (const [name, number, state] of attempts) {
       if (state === 'held' || state === 'left') this.#lastUnclaimedAt = tracked.respondedAt
-      if (state !== 'returned' || !this.#reported.has(name))
-        this.#reported.set(name, { via, state, client: { worker, number } })
+      if (state !== 'returned' || !this.#reportedAttempts.has(name))
+        this.#reportedAttempts.set(name, { via, state, client: { worker, number } })
     }
     if (attempts.length > 0) this.#scheduleExpiry()
     return true
@@ -177,7 +177,7 @@ export class AttemptReconciler<R extends DueRun> {
 
   /** Records attempts that another node's workers are running. */
   recordNodeAttempts(via: WorkerConnection<R>, names: Iterable<string>): void {
-    for (const name of names) this.#reported.set(name, { via, state: 'left' })
+    for (const name of names) this.#reportedAttempts.set(name, { via, state: 'left' })
     this.#scheduleExpiry()
   }
 
@@ -187,9 +187,9 @@ export class AttemptReconciler<R extends DueRun> {
    * are expected.
    */
   take(name: string, isLast: boolean): ReportedAttempt<R> | undefined {
-    const offer = this.#reported.get(name)
+    const offer = this.#reportedAttempts.get(name)
     if (offer?.state === 'returned' && !isLast) return undefined
-    this.#reported.delete(name)
+    this.#reportedAttempts.delete(name)
     return offer
   }
 
@@ -236,7 +236,7 @@ export class AttemptReconciler<R extends DueRun> {
    * not wait.
    */
   end(isAnyLeft: boolean): void {
-    if (!isAnyLeft && this.#stored !== '[]') this.#parts.onRegistrationsChanged([])
+    if (!isAnyLeft && this.#storedRegistrationsJson !== '[]') this.#parts.onRegistrationsChanged([])
     this.#hasEnded = true
   }
 
@@ -258,8 +258,8 @@ export class AttemptReconciler<R extends DueRun> {
       handlers,
     }))
     const text = JSON.stringify(registrations)
-    if (text === this.#stored || this.#hasEnded) return
-    this.#stored = text
+    if (text === this.#storedRegistrationsJson || this.#hasEnded) return
+    this.#storedRegistrationsJson = text
     this.#parts.onRegistrationsChanged(registrations)
   }
 
@@ -267,7 +267,7 @@ export class AttemptReconciler<R extends DueRun> {
   #scheduleExpiry(): void {
     this.#expiryTimer?.cancel()
     this.#expiryTimer = this.#parts.clock.setTimer(DETACHED_RETENTION_MS, () => {
-      this.#reported.clear()
+      this.#reportedAttempts.clear()
       for (const [worker, { via }] of this.#clients) if (via === undefined) this.#clients.delete(worker)
       this.#saveRegistrations()
     })

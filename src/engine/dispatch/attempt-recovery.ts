@@ -71,14 +71,14 @@ export class AttemptRecovery<R extends DueRun> {
     if (!this.#parts.reconciler.recordResponse(via, query, parseReportedAttempts(attempts))) return
     for (const holder of [...this.#parts.workers])
       if (holder.registrations.some(({ worker }) => worker === query.worker))
-        for (const attempt of [...holder.attempts.values()]) this.#move(attempt, false)
+        for (const attempt of [...holder.attempts.values()]) this.#moveToNewConnection(attempt, false)
     host?.onAttemptsReported()
   }
 
   onClosed(connection: WorkerConnection<R>, death?: string): void {
     const { registrations: seats, isRemote } = connection
     this.#parts.reconciler.requery(isRemote ? undefined : seats)
-    if (seats.length === 0 || this.#stopped) return this.#remove(connection, death)
+    if (seats.length === 0 || this.#stopped) return this.#removeConnection(connection, death)
     this.#disconnected.set(
       connection,
       this.#parts.clock.setTimer(ATTEMPT_REPORT_TIMEOUT_MS, () =>
@@ -107,7 +107,7 @@ export class AttemptRecovery<R extends DueRun> {
         continue
       timer?.cancel()
       this.#disconnected.delete(connection)
-      this.#remove(connection)
+      this.#removeConnection(connection)
     }
   }
 
@@ -116,11 +116,11 @@ export class AttemptRecovery<R extends DueRun> {
     for (const timer of this.#disconnected.values()) timer?.cancel()
   }
 
-  #remove(connection: WorkerConnection<R>, death?: string): void {
+  #removeConnection(connection: WorkerConnection<R>, death?: string): void {
     // The host may abort other attempts while handling a lost one, so the worker stays registered until all of them
     // have ended.
     for (const attempt of connection.attempts.values())
-      if (!this.#move(attempt, true)) this.#parts.attempts.lose(attempt, death)
+      if (!this.#moveToNewConnection(attempt, true)) this.#parts.attempts.lose(attempt, death)
     this.#parts.workers.remove(connection)
     this.#parts.onWorkerGone(connection)
     connection.clear()
@@ -130,7 +130,7 @@ export class AttemptRecovery<R extends DueRun> {
    * Moves an attempt to the connection over which its client reported it, and returns false if there is none. `isLast`
    * means that the attempt is declared lost if it cannot be moved now.
    */
-  #move(attempt: Attempt<R>, isLast: boolean): boolean {
+  #moveToNewConnection(attempt: Attempt<R>, isLast: boolean): boolean {
     const { run, credit } = attempt
     const { host } = this.#parts
     if (

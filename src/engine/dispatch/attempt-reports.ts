@@ -12,8 +12,8 @@ import { Deque } from '../../lib/deque.ts'
 import { MESSAGE } from '../../model/wire/frame.ts'
 import {
   advanceSenderClock,
+  areCleanUpSteps,
   decodeStepUpdate,
-  isCleanUpIn,
   messageNumberOf,
   requestsChunks,
 } from '../../model/wire/steps.ts'
@@ -23,7 +23,7 @@ import {
   type RunMessage,
   writeStarted,
 } from '../../model/wire/worker-protocol.ts'
-import { LINES_CHARS_MAX } from '../store/history/attempt-notes.ts'
+import { LOG_CHARS_MAX } from '../store/history/attempt-notes.ts'
 
 interface BufferedStepMessage {
   readonly bytes: Uint8Array
@@ -41,8 +41,8 @@ export class AttemptReports {
   #steps: BufferedStepMessage[] = []
   /** The most recent log lines. The buffer holds at least as many as an owner retains. */
   #lines: Deque<string> | undefined
-  #chars = 0
-  #dropped = 0
+  #bufferedLogChars = 0
+  #droppedLineCount = 0
   /**
    * The index of the first log line that the attempt's current engine received. That engine's count of received lines
    * is relative to this index.
@@ -51,14 +51,15 @@ export class AttemptReports {
 
   /** The approximate size of the buffered reports. */
   get bytes(): number {
-    return this.#steps.reduce((sum, { bytes }) => sum + bytes.length, this.#chars)
+    return this.#steps.reduce((sum, { bytes }) => sum + bytes.length, this.#bufferedLogChars)
   }
 
   log(json: string): void {
     this.#lines ??= new Deque()
     this.#lines.push(json)
-    this.#chars += json.length
-    for (; this.#chars > 2 * LINES_CHARS_MAX; this.#dropped++) this.#chars -= this.#lines.shift()?.length ?? 0
+    this.#bufferedLogChars += json.length
+    for (; this.#bufferedLogChars > 2 * LOG_CHARS_MAX; this.#droppedLineCount++)
+      this.#bufferedLogChars -= this.#lines.shift()?.length ?? 0
   }
 
   /** Buffers a step message from the handler. `now` is in monotonic ms. */
@@ -91,8 +92,13 @@ export class AttemptReports {
     }
     if (this.startedAt > 0) writeStarted(out, handle, this.startedAt)
     if (this.progress !== undefined) head(MESSAGE.progress).utf8(this.progress)
-    this.#firstLine = Math.max(linesReceived === 0 ? 0 : this.#firstLine, this.#dropped - linesReceived)
-    const missingLines = [...(this.#lines ?? [])].slice(this.#firstLine + linesReceived - this.#dropped)
+    this.#firstLine = Math.max(
+      linesReceived === 0 ? 0 : this.#firstLine,
+      this.#droppedLineCount - linesReceived,
+    )
+    const missingLines = [...(this.#lines ?? [])].slice(
+      this.#firstLine + linesReceived - this.#droppedLineCount,
+    )
     for (const json of missingLines) head(MESSAGE.log).utf8(json)
     for (const { bytes, at } of this.#steps) head(MESSAGE.steps).lenBytes(advanceSenderClock(bytes, now - at))
   }
@@ -106,5 +112,5 @@ export function cloneOutcome(outcome: OutcomeMessage): OutcomeMessage {
 }
 
 export function nameOfAttempt(message: RunMessage): string {
-  return attemptName(message, message.steps !== undefined && isCleanUpIn(message.steps))
+  return attemptName(message, message.steps !== undefined && areCleanUpSteps(message.steps))
 }

@@ -11,7 +11,11 @@ import type { ByteWriter } from '../../lib/bytes.ts'
 import { handlerOf } from '../../model/task/policy-text.ts'
 import type { AttemptQuery } from '../../model/wire/attempt-reconciliation.ts'
 import { encodeHandOverRequest } from '../../model/wire/steps.ts'
-import { type AbortReason, bareOutcome, type OutcomeMessage } from '../../model/wire/worker-protocol.ts'
+import {
+  type AbortReason,
+  type OutcomeMessage,
+  outcomeWithoutResult,
+} from '../../model/wire/worker-protocol.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Limits } from '../limits/limits.ts'
 import { AttemptReconciler, type ReportedAttempt } from './attempt-reconciler.ts'
@@ -20,7 +24,12 @@ import type { DispatcherHost, DueRun, GateDecision, OwnRunsHost, RunGate } from 
 import { HandlerQueues } from './handler-queues.ts'
 import { InFlightAttempts } from './in-flight-attempts.ts'
 import type { RunQueue } from './run-queue.ts'
-import { type Attempt, type ConnectionHost, type Credit, WorkerConnection } from './worker-connection.ts'
+import {
+  type Attempt,
+  type ConnectionHost,
+  type HandlerCredit,
+  WorkerConnection,
+} from './worker-connection.ts'
 import { Workers } from './workers.ts'
 
 export interface DispatcherOptions {
@@ -63,7 +72,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   readonly #recovery: AttemptRecovery<R>
   readonly workers: Workers<R>
   readonly reconciler: AttemptReconciler<R>
-  #localVersion = 0
+  #localWorkersVersion = 0
   #loadVersion = 0
   /** The number of runs that have reserved worker capacity while they wait for a gate's decision. */
   #awaitingGateCount = 0
@@ -71,14 +80,14 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
    * The runs that have entered a pre-dispatch check (`RunGate`). The gates are notified when such a run leaves the
    * dispatcher.
    */
-  readonly #gated = new Set<R>()
+  readonly #runsSeenByGates = new Set<R>()
   /** Runs that a gate has deferred until other runs finish. */
-  readonly #deferred = new Set<R>()
+  readonly #runsDeferredByGates = new Set<R>()
   #paused = false
   #isFrozen = false
   /** While true, runs go only to other engines. */
   #isLeaving = false
-  #handsOverSteps = false
+  #isHandingOverWorkflows = false
   /** While true, clients are redirected to other gateways. */
   #isClosing = false
 
@@ -94,7 +103,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     this.#attempts = new InFlightAttempts(ports.clock, {
       workers,
       hostOf: run => this.#hostOf(run),
-      detach: run => this.#detach(run),
+      detach: run => this.#markIdle(run),
     })
     this.#recovery = new AttemptRecovery({
       clock: ports.clock,
@@ -149,7 +158,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     if (run.place !== 'queued' && run.place !== 'claiming') return false
     const { queue } = run
     // Any worker capacity reserved for the run is released when the gate responds.
-    this.#detach(run)
+    this.#markIdle(run)
     if (queue === undefined) return true
     this.#loadVersion++
     this.#queues.withdraw(run, queue)
@@ -169,7 +178,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     const holder = run.place === 'sent' ? this.workers.holderOf(run.handle) : undefined
     // During shutdown, ask a handler on another node to stop before its next workflow step. That is unnecessary if the
     // attempt can outlive this engine, either on a client or on a node that retains it for the next engine.
-    if (this.#handsOverSteps && holder?.isRemote === true && !this.#isLeaving) {
+    if (this.#isHandingOverWorkflows && holder?.isRemote === true && !this.#isLeaving) {
       const attempt = holder.attempts.get(run.handle)
       if (attempt !== undefined && holder.registrationOf(attempt) === undefined)
         holder.sendStepUpdate(run.handle, encodeHandOverRequest())
@@ -182,8 +191,8 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
    * continue them. Workers on other nodes receive the request when their current step is committed.
    */
   handOverSteps(): void {
-    if (this.#handsOverSteps) return
-    this.#handsOverSteps = true
+    if (this.#isHandingOverWorkflows) return
+    this.#isHandingOverWorkflows = true
     for (const worker of this.workers) worker.handOverSteps()
   }
 
@@ -238,7 +247,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   }
 
   /** The number of attempts that local workers hold or are about to receive. */
-  get runningHere(): number {
+  get localAttemptCount(): number {
     let count = 0
     for (const { isRemote, attemptCount: taken } of this.workers) if (!isRemote) count += taken
     return count
@@ -283,7 +292,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   }
 
   counts(): { queued: number; running: number; withoutWorker: Array<{ name: string; waiting: number }> } {
-    const queued = this.#queues.queuedCount + this.#deferred.size
+    const queued = this.#queues.queuedCount + this.#runsDeferredByGates.size
     const running = this.#attempts.count + this.#awaitingGateCount
     return { queued, running, withoutWorker: this.#queues.withoutWorker() }
   }
@@ -304,7 +313,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
 
   /** Increments when a local worker sends a hello or disconnects, which may change the set of local handlers. */
   get localVersion(): number {
-    return this.#localVersion
+    return this.#localWorkersVersion
   }
 
   /** Increments when the number of running or queued runs changes. The flow-control windows depend on those numbers. */
@@ -357,7 +366,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   }
 
   write(run: R, out: ByteWriter, handle: number, handler: number): void {
-    this.#hostOf(run).write(run, out, handle, handler, this.#attempts.isTimed(handle))
+    this.#hostOf(run).write(run, out, handle, handler, this.#attempts.needsStartReport(handle))
   }
 
   progress(run: R, json: string): void {
@@ -377,7 +386,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   }
 
   onHello(connection: WorkerConnection<R>): void {
-    if (!connection.isRemote) this.#localVersion++
+    if (!connection.isRemote) this.#localWorkersVersion++
     if (connection.registrations.length > 0 || !this.reconciler.isEmpty) this.reconciler.update(this.workers)
     if (this.#isClosing && connection.isClient) connection.announceShutdown()
     for (const name of connection.credits.keys()) {
@@ -409,7 +418,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
 
   /** Updates the limits and queues after a worker's handlers become unavailable. */
   #onWorkerGone(connection: WorkerConnection<R>): void {
-    if (!connection.isRemote) this.#localVersion++
+    if (!connection.isRemote) this.#localWorkersVersion++
     if (!this.reconciler.isEmpty) this.reconciler.update(this.workers)
     for (const name of connection.credits.keys()) {
       this.#declareLimit(name)
@@ -452,7 +461,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return turn
   }
 
-  #send(credit: Credit<R>, run: R): void {
+  #send(credit: HandlerCredit<R>, run: R): void {
     const { payloadBytes } = run
     this.#queues.dequeued(run)
     credit.worker.reserve(credit, payloadBytes)
@@ -464,7 +473,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
    * Passes the run through the gates, starting at index `from`. The run starts when every applicable gate has admitted
    * it.
    */
-  #passGates(credit: Credit<R>, run: R, payloadBytes: number, from: number): void {
+  #passGates(credit: HandlerCredit<R>, run: R, payloadBytes: number, from: number): void {
     const { gates } = this.#parts
     for (let at = from; at < gates.length; at++) {
       const gate = gates[at] as RunGate<R>
@@ -473,11 +482,11 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     this.#start(credit, run, payloadBytes)
   }
 
-  #consultGate(gate: RunGate<R>, credit: Credit<R>, run: R, payloadBytes: number, next: number): void {
+  #consultGate(gate: RunGate<R>, credit: HandlerCredit<R>, run: R, payloadBytes: number, next: number): void {
     const { handle } = run
     let last: GateDecision | undefined
     run.place = 'claiming'
-    this.#gated.add(run)
+    this.#runsSeenByGates.add(run)
     this.#awaitingGateCount++
     const answer = (decision: GateDecision): void => {
       const hasWaited = last === 'later'
@@ -496,18 +505,18 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
       }
       if (!isWanted) return
       if (decision === false) {
-        this.#detach(run)
+        this.#markIdle(run)
         return this.#parts.onRejected(run)
       }
-      if (decision === 'later') return void this.#deferred.add(run)
-      this.#deferred.delete(run)
+      if (decision === 'later') return void this.#runsDeferredByGates.add(run)
+      this.#runsDeferredByGates.delete(run)
       this.#loadVersion++
       this.#queues.add(run, true)
     }
     gate.enter(run, answer, credit.worker.isRemote || credit.worker.isClient)
   }
 
-  #start(credit: Credit<R>, run: R, payloadBytes: number): void {
+  #start(credit: HandlerCredit<R>, run: R, payloadBytes: number): void {
     const { worker } = credit
     const { handle } = run
     this.#hostOf(run).starting(run)
@@ -517,16 +526,16 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     // The worker disconnected or was redirected while a gate was deciding.
     worker.unreserve(credit, payloadBytes)
     this.#attempts.releasePermit(handle, false)
-    this.#detach(run)
-    this.#attempts.returnUnstarted(run, bareOutcome(handle, 'unstarted'))
+    this.#markIdle(run)
+    this.#attempts.returnUnstarted(run, outcomeWithoutResult(handle, 'unstarted'))
   }
 
-  #detach(run: R): void {
+  #markIdle(run: R): void {
     run.place = 'idle'
     run.handle = 0
     run.queue = undefined
-    if (this.#gated.size === 0 || !this.#gated.delete(run)) return
-    this.#deferred.delete(run)
+    if (this.#runsSeenByGates.size === 0 || !this.#runsSeenByGates.delete(run)) return
+    this.#runsDeferredByGates.delete(run)
     for (const gate of this.#parts.gates) gate.leave(run)
   }
 

@@ -16,12 +16,12 @@
 
 import { invariant } from '../../errors.ts'
 import type { ByteWriter } from '../../lib/bytes.ts'
-import type { AttemptQuery, Resume } from '../../model/wire/attempt-reconciliation.ts'
+import type { AttemptQuery, AttemptReattachment } from '../../model/wire/attempt-reconciliation.ts'
 import {
   type AbortReason,
-  bareOutcome,
-  deathOutcome,
   type OutcomeMessage,
+  outcomeWithoutResult,
+  workerDeathOutcome,
 } from '../../model/wire/worker-protocol.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import { DetachedRuns } from './detached-runs.ts'
@@ -88,9 +88,9 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   #announcedVersion = 0
   #announcedLoad = 0
   #announcedAt = Number.NEGATIVE_INFINITY
-  #isUrgent = false
-  #timer: Timer | undefined
-  #waitingTimer: Timer | undefined
+  #mustAnnounceNow = false
+  #announceTimer: Timer | undefined
+  #queueCheckTimer: Timer | undefined
 
   constructor(options: ForwardedRunsOptions, parts: ForwardedRunsParts) {
     this.#options = options
@@ -111,8 +111,8 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   /** Returns the queued runs to their owners and accepts no more. Running attempts continue. */
   close(): void {
     this.isClosing = true
-    this.#isUrgent = true
-    for (const run of this.#waiting()) this.#returnRun(run)
+    this.#mustAnnounceNow = true
+    for (const run of this.#queuedRuns()) this.#returnRun(run)
     this.#parts.requestTurnEnd()
   }
 
@@ -123,8 +123,8 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
 
   #cancelTimers(): void {
     this.#cancelAnnounceTimer()
-    this.#waitingTimer?.cancel()
-    this.#waitingTimer = undefined
+    this.#queueCheckTimer?.cancel()
+    this.#queueCheckTimer = undefined
   }
 
   /** Returns queued runs to their owners if no local worker has the handler any more. Called before dispatching. */
@@ -132,7 +132,8 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     const dispatcher = this.#parts.dispatcher()
     if (this.#links.size === 0 || this.#checkedVersion === dispatcher.localVersion) return
     this.#checkedVersion = dispatcher.localVersion
-    for (const run of this.#waiting()) if (!dispatcher.workers.hasLocalHandler(run.name)) this.#returnRun(run)
+    for (const run of this.#queuedRuns())
+      if (!dispatcher.workers.hasLocalHandler(run.name)) this.#returnRun(run)
   }
 
   /** Announces changed windows and flushes the links. Called at the end of each turn. */
@@ -146,7 +147,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
 
   opened(link: ForwardingLink): void {
     this.#links.add(link)
-    this.#isUrgent = true
+    this.#mustAnnounceNow = true
   }
 
   closed(link: ForwardingLink): void {
@@ -162,11 +163,11 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     }
     // This node cannot accept the run. Send its current capacity along with the rejection, or the owner would
     // immediately send the run again.
-    this.#isUrgent = true
-    run.origin?.reportOutcome(run, bareOutcome(0, 'unstarted'))
+    this.#mustAnnounceNow = true
+    run.origin?.reportOutcome(run, outcomeWithoutResult(0, 'unstarted'))
   }
 
-  onRunResumed(run: ForwardedRun, { lines, ...client }: Resume): void {
+  onRunResumed(run: ForwardedRun, { lines, ...client }: AttemptReattachment): void {
     const dispatcher = this.#parts.dispatcher()
     const via = dispatcher.workers.sessionOf(client.worker)
     if (via === undefined || !dispatcher.resume(run, { via, state: 'left', client }, lines)) this.lost(run)
@@ -195,7 +196,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     if (run.place === 'queued') this.#returnRun(run)
     // An aborted run keeps using credit, both here and at its owner, until the worker reports the outcome.
     else if (run.place === 'sent' && !dispatcher.abort(run, reason))
-      run.origin?.reportOutcome(run, bareOutcome(0, 'unstarted'))
+      run.origin?.reportOutcome(run, outcomeWithoutResult(0, 'unstarted'))
   }
 
   relayStepUpdate(run: ForwardedRun, bytes: Uint8Array): void {
@@ -227,7 +228,10 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   }
 
   lost(run: ForwardedRun, death?: string): void {
-    run.origin?.reportOutcome(run, death === undefined ? bareOutcome(0, 'lost') : deathOutcome(0, death))
+    run.origin?.reportOutcome(
+      run,
+      death === undefined ? outcomeWithoutResult(0, 'lost') : workerDeathOutcome(0, death),
+    )
   }
 
   /**
@@ -236,7 +240,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
    * `lost`.
    */
   interrupted(run: ForwardedRun): void {
-    run.origin?.reportOutcome(run, bareOutcome(0, run.isFenced ? 'lost' : 'unstarted'))
+    run.origin?.reportOutcome(run, outcomeWithoutResult(0, run.isFenced ? 'lost' : 'unstarted'))
   }
 
   label(run: ForwardedRun): string {
@@ -244,7 +248,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   }
 
   lateEnd(run: ForwardedRun, _: string, __: number, outcome: OutcomeMessage | undefined): void {
-    run.origin?.reportOutcome(run, outcome ?? bareOutcome(0, 'lost'))
+    run.origin?.reportOutcome(run, outcome ?? outcomeWithoutResult(0, 'lost'))
   }
 
   progress(run: ForwardedRun, json: string): void {
@@ -261,10 +265,10 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
 
   /** Schedules a check of the queued runs. A run that is still queued at its second check is returned to its owner. */
   #scheduleQueueCheck(): void {
-    this.#waitingTimer ??= this.#parts.clock.setTimer(this.#options.announceMs, () => {
-      this.#waitingTimer = undefined
+    this.#queueCheckTimer ??= this.#parts.clock.setTimer(this.#options.announceMs, () => {
+      this.#queueCheckTimer = undefined
       let isAnyLeft = false
-      for (const run of this.#waiting()) {
+      for (const run of this.#queuedRuns()) {
         if (run.hasWaited) this.#returnRun(run)
         else isAnyLeft = true
         run.hasWaited = true
@@ -273,18 +277,18 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     })
   }
 
-  #waiting(): ForwardedRun[] {
+  #queuedRuns(): ForwardedRun[] {
     return [...this.#links].flatMap(link => [...link.forwardedRuns]).filter(({ place }) => place === 'queued')
   }
 
   #cancelAnnounceTimer(): void {
-    this.#timer?.cancel()
-    this.#timer = undefined
+    this.#announceTimer?.cancel()
+    this.#announceTimer = undefined
   }
 
   #returnRun(run: ForwardedRun): void {
     invariant(this.#parts.dispatcher().withdraw(run), 'a queued run can be withdrawn')
-    run.origin?.reportOutcome(run, bareOutcome(0, 'unstarted'))
+    run.origin?.reportOutcome(run, outcomeWithoutResult(0, 'unstarted'))
   }
 
   // --- Flow-control windows
@@ -292,26 +296,26 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   #announceIfDue(): void {
     const { clock, dispatcher, requestTurnEnd } = this.#parts
     const { localVersion, loadVersion } = dispatcher()
-    const isPressing = this.#isUrgent || this.#announcedVersion !== localVersion
+    const isPressing = this.#mustAnnounceNow || this.#announcedVersion !== localVersion
     if (!isPressing && this.#announcedLoad === loadVersion) return
     const now = clock.monotonic()
     const waitMs = this.#announcedAt + this.#options.announceMs - now
     if (waitMs > 0 && !isPressing) {
-      this.#timer ??= clock.setTimer(waitMs, () => {
-        this.#timer = undefined
+      this.#announceTimer ??= clock.setTimer(waitMs, () => {
+        this.#announceTimer = undefined
         requestTurnEnd()
       })
       return
     }
     this.#cancelAnnounceTimer()
-    this.#isUrgent = false
+    this.#mustAnnounceNow = false
     this.#announcedVersion = localVersion
     this.#announcedLoad = loadVersion
     this.#announcedAt = now
-    this.#announce()
+    this.#announceCapacity()
   }
 
-  #announce(): void {
+  #announceCapacity(): void {
     const dispatcher = this.#parts.dispatcher()
     const { windowMax } = this.#options
     const loads = dispatcher.workers.localLoads()
@@ -331,9 +335,9 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
       for (const [name, load] of loads) {
         const waiting = dispatcher.waiting(name)
         const queueRoom = dispatcher.roomFor(name)
-        const held = link.heldOf(name)
+        const held = link.inFlightCountOf(name)
         const lacksWorker = !dispatcher.workers.hasHandlerOn(link.node, name)
-        const share = lacksWorker ? shareOf(load.window, workerlessPeers.get(name) ?? 0) : 0
+        const share = lacksWorker ? capacitySharePerPeer(load.window, workerlessPeers.get(name) ?? 0) : 0
         const window = forwardedWindow({ ...load, waiting, queueRoom, held, share }, windowMax)
         windows.set(name, this.isClosing ? 0 : window)
       }
@@ -361,7 +365,7 @@ interface HandlerLoad {
 }
 
 /** Divides the local capacity equally between this engine and the peers that have no worker for the handler. */
-function shareOf(window: number, workerlessPeers: number): number {
+function capacitySharePerPeer(window: number, workerlessPeers: number): number {
   return Math.ceil(window / (workerlessPeers + 1))
 }
 

@@ -19,26 +19,26 @@ import { TENANT_BYTES_MAX } from '../../model/task/policy-text.ts'
 import { STEP_BYTES_MAX } from '../../model/task/steps/entries.ts'
 import {
   type AttemptQuery,
+  type AttemptReattachment,
   type ClientRegistration,
-  type Resume,
   readAttemptQuery,
   readResume,
   writeReconciliation,
 } from '../../model/wire/attempt-reconciliation.ts'
-import { ITEMS_MAX, MESSAGE } from '../../model/wire/frame.ts'
-import { extractStepUpdate, STEPS_MESSAGE_MAX } from '../../model/wire/steps.ts'
+import { ITEMS_PER_MESSAGE_MAX, MESSAGE } from '../../model/wire/frame.ts'
+import { extractStepUpdate, STEPS_MESSAGE_BYTES_MAX } from '../../model/wire/steps.ts'
 import {
   ABORT_REASONS,
   type AbortReason,
-  bareOutcome,
   copyOutcome,
   type Hello,
   type HelloHandler,
   type OutcomeMessage,
+  outcomeWithoutResult,
   type RunMessage,
   readRun,
   SHUTDOWN_HANDLE,
-  writeCarrier,
+  writeExecutingWorker,
   writeStarted,
 } from '../../model/wire/worker-protocol.ts'
 import type { Clock } from '../../ports/clock.ts'
@@ -74,7 +74,7 @@ export interface ForwardingLinkHost {
   closed(link: ForwardingLink): void
   onRunReceived(run: ForwardedRun): void
   /** Called for an incoming run whose attempt a local client is already running. */
-  onRunResumed(run: ForwardedRun, resume: Resume): void
+  onRunResumed(run: ForwardedRun, resume: AttemptReattachment): void
   /** Called when the link to the run's owner is lost. */
   onOwnerLost(run: ForwardedRun): void
   isAtClient(run: ForwardedRun): boolean
@@ -100,12 +100,12 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
   /** The peer's node ID. */
   readonly node: string
   readonly #host: ForwardingLinkHost
-  readonly #ready: (() => void) | undefined
+  readonly #onOutputReady: (() => void) | undefined
   #open = false
   /** The runs that have no outcome yet, keyed by the peer's handle. */
   #forwardedRuns = new Map<number, ForwardedRun>()
   #handlers: AnnouncedHandler[] = []
-  #byName = new Map<string, AnnouncedHandler>()
+  #handlersByName = new Map<string, AnnouncedHandler>()
   #lastHello = ''
   /** The worker name in the last hello. */
   #worker = ''
@@ -113,19 +113,19 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
   /** Runs that kept executing here after their owning engine left. The next hello message lists them for the peer. */
   #unreportedRuns: readonly ForwardedRun[] | undefined
   /** Detached runs that the peer may reclaim, by attempt name. */
-  readonly #offered = new Map<string, ForwardedRun>()
+  readonly #reclaimableRuns = new Map<string, ForwardedRun>()
   readonly #outgoing = new ByteWriter(1024)
   readonly #outcomes = new ByteWriter(1024)
   #outcomeCount = 0
   /** Metadata for the next batch of runs, by handle. */
   readonly #traces = new Map<number, string>()
   readonly #tenants = new Map<number, string>()
-  readonly #resumes = new Map<number, Resume>()
+  readonly #resumes = new Map<number, AttemptReattachment>()
 
   constructor(node: string, host: ForwardingLinkHost, ready?: () => void) {
     this.node = node
     this.#host = host
-    this.#ready = ready
+    this.#onOutputReady = ready
   }
 
   // --- LinkWorker
@@ -136,7 +136,7 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     const left = this.#host.detached.offer(this.node)
     if (left.length > 0) this.#unreportedRuns = left
     for (const run of left) {
-      this.#offered.set(run.attemptName, run)
+      this.#reclaimableRuns.set(run.attemptName, run)
       // The hello must list the run's handler, even if no worker has that handler any more.
       this.#ensureHandler(run.name)
     }
@@ -147,13 +147,13 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
   handleMessage(type: number, reader: ByteReader): boolean {
     if (type === MESSAGE.runs) this.#readRuns(reader)
     else if (type === MESSAGE.trace) {
-      if (this.#traces.size >= ITEMS_MAX) throw new CorruptBytes('traces of too many runs')
+      if (this.#traces.size >= ITEMS_PER_MESSAGE_MAX) throw new CorruptBytes('traces of too many runs')
       this.#traces.set(reader.varuint(), reader.ascii())
     } else if (type === MESSAGE.tenant) {
-      if (this.#tenants.size >= ITEMS_MAX) throw new CorruptBytes('tenants of too many runs')
+      if (this.#tenants.size >= ITEMS_PER_MESSAGE_MAX) throw new CorruptBytes('tenants of too many runs')
       this.#tenants.set(reader.varuint(), reader.utf8(TENANT_BYTES_MAX))
     } else if (type === MESSAGE.resume) {
-      if (this.#resumes.size >= ITEMS_MAX) throw new CorruptBytes('too many runs that go on')
+      if (this.#resumes.size >= ITEMS_PER_MESSAGE_MAX) throw new CorruptBytes('too many runs that go on')
       this.#resumes.set(...readResume(reader))
     } else if (type === MESSAGE.rollCall)
       this.#host.relayQuery({ ...readAttemptQuery(reader), asker: this.node })
@@ -165,7 +165,7 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
       else if (run !== undefined) this.#host.withdrawRun(run, reason)
     } else if (type === MESSAGE.news) {
       const run = this.#forwardedRuns.get(reader.varuint())
-      const bytes = reader.lenBytes(STEPS_MESSAGE_MAX)
+      const bytes = reader.lenBytes(STEPS_MESSAGE_BYTES_MAX)
       run?.reports.acknowledgeSteps(bytes)
       if (run !== undefined) this.#host.relayStepUpdate(run, bytes)
     } else return false
@@ -192,11 +192,11 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     const forwardedRuns = [...this.#forwardedRuns.values()]
     this.#forwardedRuns.clear()
     this.#handlers = []
-    this.#byName.clear()
+    this.#handlersByName.clear()
     this.#lastHello = ''
     this.#pendingHello = undefined
     this.#unreportedRuns = undefined
-    this.#offered.clear()
+    this.#reclaimableRuns.clear()
     this.#clearRunMetadata()
     this.#outgoing.reset()
     this.#outcomes.reset()
@@ -220,8 +220,8 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     return this.#forwardedRuns.size
   }
 
-  heldOf(name: string): number {
-    return this.#byName.get(name)?.held ?? 0
+  inFlightCountOf(name: string): number {
+    return this.#handlersByName.get(name)?.held ?? 0
   }
 
   /**
@@ -249,7 +249,7 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
       }
       return window === undefined ? { name, window: 0, gone: true, ...stated } : { name, window, ...stated }
     })
-    const window = Math.min(ITEMS_MAX, sum, this.held + room)
+    const window = Math.min(ITEMS_PER_MESSAGE_MAX, sum, this.held + room)
     const wants = { events: false, traces: true, tenants: true, ...(seats.length > 0 && { seats }) } as const
     const text = JSON.stringify({ worker, window, handlers, running: [], ...wants } satisfies Hello)
     const left = this.#unreportedRuns
@@ -271,11 +271,11 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
   }
 
   #ensureHandler(name: string): AnnouncedHandler {
-    let handler = this.#byName.get(name)
+    let handler = this.#handlersByName.get(name)
     if (handler === undefined) {
       handler = { name, held: 0 }
       this.#handlers.push(handler)
-      this.#byName.set(name, handler)
+      this.#handlersByName.set(name, handler)
     }
     return handler
   }
@@ -292,7 +292,7 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
         continue
       }
       if (this.#host.isAtClient(run)) continue
-      this.#forget(run)
+      this.#untrackRun(run)
       this.#host.detached.retain(this.node, run)
       left.push(run)
     }
@@ -304,13 +304,13 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
   endTurn(): void {
     const isNothing =
       this.#pendingHello === undefined && this.#outcomeCount === 0 && this.#outgoing.position === 0
-    if (!isNothing) this.#ready?.()
+    if (!isNothing) this.#onOutputReady?.()
   }
 
   // --- RunOrigin
 
   reportWorker(run: ForwardedRun, worker: string): void {
-    writeCarrier(this.#outgoing, run.remoteHandle, worker)
+    writeExecutingWorker(this.#outgoing, run.remoteHandle, worker)
     this.#host.requestTurnEnd()
   }
 
@@ -334,23 +334,23 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     this.#outgoing.varuint(run.remoteHandle)
     this.#outgoing.lenBytes(bytes)
     // Flush early, because large step results from many runs could exceed the frame size.
-    if (this.#outgoing.position > STEP_BYTES_MAX) this.#ready?.()
+    if (this.#outgoing.position > STEP_BYTES_MAX) this.#onOutputReady?.()
     this.#host.requestTurnEnd()
   }
 
   reportOutcome(run: ForwardedRun, outcome: OutcomeMessage): void {
     const { remoteHandle } = run
     invariant(this.#forwardedRuns.get(remoteHandle) === run, 'a run is answered once, and over its own link')
-    this.#forget(run)
+    this.#untrackRun(run)
     run.origin = undefined
     copyOutcome(this.#outcomes, remoteHandle, outcome)
-    if (++this.#outcomeCount === ITEMS_MAX) this.#flushOutcomes()
+    if (++this.#outcomeCount === ITEMS_PER_MESSAGE_MAX) this.#flushOutcomes()
     this.#host.requestTurnEnd()
   }
 
-  #forget(run: ForwardedRun): void {
+  #untrackRun(run: ForwardedRun): void {
     this.#forwardedRuns.delete(run.remoteHandle)
-    const handler = this.#byName.get(run.name)
+    const handler = this.#handlersByName.get(run.name)
     invariant(handler !== undefined && handler.held > 0, 'a forwarded run is counted until it is answered')
     handler.held--
   }
@@ -373,7 +373,7 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
 
   #readRuns(reader: ByteReader): void {
     const count = reader.varuint()
-    if (count > ITEMS_MAX) throw new CorruptBytes(`${count} runs in a message`)
+    if (count > ITEMS_PER_MESSAGE_MAX) throw new CorruptBytes(`${count} runs in a message`)
     for (let i = 0; i < count; i++) this.#acceptRun(readRun(reader))
     this.#clearRunMetadata()
   }
@@ -393,7 +393,8 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     if (this.#forwardedRuns.has(message.handle)) throw new CorruptBytes(`run ${message.handle} came twice`)
     const tenant = this.#tenants.get(message.handle)
     const withTenant = tenant === undefined ? message : { ...message, tenant }
-    const left = this.#offered.size === 0 ? undefined : this.#offered.get(nameOfAttempt(message))
+    const left =
+      this.#reclaimableRuns.size === 0 ? undefined : this.#reclaimableRuns.get(nameOfAttempt(message))
     if (left !== undefined) return this.#resume(left, message)
     const run = new ForwardedRun(
       handler.name,
@@ -406,7 +407,7 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     handler.held++
     const resume = this.#resumes.get(message.handle)
     if (resume !== undefined) this.#host.onRunResumed(run, resume)
-    else if (this.held > ITEMS_MAX) this.reportOutcome(run, bareOutcome(0, 'unstarted'))
+    else if (this.held > ITEMS_PER_MESSAGE_MAX) this.reportOutcome(run, outcomeWithoutResult(0, 'unstarted'))
     else this.#host.onRunReceived(run)
   }
 
@@ -415,13 +416,13 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
    * cannot start twice.
    */
   #resume(run: ForwardedRun, { handle, steps }: RunMessage): void {
-    this.#offered.delete(run.attemptName)
+    this.#reclaimableRuns.delete(run.attemptName)
     run.remoteHandle = handle
     run.origin = this
     this.#forwardedRuns.set(handle, run)
     this.#ensureHandler(run.name).held++
     if (!this.#host.detached.resume(run, this, this.#outgoing))
-      return this.reportOutcome(run, bareOutcome(0, 'lost'))
+      return this.reportOutcome(run, outcomeWithoutResult(0, 'lost'))
     // Workflow messages may have arrived for the run while it was detached.
     const news = steps === undefined ? undefined : extractStepUpdate(steps)
     if (news !== undefined && this.#forwardedRuns.has(handle)) this.#host.relayStepUpdate(run, news)

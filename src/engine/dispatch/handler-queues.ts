@@ -5,7 +5,7 @@
 
 import { invariant } from '../../errors.ts'
 import { Deque } from '../../lib/deque.ts'
-import { RecentMap } from '../../lib/fast-maps.ts'
+import { LastLookupCachingMap } from '../../lib/fast-maps.ts'
 import { handlerOf } from '../../model/task/policy-text.ts'
 import type { DueRun, HandlerQueue, OwnRunsHost } from './due-run.ts'
 import { RunQueue } from './run-queue.ts'
@@ -19,7 +19,7 @@ export class HandlerQueues<R extends DueRun> {
   readonly #workers: Pick<Workers<R>, 'hasHandler' | 'freeCapacity'>
   readonly #host: Pick<OwnRunsHost<R>, 'noWorker'>
   /** The queues by handler name. */
-  readonly #queues = new RecentMap<string, RunQueue<R>>()
+  readonly #queues = new LastLookupCachingMap<string, RunQueue<R>>()
   /** The non-empty queues whose handler has a worker, in round-robin order. */
   readonly #rotation = new Deque<RunQueue<R>>()
   #queuedCount = 0

@@ -5,18 +5,18 @@
  */
 
 import { invariant } from '../../errors.ts'
-import type { Resume } from '../../model/wire/attempt-reconciliation.ts'
+import type { AttemptReattachment } from '../../model/wire/attempt-reconciliation.ts'
 import {
   type AbortReason,
-  bareOutcome,
   deathCauseOf,
   type OutcomeMessage,
+  outcomeWithoutResult,
 } from '../../model/wire/worker-protocol.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Permit } from '../limits/limits.ts'
 import { AttemptDeadlines } from './attempt-deadlines.ts'
 import type { DispatcherHost, DueRun } from './due-run.ts'
-import type { Attempt, Credit } from './worker-connection.ts'
+import type { Attempt, HandlerCredit } from './worker-connection.ts'
 import type { Workers } from './workers.ts'
 
 interface InFlightParts<R extends DueRun> {
@@ -34,7 +34,7 @@ export class InFlightAttempts<R extends DueRun> {
   readonly #permits = new Map<number, Permit>()
   #count = 0
   #nextHandle = 1
-  #returned: R | undefined
+  #returnedRun: R | undefined
 
   constructor(clock: Clock, parts: InFlightParts<R>) {
     this.#clock = clock
@@ -51,7 +51,7 @@ export class InFlightAttempts<R extends DueRun> {
    * host queues the run again in that callback, the run goes to the front of the queue.
    */
   get returned(): R | undefined {
-    return this.#returned
+    return this.#returnedRun
   }
 
   newHandle(): number {
@@ -70,7 +70,7 @@ export class InFlightAttempts<R extends DueRun> {
   }
 
   /** Whether the worker must report when the handler starts, so that a rate limit can count the start. */
-  isTimed(handle: number): boolean {
+  needsStartReport(handle: number): boolean {
     return this.#permits.size > 0 && this.#permits.get(handle)?.awaitsStart === true
   }
 
@@ -85,7 +85,7 @@ export class InFlightAttempts<R extends DueRun> {
     permit?.release(hasBegun)
   }
 
-  start(run: R, credit: Credit<R>, payloadBytes: number): void {
+  start(run: R, credit: HandlerCredit<R>, payloadBytes: number): void {
     this.#count++
     credit.worker.start(run, credit, payloadBytes)
   }
@@ -98,7 +98,7 @@ export class InFlightAttempts<R extends DueRun> {
   }
 
   /** Continues the attempt over another connection, under a new handle. */
-  transfer(attempt: Attempt<R>, to: Credit<R>, client: Omit<Resume, 'lines'>): void {
+  transfer(attempt: Attempt<R>, to: HandlerCredit<R>, client: Omit<AttemptReattachment, 'lines'>): void {
     const { run, handle, credit, lines } = attempt
     credit.worker.abort(attempt, '', 'elsewhere')
     credit.worker.detach(attempt)
@@ -156,7 +156,7 @@ export class InFlightAttempts<R extends DueRun> {
     attempt.endedLabel = ''
     this.untrack(attempt)
     if (mayHaveBegun) host.lost(run, death)
-    else host.outcome(run, bareOutcome(handle, 'unstarted'))
+    else host.outcome(run, outcomeWithoutResult(handle, 'unstarted'))
   }
 
   /** Stops tracking the attempt, without notifying the host. */
@@ -167,9 +167,9 @@ export class InFlightAttempts<R extends DueRun> {
   }
 
   returnUnstarted(run: R, outcome: OutcomeMessage): void {
-    this.#returned = run
+    this.#returnedRun = run
     this.#parts.hostOf(run).outcome(run, outcome)
-    this.#returned = undefined
+    this.#returnedRun = undefined
   }
 
   stop(): void {

@@ -11,10 +11,10 @@
  */
 
 import type { DueRun, HandlerQueue } from './due-run.ts'
-import { type Admit, type StaleEntryCounter, TenantQueues } from './tenant-queues.ts'
+import { type AdmissionCheck, type StaleEntryCounter, TenantQueues } from './tenant-queues.ts'
 
 /** The queue is compacted when stale entries outnumber live entries by more than this. */
-const WITHDRAWN_MAX = 64
+const EXCESS_STALE_ENTRIES_MAX = 64
 /** While runs of a lower priority are waiting, they get one in this many dispatches. */
 export const LOW_PRIORITY_INTERVAL = 20
 /** The queue key for runs without a tenant. */
@@ -30,15 +30,15 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
   readonly name: string
   /** Sorted by descending priority. Most queues have only one priority. */
   #priorities: Array<PriorityLevel<R>> = []
-  readonly #withdrawn: StaleEntryCounter = { count: 0 }
+  readonly #staleEntries: StaleEntryCounter = { count: 0 }
   #waiting = 0
   #forwardedWaiting = 0
   /** The number of queued runs per tenant, excluding runs without a tenant. */
-  readonly #byTenant = new Map<string, number>()
+  readonly #countByTenant = new Map<string, number>()
   #withTenantCount = 0
   /** The number of runs dispatched ahead of lower priorities since a lower priority was last served. */
   #highPriorityStreak = 0
-  #wasForwarded = true
+  #lastRunWasForwarded = true
   /** The number of due runs that wait outside this queue, for a worker with the handler or for queue capacity. */
   held = 0
   /** True while this queue is in the round-robin rotation of handlers. */
@@ -66,12 +66,14 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
 
   /** The number of entries, including stale ones. */
   get length(): number {
-    return this.#waiting + this.#withdrawn.count
+    return this.#waiting + this.#staleEntries.count
   }
 
   /** Counts the tenant's queued runs. An undefined `tenant` means the runs without a tenant. */
   waitingOf(tenant: string | undefined): number {
-    return tenant === undefined ? this.#waiting - this.#withTenantCount : (this.#byTenant.get(tenant) ?? 0)
+    return tenant === undefined
+      ? this.#waiting - this.#withTenantCount
+      : (this.#countByTenant.get(tenant) ?? 0)
   }
 
   /** True if any queued run has a tenant. */
@@ -81,13 +83,13 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
 
   push(run: R): void {
     this.#tenantQueuesOf(run).push(run, run.tenant ?? NO_TENANT)
-    this.#added(run)
+    this.#incrementCounts(run)
   }
 
   /** Puts a run before the others of its priority. */
   unshift(run: R): void {
     this.#tenantQueuesOf(run).unshift(run, run.tenant ?? NO_TENANT)
-    this.#added(run)
+    this.#incrementCounts(run)
   }
 
   /** Resumes serving a tenant that a limit had throttled. An undefined `tenant` means the runs without a tenant. */
@@ -96,38 +98,38 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
   }
 
   /** Removes and returns the next run. Forwarded runs bypass `admit`. */
-  shift(admit?: Admit): R | undefined {
+  shift(admit?: AdmissionCheck): R | undefined {
     if (this.#forwardedWaiting === 0) return this.shiftOwn(admit)
     for (const { own, forwarded } of this.#levelsToServe(true)) {
-      const run = this.#wasForwarded
+      const run = this.#lastRunWasForwarded
         ? (own.take(admit) ?? forwarded.take())
         : (forwarded.take() ?? own.take(admit))
-      if (run !== undefined) return this.#taken(run)
+      if (run !== undefined) return this.#recordDequeued(run)
     }
     return undefined
   }
 
   /** Removes and returns the next run that this engine owns. */
-  shiftOwn(admit?: Admit): R | undefined {
+  shiftOwn(admit?: AdmissionCheck): R | undefined {
     if (this.#priorities.length === 1) {
       const run = (this.#priorities[0] as PriorityLevel<R>).own.take(admit)
-      return run === undefined ? undefined : this.#taken(run)
+      return run === undefined ? undefined : this.#recordDequeued(run)
     }
     for (const { own } of this.#levelsToServe(false)) {
       const run = own.take(admit)
-      if (run !== undefined) return this.#taken(run)
+      if (run !== undefined) return this.#recordDequeued(run)
     }
     return undefined
   }
 
   /** Records that a queued run was withdrawn. The caller must already have changed the run's handle. */
   withdraw(run: R): void {
-    this.#removed(run)
-    this.#withdrawn.count++
+    this.#decrementCounts(run)
+    this.#staleEntries.count++
     if (this.#waiting === 0) {
       this.#priorities = []
-      this.#withdrawn.count = 0
-    } else if (this.#withdrawn.count > this.#waiting + WITHDRAWN_MAX) this.#clearWithdrawn()
+      this.#staleEntries.count = 0
+    } else if (this.#staleEntries.count > this.#waiting + EXCESS_STALE_ENTRIES_MAX) this.#clearWithdrawn()
   }
 
   /** Returns the priority levels in the order in which to try them for this dispatch. */
@@ -148,36 +150,36 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
     return [first, ...waiting.filter(each => each !== first)]
   }
 
-  #taken(run: R): R {
-    this.#removed(run)
-    this.#wasForwarded = run.isForwarded
+  #recordDequeued(run: R): R {
+    this.#decrementCounts(run)
+    this.#lastRunWasForwarded = run.isForwarded
     return run
   }
 
-  #added(run: R): void {
+  #incrementCounts(run: R): void {
     this.#waiting++
     if (run.isForwarded) this.#forwardedWaiting++
     const { tenant } = run
     run.queuedTenant = tenant
     if (tenant === undefined) return
     this.#withTenantCount++
-    this.#byTenant.set(tenant, (this.#byTenant.get(tenant) ?? 0) + 1)
+    this.#countByTenant.set(tenant, (this.#countByTenant.get(tenant) ?? 0) + 1)
   }
 
   /**
    * Updates the counts. Uses the tenant under which the run was queued, because the task's tenant may have changed
    * since.
    */
-  #removed(run: R): void {
+  #decrementCounts(run: R): void {
     this.#waiting--
     if (run.isForwarded) this.#forwardedWaiting--
     const { queuedTenant: queuedFor } = run
     run.queuedTenant = undefined
     if (queuedFor === undefined) return
     this.#withTenantCount--
-    const left = (this.#byTenant.get(queuedFor) ?? 0) - 1
-    if (left > 0) this.#byTenant.set(queuedFor, left)
-    else this.#byTenant.delete(queuedFor)
+    const left = (this.#countByTenant.get(queuedFor) ?? 0) - 1
+    if (left > 0) this.#countByTenant.set(queuedFor, left)
+    else this.#countByTenant.delete(queuedFor)
   }
 
   #clearWithdrawn(): void {
@@ -201,8 +203,8 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
     }
     const added: PriorityLevel<R> = {
       priority,
-      own: new TenantQueues<R>(this.#withdrawn),
-      forwarded: new TenantQueues<R>(this.#withdrawn),
+      own: new TenantQueues<R>(this.#staleEntries),
+      forwarded: new TenantQueues<R>(this.#staleEntries),
     }
     this.#priorities.splice(at, 0, added)
     return added

@@ -10,7 +10,7 @@ import { Deque } from '../../lib/deque.ts'
 import type { Admission } from '../limits/limits.ts'
 import type { DueRun } from './due-run.ts'
 
-export type Admit = (tenant: string) => Admission
+export type AdmissionCheck = (tenant: string) => Admission
 
 /** Counts the stale entries of withdrawn runs. All tenant queues of one handler share the counter. */
 export interface StaleEntryCounter {
@@ -22,13 +22,13 @@ class TenantQueue<R extends DueRun> {
   readonly tenant: string
   readonly #runs = new Deque<R>()
   readonly #handles = new Deque<number>()
-  readonly #withdrawn: StaleEntryCounter
+  readonly #staleEntries: StaleEntryCounter
   /** True while the queue is out of the rotation because its tenant has reached a limit. */
   isThrottled = false
 
   constructor(tenant: string, withdrawn: StaleEntryCounter) {
     this.tenant = tenant
-    this.#withdrawn = withdrawn
+    this.#staleEntries = withdrawn
   }
 
   push(run: R): void {
@@ -48,7 +48,7 @@ class TenantQueue<R extends DueRun> {
       if (run.handle === handle) return handle
       this.#runs.shift()
       this.#handles.shift()
-      this.#withdrawn.count--
+      this.#staleEntries.count--
     }
     return undefined
   }
@@ -57,7 +57,7 @@ class TenantQueue<R extends DueRun> {
   take(): R | undefined {
     for (let run = this.#runs.shift(); run !== undefined; run = this.#runs.shift()) {
       if (run.handle === this.#handles.shift()) return run
-      this.#withdrawn.count--
+      this.#staleEntries.count--
     }
     return undefined
   }
@@ -75,23 +75,23 @@ class TenantQueue<R extends DueRun> {
       if (run.handle === handle) {
         this.#runs.push(run)
         this.#handles.push(handle)
-      } else this.#withdrawn.count--
+      } else this.#staleEntries.count--
     }
   }
 }
 
 export class TenantQueues<R extends DueRun> {
-  readonly #withdrawn: StaleEntryCounter
+  readonly #staleEntries: StaleEntryCounter
   readonly #queues = new Map<string, TenantQueue<R>>()
   /** The unthrottled queues in round-robin order. A queue may be empty if its runs were withdrawn. */
   readonly #rotation = new Deque<TenantQueue<R>>()
   /** The most recently used queue. If only one queue exists, this is always that queue. */
-  #latest: TenantQueue<R> | undefined
+  #lastUsedQueue: TenantQueue<R> | undefined
   /** The queue of a requeued run, which is served once ahead of the rotation. */
-  #first: TenantQueue<R> | undefined
+  #queueToServeFirst: TenantQueue<R> | undefined
 
   constructor(withdrawn: StaleEntryCounter) {
-    this.#withdrawn = withdrawn
+    this.#staleEntries = withdrawn
   }
 
   push(run: R, tenant: string): void {
@@ -102,7 +102,7 @@ export class TenantQueues<R extends DueRun> {
   unshift(run: R, tenant: string): void {
     const queue = this.#queueOf(tenant)
     queue.unshift(run)
-    if (!queue.isThrottled) this.#first = queue
+    if (!queue.isThrottled) this.#queueToServeFirst = queue
   }
 
   /** Returns a throttled tenant to the rotation. */
@@ -119,14 +119,14 @@ export class TenantQueues<R extends DueRun> {
   }
 
   /** Removes and returns the next run that `admit` allows. */
-  take(admit?: Admit): R | undefined {
+  take(admit?: AdmissionCheck): R | undefined {
     // Fast path: most handlers have no tenants, so there is nothing to rotate.
-    if (admit === undefined && this.#queues.size === 1) return this.#latest?.take()
+    if (admit === undefined && this.#queues.size === 1) return this.#lastUsedQueue?.take()
     for (let queue = this.#next(); queue !== undefined; queue = this.#next()) {
       const admission = admit === undefined ? 'yes' : admit(queue.tenant)
       if (admission === 'all') return undefined
-      const isFirst = queue === this.#first
-      this.#first = undefined
+      const isFirst = queue === this.#queueToServeFirst
+      this.#queueToServeFirst = undefined
       if (!isFirst) this.#rotation.shift()
       if (admission === 'yes') {
         const run = queue.shift()
@@ -148,9 +148,9 @@ export class TenantQueues<R extends DueRun> {
 
   /** Returns the next non-empty queue in the rotation. */
   #next(): TenantQueue<R> | undefined {
-    if (this.#first !== undefined) {
-      if (this.#first.head() !== undefined) return this.#first
-      this.#first = undefined
+    if (this.#queueToServeFirst !== undefined) {
+      if (this.#queueToServeFirst.head() !== undefined) return this.#queueToServeFirst
+      this.#queueToServeFirst = undefined
     }
     for (let queue = this.#rotation.peek(); queue !== undefined; queue = this.#rotation.peek()) {
       if (queue.head() !== undefined) return queue
@@ -166,21 +166,21 @@ export class TenantQueues<R extends DueRun> {
   }
 
   #queueOf(tenant: string): TenantQueue<R> {
-    if (this.#latest?.tenant === tenant) return this.#latest
+    if (this.#lastUsedQueue?.tenant === tenant) return this.#lastUsedQueue
     let queue = this.#queues.get(tenant)
     if (queue === undefined) {
-      queue = new TenantQueue<R>(tenant, this.#withdrawn)
+      queue = new TenantQueue<R>(tenant, this.#staleEntries)
       this.#queues.set(tenant, queue)
       this.#rotation.push(queue)
     }
-    this.#latest = queue
+    this.#lastUsedQueue = queue
     return queue
   }
 
   #delete({ tenant }: TenantQueue<R>): void {
     this.#queues.delete(tenant)
     // The fast path in `take` needs `#latest` to be the only remaining queue.
-    if (this.#queues.size === 1) for (const queue of this.#queues.values()) this.#latest = queue
-    else if (this.#latest?.tenant === tenant) this.#latest = undefined
+    if (this.#queues.size === 1) for (const queue of this.#queues.values()) this.#lastUsedQueue = queue
+    else if (this.#lastUsedQueue?.tenant === tenant) this.#lastUsedQueue = undefined
   }
 }

@@ -11,21 +11,21 @@
  */
 
 import { type ByteReader, ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
-import { HandleMap, RecentMap } from '../../lib/fast-maps.ts'
+import { HandleMap, LastLookupCachingMap } from '../../lib/fast-maps.ts'
 import { type HandlerLimit, isHandlerLimit } from '../../model/task/limits.ts'
 import { handlerOf } from '../../model/task/policy-text.ts'
 import {
   type AttemptQuery,
-  areNames,
+  type AttemptReattachment,
   areRegistrations,
   type ClientRegistration,
-  type Resume,
+  isStringArray,
   readAttemptReport,
   writeReconciliation,
   writeResume,
 } from '../../model/wire/attempt-reconciliation.ts'
-import { ITEMS_MAX, isCount, MESSAGE } from '../../model/wire/frame.ts'
-import { STEPS_MESSAGE_MAX } from '../../model/wire/steps.ts'
+import { ITEMS_PER_MESSAGE_MAX, isCount, MESSAGE } from '../../model/wire/frame.ts'
+import { STEPS_MESSAGE_BYTES_MAX } from '../../model/wire/steps.ts'
 import {
   ABORT_REASONS,
   type AbortReason,
@@ -41,18 +41,18 @@ import type { DispatcherHost, DueRun, WorkerName } from './due-run.ts'
 const HELLO_BYTES_MAX = 4 * 1024 * 1024
 const LINE_BYTES_MAX = 64 * 1024
 /** A new `runs` message is started when the current one reaches this size. */
-const RUNS_BYTES_MAX = 1024 * 1024
+const RUNS_MESSAGE_BYTES_MAX = 1024 * 1024
 /** Maximum attempts per worker, regardless of the window that the worker requests. */
-const WINDOW_MAX = ITEMS_MAX
-const ENGINE_NAME = /^[0-9a-f]{32}\/\d+$/
+const ATTEMPTS_PER_WORKER_MAX = ITEMS_PER_MESSAGE_MAX
+const ENGINE_ID_PATTERN = /^[0-9a-f]{32}\/\d+$/
 /** Worker names are truncated to this length. */
-const NAME_MAX = 200
-const NAME_BYTES_MAX = 3 * NAME_MAX
+const WORKER_NAME_CHARS_MAX = 200
+const NAME_BYTES_MAX = 3 * WORKER_NAME_CHARS_MAX
 /** The latest time that a Date can represent, in epoch ms. */
 const TIMESTAMP_MAX = 8.64e15
 
 /** The flow-control state of one handler on one worker. */
-export interface Credit<R extends DueRun> {
+export interface HandlerCredit<R extends DueRun> {
   readonly worker: WorkerConnection<R>
   readonly handler: number
   window: number
@@ -78,7 +78,7 @@ export interface CreditUsage {
 export class Attempt<R extends DueRun> {
   readonly run: R
   readonly handle: number
-  readonly credit: Credit<R>
+  readonly credit: HandlerCredit<R>
   /** The attempt number. This and the next two fields are copied from the run at dispatch. */
   readonly number: number
   readonly timeoutMs: number
@@ -90,7 +90,7 @@ export class Attempt<R extends DueRun> {
   /** True if the attempt was first dispatched by another engine or over another connection. */
   isResumed = false
   /** Set if the resumed attempt is running on a client. */
-  resume: Resume | undefined = undefined
+  resume: AttemptReattachment | undefined = undefined
   /** The number of log lines that this engine has received for the attempt. */
   lines = 0
   /** The ID of the attempt's timer in `AttemptDeadlines`, or 0 if it has none. */
@@ -105,7 +105,7 @@ export class Attempt<R extends DueRun> {
    */
   isCancelled = false
 
-  constructor(run: R, credit: Credit<R>, payloadBytes: number, messageOffset: number) {
+  constructor(run: R, credit: HandlerCredit<R>, payloadBytes: number, messageOffset: number) {
     this.run = run
     this.handle = run.handle
     this.credit = credit
@@ -141,17 +141,17 @@ export class WorkerConnection<R extends DueRun> {
   readonly #host: ConnectionHost<R>
   #name: WorkerName
   readonly #attempts = new HandleMap<Attempt<R>>()
-  readonly #credits = new RecentMap<string, Credit<R>>()
+  readonly #credits = new LastLookupCachingMap<string, HandlerCredit<R>>()
   #window = 0
   #wantsEvents = false
   #wantsTraces = false
   #wantsTenants = false
   #open = true
   /** The number of runs that have reserved capacity while they wait for a gate. */
-  #reserved = 0
+  #reservedSlots = 0
   #inFlightBytes = 0
   /** The attempts dispatched in this turn. `#messages` holds their encoded messages in the same order. */
-  #starting: Array<Attempt<R>> = []
+  #unsentAttempts: Array<Attempt<R>> = []
   readonly #messages = new ByteWriter(4096)
   #aborts: Array<{ readonly handle: number; readonly reason: AbortReason }> = []
   /** Buffered step updates and attempt reconciliation messages. */
@@ -159,7 +159,7 @@ export class WorkerConnection<R extends DueRun> {
   #registrations: readonly ClientRegistration[] = []
   /** True if any run dispatched in this turn resumes an attempt on a client. */
   #hasResumes = false
-  #strayCount = 0
+  #unknownOutcomeCount = 0
   #reportsStarts = false
   #supportsStepHandover = false
   #graceMs: number | undefined
@@ -201,7 +201,7 @@ export class WorkerConnection<R extends DueRun> {
 
   /** How many more attempts the worker can accept. */
   get freeCapacity(): number {
-    return this.#window - this.#attempts.size - this.#reserved
+    return this.#window - this.#attempts.size - this.#reservedSlots
   }
 
   /** The peer's node ID if the worker is another engine, otherwise ''. */
@@ -216,7 +216,7 @@ export class WorkerConnection<R extends DueRun> {
 
   /** The number of attempts that the worker holds or is about to receive. */
   get attemptCount(): number {
-    return this.#attempts.size + this.#reserved
+    return this.#attempts.size + this.#reservedSlots
   }
 
   /** The total payload size of the worker's attempts. */
@@ -229,7 +229,7 @@ export class WorkerConnection<R extends DueRun> {
     return this.#graceMs
   }
 
-  get credits(): ReadonlyMap<string, Credit<R>> {
+  get credits(): ReadonlyMap<string, HandlerCredit<R>> {
     return this.#credits
   }
 
@@ -239,7 +239,7 @@ export class WorkerConnection<R extends DueRun> {
 
   /** The number of outcomes received for unknown attempts. */
   get strayCount(): number {
-    return this.#strayCount
+    return this.#unknownOutcomeCount
   }
 
   /** Returns true if the worker has this handler, even if it has no capacity. */
@@ -268,7 +268,7 @@ export class WorkerConnection<R extends DueRun> {
       } else if (attempt.endedLabel === undefined) this.#host.progress(attempt.run, json)
     } else if (type === MESSAGE.steps) {
       const attempt = this.#attempts.get(reader.varuint())
-      const bytes = reader.lenBytes(STEPS_MESSAGE_MAX)
+      const bytes = reader.lenBytes(STEPS_MESSAGE_BYTES_MAX)
       if (attempt?.isSent === true && (attempt.endedLabel === undefined || attempt.isCancelled))
         this.#host.onStepMessage(attempt.run, bytes, attempt.isCancelled)
     } else if (type === MESSAGE.hello) this.#onHello(parseHello(reader.utf8(HELLO_BYTES_MAX)))
@@ -277,32 +277,32 @@ export class WorkerConnection<R extends DueRun> {
   }
 
   /** Reserves credit for a run. */
-  reserve(credit: Credit<R>, payloadBytes: number): void {
+  reserve(credit: HandlerCredit<R>, payloadBytes: number): void {
     credit.usage.used++
-    this.#reserved++
+    this.#reservedSlots++
     this.#inFlightBytes += payloadBytes
     this.#host.onLoadChanged()
   }
 
   /** Releases the credit of a run that will not be dispatched. */
-  unreserve(credit: Credit<R>, payloadBytes: number): void {
-    this.#reserved--
-    this.#free(credit, payloadBytes)
+  unreserve(credit: HandlerCredit<R>, payloadBytes: number): void {
+    this.#reservedSlots--
+    this.#releaseCredit(credit, payloadBytes)
   }
 
   /** Queues the attempt to be sent at the end of this turn. Credit must already be reserved. */
-  start(run: R, credit: Credit<R>, payloadBytes: number): Attempt<R> {
+  start(run: R, credit: HandlerCredit<R>, payloadBytes: number): Attempt<R> {
     const attempt = new Attempt(run, credit, payloadBytes, this.#messages.position)
     run.by = this.#name
     this.#host.write(run, this.#messages, attempt.handle, credit.handler)
-    this.#reserved--
+    this.#reservedSlots--
     this.#attempts.set(attempt.handle, attempt)
-    this.#starting.push(attempt)
+    this.#unsentAttempts.push(attempt)
     return attempt
   }
 
   /** Reserves credit and dispatches an attempt that is already running on the other side of this connection. */
-  resumeAttempt(run: R, credit: Credit<R>, resume: Resume | undefined): void {
+  resumeAttempt(run: R, credit: HandlerCredit<R>, resume: AttemptReattachment | undefined): void {
     this.reserve(credit, run.payloadBytes)
     const attempt = this.start(run, credit, run.payloadBytes)
     attempt.isResumed = true
@@ -319,7 +319,7 @@ export class WorkerConnection<R extends DueRun> {
     attempt.endedLabel = label
     attempt.isCancelled = isCancelReason(reason)
     if (attempt.isSent) this.#aborts.push({ handle: attempt.handle, reason })
-    else if (this.#attempts.delete(attempt.handle)) this.#free(attempt.credit, attempt.payloadBytes)
+    else if (this.#attempts.delete(attempt.handle)) this.#releaseCredit(attempt.credit, attempt.payloadBytes)
     return attempt.isSent
   }
 
@@ -339,7 +339,7 @@ export class WorkerConnection<R extends DueRun> {
   /** Removes the attempt from this connection without aborting it. */
   detach(attempt: Attempt<R>): void {
     attempt.endedLabel = ''
-    if (this.#attempts.delete(attempt.handle)) this.#free(attempt.credit, attempt.payloadBytes)
+    if (this.#attempts.delete(attempt.handle)) this.#releaseCredit(attempt.credit, attempt.payloadBytes)
   }
 
   /** Notifies the client that no engine is tracking the attempt. */
@@ -361,7 +361,7 @@ export class WorkerConnection<R extends DueRun> {
 
   /** Appends this turn's runs, step updates and aborts. */
   takeOutgoing(out: ByteWriter): void {
-    if (this.#starting.length > 0) {
+    if (this.#unsentAttempts.length > 0) {
       if (this.#wantsTraces) this.#writeTraces(out)
       if (this.#wantsTenants) this.#writeTenants(out)
       if (this.#hasResumes) this.#writeResumes(out)
@@ -399,14 +399,14 @@ export class WorkerConnection<R extends DueRun> {
     this.#registrations = []
     this.#credits.clear()
     this.#attempts.clear()
-    this.#starting = []
+    this.#unsentAttempts = []
     this.#messages.reset()
     this.#updates.reset()
     this.#aborts = []
   }
 
   #writeTraces(out: ByteWriter): void {
-    for (const { run, handle, endedLabel: over } of this.#starting) {
+    for (const { run, handle, endedLabel: over } of this.#unsentAttempts) {
       const trace = over === undefined ? run.trace : undefined
       if (trace === undefined) continue
       out.u8(MESSAGE.trace)
@@ -416,7 +416,7 @@ export class WorkerConnection<R extends DueRun> {
   }
 
   #writeTenants(out: ByteWriter): void {
-    for (const { run, handle, endedLabel: over } of this.#starting) {
+    for (const { run, handle, endedLabel: over } of this.#unsentAttempts) {
       const tenant = over === undefined ? run.reportedTenant : undefined
       if (tenant === undefined) continue
       out.u8(MESSAGE.tenant)
@@ -427,12 +427,12 @@ export class WorkerConnection<R extends DueRun> {
 
   #writeResumes(out: ByteWriter): void {
     this.#hasResumes = false
-    for (const { handle, endedLabel: over, resume } of this.#starting)
+    for (const { handle, endedLabel: over, resume } of this.#unsentAttempts)
       if (over === undefined && resume !== undefined) writeResume(out, handle, resume)
   }
 
   #writeRuns(out: ByteWriter): void {
-    const starting = this.#starting
+    const starting = this.#unsentAttempts
     const end = this.#messages.position
     const bytes = this.#messages.view()
     for (let first = 0; first < starting.length; ) {
@@ -440,7 +440,11 @@ export class WorkerConnection<R extends DueRun> {
       let next = first
       let dropped = 0
       let to = from
-      while (next < starting.length && next - first < ITEMS_MAX && to - from < RUNS_BYTES_MAX) {
+      while (
+        next < starting.length &&
+        next - first < ITEMS_PER_MESSAGE_MAX &&
+        to - from < RUNS_MESSAGE_BYTES_MAX
+      ) {
         const attempt = starting[next] as Attempt<R>
         if (attempt.endedLabel === undefined) attempt.isSent = true
         else dropped++
@@ -454,14 +458,14 @@ export class WorkerConnection<R extends DueRun> {
       }
       first = next
     }
-    this.#starting = []
+    this.#unsentAttempts = []
     this.#messages.reset()
   }
 
   #writeUnlessEnded(out: ByteWriter, bytes: Uint8Array, at: number, end: number): void {
-    const attempt = this.#starting[at] as Attempt<R>
+    const attempt = this.#unsentAttempts[at] as Attempt<R>
     if (attempt.endedLabel === undefined)
-      out.slice(bytes, attempt.messageOffset, this.#starting[at + 1]?.messageOffset ?? end)
+      out.slice(bytes, attempt.messageOffset, this.#unsentAttempts[at + 1]?.messageOffset ?? end)
   }
 
   #onHello(hello: Hello): void {
@@ -469,7 +473,13 @@ export class WorkerConnection<R extends DueRun> {
     for (const [handler, each] of hello.handlers.entries()) {
       const { name, window, gone: isGone = false, limit, version = 1, number = 1 } = each
       const known = this.#credits.get(name)
-      const declared = { window: isGone ? 0 : Math.min(window, WINDOW_MAX), isGone, limit, version, number }
+      const declared = {
+        window: isGone ? 0 : Math.min(window, ATTEMPTS_PER_WORKER_MAX),
+        isGone,
+        limit,
+        version,
+        number,
+      }
       const isSame = known?.isGone === false && known.version === version && known.number === number
       if (!isGone && !isSame) this.#host.handlerChanged(name)
       if (known === undefined)
@@ -477,11 +487,11 @@ export class WorkerConnection<R extends DueRun> {
       else if (known.handler === handler) Object.assign(known, declared)
       else throw new CorruptBytes(`a hello that moves handler "${name}" from ${known.handler} to ${handler}`)
     }
-    const name = typeof hello.worker === 'string' ? hello.worker.slice(0, NAME_MAX) : ''
+    const name = typeof hello.worker === 'string' ? hello.worker.slice(0, WORKER_NAME_CHARS_MAX) : ''
     // An engine announces its own ID instead of a process name, unless it has exactly one worker.
-    const worker = this.isRemote && ENGINE_NAME.test(name) ? '' : name
+    const worker = this.isRemote && ENGINE_ID_PATTERN.test(name) ? '' : name
     if (worker !== this.#name.worker) this.#name = { node: this.#name.node, worker }
-    this.#window = Math.min(hello.window, WINDOW_MAX)
+    this.#window = Math.min(hello.window, ATTEMPTS_PER_WORKER_MAX)
     this.#wantsEvents = hello.events
     this.#wantsTraces = hello.traces === true
     this.#wantsTenants = hello.tenants === true
@@ -504,7 +514,7 @@ export class WorkerConnection<R extends DueRun> {
 
   #readAssignedWorker(reader: ByteReader): void {
     const attempt = this.#attempts.get(reader.varuint())
-    const worker = reader.utf8(NAME_BYTES_MAX).slice(0, NAME_MAX)
+    const worker = reader.utf8(NAME_BYTES_MAX).slice(0, WORKER_NAME_CHARS_MAX)
     if (attempt === undefined || !attempt.isSent || attempt.endedLabel !== undefined || !this.isRemote) return
     attempt.run.by = { node: this.#name.node, worker }
   }
@@ -521,7 +531,7 @@ export class WorkerConnection<R extends DueRun> {
 
   #readOutcomes(reader: ByteReader): void {
     const count = reader.varuint()
-    if (count > ITEMS_MAX) throw new CorruptBytes(`${count} outcomes in a message`)
+    if (count > ITEMS_PER_MESSAGE_MAX) throw new CorruptBytes(`${count} outcomes in a message`)
     for (let i = 0; i < count; i++) {
       const outcome = readOutcome(reader)
       const { handle, startedAt, endedAt } = outcome
@@ -530,16 +540,16 @@ export class WorkerConnection<R extends DueRun> {
       }
       const attempt = this.#attempts.get(handle)
       if (attempt === undefined || !attempt.isSent) {
-        this.#strayCount++
+        this.#unknownOutcomeCount++
         continue
       }
       this.#attempts.delete(handle)
-      this.#free(attempt.credit, attempt.payloadBytes)
+      this.#releaseCredit(attempt.credit, attempt.payloadBytes)
       this.#host.ended(attempt, outcome)
     }
   }
 
-  #free(credit: Credit<R>, payloadBytes: number): void {
+  #releaseCredit(credit: HandlerCredit<R>, payloadBytes: number): void {
     credit.usage.used--
     this.#inFlightBytes -= payloadBytes
     this.#host.onLoadChanged()
@@ -563,7 +573,7 @@ function parseHello(text: string): Hello {
     throw new CorruptBytes('a hello without its handlers and windows')
   }
   if (graceMs !== undefined && !isCount(graceMs)) throw new CorruptBytes(`a hello with a grace of ${graceMs}`)
-  if (!areNames(left)) throw new CorruptBytes('a hello with attempts without names')
+  if (!isStringArray(left)) throw new CorruptBytes('a hello with attempts without names')
   if (!areRegistrations(seats)) throw new CorruptBytes('a hello with seats that can not be read')
   return hello as Hello
 }

@@ -8,7 +8,7 @@ import { handlerOf, processLabelIn } from '../../model/task/policy-text.ts'
 import type { ProcessView } from '../../model/task/views.ts'
 import type { ClientRegistration } from '../../model/wire/attempt-reconciliation.ts'
 import type { DueRun } from './due-run.ts'
-import type { Credit, WorkerConnection } from './worker-connection.ts'
+import type { HandlerCredit, WorkerConnection } from './worker-connection.ts'
 
 /** One handler's load, summed over the local workers. */
 export interface LocalLoad {
@@ -81,7 +81,7 @@ export class Workers<R extends DueRun> {
   }
 
   /** Returns the credit of the next local worker that can accept a run of this handler. */
-  localCredit(name: string): Credit<R> | undefined {
+  localCredit(name: string): HandlerCredit<R> | undefined {
     const at = this.#findAvailable(this.#local, this.#nextLocal, name)
     if (at === undefined) return undefined
     this.#nextLocal = at + 1
@@ -89,7 +89,7 @@ export class Workers<R extends DueRun> {
   }
 
   /** Returns the credit of the next remote worker that can accept a run of this handler. */
-  remoteCredit(name: string): Credit<R> | undefined {
+  remoteCredit(name: string): HandlerCredit<R> | undefined {
     const at = this.#findAvailable(this.#remote, this.#nextRemote, name)
     if (at === undefined) return undefined
     this.#nextRemote = at + 1
@@ -97,7 +97,7 @@ export class Workers<R extends DueRun> {
   }
 
   /** Returns the credit of a free worker with at least this handler version. Prefers local workers. */
-  creditOfVersion(name: string, version: number): Credit<R> | undefined {
+  creditOfVersion(name: string, version: number): HandlerCredit<R> | undefined {
     const workers = [...this].filter(({ credits }) => (credits.get(name)?.version ?? 0) >= version)
     return workers[this.#findAvailable(workers, 0, name) ?? -1]?.credits.get(name)
   }

@@ -32,7 +32,7 @@ type InternalEvent =
       readonly line: string
     }
 
-const INTERNAL: Readonly<Record<InternalEvent['type'], true>> = {
+const INTERNAL_EVENT_TYPES: Readonly<Record<InternalEvent['type'], true>> = {
   boot: true,
   view: true,
   founded: true,
@@ -44,7 +44,7 @@ const INTERNAL: Readonly<Record<InternalEvent['type'], true>> = {
 }
 
 export function isInternal(event: RecordedEvent): event is InternalEvent {
-  return event.type in INTERNAL
+  return event.type in INTERNAL_EVENT_TYPES
 }
 
 const RUN_EVENT_TYPES: ReadonlySet<RecordedEvent['type']> = new Set([

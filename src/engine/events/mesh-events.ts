@@ -134,9 +134,9 @@ interface BufferedBatch {
 export class EventFeed {
   readonly #parts: EventFeedParts
   #buffer: BufferedBatch[] = []
-  #length = 0
+  #bufferedChars = 0
   /** The sequence number of the oldest buffered batch. */
-  #first = 0
+  #firstBatchNumber = 0
   /** The waiting polls. They are notified with the topic of each new batch. */
   readonly #polls: LongPolls<string>
   /** For each topic, the number of open polls and the time of the last response. */
@@ -152,13 +152,13 @@ export class EventFeed {
   addBatch(topic: string, text: string): void {
     if (!this.#subscriptions.has(topic)) return
     this.#buffer.push({ topic, text })
-    this.#length += text.length
+    this.#bufferedChars += text.length
     let evictedCount = 0
-    while (this.#length > BUFFER_CHARS_MAX)
-      this.#length -= (this.#buffer[evictedCount++] as BufferedBatch).text.length
+    while (this.#bufferedChars > BUFFER_CHARS_MAX)
+      this.#bufferedChars -= (this.#buffer[evictedCount++] as BufferedBatch).text.length
     if (evictedCount > 0) {
       this.#buffer = this.#buffer.slice(evictedCount)
-      this.#first += evictedCount
+      this.#firstBatchNumber += evictedCount
     }
     this.#polls.notify(topic)
   }
@@ -169,7 +169,7 @@ export class EventFeed {
     const from = this.#parseCursor(after)
     const respond = (): CallResponses['watch'] => {
       this.#onPollEnded(topics)
-      return this.#batchesSince(from ?? this.#end, topics)
+      return this.#batchesSince(from ?? this.#nextBatchNumber, topics)
     }
     const waits = from !== undefined && this.#batchesSince(from, topics).batches.length === 0
     if (!waits || this.#polls.size >= POLLS_MAX) return Promise.resolve(respond())
@@ -180,16 +180,16 @@ export class EventFeed {
     this.#unsubscribeTimer?.cancel()
   }
 
-  get #end(): number {
-    return this.#first + this.#buffer.length
+  get #nextBatchNumber(): number {
+    return this.#firstBatchNumber + this.#buffer.length
   }
 
   #batchesSince(from: number, topics: readonly string[]): CallResponses['watch'] {
     const batches: string[] = []
     let length = 0
-    let at = Math.max(from, this.#first)
-    for (; at < this.#end && length < RESPONSE_CHARS_MAX; at++) {
-      const { topic, text } = this.#buffer[at - this.#first] as BufferedBatch
+    let at = Math.max(from, this.#firstBatchNumber)
+    for (; at < this.#nextBatchNumber && length < RESPONSE_CHARS_MAX; at++) {
+      const { topic, text } = this.#buffer[at - this.#firstBatchNumber] as BufferedBatch
       if (!topics.includes(topic)) continue
       batches.push(text)
       length += text.length
@@ -241,8 +241,8 @@ export class EventFeed {
     if (wasPolledRecently)
       this.#unsubscribeTimer = this.#parts.clock.setTimer(UNSUBSCRIBE_AFTER_MS, () => this.#unsubscribeIdle())
     if (this.#subscriptions.size > 0) return
-    this.#first = this.#end
+    this.#firstBatchNumber = this.#nextBatchNumber
     this.#buffer = []
-    this.#length = 0
+    this.#bufferedChars = 0
   }
 }

@@ -9,7 +9,7 @@
  * lease expires here before it expires at the coordinator.
  */
 
-import type { Bound, Rate } from '../../model/task/limits.ts'
+import type { LimitValues, Rate } from '../../model/task/limits.ts'
 import type { LimitKey, PermitGrant, QuotaRequest } from '../../model/wire/limits.ts'
 import { LEASE_MS } from './permit-coordinator.ts'
 import { RateWindow } from './rate-window.ts'
@@ -20,23 +20,23 @@ const PERMIT_IDLE_MS = 500
  * How long this node may keep an unused rate-limit token (permission to start one run) before returning it to the
  * coordinator.
  */
-const START_EXPIRY_MS = 100
+const RATE_TOKEN_EXPIRY_MS = 100
 /**
  * The maximum number of permits or starts in one request. A higher value saves messages, but shares the limit less
  * evenly.
  */
-const REQUESTED_MAX = 64
+const PERMITS_PER_REQUEST_MAX = 64
 /** If the rate's period is shorter than this, each start is reported immediately. */
 const SHORT_PERIOD_MS = 1000
 /** An unsatisfied request is repeated after this time. */
 const REQUEST_RETRY_MS = 5000
 
 /** What blocks a run: `permit` is the concurrency limit, and `start` is the rate limit. */
-export type Shortage = 'permit' | 'start'
+export type BlockingLimitKind = 'permit' | 'start'
 
-export class Allowance {
+export class LimitAllowance {
   readonly key: LimitKey
-  #bound: Bound
+  #limit: LimitValues
   /**
    * The last declared rate limit. It is remembered so that handler starts are still counted while no worker declares a
    * limit, for example during a restart.
@@ -49,84 +49,86 @@ export class Allowance {
   /** The reason why nothing is being granted, if there is one. */
   why: string | undefined
   /** The kind of limit that queued runs are waiting for, if any. */
-  blockedOn: Shortage | undefined
+  blockedOn: BlockingLimitKind | undefined
   /** True if a report must be sent to the coordinator. */
   needsReport = false
-  #used = 0
+  #permitsInUse = 0
   #quota = 0
   #leaseUntil = Number.NEGATIVE_INFINITY
   #usedAt = 0
-  #starts = 0
-  #startsUntil = 0
+  #rateTokens = 0
+  #rateTokensExpireAt = 0
   /** The number of dispatched runs whose handlers have not started. */
   #dispatched = 0
-  #returnedStarts = 0
+  #rateTokensToReturn = 0
   #permitsWanted = 0
-  #startsWanted = 0
+  #rateTokensWanted = 0
   #lastGrantNumber = 0
   #requestedAt = Number.NEGATIVE_INFINITY
   /** This node's starts within the last period, for reporting to a new coordinator. */
-  readonly #recent = new RateWindow()
+  readonly #recentStarts = new RateWindow()
   /** The starts that have not been reported to the coordinator. */
   #unreportedStarts: Array<[at: number, count: number]> = []
   readonly #incarnation: number
 
   /** `incarnation` distinguishes this process from the node's earlier processes. */
-  constructor(key: LimitKey, bound: Bound, incarnation: number) {
+  constructor(key: LimitKey, bound: LimitValues, incarnation: number) {
     this.key = key
-    this.#bound = bound
+    this.#limit = bound
     this.#rate = bound.rate
     this.#incarnation = incarnation
   }
 
-  get bound(): Bound {
-    return this.#bound
+  get bound(): LimitValues {
+    return this.#limit
   }
 
-  set bound(bound: Bound) {
-    this.#bound = bound
+  set bound(bound: LimitValues) {
+    this.#limit = bound
     this.#rate = bound.rate ?? this.#rate
-    if (bound.rate === undefined) this.#startsWanted = 0
+    if (bound.rate === undefined) this.#rateTokensWanted = 0
     if (bound.concurrency === undefined) this.#permitsWanted = 0
   }
 
   get used(): number {
-    return this.#used
+    return this.#permitsInUse
   }
 
-  lacks(shortage: Shortage, now: number): boolean {
+  isExhausted(shortage: BlockingLimitKind, now: number): boolean {
     if (shortage === 'permit')
-      return this.bound.concurrency !== undefined && (this.#used >= this.#quota || now >= this.#leaseUntil)
-    return this.bound.rate !== undefined && (this.#starts <= 0 || now >= this.#startsUntil)
+      return (
+        this.bound.concurrency !== undefined && (this.#permitsInUse >= this.#quota || now >= this.#leaseUntil)
+      )
+    return this.bound.rate !== undefined && (this.#rateTokens <= 0 || now >= this.#rateTokensExpireAt)
   }
 
   /** Records that `count` runs are waiting for a permit or a start. */
-  want(shortage: Shortage, count: number): void {
+  recordDemand(shortage: BlockingLimitKind, count: number): void {
     this.blockedOn = shortage
-    const wanted = Math.min(count, REQUESTED_MAX)
+    const wanted = Math.min(count, PERMITS_PER_REQUEST_MAX)
     if (shortage === 'permit') {
       if (this.#permitsWanted >= wanted) return
       this.#permitsWanted = wanted
     } else {
-      if (this.#startsWanted >= wanted) return
-      this.#startsWanted = wanted
+      if (this.#rateTokensWanted >= wanted) return
+      this.#rateTokensWanted = wanted
     }
     this.needsReport = true
   }
 
   /** Takes a permit for a dispatched run. If this returns true, the caller must later call `begin` or `returnStart`. */
   take(now: number): boolean {
-    this.#used++
+    this.#permitsInUse++
     this.#usedAt = now
     if (this.bound.rate === undefined) return false
-    this.#starts--
+    this.#rateTokens--
     this.#dispatched++
     return true
   }
 
   /** Takes a permit for an attempt that a previous engine dispatched. That engine has counted its start. */
   takeRunning(now: number): void {
-    this.#used++
+    this.#permitsInUse++
     this.#usedAt = now
     this.needsReport = true
   }
@@ -136,7 +138,7 @@ export class Allowance {
     const rate = this.#rate
     this.#dispatched--
     if (rate === undefined) return
-    this.#recent.add(now, 1, rate)
+    this.#recentStarts.add(now, 1, rate)
     const last = this.#unreportedStarts.at(-1)
     if (last?.[0] === now) last[1]++
     else this.#unreportedStarts.push([now, 1])
@@ -148,17 +150,17 @@ export class Allowance {
   /** Puts back the rate-limit token of a dispatched run whose handler was never called. */
   returnStart(now: number): void {
     this.#dispatched--
-    this.#starts = Math.max(0, this.#starts) + 1
-    this.#startsUntil = Math.max(this.#startsUntil, now + START_EXPIRY_MS)
+    this.#rateTokens = Math.max(0, this.#rateTokens) + 1
+    this.#rateTokensExpireAt = Math.max(this.#rateTokensExpireAt, now + RATE_TOKEN_EXPIRY_MS)
   }
 
   /** Releases the permit of a run that has ended. */
   release(now: number): void {
-    this.#used--
+    this.#permitsInUse--
     this.#usedAt = now
     // The freed permit is above this node's quota. Report the release, so that the coordinator can give the permit to
     // another node.
-    if (this.#used >= this.#quota) this.needsReport = true
+    if (this.#permitsInUse >= this.#quota) this.needsReport = true
   }
 
   /** Applies a grant from the coordinator. */
@@ -170,14 +172,14 @@ export class Allowance {
     this.#lastGrantNumber = n
     this.#quota = quota
     // Confirm a reduced or unneeded quota, because the coordinator frees permits only after a report.
-    if (more < 0 || quota > this.#held) this.needsReport = true
+    if (more < 0 || quota > this.#permitsHeld) this.needsReport = true
     this.#leaseUntil = Math.max(this.#leaseUntil, at + LEASE_MS)
     this.taken = taken
     this.why = why
     if (starts === 0) return
-    this.#starts = Math.max(0, this.#starts) + starts
-    this.#startsUntil = now + START_EXPIRY_MS
-    this.#startsWanted = Math.max(0, this.#startsWanted - starts)
+    this.#rateTokens = Math.max(0, this.#rateTokens) + starts
+    this.#rateTokensExpireAt = now + RATE_TOKEN_EXPIRY_MS
+    this.#rateTokensWanted = Math.max(0, this.#rateTokensWanted - starts)
   }
 
   /**
@@ -185,61 +187,69 @@ export class Allowance {
    * only remembers recent starts.
    */
   tick(now: number): 'busy' | 'quiet' | 'over' {
-    if (this.#quota > this.#used && this.blockedOn === undefined && now >= this.#usedAt + PERMIT_IDLE_MS) {
-      this.#quota = this.#used
+    if (
+      this.#quota > this.#permitsInUse &&
+      this.blockedOn === undefined &&
+      now >= this.#usedAt + PERMIT_IDLE_MS
+    ) {
+      this.#quota = this.#permitsInUse
       this.needsReport = true
     }
-    if (this.#starts > 0 && now >= this.#startsUntil) {
-      this.#returnedStarts += this.#starts
-      this.#starts = 0
+    if (this.#rateTokens > 0 && now >= this.#rateTokensExpireAt) {
+      this.#rateTokensToReturn += this.#rateTokens
+      this.#rateTokens = 0
       this.needsReport = true
     }
     if (this.#unreportedStarts.length > 0) this.needsReport = true
-    const held = this.#held
-    const isWaiting = this.blockedOn !== undefined || this.#permitsWanted + this.#startsWanted > 0
+    const held = this.#permitsHeld
+    const isWaiting = this.blockedOn !== undefined || this.#permitsWanted + this.#rateTokensWanted > 0
     if (
       held + this.#dispatched > 0 ||
       (isWaiting && (this.why !== undefined || now >= this.#requestedAt + REQUEST_RETRY_MS))
     )
       this.needsReport = true
-    if (held + this.#used > 0 || isWaiting || this.needsReport || this.blockedOn !== undefined) return 'busy'
+    if (held + this.#permitsInUse > 0 || isWaiting || this.needsReport || this.blockedOn !== undefined)
+      return 'busy'
     const rate = this.#rate
-    return rate !== undefined && this.#recent.count(now, rate) > 0 ? 'quiet' : 'over'
+    return rate !== undefined && this.#recentStarts.count(now, rate) > 0 ? 'quiet' : 'over'
   }
 
   /** Builds the next request. A new coordinator also receives all recent starts. */
   nextRequest(coordinator: string, now: number): QuotaRequest {
     // After the lease expires, the unused permits may have been granted to other nodes.
-    if (now >= this.#leaseUntil) this.#quota = Math.min(this.#quota, this.#used)
+    if (now >= this.#leaseUntil) this.#quota = Math.min(this.#quota, this.#permitsInUse)
     // Request again if runs are still blocked. An earlier grant may have expired before it was used.
-    if (this.blockedOn === 'permit' && this.#quota <= this.#used)
+    if (this.blockedOn === 'permit' && this.#quota <= this.#permitsInUse)
       this.#permitsWanted = Math.max(1, this.#permitsWanted)
-    if (this.blockedOn === 'start' && this.#starts <= 0) this.#startsWanted = Math.max(1, this.#startsWanted)
+    if (this.blockedOn === 'start' && this.#rateTokens <= 0)
+      this.#rateTokensWanted = Math.max(1, this.#rateTokensWanted)
     const isNew = this.coordinator !== coordinator
     this.coordinator = coordinator
     if (isNew) this.#lastGrantNumber = 0
     const rate = this.#rate
     const recent =
-      isNew && rate !== undefined && this.#recent.count(now, rate) > 0 ? this.#recent.ages(now) : undefined
+      isNew && rate !== undefined && this.#recentStarts.count(now, rate) > 0
+        ? this.#recentStarts.ages(now)
+        : undefined
     const begun = isNew ? [] : this.#unreportedStarts.map(([at, count]) => [now - at, count] as const)
     this.#unreportedStarts = []
     const nextRequest: QuotaRequest = {
       ...this.key,
       bound: this.bound,
-      held: this.#held,
+      held: this.#permitsHeld,
       wants: this.#permitsWanted,
-      starts: this.#startsWanted,
+      starts: this.#rateTokensWanted,
       // Starts granted by a previous coordinator are not returned to the new one.
-      back: isNew ? 0 : this.#returnedStarts,
+      back: isNew ? 0 : this.#rateTokensToReturn,
       ...(rate === undefined
         ? {}
-        : { pending: Math.max(0, this.#starts) + this.#dispatched, life: this.#incarnation }),
+        : { pending: Math.max(0, this.#rateTokens) + this.#dispatched, life: this.#incarnation }),
       ...(begun.length === 0 ? {} : { begun }),
       seen: this.#lastGrantNumber,
       at: now,
       ...(recent === undefined ? {} : { recent }),
     }
-    this.#returnedStarts = 0
+    this.#rateTokensToReturn = 0
     this.#requestedAt = now
     this.needsReport = false
     return nextRequest
@@ -251,7 +261,7 @@ export class Allowance {
     this.needsReport = true
   }
 
-  get #held(): number {
-    return this.bound.concurrency === undefined ? 0 : Math.max(this.#used, this.#quota)
+  get #permitsHeld(): number {
+    return this.bound.concurrency === undefined ? 0 : Math.max(this.#permitsInUse, this.#quota)
   }
 }

@@ -5,7 +5,7 @@
  * at least one node. That node receives both claims, and reports the earlier claim to the sender of the later claim.
  */
 
-import type { RivalClaim } from '../../model/wire/limits.ts'
+import type { CompetingCoordinatorClaim } from '../../model/wire/limits.ts'
 import { LEASE_MS, MAJORITY_WINDOW_MS } from './permit-coordinator.ts'
 
 export class CoordinatorClaims {
@@ -13,8 +13,8 @@ export class CoordinatorClaims {
   readonly #claimedAt = new Map<number, Map<string, number>>()
 
   /** Records a claim. Returns other nodes' claims to the same ranges, if their permits may still be valid. */
-  record(claimant: string, ranges: readonly number[], now: number): RivalClaim[] {
-    const rivals: RivalClaim[] = []
+  record(claimant: string, ranges: readonly number[], now: number): CompetingCoordinatorClaim[] {
+    const rivals: CompetingCoordinatorClaim[] = []
     for (const range of ranges) {
       const claims = this.#claimedAt.get(range) ?? new Map<string, number>()
       this.#claimedAt.set(range, claims.set(claimant, now))

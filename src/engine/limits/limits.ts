@@ -8,21 +8,21 @@
  */
 
 import { CarillonError } from '../../errors.ts'
-import { type Bound, type HandlerLimit, rateText } from '../../model/task/limits.ts'
+import { type HandlerLimit, type LimitValues, rateText } from '../../model/task/limits.ts'
 import type { LimitView } from '../../model/task/views.ts'
 import type {
+  CompetingCoordinatorClaim,
   LimitKey,
   PermitGrant,
   PermitsRequest,
   PermitsResponse,
   QuotaRequest,
-  RivalClaim,
   SharedStarts,
 } from '../../model/wire/limits.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
-import { Allowance, type Shortage } from './allowance.ts'
+import { type BlockingLimitKind, LimitAllowance } from './allowance.ts'
 import { CoordinatorClaims } from './coordinator-claims.ts'
-import { keyText, MAJORITY_WINDOW_MS, PermitCoordinator } from './permit-coordinator.ts'
+import { limitKeyToString, MAJORITY_WINDOW_MS, PermitCoordinator } from './permit-coordinator.ts'
 
 /** The view of the mesh that limits need. */
 export interface LimitsMesh {
@@ -62,17 +62,17 @@ export type Admission = 'yes' | 'all' | 'tenant'
 
 /** A run holds its permit for as long as it occupies a worker. */
 export class Permit {
-  readonly #allowances: readonly Allowance[]
+  readonly #allowances: readonly LimitAllowance[]
   /** The rate-limited allowances that are waiting to learn whether the handler starts. */
-  #awaitingStart: readonly Allowance[]
+  #awaitingStart: readonly LimitAllowance[]
   readonly #now: () => number
-  readonly #changed: (allowance: Allowance) => void
+  readonly #changed: (allowance: LimitAllowance) => void
 
   /** `isRunning` means that the handler already started under a previous engine. */
   constructor(
-    allowances: readonly Allowance[],
+    allowances: readonly LimitAllowance[],
     now: () => number,
-    changed: (allowance: Allowance) => void,
+    changed: (allowance: LimitAllowance) => void,
     isRunning = false,
   ) {
     this.#allowances = allowances
@@ -110,7 +110,7 @@ export class Permit {
 }
 
 const STANDALONE_NODE = ''
-const SHORTAGES: readonly Shortage[] = ['permit', 'start']
+const LIMIT_KINDS: readonly BlockingLimitKind[] = ['permit', 'start']
 /** The interval for renewing leases and releasing unused permits. It must be well below the lease duration. */
 const HEARTBEAT_INTERVAL_MS = 300
 /** The maintenance interval while no permits are held or requested. */
@@ -120,8 +120,8 @@ export class Limits {
   readonly #parts: LimitsParts
   readonly #incarnation: number
   readonly #declaredLimits = new Map<string, HandlerLimit>()
-  readonly #allowances = new Map<string, Allowance>()
-  readonly #toReport = new Set<Allowance>()
+  readonly #allowances = new Map<string, LimitAllowance>()
+  readonly #allowancesToReport = new Set<LimitAllowance>()
   readonly #coordinator: PermitCoordinator
   readonly #claims = new CoordinatorClaims()
   /**
@@ -136,8 +136,8 @@ export class Limits {
   /** The incarnation in each node's latest message. */
   readonly #incarnations = new Map<string, number>()
   /** Peers that have just started and still need a copy of the recent rate-limit usage. */
-  readonly #newcomers = new Set<string>()
-  #admitted: Allowance[] = []
+  readonly #newlyStartedPeers = new Set<string>()
+  #lastAdmittedAllowances: LimitAllowance[] = []
   #heartbeatSentAt = Number.NEGATIVE_INFINITY
   #timer: Timer | undefined
   #timerAt = Number.POSITIVE_INFINITY
@@ -192,20 +192,20 @@ export class Limits {
     if (limit === undefined) return 'yes'
     const now = this.#now
     const allowances = this.#allowancesOf(handler, tenant, limit)
-    for (const shortage of SHORTAGES)
+    for (const shortage of LIMIT_KINDS)
       for (const allowance of allowances) {
-        if (!allowance.lacks(shortage, now)) continue
-        allowance.want(shortage, waiting)
-        if (allowance.needsReport) this.#toReport.add(allowance)
+        if (!allowance.isExhausted(shortage, now)) continue
+        allowance.recordDemand(shortage, waiting)
+        if (allowance.needsReport) this.#allowancesToReport.add(allowance)
         this.#scheduleMaintenance(now + HEARTBEAT_INTERVAL_MS)
         return allowance.key.tenant === undefined ? 'all' : 'tenant'
       }
-    this.#admitted = allowances
+    this.#lastAdmittedAllowances = allowances
     return 'yes'
   }
 
-  #allowancesOf(handler: string, tenant: string, limit: HandlerLimit): Allowance[] {
-    const allowances: Allowance[] = []
+  #allowancesOf(handler: string, tenant: string, limit: HandlerLimit): LimitAllowance[] {
+    const allowances: LimitAllowance[] = []
     // Always acquire in the same order. Otherwise two nodes could deadlock.
     if (needsPermits(limit.tenant)) allowances.push(this.#allowanceOf({ handler, tenant }, limit.tenant))
     if (needsPermits(limit.all)) allowances.push(this.#allowanceOf({ handler }, limit.all))
@@ -217,7 +217,7 @@ export class Limits {
     const limit = this.#declaredLimits.get(handler) ?? {}
     const allowances = this.#allowancesOf(handler, tenant, limit)
     // Report to the coordinator now, because nothing else may trigger a report.
-    for (const allowance of allowances) this.#toReport.add(allowance)
+    for (const allowance of allowances) this.#allowancesToReport.add(allowance)
     this.#scheduleMaintenance(this.#now + HEARTBEAT_INTERVAL_MS)
     return new Permit(
       allowances,
@@ -230,7 +230,7 @@ export class Limits {
   /** The permit of the run that was admitted last. */
   take(): Permit {
     return new Permit(
-      this.#admitted,
+      this.#lastAdmittedAllowances,
       () => this.#now,
       allowance => this.#onAllowanceChanged(allowance),
     )
@@ -268,13 +268,14 @@ export class Limits {
   /** Sends the pending requests, grants and heartbeats. Call this at the end of a turn. */
   flush(): void {
     if (this.#isStopped) return
-    if (this.#allowances.size === 0 && this.#coordinator.isIdle && this.#newcomers.size === 0) return
+    if (this.#allowances.size === 0 && this.#coordinator.isIdle && this.#newlyStartedPeers.size === 0) return
     const now = this.#now
     if (now >= this.#nextMaintenanceAt) this.#runMaintenance(now)
-    const messages = new Messages(this.#self, this.#incarnation)
-    for (const node of this.#newcomers) messages.to(node).copies = this.#coordinator.allCopies()
-    this.#newcomers.clear()
-    for (const allowance of this.#toReport) {
+    const messages = new OutgoingPermitMessages(this.#self, this.#incarnation)
+    for (const node of this.#newlyStartedPeers)
+      messages.to(node).copies = this.#coordinator.allRateSnapshots()
+    this.#newlyStartedPeers.clear()
+    for (const allowance of this.#allowancesToReport) {
       const coordinator = this.#coordinatorOf(allowance.key)
       if (coordinator === undefined) {
         allowance.why = 'no node is currently available to enforce the limit'
@@ -284,7 +285,7 @@ export class Limits {
       if (coordinator === this.#self) this.#coordinator.receiveRequest(coordinator, ask)
       else messages.ask(coordinator, ask)
     }
-    this.#toReport.clear()
+    this.#allowancesToReport.clear()
     for (const { node, grant } of this.#coordinator.flush())
       if (node === this.#self) this.#onGrant(node, grant)
       else messages.grant(node, grant)
@@ -295,16 +296,16 @@ export class Limits {
     ) {
       // Send a heartbeat to all nodes, because granting requires recent responses from a majority.
       this.#heartbeatSentAt = now
-      const copies = hasUnsharedStarts ? this.#coordinator.takeCopies() : []
+      const copies = hasUnsharedStarts ? this.#coordinator.takeRateSnapshots() : []
       for (const { node } of this.#livePeers) {
         const message = messages.to(node)
         if (copies.length > 0) message.copies = [...(message.copies ?? []), ...copies]
       }
       messages.keeps = [...this.#ownedSince.keys()]
-      this.#pauseFor(this.#claims.record(this.#self, messages.keeps, now))
+      this.#delayGrantsForRivals(this.#claims.record(this.#self, messages.keeps, now))
     }
     for (const request of messages.all) this.#send(request.node, request.message)
-    if (this.#toReport.size > 0) this.#parts.requestTurnEnd()
+    if (this.#allowancesToReport.size > 0) this.#parts.requestTurnEnd()
     if (this.#coordinator.isActive || hasUnsharedStarts)
       this.#scheduleMaintenance(now + HEARTBEAT_INTERVAL_MS)
     this.#setTimer()
@@ -315,9 +316,9 @@ export class Limits {
     if (copies.length > 0) this.#coordinator.mergeStarts(copies)
     if (life !== undefined && this.#incarnations.get(from) !== life) {
       this.#incarnations.set(from, life)
-      if (this.#coordinator.allCopies().length > 0) this.#newcomers.add(from)
+      if (this.#coordinator.allRateSnapshots().length > 0) this.#newlyStartedPeers.add(from)
     }
-    this.#pauseFor(keeps.map(range => [range, 0]))
+    this.#delayGrantsForRivals(keeps.map(range => [range, 0]))
     for (const ask of asks) this.#coordinator.receiveRequest(from, ask)
     for (const grant of grants) this.#onGrant(from, grant)
     this.#parts.requestTurnEnd()
@@ -332,10 +333,11 @@ export class Limits {
     const { rangeOf } = this.#parts.mesh() ?? {}
     const moved = new Set([...released, ...acquired])
     if (rangeOf !== undefined && !this.#coordinator.isIdle)
-      this.#coordinator.drop(key => moved.has(rangeOf(keyText(key))))
+      this.#coordinator.drop(key => moved.has(rangeOf(limitKeyToString(key))))
     if (this.#allowances.size === 0) return
     for (const allowance of this.#allowances.values())
-      if (this.#coordinatorOf(allowance.key) !== allowance.coordinator) this.#toReport.add(allowance)
+      if (this.#coordinatorOf(allowance.key) !== allowance.coordinator)
+        this.#allowancesToReport.add(allowance)
   }
 
   stop(): void {
@@ -359,7 +361,7 @@ export class Limits {
     if (limit === undefined) return undefined
     const keys: LimitKey[] = [{ handler, tenant: tenant ?? '' }, { handler }]
     const allowance = keys
-      .map(key => this.#allowances.get(keyText(key)))
+      .map(key => this.#allowances.get(limitKeyToString(key)))
       .find(each => each?.blockedOn !== undefined)
     if (allowance === undefined) return undefined
     const { bound, key, blockedOn: lacking, taken, why } = allowance
@@ -376,7 +378,7 @@ export class Limits {
     const views: LimitView[] = []
     for (const [name, { all, tenant }] of [...this.#declaredLimits].sort(([a], [b]) => (a < b ? -1 : 1))) {
       const own = [...this.#allowances.values()].filter(({ key }) => key.handler === name)
-      const view = (bound: Bound, isPerTenant: boolean): LimitView => {
+      const view = (bound: LimitValues, isPerTenant: boolean): LimitView => {
         const held = own.filter(({ key }) => (key.tenant !== undefined) === isPerTenant)
         const waiting = held.filter(({ blockedOn: lacking }) => lacking !== undefined)
         return {
@@ -403,18 +405,18 @@ export class Limits {
     return this.#parts.mesh()?.self ?? STANDALONE_NODE
   }
 
-  #allowanceOf(key: LimitKey, bound: Bound): Allowance {
-    const text = keyText(key)
+  #allowanceOf(key: LimitKey, bound: LimitValues): LimitAllowance {
+    const text = limitKeyToString(key)
     let allowance = this.#allowances.get(text)
     if (allowance === undefined) {
-      allowance = new Allowance(key, bound, this.#incarnation)
+      allowance = new LimitAllowance(key, bound, this.#incarnation)
       this.#allowances.set(text, allowance)
     } else if (allowance.bound !== bound) allowance.bound = bound
     return allowance
   }
 
   #onGrant(node: string, grant: PermitGrant): void {
-    let allowance = this.#allowances.get(keyText(grant))
+    let allowance = this.#allowances.get(limitKeyToString(grant))
     if (allowance === undefined && grant.quota + grant.starts > 0) {
       // The grant crossed this node's release message, so the release must be sent again.
       const { handler, tenant } = grant
@@ -429,10 +431,10 @@ export class Limits {
   }
 
   /** Wakes blocked runs and queues a report to the coordinator, as needed after an allowance has changed. */
-  #onAllowanceChanged(allowance: Allowance): void {
+  #onAllowanceChanged(allowance: LimitAllowance): void {
     const { blockedOn: lacking, key } = allowance
-    if (allowance.needsReport) this.#toReport.add(allowance)
-    if (lacking !== undefined && !allowance.lacks(lacking, this.#now)) {
+    if (allowance.needsReport) this.#allowancesToReport.add(allowance)
+    if (lacking !== undefined && !allowance.isExhausted(lacking, this.#now)) {
       allowance.blockedOn = undefined
       this.#parts.ready(key.handler, key.tenant)
     }
@@ -446,7 +448,7 @@ export class Limits {
       const setLimit = allowance.tick(now)
       if (setLimit === 'over') this.#allowances.delete(text)
       else if (setLimit === 'busy') isBusy = true
-      if (allowance.needsReport) this.#toReport.add(allowance)
+      if (allowance.needsReport) this.#allowancesToReport.add(allowance)
     }
     this.#coordinator.sweep()
     const isLeft = this.#allowances.size > 0 || !this.#coordinator.isIdle
@@ -462,7 +464,7 @@ export class Limits {
    * Delays granting permits for ranges that another node also claims to coordinate. The delay lets the other node's
    * permits expire first.
    */
-  #pauseFor(rivals: readonly RivalClaim[]): void {
+  #delayGrantsForRivals(rivals: readonly CompetingCoordinatorClaim[]): void {
     for (const [range, ageMs] of rivals) {
       const since = this.#ownedSince.get(range)
       if (since !== undefined) this.#ownedSince.set(range, Math.max(since, this.#now - ageMs))
@@ -477,13 +479,13 @@ export class Limits {
   #coordinatorOf(key: LimitKey): string | undefined {
     const mesh = this.#parts.mesh()
     if (mesh === undefined) return STANDALONE_NODE
-    return mesh.ownerOf(mesh.rangeOf(keyText(key)))
+    return mesh.ownerOf(mesh.rangeOf(limitKeyToString(key)))
   }
 
   #ownedSinceOf(key: LimitKey): number | undefined {
     const mesh = this.#parts.mesh()
     if (mesh === undefined) return Number.NEGATIVE_INFINITY
-    const range = mesh.rangeOf(keyText(key))
+    const range = mesh.rangeOf(limitKeyToString(key))
     const since = this.#ownedSince.get(range)
     return since === undefined ? undefined : Math.max(since, mesh.reunitedAt + this.#skippedMs)
   }
@@ -509,7 +511,7 @@ export class Limits {
     const at = this.#now
     this.#parts.mesh()?.send(node, message, response => {
       if (response === undefined) return this.#onConnectionLost(node)
-      this.#pauseFor(response.rivals ?? [])
+      this.#delayGrantsForRivals(response.rivals ?? [])
       const lackedMajority = this.#noMajorityReason() !== undefined
       // Count the response towards the majority only if the request listed the ranges that this node coordinates
       // (`keeps`). Other responses would not reveal a competing coordinator.
@@ -563,7 +565,7 @@ export class Limits {
 }
 
 /** The requests and grants for one node in one turn. */
-interface Message {
+interface PermitMessage {
   readonly asks: QuotaRequest[]
   readonly grants: PermitGrant[]
   /** Snapshots of recent rate-limit usage, shared in case the coordinator fails. */
@@ -571,10 +573,10 @@ interface Message {
 }
 
 /** Collects a turn's outgoing messages by node. */
-class Messages {
+class OutgoingPermitMessages {
   readonly #from: string
   readonly #incarnation: number
-  readonly #byNode = new Map<string, Message>()
+  readonly #byNode = new Map<string, PermitMessage>()
   /** The ranges whose limits this node claims to coordinate. */
   keeps: readonly number[] | undefined
 
@@ -583,7 +585,7 @@ class Messages {
     this.#incarnation = life
   }
 
-  to(node: string): Message {
+  to(node: string): PermitMessage {
     let message = this.#byNode.get(node)
     if (message === undefined) {
       message = { asks: [], grants: [] }
@@ -614,7 +616,7 @@ class Messages {
   }
 }
 
-function needsPermits(bound: Bound | undefined): bound is Bound {
+function needsPermits(bound: LimitValues | undefined): bound is LimitValues {
   return bound !== undefined && (bound.concurrency !== undefined || bound.rate !== undefined)
 }
 
@@ -629,7 +631,7 @@ function viewOf({
   concurrency,
   rate,
   waiting,
-}: Bound): Pick<LimitView, 'concurrency' | 'rate' | 'waitingMax'> {
+}: LimitValues): Pick<LimitView, 'concurrency' | 'rate' | 'waitingMax'> {
   return {
     ...(concurrency === undefined ? {} : { concurrency }),
     ...(rate === undefined ? {} : { rate: rateText(rate) }),

@@ -28,7 +28,7 @@ export const MAJORITY_WINDOW_MS = 1000
 /** The interval at which expired snapshots of rate-limit usage are removed. */
 const SWEEP_MS = 10_000
 /** The polling interval while a handler may have running attempts without permits. */
-const UNCOUNTED_POLL_MS = 100
+const UNTRACKED_ATTEMPTS_POLL_MS = 100
 
 interface CoordinatorParts {
   readonly now: () => number
@@ -45,7 +45,7 @@ interface CoordinatorParts {
   readonly isUncounted: (handler: string) => boolean
 }
 
-export function keyText({ handler, tenant }: LimitKey): string {
+export function limitKeyToString({ handler, tenant }: LimitKey): string {
   return tenant === undefined ? handler : `${handler}/${tenant}`
 }
 
@@ -58,13 +58,13 @@ export class PermitCoordinator {
    * Snapshots of recent rate-limit usage that coordinators have shared, by limit key. If this node becomes the
    * coordinator, it continues counting from them.
    */
-  readonly #copies = new Map<string, { readonly copy: SharedStarts; readonly at: number }>()
+  readonly #rateSnapshots = new Map<string, { readonly copy: SharedStarts; readonly at: number }>()
   #sweptAt = Number.NEGATIVE_INFINITY
   /** The pools with starts that have not been shared with the other nodes. */
   readonly #poolsWithUnsharedStarts = new Set<PermitPool>()
   #lastGrantNumber = 0
   /** The time of the next scheduled rebalance, in monotonic ms. */
-  #nextAt = Number.POSITIVE_INFINITY
+  #nextRebalanceAt = Number.POSITIVE_INFINITY
 
   constructor(parts: CoordinatorParts) {
     this.#parts = parts
@@ -78,11 +78,11 @@ export class PermitCoordinator {
   isActive = false
 
   get nextAt(): number {
-    return this.#nextAt
+    return this.#nextRebalanceAt
   }
 
   receiveRequest(node: string, request: QuotaRequest): void {
-    const text = keyText(request)
+    const text = limitKeyToString(request)
     let pool = this.#pools.get(text)
     if (pool === undefined) {
       const { handler, tenant } = request
@@ -91,9 +91,9 @@ export class PermitCoordinator {
         () => ++this.#lastGrantNumber,
       )
       this.#pools.set(text, pool)
-      const known = this.#copies.get(text)
+      const known = this.#rateSnapshots.get(text)
       const now = this.#parts.now()
-      if (known !== undefined) pool.mergeStarts(agedCopy(known.copy, now - known.at), now)
+      if (known !== undefined) pool.mergeStarts(ageRateSnapshot(known.copy, now - known.at), now)
     }
     pool.receiveRequest(node, request, this.#parts.now())
     // A restarted node must not reuse the permits of attempts that are still running in a separate worker.
@@ -114,7 +114,7 @@ export class PermitCoordinator {
   }
 
   #removePool(pool: PermitPool): void {
-    this.#pools.delete(keyText(pool.key))
+    this.#pools.delete(limitKeyToString(pool.key))
     this.#dirtyPools.delete(pool)
     this.#poolsWithUnsharedStarts.delete(pool)
   }
@@ -124,7 +124,7 @@ export class PermitCoordinator {
   }
 
   /** Returns a snapshot of the recent handler starts for each rate limit that was used since the last call. */
-  takeCopies(): SharedStarts[] {
+  takeRateSnapshots(): SharedStarts[] {
     const now = this.#parts.now()
     const copies = [...this.#poolsWithUnsharedStarts].flatMap(pool => pool.copy(now) ?? [])
     this.#poolsWithUnsharedStarts.clear()
@@ -142,31 +142,32 @@ export class PermitCoordinator {
   }
 
   /** Returns all known snapshots of rate-limit usage, to be sent to a peer that has just started. */
-  allCopies(): SharedStarts[] {
+  allRateSnapshots(): SharedStarts[] {
     const now = this.#parts.now()
-    this.#expireCopies(now)
-    return Array.from(this.#copies.values(), ({ copy, at }) => agedCopy(copy, now - at))
+    this.#expireRateSnapshots(now)
+    return Array.from(this.#rateSnapshots.values(), ({ copy, at }) => ageRateSnapshot(copy, now - at))
   }
 
   mergeStarts(copies: readonly SharedStarts[]): void {
     const now = this.#parts.now()
-    if (now >= this.#sweptAt + SWEEP_MS) this.#expireCopies(now)
+    if (now >= this.#sweptAt + SWEEP_MS) this.#expireRateSnapshots(now)
     for (const copy of copies) {
-      const text = keyText(copy)
+      const text = limitKeyToString(copy)
       this.#pools.get(text)?.mergeStarts(copy, now)
-      const known = this.#copies.get(text)
-      const before = known === undefined ? [] : agedCopy(known.copy, now - known.at).starts
+      const known = this.#rateSnapshots.get(text)
+      const before = known === undefined ? [] : ageRateSnapshot(known.copy, now - known.at).starts
       // Keep the higher count, because a new coordinator may know less about a dead process.
       const starts = new Map(before)
       for (const [process, ages] of copy.starts)
         if (countOf(ages) >= countOf(starts.get(process) ?? [])) starts.set(process, ages)
-      this.#copies.set(text, { copy: { ...copy, starts: [...starts] }, at: now })
+      this.#rateSnapshots.set(text, { copy: { ...copy, starts: [...starts] }, at: now })
     }
   }
 
-  #expireCopies(now: number): void {
+  #expireRateSnapshots(now: number): void {
     this.#sweptAt = now
-    for (const [text, { copy, at }] of this.#copies) if (now >= at + copy.periodMs) this.#copies.delete(text)
+    for (const [text, { copy, at }] of this.#rateSnapshots)
+      if (now >= at + copy.periodMs) this.#rateSnapshots.delete(text)
   }
 
   /** Marks a node as restarted, so that its permits expire with their lease. */
@@ -189,9 +190,9 @@ export class PermitCoordinator {
   /** Rebalances the changed pools, and returns the grants to send. */
   flush(): AddressedGrant[] {
     const now = this.#parts.now()
-    if (now >= this.#nextAt) this.markAllDirty()
+    if (now >= this.#nextRebalanceAt) this.markAllDirty()
     if (this.#dirtyPools.size === 0) return []
-    this.#nextAt = now >= this.#nextAt ? Number.POSITIVE_INFINITY : this.#nextAt
+    this.#nextRebalanceAt = now >= this.#nextRebalanceAt ? Number.POSITIVE_INFINITY : this.#nextRebalanceAt
     const { noMajorityReason: refusalOf, ownedSince, isOnlyNode: isAlone } = this.#parts
     const noMajority = refusalOf()
     const grants: AddressedGrant[] = []
@@ -201,14 +202,14 @@ export class PermitCoordinator {
         noMajority ?? (isOwn ? undefined : 'another node is taking over enforcement of the limit')
       const pauseReason = rejection === undefined ? this.#pauseReason(pool.key, now) : undefined
       if (rejection === undefined && pauseReason === undefined)
-        this.#nextAt = Math.min(this.#nextAt, pool.balance(now) ?? Number.POSITIVE_INFINITY)
+        this.#nextRebalanceAt = Math.min(this.#nextRebalanceAt, pool.balance(now) ?? Number.POSITIVE_INFINITY)
       // Without ownership and a majority, leases are not renewed. During a takeover pause, existing leases are renewed.
       for (const { node, grant } of pool.takeGrants(rejection ?? pauseReason))
         grants.push({ node, grant: rejection === undefined ? grant : { ...grant, at: -LEASE_MS } })
       if (pool.isIdle(now)) this.#removePool(pool)
       // This node does not own the limit, so drop the pool. Unlike `#removePool`, leave its rate-limit usage queued for
       // sharing: this node may be about to become the owner, and peers report each start only once.
-      else if (!isOwn) this.#pools.delete(keyText(pool.key))
+      else if (!isOwn) this.#pools.delete(limitKeyToString(pool.key))
     }
     this.#dirtyPools.clear()
     return grants
@@ -217,13 +218,13 @@ export class PermitCoordinator {
   #pauseReason(key: LimitKey, now: number): string | undefined {
     const { ownedSince, isOnlyNode: isAlone, isUncounted } = this.#parts
     if (isUncounted(key.handler)) {
-      this.#nextAt = Math.min(this.#nextAt, now + UNCOUNTED_POLL_MS)
+      this.#nextRebalanceAt = Math.min(this.#nextRebalanceAt, now + UNTRACKED_ATTEMPTS_POLL_MS)
       return 'a node failed, and its runs may still occupy concurrency slots in a separate worker process'
     }
     if (isAlone()) return undefined
     const openAt = (ownedSince(key) ?? now) + LEASE_MS + MAJORITY_WINDOW_MS
     if (now >= openAt) return undefined
-    this.#nextAt = Math.min(this.#nextAt, openAt)
+    this.#nextRebalanceAt = Math.min(this.#nextRebalanceAt, openAt)
     return "the previous limit coordinator's slots may still be in use"
   }
 }
@@ -232,7 +233,7 @@ export class PermitCoordinator {
  * Returns a snapshot of rate-limit usage advanced by `agoMs`, without the handler starts that have left the rate
  * window.
  */
-function agedCopy(copy: SharedStarts, agoMs: number): SharedStarts {
+function ageRateSnapshot(copy: SharedStarts, agoMs: number): SharedStarts {
   const starts = copy.starts.map(([process, ages]) => {
     const aged = ages.map(([age, count]) => [age + agoMs, count] as const)
     return [process, aged.filter(([age]) => age < copy.periodMs)] as const

@@ -12,13 +12,13 @@
  * time slices.
  */
 
-import { type Bound, type Rate, stricterBound } from '../../model/task/limits.ts'
+import { type LimitValues, type Rate, stricterLimitValues } from '../../model/task/limits.ts'
 import type { LimitKey, PermitGrant, QuotaRequest, SharedStarts } from '../../model/wire/limits.ts'
 import { RateWindow } from './rate-window.ts'
 
-interface Holder {
+interface PermitHolder {
   readonly node: string
-  bound: Bound
+  bound: LimitValues
   /** An upper bound on the permits that the node may be using, given all grants and reports. */
   granted: number
   /** The quota most recently assigned to the node. */
@@ -61,14 +61,14 @@ export interface AddressedGrant {
 
 export class PermitPool {
   readonly key: LimitKey
-  readonly #nextNumber: () => number
-  readonly #holders = new Map<string, Holder>()
+  readonly #nextGrantNumber: () => number
+  readonly #holders = new Map<string, PermitHolder>()
   /** The starts within the last period, by process. */
   readonly #windows = new Map<string, RateWindow>()
   /** True if starts were added since the last call of `copy`. */
   hasUnsharedStarts = false
   /** The strictest limit that any holder has reported. */
-  #bound: Bound = {}
+  #strictestLimit: LimitValues = {}
   /**
    * The last declared rate limit. It is remembered so that handler starts are still counted while no worker declares a
    * limit, for example during a restart.
@@ -78,7 +78,7 @@ export class PermitPool {
   /** `nextNumber` supplies grant numbers. They are never reused, even after a holder is removed. */
   constructor(key: LimitKey, nextNumber: () => number) {
     this.key = key
-    this.#nextNumber = nextNumber
+    this.#nextGrantNumber = nextNumber
   }
 
   /** True if the pool has no holders and no starts within the last period. */
@@ -126,8 +126,8 @@ export class PermitPool {
 
   receiveRequest(node: string, request: QuotaRequest, now: number): void {
     const known = this.#holders.get(node)
-    if (known !== undefined && known.incarnation !== request.life) this.#countPending(known, now)
-    const holder: Holder = known ?? {
+    if (known !== undefined && known.incarnation !== request.life) this.#countUnusedTokensAsUsed(known, now)
+    const holder: PermitHolder = known ?? {
       ...{
         node,
         bound: request.bound,
@@ -168,7 +168,7 @@ export class PermitPool {
     holder.at = request.at
     holder.needsGrant = true
     holder.hasRestarted = false
-    this.#updateBound()
+    this.#updateStrictestLimit()
     const rate = request.bound.rate ?? this.#rate
     if (rate !== undefined) this.#recordStarts(node, request, rate, now)
   }
@@ -217,10 +217,10 @@ export class PermitPool {
   }
 
   /** Counts a lost process's unused starts as used, because their handlers may have just started. */
-  #countPending(holder: Holder, now: number): void {
+  #countUnusedTokensAsUsed(holder: PermitHolder, now: number): void {
     const { node, incarnation: life = 0 } = holder
-    if (this.#rate !== undefined && pendingOf(holder) > 0) {
-      this.#windowOf(`${node}/${life}`).add(now, pendingOf(holder), this.#rate)
+    if (this.#rate !== undefined && unusedRateTokensOf(holder) > 0) {
+      this.#windowOf(`${node}/${life}`).add(now, unusedRateTokensOf(holder), this.#rate)
       this.hasUnsharedStarts = true
     }
     holder.starts = 0
@@ -243,9 +243,9 @@ export class PermitPool {
       if (silentMs <= leaseMs || (mayHold && silentMs <= SILENT_MS_MAX)) continue
       this.#holders.delete(node)
       if (granted > 0) hasLost = true
-      this.#countPending(holder, now)
+      this.#countUnusedTokensAsUsed(holder, now)
     }
-    this.#updateBound()
+    this.#updateStrictestLimit()
     return hasLost
   }
 
@@ -254,9 +254,9 @@ export class PermitPool {
    * anything.
    */
   balance(now: number): number | undefined {
-    const { concurrency, rate } = this.#bound
+    const { concurrency, rate } = this.#strictestLimit
     const turn = concurrency === undefined ? undefined : this.#balancePermits(now, concurrency)
-    const start = rate === undefined ? undefined : this.#balanceStarts(now)
+    const start = rate === undefined ? undefined : this.#distributeRateTokens(now)
     return turn === undefined || start === undefined ? (turn ?? start) : Math.min(turn, start)
   }
 
@@ -268,24 +268,27 @@ export class PermitPool {
       if (!holder.needsGrant) continue
       const { node, quota, starts, at } = holder
       holder.needsGrant = false
-      const n = this.#nextNumber()
+      const n = this.#nextGrantNumber()
       holder.unacknowledged.push({ n, quota, starts })
       holder.starts = 0
       grants.push({
         node,
         grant: { ...this.key, n, quota, starts, at, taken, ...(why === undefined ? {} : { why }) },
       })
-      if (holder.granted + quota + holder.permitsWanted + holder.startsWanted + pendingOf(holder) === 0)
+      if (
+        holder.granted + quota + holder.permitsWanted + holder.startsWanted + unusedRateTokensOf(holder) ===
+        0
+      )
         this.#holders.delete(node)
     }
     return grants
   }
 
-  #updateBound(): void {
-    let strictest: Bound | undefined
-    for (const { bound } of this.#holders.values()) strictest = stricterBound(strictest, bound)
-    if (strictest !== undefined) this.#bound = strictest
-    this.#rate = this.#bound.rate ?? this.#rate
+  #updateStrictestLimit(): void {
+    let strictest: LimitValues | undefined
+    for (const { bound } of this.#holders.values()) strictest = stricterLimitValues(strictest, bound)
+    if (strictest !== undefined) this.#strictestLimit = strictest
+    this.#rate = this.#strictestLimit.rate ?? this.#rate
   }
 
   #balancePermits(now: number, max: number): number | undefined {
@@ -306,11 +309,11 @@ export class PermitPool {
       next.needsGrant = true
     }
     this.#reduceQuotas(holders, max)
-    return this.#recall(holders, now)
+    return this.#recallPermits(holders, now)
   }
 
   /** Reduces the largest quotas until the total fits a lowered limit. */
-  #reduceQuotas(holders: readonly Holder[], max: number): void {
+  #reduceQuotas(holders: readonly PermitHolder[], max: number): void {
     let totalQuota = holders.reduce((sum, { quota }) => sum + quota, 0)
     for (; totalQuota > max; totalQuota--) {
       const largest = largestHolder(holders, ({ quota }) => quota)
@@ -320,13 +323,16 @@ export class PermitPool {
   }
 
   /** Recalls permits from nodes that hold more than a waiting node. Returns when to check again. */
-  #recall(holders: readonly Holder[], now: number): number | undefined {
+  #recallPermits(holders: readonly PermitHolder[], now: number): number | undefined {
     const shares = new Map(holders.map(holder => [holder, holder.quota]))
-    const shareOf = (holder: Holder): number => shares.get(holder) as number
-    const nextWaiting = (): Holder | undefined =>
+    const shareOf = (holder: PermitHolder): number => shares.get(holder) as number
+    const nextWaiting = (): PermitHolder | undefined =>
       holders
         .filter(holder => shareOf(holder) < holder.quota + holder.permitsWanted)
-        .reduce<Holder | undefined>((a, b) => (a === undefined || shareOf(b) < shareOf(a) ? b : a), undefined)
+        .reduce<PermitHolder | undefined>(
+          (a, b) => (a === undefined || shareOf(b) < shareOf(a) ? b : a),
+          undefined,
+        )
     // First account for the permits that are already being returned.
     let returning = holders.reduce((sum, { granted, quota }) => sum + Math.max(0, granted - quota), 0)
     const isReturning = returning > 0
@@ -351,14 +357,14 @@ export class PermitPool {
     }
   }
 
-  #balanceStarts(now: number): number | undefined {
-    const { rate } = this.#bound
+  #distributeRateTokens(now: number): number | undefined {
+    const { rate } = this.#strictestLimit
     if (rate === undefined) return undefined
     const waiting = [...this.#holders.values()]
       .filter(({ startsWanted }) => startsWanted > 0)
       .sort((a, b) => a.startsServedAt - b.startsServedAt)
     let free = rate.max - this.#countRecentStarts(now)
-    for (const holder of this.#holders.values()) free -= pendingOf(holder)
+    for (const holder of this.#holders.values()) free -= unusedRateTokensOf(holder)
     for (const [i, holder] of waiting.entries()) {
       if (free <= 0) break
       const given = Math.min(holder.startsWanted, Math.ceil(free / (waiting.length - i)))
@@ -378,13 +384,13 @@ export class PermitPool {
 }
 
 /** Returns the number of starts that were granted to a node and are not known to be used. */
-function pendingOf({ pending, starts, unacknowledged: unseen }: Holder): number {
+function unusedRateTokensOf({ pending, starts, unacknowledged: unseen }: PermitHolder): number {
   return pending === undefined ? 0 : unseen.reduce((sum, each) => sum + each.starts, pending + starts)
 }
 
 /** Returns the waiting holder with the smallest quota. The least recently served holder wins a tie. */
-function neediestHolder(holders: readonly Holder[]): Holder | undefined {
-  let found: Holder | undefined
+function neediestHolder(holders: readonly PermitHolder[]): PermitHolder | undefined {
+  let found: PermitHolder | undefined
   for (const holder of holders) {
     if (holder.permitsWanted <= 0) continue
     const isPoorer =
@@ -396,6 +402,6 @@ function neediestHolder(holders: readonly Holder[]): Holder | undefined {
   return found
 }
 
-function largestHolder(holders: readonly Holder[], of: (holder: Holder) => number): Holder {
+function largestHolder(holders: readonly PermitHolder[], of: (holder: PermitHolder) => number): PermitHolder {
   return holders.reduce((a, b) => (of(b) > of(a) || (of(b) === of(a) && b.servedAt < a.servedAt) ? b : a))
 }

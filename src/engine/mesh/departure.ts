@@ -6,7 +6,7 @@ import type { Clock } from '../../ports/clock.ts'
 import type { Membership } from '../../protocols/membership/membership.ts'
 import type { Events } from '../events/events.ts'
 import type { LiveRun } from '../runs/live-run.ts'
-import { renewAtNextStart } from '../store/meta.ts'
+import { renewStoreIdAtNextStart } from '../store/meta.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { Drain } from './drain.ts'
 import type { Ranges } from './ranges/ranges.ts'
@@ -101,7 +101,7 @@ export class Departure {
   #rejoinAtNextStart(line: string, failWith: 'REMOVED' | 'STORE_ROLLED_BACK' | undefined): string {
     const message = `${line.replace(/\.$/, '')}. Restart this node to rejoin as a new member. The node keeps its tasks.`
     const { failed } = this.#host
-    renewAtNextStart(this.#host.store.shared).then(() => {
+    renewStoreIdAtNextStart(this.#host.store.shared).then(() => {
       if (failWith !== undefined) failed(new CarillonError(failWith, message))
     }, failed)
     return message
@@ -109,7 +109,7 @@ export class Departure {
 
   #makeDrain(): Drain {
     const { clock, ranges, membership, replicas } = this.#parts
-    const renew = (): Promise<void> => renewAtNextStart(this.#host.store.shared)
+    const renew = (): Promise<void> => renewStoreIdAtNextStart(this.#host.store.shared)
     const { running, store } = this.#host
     return new Drain({
       ...{ clock, ranges, membership, running, renew, copies: store.historyTransfer },

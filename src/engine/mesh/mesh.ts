@@ -32,15 +32,15 @@ import { Departure, type DepartureHost } from './departure.ts'
 import { membersToForget } from './drain.ts'
 import { routeNetworkEvents } from './network-events.ts'
 import { NodeNames } from './node-names.ts'
-import { ownershipBy, ownershipMismatch, rangesMismatch } from './ownership-mode.ts'
+import { ownershipMismatchError, ownershipModeOf, rangeCountMismatchError } from './ownership-mode.ts'
 import { PeerCapabilities } from './peers/capabilities.ts'
 import { PeerChannels, type SessionKind } from './peers/channels.ts'
-import { ClockSkews, type ClockSkewsOptions, WRONG_CLOCK, wrongClockLine } from './peers/clock-skew.ts'
+import { ClockSkews, type ClockSkewsOptions, WRONG_CLOCK, wrongClockMessage } from './peers/clock-skew.ts'
 import { OtherNodes, RangeFanOut } from './peers/fan-out.ts'
 import { Forwarder, type ForwarderOptions } from './peers/forwarder.ts'
 import { HistoryListing } from './peers/history-listing.ts'
 import { HistorySync } from './peers/history-sync.ts'
-import { limitsMesh, type WatchedMesh } from './peers/limits.ts'
+import { createLimitsMesh, type LimitsMeshAdapter } from './peers/limits.ts'
 import { type LinkLimits, PeerLinks } from './peers/links.ts'
 import { reachableOwner } from './peers/owner-lookup.ts'
 import { MeshTaskListing } from './peers/task-listing.ts'
@@ -96,7 +96,7 @@ interface MeshHost extends DepartureHost {
 }
 
 /** The longest time that a `ready` call waits. The caller may repeat the call. */
-const READY_MS_MAX = 10_000
+const READY_WAIT_MS_MAX = 10_000
 
 export class Mesh implements MeshCalls {
   readonly #ports: MeshPorts
@@ -114,7 +114,7 @@ export class Mesh implements MeshCalls {
   readonly historyListing: HistoryListing
   readonly #historySync: HistorySync | undefined
   /** The mesh interface that rate and concurrency limits use. */
-  readonly forLimits: WatchedMesh
+  readonly forLimits: LimitsMeshAdapter
   readonly #readiness: Readiness
   readonly others: OtherNodes
   readonly #autoForget: AutoForget | undefined
@@ -125,7 +125,7 @@ export class Mesh implements MeshCalls {
   readonly departure: Departure
   readonly #meshRejection: MeshRejection
   /** The warning to show while this node has given up its ranges because its clock is wrong. */
-  #wrongClock: string | undefined
+  #wrongClockWarning: string | undefined
   #previousView: MemberView | undefined
   /** Whether this node started outside any mesh and has not been admitted yet. */
   #awaitsAdmission = false
@@ -139,8 +139,8 @@ export class Mesh implements MeshCalls {
     const { meta, actor } = store.identity
     this.name = host.name
     this.names = new NodeNames(network.self, host.name)
-    if (options.ownership !== undefined && options.ownership !== ownershipBy(meta.ranges))
-      throw ownershipMismatch(ownershipBy(meta.ranges))
+    if (options.ownership !== undefined && options.ownership !== ownershipModeOf(meta.ranges))
+      throw ownershipMismatchError(ownershipModeOf(meta.ranges))
     this.membership = new Membership(
       { clock, random: streamOf(random, 'membership'), network, store: store.shared },
       { ...options, ranges: meta.ranges },
@@ -174,7 +174,7 @@ export class Mesh implements MeshCalls {
       rejected: (node, line) => {
         this.membership.reject(node, line)
         events.record({ type: 'refused', code: 'OTHER_VERSION', line })
-        if (this.#meshRejection.asMember !== undefined) this.ranges.replication?.revalidateOwnership()
+        if (this.#meshRejection.exclusionReason !== undefined) this.ranges.replication?.revalidateOwnership()
       },
     })
     this.#meshRejection = new MeshRejection({
@@ -203,7 +203,7 @@ export class Mesh implements MeshCalls {
         askForVoters: () => this.clockSkews.pollWhileMissing(),
         lacks: (node, capability) => this.capabilities.lacks(node, capability),
         detectClockJump: () => this.clockSkews.detectJump(),
-        mayBegin: () => this.clockSkews.isCompared() && this.#meshRejection.asMember === undefined,
+        mayBegin: () => this.clockSkews.isCompared() && this.#meshRejection.exclusionReason === undefined,
         isRemoved: id => this.membership.isRemoved(id as StoreId),
         events,
         requestTurnEnd,
@@ -280,11 +280,11 @@ export class Mesh implements MeshCalls {
         copies,
         links: () => this.links.all,
       })
-    this.forLimits = limitsMesh(peers)
+    this.forLimits = createLimitsMesh(peers)
     this.others = new OtherNodes({
       ...peers,
       replicas: id => this.#replicas.storesOf(store.rangeOf(id)),
-      mayLack: id => this.#replicas.mayLack(store.rangeOf(id)),
+      mayLack: id => this.#replicas.mayLackWrites(store.rangeOf(id)),
     })
     if (options.forgetAfterMs !== undefined)
       this.#autoForget = new AutoForget(
@@ -304,9 +304,9 @@ export class Mesh implements MeshCalls {
         membership: this.membership,
         ranges: meta.ranges,
         isServed: range => reachableOwner(peers, range) !== undefined,
-        nameOf: node => this.names.textOf(node),
+        nameOf: node => this.names.displayNameOf(node),
         disowned: () => this.#rejections.values(),
-        rejection: () => this.#meshRejection.asMember,
+        rejection: () => this.#meshRejection.exclusionReason,
       },
       {
         join: options.join,
@@ -320,13 +320,13 @@ export class Mesh implements MeshCalls {
     const { store, freeze, takeover, failed } = this.#host
     const { events } = this.#ports
     const { meta } = store.identity
-    if (view.ranges !== meta.ranges) return failed(rangesMismatch(view.ranges, meta.ranges))
+    if (view.ranges !== meta.ranges) return failed(rangeCountMismatchError(view.ranges, meta.ranges))
     events.record({ type: 'view', view })
     for (const event of memberEventsBetween(this.#previousView, view)) events.record(this.names.named(event))
     this.names.viewChanged(view)
     this.#previousView = view
     for (const { startId, node } of view.stores)
-      store.history.runHistory?.startNodes.learn(Buffer.from(startId, 'hex'), node)
+      store.history.runHistory?.nodesByStartId.learn(Buffer.from(startId, 'hex'), node)
     this.forLimits.viewChanged(view)
     const { quorum, isFounder } = this.membership
     if (this.#awaitsAdmission && this.membership.isAdmitted) {
@@ -352,7 +352,7 @@ export class Mesh implements MeshCalls {
   refused(code: string, line: string, byThem: boolean, peer: string): void {
     this.#meshRejection.recordRejection(code, line, byThem, peer)
     this.#readiness.recordRejection(code, line, byThem)
-    if (this.#meshRejection.asMember !== undefined) this.ranges.replication?.revalidateOwnership()
+    if (this.#meshRejection.exclusionReason !== undefined) this.ranges.replication?.revalidateOwnership()
   }
 
   async start(): Promise<void> {
@@ -394,7 +394,7 @@ export class Mesh implements MeshCalls {
       case 'recover':
         return { missed: await this.ranges.recover() }
       case 'ready':
-        return this.#readiness.waitUntilReady(Math.min(request.waitMs, READY_MS_MAX))
+        return this.#readiness.waitUntilReady(Math.min(request.waitMs, READY_WAIT_MS_MAX))
       case 'ring': {
         const { id } = request
         const asked = id === undefined ? undefined : { id, range: this.#store.rangeOf(id) }
@@ -493,9 +493,10 @@ export class Mesh implements MeshCalls {
     const { membership, ranges } = this
     const refusals = [...this.#rejections].map(([code, line]) => ({ code, line }))
     for (const line of this.capabilities.rejections.values()) refusals.push({ code: 'OTHER_VERSION', line })
-    const wrongClock = this.#wrongClock === undefined ? [] : [{ code: WRONG_CLOCK, line: this.#wrongClock }]
+    const wrongClock =
+      this.#wrongClockWarning === undefined ? [] : [{ code: WRONG_CLOCK, line: this.#wrongClockWarning }]
     const unknownFreezeState = this.#host.freeze.waitsForWord
-      ? [{ code: FREEZE_UNKNOWN_CODE, line: freezeUnknownText(`node ${this.names.textOf()}`) }]
+      ? [{ code: FREEZE_UNKNOWN_CODE, line: freezeUnknownText(`node ${this.names.displayNameOf()}`) }]
       : []
     return meshView(this.#ringParts, {
       ...{ membership, ranges, readiness: this.#readiness },
@@ -508,9 +509,10 @@ export class Mesh implements MeshCalls {
 
   #onClockStatusChanged(wrongByMs: number | undefined): void {
     this.ranges.stepDown(wrongByMs !== undefined)
-    this.#wrongClock = wrongByMs === undefined ? undefined : wrongClockLine(this.names.textOf(), wrongByMs)
-    if (this.#wrongClock !== undefined)
-      this.#ports.events.record({ type: 'refused', code: WRONG_CLOCK, line: this.#wrongClock })
+    this.#wrongClockWarning =
+      wrongByMs === undefined ? undefined : wrongClockMessage(this.names.displayNameOf(), wrongByMs)
+    if (this.#wrongClockWarning !== undefined)
+      this.#ports.events.record({ type: 'refused', code: WRONG_CLOCK, line: this.#wrongClockWarning })
   }
 }
 

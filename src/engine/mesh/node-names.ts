@@ -38,7 +38,7 @@ export class NodeNames {
   }
 
   /** Returns the node's name for use in messages, or its shortened ID if it has no name. */
-  textOf(node = this.#self): string {
+  displayNameOf(node = this.#self): string {
     return nodeText(this.named({ node }))
   }
 }

@@ -3,22 +3,22 @@
 import { CarillonError } from '../../errors.ts'
 
 /** The mode is stored as the number of ranges: with a single range, one node owns all tasks. */
-export function ownershipBy(ranges: number): 'spread' | 'single' {
+export function ownershipModeOf(ranges: number): 'spread' | 'single' {
   return ranges === 1 ? 'single' : 'spread'
 }
 
-export function ownershipMismatch(ours: 'spread' | 'single'): CarillonError {
+export function ownershipMismatchError(ours: 'spread' | 'single'): CarillonError {
   return new CarillonError(
     'STORE_FORMAT',
     `This data directory was created with mesh.ownership '${ours}', which cannot be changed. Omit the option, or use an empty directory.`,
   )
 }
 
-export function rangesMismatch(theirs: number, ours: number): CarillonError {
-  if (ownershipBy(theirs) !== ownershipBy(ours))
+export function rangeCountMismatchError(theirs: number, ours: number): CarillonError {
+  if (ownershipModeOf(theirs) !== ownershipModeOf(ours))
     return new CarillonError(
       'STORE_FORMAT',
-      `The mesh uses mesh.ownership '${ownershipBy(theirs)}', but this node's data was created with '${ownershipBy(ours)}'. Set mesh.ownership to '${ownershipBy(theirs)}' and use an empty data directory.`,
+      `The mesh uses mesh.ownership '${ownershipModeOf(theirs)}', but this node's data was created with '${ownershipModeOf(ours)}'. Set mesh.ownership to '${ownershipModeOf(theirs)}' and use an empty data directory.`,
     )
   return new CarillonError(
     'STORE_FORMAT',

@@ -68,9 +68,9 @@ const ALL_RANGES_WAIT_MS = 10_000
 const FAILOVER_WAIT_MS = 60_000
 /** Limits on the dial failures that are tracked, and on the entries listed in one message. */
 const ADDRESSES_MAX = 256
-const LISTED_MAX = 10
+const ITEMS_PER_MESSAGE_MAX = 10
 /** A mesh of two members needs only one copy, so that a failed member cannot block the other. */
-const PAIR = 2
+const TWO_MEMBERS = 2
 
 export class Readiness {
   readonly #parts: ReadinessParts
@@ -138,17 +138,19 @@ export class Readiness {
     const { stores } = view
     const away = stores.filter(({ state }) => state !== 'live')
     const live = stores.length - away.length
-    const needed = stores.length === PAIR ? 1 : quorum
+    const needed = stores.length === TWO_MEMBERS ? 1 : quorum
     if (live < needed) {
-      const names = away.slice(0, LISTED_MAX).map(({ node }) => (this.#parts.nameOf ?? shortNode)(node))
+      const names = away
+        .slice(0, ITEMS_PER_MESSAGE_MAX)
+        .map(({ node }) => (this.#parts.nameOf ?? shortNode)(node))
       const addresses = away.flatMap(each => each.addresses)
       return `only ${live} of ${stores.length} nodes ${isOrAre(live)} reachable, but ${needed} ${isOrAre(needed)} required. Unreachable: ${names.join(', ')}${this.#reasons(addresses)}`
     }
-    const unserved = this.#unserved
+    const unserved = this.#unownedRangeCount
     return 2 * unserved < ranges ? undefined : unservedText(unserved, ranges)
   }
 
-  get #unserved(): number {
+  get #unownedRangeCount(): number {
     const { ranges, isServed } = this.#parts
     let unserved = 0
     for (let range = 0; range < ranges; range++) if (!isServed(range)) unserved++
@@ -156,11 +158,11 @@ export class Readiness {
   }
 
   /** Like `missing`, but includes the startup wait for all ranges. */
-  get #missingAtStartup(): string | undefined {
+  get #startupNotReadyReason(): string | undefined {
     const { missing } = this
     if (this.#isStartupOver || missing !== undefined) return missing
     const { clock, ranges } = this.#parts
-    const unserved = this.#unserved
+    const unserved = this.#unownedRangeCount
     this.#majorityServedSince ??= clock.monotonic()
     const timeoutMs = this.#options.isAdoptable === true ? FAILOVER_WAIT_MS : ALL_RANGES_WAIT_MS
     this.#isStartupOver = unserved === 0 || clock.monotonic() - this.#majorityServedSince >= timeoutMs
@@ -169,13 +171,13 @@ export class Readiness {
 
   /** Resolves when the node is ready, when it is permanently rejected, or after `waitMs`. */
   async waitUntilReady(waitMs: number): Promise<CallResponses['ready']> {
-    const isOver = (): boolean => this.#missingAtStartup === undefined || this.#isPermanentlyRejected
+    const isOver = (): boolean => this.#startupNotReadyReason === undefined || this.#isPermanentlyRejected
     const wait = new AbortController()
     this.#waits.add(wait)
     const forMs = this.#isStopped ? 0 : waitMs
     await waitUntil(this.#parts.clock, isOver, { pauseMs: POLL_INTERVAL_MS, forMs, signal: wait.signal })
     this.#waits.delete(wait)
-    const missing = this.#missingAtStartup ?? null
+    const missing = this.#startupNotReadyReason ?? null
     return { ready: missing === null, missing, isShutOut: this.#isPermanentlyRejected }
   }
 
@@ -205,7 +207,7 @@ export class Readiness {
       const why = this.#failures.get(address)
       return why === undefined || why === 'rejected' ? [] : [`${address}: ${DIAL_FAILURE_TEXT[why]}`]
     })
-    const named = texts.slice(0, LISTED_MAX)
+    const named = texts.slice(0, ITEMS_PER_MESSAGE_MAX)
     if (texts.length > named.length) named.push(`and ${texts.length - named.length} more`)
     // List each code once, because both sides usually reject each other for the same reason.
     for (const { line } of new Map(this.rejections.map(each => [each.code, each])).values()) named.push(line)
@@ -267,7 +269,7 @@ interface PeerRejection {
   readonly at: number
 }
 
-const CODES: ReadonlySet<string> = new Set(['SECRET_DIFFERS', 'OTHER_MESH'])
+const CONFIG_MISMATCH_CODES: ReadonlySet<string> = new Set(['SECRET_DIFFERS', 'OTHER_MESH'])
 /** How long a rejection stays current. The network reports an ongoing rejection again every minute. */
 export const REJECTION_TTL_MS = 150_000
 /** Limits the tracked rejections, because they may come from any number of non-members. */
@@ -305,18 +307,18 @@ export class MeshRejection {
   /** Records a rejected handshake between this node and `node`. */
   recordRejection(code: string, line: string, byThem: boolean, node: string): void {
     if (byThem) this.recordReason(line)
-    if (!CODES.has(code) || this.#connected.has(node)) return
+    if (!CONFIG_MISMATCH_CODES.has(code) || this.#connected.has(node)) return
     if (this.#rejections.size < REJECTIONS_MAX || this.#rejections.has(node))
       this.#rejections.set(node, { line, at: this.#parts.clock.monotonic() })
   }
 
   /** Why this node is excluded from the mesh, or undefined if no rejection is known. */
   get why(): string | undefined {
-    return this.#parts.membership.meshId === undefined ? this.#lastReason : this.asMember
+    return this.#parts.membership.meshId === undefined ? this.#lastReason : this.exclusionReason
   }
 
   /** Why the live members of this node's own mesh exclude it, or undefined if they do not. */
-  get asMember(): string | undefined {
+  get exclusionReason(): string | undefined {
     const { clock, self, membership, unsupported } = this.#parts
     const since = clock.monotonic() - REJECTION_TTL_MS
     for (const [node, { at }] of this.#rejections) if (at < since) this.#rejections.delete(node)

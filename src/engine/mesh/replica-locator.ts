@@ -3,14 +3,14 @@
 import type { Membership } from '../../protocols/membership/membership.ts'
 import { responsesNeeded } from '../../protocols/replication/range/quorum-round.ts'
 import type { NodeNames } from './node-names.ts'
-import { ownershipBy } from './ownership-mode.ts'
+import { ownershipModeOf } from './ownership-mode.ts'
 import { Placement } from './ranges/placement/placement.ts'
 import type { Ranges } from './ranges/ranges.ts'
 
 export class ReplicaLocator {
   readonly #membership: Pick<Membership, 'view'>
   readonly #ranges: Pick<Ranges, 'owners' | 'replica'>
-  #placed: { readonly view: string; readonly placement: Placement } | undefined
+  #cachedPlacement: { readonly view: string; readonly placement: Placement } | undefined
 
   constructor(membership: Membership, ranges: Ranges) {
     this.#membership = membership
@@ -19,18 +19,18 @@ export class ReplicaLocator {
 
   get placement(): Placement {
     const { id, stores, ranges, replicas, isKeptOnce } = this.#membership.view
-    if (this.#placed?.view !== id) {
-      const ownership = ownershipBy(ranges)
-      this.#placed = {
+    if (this.#cachedPlacement?.view !== id) {
+      const ownership = ownershipModeOf(ranges)
+      this.#cachedPlacement = {
         view: id,
         placement: new Placement(stores, { ranges, replicas, ownership, isKeptOnce }),
       }
     }
-    return this.#placed.placement
+    return this.#cachedPlacement.placement
   }
 
   /** True if an acknowledged write to the range may be missing from all live replicas. */
-  mayLack(range: number): boolean {
+  mayLackWrites(range: number): boolean {
     const list = this.placement.list(range)
     const live = list.filter(({ state }) => state === 'live')
     const wanted = responsesNeeded({ members: list.map(({ store }) => store), quorum: this.placement.quorum })
@@ -55,7 +55,7 @@ export class ReplicaLocator {
     const away = this.placement
       .list(range)
       .filter(({ state }) => state !== 'live')
-      .map(({ node }) => `node ${names.textOf(node)}`)
+      .map(({ node }) => `node ${names.displayNameOf(node)}`)
     if (away.length === 0) return undefined
     return `its tasks are stored on ${away.join(' and ')}, which ${away.length === 1 ? 'is' : 'are'} unreachable`
   }

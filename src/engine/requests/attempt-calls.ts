@@ -17,7 +17,7 @@ import { encodeStepUpdate } from '../../model/wire/steps.ts'
 import type { LiveRecord } from '../runs/live-run.ts'
 import type { OwnedTask, Ownership } from '../runs/ownership.ts'
 import type { TaskStore } from '../store/task-store.ts'
-import { idOf } from './change-tasks.ts'
+import { toTaskId } from './change-tasks.ts'
 import { notReplicatedYet } from './merge-responses.ts'
 
 interface AttemptCallsParts {
@@ -48,7 +48,7 @@ export class AttemptCalls {
    */
   async #isStrictAttemptCurrent({ id, attempt, fence }: CallRequest<'owned'>): Promise<boolean> {
     const { store, ownership, load } = this.#parts
-    const task: OwnedTask = { range: store.rangeOf(idOf(id)), definition: { policy: STRICT } }
+    const task: OwnedTask = { range: store.rangeOf(toTaskId(id)), definition: { policy: STRICT } }
     const isOwner = await new Promise<boolean>(resolve => ownership().confirm(task, resolve))
     if (!isOwner) throw ownership().rejectionOf(task) ?? notReplicatedYet(id)
     const instant = parseRunId(id)?.instant
@@ -61,9 +61,9 @@ export class AttemptCalls {
 
   async #isNewest({ id, attempt }: CallRequest<'owned'>): Promise<boolean> {
     const { mesh, known } = this.#parts
-    const others = await mesh()?.others.known(idOf(id))
+    const others = await mesh()?.others.known(toTaskId(id))
     if (others?.isWhole === false) throw notReplicatedYet(id)
-    const all = [await known(idOf(id)), ...(others?.answers ?? [])]
+    const all = [await known(toTaskId(id)), ...(others?.answers ?? [])]
     const runs = all.flatMap(each => each.runs).filter(run => run.id === id)
     const isRunning = runs.some(run => run.state === 'running' && run.attempt <= attempt)
     if (!runs.some(run => supersedesAttempt(run, attempt))) return isRunning

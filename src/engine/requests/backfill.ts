@@ -13,7 +13,7 @@
 import { CarillonError } from '../../errors.ts'
 import { ByteReader, ByteWriter, utf8Of } from '../../lib/bytes.ts'
 import { Definition, writeDefinition } from '../../model/task/definition.ts'
-import { BACKFILLED_ID_MAX, backfillIdsOf, callerIdOfRun } from '../../model/task/derived-ids.ts'
+import { BACKFILLABLE_ID_LENGTH_MAX, backfillIdsOf, callerIdOfRun } from '../../model/task/derived-ids.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
 import { policyText } from '../../model/task/policy.ts'
 import { withTenant } from '../../model/task/policy-text.ts'
@@ -34,7 +34,7 @@ import type { Ownership } from '../runs/ownership.ts'
 import { stateOf } from '../runs/views.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { hasCalendars } from './calendars.ts'
-import type { Round } from './call-order.ts'
+import type { RetryRound } from './call-order.ts'
 import { isOpenRemotely, notReplicatedYet } from './merge-responses.ts'
 import { notFound } from './queries.ts'
 
@@ -54,38 +54,42 @@ interface BackfillParts {
 
 type Request = CallRequest<'backfill'>
 type BackfillOccurrence = BackfillView['instants'][number]
-type LeftOut = NonNullable<BackfillView['leftOut']>
+type ExcludedOccurrences = NonNullable<BackfillView['leftOut']>
 
 /** A period that includes both bounds. */
-interface Span {
+interface BackfillPeriod {
   readonly since: number
   readonly last: number
 }
 
 const OCCURRENCES_MAX = 10_000
-const LEFT_OUT_MAX = 100
+const EXCLUSIONS_LISTED_MAX = 100
 /** The maximum total size of the payload copies. */
-const BYTES_MAX = 64 * 1024 * 1024
+const TOTAL_PAYLOAD_BYTES_MAX = 64 * 1024 * 1024
 /** The number of tasks created per turn. A larger batch blocks the engine for longer. */
-const BATCH = 250
+const TASKS_PER_BATCH = 250
 /** How long a backfilled occurrence is deduplicated. */
 const DEDUPLICATION_MS = 366 * DAY_MS
 const TAGS_MAX = 20
 
-export async function backfill(parts: BackfillParts, request: Request, round: Round): Promise<BackfillView> {
+export async function backfill(
+  parts: BackfillParts,
+  request: Request,
+  round: RetryRound,
+): Promise<BackfillView> {
   const { id, key, concurrency } = request
   const task = await loadDefinition(parts, request, round)
   if (hasCalendars(task)) await parts.lifecycle.exceptions.calendars.refresh()
   const exceptions = exceptionsOf(parts, task)
   const own = parts.lifecycle.occurrences.recurrence({ definition: task }) as Recurrence
   const jitter = new Jitter(task, exceptions)
-  const span = spanOf(parts, task, request, jitter, exceptions?.unskipped() ?? own)
+  const span = backfillPeriodOf(parts, task, request, jitter, exceptions?.unskipped() ?? own)
   const instants = listOccurrences(exceptions?.recurrence() ?? own, span, task)
   const leftOut = exceptions === undefined ? [] : listExcluded(exceptions, own, span)
   const all: BackfillOccurrence[] = []
-  for (let from = 0; from < instants.length; from += BATCH) {
+  for (let from = 0; from < instants.length; from += TASKS_PER_BATCH) {
     const batch = instants
-      .slice(from, from + BATCH)
+      .slice(from, from + TASKS_PER_BATCH)
       .map(at => ({ at, ids: backfillIdsOf(id, key, jitter.nominalOf(at), at) }))
     all.push(...(await createBatch(parts, task, batch, request, round)))
   }
@@ -93,7 +97,7 @@ export async function backfill(parts: BackfillParts, request: Request, round: Ro
 }
 
 /** Throws NOT_FOUND, or INVALID if the task cannot be backfilled. */
-async function loadDefinition(parts: BackfillParts, { id }: Request, round: Round): Promise<Definition> {
+async function loadDefinition(parts: BackfillParts, { id }: Request, round: RetryRound): Promise<Definition> {
   const { store, ownership, mesh } = parts
   const range = store.rangeOf(id)
   const [record] = await store.load([id])
@@ -116,7 +120,9 @@ function whyNotBackfillable({ id, schedule }: Definition): string | undefined {
     return `the task is triggered by its dependencies and has no schedule. ${instead}`
   if (schedule.kind === 'every' && schedule.from === 'completion')
     return `its interval is measured from the end of each run. ${instead}`
-  return id.length > BACKFILLED_ID_MAX ? `its id is longer than ${BACKFILLED_ID_MAX} characters` : undefined
+  return id.length > BACKFILLABLE_ID_LENGTH_MAX
+    ? `its id is longer than ${BACKFILLABLE_ID_LENGTH_MAX} characters`
+    : undefined
 }
 
 /** Returns undefined if the schedule has no exceptions. Throws CONFLICT if a calendar is missing. */
@@ -131,13 +137,13 @@ function exceptionsOf({ lifecycle }: BackfillParts, task: Definition): ScheduleE
 }
 
 /** The due times of the occurrences whose nominal times are in the requested range. Throws INVALID. */
-function spanOf(
+function backfillPeriodOf(
   { now }: BackfillParts,
   { schedule }: Definition,
   request: Request,
   jitter: Jitter,
   occurrences: Recurrence,
-): Span {
+): BackfillPeriod {
   const context = { tz: zoneNameOf(schedule as RecurringSchedule), now: request.madeAt }
   const since = readPastInstant(request.since, 'since', context)
   const { until: end = now() } = request
@@ -159,8 +165,12 @@ function spanOf(
 }
 
 /** Lists the occurrences in the period, oldest first. Throws TOO_MANY. */
-function listOccurrences(recurrence: Recurrence, { since, last }: Span, { payload }: Definition): number[] {
-  const limit = Math.min(OCCURRENCES_MAX, Math.floor(BYTES_MAX / payload.length))
+function listOccurrences(
+  recurrence: Recurrence,
+  { since, last }: BackfillPeriod,
+  { payload }: Definition,
+): number[] {
+  const limit = Math.min(OCCURRENCES_MAX, Math.floor(TOTAL_PAYLOAD_BYTES_MAX / payload.length))
   const instants: number[] = []
   for (let at = recurrence.next(since - 1); at !== undefined && at <= last; at = recurrence.next(at)) {
     if (instants.length < limit) instants.push(at)
@@ -174,13 +184,17 @@ function listOccurrences(recurrence: Recurrence, { since, last }: Span, { payloa
 }
 
 /** Lists the excluded occurrences. Of consecutive occurrences with the same reason, only the first is listed. */
-function listExcluded(exceptions: ScheduleExceptions, own: Recurrence, { since, last }: Span): LeftOut {
-  const found: Array<LeftOut[number]> = []
+function listExcluded(
+  exceptions: ScheduleExceptions,
+  own: Recurrence,
+  { since, last }: BackfillPeriod,
+): ExcludedOccurrences {
+  const found: Array<ExcludedOccurrences[number]> = []
   let before: string | undefined
   let at = own.next(since - 1)
   for (let n = 0; at !== undefined && at <= last && n < OCCURRENCES_MAX; n++, at = own.next(at)) {
     const why = exceptions.exclusionAt(at)?.text
-    if (why !== undefined && why !== before && found.push({ at, why }) === LEFT_OUT_MAX) break
+    if (why !== undefined && why !== before && found.push({ at, why }) === EXCLUSIONS_LISTED_MAX) break
     before = why
   }
   return found
@@ -192,7 +206,7 @@ async function createBatch(
   task: Definition,
   batch: ReadonlyArray<{ readonly at: number; readonly ids: readonly string[] }>,
   request: Request,
-  round: Round,
+  round: RetryRound,
 ): Promise<BackfillOccurrence[]> {
   const { store, ownership, commitLog } = parts
   const range = store.rangeOf(task.id)

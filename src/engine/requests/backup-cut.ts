@@ -17,9 +17,9 @@
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import { sleep } from '../../lib/try-again.ts'
 import { nodesText } from '../../model/task/freeze.ts'
-import type { BackupCut, BackupPage, BackupStep, NodeSnapshot } from '../../model/wire/backup.ts'
+import type { BackupPage, BackupSnapshotSet, BackupStep, NodeSnapshot } from '../../model/wire/backup.ts'
 import type { CallRequest, CallResponses } from '../../model/wire/calls.ts'
-import { snapshotLost } from '../store/snapshots.ts'
+import { snapshotLostError } from '../store/snapshots.ts'
 import { BackupParticipant, type BackupParts, DRAIN_MS } from './backup-participant.ts'
 
 /** How long a failed snapshot is retried. Together with DRAIN_MS, this stays below a client's call deadline. */
@@ -39,7 +39,7 @@ export class BackupCoordinator {
   }
 
   /** Rejects with CONFLICT if a node's version has no snapshots, and with NOT_OWNER if a later call may succeed. */
-  async open(): Promise<BackupCut> {
+  async open(): Promise<BackupSnapshotSet> {
     const { clock, store } = this.#parts
     const { meta } = store.identity
     const until = clock.monotonic() + RETRY_FOR_MS
@@ -72,7 +72,7 @@ export class BackupCoordinator {
     return {}
   }
 
-  async #takeSnapshots(id: string): Promise<BackupCut> {
+  async #takeSnapshots(id: string): Promise<BackupSnapshotSet> {
     const nodes = this.#nodes
     const outdated = nodes.filter(node => this.#parts.mesh()?.capabilities.lacks(node, 'backup-snapshot'))
     if (outdated.length > 0)
@@ -90,8 +90,9 @@ export class BackupCoordinator {
     const { ranges } = this.#parts.store.identity.meta
     const missing = ranges - new Set(covered).size
     if (missing > 0)
-      throw snapshotLost(`some tasks are on unreachable nodes (${missing} of ${ranges} hash ranges)`)
-    if (covered.length > ranges) throw snapshotLost('two nodes both claim responsibility for the same tasks')
+      throw snapshotLostError(`some tasks are on unreachable nodes (${missing} of ${ranges} hash ranges)`)
+    if (covered.length > ranges)
+      throw snapshotLostError('two nodes both claim responsibility for the same tasks')
     return { id, snapshots }
   }
 
@@ -114,7 +115,7 @@ export class BackupCoordinator {
       if (isCarillonError(error, 'NOT_OWNER') || isCarillonError(error, 'INVALID')) throw error
       // Wrap any other error as a lost snapshot. Rethrowing a peer's STORE_FAILED would stop this engine as if its own
       // store had failed.
-      throw snapshotLost((error as Error).message)
+      throw snapshotLostError((error as Error).message)
     }
   }
 

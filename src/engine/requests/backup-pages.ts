@@ -4,11 +4,11 @@ import { ByteReader, toBase64, utf8Of } from '../../lib/bytes.ts'
 import { Definition } from '../../model/task/definition.ts'
 import {
   type ChildNotice,
-  isCancel,
-  isInheritance,
-  isInquiry,
+  isCancelNotice,
+  isChunkDeletionNotice,
+  isInheritanceNotice,
   isNotice,
-  isSweep,
+  isOutcomeInquiry,
   noticeTargetOf,
 } from '../../model/task/notices.ts'
 import { TaskRecord } from '../../model/task/record.ts'
@@ -16,12 +16,12 @@ import { isStaged, type StagedItem, stagedBytes, stagedItems } from '../../model
 import { isChunkTask } from '../../model/task/steps/chunks.ts'
 import { START_PREFIX_BYTES } from '../../model/task/versions.ts'
 import type { TaskView } from '../../model/task/views.ts'
-import { isWhen } from '../../model/task/when.ts'
-import type { BackupPage, BackupRead, BackupTask, Notice } from '../../model/wire/backup.ts'
+import { isDependencySchedule } from '../../model/task/when.ts'
+import type { BackupPage, BackupReadRequest, BackupTask, Notice } from '../../model/wire/backup.ts'
 import { isHidden } from '../../model/wire/settings.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
-import type { TaskExceptions } from '../runs/schedule-exceptions.ts'
+import type { TaskCalendarRules } from '../runs/schedule-exceptions.ts'
 import { taskView } from '../runs/views.ts'
 import { decodeMarker, isMarker } from '../runs/when/markers.ts'
 import {
@@ -36,17 +36,17 @@ import type { Snapshot } from '../store/snapshots.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { HistoryQueries } from './history.ts'
 import { cursorOf, LAST_ID, parseTaskCursor, withNextRuns } from './queries.ts'
-import { bytesOf, listedView } from './task-lists.ts'
+import { estimateResponseBytes, listedView } from './task-lists.ts'
 
 export interface PageParts {
   readonly store: TaskStore<LiveRun>
   readonly clock: Pick<Clock, 'monotonic'>
   readonly history: HistoryQueries
-  readonly exceptions: TaskExceptions
+  readonly exceptions: TaskCalendarRules
 }
 
 /** A page ends at the first of these limits. */
-const PAGE = { records: 500, bytes: 4 * 1024 * 1024, ms: 1000 }
+const PAGE_LIMITS = { records: 500, bytes: 4 * 1024 * 1024, ms: 1000 }
 /** The longest retention that the run history supports. */
 const LAST_RUN_KEEP_MS = Number.POSITIVE_INFINITY
 
@@ -54,7 +54,7 @@ export async function readBackupPage(
   parts: PageParts,
   snapshot: Snapshot<LiveRun>,
   ranges: readonly number[],
-  { after, piece }: BackupRead,
+  { after, piece }: BackupReadRequest,
 ): Promise<BackupPage> {
   const { store, clock } = parts
   if (piece !== undefined) {
@@ -64,14 +64,18 @@ export async function readBackupPage(
     return { tasks, notices: [], completions: [], lastRuns: [], after: null }
   }
   const from = after === undefined ? { range: 0, id: '' } : parseTaskCursor(after)
-  snapshot.releaseBelow(from.range)
-  const until = clock.monotonic() + PAGE.ms
+  snapshot.releaseRangesBelow(from.range)
+  const until = clock.monotonic() + PAGE_LIMITS.ms
   const records: LiveRecord[] = []
   let bytes = 0
   for (const range of ranges.filter(range => range >= from.range + Number(from.id === LAST_ID))) {
-    for await (const record of snapshot.records(range, range === from.range ? from.id : '', PAGE.records)) {
-      bytes += bytesOf(record, true)
-      const isFull = records.push(record) >= PAGE.records || bytes >= PAGE.bytes
+    for await (const record of snapshot.records(
+      range,
+      range === from.range ? from.id : '',
+      PAGE_LIMITS.records,
+    )) {
+      bytes += estimateResponseBytes(record, true)
+      const isFull = records.push(record) >= PAGE_LIMITS.records || bytes >= PAGE_LIMITS.bytes
       if (isFull && stagedFollowUps(records).every(({ isComplete }) => isComplete))
         return pageOf(parts, records, cursorOf(record))
     }
@@ -100,7 +104,8 @@ async function pageOf(
     ],
     notices: visible
       .filter(
-        ({ definition }) => isNotice(definition) && !isInheritance(definition) && !isInquiry(definition),
+        ({ definition }) =>
+          isNotice(definition) && !isInheritanceNotice(definition) && !isOutcomeInquiry(definition),
       )
       .map(record => ({ to: noticeTargetOf(record.id), notice: noticeOf(record) })),
     completions: records
@@ -146,14 +151,14 @@ function taskOf({ outbox, definition, life, firstLife }: LiveRecord, view: TaskV
     view,
     ...(outbox && { isUndelivered: true }),
     ...(definition.extras?.again !== undefined && { isRestart: true }),
-    ...(isWhen(view.schedule) && { lifeMin: firstLife ? 0 : life }),
+    ...(isDependencySchedule(view.schedule) && { lifeMin: firstLife ? 0 : life }),
   }
 }
 
 function noticeOf({ definition }: LiveRecord): Notice {
-  if (isCancel(definition)) return { kind: 'cancel' }
+  if (isCancelNotice(definition)) return { kind: 'cancel' }
   const content = JSON.parse(utf8Of(definition.payload)) as ChildNotice
-  return { kind: isSweep(definition) ? 'sweep' : 'child', at: definition.at, content }
+  return { kind: isChunkDeletionNotice(definition) ? 'sweep' : 'child', at: definition.at, content }
 }
 
 /** The task's last run as an entry of the run history, unless the history has it or the task's `keep` option excludes it. */

@@ -5,13 +5,13 @@
 
 import { waitUntil } from '../../lib/try-again.ts'
 import { isStaged, stagedItems } from '../../model/task/staged.ts'
-import type { BackupPage, BackupRead, BackupStep, NodeSnapshot } from '../../model/wire/backup.ts'
+import type { BackupPage, BackupReadRequest, BackupStep, NodeSnapshot } from '../../model/wire/backup.ts'
 import type { CallResponses, MeshCalls } from '../../model/wire/calls.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import type { Events } from '../events/events.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { Ownership } from '../runs/ownership.ts'
-import { type Snapshot, snapshotLost } from '../store/snapshots.ts'
+import { type Snapshot, snapshotLostError } from '../store/snapshots.ts'
 import { type PageParts, readBackupPage } from './backup-pages.ts'
 
 export interface BackupParts extends PageParts {
@@ -23,7 +23,7 @@ export interface BackupParts extends PageParts {
   readonly requestTurnEnd: () => void
 }
 
-interface Hold {
+interface DeliveryPause {
   readonly backup: string
   readonly ranges: readonly number[]
   /** The outbox entries that existed before deliveries were paused and are not acknowledged yet. */
@@ -45,9 +45,9 @@ interface OpenSnapshot {
 /** How long deliveries in flight are waited for, ms. */
 export const DRAIN_MS = 4000
 /** Paused deliveries resume after this long, in case the node that coordinates the backup has died. */
-const HOLD_MS = 10_000
+const DELIVERY_PAUSE_MS_MAX = 10_000
 /** A snapshot that is not read for this long is discarded, ms. */
-const IDLE_MS = 600_000
+const SNAPSHOT_IDLE_TIMEOUT_MS = 600_000
 /** The maximum number of open snapshots. A further snapshot replaces the least recently read one. */
 const SNAPSHOTS_MAX = 4
 
@@ -55,75 +55,76 @@ export class BackupParticipant {
   readonly #parts: BackupParts
   /** By backup id, least recently read first. */
   readonly #snapshots = new Map<string, OpenSnapshot>()
-  #hold: Hold | undefined
+  #deliveryPause: DeliveryPause | undefined
 
   constructor(parts: BackupParts) {
     this.#parts = parts
     parts.events.subscribe({
       read: ({ type }) => {
-        if (type === 'ownership' && this.#hold !== undefined) this.#hold.hasOwnershipChanged = true
+        if (type === 'ownership' && this.#deliveryPause !== undefined)
+          this.#deliveryPause.hasOwnershipChanged = true
       },
     })
   }
 
   async step(backup: string, step: BackupStep): Promise<CallResponses['backup-step']> {
     if (step === 'snapshot') return { snapshot: this.#takeSnapshot(backup) }
-    if (step === 'hold') await this.#beginHold(backup)
-    else if (step === 'release') this.#intactHold(backup).end()
+    if (step === 'hold') await this.#pauseDeliveries(backup)
+    else if (step === 'release') this.#requireActivePause(backup).end()
     else this.#discard(backup)
     return {}
   }
 
-  async read(backup: string, read: BackupRead): Promise<BackupPage> {
+  async read(backup: string, read: BackupReadRequest): Promise<BackupPage> {
     const open = this.#snapshots.get(backup)
-    if (open === undefined) throw snapshotLost('it expired, or its node restarted')
+    if (open === undefined) throw snapshotLostError('it expired, or its node restarted')
     open.expiry.cancel()
-    open.expiry = this.#expiryOf(backup)
+    open.expiry = this.#startExpiryTimer(backup)
     this.#snapshots.delete(backup)
     this.#snapshots.set(backup, open)
     return readBackupPage(this.#parts, open.snapshot, open.ranges, read)
   }
 
-  async #beginHold(backup: string): Promise<void> {
-    if (this.#hold !== undefined) throw snapshotLost('another backup is starting')
+  async #pauseDeliveries(backup: string): Promise<void> {
+    if (this.#deliveryPause !== undefined) throw snapshotLostError('another backup is starting')
     const { store, clock, ownership, mesh, requestTurnEnd } = this.#parts
     const ranges = [...Array(store.identity.meta.ranges).keys()].filter(range => ownership().owns(range))
     const inFlight = ranges.flatMap(range => [...store.outboxOf(range)])
     const resume = mesh()?.holdDeliveries(new Set(inFlight.map(({ id }) => id)))
     const end = (): void => {
-      this.#hold = undefined
+      this.#deliveryPause = undefined
       lapse.cancel()
       resume?.()
       requestTurnEnd()
     }
-    const lapse = clock.setTimer(HOLD_MS, end)
+    const lapse = clock.setTimer(DELIVERY_PAUSE_MS_MAX, end)
     const intents = ownership().isShared ? ranges.flatMap(range => this.#inheritedIntents(range)) : []
-    const hold: Hold = { backup, ranges, inFlight, intents, hasOwnershipChanged: false, lapse, end }
-    this.#hold = hold
+    const hold: DeliveryPause = { backup, ranges, inFlight, intents, hasOwnershipChanged: false, lapse, end }
+    this.#deliveryPause = hold
     const isDrained = (): boolean => {
       hold.inFlight = hold.inFlight.filter(entry => this.#isStored(entry))
       const isSettled = hold.inFlight.length === 0 && !intents.some(intent => this.#isStored(intent))
-      return isSettled || hold.hasOwnershipChanged || this.#hold !== hold
+      return isSettled || hold.hasOwnershipChanged || this.#deliveryPause !== hold
     }
     await waitUntil(clock, isDrained, { pauseMs: 5, forMs: DRAIN_MS })
   }
 
   #takeSnapshot(backup: string): Omit<NodeSnapshot, 'node'> {
     const { store, clock } = this.#parts
-    const { ranges, inFlight, intents } = this.#intactHold(backup)
+    const { ranges, inFlight, intents } = this.#requireActivePause(backup)
     if (!intents.every(intent => this.#isStored(intent)))
-      throw snapshotLost('at-most-once or exactly-once tasks are moving to another node')
+      throw snapshotLostError('at-most-once or exactly-once tasks are moving to another node')
     // Fail if an outbox entry was delivered after the wait ended. Its destination may have taken a snapshot before the
     // entry arrived, so neither snapshot would contain it.
     if (!inFlight.every(entry => this.#isStored(entry)))
-      throw snapshotLost('a newly scheduled task was still in transit between nodes')
-    if (this.#snapshots.has(backup)) throw snapshotLost('the same snapshot was requested twice')
+      throw snapshotLostError('a newly scheduled task was still in transit between nodes')
+    if (this.#snapshots.has(backup)) throw snapshotLostError('the same snapshot was requested twice')
     const [oldest] = this.#snapshots.keys()
     if (oldest !== undefined && this.#snapshots.size >= SNAPSHOTS_MAX) this.#discard(oldest)
     this.#snapshots.set(backup, {
       snapshot: store.snapshots.take(ranges),
       ranges,
-      expiry: this.#expiryOf(backup),
+      expiry: this.#startExpiryTimer(backup),
     })
     return {
       ranges,
@@ -142,10 +143,10 @@ export class BackupParticipant {
     return stagedItems(staged, 'intent').flatMap(({ parts }) => parts)
   }
 
-  #intactHold(backup: string): Hold {
-    const hold = this.#hold
-    if (hold?.backup !== backup) throw snapshotLost('the nodes took too long to coordinate')
-    if (hold.hasOwnershipChanged) throw snapshotLost('tasks are moving to another node')
+  #requireActivePause(backup: string): DeliveryPause {
+    const hold = this.#deliveryPause
+    if (hold?.backup !== backup) throw snapshotLostError('the nodes took too long to coordinate')
+    if (hold.hasOwnershipChanged) throw snapshotLostError('tasks are moving to another node')
     return hold
   }
 
@@ -153,12 +154,12 @@ export class BackupParticipant {
     return this.#parts.store.stored(range, id)?.gone === false
   }
 
-  #expiryOf(backup: string): Timer {
-    return this.#parts.clock.setTimer(IDLE_MS, () => this.#discard(backup))
+  #startExpiryTimer(backup: string): Timer {
+    return this.#parts.clock.setTimer(SNAPSHOT_IDLE_TIMEOUT_MS, () => this.#discard(backup))
   }
 
   #discard(backup: string): void {
-    if (this.#hold?.backup === backup) this.#hold.end()
+    if (this.#deliveryPause?.backup === backup) this.#deliveryPause.end()
     const open = this.#snapshots.get(backup)
     open?.expiry.cancel()
     open?.snapshot.close()
@@ -166,8 +167,8 @@ export class BackupParticipant {
   }
 
   stop(): void {
-    this.#hold?.lapse.cancel()
-    this.#hold = undefined
+    this.#deliveryPause?.lapse.cancel()
+    this.#deliveryPause = undefined
     for (const backup of this.#snapshots.keys()) this.#discard(backup)
   }
 }

@@ -19,7 +19,7 @@ import { calendarsOf, type RecurringSchedule } from '../../model/task/schedule/s
 import { checkZone } from '../../model/task/schedule/zone.ts'
 import type { SettingEntry } from '../../model/wire/settings.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { NodeCalendars, TaskExceptions } from '../runs/schedule-exceptions.ts'
+import type { NodeCalendars, TaskCalendarRules } from '../runs/schedule-exceptions.ts'
 import type { Settings } from './settings.ts'
 
 interface CalendarParts {
@@ -28,15 +28,15 @@ interface CalendarParts {
 }
 
 /** How long a calendar stays listed as missing. A task that waits for a calendar reports it again sooner than this. */
-const MISSING_MS = 60_000
-const MISSING_MAX = 100
+const MISSING_CALENDAR_TTL_MS = 60_000
+const MISSING_CALENDARS_MAX = 100
 
 export class CalendarCache implements NodeCalendars {
   readonly #parts: CalendarParts
   #calendars: CalendarsByName | undefined
   #views: readonly CalendarView[] | undefined
   #isWatched = false
-  #waiting: Array<() => void> = []
+  #onLoadCallbacks: Array<() => void> = []
   readonly #missing = new Map<string, { readonly task: string; readonly at: number }>()
 
   constructor(parts: CalendarParts) {
@@ -61,11 +61,11 @@ export class CalendarCache implements NodeCalendars {
   }
 
   whenKnown(act: () => void): void {
-    this.#waiting.push(act)
+    this.#onLoadCallbacks.push(act)
   }
 
   missing(name: string, task: string): void {
-    if (this.#missing.size < MISSING_MAX || this.#missing.has(name))
+    if (this.#missing.size < MISSING_CALENDARS_MAX || this.#missing.has(name))
       this.#missing.set(name, { task, at: this.#parts.clock.now() })
   }
 
@@ -78,7 +78,7 @@ export class CalendarCache implements NodeCalendars {
 
   /** The missing calendars, each with one local task that waits for it. */
   get awaited(): ReadonlyArray<{ readonly name: string; readonly task: string }> {
-    const since = this.#parts.clock.now() - MISSING_MS
+    const since = this.#parts.clock.now() - MISSING_CALENDAR_TTL_MS
     return [...this.#missing].flatMap(([name, { task, at }]) => (at > since ? [{ name, task }] : []))
   }
 
@@ -86,7 +86,7 @@ export class CalendarCache implements NodeCalendars {
     this.#calendars = usableCalendars(entries)
     this.#views = undefined
     this.#missing.clear()
-    for (const act of this.#waiting.splice(0)) this.#parts.clock.defer(act)
+    for (const act of this.#onLoadCallbacks.splice(0)) this.#parts.clock.defer(act)
   }
 }
 
@@ -110,7 +110,7 @@ export function hasCalendars(definition: Definition | undefined): boolean {
  * Throws INVALID if a new schedule names an unknown calendar, or if its calendars exclude every occurrence. Refresh the
  * calendars first.
  */
-export function checkNewSchedule(exceptions: TaskExceptions, definition: Definition): void {
+export function checkNewSchedule(exceptions: TaskCalendarRules, definition: Definition): void {
   const known = hasCalendars(definition) ? exceptions.calendars.known() : undefined
   if (known === undefined) return
   const schedule = definition.schedule as RecurringSchedule

@@ -7,7 +7,7 @@ import { CarillonError, isCarillonError } from '../../errors.ts'
 
 type TaskRef = { readonly id: string }
 
-export class TaskOrder {
+export class TaskCallSequencer {
   /** The latest pending change, by task ID. */
   readonly #lastChangeByTask = new Map<string, Promise<unknown>>()
 
@@ -65,7 +65,7 @@ export class RejectedRounds {
   /** For each range, the latest round in which a change was rejected. */
   readonly #rejectedRounds = new Map<number, number>()
 
-  at(number: number): Round {
+  at(number: number): RetryRound {
     return new NumberedRound(this.#rejectedRounds, number)
   }
 }
@@ -74,7 +74,7 @@ export class RejectedRounds {
  * Keeps calls in order across retries. A round is the series of calls that a sender made between two rejections. After
  * one change is rejected, the round's later calls to that range are rejected too.
  */
-export interface Round {
+export interface RetryRound {
   /**
    * Returns the error for a change, or undefined if it may execute. `rejection` is the node's own reason to reject it,
    * and ends the round if it is retryable.
@@ -88,12 +88,12 @@ export interface Round {
  * A round that enforces no call order, for sessions whose calls are not forwarded. It passes rejections through
  * unchanged.
  */
-export const NO_ROUND: Round = {
+export const NO_RETRY_ROUND: RetryRound = {
   checkChange: (_, rejection) => rejection,
   checkQuery: (_, rejection) => rejection,
 }
 
-class NumberedRound implements Round {
+class NumberedRound implements RetryRound {
   readonly #rejectedRounds: Map<number, number>
   readonly #number: number
 
@@ -104,15 +104,16 @@ class NumberedRound implements Round {
 
   checkChange(range: number, rejection: CarillonError | undefined): CarillonError | undefined {
     if (rejection === undefined) return this.checkQuery(range, undefined)
-    if (isRetryableRejection(rejection) && !this.#isOver(range)) this.#rejectedRounds.set(range, this.#number)
+    if (isRetryableRejection(rejection) && !this.#wasRejectedIn(range))
+      this.#rejectedRounds.set(range, this.#number)
     return rejection
   }
 
   checkQuery(range: number, rejection: CarillonError | undefined): CarillonError | undefined {
-    return rejection ?? (this.#isOver(range) ? OUT_OF_ORDER : undefined)
+    return rejection ?? (this.#wasRejectedIn(range) ? OUT_OF_ORDER_ERROR : undefined)
   }
 
-  #isOver(range: number): boolean {
+  #wasRejectedIn(range: number): boolean {
     return (
       this.#rejectedRounds.size > 0 &&
       this.#number <= (this.#rejectedRounds.get(range) ?? Number.NEGATIVE_INFINITY)
@@ -121,7 +122,7 @@ class NumberedRound implements Round {
 }
 
 /** A shared instance, because a bulk call may need thousands of these errors. */
-const OUT_OF_ORDER = new CarillonError(
+const OUT_OF_ORDER_ERROR = new CarillonError(
   'NOT_OWNER',
   'The task has just moved to this node, so the call was rejected to keep it from overtaking earlier calls. Retry the call.',
 )

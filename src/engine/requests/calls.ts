@@ -8,7 +8,7 @@ import type { StatusView } from '../../model/task/views.ts'
 import {
   type CallRequest,
   type CallResponses,
-  callOf,
+  callDefinitionOf,
   decodeRangeSet,
   type FreezeCalls,
   isTaskRequest,
@@ -25,8 +25,8 @@ import { AlertHistory } from './alert-history.ts'
 import { AttemptCalls } from './attempt-calls.ts'
 import { backfill } from './backfill.ts'
 import { BackupCoordinator } from './backup-cut.ts'
-import type { Round, TaskOrder } from './call-order.ts'
-import { type Command, idOf } from './change-tasks.ts'
+import type { RetryRound, TaskCallSequencer } from './call-order.ts'
+import { type Command, toTaskId } from './change-tasks.ts'
 import { Commands, type CommandsParts, isCommand } from './commands.ts'
 import { Explainer } from './explain/explainer.ts'
 import { type OtherTasks, waitReasons } from './explain/when.ts'
@@ -49,7 +49,7 @@ export interface CallsOptions {
 }
 
 export interface CallsParts extends CommandsParts {
-  readonly order: TaskOrder
+  readonly order: TaskCallSequencer
   /** Reads the wall clock, instead of using the time cached for this turn. */
   readonly wallNow: () => number
   readonly status: () => StatusView
@@ -82,7 +82,7 @@ type CallHandlers = {
   readonly [M in TableMethod]: (
     request: CallRequest<M>,
     responder: Responder,
-    round: Round,
+    round: RetryRound,
   ) => CallResponses[M] | Promise<CallResponses[M]>
 }
 
@@ -101,7 +101,7 @@ export class Calls {
   readonly #attemptHistory: AttemptHistory
   readonly #explainer: Explainer
   readonly #attempts: AttemptCalls
-  readonly #hanging: HangingRunFinder
+  readonly #hangingRunFinder: HangingRunFinder
 
   constructor(options: CallsOptions, parts: CallsParts) {
     this.#parts = parts
@@ -115,7 +115,7 @@ export class Calls {
     const { store, ownership } = parts
     this.#attempts = new AttemptCalls({
       ...{ store, ownership, mesh: parts.mesh },
-      load: async id => (await store.loadStored([idOf(id)]))[0],
+      load: async id => (await store.loadStored([toTaskId(id)]))[0],
       known: id => this.#details.known(id),
     })
     this.#attemptHistory = new AttemptHistory({
@@ -125,7 +125,7 @@ export class Calls {
       mesh: parts.mesh,
     })
     const { lifecycle, events, wallNow, running } = parts
-    this.#hanging = new HangingRunFinder({
+    this.#hangingRunFinder = new HangingRunFinder({
       ...{ store, running, totals: events.totals, now: wallNow },
       recurrence: record =>
         record.definition.hasExtendedSchedule
@@ -142,7 +142,7 @@ export class Calls {
       before: parts.before,
       freeze: parts.freeze,
       waitReasons: (id, all) => waitReasons(id, all, lifecycle.when.waitsFor(id, all), parts.otherTasks),
-      hanging: () => this.#hanging.find(),
+      hanging: () => this.#hangingRunFinder.find(),
     })
     this.#queries = new Queries(parts.store, this.history, lifecycle.exceptions)
     this.results = new ResultCalls(options.waitersMax, {
@@ -165,9 +165,9 @@ export class Calls {
   }
 
   /** Handles a call. The response may be sent after the promise resolves. A thrown error becomes the error response. */
-  async handle(responder: Responder, call: number, request: CallRequest, round: Round): Promise<void> {
+  async handle(responder: Responder, call: number, request: CallRequest, round: RetryRound): Promise<void> {
     const { method } = request
-    const kind = callOf(method)?.kind
+    const kind = callDefinitionOf(method)?.kind
     if (kind === undefined)
       throw new CarillonError(
         'INVALID',
@@ -177,7 +177,7 @@ export class Calls {
     if (method === 'result' || method === 'end')
       return this.results.answer(responder, call, request.id, method === 'result', round)
     if (isCommand(request))
-      return this.#parts.order.change([{ id: idOf(request.id) }], () =>
+      return this.#parts.order.change([{ id: toTaskId(request.id) }], () =>
         this.#commands.execute(responder, call, request, round),
       )
     if (isTaskRequest(request) && kind === 'question')
@@ -191,7 +191,7 @@ export class Calls {
   #invokeHandler<M extends TableMethod>(
     request: CallRequest<M>,
     responder: Responder,
-    round: Round,
+    round: RetryRound,
   ): object | Promise<object> {
     return this.#handlers[request.method](request, responder, round)
   }
@@ -233,7 +233,7 @@ export class Calls {
       return {}
     },
     peers: () => ({ addresses: this.#parts.addresses() }),
-    token: ({ ttlMs }) => ({ token: this.#token(ttlMs) }),
+    token: ({ ttlMs }) => ({ token: this.#createJoinToken(ttlMs) }),
     ring: request => this.#delegateToMesh(request),
     'forget-stores': request => this.#delegateToMesh(request),
     freeze: async ({ forMs, why }) => ({ freeze: await this.#parts.freeze.freeze(forMs, why) }),
@@ -261,7 +261,7 @@ export class Calls {
 
   /** Returns this node's status without querying other nodes. */
   async ownStatus(): Promise<StatusView> {
-    const hanging = await this.#hanging.find()
+    const hanging = await this.#hangingRunFinder.find()
     return { ...this.#parts.status(), hanging, held: this.#parts.lifecycle.steps.held.views() }
   }
 
@@ -294,28 +294,28 @@ export class Calls {
     responder: Responder,
     call: number,
     id: string,
-    round: Round,
+    round: RetryRound,
     handle: () => Promise<object>,
   ): Promise<void> {
     this.#assertOwner(id, round)
     // A query sees the caller's earlier changes, so it waits for their commit.
     const answered = await this.#parts.order.after(
-      [{ id: idOf(id) }],
-      () => this.#parts.store.decided(idOf(id))?.then(handle) ?? handle(),
+      [{ id: toTaskId(id) }],
+      () => this.#parts.store.whenCommitDecided(toTaskId(id))?.then(handle) ?? handle(),
     )
     this.#assertOwner(id, round)
     responder.answer(call, answered)
   }
 
-  #assertOwner(id: string, round: Round): void {
+  #assertOwner(id: string, round: RetryRound): void {
     const { store, ownership } = this.#parts
     if (!ownership().isShared) return
-    const range = store.rangeOf(idOf(id))
+    const range = store.rangeOf(toTaskId(id))
     const rejection = round.checkQuery(range, ownership().rejection(range))
     if (rejection !== undefined) throw rejection
   }
 
-  #token(ttlMs: number | undefined): string {
+  #createJoinToken(ttlMs: number | undefined): string {
     const token = this.#parts.token(ttlMs)
     if (token !== undefined) return token
     throw new CarillonError(

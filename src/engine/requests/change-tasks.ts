@@ -12,7 +12,7 @@ import { isStrict } from '../../model/task/policy.ts'
 import { NEVER } from '../../model/task/record.ts'
 import type { RecurringSchedule } from '../../model/task/schedule/schedule.ts'
 import { checkRequestedTransition, isRunEnd } from '../../model/task/states.ts'
-import { holdOf, isCleanUp } from '../../model/task/steps/notes.ts'
+import { isCleanUp, replayMismatchOf } from '../../model/task/steps/notes.ts'
 import { planStepRetry, recheckHeldRun, type StepRetryOptions } from '../../model/task/steps/retry.ts'
 import { addManualRun, isExhaustedTombstone, retryManually, setPaused } from '../../model/task/transitions.ts'
 import type { CallRequest, MethodOf } from '../../model/wire/calls.ts'
@@ -52,7 +52,7 @@ export function applyCommand(
     const verb = method === 'send' ? 'send to' : method
     throw new CarillonError(
       'NOT_FOUND',
-      `Cannot ${verb} task "${idOf(id)}": the task does not exist or has already finished.`,
+      `Cannot ${verb} task "${toTaskId(id)}": the task does not exist or has already finished.`,
     )
   }
   switch (method) {
@@ -92,7 +92,7 @@ function send(
 }
 
 /** Returns the task ID, given a task ID or a run ID. */
-export function idOf(id: string): string {
+export function toTaskId(id: string): string {
   return parseRunId(id)?.taskId ?? id
 }
 
@@ -189,7 +189,7 @@ function retry(parts: CommandParts, id: string, record: LiveRecord, options: Ste
   const run =
     parsedRunId === undefined
       ? record.runs.findLast(
-          each => each.state === 'failed' || each.state === 'unknown' || holdOf(each) !== undefined,
+          each => each.state === 'failed' || each.state === 'unknown' || replayMismatchOf(each) !== undefined,
         )
       : record.findRun(parsedRunId.instant)
   if (run === undefined) {
@@ -201,7 +201,7 @@ function retry(parts: CommandParts, id: string, record: LiveRecord, options: Ste
     )
   }
   const runId = parts.lifecycle.runId(run)
-  const isBlocked = holdOf(run) !== undefined
+  const isBlocked = replayMismatchOf(run) !== undefined
   if (record.definition.policy.guarantee === 'at-most-once' && (!isBlocked || options.from !== undefined)) {
     throw new CarillonError(
       'CONFLICT',

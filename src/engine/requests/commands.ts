@@ -5,21 +5,21 @@
 
 import { type CarillonError, isCarillonError } from '../../errors.ts'
 import { waitUntil } from '../../lib/try-again.ts'
-import type { RequestMark } from '../../model/task/change.ts'
+import type { RequestDedupEntry } from '../../model/task/change.ts'
 import { isStrict } from '../../model/task/policy.ts'
-import { holdBeingRechecked } from '../../model/task/steps/notes.ts'
-import { type CallRequest, callOf, type MeshCalls } from '../../model/wire/calls.ts'
+import { mismatchBeingRechecked } from '../../model/task/steps/notes.ts'
+import { type CallRequest, callDefinitionOf, type MeshCalls } from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Events } from '../events/events.ts'
 import type { CommitLog, LogPosition } from '../runs/commit-log.ts'
-import { notCommitted } from '../runs/commit-log.ts'
+import { notCommittedError } from '../runs/commit-log.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { Ownership } from '../runs/ownership.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { hasCalendars } from './calendars.ts'
-import type { Round } from './call-order.ts'
-import { applyCommand, type Command, idOf } from './change-tasks.ts'
+import type { RetryRound } from './call-order.ts'
+import { applyCommand, type Command, toTaskId } from './change-tasks.ts'
 import type { HistoryQueries } from './history.ts'
 import { isOpenRemotely, notReplicatedYet } from './merge-responses.ts'
 import { notFound } from './queries.ts'
@@ -65,9 +65,9 @@ export class Commands {
     responder: Responder,
     call: number,
     request: CallRequest<Command>,
-    round: Round,
+    round: RetryRound,
   ): void | Promise<void> {
-    const peeked = request.method === 'retry' ? undefined : this.#parts.store.peek(idOf(request.id))
+    const peeked = request.method === 'retry' ? undefined : this.#parts.store.peek(toTaskId(request.id))
     const record = peeked === 'absent' ? undefined : peeked
     // A restore creates the task regardless of what other replicas know.
     const isNew = request.method === 'restore'
@@ -88,7 +88,7 @@ export class Commands {
   #isUnknownTask(id: string, record: LiveRecord | undefined): boolean {
     const { store, ownership, mesh } = this.#parts
     if (record !== undefined || mesh() === undefined) return false
-    const taskId = idOf(id)
+    const taskId = toTaskId(id)
     return (
       store.lastGenerationOf(taskId) === undefined &&
       ownership().rejection(store.rangeOf(taskId)) === undefined
@@ -100,9 +100,9 @@ export class Commands {
     responder: Responder,
     call: number,
     request: CallRequest<Command>,
-    round: Round,
+    round: RetryRound,
   ): Promise<void> {
-    const taskId = idOf(request.id)
+    const taskId = toTaskId(request.id)
     const known = await (this.#parts.mesh() as MeshCalls).others.known(taskId)
     const record = await this.#loadForCommand(request)
     const { store, ownership } = this.#parts
@@ -116,17 +116,17 @@ export class Commands {
   /** Loads the record, and any calendars or failed run that the command needs. */
   async #loadForCommand(request: CallRequest<Command>): Promise<LiveRecord | undefined> {
     const { method, id } = request
-    let record = await this.#load(idOf(id))
+    let record = await this.#load(toTaskId(id))
     if (needsCalendars(request, record)) {
       await this.#parts.lifecycle.exceptions.calendars.refresh()
-      return this.#load(idOf(id))
+      return this.#load(toTaskId(id))
     }
     if (method !== 'retry') return record
     const isReplaying = (): boolean =>
-      record?.runs.some(run => holdBeingRechecked(run) !== undefined) === true
+      record?.runs.some(run => mismatchBeingRechecked(run) !== undefined) === true
     if (isReplaying()) {
       await waitUntil(this.#parts.clock, () => !isReplaying(), BLOCKED_REPLAY_WAIT)
-      record = await this.#load(idOf(id))
+      record = await this.#load(toTaskId(id))
     }
     if (record === undefined) return record
     return this.#parts.ownership().ownsTask(record) ? this.#reviveRun(record, id) : record
@@ -136,25 +136,25 @@ export class Commands {
     responder: Responder,
     call: number,
     request: CallRequest<Command>,
-    round: Round,
+    round: RetryRound,
     record: LiveRecord | undefined,
     hasEnded = false,
   ): void {
     const { store, lifecycle, now, hlc, rearm } = this.#parts
     const { requests } = store
     const { caller, n, method, id } = request
-    const taskId = idOf(id)
+    const taskId = toTaskId(id)
     const range = store.rangeOf(taskId)
     const ownership = this.#parts.ownership()
     const definition = request.method === 'restore' ? definitionOf(request) : undefined
     const task =
       definition !== undefined && isStrict(definition.policy)
         ? { range, definition }
-        : (record ?? store.subjectOf(taskId))
+        : (record ?? store.changeTargetOf(taskId))
     const isEarly =
       store.isBeingCreated(taskId) ||
-      (method === 'restore' && store.decided(taskId) !== undefined && record === undefined)
-    const ownershipError = ownership.rejectionOf(task) ?? (isEarly ? notCommitted('stalled') : undefined)
+      (method === 'restore' && store.whenCommitDecided(taskId) !== undefined && record === undefined)
+    const ownershipError = ownership.rejectionOf(task) ?? (isEarly ? notCommittedError('stalled') : undefined)
     const routingError = round.checkChange(range, ownershipError)
     if (routingError !== undefined) throw routingError
     const isFirm = preventsRuns(method)
@@ -182,7 +182,10 @@ export class Commands {
       if (position.strict.size === 0 || !isCarillonError(error)) throw error
       this.#parts.commitLog().committed(position, failure => {
         if (failure !== undefined) responder.refuse(call, failure)
-        else ownership.confirm(task, isHeld => responder.refuse(call, isHeld ? error : notCommitted('void')))
+        else
+          ownership.confirm(task, isHeld =>
+            responder.refuse(call, isHeld ? error : notCommittedError('void')),
+          )
       })
     }
   }
@@ -207,7 +210,7 @@ export class Commands {
    * Records the request for deduplication. A mesh must also journal commands that changed nothing. Otherwise, a no-op
    * resume that is repeated on another node could undo a later pause.
    */
-  #recordRequest(record: LiveRecord | undefined, request: RequestMark, madeAt: number): void {
+  #recordRequest(record: LiveRecord | undefined, request: RequestDedupEntry, madeAt: number): void {
     const { store, ownership, now } = this.#parts
     const { caller, n, answer } = request
     if (!ownership().isShared || record === undefined || record.gone)
@@ -258,7 +261,7 @@ export class Commands {
 
 export function isCommand(request: CallRequest): request is CallRequest<Command> {
   const { method } = request
-  return callOf(method)?.kind === 'change' && method !== 'change-setting' && method !== 'backfill'
+  return callDefinitionOf(method)?.kind === 'change' && method !== 'change-setting' && method !== 'backfill'
 }
 
 function preventsRuns(method: Command): boolean {

@@ -52,9 +52,9 @@ interface ExchangeResult {
   readonly silent: readonly string[]
 }
 
-export const RUNS_NAMED_MAX = 10
+export const RUN_IDS_LISTED_MAX = 10
 /** The wait for a disk sync. It must be shorter than the querying node's timeout (engine/mesh/peers/fan-out.ts). */
-const SYNC_MS = 1500
+const DISK_SYNC_TIMEOUT_MS = 1500
 /** Every new member briefly lacks the freeze state, so only a wait longer than this is reported. */
 const STATE_WAIT_WARNING_MS = 5000
 
@@ -62,7 +62,7 @@ export class Freeze implements FreezeCalls {
   readonly #parts: FreezeParts
   #state: FreezeState | undefined
   /** Resolves with true once the state is synced, or false if the write failed. */
-  #written = Promise.resolve(true)
+  #lastWrite = Promise.resolve(true)
   /** Whether this node has joined a mesh and has not received its freeze state yet. */
   #awaitsMeshState = false
   /** When this node was admitted, in monotonic ms. */
@@ -159,8 +159,8 @@ export class Freeze implements FreezeCalls {
   /** Waits for the sync with a timeout, so that an unreachable database cannot block the response to a thaw. */
   async #awaitSync(): Promise<boolean> {
     const { promise: late, resolve } = Promise.withResolvers<false>()
-    const timer = this.#parts.clock.setTimer(SYNC_MS, () => resolve(false))
-    return Promise.race([this.#written, late]).finally(() => timer.cancel())
+    const timer = this.#parts.clock.setTimer(DISK_SYNC_TIMEOUT_MS, () => resolve(false))
+    return Promise.race([this.#lastWrite, late]).finally(() => timer.cancel())
   }
 
   // --- API calls
@@ -196,16 +196,16 @@ export class Freeze implements FreezeCalls {
   async progress(): Promise<FreezeProgress> {
     const first = await this.#exchangeWithAll()
     const state = this.#state
-    const isQuiet = this.#isFrozen && first.silent.length === 0 && runningIn(first) === 0
+    const isQuiet = this.#isFrozen && first.silent.length === 0 && countRunningAttempts(first) === 0
     const last = isQuiet ? await this.#exchangeWithAll() : first
     const { silent } = last
-    const running = runningIn(last)
+    const running = countRunningAttempts(last)
     const isSame = this.#state === state && last.confirmed.length === first.confirmed.length
     return {
       freeze: this.view ?? null,
       isStill: isQuiet && isSame && this.#isFrozen && silent.length + running === 0,
       running,
-      runs: last.confirmed.flatMap(({ runs }) => runs).slice(0, RUNS_NAMED_MAX),
+      runs: last.confirmed.flatMap(({ runs }) => runs).slice(0, RUN_IDS_LISTED_MAX),
       silent,
     }
   }
@@ -225,7 +225,7 @@ export class Freeze implements FreezeCalls {
       store().write([{ type: 'put', key: FREEZE_KEY, value: toChecksummedJson(state ?? null) }], {
         sync: true,
       })
-    this.#written = this.#written.then(write).then(
+    this.#lastWrite = this.#lastWrite.then(write).then(
       () => true,
       (error: unknown) => {
         if (!isTransientStoreError(error)) failed(error)
@@ -263,7 +263,7 @@ export class Freeze implements FreezeCalls {
  * Returns the number of running attempts in the mesh, as the larger of two totals. Owners count a run from its
  * dispatch. Workers count it until the handler returns, even after an abort.
  */
-function runningIn({ confirmed: told }: ExchangeResult): number {
+function countRunningAttempts({ confirmed: told }: ExchangeResult): number {
   const sum = (of: (each: FreezeReport) => number): number =>
     told.reduce((total, each) => total + of(each), 0)
   return Math.max(

@@ -10,7 +10,7 @@ import type { CopiedRuns } from '../../model/wire/history.ts'
 import type { LiveRun } from '../runs/live-run.ts'
 import { decodePosition, encodePosition } from '../store/history/history-format.ts'
 import { decodeHistoryPage, type HistoryTransfer } from '../store/history/history-transfer.ts'
-import { COUNTED } from '../store/history/run-counts.ts'
+import { COUNTED_STATES } from '../store/history/run-counts.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { cursorText, parseHistoryCursor } from './history.ts'
 
@@ -29,7 +29,7 @@ export class HistoryBackup {
 
   /** Exports one page of the history of `ranges`. */
   async page(after: string | undefined, ranges = this.#allRanges()): Promise<CopiedRuns> {
-    const page = await this.#copies().page(
+    const page = await this.#requireHistoryTransfer().page(
       ranges,
       0,
       after === undefined ? undefined : parseHistoryCursor(after),
@@ -52,7 +52,7 @@ export class HistoryBackup {
         'The run history in the backup is malformed. Use an unmodified backup.',
         { field: 'runs' },
       )
-    await this.#copies().restore(own)
+    await this.#requireHistoryTransfer().restore(own)
     return {}
   }
 
@@ -76,7 +76,7 @@ export class HistoryBackup {
         const known = sum[2].get(name)
         sum[2].set(
           name,
-          COUNTED.map((_, state) => (known?.[state] ?? 0) + (states[state] ?? 0)),
+          COUNTED_STATES.map((_, state) => (known?.[state] ?? 0) + (states[state] ?? 0)),
         )
       }
     }
@@ -93,7 +93,7 @@ export class HistoryBackup {
     return new Set(Array(this.#parts.store.identity.meta.ranges).keys())
   }
 
-  #copies(): HistoryTransfer {
+  #requireHistoryTransfer(): HistoryTransfer {
     const { historyTransfer: copies } = this.#parts.store
     if (copies === undefined) throw new CarillonError('CONFLICT', 'This node does not store run history.')
     return copies

@@ -30,11 +30,11 @@ import {
 } from '../store/history/history-format.ts'
 import type { HistoryReader } from '../store/history/history-reader.ts'
 import { decodeHistoryPage, type HistoryTransfer } from '../store/history/history-transfer.ts'
-import { COUNTED } from '../store/history/run-counts.ts'
+import { COUNTED_STATES } from '../store/history/run-counts.ts'
 import type { RunHistoryStore, WrittenNotes } from '../store/history/run-history.ts'
 import type { TaskStore } from '../store/task-store.ts'
 
-const PAGE_MAX = 1000
+const PAGE_SIZE_MAX = 1000
 const HOUR_MS = 3_600_000
 /** The largest timestamp that a Date supports, in epoch ms. */
 const TIMESTAMP_MAX = 8.64e15
@@ -54,7 +54,7 @@ export class HistoryQueries {
     ranges: ReadonlySet<number> | undefined,
   ): Promise<CallResponses['history']> {
     const place = after === undefined ? undefined : parseHistoryCursor(after)
-    const max = Math.min(Math.max(1, limit), PAGE_MAX)
+    const max = Math.min(Math.max(1, limit), PAGE_SIZE_MAX)
     const read = async (past: HistoryReader): Promise<CallResponses['history']> => {
       const page = await past.page({
         since: filter.since ?? 0,
@@ -76,7 +76,7 @@ export class HistoryQueries {
   }
 
   async #views(past: HistoryReader, runs: readonly HistoryRun[]): Promise<RunView[]> {
-    const startNodes = this.#store.history.runHistory?.startNodes
+    const startNodes = this.#store.history.runHistory?.nodesByStartId
     const notes = await past.notesOf(runs)
     return runs.map((run, i) => historyRunView(run, notes[i], startNodes?.nodeOf(run.start)))
   }
@@ -108,7 +108,7 @@ export class HistoryQueries {
   ofTask(id: string, life: number | undefined, limit: number): Promise<readonly RunView[]> {
     const range = this.#store.rangeOf(id)
     const read = async (past: HistoryReader): Promise<readonly RunView[]> => {
-      const all = await past.ofTask(range, id, limit)
+      const all = await past.runsOfTask(range, id, limit)
       const latest = life ?? Math.max(...all.map(({ ended }) => ended.life))
       return this.#views(
         past,
@@ -123,7 +123,7 @@ export class HistoryQueries {
    */
   entriesOf(id: string, limit: number, instant?: number): Promise<readonly HistoryRun[]> {
     return this.#store.readHistory<readonly HistoryRun[]>(
-      past => past.ofTask(this.#store.rangeOf(id), id, limit, instant),
+      past => past.runsOfTask(this.#store.rangeOf(id), id, limit, instant),
       [],
     )
   }
@@ -145,7 +145,7 @@ export class HistoryQueries {
   ): Promise<ReadonlyArray<RunLine & { readonly run: string }>> {
     const range = this.#store.rangeOf(id)
     const read = async (past: HistoryReader): Promise<Array<RunLine & { readonly run: string }>> => {
-      const all = await past.ofTask(range, id, instant === undefined ? runs : PAGE_MAX)
+      const all = await past.runsOfTask(range, id, instant === undefined ? runs : PAGE_SIZE_MAX)
       const lines: Array<RunLine & { readonly run: string }> = []
       const seen = new Set<string>()
       for (const run of all) {
@@ -170,12 +170,14 @@ function runPredicate({ name, tag, task, key }: RunFilter): (run: HistoryRun) =>
   const isKeyed = key === undefined ? undefined : keyPredicate(key)
   return ({ ended }) =>
     (name === undefined || ended.name === name) &&
-    (part === undefined || ended.taskId.toLowerCase().includes(part) || isNamed?.(keyedOf(ended)) === true) &&
+    (part === undefined ||
+      ended.taskId.toLowerCase().includes(part) ||
+      isNamed?.(toKeyedTask(ended)) === true) &&
     (tag === undefined || ended.task?.definition.policy.tags.includes(tag) === true) &&
-    isKeyed?.(keyedOf(ended)) !== false
+    isKeyed?.(toKeyedTask(ended)) !== false
 }
 
-function keyedOf({ name, taskId: id, task }: HistoryRun['ended']): KeyedTask {
+function toKeyedTask({ name, taskId: id, task }: HistoryRun['ended']): KeyedTask {
   return { name, id, tenant: task?.definition.tenant }
 }
 
@@ -194,14 +196,14 @@ export function keyPredicate(key: string): (task: KeyedTask) => boolean {
     let known = ids.get(of)
     if (known === undefined) {
       known = idsOfKey(name, key, tenant)
-      if (ids.size < IDS_MAX) ids.set(of, known)
+      if (ids.size < KEY_ID_CACHE_SIZE_MAX) ids.set(of, known)
     }
     return known.includes(id)
   }
 }
 
 /** The maximum number of handler and tenant pairs whose derived IDs are cached during a scan. */
-const IDS_MAX = 10_000
+const KEY_ID_CACHE_SIZE_MAX = 10_000
 
 /** Matches a suffix of a node ID, a prefix of a store ID, or a node name. Worker names start with the node name. */
 function ranOnNode({ node, worker }: RunView, wanted: string): boolean {
@@ -210,7 +212,7 @@ function ranOnNode({ node, worker }: RunView, wanted: string): boolean {
 }
 
 function countView(hour: number, name: string, states: readonly number[]): RunCount {
-  const counts = Object.fromEntries(COUNTED.map((state, i) => [state, states[i] ?? 0]))
+  const counts = Object.fromEntries(COUNTED_STATES.map((state, i) => [state, states[i] ?? 0]))
   return { hour, name, ...counts } as unknown as RunCount
 }
 
@@ -230,7 +232,9 @@ export function cursorText(place: Uint8Array): string {
 
 /** Parses a history cursor. Throws INVALID. */
 export function parseHistoryCursor(after: string): Uint8Array {
-  const place = /^[\w-]{24,400}$/.test(after) ? Uint8Array.from(Buffer.from(after, 'base64url')) : NO_PLACE
+  const place = /^[\w-]{24,400}$/.test(after)
+    ? Uint8Array.from(Buffer.from(after, 'base64url'))
+    : EMPTY_POSITION
   try {
     decodePosition(place)
     return place
@@ -244,7 +248,7 @@ export function parseHistoryCursor(after: string): Uint8Array {
   }
 }
 
-const NO_PLACE = new Uint8Array(0)
+const EMPTY_POSITION = new Uint8Array(0)
 
 /** Handles another node's history sync request. Rejects with INVALID if the request is malformed. */
 export async function handleHistorySync(
@@ -305,7 +309,7 @@ async function wereRetried(
     if (record !== undefined && record.life > life) answers.push(true)
     else if (now !== undefined) answers.push(now.retryRound > run.retryRound || now.endedAt !== run.endedAt)
     else {
-      const others = latest.get(taskId) ?? (await past.ofTask(range, taskId, RETRY_SEARCH_MAX))
+      const others = latest.get(taskId) ?? (await past.runsOfTask(range, taskId, RETRY_SEARCH_MAX))
       latest.set(taskId, others)
       answers.push(others.some(other => isLater(other, ended)))
     }
@@ -347,7 +351,7 @@ export class AttemptHistory {
     const { store, history } = this.#parts
     const notes = await history.notesOf({ range: store.rangeOf(id), instant: at, id })
     const attempts = (notes?.attempts ?? []).map(note => attemptView(note, at))
-    return { attempts, ownerThen: (await this.#ownerThen(id, at)) ?? null }
+    return { attempts, ownerThen: (await this.#ownerAtTime(id, at)) ?? null }
   }
 
   /** Also queries the other replicas if the owner is unknown or fewer than `count` attempts are recorded locally. */
@@ -365,11 +369,11 @@ export class AttemptHistory {
     }
   }
 
-  async #ownerThen(id: string, at: number): Promise<string | undefined> {
+  async #ownerAtTime(id: string, at: number): Promise<string | undefined> {
     const { store, mesh, now } = this.#parts
     const { runHistory: past } = store.history
     if (past === undefined || at > now()) return undefined
-    return mesh() === undefined ? past.startNodes.node : past.owners.ownerAt(store.rangeOf(id), at)
+    return mesh() === undefined ? past.nodesByStartId.node : past.owners.ownerAt(store.rangeOf(id), at)
   }
 }
 
@@ -379,7 +383,7 @@ export function isCounted({ end }: AttemptView): boolean {
 }
 
 /** Validates another node's response. */
-export function isNotedRun(value: unknown): value is RunNotesReport {
+export function isRunNotesReport(value: unknown): value is RunNotesReport {
   const { attempts, ownerThen } = (value ?? {}) as Partial<RunNotesReport>
   const isOwner = ownerThen === null || typeof ownerThen === 'string'
   return isOwner && Array.isArray(attempts) && attempts.every(isAttemptView)

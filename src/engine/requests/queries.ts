@@ -1,7 +1,7 @@
 /** Read-only calls for tasks, runs, results and logs. Records that are read from the index are not cached. */
 
 import { CarillonError } from '../../errors.ts'
-import { rangePartOf } from '../../lib/id-generator.ts'
+import { hashedSuffixStart } from '../../lib/id-generator.ts'
 import { parseRunId } from '../../model/task/ids.ts'
 import { isHiddenAsEnded, KEY_TTL_MS } from '../../model/task/pending.ts'
 import { isStrict } from '../../model/task/policy.ts'
@@ -13,15 +13,15 @@ import type { RecordedEvent } from '../events/event-types.ts'
 import type { EventReader } from '../events/events.ts'
 import type { LogPosition } from '../runs/commit-log.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
-import { type TaskExceptions, withoutPastSkips } from '../runs/schedule-exceptions.ts'
+import { type TaskCalendarRules, withoutPastSkips } from '../runs/schedule-exceptions.ts'
 import { endedRunView, openRunView, taskView } from '../runs/views.ts'
 import type { RecordKey } from '../store/index-reader.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { hasCalendars } from './calendars.ts'
 import { type HistoryQueries, keyPredicate } from './history.ts'
-import { bytesOf, EndedTasks, type ListedTask, listedView, withLastRuns } from './task-lists.ts'
+import { EndedTasks, estimateResponseBytes, type ListedTask, listedView, withLastRuns } from './task-lists.ts'
 
-const PAGE_MAX = 1000
+const PAGE_SIZE_MAX = 1000
 export const RUNS_MAX = 1000
 /**
  * The maximum number of tasks scanned for one response to another node. A longer scan would exceed the call's timeout.
@@ -33,14 +33,14 @@ const SCANNED_TASKS_MAX = 50_000
  */
 const RESPONSE_BYTES_MAX = 4 * 1024 * 1024
 /** The number of tasks loaded at a time from a list of IDs. */
-const LISTED_CHUNK = 100
+const LOAD_BATCH_SIZE = 100
 
 export class Queries {
   readonly #store: TaskStore<LiveRun>
   readonly #history: HistoryQueries
-  readonly #exceptions: TaskExceptions
+  readonly #exceptions: TaskCalendarRules
 
-  constructor(store: TaskStore<LiveRun>, history: HistoryQueries, exceptions: TaskExceptions) {
+  constructor(store: TaskStore<LiveRun>, history: HistoryQueries, exceptions: TaskCalendarRules) {
     this.#exceptions = exceptions
     this.#store = store
     this.#history = history
@@ -65,7 +65,7 @@ export class Queries {
 
   /** A page may end before `limit` if it grows large. Only a null `after` marks the last page. */
   async tasks(filter: TaskFilter, after: string | undefined, limit: number): Promise<CallResponses['tasks']> {
-    const max = Math.min(Math.max(1, limit), PAGE_MAX)
+    const max = Math.min(Math.max(1, limit), PAGE_SIZE_MAX)
     const tasks: ListedTask[] = []
     const matches = taskPredicate(filter)
     let bytes = 0
@@ -74,7 +74,7 @@ export class Queries {
     if (listed !== undefined) return this.#pageFromIds(listed, filter, at, max)
     const ended = new EndedTasks(this.#store, filter)
     for (;;) {
-      const page = await this.#store.page(at, PAGE_MAX)
+      const page = await this.#store.page(at, PAGE_SIZE_MAX)
       const { found, end } = await ended.join(page.records, { after: at, end: page.end, range: undefined })
       for (const each of found) {
         const view = each.view()
@@ -102,7 +102,7 @@ export class Queries {
   ): Promise<CallResponses['tasks']> {
     const from = after === undefined ? undefined : parseTaskCursor(after)
     const covered = new Set([...requested].filter(range => range >= (from?.range ?? 0) && owns(range)))
-    const max = Math.min(Math.max(1, limit), PAGE_MAX)
+    const max = Math.min(Math.max(1, limit), PAGE_SIZE_MAX)
     const ids = this.#idsInState(filter.state)
     const listed = ids === undefined ? undefined : this.#byRange(ids)
     const ended = new EndedTasks(this.#store, filter)
@@ -116,8 +116,8 @@ export class Queries {
       for (;;) {
         const page: { records: LiveRecord[]; end: RecordKey | undefined } =
           listed === undefined
-            ? await this.#store.page(at, PAGE_MAX, range)
-            : await this.#listedPage(listed.get(range) ?? [], at)
+            ? await this.#store.page(at, PAGE_SIZE_MAX, range)
+            : await this.#loadPageOfIds(listed.get(range) ?? [], at)
         const { found, end } = await ended.join(page.records, { after: at, end: page.end, range })
         if (!owns(range)) break
         scanned += found.length
@@ -179,12 +179,12 @@ export class Queries {
     return byRange
   }
 
-  async #listedPage(
+  async #loadPageOfIds(
     ids: readonly string[],
     after: RecordKey | undefined,
   ): Promise<{ records: LiveRecord[]; end: RecordKey | undefined }> {
     const rest = after === undefined ? ids : ids.filter(id => id > after.id)
-    const page = rest.slice(0, LISTED_CHUNK)
+    const page = rest.slice(0, LOAD_BATCH_SIZE)
     const records = (await this.#store.loadStored(page)).filter(record => record !== undefined)
     const last = page.at(-1)
     const end =
@@ -261,7 +261,7 @@ export class Queries {
       if (run !== undefined) return isRunEnd(run.state) ? this.#view(record, run) : undefined
       if (record.nextAt <= parsedRunId.instant) return undefined
     }
-    const strict = record === undefined ? this.#strictEnd(taskId, parsedRunId?.instant) : undefined
+    const strict = record === undefined ? this.#finishedStrictResult(taskId, parsedRunId?.instant) : undefined
     // Compare the whole run ID, because it also identifies the generation.
     if (strict !== undefined && (parsedRunId === undefined || strict.id === id)) return strict
     const ended = await this.#store.endedRuns(taskId, record, RUNS_MAX)
@@ -273,7 +273,7 @@ export class Queries {
     const last = parsedRunId === undefined ? past[0] : past.find(run => run.id === id)
     if (last !== undefined) return last
     // A generated ID implies that the task once existed, so it gets NO_RESULT instead.
-    if (record === undefined && rangePartOf(taskId) === 0) throw notFound(id)
+    if (record === undefined && hashedSuffixStart(taskId) === 0) throw notFound(id)
     throw new CarillonError('NO_RESULT', `"${id}" has finished, and its result is no longer retained.`)
   }
 
@@ -281,7 +281,7 @@ export class Queries {
    * Returns the result of an at-most-once or exactly-once task whose finished record is still in memory. Call this
    * before the asynchronous history lookup, during which the record could be evicted.
    */
-  #strictEnd(taskId: string, instant: number | undefined): RunView | undefined {
+  #finishedStrictResult(taskId: string, instant: number | undefined): RunView | undefined {
     const record = this.#store.stored(this.#store.rangeOf(taskId), taskId)
     if (record === undefined || !isStrict(record.definition.policy)) return undefined
     const run = instant === undefined ? record.runs.at(-1) : record.findRun(instant)
@@ -299,14 +299,14 @@ export class Queries {
     const matches = taskPredicate(filter)
     let bytes = 0
     let last: LiveRecord | undefined
-    for (let from = 0; from < ids.length; from += LISTED_CHUNK) {
-      for (const record of await this.#store.loadStored(ids.slice(from, from + LISTED_CHUNK))) {
+    for (let from = 0; from < ids.length; from += LOAD_BATCH_SIZE) {
+      for (const record of await this.#store.loadStored(ids.slice(from, from + LOAD_BATCH_SIZE))) {
         if (record === undefined) continue
         const view = listedView(this.#store, record, filter.whole === true)
         const isFull = tasks.length >= limit || bytes >= RESPONSE_BYTES_MAX
         if (!isFull && matches(view)) {
           tasks.push({ view, kept: [...record.kept], life: record.life, times: record })
-          bytes += bytesOf(record, filter.whole === true)
+          bytes += estimateResponseBytes(record, filter.whole === true)
           last = record
         }
         this.#store.release(record)
@@ -331,7 +331,7 @@ export class Queries {
  * check (engine/runs/schedule-exceptions.ts).
  */
 export async function withNextRuns<T extends Pick<ListedTask, 'view' | 'times'>>(
-  exceptions: TaskExceptions,
+  exceptions: TaskCalendarRules,
   tasks: readonly T[],
 ): Promise<T[]> {
   if (tasks.some(({ times }) => hasCalendars(times?.definition))) await exceptions.loadCalendars()

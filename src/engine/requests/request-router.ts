@@ -7,7 +7,7 @@ import { CarillonError, isCarillonError } from '../../errors.ts'
 import type { Definition } from '../../model/task/definition.ts'
 import {
   type CallRequest,
-  callOf,
+  callDefinitionOf,
   type EngineEvent,
   isTaskRequest,
   type TaskFilter,
@@ -21,15 +21,15 @@ import type { CommitLog } from '../runs/commit-log.ts'
 import type { LiveRun } from '../runs/live-run.ts'
 import type { Ownership } from '../runs/ownership.ts'
 import type { TaskStore } from '../store/task-store.ts'
-import { NO_ROUND, type Round } from './call-order.ts'
+import { NO_RETRY_ROUND, type RetryRound } from './call-order.ts'
 import type { Calls } from './calls.ts'
 import type { Responder } from './results.ts'
-import { type Results, type ScheduleCalls, type Scheduled, withCommitError } from './schedule.ts'
+import { type ScheduleCalls, type ScheduledBatch, type ScheduleResults, withCommitError } from './schedule.ts'
 import type { Session, SessionHost } from './session.ts'
 
 /** Receives the responses to its calls. Usually a session. */
 export interface Client {
-  scheduled(call: number, results: Results, count: number, copies: number): void
+  scheduled(call: number, results: ScheduleResults, count: number, copies: number): void
   answerText(call: number, json: string): void
   refuse(call: number, error: unknown): void
 }
@@ -55,7 +55,7 @@ interface Peers {
 
 /** Receives the results of a `schedule` batch. */
 export interface BatchResponder {
-  scheduled(results: Results, copies: number): void
+  scheduled(results: ScheduleResults, copies: number): void
 }
 
 interface RequestRouterParts {
@@ -91,14 +91,14 @@ export class RequestRouter implements SessionHost {
     if (peers !== undefined) peers.forwarder.schedule(session, call, definitions, mark)
     else {
       const count = definitions.length
-      const scheduled = (results: Results, copies: number): void =>
+      const scheduled = (results: ScheduleResults, copies: number): void =>
         session.scheduled(call, results, count, copies)
       this.scheduleHere(definitions, mark, { scheduled }, session.round)
     }
   }
 
   call(session: Session, call: number, request: CallRequest): void {
-    const isLocalOnly = callOf(request.method)?.isLocal === true
+    const isLocalOnly = callDefinitionOf(request.method)?.isLocal === true
     if (session.options.remote === true && isLocalOnly) return session.refuse(call, localOnlyError())
     const peers = this.#peersFor(session)
     if (peers === undefined) return this.callHere(session, call, request, session.round)
@@ -107,7 +107,7 @@ export class RequestRouter implements SessionHost {
       peers.forwarder.forget(session, request.call)
       return session.answer(call, {})
     }
-    const listed = listing(peers, request)
+    const listed = startMeshListing(peers, request)
     if (listed === undefined) return this.callHere(session, call, request, session.round)
     listed.then(
       page => session.answer(call, page),
@@ -118,7 +118,7 @@ export class RequestRouter implements SessionHost {
   /** Routes a call that the engine makes itself. */
   internalCall(client: Client & Responder, call: number, request: TaskRequest): void {
     const peers = this.#parts.peers()
-    if (peers === undefined) this.callHere(client, call, request, NO_ROUND)
+    if (peers === undefined) this.callHere(client, call, request, NO_RETRY_ROUND)
     else peers.forwarder.call(client, call, request)
   }
 
@@ -141,7 +141,7 @@ export class RequestRouter implements SessionHost {
     definitions: readonly Definition[],
     mark: number,
     responder: BatchResponder,
-    round: Round,
+    round: RetryRound,
   ): void {
     const { scheduleCalls, requestTurnEnd, failed } = this.#parts
     const scheduled = scheduleCalls.schedule(definitions, mark, round)
@@ -157,7 +157,7 @@ export class RequestRouter implements SessionHost {
     )
   }
 
-  callHere(responder: Responder, call: number, request: CallRequest, round: Round): void {
+  callHere(responder: Responder, call: number, request: CallRequest, round: RetryRound): void {
     const refused = (error: unknown): void => this.#reject(responder, call, error)
     this.#parts.calls.handle(responder, call, request, round).catch(refused)
   }
@@ -178,7 +178,7 @@ export class RequestRouter implements SessionHost {
     return session.options.direct === true ? undefined : this.#parts.peers()
   }
 
-  #acknowledge(responder: BatchResponder, { results, position }: Scheduled, count: number): void {
+  #acknowledge(responder: BatchResponder, { results, position }: ScheduledBatch, count: number): void {
     const { store, commitLog, requestTurnEnd } = this.#parts
     const refused = results.filter(result => result instanceof CarillonError).length
     // Nothing was written, so respond without waiting for a commit that a full disk could block.
@@ -198,7 +198,10 @@ export class RequestRouter implements SessionHost {
 }
 
 /** Starts a mesh-wide listing. Returns undefined for other calls, and for listings of specific local ranges. */
-function listing({ taskListing, historyListing }: Peers, request: CallRequest): Promise<object> | undefined {
+function startMeshListing(
+  { taskListing, historyListing }: Peers,
+  request: CallRequest,
+): Promise<object> | undefined {
   if ('ranges' in request && request.ranges !== undefined) return undefined
   if (request.method === 'tasks') return taskListing.page(request.filter, request.after, request.limit)
   if (request.method === 'history') return historyListing.page(request.filter, request.after, request.limit)

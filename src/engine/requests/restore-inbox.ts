@@ -8,7 +8,7 @@ import { ByteReader, tryDecode } from '../../lib/bytes.ts'
 import { isJson } from '../../lib/json.ts'
 import { Definition } from '../../model/task/definition.ts'
 import { writeNotice } from '../../model/task/notices.ts'
-import { NOT_YET } from '../../model/task/record.ts'
+import { BEFORE_ALL_TIMES } from '../../model/task/record.ts'
 import type { Completion, Notice } from '../../model/wire/backup.ts'
 import type { CallRequest } from '../../model/wire/calls.ts'
 import { isHidden } from '../../model/wire/settings.ts'
@@ -17,7 +17,7 @@ import type { LiveRecord } from '../runs/live-run.ts'
 import { encodeMarker, stampOf } from '../runs/when/markers.ts'
 
 const MESSAGES_MAX = 1000
-const ROUND_MAX = 2 ** 30
+const RETRY_ROUND_MAX = 2 ** 30
 const TIMESTAMP_MAX = 8.64e15
 
 /** Throws INVALID for a malformed inbox, before anything is written. */
@@ -32,7 +32,7 @@ export function restoreInbox(
     (when === undefined || isListOf(when?.completions, isCompletion))
   if (isHidden(id) || !isValid) throw invalidInbox(id)
   const messages = notices.map((notice, i) => encodeNotice(notice, id, `${caller} ${n} ${i}`, now()))
-  if (when?.createdAt === definition.madeAt && (when.lastAt ?? NOT_YET) === lastAt)
+  if (when?.createdAt === definition.madeAt && (when.lastAt ?? BEFORE_ALL_TIMES) === lastAt)
     for (const [i, { from, at }] of when.completions.entries())
       messages.push(
         encodeMarker(
@@ -87,7 +87,7 @@ function isId(value: unknown): boolean {
 }
 
 function isRound(value: number): boolean {
-  return Number.isInteger(value) && value >= 0 && value <= ROUND_MAX
+  return Number.isInteger(value) && value >= 0 && value <= RETRY_ROUND_MAX
 }
 
 function isTimestamp(value: unknown): boolean {

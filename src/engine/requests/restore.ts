@@ -12,7 +12,7 @@ import { ByteReader, CorruptBytes } from '../../lib/bytes.ts'
 import { Definition } from '../../model/task/definition.ts'
 import { isFollowUpId } from '../../model/task/derived-ids.ts'
 import { isStrict } from '../../model/task/policy.ts'
-import { NEVER, NONE_CLOSED, NOT_YET, TaskRecord } from '../../model/task/record.ts'
+import { BEFORE_ALL_TIMES, NEVER, NO_WATERMARKS, TaskRecord } from '../../model/task/record.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import { isTaskFinished, maxOccurrencesOf, retryManually } from '../../model/task/transitions.ts'
 import type { CallRequest, CallResponses } from '../../model/wire/calls.ts'
@@ -178,7 +178,7 @@ const STORE_LOCAL_FIELDS = {
   cancelled: false,
   cancelVersion: undefined,
   timesVersion: undefined,
-  closedBefore: NONE_CLOSED,
+  closedBefore: NO_WATERMARKS,
   ended: false,
 } satisfies Partial<LiveRecord>
 
@@ -186,8 +186,8 @@ const STORE_LOCAL_FIELDS = {
 function reschedule({ lifecycle, now }: RestoreParts, record: LiveRecord): void {
   const { definition } = record
   record.runs = record.runs.filter(run => run.attempt > 0 && !isRunEnd(run.state))
-  record.closed = NOT_YET
-  record.lastAt = NOT_YET
+  record.closed = BEFORE_ALL_TIMES
+  record.lastAt = BEFORE_ALL_TIMES
   const recurrence = lifecycle.occurrences.recurrence({ definition })
   const next = recurrence === undefined ? definition.at : recurrence.next(Math.floor(now()))
   if (next === undefined)

@@ -18,8 +18,8 @@ import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { Ownership } from '../runs/ownership.ts'
 import { runView } from '../runs/views.ts'
 import type { TaskStore } from '../store/task-store.ts'
-import { NO_ROUND, type Round, type TaskOrder } from './call-order.ts'
-import { idOf } from './change-tasks.ts'
+import { NO_RETRY_ROUND, type RetryRound, type TaskCallSequencer } from './call-order.ts'
+import { toTaskId } from './change-tasks.ts'
 import { notReplicatedYet, remoteResult } from './merge-responses.ts'
 import type { Queries } from './queries.ts'
 
@@ -32,14 +32,14 @@ export interface Responder {
 interface ResultCallsParts extends LateEventsParts {
   readonly store: TaskStore<LiveRun>
   readonly lifecycle: Lifecycle
-  readonly order: TaskOrder
+  readonly order: TaskCallSequencer
   readonly ownership: () => Ownership
   readonly mesh: () => MeshCalls | undefined
   readonly now: () => number
   readonly requestTurnEnd: () => void
   readonly queries: Queries
   /** Throws if this node cannot respond for the task, for example because it is not the owner. */
-  readonly check: (id: string, round: Round) => void
+  readonly check: (id: string, round: RetryRound) => void
 }
 
 export class ResultCalls {
@@ -62,8 +62,8 @@ export class ResultCalls {
   ended(record: LiveRecord, run: LiveRun, isInherited: boolean): void {
     const { events, store } = this.#parts
     if (events.failureReader !== undefined) reportFailure(events.failureReader, record, run)
-    if (!isInherited || store.mesh.drafts.undecided.takeEnd(record.range, run))
-      return this.#announce(record, run)
+    if (!isInherited || store.mesh.drafts.undecided.claimRunEndEvent(record.range, run))
+      return this.#publishOutcome(record, run)
     // Another process should have emitted this event but may have crashed, so tell subscribers that an event may be
     // missing.
     events.watcher?.countDropped(record.definition.name)
@@ -71,7 +71,7 @@ export class ResultCalls {
   }
 
   /** Emits a finished run's events and responds to its waiters, once the outcome is committed. */
-  #announce(record: LiveRecord, run: LiveRun): void {
+  #publishOutcome(record: LiveRecord, run: LiveRun): void {
     const { events } = this.#parts
     const { wantsRuns, watcher } = events
     const notifyWatcher =
@@ -108,7 +108,8 @@ export class ResultCalls {
 
   /** Handles an outcome that was replicated from another node. */
   endedElsewhere(record: LiveRecord, run: LiveRun): void {
-    if (this.#parts.store.mesh.drafts.undecided.takeEnd(record.range, run)) this.#announce(record, run)
+    if (this.#parts.store.mesh.drafts.undecided.claimRunEndEvent(record.range, run))
+      this.#publishOutcome(record, run)
     else this.#resolveWaiters(record, run)
   }
 
@@ -135,7 +136,9 @@ export class ResultCalls {
     const runs = run === undefined ? [] : [this.#parts.lifecycle.runId(run)]
     for (const id of [...runs, record.id]) {
       for (const { owner, call } of this.#waiters.take(id))
-        this.answer(owner, call, id, true, NO_ROUND).catch((error: unknown) => owner.refuse(call, error))
+        this.answer(owner, call, id, true, NO_RETRY_ROUND).catch((error: unknown) =>
+          owner.refuse(call, error),
+        )
     }
   }
 
@@ -143,7 +146,7 @@ export class ResultCalls {
   released(ranges: ReadonlySet<number>): void {
     if (this.#waiters.size === 0) return
     const { store, ownership } = this.#parts
-    const rangeOf = (key: string): number => store.rangeOf(idOf(key))
+    const rangeOf = (key: string): number => store.rangeOf(toTaskId(key))
     for (const { key, waiters } of this.#waiters.takeAll(key => ranges.has(rangeOf(key)))) {
       const error = ownership().rejection(rangeOf(key)) ?? movedError(key)
       for (const { owner, call } of waiters) owner.refuse(call, error)
@@ -156,11 +159,17 @@ export class ResultCalls {
   }
 
   /** Responds with the result of a task or run. Without `wait`, an unfinished run gets `run: null`. */
-  async answer(responder: Responder, call: number, id: string, wait: boolean, round: Round): Promise<void> {
+  async answer(
+    responder: Responder,
+    call: number,
+    id: string,
+    wait: boolean,
+    round: RetryRound,
+  ): Promise<void> {
     this.#parts.check(id, round)
     // Wait for the task's uncommitted changes first. If the caller has just recreated the task, it must not get the
     // previous task's result.
-    const decided = (): Promise<unknown> | undefined => this.#parts.store.decided(idOf(id))
+    const decided = (): Promise<unknown> | undefined => this.#parts.store.whenCommitDecided(toTaskId(id))
     const proposed = decided()
     if (proposed !== undefined) await proposed
     // Register before the lookup, because the run may finish or the caller may cancel during the read.
@@ -169,7 +178,7 @@ export class ResultCalls {
     const findEnd = (): Promise<RunView | undefined> => this.#findResult(id, wait, position)
     try {
       const run = await this.#parts.order.after(
-        [{ id: idOf(id) }],
+        [{ id: toTaskId(id) }],
         () => (proposed ?? decided())?.then(findEnd) ?? findEnd(),
       )
       this.#parts.check(id, round)
@@ -188,7 +197,7 @@ export class ResultCalls {
     } catch (error) {
       const mesh = this.#parts.mesh()
       if (mesh === undefined || !isCarillonError(error)) throw error
-      const end = remoteResult(id, await mesh.others.known(idOf(id)))
+      const end = remoteResult(id, await mesh.others.known(toTaskId(id)))
       if (end !== 'open' && end !== undefined) return end
       if (end === undefined || error.code !== 'NOT_FOUND') throw error
       if (wait) throw notReplicatedYet(id)
@@ -299,7 +308,7 @@ const NO_WAITERS: readonly never[] = Object.freeze([])
 
 export const REPORT_INTERVAL_MS = 60_000
 /** Beyond this many handlers, the least recently reported handler is evicted. */
-const NAMES_MAX = 1000
+const TRACKED_HANDLERS_MAX = 1000
 
 interface LastReport {
   at: number
@@ -309,7 +318,7 @@ interface LastReport {
 
 export class FailureThrottle {
   readonly #now: () => number
-  readonly #names = new Map<string, LastReport>()
+  readonly #lastReportByHandler = new Map<string, LastReport>()
 
   constructor(now: () => number) {
     this.#now = now
@@ -318,14 +327,15 @@ export class FailureThrottle {
   /** Records a failure. Returns the number of failures to report now, or 0 if the report is suppressed. */
   add(name: string): number {
     const now = this.#now()
-    const lastReport = this.#names.get(name)
+    const lastReport = this.#lastReportByHandler.get(name)
     if (lastReport !== undefined && Math.abs(now - lastReport.at) < REPORT_INTERVAL_MS) {
       lastReport.suppressed++
       return 0
     }
-    this.#names.delete(name)
-    this.#names.set(name, { at: now, suppressed: 0 })
-    if (this.#names.size > NAMES_MAX) this.#names.delete(this.#names.keys().next().value as string)
+    this.#lastReportByHandler.delete(name)
+    this.#lastReportByHandler.set(name, { at: now, suppressed: 0 })
+    if (this.#lastReportByHandler.size > TRACKED_HANDLERS_MAX)
+      this.#lastReportByHandler.delete(this.#lastReportByHandler.keys().next().value as string)
     return 1 + (lastReport?.suppressed ?? 0)
   }
 }

@@ -7,19 +7,19 @@ import { CarillonError, isCarillonError } from '../../errors.ts'
 import { ByteReader, CorruptBytes } from '../../lib/bytes.ts'
 import { Definition, withTimes } from '../../model/task/definition.ts'
 import { hashText, isFollowUpId, requestNumberOf } from '../../model/task/derived-ids.ts'
-import { inquiriesFor } from '../../model/task/notices.ts'
+import { outcomeInquiriesFor } from '../../model/task/notices.ts'
 import type { Policy } from '../../model/task/policy.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import { NEVER, TaskRecord } from '../../model/task/record.ts'
 import { hasScheduleEnded } from '../../model/task/schedule/recurrence.ts'
 import type { Recurring } from '../../model/task/schedule/schedule.ts'
-import { keyPart } from '../../model/task/staged.ts'
+import { toSortableKeyPart } from '../../model/task/staged.ts'
 import { distinctGeneration } from '../../model/task/strict-precedence.ts'
 import { carriedOccurrenceCount, maxOccurrencesOf } from '../../model/task/transitions.ts'
 import type { ScheduleStatus } from '../../model/wire/frame.ts'
 import { FOLLOW_UPS_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
 import type { LogPosition } from '../runs/commit-log.ts'
-import { notCommitted } from '../runs/commit-log.ts'
+import { notCommittedError } from '../runs/commit-log.ts'
 import type { EngineContext } from '../runs/context.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
@@ -27,13 +27,13 @@ import type { OwnedTask } from '../runs/ownership.ts'
 import { isSameIgnoringSkips, replaceTask, withExistingJitter } from '../runs/replace-definition.ts'
 import { receiptIdOf, writeReceipt } from '../runs/strict/receipts.ts'
 import type { KnownRequest } from '../store/request-log.ts'
-import { stage } from '../store/staged-records.ts'
+import { writeStagedItem } from '../store/staged-records.ts'
 import { checkNewSchedule, hasCalendars } from './calendars.ts'
-import type { Round, TaskOrder } from './call-order.ts'
+import type { RetryRound, TaskCallSequencer } from './call-order.ts'
 
 interface ScheduleCallsParts extends EngineContext {
   readonly lifecycle: Lifecycle
-  readonly order: TaskOrder
+  readonly order: TaskCallSequencer
   /** Returns an error if the node currently accepts no new work. */
   readonly refusal: () => CarillonError | undefined
   /** Returns an error if the handler's queue limit rejects another task that is due now. */
@@ -52,7 +52,11 @@ export class ScheduleCalls {
   }
 
   /** Schedules one caller's batch in order. Returns a promise only if the batch must wait for a read. */
-  schedule(definitions: readonly Definition[], mark: number, round: Round): Scheduled | Promise<Scheduled> {
+  schedule(
+    definitions: readonly Definition[],
+    mark: number,
+    round: RetryRound,
+  ): ScheduledBatch | Promise<ScheduledBatch> {
     return this.#parts.order.change(definitions, () =>
       definitions.some(hasCalendars)
         ? this.#withCalendars(definitions, mark, round)
@@ -61,7 +65,11 @@ export class ScheduleCalls {
   }
 
   /** Refreshes the calendars first, because one may have just been set on another node. */
-  async #withCalendars(definitions: readonly Definition[], mark: number, round: Round): Promise<Scheduled> {
+  async #withCalendars(
+    definitions: readonly Definition[],
+    mark: number,
+    round: RetryRound,
+  ): Promise<ScheduledBatch> {
     try {
       await this.#parts.lifecycle.exceptions.calendars.refresh()
     } catch (error) {
@@ -71,7 +79,11 @@ export class ScheduleCalls {
     return this.#schedule(definitions, mark, round)
   }
 
-  #schedule(definitions: readonly Definition[], mark: number, round: Round): Scheduled | Promise<Scheduled> {
+  #schedule(
+    definitions: readonly Definition[],
+    mark: number,
+    round: RetryRound,
+  ): ScheduledBatch | Promise<ScheduledBatch> {
     const { store, now, commitLog } = this.#parts
     const first = definitions[0]
     if (first === undefined) return { results: [], position: commitLog().position() }
@@ -99,9 +111,9 @@ export class ScheduleCalls {
   #rejectBatch(
     definitions: readonly Definition[],
     caller: string,
-    round: Round,
+    round: RetryRound,
     refusal: CarillonError,
-  ): Scheduled {
+  ): ScheduledBatch {
     const { store, commitLog } = this.#parts
     const position = commitLog().position()
     const results = definitions.map(definition =>
@@ -112,7 +124,12 @@ export class ScheduleCalls {
     return { results, position }
   }
 
-  #scheduleAll(definitions: readonly Definition[], caller: string, at: number, round: Round): Scheduled {
+  #scheduleAll(
+    definitions: readonly Definition[],
+    caller: string,
+    at: number,
+    round: RetryRound,
+  ): ScheduledBatch {
     const { ownership, commitLog } = this.#parts
     const noQuorum = ownership().quorumRejection()
     const position = commitLog().position()
@@ -152,18 +169,18 @@ export class ScheduleCalls {
   #scheduleOne(
     definition: Definition,
     caller: string,
-    round: Round,
+    round: RetryRound,
     position: LogPosition,
     noQuorum?: CarillonError,
   ): ScheduleResult | undefined {
     try {
       const { store, ownership, now } = this.#parts
-      const task = ownership().isShared ? this.#subjectOf(definition) : undefined
+      const task = ownership().isShared ? this.#taskForOwnershipCheck(definition) : undefined
       if (task !== undefined) {
         const isEarly = !definition.isGenerated && store.isBeingCreated(definition.id)
         const refusal = round.checkChange(
           task.range,
-          ownership().rejectionOf(task) ?? (isEarly ? notCommitted('stalled') : undefined),
+          ownership().rejectionOf(task) ?? (isEarly ? notCommittedError('stalled') : undefined),
         )
         if (refusal !== undefined) return refusal
         position.addStrict(task)
@@ -193,11 +210,11 @@ export class ScheduleCalls {
    * Returns the range and definition that decide whether this call needs a Raft commit. If the ID already belongs to an
    * at-most-once or exactly-once task, that task decides, whatever the new guarantee is.
    */
-  #subjectOf(definition: Definition): OwnedTask {
+  #taskForOwnershipCheck(definition: Definition): OwnedTask {
     const { store } = this.#parts
     const task = { range: store.rangeOf(definition.id, definition.range), definition }
     if (definition.isGenerated || isStrict(definition.policy)) return task
-    const known = store.subjectOf(definition.id)
+    const known = store.changeTargetOf(definition.id)
     return isStrict(known.definition.policy) ? known : task
   }
 
@@ -226,23 +243,25 @@ export class ScheduleCalls {
     }
     // The request ID derives from the run ID, so the follow-ups of a repeated attempt are deduplicated.
     const isForOutbox = store.rangeOf(definition.id) !== source
-    if (this.#findRequest(definition, isForOutbox) !== undefined) return this.#inquire(definition, source)
+    if (this.#findRequest(definition, isForOutbox) !== undefined)
+      return this.#requestChildOutcome(definition, source)
     if (isForOutbox) {
       for (const { id } of store.outboxOf(source)) if (id === definition.id) return undefined
       return this.#createRecord(definition, source, 0, true)
     }
-    if (this.#wasCreated(definition.id)) return this.#inquire(definition, source)
-    const { isProposing, isBypassed } = store.mesh.drafts
+    if (this.#wasCreated(definition.id)) return this.#requestChildOutcome(definition, source)
+    const { isProposing, isConsensusBypassed: isBypassed } = store.mesh.drafts
     if (isProposing || isBypassed || !isStrict(definition.policy)) this.#create(definition)
     else {
       // The follow-up needs a Raft commit, but its at-least-once parent run does not wait for one. Store the definition
       // now, and let the range's owner create the task later.
       const item = {
         kind: 'follow-up',
-        key: `${keyPart(this.#parts.hlc())}-${hashText(definition.id)}`,
+        key: `${toSortableKeyPart(this.#parts.hlc())}-${hashText(definition.id)}`,
         bytes,
       } as const
-      for (const part of stage(store, source, item, this.#parts.now())) this.#parts.lifecycle.settle(part)
+      for (const part of writeStagedItem(store, source, item, this.#parts.now()))
+        this.#parts.lifecycle.settle(part)
     }
     return undefined
   }
@@ -251,8 +270,8 @@ export class ScheduleCalls {
    * Handles a duplicate request for a child task by asking the child to report its outcome again. The first report may
    * have gone to an earlier instance of the parent task.
    */
-  #inquire(definition: Definition, source: number): LiveRecord | undefined {
-    const [inquiry] = inquiriesFor(definition, this.#parts.now())
+  #requestChildOutcome(definition: Definition, source: number): LiveRecord | undefined {
+    const [inquiry] = outcomeInquiriesFor(definition, this.#parts.now())
     return inquiry && this.followUp(inquiry, source)
   }
 
@@ -309,7 +328,7 @@ export class ScheduleCalls {
         writeReceipt(store, definition.id, source, this.#parts.now())
         this.#createOrDiscard(definition, position)
       })
-    if (isRepeated) this.#inquire(definition, range)
+    if (isRepeated) this.#requestChildOutcome(definition, range)
     return position
   }
 
@@ -510,16 +529,20 @@ export class ScheduleCalls {
 }
 
 /** `undefined` means created. */
-export type Results = ReadonlyArray<ScheduleResult | undefined>
+export type ScheduleResults = ReadonlyArray<ScheduleResult | undefined>
 
-export interface Scheduled {
-  readonly results: Results
+export interface ScheduledBatch {
+  readonly results: ScheduleResults
   /** The position that must be committed before the response is sent. */
   readonly position: LogPosition
 }
 
 /** Replaces all successful results with the commit error. Rejected tasks keep their own errors. */
-export function withCommitError(results: Results, count: number, error: CarillonError): Results {
+export function withCommitError(
+  results: ScheduleResults,
+  count: number,
+  error: CarillonError,
+): ScheduleResults {
   return Array.from({ length: count }, (_, i) => (results[i] instanceof CarillonError ? results[i] : error))
 }
 
@@ -527,7 +550,7 @@ const EXISTS = 'exists'
 const REPLACED = 'replaced'
 
 /** An empty result list means that all tasks were created. */
-const ALL_CREATED: Results = Object.freeze([])
+const ALL_CREATED: ScheduleResults = Object.freeze([])
 
 /** Makes an immediate FIFO task due by the owner's clock, because the caller's clock may be ahead. */
 function clampToOwnerClock(definition: Definition, now: number): Definition {

@@ -9,12 +9,12 @@ import { readDefinition } from '../../model/task/change.ts'
 import type { Definition } from '../../model/task/definition.ts'
 import { type CallRequest, type EngineEvent, validateRequest } from '../../model/wire/calls.ts'
 import {
-  ITEMS_MAX,
+  ITEMS_PER_MESSAGE_MAX,
   JSON_BYTES_MAX,
   MESSAGE,
   type OwnedRanges,
   parseJson,
-  SAME_ERROR,
+  REPEATED_ERROR_STATUS,
   SCHEDULE_STATUS,
   wireError,
   writeOwnedRanges,
@@ -22,8 +22,8 @@ import {
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
 import type { DueRun } from '../dispatch/due-run.ts'
 import type { WorkerConnection } from '../dispatch/worker-connection.ts'
-import { NO_ROUND, RejectedRounds, type Round } from './call-order.ts'
-import type { Results } from './schedule.ts'
+import { NO_RETRY_ROUND, RejectedRounds, type RetryRound } from './call-order.ts'
+import type { ScheduleResults } from './schedule.ts'
 
 export interface SessionHost {
   schedule(session: Session, call: number, definitions: readonly Definition[], mark: number): void
@@ -61,7 +61,7 @@ export class Session {
   readonly #out = new ByteWriter(16 * 1024)
   readonly #rejectedRounds = new RejectedRounds()
   /** The retry round of the messages being decoded (call-order.ts). */
-  round: Round = NO_ROUND
+  round: RetryRound = NO_RETRY_ROUND
   #open = true
 
   constructor(
@@ -94,7 +94,7 @@ export class Session {
     this.#out.reset()
   }
 
-  scheduled(call: number, results: Results, count: number, copies: number): void {
+  scheduled(call: number, results: ScheduleResults, count: number, copies: number): void {
     const out = this.#out
     out.u8(MESSAGE.scheduled)
     out.varuint(call)
@@ -104,7 +104,7 @@ export class Session {
     let error: CarillonError | undefined
     for (const result of results) {
       if (!(result instanceof CarillonError)) out.u8(SCHEDULE_STATUS.indexOf(result ?? 'created'))
-      else if (result === error) out.u8(SAME_ERROR)
+      else if (result === error) out.u8(REPEATED_ERROR_STATUS)
       else {
         error = result
         out.u8(SCHEDULE_STATUS.indexOf('error'))
@@ -199,7 +199,7 @@ export class Session {
     const call = reader.varuint()
     const mark = reader.varuint()
     const count = reader.varuint()
-    if (count === 0 || count > ITEMS_MAX) throw new CorruptBytes(`${count} items in a batch`)
+    if (count === 0 || count > ITEMS_PER_MESSAGE_MAX) throw new CorruptBytes(`${count} items in a batch`)
     const definitions: Definition[] = []
     for (let i = 0; i < count; i++) definitions.push(readDefinition(reader, reader.u32le()))
     this.#host.schedule(this, call, definitions, mark)

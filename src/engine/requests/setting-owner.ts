@@ -30,7 +30,7 @@ import type { CommitLog, LogPosition } from '../runs/commit-log.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { Ownership } from '../runs/ownership.ts'
 import type { TaskStore } from '../store/task-store.ts'
-import type { Round } from './call-order.ts'
+import type { RetryRound } from './call-order.ts'
 import { notReplicatedYet } from './merge-responses.ts'
 
 type ReadRequest = CallRequest<'setting'>
@@ -51,7 +51,7 @@ interface SettingRecordsParts {
 }
 
 /** All setting tasks use a fixed generation, so concurrent creations produce the same task. */
-const GENERATION = 1
+const SETTING_TASK_GENERATION = 1
 
 export class SettingRecords {
   readonly #parts: SettingRecordsParts
@@ -77,11 +77,11 @@ export class SettingRecords {
     return { setting: known === hashText(text) ? null : text }
   }
 
-  async change(request: ChangeRequest, round: Round): Promise<CallResponses['change-setting']> {
+  async change(request: ChangeRequest, round: RetryRound): Promise<CallResponses['change-setting']> {
     const { caller, n, madeAt, id, change, joins } = request
     const { store, now, ownership, mesh } = this.#parts
     const name = checkedName(id)
-    const entriesToMerge = joins === undefined ? undefined : readText(joins, 'INVALID')
+    const entriesToMerge = joins === undefined ? undefined : parseSettingText(joins, 'INVALID')
     let record = await this.#load(id)
     const isElsewhere = record === undefined && (await this.#existsOnReplicas(id))
     if (isElsewhere) record = await this.#load(id)
@@ -109,7 +109,7 @@ export class SettingRecords {
       if (settingText(after) !== settingText(before)) this.#write(record, request, after, position)
       else if (record !== undefined) position.addAll(range, record.dots)
     }
-    await this.#committed(position)
+    await this.#awaitCommit(position)
     this.#parts.settingChanged(name)
     return { version }
   }
@@ -128,7 +128,7 @@ export class SettingRecords {
       replaceDefinition(record, definition, INSTANT_MAX, 0, hlc(), store.actorOf(record))
       store.created(record)
     } else {
-      const created = new TaskRecord<LiveRun>(id, range, GENERATION, true, definition)
+      const created = new TaskRecord<LiveRun>(id, range, SETTING_TASK_GENERATION, true, definition)
       created.hlc = hlc()
       created.actor = store.actorOf(created)
       commitLog().atomically(created, () => {
@@ -154,7 +154,7 @@ export class SettingRecords {
     return (await store.load([id]))[0]
   }
 
-  #committed(position: LogPosition): Promise<void> {
+  #awaitCommit(position: LogPosition): Promise<void> {
     const { commitLog, requestTurnEnd } = this.#parts
     return new Promise((resolve, reject) => {
       commitLog().committed(position, error => (error === undefined ? resolve() : reject(error)))
@@ -164,10 +164,12 @@ export class SettingRecords {
 }
 
 function settingOf(record: LiveRecord | undefined): Setting {
-  return record === undefined ? NO_SETTING : readText(utf8Of(record.definition.payload), 'STORE_FORMAT')
+  return record === undefined
+    ? NO_SETTING
+    : parseSettingText(utf8Of(record.definition.payload), 'STORE_FORMAT')
 }
 
-function readText(text: string, code: ErrorCode): Setting {
+function parseSettingText(text: string, code: ErrorCode): Setting {
   try {
     return readSetting(text)
   } catch (cause) {

@@ -75,7 +75,7 @@ export class Settings {
     const cached = this.#get(name)
     cached.listeners.add(listener)
     if (cached.hash !== undefined) listener(entriesOf(cached.setting))
-    this.#fetch(cached)
+    this.#fetchFromOwner(cached)
     return () => cached.listeners.delete(listener)
   }
 
@@ -110,7 +110,7 @@ export class Settings {
     const isFresh = cached.timer !== undefined || cached.isAsking || !this.#parts.isShared()
     if (isFresh && hasChanged()) return Promise.resolve(answer())
     const answered = cached.polls.wait(waitMs, hasChanged, answer)
-    if (!isFresh || cached.hash === undefined) this.#fetch(cached)
+    if (!isFresh || cached.hash === undefined) this.#fetchFromOwner(cached)
     return answered
   }
 
@@ -124,7 +124,7 @@ export class Settings {
   receiveNotification(name: string): void {
     for (const onNotification of this.#changeCallbacks) if (onNotification.name === name) onNotification.act()
     const cached = this.#cache.get(name as SettingName)
-    if (cached !== undefined && isWatched(cached)) this.#fetch(cached)
+    if (cached !== undefined && isWatched(cached)) this.#fetchFromOwner(cached)
   }
 
   stop(): void {
@@ -151,7 +151,7 @@ export class Settings {
     return cached
   }
 
-  #fetch(cached: CachedSetting): void {
+  #fetchFromOwner(cached: CachedSetting): void {
     if (this.#isStopped) return
     if (cached.isAsking) {
       cached.isStale = true
@@ -172,7 +172,7 @@ export class Settings {
     cached.isAsking = false
     if (cached.isStale) {
       cached.isStale = false
-      return this.#fetch(cached)
+      return this.#fetchFromOwner(cached)
     }
     if (this.#isStopped || !isWatched(cached)) return
     if (cached.hash !== undefined && !this.#parts.isShared()) return
@@ -180,7 +180,7 @@ export class Settings {
       this.#receivesNotifications ? POLL_INTERVAL_MS : FAST_POLL_INTERVAL_MS,
       () => {
         cached.timer = undefined
-        if (isWatched(cached)) this.#fetch(cached)
+        if (isWatched(cached)) this.#fetchFromOwner(cached)
       },
     )
   }

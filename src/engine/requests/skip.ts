@@ -20,7 +20,7 @@ import type { CallRequest } from '../../model/wire/calls.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import { isFromCompletion, lastProcessedAt } from '../runs/schedule-exceptions.ts'
-import { SKIPS_MAX, setSkips, withoutSpan, withSpan } from '../runs/skips.ts'
+import { addSkipSpan, removeSkipSpan, SKIPS_MAX, setSkips } from '../runs/skips.ts'
 import type { TaskStore } from '../store/task-store.ts'
 
 interface SkipParts {
@@ -49,20 +49,20 @@ export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, re
     )
   const processedUpTo = Math.min(lastProcessedAt(record), Math.max(record.lastAt, Math.floor(parts.now())))
   const before = schedule.skips ?? []
-  const instants = unskippedOf(parts, record)
+  const instants = recurrenceWithoutSkips(parts, record)
   const next = definition.hasExtendedSchedule ? exceptions.upcoming(record) : record.nextAt
   let span = at === undefined ? undefined : parseSpan(at, tz ?? zoneNameOf(schedule), parts.now())
   // If an undo matches a stored skip exactly, do not shift it by the task's jitter. Earlier releases stored skipped
   // days without that shift.
   const isStored = undo === true && before.some(({ from, to }) => from === span?.from && to === span.to)
   if (span !== undefined && !isStored)
-    span = dueSpanOf(span, new Jitter(definition, exceptions.of(definition)), instants)
+    span = applyJitterToSpan(span, new Jitter(definition, exceptions.of(definition)), instants)
   let changed: readonly Skip[]
   let skips: readonly Skip[]
   if (undo === true) {
     const { from, to } = span ?? { from: 0, to: INSTANT_MAX }
     changed = before.map(each => ({ from: Math.max(each.from, from), to: Math.min(each.to, to) }))
-    skips = withoutSpan(before, { from, to })
+    skips = removeSkipSpan(before, { from, to })
   } else {
     if (span === undefined && next === NEVER)
       throw new CarillonError('CONFLICT', `Task "${id}" has no upcoming occurrence to skip.`)
@@ -79,7 +79,7 @@ export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, re
     )
       span = { from: processedUpTo + 1, to }
     changed = [span]
-    skips = withSpan(before, span)
+    skips = addSkipSpan(before, span)
   }
   // Past skips matter only for backfills, so drop them to make room.
   while (skips.length > SKIPS_MAX && (skips[0] as Skip).to <= processedUpTo) skips = skips.slice(1)
@@ -103,7 +103,7 @@ export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, re
 }
 
 /** Returns the task's recurrence without its skips. */
-function unskippedOf({ lifecycle }: SkipParts, record: LiveRecord): Recurrence {
+function recurrenceWithoutSkips({ lifecycle }: SkipParts, record: LiveRecord): Recurrence {
   const { definition, nextAt } = record
   const exceptions = lifecycle.exceptions.of(definition)
   if (exceptions === undefined)
@@ -137,7 +137,7 @@ function parseSpan(at: number | string, tz: string, now: number): Skip {
  * Shifts a skipped period by the task's jitter. Users give the times without jitter, but skips store the times at which
  * runs are actually due.
  */
-function dueSpanOf({ from, to }: Skip, jitter: Jitter, instants: Recurrence): Skip {
+function applyJitterToSpan({ from, to }: Skip, jitter: Jitter, instants: Recurrence): Skip {
   if (from < to)
     return { from: jitter.boundaryOf(from, instants), to: jitter.boundaryOf(to + 1, instants) - 1 }
   const at = jitter.dueOf(from, instants)

@@ -2,10 +2,10 @@
 
 import { isCarillonError } from '../../errors.ts'
 import { parseRunId } from '../../model/task/ids.ts'
-import { isWhen } from '../../model/task/when.ts'
+import { isDependencySchedule } from '../../model/task/when.ts'
 import type { CallResponses, KnownTask, MeshCalls } from '../../model/wire/calls.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
-import { idOf } from './change-tasks.ts'
+import { toTaskId } from './change-tasks.ts'
 import type { HistoryQueries } from './history.ts'
 import { remoteRuns } from './merge-responses.ts'
 import { notFound, type Queries, type RecentLogs, RUNS_MAX } from './queries.ts'
@@ -20,7 +20,7 @@ interface TaskDetailsParts {
 }
 
 /** The number of finished runs whose log lines are returned. */
-const LOGGED_RUNS = 10
+const RUNS_WITH_LOGS_MAX = 10
 /** The maximum number of a task's runs reported to another node. */
 const REPORTED_RUNS_MAX = 100
 
@@ -33,7 +33,7 @@ export class TaskDetails {
 
   async task(id: string): Promise<CallResponses['task']> {
     const { task } = await this.#parts.queries.task(id)
-    if (task === null || !isWhen(task.schedule)) return { task }
+    if (task === null || !isDependencySchedule(task.schedule)) return { task }
     const { when } = this.#parts.lifecycle
     const isWaiting = task.occurrences < (task.schedule.max ?? Number.POSITIVE_INFINITY)
     const waitsFor = isWaiting ? when.waitsFor(id, task.schedule.when.all) : []
@@ -53,15 +53,15 @@ export class TaskDetails {
   /** Merges the logs of finished runs from the history with the in-memory logs of other runs. */
   async logs(id: string): Promise<CallResponses['logs']['logs']> {
     const parsedRunId = parseRunId(id)
-    const past = await this.#parts.history.linesOf(idOf(id), parsedRunId?.instant, LOGGED_RUNS)
+    const past = await this.#parts.history.linesOf(toTaskId(id), parsedRunId?.instant, RUNS_WITH_LOGS_MAX)
     const ended = new Set(past.map(({ run }) => run))
-    const open = this.#parts.logs.of(idOf(id), parsedRunId && id).filter(({ run }) => !ended.has(run))
+    const open = this.#parts.logs.of(toTaskId(id), parsedRunId && id).filter(({ run }) => !ended.has(run))
     return [...past, ...open].sort((a, b) => a.at - b.at)
   }
 
   /** Returns a task's runs, or a single run if `id` is a run ID. */
   async runs(id: string, limit: number): Promise<CallResponses['runs']> {
-    const taskId = idOf(id)
+    const taskId = toTaskId(id)
     if (taskId === id) return this.#runsOf(id, limit)
     const { runs } = await this.#runsOf(taskId, RUNS_MAX)
     const found = runs.filter(run => run.id === id)

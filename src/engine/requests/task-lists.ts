@@ -5,7 +5,7 @@
 
 import { isNotice } from '../../model/task/notices.ts'
 import type { Run } from '../../model/task/record.ts'
-import { FAILURES_MAX, type RunEnd } from '../../model/task/states.ts'
+import { CONSECUTIVE_FAILURES_MAX, type RunEnd } from '../../model/task/states.ts'
 import { isChunkTask } from '../../model/task/steps/chunks.ts'
 import { isExhaustedTombstone } from '../../model/task/transitions.ts'
 import type { LastRun, TaskView } from '../../model/task/views.ts'
@@ -37,7 +37,7 @@ interface CandidatePage {
 }
 
 /** The maximum number of tasks without a record to read per page. */
-const READ_MAX = 1000
+const FINISHED_TASKS_PER_PAGE_MAX = 1000
 
 export class EndedTasks {
   readonly #store: TaskStore<LiveRun>
@@ -75,7 +75,7 @@ export class EndedTasks {
       kept: record.kept,
       times: record,
       life: record.life,
-      bytes: () => bytesOf(record, this.#isExport),
+      bytes: () => estimateResponseBytes(record, this.#isExport),
     }))
     if (this.#finishedKeys.length === 0) return { found, end }
     // A record takes precedence over a retained result, because the task may have been recreated.
@@ -86,8 +86,9 @@ export class EndedTasks {
       (end === undefined || compareKeys(place, end) <= 0) &&
       !known.has(place.id)
     const places = this.#finishedKeys.filter(isInPage)
-    const last = places.length > READ_MAX ? places[READ_MAX - 1] : undefined
-    const kept = await this.#store.lastRuns(places.slice(0, READ_MAX).map(({ id }) => id))
+    const last =
+      places.length > FINISHED_TASKS_PER_PAGE_MAX ? places[FINISHED_TASKS_PER_PAGE_MAX - 1] : undefined
+    const kept = await this.#store.lastRuns(places.slice(0, FINISHED_TASKS_PER_PAGE_MAX).map(({ id }) => id))
     const gone = kept.map(ended => ({
       range: ended.range,
       id: ended.taskId,
@@ -110,7 +111,7 @@ function compareKeys(a: RecordKey, b: RecordKey): number {
   return a.range - b.range || (a.id < b.id ? -1 : a.id > b.id ? 1 : 0)
 }
 
-export function bytesOf(record: LiveRecord, isWhole: boolean): number {
+export function estimateResponseBytes(record: LiveRecord, isWhole: boolean): number {
   let bytes = record.definition.payload.length
   for (const run of record.runs)
     bytes += run.body.length + (run.progress?.length ?? 0) + (run.steps?.recordBytes ?? 0)
@@ -148,7 +149,7 @@ export interface ListedTask {
 /** The number of runs to read per task in each pass, newest first. The sizes add up to FAILURES_MAX. */
 const READ_BATCH_SIZES = [1, 4, 15]
 /** Concurrent reads of the run history. */
-const HISTORY_READS = 32
+const HISTORY_READ_CONCURRENCY = 32
 
 export async function withLastRuns(
   store: TaskStore<LiveRun>,
@@ -181,10 +182,10 @@ export async function withLastRuns(
     ({ view, kept, times }) =>
       kept.length === 0 && (view.lastAt !== null || hasChangedSinceDefinition(times)),
   )
-  for (let at = 0; at < unlisted.length; at += HISTORY_READS)
+  for (let at = 0; at < unlisted.length; at += HISTORY_READ_CONCURRENCY)
     await Promise.all(
-      unlisted.slice(at, at + HISTORY_READS).map(async ({ view, life }) => {
-        const runs = (await history.entriesOf(view.id, FAILURES_MAX))
+      unlisted.slice(at, at + HISTORY_READ_CONCURRENCY).map(async ({ view, life }) => {
+        const runs = (await history.entriesOf(view.id, CONSECUTIVE_FAILURES_MAX))
           .filter(
             ({ ended }) => view.lastAt !== null || ended.life === life || ended.run.endedAt > view.createdAt,
           )

@@ -9,14 +9,14 @@ import { isRunEnd, type RunEnd } from '../../model/task/states.ts'
 import type { RunLine } from '../../model/task/views.ts'
 import type { Clock } from '../../ports/clock.ts'
 import {
-  ATTEMPTS_MAX,
   type AttemptNote,
-  LINES_CHARS_MAX,
-  type OpenNotes,
+  LOG_CHARS_MAX,
+  RECORDED_ATTEMPTS_MAX,
   type RunNotes,
+  type UnfinishedRunNotes,
 } from '../store/history/attempt-notes.ts'
 import type { RunHistoryStore } from '../store/history/run-history.ts'
-import { oncePublished } from './commit-log.ts'
+import { onceCommitted } from './commit-log.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 import type { MissedOccurrences } from './occurrences.ts'
 
@@ -40,7 +40,7 @@ export class AttemptLog {
     const notes = notesOf(run)
     notes.lines.push(line)
     notes.chars += line.line.length
-    while (notes.chars > LINES_CHARS_MAX) {
+    while (notes.chars > LOG_CHARS_MAX) {
       notes.chars -= notes.lines.shift()?.line.length ?? 0
       notes.cut++
     }
@@ -60,9 +60,9 @@ export class AttemptLog {
     const past = this.#history
     if (past === undefined) return
     const { attempts } = notesOf(run)
-    attempts.push(this.#noteOf(past, run, end, at, error))
-    if (attempts.length > ATTEMPTS_MAX) attempts.shift()
-    oncePublished(run.record, () => {
+    attempts.push(this.#describeAttempt(past, run, end, at, error))
+    if (attempts.length > RECORDED_ATTEMPTS_MAX) attempts.shift()
+    onceCommitted(run.record, () => {
       if (run.notes !== undefined) this.#write(past, run, false)
     })
   }
@@ -73,7 +73,7 @@ export class AttemptLog {
     // A run that was never dispatched has nothing to record.
     if (past === undefined || (run.attempt === 0 && run.notes === undefined)) return
     const end = run.state === 'completed' ? 'completed' : run.state === 'unknown' ? 'lost' : 'failed'
-    const last = run.startedAt === 0 ? [] : [this.#noteOf(past, run, end, run.endedAt)]
+    const last = run.startedAt === 0 ? [] : [this.#describeAttempt(past, run, end, run.endedAt)]
     const { attempts = [], lines = [], cut = 0 } = run.notes ?? {}
     const notes: RunNotes = { attempts: [...attempts, ...last], lines, ...(cut === 0 ? {} : { cut }) }
     run.notes = undefined
@@ -94,10 +94,10 @@ export class AttemptLog {
     const message = count === 1 ? why : `${count} occurrences starting at ${iso(from)}: ${why}`
     const body = notRunError(state, message, from, code, until)
     const run = Object.assign(new Run(missed.lastWithoutRun ?? to, false), { state, endedAt: now, body })
-    oncePublished(record, () => this.#history?.addUnjournaled(record, run, until !== undefined))
+    onceCommitted(record, () => this.#history?.addUnjournaled(record, run, until !== undefined))
   }
 
-  #noteOf(
+  #describeAttempt(
     past: RunHistoryStore,
     { attempt, by, startedAt, actor }: LiveRun,
     end: AttemptNote['end'],
@@ -105,8 +105,8 @@ export class AttemptLog {
     error?: string,
   ): AttemptNote {
     // Only the node that started an attempt knows its worker. If that node was lost, record just the node.
-    const startNode = actor < 0 ? '' : (past.startNodes.nodeOf(past.startNodes.of(actor)) ?? '')
-    const node = by === undefined ? startNode : by.node === '' ? past.startNodes.node : by.node
+    const startNode = actor < 0 ? '' : (past.nodesByStartId.nodeOf(past.nodesByStartId.of(actor)) ?? '')
+    const node = by === undefined ? startNode : by.node === '' ? past.nodesByStartId.node : by.node
     const note = { attempt, node, worker: by?.worker ?? '', startedAt, endedAt, end }
     return error === undefined ? note : { ...note, error }
   }
@@ -115,8 +115,8 @@ export class AttemptLog {
     past.queueNotes(
       historyKeyOf(run),
       () => {
-        const { attempts, lines, cut } = run.notes ?? EMPTY
-        const open = isOpen && run.place === 'sent' ? [this.#noteOf(past, run, 'open', 0)] : []
+        const { attempts, lines, cut } = run.notes ?? EMPTY_RUN_NOTES
+        const open = isOpen && run.place === 'sent' ? [this.#describeAttempt(past, run, 'open', 0)] : []
         return { attempts: [...attempts, ...open], lines, ...(cut === 0 ? {} : { cut }) }
       },
       false,
@@ -128,12 +128,12 @@ export class AttemptLog {
 function addLateLine(past: RunHistoryStore, run: LiveRun, line: RunLine): void {
   const lines = past.pendingNotes(historyKeyOf(run))?.lines
   const chars = lines?.reduce((sum, each) => sum + each.line.length, line.line.length) ?? 0
-  if (chars <= LINES_CHARS_MAX) (lines as RunLine[] | undefined)?.push(line)
+  if (chars <= LOG_CHARS_MAX) (lines as RunLine[] | undefined)?.push(line)
 }
 
-const EMPTY: OpenNotes = { attempts: [], lines: [], chars: 0, cut: 0 }
+const EMPTY_RUN_NOTES: UnfinishedRunNotes = { attempts: [], lines: [], chars: 0, cut: 0 }
 
-function notesOf(run: LiveRun): OpenNotes {
+function notesOf(run: LiveRun): UnfinishedRunNotes {
   run.notes ??= { attempts: [], lines: [], chars: 0, cut: 0 }
   return run.notes
 }
@@ -158,11 +158,11 @@ export function notRunError(
 export function errorMessageOf(body: Uint8Array): string | undefined {
   try {
     const { message } = JSON.parse(Buffer.from(body).toString()) as { readonly message?: unknown }
-    return typeof message === 'string' ? message.slice(0, MESSAGE_MAX) : undefined
+    return typeof message === 'string' ? message.slice(0, ERROR_MESSAGE_CHARS_MAX) : undefined
   } catch {
     return undefined
   }
 }
 
 /** Maximum characters stored from the error message of a retried attempt. */
-const MESSAGE_MAX = 500
+const ERROR_MESSAGE_CHARS_MAX = 500

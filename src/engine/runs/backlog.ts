@@ -11,7 +11,7 @@ import type { RunDispatcher } from '../dispatch/dispatcher.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 
 /** Returns the dispatcher's remaining queue capacity for a handler, or for one of its tenants. */
-type RoomFor = (name: string, tenant?: string) => number
+type QueueCapacityLookup = (name: string, tenant?: string) => number
 
 /** The waiting records of one handler and tenant. */
 interface BacklogQueue {
@@ -27,9 +27,9 @@ type QueuesByHandler = Map<string, Map<string | undefined, BacklogQueue>>
 const FULL_TENANTS_MAX = 64
 
 export class Backlog {
-  readonly #heldMax: number
+  readonly #inMemoryRecordsMax: number
   readonly #dispatcher: () => Pick<RunDispatcher<LiveRun>, 'hold' | 'release'>
-  readonly #held: QueuesByHandler = new Map()
+  readonly #inMemoryQueues: QueuesByHandler = new Map()
   /** Overflow records, which stay in memory only until they are indexed. */
   readonly #evictable: QueuesByHandler = new Map()
   /** The queue that holds each record. It cannot be derived, because the task's handler or tenant may have changed. */
@@ -37,7 +37,7 @@ export class Backlog {
     LiveRecord,
     { readonly waiting: QueuesByHandler; readonly line: BacklogQueue }
   >()
-  #heldCount = 0
+  #inMemoryCount = 0
   /** The handlers that have evicted due records. */
   #evictedHandlers = new Set<string>()
   /** The handlers that have had due records evicted since the latest reload began. */
@@ -45,7 +45,7 @@ export class Backlog {
 
   /** `heldMax` is the maximum number of records that stay in memory. */
   constructor(heldMax: number, dispatcher: () => Pick<RunDispatcher<LiveRun>, 'hold' | 'release'>) {
-    this.#heldMax = heldMax
+    this.#inMemoryRecordsMax = heldMax
     this.#dispatcher = dispatcher
   }
 
@@ -57,12 +57,15 @@ export class Backlog {
   add(record: LiveRecord): void {
     const { queue: name, tenant } = record.definition
     const place = this.#locations.get(record)
-    if (place?.waiting === this.#held && place.line.name === name && place.line.tenant === tenant) return
+    if (place?.waiting === this.#inMemoryQueues && place.line.name === name && place.line.tenant === tenant)
+      return
     this.remove(record)
-    const free = this.#heldMax - this.#heldCount
+    const free = this.#inMemoryRecordsMax - this.#inMemoryCount
     const waiting =
-      (this.#held.get(name)?.get(tenant)?.records.size ?? 0) < free ? this.#held : this.#evictable
-    if (waiting === this.#held) this.#heldCount++
+      (this.#inMemoryQueues.get(name)?.get(tenant)?.records.size ?? 0) < free
+        ? this.#inMemoryQueues
+        : this.#evictable
+    if (waiting === this.#inMemoryQueues) this.#inMemoryCount++
     const line = ensureQueue(waiting, name, tenant)
     line.records.add(record)
     this.#locations.set(record, { waiting, line })
@@ -76,7 +79,7 @@ export class Backlog {
     const { waiting, line } = place
     const { name, tenant, records } = line
     this.#dispatcher().release(name)
-    if (waiting === this.#held) this.#heldCount--
+    if (waiting === this.#inMemoryQueues) this.#inMemoryCount--
     records.delete(record)
     if (records.size > 0) return
     const queues = waiting.get(name)
@@ -92,12 +95,17 @@ export class Backlog {
    * Removes the records that the dispatcher now has capacity for, and passes them to `each`. Tenants are served
    * round-robin.
    */
-  take(room: RoomFor, each: (record: LiveRecord) => void): void {
-    for (const waiting of [this.#held, this.#evictable])
-      for (const name of [...waiting.keys()]) this.#takeOf(waiting, name, room, each)
+  take(room: QueueCapacityLookup, each: (record: LiveRecord) => void): void {
+    for (const waiting of [this.#inMemoryQueues, this.#evictable])
+      for (const name of [...waiting.keys()]) this.#takeForHandler(waiting, name, room, each)
   }
 
-  #takeOf(waiting: QueuesByHandler, name: string, room: RoomFor, each: (record: LiveRecord) => void): void {
+  #takeForHandler(
+    waiting: QueuesByHandler,
+    name: string,
+    room: QueueCapacityLookup,
+    each: (record: LiveRecord) => void,
+  ): void {
     // Bound the loop, because `each` may immediately add a record back.
     let remaining = this.#locations.size
     for (let full = 0; remaining > 0 && full < FULL_TENANTS_MAX; ) {
@@ -138,8 +146,9 @@ export class Backlog {
   }
 
   /** Returns true if a handler with evicted records has capacity for `least` runs and no records waiting in memory. */
-  shouldReload(room: RoomFor, least: number): boolean {
-    for (const name of this.#evictedHandlers) if (!this.#held.has(name) && room(name) >= least) return true
+  shouldReload(room: QueueCapacityLookup, least: number): boolean {
+    for (const name of this.#evictedHandlers)
+      if (!this.#inMemoryQueues.has(name) && room(name) >= least) return true
     return false
   }
 

@@ -11,7 +11,7 @@
 import { isTransientStoreError } from '../../errors.ts'
 import { EarliestTimer } from '../../lib/earliest-timer.ts'
 import { withSchedule } from '../../model/task/definition.ts'
-import { NEVER, NOT_YET } from '../../model/task/record.ts'
+import { BEFORE_ALL_TIMES, NEVER } from '../../model/task/record.ts'
 import type { RecurringSchedule, Skip } from '../../model/task/schedule/schedule.ts'
 import { INSTANT_MAX } from '../../model/task/schedule/zone.ts'
 import { replaceDefinition } from '../../model/task/transitions.ts'
@@ -37,14 +37,14 @@ export class ClockRewind {
   readonly #parts: ClockRewindParts
   readonly #timer: EarliestTimer
   #search: Promise<void> | undefined
-  #searchedAt = NOT_YET
+  #searchedAt = BEFORE_ALL_TIMES
   #isStopped = false
 
   constructor(parts: ClockRewindParts) {
     this.#parts = parts
     this.#timer = new EarliestTimer(parts.clock, () => this.#startSearch())
     const { runHistory: past } = parts.store.history
-    if (past !== undefined) past.onAdopted = () => this.check()
+    if (past !== undefined) past.onRunsImported = () => this.check()
   }
 
   /**
@@ -126,7 +126,9 @@ export class ClockRewind {
     if (record.gone || record.life !== missed.life || record.nextAt === NEVER) return
     if (schedule.kind === 'at' || isFromCompletion(schedule) || dependencyIdsOf(schedule) !== undefined)
       return
-    const { from = NEVER, until = NOT_YET } = JSON.parse(Buffer.from(missed.run.body).toString() || '{}') as {
+    const { from = NEVER, until = BEFORE_ALL_TIMES } = JSON.parse(
+      Buffer.from(missed.run.body).toString() || '{}',
+    ) as {
       from?: number
       until?: number
     }
@@ -152,7 +154,7 @@ export class ClockRewind {
     const definition = withSchedule(record.definition, { ...schedule, skips })
     // Keeping the old timestamp lets a concurrent cancellation or replacement win.
     replaceDefinition(record, definition, next, record.fired, record.hlc, store.actorOf(record))
-    record.lastAt = record.kept.findLast(instant => instant <= now) ?? NOT_YET
+    record.lastAt = record.kept.findLast(instant => instant <= now) ?? BEFORE_ALL_TIMES
     lifecycle.exceptions.startVersion(record, now)
     store.created(record)
     lifecycle.adopt(record)

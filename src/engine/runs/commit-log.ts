@@ -5,9 +5,9 @@
  */
 
 import { CarillonError, isCarillonError, isTransientStoreError } from '../../errors.ts'
-import { RecentMap } from '../../lib/fast-maps.ts'
+import { LastLookupCachingMap } from '../../lib/fast-maps.ts'
 import { isStrict } from '../../model/task/policy.ts'
-import type { ProposalOutcome, Tenure } from '../../model/task/record.ts'
+import type { OwnershipPeriod, ProposalOutcome } from '../../model/task/record.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import type { Dot } from '../../model/task/versions.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
@@ -18,18 +18,18 @@ import type { LiveRecord, LiveRun } from './live-run.ts'
 import type { OwnedTask, Ownership } from './ownership.ts'
 
 interface Tenures {
-  in(range: number): Tenure | undefined
+  in(range: number): OwnershipPeriod | undefined
 }
 
 /** The changes that a call wrote or depends on. The call's response waits until all of them are committed. */
 export class LogPosition {
   /** The latest change of each writer (actor), by range. */
-  readonly dots = new RecentMap<number, Dot[]>()
+  readonly dots = new LastLookupCachingMap<number, Dot[]>()
   /**
    * The ranges (as ownership terms) whose pending Raft commits must complete before this position counts as committed.
    * Only at-most-once and exactly-once tasks add entries.
    */
-  readonly strict = new Set<Tenure>()
+  readonly strict = new Set<OwnershipPeriod>()
   readonly #tenures: Tenures | undefined
 
   constructor(tenures?: Tenures) {
@@ -83,13 +83,13 @@ function mergeDot(known: Dot[], dot: Dot): void {
 }
 
 /** `replicas` is the number of replicas that have the changes. */
-export type Committed = (error: CarillonError | undefined, replicas: number) => void
+export type CommitCallback = (error: CarillonError | undefined, replicas: number) => void
 
 export interface CommitLog {
   /** Returns the position of the record's latest change, or an empty position if no record is given. */
   position(record?: LiveRecord): LogPosition
   /** Calls back when the position is committed, or with NOT_DURABLE after a timeout. */
-  committed(position: LogPosition, done: Committed): void
+  committed(position: LogPosition, done: CommitCallback): void
   /**
    * Calls back with true when every current and former replica of the ranges has the changes, or with false after a
    * timeout.
@@ -107,7 +107,7 @@ export interface CommitLog {
  * Runs a side effect of a change to the record. Normally `act` is called immediately. If the record's changes need a
  * Raft commit, `act` is called after the commit, and never if the changes are discarded.
  */
-export function oncePublished({ tenure }: LiveRecord, act: () => void): void {
+export function onceCommitted({ tenure }: LiveRecord, act: () => void): void {
   if (tenure === undefined) act()
   else
     tenure.after(fate => {
@@ -115,15 +115,15 @@ export function oncePublished({ tenure }: LiveRecord, act: () => void): void {
     })
 }
 
-const UNDECIDED =
+const OUTCOME_UNKNOWN_MESSAGE =
   'The task moved to another node while the change was being saved. Repeat the call to learn whether it took effect.'
 
 /** Returns the error for a call whose proposal was not committed. The node that received the call retries it. */
-export function notCommitted(fate: ProposalOutcome): CarillonError {
+export function notCommittedError(fate: ProposalOutcome): CarillonError {
   return new CarillonError(
     'NOT_OWNER',
     fate === 'unknown'
-      ? UNDECIDED
+      ? OUTCOME_UNKNOWN_MESSAGE
       : 'The change to the at-most-once or exactly-once task could not be committed. Retry the call.',
   )
 }
@@ -133,7 +133,7 @@ export function notCommitted(fate: ProposalOutcome): CarillonError {
  * cross the network.
  */
 export function isUndecided({ message }: CarillonError): boolean {
-  return message === UNDECIDED
+  return message === OUTCOME_UNKNOWN_MESSAGE
 }
 
 /** A standalone node's position. It tracks nothing, because the next disk sync covers all earlier changes. */
@@ -159,7 +159,7 @@ export class LocalLog implements CommitLog {
     return SYNC_POSITION
   }
 
-  committed(_: LogPosition, done: Committed): void {
+  committed(_: LogPosition, done: CommitCallback): void {
     this.#afterSync(error => done(error, 1))
   }
 

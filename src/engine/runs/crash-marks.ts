@@ -16,14 +16,14 @@ import type { LiveRun } from './live-run.ts'
 /** A run may lose this many attempts to crashes, even if its retry policy allows fewer attempts. */
 export const LOST_ATTEMPTS_MAX = 5
 
-const CODE = 'ATTEMPT_LOST'
-const QUARANTINED = 'BegunAlone'
+const ATTEMPT_LOST_CODE = 'ATTEMPT_LOST'
+const QUARANTINE_ERROR_NAME = 'BegunAlone'
 
-const QUARANTINED_BODY = bodyOf({
-  name: QUARANTINED,
+const QUARANTINED_BODY = encodeErrorBody({
+  name: QUARANTINE_ERROR_NAME,
   message:
     'A process crashed and may have been executing this run. The affected runs were restarted one at a time to find the cause.',
-  code: CODE,
+  code: ATTEMPT_LOST_CODE,
 })
 
 /**
@@ -38,14 +38,18 @@ export function setCrashMark(run: LiveRun, isQuarantined: boolean): void {
 
 /** Encodes the error for an attempt whose outcome is unknown. */
 export function lostError(why: string): Uint8Array {
-  return bodyOf({ name: 'AttemptLost', message: truncateMiddle(why, CAUSE_BYTES_MAX), code: CODE })
+  return encodeErrorBody({
+    name: 'AttemptLost',
+    message: truncateMiddle(why, CAUSE_BYTES_MAX),
+    code: ATTEMPT_LOST_CODE,
+  })
 }
 
-export const DISCONNECTED = 'the worker disconnected while this attempt was running'
+export const WORKER_DISCONNECTED_TEXT = 'the worker disconnected while this attempt was running'
 
 /** Returns true if the latest attempt was lost to a disconnect, which is no evidence of a crash. */
 export function wasDisconnected({ body }: LiveRun): boolean {
-  return Buffer.compare(body, lostError(DISCONNECTED)) === 0
+  return Buffer.compare(body, lostError(WORKER_DISCONNECTED_TEXT)) === 0
 }
 
 /** Returns true if the next crash would be blamed on the run. */
@@ -65,7 +69,7 @@ export function wasLost({ body }: LiveRun): boolean {
 export function wasLostInQuarantine(run: LiveRun): boolean {
   if (!hasCrashMark(run) || run.body.length === 0) return false
   const name = lostErrorName(run.body)
-  return name !== undefined && name !== QUARANTINED
+  return name !== undefined && name !== QUARANTINE_ERROR_NAME
 }
 
 /**
@@ -84,7 +88,7 @@ export function markAsPoison(run: LiveRun, id: string): Uint8Array {
   run.fence = CRASH_MARK.poison
   const { message: why } = JSON.parse(Buffer.from(run.body).toString()) as WireError
   const message = `Two workers crashed while executing this run, so it is not retried automatically. Fix the handler, then call retry("${id}"). Last crash: ${truncateMiddle(why, POISON_CAUSE_BYTES_MAX)}`
-  return bodyOf({ name: 'SetAside', message, code: CODE })
+  return encodeErrorBody({ name: 'SetAside', message, code: ATTEMPT_LOST_CODE })
 }
 
 export function isPoison({ isFenced, fence }: LiveRun): boolean {
@@ -106,7 +110,7 @@ const QUARANTINE_FACTOR = 1.5
 const LONG_RUN_MS = 20_000
 const LONG_RUN_QUARANTINE_MS = 3000
 
-function bodyOf(error: WireError): Uint8Array {
+function encodeErrorBody(error: WireError): Uint8Array {
   return Buffer.from(errorText(error))
 }
 
@@ -114,10 +118,10 @@ function bodyOf(error: WireError): Uint8Array {
 function lostErrorName(body: Uint8Array): string | undefined {
   const text = Buffer.from(body.buffer, body.byteOffset, body.length)
   // Avoid parsing the results and errors of handlers, which may be large.
-  if (body.length > LOST_ERROR_BYTES_MAX || !text.includes(`"${CODE}"`)) return undefined
+  if (body.length > LOST_ERROR_BYTES_MAX || !text.includes(`"${ATTEMPT_LOST_CODE}"`)) return undefined
   try {
     const { name, code } = JSON.parse(text.toString()) as Partial<WireError>
-    return code === CODE ? name : undefined
+    return code === ATTEMPT_LOST_CODE ? name : undefined
   } catch {
     return undefined
   }

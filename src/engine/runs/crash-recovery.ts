@@ -12,10 +12,10 @@
  * strict suspect.
  */
 
-import { NEVER, NO_BYTES, NOT_YET } from '../../model/task/record.ts'
+import { BEFORE_ALL_TIMES, NEVER, NO_BYTES } from '../../model/task/record.ts'
 import type { RunState } from '../../model/task/states.ts'
 import { setPaused, startAttempt } from '../../model/task/transitions.ts'
-import { bareOutcome, type OutcomeMessage } from '../../model/wire/worker-protocol.ts'
+import { type OutcomeMessage, outcomeWithoutResult } from '../../model/wire/worker-protocol.ts'
 import { DETACHED_RETENTION_MS } from '../dispatch/detached-runs.ts'
 import type { GateDecision, RunGate } from '../dispatch/due-run.ts'
 import type { RecordedEvent } from '../events/event-types.ts'
@@ -55,35 +55,35 @@ const UNCONFIRMED_SUSPECTS_MAX = 100
  * From this attempt number on, the flag that blames the run for a crash is committed before the handler starts. Earlier
  * attempts only send the flag, so a handler that crashes immediately could escape blame.
  */
-const COMMITTED_MARK_ATTEMPT = 4
+const COMMIT_CRASH_MARK_FROM_ATTEMPT = 4
 
 /**
  * The number of event loop iterations to wait before starting a suspect run, so that its crash flag reaches the network
  * first.
  */
-const SEND_ITERATIONS = 3
+const NETWORK_FLUSH_TICKS = 3
 
 export class Recovery implements RunGate<LiveRun> {
-  readonly possibleStarts: PossibleStarts
+  readonly possibleStarts: CrashSuspectTracker
   readonly #parts: RecoveryParts
   readonly #quarantine: Quarantine
   readonly #commitWait: CommitWait
   /** The longest that each run may have been running when its process died. */
-  readonly #ranMs = new WeakMap<LiveRun, number>()
+  readonly #runtimeBeforeCrashMs = new WeakMap<LiveRun, number>()
   /** Runs whose lost attempt does not count against them, for example because only a connection failed. */
-  readonly #excused = new WeakSet<LiveRun>()
+  readonly #runsExemptFromBlame = new WeakSet<LiveRun>()
   /**
    * Suspect runs that go to a worker on another machine. They can be blamed for a crash only once the worker reports
    * their start, because they may never arrive.
    */
-  readonly #blamedOnEntry = new WeakSet<LiveRun>()
+  readonly #runsToBlameOnceStarted = new WeakSet<LiveRun>()
   /** The run that is blamed if the process dies now. */
   #suspect: LiveRun | undefined
   #isClosing = false
 
   constructor(parts: RecoveryParts) {
     this.#parts = parts
-    this.possibleStarts = new PossibleStarts(parts.now, parts.ownedBy)
+    this.possibleStarts = new CrashSuspectTracker(parts.now, parts.ownedBy)
     parts.events.subscribe(this.possibleStarts)
     this.#commitWait = new CommitWait(parts)
     this.#quarantine = new Quarantine({
@@ -107,7 +107,7 @@ export class Recovery implements RunGate<LiveRun> {
     }
     if (wasLost(run)) {
       run.precaution = 'alone'
-      if (run.startedAt > 0) this.#ranMs.set(run, this.#parts.now() - run.startedAt)
+      if (run.startedAt > 0) this.#runtimeBeforeCrashMs.set(run, this.#parts.now() - run.startedAt)
     } else if (this.possibleStarts.mayHaveBegun(run)) run.precaution = 'alone'
     else {
       run.precaution = 'none'
@@ -121,11 +121,12 @@ export class Recovery implements RunGate<LiveRun> {
   }
 
   enter(run: LiveRun, done: (mayStart: GateDecision) => void, isRemote = false): void {
-    if (isRemote) this.#blamedOnEntry.add(run)
-    else this.#blamedOnEntry.delete(run)
+    if (isRemote) this.#runsToBlameOnceStarted.add(run)
+    else this.#runsToBlameOnceStarted.delete(run)
     if (run.precaution === 'alone' && this.#quarantine.waiting >= UNCONFIRMED_SUSPECTS_MAX && !wasLost(run))
       run.precaution = 'written'
-    if (run.precaution === 'alone') this.#quarantine.enter(run, quarantineMs(this.#ranMs.get(run) ?? 0), done)
+    if (run.precaution === 'alone')
+      this.#quarantine.enter(run, quarantineMs(this.#runtimeBeforeCrashMs.get(run) ?? 0), done)
     else this.#claim(run, done)
   }
 
@@ -135,13 +136,13 @@ export class Recovery implements RunGate<LiveRun> {
    */
   excuseLoss(run: LiveRun): void {
     setCrashMark(run, false)
-    this.#excused.add(run)
+    this.#runsExemptFromBlame.add(run)
   }
 
   onHandlerStarted(run: LiveRun): void {
     this.#quarantine.onHandlerStarted(run)
-    if (!this.#blamedOnEntry.delete(run) || run.isFenced || !this.#mayBlame(run)) return
-    this.#blame(run)
+    if (!this.#runsToBlameOnceStarted.delete(run) || run.isFenced || !this.#mayBlame(run)) return
+    this.#markAsCrashSuspect(run)
     this.#write(run)
   }
 
@@ -188,37 +189,41 @@ export class Recovery implements RunGate<LiveRun> {
       done(isWanted('running'))
       // The run was withdrawn before its handler was invoked, so the journaled start must be reverted.
       const isUnused = run.state === 'running' && run.place === 'idle' && !record.gone
-      if (isUnused) lifecycle.attempts.outcome(run, bareOutcome(0, 'unstarted'))
+      if (isUnused) lifecycle.attempts.outcome(run, outcomeWithoutResult(0, 'unstarted'))
     }
-    const counts = run.precaution === 'alone' && !this.#excused.delete(run) && !wasDisconnected(run)
-    if (!counts) this.#blamedOnEntry.delete(run)
-    const isSuspect = counts && !this.#blamedOnEntry.has(run)
+    const counts =
+      run.precaution === 'alone' && !this.#runsExemptFromBlame.delete(run) && !wasDisconnected(run)
+    if (!counts) this.#runsToBlameOnceStarted.delete(run)
+    const isSuspect = counts && !this.#runsToBlameOnceStarted.has(run)
     startAttempt(run, this.#parts.now())
     run.journaledAttempts = run.attempt
     // On a standalone node, write the crash flag together with the start. Writing it afterwards would only add a second
     // disk sync.
     const isStandalone = !this.#parts.ownership().isShared
-    const isMarkCommitted = isSuspect && (isStandalone || run.roundAttempts >= COMMITTED_MARK_ATTEMPT)
-    if (isMarkCommitted) this.#blame(run)
+    const isMarkCommitted = isSuspect && (isStandalone || run.roundAttempts >= COMMIT_CRASH_MARK_FROM_ATTEMPT)
+    if (isMarkCommitted) this.#markAsCrashSuspect(run)
     else setCrashMark(run, false)
     this.#write(run)
     this.#commitWait.afterCommit(record, () => {
       const mayMark = isWanted('running') && this.#mayBlame(run)
       if (!isSuspect || isMarkCommitted || !mayMark) return respond()
-      this.#blame(run)
+      this.#markAsCrashSuspect(run)
       this.#write(run)
-      this.#afterMarkSent(record, respond)
+      this.#afterCrashMarkSent(record, respond)
     })
   }
 
   #mayBlame(run: LiveRun): boolean {
     const { record } = run
     return (
-      !record.gone && this.#owns(record) && !this.#isClosing && !this.#parts.lifecycle.writer.isOutranked(run)
+      !record.gone &&
+      this.#owns(record) &&
+      !this.#isClosing &&
+      !this.#parts.lifecycle.writer.isAttemptSuperseded(run)
     )
   }
 
-  #blame(run: LiveRun): void {
+  #markAsCrashSuspect(run: LiveRun): void {
     this.#suspect = run
     setCrashMark(run, true)
   }
@@ -227,11 +232,11 @@ export class Recovery implements RunGate<LiveRun> {
    * Calls back once the flag that blames the run would survive a crash: after it is sent to a peer, or else synced to
    * disk. Waiting longer would raise the chance that an unrelated crash is blamed on the run.
    */
-  #afterMarkSent(record: LiveRecord, done: () => void): void {
+  #afterCrashMarkSent(record: LiveRecord, done: () => void): void {
     const { clock, hasLivePeer, requestTurnEnd, store } = this.#parts
     const deferred = (left: number): void => (left === 0 ? done() : clock.defer(() => deferred(left - 1)))
     requestTurnEnd()
-    if (hasLivePeer(record.range)) deferred(SEND_ITERATIONS)
+    if (hasLivePeer(record.range)) deferred(NETWORK_FLUSH_TICKS)
     else store.afterSync(done)
   }
 
@@ -249,7 +254,7 @@ export class Recovery implements RunGate<LiveRun> {
   #clear(run: LiveRun): void {
     // Leave the crash flag alone if another node's concurrent attempt has superseded this one, because the flag belongs
     // to that attempt.
-    if (this.#parts.lifecycle.writer.isOutranked(run)) return
+    if (this.#parts.lifecycle.writer.isAttemptSuperseded(run)) return
     this.clearSuspicion(run)
     if (this.#mayWrite(run)) this.#write(run)
   }
@@ -279,7 +284,7 @@ export class Recovery implements RunGate<LiveRun> {
     if (!isOpen || record.gone || !this.#owns(record)) return
     run.state = 'running'
     const outcome: OutcomeMessage = {
-      ...bareOutcome(0, 'lost'),
+      ...outcomeWithoutResult(0, 'lost'),
       kind: 'fatal',
       startedAt: run.startedAt,
       endedAt: now(),
@@ -298,14 +303,14 @@ export class Recovery implements RunGate<LiveRun> {
 /** A range acquired within this time after a member became unreachable may have belonged to that member. */
 const CRASH_TAKEOVER_WINDOW_MS = 60_000
 
-export class PossibleStarts implements EventReader {
+export class CrashSuspectTracker implements EventReader {
   readonly #now: () => number
   /** After an unclean shutdown of this node, runs in any range that were due up to this time may have started. */
-  #uncleanAt = NOT_YET
+  #crashRestartAt = BEFORE_ALL_TIMES
   /** When each range was acquired, for ranges that may have come from a crashed node. */
-  readonly #ranges = new Map<number, number>()
+  readonly #acquiredAfterCrashAt = new Map<number, number>()
   readonly #live = new Set<string>()
-  #diedAt = NOT_YET
+  #lastMemberLostAt = BEFORE_ALL_TIMES
   readonly #ownedBy: RecoveryParts['ownedBy']
   /**
    * When each range's owner became unreachable. A node that shuts down hands its ranges over first, so it leaves no
@@ -321,27 +326,27 @@ export class PossibleStarts implements EventReader {
 
   /** Records that the previous process did not shut down cleanly. `now` is the start time of this process. */
   recordUncleanShutdown(now: number): void {
-    this.#uncleanAt = now
+    this.#crashRestartAt = now
   }
 
   read(event: RecordedEvent): void {
     if (event.type !== 'member') return
     if (event.state === 'live') this.#live.add(event.store)
     else if (this.#live.delete(event.store)) {
-      this.#diedAt = this.#now()
-      for (const range of this.#ownedBy(event.store)) this.#ownerLostAt.set(range, this.#diedAt)
+      this.#lastMemberLostAt = this.#now()
+      for (const range of this.#ownedBy(event.store)) this.#ownerLostAt.set(range, this.#lastMemberLostAt)
     }
   }
 
   /** Called when this node acquires a range. */
   acquired(range: number): void {
     const now = this.#now()
-    if (now - this.#diedAt < CRASH_TAKEOVER_WINDOW_MS) this.#ranges.set(range, now)
+    if (now - this.#lastMemberLostAt < CRASH_TAKEOVER_WINDOW_MS) this.#acquiredAfterCrashAt.set(range, now)
   }
 
   /** True if this node has taken nothing over from a crashed process. */
   get isEmpty(): boolean {
-    return this.#uncleanAt === NOT_YET && this.#ranges.size === 0
+    return this.#crashRestartAt === BEFORE_ALL_TIMES && this.#acquiredAfterCrashAt.size === 0
   }
 
   /**
@@ -349,7 +354,10 @@ export class PossibleStarts implements EventReader {
    * attempt.
    */
   isRecent(run: LiveRun): boolean {
-    const until = Math.max(this.#uncleanAt, this.#ranges.get(run.record.range) ?? NOT_YET)
+    const until = Math.max(
+      this.#crashRestartAt,
+      this.#acquiredAfterCrashAt.get(run.record.range) ?? BEFORE_ALL_TIMES,
+    )
     return run.instant <= until && this.#now() - until < DETACHED_RETENTION_MS
   }
 
@@ -358,10 +366,10 @@ export class PossibleStarts implements EventReader {
    * have caused the crash.
    */
   mayHaveBegun(run: LiveRun): boolean {
-    const acquiredAt = this.#ranges.get(run.record.range) ?? NOT_YET
-    const lostAt = this.#ownerLostAt.get(run.record.range) ?? NOT_YET
-    const until = Math.max(this.#uncleanAt, Math.min(acquiredAt, lostAt))
-    if (until === NOT_YET || run.returned > 0) return false
+    const acquiredAt = this.#acquiredAfterCrashAt.get(run.record.range) ?? BEFORE_ALL_TIMES
+    const lostAt = this.#ownerLostAt.get(run.record.range) ?? BEFORE_ALL_TIMES
+    const until = Math.max(this.#crashRestartAt, Math.min(acquiredAt, lostAt))
+    if (until === BEFORE_ALL_TIMES || run.returned > 0) return false
     const { policy, madeAt } = run.record.definition
     return Math.max(policy.backfill === undefined ? run.instant : madeAt, run.retryAt) <= until
   }

@@ -25,7 +25,7 @@ import { CLOCK_SKEW_TOLERANCE_MS, type Clock } from '../../ports/clock.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { DueLoader } from '../timers/due-loader.ts'
-import { isEarly, type LiveRecord, type LiveRun } from './live-run.ts'
+import { isCreatedEarly, type LiveRecord, type LiveRun } from './live-run.ts'
 import { isImmediate, type OrderHorizon } from './order-horizon.ts'
 
 interface OrderedTasksParts {
@@ -58,7 +58,7 @@ interface SequenceEntry {
   readonly width: number
 }
 
-interface Sequence {
+interface FifoSequence {
   readonly key: string
   readonly range: number
   /** The IDs of the active tasks. */
@@ -71,9 +71,9 @@ interface Sequence {
 }
 
 /** An active task that was evicted from memory while it sleeps. */
-interface Sleeper {
+interface EvictedSleepingTask {
   readonly id: string
-  readonly sequence: Sequence
+  readonly sequence: FifoSequence
   /** When the task resumes, in epoch ms. */
   readonly at: number
 }
@@ -81,11 +81,11 @@ interface Sleeper {
 export class OrderedTasks {
   readonly #parts: OrderedTasksParts
   /** The sequences, keyed by handler and tenant. */
-  readonly #sequences = new Map<string, Sequence>()
-  readonly #ranges = new Map<number, Set<Sequence>>()
+  readonly #sequences = new Map<string, FifoSequence>()
+  readonly #sequencesByRange = new Map<number, Set<FifoSequence>>()
   /** The sequences that may be able to activate a task. */
-  #ready = new Set<Sequence>()
-  readonly #sleepers = new Heap<Sleeper>([], (a, b) => a.at - b.at)
+  #sequencesToAdvance = new Set<FifoSequence>()
+  readonly #sleepers = new Heap<EvictedSleepingTask>([], (a, b) => a.at - b.at)
   readonly #earliestTimer: EarliestTimer
   #waiting = 0
 
@@ -105,7 +105,7 @@ export class OrderedTasks {
 
   /** Counts the waiting tasks of one handler and tenant. */
   waitingOf(name: string, tenant: string): number {
-    return this.#sequences.get(keyOf({ name, tenant, policy: DEFAULT_POLICY }))?.waiting.size ?? 0
+    return this.#sequences.get(sequenceKeyOf({ name, tenant, policy: DEFAULT_POLICY }))?.waiting.size ?? 0
   }
 
   /**
@@ -120,9 +120,9 @@ export class OrderedTasks {
    * Returns the time to use for the task's due check: `now`, or the task's due time if the clock was set back after it
    * became due.
    */
-  timeFor({ id, definition, nextAt }: LiveRecord, now: number): number {
+  dueCheckTimeFor({ id, definition, nextAt }: LiveRecord, now: number): number {
     if (nextAt <= now || nextAt === NEVER) return now
-    return isImmediate(definition) || this.#sequences.get(keyOf(definition))?.reached.has(id) === true
+    return isImmediate(definition) || this.#sequences.get(sequenceKeyOf(definition))?.reached.has(id) === true
       ? nextAt
       : now
   }
@@ -130,7 +130,7 @@ export class OrderedTasks {
   /** Returns false if the task must wait for predecessors. The record is adopted again when they have ended. */
   admits(record: LiveRecord, now: number): boolean {
     this.#parts.horizon.observe(record)
-    if (!isDue(record, this.timeFor(record, now))) {
+    if (!isDue(record, this.dueCheckTimeFor(record, now))) {
       this.remove(record)
       return true
     }
@@ -148,21 +148,23 @@ export class OrderedTasks {
 
   /** Returns true if the task is waiting for predecessors, in which case its record may be evicted. */
   isWaiting(record: LiveRecord): boolean {
-    return this.#sequences.get(keyOf(record.definition))?.waiting.has(record.id) === true
+    return this.#sequences.get(sequenceKeyOf(record.definition))?.waiting.has(record.id) === true
   }
 
   isActive(record: LiveRecord): boolean {
-    return this.#sequences.get(keyOf(record.definition))?.active.includes(record.id) === true
+    return this.#sequences.get(sequenceKeyOf(record.definition))?.active.includes(record.id) === true
   }
 
   /** Returns the ID of the active task that blocks this task, if any. */
   blockedBy(record: LiveRecord): string | undefined {
-    return this.isWaiting(record) ? this.#sequences.get(keyOf(record.definition))?.active[0] : undefined
+    return this.isWaiting(record)
+      ? this.#sequences.get(sequenceKeyOf(record.definition))?.active[0]
+      : undefined
   }
 
   /** Removes a task from its sequence, because it has ended, is no longer due, or is changing its handler or tenant. */
   remove(record: LiveRecord): void {
-    const sequence = this.#sequences.get(keyOf(record.definition))
+    const sequence = this.#sequences.get(sequenceKeyOf(record.definition))
     if (sequence !== undefined) this.#remove(sequence, record.id)
   }
 
@@ -172,37 +174,37 @@ export class OrderedTasks {
   }
 
   clockAdvanced(): void {
-    this.#setWake()
+    this.#scheduleWakeTimer()
   }
 
   /** Schedules an evicted active task to be reloaded at time `at`. */
   scheduleReload(record: LiveRecord, at: number): void {
-    const sequence = this.#sequences.get(keyOf(record.definition))
+    const sequence = this.#sequences.get(sequenceKeyOf(record.definition))
     if (sequence === undefined) return
     this.#sleepers.push({ id: record.id, sequence, at })
-    this.#setWake()
+    this.#scheduleWakeTimer()
   }
 
   /** Discards the sequences of a range that this node no longer owns. */
   released(range: number): void {
-    for (const sequence of this.#ranges.get(range) ?? []) {
+    for (const sequence of this.#sequencesByRange.get(range) ?? []) {
       for (const id of [...sequence.waiting.keys()]) this.#dequeue(sequence, id)
       this.#sequences.delete(sequence.key)
-      this.#ready.delete(sequence)
+      this.#sequencesToAdvance.delete(sequence)
     }
-    this.#ranges.delete(range)
+    this.#sequencesByRange.delete(range)
   }
 
   /** Activates the next task of each sequence that has capacity. Called at the end of each turn. */
   next(): void {
-    if (this.#ready.size === 0) return
+    if (this.#sequencesToAdvance.size === 0) return
     const { store, isRead, adopt, horizon } = this.#parts
-    const toRead = new Map<string, Sequence>()
-    const notRead = new Set<Sequence>()
+    const toRead = new Map<string, FifoSequence>()
+    const notRead = new Set<FifoSequence>()
     // An activated task may end immediately, which adds its sequence back to the set during this loop.
-    for (const sequence of this.#ready) {
-      this.#ready.delete(sequence)
-      const first = firstOf(sequence)
+    for (const sequence of this.#sequencesToAdvance) {
+      this.#sequencesToAdvance.delete(sequence)
+      const first = firstWaitingEntry(sequence)
       if (first === undefined && sequence.active.length === 0) this.#forget(sequence)
       if (first === undefined || sequence.active.length >= first.width) continue
       // Wait until all earlier tasks have been loaded from the index. Require no more than the loader currently looks
@@ -213,23 +215,23 @@ export class OrderedTasks {
       }
       this.#dequeue(sequence, first.id)
       sequence.active.push(first.id)
-      if (first.width > 1) this.#ready.add(sequence)
+      if (first.width > 1) this.#sequencesToAdvance.add(sequence)
       const record = store.peek(first.id)
       if (record instanceof TaskRecord) adopt(record)
       else if (record === 'absent') this.#remove(sequence, first.id)
       else toRead.set(first.id, sequence)
     }
-    this.#ready = notRead
+    this.#sequencesToAdvance = notRead
     if (toRead.size > 0) this.#loadAndAdopt(toRead).catch(this.#parts.failed)
   }
 
-  async #loadAndAdopt(wanted: ReadonlyMap<string, Sequence>): Promise<void> {
+  async #loadAndAdopt(wanted: ReadonlyMap<string, FifoSequence>): Promise<void> {
     const { store, adopt, requestTurnEnd } = this.#parts
     const ids = [...wanted.keys()]
     const records = await store.loadForEngine(ids)
     for (const [i, id] of ids.entries()) {
       const record = records[i]
-      if (record === undefined || record.gone) this.#remove(wanted.get(id) as Sequence, id)
+      if (record === undefined || record.gone) this.#remove(wanted.get(id) as FifoSequence, id)
       else {
         adopt(record)
         store.release(record)
@@ -238,7 +240,7 @@ export class OrderedTasks {
     requestTurnEnd()
   }
 
-  #setWake(): void {
+  #scheduleWakeTimer(): void {
     const { clock, now } = this.#parts
     const next = this.#sleepers.peek()
     if (next !== undefined)
@@ -247,7 +249,7 @@ export class OrderedTasks {
 
   #wakeSleepers(): void {
     const now = this.#parts.now()
-    const awake = new Map<string, Sequence>()
+    const awake = new Map<string, FifoSequence>()
     for (
       let next = this.#sleepers.peek();
       next !== undefined && next.at <= now;
@@ -258,34 +260,35 @@ export class OrderedTasks {
       const isKnown = this.#sequences.get(sequence.key) === sequence && sequence.active.includes(id)
       if (isKnown && this.#parts.store.peek(id) === undefined) awake.set(id, sequence)
     }
-    this.#setWake()
+    this.#scheduleWakeTimer()
     if (awake.size > 0) this.#loadAndAdopt(awake).catch(this.#parts.failed)
   }
 
-  #sequenceOf({ range, definition }: LiveRecord): Sequence {
-    const key = keyOf(definition)
+  #sequenceOf({ range, definition }: LiveRecord): FifoSequence {
+    const key = sequenceKeyOf(definition)
     const known = this.#sequences.get(key)
     if (known !== undefined) return known
     const order = new Heap<SequenceEntry>([], compare)
-    const sequence: Sequence = { key, range, active: [], waiting: new Map(), order, reached: new Set() }
+    const sequence: FifoSequence = { key, range, active: [], waiting: new Map(), order, reached: new Set() }
     this.#sequences.set(key, sequence)
-    const ofRange = this.#ranges.get(range)
-    if (ofRange === undefined) this.#ranges.set(range, new Set([sequence]))
+    const ofRange = this.#sequencesByRange.get(range)
+    if (ofRange === undefined) this.#sequencesByRange.set(range, new Set([sequence]))
     else ofRange.add(sequence)
     return sequence
   }
 
-  #forget(sequence: Sequence): void {
+  #forget(sequence: FifoSequence): void {
     if (this.#sequences.get(sequence.key) === sequence) this.#sequences.delete(sequence.key)
-    const ofRange = this.#ranges.get(sequence.range)
-    if (ofRange?.delete(sequence) === true && ofRange.size === 0) this.#ranges.delete(sequence.range)
+    const ofRange = this.#sequencesByRange.get(sequence.range)
+    if (ofRange?.delete(sequence) === true && ofRange.size === 0)
+      this.#sequencesByRange.delete(sequence.range)
   }
 
-  #enqueue(sequence: Sequence, record: LiveRecord, now: number): void {
+  #enqueue(sequence: FifoSequence, record: LiveRecord, now: number): void {
     const { horizon } = this.#parts
     const { id, hlc, definition, range, nextAt } = record
     const width = concurrencyOf(record)
-    if (sequence.active.length < width) this.#ready.add(sequence)
+    if (sequence.active.length < width) this.#sequencesToAdvance.add(sequence)
     if (sequence.waiting.has(id)) return
     const entry = { id, at: sortTimeOf(record), stamp: hlc, queue: definition.queue, width }
     if (nextAt <= now && !isImmediate(definition)) {
@@ -296,7 +299,7 @@ export class OrderedTasks {
         entry.stamp = horizon.stampOf(range) + 1
         entry.at = entry.stamp / 1000
       }
-      horizon.raise(range, Math.round(entry.at * 1000))
+      horizon.raiseMaxTimestamp(range, Math.round(entry.at * 1000))
     }
     sequence.waiting.set(id, entry)
     sequence.order.push(entry)
@@ -304,17 +307,17 @@ export class OrderedTasks {
     this.#parts.dispatcher().hold(entry.queue)
   }
 
-  #remove(sequence: Sequence, id: string): void {
+  #remove(sequence: FifoSequence, id: string): void {
     this.#dequeue(sequence, id)
     sequence.reached.delete(id)
     const activeIndex = sequence.active.indexOf(id)
     if (activeIndex >= 0) sequence.active.splice(activeIndex, 1)
     if ((activeIndex >= 0 || sequence.active.length === 0) && this.#sequences.get(sequence.key) === sequence)
-      this.#ready.add(sequence)
+      this.#sequencesToAdvance.add(sequence)
   }
 
   /** Removes the task from the sequence's waiting list. */
-  #dequeue(sequence: Sequence, id: string): void {
+  #dequeue(sequence: FifoSequence, id: string): void {
     const entry = sequence.waiting.get(id)
     if (entry === undefined) return
     sequence.waiting.delete(id)
@@ -332,7 +335,7 @@ export function isDue(record: LiveRecord, now: number): boolean {
 }
 
 function openRunOf(record: LiveRecord): LiveRun | undefined {
-  return record.runs.find(run => record.isOpen(run) && !isEarly(run))
+  return record.runs.find(run => record.isOpen(run) && !isCreatedEarly(run))
 }
 
 function sortTimeOf(record: LiveRecord): number {
@@ -348,11 +351,15 @@ function concurrencyOf({ definition }: LiveRecord): number {
   return definition.policy.backfill?.concurrency ?? 1
 }
 
-function keyOf({ name, tenant = '', policy }: Pick<Definition, 'name' | 'tenant' | 'policy'>): string {
+function sequenceKeyOf({
+  name,
+  tenant = '',
+  policy,
+}: Pick<Definition, 'name' | 'tenant' | 'policy'>): string {
   return policy.backfill === undefined ? `${name}\0${tenant}` : policy.backfill.of
 }
 
-function firstOf({ waiting, order }: Sequence): SequenceEntry | undefined {
+function firstWaitingEntry({ waiting, order }: FifoSequence): SequenceEntry | undefined {
   for (let first = order.peek(); first !== undefined; first = order.peek()) {
     if (waiting.get(first.id) === first) return first
     order.pop()

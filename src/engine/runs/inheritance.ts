@@ -5,7 +5,7 @@
  */
 
 import { isCarillonError } from '../../errors.ts'
-import { embeddedDefinition, shareRequest } from '../../model/task/inheritance.ts'
+import { embeddedDefinition, haveSameRequestId } from '../../model/task/inheritance.ts'
 import type { InheritanceNotice } from '../../model/task/notices.ts'
 import { wasScheduledBefore } from '../../model/task/overridden.ts'
 import { NEVER, TaskRecord } from '../../model/task/record.ts'
@@ -19,7 +19,7 @@ import type { FeatureLifecycle } from './lifecycle/feature-lifecycle.ts'
 import type { RunContext } from './lifecycle/host.ts'
 import { type LiveRecord, LiveRun } from './live-run.ts'
 import { lastProcessedAt } from './schedule-exceptions.ts'
-import { SKIPS_MAX, setSkips, withSpan } from './skips.ts'
+import { addSkipSpan, SKIPS_MAX, setSkips } from './skips.ts'
 
 export interface InheritanceParts extends Pick<RunContext, 'store' | 'now' | 'hlc'> {
   readonly lifecycle: FeatureLifecycle
@@ -27,7 +27,7 @@ export interface InheritanceParts extends Pick<RunContext, 'store' | 'now' | 'hl
   readonly send: (record: LiveRecord, name: string, json: string, number: string) => LiveRun
 }
 
-export function inherit(
+export function applyInheritedAction(
   parts: InheritanceParts,
   record: LiveRecord,
   { inheritance }: InheritanceNotice,
@@ -62,7 +62,7 @@ export function inherit(
  * Creates a finished one-off task again, without a scheduled run, so that it can inherit a triggered run. `ended`: the task's finished runs,
  * newest first. Returns undefined if the task was cancelled, has had a successor, or has already executed the run.
  */
-export function reopen(
+export function reopenFinishedTask(
   { store, hlc }: InheritanceParts,
   notice: InheritanceNotice,
   ended: readonly EndedRun[],
@@ -79,7 +79,7 @@ export function reopen(
     return undefined
   if (
     last.life < parent.life ||
-    (last.life > parent.life && !(last.task && shareRequest(last.task.definition, definition)))
+    (last.life > parent.life && !(last.task && haveSameRequestId(last.task.definition, definition)))
   )
     return undefined
   if (ended.some(({ run }) => run.instant === inheritance.instant)) return undefined
@@ -103,7 +103,7 @@ function addSkips(parts: InheritanceParts, record: LiveRecord, added: readonly S
   const done = Math.min(lastProcessedAt(record), Math.max(record.lastAt, Math.floor(parts.now())))
   const skips = added
     .filter(({ to }) => to > done)
-    .reduce(withSpan, before)
+    .reduce(addSkipSpan, before)
     .slice(-SKIPS_MAX)
   if (JSON.stringify(skips) !== JSON.stringify(before)) setSkips(parts, record, skips, done)
 }
@@ -117,7 +117,7 @@ function addMessage(
   if (record.runs.some(({ steps }) => steps?.get('message', key) !== undefined)) return
   const name = nameOfKey(key)
   try {
-    lifecycle.writer.writeIncoming(send(record, name, json, key.slice(name.length + 1)))
+    lifecycle.writer.writeIncomingEntries(send(record, name, json, key.slice(name.length + 1)))
   } catch (error) {
     // No run can receive the message, and no caller is left to notify.
     if (!isCarillonError(error, 'NOT_FOUND') && !isCarillonError(error, 'TOO_MANY')) throw error

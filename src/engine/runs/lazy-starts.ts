@@ -9,7 +9,7 @@ import { Deque } from '../../lib/deque.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import type { LiveRun } from './live-run.ts'
 
-export interface LazyStartsOptions {
+export interface DeferredStartOptions {
   /**
    * The minimum delay before an attempt's start is journaled. The delay grows up to `lazyStartMsMax` when attempts are
    * generally slow.
@@ -25,8 +25,8 @@ const LONG_ATTEMPT_FACTOR = 4
 /** The weight of one attempt in the moving average of durations. */
 const SMOOTHING_FACTOR = 1 / 16
 
-export class LazyStarts {
-  readonly #options: LazyStartsOptions
+export class DeferredStartWriter {
+  readonly #options: DeferredStartOptions
   readonly #clock: StartsClock
   readonly #write: (runs: readonly LiveRun[]) => void
   /** The tracked runs, in dispatch order. */
@@ -35,12 +35,12 @@ export class LazyStarts {
    * The dispatch time of each entry in `#runs`. It identifies the attempt, because a run can be requeued and dispatched
    * again.
    */
-  readonly #times = new Deque<number>()
+  readonly #dispatchTimes = new Deque<number>()
   #timer: Timer | undefined
   /** The moving average of attempt durations, excluding long attempts. */
   #averageMs = 0
 
-  constructor(options: LazyStartsOptions, clock: StartsClock, write: (runs: readonly LiveRun[]) => void) {
+  constructor(options: DeferredStartOptions, clock: StartsClock, write: (runs: readonly LiveRun[]) => void) {
     this.#options = options
     this.#clock = clock
     this.#write = write
@@ -54,7 +54,7 @@ export class LazyStarts {
   add(run: LiveRun): void {
     run.dispatchedAt = this.#clock.monotonic()
     this.#runs.push(run)
-    this.#times.push(run.dispatchedAt)
+    this.#dispatchTimes.push(run.dispatchedAt)
     this.#arm()
   }
 
@@ -66,7 +66,7 @@ export class LazyStarts {
     // Most attempts end in start order. Releasing the run now lets V8 collect it in the young generation.
     if (this.#runs.peek() !== run) return
     this.#runs.shift()
-    this.#times.shift()
+    this.#dispatchTimes.shift()
   }
 
   stop(): void {
@@ -74,7 +74,7 @@ export class LazyStarts {
   }
 
   #arm(): void {
-    const oldest = this.#times.peek()
+    const oldest = this.#dispatchTimes.peek()
     if (this.#timer !== undefined || oldest === undefined) return
     const inMs = oldest + this.#waitMs - this.#clock.monotonic()
     this.#timer = this.#clock.setTimer(Math.max(1, inMs), () => this.#onTimer())
@@ -91,13 +91,13 @@ export class LazyStarts {
   #takeUntil(monotonic: number): LiveRun[] {
     const runs: LiveRun[] = []
     for (let run = this.#runs.peek(); run !== undefined; run = this.#runs.peek()) {
-      const at = this.#times.peek() as number
+      const at = this.#dispatchTimes.peek() as number
       if (isStillRunning(run, at)) {
         if (at > monotonic) break
         runs.push(run)
       }
       this.#runs.shift()
-      this.#times.shift()
+      this.#dispatchTimes.shift()
     }
     return runs
   }

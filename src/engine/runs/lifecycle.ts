@@ -18,7 +18,7 @@
  */
 
 import { invariant } from '../../errors.ts'
-import type { RequestMark } from '../../model/task/change.ts'
+import type { RequestDedupEntry } from '../../model/task/change.ts'
 import { runIdOf } from '../../model/task/ids.ts'
 import { NEVER, NO_BYTES } from '../../model/task/record.ts'
 import type { RunEnd } from '../../model/task/states.ts'
@@ -32,21 +32,21 @@ import {
 import { wireError } from '../../model/wire/frame.ts'
 import { type AbortReason, errorText, type OutcomeMessage } from '../../model/wire/worker-protocol.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
-import { LazyStarts } from './lazy-starts.ts'
+import { DeferredStartWriter } from './lazy-starts.ts'
 import { Attempts } from './lifecycle/attempts.ts'
 import { Cancellation } from './lifecycle/cancellation.ts'
 import { ClaimGate } from './lifecycle/claims.ts'
 import type { LifecycleOptions } from './lifecycle/core.ts'
 import { Expiry } from './lifecycle/expiry.ts'
 import type { FeatureLifecycle } from './lifecycle/feature-lifecycle.ts'
-import { createOccurrences, Features, isBookkeeping } from './lifecycle/features.ts'
+import { createOccurrences, Features, isInternalRecord } from './lifecycle/features.ts'
 import type { RunHooks } from './lifecycle/hooks.ts'
 import type { RunContext } from './lifecycle/host.ts'
 import { MissedRuns } from './lifecycle/missed-runs.ts'
 import { retryAfterTimeout, retryLostAttempt, retryOrFail } from './lifecycle/retries.ts'
 import { RunWriter } from './lifecycle/run-writer.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
-import { mustWait, type Occurrences } from './occurrences.ts'
+import { isBlockedByOverlap, type Occurrences } from './occurrences.ts'
 import { RunEvents } from './run-events.ts'
 import { isCleanedUp } from './steps/clean-ups.ts'
 
@@ -62,7 +62,7 @@ export class Lifecycle implements FeatureLifecycle {
   readonly claimGate: ClaimGate = new ClaimGate(this)
   readonly cancellation: Cancellation = new Cancellation(this)
   readonly expiry: Expiry = new Expiry(this)
-  readonly #lazyStarts: LazyStarts
+  readonly #lazyStarts: DeferredStartWriter
 
   // API calls use these features directly.
   readonly reporter: Features['reporter']
@@ -85,7 +85,7 @@ export class Lifecycle implements FeatureLifecycle {
     this.missedRuns = new MissedRuns(this, this.reporter.attemptLog)
     this.occurrences = createOccurrences(this)
     const clock = { monotonic: context.monotonic, setTimer: context.clock.setTimer.bind(context.clock) }
-    this.#lazyStarts = new LazyStarts(options, clock, runs => {
+    this.#lazyStarts = new DeferredStartWriter(options, clock, runs => {
       this.writer.writeRunning(runs)
       context.store.flush()
     })
@@ -117,7 +117,7 @@ export class Lifecycle implements FeatureLifecycle {
     if (!ownership().ownsTask(record)) {
       // Compute a finished task's expiry even on a replica, because this node may be the owner by then.
       if (isTaskFinished(record) && record.expiresAt === NEVER) this.expiry.update(record)
-      this.hooks.standby(record)
+      this.hooks.unownedTaskLoaded(record)
       return host.recordCache.rearm(record)
     }
     for (const run of [...record.runs]) {
@@ -136,9 +136,9 @@ export class Lifecycle implements FeatureLifecycle {
     const now = this.context.now()
     // A follow-up in the outbox starts only after delivery to its own range.
     if (record.gone || record.outbox) return
-    if (isBookkeeping(record)) return host.recordCache.rearm(record)
+    if (isInternalRecord(record)) return host.recordCache.rearm(record)
     if (!ownership().ownsTask(record)) return host.takeover.notOwned(record)
-    if (this.hooks.intercepts(record, now)) return
+    if (this.hooks.tryHandleRecord(record, now)) return
     if (isTaskFinished(record)) return this.expiry.dropWhenExpired(record, now)
 
     const { startWithinMs } = record.definition.policy
@@ -149,7 +149,7 @@ export class Lifecycle implements FeatureLifecycle {
     if (record.gone) return
     const dueBy = this.hooks.dueBy(record, now, isPastDeadline)
     if (dueBy === undefined) return
-    if (record.dueAt <= dueBy && !isPastDeadline && !this.#canOpen(record, dueBy))
+    if (record.dueAt <= dueBy && !isPastDeadline && !this.#canCreateRun(record, dueBy))
       return host.recordCache.defer(record)
 
     if (!record.paused && record.nextAt <= dueBy) {
@@ -166,7 +166,7 @@ export class Lifecycle implements FeatureLifecycle {
     this.context.host.recordCache.rearm(record)
   }
 
-  #canOpen(record: LiveRecord, now: number): boolean {
+  #canCreateRun(record: LiveRecord, now: number): boolean {
     const { queue, tenant } = record.definition
     return this.dispatcher.roomFor(queue, tenant) > 0 && this.occurrences.mayOpen(record, now)
   }
@@ -185,14 +185,14 @@ export class Lifecycle implements FeatureLifecycle {
       if (isWaitOver && !this.steps.wake(run, now)) {
         retryAfterTimeout(this, run)
         if (record.gone) return
-      } else if (run.state === 'queued') this.#offer(run)
+      } else if (run.state === 'queued') this.#queueIfAllowed(run)
     }
     this.context.host.recordCache.rearm(record)
   }
 
-  #offer(run: LiveRun): void {
+  #queueIfAllowed(run: LiveRun): void {
     const isOwned = this.context.ownership().ownsTask(run.record)
-    if (isOwned && !mustWait(run) && this.hooks.mayStart(run)) this.dispatcher.offer(run)
+    if (isOwned && !isBlockedByOverlap(run) && this.hooks.mayStart(run)) this.dispatcher.offer(run)
   }
 
   /** Removes the run from its queue, or aborts it at its worker. */
@@ -231,7 +231,7 @@ export class Lifecycle implements FeatureLifecycle {
       retryOrFail(this, run, endedAt, Buffer.from(errorText(wireError(rejection))), true)
     else if (kind === 'fatal' && isCleanedUp(run)) this.end(run, 'cancelled', endedAt, NO_BYTES)
     else if (kind !== 'completed') retryOrFail(this, run, endedAt, body, kind === 'fatal')
-    else if (followUps.length > 0) this.#completeWith(followUps, run, endedAt, body)
+    else if (followUps.length > 0) this.#completeWithFollowUps(followUps, run, endedAt, body)
     else this.#complete(run, endedAt, body)
   }
 
@@ -251,23 +251,23 @@ export class Lifecycle implements FeatureLifecycle {
    * Completes the run and creates its follow-up tasks atomically. This and `#endWithFollowUps` are separate methods so that
    * their closures cause no allocation for runs without follow-ups.
    */
-  #completeWith(followUps: readonly Uint8Array[], run: LiveRun, at: number, body: Uint8Array): void {
+  #completeWithFollowUps(followUps: readonly Uint8Array[], run: LiveRun, at: number, body: Uint8Array): void {
     this.writer.writeWithFollowUps(run, followUps, () => this.end(run, 'completed', at, body))
   }
 
   /** Gives the run its final state. `body` is the result or the error. */
-  end(run: LiveRun, state: RunEnd, at: number, body: Uint8Array, request?: RequestMark): void {
+  end(run: LiveRun, state: RunEnd, at: number, body: Uint8Array, request?: RequestDedupEntry): void {
     const followUps = this.hooks.runEnding(run, state, at, body)
     if (followUps.length === 0) this.#applyEnd(run, state, at, body, request)
-    else this.#endWith(followUps, run, state, at, body, request)
+    else this.#endWithFollowUps(followUps, run, state, at, body, request)
   }
 
-  #endWith(followUps: readonly Uint8Array[], ...end: Parameters<Lifecycle['end']>): void {
+  #endWithFollowUps(followUps: readonly Uint8Array[], ...end: Parameters<Lifecycle['end']>): void {
     const [run] = end
     this.writer.writeWithFollowUps(run, followUps, () => this.#applyEnd(...end))
   }
 
-  #applyEnd(run: LiveRun, state: RunEnd, at: number, body: Uint8Array, request?: RequestMark): void {
+  #applyEnd(run: LiveRun, state: RunEnd, at: number, body: Uint8Array, request?: RequestDedupEntry): void {
     this.writer.stampEpoch(run)
     endRun(run, state, at, body)
     // A failed run keeps its step results for a manual retry.
@@ -277,7 +277,7 @@ export class Lifecycle implements FeatureLifecycle {
   }
 
   /** Journals the ended run together with the task's `next` occurrence, and offers a run that was waiting for this one. */
-  advanceTask(run: LiveRun, next: number, request?: RequestMark): void {
+  advanceTask(run: LiveRun, next: number, request?: RequestDedupEntry): void {
     const { record } = run
     const { store, host } = this.context
     const update = advanceAfterRun(record, run, next, this.options.deadMs)
@@ -288,6 +288,6 @@ export class Lifecycle implements FeatureLifecycle {
     host.recordCache.rearm(record)
     if (isLast || record.definition.policy.overlap === 'allow') return
     const waiting = record.runs.find(each => each.state === 'queued' && each.place === 'idle')
-    if (waiting !== undefined) this.#offer(waiting)
+    if (waiting !== undefined) this.#queueIfAllowed(waiting)
   }
 }

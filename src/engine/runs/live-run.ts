@@ -2,7 +2,7 @@
 
 import { NEVER, Run, type TaskRecord } from '../../model/task/record.ts'
 import type { DueRun } from '../dispatch/due-run.ts'
-import type { OpenNotes } from '../store/history/attempt-notes.ts'
+import type { UnfinishedRunNotes } from '../store/history/attempt-notes.ts'
 
 export type LiveRecord = TaskRecord<LiveRun>
 
@@ -29,7 +29,7 @@ export class LiveRun extends Run implements DueRun {
   precaution: 'none' | 'written' | 'alone' = 'none'
   by: DueRun['by'] = undefined
   /** The attempts and log lines collected so far, if any. */
-  notes: OpenNotes | undefined = undefined
+  notes: UnfinishedRunNotes | undefined = undefined
   /** The latest reported progress, as JSON. */
   progress: string | undefined = undefined
 
@@ -108,7 +108,7 @@ export function continueRunning(run: LiveRun): void {
 }
 
 /** Returns true if the run was created before its scheduled time to hold a message, and has not started. */
-export function isEarly({ state, startedAt, manual }: LiveRun): boolean {
+export function isCreatedEarly({ state, startedAt, manual }: LiveRun): boolean {
   return state === 'waiting' && startedAt === 0 && !manual
 }
 

@@ -11,10 +11,15 @@ import { type Recurrence, recurrenceOf } from '../../model/task/schedule/recurre
 import type { RecurringSchedule } from '../../model/task/schedule/schedule.ts'
 import type { ZoneLookup } from '../../model/task/schedule/zone.ts'
 import { isRunEnd, type RunEnd } from '../../model/task/states.ts'
-import { advanceSchedule, maxOccurrencesOf, openEarly, openRun } from '../../model/task/transitions.ts'
+import {
+  advanceSchedule,
+  maxOccurrencesOf,
+  openPrecreatedRun,
+  openRun,
+} from '../../model/task/transitions.ts'
 import { CLOCK_SKEW_TOLERANCE_MS } from '../../ports/clock.ts'
-import { isEarly, type LiveRecord, LiveRun } from './live-run.ts'
-import type { TaskExceptions } from './schedule-exceptions.ts'
+import { isCreatedEarly, type LiveRecord, LiveRun } from './live-run.ts'
+import type { TaskCalendarRules } from './schedule-exceptions.ts'
 
 interface OccurrenceParts {
   /** Returns the current time in fractional epoch ms. */
@@ -23,7 +28,7 @@ interface OccurrenceParts {
   readonly zones: ZoneLookup | undefined
   /** Returns the most recent freeze, even if it has ended. */
   readonly freeze: () => FreezeView | undefined
-  readonly exceptions: TaskExceptions
+  readonly exceptions: TaskCalendarRules
   /** Returns true if any worker has this handler. */
   readonly hasWorker: (name: string) => boolean
   /** Reports occurrences that were missed because no node or worker was available. */
@@ -98,7 +103,7 @@ export class Occurrences {
       const late = now - record.next
       if (late > policy.misfire.afterMs && policy.misfire.kind === 'skip')
         return this.#missOneShot(record, now, waitingSince)
-      this.#open(record, record.next, NEVER)
+      this.#openRun(record, record.next, NEVER)
       return
     }
     while (record.nextAt <= now && !record.gone) {
@@ -106,7 +111,7 @@ export class Occurrences {
       const following = this.#nextAfter(record, recurrence, instant)
       if (isMissed(instant, following, now, policy))
         return this.#catchUp(record, recurrence, now, waitingSince)
-      this.#open(record, instant, following)
+      this.#openRun(record, instant, following)
       if (hasExtendedSchedule && record.nextAt <= now && !record.gone && !exceptions.isDue(record, now))
         return
     }
@@ -114,7 +119,7 @@ export class Occurrences {
 
   /** Opens the run of a `when` task whose dependencies completed at the given time. */
   open(record: LiveRecord, instant: number): void {
-    this.#open(record, instant, this.#nextAfter(record, this.recurrence(record) as Recurrence, instant))
+    this.#openRun(record, instant, this.#nextAfter(record, this.recurrence(record) as Recurrence, instant))
   }
 
   /**
@@ -148,7 +153,7 @@ export class Occurrences {
     if (schedule.kind === 'every' && schedule.from === 'completion') {
       // At most one occurrence can be missed, because the next one depends on its completion.
       if (policy.misfire.kind !== 'skip')
-        return this.#open(record, record.next, this.#nextAfter(record, recurrence, record.next))
+        return this.#openRun(record, record.next, this.#nextAfter(record, recurrence, record.next))
       const first = record.next
       advanceSchedule(record, record.lastAt, recurrence.next(now) ?? NEVER)
       return this.#parts.missed(record, { count: 1, from: first, to: first, why })
@@ -161,7 +166,7 @@ export class Occurrences {
       this.#parts.end(run, 'missed', now, why)
     for (const instant of plan.run) {
       if (record.gone || record.next === NEVER) return
-      this.#open(record, instant, this.#nextAfter(record, recurrence, instant))
+      this.#openRun(record, instant, this.#nextAfter(record, recurrence, instant))
     }
     if (record.next === NEVER) return
     advanceSchedule(record, plan.lastAt, this.#nextToStore(record, plan.lastAt, plan.next))
@@ -205,14 +210,14 @@ export class Occurrences {
   }
 
   /** Opens a run for the occurrence, or skips it if the overlap policy requires. */
-  #open(record: LiveRecord, instant: number, following: number): void {
+  #openRun(record: LiveRecord, instant: number, following: number): void {
     const { hasWorker, passed } = this.#parts
     const next = record.definition.hasExtendedSchedule
       ? this.#nextToStore(record, instant, following, 1)
       : following
     const early = record.runs.length === 0 ? undefined : earlyRun(record, instant)
     const run = early ?? new LiveRun(record, instant, false)
-    if (early !== undefined) openEarly(record, early, next)
+    if (early !== undefined) openPrecreatedRun(record, early, next)
     else if (!openRun(record, run, next)) return passed(record)
     const { recurring, queue } = record.definition
     if (recurring && !hasWorker(queue)) this.#openedWithoutWorker.add(run)
@@ -258,13 +263,13 @@ export class Occurrences {
 
 /** Finds the run that was created ahead of this occurrence to hold a message. */
 function earlyRun({ runs }: LiveRecord, instant: number): LiveRun | undefined {
-  return runs.find(each => each.instant === instant && isEarly(each))
+  return runs.find(each => each.instant === instant && isCreatedEarly(each))
 }
 
 // --- Overlap policy for queued runs
 
 /** Returns true if another run of the task must end before this one starts. */
-export function mustWait(run: LiveRun): boolean {
+export function isBlockedByOverlap(run: LiveRun): boolean {
   const { runs, definition } = run.record
   const { overlap } = definition.policy
   if (overlap === 'allow') return false

@@ -8,11 +8,11 @@
  */
 
 import { isCarillonError, isTransientStoreError } from '../../errors.ts'
-import { getF64 } from '../../lib/bytes.ts'
+import { readSortableF64 } from '../../lib/bytes.ts'
 import { parseChecksummedJson, toChecksummedJson } from '../../lib/checksum.ts'
 import type { Definition } from '../../model/task/definition.ts'
 import { NEVER } from '../../model/task/record.ts'
-import { dueFrom, ORDER_HORIZON_KEY } from '../store/keys.ts'
+import { firstDueKey, ORDER_HORIZON_KEY } from '../store/keys.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { DUE_TIME_OFFSET, type DueLoaderOptions } from '../timers/due-loader.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
@@ -33,9 +33,9 @@ export class OrderHorizon {
   readonly #parts: OrderHorizonParts
   readonly #pageMax: number
   /** The due loader always reads at least this far ahead, ms. */
-  readonly #reachMs: number
+  readonly #lookaheadMs: number
   /** The greatest timestamp in each range, in epoch microseconds. */
-  readonly #stamps = new Map<number, number>()
+  readonly #maxTimestampByRange = new Map<number, number>()
   /** The latest unfinished index scan of each range. */
   readonly #scans = new Map<number, Promise<void>>()
   #lastScan: Promise<void> = Promise.resolve()
@@ -43,25 +43,25 @@ export class OrderHorizon {
    * The latest due time among the FIFO tasks that were scheduled to run immediately, in epoch ms. The next field is its
    * persisted upper bound.
    */
-  #latestAt = 0
-  #storedAt = 0
+  #latestDueAt = 0
+  #savedDueBound = 0
   #hasStarted = false
   #isStopped = false
 
   constructor(parts: OrderHorizonParts, { aheadMs, pageMax }: DueLoaderOptions) {
     this.#parts = parts
     this.#pageMax = pageMax
-    this.#reachMs = aheadMs / 2
+    this.#lookaheadMs = aheadMs / 2
   }
 
   /** Finds the tasks that an earlier process accepted while the clock showed a later time. */
   async start(ranges: number): Promise<void> {
-    this.#storedAt = await this.#readStored()
-    const wasSetBack = this.#isOutOfReach(this.#storedAt)
-    if (wasSetBack) for (let range = 0; range < ranges; range++) await this.#scan(range, this.#storedAt)
+    this.#savedDueBound = await this.#readStored()
+    const wasSetBack = this.#isBeyondLookahead(this.#savedDueBound)
+    if (wasSetBack) for (let range = 0; range < ranges; range++) await this.#scan(range, this.#savedDueBound)
     this.#hasStarted = true
     // Save the current bound. After the clock was set back this may lower it, which lets later restarts skip the scan.
-    if (wasSetBack || this.#latestAt > this.#storedAt) this.#saveBound()
+    if (wasSetBack || this.#latestDueAt > this.#savedDueBound) this.#saveBound()
   }
 
   stop(): Promise<void> {
@@ -72,18 +72,18 @@ export class OrderHorizon {
   /** Called for every ordered task in memory, on owners and replicas. */
   observe({ range, hlc, definition, gone }: LiveRecord): void {
     if (gone) return
-    this.raise(range, hlc)
-    if (!isImmediate(definition) || definition.at <= this.#latestAt) return
-    this.#latestAt = definition.at
-    if (this.#hasStarted && definition.at > this.#storedAt) this.#saveBound()
+    this.raiseMaxTimestamp(range, hlc)
+    if (!isImmediate(definition) || definition.at <= this.#latestDueAt) return
+    this.#latestDueAt = definition.at
+    if (this.#hasStarted && definition.at > this.#savedDueBound) this.#saveBound()
   }
 
-  raise(range: number, stamp: number): void {
-    if (stamp > this.stampOf(range)) this.#stamps.set(range, stamp)
+  raiseMaxTimestamp(range: number, stamp: number): void {
+    if (stamp > this.stampOf(range)) this.#maxTimestampByRange.set(range, stamp)
   }
 
   stampOf(range: number): number {
-    return this.#stamps.get(range) ?? 0
+    return this.#maxTimestampByRange.get(range) ?? 0
   }
 
   /**
@@ -91,9 +91,9 @@ export class OrderHorizon {
    * too far in the future for the due loader to read.
    */
   acquired(range: number): void {
-    if (!this.#stamps.has(range) || !this.#isOutOfReach(this.#latestAt)) return
+    if (!this.#maxTimestampByRange.has(range) || !this.#isBeyondLookahead(this.#latestDueAt)) return
     const scan = this.#lastScan
-      .then(() => this.#scan(range, this.#latestAt))
+      .then(() => this.#scan(range, this.#latestDueAt))
       .then(() => {
         if (this.#scans.get(range) === scan) this.#scans.delete(range)
         this.#parts.requestTurnEnd()
@@ -109,10 +109,10 @@ export class OrderHorizon {
 
   /** Tasks that are due up to this time are left to the due loader, epoch ms. */
   get reach(): number {
-    return this.#parts.now() + this.#reachMs
+    return this.#parts.now() + this.#lookaheadMs
   }
 
-  #isOutOfReach(at: number): boolean {
+  #isBeyondLookahead(at: number): boolean {
     return at > this.reach
   }
 
@@ -133,9 +133,9 @@ export class OrderHorizon {
   #saveBound(): void {
     if (this.#isStopped) return
     const { store, failed } = this.#parts
-    this.#storedAt = this.#latestAt + this.#reachMs
+    this.#savedDueBound = this.#latestDueAt + this.#lookaheadMs
     store.shared
-      .write([{ type: 'put', key: ORDER_HORIZON_KEY, value: toChecksummedJson(this.#storedAt) }], {
+      .write([{ type: 'put', key: ORDER_HORIZON_KEY, value: toChecksummedJson(this.#savedDueBound) }], {
         sync: true,
       })
       .catch(error => isTransientStoreError(error) || failed(error))
@@ -145,11 +145,11 @@ export class OrderHorizon {
     const { store, now, adopt } = this.#parts
     await store.flushBatchWritten()
     if (this.#isStopped) return
-    const cursor = store.dueCursor(range, dueFrom(range, now()))
+    const cursor = store.dueCursor(range, firstDueKey(range, now()))
     try {
       for (let hasMore = true; hasMore && !this.#isStopped; ) {
         const entries = await cursor.next(this.#pageMax)
-        const keys = entries.map(([key]) => key).filter(key => getF64(key, DUE_TIME_OFFSET) <= until)
+        const keys = entries.map(([key]) => key).filter(key => readSortableF64(key, DUE_TIME_OFFSET) <= until)
         for (const { record } of await store.loadDue(keys)) {
           if (record === undefined) continue
           adopt(record)

@@ -4,10 +4,10 @@
  */
 
 import type { CarillonError } from '../../errors.ts'
-import type { Subject } from '../store/drafts.ts'
+import type { ChangeTarget } from '../store/drafts.ts'
 
 /** An existing task, or the definition of a task that is about to be created. */
-export type OwnedTask = Subject
+export type OwnedTask = ChangeTarget
 
 export interface Ownership {
   /** True in a mesh. A standalone node owns every range. */

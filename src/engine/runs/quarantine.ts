@@ -27,14 +27,14 @@ interface QuarantineParts {
   readonly requestTurnEnd: () => void
 }
 
-interface Waiting {
+interface WaitingRun {
   readonly run: LiveRun
   /** The run's handle when it began to wait. A different handle means that the run has been withdrawn. */
   readonly handle: number
   readonly done: (mayStart: GateDecision) => void
 }
 
-interface Quarantined extends Pick<Waiting, 'run' | 'done'> {
+interface QuarantinedRun extends Pick<WaitingRun, 'run' | 'done'> {
   readonly ms: number
   /** True once the attempt has ended or has survived its isolation period. */
   isOver: boolean
@@ -55,14 +55,14 @@ const HANDLER_START_TIMEOUT_MS = 3000
 
 export class Quarantine {
   readonly #parts: QuarantineParts
-  #waiting: Waiting[] = []
+  #waiting: WaitingRun[] = []
   /** The run that is currently isolated or about to start. */
-  #current: Quarantined | undefined
+  #current: QuarantinedRun | undefined
   #isPaused = false
   #isStopped = false
   #timer: Timer | undefined
   /** The deadline by which all waiting runs should have started, in monotonic ms. */
-  #until = 0
+  #startAllByDeadline = 0
 
   constructor(parts: QuarantineParts) {
     this.#parts = parts
@@ -79,8 +79,9 @@ export class Quarantine {
   enter(run: LiveRun, ms: number, done: (mayStart: GateDecision) => void): void {
     if (this.#isPaused) return done(false)
     if (this.#current === undefined) {
-      if (this.#waiting.length === 0) this.#until = this.#parts.clock.monotonic() + TOTAL_QUARANTINE_MS
-      return this.#begin({ run, ms, done, isOver: false, until: this.#until })
+      if (this.#waiting.length === 0)
+        this.#startAllByDeadline = this.#parts.clock.monotonic() + TOTAL_QUARANTINE_MS
+      return this.#begin({ run, ms, done, isOver: false, until: this.#startAllByDeadline })
     }
     this.#waiting.push({ run, handle: run.handle, done })
     done('later')
@@ -89,7 +90,7 @@ export class Quarantine {
   /** Starts the isolation period, because the worker has invoked the handler. */
   onHandlerStarted(run: LiveRun): void {
     const current = this.#current
-    if (current?.run === run) this.#clearAfter(current, current.ms)
+    if (current?.run === run) this.#endIsolationAfter(current, current.ms)
   }
 
   /** Frees the quarantine for the next run once this run's latest change is committed. */
@@ -119,8 +120,8 @@ export class Quarantine {
    */
   #admitNext(): void {
     if (this.#waiting.length === 0) return
-    const first = new Map<string, Waiting>()
-    const withdrawn: Waiting[] = []
+    const first = new Map<string, WaitingRun>()
+    const withdrawn: WaitingRun[] = []
     this.#waiting = this.#waiting.filter(each => {
       const { run, handle } = each
       // The run was withdrawn while it waited.
@@ -134,7 +135,7 @@ export class Quarantine {
     this.#parts.requestTurnEnd()
   }
 
-  #begin(current: Quarantined): void {
+  #begin(current: QuarantinedRun): void {
     this.#current = current
     this.#parts.claim(current.run, mayStart => {
       current.done(mayStart)
@@ -142,12 +143,12 @@ export class Quarantine {
       if (!mayStart) return this.#free()
       const { clock } = this.#parts
       const now = clock.monotonic()
-      current.until = now + Math.max(0, this.#until - now) / (this.#waiting.length + 1)
-      this.#clearAfter(current, HANDLER_START_TIMEOUT_MS + current.ms)
+      current.until = now + Math.max(0, this.#startAllByDeadline - now) / (this.#waiting.length + 1)
+      this.#endIsolationAfter(current, HANDLER_START_TIMEOUT_MS + current.ms)
     })
   }
 
-  #clearAfter(current: Quarantined, ms: number): void {
+  #endIsolationAfter(current: QuarantinedRun, ms: number): void {
     if (current.isOver || this.#isStopped) return
     const { clock, cleared } = this.#parts
     this.#timer?.cancel()

@@ -15,12 +15,12 @@
 import { isTransientStoreError } from '../../errors.ts'
 import { runIdOf } from '../../model/task/ids.ts'
 import { areConcurrent, inheritanceNotices, revivesCancelled } from '../../model/task/inheritance.ts'
-import { inquiriesFor } from '../../model/task/notices.ts'
+import { outcomeInquiriesFor } from '../../model/task/notices.ts'
 import { type Conflict, overriddenNotices } from '../../model/task/overridden.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import type { CopyVectors } from '../../protocols/replication/replica-host.ts'
 import type { VersionVector } from '../../protocols/replication/version-vector.ts'
-import type { Applied } from '../store/change-applier.ts'
+import type { ApplyResult } from '../store/change-applier.ts'
 import type { EndedRun } from '../store/history/ended-run.ts'
 import type { EngineContext } from './context.ts'
 import type { Lifecycle } from './lifecycle.ts'
@@ -41,22 +41,22 @@ interface Repair {
 /** How many recent runs are searched for a completion. */
 const RUNS_READ_MAX = 20
 
-export class Reconciliation {
+export class PartitionReconciler {
   readonly #parts: ReconciliationParts
   /** The repairs to write after the current batch of remote changes, keyed by the record or run that caused each. */
-  #pending = new Map<LiveRecord | LiveRun, Repair>()
+  #pendingRepairs = new Map<LiveRecord | LiveRun, Repair>()
 
   constructor(parts: ReconciliationParts) {
     this.#parts = parts
   }
 
   /** Called after a change or a copied record from another node has been merged. */
-  applied({ record, before, ignored, ended, conflict, copy }: Applied<LiveRun>): void {
-    if (ignored !== undefined) this.#superseded(ignored.loser, ignored.winner, copy?.receiver)
+  applied({ record, before, ignored, ended, conflict, copy }: ApplyResult<LiveRun>): void {
+    if (ignored !== undefined) this.#repairSupersededTask(ignored.loser, ignored.winner, copy?.receiver)
     if (record === undefined) return
-    if (before !== undefined) this.#superseded(before, record, copy?.sender)
-    if (isMarker(record.definition)) return this.#markArrived(record, copy)
-    if (conflict !== undefined) this.#conflicted(record, conflict)
+    if (before !== undefined) this.#repairSupersededTask(before, record, copy?.sender)
+    if (isMarker(record.definition)) return this.#repairLateSubscription(record, copy)
+    if (conflict !== undefined) this.#repairConflict(record, conflict)
     const { when } = this.#parts.lifecycle
     if (ended.length === 0 || !when.isAwaited(record)) return
     for (const run of ended) {
@@ -69,7 +69,7 @@ export class Reconciliation {
    * Queues the repairs needed when one instance of a task (`winner`) replaces another (`loser`). `seen` is the version
    * vector of the replica that had the winner. If that replica had already seen the loser, the loser is merely stale.
    */
-  #superseded(loser: LiveRecord, winner: LiveRecord, seen: VersionVector | undefined): void {
+  #repairSupersededTask(loser: LiveRecord, winner: LiveRecord, seen: VersionVector | undefined): void {
     const { now, requestWindowMs } = this.#parts
     const inherits = areConcurrent(loser, winner)
     const inquires = loser.definition.extras?.parent?.life !== winner.definition.extras?.parent?.life
@@ -81,7 +81,7 @@ export class Reconciliation {
       record: winner,
       followUps: () => [
         ...(inherits ? inheritanceNotices(loser, winner, now()) : []),
-        ...(inquires ? inquiriesFor(loser.definition, now()) : []),
+        ...(inquires ? outcomeInquiriesFor(loser.definition, now()) : []),
       ],
     })
   }
@@ -90,9 +90,9 @@ export class Reconciliation {
    * Queues a repair for concurrent changes to one task. If a batch has several conflicts for the task, the latest
    * definitions are used.
    */
-  #conflicted(record: LiveRecord, { hasCancel, definitions }: Conflict): void {
+  #repairConflict(record: LiveRecord, { hasCancel, definitions }: Conflict): void {
     if (record.gone || isStrict(record.definition.policy)) return
-    const earlier = this.#pending.get(record)?.conflict
+    const earlier = this.#pendingRepairs.get(record)?.conflict
     const conflict = { hasCancel: hasCancel || earlier?.hasCancel === true, definitions }
     this.#add(record, {
       record,
@@ -105,7 +105,7 @@ export class Reconciliation {
    * Handles a `when` subscription that arrives late, for example after a partition. If the awaited task has completed
    * since the subscription was made, sends the missed completion to the subscriber.
    */
-  #markArrived(record: LiveRecord, copy: CopyVectors | undefined): void {
+  #repairLateSubscription(record: LiveRecord, copy: CopyVectors | undefined): void {
     const { store, ownership, now } = this.#parts
     const writtenAt = record.hlc / 1000
     if (record.gone || record.outbox || !ownership().mayLackChanges(record.range)) return
@@ -138,14 +138,14 @@ export class Reconciliation {
   }
 
   #add(cause: LiveRecord | LiveRun, repair: Repair): void {
-    if (this.#pending.size === 0) this.#parts.clock.defer(() => this.#write())
-    this.#pending.set(cause, repair)
+    if (this.#pendingRepairs.size === 0) this.#parts.clock.defer(() => this.#write())
+    this.#pendingRepairs.set(cause, repair)
   }
 
   #write(): void {
     const { lifecycle, ownership } = this.#parts
-    const repairs = this.#pending
-    this.#pending = new Map()
+    const repairs = this.#pendingRepairs
+    this.#pendingRepairs = new Map()
     for (const { record, followUps } of repairs.values())
       if (ownership().isReplicaOf(record.range))
         lifecycle.writer.writeWithFollowUps({ record }, followUps(), () => undefined)

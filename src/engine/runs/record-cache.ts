@@ -138,11 +138,11 @@ export class RecordCache {
     if (isStaged(record.definition) || isReceipt(record.definition)) return this.#parts.staged(record)
     if (this.#parts.lifecycle.when.observe(record)) return
     // A run that waits for queue capacity must stay in the backlog, because no timer would wake it.
-    if (this.#backlog.size > 0 && !(hasUnofferedRun(record) && ownership().ownsTask(record)))
+    if (this.#backlog.size > 0 && !(hasRunAwaitingQueue(record) && ownership().ownsTask(record)))
       this.#backlog.remove(record)
     if (record.definition.policy.inOrder === true) {
       this.#horizon.observe(record)
-      if (!isDue(record, this.orderedTasks.timeFor(record, recordTimers.wall.now())))
+      if (!isDue(record, this.orderedTasks.dueCheckTimeFor(record, recordTimers.wall.now())))
         this.orderedTasks.remove(record)
     }
     if (record.gone || record.outbox) return recordTimers.disarm(record)
@@ -225,7 +225,7 @@ export class RecordCache {
       if (!isRunEnd(run.state) && run.state !== 'waiting') isOpen = true
     }
     if (this.#isActiveBeyondLookahead(record)) return true
-    if (this.#backlog.isEvictable(record) || this.#isWaiting(record)) return false
+    if (this.#backlog.isEvictable(record) || this.#isWaitingForPredecessor(record)) return false
     if (!isOpen && (!this.#dueLoader.covers(record.range, record.dueAt, record.id) || this.#isAsleep(record)))
       return false
     return this.#parts.store.size <= this.#replicaEvictionSize || !this.#isDueElsewhere(record)
@@ -240,7 +240,7 @@ export class RecordCache {
     return !this.#dueLoader.covers(record.range, record.dueAt, record.id)
   }
 
-  #isWaiting(record: LiveRecord): boolean {
+  #isWaitingForPredecessor(record: LiveRecord): boolean {
     return record.definition.policy.inOrder === true && this.orderedTasks.isWaiting(record)
   }
 
@@ -289,7 +289,7 @@ function earliestStartDeadline(record: LiveRecord): number {
   return Math.min(next, ...record.runs.map(startDeadlineOf))
 }
 
-function hasUnofferedRun(record: LiveRecord): boolean {
+function hasRunAwaitingQueue(record: LiveRecord): boolean {
   return (
     !record.gone &&
     record.runs.some(run => run.state === 'queued' && run.place === 'idle' && record.isOpen(run))

@@ -11,7 +11,7 @@
  */
 
 import { type Definition, withSchedule } from '../../model/task/definition.ts'
-import { NEVER, NOT_YET } from '../../model/task/record.ts'
+import { BEFORE_ALL_TIMES, NEVER } from '../../model/task/record.ts'
 import { keepsAutoJitter } from '../../model/task/schedule/auto-jitter.ts'
 import type { ScheduleExceptions } from '../../model/task/schedule/calendars/exceptions.ts'
 import { Jitter } from '../../model/task/schedule/jitter.ts'
@@ -20,10 +20,10 @@ import type { RecurringSchedule, Schedule } from '../../model/task/schedule/sche
 import { isRunEnd } from '../../model/task/states.ts'
 import { carriedOccurrenceCount, maxOccurrencesOf, replaceDefinition } from '../../model/task/transitions.ts'
 import { dependencyIdsOf } from '../../model/task/when.ts'
-import { bareOutcome } from '../../model/wire/worker-protocol.ts'
+import { outcomeWithoutResult } from '../../model/wire/worker-protocol.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { Lifecycle } from './lifecycle.ts'
-import { isEarly, type LiveRecord, LiveRun } from './live-run.ts'
+import { isCreatedEarly, type LiveRecord, LiveRun } from './live-run.ts'
 import { isFromCompletion, lastProcessedAt } from './schedule-exceptions.ts'
 
 interface ReplaceParts {
@@ -42,7 +42,7 @@ export function replaceTask(parts: ReplaceParts, record: LiveRecord, given: Defi
     given,
     before.hasExtendedSchedule ? lifecycle.exceptions.of(before) : undefined,
   )
-  const continues = isContinued(record, definition)
+  const continues = keepsOccurrences(record, definition)
   const isMoved = !continues && !before.recurring && !definition.recurring
   if (!continues && !isMoved && !record.paused && record.nextAt <= now()) {
     lifecycle.occurrences.openDueRuns(record, now())
@@ -50,7 +50,9 @@ export function replaceTask(parts: ReplaceParts, record: LiveRecord, given: Defi
   }
   // Journal unwritten runs first. The new version marks their occurrences as reached, so a crash would otherwise lose
   // them.
-  if (record.runs.some(run => run.n === 0 && record.isOpen(run) && !(isMoved && isDropped(run))))
+  if (
+    record.runs.some(run => run.n === 0 && record.isOpen(run) && !(isMoved && isCancelledByReschedule(run)))
+  )
     store.updated(record, { times: true })
   const fired = continues && !definition.recurring ? record.fired : carriedOccurrenceCount(record, definition)
   const messages = lifecycle.steps.earlyMessages(record)
@@ -61,7 +63,7 @@ export function replaceTask(parts: ReplaceParts, record: LiveRecord, given: Defi
     Math.floor(now()),
   )
   const moved = progressWithNewJitter(lifecycle, record, definition, changedAt)
-  const next = nextOf(parts, record, definition, continues, fired, moved?.since)
+  const next = nextOccurrenceOf(parts, record, definition, continues, fired, moved?.since)
   lifecycle.hooks.taskReplacing(record)
   replaceDefinition(record, definition, next, fired, hlc(), store.actorOf(record))
   if (moved !== undefined) record.lastAt = moved.lastAt
@@ -73,9 +75,10 @@ export function replaceTask(parts: ReplaceParts, record: LiveRecord, given: Defi
     before.policy.priority === definition.policy.priority
   for (const run of [...record.runs]) {
     const isTooEarly =
-      isEarly(run) &&
+      isCreatedEarly(run) &&
       run.instant !== (definition.hasExtendedSchedule ? lifecycle.exceptions.earlyRunAt(record) : record.next)
-    if ((isMoved && isDropped(run)) || isTooEarly) lifecycle.cancellation.cancelRun(run, 'replaced')
+    if ((isMoved && isCancelledByReschedule(run)) || isTooEarly)
+      lifecycle.cancellation.cancelRun(run, 'replaced')
     else if (!isSameQueue) withdrawFromQueue(lifecycle, run)
   }
   if (record.next === NEVER && !record.hasOpenRun)
@@ -141,7 +144,7 @@ function progressWithNewJitter(
     const isOverdue = !paused && pendingAt <= handled && nextAfter(after, pendingAt - 1) === pendingAt
     return isOverdue ? { since: pendingAt - 1, lastAt } : undefined
   }
-  if (lastAt === NOT_YET || lastAt + byMs <= changedAt) return undefined
+  if (lastAt === BEFORE_ALL_TIMES || lastAt + byMs <= changedAt) return undefined
   // Moving `lastAt` also keeps a resume, a skip or another replacement from returning to that occurrence.
   const since = Math.min(lastAt + byMs, pendingAt - 1)
   return { since, lastAt: since }
@@ -174,23 +177,23 @@ function cancelLastOccurrence(lifecycle: Lifecycle, record: LiveRecord, instant:
 }
 
 /** Returns true if the new definition has the same occurrences, and the existing runs remain valid for it. */
-function isContinued(record: LiveRecord, definition: Definition): boolean {
+function keepsOccurrences(record: LiveRecord, definition: Definition): boolean {
   const before = record.definition
   if (before.recurring && definition.recurring) {
     if (before.scheduleText === definition.scheduleText) return true
-    return patternOf(before.schedule) === patternOf(definition.schedule)
+    return scheduleComparisonKey(before.schedule) === scheduleComparisonKey(definition.schedule)
   }
   if (before.at !== definition.at) return false
   if (record.nextAt !== NEVER) return true
   const run = record.runs.findLast(each => !each.manual && record.isOpen(each))
   if (run === undefined) return false
   // If the handler has already started, a different handler or payload needs its own run.
-  const isInHandler = run.state === 'running' || (run.state === 'waiting' && !isEarly(run))
+  const isInHandler = run.state === 'running' || (run.state === 'waiting' && !isCreatedEarly(run))
   return !isInHandler || isSameWork(before, definition)
 }
 
 /** Returns a comparison key for a schedule, ignoring its immediate first run, its skips and its end. */
-function patternOf(schedule: Schedule): string {
+function scheduleComparisonKey(schedule: Schedule): string {
   return JSON.stringify({ ...schedule, first: undefined, skips: undefined, max: undefined, end: undefined })
 }
 
@@ -199,11 +202,12 @@ function isSameWork(a: Definition, b: Definition): boolean {
 }
 
 /** Returns true if moving a one-off task cancels this run, which belongs to the old time. */
-function isDropped(run: LiveRun): boolean {
+function isCancelledByReschedule(run: LiveRun): boolean {
   // An at-most-once or exactly-once run may be executing even if this node did not dispatch it, because it was started
   // under an earlier ownership term.
   const isWithWorker = run.place === 'sent' || (run.isFenced && run.place === 'idle')
-  const isInHandler = (run.state === 'running' && isWithWorker) || (run.state === 'waiting' && !isEarly(run))
+  const isInHandler =
+    (run.state === 'running' && isWithWorker) || (run.state === 'waiting' && !isCreatedEarly(run))
   return !run.manual && !isRunEnd(run.state) && !isInHandler
 }
 
@@ -212,11 +216,11 @@ function withdrawFromQueue(lifecycle: Lifecycle, run: LiveRun): void {
   if (run.place !== 'queued' && run.place !== 'claiming') return
   lifecycle.withdrawRun(run, 'replaced')
   // The run was claimed but never started, so revert the claim.
-  if (run.state === 'running') lifecycle.attempts.outcome(run, bareOutcome(0, 'unstarted'))
+  if (run.state === 'running') lifecycle.attempts.outcome(run, outcomeWithoutResult(0, 'unstarted'))
 }
 
 /** Returns the next occurrence under the new definition, or NEVER. */
-function nextOf(
+function nextOccurrenceOf(
   { lifecycle, now }: ReplaceParts,
   record: LiveRecord,
   definition: Definition,

@@ -19,7 +19,7 @@
 
 import type { Definition } from '../../model/task/definition.ts'
 import { elapsedOccurrences, type MissedOccurrences } from '../../model/task/misfire.ts'
-import { NEVER, NOT_YET } from '../../model/task/record.ts'
+import { BEFORE_ALL_TIMES, NEVER } from '../../model/task/record.ts'
 import type { CalendarsByName } from '../../model/task/schedule/calendars/calendar.ts'
 import {
   MOVE_MS_MAX,
@@ -32,7 +32,7 @@ import { calendarsOf, type RecurringSchedule } from '../../model/task/schedule/s
 import type { ZoneLookup } from '../../model/task/schedule/zone.ts'
 import { advanceSchedule, maxOccurrencesOf } from '../../model/task/transitions.ts'
 import type { TaskStore } from '../store/task-store.ts'
-import { isEarly, type LiveRecord, type LiveRun } from './live-run.ts'
+import { isCreatedEarly, type LiveRecord, type LiveRun } from './live-run.ts'
 
 /** This node's cache of the mesh's calendars. */
 export interface NodeCalendars {
@@ -80,11 +80,11 @@ const MOVED_RECHECK_MS = { least: 300_000, most: 6 * 3_600_000 }
 const HISTORY_INTERVAL_MS = 3_600_000
 const NO_CALENDARS: CalendarsByName = new Map()
 
-export class TaskExceptions {
+export class TaskCalendarRules {
   readonly #parts: ExceptionParts
   readonly calendars: NodeCalendars
   /** Due records that are waiting for the calendars to load. */
-  readonly #waiting = new Set<LiveRecord>()
+  readonly #recordsAwaitingCalendars = new Set<LiveRecord>()
   readonly #cache = new WeakMap<Definition, readonly [CalendarsByName, ScheduleExceptions]>()
 
   constructor(parts: ExceptionParts) {
@@ -127,8 +127,8 @@ export class TaskExceptions {
     const exceptions = this.of(definition)
     if (next === NEVER || next <= lastAt || exceptions === undefined) return NEVER
     const schedule = scheduleOf(definition)
-    if (isFromCompletion(schedule)) return afterCompletion(exceptions, schedule, next)
-    const isFirst = schedule.first !== undefined && lastAt === NOT_YET && next <= definition.madeAt
+    if (isFromCompletion(schedule)) return nextRunAfterCompletion(exceptions, schedule, next)
+    const isFirst = schedule.first !== undefined && lastAt === BEFORE_ALL_TIMES && next <= definition.madeAt
     if (isFirst && exceptions.opensAt(next) === next && exceptions.skipAt(next) === undefined) return next
     return exceptions.recurrence(lastReachedAt(times)).next(lastProcessedAt(times)) ?? NEVER
   }
@@ -184,11 +184,11 @@ export class TaskExceptions {
    * Updates the schedule position of a record that this node owns. Returns true if the lifecycle must not process the
    * record now.
    */
-  intercepts(record: LiveRecord, now: number): boolean {
+  tryHandleRecord(record: LiveRecord, now: number): boolean {
     this.#endSkippedRuns(record)
     if (record.gone) return true
     const { definition, next, lastAt, paused } = record
-    const unstarted = next <= lastAt ? unstartedOf(record) : undefined
+    const unstarted = next <= lastAt ? latestUnstartedRun(record) : undefined
     const needsRepair =
       next <= lastAt && (unstarted !== undefined || !isFromCompletion(scheduleOf(definition)))
     if (!needsRepair && (paused || record.nextAt > now)) return false
@@ -210,12 +210,12 @@ export class TaskExceptions {
 
   #waitForCalendars(record: LiveRecord): true {
     const { store, settle } = this.#parts
-    const isFirst = this.#waiting.size === 0
-    this.#waiting.add(record)
+    const isFirst = this.#recordsAwaitingCalendars.size === 0
+    this.#recordsAwaitingCalendars.add(record)
     if (!isFirst) return true
     this.calendars.whenKnown(() => {
-      const waiting = [...this.#waiting]
-      this.#waiting.clear()
+      const waiting = [...this.#recordsAwaitingCalendars]
+      this.#recordsAwaitingCalendars.clear()
       for (const each of waiting) if (store.recordIn(each.range, each.id) === each) settle(each)
     })
     return true
@@ -273,7 +273,7 @@ export class TaskExceptions {
     const opensAt = now - due > definition.policy.misfire.afterMs ? exceptions.opensAt(now) : now
     if (opensAt > now) return this.#postpone(record, Math.min(opensAt, now + recheckDelayMs(opensAt - now)))
     record.next = due
-    this.#checkEarly(record)
+    this.#moveEarlyRunIfNeeded(record)
     return true
   }
 
@@ -301,7 +301,7 @@ export class TaskExceptions {
   #postpone(record: LiveRecord, at: number, passed?: MissedOccurrences): false {
     record.next = at
     this.#parts.onAdvanced(record, passed)
-    if (!record.gone) this.#checkEarly(record)
+    if (!record.gone) this.#moveEarlyRunIfNeeded(record)
     return false
   }
 
@@ -311,8 +311,8 @@ export class TaskExceptions {
     return at === NEVER ? record.nextAt : at
   }
 
-  #checkEarly(record: LiveRecord): void {
-    const early = record.runs.find(run => isEarly(run) && record.isOpen(run))
+  #moveEarlyRunIfNeeded(record: LiveRecord): void {
+    const early = record.runs.find(run => isCreatedEarly(run) && record.isOpen(run))
     if (early !== undefined && early.instant !== this.earlyRunAt(record)) this.#parts.moveEarlyRun(early)
   }
 
@@ -358,7 +358,10 @@ export function isFromCompletion(schedule: RecurringSchedule): boolean {
  */
 export function lastProcessedAt({ definition, next, lastAt, closed }: TaskTimes): number {
   if (!definition.hasExtendedSchedule) return Math.max(lastAt, next - 1)
-  return Math.max(lastAt, closed === NOT_YET ? Math.min(Math.floor(definition.madeAt), next - 1) : closed)
+  return Math.max(
+    lastAt,
+    closed === BEFORE_ALL_TIMES ? Math.min(Math.floor(definition.madeAt), next - 1) : closed,
+  )
 }
 
 /** Returns the schedule as shown in task lists, without the skips that have passed. */
@@ -370,11 +373,11 @@ export function withoutPastSkips(times: TaskTimes): RecurringSchedule {
 
 /** Returns the latest occurrence reached under the current version of the schedule. */
 function lastReachedAt({ lastAt, closed }: TaskTimes): number | undefined {
-  return lastAt > NOT_YET && lastAt >= closed ? lastAt : undefined
+  return lastAt > BEFORE_ALL_TIMES && lastAt >= closed ? lastAt : undefined
 }
 
 /** Returns the most recently opened run, if it has not been offered to a worker yet. */
-function unstartedOf(record: LiveRecord): LiveRun | undefined {
+function latestUnstartedRun(record: LiveRecord): LiveRun | undefined {
   const run = record.runs.find(({ instant, manual }) => instant === record.lastAt && !manual)
   return run?.state === 'queued' && run.attempt === 0 && run.place === 'idle' && record.isOpen(run)
     ? run
@@ -389,7 +392,11 @@ function recheckDelayMs(ms: number): number {
  * Returns the next run time of an interval that counts from completion. Such a task has no fixed occurrences, so it
  * runs as soon as its calendars allow. A skip counts as a run that took no time.
  */
-function afterCompletion(exceptions: ScheduleExceptions, schedule: RecurringSchedule, next: number): number {
+function nextRunAfterCompletion(
+  exceptions: ScheduleExceptions,
+  schedule: RecurringSchedule,
+  next: number,
+): number {
   const everyMs = schedule.kind === 'every' ? schedule.everyMs : 0
   let at = exceptions.opensAt(next)
   for (let skip = exceptions.skipAt(at); skip !== undefined; skip = exceptions.skipAt(at))

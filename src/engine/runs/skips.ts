@@ -43,11 +43,11 @@ export function setSkips(
   store.created(record)
 }
 
-export function withSpan(skips: readonly Skip[], span: Skip): readonly Skip[] {
-  return [...withoutSpan(skips, span), span].sort((a, b) => a.from - b.from)
+export function addSkipSpan(skips: readonly Skip[], span: Skip): readonly Skip[] {
+  return [...removeSkipSpan(skips, span), span].sort((a, b) => a.from - b.from)
 }
 
-export function withoutSpan(skips: readonly Skip[], removed: Skip): Skip[] {
+export function removeSkipSpan(skips: readonly Skip[], removed: Skip): Skip[] {
   return skips
     .flatMap(({ from, to }) => [
       { from, to: Math.min(to, removed.from - 1) },

@@ -13,9 +13,15 @@ import { isNotice } from '../../model/task/notices.ts'
 import { NEVER } from '../../model/task/record.ts'
 import { isRunEnd, type RunEnd } from '../../model/task/states.ts'
 import { RECORD_BYTES_MAX } from '../../model/task/steps/chunks.ts'
-import { progressNote, storeStart } from '../../model/task/steps/continuation.ts'
+import { progressNote, storeAttemptStart } from '../../model/task/steps/continuation.ts'
 import { STEP_ENTRY_DEFAULTS, type StepEntry } from '../../model/task/steps/entries.ts'
-import { type Hold, holdOf, NOTE, noteEntry, noteOf } from '../../model/task/steps/notes.ts'
+import {
+  NOTE,
+  noteEntry,
+  noteOf,
+  type ReplayMismatch,
+  replayMismatchOf,
+} from '../../model/task/steps/notes.ts'
 import { receiptOf } from '../../model/task/steps/receipts.ts'
 import { Steps } from '../../model/task/steps.ts'
 import { requeue, suspend, wakeRun } from '../../model/task/transitions.ts'
@@ -24,16 +30,16 @@ import { wireError } from '../../model/wire/frame.ts'
 import { decodeSteps, encodeStepUpdate, type StepsMessage, shiftToClock } from '../../model/wire/steps.ts'
 import { errorText } from '../../model/wire/worker-protocol.ts'
 import type { Timer } from '../../ports/clock.ts'
-import { oncePublished } from './commit-log.ts'
+import { onceCommitted } from './commit-log.ts'
 import { isPoison, madeProgress } from './crash-marks.ts'
 import type { FeatureLifecycle } from './lifecycle/feature-lifecycle.ts'
 import type { RunContext } from './lifecycle/host.ts'
-import { isEarly, type LiveRecord, LiveRun } from './live-run.ts'
+import { isCreatedEarly, type LiveRecord, LiveRun } from './live-run.ts'
 import { StepEvents } from './run-events.ts'
-import { Children } from './steps/children.ts'
+import { ChildTasks } from './steps/children.ts'
 import { CleanUps } from './steps/clean-ups.ts'
 import { HeldRuns } from './steps/held-runs.ts'
-import { Notices } from './steps/notices.ts'
+import { NoticeProcessor } from './steps/notices.ts'
 import { RemoteSteps } from './steps/remote-steps.ts'
 import { ResultChunks } from './steps/result-chunks.ts'
 
@@ -48,14 +54,14 @@ export class StepRecorder {
   readonly #deadMs: number
   readonly #events: StepEvents
   readonly #chunks: ResultChunks
-  readonly #children: Children
-  readonly #notices: Notices
+  readonly #children: ChildTasks
+  readonly #notices: NoticeProcessor
   readonly cleanUps: CleanUps
   readonly remote: RemoteSteps
   readonly held: HeldRuns
   readonly #timers = new Set<Timer>()
   /** The latest chunk fetch of each run. Fetches are chained, so that responses arrive in request order. */
-  readonly #fetching = new WeakMap<LiveRun, Promise<void>>()
+  readonly #lastChunkFetch = new WeakMap<LiveRun, Promise<void>>()
 
   /** `deadMs` is how long a failed run can be retried. */
   constructor(lifecycle: FeatureLifecycle, parts: RunContext, deadMs: number) {
@@ -64,10 +70,10 @@ export class StepRecorder {
     this.#deadMs = deadMs
     this.#events = new StepEvents(parts)
     const chunks = new ResultChunks(parts, record => lifecycle.expiry.drop(record))
-    const children = new Children(lifecycle, parts, (run, entry) => this.#deliver(run, entry))
+    const children = new ChildTasks(lifecycle, parts, (run, entry) => this.#deliver(run, entry))
     this.#chunks = chunks
     this.#children = children
-    this.#notices = new Notices({
+    this.#notices = new NoticeProcessor({
       ...parts,
       lifecycle,
       children,
@@ -89,7 +95,7 @@ export class StepRecorder {
    * Handles notices, child retry requests and new cleanup tasks. Returns true if the record must not go to a worker
    * now.
    */
-  intercepts(record: LiveRecord): boolean {
+  tryHandleRecord(record: LiveRecord): boolean {
     const { definition } = record
     if (isNotice(definition)) return this.#notices.take(record)
     const { extras } = definition
@@ -127,7 +133,7 @@ export class StepRecorder {
       const isCounted = run.state === 'running' && run.attempt > 0
       return isCounted ? this.#lifecycle.attempts.interrupted(run) : this.#lifecycle.settle(run.record)
     }
-    this.#record(run, message, () => this.#lifecycle.writer.writeRun(run))
+    this.#recordSteps(run, message, () => this.#lifecycle.writer.writeRun(run))
     if (number > 0) this.#acknowledgeOnCommit(run, run.handle, number)
   }
 
@@ -148,7 +154,7 @@ export class StepRecorder {
   recordRemoteSteps(run: LiveRun, bytes: Uint8Array): void {
     const message = decodeSteps(bytes)
     if (message.generation >= (run.steps?.generation ?? 0))
-      this.#record(run, message, () => this.#lifecycle.writer.writeIncoming(run))
+      this.#recordSteps(run, message, () => this.#lifecycle.writer.writeIncomingEntries(run))
   }
 
   /** Adds steps that another node reported for a cancelled run to the cleanup task, which must compensate them too. */
@@ -161,7 +167,7 @@ export class StepRecorder {
     )
   }
 
-  #record(run: LiveRun, { now, generation, entries, children }: StepsMessage, write: () => void): void {
+  #recordSteps(run: LiveRun, { now, generation, entries, children }: StepsMessage, write: () => void): void {
     const localNow = this.#parts.now()
     run.steps ??= new Steps()
     const { steps } = run
@@ -173,7 +179,7 @@ export class StepRecorder {
     }
     const rejection = children.length === 0 ? undefined : this.#parts.host.followUps.followUpRefusal(children)
     const added: StepEntry[] = []
-    for (const received of withReceipts(entries, steps)) {
+    for (const received of linkMessagesToWaits(entries, steps)) {
       const entry = received.kind === 'message' ? received : shiftToClock(received, now, localNow)
       const { kind, key, state } = entry
       if (kind === 'all' && state === 'open' && rejection !== undefined) {
@@ -201,7 +207,7 @@ export class StepRecorder {
 
   #sendChunks(run: LiveRun, wanted: readonly StepEntry[]): void {
     const { handle } = run
-    const sent = (this.#fetching.get(run) ?? Promise.resolve())
+    const sent = (this.#lastChunkFetch.get(run) ?? Promise.resolve())
       .then(() => this.#chunks.read(run, wanted))
       // If the read fails, respond without the bodies. The run is then blocked and fetches them again later.
       .catch(() => wanted)
@@ -213,7 +219,7 @@ export class StepRecorder {
         )
         this.#parts.requestTurnEnd()
       })
-    this.#fetching.set(run, sent)
+    this.#lastChunkFetch.set(run, sent)
   }
 
   #rejectStep(run: LiveRun, entry: StepEntry, why: CarillonError): StepEntry {
@@ -232,7 +238,7 @@ export class StepRecorder {
   /** Acknowledges the handler's step message once it is committed, however long that takes. */
   #acknowledgeOnCommit(run: LiveRun, handle: number, number: number): void {
     if (run.record.tenure !== undefined)
-      return oncePublished(run.record, () => {
+      return onceCommitted(run.record, () => {
         if (run.handle === handle) this.acknowledge(run, number)
       })
     const log = this.#parts.commitLog()
@@ -268,11 +274,11 @@ export class StepRecorder {
     run.steps ??= new Steps()
     const now = this.#parts.now()
     const { timeoutMs } = run.record.definition.policy
-    const hold = noteOf<Hold>(run.steps, NOTE.hold)
+    const hold = noteOf<ReplayMismatch>(run.steps, NOTE.hold)
     const endsAt = timeoutMs > 0 && hold === undefined ? run.startedAt + timeoutMs : NEVER
     const wakeAt = Math.min(run.steps.wakeAt(now), endsAt)
     if (run.steps.open().some(({ kind }) => kind === 'step'))
-      storeStart(run.steps, run.attempt, run.startedAt)
+      storeAttemptStart(run.steps, run.attempt, run.startedAt)
     const { runs = [] } = suspend(run, wakeAt)
     this.#lifecycle.writer.writeRun(runs[0] as LiveRun)
     // A run blocked by a replay mismatch emits a wait event only the first time, not at every recheck.
@@ -289,7 +295,7 @@ export class StepRecorder {
     // Save nothing if the attempt never started. Check its steps for that, because a closing client reports even
     // started attempts as unstarted.
     if (steps.attemptStartedAt === 0 && !madeProgress(run)) return
-    storeStart(steps, attempt, startedAt)
+    storeAttemptStart(steps, attempt, startedAt)
     const note = progressNote(steps, progress)
     if (note !== undefined) steps.add(note)
   }
@@ -299,7 +305,7 @@ export class StepRecorder {
     const { timeoutMs } = run.record.definition.policy
     const { steps } = run
     // Time spent blocked by a replay mismatch does not count toward the timeout.
-    const startedAt = timeoutMs > 0 && holdOf(run) !== undefined ? now : run.startedAt
+    const startedAt = timeoutMs > 0 && replayMismatchOf(run) !== undefined ? now : run.startedAt
     if (steps !== undefined) steps.timeoutLeftMs = undefined
     if (steps !== undefined && startedAt > 0) {
       if (timeoutMs > 0 && startedAt + timeoutMs <= now) return false
@@ -356,7 +362,7 @@ export class StepRecorder {
    */
   message(record: LiveRecord, id: string, name: string, json: string, number: string): LiveRun {
     const { now } = this.#parts
-    const run = this.#receiverOf(record, parseRunId(id)?.instant, name)
+    const run = this.#runToReceiveMessage(record, parseRunId(id)?.instant, name)
     if (run === undefined)
       throw new CarillonError(
         'NOT_FOUND',
@@ -366,7 +372,7 @@ export class StepRecorder {
     const body = Buffer.from(json)
     // A run created ahead of its time must keep its messages inline, within the record size limit. Separate chunks are
     // keyed by the scheduled time, which may still change.
-    const isFull = isEarly(run) && run.steps.recordBytes + body.length > RECORD_BYTES_MAX
+    const isFull = isCreatedEarly(run) && run.steps.recordBytes + body.length > RECORD_BYTES_MAX
     const lack = isFull
       ? `${run.steps.recordBytes} bytes of messages (the limit is ${RECORD_BYTES_MAX} until the run starts)`
       : run.steps.exceededLimit(1, body.length)
@@ -395,7 +401,7 @@ export class StepRecorder {
     return run
   }
 
-  #receiverOf(record: LiveRecord, instant: number | undefined, name: string): LiveRun | undefined {
+  #runToReceiveMessage(record: LiveRecord, instant: number | undefined, name: string): LiveRun | undefined {
     const open = record.runs.filter(run => record.isOpen(run))
     if (instant !== undefined) return open.find(run => run.instant === instant)
     const awaits = ({ steps }: LiveRun): boolean => steps?.awaits(name) === true
@@ -418,9 +424,9 @@ export class StepRecorder {
    */
   #deliver(run: LiveRun, entry: StepEntry): void {
     const steps = run.steps as Steps
-    if (isEarly(run)) steps.add(entry)
+    if (isCreatedEarly(run)) steps.add(entry)
     else this.#chunks.add(run, steps, entry)
-    oncePublished(run.record, () => {
+    onceCommitted(run.record, () => {
       if (run.place === 'sent')
         this.#lifecycle.dispatcher.sendStepUpdate(run, encodeStepUpdate({ committed: 0, entries: [entry] }))
     })
@@ -429,7 +435,7 @@ export class StepRecorder {
   /** Returns the messages held by early runs, so that they can be moved when the task's next occurrence changes. */
   earlyMessages(record: LiveRecord): readonly StepEntry[] {
     return record.runs
-      .filter(isEarly)
+      .filter(isCreatedEarly)
       .flatMap(({ steps }) => [...(steps?.values() ?? [])].filter(({ kind }) => kind === 'message'))
   }
 
@@ -444,7 +450,7 @@ export class StepRecorder {
   }
 
   transferMessages(record: LiveRecord, messages: readonly StepEntry[]): void {
-    const run = messages.length === 0 ? undefined : this.#receiverOf(record, undefined, '')
+    const run = messages.length === 0 ? undefined : this.#runToReceiveMessage(record, undefined, '')
     if (run === undefined) return
     run.steps ??= new Steps()
     for (const entry of messages) run.steps.add(entry)
@@ -459,7 +465,7 @@ export class StepRecorder {
    */
   noticesOf(run: LiveRun, state: RunEnd, body: Uint8Array): readonly Uint8Array[] {
     const { record, steps } = run
-    if (record.definition.extras === undefined && steps === undefined) return NOTHING
+    if (record.definition.extras === undefined && steps === undefined) return NO_FOLLOW_UPS
     this.held.set(run, undefined)
     const cleanUp = state === 'cancelled' ? this.cleanUps.definitionOf(run) : []
     const isRetryable = state === 'failed' || state === 'unknown'
@@ -478,13 +484,13 @@ export class StepRecorder {
   }
 }
 
-const NOTHING: readonly Uint8Array[] = Object.freeze([])
+const NO_FOLLOW_UPS: readonly Uint8Array[] = Object.freeze([])
 
 /**
  * A handler reports a consumed message immediately before the wait that consumed it. This function links the two, and puts the wait
  * first so that the message never appears unconsumed. The message keeps its body, because a merge may make it pending again.
  */
-function withReceipts(entries: readonly StepEntry[], steps: Steps): StepEntry[] {
+function linkMessagesToWaits(entries: readonly StepEntry[], steps: Steps): StepEntry[] {
   const linked = [...entries]
   for (const [i, { kind, key, state }] of entries.entries()) {
     const message = kind === 'message' ? steps.get(kind, key) : undefined

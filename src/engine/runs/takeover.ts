@@ -19,9 +19,9 @@ import { attemptName } from '../../model/wire/worker-protocol.ts'
 import { ATTEMPT_REPORT_TIMEOUT_MS, type AttemptReconciler } from '../dispatch/attempt-reconciler.ts'
 import type { Dispatcher, RunDispatcher } from '../dispatch/dispatcher.ts'
 import type { DueRun } from '../dispatch/due-run.ts'
-import type { Applied } from '../store/change-applier.ts'
+import type { ApplyResult } from '../store/change-applier.ts'
 import type { EngineContext } from './context.ts'
-import type { PossibleStarts } from './crash-recovery.ts'
+import type { CrashSuspectTracker } from './crash-recovery.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import { continueRunning, type LiveRecord, type LiveRun } from './live-run.ts'
 import { nextAttemptAt, type RecordCache } from './record-cache.ts'
@@ -34,7 +34,7 @@ export interface TakeoverParts extends EngineContext {
   /** Returns the runs that this node has dispatched to workers. */
   readonly running: () => LiveRun[]
   readonly recordCache: RecordCache
-  readonly possibleStarts: PossibleStarts
+  readonly possibleStarts: CrashSuspectTracker
   /** Undefined on a standalone node. */
   readonly handover: () => Pick<AttemptHandover, 'changed' | 'isAlive'> | undefined
   /** Notifies local callers that await a run which has ended on another node. */
@@ -51,16 +51,16 @@ export class Takeover {
    * The records that other nodes changed in this turn. The value is true if the owner must journal the schedule
    * position.
    */
-  #changed = new Map<LiveRecord, boolean>()
+  #remotelyChangedRecords = new Map<LiveRecord, boolean>()
   /** Attempts that continue here although another node has recorded them as lost or failed. The replicas have to learn that they run. */
-  readonly #continued: LiveRun[] = []
+  readonly #continuedAttempts: LiveRun[] = []
   /** Attempts that may still be running on other nodes. */
   readonly #remoteAttempts = new Set<LiveRun>()
   /** Runs that may have started on a client, although no start was journaled. */
   readonly #possiblyStarted = new Set<LiveRun>()
   #awaitDetachedUntil = Number.NEGATIVE_INFINITY
   /** For each range, a record that its presumed owner should already have started. */
-  readonly #overdue = new Map<number, LiveRecord>()
+  readonly #overdueRecordByRange = new Map<number, LiveRecord>()
 
   constructor(parts: TakeoverParts) {
     this.#parts = parts
@@ -169,17 +169,17 @@ export class Takeover {
    * turn.
    */
   endTurn(acquired: readonly number[] = NO_RANGES): void {
-    if (acquired.length === 0 && this.#changed.size === 0) return
+    if (acquired.length === 0 && this.#remotelyChangedRecords.size === 0) return
     const { store, lifecycle, possibleStarts, recordCache } = this.#parts
     for (const range of acquired) {
-      this.#overdue.delete(range)
+      this.#overdueRecordByRange.delete(range)
       possibleStarts.acquired(range)
     }
     lifecycle.attempts.heldOutcomes.releaseResolved()
-    for (const run of this.#continued.splice(0))
+    for (const run of this.#continuedAttempts.splice(0))
       if (run.place === 'sent' && !run.isFenced && !run.record.gone) lifecycle.writer.writeRun(run)
-    const changed = this.#changed
-    this.#changed = new Map()
+    const changed = this.#remotelyChangedRecords
+    this.#remotelyChangedRecords = new Map()
     for (const [record, writesTimes] of changed) this.#settle(record, writesTimes)
     for (const range of acquired) for (const record of [...store.rangeRecords(range)]) lifecycle.adopt(record)
     if (acquired.length > 0) recordCache.acquired(acquired)
@@ -196,7 +196,7 @@ export class Takeover {
   }
 
   /** Called after a change or a copied record from another node has been merged. */
-  applied({ record, before, ended, forgotten, hasUnwrittenTimes }: Applied<LiveRun>): void {
+  applied({ record, before, ended, forgotten, hasUnwrittenTimes }: ApplyResult<LiveRun>): void {
     const { endedElsewhere, lifecycle } = this.#parts
     if (before !== undefined && before !== record) this.recordDropped(before)
     if (record === undefined) return
@@ -212,7 +212,7 @@ export class Takeover {
         // Another node has reported the end of a concurrent attempt. The local attempt continues without using up a
         // retry, and its next write counts as the later change.
         continueRunning(run)
-        this.#continued.push(run)
+        this.#continuedAttempts.push(run)
       } else if (run.place === 'sent' && lifecycle.attempts.isRestartedElsewhere(run)) {
         // Another node considered the local attempt lost and started a newer one. This node must not journal that start
         // as its own.
@@ -220,16 +220,16 @@ export class Takeover {
         this.#withdrawRun(run, 'elsewhere')
       }
     }
-    for (const run of forgotten) this.#forget(record, run)
+    for (const run of forgotten) this.#abandonRun(record, run)
     for (const run of ended) endedElsewhere(record, run)
     // Any resulting changes must follow this one in the journal, so they wait until the end of the turn.
     const writesTimes = ended.length > 0 || hasUnwrittenTimes === true
-    this.#changed.set(record, writesTimes || this.#changed.get(record) === true)
+    this.#remotelyChangedRecords.set(record, writesTimes || this.#remotelyChangedRecords.get(record) === true)
     this.#parts.requestTurnEnd()
   }
 
   /** Abandons a run that is no longer in its record, so that nothing more is journaled for it. */
-  #forget(record: LiveRecord, run: LiveRun): void {
+  #abandonRun(record: LiveRecord, run: LiveRun): void {
     this.#withdrawRun(run, 'elsewhere')
     run.state = 'unknown'
     this.#parts.forgotten(record, run)
@@ -239,7 +239,7 @@ export class Takeover {
   recordDropped(record: LiveRecord): void {
     for (const run of record.runs) {
       if (isRunEnd(run.state)) this.#withdrawRun(run, 'elsewhere')
-      else this.#forget(record, run)
+      else this.#abandonRun(record, run)
     }
     this.#parts.forgotten(record)
     this.#parts.recordCache.rearm(record)
@@ -265,12 +265,12 @@ export class Takeover {
    * then on.
    */
   mayRunElsewhere(run: LiveRun): boolean {
-    const mayRun = this.#isElsewhere(run)
+    const mayRun = this.#mayBeRunningElsewhere(run)
     if (mayRun) this.#remoteAttempts.add(run)
     return mayRun
   }
 
-  #isElsewhere(run: LiveRun): boolean {
+  #mayBeRunningElsewhere(run: LiveRun): boolean {
     const { ownership, clock, reconciler } = this.#parts
     if (run.isFenced && this.#parts.handover()?.isAlive(run) === true) return true
     const mayLive = ownership().mayRunElsewhere(run.record.range, run.actor)
@@ -299,7 +299,7 @@ export class Takeover {
       // A record that was evicted and reloaded is a different object.
       const isHere = store.recordIn(record.range, record.id) === record && !record.gone
       const isOver = !isHere || place !== 'idle' || state !== 'running' || !record.isOpen(run)
-      if (!isOver && this.#isElsewhere(run)) continue
+      if (!isOver && this.#mayBeRunningElsewhere(run)) continue
       this.#remoteAttempts.delete(run)
       if (isOver || !ownership().ownsTask(record)) continue
       lifecycle.attempts.lostWithNode(run)
@@ -317,7 +317,7 @@ export class Takeover {
   notOwned(record: LiveRecord): void {
     const { recordCache, now, events } = this.#parts
     if (nextAttemptAt(record) > now()) return recordCache.rearm(record)
-    this.#overdue.set(record.range, record)
+    this.#overdueRecordByRange.set(record.range, record)
     const { id, definition } = record
     // Report the overdue task to the alerts. Exclude backfills, whose scheduled times are always in the past.
     if (definition.policy.backfill === undefined)
@@ -330,12 +330,12 @@ export class Takeover {
 
   /** Returns the ID of a task in the range that appears to be overdue by at least `beforeMs`. */
   overdue(range: number, beforeMs: number): string | undefined {
-    const record = this.#overdue.get(range)
+    const record = this.#overdueRecordByRange.get(range)
     if (record === undefined) return undefined
     // An evicted record is stale, so its task may have started since.
     const isHere = !record.gone && this.#parts.store.recordIn(range, record.id) === record
     if (isHere && nextAttemptAt(record) <= this.#parts.now() - beforeMs) return record.id
-    this.#overdue.delete(range)
+    this.#overdueRecordByRange.delete(range)
     return undefined
   }
 

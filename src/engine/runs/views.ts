@@ -15,21 +15,21 @@ import {
   isAbandonedEntry,
   isVisibleStep,
   type StepEntry,
-  sizeOfGroup,
+  totalChildCount,
   visibleStateOf,
 } from '../../model/task/steps/entries.ts'
 import { stepDisplayName } from '../../model/task/steps/keys.ts'
 import {
-  droppedNote,
-  type Hold,
-  holdBeingRechecked,
-  holdOf,
-  holdText,
+  describeReplayMismatch,
+  droppedStepNoteKey,
+  mismatchBeingRechecked,
   noteOf,
+  type ReplayMismatch,
+  replayMismatchOf,
 } from '../../model/task/steps/notes.ts'
 import type { Steps } from '../../model/task/steps.ts'
 import type { HoldView, RunView, StepView, TaskView } from '../../model/task/views.ts'
-import { isWhen } from '../../model/task/when.ts'
+import { isDependencySchedule } from '../../model/task/when.ts'
 import type { RunNotes } from '../store/history/attempt-notes.ts'
 import type { EndedRun } from '../store/history/ended-run.ts'
 import type { HistoryRun } from '../store/history/history-format.ts'
@@ -64,7 +64,7 @@ export function taskView(record: LiveRecord, self: string | undefined): TaskView
     payload: payloadOf(record),
     ...(definition.keyTtlMs > 0 ? { keyTtlMs: definition.keyTtlMs } : {}),
     createdAt: definition.madeAt,
-    nextAt: isWhen(schedule) ? null : finiteOrNull(record.nextAt),
+    nextAt: isDependencySchedule(schedule) ? null : finiteOrNull(record.nextAt),
     lastAt: finiteOrNull(record.lastAt),
     occurrences: record.fired,
     open: record.runs.filter(run => !isRunEnd(run.state)).map(run => openRunView(record, run, self)),
@@ -149,7 +149,7 @@ export function historyRunView(
 
 function viewOf(task: string, name: string, id: string, run: Run): RunView {
   const ended = isRunEnd(run.state)
-  const hold = holdOf(run) ?? holdBeingRechecked(run)
+  const hold = replayMismatchOf(run) ?? mismatchBeingRechecked(run)
   const backfillOf = backfillSourceOf(task)
   const body = run.body.length === 0 ? undefined : parseStoredJson(run.body)
   return {
@@ -177,13 +177,13 @@ function viewOf(task: string, name: string, id: string, run: Run): RunView {
   }
 }
 
-function holdView({ by: _, isDoubtful, ...hold }: Hold): HoldView {
-  return { ...hold, text: holdText({ ...hold, isDoubtful }) }
+function holdView({ by: _, isDoubtful, ...hold }: ReplayMismatch): HoldView {
+  return { ...hold, text: describeReplayMismatch({ ...hold, isDoubtful }) }
 }
 
-function stepViews(steps: Steps, hasEnded: boolean, hold: Hold | undefined): StepView[] {
+function stepViews(steps: Steps, hasEnded: boolean, hold: ReplayMismatch | undefined): StepView[] {
   const isUnasked = (entry: StepEntry): boolean =>
-    noteOf(steps, droppedNote(entry)) === true ||
+    noteOf(steps, droppedStepNoteKey(entry)) === true ||
     (entry.kind !== 'sleep' && hold?.left.includes(stepDisplayName(entry)) === true)
   return [...steps.values()]
     .filter(entry => isVisibleStep(entry) && !isAbandonedEntry(entry))
@@ -221,11 +221,11 @@ const CHILDREN_SHOWN_MAX = 10
 function childrenView(entry: StepEntry, steps: Steps): StepView['tasks'] & object {
   const wanted = awaitedChildrenOf(entry)
   const { prefix } = wanted
-  const count = sizeOfGroup(wanted)
+  const count = totalChildCount(wanted)
   const open: string[] = []
   for (let i = 1; i <= count && open.length < CHILDREN_SHOWN_MAX; i++)
     if (steps.get('child', `${entry.key}/${i}`) === undefined) open.push(wanted.again?.[i] ?? `${prefix}${i}`)
-  return { count, ...steps.childrenOf(entry.key), open }
+  return { count, ...steps.childOutcomeCounts(entry.key), open }
 }
 
 function finiteOrNull(instant: number): number | null {

@@ -11,14 +11,14 @@ import { type Conflict, conflictWithChange, conflictWithReplica } from '../../mo
 import { isStrict } from '../../model/task/policy.ts'
 import { NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
 import { isRunEnd } from '../../model/task/states.ts'
-import { displaces, takesPrecedence } from '../../model/task/strict-precedence.ts'
+import { strictCreationReplaces, strictTaskTakesPrecedence } from '../../model/task/strict-precedence.ts'
 import type { Actors } from '../../model/task/versions.ts'
 import type { CopyVectors } from '../../protocols/replication/replica-host.ts'
 import type { VersionVector } from '../../protocols/replication/version-vector.ts'
 import type { RecentResults } from './history/recent-results.ts'
 import type { Memtable, UnflushedRecords } from './memtable.ts'
-import { decodeCopy, encodeCopy } from './record-codec.ts'
-import type { RequestDot, Requests } from './request-log.ts'
+import { decodeFromReplica, encodeForReplica } from './record-codec.ts'
+import type { RequestChangeId, Requests } from './request-log.ts'
 import { SupersededGenerations } from './superseded.ts'
 
 /**
@@ -43,7 +43,7 @@ interface ChangeApplierParts<R extends Run> {
 }
 
 /** The result of applying a change or a copied record. */
-export interface Applied<R extends Run> {
+export interface ApplyResult<R extends Run> {
   /** The resulting record, which may be finished (`gone`). Undefined if nothing changed. */
   readonly record: TaskRecord<R> | undefined
   /** The record that `record` replaced, if any. */
@@ -67,7 +67,7 @@ export interface Applied<R extends Run> {
 }
 
 const NONE: readonly never[] = Object.freeze([])
-const NOTHING: Applied<never> = Object.freeze({ record: undefined, ended: NONE, forgotten: NONE })
+const NOTHING_APPLIED: ApplyResult<never> = Object.freeze({ record: undefined, ended: NONE, forgotten: NONE })
 
 export class ChangeApplier<R extends Run> {
   readonly #parts: ChangeApplierParts<R>
@@ -77,9 +77,9 @@ export class ChangeApplier<R extends Run> {
    * happens if another member creates a task again after its record was dropped here. It also happens if a strict task
    * wins an ID conflict here, but had already finished on another replica.
    */
-  readonly recreated = new Set<number>()
+  readonly rangesToCompare = new Set<number>()
   /** By id: copies of at-least-once records that the creation of a strict task has displaced. */
-  readonly #displaced = new Map<string, { readonly strictLife: number; readonly bytes: Uint8Array }>()
+  readonly #displacedRecords = new Map<string, { readonly strictLife: number; readonly bytes: Uint8Array }>()
   #displacedBytes = 0
 
   constructor(parts: ChangeApplierParts<R>) {
@@ -87,7 +87,7 @@ export class ChangeApplier<R extends Run> {
   }
 
   /** Applies a change from any actor. If the task has a record, it must already be in memory. */
-  change(range: number, actor: number, n: number, change: Change, now: number): Applied<R> {
+  change(range: number, actor: number, n: number, change: Change, now: number): ApplyResult<R> {
     const { memory, makeRun, actors, requests } = this.#parts
     const base = memory.find(range, change.id)
     const isOutbox = memory.isOutbox(range, change.id)
@@ -95,21 +95,21 @@ export class ChangeApplier<R extends Run> {
       this.#noteRecreated(change.definition, isOutbox, { range, actor })
     recordRequests(requests, change, { range, actor, n }, isOutbox, now)
     const alreadyEnded = endedRunsOf(base)
-    const unwritten = unwrittenRunsOf(base)
+    const unwritten = unjournaledRunsOf(base)
     const options = { actor, n, range, makeRun, compareActors: actors.compare }
-    if (base !== undefined && !isOutbox && takesPrecedence(base, change)) {
-      this.recreated.add(range)
-      return NOTHING
+    if (base !== undefined && !isOutbox && strictTaskTakesPrecedence(base, change)) {
+      this.rangesToCompare.add(range)
+      return NOTHING_APPLIED
     }
-    const isDisplaced = base !== undefined && !isOutbox && displaces(change, base)
+    const isDisplaced = base !== undefined && !isOutbox && strictCreationReplaces(change, base)
     if (isDisplaced) this.#displace(base, change.life)
     else if (base !== undefined && change.life < base.life && !base.gone) {
       const loser = this.#superseded.apply(change, base, options, now)
-      return { ...NOTHING, ignored: loser && { loser, winner: base } }
+      return { ...NOTHING_APPLIED, ignored: loser && { loser, winner: base } }
     }
     const conflict = base && conflictWithChange(base, change)
     const merged = applyChange(isDisplaced ? undefined : base, change, options)
-    if (merged.kind === 'none') return NOTHING
+    if (merged.kind === 'none') return NOTHING_APPLIED
     const { record } = merged
     const before = this.#insert(base, record)
     if (!record.outbox) retainFinishedRuns(this.#parts.history, record, change, actor, n, record !== base)
@@ -119,21 +119,21 @@ export class ChangeApplier<R extends Run> {
   }
 
   #displace(record: TaskRecord<R>, strictLife: number): void {
-    this.recreated.add(record.range)
+    this.rangesToCompare.add(record.range)
     if (record.gone) return
     this.#forgetDisplaced(record.id)
-    const bytes = encodeCopy(record, this.#parts.actors)
-    this.#displaced.set(record.id, { strictLife, bytes })
+    const bytes = encodeForReplica(record, this.#parts.actors)
+    this.#displacedRecords.set(record.id, { strictLife, bytes })
     this.#displacedBytes += bytes.length
-    for (const id of this.#displaced.keys()) {
+    for (const id of this.#displacedRecords.keys()) {
       if (this.#displacedBytes <= DISPLACED_BYTES_MAX) break
       this.#forgetDisplaced(id)
     }
   }
 
   #forgetDisplaced(id: string): void {
-    this.#displacedBytes -= this.#displaced.get(id)?.bytes.length ?? 0
-    this.#displaced.delete(id)
+    this.#displacedBytes -= this.#displacedRecords.get(id)?.bytes.length ?? 0
+    this.#displacedRecords.delete(id)
   }
 
   /**
@@ -141,11 +141,11 @@ export class ChangeApplier<R extends Run> {
    * that the strict task finished before that record was created, so the two never conflicted. Call this after
    * `change()`.
    */
-  reinstate(range: number, change: Change): Applied<R> | undefined {
-    const displaced = this.#displaced.size === 0 ? undefined : this.#displaced.get(change.id)
+  restoreDisplaced(range: number, change: Change): ApplyResult<R> | undefined {
+    const displaced = this.#displacedRecords.size === 0 ? undefined : this.#displacedRecords.get(change.id)
     if (displaced?.strictLife !== change.life || !change.dropped) return undefined
     this.#forgetDisplaced(change.id)
-    const record = decodeCopy<R>(displaced.bytes, range, this.#parts.makeRun, this.#parts.actors)
+    const record = decodeFromReplica<R>(displaced.bytes, range, this.#parts.makeRun, this.#parts.actors)
     const endedAt = changeTimeOf(change)
     return endedAt > 0 && endedAt <= record.life ? this.record(record, undefined) : undefined
   }
@@ -155,16 +155,16 @@ export class ChangeApplier<R extends Run> {
    * ID. `seen` is the version vector of the member that has `other`. If that member had seen the strict task, the
    * strict task has already finished and `record` is only a stale copy.
    */
-  prefers(record: TaskRecord<R>, other: TaskRecord<R>, seen: VersionVector | undefined): boolean {
+  winsIdConflict(record: TaskRecord<R>, other: TaskRecord<R>, seen: VersionVector | undefined): boolean {
     const { range, id, actor, definedN: n } = record
-    if (!takesPrecedence(record, other) || this.#parts.memory.isOutbox(range, id)) return false
+    if (!strictTaskTakesPrecedence(record, other) || this.#parts.memory.isOutbox(range, id)) return false
     if (seen?.coversAll(n === 0 ? record.dots : [{ actor, n }]) === true) return false
-    this.recreated.add(range)
+    this.rangesToCompare.add(range)
     return true
   }
 
   /** Merges a copied record into the local record, if there is one. `seen` is this store's version vector. */
-  record(other: TaskRecord<R>, seen: VersionVector | undefined): Applied<R> {
+  record(other: TaskRecord<R>, seen: VersionVector | undefined): ApplyResult<R> {
     const { memory, makeRun, actors, requests, history } = this.#parts
     const { range, id } = other
     const { definition } = other
@@ -179,11 +179,11 @@ export class ChangeApplier<R extends Run> {
       requests.learn(definition.caller, number, definition.madeAt, undefined, { range, ...creationDot })
     }
     const alreadyEnded = endedRunsOf(base)
-    const unwritten = unwrittenRunsOf(base)
+    const unwritten = unjournaledRunsOf(base)
     const conflict = base && conflictWithReplica(base, other)
     const open = base?.runs.filter(run => !isRunEnd(run.state)) ?? NONE
     const record =
-      base === undefined || this.prefers(other, base, seen)
+      base === undefined || this.winsIdConflict(other, base, seen)
         ? other
         : mergeRecords(base, other, { makeRun, compareActors: actors.compare })
     const before = this.#insert(base, record)
@@ -202,16 +202,17 @@ export class ChangeApplier<R extends Run> {
   #noteRecreated(
     definition: Definition,
     isOutbox: boolean,
-    { range, actor }: Pick<RequestDot, 'range' | 'actor'>,
+    { range, actor }: Pick<RequestChangeId, 'range' | 'actor'>,
   ): void {
     const before = this.#parts.requests.peek(definition.caller, requestNumberOf(definition, isOutbox))?.dot
-    if (before !== undefined && before.range === range && before.actor !== actor) this.recreated.add(range)
+    if (before !== undefined && before.range === range && before.actor !== actor)
+      this.rangesToCompare.add(range)
   }
 
   /** Drops a record. If it is in the index, the flush of `segment` deletes it there. */
   drop(record: TaskRecord<R>, segment: number): void {
     const { memory, unflushed: unspilled, history } = this.#parts
-    if (record.kept.length > 0) history.removeRecurring(record)
+    if (record.kept.length > 0) history.removeEarlierRuns(record)
     if (record.definition.recurring) history.runHistory?.successes.forget(record)
     memory.remove(record)
     unspilled.remove(record)
@@ -278,11 +279,11 @@ function endedRunsOf<R extends Run>(record: TaskRecord<R> | undefined): readonly
     : record.runs.filter(run => isRunEnd(run.state))
 }
 
-function unwrittenRunsOf<R extends Run>(record: TaskRecord<R> | undefined): readonly R[] {
-  return record?.runs.some(isUnwritten) === true ? record.runs.filter(isUnwritten) : NONE
+function unjournaledRunsOf<R extends Run>(record: TaskRecord<R> | undefined): readonly R[] {
+  return record?.runs.some(isUnjournaled) === true ? record.runs.filter(isUnjournaled) : NONE
 }
 
-function isUnwritten({ n }: Run): boolean {
+function isUnjournaled({ n }: Run): boolean {
   return n === 0
 }
 
@@ -294,7 +295,7 @@ function isWrittenInOtherVersion({ n, version }: Run): boolean {
 export function recordRequests(
   requests: Requests,
   change: Change,
-  dot: RequestDot,
+  dot: RequestChangeId,
   isOutbox: boolean,
   now: number,
 ): void {

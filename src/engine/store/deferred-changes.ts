@@ -11,8 +11,14 @@
 
 import { ByteReader, tryDecode } from '../../lib/bytes.ts'
 import { Deque } from '../../lib/deque.ts'
-import { LazyIndex, RecentMap } from '../../lib/fast-maps.ts'
-import { changeIdOf, definesTask, mayEndTask, readChange, readChangeHeader } from '../../model/task/change.ts'
+import { LastLookupCachingMap, LazyIndex } from '../../lib/fast-maps.ts'
+import {
+  definesTask,
+  mayEndTask,
+  readChange,
+  readChangeHeader,
+  readChangeTaskId,
+} from '../../model/task/change.ts'
 import { isStagedId } from '../../model/task/staged.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import type { ActorCodec } from '../../model/task/versions.ts'
@@ -71,7 +77,7 @@ function changeAt({ bytes }: DeferredBatch, at: number): ByteReader {
 export class DeferredChanges {
   readonly #ranges = new Map<number, DeferredBatch[]>()
   /** Caches the last result of `ids`. */
-  #ids:
+  #cachedTaskIds:
     | {
         readonly range: number
         readonly of: readonly DeferredBatch[]
@@ -86,7 +92,7 @@ export class DeferredChanges {
   }
 
   of(range: number): readonly DeferredBatch[] {
-    return this.#ranges.get(range) ?? NOTHING
+    return this.#ranges.get(range) ?? NO_BATCHES
   }
 
   add(range: number, deferred: DeferredBatch): void {
@@ -99,20 +105,20 @@ export class DeferredChanges {
   /** The ids of the tasks with deferred changes. */
   ids(range: number): ReadonlySet<string> {
     const all = this.of(range)
-    const known = this.#ids
+    const known = this.#cachedTaskIds
     if (known?.range !== range || known.of !== all || known.count !== all.length)
-      this.#ids = { range, of: all, count: all.length, ids: new Set(all.flatMap(idsOf)) }
-    return this.#ids?.ids ?? new Set()
+      this.#cachedTaskIds = { range, of: all, count: all.length, ids: new Set(all.flatMap(taskIdsOf)) }
+    return this.#cachedTaskIds?.ids ?? new Set()
   }
 
   /** Removes and returns the range's oldest `count` batches. */
   take(range: number, count: number): readonly DeferredBatch[] {
     const all = this.of(range)
-    this.#set(range, all.slice(count))
+    this.#setBatches(range, all.slice(count))
     return all.slice(0, count)
   }
 
-  #set(range: number, left: DeferredBatch[]): void {
+  #setBatches(range: number, left: DeferredBatch[]): void {
     for (const { bytes } of this.of(range)) this.bytes -= bytes.length
     for (const { bytes } of left) this.bytes += bytes.length
     if (left.length === 0) this.#ranges.delete(range)
@@ -161,17 +167,19 @@ export class DeferredChanges {
     const items = new Map<string, DeferredTask>()
     const other = new DeferredTask('', range, true)
     const itemOf = (deferred: DeferredBatch, bytes: Uint8Array): DeferredTask => {
-      const id = changeIdOf(new ByteReader(bytes))
+      const id = readChangeTaskId(new ByteReader(bytes))
       if (definesTask(bytes) && isStagedId(id)) items.set(id, new DeferredTask(id, range, !isNew(id)))
       const item = items.get(id) ?? other
       if (mayEndTask(bytes[0] ?? 0)) item.endBatch = deferred
       return item
     }
     const found = all.map(each =>
-      each.count > STAGED_BATCH_MAX ? [] : Array.from(changesOf(each), ({ bytes }) => itemOf(each, bytes)),
+      each.count > STAGED_SEARCH_CHANGES_MAX
+        ? []
+        : Array.from(changesOf(each), ({ bytes }) => itemOf(each, bytes)),
     )
     if (items.size > 0)
-      this.#set(
+      this.#setBatches(
         range,
         all.flatMap((each, i) => withoutFinished(each, found[i] as DeferredTask[])),
       )
@@ -185,14 +193,14 @@ export class DeferredChanges {
   ): DeferredTask[] {
     const all = this.of(range)
     const upTo = stable.contiguousOf(writer)
-    if (!all.some(each => each.actor === writer && hasEnd(each, upTo))) return []
+    if (!all.some(each => each.actor === writer && mayContainTaskEnd(each, upTo))) return []
     const tasks = new DeferredTasks(range, isNew)
     const changeTasks = all.map(each =>
       each.actor === writer ? tasks.add(each, upTo) : tasks.addOtherWriter(each),
     )
     const finished = tasks.all.filter(task => task.isFinished)
     if (finished.length > 0)
-      this.#set(
+      this.#setBatches(
         range,
         all.flatMap((each, i) => withoutFinished(each, changeTasks[i] as DeferredTask[])),
       )
@@ -201,9 +209,9 @@ export class DeferredChanges {
 }
 
 /** Returns the task IDs in a batch, skipping unreadable changes. */
-export function idsOf(deferred: DeferredBatch): string[] {
+export function taskIdsOf(deferred: DeferredBatch): string[] {
   const ids = Array.from(changesOf(deferred), ({ bytes }) =>
-    tryDecode(() => changeIdOf(new ByteReader(bytes))),
+    tryDecode(() => readChangeTaskId(new ByteReader(bytes))),
   )
   return ids.filter(id => id !== undefined)
 }
@@ -212,7 +220,7 @@ export function idsOf(deferred: DeferredBatch): string[] {
  * Cheaply checks whether a change up to `upTo` may end a task. Creations often become stable first, and this avoids
  * decoding their IDs twice.
  */
-function hasEnd({ n, bytes }: DeferredBatch, upTo: number): boolean {
+function mayContainTaskEnd({ n, bytes }: DeferredBatch, upTo: number): boolean {
   const reader = new ByteReader(bytes)
   for (let at = n; reader.remaining > 0 && at <= upTo; at++) {
     const length = reader.varuint()
@@ -275,7 +283,7 @@ class DeferredTasks {
   /** Marks the tasks that another writer has changed as needing a record. */
   addOtherWriter(deferred: DeferredBatch): DeferredTask[] {
     for (const { bytes } of changesOf(deferred)) {
-      const id = changeIdOf(new ByteReader(bytes))
+      const id = readChangeTaskId(new ByteReader(bytes))
       // Skip the temporary records of the strict commit protocol. Their IDs sort above all generated IDs, so adding one
       // would force the lazy index to be built.
       if (!isStagedId(id)) this.#getOrCreate(id).needsRecord = true
@@ -325,22 +333,22 @@ function withoutFinished(deferred: DeferredBatch, changeTasks: readonly Deferred
  * Only batches with at most this many changes are searched for the strict commit protocol's temporary (staged) records.
  * Those records usually arrive in small batches.
  */
-const STAGED_BATCH_MAX = 8
-const NOTHING: readonly DeferredBatch[] = Object.freeze([])
+const STAGED_SEARCH_CHANGES_MAX = 8
+const NO_BATCHES: readonly DeferredBatch[] = Object.freeze([])
 
 // --- The results of tasks that finished without a record. Most results of a busy handler are evicted before anyone
 // reads them. They therefore stay encoded, and the survivors are decoded on demand or periodically.
 
 const NO_INSTANTS: readonly number[] = Object.freeze([])
 /** The maximum number of undecoded runs. A higher limit saves decoding but uses more memory. */
-const WAITING_MAX = 20_000
+const UNDECODED_RUNS_MAX = 20_000
 
 export class FinishedRuns {
   readonly #history: RecentResults
   readonly #actors: ActorCodec
   readonly #retainedMax: number
   /** The undecoded tasks of each handler, oldest first. */
-  readonly #waiting = new RecentMap<string, Deque<DeferredTask>>()
+  readonly #undecodedByHandler = new LastLookupCachingMap<string, Deque<DeferredTask>>()
   #count = 0
   readonly #ranges = new Set<number>()
 
@@ -357,10 +365,10 @@ export class FinishedRuns {
 
   /** Queues a finished task of the handler `name`. */
   add(task: DeferredTask, name: string, now: number): void {
-    let waiting = this.#waiting.get(name)
+    let waiting = this.#undecodedByHandler.get(name)
     if (waiting === undefined) {
       waiting = new Deque()
-      this.#waiting.set(name, waiting)
+      this.#undecodedByHandler.set(name, waiting)
     }
     waiting.push(task)
     this.#ranges.add(task.range)
@@ -368,14 +376,14 @@ export class FinishedRuns {
     // more than building its record.
     const replaced = waiting.length > this.#retainedMax ? waiting.shift() : undefined
     if (replaced !== undefined) this.#history.runHistory?.addCount(replaced.range, name, now)
-    else if (++this.#count >= WAITING_MAX) this.addToHistory()
+    else if (++this.#count >= UNDECODED_RUNS_MAX) this.addToHistory()
   }
 
   /** Adds the waiting runs to the history. */
   addToHistory(): void {
-    if (this.#waiting.size === 0) return
-    const all = [...this.#waiting]
-    this.#waiting.clear()
+    if (this.#undecodedByHandler.size === 0) return
+    const all = [...this.#undecodedByHandler]
+    this.#undecodedByHandler.clear()
     this.#ranges.clear()
     this.#count = 0
     for (const [name, waiting] of all) {

@@ -13,12 +13,12 @@
 
 import { invariant } from '../../errors.ts'
 import { ByteWriter } from '../../lib/bytes.ts'
-import { ChurnMap, RecentMap } from '../../lib/fast-maps.ts'
+import { ChurnMap, LastLookupCachingMap } from '../../lib/fast-maps.ts'
 import { type ChangeWriter, type Update, writeCreated, writeUpdate } from '../../model/task/change.ts'
 import type { Definition } from '../../model/task/definition.ts'
 import { requestNumberOf } from '../../model/task/derived-ids.ts'
 import { isStrict, type Policy } from '../../model/task/policy.ts'
-import type { ProposalOutcome, Run, TaskRecord, Tenure } from '../../model/task/record.ts'
+import type { OwnershipPeriod, ProposalOutcome, Run, TaskRecord } from '../../model/task/record.ts'
 import type { Actors } from '../../model/task/versions.ts'
 import type { Memtable } from './memtable.ts'
 import { decodeSnapshot, encodeSnapshot } from './record-codec.ts'
@@ -26,12 +26,12 @@ import type { KnownRequest } from './request-log.ts'
 import { UndecidedProposals } from './undecided-proposals.ts'
 
 /** The range and delivery guarantee of an existing or new task. They decide whether a change to it needs consensus. */
-export interface Subject {
+export interface ChangeTarget {
   readonly range: number
   readonly definition: { readonly policy: Pick<Policy, 'guarantee'> }
 }
 
-interface Waiter {
+interface ProposalWaiter {
   readonly done: (fate: ProposalOutcome) => void
   /** True if the waiter also wants to be called when the commit stalls. */
   readonly isImpatient: boolean
@@ -45,7 +45,7 @@ export class Proposal {
   readonly definitions: Definition[] = []
   /** The encoded changes, each prefixed with its length. */
   readonly out = new ByteWriter(256)
-  waiters: Waiter[] = []
+  waiters: ProposalWaiter[] = []
   readonly requests: Array<KnownRequest & { readonly caller: string; readonly n: number }> = []
   /**
    * True once Raft was asked to commit the proposal. From then on, a later owner of the range may apply it even if this
@@ -63,7 +63,7 @@ export class Proposal {
 }
 
 /** The drafts and proposals of one range during one epoch. */
-export class RangeDrafts<R extends Run> implements Tenure {
+export class RangeDrafts<R extends Run> implements OwnershipPeriod {
   readonly range: number
   readonly epoch: number
   readonly writer: ChangeWriter
@@ -72,11 +72,11 @@ export class RangeDrafts<R extends Run> implements Tenure {
   /** New changes are added to this proposal. */
   current: Proposal
   /** Earlier proposals that are not published yet, oldest first. */
-  readonly sealed: Proposal[] = []
-  readonly #all: Drafts<R>
+  readonly sealedProposals: Proposal[] = []
+  readonly #registry: Drafts<R>
 
   constructor(all: Drafts<R>, range: number, epoch: number, writer: ChangeWriter, n: number) {
-    this.#all = all
+    this.#registry = all
     this.range = range
     this.epoch = epoch
     this.writer = writer
@@ -88,22 +88,22 @@ export class RangeDrafts<R extends Run> implements Tenure {
   }
 
   /** The sequence number of the first proposed change that has not been committed and applied yet. */
-  get pendingFrom(): number {
-    return (this.sealed[0] ?? this.current).n
+  get firstPendingChange(): number {
+    return (this.sealedProposals[0] ?? this.current).n
   }
 
   get hasPending(): boolean {
-    return this.pendingFrom < this.nextN
+    return this.firstPendingChange < this.nextN
   }
 
   isPending({ dotActor, dotN }: TaskRecord): boolean {
-    return dotActor === this.writer.actor && dotN >= this.pendingFrom
+    return dotActor === this.writer.actor && dotN >= this.firstPendingChange
   }
 
   after(done: (fate: ProposalOutcome) => void, isImpatient = false): void {
-    if (!this.isOpen) return this.#all.fail(done, 'unknown')
+    if (!this.isOpen) return this.#registry.fail(done, 'unknown')
     this.current.waiters.push({ done, isImpatient })
-    this.#all.touch(this)
+    this.#registry.markHasWork(this)
   }
 }
 
@@ -120,13 +120,13 @@ export class Drafts<R extends Run> {
   readonly #memory: Memtable<R>
   readonly #actors: Actors
   readonly #host: DraftsHost<R>
-  readonly #ranges = new RecentMap<number, RangeDrafts<R>>()
+  readonly #ranges = new LastLookupCachingMap<number, RangeDrafts<R>>()
   /** Ranges whose current proposal has changes or waiters. */
-  readonly touched = new Set<RangeDrafts<R>>()
+  readonly rangesWithWork = new Set<RangeDrafts<R>>()
   readonly undecided = new UndecidedProposals()
   /** Requests of unpublished changes, by caller and number. */
-  readonly #requests = new RecentMap<string, Map<number, KnownRequest>>()
-  #failures: Array<() => void> = []
+  readonly #uncommittedRequests = new LastLookupCachingMap<string, Map<number, KnownRequest>>()
+  #failureCallbacks: Array<() => void> = []
   #transaction: RangeDrafts<R> | undefined
   #isBypassed = false
   readonly #scratch = new ByteWriter(4096)
@@ -153,11 +153,11 @@ export class Drafts<R extends Run> {
   close(drafts: RangeDrafts<R>): void {
     drafts.isOpen = false
     this.#ranges.delete(drafts.range)
-    this.touched.delete(drafts)
-    const fate = drafts.sealed[0]?.isSubmitted === true ? 'unknown' : 'void'
+    this.rangesWithWork.delete(drafts)
+    const fate = drafts.sealedProposals[0]?.isSubmitted === true ? 'unknown' : 'void'
     if (fate === 'unknown')
-      this.undecided.add(drafts.range, drafts.writer.actor, drafts.pendingFrom, drafts.nextN)
-    for (const proposal of [...drafts.sealed, drafts.current]) {
+      this.undecided.add(drafts.range, drafts.writer.actor, drafts.firstPendingChange, drafts.nextN)
+    for (const proposal of [...drafts.sealedProposals, drafts.current]) {
       this.forgetRequests(proposal)
       for (const { done } of proposal.waiters.splice(0)) this.fail(done, fate)
     }
@@ -177,23 +177,23 @@ export class Drafts<R extends Run> {
     return this.#ranges.size === 0 ? undefined : this.#ranges.get(range)
   }
 
-  touch(drafts: RangeDrafts<R>): void {
-    this.touched.add(drafts)
+  markHasWork(drafts: RangeDrafts<R>): void {
+    this.rangesWithWork.add(drafts)
     this.#host.requestTurnEnd()
   }
 
   fail(done: (fate: ProposalOutcome) => void, fate: ProposalOutcome): void {
-    this.#failures.push(() => done(fate))
+    this.#failureCallbacks.push(() => done(fate))
     this.#host.requestTurnEnd()
   }
 
   get hasFailures(): boolean {
-    return this.#failures.length > 0
+    return this.#failureCallbacks.length > 0
   }
 
   /** Calls the waiters of discarded proposals in their order. They may write, so this runs at the end of a turn. */
   reportFailures(): void {
-    while (this.#failures.length > 0) for (const report of this.#failures.splice(0)) report()
+    while (this.#failureCallbacks.length > 0) for (const report of this.#failureCallbacks.splice(0)) report()
   }
 
   // --- reading
@@ -213,10 +213,10 @@ export class Drafts<R extends Run> {
     const known = drafts.records.get(record.id)
     if (known !== undefined) return known
     const needsDraft = !record.gone && isStrict(record.definition.policy) && this.#memory.has(record)
-    return needsDraft ? this.#copy(drafts, record) : record
+    return needsDraft ? this.#createDraft(drafts, record) : record
   }
 
-  #copy(drafts: RangeDrafts<R>, record: TaskRecord<R>): TaskRecord<R> {
+  #createDraft(drafts: RangeDrafts<R>, record: TaskRecord<R>): TaskRecord<R> {
     const bytes = encodeSnapshot(this.#scratch, record)
     const draft = decodeSnapshot<R>(bytes, record.range, (...run) => this.#host.makeRun(...run))
     draft.definition = record.definition
@@ -237,7 +237,7 @@ export class Drafts<R extends Run> {
    * Looks up a request that was executed but whose change is not committed yet, so that a retry is not executed twice.
    */
   request(caller: string, n: number): KnownRequest | undefined {
-    return this.#requests.size === 0 ? undefined : this.#requests.get(caller)?.get(n)
+    return this.#uncommittedRequests.size === 0 ? undefined : this.#uncommittedRequests.get(caller)?.get(n)
   }
 
   // --- writing
@@ -251,7 +251,7 @@ export class Drafts<R extends Run> {
    * Runs `write` as a transaction. If `subject` is a strict task, all records that `write` creates or drops are
    * committed or discarded atomically with that task's change.
    */
-  together<T>(subject: Subject, write: () => T): T {
+  together<T>(subject: ChangeTarget, write: () => T): T {
     const before = this.#transaction
     this.#transaction = this.for(subject)
     try {
@@ -262,7 +262,7 @@ export class Drafts<R extends Run> {
   }
 
   /** Lets `write` change strict records directly, as older versions do. Only for a range whose owner runs such a version. */
-  bypass(write: () => void): void {
+  writeWithoutConsensus(write: () => void): void {
     this.#isBypassed = true
     try {
       write()
@@ -271,7 +271,7 @@ export class Drafts<R extends Run> {
     }
   }
 
-  get isBypassed(): boolean {
+  get isConsensusBypassed(): boolean {
     return this.#isBypassed
   }
 
@@ -279,7 +279,7 @@ export class Drafts<R extends Run> {
    * Returns the drafts in which the task's next change must be proposed, or undefined if the change needs no consensus
    * and is journaled directly.
    */
-  for({ range, definition, id }: Subject & { readonly id?: string }): RangeDrafts<R> | undefined {
+  for({ range, definition, id }: ChangeTarget & { readonly id?: string }): RangeDrafts<R> | undefined {
     if (this.#transaction?.range === range) return this.#transaction
     if (!isStrict(definition.policy) || this.#isBypassed) return undefined
     if (id !== undefined && this.#memory.isOutbox(range, id)) return undefined
@@ -309,7 +309,7 @@ export class Drafts<R extends Run> {
   /** Proposes a change of a draft, or the removal of a record that is not strict. */
   updated(drafts: RangeDrafts<R>, given: TaskRecord<R>, update: Update<R>): void {
     const isStored = given.tenure === undefined && (given.outbox || !isStrict(given.definition.policy))
-    const record = isStored ? this.#copy(drafts, given) : given
+    const record = isStored ? this.#createDraft(drafts, given) : given
     invariant(isStored || drafts.records.get(record.id) === record, 'a strict task changes through its draft')
     this.#scratch.reset()
     writeUpdate(this.#scratch, record, update, drafts.writer)
@@ -326,33 +326,33 @@ export class Drafts<R extends Run> {
   }
 
   #append(drafts: RangeDrafts<R>, record: TaskRecord<R>): void {
-    record.include(drafts.writer.actor, drafts.nextN)
+    record.markChangeApplied(drafts.writer.actor, drafts.nextN)
     drafts.current.out.lenBytes(this.#scratch.view())
-    if (drafts.current.definitions.push(record.definition) === 1) this.touch(drafts)
+    if (drafts.current.definitions.push(record.definition) === 1) this.markHasWork(drafts)
   }
 
   #noteRequest(drafts: RangeDrafts<R>, caller: string, n: number, answer: string | undefined): void {
     const dot = { range: drafts.range, actor: drafts.writer.actor, n: drafts.nextN - 1 }
     const request = { caller, n, answer, dot }
     drafts.current.requests.push(request)
-    const known = this.#requests.get(caller)
-    if (known === undefined) this.#requests.set(caller, new Map([[n, request]]))
+    const known = this.#uncommittedRequests.get(caller)
+    if (known === undefined) this.#uncommittedRequests.set(caller, new Map([[n, request]]))
     else known.set(n, request)
   }
 
   /** Returns the range's oldest proposal that awaits its commit, provided that this node wrote it as `actor`. */
   nextProposal(range: number, actor: number): Proposal | undefined {
     const drafts = this.in(range)
-    return drafts?.writer.actor === actor ? drafts.sealed[0] : undefined
+    return drafts?.writer.actor === actor ? drafts.sealedProposals[0] : undefined
   }
 
   /** Removes the requests of a proposal that was published or discarded. */
   forgetRequests({ requests }: Proposal): void {
     for (const request of requests) {
-      const known = this.#requests.get(request.caller)
+      const known = this.#uncommittedRequests.get(request.caller)
       if (known?.get(request.n) !== request) continue
       known.delete(request.n)
-      if (known.size === 0) this.#requests.delete(request.caller)
+      if (known.size === 0) this.#uncommittedRequests.delete(request.caller)
     }
   }
 
@@ -368,7 +368,7 @@ export class Drafts<R extends Run> {
   }
 
   /** A change of another node is about to be applied to the stored record, which makes a draft of it outdated. */
-  changedElsewhere(range: number, id: string): void {
+  onRemoteChange(range: number, id: string): void {
     const draft = this.in(range)?.records.get(id)
     if (draft === undefined || !isStrict(draft.definition.policy)) return
     this.#host.conflicted?.(range)

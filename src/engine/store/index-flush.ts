@@ -17,11 +17,11 @@ import { ByteWriter } from '../../lib/bytes.ts'
 import { NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
 import type { KeyRange, StoreOp } from '../../ports/store.ts'
 import type { RecentResults } from './history/recent-results.ts'
-import type { NewestIds, NextDue } from './index-bounds.ts'
+import type { IndexedIdBounds, NextDueBounds } from './index-bounds.ts'
 import type { Journal, JournalSegment } from './journal.ts'
 import { dueKey, journalKey, keysOfRange, META_KEY, taskKey } from './keys.ts'
 import type { Memtable, UnflushedRecords } from './memtable.ts'
-import { encodeMeta, type Meta } from './meta.ts'
+import { encodeMeta, type StoreMeta } from './meta.ts'
 import { encodeSnapshot } from './record-codec.ts'
 import type { RetryingStore } from './retrying-store.ts'
 
@@ -36,10 +36,10 @@ interface IndexFlusherParts<R extends Run> {
   readonly unflushed: UnflushedRecords<R>
   readonly memory: Memtable<R>
   readonly history: RecentResults
-  readonly meta: Meta
-  readonly clearing: RangeClearing
-  readonly newest: NewestIds
-  readonly nextDue: NextDue
+  readonly meta: StoreMeta
+  readonly clearing: PendingRangeDeletions
+  readonly newest: IndexedIdBounds
+  readonly nextDue: NextDueBounds
   /** Returns true if this segment and all older ones have no deferred changes. Otherwise starts applying them. */
   isSegmentApplied(segment: number): boolean
   /** Returns the writes for actors that are not on disk yet, because a batch may refer to them. */
@@ -56,13 +56,13 @@ interface IndexFlusherParts<R extends Run> {
 export class IndexFlusher<R extends Run> {
   readonly #parts: IndexFlusherParts<R>
   readonly #out = new ByteWriter(4096)
-  #running: Promise<void> | undefined
+  #flushInFlight: Promise<void> | undefined
   #stopped = false
-  #writing: Set<TaskRecord<R>> = new Set()
+  #recordsBeingWritten: Set<TaskRecord<R>> = new Set()
   /** The chunk or the last batch that is being written. */
-  #batch: Promise<unknown> | undefined
+  #batchInFlight: Promise<unknown> | undefined
   /** The records of the most recent consecutive chunks. The last one is batch number `count`. */
-  #chunks: Array<readonly TaskRecord<R>[]> = []
+  #recentChunks: Array<readonly TaskRecord<R>[]> = []
   /** The number of batches written. Readers compare it to detect a concurrent flush. */
   count = 0
 
@@ -71,41 +71,41 @@ export class IndexFlusher<R extends Run> {
   }
 
   get busy(): boolean {
-    return this.#running !== undefined
+    return this.#flushInFlight !== undefined
   }
 
   /** True while a chunk with this record is being written. */
   isWriting(record: TaskRecord<R>): boolean {
-    return this.#writing.has(record)
+    return this.#recordsBeingWritten.has(record)
   }
 
   /** Whether a flush may have written any of these records since `this.count` had the given value. */
   mayHaveChanged(count: number, places: ReadonlyArray<{ readonly id: string }>): boolean {
     const since = this.count - count
     if (since === 0) return false
-    if (since > this.#chunks.length) return true
+    if (since > this.#recentChunks.length) return true
     const ids = new Set(places.map(({ id }) => id))
-    return this.#chunks.slice(-since).some(chunk => chunk.some(({ id }) => ids.has(id)))
+    return this.#recentChunks.slice(-since).some(chunk => chunk.some(({ id }) => ids.has(id)))
   }
 
   /** Resolves when the batch in flight is written, so that readers need not wait for a whole segment. */
   async batchWritten(): Promise<void> {
-    await this.#batch?.catch(() => undefined)
+    await this.#batchInFlight?.catch(() => undefined)
   }
 
   /** Starts a flush if one is due and none is running. */
   start(): void {
     const { clearing } = this.#parts
-    if (this.#running !== undefined || this.#stopped) return
+    if (this.#flushInFlight !== undefined || this.#stopped) return
     if (!clearing.isDue && this.#nextSegment() === undefined) return
-    this.#running = this.#run()
+    this.#flushInFlight = this.#run()
       .catch((error: unknown) => {
         if (this.#stopped && isTransientStoreError(error)) return
         this.#parts.failed(storeFailed('Cannot write tasks from memory to storage', error))
       })
       .finally(() => {
-        this.#running = undefined
-        this.#batch = undefined
+        this.#flushInFlight = undefined
+        this.#batchInFlight = undefined
         this.#parts.done()
       })
   }
@@ -118,7 +118,7 @@ export class IndexFlusher<R extends Run> {
 
   /** Resolves when no flush is running. The next flush starts only at the end of a turn. */
   async idle(): Promise<void> {
-    while (this.#running !== undefined) await this.#running
+    while (this.#flushInFlight !== undefined) await this.#flushInFlight
   }
 
   /** Prevents further chunks from being written. */
@@ -133,7 +133,7 @@ export class IndexFlusher<R extends Run> {
     const segment = this.#nextSegment()
     if (segment === undefined || this.#stopped) return
     await this.#drainJournal()
-    const records = unspilled.listOf(segment.number)
+    const records = unspilled.recordsOfSegment(segment.number)
     for (let at = 0; at < records.length && !this.#stopped; )
       at = await this.#trackBatch(this.#writeChunk(records, at))
     // Ranges deleted meanwhile are cleared before this segment's last batch.
@@ -143,14 +143,15 @@ export class IndexFlusher<R extends Run> {
   }
 
   #trackBatch<T>(batch: Promise<T>): Promise<T> {
-    this.#batch = batch
+    this.#batchInFlight = batch
     return batch
   }
 
   /** Records a completed batch. Without `chunk`, the batch may have changed any record. */
   #onBatchWritten(chunk?: readonly TaskRecord<R>[]): void {
     this.count++
-    this.#chunks = chunk === undefined ? [] : [...this.#chunks.slice(1 - TRACKED_CHUNKS_MAX), chunk]
+    this.#recentChunks =
+      chunk === undefined ? [] : [...this.#recentChunks.slice(1 - TRACKED_CHUNKS_MAX), chunk]
   }
 
   /** Clears deleted ranges before any later record is written. */
@@ -200,21 +201,21 @@ export class IndexFlusher<R extends Run> {
       const record = records[at] as TaskRecord<R>
       if (!memory.has(record)) continue
       unspilled.remove(record)
-      bytes += this.#put(record, ops)
+      bytes += this.#addRecordOps(record, ops)
       chunk.push(record)
     }
     if (chunk.length === 0) return at
-    this.#writing = new Set(chunk)
+    this.#recordsBeingWritten = new Set(chunk)
     await this.#drainJournal()
     await store.write([...actorOps(), ...ops], false)
     this.#onBatchWritten(chunk)
-    this.#writing = new Set()
+    this.#recordsBeingWritten = new Set()
     for (const record of chunk) if (!record.gone) spilled(record)
     return at
   }
 
   /** Adds the operations that bring the index's copy of a record up to date. Returns their size, roughly. */
-  #put(record: TaskRecord<R>, ops: StoreOp[]): number {
+  #addRecordOps(record: TaskRecord<R>, ops: StoreOp[]): number {
     const { range, id } = record
     this.#parts.newest.raiseBound(range, id)
     const indexedDue = this.#indexedDueOf(record)
@@ -298,7 +299,7 @@ interface Clearable {
   clear(range: KeyRange): Promise<void>
 }
 
-export class RangeClearing {
+export class PendingRangeDeletions {
   /** The number of pending deletions of each range. */
   readonly #pending = new Map<number, number>()
 

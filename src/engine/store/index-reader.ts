@@ -11,18 +11,18 @@ import { NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { CursorOptions, StoreCursor } from '../../ports/store.ts'
 import type { RecordHead } from '../../protocols/replication/replica-host.ts'
-import { decodeEnded, type EndedRun } from './history/ended-run.ts'
+import { decodeEndedRun, type EndedRun } from './history/ended-run.ts'
 import type { RecentResults } from './history/recent-results.ts'
-import type { NewestIds } from './index-bounds.ts'
-import type { IndexFlusher, RangeClearing } from './index-flush.ts'
+import type { IndexedIdBounds } from './index-bounds.ts'
+import type { IndexFlusher, PendingRangeDeletions } from './index-flush.ts'
 import {
-  dueFrom,
-  dueIdOf,
-  endedKey,
+  endedRunKey,
+  firstDueKey,
   keysOfRange,
   keysWithPrefix,
   rangeOfKey,
   taskIdOf,
+  taskIdOfDueKey,
   taskKey,
 } from './keys.ts'
 import type { Memtable } from './memtable.ts'
@@ -46,8 +46,8 @@ interface ReaderParts<R extends Run> {
   readonly clock: Clock
   readonly memory: Memtable<R>
   readonly history: RecentResults
-  readonly clearing: RangeClearing
-  readonly newest: NewestIds
+  readonly clearing: PendingRangeDeletions
+  readonly newest: IndexedIdBounds
   readonly flusher: () => IndexFlusher<R>
   readonly makeRun: (record: TaskRecord<R>, instant: number, manual: boolean) => R
   readonly release: (record: TaskRecord<R>) => void
@@ -70,7 +70,9 @@ export class IndexReader<R extends Run> {
     if (memory.tombstones.size > 0 && memory.tombstones.has(id)) return 'absent'
     if (!memory.replicated) return undefined
     const range = memory.rangeOf(id)
-    return newest.isAbove(range, id) || clearing.has(range) || memory.endedOf(id) !== undefined
+    return newest.isNewerThanIndex(range, id) ||
+      clearing.has(range) ||
+      memory.findEndedRecord(id) !== undefined
       ? 'absent'
       : undefined
   }
@@ -78,7 +80,7 @@ export class IndexReader<R extends Run> {
   /** True if no record has that id, as far as that is known without reading the disk. */
   isKnownAbsent(range: number, id: string): boolean {
     const { memory, newest } = this.#parts
-    return memory.find(range, id) === undefined && newest.isAbove(range, id)
+    return memory.find(range, id) === undefined && newest.isNewerThanIndex(range, id)
   }
 
   /** The records of these ids, from memory or the index. */
@@ -104,14 +106,14 @@ export class IndexReader<R extends Run> {
 
   /** Opens a cursor on a range's due-time index. The cursor may or may not see concurrent writes. */
   dueCursor(range: number, from: Uint8Array): StoreCursor {
-    if (this.#parts.clearing.has(range)) return NOTHING_DUE
-    return this.#parts.store.cursor({ gte: from, lt: dueFrom(range, NEVER), values: false })
+    if (this.#parts.clearing.has(range)) return EMPTY_CURSOR
+    return this.#parts.store.cursor({ gte: from, lt: firstDueKey(range, NEVER), values: false })
   }
 
   /** Loads the records for a page of due-time index keys into memory. */
   async loadDue(keys: readonly Uint8Array[]): Promise<DueEntry<R>[]> {
     const { memory } = this.#parts
-    const recordKeys = keys.map(key => ({ range: rangeOfKey(key), id: dueIdOf(key) }))
+    const recordKeys = keys.map(key => ({ range: rangeOfKey(key), id: taskIdOfDueKey(key) }))
     if (recordKeys.some(({ range, id }) => this.#needsIndexRead(range, id)))
       await this.#loadMissing(recordKeys)
     return recordKeys.map(({ range, id }) => {
@@ -124,7 +126,7 @@ export class IndexReader<R extends Run> {
   async endedRuns(id: string, record: TaskRecord<R> | undefined, limit: number): Promise<EndedRun[]> {
     const { history, memory } = this.#parts
     const { runs, keys } = history.retainedRunsOf(memory.rangeOf(id), id, record?.kept ?? [])
-    runs.push(...(await this.#readEnded(keys)))
+    runs.push(...(await this.#readEndedRuns(keys)))
     return runs.sort((a, b) => b.run.instant - a.run.instant).slice(0, limit)
   }
 
@@ -137,9 +139,9 @@ export class IndexReader<R extends Run> {
       history.unflushedRunsOf(id).find(({ run }) => run.instant === instant),
     )
     const stored = wanted.filter((_, i) => young[i] === undefined)
-    const keys = stored.map(({ id, instant }) => endedKey(true, memory.rangeOf(id), id, instant))
+    const keys = stored.map(({ id, instant }) => endedRunKey(true, memory.rangeOf(id), id, instant))
     const read = new Map(
-      (await this.#readEnded(keys)).map(ended => [runKeyOf(ended.taskId, ended.run), ended]),
+      (await this.#readEndedRuns(keys)).map(ended => [runKeyOf(ended.taskId, ended.run), ended]),
     )
     return wanted
       .map(({ id, instant }, i) => young[i] ?? read.get(runKeyOf(id, { instant })))
@@ -156,11 +158,11 @@ export class IndexReader<R extends Run> {
       if ('stored' in found) keys.push(found.stored)
       else runs.push(found)
     }
-    runs.push(...(await this.#readEnded(keys)))
+    runs.push(...(await this.#readEndedRuns(keys)))
     return runs
   }
 
-  async #readEnded(keys: readonly Uint8Array[]): Promise<EndedRun[]> {
+  async #readEndedRuns(keys: readonly Uint8Array[]): Promise<EndedRun[]> {
     if (keys.length === 0) return []
     const values = await this.#parts.store.getMany(keys)
     const runs = values.map((value, i) => value && this.#decodeEnded(keys[i] as Uint8Array, value))
@@ -293,7 +295,7 @@ export class IndexReader<R extends Run> {
   #needsIndexRead(range: number, id: string): boolean {
     const { memory, clearing, newest } = this.#parts
     if (memory.find(range, id) !== undefined) return false
-    if (memory.replicated && newest.isAbove(range, id)) return false
+    if (memory.replicated && newest.isNewerThanIndex(range, id)) return false
     return memory.tombstoneOf(range, id) === undefined && !clearing.has(range)
   }
 
@@ -375,7 +377,7 @@ export class IndexReader<R extends Run> {
   /** Decodes a finished run. In repair mode, returns undefined for a corrupt run instead of throwing. */
   #decodeEnded(key: Uint8Array, value: Uint8Array): EndedRun | undefined {
     try {
-      return decodeEnded(value, rangeOfKey(key))
+      return decodeEndedRun(value, rangeOfKey(key))
     } catch (cause) {
       if (!(cause instanceof CorruptBytes)) throw cause
       if (this.#parts.repair) return undefined
@@ -390,7 +392,7 @@ function runKeyOf(id: string, { instant }: { readonly instant: number }): string
   return `${id}@${instant}`
 }
 
-const NOTHING_DUE: StoreCursor = { next: async () => [], close: async () => undefined }
+const EMPTY_CURSOR: StoreCursor = { next: async () => [], close: async () => undefined }
 
 function isAfter(a: RecordKey, b: RecordKey): boolean {
   return a.range !== b.range ? a.range > b.range : a.id > b.id

@@ -12,9 +12,9 @@ import { START_ID_BYTES } from '../../model/task/versions.ts'
 
 const MAGIC = 0x6e_6c_72_63 // 'crln', little endian
 const VERSION = 1
-const CRC_FROM = 13
-const BLOB_HEADER_BYTES = CRC_FROM + 8 + 16 + 4 + 8
-const NO_HEADER = new Uint8Array(BLOB_HEADER_BYTES)
+const CHECKSUMMED_DATA_OFFSET = 13
+const BLOB_HEADER_BYTES = CHECKSUMMED_DATA_OFFSET + 8 + 16 + 4 + 8
+const BLANK_HEADER = new Uint8Array(BLOB_HEADER_BYTES)
 
 /**
  * The types of journal entries. A standalone store writes only `change`. The `strict*` and `roster` numbers are
@@ -27,7 +27,7 @@ const NO_HEADER = new Uint8Array(BLOB_HEADER_BYTES)
  * - `state`, `stateDeleted`: a range's replication state, or its deletion.
  * - `recordsDeleted`, `dropped`: the deletion of all records of a range, or of one record (id, f64 life).
  */
-export const ENTRY = {
+export const JOURNAL_ENTRY_KIND = {
   change: 1,
   remoteChange: 2,
   strictEntry: 3,
@@ -61,7 +61,7 @@ export interface Actor {
 /** Leaves room for the header, which sealBlob fills in after the entries. */
 export function beginBlob(out: ByteWriter): void {
   out.reset()
-  out.bytes(NO_HEADER)
+  out.bytes(BLANK_HEADER)
 }
 
 /** Opens an entry; returns the position of its length, for endEntry. */
@@ -86,11 +86,11 @@ export function sealBlob(out: ByteWriter, seq: number, actor: Actor): Uint8Array
   header.setUint32(0, MAGIC, true)
   header.setUint8(4, VERSION)
   header.setUint32(5, blob.length, true)
-  header.setFloat64(CRC_FROM, seq, true)
-  blob.set(actor.store, CRC_FROM + 8)
-  header.setUint32(CRC_FROM + 24, actor.boot, true)
-  blob.set(actor.startId, CRC_FROM + 28)
-  header.setUint32(9, crc32(blob.subarray(CRC_FROM)), true)
+  header.setFloat64(CHECKSUMMED_DATA_OFFSET, seq, true)
+  blob.set(actor.store, CHECKSUMMED_DATA_OFFSET + 8)
+  header.setUint32(CHECKSUMMED_DATA_OFFSET + 24, actor.boot, true)
+  blob.set(actor.startId, CHECKSUMMED_DATA_OFFSET + 28)
+  header.setUint32(9, crc32(blob.subarray(CHECKSUMMED_DATA_OFFSET)), true)
   return blob
 }
 
@@ -122,7 +122,7 @@ export function openBlob(bytes: Uint8Array): Blob {
   const length = reader.u32le()
   if (length !== bytes.length) throw new CorruptBytes(`blob has ${bytes.length} bytes, expected ${length}`)
   const sum = reader.u32le()
-  const actual = crc32(bytes.subarray(CRC_FROM))
+  const actual = crc32(bytes.subarray(CHECKSUMMED_DATA_OFFSET))
   if (sum !== actual)
     throw new CorruptBytes(`blob has checksum ${actual.toString(16)}, expected ${sum.toString(16)}`)
   const seq = reader.f64()

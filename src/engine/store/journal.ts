@@ -20,7 +20,7 @@ import { EarliestTimer } from '../../lib/earliest-timer.ts'
 import { withFullStop } from '../../lib/full-stop.ts'
 import { Buckets } from '../../lib/histogram.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
-import { type Actor, beginBlob, beginEntry, ENTRY, endEntry, sealBlob } from './journal-blob.ts'
+import { type Actor, beginBlob, beginEntry, endEntry, JOURNAL_ENTRY_KIND, sealBlob } from './journal-blob.ts'
 import { journalKey } from './keys.ts'
 import type { StateChanges } from './range-states.ts'
 import type { RetryingStore } from './retrying-store.ts'
@@ -85,7 +85,7 @@ export interface JournalSegment {
 type ReplayedSegment = Pick<JournalSegment, 'firstSeq' | 'lastSeq' | 'bytes' | 'changes' | 'states'>
 
 /** Histogram buckets for commit latency. A sync takes 0.1 ms on a good disk, and seconds on a failing one. */
-const COMMIT_BOUNDS_MS = [0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 5000]
+const COMMIT_LATENCY_BUCKETS_MS = [0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 5000]
 
 /**
  * Called without an error after the sync. STORE_FULL, STORE_UNREACHABLE or STORE_FAILED means that the change may or
@@ -102,24 +102,24 @@ export class Journal {
   /** The last change number of each range. A typed array would yield doubles, which V8 would box in every record. */
   readonly #lastChangeNumbers: number[]
   /** In a mesh, captures the changed range states when a segment is closed. */
-  readonly #states: (() => StateChanges) | undefined
+  readonly #captureRangeStates: (() => StateChanges) | undefined
   #out = new ByteWriter(64 * 1024)
-  #spare = new ByteWriter(64 * 1024)
-  #entryAt = -1
-  #changes = 0
+  #spareBuffer = new ByteWriter(64 * 1024)
+  #openEntryOffset = -1
+  #uncommittedCount = 0
   /**
    * The number of uncommitted changes that no caller awaits, and that may therefore wait to share a later commit.
    * `#lazyUntil` is their deadline in monotonic ms.
    */
-  #lazy = 0
+  #lazyChangeCount = 0
   #lazyUntil = 0
-  readonly #lazyWake: EarliestTimer
+  readonly #lazyCommitTimer: EarliestTimer
   #seq: number
   #syncedSeq: number
   #segment: JournalSegment
-  #closed: JournalSegment[] = []
-  #waiting: AfterSync[] = []
-  #committing: AfterSync[] = []
+  #closedSegments: JournalSegment[] = []
+  #nextCommitCallbacks: AfterSync[] = []
+  #inFlightCallbacks: AfterSync[] = []
   /** When the first callback for the next commit, and for the commit in flight, was registered (monotonic ms). */
   #waitingSince = 0
   #committingSince = 0
@@ -136,7 +136,7 @@ export class Journal {
   commits = 0
   bytesWritten = 0
   /** The latency of commits, including the sync if there is one. */
-  readonly commitMs = new Buckets(COMMIT_BOUNDS_MS)
+  readonly commitMs = new Buckets(COMMIT_LATENCY_BUCKETS_MS)
 
   constructor(
     ports: { store: RetryingStore; clock: Clock },
@@ -148,9 +148,9 @@ export class Journal {
     this.#clock = ports.clock
     this.#options = options
     this.#host = host
-    this.#lazyWake = new EarliestTimer(ports.clock, () => host.requestTurnEnd())
+    this.#lazyCommitTimer = new EarliestTimer(ports.clock, () => host.requestTurnEnd())
     this.actor = start.actor
-    this.#states = start.states
+    this.#captureRangeStates = start.states
     this.#seq = start.seq
     this.#syncedSeq = start.seq - 1
     this.#lastChangeNumbers = new Array<number>(start.ranges).fill(0)
@@ -166,7 +166,7 @@ export class Journal {
   /** The size of the journal that has not been flushed to the index. */
   get bytes(): number {
     let sum = this.#segment.bytes
-    for (const segment of this.#closed) sum += segment.bytes
+    for (const segment of this.#closedSegments) sum += segment.bytes
     return sum
   }
 
@@ -176,12 +176,12 @@ export class Journal {
   }
 
   get segmentsWaiting(): number {
-    return this.#closed.length
+    return this.#closedSegments.length
   }
 
   /** The oldest closed segment, or undefined if it is not yet due to be flushed. */
   get oldestFlushable(): JournalSegment | undefined {
-    const [oldest, next] = this.#closed
+    const [oldest, next] = this.#closedSegments
     if (oldest === undefined || next !== undefined) return oldest
     return this.#clock.monotonic() - oldest.closedAt >= this.#options.restMs ? oldest : undefined
   }
@@ -201,15 +201,15 @@ export class Journal {
 
   /** The sequence number of the blob with the latest change, which may be uncommitted. */
   get appendedSeq(): number {
-    return this.#changes > 0 ? this.#seq : this.#seq - 1
+    return this.#uncommittedCount > 0 ? this.#seq : this.#seq - 1
   }
 
   /** Starts a local change. The caller writes its body to the returned writer, and then calls `end`. */
   begin(range: number): ByteWriter {
-    invariant(this.#entryAt < 0, 'one change is written at a time')
+    invariant(this.#openEntryOffset < 0, 'one change is written at a time')
     const n = (this.#lastChangeNumbers[range] as number) + 1
     this.#lastChangeNumbers[range] = n
-    this.#entryAt = beginEntry(this.#out, ENTRY.change, range, n)
+    this.#openEntryOffset = beginEntry(this.#out, JOURNAL_ENTRY_KIND.change, range, n)
     return this.#out
   }
 
@@ -218,23 +218,25 @@ export class Journal {
     range: number,
     n: number,
     startId: Uint8Array,
-    kind: typeof ENTRY.remoteChange | typeof ENTRY.remoteBatch = ENTRY.remoteChange,
+    kind:
+      | typeof JOURNAL_ENTRY_KIND.remoteChange
+      | typeof JOURNAL_ENTRY_KIND.remoteBatch = JOURNAL_ENTRY_KIND.remoteChange,
   ): ByteWriter {
-    invariant(this.#entryAt < 0, 'one change is written at a time')
-    this.#entryAt = beginEntry(this.#out, kind, range, n)
+    invariant(this.#openEntryOffset < 0, 'one change is written at a time')
+    this.#openEntryOffset = beginEntry(this.#out, kind, range, n)
     this.#out.bytes(startId)
     return this.#out
   }
 
   /** Starts an entry that is not a change. */
-  beginPlain(kind: number, range: number): ByteWriter {
-    invariant(this.#entryAt < 0, 'one change is written at a time')
-    this.#entryAt = beginEntry(this.#out, kind, range, 0)
+  beginNonChangeEntry(kind: number, range: number): ByteWriter {
+    invariant(this.#openEntryOffset < 0, 'one change is written at a time')
+    this.#openEntryOffset = beginEntry(this.#out, kind, range, 0)
     return this.#out
   }
 
   append(kind: number, range: number, body: Uint8Array = NO_BODY): void {
-    this.beginPlain(kind, range).bytes(body)
+    this.beginNonChangeEntry(kind, range).bytes(body)
     this.endEntry()
   }
 
@@ -250,10 +252,10 @@ export class Journal {
   }
 
   endEntry(): void {
-    invariant(this.#entryAt >= 0, 'what is ended was begun')
-    endEntry(this.#out, this.#entryAt)
-    this.#entryAt = -1
-    this.#changes++
+    invariant(this.#openEntryOffset >= 0, 'what is ended was begun')
+    endEntry(this.#out, this.#openEntryOffset)
+    this.#openEntryOffset = -1
+    this.#uncommittedCount++
   }
 
   /**
@@ -266,13 +268,13 @@ export class Journal {
       this.#clock.defer(() => callback(error))
       return
     }
-    if (this.#changes > 0 || this.#wantsSync) {
-      if (this.#waiting.length === 0) this.#waitingSince = this.#clock.monotonic()
-      this.#waiting.push(callback)
+    if (this.#uncommittedCount > 0 || this.#wantsSync) {
+      if (this.#nextCommitCallbacks.length === 0) this.#waitingSince = this.#clock.monotonic()
+      this.#nextCommitCallbacks.push(callback)
     } else if (this.#isWriting) {
       // Restart the timeout, because earlier callbacks may already have timed out.
-      if (this.#committing.length === 0) this.#committingSince = this.#clock.monotonic()
-      this.#committing.push(callback)
+      if (this.#inFlightCallbacks.length === 0) this.#committingSince = this.#clock.monotonic()
+      this.#inFlightCallbacks.push(callback)
     } else this.#clock.defer(() => callback())
   }
 
@@ -294,18 +296,18 @@ export class Journal {
    * `endLazy()` to end the group.
    */
   beginLazy(): number {
-    if (this.#lazy === 0) this.#lazyUntil = this.#clock.monotonic() + this.#options.lazyMs
-    return this.#changes
+    if (this.#lazyChangeCount === 0) this.#lazyUntil = this.#clock.monotonic() + this.#options.lazyMs
+    return this.#uncommittedCount
   }
 
   endLazy(before: number): void {
-    this.#lazy += this.#changes - before
+    this.#lazyChangeCount += this.#uncommittedCount - before
   }
 
   /** True if all uncommitted changes are lazy and may keep waiting. */
   get isLazy(): boolean {
-    const areAllLazy = this.#lazy > 0 && this.#lazy === this.#changes
-    return areAllLazy && this.#waiting.length === 0 && this.#clock.monotonic() < this.#lazyUntil
+    const areAllLazy = this.#lazyChangeCount > 0 && this.#lazyChangeCount === this.#uncommittedCount
+    return areAllLazy && this.#nextCommitCallbacks.length === 0 && this.#clock.monotonic() < this.#lazyUntil
   }
 
   /** Makes the next `flush` commit the lazy changes, because a caller now awaits one. */
@@ -316,22 +318,22 @@ export class Journal {
   /** Starts a commit if there are changes and no commit is in flight. */
   flush(): void {
     if (this.#isWriting || this.#fatalError !== undefined) return
-    if (this.isLazy) return this.#lazyWake.fireBy(this.#lazyUntil)
-    if (this.#changes === 0) {
-      if (this.#waiting.length > 0) this.#syncEmpty()
+    if (this.isLazy) return this.#lazyCommitTimer.fireBy(this.#lazyUntil)
+    if (this.#uncommittedCount === 0) {
+      if (this.#nextCommitCallbacks.length > 0) this.#syncEmpty()
       return
     }
-    invariant(this.#entryAt < 0, 'no commit in the middle of a change')
+    invariant(this.#openEntryOffset < 0, 'no commit in the middle of a change')
     this.#isWriting = true
     const seq = this.#seq++
     const out = this.#out
     const blob = sealBlob(out, seq, this.actor)
-    this.#out = this.#spare
-    this.#spare = out
+    this.#out = this.#spareBuffer
+    this.#spareBuffer = out
     beginBlob(this.#out)
-    this.#committing = this.#waiting
+    this.#inFlightCallbacks = this.#nextCommitCallbacks
     this.#committingSince = this.#waitingSince
-    this.#waiting = []
+    this.#nextCommitCallbacks = []
     this.#recordCommit(blob.length)
     this.#write(seq, blob)
   }
@@ -347,13 +349,13 @@ export class Journal {
   /** Closes the segment early if it has been idle. Call this periodically. */
   closeIdle(): void {
     const { idleMs, idleChangesMin } = this.#options
-    if (this.#isWriting || this.#changes > 0 || this.#segment.changes < idleChangesMin) return
+    if (this.#isWriting || this.#uncommittedCount > 0 || this.#segment.changes < idleChangesMin) return
     if (this.#clock.monotonic() - this.#committedAt >= idleMs) this.#rotate()
   }
 
   /** Removes the oldest segment after it was flushed. `firstSeq` is the new start of the journal. */
   dropOldest(): { segment: JournalSegment; firstSeq: number } {
-    const segment = this.#closed.shift()
+    const segment = this.#closedSegments.shift()
     invariant(segment !== undefined, 'there is a segment to drop')
     return { segment, firstSeq: segment.lastSeq + 1 }
   }
@@ -361,14 +363,19 @@ export class Journal {
   /** Registers the replayed blobs as the oldest closed segment. */
   addReplayedSegment(segment: ReplayedSegment): void {
     const vector = new Float64Array(this.#lastChangeNumbers.length)
-    this.#closed.unshift({ ...segment, number: REPLAYED_SEGMENT, vector, closedAt: Number.NEGATIVE_INFINITY })
+    this.#closedSegments.unshift({
+      ...segment,
+      number: REPLAYED_SEGMENT,
+      vector,
+      closedAt: Number.NEGATIVE_INFINITY,
+    })
   }
 
   /** Cancels the timers. A write in flight still completes. */
   stop(): void {
     this.#blockedTimer?.cancel()
     this.#syncTimer?.cancel()
-    this.#lazyWake.cancel()
+    this.#lazyCommitTimer.cancel()
   }
 
   #recordCommit(bytes: number): void {
@@ -378,18 +385,18 @@ export class Journal {
     const segment = this.#segment
     segment.lastSeq = this.#seq - 1
     segment.bytes += bytes
-    segment.changes += this.#changes
-    this.#changes = 0
-    this.#lazy = 0
+    segment.changes += this.#uncommittedCount
+    this.#uncommittedCount = 0
+    this.#lazyChangeCount = 0
     const { segmentBytesMax, segmentChangesMax } = this.#options
     if (segment.bytes >= segmentBytesMax || segment.changes >= segmentChangesMax) this.#rotate()
   }
 
   #rotate(): void {
     this.#segment.vector = Float64Array.from(this.#lastChangeNumbers)
-    this.#segment.states = this.#states?.()
+    this.#segment.states = this.#captureRangeStates?.()
     this.#segment.closedAt = this.#clock.monotonic()
-    this.#closed.push(this.#segment)
+    this.#closedSegments.push(this.#segment)
     this.#segment = newSegment(this.#segment.number + 1, this.#seq)
   }
 
@@ -410,8 +417,8 @@ export class Journal {
     if (synced) this.#syncedSeq = this.#seq - 1
     else this.#armSync()
     this.#isWriting = false
-    const callbacks = this.#committing
-    this.#committing = []
+    const callbacks = this.#inFlightCallbacks
+    this.#inFlightCallbacks = []
     for (const callback of callbacks) callback()
     if (callbacks.length > 0) this.#host.requestTurnEnd()
     this.flush()
@@ -426,7 +433,7 @@ export class Journal {
       if (!this.#unsynced || this.#fatalError !== undefined) return
       this.#unsynced = false
       this.#syncDue = true
-      if (this.#changes > 0) this.flush()
+      if (this.#uncommittedCount > 0) this.flush()
       else if (!this.#isWriting) this.#syncEmpty()
     })
   }
@@ -435,9 +442,9 @@ export class Journal {
     this.#isWriting = true
     this.#syncDue = false
     this.#isSyncing = true
-    this.#committing = this.#waiting
+    this.#inFlightCallbacks = this.#nextCommitCallbacks
     this.#committingSince = this.#waitingSince
-    this.#waiting = []
+    this.#nextCommitCallbacks = []
     this.#store.write([], true).then(
       () => this.#onWritten(true),
       (error: unknown) => this.#fail(error),
@@ -447,8 +454,12 @@ export class Journal {
   /** Schedules the timeout for blocked writes, measured from the first call that waits for the same commit. */
   #armBlockedTimer(): void {
     const now = this.#clock.monotonic()
-    const isCommitting = this.#committing.length > 0
-    const since = isCommitting ? this.#committingSince : this.#waiting.length > 0 ? this.#waitingSince : now
+    const isCommitting = this.#inFlightCallbacks.length > 0
+    const since = isCommitting
+      ? this.#committingSince
+      : this.#nextCommitCallbacks.length > 0
+        ? this.#waitingSince
+        : now
     const ms = Math.max(0, since + this.#options.fullPatienceMs - now)
     this.#blockedTimer = this.#clock.setTimer(ms, () => {
       if (this.#blockedBy !== undefined)
@@ -459,9 +470,11 @@ export class Journal {
 
   /** Passes an error to the waiting callbacks. Their changes may or may not become durable. */
   #rejectWaiters(error: CarillonError, all = true): void {
-    const callbacks = all ? [...this.#committing, ...this.#waiting] : this.#committing
-    this.#committing = []
-    if (all) this.#waiting = []
+    const callbacks = all
+      ? [...this.#inFlightCallbacks, ...this.#nextCommitCallbacks]
+      : this.#inFlightCallbacks
+    this.#inFlightCallbacks = []
+    if (all) this.#nextCommitCallbacks = []
     for (const callback of callbacks) callback(error)
   }
 

@@ -24,16 +24,16 @@
  * - `v/...`: membership state (protocols/membership/persistence.ts).
  */
 
-import { putF64 } from '../../lib/bytes.ts'
+import { writeSortableF64 } from '../../lib/bytes.ts'
 
-const T = 0x74
-const D = 0x64
-const J = 0x6a
-const E = 0x65
-const R = 0x72
+const TASK_PREFIX = 0x74
+const DUE_PREFIX = 0x64
+const JOURNAL_PREFIX = 0x6a
+const EARLIER_RUN_PREFIX = 0x65
+const LAST_RUN_PREFIX = 0x72
 
 export const META_KEY = Uint8Array.of(0x6d)
-export const RENEWAL_KEY = Uint8Array.of(0x6d, 0x72)
+export const RENEW_STORE_ID_KEY = Uint8Array.of(0x6d, 0x72)
 export const SHUTDOWN_MARKER_KEY = Uint8Array.of(0x6d, 0x65)
 export const REGISTRATIONS_KEY = Uint8Array.of(0x6d, 0x73)
 export const FREEZE_KEY = Uint8Array.of(0x6d, 0x66)
@@ -42,7 +42,7 @@ export const INDEX_VECTOR_KEY = Uint8Array.of(0x63)
 export const REQUESTS_KEY = Uint8Array.of(0x71)
 
 export function journalKey(seq: number): Uint8Array {
-  return numberedKey(J, seq)
+  return numberedKey(JOURNAL_PREFIX, seq)
 }
 
 /** The key for the requests of the segment that ends at blob `seq`. */
@@ -87,14 +87,14 @@ export function keysWithPrefix(letter: 'a' | 'c' | 'd' | 'e' | 'j' | 'q' | 'r' |
 }
 
 /** Decodes the number in a journal, actor or corrupt-blob key. */
-export function numberOf(key: Uint8Array): number {
+export function numberFromKey(key: Uint8Array): number {
   let value = 0
   for (let i = 1; i < 8; i++) value = value * 256 + (key[i] as number)
   return value
 }
 
 export function taskKey(range: number, id: string): Uint8Array {
-  return withId(T, range, 3, id)
+  return keyWithTaskId(TASK_PREFIX, range, 3, id)
 }
 
 export function taskIdOf(key: Uint8Array): string {
@@ -106,38 +106,38 @@ export function rangeOfKey(key: Uint8Array): number {
 }
 
 export function dueKey(range: number, due: number, id: string): Uint8Array {
-  const key = withId(D, range, 11, id)
-  putF64(key, 3, due)
+  const key = keyWithTaskId(DUE_PREFIX, range, 11, id)
+  writeSortableF64(key, 3, due)
   return key
 }
 
 /** The first key of a range's due index, or the first at or after an instant. */
-export function dueFrom(range: number, due?: number): Uint8Array {
-  if (due === undefined) return rangePrefix(D, range)
+export function firstDueKey(range: number, due?: number): Uint8Array {
+  if (due === undefined) return rangePrefix(DUE_PREFIX, range)
   const key = new Uint8Array(11)
-  key[0] = D
+  key[0] = DUE_PREFIX
   key[1] = range >> 8
   key[2] = range & 255
-  putF64(key, 3, due)
+  writeSortableF64(key, 3, due)
   return key
 }
 
-export function dueIdOf(key: Uint8Array): string {
+export function taskIdOfDueKey(key: Uint8Array): string {
   return asciiFrom(key, 11, key.length)
 }
 
 /** The key of a finished run. The prefix is `r` for a task's last run, and `e` for earlier runs. */
-export function endedKey(recurring: boolean, range: number, id: string, instant: number): Uint8Array {
+export function endedRunKey(recurring: boolean, range: number, id: string, instant: number): Uint8Array {
   const key = new Uint8Array(3 + id.length + 1 + 8)
-  key[0] = recurring ? E : R
+  key[0] = recurring ? EARLIER_RUN_PREFIX : LAST_RUN_PREFIX
   key[1] = range >> 8
   key[2] = range & 255
   for (let i = 0; i < id.length; i++) key[3 + i] = id.charCodeAt(i)
-  putF64(key, 4 + id.length, instant)
+  writeSortableF64(key, 4 + id.length, instant)
   return key
 }
 
-function withId(letter: number, range: number, at: number, id: string): Uint8Array {
+function keyWithTaskId(letter: number, range: number, at: number, id: string): Uint8Array {
   const key = new Uint8Array(at + id.length)
   key[0] = letter
   key[1] = range >> 8

@@ -60,7 +60,7 @@ export class StandaloneChanges implements LocalChanges {
   }
 
   end(record: TaskRecord): void {
-    record.include(this.writer.actor, this.#journal.end(record.range))
+    record.markChangeApplied(this.writer.actor, this.#journal.end(record.range))
   }
 }
 
@@ -74,8 +74,8 @@ export class MeshChanges implements LocalChanges {
   sink: ChangeSink | undefined
   /** The sink of the change that is being written. */
   #currentSink: RangeSink | undefined
-  #n = 0
-  #bodyAt = 0
+  #changeNumber = 0
+  #bodyOffset = 0
 
   constructor(journal: Journal, identity: Identity, random: Random) {
     this.#journal = journal
@@ -122,16 +122,16 @@ export class MeshChanges implements LocalChanges {
       actor === own.index ? journal.begin(range) : journal.beginRemote(range, n, startIds.startIdOf(actor))
     if (this.writer.actor !== actor) this.writer = { actor, actors: startIds }
     this.#currentSink = sink
-    this.#n = n
-    this.#bodyAt = out.position
+    this.#changeNumber = n
+    this.#bodyOffset = out.position
     return out
   }
 
   end(record: TaskRecord): void {
     const sink = this.#currentSink as RangeSink
-    const bytes = sink.isUnshared ? NO_BYTES : this.#journal.viewFrom(this.#bodyAt)
+    const bytes = sink.isUnshared ? NO_BYTES : this.#journal.viewFrom(this.#bodyOffset)
     this.#journal.endEntry()
-    record.include(this.writer.actor, this.#n)
+    record.markChangeApplied(this.writer.actor, this.#changeNumber)
     sink.wrote(bytes, record.pastDots)
   }
 

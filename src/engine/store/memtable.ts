@@ -10,10 +10,16 @@
  */
 
 import { invariant } from '../../errors.ts'
-import { ChurnMap, LazyIndex, RecentMap } from '../../lib/fast-maps.ts'
+import { ChurnMap, LastLookupCachingMap, LazyIndex } from '../../lib/fast-maps.ts'
 import { rangeOf } from '../../lib/hash.ts'
 import { hasEnded } from '../../model/task/merge.ts'
-import { type EndedEntry, NEVER, NOT_YET, type Run, type TaskRecord } from '../../model/task/record.ts'
+import {
+  BEFORE_ALL_TIMES,
+  type EndedEntry,
+  NEVER,
+  type Run,
+  type TaskRecord,
+} from '../../model/task/record.ts'
 import { isStaged } from '../../model/task/staged.ts'
 
 /** The records of one range. */
@@ -40,8 +46,8 @@ class EndedRecordEntry<R extends Run> implements EndedEntry<R> {
     const { start, end } = record.definition
     this.record = record
     this.endAt = endTimeOf(record)
-    this.bytes = RECORD_BYTES + end - start
-    for (const run of record.runs) this.bytes += RUN_BYTES + run.body.length
+    this.bytes = RECORD_OVERHEAD_BYTES + end - start
+    for (const run of record.runs) this.bytes += RUN_OVERHEAD_BYTES + run.body.length
     this.isRead = isRead
   }
 }
@@ -57,7 +63,7 @@ export class Memtable<R extends Run> {
   readonly options: MemtableOptions
   readonly live = new ChurnMap<string, TaskRecord<R>>()
   readonly tombstones = new Map<string, TaskRecord<R>>()
-  readonly #ranges = new RecentMap<number, RangeRecords<R>>()
+  readonly #ranges = new LastLookupCachingMap<number, RangeRecords<R>>()
   /** The finished records, in the order in which they finished on this replica. */
   readonly #ended = new SlotList<EndedEntry<R>>()
   #outboxCount = 0
@@ -107,7 +113,7 @@ export class Memtable<R extends Run> {
   }
 
   /** The ended record of an id, in the id's own range. */
-  endedOf(id: string): TaskRecord<R> | undefined {
+  findEndedRecord(id: string): TaskRecord<R> | undefined {
     return this.#ended.size === 0 ? undefined : this.#ranges.get(this.rangeOf(id))?.ended.find(id)
   }
 
@@ -140,7 +146,7 @@ export class Memtable<R extends Run> {
       return
     }
     if (record.slot < 0) record.outbox = this.rangeOf(record.id) !== record.range
-    const records = this.#records(record.range)
+    const records = this.#getOrCreateRange(record.range)
     if (hasEnded(record)) {
       this.#unlink(records, record)
       record.gone = true
@@ -173,7 +179,7 @@ export class Memtable<R extends Run> {
 
   /** Marks the record for pruning once all replicas have its changes. */
   markPrunable(record: TaskRecord<R>): void {
-    if (!record.gone && record.isPrunable) this.#records(record.range).toPrune.add(record)
+    if (!record.gone && record.isPrunable) this.#getOrCreateRange(record.range).toPrune.add(record)
   }
 
   /** True if the record must not leave memory. */
@@ -195,7 +201,7 @@ export class Memtable<R extends Run> {
     return this.#ended.values()
   }
 
-  #records(range: number): RangeRecords<R> {
+  #getOrCreateRange(range: number): RangeRecords<R> {
     let records = this.#ranges.get(range)
     if (records === undefined) {
       records = {
@@ -295,8 +301,8 @@ class EndedList<R extends Run> extends SlotList<TaskRecord<R>> {
 const EMPTY_SLOTS_MAX = 256
 
 /** The approximate memory overhead of a record and of a run, excluding their encoded data. */
-const RECORD_BYTES = 400
-const RUN_BYTES = 200
+const RECORD_OVERHEAD_BYTES = 400
+const RUN_OVERHEAD_BYTES = 200
 
 /**
  * Returns the map key of an outbox record. It cannot collide with a task ID, because IDs contain no control characters.
@@ -308,7 +314,7 @@ function outboxKey(range: number, id: string): string {
 /** Derives the end time from the record's own fields, so that all replicas agree on it. */
 function endTimeOf(record: TaskRecord): number {
   // Hybrid logical clock values are in microseconds.
-  const stamp = Math.max(record.hlc, record.cancelVersion?.hlc ?? NOT_YET) / 1000
+  const stamp = Math.max(record.hlc, record.cancelVersion?.hlc ?? BEFORE_ALL_TIMES) / 1000
   let at = Math.max(record.life, Math.floor(stamp))
   for (const run of record.runs) if (run.endedAt > at) at = run.endedAt
   return Math.min(at, NEVER)
@@ -319,25 +325,25 @@ function endTimeOf(record: TaskRecord): number {
 // and creates no garbage.
 
 export class UnflushedRecords<R extends Run> {
-  readonly #heads = new Map<number, TaskRecord<R>>()
+  readonly #listHeadBySegment = new Map<number, TaskRecord<R>>()
 
   /** Adds the record to this segment's list, unless it is already listed for the same or an older segment. */
   add(record: TaskRecord<R>, segment: number): void {
     if (record.segment !== 0 && record.segment <= segment) return
     this.remove(record)
-    const head = this.#heads.get(segment)
+    const head = this.#listHeadBySegment.get(segment)
     record.segment = segment
     record.unflushedNext = head
     if (head !== undefined) head.unflushedPrev = record
-    this.#heads.set(segment, record)
+    this.#listHeadBySegment.set(segment, record)
   }
 
   remove(record: TaskRecord<R>): void {
     if (record.segment === 0) return
     const { unflushedPrev: unspilledPrev, unflushedNext: unspilledNext } = record
     if (unspilledPrev !== undefined) unspilledPrev.unflushedNext = unspilledNext
-    else if (unspilledNext !== undefined) this.#heads.set(record.segment, unspilledNext)
-    else this.#heads.delete(record.segment)
+    else if (unspilledNext !== undefined) this.#listHeadBySegment.set(record.segment, unspilledNext)
+    else this.#listHeadBySegment.delete(record.segment)
     if (unspilledNext !== undefined) unspilledNext.unflushedPrev = unspilledPrev
     record.segment = 0
     record.unflushedPrev = undefined
@@ -345,10 +351,12 @@ export class UnflushedRecords<R extends Run> {
   }
 
   /** The records of the oldest segment. */
-  listOf(segment: number): TaskRecord<R>[] {
-    for (const other of this.#heads.keys()) invariant(other >= segment, 'segments are spilled oldest first')
+  recordsOfSegment(segment: number): TaskRecord<R>[] {
+    for (const other of this.#listHeadBySegment.keys())
+      invariant(other >= segment, 'segments are spilled oldest first')
     const records: TaskRecord<R>[] = []
-    for (let at = this.#heads.get(segment); at !== undefined; at = at.unflushedNext) records.push(at)
+    for (let at = this.#listHeadBySegment.get(segment); at !== undefined; at = at.unflushedNext)
+      records.push(at)
     return records
   }
 }

@@ -8,9 +8,9 @@ import { invariant, isTransientStoreError, storeFailed } from '../../errors.ts'
 import { ByteReader, CopyBuffers, tryDecode } from '../../lib/bytes.ts'
 import {
   type Change,
-  changeIdOf,
   definesTask,
   readChange,
+  readChangeTaskId,
   readCreation,
   type Update,
 } from '../../model/task/change.ts'
@@ -32,19 +32,19 @@ import type {
 } from '../../protocols/replication/replica-host.ts'
 import { encodeState } from '../../protocols/replication/state-codec.ts'
 import type { VersionVector } from '../../protocols/replication/version-vector.ts'
-import { type Applied, ChangeApplier, ENDED_RUNS_MAX, recordRequests } from './change-applier.ts'
-import { DeferredChanges, type DeferredTask, FinishedRuns, idsOf } from './deferred-changes.ts'
+import { type ApplyResult, ChangeApplier, ENDED_RUNS_MAX, recordRequests } from './change-applier.ts'
+import { DeferredChanges, type DeferredTask, FinishedRuns, taskIdsOf } from './deferred-changes.ts'
 import { Drafts, type DraftsHost } from './drafts.ts'
 import type { RecentResults, RecentResultsOptions } from './history/recent-results.ts'
-import type { RangeClearing } from './index-flush.ts'
+import type { PendingRangeDeletions } from './index-flush.ts'
 import type { IndexReader } from './index-reader.ts'
 import type { Journal } from './journal.ts'
-import { ENTRY } from './journal-blob.ts'
+import { JOURNAL_ENTRY_KIND } from './journal-blob.ts'
 import type { MeshChanges } from './local-changes.ts'
 import type { Memtable, UnflushedRecords } from './memtable.ts'
-import { decodeExtras, type MeshRequestLog, recordCopiedRequests } from './mesh-request-log.ts'
+import { decodeCopiedRequests, type MeshRequestLog, recordCopiedRequests } from './mesh-request-log.ts'
 import type { Identity } from './meta.ts'
-import { canonical, decodeCopy, encodeCopy, headOf } from './record-codec.ts'
+import { canonicalRecordString, decodeFromReplica, encodeForReplica, headOf } from './record-codec.ts'
 
 interface MeshRecordsOptions {
   readonly requestWindowMs: number
@@ -61,8 +61,8 @@ export interface MeshRecordsHost<R extends Run> extends DraftsHost<R> {
   /** Asks the engine to run its end-of-turn processing after asynchronous work. */
   requestTurnEnd(): void
   /** Called after a remote change or a copied record was applied. */
-  applied?(applied: Applied<R>): void
-  published?(published: Published<R>): void
+  applied?(applied: ApplyResult<R>): void
+  published?(published: PublishedChange<R>): void
   /** Called when a deferred change cannot be decoded. The version vector already counts it as applied. */
   unreadable?(range: number, actor: number, n: number): void
   /** Called when a record of generation `life` is dropped. A recreated ID must get a higher generation. */
@@ -83,7 +83,7 @@ export interface MeshRecordsHost<R extends Run> extends DraftsHost<R> {
 }
 
 /** A committed strict change that this node has applied from a proposal. */
-export interface Published<R extends Run> extends Applied<R> {
+export interface PublishedChange<R extends Run> extends ApplyResult<R> {
   readonly record: TaskRecord<R>
   readonly change: Change
   /** The change has created the record. */
@@ -105,7 +105,7 @@ interface MeshRecordsParts<R extends Run> {
   readonly requests: MeshRequestLog
   readonly history: RecentResults
   readonly unflushed: UnflushedRecords<R>
-  readonly clearing: RangeClearing
+  readonly clearing: PendingRangeDeletions
   readonly reader: IndexReader<R>
   readonly clock: Clock
   readonly host: MeshRecordsHost<R>
@@ -140,7 +140,7 @@ const DEFERRED_BYTES_MAX = 64 * 1024 * 1024
  * How long a cancelled task's record is retained after its creation, as a multiple of the request deduplication window.
  * This keeps a retried creation from reviving the task. The extra half allows time to detect a partition.
  */
-const RETRY_WINDOWS = 1.5
+const CANCEL_RETENTION_WINDOWS = 1.5
 const ALL = Number.POSITIVE_INFINITY
 const NONE = Number.NEGATIVE_INFINITY
 
@@ -155,13 +155,13 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
    * Pooled buffers for copies of definitions. Long-lived records do not pin the pool, because they are evicted and
    * later reloaded.
    */
-  readonly #copies = new CopyBuffers(4 * 1024)
+  readonly #definitionBuffers = new CopyBuffers(4 * 1024)
   readonly #deferred = new DeferredChanges()
   readonly #finishedRuns: FinishedRuns
   /** For each range, the pending read of the records that its next deferred changes need. */
-  readonly #applying = new Map<number, Promise<void>>()
+  readonly #pendingLoadByRange = new Map<number, Promise<void>>()
   /** For each range, the latest version vector that all replicas are known to cover. */
-  readonly #stable = new Map<number, VersionVector>()
+  readonly #stableVectorByRange = new Map<number, VersionVector>()
   readonly #rangesWithRetainedEnds = new Set<number>()
   #nextHistoryDecodeAt = NONE
   #sweptAt = NONE
@@ -226,7 +226,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   /** Journals and applies the changes of a committed proposal. */
   publish(range: number, { actor, n, bytes }: ChangeBatch): void {
     const { journal } = this.#parts
-    journal.beginRemote(range, n, this.#actors.startIdOf(actor), ENTRY.remoteBatch).bytes(bytes)
+    journal.beginRemote(range, n, this.#actors.startIdOf(actor), JOURNAL_ENTRY_KIND.remoteBatch).bytes(bytes)
     journal.endEntry()
     const reader = new ByteReader(bytes)
     const now = this.#parts.clock.now()
@@ -293,7 +293,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     record.ended = true
     // If the task ended with a run, its earlier runs are retained along with that run (History.add).
     if (record.kept.length > 0 && (update.runs?.length ?? 0) === 0) {
-      history.removeRecurring(record)
+      history.removeEarlierRuns(record)
       record.kept = []
     }
     this.updated(record, update)
@@ -312,7 +312,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     const { range, id, definition, pastDots, kept } = record
     if (definition.recurring || kept.length > 0 || pastDots.length > 0) return false
     if (record.gone || record.timesVersion !== undefined || record.hasOpenRequestedRun) return false
-    return this.#parts.changes.isOnlyWriter(record) && !this.#hasDeferredOf(range, id)
+    return this.#parts.changes.isOnlyWriter(record) && !this.#hasDeferredChanges(range, id)
   }
 
   /** Drops a record that passed `canDropImmediately`, after its end was journaled. */
@@ -324,7 +324,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   }
 
   closed(record: TaskRecord<R>): void {
-    record.raiseClosed()
+    record.advanceClosedWatermark()
     record.pruneOldest(ENDED_RUNS_MAX)
     if (record.tenure === undefined) this.#parts.memory.markPrunable(record)
   }
@@ -343,7 +343,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
 
   /** Returns the task ID of an encoded change. Throws CorruptBytes. */
   idOf(bytes: Uint8Array): string {
-    return changeIdOf(new ByteReader(bytes))
+    return readChangeTaskId(new ByteReader(bytes))
   }
 
   /**
@@ -357,7 +357,12 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     out.bytes(bytes)
     journal.endEntry()
 
-    this.#report(range, change, this.#applyChange(range, actor, n, change, journal.segment), journal.segment)
+    this.#reportApplied(
+      range,
+      change,
+      this.#applyChange(range, actor, n, change, journal.segment),
+      journal.segment,
+    )
   }
 
   /** Remembers the requests of a change that is never applied. Throws CorruptBytes. */
@@ -367,8 +372,8 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     recordRequests(requests, change, { range, actor, n }, memory.isOutbox(range, change.id), clock.now())
   }
 
-  #applyChange(range: number, actor: number, n: number, change: Change, segment: number): Applied<R> {
-    this.drafts.changedElsewhere(range, change.id)
+  #applyChange(range: number, actor: number, n: number, change: Change, segment: number): ApplyResult<R> {
+    this.drafts.onRemoteChange(range, change.id)
     return this.#markUnflushed(
       this.#applier.change(range, actor, n, change, this.#parts.clock.now()),
       segment,
@@ -379,13 +384,14 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
    * Notifies the engine of an applied change. If the change restores a record that lost an ID conflict, that record is
    * reported too.
    */
-  #report(range: number, change: Change, applied: Applied<R>, segment: number): void {
+  #reportApplied(range: number, change: Change, applied: ApplyResult<R>, segment: number): void {
     const { host, history } = this.#parts
     // The merge ignores the runs of a superseded generation, so only other replicas have them in their history.
     if (applied.record === undefined && change.runs.some(({ state }) => isRunEnd(state)))
       history.runHistory?.onIncomplete(range)
     host.applied?.(applied)
-    const reinstated = applied.record?.outbox === false ? this.#applier.reinstate(range, change) : undefined
+    const reinstated =
+      applied.record?.outbox === false ? this.#applier.restoreDisplaced(range, change) : undefined
     if (reinstated === undefined) return
     this.#markUnflushed(reinstated, segment)
     host.applied?.(reinstated)
@@ -396,7 +402,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     // in memory.
     const isCopied = known === undefined && definesTask(bytes)
     const change: Change = readChange(
-      new ByteReader(isCopied ? this.#copies.copy(bytes) : bytes),
+      new ByteReader(isCopied ? this.#definitionBuffers.copy(bytes) : bytes),
       this.#actors.learning,
       known,
     )
@@ -406,23 +412,23 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
 
   /** Returns and clears the flag that says that the range's replicas may differ and must compare their records. */
   takeRecreated(range: number): boolean {
-    return this.#applier.recreated.delete(range)
+    return this.#applier.rangesToCompare.delete(range)
   }
 
   /** Journals a copied record and merges it into the local record. Throws CorruptBytes without changing anything. */
   adopt(range: number, bytes: Uint8Array, copy?: CopyVectors): void {
     const { journal, host } = this.#parts
-    const record = decodeCopy<R>(bytes, range, this.#makeRun, this.#actors)
+    const record = decodeFromReplica<R>(bytes, range, this.#makeRun, this.#actors)
     const known = this.#parts.memory.find(range, record.id)
-    if (known !== undefined && this.#applier.prefers(known, record, copy?.sender)) return
+    if (known !== undefined && this.#applier.winsIdConflict(known, record, copy?.sender)) return
     if (!record.dots.every(({ actor, n }) => known?.includes(actor, n)))
-      this.drafts.changedElsewhere(range, record.id)
-    journal.append(ENTRY.record, range, bytes)
+      this.drafts.onRemoteChange(range, record.id)
+    journal.append(JOURNAL_ENTRY_KIND.record, range, bytes)
     const applied = this.#markUnflushed(this.#applier.record(record, copy?.receiver), journal.segment)
     host.applied?.({ ...applied, copy })
   }
 
-  #markUnflushed(applied: Applied<R>, segment: number): Applied<R> {
+  #markUnflushed(applied: ApplyResult<R>, segment: number): ApplyResult<R> {
     if (applied.record !== undefined) this.#parts.unflushed.add(applied.record, segment)
     return applied
   }
@@ -430,8 +436,8 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   /** Stores the request log entries that arrive with a range copy. Throws CorruptBytes. */
   adoptExtras(range: number, bytes: Uint8Array): void {
     const { journal, requests, clock } = this.#parts
-    const extras = decodeExtras(range, bytes, this.#actors)
-    journal.append(ENTRY.extras, range, bytes)
+    const extras = decodeCopiedRequests(range, bytes, this.#actors)
+    journal.append(JOURNAL_ENTRY_KIND.extras, range, bytes)
     recordCopiedRequests(requests, extras, clock.now())
     // The requests arrive with the last chunk of the copy, so the run history can be fetched now.
     this.#parts.history.runHistory?.onIncomplete(range)
@@ -454,7 +460,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
 
   defer(range: number, { actor, n, count, bytes }: ChangeBatch): void {
     const { journal, clock } = this.#parts
-    journal.beginRemote(range, n, this.#actors.startIdOf(actor), ENTRY.remoteBatch).bytes(bytes)
+    journal.beginRemote(range, n, this.#actors.startIdOf(actor), JOURNAL_ENTRY_KIND.remoteBatch).bytes(bytes)
     journal.endEntry()
     this.#deferred.add(range, { actor, n, count, bytes, segment: journal.segment, at: clock.monotonic() })
   }
@@ -463,7 +469,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
    * Whether the task has journaled changes that its record lacks. The record must not be dropped then, because replay
    * would apply those changes before the drop.
    */
-  #hasDeferredOf(range: number, id: string): boolean {
+  #hasDeferredChanges(range: number, id: string): boolean {
     return this.#deferred.has(range) && this.#deferred.ids(range).has(id)
   }
 
@@ -495,8 +501,8 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
 
   #startApplying(range: number, before: number, segment: number): void {
     const { host } = this.#parts
-    if (this.#applying.has(range)) return
-    this.applyDue(range, before, segment)?.then(
+    if (this.#pendingLoadByRange.has(range)) return
+    this.applyDeferred(range, before, segment)?.then(
       () => host.requestTurnEnd(),
       (cause: unknown) => host.failed(storeFailed('Cannot read the stored tasks', cause)),
     )
@@ -506,22 +512,28 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
    * Applies the range's deferred changes that arrived by `before` or were journaled up to `segment`. Later changes do
    * not extend the wait. Returns undefined if the work finished synchronously.
    */
-  applyDue(range: number, before = this.#parts.clock.monotonic(), segment = NONE): Promise<void> | undefined {
+  applyDeferred(
+    range: number,
+    before = this.#parts.clock.monotonic(),
+    segment = NONE,
+  ): Promise<void> | undefined {
     if (this.#finishedRuns.has(range)) this.#finishedRuns.addToHistory()
-    const pending = this.#applying.get(range)
-    if (pending !== undefined) return pending.then(() => this.applyDue(range, before, segment))
+    const pending = this.#pendingLoadByRange.get(range)
+    if (pending !== undefined) return pending.then(() => this.applyDeferred(range, before, segment))
     this.#skipStaged(range)
     const due = this.#deferred.of(range).filter(each => each.at <= before || each.segment <= segment)
     if (due.length === 0) return undefined
-    const ids = new Set(due.flatMap(idsOf))
+    const ids = new Set(due.flatMap(taskIdsOf))
     const loading = this.#parts.reader.loadIn(range, [...ids])
     if (loading === undefined) {
-      this.#applyFirst(range, due.length)
+      this.#applyOldestBatches(range, due.length)
       return undefined
     }
-    const late = loading.then(() => this.#applyLoaded(range, ids)).finally(() => this.#applying.delete(range))
-    this.#applying.set(range, late)
-    return late.then(() => this.applyDue(range, before, segment))
+    const late = loading
+      .then(() => this.#applyLoaded(range, ids))
+      .finally(() => this.#pendingLoadByRange.delete(range))
+    this.#pendingLoadByRange.set(range, late)
+    return late.then(() => this.applyDeferred(range, before, segment))
   }
 
   #skipStaged(range: number): void {
@@ -531,11 +543,11 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   /** Applies the changes whose records were just loaded. The queue may have changed during the read. */
   #applyLoaded(range: number, ids: ReadonlySet<string>): void {
     const waiting = this.#deferred.of(range)
-    const end = waiting.findIndex(each => !idsOf(each).every(id => ids.has(id)))
-    this.#applyFirst(range, end < 0 ? waiting.length : end)
+    const end = waiting.findIndex(each => !taskIdsOf(each).every(id => ids.has(id)))
+    this.#applyOldestBatches(range, end < 0 ? waiting.length : end)
   }
 
-  #applyFirst(range: number, count: number): void {
+  #applyOldestBatches(range: number, count: number): void {
     const { host } = this.#parts
     for (const deferred of this.#deferred.take(range, count)) {
       for (const { actor, n, bytes } of changesOf(deferred)) {
@@ -543,13 +555,13 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
         const applied =
           change && tryDecode(() => this.#applyChange(range, actor, n, change, deferred.segment))
         if (change === undefined || applied === undefined) host.unreadable?.(range, actor, n)
-        else this.#report(range, change, applied, deferred.segment)
+        else this.#reportApplied(range, change, applied, deferred.segment)
       }
     }
-    const stable = this.#stable.get(range)
+    const stable = this.#stableVectorByRange.get(range)
     // Drop the finished records that all replicas already have. They had not been built yet when replication reported
     // that.
-    if (stable !== undefined) this.#dropStable(range, stable)
+    if (stable !== undefined) this.#dropFullyReplicated(range, stable)
   }
 
   // --- dropping records
@@ -557,22 +569,22 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   /** Called when all replicas of the range cover `vector`. Tasks that finished within it no longer need a record. */
   stable(range: number, vector: VersionVector): void {
     const { reader, host } = this.#parts
-    this.#stable.set(range, vector)
-    if (this.#deferred.has(range) && !this.#applying.has(range)) {
+    this.#stableVectorByRange.set(range, vector)
+    if (this.#deferred.has(range) && !this.#pendingLoadByRange.has(range)) {
       this.#skipStaged(range)
       const isNew = (id: string): boolean => reader.isKnownAbsent(range, id)
       // An unreadable change is noticed when it is applied.
       const passed = tryDecode(() => this.#deferred.takeFinished(range, vector, isNew)) ?? []
       let lifeMax = NONE
       const now = this.#parts.clock.now()
-      for (const task of passed) lifeMax = Math.max(lifeMax, this.#finish(task, now))
+      for (const task of passed) lifeMax = Math.max(lifeMax, this.#recordFinishedTask(task, now))
       if (lifeMax > NONE) host.dropped?.(range, lifeMax)
     }
-    this.#dropStable(range, vector)
+    this.#dropFullyReplicated(range, vector)
   }
 
   /** Records the request and the run of a finished task, and returns the task's generation. */
-  #finish(task: DeferredTask, now: number): number {
+  #recordFinishedTask(task: DeferredTask, now: number): number {
     const read = tryDecode(() => readCreation(task.readCreation()))
     // The task has finished on every replica, so unreadable details can be ignored.
     if (read === undefined) return NONE
@@ -593,8 +605,8 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     for (const deferred of this.#deferred.take(range, ALL))
       for (const { actor, n, bytes } of changesOf(deferred))
         tryDecode(() => this.#recordRequestsOf(range, actor, n, bytes))
-    this.#stable.delete(range)
-    journal.append(ENTRY.recordsDeleted, range)
+    this.#stableVectorByRange.delete(range)
+    journal.append(JOURNAL_ENTRY_KIND.recordsDeleted, range)
     history.runHistory?.onRangeDeleted(range)
     clearing.add(range)
     for (const record of this.#applier.deleteRange(range)) host.evicted(record)
@@ -606,7 +618,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     const record = memory.find(range, id)
     invariant(record !== undefined, 'what is dropped is there')
     const wasLive = !record.gone
-    if (wasLive) this.drafts.changedElsewhere(range, id)
+    if (wasLive) this.drafts.onRemoteChange(range, id)
     this.#drop(record)
     if (wasLive) host.evicted(record)
     host.dropped?.(range, record.life)
@@ -615,7 +627,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
 
   #drop(record: TaskRecord<R>): void {
     const { journal } = this.#parts
-    const out = journal.beginPlain(ENTRY.dropped, record.range)
+    const out = journal.beginNonChangeEntry(JOURNAL_ENTRY_KIND.dropped, record.range)
     out.ascii(record.id)
     out.f64(record.life)
     journal.endEntry()
@@ -625,15 +637,15 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   /**
    * Drops the finished records and prunes the active records whose changes all replicas have, according to `vector`.
    */
-  #dropStable(range: number, vector: VersionVector): void {
+  #dropFullyReplicated(range: number, vector: VersionVector): void {
     const { memory, host, release } = this.#parts
     const records = memory.range(range)
     if (records === undefined) return
     const isKnownToAll = (record: TaskRecord<R>): boolean =>
-      isCovered(record, vector) && !this.#hasDeferredOf(range, record.id)
+      isCovered(record, vector) && !this.#hasDeferredChanges(range, record.id)
     const retriableSince =
       host.hasSpares?.() === true
-        ? this.#parts.clock.now() - RETRY_WINDOWS * this.#options.requestWindowMs
+        ? this.#parts.clock.now() - CANCEL_RETENTION_WINDOWS * this.#options.requestWindowMs
         : ALL
     let lifeMax = NONE
     for (const record of records.ended.values()) {
@@ -684,23 +696,23 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     if (this.#rangesWithRetainedEnds.size === 0 || this.#parts.host.keepsEnds?.() === true) return
     for (const range of [...this.#rangesWithRetainedEnds]) {
       this.#rangesWithRetainedEnds.delete(range)
-      const stable = this.#stable.get(range)
-      if (stable !== undefined) this.#dropStable(range, stable)
+      const stable = this.#stableVectorByRange.get(range)
+      if (stable !== undefined) this.#dropFullyReplicated(range, stable)
     }
   }
 
   #dropEarly(record: TaskRecord<R>): void {
-    if (this.#hasDeferredOf(record.range, record.id)) return
+    if (this.#hasDeferredChanges(record.range, record.id)) return
     this.#drop(record)
     this.#parts.host.dropped?.(record.range, record.life)
   }
 
   saveState(range: number, state: RangeState): void {
-    this.#parts.journal.append(ENTRY.state, range, encodeState(state, this.#actors))
+    this.#parts.journal.append(JOURNAL_ENTRY_KIND.state, range, encodeState(state, this.#actors))
   }
 
   deleteState(range: number): void {
-    this.#parts.journal.append(ENTRY.stateDeleted, range)
+    this.#parts.journal.append(JOURNAL_ENTRY_KIND.stateDeleted, range)
   }
 
   // --- reads for replication
@@ -708,7 +720,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   /** Applies the range's deferred changes, then loads the records. Returns undefined if they are already in memory. */
   loadIn(range: number, ids: readonly string[]): Promise<void> | undefined {
     const { reader } = this.#parts
-    const applying = this.applyDue(range)
+    const applying = this.applyDeferred(range)
     return applying === undefined ? reader.loadIn(range, ids) : applying.then(() => reader.loadIn(range, ids))
   }
 
@@ -718,7 +730,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     after: string | undefined,
     limit: number,
   ): Promise<{ heads: RecordHead[]; isLast: boolean }> {
-    await this.applyDue(range)
+    await this.applyDeferred(range)
     return this.#parts.reader.pageOf(range, after, limit)
   }
 
@@ -769,20 +781,20 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   }
 
   /** Returns the range's finished records that are in memory. */
-  endedIn(range: number): TaskRecord<R>[] {
+  endedRecordsIn(range: number): TaskRecord<R>[] {
     return this.#parts.memory.range(range)?.ended.values() ?? []
   }
 
   /** The head of a copied record. Throws CorruptBytes. */
   headOf(range: number, bytes: Uint8Array): RecordHead {
-    return headOf(decodeCopy<Run>(bytes, range, plainRun, this.#actors))
+    return headOf(decodeFromReplica<Run>(bytes, range, plainRun, this.#actors))
   }
 
   /** Encodes an in-memory record for another replica. */
   encodeRecord(range: number, id: string): Uint8Array | undefined {
     this.#parts.host.beforeCopy?.(range, id)
     const record = this.#parts.memory.find(range, id)
-    return record && encodeCopy(record, this.#actors)
+    return record && encodeForReplica(record, this.#actors)
   }
 
   encodeExtras(range: number): Uint8Array {
@@ -793,7 +805,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
    * Returns a string that is identical for equal records, regardless of the order in which their changes were applied.
    */
   canonical(record: TaskRecord<R>, prunes = false): string {
-    return canonical(record, this.#actors, prunes)
+    return canonicalRecordString(record, this.#actors, prunes)
   }
 }
 

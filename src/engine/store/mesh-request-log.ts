@@ -10,17 +10,17 @@
 
 import { ByteReader, ByteWriter, CorruptBytes, readCount, readHex, writeHex } from '../../lib/bytes.ts'
 import { parseChecksummedJson, toChecksummedJson } from '../../lib/checksum.ts'
-import { RecentMap } from '../../lib/fast-maps.ts'
+import { LastLookupCachingMap } from '../../lib/fast-maps.ts'
 import { CALLER_BYTES } from '../../model/task/definition.ts'
 import { type Actors, START_ID_BYTES } from '../../model/task/versions.ts'
 import type { StoreOp } from '../../ports/store.ts'
-import { EXTRAS_BYTES_MAX } from '../../protocols/replication/messages.ts'
+import { COPIED_REQUEST_LOG_BYTES_MAX } from '../../protocols/replication/messages.ts'
 import { REQUESTS_KEY, requestsKey } from './keys.ts'
 import {
-  CALLER_WINDOWS,
   CALLERS_MAX,
+  IDLE_CALLER_RETENTION_WINDOWS,
   type KnownRequest,
-  type RequestDot,
+  type RequestChangeId,
   RequestLog,
   type Requests,
   tooOldError,
@@ -31,7 +31,7 @@ interface RememberedRequest {
   readonly n: number
   readonly at: number
   answer: string | undefined
-  dot: RequestDot | undefined
+  dot: RequestChangeId | undefined
   /**
    * A second execution of the same request by another writer. It replaces the first execution if the first change is
    * lost.
@@ -67,28 +67,29 @@ type StoredCaller = [
 
 const RESPONSE_BYTES_MAX = 4096
 /** The maximum number of consecutive requests in one entry of a range copy. A larger count is rejected as corrupt. */
-const SPAN_MAX = 1_000_000
+const REQUESTS_PER_SPAN_MAX = 1_000_000
 /**
  * The format version of the request log in a range copy. Format 3 groups consecutive requests into one entry, whereas
  * format 2 has one entry per request.
  */
-const EXTRAS_FORMAT = 3
+const COPIED_REQUESTS_FORMAT = 3
 /** The minimum encoded size of a request in a range copy, excluding its response. */
-const EXTRA_BYTES_MIN = CALLER_BYTES + START_ID_BYTES + 11
+const COPIED_REQUEST_BYTES_MIN = CALLER_BYTES + START_ID_BYTES + 11
 /** A range copy includes the watermarks of this many most recently seen callers. */
-const MARKS_MAX = 10_000
-const MARK_BYTES_MIN = CALLER_BYTES + 1
-const REQUESTS_BYTES_MAX = EXTRAS_BYTES_MAX - MARKS_MAX * (CALLER_BYTES + 10) - 2 * RESPONSE_BYTES_MAX
+const COPIED_WATERMARKS_MAX = 10_000
+const WATERMARK_BYTES_MIN = CALLER_BYTES + 1
+const REQUESTS_BYTES_MAX =
+  COPIED_REQUEST_LOG_BYTES_MAX - COPIED_WATERMARKS_MAX * (CALLER_BYTES + 10) - 2 * RESPONSE_BYTES_MAX
 
 export class MeshRequestLog implements Requests {
   readonly #windowMs: number
-  readonly #callers = new RecentMap<string, MeshClientSession>()
+  readonly #callers = new LastLookupCachingMap<string, MeshClientSession>()
   /** The requests recorded since the last flush. */
-  #unstored: RememberedRequest[] = []
+  #unflushedRequests: RememberedRequest[] = []
   #unstoredSpans: Array<{ readonly caller: MeshClientSession; readonly span: RequestSpan }> = []
   #dirtyCallers = new Set<MeshClientSession>()
   /** The batches of requests that are stored on disk, one per flushed journal segment, oldest first. */
-  #values: Array<{ readonly seq: number; readonly newestAt: number }> = []
+  #storedBatches: Array<{ readonly seq: number; readonly newestAt: number }> = []
   /** The request log from before the store joined a mesh. */
   #standaloneLog: { readonly log: RequestLog; readonly until: number } | undefined
   #sweptAt = Number.NEGATIVE_INFINITY
@@ -98,14 +99,14 @@ export class MeshRequestLog implements Requests {
    */
   proposed: { request(caller: string, n: number): KnownRequest | undefined } | undefined
 
-  isLost: (dot: RequestDot) => boolean = () => false
+  isLost: (dot: RequestChangeId) => boolean = () => false
 
   constructor(windowMs: number) {
     this.#windowMs = windowMs
   }
 
   raiseMark(caller: string, mark: number, now: number): void {
-    const known = this.#caller(caller, now)
+    const known = this.#getOrCreateSession(caller, now)
     if (mark <= known.mark) return
     known.mark = mark
     this.#dirtyCallers.add(known)
@@ -119,7 +120,7 @@ export class MeshRequestLog implements Requests {
   }
 
   find(caller: string, n: number, madeAt: number, now: number): KnownRequest | undefined {
-    const entry = this.proposed?.request(caller, n) ?? this.#surviving(caller, n)
+    const entry = this.proposed?.request(caller, n) ?? this.#findSurvivingExecution(caller, n)
     if (entry !== undefined) return entry
     const known = this.#callers.get(caller)
     const isForgotten = known !== undefined && (n < known.mark || n <= known.forgotten)
@@ -132,7 +133,7 @@ export class MeshRequestLog implements Requests {
    * Returns the recorded execution of a request. If its change was lost, falls back to a second execution by another
    * writer, if any.
    */
-  #surviving(caller: string, n: number): KnownRequest | undefined {
+  #findSurvivingExecution(caller: string, n: number): KnownRequest | undefined {
     const first = this.peek(caller, n)
     if (first?.dot === undefined || !this.isLost(first.dot)) return first
     const known = this.#callers.get(caller)
@@ -141,7 +142,7 @@ export class MeshRequestLog implements Requests {
     entry.answer = entry.repeated.answer ?? entry.answer
     entry.dot = entry.repeated.dot
     entry.repeated = undefined
-    this.#unstored.push(entry)
+    this.#unflushedRequests.push(entry)
     this.#dirtyCallers.add(known)
     return entry
   }
@@ -152,7 +153,7 @@ export class MeshRequestLog implements Requests {
   }
 
   add(caller: string, from: number, to: number, now: number, answer?: string): void {
-    const known = this.#caller(caller, now)
+    const known = this.#getOrCreateSession(caller, now)
     for (let n = from; n <= to; n++) {
       const span = answer === undefined ? known.spans.find(n) : undefined
       if (span === undefined) this.learn(caller, n, now, answer, undefined)
@@ -166,14 +167,17 @@ export class MeshRequestLog implements Requests {
     n: number,
     at: number,
     answer: string | undefined,
-    dot: RequestDot | undefined,
+    dot: RequestChangeId | undefined,
   ): void {
-    const known = this.#caller(caller, at)
+    const known = this.#getOrCreateSession(caller, at)
     let before = entryOf(known, n)
     if (before === undefined) {
       const span = known.spans.find(n)
-      if (answer === undefined && (span === undefined ? dot !== undefined : !isRepetition(span, dot))) {
-        if (span === undefined) this.#addToSpan(known, n, at, dot as RequestDot)
+      if (
+        answer === undefined &&
+        (span === undefined ? dot !== undefined : !isRepeatedExecution(span, dot))
+      ) {
+        if (span === undefined) this.#addToSpan(known, n, at, dot as RequestChangeId)
         return
       }
       if (span !== undefined) {
@@ -181,23 +185,23 @@ export class MeshRequestLog implements Requests {
         known.entries.set(n, before)
       }
     }
-    if (before?.dot !== undefined && isRepetition(before.dot, dot)) before.repeated = { answer, dot }
+    if (before?.dot !== undefined && isRepeatedExecution(before.dot, dot)) before.repeated = { answer, dot }
     if (before !== undefined && (before.answer !== undefined || answer === undefined)) {
       if (before.dot !== undefined || dot === undefined) return
     }
     if (before !== undefined) {
       before.answer ??= answer
       before.dot ??= dot
-      this.#unstored.push(before)
+      this.#unflushedRequests.push(before)
     } else {
       const entry = { caller, n, at, answer, dot }
       known.entries.set(n, entry)
-      this.#unstored.push(entry)
+      this.#unflushedRequests.push(entry)
     }
     this.#dirtyCallers.add(known)
   }
 
-  #addToSpan(caller: MeshClientSession, n: number, at: number, dot: RequestDot): void {
+  #addToSpan(caller: MeshClientSession, n: number, at: number, dot: RequestChangeId): void {
     const span = caller.spans.add(n, at, dot)
     if (span === undefined) return
     this.#unstoredSpans.push({ caller, span })
@@ -222,7 +226,7 @@ export class MeshRequestLog implements Requests {
       if (
         caller.entries.size === 0 &&
         caller.spans.isEmpty &&
-        (hasTooManyCallers || caller.seenAt < now - CALLER_WINDOWS * this.#windowMs)
+        (hasTooManyCallers || caller.seenAt < now - IDLE_CALLER_RETENTION_WINDOWS * this.#windowMs)
       )
         this.#callers.delete(name)
     }
@@ -231,7 +235,7 @@ export class MeshRequestLog implements Requests {
   // --- persistence
 
   /** Loads one stored value at startup. A `seq` of 0 denotes the log of a standalone store. Throws STORE_CORRUPT. */
-  readValue(seq: number, bytes: Uint8Array, now: number): void {
+  loadStoredBatch(seq: number, bytes: Uint8Array, now: number): void {
     if (seq === 0) {
       const log = new RequestLog(this.#windowMs)
       log.decode(bytes)
@@ -245,7 +249,7 @@ export class MeshRequestLog implements Requests {
     })
     let newestAt = 0
     for (const [name, mark, forgotten, seenAt, entries, spans = []] of callers) {
-      const caller = this.#caller(name, seenAt)
+      const caller = this.#getOrCreateSession(name, seenAt)
       caller.mark = Math.max(caller.mark, mark)
       caller.forgotten = Math.max(caller.forgotten, forgotten)
       newestAt = Math.max(newestAt, seenAt)
@@ -261,9 +265,9 @@ export class MeshRequestLog implements Requests {
           caller.spans.adopt({ from, to, at, range, actor, dotN, isClosed: true })
       }
     }
-    this.#values.push({ seq, newestAt })
+    this.#storedBatches.push({ seq, newestAt })
     // Everything read is on disk already.
-    this.#unstored = []
+    this.#unflushedRequests = []
     this.#unstoredSpans = []
     this.#dirtyCallers.clear()
   }
@@ -279,7 +283,7 @@ export class MeshRequestLog implements Requests {
       { readonly entries: StoredRequest[]; readonly spans: StoredSpan[] }
     >()
     for (const caller of this.#dirtyCallers) byCaller.set(caller, { entries: [], spans: [] })
-    for (const entry of this.#unstored) {
+    for (const entry of this.#unflushedRequests) {
       const caller = this.#callers.get(entry.caller)
       if (caller?.entries.get(entry.n) !== entry) continue
       const { range, actor, n } = entry.dot ?? { range: 0, actor: 0, n: 0 }
@@ -292,7 +296,7 @@ export class MeshRequestLog implements Requests {
       const { from, to, at, range, actor, dotN } = span
       byCaller.get(caller)?.spans.push([from, to, at, range, actor, dotN])
     }
-    this.#unstored = []
+    this.#unflushedRequests = []
     this.#unstoredSpans = []
     this.#dirtyCallers.clear()
     if (byCaller.size > 0) {
@@ -302,14 +306,14 @@ export class MeshRequestLog implements Requests {
           [name, mark, forgotten, seenAt, entries, spans],
       )
       ops.push({ type: 'put', key: requestsKey(seq), value: toChecksummedJson(stored) })
-      this.#values.push({ seq, newestAt: now })
+      this.#storedBatches.push({ seq, newestAt: now })
     }
     // Callers are retained longer than their requests. If a caller has been active since, a newer value records which
     // of its requests expired.
-    const before = now - CALLER_WINDOWS * this.#windowMs
-    for (const { seq: old, newestAt } of this.#values)
+    const before = now - IDLE_CALLER_RETENTION_WINDOWS * this.#windowMs
+    for (const { seq: old, newestAt } of this.#storedBatches)
       if (newestAt < before) ops.push({ type: 'del', key: requestsKey(old) })
-    this.#values = this.#values.filter(({ newestAt }) => newestAt >= before)
+    this.#storedBatches = this.#storedBatches.filter(({ newestAt }) => newestAt >= before)
     if (this.#standaloneLog !== undefined && this.#standaloneLog.until < now) {
       this.#standaloneLog = undefined
       ops.push({ type: 'del', key: REQUESTS_KEY })
@@ -347,11 +351,11 @@ export class MeshRequestLog implements Requests {
       count++
     }
     const head = new ByteWriter()
-    head.u8(EXTRAS_FORMAT)
+    head.u8(COPIED_REQUESTS_FORMAT)
     // Requests whose responses were received are not listed. The caller's watermark is enough to reject late
     // duplicates.
     const marked = [...this.#callers.values()].filter(({ mark }) => mark > 0)
-    const marks = marked.sort((a, b) => b.seenAt - a.seenAt).slice(0, MARKS_MAX)
+    const marks = marked.sort((a, b) => b.seenAt - a.seenAt).slice(0, COPIED_WATERMARKS_MAX)
     head.varuint(marks.length)
     for (const { name, mark } of marks) {
       writeHex(head, name, CALLER_BYTES)
@@ -362,7 +366,7 @@ export class MeshRequestLog implements Requests {
     return head.take()
   }
 
-  #caller(name: string, now: number): MeshClientSession {
+  #getOrCreateSession(name: string, now: number): MeshClientSession {
     let known = this.#callers.get(name)
     if (known === undefined) {
       known = { name, mark: 0, forgotten: -1, seenAt: now, spans: new RequestSpans(), entries: new Map() }
@@ -375,7 +379,10 @@ export class MeshRequestLog implements Requests {
 
 const NO_DOT: [number, number, number] = [0, 0, 0]
 
-function isRepetition(first: Pick<RequestDot, 'range' | 'actor'>, dot: RequestDot | undefined): boolean {
+function isRepeatedExecution(
+  first: Pick<RequestChangeId, 'range' | 'actor'>,
+  dot: RequestChangeId | undefined,
+): boolean {
   return dot !== undefined && dot.actor !== first.actor && dot.range === first.range
 }
 
@@ -389,7 +396,7 @@ function findInSpans(caller: MeshClientSession | undefined, n: number): KnownReq
   return span && { answer: undefined, dot: dotOf(span, n) }
 }
 
-function dotOf({ from, range, actor, dotN }: RequestSpan, n: number): RequestDot {
+function dotOf({ from, range, actor, dotN }: RequestSpan, n: number): RequestChangeId {
   return { range, actor, n: dotN + n - from }
 }
 
@@ -424,7 +431,7 @@ interface CopiedRequest {
   readonly count: number
   readonly at: number
   readonly answer: string | undefined
-  readonly dot: RequestDot
+  readonly dot: RequestChangeId
 }
 
 /** The part of the request log that is sent with a range copy. */
@@ -435,22 +442,22 @@ export interface CopiedRequests {
 }
 
 /** Decodes the request log entries that arrive with a range copy. Throws CorruptBytes. */
-export function decodeExtras(range: number, bytes: Uint8Array, actors: Actors): CopiedRequests {
-  if (bytes.length > EXTRAS_BYTES_MAX) throw new CorruptBytes(`requests of ${bytes.length} bytes`)
+export function decodeCopiedRequests(range: number, bytes: Uint8Array, actors: Actors): CopiedRequests {
+  if (bytes.length > COPIED_REQUEST_LOG_BYTES_MAX) throw new CorruptBytes(`requests of ${bytes.length} bytes`)
   const reader = new ByteReader(bytes)
   const format = reader.u8()
-  if (format !== EXTRAS_FORMAT && format !== EXTRAS_FORMAT - 1)
-    throw new CorruptBytes(`requests of format ${format}, known is ${EXTRAS_FORMAT}`)
+  if (format !== COPIED_REQUESTS_FORMAT && format !== COPIED_REQUESTS_FORMAT - 1)
+    throw new CorruptBytes(`requests of format ${format}, known is ${COPIED_REQUESTS_FORMAT}`)
   const marks = new Map<string, number>()
-  for (let left = readCount(reader, EXTRAS_BYTES_MAX, MARK_BYTES_MIN); left > 0; left--)
+  for (let left = readCount(reader, COPIED_REQUEST_LOG_BYTES_MAX, WATERMARK_BYTES_MIN); left > 0; left--)
     marks.set(readHex(reader, CALLER_BYTES), reader.varuint())
-  const count = readCount(reader, EXTRAS_BYTES_MAX, EXTRA_BYTES_MIN)
+  const count = readCount(reader, COPIED_REQUEST_LOG_BYTES_MAX, COPIED_REQUEST_BYTES_MIN)
   const requests: CopiedRequest[] = []
   for (let i = 0; i < count; i++) {
     const caller = readHex(reader, CALLER_BYTES)
     const n = reader.varuint()
-    const length = format < EXTRAS_FORMAT ? 1 : reader.varuint()
-    if (length === 0 || length > SPAN_MAX) throw new CorruptBytes(`${length} requests at once`)
+    const length = format < COPIED_REQUESTS_FORMAT ? 1 : reader.varuint()
+    if (length === 0 || length > REQUESTS_PER_SPAN_MAX) throw new CorruptBytes(`${length} requests at once`)
     const at = reader.f64()
     if (!Number.isFinite(at)) throw new CorruptBytes('a request without its instant')
     const dot = { range, actor: actors.learning.read(reader), n: reader.varuint() }
@@ -510,7 +517,7 @@ class RequestSpans {
   }
 
   /** Adds a request that is in no span. Returns the span if it is a new one. */
-  add(n: number, at: number, { range, actor, n: dotN }: RequestDot): RequestSpan | undefined {
+  add(n: number, at: number, { range, actor, n: dotN }: RequestChangeId): RequestSpan | undefined {
     const i = this.#indexAtOrBefore(n)
     const last = this.#spans[i]
     const isNext =

@@ -16,9 +16,9 @@ import {
   actorKey,
   keysWithPrefix,
   META_KEY,
-  numberOf,
+  numberFromKey,
   REGISTRATIONS_KEY,
-  RENEWAL_KEY,
+  RENEW_STORE_ID_KEY,
   SHUTDOWN_MARKER_KEY,
 } from './keys.ts'
 
@@ -27,9 +27,9 @@ const FORMAT = 2
 /**
  * The format value that an encrypted store shows when it is read without its key (adapters/stores/encrypted-store.ts).
  */
-export const ENCRYPTED = 'encrypted'
+export const ENCRYPTED_FORMAT = 'encrypted'
 
-export interface Meta {
+export interface StoreMeta {
   readonly format: number
   /** The store ID, in hex. */
   readonly store: string
@@ -45,7 +45,7 @@ export interface Meta {
 
 /** The metadata and the actors of an open store. */
 export interface Identity {
-  readonly meta: Meta
+  readonly meta: StoreMeta
   readonly actor: Actor
   /**
    * Maps `store/boot/startId` (hex) to the actor index. For remote actors and additional local actors, the key is only
@@ -80,7 +80,7 @@ interface IdentityOptions {
  * Reads or creates the metadata, increments the boot number and creates this boot's actor. Resolves once that is
  * synced.
  */
-export async function startIdentity(
+export async function registerBoot(
   ports: { store: Store; random: Random },
   options: IdentityOptions,
 ): Promise<Identity> {
@@ -89,9 +89,9 @@ export async function startIdentity(
   const known = bytes === undefined ? undefined : decodeMeta(bytes)
   const replicated = options.replicated === true
   if (known?.mesh === true && !replicated) throw meshStoreError()
-  const renew = options.renew || (await store.get(RENEWAL_KEY)) !== undefined
+  const renew = options.renew || (await store.get(RENEW_STORE_ID_KEY)) !== undefined
   const id = known === undefined || renew ? hexOf(random.bytes(STORE_ID_BYTES)) : known.store
-  const meta: Meta = {
+  const meta: StoreMeta = {
     format: FORMAT,
     store: id,
     boot: known === undefined ? 1 : known.boot + 1,
@@ -111,7 +111,7 @@ export async function startIdentity(
   await store.write(
     [
       { type: 'put', key: META_KEY, value: encodeMeta(meta) },
-      { type: 'del', key: RENEWAL_KEY },
+      { type: 'del', key: RENEW_STORE_ID_KEY },
       { type: 'put', key: SHUTDOWN_MARKER_KEY, value: Buffer.from(runningMarker(meta.boot)) },
       { type: 'put', key: actorKey(actor.index), value: Buffer.from(name) },
     ],
@@ -181,8 +181,8 @@ export function actorOps(startIds: Actors, from: number): StoreOp[] {
 }
 
 /** Makes the next startup take a new store ID and keep all data. Resolves once the marker is on disk. */
-export function renewAtNextStart(store: Pick<Store, 'write'>): Promise<void> {
-  return store.write([{ type: 'put', key: RENEWAL_KEY, value: new Uint8Array(0) }], { sync: true })
+export function renewStoreIdAtNextStart(store: Pick<Store, 'write'>): Promise<void> {
+  return store.write([{ type: 'put', key: RENEW_STORE_ID_KEY, value: new Uint8Array(0) }], { sync: true })
 }
 
 function startIdsOf(actors: ReadonlyMap<string, number>): Actors {
@@ -195,15 +195,15 @@ export function actorName(actor: Pick<Actor, 'store' | 'boot' | 'startId'>): str
   return `${hexOf(actor.store)}/${actor.boot}/${hexOf(actor.startId)}`
 }
 
-export function encodeMeta(meta: Meta): Uint8Array {
+export function encodeMeta(meta: StoreMeta): Uint8Array {
   return toChecksummedJson(meta)
 }
 
 /** Reads the store ID and the encryption key ID from the value of META_KEY. */
 export function readStoreIds(meta: Uint8Array): { readonly store: string; readonly key?: string } {
-  return parseChecksummedJson(meta, META_NAME, value => {
+  return parseChecksummedJson(meta, META_ERROR_LABEL, value => {
     const { format, store, key } = value as { format: unknown; store: string; key: string }
-    return format === ENCRYPTED ? { store, key } : { store: validateMeta(value).store }
+    return format === ENCRYPTED_FORMAT ? { store, key } : { store: validateMeta(value).store }
   })
 }
 
@@ -220,15 +220,15 @@ export function readJournalStart(meta: Uint8Array): number {
   return decodeMeta(meta).journalFrom
 }
 
-const META_NAME = "the store's meta record"
+const META_ERROR_LABEL = "the store's meta record"
 
-function decodeMeta(bytes: Uint8Array): Meta {
-  return parseChecksummedJson(bytes, META_NAME, validateMeta)
+function decodeMeta(bytes: Uint8Array): StoreMeta {
+  return parseChecksummedJson(bytes, META_ERROR_LABEL, validateMeta)
 }
 
-function validateMeta(value: unknown): Meta {
-  const { format, store, boot, ranges, journalFrom } = value as Partial<Meta>
-  if (String(format) === ENCRYPTED) throw missingKeysError('The stored data is')
+function validateMeta(value: unknown): StoreMeta {
+  const { format, store, boot, ranges, journalFrom } = value as Partial<StoreMeta>
+  if (String(format) === ENCRYPTED_FORMAT) throw missingKeysError('The stored data is')
   if (format !== FORMAT && format !== 1) {
     throw new CarillonError(
       'STORE_FORMAT',
@@ -242,7 +242,7 @@ function validateMeta(value: unknown): Meta {
     throw new CorruptBytes('a number is out of bounds')
   if (typeof store !== 'string' || !/^[0-9a-f]{32}$/.test(store))
     throw new CorruptBytes('the store id is missing')
-  return value as Meta
+  return value as StoreMeta
 }
 
 async function readActors(store: Store): Promise<Map<string, number>> {
@@ -252,7 +252,7 @@ async function readActors(store: Store): Promise<Map<string, number>> {
     for (;;) {
       const page = await cursor.next(1000)
       if (page.length === 0) return actors
-      for (const [key, value] of page) actors.set(Buffer.from(value).toString(), numberOf(key))
+      for (const [key, value] of page) actors.set(Buffer.from(value).toString(), numberFromKey(key))
     }
   } finally {
     await cursor.close()
@@ -269,10 +269,10 @@ function unhex(text: string): Uint8Array {
 export type IndexVector = Map<number, Float64Array>
 
 /** The number of recent boots whose vectors are stored. */
-const VECTORS_MAX = 64
+const STORED_BOOT_VECTORS_MAX = 64
 
 export function encodeVector(vector: IndexVector): Uint8Array {
-  const latest = [...vector].sort(([a], [b]) => a - b).slice(-VECTORS_MAX)
+  const latest = [...vector].sort(([a], [b]) => a - b).slice(-STORED_BOOT_VECTORS_MAX)
   return toChecksummedJson(latest.map(([actor, ns]) => [actor, [...ns]]))
 }
 

@@ -14,7 +14,7 @@ import type { RangeState } from '../../protocols/replication/replica-host.ts'
 import { decodeState, encodeState } from '../../protocols/replication/state-codec.ts'
 import { VersionVector } from '../../protocols/replication/version-vector.ts'
 import { INDEX_VECTOR_KEY, META_KEY, rangeOfKey, rangeStateKeys, stateKey } from './keys.ts'
-import { type IndexVector as AloneVector, encodeMeta, type Meta } from './meta.ts'
+import { type IndexVector as AloneVector, encodeMeta, type StoreMeta } from './meta.ts'
 
 /** The changes of the states since the previous segment. */
 export interface StateChanges {
@@ -23,13 +23,13 @@ export interface StateChanges {
 }
 
 /** The maximum number of missing changes that are recorded as holes for one gap. */
-const HOLES_MAX = 1000
+const MISSING_CHANGES_PER_GAP_MAX = 1000
 
 /** Tracks the range states during journal replay. */
 export class RangeStates {
   readonly all: Map<number, RangeState>
   /** For each range, the unreadable changes that no saved state records as holes yet. */
-  readonly #unreadable = new Map<number, Dot[]>()
+  readonly #unreadableChanges = new Map<number, Dot[]>()
 
   constructor(states: ReadonlyMap<number, RangeState> = new Map()) {
     this.all = new Map(states)
@@ -41,12 +41,12 @@ export class RangeStates {
    */
   applySaved(range: number, state: RangeState, hasGap: boolean): void {
     const known = this.all.get(range)?.vector ?? VersionVector.EMPTY
-    const dots = this.#unreadable.get(range)
+    const dots = this.#unreadableChanges.get(range)
     let vector = hasGap ? state.vector.intersect(known) : state.vector
     if (dots !== undefined) {
       const isHole = (dot: Dot): boolean =>
         vector.holes.some(({ actor, n }) => actor === dot.actor && n === dot.n)
-      this.#unreadable.set(
+      this.#unreadableChanges.set(
         range,
         dots.filter(dot => !isHole(dot)),
       )
@@ -57,7 +57,7 @@ export class RangeStates {
 
   deleted(range: number): void {
     this.all.delete(range)
-    this.#unreadable.delete(range)
+    this.#unreadableChanges.delete(range)
   }
 
   /** Records an unreadable change as a hole. A state saved before the change was decoded may claim to cover it. */
@@ -66,7 +66,7 @@ export class RangeStates {
     const state = this.all.get(range)
     if (state === undefined) return
     this.all.set(range, { ...state, vector: state.vector.withHoleAt(actor, n) })
-    this.#unreadable.set(range, [...(this.#unreadable.get(range) ?? []), { actor, n }])
+    this.#unreadableChanges.set(range, [...(this.#unreadableChanges.get(range) ?? []), { actor, n }])
   }
 
   /**
@@ -79,7 +79,7 @@ export class RangeStates {
     let { vector } = state
     // Leave the version vector unchanged if the gap is too large to list. That many changes must have come from a range
     // copy, so other replicas have them and this change too.
-    if (fillsGaps && n - vector.of(actor) > HOLES_MAX) return
+    if (fillsGaps && n - vector.of(actor) > MISSING_CHANGES_PER_GAP_MAX) return
     for (let missing = vector.of(actor) + 1; missing < n; missing++) {
       if (!fillsGaps)
         throw new CorruptBytes(`change ${n} of an actor follows ${missing - 1} in range ${range}`)
@@ -101,17 +101,17 @@ export class RangeStates {
 /** Finds the range states that changed from one journal segment to the next. */
 export class StateSnapshots {
   readonly #read: () => Iterable<readonly [number, RangeState]>
-  #last: ReadonlyMap<number, RangeState>
+  #previousStates: ReadonlyMap<number, RangeState>
 
   constructor(last: ReadonlyMap<number, RangeState>, read: () => Iterable<readonly [number, RangeState]>) {
-    this.#last = last
+    this.#previousStates = last
     this.#read = read
   }
 
   take(): StateChanges {
     const now = new Map(this.#read())
-    const changes = diffStates(this.#last, now)
-    this.#last = now
+    const changes = diffStates(this.#previousStates, now)
+    this.#previousStates = now
     return changes
   }
 }
@@ -188,7 +188,7 @@ export async function readStates(
 export async function convertToMesh(
   store: Store,
   vector: AloneVector,
-  meta: Meta,
+  meta: StoreMeta,
   actors: Actors,
 ): Promise<Map<number, RangeState>> {
   const states = new Map<number, RangeState>()

@@ -15,21 +15,21 @@ import { readRuns, readTimes, writeRunState, writeTimes } from '../../model/task
 import { Definition } from '../../model/task/definition.ts'
 import { hasEnded } from '../../model/task/merge.ts'
 import {
+  BEFORE_ALL_TIMES,
   type ClosedWatermark,
   NEVER,
-  NONE_CLOSED,
-  NOT_YET,
+  NO_WATERMARKS,
   Run,
   TaskRecord,
 } from '../../model/task/record.ts'
 import {
   type ActorCodec,
   type Actors,
+  CHANGE_AUTHOR,
   type Dot,
   LOCAL_ACTOR_CODEC,
   readVersion,
-  SOME_FIRST,
-  WRITER,
+  SUPERSEDED_FIRST_VERSION,
   writeVersion,
 } from '../../model/task/versions.ts'
 import type { RecordHead } from '../../protocols/replication/replica-host.ts'
@@ -38,22 +38,22 @@ const FORMAT = 1
 const FIRST_GENERATION = 1
 const PAUSED = 2
 const CANCELLED = 4
-const TIMES = 8
-const RUNS = 16
-const KEPT = 32
-const EXPIRES = 64
-const PAUSE = 128
-const CANCEL = 256
-const TIMES_VERSION = 512
-const CLOSED = 1024
-const ENDED = 2048
-const DEFINED = 4096
+const HAS_SCHEDULE_POSITION = 8
+const HAS_RUNS = 16
+const HAS_RETAINED_RUNS = 32
+const HAS_EXPIRY = 64
+const HAS_PAUSE_VERSION = 128
+const HAS_CANCEL_VERSION = 256
+const HAS_POSITION_VERSION = 512
+const HAS_CLOSED_WATERMARKS = 1024
+const IS_ENDED = 2048
+const HAS_DEFINITION_CHANGE_NUMBER = 4096
 const FLAGS_END = 8192
 
 const DOTS_MAX = 100_000
 const RETAINED_RUNS_MAX = 100_000
-const CLOSED_MAX = 100_000
-const NONE_KEPT: readonly number[] = []
+const CLOSED_WATERMARKS_MAX = 100_000
+const NO_RETAINED_RUNS: readonly number[] = []
 
 /**
  * Encodes a record into a new array, using `out` as scratch space. `actors` writes table indexes for the local index,
@@ -66,14 +66,14 @@ export function encodeSnapshot<R extends Run>(
   isCopy = false,
 ): Uint8Array {
   // Each store decides for itself which finished runs it retains, and for how long.
-  const kept = isCopy ? NONE_KEPT : record.kept
+  const kept = isCopy ? NO_RETAINED_RUNS : record.kept
   const expiresAt = isCopy ? NEVER : record.expiresAt
   const times =
     record.definition.recurring ||
     record.fired > 0 ||
     record.next !== record.definition.at ||
-    record.lastAt !== NOT_YET ||
-    record.closed !== NOT_YET
+    record.lastAt !== BEFORE_ALL_TIMES ||
+    record.closed !== BEFORE_ALL_TIMES
   out.reset()
   out.u8(FORMAT)
   out.u32le(0)
@@ -83,16 +83,16 @@ export function encodeSnapshot<R extends Run>(
     (record.firstLife ? FIRST_GENERATION : 0) |
       (record.paused ? PAUSED : 0) |
       (record.cancelled ? CANCELLED : 0) |
-      (times ? TIMES : 0) |
-      (record.runs.length > 0 ? RUNS : 0) |
-      (kept.length > 0 ? KEPT : 0) |
-      (expiresAt === NEVER ? 0 : EXPIRES) |
-      (pausedVersion === undefined ? 0 : PAUSE) |
-      (cancelVersion === undefined ? 0 : CANCEL) |
-      (timesVersion === undefined ? 0 : TIMES_VERSION) |
-      (closedBefore.length > 0 ? CLOSED : 0) |
-      (record.ended ? ENDED : 0) |
-      (hasWrittenSince ? DEFINED : 0),
+      (times ? HAS_SCHEDULE_POSITION : 0) |
+      (record.runs.length > 0 ? HAS_RUNS : 0) |
+      (kept.length > 0 ? HAS_RETAINED_RUNS : 0) |
+      (expiresAt === NEVER ? 0 : HAS_EXPIRY) |
+      (pausedVersion === undefined ? 0 : HAS_PAUSE_VERSION) |
+      (cancelVersion === undefined ? 0 : HAS_CANCEL_VERSION) |
+      (timesVersion === undefined ? 0 : HAS_POSITION_VERSION) |
+      (closedBefore.length > 0 ? HAS_CLOSED_WATERMARKS : 0) |
+      (record.ended ? IS_ENDED : 0) |
+      (hasWrittenSince ? HAS_DEFINITION_CHANGE_NUMBER : 0),
   )
   out.f64(record.life)
   out.varuint(record.rev)
@@ -153,23 +153,24 @@ export function decodeSnapshot<R extends Run>(
   const hlc = reader.f64()
   const actor = actors.read(reader)
   const dots = readDots(reader, actors)
-  const definedN = (flags & DEFINED) === 0 ? lastChangeOf(dots, actor) : reader.varuint()
-  const pausedVersion = (flags & PAUSE) === 0 ? undefined : readVersion(reader, actors)
-  const cancelVersion = (flags & CANCEL) === 0 ? undefined : readVersion(reader, actors)
-  const times = (flags & TIMES) === 0 ? undefined : readTimes(reader)
-  const timesVersion = (flags & TIMES_VERSION) === 0 ? undefined : readVersion(reader, actors)
-  const closedBefore = (flags & CLOSED) === 0 ? undefined : readClosed(reader, actors)
+  const definedN = (flags & HAS_DEFINITION_CHANGE_NUMBER) === 0 ? lastChangeOf(dots, actor) : reader.varuint()
+  const pausedVersion = (flags & HAS_PAUSE_VERSION) === 0 ? undefined : readVersion(reader, actors)
+  const cancelVersion = (flags & HAS_CANCEL_VERSION) === 0 ? undefined : readVersion(reader, actors)
+  const times = (flags & HAS_SCHEDULE_POSITION) === 0 ? undefined : readTimes(reader)
+  const timesVersion = (flags & HAS_POSITION_VERSION) === 0 ? undefined : readVersion(reader, actors)
+  const closedBefore =
+    (flags & HAS_CLOSED_WATERMARKS) === 0 ? undefined : readClosedWatermarks(reader, actors)
   // Skip the runs for now. Building them requires the record, which requires the definition at the end.
   const runsAt = reader.position
-  if ((flags & RUNS) !== 0)
+  if ((flags & HAS_RUNS) !== 0)
     readRuns(
       reader,
       (instant, manual) => new Run(instant, manual),
       actors,
       run => readDot(reader, run, actors),
     )
-  const kept = (flags & KEPT) === 0 ? [] : readRetainedTimes(reader)
-  const expiresAt = (flags & EXPIRES) === 0 ? NEVER : reader.f64()
+  const kept = (flags & HAS_RETAINED_RUNS) === 0 ? [] : readRetainedTimes(reader)
+  const expiresAt = (flags & HAS_EXPIRY) === 0 ? NEVER : reader.f64()
   const definition = new Definition(reader, bytes.length)
   const record = new TaskRecord<R>(definition.id, range, life, (flags & FIRST_GENERATION) !== 0, definition)
   record.rev = rev
@@ -183,11 +184,11 @@ export function decodeSnapshot<R extends Run>(
   record.cancelVersion = cancelVersion
   record.timesVersion = timesVersion
   if (closedBefore !== undefined) record.closedBefore = closedBefore
-  record.ended = (flags & ENDED) !== 0
+  record.ended = (flags & IS_ENDED) !== 0
   record.kept = kept
   record.expiresAt = expiresAt
   if (times !== undefined) Object.assign(record, times)
-  if ((flags & RUNS) !== 0) {
+  if ((flags & HAS_RUNS) !== 0) {
     reader.position = runsAt
     record.runs = readRuns(
       reader,
@@ -216,9 +217,9 @@ function readDot(reader: ByteReader, run: Run, actors: ActorCodec): void {
   if (run.n > 0) run.actor = actors.read(reader)
 }
 
-function readClosed(reader: ByteReader, actors: ActorCodec): ClosedWatermark[] {
+function readClosedWatermarks(reader: ByteReader, actors: ActorCodec): ClosedWatermark[] {
   const count = reader.varuint()
-  if (count > CLOSED_MAX) throw new CorruptBytes(`${count} closed versions`)
+  if (count > CLOSED_WATERMARKS_MAX) throw new CorruptBytes(`${count} closed versions`)
   const list: ClosedWatermark[] = []
   for (let i = 0; i < count; i++) {
     const version = readVersion(reader, actors)
@@ -241,12 +242,12 @@ function readRetainedTimes(reader: ByteReader): number[] {
 
 const out = new ByteWriter(4096)
 
-export function encodeCopy(record: TaskRecord, actors: Actors): Uint8Array {
+export function encodeForReplica(record: TaskRecord, actors: Actors): Uint8Array {
   return encodeSnapshot(out, record, actors, true)
 }
 
 /** Decodes a record from another replica, and adds unknown actors to the actor table. Throws CorruptBytes. */
-export function decodeCopy<R extends Run>(
+export function decodeFromReplica<R extends Run>(
   bytes: Uint8Array,
   range: number,
   makeRun: (record: TaskRecord<R>, instant: number, manual: boolean) => R,
@@ -259,7 +260,7 @@ export function decodeCopy<R extends Run>(
 }
 
 /** Omits actors, because they are meaningless outside their mesh. */
-const NO_ACTORS: ActorCodec = { write: () => undefined, read: () => WRITER }
+const NO_ACTORS: ActorCodec = { write: () => undefined, read: () => CHANGE_AUTHOR }
 
 /**
  * Encodes a record for import into an unrelated store. Replication metadata is removed, so every replica produces the
@@ -267,13 +268,13 @@ const NO_ACTORS: ActorCodec = { write: () => undefined, read: () => WRITER }
  */
 export function encodeExport<R extends Run>(record: TaskRecord<R>): Uint8Array {
   const runs = record.runs.map(run =>
-    cloneWith<Run>(run, { n: 0, fence: 0, version: run.version && SOME_FIRST }),
+    cloneWith<Run>(run, { n: 0, fence: 0, version: run.version && SUPERSEDED_FIRST_VERSION }),
   ) as R[]
   const { paused, pausedVersion: pause } = record
   // Keep the version's timestamp, because it records when the task was paused.
   const pausedVersion = paused && pause !== undefined ? { rev: 1, hlc: pause.hlc, actor: 0 } : undefined
   const versions = { pausedVersion, cancelVersion: undefined, timesVersion: undefined }
-  const copy = cloneWith(record, { runs, ...versions, closedBefore: NONE_CLOSED, definedN: 0, dots: [] })
+  const copy = cloneWith(record, { runs, ...versions, closedBefore: NO_WATERMARKS, definedN: 0, dots: [] })
   return encodeSnapshot(out, copy, NO_ACTORS, true)
 }
 
@@ -300,9 +301,9 @@ export function headOf(record: TaskRecord): RecordHead {
  * Returns a string that is identical for equal records, regardless of the order of their changes. `prunes` ignores
  * finished runs and old versions, which replicas prune at different times.
  */
-export function canonical(record: TaskRecord, actors: Actors, prunes = false): string {
+export function canonicalRecordString(record: TaskRecord, actors: Actors, prunes = false): string {
   const makeRun = (_: TaskRecord, instant: number, manual: boolean): Run => new Run(instant, manual)
-  const copy = decodeCopy<Run>(encodeCopy(record, actors), record.range, makeRun, actors)
+  const copy = decodeFromReplica<Run>(encodeForReplica(record, actors), record.range, makeRun, actors)
   if (prunes) {
     copy.runs = copy.runs.filter(run => copy.isOpen(run))
     copy.closedBefore = []
@@ -313,5 +314,5 @@ export function canonical(record: TaskRecord, actors: Actors, prunes = false): s
   )
   copy.runs.sort((a, b) => a.instant - b.instant || Number(a.manual) - Number(b.manual))
   for (const { steps } of copy.runs) steps?.sort()
-  return Buffer.from(encodeCopy(copy, actors)).toString('base64')
+  return Buffer.from(encodeForReplica(copy, actors)).toString('base64')
 }

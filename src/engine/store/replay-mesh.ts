@@ -11,7 +11,7 @@
 import { ByteReader, CorruptBytes, tryDecode } from '../../lib/bytes.ts'
 import { type Change, changeTimeOf, readChange } from '../../model/task/change.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
-import { displaces } from '../../model/task/strict-precedence.ts'
+import { strictCreationReplaces } from '../../model/task/strict-precedence.ts'
 import { START_ID_BYTES } from '../../model/task/versions.ts'
 import { changesOf } from '../../protocols/replication/change-batch.ts'
 import type { RangeState } from '../../protocols/replication/replica-host.ts'
@@ -19,11 +19,11 @@ import { decodeState } from '../../protocols/replication/state-codec.ts'
 import { type ChangeApplier, recordRequests } from './change-applier.ts'
 import { clearRange } from './index-flush.ts'
 import { REPLAYED_SEGMENT } from './journal.ts'
-import { type Blob, type BlobEntry, ENTRY } from './journal-blob.ts'
-import { type CopiedRequests, decodeExtras, recordCopiedRequests } from './mesh-request-log.ts'
+import { type Blob, type BlobEntry, JOURNAL_ENTRY_KIND } from './journal-blob.ts'
+import { type CopiedRequests, decodeCopiedRequests, recordCopiedRequests } from './mesh-request-log.ts'
 import type { RangeStates } from './range-states.ts'
-import { decodeCopy } from './record-codec.ts'
-import { type AttributedBlob, BaseRecordLoader, type BlobReader, type ReplayInput } from './replay.ts'
+import { decodeFromReplica } from './record-codec.ts'
+import { BaseRecordLoader, type BlobReader, type BlobWithActor, type ReplayInput } from './replay.ts'
 import { restoreResults } from './replay-standalone.ts'
 
 type ReplayStep<R extends Run> = { readonly range: number } & (
@@ -46,7 +46,7 @@ type ReplayStep<R extends Run> = { readonly range: number } & (
 export class MeshBlobReader<R extends Run> implements BlobReader {
   readonly #input: ReplayInput<R>
   readonly #applier: ChangeApplier<R>
-  readonly #bases: BaseRecordLoader<R>
+  readonly #baseRecordLoader: BaseRecordLoader<R>
   readonly states: RangeStates
   /** The decoded entries of the next blobs, by sequence number. */
   #prefetched = new Map<number, ReadonlyArray<ReplayStep<R>>>()
@@ -57,10 +57,10 @@ export class MeshBlobReader<R extends Run> implements BlobReader {
     this.#input = input
     this.#applier = parts.fold
     this.states = parts.states
-    this.#bases = new BaseRecordLoader(input)
+    this.#baseRecordLoader = new BaseRecordLoader(input)
   }
 
-  async prefetch(written: readonly AttributedBlob[]): Promise<void> {
+  async prefetch(written: readonly BlobWithActor[]): Promise<void> {
     this.#prefetched = new Map(
       written.flatMap(({ blob, actor }) => {
         const steps = tryDecode(() => this.#decodeSteps(blob, actor))
@@ -69,7 +69,7 @@ export class MeshBlobReader<R extends Run> implements BlobReader {
     )
     const all = [...this.#prefetched.values()].flat()
     const deletion = all.findIndex(({ kind }) => kind === 'records deleted')
-    await this.#bases.load((deletion < 0 ? all : all.slice(0, deletion)).flatMap(recordKeysOf))
+    await this.#baseRecordLoader.load((deletion < 0 ? all : all.slice(0, deletion)).flatMap(recordKeysOf))
   }
 
   #decodeSteps(blob: Blob, actor: number): ReadonlyArray<ReplayStep<R>> {
@@ -84,7 +84,7 @@ export class MeshBlobReader<R extends Run> implements BlobReader {
       const at = steps.findIndex((step, i) => i >= from && step.kind === 'records deleted')
       const end = at < 0 ? steps.length : at
       const part = steps.slice(from, end)
-      await this.#bases.load(part.flatMap(recordKeysOf))
+      await this.#baseRecordLoader.load(part.flatMap(recordKeysOf))
       for (const step of part) this.#applyStep(step, hasGap)
       if (at >= 0) await this.#deleteRecords((steps[at] as ReplayStep<R>).range)
       from = end + 1
@@ -96,18 +96,18 @@ export class MeshBlobReader<R extends Run> implements BlobReader {
     const { meta, startIds } = this.#input.identity
     if (range >= meta.ranges) throw new CorruptBytes(`range ${range}`)
     switch (kind) {
-      case ENTRY.change: {
+      case JOURNAL_ENTRY_KIND.change: {
         const change = readChange(body, startIds.learning)
         const step = { kind: 'change', range, change, actor, n, isOwn: true } as const
         if (!change.dropped || change.times !== undefined) return step
         return [step, { kind: 'dropped', range, id: change.id, life: change.life }]
       }
-      case ENTRY.remoteChange: {
+      case JOURNAL_ENTRY_KIND.remoteChange: {
         const other = startIds.learn(body.bytes(START_ID_BYTES).slice())
         const change = readChange(body, startIds.learning)
         return { kind: 'change', range, change, actor: other, n, isOwn: false }
       }
-      case ENTRY.remoteBatch: {
+      case JOURNAL_ENTRY_KIND.remoteBatch: {
         const other = startIds.learn(body.bytes(START_ID_BYTES).slice())
         const batch = { actor: other, n, count: 0, after: [], bytes: remainingBytes(body) }
         return [...changesOf(batch)].map(({ n, bytes }) => {
@@ -117,28 +117,28 @@ export class MeshBlobReader<R extends Run> implements BlobReader {
           return { kind: 'change', range, change, actor: other, n, isOwn: false }
         })
       }
-      case ENTRY.record:
+      case JOURNAL_ENTRY_KIND.record:
         return {
           kind: 'record',
           range,
-          record: decodeCopy(remainingBytes(body), range, this.#input.makeRun, startIds),
+          record: decodeFromReplica(remainingBytes(body), range, this.#input.makeRun, startIds),
         }
-      case ENTRY.state:
+      case JOURNAL_ENTRY_KIND.state:
         return { kind: 'state', range, state: decodeState(remainingBytes(body), startIds) }
-      case ENTRY.stateDeleted:
+      case JOURNAL_ENTRY_KIND.stateDeleted:
         return { kind: 'state deleted', range }
-      case ENTRY.recordsDeleted:
+      case JOURNAL_ENTRY_KIND.recordsDeleted:
         return { kind: 'records deleted', range }
-      case ENTRY.dropped:
+      case JOURNAL_ENTRY_KIND.dropped:
         return { kind: 'dropped', range, id: body.ascii(), life: body.f64() }
-      case ENTRY.extras:
-        return { kind: 'extras', range, extras: decodeExtras(range, remainingBytes(body), startIds) }
+      case JOURNAL_ENTRY_KIND.extras:
+        return { kind: 'extras', range, extras: decodeCopiedRequests(range, remainingBytes(body), startIds) }
       default:
         throw new CorruptBytes(`entry of kind ${kind}, which this version doesn't know`)
     }
   }
 
-  get #mayHaveHoles(): boolean {
+  get #toleratesMissingChanges(): boolean {
     return this.#input.repair || this.#input.toleratesGaps
   }
 
@@ -149,7 +149,7 @@ export class MeshBlobReader<R extends Run> implements BlobReader {
       case 'change':
         return this.#applyChange(range, step)
       case 'unreadable':
-        return this.states.unreadable(range, step.actor, step.n, this.#mayHaveHoles)
+        return this.states.unreadable(range, step.actor, step.n, this.#toleratesMissingChanges)
       case 'record':
         this.#applier.record(step.record, this.states.all.get(range)?.vector)
         this.missingRecords.delete(keyOf(range, step.record.id))
@@ -178,7 +178,7 @@ export class MeshBlobReader<R extends Run> implements BlobReader {
     this.changedAt = Math.max(this.changedAt, changeTimeOf(change))
     const key = keyOf(range, change.id)
     const isCovered = this.states.covers(range, actor, n)
-    this.states.change(range, actor, n, this.#mayHaveHoles)
+    this.states.change(range, actor, n, this.#toleratesMissingChanges)
     let base = memory.find(range, change.id)
     if (base?.includes(actor, n)) {
       this.#recordRequestsOnly(change, { range, actor, n })
@@ -191,10 +191,10 @@ export class MeshBlobReader<R extends Run> implements BlobReader {
       this.#applier.drop(base, REPLAYED_SEGMENT)
       base = undefined
     }
-    if (isCovered && (base === undefined || displaces(change, base)))
+    if (isCovered && (base === undefined || strictCreationReplaces(change, base)))
       return this.#recordRequestsOnly(change, { range, actor, n })
     const { record } = this.#applier.change(range, actor, n, change, now)
-    if (record?.outbox === false) this.#applier.reinstate(range, change)
+    if (record?.outbox === false) this.#applier.restoreDisplaced(range, change)
     if (record !== undefined || change.dropped) this.missingRecords.delete(key)
     else if (base === undefined && isOwn) this.missingRecords.add(key)
   }

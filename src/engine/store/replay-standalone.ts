@@ -10,9 +10,9 @@ import type { Run, TaskRecord } from '../../model/task/record.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import { recordRequests, retainFinishedRuns } from './change-applier.ts'
 import type { RecentResults } from './history/recent-results.ts'
-import { type Blob, ENTRY } from './journal-blob.ts'
+import { type Blob, JOURNAL_ENTRY_KIND } from './journal-blob.ts'
 import { type IndexVector, meshStoreError } from './meta.ts'
-import { type AttributedBlob, BaseRecordLoader, type BlobReader, type ReplayInput } from './replay.ts'
+import { BaseRecordLoader, type BlobReader, type BlobWithActor, type ReplayInput } from './replay.ts'
 
 interface ReplayedChange {
   readonly change: Change
@@ -24,7 +24,7 @@ export class StandaloneBlobReader<R extends Run> implements BlobReader {
   readonly #input: ReplayInput<R>
   /** The changes that the index includes, by actor. */
   readonly #vector: IndexVector
-  readonly #bases: BaseRecordLoader<R>
+  readonly #baseRecordLoader: BaseRecordLoader<R>
   /** The changes covered by the replay so far, by actor. */
   readonly seen: IndexVector = new Map()
   /** The decoded changes of the next blobs, by sequence number. */
@@ -35,10 +35,10 @@ export class StandaloneBlobReader<R extends Run> implements BlobReader {
   constructor(input: ReplayInput<R>, vector: IndexVector) {
     this.#input = input
     this.#vector = vector
-    this.#bases = new BaseRecordLoader(input)
+    this.#baseRecordLoader = new BaseRecordLoader(input)
   }
 
-  async prefetch(written: readonly AttributedBlob[]): Promise<void> {
+  async prefetch(written: readonly BlobWithActor[]): Promise<void> {
     this.#prefetched = new Map(
       written.flatMap(({ blob }) => {
         const changes = tryDecode(() => this.#decodeChanges(blob))
@@ -49,7 +49,7 @@ export class StandaloneBlobReader<R extends Run> implements BlobReader {
   }
 
   #load(changes: readonly ReplayedChange[]): Promise<void> {
-    return this.#bases.load(changes.map(({ change, range }) => ({ range, id: change.id })))
+    return this.#baseRecordLoader.load(changes.map(({ change, range }) => ({ range, id: change.id })))
   }
 
   async apply(blob: Blob, actor: number): Promise<number> {
@@ -63,8 +63,8 @@ export class StandaloneBlobReader<R extends Run> implements BlobReader {
     const { meta, startIds } = this.#input.identity
     const changes: ReplayedChange[] = []
     for (const { kind, range, n, body } of blob.entries()) {
-      if (MESH_KINDS.has(kind)) throw meshStoreError()
-      if (kind !== ENTRY.change)
+      if (MESH_ONLY_ENTRY_KINDS.has(kind)) throw meshStoreError()
+      if (kind !== JOURNAL_ENTRY_KIND.change)
         throw new CorruptBytes(`entry of kind ${kind}, which this version doesn't know`)
       if (range >= meta.ranges) throw new CorruptBytes(`range ${range}`)
       changes.push({ change: readChange(body, startIds), range, n })
@@ -72,7 +72,7 @@ export class StandaloneBlobReader<R extends Run> implements BlobReader {
     return changes
   }
 
-  #covers(actor: number, range: number, n: number): boolean {
+  #indexIncludesChange(actor: number, range: number, n: number): boolean {
     return (this.#vector.get(actor)?.[range] ?? 0) >= n
   }
 
@@ -95,7 +95,7 @@ export class StandaloneBlobReader<R extends Run> implements BlobReader {
       this.#drop(base)
       base = undefined
     }
-    if (base === undefined && this.#covers(actor, range, n)) {
+    if (base === undefined && this.#indexIncludesChange(actor, range, n)) {
       return // The index covers this change, so the task finished and was dropped.
     }
     const compareActors = identity.startIds.compare
@@ -159,13 +159,13 @@ export function restoreResults<R extends Run>(
   }
 }
 
-const MESH_KINDS: ReadonlySet<number> = new Set([
-  ENTRY.remoteChange,
-  ENTRY.remoteBatch,
-  ENTRY.record,
-  ENTRY.state,
-  ENTRY.stateDeleted,
-  ENTRY.recordsDeleted,
-  ENTRY.dropped,
-  ENTRY.extras,
+const MESH_ONLY_ENTRY_KINDS: ReadonlySet<number> = new Set([
+  JOURNAL_ENTRY_KIND.remoteChange,
+  JOURNAL_ENTRY_KIND.remoteBatch,
+  JOURNAL_ENTRY_KIND.record,
+  JOURNAL_ENTRY_KIND.state,
+  JOURNAL_ENTRY_KIND.stateDeleted,
+  JOURNAL_ENTRY_KIND.recordsDeleted,
+  JOURNAL_ENTRY_KIND.dropped,
+  JOURNAL_ENTRY_KIND.extras,
 ])

@@ -19,9 +19,9 @@ import type { Lack } from '../../model/task/lost-changes.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
 import type { Store } from '../../ports/store.ts'
 import type { RecentResults } from './history/recent-results.ts'
-import { NewestIds } from './index-bounds.ts'
+import { IndexedIdBounds } from './index-bounds.ts'
 import { type Blob, openBlob } from './journal-blob.ts'
-import { corruptBlobKey, journalKey, keysWithPrefix, META_KEY, numberOf, taskKey } from './keys.ts'
+import { corruptBlobKey, journalKey, keysWithPrefix, META_KEY, numberFromKey, taskKey } from './keys.ts'
 import type { Memtable } from './memtable.ts'
 import { actorName, type Identity, readJournalStart } from './meta.ts'
 import { decodeSnapshot } from './record-codec.ts'
@@ -55,7 +55,7 @@ export interface ReplayResult {
 }
 
 /** A blob with the actor that wrote it. */
-export interface AttributedBlob {
+export interface BlobWithActor {
   readonly blob: Blob
   readonly actor: number
 }
@@ -63,7 +63,7 @@ export interface AttributedBlob {
 /** Applies journal blobs during replay. */
 export interface BlobReader {
   /** Loads the records that the next blobs need, in one index read. */
-  prefetch(written: readonly AttributedBlob[]): Promise<void>
+  prefetch(written: readonly BlobWithActor[]): Promise<void>
   /**
    * Decodes the whole blob, applies it, and returns the number of entries. Throws CorruptBytes before applying
    * anything. `hasGap` means that an earlier blob was skipped.
@@ -88,7 +88,7 @@ export async function hasGap(store: Store): Promise<boolean> {
     for (;;) {
       const page = await cursor.next(1000)
       if (page.length === 0) return false
-      for (const [key] of page) if (numberOf(key) !== next++) return true
+      for (const [key] of page) if (numberFromKey(key) !== next++) return true
     }
   } finally {
     await cursor.close()
@@ -112,11 +112,11 @@ const ID_BOUNDS_THRESHOLD = 500
 export class BaseRecordLoader<R extends Run> {
   readonly #input: ReplayInput<R>
   /** Keys that the index does not have. */
-  readonly #absent = new Set<string>()
+  readonly #absentKeys = new Set<string>()
   /**
    * The highest generated ID in each range of the index. It stays valid, because replay adds no record to the index.
    */
-  #newest: NewestIds | undefined
+  #idBounds: IndexedIdBounds | undefined
 
   constructor(input: ReplayInput<R>) {
     this.#input = input
@@ -125,24 +125,24 @@ export class BaseRecordLoader<R extends Run> {
   /** Loads the records that exist in the index into memory. */
   async load(places: ReadonlyArray<{ readonly range: number; readonly id: string }>): Promise<void> {
     const { store, memory, identity, isInDatabase } = this.#input
-    if (isInDatabase && this.#newest === undefined && places.length >= ID_BOUNDS_THRESHOLD) {
-      this.#newest = new NewestIds()
-      await this.#newest.readExactly(store, identity.meta.ranges)
+    if (isInDatabase && this.#idBounds === undefined && places.length >= ID_BOUNDS_THRESHOLD) {
+      this.#idBounds = new IndexedIdBounds()
+      await this.#idBounds.readExactBounds(store, identity.meta.ranges)
     }
     const wanted = new Map<string, { readonly range: number; readonly id: string }>()
     for (const { range, id } of places) {
-      if (this.#newest?.isAbove(range, id) === true) continue
+      if (this.#idBounds?.isNewerThanIndex(range, id) === true) continue
       // Tasks created in this journal are looked up too, because an interrupted flush may have written them.
       if (memory.find(range, id) !== undefined || memory.tombstoneOf(range, id) !== undefined) continue
       const key = `${range} ${id}`
-      if (!this.#absent.has(key)) wanted.set(key, { range, id })
+      if (!this.#absentKeys.has(key)) wanted.set(key, { range, id })
     }
     if (wanted.size === 0) return
     const values = await store.getMany([...wanted.values()].map(({ range, id }) => taskKey(range, id)))
     for (const [i, [key, { range, id }]] of [...wanted].entries()) {
       const value = values[i]
       const record = value === undefined ? undefined : this.#decode(id, range, value)
-      if (record === undefined) this.#absent.add(key)
+      if (record === undefined) this.#absentKeys.add(key)
       else memory.put(record, true)
     }
   }
@@ -160,7 +160,7 @@ export class BaseRecordLoader<R extends Run> {
       if (repair) return undefined
       throw new CarillonError(
         'STORE_CORRUPT',
-        `The stored data of task "${id}" is corrupt (${cause.message}). ${adviceFor(isInDatabase)}`,
+        `The stored data of task "${id}" is corrupt (${cause.message}). ${recoveryAdvice(isInDatabase)}`,
         { cause },
       )
     }
@@ -193,13 +193,13 @@ class Replay<R extends Run> {
         const page = await cursor.next(pageMax)
         if (page.length === 0) break
         await this.#reader.prefetch(
-          page.flatMap(([key, bytes]) => tryDecode(() => this.#open(numberOf(key), bytes)) ?? []),
+          page.flatMap(([key, bytes]) => tryDecode(() => this.#open(numberFromKey(key), bytes)) ?? []),
         )
         for (const [key, bytes] of page) {
           if (broken !== undefined)
             await this.#skipCorruptBlob(broken.seq, broken.cause, 'and later writes follow it')
           broken = undefined
-          const at = numberOf(key)
+          const at = numberFromKey(key)
           const since = at === seq ? undefined : this.#handleGap(seq, at)
           try {
             await this.#apply(at, bytes)
@@ -234,7 +234,7 @@ class Replay<R extends Run> {
     }
   }
 
-  #open(seq: number, bytes: Uint8Array): AttributedBlob {
+  #open(seq: number, bytes: Uint8Array): BlobWithActor {
     const blob = openBlob(bytes)
     if (blob.seq !== seq) throw new CorruptBytes(`blob ${seq} has the sequence number ${blob.seq}`)
     const actor = this.#input.identity.actors.get(actorName(blob))
@@ -261,7 +261,7 @@ class Replay<R extends Run> {
       const why = cause instanceof Error ? cause.message : String(cause)
       throw new CarillonError(
         'STORE_CORRUPT',
-        `Write ${seq} in the write-ahead log is corrupt (${why}), ${whyNotTorn}. ${adviceFor(isInDatabase)}`,
+        `Write ${seq} in the write-ahead log is corrupt (${why}), ${whyNotTorn}. ${recoveryAdvice(isInDatabase)}`,
         { cause },
       )
     }
@@ -281,7 +281,7 @@ class Replay<R extends Run> {
     if (!repair && !goesOnBehindGaps) {
       throw new CarillonError(
         'STORE_CORRUPT',
-        `Writes ${expected} to ${found - 1} in the write-ahead log are missing. ${adviceFor(isInDatabase)}`,
+        `Writes ${expected} to ${found - 1} in the write-ahead log are missing. ${recoveryAdvice(isInDatabase)}`,
       )
     }
     for (let seq = expected; seq < found; seq++) this.#skippedBlobs.push(seq)
@@ -295,7 +295,7 @@ class Replay<R extends Run> {
     const [id] = baseless
     throw new CarillonError(
       'STORE_CORRUPT',
-      `The write-ahead log has changes for ${baseless.size} tasks that are missing from storage, such as "${id}". ${adviceFor(isInDatabase)}`,
+      `The write-ahead log has changes for ${baseless.size} tasks that are missing from storage, such as "${id}". ${recoveryAdvice(isInDatabase)}`,
     )
   }
 }
@@ -310,7 +310,7 @@ function hasValidChecksum(bytes: Uint8Array): boolean {
   }
 }
 
-function adviceFor(isInDatabase: boolean): string {
+function recoveryAdvice(isInDatabase: boolean): string {
   const what = isInDatabase
     ? 'the schema carillon, or the keys that begin with {carillon:, from a database backup'
     : 'the data directory from a backup'

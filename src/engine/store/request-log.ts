@@ -9,10 +9,10 @@
 
 import { CarillonError } from '../../errors.ts'
 import { parseChecksummedJson, toChecksummedJson } from '../../lib/checksum.ts'
-import { RecentMap } from '../../lib/fast-maps.ts'
+import { LastLookupCachingMap } from '../../lib/fast-maps.ts'
 
 /** Identifies the change that a request made. */
-export interface RequestDot {
+export interface RequestChangeId {
   readonly range: number
   readonly actor: number
   readonly n: number
@@ -22,13 +22,13 @@ export interface RequestDot {
 export interface KnownRequest {
   readonly answer: string | undefined
   /** In a mesh, the change that the request made, if any. */
-  readonly dot?: RequestDot | undefined
+  readonly dot?: RequestChangeId | undefined
 }
 
 /** The interface of both the standalone request log and the mesh request log (mesh-request-log.ts). */
 export interface Requests {
   /** Returns true if no reachable replica has this change, so its request may be executed again. Only set in a mesh. */
-  isLost?: (dot: RequestDot) => boolean
+  isLost?: (dot: RequestChangeId) => boolean
   /** Records that the caller has received the responses to all requests below `mark`. */
   raiseMark(caller: string, mark: number, now: number): void
   /**
@@ -41,7 +41,7 @@ export interface Requests {
   /** Records that requests `from` to `to` (inclusive) were executed with the same response. */
   add(caller: string, from: number, to: number, now: number, answer?: string): void
   /** Records that the change `dot` executed a request. */
-  learn(caller: string, n: number, at: number, answer: string | undefined, dot: RequestDot): void
+  learn(caller: string, n: number, at: number, answer: string | undefined, dot: RequestChangeId): void
   /** Discards expired requests. This is cheap and should be called frequently. */
   sweep(now: number): void
 }
@@ -53,7 +53,7 @@ export function tooOldError(caller: string, n: number, windowMs: number): Carill
   )
 }
 
-interface Span {
+interface RequestSpan {
   readonly from: number
   to: number
   readonly at: number
@@ -68,11 +68,11 @@ interface ClientSession {
   /** Requests up to this number have expired, so it is unknown whether they were executed. */
   forgotten: number
   seenAt: number
-  spans: Span[]
+  spans: RequestSpan[]
 }
 
 /** An idle caller is retained for this many request windows. */
-export const CALLER_WINDOWS = 10
+export const IDLE_CALLER_RETENTION_WINDOWS = 10
 /** Beyond this number, callers expire together with their requests. Each user-supplied requestId counts as a caller. */
 export const CALLERS_MAX = 10_000
 
@@ -80,7 +80,7 @@ const CREATED_RESPONSE: KnownRequest = { answer: undefined }
 
 export class RequestLog implements Requests {
   readonly #windowMs: number
-  readonly #callers = new RecentMap<string, ClientSession>()
+  readonly #callers = new LastLookupCachingMap<string, ClientSession>()
   #sweptAt = Number.NEGATIVE_INFINITY
 
   constructor(windowMs: number) {
@@ -88,7 +88,7 @@ export class RequestLog implements Requests {
   }
 
   raiseMark(caller: string, mark: number, now: number): void {
-    const known = this.#caller(caller, now)
+    const known = this.#getOrCreateSession(caller, now)
     if (mark <= known.mark) return
     known.mark = mark
     if (known.spans.length > 0) known.spans = known.spans.filter(span => span.to >= mark)
@@ -115,7 +115,7 @@ export class RequestLog implements Requests {
   }
 
   add(caller: string, from: number, to: number, now: number, answer?: string): void {
-    const known = this.#caller(caller, now)
+    const known = this.#getOrCreateSession(caller, now)
     if (to > known.highest) known.highest = to
     const last = known.spans.at(-1)
     if (last !== undefined && last.to + 1 === from && last.answer === answer && last.at === now) last.to = to
@@ -137,13 +137,13 @@ export class RequestLog implements Requests {
     const hasTooManyCallers = this.#callers.size > CALLERS_MAX
     for (const [name, caller] of this.#callers) {
       let old = 0
-      while (old < caller.spans.length && (caller.spans[old] as Span).at < before) old++
+      while (old < caller.spans.length && (caller.spans[old] as RequestSpan).at < before) old++
       for (const span of caller.spans.splice(0, old)) caller.forgotten = Math.max(caller.forgotten, span.to)
       // Keep idle callers for longer. If the clock jumps ahead and back, the retries of a removed caller would look
       // new.
       if (
         caller.spans.length === 0 &&
-        (hasTooManyCallers || caller.seenAt < now - CALLER_WINDOWS * this.#windowMs)
+        (hasTooManyCallers || caller.seenAt < now - IDLE_CALLER_RETENTION_WINDOWS * this.#windowMs)
       )
         this.#callers.delete(name)
     }
@@ -163,7 +163,7 @@ export class RequestLog implements Requests {
     for (const [name, caller] of callers) this.#callers.set(name, caller)
   }
 
-  #caller(name: string, now: number): ClientSession {
+  #getOrCreateSession(name: string, now: number): ClientSession {
     let known = this.#callers.get(name)
     if (known === undefined) {
       known = { mark: 0, highest: -1, forgotten: -1, seenAt: now, spans: [] }

@@ -9,7 +9,7 @@ import type { Store, StoreOp } from '../../ports/store.ts'
 import type { RangeState } from '../../protocols/replication/replica-host.ts'
 import { ChangeApplier } from './change-applier.ts'
 import { type JournalSegment, REPLAYED_SEGMENT } from './journal.ts'
-import { INDEX_VECTOR_KEY, keysWithPrefix, numberOf, REQUESTS_KEY } from './keys.ts'
+import { INDEX_VECTOR_KEY, keysWithPrefix, numberFromKey, REQUESTS_KEY } from './keys.ts'
 import type { UnflushedRecords } from './memtable.ts'
 import type { MeshRequestLog } from './mesh-request-log.ts'
 import { decodeVector, encodeVector, type IndexVector } from './meta.ts'
@@ -131,7 +131,11 @@ export class MeshRestartData implements RestartData {
         const page = await cursor.next(100)
         if (page.length === 0) return
         for (const [key, value] of page)
-          this.#requests.readValue(key.length === REQUESTS_KEY.length ? 0 : numberOf(key), value, now)
+          this.#requests.loadStoredBatch(
+            key.length === REQUESTS_KEY.length ? 0 : numberFromKey(key),
+            value,
+            now,
+          )
       }
     } finally {
       await cursor.close()

@@ -36,7 +36,7 @@ export class RetryingStore {
   #recoveries = 0
   readonly #stopping = new AbortController()
   /** The shared wait for the next try. */
-  #pause: Promise<void> | undefined
+  #retryDelay: Promise<void> | undefined
 
   constructor(store: Store, clock: Clock, retryMs: number, onBlocked: BlockedListener) {
     this.store = store
@@ -176,10 +176,10 @@ export class RetryingStore {
 
   /** Waits for the retry delay. All waiters share one timer. */
   #waitForRetry(): Promise<void> {
-    this.#pause ??= sleep(this.#clock, this.#retryMs, this.#stopping.signal).then(() => {
-      this.#pause = undefined
+    this.#retryDelay ??= sleep(this.#clock, this.#retryMs, this.#stopping.signal).then(() => {
+      this.#retryDelay = undefined
     })
-    return this.#pause
+    return this.#retryDelay
   }
 }
 
@@ -202,7 +202,7 @@ interface PendingRead {
   readonly reject: (error: CarillonError) => void
 }
 
-export class CallerReads {
+export class ApiReadTimeouts {
   readonly #clock: Clock
   readonly #timeoutMs: number
   readonly #waiting = new Set<PendingRead>()
@@ -246,7 +246,9 @@ export class CallerReads {
     } else if (waiting.hasTimedOut) {
       this.#waiting.delete(waiting)
       waiting.reject(
-        new CarillonError(failure.code, `${withFullStop(failure.message)} ${NOT_READ}`, { cause: failure }),
+        new CarillonError(failure.code, `${withFullStop(failure.message)} ${READ_FAILED_ADVICE}`, {
+          cause: failure,
+        }),
       )
     } else {
       const waited = this.#clock.monotonic() - waiting.since
@@ -258,4 +260,5 @@ export class CallerReads {
   }
 }
 
-const NOT_READ = 'The call could not read from storage and has not changed anything. Retrying is safe.'
+const READ_FAILED_ADVICE =
+  'The call could not read from storage and has not changed anything. Retrying is safe.'

@@ -11,7 +11,7 @@ import { ByteWriter, tryDecode } from '../../lib/bytes.ts'
 import { hasEnded } from '../../model/task/merge.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
 import type { KeyRange, StoreOp } from '../../ports/store.ts'
-import type { IndexFlusher, RangeClearing } from './index-flush.ts'
+import type { IndexFlusher, PendingRangeDeletions } from './index-flush.ts'
 import { readEntries } from './index-reader.ts'
 import { keysOfRange, keysWithPrefix, rangeOfKey, taskIdOf, taskKey } from './keys.ts'
 import type { Memtable } from './memtable.ts'
@@ -21,7 +21,7 @@ import type { RetryingStore } from './retrying-store.ts'
 interface SnapshotParts<R extends Run> {
   readonly index: RetryingStore
   readonly memory: Memtable<R>
-  readonly clearing: RangeClearing
+  readonly clearing: PendingRangeDeletions
   readonly flusher: () => IndexFlusher<R>
   readonly makeRun: (record: TaskRecord<R>, instant: number, manual: boolean) => R
 }
@@ -38,7 +38,7 @@ const TASK_PREFIX = keysWithPrefix('t').gte[0]
 /** The open snapshots of a store. Flushes write to the index through this class. */
 export class Snapshots<R extends Run> {
   readonly #parts: SnapshotParts<R>
-  readonly #open = new Set<Snapshot<R>>()
+  readonly #openSnapshots = new Set<Snapshot<R>>()
 
   constructor(parts: SnapshotParts<R>) {
     this.#parts = parts
@@ -46,28 +46,32 @@ export class Snapshots<R extends Run> {
 
   /** Takes a snapshot of these ranges. Call this between turns, when no group of changes is partly written. */
   take(ranges: readonly number[]): Snapshot<R> {
-    const snapshot: Snapshot<R> = new Snapshot(this.#parts, ranges, () => this.#open.delete(snapshot))
-    this.#open.add(snapshot)
+    const snapshot: Snapshot<R> = new Snapshot(this.#parts, ranges, () =>
+      this.#openSnapshots.delete(snapshot),
+    )
+    this.#openSnapshots.add(snapshot)
     return snapshot
   }
 
   write(ops: readonly StoreOp[], sync: boolean): Promise<void> {
     const { index } = this.#parts
-    if (this.#open.size === 0) return index.write(ops, sync)
+    if (this.#openSnapshots.size === 0) return index.write(ops, sync)
     const keys = ops.map(({ key }) => key).filter(key => key[0] === TASK_PREFIX)
-    return Promise.all([...this.#open].map(each => each.preserve(keys))).then(() => index.write(ops, sync))
+    return Promise.all([...this.#openSnapshots].map(each => each.preserve(keys))).then(() =>
+      index.write(ops, sync),
+    )
   }
 
   clear(keys: KeyRange): Promise<void> {
     if (keys.gte[0] === TASK_PREFIX)
-      for (const snapshot of this.#open) snapshot.rangeDeleted(rangeOfKey(keys.gte))
+      for (const snapshot of this.#openSnapshots) snapshot.rangeDeleted(rangeOfKey(keys.gte))
     return this.#parts.index.clear(keys)
   }
 }
 
 export class Snapshot<R extends Run> {
   readonly #parts: SnapshotParts<R>
-  readonly #closed: () => void
+  readonly #onClosed: () => void
   readonly #overlays = new Map<number, Overlay>()
   /** A batch that was already in flight only writes state from before the snapshot. Reads wait for that batch. */
   readonly #batchWritten: Promise<void>
@@ -76,10 +80,10 @@ export class Snapshot<R extends Run> {
 
   constructor(parts: SnapshotParts<R>, ranges: readonly number[], closed: () => void) {
     this.#parts = parts
-    this.#closed = closed
+    this.#onClosed = closed
     const { memory, clearing } = parts
     const flusher = parts.flusher()
-    if (ranges.some(range => clearing.has(range))) throw snapshotLost('tasks are moving to another node')
+    if (ranges.some(range => clearing.has(range))) throw snapshotLostError('tasks are moving to another node')
     this.#batchWritten = flusher.batchWritten()
     for (const range of ranges) this.#overlays.set(range, new Map())
     for (const { range, id } of memory.tombstones.values()) this.#overlays.get(range)?.set(id, null)
@@ -122,14 +126,14 @@ export class Snapshot<R extends Run> {
   }
 
   /** Frees the ranges that the reader has finished. */
-  releaseBelow(range: number): void {
+  releaseRangesBelow(range: number): void {
     for (const each of this.#overlays.keys()) if (each < range) this.#overlays.delete(each)
   }
 
   close(why = 'it was closed'): void {
     this.#whyUnreadable = why
     this.#overlays.clear()
-    this.#closed()
+    this.#onClosed()
   }
 
   /** Saves the current values of index keys that are about to change. */
@@ -150,7 +154,7 @@ export class Snapshot<R extends Run> {
 
   #overlayOf(range: number): Overlay {
     const overlay = this.#overlays.get(range)
-    if (overlay === undefined) throw snapshotLost(this.#whyUnreadable)
+    if (overlay === undefined) throw snapshotLostError(this.#whyUnreadable)
     return overlay
   }
 
@@ -169,7 +173,7 @@ export class Snapshot<R extends Run> {
  * Creates the error for a snapshot that can no longer be read. Its code, NOT_OWNER, tells callers that a retry can
  * succeed.
  */
-export function snapshotLost(why: string): CarillonError {
+export function snapshotLostError(why: string): CarillonError {
   return new CarillonError(
     'NOT_OWNER',
     `The snapshot for the backup is unavailable: ${why}. Run the backup again.`,

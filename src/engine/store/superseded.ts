@@ -6,7 +6,7 @@
  */
 
 import type { Change } from '../../model/task/change.ts'
-import { PARTIAL_REV } from '../../model/task/inheritance.ts'
+import { UNKNOWN_DEFINITION_REV } from '../../model/task/inheritance.ts'
 import { applyChange, type MergeOptions } from '../../model/task/merge.ts'
 import { type Run, TaskRecord } from '../../model/task/record.ts'
 
@@ -31,9 +31,9 @@ export class SupersededGenerations<R extends Run> {
     let base = this.#entries.get(change.id)?.record
     if ((base?.life ?? 0) < change.life && change.definition === undefined && winner.firstLife) {
       base = new TaskRecord<R>(change.id, options.range, change.life, true, winner.definition)
-      base.rev = PARTIAL_REV
+      base.rev = UNKNOWN_DEFINITION_REV
     }
-    if (base?.rev === PARTIAL_REV)
+    if (base?.rev === UNKNOWN_DEFINITION_REV)
       for (const { instant, manual } of change.news)
         if (!base.runs.some(run => run.instant === instant && run.manual === manual))
           base.addRun(options.makeRun(base, instant, manual))

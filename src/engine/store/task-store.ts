@@ -26,7 +26,7 @@ import type { Clock } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
 import type { Store, StoreCursor, StoreOp } from '../../ports/store.ts'
 import type { RangeState } from '../../protocols/replication/replica-host.ts'
-import type { Subject } from './drafts.ts'
+import type { ChangeTarget } from './drafts.ts'
 import type { EndedRun } from './history/ended-run.ts'
 import { HistoryReader } from './history/history-reader.ts'
 import { HistoryTransfer } from './history/history-transfer.ts'
@@ -34,8 +34,8 @@ import type { RunHistoryOptions } from './history/options.ts'
 import type { RecentResultsOptions } from './history/recent-results.ts'
 import { RecentResults } from './history/recent-results.ts'
 import { RunHistoryStore } from './history/run-history.ts'
-import { NewestIds, NextDue } from './index-bounds.ts'
-import { IndexFlusher, RangeClearing } from './index-flush.ts'
+import { IndexedIdBounds, NextDueBounds } from './index-bounds.ts'
+import { IndexFlusher, PendingRangeDeletions } from './index-flush.ts'
 import { type DueEntry, IndexReader, type RecordKey } from './index-reader.ts'
 import type { JournalOptions } from './journal.ts'
 import { type AfterSync, Journal, REPLAYED_SEGMENT } from './journal.ts'
@@ -44,11 +44,11 @@ import { Memtable, UnflushedRecords } from './memtable.ts'
 import type { MeshRecordsHost } from './mesh-records.ts'
 import { MeshRecords } from './mesh-records.ts'
 import { MeshRequestLog } from './mesh-request-log.ts'
-import { actorOps, type Identity, markCleanShutdown, startIdentity } from './meta.ts'
+import { actorOps, type Identity, markCleanShutdown, registerBoot } from './meta.ts'
 import { hasGap } from './replay.ts'
 import { RequestLog, type Requests } from './request-log.ts'
 import { MeshRestartData, type RestartData, StandaloneRestartData } from './restart-data.ts'
-import { CallerReads, RetryingStore, type SharedStore } from './retrying-store.ts'
+import { ApiReadTimeouts, RetryingStore, type SharedStore } from './retrying-store.ts'
 import { Snapshots } from './snapshots.ts'
 
 export interface TaskStoreOptions {
@@ -120,8 +120,8 @@ interface Ports {
 
 /** Startup needs hundreds of database reads. Concurrent reads share a round trip. */
 const STARTUP_READ_CONCURRENCY = 256
-const STRICT = { policy: { guarantee: 'exactly-once' } } as const
-const NOT_STRICT = { policy: { guarantee: 'at-least-once' } } as const
+const STRICT_DEFINITION = { policy: { guarantee: 'exactly-once' } } as const
+const AT_LEAST_ONCE_DEFINITION = { policy: { guarantee: 'at-least-once' } } as const
 const NO_RECORDS: ReadonlySet<never> = new Set()
 
 export class TaskStore<R extends Run> {
@@ -131,16 +131,16 @@ export class TaskStore<R extends Run> {
   readonly #ports: Ports
   readonly #host: TaskStoreHost<R>
   readonly #unflushed = new UnflushedRecords<R>()
-  readonly #retrying: RetryingStore
-  readonly #callerReads: CallerReads
+  readonly #retryingStore: RetryingStore
+  readonly #apiReads: ApiReadTimeouts
   readonly #historyReader: HistoryReader | undefined
   readonly historyTransfer: HistoryTransfer | undefined
-  readonly #clearing = new RangeClearing()
+  readonly #rangeDeletions = new PendingRangeDeletions()
   readonly #restartData: RestartData
   /** The dead tasks that were evicted during replay. Undefined after startup. */
-  #evictedEarly: string[] | undefined = []
-  readonly #newest = new NewestIds()
-  readonly nextDue = new NextDue()
+  #evictedDuringReplay: string[] | undefined = []
+  readonly #idBounds = new IndexedIdBounds()
+  readonly nextDue = new NextDueBounds()
   #memory!: Memtable<R>
   #journal!: Journal
   #identity!: Identity
@@ -165,18 +165,18 @@ export class TaskStore<R extends Run> {
       this.requests = requests
       this.#restartData = new StandaloneRestartData(requests)
     }
-    this.#callerReads = new CallerReads(ports.clock, options.journal.fullPatienceMs)
-    this.#retrying = new RetryingStore(ports.store, ports.clock, options.fullRetryMs, why => {
+    this.#apiReads = new ApiReadTimeouts(ports.clock, options.journal.fullPatienceMs)
+    this.#retryingStore = new RetryingStore(ports.store, ports.clock, options.fullRetryMs, why => {
       // The journal does not exist yet during the first reads at startup.
       this.#journal?.setBlocked(why)
-      this.#callerReads.setStoreFailure(why)
+      this.#apiReads.setStoreFailure(why)
       host.full(why)
     })
-    const past = options.past && new RunHistoryStore(options.past, ports.clock, this.#retrying)
-    this.history = new RecentResults(options.history, taskId => this.#evictedDead(taskId), past)
-    this.#historyReader = past && new HistoryReader(past, this.#retrying)
+    const past = options.past && new RunHistoryStore(options.past, ports.clock, this.#retryingStore)
+    this.history = new RecentResults(options.history, taskId => this.#onDeadTaskEvicted(taskId), past)
+    this.#historyReader = past && new HistoryReader(past, this.#retryingStore)
     this.historyTransfer =
-      past && new HistoryTransfer(past, this.#historyReader as HistoryReader, this.#retrying)
+      past && new HistoryTransfer(past, this.#historyReader as HistoryReader, this.#retryingStore)
   }
 
   /** Starts a new boot on the open store, and replays the journal. */
@@ -186,7 +186,7 @@ export class TaskStore<R extends Run> {
     // A power failure can also leave gaps on a local disk, unless every commit is synced.
     const toleratesGaps = (isInDatabase || journal.durability === 'interval') && (await hasGap(store))
     const renew = repair || (replicated && toleratesGaps)
-    const identity = await startIdentity({ store, random }, { ranges, renew, replicated })
+    const identity = await registerBoot({ store, random }, { ranges, renew, replicated })
     this.#identity = identity
     this.#actorsStored = identity.startIds.count
     const makeRun = this.#host.makeRun.bind(this.#host)
@@ -194,19 +194,19 @@ export class TaskStore<R extends Run> {
     const memory = new Memtable<R>({ ranges: identity.meta.ranges, replicated, endedKeepMs })
     this.#memory = memory
     this.#reader = new IndexReader<R>({
-      store: this.#retrying,
+      store: this.#retryingStore,
       clock,
       memory,
       history,
-      clearing: this.#clearing,
-      newest: this.#newest,
+      clearing: this.#rangeDeletions,
+      newest: this.#idBounds,
       flusher: () => this.#flusher,
       makeRun,
       release: record => this.release(record),
       repair,
     })
     await history.runHistory?.open(identity.actor.startId, this.#host.node ?? identity.meta.store)
-    if (history.runHistory !== undefined) history.runHistory.startNodes.actors = identity.startIds
+    if (history.runHistory !== undefined) history.runHistory.nodesByStartId.actors = identity.startIds
     await this.#reader.loadRecentResults()
     const now = clock.now()
     const input = {
@@ -214,7 +214,7 @@ export class TaskStore<R extends Run> {
       ...{ repair, toleratesGaps: toleratesGaps, isInDatabase },
     }
     const replayed = await this.#restartData.replay(input, this.#unflushed)
-    this.#journal = new Journal({ store: this.#retrying, clock }, this.options.journal, this.#host, {
+    this.#journal = new Journal({ store: this.#retryingStore, clock }, this.options.journal, this.#host, {
       actor: identity.actor,
       seq: replayed.nextSeq,
       ranges: identity.meta.ranges,
@@ -234,12 +234,12 @@ export class TaskStore<R extends Run> {
     // Let the due loader skip the empty ranges.
     for (let range = 0; replicated && range < count; range++)
       if (!withRecords.has(range)) this.nextDue.resetBound(range)
-    await this.#newest.read(store, withRecords, idTimePrefix(now), concurrency)
+    await this.#idBounds.read(store, withRecords, idTimePrefix(now), concurrency)
     for (const [range] of memory.ranges()) withRecords.add(range)
     // A range without tasks can still have run history.
     if (replicated) await this.historyTransfer?.open([...withRecords, ...this.#restartData.states.keys()])
-    const evictedDead = this.#evictedEarly ?? []
-    this.#evictedEarly = undefined
+    const evictedDead = this.#evictedDuringReplay ?? []
+    this.#evictedDuringReplay = undefined
     const { changes: replayedChanges, cut, lack } = replayed
     return {
       replayedChanges,
@@ -275,15 +275,15 @@ export class TaskStore<R extends Run> {
       this.#changes = changes
       this.#mesh = new MeshRecords<R>(this.options, {
         ...{ journal, memory, identity, changes, requests: this.requests },
-        ...{ history: this.history, unflushed: this.#unflushed, clearing: this.#clearing },
+        ...{ history: this.history, unflushed: this.#unflushed, clearing: this.#rangeDeletions },
         ...{ reader: this.#reader, host: this.#host, clock: this.#ports.clock },
         release: record => this.release(record),
       })
     } else this.#changes = new StandaloneChanges(journal, identity)
     this.#snapshots = new Snapshots<R>({
-      index: this.#retrying,
+      index: this.#retryingStore,
       memory,
-      clearing: this.#clearing,
+      clearing: this.#rangeDeletions,
       flusher: () => this.#flusher,
       makeRun: this.#host.makeRun.bind(this.#host),
     })
@@ -294,8 +294,8 @@ export class TaskStore<R extends Run> {
       memory,
       history: this.history,
       meta: this.#mesh === undefined ? identity.meta : { ...identity.meta, mesh: true },
-      clearing: this.#clearing,
-      newest: this.#newest,
+      clearing: this.#rangeDeletions,
+      newest: this.#idBounds,
       nextDue: this.nextDue,
       isSegmentApplied: segment => this.#mesh?.isSegmentApplied(segment) ?? true,
       actorOps: () => this.#actorOps(),
@@ -312,7 +312,7 @@ export class TaskStore<R extends Run> {
 
   /** This node's name in the run history, or undefined if the history is disabled. */
   get node(): string | undefined {
-    return this.history.runHistory?.startNodes.node
+    return this.history.runHistory?.nodesByStartId.node
   }
 
   get snapshots(): Snapshots<R> {
@@ -329,12 +329,12 @@ export class TaskStore<R extends Run> {
 
   /** The error that is blocking writes, such as a full disk or an unreachable database. Undefined if writes work. */
   get writesBlockedBy(): CarillonError | undefined {
-    return this.#retrying.writesBlockedBy
+    return this.#retryingStore.writesBlockedBy
   }
 
   /** Store access for other modules' keys. Their writes are retried on a full disk, like the journal's. */
   get shared(): SharedStore {
-    return this.#retrying.shared
+    return this.#retryingStore.shared
   }
 
   /** True while flushing lags behind the journal. Calls that create tasks must wait then. */
@@ -386,7 +386,7 @@ export class TaskStore<R extends Run> {
   }
 
   /** Resolves when the task's proposed changes are decided or have stalled. Undefined if there are none. */
-  decided(id: string): Promise<ProposalOutcome> | undefined {
+  whenCommitDecided(id: string): Promise<ProposalOutcome> | undefined {
     const draft = this.#mesh?.drafts.find(id)
     const drafts = draft && this.mesh.drafts.in(draft.range)
     if (draft === undefined || drafts?.isPending(draft) !== true) return undefined
@@ -397,10 +397,10 @@ export class TaskStore<R extends Run> {
    * Returns a task's range and guarantee, for ownership checks. The task counts as strict if its record is strict or if
    * it has an uncommitted draft.
    */
-  subjectOf(id: string): Subject {
+  changeTargetOf(id: string): ChangeTarget {
     const record = this.#memory.live.get(id)
     const hasDraft = this.#mesh?.drafts.find(id) !== undefined
-    return this.subjectIn(
+    return this.changeTargetIn(
       this.rangeOf(id),
       hasDraft || (record !== undefined && isStrict(record.definition.policy)),
     )
@@ -410,7 +410,7 @@ export class TaskStore<R extends Run> {
   isBeingCreated(id: string): boolean {
     const draft = this.#mesh?.drafts.find(id)
     if (draft !== undefined) return draft.gone && !draft.ended
-    const staged = this.#mesh === undefined ? NO_RECORDS : this.stagedIn(this.rangeOf(id))
+    const staged = this.#mesh === undefined ? NO_RECORDS : this.stagedRecordsIn(this.rangeOf(id))
     return (
       staged.size > 0 &&
       isFollowUpId(id) &&
@@ -418,22 +418,25 @@ export class TaskStore<R extends Run> {
     )
   }
 
-  subjectIn(range: number, strict: boolean): Subject {
-    return { range, definition: strict ? STRICT : NOT_STRICT }
+  changeTargetIn(range: number, strict: boolean): ChangeTarget {
+    return { range, definition: strict ? STRICT_DEFINITION : AT_LEAST_ONCE_DEFINITION }
   }
 
   /** Returns the latest known generation of a task ID, or undefined if none is known. */
   lastGenerationOf(id: string): number | undefined {
     const memory = this.#memory
     const before =
-      this.#mesh?.drafts.find(id) ?? memory.live.get(id) ?? memory.endedOf(id) ?? memory.tombstones.get(id)
+      this.#mesh?.drafts.find(id) ??
+      memory.live.get(id) ??
+      memory.findEndedRecord(id) ??
+      memory.tombstones.get(id)
     if (before !== undefined) return before.life
     return this.history.find(id)?.life
   }
 
   /** Returns the records with these IDs, loading them from the index into memory if necessary. */
   load(ids: readonly string[]): Promise<Array<TaskRecord<R> | undefined>> {
-    return this.#callerReads.withTimeout(() => this.loadForEngine(ids))
+    return this.#apiReads.withTimeout(() => this.loadForEngine(ids))
   }
 
   /** Like `load`, but waits indefinitely for an unreachable database. */
@@ -450,7 +453,7 @@ export class TaskStore<R extends Run> {
   loadStored(ids: readonly string[]): Promise<Array<TaskRecord<R> | undefined>> {
     const known = ids.map(id => this.#reader.peek(id))
     if (known.includes(undefined) || this.#mesh?.hasNoDeferred === false)
-      return this.#callerReads.withTimeout(() => this.#loadStored(ids))
+      return this.#apiReads.withTimeout(() => this.#loadStored(ids))
     return Promise.resolve(known.map(each => (each === 'absent' ? undefined : each)))
   }
 
@@ -458,7 +461,7 @@ export class TaskStore<R extends Run> {
     const mesh = this.#mesh
     if (mesh?.hasNoDeferred === false) {
       const ranges = new Set(ids.map(id => this.rangeOf(id)))
-      const pending = [...ranges].map(range => mesh.applyDue(range)).filter(each => each !== undefined)
+      const pending = [...ranges].map(range => mesh.applyDeferred(range)).filter(each => each !== undefined)
       if (pending.length > 0) return Promise.all(pending).then(() => this.#reader.load(ids))
     }
     return this.#reader.load(ids)
@@ -507,23 +510,23 @@ export class TaskStore<R extends Run> {
 
   /** Returns a task's retained finished runs, newest first. */
   endedRuns(id: string, record: TaskRecord<R> | undefined, limit: number): Promise<EndedRun[]> {
-    return this.#callerReads.withTimeout(() => this.#reader.endedRuns(id, record, limit))
+    return this.#apiReads.withTimeout(() => this.#reader.endedRuns(id, record, limit))
   }
 
   /** Returns the requested finished runs of active tasks in order, omitting runs that are no longer retained. */
   endedAt(wanted: ReadonlyArray<{ readonly id: string; readonly instant: number }>): Promise<EndedRun[]> {
-    return this.#callerReads.withTimeout(() => this.#reader.endedAt(wanted))
+    return this.#apiReads.withTimeout(() => this.#reader.endedAt(wanted))
   }
 
   /** Returns the last runs of finished tasks, omitting runs that are no longer retained. */
   lastRuns(ids: readonly string[]): Promise<EndedRun[]> {
-    return this.#callerReads.withTimeout(() => this.#reader.lastRuns(ids))
+    return this.#apiReads.withTimeout(() => this.#reader.lastRuns(ids))
   }
 
   /** Reads the run history with the usual timeout for API calls. Returns `fallback` if the history is disabled. */
   readHistory<T>(read: (past: HistoryReader) => Promise<T>, fallback: T): Promise<T> {
     const past = this.#historyReader
-    return past === undefined ? Promise.resolve(fallback) : this.#callerReads.withTimeout(() => read(past))
+    return past === undefined ? Promise.resolve(fallback) : this.#apiReads.withTimeout(() => read(past))
   }
 
   /**
@@ -534,13 +537,13 @@ export class TaskStore<R extends Run> {
     limit: number,
     range?: number,
   ): Promise<{ records: TaskRecord<R>[]; end: RecordKey | undefined }> {
-    return this.#callerReads.withTimeout(() => this.#reader.page(after, limit, range))
+    return this.#apiReads.withTimeout(() => this.#reader.page(after, limit, range))
   }
 
   // --- writing
 
   /** Returns the actor of the task's next change, which callers need to build a version. */
-  actorOf(task: Subject): number {
+  actorOf(task: ChangeTarget): number {
     return this.#mesh?.drafts.for(task)?.writer.actor ?? this.#changes.actorOf(task.range)
   }
 
@@ -582,11 +585,11 @@ export class TaskStore<R extends Run> {
     // directly, even within such a transaction.
     if (drafts !== undefined && (update.dropped === true || isStrict(record.definition.policy))) {
       const timed = update.dropped === true ? { ...update, times: true } : update
-      if (timed.times === true) record.raiseClosed()
+      if (timed.times === true) record.advanceClosedWatermark()
       return this.mesh.drafts.updated(drafts, record, withOpenRuns(record, timed))
     }
     if (update.dropped === true) return this.#journalEnd(record, update)
-    if (update.times === true) record.raiseClosed()
+    if (update.times === true) record.advanceClosedWatermark()
     const fullUpdate = withOpenRuns(record, update)
     writeUpdate(this.#changes.begin(record.range), record, fullUpdate, this.#changes.writer)
     this.#finishChange(record)
@@ -600,18 +603,18 @@ export class TaskStore<R extends Run> {
   #journalEnd(record: TaskRecord<R>, update: Update<R>): void {
     const { runs = [] } = update
     const mesh = this.#mesh
-    if (mesh !== undefined && !(isPlainEnd(update) && mesh.canDropImmediately(record))) {
+    if (mesh !== undefined && !(isSingleRunEnd(update) && mesh.canDropImmediately(record))) {
       // Include the schedule position, because the record is retained and must be identical on every replica.
-      record.raiseClosed()
+      record.advanceClosedWatermark()
       // Avoid an object spread in the common case. It would cost more than encoding the change.
-      const timed = isPlainEnd(update) ? { runs, times: true, dropped: true } : { ...update, times: true }
+      const timed = isSingleRunEnd(update) ? { runs, times: true, dropped: true } : { ...update, times: true }
       const fullUpdate = withOpenRuns(record, timed)
       writeUpdate(this.#changes.begin(record.range), record, fullUpdate, this.#changes.writer)
       this.#finishChange(record)
       return mesh.ended(record, fullUpdate)
     }
     const out = this.#changes.begin(record.range)
-    if (isPlainEnd(update)) writeEnded(out, record, runs[0] as R, this.#changes.writer)
+    if (isSingleRunEnd(update)) writeEnded(out, record, runs[0] as R, this.#changes.writer)
     else writeUpdate(out, record, update, this.#changes.writer)
     this.#changes.end(record)
     for (const run of runs) run.actor = record.dotActor
@@ -620,7 +623,7 @@ export class TaskStore<R extends Run> {
     this.#memory.live.delete(record.id)
     record.gone = true
     // If the task ended with a run, its earlier runs are retained along with that run (History.add).
-    if (record.kept.length > 0 && runs.length === 0) this.history.removeRecurring(record)
+    if (record.kept.length > 0 && runs.length === 0) this.history.removeEarlierRuns(record)
     if (record.definition.recurring) this.history.runHistory?.successes.forget(record)
     if (!Number.isNaN(record.indexedDue)) {
       record.segment = this.#journal.segment
@@ -649,21 +652,22 @@ export class TaskStore<R extends Run> {
 
   /** Stops retrying blocked writes, in preparation for shutdown. */
   stopRetrying(): void {
-    this.#retrying.stop()
+    this.#retryingStore.stop()
   }
 
   /** Syncs pending changes and closes the store. */
   async stop(): Promise<void> {
     if (this.#journal !== undefined) {
-      if (this.#retrying.writesBlockedBy === undefined) await this.#journal.drain().catch(() => undefined)
-      if (this.#retrying.writesBlockedBy === undefined)
+      if (this.#retryingStore.writesBlockedBy === undefined)
+        await this.#journal.drain().catch(() => undefined)
+      if (this.#retryingStore.writesBlockedBy === undefined)
         await this.history.runHistory?.stop().catch(() => undefined)
-      this.#retrying.stop()
+      this.#retryingStore.stop()
       this.#flusher.stop()
       await this.flushesIdle()
       this.#journal.stop()
       // A failure here is harmless. Without the marker, the next startup assumes a crash.
-      if (this.#retrying.writesBlockedBy === undefined)
+      if (this.#retryingStore.writesBlockedBy === undefined)
         await markCleanShutdown(this.#ports.store).catch(() => undefined)
     }
     await this.#ports.store.close()
@@ -705,7 +709,7 @@ export class TaskStore<R extends Run> {
     return this.#memory.find(range, id)
   }
 
-  stagedIn(range: number): ReadonlySet<TaskRecord<R>> {
+  stagedRecordsIn(range: number): ReadonlySet<TaskRecord<R>> {
     return this.#memory.range(range)?.staged ?? NO_RECORDS
   }
 
@@ -735,14 +739,14 @@ export class TaskStore<R extends Run> {
    * Notifies the engine that a dead task has exceeded its retention limit. During replay, the ID is queued instead,
    * because nothing can be journaled yet.
    */
-  #evictedDead(taskId: string): void {
-    if (this.#evictedEarly === undefined) this.#host.evictedDead(taskId)
-    else this.#evictedEarly.push(taskId)
+  #onDeadTaskEvicted(taskId: string): void {
+    if (this.#evictedDuringReplay === undefined) this.#host.evictedDead(taskId)
+    else this.#evictedDuringReplay.push(taskId)
   }
 }
 
 /** Detects the most common change: one run ends, and its task finishes with it. */
-function isPlainEnd({ runs, times, register, request }: Update): boolean {
+function isSingleRunEnd({ runs, times, register, request }: Update): boolean {
   return runs?.length === 1 && times !== true && register === undefined && request === undefined
 }
 

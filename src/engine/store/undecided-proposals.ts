@@ -9,7 +9,7 @@
 import type { Run } from '../../model/task/record.ts'
 
 /** The changes `from <= n < below` of one actor. */
-interface Undecided {
+interface UndecidedChanges {
   readonly actor: number
   readonly from: number
   readonly below: number
@@ -24,16 +24,16 @@ interface Undecided {
  * The number of past ownership periods remembered per range. A few are enough, because each new owner resolves all
  * earlier proposals.
  */
-const TENURES_MAX = 4
+const OWNERSHIP_PERIODS_MAX = 4
 
 export class UndecidedProposals {
-  readonly #byRange = new Map<number, Undecided[]>()
+  readonly #byRange = new Map<number, UndecidedChanges[]>()
 
   add(range: number, actor: number, from: number, below: number): void {
     const earlier = this.#byRange.get(range) ?? []
     this.#byRange.set(
       range,
-      [...earlier, { actor, from, below, emitted: new Set<string>() }].slice(-TENURES_MAX),
+      [...earlier, { actor, from, below, emitted: new Set<string>() }].slice(-OWNERSHIP_PERIODS_MAX),
     )
   }
 
@@ -41,7 +41,7 @@ export class UndecidedProposals {
    * Returns true if this process proposed the run's outcome and must now emit its event. Later calls for the same
    * outcome return false.
    */
-  takeEnd(range: number, { actor, n, instant }: Run): boolean {
+  claimRunEndEvent(range: number, { actor, n, instant }: Run): boolean {
     const found = this.#byRange
       .get(range)
       ?.find(each => each.actor === actor && each.from <= n && n < each.below)

@@ -12,12 +12,12 @@
  * the queue has room, the entries between the mark and the position are read again.
  */
 
-import { getF64 } from '../../lib/bytes.ts'
-import { NEVER, NOT_YET, type Run, type TaskRecord } from '../../model/task/record.ts'
+import { readSortableF64 } from '../../lib/bytes.ts'
+import { BEFORE_ALL_TIMES, NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { StoreCursor } from '../../ports/store.ts'
-import type { NextDue } from '../store/index-bounds.ts'
-import { dueFrom, dueIdOf } from '../store/keys.ts'
+import type { NextDueBounds } from '../store/index-bounds.ts'
+import { firstDueKey, taskIdOfDueKey } from '../store/keys.ts'
 
 export interface DueLoaderOptions {
   /** How far ahead tasks are loaded. A longer time uses more memory but fewer cursors. */
@@ -35,7 +35,7 @@ export interface DueLoaderOptions {
 /** The part of the task store that the due loader uses. */
 export interface DueLoaderStore<R extends Run> {
   readonly size: number
-  readonly nextDue: NextDue
+  readonly nextDue: NextDueBounds
   /** Resolves when the flush batch in flight is written. */
   flushBatchWritten(): Promise<void>
   /** Opens a cursor on the range's due-time index. */
@@ -68,7 +68,7 @@ interface ScanResult {
 }
 
 /** Entries with this due time are loaded by the first scan, even beyond the memory limit. */
-export const FIRST_DUE = -8_640_000_000_000_000
+export const LOAD_FIRST_DUE_TIME = -8_640_000_000_000_000
 
 /** The byte offset of the timestamp in a due-time key. */
 export const DUE_TIME_OFFSET = 3
@@ -86,16 +86,16 @@ export class DueLoader<R extends Run> {
   #positions: Position[] = []
   /** The position from which each range must be reloaded. */
   readonly #reloadMarks = new Map<number, Position>()
-  #running: Promise<void> | undefined
+  #scanInFlight: Promise<void> | undefined
   /** The ranges whose position has been raised, but whose entries are still loading. */
-  readonly #reading = new Set<number>()
+  readonly #rangesBeingRead = new Set<number>()
   /** For each rewound range, the due time from which it must be read again. */
-  readonly #rewound = new Map<number, number>()
+  readonly #rewindTimeByRange = new Map<number, number>()
   #isWaitingForRoom = false
   #stopped = false
   #nextRange = 0
   /** Every task due before this time is in memory or marked for reloading. */
-  loadedUntil = NOT_YET
+  loadedUntil = BEFORE_ALL_TIMES
 
   constructor(
     ports: { store: DueLoaderStore<R>; clock: Clock },
@@ -109,7 +109,7 @@ export class DueLoader<R extends Run> {
   }
 
   start(ranges: number): void {
-    this.#positions = Array.from({ length: ranges }, () => ({ due: NOT_YET, id: '' }))
+    this.#positions = Array.from({ length: ranges }, () => ({ due: BEFORE_ALL_TIMES, id: '' }))
   }
 
   /** Whether the loader has passed this index entry. If so, the record must stay in memory. */
@@ -120,21 +120,21 @@ export class DueLoader<R extends Run> {
 
   /** Whether all of the range's entries up to `due` have been loaded. */
   isRead(range: number, due: number): boolean {
-    const isUnderWay = this.#reading.has(range) || this.#rewound.has(range)
+    const isUnderWay = this.#rangesBeingRead.has(range) || this.#rewindTimeByRange.has(range)
     return !isUnderWay && (this.#positions[range] as Position).due > due
   }
 
   /** Makes the loader read the range again from `due`, because those records were evicted. */
   rewind(range: number, due: number): void {
-    this.#rewound.set(range, Math.min(due, this.#rewound.get(range) ?? due))
-    this.loadedUntil = NOT_YET
+    this.#rewindTimeByRange.set(range, Math.min(due, this.#rewindTimeByRange.get(range) ?? due))
+    this.loadedUntil = BEFORE_ALL_TIMES
   }
 
   /** Marks a due record that was evicted because the run queue is full. It is reloaded when there is room. */
   markForReload(range: number, due: number, id: string): void {
     // A reload starts just after the saved position. Drop the ID's last character so that the position sorts before
     // this entry.
-    this.#mark(range, { due, id: id.slice(0, -1) })
+    this.#lowerReloadMark(range, { due, id: id.slice(0, -1) })
   }
 
   /**
@@ -142,37 +142,38 @@ export class DueLoader<R extends Run> {
    * returned promise.
    */
   advance(now: number): Promise<void> | undefined {
-    if (this.#running !== undefined || this.#stopped) return undefined
+    if (this.#scanInFlight !== undefined || this.#stopped) return undefined
     const { aheadMs, loadedMax } = this.#options
-    for (const [range, due] of this.#rewound) {
+    for (const [range, due] of this.#rewindTimeByRange) {
       this.#store.nextDue.lowerBound(range, due)
       if ((this.#positions[range] as Position).due > due) this.#positions[range] = { due, id: '' }
     }
-    this.#rewound.clear()
+    this.#rewindTimeByRange.clear()
     let work: Promise<void> | undefined
     if (
       this.#isWaitingForRoom
-        ? this.#room > loadedMax * RESUME_FREE_FRACTION
+        ? this.#freeRecordCapacity > loadedMax * RESUME_FREE_FRACTION
         : this.loadedUntil < now + aheadMs / 2
     )
       work = this.#advanceAll(now + aheadMs)
-    else if (this.#reloadMarks.size > 0 && this.#room > 0 && this.#host.shouldReload()) work = this.#reload()
-    this.#running = work?.finally(() => {
-      this.#running = undefined
+    else if (this.#reloadMarks.size > 0 && this.#freeRecordCapacity > 0 && this.#host.shouldReload())
+      work = this.#reload()
+    this.#scanInFlight = work?.finally(() => {
+      this.#scanInFlight = undefined
     })
-    return this.#running
+    return this.#scanInFlight
   }
 
   async stop(): Promise<void> {
     this.#stopped = true
-    await this.#running?.catch(() => undefined)
+    await this.#scanInFlight?.catch(() => undefined)
   }
 
-  get #room(): number {
+  get #freeRecordCapacity(): number {
     return this.#options.loadedMax - this.#store.size + (this.#host.residentCount?.() ?? 0)
   }
 
-  #mark(range: number, position: Position): void {
+  #lowerReloadMark(range: number, position: Position): void {
     const mark = this.#reloadMarks.get(range)
     if (mark === undefined || isBefore(position, mark)) this.#reloadMarks.set(range, position)
   }
@@ -183,7 +184,7 @@ export class DueLoader<R extends Run> {
     let behind = this.#positions.map((_, range) => range)
     // Start with the range at which the last scan hit the memory limit.
     behind = [...behind.slice(this.#nextRange), ...behind.slice(0, this.#nextRange)]
-    if (rangesAtOnce > 1 && this.#room >= behind.length * FIRST_PAGE_MAX) {
+    if (rangesAtOnce > 1 && this.#freeRecordCapacity >= behind.length * FIRST_PAGE_MAX) {
       const reachedTarget = await Promise.all(behind.map(range => this.#advanceRange(range, target, 1)))
       behind = behind.filter((_, i) => reachedTarget[i] === false)
     }
@@ -192,7 +193,7 @@ export class DueLoader<R extends Run> {
       for (let i = 0; i < behind.length; i += rangesAtOnce) {
         if (this.#stopped) return
         const range = behind[i] as number
-        if (this.#room <= 0 && (this.#positions[range] as Position).due > FIRST_DUE) {
+        if (this.#freeRecordCapacity <= 0 && (this.#positions[range] as Position).due > LOAD_FIRST_DUE_TIME) {
           this.#isWaitingForRoom = true
           this.#nextRange = range
           return
@@ -222,12 +223,12 @@ export class DueLoader<R extends Run> {
     // in memory.
     if (nextDue.of(range) >= target) return true
     nextDue.resetBound(range)
-    this.#reading.add(range)
-    let reached: ScanResult = { position: from, next: NOT_YET }
+    this.#rangesBeingRead.add(range)
+    let reached: ScanResult = { position: from, next: BEFORE_ALL_TIMES }
     try {
-      reached = await this.#read(range, from, target, pages, () => this.#room > 0)
+      reached = await this.#read(range, from, target, pages, () => this.#freeRecordCapacity > 0)
     } finally {
-      this.#reading.delete(range)
+      this.#rangesBeingRead.delete(range)
       this.#positions[range] = reached.position
       nextDue.lowerBound(range, reached.next)
     }
@@ -238,20 +239,21 @@ export class DueLoader<R extends Run> {
   async #reload(): Promise<void> {
     const done = this.#host.beginReload()
     let isComplete = false
-    const shouldContinue = (): boolean => !this.#stopped && this.#room > 0 && this.#host.shouldReload()
+    const shouldContinue = (): boolean =>
+      !this.#stopped && this.#freeRecordCapacity > 0 && this.#host.shouldReload()
     try {
       for (const range of [...this.#reloadMarks.keys()]) {
         if (!shouldContinue()) return
         // Read the reload position only now, because it may have moved back while other ranges were loading.
         const mark = this.#reloadMarks.get(range) as Position
-        const target = endOf(this.#positions[range] as Position)
+        const target = exclusiveDueBound(this.#positions[range] as Position)
         // Clear the reload position before the read, so that a record evicted during the read can set a new one.
         this.#reloadMarks.delete(range)
         let reached = mark
         try {
           reached = (await this.#read(range, mark, target, Number.POSITIVE_INFINITY, shouldContinue)).position
         } finally {
-          if (reached.due < target) this.#mark(range, reached)
+          if (reached.due < target) this.#lowerReloadMark(range, reached)
         }
         if (reached.due < target) return
       }
@@ -273,27 +275,27 @@ export class DueLoader<R extends Run> {
     const cursor = this.#store.dueCursor(range, keyAfter(range, from))
     let position = from
     try {
-      for (let page = 0; page < pages || position.due <= FIRST_DUE; page++) {
+      for (let page = 0; page < pages || position.due <= LOAD_FIRST_DUE_TIME; page++) {
         const pageMax = page === 0 ? FIRST_PAGE_MAX : this.#options.pageMax
-        const max = Math.min(pageMax, Math.max(1, this.#room))
+        const max = Math.min(pageMax, Math.max(1, this.#freeRecordCapacity))
         const entries = await cursor.next(max)
         const keys = entries.map(([key]) => key)
-        const later = keys.findIndex(key => getF64(key, DUE_TIME_OFFSET) >= target)
+        const later = keys.findIndex(key => readSortableF64(key, DUE_TIME_OFFSET) >= target)
         for (const { record } of await this.#store.loadDue(later < 0 ? keys : keys.slice(0, later))) {
           if (record === undefined) continue
           this.#host.loaded(record)
           this.#store.release(record)
         }
         if (later >= 0 || keys.length < max) {
-          const next = later < 0 ? NEVER : getF64(keys[later] as Uint8Array, DUE_TIME_OFFSET)
+          const next = later < 0 ? NEVER : readSortableF64(keys[later] as Uint8Array, DUE_TIME_OFFSET)
           return { position: { due: target, id: '' }, next }
         }
         const key = keys.at(-1) as Uint8Array
-        position = { due: getF64(key, DUE_TIME_OFFSET), id: dueIdOf(key) }
-        if (!shouldContinue() && position.due > FIRST_DUE) break
+        position = { due: readSortableF64(key, DUE_TIME_OFFSET), id: taskIdOfDueKey(key) }
+        if (!shouldContinue() && position.due > LOAD_FIRST_DUE_TIME) break
         await new Promise<void>(resolve => this.#clock.defer(resolve))
       }
-      return { position, next: NOT_YET }
+      return { position, next: BEFORE_ALL_TIMES }
     } finally {
       await cursor.close()
     }
@@ -304,7 +306,7 @@ export class DueLoader<R extends Run> {
  * Returns an exclusive time bound that covers the position. Later entries with the same due time are read too, and then
  * released.
  */
-function endOf({ due, id }: Position): number {
+function exclusiveDueBound({ due, id }: Position): number {
   return id === '' ? due : due + Math.max(Math.abs(due) * Number.EPSILON, Number.MIN_VALUE)
 }
 
@@ -314,8 +316,8 @@ function isBefore(a: Position, b: Position): boolean {
 
 /** The first key after a position. */
 function keyAfter(range: number, position: Position): Uint8Array {
-  if (position.due === NOT_YET) return dueFrom(range)
-  const from = dueFrom(range, position.due)
+  if (position.due === BEFORE_ALL_TIMES) return firstDueKey(range)
+  const from = firstDueKey(range, position.due)
   const key = new Uint8Array(from.length + position.id.length + 1)
   key.set(from)
   for (let i = 0; i < position.id.length; i++) key[from.length + i] = position.id.charCodeAt(i)

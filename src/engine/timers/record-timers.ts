@@ -31,16 +31,16 @@ interface RecordTimersHost<R extends Run> {
 
 const PRECISION_CLASSES: readonly Precision[] = ['high', 'normal', 'low']
 /** Under full load, a timer may be delayed by this fraction of its precision. */
-const SLACK_SHARE = 0.5
+const TIMER_SLACK_FRACTION = 0.5
 /** Timers are not delayed below this engine utilization. The delay grows to its maximum at FULL_SLACK_UTILIZATION. */
-const BUSY_FROM = 0.5
-const BUSY_FULL = 0.9
+const SLACK_START_UTILIZATION = 0.5
+const FULL_SLACK_UTILIZATION = 0.9
 const BUSY_WINDOW_MS = 250
 /**
  * The multiplier that packs a timer handle and the index of its wheel into one number: `record.timer = handle *
  * WHEEL_INDEX_RADIX + wheelIndex`.
  */
-const WHEELS = 4
+const WHEEL_INDEX_RADIX = 4
 
 export class RecordTimers<R extends Run> {
   readonly #clock: Clock
@@ -48,7 +48,7 @@ export class RecordTimers<R extends Run> {
   readonly #host: RecordTimersHost<R>
   readonly wall: WallClock
   readonly #wheels: readonly TimingWheel<TaskRecord<R>>[]
-  readonly #busy: Utilization
+  readonly #utilization: Utilization
   #timer: Timer | undefined
   #wakeAt = Number.POSITIVE_INFINITY
   #stopped = true
@@ -61,7 +61,7 @@ export class RecordTimers<R extends Run> {
     this.wall = new WallClock(ports.clock)
     const now = this.wall.now()
     this.#wheels = PRECISION_CLASSES.map(() => new TimingWheel<TaskRecord<R>>(now))
-    this.#busy = new Utilization(ports.clock.monotonic())
+    this.#utilization = new Utilization(ports.clock.monotonic())
   }
 
   get armed(): number {
@@ -112,14 +112,14 @@ export class RecordTimers<R extends Run> {
     if (record.timer >= 0) this.disarm(record)
     const index = PRECISION_CLASSES.indexOf(record.definition.policy.precision)
     const handle = (this.#wheels[index] as TimingWheel<TaskRecord<R>>).add(at, record)
-    record.timer = handle * WHEELS + index
+    record.timer = handle * WHEEL_INDEX_RADIX + index
     if (at < this.#wakeAt) this.#scheduleWake()
   }
 
   disarm(record: TaskRecord<R>): void {
     if (record.timer < 0) return
-    const index = record.timer % WHEELS
-    ;(this.#wheels[index] as TimingWheel<TaskRecord<R>>).cancel((record.timer - index) / WHEELS)
+    const index = record.timer % WHEEL_INDEX_RADIX
+    ;(this.#wheels[index] as TimingWheel<TaskRecord<R>>).cancel((record.timer - index) / WHEEL_INDEX_RADIX)
     record.timer = -1
   }
 
@@ -128,19 +128,26 @@ export class RecordTimers<R extends Run> {
    * delayed.
    */
   recordBusyTime(from: number): void {
-    this.#busy.add(from, this.#clock.monotonic())
+    this.#utilization.add(from, this.#clock.monotonic())
   }
 
   /** Schedules the next wake-up. */
   #scheduleWake(): void {
     if (this.#stopped) return
     const now = this.wall.now()
-    const load = Math.min(1, Math.max(0, (this.#busy.share - BUSY_FROM) / (BUSY_FULL - BUSY_FROM)))
+    const load = Math.min(
+      1,
+      Math.max(
+        0,
+        (this.#utilization.share - SLACK_START_UTILIZATION) /
+          (FULL_SLACK_UTILIZATION - SLACK_START_UTILIZATION),
+      ),
+    )
     const monotonic = this.#clock.monotonic()
     let wakeAt = now + wholeSecondWithin(this.#options.sleepMsMax, monotonic) - monotonic
     for (const [i, wheel] of this.#wheels.entries()) {
       if (wheel.size === 0) continue
-      const slack = PRECISION_MS[PRECISION_CLASSES[i] as Precision] * SLACK_SHARE * load
+      const slack = PRECISION_MS[PRECISION_CLASSES[i] as Precision] * TIMER_SLACK_FRACTION * load
       wakeAt = Math.min(wakeAt, wheel.nextDue() + slack)
     }
     this.#timer?.cancel()

@@ -18,9 +18,9 @@
 
 const LEVELS = 5
 const SLOTS = 256
-const OVERFLOW = LEVELS * SLOTS
+const OVERFLOW_SLOT = LEVELS * SLOTS
 /** Nodes below this index are the sentinel heads of the slots' circular lists. */
-const FIRST_ITEM_NODE = OVERFLOW + 1
+const FIRST_ITEM_NODE = OVERFLOW_SLOT + 1
 const BITMAP_WORDS = SLOTS / 32
 /** Milliseconds in a slot, by level. */
 const SLOT_WIDTH_MS = Array.from({ length: LEVELS }, (_, level) => SLOTS ** level)
@@ -28,8 +28,8 @@ const SLOT_WIDTH_MS = Array.from({ length: LEVELS }, (_, level) => SLOTS ** leve
 const WHEEL_SPAN_MS = SLOTS ** LEVELS
 
 /** Values of `#next` for an item in the queue or the heap. `#prev` then holds its index there. */
-const IN_RUN = -1
-const IN_LATE = -2
+const IN_READY_QUEUE = -1
+const IN_HEAP = -2
 
 /**
  * A timer handle packs a list node's index (26 bits) and its reuse counter, or generation (25 bits). That leaves two
@@ -43,7 +43,7 @@ export class TimingWheel<T> {
   /** The wheel's current time in whole ms. Every item in a slot is later. Only `rebase` moves it backwards. */
   #tick = 0
   /** For each level, the current tick without its lowest `level + 1` base-256 digits. */
-  readonly #block = new Float64Array(LEVELS)
+  readonly #tickPrefixByLevel = new Float64Array(LEVELS)
 
   #prev: Int32Array
   #next: Int32Array
@@ -51,7 +51,7 @@ export class TimingWheel<T> {
   #generation: Uint32Array
   readonly #items: Array<T | undefined> = new Array(FIRST_ITEM_NODE).fill(undefined)
   /** The head of the free list, which is linked through `#next`, or 0 if the list is empty. */
-  #free = 0
+  #freeListHead = 0
   /** The first node that was never used. */
   #nextUnused = FIRST_ITEM_NODE
 
@@ -59,23 +59,23 @@ export class TimingWheel<T> {
   readonly #occupied = new Int32Array(LEVELS * BITMAP_WORDS)
   readonly #summary = new Int32Array(LEVELS)
   /** A lower bound on each slot's earliest due time. It is not updated when that item is cancelled. */
-  readonly #earliest = new Float64Array(FIRST_ITEM_NODE)
+  readonly #earliestDueBySlot = new Float64Array(FIRST_ITEM_NODE)
 
   /** The queue of ready nodes in [head, end), sorted by due time. Cancelled entries are 0. */
-  #run = new Int32Array(64)
-  #runHead = 0
-  #runEnd = 0
-  #runCount = 0
+  #readyQueue = new Int32Array(64)
+  #queueHead = 0
+  #queueEnd = 0
+  #queueCount = 0
   /**
    * The latest due time added to the queue since the queue and the heap were both empty. Earlier items go to the heap.
    */
-  #runTail = Number.NEGATIVE_INFINITY
+  #queueLatestDue = Number.NEGATIVE_INFINITY
 
   /** A binary heap of out-of-order ready nodes, by due time and then insertion order. */
-  #late = new Int32Array(64)
-  #lateDue = new Float64Array(64)
-  #lateSequence = new Float64Array(64)
-  #lateCount = 0
+  #heap = new Int32Array(64)
+  #heapDue = new Float64Array(64)
+  #heapSequence = new Float64Array(64)
+  #heapCount = 0
   #sequence = 0
 
   constructor(now: number, options: { readonly capacity?: number } = {}) {
@@ -98,9 +98,9 @@ export class TimingWheel<T> {
    */
   add(due: number, item: T): number {
     if (Number.isNaN(due)) throw new RangeError('due is NaN')
-    let node = this.#free
+    let node = this.#freeListHead
     if (node !== 0) {
-      this.#free = this.#next[node] as number
+      this.#freeListHead = this.#next[node] as number
     } else {
       if (this.#nextUnused === this.#due.length) this.#grow()
       node = this.#nextUnused++
@@ -120,12 +120,12 @@ export class TimingWheel<T> {
     if (node === 0) return false
     const next = this.#next[node] as number
     const prev = this.#prev[node] as number
-    if (next === IN_RUN) {
-      this.#run[prev] = 0
-      this.#runCount--
+    if (next === IN_READY_QUEUE) {
+      this.#readyQueue[prev] = 0
+      this.#queueCount--
       this.#resetQueueIfEmpty()
-    } else if (next === IN_LATE) {
-      this.#removeLate(prev)
+    } else if (next === IN_HEAP) {
+      this.#removeFromHeap(prev)
       this.#resetQueueIfEmpty()
     } else {
       this.#next[prev] = next
@@ -151,7 +151,7 @@ export class TimingWheel<T> {
     while (count < max) {
       count += this.#takeReady(now, out, max - count)
       // Items left in the queue or the heap are not due yet, and items in slots are later still.
-      if (this.#runCount + this.#lateCount > 0 || !this.#cascadeNext(tick)) break
+      if (this.#queueCount + this.#heapCount > 0 || !this.#cascadeNext(tick)) break
     }
     return count
   }
@@ -161,15 +161,16 @@ export class TimingWheel<T> {
    * item of a slot was cancelled; advancing to it corrects that.
    */
   nextDue(): number {
-    if (this.#runCount + this.#lateCount > 0) {
-      const runDue = this.#runCount > 0 ? (this.#due[this.#runFirst()] as number) : Number.POSITIVE_INFINITY
-      return this.#lateCount > 0 ? Math.min(runDue, this.#lateDue[0] as number) : runDue
+    if (this.#queueCount + this.#heapCount > 0) {
+      const runDue =
+        this.#queueCount > 0 ? (this.#due[this.#peekQueue()] as number) : Number.POSITIVE_INFINITY
+      return this.#heapCount > 0 ? Math.min(runDue, this.#heapDue[0] as number) : runDue
     }
     for (let level = 0; level < LEVELS; level++) {
-      const digit = this.#firstDigit(level)
-      if (digit >= 0) return this.#earliest[level * SLOTS + digit] as number
+      const digit = this.#firstOccupiedSlot(level)
+      if (digit >= 0) return this.#earliestDueBySlot[level * SLOTS + digit] as number
     }
-    return this.#earliest[OVERFLOW] as number
+    return this.#earliestDueBySlot[OVERFLOW_SLOT] as number
   }
 
   /** The clock has jumped: rebuilds the wheel around the new time, and keeps every item and its handle. */
@@ -178,12 +179,12 @@ export class TimingWheel<T> {
     // Items with equal due times are collected in insertion order, so the rebuild preserves it.
     const nodes = new Int32Array(this.#size)
     let count = 0
-    for (let i = this.#runHead; i < this.#runEnd; i++) {
-      if (this.#run[i] !== 0) nodes[count++] = this.#run[i] as number
+    for (let i = this.#queueHead; i < this.#queueEnd; i++) {
+      if (this.#readyQueue[i] !== 0) nodes[count++] = this.#readyQueue[i] as number
     }
-    while (this.#lateCount > 0) {
-      nodes[count++] = this.#late[0] as number
-      this.#removeLate(0)
+    while (this.#heapCount > 0) {
+      nodes[count++] = this.#heap[0] as number
+      this.#removeFromHeap(0)
     }
     for (let slot = 0; slot < FIRST_ITEM_NODE; slot++) {
       for (let node = this.#next[slot] as number; node !== slot; node = this.#next[node] as number) {
@@ -191,7 +192,7 @@ export class TimingWheel<T> {
       }
     }
     this.#emptySlots()
-    this.#runCount = 0
+    this.#queueCount = 0
     this.#resetQueueIfEmpty()
     this.#moveTo(tick)
     for (const node of nodes) this.#place(node, this.#due[node] as number)
@@ -199,8 +200,8 @@ export class TimingWheel<T> {
 
   clear(): void {
     this.#emptySlots()
-    this.#runCount = 0
-    this.#lateCount = 0
+    this.#queueCount = 0
+    this.#heapCount = 0
     this.#resetQueueIfEmpty()
     for (let node = FIRST_ITEM_NODE; node < this.#nextUnused; node++) {
       if ((this.#generation[node] as number) % 2 === 1) this.#release(node)
@@ -222,22 +223,22 @@ export class TimingWheel<T> {
     this.#size--
     // Retire a node whose generation counter is exhausted, so that an old handle can never match a new item.
     if (generation >= GENERATIONS_MAX - 1) return
-    this.#next[node] = this.#free
-    this.#free = node
+    this.#next[node] = this.#freeListHead
+    this.#freeListHead = node
   }
 
   /** Inserts a node by due time, after any nodes with the same time. */
   #place(node: number, due: number): void {
     const tick = Math.floor(due)
     if (tick <= this.#tick) {
-      if (due >= this.#runTail) this.#appendRun(node, due)
-      else this.#pushLate(node, due)
+      if (due >= this.#queueLatestDue) this.#appendToQueue(node, due)
+      else this.#pushToHeap(node, due)
       return
     }
     let digits = tick
     for (let level = 0; level < LEVELS; level++) {
       const block = Math.floor(digits / SLOTS)
-      if (block === this.#block[level]) {
+      if (block === this.#tickPrefixByLevel[level]) {
         const digit = digits - block * SLOTS
         const word = digit >> 5
         const at = level * BITMAP_WORDS + word
@@ -248,7 +249,7 @@ export class TimingWheel<T> {
       }
       digits = block
     }
-    this.#link(OVERFLOW, node, due)
+    this.#link(OVERFLOW_SLOT, node, due)
   }
 
   #link(slot: number, node: number, due: number): void {
@@ -257,12 +258,12 @@ export class TimingWheel<T> {
     this.#prev[node] = last
     this.#next[node] = slot
     this.#prev[slot] = node
-    if (due < (this.#earliest[slot] as number)) this.#earliest[slot] = due
+    if (due < (this.#earliestDueBySlot[slot] as number)) this.#earliestDueBySlot[slot] = due
   }
 
   #markEmpty(slot: number): void {
-    this.#earliest[slot] = Number.POSITIVE_INFINITY
-    if (slot === OVERFLOW) return
+    this.#earliestDueBySlot[slot] = Number.POSITIVE_INFINITY
+    if (slot === OVERFLOW_SLOT) return
     const at = slot >> 5
     const bits = (this.#occupied[at] as number) & ~(1 << (slot & 31))
     this.#occupied[at] = bits
@@ -278,11 +279,11 @@ export class TimingWheel<T> {
     }
     this.#occupied.fill(0)
     this.#summary.fill(0)
-    this.#earliest.fill(Number.POSITIVE_INFINITY)
+    this.#earliestDueBySlot.fill(Number.POSITIVE_INFINITY)
   }
 
   /** The first slot of a level that is not empty; -1 if all are. */
-  #firstDigit(level: number): number {
+  #firstOccupiedSlot(level: number): number {
     const summary = this.#summary[level] as number
     if (summary === 0) return -1
     const word = lowestBit(summary)
@@ -295,15 +296,16 @@ export class TimingWheel<T> {
    */
   #cascadeNext(tick: number): boolean {
     for (let level = 0; level < LEVELS; level++) {
-      const digit = this.#firstDigit(level)
+      const digit = this.#firstOccupiedSlot(level)
       if (digit < 0) continue
-      const start = ((this.#block[level] as number) * SLOTS + digit) * (SLOT_WIDTH_MS[level] as number)
+      const start =
+        ((this.#tickPrefixByLevel[level] as number) * SLOTS + digit) * (SLOT_WIDTH_MS[level] as number)
       return this.#cascade(level * SLOTS + digit, start, tick)
     }
     // The overflow list cascades as soon as its first item is within the span of the levels.
     return this.#cascade(
-      OVERFLOW,
-      Math.floor((this.#earliest[OVERFLOW] as number) / WHEEL_SPAN_MS) * WHEEL_SPAN_MS,
+      OVERFLOW_SLOT,
+      Math.floor((this.#earliestDueBySlot[OVERFLOW_SLOT] as number) / WHEEL_SPAN_MS) * WHEEL_SPAN_MS,
       tick,
     )
   }
@@ -331,8 +333,8 @@ export class TimingWheel<T> {
     let digits = tick
     for (let level = 0; level < LEVELS; level++) {
       digits = Math.floor(digits / SLOTS)
-      if (this.#block[level] === digits) return
-      this.#block[level] = digits
+      if (this.#tickPrefixByLevel[level] === digits) return
+      this.#tickPrefixByLevel[level] = digits
     }
   }
 
@@ -341,19 +343,19 @@ export class TimingWheel<T> {
     let count = 0
     while (count < max) {
       let node = 0
-      if (this.#runCount > 0) {
-        node = this.#runFirst()
+      if (this.#queueCount > 0) {
+        node = this.#peekQueue()
         const due = this.#due[node] as number
-        if (this.#lateCount > 0 && (this.#lateDue[0] as number) < due) node = 0
+        if (this.#heapCount > 0 && (this.#heapDue[0] as number) < due) node = 0
         else if (due > now) break
       }
       if (node !== 0) {
-        this.#runHead++
-        this.#runCount--
+        this.#queueHead++
+        this.#queueCount--
       } else {
-        if (this.#lateCount === 0 || (this.#lateDue[0] as number) > now) break
-        node = this.#late[0] as number
-        this.#removeLate(0)
+        if (this.#heapCount === 0 || (this.#heapDue[0] as number) > now) break
+        node = this.#heap[0] as number
+        this.#removeFromHeap(0)
       }
       out.push(this.#items[node] as T)
       this.#release(node)
@@ -364,59 +366,59 @@ export class TimingWheel<T> {
   }
 
   /** Returns the first node of the queue, which must not be empty. */
-  #runFirst(): number {
-    while (this.#run[this.#runHead] === 0) this.#runHead++
-    return this.#run[this.#runHead] as number
+  #peekQueue(): number {
+    while (this.#readyQueue[this.#queueHead] === 0) this.#queueHead++
+    return this.#readyQueue[this.#queueHead] as number
   }
 
   #resetQueueIfEmpty(): void {
-    if (this.#runCount > 0) return
-    this.#runHead = 0
-    this.#runEnd = 0
-    if (this.#lateCount === 0) this.#runTail = Number.NEGATIVE_INFINITY
+    if (this.#queueCount > 0) return
+    this.#queueHead = 0
+    this.#queueEnd = 0
+    if (this.#heapCount === 0) this.#queueLatestDue = Number.NEGATIVE_INFINITY
   }
 
-  #appendRun(node: number, due: number): void {
-    if (this.#runEnd === this.#run.length) this.#makeRoomInRun()
-    this.#run[this.#runEnd] = node
-    this.#prev[node] = this.#runEnd++
-    this.#next[node] = IN_RUN
-    this.#runCount++
-    this.#runTail = due
+  #appendToQueue(node: number, due: number): void {
+    if (this.#queueEnd === this.#readyQueue.length) this.#makeRoomInQueue()
+    this.#readyQueue[this.#queueEnd] = node
+    this.#prev[node] = this.#queueEnd++
+    this.#next[node] = IN_READY_QUEUE
+    this.#queueCount++
+    this.#queueLatestDue = due
   }
 
   /** Compacts the queue, and doubles its capacity if it is more than half full. */
-  #makeRoomInRun(): void {
-    const old = this.#run
-    if (this.#runCount > old.length / 2) this.#run = new Int32Array(old.length * 2)
+  #makeRoomInQueue(): void {
+    const old = this.#readyQueue
+    if (this.#queueCount > old.length / 2) this.#readyQueue = new Int32Array(old.length * 2)
     let end = 0
-    for (let i = this.#runHead; i < this.#runEnd; i++) {
+    for (let i = this.#queueHead; i < this.#queueEnd; i++) {
       const node = old[i] as number
       if (node === 0) continue
-      this.#run[end] = node
+      this.#readyQueue[end] = node
       this.#prev[node] = end++
     }
-    this.#runHead = 0
-    this.#runEnd = end
+    this.#queueHead = 0
+    this.#queueEnd = end
   }
 
-  #pushLate(node: number, due: number): void {
-    if (this.#lateCount === this.#late.length) {
-      this.#late = copyInto(this.#late, new Int32Array(this.#lateCount * 2))
-      this.#lateDue = copyInto(this.#lateDue, new Float64Array(this.#lateCount * 2))
-      this.#lateSequence = copyInto(this.#lateSequence, new Float64Array(this.#lateCount * 2))
+  #pushToHeap(node: number, due: number): void {
+    if (this.#heapCount === this.#heap.length) {
+      this.#heap = copyInto(this.#heap, new Int32Array(this.#heapCount * 2))
+      this.#heapDue = copyInto(this.#heapDue, new Float64Array(this.#heapCount * 2))
+      this.#heapSequence = copyInto(this.#heapSequence, new Float64Array(this.#heapCount * 2))
     }
-    this.#next[node] = IN_LATE
-    this.#siftUp(this.#lateCount++, node, due, this.#sequence++)
+    this.#next[node] = IN_HEAP
+    this.#siftUp(this.#heapCount++, node, due, this.#sequence++)
   }
 
   /** Removes the heap entry at index `at`. */
-  #removeLate(at: number): void {
-    const last = --this.#lateCount
+  #removeFromHeap(at: number): void {
+    const last = --this.#heapCount
     if (at === last) return
-    const node = this.#late[last] as number
-    const due = this.#lateDue[last] as number
-    const sequence = this.#lateSequence[last] as number
+    const node = this.#heap[last] as number
+    const due = this.#heapDue[last] as number
+    const sequence = this.#heapSequence[last] as number
     let hole = at
     for (;;) {
       let child = 2 * hole + 1
@@ -424,16 +426,16 @@ export class TimingWheel<T> {
       const right = child + 1
       if (
         right < last &&
-        this.#isBefore(right, this.#lateDue[child] as number, this.#lateSequence[child] as number)
+        this.#isBefore(right, this.#heapDue[child] as number, this.#heapSequence[child] as number)
       ) {
         child = right
       }
       if (!this.#isBefore(child, due, sequence)) break
-      this.#setLate(
+      this.#setHeapEntry(
         hole,
-        this.#late[child] as number,
-        this.#lateDue[child] as number,
-        this.#lateSequence[child] as number,
+        this.#heap[child] as number,
+        this.#heapDue[child] as number,
+        this.#heapSequence[child] as number,
       )
       hole = child
     }
@@ -444,24 +446,24 @@ export class TimingWheel<T> {
     let hole = from
     while (hole > 0) {
       const parent = (hole - 1) >> 1
-      const parentDue = this.#lateDue[parent] as number
-      const parentSequence = this.#lateSequence[parent] as number
+      const parentDue = this.#heapDue[parent] as number
+      const parentSequence = this.#heapSequence[parent] as number
       if (parentDue < due || (parentDue === due && parentSequence < sequence)) break
-      this.#setLate(hole, this.#late[parent] as number, parentDue, parentSequence)
+      this.#setHeapEntry(hole, this.#heap[parent] as number, parentDue, parentSequence)
       hole = parent
     }
-    this.#setLate(hole, node, due, sequence)
+    this.#setHeapEntry(hole, node, due, sequence)
   }
 
   #isBefore(at: number, due: number, sequence: number): boolean {
-    const other = this.#lateDue[at] as number
-    return other < due || (other === due && (this.#lateSequence[at] as number) < sequence)
+    const other = this.#heapDue[at] as number
+    return other < due || (other === due && (this.#heapSequence[at] as number) < sequence)
   }
 
-  #setLate(at: number, node: number, due: number, sequence: number): void {
-    this.#late[at] = node
-    this.#lateDue[at] = due
-    this.#lateSequence[at] = sequence
+  #setHeapEntry(at: number, node: number, due: number, sequence: number): void {
+    this.#heap[at] = node
+    this.#heapDue[at] = due
+    this.#heapSequence[at] = sequence
     this.#prev[node] = at
   }
 

@@ -3,16 +3,16 @@
 import { Type } from '../../lib/json-schema.ts'
 import type { Inbox } from '../../model/wire/backup.ts'
 import { route } from '../route.ts'
-import { after, CURSOR, text } from '../schemas/shared.ts'
+import { CURSOR, cursorParam, text } from '../schemas/shared.ts'
 
-const internal = (what: string) => Type.Array(Type.Unknown(), `${what}, in an internal format`)
+const opaqueArraySchema = (what: string) => Type.Array(Type.Unknown(), `${what}, in an internal format`)
 
 export const BACKUP_ROUTES = [
   route('POST /v1/backups', 'openBackup', {
     role: 'viewer',
     summary: 'Start a backup',
     description: 'Takes consistent snapshots on all nodes. Used by `carillon backup`.',
-    answer: Type.Object({ id: Type.String(), snapshots: internal('the snapshot of each node') }),
+    answer: Type.Object({ id: Type.String(), snapshots: opaqueArraySchema('the snapshot of each node') }),
     handle: (node, { signal }) => node.openBackup({ signal }),
   }),
   route('GET /v1/backups/{id}', 'readBackup', {
@@ -20,14 +20,14 @@ export const BACKUP_ROUTES = [
     summary: "Read a page of one node's backup snapshot",
     query: {
       node: text(200, 'the node that has the snapshot'),
-      after: after(300),
+      after: cursorParam(300),
       piece: text(255, 'the id of one chunk of a large step result, to read only that chunk'),
     },
     answer: Type.Object({
-      tasks: internal('tasks'),
-      notices: internal('pending messages between parent and child tasks'),
-      completions: internal('the dependencies (`when`) that have already completed'),
-      lastRuns: internal('the latest run of each task, if it is missing from the run history'),
+      tasks: opaqueArraySchema('tasks'),
+      notices: opaqueArraySchema('pending messages between parent and child tasks'),
+      completions: opaqueArraySchema('the dependencies (`when`) that have already completed'),
+      lastRuns: opaqueArraySchema('the latest run of each task, if it is missing from the run history'),
       after: CURSOR,
     }),
     handle: (node, { id, query, signal }) =>
@@ -45,7 +45,7 @@ export const BACKUP_ROUTES = [
     description:
       'Restores undelivered messages between parent and child tasks, and the list of completed dependencies (`when`) of each task. Used by `carillon restore`.',
     body: Type.Closed({
-      notices: Type.Optional(internal('pending messages between parent and child tasks')),
+      notices: Type.Optional(opaqueArraySchema('pending messages between parent and child tasks')),
       when: Type.Optional(
         Type.Any('the dependencies (`when`) that have already completed, in an internal format'),
       ),

@@ -12,7 +12,7 @@ import {
 } from '../../model/task/schedule/calendars/report.ts'
 import type { Skipped } from '../../model/task/views.ts'
 import { route } from '../route.ts'
-import { instant, orNull } from '../schemas/shared.ts'
+import { orNull, timestampSchema } from '../schemas/shared.ts'
 
 const CALENDAR = Type.Object({
   name: Type.String(),
@@ -22,7 +22,7 @@ const CALENDAR = Type.Object({
     "days or time ranges, each with an optional title, such as '2030-12-25 Christmas'",
   ),
   hours: Type.Array(Type.String(), "weekly time windows, such as 'mon-fri 09:00-17:00'"),
-  endsAt: orNull(instant("end of the calendar's last date")),
+  endsAt: orNull(timestampSchema("end of the calendar's last date")),
 } satisfies Fields<CalendarView>)
 
 const EVENT_GROUP = {
@@ -32,7 +32,7 @@ const EVENT_GROUP = {
   categories: Type.Array(Type.String()),
 } satisfies Fields<EventGroup>
 
-const REPORT = Type.Object({
+const IMPORT_REPORT_SCHEMA = Type.Object({
   taken: Type.Array(Type.Object(EVENT_GROUP)),
   leftOut: Type.Array(Type.Object({ ...EVENT_GROUP, reason: Type.Enum(LEFT_OUT_REASONS) })),
   warnings: Type.Array(Type.String()),
@@ -55,7 +55,7 @@ export const CALENDAR_ROUTES = [
     answer: Type.Object({
       id: Type.String(),
       instants: Type.Array(Type.Number(), 'the first 100 occurrences that were skipped, or restored by undo'),
-      nextAt: orNull(instant('the next occurrence that will run')),
+      nextAt: orNull(timestampSchema('the next occurrence that will run')),
     } satisfies Fields<Skipped>),
     handle: (node, { id, body: { at, ...more }, signal, requestId }) =>
       node.skip(id, at as Instant | undefined, { ...(more as SkipOptions), signal, requestId }),
@@ -72,7 +72,7 @@ export const CALENDAR_ROUTES = [
     description: 'The `report` in the response lists the iCalendar events that were imported or left out.',
     body: CALENDAR_OPTIONS,
     isCheckedByCall: true,
-    answer: Type.Object({ ...CALENDAR.properties, report: Type.Optional(REPORT) }),
+    answer: Type.Object({ ...CALENDAR.properties, report: Type.Optional(IMPORT_REPORT_SCHEMA) }),
     handle: (node, { id, body, signal }) => node.calendars.set(id, body, { signal }),
   }),
   route('DELETE /v1/calendars/{name}', 'removeCalendar', {

@@ -4,9 +4,9 @@ import { Type } from '../../lib/json-schema.ts'
 import { DURATION } from '../../model/task/options/schema.ts'
 import { route } from '../route.ts'
 import { MEMBER, orNull, text } from '../schemas/shared.ts'
-import { DRAIN, FREEZE, RING } from '../schemas/views.ts'
+import { DRAIN_PROGRESS_SCHEMA, FREEZE, RING } from '../schemas/views.ts'
 
-const SILENT = Type.Array(Type.String(), 'nodes that have not confirmed the change')
+const UNCONFIRMED_NODES_SCHEMA = Type.Array(Type.String(), 'nodes that have not confirmed the change')
 
 export const MESH_ROUTES = [
   route('POST /v1/freeze', 'freeze', {
@@ -31,14 +31,17 @@ export const MESH_ROUTES = [
       isStill: Type.Boolean('true if every node has confirmed the freeze and no handler is running'),
       running: Type.Integer('number of attempts in flight'),
       runs: Type.Array(Type.String(), 'ids of some runs in flight'),
-      silent: SILENT,
+      silent: UNCONFIRMED_NODES_SCHEMA,
     }),
     handle: (node, { signal }) => node.frozen({ signal }),
   }),
   route('POST /v1/thaw', 'thaw', {
     role: 'operator',
     summary: 'End the freeze',
-    answer: Type.Object({ thawed: Type.Boolean('false if the mesh was not frozen'), silent: SILENT }),
+    answer: Type.Object({
+      thawed: Type.Boolean('false if the mesh was not frozen'),
+      silent: UNCONFIRMED_NODES_SCHEMA,
+    }),
     handle: (node, { signal }) => node.thaw({ signal }),
   }),
   route('GET /v1/members', 'members', {
@@ -95,7 +98,7 @@ export const MESH_ROUTES = [
     summary: 'Drain this node',
     description:
       "Starts moving this node's tasks to other nodes, after which the node leaves the mesh. Repeat the request to read the progress.",
-    answer: DRAIN,
+    answer: DRAIN_PROGRESS_SCHEMA,
     handle: (node, { signal }) => node.drain({ signal }),
   }),
 ]

@@ -5,7 +5,7 @@ import { ALERT_OPTIONS, type AlertView } from '../../engine/alerts/options.ts'
 import { type Fields, Type } from '../../lib/json-schema.ts'
 import { ALERT_KINDS } from '../../model/task/alert.ts'
 import { route } from '../route.ts'
-import { CALLER, KEY, NEW_KEY, orNull } from '../schemas/shared.ts'
+import { ACCESS_KEY_SCHEMA, CALLER, NEW_ACCESS_KEY_SCHEMA, orNull } from '../schemas/shared.ts'
 import { STATUS } from '../schemas/views.ts'
 
 export const STATUS_ROUTES = [
@@ -43,15 +43,15 @@ export const ACCESS_ROUTES = [
     role: 'admin',
     summary: 'List access keys',
     description: 'The secret values are not included.',
-    answer: Type.Object({ keys: Type.Array(KEY) }),
+    answer: Type.Object({ keys: Type.Array(ACCESS_KEY_SCHEMA) }),
     handle: async node => ({ keys: await node.keys.list() }),
   }),
   route('POST /v1/keys', 'addKey', {
     role: 'admin',
     summary: 'Create an access key',
-    body: NEW_KEY,
+    body: NEW_ACCESS_KEY_SCHEMA,
     answer: Type.Object({
-      ...KEY.properties,
+      ...ACCESS_KEY_SCHEMA.properties,
       key: Type.String('the secret bearer token, returned only in this response'),
     }),
     handle: (node, { body }) => node.keys.add(body),

@@ -12,34 +12,44 @@ import type { RunView } from '../../model/task/views.ts'
 import type { CallResponses } from '../../model/wire/calls.ts'
 import { EVENT_TYPES, type EventType } from '../../model/wire/events.ts'
 import type { CopiedRuns } from '../../model/wire/history.ts'
-import { HISTORY_ROLE } from '../contract.ts'
+import { RESTORE_HISTORY_ROLE } from '../contract.ts'
 import * as failures from '../failures.ts'
 import { type NodeCalls, route } from '../route.ts'
-import { after, BY_NAME, BY_TAG, CURSOR, EVENT, limit, orNull, PAGE_MAX, text } from '../schemas/shared.ts'
+import {
+  CURSOR,
+  cursorParam,
+  EVENT,
+  HANDLER_FILTER_PARAM,
+  limit,
+  orNull,
+  PAGE_SIZE_MAX,
+  TAG_FILTER_PARAM,
+  text,
+} from '../schemas/shared.ts'
 import { EXPLANATION, RUN, RUN_COUNT } from '../schemas/views.ts'
 
-const RUNS = Type.Object({ runs: Type.Array(RUN), after: CURSOR })
-const PERIOD = {
+const RUNS_PAGE_SCHEMA = Type.Object({ runs: Type.Array(RUN), after: CURSOR })
+const PERIOD_QUERY_PARAMS = {
   since: text(60, 'a timestamp or a duration before now, such as 24h: only runs that finished since then'),
   until: text(60, 'a timestamp or a duration before now: only runs that finished before then'),
-  name: BY_NAME,
+  name: HANDLER_FILTER_PARAM,
 }
-const stored = (what: string) => Type.Array(Type.Unknown(), `${what}, in an internal format`)
-const COPY = {
-  runs: stored('runs with their attempts and log lines'),
+const opaqueArraySchema = (what: string) => Type.Array(Type.Unknown(), `${what}, in an internal format`)
+const HISTORY_EXPORT_FIELDS = {
+  runs: opaqueArraySchema('runs with their attempts and log lines'),
   starts: Type.Any('the nodes that recorded the runs'),
-  counts: stored('hourly counts (first page only)'),
-  successes: Type.Optional(stored('the last success of each recurring task (first page only)')),
+  counts: opaqueArraySchema('hourly counts (first page only)'),
+  successes: Type.Optional(opaqueArraySchema('the last success of each recurring task (first page only)')),
 }
 
 export const RUN_ROUTES = [
   route('GET /v1/tasks/{id}/runs', 'runs', {
     role: 'viewer',
     summary: "List a task's runs, newest first",
-    query: { limit: limit('runs per page, 100 by default'), after: after(300) },
-    answer: RUNS,
+    query: { limit: limit('runs per page, 100 by default'), after: cursorParam(300) },
+    answer: RUNS_PAGE_SCHEMA,
     async handle(node, { id, query: { limit = 100, after }, signal }) {
-      const fetchLimit = after === undefined ? Math.min(limit + 1, PAGE_MAX) : PAGE_MAX
+      const fetchLimit = after === undefined ? Math.min(limit + 1, PAGE_SIZE_MAX) : PAGE_SIZE_MAX
       return runsPage(await node.runs(id, { limit: fetchLimit, signal }), limit, after)
     },
   }),
@@ -49,9 +59,9 @@ export const RUN_ROUTES = [
     description:
       'Returns a page of finished runs of all tasks, newest first. To get the next page, pass the `after` value of the response.',
     query: {
-      ...PERIOD,
+      ...PERIOD_QUERY_PARAMS,
       state: Type.Optional(Type.Enum(RUN_ENDS, `one of ${RUN_ENDS.join(', ')}`)),
-      tag: BY_TAG,
+      tag: TAG_FILTER_PARAM,
       task: text(256, 'a task id, or part of a task id'),
       key: text(512, 'the idempotency key of the task'),
       node: text(200, 'the id or id suffix of the node that executed the run'),
@@ -62,9 +72,9 @@ export const RUN_ROUTES = [
         ),
       ),
       limit: limit('runs per page, 100 by default'),
-      after: after(600),
+      after: cursorParam(600),
     },
-    answer: RUNS,
+    answer: RUNS_PAGE_SCHEMA,
     async handle(node, { query: { limit = 100, after, retried, ...filter }, signal }) {
       const retriedFilter = retried === undefined ? {} : { retried: retried === 'true' }
       const page = await node.runs({ ...filter, ...retriedFilter, limit, cursor: after, signal }).page()
@@ -75,7 +85,7 @@ export const RUN_ROUTES = [
     role: 'viewer',
     summary: 'Count finished runs by handler and hour',
     description: 'The counts include runs whose details are no longer retained.',
-    query: PERIOD,
+    query: PERIOD_QUERY_PARAMS,
     answer: Type.Object({ counts: Type.Array(RUN_COUNT) }),
     handle: async (node, { query, signal }) => ({ counts: await node.runs({ ...query, signal }).counts() }),
   }),
@@ -83,16 +93,16 @@ export const RUN_ROUTES = [
     role: 'viewer',
     summary: 'Export a page of run history',
     description: 'Returns runs in their storage format. Used by `carillon backup`.',
-    query: { after: after(600) },
-    answer: Type.Object({ ...COPY, after: CURSOR }),
+    query: { after: cursorParam(600) },
+    answer: Type.Object({ ...HISTORY_EXPORT_FIELDS, after: CURSOR }),
     handle: (node, { query, signal }) => node.copyHistory(query.after, { signal }),
   }),
   route('POST /v1/runs/copy', 'restoreHistory', {
-    role: HISTORY_ROLE,
+    role: RESTORE_HISTORY_ROLE,
     summary: 'Upload a batch of exported run history',
     description:
       'Accepts a page from `GET /v1/runs/copy`. Existing runs stay unchanged. Used by `carillon restore`.',
-    body: Type.Closed(COPY),
+    body: Type.Closed(HISTORY_EXPORT_FIELDS),
     answer: Type.Object({}),
     async handle(node, { body, signal }) {
       await node.restoreHistory({ ...body, after: null } as CopiedRuns, { signal })
@@ -153,7 +163,7 @@ export const FAILURE_ROUTES = [
     role: 'viewer',
     summary: 'List permanent failures, grouped by error',
     query: failures.FAILURE_FILTER,
-    answer: failures.FAILURES,
+    answer: failures.FAILURES_SCHEMA,
     handle: (node, { query, signal }) => failures.groupFailures(node, query, { signal }),
   }),
   route('POST /v1/failures/retry', 'retryFailures', {
@@ -162,9 +172,9 @@ export const FAILURE_ROUTES = [
     description:
       'Each request retries one page of tasks. Repeat the request with the `after` value of the response until that value is null. The body is the same as for retrying a single task. With `ignoreStepChanges`, only workflows whose recorded steps no longer match their handler are retried.',
     query: failures.RETRY_FILTER,
-    body: failures.RETRY_CHANGE,
+    body: failures.RETRY_BODY_SCHEMA,
     isBodyOptional: true,
-    answer: failures.RETRIED,
+    answer: failures.RETRY_RESULT_SCHEMA,
     handle: (node, { query, body, signal }) => failures.retryFailures(node, query, body, { signal }),
   }),
 ]

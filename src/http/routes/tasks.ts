@@ -10,27 +10,27 @@ import { TASK_SCHEMA, type TaskOptions } from '../../model/task/options/options.
 import { BACKFILL_SCHEMA, invalid } from '../../model/task/options/schema.ts'
 import type { OccurrenceSpec } from '../../model/task/schedule/recurrence.ts'
 import { TASK_STATES } from '../../model/task/states.ts'
-import { IDS_MAX, IMPORT_ROLE, TASKS_MAX } from '../contract.ts'
+import { IDS_PER_REQUEST_MAX, IMPORT_ROLE, TASKS_PER_REQUEST_MAX } from '../contract.ts'
 import { errorBody } from '../error-responses.ts'
-import { RETRY_CHANGE } from '../failures.ts'
+import { RETRY_BODY_SCHEMA } from '../failures.ts'
 import { type BulkOperation, collectRejections, route } from '../route.ts'
 import {
-  after,
-  BY_NAME,
-  BY_TAG,
   CURSOR,
+  cursorParam,
   ERROR,
+  HANDLER_FILTER_PARAM,
   limit,
   REJECTED_IDS,
-  SCHEDULED,
+  SCHEDULED_TASK_SCHEMA,
+  TAG_FILTER_PARAM,
   text,
 } from '../schemas/shared.ts'
 import { BACKFILL, TASK } from '../schemas/views.ts'
 
-const SCHEDULED_ALL = Type.Object({
-  tasks: Type.Array(Type.Union([SCHEDULED, ERROR]), 'one result per task, in request order'),
+const BATCH_RESULT_SCHEMA = Type.Object({
+  tasks: Type.Array(Type.Union([SCHEDULED_TASK_SCHEMA, ERROR]), 'one result per task, in request order'),
 })
-const STARTED_RUN = Type.Object({ id: Type.String(), run: Type.String() })
+const TASK_AND_RUN_ID_SCHEMA = Type.Object({ id: Type.String(), run: Type.String() })
 
 export const TASK_ROUTES = [
   route('POST /v1/tasks', 'schedule', {
@@ -44,17 +44,20 @@ export const TASK_ROUTES = [
     description:
       'The body is a task or an array of tasks, with the same options as `schedule()`. If your application defines its recurring tasks at every start, send the header `carillon-origin: program`. The dashboard then shows that those tasks are defined in code.',
     isRepeatable: true,
-    body: Type.Union([TASK_SCHEMA, Type.Array(TASK_SCHEMA, { minItems: 1, maxItems: TASKS_MAX })]),
+    body: Type.Union([
+      TASK_SCHEMA,
+      Type.Array(TASK_SCHEMA, { minItems: 1, maxItems: TASKS_PER_REQUEST_MAX }),
+    ]),
     isCheckedByCall: true,
-    answer: Type.Union([SCHEDULED, SCHEDULED_ALL]),
+    answer: Type.Union([SCHEDULED_TASK_SCHEMA, BATCH_RESULT_SCHEMA]),
     async handle(node, { body, signal, requestId, origin }) {
       if (!Array.isArray(body)) {
         const [answer] = await node.scheduleEach([body as TaskOptions], { signal, requestId }, origin)
         if (answer instanceof Error) throw answer
         return answer as ScheduledBody
       }
-      if (body.length === 0 || body.length > TASKS_MAX)
-        throw invalid('the body', `an array of ${body.length}`, `1 to ${TASKS_MAX} tasks`)
+      if (body.length === 0 || body.length > TASKS_PER_REQUEST_MAX)
+        throw invalid('the body', `an array of ${body.length}`, `1 to ${TASKS_PER_REQUEST_MAX} tasks`)
       const answers = await node.scheduleEach(body as TaskOptions[], { signal, requestId }, origin)
       return { tasks: answers.map(each => (each instanceof CarillonError ? errorBody(each) : each)) }
     },
@@ -65,7 +68,7 @@ export const TASK_ROUTES = [
     isRepeatable: true,
     body: TASK_SCHEMA,
     isCheckedByCall: true,
-    answer: SCHEDULED_ALL,
+    answer: BATCH_RESULT_SCHEMA,
     async handle(node, { body, signal, requestId }) {
       const tasks = await node.broadcast(body as TaskOptions, { signal, requestId })
       return { tasks: tasks.map(({ id, name, status, copies }) => ({ id, name, status, copies })) }
@@ -78,15 +81,15 @@ export const TASK_ROUTES = [
       'Returns a page of matching tasks. To get the next page, pass the `after` value of the response. With `whole=true`, each task includes its full internal state in `record`. To recreate the task, send `record` to `POST /v1/tasks` together with the task options.',
     query: {
       state: Type.Optional(Type.Enum(TASK_STATES, `one of ${TASK_STATES.join(', ')}`)),
-      name: BY_NAME,
-      tag: BY_TAG,
+      name: HANDLER_FILTER_PARAM,
+      tag: TAG_FILTER_PARAM,
       tenant: text(200, 'a tenant'),
       key: text(512, 'an idempotency key'),
       whole: Type.Optional(
         Type.Enum(['true'], "true, to include each task's full internal state for export"),
       ),
       limit: limit('tasks per page, 100 by default'),
-      after: after(300),
+      after: cursorParam(300),
     },
     answer: Type.Object({ tasks: Type.Array(TASK), after: CURSOR }),
     handle: (node, { query: { limit = 100, after, whole, ...filter }, signal }) =>
@@ -140,7 +143,7 @@ export const TASK_ROUTES = [
     summary: 'Run a task now',
     description: 'Starts an extra run. The schedule does not change.',
     isRepeatable: true,
-    answer: STARTED_RUN,
+    answer: TASK_AND_RUN_ID_SCHEMA,
     handle: async (node, { id, signal, requestId }) => ({
       id,
       run: await node.trigger(id, { signal, requestId }),
@@ -152,9 +155,9 @@ export const TASK_ROUTES = [
     description:
       'Pass a run id, or a task id to retry its latest failed or blocked run. For a one-off task, `payload` replaces the payload and `merge` patches it (RFC 7396). For a workflow, `from` reruns from a named step, and `ignoreStepChanges` resumes a run whose recorded steps no longer match the handler.',
     isRepeatable: true,
-    body: RETRY_CHANGE,
+    body: RETRY_BODY_SCHEMA,
     isBodyOptional: true,
-    answer: STARTED_RUN,
+    answer: TASK_AND_RUN_ID_SCHEMA,
     handle: async (node, { id, body, signal, requestId }) => ({
       id,
       run: await node.retry(id, { ...body, signal, requestId }),
@@ -192,7 +195,7 @@ export const TASK_ROUTES = [
       'an object { name, value }',
     ),
     advice: messageHint,
-    answer: STARTED_RUN,
+    answer: TASK_AND_RUN_ID_SCHEMA,
     handle: async (node, { id, body, signal, requestId }) => ({
       id,
       run: await node.send(id, body.name, body.value, { signal, requestId }),
@@ -239,11 +242,15 @@ function bulkRoute<Call extends BulkOperation>(call: Call, role: Role, verb: str
   const id = Type.String({ minLength: 1, maxLength: 255, description: 'a task id or run id' })
   return route(`POST /v1/each/${call}`, `${call}Each`, {
     role,
-    summary: `${verb} up to ${IDS_MAX} tasks`,
+    summary: `${verb} up to ${IDS_PER_REQUEST_MAX} tasks`,
     description:
       'The body is an array of ids, which succeed or fail independently. In the response, `done` counts the successes and `refused` lists the rejected ids with their errors.',
     isRepeatable: true,
-    body: Type.Array(id, { minItems: 1, maxItems: IDS_MAX, description: `an array of 1 to ${IDS_MAX} ids` }),
+    body: Type.Array(id, {
+      minItems: 1,
+      maxItems: IDS_PER_REQUEST_MAX,
+      description: `an array of 1 to ${IDS_PER_REQUEST_MAX} ids`,
+    }),
     answer: Type.Object({ done: Type.Integer(), refused: REJECTED_IDS }),
     async handle(node, { body, signal, requestId }) {
       const refused = await collectRejections(body, id => node[call](id, { signal, requestId }), signal)

@@ -11,26 +11,26 @@ import type { ScheduledBody } from '../../api/contracts/common-calls.ts'
 import { type Schema, type Static, Type } from '../../lib/json-schema.ts'
 import { EVENT_TYPES } from '../../model/wire/events.ts'
 
-export const PAGE_MAX = 1000
+export const PAGE_SIZE_MAX = 1000
 
 export const orNull = <T>(schema: Schema<T>): Schema<T | null> => Type.Union([schema, Type.Null()])
-export const instant = (description: string) => Type.Number(`${description}, epoch ms`)
+export const timestampSchema = (description: string) => Type.Number(`${description}, epoch ms`)
 export const text = (maxLength: number, description: string) =>
   Type.Optional(Type.String({ minLength: 1, maxLength, description }))
-export const limit = (text: string, max = PAGE_MAX) =>
+export const limit = (text: string, max = PAGE_SIZE_MAX) =>
   Type.Optional(
     Type.Integer({ minimum: 1, maximum: max, description: `a whole number from 1 to ${max}: ${text}` }),
   )
 
-export const HANDLER = Type.String('the handler name')
-export const STORE_STATE = Type.Enum(['live', 'away', 'gone'])
+export const HANDLER_NAME_SCHEMA = Type.String('the handler name')
+export const MEMBER_STATE_SCHEMA = Type.Enum(['live', 'away', 'gone'])
 /** The pagination cursor in list responses. */
 export const CURSOR = orNull(Type.String('the cursor of the next page, or null on the last page'))
 
 /** Common query parameters. */
-export const BY_NAME = text(200, 'the name of a handler')
-export const BY_TAG = text(100, 'a tag of 1 to 100 characters')
-export const after = (maxLength: number) => text(maxLength, 'the cursor from the previous page')
+export const HANDLER_FILTER_PARAM = text(200, 'the name of a handler')
+export const TAG_FILTER_PARAM = text(100, 'a tag of 1 to 100 characters')
+export const cursorParam = (maxLength: number) => text(maxLength, 'the cursor from the previous page')
 
 const code = Type.String('a stable error code, listed in the error reference')
 const message = Type.String('a human-readable message, which may change between versions')
@@ -40,14 +40,14 @@ export const ERROR = Type.Object({ error: Type.Object({ code, message, field }) 
 export type ErrorBody = Static<typeof ERROR>
 
 /** An error in the RFC 9457 problem details format. */
-export const PROBLEM = Type.Object({
+export const PROBLEM_DETAILS_SCHEMA = Type.Object({
   title: Type.String('the HTTP status text'),
   status: Type.Integer(),
   detail: message,
   code,
   field,
 })
-export type ProblemBody = Static<typeof PROBLEM>
+export type ProblemBody = Static<typeof PROBLEM_DETAILS_SCHEMA>
 
 /** The IDs that a bulk request rejected, with their errors. */
 export const REJECTED_IDS = Type.Array(
@@ -55,7 +55,7 @@ export const REJECTED_IDS = Type.Array(
 )
 export type RejectedIds = Static<typeof REJECTED_IDS>
 
-export const SCHEDULED = Type.Object({
+export const SCHEDULED_TASK_SCHEMA = Type.Object({
   id: Type.String(),
   name: Type.String(),
   status: Type.Enum(['created', 'replaced', 'exists']),
@@ -71,11 +71,11 @@ export const SCHEDULED = Type.Object({
 export const EVENT = Type.Object(
   {
     type: Type.Enum([...EVENT_TYPES, 'gap']),
-    at: instant('time of the event'),
+    at: timestampSchema('time of the event'),
     node: Type.String('the node that reported the event'),
     task: Type.Optional(Type.String()),
     run: Type.Optional(Type.String()),
-    name: Type.Optional(HANDLER),
+    name: Type.Optional(HANDLER_NAME_SCHEMA),
   },
   { additionalProperties: true },
 )
@@ -89,14 +89,14 @@ export const CALLER = Type.Object({
   role,
 }) satisfies Schema<ApiCaller>
 
-export const KEY = Type.Object({
+export const ACCESS_KEY_SCHEMA = Type.Object({
   name: Type.String(),
   role,
-  createdAt: instant('creation time'),
-  endsAt: orNull(instant('expiry time')),
+  createdAt: timestampSchema('creation time'),
+  endsAt: orNull(timestampSchema('expiry time')),
 }) satisfies Schema<AccessKeyView>
 
-export const NEW_KEY = Type.Closed(
+export const NEW_ACCESS_KEY_SCHEMA = Type.Closed(
   {
     name: Type.String({
       minLength: 1,
@@ -114,7 +114,7 @@ export const NEW_KEY = Type.Closed(
 export const MEMBER = Type.Object({
   node: Type.String(),
   store: Type.String(),
-  state: STORE_STATE,
+  state: MEMBER_STATE_SCHEMA,
   self: Type.Boolean('true for the node that served this request'),
   urls: Type.Array(Type.String(), "URLs of the node's HTTP API, in order of preference"),
 }) satisfies Schema<MemberApi>

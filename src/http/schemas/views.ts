@@ -11,7 +11,7 @@ import { ORIGINS } from '../../model/task/policy-text.ts'
 import { RUN_ENDS, RUN_STATES, TASK_STATES } from '../../model/task/states.ts'
 import type * as views from '../../model/task/views.ts'
 import { VERDICTS } from '../../model/task/views.ts'
-import { HANDLER, instant, orNull, STORE_STATE } from './shared.ts'
+import { HANDLER_NAME_SCHEMA, MEMBER_STATE_SCHEMA, orNull, timestampSchema } from './shared.ts'
 
 const NODE_NAME = Type.Optional(Type.String("the node's display name, by default its host or dyno name"))
 
@@ -24,40 +24,40 @@ const STEP = Type.Object(
   { additionalProperties: true },
 )
 
-const HOLD = Type.Object(
+const REPLAY_MISMATCH_SCHEMA = Type.Object(
   {
     why: Type.Enum(['step', 'tasks', 'end', 'version', 'pieces']),
     at: Type.String('the name of the step at which the run is blocked'),
     left: Type.Array(Type.String(), 'the first few recorded steps that the handler did not call'),
     count: Type.Integer('number of recorded steps that the handler did not call'),
     version: Type.Optional(Type.Integer('the handler version that started the run')),
-    since: instant('when the run became blocked'),
+    since: timestampSchema('when the run became blocked'),
     text: Type.String('a human-readable description of how the handler differs from the recorded steps'),
   } satisfies Fields<views.HoldView>,
   'present while the run is blocked because its recorded steps do not match the handler',
 )
 
 const BLOCKED_RUNS = Type.Object({
-  name: HANDLER,
+  name: HANDLER_NAME_SCHEMA,
   count: Type.Integer(),
   task: Type.String(),
   run: Type.String('the run that has been blocked longest'),
   text: Type.String('a human-readable description of how the handler differs from the recorded steps'),
-  since: instant('when that run became blocked'),
+  since: timestampSchema('when that run became blocked'),
 } satisfies Fields<views.HeldRuns>)
 
 export const RUN = Type.Object({
   id: Type.String('the run id, which is the idempotency key'),
   task: Type.String(),
-  name: HANDLER,
+  name: HANDLER_NAME_SCHEMA,
   state: Type.Enum(RUN_STATES),
-  scheduledAt: instant('scheduled time'),
+  scheduledAt: timestampSchema('scheduled time'),
   manual: Type.Boolean('true if the run was triggered manually'),
   backfillOf: Type.Optional(Type.String('the id of the recurring task that this run backfills')),
   attempt: Type.Integer('attempts started so far'),
-  startedAt: orNull(instant('start of the latest attempt')),
-  endedAt: orNull(instant('end time')),
-  retryAt: orNull(instant('start of the next attempt')),
+  startedAt: orNull(timestampSchema('start of the latest attempt')),
+  endedAt: orNull(timestampSchema('end time')),
+  retryAt: orNull(timestampSchema('start of the next attempt')),
   result: Type.Optional(Type.Unknown()),
   error: Type.Optional(
     Type.Object({
@@ -73,8 +73,8 @@ export const RUN = Type.Object({
   node: Type.Optional(Type.String('the node that executed the run, if known')),
   worker: Type.Optional(Type.String('the process that executed the run')),
   latenessMs: Type.Optional(Type.Number('delay between the scheduled time and the start, ms')),
-  wakeAt: Type.Optional(orNull(instant('when the waiting run resumes automatically'))),
-  held: Type.Optional(HOLD),
+  wakeAt: Type.Optional(orNull(timestampSchema('when the waiting run resumes automatically'))),
+  held: Type.Optional(REPLAY_MISMATCH_SCHEMA),
   steps: Type.Optional(Type.Array(STEP, "the workflow's finished and pending steps")),
 } satisfies Fields<views.RunView>)
 
@@ -95,13 +95,13 @@ const POLICY = Type.Object(
 
 const LAST_RUN = {
   state: Type.Enum(RUN_ENDS),
-  endedAt: instant('end time'),
+  endedAt: timestampSchema('end time'),
   failures: Type.Integer('failed runs since the last success, capped at 20'),
 } satisfies Fields<views.LastRun>
 
 export const TASK = Type.Object({
   id: Type.String(),
-  name: HANDLER,
+  name: HANDLER_NAME_SCHEMA,
   state: Type.Enum(TASK_STATES),
   schedule: Type.Object({ kind: Type.Enum(['at', 'every', 'cron']) }, { additionalProperties: true }),
   policy: POLICY,
@@ -110,9 +110,9 @@ export const TASK = Type.Object({
   keyTtlMs: Type.Optional(
     Type.Integer('how long the idempotency key prevents duplicates after the task finishes, ms'),
   ),
-  createdAt: instant('creation time'),
-  nextAt: orNull(instant('the next occurrence')),
-  lastAt: orNull(instant('the latest occurrence that has become due')),
+  createdAt: timestampSchema('creation time'),
+  nextAt: orNull(timestampSchema('the next occurrence')),
+  lastAt: orNull(timestampSchema('the latest occurrence that has become due')),
   occurrences: Type.Integer('scheduled occurrences so far'),
   open: Type.Array(RUN, 'runs that have not ended, oldest first'),
   waitsFor: Type.Optional(
@@ -130,7 +130,7 @@ export const TASK = Type.Object({
   lastRun: Type.Optional(Type.Object(LAST_RUN, 'the latest finished run of a recurring task')),
   lastSuccess: Type.Optional(
     Type.Object(
-      { startedAt: instant('start time'), endedAt: instant('end time') },
+      { startedAt: timestampSchema('start time'), endedAt: timestampSchema('end time') },
       'the latest successful run of a recurring task, retained as long as the task exists',
     ),
   ),
@@ -145,7 +145,7 @@ export const BACKFILL = Type.Object({
   concurrency: Type.Integer(),
   instants: Type.Array(
     Type.Object({
-      at: instant('time of the occurrence'),
+      at: timestampSchema('time of the occurrence'),
       id: Type.String('the id of the one-off task that runs the occurrence'),
       state: Type.Enum(
         ['new', ...TASK_STATES],
@@ -156,7 +156,10 @@ export const BACKFILL = Type.Object({
   ),
   leftOut: Type.Optional(
     Type.Array(
-      Type.Object({ at: instant('an occurrence excluded by a calendar or a skip'), why: Type.String() }),
+      Type.Object({
+        at: timestampSchema('an occurrence excluded by a calendar or a skip'),
+        why: Type.String(),
+      }),
     ),
   ),
 } satisfies Fields<views.BackfillView>)
@@ -164,8 +167,8 @@ export const BACKFILL = Type.Object({
 const count = Type.Integer({ minimum: 0 })
 
 export const RUN_COUNT = Type.Object({
-  hour: instant('beginning of the hour'),
-  name: HANDLER,
+  hour: timestampSchema('beginning of the hour'),
+  name: HANDLER_NAME_SCHEMA,
   ...{ completed: count, failed: count, cancelled: count, missed: count, skipped: count, unknown: count },
 } satisfies Fields<views.RunCount>)
 
@@ -173,8 +176,8 @@ const ATTEMPT = Type.Object({
   attempt: Type.Integer(),
   node: Type.String(),
   worker: Type.String(),
-  startedAt: orNull(instant('start time')),
-  endedAt: orNull(instant('end time')),
+  startedAt: orNull(timestampSchema('start time')),
+  endedAt: orNull(timestampSchema('end time')),
   end: Type.String(),
   latenessMs: orNull(Type.Number()),
   error: Type.Optional(Type.String()),
@@ -182,15 +185,15 @@ const ATTEMPT = Type.Object({
 
 export const EXPLANATION = Type.Object({
   task: Type.String(),
-  name: HANDLER,
-  at: orNull(instant('the scheduled time that this explanation is about')),
+  name: HANDLER_NAME_SCHEMA,
+  at: orNull(timestampSchema('the scheduled time that this explanation is about')),
   verdict: Type.Enum(VERDICTS),
   reasons: Type.Array(
     Type.Object({ code: Type.String('a stable reason code'), text: Type.String('a human-readable reason') }),
   ),
   run: orNull(RUN),
   attempts: Type.Array(ATTEMPT),
-  nextAt: orNull(instant("the task's next occurrence")),
+  nextAt: orNull(timestampSchema("the task's next occurrence")),
   owner: Type.String('the node responsible for scheduling the task'),
   ownerThen: orNull(
     Type.String('the node that was responsible for the task at that time, or null if unknown'),
@@ -201,7 +204,7 @@ export const EXPLANATION = Type.Object({
 
 const RING_NODE = Type.Object({
   node: Type.String(),
-  stores: Type.Array(Type.Object({ store: Type.String(), state: STORE_STATE })),
+  stores: Type.Array(Type.Object({ store: Type.String(), state: MEMBER_STATE_SCHEMA })),
   name: NODE_NAME,
   weight: Type.Integer(),
   owned: Type.Integer('number of hash ranges (groups of tasks) that the node schedules'),
@@ -209,10 +212,10 @@ const RING_NODE = Type.Object({
   share: Type.Number('fraction of all hash ranges (groups of tasks) that the node schedules, from 0 to 1'),
 } satisfies Fields<views.RingView['nodes'][number]>)
 
-const RANGE_STORE = Type.Object({
+const RANGE_REPLICA_SCHEMA = Type.Object({
   store: Type.String(),
   node: Type.String(),
-  state: STORE_STATE,
+  state: MEMBER_STATE_SCHEMA,
   acts: Type.Boolean(),
   ready: orNull(Type.Boolean('true if the replica has caught up')),
 } satisfies Fields<views.RangeView['list'][number]>)
@@ -229,10 +232,12 @@ export const RING = Type.Object({
     'for each hash range (group of tasks), the index in `nodes` of the node that schedules it, or null if none does',
   ),
   unowned: Type.Integer('number of hash ranges (groups of tasks) that no node is scheduling'),
-  range: orNull(Type.Object({ id: Type.String(), range: Type.Integer(), list: Type.Array(RANGE_STORE) })),
+  range: orNull(
+    Type.Object({ id: Type.String(), range: Type.Integer(), list: Type.Array(RANGE_REPLICA_SCHEMA) }),
+  ),
 } satisfies Fields<views.RingView>)
 
-export const DRAIN = Type.Object({
+export const DRAIN_PROGRESS_SCHEMA = Type.Object({
   step: Type.Enum(['ranges', 'runs', 'copies', 'leaving', 'left']),
   acting: Type.Integer('number of hash ranges (groups of tasks) that the node still schedules'),
   running: Type.Integer('number of attempts still running on the node'),
@@ -241,18 +246,18 @@ export const DRAIN = Type.Object({
 
 const MEMBER_REPORT = {
   version: Type.Optional(Type.String('the Carillon version')),
-  startedAt: instant('when the node started'),
+  startedAt: timestampSchema('when the node started'),
   queued: Type.Integer(),
   running: Type.Integer(),
   copying: Type.Integer('number of hash ranges (groups of tasks) being copied to or from the node'),
   isStandIn: Type.Optional(Type.Boolean('true if another process has taken over for this failed node')),
 } satisfies Fields<views.StoreTold>
 
-const STORE = Type.Object({
+const MEMBER_STATUS_SCHEMA = Type.Object({
   store: Type.String(),
   node: Type.String(),
   boot: Type.Integer(),
-  state: STORE_STATE,
+  state: MEMBER_STATE_SCHEMA,
   suspect: Type.Boolean(),
   name: NODE_NAME,
   zone: Type.String(),
@@ -264,7 +269,7 @@ const STORE = Type.Object({
   ),
 } satisfies Fields<views.MeshView['stores'][number]>)
 
-const STRICT = Type.Object(
+const RAFT_GROUP_SCHEMA = Type.Object(
   { voters: Type.Array(Type.String()), leader: orNull(Type.String()), missed: Type.Array(Type.String()) },
   'the Raft group that coordinates at-most-once and exactly-once tasks',
 )
@@ -286,37 +291,37 @@ const MESH = Type.Object({
     ),
     copying: Type.Integer('number of hash ranges (groups of tasks) being copied to or from the node'),
   } satisfies Fields<views.MeshView['ranges']>),
-  stores: Type.Array(STORE),
-  strict: Type.Optional(orNull(STRICT)),
+  stores: Type.Array(MEMBER_STATUS_SCHEMA),
+  strict: Type.Optional(orNull(RAFT_GROUP_SCHEMA)),
   isKeptOnce: Type.Optional(Type.Boolean('true if all members share one database')),
-  draining: orNull(DRAIN),
+  draining: orNull(DRAIN_PROGRESS_SCHEMA),
   refusals: Type.Array(Type.Object({ code: Type.String(), line: Type.String() })),
 } satisfies Fields<views.MeshView>)
 
 // --- The status of a node.
 
-const PROCESS = Type.Object({
+const WORKER_PROCESS_SCHEMA = Type.Object({
   label: Type.String('a label that routes tasks to this process only'),
   handlers: Type.Array(Type.String()),
 } satisfies Fields<views.ProcessView>)
 
-const HANGING = Type.Object({
+const STALLED_RUN_SCHEMA = Type.Object({
   run: Type.String('the stalled run that has been running longest'),
   task: Type.String(),
-  name: HANDLER,
+  name: HANDLER_NAME_SCHEMA,
   label: Type.String("the task's display name"),
   recurring: Type.Boolean(),
   count: Type.Integer('number of stalled runs of the task or handler'),
-  startedAt: instant('start time'),
+  startedAt: timestampSchema('start time'),
   usualMs: Type.Optional(Type.Number('the typical duration of these runs, ms')),
-  succeededAt: Type.Optional(instant("the task's last success")),
+  succeededAt: Type.Optional(timestampSchema("the task's last success")),
   behind: Type.Integer('number of occurrences that became due while the run was stalled'),
   node: Type.Optional(Type.String()),
   worker: Type.Optional(Type.String()),
 } satisfies Fields<HangingRun>)
 
-const LIMIT = Type.Object({
-  name: HANDLER,
+const HANDLER_LIMIT_SCHEMA = Type.Object({
+  name: HANDLER_NAME_SCHEMA,
   per: Type.Optional(Type.Enum(['tenant'])),
   concurrency: Type.Optional(Type.Integer()),
   rate: Type.Optional(Type.String()),
@@ -326,8 +331,8 @@ const LIMIT = Type.Object({
 } satisfies Fields<views.LimitView>)
 
 export const FREEZE = Type.Object({
-  since: instant('when the freeze started'),
-  until: instant('when the freeze expires'),
+  since: timestampSchema('when the freeze started'),
+  until: timestampSchema('when the freeze expires'),
   why: Type.Optional(Type.String()),
 } satisfies Fields<FreezeView>)
 
@@ -340,9 +345,9 @@ export const STATUS = Type.Object({
   version: MEMBER_REPORT.version,
   store: Type.String(),
   boot: Type.Integer(),
-  startedAt: instant('when the node started'),
-  upSince: Type.Optional(instant('since when at least one node has been running continuously')),
-  now: instant("the node's current time"),
+  startedAt: timestampSchema('when the node started'),
+  upSince: Type.Optional(timestampSchema('since when at least one node has been running continuously')),
+  now: timestampSchema("the node's current time"),
   durable: Type.Boolean('false if tasks are stored in memory only'),
   durability: Type.Enum(['sync', 'interval']),
   name: NODE_NAME,
@@ -373,8 +378,10 @@ export const STATUS = Type.Object({
   latenessMs: Type.Object({ p50: Type.Number(), p99: Type.Number(), max: Type.Number() }),
   wakeUps: Type.Integer(),
   handlers: Type.Array(Type.String()),
-  processes: Type.Optional(Type.Array(PROCESS, 'the worker processes of the whole mesh')),
-  hanging: Type.Optional(Type.Array(HANGING, 'stalled runs, which are taking much longer than usual')),
+  processes: Type.Optional(Type.Array(WORKER_PROCESS_SCHEMA, 'the worker processes of the whole mesh')),
+  hanging: Type.Optional(
+    Type.Array(STALLED_RUN_SCHEMA, 'stalled runs, which are taking much longer than usual'),
+  ),
   held: Type.Optional(
     Type.Array(
       BLOCKED_RUNS,
@@ -382,7 +389,7 @@ export const STATUS = Type.Object({
     ),
   ),
   withoutWorker: Type.Array(Type.Object({ name: Type.String(), waiting: Type.Integer() })),
-  limits: Type.Optional(Type.Array(LIMIT)),
+  limits: Type.Optional(Type.Array(HANDLER_LIMIT_SCHEMA)),
   lack: Type.Optional(DATA_LOSS_PERIOD),
   journalBytes: Type.Number(),
   freeBytes: orNull(Type.Number()),

@@ -18,13 +18,13 @@ export interface CarillonPluginOptions extends Omit<CreateNodeOptions<Handlers>,
   readonly page?: DashboardOptions<any> | undefined
 }
 
-interface Instance {
+interface FastifyLike {
   /** `level` is undefined if Fastify's logging is disabled. */
   readonly log: { readonly level?: string; warn(line: string): void }
   readonly prefix: string
   decorate(name: string, value: unknown): void
   addHook(name: 'preClose' | 'onClose', hook: () => Promise<void>): void
-  register(plugin: (scope: Instance) => Promise<void>): void
+  register(plugin: (scope: FastifyLike) => Promise<void>): void
   removeAllContentTypeParsers(): void
   addContentTypeParser(type: string, parse: () => Promise<undefined>): void
   all(path: string, handler: DashboardHandler<object>): void
@@ -45,7 +45,7 @@ interface Instance {
  * ```
  */
 export async function carillon(instance: object, options: CarillonPluginOptions): Promise<void> {
-  const fastify = instance as Instance
+  const fastify = instance as FastifyLike
   const { page, dashboard = page, ...rest } = options
   const log = fastify.log.level === undefined ? undefined : (line: string) => fastify.log.warn(line)
   const node = await createNode({ log, ...rest })

@@ -18,8 +18,8 @@ interface SharedNodeState {
 }
 
 /** A global symbol, so that all loaded copies of the package share the same node. */
-const STARTED = Symbol.for('carillon.node')
-const global = globalThis as { [STARTED]?: SharedNodeState | undefined }
+const SHARED_NODE_KEY = Symbol.for('carillon.node')
+const global = globalThis as { [SHARED_NODE_KEY]?: SharedNodeState | undefined }
 
 const OPTIONS_IGNORED_WARNING =
   'sharedNode() was called with different options than the running node. The handlers were updated. Restart the process to apply the other options.'
@@ -57,13 +57,13 @@ async function startOrUpdateNode(options: CreateNodeOptions<Handlers>): Promise<
   checkNodeShape(options)
   checkHandlers(options.handlers)
   const settings = JSON.stringify({ ...options, handlers: undefined })
-  const started = global[STARTED]
+  const started = global[SHARED_NODE_KEY]
   if (started === undefined) {
     const node = createNode<Handlers>(options).catch(error => {
-      global[STARTED] = undefined
+      global[SHARED_NODE_KEY] = undefined
       throw error
     })
-    global[STARTED] = { node, settings }
+    global[SHARED_NODE_KEY] = { node, settings }
     return node
   }
   const node = await started.node

@@ -29,7 +29,7 @@ export interface FencedRun {
 export const KEY_LENGTH_MAX = 255
 const FENCE_PATTERN = /^[\x21-\x7e]{1,100}$/
 /** Enough decimal digits for a 64-bit fencing token. */
-const DIGITS_MAX = 20
+const FENCE_DIGITS_MAX = 20
 
 /** Returns the key for one side effect of a run. `name` may be omitted if the run has only one side effect. */
 export function effectKey(key: string, name?: string): string {
@@ -56,8 +56,8 @@ function escapeKeyPart(text: string): string {
 export function encodeFence({ fence }: Partial<Pick<FencedRun, 'fence'>>): string {
   if (typeof fence === 'string' && FENCE_PATTERN.test(fence)) return fence
   const isInteger = typeof fence === 'bigint' || Number.isSafeInteger(fence)
-  if (isInteger && BigInt(fence as number) >= 0n && String(fence).length <= DIGITS_MAX)
-    return `#${String(fence).padStart(DIGITS_MAX, '0')}`
+  if (isInteger && BigInt(fence as number) >= 0n && String(fence).length <= FENCE_DIGITS_MAX)
+    return `#${String(fence).padStart(FENCE_DIGITS_MAX, '0')}`
   throw invalid(
     'fence',
     fence,
@@ -96,8 +96,8 @@ export interface Cell<Value, Version> {
   write(value: Value, fence: string, version: Version | undefined): boolean | Promise<boolean>
 }
 
-const TRIES_MAX = 50
-const PAUSE_MS_MAX = 100
+const WRITE_ATTEMPTS_MAX = 50
+const BACKOFF_MS_MAX = 100
 
 /**
  * Updates a value in external storage, unless a newer attempt of the task has already written the value.
@@ -125,7 +125,7 @@ export async function compareAndSet<Value, Version>(
   const fence = encodeFence(run)
   const task = effectKey(run.taskId)
   const key = effectKey(run.idempotencyKey)
-  for (let tries = 1; tries <= TRIES_MAX; tries++) {
+  for (let tries = 1; tries <= WRITE_ATTEMPTS_MAX; tries++) {
     run.signal?.throwIfAborted()
     const stored = await cell.read()
     const [storedFence = '', storedTask, storedKey] = stored?.fence?.split(' ') ?? []
@@ -137,10 +137,10 @@ export async function compareAndSet<Value, Version>(
     if (storedFence > fence) return false
     const value = await change(stored?.value, storedKey === key)
     if (await cell.write(value, `${fence} ${task} ${key}`, stored?.version)) return true
-    await sleep(REAL_TIME, Math.random() * backoffMs({ firstMs: 1, maxMs: PAUSE_MS_MAX }, tries))
+    await sleep(REAL_TIME, Math.random() * backoffMs({ firstMs: 1, maxMs: BACKOFF_MS_MAX }, tries))
   }
   throw new CarillonError(
     'TOO_MANY',
-    `compareAndSet() gave up after ${TRIES_MAX} conflicts with concurrent writes. Try again later.`,
+    `compareAndSet() gave up after ${WRITE_ATTEMPTS_MAX} conflicts with concurrent writes. Try again later.`,
   )
 }

@@ -11,7 +11,7 @@ import { invalid } from '../../model/task/options/invalid-input.ts'
 import {
   extractRows,
   isMySql,
-  isSync,
+  isSyncDatabase,
   run,
   type SyncDatabase,
   statement,
@@ -119,7 +119,7 @@ function runGuardQuery(
 ): boolean | Promise<boolean> {
   const db = typeof transaction === 'function' ? transaction : toPromiseApi(transaction)
   assertInTransaction(db)
-  if (isSync(db)) {
+  if (isSyncDatabase(db)) {
     const [strings, ...values] = upsert
     return mayProceed(singleValue(db.prepare(strings.join('?')).all(...values)))
   }

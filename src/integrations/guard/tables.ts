@@ -15,7 +15,7 @@ import {
   ignorePoolErrors,
   isMySql,
   isPool,
-  isSync,
+  isSyncDatabase,
   isWithinTransaction,
   type Pool,
   type Row,
@@ -57,16 +57,16 @@ export interface GuardTables {
 }
 
 const SWEEP_INTERVAL_MS = 3_600_000
-const ROWS_MAX = 1000
+const ROWS_PER_DELETE_MAX = 1000
 
 /** Any new column needs a default, because older versions keep inserting rows without it. */
-const COLUMNS = {
+const COLUMNS_BY_TABLE = {
   carillon_once: ['id', 'seen_at', 'tries'],
   carillon_fences: ['id', 'seen_at', 'fence'],
 } as const satisfies Record<string, readonly Column[]>
 type Column = 'id' | 'seen_at' | 'tries' | 'fence'
-type Table = keyof typeof COLUMNS
-const TABLES = Object.keys(COLUMNS) as Table[]
+type Table = keyof typeof COLUMNS_BY_TABLE
+const TABLES = Object.keys(COLUMNS_BY_TABLE) as Table[]
 
 /**
  * Creates the tables `carillon_once` and `carillon_fences`, if they do not exist. `once()` and `latest()` use
@@ -109,7 +109,7 @@ async function ensureTable(db: Database, table: Table): Promise<void> {
   const missingColumns = await db.missingColumns(table)
   if (missingColumns.length === 0) return
   try {
-    if (missingColumns.length === COLUMNS[table].length) {
+    if (missingColumns.length === COLUMNS_BY_TABLE[table].length) {
       await db.write([
         `create table ${table} (${missingColumns.map(name => db.columnDefinition(name)).join(', ')})`,
       ])
@@ -128,24 +128,24 @@ async function ensureTable(db: Database, table: Table): Promise<void> {
 
 class Sweeper implements GuardTables {
   readonly #db: Database
-  readonly #keepMs: number
+  readonly #retentionMs: number
   readonly #log: (line: string) => void
   #isClosed = false
   #lastError = ''
   #timer: NodeJS.Timeout | undefined
-  #sweeping: Promise<void>
+  #currentSweep: Promise<void>
 
   constructor(db: Database, keepMs: number, log: (line: string) => void) {
     this.#db = db
-    this.#keepMs = keepMs
+    this.#retentionMs = keepMs
     this.#log = log
-    this.#sweeping = this.#sweep()
+    this.#currentSweep = this.#sweep()
   }
 
   async close(): Promise<void> {
     this.#isClosed = true
     clearTimeout(this.#timer)
-    await this.#sweeping
+    await this.#currentSweep
   }
 
   async #sweep(): Promise<void> {
@@ -160,16 +160,16 @@ class Sweeper implements GuardTables {
     }
     if (this.#isClosed) return
     this.#timer = setTimeout(() => {
-      this.#sweeping = this.#sweep()
+      this.#currentSweep = this.#sweep()
     }, SWEEP_INTERVAL_MS)
     this.#timer.unref()
   }
 
   async #sweepTable(table: Table): Promise<void> {
-    const before = new Date(Date.now() - this.#keepMs).toISOString()
+    const before = new Date(Date.now() - this.#retentionMs).toISOString()
     while (!this.#isClosed && !this.#db.isBusy) {
       const old = await this.#db.select(
-        [`select id from ${table} where seen_at < `, ` limit ${ROWS_MAX}`],
+        [`select id from ${table} where seen_at < `, ` limit ${ROWS_PER_DELETE_MAX}`],
         [before],
       )
       if (old.length === 0) return
@@ -178,7 +178,7 @@ class Sweeper implements GuardTables {
         [`delete from ${table} where seen_at < `, ' and id in (', ...ids.slice(1).map(() => ', '), ')'],
         [before, ...ids],
       )
-      if (old.length < ROWS_MAX) return
+      if (old.length < ROWS_PER_DELETE_MAX) return
     }
   }
 }
@@ -186,30 +186,30 @@ class Sweeper implements GuardTables {
 /** Runs statements outside of transactions, and hides the differences between SQL dialects. */
 class Database {
   readonly #db: Pool | SyncDatabase
-  readonly #kind: 'sqlite' | 'mysql' | 'postgres'
+  readonly #dialect: 'sqlite' | 'mysql' | 'postgres'
 
   constructor(given: Pool | SyncDatabase) {
     const db = toPromiseApi(given)
-    if (!isSync(db) && !isPool(db))
+    if (!isSyncDatabase(db) && !isPool(db))
       throw invalid('db', typeof db, 'a pool of pg, mysql2 or mariadb, or a SQLite database')
     this.#db = db
-    this.#kind = isSync(db) ? 'sqlite' : isMySql(db) ? 'mysql' : 'postgres'
+    this.#dialect = isSyncDatabase(db) ? 'sqlite' : isMySql(db) ? 'mysql' : 'postgres'
   }
 
   /**
    * True while the application has a transaction open on this SQLite connection, which could roll back the deletions.
    */
   get isBusy(): boolean {
-    return isSync(this.#db) && isWithinTransaction(this.#db)
+    return isSyncDatabase(this.#db) && isWithinTransaction(this.#db)
   }
 
   async select(strings: readonly string[], values: readonly string[] = []): Promise<readonly Row[]> {
-    if (isSync(this.#db)) return this.#db.prepare(strings.join('?')).all(...values) as Row[]
+    if (isSyncDatabase(this.#db)) return this.#db.prepare(strings.join('?')).all(...values) as Row[]
     return await rowsOf(this.#query(strings, values))
   }
 
   async write(strings: readonly string[], values: readonly string[] = []): Promise<void> {
-    if (isSync(this.#db)) this.#db.prepare(strings.join('?')).run(...values)
+    if (isSyncDatabase(this.#db)) this.#db.prepare(strings.join('?')).run(...values)
     else await this.#query(strings, values)
   }
 
@@ -221,12 +221,12 @@ class Database {
   /**
    * Returns a column's definition. IDs and fencing tokens use a binary collation, regardless of the database's default.
    */
-  columnDefinition(name: (typeof COLUMNS)[Table][number]): string {
+  columnDefinition(name: (typeof COLUMNS_BY_TABLE)[Table][number]): string {
     const text = {
       postgres: `varchar(${KEY_LENGTH_MAX}) collate "C"`,
       mysql: `varchar(${KEY_LENGTH_MAX}) character set ascii collate ascii_bin`,
       sqlite: 'text',
-    }[this.#kind]
+    }[this.#dialect]
     if (name === 'id') return `id ${text} not null primary key`
     if (name === 'fence') return `fence ${text} not null`
     if (name === 'tries') return 'tries integer not null default 1'
@@ -238,8 +238,8 @@ class Database {
       postgres: `select column_name as name from information_schema.columns where table_name = '${table}' and table_schema = any(current_schemas(false))`,
       mysql: `select column_name as name from information_schema.columns where table_name = '${table}' and table_schema = database()`,
       sqlite: `select name from pragma_table_info('${table}')`,
-    }[this.#kind]
+    }[this.#dialect]
     const existing = new Set((await this.select([columns])).map(({ name }) => name))
-    return COLUMNS[table].filter(name => !existing.has(name))
+    return COLUMNS_BY_TABLE[table].filter(name => !existing.has(name))
   }
 }

@@ -5,7 +5,7 @@ import { idOfKey } from '../../model/task/derived-ids.ts'
 import type { CommandOptions, TaskOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import { defineTask, type TaskDefaults } from '../../model/task/options/validate.ts'
-import { escapeNonAscii, isSync, run, statement, type Transaction, toPromiseApi } from './sql.ts'
+import { escapeNonAscii, isSyncDatabase, run, statement, type Transaction, toPromiseApi } from './sql.ts'
 
 /** A task that `enqueue()` wrote to the outbox table. */
 export interface EnqueuedTask {
@@ -29,9 +29,9 @@ const DEFAULTS: TaskDefaults = {
   idOfKey,
   now: () => Date.now(),
 }
-const TASKS_MAX = 1000
+const TASKS_PER_ROW_MAX = 1000
 /** Maximum JSON length of a row. ASCII text of this length fits a MySQL packet of 16 MiB, but other text may not. */
-const CHARACTERS_MAX = 8_000_000
+const ROW_CHARS_MAX = 8_000_000
 
 /**
  * Writes a task to the `carillon_outbox` table in your transaction. If the transaction commits,
@@ -61,7 +61,7 @@ export function enqueue(
   transaction: Transaction,
   tasks: Options | readonly Options[],
 ): Promise<EnqueuedTask | EnqueuedTask[]> {
-  if (isSync(transaction)) return enqueueNow(transaction, tasks)
+  if (isSyncDatabase(transaction)) return enqueueNow(transaction, tasks)
   return new Promise(resolve => resolve(enqueueNow(transaction, tasks)))
 }
 
@@ -72,7 +72,8 @@ function enqueueNow(
 ): Promise<EnqueuedTask | EnqueuedTask[]> {
   const isList = Array.isArray(tasks)
   const list = (isList ? tasks : [tasks]) as readonly TaskOptions[]
-  if (list.length > TASKS_MAX) throw invalid('tasks', list.length, `at most ${TASKS_MAX} tasks per call`)
+  if (list.length > TASKS_PER_ROW_MAX)
+    throw invalid('tasks', list.length, `at most ${TASKS_PER_ROW_MAX} tasks per call`)
   if (list.length === 0) return Promise.resolve([])
   const row = rowId()
   const ids: EnqueuedTask[] = []
@@ -95,10 +96,10 @@ function enqueueNow(
     return { ...rest, ...instant, payload: payload === undefined ? undefined : JSON.parse(payload) }
   })
   const text = JSON.stringify(stored)
-  if (text.length > CHARACTERS_MAX)
-    throw invalid('tasks', text.length, `at most ${CHARACTERS_MAX} characters of JSON in a call`)
+  if (text.length > ROW_CHARS_MAX)
+    throw invalid('tasks', text.length, `at most ${ROW_CHARS_MAX} characters of JSON in a call`)
   const plain = escapeNonAscii(text)
-  const written = insert(transaction, row, plain.length > CHARACTERS_MAX ? text : plain)
+  const written = insert(transaction, row, plain.length > ROW_CHARS_MAX ? text : plain)
   const result = isList ? ids : (ids[0] as EnqueuedTask)
   return Promise.resolve(written).then(() => result)
 }

@@ -18,7 +18,7 @@ import {
   ignorePoolErrors,
   isMySql,
   isPool,
-  isSync,
+  isSyncDatabase,
   isWithinTransaction,
   type Pool,
   type Row,
@@ -68,11 +68,11 @@ interface Connection {
 
 /** Errors that a retry cannot fix. */
 const PERMANENT_ERROR_CODES = new Set(['INVALID', 'CONFLICT', 'UNSUPPORTED'])
-const ROWS_MAX = 200
-const PAUSE_MS_MAX = 5000
+const ROWS_PER_BATCH_MAX = 200
+const BACKOFF_MS_MAX = 5000
 /** Checks that the table exists, without needing more permissions than the relay already has. */
-const PROBE_TABLE = 'select id, tasks, refused from carillon_outbox where 1 = 0'
-const SELECT = `select id, tasks from carillon_outbox where refused is null order by id limit ${ROWS_MAX}`
+const TABLE_EXISTS_SQL = 'select id, tasks, refused from carillon_outbox where 1 = 0'
+const SELECT_PENDING_ROWS_SQL = `select id, tasks from carillon_outbox where refused is null order by id limit ${ROWS_PER_BATCH_MAX}`
 
 /**
  * The object through which the outbox relay schedules tasks: the result of `createNode()`, `createClient()`
@@ -104,7 +104,7 @@ export async function relayOutbox(
     throw invalid('node', node, 'the result of createNode(), createClient() or createHttpClient()')
   const { pollMs = 50, log = line => process.stderr.write(`carillon: ${line}\n`) } = options
   if (!Number.isFinite(pollMs) || pollMs < 1) throw invalid('pollMs', pollMs, 'at least 1 millisecond')
-  const rows = isSync(db) ? new SqliteOutboxTable(db) : new ServerOutboxTable(db)
+  const rows = isSyncDatabase(db) ? new SqliteOutboxTable(db) : new ServerOutboxTable(db)
   ignorePoolErrors(db)
   await retryAtStart(
     () => rows.prepare(),
@@ -130,40 +130,40 @@ interface OutboxTable {
    * Passes the oldest rows to `relay` and returns their count. Relayed rows are deleted. Rejected rows are marked and
    * skipped from then on.
    */
-  processBatch(relay: (rows: readonly Row[]) => Promise<Outcome>): Promise<number>
+  processBatch(relay: (rows: readonly Row[]) => Promise<BatchOutcome>): Promise<number>
 }
 
-interface Outcome {
+interface BatchOutcome {
   readonly done: readonly string[]
   readonly rejected: ReadonlyMap<string, string>
 }
 
 class Relay implements OutboxRelay {
-  readonly #rows: OutboxTable
+  readonly #outboxTable: OutboxTable
   readonly #schedule: (tasks: readonly TaskOptions[]) => Promise<unknown>
   readonly #options: RelaySettings
   #isClosed = false
-  #failures = 0
+  #consecutiveFailures = 0
   /** The error messages logged during the current outage, so that each is logged once. */
   readonly #loggedErrors = new Set<string>()
   #timer: NodeJS.Timeout | undefined
-  #polling: Promise<void>
+  #currentPoll: Promise<void>
 
   constructor(
     rows: OutboxTable,
     schedule: (tasks: readonly TaskOptions[]) => Promise<unknown>,
     options: RelaySettings,
   ) {
-    this.#rows = rows
+    this.#outboxTable = rows
     this.#schedule = schedule
     this.#options = options
-    this.#polling = this.#poll()
+    this.#currentPoll = this.#poll()
   }
 
   async close(): Promise<void> {
     this.#isClosed = true
     clearTimeout(this.#timer)
-    await this.#polling
+    await this.#currentPoll
   }
 
   async #poll(): Promise<void> {
@@ -171,13 +171,13 @@ class Relay implements OutboxRelay {
     let count = 0
     try {
       do {
-        count = await this.#rows.processBatch(rows => this.#relay(rows))
-        this.#failures = 0
+        count = await this.#outboxTable.processBatch(rows => this.#scheduleRows(rows))
+        this.#consecutiveFailures = 0
         if (this.#loggedErrors.size > 0) this.#options.log('The outbox relay has recovered.')
         this.#loggedErrors.clear()
-      } while (count >= ROWS_MAX && !this.#isClosed)
+      } while (count >= ROWS_PER_BATCH_MAX && !this.#isClosed)
     } catch (error) {
-      this.#failures++
+      this.#consecutiveFailures++
       const why = error instanceof Error ? error.message : String(error)
       if (!this.#isClosed && !this.#loggedErrors.has(why))
         this.#options.log(`The outbox relay failed and will retry: ${printable(why)}`)
@@ -185,14 +185,16 @@ class Relay implements OutboxRelay {
     }
     if (this.#isClosed) return
     const pauseMs =
-      this.#failures === 0 ? pollMs : backoffMs({ firstMs: pollMs, maxMs: PAUSE_MS_MAX }, this.#failures)
+      this.#consecutiveFailures === 0
+        ? pollMs
+        : backoffMs({ firstMs: pollMs, maxMs: BACKOFF_MS_MAX }, this.#consecutiveFailures)
     this.#timer = setTimeout(() => {
-      this.#polling = this.#poll()
+      this.#currentPoll = this.#poll()
     }, pauseMs)
     this.#timer.unref()
   }
 
-  async #relay(rows: readonly Row[]): Promise<Outcome> {
+  async #scheduleRows(rows: readonly Row[]): Promise<BatchOutcome> {
     const rejected = new Map<string, string>()
     const tasks: TaskOptions[] = []
     const rowIds: string[] = []
@@ -261,7 +263,7 @@ class ServerOutboxTable implements OutboxTable {
 
   prepare(): Promise<void> {
     return this.#withConnection(async connection => {
-      const probe = async (): Promise<void> => void (await connection.query(PROBE_TABLE))
+      const probe = async (): Promise<void> => void (await connection.query(TABLE_EXISTS_SQL))
       try {
         await probe()
       } catch (missing) {
@@ -281,14 +283,14 @@ class ServerOutboxTable implements OutboxTable {
     })
   }
 
-  processBatch(relay: (rows: readonly Row[]) => Promise<Outcome>): Promise<number> {
+  processBatch(relay: (rows: readonly Row[]) => Promise<BatchOutcome>): Promise<number> {
     return this.#withConnection(async connection => {
       // MySQL's default isolation level takes gap locks, which would block inserts.
       if (isMySql(connection)) await connection.query('set transaction isolation level read committed')
       await connection.query('begin')
       try {
-        const rows = await rowsOf(connection.query(`${SELECT} for update skip locked`))
-        if (rows.length > 0) await this.#settle(connection, await relay(rows))
+        const rows = await rowsOf(connection.query(`${SELECT_PENDING_ROWS_SQL} for update skip locked`))
+        if (rows.length > 0) await this.#deleteOrMarkRows(connection, await relay(rows))
         await connection.query('commit')
         return rows.length
       } catch (error) {
@@ -298,7 +300,7 @@ class ServerOutboxTable implements OutboxTable {
     })
   }
 
-  async #settle(connection: Connection, { done, rejected }: Outcome): Promise<void> {
+  async #deleteOrMarkRows(connection: Connection, { done, rejected }: BatchOutcome): Promise<void> {
     const run = (parts: readonly string[], values: readonly string[]): unknown =>
       connection.query(withPlaceholders(connection, parts), [...values])
     if (done.length > 0)
@@ -350,10 +352,10 @@ class SqliteOutboxTable implements OutboxTable {
       .run()
   }
 
-  async processBatch(relay: (rows: readonly Row[]) => Promise<Outcome>): Promise<number> {
+  async processBatch(relay: (rows: readonly Row[]) => Promise<BatchOutcome>): Promise<number> {
     // Inside the application's transaction, this connection would see uncommitted rows.
     if (isWithinTransaction(this.#db)) return 0
-    const rows = this.#db.prepare(SELECT).all() as Row[]
+    const rows = this.#db.prepare(SELECT_PENDING_ROWS_SQL).all() as Row[]
     if (rows.length === 0) return 0
     const { done, rejected } = await relay(rows)
     await this.#waitForTransactionEnd()

@@ -57,7 +57,7 @@ export type Row = Readonly<Record<string, unknown>>
 /** Runs a parameterized statement. Errors from a synchronous driver are thrown synchronously. */
 export function run(db: Transaction, strings: TemplateStringsArray, ...values: string[]): unknown {
   if (typeof db === 'function') return db(strings, ...values)
-  if (isSync(db)) return db.prepare(strings.join('?')).run(...values)
+  if (isSyncDatabase(db)) return db.prepare(strings.join('?')).run(...values)
   if (typeof (db as Connection | null)?.query !== 'function')
     throw invalid(
       'transaction',
@@ -81,7 +81,7 @@ export function statement(
   return [strings, ...values]
 }
 
-export function isSync(db: unknown): db is SyncDatabase {
+export function isSyncDatabase(db: unknown): db is SyncDatabase {
   return typeof (db as SyncDatabase | null | undefined)?.prepare === 'function' && !isMySql(db)
 }
 
@@ -105,8 +105,8 @@ export function isWithinTransaction(db: SyncDatabase): boolean {
 const CONFIG_ERROR_STATES = /^(?:28|3D|3F|42|0A)/
 /** MySQL reports these per-user connection limits as permission errors, but they are transient. */
 const CONNECTION_LIMIT_ERRNOS = new Set([1203, 1226])
-const RETRY_MS_MAX = 5000
-const PAUSE_MS = 100
+const STARTUP_RETRY_WINDOW_MS = 5000
+const STARTUP_RETRY_DELAY_MS = 100
 
 /**
  * Retries `work` briefly, because the database may still be starting or be at its connection limit. `onWait` receives
@@ -114,7 +114,7 @@ const PAUSE_MS = 100
  */
 export function retryAtStart<T>(work: () => Promise<T>, onWait: (why: string) => void): Promise<T> {
   return tryAgain(REAL_TIME, work, {
-    ...{ pauseMs: PAUSE_MS, forMs: RETRY_MS_MAX },
+    ...{ pauseMs: STARTUP_RETRY_DELAY_MS, forMs: STARTUP_RETRY_WINDOW_MS },
     isTransient: error => !isConfigError(error),
     onFirstRetry: ({ message }) => onWait(message),
   })

@@ -48,36 +48,43 @@ import {
 import { Run, type TaskRecord } from './record.ts'
 import { isRunEnd, RUN_STATES, type RunState } from './states.ts'
 import { readSteps } from './steps.ts'
-import { type ActorCodec, readHlc, readVersion, type Version, WRITER, writeVersion } from './versions.ts'
+import {
+  type ActorCodec,
+  CHANGE_AUTHOR,
+  readHlc,
+  readVersion,
+  type Version,
+  writeVersion,
+} from './versions.ts'
 
-const DEFINITION = 1
-const REGISTER = 2
-const TIMES = 4
-const RUNS = 8
-const REQUEST = 16
-const DROPPED = 32
-const VERSION = 64
-const FOREIGN_ACTOR = 128
+const HAS_DEFINITION_FLAG = 1
+const HAS_PAUSE_OR_CANCEL_FLAG = 2
+const HAS_TIMES_FLAG = 4
+const HAS_RUNS_FLAG = 8
+const HAS_REQUEST_FLAG = 16
+const TASK_ENDED_FLAG = 32
+const HAS_VERSION_FLAG = 64
+const FOREIGN_ACTOR_FLAG = 128
 
-const REGISTERS = ['resumed', 'paused', 'cancelled'] as const
-type Register = (typeof REGISTERS)[number]
+const PAUSE_OR_CANCEL_VALUES = ['resumed', 'paused', 'cancelled'] as const
+type PauseOrCancelValue = (typeof PAUSE_OR_CANCEL_VALUES)[number]
 
 const STATE_MASK = 15
 /** State code for a run that has steps. The real state follows in the next byte. */
 const HAS_STEPS = 15
 /** Follows HAS_STEPS instead of the real state when the change carries only the run's new steps. */
 const STEPS_ONLY = 255
-const REDRIVEN = 16
-const RETURNED = 32
-const OTHER_VERSION = 64
-const MANUAL = 128
+const RETRIED_MANUALLY_FLAG = 16
+const REQUEUED_FLAG = 32
+const OTHER_VERSION_FLAG = 64
+const MANUAL_RUN_FLAG = 128
 const RUNS_MAX = 1_000_000
 const NO_RUNS: readonly never[] = []
 const BODY_BYTES_MAX = 512 * 1024
 const RESPONSE_BYTES_MAX = 4096
 
 /** The request id and response of a call, stored so that a repeated call can be deduplicated. */
-export interface RequestMark {
+export interface RequestDedupEntry {
   readonly caller: string
   readonly n: number
   readonly answer: string
@@ -93,7 +100,7 @@ export interface Update<R extends Run = Run> {
    * executing the run and writing that state.
    */
   readonly news?: readonly R[]
-  readonly request?: RequestMark | undefined
+  readonly request?: RequestDedupEntry | undefined
   readonly dropped?: boolean
 }
 
@@ -106,7 +113,7 @@ export interface ChangeWriter {
 /** Writes the change that creates or replaces a task. The definition's bytes are copied without re-encoding. */
 export function writeCreated(out: ByteWriter, record: TaskRecord): void {
   const times = record.definition.recurring || record.rev > 1
-  out.u8(times ? DEFINITION | TIMES : DEFINITION)
+  out.u8(times ? HAS_DEFINITION_FLAG | HAS_TIMES_FLAG : HAS_DEFINITION_FLAG)
   out.f64(record.life)
   out.u8(record.firstLife ? 1 : 0)
   out.varuint(record.rev)
@@ -129,16 +136,16 @@ export function writeUpdate<R extends Run>(
   const isVersioned = update.times === true || runs !== undefined || update.dropped === true
   out.u8(
     (isVersioned ? versionFlags(record, writer) : 0) |
-      (register === undefined ? 0 : REGISTER) |
-      (update.times === true ? TIMES : 0) |
-      (runs === undefined ? 0 : RUNS) |
-      (request === undefined ? 0 : REQUEST) |
-      (update.dropped === true ? DROPPED : 0),
+      (register === undefined ? 0 : HAS_PAUSE_OR_CANCEL_FLAG) |
+      (update.times === true ? HAS_TIMES_FLAG : 0) |
+      (runs === undefined ? 0 : HAS_RUNS_FLAG) |
+      (request === undefined ? 0 : HAS_REQUEST_FLAG) |
+      (update.dropped === true ? TASK_ENDED_FLAG : 0),
   )
   out.ascii(record.id)
   out.f64(record.life)
   if (isVersioned) writeRecordVersion(out, record, writer)
-  if (register !== undefined) writeRegister(out, record, register)
+  if (register !== undefined) writePauseOrCancel(out, record, register)
   if (update.times === true) writeTimes(out, record)
   if (runs !== undefined) {
     out.varuint(runs.length + news.length)
@@ -154,7 +161,7 @@ export function writeUpdate<R extends Run>(
 
 /** Fast path of `writeUpdate` for the most common change, a one-off task that ends with its first run. */
 export function writeEnded(out: ByteWriter, record: TaskRecord, run: Run, writer: ChangeWriter): void {
-  out.u8(RUNS | DROPPED | versionFlags(record, writer))
+  out.u8(HAS_RUNS_FLAG | TASK_ENDED_FLAG | versionFlags(record, writer))
   out.ascii(record.id)
   out.f64(record.life)
   writeRecordVersion(out, record, writer)
@@ -170,7 +177,7 @@ function writeRunUpdate(out: ByteWriter, run: Run, actors: ActorCodec): void {
 
 function writeSteps(out: ByteWriter, { instant, manual, steps }: Run): void {
   invariant(steps !== undefined, 'a run with news has steps')
-  out.u8(HAS_STEPS | (manual ? MANUAL : 0))
+  out.u8(HAS_STEPS | (manual ? MANUAL_RUN_FLAG : 0))
   out.u8(STEPS_ONLY)
   out.f64(instant)
   steps.write(out, false)
@@ -184,7 +191,7 @@ function writeSteps(out: ByteWriter, { instant, manual, steps }: Run): void {
 function versionFlags(record: TaskRecord, writer: ChangeWriter): number {
   const isOwn = record.actor === writer.actor
   if (record.rev === 1 && (isOwn || record.definition.isGenerated)) return 0
-  return isOwn ? VERSION : VERSION | FOREIGN_ACTOR
+  return isOwn ? HAS_VERSION_FLAG : HAS_VERSION_FLAG | FOREIGN_ACTOR_FLAG
 }
 
 function writeRecordVersion(out: ByteWriter, record: TaskRecord, writer: ChangeWriter): void {
@@ -193,14 +200,14 @@ function writeRecordVersion(out: ByteWriter, record: TaskRecord, writer: ChangeW
   if (flags === 0) return
   out.varuint(record.rev)
   out.f64(record.hlc)
-  if ((flags & FOREIGN_ACTOR) !== 0) writer.actors.write(out, record.actor)
+  if ((flags & FOREIGN_ACTOR_FLAG) !== 0) writer.actors.write(out, record.actor)
 }
 
-function writeRegister(out: ByteWriter, record: TaskRecord, register: 'paused' | 'cancelled'): void {
+function writePauseOrCancel(out: ByteWriter, record: TaskRecord, register: 'paused' | 'cancelled'): void {
   const version = register === 'paused' ? record.pausedVersion : record.cancelVersion
   invariant(version !== undefined, 'what is written was set before')
-  const what: Register = register === 'paused' && !record.paused ? 'resumed' : register
-  out.u8(REGISTERS.indexOf(what))
+  const what: PauseOrCancelValue = register === 'paused' && !record.paused ? 'resumed' : register
+  out.u8(PAUSE_OR_CANCEL_VALUES.indexOf(what))
   out.varuint(version.rev)
   out.f64(version.hlc)
 }
@@ -220,18 +227,20 @@ export interface Change {
    * created.
    */
   readonly version: Version | undefined
-  readonly register: { readonly what: Register; readonly rev: number; readonly hlc: number } | undefined
-  readonly times: Times | undefined
+  readonly register:
+    | { readonly what: PauseOrCancelValue; readonly rev: number; readonly hlc: number }
+    | undefined
+  readonly times: SchedulePosition | undefined
   /** Changed runs. A run's `version` is undefined if it equals the version of the change. */
   readonly runs: readonly Run[]
   /** Runs for which the change carries only new steps and no state. */
   readonly news: readonly Run[]
-  readonly request: RequestMark | undefined
+  readonly request: RequestDedupEntry | undefined
   /** True if the task has ended, so its record can be deleted. */
   readonly dropped: boolean
 }
 
-export interface Times {
+export interface SchedulePosition {
   readonly next: number
   /** The number of occurrences that have become runs so far. */
   readonly fired: number
@@ -251,11 +260,12 @@ export function readChange(reader: ByteReader, actors: ActorCodec, known?: Defin
   let id: string
   let life: number
   let firstLife = false
-  if ((flags & DEFINITION) !== 0) {
-    if ((flags & (VERSION | FOREIGN_ACTOR)) !== 0) throw new CorruptBytes('a definition with two versions')
+  if ((flags & HAS_DEFINITION_FLAG) !== 0) {
+    if ((flags & (HAS_VERSION_FLAG | FOREIGN_ACTOR_FLAG)) !== 0)
+      throw new CorruptBytes('a definition with two versions')
     life = reader.f64()
     firstLife = reader.u8() === 1
-    version = { rev: reader.varuint(), hlc: readHlc(reader), actor: WRITER }
+    version = { rev: reader.varuint(), hlc: readHlc(reader), actor: CHANGE_AUTHOR }
     const length = reader.varuint()
     if (known !== undefined) reader.skip(length)
     definition = known ?? readDefinition(reader, length)
@@ -264,23 +274,23 @@ export function readChange(reader: ByteReader, actors: ActorCodec, known?: Defin
     id = known === undefined ? reader.ascii() : reader.asciiLike(known.id)
     life = reader.f64()
   }
-  if ((flags & VERSION) !== 0) {
+  if ((flags & HAS_VERSION_FLAG) !== 0) {
     const rev = reader.varuint()
     const hlc = readHlc(reader)
-    version = { rev, hlc, actor: (flags & FOREIGN_ACTOR) === 0 ? WRITER : actors.read(reader) }
-  } else if ((flags & FOREIGN_ACTOR) !== 0) throw new CorruptBytes(`unknown flags ${flags} of a change`)
-  const register = (flags & REGISTER) === 0 ? undefined : readRegister(reader)
-  const times = (flags & TIMES) === 0 ? undefined : readTimes(reader)
+    version = { rev, hlc, actor: (flags & FOREIGN_ACTOR_FLAG) === 0 ? CHANGE_AUTHOR : actors.read(reader) }
+  } else if ((flags & FOREIGN_ACTOR_FLAG) !== 0) throw new CorruptBytes(`unknown flags ${flags} of a change`)
+  const register = (flags & HAS_PAUSE_OR_CANCEL_FLAG) === 0 ? undefined : readPauseOrCancel(reader)
+  const times = (flags & HAS_TIMES_FLAG) === 0 ? undefined : readTimes(reader)
   const news: Run[] = []
-  const all = (flags & RUNS) === 0 ? [] : readRuns(reader, plainRun, actors, undefined, news)
-  const runs = news.length === 0 ? all : without(all, new Set(news))
-  let request: RequestMark | undefined
-  if ((flags & REQUEST) !== 0) {
+  const all = (flags & HAS_RUNS_FLAG) === 0 ? [] : readRuns(reader, createPlainRun, actors, undefined, news)
+  const runs = news.length === 0 ? all : excludeRuns(all, new Set(news))
+  let request: RequestDedupEntry | undefined
+  if ((flags & HAS_REQUEST_FLAG) !== 0) {
     const caller = hexOf(reader.bytes(CALLER_BYTES))
     request = { caller, n: reader.varuint(), answer: reader.utf8(RESPONSE_BYTES_MAX) }
   }
   if (reader.remaining > 0) throw new CorruptBytes(`${reader.remaining} bytes follow a change`)
-  const dropped = (flags & DROPPED) !== 0
+  const dropped = (flags & TASK_ENDED_FLAG) !== 0
   return {
     id,
     life,
@@ -296,11 +306,11 @@ export function readChange(reader: ByteReader, actors: ActorCodec, known?: Defin
   }
 }
 
-function without(runs: readonly Run[], others: ReadonlySet<Run>): Run[] {
+function excludeRuns(runs: readonly Run[], others: ReadonlySet<Run>): Run[] {
   return runs.filter(run => !others.has(run))
 }
 
-const plainRun: MakeRun<Run> = (instant, manual) => new Run(instant, manual)
+const createPlainRun: MakeRun<Run> = (instant, manual) => new Run(instant, manual)
 
 /** Estimates when a change was written from its latest timestamp (epoch ms). Returns 0 if it has none. */
 export function changeTimeOf({ version, register, runs }: Change): number {
@@ -310,12 +320,12 @@ export function changeTimeOf({ version, register, runs }: Change): number {
 
 /** Returns true if the encoded change contains a task definition. */
 export function definesTask(bytes: Uint8Array): boolean {
-  return ((bytes[0] ?? 0) & DEFINITION) !== 0
+  return ((bytes[0] ?? 0) & HAS_DEFINITION_FLAG) !== 0
 }
 
 /** Reads only the task id of an encoded change. Throws CorruptBytes. */
-export function changeIdOf(reader: ByteReader): string {
-  if ((reader.u8() & DEFINITION) === 0) return reader.ascii()
+export function readChangeTaskId(reader: ByteReader): string {
+  if ((reader.u8() & HAS_DEFINITION_FLAG) === 0) return reader.ascii()
   reader.f64()
   reader.u8()
   reader.varuint()
@@ -332,7 +342,7 @@ type ChangeKind = 'made' | 'started' | 'ended' | 'other'
 
 /** Checks the first byte of an encoded change for the flag that marks the end of the task. */
 export function mayEndTask(flags: number): boolean {
-  return (flags & DROPPED) !== 0
+  return (flags & TASK_ENDED_FLAG) !== 0
 }
 
 /** Reads the task id and kind of a change without decoding the rest. Throws CorruptBytes. */
@@ -341,9 +351,10 @@ export function readChangeHeader(
   likelyId = '',
 ): { readonly id: string; readonly kind: ChangeKind } {
   const flags = reader.u8()
-  if ((flags & DEFINITION) === 0) {
-    const isPlain = (flags & (REGISTER | REQUEST | VERSION | FOREIGN_ACTOR)) === 0
-    const kind = isPlain ? ((flags & DROPPED) === 0 ? 'started' : 'ended') : 'other'
+  if ((flags & HAS_DEFINITION_FLAG) === 0) {
+    const isPlain =
+      (flags & (HAS_PAUSE_OR_CANCEL_FLAG | HAS_REQUEST_FLAG | HAS_VERSION_FLAG | FOREIGN_ACTOR_FLAG)) === 0
+    const kind = isPlain ? ((flags & TASK_ENDED_FLAG) === 0 ? 'started' : 'ended') : 'other'
     return { id: reader.asciiLike(likelyId), kind }
   }
   reader.skip(8)
@@ -351,7 +362,10 @@ export function readChangeHeader(
   reader.skip(8)
   reader.varuint()
   const { id, isPlain } = readDefinitionHeader(reader)
-  return { id, kind: flags === DEFINITION && firstLife === 1 && rev === 1 && isPlain ? 'made' : 'other' }
+  return {
+    id,
+    kind: flags === HAS_DEFINITION_FLAG && firstLife === 1 && rev === 1 && isPlain ? 'made' : 'other',
+  }
 }
 
 /** Reads the generation and request id from a change that creates a task. Throws CorruptBytes. */
@@ -375,9 +389,9 @@ export function readDefinition(reader: ByteReader, length: number): Definition {
   return new Definition(reader, reader.position + length)
 }
 
-function readRegister(reader: ByteReader): NonNullable<Change['register']> {
+function readPauseOrCancel(reader: ByteReader): NonNullable<Change['register']> {
   const code = reader.u8()
-  const what = REGISTERS[code]
+  const what = PAUSE_OR_CANCEL_VALUES[code]
   if (what === undefined) throw new CorruptBytes(`unknown register ${code}`)
   return { what, rev: reader.varuint(), hlc: readHlc(reader) }
 }
@@ -389,7 +403,7 @@ export function writeTimes(out: ByteWriter, record: TaskRecord): void {
   out.f64(record.closed)
 }
 
-export function readTimes(reader: ByteReader): Times {
+export function readTimes(reader: ByteReader): SchedulePosition {
   const times = { next: reader.f64(), fired: reader.varuint(), lastAt: reader.f64(), closed: reader.f64() }
   if (Number.isNaN(times.next) || Number.isNaN(times.lastAt) || Number.isNaN(times.closed)) {
     throw new CorruptBytes('a timestamp is not a number')
@@ -407,10 +421,10 @@ export function writeRunState(out: ByteWriter, run: Run, actors?: ActorCodec, wi
   const state = RUN_STATES.indexOf(run.state)
   out.u8(
     (steps === undefined ? state : HAS_STEPS) |
-      (run.manual ? MANUAL : 0) |
-      (run.retryRound > 0 ? REDRIVEN : 0) |
-      (run.returned > 0 ? RETURNED : 0) |
-      (version === undefined ? 0 : OTHER_VERSION),
+      (run.manual ? MANUAL_RUN_FLAG : 0) |
+      (run.retryRound > 0 ? RETRIED_MANUALLY_FLAG : 0) |
+      (run.returned > 0 ? REQUEUED_FLAG : 0) |
+      (version === undefined ? 0 : OTHER_VERSION_FLAG),
   )
   if (steps !== undefined) out.u8(state)
   out.f64(run.instant)
@@ -440,14 +454,14 @@ function readRunState<R extends Run>(
   const hasSteps = (bits & STATE_MASK) === HAS_STEPS
   const code = hasSteps ? reader.u8() : bits & STATE_MASK
   if (code === STEPS_ONLY && stepOnlyRuns !== undefined) {
-    const run = make(readTimestamp(reader), (bits & MANUAL) !== 0)
+    const run = make(readTimestamp(reader), (bits & MANUAL_RUN_FLAG) !== 0)
     run.steps = readSteps(reader)
     stepOnlyRuns.push(run)
     return run
   }
   const state: RunState | undefined = RUN_STATES[code]
   if (state === undefined) throw new CorruptBytes(`unknown state ${code} of a run`)
-  const run = make(readTimestamp(reader), (bits & MANUAL) !== 0)
+  const run = make(readTimestamp(reader), (bits & MANUAL_RUN_FLAG) !== 0)
   run.state = state
   run.attempt = reader.varuint()
   run.fence = reader.varuint()
@@ -456,12 +470,12 @@ function readRunState<R extends Run>(
   if (state === 'retrying' || state === 'waiting') run.retryAt = at
   else if (isRunEnd(state)) run.endedAt = at
   run.body = reader.lenBytes(BODY_BYTES_MAX)
-  if ((bits & REDRIVEN) !== 0) {
+  if ((bits & RETRIED_MANUALLY_FLAG) !== 0) {
     run.retryRound = reader.varuint()
     run.earlierAttempts = reader.varuint()
   }
-  if ((bits & RETURNED) !== 0) run.returned = reader.varuint()
-  if ((bits & OTHER_VERSION) !== 0) {
+  if ((bits & REQUEUED_FLAG) !== 0) run.returned = reader.varuint()
+  if ((bits & OTHER_VERSION_FLAG) !== 0) {
     if (actors === undefined) throw new CorruptBytes('unexpected version field')
     run.version = readVersion(reader, actors)
   }

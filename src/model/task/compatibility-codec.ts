@@ -11,7 +11,7 @@ export const RESERVED_NAME_SUFFIX = '/needs-a-newer-carillon'
 // --- Extended schedules use calendars, skips, an RRULE or Quartz day syntax. They are stored inside a placeholder interval, under a
 // reserved handler name. The wrapper also marks the record's `next` as a time to check, not an occurrence (engine/runs/schedule-exceptions.ts).
 
-const WRAPPER_PREFIX = '{"kind":"every","from":"completion","everyMs":1,"anchor":0,"is":'
+const EXTENDED_SCHEDULE_PREFIX = '{"kind":"every","from":"completion","everyMs":1,"anchor":0,"is":'
 /** Matches the Quartz day-of-month syntax in a cron pattern, such as `L-3`, `LW` or `15W`. */
 const QUARTZ_DAYS = /\b(?:l-\d|lw|\d+w)/i
 
@@ -19,7 +19,7 @@ const QUARTZ_DAYS = /\b(?:l-\d|lw|\d+w)/i
 export function encodeRecurring(name: string, schedule: Schedule): { name: string; text: string } {
   const text = JSON.stringify(schedule)
   if (!isExtended(schedule)) return { name, text }
-  return { name: name + RESERVED_NAME_SUFFIX, text: `${WRAPPER_PREFIX}${text}}` }
+  return { name: name + RESERVED_NAME_SUFFIX, text: `${EXTENDED_SCHEDULE_PREFIX}${text}}` }
 }
 
 function isExtended(schedule: Schedule): boolean {
@@ -29,11 +29,11 @@ function isExtended(schedule: Schedule): boolean {
 }
 
 export function isExtendedScheduleText(text: string): boolean {
-  return text.startsWith(WRAPPER_PREFIX)
+  return text.startsWith(EXTENDED_SCHEDULE_PREFIX)
 }
 
 export function decodeScheduleText(text: string): string {
-  return isExtendedScheduleText(text) ? text.slice(WRAPPER_PREFIX.length, -1) : text
+  return isExtendedScheduleText(text) ? text.slice(EXTENDED_SCHEDULE_PREFIX.length, -1) : text
 }
 
 export function decodeHandlerName(name: string): string {

@@ -37,13 +37,13 @@ import type { Schedule } from './schedule/schedule.ts'
 const FORMAT = 1
 const FORMAT_WITH_EXTRAS = 2
 
-const GENERATED_ID = 1
-const RECURRING = 2
-const POLICY = 4
-const KEYED = 8
-const IF_ABSENT = 16
-const PAYLOAD = 32
-const EXTRAS = 64
+const GENERATED_ID_FLAG = 1
+const RECURRING_FLAG = 2
+const HAS_POLICY_FLAG = 4
+const HAS_KEY_FLAG = 8
+const CREATE_IF_ABSENT_FLAG = 16
+const HAS_PAYLOAD_FLAG = 32
+const HAS_EXTRAS_FLAG = 64
 
 export const CALLER_BYTES = 8
 /** Maximum size of an encoded definition: the largest payload plus room for the other fields. */
@@ -112,13 +112,13 @@ export function writeDefinition(
   const policyText = trace === undefined ? ownText : withTrace(ownText, trace)
   out.u8(extras === undefined ? FORMAT : FORMAT_WITH_EXTRAS)
   out.u8(
-    (input.isGenerated ? GENERATED_ID : 0) |
-      (recurring ? RECURRING : 0) |
-      (policyText === '' ? 0 : POLICY) |
-      (input.keyTtlMs > 0 ? KEYED : 0) |
-      (input.ifAbsent ? IF_ABSENT : 0) |
-      (input.payload === undefined ? 0 : PAYLOAD) |
-      (extras === undefined ? 0 : EXTRAS),
+    (input.isGenerated ? GENERATED_ID_FLAG : 0) |
+      (recurring ? RECURRING_FLAG : 0) |
+      (policyText === '' ? 0 : HAS_POLICY_FLAG) |
+      (input.keyTtlMs > 0 ? HAS_KEY_FLAG : 0) |
+      (input.ifAbsent ? CREATE_IF_ABSENT_FLAG : 0) |
+      (input.payload === undefined ? 0 : HAS_PAYLOAD_FLAG) |
+      (extras === undefined ? 0 : HAS_EXTRAS_FLAG),
   )
   out.f64(input.madeAt)
   out.bytes(caller)
@@ -141,7 +141,7 @@ function writeRecurring(out: ByteWriter, name: string, schedule: Schedule): void
 }
 
 /** The most recently decoded handler name. Consecutive definitions usually have the same name and share the string. */
-let lastName = ''
+let lastHandlerName = ''
 /** The most recently decoded tenant, cached so that consecutive definitions share the string. */
 let lastTenant: string | undefined
 
@@ -176,57 +176,60 @@ export class Definition {
     if (format !== FORMAT && format !== FORMAT_WITH_EXTRAS)
       throw new CorruptBytes(`unsupported definition format ${format} (expected 1 or 2)`)
     this.flags = reader.u8()
-    if (format === FORMAT && (this.flags & EXTRAS) !== 0) throw new CorruptBytes('extras in format 1')
+    if (format === FORMAT && (this.flags & HAS_EXTRAS_FLAG) !== 0)
+      throw new CorruptBytes('extras in format 1')
     this.madeAt = reader.f64()
     reader.skip(CALLER_BYTES)
     this.requestNumber = reader.varuint()
     this.id = reader.ascii()
-    lastName = reader.asciiLike(lastName)
-    this.name = lastName
-    if ((this.flags & RECURRING) === 0) {
+    lastHandlerName = reader.asciiLike(lastHandlerName)
+    this.name = lastHandlerName
+    if ((this.flags & RECURRING_FLAG) === 0) {
       this.at = reader.f64()
       this.scheduleText = ''
       if (!Number.isFinite(this.at)) throw new CorruptBytes(`invalid timestamp ${this.at}`)
     } else {
       this.at = Number.NaN
       this.scheduleText = reader.utf8(JSON_BYTES_MAX)
-      this.name = decodeHandlerName(lastName)
+      this.name = decodeHandlerName(lastHandlerName)
     }
-    const policyText = (this.flags & POLICY) === 0 ? '' : reader.utf8(JSON_BYTES_MAX)
+    const policyText = (this.flags & HAS_POLICY_FLAG) === 0 ? '' : reader.utf8(JSON_BYTES_MAX)
     const tenant = policyText === '' ? undefined : tenantIn(policyText)
     if (tenant !== undefined && tenant !== lastTenant) lastTenant = tenant
     this.tenant = tenant === undefined ? undefined : lastTenant
     if (policyText === '') this.policy = DEFAULT_POLICY
     else this.policy = policyOf(tenant === undefined ? policyText : withoutTenant(policyText, tenant))
-    this.keyTtlMs = (this.flags & KEYED) === 0 ? 0 : reader.varuint()
+    this.keyTtlMs = (this.flags & HAS_KEY_FLAG) === 0 ? 0 : reader.varuint()
     this.extras =
-      (this.flags & EXTRAS) === 0 ? undefined : (parseObject(reader.utf8(JSON_BYTES_MAX)) as DefinitionExtras)
+      (this.flags & HAS_EXTRAS_FLAG) === 0
+        ? undefined
+        : (parseObject(reader.utf8(JSON_BYTES_MAX)) as DefinitionExtras)
     this.payloadStart = reader.position
     if (this.payloadStart > end) throw new CorruptBytes('definition longer than its frame')
-    if ((this.flags & PAYLOAD) === 0 && this.payloadStart !== end)
+    if ((this.flags & HAS_PAYLOAD_FLAG) === 0 && this.payloadStart !== end)
       throw new CorruptBytes('payload without its flag')
     reader.position = end
   }
 
   get isGenerated(): boolean {
-    return (this.flags & GENERATED_ID) !== 0
+    return (this.flags & GENERATED_ID_FLAG) !== 0
   }
 
   get recurring(): boolean {
-    return (this.flags & RECURRING) !== 0
+    return (this.flags & RECURRING_FLAG) !== 0
   }
 
   /** The schedule uses calendars, skips, an RRULE or Quartz day syntax (compatibility-codec.ts). */
   get hasExtendedSchedule(): boolean {
-    return (this.flags & RECURRING) !== 0 && isExtendedScheduleText(this.scheduleText)
+    return (this.flags & RECURRING_FLAG) !== 0 && isExtendedScheduleText(this.scheduleText)
   }
 
   get ifAbsent(): boolean {
-    return (this.flags & IF_ABSENT) !== 0
+    return (this.flags & CREATE_IF_ABSENT_FLAG) !== 0
   }
 
   get hasPayload(): boolean {
-    return (this.flags & PAYLOAD) !== 0
+    return (this.flags & HAS_PAYLOAD_FLAG) !== 0
   }
 
   get schedule(): Schedule {
@@ -250,7 +253,7 @@ export class Definition {
 
   /** Returns the stored policy JSON, including the tenant, origin and trace context. */
   #policyText(): string {
-    if ((this.flags & POLICY) === 0) return ''
+    if ((this.flags & HAS_POLICY_FLAG) === 0) return ''
     const reader = new ByteReader(this.source)
     reader.position = this.start
     definitionIdOf(reader)
@@ -262,7 +265,7 @@ export class Definition {
 
   /** The caller part of the request id, in hex. */
   get caller(): string {
-    return callerAt(this.source, this.start + 10)
+    return readCallerId(this.source, this.start + 10)
   }
 
   /** The payload as UTF-8 JSON, or an empty array if there is none. This is a view into `source`. */
@@ -302,7 +305,7 @@ export function withSchedule({ source, start, end, name }: Definition, schedule:
 export function withoutPayload({ source, start, payloadStart }: Definition): Uint8Array {
   // Copy explicitly, because `source` may be a Buffer, whose slice() returns a view.
   const bytes = new Uint8Array(source.subarray(start, payloadStart))
-  bytes[1] = (bytes[1] as number) & ~PAYLOAD
+  bytes[1] = (bytes[1] as number) & ~HAS_PAYLOAD_FLAG
   return bytes
 }
 
@@ -321,7 +324,9 @@ export function readDefinitionHeader(reader: ByteReader): { readonly id: string;
   reader.varuint()
   return {
     id: reader.ascii(),
-    isPlain: (flags & (GENERATED_ID | RECURRING | KEYED | IF_ABSENT)) === GENERATED_ID,
+    isPlain:
+      (flags & (GENERATED_ID_FLAG | RECURRING_FLAG | HAS_KEY_FLAG | CREATE_IF_ABSENT_FLAG)) ===
+      GENERATED_ID_FLAG,
   }
 }
 
@@ -336,12 +341,12 @@ export interface DefinitionRequest {
 export function readDefinitionRequest(reader: ByteReader): DefinitionRequest {
   reader.skip(2)
   const madeAt = reader.f64()
-  const caller = callerAt(reader.source, reader.position)
+  const caller = readCallerId(reader.source, reader.position)
   reader.skip(CALLER_BYTES)
   const n = reader.varuint()
   reader.skip(reader.u8())
-  lastName = reader.asciiLike(lastName)
-  return { caller, n, madeAt, name: decodeHandlerName(lastName) }
+  lastHandlerName = reader.asciiLike(lastHandlerName)
+  return { caller, n, madeAt, name: decodeHandlerName(lastHandlerName) }
 }
 
 /** Maximum size of the schedule, policy or extras JSON. */
@@ -351,7 +356,7 @@ const CACHE_ENTRIES_MAX = 4096
 /** The most recently decoded caller id, cached because consecutive definitions usually come from the same caller. */
 let lastCaller = { bytes: new Uint8Array(CALLER_BYTES), text: '0'.repeat(2 * CALLER_BYTES) }
 
-function callerAt(source: Uint8Array, at: number): string {
+function readCallerId(source: Uint8Array, at: number): string {
   for (let i = 0; i < CALLER_BYTES; i++) {
     if (source[at + i] === lastCaller.bytes[i]) continue
     const bytes = source.slice(at, at + CALLER_BYTES)
@@ -361,21 +366,21 @@ function callerAt(source: Uint8Array, at: number): string {
   return lastCaller.text
 }
 
-const policies = new Map<string, Policy>()
-const schedules = new Map<string, Schedule>()
+const policyCache = new Map<string, Policy>()
+const scheduleCache = new Map<string, Schedule>()
 
 function policyOf(written: string): Policy {
-  const known = policies.get(written)
+  const known = policyCache.get(written)
   if (known !== undefined) return known
   const text = withoutOrigin(withoutTrace(written))
   if (text === '{}') return DEFAULT_POLICY
-  return intern(policies, text, () =>
+  return intern(policyCache, text, () =>
     Object.freeze({ ...DEFAULT_POLICY, ...(parseObject(text) as Partial<Policy>) }),
   )
 }
 
 function scheduleOf(text: string): Schedule {
-  return intern(schedules, text, () => Object.freeze(parseObject(decodeScheduleText(text))) as Schedule)
+  return intern(scheduleCache, text, () => Object.freeze(parseObject(decodeScheduleText(text))) as Schedule)
 }
 
 function intern<T>(cache: Map<string, T>, text: string, make: () => T): T {

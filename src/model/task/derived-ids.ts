@@ -60,7 +60,7 @@ export function retryIdOf(id: string, failed: string): string {
 }
 
 /** Maximum id length of a task that can be backfilled. The ids of backfill tasks and their runs add suffixes. */
-export const BACKFILLED_ID_MAX = 160
+export const BACKFILLABLE_ID_LENGTH_MAX = 160
 
 /**
  * Returns the id of the one-off task that backfills an occurrence. The id hashes to the same range as `task`.

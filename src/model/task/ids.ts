@@ -35,11 +35,11 @@ export function parseRunId(
   return Number.isSafeInteger(life) ? { taskId: head.slice(0, tilde) as TaskId, life, instant } : undefined
 }
 
-const BACKFILL = /^(.+)\/backfill(?:\.[\w-]+)?\/-?\d+\.\d+$/
+const BACKFILL_ID_PATTERN = /^(.+)\/backfill(?:\.[\w-]+)?\/-?\d+\.\d+$/
 
 /** Returns the id of the recurring task that a backfill task belongs to, or undefined for any other id. */
 export function backfillSourceOf(id: string): string | undefined {
-  return id.includes('/backfill') ? BACKFILL.exec(id)?.[1] : undefined
+  return id.includes('/backfill') ? BACKFILL_ID_PATTERN.exec(id)?.[1] : undefined
 }
 
 // --- Id placement. The `inOrder` tasks of one handler and tenant form a FIFO sequence. They must all be in one range,
@@ -52,7 +52,7 @@ const HASH_SLOTS = 256
  * How many candidate ids `findIdInSlot` tries. The probability that none of them hashes to the wanted slot is
  * negligible.
  */
-const TRIES_MAX = 0x1_0000
+const ID_CANDIDATES_MAX = 0x1_0000
 
 /** Returns the hash slot (0 to 255) for the `inOrder` tasks of a handler and tenant. */
 export function hashSlotOfSequence(name: string, tenant: string): number {
@@ -69,7 +69,7 @@ export function isInHashSlot(slot: number, id: string): boolean {
 
 /** Returns the first of the candidate ids `make(0)`, `make(1)`, … that hashes to the slot. */
 export function findIdInSlot(slot: number, make: (n: number) => string): string {
-  for (let n = 0; n < TRIES_MAX; n++) {
+  for (let n = 0; n < ID_CANDIDATES_MAX; n++) {
     const id = make(n)
     if (isInHashSlot(slot, id)) return id
   }

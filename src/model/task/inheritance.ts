@@ -10,11 +10,11 @@ import { ByteReader, fromBase64, toBase64, utf8Of } from '../../lib/bytes.ts'
 import { DEFINITION_BYTES_MAX, Definition } from './definition.ts'
 import { hasEnded } from './merge.ts'
 import {
-  type Inheritance,
+  encodeInheritanceNotice,
   type InheritanceContext,
   type InheritanceNotice,
+  type LostUserAction,
   type TaskRequest,
-  writeInheritance,
   writeNotice,
 } from './notices.ts'
 import { isStrict } from './policy.ts'
@@ -25,10 +25,10 @@ import { isChunked } from './steps/chunks.ts'
  * The revision number that marks an incomplete record of a task that lost a merge. That task's own definition is
  * unknown, so the record uses the winning task's definition.
  */
-export const PARTIAL_REV = 0
+export const UNKNOWN_DEFINITION_REV = 0
 
 /** The largest definition that fits into a notice as base64, with room for the other fields. */
-const EMBEDDED_BYTES_MAX = DEFINITION_BYTES_MAX * 0.7
+const EMBEDDED_DEFINITION_BYTES_MAX = DEFINITION_BYTES_MAX * 0.7
 
 /**
  * Returns true if two tasks with the same id were created independently, for example on both sides of a partition.
@@ -36,7 +36,7 @@ const EMBEDDED_BYTES_MAX = DEFINITION_BYTES_MAX * 0.7
  */
 export function areConcurrent(loser: TaskRecord, winner: TaskRecord): boolean {
   if (winner.outbox || isStrict(winner.definition.policy)) return false
-  if (hasEnded(winner) && (winner.cancelled || triggersOf(loser).length === 0)) return false
+  if (hasEnded(winner) && (winner.cancelled || unfinishedTriggersOf(loser).length === 0)) return false
   // If the winner knew of no earlier task with this id (`firstLife`), it cannot have seen the loser. Otherwise it may
   // simply have been created later, unless both tasks come from the same request.
   return winner.firstLife || (!loser.firstLife && !hasEnded(loser) && isSameRequest(loser, winner))
@@ -44,22 +44,31 @@ export function areConcurrent(loser: TaskRecord, winner: TaskRecord): boolean {
 
 export function inheritanceNotices(loser: TaskRecord, winner: TaskRecord, now: number): Uint8Array[] {
   return [
-    ...inheritedFrom(loser, winner).map(each =>
-      writeInheritance(winner.id, winner.life, each, now, contextOf(each, loser, winner)),
+    ...userActionsToInherit(loser, winner).map(each =>
+      encodeInheritanceNotice(winner.id, winner.life, each, now, inheritanceContextOf(each, loser, winner)),
     ),
-    ...loser.runs.flatMap(run => childResults(run, winner, now)),
+    ...loser.runs.flatMap(run => childOutcomeNotices(run, winner, now)),
   ].filter(({ length }) => length <= DEFINITION_BYTES_MAX)
 }
 
-function contextOf({ kind }: Inheritance, loser: TaskRecord, winner: TaskRecord): InheritanceContext {
+function inheritanceContextOf(
+  { kind }: LostUserAction,
+  loser: TaskRecord,
+  winner: TaskRecord,
+): InheritanceContext {
   if (kind === 'cancel' && loser.cancelVersion !== undefined) {
     const { caller, requestNumber } = loser.definition
-    const request = loser.rev === PARTIAL_REV ? undefined : { caller, requestNumber }
+    const request = loser.rev === UNKNOWN_DEFINITION_REV ? undefined : { caller, requestNumber }
     return { cancelled: { hlc: loser.cancelVersion.hlc, request } }
   }
   const { recurring, extras, source, start, end } = winner.definition
   // A child task's definition is omitted, because a recreated child would report a second outcome to its parent.
-  if (kind !== 'trigger' || recurring || extras?.parent !== undefined || end - start > EMBEDDED_BYTES_MAX)
+  if (
+    kind !== 'trigger' ||
+    recurring ||
+    extras?.parent !== undefined ||
+    end - start > EMBEDDED_DEFINITION_BYTES_MAX
+  )
     return {}
   return { definition: toBase64(source.subarray(start, end)) }
 }
@@ -80,22 +89,22 @@ export function shouldInherit(record: TaskRecord, notice: InheritanceNotice, wri
   if (isStrict(definition.policy)) return false
   const { cancelled } = notice
   const request = cancelled?.request ?? embeddedDefinition(notice)
-  if (request !== undefined && shareRequest(request, definition)) return true
+  if (request !== undefined && haveSameRequestId(request, definition)) return true
   return firstLife && (cancelled === undefined ? life <= writtenAt : hlc < cancelled.hlc)
 }
 
-function inheritedFrom(loser: TaskRecord, winner: TaskRecord): Inheritance[] {
+function userActionsToInherit(loser: TaskRecord, winner: TaskRecord): LostUserAction[] {
   const { cancelVersion, pausedVersion, paused } = loser
   if (loser.cancelled && cancelVersion !== undefined)
     return isSameRequest(loser, winner) || winner.hlc < cancelVersion.hlc ? [{ kind: 'cancel' }] : []
   if (hasEnded(loser)) return []
   const inherited = [
-    ...triggersOf(loser),
+    ...unfinishedTriggersOf(loser),
     ...loser.runs.flatMap(run => messagesOf(run, repeatsRun(loser, winner, run))),
   ]
   if (pausedVersion !== undefined) inherited.push({ kind: 'pause', paused, hlc: pausedVersion.hlc })
   const { schedule } = loser.definition
-  if (loser.rev !== PARTIAL_REV && schedule.kind !== 'at' && schedule.skips !== undefined)
+  if (loser.rev !== UNKNOWN_DEFINITION_REV && schedule.kind !== 'at' && schedule.skips !== undefined)
     inherited.push({ kind: 'skips', skips: schedule.skips })
   return inherited
 }
@@ -109,10 +118,10 @@ export function revivesCancelled(loser: TaskRecord, winner: TaskRecord, requestW
 }
 
 function isSameRequest({ definition: a, rev }: TaskRecord, { definition: b }: TaskRecord): boolean {
-  return rev !== PARTIAL_REV && shareRequest(a, b)
+  return rev !== UNKNOWN_DEFINITION_REV && haveSameRequestId(a, b)
 }
 
-export function shareRequest(a: TaskRequest, b: TaskRequest): boolean {
+export function haveSameRequestId(a: TaskRequest, b: TaskRequest): boolean {
   return a.requestNumber === b.requestNumber && a.caller === b.caller
 }
 
@@ -128,7 +137,7 @@ function repeatsRun(loser: TaskRecord, winner: TaskRecord, { instant }: Run): bo
  * Returns the unfinished, manually triggered runs of the task that a merge discarded, so that the surviving task can
  * run them. Runs that the merge aborted are included, because they have no end time.
  */
-function triggersOf(loser: TaskRecord): Inheritance[] {
+function unfinishedTriggersOf(loser: TaskRecord): LostUserAction[] {
   return loser.runs
     .filter(run => run.manual && run.endedAt === 0)
     .map(({ instant }) => ({ kind: 'trigger', instant }))
@@ -139,7 +148,7 @@ function triggersOf(loser: TaskRecord): Inheritance[] {
  * repeats the run from the start (`isRepeated`), consumed messages are included. Large messages from before a workflow
  * restart are omitted, because their bodies are no longer stored (steps/receipts.ts).
  */
-function messagesOf({ steps, endedAt }: Run, isRepeated: boolean): Inheritance[] {
+function messagesOf({ steps, endedAt }: Run, isRepeated: boolean): LostUserAction[] {
   if (steps === undefined || endedAt > 0) return []
   return [...steps.incomingEntries()]
     .filter(each => each.kind === 'message' && !isChunked(each))
@@ -152,7 +161,11 @@ function messagesOf({ steps, endedAt }: Run, isRepeated: boolean): Inheritance[]
  * Builds the notices that pass child task outcomes from a discarded run to the task that won the merge. Both runs share
  * the same children, and a child reports its outcome only once.
  */
-function childResults({ steps, instant, endedAt }: Run, winner: TaskRecord, now: number): Uint8Array[] {
+function childOutcomeNotices(
+  { steps, instant, endedAt }: Run,
+  winner: TaskRecord,
+  now: number,
+): Uint8Array[] {
   if (steps?.generation !== 0 || endedAt > 0 || !winner.firstLife) return []
   if (winner.definition.at !== instant && winner.findRun(instant) === undefined) return []
   const { id: task, life } = winner

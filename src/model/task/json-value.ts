@@ -37,13 +37,13 @@ export function jsonText(value: unknown, lengthMax = Number.POSITIVE_INFINITY): 
 }
 
 /** Matches JSON that may hide a lossy conversion: an empty object, a null, or a typed array with numeric keys. */
-const LOSSY = /\{\}|null|\{"0":/
+const POSSIBLY_LOSSY_JSON_PATTERN = /\{\}|null|\{"0":/
 
 /**
  * Returns the first part of `value` that its serialization `text` does not represent, or undefined if nothing is lost.
  */
 export function findLossyPart(value: unknown, text: string): { path: string; found: string } | undefined {
-  if (!LOSSY.test(text)) return undefined
+  if (!POSSIBLY_LOSSY_JSON_PATTERN.test(text)) return undefined
   try {
     return findNonJsonPart(value, 0)
   } catch {

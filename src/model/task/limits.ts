@@ -33,7 +33,7 @@ export interface Rate {
   readonly periodMs: number
 }
 
-export interface Bound {
+export interface LimitValues {
   readonly concurrency?: number | undefined
   readonly rate?: Rate | undefined
   readonly waiting?: number | undefined
@@ -41,8 +41,8 @@ export interface Bound {
 
 /** The wire format of a handler's limits. `all` applies across tenants, and `tenant` applies to each tenant. */
 export interface HandlerLimit {
-  readonly all?: Bound | undefined
-  readonly tenant?: Bound | undefined
+  readonly all?: LimitValues | undefined
+  readonly tenant?: LimitValues | undefined
 }
 
 export const CONCURRENCY_MAX = 100_000
@@ -50,37 +50,37 @@ const RATE_MAX = 1_000_000
 const PERIOD_MS_MIN = 100
 const PERIOD_MS_MAX = 31 * 86_400_000
 /** Maximum for the `waiting` limit. Waiting runs are counted in memory, and a longer queue would not fit there. */
-export const WAITING_MAX = 25_000
-const FIELDS = ['concurrency', 'rate', 'waiting', 'per']
-const LIMIT_TEXT =
+export const WAITING_RUNS_MAX = 25_000
+const LIMIT_OPTION_NAMES = ['concurrency', 'rate', 'waiting', 'per']
+const LIMIT_FORMAT_HINT =
   "an object { concurrency, rate, waiting, per }, like { concurrency: 5 } or { rate: '100/m', per: 'tenant' }"
-const RATE_TEXT = "a rate such as '100/m', '5/s' or '1000/12h', with a period from 100 ms to 31 days"
+const RATE_FORMAT_HINT = "a rate such as '100/m', '5/s' or '1000/12h', with a period from 100 ms to 31 days"
 
 /** Parses the `limit` option, which is one limit or an array of limits. Throws INVALID. */
 export function parseHandlerLimit(given: unknown, field = 'limit'): HandlerLimit {
   const list = Array.isArray(given) ? (given as readonly unknown[]) : [given]
   const limits = list.map((each, i) => parseLimit(each, Array.isArray(given) ? `${field}[${i}]` : field))
-  if (limits.length === 0) throw invalid(field, given, LIMIT_TEXT)
+  if (limits.length === 0) throw invalid(field, given, LIMIT_FORMAT_HINT)
   return strictestLimit(limits) as HandlerLimit
 }
 
 function parseLimit(given: unknown, field: string): HandlerLimit {
-  if (typeof given !== 'object' || given === null) throw invalid(field, given, LIMIT_TEXT)
-  const unknown = Object.keys(given).filter(name => !FIELDS.includes(name))
+  if (typeof given !== 'object' || given === null) throw invalid(field, given, LIMIT_FORMAT_HINT)
+  const unknown = Object.keys(given).filter(name => !LIMIT_OPTION_NAMES.includes(name))
   if (unknown.length > 0)
     throw unknownOptionsError(
       unknown.map(name => ({ name, field: `${field}.${name}`, hint: undefined })),
-      FIELDS,
+      LIMIT_OPTION_NAMES,
     )
   const { concurrency, rate, waiting, per } = given as LimitOptions
   if (concurrency === undefined && rate === undefined && waiting === undefined)
-    throw invalid(field, given, LIMIT_TEXT)
+    throw invalid(field, given, LIMIT_FORMAT_HINT)
   if (concurrency !== undefined && !isCount(concurrency, CONCURRENCY_MAX))
     throw invalid(`${field}.concurrency`, concurrency, `a whole number from 1 to ${CONCURRENCY_MAX}`)
-  if (waiting !== undefined && !isCount(waiting, WAITING_MAX))
-    throw invalid(`${field}.waiting`, waiting, `a whole number from 1 to ${WAITING_MAX}`)
+  if (waiting !== undefined && !isCount(waiting, WAITING_RUNS_MAX))
+    throw invalid(`${field}.waiting`, waiting, `a whole number from 1 to ${WAITING_RUNS_MAX}`)
   if (per !== undefined && per !== 'tenant') throw invalid(`${field}.per`, per, "'tenant' or undefined")
-  const bound: Bound = {
+  const bound: LimitValues = {
     ...(concurrency === undefined ? {} : { concurrency }),
     ...(rate === undefined ? {} : { rate: parseRate(rate, `${field}.rate`) }),
     ...(waiting === undefined ? {} : { waiting }),
@@ -93,14 +93,14 @@ function parseRate(text: unknown, field: string): Rate {
   const [, digits, period = ''] =
     /^\s*(\d{1,7})\s*(?:\/|\bper\b)\s*(\S.*)$/.exec(typeof text === 'string' ? text : '') ?? []
   const max = Number(digits)
-  if (digits === undefined || !isCount(max, RATE_MAX)) throw invalid(field, text, RATE_TEXT)
+  if (digits === undefined || !isCount(max, RATE_MAX)) throw invalid(field, text, RATE_FORMAT_HINT)
   let periodMs: number
   try {
     periodMs = parseDuration(/^\d/.test(period) ? period : `1${period}`, field)
   } catch {
-    throw invalid(field, text, RATE_TEXT)
+    throw invalid(field, text, RATE_FORMAT_HINT)
   }
-  if (periodMs < PERIOD_MS_MIN || periodMs > PERIOD_MS_MAX) throw invalid(field, text, RATE_TEXT)
+  if (periodMs < PERIOD_MS_MIN || periodMs > PERIOD_MS_MAX) throw invalid(field, text, RATE_FORMAT_HINT)
   return { max, periodMs }
 }
 
@@ -110,17 +110,20 @@ function isCount(value: unknown, max: number): value is number {
 
 /** Combines limits by taking the strictest value of each field. Returns undefined if there are no limits. */
 export function strictestLimit(limits: Iterable<HandlerLimit>): HandlerLimit | undefined {
-  let all: Bound | undefined
-  let tenant: Bound | undefined
+  let all: LimitValues | undefined
+  let tenant: LimitValues | undefined
   for (const limit of limits) {
-    all = stricterBound(all, limit.all)
-    tenant = stricterBound(tenant, limit.tenant)
+    all = stricterLimitValues(all, limit.all)
+    tenant = stricterLimitValues(tenant, limit.tenant)
   }
   if (all === undefined && tenant === undefined) return undefined
   return { ...(all === undefined ? {} : { all }), ...(tenant === undefined ? {} : { tenant }) }
 }
 
-export function stricterBound(a: Bound | undefined, b: Bound | undefined): Bound | undefined {
+export function stricterLimitValues(
+  a: LimitValues | undefined,
+  b: LimitValues | undefined,
+): LimitValues | undefined {
   if (a === undefined || b === undefined) return a ?? b
   const least = (field: 'concurrency' | 'waiting'): number =>
     Math.min(a[field] ?? Number.POSITIVE_INFINITY, b[field] ?? Number.POSITIVE_INFINITY)
@@ -146,13 +149,13 @@ function stricterRate(a: Rate | undefined, b: Rate | undefined): Rate | undefine
 export function isHandlerLimit(value: unknown): value is HandlerLimit {
   if (typeof value !== 'object' || value === null) return false
   const { all, tenant } = value as HandlerLimit
-  return (all === undefined || isBound(all)) && (tenant === undefined || isBound(tenant))
+  return (all === undefined || isLimitValues(all)) && (tenant === undefined || isLimitValues(tenant))
 }
 
-export function isBound(value: unknown): value is Bound {
+export function isLimitValues(value: unknown): value is LimitValues {
   if (typeof value !== 'object' || value === null) return false
-  const { concurrency, rate, waiting } = value as Bound
-  if (waiting !== undefined && !isCount(waiting, WAITING_MAX)) return false
+  const { concurrency, rate, waiting } = value as LimitValues
+  if (waiting !== undefined && !isCount(waiting, WAITING_RUNS_MAX)) return false
   if (concurrency !== undefined && !isCount(concurrency, CONCURRENCY_MAX)) return false
   if (rate === undefined) return true
   return (

@@ -17,11 +17,18 @@
  * arrive late.
  */
 
-import type { Change, Times } from './change.ts'
+import type { Change, SchedulePosition } from './change.ts'
 import type { Definition } from './definition.ts'
-import { NONE_CLOSED, NOT_YET, type Run, TaskRecord } from './record.ts'
+import { BEFORE_ALL_TIMES, NO_WATERMARKS, type Run, TaskRecord } from './record.ts'
 import { isRunEnd, RUN_STATES, type RunState } from './states.ts'
-import { type CompareActors, compareVersions, epochOf, SOME_FIRST, type Version, WRITER } from './versions.ts'
+import {
+  CHANGE_AUTHOR,
+  type CompareActors,
+  compareVersions,
+  epochOf,
+  SUPERSEDED_FIRST_VERSION,
+  type Version,
+} from './versions.ts'
 
 export type MergeResult<R extends Run> =
   | { readonly kind: 'record'; readonly record: TaskRecord<R> }
@@ -30,7 +37,7 @@ export type MergeResult<R extends Run> =
   /** The change was already applied, or there is no matching record. */
   | { readonly kind: 'none' }
 
-const NONE: { readonly kind: 'none' } = { kind: 'none' }
+const NO_CHANGE_RESULT: { readonly kind: 'none' } = { kind: 'none' }
 
 export interface MergeOptions<R extends Run> {
   readonly actor: number
@@ -48,7 +55,7 @@ export function applyChange<R extends Run>(
   const { actor, n, range, compareActors } = options
   const { definition } = change
   let record = base
-  if (record?.includes(actor, n)) return NONE
+  if (record?.includes(actor, n)) return NO_CHANGE_RESULT
   if (definition !== undefined && (record === undefined || change.life > record.life)) {
     record = new TaskRecord<R>(change.id, range, change.life, change.firstLife, definition)
     const { rev, hlc } = change.version as Version
@@ -56,18 +63,24 @@ export function applyChange<R extends Run>(
     record.hlc = hlc
     record.actor = actor
     record.definedN = n
-  } else if (record === undefined || change.life !== record.life) return NONE
+  } else if (record === undefined || change.life !== record.life) return NO_CHANGE_RESULT
   const version = versionOf(change, record, actor)
   // `firstLife` means that no earlier task had this id. If two nodes create the task concurrently and either knows of
   // an earlier task, the flag is cleared. The new run ids then differ from those of the earlier task.
   if (definition !== undefined && !change.firstLife) record.firstLife = false
   if (definition !== undefined) mergeDefinition(record, definition, version, n, compareActors)
-  if (change.register !== undefined) mergeRegister(record, change.register, options)
+  if (change.register !== undefined) mergePauseOrCancel(record, change.register, options)
   if (change.times !== undefined || change.dropped)
-    mergeTimes(record, change.times ?? timesOfEnd(record, change), change.dropped, version, compareActors)
+    mergeSchedulePosition(
+      record,
+      change.times ?? finalSchedulePosition(record, change),
+      change.dropped,
+      version,
+      compareActors,
+    )
   for (const run of change.runs) mergeRun(record, run, version, options)
   for (const run of change.news) mergeSteps(record, run)
-  record.include(actor, n)
+  record.markChangeApplied(actor, n)
   const { cancelVersion } = record
   record.cancelled = cancelVersion !== undefined && compareVersions(cancelVersion, record, compareActors) > 0
   return { kind: hasEnded(record) ? 'dropped' : 'record', record }
@@ -93,31 +106,35 @@ export function mergeRecords<R extends Run>(
   const theirs = isSame ? into.version : other.version
   const { pausedVersion, cancelVersion, timesVersion = theirs } = other
   const register = (what: 'paused' | 'resumed' | 'cancelled', { rev, hlc, actor }: Version): void =>
-    mergeRegister(into, { what, rev, hlc }, { actor, n: 0, range, makeRun, compareActors })
+    mergePauseOrCancel(into, { what, rev, hlc }, { actor, n: 0, range, makeRun, compareActors })
   if (pausedVersion !== undefined) register(other.paused ? 'paused' : 'resumed', pausedVersion)
   if (cancelVersion !== undefined) register('cancelled', cancelVersion)
   for (const { version, closed } of other.closedBefore) {
-    mergeTimes(into, { ...NO_TIMES, closed }, false, version, compareActors)
+    mergeSchedulePosition(into, { ...INITIAL_SCHEDULE_POSITION, closed }, false, version, compareActors)
   }
   const { next, fired, lastAt, closed, ended } = other
-  mergeTimes(into, { next, fired, lastAt, closed }, ended, timesVersion, compareActors)
+  mergeSchedulePosition(into, { next, fired, lastAt, closed }, ended, timesVersion, compareActors)
   // Find the open runs that the other replica has already finished and deleted. This must happen before the version
   // vectors (`dots`) are merged, because they show which changes each replica has seen.
-  const pruned = into.runs.filter(run => !isRunEnd(run.state) && hasPruned(other, run))
-  const superset = includesAll(into, other) ? 'ours' : includesAll(other, into) ? 'theirs' : undefined
-  const incomingRuns = other.runs.filter(run => !hasPruned(into, run))
+  const pruned = into.runs.filter(run => !isRunEnd(run.state) && hasPrunedRun(other, run))
+  const superset = hasAppliedAllChangesOf(into, other)
+    ? 'ours'
+    : hasAppliedAllChangesOf(other, into)
+      ? 'theirs'
+      : undefined
+  const incomingRuns = other.runs.filter(run => !hasPrunedRun(into, run))
   if (pruned.length > 0) into.runs = into.runs.filter(run => !pruned.includes(run))
   for (const run of incomingRuns) {
     const { actor, n, version = theirs } = run
     mergeRun(into, run, version, { actor, n, range, makeRun, compareActors }, superset)
   }
-  for (const { actor, n } of other.dots) into.include(actor, n)
+  for (const { actor, n } of other.dots) into.markChangeApplied(actor, n)
   into.cancelled =
     into.cancelVersion !== undefined && compareVersions(into.cancelVersion, into, compareActors) > 0
   return into
 }
 
-function includesAll(record: TaskRecord, { dots }: TaskRecord): boolean {
+function hasAppliedAllChangesOf(record: TaskRecord, { dots }: TaskRecord): boolean {
   return dots.every(({ actor, n }) => record.includes(actor, n))
 }
 
@@ -125,7 +142,7 @@ function includesAll(record: TaskRecord, { dots }: TaskRecord): boolean {
  * Returns true if the record has seen this run state but no longer contains the run. The run was then pruned, because
  * it had finished on all replicas. A state with `n === 0` was never journaled, so the record cannot have seen it.
  */
-function hasPruned(record: TaskRecord, { instant, manual, actor, n }: Run): boolean {
+function hasPrunedRun(record: TaskRecord, { instant, manual, actor, n }: Run): boolean {
   if (n === 0 || !record.includes(actor, n)) return false
   return !record.runs.some(run => run.instant === instant && run.manual === manual)
 }
@@ -137,25 +154,30 @@ export function hasEnded(record: TaskRecord): boolean {
   )
 }
 
-const NO_TIMES: Times = { next: NOT_YET, fired: 0, lastAt: NOT_YET, closed: NOT_YET }
+const INITIAL_SCHEDULE_POSITION: SchedulePosition = {
+  next: BEFORE_ALL_TIMES,
+  fired: 0,
+  lastAt: BEFORE_ALL_TIMES,
+  closed: BEFORE_ALL_TIMES,
+}
 
 /**
  * Reconstructs the schedule counters (`fired`, `lastAt`) of a finished one-off task from its run. The change that ends
  * such a task omits these counters unless it is replicated.
  */
-function timesOfEnd({ definition }: TaskRecord, { runs: [run] }: Change): Times {
-  if (definition.recurring || run === undefined || run.manual) return NO_TIMES
-  return { ...NO_TIMES, fired: 1, lastAt: run.instant }
+function finalSchedulePosition({ definition }: TaskRecord, { runs: [run] }: Change): SchedulePosition {
+  if (definition.recurring || run === undefined || run.manual) return INITIAL_SCHEDULE_POSITION
+  return { ...INITIAL_SCHEDULE_POSITION, fired: 1, lastAt: run.instant }
 }
 
 /** Returns the definition version that the change applies to. */
 function versionOf(change: Change, record: TaskRecord, actor: number): Version {
   const { version } = change
-  if (version !== undefined) return version.actor === WRITER ? { ...version, actor } : version
+  if (version !== undefined) return version.actor === CHANGE_AUTHOR ? { ...version, actor } : version
   // A change without a version refers to the first definition that its author wrote. That definition is either still
   // the record's current one, or has been replaced.
   const isCurrent = record.rev === 1 && (record.actor === actor || record.definition.isGenerated)
-  return isCurrent ? record.version : SOME_FIRST
+  return isCurrent ? record.version : SUPERSEDED_FIRST_VERSION
 }
 
 /** Returns true if both definitions come from one request that reached two owners. A generated id proves this. */
@@ -181,46 +203,46 @@ function mergeDefinition<R extends Run>(
   record.definition = definition
   for (const run of record.runs) run.version = storedVersionOf(run.version ?? before, record, compareActors)
   const { closedBefore, timesVersion = before } = record
-  record.closedBefore = NONE_CLOSED
-  for (const each of closedBefore) rememberClosed(record, each.version, each.closed, compareActors)
+  record.closedBefore = NO_WATERMARKS
+  for (const each of closedBefore) raiseVersionWatermark(record, each.version, each.closed, compareActors)
   const order = compareVersions(timesVersion, version, compareActors)
   if (order > 0) return
   if (order < 0) {
-    rememberClosed(record, timesVersion, record.closed, compareActors)
-    setTimes(record, NO_TIMES, false)
+    raiseVersionWatermark(record, timesVersion, record.closed, compareActors)
+    setSchedulePosition(record, INITIAL_SCHEDULE_POSITION, false)
   }
   record.timesVersion = undefined
-  advanceTimes(record, { ...NO_TIMES, next: definition.at }, false)
+  advanceSchedulePosition(record, { ...INITIAL_SCHEDULE_POSITION, next: definition.at }, false)
 }
 
 /**
  * Records that all occurrences up to the time `closed` have finished, for a definition version other than the one that
  * the record's schedule currently follows.
  */
-function rememberClosed(
+function raiseVersionWatermark(
   record: TaskRecord,
   version: Version,
   closed: number,
   compareActors: CompareActors,
 ): void {
-  if (closed === NOT_YET) return
+  if (closed === BEFORE_ALL_TIMES) return
   const of = storedVersionOf(version, record, compareActors) ?? version
-  const before = closedOf(record, of, compareActors)
+  const before = watermarkOfVersion(record, of, compareActors)
   if (closed <= before) return
   const others = record.closedBefore.filter(each => compareVersions(each.version, of, compareActors) !== 0)
   record.closedBefore = [...others, { version: of, closed }]
 }
 
 /** Returns the time up to which all occurrences of another definition version are known to have finished. */
-function closedOf(record: TaskRecord, version: Version, compareActors: CompareActors): number {
+function watermarkOfVersion(record: TaskRecord, version: Version, compareActors: CompareActors): number {
   for (const each of record.closedBefore) {
     if (compareVersions(each.version, version, compareActors) === 0) return each.closed
   }
-  return NOT_YET
+  return BEFORE_ALL_TIMES
 }
 
 /**
- * Returns the value for `run.version`: undefined for the current version, and SOME_FIRST for any superseded first
+ * Returns the value for `run.version`: undefined for the current version, and SUPERSEDED_FIRST_VERSION for any superseded first
  * version.
  */
 function storedVersionOf(
@@ -230,10 +252,10 @@ function storedVersionOf(
 ): Version | undefined {
   const order = compareVersions(version, record, compareActors)
   if (order === 0) return undefined
-  return order < 0 && version.rev === 1 ? SOME_FIRST : version
+  return order < 0 && version.rev === 1 ? SUPERSEDED_FIRST_VERSION : version
 }
 
-function mergeRegister<R extends Run>(
+function mergePauseOrCancel<R extends Run>(
   record: TaskRecord<R>,
   { what, rev, hlc }: NonNullable<Change['register']>,
   { actor, compareActors }: MergeOptions<R>,
@@ -246,24 +268,24 @@ function mergeRegister<R extends Run>(
   if (what !== 'cancelled') record.paused = what === 'paused'
 }
 
-function mergeTimes(
+function mergeSchedulePosition(
   record: TaskRecord,
-  times: Times,
+  times: SchedulePosition,
   ended: boolean,
   version: Version,
   compareActors: CompareActors,
 ): void {
   const currentVersion = record.timesVersion ?? record.version
   const order = compareVersions(version, currentVersion, compareActors)
-  if (order < 0) return rememberClosed(record, version, times.closed, compareActors)
+  if (order < 0) return raiseVersionWatermark(record, version, times.closed, compareActors)
   if (order > 0) {
-    rememberClosed(record, currentVersion, record.closed, compareActors)
+    raiseVersionWatermark(record, currentVersion, record.closed, compareActors)
     record.timesVersion = version
-    setTimes(record, times, ended)
-  } else advanceTimes(record, times, ended)
+    setSchedulePosition(record, times, ended)
+  } else advanceSchedulePosition(record, times, ended)
 }
 
-function setTimes(record: TaskRecord, times: Times, ended: boolean): void {
+function setSchedulePosition(record: TaskRecord, times: SchedulePosition, ended: boolean): void {
   record.next = times.next
   record.fired = times.fired
   record.lastAt = times.lastAt
@@ -271,7 +293,7 @@ function setTimes(record: TaskRecord, times: Times, ended: boolean): void {
   record.ended = ended
 }
 
-function advanceTimes(record: TaskRecord, times: Times, ended: boolean): void {
+function advanceSchedulePosition(record: TaskRecord, times: SchedulePosition, ended: boolean): void {
   if (Number.isNaN(record.next) || times.next > record.next) record.next = times.next
   if (times.fired > record.fired) record.fired = times.fired
   if (times.lastAt > record.lastAt) record.lastAt = times.lastAt

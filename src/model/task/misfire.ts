@@ -11,7 +11,7 @@ import { type Policy, PRECISION_MS, type Precision } from './policy.ts'
 import { NEVER } from './record.ts'
 import type { Recurrence } from './schedule/recurrence.ts'
 
-export interface CatchUp {
+export interface CatchUpPlan {
   /** The occurrences to run now, oldest first. */
   readonly run: readonly number[]
   /** The number of skipped occurrences, counted up to MISSED_COUNT_MAX. */
@@ -53,7 +53,7 @@ const LOOKBACK_WINDOWS_MS = [
  * An occurrence that is less than this late does not count as missed merely because the next occurrence is also due.
  * This allows for late timers and short process pauses.
  */
-const ON_TIME_MS = 1000
+const MISFIRE_GRACE_MS = 1000
 
 /** Returns true if the occurrence at `instant` counts as missed now. `following` is the next occurrence, if known. */
 export function isMissed(
@@ -64,10 +64,10 @@ export function isMissed(
 ): boolean {
   const late = now - instant
   if (late > misfire.afterMs) return true
-  return following > instant && following <= now && late >= onTimeMs(precision)
+  return following > instant && following <= now && late >= misfireGraceMs(precision)
 }
 
-const onTimeMs = (precision: Precision): number => Math.max(ON_TIME_MS, PRECISION_MS[precision])
+const misfireGraceMs = (precision: Precision): number => Math.max(MISFIRE_GRACE_MS, PRECISION_MS[precision])
 
 /** Applies the misfire policy. `next` is the first overdue occurrence, and must not be after `now`. */
 export function catchUp(
@@ -75,14 +75,14 @@ export function catchUp(
   next: number,
   now: number,
   { misfire, precision }: Pick<Policy, 'misfire' | 'precision'>,
-): CatchUp {
+): CatchUpPlan {
   const wanted = misfire.kind === 'all' ? Math.max(1, misfire.max) : 1
   const latest = latestOccurrences(recurrence, next, now, wanted)
   const lastAt = latest.at(-1) as number
   const following = recurrence.next(lastAt) ?? NEVER
   // Even `skip` runs the latest occurrence if it is on time. With an interval of at most `afterMs`, the latest
   // occurrence would always qualify, so a shorter grace period applies.
-  const graceMs = following - lastAt > misfire.afterMs ? misfire.afterMs : onTimeMs(precision)
+  const graceMs = following - lastAt > misfire.afterMs ? misfire.afterMs : misfireGraceMs(precision)
   const run = misfire.kind === 'skip' && now - lastAt > graceMs ? [] : latest
   return { run, missed: countOccurrences(recurrence, next, now) - run.length, lastAt, next: following }
 }

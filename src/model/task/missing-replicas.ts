@@ -13,20 +13,22 @@ interface MissingReplicas {
 
 export class MissingReplicaMonitor {
   /** When each node incarnation was first seen as unreachable. The key '' is used while all nodes are live. */
-  #since: ReadonlyMap<string, number> = new Map()
+  #unreachableSince: ReadonlyMap<string, number> = new Map()
 
   /** Call this periodically. Returns undefined if every range is fully replicated. */
   check(mesh: MeshView | null, now: number): MissingReplicas | undefined {
     if (mesh === null || mesh.ranges.belowReplicas === 0) {
-      this.#since = new Map()
+      this.#unreachableSince = new Map()
       return undefined
     }
     const { belowReplicas, of } = mesh.ranges
     const away = mesh.stores.filter(({ state }) => state !== 'live')
     const incarnations = away.length === 0 ? [''] : away.map(({ store, boot }) => `${store} ${boot}`)
-    this.#since = new Map(incarnations.map(start => [start, this.#since.get(start) ?? now]))
+    this.#unreachableSince = new Map(
+      incarnations.map(start => [start, this.#unreachableSince.get(start) ?? now]),
+    )
     const percent = Math.max(1, Math.round((100 * belowReplicas) / of))
     const text = `${percent}% of all tasks have too few replicas`
-    return { text, away, forMs: now - Math.min(...this.#since.values()) }
+    return { text, away, forMs: now - Math.min(...this.#unreachableSince.values()) }
   }
 }

@@ -5,7 +5,7 @@
  */
 
 import { ByteWriter } from '../../lib/bytes.ts'
-import { NOTICE_MARK } from '../../lib/hash.ts'
+import { NOTICE_ID_SEPARATOR } from '../../lib/hash.ts'
 import { type Definition, type ParentRun, writeDefinition } from './definition.ts'
 import { callerIdOfRun, hashText } from './derived-ids.ts'
 import type { Skip } from './schedule/schedule.ts'
@@ -26,7 +26,7 @@ const NOTICE_NAMES = {
   inherit: '/inherit',
   inquiry: '/inquiry',
 } as const
-const SLASH = 47
+const SLASH_CHAR_CODE = 47
 
 export interface ChildNotice {
   readonly parent: ParentRun
@@ -49,7 +49,7 @@ export interface ChildNotice {
  * A user's change that a merge discarded. `against` is the HLC timestamp of the overriding version (overridden.ts). It
  * gives the notice a new id if the same change is overridden again.
  */
-export type Inheritance =
+export type LostUserAction =
   | { readonly kind: 'cancel'; readonly hlc?: number; readonly against?: number }
   | { readonly kind: 'pause'; readonly paused: boolean; readonly hlc: number }
   | { readonly kind: 'skips'; readonly skips: readonly Skip[]; readonly against?: number }
@@ -73,18 +73,18 @@ export interface InheritanceContext {
 export type TaskRequest = Pick<Definition, 'caller' | 'requestNumber'>
 
 export interface InheritanceNotice extends ChildNotice, InheritanceContext {
-  readonly inheritance: Inheritance
+  readonly inheritance: LostUserAction
 }
 
-export function isInheritance({ name }: Pick<Definition, 'name'>): boolean {
+export function isInheritanceNotice({ name }: Pick<Definition, 'name'>): boolean {
   return name === NOTICE_NAMES.inherit
 }
 
 /** Encodes an `inherit` notice. Older releases read it as a child outcome for a nonexistent run, and discard it. */
-export function writeInheritance(
+export function encodeInheritanceNotice(
   task: string,
   life: number,
-  inheritance: Inheritance,
+  inheritance: LostUserAction,
   now: number,
   context?: InheritanceContext,
 ): Uint8Array {
@@ -98,7 +98,7 @@ export interface InquiryNotice extends ChildNotice {
   readonly again?: string | undefined
 }
 
-export function isInquiry({ name }: Pick<Definition, 'name'>): boolean {
+export function isOutcomeInquiry({ name }: Pick<Definition, 'name'>): boolean {
   return name === NOTICE_NAMES.inquiry
 }
 
@@ -109,7 +109,7 @@ export function isInquiry({ name }: Pick<Definition, 'name'>): boolean {
  *
  * Older releases read the notice as a child outcome for a nonexistent run, and discard it.
  */
-export function inquiriesFor({ id, extras }: Definition, now: number): Uint8Array[] {
+export function outcomeInquiriesFor({ id, extras }: Definition, now: number): Uint8Array[] {
   const inquirer = extras?.parent
   if (inquirer === undefined) return []
   const notice: InquiryNotice = {
@@ -122,14 +122,14 @@ export function inquiriesFor({ id, extras }: Definition, now: number): Uint8Arra
 }
 
 export function isNotice({ name }: Pick<Definition, 'name'>): boolean {
-  return name.charCodeAt(0) === SLASH
+  return name.charCodeAt(0) === SLASH_CHAR_CODE
 }
 
-export function isCancel({ name }: Pick<Definition, 'name'>): boolean {
+export function isCancelNotice({ name }: Pick<Definition, 'name'>): boolean {
   return name === NOTICE_NAMES.cancel
 }
 
-export function isSweep({ name }: Pick<Definition, 'name'>): boolean {
+export function isChunkDeletionNotice({ name }: Pick<Definition, 'name'>): boolean {
   return name === NOTICE_NAMES.sweep
 }
 
@@ -137,7 +137,7 @@ export function isSweep({ name }: Pick<Definition, 'name'>): boolean {
  * Encodes a notice that deletes the run's result chunks at time `at`. `run.child` is the id of the run's cleanup task.
  * Older releases read the notice as a child outcome for a nonexistent run.
  */
-export function writeSweep(
+export function encodeChunkDeletionNotice(
   run: Omit<ParentRun, 'life'>,
   dedupKey: string,
   now: number,
@@ -148,7 +148,7 @@ export function writeSweep(
 
 /** Extracts the target task's id from the id of a notice. */
 export function noticeTargetOf(id: string): string {
-  return id.slice(0, id.indexOf(NOTICE_MARK))
+  return id.slice(0, id.indexOf(NOTICE_ID_SEPARATOR))
 }
 
 /** Encodes the definition of a notice to `target`. Notices with the same `dedupKey` are delivered only once. */
@@ -162,7 +162,7 @@ export function writeNotice(
 ): Uint8Array {
   const out = new ByteWriter(256)
   const input = {
-    id: `${target}${NOTICE_MARK}${hashText(dedupKey).slice(0, 20)}`,
+    id: `${target}${NOTICE_ID_SEPARATOR}${hashText(dedupKey).slice(0, 20)}`,
     isGenerated: false,
     ifAbsent: true,
     keyTtlMs: 0,

@@ -6,9 +6,9 @@
 
 import type { Change } from './change.ts'
 import type { Definition } from './definition.ts'
-import { shareRequest } from './inheritance.ts'
+import { haveSameRequestId } from './inheritance.ts'
 import { hasEnded } from './merge.ts'
-import { writeInheritance } from './notices.ts'
+import { encodeInheritanceNotice } from './notices.ts'
 import type { TaskRecord } from './record.ts'
 import type { Skip } from './schedule/schedule.ts'
 
@@ -45,13 +45,15 @@ export function overriddenNotices(record: TaskRecord, conflict: Conflict, now: n
   const { id, life, definition, cancelVersion, hlc } = record
   if (record.outbox || hasEnded(record)) return []
   if (conflict.hasCancel && cancelVersion !== undefined && wasScheduledBefore(record, cancelVersion.hlc))
-    return [writeInheritance(id, life, { kind: 'cancel', hlc: cancelVersion.hlc, against: hlc }, now)]
+    return [encodeInheritanceNotice(id, life, { kind: 'cancel', hlc: cancelVersion.hlc, against: hlc }, now)]
   const skips = conflict.definitions.flatMap(loser => {
     // If the winning definition differs only by having fewer skips, the user removed those skips deliberately.
-    const isUndo = shareRequest(loser, definition) && missingSkips(definition, loser).length === 0
+    const isUndo = haveSameRequestId(loser, definition) && missingSkips(definition, loser).length === 0
     return isUndo ? [] : missingSkips(loser, definition)
   })
-  return skips.length === 0 ? [] : [writeInheritance(id, life, { kind: 'skips', skips, against: hlc }, now)]
+  return skips.length === 0
+    ? []
+    : [encodeInheritanceNotice(id, life, { kind: 'skips', skips, against: hlc }, now)]
 }
 
 /**

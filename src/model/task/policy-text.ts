@@ -15,7 +15,7 @@ export const TENANT_LENGTH_MAX = 200
 export const TENANT_BYTES_MAX = 3 * TENANT_LENGTH_MAX
 /** Allows only characters that JSON does not escape. */
 export const TENANT_PATTERN = /^[ !#-[\]-~\u00a0-\ud7ff\ue000-\ufffd]+$/
-export const TENANT_TEXT = `a string of 1 to ${TENANT_LENGTH_MAX} characters without quotes or backslashes`
+export const TENANT_FORMAT_HINT = `a string of 1 to ${TENANT_LENGTH_MAX} characters without quotes or backslashes`
 
 export function withTenant(policyText: string, tenant: string): string {
   const rest = policyText === '' || policyText === '{}' ? '}' : `,${policyText.slice(1)}`
@@ -67,7 +67,7 @@ const TRACE_PREFIX = '"trace":"'
 const TRACEPARENT_LENGTH = '00-'.length + 32 + '-'.length + 16 + '-'.length + 2
 /** The length of the trace field, including its quotes and the closing brace of the JSON. */
 const TRACE_SUFFIX_LENGTH = TRACE_PREFIX.length + TRACEPARENT_LENGTH + '"}'.length
-const TRACE = /^00-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$/
+const TRACEPARENT_PATTERN = /^00-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$/
 
 export function withTrace(policyText: string, trace: string): string {
   return `${openForAppend(policyText)}${TRACE_PREFIX}${trace}"}`
@@ -77,7 +77,7 @@ export function withTrace(policyText: string, trace: string): string {
 export function traceIn(text: string): string | undefined {
   if (!text.startsWith(TRACE_PREFIX, text.length - TRACE_SUFFIX_LENGTH)) return undefined
   const trace = text.slice(-TRACEPARENT_LENGTH - '"}'.length, -'"}'.length)
-  return TRACE.test(trace) ? trace : undefined
+  return TRACEPARENT_PATTERN.test(trace) ? trace : undefined
 }
 
 export function withoutTrace(text: string): string {
@@ -95,7 +95,7 @@ function openForAppend(policyText: string): string {
 // for labels.
 
 export const LABEL_PATTERN = /^[A-Za-z0-9_.-]{1,50}$/
-export const LABEL_TEXT = 'a label of 1 to 50 letters, digits, _, . and -'
+export const LABEL_FORMAT_HINT = 'a label of 1 to 50 letters, digits, _, . and -'
 export const LABELS_MAX = 20
 
 /** Returns the label that a process declares automatically, which lets a task target that one process. */

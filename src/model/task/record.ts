@@ -25,12 +25,12 @@ import type { Definition } from './definition.ts'
 import { isRunEnd, type RunState } from './states.ts'
 import { isCleanUp } from './steps/notes.ts'
 import type { Steps } from './steps.ts'
-import { type Dot, SOME_FIRST, type Version } from './versions.ts'
+import { type Dot, SUPERSEDED_FIRST_VERSION, type Version } from './versions.ts'
 
 /** A timestamp later than all others. As a due time, it means that nothing is scheduled. */
 export const NEVER = Number.POSITIVE_INFINITY
 /** A timestamp earlier than all others. */
-export const NOT_YET = Number.NEGATIVE_INFINITY
+export const BEFORE_ALL_TIMES = Number.NEGATIVE_INFINITY
 
 export const NO_BYTES: Uint8Array = new Uint8Array(0)
 
@@ -123,7 +123,7 @@ export class TaskRecord<R extends Run = Run> {
    * For other versions of the definition, the time up to which all their occurrences have finished. This keeps a late
    * replicated change from reopening a finished run.
    */
-  closedBefore: readonly ClosedWatermark[] = NONE_CLOSED
+  closedBefore: readonly ClosedWatermark[] = NO_WATERMARKS
   /** The open runs, and the finished runs above the `closed` watermark, sorted by scheduled time. */
   runs: R[] = []
   /** For a recurring task, the scheduled times of the finished runs whose results are retained, oldest first. */
@@ -135,7 +135,7 @@ export class TaskRecord<R extends Run = Run> {
   /** The version vector entry of the most recent actor. The entries of all other actors are in `pastDots`. */
   dotActor = -1
   dotN = 0
-  pastDots: readonly Dot[] = NO_DOTS
+  pastDots: readonly Dot[] = EMPTY_VERSION_VECTOR
 
   // The remaining fields are local bookkeeping. They are neither stored nor replicated.
 
@@ -164,7 +164,7 @@ export class TaskRecord<R extends Run = Run> {
    * The period of range ownership in which this draft was made. A draft is the owner's uncommitted working copy of an
    * at-most-once or exactly-once task (engine/store/drafts.ts). Undefined on all other records.
    */
-  tenure: Tenure | undefined = undefined
+  tenure: OwnershipPeriod | undefined = undefined
 
   constructor(id: string, range: number, life: number, firstLife: boolean, definition: Definition) {
     this.id = id
@@ -174,8 +174,8 @@ export class TaskRecord<R extends Run = Run> {
     this.definition = definition
     this.next = definition.at
     this.timer = -1
-    this.lastAt = NOT_YET
-    this.closed = NOT_YET
+    this.lastAt = BEFORE_ALL_TIMES
+    this.closed = BEFORE_ALL_TIMES
     this.expiresAt = NEVER
     this.indexedDue = Number.NaN
   }
@@ -207,19 +207,19 @@ export class TaskRecord<R extends Run = Run> {
   replace(definition: Definition, next: number, hlc: number, actor: number): void {
     // A replaced first version is stored as a placeholder. Replicas do the same when they merge this change, so all
     // copies stay equal.
-    const before = this.rev === 1 ? SOME_FIRST : this.version
+    const before = this.rev === 1 ? SUPERSEDED_FIRST_VERSION : this.version
     for (const run of this.runs) run.version ??= before
     this.rev = this.nextRev
     this.hlc = hlc
     this.actor = actor
     this.definition = definition
-    if (this.closed > NOT_YET) this.#rememberClosed(before, this.closed)
+    if (this.closed > BEFORE_ALL_TIMES) this.#saveVersionWatermark(before, this.closed)
     this.next = next
     this.fired = 0
-    this.closed = NOT_YET
+    this.closed = BEFORE_ALL_TIMES
   }
 
-  #rememberClosed(version: Version, closed: number): void {
+  #saveVersionWatermark(version: Version, closed: number): void {
     const known = this.closedBefore.find(each => isSameVersion(each.version, version))
     if (known !== undefined && known.closed >= closed) return
     this.closedBefore = [...this.closedBefore.filter(each => each !== known), { version, closed }]
@@ -275,7 +275,7 @@ export class TaskRecord<R extends Run = Run> {
 
   set dots(dots: readonly Dot[]) {
     const last = dots.at(-1)
-    this.pastDots = last === undefined ? NO_DOTS : dots.slice(0, -1)
+    this.pastDots = last === undefined ? EMPTY_VERSION_VECTOR : dots.slice(0, -1)
     this.dotActor = last?.actor ?? -1
     this.dotN = last?.n ?? 0
   }
@@ -289,7 +289,7 @@ export class TaskRecord<R extends Run = Run> {
     return false
   }
 
-  include(actor: number, n: number): void {
+  markChangeApplied(actor: number, n: number): void {
     if (actor === this.dotActor) {
       if (n > this.dotN) this.dotN = n
       return
@@ -305,12 +305,12 @@ export class TaskRecord<R extends Run = Run> {
 
   /** Advances the `closed` watermark, and removes the finished runs that are no longer needed. */
   close(): void {
-    this.raiseClosed()
+    this.advanceClosedWatermark()
     this.prune()
   }
 
   /** Advances the `closed` watermark to just before the earliest open scheduled run, but not past `lastAt`. */
-  raiseClosed(): void {
+  advanceClosedWatermark(): void {
     let open = NEVER
     for (const run of this.runs) {
       if (!run.manual && run.instant < open && this.isOpen(run)) open = run.instant
@@ -325,7 +325,7 @@ export class TaskRecord<R extends Run = Run> {
    */
   prune(): void {
     const ended = this.runs.filter(run => !this.isOpen(run))
-    this.closedBefore = NONE_CLOSED
+    this.closedBefore = NO_WATERMARKS
     if (ended.length === 0) return
     // Retain the last run of an ended task, because it determines the task's final state and expiry.
     const last = ended.length === this.runs.length && this.nextAt === NEVER ? this.runs.at(-1) : undefined
@@ -419,7 +419,7 @@ export type ProposalOutcome = 'committed' | 'void' | 'unknown' | 'stalled'
 /**
  * One uninterrupted period (an epoch) in which this node may change the at-most-once and exactly-once tasks of a range.
  */
-export interface Tenure {
+export interface OwnershipPeriod {
   readonly isOpen: boolean
   /**
    * Calls `done` with the commit outcome of all changes proposed up to the end of this event-loop turn. The outcome
@@ -435,8 +435,8 @@ export interface ClosedWatermark {
 }
 
 // Most records have empty lists, so they share these instances.
-const NO_DOTS: readonly Dot[] = Object.freeze([])
-export const NONE_CLOSED: readonly ClosedWatermark[] = Object.freeze([])
+const EMPTY_VERSION_VECTOR: readonly Dot[] = Object.freeze([])
+export const NO_WATERMARKS: readonly ClosedWatermark[] = Object.freeze([])
 const NO_INSTANTS: number[] = []
 
 function listOf<T>(...items: T[]): T[] {

@@ -11,7 +11,7 @@
  */
 
 import { ByteReader, ByteWriter } from '../../lib/bytes.ts'
-import { NOTICE_MARK, rangeOf } from '../../lib/hash.ts'
+import { NOTICE_ID_SEPARATOR, rangeOf } from '../../lib/hash.ts'
 import { RESERVED_NAME_SUFFIX } from './compatibility-codec.ts'
 import { Definition, writeDefinition } from './definition.ts'
 import type { TaskRecord } from './record.ts'
@@ -30,8 +30,8 @@ export interface StagedItem<T extends Pick<TaskRecord, 'definition'>> {
 }
 
 /** These handler names cannot collide with user-defined names, which never contain a slash. */
-const NAME = `strict${RESERVED_NAME_SUFFIX}`
-const RECEIPT_NAME = `receipt${RESERVED_NAME_SUFFIX}`
+const STAGED_HANDLER_NAME = `strict${RESERVED_NAME_SUFFIX}`
+const RECEIPT_HANDLER_NAME = `receipt${RESERVED_NAME_SUFFIX}`
 const ID_PREFIX = '~strict-protocol'
 const PART_BYTES_MAX = 256 * 1024
 /**
@@ -40,14 +40,14 @@ const PART_BYTES_MAX = 256 * 1024
  */
 const DUE_AFTER_MS = 120_000
 
-const anchors = new Map<string, string>()
+const idPrefixCache = new Map<string, string>()
 
 /**
  * Returns true for a hidden task that carries pending commit protocol data: proposed changes, an attempt's report, or a
  * follow-up task. Such records stay in memory until they are deleted.
  */
 export function isStaged({ name }: Pick<Definition, 'name'>): boolean {
-  return name === NAME
+  return name === STAGED_HANDLER_NAME
 }
 
 export function isStagedId(id: string): boolean {
@@ -55,7 +55,7 @@ export function isStagedId(id: string): boolean {
 }
 
 export function isReceipt({ name }: Pick<Definition, 'name'>): boolean {
-  return name === RECEIPT_NAME
+  return name === RECEIPT_HANDLER_NAME
 }
 
 /**
@@ -64,11 +64,11 @@ export function isReceipt({ name }: Pick<Definition, 'name'>): boolean {
  */
 export function stagedPrefix(range: number, ranges: number, kind?: StagedKind): string {
   const key = `${kind === 'receipt' ? '~strict-receipts' : ID_PREFIX}-range-${range}-of-${ranges}`
-  let anchor = anchors.get(key)
+  let anchor = idPrefixCache.get(key)
   for (let n = 0; anchor === undefined; n++) {
     if (rangeOf(`${key}-${n}`, ranges) !== range) continue
-    anchor = `${key}-${n}${NOTICE_MARK}`
-    anchors.set(key, anchor)
+    anchor = `${key}-${n}${NOTICE_ID_SEPARATOR}`
+    idPrefixCache.set(key, anchor)
   }
   return anchor
 }
@@ -98,7 +98,7 @@ export function stagedDefinitions({ prefix, kind, key, bytes, now, caller, n }: 
     const payload = bytes.subarray(part * PART_BYTES_MAX, (part + 1) * PART_BYTES_MAX)
     const input = {
       id: stagedId(prefix, kind, key, part, parts),
-      name: kind === 'receipt' ? RECEIPT_NAME : NAME,
+      name: kind === 'receipt' ? RECEIPT_HANDLER_NAME : STAGED_HANDLER_NAME,
       isGenerated: false,
       ifAbsent: true,
       keyTtlMs: 0,
@@ -128,7 +128,7 @@ export function stagedItems<T extends Pick<TaskRecord, 'definition'>>(
   for (const record of records) {
     const { id } = record.definition
     const [recordKind, key = '', part, count] = id
-      .slice(id.indexOf(NOTICE_MARK) + NOTICE_MARK.length)
+      .slice(id.indexOf(NOTICE_ID_SEPARATOR) + NOTICE_ID_SEPARATOR.length)
       .split('.')
     if (recordKind !== kind) continue
     const item = byKey.get(key) ?? { count: Number(count), found: [] }
@@ -147,6 +147,6 @@ export function stagedBytes({ parts }: StagedItem<Pick<TaskRecord, 'definition'>
 }
 
 /** Zero-pads a number for use in a key, so that keys sort numerically. */
-export function keyPart(value: number): string {
+export function toSortableKeyPart(value: number): string {
   return String(value).padStart(16, '0')
 }

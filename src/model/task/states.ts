@@ -66,7 +66,7 @@ export const RUN_ENDS = ['completed', 'failed', 'cancelled', 'missed', 'skipped'
  */
 export type RunEnd = (typeof RUN_ENDS)[number]
 /** The count of a recurring task's consecutive failures is capped at this value. */
-export const FAILURES_MAX = 20
+export const CONSECUTIVE_FAILURES_MAX = 20
 
 /** The states that may follow each state of a run. A user may start `failed` and `unknown` runs again. */
 const RUN_TRANSITIONS: Readonly<Record<RunState, readonly RunState[]>> = {

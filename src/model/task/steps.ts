@@ -20,20 +20,26 @@ import {
   NO_BODY,
   parseEntryBody,
   readEntries,
-  STEP_NAMES_MAX,
   STEPS_BYTES_MAX,
   STEPS_MAX,
   type StepEntry,
   type StepKind,
+  TOTAL_STEP_KEY_LENGTH_MAX,
   writeEntries,
 } from './steps/entries.ts'
 import { groupOfChild, nameOfKey } from './steps/keys.ts'
 import { CALL_NOTE_PREFIX, NOTE, noteEntry, noteOf } from './steps/notes.ts'
-import { consumedNote, hasReceipt, RETAINED_BYTES_MAX, Receipts, receiptOf } from './steps/receipts.ts'
+import {
+  consumedMessagesNoteKey,
+  hasReceipt,
+  RETAINED_MESSAGE_BYTES_MAX,
+  Receipts,
+  receiptOf,
+} from './steps/receipts.ts'
 
 const NEVER = Number.POSITIVE_INFINITY
 /** The approximate encoded size of an entry, excluding its key and body. */
-const ENTRY_BYTES = 16
+const ENTRY_OVERHEAD_BYTES = 16
 /**
  * How many consumed messages are remembered in addition to those of the latest restart. With a lower value, more
  * messages would be delivered twice after a long network partition.
@@ -69,16 +75,16 @@ export class Steps {
   /** The number of messages and child task outcomes. */
   incomingCount = 0
   /** Running totals that are checked against the per-run limits. */
-  #count = 0
-  #bytes = 0
-  #nameLength = 0
+  #entryCount = 0
+  #totalBodyBytes = 0
+  #totalKeyLength = 0
   readonly #entries = new Map<string, StepEntry>()
   /** Entries that have not been written to the journal yet. */
   #unjournaled: StepEntry[] = []
   /** The highest `order` among the entries. */
-  #order = 0
+  #highestOrder = 0
   // These indexes avoid scanning all entries for each step or message. They are created lazily, as most runs need none.
-  #open: Map<string, StepEntry> | undefined
+  #openEntries: Map<string, StepEntry> | undefined
   #inboxes: Map<string, Inbox> | undefined
   #childCounts: Map<string, ChildCounts> | undefined
   #receipts: Receipts | undefined
@@ -87,7 +93,7 @@ export class Steps {
    * restarted it concurrently, this is the list of the restart that won the merge. Undefined if that restart stored no
    * list.
    */
-  #consumedBefore: ReadonlySet<number> | undefined
+  #consumedBeforeRestart: ReadonlySet<number> | undefined
   /** Caches `readyAt`. Undefined means that it must be recomputed. */
   #readyAt: number | undefined
 
@@ -106,7 +112,7 @@ export class Steps {
 
   /** Returns the unsettled entries that the run is waiting on. */
   open(): StepEntry[] {
-    return this.#open === undefined ? [] : [...this.#open.values()]
+    return this.#openEntries === undefined ? [] : [...this.#openEntries.values()]
   }
 
   get(kind: StepKind, key: string): StepEntry | undefined {
@@ -122,12 +128,12 @@ export class Steps {
    * Describes the limit that `count` more entries of `bytes` total size would exceed. Returns undefined if they fit.
    */
   exceededLimit(count: number, bytes: number): string | undefined {
-    if (this.#count + count > STEPS_MAX)
-      return `${this.#count} steps and messages (the limit is ${STEPS_MAX})`
-    if (this.#bytes + bytes > STEPS_BYTES_MAX)
-      return `${this.#bytes} bytes of results and messages (the limit is ${STEPS_BYTES_MAX})`
-    if (this.#nameLength > STEP_NAMES_MAX)
-      return `${this.#nameLength} characters of step names (the limit is ${STEP_NAMES_MAX})`
+    if (this.#entryCount + count > STEPS_MAX)
+      return `${this.#entryCount} steps and messages (the limit is ${STEPS_MAX})`
+    if (this.#totalBodyBytes + bytes > STEPS_BYTES_MAX)
+      return `${this.#totalBodyBytes} bytes of results and messages (the limit is ${STEPS_BYTES_MAX})`
+    if (this.#totalKeyLength > TOTAL_STEP_KEY_LENGTH_MAX)
+      return `${this.#totalKeyLength} characters of step names (the limit is ${TOTAL_STEP_KEY_LENGTH_MAX})`
     return undefined
   }
 
@@ -136,7 +142,7 @@ export class Steps {
     const id = idOf(entry.kind, entry.key)
     const known = this.#entries.get(id)
     if (known !== undefined && compareEntries(entry, known) <= 0) return false
-    this.#set(id, entry, known)
+    this.#setEntry(id, entry, known)
     return true
   }
 
@@ -150,29 +156,29 @@ export class Steps {
   /** On a worker, replaces an entry's chunk reference with the fetched body. */
   setFetchedBody({ kind, key, body }: StepEntry): void {
     const known = this.get(kind, key)
-    if (known !== undefined && isChunked(known)) this.#set(idOf(kind, key), { ...known, body }, known)
+    if (known !== undefined && isChunked(known)) this.#setEntry(idOf(kind, key), { ...known, body }, known)
   }
 
-  #set(id: string, entry: StepEntry, known: StepEntry | undefined): void {
+  #setEntry(id: string, entry: StepEntry, known: StepEntry | undefined): void {
     if (known !== undefined) this.#updateTotals(known, -1)
     this.#entries.set(id, entry)
     this.#updateTotals(entry, 1)
     const { kind, key, state, order } = entry
-    if (order > this.#order) this.#order = order
+    if (order > this.#highestOrder) this.#highestOrder = order
     this.#readyAt = undefined
     if (kind === 'wait') this.#trackReceipt(entry, known)
     if (kind === 'begin' && this.generation > 0) this.#trackRestart()
-    if (this.#isPending(entry)) this.#enqueueMessage(nameOfKey(key), entry)
-    else if (state !== 'open') this.#open?.delete(id)
+    if (this.#isUnreadMessage(entry)) this.#enqueueMessage(nameOfKey(key), entry)
+    else if (state !== 'open') this.#openEntries?.delete(id)
     else {
-      this.#open ??= new Map()
-      this.#open.set(id, entry)
+      this.#openEntries ??= new Map()
+      this.#openEntries.set(id, entry)
     }
   }
 
   #updateTotals(entry: StepEntry, sign: 1 | -1): void {
     const { kind, key, state, body } = entry
-    this.recordBytes += sign * (ENTRY_BYTES + key.length + body.length)
+    this.recordBytes += sign * (ENTRY_OVERHEAD_BYTES + key.length + body.length)
     if (isChunked(entry)) this.chunkedCount += sign
     if (kind === 'message' || kind === 'child') this.incomingCount += sign
     if (kind === 'child') {
@@ -182,9 +188,9 @@ export class Steps {
     }
     // A consumed message is not counted, because the wait that consumed it already is.
     if (kind === 'message' && state !== 'open') return
-    if (kind !== 'begin' && kind !== 'undo') this.#count += sign
-    this.#bytes += sign * bytesOfBody(entry)
-    this.#nameLength += sign * key.length
+    if (kind !== 'begin' && kind !== 'undo') this.#entryCount += sign
+    this.#totalBodyBytes += sign * bytesOfBody(entry)
+    this.#totalKeyLength += sign * key.length
   }
 
   #childCountsOf(all: string): ChildCounts {
@@ -195,7 +201,7 @@ export class Steps {
   }
 
   /** Returns the counts of ended and failed child tasks for the `run.all()` call with this key. */
-  childrenOf(all: string): Readonly<ChildCounts> {
+  childOutcomeCounts(all: string): Readonly<ChildCounts> {
     return { ended: 0, failed: 0, ...this.#childCounts?.get(all) }
   }
 
@@ -210,33 +216,34 @@ export class Steps {
     }
     if (!isReplacement || replaced.ms === wait.ms) return
     for (const entry of this.values())
-      if (entry.ms === replaced.ms && this.#isPending(entry))
+      if (entry.ms === replaced.ms && this.#isUnreadMessage(entry))
         this.#enqueueMessage(nameOfKey(entry.key), entry)
   }
 
   #trackRestart(): void {
     const begin = this.get('begin', '')
-    const receipts = begin && noteOf<number[]>(this, consumedNote(begin))
-    this.#consumedBefore = receipts && new Set(receipts)
+    const receipts = begin && noteOf<number[]>(this, consumedMessagesNoteKey(begin))
+    this.#consumedBeforeRestart = receipts && new Set(receipts)
     if (receipts === undefined) return
     for (const entry of this.values())
-      if (isRetiredMessage(entry) && this.#isPending(entry)) this.#enqueueMessage(nameOfKey(entry.key), entry)
+      if (wasConsumedBeforeRestart(entry) && this.#isUnreadMessage(entry))
+        this.#enqueueMessage(nameOfKey(entry.key), entry)
   }
 
   /**
    * Returns true if a consumed message must be delivered again. This happens if two nodes restarted the workflow
    * concurrently, and only the restart that lost the merge had consumed the message.
    */
-  #isOrphaned(message: StepEntry): boolean {
-    if (this.#consumedBefore === undefined || message.body.length === 0) return false
+  #needsRedelivery(message: StepEntry): boolean {
+    if (this.#consumedBeforeRestart === undefined || message.body.length === 0) return false
     const ms = receiptOf(message)
-    return !this.#consumedBefore.has(ms) && this.#receipts?.isConsumed({ ...message, ms }) !== true
+    return !this.#consumedBeforeRestart.has(ms) && this.#receipts?.isConsumed({ ...message, ms }) !== true
   }
 
   /** Returns true if the entry is a message that no wait has consumed. */
-  #isPending(entry: StepEntry): boolean {
+  #isUnreadMessage(entry: StepEntry): boolean {
     if (entry.kind !== 'message') return false
-    if (isRetiredMessage(entry)) return this.#isOrphaned(entry)
+    if (wasConsumedBeforeRestart(entry)) return this.#needsRedelivery(entry)
     return entry.state === 'open' || (hasReceipt(entry) && this.#receipts?.isConsumed(entry) !== true)
   }
 
@@ -246,10 +253,10 @@ export class Steps {
    * so it starts again.
    */
   resolved(entry: StepEntry): StepEntry {
-    if (isRetiredMessage(entry))
-      return this.#isOrphaned(entry) ? { ...entry, state: 'open', tries: 0, ms: 0 } : entry
+    if (wasConsumedBeforeRestart(entry))
+      return this.#needsRedelivery(entry) ? { ...entry, state: 'open', tries: 0, ms: 0 } : entry
     if (!hasReceipt(entry)) return entry
-    if (this.#isPending(entry)) return { ...entry, state: 'open', ms: 0 }
+    if (this.#isUnreadMessage(entry)) return { ...entry, state: 'open', ms: 0 }
     const isDuplicate = entry.kind === 'wait' && this.#receipts?.isDuplicate(entry) === true
     return isDuplicate ? { ...entry, state: 'failed', ms: 0, body: NO_BODY } : { ...entry, ms: 0 }
   }
@@ -267,12 +274,14 @@ export class Steps {
     const inbox = this.#inboxes?.get(name)
     if (inbox === undefined) return undefined
     if (!inbox.isSorted) {
-      const messages = inbox.messages.slice(inbox.next).sort((a, b) => a.order - b.order || byKey(a, b))
+      const messages = inbox.messages
+        .slice(inbox.next)
+        .sort((a, b) => a.order - b.order || compareByKey(a, b))
       Object.assign(inbox, { messages, next: 0, isSorted: true })
     }
     for (; inbox.next < inbox.messages.length; inbox.next++) {
       const message = inbox.messages[inbox.next] as StepEntry
-      if (this.get('message', message.key) === message && this.#isPending(message)) return message
+      if (this.get('message', message.key) === message && this.#isUnreadMessage(message)) return message
     }
     return undefined
   }
@@ -300,7 +309,7 @@ export class Steps {
 
   /** The `order` for the next entry. It follows all existing entries, including those from earlier generations. */
   get nextOrder(): number {
-    return this.#order + 1
+    return this.#highestOrder + 1
   }
 
   /**
@@ -316,7 +325,7 @@ export class Steps {
     if (kind === 'wait') return this.firstMessage(nameOfKey(key))?.at ?? NEVER
     if (kind !== 'all') return NEVER
     const { count, mode, size = count } = awaitedChildrenOf(entry)
-    const { ended, failed } = this.childrenOf(key)
+    const { ended, failed } = this.childOutcomeCounts(key)
     if (ended < count && (mode !== 'first-failure' || failed === 0)) return NEVER
     let last = 0
     for (let n = 1; n <= size; n++) last = Math.max(last, this.get('child', `${key}/${n}`)?.at ?? 0)
@@ -342,10 +351,10 @@ export class Steps {
   restart(generation: number, retained: readonly StepEntry[] = [], begin?: StepEntry): void {
     const messages = [...this.values()]
       .filter(({ kind }) => kind === 'message')
-      .map(each => (isRetiredMessage(each) ? each : this.resolved(each)))
-    const consumed = begin === undefined ? [] : messages.filter(each => !this.#isPending(each))
+      .map(each => (wasConsumedBeforeRestart(each) ? each : this.resolved(each)))
+    const consumed = begin === undefined ? [] : messages.filter(each => !this.#isUnreadMessage(each))
     const isRetained = (message: StepEntry): boolean =>
-      begin !== undefined && message.body.length <= RETAINED_BYTES_MAX && !isChunked(message)
+      begin !== undefined && message.body.length <= RETAINED_MESSAGE_BYTES_MAX && !isChunked(message)
     const retriedAs = this.get('begin', NOTE.retriedAs)
     this.#clear(generation)
     for (const entry of retained) this.add(entry)
@@ -353,11 +362,12 @@ export class Steps {
     // restarts.
     if (retriedAs !== undefined) this.add(retriedAs)
     for (const message of messages) {
-      if (isRetiredMessage(message)) this.take(message)
+      if (wasConsumedBeforeRestart(message)) this.take(message)
       else if (message.state === 'open') this.add(message)
       else this.add({ ...message, tries: generation, body: isRetained(message) ? message.body : NO_BODY })
     }
-    if (begin !== undefined) this.add(noteEntry(this, consumedNote(begin), consumed.map(receiptOf)))
+    if (begin !== undefined)
+      this.add(noteEntry(this, consumedMessagesNoteKey(begin), consumed.map(receiptOf)))
     // Record that this restart tracked which messages were consumed. This is needed even without local messages,
     // because another replica may have one.
     this.add(noteEntry(this, NOTE.received, true))
@@ -381,7 +391,7 @@ export class Steps {
     const recordsConsumption = later.get('begin', NOTE.received) !== undefined
     const carriedOver = [...former.values()].flatMap(entry => {
       if (entry.kind !== 'message') return []
-      if (isRetiredMessage(entry)) return [entry]
+      if (wasConsumedBeforeRestart(entry)) return [entry]
       const isDeliverable = entry.state === 'open' || (recordsConsumption && entry.body.length > 0)
       return isDeliverable && !laterIncludesEarlier ? [{ ...entry, state: 'open', ms: 0 } as const] : []
     })
@@ -396,10 +406,10 @@ export class Steps {
   #pruneRetiredMessages(): void {
     if (this.incomingCount <= RETIRED_MESSAGES_MAX) return
     const earlier = [...this.values()].filter(
-      entry => isRetiredMessage(entry) && entry.tries < this.generation,
+      entry => wasConsumedBeforeRestart(entry) && entry.tries < this.generation,
     )
     for (const entry of earlier
-      .sort((a, b) => b.tries - a.tries || byKey(a, b))
+      .sort((a, b) => b.tries - a.tries || compareByKey(a, b))
       .slice(RETIRED_MESSAGES_MAX)) {
       this.#entries.delete(idOf(entry.kind, entry.key))
       this.#updateTotals(entry, -1)
@@ -411,9 +421,9 @@ export class Steps {
     this.generation = generation
     this.#entries.clear()
     this.#unjournaled = []
-    this.#order = 0
-    this.#consumedBefore = undefined
-    this.#open = this.#inboxes = this.#childCounts = this.#receipts = this.#readyAt = undefined
+    this.#highestOrder = 0
+    this.#consumedBeforeRestart = undefined
+    this.#openEntries = this.#inboxes = this.#childCounts = this.#receipts = this.#readyAt = undefined
   }
 
   /** The payload that overrides the task's payload for this run, if any. */
@@ -483,7 +493,7 @@ export function readSteps(reader: ByteReader): Steps {
 }
 
 /** Returns true for a message that was consumed before a restart. Its `tries` holds the generation of that restart. */
-function isRetiredMessage({ kind, state, tries }: StepEntry): boolean {
+function wasConsumedBeforeRestart({ kind, state, tries }: StepEntry): boolean {
   return kind === 'message' && state === 'done' && tries > 0
 }
 
@@ -498,6 +508,6 @@ function idOf(kind: StepKind, key: string): string {
   return `${kind} ${key}`
 }
 
-function byKey(a: StepEntry, b: StepEntry): number {
+function compareByKey(a: StepEntry, b: StepEntry): number {
   return a.key < b.key ? -1 : 1
 }

@@ -22,8 +22,8 @@ interface Generation {
  * Returns true if a strict (at-most-once or exactly-once) task must survive a merge with `other`, a newer at-least-once
  * task with the same id. That is the case if `other` was created without knowing of `record`.
  */
-export function takesPrecedence(record: TaskRecord, other: Generation): boolean {
-  if (!isStrictBelow(record, other) || hasEnded(record)) return false
+export function strictTaskTakesPrecedence(record: TaskRecord, other: Generation): boolean {
+  if (!isStrictWithNewerNonStrict(record, other) || hasEnded(record)) return false
   // `record` may have finished and be retained only for deduplication or a manual retry. `other` is then a valid
   // successor, unless it claims to be the first task with this id (`firstLife`).
   return other.firstLife || record.nextAt !== NEVER || record.hasOpenRun
@@ -33,8 +33,8 @@ export function takesPrecedence(record: TaskRecord, other: Generation): boolean 
  * Returns true if the change creates a strict (at-most-once or exactly-once) task that must replace `record`, a newer
  * at-least-once task with the same id.
  */
-export function displaces(change: Change, record: TaskRecord): boolean {
-  return isStrictBelow(change, record) && change.version?.rev === 1
+export function strictCreationReplaces(change: Change, record: TaskRecord): boolean {
+  return isStrictWithNewerNonStrict(change, record) && change.version?.rev === 1
 }
 
 /** Rounds up to an odd generation for a strict task, and to an even one otherwise. Equal generations would merge into one record. */
@@ -42,7 +42,7 @@ export function distinctGeneration(life: number, { policy }: Definition): number
   return (life % 2 === 1) === isStrict(policy) ? life : life + 1
 }
 
-function isStrictBelow({ life, definition }: Generation, other: Generation): boolean {
+function isStrictWithNewerNonStrict({ life, definition }: Generation, other: Generation): boolean {
   if (life >= other.life || definition === undefined || other.definition === undefined) return false
   return isStrict(definition.policy) && !isStrict(other.definition.policy)
 }

@@ -3,9 +3,9 @@
  * used, because they mean nothing to a reader.
  */
 
-import { rangePartOf } from '../../lib/id-generator.ts'
+import { hashedSuffixStart } from '../../lib/id-generator.ts'
 
-const COMMAND_MAX = 120
+const COMMAND_LENGTH_MAX = 120
 /** Matches ids that are hashes of a crontab line, an idempotency key or a request. */
 const HASHED_ID = /^(?:crontab:|reboot:|(?:key|req)-[0-9a-f]{40}$)/
 
@@ -16,7 +16,7 @@ export function commandOf(payload: unknown): string {
 }
 
 export function isUserSuppliedId(id: string): boolean {
-  return !HASHED_ID.test(id) && rangePartOf(id) === 0
+  return !HASHED_ID.test(id) && hashedSuffixStart(id) === 0
 }
 
 export function taskLabel({
@@ -31,7 +31,7 @@ export function taskLabel({
   if (isUserSuppliedId(id)) return id
   const command = commandOf(payload)
   if (command === '') return name
-  return command.length > COMMAND_MAX ? `${command.slice(0, COMMAND_MAX - 1)}…` : command
+  return command.length > COMMAND_LENGTH_MAX ? `${command.slice(0, COMMAND_LENGTH_MAX - 1)}…` : command
 }
 
 /** Parses a definition's payload. Returns undefined if the payload is absent or was not retained. */

@@ -12,7 +12,7 @@ import type { Definition } from './definition.ts'
 import { NEVER, NO_BYTES, type Run, type TaskRecord } from './record.ts'
 import type { Schedule } from './schedule/schedule.ts'
 import { assertTransition, isRunEnd, type RunEnd, type RunState } from './states.ts'
-import { storedStart } from './steps/continuation.ts'
+import { storedAttemptStart } from './steps/continuation.ts'
 import { prepareStepsForRetry } from './steps/retry.ts'
 
 /** Returns true if the task has no open run and no future occurrence. */
@@ -35,7 +35,7 @@ export function openRun<R extends Run>(record: TaskRecord<R>, run: R, next: numb
 }
 
 /** Like `openRun`, but for a run that was added to the record before it became due. */
-export function openEarly(record: TaskRecord, run: Run, next: number): void {
+export function openPrecreatedRun(record: TaskRecord, run: Run, next: number): void {
   advanceSchedule(record, run.instant, next)
   record.fired++
   setRunState(run, 'queued')
@@ -58,7 +58,7 @@ export function addManualRun<R extends Run>(record: TaskRecord<R>, run: R): Upda
 export function startAttempt(run: Run, at: number): void {
   setRunState(run, 'running')
   run.attempt++
-  if (run.steps !== undefined) run.steps.attemptStartedAt ||= storedStart(run.steps, run.attempt)
+  if (run.steps !== undefined) run.steps.attemptStartedAt ||= storedAttemptStart(run.steps, run.attempt)
   // An attempt that resumes after a wait keeps its original start time.
   run.startedAt = run.steps?.attemptStartedAt || at
 }
@@ -255,13 +255,13 @@ export function expiryOf(record: TaskRecord, deadMs: number): number {
   const retentionMs = isDead && policy.backfill === undefined ? deadMs : keyTtlMs
   const until = Math.max(
     retentionMs > 0 ? last.endedAt + retentionMs : 0,
-    isExhausted(record) ? lastScheduledAt(record) + EXHAUSTED_RETENTION_MS : 0,
+    hasReachedMaxOccurrences(record) ? lastScheduledAt(record) + EXHAUSTED_RETENTION_MS : 0,
   )
   return until > 0 ? until : NEVER
 }
 
 /** Returns true if a recurring task with an explicit id has used all the occurrences that its `max` allows. */
-export function isExhausted(record: TaskRecord): boolean {
+export function hasReachedMaxOccurrences(record: TaskRecord): boolean {
   const { definition } = record
   if (!definition.recurring || definition.isGenerated || definition.keyTtlMs > 0) return false
   return record.fired >= maxOccurrencesOf(definition.schedule) && !record.cancelled
@@ -269,7 +269,7 @@ export function isExhausted(record: TaskRecord): boolean {
 
 /** Returns true if the record exists only to remember that `max` was reached. Only `schedule()` can see such a task. */
 export function isExhaustedTombstone(record: TaskRecord): boolean {
-  if (record.nextAt !== NEVER || !isExhausted(record) || record.hasOpenRun) return false
+  if (record.nextAt !== NEVER || !hasReachedMaxOccurrences(record) || record.hasOpenRun) return false
   const last = record.runs.at(-1)?.state
   return last !== 'failed' && last !== 'unknown'
 }

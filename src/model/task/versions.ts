@@ -26,13 +26,17 @@ export interface Dot {
 }
 
 /** A placeholder that stands for the actor that wrote the enclosing change. */
-export const WRITER = -1
+export const CHANGE_AUTHOR = -1
 
 /**
  * A placeholder for the version of a task's first definition, used once that definition has been replaced. It sorts
  * below all real versions.
  */
-export const SOME_FIRST: Version = Object.freeze({ rev: 1, hlc: Number.NEGATIVE_INFINITY, actor: WRITER })
+export const SUPERSEDED_FIRST_VERSION: Version = Object.freeze({
+  rev: 1,
+  hlc: Number.NEGATIVE_INFINITY,
+  actor: CHANGE_AUTHOR,
+})
 
 /** Encodes and decodes references to actors. */
 export interface ActorCodec {
@@ -57,14 +61,14 @@ export const START_PREFIX_BYTES = 4
 export class Actors implements ActorCodec {
   readonly #startIds: Uint8Array[] = []
   readonly #hexIds: string[] = []
-  readonly #byHexId = new Map<string, number>()
+  readonly #actorByHexId = new Map<string, number>()
   /** Actors by the last four bytes of their start id, so that most lookups need not build a hex string. */
-  readonly #byTail = new Map<number, number>()
+  readonly #actorByIdSuffix = new Map<number, number>()
 
   /** The codec for changes from other nodes. It registers an unknown actor instead of throwing. */
   readonly learning: ActorCodec = {
     write: (out, actor) => this.write(out, actor),
-    read: reader => this.#lookUp(reader) ?? this.learn(reader.bytes(START_ID_BYTES).slice()),
+    read: reader => this.#tryReadKnownActor(reader) ?? this.learn(reader.bytes(START_ID_BYTES).slice()),
   }
 
   /** `startIds` lists the start ids of all known actors, indexed by actor number. */
@@ -75,21 +79,21 @@ export class Actors implements ActorCodec {
   /** Returns the number of an actor, and assigns a new number if the actor is unknown. */
   learn(startId: Uint8Array): number {
     const text = hexOf(startId)
-    const known = this.#byHexId.get(text)
+    const known = this.#actorByHexId.get(text)
     if (known !== undefined) return known
     const actor = this.#startIds.length
     this.#startIds.push(startId)
     this.#hexIds.push(text)
-    this.#byHexId.set(text, actor)
-    this.#byTail.set(tailOf(startId, 0), actor)
+    this.#actorByHexId.set(text, actor)
+    this.#actorByIdSuffix.set(startIdSuffixOf(startId, 0), actor)
     return actor
   }
 
-  /** Fast path that reads a start id found in `#byTail`. Otherwise returns undefined without advancing the reader. */
-  #lookUp(reader: ByteReader): number | undefined {
+  /** Fast path that reads a start id found in `#actorByIdSuffix`. Otherwise returns undefined without advancing the reader. */
+  #tryReadKnownActor(reader: ByteReader): number | undefined {
     if (reader.remaining < START_ID_BYTES) return undefined
     const { source, position } = reader
-    const actor = this.#byTail.get(tailOf(source, position))
+    const actor = this.#actorByIdSuffix.get(startIdSuffixOf(source, position))
     if (actor === undefined) return undefined
     const startId = this.#startIds[actor] as Uint8Array
     for (let i = 0; i < START_ID_BYTES; i++) if (startId[i] !== source[position + i]) return undefined
@@ -120,10 +124,10 @@ export class Actors implements ActorCodec {
   }
 
   read(reader: ByteReader): number {
-    const known = this.#lookUp(reader)
+    const known = this.#tryReadKnownActor(reader)
     if (known !== undefined) return known
     const startId = hexOf(reader.bytes(START_ID_BYTES))
-    const actor = this.#byHexId.get(startId)
+    const actor = this.#actorByHexId.get(startId)
     if (actor === undefined) throw new CorruptBytes(`unknown actor ${startId}`)
     return actor
   }
@@ -134,7 +138,7 @@ export class Actors implements ActorCodec {
   }
 }
 
-function tailOf(source: Uint8Array, at: number): number {
+function startIdSuffixOf(source: Uint8Array, at: number): number {
   const b = at + START_PREFIX_BYTES
   return (
     (((source[b] as number) << 24) |
@@ -157,9 +161,9 @@ export function compareVersions(a: Version, b: Version, compareActors: CompareAc
   return a.actor === b.actor ? 0 : compareActors(a.actor, b.actor)
 }
 
-/** Writes varuint rev, f64 hlc and the actor. SOME_FIRST is written as a single 0. */
+/** Writes varuint rev, f64 hlc and the actor. SUPERSEDED_FIRST_VERSION is written as a single 0. */
 export function writeVersion(out: ByteWriter, version: Version, actors: ActorCodec): void {
-  if (version.actor === WRITER) return out.varuint(0)
+  if (version.actor === CHANGE_AUTHOR) return out.varuint(0)
   out.varuint(version.rev)
   out.f64(version.hlc)
   actors.write(out, version.actor)
@@ -167,7 +171,7 @@ export function writeVersion(out: ByteWriter, version: Version, actors: ActorCod
 
 export function readVersion(reader: ByteReader, actors: ActorCodec): Version {
   const rev = reader.varuint()
-  if (rev === 0) return SOME_FIRST
+  if (rev === 0) return SUPERSEDED_FIRST_VERSION
   const hlc = readHlc(reader)
   return { rev, hlc, actor: actors.read(reader) }
 }
@@ -187,7 +191,7 @@ const FENCES_PER_EPOCH = 2 ** 32
  * A formatted fencing token starts with the boot count on a standalone node, and with the range's ownership epoch in a
  * mesh. This offset is added to the epoch, so that tokens keep increasing when a standalone node joins a mesh.
  */
-const EPOCH_TEXT_OFFSET = 1_000_000_000
+const FORMATTED_EPOCH_OFFSET = 1_000_000_000
 
 export function meshFence(epoch: number, n: number): number {
   return epoch * FENCES_PER_EPOCH + n
@@ -201,6 +205,6 @@ export function epochOf(fence: number): number {
 /** Formats a fence for `run.fence`, as a string that sorts in the order in which fences were issued. */
 export function fenceText(fence: number, boot: number): string {
   const epoch = epochOf(fence)
-  const first = epoch > 0 ? EPOCH_TEXT_OFFSET + epoch : boot
+  const first = epoch > 0 ? FORMATTED_EPOCH_OFFSET + epoch : boot
   return `${String(first).padStart(10, '0')}-${String(fence % FENCES_PER_EPOCH).padStart(16, '0')}`
 }

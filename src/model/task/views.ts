@@ -10,7 +10,7 @@ import type { Policy } from './policy.ts'
 import type { Origin } from './policy-text.ts'
 import type { Schedule } from './schedule/schedule.ts'
 import type { RunEnd, RunState, TaskState } from './states.ts'
-import { isWhen } from './when.ts'
+import { isDependencySchedule } from './when.ts'
 
 /** A snapshot of a task, as returned by `task()` and `tasks()`. */
 export interface TaskView {
@@ -109,7 +109,9 @@ export interface BackfillView {
 /** Returns true if the task has an unfinished run, or may run again without being triggered manually. */
 export function hasPendingRuns({ nextAt, open, schedule, state }: TaskView): boolean {
   return (
-    nextAt !== null || open.length > 0 || (isWhen(schedule) && (state === 'scheduled' || state === 'paused'))
+    nextAt !== null ||
+    open.length > 0 ||
+    (isDependencySchedule(schedule) && (state === 'scheduled' || state === 'paused'))
   )
 }
 

@@ -18,16 +18,16 @@ export interface WhenOptions {
   readonly all: readonly string[]
 }
 
-type WhenSchedule = EverySchedule & { readonly when: WhenOptions }
+type DependencySchedule = EverySchedule & { readonly when: WhenOptions }
 
 /** Maximum dependencies per task, which ensures that their ids fit into the stored schedule. */
 const DEPENDENCIES_MAX = 32
 const YEAR_9999 = Date.UTC(9999, 0, 1)
 /** Maximum number of tasks that the search for a dependency cycle visits. */
-const CYCLE_SEARCH_MAX = 1000
+const CYCLE_SEARCH_TASKS_MAX = 1000
 
 /** Validates the `when` option and converts it to a stored schedule. Throws INVALID. */
-export function storedWhen(when: unknown, id: string | undefined, field: string): EverySchedule {
+export function toDependencySchedule(when: unknown, id: string | undefined, field: string): EverySchedule {
   const all = validateWhen(when, field)
   if (id !== undefined && all.includes(id)) throw cycleError([id, id], field)
   return { kind: 'every', everyMs: YEAR_9999, from: 'phase', anchor: 0, start: YEAR_9999, when: { all } }
@@ -62,22 +62,22 @@ function validateWhen(when: unknown, field: string): readonly string[] {
   return [...all]
 }
 
-export function isWhen(schedule: Schedule): schedule is WhenSchedule {
+export function isDependencySchedule(schedule: Schedule): schedule is DependencySchedule {
   return schedule.kind === 'every' && schedule.when !== undefined
 }
 
 /** Returns the ids of the task's dependencies, or undefined if the task does not use `when`. */
 export function dependencyIdsOf(schedule: Schedule): readonly string[] | undefined {
-  return isWhen(schedule) ? schedule.when.all : undefined
+  return isDependencySchedule(schedule) ? schedule.when.all : undefined
 }
 
 /** Formats a list such as 'load, rates and stock'. */
-export function idsText(ids: readonly string[]): string {
+export function formatIdList(ids: readonly string[]): string {
   return ids.length < 2 ? ids.join('') : `${ids.slice(0, -1).join(', ')} and ${ids.at(-1)}`
 }
 
-export function whenText(all: readonly string[]): string {
-  return `when ${idsText(all)} ${all.length === 1 ? 'has' : 'have'} completed`
+export function describeDependencies(all: readonly string[]): string {
+  return `when ${formatIdList(all)} ${all.length === 1 ? 'has' : 'have'} completed`
 }
 
 /** Returns the shortest dependency cycle through the task, with `id` at both ends, or undefined if none is found. */
@@ -86,7 +86,7 @@ export async function findDependencyCycle(
   loadDependencies: (id: string) => Promise<readonly string[] | undefined>,
 ): Promise<readonly string[] | undefined> {
   const seen = new Set<string>()
-  for (let paths = [[id]]; paths.length > 0 && seen.size < CYCLE_SEARCH_MAX; ) {
+  for (let paths = [[id]]; paths.length > 0 && seen.size < CYCLE_SEARCH_TASKS_MAX; ) {
     const lists = await Promise.all(paths.map(path => loadDependencies(path.at(-1) as string)))
     const longer: string[][] = []
     for (const [i, path] of paths.entries())

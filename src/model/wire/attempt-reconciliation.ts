@@ -45,7 +45,7 @@ export interface AttemptQuery {
 }
 
 /** Marks a run message as reattaching to an existing attempt instead of starting a new one. */
-export interface Resume {
+export interface AttemptReattachment {
   readonly worker: string
   /** The client's own number for the attempt. */
   readonly number: number
@@ -89,7 +89,11 @@ export function parseReportedAttempts(json: string): readonly AttemptReportEntry
   return attempts
 }
 
-export function writeResume(out: ByteWriter, handle: number, { worker, number, lines }: Resume): void {
+export function writeResume(
+  out: ByteWriter,
+  handle: number,
+  { worker, number, lines }: AttemptReattachment,
+): void {
   out.u8(MESSAGE.resume)
   out.varuint(handle)
   out.utf8(worker)
@@ -97,7 +101,7 @@ export function writeResume(out: ByteWriter, handle: number, { worker, number, l
   out.varuint(lines)
 }
 
-export function readResume(reader: ByteReader): [handle: number, Resume] {
+export function readResume(reader: ByteReader): [handle: number, AttemptReattachment] {
   const handle = reader.varuint()
   return [handle, { worker: reader.utf8(NAME_BYTES_MAX), number: reader.varuint(), lines: reader.varuint() }]
 }
@@ -105,11 +109,11 @@ export function readResume(reader: ByteReader): [handle: number, Resume] {
 export function areRegistrations(registrations: unknown): registrations is readonly ClientRegistration[] {
   const isRegistration = (registration: Partial<ClientRegistration> | null): boolean => {
     const { worker, session, handlers, left = [] } = registration ?? {}
-    return typeof worker === 'string' && isCount(session) && areNames(handlers) && areNames(left)
+    return typeof worker === 'string' && isCount(session) && isStringArray(handlers) && isStringArray(left)
   }
   return Array.isArray(registrations) && registrations.every(isRegistration)
 }
 
-export function areNames(names: unknown): boolean {
+export function isStringArray(names: unknown): boolean {
   return Array.isArray(names) && names.every(name => typeof name === 'string')
 }

@@ -5,7 +5,7 @@ import type { TaskView } from '../task/views.ts'
 import type { CopiedRuns } from './history.ts'
 
 /** A set of mutually consistent snapshots, one on each node that owns ranges. */
-export interface BackupCut {
+export interface BackupSnapshotSet {
   readonly id: string
   readonly snapshots: readonly NodeSnapshot[]
 }
@@ -25,7 +25,7 @@ export interface NodeSnapshot {
 export const BACKUP_STEPS = ['hold', 'snapshot', 'release', 'discard'] as const
 export type BackupStep = (typeof BACKUP_STEPS)[number]
 
-export interface BackupRead {
+export interface BackupReadRequest {
   readonly node: string
   /** The cursor of the previous page. */
   readonly after?: string | undefined

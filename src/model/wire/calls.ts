@@ -27,8 +27,8 @@ import type {
 } from '../task/views.ts'
 import {
   BACKUP_STEPS,
-  type BackupCut,
   type BackupPage,
+  type BackupSnapshotSet,
   type BackupStep,
   type Inbox,
   type NodeSnapshot,
@@ -47,7 +47,7 @@ import {
 import { type EntryChange, isEntryName, SETTING_NAMES, type SettingName } from './settings.ts'
 
 /** The length of a base64 bitmap of 65,536 ranges. */
-const RANGES_TEXT_MAX = 10_924
+const RANGE_BITMAP_LENGTH_MAX = 10_924
 /** The most ids in one `outbox` call. */
 export const OUTBOX_IDS_MAX = 1000
 
@@ -56,9 +56,9 @@ const isBoolean = check<boolean>(value => typeof value === 'boolean')
 const isNumber = check<number>(Number.isFinite)
 const isCount = check<number>(value => Number.isSafeInteger(value) && (value as number) >= 0)
 const isInstant = check<number | string>(value => isNumber(value) || isString(value))
-const isCaller = check<string>(value => /^[0-9a-f]{16}$/.test(String(value)))
-const isRanges = check<string>(
-  text => isString(text) && text.length <= RANGES_TEXT_MAX && /^[A-Za-z0-9+/]*={0,2}$/.test(text),
+const isCallerId = check<string>(value => /^[0-9a-f]{16}$/.test(String(value)))
+const isRangeBitmap = check<string>(
+  text => isString(text) && text.length <= RANGE_BITMAP_LENGTH_MAX && /^[A-Za-z0-9+/]*={0,2}$/.test(text),
 )
 const areTopics = check<readonly string[]>(
   value => isList(value) && value.length <= WATCHED_TOPICS_MAX && value.every(isString),
@@ -75,13 +75,14 @@ const isEntryChange = check<EntryChange>(value => {
 /** These two checks are shallow. The contents are validated where they are used. */
 const isObject = <T>(value: unknown): value is T => typeof value === 'object' && value !== null
 const isList = <T>(value: unknown): value is readonly T[] => Array.isArray(value)
-const optional = <T>(is: Check<T>): Check<T | undefined> => check(value => value === undefined || is(value))
+const optional = <T>(is: TypeGuard<T>): TypeGuard<T | undefined> =>
+  check(value => value === undefined || is(value))
 
-const ID = { id: isString }
+const TASK_ID_FIELD = { id: isString }
 /**
  * Paging fields. `after` is the previous page's cursor. Nodes use `ranges` to limit a query to some of a peer's ranges.
  */
-const PAGE = { after: optional(isString), limit: isNumber, ranges: optional(isRanges) }
+const PAGINATION_FIELDS = { after: optional(isString), limit: isNumber, ranges: optional(isRangeBitmap) }
 
 export const CALLS = {
   // --- Changes to one task. `copies` is the number of replicas that have the change. `firm` means that no replica can
@@ -144,32 +145,32 @@ export const CALLS = {
   ),
 
   // --- Queries about one task.
-  task: query({}, answer<{ task: TaskView | null }>()),
+  task: defineTaskQuery({}, answer<{ task: TaskView | null }>()),
   /** Returns a task's unfinished and retained runs, newest first. */
-  runs: query({ limit: isNumber }, answer<{ runs: readonly RunView[] }>()),
+  runs: defineTaskQuery({ limit: isNumber }, answer<{ runs: readonly RunView[] }>()),
   /** Waits until the task or run has finished, and returns the run. */
-  result: query({}, answer<{ run: RunView }>(), { waits: 'without limit' }),
+  result: defineTaskQuery({}, answer<{ run: RunView }>(), { waits: 'without limit' }),
   /** Like `result`, but returns null instead of waiting. */
-  end: query({}, answer<{ run: RunView | null }>()),
+  end: defineTaskQuery({}, answer<{ run: RunView | null }>()),
   /** The lines of run.log, for the task's latest runs or one run id. */
-  logs: query({}, answer<{ logs: RunLog }>()),
+  logs: defineTaskQuery({}, answer<{ logs: RunLog }>()),
   /**
    * Explains why the task did or did not run. `at` or a run ID selects the occurrence, which defaults to the latest.
    */
-  explain: query({ at: optional(isNumber) }, answer<{ explanation: Explanation }>()),
+  explain: defineTaskQuery({ at: optional(isNumber) }, answer<{ explanation: Explanation }>()),
   /** Whether that attempt of the run still counts: it has not been taken over, cancelled or ended. */
-  owned: query({ attempt: isCount, fence: optional(isString) }, answer<{ owned: boolean }>()),
+  owned: defineTaskQuery({ attempt: isCount, fence: optional(isString) }, answer<{ owned: boolean }>()),
   /**
    * Returns a run's incoming step entries, such as messages, in base64 (steps.ts), if there are more than `known`. The
    * caller runs the handler but does not own the task.
    */
-  news: query({ known: isCount }, answer<{ news: string | null }>()),
+  news: defineTaskQuery({ known: isCount }, answer<{ news: string | null }>()),
   /**
    * Asks the task's owner for the committed state of an at-most-once or exactly-once attempt that is still running on a
    * former owner. `news` holds the run's incoming messages and child outcomes. The state is `pending` until the owner
    * has applied change `n` of `actor` and processed everything that the attempt reported.
    */
-  attempt: query(
+  attempt: defineTaskQuery(
     { fence: isCount, actor: isString, n: isCount },
     answer<{ state: 'pending' | 'running' | 'cancelled' | 'over'; news: string | null }>(),
   ),
@@ -178,7 +179,7 @@ export const CALLS = {
    * includes `cleanUp`, the task that runs the compensations after a cancellation. The call is idempotent, so it needs
    * no request id. If the state is `pending`, the caller must repeat it.
    */
-  'remote-steps': query(
+  'remote-steps': defineTaskQuery(
     { life: isCount, strict: isBoolean, steps: isString, cleanUp: optional(isString) },
     answer<{ state: 'pending' | 'running' | 'cancelled' | 'over' }>(),
   ),
@@ -186,44 +187,50 @@ export const CALLS = {
    * Returns those of `ids` that the outbox of `id`'s range may still deliver. The ids name at-most-once or exactly-once
    * tasks that handlers have scheduled.
    */
-  outbox: query({ ids: areOutboxIds }, answer<{ ids: readonly string[] }>()),
+  outbox: defineTaskQuery({ ids: areOutboxIds }, answer<{ ids: readonly string[] }>()),
 
   // --- Listings of tasks and runs. `after` is null on the last page.
   /**
    * Lists tasks by (range, ID). If the request has `ranges`, the response names the ranges that the page covers up to
    * `after`.
    */
-  tasks: listing(
-    { filter: isObject<TaskFilter>, ...PAGE },
+  tasks: defineListCall(
+    { filter: isObject<TaskFilter>, ...PAGINATION_FIELDS },
     answer<{ tasks: readonly TaskView[]; after: string | null; ranges?: string | undefined }>(),
   ),
   /** Lists the run history, newest first. */
-  history: listing(
-    { filter: isObject<RunFilter>, ...PAGE },
+  history: defineListCall(
+    { filter: isObject<RunFilter>, ...PAGINATION_FIELDS },
     answer<{ runs: readonly RunView[]; after: string | null }>(),
   ),
   /** Counts finished runs by handler and hour. Only the filter's `since`, `until` and `name` apply. */
-  'run-counts': listing(
-    { filter: isObject<RunFilter>, ranges: PAGE.ranges },
+  'run-counts': defineListCall(
+    { filter: isObject<RunFilter>, ranges: PAGINATION_FIELDS.ranges },
     answer<{ counts: readonly RunCount[] }>(),
   ),
   /** Returns a page of the run history in its storage format, for a backup. */
-  'copy-history': listing({ after: PAGE.after, ranges: PAGE.ranges }, answer<CopiedRuns>()),
+  'copy-history': defineListCall(
+    { after: PAGINATION_FIELDS.after, ranges: PAGINATION_FIELDS.ranges },
+    answer<CopiedRuns>(),
+  ),
   /**
    * Restores all or part of a `copy-history` page from any mesh. Responds once all replicas of its ranges have synced
    * it.
    */
-  'restore-history': listing({ copy: isObject<CopiedRuns>, ranges: PAGE.ranges }, answer<EmptyResponse>()),
+  'restore-history': defineListCall(
+    { copy: isObject<CopiedRuns>, ranges: PAGINATION_FIELDS.ranges },
+    answer<EmptyResponse>(),
+  ),
 
   // --- Backups (engine/requests/backup-cut.ts). `backup` is the ID that `backup-open` returned.
-  'backup-open': listing({}, answer<BackupCut>()),
-  'backup-read': nodeCall(
-    { backup: isString, node: isString, after: PAGE.after, piece: optional(isString) },
+  'backup-open': defineListCall({}, answer<BackupSnapshotSet>()),
+  'backup-read': defineNodeCall(
+    { backup: isString, node: isString, after: PAGINATION_FIELDS.after, piece: optional(isString) },
     answer<BackupPage>(),
   ),
-  'backup-close': nodeCall({ backup: isString }, answer<EmptyResponse>()),
+  'backup-close': defineNodeCall({ backup: isString }, answer<EmptyResponse>()),
   /** Sent by the coordinating node to each live node. */
-  'backup-step': nodeCall(
+  'backup-step': defineNodeCall(
     { backup: isString, step: isBackupStep },
     answer<{ snapshot?: Omit<NodeSnapshot, 'node'> }>(),
   ),
@@ -231,7 +238,7 @@ export const CALLS = {
   // --- Shared settings (settings.ts). `known` is the hash of the caller's copy. The response is null if that copy is
   // current.
   /** Reads a setting by the ID of its hidden task. */
-  setting: query({ known: optional(isString) }, answer<{ setting: string | null }>()),
+  setting: defineTaskQuery({ known: optional(isString) }, answer<{ setting: string | null }>()),
   /**
    * Changes one entry, or merges the serialized setting `joins` into the owner's copy. Returns the entry's new version,
    * or null if it does not exist.
@@ -241,7 +248,7 @@ export const CALLS = {
     answer<{ version: string | null }>(),
   ),
   /** Waits until the setting differs from `known`. */
-  'watch-setting': nodeCall(
+  'watch-setting': defineNodeCall(
     { name: isSettingName, known: optional(isString), waitMs: isNumber },
     answer<{ setting: string | null }>(),
     { waits: 'up to waitMs' },
@@ -249,54 +256,54 @@ export const CALLS = {
 
   // --- Calls about the receiving node and its mesh.
   /** With `own`, the status of other nodes is omitted. */
-  status: nodeCall({ own: optional(isBoolean) }, answer<{ status: StatusView }>()),
+  status: defineNodeCall({ own: optional(isBoolean) }, answer<{ status: StatusView }>()),
   /**
    * Waits up to `waitMs` for this node to become ready. `missing` describes what it is waiting for. `isShutOut` means
    * that all other nodes reject it, so waiting will not help.
    */
-  ready: nodeCall(
+  ready: defineNodeCall(
     { waitMs: isNumber },
     answer<{ ready: boolean; missing: string | null; isShutOut: boolean }>(),
   ),
   /** Long-polls for event batches on these topics (events.ts), after the cursor `after`. */
-  watch: nodeCall(
+  watch: defineNodeCall(
     { topics: areTopics, after: optional(isString), waitMs: isNumber },
     answer<{ after: string; batches: readonly string[] }>(),
     { waits: 'up to waitMs' },
   ),
   /** Cancels a waiting call. */
-  forget: nodeCall({ call: isCount }, answer<EmptyResponse>()),
+  forget: defineNodeCall({ call: isCount }, answer<EmptyResponse>()),
   /** Returns the addresses of the live members. The list is empty on a standalone node. */
-  peers: nodeCall({}, answer<{ addresses: readonly string[] }>()),
+  peers: defineNodeCall({}, answer<{ addresses: readonly string[] }>()),
   /** Creates a join token for one other node, valid for `ttlMs`. */
-  token: nodeCall({ ttlMs: optional(isNumber) }, answer<{ token: string }>()),
+  token: defineNodeCall({ ttlMs: optional(isNumber) }, answer<{ token: string }>()),
   /** Returns the owners and replicas of all ranges, or only of the range of `id`. */
-  ring: nodeCall({ id: optional(isString) }, answer<{ ring: RingView }>()),
+  ring: defineNodeCall({ id: optional(isString) }, answer<{ ring: RingView }>()),
   /**
    * Permanently removes unreachable members from the roster. `who` is a store ID or a node ID, and may be abbreviated.
    */
-  'forget-stores': nodeCall({ who: isString }, answer<{ forgotten: readonly ForgottenStore[] }>()),
+  'forget-stores': defineNodeCall({ who: isString }, answer<{ forgotten: readonly ForgottenStore[] }>()),
   /** Stops all nodes from starting runs for `forMs`. */
-  freeze: nodeCall({ forMs: isNumber, why: optional(isString) }, answer<{ freeze: FreezeView }>()),
-  thaw: nodeCall({}, answer<Thawed>()),
+  freeze: defineNodeCall({ forMs: isNumber, why: optional(isString) }, answer<{ freeze: FreezeView }>()),
+  thaw: defineNodeCall({}, answer<Thawed>()),
   /** Collects the progress of the freeze from all nodes. */
-  frozen: nodeCall({}, answer<FreezeProgress>()),
+  frozen: defineNodeCall({}, answer<FreezeProgress>()),
   /** Clients of version 0.3.0 ask for the members older than that version. The list is empty, because such members are rejected. */
-  older: nodeCall({}, answer<{ nodes: readonly string[] }>()),
+  older: defineNodeCall({}, answer<{ nodes: readonly string[] }>()),
   /** Begins to leave the mesh, or reports the progress. */
-  drain: nodeCall({}, answer<{ drain: DrainView }>(), { isLocal: true }),
+  drain: defineNodeCall({}, answer<{ drain: DrainView }>(), { isLocal: true }),
   /** Restarts the Raft group from this member after a majority of the voters was lost. */
-  recover: nodeCall({}, answer<{ missed: readonly string[] }>(), { isLocal: true }),
+  recover: defineNodeCall({}, answer<{ missed: readonly string[] }>(), { isLocal: true }),
   /**
    * Stops accepting and starting work, waits up to `graceMs` for running attempts, aborts the rest, syncs and closes.
    */
-  close: nodeCall({ graceMs: isNumber }, answer<EmptyResponse>(), { isLocal: true }),
+  close: defineNodeCall({ graceMs: isNumber }, answer<EmptyResponse>(), { isLocal: true }),
 
   // --- Calls between nodes.
   /**
    * Returns the node's wall clock in epoch ms and its display name. `group` is null until the node belongs to a mesh.
    */
-  clock: nodeCall(
+  clock: defineNodeCall(
     {},
     answer<{
       now: number
@@ -310,25 +317,28 @@ export const CALLS = {
     }>(),
   ),
   /** Sends the caller's freeze state, and returns the receiver's state after merging. */
-  'freeze-state': nodeCall({ state: optional(isFreezeState) }, answer<NodeFreeze>()),
+  'freeze-state': defineNodeCall({ state: optional(isFreezeState) }, answer<NodeFreeze>()),
   /** Returns what this node knows about a task. The task's owner sends this call. */
-  known: nodeCall(ID, answer<KnownTask>()),
+  known: defineNodeCall(TASK_ID_FIELD, answer<KnownTask>()),
   /**
    * Returns what this node recorded about the attempts of the run scheduled for `at`. The task's owner sends this call.
    */
-  noted: nodeCall({ ...ID, at: isNumber }, answer<RunNotesReport>()),
+  noted: defineNodeCall({ ...TASK_ID_FIELD, at: isNumber }, answer<RunNotesReport>()),
   /** Returns a page of these ranges' run history, for a replica that has copied their tasks. */
-  'past-runs': nodeCall({ ranges: isRanges, since: isNumber, after: PAGE.after }, answer<CopiedRuns>()),
+  'past-runs': defineNodeCall(
+    { ranges: isRangeBitmap, since: isNumber, after: PAGINATION_FIELDS.after },
+    answer<CopiedRuns>(),
+  ),
   /**
    * Sends another replica the run history that the journal does not replicate: details of attempts, and some finished
    * runs. The data is in base64.
    */
-  'run-notes': nodeCall(
+  'run-notes': defineNodeCall(
     { notes: isList<EncodedNotes>, runs: isList<CopiedRuns['runs'][number]> },
     answer<EmptyResponse>(),
   ),
   /** Exchanges requests and grants for mesh-wide concurrency and rate limits. See PermitsRequest in limits.ts. */
-  permits: nodeCall(
+  permits: defineNodeCall(
     {
       from: isString,
       asks: areQuotaRequests,
@@ -345,11 +355,11 @@ type EmptyResponse = Record<string, never>
 
 export type Method = keyof typeof CALLS
 /** The names of the calls of one kind. */
-export type MethodOf<K extends Kind> = {
+export type MethodOf<K extends CallRoutingKind> = {
   [M in Method]: (typeof CALLS)[M]['kind'] extends K ? M : never
 }[Method]
 /** A request's fields, excluding its method and its request ID. */
-export type CallFields<M extends Method> = Checked<(typeof CALLS)[M]['fields']>
+export type CallFields<M extends Method> = ValidatedFields<(typeof CALLS)[M]['fields']>
 export type CallRequest<M extends Method = Method> = {
   [Each in M]: { readonly method: Each } & CallFields<Each> &
     (Each extends MethodOf<'change'> ? ChangeRequest : unknown)
@@ -556,9 +566,9 @@ export type EngineEvent =
  * - `listing`: the receiving node collects the results from the mesh.
  * - `node`: the receiving node responds itself, even before it is ready.
  */
-type Kind = 'change' | 'question' | 'listing' | 'node'
+type CallRoutingKind = 'change' | 'question' | 'listing' | 'node'
 
-interface Traits {
+interface CallTraits {
   /** The call is not idempotent: a retry with a new request ID would apply it again. */
   readonly adds?: true
   /** The call can block, so the client notifies the engine when it stops waiting. */
@@ -567,34 +577,39 @@ interface Traits {
   readonly isLocal?: true
 }
 
-interface Call<K extends Kind = Kind, F extends Checks = Checks, A = unknown> extends Traits {
+interface Call<K extends CallRoutingKind = CallRoutingKind, F extends FieldGuards = FieldGuards, A = unknown>
+  extends CallTraits {
   readonly kind: K
   readonly fields: F
   /** Carries the response type. The value is always undefined. */
   readonly answer: A
 }
 
-function change<F extends Checks, A>(
+function change<F extends FieldGuards, A>(
   fields: F,
   answer: A,
-  traits?: Traits,
-): Call<'change', typeof ID & F, A> {
-  return { kind: 'change', fields: { ...ID, ...fields }, answer, ...traits }
+  traits?: CallTraits,
+): Call<'change', typeof TASK_ID_FIELD & F, A> {
+  return { kind: 'change', fields: { ...TASK_ID_FIELD, ...fields }, answer, ...traits }
 }
 
-function query<F extends Checks, A>(
+function defineTaskQuery<F extends FieldGuards, A>(
   fields: F,
   answer: A,
-  traits?: Traits,
-): Call<'question', typeof ID & F, A> {
-  return { kind: 'question', fields: { ...ID, ...fields }, answer, ...traits }
+  traits?: CallTraits,
+): Call<'question', typeof TASK_ID_FIELD & F, A> {
+  return { kind: 'question', fields: { ...TASK_ID_FIELD, ...fields }, answer, ...traits }
 }
 
-function listing<F extends Checks, A>(fields: F, answer: A): Call<'listing', F, A> {
+function defineListCall<F extends FieldGuards, A>(fields: F, answer: A): Call<'listing', F, A> {
   return { kind: 'listing', fields, answer }
 }
 
-function nodeCall<F extends Checks, A>(fields: F, answer: A, traits?: Traits): Call<'node', F, A> {
+function defineNodeCall<F extends FieldGuards, A>(
+  fields: F,
+  answer: A,
+  traits?: CallTraits,
+): Call<'node', F, A> {
   return { kind: 'node', fields, answer, ...traits }
 }
 
@@ -603,7 +618,7 @@ function answer<A>(): A {
 }
 
 /** Returns a call's definition, or undefined if this version does not know the method. */
-export function callOf(method: string): Call | undefined {
+export function callDefinitionOf(method: string): Call | undefined {
   return Object.hasOwn(CALLS, method) ? CALLS[method as Method] : undefined
 }
 
@@ -612,25 +627,31 @@ export function callOf(method: string): Call | undefined {
  * these kinds have it validated.
  */
 export function isTaskRequest(request: CallRequest): request is TaskRequest {
-  const kind = callOf(request.method)?.kind
+  const kind = callDefinitionOf(request.method)?.kind
   return kind === 'change' || kind === 'question'
 }
 
 // --- Field validation.
 
-type Check<T = unknown> = (value: unknown) => value is T
-type Checks = Readonly<Record<string, Check>>
-type Passed<C> = C extends Check<infer T> ? T : never
+type TypeGuard<T = unknown> = (value: unknown) => value is T
+type FieldGuards = Readonly<Record<string, TypeGuard>>
+type GuardedType<C> = C extends TypeGuard<infer T> ? T : never
 /** The object type that passes these checks. Fields that may be undefined are optional. */
-type Checked<F> = { readonly [K in keyof F as undefined extends Passed<F[K]> ? never : K]: Passed<F[K]> } & {
-  readonly [K in keyof F as undefined extends Passed<F[K]> ? K : never]?: Passed<F[K]>
+type ValidatedFields<F> = {
+  readonly [K in keyof F as undefined extends GuardedType<F[K]> ? never : K]: GuardedType<F[K]>
+} & {
+  readonly [K in keyof F as undefined extends GuardedType<F[K]> ? K : never]?: GuardedType<F[K]>
 }
 
-function check<T>(is: (value: unknown) => boolean): Check<T> {
-  return is as Check<T>
+function check<T>(is: (value: unknown) => boolean): TypeGuard<T> {
+  return is as TypeGuard<T>
 }
 
-const REQUEST_ID: Record<keyof ChangeRequest, Check> = { caller: isCaller, n: isCount, madeAt: isNumber }
+const REQUEST_ID_FIELDS: Record<keyof ChangeRequest, TypeGuard> = {
+  caller: isCallerId,
+  n: isCount,
+  madeAt: isNumber,
+}
 
 /** Validates the field types of a received request. Throws CorruptBytes. */
 export function validateRequest(value: unknown): CallRequest {
@@ -638,8 +659,8 @@ export function validateRequest(value: unknown): CallRequest {
   const request = decodeCall(value)
   const { method } = request
   if (!isString(method)) throw new CorruptBytes('a call without a method')
-  const { kind, fields } = callOf(method) ?? {}
-  for (const [field, is] of Object.entries({ ...fields, ...(kind === 'change' && REQUEST_ID) }))
+  const { kind, fields } = callDefinitionOf(method) ?? {}
+  for (const [field, is] of Object.entries({ ...fields, ...(kind === 'change' && REQUEST_ID_FIELDS) }))
     if (!is(request[field])) throw new CorruptBytes(`a call ${method} whose ${field} can not be used`)
   return request as CallRequest
 }
@@ -653,7 +674,7 @@ export function encodeRangeSet(ranges: Iterable<number>): string {
 
 /** Decodes a base64 bitmap of ranges. Throws CorruptBytes. */
 export function decodeRangeSet(text: unknown): Set<number> {
-  if (!isRanges(text)) throw new CorruptBytes('ranges that can not be read')
+  if (!isRangeBitmap(text)) throw new CorruptBytes('ranges that can not be read')
   const ranges = new Set<number>()
   for (const [i, bits] of Buffer.from(text, 'base64').entries())
     for (let bit = 0; bit < 8; bit++) if ((bits & (1 << bit)) !== 0) ranges.add(i * 8 + bit)

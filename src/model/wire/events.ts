@@ -253,7 +253,7 @@ export interface EventFilter {
   readonly tag?: string | undefined
 }
 
-const RUN_TYPES: ReadonlySet<string> = new Set<EventType>([
+const RUN_EVENT_TYPES: ReadonlySet<string> = new Set<EventType>([
   ...(['scheduled', 'start', 'retry', 'run', 'step', 'wait', 'go-on'] as const),
 ])
 
@@ -275,9 +275,9 @@ export function isRunsTopic(topic: string): boolean {
 /** Returns the topics that carry all events that match the filter. */
 export function topicsOf({ types = EVENT_TYPES, name, tag }: EventFilter): string[] {
   const topics: string[] = []
-  if (types.some(type => RUN_TYPES.has(type)))
+  if (types.some(type => RUN_EVENT_TYPES.has(type)))
     topics.push(name === undefined ? RUNS_TOPIC : handlerTopic(name))
-  if (types.some(type => !RUN_TYPES.has(type) && type !== 'member' && type !== 'gap'))
+  if (types.some(type => !RUN_EVENT_TYPES.has(type) && type !== 'member' && type !== 'gap'))
     topics.push(EVENTS_TOPIC)
   if (types.includes('member') && name === undefined && tag === undefined) topics.push(MEMBERS_TOPIC)
   return topics

@@ -82,12 +82,12 @@ export const MESSAGE = {
 /** The maximum size of the JSON in a request, a response or an event. */
 export const JSON_BYTES_MAX = 64 * 1024 * 1024
 /** The maximum number of items in one schedule, runs or outcomes message. */
-export const ITEMS_MAX = 100_000
+export const ITEMS_PER_MESSAGE_MAX = 100_000
 
 export const SCHEDULE_STATUS = ['created', 'replaced', 'exists', 'error'] as const
 export type ScheduleStatus = (typeof SCHEDULE_STATUS)[number]
 /** A status code that repeats the previous item's error. A whole batch is often rejected for one reason. */
-export const SAME_ERROR = SCHEDULE_STATUS.length
+export const REPEATED_ERROR_STATUS = SCHEDULE_STATUS.length
 
 /** An error serialized as a plain object. */
 export interface WireError {
@@ -149,7 +149,7 @@ export function readError(text: string): CarillonError {
 export function readScheduled(reader: ByteReader): ScheduledResponse {
   const count = reader.varuint()
   const copies = reader.varuint()
-  if (count > ITEMS_MAX) throw new CorruptBytes(`${count} items in an answer`)
+  if (count > ITEMS_PER_MESSAGE_MAX) throw new CorruptBytes(`${count} items in an answer`)
   if (reader.u8() === 0) return { count, copies, results: undefined }
   const results: Array<Exclude<ScheduleStatus, 'error'> | CarillonError> = []
   let error: CarillonError | undefined
@@ -157,7 +157,7 @@ export function readScheduled(reader: ByteReader): ScheduledResponse {
     const code = reader.u8()
     const status = SCHEDULE_STATUS[code]
     if (status === 'error') error = readError(reader.utf8(JSON_BYTES_MAX))
-    if (status === 'error' || code === SAME_ERROR) {
+    if (status === 'error' || code === REPEATED_ERROR_STATUS) {
       if (error === undefined) throw new CorruptBytes('an error that is the same as none')
       results.push(error)
     } else if (status === undefined) throw new CorruptBytes(`status ${code} of a task`)

@@ -4,7 +4,7 @@
  * nodes arrive in order.
  */
 
-import { type Bound, isBound } from '../task/limits.ts'
+import { isLimitValues, type LimitValues } from '../task/limits.ts'
 import { isCount } from './frame.ts'
 
 /** Identifies the limit of a handler or of one of its tenants. The tenant '' stands for runs without a tenant. */
@@ -15,7 +15,7 @@ export interface LimitKey {
 
 export interface QuotaRequest extends LimitKey {
   /** The limit as the sender knows it. */
-  readonly bound: Bound
+  readonly bound: LimitValues
   /** The number of concurrency permits that the sender holds, used or not. */
   readonly held: number
   /** The number of additional concurrency permits requested. */
@@ -81,39 +81,46 @@ export interface PermitsRequest {
 }
 
 /** Reports that another node also claims to coordinate the limits of a range, and how old that claim is. */
-export type RivalClaim = readonly [range: number, ageMs: number]
+export type CompetingCoordinatorClaim = readonly [range: number, ageMs: number]
 
 export interface PermitsResponse {
-  readonly rivals?: readonly RivalClaim[]
+  readonly rivals?: readonly CompetingCoordinatorClaim[]
 }
 
-const PERMITS_MAX = 100_000
+const LIST_LENGTH_MAX = 100_000
 
-const isKey = ({ handler, tenant }: Partial<LimitKey>): boolean =>
+const isLimitKey = ({ handler, tenant }: Partial<LimitKey>): boolean =>
   typeof handler === 'string' && (tenant === undefined || typeof tenant === 'string')
 
 export function areQuotaRequests(value: unknown): value is PermitsRequest['asks'] {
-  return Array.isArray(value) && value.length <= PERMITS_MAX && value.every(isQuotaRequest)
+  return Array.isArray(value) && value.length <= LIST_LENGTH_MAX && value.every(isQuotaRequest)
 }
 
 export function areGrants(value: unknown): value is PermitsRequest['grants'] {
-  return Array.isArray(value) && value.length <= PERMITS_MAX && value.every(isGrant)
+  return Array.isArray(value) && value.length <= LIST_LENGTH_MAX && value.every(isGrant)
 }
 
 export function areClaimedRanges(value: unknown): value is PermitsRequest['keeps'] {
-  return value === undefined || (Array.isArray(value) && value.length <= PERMITS_MAX && value.every(isCount))
+  return (
+    value === undefined || (Array.isArray(value) && value.length <= LIST_LENGTH_MAX && value.every(isCount))
+  )
 }
 
 export function areSharedStarts(value: unknown): value is PermitsRequest['copies'] {
   const isCopy = (each: unknown): boolean => {
     const copy = (each ?? {}) as Partial<SharedStarts>
     const isOfProcess = (own: unknown): boolean =>
-      Array.isArray(own) && typeof own[0] === 'string' && areAges(own[1])
+      Array.isArray(own) && typeof own[0] === 'string' && areAgeCountPairs(own[1])
     return (
-      isKey(copy) && isCount(copy.periodMs) && Array.isArray(copy.starts) && copy.starts.every(isOfProcess)
+      isLimitKey(copy) &&
+      isCount(copy.periodMs) &&
+      Array.isArray(copy.starts) &&
+      copy.starts.every(isOfProcess)
     )
   }
-  return value === undefined || (Array.isArray(value) && value.length <= PERMITS_MAX && value.every(isCopy))
+  return (
+    value === undefined || (Array.isArray(value) && value.length <= LIST_LENGTH_MAX && value.every(isCopy))
+  )
 }
 
 function isQuotaRequest(value: unknown): boolean {
@@ -132,20 +139,20 @@ function isQuotaRequest(value: unknown): boolean {
     life = 0,
   } = request
   return (
-    isKey(request) &&
-    isBound(bound) &&
+    isLimitKey(request) &&
+    isLimitValues(bound) &&
     [held, wants, starts, back, seen, pending].every(isCount) &&
     [at, life].every(Number.isFinite) &&
-    [recent, begun].every(areAges)
+    [recent, begun].every(areAgeCountPairs)
   )
 }
 
-function areAges(value: unknown): boolean {
+function areAgeCountPairs(value: unknown): boolean {
   return Array.isArray(value) && value.every(each => Array.isArray(each) && each.every(Number.isFinite))
 }
 
 function isGrant(value: unknown): boolean {
   const grant = (value ?? {}) as Partial<PermitGrant>
   const { n, quota, starts, at, taken } = grant
-  return isKey(grant) && [n, quota, starts, taken].every(isCount) && Number.isFinite(at)
+  return isLimitKey(grant) && [n, quota, starts, taken].every(isCount) && Number.isFinite(at)
 }

@@ -59,7 +59,7 @@ export interface EntryChange {
 
 /** How long tombstones are retained. A node that is disconnected for longer can resurrect a removed entry. */
 const TOMBSTONE_TTL_MS = 366 * 86_400_000
-const ENTRY_NAME_MAX = 200
+const ENTRY_NAME_LENGTH_MAX = 200
 
 const ID_PREFIX = '~/'
 
@@ -81,18 +81,18 @@ export function settingNameOf(id: string): SettingName | undefined {
 export function entriesOf(setting: Setting): Map<string, SettingEntry> {
   const entries = new Map<string, SettingEntry>()
   for (const [name, { life, version, value }] of setting)
-    if (exists(life)) entries.set(name, { value, version })
+    if (isLiveGeneration(life)) entries.set(name, { value, version })
   return entries
 }
 
-function exists(life: number): boolean {
+function isLiveGeneration(life: number): boolean {
   return life % 2 === 1
 }
 
 /** Returns the version that a change must present, or null if the entry does not exist. */
 export function versionOf(setting: Setting, entry: string): string | null {
   const known = setting.get(entry)
-  return known !== undefined && exists(known.life) ? known.version : null
+  return known !== undefined && isLiveGeneration(known.life) ? known.version : null
 }
 
 /** Returns a copy of the setting with the change applied. `by` becomes the entry's version. */
@@ -105,10 +105,10 @@ export function applyEntryChange(
   const { life = 0, count = 0 } = setting.get(entry) ?? {}
   const next = new Map(setting)
   for (const [name, each] of next)
-    if (!exists(each.life) && each.at < at - TOMBSTONE_TTL_MS) next.delete(name)
+    if (!isLiveGeneration(each.life) && each.at < at - TOMBSTONE_TTL_MS) next.delete(name)
   const stamp = { version: by, at }
-  if (value === null) next.set(entry, { ...stamp, life: exists(life) ? life + 1 : life, count: 0 })
-  else if (exists(life)) next.set(entry, { ...stamp, life, count: count + 1, value })
+  if (value === null) next.set(entry, { ...stamp, life: isLiveGeneration(life) ? life + 1 : life, count: 0 })
+  else if (isLiveGeneration(life)) next.set(entry, { ...stamp, life, count: count + 1, value })
   else next.set(entry, { ...stamp, life: life + 1, count: 0, value })
   return next
 }
@@ -142,7 +142,7 @@ export function settingText(setting: Setting): string {
   const names = [...setting.keys()].sort()
   const written = names.map((name): SerializedEntry => {
     const { life, count, version, at, value } = setting.get(name) as StoredEntry
-    return exists(life) ? [name, life, count, version, at, value] : [name, life, count, version, at]
+    return isLiveGeneration(life) ? [name, life, count, version, at, value] : [name, life, count, version, at]
   })
   return JSON.stringify(written)
 }
@@ -160,7 +160,7 @@ export function readSetting(text: string): Setting {
   return new Map(
     written.map(([name, life, count, version, at, value]) => [
       name,
-      exists(life) ? { life, count, version, at, value } : { life, count, version, at },
+      isLiveGeneration(life) ? { life, count, version, at, value } : { life, count, version, at },
     ]),
   )
 }
@@ -169,10 +169,10 @@ function isSerializedEntry(entry: unknown): entry is SerializedEntry {
   if (!Array.isArray(entry)) return false
   const [name, life, count, version, at] = entry as unknown[]
   if (!isEntryName(name) || !isCount(life) || !isCount(count)) return false
-  const length = exists(life) ? 6 : 5
+  const length = isLiveGeneration(life) ? 6 : 5
   return entry.length === length && typeof version === 'string' && Number.isFinite(at)
 }
 
 export function isEntryName(name: unknown): name is string {
-  return typeof name === 'string' && name.length > 0 && name.length <= ENTRY_NAME_MAX
+  return typeof name === 'string' && name.length > 0 && name.length <= ENTRY_NAME_LENGTH_MAX
 }

@@ -21,7 +21,7 @@ import { readSteps, Steps } from '../task/steps.ts'
 import { FOLLOW_UPS_MAX } from './worker-protocol.ts'
 
 /** The maximum size of a message, in bytes. */
-export const STEPS_MESSAGE_MAX = STEPS_RECORD_BYTES_MAX
+export const STEPS_MESSAGE_BYTES_MAX = STEPS_RECORD_BYTES_MAX
 
 export interface StepsMessage {
   /** The sender's clock, epoch ms. */
@@ -48,7 +48,7 @@ interface StepUpdateMessage {
 const SCRATCH_BYTES_MAX = 1024 * 1024
 let scratch = new ByteWriter(1024)
 
-function takeScratch(): Uint8Array {
+function takeEncodedBytes(): Uint8Array {
   const bytes = scratch.take()
   if (bytes.length > SCRATCH_BYTES_MAX) scratch = new ByteWriter(1024)
   return bytes
@@ -65,7 +65,7 @@ export function encodeSteps(message: StepsMessage): Uint8Array {
   for (const child of children) scratch.lenBytes(child)
   writeEntries(scratch, tried, tried.length)
   if (wanted !== undefined) writeEntries(scratch, wanted, wanted.length)
-  return takeScratch()
+  return takeEncodedBytes()
 }
 
 export function decodeSteps(bytes: Uint8Array): StepsMessage {
@@ -109,7 +109,7 @@ export function encodeStepUpdate({ committed, entries, fetched }: StepUpdateMess
   scratch.varuint(committed)
   writeEntries(scratch, entries, entries.length)
   if (fetched !== undefined) writeEntries(scratch, fetched, fetched.length)
-  return takeScratch()
+  return takeEncodedBytes()
 }
 
 /** Asks a worker to hand the run over before its next step. Earlier releases ignore the note. */
@@ -134,7 +134,7 @@ export function extractStepUpdate(recordedSteps: Uint8Array): Uint8Array | undef
 }
 
 /** Whether the encoded steps belong to the clean-up of a cancelled run. */
-export function isCleanUpIn(recordedSteps: Uint8Array): boolean {
+export function areCleanUpSteps(recordedSteps: Uint8Array): boolean {
   const reader = new ByteReader(recordedSteps)
   reader.f64()
   return isCleanUp(readSteps(reader))
@@ -149,7 +149,7 @@ export function encodeRecordedSteps(steps: Steps, now: number): Uint8Array {
     ({ kind, state }) => kind !== 'message' || state === 'open',
   )
   writeEntries(scratch, entries, entries.length)
-  return takeScratch()
+  return takeEncodedBytes()
 }
 
 /** Decodes a run's steps and converts their timestamps to the handler's clock, whose current time is `now`. */

@@ -8,7 +8,7 @@
  */
 
 import { type ByteReader, type ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
-import { jsonBytes, truncateMiddle } from '../../lib/text.ts'
+import { jsonByteLength, truncateMiddle } from '../../lib/text.ts'
 import { DEFINITION_BYTES_MAX } from '../task/definition.ts'
 import { PAYLOAD_BYTES_MAX } from '../task/json-value.ts'
 import type { HandlerLimit } from '../task/limits.ts'
@@ -70,14 +70,14 @@ export interface HelloHandler {
   readonly number?: number | undefined
 }
 
-const WANTS_STARTED = 1
-const FENCED = 2
-const FIRST_GENERATION = 4
-const PRIORITY = 8
-const STEPS = 16
-const LAST = 32
-const WANTS_CARRIER = 64
-const ONCE = 128
+const REPORT_START_FLAG = 1
+const HAS_FENCE_FLAG = 2
+const FIRST_GENERATION_FLAG = 4
+const HAS_PRIORITY_FLAG = 8
+const HAS_STEPS_FLAG = 16
+const LAST_ATTEMPT_FLAG = 32
+const REPORT_WORKER_FLAG = 64
+const AT_MOST_ONCE_FLAG = 128
 /** The offset that encodes a signed priority as an unsigned byte. */
 const PRIORITY_OFFSET = 128
 
@@ -144,14 +144,14 @@ export function writeRun(
   out.varuint(run.handle)
   out.varuint(run.handler)
   out.u8(
-    (run.wantsStarted ? WANTS_STARTED : 0) |
-      (run.fence === undefined ? 0 : FENCED) |
-      (run.firstLife ? FIRST_GENERATION : 0) |
-      (run.priority === 0 ? 0 : PRIORITY) |
-      (run.steps === undefined ? 0 : STEPS) |
-      (run.isLast === true ? LAST : 0) |
-      (run.wantsCarrier === true ? WANTS_CARRIER : 0) |
-      (run.isOnce === true ? ONCE : 0),
+    (run.wantsStarted ? REPORT_START_FLAG : 0) |
+      (run.fence === undefined ? 0 : HAS_FENCE_FLAG) |
+      (run.firstLife ? FIRST_GENERATION_FLAG : 0) |
+      (run.priority === 0 ? 0 : HAS_PRIORITY_FLAG) |
+      (run.steps === undefined ? 0 : HAS_STEPS_FLAG) |
+      (run.isLast === true ? LAST_ATTEMPT_FLAG : 0) |
+      (run.wantsCarrier === true ? REPORT_WORKER_FLAG : 0) |
+      (run.isOnce === true ? AT_MOST_ONCE_FLAG : 0),
   )
   out.ascii(run.taskId)
   out.f64(run.life)
@@ -172,9 +172,9 @@ export function readRun(reader: ByteReader): RunMessage {
   const life = reader.f64()
   const scheduledAt = reader.f64()
   const attempt = reader.varuint()
-  const fence = (flags & FENCED) === 0 ? undefined : reader.ascii()
-  const priority = (flags & PRIORITY) === 0 ? 0 : reader.u8() - PRIORITY_OFFSET
-  const steps = (flags & STEPS) === 0 ? undefined : reader.lenBytes(STEPS_RECORD_BYTES_MAX)
+  const fence = (flags & HAS_FENCE_FLAG) === 0 ? undefined : reader.ascii()
+  const priority = (flags & HAS_PRIORITY_FLAG) === 0 ? 0 : reader.u8() - PRIORITY_OFFSET
+  const steps = (flags & HAS_STEPS_FLAG) === 0 ? undefined : reader.lenBytes(STEPS_RECORD_BYTES_MAX)
   const length = reader.varuint()
   if (length > PAYLOAD_BYTES_MAX)
     throw new CorruptBytes(`a payload of ${length} bytes, at most ${PAYLOAD_BYTES_MAX}`)
@@ -185,16 +185,16 @@ export function readRun(reader: ByteReader): RunMessage {
     handler,
     taskId,
     life,
-    firstLife: (flags & FIRST_GENERATION) !== 0,
+    firstLife: (flags & FIRST_GENERATION_FLAG) !== 0,
     scheduledAt,
     attempt,
-    wantsStarted: (flags & WANTS_STARTED) !== 0,
+    wantsStarted: (flags & REPORT_START_FLAG) !== 0,
     fence,
     priority,
     steps,
-    isLast: (flags & LAST) !== 0,
-    wantsCarrier: (flags & WANTS_CARRIER) !== 0,
-    isOnce: (flags & ONCE) !== 0,
+    isLast: (flags & LAST_ATTEMPT_FLAG) !== 0,
+    wantsCarrier: (flags & REPORT_WORKER_FLAG) !== 0,
+    isOnce: (flags & AT_MOST_ONCE_FLAG) !== 0,
     source: reader.source,
     payloadStart,
     payloadEnd: payloadStart + length,
@@ -209,7 +209,7 @@ export function writeStarted(out: ByteWriter, handle: number, at: number): void 
 }
 
 /** The message that names the worker of a forwarded attempt. */
-export function writeCarrier(out: ByteWriter, handle: number, worker: string): void {
+export function writeExecutingWorker(out: ByteWriter, handle: number, worker: string): void {
   out.u8(MESSAGE.carrier)
   out.varuint(handle)
   out.utf8(worker)
@@ -282,13 +282,16 @@ export function copyOutcome(out: ByteWriter, handle: number, outcome: OutcomeMes
 const NO_BYTES: Uint8Array = new Uint8Array(0)
 
 /** Builds the outcome of an attempt that never started or whose worker disappeared. */
-export function bareOutcome(handle: number, kind: 'unstarted' | 'lost'): OutcomeMessage {
+export function outcomeWithoutResult(handle: number, kind: 'unstarted' | 'lost'): OutcomeMessage {
   return { handle, kind, startedAt: 0, endedAt: 0, body: NO_BYTES, followUps: NO_FOLLOW_UPS }
 }
 
 /** Builds a `lost` outcome with the cause of the worker's death. The attempt may have caused the crash. */
-export function deathOutcome(handle: number, death: string): OutcomeMessage {
-  return { ...bareOutcome(handle, 'lost'), body: Buffer.from(death.slice(0, DEATH_LENGTH_MAX)) }
+export function workerDeathOutcome(handle: number, death: string): OutcomeMessage {
+  return {
+    ...outcomeWithoutResult(handle, 'lost'),
+    body: Buffer.from(death.slice(0, DEATH_CAUSE_LENGTH_MAX)),
+  }
 }
 
 /** Returns how the worker of a lost attempt died, or undefined if it may still be alive. */
@@ -296,7 +299,7 @@ export function deathCauseOf({ body }: OutcomeMessage): string | undefined {
   return body.length === 0 ? undefined : Buffer.from(body).toString()
 }
 
-const DEATH_LENGTH_MAX = 500
+const DEATH_CAUSE_LENGTH_MAX = 500
 
 /**
  * Reads the result or error of an outcome. Most bodies are empty and share one array, because creating a view costs
@@ -362,7 +365,7 @@ export function errorText(error: WireError): string {
   if (stdout === '' && stderr === '') return JSON.stringify(truncated)
   // Each stream gets half of the remaining space, plus whatever the other stream does not use.
   const room = ERROR_BYTES_MAX - Buffer.byteLength(JSON.stringify({ ...truncated, stdout: '', stderr: '' }))
-  const keptStderr = truncateMiddle(stderr, Math.max(room / 2, room - jsonBytes(stdout)))
-  const keptStdout = truncateMiddle(stdout, room - jsonBytes(keptStderr))
+  const keptStderr = truncateMiddle(stderr, Math.max(room / 2, room - jsonByteLength(stdout)))
+  const keptStdout = truncateMiddle(stdout, room - jsonByteLength(keptStderr))
   return JSON.stringify({ ...truncated, stdout: keptStdout, stderr: keptStderr })
 }

@@ -22,9 +22,9 @@ import {
 import type { Clock } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
 import type { Store } from '../../ports/store.ts'
-import { EPOCH_RESULTS, type EpochResult, type EpochStep, STEPS } from './epochs.ts'
+import { EPOCH_RESULTS, EPOCH_STEPS_LAYOUT, type EpochResult, type EpochStep } from './epochs.ts'
 import { Group, type GroupMember, type GroupOptions } from './group.ts'
-import { GroupDisk } from './group-disk.ts'
+import { RaftStorage } from './group-disk.ts'
 
 export interface EpochServiceOptions extends GroupOptions {
   /**
@@ -62,13 +62,16 @@ interface IncomingRequest {
 const STEPS_BYTES_MAX = 4 * 1024 * 1024
 
 /** The leader field has no presence flag. It is present if the message has bytes left. */
-const isKnown: Layout<boolean> = { write: () => undefined, read: reader => reader.remaining > 0 }
+const PRESENT_IF_BYTES_REMAIN: Layout<boolean> = {
+  write: () => undefined,
+  read: reader => reader.remaining > 0,
+}
 
 export const EPOCH_MESSAGE = union('kind', {
   group: { bytes: rest },
-  ask: { number: varuint, steps: withLength(STEPS) },
+  ask: { number: varuint, steps: withLength(EPOCH_STEPS_LAYOUT) },
   told: { number: varuint, answers: withLength(EPOCH_RESULTS) },
-  elsewhere: { number: varuint, leader: optional(hex(16), isKnown) },
+  elsewhere: { number: varuint, leader: optional(hex(16), PRESENT_IF_BYTES_REMAIN) },
 })
 type EpochMessage = ValueOf<typeof EPOCH_MESSAGE>
 
@@ -81,8 +84,8 @@ export class EpochService {
   /** This member's unanswered requests, by request number. */
   readonly #pending = new Map<number, PendingRequest>()
   /** Requests that this member serves as the leader, by log index and by read number. */
-  readonly #proposed = new Map<number, IncomingRequest>()
-  readonly #reads = new Map<number, IncomingRequest>()
+  readonly #requestsByLogIndex = new Map<number, IncomingRequest>()
+  readonly #requestsByReadNumber = new Map<number, IncomingRequest>()
   #leader: string | undefined
   /** Round-robin position for choosing a member to ask while the leader is unknown. */
   #nextMemberIndex = 0
@@ -95,12 +98,12 @@ export class EpochService {
     const { clock, random, store, self, stores, copies, firstVoters, failed } = parts
     this.group = new Group(
       {
-        ...{ clock, random, self, stores, copies, firstVoters, failed, disk: new GroupDisk(store, self) },
+        ...{ clock, random, self, stores, copies, firstVoters, failed, disk: new RaftStorage(store, self) },
         send: (to, bytes) => this.#sendMessage(to, { kind: 'group', bytes }),
-        applied: (index, answers) => this.#respond(this.#proposed, index, answers),
+        applied: (index, answers) => this.#respond(this.#requestsByLogIndex, index, answers),
         confirmed: read => {
-          const steps = this.#reads.get(read)?.steps ?? []
-          this.#respond(this.#reads, read, this.group.evaluateReads(steps))
+          const steps = this.#requestsByReadNumber.get(read)?.steps ?? []
+          this.#respond(this.#requestsByReadNumber, read, this.group.evaluateReads(steps))
         },
         leaderChanged: leader => this.#onLeaderChanged(leader),
       },
@@ -185,7 +188,7 @@ export class EpochService {
     const { self, stores } = this.#parts
     const voters = this.group.voters
     const live = stores().filter(({ store, isLive }) => isLive && store !== self)
-    const inOrder = live.map(({ store }) => store).sort((a, b) => rank(voters, a) - rank(voters, b))
+    const inOrder = live.map(({ store }) => store).sort((a, b) => voterRank(voters, a) - voterRank(voters, b))
     return inOrder[this.#nextMemberIndex++ % Math.max(1, inOrder.length)]
   }
 
@@ -201,7 +204,7 @@ export class EpochService {
   #onLeaderChanged(leader: string | undefined): void {
     this.#leader = leader
     // Raft drops the unconfirmed reads of a deposed leader. Their requesters send them again.
-    if (leader !== this.#parts.self) this.#reads.clear()
+    if (leader !== this.#parts.self) this.#requestsByReadNumber.clear()
     if (leader !== undefined) for (const [number, pending] of [...this.#pending]) this.#send(number, pending)
   }
 
@@ -220,8 +223,11 @@ export class EpochService {
     const isRead = request.steps.every(({ kind }) => kind === 'look')
     // A read or proposal can complete synchronously, so its callback registers the request first.
     if (!group.isReadyLeader) return this.#redirect(request)
-    if (isRead) group.read(read => this.#reads.set(read, request))
-    else group.propose(encode(STEPS, request.steps), index => this.#proposed.set(index, request))
+    if (isRead) group.read(read => this.#requestsByReadNumber.set(read, request))
+    else
+      group.propose(encode(EPOCH_STEPS_LAYOUT, request.steps), index =>
+        this.#requestsByLogIndex.set(index, request),
+      )
   }
 
   #respond(
@@ -245,7 +251,7 @@ export class EpochService {
   }
 }
 
-function rank(voters: readonly string[], store: string): number {
+function voterRank(voters: readonly string[], store: string): number {
   const at = voters.indexOf(store)
   return at < 0 ? voters.length : at
 }

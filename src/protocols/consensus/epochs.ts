@@ -33,30 +33,30 @@ const RULES_VERSION = 1
 const ACTORS_MAX = 100_000
 
 /** The last committed change number of each actor, by the actor's start ID. */
-export type Marks = ReadonlyMap<string, number>
+export type CommitWatermarks = ReadonlyMap<string, number>
 
 /**
  * Actor table of the value being encoded or decoded. The value refers to actors by index, and index 0 means no actor.
  */
-const numbers = new Map<string, number>()
-let names: readonly string[] = []
+const actorIndexByName = new Map<string, number>()
+let actorNames: readonly string[] = []
 
 const range = upTo(RANGES_MAX - 1)
 const actor = mapped(
-  checked(varuint, n => n < names.length, 'an actor without a name'),
-  n => names[n] as string,
+  checked(varuint, n => n < actorNames.length, 'an actor without a name'),
+  n => actorNames[n] as string,
   name => {
-    if (!numbers.has(name)) numbers.set(name, numbers.size)
-    return numbers.get(name) as number
+    if (!actorIndexByName.has(name)) actorIndexByName.set(name, actorIndexByName.size)
+    return actorIndexByName.get(name) as number
   },
 )
 const marks = mapped(
   list(struct({ actor, n: varuint }), ACTORS_MAX),
-  (all): Marks => new Map(all.map(({ actor, n }) => [actor, n])),
+  (all): CommitWatermarks => new Map(all.map(({ actor, n }) => [actor, n])),
   all => [...all].map(([actor, n]) => ({ actor, n })),
 )
 
-export const STEPS = perRangeLayout(
+export const EPOCH_STEPS_LAYOUT = perRangeLayout(
   union('kind', {
     /** Succeeds only if the range's epoch equals `after`, so a delayed duplicate cannot depose the current holder. */
     acquire: { range, after: varuint, holder: actor },
@@ -65,7 +65,7 @@ export const STEPS = perRangeLayout(
     look: { range, epoch: varuint },
   }),
 )
-export type EpochStep = ValueOf<typeof STEPS>[number]
+export type EpochStep = ValueOf<typeof EPOCH_STEPS_LAYOUT>[number]
 
 export const EPOCH_RESULTS = perRangeLayout(
   struct({
@@ -83,7 +83,7 @@ export const EPOCH_RESULTS = perRangeLayout(
 )
 export type EpochResult = ValueOf<typeof EPOCH_RESULTS>[number]
 
-const STATE = perRangeLayout(struct({ range, epoch: varuint, holder: actor, marks }))
+const SNAPSHOT_LAYOUT = perRangeLayout(struct({ range, epoch: varuint, holder: actor, marks }))
 
 interface RangeEpoch {
   epoch: number
@@ -91,7 +91,7 @@ interface RangeEpoch {
   readonly marks: Map<string, number>
 }
 
-const NO_MARKS: Marks = new Map()
+const NO_WATERMARKS: CommitWatermarks = new Map()
 
 export class Epochs {
   readonly #ranges = new Map<number, RangeEpoch>()
@@ -103,17 +103,17 @@ export class Epochs {
 
   /** Applies the steps of one log entry in order. */
   apply(steps: readonly EpochStep[]): EpochResult[] {
-    return steps.map(step => this.#step(step))
+    return steps.map(step => this.#applyStep(step))
   }
 
-  #step(step: EpochStep): EpochResult {
+  #applyStep(step: EpochStep): EpochResult {
     const { range, kind } = step
     const at = this.#ranges.get(range)
     if (kind === 'acquire') return this.#acquire(step, at)
     const ok = at !== undefined && at.epoch === step.epoch
     if (ok && kind === 'commit')
       for (const [actor, n] of step.marks) if (n > (at.marks.get(actor) ?? 0)) at.marks.set(actor, n)
-    return { range, ok, epoch: at?.epoch ?? 0, marks: NO_MARKS }
+    return { range, ok, epoch: at?.epoch ?? 0, marks: NO_WATERMARKS }
   }
 
   #acquire(
@@ -127,7 +127,7 @@ export class Epochs {
       at.holder = holder
       this.#ranges.set(range, at)
     }
-    return { range, ok, epoch: at.epoch, marks: ok ? new Map(at.marks) : NO_MARKS }
+    return { range, ok, epoch: at.epoch, marks: ok ? new Map(at.marks) : NO_WATERMARKS }
   }
 
   /** Revokes all epochs and advances them by `by`. Recovery uses this to skip epoch numbers that may have been lost. */
@@ -140,7 +140,7 @@ export class Epochs {
 
   encode(): Uint8Array {
     return encode(
-      STATE,
+      SNAPSHOT_LAYOUT,
       Array.from(this.#ranges, ([range, at]) => ({ range, ...at })),
     )
   }
@@ -148,7 +148,7 @@ export class Epochs {
   /** Restores the epochs from a Raft snapshot. Throws CorruptBytes. */
   static decode(bytes: Uint8Array): Epochs {
     const epochs = new Epochs()
-    for (const { range, epoch, holder, marks } of decode(STATE, bytes))
+    for (const { range, epoch, holder, marks } of decode(SNAPSHOT_LAYOUT, bytes))
       epochs.#ranges.set(range, { epoch, holder, marks: new Map(marks) })
     return epochs
   }
@@ -160,14 +160,14 @@ function perRangeLayout<T>(item: Layout<T>): Layout<readonly T[]> {
   const items = list(item, RANGES_MAX)
   return {
     write(out, value) {
-      numbers.clear()
-      numbers.set('', 0)
+      actorIndexByName.clear()
+      actorIndexByName.set('', 0)
       const bytes = encode(items, value)
-      head.write(out, { table: [...numbers.keys()].slice(1) })
+      head.write(out, { table: [...actorIndexByName.keys()].slice(1) })
       out.bytes(bytes)
     },
     read(reader) {
-      names = ['', ...head.read(reader).table]
+      actorNames = ['', ...head.read(reader).table]
       return items.read(reader)
     },
   }

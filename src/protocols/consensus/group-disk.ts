@@ -14,7 +14,7 @@ import { ByteReader } from '../../lib/bytes.ts'
 import { addChecksum, parseChecksummedJson, toChecksummedJson, verifyChecksum } from '../../lib/checksum.ts'
 import { encode, hex, type Layout, lenBytes, struct, type ValueOf, varuint } from '../../lib/layout.ts'
 import type { Store, StoreOp } from '../../ports/store.ts'
-import { ENTRY, type Entry, LOG_BASE, type LogBase } from './raft/messages.ts'
+import { type Entry, LOG_BASE_LAYOUT, LOG_ENTRY_LAYOUT, type LogBase } from './raft/messages.ts'
 import type { HardState, RaftOutput } from './raft/output.ts'
 
 export const GENERATION_BYTES = 8
@@ -32,7 +32,7 @@ export function compareGenerations(a: Generation, b: Generation): number {
   return a.id === b.id ? 0 : a.id > b.id ? 1 : -1
 }
 
-interface StoredGroup {
+interface StoredRaftState {
   readonly generation: Generation
   readonly hard: HardState
   readonly base: LogBase | undefined
@@ -43,22 +43,22 @@ interface StoredGroup {
 
 const GROUP_PREFIX = 0x67
 const STATE_KEY = Uint8Array.of(GROUP_PREFIX, 0x73)
-const BASE_KEY = Uint8Array.of(GROUP_PREFIX, 0x62)
+const SNAPSHOT_KEY = Uint8Array.of(GROUP_PREFIX, 0x62)
 const ENTRY_PREFIX = 0x65
-const ENTRIES = {
+const LOG_KEY_RANGE = {
   gte: Uint8Array.of(GROUP_PREFIX, ENTRY_PREFIX),
   lt: Uint8Array.of(GROUP_PREFIX, ENTRY_PREFIX + 1),
 }
-const PAGE = 500
-const BASE = struct({ base: LOG_BASE, state: lenBytes(Number.MAX_SAFE_INTEGER) })
+const PAGE_SIZE = 500
+const SNAPSHOT_LAYOUT = struct({ base: LOG_BASE_LAYOUT, state: lenBytes(Number.MAX_SAFE_INTEGER) })
 
-export class GroupDisk {
+export class RaftStorage {
   readonly #store: Pick<Store, 'getMany' | 'cursor' | 'write'>
   readonly #self: string
   #generation = FIRST_GENERATION
   /** The log entries on disk start after `#snapshotIndex` and end at `#lastIndex`. */
-  #base = 0
-  #last = 0
+  #snapshotIndex = 0
+  #lastIndex = 0
 
   constructor(store: Pick<Store, 'getMany' | 'cursor' | 'write'>, self: string) {
     this.#store = store
@@ -66,25 +66,25 @@ export class GroupDisk {
   }
 
   /** Returns undefined if this member has no Raft state. State that was written under another member ID is deleted. */
-  async load(): Promise<StoredGroup | undefined> {
-    const [state, base] = await this.#store.getMany([STATE_KEY, BASE_KEY])
+  async load(): Promise<StoredRaftState | undefined> {
+    const [state, base] = await this.#store.getMany([STATE_KEY, SNAPSHOT_KEY])
     if (state === undefined) return undefined
     const { self, generation, term, vote } = parseChecksummedJson(state, 'the Raft vote', known => {
       return known as { self: string; generation: Generation; term: number; vote: string | null }
     })
-    const snapshot = base === undefined ? undefined : decodeStored(base, 'the Raft snapshot', BASE)
+    const snapshot = base === undefined ? undefined : decodeStored(base, 'the Raft snapshot', SNAPSHOT_LAYOUT)
     const entries: Entry[] = []
     let next = (snapshot?.base.index ?? 0) + 1
     const keys: Uint8Array[] = []
-    const cursor = this.#store.cursor(ENTRIES)
+    const cursor = this.#store.cursor(LOG_KEY_RANGE)
     try {
-      for (let page = await cursor.next(PAGE); page.length > 0; page = await cursor.next(PAGE)) {
+      for (let page = await cursor.next(PAGE_SIZE); page.length > 0; page = await cursor.next(PAGE_SIZE)) {
         for (const [key, value] of page) {
           keys.push(key)
           const index = indexOf(key)
           if (index < next) continue
           if (index > next) throw missingEntryError(next)
-          entries.push(decodeStored(value, `Raft log entry ${index}`, ENTRY))
+          entries.push(decodeStored(value, `Raft log entry ${index}`, LOG_ENTRY_LAYOUT))
           next++
         }
       }
@@ -93,14 +93,14 @@ export class GroupDisk {
     }
     if (self !== this.#self) {
       await this.#store.write(
-        [STATE_KEY, BASE_KEY, ...keys].map(key => ({ type: 'del', key })),
+        [STATE_KEY, SNAPSHOT_KEY, ...keys].map(key => ({ type: 'del', key })),
         { sync: true },
       )
       return undefined
     }
     this.#generation = generation
-    this.#base = snapshot?.base.index ?? 0
-    this.#last = next - 1
+    this.#snapshotIndex = snapshot?.base.index ?? 0
+    this.#lastIndex = next - 1
     return {
       generation,
       hard: { term, vote: vote ?? undefined },
@@ -112,29 +112,34 @@ export class GroupDisk {
 
   /** Writes and syncs the term, vote and new entries of one Raft output. */
   write(generation: Generation, hard: HardState, { from, entries }: RaftOutput): Promise<void> {
-    const ops: StoreOp[] = [this.#hardOp(generation, hard)]
+    const ops: StoreOp[] = [this.#putHardStateOp(generation, hard)]
     // Delete the old generation's log. Otherwise, a crash before the new snapshot arrives would make it part of the new
     // generation.
     if (compareGenerations(generation, this.#generation) !== 0) {
-      ops.push({ type: 'del', key: BASE_KEY }, ...this.#deletions(this.#last))
+      ops.push({ type: 'del', key: SNAPSHOT_KEY }, ...this.#deleteEntryOps(this.#lastIndex))
       this.#generation = generation
-      this.#base = 0
-      this.#last = 0
+      this.#snapshotIndex = 0
+      this.#lastIndex = 0
     }
     const last = from + entries.length - 1
     if (entries.length > 0) {
       for (const [i, entry] of entries.entries())
-        ops.push({ type: 'put', key: entryKey(from + i), value: addChecksum(encode(ENTRY, entry)) })
-      for (let index = last + 1; index <= this.#last; index++) ops.push({ type: 'del', key: entryKey(index) })
-      this.#last = last
+        ops.push({
+          type: 'put',
+          key: entryKey(from + i),
+          value: addChecksum(encode(LOG_ENTRY_LAYOUT, entry)),
+        })
+      for (let index = last + 1; index <= this.#lastIndex; index++)
+        ops.push({ type: 'del', key: entryKey(index) })
+      this.#lastIndex = last
     }
     return this.#store.write(ops, { sync: true })
   }
 
   /** Replaces all entries up to `base` with the snapshot `state`. */
   async compact(base: LogBase, state: Uint8Array): Promise<void> {
-    const ops: StoreOp[] = [baseOp(base, state), ...this.#deletions(base.index)]
-    this.#base = base.index
+    const ops: StoreOp[] = [putSnapshotOp(base, state), ...this.#deleteEntryOps(base.index)]
+    this.#snapshotIndex = base.index
     await this.#store.write(ops, { sync: false })
   }
 
@@ -147,29 +152,32 @@ export class GroupDisk {
     keepsLater = false,
   ): Promise<void> {
     const ops = [
-      this.#hardOp(generation, hard),
-      baseOp(base, state),
-      ...this.#deletions(keepsLater ? base.index : this.#last),
+      this.#putHardStateOp(generation, hard),
+      putSnapshotOp(base, state),
+      ...this.#deleteEntryOps(keepsLater ? base.index : this.#lastIndex),
     ]
     this.#generation = generation
-    this.#base = base.index
-    if (!keepsLater) this.#last = base.index
+    this.#snapshotIndex = base.index
+    if (!keepsLater) this.#lastIndex = base.index
     await this.#store.write(ops, { sync: true })
   }
 
-  #deletions(upTo: number): StoreOp[] {
-    const indexes = Array.from({ length: Math.max(0, upTo - this.#base) }, (_, i) => this.#base + 1 + i)
+  #deleteEntryOps(upTo: number): StoreOp[] {
+    const indexes = Array.from(
+      { length: Math.max(0, upTo - this.#snapshotIndex) },
+      (_, i) => this.#snapshotIndex + 1 + i,
+    )
     return indexes.map(index => ({ type: 'del', key: entryKey(index) }))
   }
 
-  #hardOp(generation: Generation, { term, vote }: HardState): StoreOp {
+  #putHardStateOp(generation: Generation, { term, vote }: HardState): StoreOp {
     const value = toChecksummedJson({ self: this.#self, generation, term, vote: vote ?? null })
     return { type: 'put', key: STATE_KEY, value }
   }
 }
 
-function baseOp(base: LogBase, state: Uint8Array): StoreOp {
-  return { type: 'put', key: BASE_KEY, value: addChecksum(encode(BASE, { base, state })) }
+function putSnapshotOp(base: LogBase, state: Uint8Array): StoreOp {
+  return { type: 'put', key: SNAPSHOT_KEY, value: addChecksum(encode(SNAPSHOT_LAYOUT, { base, state })) }
 }
 
 function decodeStored<T>(sealed: Uint8Array, what: string, layout: Layout<T>): T {

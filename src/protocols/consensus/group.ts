@@ -20,17 +20,17 @@ import {
 import type { KnownVoters } from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
-import { type EpochResult, type EpochStep, Epochs, STEPS } from './epochs.ts'
+import { EPOCH_STEPS_LAYOUT, type EpochResult, type EpochStep, Epochs } from './epochs.ts'
 import {
   compareGenerations,
   FIRST_GENERATION,
   GENERATION,
   GENERATION_BYTES,
   type Generation,
-  type GroupDisk,
+  type RaftStorage,
 } from './group-disk.ts'
 import { RaftLog } from './raft/log.ts'
-import { LOG_BASE, type LogBase, RAFT_MESSAGE, type Voters } from './raft/messages.ts'
+import { LOG_BASE_LAYOUT, type LogBase, RAFT_MESSAGE, type Voters } from './raft/messages.ts'
 import type { HardState, RaftOutput } from './raft/output.ts'
 import { Raft, type RaftOptions } from './raft/raft.ts'
 
@@ -47,7 +47,7 @@ export interface GroupOptions extends RaftOptions {
 interface GroupParts {
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
   readonly random: Random
-  readonly disk: GroupDisk
+  readonly disk: RaftStorage
   /** This member's ID. */
   readonly self: string
   /** The mesh members that are not `gone`. */
@@ -70,7 +70,7 @@ interface GroupParts {
 }
 
 const STATE_BYTES_MAX = 64 * 1024 * 1024
-export const SNAPSHOT = struct({ term: varuint, base: LOG_BASE, state: lenBytes(STATE_BYTES_MAX) })
+export const SNAPSHOT = struct({ term: varuint, base: LOG_BASE_LAYOUT, state: lenBytes(STATE_BYTES_MAX) })
 /** Recovery advances every epoch by this amount, because the latest epochs may have been lost. */
 const RECOVERY_EPOCH_GAP = 1000
 
@@ -82,10 +82,10 @@ export class Group {
   #raft: Raft | undefined
   #epochs = new Epochs()
   #hardState: HardState = { term: 0, vote: undefined }
-  #applied = 0
+  #appliedIndex = 0
   #leader: string | undefined
   /** The term of each of this member's pending proposals, by log index. */
-  readonly #proposed = new Map<number, number>()
+  readonly #proposalTermByIndex = new Map<number, number>()
   /** Confirmed reads that wait until the log is applied up to `index`. */
   #reads: Array<{ readonly read: number; readonly index: number }> = []
   /** Send time of each unacknowledged snapshot, by member. */
@@ -95,7 +95,7 @@ export class Group {
   #isOpen = false
   #opening: Promise<void> | undefined
   #isWakePending = false
-  #isBusy = false
+  #isProcessingOutput = false
   #tickedAt = Number.NEGATIVE_INFINITY
   #isStopped = false
 
@@ -122,8 +122,8 @@ export class Group {
     this.#generation = stored.generation
     this.#hardState = stored.hard
     if (stored.state !== undefined) this.#epochs = Epochs.decode(stored.state)
-    const base = stored.base ?? this.#firstBase()
-    this.#applied = base.index
+    const base = stored.base ?? this.#initialLogBase()
+    this.#appliedIndex = base.index
     this.#startRaft(new RaftLog(base, stored.entries))
   }
 
@@ -134,7 +134,7 @@ export class Group {
   get isUsed(): boolean {
     return (
       this.#epochs.size > 0 ||
-      this.#raft?.log.from(this.#applied + 1).some(({ kind }) => kind === 'data') === true
+      this.#raft?.log.from(this.#appliedIndex + 1).some(({ kind }) => kind === 'data') === true
     )
   }
 
@@ -153,15 +153,15 @@ export class Group {
 
   /** The latest known voters. Includes reports from peers, which are the only source for members outside the group. */
   get known(): KnownVoters {
-    const log = this.#raft?.log ?? new RaftLog(this.#firstBase())
+    const log = this.#raft?.log ?? new RaftLog(this.#initialLogBase())
     const entryAt = (index: number) => ({
       index,
       term: log.termAt(index) ?? 0,
       voters: log.votersAt(index).voters,
     })
-    const isProposed = log.changedAt > this.#applied && log.voters.voters.includes(this.#parts.self)
+    const isProposed = log.changedAt > this.#appliedIndex && log.voters.voters.includes(this.#parts.self)
     const proposed = isProposed ? entryAt(log.changedAt) : undefined
-    const own = { generation: this.#generation.number, ...entryAt(this.#applied), proposed }
+    const own = { generation: this.#generation.number, ...entryAt(this.#appliedIndex), proposed }
     return this.#reportedVoters === undefined ? own : mergeKnownVoters(own, this.#reportedVoters)
   }
 
@@ -190,7 +190,7 @@ export class Group {
   wake(): void {
     if (this.#isStopped) return
     if (this.#raft !== undefined) {
-      this.#raftNow()?.wake()
+      this.#raftWithCurrentTime()?.wake()
       return this.#scheduleTick()
     }
     if (!this.#isOpen) {
@@ -199,7 +199,7 @@ export class Group {
       return
     }
     if (!this.isVoter) return
-    this.#startRaft(new RaftLog(this.#firstBase()))
+    this.#startRaft(new RaftLog(this.#initialLogBase()))
   }
 
   /**
@@ -207,11 +207,11 @@ export class Group {
    * is not the leader or is transferring leadership.
    */
   propose(steps: Uint8Array, onAccepted: (index: number) => void): void {
-    const raft = this.#raftNow()
+    const raft = this.#raftWithCurrentTime()
     if (raft === undefined || !raft.isReadyLeader) return
     const index = raft.propose(steps)
     if (index === undefined) return
-    this.#proposed.set(index, raft.term)
+    this.#proposalTermByIndex.set(index, raft.term)
     onAccepted(index)
     this.#processOutput()
   }
@@ -221,7 +221,7 @@ export class Group {
    * member is not the leader.
    */
   read(onAccepted: (read: number) => void): void {
-    const read = this.#raftNow()?.read()
+    const read = this.#raftWithCurrentTime()?.read()
     if (read === undefined) return
     onAccepted(read)
     this.#processOutput()
@@ -234,7 +234,7 @@ export class Group {
 
   /** Call when the set of live members, or of members that support Raft, changes. */
   viewChanged(): void {
-    const raft = this.#raftNow()
+    const raft = this.#raftWithCurrentTime()
     if (raft === undefined || this.#isStopped) return
     for (const { store, isLive } of this.#parts.stores()) if (!isLive) raft.reportUnreachable(store)
     // If there is no leader, campaign soon, because more voters may now be reachable.
@@ -244,7 +244,7 @@ export class Group {
   }
 
   /** Returns the Raft instance after advancing its clock. */
-  #raftNow(): Raft | undefined {
+  #raftWithCurrentTime(): Raft | undefined {
     this.#raft?.advanceTime(this.#parts.clock.monotonic())
     return this.#raft
   }
@@ -260,7 +260,7 @@ export class Group {
     if (order > 0) this.#adoptGeneration(generation)
     if (lenientBool.read(reader)) return this.#receiveSnapshot(from, SNAPSHOT.read(reader))
     const message = RAFT_MESSAGE.read(reader)
-    const raft = this.#raftNow() ?? this.#startRaft(new RaftLog(this.#firstBase()))
+    const raft = this.#raftWithCurrentTime() ?? this.#startRaft(new RaftLog(this.#initialLogBase()))
     if (message.type === 'ack' && this.#snapshotSentAt.delete(from)) raft.restored(from, true)
     raft.receive(from, message)
     this.#processOutput()
@@ -282,8 +282,8 @@ export class Group {
     const epochs = Epochs.decode(this.#epochs.encode())
     const log = this.#raft?.log
     // Apply the remaining entries too, because they may have been committed without this member's knowledge.
-    for (const entry of log?.from(this.#applied + 1) ?? [])
-      if (entry.kind === 'data') epochs.apply(decode(STEPS, entry.data))
+    for (const entry of log?.from(this.#appliedIndex + 1) ?? [])
+      if (entry.kind === 'data') epochs.apply(decode(EPOCH_STEPS_LAYOUT, entry.data))
     epochs.revokeAll(RECOVERY_EPOCH_GAP)
     const voters = { voters: [this.#parts.self], learners: [] }
     const base = { index: (log?.last ?? 0) + 1, term: this.#hardState.term + 1, voters }
@@ -296,13 +296,13 @@ export class Group {
     this.#generation = generation
     this.#hardState = hard
     this.#epochs = epochs
-    this.#applied = base.index
+    this.#appliedIndex = base.index
     this.#startRaft(new RaftLog(base))
   }
 
   // --- Driving the Raft state machine
 
-  #firstBase(): LogBase {
+  #initialLogBase(): LogBase {
     const { firstVoters } = this.#parts
     const voters = this.#generation.number === 0 ? firstVoters() : []
     return { index: 0, term: 0, voters: { voters, learners: [] } }
@@ -310,7 +310,7 @@ export class Group {
 
   #startRaft(log: RaftLog): Raft {
     const { self, clock, random } = this.#parts
-    const known = { log, state: this.#hardState, applied: this.#applied, now: clock.monotonic() }
+    const known = { log, state: this.#hardState, applied: this.#appliedIndex, now: clock.monotonic() }
     const raft = new Raft(self, known, this.#options, random)
     this.#tickedAt = known.now
     // No leader is known yet, so campaign soon. The pre-vote does not disrupt an existing leader.
@@ -325,11 +325,11 @@ export class Group {
     this.#generation = generation
     this.#hardState = { term: 0, vote: undefined }
     this.#epochs = new Epochs()
-    this.#applied = 0
+    this.#appliedIndex = 0
     this.#raft = undefined
     this.#snapshotSentAt.clear()
     this.#rejectProposals()
-    this.#startRaft(new RaftLog(this.#firstBase()))
+    this.#startRaft(new RaftLog(this.#initialLogBase()))
   }
 
   #tick(): void {
@@ -373,10 +373,10 @@ export class Group {
    */
   #processOutput(): void {
     const raft = this.#raft
-    if (raft === undefined || this.#isBusy || this.#isStopped) return
+    if (raft === undefined || this.#isProcessingOutput || this.#isStopped) return
     const output = raft.take()
     // A callback may propose an entry, whose write must not overtake this output.
-    this.#isBusy = output !== undefined
+    this.#isProcessingOutput = output !== undefined
     this.#notifyLeaderChange(raft.role === 'leader' && !raft.isReadyLeader ? undefined : raft.leader)
     this.#scheduleTick()
     if (output === undefined) return
@@ -387,7 +387,7 @@ export class Group {
     if (!isNew) return this.#onSynced(raft, output)
     this.#parts.disk.write(this.#generation, this.#hardState, output).then(
       () => {
-        this.#isBusy = false
+        this.#isProcessingOutput = false
         if (this.#raft === raft) this.#onSynced(raft, output)
         else this.#processOutput()
       },
@@ -400,37 +400,38 @@ export class Group {
    * applied.
    */
   #onSynced(raft: Raft, output: RaftOutput): void {
-    this.#isBusy = true
+    this.#isProcessingOutput = true
     for (const { to, message } of output.afterSync) this.#send(to, RAFT_MESSAGE, message)
     for (const [i, entry] of output.committed.entries()) {
       const index = output.committedFrom + i
-      this.#applied = index
-      const answers = entry.kind === 'data' ? this.#epochs.apply(decode(STEPS, entry.data)) : undefined
-      const term = this.#proposed.get(index)
+      this.#appliedIndex = index
+      const answers =
+        entry.kind === 'data' ? this.#epochs.apply(decode(EPOCH_STEPS_LAYOUT, entry.data)) : undefined
+      const term = this.#proposalTermByIndex.get(index)
       if (term === undefined) continue
-      this.#proposed.delete(index)
+      this.#proposalTermByIndex.delete(index)
       this.#parts.applied(index, term === entry.term ? answers : undefined)
     }
     this.#reads.push(...output.reads)
-    const isApplied = ({ index }: { readonly index: number }): boolean => index <= this.#applied
+    const isApplied = ({ index }: { readonly index: number }): boolean => index <= this.#appliedIndex
     for (const { read } of this.#reads.filter(isApplied)) this.#parts.confirmed(read)
     this.#reads = this.#reads.filter(each => !isApplied(each))
     raft.synced(output.number)
     this.#compact(raft)
-    this.#isBusy = false
+    this.#isProcessingOutput = false
     this.#processOutput()
   }
 
   #compact(raft: Raft): void {
     const { log } = raft
-    if (this.#applied - log.base.index < this.#options.logMax) return
-    const base = this.#baseNow(raft)
+    if (this.#appliedIndex - log.base.index < this.#options.logMax) return
+    const base = this.#appliedLogBase(raft)
     this.#parts.disk.compact(base, this.#epochs.encode()).catch(this.#parts.failed)
     raft.applied(base.index)
   }
 
-  #baseNow({ log }: Raft): LogBase {
-    const index = this.#applied
+  #appliedLogBase({ log }: Raft): LogBase {
+    const index = this.#appliedIndex
     return { index, term: log.termAt(index) ?? log.base.term, voters: log.votersAt(index) }
   }
 
@@ -443,8 +444,8 @@ export class Group {
   }
 
   #rejectProposals(): void {
-    for (const index of this.#proposed.keys()) this.#parts.applied(index, undefined)
-    this.#proposed.clear()
+    for (const index of this.#proposalTermByIndex.keys()) this.#parts.applied(index, undefined)
+    this.#proposalTermByIndex.clear()
   }
 
   // --- Messages
@@ -460,30 +461,34 @@ export class Group {
 
   #sendSnapshot(to: string, raft: Raft): void {
     this.#snapshotSentAt.set(to, this.#parts.clock.monotonic())
-    this.#send(to, SNAPSHOT, { term: raft.term, base: this.#baseNow(raft), state: this.#epochs.encode() })
+    this.#send(to, SNAPSHOT, {
+      term: raft.term,
+      base: this.#appliedLogBase(raft),
+      state: this.#epochs.encode(),
+    })
   }
 
   /** Installs a snapshot. It takes effect only after it is synced. */
   #receiveSnapshot(from: string, { term, base, state }: ValueOf<typeof SNAPSHOT>): void {
     const epochs = Epochs.decode(state)
-    const raft = this.#raft ?? this.#startRaft(new RaftLog(this.#firstBase()))
+    const raft = this.#raft ?? this.#startRaft(new RaftLog(this.#initialLogBase()))
     // Dropping the snapshot is safe, because the leader resends it after a timeout.
-    if (this.#isBusy || term < raft.term) return
+    if (this.#isProcessingOutput || term < raft.term) return
     if (base.index <= raft.commit) {
       raft.restore(from, term, base)
       return this.#processOutput()
     }
-    this.#isBusy = true
+    this.#isProcessingOutput = true
     const hard = term > this.#hardState.term ? { term, vote: undefined } : this.#hardState
     // Entries that continue the snapshot may be acknowledged, so they must survive a crash.
     const keepsLater = raft.log.termAt(base.index) === base.term
     this.#parts.disk.replace(this.#generation, hard, base, state, keepsLater).then(
       () => {
-        this.#isBusy = false
+        this.#isProcessingOutput = false
         if (this.#raft !== raft) return this.#processOutput()
         this.#hardState = hard
         this.#epochs = epochs
-        this.#applied = base.index
+        this.#appliedIndex = base.index
         raft.restore(from, term, base)
         this.#processOutput()
       },
@@ -520,7 +525,7 @@ export interface GroupMember {
   readonly isLive: boolean
 }
 
-interface VotersNow extends Voters {
+interface CurrentVoterState extends Voters {
   readonly self: string
   /** The last log index that each follower is known to have. */
   readonly matches: ReadonlyMap<string, number>
@@ -531,7 +536,11 @@ interface VotersNow extends Voters {
  * Returns the next configuration for the leader to propose, or undefined if no change is needed or possible yet.
  * `stores` lists the members that are not `gone`.
  */
-function nextVoters(now: VotersNow, stores: readonly GroupMember[], copies: number): Voters | undefined {
+function nextVoters(
+  now: CurrentVoterState,
+  stores: readonly GroupMember[],
+  copies: number,
+): Voters | undefined {
   const { voters, learners, self } = now
   const size = stores.length >= 5 && copies >= 5 ? 5 : stores.length >= 3 ? 3 : 1
   const isThere = (id: string): boolean => stores.some(({ store }) => store === id)

@@ -14,25 +14,25 @@ import { CarillonError } from '../../errors.ts'
 import { EarliestTimer } from '../../lib/earliest-timer.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { EpochService } from './epoch-client.ts'
-import type { EpochResult, EpochStep, Marks } from './epochs.ts'
+import type { CommitWatermarks, EpochResult, EpochStep } from './epochs.ts'
 
-export interface Tenures {
+export interface EpochLifecycle {
   /**
    * Starts serving the range's strict tasks if this node has applied all committed changes, which `marks` identifies.
    * Otherwise returns false, and is called again after each turn.
    */
-  begin(range: number, epoch: number, marks: Marks): boolean
+  begin(range: number, epoch: number, marks: CommitWatermarks): boolean
   end(range: number): void
   /** A proposal has waited too long for its commit, so no new work should start. */
   isStalled(range: number): boolean
 }
 
-interface StrictRangesParts {
+interface EpochHolderParts {
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
   /** The ID of this process, under which Raft records it as the holder of an epoch. */
   readonly holder: string
   readonly service: Pick<EpochService, 'ask' | 'group'>
-  readonly tenures: Tenures
+  readonly tenures: EpochLifecycle
   /** The number of ranges in the mesh. */
   readonly rangeCount: number
   readonly owns: (range: number) => boolean
@@ -56,7 +56,7 @@ interface StrictRange {
   /** The latest request for the range's epoch. Responses to earlier requests are ignored. */
   asked: EpochStep | undefined
   /** The committed changes that this node must apply before it serves the range. */
-  needs: Marks
+  needs: CommitWatermarks
   /** This node has held `epoch`, and has owned the range since. */
   wasHolder: boolean
   /** When another node last took the epoch from this one, monotonic ms. */
@@ -68,7 +68,7 @@ interface StrictRange {
 interface CommitRequest {
   readonly range: number
   readonly epoch: number
-  readonly marks: Marks
+  readonly marks: CommitWatermarks
   readonly committed: () => void
 }
 
@@ -79,27 +79,27 @@ interface EpochCheck {
 }
 
 /** Maximum commit entries in flight. A higher value shortens waits but produces more Raft entries. */
-const IN_FLIGHT_MAX = 2
+const COMMITS_IN_FLIGHT_MAX = 2
 /**
  * The delay before a node takes back an epoch that it has lost, ms. It keeps two owners from taking the epoch from each other in a loop. It
  * also gives a node that was partitioned time to learn which members are live, so that it does not declare their attempts lost.
  */
 const REACQUIRE_DELAY_MS = 2000
 /** A second loss of an epoch within this time shows that two nodes compete for it, ms. */
-const CONTESTED_MS = 10_000
+const EPOCH_CONTENTION_WINDOW_MS = 10_000
 /** How long Raft has to confirm an epoch, ms. An election fits into this time. */
 const EPOCH_CHECK_TIMEOUT_MS = 3000
 const LONG_AGO = Number.NEGATIVE_INFINITY
 
-export class StrictRanges {
-  readonly #parts: StrictRangesParts
+export class EpochHolder {
+  readonly #parts: EpochHolderParts
   readonly #ranges = new Map<number, StrictRange>()
-  readonly #wanted = new Set<number>()
-  readonly #catchingUp = new Set<number>()
+  readonly #rangesNeedingEpoch = new Set<number>()
+  readonly #rangesCatchingUp = new Set<number>()
   #commits: CommitRequest[] = []
-  #inFlight = 0
+  #commitsInFlight = 0
   /** The pending checks that this node still holds a range's epoch, ordered by deadline. */
-  readonly #checks = new Set<EpochCheck>()
+  readonly #pendingEpochChecks = new Set<EpochCheck>()
   #isChecking = false
   readonly #earliestTimer: EarliestTimer
   /** This node knows that the mesh has strict tasks. */
@@ -107,7 +107,7 @@ export class StrictRanges {
   #hasResigned = false
   #isStopped = false
 
-  constructor(parts: StrictRangesParts) {
+  constructor(parts: EpochHolderParts) {
     this.#parts = parts
     this.#earliestTimer = new EarliestTimer(parts.clock, () => this.#tick())
   }
@@ -120,12 +120,12 @@ export class StrictRanges {
   }
 
   get waitsForVoters(): boolean {
-    return this.#wanted.size > 0 && this.#parts.missed().length > 0
+    return this.#rangesNeedingEpoch.size > 0 && this.#parts.missed().length > 0
   }
 
   /** A commit entry is in flight, and Raft can still answer it. */
   get isCommitting(): boolean {
-    return this.#inFlight > 0 && this.#parts.missed().length === 0
+    return this.#commitsInFlight > 0 && this.#parts.missed().length === 0
   }
 
   /**
@@ -166,14 +166,14 @@ export class StrictRanges {
   released(range: number): void {
     const known = this.#ranges.get(range)
     if (known === undefined) return
-    this.#endTenure(range)
-    this.#wanted.delete(range)
+    this.#giveUpEpoch(range)
+    this.#rangesNeedingEpoch.delete(range)
     known.wasHolder = false
   }
 
   /** Stops serving the range's strict tasks under the current epoch, and requests a new epoch from Raft. */
   renew(range: number): void {
-    this.#endTenure(range)
+    this.#giveUpEpoch(range)
     this.#requestEpoch(range)
   }
 
@@ -205,7 +205,7 @@ export class StrictRanges {
   look(range: number, done: (isHeld: boolean) => void): void {
     if (!this.isHeld(range)) return done(false)
     const check = { range, until: this.#parts.clock.monotonic() + EPOCH_CHECK_TIMEOUT_MS, done }
-    this.#checks.add(check)
+    this.#pendingEpochChecks.add(check)
     this.#earliestTimer.fireBy(check.until)
     this.#parts.requestTurnEnd()
   }
@@ -213,8 +213,8 @@ export class StrictRanges {
   /** Sends the requests that were collected during this event-loop turn. */
   flush(): void {
     if (this.#isStopped) return
-    this.#beginTenures()
-    this.#acquire()
+    this.#openCaughtUpRanges()
+    this.#sendAcquireRequests()
     this.#sendCommits()
     this.#sendChecks()
   }
@@ -237,30 +237,30 @@ export class StrictRanges {
       known = { state: 'none', epoch: 0, asked: undefined, needs: new Map(), wasHolder: false, ...times }
       this.#ranges.set(range, known)
     }
-    if (known.state !== 'none' || this.#wanted.has(range)) return
-    this.#wanted.add(range)
+    if (known.state !== 'none' || this.#rangesNeedingEpoch.has(range)) return
+    this.#rangesNeedingEpoch.add(range)
     this.#parts.requestTurnEnd()
   }
 
-  #endTenure(range: number): void {
+  #giveUpEpoch(range: number): void {
     const known = this.#ranges.get(range) as StrictRange
     const wasHeld = known.state === 'held'
     known.state = 'none'
     known.asked = undefined
-    this.#catchingUp.delete(range)
+    this.#rangesCatchingUp.delete(range)
     if (wasHeld) this.#parts.tenures.end(range)
   }
 
-  #holds(range: number, epoch: number): boolean {
+  #holdsEpoch(range: number, epoch: number): boolean {
     const known = this.#ranges.get(range)
     return known?.state === 'held' && known.epoch === epoch
   }
 
-  #beginTenures(): void {
-    for (const range of this.#catchingUp) {
+  #openCaughtUpRanges(): void {
+    for (const range of this.#rangesCatchingUp) {
       const known = this.#ranges.get(range) as StrictRange
       if (!this.#parts.tenures.begin(range, known.epoch, known.needs)) continue
-      this.#catchingUp.delete(range)
+      this.#rangesCatchingUp.delete(range)
       known.state = 'held'
       known.wasHolder = true
     }
@@ -270,19 +270,19 @@ export class StrictRanges {
    * Asks Raft for the epochs that this node needs. Nothing is sent while a majority of the voters is unreachable,
    * because the request would arrive only after the partition, when it is outdated.
    */
-  #acquire(): void {
-    if (this.#wanted.size === 0) return
+  #sendAcquireRequests(): void {
+    if (this.#rangesNeedingEpoch.size === 0) return
     if (this.waitsForVoters) return this.#parts.askForVoters()
     const { clock, holder, service } = this.#parts
     const now = clock.monotonic()
     const steps: EpochStep[] = []
-    for (const range of this.#wanted) {
+    for (const range of this.#rangesNeedingEpoch) {
       const known = this.#ranges.get(range) as StrictRange
       if (known.againAt > now) {
         this.#earliestTimer.fireBy(known.againAt)
         continue
       }
-      this.#wanted.delete(range)
+      this.#rangesNeedingEpoch.delete(range)
       known.state = 'asked'
       known.asked = { kind: 'acquire', range, after: known.epoch, holder }
       steps.push(known.asked)
@@ -303,27 +303,27 @@ export class StrictRanges {
     known.epoch = epoch
     known.state = 'lacking'
     known.needs = marks
-    this.#catchingUp.add(step.range)
+    this.#rangesCatchingUp.add(step.range)
   }
 
   /** One Raft entry commits the waiting proposals of all ranges. */
   #sendCommits(): void {
-    if (this.#inFlight >= IN_FLIGHT_MAX || this.#commits.length === 0) return
-    const requests = this.#commits.filter(({ range, epoch }) => this.#holds(range, epoch))
+    if (this.#commitsInFlight >= COMMITS_IN_FLIGHT_MAX || this.#commits.length === 0) return
+    const requests = this.#commits.filter(({ range, epoch }) => this.#holdsEpoch(range, epoch))
     this.#commits = []
     // Send only each range's last request. Committing up to a sequence number also commits all earlier changes.
     const latest = [...new Map(requests.map(request => [request.range, request])).values()]
     if (latest.length === 0) return
-    this.#inFlight++
+    this.#commitsInFlight++
     const steps = latest.map(
       ({ range, epoch, marks }): EpochStep => ({ kind: 'commit', range, epoch, marks }),
     )
     this.#parts.service.ask(steps, answers => {
-      this.#inFlight--
+      this.#commitsInFlight--
       for (const [i, answer] of answers.entries()) {
         const { range, epoch, committed } = latest[i] as CommitRequest
         if (answer.ok) committed()
-        else if (this.#holds(range, epoch)) this.#onEpochLost(range, answer.epoch)
+        else if (this.#holdsEpoch(range, epoch)) this.#onEpochLost(range, answer.epoch)
       }
       this.#parts.requestTurnEnd()
     })
@@ -334,16 +334,16 @@ export class StrictRanges {
    * would otherwise pile up during a partition.
    */
   #sendChecks(): void {
-    if (this.#isChecking || this.#checks.size === 0) return
-    const checks = [...this.#checks]
+    if (this.#isChecking || this.#pendingEpochChecks.size === 0) return
+    const checks = [...this.#pendingEpochChecks]
     const epochs = new Map(checks.map(({ range }) => [range, (this.#ranges.get(range) as StrictRange).epoch]))
     this.#isChecking = true
     const steps = Array.from(epochs, ([range, epoch]): EpochStep => ({ kind: 'look', range, epoch }))
     this.#parts.service.ask(steps, answers => {
       this.#isChecking = false
-      const holds = (range: number): boolean => this.#holds(range, epochs.get(range) as number)
+      const holds = (range: number): boolean => this.#holdsEpoch(range, epochs.get(range) as number)
       for (const { ok, range, epoch } of answers) if (!ok && holds(range)) this.#onEpochLost(range, epoch)
-      for (const check of checks) if (this.#checks.delete(check)) check.done(holds(check.range))
+      for (const check of checks) if (this.#pendingEpochChecks.delete(check)) check.done(holds(check.range))
       this.#parts.requestTurnEnd()
     })
   }
@@ -354,7 +354,8 @@ export class StrictRanges {
     const known = this.#ranges.get(range) as StrictRange
     if (known.wasHolder) {
       const now = clock.monotonic()
-      if (!seesAll() || now - known.lostAt < CONTESTED_MS) known.againAt = now + REACQUIRE_DELAY_MS
+      if (!seesAll() || now - known.lostAt < EPOCH_CONTENTION_WINDOW_MS)
+        known.againAt = now + REACQUIRE_DELAY_MS
       known.lostAt = now
       known.wasHolder = false
     }
@@ -364,12 +365,12 @@ export class StrictRanges {
 
   #tick(): void {
     const now = this.#parts.clock.monotonic()
-    for (const check of this.#checks) {
+    for (const check of this.#pendingEpochChecks) {
       if (check.until > now) {
         this.#earliestTimer.fireBy(check.until)
         break
       }
-      this.#checks.delete(check)
+      this.#pendingEpochChecks.delete(check)
       check.done(false)
     }
     this.#parts.requestTurnEnd()

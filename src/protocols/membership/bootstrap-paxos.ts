@@ -49,7 +49,7 @@ export function markUnreplicatedIf(
   return isAdoptable === true && value.replicas === 1 ? { ...value, isKeptOnce: true } : value
 }
 
-export interface Accepted {
+export interface AcceptedProposal {
   readonly ballot: Ballot
   readonly value: BootstrapDecision
 }
@@ -60,7 +60,7 @@ export interface BootstrapState {
   /** The known members that belong to no mesh yet, including this one. */
   readonly seen: readonly StoreId[]
   readonly promised: Ballot | undefined
-  readonly accepted: Accepted | undefined
+  readonly accepted: AcceptedProposal | undefined
 }
 
 export type BootstrapMessage =
@@ -73,7 +73,7 @@ export type BootstrapMessage =
   | {
       readonly type: 'promise'
       readonly ballot: Ballot
-      readonly accepted: Accepted | undefined
+      readonly accepted: AcceptedProposal | undefined
       readonly seen: readonly StoreId[]
     }
   | {
@@ -97,7 +97,7 @@ interface Proposal {
   readonly ballot: Ballot
   /** The value to propose unless a member has already accepted another. */
   readonly ours: BootstrapDecision
-  readonly promises: Map<StoreId, Accepted | undefined>
+  readonly promises: Map<StoreId, AcceptedProposal | undefined>
   /** The value proposed in Paxos phase 2. It is set once a majority has promised. */
   value: BootstrapDecision | undefined
   readonly accepts: Set<StoreId>
@@ -105,18 +105,18 @@ interface Proposal {
 
 export class BootstrapPaxos {
   readonly #self: StoreId
-  readonly #expect: number
-  readonly #seen: Set<StoreId>
+  readonly #expectedMemberCount: number
+  readonly #participants: Set<StoreId>
   #promised: Ballot | undefined
-  #accepted: Accepted | undefined
+  #accepted: AcceptedProposal | undefined
   #proposal: Proposal | undefined
 
   constructor(self: StoreId, expect: number, state?: BootstrapState) {
     invariant(state === undefined || state.expect === expect, 'a store takes part under one expect')
     this.#self = self
-    this.#expect = expect
-    this.#seen = new Set(state?.seen ?? [])
-    this.#seen.add(self)
+    this.#expectedMemberCount = expect
+    this.#participants = new Set(state?.seen ?? [])
+    this.#participants.add(self)
     this.#promised = state?.promised
     this.#accepted = state?.accepted
   }
@@ -124,8 +124,8 @@ export class BootstrapPaxos {
   /** The state to be synced. */
   get state(): BootstrapState {
     return {
-      expect: this.#expect,
-      seen: [...this.#seen],
+      expect: this.#expectedMemberCount,
+      seen: [...this.#participants],
       promised: this.#promised,
       accepted: this.#accepted,
     }
@@ -137,24 +137,27 @@ export class BootstrapPaxos {
   }
 
   get seen(): ReadonlySet<StoreId> {
-    return this.#seen
+    return this.#participants
   }
 
   /** True if more members want to form the mesh than `mesh.expect` allows. */
   get hasTooManyParticipants(): boolean {
-    return this.#seen.size > this.#expect
+    return this.#participants.size > this.#expectedMemberCount
   }
 
   /** Adds a fresh member, and returns true if it was added. At most `expect` + 1 members are tracked. */
   addParticipant(store: StoreId): boolean {
-    if (this.#seen.has(store) || this.hasTooManyParticipants) return false
-    this.#seen.add(store)
+    if (this.#participants.has(store) || this.hasTooManyParticipants) return false
+    this.#participants.add(store)
     return true
   }
 
   /** Starts Paxos phase 1 with a ballot above all known ballots. */
   propose(ours: BootstrapDecision): BootstrapEffect[] {
-    invariant(ours.founders.length >= bootstrapQuorum(this.#expect), 'the founders are at least a quorum')
+    invariant(
+      ours.founders.length >= bootstrapQuorum(this.#expectedMemberCount),
+      'the founders are at least a quorum',
+    )
     if (this.hasTooManyParticipants) return []
     const ballot = { counter: (this.#promised?.counter ?? 0) + 1, store: this.#self }
     this.#promised = ballot
@@ -166,8 +169,13 @@ export class BootstrapPaxos {
       accepts: new Set(),
     }
     this.#proposal = proposal
-    const message: BootstrapMessage = { type: 'prepare', ballot, expect: this.#expect, seen: [...this.#seen] }
-    return [{ type: 'persist' }, { type: 'broadcast', message }, ...this.#choose(proposal)]
+    const message: BootstrapMessage = {
+      type: 'prepare',
+      ballot,
+      expect: this.#expectedMemberCount,
+      seen: [...this.#participants],
+    }
+    return [{ type: 'persist' }, { type: 'broadcast', message }, ...this.#startAcceptPhase(proposal)]
   }
 
   /**
@@ -198,7 +206,7 @@ export class BootstrapPaxos {
   }
 
   #onPrepare(from: StoreId, ballot: Ballot, expect: number): BootstrapEffect[] {
-    if (expect !== this.#expect || ballot.store !== from) return []
+    if (expect !== this.#expectedMemberCount || ballot.store !== from) return []
     if (this.#promised !== undefined && compareBallots(ballot, this.#promised) < 0) {
       const message: BootstrapMessage = { type: 'outvoted', ballot, promised: this.#promised }
       return [{ type: 'send', to: from, message }]
@@ -208,27 +216,27 @@ export class BootstrapPaxos {
       type: 'promise',
       ballot,
       accepted: this.#accepted,
-      seen: [...this.#seen],
+      seen: [...this.#participants],
     }
     return [{ type: 'persist' }, { type: 'send', to: from, message }]
   }
 
-  #onPromise(from: StoreId, ballot: Ballot, accepted: Accepted | undefined): BootstrapEffect[] {
+  #onPromise(from: StoreId, ballot: Ballot, accepted: AcceptedProposal | undefined): BootstrapEffect[] {
     const proposal = this.#proposal
     if (proposal === undefined || compareBallots(proposal.ballot, ballot) !== 0) return []
     if (proposal.value !== undefined || proposal.promises.has(from)) return []
     proposal.promises.set(from, accepted)
-    return this.#choose(proposal)
+    return this.#startAcceptPhase(proposal)
   }
 
   /**
    * Starts phase 2 once a majority has promised. Proposes the accepted value with the highest ballot, or else this
    * member's own value.
    */
-  #choose(proposal: Proposal): BootstrapEffect[] {
-    if (proposal.promises.size < bootstrapQuorum(this.#expect)) return []
+  #startAcceptPhase(proposal: Proposal): BootstrapEffect[] {
+    if (proposal.promises.size < bootstrapQuorum(this.#expectedMemberCount)) return []
     if (compareBallots(proposal.ballot, this.#promised as Ballot) !== 0) return []
-    let highest: Accepted | undefined
+    let highest: AcceptedProposal | undefined
     for (const accepted of proposal.promises.values()) {
       if (accepted === undefined) continue
       if (highest === undefined || compareBallots(accepted.ballot, highest.ballot) > 0) highest = accepted
@@ -241,13 +249,13 @@ export class BootstrapPaxos {
       type: 'accept',
       ballot: proposal.ballot,
       value,
-      seen: [...this.#seen],
+      seen: [...this.#participants],
     }
     return [{ type: 'persist' }, { type: 'broadcast', message }, ...this.#decideIfAccepted(proposal)]
   }
 
   #onAccept(from: StoreId, ballot: Ballot, value: BootstrapDecision): BootstrapEffect[] {
-    if (value.expect !== this.#expect || ballot.store !== from) return []
+    if (value.expect !== this.#expectedMemberCount || ballot.store !== from) return []
     if (this.#promised !== undefined && compareBallots(ballot, this.#promised) < 0) {
       const message: BootstrapMessage = { type: 'outvoted', ballot, promised: this.#promised }
       return [{ type: 'send', to: from, message }]
@@ -265,7 +273,7 @@ export class BootstrapPaxos {
   }
 
   #decideIfAccepted(proposal: Proposal): BootstrapEffect[] {
-    if (proposal.accepts.size < bootstrapQuorum(this.#expect)) return []
+    if (proposal.accepts.size < bootstrapQuorum(this.#expectedMemberCount)) return []
     invariant(proposal.value !== undefined, 'what is decided was proposed')
     return [{ type: 'decided', value: proposal.value }]
   }

@@ -18,7 +18,7 @@ import {
   markUnreplicatedIf,
 } from './bootstrap-paxos.ts'
 import type { Members } from './members.ts'
-import type { FreshPeer, MemberHello, RejectionCode } from './messages.ts'
+import type { BootstrapPeer, MemberHello, RejectionCode } from './messages.ts'
 import type { MembershipOptions } from './options.ts'
 import type { Peers } from './peers.ts'
 import type { MembershipDisk } from './persistence.ts'
@@ -86,7 +86,7 @@ export class Bootstrapper {
 
   /** Number of connected fresh members, including this one. */
   get connectedCount(): number {
-    return this.#freshPeers().length + 1
+    return this.#peersWithoutMesh().length + 1
   }
 
   /** True once this member has made a Paxos promise. It may then join only a mesh with the same `expect`. */
@@ -104,7 +104,7 @@ export class Bootstrapper {
   }
 
   /** Returns the other known fresh members, for the hello message. */
-  fresh(): FreshPeer[] {
+  fresh(): BootstrapPeer[] {
     return [...this.#paxos.seen]
       .filter(store => store !== this.#options.self)
       .map(store => ({ store, addresses: this.#addresses.get(store) ?? [] }))
@@ -135,7 +135,9 @@ export class Bootstrapper {
     // Take part in Paxos only after the search for an existing mesh has ended. Ignoring the message until then is safe,
     // because the proposer retries.
     const takesPart = this.#parts.search.mayBootstrap(now)
-    this.#run(takesPart ? this.#paxos.receive(from, message) : this.#paxos.recordParticipants(from, message))
+    this.#persistAndExecute(
+      takesPart ? this.#paxos.receive(from, message) : this.#paxos.recordParticipants(from, message),
+    )
     this.#checkParticipantLimit()
   }
 
@@ -147,7 +149,7 @@ export class Bootstrapper {
       return
     }
     const { expect, timings, seeded } = this.#options
-    const peers = this.#freshPeers()
+    const peers = this.#peersWithoutMesh()
     const count = peers.length + 1
     const all = count === expect && !(expect === 1 && seeded)
     const settled = now - this.#changedAt >= timings.foundingSettleMs
@@ -161,13 +163,13 @@ export class Bootstrapper {
     if (now < this.#proposeAt) return
     // Schedule a retry in case messages are lost. Jitter keeps two proposers from preempting each other forever.
     this.#proposeAt = now + (2 + this.#parts.random.float() * 2 * expect) * timings.helloMs
-    this.#run(this.#paxos.propose(this.#valueOf(peers)))
+    this.#persistAndExecute(this.#paxos.propose(this.#buildProposal(peers)))
   }
 
-  #valueOf(peers: readonly MemberRecord[]): BootstrapDecision {
+  #buildProposal(peers: readonly MemberRecord[]): BootstrapDecision {
     const { expect, ranges, replicas, isAdoptable } = this.#options
     const founders = [this.#parts.members.own, ...peers].sort((a, b) => (a.store < b.store ? -1 : 1))
-    const value = { meshId: meshIdOf(this.#parts.random), expect, ranges, replicas, founders }
+    const value = { meshId: randomMeshId(this.#parts.random), expect, ranges, replicas, founders }
     return markUnreplicatedIf(isAdoptable, value)
   }
 
@@ -186,7 +188,7 @@ export class Bootstrapper {
   }
 
   /** Returns the connected fresh members that have the same `expect`. */
-  #freshPeers(): MemberRecord[] {
+  #peersWithoutMesh(): MemberRecord[] {
     const fresh: MemberRecord[] = []
     for (const { hello, meshId } of this.#parts.peers.all) {
       if (hello?.role !== 'node' || meshId !== undefined) continue
@@ -204,7 +206,7 @@ export class Bootstrapper {
    * Executes the effects, first syncing the state if it changed. Commits complete in order, so effects that wait for a
    * sync stay ordered.
    */
-  #run(effects: readonly BootstrapEffect[]): void {
+  #persistAndExecute(effects: readonly BootstrapEffect[]): void {
     const persists = effects.some(effect => effect.type === 'persist')
     if (!persists) return this.#executeEffects(effects)
     this.#parts.disk.putBootstrapState(this.#paxos.state)
@@ -224,7 +226,7 @@ export class Bootstrapper {
   }
 }
 
-function meshIdOf(random: Random): string {
+function randomMeshId(random: Random): string {
   return Buffer.from(random.bytes(16)).toString('hex')
 }
 
@@ -241,7 +243,7 @@ export function soloBootstrapDecision(
   { ranges, replicas, isAdoptable }: Pick<MembershipOptions, 'ranges' | 'replicas' | 'isAdoptable'>,
 ): BootstrapDecision {
   return markUnreplicatedIf(isAdoptable, {
-    meshId: meshIdOf(random),
+    meshId: randomMeshId(random),
     expect: 1,
     ranges,
     replicas,
@@ -258,7 +260,7 @@ export class SoloBootstrapper {
   readonly #search: Pick<MeshSearch, 'mayBootstrap' | 'seesMesh'>
   readonly #options: SoloBootstrapperOptions
   /** The time since which discovery has continuously allowed this member to start a mesh by itself. */
-  #since: number | undefined
+  #eligibleSince: number | undefined
   #hasSeenMesh = false
 
   constructor(search: Pick<MeshSearch, 'mayBootstrap' | 'seesMesh'>, options: SoloBootstrapperOptions) {
@@ -271,11 +273,11 @@ export class SoloBootstrapper {
     const { foundsAlone, timings } = this.#options
     this.#hasSeenMesh ||= this.#search.seesMesh
     if (this.#hasSeenMesh || !foundsAlone() || !this.#search.mayBootstrap(now)) {
-      this.#since = undefined
+      this.#eligibleSince = undefined
       return false
     }
-    this.#since ??= now
-    return now - this.#since >= timings.foundingAloneMs
+    this.#eligibleSince ??= now
+    return now - this.#eligibleSince >= timings.foundingAloneMs
   }
 }
 

@@ -24,12 +24,12 @@ interface Evidence {
 
 export class CrashEvidence {
   readonly #self: StoreId
-  readonly #staleMs: number
+  readonly #evidenceTtlMs: number
   readonly #evidence = new Map<StoreId, Evidence>()
 
   constructor(self: StoreId, staleMs: number) {
     this.#self = self
-    this.#staleMs = staleMs
+    this.#evidenceTtlMs = staleMs
   }
 
   /** Records that the connection to the member was reset. */
@@ -88,7 +88,9 @@ export class CrashEvidence {
   awaitsRedial(store: StoreId, now: number): boolean {
     const found = this.#evidence.get(store)
     return (
-      found?.resetAt !== undefined && now - found.resetAt <= this.#staleMs && !found.votes.has(this.#self)
+      found?.resetAt !== undefined &&
+      now - found.resetAt <= this.#evidenceTtlMs &&
+      !found.votes.has(this.#self)
     )
   }
 
@@ -104,12 +106,12 @@ export class CrashEvidence {
         found.refusedAt ?? -Infinity,
         ...found.votes.values(),
       )
-      if (now - newest > this.#staleMs) this.#evidence.delete(store)
+      if (now - newest > this.#evidenceTtlMs) this.#evidence.delete(store)
     }
   }
 
   #tryCastVote(found: Evidence, now: number): boolean {
-    const recent = (at: number | undefined) => at !== undefined && now - at <= this.#staleMs
+    const recent = (at: number | undefined) => at !== undefined && now - at <= this.#evidenceTtlMs
     if (!recent(found.refusedAt) || this.#hasRecentVote(found, this.#self, now)) return false
     const seenByOther = [...found.votes.keys()].some(voter => this.#hasRecentVote(found, voter, now))
     if (!recent(found.resetAt) && !seenByOther) return false
@@ -119,7 +121,7 @@ export class CrashEvidence {
 
   #hasRecentVote(found: Evidence, voter: StoreId, now: number): boolean {
     const at = found.votes.get(voter)
-    return at !== undefined && now - at <= this.#staleMs
+    return at !== undefined && now - at <= this.#evidenceTtlMs
   }
 
   #evidenceFor(store: StoreId, boot: number): Evidence {

@@ -22,20 +22,20 @@ import type { MemberRecord, StoreId } from './view.ts'
 /** Maximum confirmations tracked per suspicion. More would not shorten its timeout. */
 const CONFIRMATIONS_MAX = 16
 /** Rounds of extra probes per probe interval, and the maximum number of suspects probed per round. */
-const EXTRA_PROBES = 4
-const EXTRA_PROBED_MAX = 3
+const SUSPECT_PROBE_ROUNDS_PER_INTERVAL = 4
+const SUSPECTS_PER_ROUND_MAX = 3
 /**
  * In the last this many probe intervals before a suspicion expires, this node pings the suspect itself, even if only
  * other members suspect it.
  */
-const LAST_INTERVALS = 2
+const FINAL_PROBE_INTERVALS = 2
 /** Rounds of indirect probes required before a member can be marked `away`. */
 const INDIRECT_ROUNDS_MIN = 3
 /**
  * A tick that is this late indicates a suspension. It must not exceed replication's `asleepMs`, after which a node
  * activates its ranges again.
  */
-const SUSPENSION_MS = 3000
+const SUSPENSION_THRESHOLD_MS = 3000
 
 /** Callbacks that the detector invokes synchronously. */
 export interface DetectorActions {
@@ -102,7 +102,7 @@ export class Detector {
   readonly #lastFrameAt = new Map<StoreId, number>()
   #seq = 0
   #nextProbeAt: number
-  #nextExtraAt = 0
+  #nextSuspectProbeAt = 0
 
   constructor(ports: { random: Random }, options: DetectorOptions, actions: DetectorActions, now: number) {
     this.#options = options
@@ -157,7 +157,7 @@ export class Detector {
     const record = this.#actions.record(store)
     if (record === undefined || record.state !== 'live') return false
     if (record.boot !== boot || record.incarnation !== incarnation) return false
-    return this.#suspicion(record, now).confirm(voter, CONFIRMATIONS_MAX)
+    return this.#getOrCreateSuspicion(record, now).confirm(voter, CONFIRMATIONS_MAX)
   }
 
   /** Records that this node had to refute a suspicion, which worsens its local health. */
@@ -215,7 +215,7 @@ export class Detector {
     const { timings } = this.#options
     if (lateMs > timings.lateMsMax) {
       this.#health.late(lateMs / timings.ackMs)
-      if (lateMs < SUSPENSION_MS) this.#postpone(lateMs)
+      if (lateMs < SUSPENSION_THRESHOLD_MS) this.#extendDeadlines(lateMs)
       else this.#forgetProbes()
     }
     this.#tickIndirectProbes(now)
@@ -224,7 +224,7 @@ export class Detector {
       else if (now >= probe.ackBy && !probe.indirect) this.#probeIndirectly(seq, probe)
     }
     if (now >= this.#nextProbeAt) this.#probeNext(now)
-    if (now >= this.#nextExtraAt) this.#probeSuspects(now)
+    if (now >= this.#nextSuspectProbeAt) this.#probeSuspects(now)
     for (const [store, suspicion] of this.#suspicions) this.#expireSuspicion(store, suspicion, now)
   }
 
@@ -251,7 +251,7 @@ export class Detector {
 
   #probeIndirectly(seq: number, probe: Probe): void {
     probe.indirect = true
-    const helpers = this.#helpersFor(probe.store)
+    const helpers = this.#chooseIndirectProbers(probe.store)
     probe.helpers = helpers.length
     for (const helper of helpers) this.#actions.pingThrough(helper, probe.store, seq)
   }
@@ -260,11 +260,13 @@ export class Detector {
    * Chooses members for an indirect probe. It prefers members that are neither accusers nor suspects and have not been
    * asked yet. In a partial partition, this finds the few members that reach both sides.
    */
-  #helpersFor(store: StoreId): StoreId[] {
+  #chooseIndirectProbers(store: StoreId): StoreId[] {
     const { indirectProbeCount } = this.#options.timings
     const suspicion = this.#suspicions.get(store)
     const all = this.#actions.helpers(store)
-    const likely = all.filter(helper => !this.#suspicions.has(helper) && suspicion?.mayHelp(helper) !== false)
+    const likely = all.filter(
+      helper => !this.#suspicions.has(helper) && suspicion?.isUsefulProber(helper) !== false,
+    )
     const chosen = sample(likely, indirectProbeCount, this.#random)
     const others = chosen.length < indirectProbeCount ? all.filter(helper => !chosen.includes(helper)) : []
     chosen.push(...sample(others, indirectProbeCount - chosen.length, this.#random))
@@ -280,7 +282,8 @@ export class Detector {
     if (record === undefined || record.state !== 'live') return
     // The member sent another frame during the probe, so the missing acknowledgement was only packet loss.
     if ((this.#lastFrameAt.get(probe.store) ?? -Infinity) >= probe.startedAt) return
-    if (this.#suspicion(record, now).confirmOwn(this.#options.self, now)) this.#actions.confirmed(record)
+    if (this.#getOrCreateSuspicion(record, now).confirmOwn(this.#options.self, now))
+      this.#actions.confirmed(record)
   }
 
   /**
@@ -289,18 +292,18 @@ export class Detector {
    */
   #probeSuspects(now: number): void {
     const { timings } = this.#options
-    this.#nextExtraAt = now + timings.probeMs / EXTRA_PROBES
-    const soon = now + LAST_INTERVALS * timings.probeMs
+    this.#nextSuspectProbeAt = now + timings.probeMs / SUSPECT_PROBE_ROUNDS_PER_INTERVAL
+    const soon = now + FINAL_PROBE_INTERVALS * timings.probeMs
     const asked: [StoreId, Suspicion][] = []
     for (const [store, suspicion] of this.#suspicions) {
-      if (suspicion.isOwn || this.#endsAt(suspicion, now) <= soon) asked.push([store, suspicion])
+      if (suspicion.isOwn || this.#suspicionDeadline(suspicion, now) <= soon) asked.push([store, suspicion])
     }
-    for (const [store, suspicion] of sample(asked, EXTRA_PROBED_MAX, this.#random)) {
+    for (const [store, suspicion] of sample(asked, SUSPECTS_PER_ROUND_MAX, this.#random)) {
       this.#actions.ping(store, this.#nextSeq())
       // Direct probes prove nothing if only this node's link to the suspect is down. With few helpers, packet loss can
       // easily defeat an indirect probe, so repeat it throughout the suspicion.
       const areFew = this.#actions.helpers(store).length < timings.indirectProbeCount
-      if (!areFew && this.#endsAt(suspicion, now) > soon) continue
+      if (!areFew && this.#suspicionDeadline(suspicion, now) > soon) continue
       suspicion.recordIndirectProbe(now)
       this.#startExtraProbe(store, now)
     }
@@ -324,7 +327,7 @@ export class Detector {
   }
 
   #expireSuspicion(store: StoreId, suspicion: Suspicion, now: number): void {
-    if (now < this.#endsAt(suspicion, now)) return
+    if (now < this.#suspicionDeadline(suspicion, now)) return
     const record = this.#actions.record(store)
     const hadContact = (this.#lastFrameAt.get(store) ?? -Infinity) >= suspicion.startedAt
     const hasAsked = suspicion.hasProbedIndirectly(INDIRECT_ROUNDS_MIN, now, this.#options.timings.ackMs)
@@ -334,7 +337,7 @@ export class Detector {
     else this.#actions.failed(record)
   }
 
-  #endsAt(suspicion: Suspicion, now: number): number {
+  #suspicionDeadline(suspicion: Suspicion, now: number): number {
     return suspicion.endsAt(now, this.#actions.liveCount(), this.#options.timings)
   }
 
@@ -348,7 +351,7 @@ export class Detector {
     }
   }
 
-  #suspicion(record: MemberRecord, now: number): Suspicion {
+  #getOrCreateSuspicion(record: MemberRecord, now: number): Suspicion {
     const { boot, incarnation } = record
     const found = this.#suspicions.get(record.store)
     if (found !== undefined && found.boot === boot && found.incarnation === incarnation) return found
@@ -369,7 +372,7 @@ export class Detector {
     for (const store of [...this.#suspicions.keys()]) this.#clearSuspicion(store)
   }
 
-  #postpone(ms: number): void {
+  #extendDeadlines(ms: number): void {
     for (const probe of this.#probes.values()) {
       probe.ackBy += ms
       probe.failBy += ms

@@ -4,7 +4,7 @@
  * that missed it catch up in a full state exchange.
  */
 
-interface Item {
+interface QueuedUpdate {
   readonly bytes: Uint8Array
   sent: number
 }
@@ -13,7 +13,7 @@ export class GossipQueue {
   readonly #itemsMax: number
   readonly #onAdded: () => void
   /** Updates grouped by send count. Each group is in insertion order. */
-  readonly #rounds: Map<string, Item>[] = []
+  readonly #updatesBySendCount: Map<string, QueuedUpdate>[] = []
   readonly #sendCounts = new Map<string, number>()
 
   /** `onAdded` is called for every added update. */
@@ -28,8 +28,8 @@ export class GossipQueue {
 
   put(key: string, bytes: Uint8Array): void {
     this.delete(key)
-    if (this.#sendCounts.size >= this.#itemsMax) this.#dropOne()
-    this.#round(0).set(key, { bytes, sent: 0 })
+    if (this.#sendCounts.size >= this.#itemsMax) this.#dropMostSent()
+    this.#updatesWithSendCount(0).set(key, { bytes, sent: 0 })
     this.#sendCounts.set(key, 0)
     this.#onAdded()
   }
@@ -37,15 +37,15 @@ export class GossipQueue {
   delete(key: string): void {
     const sendCount = this.#sendCounts.get(key)
     if (sendCount === undefined) return
-    this.#rounds[sendCount]?.delete(key)
+    this.#updatesBySendCount[sendCount]?.delete(key)
     this.#sendCounts.delete(key)
   }
 
   /** Returns the updates for one frame, up to `bytesMax`, and increments their send counts. */
   take(bytesMax: number, countMax: number, transmissionsMax: number): Uint8Array[] {
-    const taken: [string, Item][] = []
+    const taken: [string, QueuedUpdate][] = []
     let left = bytesMax
-    for (const round of this.#rounds) {
+    for (const round of this.#updatesBySendCount) {
       for (const [key, item] of round) {
         if (taken.length >= countMax) break
         if (item.bytes.length > left) continue
@@ -57,19 +57,19 @@ export class GossipQueue {
       this.delete(key)
       item.sent++
       if (item.sent >= transmissionsMax) continue
-      this.#round(item.sent).set(key, item)
+      this.#updatesWithSendCount(item.sent).set(key, item)
       this.#sendCounts.set(key, item.sent)
     }
     return taken.map(([, item]) => item.bytes)
   }
 
-  #round(sent: number): Map<string, Item> {
-    while (this.#rounds.length <= sent) this.#rounds.push(new Map())
-    return this.#rounds[sent] as Map<string, Item>
+  #updatesWithSendCount(sent: number): Map<string, QueuedUpdate> {
+    while (this.#updatesBySendCount.length <= sent) this.#updatesBySendCount.push(new Map())
+    return this.#updatesBySendCount[sent] as Map<string, QueuedUpdate>
   }
 
-  #dropOne(): void {
-    const round = this.#rounds.findLast(round => round.size > 0)
+  #dropMostSent(): void {
+    const round = this.#updatesBySendCount.findLast(round => round.size > 0)
     for (const key of round?.keys() ?? []) {
       this.delete(key)
       return

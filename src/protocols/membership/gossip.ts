@@ -46,7 +46,7 @@ export interface GossipContext {
  * Members with different views normally wait for gossip to settle before they exchange full states. After this many
  * settling periods without agreement, they exchange states anyway.
  */
-const SETTLE_TIMES_MAX = 5
+const DISAGREEMENT_PERIODS_MAX = 5
 
 type MemberMessage = Extract<
   MembershipMessage,
@@ -58,7 +58,7 @@ export class Gossip {
   readonly #chunkBytes: number
   #nextStateExchangeAt = 0
   /** The last time at which a peer reported the same view as this member. */
-  #agreedAt = 0
+  #lastViewMatchAt = 0
   /** Nodes that have confirmed this member's removal marker. */
   readonly leaveConfirmedBy = new Set<string>()
 
@@ -101,7 +101,7 @@ export class Gossip {
   }
 
   /** Pings one connected member that is not marked as live. It may not know that it needs to refute that state. */
-  pingAway(): void {
+  pingNonLiveMember(): void {
     const { members, peers, random } = this.#context
     const away: StoreId[] = []
     for (const { state, store } of members().roster.records) {
@@ -241,12 +241,13 @@ export class Gossip {
       frame.journalSeq,
     )
     if (frame.viewId === this.#context.viewId()) {
-      this.#agreedAt = now
+      this.#lastViewMatchAt = now
       return
     }
     const settle = settleMs(this.#context.timings, members.roster.liveCount)
     const quiet = now - members.changedAt >= settle
-    if (quiet || now - this.#agreedAt >= SETTLE_TIMES_MAX * settle) this.sendState(peer, true, now)
+    if (quiet || now - this.#lastViewMatchAt >= DISAGREEMENT_PERIODS_MAX * settle)
+      this.sendState(peer, true, now)
   }
 
   #updatesFor(store: StoreId | undefined): Uint8Array[] {

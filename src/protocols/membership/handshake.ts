@@ -28,7 +28,7 @@ import type {
 } from './messages.ts'
 import type { MembershipOptions, MembershipSelf } from './options.ts'
 import type { ConnectedPeer, Peers } from './peers.ts'
-import type { OwnStart } from './persistence.ts'
+import type { StartupRecord } from './persistence.ts'
 import type { StartClaim } from './rollback-check.ts'
 import { stateChunks, WelcomeAssembler } from './state-transfer.ts'
 import type { Timings } from './timings.ts'
@@ -63,17 +63,17 @@ export interface HandshakeContext {
 export class Handshake {
   readonly #context: HandshakeContext
   readonly #members: Members
-  readonly #starts: readonly OwnStart[]
+  readonly #ownStartHistory: readonly StartupRecord[]
   /** The journal's synced sequence number when this process started. */
-  readonly #startSeq: number
-  readonly #welcome: WelcomeAssembler
+  readonly #journalSeqAtStartup: number
+  readonly #welcomeAssembler: WelcomeAssembler
 
-  constructor(context: HandshakeContext, starts: readonly OwnStart[]) {
+  constructor(context: HandshakeContext, starts: readonly StartupRecord[]) {
     this.#context = context
     this.#members = context.members()
-    this.#starts = starts
-    this.#startSeq = context.self.journalSeq()
-    this.#welcome = new WelcomeAssembler(context.options.limits.membersMax)
+    this.#ownStartHistory = starts
+    this.#journalSeqAtStartup = context.self.journalSeq()
+    this.#welcomeAssembler = new WelcomeAssembler(context.options.limits.membersMax)
   }
 
   /**
@@ -93,9 +93,9 @@ export class Handshake {
       admitted: this.#context.isAdmitted(),
       isKeptOnce: this.#context.mesh()?.isKeptOnce,
       record: this.#members.own,
-      startSeq: this.#startSeq,
+      startSeq: this.#journalSeqAtStartup,
       journalSeq: self.journalSeq(),
-      starts: this.#starts
+      starts: this.#ownStartHistory
         .filter(start => start.boot !== self.boot)
         .map(({ boot, startId }) => ({ boot, startId })),
       expect: bootstrapper?.expect ?? 0,
@@ -136,7 +136,7 @@ export class Handshake {
     }
     peers.recordHello(peer, hello, envelope.meshId)
     if (mesh !== undefined && envelope.meshId === mesh.meshId) {
-      if (hello.admitted) this.#onMember(peer, hello, now)
+      if (hello.admitted) this.#onMemberHello(peer, hello, now)
     } else if (
       mesh === undefined &&
       envelope.meshId === undefined &&
@@ -185,7 +185,7 @@ export class Handshake {
     } else {
       this.#members.merge({ ...record, state: 'live' })
     }
-    this.#members.validateStart(store, claimOf(hello))
+    this.#members.validateStart(store, startClaimOf(hello))
     this.#markPredecessorsAway(record)
     this.#context.commit(() => {
       const { roster } = this.#members
@@ -204,7 +204,7 @@ export class Handshake {
     if (this.#context.isAdmitted() || !this.#context.mayEnter()) return
     const mesh = this.#context.mesh()
     if (mesh !== undefined && mesh.meshId !== founding.meshId) return
-    const records = this.#welcome.addChunk(message)
+    const records = this.#welcomeAssembler.addChunk(message)
     if (records === undefined || !records.some(({ store }) => store === self.store)) return
     const bootstrapper = this.#context.bootstrapper()
     if (bootstrapper?.hasPromised === true && founding.expect !== bootstrapper.expect) {
@@ -222,7 +222,7 @@ export class Handshake {
       code,
       store: target.store,
       startId: target.startId,
-      line: ascii(line),
+      line: toPrintableAscii(line),
     })
   }
 
@@ -247,11 +247,11 @@ export class Handshake {
     this.#context.send(peer.node, { type: 'join', store: self.store })
   }
 
-  #onMember(peer: ConnectedPeer, hello: MemberHello, now: number): void {
+  #onMemberHello(peer: ConnectedPeer, hello: MemberHello, now: number): void {
     const { record } = hello
     if (!this.#context.isAdmitted()) return
     this.#members.merge(record)
-    this.#members.validateStart(record.store, claimOf(hello))
+    this.#members.validateStart(record.store, startClaimOf(hello))
     this.#members.markAlive(record.store, now)
     this.#markPredecessorsAway(record)
     // The views differ, for example because the peer considers this member `away`. Exchange states immediately.
@@ -287,7 +287,7 @@ export class Handshake {
         line: `this node uses a copy of the data of node ${self.node} (data store ${record.store}). Do not copy data directories between nodes`,
       }
     }
-    const why = this.#members.validateStart(record.store, claimOf(hello))
+    const why = this.#members.validateStart(record.store, startClaimOf(hello))
     return why === undefined
       ? undefined
       : { code: 'STORE_ROLLED_BACK', line: `${why} (data store ${record.store})` }
@@ -298,11 +298,11 @@ function unreplicatedMeshReason(node: string): string {
   return `the mesh of ${node} stores tasks in a shared database without replication. Start this node with the same \`store\`, or create the mesh with mesh.replicas 3`
 }
 
-function ascii(line: string): string {
+function toPrintableAscii(line: string): string {
   return line.replace(/[^\x20-\x7e]/g, '?').slice(0, 255)
 }
 
-function claimOf(hello: MemberHello): StartClaim {
+function startClaimOf(hello: MemberHello): StartClaim {
   const { record, startSeq, journalSeq, starts } = hello
   return { boot: record.boot, startId: record.startId, startSeq, journalSeq, starts }
 }

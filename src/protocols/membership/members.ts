@@ -19,9 +19,9 @@ import { COUNTER_MAX, encodeGossipUpdate, type GossipUpdate } from './member-cod
 import { UPDATES_PER_FRAME_MAX } from './messages.ts'
 import type { MembershipOptions, MembershipSelf } from './options.ts'
 import type { MembershipDisk, StoredMember } from './persistence.ts'
-import { checkRollback, type StartClaim, type StartHistory, withSequence } from './rollback-check.ts'
+import { checkRollback, type StartClaim, type StartHistory, withJournalSeq } from './rollback-check.ts'
 import { Roster } from './roster.ts'
-import { crashWitnessesWanted, goneAfter, type Timings, transmissionsMax } from './timings.ts'
+import { crashWitnessesWanted, delayUntilGoneMs, type Timings, transmissionsMax } from './timings.ts'
 import type { MemberRecord, StoreId } from './view.ts'
 
 interface MembersActions
@@ -60,17 +60,17 @@ export class Members {
   readonly #updates: GossipQueue
   readonly #startHistories = new Map<StoreId, StartHistory>()
   /** Members with unsaved changes that can wait for the next periodic flush. */
-  readonly #dirty = new Set<StoreId>()
+  readonly #unsavedMembers = new Set<StoreId>()
   /** The time at which this node first saw each member as `away`. */
   readonly #awaySince = new Map<StoreId, number>()
-  #own: MemberRecord
+  #ownRecord: MemberRecord
   #changedAt: number
 
   constructor(deps: MembersDeps, own: MemberRecord, actions: MembersActions) {
     const { options, timings, self, now } = deps
     this.#deps = deps
     this.#actions = actions
-    this.#own = own
+    this.#ownRecord = own
     this.#changedAt = now
     this.roster = new Roster(options.limits)
     this.crash = new CrashEvidence(self.store, timings.crashVoteMs)
@@ -87,7 +87,7 @@ export class Members {
         ...actions,
         record: store => this.roster.get(store),
         liveCount: () => this.roster.liveCount,
-        confirmed: record => this.#onVoted(record),
+        confirmed: record => this.#gossipOwnSuspicion(record),
         failed: record => this.#markAway(record),
         cleared: store => {
           this.#updates.delete(suspectKey(store, self.store))
@@ -100,7 +100,7 @@ export class Members {
 
   /** This member's record. It is available even before admission. */
   get own(): MemberRecord {
-    return this.#own
+    return this.#ownRecord
   }
 
   /** When the view last changed. */
@@ -120,7 +120,7 @@ export class Members {
       if (record === undefined || removed) continue
       // If this node previously ran under another member ID, mark that member as unreachable (`away`). Peers may not
       // know its last boot, and would mistake a live record for a restart.
-      const isFormer = record.node === this.#own.node && store !== this.#own.store
+      const isFormer = record.node === this.#ownRecord.node && store !== this.#ownRecord.store
       const loaded: MemberRecord = isFormer && record.state === 'live' ? { ...record, state: 'away' } : record
       this.roster.merge(loaded)
       this.detector.changed(loaded)
@@ -130,8 +130,8 @@ export class Members {
 
   /** Adds this member to the roster. Its record is synced before it is gossiped. */
   addSelf(): void {
-    this.roster.merge(this.#own)
-    const merged = this.roster.get(this.#own.store)
+    this.roster.merge(this.#ownRecord)
+    const merged = this.roster.get(this.#ownRecord.store)
     invariant(merged !== undefined, 'there is room for ourselves in the roster')
     this.#save(merged.store)
     this.#queueUpdate(merged, true)
@@ -141,14 +141,14 @@ export class Members {
   /** Marks this member as `gone` before it leaves, which removes it from all replica sets without failure detection. */
   withdraw(): void {
     if (this.isWithdrawn) return
-    this.#own = { ...this.#own, state: 'gone' }
-    this.roster.merge(this.#own)
-    this.#queueUpdate(this.#own, false)
+    this.#ownRecord = { ...this.#ownRecord, state: 'gone' }
+    this.roster.merge(this.#ownRecord)
+    this.#queueUpdate(this.#ownRecord, false)
     this.#viewChanged()
   }
 
   get isWithdrawn(): boolean {
-    return this.#own.state === 'gone'
+    return this.#ownRecord.state === 'gone'
   }
 
   /** Merges a record. True if it changed anything. */
@@ -167,7 +167,7 @@ export class Members {
       this.#save(after.store)
       this.#deps.disk.commit(() => this.#queueUpdate(after, true))
     } else {
-      this.#dirty.add(after.store)
+      this.#unsavedMembers.add(after.store)
       this.#queueUpdate(after, false)
     }
     this.#viewChanged()
@@ -187,7 +187,7 @@ export class Members {
     this.crash.forget(store)
     this.#startHistories.delete(store)
     this.#awaySince.delete(store)
-    this.#dirty.delete(store)
+    this.#unsavedMembers.delete(store)
     this.#updates.delete(recordKey(store))
     this.#deps.disk.putMember(store, { record: undefined, memory: undefined, removed: true })
     this.#deps.disk.commit(() => {
@@ -200,7 +200,7 @@ export class Members {
   }
 
   receiveUpdates(news: readonly GossipUpdate[], now: number): void {
-    for (const item of news) this.#receiveOne(item, now)
+    for (const item of news) this.#receiveUpdate(item, now)
   }
 
   /** Records that a frame arrived directly from the member. */
@@ -223,7 +223,7 @@ export class Members {
     const verdict = checkRollback(this.#startHistories.get(store), claim)
     if (!verdict.ok) return verdict.why
     // Track only roster members, so unknown peers cannot consume memory.
-    if (record !== undefined && verdict.changed) this.#remember(store, verdict.memory)
+    if (record !== undefined && verdict.changed) this.#saveStartHistory(store, verdict.memory)
     return undefined
   }
 
@@ -231,10 +231,10 @@ export class Members {
   recordJournalSeq(store: StoreId, boot: number, journalSeq: number): void {
     const memory = this.#startHistories.get(store)
     if (memory === undefined) return
-    const after = withSequence(memory, boot, journalSeq)
+    const after = withJournalSeq(memory, boot, journalSeq)
     if (after === memory) return
     this.#startHistories.set(store, after)
-    this.#dirty.add(store)
+    this.#unsavedMembers.add(store)
   }
 
   /** Records a connection reset as crash evidence. */
@@ -288,7 +288,7 @@ export class Members {
 
   /** Returns the update that announces this node's shutdown, which spares peers the failure detection. */
   shutdownUpdate(): Uint8Array {
-    const { store, boot, incarnation } = this.#own
+    const { store, boot, incarnation } = this.#ownRecord
     return encodeGossipUpdate({ kind: 'state', store, boot, incarnation, state: 'away' })
   }
 
@@ -301,7 +301,7 @@ export class Members {
     for (const [store, since] of this.#awaySince) {
       const record = this.roster.get(store)
       if (record === undefined) continue
-      const waitMs = goneAfter(goneAfterMs, this.#isReplaced(record))
+      const waitMs = delayUntilGoneMs(goneAfterMs, this.#isReplaced(record))
       if (now - since >= waitMs) this.merge({ ...record, state: 'gone' })
     }
   }
@@ -314,11 +314,11 @@ export class Members {
   }
 
   flush(): void {
-    for (const store of this.#dirty) this.#save(store)
+    for (const store of this.#unsavedMembers) this.#save(store)
     this.#deps.disk.flush()
   }
 
-  #receiveOne(update: GossipUpdate, now: number): void {
+  #receiveUpdate(update: GossipUpdate, now: number): void {
     if (update.kind === 'record') {
       this.merge(update.record)
       return
@@ -331,7 +331,7 @@ export class Members {
     if (store === this.#deps.self.store) {
       if (kind === 'crash') return
       if (kind === 'suspect') this.#refute(update.boot, update.incarnation)
-      else this.#onOwnRecord({ ...this.#own, ...update, store })
+      else this.#onOwnRecord({ ...this.#ownRecord, ...update, store })
       return
     }
     const record = this.roster.get(store)
@@ -345,7 +345,7 @@ export class Members {
       this.#updates.put(suspectKey(store, update.voter), encodeGossipUpdate(update))
     } else if (record.state === 'live') {
       if (this.crash.vote(store, update.boot, update.voter, now)) this.#announceCrash(record, now)
-      else this.#countWitnesses(record, now)
+      else this.#markAwayIfCrashConfirmed(record, now)
     }
   }
 
@@ -359,11 +359,11 @@ export class Members {
     // Recount the votes for all observed crashes. A crashed member cannot vote, so fewer votes may now be enough.
     for (const seen of this.crash.witnessedCrashes(now)) {
       const each = this.roster.get(seen)
-      if (each?.state === 'live') this.#countWitnesses(each, now)
+      if (each?.state === 'live') this.#markAwayIfCrashConfirmed(each, now)
     }
   }
 
-  #countWitnesses(record: MemberRecord, now: number): void {
+  #markAwayIfCrashConfirmed(record: MemberRecord, now: number): void {
     const { store, boot } = record
     const dead = this.crash
       .witnessedCrashes(now)
@@ -381,7 +381,7 @@ export class Members {
     this.merge({ ...now, state: 'away' })
   }
 
-  #onVoted(record: MemberRecord): void {
+  #gossipOwnSuspicion(record: MemberRecord): void {
     const { store, boot, incarnation } = record
     const voter = this.#deps.self.store
     this.#actions.suspected(store)
@@ -393,7 +393,7 @@ export class Members {
 
   /** Handles an update about this member by refuting it or detecting a rollback. */
   #onOwnRecord(record: MemberRecord): boolean {
-    const own = this.#own
+    const own = this.#ownRecord
     if (record.boot < own.boot) return false
     if (record.boot > own.boot) {
       this.#actions.rolledBack(
@@ -410,19 +410,19 @@ export class Members {
   }
 
   #refute(boot: number, incarnation: number): boolean {
-    if (boot !== this.#own.boot || incarnation >= COUNTER_MAX || this.isWithdrawn) return false
-    if (incarnation < this.#own.incarnation) {
+    if (boot !== this.#ownRecord.boot || incarnation >= COUNTER_MAX || this.isWithdrawn) return false
+    if (incarnation < this.#ownRecord.incarnation) {
       // The sender missed the earlier refutation, so repeat it. Updates are sent a limited number of times, and all
       // copies can be lost.
-      if (this.roster.has(this.#own.store)) this.#queueUpdate(this.#own, false)
+      if (this.roster.has(this.#ownRecord.store)) this.#queueUpdate(this.#ownRecord, false)
       return false
     }
-    this.#own = { ...this.#own, incarnation: incarnation + 1, state: 'live' }
+    this.#ownRecord = { ...this.#ownRecord, incarnation: incarnation + 1, state: 'live' }
     this.detector.refuted()
-    if (!this.roster.has(this.#own.store)) return false
-    this.roster.merge(this.#own)
-    this.#queueUpdate(this.#own, false)
-    this.#actions.refuted(this.#own.store)
+    if (!this.roster.has(this.#ownRecord.store)) return false
+    this.roster.merge(this.#ownRecord)
+    this.#queueUpdate(this.#ownRecord, false)
+    this.#actions.refuted(this.#ownRecord.store)
     return true
   }
 
@@ -434,11 +434,11 @@ export class Members {
     this.#updates.put(recordKey(store), encodeGossipUpdate(news))
   }
 
-  #remember(store: StoreId, memory: StartHistory): void {
+  #saveStartHistory(store: StoreId, memory: StartHistory): void {
     const before = this.#startHistories.get(store)
     this.#startHistories.set(store, memory)
     if (before?.boot === memory.boot) {
-      this.#dirty.add(store)
+      this.#unsavedMembers.add(store)
       return
     }
     this.#save(store)
@@ -447,7 +447,7 @@ export class Members {
 
   /** Buffers the member's state for writing. The caller must commit or flush afterwards. */
   #save(store: StoreId): void {
-    this.#dirty.delete(store)
+    this.#unsavedMembers.delete(store)
     if (this.roster.isRemoved(store)) return
     this.#deps.disk.putMember(store, {
       record: this.roster.get(store),

@@ -29,16 +29,16 @@ import {
 } from './options.ts'
 import { Peers } from './peers.ts'
 import { appendStart, MembershipDisk } from './persistence.ts'
-import { MAINTENANCE, quorumOf, scaleByHealth, TIMINGS, Ticker, type Timings } from './timings.ts'
+import { MAINTENANCE_INTERVALS, quorumOf, scaleByHealth, TIMINGS, Ticker, type Timings } from './timings.ts'
 import type { MemberRecord, MemberView, StoreId } from './view.ts'
 
-const NO_VIEW = '0'.repeat(16)
+const NO_VIEW_ID = '0'.repeat(16)
 const SHUTDOWN_FANOUT = 8
 
 export class Membership {
   readonly #ports: MembershipPorts
   readonly #options: MembershipOptions
-  readonly #calls: HostNotifier
+  readonly #hostNotifier: HostNotifier
   readonly #self: MembershipSelf
   readonly #timings: Timings
   readonly #disk: MembershipDisk
@@ -50,15 +50,15 @@ export class Membership {
   #soloBootstrapper: SoloBootstrapper | undefined
   #mesh: BootstrapDecision | undefined
   #admitted = false
-  #exclusion: 'REMOVED' | 'STORE_ROLLED_BACK' | undefined
+  #exclusionReason: 'REMOVED' | 'STORE_ROLLED_BACK' | undefined
   #state: 'new' | 'running' | 'stopped' = 'new'
   readonly #ticker: Ticker
   #nextGossipAt = 0
-  #nextSlowTickAt = 0
+  #nextMaintenanceAt = 0
   #flushAt = 0
   #nextAwayPingAt = 0
   #view: MemberView | undefined
-  #adopting = false
+  #isJoiningMesh = false
   #leaving = false
 
   constructor(
@@ -72,7 +72,7 @@ export class Membership {
     this.#ports = ports
     this.#options = options
     this.#self = self
-    this.#calls = new HostNotifier(ports.clock, host)
+    this.#hostNotifier = new HostNotifier(ports.clock, host)
     this.#timings = TIMINGS[options.profile]
     this.#disk = new MembershipDisk(ports.store, error => this.#fail(error))
     this.#peers = new Peers(ports.network)
@@ -80,19 +80,22 @@ export class Membership {
     this.#ticker = new Ticker(ports.clock, this.#timings.beatMs, {
       isBusy: () => this.#isBusy,
       nextAt: () =>
-        Math.min(this.#nextSlowTickAt + MAINTENANCE.slackMs, this.#loadedMembers().detector.nextProbeAt),
-      tick: (now, late) => this.#guard(() => this.#tick(now, late)),
+        Math.min(
+          this.#nextMaintenanceAt + MAINTENANCE_INTERVALS.slackMs,
+          this.#loadedMembers().detector.nextProbeAt,
+        ),
+      tick: (now, late) => this.#runOrFail(() => this.#tick(now, late)),
     })
   }
 
   /** Network event handlers. Before `start`, connections are recorded and frames are dropped. */
   readonly events: NetworkEvents = {
-    connected: (node, address) => this.#guard(() => this.#onConnected(node, address)),
-    disconnected: (node, why) => this.#guard(() => this.#onDisconnected(node, why)),
-    dialFailed: (address, why) => this.#guard(() => this.#onDialFailed(address, why)),
+    connected: (node, address) => this.#runOrFail(() => this.#onConnected(node, address)),
+    disconnected: (node, why) => this.#runOrFail(() => this.#onDisconnected(node, why)),
+    dialFailed: (address, why) => this.#runOrFail(() => this.#onDialFailed(address, why)),
     frame: (node, channel, frame) => {
       if (channel !== 'liveness' || this.#state !== 'running') return
-      this.#guard(() => this.#gossip.receive(node, frame, this.#now()))
+      this.#runOrFail(() => this.#gossip.receive(node, frame, this.#now()))
     },
     drained: () => {},
   }
@@ -108,7 +111,7 @@ export class Membership {
     this.#members = members
     this.#mesh = stored.mesh
     this.#disk.putStarts(starts)
-    if (members.roster.isRemoved(this.#self.store)) this.#exclusion = 'REMOVED'
+    if (members.roster.isRemoved(this.#self.store)) this.#exclusionReason = 'REMOVED'
     else if (stored.mesh !== undefined && members.roster.has(this.#self.store)) {
       members.addSelf()
       this.#admitted = true
@@ -118,11 +121,11 @@ export class Membership {
     this.#handshake = new Handshake(this.#context(), starts)
     this.#state = 'running'
     this.#startBootstrap(stored.founding, this.#now())
-    this.#slowTick(this.#now())
+    this.#runMaintenance(this.#now())
     for (const peer of this.#peers.all) this.#handshake.sendHello(peer, this.#now())
-    if (this.#admitted) this.#announce()
-    else if (this.#exclusion !== undefined)
-      this.#calls.refused(this.#exclusion, removedReason(this.#self.store))
+    if (this.#admitted) this.#notifyJoined()
+    else if (this.#exclusionReason !== undefined)
+      this.#hostNotifier.refused(this.#exclusionReason, removedReason(this.#self.store))
     this.#ticker.start()
   }
 
@@ -135,7 +138,7 @@ export class Membership {
     this.#ticker.stop()
     if (ran) this.#members?.flush()
     await this.#disk.close()
-    this.#calls.end()
+    this.#hostNotifier.end()
   }
 
   /** Removes this member from all replica sets before it leaves, so that peers copy its data. This cannot be undone. */
@@ -173,7 +176,7 @@ export class Membership {
   /** The current view id; zeros before there is a mesh. */
   get viewId(): string {
     const mesh = this.#mesh
-    if (mesh === undefined || this.#members === undefined) return NO_VIEW
+    if (mesh === undefined || this.#members === undefined) return NO_VIEW_ID
     return this.#members.roster.hash(mesh.ranges, mesh.replicas)
   }
 
@@ -285,11 +288,11 @@ export class Membership {
         this.#gossip.gossip()
       }
     }
-    if (now >= this.#nextSlowTickAt) this.#slowTick(now)
+    if (now >= this.#nextMaintenanceAt) this.#runMaintenance(now)
   }
 
-  #slowTick(now: number): void {
-    this.#nextSlowTickAt = now + MAINTENANCE.beatMs
+  #runMaintenance(now: number): void {
+    this.#nextMaintenanceAt = now + MAINTENANCE_INTERVALS.beatMs
     const members = this.#loadedMembers()
     this.#dial(now)
     if (!this.#admitted) return
@@ -298,17 +301,17 @@ export class Membership {
       this.#mesh?.isKeptOnce === true ? Number.POSITIVE_INFINITY : this.#options.goneAfterMs,
     )
     if (now >= this.#flushAt) {
-      this.#flushAt = now + MAINTENANCE.flushMs
+      this.#flushAt = now + MAINTENANCE_INTERVALS.flushMs
       members.flush()
     }
     if (now < this.#nextAwayPingAt) return
     this.#nextAwayPingAt = now + scaleByHealth(5 * this.#timings.probeMs, members.detector.health)
-    this.#gossip.pingAway()
+    this.#gossip.pingNonLiveMember()
   }
 
   #dial(now: number): void {
     const members = this.#loadedMembers()
-    const dials = this.#exclusion === undefined
+    const dials = this.#exclusionReason === undefined
     const founders = this.#mesh === undefined ? (this.#bootstrapper?.addresses ?? []) : []
     this.#peers.dial(
       {
@@ -331,10 +334,10 @@ export class Membership {
     const gossip = this.#gossip
     return new Members(deps, own, {
       now: () => this.#now(),
-      changed: () => this.#changed(),
+      changed: () => this.#onViewChanged(),
       updateQueued: () => this.#ticker.reschedule(),
-      suspected: store => this.#calls.later(host => host.suspected(store)),
-      refuted: store => this.#calls.later(host => host.refuted(store)),
+      suspected: store => this.#hostNotifier.later(host => host.suspected(store)),
+      refuted: store => this.#hostNotifier.later(host => host.refuted(store)),
       rolledBack: reason => this.#exclude('STORE_ROLLED_BACK', reason),
       removed: () => this.#exclude('REMOVED', removedReason(this.#self.store)),
       sendUrgent: news => gossip.sendUrgent(news, this.#timings.gossipFanout),
@@ -364,12 +367,12 @@ export class Membership {
       mesh: () => this.#mesh,
       meshId: () => this.#mesh?.meshId,
       isAdmitted: () => this.#admitted,
-      mayEnter: () => this.#exclusion === undefined,
+      mayEnter: () => this.#exclusionReason === undefined,
       viewId: () => this.viewId,
       send: (node, message) => this.#gossip.send(node, message),
       sendState: (peer, want, now) => this.#gossip.sendState(peer, want, now),
       commit: after => this.#disk.commit(after),
-      adopt: (mesh, records) => this.#adopt(mesh, records),
+      adopt: (mesh, records) => this.#joinMesh(mesh, records),
       onRejected: (code, reason) => this.#onRejection(code, reason),
     }
   }
@@ -380,7 +383,8 @@ export class Membership {
    * no peer.
    */
   #startBootstrap(state: BootstrapState | undefined, now: number): void {
-    if (this.#mesh !== undefined || this.#exclusion !== undefined || this.#options.role !== 'node') return
+    if (this.#mesh !== undefined || this.#exclusionReason !== undefined || this.#options.role !== 'node')
+      return
     const { join, ranges, replicas, isAdoptable, foundsAlone } = this.#options
     const [members, timings, context] = [this.#loadedMembers(), this.#timings, this.#context()]
     const search = new MeshSearch(context, { join, timings }, now)
@@ -398,15 +402,15 @@ export class Membership {
     if (expect === undefined) return
     if (state !== undefined && state.expect !== expect) {
       const reason = `this node was first started with mesh.expect ${state.expect}, but the option is now ${expect}. Restore the old value, or start with an empty data directory`
-      this.#calls.refused('EXPECT_DIFFERS', reason)
+      this.#hostNotifier.refused('EXPECT_DIFFERS', reason)
       return
     }
     this.#bootstrapper = new Bootstrapper(
       { ...context, members, disk: this.#disk, search },
       { self: this.#self.store, expect, ranges, replicas, isAdoptable, timings, seeded: join.length > 0 },
       {
-        decided: value => this.#adopt(value, value.founders),
-        refused: (code, reason) => this.#calls.refused(code, reason),
+        decided: value => this.#joinMesh(value, value.founders),
+        refused: (code, reason) => this.#hostNotifier.refused(code, reason),
       },
       state,
       now,
@@ -417,61 +421,61 @@ export class Membership {
     // Stop participating in any other bootstrap.
     this.#bootstrapper = this.#soloBootstrapper = undefined
     const mesh = soloBootstrapDecision(this.#ports.random, this.#loadedMembers().own, this.#options)
-    this.#adopt(mesh, mesh.founders)
+    this.#joinMesh(mesh, mesh.founders)
   }
 
   /**
    * Joins the given mesh. The bootstrap decision and the roster are synced in one batch before this node acts as a
    * member.
    */
-  #adopt(mesh: BootstrapDecision, records: readonly MemberRecord[]): void {
-    if (this.#admitted || this.#adopting || this.#exclusion !== undefined) return
+  #joinMesh(mesh: BootstrapDecision, records: readonly MemberRecord[]): void {
+    if (this.#admitted || this.#isJoiningMesh || this.#exclusionReason !== undefined) return
     const members = this.#loadedMembers()
     // If this member is not among the founders, it asks them for admission later.
     const within = records.some(({ store }) => store === this.#self.store)
-    this.#adopting = true
+    this.#isJoiningMesh = true
     this.#disk.putMesh(mesh)
     if (within) members.addSelf()
     for (const record of records) members.merge(record)
     this.#disk.commit(() => {
-      this.#adopting = false
+      this.#isJoiningMesh = false
       this.#mesh = mesh
       this.#bootstrapper = this.#soloBootstrapper = undefined
-      if (!within || this.#exclusion !== undefined) return
+      if (!within || this.#exclusionReason !== undefined) return
       this.#admitted = true
-      this.#announce()
+      this.#notifyJoined()
       // The hello announces the mesh to waiting peers, so that they can join.
       for (const peer of this.#peers.all) this.#handshake?.sendHello(peer, this.#now())
     })
   }
 
-  #announce(): void {
+  #notifyJoined(): void {
     const mesh = this.#mesh as BootstrapDecision
     const { meshId, ranges, replicas } = mesh
-    this.#calls.later(host => host.founded({ meshId, ranges, replicas }))
-    this.#changed()
+    this.#hostNotifier.later(host => host.founded({ meshId, ranges, replicas }))
+    this.#onViewChanged()
   }
 
   #onRejection(code: RejectionCode, reason: string): void {
     if (code === 'STORE_ROLLED_BACK' || code === 'REMOVED') this.#exclude(code, reason)
     else if (code === 'TOO_MANY_FRESH') this.#bootstrapper?.stop(reason)
-    else this.#calls.refused(code, reason)
+    else this.#hostNotifier.refused(code, reason)
   }
 
   /** Ends this node's membership. It gives up all ownership, and can return only with a new member ID. */
   #exclude(code: 'REMOVED' | 'STORE_ROLLED_BACK', reason: string): void {
-    if (this.#exclusion !== undefined) return
-    this.#exclusion = code
+    if (this.#exclusionReason !== undefined) return
+    this.#exclusionReason = code
     this.#admitted = false
     this.#bootstrapper = undefined
-    this.#changed()
-    if (code === 'STORE_ROLLED_BACK') this.#calls.later(host => host.rolledBack(reason))
-    else if (!this.#leaving) this.#calls.refused(code, reason)
+    this.#onViewChanged()
+    if (code === 'STORE_ROLLED_BACK') this.#hostNotifier.later(host => host.rolledBack(reason))
+    else if (!this.#leaving) this.#hostNotifier.refused(code, reason)
   }
 
-  #changed(): void {
+  #onViewChanged(): void {
     this.#view = undefined
-    this.#calls.viewMayHaveChanged(() =>
+    this.#hostNotifier.viewMayHaveChanged(() =>
       this.#mesh === undefined ? undefined : { view: this.view, admitted: this.#admitted },
     )
   }
@@ -487,7 +491,7 @@ export class Membership {
   }
 
   /** Runs `act`. If it throws, stops the membership protocol and notifies the host. */
-  #guard(act: () => void): void {
+  #runOrFail(act: () => void): void {
     try {
       act()
       this.#ticker.reschedule()
@@ -501,7 +505,7 @@ export class Membership {
     this.#state = 'stopped'
     this.#ticker.stop()
     this.#admitted = false
-    this.#calls.end(error)
+    this.#hostNotifier.end(error)
   }
 
   #assertMember(): void {

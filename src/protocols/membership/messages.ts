@@ -32,14 +32,14 @@ import { ADDRESSES_MAX, addresses, counter, GOSSIP_UPDATE, record, startId, stor
 
 export const FRAME_BYTES_MAX = 64 * 1024
 /** Maximum `mesh.expect`. A bootstrap decision with this many maximum-size records fits in one frame. */
-export const EXPECT_MAX = 48
-export const STARTS_MAX = 16
+export const EXPECTED_MEMBERS_MAX = 48
+export const START_HISTORY_LENGTH_MAX = 16
 export const UPDATES_PER_FRAME_MAX = 64
-export const RECORDS_MAX = 512
-export const MARKS_MAX = 1024
+export const RECORDS_PER_FRAME_MAX = 512
+export const REMOVAL_MARKERS_PER_FRAME_MAX = 1024
 const REASON_LENGTH_MAX = 255
 const REPLICAS_MAX = 16
-const NO_MESH = '0'.repeat(32)
+const NO_MESH_ID = '0'.repeat(32)
 const VERSION = 1
 
 /**
@@ -58,9 +58,9 @@ export type RejectionCode = (typeof REJECTION_CODES)[number]
 
 const meshId = hex(16)
 const viewId = hex(8)
-const expect = upTo(EXPECT_MAX)
-const records = list(record, RECORDS_MAX)
-const seen = list(store, EXPECT_MAX + 1)
+const expect = upTo(EXPECTED_MEMBERS_MAX)
+const records = list(record, RECORDS_PER_FRAME_MAX)
+const seen = list(store, EXPECTED_MEMBERS_MAX + 1)
 const ballot: Layout<Ballot> = struct({ counter, store })
 
 /**
@@ -68,17 +68,20 @@ const ballot: Layout<Ballot> = struct({ counter, store })
  */
 const founding = mapped(
   struct({
-    meshId: checked(meshId, id => id !== NO_MESH, 'a mesh configuration without a mesh id'),
+    meshId: checked(meshId, id => id !== NO_MESH_ID, 'a mesh configuration without a mesh id'),
     expect,
     ranges: checked(upTo(RANGES_MAX), ranges => ranges > 0, 'a mesh configuration with zero hash ranges'),
     replicas: upTo(REPLICAS_MAX),
-    founders: list(record, EXPECT_MAX),
+    founders: list(record, EXPECTED_MEMBERS_MAX),
   }),
   (value): BootstrapDecision => (value.replicas === 0 ? { ...value, replicas: 1, isKeptOnce: true } : value),
   value => (value.isKeptOnce === true ? { ...value, replicas: 0 } : value),
 )
 
-const FRESH_PEER = struct({ store, addresses: clipped(addresses, all => all.slice(0, ADDRESSES_MAX)) })
+const BOOTSTRAP_PEER_LAYOUT = struct({
+  store,
+  addresses: clipped(addresses, all => all.slice(0, ADDRESSES_MAX)),
+})
 
 const HELLO = struct(
   flags({
@@ -95,16 +98,16 @@ const HELLO = struct(
     record,
     startSeq: varuint,
     journalSeq: varuint,
-    starts: list(struct({ boot: counter, startId }), STARTS_MAX),
+    starts: list(struct({ boot: counter, startId }), START_HISTORY_LENGTH_MAX),
     /** The sender's `mesh.expect`, or 0 if it is not participating in a bootstrap. */
     expect,
     viewId,
     /** Before bootstrap, the other new members that the sender knows. */
-    fresh: list(FRESH_PEER, EXPECT_MAX + 1),
+    fresh: list(BOOTSTRAP_PEER_LAYOUT, EXPECTED_MEMBERS_MAX + 1),
   },
 )
 
-function frameWith<N>(update: Layout<N>) {
+function frameLayoutWith<N>(update: Layout<N>) {
   const news = list(update, UPDATES_PER_FRAME_MAX)
   const messages = {
     hello: HELLO,
@@ -124,7 +127,7 @@ function frameWith<N>(update: Layout<N>) {
     nack: { seq: varuint },
     news: { news },
     /** One chunk of a full state, with records and removal markers. `want` requests the receiver's state. */
-    state: { want: bool, records, marks: list(store, MARKS_MAX) },
+    state: { want: bool, records, marks: list(store, REMOVAL_MARKERS_PER_FRAME_MAX) },
     prepare: { ballot, expect, seen },
     promise: { ballot, accepted: optional(struct({ ballot, value: founding })), seen },
     accept: { ballot, value: founding, seen },
@@ -140,16 +143,16 @@ function frameWith<N>(update: Layout<N>) {
   )
 }
 
-const RECEIVED = frameWith(GOSSIP_UPDATE)
+const INCOMING_FRAME_LAYOUT = frameLayoutWith(GOSSIP_UPDATE)
 /** Outgoing frames take pre-encoded updates, because each update is sent many times. */
-const SENT = frameWith(rest)
+const OUTGOING_FRAME_LAYOUT = frameLayoutWith(rest)
 
 type MessageOf<Frame> = Frame extends unknown ? Omit<Frame, 'from'> : never
-export type MembershipMessage = MessageOf<ValueOf<typeof RECEIVED>>
-export type OutgoingMessage = MessageOf<ValueOf<typeof SENT>>
+export type MembershipMessage = MessageOf<ValueOf<typeof INCOMING_FRAME_LAYOUT>>
+export type OutgoingMessage = MessageOf<ValueOf<typeof OUTGOING_FRAME_LAYOUT>>
 export type MemberHello = Extract<MembershipMessage, { readonly type: 'hello' }>
 export type MemberRole = MemberHello['role']
-export type FreshPeer = ValueOf<typeof FRESH_PEER>
+export type BootstrapPeer = ValueOf<typeof BOOTSTRAP_PEER_LAYOUT>
 
 export interface Envelope {
   readonly meshId: string | undefined
@@ -162,12 +165,12 @@ export function encodeMessage(
   startId: string,
   message: OutgoingMessage,
 ): Uint8Array {
-  return encode(SENT, { from: { meshId: meshId ?? NO_MESH, startId }, ...message })
+  return encode(OUTGOING_FRAME_LAYOUT, { from: { meshId: meshId ?? NO_MESH_ID, startId }, ...message })
 }
 
 /** Decodes a membership frame into its sender's IDs and its message. Throws CorruptBytes. */
 export function decodeMessage(frame: Uint8Array): Envelope {
   if (frame.length > FRAME_BYTES_MAX) throw new CorruptBytes(`a frame of ${frame.length} bytes`)
-  const { from, ...message } = decode(RECEIVED, frame)
-  return { meshId: from.meshId === NO_MESH ? undefined : from.meshId, startId: from.startId, message }
+  const { from, ...message } = decode(INCOMING_FRAME_LAYOUT, frame)
+  return { meshId: from.meshId === NO_MESH_ID ? undefined : from.meshId, startId: from.startId, message }
 }

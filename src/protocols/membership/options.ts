@@ -6,7 +6,7 @@ import type { Network } from '../../ports/network.ts'
 import type { Random } from '../../ports/random.ts'
 import type { Store } from '../../ports/store.ts'
 import { ADDRESS_LENGTH_MAX, WEIGHT_MAX, ZONE_LENGTH_MAX } from './member-codec.ts'
-import { EXPECT_MAX, type MemberRole, type RejectionCode } from './messages.ts'
+import { EXPECTED_MEMBERS_MAX, type MemberRole, type RejectionCode } from './messages.ts'
 import type { TimingProfile } from './timings.ts'
 import type { MemberRecord, MemberView, StoreId } from './view.ts'
 
@@ -171,8 +171,8 @@ export interface MembershipHost {
 
 export function checkOptions(options: MembershipOptions): void {
   const { expect, zone, weight, replicas, ranges, join } = options
-  if (expect !== undefined && !(Number.isInteger(expect) && expect >= 1 && expect <= EXPECT_MAX)) {
-    throw invalid('expect', `an integer from 1 to ${EXPECT_MAX}`, expect)
+  if (expect !== undefined && !(Number.isInteger(expect) && expect >= 1 && expect <= EXPECTED_MEMBERS_MAX)) {
+    throw invalid('expect', `an integer from 1 to ${EXPECTED_MEMBERS_MAX}`, expect)
   }
   if (!/^[\x20-\x7e]*$/.test(zone) || zone.length > ZONE_LENGTH_MAX) {
     throw invalid('zone', `up to ${ZONE_LENGTH_MAX} ASCII characters`, zone)

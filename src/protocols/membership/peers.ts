@@ -11,7 +11,7 @@ import type { MemberRecord, StoreId } from './view.ts'
 /** How long an address of another mesh is not dialled. */
 const OTHER_MESH_BACKOFF_MS = 600_000
 /** Maximum tracked addresses of other meshes, and maximum tracked disconnection times. */
-const TRACKED_MAX = 4096
+const TRACKED_PEERS_MAX = 4096
 
 export interface ConnectedPeer {
   readonly node: string
@@ -34,10 +34,10 @@ export class Peers {
   readonly #byStore = new Map<StoreId, ConnectedPeer>()
   /** Peers whose handshake may be incomplete. The `handshaking` getter removes the completed ones lazily. */
   readonly #handshaking = new Set<ConnectedPeer>()
-  readonly #dialled = new Set<string>()
+  readonly #dialledAddresses = new Set<string>()
   /** Addresses of another mesh, and until when they are not dialled. They expire, as addresses move. */
-  readonly #foreign = new Map<string, number>()
-  readonly #lostAt = new Map<string, number>()
+  readonly #otherMeshAddresses = new Map<string, number>()
+  readonly #disconnectedAtByNode = new Map<string, number>()
 
   constructor(network: Pick<Network, 'self' | 'connect' | 'forget'>) {
     this.#network = network
@@ -86,7 +86,7 @@ export class Peers {
     }
     this.#byNode.set(node, peer)
     this.#handshaking.add(peer)
-    this.#lostAt.delete(node)
+    this.#disconnectedAtByNode.delete(node)
     return peer
   }
 
@@ -97,7 +97,8 @@ export class Peers {
     this.#byNode.delete(node)
     this.#handshaking.delete(peer)
     // Skip clients. They use new IDs all the time, send no hello and are never dialed.
-    if (peer.hello !== undefined && this.#lostAt.size < TRACKED_MAX) this.#lostAt.set(node, now)
+    if (peer.hello !== undefined && this.#disconnectedAtByNode.size < TRACKED_PEERS_MAX)
+      this.#disconnectedAtByNode.set(node, now)
     const store = peer.hello?.record.store
     if (store !== undefined && this.#byStore.get(store) === peer) this.#byStore.delete(store)
     return store
@@ -113,7 +114,8 @@ export class Peers {
 
   /** Stops dialing an address for a while, because it belongs to another mesh. */
   foreign(address: string, now: number): void {
-    if (this.#foreign.size < TRACKED_MAX) this.#foreign.set(address, now + OTHER_MESH_BACKOFF_MS)
+    if (this.#otherMeshAddresses.size < TRACKED_PEERS_MAX)
+      this.#otherMeshAddresses.set(address, now + OTHER_MESH_BACKOFF_MS)
   }
 
   /** Counts the peers that have sent a hello but are not members. `strangersMax` limits this number. */
@@ -133,18 +135,18 @@ export class Peers {
       for (const address of member.addresses) addresses.add(address)
     }
     for (const own of wanted.own) addresses.delete(own)
-    for (const [foreign, until] of this.#foreign) {
+    for (const [foreign, until] of this.#otherMeshAddresses) {
       if (now < until) addresses.delete(foreign)
-      else this.#foreign.delete(foreign)
+      else this.#otherMeshAddresses.delete(foreign)
     }
-    for (const address of this.#dialled) {
+    for (const address of this.#dialledAddresses) {
       if (addresses.has(address)) continue
-      this.#dialled.delete(address)
+      this.#dialledAddresses.delete(address)
       this.#network.forget(address)
     }
     for (const address of addresses) {
-      if (this.#dialled.has(address)) continue
-      this.#dialled.add(address)
+      if (this.#dialledAddresses.has(address)) continue
+      this.#dialledAddresses.add(address)
       this.#network.connect(address)
     }
   }
@@ -155,10 +157,10 @@ export class Peers {
     if (this.#network.self < node) return true
     if (this.#byNode.has(node)) return false
     if (wanted.awaitsRedial(store)) return true
-    let lostAt = this.#lostAt.get(node)
+    let lostAt = this.#disconnectedAtByNode.get(node)
     if (lostAt === undefined) {
       lostAt = now
-      this.#lostAt.set(node, now)
+      this.#disconnectedAtByNode.set(node, now)
     }
     return now - lostAt >= wanted.fallbackMs
   }

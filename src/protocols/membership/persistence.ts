@@ -15,11 +15,11 @@ import { CorruptBytes } from '../../lib/bytes.ts'
 import { parseChecksummedJson, toChecksummedJson } from '../../lib/checksum.ts'
 import type { Store, StoreOp } from '../../ports/store.ts'
 import type { BootstrapDecision, BootstrapState } from './bootstrap-paxos.ts'
-import { STARTS_MAX } from './messages.ts'
+import { START_HISTORY_LENGTH_MAX } from './messages.ts'
 import type { StartHistory } from './rollback-check.ts'
 import type { MemberRecord, StoreId } from './view.ts'
 
-export interface OwnStart {
+export interface StartupRecord {
   readonly store: StoreId
   readonly boot: number
   readonly startId: string
@@ -38,7 +38,7 @@ export interface StoredMember {
 interface StoredMembership {
   readonly mesh: BootstrapDecision | undefined
   readonly founding: BootstrapState | undefined
-  readonly starts: readonly OwnStart[]
+  readonly starts: readonly StartupRecord[]
   readonly members: ReadonlyMap<StoreId, StoredMember>
 }
 
@@ -46,28 +46,28 @@ const MEMBERSHIP_PREFIX = 0x76
 /** Key of the bootstrap decision. It exists permanently in every store that has joined a mesh. */
 export const MESH_KEY = Uint8Array.of(MEMBERSHIP_PREFIX, 0x6d)
 const BOOTSTRAP_KEY = Uint8Array.of(MEMBERSHIP_PREFIX, 0x66)
-const STARTS_KEY = Uint8Array.of(MEMBERSHIP_PREFIX, 0x73)
-const PAGE = 500
+const START_HISTORY_KEY = Uint8Array.of(MEMBERSHIP_PREFIX, 0x73)
+const PAGE_SIZE = 500
 
 export class MembershipDisk {
   readonly #store: Pick<Store, 'getMany' | 'cursor' | 'write'>
-  readonly #failed: (error: unknown) => void
+  readonly #onWriteFailed: (error: unknown) => void
   #ops: StoreOp[] = []
-  #after: Array<() => void> = []
+  #afterSyncCallbacks: Array<() => void> = []
   #writing = false
   #closed = false
-  #idle: Array<() => void> = []
+  #idleWaiters: Array<() => void> = []
   /** Reject functions of the pending `synced()` promises. Cleared when all commits are complete. */
-  #rejects: Array<(error: unknown) => void> = []
+  #pendingRejecters: Array<(error: unknown) => void> = []
 
   /** `failed` is called if a write fails. Nothing is written after that. */
   constructor(store: Pick<Store, 'getMany' | 'cursor' | 'write'>, failed: (error: unknown) => void) {
     this.#store = store
-    this.#failed = failed
+    this.#onWriteFailed = failed
   }
 
   async load(): Promise<StoredMembership> {
-    const [mesh, founding, starts] = await this.#store.getMany([MESH_KEY, BOOTSTRAP_KEY, STARTS_KEY])
+    const [mesh, founding, starts] = await this.#store.getMany([MESH_KEY, BOOTSTRAP_KEY, START_HISTORY_KEY])
     const members = new Map<StoreId, StoredMember>()
     const cursor = this.#store.cursor({
       gte: Uint8Array.of(MEMBERSHIP_PREFIX, 0x72),
@@ -75,7 +75,7 @@ export class MembershipDisk {
     })
     try {
       for (;;) {
-        const page = await cursor.next(PAGE)
+        const page = await cursor.next(PAGE_SIZE)
         if (page.length === 0) break
         for (const [key, value] of page) {
           const store = Buffer.from(key.subarray(2)).toString('hex') as StoreId
@@ -106,7 +106,7 @@ export class MembershipDisk {
       starts:
         starts === undefined
           ? []
-          : parseChecksummedJson(starts, 'the list of node starts', json => json as OwnStart[]),
+          : parseChecksummedJson(starts, 'the list of node starts', json => json as StartupRecord[]),
       members,
     }
   }
@@ -119,8 +119,8 @@ export class MembershipDisk {
     this.#put(BOOTSTRAP_KEY, state)
   }
 
-  putStarts(starts: readonly OwnStart[]): void {
-    this.#put(STARTS_KEY, starts)
+  putStarts(starts: readonly StartupRecord[]): void {
+    this.#put(START_HISTORY_KEY, starts)
   }
 
   putMember(store: StoreId, stored: StoredMember): void {
@@ -130,7 +130,7 @@ export class MembershipDisk {
   /** Syncs the buffered writes, then calls `after`. */
   commit(after?: () => void): void {
     if (this.#closed) return
-    if (after !== undefined) this.#after.push(after)
+    if (after !== undefined) this.#afterSyncCallbacks.push(after)
     void this.#write()
   }
 
@@ -138,7 +138,7 @@ export class MembershipDisk {
   synced(): Promise<void> {
     return new Promise((resolve, reject) => {
       if (this.#closed) return reject(new CarillonError('CLOSED', 'The node has stopped.'))
-      this.#rejects.push(reject)
+      this.#pendingRejecters.push(reject)
       this.commit(resolve)
     })
   }
@@ -151,7 +151,7 @@ export class MembershipDisk {
   /** Allows no further commit; resolves when the current write is done. */
   async close(): Promise<void> {
     this.#closed = true
-    if (this.#writing) await new Promise<void>(resolve => this.#idle.push(resolve))
+    if (this.#writing) await new Promise<void>(resolve => this.#idleWaiters.push(resolve))
   }
 
   #put(key: Uint8Array, value: unknown): void {
@@ -162,33 +162,36 @@ export class MembershipDisk {
     if (this.#writing) return
     this.#writing = true
     try {
-      while (this.#ops.length > 0 || this.#after.length > 0) {
+      while (this.#ops.length > 0 || this.#afterSyncCallbacks.length > 0) {
         // Yield first, so that all changes of this turn go into one atomic batch.
         await Promise.resolve()
         const ops = this.#ops
-        const after = this.#after
+        const after = this.#afterSyncCallbacks
         this.#ops = []
-        this.#after = []
+        this.#afterSyncCallbacks = []
         // If there are no operations, an earlier batch has already synced the data that these callbacks wait for.
         if (ops.length > 0) await this.#store.write(ops, { sync: true })
         if (!this.#closed) for (const callback of after) callback()
-        if (this.#after.length === 0) this.#rejects = []
+        if (this.#afterSyncCallbacks.length === 0) this.#pendingRejecters = []
       }
     } catch (error) {
       this.#closed = true
-      for (const reject of this.#rejects.splice(0)) reject(error)
-      this.#failed(error)
+      for (const reject of this.#pendingRejecters.splice(0)) reject(error)
+      this.#onWriteFailed(error)
     } finally {
       this.#writing = false
-      for (const resolve of this.#idle.splice(0)) resolve()
+      for (const resolve of this.#idleWaiters.splice(0)) resolve()
     }
   }
 }
 
 /** Returns this member's most recent starts, oldest first, with the given start appended. */
-export function appendStart(stored: readonly OwnStart[], { store, boot, startId }: OwnStart): OwnStart[] {
+export function appendStart(
+  stored: readonly StartupRecord[],
+  { store, boot, startId }: StartupRecord,
+): StartupRecord[] {
   const own = stored.filter(start => start.store === store && start.boot !== boot)
-  return [...own, { store, boot, startId }].slice(-STARTS_MAX)
+  return [...own, { store, boot, startId }].slice(-START_HISTORY_LENGTH_MAX)
 }
 
 function memberKey(store: StoreId): Uint8Array {

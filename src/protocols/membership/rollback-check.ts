@@ -28,12 +28,12 @@ export interface StartClaim {
   readonly starts: readonly { readonly boot: number; readonly startId: string }[]
 }
 
-type StartVerdict =
+type RollbackCheckResult =
   | { readonly ok: true; readonly memory: StartHistory; readonly changed: boolean }
   | { readonly ok: false; readonly why: string }
 
 /** Checks a claimed start against the member's known history. If it is valid, returns the updated history. */
-export function checkRollback(memory: StartHistory | undefined, claim: StartClaim): StartVerdict {
+export function checkRollback(memory: StartHistory | undefined, claim: StartClaim): RollbackCheckResult {
   const { boot, startId, startSeq, journalSeq } = claim
   if (memory === undefined) return { ok: true, memory: { boot, startId, journalSeq }, changed: true }
   if (boot < memory.boot)
@@ -69,6 +69,6 @@ export function checkRollback(memory: StartHistory | undefined, claim: StartClai
 }
 
 /** Updates the history with the sequence number from a ping. Lower numbers and other boots are ignored. */
-export function withSequence(memory: StartHistory, boot: number, journalSeq: number): StartHistory {
+export function withJournalSeq(memory: StartHistory, boot: number, journalSeq: number): StartHistory {
   return boot !== memory.boot || journalSeq <= memory.journalSeq ? memory : { ...memory, journalSeq }
 }

@@ -9,8 +9,8 @@
 
 import { invariant } from '../../errors.ts'
 import {
-  joinRecords,
   type MemberRecord,
+  newerRecordOf,
   type StoreId,
   type ViewHash,
   ViewHasher,
@@ -77,7 +77,7 @@ export class Roster {
     if (before === undefined && this.#records.size >= this.#limits.membersMax) return false
     // Fast path: most incoming records are already known.
     if (before !== undefined && sameRecord(record, before)) return false
-    const after = before === undefined ? record : joinRecords(before, record)
+    const after = before === undefined ? record : newerRecordOf(before, record)
     if (after === before) return false
     this.#put(before, after)
     return { before }

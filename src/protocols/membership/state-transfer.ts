@@ -3,7 +3,7 @@
  * delays convergence. A new member must first assemble a complete view (`WelcomeAssembler`).
  */
 
-import { MARKS_MAX, type MembershipMessage, RECORDS_MAX } from './messages.ts'
+import { type MembershipMessage, RECORDS_PER_FRAME_MAX, REMOVAL_MARKERS_PER_FRAME_MAX } from './messages.ts'
 import type { MemberRecord, StoreId } from './view.ts'
 
 interface StateChunk {
@@ -36,8 +36,11 @@ export function stateChunks(
     return next
   }
   for (const record of records)
-    chunkWithSpace(bytesOf(record), chunk => chunk.records.length >= RECORDS_MAX).records.push(record)
-  for (const mark of marks) chunkWithSpace(16, chunk => chunk.marks.length >= MARKS_MAX).marks.push(mark)
+    chunkWithSpace(bytesOf(record), chunk => chunk.records.length >= RECORDS_PER_FRAME_MAX).records.push(
+      record,
+    )
+  for (const mark of marks)
+    chunkWithSpace(16, chunk => chunk.marks.length >= REMOVAL_MARKERS_PER_FRAME_MAX).marks.push(mark)
   return chunks
 }
 
@@ -49,26 +52,26 @@ function bytesOf({ node, zone, addresses }: MemberRecord): number {
 type WelcomePart = Pick<Extract<MembershipMessage, { type: 'welcome' }>, 'viewId' | 'stores' | 'records'>
 
 /** Maximum partial views retained. Several members with different views may welcome a new member concurrently. */
-const VIEWS_MAX = 8
+const PARTIAL_VIEWS_MAX = 8
 
 /**
  * Assembles a new member's first view from `welcome` frames. Each frame has a view ID and a member count. Equal IDs
  * mean equal views, so frames from different senders can be combined. The number and size of partial views are bounded.
  */
 export class WelcomeAssembler {
-  readonly #storesMax: number
+  readonly #membersMax: number
   /** Partial views by ID, with the most recently updated last. */
   readonly #views = new Map<string, Map<StoreId, MemberRecord>>()
 
   constructor(storesMax: number) {
-    this.#storesMax = storesMax
+    this.#membersMax = storesMax
   }
 
   /** Adds a chunk. Returns the view's records once they are complete, and undefined until then. */
   addChunk({ viewId, stores, records }: WelcomePart): readonly MemberRecord[] | undefined {
     const known = this.#views.get(viewId) ?? new Map<StoreId, MemberRecord>()
     this.#views.delete(viewId)
-    if (stores > this.#storesMax || records.length > stores) return undefined
+    if (stores > this.#membersMax || records.length > stores) return undefined
     this.#views.set(viewId, known)
     for (const record of records) known.set(record.store, record)
     if (known.size >= stores) {
@@ -76,7 +79,7 @@ export class WelcomeAssembler {
       return [...known.values()]
     }
     const [oldest] = this.#views.keys()
-    if (this.#views.size > VIEWS_MAX && oldest !== undefined) this.#views.delete(oldest)
+    if (this.#views.size > PARTIAL_VIEWS_MAX && oldest !== undefined) this.#views.delete(oldest)
     return undefined
   }
 }

@@ -7,7 +7,7 @@
 
 import {
   confirmationsWanted,
-  ownFailuresCount,
+  countsOwnProbeFailures,
   suspicionMs,
   suspicionMsMax,
   suspicionMsMin,
@@ -27,11 +27,11 @@ export class Suspicion {
   readonly #confirmations = new Set<StoreId>()
   #startedAt: number
   /** Members that this node has asked to probe the suspect. */
-  readonly #helpers = new Set<StoreId>()
+  readonly #askedProbers = new Set<StoreId>()
   /** Times of the extra indirect probes of the suspect. */
   #indirectProbeTimes: number[] = []
   /** When this node's own probe failed, or undefined if only other members suspect the member. */
-  #ownAt: number | undefined
+  #ownProbeFailedAt: number | undefined
 
   constructor(options: SuspicionOptions) {
     this.boot = options.boot
@@ -44,7 +44,7 @@ export class Suspicion {
   }
 
   get isOwn(): boolean {
-    return this.#ownAt !== undefined
+    return this.#ownProbeFailedAt !== undefined
   }
 
   /** Adds a confirmation. Returns false if it is a duplicate or the limit is reached. */
@@ -55,15 +55,15 @@ export class Suspicion {
   }
 
   confirmOwn(self: StoreId, now: number): boolean {
-    if (this.#ownAt !== undefined) return false
-    this.#ownAt = now
+    if (this.#ownProbeFailedAt !== undefined) return false
+    this.#ownProbeFailedAt = now
     this.#confirmations.add(self)
     return true
   }
 
   /** Withdraws this node's confirmation. Returns true if no confirmation remains. */
   withdraw(self: StoreId): boolean {
-    this.#ownAt = undefined
+    this.#ownProbeFailedAt = undefined
     this.#confirmations.delete(self)
     return this.#confirmations.size === 0
   }
@@ -79,29 +79,29 @@ export class Suspicion {
   }
 
   addHelper(helper: StoreId): void {
-    this.#helpers.add(helper)
+    this.#askedProbers.add(helper)
   }
 
   /**
    * Returns true if the member is worth asking to ping the suspect, because it does not suspect it too and has not been
    * asked yet.
    */
-  mayHelp(store: StoreId): boolean {
-    return !this.#confirmations.has(store) && !this.#helpers.has(store)
+  isUsefulProber(store: StoreId): boolean {
+    return !this.#confirmations.has(store) && !this.#askedProbers.has(store)
   }
 
   /** Extends all deadlines after a local pause of `ms`. */
   postpone(ms: number): void {
     this.#startedAt += ms
-    if (this.#ownAt !== undefined) this.#ownAt += ms
+    if (this.#ownProbeFailedAt !== undefined) this.#ownProbeFailedAt += ms
     this.#indirectProbeTimes = this.#indirectProbeTimes.map(at => at + ms)
   }
 
   /** Returns the time at which the suspicion expires, given the current confirmations and `count` live members. */
   endsAt(now: number, count: number, timings: Timings): number {
     let confirmations = Math.max(0, this.#confirmations.size - 1)
-    if (ownFailuresCount(count) && this.#ownAt !== undefined) {
-      confirmations += Math.floor(Math.max(0, now - this.#ownAt) / timings.probeMs)
+    if (countsOwnProbeFailures(count) && this.#ownProbeFailedAt !== undefined) {
+      confirmations += Math.floor(Math.max(0, now - this.#ownProbeFailedAt) / timings.probeMs)
     }
     const min = suspicionMsMin(timings, count)
     const max = suspicionMsMax(timings, count)

@@ -52,7 +52,7 @@ export interface Timings {
 }
 
 /** Intervals of infrequent maintenance. */
-export const MAINTENANCE = {
+export const MAINTENANCE_INTERVALS = {
   /** Interval for updating dial targets and marking members as `gone`. */
   beatMs: 500,
   /** In an idle mesh, maintenance may be delayed this long to share a wake-up with the next probe. */
@@ -123,7 +123,7 @@ export function suspicionMsMax(timings: Timings, count: number): number {
  * Returns true if this node's repeated probe failures count as confirmations. With three or fewer members, at most one
  * other member can confirm.
  */
-export function ownFailuresCount(count: number): boolean {
+export function countsOwnProbeFailures(count: number): boolean {
   return count <= 3
 }
 
@@ -132,7 +132,7 @@ export function ownFailuresCount(count: number): boolean {
  * members exist. With three or fewer members it is eight silent probe intervals, so one lost packet is not decisive.
  */
 export function confirmationsWanted(count: number): number {
-  return ownFailuresCount(count) ? 8 : Math.min(3, count - 2)
+  return countsOwnProbeFailures(count) ? 8 : Math.min(3, count - 2)
 }
 
 /** Returns the suspicion timeout, which falls logarithmically from `maxMs` to `minMs` as confirmations arrive. */
@@ -170,7 +170,7 @@ const REPLACED_GRACE_MS = 2000
  * Returns how long a member stays `away` before it is `gone` and its ranges move. A replaced member will not return, so
  * its wait is short.
  */
-export function goneAfter(goneAfterMs: number, isReplaced: boolean): number {
+export function delayUntilGoneMs(goneAfterMs: number, isReplaced: boolean): number {
   return isReplaced ? Math.min(goneAfterMs, REPLACED_GRACE_MS) : goneAfterMs
 }
 
@@ -207,21 +207,21 @@ interface TickerHost {
 
 export class Ticker {
   readonly #clock: Clock
-  readonly #beatMs: number
+  readonly #tickIntervalMs: number
   readonly #host: TickerHost
   readonly #earliestTimer: EarliestTimer
   #isRunning = false
 
   constructor(clock: Clock, beatMs: number, host: TickerHost) {
     this.#clock = clock
-    this.#beatMs = beatMs
+    this.#tickIntervalMs = beatMs
     this.#host = host
     this.#earliestTimer = new EarliestTimer(clock, at => this.#onTimer(at))
   }
 
   start(): void {
     this.#isRunning = true
-    this.#earliestTimer.set(this.#clock.monotonic() + this.#beatMs)
+    this.#earliestTimer.set(this.#clock.monotonic() + this.#tickIntervalMs)
   }
 
   stop(): void {
@@ -234,9 +234,9 @@ export class Ticker {
     const now = this.#clock.monotonic()
     // Do not move an overdue tick, because its lateness is the evidence of a local pause.
     if (!this.#isRunning || this.#earliestTimer.at <= now) return
-    const soonest = now + this.#beatMs
+    const soonest = now + this.#tickIntervalMs
     const next = this.#host.isBusy() ? soonest : Math.max(soonest, this.#host.nextAt())
-    if (next < this.#earliestTimer.at || next - this.#earliestTimer.at > this.#beatMs)
+    if (next < this.#earliestTimer.at || next - this.#earliestTimer.at > this.#tickIntervalMs)
       this.#earliestTimer.set(next)
   }
 

@@ -72,7 +72,7 @@ function compareRecords(a: MemberRecord, b: MemberRecord): number {
 }
 
 /** Returns the later of two records of the same member. */
-export function joinRecords(a: MemberRecord, b: MemberRecord): MemberRecord {
+export function newerRecordOf(a: MemberRecord, b: MemberRecord): MemberRecord {
   return compareRecords(a, b) >= 0 ? a : b
 }
 

@@ -19,7 +19,7 @@ import type { VersionVector } from './version-vector.ts'
 export type AckLevel = 'any' | 'up' | 'majority' | 'all'
 
 /** Called with the number of replicas that have the change. */
-export type Acknowledged = (copies: number) => void
+export type AckCallback = (copies: number) => void
 
 /**
  * Returns the default acknowledgement level, normally `majority`. A mesh of two waits for all live replicas (`up`)
@@ -43,7 +43,7 @@ export interface AckView {
 
 interface WaitingChange extends Dot {
   readonly copies: AckLevel
-  readonly done: Acknowledged
+  readonly done: AckCallback
 }
 
 interface AckQueue {
@@ -62,7 +62,7 @@ export class Acknowledgements {
   }
 
   /** Calls `done` once enough replicas have the change. Returns a function that cancels the wait. */
-  wait(dot: Dot, copies: AckLevel, done: Acknowledged): () => void {
+  wait(dot: Dot, copies: AckLevel, done: AckCallback): () => void {
     const { actor, n } = dot
     const key = `${copies} ${actor}`
     let queue = this.#queues.get(key)
@@ -116,7 +116,7 @@ export class Acknowledgements {
     const count = countReplicas(waiting, view)
     const has = (store: string): boolean => view.confirmed(store).covers(waiting.actor, waiting.n)
     if (copies === 'any' || copies === 'up') {
-      const isEnough = count >= 1 && (copies === 'any' || liveOf(view).every(has))
+      const isEnough = count >= 1 && (copies === 'any' || liveReplicasOf(view).every(has))
       return isEnough ? count : undefined
     }
     if (count < view.quorum) return undefined
@@ -181,7 +181,7 @@ export function countReplicas(
   return view.list.filter(store => counts(store) && view.confirmed(store).covers(actor, n)).length
 }
 
-function liveOf({ list, isLive }: AckView): readonly string[] {
+function liveReplicasOf({ list, isLive }: AckView): readonly string[] {
   return list.filter(isLive)
 }
 
@@ -190,7 +190,7 @@ function confirmedUpTo({ actor, copies }: AckQueue, view: AckView): number {
   const reached = (store: string): number => view.confirmed(store).of(actor)
   const furthest = (): number => Math.max(0, ...view.list.map(reached))
   if (copies === 'any') return furthest()
-  if (copies === 'up') return Math.min(furthest(), ...liveOf(view).map(reached))
+  if (copies === 'up') return Math.min(furthest(), ...liveReplicasOf(view).map(reached))
   const onDisk = view.list.filter(store => view.isDurable(store)).map(reached)
   const most = onDisk.sort((a, b) => b - a)[view.quorum - 1] ?? 0
   return copies === 'majority' ? most : Math.min(most, ...[...view.list, ...view.former].map(reached))

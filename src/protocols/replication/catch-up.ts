@@ -11,7 +11,7 @@ import type { VersionVector } from './version-vector.ts'
 
 export class CatchUp {
   /** The version vector to reach, by range and peer. */
-  readonly #targets = new Map<string, VersionVector>()
+  readonly #targetVectors = new Map<string, VersionVector>()
   #isDone = false
 
   /** The number of ranges that still lack changes. After it has been 0 it stays 0, so that a later rebalancing makes no node unready. */
@@ -19,7 +19,7 @@ export class CatchUp {
     if (this.#isDone) return 0
     const behind = [...replicas].filter(replica => this.#isBehind(replica)).length
     this.#isDone = behind === 0
-    if (this.#isDone) this.#targets.clear()
+    if (this.#isDone) this.#targetVectors.clear()
     return behind
   }
 
@@ -32,8 +32,8 @@ export class CatchUp {
     if (!list.includes(parts.self) || others.length === 0) return false
     const targets = others.flatMap(store => {
       const key = `${range} ${store}`
-      const target = this.#targets.get(key) ?? peers.get(store)?.reported
-      if (target !== undefined) this.#targets.set(key, target)
+      const target = this.#targetVectors.get(key) ?? peers.get(store)?.reported
+      if (target !== undefined) this.#targetVectors.set(key, target)
       return target ?? []
     })
     return !ready || targets.length === 0 || !targets.every(target => synced.contains(target))

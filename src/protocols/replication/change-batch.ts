@@ -31,10 +31,10 @@ const LOCAL_BATCH_BYTES_MAX = 48 * 1024
  * Local batches share buffers of this size. A larger buffer allows longer batches, but one retained batch keeps all of
  * it alive.
  */
-const SHARED_BYTES = 64 * 1024
-const LENGTH_BYTES_MAX = 4
+const SHARED_BUFFER_BYTES = 64 * 1024
+const LENGTH_PREFIX_BYTES_MAX = 4
 /** The largest possible batch consists of one maximum-size change. */
-export const BATCH_BYTES_MAX = Math.max(CHANGE_BYTES_MAX, LOCAL_BATCH_BYTES_MAX) + LENGTH_BYTES_MAX
+export const BATCH_BYTES_MAX = Math.max(CHANGE_BYTES_MAX, LOCAL_BATCH_BYTES_MAX) + LENGTH_PREFIX_BYTES_MAX
 
 export function lastSequenceOf({ n, count }: ChangeBatch): number {
   return n + count - 1
@@ -64,8 +64,8 @@ export function* changesOf({
 }
 
 /** A batch of one change; `bytes` are copied. */
-export function batchOf({ actor, n }: Dot, after: readonly Dot[], bytes: Uint8Array): ChangeBatch {
-  return new BatchWriter(bytes.length + LENGTH_BYTES_MAX).write(undefined, { actor, n }, after, bytes)
+export function singleChangeBatch({ actor, n }: Dot, after: readonly Dot[], bytes: Uint8Array): ChangeBatch {
+  return new BatchWriter(bytes.length + LENGTH_PREFIX_BYTES_MAX).write(undefined, { actor, n }, after, bytes)
 }
 
 /** A batch that may still grow. */
@@ -101,15 +101,15 @@ export class BatchWriter {
   #buffer = new Uint8Array(0)
   #position = 0
 
-  constructor(sharedBytes = SHARED_BYTES) {
+  constructor(sharedBytes = SHARED_BUFFER_BYTES) {
     this.#sharedBytes = sharedBytes
   }
 
   /** Appends the change to `open` if possible, or starts a new batch. Returns the batch that contains the change. */
   write(open: OpenBatch | undefined, dot: Dot, after: readonly Dot[], bytes: Uint8Array): OpenBatch {
     const room = this.#buffer.length - this.#position
-    if (bytes.length + LENGTH_BYTES_MAX > room) {
-      this.#buffer = new Uint8Array(Math.max(this.#sharedBytes, bytes.length + LENGTH_BYTES_MAX))
+    if (bytes.length + LENGTH_PREFIX_BYTES_MAX > room) {
+      this.#buffer = new Uint8Array(Math.max(this.#sharedBytes, bytes.length + LENGTH_PREFIX_BYTES_MAX))
       this.#position = 0
     }
     const buffer = this.#buffer

@@ -25,13 +25,13 @@ export class FollowUpDelivery {
   readonly #retryMs: number
   readonly #replicaOf: (range: number) => Replica | undefined
   #sentAt = Number.NEGATIVE_INFINITY
-  #hasAny = true
+  #hasUndelivered = true
   /**
    * For each follow-up ID, the range's version vector when a tick first saw it. This vector covers the run's
    * completion.
    */
   #firstSeenVectors: ReadonlyMap<string, VersionVector> = new Map()
-  #hold: { readonly except: ReadonlySet<string>; readonly held: Map<string, FollowUp> } | undefined
+  #deliveryPause: { readonly except: ReadonlySet<string>; readonly held: Map<string, FollowUp> } | undefined
 
   constructor(
     host: ReplicaHost,
@@ -58,7 +58,7 @@ export class FollowUpDelivery {
       }
     }
     this.#firstSeenVectors = found
-    this.#hasAny = found.size > 0
+    this.#hasUndelivered = found.size > 0
   }
 
   /**
@@ -66,7 +66,7 @@ export class FollowUpDelivery {
    * retry.
    */
   get nextAt(): number {
-    return this.#hasAny ? this.#sentAt + this.#retryMs : Number.POSITIVE_INFINITY
+    return this.#hasUndelivered ? this.#sentAt + this.#retryMs : Number.POSITIVE_INFINITY
   }
 
   /**
@@ -75,9 +75,9 @@ export class FollowUpDelivery {
    */
   hold(except: ReadonlySet<string>): () => void {
     const held = new Map<string, FollowUp>()
-    this.#hold = { except, held }
+    this.#deliveryPause = { except, held }
     return () => {
-      this.#hold = undefined
+      this.#deliveryPause = undefined
       for (const followUp of held.values()) {
         const source = this.#replicaOf(followUp.source)
         if (source?.isOpen === true) this.send(followUp, source)
@@ -87,7 +87,7 @@ export class FollowUpDelivery {
 
   send(followUp: FollowUp, source: Replica): void {
     const { range, id } = followUp
-    if (this.#hold?.except.has(id) === false) return void this.#hold.held.set(id, followUp)
+    if (this.#deliveryPause?.except.has(id) === false) return void this.#deliveryPause.held.set(id, followUp)
     const to = this.#ownerOf(range, source)
     if (to === this.#self)
       this.#host.followUps.deliverFollowUp(followUp, () =>

@@ -36,7 +36,7 @@ export class FormerReplicaSets {
 
   /** The former replica sets that may still hold missing changes, so a new owner must query them. */
   get open(): readonly FormerReplicaSet[] {
-    return this.all.length === 0 ? this.all : this.all.filter(isOpen)
+    return this.all.length === 0 ? this.all : this.all.filter(isUnretired)
   }
 
   /** Returns a copy that includes a replica set that has just been replaced. */
@@ -50,9 +50,11 @@ export class FormerReplicaSets {
 
   /** Returns a copy in which the sets that satisfy `canRetire` are retired. */
   retire(canRetire: (list: FormerReplicaSet) => boolean): FormerReplicaSets {
-    if (!this.all.some(list => isOpen(list) && canRetire(list))) return this
+    if (!this.all.some(list => isUnretired(list) && canRetire(list))) return this
     return new FormerReplicaSets(
-      this.all.map(list => (isOpen(list) && canRetire(list) ? { ...list, retiredAt: list.formerAt } : list)),
+      this.all.map(list =>
+        isUnretired(list) && canRetire(list) ? { ...list, retiredAt: list.formerAt } : list,
+      ),
     )
   }
 
@@ -61,7 +63,7 @@ export class FormerReplicaSets {
    * retirement.
    */
   forget(before: number): FormerReplicaSets {
-    const retained = this.all.filter(list => isOpen(list) || list.formerAt >= before)
+    const retained = this.all.filter(list => isUnretired(list) || list.formerAt >= before)
     return retained.length === this.all.length ? this : new FormerReplicaSets(retained)
   }
 
@@ -73,7 +75,7 @@ export class FormerReplicaSets {
     for (const list of other.all) {
       const key = keyOf(list.members)
       const before = (lists ?? this.#byKey).get(key)
-      const joined = before === undefined ? list : joinOf(before, list)
+      const joined = before === undefined ? list : mergeSets(before, list)
       if (joined === before) continue
       lists ??= new Map(this.#byKey)
       lists.set(key, joined)
@@ -119,11 +121,11 @@ export function sameMembers(a: readonly string[], b: readonly string[]): boolean
   return a.length === b.length && a.every(store => b.includes(store))
 }
 
-function isOpen(list: FormerReplicaSet): boolean {
+function isUnretired(list: FormerReplicaSet): boolean {
   return list.retiredAt < list.formerAt
 }
 
-function joinOf(a: FormerReplicaSet, b: FormerReplicaSet): FormerReplicaSet {
+function mergeSets(a: FormerReplicaSet, b: FormerReplicaSet): FormerReplicaSet {
   const formerAt = Math.max(a.formerAt, b.formerAt)
   const retiredAt = Math.max(a.retiredAt, b.retiredAt)
   // Keep the smaller write quorum. That is the safe choice, because a new owner must then query more members to overlap
@@ -134,13 +136,13 @@ function joinOf(a: FormerReplicaSet, b: FormerReplicaSet): FormerReplicaSet {
 }
 
 /** Caches the key of each member array. The arrays are immutable. */
-const KEYS = new WeakMap<readonly string[], string>()
+const MEMBER_KEY_CACHE = new WeakMap<readonly string[], string>()
 
 function keyOf(members: readonly string[]): string {
-  let key = KEYS.get(members)
+  let key = MEMBER_KEY_CACHE.get(members)
   if (key === undefined) {
     key = [...members].sort().join(' ')
-    KEYS.set(members, key)
+    MEMBER_KEY_CACHE.set(members, key)
   }
   return key
 }

@@ -8,18 +8,23 @@
 
 import { ByteReader, ByteWriter, CorruptBytes, hexOf } from '../../lib/bytes.ts'
 import { BATCH_BYTES_MAX } from './change-batch.ts'
-import { EXTRAS_BYTES_MAX, type ReplicationMessage, readMessage, writeMessage } from './messages.ts'
+import {
+  COPIED_REQUEST_LOG_BYTES_MAX,
+  type ReplicationMessage,
+  readMessage,
+  writeMessage,
+} from './messages.ts'
 import type { ActorNames } from './state-codec.ts'
 
 const MAGIC_C = 0x43
 const MAGIC_R = 0x52
 const VERSION = 4
-const WHOLE = 0
-const PART = 1
-const MESH_BYTES = 16
-const FRAME_HEADER_BYTES = 4 + MESH_BYTES
+const WHOLE_MESSAGES_FRAME = 0
+const PARTIAL_MESSAGE_FRAME = 1
+const MESH_ID_BYTES = 16
+const FRAME_HEADER_BYTES = 4 + MESH_ID_BYTES
 /** Maximum message size: the largest batch or request log, plus space for the other fields. */
-const MESSAGE_BYTES_MAX = BATCH_BYTES_MAX + EXTRAS_BYTES_MAX
+const MESSAGE_BYTES_MAX = BATCH_BYTES_MAX + COPIED_REQUEST_LOG_BYTES_MAX
 
 /** Returns true if the message is sent on the `bulk` channel. */
 export function isBulk({ type }: ReplicationMessage): boolean {
@@ -28,7 +33,7 @@ export function isBulk({ type }: ReplicationMessage): boolean {
 
 /** Packs one turn's messages for one peer and channel into as few frames as possible. */
 export class FrameWriter {
-  readonly #mesh: Uint8Array
+  readonly #meshId: Uint8Array
   readonly #names: ActorNames
   readonly #bytesMax: number
   readonly #message = new ByteWriter(4096)
@@ -36,7 +41,7 @@ export class FrameWriter {
   #frames: Uint8Array[] = []
 
   constructor(mesh: string, names: ActorNames, bytesMax: number) {
-    this.#mesh = Buffer.from(mesh, 'hex')
+    this.#meshId = Buffer.from(mesh, 'hex')
     this.#names = names
     this.#bytesMax = bytesMax
   }
@@ -48,7 +53,7 @@ export class FrameWriter {
     if (FRAME_HEADER_BYTES + 4 + bytes.length > this.#bytesMax) return this.#addParts(bytes)
     const frame = this.#frame
     if (frame.position + 4 + bytes.length > this.#bytesMax) this.#end()
-    if (frame.position === 0) this.#begin(WHOLE)
+    if (frame.position === 0) this.#begin(WHOLE_MESSAGES_FRAME)
     frame.u32le(bytes.length)
     frame.bytes(bytes)
   }
@@ -65,7 +70,7 @@ export class FrameWriter {
     this.#end()
     const room = this.#bytesMax - FRAME_HEADER_BYTES - 8
     for (let at = 0; at < bytes.length; at += room) {
-      this.#begin(PART)
+      this.#begin(PARTIAL_MESSAGE_FRAME)
       this.#frame.u32le(bytes.length)
       this.#frame.u32le(at)
       this.#frame.slice(bytes, at, Math.min(at + room, bytes.length))
@@ -79,7 +84,7 @@ export class FrameWriter {
     frame.u8(MAGIC_R)
     frame.u8(VERSION)
     frame.u8(kind)
-    frame.bytes(this.#mesh)
+    frame.bytes(this.#meshId)
   }
 
   #end(): void {
@@ -90,14 +95,14 @@ export class FrameWriter {
 
 /** Decodes the frames of one peer and channel. */
 export class FrameReader {
-  readonly #mesh: Buffer
+  readonly #meshId: Buffer
   readonly #names: ActorNames
   #parts: Uint8Array[] = []
   #partsBytes = 0
   #partsTotal = 0
 
   constructor(mesh: string, names: ActorNames) {
-    this.#mesh = Buffer.from(mesh, 'hex')
+    this.#meshId = Buffer.from(mesh, 'hex')
     this.#names = names
   }
 
@@ -108,10 +113,10 @@ export class FrameReader {
     const version = reader.u8()
     if (version !== VERSION) throw new CorruptBytes(`frame version ${version}, known is ${VERSION}`)
     const kind = reader.u8()
-    const mesh = reader.bytes(MESH_BYTES)
-    if (!this.#mesh.equals(mesh)) throw new CorruptBytes(`a frame of mesh ${hexOf(mesh)}`)
-    if (kind === PART) return this.#readPart(reader)
-    if (kind !== WHOLE) throw new CorruptBytes(`unknown kind ${kind} of a frame`)
+    const mesh = reader.bytes(MESH_ID_BYTES)
+    if (!this.#meshId.equals(mesh)) throw new CorruptBytes(`a frame of mesh ${hexOf(mesh)}`)
+    if (kind === PARTIAL_MESSAGE_FRAME) return this.#readPart(reader)
+    if (kind !== WHOLE_MESSAGES_FRAME) throw new CorruptBytes(`unknown kind ${kind} of a frame`)
     if (this.#partsTotal > 0) throw new CorruptBytes('a frame in the midst of a message')
     const messages: ReplicationMessage[] = []
     while (reader.remaining > 0) {

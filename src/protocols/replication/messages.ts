@@ -32,7 +32,7 @@ import { BATCH_BYTES_MAX, CHANGE_BYTES_MAX, type ChangeBatch, checkBatch } from 
 import {
   type ActorNames,
   lists,
-  perActorTable,
+  memoizeByActorTable,
   readDot,
   readDots,
   store,
@@ -42,25 +42,25 @@ import {
 import type { VersionVector } from './version-vector.ts'
 
 /** Number of hash buckets per range. A repair copies only the buckets that differ. */
-export const BUCKETS = 64
-export const EXTRAS_BYTES_MAX = 4 * 1024 * 1024
+export const HASH_BUCKETS_PER_RANGE = 64
+export const COPIED_REQUEST_LOG_BYTES_MAX = 4 * 1024 * 1024
 const BATCHES_MAX = 100_000
 const RECORDS_MAX = 100_000
 const HOPS_MAX = 2
-const GROUP_BYTES_MAX = 4 * 1024 * 1024
-const MEMORY_ONLY = 8
+const RAFT_MESSAGE_BYTES_MAX = 4 * 1024 * 1024
+const MEMORY_ONLY_FLAG = 8
 
 const range = upTo(RANGES_MAX - 1)
 const noRange = upTo(0)
 const viewId = hex(8)
 const hash = hex(8)
 /** Flags that state whether the sender is ready, owns the range (`active`) and has persistent storage. */
-const STATE = { ready: 1, active: 2, durable: [MEMORY_ONLY, false, true] } as const
+const REPLICA_STATE_FLAGS = { ready: 1, active: 2, durable: [MEMORY_ONLY_FLAG, false, true] } as const
 /** The bucket count is fixed, so it is not encoded. */
-const ALL_BUCKETS: Layout<number> = { write: () => undefined, read: () => BUCKETS }
+const FIXED_BUCKET_COUNT: Layout<number> = { write: () => undefined, read: () => HASH_BUCKETS_PER_RANGE }
 
 /** A message's position in this union is its wire tag, so the order is fixed for a frame version. */
-const layoutOf = perActorTable((vector, names) =>
+const layoutOf = memoizeByActorTable((vector, names) =>
   union('type', {
     /** Changes in causal order. */
     append: appendLayout(names),
@@ -73,21 +73,29 @@ const layoutOf = perActorTable((vector, names) =>
      */
     tail: struct(
       { range, kind: oneOf(['ask', 'answer', 'tell']), number: varuint, viewId },
-      flags({ ...STATE, knowsAllLists: 16 }),
+      flags({ ...REPLICA_STATE_FLAGS, knowsAllLists: 16 }),
       { vector, lists },
     ),
     /**
      * Anti-entropy digest with a hash of the sender's version vector. `receivedState` echoes the state number of the
      * receiver's last digest, or is 0. `wantsAnswer` is set unless the sender knows that both are in sync.
      */
-    digest: struct({ range }, flags({ ...STATE, wantsAnswer: 4 }), { receivedState: u32le, hash }),
+    digest: struct({ range }, flags({ ...REPLICA_STATE_FLAGS, wantsAnswer: 4 }), {
+      receivedState: u32le,
+      hash,
+    }),
     /** Invites the receiver to copy the range, because the changes that it lacks have left the send log. */
     'copy-offer': { range },
     /**
      * Requests the next chunk of a copy after the earlier ones are synced. An empty `buckets` list requests the whole
      * range.
      */
-    'copy-want': { range, copy: varuint, chunk: varuint, buckets: list(upTo(BUCKETS - 1, u8), BUCKETS) },
+    'copy-want': {
+      range,
+      copy: varuint,
+      chunk: varuint,
+      buckets: list(upTo(HASH_BUCKETS_PER_RANGE - 1, u8), HASH_BUCKETS_PER_RANGE),
+    },
     /** All of the sender's records with IDs in (`after`, `upTo`], in ID order. */
     'copy-chunk': checked(
       struct({
@@ -100,7 +108,7 @@ const layoutOf = perActorTable((vector, names) =>
         /** The sender's version vector when the copy began. */
         vector,
         records: list(lenBytes(CHANGE_BYTES_MAX), RECORDS_MAX),
-        extras: lenBytes(EXTRAS_BYTES_MAX),
+        extras: lenBytes(COPIED_REQUEST_LOG_BYTES_MAX),
       }),
       chunk => chunk.upTo === undefined || chunk.upTo >= chunk.after,
       'a chunk that ends before it begins',
@@ -111,7 +119,7 @@ const layoutOf = perActorTable((vector, names) =>
      */
     'copy-end': { range, copy: varuint },
     /** Per-bucket hashes of the IDs and dots of the sender's active records. `at` is the hash of its version vector. */
-    tree: { range, at: hash, buckets: list(u32le, BUCKETS, ALL_BUCKETS) },
+    tree: { range, at: hash, buckets: list(u32le, HASH_BUCKETS_PER_RANGE, FIXED_BUCKET_COUNT) },
     /** Graceful handover. The sender has sealed the range, and the receiver takes over once it has applied `vector`. */
     activate: { range, number: varuint, vector },
     activated: { range, number: varuint },
@@ -142,15 +150,15 @@ const layoutOf = perActorTable((vector, names) =>
     /** The count and a checksum of the ranges that the sender considers in sync with the receiver (sync-summary.ts). */
     'sync-summary': { range: noRange, count: varuint, sum: u32le },
     /** Carries a Raft or epoch message (protocols/consensus/epoch-client.ts). */
-    group: { range: noRange, bytes: lenBytes(GROUP_BYTES_MAX) },
+    group: { range: noRange, bytes: lenBytes(RAFT_MESSAGE_BYTES_MAX) },
   }),
 )
 
 export type ReplicationMessage = ValueOf<ReturnType<typeof layoutOf>>
 type Message<T> = Extract<ReplicationMessage, { readonly type: T }>
-export type Append = Message<'append'>
-export type Stable = Message<'stable'>
-export type Tail = Message<'tail'>
+export type AppendMessage = Message<'append'>
+export type StableVectorMessage = Message<'stable'>
+export type ReplicaStateMessage = Message<'tail'>
 export type Digest = Message<'digest'>
 export type SyncSummary = Message<'sync-summary'>
 export type CopyOffer = Message<'copy-offer'>
@@ -207,17 +215,17 @@ function readBatches(reader: ByteReader, names: ActorNames): ChangeBatch[] {
 function haveLayout(
   vector: Layout<VersionVector>,
 ): Layout<{ range: number; durable: boolean; vector: VersionVector }> {
-  const state = upTo(MEMORY_ONLY, u8)
+  const state = upTo(MEMORY_ONLY_FLAG, u8)
   return {
     write(out, have) {
       out.varuint(have.range)
-      out.u8(have.durable ? 0 : MEMORY_ONLY)
+      out.u8(have.durable ? 0 : MEMORY_ONLY_FLAG)
       vector.write(out, have.vector)
     },
     read: reader => ({
       type: 'have',
       range: range.read(reader),
-      durable: state.read(reader) !== MEMORY_ONLY,
+      durable: state.read(reader) !== MEMORY_ONLY_FLAG,
       vector: vector.read(reader),
     }),
   }

@@ -6,9 +6,9 @@
 
 import { invariant } from '../../errors.ts'
 import { wholeSecondWithin } from '../../lib/earliest-timer.ts'
-import { RecentMap } from '../../lib/fast-maps.ts'
+import { LastLookupCachingMap } from '../../lib/fast-maps.ts'
 import type { Dot } from '../../model/task/versions.ts'
-import { type AckLevel, type Acknowledged, isChangeReplicated } from './acknowledgements.ts'
+import { type AckCallback, type AckLevel, isChangeReplicated } from './acknowledgements.ts'
 import { BatchWriter } from './change-batch.ts'
 import { FollowUpDelivery } from './follow-up-delivery.ts'
 import type { ReplicationMessage } from './messages.ts'
@@ -19,7 +19,7 @@ import type { FollowUp, RangeState, ReplicaHost, ReplicationView } from './repli
 import { SyncSummaries } from './sync-summary.ts'
 import { TickSchedule } from './tick-schedule.ts'
 
-interface ReplicationStart {
+interface ReplicationInitialState {
   readonly self: string
   readonly ranges: number
   /**
@@ -41,10 +41,10 @@ const LATE_TICK_MS = 200
 
 export class Replication {
   readonly #host: ReplicaHost
-  readonly #start: ReplicationStart
+  readonly #initialState: ReplicationInitialState
   readonly #parts: ReplicaParts
-  readonly #replicas = new RecentMap<number, RangeReplica>()
-  readonly #touched = new Set<Replica>()
+  readonly #replicas = new LastLookupCachingMap<number, RangeReplica>()
+  readonly #replicasToFlush = new Set<Replica>()
   /**
    * The most recently touched replica. Consecutive changes usually go to the same range, so this saves set operations.
    */
@@ -52,7 +52,7 @@ export class Replication {
   readonly #schedule = new TickSchedule<Replica>()
   readonly #followUpDelivery: FollowUpDelivery
   #view: ReplicationView | undefined
-  #lastNumber: number
+  #lastExchangeNumber: number
   #isLeaving = false
   /** True while this node avoids ownership because its clock is wrong. */
   #hasClockSkew = false
@@ -60,13 +60,13 @@ export class Replication {
   #overdueCheckAt = Number.NEGATIVE_INFINITY
   #nextTickAt: number
   /** Total pause time, measured as the ticks' lateness beyond LATE_TICK_MS. */
-  #lateMs = 0
+  #totalPauseMs = 0
   #resumedAt = Number.NEGATIVE_INFINITY
 
-  constructor(host: ReplicaHost, options: ReplicationOptions, start: ReplicationStart) {
+  constructor(host: ReplicaHost, options: ReplicationOptions, start: ReplicationInitialState) {
     this.#host = host
-    this.#start = start
-    this.#lastNumber = start.firstNumber
+    this.#initialState = start
+    this.#lastExchangeNumber = start.firstNumber
     this.#nextTickAt = host.clock.monotonic()
     this.#parts = {
       self: start.self,
@@ -75,18 +75,18 @@ export class Replication {
       durable: start.durable,
       batches: new BatchWriter(),
       startedAt: host.clock.monotonic(),
-      awakeMs: () => Math.min(host.clock.monotonic(), this.#nextTickAt + LATE_TICK_MS) - this.#lateMs,
+      awakeMs: () => Math.min(host.clock.monotonic(), this.#nextTickAt + LATE_TICK_MS) - this.#totalPauseMs,
       resumedAt: () => this.#resumedAt,
       isLeaving: () => this.#isLeaving || this.#hasClockSkew,
       view: () => {
         invariant(this.#view !== undefined, 'a view comes before everything else')
         return this.#view
       },
-      nextNumber: () => ++this.#lastNumber,
+      nextNumber: () => ++this.#lastExchangeNumber,
       touch: replica => {
         if (replica === this.#lastTouched) return
         this.#lastTouched = replica
-        this.#touched.add(replica)
+        this.#replicasToFlush.add(replica)
         this.#wake(replica)
       },
       wake: replica => this.#wake(replica),
@@ -128,7 +128,7 @@ export class Replication {
 
   ownedBy(store: string): number[] {
     if (this.#view === undefined) return []
-    return Array.from({ length: this.#start.ranges }, (_, range) => range).filter(
+    return Array.from({ length: this.#initialState.ranges }, (_, range) => range).filter(
       range => this.owner(range) === store,
     )
   }
@@ -138,7 +138,7 @@ export class Replication {
     const isFirst = before === undefined
     this.#view = view
     const now = this.#host.clock.monotonic()
-    const { self, ranges, states, withRecords, isFounder } = this.#start
+    const { self, ranges, states, withRecords, isFounder } = this.#initialState
     for (let range = 0; range < ranges; range++) {
       let replica = this.#replicas.get(range)
       if (replica === undefined) {
@@ -160,7 +160,7 @@ export class Replication {
    * changes that this member lacks.
    */
   #createReplica(range: number, fromDisk: boolean, before: ReplicationView | undefined): RangeReplica {
-    const { states, withRecords } = this.#start
+    const { states, withRecords } = this.#initialState
     const state = fromDisk ? states.get(range) : undefined
     const replica = new RangeReplica(this.#parts, range, state, fromDisk && withRecords.has(range))
     if (!fromDisk && before !== undefined) {
@@ -174,7 +174,7 @@ export class Replication {
   receive(from: string, message: ReplicationMessage): void {
     if (this.#view === undefined) return
     const { range } = message
-    if (!(range < this.#start.ranges)) return
+    if (!(range < this.#initialState.ranges)) return
     if (message.type === 'relay' || message.type === 'relayed') return this.#followUpDelivery.receive(message)
     if (message.type === 'sync-summary') return this.#syncSummaries.receive(from, message)
     let replica = this.#replicas.get(range)
@@ -208,7 +208,7 @@ export class Replication {
    * Calls `done` once, when the change reaches the given acknowledgement level. Returns a function that cancels the
    * wait.
    */
-  acknowledge(range: number, dot: Dot, copies: AckLevel, done: Acknowledged): () => void {
+  acknowledge(range: number, dot: Dot, copies: AckLevel, done: AckCallback): () => void {
     // The range may have been deleted here since the caller first waited. No confirmation will arrive in that case.
     return this.#replicas.get(range)?.acknowledge(dot, copies, done) ?? (() => undefined)
   }
@@ -292,7 +292,7 @@ export class Replication {
     const now = this.#host.clock.monotonic()
     const lateMs = now - this.#nextTickAt - LATE_TICK_MS
     if (lateMs < this.#parts.options.asleepMs) return
-    this.#lateMs += lateMs
+    this.#totalPauseMs += lateMs
     this.#nextTickAt = now
     this.#resumedAt = now
     this.revalidateOwnership()
@@ -303,7 +303,7 @@ export class Replication {
     const now = this.#host.clock.monotonic()
     const { tickMs, overdueMs } = this.#parts.options
     this.detectSuspension()
-    this.#lateMs += Math.max(0, now - this.#nextTickAt - LATE_TICK_MS)
+    this.#totalPauseMs += Math.max(0, now - this.#nextTickAt - LATE_TICK_MS)
     this.#nextTickAt = now + tickMs
     if (this.#view === undefined) return
     this.#schedule.tick(now, replica => {
@@ -345,10 +345,10 @@ export class Replication {
   /** Ends a turn by sending new changes and requesting one sync for all touched ranges. */
   flush(): void {
     // Do not force a sync for writes that no caller awaits. They are batched with later writes.
-    if (this.#touched.size === 0 || this.#host.records.isLazy) return
+    if (this.#replicasToFlush.size === 0 || this.#host.records.isLazy) return
     const now = this.#host.clock.monotonic()
-    const done = [...this.#touched].map(replica => replica.flush(now))
-    this.#touched.clear()
+    const done = [...this.#replicasToFlush].map(replica => replica.flush(now))
+    this.#replicasToFlush.clear()
     this.#lastTouched = undefined
     this.#host.records.afterSync(() => {
       for (const each of done) each()

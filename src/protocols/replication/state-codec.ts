@@ -36,10 +36,10 @@ export interface ActorNames {
   readonly learning: ActorCodec
 }
 
-const STORE_BYTES = 16
+const MEMBER_ID_BYTES = 16
 const NO_DOTS: readonly Dot[] = []
 const DOTS_MAX = 20_000
-const LISTS_MAX = 1000
+const FORMER_REPLICA_SETS_MAX = 1000
 const MEMBERS_MAX = 1000
 const QUORUM_MAX = 1000
 const STATE_FORMAT = 1
@@ -96,14 +96,14 @@ function readVector(reader: ByteReader, names: ActorNames): VersionVector {
 const INTERNED_LISTS = new Map<string, readonly string[]>()
 const INTERNED_LISTS_MAX = 2000
 
-function readStores(reader: ByteReader): readonly string[] {
-  const count = readCount(reader, MEMBERS_MAX, STORE_BYTES)
-  const bytes = reader.bytes(count * STORE_BYTES)
+function readMemberIds(reader: ByteReader): readonly string[] {
+  const count = readCount(reader, MEMBERS_MAX, MEMBER_ID_BYTES)
+  const bytes = reader.bytes(count * MEMBER_ID_BYTES)
   const key = toLatin1(bytes)
   const known = INTERNED_LISTS.get(key)
   if (known !== undefined) return known
   const stores = Array.from({ length: count }, (_, i) =>
-    hexOf(bytes.subarray(i * STORE_BYTES, (i + 1) * STORE_BYTES)),
+    hexOf(bytes.subarray(i * MEMBER_ID_BYTES, (i + 1) * MEMBER_ID_BYTES)),
   )
   if (new Set(stores).size < count) throw new CorruptBytes('a store is in a list twice')
   if (INTERNED_LISTS.size === INTERNED_LISTS_MAX) INTERNED_LISTS.clear()
@@ -111,27 +111,27 @@ function readStores(reader: ByteReader): readonly string[] {
   return stores
 }
 
-export const store = hex(STORE_BYTES)
-const stores: Layout<readonly string[]> = { write: list(store, MEMBERS_MAX).write, read: readStores }
+export const store = hex(MEMBER_ID_BYTES)
+const stores: Layout<readonly string[]> = { write: list(store, MEMBERS_MAX).write, read: readMemberIds }
 /** The infinite quorum of a member that is not admitted is encoded as 0. */
 const quorum = mapped(
   upTo(QUORUM_MAX),
   n => (n === 0 ? Number.POSITIVE_INFINITY : n),
   n => (n === Number.POSITIVE_INFINITY ? 0 : n),
 )
-const formerList = checked(
+const formerReplicaSetLayout = checked(
   struct({ members: stores, quorum, formerAt: f64, retiredAt: f64 }),
   ({ formerAt, retiredAt }) => Number.isFinite(formerAt) && !Number.isNaN(retiredAt),
   'a list without its time',
 )
 export const lists = mapped(
-  list(formerList, LISTS_MAX),
+  list(formerReplicaSetLayout, FORMER_REPLICA_SETS_MAX),
   all => FormerReplicaSets.from(all),
   ({ all }) => all,
 )
 
 /** Memoizes a layout that encodes actors, creating one instance per actor table. */
-export function perActorTable<T>(
+export function memoizeByActorTable<T>(
   make: (vector: Layout<VersionVector>, names: ActorNames) => Layout<T>,
 ): (names: ActorNames) => Layout<T> {
   const layouts = new WeakMap<ActorNames, Layout<T>>()
@@ -147,7 +147,7 @@ export function perActorTable<T>(
   }
 }
 
-const stateOf = perActorTable(vector =>
+const rangeStateLayout = memoizeByActorTable(vector =>
   struct(constant('state format', STATE_FORMAT), {
     /** True if this member has caught up since it entered the replica set, or has been in it since bootstrap. */
     ready: bool,
@@ -162,14 +162,14 @@ const stateOf = perActorTable(vector =>
   }),
 )
 /** A range's persistent replication state, excluding its records. */
-export type RangeState = ValueOf<ReturnType<typeof stateOf>>
+export type RangeState = ValueOf<ReturnType<typeof rangeStateLayout>>
 
 /** Encodes a range's state for the journal and the index. */
 export function encodeState(state: RangeState, names: ActorNames): Uint8Array {
-  return encode(stateOf(names), state)
+  return encode(rangeStateLayout(names), state)
 }
 
 /** Decodes a range's stored replication state. Throws CorruptBytes. */
 export function decodeState(bytes: Uint8Array, names: ActorNames): RangeState {
-  return decode(stateOf(names), bytes)
+  return decode(rangeStateLayout(names), bytes)
 }

@@ -10,7 +10,7 @@ import type { RangeReplica } from './range/range-replica.ts'
 import type { ReplicaParts } from './range/replica.ts'
 
 /** The count and checksum of the ranges that this member considers in sync with one peer. */
-interface Sum {
+interface RangesChecksum {
   count: number
   sum: number
 }
@@ -19,7 +19,7 @@ export class SyncSummaries {
   readonly #parts: ReplicaParts
   readonly #replicas: () => Iterable<RangeReplica>
   /** Members whose last summary did not match. */
-  readonly #differing = new Set<string>()
+  readonly #mismatchedPeers = new Set<string>()
   nextAt = Number.NEGATIVE_INFINITY
 
   constructor(parts: ReplicaParts, replicas: () => Iterable<RangeReplica>) {
@@ -30,14 +30,14 @@ export class SyncSummaries {
   tick(now: number): void {
     if (now < this.nextAt) return
     this.nextAt = now + this.#parts.options.digestIdleMs
-    const sums = new Map<string, Sum>()
+    const sums = new Map<string, RangesChecksum>()
     for (const replica of this.#replicas()) {
       for (const store of this.#peersInSync(replica)) {
         const known = sums.get(store)
         const { digestExchange, range } = replica
         const number = hashStates(range, digestExchange.stateNumber(), digestExchange.peerStateNumber(store))
         if (known === undefined) sums.set(store, { count: 1, sum: number })
-        else add(known, number)
+        else addToChecksum(known, number)
       }
     }
     for (const [store, sum] of sums)
@@ -51,11 +51,14 @@ export class SyncSummaries {
       if (!this.#peersInSync(replica).includes(from)) continue
       const { digestExchange, range } = replica
       shared.push(replica)
-      add(own, hashStates(range, digestExchange.peerStateNumber(from), digestExchange.stateNumber()))
+      addToChecksum(
+        own,
+        hashStates(range, digestExchange.peerStateNumber(from), digestExchange.stateNumber()),
+      )
     }
     const isSame = own.count === count && own.sum === sum
-    if (isSame) this.#differing.delete(from)
-    else if (!this.#differing.delete(from)) this.#differing.add(from)
+    if (isSame) this.#mismatchedPeers.delete(from)
+    else if (!this.#mismatchedPeers.delete(from)) this.#mismatchedPeers.add(from)
     else for (const { digestExchange } of shared) digestExchange.sendDigest(from)
   }
 
@@ -66,7 +69,7 @@ export class SyncSummaries {
   }
 }
 
-function add(to: Sum, number: number): void {
+function addToChecksum(to: RangesChecksum, number: number): void {
   to.count++
   to.sum = (to.sum + number) >>> 0
 }

@@ -1,7 +1,7 @@
 /** Tests which slots are taken over, and by which node. See test/node/failover.long.test.ts for real processes. */
 
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest'
-import { Failover, isSlotAbandoned, rankOf } from '../../../src/adapters/failover/failover.ts'
+import { Failover, isSlotAbandoned, takeoverRankOf } from '../../../src/adapters/failover/failover.ts'
 import type { HeldSlot, KnownSlot } from '../../../src/adapters/stores/databases/slots.ts'
 import { type SlotHolder, thisProcess } from '../../../src/adapters/system/process-identity.ts'
 import type { MemberView } from '../../../src/protocols/membership/view.ts'
@@ -57,7 +57,7 @@ test('takeover candidates are ranked by fewest slots, then by lowest slot number
       held: holder && held({ slot: i + 1, holder }),
     }))
   const ranks = (known: readonly KnownSlot[]): number[] =>
-    ['a', 'b', 'c'].map(each => rankOf(by(each), known))
+    ['a', 'b', 'c'].map(each => takeoverRankOf(by(each), known))
   expect(ranks(slots(by('a'), by('b'), by('c'), undefined))).toEqual([0, 1, 2])
   expect(ranks(slots(by('a'), by('b'), by('c'), by('a')))).toEqual([2, 0, 1])
   expect(ranks(slots(by('a'), by('a'), by('c'), by('b')))).toEqual([2, 1, 0])

@@ -1,7 +1,7 @@
 import { createSocket } from 'node:dgram'
 import { afterEach, expect, test } from 'vitest'
 import { SeededRandom } from '../../../sim/seeded-random.ts'
-import { isOnLink, Multicast } from '../../../src/adapters/network/multicast.ts'
+import { isInSubnet, Multicast } from '../../../src/adapters/network/multicast.ts'
 import { eventually } from '../../support/loopback-nodes.ts'
 
 const LOOPBACK = { address: '127.0.0.1', netmask: '255.0.0.0' }
@@ -128,5 +128,5 @@ test.each([
   ['8.8.8.8', '192.168.1.1', '255.255.255.0', false],
   ['fe80::1', '192.168.1.1', '255.255.255.0', false],
 ])('%s is on the link of %s/%s: %s', (address, own, netmask, near) => {
-  expect(isOnLink(address, { address: own, netmask })).toBe(near)
+  expect(isInSubnet(address, { address: own, netmask })).toBe(near)
 })

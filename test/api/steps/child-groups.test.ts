@@ -1,7 +1,7 @@
 /** Earlier releases stored no identity for child tasks, so their children are matched by position. */
 
 import { expect, test } from 'vitest'
-import { ChildGroups, childrenPlan } from '../../../src/api/steps/child-groups.ts'
+import { ChildGroups, parseChildrenOptions } from '../../../src/api/steps/child-groups.ts'
 import { STEP_ENTRY_DEFAULTS, type StepEntry } from '../../../src/model/task/steps/entries.ts'
 import { Steps } from '../../../src/model/task/steps.ts'
 
@@ -30,7 +30,7 @@ test.each([
   ['done', groupsOf('done', ended(1, 'done'), ended(2, 'done'))],
   ['done with a failure', groupsOf('done', ended(2, 'failed'))],
 ])('a legacy group that is %s is reused, and an additional task starts a new group', (_, groups) => {
-  const plan = childrenPlan([], undefined)
+  const plan = parseChildrenOptions([], undefined)
   const found = groups.find('all', tasksOf('tea', 'cups'), plan)
   expect(found).toMatchObject({ newCount: 0, groups: [{ key: 'all' }] })
   const next = groups.find('all#2', tasksOf('pots'), plan)
@@ -40,7 +40,7 @@ test.each([
 
 test('a failed legacy group keeps only its completed children', () => {
   const groups = groupsOf('failed', ended(1, 'done'))
-  const plan = childrenPlan([], undefined)
+  const plan = parseChildrenOptions([], undefined)
   const found = groups.find('all', tasksOf('tea', 'cups'), plan)
   expect(found.children).toEqual([{ all: 'all', n: 1 }, undefined])
   const { requested: asked } = groups.begin(found, tasksOf('tea', 'cups'), plan)

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { Prefetch, prefetchOf } from '../../../src/api/workers/prefetch.ts'
+import { Prefetch, prefetchCountFor } from '../../../src/api/workers/prefetch.ts'
 
 test.each([
   [1, 0, 2000],
@@ -9,7 +9,7 @@ test.each([
   [100, 0.5, 2000],
   [1, 5000, 0],
 ])('concurrency %d with runs of %d ms prefetches %d runs', (beside, ms, prefetch) => {
-  expect(prefetchOf(beside, ms)).toBe(prefetch)
+  expect(prefetchCountFor(beside, ms)).toBe(prefetch)
 })
 
 function ended(prefetch: Prefetch, times: number, ms: number, isPromise: boolean): void {

@@ -49,11 +49,11 @@ test('keeps the handlers of two queues apart, also across imports', () => {
   const task = (name: string, queue: string) =>
     ({ name, policy: { tags: [`queue:${queue}`] } }) as unknown as TaskView
   const [mail, sms] = [draft('mail'), draft('sms')]
-  expect(new HandlerNames([sms], []).of(sms, undefined)).toEqual({ name: 'send', remarks: [] })
-  expect(new HandlerNames([mail, sms], []).of(sms, undefined).name).toBe('sms.send')
-  expect(new HandlerNames([sms], [task('send', 'mail')]).of(sms, undefined).name).toBe('sms.send')
-  expect(new HandlerNames([sms], []).of(sms, task('sms.send', 'sms')).name).toBe('sms.send')
-  expect(new HandlerNames([mail, sms], []).of(mail, task('send', 'mail')).name).toBe('send')
+  expect(new HandlerNames([sms], []).chooseName(sms, undefined)).toEqual({ name: 'send', remarks: [] })
+  expect(new HandlerNames([mail, sms], []).chooseName(sms, undefined).name).toBe('sms.send')
+  expect(new HandlerNames([sms], [task('send', 'mail')]).chooseName(sms, undefined).name).toBe('sms.send')
+  expect(new HandlerNames([sms], []).chooseName(sms, task('sms.send', 'sms')).name).toBe('sms.send')
+  expect(new HandlerNames([mail, sms], []).chooseName(mail, task('send', 'mail')).name).toBe('send')
 })
 
 test('import graphile-worker reports long integers, repeated options and tasks that share a handler', async () => {

@@ -1,7 +1,7 @@
 import { dirname } from 'node:path'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { appendWords, loadEnvironment, withFunctions } from '../../../src/cli/imports/unit-environment.ts'
+import { addShellFunctions, appendWords, loadEnvironment } from '../../../src/cli/imports/unit-environment.ts'
 import { carillon } from '../fake-node.ts'
 import { commandOf, dryRun, filesOf, shell, strictRun } from './dry-run.ts'
 
@@ -24,7 +24,9 @@ test('parses environment files at each run, and neither executes nor copies them
 test('any list of words survives quoting in an environment file', () => {
   const word = fc.string({ unit: fc.constantFrom(...'aé \t\n"\'\\$`;#=*()') })
   const quote = (text: string): string => `"${text.replace(/["\\]/g, '\\$&')}"`
-  const command = withFunctions(`${loadEnvironment('"$FILE"', false)} && ${appendWords('A')} && show "$@"`)
+  const command = addShellFunctions(
+    `${loadEnvironment('"$FILE"', false)} && ${appendWords('A')} && show "$@"`,
+  )
   fc.assert(
     fc.property(fc.array(word, { minLength: 1 }), words => {
       const [FILE = ''] = filesOf({ env: `A=${quote(words.map(quote).join(' '))}\n` })

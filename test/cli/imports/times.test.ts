@@ -6,10 +6,10 @@ import { describe, expect, test } from 'vitest'
 import { timeSpan } from '../../../src/cli/imports/time-span.ts'
 import { firstDifference, mergeTimes } from '../../../src/cli/imports/times.ts'
 import {
-  cronParserTimes,
-  eventBridgeTimes,
-  graphileTimes,
-  kubernetesTimes,
+  parseCronParserDialect,
+  parseEventBridgeCron,
+  parseGraphileCron,
+  parseKubernetesCron,
 } from '../../../src/model/task/schedule/foreign/dialects.ts'
 import { onCalendarTimes } from '../../../src/model/task/schedule/foreign/on-calendar.ts'
 import { type ScheduleFields, toScheduleOptions } from '../../../src/model/task/schedule/foreign/times.ts'
@@ -36,7 +36,7 @@ const calendar = (event: string) => onCalendarTimes(event, zone => zone ?? 'UTC'
 
 describe('Kubernetes', () => {
   test('matches either day field if * has a step, unlike cron', () => {
-    expect(minutes(kubernetesTimes('0 0 */10 * fri', 'UTC'), 3)).toEqual([
+    expect(minutes(parseKubernetesCron('0 0 */10 * fri', 'UTC'), 3)).toEqual([
       '01-04T00:00',
       '01-11T00:00',
       '01-18T00:00',
@@ -44,11 +44,11 @@ describe('Kubernetes', () => {
   })
 
   test("accepts a step larger than the field's range", () => {
-    expect(toScheduleOptions(kubernetesTimes('*/90 * ? * *', 'UTC')).cron).toBe('0 * * * *')
+    expect(toScheduleOptions(parseKubernetesCron('*/90 * ? * *', 'UTC')).cron).toBe('0 * * * *')
   })
 
   test('skips times in a daylight saving gap and runs repeated times twice', () => {
-    const times = kubernetesTimes('30 2 * * *', PARIS)
+    const times = parseKubernetesCron('30 2 * * *', PARIS)
     expect(minutes(times, 1, SPRING)).toEqual(['04-01T00:30'])
     expect(minutes(times, 2, AUTUMN)).toEqual(['10-27T00:30', '10-27T01:30'])
   })
@@ -56,7 +56,7 @@ describe('Kubernetes', () => {
   test.each(['0 0 * * 7', '0 0 L * *', '0 22-2 * * *', '0 0 0 * * *', '*/0 * * * *', '1,,2 * * * *'])(
     'rejects %s',
     pattern => {
-      expect(() => kubernetesTimes(pattern, 'UTC')).toThrow(/Expected \d+ to|not a cron pattern/)
+      expect(() => parseKubernetesCron(pattern, 'UTC')).toThrow(/Expected \d+ to|not a cron pattern/)
     },
   )
 })
@@ -74,22 +74,24 @@ describe('EventBridge', () => {
     ['0 9 L-2 * ? *', '0 9 L-2 * *'],
     ['0 9 2/7 * ? *', '0 9 2-30/7 * *'],
   ])('cron(%s) is %s, for a whole year', (pattern, cron) => {
-    const times = eventBridgeTimes(pattern, PARIS)
+    const times = parseEventBridgeCron(pattern, PARIS)
     expect(toScheduleOptions(times).cron).toBe(cron)
     expect(difference(times)).toBeUndefined()
   })
 
   test.each(['0 9 * * * *', '0 9 ? * ? *', '0 9 * * 1-5', '0 9 ? * 0 *'])('rejects %s', pattern => {
-    expect(() => eventBridgeTimes(pattern, 'UTC')).toThrow(/must be '\?'|not a cron pattern|Expected \d+ to/)
+    expect(() => parseEventBridgeCron(pattern, 'UTC')).toThrow(
+      /must be '\?'|not a cron pattern|Expected \d+ to/,
+    )
   })
 })
 
 describe('schedule comparison', () => {
   test('detects a wrong weekday, an extra occurrence and a daylight saving difference', () => {
-    const times = kubernetesTimes('30 2 * * 0', PARIS)
+    const times = parseKubernetesCron('30 2 * * 0', PARIS)
     expect(difference(times, { cron: '30 2 * * 1', tz: PARIS })?.theirs).toBe(Date.UTC(2030, 0, 6, 1, 30))
     expect(difference(times, { cron: '30 2 * * 0', tz: PARIS })?.ours).toBe(Date.UTC(2030, 2, 31, 1, 30))
-    const yearly = kubernetesTimes('0 0 1 2 *', 'UTC')
+    const yearly = parseKubernetesCron('0 0 1 2 *', 'UTC')
     expect(difference(yearly, { cron: '0 0 1 2,12 *' })).toEqual({
       theirs: undefined,
       ours: Date.UTC(2030, 11, 1),
@@ -97,7 +99,7 @@ describe('schedule comparison', () => {
   })
 
   test('checks every occurrence around a daylight saving transition, even for a per-minute pattern', () => {
-    const times = kubernetesTimes('* * * * *', PARIS)
+    const times = parseKubernetesCron('* * * * *', PARIS)
     expect(difference(times)).toBeUndefined()
     expect(difference(times, { ...toScheduleOptions(times), dst: { overlap: 'first' } })?.theirs).toBe(
       Date.UTC(2030, 9, 27, 1),
@@ -124,7 +126,7 @@ const patterns = fc
 test('BullMQ, pg-boss and Agenda patterns match cron-parser', () => {
   const check = (pattern: string, tz: string, from: number) => {
     const theirs = CronExpressionParser.parse(pattern, { tz, currentDate: from }).take(20)
-    const times = cronParserTimes(pattern, tz)
+    const times = parseCronParserDialect(pattern, tz)
     expect(instants(times, 20, from), pattern).toEqual(theirs.map(date => date.getTime()))
     expect(difference(times), pattern).toBeUndefined()
   }
@@ -159,7 +161,7 @@ test('imported graphile-worker patterns run on the same days as in graphile-work
           }),
         )
         .map(Number)
-      expect(instants(graphileTimes(pattern), theirs.length)).toEqual(theirs)
+      expect(instants(parseGraphileCron(pattern), theirs.length)).toEqual(theirs)
     }),
     { numRuns: 40 },
   )

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, describe, expect, test } from 'vitest'
 import { getHandlerPlacement } from '../../../src/api/handlers/handler-at.ts'
-import { loadHandlers, SYSTEM_LOAD } from '../../../src/cli/up/handlers-file.ts'
+import { loadHandlers, REAL_MODULE_LOADER } from '../../../src/cli/up/handlers-file.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'carillon-handlers-'))
 afterAll(() => rmSync(folder, { recursive: true }))
@@ -11,7 +11,7 @@ const path = join(folder, 'handlers.ts')
 writeFileSync(path, '')
 
 const load = (module: Record<string, unknown>) =>
-  loadHandlers(path, { ...SYSTEM_LOAD, load: async () => module })
+  loadHandlers(path, { ...REAL_MODULE_LOADER, load: async () => module })
 const names = async (module: Record<string, unknown>) => Object.keys((await load(module)).handlers).sort()
 const fn = () => 1
 
@@ -51,9 +51,9 @@ describe('a handlers file', () => {
 
   test('with ESM syntax in a CommonJS package is rejected with a remedy', async () => {
     const failed = new SyntaxError("Unexpected token 'export'")
-    await expect(loadHandlers(path, { ...SYSTEM_LOAD, load: () => Promise.reject(failed) })).rejects.toThrow(
-      `makes this file CommonJS. Rename the file to ${path.replace('.ts', '.mts')}, or run`,
-    )
+    await expect(
+      loadHandlers(path, { ...REAL_MODULE_LOADER, load: () => Promise.reject(failed) }),
+    ).rejects.toThrow(`makes this file CommonJS. Rename the file to ${path.replace('.ts', '.mts')}, or run`)
   })
 
   test('that is not UTF-8 is rejected', async () => {

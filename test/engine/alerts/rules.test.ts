@@ -1,7 +1,7 @@
 import { beforeEach, expect, test } from 'vitest'
 import {
+  type AlertQueue,
   markSent,
-  type Queue,
   withIncidents,
   withResolved,
   withSent,
@@ -173,7 +173,8 @@ test('runs delayed by a rate limit are not reported as late or never run', () =>
 
 test('a database outage reported by several nodes is resolved once', async () => {
   const incident: Incident = { kind: 'disk', subject: '', label: 'the database', text: 'it is away' }
-  const toldAt = (at: number): Queue => markSent(withIncidents({}, [incident], at, 3_600_000), at + 30_000)
+  const toldAt = (at: number): AlertQueue =>
+    markSent(withIncidents({}, [incident], at, 3_600_000), at + 30_000)
   const [first, second] = [toldAt(now), toldAt(now + 5000)]
   const open = withSent(withSent({}, first), second)
   expect(Object.values(open)).toMatchObject([{ sent: now + 35_000 }])

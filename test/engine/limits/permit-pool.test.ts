@@ -39,7 +39,9 @@ function keeperWithStart(isAlone: boolean) {
 
 test('a node that is about to become coordinator retains the starts reported to it', () => {
   const { keeper } = keeperWithStart(false)
-  expect(keeper.takeCopies()).toMatchObject([{ handler: 'work', starts: [[expect.anything(), [[0, 1]]]] }])
+  expect(keeper.takeRateSnapshots()).toMatchObject([
+    { handler: 'work', starts: [[expect.anything(), [[0, 1]]]] },
+  ])
 })
 
 test('a standalone coordinator discards a limit after its period', () => {

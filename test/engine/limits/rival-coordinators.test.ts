@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { Limits } from '../../../src/engine/limits/limits.ts'
-import { limitsMesh } from '../../../src/engine/mesh/peers/limits.ts'
+import { createLimitsMesh } from '../../../src/engine/mesh/peers/limits.ts'
 import type { LinkResponder } from '../../../src/engine/mesh/peers/links.ts'
 import { ManualClock } from '../dispatch/fixture.ts'
 
@@ -18,7 +18,7 @@ function bridgedMesh(limit) {
       node,
       state: node === self || [node, self].includes('bridge') ? 'live' : 'away',
     }))
-    const mesh = limitsMesh({
+    const mesh = createLimitsMesh({
       clock,
       self,
       rangeOf: () => 0,

@@ -3,7 +3,7 @@
 import { afterEach, expect, test } from 'vitest'
 import { watchAlerts } from '../../../src/adapters/alerts/node-alerts.ts'
 import type { LocalNode } from '../../../src/api/local-node.ts'
-import { type AlertOptions, alertOf } from '../../../src/engine/alerts/options.ts'
+import { type AlertOptions, parseAlertOptions } from '../../../src/engine/alerts/options.ts'
 import { CarillonError } from '../../../src/errors.ts'
 import type { Alert, AlertMessage } from '../../../src/model/task/alert.ts'
 import type { Store } from '../../../src/ports/store.ts'
@@ -42,7 +42,9 @@ async function founded(options: AlertOptions, deliver?: Deliver): Promise<void> 
 
 async function setAlert(options: AlertOptions): Promise<void> {
   const { settings } = (bed.nodes[0] as FixtureNode).api as unknown as LocalNode
-  await bed.done(settings.update('alerts', 'ops', () => JSON.parse(JSON.stringify(alertOf(options)))))
+  await bed.done(
+    settings.update('alerts', 'ops', () => JSON.parse(JSON.stringify(parseAlertOptions(options)))),
+  )
 }
 
 const kinds = (): string[] => sent.map(({ kind }) => kind)

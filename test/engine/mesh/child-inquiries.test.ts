@@ -1,7 +1,7 @@
 /** Two generations of a parent share their children, so the surviving generation asks for the children's results. */
 
 import { expect, onTestFinished, test, vi } from 'vitest'
-import { Children } from '../../../src/engine/runs/steps/children.ts'
+import { ChildTasks } from '../../../src/engine/runs/steps/children.ts'
 import { BEGAN_AT, MeshFixture } from './fixture.ts'
 import { idsOf } from './strict-fixture.ts'
 
@@ -36,9 +36,9 @@ test.each(['failed', 'completed'])(
   'a parent learns that its child has %s although the earlier generation consumed the notice',
   async state => {
     // Stands in for an owner that still has the earlier generation, and finishes that generation with the notice.
-    const { ended } = Children.prototype
-    const spy = vi.spyOn(Children.prototype, 'ended').mockImplementation(function (
-      this: Children,
+    const { ended } = ChildTasks.prototype
+    const spy = vi.spyOn(ChildTasks.prototype, 'ended').mockImplementation(function (
+      this: ChildTasks,
       target,
       notice,
     ) {

@@ -2,7 +2,7 @@
 
 import { describe, expect, test } from 'vitest'
 import { rangeOf } from '../../../src/lib/hash.ts'
-import type { StrictRanges } from '../../../src/protocols/consensus/strict-ranges.ts'
+import type { EpochHolder } from '../../../src/protocols/consensus/strict-ranges.ts'
 import { BEGAN_AT, type FixtureNode, RANGES } from './fixture.ts'
 import { AT_MOST_ONCE, EXACTLY_ONCE, type FixtureHandlers, idsOf, StrictFixture } from './strict-fixture.ts'
 
@@ -182,7 +182,7 @@ test('the first strict task makes its owner acquire the epochs of all its ranges
 
 /** Calls `answered` when Raft has accepted the node's next commit. The node learns of the commit only through `deliver`. */
 function interceptCommit(node: FixtureNode, answered: (deliver: () => void) => void): void {
-  const strict = node.engine.mesh?.ranges.strict as StrictRanges
+  const strict = node.engine.mesh?.ranges.strict as EpochHolder
   const commit = strict.commit.bind(strict)
   strict.commit = request => {
     strict.commit = commit

@@ -3,7 +3,7 @@
 import { expect, test } from 'vitest'
 import { findUnconvergedRanges } from '../../../sim/mesh/checkers/convergence.ts'
 import type { Inspection } from '../../../sim/mesh/tasks/task-history.ts'
-import { PossibleStarts } from '../../../src/engine/runs/crash-recovery.ts'
+import { CrashSuspectTracker } from '../../../src/engine/runs/crash-recovery.ts'
 import { BEGAN_AT, type FixtureNode, MeshFixture, RANGES } from './fixture.ts'
 
 /**
@@ -57,7 +57,7 @@ async function inspect(bed: MeshFixture): Promise<Inspection[]> {
 
 test('a run may have started on a dead node only if it was due before the failure was detected', () => {
   let now = 1000
-  const starts = new PossibleStarts(
+  const starts = new CrashSuspectTracker(
     () => now,
     () => [3],
   )

@@ -1,8 +1,8 @@
 /** The end of a strict run is reported by one event, whichever nodes publish it. */
 
 import { expect, test, vi } from 'vitest'
-import { Intents } from '../../../src/engine/mesh/ranges/intents.ts'
-import { StrictRanges } from '../../../src/protocols/consensus/strict-ranges.ts'
+import { IntentStore } from '../../../src/engine/mesh/ranges/intents.ts'
+import { EpochHolder } from '../../../src/protocols/consensus/strict-ranges.ts'
 import { EXACTLY_ONCE, StrictFixture } from './strict-fixture.ts'
 
 async function running() {
@@ -16,9 +16,9 @@ async function running() {
 
 test('only the proposer emits the event if it publishes the end just before a partition', async () => {
   const { bed, emitters, owner } = await running()
-  const { publish } = Intents.prototype
-  using published = vi.spyOn(Intents.prototype, 'publish').mockImplementationOnce(function (
-    this: Intents,
+  const { publish } = IntentStore.prototype
+  using published = vi.spyOn(IntentStore.prototype, 'publish').mockImplementationOnce(function (
+    this: IntentStore,
     ...args
   ) {
     bed.isolate(owner)
@@ -34,9 +34,9 @@ test.each(['another node', 'its own next tenure'])(
   'the proposer emits the event if %s publishes the end',
   async publisher => {
     const { bed, emitters, owner } = await running()
-    const { commit } = StrictRanges.prototype
-    using _ = vi.spyOn(StrictRanges.prototype, 'commit').mockImplementationOnce(function (
-      this: StrictRanges,
+    const { commit } = EpochHolder.prototype
+    using _ = vi.spyOn(EpochHolder.prototype, 'commit').mockImplementationOnce(function (
+      this: EpochHolder,
       request,
     ) {
       const committed = () => (publisher === 'another node' ? bed.isolate(owner) : bed.renewEpoch('t'))

@@ -1,7 +1,7 @@
 /** Replicas converge soon after stalled connections recover. */
 
 import { afterEach, expect, test } from 'vitest'
-import { type LinkFault, SILENCE_MS } from '../../../sim/network/link.ts'
+import { IDLE_TIMEOUT_MS, type LinkFault } from '../../../sim/network/link.ts'
 import { type FixtureNode, MeshFixture } from './fixture.ts'
 
 let bed: MeshFixture
@@ -41,7 +41,7 @@ test('replicas converge after all connections stall briefly', async () => {
   await busy(1000)
   // Frames sent now take at least a minute and block all later frames.
   await disturbed({ slower: 600_000 }, 1500)
-  await bed.advance(SILENCE_MS + 10_000)
+  await bed.advance(IDLE_TIMEOUT_MS + 10_000)
   await bed.expectConverged()
   expect(bed.nodes.flatMap(node => node.engine.mesh?.membership.suspects ?? [])).toEqual([])
 })
@@ -55,7 +55,7 @@ test('replicas converge with the same membership after one direction of a link s
   await busy(1000)
   end()
   await busy(6000)
-  await bed.advance(SILENCE_MS)
+  await bed.advance(IDLE_TIMEOUT_MS)
   await bed.expectConverged()
   expect(views()).toEqual(before)
 })

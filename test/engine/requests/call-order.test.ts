@@ -2,7 +2,7 @@
 
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { TaskOrder } from '../../../src/engine/requests/call-order.ts'
+import { TaskCallSequencer } from '../../../src/engine/requests/call-order.ts'
 import { runs } from '../../support/tasks.ts'
 
 const TASKS = ['a', 'b', 'c'] as const
@@ -25,7 +25,7 @@ const asked: fc.Arbitrary<Asked> = fc.record({
 test('changes and reads of a task wait for earlier changes, even failed ones', async () => {
   await fc.assert(
     fc.asyncProperty(fc.array(asked, { maxLength: 12 }), async list => {
-      const order = new TaskOrder()
+      const order = new TaskCallSequencer()
       const done: number[] = []
       const act = (i: number, { takes, fails }: Asked): number | Promise<number> => {
         const end = (): number => {

@@ -6,9 +6,9 @@
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
 import { Forwarder, type ForwarderOptions } from '../../../src/engine/mesh/peers/forwarder.ts'
 import type { LinkResponder, PeerLink } from '../../../src/engine/mesh/peers/links.ts'
-import { RejectedRounds, type Round } from '../../../src/engine/requests/call-order.ts'
+import { RejectedRounds, type RetryRound } from '../../../src/engine/requests/call-order.ts'
 import type { Client, TaskRequest } from '../../../src/engine/requests/request-router.ts'
-import type { Results } from '../../../src/engine/requests/schedule.ts'
+import type { ScheduleResults } from '../../../src/engine/requests/schedule.ts'
 import { CarillonError } from '../../../src/errors.ts'
 import type { Definition } from '../../../src/model/task/definition.ts'
 
@@ -16,7 +16,7 @@ export const DEADLINE_MS = 1000
 const LATENCY_MS = 5
 
 interface Asked {
-  readonly round: Round
+  readonly round: RetryRound
   readonly keys: readonly string[]
   readonly isBatch: boolean
   readonly done: (answer: 'lost' | 'NOT_DURABLE' | Array<CarillonError | undefined>) => void
@@ -101,7 +101,7 @@ export class StubLink {
 export class StubClient implements Client {
   readonly answers = new Map<number, Array<ReadonlyArray<CarillonError | undefined>>>()
 
-  scheduled(call: number, results: Results, count: number): void {
+  scheduled(call: number, results: ScheduleResults, count: number): void {
     const errors = Array.from({ length: count }, (_, i) => {
       const result = results[i]
       return result instanceof CarillonError ? result : undefined
@@ -204,7 +204,7 @@ export class ForwarderFixture {
   /**
    * Executes or rejects a call. A key is `range-client-task`, optionally followed by `/request`. Query keys end in `?`.
    */
-  carryOut(node: string, key: string, round: Round, isNew = false): CarillonError | undefined {
+  carryOut(node: string, key: string, round: RetryRound, isNew = false): CarillonError | undefined {
     const range = Number(key.split('-')[0])
     let own: CarillonError | undefined
     if (this.owners[range] !== node)

@@ -2,7 +2,7 @@
 
 import { expect, test } from 'vitest'
 import { Events } from '../../../src/engine/events/events.ts'
-import { NO_ROUND, TaskOrder } from '../../../src/engine/requests/call-order.ts'
+import { NO_RETRY_ROUND, TaskCallSequencer } from '../../../src/engine/requests/call-order.ts'
 import { Calls, type CallsParts } from '../../../src/engine/requests/calls.ts'
 import { LogPosition } from '../../../src/engine/runs/commit-log.ts'
 import type { LiveRecord } from '../../../src/engine/runs/live-run.ts'
@@ -15,11 +15,11 @@ function slowCalls(): { calls: Calls; read: () => Promise<void> } {
     rangeOf: () => 0,
     peek: () => undefined,
     release: () => undefined,
-    decided: () => undefined,
+    whenCommitDecided: () => undefined,
     loadStored: () => new Promise<readonly LiveRecord[]>(resolve => (read = () => resolve([LIVE]))),
   }
   const ownership = { isShared: false, rejection: () => undefined }
-  const order = new TaskOrder()
+  const order = new TaskCallSequencer()
   const parts = {
     store,
     order,
@@ -53,8 +53,8 @@ function asker(): { answered: unknown[]; refused: unknown[]; answer: () => void;
 test('a result call abandoned during the read leaves no waiter', async () => {
   const { calls, read } = slowCalls()
   const who = asker()
-  void calls.handle(who, 1, { method: 'result', id: 't' }, NO_ROUND)
-  await calls.handle(who, 2, { method: 'forget', call: 1 }, NO_ROUND)
+  void calls.handle(who, 1, { method: 'result', id: 't' }, NO_RETRY_ROUND)
+  await calls.handle(who, 2, { method: 'forget', call: 1 }, NO_RETRY_ROUND)
   await read()
   calls.results.released(new Set([0]))
   expect(who.refused).toEqual([])
@@ -63,7 +63,7 @@ test('a result call abandoned during the read leaves no waiter', async () => {
 test('a result call is rejected once if the range moves during the read', async () => {
   const { calls, read } = slowCalls()
   const who = asker()
-  void calls.handle(who, 1, { method: 'result', id: 't' }, NO_ROUND)
+  void calls.handle(who, 1, { method: 'result', id: 't' }, NO_RETRY_ROUND)
   calls.results.released(new Set([0]))
   expect(who.refused).toMatchObject([[1, { code: 'NOT_OWNER' }]])
   await read()

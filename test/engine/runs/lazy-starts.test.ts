@@ -2,13 +2,13 @@
 
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
-import { LazyStarts } from '../../../src/engine/runs/lazy-starts.ts'
+import { DeferredStartWriter } from '../../../src/engine/runs/lazy-starts.ts'
 import type { LiveRun } from '../../../src/engine/runs/live-run.ts'
 
 class Bench {
   readonly clock = new VirtualClock()
   readonly written: string[] = []
-  readonly starts = new LazyStarts({ lazyStartMs: 5, lazyStartMsMax: 100 }, this.clock, runs => {
+  readonly starts = new DeferredStartWriter({ lazyStartMs: 5, lazyStartMsMax: 100 }, this.clock, runs => {
     for (const run of runs)
       this.written.push(`${run.instant} after ${this.clock.monotonic() - run.dispatchedAt}`)
   })

@@ -1,18 +1,18 @@
 import { beforeEach, expect, test } from 'vitest'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
-import { CallerReads } from '../../../src/engine/store/retrying-store.ts'
+import { ApiReadTimeouts } from '../../../src/engine/store/retrying-store.ts'
 import { CarillonError } from '../../../src/errors.ts'
 
 const AWAY = new CarillonError('STORE_UNREACHABLE', 'Storage error at redis://host: no answer')
 const FULL = new CarillonError('STORE_FULL', 'no space left')
 
 let clock: VirtualClock
-let reads: CallerReads
+let reads: ApiReadTimeouts
 let told: Array<[at: number, what: string]>
 
 beforeEach(() => {
   clock = new VirtualClock()
-  reads = new CallerReads(clock, 5000)
+  reads = new ApiReadTimeouts(clock, 5000)
   told = []
 })
 

@@ -46,7 +46,7 @@ class Pair {
 
 /** Returns the record's fields and canonical form, with actor names instead of indexes. */
 function shown({ tasks }: StoreFixture): object | undefined {
-  const record = [...tasks.rangeRecords(0), ...tasks.mesh.endedIn(0)][0] as TaskRecord
+  const record = [...tasks.rangeRecords(0), ...tasks.mesh.endedRecordsIn(0)][0] as TaskRecord
   const named = (version: TaskRecord['timesVersion']): unknown =>
     version && `${version.rev} ${version.hlc} ${version.actor < 0 ? '-' : tasks.actors.nameOf(version.actor)}`
   const { life, rev, paused, cancelled, next, fired, lastAt, closed, ended, gone } = record

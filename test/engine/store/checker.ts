@@ -5,8 +5,8 @@
 
 import { expect } from 'vitest'
 import type { EndedRun } from '../../../src/engine/store/history/ended-run.ts'
-import { dueIdOf, taskIdOf } from '../../../src/engine/store/keys.ts'
-import { NEVER, NOT_YET, Run, TaskRecord } from '../../../src/model/task/record.ts'
+import { taskIdOf, taskIdOfDueKey } from '../../../src/engine/store/keys.ts'
+import { BEFORE_ALL_TIMES, NEVER, Run, TaskRecord } from '../../../src/model/task/record.ts'
 import { isRunEnd } from '../../../src/model/task/states.ts'
 import { CALLER, type DefinitionOptions, definition, type StoreFixture } from './fixture.ts'
 
@@ -51,7 +51,7 @@ export class StoreChecker {
     const first = made.recurring ? madeAt + 1000 : made.at
     if (known !== undefined && !isOver(known)) {
       known.replace(made, first, n + 1, tasks.identity.actor.index)
-      known.lastAt = NOT_YET
+      known.lastAt = BEFORE_ALL_TIMES
       while (known.findRun(known.next) !== undefined) known.next++
       tasks.created(known)
     } else {
@@ -212,7 +212,7 @@ export class StoreChecker {
     const { tasks } = this.#bed
     // Wait for any flush in progress to reach the disk.
     await this.#bed.run(tasks.flushesIdle())
-    const due = new Set((await this.#bed.dump('d')).map(([key]) => dueIdOf(key)))
+    const due = new Set((await this.#bed.dump('d')).map(([key]) => taskIdOfDueKey(key)))
     const inMemory = new Set([...tasks.records()].filter(record => record.segment > 0).map(({ id }) => id))
     for (const record of await this.#bed.run(tasks.load(this.ids))) {
       if (record === undefined || record.dueAt === NEVER || inMemory.has(record.id)) continue

@@ -17,7 +17,7 @@ const WAYS: readonly Way[] = [
   { name: 'power cut before', underWay: false, options: { powerCut: true } },
   { name: 'killed during', underWay: true, options: { powerCut: false } },
   { name: 'power cut during', underWay: true, options: { powerCut: true } },
-  { name: 'torn at', underWay: true, options: { powerCut: false, tear: SimulatedNode.mayTear } },
+  { name: 'torn at', underWay: true, options: { powerCut: false, tear: SimulatedNode.allowsTornWrite } },
 ]
 
 export interface CrashPoint {

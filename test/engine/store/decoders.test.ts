@@ -7,17 +7,17 @@ import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { SeededRandom } from '../../../sim/seeded-random.ts'
 import { MemoryStore } from '../../../src/adapters/stores/memory-store.ts'
-import { decodeEnded, encodeEnded } from '../../../src/engine/store/history/ended-run.ts'
+import { decodeEndedRun, encodeEndedRun } from '../../../src/engine/store/history/ended-run.ts'
 import {
   beginBlob,
   beginEntry,
-  ENTRY,
   endEntry,
+  JOURNAL_ENTRY_KIND,
   openBlob,
   sealBlob,
 } from '../../../src/engine/store/journal-blob.ts'
 import { META_KEY } from '../../../src/engine/store/keys.ts'
-import { encodeMeta, startIdentity } from '../../../src/engine/store/meta.ts'
+import { encodeMeta, registerBoot } from '../../../src/engine/store/meta.ts'
 import { decodeSnapshot, encodeSnapshot } from '../../../src/engine/store/record-codec.ts'
 import { RequestLog } from '../../../src/engine/store/request-log.ts'
 import { isCarillonError } from '../../../src/errors.ts'
@@ -26,7 +26,11 @@ import { crc32, parseChecksummedJson, toChecksummedJson } from '../../../src/lib
 import { readChange, writeCreated, writeUpdate } from '../../../src/model/task/change.ts'
 import { Run, TaskRecord } from '../../../src/model/task/record.ts'
 import { RUN_STATES } from '../../../src/model/task/states.ts'
-import { LOCAL_ACTOR_CODEC, SOME_FIRST, type Version } from '../../../src/model/task/versions.ts'
+import {
+  LOCAL_ACTOR_CODEC,
+  SUPERSEDED_FIRST_VERSION,
+  type Version,
+} from '../../../src/model/task/versions.ts'
 import { shown } from './checker.ts'
 import { CALLER, definition } from './fixture.ts'
 
@@ -44,7 +48,7 @@ const run: fc.Arbitrary<Run> = fc
     instant,
     retryRound: fc.nat(3),
     returned: fc.nat(3),
-    version: fc.oneof(version, fc.constantFrom(undefined, SOME_FIRST)),
+    version: fc.oneof(version, fc.constantFrom(undefined, SUPERSEDED_FIRST_VERSION)),
     dot: fc.constantFrom({ n: 0, actor: -1 }, { n: 7, actor: 300 }),
     manual: fc.boolean(),
     state: fc.constantFrom(...RUN_STATES),
@@ -208,7 +212,7 @@ describe('storage decoders', () => {
     fc.assert(
       fc.property(run, instant, fc.boolean(), fc.boolean(), (each, life, firstLife, recurring) => {
         const ended = { taskId: 'a', name: 'mail', range: 1, life, firstLife, recurring, run: each }
-        const again = decodeEnded(encodeEnded(out, ended), 1)
+        const again = decodeEndedRun(encodeEndedRun(out, ended), 1)
         expect({ ...again, run: undefined }).toEqual({ ...ended, run: undefined })
         expect(again.run).toMatchObject({
           instant: each.instant,
@@ -223,14 +227,14 @@ describe('storage decoders', () => {
 
   test('a finished run with any bit flipped is rejected', () => {
     const ended = { taskId: 'a', name: 'mail', range: 1, life: 1, firstLife: true, recurring: false }
-    const bytes = encodeEnded(out, {
+    const bytes = encodeEndedRun(out, {
       ...ended,
       run: Object.assign(new Run(5, false), { state: 'completed' }),
     })
     for (let bit = 0; bit < bytes.length * 8; bit++) {
       const flipped = Uint8Array.from(bytes)
       flipped[bit >> 3] = (flipped[bit >> 3] as number) ^ (1 << (bit & 7))
-      expect(() => decodeEnded(flipped, 1)).toThrow(CorruptBytes)
+      expect(() => decodeEndedRun(flipped, 1)).toThrow(CorruptBytes)
     }
   })
 
@@ -246,7 +250,7 @@ describe('storage decoders', () => {
 
   test('a fuzzed finished run is decoded or rejected cleanly', () => {
     const valid = run.map(each =>
-      encodeEnded(out, {
+      encodeEndedRun(out, {
         taskId: 'a',
         name: 'mail',
         range: 1,
@@ -257,7 +261,7 @@ describe('storage decoders', () => {
       }),
     )
     const { taken, refused } = fuzz(
-      bytes => decodeEnded(bytes, 1),
+      bytes => decodeEndedRun(bytes, 1),
       valid,
       bytes => putRight(bytes, PUT_RIGHT.ended),
     )
@@ -269,7 +273,7 @@ describe('storage decoders', () => {
     const valid = fc.array(record, { minLength: 1, maxLength: 3 }).map(records => {
       beginBlob(out)
       for (const [n, made] of records.entries()) {
-        const at = beginEntry(out, ENTRY.change, 1, n)
+        const at = beginEntry(out, JOURNAL_ENTRY_KIND.change, 1, n)
         if (n % 2 === 0) writeCreated(out, made)
         else
           writeUpdate(
@@ -373,7 +377,7 @@ describe('the meta record', () => {
     const store = new MemoryStore()
     await store.open()
     await store.write([{ type: 'put', key: META_KEY, value: meta }], { sync: true })
-    const found = await startIdentity(
+    const found = await registerBoot(
       { store, random: new SeededRandom(1) },
       { ranges: 8, renew: false },
     ).catch((error: unknown) => error)

@@ -159,7 +159,7 @@ describe('deferred changes', () => {
     trio.stable(0)
     const records = (): string[][] => [
       [...tasks.rangeRecords(0)].map(({ id }) => id),
-      tasks.mesh.endedIn(0).map(({ id }) => id),
+      tasks.mesh.endedRecordsIn(0).map(({ id }) => id),
     ]
     expect(records()).toEqual([[], []])
     expect(states.all.get(0)?.vector.life).toBeGreaterThan(0)

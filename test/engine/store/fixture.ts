@@ -6,7 +6,7 @@
 import { SeededRandom } from '../../../sim/seeded-random.ts'
 import { type CrashOptions, SimulatedDisk, SimulatedStore } from '../../../sim/simulated-store.ts'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
-import type { Applied } from '../../../src/engine/store/change-applier.ts'
+import type { ApplyResult } from '../../../src/engine/store/change-applier.ts'
 import { keysWithPrefix } from '../../../src/engine/store/keys.ts'
 import type { RangeSink } from '../../../src/engine/store/local-changes.ts'
 import { RangeStates } from '../../../src/engine/store/range-states.ts'
@@ -94,7 +94,7 @@ export class StoreFixture {
   fullness: boolean[] = []
   evicted: string[] = []
   /** The result of applying the latest remote change or copied record. */
-  applied: Applied<Run> | undefined
+  applied: ApplyResult<Run> | undefined
   evictedDead: string[] = []
   /** Unreadable deferred changes, as range and sequence number. */
   readonly spoiled: string[] = []

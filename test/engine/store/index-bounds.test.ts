@@ -2,7 +2,7 @@
 
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { NewestIds } from '../../../src/engine/store/index-bounds.ts'
+import { IndexedIdBounds } from '../../../src/engine/store/index-bounds.ts'
 import { taskKey } from '../../../src/engine/store/keys.ts'
 import { idTimePrefix } from '../../../src/lib/id-generator.ts'
 import type { Store, StoreCursor } from '../../../src/ports/store.ts'
@@ -34,10 +34,10 @@ test('an indexed ID is never above the bound, whether written before or after st
       fc.array(id, { maxLength: 6 }),
       fc.array(id, { maxLength: 6 }),
       async (before, since) => {
-        const newest = new NewestIds()
+        const newest = new IndexedIdBounds()
         await newest.read(indexOf(before), before.length > 0 ? [3] : [], idTimePrefix(NOW))
         for (const each of since) newest.raiseBound(3, each)
-        for (const each of [...before, ...since]) expect(newest.isAbove(3, each)).toBe(false)
+        for (const each of [...before, ...since]) expect(newest.isNewerThanIndex(3, each)).toBe(false)
       },
     ),
     { numRuns: 300 },
@@ -45,20 +45,20 @@ test('an indexed ID is never above the bound, whether written before or after st
 })
 
 test('newly generated IDs are above the bound of their range', async () => {
-  const newest = new NewestIds()
+  const newest = new IndexedIdBounds()
   await newest.read(indexOf([made(NOW - 5000), 'nightly']), [3], idTimePrefix(NOW))
-  expect(newest.isAbove(3, made(NOW))).toBe(true)
-  expect(newest.isAbove(3, made(NOW - 1))).toBe(false)
+  expect(newest.isNewerThanIndex(3, made(NOW))).toBe(true)
+  expect(newest.isNewerThanIndex(3, made(NOW - 1))).toBe(false)
   newest.raiseBound(3, made(NOW + 10))
-  expect(newest.isAbove(3, made(NOW + 10))).toBe(false)
-  expect(newest.isAbove(3, made(NOW + 11))).toBe(true)
-  expect(newest.isAbove(4, made(NOW))).toBe(true)
-  expect(newest.isAbove(3, 'nightly')).toBe(false)
+  expect(newest.isNewerThanIndex(3, made(NOW + 10))).toBe(false)
+  expect(newest.isNewerThanIndex(3, made(NOW + 11))).toBe(true)
+  expect(newest.isNewerThanIndex(4, made(NOW))).toBe(true)
+  expect(newest.isNewerThanIndex(3, 'nightly')).toBe(false)
 })
 
 test('the bound is disabled if too many indexed IDs have future timestamps', async () => {
-  const newest = new NewestIds()
+  const newest = new IndexedIdBounds()
   const future = Array.from({ length: 1000 }, (_, i) => made(NOW + i))
   await newest.read(indexOf(future), [3], idTimePrefix(NOW))
-  expect(newest.isAbove(3, made(NOW + 3_600_000))).toBe(false)
+  expect(newest.isNewerThanIndex(3, made(NOW + 3_600_000))).toBe(false)
 })

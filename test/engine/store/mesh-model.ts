@@ -4,10 +4,10 @@
  */
 
 import { expect } from 'vitest'
-import { type Entry, statesOf } from '../../../sim/replication/disk.ts'
-import { dueIdOf, rangeOfKey, taskIdOf } from '../../../src/engine/store/keys.ts'
-import { decodeExtras } from '../../../src/engine/store/mesh-request-log.ts'
-import { canonical, decodeCopy } from '../../../src/engine/store/record-codec.ts'
+import { type Entry, replayRangeStates } from '../../../sim/replication/disk.ts'
+import { rangeOfKey, taskIdOf, taskIdOfDueKey } from '../../../src/engine/store/keys.ts'
+import { decodeCopiedRequests } from '../../../src/engine/store/mesh-request-log.ts'
+import { canonicalRecordString, decodeFromReplica } from '../../../src/engine/store/record-codec.ts'
 import { ByteReader } from '../../../src/lib/bytes.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
 import { readChange } from '../../../src/model/task/change.ts'
@@ -67,7 +67,7 @@ class Model {
       const merged = applyChange(records.get(change.id), change, options)
       if (merged.kind !== 'none') records.set(change.id, merged.record)
     } else if (entry.kind === 'record') {
-      const other = decodeCopy<Run>(entry.bytes, range, makeRun, this.#actors)
+      const other = decodeFromReplica<Run>(entry.bytes, range, makeRun, this.#actors)
       const dot = other.dots.find(({ actor }) => actor === other.actor)
       if (dot !== undefined)
         this.#learn(numberOf(range, other.id, other.definition.requestNumber), { range, ...dot })
@@ -77,7 +77,7 @@ class Model {
         mine === undefined ? other : mergeRecords(mine, other, { makeRun, compareActors }),
       )
     } else if (entry.kind === 'extras') {
-      for (const { n, count, dot } of decodeExtras(range, entry.bytes, this.#actors).requests)
+      for (const { n, count, dot } of decodeCopiedRequests(range, entry.bytes, this.#actors).requests)
         for (let i = 0; i < count; i++) this.#learn(n + i, { ...dot, n: dot.n + i })
     } else if (entry.kind === 'drop') records.delete(entry.id)
     else if (entry.kind === 'delete-records') this.records.delete(range)
@@ -166,7 +166,7 @@ export class MeshWorld {
     const { tasks } = this.bed
     const range = 1 - rangeOf(id, RANGES)
     await this.#loaded(range, [id])
-    if (!tasks.mesh.endedIn(range).some(each => each.id === id)) this.rooms.followUp(range, id)
+    if (!tasks.mesh.endedRecordsIn(range).some(each => each.id === id)) this.rooms.followUp(range, id)
     this.counts.outbox++
   }
 
@@ -247,9 +247,9 @@ export class MeshWorld {
       this.peer.tasks.mesh.apply(of, known, n, bytes)
       this.peer.states.change(of, known, n)
     }
-    const before = tasks.mesh.endedIn(range)
+    const before = tasks.mesh.endedRecordsIn(range)
     tasks.mesh.stable(range, states.all.get(range)?.vector ?? VersionVector.EMPTY)
-    const now = new Set(tasks.mesh.endedIn(range))
+    const now = new Set(tasks.mesh.endedRecordsIn(range))
     for (const { id, life } of before.filter(record => !now.has(record))) {
       this.counts.dropped++
       this.#entries.push({ kind: 'drop', range, id, life })
@@ -260,7 +260,9 @@ export class MeshWorld {
   async drop(range: number, id: string): Promise<void> {
     const { tasks } = this.bed
     await this.#loaded(range, [id])
-    const record = [...tasks.rangeRecords(range), ...tasks.mesh.endedIn(range)].find(each => each.id === id)
+    const record = [...tasks.rangeRecords(range), ...tasks.mesh.endedRecordsIn(range)].find(
+      each => each.id === id,
+    )
     if (record === undefined) return
     const { life } = record
     tasks.mesh.drop(range, id)
@@ -336,11 +338,11 @@ export class MeshWorld {
     for (let range = 0; range < RANGES; range++) {
       const kept = [...model.of(range)].sort(([a], [b]) => (a < b ? -1 : 1))
       for (const [id, record] of kept)
-        records[`${range}/${id}`] = `${hasEnded(record)} ${canonical(record, this.#actors, true)}`
+        records[`${range}/${id}`] = `${hasEnded(record)} ${canonicalRecordString(record, this.#actors, true)}`
     }
     const states: Record<string, object> = {}
     const named = { tasks: { actors: this.#actors } }
-    for (const [range, state] of [...statesOf(entries)].sort(([a], [b]) => a - b))
+    for (const [range, state] of [...replayRangeStates(entries)].sort(([a], [b]) => a - b))
       states[range] = shownState(named, state)
     const requests: Record<string, string> = {}
     for (const n of this.#numbers) {
@@ -368,7 +370,7 @@ export class MeshWorld {
       for (;;) {
         const { heads, isLast } = await bed.run(tasks.mesh.pageOf(range, after, 3))
         for (const { id, ended } of heads) {
-          const record = [...tasks.rangeRecords(range), ...tasks.mesh.endedIn(range)].find(
+          const record = [...tasks.rangeRecords(range), ...tasks.mesh.endedRecordsIn(range)].find(
             each => each.id === id,
           )
           if (record === undefined) throw new Error(`${id} of a page is not in memory`)
@@ -402,11 +404,13 @@ export class MeshWorld {
     for (let range = 0; range < RANGES; range++) {
       const { heads } = await this.bed.run(tasks.mesh.pageOf(range, undefined, 1000))
       const records = new Map<string, TaskRecord>()
-      for (const record of [...tasks.rangeRecords(range), ...tasks.mesh.endedIn(range)])
+      for (const record of [...tasks.rangeRecords(range), ...tasks.mesh.endedRecordsIn(range)])
         records.set(record.id, record)
       // Wait for any flush in progress to reach the disk.
       await this.bed.run(tasks.flushesIdle())
-      const due = new Set((await this.bed.dump('d')).map(([key]) => `${rangeOfKey(key)}/${dueIdOf(key)}`))
+      const due = new Set(
+        (await this.bed.dump('d')).map(([key]) => `${rangeOfKey(key)}/${taskIdOfDueKey(key)}`),
+      )
       for (const { id, ended } of heads) {
         const record = records.get(id)
         if (record === undefined || record.segment > 0) continue

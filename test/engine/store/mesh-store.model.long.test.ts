@@ -90,7 +90,7 @@ async function carryOut(world: MeshWorld, one: Command): Promise<void> {
     case 'check':
       return world.check()
     case 'crash':
-      bed.crash({ powerCut: one.powerCut, tear: one.tear && SimulatedNode.mayTear })
+      bed.crash({ powerCut: one.powerCut, tear: one.tear && SimulatedNode.allowsTornWrite })
       await bed.open()
       return world.restarted()
   }

@@ -87,9 +87,9 @@ describe('a finished record', () => {
     const vector = states.all.get(range)?.vector as VersionVector
     const [dot] = [...vector.dots()]
     tasks.mesh.stable(range, VersionVector.from([{ actor: dot?.actor as number, n: (dot?.n as number) - 1 }]))
-    expect(tasks.mesh.endedIn(range)).toEqual([record])
+    expect(tasks.mesh.endedRecordsIn(range)).toEqual([record])
     tasks.mesh.stable(range, vector)
-    expect(tasks.mesh.endedIn(range)).toEqual([])
+    expect(tasks.mesh.endedRecordsIn(range)).toEqual([])
     expect(states.all.get(range)?.vector.life).toBe(record.life)
     await bed.settle()
     expect(await bed.dump('t')).toEqual([])
@@ -99,7 +99,7 @@ describe('a finished record', () => {
     const bed = await meshBed()
     bed.isUnshared = true
     const { range, life, gone } = finish(bed, 'a')
-    const kept = (): unknown[] => [...bed.tasks.rangeRecords(range), ...bed.tasks.mesh.endedIn(range)]
+    const kept = (): unknown[] => [...bed.tasks.rangeRecords(range), ...bed.tasks.mesh.endedRecordsIn(range)]
     expect([gone, kept(), bed.states.all.get(range)?.vector.life]).toEqual([true, [], life])
     await bed.settle()
     bed.crash()
@@ -118,7 +118,7 @@ describe('a finished record', () => {
     await bed.open()
     const [record] = await bed.tasks.load(['a'])
     new TaskDriver(bed, 1).carryOut('finish', 'a', false, 0)
-    expect(bed.tasks.mesh.endedIn(record?.range as number)).toEqual([record])
+    expect(bed.tasks.mesh.endedRecordsIn(record?.range as number)).toEqual([record])
   })
 
   test('is replaced by a new generation with the same ID', async () => {
@@ -127,7 +127,7 @@ describe('a finished record', () => {
     new TaskDriver(bed, 1).carryOut('create', 'a', false, 0)
     const now = bed.tasks.peek('a') as TaskRecord
     expect([now.life > before.life, now.firstLife]).toEqual([true, false])
-    expect(bed.tasks.mesh.endedIn(before.range)).toEqual([])
+    expect(bed.tasks.mesh.endedRecordsIn(before.range)).toEqual([])
   })
 
   test('is reloaded through its due key after a restart, and expires after endedKeepMs', async () => {
@@ -137,16 +137,16 @@ describe('a finished record', () => {
     bed.crash()
     await bed.open()
     const { tasks } = bed
-    expect(tasks.mesh.endedIn(range)).toEqual([])
+    expect(tasks.mesh.endedRecordsIn(range)).toEqual([])
     const keys = (await bed.dump('d')).map(([key]) => key)
     expect(keys.length).toBe(1)
     expect(await bed.run(tasks.loadDue(keys))).toEqual([{ id: 'a', record: undefined }])
-    const [record] = tasks.mesh.endedIn(range)
+    const [record] = tasks.mesh.endedRecordsIn(range)
     const endAt = record?.runs[0]?.endedAt as number
     tasks.mesh.sweepEnded(endAt + 999)
-    expect(tasks.mesh.endedIn(range)).toEqual([record])
+    expect(tasks.mesh.endedRecordsIn(range)).toEqual([record])
     tasks.mesh.sweepEnded(endAt + 1000)
-    expect(tasks.mesh.endedIn(range)).toEqual([])
+    expect(tasks.mesh.endedRecordsIn(range)).toEqual([])
     expect(bed.states.all.get(range)?.vector.life).toBe(record?.life)
     await bed.settle()
     expect([await bed.dump('t'), await bed.dump('d')]).toEqual([[], []])
@@ -157,7 +157,7 @@ describe('a finished record', () => {
     const ids = ['a', 'b', 'c', 'd', 'e', 'f']
     for (const id of ids) finish(bed, id)
     bed.tasks.mesh.sweepEnded(0)
-    const kept = [0, 1].flatMap(range => bed.tasks.mesh.endedIn(range)).map(({ id }) => id)
+    const kept = [0, 1].flatMap(range => bed.tasks.mesh.endedRecordsIn(range)).map(({ id }) => id)
     expect(kept.sort()).toEqual(ids.slice(ids.length - kept.length))
     expect(kept.length).toBeGreaterThan(0)
     expect(kept.length).toBeLessThan(ids.length)
@@ -352,7 +352,7 @@ describe('a deleted range', () => {
     await bed.settle()
     bed.crash()
     await bed.open()
-    const runs = await bed.run(bed.tasks.readHistory(reader => reader.ofTask(range, 'a', 10), []))
+    const runs = await bed.run(bed.tasks.readHistory(reader => reader.runsOfTask(range, 'a', 10), []))
     expect(runs.map(({ ended }) => ended.run.state)).toEqual(['completed'])
   })
 })
@@ -477,7 +477,7 @@ describe('a replicated journal with a corrupt blob', () => {
       rooms.carryOut(verb, 'a', true, 0)
       await bed.drain()
     }
-    const actor = bed.tasks.actorOf(bed.tasks.subjectIn(range, false))
+    const actor = bed.tasks.actorOf(bed.tasks.changeTargetIn(range, false))
     bed.crash()
     const blobs = (await bed.dump('j')).map(([key]) => key)
     await bed.overwrite(blobs[2] as Uint8Array, Uint8Array.of(1, 2, 3))
@@ -502,7 +502,7 @@ describe('a replicated journal whose database lost a blob', () => {
       rooms.carryOut(verb, 'a', true, 0)
       await bed.drain()
     }
-    const actor = bed.tasks.actorOf(bed.tasks.subjectIn(range, false))
+    const actor = bed.tasks.actorOf(bed.tasks.changeTargetIn(range, false))
     const { store } = bed.tasks.identity.meta
     bed.crash()
     await bed.overwrite((await bed.dump('j'))[2]?.[0] as Uint8Array, undefined)
@@ -533,7 +533,7 @@ describe('a range state journaled after a corrupt blob', () => {
     save(bed, range, stateOf((bed.states.all.get(range)?.vector ?? VersionVector.EMPTY).join(copied)))
     await bed.drain()
     await create(ids[1] as string)
-    const actor = bed.tasks.actorOf(bed.tasks.subjectIn(range, false))
+    const actor = bed.tasks.actorOf(bed.tasks.changeTargetIn(range, false))
     bed.crash()
     const blobs = (await bed.dump('j')).map(([key]) => key)
     await bed.overwrite(blobs.at(-3) as Uint8Array, Uint8Array.of(1, 2, 3))

@@ -137,7 +137,7 @@ export class TaskDriver {
     const made = definition(id, { n: this.requests++, madeAt: this.#instant, at: this.#instant })
     const record = new TaskRecord<Run>(id, range, this.#instant, true, made)
     record.hlc = ++this.#hlc
-    record.actor = tasks.actorOf(tasks.subjectIn(range, false))
+    record.actor = tasks.actorOf(tasks.changeTargetIn(range, false))
     tasks.created(record)
   }
 
@@ -149,7 +149,7 @@ export class TaskDriver {
     if (record !== undefined && !isTaskFinished(record)) {
       let next = recurring ? Math.max(now, record.lastAt) + 1000 : made.at
       while (record.findRun(next) !== undefined || next === record.lastAt) next++
-      replaceDefinition(record, made, next, 0, ++this.#hlc, tasks.actorOf(tasks.subjectIn(range, false)))
+      replaceDefinition(record, made, next, 0, ++this.#hlc, tasks.actorOf(tasks.changeTargetIn(range, false)))
       tasks.created(record)
       for (const run of [...record.runs]) {
         if (!isRunEnd(run.state) && run.state !== 'running') this.#end(record, run, 'cancelled', now)
@@ -161,7 +161,7 @@ export class TaskDriver {
     const life = Math.max(now, (before ?? 0) + 1, dropped + 1)
     const fresh = new TaskRecord<Run>(id, range, life, before === undefined, made)
     fresh.hlc = ++this.#hlc
-    fresh.actor = tasks.actorOf(tasks.subjectIn(range, false))
+    fresh.actor = tasks.actorOf(tasks.changeTargetIn(range, false))
     fresh.next = recurring ? now + 1000 : made.at
     tasks.created(fresh)
   }

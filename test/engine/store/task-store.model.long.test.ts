@@ -90,7 +90,7 @@ async function carryOut(bed: StoreFixture, judge: StoreChecker, one: Command): P
     case 'check':
       return judge.check()
     case 'crash':
-      bed.crash({ powerCut: one.powerCut, tear: one.tear && SimulatedNode.mayTear })
+      bed.crash({ powerCut: one.powerCut, tear: one.tear && SimulatedNode.allowsTornWrite })
       await bed.open()
       return judge.restarted()
     case 'close':

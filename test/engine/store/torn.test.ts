@@ -11,14 +11,14 @@ import {
   type Actor,
   beginBlob,
   beginEntry,
-  ENTRY,
   endEntry,
+  JOURNAL_ENTRY_KIND,
   openBlob,
   sealBlob,
 } from '../../../src/engine/store/journal-blob.ts'
 import { corruptBlobKey, journalKey, taskKey } from '../../../src/engine/store/keys.ts'
 import { Memtable } from '../../../src/engine/store/memtable.ts'
-import { type Identity, startIdentity } from '../../../src/engine/store/meta.ts'
+import { type Identity, registerBoot } from '../../../src/engine/store/meta.ts'
 import { decodeSnapshot, encodeSnapshot } from '../../../src/engine/store/record-codec.ts'
 import { type ReplayResult, replay } from '../../../src/engine/store/replay.ts'
 import { StandaloneBlobReader } from '../../../src/engine/store/replay-standalone.ts'
@@ -45,7 +45,7 @@ describe('a corrupt journal', () => {
   beforeAll(async () => {
     store = new MemoryStore()
     await store.open()
-    identity = await startIdentity({ store, random: new SeededRandom(1) }, { ranges: 2, renew: false })
+    identity = await registerBoot({ store, random: new SeededRandom(1) }, { ranges: 2, renew: false })
     const [a, b, c, d] = ['a', 'b', 'c', 'd'].map(
       (id, n) => new TaskRecord(id, 0, 1000, true, definition(id, { n })),
     )
@@ -80,7 +80,7 @@ describe('a corrupt journal', () => {
     seq: number,
     changes: readonly Change[],
     actor: Actor,
-    kind: number = ENTRY.change,
+    kind: number = JOURNAL_ENTRY_KIND.change,
   ): Uint8Array {
     const out = new ByteWriter()
     beginBlob(out)
@@ -178,7 +178,7 @@ describe('a corrupt journal', () => {
     const create = creationOf(new TaskRecord('e', 0, 1000, true, definition('e')))
     const wholes = {
       'a stranger wrote it': blobOf(4, [create], stranger),
-      'its kind is of a later version': blobOf(4, [create], identity.actor, ENTRY.strictEntry),
+      'its kind is of a later version': blobOf(4, [create], identity.actor, JOURNAL_ENTRY_KIND.strictEntry),
       'its change has flags of a later version': blobOf(4, [out => out.u8(255)], identity.actor),
       'it changes what is not there': blobOf(
         4,

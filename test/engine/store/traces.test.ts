@@ -1,7 +1,7 @@
 /** Sequences of events in the store that broke earlier designs. */
 
 import { beforeEach, describe, expect, test } from 'vitest'
-import { dueFrom, dueIdOf, taskKey } from '../../../src/engine/store/keys.ts'
+import { firstDueKey, taskIdOfDueKey, taskKey } from '../../../src/engine/store/keys.ts'
 import { MeshRequestLog } from '../../../src/engine/store/mesh-request-log.ts'
 import { RequestLog } from '../../../src/engine/store/request-log.ts'
 import { isCarillonError } from '../../../src/errors.ts'
@@ -168,8 +168,8 @@ describe('store regression scenarios', () => {
       await each.run(each.tasks.flushBatchWritten())
       const read = new Set<string>()
       for (const range of [0, 1]) {
-        const cursor = each.tasks.dueCursor(range, dueFrom(range))
-        for (const [key] of await each.run(cursor.next(100))) read.add(dueIdOf(key))
+        const cursor = each.tasks.dueCursor(range, firstDueKey(range))
+        for (const [key] of await each.run(cursor.next(100))) read.add(taskIdOfDueKey(key))
         await cursor.close()
       }
       await each.settle()

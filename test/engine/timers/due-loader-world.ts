@@ -5,8 +5,8 @@
 
 import { expect } from 'vitest'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
-import { NextDue } from '../../../src/engine/store/index-bounds.ts'
-import { dueFrom, dueIdOf, dueKey } from '../../../src/engine/store/keys.ts'
+import { NextDueBounds } from '../../../src/engine/store/index-bounds.ts'
+import { dueKey, firstDueKey, taskIdOfDueKey } from '../../../src/engine/store/keys.ts'
 import { DueLoader, type DueLoaderStore } from '../../../src/engine/timers/due-loader.ts'
 import { type Run, TaskRecord } from '../../../src/model/task/record.ts'
 import type { StoreCursor } from '../../../src/ports/store.ts'
@@ -56,7 +56,7 @@ export class World implements DueLoaderStore<Run> {
 
   // The store interface that the loader uses
 
-  readonly nextDue = new NextDue()
+  readonly nextDue = new NextDueBounds()
 
   get size(): number {
     return [...this.held.values()].filter(each => each.inMemory).length
@@ -67,7 +67,7 @@ export class World implements DueLoaderStore<Run> {
   }
 
   dueCursor(range: number, from: Uint8Array): StoreCursor {
-    const lt = dueFrom(range + 1)
+    const lt = firstDueKey(range + 1)
     const keys = [...this.#index.values()]
       .filter(key => Buffer.compare(key, from) >= 0 && Buffer.compare(key, lt) < 0)
       .sort(Buffer.compare)
@@ -83,7 +83,7 @@ export class World implements DueLoaderStore<Run> {
   async loadDue(keys: readonly Uint8Array[]): Promise<Array<{ record: TaskRecord | undefined }>> {
     await this.#delay()
     return keys.map(key => {
-      const each = this.held.get(dueIdOf(key)) as Held
+      const each = this.held.get(taskIdOfDueKey(key)) as Held
       if (each.fired) return { record: undefined }
       each.inMemory = true
       return { record: each.record }

@@ -6,7 +6,7 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
-import { NextDue } from '../../../src/engine/store/index-bounds.ts'
+import { NextDueBounds } from '../../../src/engine/store/index-bounds.ts'
 import { dueKey } from '../../../src/engine/store/keys.ts'
 import { DueLoader } from '../../../src/engine/timers/due-loader.ts'
 import type { Run } from '../../../src/model/task/record.ts'
@@ -221,7 +221,7 @@ describe('the due loader', () => {
         clock: new VirtualClock({ wallMs: 0 }),
         store: {
           size: 0,
-          nextDue: new NextDue(),
+          nextDue: new NextDueBounds(),
           flushBatchWritten: () => Promise.resolve(),
           dueCursor: (range, from) => {
             asked.push({ range, from })

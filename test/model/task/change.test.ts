@@ -3,17 +3,17 @@ import { describe, expect, test } from 'vitest'
 import { ByteReader, ByteWriter, CorruptBytes } from '../../../src/lib/bytes.ts'
 import {
   type Change,
-  changeIdOf,
   readChange,
   readChangeHeader,
+  readChangeTaskId,
   readRuns,
   type Update,
   writeCreated,
   writeEnded,
   writeUpdate,
 } from '../../../src/model/task/change.ts'
-import { NEVER, NOT_YET, Run, type TaskRecord } from '../../../src/model/task/record.ts'
-import { Actors, SOME_FIRST } from '../../../src/model/task/versions.ts'
+import { BEFORE_ALL_TIMES, NEVER, Run, type TaskRecord } from '../../../src/model/task/record.ts'
+import { Actors, SUPERSEDED_FIRST_VERSION } from '../../../src/model/task/versions.ts'
 import {
   badBytes,
   decodesOrIsCorrupt,
@@ -43,7 +43,7 @@ const WRITER = { actor: 0, actors: ACTORS }
 const update0 = (out: ByteWriter, record: TaskRecord, update: Update): void =>
   writeUpdate(out, record, update, WRITER)
 
-const edge = fc.oneof(instant, fc.constantFrom(NEVER, NOT_YET))
+const edge = fc.oneof(instant, fc.constantFrom(NEVER, BEFORE_ALL_TIMES))
 const request = fc.record({
   caller: fc.uint8Array({ minLength: 8, maxLength: 8 }).map(bytes => Buffer.from(bytes).toString('hex')),
   n: fc.maxSafeNat(),
@@ -55,7 +55,7 @@ const version = fc.record({
   actor: fc.nat(2),
 })
 const versionedRun = fc
-  .tuple(run, fc.oneof(version, fc.constantFrom(undefined, SOME_FIRST)))
+  .tuple(run, fc.oneof(version, fc.constantFrom(undefined, SUPERSEDED_FIRST_VERSION)))
   .map(([each, of]) => Object.assign(each, { version: of }))
 const update: fc.Arbitrary<Update> = fc.record(
   {
@@ -210,7 +210,7 @@ test('decoding only the header of a change gives the same task ID', () => {
   fc.assert(
     fc.property(anyBytes, bytes => {
       const { id } = read(bytes)
-      expect([readChangeHeader(new ByteReader(bytes)).id, changeIdOf(new ByteReader(bytes))]).toEqual([
+      expect([readChangeHeader(new ByteReader(bytes)).id, readChangeTaskId(new ByteReader(bytes))]).toEqual([
         id,
         id,
       ])

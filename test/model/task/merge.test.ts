@@ -9,7 +9,7 @@ import { decodeSnapshot, encodeSnapshot } from '../../../src/engine/store/record
 import { ByteReader, ByteWriter } from '../../../src/lib/bytes.ts'
 import { readChange, type Update, writeCreated, writeUpdate } from '../../../src/model/task/change.ts'
 import { applyChange, hasEnded, type MergeResult, mergeRecords } from '../../../src/model/task/merge.ts'
-import { NEVER, NOT_YET, Run, type TaskRecord } from '../../../src/model/task/record.ts'
+import { BEFORE_ALL_TIMES, NEVER, Run, type TaskRecord } from '../../../src/model/task/record.ts'
 import { isRunEnd, RUN_STATES, type RunState } from '../../../src/model/task/states.ts'
 import { STEP_ENTRY_DEFAULTS } from '../../../src/model/task/steps/entries.ts'
 import { Steps } from '../../../src/model/task/steps.ts'
@@ -171,8 +171,8 @@ describe('merging definitions', () => {
       rev: 2,
       next: 3000,
       fired: 0,
-      lastAt: NOT_YET,
-      closed: NOT_YET,
+      lastAt: BEFORE_ALL_TIMES,
+      closed: BEFORE_ALL_TIMES,
       nextAt: 3000,
     })
     expect(after.runs.map(each => each.state)).toEqual(['running'])
@@ -185,7 +185,7 @@ describe('merging definitions', () => {
       made(0, 2, { rev: 2, next: 3000 }),
       ran(0, 3, [runOf(8000, { state: 'cancelled' })], { rev: 2, next: 3000 }),
     ])
-    expect(record).toMatchObject({ lastAt: NOT_YET, nextAt: 3000, closed: NOT_YET })
+    expect(record).toMatchObject({ lastAt: BEFORE_ALL_TIMES, nextAt: 3000, closed: BEFORE_ALL_TIMES })
   })
 
   test('a task with a generated ID that two owners create is one task', () => {
@@ -271,8 +271,8 @@ describe('task generations', () => {
         life: 1001,
         runs: [],
         next: 2000,
-        lastAt: NOT_YET,
-        closed: NOT_YET,
+        lastAt: BEFORE_ALL_TIMES,
+        closed: BEFORE_ALL_TIMES,
       })
     }
   })
@@ -295,8 +295,8 @@ describe('schedule position fields', () => {
     const times = fc.record({
       next: fc.oneof(fc.integer({ min: 2000, max: 9000 }), fc.constant(NEVER)),
       fired: fc.nat(9),
-      lastAt: fc.oneof(fc.nat(9000), fc.constant(NOT_YET)),
-      closed: fc.oneof(fc.nat(9000), fc.constant(NOT_YET)),
+      lastAt: fc.oneof(fc.nat(9000), fc.constant(BEFORE_ALL_TIMES)),
+      closed: fc.oneof(fc.nat(9000), fc.constant(BEFORE_ALL_TIMES)),
     })
     const streams = fc.array(fc.array(times, { maxLength: 4 }), { minLength: 1, maxLength: 4 })
     fc.assert(
@@ -306,7 +306,7 @@ describe('schedule position fields', () => {
         expect(kept(fold(woven(all, other), fold([made(0, 1)])))).toEqual(kept(record))
         for (const field of ['next', 'fired', 'lastAt', 'closed'] as const) {
           const said = lists.flat().map(parts => parts[field])
-          const first = { next: 2000, fired: 0, lastAt: NOT_YET, closed: NOT_YET }[field]
+          const first = { next: 2000, fired: 0, lastAt: BEFORE_ALL_TIMES, closed: BEFORE_ALL_TIMES }[field]
           expect(record[field]).toBe(Math.max(first, ...said))
         }
       }),
@@ -537,7 +537,13 @@ describe('trace 26: two concurrent replacements', () => {
       if (each[0] !== first) continue
       const record = fold(each)
       expect(record).toMatchObject({ version: { rev: 2, hlc: 9, actor: 1 }, ended: false, cancelled: false })
-      expect(record).toMatchObject({ next: 5000, nextAt: 5000, lastAt: NOT_YET, closed: NOT_YET, fired: 0 })
+      expect(record).toMatchObject({
+        next: 5000,
+        nextAt: 5000,
+        lastAt: BEFORE_ALL_TIMES,
+        closed: BEFORE_ALL_TIMES,
+        fired: 0,
+      })
       expect(record.findRun(4000)?.state).toBe('completed')
       expect(record.closedBefore).toEqual([{ version: ofLoser, closed: 9000 }])
     }
@@ -577,7 +583,7 @@ function* orders(streams: ReadonlyArray<readonly Entry[]>): Generator<Entry[]> {
 
 describe('random changes from several actors', () => {
   const instant = fc.integer({ min: 2, max: 5 }).map(at => at * 1000)
-  const edge = fc.oneof(instant, fc.constantFrom(NOT_YET))
+  const edge = fc.oneof(instant, fc.constantFrom(BEFORE_ALL_TIMES))
   const times = fc.record({
     next: fc.oneof(instant, fc.constant(NEVER)),
     fired: fc.nat(3),

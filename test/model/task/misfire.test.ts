@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
-import { type CatchUp, catchUp, MISSED_COUNT_MAX } from '../../../src/model/task/misfire.ts'
+import { type CatchUpPlan, catchUp, MISSED_COUNT_MAX } from '../../../src/model/task/misfire.ts'
 import type { MisfirePolicy, Policy } from '../../../src/model/task/policy.ts'
 import { NEVER } from '../../../src/model/task/record.ts'
 import { type Recurrence, recurrenceOf } from '../../../src/model/task/schedule/recurrence.ts'
@@ -30,7 +30,7 @@ function byForce(
   next: number,
   now: number,
   { misfire: { kind, max, afterMs } }: Policies,
-): CatchUp {
+): CatchUpPlan {
   const passed = [next]
   let at = recurrence.next(next)
   for (; at !== undefined && at <= now; at = recurrence.next(at)) passed.push(at)
@@ -43,7 +43,7 @@ function byForce(
 const POLICIES = [policy('once'), policy('all', 1), policy('all', 3), policy('all', 1000), policy('skip')]
 
 describe('catchUp', () => {
-  test.each<[MisfirePolicy['kind'], number, CatchUp]>([
+  test.each<[MisfirePolicy['kind'], number, CatchUpPlan]>([
     ['once', 100, { run: [NOON], missed: 3, lastAt: NOON, next: NOON + HOUR }],
     [
       'all',
@@ -75,7 +75,7 @@ describe('catchUp', () => {
 
   test('skip allows only 1 s of lateness when the interval is within the misfire threshold', () => {
     const minutes = every(60_000)
-    const atLate = (ms: number): CatchUp => catchUp(minutes, NOON - HOUR, NOON + ms, policy('skip'))
+    const atLate = (ms: number): CatchUpPlan => catchUp(minutes, NOON - HOUR, NOON + ms, policy('skip'))
     expect(atLate(30_000)).toMatchObject({ run: [], missed: 61, next: NOON + 60_000 })
     expect(atLate(500)).toMatchObject({ run: [NOON], missed: 60, next: NOON + 60_000 })
   })

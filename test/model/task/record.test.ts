@@ -1,8 +1,8 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
-import { NEVER, NOT_YET, type Run, TaskRecord } from '../../../src/model/task/record.ts'
+import { BEFORE_ALL_TIMES, NEVER, type Run, TaskRecord } from '../../../src/model/task/record.ts'
 import { isRunEnd, RUN_STATES } from '../../../src/model/task/states.ts'
-import { SOME_FIRST } from '../../../src/model/task/versions.ts'
+import { SUPERSEDED_FIRST_VERSION } from '../../../src/model/task/versions.ts'
 import { definitionOf, EVERY_SECOND, recordOf, runOf, runs } from '../../support/tasks.ts'
 
 const recurring = (parts: Partial<TaskRecord> = {}): TaskRecord =>
@@ -11,7 +11,13 @@ const recurring = (parts: Partial<TaskRecord> = {}): TaskRecord =>
 describe('a new record', () => {
   test('is due at its first occurrence and has no runs', () => {
     const record = new TaskRecord('task', 3, 1000, true, definitionOf())
-    expect(record).toMatchObject({ next: 2000, nextAt: 2000, dueAt: 2000, closed: NOT_YET, lastAt: NOT_YET })
+    expect(record).toMatchObject({
+      next: 2000,
+      nextAt: 2000,
+      dueAt: 2000,
+      closed: BEFORE_ALL_TIMES,
+      lastAt: BEFORE_ALL_TIMES,
+    })
     expect([record.hasOpenRun, record.paused, record.gone, record.dots]).toEqual([false, false, false, []])
   })
 
@@ -19,7 +25,7 @@ describe('a new record', () => {
     const [a, b] = [recordOf(), recordOf()]
     expect(() => (a.dots as unknown[]).push({ actor: 1, n: 1 })).toThrow(TypeError)
     a.runs.push(runOf(1))
-    a.include(1, 1)
+    a.markChangeApplied(1, 1)
     expect([b.runs, b.dots]).toEqual([[], []])
   })
 })
@@ -33,7 +39,7 @@ describe('dots', () => {
         const map = new Map<number, number>()
         for (const { actor, n } of list) {
           expect(record.includes(actor, n)).toBe((map.get(actor) ?? 0) >= n)
-          record.include(actor, n)
+          record.markChangeApplied(actor, n)
           map.set(actor, Math.max(map.get(actor) ?? 0, n))
         }
         const sorted = [...record.dots].sort((a, b) => a.actor - b.actor)
@@ -81,10 +87,17 @@ describe('a new version', () => {
   test('of the definition resets the schedule, and existing runs keep their version', () => {
     const record = recurring({ next: 9000, lastAt: 8000, closed: 7000, fired: 7, runs: [runOf(8000)] })
     // A first version is recorded as a placeholder, without its exact identity.
-    const before = SOME_FIRST
+    const before = SUPERSEDED_FIRST_VERSION
     record.cancelVersion = { rev: 5, hlc: 1, actor: 0 }
     record.replace(definitionOf({ payload: '1' }), 9500, 77, 3)
-    expect(record).toMatchObject({ rev: 6, hlc: 77, actor: 3, next: 9500, fired: 0, closed: NOT_YET })
+    expect(record).toMatchObject({
+      rev: 6,
+      hlc: 77,
+      actor: 3,
+      next: 9500,
+      fired: 0,
+      closed: BEFORE_ALL_TIMES,
+    })
     expect(record.runs[0]?.version).toEqual(before)
     expect(record.closedBefore).toEqual([{ version: before, closed: 7000 }])
     const { version } = record
@@ -161,7 +174,7 @@ describe('the runs', () => {
 
 describe('close', () => {
   test.each<[string, number, Run[], number, number[]]>([
-    ['nothing was reached', NOT_YET, [], NOT_YET, []],
+    ['nothing was reached', BEFORE_ALL_TIMES, [], BEFORE_ALL_TIMES, []],
     [
       'all have ended',
       3000,

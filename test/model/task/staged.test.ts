@@ -6,13 +6,13 @@ import { CALLER_BYTES } from '../../../src/model/task/definition.ts'
 import {
   isReceipt,
   isStaged,
-  keyPart,
   type StagedKind,
   stagedBytes,
   stagedDefinitions,
   stagedId,
   stagedItems,
   stagedPrefix,
+  toSortableKeyPart,
 } from '../../../src/model/task/staged.ts'
 import { isHidden } from '../../../src/model/wire/settings.ts'
 
@@ -79,5 +79,11 @@ test.each(KINDS)('the kind %s is recognized by its definition', kind => {
 })
 
 test('keys sort in the order of their numbers', () => {
-  fc.assert(fc.property(fc.maxSafeNat(), fc.maxSafeNat(), (a, b) => keyPart(a) < keyPart(b) === a < b))
+  fc.assert(
+    fc.property(
+      fc.maxSafeNat(),
+      fc.maxSafeNat(),
+      (a, b) => toSortableKeyPart(a) < toSortableKeyPart(b) === a < b,
+    ),
+  )
 })

@@ -6,7 +6,7 @@ import type { LiveRun } from '../../../src/engine/runs/live-run.ts'
 import { CarillonError } from '../../../src/errors.ts'
 import { ByteWriter } from '../../../src/lib/bytes.ts'
 import type { CallRequest } from '../../../src/model/wire/calls.ts'
-import { ITEMS_MAX, MESSAGE, SCHEDULE_STATUS, wireError } from '../../../src/model/wire/frame.ts'
+import { ITEMS_PER_MESSAGE_MAX, MESSAGE, SCHEDULE_STATUS, wireError } from '../../../src/model/wire/frame.ts'
 import { ABORT_REASONS, OUTCOMES, writeOutcome } from '../../../src/model/wire/worker-protocol.ts'
 import type { WorkerChannel, WorkerChannelEvents } from '../../../src/ports/worker-channel.ts'
 import { badBytes, corruptedBytes, definitionBytes, definitionInput, runs } from '../../support/tasks.ts'
@@ -203,7 +203,7 @@ describe('a frame', () => {
     ['a message of no known type', Uint8Array.of(99)],
     ['a message for the other direction', Uint8Array.of(MESSAGE.runs, 0)],
     ['an empty batch', scheduleFrame([])],
-    ['a batch that says it is huge', scheduleFrame([], ITEMS_MAX + 1)],
+    ['a batch that says it is huge', scheduleFrame([], ITEMS_PER_MESSAGE_MAX + 1)],
     ['a batch with less than it says', scheduleFrame([definitionBytes(DEFINITION)], 2)],
     ['a call that is not JSON', textFrame(MESSAGE.call, '{', 1)],
     ['a call without a method', textFrame(MESSAGE.call, '{"id":"t"}', 1)],
@@ -219,7 +219,7 @@ describe('a frame', () => {
       'outcomes that are not there',
       frame(out => {
         out.u8(MESSAGE.outcomes)
-        out.varuint(ITEMS_MAX)
+        out.varuint(ITEMS_PER_MESSAGE_MAX)
       }),
     ],
     [

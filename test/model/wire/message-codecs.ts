@@ -7,10 +7,10 @@ import { ByteReader, ByteWriter } from '../../../src/lib/bytes.ts'
 import { decode, encode, type Layout } from '../../../src/lib/layout.ts'
 import { Actors } from '../../../src/model/task/versions.ts'
 import { EPOCH_MESSAGE } from '../../../src/protocols/consensus/epoch-client.ts'
-import { EPOCH_RESULTS, Epochs, STEPS } from '../../../src/protocols/consensus/epochs.ts'
+import { EPOCH_RESULTS, EPOCH_STEPS_LAYOUT, Epochs } from '../../../src/protocols/consensus/epochs.ts'
 import { SNAPSHOT } from '../../../src/protocols/consensus/group.ts'
 import { GENERATION } from '../../../src/protocols/consensus/group-disk.ts'
-import { ENTRY, RAFT_MESSAGE } from '../../../src/protocols/consensus/raft/messages.ts'
+import { LOG_ENTRY_LAYOUT, RAFT_MESSAGE } from '../../../src/protocols/consensus/raft/messages.ts'
 import { encodeGossipUpdate } from '../../../src/protocols/membership/member-codec.ts'
 import {
   decodeMessage,
@@ -65,11 +65,11 @@ export const CODECS: Readonly<Record<string, Codec>> = {
     read: bytes => readToken(`crl1.${Buffer.from(bytes).toString('base64url')}`),
   },
   raft: leading(RAFT_MESSAGE),
-  entry: leading(ENTRY),
+  entry: leading(LOG_ENTRY_LAYOUT),
   copy: leading(SNAPSHOT),
   generation: leading(GENERATION),
   epoch: leading(EPOCH_MESSAGE),
-  steps: whole(STEPS),
+  steps: whole(EPOCH_STEPS_LAYOUT),
   answers: whole(EPOCH_RESULTS),
   epochs: { write: (epochs: Epochs) => epochs.encode(), read: Epochs.decode },
 }

@@ -1,8 +1,8 @@
 import { expect, test, vi } from 'vitest'
 import { encode } from '../../../src/lib/layout.ts'
-import { type EpochResult, STEPS } from '../../../src/protocols/consensus/epochs.ts'
+import { EPOCH_STEPS_LAYOUT, type EpochResult } from '../../../src/protocols/consensus/epochs.ts'
 import type { Group } from '../../../src/protocols/consensus/group.ts'
-import { FIRST_GENERATION, GroupDisk } from '../../../src/protocols/consensus/group-disk.ts'
+import { FIRST_GENERATION, RaftStorage } from '../../../src/protocols/consensus/group-disk.ts'
 import type { RaftOutput } from '../../../src/protocols/consensus/raft/output.ts'
 import { Raft } from '../../../src/protocols/consensus/raft/raft.ts'
 import { EpochWorld, idOf, marksOf, startOf } from './world.ts'
@@ -195,14 +195,14 @@ test('a member that crashes while joining a new group keeps no log from the old 
   const world = new EpochWorld(9, 1)
   const { store } = world.of(idOf(0))
   const kept = (generation: number, terms: readonly number[], from: number) => {
-    const disk = new GroupDisk(store, idOf(0))
+    const disk = new RaftStorage(store, idOf(0))
     const entries = terms.map(term => ({ term, kind: 'start' }) as const)
     const hard = { term: 1, vote: undefined }
     const id = generation.toString(16).padStart(16, '0')
     return disk
       .load()
       .then(() => disk.write({ number: generation, id }, hard, { from, entries } as unknown as RaftOutput))
-      .then(() => new GroupDisk(store, idOf(0)).load())
+      .then(() => new RaftStorage(store, idOf(0)).load())
   }
   const done: unknown[] = []
   const work = (async () => {
@@ -271,13 +271,14 @@ test('under random faults, each epoch has one holder, which knows all earlier co
 const SEEDS = 40
 
 test('the log is written in order when a new leader proposes from within its own turn', async () => {
-  using write = vi.spyOn(GroupDisk.prototype, 'write')
+  using write = vi.spyOn(RaftStorage.prototype, 'write')
   const world = new EpochWorld(3, 3)
   const { take } = Raft.prototype
   let hasProposed = false
   // Put an entry in the first output of the active leader. The waiting requests are proposed after that entry.
   using _ = vi.spyOn(Raft.prototype, 'take').mockImplementation(function (this: Raft) {
-    if (this.isReadyLeader && !hasProposed) hasProposed = this.propose(encode(STEPS, [])) !== undefined
+    if (this.isReadyLeader && !hasProposed)
+      hasProposed = this.propose(encode(EPOCH_STEPS_LAYOUT, [])) !== undefined
     return take.call(this)
   })
   world.lossRate = 1
@@ -300,12 +301,12 @@ test('a snapshot keeps the entries that continue it', async () => {
   const hard = { term: 1, vote: undefined }
   const loading = (async () => {
     await store.open()
-    const disk = new GroupDisk(store, idOf(0))
+    const disk = new RaftStorage(store, idOf(0))
     const entries = [1, 1, 1].map(term => ({ term, kind: 'start' }))
     await disk.write(FIRST_GENERATION, hard, { from: 1, entries } as unknown as RaftOutput)
     const base = { index: 2, term: 1, voters: { voters: [idOf(0)], learners: [] } }
     await disk.replace(FIRST_GENERATION, hard, base, new Uint8Array(), true)
-    return new GroupDisk(store, idOf(0)).load()
+    return new RaftStorage(store, idOf(0)).load()
   })()
   await world.clock.advanceBy(1000)
   expect(await loading).toMatchObject({ base: { index: 2 }, entries: [{ term: 1 }] })

@@ -7,7 +7,7 @@ import { SeededRandom } from '../../../sim/seeded-random.ts'
 import { SimulatedDisk, SimulatedStore } from '../../../sim/simulated-store.ts'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
 import { EpochService, type EpochServiceOptions } from '../../../src/protocols/consensus/epoch-client.ts'
-import type { EpochResult, EpochStep, Marks } from '../../../src/protocols/consensus/epochs.ts'
+import type { CommitWatermarks, EpochResult, EpochStep } from '../../../src/protocols/consensus/epochs.ts'
 import { firstVotersOf } from '../../../src/protocols/consensus/group.ts'
 
 export const OPTIONS: EpochServiceOptions = {
@@ -164,6 +164,6 @@ export function startOf(id: string, boot: number): string {
   return `${id.slice(-8)}${boot.toString(16).padStart(8, '0')}`
 }
 
-export function marksOf(actor: string, n: number): Marks {
+export function marksOf(actor: string, n: number): CommitWatermarks {
   return new Map([[actor, n]])
 }

@@ -2,9 +2,9 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { Roster } from '../../../src/protocols/membership/roster.ts'
 import {
-  joinRecords,
   MEMBER_STATES,
   type MemberRecord,
+  newerRecordOf,
   type StoreId,
   ViewHasher,
 } from '../../../src/protocols/membership/view.ts'
@@ -59,9 +59,9 @@ test('merging member records is commutative, associative and idempotent', () => 
   const one = anyRecord(1)
   fc.assert(
     fc.property(one, one, one, (a, b, c) => {
-      expect(joinRecords(a, b)).toEqual(joinRecords(b, a))
-      expect(joinRecords(joinRecords(a, b), c)).toEqual(joinRecords(a, joinRecords(b, c)))
-      expect(joinRecords(a, a)).toEqual(a)
+      expect(newerRecordOf(a, b)).toEqual(newerRecordOf(b, a))
+      expect(newerRecordOf(newerRecordOf(a, b), c)).toEqual(newerRecordOf(a, newerRecordOf(b, c)))
+      expect(newerRecordOf(a, a)).toEqual(a)
     }),
     { numRuns: 2000 },
   )
@@ -69,11 +69,11 @@ test('merging member records is commutative, associative and idempotent', () => 
 
 test('the higher boot wins, then the incarnation, then the worse state', () => {
   const live = recordOf(1, { boot: 2, incarnation: 5 })
-  expect(joinRecords(live, { ...live, state: 'away' }).state).toBe('away')
-  expect(joinRecords({ ...live, state: 'away' }, { ...live, state: 'gone' }).state).toBe('gone')
-  expect(joinRecords({ ...live, state: 'gone' }, { ...live, incarnation: 6 }).state).toBe('live')
+  expect(newerRecordOf(live, { ...live, state: 'away' }).state).toBe('away')
+  expect(newerRecordOf({ ...live, state: 'away' }, { ...live, state: 'gone' }).state).toBe('gone')
+  expect(newerRecordOf({ ...live, state: 'gone' }, { ...live, incarnation: 6 }).state).toBe('live')
   expect(
-    joinRecords({ ...live, incarnation: 9, state: 'gone' }, { ...live, boot: 3, incarnation: 0 }).boot,
+    newerRecordOf({ ...live, incarnation: 9, state: 'gone' }, { ...live, boot: 3, incarnation: 0 }).boot,
   ).toBe(3)
 })
 

@@ -10,7 +10,7 @@ import {
 } from '../../../src/protocols/membership/member-codec.ts'
 import {
   decodeMessage,
-  EXPECT_MAX,
+  EXPECTED_MEMBERS_MAX,
   encodeMessage,
   FRAME_BYTES_MAX,
   type MemberHello,
@@ -42,12 +42,12 @@ const anyRecord = fc.record({
 const ballot = fc.record({ counter, store: anyStore })
 const founding: fc.Arbitrary<BootstrapDecision> = fc.record({
   meshId: fc.constant(MESH),
-  expect: fc.nat(EXPECT_MAX),
+  expect: fc.nat(EXPECTED_MEMBERS_MAX),
   ranges: fc.integer({ min: 1, max: 65_536 }),
   replicas: fc.integer({ min: 1, max: 16 }),
   founders: fc.array(anyRecord, { maxLength: 5 }),
 })
-const seen = fc.array(anyStore, { maxLength: EXPECT_MAX })
+const seen = fc.array(anyStore, { maxLength: EXPECTED_MEMBERS_MAX })
 const hex8 = counter.map(startIdOf)
 const anyNews: fc.Arbitrary<GossipUpdate> = fc.oneof(
   anyRecord.map((record): GossipUpdate => ({ kind: 'record', record })),
@@ -82,7 +82,7 @@ const anyMessage: fc.Arbitrary<MembershipMessage> = fc.oneof(
     startSeq: counter,
     journalSeq: counter,
     starts: fc.array(fc.record({ boot: counter, startId: hex8 }), { maxLength: 16 }),
-    expect: fc.nat(EXPECT_MAX),
+    expect: fc.nat(EXPECTED_MEMBERS_MAX),
     viewId: hex8,
     fresh: fc.array(fc.record({ store: anyStore, addresses: fc.array(anyText(200), { maxLength: 4 }) }), {
       maxLength: 4,
@@ -114,7 +114,7 @@ const anyMessage: fc.Arbitrary<MembershipMessage> = fc.oneof(
     records: fc.array(anyRecord, { maxLength: 5 }),
     marks: fc.array(anyStore, { maxLength: 5 }),
   }),
-  fc.record({ type: type('prepare'), ballot, expect: fc.nat(EXPECT_MAX), seen }),
+  fc.record({ type: type('prepare'), ballot, expect: fc.nat(EXPECTED_MEMBERS_MAX), seen }),
   fc.record({
     type: type('promise'),
     ballot,
@@ -198,13 +198,13 @@ test('the largest hello, promise and welcome each fit in a frame', () => {
     })
   const value: BootstrapDecision = {
     meshId: MESH,
-    expect: EXPECT_MAX,
+    expect: EXPECTED_MEMBERS_MAX,
     ranges: 65_536,
     replicas: 16,
-    founders: Array.from({ length: EXPECT_MAX }, (_, i) => long(i)),
+    founders: Array.from({ length: EXPECTED_MEMBERS_MAX }, (_, i) => long(i)),
   }
   const ballot = { counter: 2 ** 40, store: storeId(1) }
-  const seen = Array.from({ length: EXPECT_MAX + 1 }, (_, i) => storeId(i))
+  const seen = Array.from({ length: EXPECTED_MEMBERS_MAX + 1 }, (_, i) => storeId(i))
   const hello: MemberHello = {
     type: 'hello',
     role: 'node',
@@ -215,7 +215,7 @@ test('the largest hello, promise and welcome each fit in a frame', () => {
     startSeq: 2 ** 50,
     journalSeq: 2 ** 50,
     starts: Array.from({ length: 16 }, (_, i) => ({ boot: 2 ** 40 - i, startId: START })),
-    expect: EXPECT_MAX,
+    expect: EXPECTED_MEMBERS_MAX,
     viewId: START,
     fresh: seen.map(store => ({ store, addresses: long(1).addresses })),
   }

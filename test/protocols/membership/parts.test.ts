@@ -9,7 +9,7 @@ import { GossipQueue } from '../../../src/protocols/membership/gossip-queue.ts'
 import {
   checkRollback,
   type StartHistory,
-  withSequence,
+  withJournalSeq,
 } from '../../../src/protocols/membership/rollback-check.ts'
 import { Suspicion } from '../../../src/protocols/membership/suspicion.ts'
 import { TIMINGS } from '../../../src/protocols/membership/timings.ts'
@@ -267,8 +267,8 @@ describe('rollback detection', () => {
   })
 
   test('the journal sequence only advances, and only for the known boot', () => {
-    expect(withSequence(memory, 5, 150).journalSeq).toBe(150)
-    expect(withSequence(memory, 5, 50)).toBe(memory)
-    expect(withSequence(memory, 4, 150)).toBe(memory)
+    expect(withJournalSeq(memory, 5, 150).journalSeq).toBe(150)
+    expect(withJournalSeq(memory, 5, 50)).toBe(memory)
+    expect(withJournalSeq(memory, 4, 150)).toBe(memory)
   })
 })

@@ -2,9 +2,9 @@ import { expect, test } from 'vitest'
 import {
   bootstrapQuorum,
   confirmationsWanted,
+  countsOwnProbeFailures,
   crashWitnessesWanted,
-  goneAfter,
-  ownFailuresCount,
+  delayUntilGoneMs,
   quorumOf,
   scaleByHealth,
   settleMs,
@@ -59,7 +59,7 @@ test.each([
   [1000, 3, false],
 ])('%i members need %i confirmations (local probe failures count: %s)', (count, wanted, own) => {
   expect(confirmationsWanted(count)).toBe(wanted)
-  expect(ownFailuresCount(count)).toBe(own)
+  expect(countsOwnProbeFailures(count)).toBe(own)
 })
 
 test.each([
@@ -103,8 +103,8 @@ test('any two bootstrap quorums overlap', () => {
 })
 
 test('an away member becomes gone sooner if its node has a new member ID', () => {
-  expect([60_000, 1000].map(ms => goneAfter(ms, false))).toEqual([60_000, 1000])
-  expect([60_000, 1000].map(ms => goneAfter(ms, true))).toEqual([2000, 1000])
+  expect([60_000, 1000].map(ms => delayUntilGoneMs(ms, false))).toEqual([60_000, 1000])
+  expect([60_000, 1000].map(ms => delayUntilGoneMs(ms, true))).toEqual([2000, 1000])
 })
 
 test('timeouts are multiplied by the local health score plus one', () => {

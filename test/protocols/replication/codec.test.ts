@@ -4,11 +4,11 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { ByteReader, ByteWriter } from '../../../src/lib/bytes.ts'
 import { Actors } from '../../../src/model/task/versions.ts'
-import { BatchWriter, batchOf } from '../../../src/protocols/replication/change-batch.ts'
+import { BatchWriter, singleChangeBatch } from '../../../src/protocols/replication/change-batch.ts'
 import { FormerReplicaSets } from '../../../src/protocols/replication/former-replica-sets.ts'
 import { FrameReader, FrameWriter } from '../../../src/protocols/replication/frames.ts'
 import {
-  BUCKETS,
+  HASH_BUCKETS_PER_RANGE,
   type ReplicationMessage,
   readMessage,
   writeMessage,
@@ -74,7 +74,7 @@ const message: fc.Arbitrary<ReplicationMessage> = fc.oneof(
   fc.record({ type: of('copy-offer'), range }),
   fc.record({
     ...{ type: of('copy-want'), range, copy: number, chunk: fc.nat() },
-    buckets: fc.array(fc.nat(BUCKETS - 1), { maxLength: 5 }),
+    buckets: fc.array(fc.nat(HASH_BUCKETS_PER_RANGE - 1), { maxLength: 5 }),
   }),
   fc.record({
     ...{
@@ -90,7 +90,10 @@ const message: fc.Arbitrary<ReplicationMessage> = fc.oneof(
   fc.record({ type: of('copy-end'), range, copy: number }),
   fc.record({
     ...{ type: of('tree'), range, at: hex(8) },
-    buckets: fc.array(fc.nat(2 ** 32 - 1), { minLength: BUCKETS, maxLength: BUCKETS }),
+    buckets: fc.array(fc.nat(2 ** 32 - 1), {
+      minLength: HASH_BUCKETS_PER_RANGE,
+      maxLength: HASH_BUCKETS_PER_RANGE,
+    }),
   }),
   fc.record({ type: of('activate'), range, number, vector }),
   fc.record({ type: of('activated'), range, number }),
@@ -207,7 +210,7 @@ test('a frame with the wrong mesh, version or fragment order is rejected', () =>
   const frameOf = (mesh: string, count = 1): Uint8Array[] => {
     const writer = new FrameWriter(mesh, actors, 100)
     const after = [{ actor: 0, n: 1 }]
-    const batches = [batchOf({ actor: 1, n: 1 }, after, new Uint8Array(100 * count))]
+    const batches = [singleChangeBatch({ actor: 1, n: 1 }, after, new Uint8Array(100 * count))]
     writer.add({ type: 'append', range: 0, batches })
     return writer.take()
   }

@@ -2,7 +2,7 @@
 
 import type { WorldOptions } from '../../../sim/replication/environment.ts'
 import type { Op } from '../../../sim/replication/history.ts'
-import type { Site } from '../../../sim/replication/process.ts'
+import type { SimulatedMember } from '../../../sim/replication/process.ts'
 import { World } from '../../../sim/replication/world.ts'
 import type { ReplicationOptions } from '../../../src/protocols/replication/options.ts'
 
@@ -24,7 +24,7 @@ export class ReplicationFixture {
     this.world.agenda.runUntil(this.world.agenda.now + ms)
   }
 
-  site(store: string): Site {
+  site(store: string): SimulatedMember {
     const site = this.world.sites.get(store)
     if (site === undefined) throw new Error(`there is no store ${store}`)
     return site
@@ -32,11 +32,13 @@ export class ReplicationFixture {
 
   /** Returns the range's replica set, as seen by the first running member. */
   list(range = 0): readonly string[] {
-    return this.world.upSites()[0]?.process?.replication.view.list(range) ?? []
+    return this.world.runningMembers()[0]?.process?.replication.view.list(range) ?? []
   }
 
   armed(range = 0): string[] {
-    return this.world.upSites().flatMap(({ disk, process }) => (process?.acting.has(range) ? disk.store : []))
+    return this.world
+      .runningMembers()
+      .flatMap(({ disk, process }) => (process?.acting.has(range) ? disk.store : []))
   }
 
   crash(store: string): void {
@@ -79,7 +81,7 @@ export class ReplicationFixture {
   holders(id: string): string[] {
     const range = this.world.rangeOf(id)
     return this.world
-      .upSites()
+      .runningMembers()
       .flatMap(({ disk, process }) => {
         const record = process?.records.get(range, id)
         return record !== undefined && !record.ended && !record.cancelled ? disk.store : []

@@ -4,8 +4,12 @@
  */
 
 import { expect, test } from 'vitest'
-import { batchOf, type ChangeBatch, changesOf } from '../../../src/protocols/replication/change-batch.ts'
-import type { Append, ReplicationMessage } from '../../../src/protocols/replication/messages.ts'
+import {
+  type ChangeBatch,
+  changesOf,
+  singleChangeBatch,
+} from '../../../src/protocols/replication/change-batch.ts'
+import type { AppendMessage, ReplicationMessage } from '../../../src/protocols/replication/messages.ts'
 import type { RangeReplica } from '../../../src/protocols/replication/range/range-replica.ts'
 import { ReplicationFixture } from './fixture.ts'
 
@@ -17,7 +21,7 @@ function replicaOf(bed: ReplicationFixture, store: string): RangeReplica {
 
 function spareOf(bed: ReplicationFixture): string {
   const list = bed.list()
-  return bed.world.upSites().find(({ disk }) => !list.includes(disk.store))?.disk.store as string
+  return bed.world.runningMembers().find(({ disk }) => !list.includes(disk.store))?.disk.store as string
 }
 
 // Trace 33 (rule 4). A task with a generated ID is created, completed and dropped, but the response is lost. The caller
@@ -186,7 +190,7 @@ test('trace 41: records from an aborted copy are eventually deleted', () => {
 /** Creates a mesh of 16 ranges that has just admitted a member. `send` is the original network function. */
 function withNewcomer() {
   const bed = new ReplicationFixture({ ranges: 16 })
-  const [founder] = bed.world.upSites()
+  const [founder] = bed.world.runningMembers()
   if (founder === undefined) throw new Error('one is up')
   const newcomer = bed.world.admit(founder)
   const send = bed.world.network.send.bind(bed.world.network)
@@ -264,7 +268,7 @@ test('trace 62: an owner stays unconfirmed if it may have missed a replica set w
 
 test('a restarted member learns the replica sets from a peer and is confirmed without the full roster', () => {
   const bed = new ReplicationFixture({ stores: 6 })
-  const [a, b, c, ...others] = [...bed.list(), ...bed.world.upSites().map(({ disk }) => disk.store)]
+  const [a, b, c, ...others] = [...bed.list(), ...bed.world.runningMembers().map(({ disk }) => disk.store)]
   const spares = others.filter(store => ![a, b, c].includes(store))
   for (const store of [b, c] as string[]) {
     bed.crash(store)
@@ -443,7 +447,7 @@ test('trace 65: lost changes are retransmitted during continuous writes', () => 
 test('trace 77: a continuously writing owner fetches changes that only other replicas have', () => {
   const bed = new ReplicationFixture()
   const [a, b, c] = [...bed.list()] as [string, string, string]
-  const sent: Append[] = []
+  const sent: AppendMessage[] = []
   bed.world.onSend = (_from, _to, message) => {
     if (message.type === 'append') sent.push(message)
   }
@@ -453,7 +457,7 @@ test('trace 77: a continuously writing owner fetches changes that only other rep
   const [change] = [...changesOf(sent[0]?.batches[0] as ChangeBatch)]
   const bytes = change?.bytes as Uint8Array
   const actor = bed.world.actors.learn(Uint8Array.of(9, 9, 9, 9, 9, 9, 9, 9))
-  const batches = [batchOf({ actor, n: 1 }, [], bytes)]
+  const batches = [singleChangeBatch({ actor, n: 1 }, [], bytes)]
   bed.site(b).process?.receive(c, { type: 'append', range: 0, batches })
   for (let i = 0; i < 30; i++) {
     bed.world.clients.call('create', `more-${i}`, a, { at: bed.inMs(60_000) })

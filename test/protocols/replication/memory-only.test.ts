@@ -48,7 +48,7 @@ describe('in-memory replicas', () => {
     expect(bed.list()).toEqual(list)
     const [away] = list
     const spare = bed.world
-      .upSites()
+      .runningMembers()
       .map(({ disk }) => disk.store)
       .find(store => !list.includes(store)) as string
     bed.world.clients.call('create', 'task', away, { at: bed.inMs(60_000) })

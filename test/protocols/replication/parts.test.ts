@@ -8,7 +8,7 @@ import {
   type AckView,
   defaultAckLevel,
 } from '../../../src/protocols/replication/acknowledgements.ts'
-import { batchOf } from '../../../src/protocols/replication/change-batch.ts'
+import { singleChangeBatch } from '../../../src/protocols/replication/change-batch.ts'
 import { FormerReplicaSets } from '../../../src/protocols/replication/former-replica-sets.ts'
 import { ChangeLog } from '../../../src/protocols/replication/range/change-log.ts'
 import {
@@ -26,7 +26,7 @@ const upTo = (n: number, actor = 1): VersionVector =>
 describe('the change log', () => {
   const filled = (count: number, changesMax = 1000): ChangeLog => {
     const log = new ChangeLog({ changesMax, bytesMax: 1e6 })
-    for (let n = 1; n <= count; n++) log.push(batchOf({ actor: 1, n }, [], new Uint8Array(9)))
+    for (let n = 1; n <= count; n++) log.push(singleChangeBatch({ actor: 1, n }, [], new Uint8Array(9)))
     return log
   }
 
@@ -52,7 +52,7 @@ describe('the change log', () => {
 
   test.each([true, false])('retains a burst only while replicas keep confirming it (%s)', isConfirmed => {
     const log = new ChangeLog({ changesMax: 1000, bytesMax: 100, burstBytesMax: 10_000 })
-    for (let n = 1; n <= 50; n++) log.push(batchOf({ actor: 1, n }, [], new Uint8Array(100)))
+    for (let n = 1; n <= 50; n++) log.push(singleChangeBatch({ actor: 1, n }, [], new Uint8Array(100)))
     for (let n = 1; n <= 5; n++) {
       if (isConfirmed) log.trim(upTo(n))
       log.tick(n * 2000)
@@ -72,7 +72,7 @@ describe('the change log', () => {
     const order = ['1 1', '2 1', '1 2', '2 2', '2 3', '1 3']
     for (const each of order) {
       const [actor, n] = each.split(' ').map(Number) as [number, number]
-      log.push(batchOf({ actor, n }, [], new Uint8Array(1)))
+      log.push(singleChangeBatch({ actor, n }, [], new Uint8Array(1)))
     }
     const vector = (one: number, two: number): VersionVector =>
       VersionVector.from([

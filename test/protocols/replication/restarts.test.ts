@@ -255,7 +255,8 @@ test('trace 74: a resumed owner activates again even if all peers were down, unl
 test('trace 56: a new member does not take ownership during a copy', () => {
   const bed = new ReplicationFixture({ stores: 4 })
   const [a, , c] = [...bed.list()] as [string, string, string]
-  const spare = bed.world.upSites().find(({ disk }) => !bed.list().includes(disk.store))?.disk.store as string
+  const spare = bed.world.runningMembers().find(({ disk }) => !bed.list().includes(disk.store))?.disk
+    .store as string
   for (let i = 0; i < 40; i++) bed.world.clients.call('create', `t${i}`, a, { at: bed.inMs(60_000) })
   bed.pass(500)
   bed.crash(c)
@@ -287,7 +288,7 @@ test('trace 56: a new member does not take ownership during a copy', () => {
 // took over without their data, it could repeat completed runs.
 test('trace 58: a new member without data waits longer for slow but live replicas', () => {
   const bed = new ReplicationFixture({ ranges: 16 })
-  const [founder] = bed.world.upSites()
+  const [founder] = bed.world.runningMembers()
   if (founder === undefined) throw new Error('one is up')
   const { process, disk } = bed.world.admit(founder)
   const send = bed.world.network.send.bind(bed.world.network)
@@ -313,7 +314,7 @@ test('trace 58: a new member without data waits longer for slow but live replica
 // Their empty responses must not confirm an owner, because the original members hold the data.
 test('trace 59: a set of only new members has no confirmed owner until former replicas respond', () => {
   const bed = new ReplicationFixture({ ranges: 16 })
-  const founders = bed.world.upSites()
+  const founders = bed.world.runningMembers()
   const [founder] = founders
   if (founder === undefined) throw new Error('one is up')
   // All six are in the roster before any of them gets its first view.

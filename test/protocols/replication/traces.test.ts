@@ -4,8 +4,8 @@
  */
 
 import { describe, expect, test } from 'vitest'
-import { check } from '../../../sim/replication/checkers.ts'
-import { Disk, statesOf } from '../../../sim/replication/disk.ts'
+import { checkInvariants } from '../../../sim/replication/checkers.ts'
+import { Disk, replayRangeStates } from '../../../sim/replication/disk.ts'
 import { FormerReplicaSets } from '../../../src/protocols/replication/former-replica-sets.ts'
 import type { ReplicationMessage } from '../../../src/protocols/replication/messages.ts'
 import { responsesNeeded } from '../../../src/protocols/replication/range/quorum-round.ts'
@@ -74,7 +74,7 @@ test('trace 3: an isolated owner acknowledges nothing', () => {
 test('trace 4: the writes of two owners are merged after a partition', () => {
   const bed = new ReplicationFixture({ stores: 4 })
   const [a, b, c] = stores(bed)
-  const others = bed.world.upSites().map(({ disk }) => disk.store)
+  const others = bed.world.runningMembers().map(({ disk }) => disk.store)
   bed.cut(
     [a],
     others.filter(store => store !== a),
@@ -87,7 +87,7 @@ test('trace 4: the writes of two owners are merged after a partition', () => {
   bed.heal()
   bed.pass(4000)
   for (const id of ['left', 'right']) expect(bed.holders(id)).toEqual([a, b, c].sort())
-  expect(check(bed.world, 'healed')).toEqual([])
+  expect(checkInvariants(bed.world, 'healed')).toEqual([])
 })
 
 test('trace 5: a returning replica does not resurrect a finished task', () => {
@@ -113,14 +113,14 @@ describe('trace 6: deleting a range', () => {
     const list = ['s']
     const state = { vector, lists: FormerReplicaSets.NONE, list, quorum: 1, ready: true }
     disk.entries.push({ kind: 'state', range: 0, state }, { kind: 'delete-state', range: 0 })
-    expect(statesOf(disk.entries).size).toBe(0)
+    expect(replayRangeStates(disk.entries).size).toBe(0)
   })
 
   test('a former replica deletes the version vector before the records', () => {
     const bed = new ReplicationFixture({ stores: 4 })
     const [a, b, c] = stores(bed)
     const spare = bed.world
-      .upSites()
+      .runningMembers()
       .map(({ disk }) => disk.store)
       .find(store => ![a, b, c].includes(store))
     bed.answered(bed.world.clients.call('create', 'task', a, { at: bed.inMs(60_000) }))
@@ -243,7 +243,7 @@ test('trace 11: a retried request is deduplicated after its task has finished an
 test('trace 12: the same id at two owners is one task', () => {
   const bed = new ReplicationFixture({ stores: 4 })
   const [a, b, c] = stores(bed)
-  const others = bed.world.upSites().map(({ disk }) => disk.store)
+  const others = bed.world.runningMembers().map(({ disk }) => disk.store)
   bed.cut(
     [a],
     others.filter(store => store !== a),
@@ -268,7 +268,7 @@ test('trace 25: a chunk that arrives after range deletion is ignored', () => {
   const bed = new ReplicationFixture({ stores: 4 })
   const [a, b, c] = stores(bed)
   const spare = bed.world
-    .upSites()
+    .runningMembers()
     .map(({ disk }) => disk.store)
     .find(each => ![a, b, c].includes(each))
   for (let i = 0; i < 60; i++) bed.world.clients.call('create', `t${i}`, a, { at: bed.inMs(60_000) })
@@ -298,7 +298,7 @@ test('trace 26: finishing the loser of two concurrent replacements does not end 
   const [a, b] = stores(bed)
   bed.answered(bed.world.clients.call('create', 'task', a, { at: bed.inMs(60_000) }))
   bed.pass(500)
-  const others = bed.world.upSites().map(({ disk }) => disk.store)
+  const others = bed.world.runningMembers().map(({ disk }) => disk.store)
   bed.cut(
     [a],
     others.filter(store => store !== a),
@@ -432,7 +432,7 @@ test('trace 37: a member without data still queries the former replica set', () 
   const bed = new ReplicationFixture({ stores: 5 })
   const [a, b, c] = stores(bed)
   const others = bed.world
-    .upSites()
+    .runningMembers()
     .map(({ disk }) => disk.store)
     .filter(store => ![a, b, c].includes(store))
   bed.answered(bed.world.clients.call('create', 'task', a, { at: bed.inMs(60_000) }))
@@ -469,7 +469,7 @@ test("trace 38: a change to a copied record depends on that record's earlier cha
 test('trace 42: reordering a replica set changes the owner on every member', () => {
   const bed = new ReplicationFixture()
   const before = bed.list()
-  for (const { process } of bed.world.upSites()) {
+  for (const { process } of bed.world.runningMembers()) {
     const view = process?.replication.view
     if (process === undefined || view === undefined) continue
     process.replication.viewChanged({
@@ -505,7 +505,7 @@ test('trace 44: a member outside the replica set gets a response but no changes'
   const [a, b] = stores(bed)
   bed.answered(bed.world.clients.call('create', 'a', a, { at: bed.inMs(60_000) }))
   const other = bed.world
-    .upSites()
+    .runningMembers()
     .map(({ disk }) => disk.store)
     .find(store => store !== a && store !== b) as string
   const { network } = bed.world
@@ -533,7 +533,7 @@ test('trace 45: a new owner learns of intermediate replica sets from its peers',
   const bed = new ReplicationFixture({ stores: 6, replicas: 2 })
   const [a, b] = stores(bed)
   const [c, d, e, f] = bed.world
-    .upSites()
+    .runningMembers()
     .map(({ disk }) => disk.store)
     .filter(store => store !== a && store !== b) as [string, string, string, string]
   const processOf = (store: string) =>
@@ -576,7 +576,7 @@ test('trace 46: an old creation received during a copy does not resurrect a fini
   const bed = new ReplicationFixture({ stores: 4, replicas: 2 })
   const [a, b] = stores(bed)
   const other = bed.world
-    .upSites()
+    .runningMembers()
     .map(({ disk }) => disk.store)
     .find(store => store !== a && store !== b) as string
   const { network } = bed.world
@@ -614,7 +614,9 @@ test('trace 46: an old creation received during a copy does not resurrect a fini
 test('awaiting an acknowledgement for a range that the member lacks neither resolves nor throws', () => {
   const bed = new ReplicationFixture({ stores: 4 })
   bed.pass(1000)
-  const outside = bed.world.upSites().find(({ process }) => process?.replication.replica(0) === undefined)
+  const outside = bed.world
+    .runningMembers()
+    .find(({ process }) => process?.replication.replica(0) === undefined)
   const told: number[] = []
   const stop = outside?.process?.replication.acknowledge(0, { actor: 1, n: 1 }, 'any', count =>
     told.push(count),

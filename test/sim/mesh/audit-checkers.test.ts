@@ -12,7 +12,7 @@ import {
 } from '../../../sim/mesh/audit/audit-history.ts'
 import type { Job } from '../../../sim/mesh/audit/jobs.ts'
 import { AUDIT_CHECKERS } from '../../../sim/mesh/checkers/audit.ts'
-import { keys } from '../../../sim/mesh/checkers/keys.ts'
+import { dedupKeysChecker } from '../../../sim/mesh/checkers/keys.ts'
 import { checkMessageDelivery } from '../../../sim/mesh/checkers/steps.ts'
 import { MeshHistory } from '../../../sim/mesh/history.ts'
 import { planMesh } from '../../../sim/mesh/planner.ts'
@@ -53,7 +53,8 @@ beforeEach(() => {
 
 function failing(): string[] {
   const names: string[] = []
-  for (const { name, check } of [...AUDIT_CHECKERS, keys]) check(history, PLAN, () => names.push(name))
+  for (const { name, check } of [...AUDIT_CHECKERS, dedupKeysChecker])
+    check(history, PLAN, () => names.push(name))
   return names
 }
 

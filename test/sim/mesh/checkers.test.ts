@@ -1,14 +1,14 @@
 /** Tests that each membership checker accepts a correct history and rejects a violation. */
 
 import { describe, expect, test } from 'vitest'
-import { boots } from '../../../sim/mesh/checkers/boots.ts'
-import { singleBootstrap } from '../../../sim/mesh/checkers/bootstrap.ts'
+import { bootCounterChecker } from '../../../sim/mesh/checkers/boots.ts'
+import { singleBootstrapChecker } from '../../../sim/mesh/checkers/bootstrap.ts'
 import type { MeshChecker } from '../../../sim/mesh/checkers/checker.ts'
-import { falseAlarm } from '../../../sim/mesh/checkers/false-alarm.ts'
+import { falseAlarmChecker } from '../../../sim/mesh/checkers/false-alarm.ts'
 import { noLeakedTimers } from '../../../sim/mesh/checkers/leaked-timers.ts'
-import { oneView } from '../../../sim/mesh/checkers/one-view.ts'
-import { viewIds } from '../../../sim/mesh/checkers/view-ids.ts'
-import { type Alarm, MeshHistory, type StoreStart } from '../../../sim/mesh/history.ts'
+import { viewAgreementChecker } from '../../../sim/mesh/checkers/one-view.ts'
+import { viewIdsChecker } from '../../../sim/mesh/checkers/view-ids.ts'
+import { MeshHistory, type NodeStart, type UnreachableAlarm } from '../../../sim/mesh/history.ts'
 import { type MeshPlan, planMesh } from '../../../sim/mesh/planner.ts'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
 import type { MemberState, MemberView, StoreId } from '../../../src/protocols/membership/view.ts'
@@ -45,7 +45,7 @@ function sees(history: MeshHistory, at: number, node: number, seen: MemberView):
   history.views.push({ at, node, view: seen })
 }
 
-function start(node: number, store: string, boot: number, at: number, disk = 1): StoreStart {
+function start(node: number, store: string, boot: number, at: number, disk = 1): NodeStart {
   return { at, node, store: store as StoreId, boot, startId: `${store}${boot}`, disk }
 }
 
@@ -54,8 +54,8 @@ describe('one-view', () => {
     const fill = (history: MeshHistory): void => {
       history.agreedAt = undefined
     }
-    expect(judged(oneView, fill)).toHaveLength(1)
-    expect(judged(oneView, fill, CROWDED)).toEqual([])
+    expect(judged(viewAgreementChecker, fill)).toHaveLength(1)
+    expect(judged(viewAgreementChecker, fill, CROWDED)).toEqual([])
   })
 
   test.each<[string, boolean, MemberView]>([
@@ -67,7 +67,7 @@ describe('one-view', () => {
     ['sees one more', false, view('2', ['a', 1, 'live'], ['b', 1, 'away'], ['c', 1, 'live'])],
     ['sees one less', false, view('2', ['a', 1, 'live'])],
   ])('a quiet period in which a node %s passes: %s', (_what, passes, after) => {
-    const found = judged(oneView, history => {
+    const found = judged(viewAgreementChecker, history => {
       sees(history, 1500, 0, view('1', ['a', 1, 'live'], ['b', 1, 'away']))
       sees(history, 7000, 0, after)
     })
@@ -78,7 +78,7 @@ describe('one-view', () => {
     ['a moment ago', true, 6000],
     ['long ago', false, 1500],
   ])('the restart of a node that stopped gracefully %s passes: %s', (_what, passes, endedAt) => {
-    const found = judged(oneView, history => {
+    const found = judged(viewAgreementChecker, history => {
       history.ends.push({ at: endedAt, node: 1, isOrderly: true })
       sees(history, 1500, 0, view('1', ['a', 1, 'live'], ['b', 1, 'live']))
       sees(history, 7000, 0, view('2', ['a', 1, 'live'], ['b', 2, 'live']))
@@ -88,15 +88,22 @@ describe('one-view', () => {
 })
 
 describe('false-alarm', () => {
-  const alarm: Alarm = { at: 1, node: 0, about: 1, state: 'away', healthyMs: 60_000, excuse: undefined }
+  const alarm: UnreachableAlarm = {
+    at: 1,
+    node: 0,
+    about: 1,
+    state: 'away',
+    healthyMs: 60_000,
+    excuse: undefined,
+  }
 
-  test.each<[string, number, Alarm]>([
+  test.each<[string, number, UnreachableAlarm]>([
     ['healthy for the window', 1, alarm],
     ['not healthy', 0, { ...alarm, healthyMs: undefined }],
     ['healthy for a short time', 0, { ...alarm, healthyMs: 29_999 }],
     ['healthy, while somebody was misled', 0, { ...alarm, excuse: 'n3' }],
   ])('an alarm about a node that was %s gives %i violations', (_what, count, each) => {
-    expect(judged(falseAlarm(30_000), history => void history.alarms.push(each))).toHaveLength(count)
+    expect(judged(falseAlarmChecker(30_000), history => void history.alarms.push(each))).toHaveLength(count)
   })
 })
 
@@ -111,9 +118,9 @@ describe('founding', () => {
       founded(history, 1, 'm')
       sees(history, 5, 1, view('1', ['a', 1, 'live']))
     }
-    expect(judged(singleBootstrap, one)).toEqual([])
+    expect(judged(singleBootstrapChecker, one)).toEqual([])
     expect(
-      judged(singleBootstrap, history => {
+      judged(singleBootstrapChecker, history => {
         one(history)
         founded(history, 2, 'n')
       }),
@@ -121,7 +128,7 @@ describe('founding', () => {
   })
 
   test('rejects a view of a mesh that was never bootstrapped', () => {
-    const found = judged(singleBootstrap, history => {
+    const found = judged(singleBootstrapChecker, history => {
       founded(history, 0, 'n')
       sees(history, 5, 1, view('1', ['a', 1, 'live']))
     })
@@ -132,7 +139,7 @@ describe('founding', () => {
 describe('boots', () => {
   test('rejects a view that regresses, even across a restart', () => {
     const restarted = (disk: 'kept' | 'wiped') =>
-      judged(boots, history => {
+      judged(bootCounterChecker, history => {
         history.starts.push(start(0, 'a', 1, 0), start(1, 'b', 1, 0), start(1, 'b', 2, 10))
         sees(history, 20, 0, view('1', ['a', 1, 'live'], ['b', 2, 'live']))
         history.starts.push(disk === 'kept' ? start(0, 'a', 2, 30) : start(0, 'c', 5, 30, 2))
@@ -144,7 +151,7 @@ describe('boots', () => {
 
   test('exempts only a node that died before its view was persisted', () => {
     const ended = (at: number, fault?: 'disk-full' | 'busy-machine') =>
-      judged(boots, history => {
+      judged(bootCounterChecker, history => {
         if (fault !== undefined)
           history.injectedFaults.push({ fault, nodes: [0], others: [], from: 1500, to: 3000 } as never)
         history.starts.push(start(0, 'a', 1, 0))
@@ -161,7 +168,7 @@ describe('boots', () => {
   })
 
   test.each(['noticed', 'not noticed', 'known to nobody'])('checks a disk rollback that was %s', how => {
-    const found = judged(boots, history => {
+    const found = judged(bootCounterChecker, history => {
       history.starts.push(start(0, 'a', 1, 0), start(1, 'z', 1, 0), start(0, 'a', 2, 10))
       if (how !== 'known to nobody') sees(history, 15, 1, view('0', ['a', 2, 'live']))
       history.starts.push(start(0, 'a', 2, 20, 2))
@@ -179,7 +186,7 @@ describe('view-ids', () => {
   test('requires a one-to-one mapping between views and ids', () => {
     const [one, other] = [view('1', ['a', 1, 'live']), view('2', ['a', 1, 'away'])]
     const of = (...views: MemberView[]) =>
-      judged(viewIds, history => {
+      judged(viewIdsChecker, history => {
         for (const [at, each] of views.entries()) sees(history, at, at, each)
       })
     expect(of(one, one, other)).toEqual([])

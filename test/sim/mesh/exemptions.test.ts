@@ -3,12 +3,17 @@
 import { beforeEach, expect, test } from 'vitest'
 import type { MeshChecker } from '../../../sim/mesh/checkers/checker.ts'
 import { firstMemberLossAt } from '../../../sim/mesh/checkers/fault-queries.ts'
-import { flow } from '../../../sim/mesh/checkers/flow.ts'
+import { flowControlChecker } from '../../../sim/mesh/checkers/flow.ts'
 import { FlowHistory } from '../../../sim/mesh/flow/flow-history.ts'
 import { MeshHistory } from '../../../sim/mesh/history.ts'
 import { planMesh } from '../../../sim/mesh/planner.ts'
 import { TaskHistory } from '../../../sim/mesh/tasks/task-history.ts'
-import { backfill, freeze, skip, when } from '../../../sim/mesh/timing/timing-checkers.ts'
+import {
+  backfill,
+  dependencyChecker,
+  freezeChecker,
+  skipChecker,
+} from '../../../sim/mesh/timing/timing-checkers.ts'
 import { type TimedInvocation, TimingHistory } from '../../../sim/mesh/timing/timing-history.ts'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
 import type { StoreId } from '../../../src/protocols/membership/view.ts'
@@ -72,7 +77,7 @@ test.each([
 ])('concurrency limit: an extra run that %s', (_, node, at, count) => {
   limited(node, at, 20_000)
   limited(1, 15_000, 16_000)
-  expect(failures(flow)).toHaveLength(count)
+  expect(failures(flowControlChecker)).toHaveLength(count)
 })
 
 test.each([
@@ -82,7 +87,7 @@ test.each([
   limited(2, 50_000, 50_010)
   history.ends.push({ at, node: 2 })
   for (const start of [50_700, 50_800, 50_900]) limited(1, start, start + 10)
-  expect(failures(flow)).toHaveLength(count)
+  expect(failures(flowControlChecker)).toHaveLength(count)
 })
 
 test.each([
@@ -92,7 +97,7 @@ test.each([
   timing.freezes.push({ from: 5000, to: 40_000 })
   history.injectedFaults.push({ fault: 'rollback', nodes: [node], others: [], from: 1000, to: 12_000 })
   ran('a', 15_000, { node })
-  expect(failures(freeze)).toHaveLength(count)
+  expect(failures(freezeChecker)).toHaveLength(count)
 })
 
 test.each([
@@ -102,7 +107,7 @@ test.each([
 ])('a skipped at-least-once occurrence starts %s', (_, node, instant, count) => {
   timing.skips.push({ task: 'a', isStrict: false, instant, answeredAt: 15_000 })
   ran('a', instant, { node })
-  expect(failures(skip)).toHaveLength(count)
+  expect(failures(skipChecker)).toHaveLength(count)
 })
 
 const GUARANTEES = [
@@ -119,10 +124,10 @@ test.each(GUARANTEES)('both sides of a partition backfill an %s task', (_, fence
 test.each(GUARANTEES)(
   'one completion triggers an %s task on both sides of a partition',
   (_, fence, count) => {
-    timing.waiters.push({ id: 'b', all: ['a'], from: 0, to: Infinity })
+    timing.dependentTasks.push({ id: 'b', all: ['a'], from: 0, to: Infinity })
     ran('a', 9000)
     for (const node of [0, 1]) ran('b', 20_000 + node, { node, fence })
-    expect(failures(when)).toHaveLength(count)
+    expect(failures(dependencyChecker)).toHaveLength(count)
   },
 )
 
@@ -131,11 +136,13 @@ test('a completion that loses to a cancellation or a newer attempt triggers noth
   timing.gates.push(gate)
   ran('a', 9900, { fence: '1' })
   ran('b', 31_000, { fence: '1' })
-  expect(failures(when)).toEqual([])
+  expect(failures(dependencyChecker)).toEqual([])
   ran('a', 30_900, { instant: 9900, fence: '2', node: 1 })
-  expect(failures(when)).toEqual([expect.stringContaining('before the committed completion of a')])
+  expect(failures(dependencyChecker)).toEqual([
+    expect.stringContaining('before the committed completion of a'),
+  ])
   gate.isCancelled = true
-  expect(failures(when)).toEqual([expect.stringContaining('though a is cancelled')])
+  expect(failures(dependencyChecker)).toEqual([expect.stringContaining('though a is cancelled')])
 })
 
 test.each([
@@ -147,7 +154,7 @@ test.each([
     history.starts.push({ at: 0, node, store: `s${node}` as StoreId, boot: 1, startId: '', disk: 1 })
   tasks.skews.push({ at: 40_000, node: 0, ms }, { at: 50_000, node: 0, ms: 0 })
   ran('a', 49_000)
-  expect(failures(freeze, 'liveness')).toHaveLength(count)
+  expect(failures(freezeChecker, 'liveness')).toHaveLength(count)
 })
 
 test.each([

@@ -2,7 +2,7 @@
 
 import { expect, test } from 'vitest'
 import { findLeaks, longLivedProcesses } from '../../../sim/mesh/checkers/hourly-growth.ts'
-import { limits } from '../../../sim/mesh/checkers/limits.ts'
+import { resourceLeakChecker } from '../../../sim/mesh/checkers/limits.ts'
 import { MeshHistory } from '../../../sim/mesh/history.ts'
 import { planMesh } from '../../../sim/mesh/planner.ts'
 import { type HourlySample, TaskHistory } from '../../../sim/mesh/tasks/task-history.ts'
@@ -44,7 +44,7 @@ test('findLeaks needs enough samples from the same process', () => {
 
 test('findLeaks exempts the listed collections but not similarly named ones', () => {
   const counts = [10, 100, 200, 300, 400]
-  for (const name of ['RecentResults.#byTask', 'Context.actors', 'Peers.#byNode[].hello.starts'])
+  for (const name of ['RecentResults.#byTask', 'Actors.#names', 'Peers.#byNode[].hello.starts'])
     expect(findLeaks(held(name, counts))).toEqual([])
   for (const name of ['RecentResultsOfMore.#byTask', 'Memory.live', 'Peers.#byNode'])
     expect(findLeaks(held(name, counts))).toHaveLength(1)
@@ -55,6 +55,8 @@ test('the limits checker reports hourly growth', () => {
   history.tasks = new TaskHistory(0)
   history.tasks.hours.push(...held('timers', [5, 10, 15, 20, 25]))
   const said: string[] = []
-  limits.check(history, planMesh({ seed: 1, mix: 'task-calm', minutes: 300 }), text => said.push(text))
+  resourceLeakChecker.check(history, planMesh({ seed: 1, mix: 'task-calm', minutes: 300 }), text =>
+    said.push(text),
+  )
   expect(said).toEqual(['n1 in boot 1 has more timers from hour to hour: 5 10 15 20 25'])
 })

@@ -2,7 +2,7 @@
 
 import { beforeEach, expect, test } from 'vitest'
 import { channelPair } from '../../../sim/channel.ts'
-import type { Spec } from '../../../sim/history.ts'
+import type { TaskSpec } from '../../../sim/history.ts'
 import { MeshHistory } from '../../../sim/mesh/history.ts'
 import type { TaskNode } from '../../../sim/mesh/tasks/engine-link.ts'
 import { MeshClient } from '../../../sim/mesh/tasks/mesh-client.ts'
@@ -79,7 +79,7 @@ function client(nodes: readonly TaskNode[], repeatShare = 0): MeshClient {
 }
 
 function asked(by: MeshClient, ...ids: string[]): MeshOp[] {
-  const spec: Spec = {
+  const spec: TaskSpec = {
     name: 'quick',
     schedule: { kind: 'at', at: 1 },
     policy: DEFAULT_POLICY,

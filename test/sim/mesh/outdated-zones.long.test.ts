@@ -44,7 +44,7 @@ describe.each(RULES.map(rule => [rule.tz, new Date(rule.at).toISOString(), rule]
         const old = recurrenceOf(schedule, 'a', name => outdatedZone(name, () => rule))
         const today = recurrenceOf(schedule, 'a')
         const history = new TaskHistory(0)
-        history.oldRules.push({ rule, to })
+        history.outdatedZoneRules.push({ rule, to })
         const calendars = new Calendars(history, schedule, from, to)
         const ran = new Set<number>()
         for (let at: number | undefined = from; at !== undefined && at <= to; ) {
@@ -53,8 +53,8 @@ describe.each(RULES.map(rule => [rule.tz, new Date(rule.at).toISOString(), rule]
         }
         for (const instant of calendars.instants) {
           if (ran.has(instant)) continue
-          expect(calendars.isShared(instant)).toBe(false)
-          const [before, after] = calendars.enclosingShared(instant) ?? []
+          expect(calendars.isInAllCalendars(instant)).toBe(false)
+          const [before, after] = calendars.enclosingAgreedOccurrences(instant) ?? []
           if (before === undefined || after === undefined) continue
           expect([...ran].some(at => at > before && at < after)).toBe(true)
         }

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { offsetOf } from '../../../sim/checkers/calendar.ts'
-import { meshFault } from '../../../sim/mesh/faults/index.ts'
+import { getMeshFault } from '../../../sim/mesh/faults/index.ts'
 import { ANY_MIX, drawMix, MESH_MIXES, TASK_MIXES } from '../../../sim/mesh/mixes.ts'
 import { GONE_AFTER_MS, type MeshPlan, planMesh } from '../../../sim/mesh/planner.ts'
 import { DST_TRANSITIONS } from '../../../sim/mesh/tasks/dst-schedules.ts'
@@ -79,7 +79,7 @@ describe.each(MIXES)('in plans for the mix %s', mix => {
 
   test('process and disk faults on a node do not overlap', () => {
     for (const { nodes, strikes } of plans(mix, 5, FEW)) {
-      const troubles = strikes.filter(strike => meshFault(strike.fault).disablesNodes)
+      const troubles = strikes.filter(strike => getMeshFault(strike.fault).disablesNodes)
       for (const number of nodes.keys()) {
         const own = troubles.filter(strike => strike.nodes.includes(number))
         for (const [at, strike] of own.entries()) {
@@ -92,7 +92,7 @@ describe.each(MIXES)('in plans for the mix %s', mix => {
 
   test('a majority of the initial members keep their disks', () => {
     for (const { nodes, strikes } of plans(mix, 20, FEW)) {
-      const renewed = strikes.filter(strike => meshFault(strike.fault).removesMember === true)
+      const renewed = strikes.filter(strike => getMeshFault(strike.fault).removesMember === true)
       expect(renewed.length).toBeLessThan(nodes.length / 2)
     }
   })
@@ -158,7 +158,7 @@ describe.each(Object.keys(TASK_MIXES))('in plans for the task mix %s', mix => {
   /** An acknowledged change is on at least two replicas, and reaches all replicas a while later. */
   test('disk losses leave time for re-replication in between', () => {
     for (const { strikes } of plans(mix, 20, FEW)) {
-      const losses = strikes.filter(({ fault }) => meshFault(fault).removesMember === true)
+      const losses = strikes.filter(({ fault }) => getMeshFault(fault).removesMember === true)
       for (const [at, later] of losses.entries()) {
         if (at === 0) continue
         const before = losses[at - 1] as (typeof losses)[0]
@@ -188,7 +188,7 @@ test('every task fault occurs in some plan, and some plans lose several disks', 
   const last = ['rolling-restart', 'busy-machine', 'upgrade', 'lone-wipe', 'old-zones']
   for (const fault of [...own, ...later, ...last]) expect(faults).toContain(fault)
   const disks = plans('task-disks', 10).map(
-    plan => plan.strikes.filter(({ fault }) => meshFault(fault).removesMember === true).length,
+    plan => plan.strikes.filter(({ fault }) => getMeshFault(fault).removesMember === true).length,
   )
   expect(Math.max(...disks)).toBeGreaterThan(1)
 })
@@ -226,7 +226,7 @@ test('multi-hour plans have fewer faults per minute and never stop two of the no
   const strikes = (all: MeshPlan[] = []) => all.flatMap(plan => plan.strikes)
   const perMinute = [strikes(short).length / 20, strikes(long).length / 360] as const
   expect(perMinute[1]).toBeLessThan(perMinute[0] / 5)
-  const struck = strikes(long).filter(({ fault }) => meshFault(fault).disablesNodes)
+  const struck = strikes(long).filter(({ fault }) => getMeshFault(fault).disablesNodes)
   expect(new Set(struck.flatMap(({ nodes }) => nodes))).toEqual(new Set([2, 3]))
 })
 

@@ -1,17 +1,17 @@
 /** Tests that each task checker accepts correct constructed histories and rejects violations. */
 
 import { beforeEach, describe, expect, test } from 'vitest'
-import type { Attempt, Method, Spec } from '../../../sim/history.ts'
-import { cancel } from '../../../sim/mesh/checkers/cancel.ts'
+import type { Attempt, Method, TaskSpec } from '../../../sim/history.ts'
+import { cancelChecker } from '../../../sim/mesh/checkers/cancel.ts'
 import type { MeshChecker } from '../../../sim/mesh/checkers/checker.ts'
-import { convergence, findUnconvergedRanges } from '../../../sim/mesh/checkers/convergence.ts'
-import { duplicates } from '../../../sim/mesh/checkers/duplicates.ts'
-import { durability } from '../../../sim/mesh/checkers/durability.ts'
+import { convergenceChecker, findUnconvergedRanges } from '../../../sim/mesh/checkers/convergence.ts'
+import { duplicatesChecker } from '../../../sim/mesh/checkers/duplicates.ts'
+import { durabilityChecker } from '../../../sim/mesh/checkers/durability.ts'
 import { TASK_CHECKERS } from '../../../sim/mesh/checkers/index.ts'
-import { limits } from '../../../sim/mesh/checkers/limits.ts'
-import { recurrence } from '../../../sim/mesh/checkers/recurrence.ts'
-import { requests } from '../../../sim/mesh/checkers/requests.ts'
-import { timeliness } from '../../../sim/mesh/checkers/timeliness.ts'
+import { resourceLeakChecker } from '../../../sim/mesh/checkers/limits.ts'
+import { recurrenceChecker } from '../../../sim/mesh/checkers/recurrence.ts'
+import { requestsChecker } from '../../../sim/mesh/checkers/requests.ts'
+import { timelinessChecker } from '../../../sim/mesh/checkers/timeliness.ts'
 import { RANGES } from '../../../sim/mesh/engine-node.ts'
 import { FlowHistory } from '../../../sim/mesh/flow/flow-history.ts'
 import type { NodeSample } from '../../../sim/mesh/gauges.ts'
@@ -50,7 +50,7 @@ function judged(checker: MeshChecker): string[] {
   return found
 }
 
-function spec(schedule: Schedule, changes: Partial<Spec> = {}): Spec {
+function spec(schedule: Schedule, changes: Partial<TaskSpec> = {}): TaskSpec {
   return {
     name: 'quick',
     schedule,
@@ -162,30 +162,30 @@ describe('durability', () => {
   test('a poison run must be listed, must have been invoked, and needs two crashes', () => {
     const op = oneShot('a', 1000, 20_000)
     for (const node of [0, 1]) history.ends.push({ at: 21_000, node })
-    expect(judged(durability)).toEqual([expect.stringContaining('was not executed')])
+    expect(judged(durabilityChecker)).toEqual([expect.stringContaining('was not executed')])
     tasks.pastRuns = [
       { id: 'a@20000', task: 'a', scheduledAt: 20_000, error: { name: 'SetAside' } } as RunView,
     ]
-    expect(judged(durability)).toEqual([expect.stringContaining('never invoked')])
+    expect(judged(durabilityChecker)).toEqual([expect.stringContaining('never invoked')])
     ran(op, 20_001, { end: 'killed' })
-    expect(judged(durability)).toEqual([])
+    expect(judged(durabilityChecker)).toEqual([])
     history.ends[1] = { at: 21_000, node: 1, isOrderly: true }
-    expect(judged(durability)).toEqual([expect.stringContaining('after 1 crashes')])
+    expect(judged(durabilityChecker)).toEqual([expect.stringContaining('after 1 crashes')])
     // An earlier crash counts only if it was noticed after the run became due.
     history.ends[1] = { at: 14_000, node: 1 }
     history.views[0] = { at: 15_000, node: 0, view: { stores: [] } as never }
-    expect(judged(durability)).toEqual([expect.stringContaining('after 1 crashes')])
+    expect(judged(durabilityChecker)).toEqual([expect.stringContaining('after 1 crashes')])
     history.views[0] = { at: 20_000, node: 0, view: { stores: [] } as never }
-    expect(judged(durability)).toEqual([])
+    expect(judged(durabilityChecker)).toEqual([])
   })
 
   test('an unknown run does not excuse other runs of its task', () => {
     oneShot('a', 1000, 20_000, { spec: spec({ kind: 'at', at: 20_000 }, { policy: AT_MOST_ONCE }) })
     call(tasks.taskLog('a'), 'trigger', 5000, { answer: { run: 'a@5000' } })
     listed('a@5000', 'unknown')
-    expect(judged(durability)).toEqual([expect.stringContaining('due at 20.000 s')])
+    expect(judged(durabilityChecker)).toEqual([expect.stringContaining('due at 20.000 s')])
     listed('a@20000', 'unknown')
-    expect(judged(durability)).toEqual([expect.stringContaining('a@5000')])
+    expect(judged(durabilityChecker)).toEqual([expect.stringContaining('a@5000')])
   })
 
   test('a triggered run may lose its last attempt with its worker', () => {
@@ -193,16 +193,16 @@ describe('durability', () => {
     call(tasks.taskLog('a'), 'trigger', 5000, { answer: { run: 'a@5000' } })
     ran(op, 9000, { instant: 5000, end: 'failed', attempt: DEFAULT_POLICY.retry.max - 1 })
     listed('a@5000', 'failed')
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
     tasks.workerLosses.push({ at: 12_000, node: 0 })
-    expect(judged(durability)).toEqual([])
+    expect(judged(durabilityChecker)).toEqual([])
   })
 
   test('rejects an acknowledged task that never started', () => {
     ran(oneShot('a', 1000, 20_000), 20_001)
-    expect(judged(durability)).toEqual([])
+    expect(judged(durabilityChecker)).toEqual([])
     oneShot('b', 1000, 20_000)
-    expect(judged(durability)).toEqual([
+    expect(judged(durabilityChecker)).toEqual([
       'b was acknowledged at 1.005 s and due at 20.000 s, but was not executed',
     ])
   })
@@ -211,17 +211,17 @@ describe('durability', () => {
     const op = oneShot('a', 1000, 20_000)
     ran(op, 20_001, { end: 'killed' })
     ran(op, 21_000, { end: 'failed', attempt: 2 })
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
     ran(op, 22_000, { end: 'failed', attempt: DEFAULT_POLICY.retry.max })
-    expect(judged(durability)).toEqual([])
+    expect(judged(durabilityChecker)).toEqual([])
   })
 
   test('losing the worker during the last attempt finishes the run', () => {
     const op = oneShot('a', 1000, 20_000)
     ran(op, 20_001, { end: 'orphaned', attempt: DEFAULT_POLICY.retry.max - 1 })
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
     ran(op, 22_000, { end: 'orphaned', attempt: DEFAULT_POLICY.retry.max })
-    expect(judged(durability)).toEqual([])
+    expect(judged(durabilityChecker)).toEqual([])
   })
 
   test("a deduplicated task needs one run, or a retry that is not yet due by the failing node's clock", () => {
@@ -230,11 +230,11 @@ describe('durability', () => {
       spec: spec(schedule),
       outcome: 'created',
     })
-    expect(judged(durability)).toEqual(['key was created at 1.005 s, but was never executed'])
+    expect(judged(durabilityChecker)).toEqual(['key was created at 1.005 s, but was never executed'])
     const failed = ran(op, 20_001, { end: 'failed' })
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
     failed.endedWall = 20_011 + 500_000
-    expect(judged(durability)).toEqual([])
+    expect(judged(durabilityChecker)).toEqual([])
   })
 
   test('ignores tasks that were cancelled, rejected, unacknowledged or due at the very end', () => {
@@ -242,41 +242,41 @@ describe('durability', () => {
     oneShot('b', 1000, 20_000, { outcome: 'INVALID' })
     oneShot('c', 1000, 20_000, { ackAt: undefined, outcome: undefined })
     oneShot('d', 1000, ENDED_AT - 1000)
-    expect(judged(durability)).toEqual([])
+    expect(judged(durabilityChecker)).toEqual([])
   })
 
   test('a cancel that found nothing to cancel excuses nothing', () => {
     call(oneShot('a', 1000, 20_000).story as MeshTaskLog, 'cancel', 2000, { answer: { cancelled: false } })
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
   })
 
   test('does not decide between changes that two different owners may have accepted', () => {
     const op = oneShot('a', 1000, 20_000)
     call(op.story as MeshTaskLog, 'schedule', 8000, { spec: op.spec, outcome: 'replaced' })
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
     strike('halves', 7000, 9000, [0], [1, 2])
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
     strike('halves', 500, 7000, [0], [1, 2])
-    expect(judged(durability)).toEqual([])
+    expect(judged(durabilityChecker)).toEqual([])
   })
 
   test('a single change must survive a partition', () => {
     strike('halves', 500, 9000, [0], [1, 2])
     oneShot('a', 1000, 20_000)
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
   })
 
   test('future tasks must be on all replicas of their range', () => {
     oneShot('a', 1000, ENDED_AT + 60_000)
     const has = new Map([['a', '…']])
     tasks.inspections = [looked(0, 3, { records: has }), looked(1, 3, { records: has }), looked(2, 4)]
-    expect(judged(durability)).toEqual([])
+    expect(judged(durabilityChecker)).toEqual([])
     tasks.inspections = [looked(0, 3, { records: has }), looked(1, 3), looked(2, 4)]
-    expect(judged(durability)).toEqual([
+    expect(judged(durabilityChecker)).toEqual([
       'a was acknowledged at 1.005 s and is not due yet, but of the replicas n0 n1, only n0 store it',
     ])
     tasks.inspections = [looked(0, 3), looked(1, 3)]
-    expect(judged(durability)).toEqual([
+    expect(judged(durabilityChecker)).toEqual([
       'a was acknowledged at 1.005 s and is not due yet, but no member stores it',
     ])
   })
@@ -287,9 +287,9 @@ describe('durability', () => {
     const op = oneShot('a', 1000, 20_000, { spec: spec(schedule, { policy: skips }) })
     call(op.story as MeshTaskLog, 'pause', 10_000)
     const resume = call(op.story as MeshTaskLog, 'resume', 79_000)
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
     resume.ackAt = 81_000
-    expect(judged(durability)).toEqual([])
+    expect(judged(durabilityChecker)).toEqual([])
   })
 
   test('a node that may have missed the resume may skip occurrences of a paused task', () => {
@@ -298,38 +298,38 @@ describe('durability', () => {
     const op = oneShot('a', 1000, 20_000, { spec: spec(schedule, { policy: skips }) })
     const pause = call(op.story as MeshTaskLog, 'pause', 10_000, { answer: { firm: false } })
     tasks.inspections = [looked(0, 3)]
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
     strike('crash', 9000, 81_000)
-    expect(judged(durability)).toEqual([])
+    expect(judged(durabilityChecker)).toEqual([])
     pause.answer = { firm: true }
-    expect(judged(durability)).toEqual([
+    expect(judged(durabilityChecker)).toEqual([
       'a was acknowledged at 1.005 s and is not due yet, but no member stores it',
     ])
     pause.answer = { firm: false }
     Object.assign(op, { spec: spec(schedule) })
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
   })
 
   test('an earlier cancel may override a creation on an isolated node with a slow clock', () => {
     const op = oneShot('a', 1000, 20_000)
     call(op.story as MeshTaskLog, 'cancel', 8000, { answer: { cancelled: true } })
     const again = oneShot('a', 15_000, 20_000)
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
     tasks.skews.push({ at: 14_000, node: 0, ms: -6900 })
     // The call was acknowledged immediately, so its node knew about the cancel.
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
     again.answers.unshift({ at: 15_001, node: 0, code: 'NOT_OWNER' })
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
     again.ackAt = 16_000
     tasks.skews[0] = { at: 14_000, node: 0, ms: -7000 }
-    expect(judged(durability)).toEqual([])
+    expect(judged(durabilityChecker)).toEqual([])
     again.ackAt = 15_999
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
     tasks.skews[0] = { at: 14_000, node: 0, ms: -6900 }
     again.answers.unshift({ at: 15_001, node: 0, code: 'NOT_DURABLE' })
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
     tasks.skews[0] = { at: 14_000, node: 0, ms: -7000 }
-    expect(judged(durability)).toEqual([])
+    expect(judged(durabilityChecker)).toEqual([])
   })
 
   test('misfire skip may rely only on the clock of a running node', () => {
@@ -343,18 +343,18 @@ describe('durability', () => {
       tasks.skews.splice(0, 9, { at: from, node: 1, ms }, { at: to, node: 1, ms: 0 })
     }
     wrong(100_000, 110_000, at + 60_000 - 105_000)
-    expect(judged(durability)).toEqual([])
+    expect(judged(durabilityChecker)).toEqual([])
     // The clock was not fast enough, was fast only before the call, or was never read.
     wrong(100_000, 110_000, at + 60_000 - 110_001)
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
     wrong(10_000, 49_000, 600_000)
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
     wrong(100_000, 110_000, 600_000)
     history.ends.push({ at: 99_000, node: 1 })
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
     history.ends.length = 0
     oneShot('b', 50_000, at)
-    expect(judged(durability)).toEqual([
+    expect(judged(durabilityChecker)).toEqual([
       'b was acknowledged at 50.005 s and is not due yet, but no member stores it',
     ])
   })
@@ -363,15 +363,15 @@ describe('durability', () => {
     const op = oneShot('a', 1000, 20_000)
     const failed = ran(op, 20_001, { end: 'failed', endedWall: 20_011 })
     tasks.inspections = [looked(0, 3, { records: new Map([['a', '…']]) }), looked(1, 3)]
-    expect(judged(durability)).toEqual([
+    expect(judged(durabilityChecker)).toEqual([
       'a was acknowledged at 1.005 s and due at 20.000 s, but was not executed',
     ])
     failed.endedWall = ENDED_AT + 50_000
-    expect(judged(durability)).toEqual([
+    expect(judged(durabilityChecker)).toEqual([
       'a awaits a retry after 350.000 s, but of the replicas n0 n1, only n0 store it',
     ])
     tasks.inspections = [looked(0, 3, { records: new Map([['a', '…']]) })]
-    expect(judged(durability)).toEqual([])
+    expect(judged(durabilityChecker)).toEqual([])
   })
 
   test('an endless recurring task must still be stored at the end', () => {
@@ -379,17 +379,17 @@ describe('durability', () => {
     const op = call(tasks.taskLog('a'), 'schedule', 1000, { spec: spec(schedule) })
     ran(op, 5000)
     tasks.inspections = [looked(0, 3)]
-    expect(judged(durability)).toEqual(['a is a recurring task, but no member stores it'])
+    expect(judged(durabilityChecker)).toEqual(['a is a recurring task, but no member stores it'])
   })
 
   test('an acknowledged manual run must execute', () => {
     const op = oneShot('a', 1000, ENDED_AT + 60_000)
     call(op.story as MeshTaskLog, 'trigger', 30_000, { answer: { run: 'a@30001' } })
-    expect(judged(durability)).toEqual([
+    expect(judged(durabilityChecker)).toEqual([
       'a@30001 was triggered manually and acknowledged at 30.005 s, but was not executed',
     ])
     ran(op, 30_010, { instant: 30_001 })
-    expect(judged(durability)).toEqual([])
+    expect(judged(durabilityChecker)).toEqual([])
   })
 
   test('the last attempt may be lost in transit to a partitioned worker', () => {
@@ -397,13 +397,13 @@ describe('durability', () => {
     const op = oneShot('a', 1000, 20_000, { spec: spec({ kind: 'at', at: 20_000 }, { policy }) })
     ran(op, 20_001, { end: 'failed' })
     strike('bridge', 21_000, 25_000, [0], [1])
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
     ran(op, 21_001, { end: 'failed', attempt: 2 })
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
     listed('a@20000', 'failed')
-    expect(judged(durability)).toEqual([])
+    expect(judged(durabilityChecker)).toEqual([])
     history.injectedFaults.splice(0)
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
   })
 
   test('each lost worker may consume an attempt that never started', () => {
@@ -413,16 +413,16 @@ describe('durability', () => {
     // The handler kept running after its timeout.
     ran(op, 20_001, { end: 'orphaned', endedAt: 23_000 })
     history.ends.push({ at: 22_000, node: 0 })
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
     tasks.workerLosses.push({ at: 24_000, node: 1 })
-    expect(judged(durability)).toEqual([])
+    expect(judged(durabilityChecker)).toEqual([])
   })
 
   test('an at-most-once run may be listed as unknown without an event, and no other run may', () => {
     const at: Schedule = { kind: 'at', at: 20_000 }
     oneShot('a', 1000, 20_000, { spec: spec(at, { policy: AT_MOST_ONCE }) })
     oneShot('b', 1000, 20_000)
-    const lost = (): string[] => judged(durability).map(text => text.slice(0, 1))
+    const lost = (): string[] => judged(durabilityChecker).map(text => text.slice(0, 1))
     listed('b@20000', 'unknown')
     expect(lost()).toEqual(['a', 'b'])
     listed('a@20000', 'missed')
@@ -436,18 +436,20 @@ describe('durability', () => {
     const story = tasks.taskLog(`${maker.runId}/0`)
     const child = spec({ kind: 'at', at: 20_010 })
     story.parent = { runId: maker.runId, spec: child, attempts: [maker] }
-    expect(judged(durability)[0]).toMatch(/^a@20000\/0 is a follow-up of a@20000, .* but was not executed$/)
+    expect(judged(durabilityChecker)[0]).toMatch(
+      /^a@20000\/0 is a follow-up of a@20000, .* but was not executed$/,
+    )
     // The worker is on another node, so the outcome arrives after the cancel.
     const cancelled = call(maker.story as MeshTaskLog, 'cancel', (maker.endedAt as number) + 20)
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
     cancelled.answers[0] = { at: 20_050, node: 1, code: 'done' }
-    expect(judged(durability)).toEqual([])
+    expect(judged(durabilityChecker)).toEqual([])
     maker.story.ops.pop()
     const run = ran(maker.version as MeshOp, 20_020, { story })
     story.attempts.push(run)
-    expect(judged(durability)).toEqual([])
+    expect(judged(durabilityChecker)).toEqual([])
     maker.end = 'killed'
-    expect(judged(durability)).toContain('a@20000/0 started, but no run scheduled it as a follow-up')
+    expect(judged(durabilityChecker)).toContain('a@20000/0 started, but no run scheduled it as a follow-up')
   })
 
   test('a lost completion is not repeated after its task was replaced', () => {
@@ -455,11 +457,11 @@ describe('durability', () => {
     const { runId } = maker
     tasks.taskLog(`${runId}/0`).parent = { runId, spec: spec({ kind: 'at', at: 20_010 }), attempts: [maker] }
     ran(oneShot('a', 25_000, 26_000, { outcome: 'replaced' }), 26_001)
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
     history.ends.push({ at: 20_012, node: 0 })
-    expect(judged(durability)).toEqual([])
+    expect(judged(durabilityChecker)).toEqual([])
     listed(runId, 'completed')
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
   })
 
   test('a cancel may overtake the outcome of a forwarded run on a lossy link', () => {
@@ -469,11 +471,11 @@ describe('durability', () => {
     call(maker.story as MeshTaskLog, 'cancel', 26_000, { answer: { cancelled: true } })
     listed(runId, 'cancelled')
     history.injectedFaults.push({ fault: 'loss', nodes: [], others: [], from: 10_000, to: 27_000 })
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
     history.ownershipChanges.push({ at: 0, node: 1, range: rangeOf('a', RANGES), acts: true })
-    expect(judged(durability)).toEqual([])
+    expect(judged(durabilityChecker)).toEqual([])
     history.injectedFaults.pop()
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
   })
 
   test('the follow-up of an at-most-once run may be lost only if the completion was not accepted', () => {
@@ -482,11 +484,13 @@ describe('durability', () => {
     const { runId } = maker
     tasks.taskLog(`${runId}/0`).parent = { runId, spec: spec({ kind: 'at', at: 20_010 }), attempts: [maker] }
     listed('a@19000', 'unknown')
-    expect(judged(durability)[0]).toMatch(/^a@20000\/0 is a follow-up of a@20000, .* but was not executed$/)
+    expect(judged(durabilityChecker)[0]).toMatch(
+      /^a@20000\/0 is a follow-up of a@20000, .* but was not executed$/,
+    )
     listed(runId, 'unknown')
-    expect(judged(durability)).toEqual([])
+    expect(judged(durabilityChecker)).toEqual([])
     tasks.accepted.push({ at: 20_020, node: 0, runId, state: 'completed' })
-    expect(judged(durability)).toHaveLength(1)
+    expect(judged(durabilityChecker)).toHaveLength(1)
   })
 
   test('an unacknowledged manual run may be lost with its disk, and its follow-up too', () => {
@@ -503,7 +507,7 @@ describe('durability', () => {
     tasks.taskLog(`${maker.runId}/0`).parent = { runId: maker.runId, spec: child, attempts: [maker] }
     ran(op, 25_001, { instant: 25_000 })
     const lost = /^a@20010\/0 is a follow-up of a@20010, .* but was not executed$/
-    const complaints = (): string[] => judged(durability).filter(text => lost.test(text))
+    const complaints = (): string[] => judged(durabilityChecker).filter(text => lost.test(text))
     started(0, 0)
     started(0, 21_000)
     expect(complaints()).toHaveLength(1)
@@ -522,7 +526,7 @@ describe('durability', () => {
     const child = spec({ kind: 'at', at: 65_020 })
     tasks.taskLog(`${maker.runId}/0`).parent = { runId: maker.runId, spec: child, attempts: [maker] }
     const lost = /^a@65000\/0 is a follow-up of a@65000, .* but was not executed$/
-    const complaints = (): string[] => judged(durability).filter(text => lost.test(text))
+    const complaints = (): string[] => judged(durabilityChecker).filter(text => lost.test(text))
     started(0, 0)
     started(1, 90_000)
     history.starts.push({ ...(history.starts[0] as (typeof history.starts)[0]), at: 80_000, disk: 2 })
@@ -549,11 +553,11 @@ describe('durability', () => {
     const child = spec({ kind: 'at', at: ENDED_AT + 60_000 })
     story.parent = { runId: maker.runId, spec: child, attempts: [maker] }
     tasks.inspections = [0, 1].map(node => looked(node, 3, { records: new Map([['other', '']]) }))
-    expect(judged(durability)).toEqual([
+    expect(judged(durabilityChecker)).toEqual([
       'a@20000/0 is a follow-up of a@20000 and is not due yet, but no member stores it',
     ])
     tasks.inspections = [0, 1].map(node => looked(node, 3, { records: new Map([[story.id, '']]) }))
-    expect(judged(durability)).toEqual([])
+    expect(judged(durabilityChecker)).toEqual([])
   })
 })
 
@@ -566,12 +570,12 @@ describe('cancel', () => {
 
   test.each([true, false])('rejects a start after a cancel in a fault-free mesh (firm: %s)', firm => {
     ran(cancelled(firm), 20_001)
-    expect(judged(cancel)).toHaveLength(1)
+    expect(judged(cancelChecker)).toHaveLength(1)
   })
 
   test('accepts a start that was in flight when the cancel was acknowledged', () => {
     ran(cancelled(true), 19_009)
-    expect(judged(cancel)).toEqual([])
+    expect(judged(cancelChecker)).toEqual([])
   })
 
   test('only a node that was partitioned during the cancel and then found its peers down may start the run', () => {
@@ -579,12 +583,12 @@ describe('cancel', () => {
     call(op.story as MeshTaskLog, 'cancel', 19_000, { answer: { cancelled: true, firm: true } })
     ran(op, 60_001, { client: 1 })
     strike('isolate', 15_000, 20_000, [1], [0, 2])
-    expect(judged(cancel)).toHaveLength(1)
+    expect(judged(cancelChecker)).toHaveLength(1)
     history.ends.push({ at: 21_000, node: 0 }, { at: 21_000, node: 2 })
-    expect(judged(cancel)).toEqual([])
+    expect(judged(cancelChecker)).toEqual([])
     expect(history.counters).toMatchObject({ 'started after a cancel: cut off': 1 })
     ran(op, 70_001, { client: 2, instant: 70_000 })
-    expect(judged(cancel)).toHaveLength(1)
+    expect(judged(cancelChecker)).toHaveLength(1)
   })
 
   test('a rejected trigger that succeeds when resent after a pause may start its run', () => {
@@ -595,32 +599,32 @@ describe('cancel', () => {
     trigger.answers[0] = { at: 2005, node: 0, code: 'NOT_FOUND' }
     trigger.sends.push({ at: 5000, node: 0 })
     trigger.answers.push({ at: 5003, node: 0, code: 'NOT_FOUND' })
-    expect(judged(cancel)).toHaveLength(1)
+    expect(judged(cancelChecker)).toHaveLength(1)
     trigger.answers[1] = { at: 5003, node: 0, code: 'done' }
-    expect(judged(cancel)).toEqual([])
+    expect(judged(cancelChecker)).toEqual([])
     // This excuses neither an earlier start nor the run of an already acknowledged trigger.
     trigger.sends[1] = { at: 5003, node: 0 }
-    expect(judged(cancel)).toHaveLength(1)
+    expect(judged(cancelChecker)).toHaveLength(1)
     Object.assign(trigger, { outcome: 'done', sends: [{ at: 5000, node: 0 }] })
-    expect(judged(cancel)).toHaveLength(1)
+    expect(judged(cancelChecker)).toHaveLength(1)
   })
 
   test('a dispatched run may start late on a busy machine if its worker was notified of the cancel', () => {
     const op = oneShot('a', 1000, 20_000)
     call(op.story as MeshTaskLog, 'cancel', 20_005, { answer: { cancelled: true, firm: true } })
     const attempt = ran(op, 20_050, { abortReason: 'cancelled' })
-    expect(judged(cancel)).toHaveLength(1)
+    expect(judged(cancelChecker)).toHaveLength(1)
     strike('busy-machine', 15_000, 19_000)
-    expect(judged(cancel)).toEqual([])
+    expect(judged(cancelChecker)).toEqual([])
     Object.assign(attempt, { abortReason: undefined })
-    expect(judged(cancel)).toHaveLength(1)
+    expect(judged(cancelChecker)).toHaveLength(1)
   })
 
   test('a cancel that cancelled nothing forbids nothing', () => {
     const op = oneShot('a', 1000, 20_000)
     call(op.story as MeshTaskLog, 'cancel', 19_000, { answer: { cancelled: false, firm: true } })
     ran(op, 20_001)
-    expect(judged(cancel)).toEqual([])
+    expect(judged(cancelChecker)).toEqual([])
   })
 
   test('one crash excuses no start, and two crashes excuse it only if the cancel was not firm', () => {
@@ -629,9 +633,9 @@ describe('cancel', () => {
     call(soft.story as MeshTaskLog, 'cancel', 19_000, { answer: { cancelled: true, firm: false } })
     ran(firm, 20_001)
     ran(soft, 20_001)
-    expect(judged(cancel).map(text => text.slice(0, 2))).toEqual(['a@', 'b@'])
+    expect(judged(cancelChecker).map(text => text.slice(0, 2))).toEqual(['a@', 'b@'])
     history.ends.push({ at: 19_600, node: 1 })
-    expect(judged(cancel).map(text => text.slice(0, 2))).toEqual(['a@'])
+    expect(judged(cancelChecker).map(text => text.slice(0, 2))).toEqual(['a@'])
     expect(history.counters['started after a cancel: several down']).toBe(1)
   })
 
@@ -642,18 +646,18 @@ describe('cancel', () => {
     started(2, 1000)
     op.sends.push({ at: 18_500, node: 2 })
     // The node is up, so it has the cancel too.
-    expect(judged(cancel)).toHaveLength(1)
+    expect(judged(cancelChecker)).toHaveLength(1)
     history.ends.push({ at: 18_900, node: 2 })
-    expect(judged(cancel)).toEqual([])
+    expect(judged(cancelChecker)).toEqual([])
   })
 
   test('only a partitioned node may start a cancelled run', () => {
     strike('isolate', 19_500, 40_000, [2], [0, 1])
     const op = cancelled(true)
     ran(op, 20_001, { client: 2 })
-    expect(judged(cancel)).toEqual([])
+    expect(judged(cancelChecker)).toEqual([])
     ran(op, 20_002, { client: 1 })
-    expect(judged(cancel)).toHaveLength(1)
+    expect(judged(cancelChecker)).toHaveLength(1)
   })
 
   test('the retry of a rejected call may restart a task, and the retry of an executed call may not', () => {
@@ -663,26 +667,26 @@ describe('cancel', () => {
     call(story, 'cancel', 19_000, { answer: { cancelled: true, firm: true } })
     ran(op, 20_001)
     again(19_500)
-    expect(judged(cancel)).toHaveLength(1)
+    expect(judged(cancelChecker)).toHaveLength(1)
     history.ends.push({ at: 19_400, node: 0 }, { at: 19_400, node: 1 })
-    expect(judged(cancel)).toHaveLength(1)
+    expect(judged(cancelChecker)).toHaveLength(1)
     history.ends.length = 0
     const sends = [1500, 20_002].map(at => ({ at, node: 0 }))
     const refused = call(story, 'resume', 1500, { outcome: 'NOT_FOUND', sends })
     story.ops.unshift(...story.ops.splice(-1))
-    expect(judged(cancel)).toHaveLength(1)
+    expect(judged(cancelChecker)).toHaveLength(1)
     refused.sends.push({ at: 19_600, node: 0 })
     refused.answers.push({ at: 19_700, node: 0, code: 'done' })
-    expect(judged(cancel)).toEqual([])
+    expect(judged(cancelChecker)).toEqual([])
   })
 
   test('a paused task must not start until it is resumed', () => {
     const op = oneShot('a', 1000, 20_000)
     call(op.story as MeshTaskLog, 'pause', 19_000, { answer: { paused: true, firm: true } })
     ran(op, 25_000)
-    expect(judged(cancel)).toHaveLength(1)
+    expect(judged(cancelChecker)).toHaveLength(1)
     call(op.story as MeshTaskLog, 'resume', 24_000)
-    expect(judged(cancel)).toEqual([])
+    expect(judged(cancelChecker)).toEqual([])
   })
 })
 
@@ -693,23 +697,23 @@ describe('duplicates', () => {
     history.ends.push({ at: 35_000, node: 0 })
     ran(op, 36_000, { client: 1 })
     history.congestionPeriods.push({ from: 19_000, to: 34_000 })
-    expect(judged(duplicates)).toHaveLength(1)
+    expect(judged(duplicatesChecker)).toHaveLength(1)
     history.congestionPeriods[0] = { from: 19_000, to: 35_500 }
-    expect(judged(duplicates)).toEqual([])
+    expect(judged(duplicatesChecker)).toEqual([])
   })
 
   test('accepts a retry of a failed attempt, but not of a completed or running attempt', () => {
     const failed = oneShot('a', 1000, 20_000)
     ran(failed, 20_001, { end: 'failed' })
     ran(failed, 21_001, { attempt: 2, client: 1 })
-    expect(judged(duplicates)).toEqual([])
+    expect(judged(duplicatesChecker)).toEqual([])
     const twice = oneShot('b', 1000, 20_000)
     ran(twice, 20_001)
     ran(twice, 25_000, { client: 1 })
     const atOnce = oneShot('c', 1000, 20_000)
     ran(atOnce, 20_001, { endedAt: 29_000 })
     ran(atOnce, 25_000, { client: 1 })
-    expect(judged(duplicates).map(text => text.slice(0, 1))).toEqual(['b', 'c'])
+    expect(judged(duplicatesChecker).map(text => text.slice(0, 1))).toEqual(['b', 'c'])
   })
 
   test.each<[string, (op: MeshOp) => void]>([
@@ -729,7 +733,7 @@ describe('duplicates', () => {
     ran(op, 20_001)
     ran(op, 25_000, { client: 1 })
     happen(op)
-    expect(judged(duplicates)).toEqual([])
+    expect(judged(duplicatesChecker)).toEqual([])
     expect(history.counters[`duplicates, completed twice: ${kind}`]).toBe(1)
   })
 
@@ -739,7 +743,7 @@ describe('duplicates', () => {
     ran(op, 25_000, { client: 1 })
     strike('pause', 15_000, 24_999, [1])
     heldForAway(1, 2)
-    expect(judged(duplicates)).toHaveLength(1)
+    expect(judged(duplicatesChecker)).toHaveLength(1)
   })
 
   test('partition recovery may take longer on busy machines', () => {
@@ -747,9 +751,9 @@ describe('duplicates', () => {
     ran(op, 40_001)
     ran(op, 42_000, { client: 1 })
     strike('isolate', 10_000, 22_000, [1], [0, 2])
-    expect(judged(duplicates)).toHaveLength(1)
+    expect(judged(duplicatesChecker)).toHaveLength(1)
     strike('busy-machine', 21_000, 32_000, [0, 1, 2])
-    expect(judged(duplicates)).toEqual([])
+    expect(judged(duplicatesChecker)).toEqual([])
   })
 
   test('on a busy machine a run may reach its worker long after its node died', () => {
@@ -757,9 +761,9 @@ describe('duplicates', () => {
     ran(op, 22_000, { end: 'orphaned' })
     ran(op, 25_000, { client: 1 })
     history.ends.push({ at: 21_000, node: 0 })
-    expect(judged(duplicates)).toHaveLength(1)
+    expect(judged(duplicatesChecker)).toHaveLength(1)
     strike('busy-machine', 15_000, 20_500, [0])
-    expect(judged(duplicates)).toEqual([])
+    expect(judged(duplicatesChecker)).toEqual([])
   })
 
   test("on a busy machine the dead node's attempt may start second", () => {
@@ -767,9 +771,9 @@ describe('duplicates', () => {
     ran(op, 22_000, { client: 1 })
     ran(op, 22_400)
     history.ends.push({ at: 21_900, node: 0 })
-    expect(judged(duplicates)).toHaveLength(1)
+    expect(judged(duplicatesChecker)).toHaveLength(1)
     strike('busy-machine', 15_000, 23_000, [0])
-    expect(judged(duplicates)).toEqual([])
+    expect(judged(duplicatesChecker)).toEqual([])
   })
 
   test('a timed-out attempt counts as failed even if its handler keeps running', () => {
@@ -778,13 +782,13 @@ describe('duplicates', () => {
     const op = oneShot('a', 1000, 20_000, { spec: spec(schedule, { policy }) })
     const first = ran(op, 20_001, { endedAt: 21_005 })
     const again = ran(op, 21_001, { attempt: 2 })
-    expect(judged(duplicates)).toEqual([])
+    expect(judged(duplicatesChecker)).toEqual([])
     // These are violations: the attempt finished in time, or was retried before its timeout.
     first.endedAt = 20_500
-    expect(judged(duplicates)).toHaveLength(1)
+    expect(judged(duplicatesChecker)).toHaveLength(1)
     Object.assign(first, { endedAt: 21_005 })
     Object.assign(again, { startedAt: 20_900 })
-    expect(judged(duplicates)).toHaveLength(1)
+    expect(judged(duplicatesChecker)).toHaveLength(1)
   })
 
   test('a stopping node that becomes live again counts as falsely suspected', () => {
@@ -793,10 +797,10 @@ describe('duplicates', () => {
     ran(op, 25_000, { client: 1 })
     heldForAway(0, 1)
     history.stops.push({ at: 20_100, node: 0, graceMs: 10_000 })
-    expect(judged(duplicates)).toHaveLength(1)
+    expect(judged(duplicatesChecker)).toHaveLength(1)
     const stores = [{ store: 's0', boot: 1, state: 'live' }]
     history.views.push({ at: 21_500, node: 1, view: { stores } as never })
-    expect(judged(duplicates)).toEqual([])
+    expect(judged(duplicatesChecker)).toEqual([])
   })
 
   test('a suspended owner that forwards the run on resuming excuses a second start', () => {
@@ -804,9 +808,9 @@ describe('duplicates', () => {
     ran(op, 20_001)
     ran(op, 40_000)
     strike('pause', 22_000, 39_999, [2])
-    expect(judged(duplicates)).toHaveLength(1)
+    expect(judged(duplicatesChecker)).toHaveLength(1)
     strike('worker-loss', 19_500, 45_000, [2])
-    expect(judged(duplicates)).toEqual([])
+    expect(judged(duplicatesChecker)).toEqual([])
   })
 
   test('a creation that is retried at an isolated node does not excuse a repetition on another node', () => {
@@ -814,13 +818,13 @@ describe('duplicates', () => {
     ran(op, 38_000)
     ran(op, 40_000, { runId: runIdOf('a', 1, true, 20_000), life: 2 })
     strike('isolate', 10_000, 39_999, [2])
-    expect(judged(duplicates)).toHaveLength(1)
+    expect(judged(duplicatesChecker)).toHaveLength(1)
     op.answers.push({ at: 40_000, node: 1, code: 'created' })
-    expect(judged(duplicates)).toHaveLength(1)
+    expect(judged(duplicatesChecker)).toHaveLength(1)
     op.answers.push({ at: 40_000, node: 2, code: 'exists' })
-    expect(judged(duplicates)).toHaveLength(1)
+    expect(judged(duplicatesChecker)).toHaveLength(1)
     op.answers.push({ at: 40_000, node: 2, code: 'created' })
-    expect(judged(duplicates)).toHaveLength(1)
+    expect(judged(duplicatesChecker)).toHaveLength(1)
   })
 
   test('a partitioned node may retry its own failed attempt on any worker', () => {
@@ -829,9 +833,9 @@ describe('duplicates', () => {
     const attempt = ran(op, 20_001, { client: 1, end: 'failed' })
     ran(op, 25_000, { attempt: 2 })
     strike('isolate', 15_000, 24_000, [1], [])
-    expect(judged(duplicates)).toEqual([])
+    expect(judged(duplicatesChecker)).toEqual([])
     Object.assign(attempt, { client: 2 })
-    expect(judged(duplicates)).not.toEqual([])
+    expect(judged(duplicatesChecker)).not.toEqual([])
   })
 
   test('a completion is unreplicated while the other replica is partitioned', () => {
@@ -839,11 +843,11 @@ describe('duplicates', () => {
     ran(op, 20_001)
     ran(op, 60_000, { client: 1 })
     strike('isolate', 15_000, 35_000, [2], [0, 1])
-    expect(judged(duplicates)).toHaveLength(1)
+    expect(judged(duplicatesChecker)).toHaveLength(1)
     history.ends.push({ at: 55_000, node: 0 })
-    expect(judged(duplicates)).toHaveLength(1)
+    expect(judged(duplicatesChecker)).toHaveLength(1)
     history.ends.push({ at: 45_000, node: 0 })
-    expect(judged(duplicates)).toEqual([])
+    expect(judged(duplicatesChecker)).toEqual([])
   })
 
   test('a forwarded run may repeat if its owner is lost', () => {
@@ -851,9 +855,9 @@ describe('duplicates', () => {
     ran(op, 20_001, { end: undefined, endedAt: undefined })
     ran(op, 25_000, { client: 1 })
     history.stops.push({ at: 21_000, node: 2, graceMs: 0 })
-    expect(judged(duplicates)).toHaveLength(1)
+    expect(judged(duplicatesChecker)).toHaveLength(1)
     strike('worker-loss', 15_000, 19_500, [2])
-    expect(judged(duplicates)).toEqual([])
+    expect(judged(duplicatesChecker)).toEqual([])
   })
 
   test.each<[string, () => void]>([
@@ -864,9 +868,9 @@ describe('duplicates', () => {
     ran(op, 20_001)
     ran(op, 25_000, { client: 1 })
     happen()
-    expect(judged(duplicates)).toHaveLength(1)
+    expect(judged(duplicatesChecker)).toHaveLength(1)
     strike('worker-loss', 15_000, 30_000, [2])
-    expect(judged(duplicates)).toEqual([])
+    expect(judged(duplicatesChecker)).toEqual([])
   })
 
   test('links that time out count as a partition, but slow links and busy machines do not', () => {
@@ -874,11 +878,11 @@ describe('duplicates', () => {
     ran(op, 20_001)
     ran(op, 25_000, { client: 1 })
     strike('slow-links', 15_000, 22_000, [1])
-    expect(judged(duplicates)).toHaveLength(1)
+    expect(judged(duplicatesChecker)).toHaveLength(1)
     history.states.push({ at: 1000, node: 1, state: 'cut-off' }, { at: 14_000, node: 1, state: 'up' })
-    expect(judged(duplicates)).toHaveLength(1)
+    expect(judged(duplicatesChecker)).toHaveLength(1)
     history.states.push({ at: 15_000, node: 1, state: 'cut-off' }, { at: 22_000, node: 1, state: 'up' })
-    expect(judged(duplicates)).toEqual([])
+    expect(judged(duplicatesChecker)).toEqual([])
   })
 
   test.each<[string, () => void]>([
@@ -909,10 +913,10 @@ describe('duplicates', () => {
     ran(op, 20_001)
     ran(op, 35_000, { client: 1 })
     happen()
-    expect(judged(duplicates)).toHaveLength(1)
+    expect(judged(duplicatesChecker)).toHaveLength(1)
     // Events after the end of the run are not checked.
     history.endedAt = 34_000
-    expect(judged(duplicates)).toEqual([])
+    expect(judged(duplicatesChecker)).toEqual([])
   })
 })
 
@@ -920,9 +924,9 @@ describe('requests', () => {
   test('a resent creation must produce only one generation', () => {
     const op = oneShot('a', 1000, 20_000, { sendCount: 4 })
     ran(op, 20_001)
-    expect(judged(requests)).toEqual([])
+    expect(judged(requestsChecker)).toEqual([])
     ran(op, 21_000, { life: 2, runId: 'a~2@20000' })
-    expect(judged(requests)).toEqual(['a was created once, but has 2 generations'])
+    expect(judged(requestsChecker)).toEqual(['a was created once, but has 2 generations'])
   })
 
   test('a trigger makes one run', () => {
@@ -930,16 +934,16 @@ describe('requests', () => {
     call(op.story as MeshTaskLog, 'trigger', 19_000)
     ran(op, 19_006, { instant: 19_005 })
     ran(op, 20_001)
-    expect(judged(requests)).toEqual([])
+    expect(judged(requestsChecker)).toEqual([])
     ran(op, 20_100, { instant: 20_099 })
-    expect(judged(requests)).toEqual(['a was created once and triggered 1 times, and has 3 runs'])
+    expect(judged(requestsChecker)).toEqual(['a was created once and triggered 1 times, and has 3 runs'])
   })
 
   test('a recreated id may have a second generation', () => {
     const op = oneShot('a', 1000, 2000)
     ran(op, 2001)
     ran(oneShot('a', 5000, 6000), 6001, { life: 2 })
-    expect(judged(requests)).toEqual([])
+    expect(judged(requestsChecker)).toEqual([])
   })
 
   test('a partition excuses a second generation, but a crash alone does not', () => {
@@ -947,9 +951,9 @@ describe('requests', () => {
     ran(op, 2001, { end: 'failed' })
     ran(op, 8900, { life: 2 })
     history.ends.push({ at: 5000, node: 0 })
-    expect(judged(requests)).toEqual(['a was created once, but has 2 generations'])
+    expect(judged(requestsChecker)).toEqual(['a was created once, but has 2 generations'])
     strike('lone-wipe', 500, 6000, [0], [1, 2])
-    expect(judged(requests)).toEqual([])
+    expect(judged(requestsChecker)).toEqual([])
   })
 
   test('clogged links excuse a second generation only if they cause a failover', () => {
@@ -958,7 +962,7 @@ describe('requests', () => {
     ran(op, 8900, { life: 2 })
     started(0, 0)
     strike('swizzle', 500, 9000, [0, 1, 2])
-    expect(judged(requests)).toHaveLength(1)
+    expect(judged(requestsChecker)).toHaveLength(1)
     history.alarms.push({
       at: 7000,
       node: 1,
@@ -967,7 +971,7 @@ describe('requests', () => {
       healthyMs: undefined,
       excuse: undefined,
     })
-    expect(judged(requests)).toEqual([])
+    expect(judged(requestsChecker)).toEqual([])
   })
 
   test('a task created while two of three nodes were down may have two generations', () => {
@@ -975,38 +979,40 @@ describe('requests', () => {
     ran(op, 2001, { end: 'failed' })
     ran(op, 8900, { life: 2 })
     history.ends.push({ at: 5000, node: 0 })
-    expect(judged(requests)).toHaveLength(1)
+    expect(judged(requestsChecker)).toHaveLength(1)
     history.ends.push({ at: 6000, node: 1 })
-    expect(judged(requests)).toEqual([])
+    expect(judged(requestsChecker)).toEqual([])
   })
 
   test('rejects a call that never got a response', () => {
     oneShot('a', 1000, ENDED_AT + 1, { ackAt: undefined, outcome: undefined })
-    expect(judged(requests)[0]).toMatch(/^schedule a n=\d+ was never answered$/)
+    expect(judged(requestsChecker)[0]).toMatch(/^schedule a n=\d+ was never answered$/)
   })
 })
 
 describe('timeliness', () => {
   test('rejects an early start unless clock skew explains it', () => {
     ran(oneShot('a', 1000, 20_000), 20_000)
-    expect(judged(timeliness)).toEqual([])
+    expect(judged(timelinessChecker)).toEqual([])
     ran(oneShot('b', 1000, 20_000), 19_950, { client: 1 })
-    expect(judged(timeliness)).toEqual(['b@20000 started on n1 at 19.950 s, 50 ms before its scheduled time'])
+    expect(judged(timelinessChecker)).toEqual([
+      'b@20000 started on n1 at 19.950 s, 50 ms before its scheduled time',
+    ])
     tasks.skews.push({ at: 10_000, node: 1, ms: 80 })
-    expect(judged(timeliness)).toEqual([])
+    expect(judged(timelinessChecker)).toEqual([])
   })
 
   test('rejects a late start without a recent fault', () => {
     ran(oneShot('a', 1000, 100_000), 102_000)
-    expect(judged(timeliness)).toEqual(['a@100000 started 2000 ms late without a recent fault'])
+    expect(judged(timelinessChecker)).toEqual(['a@100000 started 2000 ms late without a recent fault'])
     strike('crash', 90_000, 95_000)
-    expect(judged(timeliness)).toEqual([])
+    expect(judged(timelinessChecker)).toEqual([])
   })
 
   test('a task that was already overdue when scheduled does not count as late', () => {
     ran(oneShot('a', 100_000, 50_000), 100_007)
     ran(oneShot('b', 100_000, 50_000, { sends: [{ at: 109_000, node: 1 }], ackAt: 109_800 }), 109_010)
-    expect(judged(timeliness)).toEqual([])
+    expect(judged(timelinessChecker)).toEqual([])
   })
 })
 
@@ -1017,9 +1023,9 @@ describe('recurrence', () => {
   test('rejects a skipped occurrence unless a fault explains it', () => {
     const op = call(story(), 'schedule', 1000, { spec: spec(every) })
     for (const at of [50_000, 150_000, 200_000, 250_000]) ran(op, at)
-    expect(judged(recurrence)[0]).toMatch(/^a was due at 100.000 s, but that occurrence was skipped; /)
+    expect(judged(recurrenceChecker)[0]).toMatch(/^a was due at 100.000 s, but that occurrence was skipped; /)
     strike('isolate', 99_000, 110_000, [0], [1, 2])
-    expect(judged(recurrence)).toEqual([])
+    expect(judged(recurrenceChecker)).toEqual([])
   })
 
   test('occurrences skipped by a fast clock stay skipped after the clock is corrected', () => {
@@ -1027,13 +1033,13 @@ describe('recurrence', () => {
     for (const at of [50_000, 200_000, 250_000]) ran(op, at)
     ran(op, 60_000, { instant: 150_000 })
     tasks.skews.push({ at: 60_000, node: 0, ms: 59_000 }, { at: 61_000, node: 0, ms: 0 })
-    expect(judged(recurrence)[0]).toMatch(/^a was due at 100.000 s, but that occurrence was skipped; /)
+    expect(judged(recurrenceChecker)[0]).toMatch(/^a was due at 100.000 s, but that occurrence was skipped; /)
     tasks.skews[0] = { at: 60_000, node: 0, ms: 95_000 }
-    expect(judged(recurrence)).toEqual([])
+    expect(judged(recurrenceChecker)).toEqual([])
     tasks.skews[0] = { at: 5000, node: 0, ms: 90_000 }
-    expect(judged(recurrence)).toHaveLength(1)
+    expect(judged(recurrenceChecker)).toHaveLength(1)
     history.ownershipChanges.push({ at: 60_500, node: 0, range: 1, acts: true })
-    expect(judged(recurrence)).toEqual([])
+    expect(judged(recurrenceChecker)).toEqual([])
   })
 
   /** Builds a history in which one occurrence is lost during a fault. The task catches up at most `max` occurrences. */
@@ -1042,7 +1048,7 @@ describe('recurrence', () => {
     strike('isolate', 99_000, 110_000, [0], [1, 2])
     const op = call(story(), 'schedule', 1000, { spec: spec(every, { policy }) })
     for (const at of [50_000, 150_000, 200_000, 250_000]) ran(op, at)
-    expect(judged(recurrence)[0]).toMatch(
+    expect(judged(recurrenceChecker)[0]).toMatch(
       /^a was due at 100.000 s, but that occurrence was never caught up; /,
     )
     return op
@@ -1052,32 +1058,32 @@ describe('recurrence', () => {
     const op = call(story(), 'schedule', 1000, { spec: spec(every, { policy: AT_MOST_ONCE }) })
     for (const at of [50_000, 150_000, 200_000, 250_000]) ran(op, at)
     listed('a@150000', 'unknown')
-    expect(judged(recurrence)).toHaveLength(1)
+    expect(judged(recurrenceChecker)).toHaveLength(1)
     listed('a@100000', 'unknown')
-    expect(judged(recurrence)).toEqual([])
+    expect(judged(recurrenceChecker)).toEqual([])
   })
 
   test('the last attempt may have been lost with its worker before its start was seen', () => {
     listed('a@100000', 'failed')
     const op = neverCaughtUp(100)
     ran(op, 180_000, { instant: 100_000, end: 'failed', attempt: DEFAULT_POLICY.retry.max - 1 })
-    expect(judged(recurrence)).toHaveLength(1)
+    expect(judged(recurrenceChecker)).toHaveLength(1)
     tasks.workerLosses.push({ at: 180_500, node: 0 })
-    expect(judged(recurrence)).toEqual([])
+    expect(judged(recurrenceChecker)).toEqual([])
   })
 
   test('with misfire all, accepts an occurrence that is caught up late, even if the task is paused afterwards', () => {
     const op = neverCaughtUp(100)
     ran(op, 170_000, { instant: 100_000 })
-    expect(judged(recurrence)).toEqual([])
+    expect(judged(recurrenceChecker)).toEqual([])
     call(story(), 'pause', 260_000)
-    expect(judged(recurrence)).toEqual([])
+    expect(judged(recurrenceChecker)).toEqual([])
   })
 
   test('accepts a missing occurrence if a clock jump exceeded the catch-up limit', () => {
     neverCaughtUp(7)
     tasks.skews.push({ at: 98_000, node: 0, ms: 360_000 })
-    expect(judged(recurrence)).toEqual([])
+    expect(judged(recurrenceChecker)).toEqual([])
   })
 
   test('accepts missing occurrences before one that the previous definition ran on a fast clock', () => {
@@ -1085,32 +1091,32 @@ describe('recurrence', () => {
     ran(before, 20_000, { instant: 150_000 })
     const op = call(story(), 'schedule', 30_000, { spec: spec(every), outcome: 'replaced' })
     for (const at of [200_000, 250_000]) ran(op, at)
-    expect(judged(recurrence)).toEqual([])
+    expect(judged(recurrenceChecker)).toEqual([])
     ran(op, 200_000)
     before.story?.attempts.shift()
-    expect(judged(recurrence)[0]).toMatch(/^a was due at 50.000 s, but that occurrence was skipped; /)
+    expect(judged(recurrenceChecker)[0]).toMatch(/^a was due at 50.000 s, but that occurrence was skipped; /)
     // With that clock, the occurrence may also have counted as missed.
     tasks.skews.push({ at: 20_000, node: 0, ms: 130_000 }, { at: 25_000, node: 0, ms: 0 })
-    expect(judged(recurrence)).toEqual([])
+    expect(judged(recurrenceChecker)).toEqual([])
   })
 
   test('requires exactly max occurrences', () => {
     const op = call(story(), 'schedule', 1000, { spec: spec({ ...every, max: 2 }) })
     ran(op, 50_000)
-    expect(judged(recurrence)).toHaveLength(1)
+    expect(judged(recurrenceChecker)).toHaveLength(1)
     ran(op, 100_000)
-    expect(judged(recurrence)).toEqual([])
+    expect(judged(recurrenceChecker)).toEqual([])
     ran(op, 150_000)
-    expect(judged(recurrence)[0]).toBe('a has 3 occurrences, but its max is 2')
+    expect(judged(recurrenceChecker)[0]).toBe('a has 3 occurrences, but its max is 2')
   })
 
   test('rejects an off-schedule run unless it was triggered manually', () => {
     const op = call(story(), 'schedule', 1000, { spec: spec(every) })
     for (const at of [50_000, 100_000, 150_000, 200_000, 250_000]) ran(op, at)
     ran(op, 120_000)
-    expect(judged(recurrence)[0]).toMatch(/^a@120000 is not an occurrence of its schedule /)
+    expect(judged(recurrenceChecker)[0]).toMatch(/^a@120000 is not an occurrence of its schedule /)
     call(story(), 'trigger', 119_990, { answer: { run: 'a@120000' } })
-    expect(judged(recurrence)).toEqual([])
+    expect(judged(recurrenceChecker)).toEqual([])
   })
 
   test("a replaced definition may start by the slowest clock, and a new task by the caller's clock", () => {
@@ -1118,13 +1124,13 @@ describe('recurrence', () => {
     const changes = { spec: spec(every, { madeAtWall: 103_000 }) }
     const op = call(story(), 'schedule', 103_000, { ...changes, outcome: 'replaced' })
     for (const at of [150_000, 200_000, 250_000]) ran(op, at)
-    expect(judged(recurrence)).toEqual([])
+    expect(judged(recurrenceChecker)).toEqual([])
     ran(op, 106_000, { instant: 100_000 })
-    expect(judged(recurrence)[0]).toMatch(/^a@100000 is not an occurrence of its schedule /)
+    expect(judged(recurrenceChecker)[0]).toMatch(/^a@100000 is not an occurrence of its schedule /)
     tasks.skews.push({ at: 90_000, node: 1, ms: -6000 }, { at: 110_000, node: 1, ms: 0 })
-    expect(judged(recurrence)).toEqual([])
+    expect(judged(recurrenceChecker)).toEqual([])
     op.outcome = 'created'
-    expect(judged(recurrence)).toHaveLength(1)
+    expect(judged(recurrenceChecker)).toHaveLength(1)
   })
 
   test('a trigger sent to two nodes may execute late only on a suspended node', () => {
@@ -1132,9 +1138,9 @@ describe('recurrence', () => {
     for (const at of [50_000, 100_000, 150_000, 200_000, 250_000]) ran(op, at)
     call(story(), 'trigger', 119_990, { answer: { run: 'a@120000' }, isRouted: true })
     for (const at of [120_000, 131_000]) ran(op, at)
-    expect(judged(recurrence)[0]).toMatch(/^a@131000 is not an occurrence of its schedule /)
+    expect(judged(recurrenceChecker)[0]).toMatch(/^a@131000 is not an occurrence of its schedule /)
     strike('pause', 110_000, 130_000)
-    expect(judged(recurrence)).toEqual([])
+    expect(judged(recurrenceChecker)).toEqual([])
   })
 
   test('a rejected trigger counts as new if it succeeds when resent', () => {
@@ -1143,9 +1149,9 @@ describe('recurrence', () => {
     const sends = [120_000, 130_995].map(at => ({ at, node: 0 }))
     const trigger = call(story(), 'trigger', 120_000, { outcome: 'NOT_FOUND', sendCount: 2, sends })
     trigger.answers[0] = { at: 120_005, node: 0, code: 'NOT_FOUND' }
-    expect(judged(recurrence)).toHaveLength(1)
+    expect(judged(recurrenceChecker)).toHaveLength(1)
     trigger.answers.push({ at: 131_002, node: 0, code: 'done' })
-    expect(judged(recurrence)).toEqual([])
+    expect(judged(recurrenceChecker)).toEqual([])
   })
 
   test('a trigger resent while a majority is down may create a second run', () => {
@@ -1153,9 +1159,9 @@ describe('recurrence', () => {
     for (const at of [50_000, 100_000, 120_000, 131_000, 150_000, 200_000, 250_000]) ran(op, at)
     const trigger = call(story(), 'trigger', 119_990, { answer: { run: 'a@120000' }, sendCount: 2 })
     trigger.answers.push({ at: 131_002, node: 0, code: 'done' })
-    expect(judged(recurrence)[0]).toMatch(/^a@131000 is not an occurrence of its schedule /)
+    expect(judged(recurrenceChecker)[0]).toMatch(/^a@131000 is not an occurrence of its schedule /)
     history.ends.push({ at: 125_000, node: 1 }, { at: 126_000, node: 2 })
-    expect(judged(recurrence)).toEqual([])
+    expect(judged(recurrenceChecker)).toEqual([])
   })
 
   test('an occurrence in a daylight saving gap is due once, an hour later', () => {
@@ -1170,11 +1176,11 @@ describe('recurrence', () => {
       dst: { gap: 'shift', overlap: 'auto' },
     }
     const op = call(story(), 'schedule', 1000, { spec: spec(schedule, { madeAtWall: at - 99_000 }) })
-    expect(judged(recurrence)[0]).toMatch(/^a was due at 160.000 s, but that occurrence was skipped; /)
+    expect(judged(recurrenceChecker)[0]).toMatch(/^a was due at 160.000 s, but that occurrence was skipped; /)
     ran(op, 160_000, { instant: at + 60_000 })
-    expect(judged(recurrence)).toEqual([])
+    expect(judged(recurrenceChecker)).toEqual([])
     ran(op, 161_000, { instant: at + 61_000 })
-    expect(judged(recurrence)).toHaveLength(1)
+    expect(judged(recurrenceChecker)).toHaveLength(1)
   })
 
   test('differing zone data excuses only the occurrences on which hosts disagree', () => {
@@ -1193,13 +1199,13 @@ describe('recurrence', () => {
     call(story(), 'schedule', 1000, { spec: spec(nightly, { madeAtWall }) })
     const op = call(tasks.taskLog('b'), 'schedule', 1000, { spec: spec(hourly, { madeAtWall }) })
     const passedOver = 'was due at 160.000 s, but that occurrence was skipped'
-    expect(judged(recurrence)).toHaveLength(2)
+    expect(judged(recurrenceChecker)).toHaveLength(2)
     const rule = { tz, at, wasAt: at + 7 * 86_400_000 }
-    tasks.oldRules.push({ rule, to: 150_000 })
+    tasks.outdatedZoneRules.push({ rule, to: 150_000 })
     // With the older data the nightly task is due an hour later. The hourly task is due with both.
-    expect(judged(recurrence)).toEqual([expect.stringContaining(`b ${passedOver}`)])
+    expect(judged(recurrenceChecker)).toEqual([expect.stringContaining(`b ${passedOver}`)])
     ran(op, 160_000, { instant: at + 60_000 })
-    expect(judged(recurrence)).toEqual([])
+    expect(judged(recurrenceChecker)).toEqual([])
   })
 })
 
@@ -1253,22 +1259,22 @@ describe('convergence', () => {
   test('rejects a mesh that converges too late or diverges again', () => {
     // A change may be in flight at the end, but a second owner is never allowed.
     tasks.inspections = [looked(0, 3, { records: equal }), looked(1, 3)]
-    expect(judged(convergence)).toEqual([])
+    expect(judged(convergenceChecker)).toEqual([])
     tasks.unconvergedRanges = new Map([[3, 'range 3: no node owns it']])
-    expect(judged(convergence)).toEqual([
+    expect(judged(convergenceChecker)).toEqual([
       'no convergence in time after the views settled (still diverged): range 3: no node owns it',
     ])
     tasks.inspections = [looked(0, 3, { records: equal }), looked(1, 3, { records: equal })]
-    expect(judged(convergence)).toEqual([
+    expect(judged(convergenceChecker)).toEqual([
       'no convergence in time after the views settled (converged later): range 3: no node owns it',
     ])
     tasks.unconvergedRanges = new Map()
     tasks.inspections = [looked(0, 3), looked(1, 3, { owns: true })]
-    expect(judged(convergence)).toEqual(['in the final state, range 3: it has several owners: n0 n1'])
+    expect(judged(convergenceChecker)).toEqual(['in the final state, range 3: it has several owners: n0 n1'])
   })
 
   test('passes where the engines report nothing', () => {
-    expect(judged(convergence)).toEqual([])
+    expect(judged(convergenceChecker)).toEqual([])
   })
 })
 
@@ -1288,7 +1294,7 @@ describe('limits', () => {
           ...(at > 200_000 ? later : {}),
         })
     }
-    return judged(limits)
+    return judged(resourceLeakChecker)
   }
 
   test('accepts idle nodes and reports leaked resources', () => {

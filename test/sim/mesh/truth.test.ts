@@ -81,7 +81,7 @@ test('a node is healthy while no fault affects it', async () => {
   await clock.advanceBy(7000)
   expect(healthy()).toEqual([0, 1, 2, 3, 4])
   expect(truth.healthyMs(3)).toBe(7000)
-  expect(truth.findMisledNode()).toBeUndefined()
+  expect(truth.findPossibleFalseAlarmSource()).toBeUndefined()
 })
 
 test('a down or suspended node is unhealthy, and its healthy time restarts on recovery', async () => {
@@ -91,7 +91,7 @@ test('a down or suspended node is unhealthy, and its healthy time restarts on re
   })
   expect(healthy()).toEqual([0, 3, 4])
   // Neither node has a reason to suspect its peers.
-  expect(truth.findMisledNode()).toBeUndefined()
+  expect(truth.findPossibleFalseAlarmSource()).toBeUndefined()
   await disturb(() => {
     nodes[1]!.isUp = true
     nodes[2]!.isPaused = false
@@ -127,7 +127,7 @@ describe('among five nodes', () => {
     expect(healthy()).toEqual([0, 1, 2, 3, 4])
     await disturb(() => theSwitch.disturb(hosts(3), hosts(0), { cut: true }))
     expect(healthy()).toEqual([1, 2, 3, 4])
-    expect(truth.findMisledNode()).toBe('n0')
+    expect(truth.findPossibleFalseAlarmSource()).toBe('n0')
   })
 
   test('nodes that are down do not count towards the total', async () => {
@@ -180,12 +180,12 @@ describe('where every link loses 30 %', () => {
 
   test('a node is misled while frames queue up to a majority, and for one window afterwards', async () => {
     await send([1, 2, 3], 50)
-    expect(truth.findMisledNode()).toBe('n0')
+    expect(truth.findPossibleFalseAlarmSource()).toBe('n0')
     await disturb(() => theSwitch.heal())
     await clock.advanceBy(WINDOW_MS / 2)
-    expect(truth.findMisledNode()).toBe('n0')
+    expect(truth.findPossibleFalseAlarmSource()).toBe('n0')
     await clock.advanceBy(WINDOW_MS / 2)
-    expect(truth.findMisledNode()).toBeUndefined()
+    expect(truth.findPossibleFalseAlarmSource()).toBeUndefined()
   })
 
   test.each([
@@ -193,7 +193,7 @@ describe('where every link loses 30 %', () => {
     ['the links keep up', [1, 2, 3, 4], 2000],
   ])('no node is misled while %s', async (_how, to, gapMs) => {
     await send(to, gapMs)
-    expect(truth.findMisledNode()).toBeUndefined()
+    expect(truth.findPossibleFalseAlarmSource()).toBeUndefined()
   })
 })
 
@@ -201,12 +201,12 @@ test('a partitioned node stays misled until it has been healthy for a window, ev
   await disturb(() => theSwitch.partition(hosts(0), hosts(1, 2, 3, 4)))
   await disturb(() => theSwitch.heal())
   await clock.advanceBy(WINDOW_MS - 2000)
-  expect(truth.findMisledNode()).toBe('n0')
+  expect(truth.findPossibleFalseAlarmSource()).toBe('n0')
   await disturb(() => truth.restarted(nodes[0]!))
   await clock.advanceBy(WINDOW_MS - 2000)
-  expect(truth.findMisledNode()).toBe('n0')
+  expect(truth.findPossibleFalseAlarmSource()).toBe('n0')
   await clock.advanceBy(1000)
-  expect(truth.findMisledNode()).toBeUndefined()
+  expect(truth.findPossibleFalseAlarmSource()).toBeUndefined()
 })
 
 test('a node that is down misleads nobody once its last frames have arrived, and is misled itself after its restart', async () => {
@@ -215,24 +215,24 @@ test('a node that is down misleads nobody once its last frames have arrived, and
     theSwitch.heal()
     nodes[0]!.isUp = false
   })
-  expect(truth.findMisledNode()).toBe('n0')
+  expect(truth.findPossibleFalseAlarmSource()).toBe('n0')
   await clock.advanceBy(WINDOW_MS)
-  expect(truth.findMisledNode()).toBeUndefined()
+  expect(truth.findPossibleFalseAlarmSource()).toBeUndefined()
   await disturb(() => {
     nodes[0]!.isUp = true
   })
-  expect(truth.findMisledNode()).toBe('n0')
+  expect(truth.findPossibleFalseAlarmSource()).toBe('n0')
 })
 
 test('a node on a busy machine is unhealthy and misled', async () => {
   bed(3)
   await disturb(() => Object.assign(nodes[1] as Standing, { isBusy: true }))
   expect(healthy()).toEqual([0, 2])
-  expect(truth.findMisledNode()).toBe('n1')
+  expect(truth.findPossibleFalseAlarmSource()).toBe('n1')
   await disturb(() => Object.assign(nodes[1] as Standing, { isBusy: false }))
   expect(healthy()).toEqual([0, 1, 2])
   await clock.advanceBy(WINDOW_MS)
-  expect(truth.findMisledNode()).toBeUndefined()
+  expect(truth.findPossibleFalseAlarmSource()).toBeUndefined()
 })
 
 test.each([
@@ -245,5 +245,5 @@ test.each([
   theSwitch.disturb(hosts.slice(0, 1), hosts.slice(1, 2), { loss: 0.95 })
   theSwitch.disturb(hosts, hosts, { loss })
   truth.update()
-  expect(nodes.flatMap(({ number }) => truth.poorlyConnected(number) ?? [])).toEqual(expected)
+  expect(nodes.flatMap(({ number }) => truth.nameIfPoorlyConnected(number) ?? [])).toEqual(expected)
 })

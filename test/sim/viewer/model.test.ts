@@ -1,7 +1,7 @@
 /** Tests the simulation viewer's model: time spans, rows, drawing, search and event order. */
 
 import { describe, expect, test } from 'vitest'
-import { padded, panned, within, zoomed } from '../../../dashboard/span.ts'
+import { clampSpan, padSpan, panSpan, zoomSpan } from '../../../dashboard/span.ts'
 import { SeededRandom } from '../../../sim/seeded-random.ts'
 import {
   entriesIn,
@@ -43,7 +43,7 @@ function attempts(count: number, seed = 'attempts'): Item[] {
 
 describe('a span', () => {
   test('keeps the zoom anchor at the same screen position', () => {
-    const closer = zoomed({ from: 2000, to: 4000 }, bounds, 2500, 0.5)
+    const closer = zoomSpan({ from: 2000, to: 4000 }, bounds, 2500, 0.5)
     expect(closer).toEqual({ from: 2250, to: 3250 })
   })
 
@@ -54,17 +54,17 @@ describe('a span', () => {
       const at = span.from + random.float() * (span.to - span.from)
       span =
         random.float() < 0.5
-          ? zoomed(span, bounds, at, 2 ** (4 * random.float() - 2))
-          : panned(span, bounds, (random.float() - 0.5) * 5000)
+          ? zoomSpan(span, bounds, at, 2 ** (4 * random.float() - 2))
+          : panSpan(span, bounds, (random.float() - 0.5) * 5000)
       expect(span.from).toBeGreaterThanOrEqual(bounds.from)
       expect(span.to).toBeLessThanOrEqual(bounds.to + 1e-6)
       expect(span.to - span.from).toBeGreaterThanOrEqual(0.499)
     }
-    expect(within({ from: -5000, to: 90_000 }, bounds)).toEqual(bounds)
+    expect(clampSpan({ from: -5000, to: 90_000 }, bounds)).toEqual(bounds)
   })
 
   test('of zero length is padded', () => {
-    expect(padded({ from: 5000, to: 5000 }, bounds, 0.3, 4000)).toEqual({ from: 3000, to: 7000 })
+    expect(padSpan({ from: 5000, to: 5000 }, bounds, 0.3, 4000)).toEqual({ from: 3000, to: 7000 })
   })
 
   test('has ticks at round times with distinct labels', () => {

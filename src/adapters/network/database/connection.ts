@@ -7,7 +7,7 @@
 import { CREDIT_BYTES } from '../options.ts'
 import { CHANNELS, type Channel, type ChannelFrame, FRAME_HEAD_BYTES } from './messages.ts'
 
-const CREDIT: Readonly<Record<Channel, number>> = { ...CREDIT_BYTES, topics: 1_048_576 }
+const CREDIT_BYTES_BY_CHANNEL: Readonly<Record<Channel, number>> = { ...CREDIT_BYTES, topics: 1_048_576 }
 /** Maximum total size of the frames that are batched into one message. */
 const MESSAGE_BYTES = 512 * 1024
 
@@ -27,13 +27,13 @@ export class DatabaseConnection implements PeerMailbox {
   /** When the connection was created, in monotonic milliseconds. */
   readonly since = performance.now()
   #queue: ChannelFrame[] = []
-  #sentNumber = 0
-  #receivedNumber = 0
+  #lastSentSequence = 0
+  #lastReceivedSequence = 0
   readonly #sentBytes = CHANNELS.map(() => 0)
   readonly #ackedBytes = CHANNELS.map(() => 0)
   readonly #receivedBytes = CHANNELS.map(() => 0)
-  readonly #reported = CHANNELS.map(() => 0)
-  readonly #blocked = CHANNELS.map(() => false)
+  readonly #bytesAckedToPeer = CHANNELS.map(() => 0)
+  readonly #isChannelBlocked = CHANNELS.map(() => false)
 
   constructor({ peer, box, address }: PeerMailbox, number: number) {
     this.peer = peer
@@ -46,8 +46,8 @@ export class DatabaseConnection implements PeerMailbox {
   send(channel: Channel, frame: Uint8Array, ignoreCredit = false): boolean {
     const at = CHANNELS.indexOf(channel)
     const unackedBytes = (this.#sentBytes[at] as number) - (this.#ackedBytes[at] as number)
-    if (!ignoreCredit && unackedBytes > 0 && unackedBytes + frame.length > CREDIT[channel]) {
-      this.#blocked[at] = true
+    if (!ignoreCredit && unackedBytes > 0 && unackedBytes + frame.length > CREDIT_BYTES_BY_CHANNEL[channel]) {
+      this.#isChannelBlocked[at] = true
       return false
     }
     this.#sentBytes[at] = (this.#sentBytes[at] as number) + frame.length
@@ -60,7 +60,9 @@ export class DatabaseConnection implements PeerMailbox {
     return (
       this.#queue.length > 0 ||
       this.#receivedBytes.some(
-        (bytes, at) => bytes - (this.#reported[at] as number) >= CREDIT[CHANNELS[at] as Channel] / 4,
+        (bytes, at) =>
+          bytes - (this.#bytesAckedToPeer[at] as number) >=
+          CREDIT_BYTES_BY_CHANNEL[CHANNELS[at] as Channel] / 4,
       )
     )
   }
@@ -75,15 +77,15 @@ export class DatabaseConnection implements PeerMailbox {
       count++
     }
     const frames = this.#queue.splice(0, count)
-    for (const at of CHANNELS.keys()) this.#reported[at] = this.#receivedBytes[at] as number
-    return { number: ++this.#sentNumber, taken: [...this.#receivedBytes], frames }
+    for (const at of CHANNELS.keys()) this.#bytesAckedToPeer[at] = this.#receivedBytes[at] as number
+    return { number: ++this.#lastSentSequence, taken: [...this.#receivedBytes], frames }
   }
 
   /** Checks an incoming sequence number. Returns `again` for a duplicate, and `gap` if an earlier message was lost. */
   acceptSequence(number: number): 'next' | 'again' | 'gap' {
-    if (number <= this.#receivedNumber) return 'again'
-    if (number > this.#receivedNumber + 1) return 'gap'
-    this.#receivedNumber = number
+    if (number <= this.#lastReceivedSequence) return 'again'
+    if (number > this.#lastReceivedSequence + 1) return 'gap'
+    this.#lastReceivedSequence = number
     return 'next'
   }
 
@@ -96,8 +98,8 @@ export class DatabaseConnection implements PeerMailbox {
     return CHANNELS.filter((channel, at) => {
       this.#ackedBytes[at] = Math.min(this.#sentBytes[at] as number, taken[at] as number)
       const unackedBytes = (this.#sentBytes[at] as number) - (this.#ackedBytes[at] as number)
-      if (!this.#blocked[at] || unackedBytes > CREDIT[channel] / 2) return false
-      this.#blocked[at] = false
+      if (!this.#isChannelBlocked[at] || unackedBytes > CREDIT_BYTES_BY_CHANNEL[channel] / 2) return false
+      this.#isChannelBlocked[at] = false
       return true
     })
   }

@@ -75,7 +75,7 @@ export function decodeMessage(bytes: Uint8Array): DatabaseMessage | undefined {
     switch (kind) {
       case 'hello':
       case 'welcome':
-        return { kind, connection, node: textOf(reader), address: textOf(reader) }
+        return { kind, connection, node: readNodeIdOrAddress(reader), address: readNodeIdOrAddress(reader) }
       case 'data': {
         const number = reader.u32le()
         const taken = CHANNELS.map(() => reader.f64())
@@ -97,7 +97,7 @@ export function decodeMessage(bytes: Uint8Array): DatabaseMessage | undefined {
   })
 }
 
-function textOf(reader: ByteReader): string {
+function readNodeIdOrAddress(reader: ByteReader): string {
   const text = reader.ascii()
   if (text.length === 0 || text.length > TEXT_BYTES_MAX) throw new CorruptBytes('no name')
   return text

@@ -45,7 +45,7 @@ interface DatabaseNetworkOptions {
   readonly frameBytesMax?: Readonly<Record<NetworkChannel, number>> | undefined
 }
 
-interface Dial {
+interface DialState {
   /** True until the first dial of this address has succeeded or been rejected. */
   isSought: boolean
   /** Monotonic time of the next dial. Undefined if the peer's mailbox exists, in which case every poll may dial it. */
@@ -53,7 +53,7 @@ interface Dial {
   failures: number
 }
 
-interface Hello {
+interface PendingHello {
   readonly connection: number
   /** The dialled address. */
   readonly address: string
@@ -79,21 +79,21 @@ export class DatabaseNetwork implements Network {
   readonly #random: Random
   readonly #address: string
   #events: NetworkEvents | undefined
-  readonly #dials = new Map<string, Dial>()
+  readonly #dials = new Map<string, DialState>()
   /** Unanswered hellos, by mailbox name. */
-  readonly #hellos = new Map<string, Hello>()
+  readonly #pendingHellos = new Map<string, PendingHello>()
   /** Open connections, indexed by mailbox name and by node ID. */
-  readonly #byMailbox = new Map<string, DatabaseConnection>()
-  readonly #byNode = new Map<string, DatabaseConnection>()
+  readonly #connectionsByMailbox = new Map<string, DatabaseConnection>()
+  readonly #connectionsByNodeId = new Map<string, DatabaseConnection>()
   #mailboxes: ReadonlyMap<string, MailboxInfo> = new Map()
   #polledAt = Number.NEGATIVE_INFINITY
   #timer: NodeJS.Timeout | undefined
   #isPolling = false
   #unwatch: (() => void) | undefined
-  #out: OutgoingMessage[] = []
+  #outgoingMessages: OutgoingMessage[] = []
   #isFlushDue = false
-  #sending: Promise<void> | undefined
-  #receiving: Promise<void> | undefined
+  #sendInFlight: Promise<void> | undefined
+  #receiveLoop: Promise<void> | undefined
   #stopped: Promise<void> | undefined
 
   constructor(
@@ -106,9 +106,10 @@ export class DatabaseNetwork implements Network {
     this.#address = address
     this.frameBytesMax = frameBytesMax
     this.topics = new DatabaseTopics({
-      peers: () => this.#byNode.keys(),
+      peers: () => this.#connectionsByNodeId.keys(),
       send: (peer, frame, ignoreCredit) => {
-        if (this.#byNode.get(peer)?.send('topics', frame, ignoreCredit) === true) this.#flushSoon()
+        if (this.#connectionsByNodeId.get(peer)?.send('topics', frame, ignoreCredit) === true)
+          this.#flushSoon()
       },
     })
   }
@@ -120,7 +121,7 @@ export class DatabaseNetwork implements Network {
   async start(events: NetworkEvents): Promise<void> {
     await this.#table.open(this.#address)
     this.#events = events
-    this.#receiving = this.#receive()
+    this.#receiveLoop = this.#receive()
     this.#unwatch = this.#table.watch((boxes, queriedAt) => this.#onMailboxes(boxes, queriedAt))
     this.#schedulePoll()
   }
@@ -140,7 +141,7 @@ export class DatabaseNetwork implements Network {
   }
 
   disconnect(peer: string): void {
-    const connection = this.#byNode.get(peer)
+    const connection = this.#connectionsByNodeId.get(peer)
     if (connection !== undefined) this.#closeConnection(connection, 'closed', true)
   }
 
@@ -149,7 +150,7 @@ export class DatabaseNetwork implements Network {
       frame.length > 0 && frame.length <= this.frameBytesMax[channel],
       'a frame has a length that its plane allows',
     )
-    const connection = this.#byNode.get(peer)
+    const connection = this.#connectionsByNodeId.get(peer)
     if (connection?.send(channel, frame) !== true) return false
     this.#flushSoon()
     return true
@@ -166,15 +167,15 @@ export class DatabaseNetwork implements Network {
     this.#unwatch?.()
     // Final frames, such as the shutdown notice, may still be queued behind a message in flight.
     this.#collectFrames()
-    for (const { box, number } of this.#byMailbox.values())
+    for (const { box, number } of this.#connectionsByMailbox.values())
       this.#enqueue(box, { kind: 'close', connection: number })
-    this.#byMailbox.clear()
-    this.#byNode.clear()
+    this.#connectionsByMailbox.clear()
+    this.#connectionsByNodeId.clear()
     const until = performance.now() + STOP_TIMEOUT_MS
-    for (this.#flush(); this.#sending !== undefined && performance.now() < until; )
-      await Promise.race([this.#sending, sleep(REAL_TIME, STOP_TIMEOUT_MS)])
+    for (this.#flush(); this.#sendInFlight !== undefined && performance.now() < until; )
+      await Promise.race([this.#sendInFlight, sleep(REAL_TIME, STOP_TIMEOUT_MS)])
     await this.#table.close()
-    await this.#receiving
+    await this.#receiveLoop
   }
 
   // Dialling
@@ -211,7 +212,7 @@ export class DatabaseNetwork implements Network {
   #dialAll(): void {
     const byName = new Map([...this.#mailboxes.values()].map(box => [box.name, box]))
     let areGone = false
-    for (const connection of [...this.#byMailbox.values()]) {
+    for (const connection of [...this.#connectionsByMailbox.values()]) {
       // The listing may predate a connection that opened during the query.
       if (connection.since >= this.#polledAt) continue
       const box = byName.get(connection.box)
@@ -221,26 +222,26 @@ export class DatabaseNetwork implements Network {
     }
     if (areGone) this.#table.clear().catch(() => undefined)
     const now = performance.now()
-    for (const [box, { address, until }] of this.#hellos) {
+    for (const [box, { address, until }] of this.#pendingHellos) {
       if (byName.has(box) && now < until) continue
-      this.#hellos.delete(box)
+      this.#pendingHellos.delete(box)
       this.#onDialFailed(address, byName.has(box) ? 'timeout' : 'refused')
     }
     for (const [address, dial] of this.#dials) if (now >= (dial.nextAt ?? now)) this.#dial(address, dial)
   }
 
-  #dial(address: string, dial: Dial): void {
+  #dial(address: string, dial: DialState): void {
     if (address === this.#address) return this.#onDialFailed(address, 'rejected')
     const others = [...this.#mailboxes].filter(([at]) => at !== this.#address)
     const found = others.filter(([at]) => at === address || address === OTHERS_IN_DATABASE)
     const boxes = found.filter(([, { isSilent }]) => !isSilent).map(([, { name }]) => name)
     if (boxes.length === 0) return this.#onDialFailed(address, found.length === 0 ? 'refused' : 'unreachable')
     dial.nextAt = undefined
-    if (boxes.some(box => this.#byMailbox.has(box))) this.#onDialSucceeded(dial)
+    if (boxes.some(box => this.#connectionsByMailbox.has(box))) this.#onDialSucceeded(dial)
     for (const box of boxes) {
-      if (this.#byMailbox.has(box) || this.#hellos.has(box)) continue
+      if (this.#connectionsByMailbox.has(box) || this.#pendingHellos.has(box)) continue
       const connection = Math.floor(this.#random.float() * 2 ** 32)
-      this.#hellos.set(box, { connection, address, until: performance.now() + HELLO_TIMEOUT_MS })
+      this.#pendingHellos.set(box, { connection, address, until: performance.now() + HELLO_TIMEOUT_MS })
       this.#enqueue(box, { kind: 'hello', connection, node: this.self, address: this.#address })
     }
   }
@@ -254,7 +255,7 @@ export class DatabaseNetwork implements Network {
     this.#events?.dialFailed(address, why)
   }
 
-  #onDialSucceeded(dial: Dial): void {
+  #onDialSucceeded(dial: DialState): void {
     dial.isSought = false
     dial.failures = 0
   }
@@ -264,11 +265,12 @@ export class DatabaseNetwork implements Network {
   #addConnection(connection: DatabaseConnection, address: string | undefined): void {
     const { box, peer } = connection
     // An existing connection is stale, because the peer has dropped it or restarted.
-    for (const old of [this.#byMailbox.get(box), this.#byNode.get(peer)])
-      if (old !== undefined && this.#byMailbox.get(old.box) === old) this.#closeConnection(old, 'reset')
-    this.#hellos.delete(box)
-    this.#byMailbox.set(box, connection)
-    this.#byNode.set(peer, connection)
+    for (const old of [this.#connectionsByMailbox.get(box), this.#connectionsByNodeId.get(peer)])
+      if (old !== undefined && this.#connectionsByMailbox.get(old.box) === old)
+        this.#closeConnection(old, 'reset')
+    this.#pendingHellos.delete(box)
+    this.#connectionsByMailbox.set(box, connection)
+    this.#connectionsByNodeId.set(peer, connection)
     for (const [at, dial] of this.#dials)
       if (at === connection.address || at === OTHERS_IN_DATABASE) this.#onDialSucceeded(dial)
     this.topics.connected(peer)
@@ -278,8 +280,8 @@ export class DatabaseNetwork implements Network {
   /** Closes a connection. Set `deferEvents` inside a public method, so that its caller is not re-entered. */
   #closeConnection(connection: DatabaseConnection, why: DisconnectReason, deferEvents = false): void {
     const { box, peer, number, address } = connection
-    this.#byMailbox.delete(box)
-    this.#byNode.delete(peer)
+    this.#connectionsByMailbox.delete(box)
+    this.#connectionsByNodeId.delete(peer)
     this.#enqueue(box, { kind: 'close', connection: number })
     const dial = this.#dials.get(address)
     if (dial !== undefined) dial.nextAt = performance.now() + BACKOFF_MS
@@ -307,7 +309,7 @@ export class DatabaseNetwork implements Network {
     try {
       this.#onMessage(message)
     } catch {
-      const connection = this.#byMailbox.get(message.from)
+      const connection = this.#connectionsByMailbox.get(message.from)
       if (connection !== undefined) this.#closeConnection(connection, 'reset')
     }
   }
@@ -323,7 +325,7 @@ export class DatabaseNetwork implements Network {
       case 'data':
         return this.#onData(from, message)
       case 'close': {
-        const connection = this.#byMailbox.get(from)
+        const connection = this.#connectionsByMailbox.get(from)
         if (connection?.number === message.connection) this.#closeConnection(connection, 'closed')
       }
     }
@@ -333,24 +335,24 @@ export class DatabaseNetwork implements Network {
     const { connection: number, node: peer, address } = hello
     // Both nodes sent a connection request (hello) at the same time. The lower mailbox name wins, and that is ours, so
     // ignore the peer's request and wait for its response.
-    if (this.#hellos.has(box) && this.#table.box < box) return
+    if (this.#pendingHellos.has(box) && this.#table.box < box) return
     const welcome = { kind: 'welcome', connection: number, node: this.self, address: this.#address } as const
     this.#enqueue(box, welcome)
-    if (this.#byMailbox.get(box)?.number !== number)
+    if (this.#connectionsByMailbox.get(box)?.number !== number)
       this.#addConnection(new DatabaseConnection({ peer, box, address }, number), undefined)
   }
 
   #onWelcome(box: string, welcome: DatabaseMessage & { readonly kind: 'hello' | 'welcome' }): void {
     const { connection: number, node: peer, address } = welcome
-    const hello = this.#hellos.get(box)
+    const hello = this.#pendingHellos.get(box)
     if (hello?.connection === number)
       this.#addConnection(new DatabaseConnection({ peer, box, address }, number), hello.address)
-    else if (this.#byMailbox.get(box)?.number !== number)
+    else if (this.#connectionsByMailbox.get(box)?.number !== number)
       this.#enqueue(box, { kind: 'close', connection: number })
   }
 
   #onData(box: string, data: DatabaseMessage & { readonly kind: 'data' }): void {
-    const connection = this.#byMailbox.get(box)
+    const connection = this.#connectionsByMailbox.get(box)
     if (connection?.number !== data.connection)
       return this.#enqueue(box, { kind: 'close', connection: data.connection })
     const how = connection.acceptSequence(data.number)
@@ -360,7 +362,7 @@ export class DatabaseNetwork implements Network {
       if (channel !== 'topics') this.#events?.drained(connection.peer, channel)
     for (const each of data.frames) {
       // An event handler may have closed the connection.
-      if (this.#byMailbox.get(box) !== connection) return
+      if (this.#connectionsByMailbox.get(box) !== connection) return
       connection.countReceived(each)
       const channel = CHANNELS[each.channel] as Channel
       if (channel === 'topics') this.topics.received(connection.peer, each.frame)
@@ -374,7 +376,7 @@ export class DatabaseNetwork implements Network {
   // Sending
 
   #enqueue(to: string, message: DatabaseMessage): void {
-    this.#out.push({ to, bytes: encodeMessage(message) })
+    this.#outgoingMessages.push({ to, bytes: encodeMessage(message) })
     this.#flushSoon()
   }
 
@@ -388,25 +390,25 @@ export class DatabaseNetwork implements Network {
   }
 
   #flush(): void {
-    if (this.#sending !== undefined) return
+    if (this.#sendInFlight !== undefined) return
     this.#collectFrames()
-    if (this.#out.length === 0) return
-    const messages = this.#out
-    this.#out = []
-    this.#sending = this.#deliver(messages).then(() => {
-      this.#sending = undefined
+    if (this.#outgoingMessages.length === 0) return
+    const messages = this.#outgoingMessages
+    this.#outgoingMessages = []
+    this.#sendInFlight = this.#deliver(messages).then(() => {
+      this.#sendInFlight = undefined
       this.#flush()
     })
   }
 
   /** Moves each connection's queued frames into outgoing messages. */
   #collectFrames(): void {
-    for (const connection of this.#byMailbox.values()) {
+    for (const connection of this.#connectionsByMailbox.values()) {
       const { box: to, number } = connection
       while (connection.hasMessage) {
         const { number: at, taken, frames } = connection.next()
         const message = { kind: 'data', connection: number, number: at, taken, frames } as const
-        this.#out.push({ to, bytes: encodeMessage(message) })
+        this.#outgoingMessages.push({ to, bytes: encodeMessage(message) })
       }
     }
   }

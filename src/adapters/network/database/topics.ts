@@ -9,8 +9,8 @@
 import { ByteReader, ByteWriter, CorruptBytes, tryDecode } from '../../../lib/bytes.ts'
 import type { TopicEvents, Topics } from '../../../ports/network.ts'
 
-const SUBSCRIPTIONS = 0
-const MESSAGE = 1
+const SUBSCRIPTIONS_FRAME_TYPE = 0
+const MESSAGE_FRAME_TYPE = 1
 const NAME_BYTES_MAX = 1024
 
 interface TopicPeers {
@@ -66,7 +66,7 @@ export class DatabaseTopics implements Topics {
   /** Sends this node's subscriptions to a peer. */
   connected(peer: string): void {
     const out = new ByteWriter()
-    out.u8(SUBSCRIPTIONS)
+    out.u8(SUBSCRIPTIONS_FRAME_TYPE)
     out.varuint(this.#subscriptions.size)
     for (const topic of this.#subscriptions) out.utf8(topic)
     this.#peers.send(peer, out.take(), true)
@@ -101,7 +101,7 @@ export class DatabaseTopics implements Topics {
 
 function messageFrame(topic: string, bytes: Uint8Array): Uint8Array {
   const out = new ByteWriter(bytes.length + NAME_BYTES_MAX)
-  out.u8(MESSAGE)
+  out.u8(MESSAGE_FRAME_TYPE)
   out.utf8(topic)
   out.bytes(bytes)
   return out.take()
@@ -110,12 +110,12 @@ function messageFrame(topic: string, bytes: Uint8Array): Uint8Array {
 function readFrame(frame: Uint8Array): TopicFrame {
   const reader = new ByteReader(frame)
   switch (reader.u8()) {
-    case SUBSCRIPTIONS: {
+    case SUBSCRIPTIONS_FRAME_TYPE: {
       const wanted = new Set<string>()
       for (let left = reader.varuint(); left > 0; left--) wanted.add(reader.utf8(NAME_BYTES_MAX))
       return { wanted }
     }
-    case MESSAGE:
+    case MESSAGE_FRAME_TYPE:
       return { topic: reader.utf8(NAME_BYTES_MAX), bytes: reader.bytes(reader.remaining) }
     default:
       throw new CorruptBytes('of an unknown kind')

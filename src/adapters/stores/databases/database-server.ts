@@ -68,7 +68,7 @@ export async function retryOnLostConnection<T>(read: () => Promise<T>): Promise<
 export class SharedServer<Server extends { close(): Promise<void> | void }> {
   readonly #connect: () => Promise<Server>
   #server: Promise<Server> | undefined
-  #users = 0
+  #referenceCount = 0
 
   constructor(connect: () => Promise<Server>) {
     this.#connect = connect
@@ -76,18 +76,18 @@ export class SharedServer<Server extends { close(): Promise<void> | void }> {
 
   /** Acquires the connections. After a successful call, call `release` exactly once. */
   async use(): Promise<Server> {
-    this.#users++
+    this.#referenceCount++
     this.#server ??= this.#connect()
     try {
       return await this.#server
     } catch (error) {
-      if (--this.#users === 0) this.#server = undefined
+      if (--this.#referenceCount === 0) this.#server = undefined
       throw error
     }
   }
 
   async release(): Promise<void> {
-    if (--this.#users > 0) return
+    if (--this.#referenceCount > 0) return
     const server = this.#server
     this.#server = undefined
     await (await server)?.close()
@@ -108,13 +108,13 @@ const PROBE_TIMEOUT_MS = 3000
 /** How long a statement may go unanswered on a responsive server before its connection counts as lost. */
 const CONNECTION_LOST_MS = 2000
 /** Assumed minimum throughput, which extends the timeout of large statements. */
-const BYTES_PER_MS = 1000
+const MIN_THROUGHPUT_BYTES_PER_MS = 1000
 const TIMEOUT_MS_MAX = 20_000
 /**
  * Determines when timeouts count as repeated. If the last timeout expired within this time plus twice its length, the
  * next timeout is doubled.
  */
-const REPEAT_WINDOW_MS = 5000
+const REPEATED_TIMEOUT_WINDOW_MS = 5000
 
 interface Statement<Connection> {
   /** Returns the statement's connection, or undefined while it is waiting for one. */
@@ -152,11 +152,11 @@ interface StallDetectorParts<Connection> {
 export class StallDetector<Connection> {
   readonly #parts: StallDetectorParts<Connection>
   /** In-flight statements, oldest first. */
-  readonly #waiting = new Set<PendingStatement<Connection>>()
+  readonly #pendingStatements = new Set<PendingStatement<Connection>>()
   #lastResponseAt = Number.NEGATIVE_INFINITY
   #probedAt = Number.NEGATIVE_INFINITY
   readonly #probeTimeout = new GrowingTimeout(PROBE_TIMEOUT_MS)
-  readonly #lostTimeout = new GrowingTimeout(CONNECTION_LOST_MS)
+  readonly #lostConnectionTimeout = new GrowingTimeout(CONNECTION_LOST_MS)
   #timer: NodeJS.Timeout | undefined
   #isProbing = false
 
@@ -168,16 +168,16 @@ export class StallDetector<Connection> {
   track<T>(response: Promise<T>, statement: Statement<Connection>): Promise<T> {
     return new Promise((resolve, reject) => {
       const waiting = { ...statement, since: performance.now(), giveUp: reject }
-      this.#waiting.add(waiting)
+      this.#pendingStatements.add(waiting)
       this.#timer ??= setTimeout(() => this.#check(), CHECK_INTERVAL_MS)
       response.then(
         value => {
-          this.#waiting.delete(waiting)
+          this.#pendingStatements.delete(waiting)
           this.#lastResponseAt = performance.now()
           resolve(value)
         },
         error => {
-          this.#waiting.delete(waiting)
+          this.#pendingStatements.delete(waiting)
           reject(error)
         },
       )
@@ -191,7 +191,7 @@ export class StallDetector<Connection> {
 
   #check(): void {
     this.#timer = undefined
-    const [oldest] = this.#waiting
+    const [oldest] = this.#pendingStatements
     if (oldest === undefined) return
     this.#timer = setTimeout(() => this.#check(), CHECK_INTERVAL_MS)
     const now = performance.now()
@@ -203,15 +203,15 @@ export class StallDetector<Connection> {
     this.#isProbing = true
     const probedAt = performance.now()
     this.#probedAt = probedAt
-    const late = [...this.#waiting].filter(each => this.#isLate(each, probedAt))
+    const late = [...this.#pendingStatements].filter(each => this.#isLate(each, probedAt))
     const connections = late.flatMap(each => each.connection() ?? [])
     try {
       const working = await this.#parts.probe(this.#probeTimeout.next(probedAt), connections)
       this.#lastResponseAt = performance.now()
-      this.#giveUpLost(late.filter(each => !working.has(each.connection() as Connection)))
+      this.#abandonLostStatements(late.filter(each => !working.has(each.connection() as Connection)))
     } catch (cause) {
       // The server is alive if any other statement got a response during the probe.
-      if (this.#lastResponseAt < probedAt) this.#giveUpAll(cause)
+      if (this.#lastResponseAt < probedAt) this.#abandonAllStatements(cause)
     } finally {
       this.#isProbing = false
     }
@@ -219,27 +219,35 @@ export class StallDetector<Connection> {
 
   #isLate({ since, bytes, connection }: PendingStatement<Connection>, now: number): boolean {
     if (connection() === undefined) return false
-    return now - since >= this.#lostTimeout.next(now) + bytes / BYTES_PER_MS + (this.#parts.patienceMs ?? 0)
+    return (
+      now - since >=
+      this.#lostConnectionTimeout.next(now) +
+        bytes / MIN_THROUGHPUT_BYTES_PER_MS +
+        (this.#parts.patienceMs ?? 0)
+    )
   }
 
-  #giveUpLost(late: readonly PendingStatement<Connection>[]): void {
-    const lost = late.filter(each => this.#waiting.has(each))
+  #abandonLostStatements(late: readonly PendingStatement<Connection>[]): void {
+    const lost = late.filter(each => this.#pendingStatements.has(each))
     if (lost.length === 0) return
-    this.#lostTimeout.recordTimeout()
+    this.#lostConnectionTimeout.recordTimeout()
     const line = `Storage error at ${this.#parts.name}: a connection was dropped silently`
-    this.#giveUp(lost, new CarillonError('STORE_UNREACHABLE', line))
+    this.#abandonStatements(lost, new CarillonError('STORE_UNREACHABLE', line))
   }
 
-  #giveUpAll(cause: unknown): void {
+  #abandonAllStatements(cause: unknown): void {
     this.#probeTimeout.recordTimeout()
     const line = `Storage error at ${this.#parts.name}: the server is not responding`
-    this.#giveUp([...this.#waiting], new DatabaseTimeoutError('STORE_UNREACHABLE', line, { cause }))
+    this.#abandonStatements(
+      [...this.#pendingStatements],
+      new DatabaseTimeoutError('STORE_UNREACHABLE', line, { cause }),
+    )
   }
 
-  #giveUp(all: readonly PendingStatement<Connection>[], error: CarillonError): void {
+  #abandonStatements(all: readonly PendingStatement<Connection>[], error: CarillonError): void {
     let since = Number.POSITIVE_INFINITY
     for (const each of all) {
-      this.#waiting.delete(each)
+      this.#pendingStatements.delete(each)
       since = Math.min(since, each.since)
     }
     this.#parts.onAbandoned(since)
@@ -251,7 +259,7 @@ export class StallDetector<Connection> {
 export class GrowingTimeout {
   readonly #minMs: number
   #ms: number
-  #gaveUpAt = Number.NEGATIVE_INFINITY
+  #lastTimeoutAt = Number.NEGATIVE_INFINITY
 
   constructor(minMs: number) {
     this.#minMs = minMs
@@ -259,13 +267,13 @@ export class GrowingTimeout {
   }
 
   next(now: number): number {
-    const isSoon = now - this.#gaveUpAt < 2 * this.#ms + REPEAT_WINDOW_MS
+    const isSoon = now - this.#lastTimeoutAt < 2 * this.#ms + REPEATED_TIMEOUT_WINDOW_MS
     return isSoon ? Math.min(2 * this.#ms, TIMEOUT_MS_MAX) : this.#minMs
   }
 
   recordTimeout(): void {
     const now = performance.now()
     this.#ms = this.next(now)
-    this.#gaveUpAt = now
+    this.#lastTimeoutAt = now
   }
 }

@@ -19,7 +19,10 @@ import type { DatabaseSlots } from './slots.ts'
 /** A cursor's page ends early at this size. */
 export const PAGE_BYTES = 1024 * 1024
 
-export const UNBOUNDED: Space = { freeBytes: Number.POSITIVE_INFINITY, totalBytes: Number.POSITIVE_INFINITY }
+export const UNLIMITED_SPACE: Space = {
+  freeBytes: Number.POSITIVE_INFINITY,
+  totalBytes: Number.POSITIVE_INFINITY,
+}
 
 export type Entry = [key: Uint8Array, value: Uint8Array]
 
@@ -39,7 +42,7 @@ export interface Database {
   close(): Promise<void> | void
 }
 
-export type Connect = () => Promise<Database>
+export type ConnectDatabase = () => Promise<Database>
 
 export interface SlotContext {
   readonly lease: Lease
@@ -52,7 +55,7 @@ export interface SlotContext {
 }
 
 /** The result of a statement. `more` means that a range being cleared may still contain keys. */
-export type Outcome = 'done' | 'more'
+export type StatementOutcome = 'done' | 'more'
 
 /**
  * Reads and writes the entries of the slot that this node holds. Writes run sequentially. Each applies only if no other
@@ -67,7 +70,7 @@ export interface SlotEntries<S extends Statement = Statement> {
   prepareWrite(ops: readonly StoreOp[], sync: boolean): S
   prepareClear(range: KeyRange): S
   /** Executes a statement. Returns undefined if the previous write is missing or the epoch has changed. */
-  execute(step: SequencedWrite<S>): Promise<Outcome | undefined>
+  execute(step: SequencedWrite<S>): Promise<StatementOutcome | undefined>
   /** Executes and syncs the statements. Returns false if a previous write is missing or the epoch has changed. */
   executeAll(steps: readonly SequencedWrite<S>[]): Promise<boolean>
   /** Reads the ID of the last write that the server has. */
@@ -85,7 +88,7 @@ interface Parts {
   readonly database: Database
   readonly lease: Lease
   readonly entries: SlotEntries
-  readonly writes: LeasedWrites<Statement, Outcome>
+  readonly writes: LeasedWrites<Statement, StatementOutcome>
 }
 
 export class DatabaseStore implements Store {
@@ -94,9 +97,9 @@ export class DatabaseStore implements Store {
   readonly #options: DatabaseStoreOptions
   #parts: Parts | undefined
   #closed: Promise<void> | undefined
-  #space = UNBOUNDED
+  #space = UNLIMITED_SPACE
 
-  constructor(server: Connect | SharedServer<Database>, options: Partial<DatabaseStoreOptions> = {}) {
+  constructor(server: ConnectDatabase | SharedServer<Database>, options: Partial<DatabaseStoreOptions> = {}) {
     this.#server = server instanceof SharedServer ? server : new SharedServer(server)
     this.#options = { ...LEASE_OPTIONS, isLax: false, ...options }
   }
@@ -125,7 +128,7 @@ export class DatabaseStore implements Store {
       await database.prepare?.(options)
       lease = await takeSlot(database.slots, options)
       const entries = await database.entries({ lease, options, read: read => this.#read(read) })
-      const writes = new LeasedWrites<Statement, Outcome>({
+      const writes = new LeasedWrites<Statement, StatementOutcome>({
         name: database.slots.name,
         lease,
         recent: new RecentWrites(lease.token, entries.base, entries.syncedMs),
@@ -211,7 +214,7 @@ export class DatabaseStore implements Store {
     lease.check()
     writes.check()
     try {
-      this.#space = (await database.space?.ask()) ?? UNBOUNDED
+      this.#space = (await database.space?.ask()) ?? UNLIMITED_SPACE
     } catch (error) {
       if (!isTransientStoreError(error)) throw error
     }

@@ -21,17 +21,21 @@ export interface PostgresReader {
 }
 
 /** Receives the reader and the database URL without its password. */
-type Use<Reader> = (reader: Reader, name: string) => Promise<void>
+type ReaderCallback<Reader> = (reader: Reader, name: string) => Promise<void>
 
 const CONNECT_MS = 10_000
-const SILENCE_MS = 120_000
+const RESPONSE_TIMEOUT_MS = 120_000
 const INSUFFICIENT_PRIVILEGE = '42501'
 
-export async function readRedis(url: string, use: Use<RedisReader>): Promise<void> {
+export async function readRedis(url: string, use: ReaderCallback<RedisReader>): Promise<void> {
   checkUrl(url, /^rediss?:$/, 'redis://HOST:6379')
   const { redisDriver } = await import('./redis/server.ts')
   const { createClient } = await redisDriver('the source')
-  const socket = { connectTimeout: CONNECT_MS, socketTimeout: SILENCE_MS, reconnectStrategy: false } as const
+  const socket = {
+    connectTimeout: CONNECT_MS,
+    socketTimeout: RESPONSE_TIMEOUT_MS,
+    reconnectStrategy: false,
+  } as const
   const wrapErrors = createErrorWrapper(url)
   const client = await wrapErrors(async () => createClient({ url, socket }))
   // Ignore the event, because pending commands reject with the same error.
@@ -74,13 +78,13 @@ export async function readRedis(url: string, use: Use<RedisReader>): Promise<voi
 export async function readPostgres(
   url: string,
   parse: (json: string) => unknown,
-  use: Use<PostgresReader>,
+  use: ReaderCallback<PostgresReader>,
 ): Promise<void> {
   checkUrl(url, /^postgres(?:ql)?:$/, 'postgres://USER@HOST/DATABASE')
   const { postgresDriver } = await import('./postgres/database.ts')
   const { Client } = await postgresDriver('the source')
   const wrapErrors = createErrorWrapper(url)
-  const limits = { connectionTimeoutMillis: CONNECT_MS, query_timeout: SILENCE_MS }
+  const limits = { connectionTimeoutMillis: CONNECT_MS, query_timeout: RESPONSE_TIMEOUT_MS }
   const client = await wrapErrors(async () => new Client({ connectionString: url, ...limits }))
   client.on('error', () => undefined)
   try {

@@ -1,14 +1,14 @@
 /** The databases that the `store` option supports, by URL scheme. Each backend is loaded on demand. */
 
 import { invariant } from '../../../errors.ts'
-import type { Connect, DatabaseStore, DatabaseStoreOptions } from './database-store.ts'
+import type { ConnectDatabase, DatabaseStore, DatabaseStoreOptions } from './database-store.ts'
 import type { RecordDriver } from './records/driver.ts'
 
 interface DatabaseKind {
   readonly name: string
   /** The accepted URL schemes. Messages show the first one. */
   readonly schemes: readonly string[]
-  readonly load: () => Promise<(url: string) => Connect>
+  readonly load: () => Promise<(url: string) => ConnectDatabase>
 }
 
 export const DATABASE_KINDS: readonly DatabaseKind[] = [
@@ -54,7 +54,7 @@ export async function databaseStore(
 
 async function loadRecordBackend(
   driver: Promise<{ connect(url: string): Promise<RecordDriver> }>,
-): Promise<(url: string) => Connect> {
+): Promise<(url: string) => ConnectDatabase> {
   const [{ connect }, { recordDatabase }] = await Promise.all([driver, import('./records/database.ts')])
   return url => recordDatabase(() => connect(url))
 }

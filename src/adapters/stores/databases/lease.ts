@@ -21,8 +21,8 @@ const OUTAGE_GAP_MS = 2500
  * After startup or a database outage, other nodes get a grace period to reconnect before their expired leases count. It
  * is as long as the outage, clamped to these bounds.
  */
-const STEADY_MS_MIN = 3000
-const STEADY_MS_MAX = 15_000
+const RECONNECT_GRACE_MS_MIN = 3000
+const RECONNECT_GRACE_MS_MAX = 15_000
 
 /** Receives a slot listing that is at least as recent as `queriedAt` (monotonic milliseconds). */
 export type SlotsWatcher = (slots: readonly KnownSlot[], queriedAt: number) => void
@@ -44,7 +44,7 @@ export class Lease {
    * The end of the grace period after startup or a database outage. By then, every other live node should have renewed
    * its lease.
    */
-  #steadyFrom = this.#renewedAt + STEADY_MS_MIN
+  #reconnectGraceEndsAt = this.#renewedAt + RECONNECT_GRACE_MS_MIN
   /**
    * Called after each lease renewal. `mark` is the ID of the last write that the server has, if the renewal returned
    * it.
@@ -65,7 +65,8 @@ export class Lease {
       const now = performance.now()
       const gapMs = now - this.#renewedAt
       if (gapMs > OUTAGE_GAP_MS)
-        this.#steadyFrom = now + Math.max(STEADY_MS_MIN, Math.min(STEADY_MS_MAX, gapMs))
+        this.#reconnectGraceEndsAt =
+          now + Math.max(RECONNECT_GRACE_MS_MIN, Math.min(RECONNECT_GRACE_MS_MAX, gapMs))
       this.#renewedAt = now
       // Do not await the callback, because restoring lost writes can take longer than the lease.
       void this.renewed(renewal?.mark)
@@ -79,7 +80,7 @@ export class Lease {
    */
   get isSteady(): boolean {
     const now = performance.now()
-    return now - this.#renewedAt <= OUTAGE_GAP_MS && now >= this.#steadyFrom
+    return now - this.#renewedAt <= OUTAGE_GAP_MS && now >= this.#reconnectGraceEndsAt
   }
 
   /** The fencing epoch that every write must include. */
@@ -235,11 +236,11 @@ const RESTORE_ATTEMPTS_MAX = 5
 export class LeasedWrites<S extends Statement, Result> {
   readonly #parts: LeasedWritesParts<S, Result>
   /** The tail of the write queue. */
-  #last: Promise<unknown> = Promise.resolve()
+  #queueTail: Promise<unknown> = Promise.resolve()
   /** The error that blocks all writes until `reopen` succeeds. */
   #failure: CarillonError | undefined
   #isVerifying = false
-  #restores = 0
+  #replayCount = 0
 
   constructor(parts: LeasedWritesParts<S, Result>) {
     this.#parts = parts
@@ -248,7 +249,7 @@ export class LeasedWrites<S extends Statement, Result> {
   }
 
   enqueue(write: () => Promise<unknown>): Promise<void> {
-    return this.#chain(async () => {
+    return this.#appendToQueue(async () => {
       if (this.#failure !== undefined) throw this.#failure
       try {
         await write()
@@ -272,7 +273,7 @@ export class LeasedWrites<S extends Statement, Result> {
     } catch (error) {
       if (!isCarillonError(error, 'STORE_UNREACHABLE') || error instanceof DatabaseTimeoutError) throw error
     }
-    await this.#restore()
+    await this.#replayLostWrites()
     return undefined
   }
 
@@ -281,20 +282,20 @@ export class LeasedWrites<S extends Statement, Result> {
     const { recent } = this.#parts
     for (;;) {
       const { written } = recent
-      const restores = this.#restores
+      const restores = this.#replayCount
       const found = await read()
       if (recent.numberOf(found.mark) >= written) return found
       // The server is missing writes, so replay them, unless a concurrent read has already done so.
-      await this.enqueue(async () => restores === this.#restores && this.#restore())
+      await this.enqueue(async () => restores === this.#replayCount && this.#replayLostWrites())
     }
   }
 
   /** Resumes writing after a transient error. `check` should reject while the error persists. */
   async reopen(check?: () => Promise<void>): Promise<void> {
     this.check()
-    return this.#chain(async () => {
+    return this.#appendToQueue(async () => {
       await check?.()
-      await this.#restore('without the one that failed')
+      await this.#replayLostWrites('without the one that failed')
       this.#failure = undefined
     })
   }
@@ -306,11 +307,11 @@ export class LeasedWrites<S extends Statement, Result> {
 
   /** Resolves once all queued writes have finished. */
   async drained(): Promise<void> {
-    await this.#last
+    await this.#queueTail
   }
 
   /** Fences out delayed statements and replays any writes that the server is missing. */
-  async #restore(how?: 'without the one that failed'): Promise<void> {
+  async #replayLostWrites(how?: 'without the one that failed'): Promise<void> {
     const { name, lease, recent, mark, fence = mark, writeAll, tell } = this.#parts
     for (let tries = 0; tries < RESTORE_ATTEMPTS_MAX; tries++) {
       await lease.raiseEpoch()
@@ -323,8 +324,8 @@ export class LeasedWrites<S extends Statement, Result> {
       const last =
         missing.length > 0 ? { ...(missing.at(-1) as SequencedWrite<S>), sync: true } : recent.pending
       if (last !== undefined) recent.markApplied(last)
-      if (lost.length > 0) tell(restoredLine(name, lost))
-      this.#restores++
+      if (lost.length > 0) tell(restoredWritesMessage(name, lost))
+      this.#replayCount++
       return
     }
     throw new CarillonError(
@@ -353,9 +354,9 @@ export class LeasedWrites<S extends Statement, Result> {
     }
   }
 
-  #chain(work: () => Promise<void>): Promise<void> {
-    const done = this.#last.then(work)
-    this.#last = done.catch(() => undefined)
+  #appendToQueue(work: () => Promise<void>): Promise<void> {
+    const done = this.#queueTail.then(work)
+    this.#queueTail = done.catch(() => undefined)
     return done
   }
 }
@@ -367,7 +368,7 @@ function rolledBackError(name: string): CarillonError {
   )
 }
 
-function restoredLine(name: string, lost: readonly SequencedWrite<Statement>[]): string {
+function restoredWritesMessage(name: string, lost: readonly SequencedWrite<Statement>[]): string {
   const timeOf = (step: SequencedWrite<Statement> | undefined): string =>
     new Date(performance.timeOrigin + (step?.at ?? 0)).toISOString()
   return `The database ${name} lost the writes from ${timeOf(lost[0])} to ${timeOf(lost.at(-1))}. This node has written them again.`

@@ -27,34 +27,34 @@ export interface SequencedWrite<S extends Statement> {
 }
 
 /** The memory budget for retained writes. A failover to a replica that lags by more loses writes permanently. */
-const BYTES_MAX = 32 * 1024 * 1024
+const RETAINED_BYTES_MAX = 32 * 1024 * 1024
 const RETENTION_MS = 60_000
 /** Approximate memory overhead per retained write. */
 const WRITE_OVERHEAD_BYTES = 500
 
 export class RecentWrites<S extends Statement> {
-  readonly #holder: string
+  readonly #holderToken: string
   /** The ID (mark) of the last write that the server had when this node acquired the slot. */
-  readonly #base: string
+  readonly #initialWriteId: string
   /** Time after which the server has synced a write without being asked. */
-  readonly #syncedMs: number
+  readonly #durableAfterMs: number
   /** Retained writes by sequence number. */
   readonly #writes = new Map<number, SequencedWrite<S>>()
-  #count = 0
+  #lastSequence = 0
   /** The sequence number of the last discarded write. */
   #discardedThrough = 0
-  #lastMark: string
+  #lastWriteId: string
   #bytes = 0
   #unsyncedBytes = 0
-  #synced = 0
+  #lastSyncedSequence = 0
   /** The sequence number of the last write that the server has applied. */
   written = 0
 
   constructor(holder: string, base: string, syncedMs = Number.POSITIVE_INFINITY) {
-    this.#holder = holder
-    this.#base = base
-    this.#lastMark = base
-    this.#syncedMs = syncedMs
+    this.#holderToken = holder
+    this.#initialWriteId = base
+    this.#lastWriteId = base
+    this.#durableAfterMs = syncedMs
   }
 
   add(statement: S): SequencedWrite<S> {
@@ -62,11 +62,11 @@ export class RecentWrites<S extends Statement> {
     this.#bytes += bytes
     this.#unsyncedBytes += bytes
     // Unsynced writes cannot be discarded, so force a sync to bound memory use.
-    const sync = statement.sync || this.#unsyncedBytes > BYTES_MAX / 2
-    const number = ++this.#count
-    const mark = `${this.#holder} ${number}`
-    const step = { statement, number, mark, before: this.#lastMark, sync, at: performance.now() }
-    this.#lastMark = mark
+    const sync = statement.sync || this.#unsyncedBytes > RETAINED_BYTES_MAX / 2
+    const number = ++this.#lastSequence
+    const mark = `${this.#holderToken} ${number}`
+    const step = { statement, number, mark, before: this.#lastWriteId, sync, at: performance.now() }
+    this.#lastWriteId = mark
     this.#writes.set(number, step)
     return step
   }
@@ -75,7 +75,7 @@ export class RecentWrites<S extends Statement> {
   markApplied({ number, sync }: Pick<SequencedWrite<S>, 'number' | 'sync'>): void {
     this.written = number
     if (!sync) return
-    this.#synced = number
+    this.#lastSyncedSequence = number
     this.#unsyncedBytes = 0
     this.trim()
   }
@@ -87,8 +87,9 @@ export class RecentWrites<S extends Statement> {
   trim(): void {
     const now = performance.now()
     for (const { number, statement, at } of this.#writes.values()) {
-      const isSynced = number <= this.#synced || (number <= this.written && now - at > this.#syncedMs)
-      if (!isSynced || (this.#bytes <= BYTES_MAX && now - at <= RETENTION_MS)) return
+      const isSynced =
+        number <= this.#lastSyncedSequence || (number <= this.written && now - at > this.#durableAfterMs)
+      if (!isSynced || (this.#bytes <= RETAINED_BYTES_MAX && now - at <= RETENTION_MS)) return
       this.#bytes -= statement.bytes + WRITE_OVERHEAD_BYTES
       this.#writes.delete(number)
       this.#discardedThrough = number
@@ -97,7 +98,7 @@ export class RecentWrites<S extends Statement> {
 
   /** The latest write, if the server has not confirmed it yet. */
   get pending(): SequencedWrite<S> | undefined {
-    const step = this.#writes.get(this.#count)
+    const step = this.#writes.get(this.#lastSequence)
     return step !== undefined && step.number > this.written ? step : undefined
   }
 
@@ -106,7 +107,7 @@ export class RecentWrites<S extends Statement> {
     const { pending } = this
     if (pending === undefined) return
     this.#writes.delete(pending.number)
-    this.#lastMark = pending.before
+    this.#lastWriteId = pending.before
     const bytes = pending.statement.bytes + WRITE_OVERHEAD_BYTES
     this.#bytes -= bytes
     this.#unsyncedBytes -= bytes
@@ -114,8 +115,8 @@ export class RecentWrites<S extends Statement> {
 
   /** Returns the sequence number in a write ID such as `<holder token> 42`, or -1 if another holder made the write. */
   numberOf(mark: string): number {
-    if (mark === this.#base) return 0
-    return mark.startsWith(`${this.#holder} `) ? Number(mark.slice(this.#holder.length + 1)) : -1
+    if (mark === this.#initialWriteId) return 0
+    return mark.startsWith(`${this.#holderToken} `) ? Number(mark.slice(this.#holderToken.length + 1)) : -1
   }
 
   /**

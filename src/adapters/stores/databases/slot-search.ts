@@ -111,7 +111,7 @@ export async function takeSlot(databaseSlots: DatabaseSlots, options: LeaseOptio
       }
       if (!hasWarned && now - from >= WARN_AFTER_MS) {
         hasWarned = true
-        tell(waitingLine(databaseSlots, bootstrapSlot))
+        tell(waitingForMeshMessage(databaseSlots, bootstrapSlot))
       }
     } else if (!mayBeDead && !lostRace && now - from >= waitMs)
       throw bootstrapSlot === undefined
@@ -162,6 +162,6 @@ function standaloneHolderError({ name }: DatabaseSlots, { holder }: HeldSlot): C
   )
 }
 
-function waitingLine({ name }: DatabaseSlots, { holder }: HeldSlot): string {
+function waitingForMeshMessage({ name }: DatabaseSlots, { holder }: HeldSlot): string {
   return `${name} has no mesh yet. This node is waiting for ${holderText(holder)}, which has not found a mesh at its \`join\` addresses. Remove \`join\`: nodes that share a database do not need it.`
 }

@@ -35,7 +35,7 @@ interface GatewaySessionHost {
 }
 
 /** Internal calls are numbered from here, so they cannot collide with application calls, which start at 1. */
-const FIRST_INTERNAL_CALL = 2 ** 52
+const FIRST_INTERNAL_CALL_ID = 2 ** 52
 
 export class GatewaySession {
   readonly node: string
@@ -53,7 +53,7 @@ export class GatewaySession {
     number,
     { readonly at: number | undefined; readonly then: (answer: unknown) => void }
   >()
-  #call = FIRST_INTERNAL_CALL
+  #nextInternalCallId = FIRST_INTERNAL_CALL_ID
 
   constructor(node: string, channel: WorkerChannel, host: GatewaySessionHost, now: number) {
     this.node = node
@@ -73,7 +73,7 @@ export class GatewaySession {
     now: number | undefined,
     then: (answer: unknown) => void = () => undefined,
   ): void {
-    const call = this.#call++
+    const call = this.#nextInternalCallId++
     this.#pendingCalls.set(call, { at: now, then })
     this.writeCall(call, request)
   }
@@ -118,7 +118,7 @@ export class GatewaySession {
     const type = reader.u8()
     if (type !== MESSAGE.scheduled && type !== MESSAGE.answer) return this.#host.work(this, type, reader)
     const call = reader.varuint()
-    const isInternal = type === MESSAGE.answer && call >= FIRST_INTERNAL_CALL
+    const isInternal = type === MESSAGE.answer && call >= FIRST_INTERNAL_CALL_ID
     if (isInternal) this.#readInternalResponse(call, reader)
     const codes: string[] = []
     const count = isInternal

@@ -40,7 +40,7 @@ export class Gateways {
   readonly #nodes = new Map<string, ConnectedNode>()
   /** The addresses that the network has been asked to stay connected to. */
   readonly #dialedAddresses = new Set<string>()
-  #isFirst = true
+  #isFirstChoice = true
 
   constructor(
     ports: { readonly network: Network; readonly clock: Clock; readonly random: Random },
@@ -61,7 +61,7 @@ export class Gateways {
     // the network dials all of them, so it would keep reopening the connection.
     const isShared = [...this.#nodes.values()].some(each => address !== undefined && each.address === address)
     if (this.#nodes.size > this.#options.spares && !isShared) {
-      if (address !== undefined) this.#forget(address)
+      if (address !== undefined) this.#stopDialing(address)
       this.#network.disconnect(node)
       return false
     }
@@ -72,12 +72,12 @@ export class Gateways {
 
   disconnected(node: string, why: DisconnectReason): void {
     const address = this.#nodes.get(node)?.address
-    if (address !== undefined) this.#addressBook.failed(address, DISCONNECTED[why])
+    if (address !== undefined) this.#addressBook.failed(address, DISCONNECT_REASON_TEXT[why])
     if (this.#nodes.delete(node)) this.dial()
   }
 
   dialFailed(address: string, why: DialFailure): void {
-    this.#addressBook.failed(address, DIAL_FAILED[why])
+    this.#addressBook.failed(address, DIAL_FAILURE_TEXT[why])
   }
 
   setDiscovered(addresses: readonly string[]): void {
@@ -108,8 +108,8 @@ export class Gateways {
   choose(): string | undefined {
     const now = this.#clock.monotonic()
     const ready = [...this.#nodes].filter(([, { notBefore }]) => notBefore <= now).map(([node]) => node)
-    const node = this.#isFirst ? ready[0] : ready[Math.floor(this.#random.float() * ready.length)]
-    if (node !== undefined) this.#isFirst = false
+    const node = this.#isFirstChoice ? ready[0] : ready[Math.floor(this.#random.float() * ready.length)]
+    if (node !== undefined) this.#isFirstChoice = false
     return node
   }
 
@@ -126,7 +126,7 @@ export class Gateways {
     const isFull = this.#nodes.size > this.#options.spares
     const others = isFull ? [] : this.#addressBook.next(this.#options.dialsMax, connectedAddresses)
     const wanted = new Set([...connectedAddresses, ...others])
-    for (const address of [...this.#dialedAddresses]) if (!wanted.has(address)) this.#forget(address)
+    for (const address of [...this.#dialedAddresses]) if (!wanted.has(address)) this.#stopDialing(address)
     for (const address of wanted) {
       if (this.#dialedAddresses.has(address)) continue
       this.#dialedAddresses.add(address)
@@ -136,27 +136,27 @@ export class Gateways {
 
   /** Whether no node is connected and every address has rejected the handshake. */
   get haveAllRejected(): boolean {
-    return this.#nodes.size === 0 && this.#addressBook.haveAllFailed(DIAL_FAILED.rejected)
+    return this.#nodes.size === 0 && this.#addressBook.haveAllFailed(DIAL_FAILURE_TEXT.rejected)
   }
 
   get text(): string {
     return this.#addressBook.text()
   }
 
-  #forget(address: string): void {
+  #stopDialing(address: string): void {
     this.#dialedAddresses.delete(address)
     this.#network.forget(address)
   }
 }
 
-const DIAL_FAILED: Readonly<Record<DialFailure, string>> = {
+const DIAL_FAILURE_TEXT: Readonly<Record<DialFailure, string>> = {
   refused: 'connection refused',
   unreachable: 'host unreachable',
   timeout: 'connection timed out',
   rejected: 'handshake rejected: mesh.name or mesh.secret differs, or this is not a Carillon node',
 }
 
-const DISCONNECTED: Readonly<Record<DisconnectReason, string>> = {
+const DISCONNECT_REASON_TEXT: Readonly<Record<DisconnectReason, string>> = {
   closed: 'the node closed the connection',
   reset: 'connection lost',
   timeout: 'the node stopped responding',
@@ -165,10 +165,10 @@ const DISCONNECTED: Readonly<Record<DisconnectReason, string>> = {
 // --- Address book: configured and discovered addresses, each with its last failure
 
 /** The maximum number of addresses accepted from a gateway. */
-const DISCOVERED_MAX = 1000
+const DISCOVERED_ADDRESSES_MAX = 1000
 const ADDRESS_LENGTH_MAX = 300
 
-interface Entry {
+interface AddressEntry {
   readonly isConfigured: boolean
   /** The sequence number of the address's last failure, or 0 if it has not failed. */
   failedAt: number
@@ -176,7 +176,7 @@ interface Entry {
 }
 
 class AddressBook {
-  readonly #entries = new Map<string, Entry>()
+  readonly #entries = new Map<string, AddressEntry>()
   #failures = 0
 
   constructor(given: readonly string[]) {
@@ -187,7 +187,7 @@ class AddressBook {
   /** Replaces the discovered addresses with the gateway's current list. Configured addresses stay. */
   setDiscovered(addresses: readonly string[]): void {
     const discovered = new Set(
-      addresses.slice(0, DISCOVERED_MAX).filter(each => each.length <= ADDRESS_LENGTH_MAX),
+      addresses.slice(0, DISCOVERED_ADDRESSES_MAX).filter(each => each.length <= ADDRESS_LENGTH_MAX),
     )
     for (const [address, { isConfigured: isGiven }] of this.#entries)
       if (!isGiven && !discovered.has(address)) this.#entries.delete(address)

@@ -10,23 +10,23 @@
 import { type ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
 import { Deque } from '../../../lib/deque.ts'
 import {
+  type AttemptReattachment,
   type AttemptReportEntry,
   type ClientAttemptState,
-  type Resume,
   readAttemptQuery,
   readResume,
   writeReconciliation,
 } from '../../../model/wire/attempt-reconciliation.ts'
-import { ITEMS_MAX, JSON_BYTES_MAX, MESSAGE } from '../../../model/wire/frame.ts'
-import { extractStepUpdate, isCleanUpIn, STEPS_MESSAGE_MAX } from '../../../model/wire/steps.ts'
+import { ITEMS_PER_MESSAGE_MAX, JSON_BYTES_MAX, MESSAGE } from '../../../model/wire/frame.ts'
+import { areCleanUpSteps, extractStepUpdate, STEPS_MESSAGE_BYTES_MAX } from '../../../model/wire/steps.ts'
 import {
   ABORT_REASONS,
   type AbortReason,
   type AttemptFields,
   attemptName,
-  bareOutcome,
   copyOutcome,
   type OutcomeMessage,
+  outcomeWithoutResult,
   type RunMessage,
   readOutcome,
   readRun,
@@ -42,7 +42,7 @@ import { DETACHED_RETENTION_MS } from '../../dispatch/detached-runs.ts'
 const RETAINED_OUTCOMES_MAX = 10_000
 const RETAINED_BYTES_MAX = 32 * 1024 * 1024
 /** The value of `remoteHandle` while no gateway tracks the attempt. */
-const DETACHED = 0
+const NO_REMOTE_HANDLE = 0
 
 export class ClientAttempt implements AttemptFields {
   readonly number: number
@@ -78,12 +78,12 @@ export class ClientAttempt implements AttemptFields {
     this.scheduledAt = message.scheduledAt
     this.attempt = message.attempt
     this.fence = message.fence
-    this.isCleanUp = message.steps !== undefined && isCleanUpIn(message.steps)
+    this.isCleanUp = message.steps !== undefined && areCleanUpSteps(message.steps)
   }
 
   get state(): ClientAttemptState {
     const { outcome, remoteHandle } = this
-    if (outcome === undefined) return remoteHandle === DETACHED ? 'left' : 'held'
+    if (outcome === undefined) return remoteHandle === NO_REMOTE_HANDLE ? 'left' : 'held'
     return outcome.kind === 'unstarted' || outcome.kind === 'waiting' ? 'returned' : 'ended'
   }
 }
@@ -93,20 +93,20 @@ export class ProxiedRuns {
   readonly #toWorker: ByteWriter
   #nextNumber = 1
   /** Attempts whose outcome has not been sent to an engine, by local number. */
-  readonly #open = new Map<number, ClientAttempt>()
-  readonly #byRemote = new Map<number, ClientAttempt>()
+  readonly #openAttempts = new Map<number, ClientAttempt>()
+  readonly #attemptsByRemoteHandle = new Map<number, ClientAttempt>()
   readonly #detached = new Set<ClientAttempt>()
-  readonly #retained = new Deque<ClientAttempt>()
+  readonly #retainedOutcomes = new Deque<ClientAttempt>()
   #retainedBytes = 0
   /**
    * Attempts listed in a reconciliation response, by local number. They are exempt from eviction until the engine has
    * had time to resume them.
    */
-  readonly #reported = new Map<number, ClientAttempt>()
+  readonly #reportedAttempts = new Map<number, ClientAttempt>()
   #reportedAt = 0
   /** Trace contexts for the next `runs` message, by gateway handle. */
   readonly #traces = new Map<number, string>()
-  readonly #resumes = new Map<number, Resume>()
+  readonly #resumes = new Map<number, AttemptReattachment>()
   /**
    * Whether the gateway reconciles attempts. Older versions do not, and their attempts are retried as soon as the
    * gateway is lost.
@@ -122,7 +122,7 @@ export class ProxiedRuns {
 
   /** The number of attempts that are running or have an unsent outcome. */
   get size(): number {
-    return this.#open.size
+    return this.#openAttempts.size
   }
 
   /** The attempts that no engine tracks, oldest first. */
@@ -133,8 +133,8 @@ export class ProxiedRuns {
   /** Maps local attempt numbers to gateway handles, omitting detached attempts. */
   remoteHandlesOf(numbers: readonly number[]): number[] {
     return numbers
-      .map(number => this.#open.get(number)?.remoteHandle ?? DETACHED)
-      .filter(remoteHandle => remoteHandle !== DETACHED)
+      .map(number => this.#openAttempts.get(number)?.remoteHandle ?? NO_REMOTE_HANDLE)
+      .filter(remoteHandle => remoteHandle !== NO_REMOTE_HANDLE)
   }
 
   // --- from the gateway
@@ -147,11 +147,11 @@ export class ProxiedRuns {
     else if (type === MESSAGE.rollCall)
       writeReconciliation(toGateway, readAttemptQuery(reader), JSON.stringify(this.#reportAttempts()))
     else if (type === MESSAGE.left) {
-      const attempt = this.#byRemote.get(reader.varuint())
+      const attempt = this.#attemptsByRemoteHandle.get(reader.varuint())
       if (attempt !== undefined) this.#detach(attempt)
     } else if (type === MESSAGE.news) {
-      const attempt = this.#byRemote.get(reader.varuint())
-      const bytes = reader.lenBytes(STEPS_MESSAGE_MAX)
+      const attempt = this.#attemptsByRemoteHandle.get(reader.varuint())
+      const bytes = reader.lenBytes(STEPS_MESSAGE_BYTES_MAX)
       attempt?.reports?.acknowledgeSteps(bytes)
       if (attempt !== undefined) this.#relayWorkflowUpdate(attempt, bytes)
     } else return false
@@ -160,13 +160,13 @@ export class ProxiedRuns {
 
   /** Aborts an attempt at the gateway's request, unless it has already ended. */
   aborted(remoteHandle: number, reason: AbortReason): void {
-    const attempt = this.#byRemote.get(remoteHandle)
+    const attempt = this.#attemptsByRemoteHandle.get(remoteHandle)
     if (attempt !== undefined) this.#abort(attempt, reason)
   }
 
   #relayRuns(reader: ByteReader, toGateway: ByteWriter): void {
     const count = reader.varuint()
-    if (count > ITEMS_MAX) throw new CorruptBytes(`${count} runs in a message`)
+    if (count > ITEMS_PER_MESSAGE_MAX) throw new CorruptBytes(`${count} runs in a message`)
     const toWorker = this.#toWorker
     // Use a temporary buffer only if other messages must precede the runs.
     const runs = this.#traces.size + this.#resumes.size === 0 ? toWorker : new ByteWriter(4096)
@@ -179,7 +179,7 @@ export class ProxiedRuns {
       reader.position = start
       const message = readRun(reader)
       const { handle } = message
-      if (handle === DETACHED || this.#byRemote.has(handle))
+      if (handle === NO_REMOTE_HANDLE || this.#attemptsByRemoteHandle.has(handle))
         throw new CorruptBytes(`attempt ${handle} was handed out twice`)
       const resume = runs === toWorker ? undefined : this.#resumes.get(handle)
       if (resume !== undefined) {
@@ -187,7 +187,7 @@ export class ProxiedRuns {
         this.#resume(resume, message, toGateway)
         continue
       }
-      const { number } = this.#begin(message)
+      const { number } = this.#trackNewAttempt(message)
       begun++
       runs.varuint(number)
       runs.slice(reader.source, from, reader.position)
@@ -198,30 +198,36 @@ export class ProxiedRuns {
     if (runs !== toWorker && begun > 0) writeHead(toWorker, MESSAGE.runs, begun).bytes(runs.view())
   }
 
-  #begin(message: RunMessage): ClientAttempt {
-    if (this.#byRemote.size >= ITEMS_MAX) throw new CorruptBytes(`more than ${ITEMS_MAX} attempts at a time`)
+  #trackNewAttempt(message: RunMessage): ClientAttempt {
+    if (this.#attemptsByRemoteHandle.size >= ITEMS_PER_MESSAGE_MAX)
+      throw new CorruptBytes(`more than ${ITEMS_PER_MESSAGE_MAX} attempts at a time`)
     const attempt = new ClientAttempt(this.#nextNumber++, message)
-    this.#open.set(attempt.number, attempt)
-    this.#byRemote.set(attempt.remoteHandle, attempt)
+    this.#openAttempts.set(attempt.number, attempt)
+    this.#attemptsByRemoteHandle.set(attempt.remoteHandle, attempt)
     return attempt
   }
 
   /** Reattaches an attempt to an engine. An abandoned attempt is reported as lost, because it must not start twice. */
-  #resume({ number, lines }: Resume, { handle, steps }: RunMessage, toGateway: ByteWriter): void {
-    const attempt = this.#open.get(number) ?? this.#reported.get(number)
-    if (attempt === undefined || attempt.isAborted) return writeEnd(toGateway, handle, bareOutcome(0, 'lost'))
+  #resume(
+    { number, lines }: AttemptReattachment,
+    { handle, steps }: RunMessage,
+    toGateway: ByteWriter,
+  ): void {
+    const attempt = this.#openAttempts.get(number) ?? this.#reportedAttempts.get(number)
+    if (attempt === undefined || attempt.isAborted)
+      return writeSingleOutcome(toGateway, handle, outcomeWithoutResult(0, 'lost'))
     // Free the slot that the gateway still reserves under the old handle.
-    if (this.#byRemote.delete(attempt.remoteHandle))
-      writeEnd(toGateway, attempt.remoteHandle, bareOutcome(0, 'lost'))
+    if (this.#attemptsByRemoteHandle.delete(attempt.remoteHandle))
+      writeSingleOutcome(toGateway, attempt.remoteHandle, outcomeWithoutResult(0, 'lost'))
     if (this.#detached.delete(attempt)) this.isHelloDue = true
     attempt.reports?.replay(toGateway, handle, this.#clock.monotonic(), lines)
     if (attempt.outcome !== undefined) {
-      writeEnd(toGateway, handle, attempt.outcome)
-      if (this.#open.has(number)) this.#onOutcomeSent(attempt, this.#clock.monotonic())
+      writeSingleOutcome(toGateway, handle, attempt.outcome)
+      if (this.#openAttempts.has(number)) this.#onOutcomeSent(attempt, this.#clock.monotonic())
       return
     }
     attempt.remoteHandle = handle
-    this.#byRemote.set(handle, attempt)
+    this.#attemptsByRemoteHandle.set(handle, attempt)
     // Workflow messages may have arrived while the attempt was detached.
     const news = steps === undefined ? undefined : extractStepUpdate(steps)
     if (news !== undefined) this.#relayWorkflowUpdate(attempt, news)
@@ -230,9 +236,11 @@ export class ProxiedRuns {
   #reportAttempts(): AttemptReportEntry[] {
     this.#gatewayReconciles = true
     this.#reportedAt = this.#clock.monotonic()
-    if (this.#reported.size > 4 * RETAINED_OUTCOMES_MAX) this.#reported.clear()
-    const attempts = [...this.#retained, ...this.#open.values()].filter(({ isAborted }) => !isAborted)
-    for (const attempt of attempts) this.#reported.set(attempt.number, attempt)
+    if (this.#reportedAttempts.size > 4 * RETAINED_OUTCOMES_MAX) this.#reportedAttempts.clear()
+    const attempts = [...this.#retainedOutcomes, ...this.#openAttempts.values()].filter(
+      ({ isAborted }) => !isAborted,
+    )
+    for (const attempt of attempts) this.#reportedAttempts.set(attempt.number, attempt)
     // If two attempts have the same name, the later attempt wins.
     const byName = new Map<string, AttemptReportEntry>()
     for (const attempt of attempts.sort((a, b) => a.number - b.number)) {
@@ -254,8 +262,8 @@ export class ProxiedRuns {
       this.#relayOutcomes(reader, toGateway)
       return true
     }
-    if (!REPORTS.includes(type)) return false
-    const attempt = this.#open.get(reader.varuint())
+    if (!REPORT_MESSAGE_TYPES.includes(type)) return false
+    const attempt = this.#openAttempts.get(reader.varuint())
     const from = reader.position
     // The report of an abandoned attempt must still be read, to advance the reader.
     const reports = attempt?.reports ?? new AttemptReports()
@@ -265,55 +273,55 @@ export class ProxiedRuns {
     else reports.addStepMessage(new Uint8Array(reader.lenBytes(JSON_BYTES_MAX)), this.#clock.monotonic())
     if (attempt === undefined) return true
     attempt.reports = reports
-    if (attempt.remoteHandle !== DETACHED)
+    if (attempt.remoteHandle !== NO_REMOTE_HANDLE)
       writeHead(toGateway, type, attempt.remoteHandle).slice(reader.source, from, reader.position)
     return true
   }
 
   #relayOutcomes(reader: ByteReader, toGateway: ByteWriter): void {
     const count = reader.varuint()
-    if (count > ITEMS_MAX) throw new CorruptBytes(`${count} outcomes in a message`)
+    if (count > ITEMS_PER_MESSAGE_MAX) throw new CorruptBytes(`${count} outcomes in a message`)
     const now = this.#clock.monotonic()
     const sent: ClientAttempt[] = []
     for (let i = 0; i < count; i++) {
       const outcome = readOutcome(reader)
-      const attempt = this.#open.get(outcome.handle)
+      const attempt = this.#openAttempts.get(outcome.handle)
       if (attempt === undefined) continue
       attempt.outcome = cloneOutcome(outcome)
-      if (attempt.remoteHandle === DETACHED) this.isHelloDue = true
+      if (attempt.remoteHandle === NO_REMOTE_HANDLE) this.isHelloDue = true
       else sent.push(attempt)
     }
     if (sent.length > 0) writeHead(toGateway, MESSAGE.outcomes, sent.length)
     for (const attempt of sent) {
       copyOutcome(toGateway, attempt.remoteHandle, attempt.outcome as OutcomeMessage)
-      this.#byRemote.delete(attempt.remoteHandle)
+      this.#attemptsByRemoteHandle.delete(attempt.remoteHandle)
       this.#onOutcomeSent(attempt, now)
     }
   }
 
   #onOutcomeSent(attempt: ClientAttempt, now: number): void {
-    this.#open.delete(attempt.number)
-    attempt.remoteHandle = DETACHED
+    this.#openAttempts.delete(attempt.number)
+    attempt.remoteHandle = NO_REMOTE_HANDLE
     if (attempt.isAborted || !this.#gatewayReconciles) return
     const { body, followUps } = attempt.outcome as OutcomeMessage
     attempt.since = now
     attempt.bytes = body.length + (attempt.reports?.bytes ?? 0)
     for (const { length } of followUps) attempt.bytes += length
-    this.#retained.push(attempt)
+    this.#retainedOutcomes.push(attempt)
     this.#retainedBytes += attempt.bytes
-    while (this.#retained.length > RETAINED_OUTCOMES_MAX || this.#retainedBytes > RETAINED_BYTES_MAX)
+    while (this.#retainedOutcomes.length > RETAINED_OUTCOMES_MAX || this.#retainedBytes > RETAINED_BYTES_MAX)
       this.#evictOldestOutcome()
   }
 
   #evictOldestOutcome(): void {
-    this.#retainedBytes -= this.#retained.shift()?.bytes ?? 0
+    this.#retainedBytes -= this.#retainedOutcomes.shift()?.bytes ?? 0
   }
 
   // --- detached attempts
 
   /** Detaches all attempts when the gateway session ends. */
   onSessionLost(): void {
-    for (const attempt of [...this.#byRemote.values()]) {
+    for (const attempt of [...this.#attemptsByRemoteHandle.values()]) {
       this.#detach(attempt)
       if (!this.#gatewayReconciles) this.abandon(attempt, 'elsewhere')
     }
@@ -323,11 +331,11 @@ export class ProxiedRuns {
   }
 
   #detach(attempt: ClientAttempt): void {
-    this.#byRemote.delete(attempt.remoteHandle)
-    attempt.remoteHandle = DETACHED
+    this.#attemptsByRemoteHandle.delete(attempt.remoteHandle)
+    attempt.remoteHandle = NO_REMOTE_HANDLE
     attempt.since = this.#clock.monotonic()
     attempt.wasDenied = false
-    if (attempt.isAborted) this.#open.delete(attempt.number)
+    if (attempt.isAborted) this.#openAttempts.delete(attempt.number)
     else this.#detached.add(attempt)
     this.isHelloDue = true
   }
@@ -335,7 +343,7 @@ export class ProxiedRuns {
   /** Aborts a detached attempt that no engine will resume. Its later reports are dropped. */
   abandon(attempt: ClientAttempt, reason: AbortReason): void {
     if (!this.#detached.delete(attempt)) return
-    this.#open.delete(attempt.number)
+    this.#openAttempts.delete(attempt.number)
     this.#abort(attempt, reason)
     this.isHelloDue = true
   }
@@ -351,9 +359,9 @@ export class ProxiedRuns {
     for (const attempt of this.#detached)
       if (attempt.since <= before && (mayExpireOutcomes || attempt.outcome === undefined))
         this.abandon(attempt, 'elsewhere')
-    while (mayExpireOutcomes && (this.#retained.peek()?.since ?? Number.POSITIVE_INFINITY) <= before)
+    while (mayExpireOutcomes && (this.#retainedOutcomes.peek()?.since ?? Number.POSITIVE_INFINITY) <= before)
       this.#evictOldestOutcome()
-    if (this.#reportedAt <= before) this.#reported.clear()
+    if (this.#reportedAt <= before) this.#reportedAttempts.clear()
   }
 
   /**
@@ -361,13 +369,13 @@ export class ProxiedRuns {
    * not use up a retry.
    */
   close(toGateway: ByteWriter): void {
-    for (const attempt of this.#open.values()) {
-      if (attempt.remoteHandle !== DETACHED && attempt.fence === undefined)
-        writeEnd(toGateway, attempt.remoteHandle, bareOutcome(0, 'unstarted'))
+    for (const attempt of this.#openAttempts.values()) {
+      if (attempt.remoteHandle !== NO_REMOTE_HANDLE && attempt.fence === undefined)
+        writeSingleOutcome(toGateway, attempt.remoteHandle, outcomeWithoutResult(0, 'unstarted'))
       this.#abort(attempt, 'closing')
     }
-    this.#open.clear()
-    this.#byRemote.clear()
+    this.#openAttempts.clear()
+    this.#attemptsByRemoteHandle.clear()
     this.#detached.clear()
   }
 
@@ -378,7 +386,12 @@ export class ProxiedRuns {
   }
 }
 
-const REPORTS: readonly number[] = [MESSAGE.started, MESSAGE.progress, MESSAGE.log, MESSAGE.steps]
+const REPORT_MESSAGE_TYPES: readonly number[] = [
+  MESSAGE.started,
+  MESSAGE.progress,
+  MESSAGE.log,
+  MESSAGE.steps,
+]
 
 function writeHead(out: ByteWriter, type: number, number: number): ByteWriter {
   out.u8(type)
@@ -386,6 +399,6 @@ function writeHead(out: ByteWriter, type: number, number: number): ByteWriter {
   return out
 }
 
-function writeEnd(out: ByteWriter, handle: number, outcome: OutcomeMessage): void {
+function writeSingleOutcome(out: ByteWriter, handle: number, outcome: OutcomeMessage): void {
   copyOutcome(writeHead(out, MESSAGE.outcomes, 1), handle, outcome)
 }

@@ -75,7 +75,7 @@ export class ClientProxy {
   readonly #runs: ProxiedRuns
   /** Detached attempts with an owner query in flight. */
   readonly #queriedAttempts = new Set<ClientAttempt>()
-  #sessions = 0
+  #sessionCount = 0
   #state: 'new' | 'open' | 'closing' | 'farewell' | 'ended' | 'over' = 'new'
   #appChannel: WorkerChannel | undefined
   readonly #outbox = new AppOutbox()
@@ -84,7 +84,7 @@ export class ClientProxy {
   #isGatewayClosing = false
   #hello: Hello | undefined
   /** When a working gateway was last lost unexpectedly, in monotonic ms. */
-  #lostAt = Number.NEGATIVE_INFINITY
+  #gatewayLostAt = Number.NEGATIVE_INFINITY
   #peersRefreshedAt = Number.NEGATIVE_INFINITY
   #checkedAt = 0
   #closeCall = 0
@@ -129,7 +129,7 @@ export class ClientProxy {
       this.#firstConnection = { resolve, reject }
     })
     const timer = this.#clock.setTimer(waitMs, () =>
-      this.#firstConnection?.reject(this.#rejection ?? this.#notConnected(waitMs)),
+      this.#firstConnection?.reject(this.#rejection ?? this.#notConnectedError(waitMs)),
     )
     this.#gateways.dial()
     this.#scheduleCheck()
@@ -228,7 +228,7 @@ export class ClientProxy {
     const now = this.#clock.monotonic()
     const session = new GatewaySession(node, channel, this.#sessionHost, now)
     this.#session = session
-    this.#sessions++
+    this.#sessionCount++
     this.#isGatewayClosing = false
     this.#refreshPeers(session)
     this.#sendHello()
@@ -275,7 +275,7 @@ export class ClientProxy {
   #failOver(session: GatewaySession, why: string, drop = false): void {
     this.#session = undefined
     // A graceful gateway shutdown does not restart the call deadlines, because the next gateway takes over immediately.
-    if (session.hasResponded && !this.#isGatewayClosing) this.#lostAt = this.#clock.monotonic()
+    if (session.hasResponded && !this.#isGatewayClosing) this.#gatewayLostAt = this.#clock.monotonic()
     this.#runs.onSessionLost()
     this.#queriedAttempts.clear()
     if (drop) this.#gateways.drop(session.node, why)
@@ -416,7 +416,7 @@ export class ClientProxy {
   #onAppMessage(reader: ByteReader): void {
     const message = readAppMessage(reader)
     if (message.type === 'ask') this.#sendRequest(message)
-    else if (message.type === 'forget') this.#forget(message)
+    else if (message.type === 'forget') this.#cancelCall(message)
     else if (message.type === 'close') this.#close(message)
     else if (message.type === 'hello') {
       this.#hello = message.hello
@@ -440,7 +440,7 @@ export class ClientProxy {
   }
 
   /** Cancels a pending call. */
-  #forget({ call, of }: AppMessage & { readonly type: 'forget' }): void {
+  #cancelCall({ call, of }: AppMessage & { readonly type: 'forget' }): void {
     this.#pendingRequests.settle(of)
     this.#session?.sendInternalCall({ method: 'forget', call: of }, this.#clock.monotonic())
     this.#outbox.answer(call, {})
@@ -468,7 +468,7 @@ export class ClientProxy {
     const isRegistered = names.length > 0 && (this.#state === 'open' || this.#state === 'closing')
     const registration = {
       worker,
-      session: this.#sessions,
+      session: this.#sessionCount,
       handlers: names,
       left: detachedCount > 0 ? [...detached.keys()] : undefined,
     }
@@ -503,7 +503,7 @@ export class ClientProxy {
     this.#deadline = undefined
     const oldest = this.#pendingRequests.oldestSince
     if (oldest === undefined || this.gateway !== undefined || this.#isDone) return
-    const at = Math.max(oldest, this.#lostAt) + this.#options.callDeadlineMs
+    const at = Math.max(oldest, this.#gatewayLostAt) + this.#options.callDeadlineMs
     // Wait at least 1 ms, because rounding can make the timer due before the call has expired.
     this.#deadline = this.#clock.setTimer(Math.max(1, at - this.#clock.monotonic()), () => this.#expire())
   }
@@ -511,17 +511,17 @@ export class ClientProxy {
   #expire(): void {
     const { callDeadlineMs } = this.#options
     const until = this.#clock.monotonic() - callDeadlineMs
-    if (this.#lostAt <= until) {
+    if (this.#gatewayLostAt <= until) {
       const expired = this.#pendingRequests.expire(until)
       if (expired.length > 0) {
-        const error = this.#notConnected(callDeadlineMs)
+        const error = this.#notConnectedError(callDeadlineMs)
         for (const message of expired) this.#outbox.reject(message, error)
       }
     }
     this.#flush()
   }
 
-  #notConnected(waitedMs: number): CarillonError {
+  #notConnectedError(waitedMs: number): CarillonError {
     return new CarillonError(
       'NOT_CONNECTED',
       `No node of the mesh responded for ${waitedMs} ms. Tried ${this.#gateways.text}. ` +

@@ -3,12 +3,12 @@
 import type { CarillonError } from '../../../errors.ts'
 import { type ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
 import { decodeCall } from '../../../model/task/compatibility-codec.ts'
-import { type CallRequest, callOf, type EngineEvent } from '../../../model/wire/calls.ts'
+import { type CallRequest, callDefinitionOf, type EngineEvent } from '../../../model/wire/calls.ts'
 import {
-  ITEMS_MAX,
+  ITEMS_PER_MESSAGE_MAX,
   JSON_BYTES_MAX,
   MESSAGE,
-  SAME_ERROR,
+  REPEATED_ERROR_STATUS,
   SCHEDULE_STATUS,
   wireError,
 } from '../../../model/wire/frame.ts'
@@ -43,7 +43,7 @@ export class AppOutbox {
     out.u8(1)
     out.u8(SCHEDULE_STATUS.indexOf('error'))
     out.utf8(text)
-    for (let i = 1; i < count; i++) out.u8(SAME_ERROR)
+    for (let i = 1; i < count; i++) out.u8(REPEATED_ERROR_STATUS)
   }
 
   event(event: EngineEvent | string): void {
@@ -85,7 +85,7 @@ export function readAppMessage(reader: ByteReader): AppMessage {
     const call = reader.varuint()
     reader.varuint() // Skip the deduplication mark, which is relayed unchanged.
     const count = reader.varuint()
-    if (count === 0 || count > ITEMS_MAX) throw new CorruptBytes(`${count} items in a batch`)
+    if (count === 0 || count > ITEMS_PER_MESSAGE_MAX) throw new CorruptBytes(`${count} items in a batch`)
     for (let i = 0; i < count; i++) reader.skip(reader.u32le())
     const bytes = reader.source.slice(from, reader.position)
     return { type: 'ask', kind: 'schedule', call, count, hasNoDeadline: false, bytes }
@@ -98,6 +98,6 @@ export function readAppMessage(reader: ByteReader): AppMessage {
   if (request.method === 'forget') return { type: 'forget', call, of: request.call }
   if (request.method === 'close') return { type: 'close', call, graceMs: request.graceMs }
   const bytes = reader.source.slice(from, reader.position)
-  const hasNoDeadline = callOf(request.method)?.waits === 'without limit'
+  const hasNoDeadline = callDefinitionOf(request.method)?.waits === 'without limit'
   return { type: 'ask', kind: 'call', call, count: 1, hasNoDeadline, bytes }
 }

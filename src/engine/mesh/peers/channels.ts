@@ -28,8 +28,8 @@ const SEND_BUFFER_BYTES_MAX = 256 * 1024 * 1024
 /** The maximum size of a reassembled frame. It fits the largest response plus the other messages sent with it. */
 const CHANNEL_FRAME_BYTES_MAX = JSON_BYTES_MAX + 16 * 1024 * 1024
 
-const KIND = { open: 1, part: 2, last: 3, close: 4 } as const
-const HEAD_BYTES = 6
+const FRAME_KIND = { open: 1, part: 2, last: 3, close: 4 } as const
+const FRAME_HEADER_BYTES = 6
 
 interface Peer {
   readonly node: string
@@ -75,7 +75,7 @@ export class PeerChannels {
     if (peer === undefined) return undefined
     const number = peer.nextNumber++
     const channel = this.#createChannel(peer, number, false)
-    this.#send(peer, KIND.open, false, number, new Uint8Array([SESSION_KINDS.indexOf(kind)]))
+    this.#send(peer, FRAME_KIND.open, false, number, new Uint8Array([SESSION_KINDS.indexOf(kind)]))
     return channel
   }
 
@@ -101,13 +101,14 @@ export class PeerChannels {
     // Each side numbers its own sessions, so a flag identifies the side that opened this session.
     const isIncoming = reader.u8() === 0
     const number = reader.u32le()
-    if (kind === KIND.open) return this.#acceptSession(peer, number, isIncoming, SESSION_KINDS[reader.u8()])
+    if (kind === FRAME_KIND.open)
+      return this.#acceptSession(peer, number, isIncoming, SESSION_KINDS[reader.u8()])
     const channel = peer.channels.get(keyOf(number, isIncoming))
     // The peer may not know yet that this side closed the session.
     if (channel === undefined) return
-    if (kind === KIND.close) channel.lost()
-    else if (kind === KIND.part || kind === KIND.last)
-      channel.received(reader.bytes(reader.remaining), kind === KIND.last)
+    if (kind === FRAME_KIND.close) channel.lost()
+    else if (kind === FRAME_KIND.part || kind === FRAME_KIND.last)
+      channel.received(reader.bytes(reader.remaining), kind === FRAME_KIND.last)
     else throw new CorruptBytes(`a frame of sessions of kind ${kind}`)
   }
 
@@ -123,21 +124,21 @@ export class PeerChannels {
 
   #createChannel(peer: Peer, number: number, isIncoming: boolean): PeerChannel {
     const key = keyOf(number, isIncoming)
-    const partMax = this.#network.frameBytesMax.calls - HEAD_BYTES
+    const partMax = this.#network.frameBytesMax.calls - FRAME_HEADER_BYTES
     const channel = new PeerChannel({
       send: bytes => {
         const parts = Math.ceil(bytes.length / partMax)
-        if (peer.waitingBytes + bytes.length + parts * HEAD_BYTES > this.#waitingBytesMax)
+        if (peer.waitingBytes + bytes.length + parts * FRAME_HEADER_BYTES > this.#waitingBytesMax)
           return channel.close()
         for (let from = 0; from < bytes.length; from += partMax) {
           const to = Math.min(bytes.length, from + partMax)
-          const kind = to === bytes.length ? KIND.last : KIND.part
+          const kind = to === bytes.length ? FRAME_KIND.last : FRAME_KIND.part
           this.#send(peer, kind, isIncoming, number, bytes.subarray(from, to))
         }
       },
       ended: notifyPeer => {
         peer.channels.delete(key)
-        if (notifyPeer) this.#send(peer, KIND.close, isIncoming, number, NOTHING)
+        if (notifyPeer) this.#send(peer, FRAME_KIND.close, isIncoming, number, EMPTY_BYTES)
       },
     })
     peer.channels.set(key, channel)
@@ -168,7 +169,7 @@ export class PeerChannels {
   }
 }
 
-const NOTHING = new Uint8Array(0)
+const EMPTY_BYTES = new Uint8Array(0)
 const out = new ByteWriter(4096)
 
 /** Incoming sessions have keys from 0 up. Outgoing sessions have keys from -1 down. */

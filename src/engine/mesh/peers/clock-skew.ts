@@ -46,7 +46,7 @@ export interface ClockSkewsOptions {
   readonly clockStepMsMin?: number
 }
 
-const STEP_MS_MIN = 1000
+const CLOCK_JUMP_MS_MIN = 1000
 const COMPARISON_TIMEOUT_MS = 2000
 /** Timers read the wall clock once a second, so they may use the old time for this long after a jump. */
 const TIMER_RESYNC_MS = 1100
@@ -56,7 +56,7 @@ const RETRY_MS_MAX = 2000
 export class ClockSkews {
   readonly #parts: ClockSkewsParts
   readonly #options: ClockSkewsOptions
-  readonly #byNode = new Map<string, Skew>()
+  readonly #skewByNode = new Map<string, Skew>()
   /** The nodes that have yet to respond in the current comparison. */
   readonly #pendingNodes = new Set<string>()
   /** When the current comparison began, in monotonic ms. Undefined until the first peer connects. */
@@ -65,7 +65,7 @@ export class ClockSkews {
   #wasComparedBefore = false
   /** Whether any node has responded in the current comparison. */
   #hasResponse = false
-  #isWrong = false
+  #isLocalClockWrong = false
   #isStopped = false
   /** Wall time minus monotonic time. A change in this value reveals a clock jump. */
   #offset: number
@@ -76,7 +76,7 @@ export class ClockSkews {
     this.#parts = parts
     this.#options = options
     this.#offset = parts.clock.now() - parts.clock.monotonic()
-    this.#arm()
+    this.#scheduleComparison()
   }
 
   /**
@@ -84,7 +84,7 @@ export class ClockSkews {
    * measured.
    */
   of(node: string): number | undefined {
-    const skew = this.#byNode.get(node)
+    const skew = this.#skewByNode.get(node)
     return skew === undefined ? undefined : Math.round(minimumSkewMs(skew))
   }
 
@@ -93,7 +93,7 @@ export class ClockSkews {
    * unreachable node counts with its last measurement.
    */
   get isConfirmed(): boolean {
-    const others = [...this.#byNode.values()]
+    const others = [...this.#skewByNode.values()]
     const agreeing = others.filter(skew => Math.abs(minimumSkewMs(skew)) < RECOVERED_SKEW_MS)
     return others.length >= 2 && agreeing.length * 2 >= others.length
   }
@@ -115,9 +115,9 @@ export class ClockSkews {
    * at least three nodes.
    */
   get #isConclusive(): boolean {
-    const nodes = new Set([...this.#byNode.keys(), ...this.#pendingNodes])
+    const nodes = new Set([...this.#skewByNode.keys(), ...this.#pendingNodes])
     let near = 1
-    for (const [node, { ms }] of this.#byNode)
+    for (const [node, { ms }] of this.#skewByNode)
       if (!this.#pendingNodes.has(node) && Math.abs(ms) < WRONG_SKEW_MS) near++
     return (
       near > (nodes.size + 1) / 2 ||
@@ -136,17 +136,17 @@ export class ClockSkews {
     const offset = clock.now() - clock.monotonic()
     const stepMs = offset - this.#offset
     this.#offset = offset
-    if (Math.abs(stepMs) >= (this.#options.clockStepMsMin ?? STEP_MS_MIN)) this.wasSet(stepMs)
+    if (Math.abs(stepMs) >= (this.#options.clockStepMsMin ?? CLOCK_JUMP_MS_MIN)) this.wasSet(stepMs)
   }
 
   /** Starts a new comparison after the local clock has jumped by `stepMs`. */
   wasSet(stepMs: number): void {
     const { clock, links, wasSet } = this.#parts
-    if (this.#byNode.size === 0) return
+    if (this.#skewByNode.size === 0) return
     // Until a node responds, assume that its clock did not jump.
-    for (const [node, skew] of this.#byNode)
-      this.#byNode.set(node, { ...skew, ms: skew.ms - stepMs, isAssumed: true })
-    this.#correct()
+    for (const [node, skew] of this.#skewByNode)
+      this.#skewByNode.set(node, { ...skew, ms: skew.ms - stepMs, isAssumed: true })
+    this.#updateClockCorrection()
     // Repeated jumps must not extend a comparison forever.
     if (this.#isCompared) this.#comparingSince = clock.monotonic()
     this.#isCompared = false
@@ -172,10 +172,10 @@ export class ClockSkews {
     this.#retryTimer?.cancel()
   }
 
-  #arm(): void {
+  #scheduleComparison(): void {
     this.#timer = this.#parts.clock.setTimer(this.#options.skewMs, () => {
       for (const link of this.#parts.links()) this.#queryClock(link)
-      this.#arm()
+      this.#scheduleComparison()
     })
   }
 
@@ -195,7 +195,7 @@ export class ClockSkews {
           const uncertaintyMs = (clock.monotonic() - from) / 2
           clearPending()
           if (typeof now !== 'number') return
-          this.#byNode.set(link.node, {
+          this.#skewByNode.set(link.node, {
             ms: now - (clock.now() - uncertaintyMs),
             uncertaintyMs,
             isConfirmed: answer.isConfirmed === true,
@@ -217,16 +217,16 @@ export class ClockSkews {
    */
   #dropRemovedNodes(): void {
     const members = new Set(this.#parts.members())
-    const removed = [...this.#byNode.keys()].filter(node => !members.has(node))
-    if (this.#byNode.size - removed.length >= 2) for (const node of removed) this.#byNode.delete(node)
+    const removed = [...this.#skewByNode.keys()].filter(node => !members.has(node))
+    if (this.#skewByNode.size - removed.length >= 2) for (const node of removed) this.#skewByNode.delete(node)
   }
 
   /**
    * Returns the peer measurements that decide whether the local clock is wrong. With a single known peer, the vote
    * would be a tie. That peer therefore counts twice if a majority has confirmed its clock.
    */
-  #votes(): Skew[] {
-    const all = [...this.#byNode.values()]
+  #votingSkews(): Skew[] {
+    const all = [...this.#skewByNode.values()]
     return all.length === 1 && all[0]?.isConfirmed === true ? [...all, ...all] : all
   }
 
@@ -234,21 +234,21 @@ export class ClockSkews {
    * Sets the offset that corrects a wrong local clock. No correction applies if most of the freshly measured peers
    * agree with the local clock, so that stale measurements of unreachable peers cannot outvote them.
    */
-  #correct(): void {
-    const all = this.#votes()
+  #updateClockCorrection(): void {
+    const all = this.#votingSkews()
     const measured = all.filter(({ isAssumed }) => isAssumed !== true)
     const agreeing = measured.filter(skew => Math.abs(minimumSkewMs(skew)) < RECOVERED_SKEW_MS)
-    const isOverruled = this.#isWrong && agreeing.length * 2 <= measured.length
+    const isOverruled = this.#isLocalClockWrong && agreeing.length * 2 <= measured.length
     this.#parts.corrected?.(isOverruled ? Math.round(majoritySkew(all.map(({ ms }) => ms))) : 0)
   }
 
   #evaluate(): void {
-    const skews = this.#votes().map(minimumSkewMs)
-    const wasWrong = this.#isWrong
-    this.#isWrong = isWrong(skews, wasWrong)
-    this.#correct()
-    if (this.#isWrong !== wasWrong)
-      this.#parts.statusChanged(this.#isWrong ? -majoritySkew(skews) : undefined)
+    const skews = this.#votingSkews().map(minimumSkewMs)
+    const wasWrong = this.#isLocalClockWrong
+    this.#isLocalClockWrong = isWrong(skews, wasWrong)
+    this.#updateClockCorrection()
+    if (this.#isLocalClockWrong !== wasWrong)
+      this.#parts.statusChanged(this.#isLocalClockWrong ? -majoritySkew(skews) : undefined)
   }
 }
 
@@ -293,7 +293,7 @@ export function isWrong(skews: Iterable<number>, wasWrong: boolean): boolean {
 /** The warning code for a wrong clock. */
 export const WRONG_CLOCK = 'CLOCK_WRONG'
 
-export function wrongClockLine(name: string, byMs: number): string {
+export function wrongClockMessage(name: string, byMs: number): string {
   const by = `${Math.round(Math.abs(byMs) / 1000)} s ${byMs > 0 ? 'ahead of' : 'behind'}`
   return `the clock of node ${name} is ${by} the majority of nodes. Other nodes schedule its tasks until the clock is corrected`
 }

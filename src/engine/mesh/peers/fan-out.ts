@@ -19,7 +19,7 @@ import {
 import { parseJson } from '../../../model/wire/frame.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
-import { isNotedRun } from '../../requests/history.ts'
+import { isRunNotesReport } from '../../requests/history.ts'
 import { isKnownTask, isStatus } from '../../requests/merge-responses.ts'
 import { callWithTimeout, type PeerLink } from './links.ts'
 import type { RetryBackoffOptions } from './owner-lookup.ts'
@@ -183,7 +183,7 @@ const FREEZE_TIMEOUT_MS = 2000
  * The maximum number of nodes queried for their status. Nodes are picked in ID order, so all callers pick the same
  * ones.
  */
-const STATUSES_MAX = 32
+const STATUS_QUERY_NODES_MAX = 32
 
 export class OtherNodes {
   readonly #parts: OtherNodesParts
@@ -212,7 +212,7 @@ export class OtherNodes {
 
   async noted(id: string, at: number): Promise<PeerRunNotes> {
     const { answers, isWhole } = await this.#queryReplicas(id, { method: 'noted', id, at })
-    return { answers: answers.filter(isNotedRun), isWhole }
+    return { answers: answers.filter(isRunNotesReport), isWhole }
   }
 
   async #queryReplicas(id: string, request: CallRequest): Promise<{ answers: unknown[]; isWhole: boolean }> {
@@ -223,7 +223,7 @@ export class OtherNodes {
   }
 
   async statuses(): Promise<readonly StatusView[]> {
-    const nodes = this.#liveNodes(() => true).slice(0, STATUSES_MAX)
+    const nodes = this.#liveNodes(() => true).slice(0, STATUS_QUERY_NODES_MAX)
     const { answers } = await this.#queryAll(nodes, { method: 'status', own: true }, STATUS_TIMEOUT_MS)
     return answers.filter(isStatus).map(({ status }) => status)
   }

@@ -5,13 +5,13 @@
 
 import { CarillonError } from '../../../errors.ts'
 import { EarliestTimer } from '../../../lib/earliest-timer.ts'
-import { RecentMap } from '../../../lib/fast-maps.ts'
+import { LastLookupCachingMap } from '../../../lib/fast-maps.ts'
 import type { Definition } from '../../../model/task/definition.ts'
-import { callOf, type TaskRequest } from '../../../model/wire/calls.ts'
+import { callDefinitionOf, type TaskRequest } from '../../../model/wire/calls.ts'
 import type { Clock } from '../../../ports/clock.ts'
-import { idOf } from '../../requests/change-tasks.ts'
+import { toTaskId } from '../../requests/change-tasks.ts'
 import type { Client } from '../../requests/request-router.ts'
-import type { Results, ScheduleResult } from '../../requests/schedule.ts'
+import type { ScheduleResult, ScheduleResults } from '../../requests/schedule.ts'
 
 /** A batch of tasks that one caller schedules. */
 export interface TaskBatch {
@@ -53,7 +53,7 @@ export class ForwardedCall {
   /** When the call times out, in monotonic ms. */
   deadline = Number.POSITIVE_INFINITY
   #results: Array<ScheduleResult | undefined> | undefined
-  #copies = Number.POSITIVE_INFINITY
+  #replicaCountMin = Number.POSITIVE_INFINITY
   /** The number of unsettled parts. */
   pendingParts: number
 
@@ -66,7 +66,7 @@ export class ForwardedCall {
     this.client = client
     this.number = number
     this.request = request
-    const byRange = new RecentMap<number, number[]>()
+    const byRange = new LastLookupCachingMap<number, number[]>()
     const count = request.method === 'schedule' ? request.definitions.length : 1
     for (let i = 0; i < count; i++) {
       const range = rangeOf(this.taskId(i))
@@ -83,7 +83,7 @@ export class ForwardedCall {
       tries: 0,
       unresponsiveNode: undefined,
       isSettled: false,
-      before: NONE,
+      before: EMPTY_LIST,
       followers: [],
     }))
     this.pendingParts = this.parts.length
@@ -92,17 +92,19 @@ export class ForwardedCall {
   /** Whether the call modifies a task. Queries wait for earlier changes but never block later calls. */
   get isChange(): boolean {
     const { method } = this.request
-    return method === 'schedule' || callOf(method)?.kind === 'change'
+    return method === 'schedule' || callDefinitionOf(method)?.kind === 'change'
   }
 
   /** Whether the call may wait indefinitely, for example for a run's result. */
   get hasNoDeadline(): boolean {
-    return callOf(this.request.method)?.waits === 'without limit'
+    return callDefinitionOf(this.request.method)?.waits === 'without limit'
   }
 
   taskId(index: number): string {
     const { request } = this
-    return request.method === 'schedule' ? (request.definitions[index] as Definition).id : idOf(request.id)
+    return request.method === 'schedule'
+      ? (request.definitions[index] as Definition).id
+      : toTaskId(request.id)
   }
 
   /**
@@ -113,17 +115,17 @@ export class ForwardedCall {
   }
 
   /** Settles a part of a batch. `results` has one entry per task, or is empty if all tasks were created. */
-  scheduled(part: CallPart, results: Results, copies: number): void {
+  scheduled(part: CallPart, results: ScheduleResults, copies: number): void {
     if (!this.#settle(part)) return
     const count = this.request.method === 'schedule' ? this.request.definitions.length : 1
     if (results.length === 0 || results.some(result => !(result instanceof CarillonError)))
-      this.#copies = Math.min(this.#copies, copies)
+      this.#replicaCountMin = Math.min(this.#replicaCountMin, copies)
     if (results.length > 0) {
       this.#results ??= new Array<ScheduleResult | undefined>(count)
       for (const [i, index] of part.indexes.entries()) this.#results[index] = results[i]
     }
-    const least = Number.isFinite(this.#copies) ? this.#copies : 0
-    if (this.pendingParts === 0) this.client.scheduled(this.number, this.#results ?? NONE, count, least)
+    const least = Number.isFinite(this.#replicaCountMin) ? this.#replicaCountMin : 0
+    if (this.pendingParts === 0) this.client.scheduled(this.number, this.#results ?? EMPTY_LIST, count, least)
   }
 
   resolvePart(part: CallPart, json: string): void {
@@ -141,11 +143,11 @@ export class ForwardedCall {
    * otherwise promote the definitions to the old generation.
    */
   release(): void {
-    if (this.request.method === 'schedule') this.request = { ...this.request, definitions: NONE }
+    if (this.request.method === 'schedule') this.request = { ...this.request, definitions: EMPTY_LIST }
   }
 
   get isReleased(): boolean {
-    return this.request.method === 'schedule' && this.request.definitions === NONE
+    return this.request.method === 'schedule' && this.request.definitions === EMPTY_LIST
   }
 
   /** Settles all parts without responding to the client. */
@@ -161,7 +163,7 @@ export class ForwardedCall {
   }
 }
 
-const NONE: readonly never[] = Object.freeze([])
+const EMPTY_LIST: readonly never[] = Object.freeze([])
 
 /** Builds the error for a part that timed out. `why` explains why no node accepted the part, if that is known. */
 export function timeoutError(
@@ -233,7 +235,7 @@ export class CallLimits {
   add(call: ForwardedCall): CarillonError | undefined {
     const { callDeadlineMs, callsMax, bytesMax } = this.#options
     if (call.items > 0) return undefined
-    if (this.#items >= callsMax || this.#bytes >= bytesMax) return this.#tooMany()
+    if (this.#items >= callsMax || this.#bytes >= bytesMax) return this.#tooManyCallsError()
     const { request } = call
     call.items = request.method === 'schedule' ? request.definitions.length : 1
     if (request.method === 'schedule')
@@ -269,7 +271,7 @@ export class CallLimits {
     return expired
   }
 
-  #tooMany(): CarillonError {
+  #tooManyCallsError(): CarillonError {
     const { callsMax, bytesMax } = this.#options
     const isByCount = this.#items >= callsMax
     const what = isByCount ? `${this.#items} requests` : `${this.#bytes} bytes of tasks`

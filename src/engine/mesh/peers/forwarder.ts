@@ -20,7 +20,7 @@ import type { Clock } from '../../../ports/clock.ts'
 import { isRetryableRejection, RejectedRounds } from '../../requests/call-order.ts'
 import type { Client, RequestRouter } from '../../requests/request-router.ts'
 import type { Responder } from '../../requests/results.ts'
-import type { Results } from '../../requests/schedule.ts'
+import type { ScheduleResults } from '../../requests/schedule.ts'
 import { isUndecided } from '../../runs/commit-log.ts'
 import {
   CallLimits,
@@ -275,9 +275,9 @@ export class Forwarder {
     }
   }
 
-  #onScheduled(parts: readonly CallPart[], node: string, results: Results, copies: number): void {
+  #onScheduled(parts: readonly CallPart[], node: string, results: ScheduleResults, copies: number): void {
     const refused = new Map<CallPart, CarillonError>()
-    const answered: Array<readonly [CallPart, Results]> = []
+    const answered: Array<readonly [CallPart, ScheduleResults]> = []
     let from = 0
     for (const part of parts) {
       const own = results.slice(from, from + part.indexes.length)

@@ -32,7 +32,7 @@ export interface HistoryListingParts {
   }
 }
 
-const LIMIT_MAX = 1000
+const PAGE_SIZE_MAX = 1000
 
 export class HistoryListing {
   readonly #parts: HistoryListingParts
@@ -43,7 +43,7 @@ export class HistoryListing {
 
   async page(filter: RunFilter, after: string | undefined, limit: number): Promise<Page> {
     const { all, here, rangeOf } = this.#parts
-    const max = Math.min(Math.max(1, limit), LIMIT_MAX)
+    const max = Math.min(Math.max(1, limit), PAGE_SIZE_MAX)
     if (after !== undefined) parseHistoryCursor(after)
     const query: RangesQuery<Page> = {
       request: ranges => ({ method: 'history', filter, after, limit: max, ranges }),
@@ -156,12 +156,12 @@ function isRun(run: Partial<RunView> | null): boolean {
   )
 }
 
-const STATES = ['hour', 'completed', 'failed', 'cancelled', 'missed', 'skipped', 'unknown'] as const
+const RUN_COUNT_FIELDS = ['hour', 'completed', 'failed', 'cancelled', 'missed', 'skipped', 'unknown'] as const
 
 function parseCounts(answer: unknown): readonly RunCount[] {
   const { counts } = (answer ?? {}) as { readonly counts?: unknown }
   const isCount = (count: Partial<RunCount> | null): boolean =>
-    typeof count?.name === 'string' && STATES.every(state => Number.isSafeInteger(count[state]))
+    typeof count?.name === 'string' && RUN_COUNT_FIELDS.every(state => Number.isSafeInteger(count[state]))
   if (!Array.isArray(counts) || !counts.every(isCount)) throw new CorruptBytes('counts that can not be read')
   return counts as RunCount[]
 }

@@ -32,9 +32,9 @@ interface HistorySyncParts {
 }
 
 /** The maximum size of the run history data in one message, in characters. */
-const MESSAGE_CHARS = 1024 * 1024
+const MESSAGE_CHARS_MAX = 1024 * 1024
 /** The maximum size of the run history data queued for one node, in characters. */
-const WAITING_CHARS = 8 * 1024 * 1024
+const SEND_QUEUE_CHARS_MAX = 8 * 1024 * 1024
 const RESPONSE_TIMEOUT_MS = 5000
 const RETRY_MS = 5000
 /** Ranges that are copied within this window have their history fetched together. */
@@ -51,7 +51,7 @@ interface QueuedEntry {
 export class HistorySync {
   readonly #parts: HistorySyncParts
   /** The send queue of each node. */
-  readonly #waiting = new Map<string, QueuedEntry[]>()
+  readonly #sendQueues = new Map<string, QueuedEntry[]>()
   readonly #sending = new Set<string>()
   #sendTimer: Timer | undefined
   #copyTimer: Timer | undefined
@@ -62,7 +62,7 @@ export class HistorySync {
    * History fetches to repeat if a member that was presumed lost returns. Maps the member to its ranges, and each range
    * to the time from which history is missing.
    */
-  readonly #skipped = new Map<string, Map<number, number>>()
+  readonly #skippedFetches = new Map<string, Map<number, number>>()
   #isStopped = false
 
   constructor(parts: HistorySyncParts) {
@@ -92,7 +92,7 @@ export class HistorySync {
       const value = toBase64(run.value)
       this.#add({ range, chars: value.length, run: [run.kind, toBase64(run.place), value, ''] })
     }
-    for (const node of this.#waiting.keys()) this.#send(node)
+    for (const node of this.#sendQueues.keys()) this.#send(node)
     this.#parts.requestTurnEnd()
   }
 
@@ -100,19 +100,19 @@ export class HistorySync {
     const { self, replicas } = this.#parts
     for (const node of replicas(each.range)) {
       if (node === self) continue
-      const waiting = this.#waiting.get(node)
-      if (waiting === undefined) this.#waiting.set(node, [each])
+      const waiting = this.#sendQueues.get(node)
+      if (waiting === undefined) this.#sendQueues.set(node, [each])
       else waiting.push(each)
     }
   }
 
   #send(node: string): void {
     const { clock, link } = this.#parts
-    const waiting = this.#waiting.get(node) ?? []
+    const waiting = this.#sendQueues.get(node) ?? []
     const to = link(node)
     if (this.#isStopped || this.#sending.has(node)) return
     if (to === undefined || to.isFull) return this.#sendLater(node)
-    const first = nextBatch(waiting, MESSAGE_CHARS)
+    const first = nextBatch(waiting, MESSAGE_CHARS_MAX)
     const notes = first.flatMap(({ note }) => note ?? [])
     const runs = first.flatMap(({ run }) => (run === undefined ? [] : [run]))
     this.#sending.add(node)
@@ -120,7 +120,7 @@ export class HistorySync {
       () => {
         this.#sending.delete(node)
         waiting.splice(0, first.length)
-        if (waiting.length === 0) this.#waiting.delete(node)
+        if (waiting.length === 0) this.#sendQueues.delete(node)
         else this.#send(node)
         this.#parts.requestTurnEnd()
       },
@@ -132,13 +132,13 @@ export class HistorySync {
   }
 
   #sendLater(node: string): void {
-    const waiting = this.#waiting.get(node) ?? []
+    const waiting = this.#sendQueues.get(node) ?? []
     let chars = waiting.reduce((sum, each) => sum + each.chars, 0)
-    while (chars > WAITING_CHARS) chars -= waiting.shift()?.chars ?? chars
+    while (chars > SEND_QUEUE_CHARS_MAX) chars -= waiting.shift()?.chars ?? chars
     if (this.#isStopped) return
     this.#sendTimer ??= this.#parts.clock.setTimer(RETRY_MS, () => {
       this.#sendTimer = undefined
-      for (const [node] of this.#waiting) this.#retry(node)
+      for (const [node] of this.#sendQueues) this.#retry(node)
       this.#parts.requestTurnEnd()
     })
   }
@@ -146,12 +146,12 @@ export class HistorySync {
   /** Retries a node's queue, without the entries of ranges that the node no longer replicates. */
   #retry(node: string): void {
     const { replicas } = this.#parts
-    const left = (this.#waiting.get(node) ?? []).filter(({ range }) => replicas(range).includes(node))
+    const left = (this.#sendQueues.get(node) ?? []).filter(({ range }) => replicas(range).includes(node))
     if (left.length === 0) {
-      this.#waiting.delete(node)
+      this.#sendQueues.delete(node)
       return
     }
-    if (!this.#sending.has(node)) this.#waiting.set(node, left)
+    if (!this.#sending.has(node)) this.#sendQueues.set(node, left)
     this.#send(node)
   }
 
@@ -159,20 +159,20 @@ export class HistorySync {
 
   /** Repeats skipped fetches when a `gone` member returns, because it may hold the only copy of some runs. */
   viewChanged({ stores }: MemberView): void {
-    for (const [store, ranges] of this.#skipped) {
+    for (const [store, ranges] of this.#skippedFetches) {
       const state = stores.find(each => each.store === store)?.state
       if (state === 'live') this.#parts.copies.fetchAgain(ranges)
-      if (state === 'live' || state === undefined) this.#skipped.delete(store)
+      if (state === 'live' || state === undefined) this.#skippedFetches.delete(store)
     }
   }
 
   #skip(store: string, ranges: readonly number[]): void {
-    const skipped = this.#skipped.get(store) ?? new Map<number, number>()
+    const skipped = this.#skippedFetches.get(store) ?? new Map<number, number>()
     for (const range of ranges) {
       const since = this.#parts.copies.missingSince.get(range) ?? 0
       skipped.set(range, Math.min(since, skipped.get(range) ?? since))
     }
-    this.#skipped.set(store, skipped)
+    this.#skippedFetches.set(store, skipped)
   }
 
   #scheduleFetch(ms: number): void {
@@ -181,7 +181,7 @@ export class HistorySync {
       this.#copyTimer = undefined
       if (this.#isCopying) return
       this.#isCopying = true
-      this.#copyAll()
+      this.#fetchMissingHistory()
         .catch(this.#parts.failed)
         .finally(() => {
           this.#isCopying = false
@@ -195,7 +195,7 @@ export class HistorySync {
    * former replicas still have the history. A range stays incomplete while a member is `away`, because that member may
    * hold the only copy.
    */
-  async #copyAll(): Promise<void> {
+  async #fetchMissingHistory(): Promise<void> {
     const { self, links, view, copies } = this.#parts
     for (const range of this.#fetchedFrom.keys())
       if (!copies.missingSince.has(range)) this.#fetchedFrom.delete(range)
@@ -203,7 +203,7 @@ export class HistorySync {
       const ranges = new Map([...copies.missingSince].filter(([range]) => !this.#wasFetchedFrom(node, range)))
       if (node === self || ranges.size === 0) continue
       const sources = [...ranges.keys()].map(range => this.#sourcesOf(range))
-      if (await this.#copyFrom(node, ranges)) for (const each of sources) each.add(node)
+      if (await this.#fetchHistoryFrom(node, ranges)) for (const each of sources) each.add(node)
     }
     const others = view().stores.filter(({ node, state }) => node !== self && state !== 'gone')
     const isFetched = (range: number): boolean =>
@@ -226,7 +226,7 @@ export class HistorySync {
   }
 
   /** Returns false if the fetch failed and must be retried. */
-  async #copyFrom(node: string, ranges: ReadonlyMap<number, number>): Promise<boolean> {
+  async #fetchHistoryFrom(node: string, ranges: ReadonlyMap<number, number>): Promise<boolean> {
     const { clock, link, copies, requestTurnEnd } = this.#parts
     const text = encodeRangeSet(ranges.keys())
     const since = Math.min(...ranges.values())

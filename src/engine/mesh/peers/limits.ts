@@ -20,11 +20,18 @@ interface LimitsMeshParts {
 }
 
 /** A LimitsMesh that must be notified of every view change. */
-export interface WatchedMesh extends LimitsMesh {
+export interface LimitsMeshAdapter extends LimitsMesh {
   viewChanged(view: MemberView): void
 }
 
-export function limitsMesh({ clock, self, view, rangeOf, nodeFor, link }: LimitsMeshParts): WatchedMesh {
+export function createLimitsMesh({
+  clock,
+  self,
+  view,
+  rangeOf,
+  nodeFor,
+  link,
+}: LimitsMeshParts): LimitsMeshAdapter {
   let reunitedAt = Number.NEGATIVE_INFINITY
   /** The start ID of each unreachable member. A member that returns with the same ID was partitioned, not restarted. */
   const away = new Map<string, string>()

@@ -16,12 +16,12 @@ import type { Clock, Timer } from '../../../ports/clock.ts'
 import type { WorkerChannel } from '../../../ports/worker-channel.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
 import type { LinkWorker } from '../../dispatch/forwarding-link.ts'
-import type { Results } from '../../requests/schedule.ts'
+import type { ScheduleResults } from '../../requests/schedule.ts'
 
 /** Receives the outcome of a call exactly once, and never synchronously. */
 export interface LinkResponder {
   /** Receives one result per scheduled task, or an empty list if all tasks were created. */
-  scheduled?(results: Results, copies: number): void
+  scheduled?(results: ScheduleResults, copies: number): void
   /** Receives the JSON response to `call`. */
   answered(json: string): void
   refused(error: CarillonError): void
@@ -46,7 +46,7 @@ interface LinkHost {
   failed(error: unknown): void
 }
 
-interface Pending {
+interface PendingLinkCall {
   readonly responder: LinkResponder
   /** The number of tasks in a batch, or 0 for any other call. */
   readonly count: number
@@ -54,7 +54,7 @@ interface Pending {
 }
 
 /** A frame of this size is sent without waiting for the end of the turn. */
-const FRAME_BYTES = 8 * 1024 * 1024
+const FLUSH_THRESHOLD_BYTES = 8 * 1024 * 1024
 
 export class PeerLink {
   readonly node: string
@@ -63,7 +63,7 @@ export class PeerLink {
   readonly #host: LinkHost
   readonly #worker: LinkWorker | undefined
   readonly #out = new ByteWriter(16 * 1024)
-  readonly #pending = new Map<number, Pending>()
+  readonly #pending = new Map<number, PendingLinkCall>()
   #pendingBytes = 0
   #nextCall = 1
   #round: number | undefined
@@ -167,7 +167,7 @@ export class PeerLink {
   }
 
   #afterWrite(): void {
-    if (this.#out.position >= FRAME_BYTES) this.#send()
+    if (this.#out.position >= FLUSH_THRESHOLD_BYTES) this.#send()
     this.#host.requestTurnEnd()
   }
 
@@ -177,7 +177,7 @@ export class PeerLink {
     this.#out.reset()
   }
 
-  #take(call: number): Pending | undefined {
+  #take(call: number): PendingLinkCall | undefined {
     const pending = this.#pending.get(call)
     if (pending === undefined) return undefined
     this.#pending.delete(call)
@@ -247,7 +247,7 @@ export class PeerLink {
   }
 }
 
-const ALL_CREATED: Results = Object.freeze([])
+const ALL_CREATED: ScheduleResults = Object.freeze([])
 
 /** Validates a response, because it is relayed unchanged and must not break the client's parser. */
 function validateResponse(text: string): void {

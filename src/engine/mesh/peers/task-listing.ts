@@ -47,7 +47,7 @@ interface NodePage {
   readonly bytes: number
 }
 
-const LIMIT_MAX = 1000
+const PAGE_SIZE_MAX = 1000
 /** A page is returned early when it reaches this size. */
 const PAGE_BYTES = 8 * 1024 * 1024
 /** A page that has made progress waits at most this long for an unavailable range. */
@@ -65,7 +65,7 @@ export class MeshTaskListing {
   async page(filter: TaskFilter, after: string | undefined, limit: number): Promise<CallResponses['tasks']> {
     const { clock, ranges } = this.#parts
     const { callDeadlineMs } = this.#options
-    const max = Math.min(Math.max(1, limit), LIMIT_MAX)
+    const max = Math.min(Math.max(1, limit), PAGE_SIZE_MAX)
     const from = after === undefined ? startOf(0) : normalizePosition(parseTaskCursor(after))
     const beganAt = clock.monotonic()
     const pagesByNode = new Map<string, NodePage>()
@@ -75,9 +75,9 @@ export class MeshTaskListing {
     let failures = 0
     while (position.range < ranges) {
       if (tasks.length >= max) return { tasks, after: cursor(position) }
-      const nodePage = [...pagesByNode.values()].find(each => covers(each, position))
+      const nodePage = [...pagesByNode.values()].find(each => pageCoversPosition(each, position))
       if (nodePage !== undefined) {
-        position = this.#take(nodePage, position, max, tasks)
+        position = this.#appendRangeTasks(nodePage, position, max, tasks)
         failures = 0
         continue
       }
@@ -92,7 +92,7 @@ export class MeshTaskListing {
       if (!(answer instanceof CarillonError)) {
         pagesByNode.set(node as string, answer)
         bytes += answer.bytes
-        if (covers(answer, position)) continue
+        if (pageCoversPosition(answer, position)) continue
       }
       const waited = clock.monotonic() - beganAt
       if (position !== from && waited >= PARTIAL_PAGE_AFTER_MS) return { tasks, after: cursor(position) }
@@ -110,7 +110,7 @@ export class MeshTaskListing {
   }
 
   /** Appends the page's tasks from the current range, and returns the next position. */
-  #take(nodePage: NodePage, position: RecordKey, max: number, tasks: TaskView[]): RecordKey {
+  #appendRangeTasks(nodePage: NodePage, position: RecordKey, max: number, tasks: TaskView[]): RecordKey {
     const { range } = position
     for (const task of nodePage.tasks) {
       if (this.#parts.rangeOf(task.id) !== range || task.id <= position.id) continue
@@ -175,7 +175,7 @@ function parsePageEnd(after: string): RecordKey {
   }
 }
 
-function covers({ ranges, from, to }: NodePage, position: RecordKey): boolean {
+function pageCoversPosition({ ranges, from, to }: NodePage, position: RecordKey): boolean {
   if (!ranges.has(position.range) || isBefore(position, from)) return false
   return to === undefined || isBefore(position, to)
 }

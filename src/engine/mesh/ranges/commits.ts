@@ -11,7 +11,7 @@ import type { ProposalOutcome } from '../../../model/task/record.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { AckLevel } from '../../../protocols/replication/acknowledgements.ts'
 import type { Replication } from '../../../protocols/replication/replication.ts'
-import { type CommitLog, type Committed, LogPosition, notCommitted } from '../../runs/commit-log.ts'
+import { type CommitCallback, type CommitLog, LogPosition, notCommittedError } from '../../runs/commit-log.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import type { OwnedTask } from '../../runs/ownership.ts'
 import { notYetWrittenError } from '../../store/journal.ts'
@@ -90,20 +90,20 @@ export class Commits implements CommitLog {
     return position
   }
 
-  committed(position: LogPosition, done: Committed): void {
+  committed(position: LogPosition, done: CommitCallback): void {
     const { store, copies } = this.#parts
     store.journal.endLazyWait()
     if (position.dots.size + position.strict.size === 0) store.afterSync(error => done(error, 0))
-    else this.#committed(position, copies(), done)
+    else this.#waitForQuorum(position, copies(), done)
   }
 
-  #committed(position: LogPosition, wanted: AckLevel, done: Committed): void {
+  #waitForQuorum(position: LogPosition, wanted: AckLevel, done: CommitCallback): void {
     this.#wait(this.#quorumWaits, position, wanted, this.#options.patienceMs, (inTime, copies, fate) => {
       const { writesBlockedBy: writesWait } = this.#parts.store
       if (inTime) done(undefined, copies)
-      else if (fate !== undefined) done(notCommitted(fate), 0)
-      else if (wanted === 'up' && writesWait === undefined) this.#committed(position, 'any', done)
-      else done(writesWait === undefined ? notDurable(copies) : notYetWrittenError(writesWait), copies)
+      else if (fate !== undefined) done(notCommittedError(fate), 0)
+      else if (wanted === 'up' && writesWait === undefined) this.#waitForQuorum(position, 'any', done)
+      else done(writesWait === undefined ? notDurableError(copies) : notYetWrittenError(writesWait), copies)
     })
   }
 
@@ -196,7 +196,7 @@ export class Commits implements CommitLog {
   }
 }
 
-function notDurable(copies: number): CarillonError {
+function notDurableError(copies: number): CarillonError {
   return new CarillonError(
     'NOT_DURABLE',
     `Too few replicas (${copies}) confirmed the write in time, so the change may be lost. Retry with the same id or key.`,

@@ -9,13 +9,13 @@ import type { ScheduleCalls } from '../../requests/schedule.ts'
 import type { CommitLog, LogPosition } from '../../runs/commit-log.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import type { OwnedTask } from '../../runs/ownership.ts'
-import type { Receipts } from '../../runs/strict/receipts.ts'
+import type { DeliveryReceipts } from '../../runs/strict/receipts.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 
 export function followUpHost(
   store: TaskStore<LiveRun>,
   scheduleCalls: ScheduleCalls,
-  receipts: Pick<Receipts, 'verify'>,
+  receipts: Pick<DeliveryReceipts, 'verify'>,
   committed: CommitLog['committed'],
   ownsTask: (task: OwnedTask) => boolean,
 ): FollowUpHost {

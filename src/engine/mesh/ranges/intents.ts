@@ -10,16 +10,16 @@
 
 import { ByteReader } from '../../../lib/bytes.ts'
 import { compress, decompress } from '../../../lib/compression.ts'
-import { keyPart, type StagedItem, stagedBytes } from '../../../model/task/staged.ts'
-import type { Marks } from '../../../protocols/consensus/epochs.ts'
+import { type StagedItem, stagedBytes, toSortableKeyPart } from '../../../model/task/staged.ts'
+import type { CommitWatermarks } from '../../../protocols/consensus/epochs.ts'
 import { type ChangeBatch, changesOf } from '../../../protocols/replication/change-batch.ts'
 import type { RangeReplica } from '../../../protocols/replication/range/range-replica.ts'
 import { VersionVector } from '../../../protocols/replication/version-vector.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
-import { loadStaged, stage, staged, unstage } from '../../store/staged-records.ts'
+import { findStagedItems, loadStaged, removeStagedItem, writeStagedItem } from '../../store/staged-records.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 
-export type Changes = Pick<ChangeBatch, 'actor' | 'n' | 'count' | 'bytes'>
+export type ProposedChanges = Pick<ChangeBatch, 'actor' | 'n' | 'count' | 'bytes'>
 
 interface Intent extends StagedItem<LiveRecord> {
   readonly epoch: number
@@ -32,36 +32,45 @@ interface Intent extends StagedItem<LiveRecord> {
 /** A proposal is replicated in batches of about this size. */
 const BATCH_BYTES = 48 * 1024
 /** Stored proposals larger than this are compressed. They compress well, and are read only after a change of owner. */
-const PLAIN_BYTES_MAX = 8 * 1024
+const UNCOMPRESSED_BYTES_MAX = 8 * 1024
 /** The key suffix that marks a stored proposal as compressed. */
-const COMPRESSED = 'br'
+const COMPRESSED_KEY_SUFFIX = 'br'
 
-export class Intents {
+export class IntentStore {
   readonly #store: TaskStore<LiveRun>
   /** The ranges whose stored proposals have been loaded into memory. */
-  readonly #loaded = new Set<number>()
+  readonly #loadedRanges = new Set<number>()
   /** Ranges that wait for a read of the index. */
-  readonly #reading = new Set<number>()
+  readonly #rangesBeingLoaded = new Set<number>()
 
   constructor(store: TaskStore<LiveRun>) {
     this.#store = store
   }
 
   /** Stores a proposal and returns the records that hold it. `now` is in epoch ms. */
-  write(range: number, epoch: number, { actor, n, count, bytes }: Changes, now: number): LiveRecord[] {
-    const key = `${epoch}-${this.#store.actors.nameOf(actor)}-${keyPart(n)}-${count}`
+  write(
+    range: number,
+    epoch: number,
+    { actor, n, count, bytes }: ProposedChanges,
+    now: number,
+  ): LiveRecord[] {
+    const key = `${epoch}-${this.#store.actors.nameOf(actor)}-${toSortableKeyPart(n)}-${count}`
     const item =
-      bytes.length > PLAIN_BYTES_MAX
-        ? { key: `${key}-${COMPRESSED}`, bytes: compress(bytes) }
+      bytes.length > UNCOMPRESSED_BYTES_MAX
+        ? { key: `${key}-${COMPRESSED_KEY_SUFFIX}`, bytes: compress(bytes) }
         : { key, bytes }
-    return stage(this.#store, range, { kind: 'intent', ...item }, now)
+    return writeStagedItem(this.#store, range, { kind: 'intent', ...item }, now)
   }
 
   /**
    * Applies committed changes as if another replica had sent them. Their records must be in memory. `declaredCauses`
    * covers the causal dependencies that the actor's earlier changes already listed.
    */
-  publish(replica: RangeReplica, { actor, n, bytes }: Changes, declaredCauses = VersionVector.EMPTY): void {
+  publish(
+    replica: RangeReplica,
+    { actor, n, bytes }: ProposedChanges,
+    declaredCauses = VersionVector.EMPTY,
+  ): void {
     const reader = new ByteReader(bytes)
     const { applied } = replica
     let after = [...applied.contiguousDots()].filter(
@@ -85,12 +94,12 @@ export class Intents {
    * Applies the stored proposals that Raft committed under earlier owners. `marks` holds each writer's last committed
    * sequence number. Returns true once the replica has applied everything up to those numbers.
    */
-  catchUp(replica: RangeReplica, marks: Marks): boolean {
+  catchUp(replica: RangeReplica, marks: CommitWatermarks): boolean {
     const { range } = replica
-    if (this.#reading.has(range)) return false
-    if (!replica.hasData) this.#loaded.add(range)
-    if (!this.#loaded.has(range)) {
-      this.#afterRead(range, loadStaged(this.#store, range), () => this.#loaded.add(range))
+    if (this.#rangesBeingLoaded.has(range)) return false
+    if (!replica.hasData) this.#loadedRanges.add(range)
+    if (!this.#loadedRanges.has(range)) {
+      this.#afterRead(range, loadStaged(this.#store, range), () => this.#loadedRanges.add(range))
       return false
     }
     const lacking = this.#laggingActors(replica, marks)
@@ -105,7 +114,7 @@ export class Intents {
     const publish = (): void => {
       if (this.#nextCommitted(replica, marks)?.key !== intent.key) return
       this.publish(replica, changes)
-      unstage(this.#store, intent.parts)
+      removeStagedItem(this.#store, intent.parts)
     }
     const loading = mesh.loadIn(range, ids)
     if (loading === undefined) publish()
@@ -118,23 +127,24 @@ export class Intents {
    * others can never commit.
    */
   dropBefore(range: number, epoch: number): void {
-    for (const intent of this.#all(range)) if (intent.epoch < epoch) unstage(this.#store, intent.parts)
+    for (const intent of this.#intentsOf(range))
+      if (intent.epoch < epoch) removeStagedItem(this.#store, intent.parts)
   }
 
   /** Returns the highest ownership term (epoch) among the range's stored proposals, or 0 if there are none. */
   latestEpoch(range: number): number {
-    return Math.max(0, ...this.#all(range).map(({ epoch }) => epoch))
+    return Math.max(0, ...this.#intentsOf(range).map(({ epoch }) => epoch))
   }
 
   /** Returns the names of the writers with committed changes that this replica has not applied yet. */
-  #laggingActors({ applied }: RangeReplica, marks: Marks): string[] {
+  #laggingActors({ applied }: RangeReplica, marks: CommitWatermarks): string[] {
     const have = new Map(
       applied.actors.map(actor => [this.#store.actors.nameOf(actor), applied.contiguousOf(actor)]),
     )
     return [...marks].flatMap(([name, n]) => ((have.get(name) ?? 0) < n ? name : []))
   }
 
-  #nextCommitted(replica: RangeReplica, marks: Marks): Intent | undefined {
+  #nextCommitted(replica: RangeReplica, marks: CommitWatermarks): Intent | undefined {
     const [name, ...others] = this.#laggingActors(replica, marks)
     // Apply a stored proposal only when all other writers are caught up, because it may depend on their changes. Also
     // wait for an incoming range copy, which may already include the proposal's changes and may have dropped their
@@ -148,14 +158,14 @@ export class Intents {
       return undefined
     const next = replica.applied.of(this.#actorNamed(name)) + 1
     const mark = marks.get(name) as number
-    return this.#all(replica.range).find(
+    return this.#intentsOf(replica.range).find(
       ({ actorName, n, count, isComplete }) =>
         isComplete && actorName === name && n <= next && next < n + count && n + count - 1 <= mark,
     )
   }
 
-  #all(range: number): Intent[] {
-    return staged(this.#store, range, 'intent').map(item => {
+  #intentsOf(range: number): Intent[] {
+    return findStagedItems(this.#store, range, 'intent').map(item => {
       const [epoch, actorName = '', n, count, encoding] = item.key.split('-')
       return {
         ...item,
@@ -163,7 +173,7 @@ export class Intents {
         actorName,
         n: Number(n),
         count: Number(count),
-        isCompressed: encoding === COMPRESSED,
+        isCompressed: encoding === COMPRESSED_KEY_SUFFIX,
       }
     })
   }
@@ -173,9 +183,9 @@ export class Intents {
   }
 
   #afterRead(range: number, reading: Promise<void>, done: () => void): void {
-    this.#reading.add(range)
+    this.#rangesBeingLoaded.add(range)
     this.#store.mesh.afterRead(reading, () => {
-      this.#reading.delete(range)
+      this.#rangesBeingLoaded.delete(range)
       done()
     })
   }

@@ -9,7 +9,7 @@ import { TaskRecord } from '../../../model/task/record.ts'
 import { type Actors, epochOf, START_PREFIX_BYTES } from '../../../model/task/versions.ts'
 import { OWNED_RANGES_MAX, type OwnedRanges } from '../../../model/wire/frame.ts'
 import type { Clock } from '../../../ports/clock.ts'
-import type { StrictRanges } from '../../../protocols/consensus/strict-ranges.ts'
+import type { EpochHolder } from '../../../protocols/consensus/strict-ranges.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
 import type { Replication } from '../../../protocols/replication/replication.ts'
 import type { OwnedTask, Ownership } from '../../runs/ownership.ts'
@@ -25,7 +25,7 @@ export interface OwnersParts {
   /** Returns undefined until this node has joined a mesh. */
   readonly replication: () => Replication | undefined
   /** Returns undefined until this node has joined a mesh. */
-  readonly strict: () => StrictRanges | undefined
+  readonly strict: () => EpochHolder | undefined
   readonly nodeOf: (store: string) => string | undefined
   readonly detectClockJump: () => void
   /**
@@ -48,28 +48,28 @@ export interface OwnershipChanges {
  * After this process resumes from a suspension, how long it allows for learning whether another node took over its
  * ranges.
  */
-const DOUBT_MS = 5000
+const OWNER_UNKNOWN_TIMEOUT_MS = 5000
 
 /** Time for this node to detect a partition that has just begun, ms. */
-const DETECTION_MS = 30_000
+const PARTITION_DETECTION_MS = 30_000
 
 export class Owners implements Ownership {
   readonly isShared = true
   readonly #parts: OwnersParts
   /** How long after acquiring a range this node waits for an attempt that an unknown process started. */
-  readonly #orphanMs: number
+  readonly #orphanedAttemptTimeoutMs: number
   /** When each range was acquired, in monotonic ms, or NaN if this node does not own it. */
   readonly #ownedSince: Float64Array
   /** Ranges that were acquired or released in this turn. */
   readonly #changed = new Set<number>()
   readonly #notOwnerErrors = new Map<string | undefined, CarillonError>()
-  #isWaking = false
+  #isHandlingSuspension = false
   /** For each range released after a suspension, the deadline for learning its owner, in monotonic ms. */
-  readonly #doubtUntil = new Map<number, number>()
+  readonly #ownerUnknownUntil = new Map<number, number>()
 
   constructor(parts: OwnersParts, orphanMs: number) {
     this.#parts = parts
-    this.#orphanMs = orphanMs
+    this.#orphanedAttemptTimeoutMs = orphanMs
     this.#ownedSince = new Float64Array(parts.ranges).fill(Number.NaN)
   }
 
@@ -92,25 +92,26 @@ export class Owners implements Ownership {
   }
 
   isInDoubt(range: number): boolean {
-    if (this.#doubtUntil.size === 0) return false
-    const until = this.#doubtUntil.get(range)
+    if (this.#ownerUnknownUntil.size === 0) return false
+    const until = this.#ownerUnknownUntil.get(range)
     if (until === undefined) return false
     if (!this.owns(range) && this.#parts.clock.monotonic() < until) return true
-    this.#doubtUntil.delete(range)
+    this.#ownerUnknownUntil.delete(range)
     return false
   }
 
   acquire(range: number): void {
-    if (!this.owns(range)) this.#set(range, this.#parts.clock.monotonic())
+    if (!this.owns(range)) this.#setOwnedSince(range, this.#parts.clock.monotonic())
   }
 
   release(range: number): void {
     if (!this.owns(range)) return
-    this.#set(range, Number.NaN)
-    if (this.#isWaking) this.#doubtUntil.set(range, this.#parts.clock.monotonic() + DOUBT_MS)
+    this.#setOwnedSince(range, Number.NaN)
+    if (this.#isHandlingSuspension)
+      this.#ownerUnknownUntil.set(range, this.#parts.clock.monotonic() + OWNER_UNKNOWN_TIMEOUT_MS)
   }
 
-  #set(range: number, since: number): void {
+  #setOwnedSince(range: number, since: number): void {
     this.#ownedSince[range] = since
     this.#changed.add(range)
     this.#parts.changed(range, this.owns(range))
@@ -155,14 +156,15 @@ export class Owners implements Ownership {
       )
     }
     const owner = known.owner(range)
-    return this.#notOwner(owner === self ? undefined : owner)
+    return this.#notOwnerError(owner === self ? undefined : owner)
   }
 
   rejectionOf(task: OwnedTask): CarillonError | undefined {
     const refusal = this.rejection(task.range)
     if (refusal !== undefined || !isStrict(task.definition.policy)) return refusal
     return (
-      this.#parts.strict()?.refusal(task.range) ?? (isOutdated(task) ? this.#notOwner(undefined) : undefined)
+      this.#parts.strict()?.refusal(task.range) ??
+      (isOutdated(task) ? this.#notOwnerError(undefined) : undefined)
     )
   }
 
@@ -195,7 +197,7 @@ export class Owners implements Ownership {
   }
 
   /** Caches one error per owner, because a bulk call may need thousands and stack traces are expensive. */
-  #notOwner(owner: string | undefined): CarillonError {
+  #notOwnerError(owner: string | undefined): CarillonError {
     let error = this.#notOwnerErrors.get(owner)
     if (error === undefined) {
       const node = owner === undefined ? undefined : this.#parts.nodeOf(owner)
@@ -229,7 +231,7 @@ export class Owners implements Ownership {
     if (!contact.canDiverge) return false
     const replica = replication()?.replica(range)
     if (replica === undefined || replica.unsure || replica.lists.open.length > 0) return true
-    return ageMs < DETECTION_MS || contact.mayBePartitioned
+    return ageMs < PARTITION_DETECTION_MS || contact.mayBePartitioned
   }
 
   generationMin(range: number): number {
@@ -241,14 +243,14 @@ export class Owners implements Ownership {
     // Check whether the process that started the attempt is alive. A negative `actor` means that the process is
     // unknown, because the record was copied before the start was journaled.
     const known = actor < 0 ? undefined : endedStarts.isLive(actors.nameOf(actor))
-    return known ?? clock.monotonic() - (this.#ownedSince[range] as number) < this.#orphanMs
+    return known ?? clock.monotonic() - (this.#ownedSince[range] as number) < this.#orphanedAttemptTimeoutMs
   }
 
   detectSuspension(): void {
     this.#parts.detectClockJump()
-    this.#isWaking = true
+    this.#isHandlingSuspension = true
     this.#parts.replication()?.detectSuspension()
-    this.#isWaking = false
+    this.#isHandlingSuspension = false
   }
 }
 

@@ -13,16 +13,16 @@
 
 import { EarliestTimer } from '../../../lib/earliest-timer.ts'
 import type { Clock } from '../../../ports/clock.ts'
-import type { Marks } from '../../../protocols/consensus/epochs.ts'
-import type { StrictRanges, Tenures } from '../../../protocols/consensus/strict-ranges.ts'
+import type { CommitWatermarks } from '../../../protocols/consensus/epochs.ts'
+import type { EpochHolder, EpochLifecycle } from '../../../protocols/consensus/strict-ranges.ts'
 import type { Replication } from '../../../protocols/replication/replication.ts'
 import { VersionVector } from '../../../protocols/replication/version-vector.ts'
 import type { CommitLog } from '../../runs/commit-log.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import { Proposal, type RangeDrafts } from '../../store/drafts.ts'
-import { unstage } from '../../store/staged-records.ts'
+import { removeStagedItem } from '../../store/staged-records.ts'
 import type { TaskStore } from '../../store/task-store.ts'
-import { type Changes, Intents } from './intents.ts'
+import { IntentStore, type ProposedChanges } from './intents.ts'
 
 /**
  * The engine callbacks for the start and end of a tenure, which is the period in which Raft recognizes this node as a
@@ -41,7 +41,7 @@ interface ProposalsParts {
   readonly store: TaskStore<LiveRun>
   readonly replication: Pick<Replication, 'replica' | 'writerOf'>
   readonly commits: CommitLog
-  readonly strict: () => StrictRanges
+  readonly strict: () => EpochHolder
   readonly host: TenureHost
   /** Whether any member runs an older release that cannot apply a previous owner's stored proposals. */
   readonly hasOlderMember: () => boolean
@@ -60,10 +60,10 @@ interface OpenTenure {
   isStalled: boolean
 }
 
-export class Proposals implements Tenures {
+export class Proposals implements EpochLifecycle {
   readonly #parts: ProposalsParts
   readonly #stallTimeoutMs: number
-  readonly #intents: Intents
+  readonly #intents: IntentStore
   readonly #tenures = new Map<number, OpenTenure>()
   /**
    * The writer IDs that this process uses for Raft-committed changes. All ranges use them in the same order, which
@@ -72,27 +72,27 @@ export class Proposals implements Tenures {
   readonly #actors: number[] = []
   /** For each range, the index of its latest actor and the number of that actor's next change. */
   readonly #actorByRange = new Map<number, { readonly index: number; nextN: number }>()
-  readonly #committed = new Set<OpenTenure>()
+  readonly #tenuresToPublish = new Set<OpenTenure>()
   /** The ranges to check for stored proposals that other owners left behind. */
-  readonly #toSweep = new Set<number>()
+  readonly #rangesToSweep = new Set<number>()
   /**
    * For each range, how far Raft had committed when this node lost ownership. The next owner normally applies those
    * changes, but an older release cannot, so this node does it during an upgrade.
    */
-  readonly #forOlderOwner = new Map<number, Marks>()
+  readonly #commitsToApplyForLegacyOwner = new Map<number, CommitWatermarks>()
   readonly #timer: EarliestTimer
 
   /** `stallTimeoutMs` is how long a proposal may wait before its range counts as stalled. */
   constructor(parts: ProposalsParts, stallTimeoutMs: number) {
     this.#parts = parts
     this.#stallTimeoutMs = stallTimeoutMs
-    this.#intents = new Intents(parts.store)
-    this.#timer = new EarliestTimer(parts.clock, () => this.#findStalled())
+    this.#intents = new IntentStore(parts.store)
+    this.#timer = new EarliestTimer(parts.clock, () => this.#markStalledRanges())
   }
 
   /** Whether any proposal is still waiting to be published or discarded. */
   get isBusy(): boolean {
-    if (this.#forOlderOwner.size > 0 || this.#parts.store.mesh.drafts.hasFailures) return true
+    if (this.#commitsToApplyForLegacyOwner.size > 0 || this.#parts.store.mesh.drafts.hasFailures) return true
     return [...this.#tenures.values()].some(({ drafts }) => drafts.hasPending)
   }
 
@@ -100,7 +100,7 @@ export class Proposals implements Tenures {
     return this.#tenures.get(range)?.isStalled === true
   }
 
-  begin(range: number, epoch: number, marks: Marks): boolean {
+  begin(range: number, epoch: number, marks: CommitWatermarks): boolean {
     const { store, replication, host } = this.#parts
     const replica = replication.writerOf(range)
     if (!host.hasStarted || !this.#intents.catchUp(replica, marks)) return false
@@ -113,7 +113,7 @@ export class Proposals implements Tenures {
       stallsAt: Number.POSITIVE_INFINITY,
       isStalled: false,
     })
-    this.#toSweep.add(range)
+    this.#rangesToSweep.add(range)
     host.served(range)
     return true
   }
@@ -138,13 +138,13 @@ export class Proposals implements Tenures {
     store.mesh.drafts.close(tenure.drafts)
     // Delete the proposals that were never submitted to Raft, because they can no longer commit.
     for (const [{ isSubmitted }, parts] of tenure.intents)
-      if (!isSubmitted) tenure.drafts.after(() => this.#dropVoid(range, parts))
+      if (!isSubmitted) tenure.drafts.after(() => this.#dropUnsubmittedProposal(range, parts))
     host.tenureEnded(range)
   }
 
-  #dropVoid(range: number, parts: readonly LiveRecord[]): void {
+  #dropUnsubmittedProposal(range: number, parts: readonly LiveRecord[]): void {
     const { store, replication } = this.#parts
-    if (replication.replica(range)?.acceptsOutcomes === true) unstage(store, parts)
+    if (replication.replica(range)?.acceptsOutcomes === true) removeStagedItem(store, parts)
   }
 
   /**
@@ -152,28 +152,28 @@ export class Proposals implements Tenures {
    * behind.
    */
   noticeStaged(range: number): void {
-    if (this.#tenures.has(range)) this.#toSweep.add(range)
+    if (this.#tenures.has(range)) this.#rangesToSweep.add(range)
   }
 
   /** Publishes committed proposals. Runs first at the end of a turn, so that the later steps see the result. */
   settle(): void {
     const { store, replication, hasOlderMember } = this.#parts
-    for (const tenure of this.#committed) {
-      this.#committed.delete(tenure)
+    for (const tenure of this.#tenuresToPublish) {
+      this.#tenuresToPublish.delete(tenure)
       this.#publish(tenure)
     }
-    for (const [range, marks] of this.#forOlderOwner) {
+    for (const [range, marks] of this.#commitsToApplyForLegacyOwner) {
       const replica = replication.replica(range)
       if (replica?.hasData !== true || !hasOlderMember() || this.#intents.catchUp(replica, marks))
-        this.#forOlderOwner.delete(range)
+        this.#commitsToApplyForLegacyOwner.delete(range)
     }
     store.mesh.drafts.reportFailures()
   }
 
   /** Proposes the changes of this turn. Runs last at the end of a turn. */
   flush(): void {
-    for (const range of this.#toSweep) this.#sweep(range)
-    const { touched } = this.#parts.store.mesh.drafts
+    for (const range of this.#rangesToSweep) this.#sweep(range)
+    const { rangesWithWork: touched } = this.#parts.store.mesh.drafts
     if (touched.size === 0) return
     const all = [...touched]
     touched.clear()
@@ -185,7 +185,7 @@ export class Proposals implements Tenures {
   }
 
   #sweep(range: number): void {
-    this.#toSweep.delete(range)
+    this.#rangesToSweep.delete(range)
     const tenure = this.#tenures.get(range)
     if (tenure === undefined) return
     this.#intents.dropBefore(range, tenure.drafts.epoch)
@@ -194,11 +194,11 @@ export class Proposals implements Tenures {
 
   #propose(tenure: OpenTenure): void {
     const { drafts } = tenure
-    const { range, epoch, current: proposal, sealed } = drafts
+    const { range, epoch, current: proposal, sealedProposals: sealed } = drafts
     const last = sealed.at(-1)
     if (proposal.count === 0) {
       const waiters = proposal.waiters.splice(0)
-      if (waiters.length > 0) this.#parts.store.mesh.drafts.touch(drafts)
+      if (waiters.length > 0) this.#parts.store.mesh.drafts.markHasWork(drafts)
       for (const waiter of waiters)
         if (last === undefined) waiter.done('committed')
         else last.waiters.push(waiter)
@@ -207,7 +207,7 @@ export class Proposals implements Tenures {
     // Wait while the previous proposal is still replicating. Changes accumulate meanwhile, so batches grow with the
     // load.
     if (last?.isSubmitted === false) return
-    if (last === undefined) this.#expectProgress(tenure)
+    if (last === undefined) this.#resetStallTimer(tenure)
     drafts.current = new Proposal(drafts.nextN)
     sealed.push(proposal)
     ;(this.#actorByRange.get(range) as { nextN: number }).nextN = drafts.nextN
@@ -234,24 +234,27 @@ export class Proposals implements Tenures {
       ])
       const committed = (): void => {
         tenure.committedBelow = Math.max(tenure.committedBelow, below)
-        this.#committed.add(tenure)
+        this.#tenuresToPublish.add(tenure)
       }
       proposal.isSubmitted = true
       strict().commit({ range, epoch, marks, committed })
-      store.mesh.drafts.touch(drafts)
+      store.mesh.drafts.markHasWork(drafts)
     })
   }
 
   #publish(tenure: OpenTenure): void {
     const { store, replication, strict, host } = this.#parts
     const { drafts, committedBelow } = tenure
-    const { range, sealed, writer } = drafts
+    const { range, sealedProposals: sealed, writer } = drafts
     if (!drafts.isOpen) {
-      this.#forOlderOwner.set(range, new Map([[store.actors.nameOf(writer.actor), committedBelow - 1]]))
+      this.#commitsToApplyForLegacyOwner.set(
+        range,
+        new Map([[store.actors.nameOf(writer.actor), committedBelow - 1]]),
+      )
       return
     }
     const replica = replication.writerOf(range)
-    while (drafts.isOpen && drafts.pendingFrom < committedBelow) {
+    while (drafts.isOpen && drafts.firstPendingChange < committedBelow) {
       const proposal = sealed[0] as Proposal
       const changes = changesIn(drafts, proposal)
       // If the changes are already applied, a later owner must have applied them. This node's ownership is then
@@ -262,16 +265,16 @@ export class Proposals implements Tenures {
       tenure.declaredCauses = replica.applied
       sealed.shift()
       store.mesh.drafts.forgetRequests(proposal)
-      unstage(store, tenure.intents.get(proposal) ?? [])
+      removeStagedItem(store, tenure.intents.get(proposal) ?? [])
       tenure.intents.delete(proposal)
-      this.#expectProgress(tenure)
+      this.#resetStallTimer(tenure)
       if (tenure.isStalled) host.served(range)
       tenure.isStalled = false
       for (const { done } of proposal.waiters) done('committed')
     }
   }
 
-  #expectProgress(tenure: OpenTenure): void {
+  #resetStallTimer(tenure: OpenTenure): void {
     tenure.stallsAt = this.#parts.clock.monotonic() + this.#stallTimeoutMs
     this.#timer.fireBy(tenure.stallsAt)
   }
@@ -280,17 +283,17 @@ export class Proposals implements Tenures {
    * Marks ranges whose proposals are overdue as stalled, and releases the callers that cannot wait. The proposals stay
    * pending, because Raft may have accepted them.
    */
-  #findStalled(): void {
+  #markStalledRanges(): void {
     const now = this.#parts.clock.monotonic()
     for (const tenure of this.#tenures.values()) {
-      const { sealed, current } = tenure.drafts
+      const { sealedProposals: sealed, current } = tenure.drafts
       if (sealed.length === 0) continue
       if (tenure.stallsAt > now) {
         this.#timer.fireBy(tenure.stallsAt)
         continue
       }
       tenure.isStalled = true
-      this.#expectProgress(tenure)
+      this.#resetStallTimer(tenure)
       for (const proposal of [...sealed, current]) {
         const { waiters } = proposal
         proposal.waiters = waiters.filter(({ isImpatient }) => !isImpatient)
@@ -300,6 +303,6 @@ export class Proposals implements Tenures {
   }
 }
 
-function changesIn({ writer }: RangeDrafts<LiveRun>, { n, count, out }: Proposal): Changes {
+function changesIn({ writer }: RangeDrafts<LiveRun>, { n, count, out }: Proposal): ProposedChanges {
   return { actor: writer.actor, n, count, bytes: out.view() }
 }

@@ -14,9 +14,9 @@ import type { ReplicationView } from '../../../protocols/replication/replica-hos
  * How long this node may execute calls without hearing from any member, in failure-detector intervals. Peers need at
  * least three intervals to declare it unreachable. A lower value would delay calls after a single lost ping.
  */
-const LEASE_PROBES = 2.5
+const LEASE_PROBE_INTERVALS = 2.5
 /** Time for a returning member to announce the replica sets that it formed during a partition, ms. */
-const REJOIN_MS = 60_000
+const REJOIN_GRACE_MS = 60_000
 
 interface QuorumContactOptions {
   /** The probe interval of the failure detector. */
@@ -36,7 +36,7 @@ export class QuorumContact {
   /** When the last frame from any member arrived, in monotonic ms. */
   #receivedAt: number
   #viewChangedAt = 0
-  #rejoinsUntil = 0
+  #rejoinGraceEndsAt = 0
 
   constructor(clock: Pick<Clock, 'monotonic' | 'now'>, options: QuorumContactOptions) {
     this.#clock = clock
@@ -45,7 +45,7 @@ export class QuorumContact {
   }
 
   viewChanged(view: ReplicationView, memberNodes: Iterable<string>, replicas: number): void {
-    if (this.#missesOtherSide()) this.#rejoinsUntil = this.#clock.monotonic() + REJOIN_MS
+    if (this.#mayHaveUnreachableQuorum()) this.#rejoinGraceEndsAt = this.#clock.monotonic() + REJOIN_GRACE_MS
     this.#view = view
     this.#replicas = replicas
     this.#viewChangedAt = this.#clock.monotonic()
@@ -63,22 +63,22 @@ export class QuorumContact {
   get hasWriteQuorum(): boolean {
     if (!this.#needsPeers) return true
     const silenceMs = this.#clock.monotonic() - this.#receivedAt
-    return this.#hasLiveQuorum && silenceMs < LEASE_PROBES * this.#options.probeMs
+    return this.#hasLiveQuorum && silenceMs < LEASE_PROBE_INTERVALS * this.#options.probeMs
   }
 
   /** Whether a member is unreachable or may have just returned. Such a member may hold tasks of any range. */
   get mayBePartitioned(): boolean {
     const view = this.#view
-    if (view === undefined || this.#clock.monotonic() - this.#viewChangedAt < REJOIN_MS) return true
+    if (view === undefined || this.#clock.monotonic() - this.#viewChangedAt < REJOIN_GRACE_MS) return true
     return this.#unreachableCount(view) > 0
   }
 
   /** Whether unreachable or recently returned members may have formed replica sets that this node does not know. */
   get mayHaveSecondQuorum(): boolean {
-    return this.#missesOtherSide() || this.#clock.monotonic() < this.#rejoinsUntil
+    return this.#mayHaveUnreachableQuorum() || this.#clock.monotonic() < this.#rejoinGraceEndsAt
   }
 
-  #missesOtherSide(): boolean {
+  #mayHaveUnreachableQuorum(): boolean {
     const view = this.#view
     if (view === undefined || !this.canDiverge) return false
     // With more members than replicas, even one unreachable member may hold unknown changes. It may have been a

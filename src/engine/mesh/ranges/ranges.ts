@@ -14,7 +14,7 @@ import type { Network } from '../../../ports/network.ts'
 import type { Random } from '../../../ports/random.ts'
 import { EpochService, type EpochServiceOptions } from '../../../protocols/consensus/epoch-client.ts'
 import { firstVotersOf, type GroupMember } from '../../../protocols/consensus/group.ts'
-import { StrictRanges } from '../../../protocols/consensus/strict-ranges.ts'
+import { EpochHolder } from '../../../protocols/consensus/strict-ranges.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
 import { defaultAckLevel } from '../../../protocols/replication/acknowledgements.ts'
 import { CatchUp } from '../../../protocols/replication/catch-up.ts'
@@ -77,7 +77,7 @@ interface RangesParts {
 
 const SWEEP_MS = 1000
 /** How long a closing node waits for its last strict commits, ms. */
-const LAST_COMMIT_MS = 2000
+const SHUTDOWN_COMMIT_TIMEOUT_MS = 2000
 
 export class Ranges {
   readonly owners: Owners
@@ -86,13 +86,13 @@ export class Ranges {
   readonly #options: RangesOptions
   readonly #parts: RangesParts
   readonly #started: OpenedStore
-  readonly #gone: GoneSince
+  readonly #goneSince: GoneSince
   readonly #incarnations: IncarnationTracker
   #replication: Replication | undefined
   readonly #catchUp = new CatchUp()
   #commits: Commits | undefined
   #epochs: EpochService | undefined
-  #strict: StrictRanges | undefined
+  #strict: EpochHolder | undefined
   #proposals: Proposals | undefined
   #view: MemberView | undefined
   /** The node of each member, cached because every message needs this lookup. */
@@ -114,7 +114,7 @@ export class Ranges {
     const { clock, network, store, detectClockJump, events, requestTurnEnd } = parts
     const { meta, actor } = store.identity
     const nodeOf = (id: string): string | undefined => this.#nodes.get(id)
-    this.#gone = new GoneSince(parts.isRemoved)
+    this.#goneSince = new GoneSince(parts.isRemoved)
     this.#incarnations = new IncarnationTracker(Buffer.from(actor.startId).toString('hex'))
     const { goneRetireMs } = options.replication
     this.contact = new QuorumContact(clock, { probeMs: parts.probeMs, goneRetireMs })
@@ -146,7 +146,7 @@ export class Ranges {
         return id !== undefined && this.#nodes.has(id) ? id : undefined
       },
       received: (from, message) => {
-        if (message.type === 'group') this.#groupMessage(from, message.bytes)
+        if (message.type === 'group') this.#onRaftMessage(from, message.bytes)
         else this.#replication?.receive(from, message)
       },
     })
@@ -170,13 +170,13 @@ export class Ranges {
     this.#view = view
     this.#nodes = new Map(view.stores.map(({ store, node }) => [store, node]))
     this.#incarnations.update(view)
-    this.#gone.update(view, clock.now())
+    this.#goneSince.update(view, clock.now())
     this.owners.viewChanged()
     if (this.#replication === undefined) {
       if (!Number.isFinite(quorum)) return
       this.#startReplication(isFounder)
     }
-    const members = replicationView(view, placement, quorum, this.#gone)
+    const members = replicationView(view, placement, quorum, this.#goneSince)
     this.contact.viewChanged(members, this.#nodes.values(), view.replicas)
     this.#replication?.viewChanged(members)
     this.#epochs?.viewChanged()
@@ -208,7 +208,7 @@ export class Ranges {
         strict.released(range)
         takeover.released(range)
       },
-      awake: () => this.#arm(),
+      awake: () => this.#scheduleTick(),
       hole: (range, actor, n) => events.record({ type: 'hole', range, actor: store.actors.nameOf(actor), n }),
     }
     const replication = new Replication(host, this.#options.replication, {
@@ -224,7 +224,7 @@ export class Ranges {
     const epochs = new EpochService(
       {
         ...{ clock, random, failed, store: store.shared, self: store.identity.meta.store },
-        stores: () => this.#groupStores(),
+        stores: () => this.#raftCandidates(),
         copies: () => this.#view?.replicas ?? 0,
         firstVoters: () => firstVotersOf(founders()),
         send: (to, bytes) => {
@@ -241,7 +241,7 @@ export class Ranges {
       replication,
       ownsTask,
       copies: () => defaultAckLevel(this.#view?.stores.length ?? 0),
-      deadlineChanged: () => this.#arm(),
+      deadlineChanged: () => this.#scheduleTick(),
       requestTurnEnd,
     })
     const proposals = new Proposals(
@@ -257,7 +257,7 @@ export class Ranges {
       },
       this.#options.patienceMs,
     )
-    const strict: StrictRanges = new StrictRanges({
+    const strict: EpochHolder = new EpochHolder({
       clock,
       holder: Buffer.from(store.identity.actor.startId).toString('hex'),
       service: epochs,
@@ -278,10 +278,10 @@ export class Ranges {
     store.sink = replication
     store.requests.isLost = dot => replication.replica(dot.range)?.orphans.isLost(dot) === true
     replication.stepDown(this.#isSteppedDown)
-    this.#arm()
+    this.#scheduleTick()
   }
 
-  get strict(): StrictRanges | undefined {
+  get strict(): EpochHolder | undefined {
     return this.#strict
   }
 
@@ -300,10 +300,10 @@ export class Ranges {
   /** Records the Raft voters that a node reported. `known` is undefined if the node's version has no Raft. */
   learnVoters(node: string, known: KnownVoters | null | undefined): void {
     if (known) this.#epochs?.group.learn(known)
-    this.#setInGroup(node, known !== undefined)
+    this.#setSupportsRaft(node, known !== undefined)
   }
 
-  #setInGroup(node: string, isIn: boolean): void {
+  #setSupportsRaft(node: string, isIn: boolean): void {
     if (isIn === this.#raftNodes.has(node)) return
     if (isIn) this.#raftNodes.add(node)
     else this.#raftNodes.delete(node)
@@ -311,13 +311,13 @@ export class Ranges {
     this.#parts.requestTurnEnd()
   }
 
-  #groupMessage(from: string, bytes: Uint8Array): void {
-    this.#setInGroup(this.#nodeOf(from), true)
+  #onRaftMessage(from: string, bytes: Uint8Array): void {
+    this.#setSupportsRaft(this.#nodeOf(from), true)
     this.#epochs?.receive(from, bytes)
   }
 
   /** Returns the candidates for the Raft group. Members are excluded while they are `gone`. */
-  #groupStores(): readonly GroupMember[] {
+  #raftCandidates(): readonly GroupMember[] {
     const self = this.#parts.network.self
     const candidates = this.#view?.stores.filter(({ state }) => state !== 'gone') ?? []
     return candidates.map(({ store, node, state }) => ({
@@ -383,7 +383,7 @@ export class Ranges {
   }
 
   /** Schedules the next tick for the earliest deadline, and at most a second ahead. */
-  #arm(): void {
+  #scheduleTick(): void {
     if (this.#isStopped) return
     const { clock, takeover } = this.#parts
     const now = clock.monotonic()
@@ -409,7 +409,7 @@ export class Ranges {
       store.mesh.sweepEnded(clock.now())
     }
     store.mesh.applyOverdue()
-    this.#arm()
+    this.#scheduleTick()
   }
 
   /**
@@ -425,11 +425,14 @@ export class Ranges {
    */
   async awaitReplication(limitMs: number): Promise<void> {
     const isDecided = (): boolean => this.#proposals?.isBusy !== true && !this.#parts.strictRuns.inbox.isBusy
-    await this.#waitUntil(LAST_COMMIT_MS, () => isDecided() && this.#strict?.isCommitting !== true)
+    await this.#waitUntil(
+      SHUTDOWN_COMMIT_TIMEOUT_MS,
+      () => isDecided() && this.#strict?.isCommitting !== true,
+    )
     // Give up the Raft-confirmed ownership. Run outcomes that are still uncommitted are stored for the next owner to
     // commit.
     this.#strict?.resign()
-    await this.#waitUntil(LAST_COMMIT_MS, isDecided)
+    await this.#waitUntil(SHUTDOWN_COMMIT_TIMEOUT_MS, isDecided)
     return this.#waitUntil(limitMs, () => {
       if (this.#replication?.isReplicated !== false) return true
       this.#replication.handOver()
@@ -582,7 +585,7 @@ export interface RangeInspection {
   readonly waiting: ReadonlySet<string>
 }
 
-const PAGE = 500
+const INSPECTION_PAGE_SIZE = 500
 
 /** `list` is the range's replica set. */
 async function inspectRange(
@@ -594,7 +597,7 @@ async function inspectRange(
   const records = new Map<string, string>()
   const waiting = new Set<string>()
   for (let after: string | undefined, more = true; more; ) {
-    const { heads, isLast } = await store.mesh.pageOf(range, after, PAGE)
+    const { heads, isLast } = await store.mesh.pageOf(range, after, INSPECTION_PAGE_SIZE)
     for (const { id, ended } of heads) {
       after = id
       const record = ended ? undefined : store.stored(range, id)

@@ -54,7 +54,7 @@ export class Transport {
   /** The queues of each node. They are created on first use and dropped with the connection. */
   readonly #peers = new Map<string, PeerQueues>()
   readonly #connected = new Set<string>()
-  readonly #touched = new Map<ChannelQueue, string>()
+  readonly #queuesToFlush = new Map<ChannelQueue, string>()
   /** The number of messages dropped because a send buffer was full. */
   dropped = 0
 
@@ -89,19 +89,19 @@ export class Transport {
       return
     }
     queue.writer.add(message)
-    this.#touched.set(queue, node)
+    this.#queuesToFlush.set(queue, node)
   }
 
   /** Sends the buffered messages. */
   flush(): void {
-    for (const [queue, node] of this.#touched) {
+    for (const [queue, node] of this.#queuesToFlush) {
       for (const frame of queue.writer.take()) {
         queue.waiting.push(frame)
         queue.bytes += frame.length
       }
       this.#pump(node, queue)
     }
-    this.#touched.clear()
+    this.#queuesToFlush.clear()
   }
 
   drained(node: string, channel: ReplicationChannel): void {

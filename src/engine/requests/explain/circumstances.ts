@@ -10,14 +10,14 @@ import {
 import { formatExactDuration } from '../../../model/task/schedule/duration.ts'
 import type { Schedule } from '../../../model/task/schedule/schedule.ts'
 import { zoneOf } from '../../../model/task/schedule/zone.ts'
-import { namesText } from '../../../model/task/steps/notes.ts'
+import { formatMissingStepNames } from '../../../model/task/steps/notes.ts'
 import type { Reason, RunView, StatusView } from '../../../model/task/views.ts'
 import type { FreezeCalls } from '../../../model/wire/calls.ts'
 import { CLOCK_SKEW_TOLERANCE_MS } from '../../../ports/clock.ts'
-import { type Facts, type Finding, pausedText } from './finding.ts'
+import { type Finding, type OccurrenceFacts, pausedText } from './finding.ts'
 
 /** A daylight saving transition is mentioned if it is at most this far from the occurrence. */
-const NEAR_MS = 12 * 3_600_000
+const DST_MENTION_WINDOW_MS = 12 * 3_600_000
 const MINUTE_MS = 60_000
 /** Maximum steps that a reason lists by name. */
 const LISTED_STEPS_MAX = 5
@@ -29,7 +29,7 @@ const LISTED_STEPS_MAX = 5
 export function withFreeze(
   { view, latest, waitsForWord }: Pick<FreezeCalls, 'view' | 'latest' | 'waitsForWord'>,
   { verdict, reasons }: Finding,
-  { at, definition }: Facts,
+  { at, definition }: OccurrenceFacts,
   run: RunView | null,
 ): readonly Reason[] {
   const without = (...codes: string[]): Reason[] => reasons.filter(({ code }) => !codes.includes(code))
@@ -49,8 +49,8 @@ export function withFreeze(
   return [...without('late'), { code: 'frozen', text }]
 }
 
-export function circumstances(
-  { at, definition, record, now, nameOf }: Facts,
+export function additionalReasons(
+  { at, definition, record, now, nameOf }: OccurrenceFacts,
   run: RunView | null,
   status: StatusView,
 ): Reason[] {
@@ -79,8 +79,8 @@ function dstReason(schedule: Schedule, at: number): Reason | undefined {
   if (schedule.kind !== 'cron' || !Number.isFinite(at)) return undefined
   const { tz, dst } = schedule
   const zone = zoneOf(tz)
-  const before = zone.segmentAt(at - NEAR_MS)
-  const after = zone.segmentAt(at + NEAR_MS)
+  const before = zone.segmentAt(at - DST_MENTION_WINDOW_MS)
+  const after = zone.segmentAt(at + DST_MENTION_WINDOW_MS)
   const byMs = after.offset - before.offset
   if (byMs === 0) return undefined
   const when = new Date(after.start).toISOString()
@@ -104,6 +104,6 @@ export function removedStepsReason(view: RunView | null): Reason[] {
     step.unasked === true ? step.name : [],
   )
   if (names.length === 0) return []
-  const text = `The run had completed ${namesText({ left: names.slice(0, LISTED_STEPS_MAX), count: names.length })}, which the handler no longer calls. The run was resumed with ignoreStepChanges.`
+  const text = `The run had completed ${formatMissingStepNames({ left: names.slice(0, LISTED_STEPS_MAX), count: names.length })}, which the handler no longer calls. The run was resumed with ignoreStepChanges.`
   return [{ code: 'unasked', text }]
 }

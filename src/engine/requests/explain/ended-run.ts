@@ -6,13 +6,13 @@ import { PRECISION_MS } from '../../../model/task/policy.ts'
 import { formatExactDuration } from '../../../model/task/schedule/duration.ts'
 import type { AttemptView, Reason } from '../../../model/task/views.ts'
 import type { HistoryRun } from '../../store/history/history-format.ts'
-import { createFinding, type Facts, type Finding, whereText } from './finding.ts'
+import { attemptLocationText, createFinding, type Finding, type OccurrenceFacts } from './finding.ts'
 
 /** `returned` is the first attempt that a shutdown interrupted, if any. */
 export function explainEndedRun(
   { ended }: HistoryRun,
   attempts: readonly AttemptView[],
-  { definition, nameOf }: Facts,
+  { definition, nameOf }: OccurrenceFacts,
   returned: AttemptView | undefined,
 ): Finding {
   const { run } = ended
@@ -58,7 +58,7 @@ export function explainEndedRun(
       for (const { end, attempt, worker, node, error: why } of startedAttempts.slice(0, -1))
         reasons.push({
           code: end === 'lost' ? 'attempt-lost' : 'attempt-failed',
-          text: `Attempt ${attempt} on ${whereText({ node, worker }, nameOf)} ${end === 'lost' ? 'was lost' : 'failed'}${why === undefined ? '.' : `: ${why}`}`,
+          text: `Attempt ${attempt} on ${attemptLocationText({ node, worker }, nameOf)} ${end === 'lost' ? 'was lost' : 'failed'}${why === undefined ? '.' : `: ${why}`}`,
         })
       if (startedAttempts.some(({ end }) => end === 'lost' || end === 'open'))
         reasons.push({
@@ -79,7 +79,7 @@ export function explainEndedRun(
 export function requeuedReason({ startedAt, endedAt, ...where }: AttemptView, nameOf: NodeNamer): Reason {
   return {
     code: 'attempt-returned',
-    text: `The run started at ${iso(startedAt ?? 0)} on ${whereText(where, nameOf)}, which shut down at ${iso(endedAt ?? 0)} before the run finished. The run was requeued without using up an attempt.`,
+    text: `The run started at ${iso(startedAt ?? 0)} on ${attemptLocationText(where, nameOf)}, which shut down at ${iso(endedAt ?? 0)} before the run finished. The run was requeued without using up an attempt.`,
   }
 }
 

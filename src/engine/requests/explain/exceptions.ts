@@ -6,13 +6,13 @@ import { recurrenceOf } from '../../../model/task/schedule/recurrence.ts'
 import type { RecurringSchedule } from '../../../model/task/schedule/schedule.ts'
 import type { Reason, Verdict } from '../../../model/task/views.ts'
 import { lastProcessedAt } from '../../runs/schedule-exceptions.ts'
-import type { Facts } from './finding.ts'
+import type { OccurrenceFacts } from './finding.ts'
 
 /** The maximum number of occurrences searched for the original time of a moved occurrence. */
 const SEARCHED_OCCURRENCES_MAX = 500
 
 /** Returns a reason if the task is waiting for a calendar. */
-export function missingCalendarReason({ definition, exceptions }: Facts): Reason | undefined {
+export function missingCalendarReason({ definition, exceptions }: OccurrenceFacts): Reason | undefined {
   if (!definition.hasExtendedSchedule || exceptions.of(definition) !== undefined) return undefined
   const known = exceptions.calendars.known()
   const name = known && missingCalendar(definition.schedule as RecurringSchedule, known)
@@ -24,7 +24,7 @@ export function missingCalendarReason({ definition, exceptions }: Facts): Reason
 }
 
 /** Returns a reason if a calendar or a skip excludes the time. */
-export function excludedReason({ at, definition, exceptions }: Facts): Reason | undefined {
+export function excludedReason({ at, definition, exceptions }: OccurrenceFacts): Reason | undefined {
   const rules = definition.hasExtendedSchedule ? exceptions.of(definition) : undefined
   const against = rules?.exclusionAt(at)
   if (rules === undefined || against === undefined) return undefined
@@ -48,7 +48,7 @@ export function excludedReason({ at, definition, exceptions }: Facts): Reason | 
 
 /** Returns additional reasons if a calendar moved the occurrence or is delaying its catch-up run. */
 export function exceptionReasons(
-  facts: Facts,
+  facts: OccurrenceFacts,
   finding: { readonly verdict: Verdict; readonly reasons: readonly Reason[] },
 ): Reason[] {
   const { at, now, definition, record, exceptions } = facts

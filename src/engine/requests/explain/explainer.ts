@@ -5,7 +5,7 @@
 
 import { iso, type NodeNamer, nodeNamer } from '../../../lib/text.ts'
 import type { Definition } from '../../../model/task/definition.ts'
-import { BACKFILLED_ID_MAX, backfillIdsOf } from '../../../model/task/derived-ids.ts'
+import { BACKFILLABLE_ID_LENGTH_MAX, backfillIdsOf } from '../../../model/task/derived-ids.ts'
 import { type HangingRun, hangingAdvice, hangingReason, hangingTitle } from '../../../model/task/hanging.ts'
 import { parseRunId, runIdOf } from '../../../model/task/ids.ts'
 import { NEVER } from '../../../model/task/record.ts'
@@ -18,18 +18,18 @@ import type { FreezeCalls } from '../../../model/wire/calls.ts'
 import type { RecordedEvent } from '../../events/event-types.ts'
 import type { Events } from '../../events/events.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
-import type { TaskExceptions } from '../../runs/schedule-exceptions.ts'
+import type { TaskCalendarRules } from '../../runs/schedule-exceptions.ts'
 import { runView, stateOf } from '../../runs/views.ts'
-import { ATTEMPTS_MAX } from '../../store/history/attempt-notes.ts'
+import { RECORDED_ATTEMPTS_MAX } from '../../store/history/attempt-notes.ts'
 import type { HistoryRun } from '../../store/history/history-format.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 import { hasCalendars } from '../calendars.ts'
 import { type AttemptHistory, type HistoryQueries, isCounted } from '../history.ts'
 import { notFound } from '../queries.ts'
-import { circumstances, removedStepsReason, withFreeze } from './circumstances.ts'
+import { additionalReasons, removedStepsReason, withFreeze } from './circumstances.ts'
 import { explainEndedRun, requeuedReason, withError } from './ended-run.ts'
 import { exceptionReasons } from './exceptions.ts'
-import { createFinding, type Facts, pausedText } from './finding.ts'
+import { createFinding, type OccurrenceFacts, pausedText } from './finding.ts'
 import { explainFutureOccurrence, explainPastOccurrence } from './occurrence.ts'
 import { explainOpenRun } from './open-run.ts'
 
@@ -40,7 +40,7 @@ interface ExplainerParts {
   readonly events: Events
   readonly now: () => number
   readonly status: () => StatusView
-  readonly exceptions: TaskExceptions
+  readonly exceptions: TaskCalendarRules
   readonly isServed: (name: string) => boolean
   /** Describes the limit that blocks runs of this handler and tenant, if there is one. */
   readonly waitsFor: (name: string, tenant: string | undefined) => string | undefined
@@ -53,7 +53,7 @@ interface ExplainerParts {
 
 const HISTORY_RUNS_MAX = 1000
 /** A run that started within this delay cannot have involved a takeover. */
-const TAKEOVER_MS = 1000
+const TAKEOVER_DELAY_MS_MIN = 1000
 const INCOMPLETE_ATTEMPTS: Reason = {
   code: 'not-all-yet',
   text: 'The list of attempts may be incomplete, because a node that recorded them did not respond.',
@@ -87,7 +87,7 @@ export class Explainer {
     const requestedRun =
       parsedRunId === undefined || given !== undefined
         ? undefined
-        : all.find(({ ended }) => runIdOfPast(ended) === id)
+        : all.find(({ ended }) => runIdOfHistoryEntry(ended) === id)
     const life = requestedRun?.ended.life ?? record?.life ?? all[0]?.ended.life
     const past = all.filter(({ ended }) => ended.life === life)
     const definition =
@@ -123,7 +123,7 @@ export class Explainer {
       requestedAt ??
       parsedRunId?.instant ??
       (heldAt <= now() ? heldAt : defaultOccurrence(record, definition, past, nextAt))
-    const facts: Facts = {
+    const facts: OccurrenceFacts = {
       id: taskId,
       at,
       now: now(),
@@ -142,7 +142,7 @@ export class Explainer {
       ends.find(({ ended }) => ended.run.state === 'completed') ??
       preferCompleted(requestedRun ?? ends[0], all)
     const count = ended === undefined ? (open?.attempt ?? 1) - 1 : ended.ended.run.attempt
-    const noted = await this.#parts.noted.fromAllReplicas(taskId, at, Math.min(count, ATTEMPTS_MAX))
+    const noted = await this.#parts.noted.fromAllReplicas(taskId, at, Math.min(count, RECORDED_ATTEMPTS_MAX))
     const returned = noted.attempts.filter(({ end }) => end === 'returned')
     const attempts = noted.attempts.filter(isCounted).map(each => withError(each, ended))
     const before = record === undefined || ended !== undefined ? undefined : this.#parts.before(record)
@@ -182,12 +182,12 @@ export class Explainer {
         ...returned.map(each => requeuedReason(each, facts.nameOf)),
         ...this.#takeoverReasons(ownerThen, ended),
         ...(noted.isWhole || attempts.length >= count ? [] : [INCOMPLETE_ATTEMPTS]),
-        ...circumstances(facts, view, this.#parts.status()),
+        ...additionalReasons(facts, view, this.#parts.status()),
       ],
       run: view,
       attempts,
       nextAt: record?.paused === true || isAwaiting || !Number.isFinite(nextAt) ? null : nextAt,
-      owner: store.history.runHistory?.startNodes.node ?? '',
+      owner: store.history.runHistory?.nodesByStartId.node ?? '',
       ownerThen: ownerThen ?? null,
     }
   }
@@ -214,12 +214,12 @@ export class Explainer {
       run: null,
       attempts: [],
       nextAt: null,
-      owner: store.history.runHistory?.startNodes.node ?? '',
+      owner: store.history.runHistory?.nodesByStartId.node ?? '',
       ownerThen: null,
     }
   }
 
-  async #backfillReasons({ id, at, now, definition }: Facts): Promise<Reason[]> {
+  async #backfillReasons({ id, at, now, definition }: OccurrenceFacts): Promise<Reason[]> {
     const { store } = this.#parts
     const code = 'backfilled'
     const { backfill } = definition.policy
@@ -234,7 +234,7 @@ export class Explainer {
       !definition.recurring ||
       dependencyIdsOf(definition.schedule) !== undefined ||
       at > now ||
-      id.length > BACKFILLED_ID_MAX
+      id.length > BACKFILLABLE_ID_LENGTH_MAX
     )
       return []
     const nominalAt = new Jitter(definition, this.#parts.exceptions.of(definition)).nominalOf(at)
@@ -265,8 +265,8 @@ export class Explainer {
   #likelyOwner(ended: HistoryRun | undefined): string | undefined {
     if (ended === undefined) return undefined
     const { attempt, startedAt, instant } = ended.ended.run
-    if (attempt !== 1 || startedAt === 0 || startedAt - instant > TAKEOVER_MS) return undefined
-    return this.#parts.store.history.runHistory?.startNodes.nodeOf(ended.start)
+    if (attempt !== 1 || startedAt === 0 || startedAt - instant > TAKEOVER_DELAY_MS_MIN) return undefined
+    return this.#parts.store.history.runHistory?.nodesByStartId.nodeOf(ended.start)
   }
 
   get #namer(): NodeNamer {
@@ -274,7 +274,7 @@ export class Explainer {
   }
 
   #takeoverReasons(ownerThen: string | undefined, ended: HistoryRun | undefined): Reason[] {
-    const by = ended && this.#parts.store.history.runHistory?.startNodes.nodeOf(ended.start)
+    const by = ended && this.#parts.store.history.runHistory?.nodesByStartId.nodeOf(ended.start)
     if (ownerThen === undefined || by === undefined || by === ownerThen) return []
     return [
       {
@@ -295,7 +295,7 @@ export class Explainer {
   }
 }
 
-function runIdOfPast({ taskId, life, firstLife, run }: HistoryRun['ended']): string {
+function runIdOfHistoryEntry({ taskId, life, firstLife, run }: HistoryRun['ended']): string {
   return runIdOf(taskId, life, firstLife, run.instant)
 }
 
@@ -325,6 +325,6 @@ function defaultOccurrence(
  */
 function preferCompleted(end: HistoryRun | undefined, all: readonly HistoryRun[]): HistoryRun | undefined {
   if (end === undefined || end.ended.run.attempt > 0) return end
-  const id = runIdOfPast(end.ended)
-  return all.find(({ ended }) => ended.run.state === 'completed' && runIdOfPast(ended) === id) ?? end
+  const id = runIdOfHistoryEntry(end.ended)
+  return all.find(({ ended }) => ended.run.state === 'completed' && runIdOfHistoryEntry(ended) === id) ?? end
 }

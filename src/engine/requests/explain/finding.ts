@@ -4,11 +4,11 @@ import { iso, type NodeNamer } from '../../../lib/text.ts'
 import type { Definition } from '../../../model/task/definition.ts'
 import type { Reason, Verdict } from '../../../model/task/views.ts'
 import type { LiveRecord } from '../../runs/live-run.ts'
-import type { TaskExceptions } from '../../runs/schedule-exceptions.ts'
+import type { TaskCalendarRules } from '../../runs/schedule-exceptions.ts'
 import type { HistoryRun } from '../../store/history/history-format.ts'
 
 /** The data about a task that is needed to explain its occurrence at time `at`. */
-export interface Facts {
+export interface OccurrenceFacts {
   readonly id: string
   readonly at: number
   readonly now: number
@@ -16,7 +16,7 @@ export interface Facts {
   readonly record: LiveRecord | undefined
   readonly past: readonly HistoryRun[]
   readonly nameOf: NodeNamer
-  readonly exceptions: TaskExceptions
+  readonly exceptions: TaskCalendarRules
   /** Returns undefined if a worker has the handler. */
   readonly noWorkerReason: (handler: string) => Reason | undefined
 }
@@ -31,7 +31,7 @@ export function createFinding(verdict: Verdict, code: string, text: string): Fin
 }
 
 /** Describes where an attempt ran. A standalone node has no meaningful name, so only its worker is named. */
-export function whereText(
+export function attemptLocationText(
   { node, worker }: { readonly node: string; readonly worker: string },
   nameOf: NodeNamer,
 ): string {

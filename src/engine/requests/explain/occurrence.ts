@@ -2,18 +2,18 @@
 
 import { iso } from '../../../lib/text.ts'
 import type { Definition } from '../../../model/task/definition.ts'
-import { NOT_YET } from '../../../model/task/record.ts'
+import { BEFORE_ALL_TIMES } from '../../../model/task/record.ts'
 import { formatExactDuration } from '../../../model/task/schedule/duration.ts'
 import { type Recurrence, recurrenceOf } from '../../../model/task/schedule/recurrence.ts'
 import type { RecurringSchedule } from '../../../model/task/schedule/schedule.ts'
 import type { Reason } from '../../../model/task/views.ts'
-import { dependencyIdsOf, whenText } from '../../../model/task/when.ts'
+import { dependencyIdsOf, describeDependencies } from '../../../model/task/when.ts'
 import { stateOf } from '../../runs/views.ts'
 import { explainSkipped, skippedFrom } from './ended-run.ts'
 import { excludedReason, missingCalendarReason } from './exceptions.ts'
-import { createFinding, type Facts, type Finding, pauseChangedAt, pausedText } from './finding.ts'
+import { createFinding, type Finding, type OccurrenceFacts, pauseChangedAt, pausedText } from './finding.ts'
 
-export function explainFutureOccurrence(facts: Facts): Finding {
+export function explainFutureOccurrence(facts: OccurrenceFacts): Finding {
   const { at, definition, record } = facts
   const { schedule, name } = definition
   if (record === undefined || record.nextAt === Number.POSITIVE_INFINITY)
@@ -41,7 +41,7 @@ export function explainFutureOccurrence(facts: Facts): Finding {
   return { verdict: 'will-run', reasons: noWorker === undefined ? [due] : [due, noWorker] }
 }
 
-export function explainPastOccurrence(facts: Facts): Finding {
+export function explainPastOccurrence(facts: OccurrenceFacts): Finding {
   const { at, definition, record, past } = facts
   const notScheduled = notScheduledReason(facts)
   if (notScheduled !== undefined) return { verdict: 'did-not-run', reasons: [notScheduled] }
@@ -78,7 +78,7 @@ export function explainPastOccurrence(facts: Facts): Finding {
 }
 
 /** Explains why the schedule has no occurrence at the time. Returns undefined if it has one. */
-function notScheduledReason(facts: Facts): Reason | undefined {
+function notScheduledReason(facts: OccurrenceFacts): Reason | undefined {
   const { at, definition, past, record } = facts
   const { schedule } = definition
   const isRun = past.some(({ ended }) => ended.run.instant === at)
@@ -87,7 +87,7 @@ function notScheduledReason(facts: Facts): Reason | undefined {
   if (awaited !== undefined)
     return {
       code: 'not-scheduled',
-      text: `The task has no time-based schedule. It runs ${whenText(awaited)}.`,
+      text: `The task has no time-based schedule. It runs ${describeDependencies(awaited)}.`,
     }
   if (schedule.kind === 'at')
     return schedule.at === at
@@ -96,7 +96,8 @@ function notScheduledReason(facts: Facts): Reason | undefined {
   const leftOut = missingCalendarReason(facts) ?? excludedReason(facts)
   if (leftOut !== undefined) return leftOut
   if (schedule.kind === 'every' && schedule.from === 'completion') return undefined
-  if (schedule.first !== undefined && record?.lastAt === NOT_YET && at === record.next) return undefined
+  if (schedule.first !== undefined && record?.lastAt === BEFORE_ALL_TIMES && at === record.next)
+    return undefined
   const next = effectiveRecurrence(facts, schedule).next(at - 1)
   if (next === at) return undefined
   const text =
@@ -108,7 +109,7 @@ function notScheduledReason(facts: Facts): Reason | undefined {
 }
 
 /** Returns how many runs `max` will still allow at the requested time. */
-function runsLeft(facts: Facts): number {
+function runsLeft(facts: OccurrenceFacts): number {
   const { at, definition, record, exceptions } = facts
   const { schedule } = definition
   if (schedule.kind === 'at' || schedule.max === undefined || record === undefined) return 1
@@ -127,7 +128,7 @@ function runsLeft(facts: Facts): number {
 
 /** Returns the task's recurrence with its calendars and skips applied. */
 function effectiveRecurrence(
-  { id, definition, record, exceptions }: Facts,
+  { id, definition, record, exceptions }: OccurrenceFacts,
   schedule: RecurringSchedule,
 ): Recurrence {
   if (!definition.hasExtendedSchedule) return recurrenceOf(schedule, id)

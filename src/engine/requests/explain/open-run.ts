@@ -3,11 +3,17 @@
 import { iso } from '../../../lib/text.ts'
 import { heldAdvice } from '../../../model/task/held.ts'
 import { runIdOf } from '../../../model/task/ids.ts'
-import { holdOf, holdText } from '../../../model/task/steps/notes.ts'
+import { describeReplayMismatch, replayMismatchOf } from '../../../model/task/steps/notes.ts'
 import type { LiveRun } from '../../runs/live-run.ts'
-import { mustWait } from '../../runs/occurrences.ts'
+import { isBlockedByOverlap } from '../../runs/occurrences.ts'
 import type { TaskStore } from '../../store/task-store.ts'
-import { createFinding, type Facts, type Finding, pausedText, whereText } from './finding.ts'
+import {
+  attemptLocationText,
+  createFinding,
+  type Finding,
+  type OccurrenceFacts,
+  pausedText,
+} from './finding.ts'
 
 interface OpenRunParts {
   readonly store: Pick<TaskStore<LiveRun>, 'node'>
@@ -17,7 +23,7 @@ interface OpenRunParts {
 
 export function explainOpenRun(
   run: LiveRun,
-  { at, record, nameOf, noWorkerReason }: Facts,
+  { at, record, nameOf, noWorkerReason }: OccurrenceFacts,
   { store, waitsFor }: OpenRunParts,
 ): Finding {
   if (run.state === 'running') {
@@ -25,7 +31,7 @@ export function explainOpenRun(
     return createFinding(
       'running',
       'running',
-      `Attempt ${run.attempt} has been running${by === undefined ? '' : ` on ${whereText(by, nameOf)}`} since ${iso(run.startedAt || at)}.`,
+      `Attempt ${run.attempt} has been running${by === undefined ? '' : ` on ${attemptLocationText(by, nameOf)}`} since ${iso(run.startedAt || at)}.`,
     )
   }
   if (run.state === 'retrying')
@@ -34,13 +40,13 @@ export function explainOpenRun(
       'retry',
       `Attempt ${run.attempt} failed. The next attempt starts at ${iso(run.retryAt)}.`,
     )
-  const hold = holdOf(run)
+  const hold = replayMismatchOf(run)
   if (hold !== undefined) {
     const id = runIdOf(run.record.id, run.record.life, run.record.firstLife, run.instant)
     return createFinding(
       'waiting',
       'held',
-      `Since ${iso(hold.since)}, the run has been blocked ${holdText(hold)}. To resume the run, ${heldAdvice(id)}.`,
+      `Since ${iso(hold.since)}, the run has been blocked ${describeReplayMismatch(hold)}. To resume the run, ${heldAdvice(id)}.`,
     )
   }
   if (run.state === 'waiting')
@@ -58,7 +64,7 @@ export function explainOpenRun(
   const { name } = run
   const noWorker = noWorkerReason(name)
   if (noWorker !== undefined) return { verdict: 'waiting', reasons: [noWorker] }
-  if (mustWait(run))
+  if (isBlockedByOverlap(run))
     return createFinding(
       'waiting',
       'overlap',

@@ -6,7 +6,7 @@
 import { isCarillonError } from '../../../errors.ts'
 import { iso } from '../../../lib/text.ts'
 import type { Reason, RunView, TaskView } from '../../../model/task/views.ts'
-import { cycleText, dependencyIdsOf, findDependencyCycle, idsText } from '../../../model/task/when.ts'
+import { cycleText, dependencyIdsOf, findDependencyCycle, formatIdList } from '../../../model/task/when.ts'
 import type { Clock } from '../../../ports/clock.ts'
 
 export interface OtherTasks {
@@ -27,7 +27,7 @@ export async function waitReasons(
   others: OtherTasks,
 ): Promise<Reason[]> {
   const done = all.filter(each => !missing.includes(each))
-  const have = (ids: readonly string[]): string => `${idsText(ids)} ${ids.length === 1 ? 'has' : 'have'}`
+  const have = (ids: readonly string[]): string => `${formatIdList(ids)} ${ids.length === 1 ? 'has' : 'have'}`
   if (missing.length === 0) return [{ code: 'when', text: `${have(all)} completed, so the next run is due.` }]
   const text = `The task waits until ${have(missing)} completed.${done.length === 0 ? '' : ` ${have(done)} already completed.`}`
   const awaited = async (each: string): Promise<readonly string[] | undefined> => {
@@ -90,7 +90,7 @@ async function reasonOf(id: string, others: OtherTasks): Promise<Reason> {
 /** Describes a task's next run, or returns an empty string if there is none. */
 function nextText({ id, state, nextAt, waitsFor = [] }: TaskView): string {
   if (state === 'paused') return 'is paused'
-  if (waitsFor.length > 0) return `waits for ${idsText(waitsFor)}. See \`carillon explain ${id}\``
+  if (waitsFor.length > 0) return `waits for ${formatIdList(waitsFor)}. See \`carillon explain ${id}\``
   return nextAt === null ? '' : `is due at ${iso(nextAt)}`
 }
 

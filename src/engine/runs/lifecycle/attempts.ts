@@ -11,7 +11,7 @@ import { encodeRecordedSteps } from '../../../model/wire/steps.ts'
 import { type OutcomeMessage, writeRun } from '../../../model/wire/worker-protocol.ts'
 import type { OwnRunsHost } from '../../dispatch/due-run.ts'
 import type { AttemptLog } from '../attempt-log.ts'
-import { DISCONNECTED, hasCrashMark } from '../crash-marks.ts'
+import { hasCrashMark, WORKER_DISCONNECTED_TEXT } from '../crash-marks.ts'
 import { HeldOutcomes } from '../held-outcomes.ts'
 import { continueRunning, type LiveRun } from '../live-run.ts'
 import type { LifecycleCore } from './core.ts'
@@ -131,7 +131,7 @@ export class Attempts implements OwnRunsHost<LiveRun> {
     if (run.record.tenure !== undefined && host.diverts(run, { kind: 'lost', death })) return
     const wasMarked = hasCrashMark(run)
     if (death === undefined) host.recovery.excuseLoss(run)
-    retryLostAttempt(this.#lifecycle, run, death ?? DISCONNECTED, death !== undefined)
+    retryLostAttempt(this.#lifecycle, run, death ?? WORKER_DISCONNECTED_TEXT, death !== undefined)
     // Persist the cleared crash flag. Otherwise, this node's next crash would be blamed on a run that was only waiting.
     if (wasMarked && !hasCrashMark(run) && run.state === 'queued') this.#lifecycle.writer.writeRun(run)
     if (!run.record.gone) this.#lifecycle.settle(run.record)

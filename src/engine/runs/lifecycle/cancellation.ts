@@ -1,11 +1,11 @@
 /** Cancels runs and tasks, and aborts their attempts. */
 
-import type { RequestMark } from '../../../model/task/change.ts'
+import type { RequestDedupEntry } from '../../../model/task/change.ts'
 import { NO_BYTES } from '../../../model/task/record.ts'
 import { isRunEnd } from '../../../model/task/states.ts'
 import { cancelTask, isTaskFinished } from '../../../model/task/transitions.ts'
 import type { AbortReason } from '../../../model/wire/worker-protocol.ts'
-import { oncePublished } from '../commit-log.ts'
+import { onceCommitted } from '../commit-log.ts'
 import { type LiveRecord, LiveRun } from '../live-run.ts'
 import type { LifecycleCore } from './core.ts'
 
@@ -16,13 +16,13 @@ export class Cancellation {
     this.#lifecycle = lifecycle
   }
 
-  cancelRun(run: LiveRun, reason: 'cancelled' | 'overlap' | 'replaced', request?: RequestMark): void {
+  cancelRun(run: LiveRun, reason: 'cancelled' | 'overlap' | 'replaced', request?: RequestDedupEntry): void {
     this.#withdraw(run, reason)
     this.#lifecycle.end(run, 'cancelled', this.#lifecycle.context.now(), NO_BYTES, request)
   }
 
   /** Cancels the task and all its open runs. */
-  cancelTask(record: LiveRecord, hlc: number, request?: RequestMark): void {
+  cancelTask(record: LiveRecord, hlc: number, request?: RequestDedupEntry): void {
     const { context, hooks, steps, writer } = this.#lifecycle
     for (const run of record.runs) if (!isRunEnd(run.state)) this.#withdraw(run, 'cancelled')
     const sweeps = isTaskFinished(record) ? steps.sweepsOf(record) : []
@@ -67,7 +67,7 @@ export class Cancellation {
     const { context, steps } = this.#lifecycle
     const { dispatcher } = context.host
     if (run.record.tenure === undefined) return dispatcher.abort(run, reason)
-    oncePublished(run.record, () => {
+    onceCommitted(run.record, () => {
       if (run.place === 'sent' && !dispatcher.abort(run, reason)) steps.cleanUps.attemptEnded(run)
       this.#lifecycle.settle(run.record)
     })

@@ -5,7 +5,7 @@
  */
 
 import { requeue, startAttempt } from '../../../model/task/transitions.ts'
-import { bareOutcome } from '../../../model/wire/worker-protocol.ts'
+import { outcomeWithoutResult } from '../../../model/wire/worker-protocol.ts'
 import type { RunGate } from '../../dispatch/due-run.ts'
 import type { LiveRun } from '../live-run.ts'
 import { wasSkipped } from '../schedule-exceptions.ts'
@@ -13,7 +13,7 @@ import type { AttemptEvent } from '../strict/report.ts'
 import type { LifecycleCore } from './core.ts'
 import { requeueUnstarted } from './retries.ts'
 
-const UNSTARTED: AttemptEvent = { kind: 'outcome', outcome: bareOutcome(0, 'unstarted') }
+const UNSTARTED_EVENT: AttemptEvent = { kind: 'outcome', outcome: outcomeWithoutResult(0, 'unstarted') }
 
 export class ClaimGate implements RunGate<LiveRun> {
   readonly #lifecycle: LifecycleCore
@@ -47,7 +47,7 @@ export class ClaimGate implements RunGate<LiveRun> {
       if (mayStart && isWanted) return
       // The handler will not be invoked, but the start may already be committed. Record the attempt as unstarted, so
       // that the run is queued again.
-      if (record.tenure !== undefined && context.host.diverts(run, UNSTARTED, claimed)) return
+      if (record.tenure !== undefined && context.host.diverts(run, UNSTARTED_EVENT, claimed)) return
       if (!isOurs || record.gone || !record.isOpen(run)) return
       if (mayStart || record.tenure !== undefined) return requeueUnstarted(this.#lifecycle, run)
       requeue(run)

@@ -1,16 +1,16 @@
 /** The lifecycle as the files in this folder see it. lifecycle.ts implements and documents the methods. */
 
-import type { RequestMark } from '../../../model/task/change.ts'
+import type { RequestDedupEntry } from '../../../model/task/change.ts'
 import type { RunEnd } from '../../../model/task/states.ts'
 import type { AbortReason, OutcomeMessage } from '../../../model/wire/worker-protocol.ts'
-import type { LazyStartsOptions } from '../lazy-starts.ts'
+import type { DeferredStartOptions } from '../lazy-starts.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import type { RunEvents } from '../run-events.ts'
 import type { RunHooks } from './hooks.ts'
 import type { RunContext } from './host.ts'
 import type { RunWriter } from './run-writer.ts'
 
-export interface LifecycleOptions extends LazyStartsOptions {
+export interface LifecycleOptions extends DeferredStartOptions {
   /** Maximum number of open runs per task. */
   readonly openRunsMax: number
   /** How long a dead task can be retried, ms. */
@@ -28,7 +28,7 @@ export interface LifecycleCore {
   withdrawRun(run: LiveRun, reason: AbortReason): void
   startAttempt(run: LiveRun): void
   applyOutcome(run: LiveRun, outcome: OutcomeMessage): void
-  end(run: LiveRun, state: RunEnd, at: number, body: Uint8Array, request?: RequestMark): void
+  end(run: LiveRun, state: RunEnd, at: number, body: Uint8Array, request?: RequestDedupEntry): void
   advanceTask(run: LiveRun, next: number): void
   runId(run: LiveRun): string
 }

@@ -1,7 +1,12 @@
 /** Deletes the record of a finished task when its retention period ends. */
 
 import { NEVER } from '../../../model/task/record.ts'
-import { expiryOf, extendRetention, isExhausted, isTaskFinished } from '../../../model/task/transitions.ts'
+import {
+  expiryOf,
+  extendRetention,
+  hasReachedMaxOccurrences,
+  isTaskFinished,
+} from '../../../model/task/transitions.ts'
 import type { LiveRecord } from '../live-run.ts'
 import type { LifecycleCore } from './core.ts'
 
@@ -52,7 +57,7 @@ export class Expiry {
       .then(([record]) => {
         const isDead =
           record !== undefined && !record.gone && ownership().ownsTask(record) && isTaskFinished(record)
-        if (isDead && !isExhausted(record) && record.definition.policy.backfill === undefined)
+        if (isDead && !hasReachedMaxOccurrences(record) && record.definition.policy.backfill === undefined)
           this.drop(record)
         requestTurnEnd()
       })

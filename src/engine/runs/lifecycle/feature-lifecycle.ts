@@ -3,7 +3,7 @@
 import type { RunDispatcher } from '../../dispatch/dispatcher.ts'
 import type { LiveRun } from '../live-run.ts'
 import type { Occurrences } from '../occurrences.ts'
-import type { TaskExceptions } from '../schedule-exceptions.ts'
+import type { TaskCalendarRules } from '../schedule-exceptions.ts'
 import type { Attempts } from './attempts.ts'
 import type { Cancellation } from './cancellation.ts'
 import type { LifecycleCore } from './core.ts'
@@ -13,7 +13,7 @@ import type { MissedRuns } from './missed-runs.ts'
 export interface FeatureLifecycle extends LifecycleCore {
   readonly dispatcher: RunDispatcher<LiveRun>
   readonly occurrences: Occurrences
-  readonly exceptions: TaskExceptions
+  readonly exceptions: TaskCalendarRules
   readonly attempts: Attempts
   readonly cancellation: Cancellation
   readonly missedRuns: MissedRuns

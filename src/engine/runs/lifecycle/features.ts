@@ -11,7 +11,7 @@ import type { RunEnd } from '../../../model/task/states.ts'
 import type { AttemptNote } from '../../store/history/attempt-notes.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import { Occurrences } from '../occurrences.ts'
-import { TaskExceptions } from '../schedule-exceptions.ts'
+import { TaskCalendarRules } from '../schedule-exceptions.ts'
 import { StepRecorder } from '../steps.ts'
 import { isMarker } from '../when/markers.ts'
 import { TaskDependencies } from '../when/when.ts'
@@ -24,7 +24,7 @@ export class Features implements RunHooks {
   readonly reporter: RunReporter
   readonly steps: StepRecorder
   readonly when: TaskDependencies
-  readonly exceptions: TaskExceptions
+  readonly exceptions: TaskCalendarRules
   readonly #context: RunContext
 
   constructor(lifecycle: FeatureLifecycle) {
@@ -36,7 +36,7 @@ export class Features implements RunHooks {
     this.exceptions = createExceptions(lifecycle, this.steps)
   }
 
-  standby(record: LiveRecord): void {
+  unownedTaskLoaded(record: LiveRecord): void {
     const { host, now, ownership } = this.#context
     if (record.definition.hasExtendedSchedule) this.exceptions.prefetchCalendars(record)
     // An at-most-once or exactly-once task cannot run until Raft confirms the new owner. Reserve its FIFO position now,
@@ -45,10 +45,10 @@ export class Features implements RunHooks {
       host.recordCache.admitOrdered(record, now())
   }
 
-  intercepts(record: LiveRecord, now: number): boolean {
+  tryHandleRecord(record: LiveRecord, now: number): boolean {
     return (
-      this.steps.intercepts(record) ||
-      (record.definition.hasExtendedSchedule && this.exceptions.intercepts(record, now))
+      this.steps.tryHandleRecord(record) ||
+      (record.definition.hasExtendedSchedule && this.exceptions.tryHandleRecord(record, now))
     )
   }
 
@@ -58,7 +58,7 @@ export class Features implements RunHooks {
     if (!isPastDeadline && !recordCache.admitOrdered(record, now)) return undefined
     // Usually this returns `now`. If the clock was set back, it returns a later time so that an already due task stays
     // due.
-    return recordCache.orderedTasks.timeFor(record, now)
+    return recordCache.orderedTasks.dueCheckTimeFor(record, now)
   }
 
   mayStart(run: LiveRun): boolean {
@@ -108,7 +108,7 @@ export class Features implements RunHooks {
 }
 
 /** True for the records in which `when` and the strict commit protocol store their state. These records never run. */
-export function isBookkeeping({ definition }: LiveRecord): boolean {
+export function isInternalRecord({ definition }: LiveRecord): boolean {
   return isMarker(definition) || isStaged(definition) || isReceipt(definition)
 }
 
@@ -127,9 +127,9 @@ export function createOccurrences(lifecycle: FeatureLifecycle): Occurrences {
   })
 }
 
-function createExceptions(lifecycle: FeatureLifecycle, steps: StepRecorder): TaskExceptions {
+function createExceptions(lifecycle: FeatureLifecycle, steps: StepRecorder): TaskCalendarRules {
   const { context } = lifecycle
-  return new TaskExceptions({
+  return new TaskCalendarRules({
     ...context,
     calendars: context.host.calendars,
     baseRecurrence: definition => lifecycle.occurrences.recurrence({ definition })!,

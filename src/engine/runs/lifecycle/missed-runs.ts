@@ -5,12 +5,12 @@ import { formatExactDuration } from '../../../model/task/schedule/duration.ts'
 import type { RunEnd } from '../../../model/task/states.ts'
 import { endRun, isTaskFinished } from '../../../model/task/transitions.ts'
 import { type AttemptLog, notRunError } from '../attempt-log.ts'
-import { oncePublished } from '../commit-log.ts'
+import { onceCommitted } from '../commit-log.ts'
 import { type LiveRecord, LiveRun, startDeadlineOf } from '../live-run.ts'
-import { type MissedOccurrences, mustWait } from '../occurrences.ts'
+import { isBlockedByOverlap, type MissedOccurrences } from '../occurrences.ts'
 import type { LifecycleCore } from './core.ts'
 
-const PAUSED = 'the task was paused'
+const PAUSED_REASON = 'the task was paused'
 
 export class MissedRuns {
   readonly #lifecycle: LifecycleCore
@@ -42,16 +42,16 @@ export class MissedRuns {
     const { record, name } = run
     const limit = host.limits.blockedReason(record.definition.name, run.tenant)
     const freeze = host.freeze.latest
-    if (record.paused) return PAUSED
+    if (record.paused) return PAUSED_REASON
     if (wasDelayedByFreeze(freeze, run.instant, now())) return wasFrozenText(freeze)
     if (!host.dispatcher.hasWorker(name)) return `no process with a handler "${name}" was up`
-    if (mustWait(run)) return 'the previous run had not finished'
+    if (isBlockedByOverlap(run)) return 'the previous run had not finished'
     return limit?.replace(/^is waiting/, 'it was waiting') ?? `no worker of handler "${name}" was free`
   }
 
   recordMisfires(record: LiveRecord, missed: MissedOccurrences): void {
     const { context, events } = this.#lifecycle
-    oncePublished(record, () => events.missed(record, missed, context.now()))
+    onceCommitted(record, () => events.missed(record, missed, context.now()))
     this.#record(record, 'missed', missed)
   }
 
@@ -69,7 +69,7 @@ export class MissedRuns {
     this.#attemptLog.recordOccurrencesNotRun(
       record,
       'skipped',
-      { ...passed, why: PAUSED },
+      { ...passed, why: PAUSED_REASON },
       this.#lifecycle.context.now(),
     )
   }

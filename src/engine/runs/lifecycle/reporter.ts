@@ -8,7 +8,7 @@ import { isRunEnd } from '../../../model/task/states.ts'
 import { isChunkTask } from '../../../model/task/steps/chunks.ts'
 import { expiryOf, isTaskFinished } from '../../../model/task/transitions.ts'
 import { isHidden } from '../../../model/wire/settings.ts'
-import type { Published } from '../../store/mesh-records.ts'
+import type { PublishedChange } from '../../store/mesh-records.ts'
 import { AttemptLog } from '../attempt-log.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import type { FeatureLifecycle } from './feature-lifecycle.ts'
@@ -43,7 +43,7 @@ export class RunReporter {
    * Emits the events for a change to an at-most-once or exactly-once task, once Raft has committed the change and it is
    * applied.
    */
-  published({ record, change, draft, isNew, hasPastRun }: Published<LiveRun>): void {
+  published({ record, change, draft, isNew, hasPastRun }: PublishedChange<LiveRun>): void {
     const { events, options } = this.#lifecycle
     if (draft?.life === record.life) draft.kept = record.kept
     if (!record.gone) record.expiresAt = isTaskFinished(record) ? expiryOf(record, options.deadMs) : NEVER

@@ -1,6 +1,6 @@
 /** Journals changes to runs, and tracks which attempts the journal already contains. */
 
-import type { RequestMark, Update } from '../../../model/task/change.ts'
+import type { RequestDedupEntry, Update } from '../../../model/task/change.ts'
 import { epochOf, meshFence } from '../../../model/task/versions.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import type { RunContext } from './host.ts'
@@ -12,7 +12,7 @@ export class RunWriter {
     this.context = context
   }
 
-  journal(record: LiveRecord, update: Update<LiveRun>, request?: RequestMark): void {
+  journal(record: LiveRecord, update: Update<LiveRun>, request?: RequestDedupEntry): void {
     for (const run of update.runs ?? []) run.journaledAttempts = run.attempt
     this.context.store.updated(record, request === undefined ? update : { ...update, request })
   }
@@ -24,7 +24,7 @@ export class RunWriter {
 
   /** Journals the run's state and its new steps. */
   writeRun(run: LiveRun): void {
-    if (this.isOutranked(run)) return this.writeIncoming(run)
+    if (this.isAttemptSuperseded(run)) return this.writeIncomingEntries(run)
     // The first write of a run must also record that its occurrence was reached.
     if (run.n === 0 || run.state === 'waiting') this.writeRunAndTimes(run)
     else this.journal(run.record, { runs: [run] })
@@ -35,7 +35,7 @@ export class RunWriter {
     for (const run of started) {
       const { record } = run
       if (run.state !== 'running' || run.journaledAttempts === run.attempt || record.gone) continue
-      if (record.isOpen(run) && !this.isOutranked(run)) this.writeRunAndTimes(run)
+      if (record.isOpen(run) && !this.isAttemptSuperseded(run)) this.writeRunAndTimes(run)
     }
   }
 
@@ -43,7 +43,7 @@ export class RunWriter {
    * Returns true if the local attempt has lost a merge to a concurrent attempt. Other replicas would ignore its
    * `running` state, so only its steps are written.
    */
-  isOutranked({ record, place, state, isFenced, actor, n, dispatchedN: handedN }: LiveRun): boolean {
+  isAttemptSuperseded({ record, place, state, isFenced, actor, n, dispatchedN: handedN }: LiveRun): boolean {
     if (n === handedN || actor < 0 || isFenced || place !== 'sent' || state !== 'running') return false
     const { store } = this.context
     const own = store.actorOf(record)
@@ -51,12 +51,12 @@ export class RunWriter {
   }
 
   /** Journals the messages and child results that have arrived for the run. */
-  writeIncoming(run: LiveRun): void {
+  writeIncomingEntries(run: LiveRun): void {
     this.journal(run.record, this.incomingUpdateOf(run))
   }
 
   /**
-   * Builds the update for `writeIncoming`. It omits the state of a stored run, because another node may be running the
+   * Builds the update for `writeIncomingEntries`. It omits the state of a stored run, because another node may be running the
    * attempt.
    */
   incomingUpdateOf(run: LiveRun): Update<LiveRun> {

@@ -23,10 +23,16 @@ import {
   NO_BODY,
   STEP_ENTRY_DEFAULTS,
   type StepEntry,
-  sizeOfGroup,
+  totalChildCount,
 } from '../../../model/task/steps/entries.ts'
 import { groupOfChild } from '../../../model/task/steps/keys.ts'
-import { NOTE, noteEntry, noteOf, retriedChildNote, substituteNote } from '../../../model/task/steps/notes.ts'
+import {
+  NOTE,
+  noteEntry,
+  noteOf,
+  retriedChildNoteKey,
+  substituteChildNoteKey,
+} from '../../../model/task/steps/notes.ts'
 import { Steps } from '../../../model/task/steps.ts'
 import { isTaskFinished, requeue, retryManually } from '../../../model/task/transitions.ts'
 import type { WireError } from '../../../model/wire/frame.ts'
@@ -37,7 +43,7 @@ import type { LiveRecord, LiveRun } from '../live-run.ts'
 /** The maximum size of a child's result in bytes. The result must fit into a notice. */
 const CHILD_RESULT_BYTES_MAX = 200 * 1024
 
-export class Children {
+export class ChildTasks {
   readonly #lifecycle: FeatureLifecycle
   readonly #parts: Pick<RunContext, 'store' | 'now'>
   readonly #deliver: (run: LiveRun, entry: StepEntry) => void
@@ -109,10 +115,10 @@ export class Children {
     for (const entry of steps?.open() ?? []) {
       if (entry.kind !== 'all' || (all !== undefined && entry.key !== all)) continue
       const wanted = awaitedChildrenOf(entry)
-      for (let n = 1; n <= sizeOfGroup(wanted) && wanted.detached !== true; n++) {
+      for (let n = 1; n <= totalChildCount(wanted) && wanted.detached !== true; n++) {
         if (steps?.get('child', `${entry.key}/${n}`) !== undefined) continue
         const own = `${wanted.prefix}${n}`
-        for (const id of idsOf(wanted, n))
+        for (const id of childTaskIdsOf(wanted, n))
           notices.push(writeNotice('cancel', id, id === own ? id : `${id} ${own}`, this.#parts.now()))
       }
     }
@@ -140,7 +146,7 @@ export class Children {
     // A failed run still records the child's end, because the run may be retried.
     if (!target.isOpen(run) && run.state !== 'failed') return true
     const { steps } = run
-    const key = noteOf<string>(steps, retriedChildNote(parent.child)) ?? parent.child
+    const key = noteOf<string>(steps, retriedChildNoteKey(parent.child)) ?? parent.child
     const group = steps?.get('all', groupOfChild(key))
     if (steps === undefined || group === undefined) return false
     if (retriedAs !== undefined && steps.get('all', groupOfChild(retriedAs)) === undefined) return false
@@ -154,11 +160,11 @@ export class Children {
       isDead &&
       key === parent.child &&
       id !== undefined &&
-      (awaitedChildrenOf(group).again?.[numberIn(group, key)] ?? id) !== id
+      (awaitedChildrenOf(group).again?.[childNumberInGroup(group, key)] ?? id) !== id
     )
-      this.#deliver(run, noteEntry(steps, substituteNote(key), id))
+      this.#deliver(run, noteEntry(steps, substituteChildNoteKey(key), id))
     const lack = steps.exceededLimit(0, Buffer.byteLength(body ?? ''))
-    const storedBody = lack === undefined ? body : tooLarge(`already stores ${lack}`)
+    const storedBody = lack === undefined ? body : resultTooLargeError(`already stores ${lack}`)
     this.#deliver(run, {
       ...{ ...STEP_ENTRY_DEFAULTS, kind: 'child', key, order: steps.nextOrder, at: this.#parts.now() },
       state: ok && lack === undefined ? 'done' : 'failed',
@@ -166,7 +172,7 @@ export class Children {
       body: storedBody === undefined ? NO_BODY : Buffer.from(storedBody),
     })
     if (isFixed && canResumeAfterFix(run, steps, group)) this.#restart(run)
-    else this.#lifecycle.writer.writeIncoming(run)
+    else this.#lifecycle.writer.writeIncomingEntries(run)
     return true
   }
 
@@ -183,11 +189,11 @@ export class Children {
    * Retries a failed child for its parent, unless a user already has. Also records the key of the parent's step, so
    * that the child's next outcome is delivered only once that step has reached the parent's owner.
    */
-  #retryAs(run: LiveRun, key: string | undefined): void {
+  #retryForParentStep(run: LiveRun, key: string | undefined): void {
     run.steps ??= new Steps()
     run.steps.add(noteEntry(run.steps, NOTE.retriedAs, key))
     if (run.state === 'failed') this.#restart(run)
-    else this.#lifecycle.writer.writeIncoming(run)
+    else this.#lifecycle.writer.writeIncomingEntries(run)
   }
 
   /**
@@ -204,7 +210,7 @@ export class Children {
       return false
     }
     if (failed !== undefined && (!isTaskFinished(failed) || run?.state === 'failed')) {
-      if (run !== undefined) this.#retryAs(run as LiveRun, definition.extras?.parent?.child)
+      if (run !== undefined) this.#retryForParentStep(run as LiveRun, definition.extras?.parent?.child)
       lifecycle.expiry.drop(record)
     } else if (run?.state === 'completed')
       lifecycle.writer.writeWithFollowUps(
@@ -218,18 +224,18 @@ export class Children {
 }
 
 /** True if the child's record does not yet include the failure that `request` retries. A new owner can lag behind the parent. */
-export function lacksFailure(request: LiveRecord, child: LiveRecord): boolean {
+export function isFailureNotReplicatedYet(request: LiveRecord, child: LiveRecord): boolean {
   const failedRound = request.definition.extras?.againRound ?? 0
   const round = child.runs.at(-1)?.retryRound ?? 0
   return round < failedRound || (round === failedRound && !isTaskFinished(child))
 }
 
-function numberIn(group: StepEntry, child: string): number {
+function childNumberInGroup(group: StepEntry, child: string): number {
   return Number(child.slice(group.key.length + 1))
 }
 
 /** Returns the task IDs of child `n`. A retried child has two: the retry request and the failed task. */
-function idsOf({ prefix, again }: AwaitedChildren, n: number): string[] {
+function childTaskIdsOf({ prefix, again }: AwaitedChildren, n: number): string[] {
   const [own, failed] = [`${prefix}${n}`, again?.[n]]
   return failed === undefined ? [own] : [retryIdOf(own, failed), failed]
 }
@@ -245,7 +251,8 @@ function isChildOf(
   key: string,
   id: string,
 ): boolean {
-  if (group.state === 'open') return idsOf(awaitedChildrenOf(group), numberIn(group, key)).includes(id)
+  if (group.state === 'open')
+    return childTaskIdsOf(awaitedChildrenOf(group), childNumberInGroup(group, key)).includes(id)
   return id.startsWith(
     childIdPrefix(runIdOf(record.id, record.life, record.firstLife, instant), steps.generation),
   )
@@ -257,7 +264,7 @@ function isChildOf(
  */
 function canResumeAfterFix({ state, record }: LiveRun, steps: Steps, group: StepEntry): boolean {
   if ((state !== 'failed' && state !== 'retrying') || steps.isCompensating) return false
-  if (record.definition.policy.guarantee === 'at-most-once' || steps.childrenOf(group.key).failed > 0)
+  if (record.definition.policy.guarantee === 'at-most-once' || steps.childOutcomeCounts(group.key).failed > 0)
     return false
   return ![...steps.values()].some(({ kind, order }) => CALL_KINDS.includes(kind) && order > group.order)
 }
@@ -266,7 +273,10 @@ function childNotice(id: string, state: RunEnd, body: Uint8Array): Pick<ChildNot
   const isLarge = body.length > CHILD_RESULT_BYTES_MAX
   if (state === 'completed') {
     if (isLarge)
-      return { ok: false, body: tooLarge(`accepts at most ${CHILD_RESULT_BYTES_MAX} bytes per child`) }
+      return {
+        ok: false,
+        body: resultTooLargeError(`accepts at most ${CHILD_RESULT_BYTES_MAX} bytes per child`),
+      }
     return body.length === 0 ? { ok: true } : { ok: true, body: utf8Of(body) }
   }
   if (state === 'failed' && body.length > 0 && !isLarge) return { ok: false, body: utf8Of(body) }
@@ -285,7 +295,7 @@ const ERROR_CODE_BY_STATE: Readonly<Partial<Record<RunEnd, string>>> = {
   unknown: 'RUN_LOST',
 }
 
-function tooLarge(why: string): string {
+function resultTooLargeError(why: string): string {
   const message = `The result is too large for the parent run, which ${why}. Store the result elsewhere and return a reference to it.`
   return JSON.stringify({ name: 'CarillonError', message, code: 'INVALID' } satisfies WireError)
 }

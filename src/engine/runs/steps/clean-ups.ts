@@ -33,7 +33,7 @@ import type { OwnedTask } from '../ownership.ts'
 import type { ResultChunks } from './result-chunks.ts'
 
 /** Tracks a cancelled run until its attempt has ended. */
-interface Cancelled {
+interface CancelledRun {
   readonly reason: AbortReason
   /**
    * Where the attempt is running. A worker `here` will report when the attempt ends, but no such report comes from
@@ -50,11 +50,11 @@ export class CleanUps {
   readonly #lifecycle: FeatureLifecycle
   readonly #parts: RunContext
   readonly #chunks: ResultChunks
-  readonly #cancelled = new WeakMap<LiveRun, Cancelled>()
+  readonly #cancelled = new WeakMap<LiveRun, CancelledRun>()
   /** The runs whose cancellation is being written, by cleanup task ID. */
-  readonly #pending = new Map<string, { readonly cancelled: Cancelled; readonly steps: Steps }>()
+  readonly #pending = new Map<string, { readonly cancelled: CancelledRun; readonly steps: Steps }>()
   /** Steps that another node has reported for an open run (remote-steps.ts). */
-  readonly #expected = new WeakMap<LiveRun, Steps>()
+  readonly #stepsReportedByPeers = new WeakMap<LiveRun, Steps>()
   /** The cleanups whose cancelled attempt is still running on this node. */
   readonly #awaitingAttempt = new WeakSet<LiveRun>()
 
@@ -65,9 +65,9 @@ export class CleanUps {
   }
 
   /** Called just before the run is cancelled. */
-  beforeCancel(run: LiveRun, reason: AbortReason, attempt: Cancelled['attempt']): void {
+  beforeCancel(run: LiveRun, reason: AbortReason, attempt: CancelledRun['attempt']): void {
     if (!mayNeedCleanUp(run)) return
-    const expected = this.#expected.get(run)
+    const expected = this.#stepsReportedByPeers.get(run)
     if (expected?.generation === (run.steps?.generation ?? 0)) {
       run.steps ??= new Steps()
       this.#addCompleted(run, run.steps, expected.values())
@@ -93,7 +93,7 @@ export class CleanUps {
     entries: readonly StepEntry[],
   ): void {
     const id = definitionIdOf(new ByteReader(definition))
-    const cancelled: Cancelled = { reason: 'cancelled', attempt: 'elsewhere', cleanUp: undefined }
+    const cancelled: CancelledRun = { reason: 'cancelled', attempt: 'elsewhere', cleanUp: undefined }
     this.#pending.set(id, { cancelled, steps: stepsOf(generation, entries) })
     this.#parts
       .commitLog()
@@ -103,10 +103,10 @@ export class CleanUps {
 
   /** Remembers steps that another node has completed, in case the run is cancelled before replication delivers them. */
   expect(run: LiveRun, generation: number, entries: readonly StepEntry[]): void {
-    const earlier = this.#expected.get(run)
+    const earlier = this.#stepsReportedByPeers.get(run)
     const all = earlier?.generation === generation ? [...earlier.values(), ...entries] : entries
     const missing = all.filter(({ kind, key }) => run.steps?.get(kind, key)?.state !== 'done')
-    this.#expected.set(run, stepsOf(generation, missing))
+    this.#stepsReportedByPeers.set(run, stepsOf(generation, missing))
   }
 
   /** True if this node has cancelled the run during a local attempt, and still owns the task. */
@@ -157,7 +157,7 @@ export class CleanUps {
     if (cancelled?.attempt !== 'here' || !ownership().ownsTask(run.record)) return
     if (cancelled.cleanUp === undefined) {
       // The run was cancelled during its first step, so it has no cleanup task yet.
-      const steps = stepsOf(generation, entries.filter(isBeginning))
+      const steps = stepsOf(generation, entries.filter(isBeginEntry))
       const { range } = run.record
       for (const definition of this.definitionOf(run, steps))
         commitLog().atomically(run.record, () => host.followUps.followUp(definition, range))
@@ -171,7 +171,7 @@ export class CleanUps {
     this.#addCompleted(cleanUp, cleanUp.steps, entries)
     // Journal only the steps. If a new owner also rewrote the unchanged run state, replicas would disagree about which
     // node wrote it.
-    this.#lifecycle.writer.writeIncoming(cleanUp)
+    this.#lifecycle.writer.writeIncomingEntries(cleanUp)
   }
 
   /**
@@ -230,7 +230,7 @@ export function isCompleted({ kind, state }: StepEntry): boolean {
   return state === 'done' && kind !== 'message'
 }
 
-export function isBeginning({ kind, key }: StepEntry): boolean {
+export function isBeginEntry({ kind, key }: StepEntry): boolean {
   return kind === 'begin' && key === ''
 }
 

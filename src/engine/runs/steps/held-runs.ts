@@ -6,7 +6,11 @@
 
 import { runIdOf } from '../../../model/task/ids.ts'
 import { handlerOf } from '../../../model/task/policy-text.ts'
-import { type Hold, holdOf, holdText } from '../../../model/task/steps/notes.ts'
+import {
+  describeReplayMismatch,
+  type ReplayMismatch,
+  replayMismatchOf,
+} from '../../../model/task/steps/notes.ts'
 import type { HeldRuns as HeldView } from '../../../model/task/views.ts'
 import type { Timer } from '../../../ports/clock.ts'
 import type { RunContext } from '../lifecycle/host.ts'
@@ -15,7 +19,7 @@ import type { LiveRecord, LiveRun } from '../live-run.ts'
 interface HeldRun {
   readonly task: string
   readonly range: number
-  readonly hold: Hold
+  readonly hold: ReplayMismatch
   readonly seenAt: number
 }
 
@@ -49,7 +53,7 @@ export class HeldRuns {
   }
 
   /** Records why the run is held, or stops tracking the run if `hold` is undefined. */
-  set({ record, instant }: LiveRun, hold: Hold | undefined): void {
+  set({ record, instant }: LiveRun, hold: ReplayMismatch | undefined): void {
     if (hold === undefined && this.#byHandler.size === 0) return
     const { id: task, range, life, firstLife } = record
     const { name } = record.definition
@@ -63,7 +67,7 @@ export class HeldRuns {
     else this.#byHandler.set(name, known)
     if (hold === undefined || !isNew || now - known.reportedAt < REPORT_INTERVAL_MS) return
     known.reportedAt = now
-    this.#parts.events.record({ type: 'held', task, name, run, text: holdText(hold) })
+    this.#parts.events.record({ type: 'held', task, name, run, text: describeReplayMismatch(hold) })
   }
 
   /** Returns each handler's number of held runs, and the run that has been held longest. */
@@ -78,7 +82,7 @@ export class HeldRuns {
       }
       if (first === undefined) return []
       const [run, { task, hold }] = first
-      return { name, count: runs.size, task, run, text: holdText(hold), since: hold.since }
+      return { name, count: runs.size, task, run, text: describeReplayMismatch(hold), since: hold.since }
     })
   }
 
@@ -102,7 +106,7 @@ export class HeldRuns {
       for (const record of await store.loadForEngine(ids.slice(from, from + WAKE_BATCH_SIZE))) {
         if (this.#isStopped) return
         if (record === undefined || record.gone || record.paused || !ownership().ownsTask(record)) continue
-        const held = record.runs.filter(run => holdOf(run) !== undefined && record.isOpen(run))
+        const held = record.runs.filter(run => replayMismatchOf(run) !== undefined && record.isOpen(run))
         for (const run of held) run.retryAt = now()
         if (held.length > 0) store.updated(record, { times: true, runs: held })
         this.#settle(record)

@@ -12,10 +12,10 @@ import {
   type ChildNotice,
   type InheritanceNotice,
   type InquiryNotice,
-  isCancel,
-  isInheritance,
-  isInquiry,
-  isSweep,
+  isCancelNotice,
+  isChunkDeletionNotice,
+  isInheritanceNotice,
+  isOutcomeInquiry,
   noticeTargetOf,
 } from '../../../model/task/notices.ts'
 import { isStrict } from '../../../model/task/policy.ts'
@@ -23,15 +23,15 @@ import type { Run } from '../../../model/task/record.ts'
 import { NOTE, noteOf } from '../../../model/task/steps/notes.ts'
 import { isTaskFinished } from '../../../model/task/transitions.ts'
 import { ENDED_RUNS_MAX } from '../../store/change-applier.ts'
-import { type InheritanceParts, inherit, reopen } from '../inheritance.ts'
+import { applyInheritedAction, type InheritanceParts, reopenFinishedTask } from '../inheritance.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRecord } from '../live-run.ts'
 import type { OwnedTask } from '../ownership.ts'
-import { type Children, lacksFailure } from './children.ts'
+import { type ChildTasks, isFailureNotReplicatedYet } from './children.ts'
 import type { ResultChunks } from './result-chunks.ts'
 
 interface NoticesParts extends InheritanceParts, RunContext {
-  readonly children: Children
+  readonly children: ChildTasks
   readonly chunks: ResultChunks
   /** Calls back after a short delay, for example to retry a failed read. */
   readonly retryLater: (retry: () => void) => void
@@ -49,14 +49,14 @@ interface ChildState {
  * The backoff for a notice whose target task has not arrived yet. The delay is `share` times the notice's age, within
  * the bounds.
  */
-const RETRY = { share: 1 / 4, minMs: 1000, maxMs: 30_000 }
+const POSTPONE_BACKOFF = { share: 1 / 4, minMs: 1000, maxMs: 30_000 }
 /**
  * How long a parent's query for a child's outcome waits if the child is unknown. The parent then receives RUN_LOST
  * instead of waiting forever.
  */
-const END_LOST_MS = 60_000
+const UNKNOWN_CHILD_TIMEOUT_MS = 60_000
 
-export class Notices {
+export class NoticeProcessor {
   readonly #parts: NoticesParts
   /** The notices to execute after this turn. Execution is deferred, because a change may still be in progress. */
   #waiting: LiveRecord[] = []
@@ -74,7 +74,8 @@ export class Notices {
     if (this.#runAsTasks.has(record)) return false
     const { now, host, clock } = this.#parts
     const isPostponed = record.next > record.definition.at
-    if ((isPostponed || isSweep(record.definition)) && record.nextAt > now()) host.recordCache.rearm(record)
+    if ((isPostponed || isChunkDeletionNotice(record.definition)) && record.nextAt > now())
+      host.recordCache.rearm(record)
     else if (!this.#inProgress.has(record)) {
       this.#inProgress.add(record)
       if (this.#waiting.push(record) === 1) clock.defer(() => this.#executeWaiting())
@@ -88,13 +89,13 @@ export class Notices {
     for (const record of waiting) {
       const { id, definition } = record
       const again = definition.extras?.again
-      if (isSweep(definition)) this.#read(record, () => this.#sweep(record))
-      else if (isInquiry(definition)) this.#read(record, () => this.#respondToInquiry(record))
-      else if (mayReopen(record)) this.#read(record, () => this.#trigger(record))
-      else if (again !== undefined) this.#read(record, () => this.#retryChild(record, again))
+      if (isChunkDeletionNotice(definition)) this.#loadThenApply(record, () => this.#sweep(record))
+      else if (isOutcomeInquiry(definition)) this.#loadThenApply(record, () => this.#respondToInquiry(record))
+      else if (mayReopen(record)) this.#loadThenApply(record, () => this.#deliverInheritedTrigger(record))
+      else if (again !== undefined) this.#loadThenApply(record, () => this.#retryChild(record, again))
       else {
         const target = this.#parts.store.peek(noticeTargetOf(id))
-        if (target === undefined) this.#read(record, () => this.#loadAndDeliver(record))
+        if (target === undefined) this.#loadThenApply(record, () => this.#loadAndDeliver(record))
         else {
           this.#inProgress.delete(record)
           this.#deliver(record, target === 'absent' ? undefined : target)
@@ -104,7 +105,7 @@ export class Notices {
   }
 
   /** Pins the record while `read` loads data, and then calls the function that `read` resolves to. */
-  #read(record: LiveRecord, read: () => Promise<() => void>): void {
+  #loadThenApply(record: LiveRecord, read: () => Promise<() => void>): void {
     const { retryLater, lifecycle, failed } = this.#parts
     record.pins++
     const then = (act: () => void): void => {
@@ -119,15 +120,15 @@ export class Notices {
   }
 
   /** Rechecks the notice after a read, during which it may have been dropped or moved to another owner. */
-  #isOurs(record: LiveRecord): boolean {
+  #isStillOwned(record: LiveRecord): boolean {
     return !this.#parts.store.workingCopyOf(record).gone && this.#parts.ownership().ownsTask(record)
   }
 
   /** Returns the task that the notice changes, or undefined if this node cannot change it now. */
-  #subjectFor(record: LiveRecord, id: string): OwnedTask | undefined {
+  #writableTargetOf(record: LiveRecord, id: string): OwnedTask | undefined {
     const { store, ownership, retryLater, lifecycle } = this.#parts
-    if (!this.#isOurs(record)) return undefined
-    const subject = store.subjectOf(id)
+    if (!this.#isStillOwned(record)) return undefined
+    const subject = store.changeTargetOf(id)
     // No retry is needed here, because the notice is processed again when Raft confirms this node as the owner.
     if (!ownership().ownsTask(subject)) return undefined
     if (!store.isBeingCreated(id)) return subject
@@ -136,7 +137,7 @@ export class Notices {
   }
 
   /** Prefers the record that is in memory now, because the loaded one may already have been evicted. */
-  #current(id: string, read: LiveRecord | undefined): LiveRecord | undefined {
+  #currentRecord(id: string, read: LiveRecord | undefined): LiveRecord | undefined {
     const record = this.#parts.store.peek(id) ?? read
     return record === 'absent' || record?.gone === true ? undefined : record
   }
@@ -144,34 +145,37 @@ export class Notices {
   async #loadAndDeliver(record: LiveRecord): Promise<() => void> {
     const id = noticeTargetOf(record.id)
     const [target] = await this.#parts.store.loadForEngine([id])
-    return () => this.#deliver(record, this.#current(id, target))
+    return () => this.#deliver(record, this.#currentRecord(id, target))
   }
 
   /**
    * Delivers a manual trigger that was made on the other side of a partition. If the one-off task has already finished,
    * it is reopened for that run.
    */
-  async #trigger(record: LiveRecord): Promise<() => void> {
+  async #deliverInheritedTrigger(record: LiveRecord): Promise<() => void> {
     const { store, commitLog, lifecycle } = this.#parts
     const id = noticeTargetOf(record.id)
     const [read] = await store.loadForEngine([id])
     const ended = read === undefined ? await store.endedRuns(id, undefined, ENDED_RUNS_MAX) : []
     return () => {
-      const target = this.#current(id, read)
+      const target = this.#currentRecord(id, read)
       if (target !== undefined) return this.#deliver(record, target)
       // The task has finished during the read.
       if (read !== undefined) return lifecycle.settle(record)
-      const subject = this.#subjectFor(record, id)
+      const subject = this.#writableTargetOf(record, id)
       if (subject === undefined) return
       commitLog().atomically(subject, () =>
-        this.#deliver(record, reopen(this.#parts, decodeNotice(record) as InheritanceNotice, ended)),
+        this.#deliver(
+          record,
+          reopenFinishedTask(this.#parts, decodeNotice(record) as InheritanceNotice, ended),
+        ),
       )
     }
   }
 
   #deliver(record: LiveRecord, target: LiveRecord | undefined): void {
     const { commitLog, lifecycle, ownership, now } = this.#parts
-    const subject = this.#subjectFor(record, noticeTargetOf(record.id))
+    const subject = this.#writableTargetOf(record, noticeTargetOf(record.id))
     if (subject === undefined) return
     const ageMs = now() - record.hlc / 1000
     commitLog().atomically(subject, () => {
@@ -186,25 +190,31 @@ export class Notices {
   /** Returns false if the notice refers to a change that the target does not include. */
   #apply(record: LiveRecord, target: LiveRecord): boolean {
     const { lifecycle, children } = this.#parts
-    if (isCancel(record.definition)) lifecycle.cancellation.cancelUnlessFinished(target)
-    else if (isInheritance(record.definition)) {
+    if (isCancelNotice(record.definition)) lifecycle.cancellation.cancelUnlessFinished(target)
+    else if (isInheritanceNotice(record.definition)) {
       const notice = decodeNotice(record) as InheritanceNotice
       // The notice is for a newer instance of the task, which has not arrived yet. Its sender may have seen that
       // instance in an unfinished range copy.
       if (target.life < notice.parent.life) return false
-      if (shouldInherit(target, notice, record.definition.madeAt)) inherit(this.#parts, target, notice)
+      if (shouldInherit(target, notice, record.definition.madeAt))
+        applyInheritedAction(this.#parts, target, notice)
     } else return children.ended(target, decodeNotice(record))
     return true
   }
 
   #hasTargetEnded(record: LiveRecord): boolean {
     const life = this.#parts.store.lastGenerationOf(noticeTargetOf(record.id))
-    return life !== undefined && (isCancel(record.definition) || life >= decodeNotice(record).parent.life)
+    return (
+      life !== undefined && (isCancelNotice(record.definition) || life >= decodeNotice(record).parent.life)
+    )
   }
 
   #postpone(record: LiveRecord, ageMs: number): void {
     const { lifecycle, host, now } = this.#parts
-    const delayMs = Math.min(RETRY.maxMs, Math.max(RETRY.minMs, ageMs * RETRY.share))
+    const delayMs = Math.min(
+      POSTPONE_BACKOFF.maxMs,
+      Math.max(POSTPONE_BACKOFF.minMs, ageMs * POSTPONE_BACKOFF.share),
+    )
     record.next = Math.ceil(Math.max(record.next, now()) + delayMs)
     lifecycle.writer.journal(record, { times: true })
     host.recordCache.rearm(record)
@@ -229,12 +239,12 @@ export class Notices {
       const wasExecuted = store.lastGenerationOf(state.id) !== undefined
       const retried = await this.#stateOfChild(record.range, again)
       const isRetried = noteOf(retried.run?.steps, NOTE.retriedAs) === inquirer.child
-      const isOverdue = now() - record.hlc / 1000 >= END_LOST_MS
+      const isOverdue = now() - record.hlc / 1000 >= UNKNOWN_CHILD_TIMEOUT_MS
       if (wasExecuted || isRetried || isOverdue || retried.run?.state === 'completed') state = retried
     }
     const { id, child, isPending, run } = state
     return () => {
-      if (!this.#isOurs(record)) return
+      if (!this.#isStillOwned(record)) return
       const ageMs = now() - record.hlc / 1000
       const mayLackChanges = ownership().mayLackChanges(record.range, ageMs)
       if (isPending) {
@@ -244,7 +254,8 @@ export class Notices {
           ? this.#postpone(record, ageMs)
           : lifecycle.expiry.drop(record)
       }
-      if (run === undefined && (ageMs < END_LOST_MS || mayLackChanges)) return this.#postpone(record, ageMs)
+      if (run === undefined && (ageMs < UNKNOWN_CHILD_TIMEOUT_MS || mayLackChanges))
+        return this.#postpone(record, ageMs)
       lifecycle.writer.writeWithFollowUps(
         { record },
         [children.inquiryResponse(inquirer, id, run, child)],
@@ -268,18 +279,18 @@ export class Notices {
     const { store, commitLog, lifecycle, children, ownership, now } = this.#parts
     const [read] = await store.loadForEngine([id])
     // The history does not have the end of a strict child until that end is committed.
-    if (read === undefined) await store.decided(id)
+    if (read === undefined) await store.whenCommitDecided(id)
     const [last] = read === undefined ? await store.endedRuns(id, undefined, 1) : []
     return () => {
-      const subject = this.#subjectFor(record, id)
+      const subject = this.#writableTargetOf(record, id)
       if (subject === undefined) return
-      const failed = this.#current(id, read)
+      const failed = this.#currentRecord(id, read)
       // The child ended during the read, so start over to load its outcome.
       if (failed === undefined && read !== undefined) return lifecycle.settle(record)
       const ageMs = now() - record.hlc / 1000
       if (
         failed !== undefined &&
-        lacksFailure(record, failed) &&
+        isFailureNotReplicatedYet(record, failed) &&
         (!isTaskFinished(failed) || ownership().mayLackChanges(record.range, ageMs))
       )
         return this.#postpone(record, ageMs)
@@ -298,6 +309,7 @@ function decodeNotice({ definition }: LiveRecord): ChildNotice {
 
 function mayReopen(record: LiveRecord): boolean {
   return (
-    isInheritance(record.definition) && (decodeNotice(record) as InheritanceNotice).definition !== undefined
+    isInheritanceNotice(record.definition) &&
+    (decodeNotice(record) as InheritanceNotice).definition !== undefined
   )
 }

@@ -20,7 +20,7 @@ import {
   CLEANUP_WAIT_MS,
   type CleanUps,
   cleanUpDefinition,
-  isBeginning,
+  isBeginEntry,
   isCompleted,
   mayNeedCleanUp,
 } from './clean-ups.ts'
@@ -57,7 +57,7 @@ export class RemoteSteps {
     const { store, clock, now, failed } = this.#parts
     if (!store.options.replicated || !mayNeedCleanUp(run)) return
     const entries = message.entries.filter(isCompleted)
-    const isFirst = entries.some(isBeginning)
+    const isFirst = entries.some(isBeginEntry)
     if (!isFirst && !entries.some(({ kind }) => CALL_KINDS.includes(kind))) return
     // An at-most-once or exactly-once attempt already sends its steps through strict/attempt-handover.ts. That path
     // cannot create a cleanup task, so send the first step and any steps after a cancellation here too.
@@ -104,10 +104,10 @@ export class RemoteSteps {
     const { taskId = id, instant = 0 } = parseRunId(id) ?? {}
     const cleanUpId = cleanUpIdOf(taskId, id)
     const message = decodeSteps(Buffer.from(request.steps, 'base64'))
-    const definition = definitionIn(request, cleanUpId)
+    const definition = parseCleanUpDefinition(request, cleanUpId)
     const wasCancelled = definition !== undefined && (await this.#wasCancelled(taskId, life, instant))
     await store.loadForEngine([taskId, cleanUpId])
-    const subject = store.subjectIn(store.rangeOf(taskId), strict)
+    const subject = store.changeTargetIn(store.rangeOf(taskId), strict)
     if (this.#isStopped || !ownership().ownsTask(subject)) return 'pending'
 
     const { generation } = message
@@ -120,7 +120,7 @@ export class RemoteSteps {
       return 'running'
     }
     if (wasCancelled && store.inMemory(cleanUpId) === undefined)
-      cleanUps.createLate(subject, definition, generation, entries.filter(isBeginning))
+      cleanUps.createLate(subject, definition, generation, entries.filter(isBeginEntry))
     const [cleanUp] = store.inMemory(cleanUpId)?.runs ?? []
     if (cleanUp?.record.definition.extras?.cleansUp?.life !== life) {
       if (definition === undefined || wasCancelled) return 'over'
@@ -134,7 +134,7 @@ export class RemoteSteps {
 
   async #wasCancelled(id: string, life: number, instant: number): Promise<boolean> {
     const { store } = this.#parts
-    await store.decided(id)
+    await store.whenCommitDecided(id)
     const [record] = await store.loadStored([id])
     const ended = await store.endedRuns(id, record, RUNS_READ_MAX)
     return ended.some(
@@ -149,7 +149,7 @@ export class RemoteSteps {
   }
 }
 
-function definitionIn({ id, cleanUp }: Request, cleanUpId: string): Uint8Array | undefined {
+function parseCleanUpDefinition({ id, cleanUp }: Request, cleanUpId: string): Uint8Array | undefined {
   if (cleanUp === undefined) return undefined
   const bytes = new Uint8Array(Buffer.from(cleanUp, 'base64'))
   const definition = new Definition(new ByteReader(bytes), bytes.length)

@@ -11,7 +11,7 @@ import { utf8Of } from '../../../lib/bytes.ts'
 import type { ParentRun } from '../../../model/task/definition.ts'
 import { cleanUpIdOf } from '../../../model/task/derived-ids.ts'
 import { runIdOf } from '../../../model/task/ids.ts'
-import { writeSweep } from '../../../model/task/notices.ts'
+import { encodeChunkDeletionNotice } from '../../../model/task/notices.ts'
 import { isStrict } from '../../../model/task/policy.ts'
 import { TaskRecord } from '../../../model/task/record.ts'
 import {
@@ -100,7 +100,7 @@ export class ResultChunks {
     const { task, life, firstLife, instant } = ownerOf(run)
     const child = cleanUpIdOf(task, runIdOf(task, life, firstLife, instant))
     const from = `${run.record.id} ${life} ${instant} ${run.steps.generation} ${run.retryRound} ${run.state} ${at}`
-    return [writeSweep({ task, instant, child }, from, this.#parts.now(), at)]
+    return [encodeChunkDeletionNotice({ task, instant, child }, from, this.#parts.now(), at)]
   }
 
   /**
@@ -117,7 +117,7 @@ export class ResultChunks {
       const [task, cleanUp, ...chunks] = await store.loadForEngine([owner.task, owner.child, ...ids])
       const subject =
         [owner.task, owner.child]
-          .map(id => store.subjectOf(id))
+          .map(id => store.changeTargetOf(id))
           .find(({ definition }) => isStrict(definition.policy)) ?? notice
       if (notice.gone || !ownership().ownsTask(subject)) return
       const referenced = new Set(

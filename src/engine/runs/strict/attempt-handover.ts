@@ -13,13 +13,13 @@
  */
 
 import { EarliestTimer } from '../../../lib/earliest-timer.ts'
-import type { Tenure } from '../../../model/task/record.ts'
-import { keyPart } from '../../../model/task/staged.ts'
+import type { OwnershipPeriod } from '../../../model/task/record.ts'
+import { toSortableKeyPart } from '../../../model/task/staged.ts'
 import { isRunEnd } from '../../../model/task/states.ts'
 import type { Dot } from '../../../model/task/versions.ts'
 import type { CallResponses } from '../../../model/wire/calls.ts'
 import { decodeSteps } from '../../../model/wire/steps.ts'
-import { stage, staged } from '../../store/staged-records.ts'
+import { findStagedItems, writeStagedItem } from '../../store/staged-records.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import type { StrictInbox } from './inbox.ts'
 import type { StrictParts } from './parts.ts'
@@ -54,10 +54,10 @@ export class AttemptHandover {
   /** The detached attempts by task ID and then by fencing token. */
   readonly #detached = new Map<string, Map<number, DetachedAttempt>>()
   /** The ranges in which this node has written attempt reports that the owner may not have processed yet. */
-  readonly #reported = new Set<number>()
+  readonly #rangesWithReports = new Set<number>()
   readonly #timer: EarliestTimer
-  #polls = 0
-  #reports = 0
+  #pollsInFlight = 0
+  #reportCount = 0
 
   constructor(parts: StrictParts, inbox: StrictInbox) {
     this.#parts = parts
@@ -75,7 +75,7 @@ export class AttemptHandover {
    */
   diverts(run: LiveRun, given: AttemptEvent, fence = run.dispatchedFence): boolean {
     if (this.#inbox.isAccepting) return false
-    const tenure = run.record.tenure as Tenure
+    const tenure = run.record.tenure as OwnershipPeriod
     const event = cloneEvent(given)
     const { attempt } = run
     const enteredAt = run.steps?.attemptStartedAt ?? 0
@@ -104,16 +104,17 @@ export class AttemptHandover {
 
   /** Starts tracking the attempts that are still running here after this node lost ownership of their ranges. */
   detach(): void {
-    for (const run of this.#parts.running()) if (run.record.tenure?.isOpen === false) this.#entryOf(run)
+    for (const run of this.#parts.running())
+      if (run.record.tenure?.isOpen === false) this.#trackDetachedAttempt(run)
   }
 
-  #entryOf(run: LiveRun): DetachedAttempt {
+  #trackDetachedAttempt(run: LiveRun): DetachedAttempt {
     const { id, range } = run.record
     const ofTask = this.#detached.get(id) ?? new Map<number, DetachedAttempt>()
     this.#detached.set(id, ofTask)
     const known = ofTask.get(run.dispatchedFence)
     if (known?.run === run) return known
-    const { actor, n } = this.#parts.store.stored(range, id)?.findRun(run.instant) ?? NO_DOT
+    const { actor, n } = this.#parts.store.stored(range, id)?.findRun(run.instant) ?? NO_CHANGE_ID
     const entry = {
       run,
       dot: { actor, n },
@@ -171,17 +172,17 @@ export class AttemptHandover {
       notes,
     })
     const writer = store.actors.nameOf(store.identity.actor.index)
-    const key = `${keyPart(fence)}-${writer}-${keyPart(++this.#reports)}`
+    const key = `${toSortableKeyPart(fence)}-${writer}-${toSortableKeyPart(++this.#reportCount)}`
     let last!: LiveRecord
-    this.#parts.commitLog().atomically(store.subjectIn(range, false), () => {
-      last = stage(store, range, { kind: 'report', key, bytes }, clock.now()).at(-1) as LiveRecord
+    this.#parts.commitLog().atomically(store.changeTargetIn(range, false), () => {
+      last = writeStagedItem(store, range, { kind: 'report', key, bytes }, clock.now()).at(-1) as LiveRecord
     })
     store.journal.syncNext()
-    this.#reported.add(range)
+    this.#rangesWithReports.add(range)
     this.#timer.fireBy(clock.monotonic() + POLL_MS_MAX)
     this.#inbox.scheduleProcessing(range)
     if (event.kind !== 'steps' || run.place !== 'sent' || run.dispatchedFence !== fence) return
-    const entry = this.#entryOf(run)
+    const entry = this.#trackDetachedAttempt(run)
     entry.dot = { actor: last.dotActor, n: last.dotN }
     entry.unconfirmed = Math.max(entry.unconfirmed, decodeSteps(event.bytes).number)
     this.#pollIn(entry, POLL_MS_MIN)
@@ -198,8 +199,8 @@ export class AttemptHandover {
     const now = clock.monotonic()
     // Recheck unprocessed reports. If an older release has become the owner, it ignores them, and this node must apply
     // them itself.
-    for (const range of this.#reported)
-      if (staged(store, range, 'report').length === 0) this.#reported.delete(range)
+    for (const range of this.#rangesWithReports)
+      if (findStagedItems(store, range, 'report').length === 0) this.#rangesWithReports.delete(range)
       else this.#inbox.scheduleProcessing(range)
     const due: DetachedAttempt[] = []
     for (const [id, ofTask] of this.#detached) {
@@ -211,9 +212,9 @@ export class AttemptHandover {
       if (ofTask.size === 0) this.#detached.delete(id)
     }
     due.sort((a, b) => a.pollAt - b.pollAt)
-    for (const entry of due.splice(0, POLLS_MAX - this.#polls)) this.#poll(entry)
+    for (const entry of due.splice(0, POLLS_MAX - this.#pollsInFlight)) this.#poll(entry)
     if (due.length > 0) this.#timer.fireBy(now + POLL_MS_MAX / 10)
-    else if (this.#detached.size + this.#reported.size > 0) this.#timer.fireBy(now + POLL_MS_MAX)
+    else if (this.#detached.size + this.#rangesWithReports.size > 0) this.#timer.fireBy(now + POLL_MS_MAX)
   }
 
   /**
@@ -223,16 +224,17 @@ export class AttemptHandover {
   #poll(entry: DetachedAttempt): void {
     const { run, dot } = entry
     entry.isPolling = true
-    this.#polls++
+    this.#pollsInFlight++
     // After an error the next poll asks again.
     const query = this.#queryOwner(entry).catch(() => undefined)
     this.#parts.store.mesh.afterRead(query, response => {
       entry.isPolling = false
-      this.#polls--
+      this.#pollsInFlight--
       if (entry.dot !== dot) return this.#pollIn(entry, POLL_MS_MIN)
       if (response?.state === 'over' || response?.state === 'cancelled')
         this.#abort(entry, response.state === 'cancelled')
-      else if (response?.state === 'running' && run.place === 'sent') this.#confirm(entry, response.news)
+      else if (response?.state === 'running' && run.place === 'sent')
+        this.#acknowledgeSteps(entry, response.news)
       const backoffMs = Math.min(POLL_MS_MAX, Math.max(POLL_MS_MIN, 2 * entry.pollMs))
       this.#pollIn(entry, entry.unconfirmed > 0 ? backoffMs : POLL_MS_MAX)
     })
@@ -260,7 +262,7 @@ export class AttemptHandover {
     )
   }
 
-  #confirm(entry: DetachedAttempt, news: string | null): void {
+  #acknowledgeSteps(entry: DetachedAttempt, news: string | null): void {
     const { lifecycle } = this.#parts
     if (entry.unconfirmed > 0) lifecycle.steps.acknowledge(entry.run, entry.unconfirmed)
     entry.unconfirmed = 0
@@ -270,4 +272,4 @@ export class AttemptHandover {
   }
 }
 
-const NO_DOT: Dot = { actor: -1, n: 0 }
+const NO_CHANGE_ID: Dot = { actor: -1, n: 0 }

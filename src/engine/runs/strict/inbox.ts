@@ -11,16 +11,16 @@ import { ByteReader } from '../../../lib/bytes.ts'
 import { definitionIdOf } from '../../../model/task/definition.ts'
 import { cleanUpIdOf } from '../../../model/task/derived-ids.ts'
 import { parseRunId } from '../../../model/task/ids.ts'
-import { keyPart, type StagedItem, stagedBytes, stagedItems } from '../../../model/task/staged.ts'
+import { type StagedItem, stagedBytes, stagedItems, toSortableKeyPart } from '../../../model/task/staged.ts'
 import { START_PREFIX_BYTES } from '../../../model/task/versions.ts'
 import type { CallRequest, CallResponses } from '../../../model/wire/calls.ts'
 import { encodeStepUpdate } from '../../../model/wire/steps.ts'
-import { staged, unstage } from '../../store/staged-records.ts'
+import { findStagedItems, removeStagedItem } from '../../store/staged-records.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import type { StrictParts } from './parts.ts'
 import { decodeReport, type Report } from './report.ts'
 
-interface Input {
+interface PendingInput {
   readonly item: StagedItem<LiveRecord>
   /** The tasks whose records must be in memory. */
   readonly tasks: readonly string[]
@@ -30,7 +30,7 @@ interface Input {
 export class StrictInbox {
   readonly #parts: StrictParts
   /** Ranges that are being processed. The value is true if further input has arrived meanwhile. */
-  readonly #active = new Map<number, boolean>()
+  readonly #rangesInProgress = new Map<number, boolean>()
   /** True while a report is applied to its run. */
   isAccepting = false
 
@@ -39,7 +39,7 @@ export class StrictInbox {
   }
 
   get isBusy(): boolean {
-    return this.#active.size > 0
+    return this.#rangesInProgress.size > 0
   }
 
   /**
@@ -47,16 +47,19 @@ export class StrictInbox {
    * of applying a change.
    */
   scheduleProcessing(range: number): void {
-    const isActive = this.#active.has(range)
-    if (!isActive && (this.#parts.store.stagedIn(range).size === 0 || this.#roleIn(range) === undefined))
+    const isActive = this.#rangesInProgress.has(range)
+    if (
+      !isActive &&
+      (this.#parts.store.stagedRecordsIn(range).size === 0 || this.#roleIn(range) === undefined)
+    )
       return
-    this.#active.set(range, isActive)
+    this.#rangesInProgress.set(range, isActive)
     if (!isActive) this.#parts.clock.defer(() => this.#process(range))
   }
 
   hasReport(range: number, fence: number): boolean {
-    const key = keyPart(fence)
-    const parts = [...this.#parts.store.stagedIn(range)].filter(({ id }) => id.includes(key))
+    const key = toSortableKeyPart(fence)
+    const parts = [...this.#parts.store.stagedRecordsIn(range)].filter(({ id }) => id.includes(key))
     return stagedItems(parts, 'report').some(({ isComplete }) => isComplete)
   }
 
@@ -71,7 +74,7 @@ export class StrictInbox {
     const isInformed = this.#roleIn(range) !== undefined && ownership().hasApplied(range, actor, n)
     if (!isInformed || this.hasReport(range, fence)) return { state: 'pending', news: null }
     const run = store.stored(range, taskId)?.findRun(instant)
-    if (run === undefined || !isAttempt(run, fence)) {
+    if (run === undefined || !isRunningWithFence(run, fence)) {
       // The record of a cancelled task is removed as soon as all replicas have the cancel.
       const last = run ?? (await store.lastRuns([taskId]))[0]?.run
       const isCancelled = last?.instant === instant && last.state === 'cancelled'
@@ -91,7 +94,7 @@ export class StrictInbox {
    */
   #roleIn(range: number): 'holder' | 'direct' | undefined {
     const { store, ownership } = this.#parts
-    if (ownership().ownsTask(store.subjectIn(range, true))) return 'holder'
+    if (ownership().ownsTask(store.changeTargetIn(range, true))) return 'holder'
     return ownership().isReplicaOf(range) && ownership().hasOlderOwner(range) ? 'direct' : undefined
   }
 
@@ -103,25 +106,25 @@ export class StrictInbox {
         if (!this.#isWaiting(input.item)) continue
         // When writing without Raft, apply only this process's own items. Otherwise, two replicas could apply the same
         // item.
-        if (store.mesh.drafts.isBypassed && !this.#isOwn(input.item)) continue
+        if (store.mesh.drafts.isConsensusBypassed && !this.#wasStagedByThisProcess(input.item)) continue
         input.accept()
-        unstage(store, input.item.parts)
+        removeStagedItem(store, input.item.parts)
       }
     }
-    this.#active.set(range, false)
+    this.#rangesInProgress.set(range, false)
     const tasks = inputs.flatMap(input => input.tasks)
     store.mesh.load(range, tasks, () => {
       const role = this.#roleIn(range)
-      if (role === 'holder') commitLog().atomically(store.subjectIn(range, true), accept)
-      else if (role === 'direct') store.mesh.drafts.bypass(accept)
-      const hasMore = this.#active.get(range) === true
-      this.#active.delete(range)
+      if (role === 'holder') commitLog().atomically(store.changeTargetIn(range, true), accept)
+      else if (role === 'direct') store.mesh.drafts.writeWithoutConsensus(accept)
+      const hasMore = this.#rangesInProgress.get(range) === true
+      this.#rangesInProgress.delete(range)
       if (hasMore) this.scheduleProcessing(range)
     })
   }
 
   /** True if this process has staged the item. */
-  #isOwn({ parts }: StagedItem<LiveRecord>): boolean {
+  #wasStagedByThisProcess({ parts }: StagedItem<LiveRecord>): boolean {
     const { actors, identity } = this.#parts.store
     const prefix = actors.nameOf(identity.actor.index).slice(0, 2 * START_PREFIX_BYTES)
     return parts.every(({ actor }) => actors.nameOf(actor).startsWith(prefix))
@@ -131,11 +134,11 @@ export class StrictInbox {
     return isComplete && parts.every(part => !this.#parts.store.workingCopyOf(part).gone)
   }
 
-  #inputsOf(range: number): Input[] {
+  #inputsOf(range: number): PendingInput[] {
     const { store, followUp } = this.#parts
     const waiting = (kind: 'report' | 'follow-up'): StagedItem<LiveRecord>[] =>
-      staged(store, range, kind).filter(item => this.#isWaiting(item))
-    const reports = waiting('report').map((item): Input => {
+      findStagedItems(store, range, kind).filter(item => this.#isWaiting(item))
+    const reports = waiting('report').map((item): PendingInput => {
       const report = decodeReport(stagedBytes(item))
       return {
         item,
@@ -144,7 +147,7 @@ export class StrictInbox {
         accept: () => this.#acceptReport(range, report),
       }
     })
-    const followUps = waiting('follow-up').map((item): Input => {
+    const followUps = waiting('follow-up').map((item): PendingInput => {
       const definition = stagedBytes(item)
       return {
         item,
@@ -158,12 +161,12 @@ export class StrictInbox {
   #acceptReport(range: number, report: Report): void {
     const { store, lifecycle } = this.#parts
     const { event, notes } = report
-    const run = store.inMemory(report.task)?.runs.find(each => isAttempt(each, report.fence))
+    const run = store.inMemory(report.task)?.runs.find(each => isRunningWithFence(each, report.fence))
     if (run === undefined && event.kind === 'steps') {
       const [cleanUp] = store.inMemory(cleanUpIdOf(report.task, report.run))?.runs ?? []
       if (cleanUp?.state === 'waiting') lifecycle.steps.recordLateSteps(cleanUp, event.bytes)
     }
-    if (run === undefined) return this.#reject(range, report)
+    if (run === undefined) return this.#reportLateOutcome(range, report)
     if (event.kind === 'steps') return lifecycle.steps.recordRemoteSteps(run, event.bytes)
     // The attempt runs at a client that has reconnected to this node, and the client repeats its outcome here.
     if (run.place !== 'idle') return
@@ -189,7 +192,7 @@ export class StrictInbox {
    * Emits a `late-end` event for the outcome of a superseded attempt, unless the report only repeats an outcome that
    * was already committed.
    */
-  #reject(range: number, { task, handler, run, attempt, fence, event }: Report): void {
+  #reportLateOutcome(range: number, { task, handler, run, attempt, fence, event }: Report): void {
     const { store, events } = this.#parts
     if (event.kind !== 'outcome' || !['completed', 'failed', 'fatal'].includes(event.outcome.kind)) return
     const { kind, endedAt } = event.outcome
@@ -210,6 +213,6 @@ export class StrictInbox {
   }
 }
 
-function isAttempt(run: LiveRun, fence: number): boolean {
+function isRunningWithFence(run: LiveRun, fence: number): boolean {
   return run.state === 'running' && run.fence === fence && !run.record.gone && run.record.isOpen(run)
 }

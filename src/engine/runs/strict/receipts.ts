@@ -15,9 +15,9 @@ import { hashText } from '../../../model/task/derived-ids.ts'
 import { isStrict } from '../../../model/task/policy.ts'
 import { stagedId, stagedPrefix } from '../../../model/task/staged.ts'
 import { type CallRequest, type CallResponses, OUTBOX_IDS_MAX } from '../../../model/wire/calls.ts'
-import { stage, unstage } from '../../store/staged-records.ts'
+import { removeStagedItem, writeStagedItem } from '../../store/staged-records.ts'
 import type { TaskStore } from '../../store/task-store.ts'
-import { notCommitted } from '../commit-log.ts'
+import { notCommittedError } from '../commit-log.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import type { StrictParts } from './parts.ts'
 
@@ -35,16 +35,16 @@ export function receiptIdOf(store: TaskStore<LiveRun>, id: string): string {
 /** Writes the receipt for the follow-up `id`, which the range `source` has delivered. `now`: epoch ms. */
 export function writeReceipt(store: TaskStore<LiveRun>, id: string, source: number, now: number): void {
   const bytes = Buffer.from(JSON.stringify([source, id]))
-  stage(store, store.rangeOf(id), { kind: 'receipt', key: hashText(id), bytes }, now)
+  writeStagedItem(store, store.rangeOf(id), { kind: 'receipt', key: hashText(id), bytes }, now)
 }
 
-export class Receipts {
+export class DeliveryReceipts {
   readonly #parts: StrictParts
   /**
    * The deduplication receipts that await cleanup, each with the monotonic time from which it may be deleted. The time
    * is undefined until the sender confirms that it will not redeliver.
    */
-  readonly #due = new Map<LiveRecord, number | undefined>()
+  readonly #receiptExpiries = new Map<LiveRecord, number | undefined>()
   readonly #timer: EarliestTimer
 
   constructor(parts: StrictParts) {
@@ -61,8 +61,8 @@ export class Receipts {
    */
   track(receipt: LiveRecord): void {
     const { clock, ownership } = this.#parts
-    if (receipt.gone || this.#due.has(receipt) || !ownership().owns(receipt.range)) return
-    this.#due.set(receipt, undefined)
+    if (receipt.gone || this.#receiptExpiries.has(receipt) || !ownership().owns(receipt.range)) return
+    this.#receiptExpiries.set(receipt, undefined)
     this.#timer.fireBy(clock.monotonic() + CHECK_INTERVAL_MS)
   }
 
@@ -92,9 +92,9 @@ export class Receipts {
     const { store, ownership } = this.#parts
     const range = store.rangeOf(id)
     const isHolder = await new Promise<boolean>(resolve =>
-      ownership().confirm(store.subjectIn(range, true), resolve),
+      ownership().confirm(store.changeTargetIn(range, true), resolve),
     )
-    if (!isHolder) throw notCommitted('void')
+    if (!isHolder) throw notCommittedError('void')
     await store.mesh.loadIn(range, ids)
     return { ids: ids.filter(each => store.stored(range, each)?.gone === false) }
   }
@@ -103,19 +103,20 @@ export class Receipts {
     const { store, clock, ownership } = this.#parts
     const now = clock.monotonic()
     const bySource = new Map<number, Array<readonly [id: string, receipt: LiveRecord]>>()
-    for (const [receipt, dropAt] of this.#due) {
+    for (const [receipt, dropAt] of this.#receiptExpiries) {
       const { range, id, gone, definition } = receipt
-      if (gone || store.stored(range, id) !== receipt || !ownership().owns(range)) this.#due.delete(receipt)
+      if (gone || store.stored(range, id) !== receipt || !ownership().owns(range))
+        this.#receiptExpiries.delete(receipt)
       else if (dropAt === undefined) {
         const [source, followUp] = JSON.parse(utf8Of(definition.payload)) as [number, string]
         const receipts = bySource.get(source) ?? []
         receipts.push([followUp, receipt])
         bySource.set(source, receipts)
-      } else if (dropAt <= now && this.#due.delete(receipt)) unstage(store, [receipt])
+      } else if (dropAt <= now && this.#receiptExpiries.delete(receipt)) removeStagedItem(store, [receipt])
     }
     for (const [source, receipts] of bySource)
       while (receipts.length > 0) this.#querySource(source, new Map(receipts.splice(0, OUTBOX_IDS_MAX)))
-    if (this.#due.size > 0) this.#timer.fireBy(now + CHECK_INTERVAL_MS)
+    if (this.#receiptExpiries.size > 0) this.#timer.fireBy(now + CHECK_INTERVAL_MS)
   }
 
   #querySource(source: number, receipts: Map<string, LiveRecord>): void {
@@ -124,7 +125,8 @@ export class Receipts {
       ({ ids }) => {
         for (const each of ids) receipts.delete(each)
         for (const receipt of receipts.values())
-          if (this.#due.has(receipt)) this.#due.set(receipt, clock.monotonic() + CHECK_INTERVAL_MS)
+          if (this.#receiptExpiries.has(receipt))
+            this.#receiptExpiries.set(receipt, clock.monotonic() + CHECK_INTERVAL_MS)
       },
       // The next check asks again.
       () => undefined,

@@ -30,7 +30,7 @@ const outcome: Layout<OutcomeMessage> = {
 }
 
 /** One kind for each call of the dispatcher that changes a run. Every kind except `steps` ends the attempt. */
-const EVENT = union('kind', {
+const ATTEMPT_EVENT_LAYOUT = union('kind', {
   steps: { bytes: lenBytes(CHANGE_BYTES_MAX) },
   outcome: { outcome },
   timeout: {},
@@ -38,9 +38,9 @@ const EVENT = union('kind', {
   interrupted: {},
 })
 
-export type AttemptEvent = ValueOf<typeof EVENT>
+export type AttemptEvent = ValueOf<typeof ATTEMPT_EVENT_LAYOUT>
 
-const REPORT = struct({
+const REPORT_LAYOUT = struct({
   task: ascii,
   handler: ascii,
   run: text,
@@ -50,18 +50,18 @@ const REPORT = struct({
   enteredAt: f64,
   by: optional(struct({ node: text, worker: text })),
   notes: optional(mapped(lenBytes(CHANGE_BYTES_MAX), decodeNotes, encodeNotes)),
-  event: EVENT,
+  event: ATTEMPT_EVENT_LAYOUT,
 })
 
-export type Report = ValueOf<typeof REPORT>
+export type Report = ValueOf<typeof REPORT_LAYOUT>
 
 export function encodeReport(report: Report): Uint8Array {
-  return encode(REPORT, report)
+  return encode(REPORT_LAYOUT, report)
 }
 
 /** Throws CorruptBytes if the report is malformed. */
 export function decodeReport(bytes: Uint8Array): Report {
-  return decode(REPORT, bytes)
+  return decode(REPORT_LAYOUT, bytes)
 }
 
 /** A copy of the event that stays valid after the worker's frame is released. */

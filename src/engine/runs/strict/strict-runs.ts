@@ -5,14 +5,14 @@
 
 import { isStrict } from '../../../model/task/policy.ts'
 import { isReceipt } from '../../../model/task/staged.ts'
-import type { Published } from '../../store/mesh-records.ts'
+import type { PublishedChange } from '../../store/mesh-records.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import type { RecordCache } from '../record-cache.ts'
 import type { Takeover } from '../takeover.ts'
 import { AttemptHandover } from './attempt-handover.ts'
 import { StrictInbox } from './inbox.ts'
 import type { StrictParts } from './parts.ts'
-import { Receipts } from './receipts.ts'
+import { DeliveryReceipts } from './receipts.ts'
 
 export interface StrictRunsParts extends StrictParts {
   readonly recordCache: RecordCache
@@ -24,15 +24,15 @@ export class StrictRuns {
   readonly #parts: StrictRunsParts
   readonly inbox: StrictInbox
   readonly handover: AttemptHandover
-  readonly receipts: Receipts
+  readonly receipts: DeliveryReceipts
   /** The ranges whose Raft-confirmed ownership this node gained or lost in this turn. */
-  readonly #changed = new Set<number>()
+  readonly #changedRanges = new Set<number>()
 
   constructor(parts: StrictRunsParts) {
     this.#parts = parts
     this.inbox = new StrictInbox(parts)
     this.handover = new AttemptHandover(parts, this.inbox)
-    this.receipts = new Receipts(parts)
+    this.receipts = new DeliveryReceipts(parts)
   }
 
   stop(): void {
@@ -45,7 +45,7 @@ export class StrictRuns {
   }
 
   served(range: number): void {
-    this.#changed.add(range)
+    this.#changedRanges.add(range)
     this.#parts.requestTurnEnd()
   }
 
@@ -70,7 +70,7 @@ export class StrictRuns {
   }
 
   /** Emits the events of a change that this node has published, and starts the tasks that had to wait for it. */
-  published(published: Published<LiveRun>): void {
+  published(published: PublishedChange<LiveRun>): void {
     const { lifecycle, takeover, recordCache } = this.#parts
     const { record, before, draft } = published
     if (record.outbox) return
@@ -85,10 +85,10 @@ export class StrictRuns {
 
   /** Reprocesses the records of ranges whose Raft-confirmed ownership has changed. Called at the end of each turn. */
   endTurn(): void {
-    if (this.#changed.size === 0) return
+    if (this.#changedRanges.size === 0) return
     const { store, lifecycle, recordCache, ownership } = this.#parts
-    const ranges = [...this.#changed].filter(range => ownership().owns(range))
-    this.#changed.clear()
+    const ranges = [...this.#changedRanges].filter(range => ownership().owns(range))
+    this.#changedRanges.clear()
     this.handover.detach()
     for (const range of ranges) {
       const drafts = store.mesh.drafts.in(range)?.records.values() ?? []

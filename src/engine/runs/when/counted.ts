@@ -11,21 +11,24 @@ import { hash32 } from '../../../lib/hash.ts'
 import type { CountedCompletion, Marker, StoredMarker } from './markers.ts'
 
 /** The number of completions per dependency that are remembered for deduplication. Each takes about 27 bytes. */
-const RECENT_MAX = 16
+const REMEMBERED_COMPLETIONS_MAX = 16
 /**
  * A completion that took longer than this to arrive may be a duplicate. The request log already filters out faster
  * redeliveries.
  */
-const LATE_MS = 30_000
+const LATE_DELIVERY_MS = 30_000
 
-type Counted = NonNullable<Marker['took']>
+type ConsumedCompletions = NonNullable<Marker['took']>
 
 /** Returns the updated list of recently consumed completions, to store when a run consumes `completions`. */
-export function countedAfter(completions: readonly StoredMarker[], previous: Marker | undefined): Counted {
+export function withConsumedCompletions(
+  completions: readonly StoredMarker[],
+  previous: Marker | undefined,
+): ConsumedCompletions {
   return completions.map(({ from, at, record }) => {
     const earlier = previous?.took?.find(([task]) => task === from)?.[2] ?? []
     const newest: CountedCompletion = [hash32(record.id, 0), Math.floor(at)]
-    return [from, at, [newest, ...earlier].slice(0, RECENT_MAX)]
+    return [from, at, [newest, ...earlier].slice(0, REMEMBERED_COMPLETIONS_MAX)]
   })
 }
 
@@ -38,12 +41,16 @@ export function wasCounted(
   const [, lastAt, recent] = entry
   // Estimate the send time with the sender's logical clock too, because its wall clock may have been set back.
   const sentAt = Math.max(at, hlc / 1000)
-  const isLate = record.hlc / 1000 - sentAt > LATE_MS
+  const isLate = record.hlc / 1000 - sentAt > LATE_DELIVERY_MS
   // Earlier releases stored no list of completion IDs, so compare timestamps instead.
   if (recent === undefined) return at === lastAt || (isLate && sentAt < lastAt)
   const idHash = hash32(record.id, 0)
   // A known ID is a duplicate, unless the completion is newer and arrived promptly. A deleted and recreated task can
   // produce the same run ID again.
   if (recent.some(([hash]) => hash === idHash)) return at <= lastAt || isLate
-  return isLate && recent.length === RECENT_MAX && recent.every(([, countedAt]) => sentAt < countedAt)
+  return (
+    isLate &&
+    recent.length === REMEMBERED_COMPLETIONS_MAX &&
+    recent.every(([, countedAt]) => sentAt < countedAt)
+  )
 }

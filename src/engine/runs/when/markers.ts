@@ -13,7 +13,7 @@ import { RESERVED_NAME_SUFFIX } from '../../../model/task/compatibility-codec.ts
 import { type Definition, writeDefinition } from '../../../model/task/definition.ts'
 import { callerIdOfRun, hashText } from '../../../model/task/derived-ids.ts'
 import { findIdInSlot, hashSlotOfId } from '../../../model/task/ids.ts'
-import { FIRST_DUE } from '../../timers/due-loader.ts'
+import { LOAD_FIRST_DUE_TIME } from '../../timers/due-loader.ts'
 import type { LiveRecord } from '../live-run.ts'
 
 /** This name cannot collide with a user's handler, because handler names contain no slash. */
@@ -76,7 +76,7 @@ export function encodeMarker(mark: Marker, eventKey: string, now: number): Uint8
   const input = {
     id: findIdInSlot(hashSlotOfId(mark.to), n => `~when/${name}.${n}`),
     ...{ isGenerated: false, ifAbsent: true, keyTtlMs: 0, name: MARKER_HANDLER, madeAt: Math.floor(now) },
-    schedule: { kind: 'at', at: FIRST_DUE },
+    schedule: { kind: 'at', at: LOAD_FIRST_DUE_TIME },
     ...{ policyText: '', payload: JSON.stringify(mark) },
   } as const
   writeDefinition(out, input, callerIdOfRun(name), 1)

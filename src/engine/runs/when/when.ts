@@ -28,7 +28,7 @@ import { errorMessageOf } from '../attempt-log.ts'
 import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
-import { countedAfter, wasCounted } from './counted.ts'
+import { wasCounted, withConsumedCompletions } from './counted.ts'
 import {
   compareStamps,
   type DefinitionStamp,
@@ -50,9 +50,9 @@ const UNMATCHED_RETENTION_MS = 86_400_000
 /** The delay before rechecking a task that failed to load, or a strict task that this node does not own yet. */
 const RECHECK_DELAY_MS = 1000
 const ERROR_LENGTH_MAX = 500
-const NONE: readonly Uint8Array[] = Object.freeze([])
+const NO_MARKERS: readonly Uint8Array[] = Object.freeze([])
 
-export function awaitedBy(definition: Definition): readonly string[] | undefined {
+export function dependenciesOf(definition: Definition): readonly string[] | undefined {
   return definition.recurring ? dependencyIdsOf(definition.schedule) : undefined
 }
 
@@ -63,7 +63,7 @@ export class TaskDependencies {
   /**
    * Tasks whose markers are checked after this turn. The check is deferred, because a change may still be in progress.
    */
-  #toCheck = new Set<string>()
+  #tasksToCheck = new Set<string>()
   /** The time of each task's delayed check, in monotonic ms. */
   readonly #delayedChecks = new Map<string, number>()
   readonly #timer: EarliestTimer
@@ -98,7 +98,7 @@ export class TaskDependencies {
       if (!outbox) this.#scheduleCheck(this.#markers.update(record))
       return true
     }
-    if (this.#markers.has(id) && awaitedBy(definition) !== undefined) this.#scheduleCheck(id)
+    if (this.#markers.has(id) && dependenciesOf(definition) !== undefined) this.#scheduleCheck(id)
     return false
   }
 
@@ -125,8 +125,8 @@ export class TaskDependencies {
    * commit.
    */
   defineWithSubscriptions<T>(given: Definition, known: LiveRecord | undefined, define: () => T): T {
-    const before = known === undefined ? undefined : awaitedBy(known.definition)
-    if (before === undefined && awaitedBy(given) === undefined) return define()
+    const before = known === undefined ? undefined : dependenciesOf(known.definition)
+    if (before === undefined && dependenciesOf(given) === undefined) return define()
     const { store, commitLog } = this.#parts
     const stamp = known && stampOf(known)
     let result!: T
@@ -134,7 +134,7 @@ export class TaskDependencies {
       result = define()
       const record = store.recordIn(store.rangeOf(given.id), given.id)
       if (record === undefined || (stamp !== undefined && compareStamps(stamp, stampOf(record)) === 0)) return
-      const all = record.nextAt === NEVER ? [] : (awaitedBy(record.definition) ?? [])
+      const all = record.nextAt === NEVER ? [] : (dependenciesOf(record.definition) ?? [])
       const left = (before ?? []).filter(each => !all.includes(each))
       const marks = [
         ...this.#subscriptionMarkers('waits', record, all),
@@ -147,8 +147,8 @@ export class TaskDependencies {
 
   /** Returns the markers that unsubscribe a task which will have no further runs. */
   unsubscribeMarkers(record: LiveRecord): readonly Uint8Array[] {
-    const all = awaitedBy(record.definition)
-    return all === undefined ? NONE : this.#subscriptionMarkers('leaves', record, all)
+    const all = dependenciesOf(record.definition)
+    return all === undefined ? NO_MARKERS : this.#subscriptionMarkers('leaves', record, all)
   }
 
   #subscriptionMarkers(kind: Marker['kind'], record: LiveRecord, tasks: readonly string[]): Uint8Array[] {
@@ -165,7 +165,7 @@ export class TaskDependencies {
     subscriptions = latestSubscriptions(this.#markers.of(run.record.id)),
   ): readonly Uint8Array[] {
     const isFailure = state === 'failed' || state === 'unknown'
-    if (state !== 'completed' && !isFailure) return NONE
+    if (state !== 'completed' && !isFailure) return NO_MARKERS
     const { id } = run.record
     const eventKey = runEndKey(this.#lifecycle.runId(run), isFailure ? run.retryRound : undefined)
     const end = isFailure
@@ -182,8 +182,8 @@ export class TaskDependencies {
   /** Returns the markers that another node omitted when it completed this run, because it lacked the subscriptions. */
   missingMarkersOf(run: LiveRun, copy: CopyVectors | undefined): readonly Uint8Array[] {
     const { record, state, endedAt, actor, n, body } = run
-    if (state !== 'completed' || isStrict(record.definition.policy)) return NONE
-    if (copy?.receiver.covers(actor, n) === true) return NONE
+    if (state !== 'completed' || isStrict(record.definition.policy)) return NO_MARKERS
+    if (copy?.receiver.covers(actor, n) === true) return NO_MARKERS
     const subscriptions = latestSubscriptions(this.#markers.of(record.id)).filter(
       subscription => subscription.at < endedAt && copy?.sender.coversAll(subscription.record.dots) !== true,
     )
@@ -202,13 +202,13 @@ export class TaskDependencies {
   #scheduleCheck(id: string): void {
     const { store, ownership, clock } = this.#parts
     if (!this.#markers.has(id) || !ownership().owns(store.rangeOf(id))) return
-    if (this.#toCheck.size === 0)
+    if (this.#tasksToCheck.size === 0)
       clock.defer(() => {
-        const ids = this.#toCheck
-        this.#toCheck = new Set()
+        const ids = this.#tasksToCheck
+        this.#tasksToCheck = new Set()
         for (const each of ids) this.#check(each)
       })
-    this.#toCheck.add(id)
+    this.#tasksToCheck.add(id)
   }
 
   #checkLater(id: string, ms: number): void {
@@ -234,13 +234,14 @@ export class TaskDependencies {
     this.#dropStaleSubscriptions(marks.filter(isSubscription))
     if (marks.every(isSubscription)) return
     const record = store.peek(id)
-    if (record !== undefined) return this.#countIfOwned(id, record === 'absent' ? undefined : record)
+    if (record !== undefined)
+      return this.#processCompletionsIfOwned(id, record === 'absent' ? undefined : record)
     const read = ([loaded]: ReadonlyArray<LiveRecord | undefined>): void => {
       // Use the record that is in memory now, because the loaded one may already have been evicted.
       const current = store.peek(id) ?? (loaded === undefined ? 'absent' : undefined)
       if (current === undefined) this.#scheduleCheck(id)
       else if (ownership().owns(store.rangeOf(id)))
-        this.#countIfOwned(id, current === 'absent' ? undefined : current)
+        this.#processCompletionsIfOwned(id, current === 'absent' ? undefined : current)
       requestTurnEnd()
     }
     store
@@ -270,18 +271,19 @@ export class TaskDependencies {
    * Processes the task's dependency completions if this node owns it, or else checks again later. They are consumed in
    * the same commit as the new run, so they survive if that commit fails.
    */
-  #countIfOwned(id: string, record: LiveRecord | undefined): void {
+  #processCompletionsIfOwned(id: string, record: LiveRecord | undefined): void {
     const { store, ownership, commitLog } = this.#parts
-    const subject = store.subjectOf(id)
+    const subject = store.changeTargetOf(id)
     if (ownership().ownsTask(subject) && !store.isBeingCreated(id))
-      commitLog().atomically(subject, () => this.#count(id, record))
+      commitLog().atomically(subject, () => this.#processCompletions(id, record))
     else this.#checkLater(id, RECHECK_DELAY_MS)
   }
 
   /** Keeps the latest completion of each awaited task, and opens a run if all of them have completed. */
-  #count(id: string, record: LiveRecord | undefined): void {
+  #processCompletions(id: string, record: LiveRecord | undefined): void {
     const { store } = this.#parts
-    const all = record === undefined || record.nextAt === NEVER ? [] : (awaitedBy(record.definition) ?? [])
+    const all =
+      record === undefined || record.nextAt === NEVER ? [] : (dependenciesOf(record.definition) ?? [])
     const known =
       record === undefined ? ([store.lastGenerationOf(id) ?? 0, NEVER, NEVER] as const) : stampOf(record)
     const ends = this.#markers.of(id).filter(mark => !isSubscription(mark))
@@ -309,11 +311,12 @@ export class TaskDependencies {
     for (const { kind, from, error = 'no error was recorded' } of ends)
       if (kind === 'failed' && all.includes(from) && !completed.has(from) && !record.paused)
         this.#parts.events.failureReader?.blockedByDependency(id, record.definition.name, from, error)
-    if (all.length > 0 && completed.size === all.length) this.#open(record, [...completed.values()], counted)
+    if (all.length > 0 && completed.size === all.length)
+      this.#openDependentRun(record, [...completed.values()], counted)
     store.release(record)
   }
 
-  #open(record: LiveRecord, marks: readonly StoredMarker[], previous: Marker | undefined): void {
+  #openDependentRun(record: LiveRecord, marks: readonly StoredMarker[], previous: Marker | undefined): void {
     const { commitLog } = this.#parts
     const lifecycle = this.#lifecycle
     // While a run is waiting to start, further completions coalesce into at most one more run.
@@ -324,7 +327,7 @@ export class TaskDependencies {
     let instant = Math.floor(Math.max(record.lastAt + 1, resumedAt, ...marks.map(({ at }) => at)))
     while (record.findRun(instant) !== undefined) instant++
     const { id, life } = record
-    const took = countedAfter(marks, previous)
+    const took = withConsumedCompletions(marks, previous)
     const mark = { kind: 'counted', to: id, from: id, stamp: stampOf(record), at: instant, took } as const
     const counted = encodeMarker(mark, `${life} ${instant}`, this.#parts.now())
     commitLog().atomically(record, () => {

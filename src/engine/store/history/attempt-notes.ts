@@ -30,7 +30,7 @@ export interface RunNotes {
 }
 
 /** The in-memory notes of an unfinished run. */
-export interface OpenNotes {
+export interface UnfinishedRunNotes {
   readonly attempts: AttemptNote[]
   readonly lines: RunLine[]
   chars: number
@@ -39,9 +39,9 @@ export interface OpenNotes {
 }
 
 /** Only this many of a run's newest attempts are recorded. */
-export const ATTEMPTS_MAX = 50
+export const RECORDED_ATTEMPTS_MAX = 50
 /** A run's newest log lines are retained, up to this many characters. */
-export const LINES_CHARS_MAX = 64 * 1024
+export const LOG_CHARS_MAX = 64 * 1024
 const NOTES_BYTES_MAX = 1024 * 1024
 
 export function encodeNotes(notes: RunNotes): Uint8Array {
@@ -59,7 +59,12 @@ export function decodeNotes(bytes: Uint8Array): RunNotes {
     throw new CorruptBytes('notes that are not JSON', { cause })
   }
   const { attempts, lines } = value ?? {}
-  if (!Array.isArray(attempts) || !attempts.every(isAttempt) || !Array.isArray(lines) || !lines.every(isLine))
+  if (
+    !Array.isArray(attempts) ||
+    !attempts.every(isAttempt) ||
+    !Array.isArray(lines) ||
+    !lines.every(isLogLine)
+  )
     throw new CorruptBytes('notes without attempts and lines')
   return value as RunNotes
 }
@@ -70,7 +75,7 @@ function isAttempt(value: Partial<AttemptNote> | null): boolean {
   return areStrings && [attempt, startedAt, endedAt].every(number => typeof number === 'number')
 }
 
-function isLine(value: Partial<RunLine> | null): boolean {
+function isLogLine(value: Partial<RunLine> | null): boolean {
   return typeof value?.at === 'number' && typeof value.line === 'string'
 }
 

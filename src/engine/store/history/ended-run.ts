@@ -38,10 +38,10 @@ export interface EndedTask {
 }
 
 const FORMAT = 1
-const FIRST_GENERATION = 1
-const RECURRING = 2
-const TASK = 4
-const EARLIER_MAX = 100_000
+const FIRST_GENERATION_FLAG = 1
+const RECURRING_FLAG = 2
+const HAS_TASK_FLAG = 4
+const EARLIER_RUNS_MAX = 100_000
 /** Larger payloads are not retained, to limit the disk space and memory of each finished task. */
 const PAYLOAD_BYTES_MAX = 4096
 
@@ -58,7 +58,7 @@ function retainedBytes(definition: Definition): Uint8Array {
 }
 
 /** Encodes a finished run, including the task's payload unless it is large. */
-export function encodeEnded(out: ByteWriter, ended: EndedRun): Uint8Array {
+export function encodeEndedRun(out: ByteWriter, ended: EndedRun): Uint8Array {
   writeEndedRun(out, ended, true)
   return out.take()
 }
@@ -73,9 +73,9 @@ export function writeEndedRun(out: ByteWriter, ended: EndedRun, hasPayload: bool
   out.ascii(ended.name)
   out.f64(ended.life)
   out.u8(
-    (ended.firstLife ? FIRST_GENERATION : 0) |
-      (ended.recurring ? RECURRING : 0) |
-      (task === undefined ? 0 : TASK),
+    (ended.firstLife ? FIRST_GENERATION_FLAG : 0) |
+      (ended.recurring ? RECURRING_FLAG : 0) |
+      (task === undefined ? 0 : HAS_TASK_FLAG),
   )
   out.varuint(1)
   writeRunState(out, ended.run)
@@ -90,7 +90,7 @@ export function writeEndedRun(out: ByteWriter, ended: EndedRun, hasPayload: bool
 }
 
 /** Decodes a stored finished run and verifies its checksum. Throws CorruptBytes. */
-export function decodeEnded(bytes: Uint8Array, range: number): EndedRun {
+export function decodeEndedRun(bytes: Uint8Array, range: number): EndedRun {
   const reader = new ByteReader(bytes)
   const format = reader.u8()
   if (format !== FORMAT)
@@ -103,8 +103,8 @@ export function decodeEnded(bytes: Uint8Array, range: number): EndedRun {
   const flags = reader.u8()
   const [run] = readRuns(reader, (instant, manual) => new Run(instant, manual))
   if (run === undefined) throw new CorruptBytes('the run record is empty')
-  const [firstLife, recurring] = [(flags & FIRST_GENERATION) !== 0, (flags & RECURRING) !== 0]
-  const task = (flags & TASK) === 0 ? undefined : readTask(reader)
+  const [firstLife, recurring] = [(flags & FIRST_GENERATION_FLAG) !== 0, (flags & RECURRING_FLAG) !== 0]
+  const task = (flags & HAS_TASK_FLAG) === 0 ? undefined : readTask(reader)
   return { taskId, name, range, life, firstLife, recurring, run, task }
 }
 
@@ -112,7 +112,7 @@ function readTask(reader: ByteReader): EndedTask {
   const fired = reader.varuint()
   const lastAt = reader.f64()
   const count = reader.varuint()
-  if (count > EARLIER_MAX) throw new CorruptBytes(`${count} runs of an ended task`)
+  if (count > EARLIER_RUNS_MAX) throw new CorruptBytes(`${count} runs of an ended task`)
   const earlier: number[] = []
   for (let i = 0; i < count; i++) earlier.push(reader.f64())
   const bytes = reader.lenBytes(DEFINITION_BYTES_MAX)

@@ -18,19 +18,25 @@
  * (ended-run.ts), which has its own checksum.
  */
 
-import { ByteReader, ByteWriter, CorruptBytes, getF64, putF64 } from '../../../lib/bytes.ts'
+import {
+  ByteReader,
+  ByteWriter,
+  CorruptBytes,
+  readSortableF64,
+  writeSortableF64,
+} from '../../../lib/bytes.ts'
 import { Run } from '../../../model/task/record.ts'
 import type { RunState } from '../../../model/task/states.ts'
 import { START_PREFIX_BYTES } from '../../../model/task/versions.ts'
-import { decodeEnded, type EndedRun, writeEndedRun } from './ended-run.ts'
+import { decodeEndedRun, type EndedRun, writeEndedRun } from './ended-run.ts'
 
-const H = 0x68
-const R = 0x72
-const T = 0x74
-const N = 0x6e
-const C = 0x63
-const B = 0x62
-const M = 0x6d
+const HISTORY_PREFIX = 0x68
+const RUN_PREFIX = 0x72
+const BY_TASK_PREFIX = 0x74
+const NOTES_PREFIX = 0x6e
+const COUNTS_PREFIX = 0x63
+const START_ID_PREFIX = 0x62
+const META_PREFIX = 0x6d
 
 const FORMAT = 1
 const ENTRY_BYTES_MAX = 1024 * 1024
@@ -60,36 +66,36 @@ export function isFailure(state: RunState): boolean {
 }
 
 const HOUR_MS = 3_600_000
-const FAILURE = 0x8000
-const HOURS_MAX = 0x7fff
+const FAILURE_CLASS_FLAG = 0x8000
+const RETENTION_HOURS_MAX = 0x7fff
 
 /**
  * Encodes a retention class: the retention time in whole hours, plus a failure flag. Runs of one class are deleted
  * together.
  */
 export function classOf(keepMs: number, failure: boolean): number {
-  const hours = Math.min(HOURS_MAX, Math.max(1, Math.ceil(keepMs / HOUR_MS)))
-  return failure ? FAILURE | hours : hours
+  const hours = Math.min(RETENTION_HOURS_MAX, Math.max(1, Math.ceil(keepMs / HOUR_MS)))
+  return failure ? FAILURE_CLASS_FLAG | hours : hours
 }
 
 export function retentionMsOf(kind: number): number {
-  return (kind & HOURS_MAX) * HOUR_MS
+  return (kind & RETENTION_HOURS_MAX) * HOUR_MS
 }
 
 export function isFailureClass(kind: number): boolean {
-  return (kind & FAILURE) !== 0
+  return (kind & FAILURE_CLASS_FLAG) !== 0
 }
 
 export function encodeHistoryRun({ ended, start }: Pick<HistoryRun, 'ended' | 'start'>): Uint8Array {
-  writeEndedRun(inner, ended, false)
-  outer.reset()
-  outer.u8(FORMAT)
-  outer.bytes(start)
-  outer.lenBytes(inner.view())
-  return outer.take()
+  writeEndedRun(runWriter, ended, false)
+  entryWriter.reset()
+  entryWriter.u8(FORMAT)
+  entryWriter.bytes(start)
+  entryWriter.lenBytes(runWriter.view())
+  return entryWriter.take()
 }
 
-const [inner, outer] = [new ByteWriter(), new ByteWriter()]
+const [runWriter, entryWriter] = [new ByteWriter(), new ByteWriter()]
 
 /** Decodes the stored value of a run history entry. Throws CorruptBytes. */
 export function decodeHistoryRun(bytes: Uint8Array, range: number): Pick<HistoryRun, 'ended' | 'start'> {
@@ -98,7 +104,7 @@ export function decodeHistoryRun(bytes: Uint8Array, range: number): Pick<History
   if (format !== FORMAT)
     throw new CorruptBytes(`unsupported run history format ${format} (expected ${FORMAT})`)
   const start = reader.bytes(START_PREFIX_BYTES)
-  return { start, ended: decodeEnded(reader.lenBytes(ENTRY_BYTES_MAX), range) }
+  return { start, ended: decodeEndedRun(reader.lenBytes(ENTRY_BYTES_MAX), range) }
 }
 
 /** Copies the run, because a retry may modify the original. A large result is omitted. */
@@ -137,10 +143,10 @@ export interface UnflushedRun {
 /** Encodes a position as sortable bytes. In a run's key, these bytes follow the class. */
 export function encodePosition({ endedAt, range, instant, id }: HistoryPosition): Uint8Array {
   const key = new Uint8Array(18 + id.length)
-  putF64(key, 0, -endedAt)
+  writeSortableF64(key, 0, -endedAt)
   key[8] = range >> 8
   key[9] = range & 255
-  putF64(key, 10, instant)
+  writeSortableF64(key, 10, instant)
   putAscii(key, 18, id)
   return key
 }
@@ -148,16 +154,16 @@ export function encodePosition({ endedAt, range, instant, id }: HistoryPosition)
 /** Decodes a run's sort position from the bytes that `encodePosition` produced. Throws CorruptBytes. */
 export function decodePosition(bytes: Uint8Array, at = 0): HistoryPosition {
   if (bytes.length < at + 19) throw new CorruptBytes('truncated run history cursor')
-  const endedAt = 0 - getF64(bytes, at)
+  const endedAt = 0 - readSortableF64(bytes, at)
   const range = ((bytes[at + 8] as number) << 8) | (bytes[at + 9] as number)
-  return { endedAt, range, instant: getF64(bytes, at + 10), id: ascii(bytes, at + 18) }
+  return { endedAt, range, instant: readSortableF64(bytes, at + 10), id: readAscii(bytes, at + 18) }
 }
 
 export const HISTORY_KEY_PREFIX_BYTES = 4
 
 export function historyKey(kind: number, place: Uint8Array): Uint8Array {
   const key = new Uint8Array(HISTORY_KEY_PREFIX_BYTES + place.length)
-  key.set([H, R, kind >> 8, kind & 255])
+  key.set([HISTORY_PREFIX, RUN_PREFIX, kind >> 8, kind & 255])
   key.set(place, HISTORY_KEY_PREFIX_BYTES)
   return key
 }
@@ -168,27 +174,29 @@ export function historyKeysOlderThan(
   at = Number.POSITIVE_INFINITY,
 ): { gte: Uint8Array; lt: Uint8Array } {
   const gte = new Uint8Array(HISTORY_KEY_PREFIX_BYTES + 8)
-  gte.set([H, R, kind >> 8, kind & 255])
-  putF64(gte, HISTORY_KEY_PREFIX_BYTES, -at)
+  gte.set([HISTORY_PREFIX, RUN_PREFIX, kind >> 8, kind & 255])
+  writeSortableF64(gte, HISTORY_KEY_PREFIX_BYTES, -at)
   return { gte, lt: classEndKey(kind) }
 }
 
 export function classEndKey(kind: number): Uint8Array {
-  return kind === 0xffff ? Uint8Array.of(H, R + 1) : Uint8Array.of(H, R, (kind + 1) >> 8, (kind + 1) & 255)
+  return kind === 0xffff
+    ? Uint8Array.of(HISTORY_PREFIX, RUN_PREFIX + 1)
+    : Uint8Array.of(HISTORY_PREFIX, RUN_PREFIX, (kind + 1) >> 8, (kind + 1) & 255)
 }
 
 export function historyTaskKey({ endedAt, range, instant, id }: HistoryPosition): Uint8Array {
   const key = new Uint8Array(21 + id.length)
-  const at = putTask(key, range, id)
-  putF64(key, at, -endedAt)
-  putF64(key, at + 8, instant)
+  const at = writeTaskKeyPrefix(key, range, id)
+  writeSortableF64(key, at, -endedAt)
+  writeSortableF64(key, at + 8, instant)
   return key
 }
 
 /** The key range of one task's runs. */
 export function historyKeysOfTask(range: number, id: string): { gte: Uint8Array; lt: Uint8Array } {
   const gte = new Uint8Array(5 + id.length)
-  putTask(gte, range, id)
+  writeTaskKeyPrefix(gte, range, id)
   const lt = gte.slice()
   lt[lt.length - 1] = 1
   return { gte, lt }
@@ -200,10 +208,10 @@ export function positionOfTaskKey(key: Uint8Array): HistoryPosition {
   if (end < 5 || key[end] !== 0) throw new CorruptBytes('malformed run history key')
   const range = ((key[2] as number) << 8) | (key[3] as number)
   return {
-    endedAt: 0 - getF64(key, end + 1),
+    endedAt: 0 - readSortableF64(key, end + 1),
     range,
-    instant: getF64(key, end + 9),
-    id: ascii(key.subarray(0, end), 4),
+    instant: readSortableF64(key, end + 9),
+    id: readAscii(key.subarray(0, end), 4),
   }
 }
 
@@ -216,9 +224,9 @@ export function notesKey(place: Omit<HistoryPosition, 'endedAt'>, start: Uint8Ar
 /** The key prefix of one run's notes, followed by `more` unused bytes. */
 function notesKeyPrefix({ range, instant, id }: Omit<HistoryPosition, 'endedAt'>, more: number): Uint8Array {
   const key = new Uint8Array(13 + id.length + more)
-  key[0] = H
-  key[1] = N
-  putF64(key, 2, instant)
+  key[0] = HISTORY_PREFIX
+  key[1] = NOTES_PREFIX
+  writeSortableF64(key, 2, instant)
   key[10] = range >> 8
   key[11] = range & 255
   putAscii(key, 12, id)
@@ -226,11 +234,11 @@ function notesKeyPrefix({ range, instant, id }: Omit<HistoryPosition, 'endedAt'>
 }
 
 export function isNotesKey(key: Uint8Array): boolean {
-  return key[0] === H && key[1] === N && key.length > 13 + START_PREFIX_BYTES
+  return key[0] === HISTORY_PREFIX && key[1] === NOTES_PREFIX && key.length > 13 + START_PREFIX_BYTES
 }
 
 /** The key range of one run's notes. */
-export function notesOf(place: Omit<HistoryPosition, 'endedAt'>): { gte: Uint8Array; lt: Uint8Array } {
+export function notesKeysOfRun(place: Omit<HistoryPosition, 'endedAt'>): { gte: Uint8Array; lt: Uint8Array } {
   const gte = notesKeyPrefix(place, 0)
   const lt = gte.slice()
   lt[lt.length - 1] = 1
@@ -238,11 +246,11 @@ export function notesOf(place: Omit<HistoryPosition, 'endedAt'>): { gte: Uint8Ar
 }
 
 /** The key range of the notes of runs that were due before `instant`. */
-export function notesBefore(instant: number): { gte: Uint8Array; lt: Uint8Array } {
+export function notesKeysBefore(instant: number): { gte: Uint8Array; lt: Uint8Array } {
   const lt = new Uint8Array(10)
-  lt.set([H, N])
-  putF64(lt, 2, instant)
-  return { gte: Uint8Array.of(H, N), lt }
+  lt.set([HISTORY_PREFIX, NOTES_PREFIX])
+  writeSortableF64(lt, 2, instant)
+  return { gte: Uint8Array.of(HISTORY_PREFIX, NOTES_PREFIX), lt }
 }
 
 /** Converts a timestamp to whole hours since 1970. */
@@ -252,35 +260,38 @@ export function hourOf(at: number): number {
 
 export function countsKey(hour: number, range: number): Uint8Array {
   const key = new Uint8Array(12)
-  key.set([H, C])
-  putF64(key, 2, hour)
+  key.set([HISTORY_PREFIX, COUNTS_PREFIX])
+  writeSortableF64(key, 2, hour)
   key[10] = range >> 8
   key[11] = range & 255
   return key
 }
 
 /** The key range of the counts from hour `from` (inclusive) to hour `to` (exclusive). */
-export function countsBetween(from: number, to: number): { gte: Uint8Array; lt: Uint8Array } {
+export function countKeysBetween(from: number, to: number): { gte: Uint8Array; lt: Uint8Array } {
   return { gte: countsKey(from, 0).subarray(0, 10), lt: countsKey(to, 0).subarray(0, 10) }
 }
 
 /** Extracts the hour and the range from the key of an hourly run count. Throws CorruptBytes. */
 export function decodeCountsKey(key: Uint8Array): { hour: number; range: number } {
-  return { hour: getF64(key, 2), range: ((key[10] as number) << 8) | (key[11] as number) }
+  return { hour: readSortableF64(key, 2), range: ((key[10] as number) << 8) | (key[11] as number) }
 }
 
 /** The key range that maps start IDs to nodes. */
-export const ALL_STARTS = { gte: Uint8Array.of(H, B), lt: Uint8Array.of(H, B + 1) }
-
-export function startKey(start: Uint8Array): Uint8Array {
-  return Uint8Array.of(H, B, ...start.subarray(0, START_PREFIX_BYTES))
+export const START_ID_KEY_RANGE = {
+  gte: Uint8Array.of(HISTORY_PREFIX, START_ID_PREFIX),
+  lt: Uint8Array.of(HISTORY_PREFIX, START_ID_PREFIX + 1),
 }
 
-export const HISTORY_META_KEY = Uint8Array.of(H, M)
-export const UNFETCHED_RANGES_KEY = Uint8Array.of(H, 0x77)
+export function startIdKey(start: Uint8Array): Uint8Array {
+  return Uint8Array.of(HISTORY_PREFIX, START_ID_PREFIX, ...start.subarray(0, START_PREFIX_BYTES))
+}
 
-function putTask(key: Uint8Array, range: number, id: string): number {
-  key.set([H, T, range >> 8, range & 255])
+export const HISTORY_META_KEY = Uint8Array.of(HISTORY_PREFIX, META_PREFIX)
+export const UNFETCHED_RANGES_KEY = Uint8Array.of(HISTORY_PREFIX, 0x77)
+
+function writeTaskKeyPrefix(key: Uint8Array, range: number, id: string): number {
+  key.set([HISTORY_PREFIX, BY_TASK_PREFIX, range >> 8, range & 255])
   putAscii(key, 4, id)
   return 5 + id.length
 }
@@ -289,7 +300,7 @@ function putAscii(key: Uint8Array, at: number, text: string): void {
   for (let i = 0; i < text.length; i++) key[at + i] = text.charCodeAt(i)
 }
 
-function ascii(bytes: Uint8Array, from: number): string {
+function readAscii(bytes: Uint8Array, from: number): string {
   let text = ''
   for (let i = from; i < bytes.length; i++) text += String.fromCharCode(bytes[i] as number)
   return text

@@ -24,7 +24,7 @@ import {
   isFailure,
   isFailureClass,
   notesKey,
-  notesOf,
+  notesKeysOfRun,
   positionOfTaskKey,
   type UnflushedRun,
 } from './history-format.ts'
@@ -58,14 +58,14 @@ interface Entry {
 
 /** The maximum number of runs scanned for one page. If it is reached, the page may be short or empty. */
 const SCANNED_RUNS_MAX = 20_000
-const CHUNK = 200
+const CURSOR_PAGE_SIZE = 200
 /** The size limit of one page, including results and errors. */
 const PAGE_BYTES = 4 * 1024 * 1024
 
 export class HistoryReader {
   readonly #history: RunHistoryStore
   readonly #store: RetryingStore
-  #sorted: { readonly version: number; readonly entries: readonly UnflushedRun[] } | undefined
+  #sortedUnflushedCache: { readonly version: number; readonly entries: readonly UnflushedRun[] } | undefined
 
   constructor(past: RunHistoryStore, store: RetryingStore) {
     this.#history = past
@@ -75,12 +75,12 @@ export class HistoryReader {
   async page(query: HistoryScan): Promise<HistoryScanPage> {
     const { since, until, state, ranges, limit, fits } = query
     const runs: HistoryRun[] = []
-    const sources = this.#sources(query)
+    const sources = this.#openMergeSources(query)
     let last: Uint8Array | undefined
     let bytes = 0
     try {
       for (let scanned = 0; ; ) {
-        const next = await nextOf(sources)
+        const next = await takeNewestEntry(sources)
         if (next === undefined) return { runs, after: undefined }
         // Skip duplicates. A run can be both in memory and on disk, or have also come from another replica.
         if (last !== undefined && Buffer.compare(last, next.place) === 0) continue
@@ -102,7 +102,7 @@ export class HistoryReader {
     }
   }
 
-  #sources({ state, after, until }: HistoryScan): MergeSource[] {
+  #openMergeSources({ state, after, until }: HistoryScan): MergeSource[] {
     const isOfClass = (kind: number): boolean =>
       state === undefined || isFailureClass(kind) === isFailure(state)
     const fresh = this.#sortedUnflushed.filter(
@@ -122,13 +122,16 @@ export class HistoryReader {
 
   get #sortedUnflushed(): readonly UnflushedRun[] {
     const { unflushed: fresh, version } = this.#history
-    if (this.#sorted?.version !== version)
-      this.#sorted = { version, entries: fresh.toSorted((a, b) => Buffer.compare(a.place, b.place)) }
-    return this.#sorted?.entries ?? []
+    if (this.#sortedUnflushedCache?.version !== version)
+      this.#sortedUnflushedCache = {
+        version,
+        entries: fresh.toSorted((a, b) => Buffer.compare(a.place, b.place)),
+      }
+    return this.#sortedUnflushedCache?.entries ?? []
   }
 
   /** Returns a task's history, newest first. With `instant`, returns only the outcomes of that occurrence. */
-  async ofTask(range: number, id: string, limit: number, instant?: number): Promise<HistoryRun[]> {
+  async runsOfTask(range: number, id: string, limit: number, instant?: number): Promise<HistoryRun[]> {
     const matchesOccurrence = (place: HistoryPosition): boolean =>
       instant === undefined || place.instant === instant
     const found = new Map<string, HistoryRun | undefined>()
@@ -141,7 +144,9 @@ export class HistoryReader {
     const cursor = this.#store.cursor(historyKeysOfTask(range, id))
     try {
       while (keys.length < limit) {
-        const page = await cursor.next(instant === undefined ? Math.min(CHUNK, limit - keys.length) : CHUNK)
+        const page = await cursor.next(
+          instant === undefined ? Math.min(CURSOR_PAGE_SIZE, limit - keys.length) : CURSOR_PAGE_SIZE,
+        )
         if (page.length === 0) break
         for (const [key, kind] of page) {
           const place = positionOfTaskKey(key)
@@ -170,7 +175,7 @@ export class HistoryReader {
       places.map((place, i) => notesKey(place, (runs[i] as HistoryRun).start)),
     )
     return values.map((value, i) => {
-      const isOwn = hexOf((runs[i] as HistoryRun).start) === hexOf(this.#history.startNodes.own)
+      const isOwn = hexOf((runs[i] as HistoryRun).start) === hexOf(this.#history.nodesByStartId.own)
       const fresh = isOwn ? this.#history.pendingNotes(places[i] as HistoryPosition) : undefined
       return fresh ?? (value && tryDecode(() => decodeNotes(value)))
     })
@@ -179,11 +184,11 @@ export class HistoryReader {
   /** Returns a run's notes, merged from all nodes that recorded an attempt. */
   async allNotesOf(place: Omit<HistoryPosition, 'endedAt'>): Promise<RunNotes | undefined> {
     const fresh = this.#history.pendingNotes(place)
-    const own = hexOf(notesKey(place, this.#history.startNodes.own))
+    const own = hexOf(notesKey(place, this.#history.nodesByStartId.own))
     const notes: RunNotes[] = fresh === undefined ? [] : [fresh]
-    const cursor = this.#store.cursor(notesOf(place))
+    const cursor = this.#store.cursor(notesKeysOfRun(place))
     try {
-      for (const [key, value] of await cursor.next(CHUNK)) {
+      for (const [key, value] of await cursor.next(CURSOR_PAGE_SIZE)) {
         const read =
           fresh !== undefined && hexOf(key) === own ? undefined : tryDecode(() => decodeNotes(value))
         if (read !== undefined) notes.push(read)
@@ -217,7 +222,7 @@ function entryOf(key: Uint8Array, value: Uint8Array): Entry {
 /** One sorted input of the merge. It yields the given entries, and then those of the cursor. */
 class MergeSource {
   #entries: readonly Entry[]
-  #at = 0
+  #nextIndex = 0
   readonly #cursor: StoreCursor | undefined
 
   constructor(entries: readonly Entry[], cursor: StoreCursor | undefined) {
@@ -227,24 +232,24 @@ class MergeSource {
 
   /** Returns the next entry without consuming it, or undefined at the end. */
   async peek(): Promise<Entry | undefined> {
-    if (this.#at >= this.#entries.length && this.#cursor !== undefined) {
-      const page = await this.#cursor.next(CHUNK)
+    if (this.#nextIndex >= this.#entries.length && this.#cursor !== undefined) {
+      const page = await this.#cursor.next(CURSOR_PAGE_SIZE)
       this.#entries = page.map(([key, value]) => entryOf(key, value))
-      this.#at = 0
+      this.#nextIndex = 0
     }
-    return this.#entries[this.#at]
+    return this.#entries[this.#nextIndex]
   }
 
   get hasHead(): boolean {
-    return this.#at < this.#entries.length
+    return this.#nextIndex < this.#entries.length
   }
 
   get head(): Entry | undefined {
-    return this.#entries[this.#at]
+    return this.#entries[this.#nextIndex]
   }
 
   advance(): void {
-    this.#at++
+    this.#nextIndex++
   }
 
   async close(): Promise<void> {
@@ -252,7 +257,7 @@ class MergeSource {
   }
 }
 
-async function nextOf(sources: MergeSource[]): Promise<Entry | undefined> {
+async function takeNewestEntry(sources: MergeSource[]): Promise<Entry | undefined> {
   let first: MergeSource | undefined
   let least: Entry | undefined
   for (let i = 0; i < sources.length; i++) {

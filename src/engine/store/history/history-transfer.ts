@@ -29,13 +29,13 @@ import {
   type UnflushedRun,
 } from './history-format.ts'
 import type { HistoryReader } from './history-reader.ts'
-import { type CopiedSuccess, successFrom } from './last-successes.ts'
-import { countsFrom } from './run-counts.ts'
+import { type CopiedSuccess, parseSuccess } from './last-successes.ts'
+import { parseCounts } from './run-counts.ts'
 import type { RunHistoryStore } from './run-history.ts'
 
 const PAGE_SIZE = 500
 /** A safety margin: runs that ended this long before the store went offline may be missing too. */
-const OVERLAP_MS = 600_000
+const FETCH_OVERLAP_MS = 600_000
 
 export class HistoryTransfer {
   readonly #history: RunHistoryStore
@@ -79,7 +79,7 @@ export class HistoryTransfer {
       if (newest !== undefined)
         this.#completeUntil = Math.max(
           this.#completeUntil,
-          decodePosition(newest[0], HISTORY_KEY_PREFIX_BYTES).endedAt - OVERLAP_MS,
+          decodePosition(newest[0], HISTORY_KEY_PREFIX_BYTES).endedAt - FETCH_OVERLAP_MS,
         )
     }
     // The store was offline. It can rebuild the missed runs from changes, but only other replicas have their notes.
@@ -130,7 +130,7 @@ export class HistoryTransfer {
     ranges: ReadonlySet<number>,
     since: number,
     after: Uint8Array | undefined,
-  ): Promise<CopiedPage> {
+  ): Promise<HistoryTransferPage> {
     const page = await this.page(ranges, since, after)
     this.pagesServed++
     if (page.after === undefined) for (const range of ranges) this.servedRanges.add(range)
@@ -141,8 +141,12 @@ export class HistoryTransfer {
    * Returns a page of run history without counting it as a transfer to a replica. Backups use this method, because a
    * departing member waits for transfers but must not wait for backups.
    */
-  async page(ranges: ReadonlySet<number>, since: number, after: Uint8Array | undefined): Promise<CopiedPage> {
-    const { startNodes, counts } = this.#history
+  async page(
+    ranges: ReadonlySet<number>,
+    since: number,
+    after: Uint8Array | undefined,
+  ): Promise<HistoryTransferPage> {
+    const { nodesByStartId: startNodes, counts } = this.#history
     const page = await this.#reader.page({
       ...{ since, until: Number.MAX_VALUE, state: undefined, ranges, after, limit: PAGE_SIZE },
       fits: () => true,
@@ -175,8 +179,8 @@ export class HistoryTransfer {
   async adopt(response: unknown): Promise<string | null> {
     const { runs, notes, starts, counts, successes, after } = decodeHistoryPage(response)
     for (const [range, id, success] of successes) this.#history.successes.merge({ range, id }, success)
-    for (const [start, node] of starts) this.#history.startNodes.learn(Buffer.from(start, 'hex'), node)
-    const ops = [...notes, ...this.#history.startNodes.takeOps()]
+    for (const [start, node] of starts) this.#history.nodesByStartId.learn(Buffer.from(start, 'hex'), node)
+    const ops = [...notes, ...this.#history.nodesByStartId.takeOps()]
     for (const [hour, range, all] of counts) ops.push(await this.#history.counts.merge({ hour, range }, all))
     await this.#history.adopt(runs, ops)
     return after
@@ -188,21 +192,21 @@ export class HistoryTransfer {
    */
   async restore({ runs, notes, starts, counts, successes }: DecodedHistoryPage): Promise<void> {
     const past = this.#history
-    for (const [start, node] of starts) past.startNodes.learn(Buffer.from(start, 'hex'), node)
-    const ops = [...notes, ...past.startNodes.takeOps(), ...(await past.successes.restore(successes))]
+    for (const [start, node] of starts) past.nodesByStartId.learn(Buffer.from(start, 'hex'), node)
+    const ops = [...notes, ...past.nodesByStartId.takeOps(), ...(await past.successes.restore(successes))]
     for (const [hour, range, all] of counts) ops.push(await past.counts.merge({ hour, range }, all))
     await past.adopt(runs, ops, true)
   }
 }
 
-type CopiedPage = Omit<CopiedRuns, 'after'> & { readonly after: Uint8Array | undefined }
+type HistoryTransferPage = Omit<CopiedRuns, 'after'> & { readonly after: Uint8Array | undefined }
 
 export interface DecodedHistoryPage {
   readonly runs: ReadonlyArray<Pick<UnflushedRun, 'kind' | 'place' | 'value'>>
   readonly notes: readonly StoreOp[]
   readonly starts: ReadonlyArray<readonly [start: string, node: string]>
   readonly counts: ReadonlyArray<
-    readonly [hour: number, range: number, counts: ReturnType<typeof countsFrom>]
+    readonly [hour: number, range: number, counts: ReturnType<typeof parseCounts>]
   >
   readonly successes: readonly CopiedSuccess[]
   readonly after: string | null
@@ -240,31 +244,36 @@ export function decodeHistoryPage(response: unknown): DecodedHistoryPage {
     return run
   })
   const named = Object.entries(starts)
-  if (!named.every(([start, node]) => START.test(start) && typeof node === 'string' && node.length <= 200))
+  if (
+    !named.every(
+      ([start, node]) =>
+        START_ID_PREFIX_PATTERN.test(start) && typeof node === 'string' && node.length <= 200,
+    )
+  )
     throw new CorruptBytes('starts that can not be read')
   return {
     ...{ runs: found, notes, starts: named, after },
-    counts: (counts as unknown[]).map(hourFrom),
-    successes: successes.map(copiedSuccess),
+    counts: (counts as unknown[]).map(parseHourCounts),
+    successes: successes.map(parseCopiedSuccess),
   }
 }
 
-const START = new RegExp(`^[0-9a-f]{${2 * START_PREFIX_BYTES}}$`)
+const START_ID_PREFIX_PATTERN = new RegExp(`^[0-9a-f]{${2 * START_PREFIX_BYTES}}$`)
 
-function copiedSuccess(each: unknown): CopiedSuccess {
+function parseCopiedSuccess(each: unknown): CopiedSuccess {
   const [range, id, success] = Array.isArray(each) ? (each as unknown[]) : []
   if (!Number.isSafeInteger(range) || (range as number) >= 65_536 || typeof id !== 'string')
     throw new CorruptBytes('a last success of another store that can not be read')
-  return [range as number, id, successFrom(success)]
+  return [range as number, id, parseSuccess(success)]
 }
 
-function hourFrom(each: unknown): DecodedHistoryPage['counts'][number] {
+function parseHourCounts(each: unknown): DecodedHistoryPage['counts'][number] {
   const [hour, range, counts] = Array.isArray(each) ? (each as unknown[]) : []
   const isPlace = Number.isSafeInteger(hour) && Number.isSafeInteger(range) && (range as number) < 65_536
   if (!isPlace || typeof counts !== 'object' || counts === null)
     throw new CorruptBytes('counts of another store that can not be read')
   try {
-    return [hour as number, range as number, countsFrom(counts)]
+    return [hour as number, range as number, parseCounts(counts)]
   } catch (cause) {
     throw new CorruptBytes('counts of another store that can not be read', { cause })
   }

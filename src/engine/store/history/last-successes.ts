@@ -37,13 +37,13 @@ interface Entry extends SuccessKey {
   readonly isMerged: boolean
 }
 
-const H = 0x68
-const L = 0x6c
+const HISTORY_PREFIX = 0x68
+const LAST_SUCCESS_PREFIX = 0x6c
 const DURATIONS_MAX = 9
 /**
  * The maximum number of entries sent to another replica. It learns about the remaining tasks when they next succeed.
  */
-const COPIED_MAX = 30_000
+const EXPORTED_ENTRIES_MAX = 30_000
 const PAGE_SIZE = 1000
 
 export class LastSuccesses {
@@ -62,7 +62,7 @@ export class LastSuccesses {
   }
 
   merge(place: SuccessKey, success: Success): void {
-    const name = nameOf(place)
+    const name = mapKeyOf(place)
     const known = this.#unflushed.get(name)?.success
     this.#unflushed.set(name, { ...place, success: mergeSuccesses(known, success), isMerged: false })
   }
@@ -85,7 +85,7 @@ export class LastSuccesses {
 
   /** Deletes the entry of a removed task. */
   forget({ range, id }: SuccessKey): void {
-    this.#unflushed.set(nameOf({ range, id }), { range, id, success: undefined, isMerged: true })
+    this.#unflushed.set(mapKeyOf({ range, id }), { range, id, success: undefined, isMerged: true })
   }
 
   /** Discards the unflushed entries of a range that has left this store. */
@@ -136,7 +136,7 @@ export class LastSuccesses {
     if (tasks.length === 0) return []
     const written = await this.#readStored(tasks)
     return tasks.map((task, i) => {
-      const unflushed = this.#unflushed.get(nameOf(task))
+      const unflushed = this.#unflushed.get(mapKeyOf(task))
       if (unflushed !== undefined && unflushed.success === undefined) return undefined
       const known =
         unflushed?.success === undefined ? written[i] : mergeSuccesses(written[i], unflushed.success)
@@ -153,16 +153,19 @@ export class LastSuccesses {
   /** Returns the entries of these ranges, for another replica. */
   async exportRanges(ranges: ReadonlySet<number>): Promise<CopiedSuccess[]> {
     const found = new Map<string, CopiedSuccess>()
-    const cursor = this.#store.cursor({ gte: Uint8Array.of(H, L), lt: Uint8Array.of(H, L + 1) })
+    const cursor = this.#store.cursor({
+      gte: Uint8Array.of(HISTORY_PREFIX, LAST_SUCCESS_PREFIX),
+      lt: Uint8Array.of(HISTORY_PREFIX, LAST_SUCCESS_PREFIX + 1),
+    })
     try {
-      while (found.size < COPIED_MAX) {
+      while (found.size < EXPORTED_ENTRIES_MAX) {
         const page = await cursor.next(PAGE_SIZE)
         if (page.length === 0) break
         for (const [key, value] of page) {
           const place = decodeKey(key)
           if (!ranges.has(place.range)) continue
           const success = tryDecode(() => decodeSuccess(value))
-          if (success !== undefined) found.set(nameOf(place), [place.range, place.id, success])
+          if (success !== undefined) found.set(mapKeyOf(place), [place.range, place.id, success])
         }
       }
     } finally {
@@ -173,7 +176,7 @@ export class LastSuccesses {
       if (success === undefined) found.delete(name)
       else found.set(name, [range, id, mergeSuccesses(found.get(name)?.[2], success)])
     }
-    return [...found.values()].slice(0, COPIED_MAX)
+    return [...found.values()].slice(0, EXPORTED_ENTRIES_MAX)
   }
 }
 
@@ -191,11 +194,11 @@ function mergeSuccesses(a: Success | undefined, b: Success): Success {
 
 /** Decodes the stored last success of a task. Throws CorruptBytes. */
 function decodeSuccess(value: Uint8Array): Success {
-  return successFrom(JSON.parse(utf8Of(verifyChecksum(value), 0)))
+  return parseSuccess(JSON.parse(utf8Of(verifyChecksum(value), 0)))
 }
 
 /** Validates a decoded value. Throws CorruptBytes if it is malformed. */
-export function successFrom(value: unknown): Success {
+export function parseSuccess(value: unknown): Success {
   const { life, startedAt, endedAt, took } = (value ?? {}) as { readonly [field in keyof Success]?: unknown }
   const areNumbers = [life, startedAt, endedAt].every(Number.isFinite)
   if (!areNumbers || !Array.isArray(took) || took.length > DURATIONS_MAX || !took.every(Number.isFinite))
@@ -203,13 +206,13 @@ export function successFrom(value: unknown): Success {
   return { life, startedAt, endedAt, took } as Success
 }
 
-function nameOf({ range, id }: SuccessKey): string {
+function mapKeyOf({ range, id }: SuccessKey): string {
   return `${range} ${id}`
 }
 
 function keyOf({ range, id }: SuccessKey): Uint8Array {
   const key = new Uint8Array(4 + id.length)
-  key.set([H, L, range >> 8, range & 255])
+  key.set([HISTORY_PREFIX, LAST_SUCCESS_PREFIX, range >> 8, range & 255])
   for (let i = 0; i < id.length; i++) key[4 + i] = id.charCodeAt(i)
   return key
 }

@@ -9,24 +9,24 @@
  * observe, the owner is reported as unknown.
  */
 
-import { hexOf, putF64 } from '../../../lib/bytes.ts'
+import { hexOf, writeSortableF64 } from '../../../lib/bytes.ts'
 import { parseChecksummedJson, toChecksummedJson } from '../../../lib/checksum.ts'
 import { hashText } from '../../../model/task/derived-ids.ts'
 import { type Actors, START_PREFIX_BYTES } from '../../../model/task/versions.ts'
 import type { StoreOp } from '../../../ports/store.ts'
 import type { RetryingStore, SharedStore } from '../retrying-store.ts'
-import { ALL_STARTS, startKey } from './history-format.ts'
+import { START_ID_KEY_RANGE, startIdKey } from './history-format.ts'
 
-const H = 0x68
-const V = 0x76
-export const SEEN_KEY = Uint8Array.of(H, 0x73)
+const HISTORY_PREFIX = 0x68
+const OWNERS_PREFIX = 0x76
+export const LAST_OBSERVED_KEY = Uint8Array.of(HISTORY_PREFIX, 0x73)
 /** The maximum number of snapshots per day. After that, the owners are recorded as unknown. */
 const SNAPSHOTS_PER_DAY_MAX = 200
 const DAY_MS = 86_400_000
 /** The minimum interval between writes of the last-observed timestamp while the range owners do not change. */
 const SEEN_UPDATE_INTERVAL_MS = 60_000
 /** The number of recent snapshots kept in memory, because they may not have been written yet. */
-const RECENT_MAX = 50
+const RECENT_SNAPSHOTS_MAX = 50
 const PAGE_SIZE = 100
 const NODES_MAX = 255
 
@@ -43,10 +43,10 @@ export class OwnershipHistory {
   readonly #store: Pick<RetryingStore, 'cursor' | 'clear'>
   readonly #now: () => number
   /** The most recent snapshots, oldest first. */
-  #recent: OwnersSnapshot[] = []
-  #unwritten: StoreOp[] = []
-  #seenAt = Number.NEGATIVE_INFINITY
-  #unseenFrom: number | undefined
+  #recentSnapshots: OwnersSnapshot[] = []
+  #pendingWrites: StoreOp[] = []
+  #lastObservedAt = Number.NEGATIVE_INFINITY
+  #unobservedSince: number | undefined
   #latestHash = ''
   #day = 0
   #snapshotsToday = 0
@@ -64,7 +64,7 @@ export class OwnershipHistory {
    */
   open(seen: Uint8Array | undefined): void {
     if (seen !== undefined)
-      this.#unseenFrom = parseChecksummedJson(seen, 'the timestamp of the ownership history', Number)
+      this.#unobservedSince = parseChecksummedJson(seen, 'the timestamp of the ownership history', Number)
   }
 
   /** Records the owners after a view change, unless they are the same as before. */
@@ -88,37 +88,41 @@ export class OwnershipHistory {
     const day = Math.floor(snapshot.at / DAY_MS)
     if (day !== this.#day) [this.#day, this.#snapshotsToday] = [day, 0]
     if (++this.#snapshotsToday > SNAPSHOTS_PER_DAY_MAX) {
-      this.#unseenFrom ??= snapshot.at
+      this.#unobservedSince ??= snapshot.at
       return
     }
-    const entry = this.#unseenFrom === undefined ? snapshot : { ...snapshot, unseenFrom: this.#unseenFrom }
-    this.#unseenFrom = undefined
-    this.#recent = [...this.#recent.slice(1 - RECENT_MAX), entry]
-    this.#unwritten.push({ type: 'put', key: keyOf(snapshot.at), value: toChecksummedJson(entry) })
+    const entry =
+      this.#unobservedSince === undefined ? snapshot : { ...snapshot, unseenFrom: this.#unobservedSince }
+    this.#unobservedSince = undefined
+    this.#recentSnapshots = [...this.#recentSnapshots.slice(1 - RECENT_SNAPSHOTS_MAX), entry]
+    this.#pendingWrites.push({ type: 'put', key: keyOf(snapshot.at), value: toChecksummedJson(entry) })
   }
 
   /** Returns the pending writes, for the caller to add to its own batch. */
   takeOps(): readonly StoreOp[] {
     const now = this.#now()
-    const ops = this.#unwritten
-    this.#unwritten = []
+    const ops = this.#pendingWrites
+    this.#pendingWrites = []
     if (
-      this.#recent.length === 0 ||
-      (ops.length === 0 && Math.abs(now - this.#seenAt) < SEEN_UPDATE_INTERVAL_MS)
+      this.#recentSnapshots.length === 0 ||
+      (ops.length === 0 && Math.abs(now - this.#lastObservedAt) < SEEN_UPDATE_INTERVAL_MS)
     )
       return ops
-    this.#seenAt = now
-    return [...ops, { type: 'put', key: SEEN_KEY, value: toChecksummedJson(now) }]
+    this.#lastObservedAt = now
+    return [...ops, { type: 'put', key: LAST_OBSERVED_KEY, value: toChecksummedJson(now) }]
   }
 
   /** Returns the node that owned the range at a past time, or undefined if that is unknown. */
   async ownerAt(range: number, at: number): Promise<string | undefined> {
     let after: OwnersSnapshot | undefined
-    for (const snapshot of this.#recent.toReversed()) {
+    for (const snapshot of this.#recentSnapshots.toReversed()) {
       if (snapshot.at <= at) return ownerOf(snapshot, after, range, at)
       after = snapshot
     }
-    const cursor = this.#store.cursor({ gte: keyOf(after?.at ?? this.#now()), lt: Uint8Array.of(H, V + 1) })
+    const cursor = this.#store.cursor({
+      gte: keyOf(after?.at ?? this.#now()),
+      lt: Uint8Array.of(HISTORY_PREFIX, OWNERS_PREFIX + 1),
+    })
     try {
       for (;;) {
         const page = await cursor.next(PAGE_SIZE)
@@ -143,10 +147,10 @@ export class OwnershipHistory {
     const now = this.#now()
     if (now - this.#renewedAt < DAY_MS) return
     this.#renewedAt = now
-    const latest = this.#recent.at(-1)
+    const latest = this.#recentSnapshots.at(-1)
     // Write the latest snapshot again, so that unchanged owners do not expire.
     if (latest !== undefined && latest.at < now - DAY_MS) this.#add({ ...latest, at: now })
-    await this.#store.clear({ gte: keyOf(before), lt: Uint8Array.of(H, V + 1) })
+    await this.#store.clear({ gte: keyOf(before), lt: Uint8Array.of(HISTORY_PREFIX, OWNERS_PREFIX + 1) })
   }
 }
 
@@ -163,8 +167,8 @@ function ownerOf(
 /** The timestamp is negated so that keys sort newest first. */
 function keyOf(at: number): Uint8Array {
   const key = new Uint8Array(10)
-  key.set([H, V])
-  putF64(key, 2, -at)
+  key.set([HISTORY_PREFIX, OWNERS_PREFIX])
+  writeSortableF64(key, 2, -at)
   return key
 }
 
@@ -173,7 +177,7 @@ function keyOf(at: number): Uint8Array {
 export class NodesByStartId {
   readonly #store: Pick<SharedStore, 'cursor'>
   readonly #nodes = new Map<string, string>()
-  #unwritten: StoreOp[] = []
+  #pendingWrites: StoreOp[] = []
   actors: Actors | undefined
   /** The start ID prefix of this process. */
   own: Uint8Array = new Uint8Array(START_PREFIX_BYTES)
@@ -188,7 +192,7 @@ export class NodesByStartId {
   async open(own: Uint8Array, node: string): Promise<void> {
     this.node = node
     this.own = own.slice(0, START_PREFIX_BYTES)
-    const cursor = this.#store.cursor(ALL_STARTS)
+    const cursor = this.#store.cursor(START_ID_KEY_RANGE)
     try {
       for (;;) {
         const page = await cursor.next(1000)
@@ -206,12 +210,12 @@ export class NodesByStartId {
     const name = hexOf(start.subarray(0, START_PREFIX_BYTES))
     if (this.#nodes.get(name) === node) return
     this.#nodes.set(name, node)
-    this.#unwritten.push({ type: 'put', key: startKey(start), value: Buffer.from(node) })
+    this.#pendingWrites.push({ type: 'put', key: startIdKey(start), value: Buffer.from(node) })
   }
 
   takeOps(): StoreOp[] {
-    const ops = this.#unwritten
-    this.#unwritten = []
+    const ops = this.#pendingWrites
+    this.#pendingWrites = []
     return ops
   }
 

@@ -15,12 +15,12 @@
 
 import type { ByteWriter } from '../../../lib/bytes.ts'
 import { Deque } from '../../../lib/deque.ts'
-import { ChurnMap, RecentMap } from '../../../lib/fast-maps.ts'
+import { ChurnMap, LastLookupCachingMap } from '../../../lib/fast-maps.ts'
 import type { Run, TaskRecord } from '../../../model/task/record.ts'
 import type { RunState, TaskState } from '../../../model/task/states.ts'
 import type { StoreOp } from '../../../ports/store.ts'
-import { endedKey } from '../keys.ts'
-import { type EndedRun, type EndedTask, encodeEnded, retainedDefinition } from './ended-run.ts'
+import { endedRunKey } from '../keys.ts'
+import { type EndedRun, type EndedTask, encodeEndedRun, retainedDefinition } from './ended-run.ts'
 import type { RunHistoryStore } from './run-history.ts'
 
 export interface RecentResultsOptions {
@@ -107,16 +107,19 @@ interface RetainedRuns {
 
 export class RecentResults {
   readonly #options: RecentResultsOptions
-  readonly #rings = new RecentMap<string, HandlerResults>()
-  readonly #deadRings = new Map<string, HandlerResults>()
+  readonly #resultsByHandler = new LastLookupCachingMap<string, HandlerResults>()
+  readonly #deadResultsByHandler = new Map<string, HandlerResults>()
   readonly #entries = new ChurnMap<string, EndedTaskEntry>()
   /** For each handler, the newest completed tasks, whose entries have not been built yet. */
-  readonly #deferredEntries = new RecentMap<string, { records: Deque<TaskRecord>; runs: Deque<Run> }>()
-  #unstored: EndedTaskEntry[] = []
+  readonly #deferredEntries = new LastLookupCachingMap<
+    string,
+    { records: Deque<TaskRecord>; runs: Deque<Run> }
+  >()
+  #unflushedEntries: EndedTaskEntry[] = []
   /** Each task's earlier runs that the next flush writes. */
   #unflushedRuns = new Map<string, EndedRun[]>()
-  #deletes: Uint8Array[] = []
-  readonly #evictedDead: (taskId: string) => void
+  #keysToDelete: Uint8Array[] = []
+  readonly #onDeadTaskEvicted: (taskId: string) => void
   readonly runHistory: RunHistoryStore | undefined
   /** The number of added runs that the run history also stored. */
   historyRunCount = 0
@@ -128,7 +131,7 @@ export class RecentResults {
     runHistory?: RunHistoryStore,
   ) {
     this.#options = options
-    this.#evictedDead = evictedDead
+    this.#onDeadTaskEvicted = evictedDead
     this.runHistory = runHistory
   }
 
@@ -139,9 +142,9 @@ export class RecentResults {
   add(record: TaskRecord, run: Run, last: boolean, isCopy = false): boolean {
     const isInHistory = this.runHistory?.add(record, run, isCopy) === true
     if (isInHistory) this.historyRunCount++
-    if (!last) this.#addRecurring(record, endedRunOf(record, run))
+    if (!last) this.#retainEarlierRun(record, endedRunOf(record, run))
     else if (isSimpleCompletion(record, run) && !this.#entries.has(record.id)) this.#deferEntry(record, run)
-    else this.addOneShot(lastOf(record, run))
+    else this.addLastRun(toLastRun(record, run))
     return isInHistory
   }
 
@@ -165,7 +168,7 @@ export class RecentResults {
     if (this.#deferredEntries.size === 0) return
     for (const [name, { records, runs }] of this.#deferredEntries) {
       while (runs.length > 0 && waits?.(runs.peek() as Run) !== true)
-        this.#addEntry(lastOf(records.shift() as TaskRecord, runs.shift() as Run))
+        this.#addEntry(toLastRun(records.shift() as TaskRecord, runs.shift() as Run))
       if (runs.length === 0) this.#deferredEntries.delete(name)
     }
   }
@@ -179,14 +182,14 @@ export class RecentResults {
   /** Adds a finished run of an active task. The run may have been added before. */
   addEarlierRun(record: TaskRecord, run: Run): void {
     this.runHistory?.add(record, run)
-    this.#addRecurring(record, endedRunOf(record, run))
+    this.#retainEarlierRun(record, endedRunOf(record, run))
   }
 
   /** The last run of an ended task, or its key if only the index has it. */
   find(taskId: string): EndedRun | { readonly stored: Uint8Array; readonly life: number } | undefined {
     const entry = this.#byTask.get(taskId)
     if (entry === undefined) return undefined
-    return endedOf(entry) ?? { stored: keyOf(entry), life: entry.life }
+    return runOfEntry(entry) ?? { stored: keyOf(entry), life: entry.life }
   }
 
   /**
@@ -199,9 +202,9 @@ export class RecentResults {
     const keys: Uint8Array[] = []
     const entry = this.#byTask.get(taskId)
     for (const instant of new Set([...kept, ...(entry?.earlier ?? NO_INSTANTS)]))
-      if (!unflushed.has(instant)) keys.push(endedKey(true, range, taskId, instant))
+      if (!unflushed.has(instant)) keys.push(endedRunKey(true, range, taskId, instant))
     if (entry === undefined) return { runs, keys }
-    const ended = endedOf(entry)
+    const ended = runOfEntry(entry)
     if (ended === undefined) keys.push(keyOf(entry))
     else runs.push(ended)
     return { runs, keys }
@@ -228,14 +231,14 @@ export class RecentResults {
   keepEarlierRuns(record: TaskRecord): void {
     if (record.kept.length === 0) return
     const entry = this.#byTask.get(record.id)
-    if (entry?.life !== record.life) return this.removeRecurring(record)
+    if (entry?.life !== record.life) return this.removeEarlierRuns(record)
     entry.earlier = [...new Set([...entry.earlier, ...record.kept])]
     record.kept = []
   }
 
   /** Ids of dead tasks, oldest first. */
   *dead(): Generator<string> {
-    for (const ring of this.#deadRings.values())
+    for (const ring of this.#deadResultsByHandler.values())
       for (const entry of ring.entries) if (!entry.gone) yield entry.taskId
   }
 
@@ -252,7 +255,7 @@ export class RecentResults {
   sweep(now: number): void {
     const waitMs = Math.min(DEFER_ENTRY_MS, this.#options.completedMs)
     this.#buildDeferredEntries(({ endedAt }) => endedAt <= now && now - endedAt < waitMs)
-    for (const ring of [...this.#rings.values(), ...this.#deadRings.values()]) {
+    for (const ring of [...this.#resultsByHandler.values(), ...this.#deadResultsByHandler.values()]) {
       const before = now - (ring.dead ? this.#options.deadMs : this.#options.completedMs)
       for (;;) {
         const entry = ring.entries.peek()
@@ -260,7 +263,7 @@ export class RecentResults {
         this.#evict(ring)
       }
     }
-    for (const entry of this.#unstored) {
+    for (const entry of this.#unflushedEntries) {
       const { task } = entry
       if (task === undefined || entry.gone) continue
       const { definition } = task
@@ -272,16 +275,16 @@ export class RecentResults {
   /** Returns the writes for the next synced batch of a flush. Call `stored` after the write. */
   takeOps(out: ByteWriter): { ops: StoreOp[]; stored: () => void } {
     this.#buildDeferredEntries()
-    const ops: StoreOp[] = this.#deletes.map(key => ({ type: 'del', key }))
-    this.#deletes = []
-    const entries = this.#unstored.filter(entry => !entry.gone && entry.run !== undefined)
-    this.#unstored = []
+    const ops: StoreOp[] = this.#keysToDelete.map(key => ({ type: 'del', key }))
+    this.#keysToDelete = []
+    const entries = this.#unflushedEntries.filter(entry => !entry.gone && entry.run !== undefined)
+    this.#unflushedEntries = []
     for (const entry of entries) {
-      ops.push(putOf(out, endedOf(entry) as EndedRun))
+      ops.push(toPutOp(out, runOfEntry(entry) as EndedRun))
       entry.isInIndex = true
     }
     const unflushed = this.#unflushedRuns
-    for (const list of unflushed.values()) for (const ended of list) ops.push(putOf(out, ended))
+    for (const list of unflushed.values()) for (const ended of list) ops.push(toPutOp(out, ended))
     const stored = (): void => {
       for (const entry of entries) {
         entry.run = undefined
@@ -313,22 +316,22 @@ export class RecentResults {
   /** Adds a task's last run to the recent results and the run history. */
   addFinished(ended: EndedRun): void {
     this.runHistory?.addEnded(ended)
-    this.addOneShot(ended)
+    this.addLastRun(ended)
   }
 
   /** Adds a task's last run to the recent results only. */
-  addOneShot(ended: EndedRun): void {
+  addLastRun(ended: EndedRun): void {
     this.#buildDeferredEntries()
     this.#addEntry(ended)
   }
 
   #addEntry(ended: EndedRun): void {
     const entry = this.#push(ended, false)
-    this.#unstored.push(entry)
+    this.#unflushedEntries.push(entry)
     // Remove evicted entries from the list of pending writes. A busy handler can evict all its entries many times
     // between two flushes.
-    if (this.#unstored.length > 4 * (this.#options.completedMax + 1000)) {
-      this.#unstored = this.#unstored.filter(each => !each.gone)
+    if (this.#unflushedEntries.length > 4 * (this.#options.completedMax + 1000)) {
+      this.#unflushedEntries = this.#unflushedEntries.filter(each => !each.gone)
     }
   }
 
@@ -344,7 +347,7 @@ export class RecentResults {
       this.#drop(before)
     }
     const { dead } = entry
-    const ring = this.#ringOf(ended.name, dead)
+    const ring = this.#resultsOfHandler(ended.name, dead)
     ring.entries.push(entry)
     this.#entries.set(ended.taskId, entry)
     while (ring.entries.length - ring.gone > (dead ? this.#options.deadMax : this.#options.completedMax))
@@ -352,8 +355,8 @@ export class RecentResults {
     return entry
   }
 
-  #ringOf(name: string, dead: boolean): HandlerResults {
-    const rings = dead ? this.#deadRings : this.#rings
+  #resultsOfHandler(name: string, dead: boolean): HandlerResults {
+    const rings = dead ? this.#deadResultsByHandler : this.#resultsByHandler
     let ring = rings.get(name)
     if (ring === undefined) {
       ring = { dead, entries: new Deque<EndedTaskEntry>(), gone: 0 }
@@ -371,27 +374,27 @@ export class RecentResults {
     }
     entry.gone = true
     this.#forget(entry)
-    if (entry.dead) this.#evictedDead(entry.taskId)
+    if (entry.dead) this.#onDeadTaskEvicted(entry.taskId)
   }
 
   /** Removes an entry lazily. It stays in the queue until it reaches the front or the queue is compacted. */
   #drop(entry: EndedTaskEntry): void {
     entry.gone = true
     this.#forget(entry)
-    const ring = this.#ringOf(entry.name, entry.dead)
+    const ring = this.#resultsOfHandler(entry.name, entry.dead)
     ring.gone++
     if (ring.gone > REMOVED_ENTRIES_MAX && ring.gone > ring.entries.length / 2) compactQueue(ring)
   }
 
   #forget(entry: EndedTaskEntry): void {
     if (this.#entries.get(entry.taskId) === entry) this.#entries.delete(entry.taskId)
-    if (entry.isInIndex) this.#deletes.push(keyOf(entry))
+    if (entry.isInIndex) this.#keysToDelete.push(keyOf(entry))
     if (entry.earlier.length > 0) this.#removeEarlierRuns(entry.range, entry.taskId, entry.earlier)
     entry.run = undefined
     entry.task = undefined
   }
 
-  #addRecurring(record: TaskRecord, ended: EndedRun): void {
+  #retainEarlierRun(record: TaskRecord, ended: EndedRun): void {
     if (record.kept.length === 0) record.kept = []
     const { kept } = record
     const again = kept.indexOf(ended.run.instant)
@@ -410,7 +413,7 @@ export class RecentResults {
       const at = unflushed.findIndex(each => each.run.instant === instant)
       if (at >= 0) unflushed.splice(at, 1)
       // Delete the key even for an unflushed run, because a batch that writes it may be in flight.
-      this.#deletes.push(endedKey(true, record.range, record.id, instant))
+      this.#keysToDelete.push(endedRunKey(true, record.range, record.id, instant))
     }
   }
 
@@ -428,7 +431,7 @@ export class RecentResults {
   }
 
   /** Removes the earlier runs of a deleted task. */
-  removeRecurring(record: TaskRecord): void {
+  removeEarlierRuns(record: TaskRecord): void {
     this.#removeEarlierRuns(record.range, record.id, record.kept)
   }
 
@@ -436,7 +439,7 @@ export class RecentResults {
     const unflushed = this.#unflushedRuns.get(taskId)?.filter(({ run }) => !instants.includes(run.instant))
     if (unflushed?.length === 0) this.#unflushedRuns.delete(taskId)
     else if (unflushed !== undefined) this.#unflushedRuns.set(taskId, unflushed)
-    for (const instant of instants) this.#deletes.push(endedKey(true, range, taskId, instant))
+    for (const instant of instants) this.#keysToDelete.push(endedRunKey(true, range, taskId, instant))
   }
 }
 
@@ -459,7 +462,7 @@ function compactQueue(ring: HandlerResults): void {
  * Builds the stored form of a task's last run. If the record was dropped, the result takes over its list of earlier
  * runs.
  */
-function lastOf(record: TaskRecord, run: Run): EndedRun {
+function toLastRun(record: TaskRecord, run: Run): EndedRun {
   const { id, range, life, firstLife, definition, fired, lastAt, kept } = record
   const earlier = record.gone ? kept : NO_INSTANTS
   if (earlier.length > 0) record.kept = []
@@ -474,7 +477,7 @@ function endedRunOf({ id, range, life, firstLife, definition }: TaskRecord, run:
 /**
  * Builds the finished run from an in-memory entry. Returns undefined if the run was flushed and must be read from disk.
  */
-function endedOf({
+function runOfEntry({
   run,
   task,
   taskId,
@@ -490,7 +493,7 @@ function endedOf({
 }
 
 function keyOf({ range, taskId, instant }: EndedTaskEntry): Uint8Array {
-  return endedKey(false, range, taskId, instant)
+  return endedRunKey(false, range, taskId, instant)
 }
 
 /** Returns the state of a task whose last run has the given outcome. */
@@ -499,7 +502,7 @@ export function taskStateOf(end: RunState): TaskState {
   return isDead(end) ? 'dead' : 'missed'
 }
 
-function putOf(out: ByteWriter, ended: EndedRun): StoreOp {
-  const key = endedKey(ended.recurring, ended.range, ended.taskId, ended.run.instant)
-  return { type: 'put', key, value: encodeEnded(out, ended) }
+function toPutOp(out: ByteWriter, ended: EndedRun): StoreOp {
+  const key = endedRunKey(ended.recurring, ended.range, ended.taskId, ended.run.instant)
+  return { type: 'put', key, value: encodeEndedRun(out, ended) }
 }

@@ -4,7 +4,7 @@
  * The successes of a busy handler are sampled.
  */
 
-import { RecentMap } from '../../../lib/fast-maps.ts'
+import { LastLookupCachingMap } from '../../../lib/fast-maps.ts'
 import type { Policy } from '../../../model/task/policy.ts'
 import type { Run } from '../../../model/task/record.ts'
 import { START_PREFIX_BYTES } from '../../../model/task/versions.ts'
@@ -25,8 +25,8 @@ import {
   historyTaskKey,
   isFailure,
   isFailureClass,
-  notesBefore,
   notesKey,
+  notesKeysBefore,
   positionOfTaskKey,
   retentionMsOf,
   type UnflushedRun,
@@ -38,16 +38,16 @@ import type { RunCounts } from './run-counts.ts'
 
 const HOUR_MS = 3_600_000
 const MINUTE_MS = 60_000
-const SWEEP_MS = 60_000
-const SWEEP_RUNS = 1000
-const HANDLERS_MAX = 10_000
+const SWEEP_INTERVAL_MS = 60_000
+const SWEEP_PAGE_SIZE = 1000
+const SAMPLING_QUOTAS_MAX = 10_000
 /**
  * Successes are sampled up to a quota per handler. Once that quota is used up, each tenant can still store this
  * fraction of it.
  */
-const TENANT_SHARE = 1 / 20
+const TENANT_QUOTA_FRACTION = 1 / 20
 /** Beyond this number of classes, retention times are rounded up, because a query needs one cursor per class. */
-const CLASSES_MAX = 24
+const RETENTION_CLASSES_MAX = 24
 
 interface SamplingQuota {
   hour: number
@@ -75,7 +75,7 @@ export class Retention {
   readonly #store: RetryingStore
   /** The size of each retention class on disk, in bytes. */
   readonly classes = new Map<number, number>()
-  readonly #quotas = new RecentMap<string, SamplingQuota>()
+  readonly #quotas = new LastLookupCachingMap<string, SamplingQuota>()
   /** False if an older version wrote the store, so last successes must still be extracted from the run history. */
   hasSuccesses = true
   #sweptAt = Number.NEGATIVE_INFINITY
@@ -108,13 +108,13 @@ export class Retention {
       return undefined
     if (run.endedAt < this.#clock.now() - keepMs) return undefined
     const kind = classOf(keepMs, failure)
-    if (this.classes.has(kind) || this.classes.size < CLASSES_MAX) return kind
+    if (this.classes.has(kind) || this.classes.size < RETENTION_CLASSES_MAX) return kind
     return classOf(2 ** Math.ceil(Math.log2(keepMs / HOUR_MS)) * HOUR_MS, failure)
   }
 
   /** Each tenant has its own quota, so that a busy tenant cannot crowd out the others. */
   #takeTenantQuota(name: string, at: number, tenant: string | undefined): boolean {
-    return tenant !== undefined && this.#takeQuota(`${name}\0${tenant}`, at, TENANT_SHARE)
+    return tenant !== undefined && this.#takeQuota(`${name}\0${tenant}`, at, TENANT_QUOTA_FRACTION)
   }
 
   #takeQuota(name: string, at: number, share = 1): boolean {
@@ -122,7 +122,7 @@ export class Retention {
     const minuteMax = this.#options.minuteMax * share
     let quota = this.#quotas.get(name)
     if (quota === undefined) {
-      if (this.#quotas.size >= HANDLERS_MAX) this.#quotas.clear()
+      if (this.#quotas.size >= SAMPLING_QUOTAS_MAX) this.#quotas.clear()
       quota = { hour: 0, hourCount: 0, minute: 0, minuteCount: 0 }
       this.#quotas.set(name, quota)
     }
@@ -145,16 +145,17 @@ export class Retention {
 
   /** Adds a written run to the size of its class. */
   added(kind: number, place: Uint8Array, value: Uint8Array): void {
-    this.#resize(kind, sizeOf(place, value))
+    this.#adjustClassSize(kind, sizeOf(place, value))
   }
 
-  #resize(kind: number, bytes: number): void {
+  #adjustClassSize(kind: number, bytes: number): void {
     this.classes.set(kind, Math.max(0, (this.classes.get(kind) ?? 0) + bytes))
   }
 
   /** Deletes runs that exceed the age or size limit. Call this every second. */
   sweep(now: number): void {
-    if (this.#sweeping || this.#stopped || (now >= this.#sweptAt && now - this.#sweptAt < SWEEP_MS)) return
+    if (this.#sweeping || this.#stopped || (now >= this.#sweptAt && now - this.#sweptAt < SWEEP_INTERVAL_MS))
+      return
     this.#sweeping = true
     this.#sweep(now)
       .then(isDone => {
@@ -173,7 +174,7 @@ export class Retention {
       const cursor = this.#store.cursor(historyKeysOlderThan(kind))
       try {
         for (;;) {
-          const page = await cursor.next(SWEEP_RUNS)
+          const page = await cursor.next(SWEEP_PAGE_SIZE)
           if (page.length === 0 || this.#stopped) break
           const runs = page.map(
             ([key, value]) =>
@@ -218,7 +219,7 @@ export class Retention {
     const { failedMs } = this.#options
     await this.#store.clear(this.#parts.counts.expireBefore(now - failedMs))
     const longest = Math.max(failedMs, ...[...this.classes.keys(), ...freshKinds].map(retentionMsOf))
-    await this.#store.clear(notesBefore(now - 2 * longest))
+    await this.#store.clear(notesKeysBefore(now - 2 * longest))
     await this.#parts.owners.expireBefore(now - longest)
     return isDone
   }
@@ -227,7 +228,7 @@ export class Retention {
   async #deleteExpired(kind: number, before: number): Promise<boolean> {
     const cursor = this.#store.cursor(historyKeysOlderThan(kind, before))
     try {
-      const page = await cursor.next(SWEEP_RUNS)
+      const page = await cursor.next(SWEEP_PAGE_SIZE)
       if (page.length > 0) await this.#delete(kind, page)
       else if (this.classes.get(kind) === 0) this.classes.delete(kind)
       return page.length === 0
@@ -241,7 +242,7 @@ export class Retention {
     const cursor = this.#store.store.cursor({ ...historyKeysOlderThan(kind), reverse: true })
     try {
       for (let left = bytes; left > 0 && !this.#stopped; ) {
-        const page = await cursor.next(SWEEP_RUNS)
+        const page = await cursor.next(SWEEP_PAGE_SIZE)
         // The class has no runs left, so its recorded size was too high. Reset the size.
         if (page.length === 0) return void this.classes.set(kind, 0)
         left -= await this.#delete(kind, page)
@@ -263,7 +264,7 @@ export class Retention {
       ops.push({ type: 'del', key: notesKey(place, value.subarray(1, 1 + START_PREFIX_BYTES)) })
       bytes += sizeOf(key.subarray(HISTORY_KEY_PREFIX_BYTES), value)
     }
-    this.#resize(kind, -bytes)
+    this.#adjustClassSize(kind, -bytes)
     await this.#store.write([...ops, this.#parts.metaOp()], false)
     return bytes
   }
@@ -278,17 +279,17 @@ export class Retention {
     }
     if (tasks.size === 0 || this.#stopped) return
     const limit = async (): Promise<void> => {
-      for (const { place, runsMax } of tasks.values()) await this.#limitTask(place, runsMax)
+      for (const { place, runsMax } of tasks.values()) await this.#deleteExcessRuns(place, runsMax)
     }
     // If this fails, the excess runs are deleted after the task's next run.
     limit().catch(() => undefined)
   }
 
-  async #limitTask({ range, id }: HistoryPosition, runsMax: number): Promise<void> {
+  async #deleteExcessRuns({ range, id }: HistoryPosition, runsMax: number): Promise<void> {
     const cursor = this.#store.cursor(historyKeysOfTask(range, id))
     try {
       for (let seen = 0; !this.#stopped; ) {
-        const page = await cursor.next(SWEEP_RUNS)
+        const page = await cursor.next(SWEEP_PAGE_SIZE)
         if (page.length === 0) return
         const over = page.slice(Math.max(0, runsMax - seen))
         seen += page.length

@@ -5,14 +5,21 @@
  */
 
 import { parseChecksummedJson, toChecksummedJson } from '../../../lib/checksum.ts'
-import { RecentMap } from '../../../lib/fast-maps.ts'
+import { LastLookupCachingMap } from '../../../lib/fast-maps.ts'
 import type { RunEnd } from '../../../model/task/states.ts'
 import type { KeyRange, StoreOp } from '../../../ports/store.ts'
 import type { SharedStore } from '../retrying-store.ts'
-import { countsBetween, countsKey, decodeCountsKey, hourOf } from './history-format.ts'
+import { countKeysBetween, countsKey, decodeCountsKey, hourOf } from './history-format.ts'
 
 /** The final run states that are counted. Their order is part of the storage format, so add new states at the end. */
-export const COUNTED: readonly RunEnd[] = ['completed', 'failed', 'cancelled', 'missed', 'skipped', 'unknown']
+export const COUNTED_STATES: readonly RunEnd[] = [
+  'completed',
+  'failed',
+  'cancelled',
+  'missed',
+  'skipped',
+  'unknown',
+]
 
 /** For each handler, the number of runs that ended in each of the COUNTED_STATES. */
 type HourCounts = Map<string, number[]>
@@ -28,7 +35,7 @@ const CACHE_SIZE_MAX = 2048
 export class RunCounts {
   readonly #store: Pick<SharedStore, 'getMany' | 'cursor'>
   /** The counts since the last flush, by hour and range. */
-  #unflushed = new RecentMap<number, HourCounts>()
+  #unflushed = new LastLookupCachingMap<number, HourCounts>()
   /** A cache of the counts on disk. */
   readonly #cache = new Map<number, HourCounts>()
 
@@ -40,10 +47,10 @@ export class RunCounts {
     const bucketId = bucketIdOf(hourOf(endedAt), range)
     let counts = this.#unflushed.get(bucketId)
     if (counts === undefined) {
-      counts = new RecentMap()
+      counts = new LastLookupCachingMap()
       this.#unflushed.set(bucketId, counts)
     }
-    addTo(counts, name, COUNTED.indexOf(state), count)
+    addStateCount(counts, name, COUNTED_STATES.indexOf(state), count)
   }
 
   /** Reads the stored counts of the hours that have changed. Call this before `takeOps`. */
@@ -69,7 +76,7 @@ export class RunCounts {
       const known = this.#cache.get(bucketId)
       if (known === undefined) continue
       for (const [name, states] of counts)
-        for (const [state, count] of states.entries()) addTo(known, name, state, count)
+        for (const [state, count] of states.entries()) addStateCount(known, name, state, count)
       ops.push({ type: 'put', key: keyOf(bucketId), value: encodeCounts(known) })
       this.#unflushed.delete(bucketId)
     }
@@ -91,7 +98,7 @@ export class RunCounts {
       const rest = (state: number): number => (states[state] ?? 0) - (unwritten[state] ?? 0)
       known.set(
         name,
-        COUNTED.map((_, state) => Math.max(written[state] ?? 0, rest(state))),
+        COUNTED_STATES.map((_, state) => Math.max(written[state] ?? 0, rest(state))),
       )
     }
     this.#cache.set(bucketId, known)
@@ -101,7 +108,7 @@ export class RunCounts {
   /** Yields the counts from hour `from` (inclusive) to hour `to` (exclusive), in no particular order. */
   async *between(from: number, to: number): AsyncGenerator<HourBucket & { readonly counts: HourCounts }> {
     const seen = new Set<number>()
-    const cursor = this.#store.cursor(countsBetween(from, to))
+    const cursor = this.#store.cursor(countKeysBetween(from, to))
     try {
       for (;;) {
         const page = await cursor.next(500)
@@ -120,9 +127,9 @@ export class RunCounts {
       await cursor.close()
     }
     for (const bucketId of [...this.#unflushed.keys()]) {
-      const hour = Math.floor(bucketId / RANGES)
+      const hour = Math.floor(bucketId / BUCKETS_PER_HOUR)
       if (hour >= from && hour < to && !seen.has(bucketId))
-        yield { hour, range: bucketId % RANGES, counts: this.#withUnflushed(bucketId, new Map()) }
+        yield { hour, range: bucketId % BUCKETS_PER_HOUR, counts: this.#withUnflushed(bucketId, new Map()) }
     }
   }
 
@@ -130,8 +137,9 @@ export class RunCounts {
   expireBefore(at: number): KeyRange {
     const first = hourOf(at)
     for (const counts of [this.#unflushed, this.#cache])
-      for (const bucketId of counts.keys()) if (Math.floor(bucketId / RANGES) < first) counts.delete(bucketId)
-    return countsBetween(0, first)
+      for (const bucketId of counts.keys())
+        if (Math.floor(bucketId / BUCKETS_PER_HOUR) < first) counts.delete(bucketId)
+    return countKeysBetween(0, first)
   }
 
   #withUnflushed(bucketId: number, written: HourCounts): HourCounts {
@@ -139,25 +147,25 @@ export class RunCounts {
     if (unflushed === undefined) return written
     const both: HourCounts = new Map([...written].map(([name, states]) => [name, [...states]]))
     for (const [name, states] of unflushed)
-      for (const [state, count] of states.entries()) addTo(both, name, state, count)
+      for (const [state, count] of states.entries()) addStateCount(both, name, state, count)
     return both
   }
 }
 
-const RANGES = 65_536
+const BUCKETS_PER_HOUR = 65_536
 
 function bucketIdOf(hour: number, range: number): number {
-  return hour * RANGES + range
+  return hour * BUCKETS_PER_HOUR + range
 }
 
 function keyOf(bucketId: number): Uint8Array {
-  return countsKey(Math.floor(bucketId / RANGES), bucketId % RANGES)
+  return countsKey(Math.floor(bucketId / BUCKETS_PER_HOUR), bucketId % BUCKETS_PER_HOUR)
 }
 
-function addTo(counts: HourCounts, name: string, state: number, count: number): void {
+function addStateCount(counts: HourCounts, name: string, state: number, count: number): void {
   let states = counts.get(name)
   if (states === undefined) {
-    states = COUNTED.map(() => 0)
+    states = COUNTED_STATES.map(() => 0)
     counts.set(name, states)
   }
   states[state] = (states[state] ?? 0) + count
@@ -168,11 +176,11 @@ function encodeCounts(counts: HourCounts): Uint8Array {
 }
 
 function decodeCounts(value: Uint8Array): HourCounts {
-  return parseChecksummedJson(value, 'a run history counter', read => countsFrom(read))
+  return parseChecksummedJson(value, 'a run history counter', read => parseCounts(read))
 }
 
 /** Validates decoded counts. Throws if they are malformed. */
-export function countsFrom(value: unknown): HourCounts {
+export function parseCounts(value: unknown): HourCounts {
   const counts: HourCounts = new Map()
   for (const [name, states] of Object.entries(value as object)) {
     if (!Array.isArray(states) || !states.every(count => Number.isSafeInteger(count) && count >= 0))

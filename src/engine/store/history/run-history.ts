@@ -14,7 +14,7 @@ import type { RunEnd } from '../../../model/task/states.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { StoreOp } from '../../../ports/store.ts'
 import type { RetryingStore } from '../retrying-store.ts'
-import { ATTEMPTS_MAX, decodeNotes, encodeNotes, type RunNotes } from './attempt-notes.ts'
+import { decodeNotes, encodeNotes, RECORDED_ATTEMPTS_MAX, type RunNotes } from './attempt-notes.ts'
 import type { EndedRun } from './ended-run.ts'
 import {
   copyForHistory,
@@ -31,7 +31,7 @@ import {
 } from './history-format.ts'
 import { LastSuccesses } from './last-successes.ts'
 import type { RunHistoryOptions } from './options.ts'
-import { NodesByStartId, OwnershipHistory, SEEN_KEY } from './ownership-history.ts'
+import { LAST_OBSERVED_KEY, NodesByStartId, OwnershipHistory } from './ownership-history.ts'
 import { Retention } from './retention.ts'
 import { RunCounts } from './run-counts.ts'
 
@@ -73,7 +73,7 @@ export class RunHistoryStore {
   readonly #clock: Clock
   readonly #store: RetryingStore
   readonly counts: RunCounts
-  readonly startNodes: NodesByStartId
+  readonly nodesByStartId: NodesByStartId
   readonly owners: OwnershipHistory
   readonly successes: LastSuccesses
   readonly #retention: Retention
@@ -85,7 +85,7 @@ export class RunHistoryStore {
   /** True if the store had no run history when it was opened. */
   isNew = false
   /** Attempt notes that are waiting to be written. */
-  readonly #notes = new Map<string, PendingNotes>()
+  readonly #pendingNotes = new Map<string, PendingNotes>()
   /** Unflushed runs that must survive a restart, although no journal entry restores them. */
   #unjournaled = new Set<UnflushedRun>()
   #notesTimer: { cancel(): void } | undefined
@@ -93,7 +93,7 @@ export class RunHistoryStore {
   onNotesWritten: (notes: readonly WrittenNotes[], runs: readonly UnflushedRangeRun[]) => void = () =>
     undefined
   /** Called after `adopt` has stored new runs. */
-  onAdopted: () => void = () => undefined
+  onRunsImported: () => void = () => undefined
   /** Called when other replicas have history for the range that this replica cannot derive from changes. */
   onIncomplete: (range: number) => void = () => undefined
   /** Called when the range's tasks are deleted from this store. */
@@ -103,7 +103,7 @@ export class RunHistoryStore {
     this.#clock = clock
     this.#store = store
     this.counts = new RunCounts(store)
-    this.startNodes = new NodesByStartId(store)
+    this.nodesByStartId = new NodesByStartId(store)
     this.owners = new OwnershipHistory(store, () => clock.now())
     this.successes = new LastSuccesses(store)
     const { counts, owners, successes } = this
@@ -116,10 +116,10 @@ export class RunHistoryStore {
 
   /** Loads the history's metadata. Call this before the journal is replayed. */
   async open(ownStart: Uint8Array, node: string): Promise<void> {
-    await this.startNodes.open(ownStart, node)
+    await this.nodesByStartId.open(ownStart, node)
     // Store this boot's node name now. The next boot may replay its runs before any flush has happened.
-    await this.#store.write(this.startNodes.takeOps(), false)
-    const [value, seen] = await this.#store.getMany([HISTORY_META_KEY, SEEN_KEY])
+    await this.#store.write(this.nodesByStartId.takeOps(), false)
+    const [value, seen] = await this.#store.getMany([HISTORY_META_KEY, LAST_OBSERVED_KEY])
     this.owners.open(seen)
     this.isNew = value === undefined
     if (value === undefined) return
@@ -189,7 +189,7 @@ export class RunHistoryStore {
   #addEntry(kind: number, ended: EndedRun): void {
     const run = copyForHistory(ended.run)
     const place = encodePosition(historyPositionOf(ended))
-    const value = encodeHistoryRun({ ended: { ...ended, run }, start: this.startNodes.of(run.actor) })
+    const value = encodeHistoryRun({ ended: { ...ended, run }, start: this.nodesByStartId.of(run.actor) })
     this.#unflushed.push({ kind, place, value, runsMax: ended.task?.definition.policy.keep?.runs })
     this.version++
   }
@@ -228,7 +228,7 @@ export class RunHistoryStore {
     for (const run of taken) this.#put(run, ops)
     const successes = this.successes.takeOps()
     ops.push(...successes.ops)
-    ops.push(...this.counts.takeOps(), ...this.startNodes.takeOps(), ...this.owners.takeOps())
+    ops.push(...this.counts.takeOps(), ...this.nodesByStartId.takeOps(), ...this.owners.takeOps())
     this.#countedSeq = seq
     ops.push(this.#metaOp())
     const stored = (): void => {
@@ -265,8 +265,8 @@ export class RunHistoryStore {
   /** Writes a run's notes within a second. The `notes` callback is evaluated at that time. */
   queueNotes(place: Omit<HistoryPosition, 'endedAt'>, notes: () => RunNotes, isLast: boolean): void {
     // Skipping is safe, because a run's final notes include all earlier ones.
-    if (!isLast && this.#notes.size >= OPEN_NOTES_MAX) return
-    this.#notes.set(nameOf(place), { place, notes })
+    if (!isLast && this.#pendingNotes.size >= OPEN_NOTES_MAX) return
+    this.#pendingNotes.set(runKeyOf(place), { place, notes })
     this.#writeSoon()
   }
 
@@ -282,7 +282,7 @@ export class RunHistoryStore {
    * errors, because a store failure stops the engine.
    */
   async writeNotes(batchSize = Number.POSITIVE_INFINITY): Promise<void> {
-    const names = [...this.#notes.keys()]
+    const names = [...this.#pendingNotes.keys()]
     for (let at = 0; at < names.length; at += batchSize)
       await this.#writeNotesBatch(names.slice(at, at + batchSize), at + batchSize >= names.length)
     if (this.#unjournaled.size > 0) await this.#writeUnjournaled()
@@ -301,22 +301,27 @@ export class RunHistoryStore {
    * Writes the current notes of these runs. The last batch is synced, because no later write is guaranteed to follow.
    */
   async #writeNotesBatch(names: readonly string[], isLast: boolean): Promise<void> {
-    const taken = names.map(name => this.#notes.get(name))
+    const taken = names.map(name => this.#pendingNotes.get(name))
     const written: WrittenNotes[] = []
     for (const { place, notes } of taken.filter(unflushed => unflushed !== undefined)) {
-      const key = notesKey(place, this.startNodes.own)
-      written.push({ range: place.range, key, value: encodeNotes(await this.#withEarlier(key, notes())) })
+      const key = notesKey(place, this.nodesByStartId.own)
+      written.push({
+        range: place.range,
+        key,
+        value: encodeNotes(await this.#withEarlierAttempts(key, notes())),
+      })
     }
     this.onNotesWritten(written, [])
-    const extraOps = [...this.startNodes.takeOps(), ...this.owners.takeOps()]
-    await this.#store.write([...written.map(putOf), ...extraOps], isLast)
-    for (const [i, name] of names.entries()) if (this.#notes.get(name) === taken[i]) this.#notes.delete(name)
+    const extraOps = [...this.nodesByStartId.takeOps(), ...this.owners.takeOps()]
+    await this.#store.write([...written.map(toPutOp), ...extraOps], isLast)
+    for (const [i, name] of names.entries())
+      if (this.#pendingNotes.get(name) === taken[i]) this.#pendingNotes.delete(name)
   }
 
   /**
    * Prepends the stored notes. If a run was evicted between attempts, its in-memory notes lack the earlier attempts.
    */
-  async #withEarlier(key: Uint8Array, notes: RunNotes): Promise<RunNotes> {
+  async #withEarlierAttempts(key: Uint8Array, notes: RunNotes): Promise<RunNotes> {
     const first = notes.attempts[0]?.attempt ?? 1
     if (first <= 1) return notes
     const [value] = await this.#store.getMany([key])
@@ -326,19 +331,19 @@ export class RunHistoryStore {
     const firstLine = notes.lines[0]?.at ?? Number.POSITIVE_INFINITY
     return {
       ...notes,
-      attempts: [...earlier, ...notes.attempts].slice(-ATTEMPTS_MAX),
+      attempts: [...earlier, ...notes.attempts].slice(-RECORDED_ATTEMPTS_MAX),
       lines: [...before.lines.filter(({ at }) => at < firstLine), ...notes.lines],
     }
   }
 
   /** Returns this process's notes for the run, if they have not been written yet. */
   pendingNotes(place: Omit<HistoryPosition, 'endedAt'>): RunNotes | undefined {
-    return this.#notes.get(nameOf(place))?.notes()
+    return this.#pendingNotes.get(runKeyOf(place))?.notes()
   }
 
   /** Stores notes received from a range's owner. */
   async adoptNotes(notes: readonly WrittenNotes[]): Promise<void> {
-    await this.#store.write(notes.map(putOf), false)
+    await this.#store.write(notes.map(toPutOp), false)
   }
 
   /** Stores runs from another replica. `extraOps` are written in the same batch. */
@@ -352,7 +357,7 @@ export class RunHistoryStore {
     const ops: StoreOp[] = [...extraOps]
     for (const [i, run] of runs.entries()) if (known[i] === undefined) this.#put(run, ops)
     if (ops.length > 0) await this.#store.write([...ops, this.#metaOp()], sync)
-    if (known.includes(undefined)) this.onAdopted()
+    if (known.includes(undefined)) this.onRunsImported()
   }
 
   /** Writes the remaining notes. Everything else can be recovered from the journal. */
@@ -365,10 +370,10 @@ export class RunHistoryStore {
 
 const NO_INSTANTS: readonly number[] = Object.freeze([])
 
-function nameOf({ range, instant, id }: Omit<HistoryPosition, 'endedAt'>): string {
+function runKeyOf({ range, instant, id }: Omit<HistoryPosition, 'endedAt'>): string {
   return `${range} ${instant} ${id}`
 }
 
-function putOf({ key, value }: WrittenNotes): StoreOp {
+function toPutOp({ key, value }: WrittenNotes): StoreOp {
   return { type: 'put', key, value }
 }

@@ -53,11 +53,11 @@ function isBlank(code: number): boolean {
 }
 
 /** Matches the `name =` part of a variable assignment. The name may be quoted. */
-const VARIABLE = /^[ \t]*(?:"([^"=]*)"|'([^'=]*)'|([^\s"'=][^\s=]*))[ \t]*=/
+const VARIABLE_ASSIGNMENT_PATTERN = /^[ \t]*(?:"([^"=]*)"|'([^'=]*)'|([^\s"'=][^\s=]*))[ \t]*=/
 
 /** Parses a variable assignment. Returns an error message if it is malformed, or undefined for any other line. */
 export function parseVariable(line: string): { name: string; value: string } | string | undefined {
-  const match = VARIABLE.exec(line)
+  const match = VARIABLE_ASSIGNMENT_PATTERN.exec(line)
   if (match === null) return undefined
   const name = match[1] ?? match[2] ?? match[3] ?? ''
   if (name.length > 255 || !/^[A-Za-z_][\w.-]*$/.test(name)) {
@@ -126,7 +126,7 @@ interface FieldRange {
   readonly period: string
 }
 
-const RANGES: readonly FieldRange[] = [
+const TIME_FIELD_RANGES: readonly FieldRange[] = [
   { low: 0, high: 59, names: '', units: 'minutes', period: 'hour' },
   { low: 0, high: 23, names: '', units: 'hours', period: 'day' },
   { low: 1, high: 31, names: '', units: 'days', period: 'month' },
@@ -153,7 +153,7 @@ export function normalizePattern(
   const done = resolveRandomRanges(fields, seed)
   if (!Array.isArray(done)) return done
   const narrow = done.map((field, i) => {
-    const { low, high, units, period } = RANGES[i] as FieldRange
+    const { low, high, units, period } = TIME_FIELD_RANGES[i] as FieldRange
     return field.replace(/\/(\d+)(?=,|$)/g, (step, digits: string) => {
       const size = high - low + 1
       if (Number(digits) <= size) return step
@@ -181,7 +181,9 @@ function resolveRandomRanges(
     const items = text
       .split(',')
       .map((item, j) =>
-        item.includes('~') ? resolveRandomRange(item, RANGES[i], hash32(seed, i * 1024 + j)) : item,
+        item.includes('~')
+          ? resolveRandomRange(item, TIME_FIELD_RANGES[i], hash32(seed, i * 1024 + j))
+          : item,
       )
     if (items.includes(undefined)) {
       return {

@@ -203,9 +203,9 @@ class CrontabReader {
   #envSnapshot: Readonly<Record<string, string>> = Object.freeze({})
   readonly #seenIds = new Map<string, number>()
   /** Cached validation results per pattern (and per zone below): the error message, or undefined if valid. */
-  readonly #patterns = new Map<string, string | undefined>()
-  readonly #zones = new Map<string, string | undefined>()
-  #items = 0
+  readonly #errorByPattern = new Map<string, string | undefined>()
+  readonly #errorByZone = new Map<string, string | undefined>()
+  #patternItemCount = 0
 
   constructor(form: CrontabForm, tz: string) {
     this.#form = form
@@ -259,7 +259,7 @@ class CrontabReader {
       throw new RejectedLine(`exceeds the limit of ${VARIABLES_MAX} variables`)
     }
     if (name === 'CRON_TZ') this.#setZone(line, value)
-    if (name === 'RANDOM_DELAY') this.#setDelay(line, text, value)
+    if (name === 'RANDOM_DELAY') this.#setRandomDelay(line, text, value)
     if (name === 'MAILTO' && value !== '')
       this.#warn(line, text, 'only sets an environment variable for the command: no mail is sent')
     if (name === 'CRON_WITHIN' && value !== '')
@@ -289,21 +289,21 @@ class CrontabReader {
   #setZone(line: number, value: string): void {
     // In POSIX the name of a zone file may begin with a colon.
     const tz = value === '' ? this.#defaultTz : value.replace(/^:/, '')
-    if (!this.#zones.has(tz) && this.#zones.size < ZONES_MAX)
-      this.#zones.set(
+    if (!this.#errorByZone.has(tz) && this.#errorByZone.size < ZONES_MAX)
+      this.#errorByZone.set(
         tz,
         validationError(() => checkZone(tz)),
       )
-    const known = this.#zones.has(tz)
+    const known = this.#errorByZone.has(tz)
     const why = known
-      ? this.#zones.get(tz)
+      ? this.#errorByZone.get(tz)
       : `CRON_TZ: at most ${ZONES_MAX} different zones are allowed in a file`
     this.#tz = why === undefined ? tz : undefined
     this.#badTzLine = line
     if (why !== undefined) throw new RejectedLine(why)
   }
 
-  #setDelay(line: number, text: string, value: string): void {
+  #setRandomDelay(line: number, text: string, value: string): void {
     const isWhole = /^\d{1,4}$/.test(value) && Number(value) <= RANDOM_DELAY_MINUTES_MAX
     if (!isWhole)
       this.#warn(line, text, `is ignored, because the delay must be 0 to ${RANDOM_DELAY_MINUTES_MAX} minutes`)
@@ -314,7 +314,7 @@ class CrontabReader {
     // Cronie's leading '-' keeps a run out of the syslog, which Carillon does not write.
     const bare = trimLeadingBlanks(text).replace(/^-/, '')
     const { fields, rest: command } = timeFields(bare)
-    this.#checkTime(fields, command)
+    this.#rejectExtraTimeFields(fields, command)
     const { user, rest } = this.#readUser(command)
     const parts = splitCommand(rest)
     this.#checkCommand(line, text, parts)
@@ -335,7 +335,7 @@ class CrontabReader {
   }
 
   /** Rejects a line with more than five time fields, which was probably written for another scheduler. */
-  #checkTime(fields: readonly string[], command: string): void {
+  #rejectExtraTimeFields(fields: readonly string[], command: string): void {
     const [first = '', second = ''] = splitWords(command, 2).taken
     if (!isTimeField(first)) return
     const more = isTimeField(second) ? [first, second] : [first]
@@ -379,8 +379,8 @@ class CrontabReader {
     const macro = first.toLowerCase()
     if (macro === '@reboot') return { kind: 'reboot' }
     const seconds = macro === '@every_second' ? '1' : /^@(\d+)$/.exec(macro)?.[1]
-    if (seconds !== undefined) return everySeconds(seconds)
-    const found = macro.startsWith('@') ? macroOf(macro) : normalizePattern(fields, seed)
+    if (seconds !== undefined) return parseIntervalSeconds(seconds)
+    const found = macro.startsWith('@') ? expandMacro(macro) : normalizePattern(fields, seed)
     if (found === undefined) {
       const interval = macro === '@every' ? splitWords(text, 2).taken : []
       throw new RejectedLine(
@@ -397,17 +397,17 @@ class CrontabReader {
   }
 
   #checkPattern(pattern: string, fields: readonly string[]): void {
-    if (!this.#patterns.has(pattern)) {
+    if (!this.#errorByPattern.has(pattern)) {
       // The cost per pattern is capped, because an oversized pattern is rejected without being parsed.
-      this.#items += Math.min(pattern.split(',').length + 4, 256)
-      if (this.#items > PATTERN_ITEMS_MAX)
+      this.#patternItemCount += Math.min(pattern.split(',').length + 4, 256)
+      if (this.#patternItemCount > PATTERN_ITEMS_MAX)
         throw new RejectedLine('exceeds the limit on distinct cron patterns in one file. Split the file')
-      this.#patterns.set(
+      this.#errorByPattern.set(
         pattern,
         validationError(() => parseCron(pattern)),
       )
     }
-    const why = this.#patterns.get(pattern)
+    const why = this.#errorByPattern.get(pattern)
     if (why !== undefined)
       throw new RejectedLine(
         why.includes(', so write ') ? why : `${why.replace(/\.$/, '')}${translationHint(fields)}`,
@@ -432,7 +432,7 @@ function translationHint(fields: readonly string[]): string {
   return `; write ${translated}${ofQuartz === undefined ? '' : `, or ${ofQuartz} if this is a Quartz pattern, where Sunday is 1`}`
 }
 
-function macroOf(macro: string): NormalizedPattern | undefined {
+function expandMacro(macro: string): NormalizedPattern | undefined {
   const pattern = MACROS.get(macro)
   return pattern === undefined ? undefined : { pattern, remarks: [] }
 }
@@ -449,7 +449,7 @@ function timeFields(text: string): { fields: readonly string[]; rest: string } {
   return { fields: taken, rest }
 }
 
-function everySeconds(digits: string): CrontabSchedule {
+function parseIntervalSeconds(digits: string): CrontabSchedule {
   const seconds = Number(digits)
   if (seconds < 1 || seconds > EVERY_SECONDS_MAX) {
     throw new RejectedLine(

@@ -64,35 +64,39 @@ export function detectForm(lines: readonly string[]): DetectedForm {
 type WordKind = 'account' | 'command' | 'account?' | 'command?'
 
 function classifyWord(first: string, second: string | undefined): WordKind {
-  const isAccount = ACCOUNT_NAME.test(first) && ACCOUNTS.has(first.replace(/:.*$/, ''))
+  const isAccount = ACCOUNT_NAME.test(first) && COMMON_ACCOUNT_NAMES.has(first.replace(/:.*$/, ''))
   if (second === undefined) return isAccount ? 'account' : 'command'
   if (isAccount) return 'account'
-  if (!ACCOUNT_NAME.test(first) || SCRIPT.test(first)) return 'command'
+  if (!ACCOUNT_NAME.test(first) || SCRIPT_EXTENSION_PATTERN.test(first)) return 'command'
   // An option, redirection or shell operator must follow a command. Only BSD's -n, -q and -s can precede one.
   if (/^(?:-(?![nqs]{1,3}$)|\d?[<>]|[|&;])/.test(second)) return 'command'
-  const secondIsCommand = BEGINS_COMMAND.test(second) || COMMANDS.has(second)
-  if (COMMANDS.has(first)) return secondIsCommand && ALSO_ACCOUNTS.has(first) ? 'account?' : 'command'
-  return secondIsCommand || (second.startsWith('/') && !DATA_PATH.test(second)) ? 'account?' : 'command?'
+  const secondIsCommand = COMMAND_START_PATTERN.test(second) || COMMON_COMMAND_NAMES.has(second)
+  if (COMMON_COMMAND_NAMES.has(first))
+    return secondIsCommand && COMMAND_OR_ACCOUNT_NAMES.has(first) ? 'account?' : 'command'
+  return secondIsCommand || (second.startsWith('/') && !DATA_PATH_PATTERN.test(second))
+    ? 'account?'
+    : 'command?'
 }
 
 /** Matches a name that useradd accepts, optionally with FreeBSD's group and class. Paths do not match. */
 const ACCOUNT_NAME = /^[A-Za-z_][\w.-]*\$?(?::[\w.-]+(?:\/[\w.-]+)?)?$/
-const SCRIPT = /\.(?:sh|bash|py|pl|php|rb|js|mjs|ts|exe|cmd|bat)$/i
+const SCRIPT_EXTENSION_PATTERN = /\.(?:sh|bash|py|pl|php|rb|js|mjs|ts|exe|cmd|bat)$/i
 /** Matches the path of a directory or data file, which is probably an argument and not a program. */
-const DATA_PATH = /\/$|\.(?:conf|cfg|ini|json|ya?ml|toml|xml|txt|log|csv|sql|gz|zip|tar|html?|md|env)$/i
-const BEGINS_COMMAND = /^(?:[[({!.]|\/(?:\S+\/)?s?bin\/|[A-Za-z_]\w*=)/
+const DATA_PATH_PATTERN =
+  /\/$|\.(?:conf|cfg|ini|json|ya?ml|toml|xml|txt|log|csv|sql|gz|zip|tar|html?|md|env)$/i
+const COMMAND_START_PATTERN = /^(?:[[({!.]|\/(?:\S+\/)?s?bin\/|[A-Za-z_]\w*=)/
 
 /** Common account names that are not also command names. */
-const ACCOUNTS = new Set(
+const COMMON_ACCOUNT_NAMES = new Set(
   `root toor www-data www nobody daemon operator postgres apache httpd bin adm logcheck munin smmsp list news uucp ubuntu
   debian ec2-user centos admin vagrant pi _apt debian-spamd clamav amavis zabbix nagios icinga prometheus grafana jenkins
   tomcat elasticsearch mongodb rabbitmq redis memcache dovecot postfix bind named ntp sshd systemd-network messagebus
   gitlab-runner nextcloud`.split(/\s+/),
 )
 /** Command names that are also common account names. */
-const ALSO_ACCOUNTS = new Set('git mail mysql nginx sync backup'.split(' '))
+const COMMAND_OR_ACCOUNT_NAMES = new Set('git mail mysql nginx sync backup'.split(' '))
 /** Programs and shell keywords that commonly start a crontab command. */
-const COMMANDS = new Set(
+const COMMON_COMMAND_NAMES = new Set(
   `if for while until case cd test true false echo printf eval exec command export source set time trap umask wait
   bash sh dash zsh ksh csh tcsh fish busybox env nice ionice renice nohup timeout flock lockfile setsid sudo su doas runuser
   chronic xargs parallel run-parts run-one systemd-run systemd-cat sleep date touch rm mv cp ln ls cat tac head tail tee sort

@@ -6,7 +6,7 @@
 
 import { DEFAULT_POLICY, type Policy } from '../policy.ts'
 import type { TaskView } from '../views.ts'
-import { isWhen } from '../when.ts'
+import { isDependencySchedule } from '../when.ts'
 import {
   exportTimestamp,
   type OptionMapping,
@@ -67,7 +67,7 @@ export function toExportedTask(task: TaskView): ExportedTask {
 }
 
 function scheduleOptions(schedule: TaskView['schedule']): Partial<TaskOptions> {
-  if (isWhen(schedule))
+  if (isDependencySchedule(schedule))
     return { when: { all: schedule.when.all }, ...(schedule.max !== undefined && { max: schedule.max }) }
   if (schedule.kind === 'at') return { at: exportTimestamp(schedule.at) }
   if (schedule.kind === 'cron') {

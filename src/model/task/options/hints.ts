@@ -13,66 +13,68 @@ export function optionHint(path: string, value: unknown): string | undefined {
   return Object.hasOwn(TASK_HINTS, name) ? TASK_HINTS[name]?.(value) : undefined
 }
 
-type Suggest = (value: unknown) => string
+type HintBuilder = (value: unknown) => string
 
-const option =
-  (name: string): Suggest =>
+const useOptionHint =
+  (name: string): HintBuilder =>
   value =>
     isQuotable(value) ? `write ${name}: ${toLiteral(value)}` : `write ${name} instead`
 const fixedHint =
-  (text: string): Suggest =>
+  (text: string): HintBuilder =>
   () =>
     text
 /** Suggests a duration option. A numeric value is interpreted in `unit`. */
 const durationHint =
-  (name: string, unit: string): Suggest =>
+  (name: string, unit: string): HintBuilder =>
   value =>
-    option(name)(typeof value === 'number' && unit !== 'ms' ? `${value}${unit}` : value)
+    useOptionHint(name)(typeof value === 'number' && unit !== 'ms' ? `${value}${unit}` : value)
 const retryFieldHint =
-  (name: string, unit = 'ms'): Suggest =>
+  (name: string, unit = 'ms'): HintBuilder =>
   value =>
     isQuotable(value)
       ? `write retry: { ${name}: ${toLiteral(typeof value === 'number' && unit !== 'ms' ? `${value}${unit}` : value)} }`
       : `write retry: { ${name} }`
-const attempts: Suggest = value => option('retry')(value === 1 ? false : value)
+const attemptsHint: HintBuilder = value => useOptionHint('retry')(value === 1 ? false : value)
 /** Converts a retry count, which excludes the first attempt, to a total number of attempts. */
-const retries: Suggest = value =>
+const retriesHint: HintBuilder = value =>
   typeof value === 'number' && value >= 0
     ? `write retry: ${value === 0 ? 'false' : value + 1}, which includes the first attempt`
     : 'write retry with the total number of attempts'
-const scheduleHint: Suggest = value => {
+const scheduleHint: HintBuilder = value => {
   const translated = foreignScheduleHint(value)
   if (translated !== undefined) return translated
-  if (typeof value === 'string' && CRON.test(value)) return option('cron')(value)
-  if (value instanceof Date) return option('at')(value)
-  if (typeof value === 'string' || typeof value === 'number') return option('every')(value)
+  if (typeof value === 'string' && CRON_LIKE_PATTERN.test(value)) return useOptionHint('cron')(value)
+  if (value instanceof Date) return useOptionHint('at')(value)
+  if (typeof value === 'string' || typeof value === 'number') return useOptionHint('every')(value)
   return 'put the option `after`, `at`, `every` or `cron` at the top level of the task options'
 }
 /** The `startAfter` option of pg-boss is a number of seconds, a Date, or a string with a delay or a date. */
-const startAfter: Suggest = value => {
-  if (typeof value === 'number') return option('after')(`${value}s`)
-  return option(typeof value === 'string' && !/^\d{4}-?\d\d/.test(value) ? 'after' : 'at')(value)
+const startAfterHint: HintBuilder = value => {
+  if (typeof value === 'number') return useOptionHint('after')(`${value}s`)
+  return useOptionHint(typeof value === 'string' && !/^\d{4}-?\d\d/.test(value) ? 'after' : 'at')(value)
 }
-const handler: Suggest = value =>
+const handlerHint: HintBuilder = value =>
   typeof value === 'function'
     ? 'set name to the name of a handler, and pass the function to createNode({ handlers }) or handle()'
-    : option('name')(value)
-const idOrKey: Suggest = value =>
-  typeof value === 'string' && !NAME_PATTERN.test(value) ? option('key')(value) : option('id')(value)
+    : useOptionHint('name')(value)
+const idOrKeyHint: HintBuilder = value =>
+  typeof value === 'string' && !NAME_PATTERN.test(value)
+    ? useOptionHint('key')(value)
+    : useOptionHint('id')(value)
 const retentionHint = fixedHint(
   'remove it, because finished tasks are deleted automatically after the retention period',
 )
 const flattenHint = fixedHint('move its properties to the top level of the task options')
-const concurrency: Suggest = value =>
+const concurrencyHint: HintBuilder = value =>
   `set it on the handler with handle(name, handler, { concurrency${isQuotable(value) ? `: ${toLiteral(value)}` : ''} }), or in createNode()`
-const whenTrue =
-  (text: string): Suggest =>
+const booleanOptionHint =
+  (text: string): HintBuilder =>
   value =>
     value === false ? 'remove it' : text
 
 /** Translates an object option, such as BullMQ's `repeat`, property by property. */
 const propertyHints =
-  (names: Readonly<Record<string, string>>, other: Suggest): Suggest =>
+  (names: Readonly<Record<string, string>>, other: HintBuilder): HintBuilder =>
   value => {
     if (typeof value !== 'object' || value === null || value instanceof Date) return other(value)
     const translated = Object.entries(value)
@@ -99,7 +101,7 @@ const repeat = propertyHints(
       ? scheduleHint(value)
       : 'put the option `every` or `cron` at the top level of the task options',
 )
-const backoff: Suggest = value => {
+const backoff: HintBuilder = value => {
   if (typeof value === 'number') return `write retry: { kind: 'fixed', base: ${value} }`
   const { type, delay } = (typeof value === 'object' ? (value ?? {}) : { type: value }) as {
     type?: unknown
@@ -109,17 +111,17 @@ const backoff: Suggest = value => {
   return `write retry: { kind: '${kind}'${isQuotable(delay) ? `, base: ${toLiteral(delay)}` : ''} }`
 }
 
-const TASK_HINTS: Readonly<Record<string, Suggest>> = {
-  ...sameHint(['data', 'args', 'arguments', 'params', 'body', 'input'], option('payload')),
-  ...sameHint(
+const TASK_HINTS: Readonly<Record<string, HintBuilder>> = {
+  ...hintForEachName(['data', 'args', 'arguments', 'params', 'body', 'input'], useOptionHint('payload')),
+  ...hintForEachName(
     ['handler', 'job', 'jobname', 'task', 'taskname', 'type', 'identifier', 'queue', 'queuename'],
-    handler,
+    handlerHint,
   ),
-  ...sameHint(['fn', 'func', 'function', 'callback', 'ontick', 'process', 'run'], handler),
-  ...sameHint(['jobid', 'taskid'], idOrKey),
-  ...sameHint(
+  ...hintForEachName(['fn', 'func', 'function', 'callback', 'ontick', 'process', 'run'], handlerHint),
+  ...hintForEachName(['jobid', 'taskid'], idOrKeyHint),
+  ...hintForEachName(
     ['singletonkey', 'uniquekey', 'idempotencykey', 'dedupekey', 'deduplicationid', 'jobkey'],
-    option('key'),
+    useOptionHint('key'),
   ),
   deduplication: propertyHints({ id: 'key', ttl: 'keyTtl' }, fixedHint('write key')),
   unique: fixedHint('use the key option, which deduplicates tasks with the same name and key'),
@@ -133,61 +135,66 @@ const TASK_HINTS: Readonly<Record<string, Suggest>> = {
   in: durationHint('after', 'ms'),
   wait: durationHint('after', 'ms'),
   countdown: durationHint('after', 's'),
-  startafter: startAfter,
-  ...sameHint(
+  startafter: startAfterHint,
+  ...hintForEachName(
     ['runat', 'sendat', 'fireat', 'executeat', 'scheduledat', 'scheduledfor', 'nextrunat'],
-    option('at'),
+    useOptionHint('at'),
   ),
-  ...sameHint(['date', 'datetime', 'time', 'eta'], option('at')),
+  ...hintForEachName(['date', 'datetime', 'time', 'eta'], useOptionHint('at')),
   // Recurring tasks.
   repeat,
-  ...sameHint(
+  ...hintForEachName(
     ['dependson', 'dependencies', 'upstream', 'waitfor'],
     fixedHint('write when: { all: [task ids] }'),
   ),
-  ...sameHint(
+  ...hintForEachName(
     ['interval', 'repeatinterval', 'repeatevery', 'schedule', 'rule', 'recurrence', 'oncalendar'],
     scheduleHint,
   ),
-  ...sameHint(
+  ...hintForEachName(
     ['pattern', 'expression', 'cronexpression', 'cronpattern', 'crontime', 'crontab', 'scheduleexpression'],
-    value => (value === undefined ? option('cron')(value) : scheduleHint(value)),
+    value => (value === undefined ? useOptionHint('cron')(value) : scheduleHint(value)),
   ),
-  ...sameHint(['timezone', 'zone', 'utcoffset'], option('tz')),
-  ...sameHint(['startdate', 'startat', 'starttime', 'notbefore'], option('start')),
-  ...sameHint(['enddate', 'endat', 'endtime', 'stopat', 'until'], option('end')),
-  ...sameHint(['limit', 'times', 'count', 'maxruns', 'maxexecutions', 'repeatlimit'], option('max')),
-  maxrandomdelay: option('jitter'),
-  ...sameHint(['nooverlap', 'protect', 'preventoverrun'], whenTrue("write overlap: 'skip'")),
-  recovermissedexecutions: whenTrue("write misfire: 'all'"),
-  ...sameHint(
+  ...hintForEachName(['timezone', 'zone', 'utcoffset'], useOptionHint('tz')),
+  ...hintForEachName(['startdate', 'startat', 'starttime', 'notbefore'], useOptionHint('start')),
+  ...hintForEachName(['enddate', 'endat', 'endtime', 'stopat', 'until'], useOptionHint('end')),
+  ...hintForEachName(
+    ['limit', 'times', 'count', 'maxruns', 'maxexecutions', 'repeatlimit'],
+    useOptionHint('max'),
+  ),
+  maxrandomdelay: useOptionHint('jitter'),
+  ...hintForEachName(['nooverlap', 'protect', 'preventoverrun'], booleanOptionHint("write overlap: 'skip'")),
+  recovermissedexecutions: booleanOptionHint("write misfire: 'all'"),
+  ...hintForEachName(
     ['immediately', 'immediate', 'runoninit', 'runonstart', 'fireontick'],
-    whenTrue("write first: 'now' to run the task when it is created, or call trigger(id) at every startup"),
+    booleanOptionHint(
+      "write first: 'now' to run the task when it is created, or call trigger(id) at every startup",
+    ),
   ),
   skipimmediate: fixedHint("remove it, because a recurring task runs immediately only with first: 'now'"),
-  ...sameHint(
+  ...hintForEachName(
     ['calendar', 'calendarname', 'holidays', 'exclude'],
     fixedHint('use the option `except` or `only`, with the name of a calendar'),
   ),
-  ...sameHint(
+  ...hintForEachName(
     ['exdate', 'rdate', 'dtstart'],
     fixedHint("include it in the rule, as in rrule: 'FREQ=DAILY EXDATE:20301224'"),
   ),
-  ...sameHint(['paused', 'disabled'], whenTrue('call pause(id) to pause a task')),
-  ...sameHint(['scheduled', 'enabled'], value =>
+  ...hintForEachName(['paused', 'disabled'], booleanOptionHint('call pause(id) to pause a task')),
+  ...hintForEachName(['scheduled', 'enabled'], value =>
     value === false ? 'call pause(id) to pause a task' : 'remove it',
   ),
   // Failures and retries.
-  ...sameHint(['attempts', 'maxattempts', 'tries', 'maxtries'], attempts),
-  ...sameHint(['retries', 'retrylimit', 'maxretries', 'retrycount'], retries),
+  ...hintForEachName(['attempts', 'maxattempts', 'tries', 'maxtries'], attemptsHint),
+  ...hintForEachName(['retries', 'retrylimit', 'maxretries', 'retrycount'], retriesHint),
   backoff,
-  retrybackoff: whenTrue("write retry: { kind: 'exponential' }"),
+  retrybackoff: booleanOptionHint("write retry: { kind: 'exponential' }"),
   retrydelay: retryFieldHint('base', 's'),
   retrydelaymax: retryFieldHint('maxDelay', 's'),
   expireinseconds: durationHint('timeout', 's'),
   expireinminutes: durationHint('timeout', 'm'),
   expireinhours: durationHint('timeout', 'h'),
-  ...sameHint(
+  ...hintForEachName(
     ['timeoutms', 'locklifetime', 'lockduration', 'timelimit', 'maxduration'],
     durationHint('timeout', 'ms'),
   ),
@@ -199,25 +206,25 @@ const TASK_HINTS: Readonly<Record<string, Suggest>> = {
   'retry.type': value => `write kind: ${toLiteral(value)}`,
   'retry.backoff': value => `write kind: ${toLiteral(value)}`,
   // Others.
-  ...sameHint(['tag', 'label'], value => option('tags')([value])),
-  ...sameHint(['labels', 'groups'], option('tags')),
-  group: propertyHints({ id: 'tenant' }, option('tenant')),
-  ...sameHint(['debouncems', 'debouncedelay'], durationHint('debounce', 'ms')),
-  ...sameHint(['throttlems', 'ratelimit'], durationHint('throttle', 'ms')),
-  ...sameHint(['groupid', 'groupkey', 'fairnesskey', 'customer', 'account'], option('tenant')),
-  ...sameHint(['cmd', 'shell', 'script', 'exec'], option('command')),
-  ...sameHint(['opts', 'options', 'joboptions', 'settings'], flattenHint),
-  ...sameHint(['concurrency', 'maxconcurrency', 'limiter', 'teamsize'], concurrency),
-  ...sameHint(['removeoncomplete', 'removeonfail', 'keepuntil', 'deleteafterseconds'], retentionHint),
-  ...sameHint(
+  ...hintForEachName(['tag', 'label'], value => useOptionHint('tags')([value])),
+  ...hintForEachName(['labels', 'groups'], useOptionHint('tags')),
+  group: propertyHints({ id: 'tenant' }, useOptionHint('tenant')),
+  ...hintForEachName(['debouncems', 'debouncedelay'], durationHint('debounce', 'ms')),
+  ...hintForEachName(['throttlems', 'ratelimit'], durationHint('throttle', 'ms')),
+  ...hintForEachName(['groupid', 'groupkey', 'fairnesskey', 'customer', 'account'], useOptionHint('tenant')),
+  ...hintForEachName(['cmd', 'shell', 'script', 'exec'], useOptionHint('command')),
+  ...hintForEachName(['opts', 'options', 'joboptions', 'settings'], flattenHint),
+  ...hintForEachName(['concurrency', 'maxconcurrency', 'limiter', 'teamsize'], concurrencyHint),
+  ...hintForEachName(['removeoncomplete', 'removeonfail', 'keepuntil', 'deleteafterseconds'], retentionHint),
+  ...hintForEachName(
     ['retentionseconds', 'retentionminutes', 'retentionhours', 'retentiondays', 'keeplogs'],
     retentionHint,
   ),
-  ...sameHint(
+  ...hintForEachName(
     ['lifo', 'timestamp', 'stacktracelimit', 'sizelimit', 'heartbeatseconds'],
     fixedHint('remove it'),
   ),
-  ...sameHint(['logger', 'suppressmissedwarning', 'shouldsaveresult'], fixedHint('remove it')),
+  ...hintForEachName(['logger', 'suppressmissedwarning', 'shouldsaveresult'], fixedHint('remove it')),
   deadletter: fixedHint("remove it, and list permanently failed tasks with tasks({ state: 'dead' })"),
 }
 
@@ -234,12 +241,15 @@ export function nodeOptionHint(path: string, value: unknown): string | undefined
   return Object.hasOwn(NODE_HINTS, name) ? NODE_HINTS[name]?.(value) : undefined
 }
 
-const NODE_HINTS: Readonly<Record<string, Suggest>> = {
-  ...sameHint(['dir', 'directory', 'path', 'folder', 'file', 'filename', 'storage'], option('dataDir')),
+const NODE_HINTS: Readonly<Record<string, HintBuilder>> = {
+  ...hintForEachName(
+    ['dir', 'directory', 'path', 'folder', 'file', 'filename', 'storage'],
+    useOptionHint('dataDir'),
+  ),
   redis: fixedHint("write store: 'redis://…', or remove the option to store tasks in dataDir"),
   mongo: fixedHint("write store: 'mongodb://…', or remove the option to store tasks in dataDir"),
   // The hint does not repeat the value, which may contain a password.
-  ...sameHint(
+  ...hintForEachName(
     ['connection', 'connectionstring', 'db', 'database', 'databaseurl', 'postgres', 'client'],
     fixedHint("write store: 'postgres://…', or remove the option to store tasks in dataDir"),
   ),
@@ -253,26 +263,26 @@ const NODE_HINTS: Readonly<Record<string, Suggest>> = {
   token: fixedHint('write http: { listen, token } for an API token, or pass a join token in `join`'),
   secret: fixedHint('write mesh: { secret }'),
   name: fixedHint('write mesh: { name }'),
-  ...sameHint(['expect', 'replicas', 'zone', 'weight'], fixedHint('move it into mesh: { }')),
-  ...sameHint(['peers', 'nodes', 'seeds', 'bootstrap', 'cluster'], option('join')),
-  ...sameHint(['maxconcurrency', 'defaultconcurrency', 'workers'], option('concurrency')),
-  ...sameHint(
+  ...hintForEachName(['expect', 'replicas', 'zone', 'weight'], fixedHint('move it into mesh: { }')),
+  ...hintForEachName(['peers', 'nodes', 'seeds', 'bootstrap', 'cluster'], useOptionHint('join')),
+  ...hintForEachName(['maxconcurrency', 'defaultconcurrency', 'workers'], useOptionHint('concurrency')),
+  ...hintForEachName(
     ['timezone', 'tz', 'retry', 'attempts', 'timeout', 'guarantee'],
     fixedHint('pass it to schedule(), because it is a task option'),
   ),
-  ...sameHint(
+  ...hintForEachName(
     ['processevery', 'pollinterval', 'pollingintervalseconds'],
     fixedHint('remove it, because Carillon does not poll for tasks'),
   ),
-  ...sameHint(['jobs', 'tasks', 'processors', 'tasklist'], option('handlers')),
-  gracefulshutdown: option('signals'),
+  ...hintForEachName(['jobs', 'tasks', 'processors', 'tasklist'], useOptionHint('handlers')),
+  gracefulshutdown: useOptionHint('signals'),
 }
 
-function sameHint(names: readonly string[], hint: Suggest): Record<string, Suggest> {
+function hintForEachName(names: readonly string[], hint: HintBuilder): Record<string, HintBuilder> {
   return Object.fromEntries(names.map(name => [name, hint]))
 }
 
-const CRON = /^(?:@[a-z]+|(?:[^\s]+\s+){4,5}[^\s]+)$/
+const CRON_LIKE_PATTERN = /^(?:@[a-z]+|(?:[^\s]+\s+){4,5}[^\s]+)$/
 const SHOWN_LENGTH_MAX = 60
 
 /** Returns true if the value is short enough to quote in an error message. */

@@ -30,12 +30,13 @@ export function describeValue(value: unknown): string {
   if (typeof value === 'bigint') return truncate(`${value}n`)
   if (typeof value === 'symbol') return 'a symbol'
   if (value instanceof Date) return Number.isNaN(value.getTime()) ? 'an invalid Date' : value.toISOString()
-  if (typeof value === 'string') return truncate(JSON.stringify(redact(value.slice(0, SCANNED_LENGTH_MAX))))
+  if (typeof value === 'string')
+    return truncate(JSON.stringify(redact(value.slice(0, REDACTION_SCAN_LENGTH_MAX))))
   let text: string
   try {
     text =
       JSON.stringify(value, (name, each) =>
-        redactField(name, typeof each === 'string' ? each.slice(0, SCANNED_LENGTH_MAX) : each),
+        redactField(name, typeof each === 'string' ? each.slice(0, REDACTION_SCAN_LENGTH_MAX) : each),
       ) ?? String(value)
   } catch {
     text = Object.prototype.toString.call(value)
@@ -56,7 +57,7 @@ function classNameOf(value: object): string | undefined {
 
 const SHOWN_LENGTH_MAX = 100
 /** Redaction scans more characters than are displayed, because a password may extend far past the displayed part. */
-const SCANNED_LENGTH_MAX = 2500
+const REDACTION_SCAN_LENGTH_MAX = 2500
 
 function truncate(text: string): string {
   return text.length <= SHOWN_LENGTH_MAX ? text : `${text.slice(0, SHOWN_LENGTH_MAX - 3)}...`
@@ -69,7 +70,7 @@ interface UnknownOption {
   readonly hint: string | undefined
 }
 
-const UNKNOWN_SHOWN_MAX = 6
+const UNKNOWN_OPTIONS_SHOWN_MAX = 6
 
 /**
  * Builds one error for several unknown options, which are common when migrating from another scheduler. The message
@@ -80,7 +81,7 @@ export function unknownOptionsError(
   known: readonly string[],
 ): CarillonError {
   const firstWithoutHint = names.find(({ hint }) => hint === undefined)
-  const withHints = names.filter(({ hint }) => hint !== undefined).slice(0, UNKNOWN_SHOWN_MAX)
+  const withHints = names.filter(({ hint }) => hint !== undefined).slice(0, UNKNOWN_OPTIONS_SHOWN_MAX)
   const texts = withHints.map(({ field, hint }) => `${truncate(field)} is not a known option: ${hint}.`)
   if (firstWithoutHint !== undefined)
     texts.unshift(unknownOptionError(firstWithoutHint.field, firstWithoutHint.name, known).message)
@@ -104,15 +105,20 @@ export function unknownOptionError(field: string, name: string, known: readonly 
 // --- Validation of the name and JSON value of a message to a run. `node.send()` and the HTTP clients share this code,
 // so it also runs in browsers.
 
-const NAME_MAX = 200
+const STEP_NAME_LENGTH_MAX = 200
 
 /**
  * Validates the name of a step or message, or throws INVALID. Suffixes such as `#2` are reserved for repeated names.
  */
 export function checkStepName(name: unknown, field: string): string {
-  const isName = typeof name === 'string' && name !== '' && name.length <= NAME_MAX && !/#\d+$/.test(name)
+  const isName =
+    typeof name === 'string' && name !== '' && name.length <= STEP_NAME_LENGTH_MAX && !/#\d+$/.test(name)
   if (isName) return name
-  throw invalid(field, name, `a string of 1 to ${NAME_MAX} characters that does not end with # and a number`)
+  throw invalid(
+    field,
+    name,
+    `a string of 1 to ${STEP_NAME_LENGTH_MAX} characters that does not end with # and a number`,
+  )
 }
 
 /** Serializes a message value, with undefined as null. Throws INVALID if JSON would drop or alter any part. */

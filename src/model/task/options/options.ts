@@ -15,7 +15,7 @@ import {
   type Precision,
 } from '../policy.ts'
 import type { RetryPolicy } from '../retry.ts'
-import { CALENDAR_NAME_TEXT, EXCEPT_MAX } from '../schedule/calendars/names.ts'
+import { CALENDAR_NAME_HINT, EXCLUDED_CALENDARS_MAX } from '../schedule/calendars/names.ts'
 import { type Duration, parseDuration } from '../schedule/duration.ts'
 import { type Instant, type InstantContext, readInclusiveEnd, readInstant } from '../schedule/instant.ts'
 import { RRULE_LENGTH_MAX } from '../schedule/rrule/rule-set.ts'
@@ -373,14 +373,14 @@ export interface CommandOptions extends Omit<TaskOptions, 'name' | 'payload'> {
 
 // --- Schemas.
 
-const CALENDAR = text(64, CALENDAR_NAME_TEXT)
+const CALENDAR_NAME_SCHEMA = text(64, CALENDAR_NAME_HINT)
 const MISFIRE_KIND = oneOf(['once', 'all', 'skip'])
-const MISFIRE = {
+const MISFIRE_FIELD_SCHEMAS = {
   kind: MISFIRE_KIND,
   max: integer(1, 1000),
   after: DURATION,
 } satisfies Fields<MisfireOptions>
-const RETRY = {
+const RETRY_FIELD_SCHEMAS = {
   kind: oneOf(['immediate', 'fixed', 'exponential']),
   base: DURATION,
   max: integer(1, 1000),
@@ -413,10 +413,10 @@ export const TASK_SCHEMA = object(
     jitter: DURATION,
     first: oneOf(['now']),
     except: Type.Union(
-      [CALENDAR, Type.Array(CALENDAR, { maxItems: EXCEPT_MAX })],
-      `the name of a calendar, or an array of up to ${EXCEPT_MAX}`,
+      [CALENDAR_NAME_SCHEMA, Type.Array(CALENDAR_NAME_SCHEMA, { maxItems: EXCLUDED_CALENDARS_MAX })],
+      `the name of a calendar, or an array of up to ${EXCLUDED_CALENDARS_MAX}`,
     ),
-    only: CALENDAR,
+    only: CALENDAR_NAME_SCHEMA,
     otherwise: oneOf(['skip', 'next', 'previous']),
     guarantee: oneOf(['at-least-once', 'at-most-once', 'exactly-once']),
     precision: oneOf(['high', 'normal', 'low']),
@@ -426,12 +426,12 @@ export const TASK_SCHEMA = object(
     tenant: TENANT,
     inOrder: FLAG,
     retry: Type.Union(
-      [Type.Boolean(), Type.Integer({ minimum: 1, maximum: 1000 }), object(RETRY, 'an object')],
+      [Type.Boolean(), Type.Integer({ minimum: 1, maximum: 1000 }), object(RETRY_FIELD_SCHEMAS, 'an object')],
       'false (one attempt), a number of attempts from 1 to 1000, or { kind, base, max, maxDelay, jitter }',
     ),
     timeout: DURATION,
     misfire: Type.Union(
-      [MISFIRE_KIND, object(MISFIRE, 'an object')],
+      [MISFIRE_KIND, object(MISFIRE_FIELD_SCHEMAS, 'an object')],
       "'once', 'all', 'skip', or { kind, max, after }",
     ),
     overlap: oneOf(['allow', 'skip', 'queue-one', 'cancel-old']),
@@ -529,7 +529,7 @@ export const POLICY_OPTIONS: OptionMappings<Omit<Policy, 'debounce' | 'throttleM
   timeoutMs: { option: 'timeout', keep: durationParser(2_147_483_647, 'a duration from 1 ms to 24 days') },
   keep: {
     option: 'keep',
-    keep: parseKeep,
+    keep: parseRetention,
     export: ({ ageMs: age, runs }) => ({
       ...(age !== undefined && { age }),
       ...(runs !== undefined && { runs }),
@@ -561,8 +561,8 @@ export function parseRetry(retry: NonNullable<TaskOptions['retry']>, field: stri
   const kind = retry.kind ?? base.kind
   return {
     kind,
-    baseMs: durationOr(retry.base, `${field}.base`, base.baseMs),
-    maxDelayMs: durationOr(retry.maxDelay, `${field}.maxDelay`, base.maxDelayMs),
+    baseMs: parseDurationOrDefault(retry.base, `${field}.base`, base.baseMs),
+    maxDelayMs: parseDurationOrDefault(retry.maxDelay, `${field}.maxDelay`, base.maxDelayMs),
     max: retry.max ?? base.max,
     jitter: retry.jitter ?? kind === 'exponential',
   }
@@ -576,7 +576,7 @@ function parseJitter(jitter: Duration, field: string): number | undefined {
   return parseDuration(jitter, field) || undefined
 }
 
-function parseKeep(keep: NonNullable<TaskOptions['keep']>, field: string): KeepPolicy {
+function parseRetention(keep: NonNullable<TaskOptions['keep']>, field: string): KeepPolicy {
   if (typeof keep !== 'object') return { ageMs: parseDuration(keep, field) }
   const { age, runs } = keep
   return {
@@ -591,11 +591,11 @@ function parseMisfire(misfire: NonNullable<TaskOptions['misfire']>, field: strin
   return {
     kind: misfire.kind ?? base.kind,
     max: misfire.max ?? base.max,
-    afterMs: durationOr(misfire.after, `${field}.after`, base.afterMs),
+    afterMs: parseDurationOrDefault(misfire.after, `${field}.after`, base.afterMs),
   }
 }
 
-export function durationOr(value: Duration | undefined, field: string, fallback: number): number {
+export function parseDurationOrDefault(value: Duration | undefined, field: string, fallback: number): number {
   return value === undefined ? fallback : parseDuration(value, field)
 }
 

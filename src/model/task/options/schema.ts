@@ -14,7 +14,13 @@ import {
   Type,
 } from '../../../lib/json-schema.ts'
 import { NAME_PATTERN } from '../ids.ts'
-import { LABEL_PATTERN, LABEL_TEXT, TENANT_LENGTH_MAX, TENANT_PATTERN, TENANT_TEXT } from '../policy-text.ts'
+import {
+  LABEL_FORMAT_HINT,
+  LABEL_PATTERN,
+  TENANT_FORMAT_HINT,
+  TENANT_LENGTH_MAX,
+  TENANT_PATTERN,
+} from '../policy-text.ts'
 import { RUN_ENDS, TASK_STATES } from '../states.ts'
 import { invalid, unknownOptionsError } from './invalid-input.ts'
 
@@ -48,12 +54,12 @@ export const INSTANT = Type.Union(
   "a timestamp: a Date, epoch milliseconds, or ISO 8601 like '2030-01-31T09:00:00Z' (set tz if the string has no UTC offset)",
 )
 export const NAME = Type.String({ pattern: NAME_PATTERN.source, description: NAME_TEXT })
-export const LABEL = Type.String({ pattern: LABEL_PATTERN.source, description: LABEL_TEXT })
+export const LABEL = Type.String({ pattern: LABEL_PATTERN.source, description: LABEL_FORMAT_HINT })
 export const TENANT = Type.String({
   minLength: 1,
   maxLength: TENANT_LENGTH_MAX,
   pattern: TENANT_PATTERN.source,
-  description: TENANT_TEXT,
+  description: TENANT_FORMAT_HINT,
 })
 export const TAG = text(100, 'a tag of 1 to 100 characters')
 export const KEY = text(512, 'a string of 1 to 512 characters')

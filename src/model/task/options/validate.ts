@@ -19,20 +19,20 @@ import { parseCalendarOptions } from '../schedule/calendars/names.ts'
 import { withShortNames } from '../schedule/cron.ts'
 import { checkCron, parseInterval } from '../schedule/cron-advice.ts'
 import { INSTANT_MAX, type InstantContext, readInstant } from '../schedule/instant.ts'
-import { checkZoneOfEvery, hasScheduleEnded, recurrenceOf } from '../schedule/recurrence.ts'
+import { checkIntervalTimeZone, hasScheduleEnded, recurrenceOf } from '../schedule/recurrence.ts'
 import { normalizeRrule } from '../schedule/rrule/rule-set.ts'
 import { type Recurring, type Schedule, storedDstPolicy } from '../schedule/schedule.ts'
 import { checkZone } from '../schedule/zone.ts'
-import { storedWhen } from '../when.ts'
+import { toDependencySchedule } from '../when.ts'
 import {
   type CommandOptions,
   checkTaskShape,
   type Duration,
-  durationOr,
   durationParser,
   type Instant,
   type OptionMapping,
   POLICY_OPTIONS,
+  parseDurationOrDefault,
   RECURRING_OPTIONS,
   type TaskOptions,
 } from './options.ts'
@@ -54,7 +54,7 @@ export interface TaskDefaults {
   readonly now: () => number
 }
 
-const EVERY_MS_MIN = 100
+const INTERVAL_MS_MIN = 100
 /** The stored policy JSON is limited to 8 KiB. Only tags can make it that long. */
 const POLICY_BYTES_MAX = 8000
 /** Timestamps outside this range may be in seconds or microseconds by mistake, so they get full validation. */
@@ -89,8 +89,8 @@ interface CachedPolicy extends Pick<TaskOptions, (typeof FAST_PATH_POLICY)[numbe
 }
 
 /** Cache for the fast path: the validated handler names, each with its most recent policy. */
-const knownNames = new Map<string, CachedPolicy | null>()
-const KNOWN_NAMES_MAX = 10_000
+const cachedPolicyByHandler = new Map<string, CachedPolicy | null>()
+const CACHED_HANDLERS_MAX = 10_000
 
 function isSamePolicy(task: TaskOptions, known: CachedPolicy): boolean {
   return (
@@ -105,15 +105,24 @@ function isSamePolicy(task: TaskOptions, known: CachedPolicy): boolean {
 
 /** Caches a validated task's name and policy. The cached options are primitives, so the caller cannot mutate them. */
 function cachePolicy(name: string, task: TaskOptions, defaults: TaskDefaults, text: string): void {
-  if (knownNames.size >= KNOWN_NAMES_MAX && !knownNames.has(name)) return
+  if (cachedPolicyByHandler.size >= CACHED_HANDLERS_MAX && !cachedPolicyByHandler.has(name)) return
   for (const field in task) {
     if (FAST_PATH_FIELDS.has(field) || FAST_PATH_POLICY_FIELDS.has(field)) continue
-    if (!knownNames.has(name)) knownNames.set(name, null)
+    if (!cachedPolicyByHandler.has(name)) cachedPolicyByHandler.set(name, null)
     return
   }
   const { guarantee, priority, precision, timeout, startWithin, label } = task
   const defaultText = defaults.policyText
-  knownNames.set(name, { guarantee, priority, precision, timeout, startWithin, label, defaultText, text })
+  cachedPolicyByHandler.set(name, {
+    guarantee,
+    priority,
+    precision,
+    timeout,
+    startWithin,
+    label,
+    defaultText,
+    text,
+  })
 }
 
 /** Defines a common task without using the schema. Returns undefined if the task needs full validation. */
@@ -130,7 +139,7 @@ function tryFastPath(
     hasPolicy = true
   }
   const { name, payload, after, at: given } = options as TaskOptions
-  const known = knownNames.get(name)
+  const known = cachedPolicyByHandler.get(name)
   if (known === undefined) return undefined
   let { policyText } = defaults
   if (hasPolicy) {
@@ -170,10 +179,10 @@ function validateFully(
   at: string,
 ): DefinitionInput {
   if (typeof options === 'string' || typeof options === 'function')
-    throw invalid(at === '' ? 'the task' : at, options, exampleFor(options))
+    throw invalid(at === '' ? 'the task' : at, options, usageExampleFor(options))
   checkIdShape(options, at)
   const prefix = at === '' ? '' : `${at}.`
-  const whenSchedule = options?.when === undefined ? undefined : whenOf(options, prefix)
+  const whenSchedule = options?.when === undefined ? undefined : parseDependencySchedule(options, prefix)
   checkTaskShape(options, at)
   const { command, ...rest } = options as TaskOptions & { command?: string }
   const task: TaskOptions =
@@ -192,7 +201,7 @@ function validateFully(
     )
   }
   // An exported task has no key, only the id that was derived from the key.
-  const isKeyed = key !== undefined || (task.keyTtl !== undefined && KEY_ID.test(id ?? ''))
+  const isKeyed = key !== undefined || (task.keyTtl !== undefined && KEYED_TASK_ID_PATTERN.test(id ?? ''))
   if (task.keyTtl !== undefined && !isKeyed)
     throw invalid(`${prefix}keyTtl`, task.keyTtl, '`key` to be set as well')
   const coalescing = parseCoalescing(task, prefix)
@@ -219,9 +228,9 @@ function validateFully(
         : keyedIdInSlot(slot, defaults.idOfKey(task.name, inOrderKey(key, task.tenant)))
       : (id ?? defaults.mintId(at === '', slot))
   const hasExplicitId = id !== undefined || key !== undefined
-  if (schedule.kind !== 'at') checkFires(schedule, { id: taskId, hasExplicitId, madeAt }, prefix)
+  if (schedule.kind !== 'at') checkHasOccurrences(schedule, { id: taskId, hasExplicitId, madeAt }, prefix)
   const isCoalesced = coalescing.debounce !== undefined || coalescing.throttleMs !== undefined
-  const keyTtlMs = !isKeyed ? 0 : durationOr(task.keyTtl, `${prefix}keyTtl`, KEY_TTL_MS)
+  const keyTtlMs = !isKeyed ? 0 : parseDurationOrDefault(task.keyTtl, `${prefix}keyTtl`, KEY_TTL_MS)
   return {
     id: taskId,
     isGenerated: !hasExplicitId,
@@ -236,7 +245,7 @@ function validateFully(
   }
 }
 
-const NOT_WITH_WHEN = [
+const OPTIONS_INCOMPATIBLE_WITH_WHEN = [
   ...(['after', 'at', 'every', 'cron', 'rrule', 'from', 'anchor', 'tz', 'dst', 'start', 'end'] as const),
   ...(['jitter', 'first', 'except', 'only', 'otherwise'] as const),
   ...(['misfire', 'debounce', 'throttle', 'inOrder'] as const),
@@ -248,9 +257,9 @@ const WHEN_CONFLICT_HINTS: Readonly<Partial<Record<keyof TaskOptions, string>>> 
   only: '. Set the calendar on a dependency instead',
 }
 
-function whenOf(task: TaskOptions | CommandOptions, prefix: string): Schedule {
-  const schedule = storedWhen(task.when, task.id, `${prefix}when`)
-  const other = NOT_WITH_WHEN.find(field => task[field] !== undefined)
+function parseDependencySchedule(task: TaskOptions | CommandOptions, prefix: string): Schedule {
+  const schedule = toDependencySchedule(task.when, task.id, `${prefix}when`)
+  const other = OPTIONS_INCOMPATIBLE_WITH_WHEN.find(field => task[field] !== undefined)
   if (other !== undefined)
     throw invalid(
       `${prefix}${other}`,
@@ -312,7 +321,7 @@ function parseCoalescing(task: TaskOptions, prefix: string): Pick<Policy, 'debou
 }
 
 /** Builds a usage example for a caller who passed positional arguments, as other libraries expect. */
-function exampleFor(given: unknown): string {
+function usageExampleFor(given: unknown): string {
   const isName = typeof given === 'string' && NAME_PATTERN.test(given)
   const name = isName ? given : 'the name of a handler'
   const when =
@@ -332,23 +341,23 @@ function checkIdShape(options: unknown, at: string): void {
   )
 }
 
-const KEY_ID = /^key-[0-9a-f]{40}$/
+const KEYED_TASK_ID_PATTERN = /^key-[0-9a-f]{40}$/
 
-const KINDS = ['after', 'at', 'every', 'cron', 'rrule'] as const
-const RECURRING = Object.entries<OptionMapping>(RECURRING_OPTIONS)
-const POLICY = Object.entries<OptionMapping>(POLICY_OPTIONS)
+const SCHEDULE_OPTION_NAMES = ['after', 'at', 'every', 'cron', 'rrule'] as const
+const RECURRING_OPTION_ENTRIES = Object.entries<OptionMapping>(RECURRING_OPTIONS)
+const POLICY_OPTION_ENTRIES = Object.entries<OptionMapping>(POLICY_OPTIONS)
 
 function scheduleOf(task: TaskOptions, madeAt: number, prefix: string): Schedule {
-  const given = KINDS.filter(kind => task[kind] !== undefined)
+  const given = SCHEDULE_OPTION_NAMES.filter(kind => task[kind] !== undefined)
   if (given.length > 1)
     throw invalid(
       `${prefix}${given[1]}`,
       task[given[1] as 'at'],
-      `only one of ${KINDS.join(', ')}, but \`${given[0]}\` is also set`,
+      `only one of ${SCHEDULE_OPTION_NAMES.join(', ')}, but \`${given[0]}\` is also set`,
     )
   const [kind] = given
   const recurring = kind === 'every' || kind === 'cron' || kind === 'rrule'
-  for (const [, { option: field }] of RECURRING) {
+  for (const [, { option: field }] of RECURRING_OPTION_ENTRIES) {
     if (task[field] !== undefined && !recurring)
       throw invalid(
         `${prefix}${field}`,
@@ -365,7 +374,7 @@ function scheduleOf(task: TaskOptions, madeAt: number, prefix: string): Schedule
   if (task.tz !== undefined) checkZoneField(task.tz, `${prefix}tz`)
   if (kind === undefined) return { kind: 'at', at: madeAt }
   if (kind === 'after') {
-    const at = madeAt + durationOr(task.after, `${prefix}after`, 0)
+    const at = madeAt + parseDurationOrDefault(task.after, `${prefix}after`, 0)
     if (at > INSTANT_MAX)
       throw invalid(`${prefix}after`, task.after, 'a duration that ends before the year 275760')
     return { kind: 'at', at }
@@ -381,7 +390,7 @@ function scheduleOf(task: TaskOptions, madeAt: number, prefix: string): Schedule
       pattern: withShortNames(pattern),
       tz,
       dst: storedDstPolicy(pattern, tz, task.dst),
-      ...recurringOf(task, { tz: task.tz, now: madeAt }, prefix),
+      ...parseRecurringOptions(task, { tz: task.tz, now: madeAt }, prefix),
     }
   }
   if (kind === 'rrule') {
@@ -391,16 +400,17 @@ function scheduleOf(task: TaskOptions, madeAt: number, prefix: string): Schedule
     return {
       ...normalized,
       dst: { gap, overlap },
-      ...recurringOf(task, { tz: normalized.tz, now: madeAt }, prefix),
+      ...parseRecurringOptions(task, { tz: normalized.tz, now: madeAt }, prefix),
     }
   }
   const everyMs = parseInterval(task.every as string | number, `${prefix}every`, task.tz !== undefined)
-  if (everyMs < EVERY_MS_MIN) throw invalid(`${prefix}every`, task.every, `${EVERY_MS_MIN} ms or more`)
+  if (everyMs < INTERVAL_MS_MIN) throw invalid(`${prefix}every`, task.every, `${INTERVAL_MS_MIN} ms or more`)
   // An interval schedule stores the time zone only if it needs the zone to evaluate calendars.
   const tz = (task.except ?? task.only) === undefined ? undefined : task.tz
-  if (task.from !== 'completion' && tz === undefined) checkZoneOfEvery(task, everyMs, madeAt, `${prefix}tz`)
+  if (task.from !== 'completion' && tz === undefined)
+    checkIntervalTimeZone(task, everyMs, madeAt, `${prefix}tz`)
   const context = { tz: task.tz, now: madeAt, phaseOfMs: everyMs }
-  const limits = recurringOf(task, context, prefix)
+  const limits = parseRecurringOptions(task, context, prefix)
   const anchor =
     task.anchor === undefined ? (limits.start ?? 0) : readInstant(task.anchor, `${prefix}anchor`, context)
   return {
@@ -413,8 +423,8 @@ function scheduleOf(task: TaskOptions, madeAt: number, prefix: string): Schedule
   }
 }
 
-function recurringOf(task: TaskOptions, context: InstantContext, prefix: string): Recurring {
-  const recurring = storeOptions<Recurring>({}, RECURRING, task, prefix, context)
+function parseRecurringOptions(task: TaskOptions, context: InstantContext, prefix: string): Recurring {
+  const recurring = storeOptions<Recurring>({}, RECURRING_OPTION_ENTRIES, task, prefix, context)
   const { start, end } = recurring
   if (start !== undefined && end !== undefined && end < start)
     throw invalid(`${prefix}end`, task.end, 'a time that is not before `start`')
@@ -443,7 +453,7 @@ function storeOptions<Stored extends object>(
  * Rejects a schedule that would never fire. An expired schedule is accepted if the task has an explicit id or key,
  * because applications schedule such tasks again at every startup.
  */
-function checkFires(
+function checkHasOccurrences(
   schedule: Exclude<Schedule, { kind: 'at' }>,
   {
     id,
@@ -488,7 +498,7 @@ function policyOf(
       'this option to be false or omitted, because an at-most-once task is never retried',
     )
   }
-  const policy = storeOptions({ ...profile, guarantee }, POLICY, task, prefix)
+  const policy = storeOptions({ ...profile, guarantee }, POLICY_OPTION_ENTRIES, task, prefix)
   if (schedule.kind === 'at' && task.overlap !== undefined)
     throw invalid(
       `${prefix}overlap`,
@@ -546,7 +556,7 @@ function utf8Length(text: string): number {
 
 /** Checks the id of a task or run that a user passes to a call. */
 export function checkId(id: unknown): string {
-  if (typeof id === 'string' && (NAME_PATTERN.test(id) || RUN_ID.test(id))) return id
+  if (typeof id === 'string' && (NAME_PATTERN.test(id) || RUN_ID_PATTERN.test(id))) return id
   const isTask = typeof (id as { id?: unknown } | null | undefined)?.id === 'string'
   throw invalid('id', id, `a task id or run id${isTask ? '. Pass task.id instead of the task object' : ''}`)
 }
@@ -555,7 +565,7 @@ export function checkId(id: unknown): string {
  * Matches a run id or a derived task id. A leading `~` is excluded, because it is reserved for hidden tasks
  * (model/wire/settings.ts).
  */
-const RUN_ID = /^(?!~)[A-Za-z0-9_.:~@/>-]{1,255}$/
+const RUN_ID_PATTERN = /^(?!~)[A-Za-z0-9_.:~@/>-]{1,255}$/
 
 /** Validates a handler name, or throws INVALID. */
 export function checkName(name: unknown, field: string): string {

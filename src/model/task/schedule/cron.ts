@@ -36,7 +36,7 @@ export const PATTERN_LENGTH_MAX = 256
 const PATTERN_CACHE_MAX = 2048
 /** Every combination of date and weekday recurs within 40 years. The worst case is 29 February around the year 2100. */
 const SEARCH_MONTHS_MAX = 41 * 12
-const DAY_S = 86_400
+const SECONDS_PER_DAY = 86_400
 
 export const CRON_MACROS: ReadonlyMap<string, string> = new Map([
   ['@yearly', '0 0 1 1 *'],
@@ -92,7 +92,7 @@ const FIELDS: readonly Field[] = [
  * Matches one item of a cron field, such as `5`, `mon-fri` or `0-30/10`. It is stricter than `cron-parser`, because
  * nodes of earlier releases must be able to parse every stored pattern.
  */
-const ITEM = /^(?:\*|([a-z]{3}|\d{1,2})(?:-([a-z]{3}|\d{1,2}))?)(?:\/(\d{1,3}))?$/
+const FIELD_ITEM_PATTERN = /^(?:\*|([a-z]{3}|\d{1,2})(?:-([a-z]{3}|\d{1,2}))?)(?:\/(\d{1,3}))?$/
 /** Without these options, `cron-parser` would read the clock and `Math.random`. They do not affect the fields. */
 const PARSER_OPTIONS = { currentDate: 0, tz: 'UTC', hashSeed: 'unused' }
 
@@ -113,17 +113,17 @@ interface PatternSets {
   readonly workdays: Set<number>
 }
 
-const patterns = new Map<string, CronPattern>()
+const parsedPatternCache = new Map<string, CronPattern>()
 /** Caches the results of `expand`, because different patterns share most of their items. */
-const expansions = new Map<string, readonly number[]>()
+const expandedItemCache = new Map<string, readonly number[]>()
 
 /** Parses a cron pattern and caches the result. Throws INVALID if the pattern is malformed or never fires. */
 export function parseCron(pattern: string): CronPattern {
-  const cached = patterns.get(pattern)
+  const cached = parsedPatternCache.get(pattern)
   if (cached !== undefined) return cached
   const parsed = compilePattern(pattern)
-  if (patterns.size >= PATTERN_CACHE_MAX) patterns.clear()
-  patterns.set(pattern, parsed)
+  if (parsedPatternCache.size >= PATTERN_CACHE_MAX) parsedPatternCache.clear()
+  parsedPatternCache.set(pattern, parsed)
   return parsed
 }
 
@@ -137,22 +137,22 @@ export class CronPattern {
   readonly isIntervalLike: boolean
   /** True if the hour field starts with `*`. This determines the meaning of a stored `auto` daylight saving policy. */
   readonly everyHour: boolean
-  readonly #sets: PatternSets
-  readonly #eitherDay: boolean
+  readonly #allowedValues: PatternSets
+  readonly #matchesEitherDayField: boolean
   readonly #nextSecond: Int8Array
   readonly #nextMinute: Int8Array
   readonly #nextHour: Int8Array
   /** Cache of the last computed month: its first day (days since 1970), its length, and a bitmask of matching days. */
   #monthStart = 0
   #monthLength = 0
-  #monthDays = 0
+  #matchingDaysMask = 0
 
   constructor(text: string, fields: readonly string[], sets: PatternSets) {
     this.text = text
     this.everyHour = isStar(fields[2])
     this.isIntervalLike = this.everyHour || isStar(fields[1])
-    this.#sets = sets
-    this.#eitherDay = !isStar(fields[3]) && !isStar(fields[5])
+    this.#allowedValues = sets
+    this.#matchesEitherDayField = !isStar(fields[3]) && !isStar(fields[5])
     this.#nextSecond = buildNextValueTable(sets.seconds, 60)
     this.#nextMinute = buildNextValueTable(sets.minutes, 60)
     this.#nextHour = buildNextValueTable(sets.hours, 24)
@@ -161,12 +161,12 @@ export class CronPattern {
   /** Returns the first matching local time at or after `local`. A match always exists within 40 years. */
   nextLocal(local: number): number {
     const from = Math.ceil(local / 1000)
-    const today = Math.floor(from / DAY_S)
-    const time = this.#matchesDay(today) ? this.#nextTime(from - today * DAY_S) : -1
-    if (time >= 0) return (today * DAY_S + time) * 1000
+    const today = Math.floor(from / SECONDS_PER_DAY)
+    const time = this.#matchesDay(today) ? this.#nextTime(from - today * SECONDS_PER_DAY) : -1
+    if (time >= 0) return (today * SECONDS_PER_DAY + time) * 1000
     const day = this.#nextDay(today + 1)
     invariant(day !== undefined, `the cron pattern ${this.text} fires within 40 years`)
-    return (day * DAY_S + this.#nextTime(0)) * 1000
+    return (day * SECONDS_PER_DAY + this.#nextTime(0)) * 1000
   }
 
   /** True if any day matches. The 41 years from 2001 contain every combination of date and weekday. */
@@ -180,7 +180,7 @@ export class CronPattern {
       const { year, month } = civilFromDays(day)
       this.#loadMonth(year, month)
     }
-    return ((this.#monthDays >>> (day - this.#monthStart)) & 1) === 1
+    return ((this.#matchingDaysMask >>> (day - this.#monthStart)) & 1) === 1
   }
 
   /** Returns the first matching time of day at or after `from`, or -1. Both times are in seconds since midnight. */
@@ -205,9 +205,9 @@ export class CronPattern {
   #nextDay(from: number): number | undefined {
     let { year, month, day } = civilFromDays(from)
     for (let step = 0; step <= SEARCH_MONTHS_MAX; step++) {
-      if (this.#sets.months.has(month)) {
+      if (this.#allowedValues.months.has(month)) {
         this.#loadMonth(year, month)
-        const rest = this.#monthDays >>> (day - 1)
+        const rest = this.#matchingDaysMask >>> (day - 1)
         if (rest !== 0) return this.#monthStart + day - 1 + (31 - Math.clz32(rest & -rest))
       }
       day = 1
@@ -222,16 +222,19 @@ export class CronPattern {
     const length = daysFromCivil(year, month + 1, 1) - start
     let bits = 0
     for (let day = 1; day <= length; day++) {
-      if (this.#sets.months.has(month) && this.#matchesDayFields(day, length, weekdayOf(start + day - 1)))
+      if (
+        this.#allowedValues.months.has(month) &&
+        this.#matchesDayFields(day, length, weekdayOf(start + day - 1))
+      )
         bits |= 1 << (day - 1)
     }
     this.#monthStart = start
     this.#monthLength = length
-    this.#monthDays = bits
+    this.#matchingDaysMask = bits
   }
 
   #matchesDayFields(day: number, length: number, weekday: number): boolean {
-    const sets = this.#sets
+    const sets = this.#allowedValues
     const byDay =
       sets.days.has(day) ||
       sets.beforeLast.has(length - day) ||
@@ -240,7 +243,7 @@ export class CronPattern {
       sets.weekdays.has(weekday) ||
       (day + 7 > length && sets.lastWeekdays.has(weekday)) ||
       sets.nthWeekdays.has(weekday * 10 + Math.ceil(day / 7))
-    return this.#eitherDay ? byDay || byWeekday : byDay && byWeekday
+    return this.#matchesEitherDayField ? byDay || byWeekday : byDay && byWeekday
   }
 }
 
@@ -338,7 +341,7 @@ function addItem(sets: PatternSets, pattern: string, field: Field, item: string)
 
 /** The values of `*`, `a` or `a-b`, each with an optional step. */
 function valuesOf(field: Field, item: string, reject: (hint?: string) => never): readonly number[] {
-  const [, low, high, stepText] = ITEM.exec(item) ?? reject()
+  const [, low, high, stepText] = FIELD_ITEM_PATTERN.exec(item) ?? reject()
   const [from, to] = [low, high].map(end => (end === undefined ? end : (expand(field, end) ?? reject())[0]))
   const step = Number(stepText ?? 1)
   if (step < 1 || step > field.size) reject(`The step must be 1-${field.size}`)
@@ -359,15 +362,15 @@ function valuesOf(field: Field, item: string, reject: (hint?: string) => never):
 /** Parses one item with `cron-parser`. Returns undefined if the item is invalid. Sunday is returned as 0. */
 function expand(field: Field, item: string): readonly number[] | undefined {
   const cacheKey = `${field.key} ${item}`
-  const cached = expansions.get(cacheKey)
+  const cached = expandedItemCache.get(cacheKey)
   if (cached !== undefined) return cached
   const parser = loadCronParser()
   const pattern = FIELDS.map(each => (each === field ? item : '1')).join(' ')
   try {
     const { fields } = parser.parse(pattern, PARSER_OPTIONS)
     const values = fields[field.key].values.map(Number).filter(value => value < field.min + field.size)
-    if (expansions.size >= PATTERN_CACHE_MAX) expansions.clear()
-    expansions.set(cacheKey, values)
+    if (expandedItemCache.size >= PATTERN_CACHE_MAX) expandedItemCache.clear()
+    expandedItemCache.set(cacheKey, values)
     return values
   } catch {
     return undefined

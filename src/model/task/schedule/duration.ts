@@ -27,24 +27,24 @@ const UNITS = [
   'ms|msecs?|milliseconds?',
 ]
 const NUMBER = '(\\d+(?:\\.\\d+)?|\\.\\d+)'
-const SHORT = new RegExp(`^${UNITS.map(unit => `(?:${NUMBER}(?:${unit}))?`).join('')}$`, 'i')
+const SHORT_DURATION_PATTERN = new RegExp(`^${UNITS.map(unit => `(?:${NUMBER}(?:${unit}))?`).join('')}$`, 'i')
 /** Matches the comma or "and" between two parts, as in '1 hour and 30 minutes'. */
 const SEPARATORS = /(?<=[a-z])(?: *, *| +and +)(?=[\d.])/gi
 /** Matches two numbers without a unit between them. A thousands separator, as in '10 000 ms', does not match. */
-const TWO_NUMBERS = /\d +(?!\d{3}(?!\d))\d/
+const ADJACENT_NUMBERS_PATTERN = /\d +(?!\d{3}(?!\d))\d/
 /** A number in an ISO 8601 duration, where the decimal separator may be a comma. */
 const ISO_NUMBER = '(\\d+(?:[.,]\\d+)?)'
 const ISO = new RegExp(
   `^P(?:${ISO_NUMBER}W)?(?:${ISO_NUMBER}D)?(?:T(?=\\d)(?:${ISO_NUMBER}H)?(?:${ISO_NUMBER}M)?(?:${ISO_NUMBER}S)?)?$`,
   'i',
 )
-const ISO_CALENDAR = /^P(?:[\d.,]+[WD])*[\d.,]+[YM]/i
-const SHORT_CALENDAR = /\d *(?:y|yrs?|years?|mo|months?)(?=$|[ \d])/i
+const ISO_MONTHS_OR_YEARS_PATTERN = /^P(?:[\d.,]+[WD])*[\d.,]+[YM]/i
+const MONTHS_OR_YEARS_PATTERN = /\d *(?:y|yrs?|years?|mo|months?)(?=$|[ \d])/i
 const MINUTES_OR_MONTHS = /\d *M(?![A-Za-z])/
 
 /** Parses a duration into whole milliseconds. Throws INVALID for `field`. */
 export function parseDuration(value: string | number, field: string): number {
-  const ms = Math.round(typeof value === 'number' ? value : fromText(value, field))
+  const ms = Math.round(typeof value === 'number' ? value : parseTextCached(value, field))
   if (Number.isSafeInteger(ms) && ms >= 0) return Math.abs(ms) // Turns -0 into 0.
   throw invalidDurationError(value, field, FORMAT_HINT)
 }
@@ -54,23 +54,23 @@ const cache = new Map<unknown, number>()
 const CACHE_ENTRIES_MAX = 1000
 
 /** Returns NaN for an invalid duration, or throws if there is a more specific error message. */
-function fromText(value: unknown, field: string): number {
+function parseTextCached(value: unknown, field: string): number {
   const cached = cache.get(value)
   if (cached !== undefined) return cached
-  const ms = readText(value, field)
+  const ms = parseDurationText(value, field)
   if (Number.isNaN(ms)) return ms
   if (cache.size >= CACHE_ENTRIES_MAX) cache.clear()
   cache.set(value, ms)
   return ms
 }
 
-function readText(value: unknown, field: string): number {
+function parseDurationText(value: unknown, field: string): number {
   if (typeof value !== 'string' || value.length > TEXT_LENGTH_MAX) return Number.NaN
   // Normalize Unicode spaces, which word processors and locale formatting produce.
   const text = value.trim().replace(/\s/g, ' ')
   const iso = ISO.exec(text)
-  if (iso !== null) return sumOf(iso)
-  if (ISO_CALENDAR.test(text) || SHORT_CALENDAR.test(text))
+  if (iso !== null) return sumDurationParts(iso)
+  if (ISO_MONTHS_OR_YEARS_PATTERN.test(text) || MONTHS_OR_YEARS_PATTERN.test(text))
     throw invalidDurationError(value, field, CALENDAR_UNIT_HINT)
   if (/^\d+(?:\.\d+)?$/.test(text))
     throw invalidDurationError(
@@ -84,12 +84,12 @@ function readText(value: unknown, field: string): number {
       field,
       `M may be minutes or months, so write m for minutes. ${FORMAT_HINT}`,
     )
-  if (TWO_NUMBERS.test(text)) return Number.NaN
-  return sumOf(SHORT.exec(text.replace(SEPARATORS, '').replaceAll(' ', '')))
+  if (ADJACENT_NUMBERS_PATTERN.test(text)) return Number.NaN
+  return sumDurationParts(SHORT_DURATION_PATTERN.exec(text.replace(SEPARATORS, '').replaceAll(' ', '')))
 }
 
 /** Adds up the captured numbers, one per unit. In ISO 8601, only the smallest unit may have a fraction. */
-function sumOf(match: RegExpExecArray | null): number {
+function sumDurationParts(match: RegExpExecArray | null): number {
   const parts = match?.slice(1) ?? []
   const last = parts.findLastIndex(part => part !== undefined)
   if (last < 0) return Number.NaN

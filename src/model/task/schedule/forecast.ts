@@ -4,7 +4,7 @@
  */
 
 import type { TaskView } from '../views.ts'
-import { isWhen } from '../when.ts'
+import { isDependencySchedule } from '../when.ts'
 import type { CalendarsByName } from './calendars/calendar.ts'
 import { forecastRecurrence, stableJitter } from './recurrence.ts'
 import type { Schedule } from './schedule.ts'
@@ -12,18 +12,18 @@ import type { Schedule } from './schedule.ts'
 export const MINUTE_MS = 60_000
 export const FORECAST_MINUTES = 1440
 /** A minute needs at least this many runs to count as a load spike (a "thundering herd"). */
-const HERD_MIN = 20
+const SPIKE_RUNS_MIN = 20
 /** A minute counts as a load spike only if it has at least this multiple of the median runs per minute. */
-const HERD_FACTOR = 4
+const SPIKE_TO_MEDIAN_RATIO = 4
 /** Maximum number of handlers that are counted separately. All further handlers share one array of counts. */
-const NAMES_MAX = 500
+const TRACKED_HANDLERS_MAX = 500
 export const OTHER_HANDLERS = 'other handlers'
 
 type Recurring = Exclude<Schedule, { kind: 'at' }>
 
 export type ForecastTask = Pick<TaskView, 'id' | 'name' | 'schedule' | 'state' | 'nextAt' | 'occurrences'>
 
-export interface Herd {
+export interface LoadSpike {
   readonly key: string
   /** The handler that contributes the most runs. */
   readonly name: string
@@ -37,7 +37,7 @@ export interface Herd {
 export class Forecast {
   readonly from: number
   readonly counts = new Float64Array(FORECAST_MINUTES)
-  readonly #byName = new Map<string, Float64Array>()
+  readonly #countsByHandler = new Map<string, Float64Array>()
   /** Cached [minute, count] pairs per schedule, because many tasks share the same schedule. */
   readonly #countsBySchedule = new Map<string, readonly (readonly [number, number])[]>()
   readonly #calendars: () => CalendarsByName
@@ -51,13 +51,16 @@ export class Forecast {
   add(task: ForecastTask): void {
     const { name, nextAt, state } = task
     if (nextAt === null || state === 'paused') return
-    const key = this.#byName.has(name) || this.#byName.size < NAMES_MAX ? name : OTHER_HANDLERS
-    let own = this.#byName.get(key)
+    const key =
+      this.#countsByHandler.has(name) || this.#countsByHandler.size < TRACKED_HANDLERS_MAX
+        ? name
+        : OTHER_HANDLERS
+    let own = this.#countsByHandler.get(key)
     if (own === undefined) {
       own = new Float64Array(FORECAST_MINUTES)
-      this.#byName.set(key, own)
+      this.#countsByHandler.set(key, own)
     }
-    for (const [minute, count] of this.#minutesOf(task, nextAt)) {
+    for (const [minute, count] of this.#runsPerMinuteOf(task, nextAt)) {
       own[minute] = (own[minute] as number) + count
       this.counts[minute] = (this.counts[minute] as number) + count
     }
@@ -73,7 +76,7 @@ export class Forecast {
   }
 
   names(): readonly { readonly name: string; readonly total: number; readonly most: number }[] {
-    return [...this.#byName]
+    return [...this.#countsByHandler]
       .map(([name, counts]) => ({
         name,
         total: counts.reduce((sum, count) => sum + count, 0),
@@ -87,13 +90,13 @@ export class Forecast {
    * Returns the load spikes ("thundering herds"), largest first. Minutes with the same main handler and a similar size
    * are grouped together.
    */
-  herds(): readonly Herd[] {
-    const threshold = Math.max(HERD_MIN, this.median * HERD_FACTOR)
+  herds(): readonly LoadSpike[] {
+    const threshold = Math.max(SPIKE_RUNS_MIN, this.median * SPIKE_TO_MEDIAN_RATIO)
     const found = new Map<string, { name: string; at: number[]; count: number; own: number }>()
     for (const [minute, count] of this.counts.entries()) {
       if (count < threshold) continue
       let [name, own] = ['', 0]
-      for (const [each, counts] of this.#byName)
+      for (const [each, counts] of this.#countsByHandler)
         if ((counts[minute] as number) > own) [name, own] = [each, counts[minute] as number]
       const key = `${name} ${Math.round(Math.log2(count))}`
       const herd = found.get(key) ?? { name, at: [], count: 0, own: 0 }
@@ -104,12 +107,12 @@ export class Forecast {
     return [...found].map(([key, herd]) => ({ key, ...herd })).sort((a, b) => b.count - a.count)
   }
 
-  #minutesOf(
+  #runsPerMinuteOf(
     { id, schedule, occurrences }: ForecastTask,
     nextAt: number,
   ): readonly (readonly [number, number])[] {
     const first = Math.max(0, Math.floor((nextAt - this.from) / MINUTE_MS))
-    if (first >= FORECAST_MINUTES || isWhen(schedule)) return []
+    if (first >= FORECAST_MINUTES || isDependencySchedule(schedule)) return []
     if (schedule.kind === 'at') return [[first, 1]]
     const isTaskSpecific = (schedule.jitterMs ?? 0) > 0 || schedule.max !== undefined
     const left = (schedule.max ?? Number.POSITIVE_INFINITY) - occurrences
@@ -153,26 +156,27 @@ export class Forecast {
   }
 }
 
-const SPREADS_MS = [1, 5, 10, 15, 30, 60].map(minutes => minutes * MINUTE_MS)
+const JITTER_CHOICES_MS = [1, 5, 10, 15, 30, 60].map(minutes => minutes * MINUTE_MS)
 
 /**
  * Suggests a jitter that flattens a load spike to about twice the median load. If the spike repeats, the jitter is
  * limited to half the time between repeats.
  */
-export function suggestedJitterMs({ at, own }: Herd, median: number): number {
+export function suggestedJitterMs({ at, own }: LoadSpike, median: number): number {
   const apart = at.length < 2 ? 120 * MINUTE_MS : (at[1] as number) - (at[0] as number)
-  const fitting = SPREADS_MS.filter(ms => ms <= Math.max(MINUTE_MS, apart / 2))
-  const enough = (own / Math.max(HERD_MIN / 2, median)) * MINUTE_MS
+  const fitting = JITTER_CHOICES_MS.filter(ms => ms <= Math.max(MINUTE_MS, apart / 2))
+  const enough = (own / Math.max(SPIKE_RUNS_MIN / 2, median)) * MINUTE_MS
   return fitting.find(ms => ms >= enough) ?? fitting.at(-1) ?? MINUTE_MS
 }
 
 /** Returns true for a recurring task without jitter that has an occurrence in the given minute. */
-export function isInHerd(
+export function contributesToSpike(
   { schedule, nextAt, state, id }: TaskView,
   minute: number,
   calendars: CalendarsByName = new Map(),
 ): boolean {
-  if (schedule.kind === 'at' || isWhen(schedule) || state === 'paused' || nextAt === null) return false
+  if (schedule.kind === 'at' || isDependencySchedule(schedule) || state === 'paused' || nextAt === null)
+    return false
   if ((schedule.jitterMs ?? 0) > 0 || (schedule.kind === 'every' && schedule.from === 'completion'))
     return false
   const at = nextAt >= minute ? nextAt : forecastRecurrence(schedule, id, calendars).next(minute - 1)

@@ -28,10 +28,10 @@ export type Instant = Date | number | string
 
 /** The largest timestamp that a Date can hold, in the year 275760. */
 export const INSTANT_MAX = 8_640_000_000_000_000
-const ALLOWED = "a Date, epoch milliseconds, or ISO 8601 like '2030-01-31T09:00:00Z'"
+const TIMESTAMP_FORMAT_HINT = "a Date, epoch milliseconds, or ISO 8601 like '2030-01-31T09:00:00Z'"
 
 /** Numbers in these ranges are probably dates from 1973 to 2286 in the wrong unit. `ms` is the size of that unit. */
-const OTHER_UNITS = [
+const MISTAKEN_UNIT_RANGES = [
   { name: 'seconds', from: 1e8, to: 1e10, ms: 1000 },
   // The range excludes 8.64e15, the largest Date value, which is commonly used to mean "never".
   { name: 'microseconds', from: 1e15, to: 8.6e15, ms: 1e-3 },
@@ -55,7 +55,7 @@ export interface InstantContext {
 
 /** Parses a timestamp into whole epoch milliseconds. Throws INVALID. */
 export function readInstant(value: Instant, field: string, context: InstantContext = {}): number {
-  if (typeof value === 'string') return fromText(value, field, context.tz)
+  if (typeof value === 'string') return parseTimestampText(value, field, context.tz)
   const at = typeof value === 'number' ? value : value instanceof Date ? value.getTime() : Number.NaN
   const unit = detectWrongUnit(at, context)
   if (unit !== undefined) throw wrongUnitError(value, at, unit, field)
@@ -88,18 +88,18 @@ export function isLocalTime(text: string): boolean {
 function detectWrongUnit(
   at: number,
   { now, phaseOfMs = 0 }: InstantContext,
-): (typeof OTHER_UNITS)[number] | undefined {
-  if (now !== undefined && now < OTHER_UNITS[0].to) return undefined
+): (typeof MISTAKEN_UNIT_RANGES)[number] | undefined {
+  if (now !== undefined && now < MISTAKEN_UNIT_RANGES[0].to) return undefined
   // An offset of more than two weeks could also be a recent timestamp in seconds. Accept it only if it is a whole
   // number of hours, which such a timestamp rarely is.
   if (at < phaseOfMs && (at < SECONDS_OF_2008 || at % HOUR_MS === 0)) return undefined
-  return OTHER_UNITS.find(({ from, to }) => at >= from && at < to)
+  return MISTAKEN_UNIT_RANGES.find(({ from, to }) => at >= from && at < to)
 }
 
 function wrongUnitError(
   value: Instant,
   at: number,
-  { name, ms }: (typeof OTHER_UNITS)[number],
+  { name, ms }: (typeof MISTAKEN_UNIT_RANGES)[number],
   field: string,
 ): CarillonError {
   const correctedMs = Math.round(at * ms)
@@ -126,16 +126,16 @@ export function nonexistentDateReason(text: string): string | undefined {
 
 function invalidTimestampError(value: unknown, field: string): CarillonError {
   const why = typeof value === 'string' ? nonexistentDateReason(value) : undefined
-  if (why !== undefined) return invalid(field, value, `${ALLOWED}, but ${why}`)
+  if (why !== undefined) return invalid(field, value, `${TIMESTAMP_FORMAT_HINT}, but ${why}`)
   const object = (typeof value === 'object' && value !== null ? value : {}) as Record<string, unknown>
   const converter = ['toDate', 'toJSDate'].find(name => typeof object[name] === 'function')
   if (converter !== undefined) return invalid(field, value, `a Date. Convert the value with .${converter}()`)
   if (typeof object.epochMilliseconds === 'number')
     return invalid(field, value, "epoch milliseconds. Pass the value's .epochMilliseconds")
-  return invalid(field, value, ALLOWED)
+  return invalid(field, value, TIMESTAMP_FORMAT_HINT)
 }
 
-function fromText(value: string, field: string, tz: string | undefined): number {
+function parseTimestampText(value: string, field: string, tz: string | undefined): number {
   if (value.length > TEXT_LENGTH_MAX) throw invalidTimestampError(value, field)
   const text = value.trim()
   const number = /^\d{9,}$/.test(text) ? Number(text) : undefined
@@ -151,7 +151,7 @@ function fromText(value: string, field: string, tz: string | undefined): number 
   if (read === undefined) throw invalidTimestampError(value, field)
   const { year, month, day, hour, minute, second, ms, offsetMs, zone } = read
   if (zone !== undefined && !isZone(zone))
-    throw invalid(field, value, `${ALLOWED}. ${zone} is not an IANA time zone`)
+    throw invalid(field, value, `${TIMESTAMP_FORMAT_HINT}. ${zone} is not an IANA time zone`)
   const local = daysFromCivil(year, month, day) * DAY_MS + ((hour * 60 + minute) * 60 + second) * 1000 + ms
   if (offsetMs !== undefined) {
     const at = local - offsetMs
@@ -175,7 +175,7 @@ function isoOf(at: number): string {
   return at <= INSTANT_MAX ? new Date(at).toISOString() : 'far beyond the year 9999'
 }
 
-interface Fields {
+interface DateTimeFields {
   readonly year: number
   readonly month: number
   readonly day: number
@@ -198,11 +198,11 @@ const ISO = new RegExp(
   'i',
 )
 /** Matches the ISO 8601 basic format (20300131T090000), which iCalendar and cloud services use. */
-const BASIC = /^(\d{4})(\d{2})(\d{2})T(\d{2})(\d{2})(\d{2})(?=\D|$)/i
+const ISO_BASIC_PATTERN = /^(\d{4})(\d{2})(\d{2})T(\d{2})(\d{2})(\d{2})(?=\D|$)/i
 
 /** Splits a date string into its fields. Returns undefined if the string is malformed or the date does not exist. */
-function parseFields(text: string): Fields | undefined {
-  const iso = ISO.exec(text.replace(BASIC, '$1-$2-$3T$4:$5:$6'))
+function parseFields(text: string): DateTimeFields | undefined {
+  const iso = ISO.exec(text.replace(ISO_BASIC_PATTERN, '$1-$2-$3T$4:$5:$6'))
   if (iso === null) return parseEnglishDate(text)
   const [, year, month, day, hour, minute, second, fraction, offset, zone] = iso
   return validateFields({
@@ -218,7 +218,7 @@ function timeOf(
   minute = '0',
   second = '0',
   fraction = '',
-): Pick<Fields, 'hour' | 'minute' | 'second' | 'ms'> {
+): Pick<DateTimeFields, 'hour' | 'minute' | 'second' | 'ms'> {
   const ms = Number(fraction.slice(0, 3).padEnd(3, '0'))
   return { hour: Number(hour), minute: Number(minute), second: Number(second), ms }
 }
@@ -237,7 +237,7 @@ function offsetOf(text: string): number {
   return text.startsWith('-') ? -size || 0 : size
 }
 
-function validateFields(fields: Fields): Fields | undefined {
+function validateFields(fields: DateTimeFields): DateTimeFields | undefined {
   const { year, month, day, hour, minute, second, ms, offsetMs } = fields
   const date = civilFromDays(daysFromCivil(year, month, day))
   const isEnd = hour === 24 && minute + second + ms === 0
@@ -249,14 +249,14 @@ function validateFields(fields: Fields): Fields | undefined {
 
 const MONTHS = ['jan', 'feb', 'mar', 'apr', 'may', 'jun', 'jul', 'aug', 'sep', 'oct', 'nov', 'dec']
 const DAYS = ['sun', 'mon', 'tue', 'wed', 'thu', 'fri', 'sat']
-const WORD_TIME = new RegExp(`^${TIME}$`)
-const WORD_OFFSET = /^(?:Z|UTC|GMT|(?:UTC|GMT)?[+-]\d{4})$/i
+const TIME_TOKEN_PATTERN = new RegExp(`^${TIME}$`)
+const OFFSET_TOKEN_PATTERN = /^(?:Z|UTC|GMT|(?:UTC|GMT)?[+-]\d{4})$/i
 
 /**
  * Parses English dates such as 'Thu, 31 Jan 2030 09:00:00 GMT', 'Thu Jan 31 09:00:00 2030 +0000' and the output of
  * `Date.toString()`. Each word is recognized independently, so the order does not matter.
  */
-function parseEnglishDate(text: string): Fields | undefined {
+function parseEnglishDate(text: string): DateTimeFields | undefined {
   const words = text.replace(/ *\([^()]*\)$/, '').split(/,? +/)
   const take = (fits: (word: string) => boolean): string | undefined => {
     const at = words.findIndex(fits)
@@ -266,8 +266,8 @@ function parseEnglishDate(text: string): Fields | undefined {
   const month = take(word => MONTHS.includes(word.toLowerCase()))
   const year = take(word => /^\d{4}$/.test(word))
   const day = take(word => /^\d{1,2}$/.test(word))
-  const time = take(word => WORD_TIME.test(word))
-  const offset = take(word => WORD_OFFSET.test(word))
+  const time = take(word => TIME_TOKEN_PATTERN.test(word))
+  const offset = take(word => OFFSET_TOKEN_PATTERN.test(word))
   if (
     words.length > 0 ||
     month === undefined ||
@@ -283,7 +283,7 @@ function parseEnglishDate(text: string): Fields | undefined {
   if (isOtherDay) return undefined
   return validateFields({
     ...date,
-    ...timeOf(...(WORD_TIME.exec(time) ?? []).slice(1)),
+    ...timeOf(...(TIME_TOKEN_PATTERN.exec(time) ?? []).slice(1)),
     offsetMs: offset === undefined ? undefined : offsetOf(offset.replace(/^(?:UTC|GMT)(?=[+-])/i, '')),
   })
 }

@@ -50,9 +50,9 @@ import {
  * The search limit. Only a pattern whose times all fall into daylight saving gaps has no occurrence within 40 years.
  */
 const SEARCH_MS_MAX = 60 * 366 * DAY_MS
-const COUNT_MAX = 10_000
+const PREVIEW_OCCURRENCES_MAX = 10_000
 /** The most occurrences between `start` and `from` that are counted against `max`. */
-const COUNTED_MAX = 1_000_000
+const PAST_OCCURRENCES_COUNTED_MAX = 1_000_000
 
 export type { Recurrence }
 
@@ -195,8 +195,8 @@ export function occurrences(
   if (unknownKey !== undefined)
     throw unknownOptionError(unknownKey, unknownKey, ['from', 'count', 'calendars'])
   const { count, calendars } = options
-  if (!Number.isInteger(count) || count < 1 || count > COUNT_MAX) {
-    throw invalid('count', count, `an integer from 1 to ${COUNT_MAX}`)
+  if (!Number.isInteger(count) || count < 1 || count > PREVIEW_OCCURRENCES_MAX) {
+    throw invalid('count', count, `an integer from 1 to ${PREVIEW_OCCURRENCES_MAX}`)
   }
   // Round down, because rounding up would exclude an occurrence at the next millisecond.
   const from = typeof options.from === 'number' ? Math.floor(options.from) : instantOf(options.from, 'from')
@@ -312,11 +312,11 @@ function countOccurrencesBefore(schedule: RecurringSchedule, recurrence: Recurre
     at !== undefined && at <= from && count < max;
     at = recurrence.next(at)
   ) {
-    if (++count > COUNTED_MAX) {
+    if (++count > PAST_OCCURRENCES_COUNTED_MAX) {
       throw invalid(
         'max',
         max,
-        `a smaller number, or a 'from' closer to 'start'. At most ${COUNTED_MAX} earlier occurrences can be counted`,
+        `a smaller number, or a 'from' closer to 'start'. At most ${PAST_OCCURRENCES_COUNTED_MAX} earlier occurrences can be counted`,
       )
     }
   }
@@ -327,7 +327,7 @@ function countOccurrencesBefore(schedule: RecurringSchedule, recurrence: Recurre
 export function scheduleOf(spec: OccurrenceSpec, from: number): RecurringSchedule {
   if (typeof spec !== 'object' || spec === null)
     throw invalid('schedule', spec, 'an object with cron, rrule or every')
-  checkNames(spec)
+  rejectUnknownOptions(spec)
   const { cron, rrule, every, tz, dst, start, end, max, anchor } = spec as Partial<
     CronOccurrences & RruleOccurrences & EveryOccurrences
   >
@@ -344,13 +344,13 @@ export function scheduleOf(spec: OccurrenceSpec, from: number): RecurringSchedul
   if (rrule !== undefined) {
     if ((cron ?? every) !== undefined) throw invalid('rrule', rrule, 'only one of cron, rrule and every')
     const normalized = normalizeRrule(rrule, { tz, hasStart: start !== undefined }, 'rrule')
-    return { ...normalized, dst: dstOf(dst ?? {}), ...bounds({ tz: normalized.tz }) }
+    return { ...normalized, dst: parseDstPolicy(dst ?? {}), ...bounds({ tz: normalized.tz }) }
   }
   if (cron !== undefined) {
     if (every !== undefined) throw invalid('every', every, 'only one of cron and every')
     checkCron(cron, 'cron', tz !== undefined)
     const zone = tz ?? 'UTC'
-    const normalized = storedDstPolicy(cron, zone, dstOf(dst ?? {}))
+    const normalized = storedDstPolicy(cron, zone, parseDstPolicy(dst ?? {}))
     return { kind: 'cron', pattern: cron, tz: zone, dst: normalized, ...bounds({ tz }) }
   }
   if ('when' in spec && spec.when !== undefined)
@@ -368,14 +368,14 @@ export function scheduleOf(spec: OccurrenceSpec, from: number): RecurringSchedul
   const everyMs = parseInterval(every, 'every', tz !== undefined)
   if (!(everyMs >= 1)) throw invalid('every', every, 'at least 1 ms')
   const isZoned = tz !== undefined && (calendars.except ?? calendars.only) !== undefined
-  if (!isZoned) checkZoneOfEvery({ tz, start, end, anchor }, everyMs, from, 'tz')
+  if (!isZoned) checkIntervalTimeZone({ tz, start, end, anchor }, everyMs, from, 'tz')
   const context = { tz, phaseOfMs: everyMs }
   const limits = bounds(context)
   const phase = anchor === undefined ? (limits.start ?? 0) : instantOf(anchor, 'anchor', context)
   return { kind: 'every', everyMs, from: 'phase', anchor: phase, ...limits, ...(isZoned && { tz }) }
 }
 
-function dstOf(dst: Partial<DstPolicy>): DstPolicy {
+function parseDstPolicy(dst: Partial<DstPolicy>): DstPolicy {
   if (typeof dst !== 'object' || dst === null) throw invalid('dst', dst, 'an object { gap, overlap }')
   const unknownKey = Object.keys(dst).find(name => name !== 'gap' && name !== 'overlap')
   if (unknownKey !== undefined) throw unknownOptionError(`dst.${unknownKey}`, unknownKey, ['gap', 'overlap'])
@@ -441,7 +441,7 @@ const IGNORED_OPTIONS: Readonly<
   throttle: true,
 }
 
-function checkNames(spec: object): void {
+function rejectUnknownOptions(spec: object): void {
   const unknown = Object.entries(spec).filter(
     ([name]) =>
       !SCHEDULE_OPTIONS.includes(name) && !Object.hasOwn(IGNORED_OPTIONS, name) && name !== 'command',
@@ -471,7 +471,7 @@ interface ZonedInterval {
  * it applies to `start`, `end` or `anchor`. It is also accepted if the interval divides the zone's UTC offsets, as one
  * hour does in Paris.
  */
-export function checkZoneOfEvery(
+export function checkIntervalTimeZone(
   { tz, start, end, anchor }: ZonedInterval,
   everyMs: number,
   now: number,
@@ -481,7 +481,7 @@ export function checkZoneOfEvery(
   if ([start, end, anchor].some(each => typeof each === 'string' && isLocalTime(each))) return
   const offsets = [now, now + HALF_YEAR_MS].map(at => zoneOf(tz).segmentAt(at).offset)
   if (offsets.every(offset => offset % everyMs === 0)) return
-  const pattern = patternFor(everyMs)
+  const pattern = cronPatternForInterval(everyMs)
   const advice =
     pattern === undefined
       ? 'Omit tz, or set anchor to the local time of the first occurrence'
@@ -494,7 +494,7 @@ export function checkZoneOfEvery(
 }
 
 /** Returns a cron pattern with the same interval, or undefined if there is none. */
-function patternFor(everyMs: number): string | undefined {
+function cronPatternForInterval(everyMs: number): string | undefined {
   const hours = everyMs / HOUR_MS
   if (hours === 24) return '0 0 * * *'
   // Without an anchor, a weekly interval fires on Thursdays, because 1970-01-01 was a Thursday.

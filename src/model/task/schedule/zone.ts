@@ -22,7 +22,7 @@ export const OFFSET_MAX_MS = 16 * 3_600_000
 export const INSTANT_MIN = -62_135_596_800_000
 export const INSTANT_MAX = 253_402_300_799_999
 
-const PROBE_MS = 3 * DAY_MS
+const OFFSET_SAMPLE_INTERVAL_MS = 3 * DAY_MS
 /** The segment table is built in chunks of about 13 months. Each chunk extends MARGIN_MS beyond both of its ends. */
 const CHUNK_MS = 2 ** 35
 const MARGIN_MS = 3 * DAY_MS
@@ -68,22 +68,22 @@ export interface ZoneRules {
 /** Finds zones by their names, like {@link zoneOf}. */
 export type ZoneLookup = (tz: string) => ZoneRules
 
-const zones = new Map<string, Zone>()
+const zoneCache = new Map<string, Zone>()
 
 /** Returns the cached zone with this name. Throws INVALID if the zone is unknown. */
 export function zoneOf(tz: string): Zone {
-  const cached = zones.get(tz)
+  const cached = zoneCache.get(tz)
   if (cached !== undefined) return cached
   checkZone(tz)
-  if (zones.size >= ZONE_COUNT_MAX) zones.clear()
+  if (zoneCache.size >= ZONE_COUNT_MAX) zoneCache.clear()
   const zone = new Zone(tz)
-  zones.set(tz, zone)
+  zoneCache.set(tz, zone)
   return zone
 }
 
 /** Returns true if the running Node.js version supports the zone. */
 export function isZone(tz: string): boolean {
-  if (zones.has(tz)) return true
+  if (zoneCache.has(tz)) return true
   const named = typeof tz === 'string' && tz.length <= 64 && /^[A-Za-z]/.test(tz) && !isAbbreviation(tz)
   return named && formatterOf(tz) !== undefined
 }
@@ -144,7 +144,7 @@ export function localFields(tz: string, instant: number): LocalFields {
 class Zone implements ZoneRules {
   readonly name: string
   readonly #chunks = new Map<number, readonly OffsetSegment[]>()
-  #last: OffsetSegment | undefined
+  #lastSegment: OffsetSegment | undefined
   #lastChunk = Number.NaN
 
   constructor(name: string) {
@@ -153,17 +153,17 @@ class Zone implements ZoneRules {
 
   segmentAt(instant: number): OffsetSegment {
     const index = Math.floor(instant / CHUNK_MS)
-    const last = this.#last
+    const last = this.#lastSegment
     if (last !== undefined && index === this.#lastChunk && instant >= last.start && instant < last.end)
       return last
-    const found = this.#chunk(index).find(segment => instant < segment.end)
+    const found = this.#segmentsOfChunk(index).find(segment => instant < segment.end)
     invariant(found !== undefined && instant >= found.start, 'the chunk of an instant has its segment')
-    this.#last = found
+    this.#lastSegment = found
     this.#lastChunk = index
     return found
   }
 
-  #chunk(index: number): readonly OffsetSegment[] {
+  #segmentsOfChunk(index: number): readonly OffsetSegment[] {
     const cached = this.#chunks.get(index)
     if (cached !== undefined) return cached
     const segments = segmentsBetween(
@@ -219,7 +219,7 @@ function segmentsBetween(tz: string, from: number, to: number): OffsetSegment[] 
   const starts = [from]
   const offsets = [offsetAt(formatter, from)]
   for (let probe = from; probe < to; ) {
-    const next = Math.min(probe + PROBE_MS, to)
+    const next = Math.min(probe + OFFSET_SAMPLE_INTERVAL_MS, to)
     const offset = offsets.at(-1) ?? 0
     if (offsetAt(formatter, next) === offset) {
       probe = next

@@ -10,7 +10,7 @@
  */
 
 import { ByteReader, ByteWriter } from '../../../lib/bytes.ts'
-import { hash64, NOTICE_MARK } from '../../../lib/hash.ts'
+import { hash64, NOTICE_ID_SEPARATOR } from '../../../lib/hash.ts'
 import { Definition, writeDefinition } from '../definition.ts'
 import { callerIdOfRun } from '../derived-ids.ts'
 import { STEP_BYTES_MAX, type StepEntry } from './entries.ts'
@@ -31,12 +31,16 @@ const CHUNK_BYTES = 192_000
 const INLINE_BODY_BYTES_MAX = 256 * 1024
 export const RECORD_BYTES_MAX = 1024 * 1024
 /** A body of at most this size is never chunked, because the reference would be no shorter. */
-const SMALL_BYTES = 64
+const ALWAYS_INLINE_BYTES_MAX = 64
 const CHUNKABLE_KINDS: ReadonlySet<string> = new Set<StepEntry['kind']>(['step', 'wait', 'message', 'child'])
 
 /** Returns true if the body must be stored as chunks. `recordBytes` is the current inline size of the task's steps. */
 export function needsChunking({ kind, state, body }: StepEntry, recordBytes: number): boolean {
-  if (body.length <= SMALL_BYTES || !CHUNKABLE_KINDS.has(kind) || (state === 'open' && kind !== 'message'))
+  if (
+    body.length <= ALWAYS_INLINE_BYTES_MAX ||
+    !CHUNKABLE_KINDS.has(kind) ||
+    (state === 'open' && kind !== 'message')
+  )
     return false
   return body.length > INLINE_BODY_BYTES_MAX || recordBytes + body.length > RECORD_BYTES_MAX
 }
@@ -48,11 +52,11 @@ export function isChunked({ body }: Pick<StepEntry, 'body'>): boolean {
 /** Returns the size of the body, whether it is stored inline or as chunks. */
 export function bytesOfBody(entry: Pick<StepEntry, 'body'>): number {
   if (!isChunked(entry)) return entry.body.length
-  return Math.min(STEP_BYTES_MAX, Number(referenceOf(entry)[1]) >>> 0)
+  return Math.min(STEP_BYTES_MAX, Number(parseChunkReference(entry)[1]) >>> 0)
 }
 
 export function isChunkTask({ id, name }: Pick<Definition, 'id' | 'name'>): boolean {
-  return name === CHUNK_TASK_NAME && id.includes(NOTICE_MARK)
+  return name === CHUNK_TASK_NAME && id.includes(NOTICE_ID_SEPARATOR)
 }
 
 export function chunkDefinition(id: string, payload: string, now: number): Definition {
@@ -77,11 +81,11 @@ export function chunkDefinition(id: string, payload: string, now: number): Defin
 
 /** Returns the id prefix shared by all chunks of the run. */
 export function chunkIdPrefix({ task, instant }: ChunkOwner): string {
-  return `${task}${NOTICE_MARK}p${instant.toString(36)}.`
+  return `${task}${NOTICE_ID_SEPARATOR}p${instant.toString(36)}.`
 }
 
 export function chunkIdsOf(owner: ChunkOwner, entry: StepEntry): string[] {
-  const head = `${chunkIdPrefix(owner)}${referenceOf(entry)[0]}`
+  const head = `${chunkIdPrefix(owner)}${parseChunkReference(entry)[0]}`
   return Array.from({ length: Math.ceil(bytesOfBody(entry) / CHUNK_BYTES) }, (_, n) => `${head}.${n}`)
 }
 
@@ -109,6 +113,6 @@ export function fromChunks(
   return body.length === bytesOfBody(entry) ? { ...entry, body } : entry
 }
 
-function referenceOf({ body }: Pick<StepEntry, 'body'>): string[] {
-  return Buffer.from(body.subarray(1, SMALL_BYTES)).toString('latin1').split('.')
+function parseChunkReference({ body }: Pick<StepEntry, 'body'>): string[] {
+  return Buffer.from(body.subarray(1, ALWAYS_INLINE_BYTES_MAX)).toString('latin1').split('.')
 }

@@ -4,17 +4,17 @@ import type { Steps } from '../steps.ts'
 import type { StepEntry } from './entries.ts'
 import { NOTE, noteEntry, noteOf } from './notes.ts'
 
-type Start = readonly [attempt: number, startedAt: number]
+type AttemptStart = readonly [attempt: number, startedAt: number]
 
 /** Returns when the attempt first started (epoch ms), or 0 if no start time is stored for it. */
-export function storedStart(steps: Steps, attempt: number): number {
-  const start = noteOf<Start>(steps, NOTE.started)
+export function storedAttemptStart(steps: Steps, attempt: number): number {
+  const start = noteOf<AttemptStart>(steps, NOTE.started)
   return start?.[0] === attempt ? start[1] : 0
 }
 
-export function storeStart(steps: Steps, attempt: number, startedAt: number): void {
-  if (storedStart(steps, attempt) !== startedAt)
-    steps.add(noteEntry(steps, NOTE.started, [attempt, startedAt] satisfies Start))
+export function storeAttemptStart(steps: Steps, attempt: number, startedAt: number): void {
+  if (storedAttemptStart(steps, attempt) !== startedAt)
+    steps.add(noteEntry(steps, NOTE.started, [attempt, startedAt] satisfies AttemptStart))
 }
 
 /** The stored progress, as JSON. */

@@ -45,12 +45,12 @@ export const STEPS_BYTES_MAX = 64 * 1024 * 1024
 /** Maximum size of one step result. */
 export const STEP_BYTES_MAX = 4 * 1024 * 1024
 /** Maximum total length of a run's step keys. Unlike large results, keys are always stored in the record itself. */
-export const STEP_NAMES_MAX = 8_000_000
+export const TOTAL_STEP_KEY_LENGTH_MAX = 8_000_000
 /** Upper bound on the encoded size of a run's entries, which follows from the limits above. */
 export const STEPS_RECORD_BYTES_MAX = 40 * 1024 * 1024
-const STEP_KEY_MAX = 300
+const STEP_KEY_LENGTH_MAX = 300
 
-const UNDO = 128
+const NEEDS_COMPENSATION_FLAG = 128
 export const NO_BODY: Uint8Array = new Uint8Array(0)
 
 export interface StepEntry {
@@ -130,7 +130,7 @@ export function awaitedChildrenOf({ body }: StepEntry): AwaitedChildren {
 }
 
 /** Returns the total number of children, including any that the wait does not need to finish. */
-export function sizeOfGroup({ count, size = count }: AwaitedChildren): number {
+export function totalChildCount({ count, size = count }: AwaitedChildren): number {
   return size
 }
 
@@ -139,7 +139,9 @@ export function sizeOfGroup({ count, size = count }: AwaitedChildren): number {
 export function writeEntries(out: ByteWriter, entries: Iterable<StepEntry>, count: number): void {
   out.varuint(count)
   for (const { kind, state, undo, key, order, at, ms, tries, body } of entries) {
-    out.u8(STEP_KINDS.indexOf(kind) | (STEP_STATES.indexOf(state) << 4) | (undo ? UNDO : 0))
+    out.u8(
+      STEP_KINDS.indexOf(kind) | (STEP_STATES.indexOf(state) << 4) | (undo ? NEEDS_COMPENSATION_FLAG : 0),
+    )
     out.utf8(key)
     out.varuint(order)
     out.f64(at)
@@ -160,7 +162,7 @@ export function readEntries(reader: ByteReader): StepEntry[] {
     const kind = STEP_KINDS[bits & 15]
     const state = STEP_STATES[(bits >> 4) & 7]
     if (kind === undefined || state === undefined) throw new CorruptBytes(`unknown step ${bits}`)
-    const key = reader.utf8(4 * STEP_KEY_MAX)
+    const key = reader.utf8(4 * STEP_KEY_LENGTH_MAX)
     const order = reader.varuint()
     const at = reader.f64()
     if (Number.isNaN(at)) throw new CorruptBytes('a step has no timestamp')
@@ -168,7 +170,17 @@ export function readEntries(reader: ByteReader): StepEntry[] {
     const tries = reader.varuint()
     const view = reader.lenBytes(STEP_BYTES_MAX)
     const body = view.length === 0 ? NO_BODY : new Uint8Array(view)
-    entries.push({ kind, key, state, order, at, ms, tries, undo: (bits & UNDO) !== 0, body })
+    entries.push({
+      kind,
+      key,
+      state,
+      order,
+      at,
+      ms,
+      tries,
+      undo: (bits & NEEDS_COMPENSATION_FLAG) !== 0,
+      body,
+    })
   }
   return entries
 }

@@ -12,14 +12,14 @@ import type { StepKind } from './entries.ts'
  * this value. For example, the third `send` call has the key `send#3`, and `send#10003` when it is started again. Calls
  * beyond this number use another format.
  */
-const STRIDE = 10_000
+const KEY_NUMBERS_PER_START = 10_000
 /** The width of the number in a labelled wait's key. Any digits before the number are the hash of the label. */
-const NUMBER_DIGITS = 9
+const KEY_NUMBER_DIGITS = 9
 /**
  * Matches the key suffix for a name that was called more than 10,000 times. For example, `#n10001.2` is the second
  * start of call number 10,001.
  */
-const LARGE_ORDINAL_SUFFIX = /(#\d*n\d+)(\.\d+)?$/
+const LARGE_CALL_NUMBER_PATTERN = /(#\d*n\d+)(\.\d+)?$/
 
 /**
  * Builds the key of the `count`-th call with this kind and name. The first call's key is just the name. Waits always
@@ -28,9 +28,10 @@ const LARGE_ORDINAL_SUFFIX = /(#\d*n\d+)(\.\d+)?$/
  */
 export function stepKeyOf(kind: StepKind, name: string, count: number, startCount = 1, label = ''): string {
   const labelHash = label === '' ? '' : hash32(label, 1)
-  if (count > STRIDE) return `${name}#${labelHash}n${count}${startCount === 1 ? '' : `.${startCount}`}`
-  const number = (startCount - 1) * STRIDE + count
-  if (label !== '') return `${name}#${labelHash}${String(number).padStart(NUMBER_DIGITS, '0')}`
+  if (count > KEY_NUMBERS_PER_START)
+    return `${name}#${labelHash}n${count}${startCount === 1 ? '' : `.${startCount}`}`
+  const number = (startCount - 1) * KEY_NUMBERS_PER_START + count
+  if (label !== '') return `${name}#${labelHash}${String(number).padStart(KEY_NUMBER_DIGITS, '0')}`
   return number === 1 && kind !== 'wait' ? name : `${name}#${number}`
 }
 
@@ -46,8 +47,8 @@ export function originalKeyOf(key: string): string {
   if (at < 0) return key
   const digits = key.slice(at + 1)
   // The text after `#` may be part of the name instead of a number.
-  if (digits.length < 5 || !/^\d+$/.test(digits)) return key.replace(LARGE_ORDINAL_SUFFIX, '$1')
-  const count = ((Number(digits.slice(-NUMBER_DIGITS)) - 1) % STRIDE) + 1
+  if (digits.length < 5 || !/^\d+$/.test(digits)) return key.replace(LARGE_CALL_NUMBER_PATTERN, '$1')
+  const count = ((Number(digits.slice(-KEY_NUMBER_DIGITS)) - 1) % KEY_NUMBERS_PER_START) + 1
   return count === 1 ? key.slice(0, at) : `${key.slice(0, at)}#${count}`
 }
 

@@ -71,7 +71,7 @@ export const CALL_NOTE_PREFIX = '/call '
 export const BRANCH_NOTE_PREFIX = `${CALL_NOTE_PREFIX}branch `
 
 /** The key of the note that stores the duration and position of the call that created a sleep or wait. */
-export function originNote(entry: Pick<StepEntry, 'kind' | 'key'>): string {
+export function callOriginNoteKey(entry: Pick<StepEntry, 'kind' | 'key'>): string {
   return `${CALL_NOTE_PREFIX}origin ${entry.kind} ${stepDisplayName(entry)}`
 }
 
@@ -79,7 +79,7 @@ export function originNote(entry: Pick<StepEntry, 'kind' | 'key'>): string {
  * Returns the key of the metadata entry that marks a stored sleep or wait as removed from the handler's code. A replay
  * skips the marked entry when it numbers the remaining calls.
  */
-export function skippedNote(entry: Pick<StepEntry, 'kind' | 'key'>): string {
+export function skippedCallNoteKey(entry: Pick<StepEntry, 'kind' | 'key'>): string {
   return `${CALL_NOTE_PREFIX}skipped ${entry.kind} ${stepDisplayName(entry)}`
 }
 
@@ -90,12 +90,12 @@ export function skippedNote(entry: Pick<StepEntry, 'kind' | 'key'>): string {
  * The value is `true` or the hash of a handler's source. A hash means that the call followed an error that was not
  * stored, so a replay of that same handler might not reach the call.
  */
-export function droppedNote({ kind, key }: Pick<StepEntry, 'kind' | 'key'>): string {
+export function droppedStepNoteKey({ kind, key }: Pick<StepEntry, 'kind' | 'key'>): string {
   return `${DROPPED_NOTE_PREFIX}${kind} ${key}`
 }
 
 /** The key of the note that redirects a retried child's outcome to its position in a later `run.all()` group. */
-export function retriedChildNote(child: string): string {
+export function retriedChildNoteKey(child: string): string {
   return `/again ${child}`
 }
 
@@ -103,12 +103,12 @@ export function retriedChildNote(child: string): string {
  * Returns the key of the metadata entry that names the replacement of a failed child task. The entry is written if the
  * replacement fails too, so that the parent's next attempt retries the replacement.
  */
-export function substituteNote(child: string): string {
+export function substituteChildNoteKey(child: string): string {
   return `/substitute ${child}`
 }
 
 /** Why a run is blocked by a replay mismatch, and which handlers have failed to replay it. */
-export interface Hold extends Omit<HoldView, 'text'> {
+export interface ReplayMismatch extends Omit<HoldView, 'text'> {
   /** Identifies the handlers that are known not to match, so that they are not replayed again. */
   readonly by: readonly string[]
   /** With `why: 'step'`: the stored sleep or wait may belong to a different call. */
@@ -128,9 +128,9 @@ export function noteEntry(steps: EntryLookup, key: string, value: unknown): Step
 }
 
 /** Builds the note that blocks or unblocks a run. `at` is when the run is checked again. */
-export function holdNote(
+export function replayMismatchNote(
   steps: EntryLookup,
-  hold: Hold | undefined,
+  hold: ReplayMismatch | undefined,
   at = Number.POSITIVE_INFINITY,
 ): StepEntry {
   return { ...noteEntry(steps, NOTE.hold, hold), state: 'open', at }
@@ -141,7 +141,7 @@ interface RunWithSteps {
   readonly steps: EntryLookup | undefined
 }
 
-export function holdOf(run: RunWithSteps): Hold | undefined {
+export function replayMismatchOf(run: RunWithSteps): ReplayMismatch | undefined {
   return run.state === 'waiting' ? noteOf(run.steps, NOTE.hold) : undefined
 }
 
@@ -149,7 +149,7 @@ export function holdOf(run: RunWithSteps): Hold | undefined {
  * Returns why a run was blocked, if the run is now being replayed to see whether its handler matches the stored steps
  * again.
  */
-export function holdBeingRechecked({ state, steps }: RunWithSteps): Hold | undefined {
+export function mismatchBeingRechecked({ state, steps }: RunWithSteps): ReplayMismatch | undefined {
   return state === 'queued' || state === 'running' ? noteOf(steps, NOTE.hold) : undefined
 }
 
@@ -158,11 +158,18 @@ export function isCleanUp(steps: EntryLookup | undefined): boolean {
 }
 
 /** Describes a replay mismatch for the log, `explain`, `check`, alerts and the dashboard. */
-export function holdText({ why, at, left, count, version, isDoubtful }: Omit<Hold, 'by' | 'since'>): string {
+export function describeReplayMismatch({
+  why,
+  at,
+  left,
+  count,
+  version,
+  isDoubtful,
+}: Omit<ReplayMismatch, 'by' | 'since'>): string {
   if (why === 'version')
     return `until a worker has version ${version} of its handler (the version that started the run)`
   if (why === 'pieces') return `because the stored result of '${at}' is missing`
-  const names = namesText({ left, count })
+  const names = formatMissingStepNames({ left, count })
   if (why === 'end') return `at the end of the handler (which no longer calls ${names})`
   if (why === 'tasks')
     return `at '${at}' (the handler now requests different child tasks in place of ${count} already started)`
@@ -172,6 +179,6 @@ export function holdText({ why, at, left, count, version, isDoubtful }: Omit<Hol
   return `at '${at}' (${names} was completed earlier, but the handler did not call it this time. If the step was renamed, ${was} reuses the stored result and skips '${at}'. If the step is new, { added: true } executes '${at}')`
 }
 
-export function namesText({ left, count }: Pick<Hold, 'left' | 'count'>): string {
+export function formatMissingStepNames({ left, count }: Pick<ReplayMismatch, 'left' | 'count'>): string {
   return `${left.map(name => `'${name}'`).join(', ')}${count > left.length ? ` and ${count - left.length} more` : ''}`
 }

@@ -22,13 +22,13 @@ export function receiptOf({ key }: StepEntry): number {
 }
 
 /** The largest body that a consumed message retains across restarts. A run remembers about 256 such messages. */
-export const RETAINED_BYTES_MAX = 512
+export const RETAINED_MESSAGE_BYTES_MAX = 512
 
 /**
  * Returns the key of the metadata entry that lists the messages consumed before a workflow restart. The argument is the
  * first entry after that restart.
  */
-export function consumedNote({ body }: StepEntry): string {
+export function consumedMessagesNoteKey({ body }: StepEntry): string {
   const { hi, lo } = hash64(body)
   return `/consumed ${hi}.${lo}`
 }
@@ -42,31 +42,31 @@ export function hasReceipt({ kind, state, ms }: StepEntry): boolean {
  * consumed.
  */
 export class Receipts {
-  readonly #waits = new Map<number, readonly StepEntry[]>()
+  readonly #waitsByReceipt = new Map<number, readonly StepEntry[]>()
 
   add(wait: StepEntry): void {
-    this.#waits.set(wait.ms, [...this.#holders(wait), wait])
+    this.#waitsByReceipt.set(wait.ms, [...this.#waitsWithSameReceipt(wait), wait])
   }
 
   remove(wait: StepEntry): void {
-    this.#waits.set(
+    this.#waitsByReceipt.set(
       wait.ms,
-      this.#holders(wait).filter(({ key }) => key !== wait.key),
+      this.#waitsWithSameReceipt(wait).filter(({ key }) => key !== wait.key),
     )
   }
 
   isConsumed(message: StepEntry): boolean {
-    return this.#holders(message).length > 0
+    return this.#waitsWithSameReceipt(message).length > 0
   }
 
   /** Returns true if an earlier wait has consumed the same message. */
   isDuplicate(wait: StepEntry): boolean {
-    return this.#holders(wait).some(
+    return this.#waitsWithSameReceipt(wait).some(
       ({ order, key }) => order < wait.order || (order === wait.order && key < wait.key),
     )
   }
 
-  #holders({ ms }: StepEntry): readonly StepEntry[] {
-    return this.#waits.get(ms) ?? []
+  #waitsWithSameReceipt({ ms }: StepEntry): readonly StepEntry[] {
+    return this.#waitsByReceipt.get(ms) ?? []
   }
 }

@@ -17,12 +17,12 @@ import { groupOfChild, nameOfKey, originalKeyOf, stepDisplayName } from './keys.
 import {
   CALL_NOTE_PREFIX,
   DROPPED_NOTE_PREFIX,
-  holdNote,
-  holdOf,
   isCleanUp,
   NOTE,
   noteEntry,
   noteOf,
+  replayMismatchNote,
+  replayMismatchOf,
 } from './notes.ts'
 
 const GENERATIONS_MAX = 999_999_999_999
@@ -98,8 +98,8 @@ function wasCompensated(steps: Steps): boolean {
 /** Rechecks a blocked run immediately, even with handlers that failed to replay it before. */
 export function recheckHeldRun<R extends Run>(run: R, now: number): Update<R> {
   const steps = run.steps as Steps
-  const hold = holdOf(run)
-  if (hold !== undefined) steps.add(holdNote(steps, { ...hold, by: [] }, now))
+  const hold = replayMismatchOf(run)
+  if (hold !== undefined) steps.add(replayMismatchNote(steps, { ...hold, by: [] }, now))
   run.retryAt = now
   return { times: true, runs: [run] }
 }

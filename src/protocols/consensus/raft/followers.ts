@@ -22,7 +22,7 @@ interface FollowersOptions {
 }
 
 /** The leader's replication state for one follower. */
-interface Progress {
+interface FollowerProgress {
   /** The last index that the follower is known to have. */
   match: number
   /** The next entry to send. */
@@ -42,10 +42,10 @@ export class Followers {
   readonly #log: RaftLog
   readonly #output: OutputBuffer
   readonly #options: FollowersOptions
-  readonly #peers = new Map<string, Progress>()
-  #round = 0
+  readonly #progressByFollower = new Map<string, FollowerProgress>()
+  #heartbeatRound = 0
   /** Reads that wait for a quorum. A read's number is the heartbeat round that confirms it. */
-  #reads: Array<{ readonly read: number; readonly index: number }> = []
+  #pendingReads: Array<{ readonly read: number; readonly index: number }> = []
 
   constructor(leader: Leader, output: OutputBuffer, options: FollowersOptions) {
     this.#leader = leader
@@ -56,71 +56,71 @@ export class Followers {
 
   /** Forgets the progress and the reads of an earlier term. */
   reset(): void {
-    this.#reads = []
-    this.#peers.clear()
+    this.#pendingReads = []
+    this.#progressByFollower.clear()
   }
 
   describe(): object {
-    const peers = [...this.#peers].map(([to, { heardAt: _, ...rest }]) => [to, rest])
-    return { peers, round: this.#round, reads: this.#reads }
+    const peers = [...this.#progressByFollower].map(([to, { heardAt: _, ...rest }]) => [to, rest])
+    return { peers, round: this.#heartbeatRound, reads: this.#pendingReads }
   }
 
   /** Returns the last index that the follower is known to have, or undefined if the follower is not tracked. */
-  matchOf(id: string): number | undefined {
-    return this.#peers.get(id)?.match
+  matchIndexOf(id: string): number | undefined {
+    return this.#progressByFollower.get(id)?.match
   }
 
   matches(): ReadonlyMap<string, number> {
-    return new Map([...this.#peers].map(([id, { match }]) => [id, match]))
+    return new Map([...this.#progressByFollower].map(([id, { match }]) => [id, match]))
   }
 
   /** The last index that may be sent. A voter change and all later entries are withheld until that change is synced. */
-  get sendable(): number {
+  get lastSendableIndex(): number {
     const { last, changedAt } = this.#log
     return changedAt > this.#output.syncedIndex ? changedAt - 1 : last
   }
 
   ids(): string[] {
-    const { voters, learners } = this.#members
+    const { voters, learners } = this.#activeConfiguration
     return [...voters, ...learners].filter(id => id !== this.#leader.id)
   }
 
   /** The highest index that a majority of the voters has on disk. */
   get quorumIndex(): number {
-    const { voters } = this.#members
+    const { voters } = this.#activeConfiguration
     const have = voters.map(id =>
-      id === this.#leader.id ? this.#output.syncedIndex : (this.#peers.get(id)?.match ?? 0),
+      id === this.#leader.id ? this.#output.syncedIndex : (this.#progressByFollower.get(id)?.match ?? 0),
     )
     return have.sort((a, b) => b - a)[majorityOf(voters) - 1] as number
   }
 
   /** True if a majority of the voters has responded within the election timeout. */
   hasQuorum(): boolean {
-    const { voters } = this.#members
+    const { voters } = this.#activeConfiguration
     return voters.filter(id => id === this.#leader.id || this.#isResponsive(id)).length >= majorityOf(voters)
   }
 
   /** True if no read is pending, and every responsive follower has the whole log. */
   areIdle(): boolean {
-    if (this.#reads.length > 0) return false
+    if (this.#pendingReads.length > 0) return false
     return this.ids().every(id => this.#progressOf(id).match === this.#log.last || !this.#isResponsive(id))
   }
 
   /** Gives every follower a full election timeout to respond. */
   restartTimeouts(): void {
-    for (const progress of this.#peers.values()) progress.heardAt = this.#leader.now
+    for (const progress of this.#progressByFollower.values()) progress.heardAt = this.#leader.now
   }
 
   extendTimeouts(byMs: number): void {
-    for (const progress of this.#peers.values()) progress.heardAt += byMs
+    for (const progress of this.#progressByFollower.values()) progress.heardAt += byMs
   }
 
   /** Starts a heartbeat round that confirms the leadership, and returns its number. */
   read(): number {
-    const read = ++this.#round
-    this.#reads.push({ read, index: this.#leader.commit })
+    const read = ++this.#heartbeatRound
+    this.#pendingReads.push({ read, index: this.#leader.commit })
     for (const id of this.ids()) this.send(id, true)
-    this.#countReads()
+    this.#confirmReads()
     return read
   }
 
@@ -155,12 +155,23 @@ export class Followers {
       this.#output.requestSnapshot(id)
       return
     }
-    const entries = this.#log.from(progress.next, Math.min(this.#options.entriesMax, this.sendable - index))
+    const entries = this.#log.from(
+      progress.next,
+      Math.min(this.#options.entriesMax, this.lastSendableIndex - index),
+    )
     if (entries.length === 0 && !isHeartbeat) return
     if (progress.isProbing) progress.isAsked = true
     else progress.next += entries.length
     const { term, commit } = this.#leader
-    this.#output.send(id, { type: 'append', term, index, before, entries, commit, round: this.#round })
+    this.#output.send(id, {
+      type: 'append',
+      term,
+      index,
+      before,
+      entries,
+      commit,
+      round: this.#heartbeatRound,
+    })
   }
 
   /** Sends the next entries, if the follower lacks any. */
@@ -174,7 +185,7 @@ export class Followers {
     progress.heardAt = this.#leader.now
     if (round > progress.round) {
       progress.round = round
-      this.#countReads()
+      this.#confirmReads()
     }
     if (!ok) {
       // Ignore a stale rejection.
@@ -190,7 +201,7 @@ export class Followers {
   }
 
   restored(id: string, isWhole: boolean): void {
-    const progress = this.#peers.get(id)
+    const progress = this.#progressByFollower.get(id)
     if (progress === undefined) return
     progress.isRestoring = false
     progress.isProbing = true
@@ -199,29 +210,29 @@ export class Followers {
   }
 
   /** The configuration that the leader uses. It excludes an unsynced voter change. */
-  get #members(): Voters {
-    return this.#log.votersAt(this.sendable)
+  get #activeConfiguration(): Voters {
+    return this.#log.votersAt(this.lastSendableIndex)
   }
 
-  #progressOf(id: string): Progress {
-    let progress = this.#peers.get(id)
+  #progressOf(id: string): FollowerProgress {
+    let progress = this.#progressByFollower.get(id)
     if (progress === undefined) {
       // A new follower's log position is unknown, so start the search for a match at the last entry.
       const next = Math.max(1, this.#log.last)
       const state = { isProbing: true, isAsked: false, isRestoring: false }
       progress = { match: 0, next, ...state, heardAt: this.#leader.now, round: 0 }
-      this.#peers.set(id, progress)
+      this.#progressByFollower.set(id, progress)
     }
     return progress
   }
 
-  #countReads(): void {
-    const { voters } = this.#members
+  #confirmReads(): void {
+    const { voters } = this.#activeConfiguration
     const isConfirmed = (round: number): boolean =>
-      voters.filter(id => id === this.#leader.id || (this.#peers.get(id)?.round ?? 0) >= round).length >=
-      majorityOf(voters)
-    while (this.#reads[0] !== undefined && isConfirmed(this.#reads[0].read)) {
-      const { read, index } = this.#reads.shift() as { read: number; index: number }
+      voters.filter(id => id === this.#leader.id || (this.#progressByFollower.get(id)?.round ?? 0) >= round)
+        .length >= majorityOf(voters)
+    while (this.#pendingReads[0] !== undefined && isConfirmed(this.#pendingReads[0].read)) {
+      const { read, index } = this.#pendingReads.shift() as { read: number; index: number }
       this.#output.confirmRead(read, index)
     }
   }

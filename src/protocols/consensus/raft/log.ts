@@ -7,12 +7,12 @@ import type { Entry, LogBase, Voters } from './messages.ts'
 export class RaftLog {
   #base: LogBase
   #entries: Entry[]
-  #changedAt: number
+  #lastVoterChangeIndex: number
 
   constructor(base: LogBase, entries: readonly Entry[] = []) {
     this.#base = base
     this.#entries = [...entries]
-    this.#changedAt = this.#lastChange()
+    this.#lastVoterChangeIndex = this.#findLastVoterChange()
   }
 
   get base(): LogBase {
@@ -47,7 +47,7 @@ export class RaftLog {
 
   push(entry: Entry): number {
     this.#entries.push(entry)
-    if (entry.kind === 'voters') this.#changedAt = this.last
+    if (entry.kind === 'voters') this.#lastVoterChangeIndex = this.last
     return this.last
   }
 
@@ -55,7 +55,7 @@ export class RaftLog {
   truncateFrom(index: number): void {
     invariant(index > this.#base.index, 'what the base stands for is committed')
     this.#entries.length = index - this.#base.index - 1
-    if (index <= this.#changedAt) this.#changedAt = this.#lastChange()
+    if (index <= this.#lastVoterChangeIndex) this.#lastVoterChangeIndex = this.#findLastVoterChange()
   }
 
   /** Discards the entries up to `index`, which becomes the new base. */
@@ -66,7 +66,7 @@ export class RaftLog {
     const voters = this.votersAt(index)
     this.#entries = this.#entries.slice(index - this.#base.index)
     this.#base = { index, term, voters }
-    this.#changedAt = Math.max(this.#changedAt, index)
+    this.#lastVoterChangeIndex = Math.max(this.#lastVoterChangeIndex, index)
   }
 
   /** Resets the log to a snapshot. Later entries are retained if the log matches the snapshot's last entry. */
@@ -74,12 +74,12 @@ export class RaftLog {
     const isKnown = base.index >= this.#base.index && this.termAt(base.index) === base.term
     this.#entries = isKnown ? this.#entries.slice(base.index - this.#base.index) : []
     this.#base = base
-    this.#changedAt = this.#lastChange()
+    this.#lastVoterChangeIndex = this.#findLastVoterChange()
   }
 
   /** Returns the configuration at `index`. A change takes effect when it is appended, not when it is committed. */
   votersAt(index: number): Voters {
-    for (let i = Math.min(index, this.#changedAt) - this.#base.index - 1; i >= 0; i--) {
+    for (let i = Math.min(index, this.#lastVoterChangeIndex) - this.#base.index - 1; i >= 0; i--) {
       const entry = this.#entries[i] as Entry
       if (entry.kind === 'voters') return entry.to
     }
@@ -92,10 +92,10 @@ export class RaftLog {
 
   /** Index of the last voter change, or the base index if no later entry changes the voters. */
   get changedAt(): number {
-    return this.#changedAt
+    return this.#lastVoterChangeIndex
   }
 
-  #lastChange(): number {
+  #findLastVoterChange(): number {
     const at = this.#entries.findLastIndex(({ kind }) => kind === 'voters')
     return this.#base.index + at + 1
   }

@@ -22,13 +22,13 @@ const members = list(hex(16), MEMBERS_MAX)
 const voters = struct({ voters: members, learners: members })
 
 /** A log entry. `start` is the no-op entry that a new leader appends. */
-export const ENTRY = union(
+export const LOG_ENTRY_LAYOUT = union(
   'kind',
   { start: {}, voters: { to: voters }, data: { data: lenBytes(DATA_BYTES_MAX) } },
   { head },
 )
 
-export const LOG_BASE = struct({ index: varuint, term: varuint, voters })
+export const LOG_BASE_LAYOUT = struct({ index: varuint, term: varuint, voters })
 
 export const RAFT_MESSAGE = union(
   'type',
@@ -49,7 +49,7 @@ export const RAFT_MESSAGE = union(
       before: varuint,
       commit: varuint,
       round: varuint,
-      entries: list(ENTRY, ENTRIES_MAX),
+      entries: list(LOG_ENTRY_LAYOUT, ENTRIES_MAX),
     },
     /**
      * The response to AppendEntries. If `ok`, the log is synced up to `index`. Otherwise, it differs at `index` and may
@@ -68,7 +68,7 @@ export const RAFT_MESSAGE = union(
 
 /** A group configuration. Learners receive the log but do not vote. */
 export type Voters = ValueOf<typeof voters>
-export type Entry = ValueOf<typeof ENTRY>
+export type Entry = ValueOf<typeof LOG_ENTRY_LAYOUT>
 /** The last compacted entry, and the configuration at that entry. */
-export type LogBase = ValueOf<typeof LOG_BASE>
+export type LogBase = ValueOf<typeof LOG_BASE_LAYOUT>
 export type RaftMessage = ValueOf<typeof RAFT_MESSAGE>

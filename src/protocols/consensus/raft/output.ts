@@ -14,7 +14,7 @@ export interface HardState {
   readonly vote: string | undefined
 }
 
-interface Addressed {
+interface AddressedMessage {
   readonly to: string
   readonly message: RaftMessage
 }
@@ -28,9 +28,9 @@ export interface RaftOutput {
   readonly from: number
   readonly entries: readonly Entry[]
   /** Messages that may be sent immediately. */
-  readonly messages: readonly Addressed[]
+  readonly messages: readonly AddressedMessage[]
   /** Messages that may be sent only after this output is synced. */
-  readonly afterSync: readonly Addressed[]
+  readonly afterSync: readonly AddressedMessage[]
   /** Index of the first of `committed`, the entries that are ready to be applied. */
   readonly committedFrom: number
   readonly committed: readonly Entry[]
@@ -42,42 +42,42 @@ export interface RaftOutput {
 
 export class OutputBuffer {
   readonly #log: RaftLog
-  #number = 0
+  #lastOutputNumber = 0
   #isStateNew = false
-  #writeFrom: number
-  #synced: number
+  #firstUnwrittenIndex: number
+  #syncedIndex: number
   /** Outputs that are being written, with the last log index of each. */
-  #writing: Array<{ readonly number: number; index: number }> = []
-  #delivered: number
-  #messages: Addressed[] = []
-  #afterSync: Addressed[] = []
-  #confirmed: Array<{ readonly read: number; readonly index: number }> = []
-  #snapshots = new Set<string>()
+  #writesInFlight: Array<{ readonly number: number; index: number }> = []
+  #deliveredIndex: number
+  #messages: AddressedMessage[] = []
+  #afterSync: AddressedMessage[] = []
+  #confirmedReads: Array<{ readonly read: number; readonly index: number }> = []
+  #snapshotRecipients = new Set<string>()
 
   constructor(log: RaftLog, delivered: number) {
     this.#log = log
-    this.#delivered = delivered
-    this.#synced = log.last
-    this.#writeFrom = log.last + 1
+    this.#deliveredIndex = delivered
+    this.#syncedIndex = log.last
+    this.#firstUnwrittenIndex = log.last + 1
   }
 
   /** All entries up to this index are on disk. */
   get syncedIndex(): number {
-    return this.#synced
+    return this.#syncedIndex
   }
 
   /** All entries up to this index were delivered to the host as committed. */
   get deliveredIndex(): number {
-    return this.#delivered
+    return this.#deliveredIndex
   }
 
   /** The number of the output that is being collected. */
   get nextNumber(): number {
-    return this.#number + 1
+    return this.#lastOutputNumber + 1
   }
 
   describe(): object {
-    return { synced: this.#synced, delivered: this.#delivered, writing: this.#writing }
+    return { synced: this.#syncedIndex, delivered: this.#deliveredIndex, writing: this.#writesInFlight }
   }
 
   send(to: string, message: RaftMessage): void {
@@ -94,66 +94,71 @@ export class OutputBuffer {
   }
 
   confirmRead(read: number, index: number): void {
-    this.#confirmed.push({ read, index })
+    this.#confirmedReads.push({ read, index })
   }
 
   requestSnapshot(id: string): void {
-    this.#snapshots.add(id)
+    this.#snapshotRecipients.add(id)
   }
 
   /** The log was truncated, so the entries from this index on must be written again. */
   truncated(index: number): void {
-    this.#writeFrom = Math.min(this.#writeFrom, index)
-    this.#synced = Math.min(this.#synced, index - 1)
-    for (const each of this.#writing) each.index = Math.min(each.index, index - 1)
+    this.#firstUnwrittenIndex = Math.min(this.#firstUnwrittenIndex, index)
+    this.#syncedIndex = Math.min(this.#syncedIndex, index - 1)
+    for (const each of this.#writesInFlight) each.index = Math.min(each.index, index - 1)
   }
 
   /** A snapshot on disk has replaced the log up to `base`. */
   restored(base: LogBase): void {
-    this.#delivered = base.index
+    this.#deliveredIndex = base.index
     this.truncated(base.index + 1)
-    this.#synced = Math.max(this.#synced, base.index)
-    this.#writeFrom = base.index + 1
+    this.#syncedIndex = Math.max(this.#syncedIndex, base.index)
+    this.#firstUnwrittenIndex = base.index + 1
   }
 
   take(term: number, vote: string | undefined, commit: number): RaftOutput | undefined {
-    const from = this.#writeFrom
+    const from = this.#firstUnwrittenIndex
     const entries = this.#log.last >= from ? this.#log.from(from) : []
-    const upTo = Math.min(commit, this.#synced)
+    const upTo = Math.min(commit, this.#syncedIndex)
     const isEmpty =
       !this.#isStateNew &&
       entries.length === 0 &&
-      this.#messages.length + this.#afterSync.length + this.#confirmed.length + this.#snapshots.size === 0 &&
-      upTo <= this.#delivered
+      this.#messages.length +
+        this.#afterSync.length +
+        this.#confirmedReads.length +
+        this.#snapshotRecipients.size ===
+        0 &&
+      upTo <= this.#deliveredIndex
     if (isEmpty) return undefined
-    const committedFrom = this.#delivered + 1
+    const committedFrom = this.#deliveredIndex + 1
     const output: RaftOutput = {
-      number: ++this.#number,
+      number: ++this.#lastOutputNumber,
       state: this.#isStateNew ? { term, vote } : undefined,
       from,
       entries,
       messages: this.#messages,
       afterSync: this.#afterSync,
       committedFrom,
-      committed: upTo > this.#delivered ? this.#log.from(committedFrom, upTo - this.#delivered) : [],
-      reads: this.#confirmed,
-      snapshots: [...this.#snapshots],
+      committed:
+        upTo > this.#deliveredIndex ? this.#log.from(committedFrom, upTo - this.#deliveredIndex) : [],
+      reads: this.#confirmedReads,
+      snapshots: [...this.#snapshotRecipients],
     }
-    this.#writing.push({ number: output.number, index: this.#log.last })
-    this.#delivered = Math.max(this.#delivered, upTo)
-    this.#writeFrom = this.#log.last + 1
+    this.#writesInFlight.push({ number: output.number, index: this.#log.last })
+    this.#deliveredIndex = Math.max(this.#deliveredIndex, upTo)
+    this.#firstUnwrittenIndex = this.#log.last + 1
     this.#isStateNew = false
     this.#messages = []
     this.#afterSync = []
-    this.#confirmed = []
-    this.#snapshots = new Set()
+    this.#confirmedReads = []
+    this.#snapshotRecipients = new Set()
     return output
   }
 
   synced(number: number): void {
-    while ((this.#writing[0]?.number ?? Number.POSITIVE_INFINITY) <= number) {
-      const { index } = this.#writing.shift() as { index: number }
-      if (index > this.#synced) this.#synced = index
+    while ((this.#writesInFlight[0]?.number ?? Number.POSITIVE_INFINITY) <= number) {
+      const { index } = this.#writesInFlight.shift() as { index: number }
+      if (index > this.#syncedIndex) this.#syncedIndex = index
     }
   }
 }

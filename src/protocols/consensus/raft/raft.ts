@@ -56,10 +56,10 @@ export class Raft {
   readonly #output: OutputBuffer
   readonly #followers: Followers
   #term: number
-  #vote: string | undefined
+  #votedFor: string | undefined
   #role: Role = 'follower'
   #leader: string | undefined
-  #commit: number
+  #commitIndex: number
   #now: number
   /** Time of the last message from the leader. */
   #leaderContactAt = Number.NEGATIVE_INFINITY
@@ -73,9 +73,9 @@ export class Raft {
   #transferTarget: { readonly id: string; readonly until: number } | undefined
   #isIdle = false
   /** Time of the leader's last activity, which determines when it goes idle. */
-  #busyAt = 0
+  #lastActivityAt = 0
   /** This member's vote for itself while it is unsynced, with the number of the output that writes it. */
-  #ownVote: { readonly term: number; number: number } | undefined
+  #unsyncedOwnVote: { readonly term: number; number: number } | undefined
 
   /** Restores a member from its persisted state. Entries up to `known.applied` are not delivered to the host again. */
   constructor(
@@ -92,12 +92,12 @@ export class Raft {
     this.id = id
     this.log = known.log
     this.#term = known.state.term
-    this.#vote = known.state.vote
+    this.#votedFor = known.state.vote
     this.#now = known.now
     this.#options = options
     this.#random = random
-    this.#commit = Math.max(known.log.base.index, known.applied)
-    this.#output = new OutputBuffer(known.log, this.#commit)
+    this.#commitIndex = Math.max(known.log.base.index, known.applied)
+    this.#output = new OutputBuffer(known.log, this.#commitIndex)
     this.#followers = new Followers(this, this.#output, options)
     this.#resetElectionTimer()
   }
@@ -116,7 +116,7 @@ export class Raft {
   }
 
   get commit(): number {
-    return this.#commit
+    return this.#commitIndex
   }
 
   /** The time that the host passed in last. */
@@ -126,7 +126,7 @@ export class Raft {
 
   /** True if this member is the leader and has committed an entry of its own term, so it knows all earlier commits. */
   get isReadyLeader(): boolean {
-    return this.#role === 'leader' && this.#commit >= this.#termStartIndex
+    return this.#role === 'leader' && this.#commitIndex >= this.#termStartIndex
   }
 
   /** True in idle mode, in which heartbeats are infrequent. */
@@ -152,9 +152,14 @@ export class Raft {
   /** Returns the member's state without timestamps, for bug reports and for comparing states. */
   describe(): object {
     const { id, log } = this
-    const state = { id, term: this.#term, vote: this.#vote, role: this.#role, leader: this.#leader }
+    const state = { id, term: this.#term, vote: this.#votedFor, role: this.#role, leader: this.#leader }
     const leads = { isAtRest: this.#isIdle, startedAt: this.#termStartIndex, heir: this.#transferTarget?.id }
-    const entries = { base: log.base, log: log.entries, commit: this.#commit, ...this.#output.describe() }
+    const entries = {
+      base: log.base,
+      log: log.entries,
+      commit: this.#commitIndex,
+      ...this.#output.describe(),
+    }
     return { ...state, votes: [...this.#votes], ...entries, ...leads, ...this.#followers.describe() }
   }
 
@@ -164,7 +169,7 @@ export class Raft {
   wake(): void {
     if (!this.#isIdle) return
     this.#isIdle = false
-    this.#busyAt = this.#now
+    this.#lastActivityAt = this.#now
     this.#leaderContactAt = this.#now
     this.#followers.restartTimeouts()
     this.#heartbeatAt = this.#now
@@ -184,7 +189,7 @@ export class Raft {
   changeVoters(to: Voters): string | undefined {
     if (!this.isReadyLeader || this.#transferTarget !== undefined)
       return 'this node is not the Raft leader, or was only just elected'
-    if (this.log.changedAt > this.#commit) return 'another change is not committed yet'
+    if (this.log.changedAt > this.#commitIndex) return 'another change is not committed yet'
     if (!to.voters.includes(this.id)) return 'the Raft leader must transfer leadership before it is removed'
     const { voters } = this.log.voters
     const added = to.voters.filter(id => !voters.includes(id))
@@ -208,7 +213,7 @@ export class Raft {
 
   /** Transfers leadership to another voter. Proposals are rejected during the transfer. */
   transferLeadership(to: string): void {
-    const match = this.#followers.matchOf(to)
+    const match = this.#followers.matchIndexOf(to)
     if (this.#role !== 'leader' || match === undefined || !this.log.voters.voters.includes(to)) return
     this.#markBusy()
     this.#transferTarget = { id: to, until: this.#now + this.#options.electionMs }
@@ -241,10 +246,10 @@ export class Raft {
     if (term >= this.#term) this.#becomeFollower(term, from)
     if (base.index > this.#output.deliveredIndex) {
       this.log.restore(base)
-      this.#commit = Math.max(this.#commit, base.index)
+      this.#commitIndex = Math.max(this.#commitIndex, base.index)
       this.#output.restored(base)
     }
-    this.#output.sendAfterSync(from, this.#ack(true, this.#commit, 0))
+    this.#output.sendAfterSync(from, this.#ack(true, this.#commitIndex, 0))
   }
 
   /** Compacts the log up to `index`, which the host's snapshot now covers. */
@@ -308,16 +313,16 @@ export class Raft {
   get #mayCampaign(): boolean {
     const { log } = this
     if (log.voters.voters.includes(this.id)) return true
-    return log.changedAt > this.#commit && log.votersAt(log.changedAt - 1).voters.includes(this.id)
+    return log.changedAt > this.#commitIndex && log.votersAt(log.changedAt - 1).voters.includes(this.id)
   }
 
   #campaign(trial: boolean, handed: boolean): void {
     this.#isIdle = false
     if (!trial) {
       this.#term++
-      this.#vote = this.id
+      this.#votedFor = this.id
       this.#output.stateChanged()
-      this.#ownVote = { term: this.#term, number: this.#output.nextNumber }
+      this.#unsyncedOwnVote = { term: this.#term, number: this.#output.nextNumber }
     }
     this.#role = trial ? 'trial' : 'candidate'
     this.#leader = undefined
@@ -339,7 +344,7 @@ export class Raft {
     from: string,
     { term, trial, last, lastTerm }: RaftMessage & { readonly type: 'ask' },
   ): void {
-    const isFree = this.#vote === from || (this.#vote === undefined && this.#leader === undefined)
+    const isFree = this.#votedFor === from || (this.#votedFor === undefined && this.#leader === undefined)
     const isFuture = trial && term > this.#term
     const isNewer = lastTerm > this.log.lastTerm || (lastTerm === this.log.lastTerm && last >= this.log.last)
     const granted = (isFree || isFuture) && isNewer
@@ -347,8 +352,8 @@ export class Raft {
       this.#output.send(from, { type: 'vote', term: granted ? term : this.#term, trial, granted })
       return
     }
-    if (this.#vote !== from) this.#output.stateChanged()
-    this.#vote = from
+    if (this.#votedFor !== from) this.#output.stateChanged()
+    this.#votedFor = from
     this.#resetElectionTimer()
     this.#output.sendAfterSync(from, { type: 'vote', term, trial, granted })
   }
@@ -383,7 +388,7 @@ export class Raft {
     this.#isIdle = false
     if (term > this.#term) {
       this.#term = term
-      this.#vote = undefined
+      this.#votedFor = undefined
       this.#output.stateChanged()
     }
     this.#role = 'follower'
@@ -404,8 +409,8 @@ export class Raft {
     invariant(this.#role !== 'leader', 'a term has one leader')
     this.#becomeFollower(this.#term, from)
     const { index, before, entries, commit, round } = message
-    if (index < this.#commit && this.log.termAt(index) === undefined) {
-      this.#output.sendAfterSync(from, this.#ack(true, this.#commit, round))
+    if (index < this.#commitIndex && this.log.termAt(index) === undefined) {
+      this.#output.sendAfterSync(from, this.#ack(true, this.#commitIndex, round))
       return
     }
     if (this.log.termAt(index) !== before) {
@@ -417,14 +422,14 @@ export class Raft {
       const at = index + 1 + i
       if (this.log.termAt(at) === entry.term) continue
       if (at <= this.log.last) {
-        invariant(at > this.#commit, 'a committed entry stays')
+        invariant(at > this.#commitIndex, 'a committed entry stays')
         this.log.truncateFrom(at)
         this.#output.truncated(at)
       }
       this.log.push(entry)
     }
     const last = index + entries.length
-    this.#commit = Math.max(this.#commit, Math.min(commit, last))
+    this.#commitIndex = Math.max(this.#commitIndex, Math.min(commit, last))
     this.#output.sendAfterSync(from, this.#ack(true, last, round))
   }
 
@@ -434,8 +439,8 @@ export class Raft {
    */
   #onIdleHeartbeat(from: string, index: number): void {
     this.#becomeFollower(this.#term, from)
-    const hasAll = index === this.log.last && index === this.#commit
-    if (!hasAll) return this.#output.send(from, { ...this.#ack(false, index, 0), hint: this.#commit })
+    const hasAll = index === this.log.last && index === this.#commitIndex
+    if (!hasAll) return this.#output.send(from, { ...this.#ack(false, index, 0), hint: this.#commitIndex })
     this.#isIdle = true
     this.#resetElectionTimer()
     this.#output.sendAfterSync(from, this.#ack(true, index, 0))
@@ -456,16 +461,16 @@ export class Raft {
 
   #markBusy(): void {
     this.wake()
-    this.#busyAt = this.#now
+    this.#lastActivityAt = this.#now
   }
 
   #onAck(from: string, ack: RaftMessage & { readonly type: 'ack' }): void {
-    if (this.#role !== 'leader' || this.#followers.matchOf(from) === undefined) return
+    if (this.#role !== 'leader' || this.#followers.matchIndexOf(from) === undefined) return
     if (!ack.ok) this.wake()
     this.#followers.acknowledged(from, ack)
     if (!ack.ok) return
     this.#advanceCommit()
-    if (this.#transferTarget?.id === from && this.#followers.matchOf(from) === this.log.last)
+    if (this.#transferTarget?.id === from && this.#followers.matchIndexOf(from) === this.log.last)
       this.#output.send(from, { type: 'now', term: this.#term })
     this.#followers.catchUp(from)
   }
@@ -477,7 +482,7 @@ export class Raft {
   #advanceCommit(): void {
     if (this.#role !== 'leader') return
     const index = this.#followers.quorumIndex
-    if (index > this.#commit && this.log.termAt(index) === this.#term) this.#commit = index
+    if (index > this.#commitIndex && this.log.termAt(index) === this.#term) this.#commitIndex = index
   }
 
   #tickLeader(): void {
@@ -494,7 +499,8 @@ export class Raft {
   /** True if there is no recent or pending work, and every responsive follower has caught up. */
   get #canGoIdle(): boolean {
     if (!this.isReadyLeader || this.#transferTarget !== undefined) return false
-    if (this.#busyAt + this.#options.restAfterMs > this.#now || this.#commit < this.log.last) return false
+    if (this.#lastActivityAt + this.#options.restAfterMs > this.#now || this.#commitIndex < this.log.last)
+      return false
     return this.#followers.areIdle()
   }
 
@@ -510,17 +516,17 @@ export class Raft {
   /** Returns the output collected since the last call, or undefined if there is none. */
   take(): RaftOutput | undefined {
     this.#advanceCommit()
-    return this.#output.take(this.#term, this.#vote, this.#commit)
+    return this.#output.take(this.#term, this.#votedFor, this.#commitIndex)
   }
 
   /** Reports that the given output and all earlier outputs are on disk. */
   synced(number: number): void {
-    const sendable = this.#followers.sendable
+    const sendable = this.#followers.lastSendableIndex
     this.#output.synced(number)
-    if (this.#role === 'leader' && this.#followers.sendable > sendable) this.#followers.replicate()
-    const own = this.#ownVote
+    if (this.#role === 'leader' && this.#followers.lastSendableIndex > sendable) this.#followers.replicate()
+    const own = this.#unsyncedOwnVote
     if (own === undefined || own.number > number) return
-    this.#ownVote = undefined
+    this.#unsyncedOwnVote = undefined
     if (own.term !== this.#term || this.#role !== 'candidate') return
     this.#votes.set(this.id, true)
     this.#countVotes()

@@ -19,7 +19,7 @@ import type { Replica } from './replica.ts'
 export class Activation {
   readonly #replica: Replica
   /** When this member began to take over the range, on a monotonic clock that excludes process pauses. */
-  #since = 0
+  #startedAt = 0
   #hasSeenOtherOwner = false
   /** True just after a long suspension. Another member may own the range now, even one that is not reachable yet. */
   #hasJustResumed = false
@@ -38,7 +38,7 @@ export class Activation {
     // A caught-up replica queries only to learn which members stored the range earlier. It can poll slowly, because the
     // member that finds out also sends that information unasked.
     if (role === 'replica' && ready) return hasOtherView(round) ? resendMs : digestIdleMs
-    if (role !== 'activating' || parts.awakeMs() - this.#since >= unsureAfterMs) return resendMs
+    if (role !== 'activating' || parts.awakeMs() - this.#startedAt >= unsureAfterMs) return resendMs
     return hasOtherView(round) ? askMs / 4 : askMs
   }
 
@@ -51,7 +51,7 @@ export class Activation {
   begin(now: number): void {
     const { awakeMs, resumedAt: wokeAt, options } = this.#replica.parts
     this.#replica.role = 'activating'
-    this.#since = awakeMs()
+    this.#startedAt = awakeMs()
     this.#hasJustResumed = now - wokeAt() < options.unsureWhenActsMs
     this.restartRound(now)
   }
@@ -72,14 +72,14 @@ export class Activation {
     const { list, quorum, lists, parts, applied } = this.#replica
     const all = [{ members: list, quorum }, ...lists.open]
     const isGone = (store: string): boolean => this.#isGone(store)
-    return this.#knowsEnoughSets(round) && hasAllAcknowledged(round, all, parts.self, applied, isGone)
+    return this.#knowsEnoughReplicaSets(round) && hasAllAcknowledged(round, all, parts.self, applied, isGone)
   }
 
   /**
    * Returns true if this member knows all of the range's replica sets, or if the members that have not responded are
    * too few to form a write quorum.
    */
-  #knowsEnoughSets(round: QuorumRound): boolean {
+  #knowsEnoughReplicaSets(round: QuorumRound): boolean {
     const { knowsAllLists, isOnlyReplica, parts, applied } = this.#replica
     const view = parts.view()
     // No responses are needed if all earlier replica sets are known. The sole replica of an unreplicated range always
@@ -116,9 +116,9 @@ export class Activation {
     const isCaughtUp = this.isConfirmed(round)
     // Never take over an unreplicated range unconfirmed. Only one store has its data, and that store will return.
     if (!isCaughtUp && replica.parts.view().isKeptOnce === true) return
-    const waitMs = this.#waitMs(round, isCaughtUp)
+    const waitMs = this.#takeoverWaitMs(round, isCaughtUp)
     const startMs = this.#hasSeenOtherOwner ? 0 : options.unsureAfterStartMs
-    const deadline = Math.max(this.#since + waitMs, startedAt + startMs)
+    const deadline = Math.max(this.#startedAt + waitMs, startedAt + startMs)
     if ((waitMs > 0 || !isCaughtUp) && replica.parts.awakeMs() < deadline) return
     // Wait for the copy to complete. Its remainder may show that a task from an earlier chunk has finished.
     if (!replica.ready && replica.activeCopies.isReceivingRange) return
@@ -143,7 +143,7 @@ export class Activation {
       if (!replica.handover.isSealed) parts.host.acquire(range, false)
       this.#onAllSetsKnown()
     }
-    if (!replica.unsure) this.#retire(round)
+    if (!replica.unsure) this.#retireFormerSets(round)
     if (!replica.unsure && replica.lists.open.length === 0) replica.round = undefined
     else if (round.viewId !== parts.view().id) replica.round = this.newRound(now)
   }
@@ -184,13 +184,13 @@ export class Activation {
     const knowsAny = [...round.responses].some(
       ([store, answer]) => answer.ready && round.isResponseApplied(store, parts.self, applied),
     )
-    if ((!ready && !knowsAny) || !this.#knowsEnoughSets(round))
+    if ((!ready && !knowsAny) || !this.#knowsEnoughReplicaSets(round))
       for (const store of parts.view().live()) stores.add(store)
     return stores
   }
 
   /** Returns the maximum wait for live members that have not released the range, or 0 if no wait is needed. */
-  #waitMs(round: QuorumRound, isCaughtUp: boolean): number {
+  #takeoverWaitMs(round: QuorumRound, isCaughtUp: boolean): number {
     const { parts } = this.#replica
     const view = parts.view()
     const live = [...this.membersToQuery(round)].filter(store => store !== parts.self && view.isLive(store))
@@ -225,7 +225,7 @@ export class Activation {
     return since !== undefined && host.clock.now() - since >= options.goneRetireMs
   }
 
-  #retire(round: QuorumRound): void {
+  #retireFormerSets(round: QuorumRound): void {
     const replica = this.#replica
     const { self, host, options } = replica.parts
     const isGone = (store: string): boolean => this.#isGone(store)

@@ -11,35 +11,35 @@ import type { Replica } from './replica.ts'
 
 export class ActiveCopies {
   readonly #replica: Replica
-  readonly #out = new Map<string, CopySender>()
-  #in: CopyReceiver | undefined
+  readonly #sendersByMember = new Map<string, CopySender>()
+  #incomingCopy: CopyReceiver | undefined
   /** Time of the next comparison of record hashes. */
   #nextComparisonAt = Number.NaN
   #isHashing = false
   /** When to attempt an extra comparison because a difference is suspected, or NaN if none is suspected. */
   #extraComparisonAt = Number.NaN
   /** The hash of the version vector at which a comparison last found a difference. */
-  #differedAt: BucketHashes['at'] | undefined
+  #lastMismatchVectorHash: BucketHashes['at'] | undefined
 
   constructor(replica: Replica) {
     this.#replica = replica
   }
 
   get incoming(): CopyReceiver | undefined {
-    return this.#in
+    return this.#incomingCopy
   }
 
   /** True while a full copy of the range is being received, as opposed to a repair of only some hash buckets. */
   get isReceivingRange(): boolean {
-    return this.#in?.isRepair === false
+    return this.#incomingCopy?.isRepair === false
   }
 
   get inFlight(): number {
-    return (this.#in === undefined ? 0 : 1) + this.#out.size
+    return (this.#incomingCopy === undefined ? 0 : 1) + this.#sendersByMember.size
   }
 
   get isBusy(): boolean {
-    return this.#in !== undefined || this.#out.size > 0 || this.#isHashing
+    return this.#incomingCopy !== undefined || this.#sendersByMember.size > 0 || this.#isHashing
   }
 
   /**
@@ -48,37 +48,38 @@ export class ActiveCopies {
    * covers the later changes.
    */
   covers({ actor, n }: Dot): boolean {
-    const copy = this.#in
+    const copy = this.#incomingCopy
     return copy !== undefined && copy.buckets.length === 0 && copy.vector?.covers(actor, n) === true
   }
 
   /** Returns true if the copy is still in progress, so its chunks may be applied. */
   isCurrent(copy: CopyReceiver): boolean {
-    return this.#in === copy
+    return this.#incomingCopy === copy
   }
 
   receive(from: string, message: CopyOffer | CopyRequest | CopyEnd, now: number): void {
     switch (message.type) {
       case 'copy-offer':
-        if (this.#in === undefined) this.begin(from, [], now)
+        if (this.#incomingCopy === undefined) this.begin(from, [], now)
         break
       case 'copy-want':
         this.#onChunkRequest(from, message, now)
         break
       case 'copy-end':
-        if (this.#in?.from === from && this.#in.copy === message.copy) this.#in = undefined
+        if (this.#incomingCopy?.from === from && this.#incomingCopy.copy === message.copy)
+          this.#incomingCopy = undefined
         break
     }
   }
 
   begin(from: string, buckets: readonly number[], now: number): void {
     const { parts, range } = this.#replica
-    this.#in = new CopyReceiver(parts.nextNumber(), range, from, buckets, now)
+    this.#incomingCopy = new CopyReceiver(parts.nextNumber(), range, from, buckets, now)
     this.#requestChunk(now)
   }
 
   #requestChunk(now: number): void {
-    const copy = this.#in
+    const copy = this.#incomingCopy
     if (copy === undefined) return
     copy.requestedAt = now
     this.#replica.parts.host.transport.send(copy.from, copy.want)
@@ -87,10 +88,10 @@ export class ActiveCopies {
   #onChunkRequest(from: string, message: CopyRequest, now: number): void {
     const { parts, range, applied, hasData: holds } = this.#replica
     const { host, options } = parts
-    let sender = this.#out.get(from)
+    let sender = this.#sendersByMember.get(from)
     if (sender?.copy !== message.copy && message.chunk === 0 && holds) {
       sender = new CopySender(message, applied, now)
-      this.#out.set(from, sender)
+      this.#sendersByMember.set(from, sender)
     }
     const end: CopyEnd = { type: 'copy-end', range, copy: message.copy }
     if (sender?.copy !== message.copy) return host.transport.send(from, end)
@@ -99,7 +100,7 @@ export class ActiveCopies {
       // Send only after a sync, because the chunk may include changes that a crash would undo. The range may be deleted
       // in the meantime.
       const sendChunk = (): void => {
-        if (this.#out.get(from) === sender) host.transport.send(from, chunk ?? end)
+        if (this.#sendersByMember.get(from) === sender) host.transport.send(from, chunk ?? end)
       }
       if (this.#isSynced) return sendChunk()
       this.#replica.afterSync.push(sendChunk)
@@ -111,12 +112,12 @@ export class ActiveCopies {
 
   get #isSynced(): boolean {
     const { synced, applied } = this.#replica
-    return this.#in === undefined && synced.contains(applied)
+    return this.#incomingCopy === undefined && synced.contains(applied)
   }
 
   /** Applies the chunk if it is the expected one. Calls `done` once it is applied or rejected. */
   chunk(from: string, message: CopyChunk, now: number, done: () => void): void {
-    const copy = this.#in
+    const copy = this.#incomingCopy
     const replica = this.#replica
     const { host } = replica.parts
     if (copy === undefined || !copy.accepts(from, message)) return done()
@@ -134,7 +135,7 @@ export class ActiveCopies {
       },
     }
     copy.applyChunk(message, target, outcome => {
-      if (outcome === 'bad' && this.isCurrent(copy)) this.#in = undefined
+      if (outcome === 'bad' && this.isCurrent(copy)) this.#incomingCopy = undefined
       if (outcome === 'taken') {
         replica.updateRole(host.clock.monotonic())
         replica.afterSync.push(() => this.#onChunkSynced(copy, message))
@@ -152,7 +153,7 @@ export class ActiveCopies {
     copy.syncing = false
     copy.chunk++
     if (message.upTo !== undefined) return this.#requestChunk(now)
-    this.#in = undefined
+    this.#incomingCopy = undefined
     // A repair copies only some buckets, so its version vector must not be merged.
     if (copy.buckets.length > 0) return
     this.#replica.mergeCopiedVector(message.vector, now)
@@ -168,8 +169,8 @@ export class ActiveCopies {
       this.begin(from, buckets, now)
       // A repair only pulls records. The sender may be the one that lacks a record, so send it this member's hashes
       // once.
-      if (this.#differedAt !== message.at) this.#extraComparisonAt = now + parts.options.doubtMs
-      this.#differedAt = message.at
+      if (this.#lastMismatchVectorHash !== message.at) this.#extraComparisonAt = now + parts.options.doubtMs
+      this.#lastMismatchVectorHash = message.at
     })
   }
 
@@ -177,9 +178,9 @@ export class ActiveCopies {
   #hashRecords(done: (sums: readonly number[]) => void): void {
     const replica = this.#replica
     const { applied, parts, range } = replica
-    if (applied !== replica.synced || this.#in !== undefined || this.#isHashing) return
+    if (applied !== replica.synced || this.#incomingCopy !== undefined || this.#isHashing) return
     this.#isHashing = true
-    const isUnchanged = (): boolean => replica.applied === applied && this.#in === undefined
+    const isUnchanged = (): boolean => replica.applied === applied && this.#incomingCopy === undefined
     hashBuckets(range, parts.host.records, isUnchanged, sums => {
       this.#isHashing = false
       if (sums !== undefined) done(sums)
@@ -189,12 +190,13 @@ export class ActiveCopies {
   tick(now: number): void {
     const { parts } = this.#replica
     const { retryMs, patienceMs } = parts.options.copy
-    const copy = this.#in
+    const copy = this.#incomingCopy
     if (copy !== undefined) {
-      if (now - copy.lastProgressAt >= patienceMs) this.#in = undefined
+      if (now - copy.lastProgressAt >= patienceMs) this.#incomingCopy = undefined
       else if (!copy.syncing && now - copy.requestedAt >= retryMs) this.#requestChunk(now)
     }
-    for (const [store, sender] of this.#out) if (now - sender.usedAt >= patienceMs) this.#out.delete(store)
+    for (const [store, sender] of this.#sendersByMember)
+      if (now - sender.usedAt >= patienceMs) this.#sendersByMember.delete(store)
     this.#tickComparison(now)
   }
 
@@ -203,8 +205,8 @@ export class ActiveCopies {
     const { retryMs, patienceMs } = this.#replica.parts.options.copy
     let next = Number.isNaN(this.#nextComparisonAt) ? Number.NEGATIVE_INFINITY : this.#nextComparisonAt
     if (this.#extraComparisonAt < next) next = this.#extraComparisonAt
-    for (const { usedAt } of this.#out.values()) next = Math.min(next, usedAt + patienceMs)
-    const copy = this.#in
+    for (const { usedAt } of this.#sendersByMember.values()) next = Math.min(next, usedAt + patienceMs)
+    const copy = this.#incomingCopy
     if (copy === undefined) return next
     return Math.min(next, copy.lastProgressAt + patienceMs, copy.syncing ? next : copy.requestedAt + retryMs)
   }
@@ -235,9 +237,9 @@ export class ActiveCopies {
   /** Aborts all incoming and outgoing copies when the range is deleted. */
   end(): void {
     const { parts, range } = this.#replica
-    for (const [store, { copy }] of this.#out)
+    for (const [store, { copy }] of this.#sendersByMember)
       parts.host.transport.send(store, { type: 'copy-end', range, copy })
-    this.#out.clear()
-    this.#in = undefined
+    this.#sendersByMember.clear()
+    this.#incomingCopy = undefined
   }
 }

@@ -36,8 +36,8 @@ export class ChangeLog {
   readonly #writer: BatchWriter
   #batches: ChangeBatch[] = []
   /** The last batch, as long as it is unsent and can still grow. */
-  #open: OpenBatch | undefined
-  #isTogether = false
+  #openBatch: OpenBatch | undefined
+  #isInAtomicGroup = false
   #length = 0
   #bytes = 0
   /**
@@ -62,26 +62,26 @@ export class ChangeLog {
 
   /** Adds a locally written change. */
   write(dot: Dot, after: readonly Dot[], bytes: Uint8Array): void {
-    const end = this.#open?.end ?? 0
-    const batch = this.#writer.write(this.#open, dot, after, bytes)
-    batch.isSentWithNext = this.#isTogether
-    if (batch === this.#open) {
+    const end = this.#openBatch?.end ?? 0
+    const batch = this.#writer.write(this.#openBatch, dot, after, bytes)
+    batch.isSentWithNext = this.#isInAtomicGroup
+    if (batch === this.#openBatch) {
       this.#length++
       this.#bytes += batch.end - end
     } else {
       this.push(batch)
-      this.#open = batch
+      this.#openBatch = batch
     }
   }
 
   /** Sends all changes made by `write` to each peer in one message, regardless of size. */
   together(write: () => void): void {
-    if (this.#isTogether) return write()
-    this.#isTogether = true
+    if (this.#isInAtomicGroup) return write()
+    this.#isInAtomicGroup = true
     try {
       write()
     } finally {
-      this.#isTogether = false
+      this.#isInAtomicGroup = false
       const last = this.#batches.at(-1)
       if (last instanceof OpenBatch) last.isSentWithNext = false
     }
@@ -89,16 +89,16 @@ export class ChangeLog {
 
   /** Adds a complete batch, typically from another member. */
   push(batch: ChangeBatch): void {
-    this.#open = undefined
+    this.#openBatch = undefined
     this.#batches.push(batch)
     this.#length += batch.count
     this.#bytes += batch.bytes.length
     const { bytesMax, burstBytesMax = bytesMax } = this.#options
-    this.#dropBeyond(burstBytesMax, this.#batches.length)
+    this.#dropOverLimit(burstBytesMax, this.#batches.length)
   }
 
   /** Drops up to `maxBatches` of the oldest batches to get back within the limits. */
-  #dropBeyond(bytesMax: number, maxBatches: number): void {
+  #dropOverLimit(bytesMax: number, maxBatches: number): void {
     const { changesMax } = this.#options
     let over = 0
     // Allow 25% slack and drop in bulk. Shifting the array for every change would take quadratic time.
@@ -116,7 +116,7 @@ export class ChangeLog {
 
   /** Closes the last batch, because it may have been sent. */
   seal(): void {
-    this.#open = undefined
+    this.#openBatch = undefined
   }
 
   /** Time of the next sweep, or Infinity if no batch still references a frame. */
@@ -130,8 +130,8 @@ export class ChangeLog {
   tick(now: number): void {
     if (now - this.#sweptAt < SWEEP_INTERVAL_MS) return
     this.#sweptAt = now
-    this.#open = undefined
-    if (!this.#isTrimmed) this.#dropBeyond(this.#options.bytesMax, this.#countAtSweep)
+    this.#openBatch = undefined
+    if (!this.#isTrimmed) this.#dropOverLimit(this.#options.bytesMax, this.#countAtSweep)
     this.#isTrimmed = false
     for (; this.#detachedCount < this.#countAtSweep; this.#detachedCount++) {
       const {
@@ -210,7 +210,7 @@ export class ChangeLog {
       this.#bytes -= batch.bytes.length
     }
     this.#batches = this.#batches.slice(count)
-    if (this.#batches.length === 0) this.#open = undefined
+    if (this.#batches.length === 0) this.#openBatch = undefined
     this.#countAtSweep = Math.max(0, this.#countAtSweep - count)
     this.#detachedCount = Math.max(0, this.#detachedCount - count)
   }

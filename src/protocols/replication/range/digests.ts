@@ -13,9 +13,9 @@ import type { Replica, ReplicaParts } from './replica.ts'
 export class DigestExchange {
   readonly #replica: Replica
   readonly #parts: ReplicaParts
-  #vector: VersionVector | undefined
-  #ready = false
-  #active = false
+  #hashedVector: VersionVector | undefined
+  #wasReady = false
+  #wasOwner = false
   #stateNumber = 0
 
   constructor(replica: Replica) {
@@ -26,11 +26,11 @@ export class DigestExchange {
   /** Returns a hash of this replica's synced version vector, readiness and ownership. */
   stateNumber(): number {
     const { synced, isReady, isOpen } = this.#replica
-    if (this.#vector !== synced || this.#ready !== isReady || this.#active !== isOpen) {
-      this.#vector = synced
-      this.#ready = isReady
-      this.#active = isOpen
-      this.#stateNumber = numberOf(this.#hash(), isReady, isOpen)
+    if (this.#hashedVector !== synced || this.#wasReady !== isReady || this.#wasOwner !== isOpen) {
+      this.#hashedVector = synced
+      this.#wasReady = isReady
+      this.#wasOwner = isOpen
+      this.#stateNumber = hashReplicaState(this.#hash(), isReady, isOpen)
     }
     return this.#stateNumber
   }
@@ -42,7 +42,7 @@ export class DigestExchange {
   isInSync(store: string): boolean {
     // If the vector has advanced since it was last hashed, no peer can know it. This shortcut avoids rehashing a busy
     // range on every check.
-    if (this.#vector?.contains(this.#replica.synced) === false) return false
+    if (this.#hashedVector?.contains(this.#replica.synced) === false) return false
     const peer = this.#replica.peers.get(store)
     return peer !== undefined && peer.receivedState === this.stateNumber() && peer.vectorHash === this.#hash()
   }
@@ -77,14 +77,14 @@ export class DigestExchange {
     const peer = this.#replica.peers.get(from)
     if (peer === undefined || digest.wantsAnswer || peer.receivedState !== digest.receivedState) return false
     if (this.#replica.overdueCheck.isDisowned) return false
-    if (peer.stateNumber !== numberOf(digest.hash, digest.ready, digest.active)) return false
+    if (peer.stateNumber !== hashReplicaState(digest.hash, digest.ready, digest.active)) return false
     return peer.reported === this.#replica.synced && this.isInSync(from)
   }
 
   /** Processes a digest. Returns true if the sender has the same version vector. */
   receive(from: string, { hash, ready, active, durable, receivedState, wantsAnswer }: Digest): boolean {
     const peer = this.#replica.peer(from)
-    peer.stateNumber = numberOf(hash, ready, active)
+    peer.stateNumber = hashReplicaState(hash, ready, active)
     peer.durable = durable
     peer.receivedState = receivedState
     peer.vectorHash = hash
@@ -105,24 +105,24 @@ export class DigestExchange {
    * Returns the earliest time for the next digest, without the sync check that is expensive in a busy range. The first
    * digest is due immediately.
    */
-  #soonestAt(store: string): number {
+  #earliestDigestAt(store: string): number {
     const at = this.#replica.peers.get(store)?.digestAt ?? Number.NEGATIVE_INFINITY
     return at + this.#parts.options.digestMs
   }
 
   #dueAt(store: string): number {
-    const at = this.#soonestAt(store)
+    const at = this.#earliestDigestAt(store)
     // Always send the first digest, because the peer's information about this replica may be stale.
     return at === Number.NEGATIVE_INFINITY || !this.isInSync(store) ? at : Number.POSITIVE_INFINITY
   }
 
   tick(now: number): void {
     for (const store of this.#replica.others)
-      if (now >= this.#soonestAt(store) && now >= this.#dueAt(store)) this.sendDigest(store)
+      if (now >= this.#earliestDigestAt(store) && now >= this.#dueAt(store)) this.sendDigest(store)
   }
 }
 
-function numberOf(hash: string, ready: boolean, active: boolean): number {
+function hashReplicaState(hash: string, ready: boolean, active: boolean): number {
   return hash32(`${hash} ${ready} ${active}`, 6)
 }
 

@@ -11,7 +11,7 @@ import type { VersionVector } from '../version-vector.ts'
 import type { Replica } from './replica.ts'
 
 /** The state of a handover on the current owner. */
-interface Seal {
+interface OutgoingHandover {
   readonly number: number
   readonly to: string
   readonly endsAt: number
@@ -19,7 +19,7 @@ interface Seal {
 }
 
 /** The state of a handover on the successor, which takes over once it has applied `vector`. */
-interface Grant {
+interface IncomingHandover {
   readonly from: string
   readonly number: number
   readonly vector: VersionVector
@@ -27,25 +27,25 @@ interface Grant {
 
 export class Handover {
   readonly #replica: Replica
-  #seal: Seal | undefined
-  #grant: Grant | undefined
+  #outgoingHandover: OutgoingHandover | undefined
+  #incomingHandover: IncomingHandover | undefined
 
   constructor(replica: Replica) {
     this.#replica = replica
   }
 
   get isSealed(): boolean {
-    return this.#seal !== undefined
+    return this.#outgoingHandover !== undefined
   }
 
   /** Starts a handover to the next ready replica. Returns false if no handover can start. */
   begin(now: number): boolean {
     const { role, others, parts, range, outgoing } = this.#replica
-    if (role !== 'owner' || this.#seal !== undefined) return false
+    if (role !== 'owner' || this.#outgoingHandover !== undefined) return false
     const to = others.find(store => this.#replica.isReadyAt(store))
     if (to === undefined) return false
     const endsAt = now + parts.options.sealMs
-    this.#seal = { number: parts.nextNumber(), to, endsAt, askedAt: Number.NEGATIVE_INFINITY }
+    this.#outgoingHandover = { number: parts.nextNumber(), to, endsAt, askedAt: Number.NEGATIVE_INFINITY }
     parts.host.release(range)
     outgoing.ownershipReleased()
     outgoing.sendChanges(to, now)
@@ -55,17 +55,17 @@ export class Handover {
 
   /** Cancels the handover, because this member has lost ownership in another way. */
   cancel(): void {
-    this.#seal = undefined
+    this.#outgoingHandover = undefined
   }
 
   tick(now: number): void {
-    const seal = this.#seal
+    const seal = this.#outgoingHandover
     if (seal === undefined) return
     const { parts, range, unsure, applied } = this.#replica
     const { host, options } = parts
     if (!this.#replica.isReadyAt(seal.to)) {
       // The successor is leaving too and has not taken over, so resume ownership.
-      this.#seal = undefined
+      this.#outgoingHandover = undefined
       host.acquire(range, unsure)
     } else if (now >= seal.endsAt) this.#release(now)
     else if (now - seal.askedAt >= options.askMs) {
@@ -74,7 +74,7 @@ export class Handover {
     }
   }
 
-  onGrant(grant: Grant): void {
+  onGrant(grant: IncomingHandover): void {
     const { host, options, resumedAt: wokeAt } = this.#replica.parts
     // Ignore requests just after a suspension. The sender waits only `sealMs`, so another member may own the range by
     // now.
@@ -82,12 +82,12 @@ export class Handover {
     // A leaving member declines immediately, with a digest that shows it as not ready.
     if (this.#replica.role === 'replica' && !this.#replica.isReady)
       this.#replica.digestExchange.sendDigest(grant.from)
-    else this.#grant = grant
+    else this.#incomingHandover = grant
   }
 
   /** Takes ownership once all of the previous owner's changes are applied. */
   tryTakeOver(): void {
-    const grant = this.#grant
+    const grant = this.#incomingHandover
     const replica = this.#replica
     if (
       grant === undefined ||
@@ -96,7 +96,7 @@ export class Handover {
       !replica.parts.host.mayBegin()
     )
       return
-    this.#grant = undefined
+    this.#incomingHandover = undefined
     const { self, host } = replica.parts
     const { range } = replica
     if (replica.role === 'replica' && replica.isReady) {
@@ -114,7 +114,7 @@ export class Handover {
   }
 
   onActivated(from: string, number: number, now: number): void {
-    if (this.#seal?.number === number && this.#seal.to === from) this.#release(now)
+    if (this.#outgoingHandover?.number === number && this.#outgoingHandover.to === from) this.#release(now)
   }
 
   /**
@@ -124,7 +124,7 @@ export class Handover {
   #release(now: number): void {
     const replica = this.#replica
     // The engine need not be notified here, because it already stopped serving the range when the handover began.
-    this.#seal = undefined
+    this.#outgoingHandover = undefined
     // If this node stepped down because of clock skew that has since been fixed, it may activate again.
     replica.handedOver = replica.parts.isLeaving()
     replica.remoteChanges.ownershipReleased()

@@ -6,7 +6,7 @@
  * messages and those that wait for a read.
  */
 
-import type { Append, ReplicationMessage } from '../messages.ts'
+import type { AppendMessage, ReplicationMessage } from '../messages.ts'
 
 export interface InboxOptions {
   /** Maximum queued messages per range. A higher value uses more memory but causes fewer retransmissions. */
@@ -14,15 +14,15 @@ export interface InboxOptions {
   readonly bytesMax: number
 }
 
-export interface Received<M extends ReplicationMessage = ReplicationMessage> {
+export interface ReceivedMessage<M extends ReplicationMessage = ReplicationMessage> {
   readonly from: string
   readonly message: M
 }
 
 export interface InboxHandler {
   /** Handles the appends in order, then calls `done`, possibly synchronously. */
-  handleAppends(appends: readonly Received<Append>[], done: () => void): void
-  handle(received: Received, done: () => void): void
+  handleAppends(appends: readonly ReceivedMessage<AppendMessage>[], done: () => void): void
+  handle(received: ReceivedMessage, done: () => void): void
   /** Flushes output after an asynchronous read has completed. */
   endTurn(): void
 }
@@ -30,7 +30,7 @@ export interface InboxHandler {
 export class Inbox {
   readonly #options: InboxOptions
   readonly #handler: InboxHandler
-  #waiting: Received[] = []
+  #queuedMessages: ReceivedMessage[] = []
   #bytes = 0
   #isBusy = false
   #generation = 0
@@ -45,25 +45,25 @@ export class Inbox {
     return this.#isBusy
   }
 
-  receive(received: Received): void {
+  receive(received: ReceivedMessage): void {
     const { messagesMax, bytesMax } = this.#options
     const bytes = bytesOf(received.message)
-    const isFull = this.#waiting.length >= messagesMax || this.#bytes + bytes > bytesMax
-    if (isFull && this.#waiting.length > 0) return
-    this.#waiting.push(received)
+    const isFull = this.#queuedMessages.length >= messagesMax || this.#bytes + bytes > bytesMax
+    if (isFull && this.#queuedMessages.length > 0) return
+    this.#queuedMessages.push(received)
     this.#bytes += bytes
     this.#drain()
   }
 
   clear(): void {
     this.#generation++
-    this.#waiting = []
+    this.#queuedMessages = []
     this.#bytes = 0
     this.#isBusy = false
   }
 
   #drain(): void {
-    while (!this.#isBusy && this.#waiting.length > 0) {
+    while (!this.#isBusy && this.#queuedMessages.length > 0) {
       this.#isBusy = true
       const generation = this.#generation
       let isAsync = false
@@ -74,21 +74,21 @@ export class Inbox {
         this.#drain()
         this.#handler.endTurn()
       }
-      const [first] = this.#waiting as [Received]
+      const [first] = this.#queuedMessages as [ReceivedMessage]
       if (first.message.type === 'append') this.#handler.handleAppends(this.#takeAppends(), done)
-      else this.#handler.handle(this.#shift(1)[0] as Received, done)
+      else this.#handler.handle(this.#shift(1)[0] as ReceivedMessage, done)
       isAsync = true
     }
   }
 
-  #takeAppends(): Received<Append>[] {
-    const other = this.#waiting.findIndex(({ message }) => message.type !== 'append')
-    return this.#shift(other < 0 ? this.#waiting.length : other) as Received<Append>[]
+  #takeAppends(): ReceivedMessage<AppendMessage>[] {
+    const other = this.#queuedMessages.findIndex(({ message }) => message.type !== 'append')
+    return this.#shift(other < 0 ? this.#queuedMessages.length : other) as ReceivedMessage<AppendMessage>[]
   }
 
-  #shift(count: number): Received[] {
-    const taken = this.#waiting.slice(0, count)
-    this.#waiting = this.#waiting.slice(count)
+  #shift(count: number): ReceivedMessage[] {
+    const taken = this.#queuedMessages.slice(0, count)
+    this.#queuedMessages = this.#queuedMessages.slice(count)
     for (const { message } of taken) this.#bytes -= bytesOf(message)
     return taken
   }

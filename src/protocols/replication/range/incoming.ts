@@ -2,10 +2,10 @@
 
 import { tryDecode } from '../../../lib/bytes.ts'
 import type { Dot } from '../../../model/task/versions.ts'
-import { batchOf, type ChangeBatch, changesOf, lastSequenceOf } from '../change-batch.ts'
+import { type ChangeBatch, changesOf, lastSequenceOf, singleChangeBatch } from '../change-batch.ts'
 import type { FormerReplicaSets } from '../former-replica-sets.ts'
-import type { Append, Digest, Tail } from '../messages.ts'
-import type { InboxHandler, Received } from './inbox.ts'
+import type { AppendMessage, Digest, ReplicaStateMessage } from '../messages.ts'
+import type { InboxHandler, ReceivedMessage } from './inbox.ts'
 import type { Replica, ReplicaParts } from './replica.ts'
 
 const NO_DOTS: readonly Dot[] = []
@@ -19,7 +19,7 @@ export class IncomingMessages implements InboxHandler {
     this.#parts = replica.parts
   }
 
-  handle({ from, message }: Received, done: () => void): void {
+  handle({ from, message }: ReceivedMessage, done: () => void): void {
     const replica = this.#replica
     const now = this.#parts.host.clock.monotonic()
     const handled = (): void => {
@@ -29,7 +29,7 @@ export class IncomingMessages implements InboxHandler {
     // Skip all further work for a redundant digest, so that an idle range stays idle.
     if (message.type === 'digest' && replica.digestExchange.isRedundant(from, message)) return done()
     if (message.type === 'copy-chunk') return replica.activeCopies.chunk(from, message, now, handled)
-    if (message.type === 'tail') this.#onTail(from, message, now)
+    if (message.type === 'tail') this.#onReplicaState(from, message, now)
     else if (message.type === 'digest') this.#onDigest(from, message, now)
     else if (message.type === 'tree') replica.activeCopies.compareHashes(from, message, now)
     else if (message.type === 'activate')
@@ -45,12 +45,13 @@ export class IncomingMessages implements InboxHandler {
    * Loads the records of all unapplied changes, then applies the changes. It also loads records for changes after a
    * gap, because a copy may close the gap during the read. Deferred changes need no records.
    */
-  handleAppends(appends: readonly Received<Append>[], done: () => void): void {
+  handleAppends(appends: readonly ReceivedMessage<AppendMessage>[], done: () => void): void {
     const { range, generation } = this.#replica
     const ids = new Set<string>()
     const { defers } = this.#replica.remoteChanges
     if (!defers)
-      for (const { message } of appends) for (const batch of message.batches) this.#addIds(batch, ids)
+      for (const { message } of appends)
+        for (const batch of message.batches) this.#collectUnappliedTaskIds(batch, ids)
     const take = (): void => {
       if (generation !== this.#replica.generation) return
       for (const { from, message } of appends) this.#onAppend(from, message, defers)
@@ -61,7 +62,7 @@ export class IncomingMessages implements InboxHandler {
     else this.#parts.host.records.load(range, [...ids], take)
   }
 
-  #addIds(batch: ChangeBatch, ids: Set<string>): void {
+  #collectUnappliedTaskIds(batch: ChangeBatch, ids: Set<string>): void {
     const has = this.#replica.applied.of(batch.actor)
     if (has >= lastSequenceOf(batch)) return
     for (const { n, bytes } of changesOf(batch)) {
@@ -72,7 +73,7 @@ export class IncomingMessages implements InboxHandler {
     }
   }
 
-  #onAppend(from: string, { batches }: Append, defers: boolean): void {
+  #onAppend(from: string, { batches }: AppendMessage, defers: boolean): void {
     const now = this.#parts.host.clock.monotonic()
     this.#replica.peer(from).appendedAt = now
     let [needsConfirmation, gap] = [false, false]
@@ -89,7 +90,7 @@ export class IncomingMessages implements InboxHandler {
         for (const { actor, n, bytes } of changesOf(batch)) {
           const dot = { actor, n }
           const after = n === batch.n ? batch.after : NO_DOTS
-          if (!this.#replica.activeCopies.covers(dot)) take(batchOf(dot, after, bytes))
+          if (!this.#replica.activeCopies.covers(dot)) take(singleChangeBatch(dot, after, bytes))
         }
       }
     }
@@ -115,14 +116,14 @@ export class IncomingMessages implements InboxHandler {
     return this.#replica.applied.of(actor) === n - 1 && this.#replica.applied.coversAll(after)
   }
 
-  #onTail(from: string, message: Tail, now: number): void {
+  #onReplicaState(from: string, message: ReplicaStateMessage, now: number): void {
     const { number, viewId, vector, ready, active, durable } = message
     const isSameView = viewId === this.#parts.view().id
     const peer = this.#replica.peer(from)
     peer.durable = durable
     peer.onReport(vector, now)
     if (!isSameView) this.#parts.host.exchangeViews(from)
-    this.#noteState(from, ready, active, now)
+    this.#recordPeerState(from, ready, active, now)
     if (message.kind === 'ask' && number > 0) this.#endTemporaryOwnership(from, now)
     this.#mergeFormerSets(message.lists, now)
     // If the sender knows all of the range's earlier replica sets, this member now knows them too. That holds only if
@@ -153,7 +154,7 @@ export class IncomingMessages implements InboxHandler {
   }
 
   #onDigest(from: string, digest: Digest, now: number): void {
-    this.#noteState(from, digest.ready, digest.active, now)
+    this.#recordPeerState(from, digest.ready, digest.active, now)
     const peer = this.#replica.peer(from)
     const differedBefore = peer.differs
     peer.differs = !this.#replica.digestExchange.receive(from, digest)
@@ -180,7 +181,7 @@ export class IncomingMessages implements InboxHandler {
     return !differedBefore || now - this.#replica.peer(owner).appendedAt < this.#parts.options.digestMs
   }
 
-  #noteState(from: string, ready: boolean, active: boolean, now: number): void {
+  #recordPeerState(from: string, ready: boolean, active: boolean, now: number): void {
     const peer = this.#replica.peer(from)
     if (active) this.#replica.activation.sawOtherOwner()
     else this.#noteRelease(from)

@@ -23,21 +23,21 @@ import type { Replica } from './replica.ts'
  * A change that arrived only inside a copied record is marked as applied only if at most this many earlier changes of
  * its writer are missing.
  */
-const HOLES_MAX = 256
+const MISSING_PREDECESSORS_MAX = 256
 /** Maximum changes searched for concurrently. Others are searched for when their callers retry. */
-const WANTED_MAX = 64
+const AWAITED_CHANGES_MAX = 64
 /** The maximum number of change IDs from copied records that are remembered until the version vector covers them. */
-const ADOPTED_MAX = 1024
+const COPIED_CHANGES_MAX = 1024
 /** Maximum lost changes that are remembered. Older ones are searched for again. */
-const LOST_MAX = 1024
-const PAGE = 256
+const LOST_CHANGES_MAX = 1024
+const PAGE_SIZE = 256
 
-export class Orphans {
+export class OrphanedChanges {
   readonly #replica: Replica
   /** Awaited changes that the version vector does not cover. `since` is when the wait began. */
-  readonly #wanted = new Map<string, Dot & { readonly since: number }>()
-  #adopted: Dot[] = []
-  #lost: Dot[] = []
+  readonly #awaitedChanges = new Map<string, Dot & { readonly since: number }>()
+  #copiedChanges: Dot[] = []
+  #lostChanges: Dot[] = []
   #isSearching = false
 
   constructor(replica: Replica) {
@@ -45,42 +45,52 @@ export class Orphans {
   }
 
   get isBusy(): boolean {
-    return this.#wanted.size > 0
+    return this.#awaitedChanges.size > 0
   }
 
   isLost(dot: Dot): boolean {
-    return has(this.#lost, dot) && !this.#replica.applied.covers(dot.actor, dot.n)
+    return has(this.#lostChanges, dot) && !this.#replica.applied.covers(dot.actor, dot.n)
   }
 
   /** Records that a caller awaits the replication of this change. */
   noteAwaited({ actor, n }: Dot): void {
     const { applied, parts } = this.#replica
-    if (applied.covers(actor, n) || this.#wanted.size >= WANTED_MAX) return
+    if (applied.covers(actor, n) || this.#awaitedChanges.size >= AWAITED_CHANGES_MAX) return
     const key = `${actor} ${n}`
-    if (!this.#wanted.has(key)) this.#wanted.set(key, { actor, n, since: parts.host.clock.monotonic() })
+    if (!this.#awaitedChanges.has(key))
+      this.#awaitedChanges.set(key, { actor, n, since: parts.host.clock.monotonic() })
   }
 
   /** Remembers the IDs of the changes that a copied record includes, in case the copy never completes. */
   adopted(dots: readonly Dot[]): void {
     for (const dot of dots) {
       const missing = dot.n - this.#replica.applied.of(dot.actor)
-      if (missing > 0 && missing <= HOLES_MAX && this.#adopted.length < ADOPTED_MAX) this.#adopted.push(dot)
+      if (
+        missing > 0 &&
+        missing <= MISSING_PREDECESSORS_MAX &&
+        this.#copiedChanges.length < COPIED_CHANGES_MAX
+      )
+        this.#copiedChanges.push(dot)
     }
   }
 
   tick(now: number): void {
     const { role, activeCopies, applied, parts } = this.#replica
-    for (const [key, { actor, n }] of this.#wanted) if (applied.covers(actor, n)) this.#wanted.delete(key)
-    if (this.#adopted.length > 0)
-      this.#adopted = this.#adopted.filter(({ actor, n }) => !applied.covers(actor, n))
+    for (const [key, { actor, n }] of this.#awaitedChanges)
+      if (applied.covers(actor, n)) this.#awaitedChanges.delete(key)
+    if (this.#copiedChanges.length > 0)
+      this.#copiedChanges = this.#copiedChanges.filter(({ actor, n }) => !applied.covers(actor, n))
     if (role !== 'owner') {
-      this.#wanted.clear()
-      this.#lost.length = 0
+      this.#awaitedChanges.clear()
+      this.#lostChanges.length = 0
     }
     // Do not search during an incoming copy, because its version vector may cover the changes.
-    if (this.#wanted.size === 0 || this.#isSearching || activeCopies.isReceivingRange) return
-    const late = [...this.#wanted.values()].filter(({ since }) => now - since >= parts.options.resendMs * 2)
-    for (const dot of late.toSorted((a, b) => a.n - b.n)) if (has(this.#adopted, dot)) this.#markApplied(dot)
+    if (this.#awaitedChanges.size === 0 || this.#isSearching || activeCopies.isReceivingRange) return
+    const late = [...this.#awaitedChanges.values()].filter(
+      ({ since }) => now - since >= parts.options.resendMs * 2,
+    )
+    for (const dot of late.toSorted((a, b) => a.n - b.n))
+      if (has(this.#copiedChanges, dot)) this.#markApplied(dot)
     if (late.length > 0) this.#search(late)
   }
 
@@ -88,7 +98,7 @@ export class Orphans {
     const { range, generation, parts } = this.#replica
     this.#isSearching = true
     let missing = dots
-    walkPages(parts.host.records, range, undefined, PAGE, (heads, isLast) => {
+    walkPages(parts.host.records, range, undefined, PAGE_SIZE, (heads, isLast) => {
       const isCurrent = generation === this.#replica.generation && this.#replica.role === 'owner'
       if (isCurrent)
         for (const head of heads)
@@ -100,7 +110,7 @@ export class Orphans {
       if (isCurrent && !isLast) return true
       this.#isSearching = false
       if (isCurrent) this.#markLost(missing)
-      for (const { actor, n } of dots) this.#wanted.delete(`${actor} ${n}`)
+      for (const { actor, n } of dots) this.#awaitedChanges.delete(`${actor} ${n}`)
       parts.endTurn()
       return false
     })
@@ -110,20 +120,20 @@ export class Orphans {
     const { applied, unsure, activeCopies } = this.#replica
     if (unsure || activeCopies.isReceivingRange) return
     const lost = dots.filter(({ actor, n }) => !applied.covers(actor, n))
-    this.#lost = [...this.#lost, ...lost].slice(-LOST_MAX)
+    this.#lostChanges = [...this.#lostChanges, ...lost].slice(-LOST_CHANGES_MAX)
   }
 
   #markApplied({ actor, n }: Dot): void {
     const { applied, parts } = this.#replica
-    if (applied.covers(actor, n) || n - applied.of(actor) > HOLES_MAX) return
+    if (applied.covers(actor, n) || n - applied.of(actor) > MISSING_PREDECESSORS_MAX) return
     this.#replica.mergeCopiedVector(applied.withSingleChange(actor, n), parts.host.clock.monotonic())
     parts.touch(this.#replica)
   }
 
   clear(): void {
-    this.#lost = []
-    this.#adopted = []
-    this.#wanted.clear()
+    this.#lostChanges = []
+    this.#copiedChanges = []
+    this.#awaitedChanges.clear()
     this.#isSearching = false
   }
 }

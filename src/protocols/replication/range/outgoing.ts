@@ -1,6 +1,6 @@
 /** Sends and retransmits a range's changes, confirmations and `tail` state messages. */
 
-import type { Tail } from '../messages.ts'
+import type { ReplicaStateMessage } from '../messages.ts'
 import type { Replica, ReplicaParts } from './replica.ts'
 
 /** After this many retransmissions of the same changes, a range copy is offered instead. */
@@ -11,12 +11,12 @@ export class OutgoingMessages {
   readonly #parts: ReplicaParts
 
   /** The peers that sent changes in this turn, and the `afterSync` array that holds their confirmation callback. */
-  #senders = new Set<string>()
+  #peersToConfirm = new Set<string>()
   #confirmations: Array<() => void> | undefined
   /**
    * Set from the release of the range until its final changes are synced. Responses are queued in `answers` meanwhile.
    */
-  #releasing: { readonly generation: number; readonly answers: Array<() => void> } | undefined
+  #pendingRelease: { readonly generation: number; readonly answers: Array<() => void> } | undefined
 
   constructor(replica: Replica) {
     this.#replica = replica
@@ -53,12 +53,12 @@ export class OutgoingMessages {
     if (this.#confirmations !== afterSync) {
       const senders = new Set<string>()
       this.#confirmations = afterSync
-      this.#senders = senders
+      this.#peersToConfirm = senders
       afterSync.push(() => {
         for (const store of senders) this.#confirm(store)
       })
     }
-    this.#senders.add(to)
+    this.#peersToConfirm.add(to)
   }
 
   #confirm(to: string): void {
@@ -66,7 +66,7 @@ export class OutgoingMessages {
     this.#parts.host.transport.send(to, { type: 'have', range, durable: this.#parts.durable, vector })
   }
 
-  sendTail(to: string, kind: Tail['kind'], number: number): void {
+  sendTail(to: string, kind: ReplicaStateMessage['kind'], number: number): void {
     const { range, synced: vector, lists, knowsAllLists } = this.#replica
     const viewId = this.#parts.view().id
     const [ready, active] = [this.#replica.isReady, this.#replica.isOpen]
@@ -89,9 +89,9 @@ export class OutgoingMessages {
   ownershipReleased(): void {
     const { generation, afterSync } = this.#replica
     const releasing = { generation, answers: [] as Array<() => void> }
-    this.#releasing = releasing
+    this.#pendingRelease = releasing
     afterSync.push(() => {
-      if (this.#releasing === releasing) this.#releasing = undefined
+      if (this.#pendingRelease === releasing) this.#pendingRelease = undefined
       for (const answer of releasing.answers) answer()
     })
     this.#parts.touch(this.#replica)
@@ -103,8 +103,8 @@ export class OutgoingMessages {
    * (trace 67).
    */
   answer(to: string, number: number): void {
-    if (this.#releasing?.generation === this.#replica.generation)
-      this.#releasing.answers.push(() => this.answer(to, number))
+    if (this.#pendingRelease?.generation === this.#replica.generation)
+      this.#pendingRelease.answers.push(() => this.answer(to, number))
     else this.sendTail(to, 'answer', number)
   }
 

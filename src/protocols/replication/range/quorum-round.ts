@@ -8,7 +8,7 @@ import type { FormerReplicaSet } from '../former-replica-sets.ts'
 import type { ReplicationView } from '../replica-host.ts'
 import type { VersionVector } from '../version-vector.ts'
 
-interface TailResponse {
+interface ReplicaStateResponse {
   readonly viewId: string
   /** The version vector that the member had synced when it responded. */
   readonly vector: VersionVector
@@ -19,7 +19,7 @@ interface TailResponse {
 }
 
 /** A replica set to query, with its write quorum. */
-interface QueriedSet {
+interface QueriedReplicaSet {
   readonly members: readonly string[]
   readonly quorum: number
 }
@@ -29,7 +29,7 @@ export class QuorumRound {
   readonly viewId: string
   readonly startedAt: number
   queriedAt = Number.NEGATIVE_INFINITY
-  readonly responses = new Map<string, TailResponse>()
+  readonly responses = new Map<string, ReplicaStateResponse>()
 
   constructor(number: number, viewId: string, startedAt: number) {
     this.number = number
@@ -37,7 +37,7 @@ export class QuorumRound {
     this.startedAt = startedAt
   }
 
-  addResponse(store: string, number: number, response: TailResponse): boolean {
+  addResponse(store: string, number: number, response: ReplicaStateResponse): boolean {
     if (number !== this.number) return false
     this.responses.set(store, response)
     return true
@@ -56,7 +56,7 @@ export class QuorumRound {
  * (docs/internals/replication.md, rule 4). For example, three replicas with a write quorum of two need two responses.
  * The minimum is one.
  */
-export function responsesNeeded({ members, quorum }: QueriedSet): number {
+export function responsesNeeded({ members, quorum }: QueriedReplicaSet): number {
   return Math.max(1, members.length - quorum + 1)
 }
 
@@ -66,7 +66,7 @@ export function responsesNeeded({ members, quorum }: QueriedSet): number {
  */
 export function hasAllAcknowledged(
   round: QuorumRound,
-  lists: readonly QueriedSet[],
+  lists: readonly QueriedReplicaSet[],
   self: string,
   applied: VersionVector,
   isGone: (store: string) => boolean,
@@ -104,7 +104,7 @@ export function canRetireSet(
 // for W other persistent replicas, because an acknowledgement may have counted its copy. A member that is leaving the
 // mesh skips that condition, because it may have the last disk.
 
-interface DeletionView {
+interface RangeDeletionState {
   readonly viewId: string
   readonly list: readonly string[]
   /** The replica set's write quorum W. */
@@ -132,7 +132,7 @@ export function hasWithdrawn(view: ReplicationView | WithdrawalView, store: stri
 }
 
 /** Returns true if this member may delete its replica of the range. */
-export function mayDelete(round: QuorumRound, view: DeletionView, self: string): boolean {
+export function mayDelete(round: QuorumRound, view: RangeDeletionState, self: string): boolean {
   const { viewId, list, quorum, applied, synced, isBusy, durable, leaves } = view
   if (isBusy || list.length === 0 || list.includes(self)) return false
   if (round.viewId !== viewId || !synced.contains(applied)) return false

@@ -6,7 +6,7 @@
 
 import { CorruptBytes } from '../../../lib/bytes.ts'
 import type { Dot } from '../../../model/task/versions.ts'
-import { batchOf, type ChangeBatch, changesOf, lastSequenceOf } from '../change-batch.ts'
+import { type ChangeBatch, changesOf, lastSequenceOf, singleChangeBatch } from '../change-batch.ts'
 import type { RangeState } from '../replica-host.ts'
 import type { VersionVector } from '../version-vector.ts'
 import type { Replica } from './replica.ts'
@@ -74,7 +74,7 @@ export class RemoteChanges {
       replica.log.push(batch)
     } else this.#applyEach(batch)
     if (replica.applied.contiguousOf(actor) === lastSequenceOf(batch))
-      this.#writer.addCause(actor, lastSequenceOf(batch))
+      this.#writer.addDependency(actor, lastSequenceOf(batch))
     replica.hasRecords = true
   }
 
@@ -84,7 +84,7 @@ export class RemoteChanges {
     apply()
     replica.applied = replica.applied.advance(batch.actor, batch.n, lastSequenceOf(batch))
     replica.log.push(batch)
-    this.#writer.addCause(batch.actor, replica.applied.contiguousOf(batch.actor))
+    this.#writer.addDependency(batch.actor, replica.applied.contiguousOf(batch.actor))
     replica.parts.touch(replica)
   }
 
@@ -106,7 +106,8 @@ export class RemoteChanges {
     }
     if (bad.size === 0) return replica.log.push(batch)
     for (const { actor, n, bytes } of changesOf(batch))
-      if (!bad.has(n)) replica.log.push(batchOf({ actor, n }, n === batch.n ? batch.after : [], bytes))
+      if (!bad.has(n))
+        replica.log.push(singleChangeBatch({ actor, n }, n === batch.n ? batch.after : [], bytes))
   }
 
   /** Marks a journaled change as missing in the version vectors, after it has failed to decode. */
@@ -114,7 +115,7 @@ export class RemoteChanges {
     const replica = this.#replica
     replica.applied = replica.applied.withHoleAt(actor, n)
     replica.synced = replica.synced.withHoleAt(actor, n)
-    this.#writer.limitCause(actor, replica.applied.contiguousOf(actor))
+    this.#writer.limitDependency(actor, replica.applied.contiguousOf(actor))
     replica.save()
     replica.parts.host.hole(replica.range, actor, n)
     replica.parts.touch(replica)
@@ -123,63 +124,63 @@ export class RemoteChanges {
 
 // --- Tracks this member's writes to one range: its actor, and the causal dependencies of its next change.
 
-const NONE: readonly Dot[] = Object.freeze([])
+const NO_DEPENDENCIES: readonly Dot[] = Object.freeze([])
 
 export class RangeWriter {
   actor: number | undefined
   /** Sequence number of the last change if it is not in the version vector yet, or else 0. */
-  #written = 0
+  #lastPendingSequence = 0
   /** The latest change of each other actor that was applied since the last local change. */
-  readonly #causes = new Map<number, number>()
+  readonly #causalDependencies = new Map<number, number>()
 
   nextN(actor: number, applied: VersionVector): number {
-    return (this.#written || applied.of(actor)) + 1
+    return (this.#lastPendingSequence || applied.of(actor)) + 1
   }
 
   wrote(n: number): void {
-    this.#written = n
+    this.#lastPendingSequence = n
   }
 
   /** Returns `applied` extended by the changes written since the last call. */
   addWritten(applied: VersionVector): VersionVector {
-    const n = this.#written
+    const n = this.#lastPendingSequence
     if (n === 0) return applied
-    this.#written = 0
+    this.#lastPendingSequence = 0
     const actor = this.actor as number
     const from = applied.of(actor) + 1
     return from <= n ? applied.advance(actor, from, n) : applied
   }
 
   /** Records an applied remote change as a dependency of the next local change. */
-  addCause(actor: number, n: number): void {
-    this.#causes.set(actor, n)
+  addDependency(actor: number, n: number): void {
+    this.#causalDependencies.set(actor, n)
   }
 
   /**
    * Makes the next local change depend on the actor's changes only up to `n`, because the following one was unreadable.
    */
-  limitCause(actor: number, n: number): void {
-    if ((this.#causes.get(actor) ?? 0) <= n) return
-    if (n > 0) this.#causes.set(actor, n)
-    else this.#causes.delete(actor)
+  limitDependency(actor: number, n: number): void {
+    if ((this.#causalDependencies.get(actor) ?? 0) <= n) return
+    if (n > 0) this.#causalDependencies.set(actor, n)
+    else this.#causalDependencies.delete(actor)
   }
 
-  addCauses(dots: Iterable<Dot>, before: VersionVector): void {
-    for (const { actor, n } of dots) if (before.of(actor) < n) this.#causes.set(actor, n)
+  addDependencies(dots: Iterable<Dot>, before: VersionVector): void {
+    for (const { actor, n } of dots) if (before.of(actor) < n) this.#causalDependencies.set(actor, n)
   }
 
   /** Returns the dependencies for the change being written, and clears them. */
-  takeCauses(): readonly Dot[] {
-    if (this.#causes.size === 0) return NONE
-    const causes = [...this.#causes].map(([actor, n]) => ({ actor, n }))
-    this.#causes.clear()
+  takeDependencies(): readonly Dot[] {
+    if (this.#causalDependencies.size === 0) return NO_DEPENDENCIES
+    const causes = [...this.#causalDependencies].map(([actor, n]) => ({ actor, n }))
+    this.#causalDependencies.clear()
     return causes
   }
 
   clear(): void {
     this.actor = undefined
-    this.#written = 0
-    this.#causes.clear()
+    this.#lastPendingSequence = 0
+    this.#causalDependencies.clear()
   }
 }
 
@@ -188,11 +189,11 @@ export class RangeWriter {
 export class SavedState {
   readonly #replica: Replica
   #isSaved: boolean
-  #last: RangeState | undefined
+  #cachedState: RangeState | undefined
 
   constructor(replica: Replica, state: RangeState | undefined) {
     this.#replica = replica
-    this.#last = state
+    this.#cachedState = state
     this.#isSaved = state !== undefined
   }
 
@@ -214,21 +215,21 @@ export class SavedState {
   current(): RangeState | undefined {
     if (!this.#isSaved) return undefined
     const { applied: vector, lists, list, quorum, ready } = this.#replica
-    const last = this.#last
+    const last = this.#cachedState
     const isSame =
       last?.vector === vector &&
       last.lists === lists &&
       last.list === list &&
       last.quorum === quorum &&
       last.ready === ready
-    if (!isSame) this.#last = { vector, lists, list, quorum, ready }
-    return this.#last
+    if (!isSame) this.#cachedState = { vector, lists, list, quorum, ready }
+    return this.#cachedState
   }
 
   delete(): void {
     const { parts, range } = this.#replica
     parts.host.records.deleteState(range)
     this.#isSaved = false
-    this.#last = undefined
+    this.#cachedState = undefined
   }
 }

@@ -15,7 +15,7 @@
 
 import { CorruptBytes } from '../../../lib/bytes.ts'
 import { hash32 } from '../../../lib/hash.ts'
-import { BUCKETS, type CopyChunk, type CopyRequest } from '../messages.ts'
+import { type CopyChunk, type CopyRequest, HASH_BUCKETS_PER_RANGE } from '../messages.ts'
 import type { RecordHead, ReplicaRecords } from '../replica-host.ts'
 import type { VersionVector } from '../version-vector.ts'
 
@@ -31,7 +31,7 @@ export interface CopyOptions {
 
 function bucketOf(id: string): number {
   // Use a different seed than `rangeOf`, because the IDs of one range share the top bits of that hash.
-  return hash32(id, 0x5bd1e995) % BUCKETS
+  return hash32(id, 0x5bd1e995) % HASH_BUCKETS_PER_RANGE
 }
 
 export class CopySender {
@@ -39,7 +39,7 @@ export class CopySender {
   readonly range: number
   readonly vector: VersionVector
   readonly #buckets: ReadonlySet<number>
-  #chunk: CopyChunk | undefined
+  #lastChunk: CopyChunk | undefined
   #isReading = false
   usedAt: number
 
@@ -63,7 +63,7 @@ export class CopySender {
     onChunk: (chunk: CopyChunk | undefined) => void,
   ): void {
     this.usedAt = now
-    const last = this.#chunk
+    const last = this.#lastChunk
     if (last !== undefined && number === last.chunk) return onChunk(last)
     if (number !== (last?.chunk ?? -1) + 1 || (last !== undefined && last.upTo === undefined))
       return onChunk(undefined)
@@ -71,7 +71,7 @@ export class CopySender {
     this.#isReading = true
     this.#buildChunk(number, last?.upTo ?? '', store, options, chunk => {
       this.#isReading = false
-      this.#chunk = chunk
+      this.#lastChunk = chunk
       onChunk(chunk)
     })
   }
@@ -89,7 +89,7 @@ export class CopySender {
     let bytes = 0
     let upTo: string | undefined = after
     const isFull = (): boolean => records.length >= chunkRecordsMax || bytes >= chunkBytesMax
-    const limit = pageSizeFor(this.#chunk?.records ?? [], Math.min(chunkRecordsMax, SENT_PAGE))
+    const limit = pageSizeFor(this.#lastChunk?.records ?? [], Math.min(chunkRecordsMax, SENDER_PAGE_SIZE))
     walkPages(store, range, after === '' ? undefined : after, limit, (heads, isLast) => {
       for (const { id } of heads) {
         if (isFull()) break
@@ -172,18 +172,18 @@ export class CopyReceiver {
   applyChunk(message: CopyChunk, target: ChunkTarget, done: (outcome: ChunkOutcome) => void): void {
     const { range, after, upTo } = message
     const { store } = target
-    const heads = headsOf(message, store)
+    const heads = decodeRecordHeads(message, store)
     if (heads === undefined) return done('bad')
     const ids = heads.map(({ id }) => id)
     store.load(range, ids, () => {
       if (target.isAborted()) return done('over')
-      if (!this.#adopt(message, heads, target)) return done('bad')
+      if (!this.#mergeRecords(message, heads, target)) return done('bad')
       const copiedIds = new Set(ids)
       walkPages(
         store,
         range,
         after === '' ? undefined : after,
-        pageSizeFor(message.records, PAGE),
+        pageSizeFor(message.records, PAGE_SIZE),
         (page, isLast) => {
           if (target.isAborted()) {
             done('over')
@@ -207,7 +207,11 @@ export class CopyReceiver {
     return vector.coversAll(definedBy === undefined ? dots : [definedBy])
   }
 
-  #adopt({ range, vector, records }: CopyChunk, heads: readonly RecordHead[], target: ChunkTarget): boolean {
+  #mergeRecords(
+    { range, vector, records }: CopyChunk,
+    heads: readonly RecordHead[],
+    target: ChunkTarget,
+  ): boolean {
     const { store } = target
     try {
       for (const [i, head] of heads.entries()) {
@@ -250,7 +254,10 @@ export class CopyReceiver {
  * Decodes the metadata of a chunk's records. Returns undefined if a record is unreadable or lies beyond the end of the
  * chunk.
  */
-function headsOf({ range, upTo, records }: CopyChunk, store: ReplicaRecords): RecordHead[] | undefined {
+function decodeRecordHeads(
+  { range, upTo, records }: CopyChunk,
+  store: ReplicaRecords,
+): RecordHead[] | undefined {
   try {
     const heads = records.map(bytes => store.headOf(range, bytes))
     return heads.every(({ id }) => upTo === undefined || id <= upTo) ? heads : undefined
@@ -260,9 +267,9 @@ function headsOf({ range, upTo, records }: CopyChunk, store: ReplicaRecords): Re
   }
 }
 
-const PAGE = 256
+const PAGE_SIZE = 256
 /** The sender uses smaller pages, because a chunk of large records fills early and wastes the rest of its page. */
-const SENT_PAGE = 64
+const SENDER_PAGE_SIZE = 64
 const PAGE_BYTES = 512 * 1024
 const NO_BYTES = new Uint8Array(0)
 
@@ -288,16 +295,16 @@ export function hashBuckets(
   isUnchanged: () => boolean,
   done: (sums: readonly number[] | undefined) => void,
 ): void {
-  const sums = new Array<number>(BUCKETS).fill(0)
-  walkPages(store, range, undefined, PAGE, (heads, isLast) => {
+  const sums = new Array<number>(HASH_BUCKETS_PER_RANGE).fill(0)
+  walkPages(store, range, undefined, PAGE_SIZE, (heads, isLast) => {
     const still = isUnchanged()
-    if (still) for (const head of heads) if (!head.ended) addTo(sums, head, store)
+    if (still) for (const head of heads) if (!head.ended) addToBucketHash(sums, head, store)
     if (!still || isLast) done(still ? sums : undefined)
     return still
   })
 }
 
-function addTo(sums: number[], { id, dots }: RecordHead, store: ReplicaRecords): void {
+function addToBucketHash(sums: number[], { id, dots }: RecordHead, store: ReplicaRecords): void {
   let sum = hash32(id, 3)
   for (const { actor, n } of dots) sum = (sum + hash32(`${id} ${store.nameOf(actor)} ${n}`, 4)) >>> 0
   const bucket = bucketOf(id)
@@ -307,7 +314,7 @@ function addTo(sums: number[], { id, dots }: RecordHead, store: ReplicaRecords):
 /** Returns the indexes of the buckets whose hashes differ. */
 export function differingBuckets(mine: readonly number[], theirs: readonly number[]): number[] {
   const buckets: number[] = []
-  for (let i = 0; i < BUCKETS; i++) if (mine[i] !== theirs[i]) buckets.push(i)
+  for (let i = 0; i < HASH_BUCKETS_PER_RANGE; i++) if (mine[i] !== theirs[i]) buckets.push(i)
   return buckets
 }
 

@@ -18,7 +18,7 @@
 
 import { invariant } from '../../../errors.ts'
 import type { Dot } from '../../../model/task/versions.ts'
-import { type AckLevel, type Acknowledged, Acknowledgements, ackViewOf } from '../acknowledgements.ts'
+import { type AckCallback, type AckLevel, Acknowledgements, ackViewOf } from '../acknowledgements.ts'
 import { FormerReplicaSets, LivePeers, sameMembers } from '../former-replica-sets.ts'
 import type { ReplicationMessage } from '../messages.ts'
 import type { RangeState } from '../replica-host.ts'
@@ -30,7 +30,7 @@ import { DigestExchange } from './digests.ts'
 import { Handover } from './handover.ts'
 import { Inbox } from './inbox.ts'
 import { IncomingMessages } from './incoming.ts'
-import { Orphans } from './orphans.ts'
+import { OrphanedChanges } from './orphans.ts'
 import { OutgoingMessages } from './outgoing.ts'
 import { PeerProgress } from './peer-progress.ts'
 import { hasWithdrawn, mayDelete, type QuorumRound } from './quorum-round.ts'
@@ -41,7 +41,7 @@ import { Stability } from './stability.ts'
 export class RangeReplica implements Replica {
   readonly range: number
   readonly parts: ReplicaParts
-  #applied: VersionVector
+  #appliedVector: VersionVector
   synced: VersionVector
   /** The sets of members that replicated the range earlier. */
   lists: FormerReplicaSets
@@ -65,10 +65,10 @@ export class RangeReplica implements Replica {
   quietUntil = Number.NEGATIVE_INFINITY
   readonly #writer = new RangeWriter()
   readonly remoteChanges: RemoteChanges
-  readonly #others: LivePeers
+  readonly #livePeers: LivePeers
   readonly saved: SavedState
   readonly #stability = new Stability(this)
-  readonly orphans = new Orphans(this)
+  readonly orphans = new OrphanedChanges(this)
   round: QuorumRound | undefined
   handedOver = false
   /** True if this member is a temporary owner, because the owner named by the view denies ownership. */
@@ -85,8 +85,8 @@ export class RangeReplica implements Replica {
   constructor(parts: ReplicaParts, range: number, state: RangeState | undefined, hasRecords: boolean) {
     this.parts = parts
     this.range = range
-    this.#applied = state?.vector ?? VersionVector.EMPTY
-    this.synced = this.#applied
+    this.#appliedVector = state?.vector ?? VersionVector.EMPTY
+    this.synced = this.#appliedVector
     this.lists = state?.lists ?? FormerReplicaSets.NONE
     this.ready = state?.ready ?? false
     this.list = state?.list ?? []
@@ -94,7 +94,7 @@ export class RangeReplica implements Replica {
     this.isOnlyReplica = this.ready && this.list.length === 1 && this.list[0] === parts.self
     this.hasRecords = hasRecords
     this.saved = new SavedState(this, state)
-    this.#others = new LivePeers(parts.self)
+    this.#livePeers = new LivePeers(parts.self)
     this.remoteChanges = new RemoteChanges(this, this.#writer, this.saved)
     this.log = new ChangeLog(parts.options.log, parts.batches)
     this.activeCopies = new ActiveCopies(this)
@@ -104,7 +104,7 @@ export class RangeReplica implements Replica {
     this.digestExchange = new DigestExchange(this)
     this.handover = new Handover(this)
     this.activation = new Activation(this)
-    this.#writer.addCauses(this.applied.contiguousDots(), VersionVector.EMPTY)
+    this.#writer.addDependencies(this.applied.contiguousDots(), VersionVector.EMPTY)
   }
 
   /**
@@ -112,12 +112,12 @@ export class RangeReplica implements Replica {
    * allocates only one new vector.
    */
   get applied(): VersionVector {
-    this.#applied = this.#writer.addWritten(this.#applied)
-    return this.#applied
+    this.#appliedVector = this.#writer.addWritten(this.#appliedVector)
+    return this.#appliedVector
   }
 
   set applied(vector: VersionVector) {
-    this.#applied = vector
+    this.#appliedVector = vector
   }
 
   get isOwner(): boolean {
@@ -144,7 +144,7 @@ export class RangeReplica implements Replica {
   }
 
   get others(): readonly string[] {
-    return this.#others.of(this.list, this.parts.view())
+    return this.#livePeers.of(this.list, this.parts.view())
   }
 
   /**
@@ -301,7 +301,7 @@ export class RangeReplica implements Replica {
   }
 
   get nextN(): number {
-    return this.#writer.nextN(this.actor, this.#applied)
+    return this.#writer.nextN(this.actor, this.#appliedVector)
   }
 
   /**
@@ -313,9 +313,10 @@ export class RangeReplica implements Replica {
     const { actor, nextN: n } = this
     for (let i = 0; i < dots.length; i++) {
       const dot = dots[i] as Dot
-      if (dot.actor !== actor && this.#applied.of(dot.actor) < dot.n) this.#writer.addCause(dot.actor, dot.n)
+      if (dot.actor !== actor && this.#appliedVector.of(dot.actor) < dot.n)
+        this.#writer.addDependency(dot.actor, dot.n)
     }
-    const after = this.#writer.takeCauses()
+    const after = this.#writer.takeDependencies()
     this.#writer.wrote(n)
     if (!this.isUnshared) this.log.write({ actor, n }, after, bytes)
     else if (this.log.length > 0) this.log.clear()
@@ -326,7 +327,7 @@ export class RangeReplica implements Replica {
   }
 
   /** Calls `done` when the change reaches the given acknowledgement level. Returns a function that cancels the wait. */
-  acknowledge(dot: Dot, copies: AckLevel, done: Acknowledged): () => void {
+  acknowledge(dot: Dot, copies: AckLevel, done: AckCallback): () => void {
     const cancel = this.acks.wait(dot, copies, done)
     this.orphans.noteAwaited(dot)
     this.parts.touch(this)
@@ -344,13 +345,13 @@ export class RangeReplica implements Replica {
 
   /** Records the generation of a dropped task, so that a recreated ID starts at a higher generation. */
   dropped(taskGeneration: number): void {
-    this.#applied = this.#applied.withGeneration(taskGeneration)
+    this.#appliedVector = this.#appliedVector.withGeneration(taskGeneration)
     this.parts.touch(this)
   }
 
   /** The lowest generation that a new task in this range may have. */
   get taskGenerationMin(): number {
-    return this.#applied.life + 1
+    return this.#appliedVector.life + 1
   }
 
   // --- Messages
@@ -466,7 +467,7 @@ export class RangeReplica implements Replica {
   mergeCopiedVector(vector: VersionVector, now: number): void {
     const before = this.applied
     this.applied = before.join(vector)
-    this.#writer.addCauses(vector.contiguousDots(), before)
+    this.#writer.addDependencies(vector.contiguousDots(), before)
     this.save()
     this.updateRole(now)
   }
@@ -484,11 +485,11 @@ export class RangeReplica implements Replica {
     // The former sets can be discarded. The next view change records the current set again.
     this.lists = FormerReplicaSets.NONE
     this.inbox.clear()
-    this.#dropAfterSync()
+    this.#cancelSyncCallbacks()
     this.parts.touch(this)
     host.records.afterSync(() => {
       host.records.deleteRecords(this.range)
-      this.#dropAfterSync()
+      this.#cancelSyncCallbacks()
       this.applied = VersionVector.EMPTY
       this.synced = VersionVector.EMPTY
       this.log.clear()
@@ -509,7 +510,7 @@ export class RangeReplica implements Replica {
   }
 
   /** Cancels the callbacks that wait for a sync, because they refer to the deleted data. */
-  #dropAfterSync(): void {
+  #cancelSyncCallbacks(): void {
     this.generation++
     this.afterSync = []
   }

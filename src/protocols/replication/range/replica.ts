@@ -6,7 +6,7 @@
 import type { Dot } from '../../../model/task/versions.ts'
 import type { BatchWriter, ChangeBatch } from '../change-batch.ts'
 import type { FormerReplicaSets } from '../former-replica-sets.ts'
-import type { BucketHashes, CopyChunk, Digest, Tail } from '../messages.ts'
+import type { BucketHashes, CopyChunk, Digest, ReplicaStateMessage } from '../messages.ts'
 import type { ReplicationOptions } from '../options.ts'
 import type { ReplicaHost, ReplicationView } from '../replica-host.ts'
 import type { VersionVector } from '../version-vector.ts'
@@ -112,7 +112,7 @@ export interface Replica {
   }
   readonly outgoing: {
     sendChanges(to: string, now: number): void
-    sendTail(to: string, kind: Tail['kind'], number: number): void
+    sendTail(to: string, kind: ReplicaStateMessage['kind'], number: number): void
     answer(to: string, number: number): void
     ownershipReleased(): void
     sendQueries(now: number): void

@@ -7,7 +7,7 @@
  * the stable vector. The message includes a vector that a replica must reach before it uses the result (trace 60).
  */
 
-import type { Stable } from '../messages.ts'
+import type { StableVectorMessage } from '../messages.ts'
 import { VersionVector } from '../version-vector.ts'
 import type { Replica } from './replica.ts'
 
@@ -15,26 +15,26 @@ import type { Replica } from './replica.ts'
  * Once this many more changes have reached all replicas, the owner announces that, even though replicas in sync would
  * eventually work it out themselves.
  */
-const ANNOUNCE_THRESHOLD = 16
+const ANNOUNCED_CHANGES_MIN = 16
 
 export class Stability {
   readonly replica: Replica
   #hasChanged = true
   /** The version vector last reported to the host. */
-  #reported = VersionVector.EMPTY
+  #reportedVector = VersionVector.EMPTY
   /**
    * The changes that all replicas have, according to their reports under the current view. The next two fields hold the
    * last announced vector and its send time.
    */
-  #computed = VersionVector.EMPTY
-  #sent = VersionVector.EMPTY
+  #stableVector = VersionVector.EMPTY
+  #announcedVector = VersionVector.EMPTY
   #sentAt = Number.NEGATIVE_INFINITY
   /**
    * The owner's announcement of fully replicated changes, held until this replica has caught up enough to use it. A
    * newer announcement waits in `#nextAnnouncement`. If it replaced this one, a busy replica might never catch up.
    */
-  #received: Stable | undefined
-  #later: Stable | undefined
+  #pendingAnnouncement: StableVectorMessage | undefined
+  #nextAnnouncement: StableVectorMessage | undefined
 
   constructor(replica: Replica) {
     this.replica = replica
@@ -54,21 +54,21 @@ export class Stability {
       for (const store of list) if (store !== parts.self) confirmed.push(this.replica.confirmed(store))
       log.trim(VersionVector.meet(confirmed))
     }
-    this.#applyReceived()
-    this.#computed = this.stable()
-    this.#report(this.#computed)
+    this.#applyAnnouncements()
+    this.#stableVector = this.stable()
+    this.#report(this.#stableVector)
   }
 
   #report(stable: VersionVector): void {
-    if (this.#reported.contains(stable)) return
-    this.#reported = stable
+    if (this.#reportedVector.contains(stable)) return
+    this.#reportedVector = stable
     this.replica.parts.host.records.stable(this.replica.range, stable)
   }
 
   /** Time of the next `stable` message, or Infinity if there is nothing new. */
   get nextAt(): number {
     const { parts, role, lists } = this.replica
-    if (role !== 'owner' || lists.open.length > 0 || this.#sent.contains(this.#computed))
+    if (role !== 'owner' || lists.open.length > 0 || this.#announcedVector.contains(this.#stableVector))
       return Number.POSITIVE_INFINITY
     return this.#sentAt + parts.options.stableMs
   }
@@ -76,10 +76,11 @@ export class Stability {
   tick(now: number): void {
     if (now < this.nextAt) return
     const { parts, range, others, synced: upTo } = this.replica
-    const vector = this.#computed
+    const vector = this.#stableVector
     // Replicas with equal vectors eventually compute the result themselves, so small updates can be skipped.
-    const isNeeded = vector.total - this.#sent.total >= ANNOUNCE_THRESHOLD || !vector.contains(upTo)
-    this.#sent = vector
+    const isNeeded =
+      vector.total - this.#announcedVector.total >= ANNOUNCED_CHANGES_MIN || !vector.contains(upTo)
+    this.#announcedVector = vector
     this.#sentAt = now
     if (!isNeeded) return
     for (const store of others)
@@ -90,19 +91,19 @@ export class Stability {
    * Queues the owner's announcement of the changes that all replicas have. It is used only if both have the same
    * membership view and no former replica may hold more changes.
    */
-  receive(from: string, stable: Stable): void {
+  receive(from: string, stable: StableVectorMessage): void {
     const { parts, list } = this.replica
     if (stable.viewId !== parts.view().id || !list.includes(from)) return
-    if (this.#received === undefined) this.#received = stable
-    else this.#later = stable
+    if (this.#pendingAnnouncement === undefined) this.#pendingAnnouncement = stable
+    else this.#nextAnnouncement = stable
   }
 
-  #applyReceived(): void {
+  #applyAnnouncements(): void {
     const { parts, lists, synced, log } = this.replica
-    while (this.#received !== undefined && synced.contains(this.#received.upTo)) {
-      const { vector, viewId } = this.#received
-      this.#received = this.#later
-      this.#later = undefined
+    while (this.#pendingAnnouncement !== undefined && synced.contains(this.#pendingAnnouncement.upTo)) {
+      const { vector, viewId } = this.#pendingAnnouncement
+      this.#pendingAnnouncement = this.#nextAnnouncement
+      this.#nextAnnouncement = undefined
       if (viewId !== parts.view().id || lists.open.length > 0) continue
       log.trim(vector)
       this.#report(vector)
@@ -118,8 +119,8 @@ export class Stability {
     const { list, lists, synced } = this.replica
     const vectors = [synced]
     const isComplete =
-      this.#addReported(list, vectors) &&
-      lists.open.every(({ members }) => this.#addReported(members, vectors))
+      this.#collectPeerVectors(list, vectors) &&
+      lists.open.every(({ members }) => this.#collectPeerVectors(members, vectors))
     return isComplete ? VersionVector.meet(vectors) : VersionVector.EMPTY
   }
 
@@ -127,7 +128,7 @@ export class Stability {
    * Adds the members' reported vectors to `vectors`. Returns false if a member has not reported, or has changes that
    * are missing here.
    */
-  #addReported(stores: readonly string[], vectors: VersionVector[]): boolean {
+  #collectPeerVectors(stores: readonly string[], vectors: VersionVector[]): boolean {
     const { parts, peers, synced } = this.replica
     for (const store of stores) {
       if (store === parts.self) continue
@@ -140,15 +141,15 @@ export class Stability {
 
   /** Discards the results and messages from the previous view. */
   viewChanged(): void {
-    this.#computed = VersionVector.EMPTY
-    this.#sent = VersionVector.EMPTY
-    this.#received = undefined
-    this.#later = undefined
+    this.#stableVector = VersionVector.EMPTY
+    this.#announcedVector = VersionVector.EMPTY
+    this.#pendingAnnouncement = undefined
+    this.#nextAnnouncement = undefined
     this.#hasChanged = true
   }
 
   clear(): void {
-    this.#reported = VersionVector.EMPTY
+    this.#reportedVector = VersionVector.EMPTY
     this.viewChanged()
   }
 }

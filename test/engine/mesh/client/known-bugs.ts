@@ -1,7 +1,7 @@
 /** Injected bugs in the failover of client runs. The checker must detect each one. */
 
 import type { Mutant } from '../../../../sim/mutants/mutant.ts'
-import { patched } from '../../../../sim/mutants/patched.ts'
+import { patchMutant } from '../../../../sim/mutants/patched.ts'
 import { AttemptReconciler } from '../../../../src/engine/dispatch/attempt-reconciler.ts'
 import { AttemptReports } from '../../../../src/engine/dispatch/attempt-reports.ts'
 import { ProxiedRuns } from '../../../../src/engine/mesh/client/proxied-runs.ts'
@@ -14,7 +14,7 @@ const no = () => () => false
 
 /** Each bug's `mix` names the topology and the fault that expose it. */
 export const KNOWN_BUGS = [
-  patched(
+  patchMutant(
     'nobody-awaited',
     'a new owner does not wait for clients',
     AttemptReconciler.prototype,
@@ -22,7 +22,7 @@ export const KNOWN_BUGS = [
     no,
     'copies kill',
   ),
-  patched(
+  patchMutant(
     'written-starts-only',
     'a run whose start was not written begins as if for the first time',
     Takeover.prototype,
@@ -30,7 +30,7 @@ export const KNOWN_BUGS = [
     no,
     'copies kill',
   ),
-  patched(
+  patchMutant(
     'seats-forgotten',
     'a start knows nothing of the clients before it',
     AttemptReconciler.prototype,
@@ -38,7 +38,7 @@ export const KNOWN_BUGS = [
     nothing,
     'lone kill',
   ),
-  patched(
+  patchMutant(
     'permits-freed',
     'permits of a node that has gone are granted before its runs are counted',
     AttemptReconciler.prototype,
@@ -46,7 +46,7 @@ export const KNOWN_BUGS = [
     no,
     'once kill',
   ),
-  patched(
+  patchMutant(
     'reports-dropped',
     'steps and lines from meanwhile reach no engine',
     AttemptReports.prototype,
@@ -54,7 +54,7 @@ export const KNOWN_BUGS = [
     nothing,
     'copies power-cut',
   ),
-  patched(
+  patchMutant(
     'never-given-up',
     'a client goes on for ever with what nobody asks for',
     ProxiedRuns.prototype,

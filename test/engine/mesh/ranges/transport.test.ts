@@ -4,7 +4,7 @@ import { describe, expect, test } from 'vitest'
 import { Transport, type TransportHost } from '../../../../src/engine/mesh/ranges/transport.ts'
 import { Actors } from '../../../../src/model/task/versions.ts'
 import type { Network, NetworkChannel, NetworkEvents } from '../../../../src/ports/network.ts'
-import { batchOf } from '../../../../src/protocols/replication/change-batch.ts'
+import { singleChangeBatch } from '../../../../src/protocols/replication/change-batch.ts'
 import type { ReplicationMessage } from '../../../../src/protocols/replication/messages.ts'
 import { VersionVector } from '../../../../src/protocols/replication/version-vector.ts'
 
@@ -70,7 +70,7 @@ function append(bytes: number): ReplicationMessage {
   return {
     type: 'append',
     range: 1,
-    batches: [batchOf({ actor: 0, n: 1 }, [], new Uint8Array(bytes).fill(9))],
+    batches: [singleChangeBatch({ actor: 0, n: 1 }, [], new Uint8Array(bytes).fill(9))],
   }
 }
 

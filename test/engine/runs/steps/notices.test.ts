@@ -1,7 +1,7 @@
 import { setImmediate } from 'node:timers/promises'
 import { expect, test, vi } from 'vitest'
 import type { LiveRecord } from '../../../../src/engine/runs/live-run.ts'
-import { Notices } from '../../../../src/engine/runs/steps/notices.ts'
+import { NoticeProcessor } from '../../../../src/engine/runs/steps/notices.ts'
 
 test('an error while delivering a notice to a task from disk stops the engine', async () => {
   const error = new Error('broken invariant')
@@ -13,7 +13,11 @@ test('an error while delivering a notice to a task from disk stops the engine', 
       throw error
     },
   }
-  const notices = new Notices({ store, failed, clock: { defer: (act: () => void) => act() } } as never)
+  const notices = new NoticeProcessor({
+    store,
+    failed,
+    clock: { defer: (act: () => void) => act() },
+  } as never)
   notices.take({ id: 'notice', next: 0, pins: 0, definition: { name: 'notice', at: 0 } } as LiveRecord)
   await setImmediate()
   expect(failed.mock.calls).toEqual([[error]])

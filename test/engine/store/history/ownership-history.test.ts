@@ -1,5 +1,8 @@
 import { beforeEach, expect, test } from 'vitest'
-import { OwnershipHistory, SEEN_KEY } from '../../../../src/engine/store/history/ownership-history.ts'
+import {
+  LAST_OBSERVED_KEY,
+  OwnershipHistory,
+} from '../../../../src/engine/store/history/ownership-history.ts'
 import type { StoreOp } from '../../../../src/ports/store.ts'
 
 const MINUTE = 60_000
@@ -39,7 +42,7 @@ beforeEach(() => {
 
 function open(): OwnershipHistory {
   const owners = new OwnershipHistory(disk as never, () => now)
-  owners.open(disk.entries.get(hex(SEEN_KEY)))
+  owners.open(disk.entries.get(hex(LAST_OBSERVED_KEY)))
   return owners
 }
 
@@ -71,7 +74,7 @@ test('ownership changes are capped per day, omitted ones are unknown, and curren
   const owners = open()
   for (let i = 0; i < 300; i++, now += MINUTE) owners.recordOwners(1, () => `n${i}`)
   disk.write(owners.takeOps())
-  expect([...disk.entries.keys()].filter(key => key !== hex(SEEN_KEY))).toHaveLength(200)
+  expect([...disk.entries.keys()].filter(key => key !== hex(LAST_OBSERVED_KEY))).toHaveLength(200)
   expect(await owners.ownerAt(0, now - 290 * MINUTE)).toBe('n10')
   now += 2 * DAY
   owners.recordOwners(1, () => 'last')

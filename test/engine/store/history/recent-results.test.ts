@@ -1,5 +1,5 @@
 import { beforeEach, describe, expect, test } from 'vitest'
-import { decodeEnded } from '../../../../src/engine/store/history/ended-run.ts'
+import { decodeEndedRun } from '../../../../src/engine/store/history/ended-run.ts'
 import {
   RecentResults,
   type RecentResultsOptions,
@@ -55,7 +55,7 @@ describe('recent results', () => {
     history = new RecentResults(OPTIONS, id => evictedDead.push(id))
     const r = Buffer.from(keysWithPrefix('r').gte).toString('latin1')
     const entries = [...index].filter(([key]) => key.startsWith(r))
-    history.adopt(entries.map(([, value]) => decodeEnded(value, 1)))
+    history.adopt(entries.map(([, value]) => decodeEndedRun(value, 1)))
   }
 
   function kept(): string[] {
@@ -159,8 +159,8 @@ describe('recent results', () => {
     })
     expect(task.kept).toEqual([2, 3])
     spill()
-    expect([...index.values()].map(value => decodeEnded(value, 1).run.instant).sort()).toEqual([2, 3])
-    history.removeRecurring(task)
+    expect([...index.values()].map(value => decodeEndedRun(value, 1).run.instant).sort()).toEqual([2, 3])
+    history.removeEarlierRuns(task)
     spill()
     expect(index.size).toBe(0)
   })
@@ -190,7 +190,7 @@ describe('recent results', () => {
     end(record('b'), 1)
     spill()
     expect(task.kept).toEqual([1])
-    expect([...index.values()].map(value => decodeEnded(value, 1).run.state)).toEqual([
+    expect([...index.values()].map(value => decodeEndedRun(value, 1).run.state)).toEqual([
       'completed',
       'completed',
     ])

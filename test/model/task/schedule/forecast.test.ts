@@ -5,9 +5,9 @@ import { expect, test } from 'vitest'
 import { nextOccurrences } from '../../../../dashboard/timeline-rows.ts'
 import { DEFAULT_POLICY } from '../../../../src/model/task/policy.ts'
 import {
+  contributesToSpike,
   FORECAST_MINUTES,
   Forecast,
-  isInHerd,
   suggestedJitterMs,
 } from '../../../../src/model/task/schedule/forecast.ts'
 import { recurrenceOf } from '../../../../src/model/task/schedule/recurrence.ts'
@@ -85,8 +85,8 @@ test('a minute far above the usual load is a herd, and similar herds are grouped
 
 test('a herd contains the recurring tasks without jitter that start in its minute', () => {
   const minute = Date.UTC(2026, 9, 25, 6)
-  expect(isInHerd(taskOf('a', cron('0 7 * * *')), minute)).toBe(true)
-  expect(isInHerd(taskOf('a', cron('1 7 * * *')), minute)).toBe(false)
-  expect(isInHerd(taskOf('a', cron('0 7 * * *', { jitterMs: 5 })), minute)).toBe(false)
-  expect(isInHerd(taskOf('a', { kind: 'at', at: minute }), minute)).toBe(false)
+  expect(contributesToSpike(taskOf('a', cron('0 7 * * *')), minute)).toBe(true)
+  expect(contributesToSpike(taskOf('a', cron('1 7 * * *')), minute)).toBe(false)
+  expect(contributesToSpike(taskOf('a', cron('0 7 * * *', { jitterMs: 5 })), minute)).toBe(false)
+  expect(contributesToSpike(taskOf('a', { kind: 'at', at: minute }), minute)).toBe(false)
 })

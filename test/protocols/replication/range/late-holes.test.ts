@@ -22,9 +22,9 @@ test('the hole for an unreadable change survives a sync that started earlier', (
 
 test('the next local change does not depend on an unreadable change', () => {
   const own = new RangeWriter()
-  own.addCause(1, 5)
-  own.addCause(2, 1)
-  own.limitCause(1, 2)
-  own.limitCause(2, 0)
-  expect(own.takeCauses()).toEqual([{ actor: 1, n: 2 }])
+  own.addDependency(1, 5)
+  own.addDependency(2, 1)
+  own.limitDependency(1, 2)
+  own.limitDependency(2, 0)
+  expect(own.takeDependencies()).toEqual([{ actor: 1, n: 2 }])
 })

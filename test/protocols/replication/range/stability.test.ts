@@ -5,7 +5,10 @@
 
 import { expect, test } from 'vitest'
 import { FormerReplicaSets } from '../../../../src/protocols/replication/former-replica-sets.ts'
-import type { ReplicationMessage, Stable } from '../../../../src/protocols/replication/messages.ts'
+import type {
+  ReplicationMessage,
+  StableVectorMessage,
+} from '../../../../src/protocols/replication/messages.ts'
 import { REPLICATION_DEFAULTS } from '../../../../src/protocols/replication/options.ts'
 import { ChangeLog } from '../../../../src/protocols/replication/range/change-log.ts'
 import { PeerProgress } from '../../../../src/protocols/replication/range/peer-progress.ts'
@@ -80,7 +83,7 @@ class Site {
   }
 }
 
-const word = (all: VersionVector, upTo: VersionVector, viewId = 'v1'): Stable => ({
+const word = (all: VersionVector, upTo: VersionVector, viewId = 'v1'): StableVectorMessage => ({
   ...{ type: 'stable', range: 0, viewId, vector: all, upTo },
 })
 

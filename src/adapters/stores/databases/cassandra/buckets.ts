@@ -31,9 +31,9 @@ export interface BucketSizes {
 export const BUCKET_SIZES: BucketSizes = { weight: 1024, deletions: 900, intentBytes: 8 * 1024 * 1024 }
 
 /** Maximum number of buckets cleared in one step. */
-const CLEARED_MAX = 1000
+const BUCKETS_PER_CLEAR_MAX = 1000
 /** The bytes that each operation adds to the write-ahead row, besides its key and value. */
-const OP_BYTES = 8
+const OP_OVERHEAD_BYTES = 8
 
 export interface BucketPlan {
   /** Operations to apply to existing buckets, by bucket ID. */
@@ -46,7 +46,7 @@ export interface BucketPlan {
 }
 
 /** Entries that will be written to new buckets. */
-interface Copy {
+interface BucketRewrite {
   readonly from: Uint8Array
   /** The bucket that the copy replaces, if any. */
   readonly bucket: Bucket | undefined
@@ -60,10 +60,10 @@ export class BucketPlanner {
   readonly #sizes: BucketSizes
   readonly #plan: BucketPlan = { inPlace: new Map(), filled: new Map(), set: [], dropped: [] }
   /** Operations for the buckets that will be changed in place. */
-  readonly #ops = new Map<Bucket, StoreOp[]>()
+  readonly #inPlaceOpsByBucket = new Map<Bucket, StoreOp[]>()
   /** Full buckets that stay unchanged because new keys go to a following bucket. */
-  readonly #sealed = new Set<Bucket>()
-  readonly #copies: Copy[] = []
+  readonly #sealedBuckets = new Set<Bucket>()
+  readonly #rewrites: BucketRewrite[] = []
 
   constructor(partitions: Partitions, directory: Directory, sizes: BucketSizes) {
     this.#partitions = partitions
@@ -75,31 +75,33 @@ export class BucketPlanner {
     const putsWithoutBucket = new Map<number, StoreOp[]>()
     for (const op of new Map(ops.map(op => [toLatin1(op.key), op])).values()) {
       const bucket = this.#directory.bucketFor(op.key)
-      if (bucket !== undefined) addTo(this.#ops, bucket, op)
+      if (bucket !== undefined) addTo(this.#inPlaceOpsByBucket, bucket, op)
       else if (op.type === 'put') addTo(putsWithoutBucket, op.key[0] as number, op)
     }
     for (const [letter, puts] of putsWithoutBucket)
-      this.#copies.push({ from: Uint8Array.of(letter), bucket: undefined, entries: applyOps([], puts) })
+      this.#rewrites.push({ from: Uint8Array.of(letter), bucket: undefined, entries: applyOps([], puts) })
     let bytes = 0
-    const full = [...this.#ops].filter(([bucket, own]) => {
+    const full = [...this.#inPlaceOpsByBucket].filter(([bucket, own]) => {
       const { room, deletions } = chargeBudget(bucket, own)
-      const more = own.reduce((sum, op) => sum + bytesOf(op) + OP_BYTES, OP_BYTES)
+      const more = own.reduce((sum, op) => sum + bytesOf(op) + OP_OVERHEAD_BYTES, OP_OVERHEAD_BYTES)
       if (room < 0 || deletions < 0 || bytes + more > this.#sizes.intentBytes) return true
       bytes += more
       return false
     })
     await Promise.all(
-      full.map(async ([bucket, own]) => (await this.#tryAppend(bucket, own)) || this.#copy(bucket)),
+      full.map(
+        async ([bucket, own]) => (await this.#tryAppendNewBucket(bucket, own)) || this.#planRewrite(bucket),
+      ),
     )
-    return this.#finish()
+    return this.#finishPlan()
   }
 
   /** Plans one step of clearing a range. `isWhole` is false if more steps are needed. */
   async clear(range: KeyRange): Promise<BucketPlan & { readonly isWhole: boolean }> {
     const buckets = [...this.#directory.within(range)]
-    const isWhole = buckets.length <= CLEARED_MAX
-    await Promise.all(buckets.slice(0, CLEARED_MAX).map(bucket => this.#clear(bucket, range)))
-    return { ...(await this.#finish()), isWhole }
+    const isWhole = buckets.length <= BUCKETS_PER_CLEAR_MAX
+    await Promise.all(buckets.slice(0, BUCKETS_PER_CLEAR_MAX).map(bucket => this.#clear(bucket, range)))
+    return { ...(await this.#finishPlan()), isWhole }
   }
 
   async #clear(bucket: Bucket, { gte, lt }: KeyRange): Promise<void> {
@@ -109,40 +111,40 @@ export class BucketPlanner {
     const page = this.#partitions.page.bind(this.#partitions, bucket.id)
     if ((hasBefore || hasAfter) && (await page({ gte, lt, values: false }, 1)).length === 0) return
     const rest = await Promise.all([hasBefore ? page({ lt: gte }) : [], hasAfter ? page({ gte: lt }) : []])
-    this.#copies.push({ from: bucket.from, bucket, entries: rest.flat() })
+    this.#rewrites.push({ from: bucket.from, bucket, entries: rest.flat() })
   }
 
   /**
    * If all new keys sort after a full bucket's rows, starts a new bucket instead of copying. Journal entries are
    * therefore written only once.
    */
-  async #tryAppend(bucket: Bucket, ops: readonly StoreOp[]): Promise<boolean> {
+  async #tryAppendNewBucket(bucket: Bucket, ops: readonly StoreOp[]): Promise<boolean> {
     if (ops.some(op => op.type === 'del') || chargeBudget(bucket, ops).room >= 0) return false
     const entries = applyOps([], ops)
     const [from] = entries[0] as Entry
     const [last] = await this.#partitions.page(bucket.id, { reverse: true, values: false }, 1)
     if (last === undefined || Buffer.compare(last[0], from) >= 0) return false
-    this.#ops.delete(bucket)
-    this.#sealed.add(bucket)
-    this.#copies.push({ from, bucket: undefined, entries })
+    this.#inPlaceOpsByBucket.delete(bucket)
+    this.#sealedBuckets.add(bucket)
+    this.#rewrites.push({ from, bucket: undefined, entries })
     return true
   }
 
-  async #copy(bucket: Bucket): Promise<void> {
-    const ops = this.#ops.get(bucket) ?? []
-    this.#ops.delete(bucket)
-    this.#copies.push({
+  async #planRewrite(bucket: Bucket): Promise<void> {
+    const ops = this.#inPlaceOpsByBucket.get(bucket) ?? []
+    this.#inPlaceOpsByBucket.delete(bucket)
+    this.#rewrites.push({
       from: bucket.from,
       bucket,
       entries: applyOps(await this.#partitions.page(bucket.id, {}), ops),
     })
   }
 
-  async #finish(): Promise<BucketPlan> {
+  async #finishPlan(): Promise<BucketPlan> {
     const plan = this.#plan
     // Merge a nearly empty bucket with its successor.
-    const taken = new Set([...this.#copies.map(({ bucket }) => bucket), ...this.#sealed])
-    const joined = this.#copies.flatMap(copy => {
+    const taken = new Set([...this.#rewrites.map(({ bucket }) => bucket), ...this.#sealedBuckets])
+    const joined = this.#rewrites.flatMap(copy => {
       const isSmall =
         copy.bucket !== undefined &&
         copy.entries.length > 0 &&
@@ -150,14 +152,14 @@ export class BucketPlanner {
       const next = isSmall ? this.#directory.nextBucket(copy) : undefined
       return next === undefined || taken.has(next) ? [] : [next]
     })
-    await Promise.all(joined.map(bucket => this.#copy(bucket)))
+    await Promise.all(joined.map(bucket => this.#planRewrite(bucket)))
     const ids = this.#directory.freeIds()
     for (const run of this.#adjacentGroups()) this.#splitIntoBuckets(run, ids)
-    for (const { bucket } of this.#copies) if (bucket !== undefined) plan.dropped.push(bucket)
+    for (const { bucket } of this.#rewrites) if (bucket !== undefined) plan.dropped.push(bucket)
     // A sealed bucket is a full bucket that was left in place, and its row count is unknown. Give it no deletion
     // budget, so that the first deletion rewrites it, or drops it if it is empty.
-    for (const bucket of this.#sealed) plan.set.push({ ...bucket, deletions: 0 })
-    for (const [bucket, ops] of this.#ops) {
+    for (const bucket of this.#sealedBuckets) plan.set.push({ ...bucket, deletions: 0 })
+    for (const [bucket, ops] of this.#inPlaceOpsByBucket) {
       plan.inPlace.set(bucket.id, ops)
       plan.set.push(chargeBudget(bucket, ops))
     }
@@ -165,9 +167,9 @@ export class BucketPlanner {
   }
 
   /** Groups the copies that cover adjacent key ranges. */
-  #adjacentGroups(): Copy[][] {
-    const runs: Copy[][] = []
-    for (const copy of this.#copies.toSorted(compareStartKeys)) {
+  #adjacentGroups(): BucketRewrite[][] {
+    const runs: BucketRewrite[][] = []
+    for (const copy of this.#rewrites.toSorted(compareStartKeys)) {
       const last = runs.at(-1)?.at(-1)
       if (last !== undefined && copy.bucket !== undefined && this.#directory.nextBucket(last) === copy.bucket)
         runs.at(-1)?.push(copy)
@@ -177,12 +179,12 @@ export class BucketPlanner {
   }
 
   /** Splits the entries into new buckets of roughly equal weight. */
-  #splitIntoBuckets(run: readonly Copy[], ids: Iterator<number, never>): void {
+  #splitIntoBuckets(run: readonly BucketRewrite[], ids: Iterator<number, never>): void {
     const { weight, deletions } = this.#sizes
     const entries = run.flatMap(copy => copy.entries)
     const total = weightOf(entries)
     const each = total / Math.ceil(total / weight)
-    const isLast = this.#directory.nextBucket(run.at(-1) as Copy) === undefined
+    const isLast = this.#directory.nextBucket(run.at(-1) as BucketRewrite) === undefined
     for (let start = 0, end = 0; start < entries.length; start = end) {
       for (let sum = 0; end < entries.length && sum < each; end++) sum += weightOf([entries[end] as Entry])
       const id = ids.next().value
@@ -192,7 +194,7 @@ export class BucketPlanner {
       const deletionBudget = Math.floor(deletions * (1 - spread / 3))
       this.#plan.set.push({
         id,
-        from: new Uint8Array(start === 0 ? (run[0] as Copy).from : (entries[start] as Entry)[0]),
+        from: new Uint8Array(start === 0 ? (run[0] as BucketRewrite).from : (entries[start] as Entry)[0]),
         room: Math.floor(weight * (2 + spread)),
         // Allow fewer deletions than the bucket has rows. Deleting its last row then forces a rewrite, which drops the
         // empty bucket. The last bucket of a key prefix is exempt, because it receives new keys.

@@ -12,10 +12,10 @@ import { DatabaseConfigError, DatabaseTimeoutError, installCommand } from '../da
 import type { CassandraUrl } from './url.ts'
 
 type Driver = typeof import('cassandra-driver')
-export type Value = Uint8Array | string | number | null | readonly Value[]
+export type CqlValue = Uint8Array | string | number | null | readonly CqlValue[]
 export interface Statement {
   readonly query: string
-  readonly params: readonly Value[]
+  readonly params: readonly CqlValue[]
 }
 
 /**
@@ -24,15 +24,15 @@ export interface Statement {
  */
 const RESPONSE_TIMEOUT_MS = 4500
 /** Assumed minimum throughput. It extends the timeout, so that large writes can finish on a slow link. */
-const BYTES_PER_MS = 500
+const MIN_THROUGHPUT_BYTES_PER_MS = 500
 /** Timeout for schema changes, which wait for all servers. */
-const SETUP_MS = 20_000
+const SCHEMA_TIMEOUT_MS = 20_000
 /** Delay before the driver also sends a statement to another server. */
 const SPECULATIVE_DELAY_MS = 700
 const RECONNECT_MS = 500
 /** Maximum concurrent data statements. A higher limit would delay lease statements on the server. */
 const IN_FLIGHT_MAX = 48
-const PROTOCOL = 4
+const PROTOCOL_VERSION = 4
 const BAD_CREDENTIALS = 0x100
 /** Error codes from this value up indicate an invalid statement, a missing permission or a missing table. */
 const FIRST_REQUEST_ERROR_CODE = 0x2000
@@ -68,7 +68,7 @@ export class Cluster {
    */
   static async connect(url: CassandraUrl, datacenter?: string): Promise<Cluster> {
     const driver = await cassandraDriver()
-    const cluster = new Cluster(driver, url, optionsOf(driver, url, datacenter))
+    const cluster = new Cluster(driver, url, buildClientOptions(driver, url, datacenter))
     try {
       await cluster.#execute(() => cluster.#client.connect())
     } catch (error) {
@@ -113,7 +113,7 @@ export class Cluster {
     let bytes = 0
     for (const { params } of statements)
       for (const each of params) if (each instanceof Uint8Array) bytes += each.length
-    const readTimeout = RESPONSE_TIMEOUT_MS + Math.round(bytes / BYTES_PER_MS)
+    const readTimeout = RESPONSE_TIMEOUT_MS + Math.round(bytes / MIN_THROUGHPUT_BYTES_PER_MS)
     const options: QueryOptions = { ...this.#options, prepare: true, logged: false, readTimeout }
     if (stamp !== undefined) options.timestamp = this.#driver.types.Long.fromString(String(stamp))
     const batch = statements.map(({ query, params }) => ({ query, params: params.map(parameterOf) }))
@@ -141,7 +141,7 @@ export class Cluster {
 
   /** Runs a one-off startup statement that concerns the schema or a server-local table. */
   async setUp<Row>(query: string, params: readonly string[] = []): Promise<Row[]> {
-    const options = { consistency: this.#driver.types.consistencies.one, readTimeout: SETUP_MS }
+    const options = { consistency: this.#driver.types.consistencies.one, readTimeout: SCHEMA_TIMEOUT_MS }
     return this.#allRows(query, [...params], options)
   }
 
@@ -185,7 +185,7 @@ export class Cluster {
     try {
       return await work()
     } catch (error) {
-      throw this.#translate(error)
+      throw this.#translateError(error)
     }
   }
 
@@ -193,7 +193,7 @@ export class Cluster {
    * Converts a driver error. `cause` is omitted, because driver errors include statement values, which contain task
    * data.
    */
-  #translate(failure: unknown): CarillonError {
+  #translateError(failure: unknown): CarillonError {
     const { errors } = this.#driver
     const inner: unknown[] =
       failure instanceof errors.NoHostAvailableError ? Object.values(failure.innerErrors ?? {}) : []
@@ -220,7 +220,7 @@ export class Cluster {
   }
 }
 
-function optionsOf(
+function buildClientOptions(
   { policies, errors }: Driver,
   url: CassandraUrl,
   datacenter: string | undefined,
@@ -234,7 +234,7 @@ function optionsOf(
   const isDiscovery = datacenter === undefined
   return {
     contactPoints: [...url.hosts],
-    protocolOptions: { port: url.port, maxVersion: PROTOCOL },
+    protocolOptions: { port: url.port, maxVersion: PROTOCOL_VERSION },
     // The driver's type definitions omit these options.
     ...{ applicationName: 'carillon', monitorReporting: { enabled: false } },
     ...(url.credentials && { credentials: url.credentials }),
@@ -263,7 +263,7 @@ function optionsOf(
   }
 }
 
-function parameterOf(value: Value): unknown {
+function parameterOf(value: CqlValue): unknown {
   if (Array.isArray(value)) return value.map(parameterOf)
   return value instanceof Uint8Array ? Buffer.from(value.buffer, value.byteOffset, value.length) : value
 }

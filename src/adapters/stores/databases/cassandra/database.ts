@@ -5,13 +5,13 @@
 
 import { CopyBuffers, plainBytes } from '../../../../lib/bytes.ts'
 import type { CursorOptions, KeyRange, StoreOp } from '../../../../ports/store.ts'
-import type { Connect, Entry, Outcome, SlotContext, SlotEntries } from '../database-store.ts'
+import type { ConnectDatabase, Entry, SlotContext, SlotEntries, StatementOutcome } from '../database-store.ts'
 import type { SequencedWrite, Statement } from '../recent-writes.ts'
 import type { RecordName, Records, VersionedRecord } from '../records/driver.ts'
 import { RecordSlots } from '../records/slots.ts'
 import type { Cluster } from './cluster.ts'
 import { FencedEntries, type FencedRead, readMirroredValue } from './entries.ts'
-import { checkSync, type Keyspace, openKeyspace } from './keyspace.ts'
+import { checkCommitLogSync, type Keyspace, openKeyspace } from './keyspace.ts'
 import { CassandraMessages } from './messages.ts'
 import { CassandraPartitions } from './partitions.ts'
 import { parseCassandraUrl } from './url.ts'
@@ -22,12 +22,12 @@ const LEASE_PAGE_SIZE = 4
  * A mark is the ID of a slot's last write. This value matches no write, so the caller assumes that its state is stale
  * and recovers under a new epoch.
  */
-const NO_MARK = '?'
+const UNKNOWN_WRITE_MARK = '?'
 /** Time by which a write is on disk with `commitlog_sync: periodic`, which syncs every 10 s. */
-const SYNCED_MS = 15_000
-const RECORD = 'kind = ? and id = ?'
+const DURABLE_AFTER_MS = 15_000
+const RECORD_KEY_CONDITION = 'kind = ? and id = ?'
 
-export function cassandraDatabase(url: string): Connect {
+export function cassandraDatabase(url: string): ConnectDatabase {
   return async () => {
     const keyspace = await openKeyspace(parseCassandraUrl(url))
     const { cluster } = keyspace
@@ -36,7 +36,7 @@ export function cassandraDatabase(url: string): Connect {
         value: (slot, key) => readMirroredValue(new CassandraPartitions(cluster, slot, false), key),
         messages: async box => new CassandraMessages(cluster, box),
       }),
-      prepare: async options => checkSync(keyspace, options),
+      prepare: async options => checkCommitLogSync(keyspace, options),
       entries: holding => CassandraEntries.open(cluster, holding),
       close: () => cluster.close(),
     }
@@ -52,18 +52,18 @@ interface RecordRow {
 class CassandraRecords implements Records {
   readonly name: string
   readonly #cluster: Cluster
-  readonly #home: string
+  readonly #databaseIdentity: string
 
   constructor({ cluster, home }: Keyspace) {
     this.name = cluster.name
     this.#cluster = cluster
-    this.#home = home
+    this.#databaseIdentity = home
   }
 
   async record({ kind, id }: RecordName): Promise<VersionedRecord | undefined> {
-    const query = `select version, body from carillon_records where ${RECORD}`
+    const query = `select version, body from carillon_records where ${RECORD_KEY_CONDITION}`
     const [row] = await this.#cluster.rows<RecordRow>({ query, params: [kind, id] }, 'serial')
-    return row && versionedOf(row)
+    return row && toVersionedRecord(row)
   }
 
   /** Reads all leases. Slots are allocated in order, so reading stops at the first incomplete page. */
@@ -73,7 +73,7 @@ class CassandraRecords implements Records {
     for (let first = 1; leases.size >= first - 1; first += LEASE_PAGE_SIZE) {
       const ids = Array.from({ length: LEASE_PAGE_SIZE }, (_, at) => first + at)
       for (const row of await this.#cluster.rows<RecordRow>({ query, params: [ids] }))
-        leases.set(row.id, versionedOf(row))
+        leases.set(row.id, toVersionedRecord(row))
     }
     return leases
   }
@@ -83,35 +83,35 @@ class CassandraRecords implements Records {
     before: string | undefined,
     { version, body }: VersionedRecord,
   ): Promise<boolean> {
-    const query = `update carillon_records set version = ?, body = ? where ${RECORD} if version = ?`
+    const query = `update carillon_records set version = ?, body = ? where ${RECORD_KEY_CONDITION} if version = ?`
     return this.#cluster.isApplied({ query, params: [version, body, kind, id, before ?? null] })
   }
 
   async home(): Promise<string> {
-    return this.#home
+    return this.#databaseIdentity
   }
 }
 
-function versionedOf({ version, body }: RecordRow): VersionedRecord {
+function toVersionedRecord({ version, body }: RecordRow): VersionedRecord {
   return { version, body: body === null ? new Uint8Array(0) : plainBytes(body) }
 }
 
-type Change = Statement & ({ readonly ops: readonly StoreOp[] } | { readonly range: KeyRange })
+type WriteOrClear = Statement & ({ readonly ops: readonly StoreOp[] } | { readonly range: KeyRange })
 
-class CassandraEntries implements SlotEntries<Change> {
+class CassandraEntries implements SlotEntries<WriteOrClear> {
   base = ''
   readonly syncedMs: number | undefined
-  readonly #holding: SlotContext
+  readonly #slotContext: SlotContext
   readonly #entries: FencedEntries
-  readonly #copies = new CopyBuffers(64 * 1024)
+  readonly #copyBuffers = new CopyBuffers(64 * 1024)
 
   private constructor(cluster: Cluster, holding: SlotContext) {
     const {
       lease,
       options: { isLax },
     } = holding
-    this.syncedMs = isLax ? SYNCED_MS : undefined
-    this.#holding = holding
+    this.syncedMs = isLax ? DURABLE_AFTER_MS : undefined
+    this.#slotContext = holding
     this.#entries = new FencedEntries(new CassandraPartitions(cluster, lease.slot, isLax))
   }
 
@@ -122,11 +122,11 @@ class CassandraEntries implements SlotEntries<Change> {
     return entries
   }
 
-  prepareWrite(given: readonly StoreOp[]): Change {
+  prepareWrite(given: readonly StoreOp[]): WriteOrClear {
     let bytes = 0
     const copy = (original: Uint8Array): Uint8Array => {
       bytes += original.length
-      return this.#copies.copy(original)
+      return this.#copyBuffers.copy(original)
     }
     const ops = given.map(op =>
       op.type === 'put' ? { ...op, key: copy(op.key), value: copy(op.value) } : { ...op, key: copy(op.key) },
@@ -134,7 +134,7 @@ class CassandraEntries implements SlotEntries<Change> {
     return { ops, bytes, sync: this.syncedMs === undefined }
   }
 
-  prepareClear({ gte, lt }: KeyRange): Change {
+  prepareClear({ gte, lt }: KeyRange): WriteOrClear {
     const range = { gte: new Uint8Array(gte), lt: new Uint8Array(lt) }
     return { range, bytes: gte.length + lt.length, sync: this.syncedMs === undefined }
   }
@@ -143,25 +143,25 @@ class CassandraEntries implements SlotEntries<Change> {
    * Applies one write or clear. Unlike other backends, this does not check that the previous write is still stored,
    * because FencedEntries stops accepting writes once a write may have been lost.
    */
-  async execute({ statement, mark }: SequencedWrite<Change>): Promise<Outcome | undefined> {
-    this.#holding.lease.check()
+  async execute({ statement, mark }: SequencedWrite<WriteOrClear>): Promise<StatementOutcome | undefined> {
+    this.#slotContext.lease.check()
     if ('ops' in statement) return (await this.#entries.write(statement.ops, mark)) ? 'done' : undefined
     const isWhole = await this.#entries.clear(statement.range, mark)
     if (isWhole === undefined) return undefined
     return isWhole ? 'done' : 'more'
   }
 
-  async executeAll(steps: readonly SequencedWrite<Change>[]): Promise<boolean> {
+  async executeAll(steps: readonly SequencedWrite<WriteOrClear>[]): Promise<boolean> {
     for (const step of steps) if ((await this.execute(step)) === undefined) return false
     return true
   }
 
   async mark(): Promise<string> {
-    return (await this.#entries.getMany([]))?.mark ?? NO_MARK
+    return (await this.#entries.getMany([]))?.mark ?? UNKNOWN_WRITE_MARK
   }
 
   async fence(): Promise<string> {
-    const { lease } = this.#holding
+    const { lease } = this.#slotContext
     for (;;) {
       const mark = await this.#entries.begin(lease.epoch)
       if (mark !== undefined) return mark
@@ -179,6 +179,6 @@ class CassandraEntries implements SlotEntries<Change> {
   }
 
   #read<T>(read: () => Promise<FencedRead<T[]>>): Promise<T[]> {
-    return this.#holding.read(async () => (await read()) ?? { mark: NO_MARK, found: [] })
+    return this.#slotContext.read(async () => (await read()) ?? { mark: UNKNOWN_WRITE_MARK, found: [] })
   }
 }

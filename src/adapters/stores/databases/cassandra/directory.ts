@@ -21,31 +21,31 @@ export interface Bucket {
 }
 
 /** Budgets are stored rounded down to these steps, so that few writes need to update the directory. */
-const ROOM_STEP = 256
-const DELETIONS_STEP = 64
+const WRITE_BUDGET_UNIT = 256
+const DELETION_BUDGET_UNIT = 64
 /** Number of freed IDs held back from reuse. A dropped partition is slow to read until compaction removes its rows. */
-const QUARANTINED_IDS = 256
-const FREE = new Uint8Array(0)
+const FREED_IDS_HELD_BACK = 256
+const FREE_BUCKET_ROW = new Uint8Array(0)
 
 export class Directory {
   /** Buckets sorted by start key. */
   #buckets: Bucket[] = []
   /** Unused bucket IDs, in the order in which they were freed. */
-  readonly #free = new Set<number>()
+  readonly #freeBucketIds = new Set<number>()
   #idMax = 0
 
   constructor(rows: readonly Entry[]) {
     for (const [key, value] of rows) {
       const id = Buffer.from(key).readUInt32BE()
       this.#idMax = Math.max(this.#idMax, id)
-      if (value.length === 0) this.#free.add(id)
+      if (value.length === 0) this.#freeBucketIds.add(id)
       else {
         const [room = 0, deletions = 0] = value
         this.#buckets.push({
           id,
           from: value.slice(2),
-          room: room * ROOM_STEP,
-          deletions: deletions * DELETIONS_STEP,
+          room: room * WRITE_BUDGET_UNIT,
+          deletions: deletions * DELETION_BUDGET_UNIT,
         })
       }
     }
@@ -75,9 +75,9 @@ export class Directory {
 
   /** Yields IDs for new buckets. An ID stays free until it is passed to `change`. */
   *freeIds(): Generator<number, never> {
-    let left = this.#free.size
-    for (const id of this.#free) {
-      if (left-- <= QUARANTINED_IDS) break
+    let left = this.#freeBucketIds.size
+    for (const id of this.#freeBucketIds) {
+      if (left-- <= FREED_IDS_HELD_BACK) break
       yield id
     }
     for (let id = this.#idMax + 1; ; id++) yield id
@@ -91,20 +91,20 @@ export class Directory {
     })
     return [
       ...changed.map(bucket => ({ type: 'put' as const, key: keyOf(bucket), value: rowOf(bucket) })),
-      ...dropped.map(bucket => ({ type: 'put' as const, key: keyOf(bucket), value: FREE })),
+      ...dropped.map(bucket => ({ type: 'put' as const, key: keyOf(bucket), value: FREE_BUCKET_ROW })),
     ]
   }
 
   change(set: readonly Bucket[], dropped: readonly Bucket[]): void {
     for (const { id, from } of dropped) {
       this.#buckets.splice(this.#upperBound(from) - 1, 1)
-      this.#free.add(id)
+      this.#freeBucketIds.add(id)
     }
     for (const bucket of set) {
       const at = this.#upperBound(bucket.from)
       if (this.#buckets[at - 1]?.id === bucket.id) this.#buckets[at - 1] = bucket
       else this.#buckets.splice(at, 0, bucket)
-      this.#free.delete(bucket.id)
+      this.#freeBucketIds.delete(bucket.id)
       this.#idMax = Math.max(this.#idMax, bucket.id)
     }
   }
@@ -131,7 +131,7 @@ function keyOf({ id }: Bucket): Uint8Array {
 
 function rowOf({ room, deletions, from }: Bucket): Uint8Array {
   return Buffer.concat([
-    Uint8Array.of(Math.floor(room / ROOM_STEP), Math.floor(deletions / DELETIONS_STEP)),
+    Uint8Array.of(Math.floor(room / WRITE_BUDGET_UNIT), Math.floor(deletions / DELETION_BUDGET_UNIT)),
     from,
   ])
 }

@@ -31,9 +31,9 @@ import type { Partitions } from './partitions.ts'
  * without the other.
  */
 const HEAD_PARTITION = -1
-const FENCE = fromLatin1('fence')
-const MARK = fromLatin1('mark')
-const INTENT = fromLatin1('intent')
+const FENCING_EPOCH_KEY = fromLatin1('fence')
+const LAST_WRITE_ID_KEY = fromLatin1('mark')
+const WRITE_INTENT_KEY = fromLatin1('intent')
 /** The partition that mirrors the keys that other nodes read, because those nodes do not load this slot's directory. */
 const MIRROR_PARTITION = -2
 const MIRRORED_KEYS = [META_KEY, MESH_KEY]
@@ -44,7 +44,7 @@ const MIRRORED_KEYS = [META_KEY, MESH_KEY]
 const SEQUENCE_BITS = 40n
 const INTENT_VERSION = 1
 
-interface Intent {
+interface WriteIntent {
   /** The ID of the write. */
   readonly mark: string
   /** Operations by partition. An empty list drops the partition. */
@@ -57,7 +57,7 @@ interface Intent {
  */
 export type FencedRead<T> = { readonly mark: string; readonly found: T } | undefined
 
-interface Term {
+interface WriterTerm {
   readonly epoch: string
   /** The number of server outages when this epoch began. A later outage may have lost writes. */
   readonly losses: number
@@ -78,10 +78,10 @@ interface Term {
 export class FencedEntries {
   readonly #partitions: Partitions
   readonly #sizes: BucketSizes
-  #term: Term | undefined
+  #term: WriterTerm | undefined
   readonly #reads = new Set<Promise<unknown>>()
   /** The exclusive operation in progress, which new reads wait for. It never rejects. */
-  #changing: Promise<void> | undefined
+  #exclusiveOperation: Promise<void> | undefined
 
   constructor(partitions: Partitions, sizes = BUCKET_SIZES) {
     this.#partitions = partitions
@@ -101,10 +101,14 @@ export class FencedEntries {
       const stamp = BigInt(epoch) << SEQUENCE_BITS
       // Reject an epoch that was already used, which can happen after the database has lost recent lease updates. Write
       // timestamps derive from the epoch and must never repeat.
-      const [fence] = await valuesOf(partitions, HEAD_PARTITION, [FENCE])
+      const [fence] = await readFromPartition(partitions, HEAD_PARTITION, [FENCING_EPOCH_KEY])
       if (fence !== undefined && BigInt(toLatin1(fence)) >= BigInt(epoch)) return undefined
-      await partitions.change(HEAD_PARTITION, [{ type: 'put', key: FENCE, value: fromLatin1(epoch) }], stamp)
-      const [found] = await valuesOf(partitions, HEAD_PARTITION, [INTENT])
+      await partitions.change(
+        HEAD_PARTITION,
+        [{ type: 'put', key: FENCING_EPOCH_KEY, value: fromLatin1(epoch) }],
+        stamp,
+      )
+      const [found] = await readFromPartition(partitions, HEAD_PARTITION, [WRITE_INTENT_KEY])
       const intent =
         found === undefined ? { mark: '', parts: new Map() } : decodeIntent(found, partitions.name)
       if (!(await this.#commit(epoch, intent, stamp))) return undefined
@@ -121,7 +125,7 @@ export class FencedEntries {
    */
   async write(ops: readonly StoreOp[], mark: string): Promise<boolean> {
     const mirrored = MIRRORED_KEYS.flatMap(key => ops.findLast(op => Buffer.compare(op.key, key) === 0) ?? [])
-    return (await this.#change(planner => planner.write(ops), mirrored, mark)) !== undefined
+    return (await this.#planAndCommit(planner => planner.write(ops), mirrored, mark)) !== undefined
   }
 
   /** Clears part of a range and returns whether it is now empty. Returns undefined if the outcome is unknown. */
@@ -130,11 +134,11 @@ export class FencedEntries {
       key => Buffer.compare(range.gte, key) <= 0 && Buffer.compare(key, range.lt) < 0,
     )
     const mirrored = within.map(key => ({ type: 'del' as const, key }))
-    return (await this.#change(planner => planner.clear(range), mirrored, mark))?.isWhole
+    return (await this.#planAndCommit(planner => planner.clear(range), mirrored, mark))?.isWhole
   }
 
   getMany(keys: readonly Uint8Array[]): Promise<FencedRead<Array<Uint8Array | undefined>>> {
-    return this.#read(directory => valuesIn(this.#partitions, directory, keys))
+    return this.#read(directory => readFromBuckets(this.#partitions, directory, keys))
   }
 
   /** Reads up to `max` entries, or fewer if they are large. The page is empty only if the range is empty. */
@@ -152,10 +156,10 @@ export class FencedEntries {
 
   /** Resolves once the parts of the last write are written, or have failed. */
   async settled(): Promise<void> {
-    while (this.#changing !== undefined) await this.#changing
+    while (this.#exclusiveOperation !== undefined) await this.#exclusiveOperation
   }
 
-  async #change<P extends BucketPlan>(
+  async #planAndCommit<P extends BucketPlan>(
     make: (planner: BucketPlanner) => Promise<P>,
     mirrored: readonly StoreOp[],
     mark: string,
@@ -195,28 +199,28 @@ export class FencedEntries {
   }
 
   /** Returns false if a server may have lost writes that the cached directory reflects. */
-  #isTermValid(term: Term): boolean {
+  #isTermValid(term: WriterTerm): boolean {
     return term.losses === this.#partitions.losses
   }
 
-  async #commit(epoch: string, intent: Intent, stamp: bigint): Promise<boolean> {
+  async #commit(epoch: string, intent: WriteIntent, stamp: bigint): Promise<boolean> {
     const head = [
-      { type: 'put', key: MARK, value: fromLatin1(intent.mark) },
-      { type: 'put', key: INTENT, value: encodeIntent(intent) },
+      { type: 'put', key: LAST_WRITE_ID_KEY, value: fromLatin1(intent.mark) },
+      { type: 'put', key: WRITE_INTENT_KEY, value: encodeIntent(intent) },
     ] as const
     await this.#partitions.change(HEAD_PARTITION, head, stamp)
-    return (await this.#markUnder(epoch)) !== undefined
+    return (await this.#readLastWriteIdIfHolder(epoch)) !== undefined
   }
 
   /** Returns the ID of the last write, or undefined if the slot no longer belongs to this lease epoch. */
-  async #markUnder(epoch: string): Promise<string | undefined> {
-    const [fence, mark] = (await valuesOf(this.#partitions, HEAD_PARTITION, [FENCE, MARK])).map(
-      value => value && toLatin1(value),
-    )
+  async #readLastWriteIdIfHolder(epoch: string): Promise<string | undefined> {
+    const [fence, mark] = (
+      await readFromPartition(this.#partitions, HEAD_PARTITION, [FENCING_EPOCH_KEY, LAST_WRITE_ID_KEY])
+    ).map(value => value && toLatin1(value))
     return fence === epoch ? (mark ?? '') : undefined
   }
 
-  async #applyIntent({ parts }: Intent, stamp: bigint): Promise<void> {
+  async #applyIntent({ parts }: WriteIntent, stamp: bigint): Promise<void> {
     await Promise.all(
       [...parts].map(([id, ops]) =>
         ops.length === 0 ? this.#partitions.drop(id, stamp) : this.#partitions.change(id, ops, stamp),
@@ -229,11 +233,11 @@ export class FencedEntries {
    * reused their IDs, which would make the result wrong.
    */
   async #read<T>(read: (directory: Directory) => Promise<T>): Promise<FencedRead<T>> {
-    while (this.#changing !== undefined) await this.#changing
+    while (this.#exclusiveOperation !== undefined) await this.#exclusiveOperation
     const term = this.#term
     if (term === undefined) return undefined
     const reading = read(term.directory).then(async found => {
-      const mark = await this.#markUnder(term.epoch)
+      const mark = await this.#readLastWriteIdIfHolder(term.epoch)
       return mark === undefined || !this.#isTermValid(term) ? undefined : { mark, found }
     })
     this.#reads.add(reading)
@@ -241,12 +245,12 @@ export class FencedEntries {
   }
 
   #runExclusive<T>(work: () => Promise<T>): Promise<T> {
-    const done = Promise.allSettled([this.#changing, ...this.#reads]).then(work)
+    const done = Promise.allSettled([this.#exclusiveOperation, ...this.#reads]).then(work)
     const over = (): void => {
-      if (this.#changing === changing) this.#changing = undefined
+      if (this.#exclusiveOperation === changing) this.#exclusiveOperation = undefined
     }
     const changing = done.then(over, over)
-    this.#changing = changing
+    this.#exclusiveOperation = changing
     return done
   }
 }
@@ -256,18 +260,18 @@ export async function readMirroredValue(
   partitions: Partitions,
   key: Uint8Array,
 ): Promise<Uint8Array | undefined> {
-  return (await valuesOf(partitions, MIRROR_PARTITION, [key]))[0]
+  return (await readFromPartition(partitions, MIRROR_PARTITION, [key]))[0]
 }
 
-async function valuesOf(
+async function readFromPartition(
   partitions: Partitions,
   partition: number,
   keys: readonly Uint8Array[],
 ): Promise<Array<Uint8Array | undefined>> {
-  return byKeys(await partitions.get(partition, keys), keys)
+  return valuesInKeyOrder(await partitions.get(partition, keys), keys)
 }
 
-async function valuesIn(
+async function readFromBuckets(
   partitions: Partitions,
   directory: Directory,
   keys: readonly Uint8Array[],
@@ -277,10 +281,13 @@ async function valuesIn(
   const found = await Promise.all(
     [...keysByBucket].map(([bucket, own]) => (bucket ? partitions.get(bucket.id, own) : [])),
   )
-  return byKeys(found.flat(), keys)
+  return valuesInKeyOrder(found.flat(), keys)
 }
 
-function byKeys(entries: readonly Entry[], keys: readonly Uint8Array[]): Array<Uint8Array | undefined> {
+function valuesInKeyOrder(
+  entries: readonly Entry[],
+  keys: readonly Uint8Array[],
+): Array<Uint8Array | undefined> {
   const values = new Map(entries.map(([key, value]) => [toLatin1(key), value]))
   return keys.map(key => values.get(toLatin1(key)))
 }
@@ -290,7 +297,7 @@ function byKeys(entries: readonly Entry[], keys: readonly Uint8Array[]): Array<U
  * with its number (relative to MIRROR_PARTITION) and its operation count. Each operation is a u8 put flag, the key and,
  * for a put, the value.
  */
-function encodeIntent({ mark, parts }: Intent): Uint8Array {
+function encodeIntent({ mark, parts }: WriteIntent): Uint8Array {
   const out = new ByteWriter()
   out.u8(INTENT_VERSION)
   out.ascii(mark)
@@ -306,7 +313,7 @@ function encodeIntent({ mark, parts }: Intent): Uint8Array {
   return out.view()
 }
 
-function decodeIntent(bytes: Uint8Array, name: string): Intent {
+function decodeIntent(bytes: Uint8Array, name: string): WriteIntent {
   const intent = tryDecode(() => {
     const reader = new ByteReader(bytes)
     if (reader.u8() !== INTENT_VERSION) return undefined

@@ -25,7 +25,7 @@ const TABLES = {
 }
 
 /** The required max_mutation_size. It exceeds the largest write to one partition (see buckets.ts and partitions.ts). */
-const MUTATION_KIB_MIN = 12 * 1024
+const REQUIRED_MUTATION_SIZE_KIB = 12 * 1024
 
 export interface Keyspace {
   readonly cluster: Cluster
@@ -50,7 +50,7 @@ export async function openKeyspace(url: CassandraUrl): Promise<Keyspace> {
     // Check the server settings here, because this client is connected to every server and the discovery client was
     // not.
     const syncs = await checkServerSettings(cluster, datacenter)
-    await checkQuorum(cluster, url.isLocal ? `datacenter=${datacenter}` : 'consistency=quorum')
+    await checkSameQuorumSetting(cluster, url.isLocal ? `datacenter=${datacenter}` : 'consistency=quorum')
     const [local] = await cluster.setUp<{ cluster_name: string }>('select cluster_name from system.local')
     return { cluster, home: `${local?.cluster_name}/${url.keyspace}`, syncs }
   } catch (error) {
@@ -59,7 +59,7 @@ export async function openKeyspace(url: CassandraUrl): Promise<Keyspace> {
   }
 }
 
-export function checkSync(
+export function checkCommitLogSync(
   { cluster, syncs }: Keyspace,
   { isLax, tell, deadSlot }: DatabaseStoreOptions,
 ): void {
@@ -124,7 +124,10 @@ async function checkServerSettings(cluster: Cluster, datacenter: string): Promis
     for (const { name, value } of rows) {
       if (name === 'commitlog_sync') syncs.set(address, value)
       const [, count, unit] = /^(\d+)([KM])iB$/.exec(value ?? '') ?? []
-      if (name === 'max_mutation_size' && Number(count) * (unit === 'M' ? 1024 : 1) < MUTATION_KIB_MIN)
+      if (
+        name === 'max_mutation_size' &&
+        Number(count) * (unit === 'M' ? 1024 : 1) < REQUIRED_MUTATION_SIZE_KIB
+      )
         throw startupError(
           'UNSUPPORTED',
           `${cluster.name} needs a max_mutation_size of 12MiB or more, but ${address} has ${value}`,
@@ -149,7 +152,7 @@ async function createTables(cluster: Cluster, keyspace: string): Promise<void> {
   }
 }
 
-async function checkQuorum(cluster: Cluster, quorum: string): Promise<void> {
+async function checkSameQuorumSetting(cluster: Cluster, quorum: string): Promise<void> {
   const read = { query: "select version from carillon_records where kind = 'quorum' and id = 1", params: [] }
   let [stored] = await cluster.rows<{ version: string }>(read)
   if (stored === undefined) {

@@ -17,21 +17,21 @@ import type { Cluster } from './cluster.ts'
 
 const PAGE_ROWS = 64
 const CHUNK_BYTES = 256 * 1024
-const FIRST = 1
-const LAST = 2
+const FIRST_CHUNK_FLAG = 1
+const LAST_CHUNK_FLAG = 2
 /** The poll interval grows from the minimum to the maximum while idle. It trades database load against latency. */
 const POLL_MS_MIN = 10
 const POLL_MS_MAX = 200
 const POLL_GROWTH = 1.2
-const PUT = 'insert into carillon_messages (box, page, key, body) values (?, ?, ?, ?)'
-const READ = 'select key, body from carillon_messages where box = ? and page = ?'
+const INSERT_MESSAGE_CQL = 'insert into carillon_messages (box, page, key, body) values (?, ?, ?, ?)'
+const SELECT_MESSAGES_CQL = 'select key, body from carillon_messages where box = ? and page = ?'
 
 interface Row {
   readonly key: string
   readonly body: Buffer
 }
 
-interface Sender {
+interface SenderReadState {
   /** The number of the first unread row. */
   next: number
   /** The chunks of a partly received batch. Undefined if no batch is in progress or a chunk was lost. */
@@ -40,10 +40,10 @@ interface Sender {
 
 export class CassandraMessages implements Mailbox {
   readonly #cluster: Cluster
-  readonly #box: string
+  readonly #mailboxName: string
   /** The next row number for each recipient. Numbers from a failed send are not reused. */
-  readonly #numbers = new Map<string, number>()
-  readonly #senders = new Map<string, Sender>()
+  readonly #nextRowByRecipient = new Map<string, number>()
+  readonly #senders = new Map<string, SenderReadState>()
   #sending: Promise<unknown> = Promise.resolve()
   #pollMs = POLL_MS_MIN
   #wake: () => void = () => undefined
@@ -51,7 +51,7 @@ export class CassandraMessages implements Mailbox {
 
   constructor(cluster: Cluster, box: string) {
     this.#cluster = cluster
-    this.#box = box
+    this.#mailboxName = box
   }
 
   async send(messages: readonly OutgoingMessage[]): Promise<void> {
@@ -68,7 +68,10 @@ export class CassandraMessages implements Mailbox {
 
   async receive(): Promise<readonly Message[]> {
     while (!this.#isClosed) {
-      const progressRows = await this.#cluster.rows<Row>({ query: READ, params: [this.#box, ''] })
+      const progressRows = await this.#cluster.rows<Row>({
+        query: SELECT_MESSAGES_CQL,
+        params: [this.#mailboxName, ''],
+      })
       // Fetch from all senders before advancing any position, because one of the reads may fail.
       const unread = await Promise.all(
         progressRows.map(({ key, body }) => this.#fetchUnread(key, Number(String(body)))),
@@ -78,7 +81,7 @@ export class CassandraMessages implements Mailbox {
         this.#pollMs = POLL_MS_MIN
         return messages
       }
-      if (unread.every(take => take === undefined) && !this.#isClosed) await this.#wait()
+      if (unread.every(take => take === undefined) && !this.#isClosed) await this.#waitForNextPoll()
     }
     return []
   }
@@ -95,20 +98,20 @@ export class CassandraMessages implements Mailbox {
     const out = new ByteWriter()
     for (const { bytes } of messages) out.lenBytes(bytes)
     const all = out.view()
-    const first = this.#numbers.get(to) ?? 0
+    const first = this.#nextRowByRecipient.get(to) ?? 0
     const end = first + Math.ceil(all.length / CHUNK_BYTES)
-    this.#numbers.set(to, end)
+    this.#nextRowByRecipient.set(to, end)
     for (let number = first; number < end; number++) {
-      const flags = (number === first ? FIRST : 0) | (number === end - 1 ? LAST : 0)
+      const flags = (number === first ? FIRST_CHUNK_FLAG : 0) | (number === end - 1 ? LAST_CHUNK_FLAG : 0)
       const at = (number - first) * CHUNK_BYTES
       const body = Buffer.concat([Uint8Array.of(flags), all.subarray(at, at + CHUNK_BYTES)])
       await this.#cluster.write(
-        [{ query: PUT, params: [to, pageOf(this.#box, number), keyOf(number), body] }],
+        [{ query: INSERT_MESSAGE_CQL, params: [to, pageOf(this.#mailboxName, number), keyOf(number), body] }],
         1n,
       )
     }
     await this.#cluster.write(
-      [{ query: PUT, params: [to, '', this.#box, Buffer.from(String(end))] }],
+      [{ query: INSERT_MESSAGE_CQL, params: [to, '', this.#mailboxName, Buffer.from(String(end))] }],
       BigInt(end),
     )
   }
@@ -118,18 +121,21 @@ export class CassandraMessages implements Mailbox {
     const sender = this.#senders.get(from) ?? { next: 0, chunks: undefined }
     const end = Math.min(written, (Math.floor(sender.next / PAGE_ROWS) + 1) * PAGE_ROWS)
     if (end <= sender.next) return undefined
-    const params = [this.#box, pageOf(from, sender.next), keyOf(sender.next), keyOf(end)]
-    const rows = await this.#cluster.rows<Row>({ query: `${READ} and key >= ? and key < ?`, params })
+    const params = [this.#mailboxName, pageOf(from, sender.next), keyOf(sender.next), keyOf(end)]
+    const rows = await this.#cluster.rows<Row>({
+      query: `${SELECT_MESSAGES_CQL} and key >= ? and key < ?`,
+      params,
+    })
     return () => {
       this.#senders.set(from, sender)
-      const messages = rows.flatMap(row => takeRow(sender, row).map(bytes => ({ from, bytes })))
+      const messages = rows.flatMap(row => addRowToBatch(sender, row).map(bytes => ({ from, bytes })))
       if (sender.next !== end) sender.chunks = undefined
       sender.next = end
       return messages
     }
   }
 
-  #wait(): Promise<void> {
+  #waitForNextPoll(): Promise<void> {
     const ms = this.#pollMs
     this.#pollMs = Math.min(POLL_MS_MAX, ms * POLL_GROWTH)
     return new Promise(resolve => {
@@ -143,13 +149,13 @@ export class CassandraMessages implements Mailbox {
 }
 
 /** Adds a row to the sender's batch. Returns the batch's messages if the row completes it. */
-function takeRow(sender: Sender, { key, body }: Row): Uint8Array[] {
+function addRowToBatch(sender: SenderReadState, { key, body }: Row): Uint8Array[] {
   const flags = body[0] as number
-  if (flags & FIRST) sender.chunks = []
+  if (flags & FIRST_CHUNK_FLAG) sender.chunks = []
   else if (Number(key) !== sender.next) sender.chunks = undefined
   sender.next = Number(key) + 1
   sender.chunks?.push(body.subarray(1))
-  if (!(flags & LAST) || sender.chunks === undefined) return []
+  if (!(flags & LAST_CHUNK_FLAG) || sender.chunks === undefined) return []
   const reader = new ByteReader(Buffer.concat(sender.chunks))
   sender.chunks = undefined
   const messages: Uint8Array[] = []

@@ -36,11 +36,12 @@ export interface Partitions {
 /** Maximum value size per row, and the approximate batch size of `fill`. Cassandra's own limit is 16 MB. */
 const CHUNK_BYTES = 1024 * 1024
 /** Maximum keys per query. Cluster guardrails may reject longer lists. */
-const KEYS_MAX = 20
-const ROW = 'slot = ? and bucket = ? and piece = ?'
-const PUT = 'insert into carillon_entries (slot, bucket, piece, key, value, pieces) values (?, ?, ?, ?, ?, ?)'
-const DEL = `delete from carillon_entries where ${ROW} and key = ?`
-const DROP = 'delete from carillon_entries where slot = ? and bucket = ?'
+const KEYS_PER_QUERY_MAX = 20
+const ROW_KEY_CONDITION = 'slot = ? and bucket = ? and piece = ?'
+const INSERT_ENTRY_CQL =
+  'insert into carillon_entries (slot, bucket, piece, key, value, pieces) values (?, ?, ?, ?, ?, ?)'
+const DELETE_ENTRY_CQL = `delete from carillon_entries where ${ROW_KEY_CONDITION} and key = ?`
+const DELETE_PARTITION_CQL = 'delete from carillon_entries where slot = ? and bucket = ?'
 
 interface Row {
   readonly key: Buffer
@@ -55,13 +56,13 @@ interface Row {
 export class CassandraPartitions implements Partitions {
   readonly #cluster: Cluster
   readonly #slot: number
-  readonly #isLax: boolean
+  readonly #hasRelaxedDurability: boolean
 
   /** `isLax` means that servers may acknowledge writes before syncing them. */
   constructor(cluster: Cluster, slot: number, isLax: boolean) {
     this.#cluster = cluster
     this.#slot = slot
-    this.#isLax = isLax
+    this.#hasRelaxedDurability = isLax
   }
 
   get name(): string {
@@ -69,14 +70,14 @@ export class CassandraPartitions implements Partitions {
   }
 
   get losses(): number {
-    return this.#isLax ? this.#cluster.hostDownCount : 0
+    return this.#hasRelaxedDurability ? this.#cluster.hostDownCount : 0
   }
 
   change(partition: number, ops: readonly StoreOp[], stamp: bigint): Promise<void> {
     const statements = ops.map(op =>
       op.type === 'put'
-        ? { query: PUT, params: [this.#slot, partition, 0, op.key, op.value, 1] }
-        : { query: DEL, params: [this.#slot, partition, 0, op.key] },
+        ? { query: INSERT_ENTRY_CQL, params: [this.#slot, partition, 0, op.key, op.value, 1] }
+        : { query: DELETE_ENTRY_CQL, params: [this.#slot, partition, 0, op.key] },
     )
     return this.#write(statements, stamp)
   }
@@ -92,7 +93,9 @@ export class CassandraPartitions implements Partitions {
           bytes = 0
         }
         const value = whole.subarray(chunk * CHUNK_BYTES, (chunk + 1) * CHUNK_BYTES)
-        writes.at(-1)?.push({ query: PUT, params: [this.#slot, partition, chunk, key, value, pieces] })
+        writes
+          .at(-1)
+          ?.push({ query: INSERT_ENTRY_CQL, params: [this.#slot, partition, chunk, key, value, pieces] })
         bytes += key.length + value.length
       }
     }
@@ -100,17 +103,17 @@ export class CassandraPartitions implements Partitions {
   }
 
   drop(partition: number, stamp: bigint): Promise<void> {
-    return this.#write([{ query: DROP, params: [this.#slot, partition] }], stamp)
+    return this.#write([{ query: DELETE_PARTITION_CQL, params: [this.#slot, partition] }], stamp)
   }
 
   async get(partition: number, keys: readonly Uint8Array[]): Promise<Entry[]> {
-    const query = `select key, value, pieces from carillon_entries where ${ROW} and key in ?`
+    const query = `select key, value, pieces from carillon_entries where ${ROW_KEY_CONDITION} and key in ?`
     const reads: Array<Promise<Entry[]>> = []
-    for (let at = 0; at < keys.length; at += KEYS_MAX)
+    for (let at = 0; at < keys.length; at += KEYS_PER_QUERY_MAX)
       reads.push(
-        this.#entries(partition, {
+        this.#queryEntries(partition, {
           query,
-          params: [this.#slot, partition, 0, keys.slice(at, at + KEYS_MAX)],
+          params: [this.#slot, partition, 0, keys.slice(at, at + KEYS_PER_QUERY_MAX)],
         }),
       )
     return (await Promise.all(reads)).flat()
@@ -122,10 +125,10 @@ export class CassandraPartitions implements Partitions {
     max = 2 ** 31 - 1,
   ): Promise<Entry[]> {
     const query =
-      `select ${values ? 'key, value, pieces' : 'key'} from carillon_entries where ${ROW}` +
+      `select ${values ? 'key, value, pieces' : 'key'} from carillon_entries where ${ROW_KEY_CONDITION}` +
       `${gte ? ' and key >= ?' : ''}${lt ? ' and key < ?' : ''}${reverse ? ' order by piece desc, key desc' : ''} limit ?`
     const bounds = [gte, lt].filter(bound => bound !== undefined)
-    return this.#entries(partition, {
+    return this.#queryEntries(partition, {
       query,
       params: [this.#slot, partition, 0, ...bounds, Math.min(max, 2 ** 31 - 1)],
     })
@@ -139,7 +142,7 @@ export class CassandraPartitions implements Partitions {
     return this.#cluster.withConcurrencyLimit(() => this.#cluster.rows<Row>(statement))
   }
 
-  async #entries(partition: number, statement: Statement): Promise<Entry[]> {
+  async #queryEntries(partition: number, statement: Statement): Promise<Entry[]> {
     const entries: Entry[] = []
     for (const row of await this.#rows(statement)) {
       const value = (row.pieces ?? 1) > 1 ? await this.#readChunkedValue(partition, row) : row.value
@@ -149,7 +152,7 @@ export class CassandraPartitions implements Partitions {
   }
 
   async #readChunkedValue(partition: number, { key, value, pieces = 1 }: Row): Promise<Buffer> {
-    const query = `select key, value from carillon_entries where ${ROW} and key = ?`
+    const query = `select key, value from carillon_entries where ${ROW_KEY_CONDITION} and key = ?`
     const all = [value as Buffer]
     for (let chunk = 1; chunk < pieces; chunk++) {
       const [row] = await this.#rows({ query, params: [this.#slot, partition, chunk, key] })

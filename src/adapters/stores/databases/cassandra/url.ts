@@ -25,18 +25,18 @@ export interface CassandraUrl {
 
 const PORT = 9042
 const URL_PATTERN = /^cassandra:\/\/(?:([^:@/?#]*)(?::([^/?#]*))?@)?([^@/?#]+)\/(\w{1,48})(?:\?([^#@]*))?$/i
-const HOST = /^(?:[\w.-]+|\[[\da-f:.]+\])(?::(\d{1,5}))?$/i
-const FILES = { sslrootcert: 'ca', sslcert: 'cert', sslkey: 'key' } as const
-const PARAMETERS = ['datacenter', 'consistency', 'sslmode', ...Object.keys(FILES)]
+const HOST_PATTERN = /^(?:[\w.-]+|\[[\da-f:.]+\])(?::(\d{1,5}))?$/i
+const TLS_OPTION_BY_PARAMETER = { sslrootcert: 'ca', sslcert: 'cert', sslkey: 'key' } as const
+const PARAMETERS = ['datacenter', 'consistency', 'sslmode', ...Object.keys(TLS_OPTION_BY_PARAMETER)]
 
 /** Throws INVALID if the URL is malformed. */
 export function parseCassandraUrl(url: string): CassandraUrl {
   const [, user, password = '', list = '', keyspace, query] = URL_PATTERN.exec(url) ?? []
   const hosts = list.split(',')
-  const ports = hosts.map(host => Number(HOST.exec(host)?.[1] ?? PORT))
+  const ports = hosts.map(host => Number(HOST_PATTERN.exec(host)?.[1] ?? PORT))
   if (
     keyspace === undefined ||
-    !hosts.every(host => HOST.test(host)) ||
+    !hosts.every(host => HOST_PATTERN.test(host)) ||
     ports.some(port => port < 1 || port > 65_535)
   )
     throw invalid(
@@ -53,16 +53,18 @@ export function parseCassandraUrl(url: string): CassandraUrl {
     hosts,
     port: ports[0] as number,
     keyspace,
-    credentials: user ? { username: decoded(user), password: decoded(password) } : undefined,
+    credentials: user
+      ? { username: decodeCredential(user), password: decodeCredential(password) }
+      : undefined,
     datacenter: parameters.get('datacenter') || undefined,
-    isLocal: choice(parameters, 'consistency', ['local_quorum', 'quorum']) !== 'quorum',
+    isLocal: readEnumParameter(parameters, 'consistency', ['local_quorum', 'quorum']) !== 'quorum',
     tls: tlsOf(parameters),
   }
 }
 
 function tlsOf(parameters: URLSearchParams): ConnectionOptions | undefined {
-  const files = Object.entries(FILES).filter(([name]) => parameters.has(name))
-  const mode = choice(parameters, 'sslmode', ['verify-full', 'verify-ca'])
+  const files = Object.entries(TLS_OPTION_BY_PARAMETER).filter(([name]) => parameters.has(name))
+  const mode = readEnumParameter(parameters, 'sslmode', ['verify-full', 'verify-ca'])
   if (mode === undefined && files.length === 0) return undefined
   if (mode === 'verify-ca' && !parameters.has('sslrootcert'))
     throw invalid(
@@ -82,13 +84,17 @@ function tlsOf(parameters: URLSearchParams): ConnectionOptions | undefined {
   return tls
 }
 
-function choice(parameters: URLSearchParams, name: string, values: readonly string[]): string | undefined {
+function readEnumParameter(
+  parameters: URLSearchParams,
+  name: string,
+  values: readonly string[],
+): string | undefined {
   const value = parameters.get(name)?.toLowerCase()
   if (value === undefined || values.includes(value)) return value
   throw invalid(`${name} in a Cassandra URL must be ${values.join(' or ')}`)
 }
 
-function decoded(text: string): string {
+function decodeCredential(text: string): string {
   try {
     return decodeURIComponent(text)
   } catch {

@@ -29,7 +29,7 @@ const PORT = 2379
 const PREFIX = '/carillon'
 /** The prefix is limited because every key in a request repeats it. */
 export const PREFIX_LENGTH_MAX = 100
-const FILES = new Map([
+const TLS_OPTION_BY_PARAMETER = new Map([
   ['cacert', 'ca'],
   ['cert', 'cert'],
   ['key', 'key'],
@@ -56,8 +56,10 @@ export function parseEtcdUrl(url: string): Address {
       `the key prefix of ${name} must consist of at most ${PREFIX_LENGTH_MAX} letters, digits or _ . / - characters`,
     )
   const files = new URLSearchParams(query)
-  if ([...files.keys()].some(parameter => !FILES.has(parameter)))
-    throw invalid(`${name} has an unknown parameter. Valid parameters: ${[...FILES.keys()].join(', ')}`)
+  if ([...files.keys()].some(parameter => !TLS_OPTION_BY_PARAMETER.has(parameter)))
+    throw invalid(
+      `${name} has an unknown parameter. Valid parameters: ${[...TLS_OPTION_BY_PARAMETER.keys()].join(', ')}`,
+    )
   if (files.size > 0 && secure === undefined)
     throw invalid(`${name} has TLS parameters but does not use TLS. Start the URL with etcds://`)
   if (files.has('cert') !== files.has('key')) throw invalid(`${name} needs both cert and key, or neither`)
@@ -70,11 +72,13 @@ export function parseEtcdUrl(url: string): Address {
     }
   }
   const tls = (): Tls =>
-    Object.fromEntries([...files].map(([parameter, file]) => [FILES.get(parameter), read(parameter, file)]))
-  return { name, origins, prefix, user: userInfo === undefined ? undefined : userOf(userInfo), tls }
+    Object.fromEntries(
+      [...files].map(([parameter, file]) => [TLS_OPTION_BY_PARAMETER.get(parameter), read(parameter, file)]),
+    )
+  return { name, origins, prefix, user: userInfo === undefined ? undefined : parseUserInfo(userInfo), tls }
 }
 
-function userOf(text: string): Address['user'] {
+function parseUserInfo(text: string): Address['user'] {
   try {
     const [name = '', ...rest] = text.split(':').map(decodeURIComponent)
     return { name, password: rest.join(':') }

@@ -14,7 +14,7 @@ import { sleep } from '../../../../lib/try-again.ts'
 import { REAL_TIME } from '../../../system/real-time.ts'
 import { DatabaseConfigError, DatabaseTimeoutError, GrowingTimeout } from '../database-server.ts'
 import type { Address } from './address.ts'
-import { Connection, FRAME_BYTES, GrpcError, ResponseTimeout } from './connection.ts'
+import { Connection, GRPC_PREFIX_BYTES, GrpcError, ResponseTimeout } from './connection.ts'
 import { encode, type Field, Message } from './protobuf.ts'
 
 /**
@@ -23,17 +23,18 @@ import { encode, type Field, Message } from './protobuf.ts'
  */
 const RESPONSE_TIMEOUT_MS = 2000
 /** Retry delay during a leader election. */
-const PAUSE_MS = 100
+const ELECTION_RETRY_MS = 100
 /** The gRPC status for a missing leader, a leader change or a member that is shutting down. */
-const UNAVAILABLE = 14
+const GRPC_UNAVAILABLE = 14
 /** Rejections that concern only the member that was asked. Since etcd 3.5 their status is FAILED_PRECONDITION. */
-const WRONG_MEMBER = /not supported for learner|not leader|not capable/
-const STALE_TOKEN = /invalid auth token|revision (?:of auth store|in header) is old|user name is empty/
+const WRONG_MEMBER_ERROR_PATTERN = /not supported for learner|not leader|not capable/
+const STALE_TOKEN_ERROR_PATTERN =
+  /invalid auth token|revision (?:of auth store|in header) is old|user name is empty/
 
 export class Cluster {
   readonly #address: Address
   /** The index of the member that currently receives calls. */
-  #index = 0
+  #currentMemberIndex = 0
   #connection: Connection | undefined
   #token: Promise<string | undefined> | undefined
   readonly #timeout = new GrowingTimeout(RESPONSE_TIMEOUT_MS)
@@ -51,7 +52,7 @@ export class Cluster {
 
   /** Calls a gRPC method such as 'KV/Range', with retries and failover. */
   async call(method: string, fields: readonly Field[]): Promise<Message> {
-    const request = encode(fields, FRAME_BYTES)
+    const request = encode(fields, GRPC_PREFIX_BYTES)
     const { name, origins, user } = this.#address
     const from = performance.now()
     const timeoutMs = this.#timeout.next(from)
@@ -66,20 +67,24 @@ export class Cluster {
         isLoggedIn = true
         return new Message(await connection.call(method, request, value, timeoutMs))
       } catch (error) {
-        const isStale = mayLogIn && STALE_TOKEN.test((error as Error).message)
+        const isStale = mayLogIn && STALE_TOKEN_ERROR_PATTERN.test((error as Error).message)
         if ((isStale || !isLoggedIn) && this.#token === token) this.#token = undefined
         if (isStale) {
           mayLogIn = false
           continue
         }
-        if (error instanceof GrpcError && error.status !== UNAVAILABLE && !WRONG_MEMBER.test(error.message))
-          throw this.#translate(error)
+        if (
+          error instanceof GrpcError &&
+          error.status !== GRPC_UNAVAILABLE &&
+          !WRONG_MEMBER_ERROR_PATTERN.test(error.message)
+        )
+          throw this.#translateError(error)
         const isTimeout = error instanceof ResponseTimeout
         // After a timeout, stay with the member if it has recently responded to other calls.
         if (!isTimeout || connection.lastResponseAt < sentAt + timeoutMs / 2) this.#switchMember(connection)
         // Allow one more attempt than there are members, because the first connection may have died while idle.
         if (!isTimeout && !(error instanceof GrpcError) && ++failures > origins.length)
-          throw this.#translate(error)
+          throw this.#translateError(error)
         const now = performance.now()
         if (now - from >= 2 * timeoutMs) {
           if (isTimeout && this.#timeout.next(now) === timeoutMs) this.#timeout.recordTimeout()
@@ -88,7 +93,7 @@ export class Cluster {
             cause: error,
           })
         }
-        if (error instanceof GrpcError) await sleep(REAL_TIME, PAUSE_MS)
+        if (error instanceof GrpcError) await sleep(REAL_TIME, ELECTION_RETRY_MS)
       }
     }
   }
@@ -96,7 +101,7 @@ export class Cluster {
   /** Fetches the current member's Prometheus metrics. Returns undefined if they are unavailable. */
   metrics(): Promise<string | undefined> {
     const { origins, tls } = this.#address
-    const url = `${origins[this.#index]}/metrics`
+    const url = `${origins[this.#currentMemberIndex]}/metrics`
     return new Promise<string | undefined>((resolve, reject) => {
       const options = { ...tls(), agent: false, signal: AbortSignal.timeout(RESPONSE_TIMEOUT_MS) }
       const get = url.startsWith('https:') ? getHttps : getHttp
@@ -115,9 +120,9 @@ export class Cluster {
     if (this.#connection?.isOpen !== true) {
       if (this.#connection !== undefined) this.#switchMember(this.#connection)
       try {
-        this.#connection = new Connection(origins[this.#index] as string, tls())
+        this.#connection = new Connection(origins[this.#currentMemberIndex] as string, tls())
       } catch (error) {
-        throw this.#translate(error)
+        throw this.#translateError(error)
       }
     }
     return this.#connection
@@ -127,7 +132,7 @@ export class Cluster {
     connection.close()
     if (connection !== this.#connection) return
     this.#connection = undefined
-    this.#index = (this.#index + 1) % this.#address.origins.length
+    this.#currentMemberIndex = (this.#currentMemberIndex + 1) % this.#address.origins.length
   }
 
   /** Obtains an auth token, which is valid on all members until it expires or they restart. */
@@ -139,7 +144,7 @@ export class Cluster {
         [1, user.name],
         [2, user.password],
       ],
-      FRAME_BYTES,
+      GRPC_PREFIX_BYTES,
     )
     try {
       const response = new Message(await connection.call('Auth/Authenticate', request, undefined, timeoutMs))
@@ -152,7 +157,7 @@ export class Cluster {
     }
   }
 
-  #translate(cause: unknown): CarillonError {
+  #translateError(cause: unknown): CarillonError {
     if (cause instanceof CarillonError && !this.#hasWritten) return cause
     const { name, prefix } = this.#address
     const { message, code = '', reason } = cause as Error & { code?: string; reason?: string }
@@ -162,7 +167,7 @@ export class Cluster {
     const [, errorCode, advice] = CONFIG_ERRORS.find(([words]) => words.test(`${code} ${message}`)) ?? []
     const hint =
       advice?.replace('PREFIX', prefix) ??
-      (this.#hasWritten || cause instanceof GrpcError ? undefined : this.#hintAtTls(code))
+      (this.#hasWritten || cause instanceof GrpcError ? undefined : this.#suggestTlsFix(code))
     const line = hint === undefined ? summary : `${summary}. ${hint}`
     return errorCode === undefined || this.#hasWritten
       ? new CarillonError('STORE_UNREACHABLE', line, { cause })
@@ -170,7 +175,7 @@ export class Cluster {
   }
 
   /** Suggests a TLS fix. On a protocol mismatch or a missing certificate, the server may just close the connection. */
-  #hintAtTls(code: string): string | undefined {
+  #suggestTlsFix(code: string): string | undefined {
     if (!/^(?:|ECONNRESET|EPIPE|ERR_HTTP2_\w+|ERR_SSL_\w+)$/.test(code)) return undefined
     return this.#address.origins[0]?.startsWith('https:')
       ? 'If the server does not use TLS, start the URL with etcd://. If it requires a client certificate, add the cert and key parameters'

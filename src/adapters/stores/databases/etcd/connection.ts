@@ -23,11 +23,11 @@ export class GrpcError extends Error {
 export class ResponseTimeout extends Error {}
 
 /** Size of the gRPC message prefix: a compression flag and the length. */
-export const FRAME_BYTES = 5
+export const GRPC_PREFIX_BYTES = 5
 /** The HTTP/2 flow control window. The default would cost one round trip per 64 KB of response. */
 const WINDOW_BYTES = 8 * 1024 * 1024
 /** The session memory limit, above which Node rejects responses. A few pages exceed the default of 10 MB. */
-const MEMORY_MB = 1024
+const SESSION_MEMORY_MB_MAX = 1024
 
 export class Connection {
   /**
@@ -44,7 +44,11 @@ export class Connection {
     const socket = socketTo(new URL(origin), tls)
     this.#socket = socket
     const settings = { initialWindowSize: WINDOW_BYTES, enablePush: false }
-    const session = connect(origin, { createConnection: () => socket, settings, maxSessionMemory: MEMORY_MB })
+    const session = connect(origin, {
+      createConnection: () => socket,
+      settings,
+      maxSessionMemory: SESSION_MEMORY_MB_MAX,
+    })
     this.#session = session
     session.once('connect', () => session.destroyed || session.setLocalWindowSize(WINDOW_BYTES))
     session.on('error', error => {
@@ -94,7 +98,7 @@ export class Connection {
         if (response instanceof Uint8Array) resolve(response)
         else reject(response ?? new Error('the connection was closed'))
       })
-      request.writeUInt32BE(request.length - FRAME_BYTES, 1)
+      request.writeUInt32BE(request.length - GRPC_PREFIX_BYTES, 1)
       stream.end(request)
     })
   }
@@ -120,13 +124,13 @@ function parseResponse(
 ): Uint8Array | Error | undefined {
   const { ':status': http = 200, 'grpc-status': status, 'grpc-message': words = '' } = headers
   if (status === undefined) return Number(http) === 200 ? undefined : new Error(`HTTP status ${http}`)
-  if (status !== '0') return new GrpcError(Number(status), decoded(String(words)))
+  if (status !== '0') return new GrpcError(Number(status), percentDecodeMessage(String(words)))
   const all = Buffer.concat(chunks)
-  const length = all.length - FRAME_BYTES
+  const length = all.length - GRPC_PREFIX_BYTES
   if (length < 0 || all[0] !== 0 || all.readUInt32BE(1) !== length) return undefined
-  return new Uint8Array(all.buffer, all.byteOffset + FRAME_BYTES, length)
+  return new Uint8Array(all.buffer, all.byteOffset + GRPC_PREFIX_BYTES, length)
 }
 
-function decoded(words: string): string {
+function percentDecodeMessage(words: string): string {
   return words.replace(/%([\da-f]{2})/gi, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)))
 }

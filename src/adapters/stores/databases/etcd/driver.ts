@@ -8,14 +8,14 @@
 
 import { CarillonError } from '../../../../errors.ts'
 import type { CursorOptions, Space } from '../../../../ports/store.ts'
-import { keyAfter, UNBOUNDED } from '../database-store.ts'
+import { keyAfter, UNLIMITED_SPACE } from '../database-store.ts'
 import type {
-  Area,
   Entry,
   EntryOp,
   Limits,
   RecordDriver,
   RecordName,
+  SlotArea,
   VersionedRecord,
 } from '../records/driver.ts'
 import { parseEtcdUrl } from './address.ts'
@@ -27,24 +27,24 @@ import type { Field, Message } from './protobuf.ts'
  * allowed.
  */
 const OPERATIONS_MAX = 128
-const GROUP = 64
+const OPS_PER_NESTED_TXN = 64
 /**
  * etcd limits a request to 1.5 MB by default, including key prefixes. More operations per write would delay the
  * cluster's other clients.
  */
-const LIMITS: Limits = { valueBytes: 128 * 1024, parts: 16 * GROUP, bytes: 1024 * 1024 }
+const LIMITS: Limits = { valueBytes: 128 * 1024, parts: 16 * OPS_PER_NESTED_TXN, bytes: 1024 * 1024 }
 /** Maximum entries per page. etcd cannot limit a response by size, so this bounds it to 32 MB. */
-const PAGE_MAX = 256
+const PAGE_ENTRIES_MAX = 256
 /** How long free space is cached. A node that is low on space checks it on every call. */
 const SPACE_CACHE_MS = 2000
 
-const RANGE = { key: 1, end: 2, limit: 3, revision: 4, order: 5, keysOnly: 8 }
+const RANGE_FIELDS = { key: 1, end: 2, limit: 3, revision: 4, order: 5, keysOnly: 8 }
 const DESCENDING = 2
-const TXN = { compare: 1, success: 2 }
-const OPERATION = { range: 1, put: 2, delete: 3, txn: 4 }
-const COMPARE = { target: 2, key: 3, version: 4, value: 7 }
-const TARGET_VALUE = 3
-const RESPONSE = { header: 1, entries: 2, more: 3, succeeded: 2, operations: 3 }
+const TXN_FIELDS = { compare: 1, success: 2 }
+const OPERATION_FIELDS = { range: 1, put: 2, delete: 3, txn: 4 }
+const COMPARE_FIELDS = { target: 2, key: 3, version: 4, value: 7 }
+const COMPARE_TARGET_VALUE = 3
+const RESPONSE_FIELDS = { header: 1, entries: 2, more: 3, succeeded: 2, operations: 3 }
 const HEADER_REVISION = 3
 
 const decoder = new TextDecoder()
@@ -71,8 +71,8 @@ class EtcdDriver implements RecordDriver {
   readonly clearsRanges = true
   readonly #prefix: string
   readonly #cluster: Cluster
-  #space: Promise<Space> = Promise.resolve(UNBOUNDED)
-  #spaceAt = Number.NEGATIVE_INFINITY
+  #space: Promise<Space> = Promise.resolve(UNLIMITED_SPACE)
+  #spaceQueriedAt = Number.NEGATIVE_INFINITY
 
   constructor(name: string, prefix: string, cluster: Cluster) {
     this.name = name
@@ -81,11 +81,11 @@ class EtcdDriver implements RecordDriver {
   }
 
   async record({ kind, id }: RecordName): Promise<VersionedRecord | undefined> {
-    return (await this.#records(`${kind}/${id}`)).get(id)
+    return (await this.#readRecords(`${kind}/${id}`)).get(id)
   }
 
   leases(): Promise<ReadonlyMap<number, VersionedRecord>> {
-    return this.#records('lease')
+    return this.#readRecords('lease')
   }
 
   async swap(
@@ -98,18 +98,18 @@ class EtcdDriver implements RecordDriver {
     // In etcd, a missing key has version 0.
     const condition: Field[] =
       before === undefined
-        ? [[COMPARE.version, 0]]
+        ? [[COMPARE_FIELDS.version, 0]]
         : [
-            [COMPARE.target, TARGET_VALUE],
-            [COMPARE.value, before],
+            [COMPARE_FIELDS.target, COMPARE_TARGET_VALUE],
+            [COMPARE_FIELDS.value, before],
           ]
     const response = await this.#cluster.call('KV/Txn', [
-      [TXN.compare, [[COMPARE.key, `${at}version`], ...condition]],
+      [TXN_FIELDS.compare, [[COMPARE_FIELDS.key, `${at}version`], ...condition]],
       operation('put', `${at}version`, next.version),
       operation('put', `${at}body`, next.body),
       ...this.#operations(id, parts),
     ])
-    const isSet = response.number(RESPONSE.succeeded) === 1
+    const isSet = response.number(RESPONSE_FIELDS.succeeded) === 1
     if (isSet) this.#cluster.noteWriteSucceeded()
     return isSet
   }
@@ -124,44 +124,51 @@ class EtcdDriver implements RecordDriver {
       )
   }
 
-  async get(slot: number, area: Area, keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
+  async get(
+    slot: number,
+    area: SlotArea,
+    keys: readonly Uint8Array[],
+  ): Promise<Array<Uint8Array | undefined>> {
     // Do not nest transactions, because etcd would treat the read as a write.
     const responses = await Promise.all(
       chunks(keys, OPERATIONS_MAX).map(some =>
         this.#cluster.call(
           'KV/Txn',
-          some.map(key => [TXN.success, [[OPERATION.range, [[RANGE.key, this.#key(slot, area, key)]]]]]),
+          some.map(key => [
+            TXN_FIELDS.success,
+            [[OPERATION_FIELDS.range, [[RANGE_FIELDS.key, this.#key(slot, area, key)]]]],
+          ]),
         ),
       ),
     )
-    const replies = responses.flatMap(response => response.messages(RESPONSE.operations))
-    if (replies.length !== keys.length) throw this.#incomplete()
-    return replies.map(each => entriesOf(each.message(OPERATION.range))[0]?.[1])
+    const replies = responses.flatMap(response => response.messages(RESPONSE_FIELDS.operations))
+    if (replies.length !== keys.length) throw this.#incompleteReplyError()
+    return replies.map(each => entriesOf(each.message(OPERATION_FIELDS.range))[0]?.[1])
   }
 
-  async page(slot: number, area: Area, range: Required<CursorOptions>, max: number): Promise<Entry[]> {
+  async page(slot: number, area: SlotArea, range: Required<CursorOptions>, max: number): Promise<Entry[]> {
     const key = this.#key(slot, area, range.gte)
-    const { entries } = await this.#range([
-      [RANGE.key, key],
-      [RANGE.end, this.#key(slot, area, range.lt)],
-      [RANGE.limit, Math.min(max, PAGE_MAX)],
-      [RANGE.order, range.reverse ? DESCENDING : 0],
-      [RANGE.keysOnly, range.values ? 0 : 1],
+    const { entries } = await this.#readRangePage([
+      [RANGE_FIELDS.key, key],
+      [RANGE_FIELDS.end, this.#key(slot, area, range.lt)],
+      [RANGE_FIELDS.limit, Math.min(max, PAGE_ENTRIES_MAX)],
+      [RANGE_FIELDS.order, range.reverse ? DESCENDING : 0],
+      [RANGE_FIELDS.keysOnly, range.values ? 0 : 1],
     ])
     return entries.map(([whole, value]) => [whole.subarray(key.length - range.gte.length), value])
   }
 
   /** Identifies the database by cluster ID, which changes when a snapshot is restored on other members. */
   async home(): Promise<string> {
-    const response = await this.#cluster.call('KV/Range', [[RANGE.key, this.#prefix]])
-    return `${response.message(RESPONSE.header).number(1)} ${this.#prefix}`
+    const response = await this.#cluster.call('KV/Range', [[RANGE_FIELDS.key, this.#prefix]])
+    return `${response.message(RESPONSE_FIELDS.header).number(1)} ${this.#prefix}`
   }
 
   /** Returns the remaining quota, so that the node rejects new work before etcd blocks writes for all its clients. */
   space(): Promise<Space> {
     const now = performance.now()
-    if (now - this.#spaceAt >= SPACE_CACHE_MS) {
-      this.#spaceAt = now
+    if (now - this.#spaceQueriedAt >= SPACE_CACHE_MS) {
+      this.#spaceQueriedAt = now
       const before = this.#space
       this.#space = this.#cluster.metrics().then(text => parseSpace(text ?? '') ?? before)
     }
@@ -173,8 +180,8 @@ class EtcdDriver implements RecordDriver {
   }
 
   /** Returns records by ID. `folder` selects one record or all records of a kind. */
-  async #records(folder: string): Promise<ReadonlyMap<number, VersionedRecord>> {
-    const entries = await this.#wholeRange(`${this.#prefix}${folder}/`, `${this.#prefix}${folder}0`)
+  async #readRecords(folder: string): Promise<ReadonlyMap<number, VersionedRecord>> {
+    const entries = await this.#readWholeRange(`${this.#prefix}${folder}/`, `${this.#prefix}${folder}0`)
     const records = new Map<number, VersionedRecord>()
     for (const [i, [key, value]] of entries.entries()) {
       const [id, what] = decoder.decode(key).split('/').slice(-2)
@@ -186,14 +193,14 @@ class EtcdDriver implements RecordDriver {
   }
 
   /** Reads every page at the revision of the first, so that the version and the body of a record match. */
-  async #wholeRange(from: string, end: string): Promise<Entry[]> {
+  async #readWholeRange(from: string, end: string): Promise<Entry[]> {
     const entries: Entry[] = []
     for (let revision = 0; ; ) {
       const last = entries.at(-1)?.[0]
-      const response = await this.#range([
-        [RANGE.key, last === undefined ? from : keyAfter(last)],
-        [RANGE.end, end],
-        [RANGE.revision, revision],
+      const response = await this.#readRangePage([
+        [RANGE_FIELDS.key, last === undefined ? from : keyAfter(last)],
+        [RANGE_FIELDS.end, end],
+        [RANGE_FIELDS.revision, revision],
       ])
       entries.push(...response.entries)
       if (!response.hasMore) return entries
@@ -201,15 +208,17 @@ class EtcdDriver implements RecordDriver {
     }
   }
 
-  async #range(request: readonly Field[]): Promise<{ entries: Entry[]; hasMore: boolean; revision: number }> {
+  async #readRangePage(
+    request: readonly Field[],
+  ): Promise<{ entries: Entry[]; hasMore: boolean; revision: number }> {
     const response = await this.#cluster.call('KV/Range', request)
     const entries = entriesOf(response)
-    const hasMore = response.number(RESPONSE.more) === 1
-    if (hasMore && entries.length === 0) throw this.#incomplete()
-    return { entries, hasMore, revision: response.message(RESPONSE.header).number(HEADER_REVISION) }
+    const hasMore = response.number(RESPONSE_FIELDS.more) === 1
+    if (hasMore && entries.length === 0) throw this.#incompleteReplyError()
+    return { entries, hasMore, revision: response.message(RESPONSE_FIELDS.header).number(HEADER_REVISION) }
   }
 
-  #incomplete(): CarillonError {
+  #incompleteReplyError(): CarillonError {
     return new CarillonError(
       'STORE_UNREACHABLE',
       `Storage error at ${this.name}: the server sent an incomplete reply.`,
@@ -219,7 +228,7 @@ class EtcdDriver implements RecordDriver {
   #operations(slot: number, parts: readonly EntryOp[]): Field[] {
     const all = parts.map(part => this.#operation(slot, part))
     if (all.length + 2 <= OPERATIONS_MAX) return all
-    return chunks(all, GROUP).map(group => [TXN.success, [[OPERATION.txn, group]]])
+    return chunks(all, OPS_PER_NESTED_TXN).map(group => [TXN_FIELDS.success, [[OPERATION_FIELDS.txn, group]]])
   }
 
   #operation(slot: number, part: EntryOp): Field {
@@ -229,7 +238,7 @@ class EtcdDriver implements RecordDriver {
     return operation('delete', this.#key(slot, area, part.gte), this.#key(slot, area, part.lt))
   }
 
-  #key(slot: number, area: Area, key: Uint8Array): Buffer {
+  #key(slot: number, area: SlotArea, key: Uint8Array): Buffer {
     return Buffer.concat([Buffer.from(`${this.#prefix}${slot}/${area}/`), key])
   }
 }
@@ -243,11 +252,11 @@ function operation(type: 'put' | 'delete', key: string | Uint8Array, second: str
     [1, key],
     [2, second],
   ]
-  return [TXN.success, [[OPERATION[type], request]]]
+  return [TXN_FIELDS.success, [[OPERATION_FIELDS[type], request]]]
 }
 
 function entriesOf(range: Message): Entry[] {
-  return range.messages(RESPONSE.entries).map(entry => [entry.bytes(1), entry.bytes(5)])
+  return range.messages(RESPONSE_FIELDS.entries).map(entry => [entry.bytes(1), entry.bytes(5)])
 }
 
 function chunks<T>(all: readonly T[], size: number): T[][] {

@@ -5,7 +5,7 @@ export type Field = readonly [number: number, value: number | string | Uint8Arra
 
 const VARINT = 0
 const FIXED_64 = 1
-const BYTES = 2
+const LENGTH_DELIMITED = 2
 const FIXED_32 = 5
 
 /** Encodes a message, reserving `before` bytes at the start of the buffer. */
@@ -19,7 +19,7 @@ export function encode(fields: readonly Field[], before = 0): Buffer {
   }
   const write = (all: readonly Field[]): void => {
     for (const [number, value] of all) {
-      varint(number * 8 + (typeof value === 'number' ? VARINT : BYTES))
+      varint(number * 8 + (typeof value === 'number' ? VARINT : LENGTH_DELIMITED))
       varint(typeof value === 'number' ? value : lengthOf(value))
       if (typeof value === 'string') at += out.write(value, at)
       else if (value instanceof Uint8Array) {
@@ -56,7 +56,7 @@ function varintSize(value: number): number {
   return size
 }
 
-const NOTHING = new Uint8Array(0)
+const EMPTY_BYTES = new Uint8Array(0)
 
 /** A decoded message. Missing fields read as zero or empty. */
 export class Message {
@@ -83,20 +83,20 @@ export class Message {
       const tag = varint()
       const [number, type] = [Math.floor(tag / 8), tag % 8]
       if (type === VARINT) this.#fields.push([number, varint()])
-      else if (type === BYTES) this.#fields.push([number, take(varint())])
+      else if (type === LENGTH_DELIMITED) this.#fields.push([number, take(varint())])
       else if (type === FIXED_64 || type === FIXED_32) take(type === FIXED_64 ? 8 : 4)
       else throw new RangeError(`the protobuf message has a field of the unsupported wire type ${type}`)
     }
   }
 
   number(field: number): number {
-    const value = this.#last(field)
+    const value = this.#lastValueOf(field)
     return typeof value === 'number' ? value : 0
   }
 
   bytes(field: number): Uint8Array {
-    const value = this.#last(field)
-    return typeof value === 'object' ? value : NOTHING
+    const value = this.#lastValueOf(field)
+    return typeof value === 'object' ? value : EMPTY_BYTES
   }
 
   message(field: number): Message {
@@ -110,7 +110,7 @@ export class Message {
     )
   }
 
-  #last(field: number): number | Uint8Array | undefined {
+  #lastValueOf(field: number): number | Uint8Array | undefined {
     return this.#fields.findLast(([number]) => number === field)?.[1]
   }
 }

@@ -16,7 +16,14 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { CarillonError } from '../../../../errors.ts'
 import type { CursorOptions } from '../../../../ports/store.ts'
-import type { Area, Entry, EntryOp, RecordDriver, RecordName, VersionedRecord } from '../records/driver.ts'
+import type {
+  Entry,
+  EntryOp,
+  RecordDriver,
+  RecordName,
+  SlotArea,
+  VersionedRecord,
+} from '../records/driver.ts'
 import { bytesOf } from '../records/entry-ops.ts'
 import { type ClientSession, type MongoHandles, Server, type StoredDocument } from './server.ts'
 
@@ -32,12 +39,12 @@ const TRANSACTION = {
  * How long an update of a slot's head record may wait before the previous holder's session is killed to release its
  * lock. A shorter time causes needless checks on a slow server, and a longer time delays takeover.
  */
-const LOCKED_MS = 200
+const KILL_BLOCKING_SESSION_AFTER_MS = 200
 /** The retry limit and delay for a transaction that hits a write conflict. */
 const CONFLICT_TRIES = 100
-const CONFLICT_MS = 20
+const CONFLICT_RETRY_DELAY_MS = 20
 /** The server's cost per operation, expressed in bytes for the timeout calculation. */
-const PART_BYTES = 1000
+const OP_COST_BYTES = 1000
 
 const NAMESPACE_EXISTS = 48
 const WRITE_CONFLICT = 112
@@ -83,14 +90,14 @@ class MongoDriver implements RecordDriver {
 
   async record(name: RecordName): Promise<VersionedRecord | undefined> {
     const found = await this.#server.run(({ collection }) => collection.findOne({ _id: idOf(name) }))
-    return found === null ? undefined : recordIn(found)
+    return found === null ? undefined : toVersionedRecord(found)
   }
 
   async leases(): Promise<ReadonlyMap<number, VersionedRecord>> {
     const found = await this.#server.run(({ collection }) =>
       collection.find({ _id: { $gt: 'lease ', $lt: 'lease!' } }).toArray(),
     )
-    return new Map(found.map(each => [Number(each._id.slice('lease '.length)), recordIn(each)]))
+    return new Map(found.map(each => [Number(each._id.slice('lease '.length)), toVersionedRecord(each)]))
   }
 
   async swap(
@@ -104,8 +111,12 @@ class MongoDriver implements RecordDriver {
       connected =>
         name.kind === 'head'
           ? this.#swapHead(connected, change)
-          : updateRecord(connected, updateOf(change), next.mayBeLost === true ? PRIMARY_ONLY : MAJORITY),
-      parts.reduce((sum, part) => sum + bytesOf(part) + PART_BYTES, 0),
+          : updateRecord(
+              connected,
+              buildConditionalUpdate(change),
+              next.mayBeLost === true ? PRIMARY_ONLY : MAJORITY,
+            ),
+      parts.reduce((sum, part) => sum + bytesOf(part) + OP_COST_BYTES, 0),
     )
     if (isSet) this.#server.noteWriteSucceeded()
     return isSet
@@ -114,18 +125,22 @@ class MongoDriver implements RecordDriver {
   async apply(slot: number, parts: readonly EntryOp[]): Promise<void> {
     await this.#server.run(
       async connected => {
-        for (const command of commandsOf(connected, slot, parts, []))
+        for (const command of buildWriteCommands(connected, slot, parts, []))
           await write(connected, { ...command, writeConcern: PRIMARY_ONLY })
       },
       parts.reduce((sum, part) => sum + bytesOf(part), 0),
     )
   }
 
-  async get(slot: number, area: Area, keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
+  async get(
+    slot: number,
+    area: SlotArea,
+    keys: readonly Uint8Array[],
+  ): Promise<Array<Uint8Array | undefined>> {
     const ids = keys.map(key => entryId(slot, area, key))
     const found = await this.#server.run(
       ({ collection }) => collection.find({ _id: { $in: ids } }, { batchSize: ids.length + 1 }).toArray(),
-      ids.length * PART_BYTES,
+      ids.length * OP_COST_BYTES,
     )
     const values = new Map(found.map(({ _id, value }) => [_id, value]))
     return ids.map(id => values.get(id)).map(value => value && new Uint8Array(value))
@@ -133,7 +148,7 @@ class MongoDriver implements RecordDriver {
 
   async page(
     slot: number,
-    area: Area,
+    area: SlotArea,
     { gte, lt, reverse, values }: Required<CursorOptions>,
     max: number,
   ): Promise<Entry[]> {
@@ -181,7 +196,7 @@ class MongoDriver implements RecordDriver {
    * writing session before that session starts a transaction, so that the next holder can kill the session if it
    * blocks.
    */
-  async #swapHead(connected: MongoHandles, change: Change): Promise<boolean> {
+  async #swapHead(connected: MongoHandles, change: RecordSwap): Promise<boolean> {
     const slot = change.name.id
     const sessions = this.#sessions.get(connected) ?? new Map<number, ClientSession>()
     this.#sessions.set(connected, sessions)
@@ -190,14 +205,14 @@ class MongoDriver implements RecordDriver {
     const session = cached ?? connected.client.startSession({ causalConsistency: false })
     let isSet = false
     try {
-      const update = updateOf(change, { session: session.id })
+      const update = buildConditionalUpdate(change, { session: session.id })
       // Store the new session's ID in the slot's head record before starting a transaction. After a reconnect, the
       // record still names the old session.
       if (change.parts.length > 0 && cached === undefined && change.before !== undefined)
         await recordSession(connected, change, session)
       isSet = await (change.parts.length === 0
         ? withLockBreaker(connected, change, updateRecord(connected, update))
-        : runTransaction(connected, session, commandsOf(connected, slot, change.parts, [update])))
+        : runTransaction(connected, session, buildWriteCommands(connected, slot, change.parts, [update])))
       return isSet
     } finally {
       if (isSet && !sessions.has(slot)) sessions.set(slot, session)
@@ -209,7 +224,7 @@ class MongoDriver implements RecordDriver {
 
 const NO_BYTES = new Uint8Array(0)
 
-interface Change {
+interface RecordSwap {
   readonly name: RecordName
   readonly before: string | undefined
   readonly next: VersionedRecord
@@ -219,12 +234,12 @@ interface Change {
 type Command = { readonly updates?: readonly object[] } & Record<string, unknown>
 
 /** Builds the conditional update. Creating a record that already exists fails with a duplicate key error. */
-function updateOf({ name, before, next }: Change, more = {}): object {
+function buildConditionalUpdate({ name, before, next }: RecordSwap, more = {}): object {
   const q = { _id: idOf(name), version: before ?? { $exists: false } }
   return { q, u: { version: next.version, value: next.body, ...more }, upsert: before === undefined }
 }
 
-function commandsOf(
+function buildWriteCommands(
   { collection }: MongoHandles,
   slot: number,
   parts: readonly EntryOp[],
@@ -280,14 +295,18 @@ async function runTransaction(
     } catch (error) {
       if (codeOf(error) !== WRITE_CONFLICT || tries === CONFLICT_TRIES) throw error
       await session.abortTransaction()
-      await sleep(CONFLICT_MS)
+      await sleep(CONFLICT_RETRY_DELAY_MS)
     }
   }
   await session.commitTransaction()
   return true
 }
 
-async function recordSession(connected: MongoHandles, change: Change, session: ClientSession): Promise<void> {
+async function recordSession(
+  connected: MongoHandles,
+  change: RecordSwap,
+  session: ClientSession,
+): Promise<void> {
   const update = {
     q: { _id: idOf(change.name), version: change.before },
     u: { $set: { session: session.id } },
@@ -301,7 +320,7 @@ async function recordSession(connected: MongoHandles, change: Change, session: C
  */
 async function withLockBreaker(
   { client, collection }: MongoHandles,
-  { name, before }: Change,
+  { name, before }: RecordSwap,
   set: Promise<boolean>,
 ): Promise<boolean> {
   if (before === undefined) return set
@@ -309,7 +328,7 @@ async function withLockBreaker(
     const head = await collection.findOne({ _id: idOf(name), version: before }, { promoteBuffers: false })
     if (head?.session !== undefined) await client.db('admin').command({ killSessions: [head.session] })
   }
-  const timer = setInterval(() => kill().catch(() => undefined), LOCKED_MS).unref()
+  const timer = setInterval(() => kill().catch(() => undefined), KILL_BLOCKING_SESSION_AFTER_MS).unref()
   return set.finally(() => clearInterval(timer))
 }
 
@@ -317,11 +336,11 @@ function idOf({ kind, id }: RecordName): string {
   return `${kind} ${id}`
 }
 
-function entryId(slot: number, area: Area, key: Uint8Array): string {
+function entryId(slot: number, area: SlotArea, key: Uint8Array): string {
   return `${slot} ${area} ${Buffer.from(key.buffer, key.byteOffset, key.length).toString('hex')}`
 }
 
-function recordIn({ version = '', value }: StoredDocument): VersionedRecord {
+function toVersionedRecord({ version = '', value }: StoredDocument): VersionedRecord {
   return { version, body: new Uint8Array(value) }
 }
 

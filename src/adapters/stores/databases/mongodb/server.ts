@@ -36,7 +36,7 @@ const DEFAULTS = {
  * Client options that override the URL. The URL is often shared with the application and tuned for its own pool and
  * documents.
  */
-const FIXED = {
+const FORCED_CLIENT_OPTIONS = {
   minPoolSize: 0,
   raw: false,
   promoteBuffers: true,
@@ -52,7 +52,7 @@ const POOL_SIZE_MIN = 4
 /** Timeout for closing, so that an unresponsive server cannot block shutdown. */
 const CLOSE_MS = 1000
 /** The threshold for a slow command. A probe that takes this long on the pool is repeated on a new connection. */
-const SLOW_MS = 300
+const SLOW_COMMAND_MS = 300
 
 export interface StoredDocument {
   readonly _id: string
@@ -77,7 +77,7 @@ export class Server {
   readonly #url: string
   readonly #driver: Driver
   readonly #stallDetector: StallDetector<Server>
-  #connected: Promise<MongoHandles> | undefined
+  #connection: Promise<MongoHandles> | undefined
   #hasWritten = false
   #isClosed = false
 
@@ -142,7 +142,7 @@ export class Server {
    */
   async #isBusy(): Promise<boolean> {
     const pooled = this.#connect().then(({ client }) => hasSlowCommand(client))
-    if (await resolvesWithin(SLOW_MS, pooled)) return pooled
+    if (await resolvesWithin(SLOW_COMMAND_MS, pooled)) return pooled
     const viaNewClient = this.#newClient().then(({ client }) =>
       hasSlowCommand(client).finally(() => void client.close().catch(() => undefined)),
     )
@@ -153,12 +153,12 @@ export class Server {
   #connect(): Promise<MongoHandles> {
     if (this.#isClosed)
       return Promise.reject(new CarillonError('CLOSED', `The connection to ${this.name} is closed.`))
-    if (this.#connected !== undefined) return this.#connected
+    if (this.#connection !== undefined) return this.#connection
     const connected = this.#newClient()
-    this.#connected = connected
+    this.#connection = connected
     // A client whose first connection failed never retries, so discard it.
     connected.catch(() => {
-      if (this.#connected === connected) this.#connected = undefined
+      if (this.#connection === connected) this.#connection = undefined
     })
     return connected
   }
@@ -173,7 +173,7 @@ export class Server {
     if (poolSize > 0 && poolSize < POOL_SIZE_MIN) options.maxPoolSize = POOL_SIZE_MIN
     let client: MongoClient
     try {
-      client = new this.#driver.MongoClient(this.#url, { ...options, ...FIXED })
+      client = new this.#driver.MongoClient(this.#url, { ...options, ...FORCED_CLIENT_OPTIONS })
     } catch (error) {
       // Show only known messages, because other driver messages can quote the URL or part of the password.
       const { message } = error as Error
@@ -199,8 +199,8 @@ export class Server {
   }
 
   async #disconnect(): Promise<void> {
-    const connected = this.#connected
-    this.#connected = undefined
+    const connected = this.#connection
+    this.#connection = undefined
     await connected?.then(({ client }) => client.close()).catch(() => undefined)
   }
 }
@@ -214,7 +214,7 @@ async function hasSlowCommand(client: MongoClient): Promise<boolean> {
       currentOp: 1,
       $ownOps: true,
       appName: client.options.appName,
-      microsecs_running: { $gt: SLOW_MS * 1000 },
+      microsecs_running: { $gt: SLOW_COMMAND_MS * 1000 },
     },
     // Exclude the long polls that clients use to monitor the topology.
     'command.topologyVersion': { $exists: false },
@@ -239,7 +239,7 @@ async function resolvesWithin(ms: number, work: Promise<unknown>): Promise<boole
   }
 }
 
-const FULL = /no space left|out of disk space|OutOfDiskSpace|space quota|quota exceeded/i
+const DISK_FULL_PATTERN = /no space left|out of disk space|OutOfDiskSpace|space quota|quota exceeded/i
 /** Configuration errors that fail startup: a wrong password, a missing permission or an invalid name. */
 const AUTH_ERROR = /authentication failed|bad auth|requires authentication/i
 const CONFIG_ERROR =
@@ -252,7 +252,7 @@ const CONFIG_ERROR =
 export function serverError(cause: Error, name: string, hasWritten: boolean): CarillonError {
   const { message } = cause
   const text = `Storage error at ${name}: ${message}`
-  if (FULL.test(message)) return new CarillonError('STORE_FULL', text, { cause })
+  if (DISK_FULL_PATTERN.test(message)) return new CarillonError('STORE_FULL', text, { cause })
   if (!hasWritten && AUTH_ERROR.test(message))
     return new DatabaseConfigError('STORE_UNREACHABLE', text, { cause })
   if (!hasWritten && CONFIG_ERROR.test(message))

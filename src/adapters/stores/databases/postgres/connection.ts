@@ -26,9 +26,9 @@ export class Connection<Client extends DriverClient> {
   readonly #parts: ConnectionParts<Client>
   #client: Client | undefined
   /** The tail of the operation queue. */
-  #last: Promise<unknown> = Promise.resolve()
+  #queueTail: Promise<unknown> = Promise.resolve()
   /** The operation in progress. */
-  #current: Operation | undefined
+  #currentOperation: Operation | undefined
   /** When the last response arrived, in monotonic milliseconds. */
   lastResponseAt = Number.NEGATIVE_INFINITY
 
@@ -37,7 +37,7 @@ export class Connection<Client extends DriverClient> {
   }
 
   get isBusy(): boolean {
-    return this.#current !== undefined
+    return this.#currentOperation !== undefined
   }
 
   /**
@@ -49,11 +49,11 @@ export class Connection<Client extends DriverClient> {
     readonly giveUp: () => void
   } {
     const operation: Operation = { isGivenUp: false, fail: () => undefined }
-    const answer = this.#last.then(() => this.#execute(operation, work))
-    this.#last = answer.catch(() => undefined)
+    const answer = this.#queueTail.then(() => this.#execute(operation, work))
+    this.#queueTail = answer.catch(() => undefined)
     const giveUp = (): void => {
       operation.isGivenUp = true
-      if (this.#current === operation) this.drop()
+      if (this.#currentOperation === operation) this.drop()
     }
     return { answer, giveUp }
   }
@@ -62,7 +62,7 @@ export class Connection<Client extends DriverClient> {
   drop(): void {
     const client = this.#client
     if (client === undefined) return
-    this.#current?.fail(new Error('a connection was dropped silently'))
+    this.#currentOperation?.fail(new Error('a connection was dropped silently'))
     this.#forget(client)
     // An idle client sends its Terminate message first, which keeps the server from logging a lost connection.
     client.end().catch(() => undefined)
@@ -71,7 +71,7 @@ export class Connection<Client extends DriverClient> {
 
   /** Waits for queued operations and then disconnects. */
   async close(): Promise<void> {
-    await this.#last
+    await this.#queueTail
     const timer = setTimeout(() => this.drop(), DISCONNECT_TIMEOUT_MS)
     await this.#client?.end().catch(() => undefined)
     clearTimeout(timer)
@@ -79,7 +79,7 @@ export class Connection<Client extends DriverClient> {
 
   async #execute<T>(operation: Operation, work: (client: Client) => Promise<T>): Promise<T> {
     if (operation.isGivenUp) throw new Error('the query was abandoned while waiting for a connection')
-    this.#current = operation
+    this.#currentOperation = operation
     try {
       const answer = await new Promise<T>((resolve, reject) => {
         operation.fail = reject
@@ -92,7 +92,7 @@ export class Connection<Client extends DriverClient> {
       this.drop()
       throw error
     } finally {
-      this.#current = undefined
+      this.#currentOperation = undefined
     }
   }
 

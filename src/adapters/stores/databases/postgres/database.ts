@@ -24,9 +24,9 @@ import {
 } from '../database-server.ts'
 import { Connection } from './connection.ts'
 
-export type Values = ReadonlyArray<Uint8Array | string | number | readonly string[]>
+export type QueryParameters = ReadonlyArray<Uint8Array | string | number | readonly string[]>
 export type Row = readonly unknown[]
-type Query = (text: string, values: Values) => Promise<Row[]>
+type Query = (text: string, values: QueryParameters) => Promise<Row[]>
 
 /** The control connection is replaced if a probe gets no response within this time. */
 const CONTROL_TIMEOUT_MS = 1000
@@ -36,12 +36,12 @@ const KEEP_ALIVE_MS = 10_000
 /** The base query timeout, which exceeds the duration of any small statement on a healthy server. */
 const QUERY_TIMEOUT_MS = 20_000
 /** Assumed minimum throughput, which extends the timeout of large statements. */
-const BYTES_PER_MS = 50
+const MIN_THROUGHPUT_BYTES_PER_MS = 50
 /** Length of the query prefix to compare. pg_stat_activity truncates queries at 1,024 bytes. */
 const QUERY_PREFIX_LENGTH = 900
 
 /** Lists this role's sessions: the PID, whether a statement is running, its text and its duration in milliseconds. */
-const SESSIONS = `select pid, state = 'active' and wait_event_type is distinct from 'Client', left(query, ${QUERY_PREFIX_LENGTH}),
+const LIST_SESSIONS_SQL = `select pid, state = 'active' and wait_event_type is distinct from 'Client', left(query, ${QUERY_PREFIX_LENGTH}),
     extract(epoch from clock_timestamp() - query_start) * 1000
   from pg_stat_activity where usename = session_user`
 /**
@@ -62,14 +62,14 @@ export class Database {
   readonly name: string
   readonly #writer: Connection<pg.Client>
   readonly #reader: Connection<pg.Client>
-  readonly #control: Connection<pg.Client>
+  readonly #controlConnection: Connection<pg.Client>
   readonly #stallDetector: StallDetector<RunningStatement>
   readonly #controlTimeout = new GrowingTimeout(CONTROL_TIMEOUT_MS)
   readonly #channels = new Map<string, () => void>()
   /** Whether LISTEN notifications are known to arrive. A listener resets this when it misses one. */
   isNotifying = false
   /** Connections with no response since this time may have been dropped. */
-  #lostSince = Number.NEGATIVE_INFINITY
+  #suspectedDropAt = Number.NEGATIVE_INFINITY
   #hasWritten = false
   #closed: Promise<void> | undefined
 
@@ -86,9 +86,9 @@ export class Database {
       })
     this.#writer = new Connection({ newClient })
     this.#reader = new Connection({ newClient })
-    this.#control = new Connection({
+    this.#controlConnection = new Connection({
       newClient,
-      prepare: client => this.#listenAt(client),
+      prepare: client => this.#subscribeToChannels(client),
       ended: () => {
         this.isNotifying = false
         for (const onNotify of this.#channels.values()) onNotify()
@@ -99,10 +99,10 @@ export class Database {
       probe: async (timeoutMs, late) => {
         try {
           const probedAt = performance.now()
-          const rows = await this.#sessions(timeoutMs)
+          const rows = await this.#probeSessions(timeoutMs)
           // Treat a statement as running if the server lists it, or if it was sent too recently to be listed.
           return new Set(
-            late.filter(each => probedAt - each.since < CONTROL_TIMEOUT_MS || isWorking(each, rows)),
+            late.filter(each => probedAt - each.since < CONTROL_TIMEOUT_MS || isStatementRunning(each, rows)),
           )
         } catch (error) {
           if (!isServerError(error)) throw error
@@ -111,7 +111,7 @@ export class Database {
         }
       },
       onAbandoned: since => {
-        this.#lostSince = Math.max(this.#lostSince, since)
+        this.#suspectedDropAt = Math.max(this.#suspectedDropAt, since)
       },
     })
   }
@@ -154,13 +154,13 @@ export class Database {
   }
 
   /** Runs a statement on the write connection. */
-  write(text: string, values: Values): Promise<Row[]> {
+  write(text: string, values: QueryParameters): Promise<Row[]> {
     return this.#execute(this.#writer, bytesOf(values), query => query(text, values))
   }
 
   /** Runs the statements in one transaction. Rolls back and returns false if any statement returns no rows. */
   async writeAll(
-    statements: ReadonlyArray<{ readonly text: string; readonly values: Values }>,
+    statements: ReadonlyArray<{ readonly text: string; readonly values: QueryParameters }>,
   ): Promise<boolean> {
     const bytes = statements.reduce((sum, { values }) => sum + bytesOf(values), 0)
     return this.#execute(this.#writer, bytes, async query => {
@@ -176,7 +176,7 @@ export class Database {
   }
 
   /** Runs a statement on the read connection, concurrently with writes. */
-  query(text: string, values: Values): Promise<Row[]> {
+  query(text: string, values: QueryParameters): Promise<Row[]> {
     return this.#execute(this.#reader, bytesOf(values), query => query(text, values))
   }
 
@@ -184,9 +184,9 @@ export class Database {
    * Runs a statement on the control connection. It must be short and must not wait for a sync, because a probe may
    * abort it.
    */
-  async control(text: string, values: Values): Promise<Row[]> {
+  async control(text: string, values: QueryParameters): Promise<Row[]> {
     try {
-      return await this.#execute(this.#control, bytesOf(values), query => query(text, values))
+      return await this.#execute(this.#controlConnection, bytesOf(values), query => query(text, values))
     } catch (error) {
       // Reconnecting can hit the server's connection limit. Fall back to the read connection, so that the lease
       // survives.
@@ -206,7 +206,7 @@ export class Database {
 
   /** Waits for in-flight statements and disconnects. Safe to call twice. */
   close(): Promise<void> {
-    const all = [this.#writer, this.#reader, this.#control]
+    const all = [this.#writer, this.#reader, this.#controlConnection]
     this.#closed ??= Promise.all(all.map(each => each.close())).then(() => this.#stallDetector.stop())
     return this.#closed
   }
@@ -219,9 +219,9 @@ export class Database {
     if (this.#closed !== undefined)
       throw new CarillonError('CLOSED', `The connection to ${this.name} is closed.`)
     // Replace an idle connection that may have been dropped together with another one.
-    if (!connection.isBusy && connection.lastResponseAt < this.#lostSince) connection.drop()
+    if (!connection.isBusy && connection.lastResponseAt < this.#suspectedDropAt) connection.drop()
     let session: RunningStatement | undefined
-    const query_timeout = QUERY_TIMEOUT_MS + Math.ceil(bytes / BYTES_PER_MS)
+    const query_timeout = QUERY_TIMEOUT_MS + Math.ceil(bytes / MIN_THROUGHPUT_BYTES_PER_MS)
     const { answer, giveUp } = connection.use(client =>
       work(async (text, values) => {
         session = { client, text, since: performance.now() }
@@ -241,11 +241,12 @@ export class Database {
    * Lists the sessions as a liveness probe. Rejects if neither the control connection nor its replacement responds in
    * time.
    */
-  async #sessions(timeoutMs: number): Promise<readonly Row[]> {
-    const control = this.#control
+  async #probeSessions(timeoutMs: number): Promise<readonly Row[]> {
+    const control = this.#controlConnection
     const probedAt = performance.now()
     const patienceMs = this.#controlTimeout.next(probedAt)
-    const ask = () => control.use(client => client.query<unknown[]>({ text: SESSIONS, rowMode: 'array' }))
+    const ask = () =>
+      control.use(client => client.query<unknown[]>({ text: LIST_SESSIONS_SQL, rowMode: 'array' }))
     let probe = ask()
     let isReplaced = false
     const { promise: timedOut, reject } = Promise.withResolvers<never>()
@@ -268,7 +269,7 @@ export class Database {
       if (isReplaced) {
         // The server is alive, so the old connection was slow or dropped. Other connections may have been dropped too.
         this.#controlTimeout.recordTimeout()
-        this.#lostSince = Math.max(this.#lostSince, probedAt)
+        this.#suspectedDropAt = Math.max(this.#suspectedDropAt, probedAt)
       }
       return rows
     } finally {
@@ -277,11 +278,11 @@ export class Database {
     }
   }
 
-  async #listenAt(client: pg.Client): Promise<void> {
+  async #subscribeToChannels(client: pg.Client): Promise<void> {
     client.on('notification', ({ channel }) => {
       // Trust LISTEN only if a notification arrives while the connection is idle. A transaction pooler drops those, but
       // may by chance deliver one during a statement.
-      this.isNotifying ||= !this.#control.isBusy
+      this.isNotifying ||= !this.#controlConnection.isBusy
       this.#channels.get(channel)?.()
     })
     for (const channel of this.#channels.keys())
@@ -311,7 +312,7 @@ function setTimeoutAfterIo(ms: number, act: () => void): () => void {
  * Returns whether the server is running the statement. Matches by backend PID, or by query text if a pooler hides the
  * PID.
  */
-function isWorking({ client, text, since }: RunningStatement, rows: readonly Row[]): boolean {
+function isStatementRunning({ client, text, since }: RunningStatement, rows: readonly Row[]): boolean {
   const { processID } = client as unknown as { readonly processID?: number | null }
   const own = rows.find(([pid]) => pid === processID)
   if (own !== undefined) return own[1] === true
@@ -324,7 +325,7 @@ function isWorking({ client, text, since }: RunningStatement, rows: readonly Row
   )
 }
 
-function bytesOf(values: Values): number {
+function bytesOf(values: QueryParameters): number {
   let bytes = 0
   for (const value of values) if (typeof value === 'object') bytes += value.length
   return bytes
@@ -352,7 +353,7 @@ export function byteaArray(items: readonly Uint8Array[]): Buffer {
 }
 
 /** The SQLSTATE codes data_corrupted and index_corrupted. */
-const CORRUPT = new Set(['XX001', 'XX002'])
+const CORRUPTION_CODES = new Set(['XX001', 'XX002'])
 const DISK_FULL = '53100'
 const TOO_MANY_CONNECTIONS = '53300'
 const NO_SPACE = /no space left on device|disk quota exceeded/i
@@ -379,7 +380,7 @@ export function databaseError(error: unknown, name: string, hasWritten: boolean)
   const { code, message } = reasonOf(error)
   const text = `Storage error at ${name}: ${message}`
   const options = { cause: error }
-  if (CORRUPT.has(code)) return new CarillonError('STORE_CORRUPT', text, options)
+  if (CORRUPTION_CODES.has(code)) return new CarillonError('STORE_CORRUPT', text, options)
   if (code === DISK_FULL || NO_SPACE.test(message)) return new CarillonError('STORE_FULL', text, options)
   const setting = isSqlState(code) ? CONFIG_ERRORS.find(([prefix]) => code.startsWith(prefix)) : undefined
   if (!hasWritten && (setting !== undefined || CONFIG_ERROR_TEXT.test(message)))

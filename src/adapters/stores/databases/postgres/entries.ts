@@ -13,16 +13,16 @@
 import { plainBytes, toLatin1 } from '../../../../lib/bytes.ts'
 import type { CursorOptions, KeyRange, StoreOp } from '../../../../ports/store.ts'
 import {
-  type Connect,
+  type ConnectDatabase,
   type Entry,
-  type Outcome,
   PAGE_BYTES,
   type SlotContext,
   type SlotEntries,
+  type StatementOutcome,
 } from '../database-store.ts'
 import { ReadBatcher } from '../read-batcher.ts'
 import type { SequencedWrite, Statement } from '../recent-writes.ts'
-import { byteaArray, Database, type Row, type Values } from './database.ts'
+import { byteaArray, Database, type QueryParameters, type Row } from './database.ts'
 import { prepareSchema } from './schema.ts'
 import { PostgresSlots } from './slots.ts'
 
@@ -30,55 +30,55 @@ import { PostgresSlots } from './slots.ts'
 const BATCH_VALUES_MAX = 2000
 const BATCH_KEYS_MAX = 20_000
 /** Maximum keys deleted per statement. */
-const CLEARED_MAX = 10_000
+const KEYS_PER_CLEAR_MAX = 10_000
 
 /** The row with the empty key stores the ID (mark) of the slot's last write. Real keys are never empty. */
-const NO_KEY = new Uint8Array(0)
-const MARK_KEY = `''::bytea`
+const EMPTY_KEY = new Uint8Array(0)
+const LAST_WRITE_ID_KEY_SQL = `''::bytea`
 
-const SYNC = `case current_setting('synchronous_commit') when 'off' then 'on' else current_setting('synchronous_commit') end`
+const SYNCHRONOUS_COMMIT_SQL = `case current_setting('synchronous_commit') when 'off' then 'on' else current_setting('synchronous_commit') end`
 /**
  * Builds the CTE that guards every write. It returns a row only if the slot's lease epoch is $2 and the ID of its last
  * write is $3. The ID of the new write is $4 (see adapters/stores/databases/recent-writes.ts).
  */
 const fenceCte = (sync: boolean): string =>
   `with mine as materialized (
-     select set_config('synchronous_commit', ${sync ? SYNC : `'off'`}, true)
+     select set_config('synchronous_commit', ${sync ? SYNCHRONOUS_COMMIT_SQL : `'off'`}, true)
      from carillon.places where place = $1 and epoch = $2
-     and (select value from carillon.entries where place = $1 and key = ${MARK_KEY}) = $3 for key share)`
-const advanceMarkCte = (sync: boolean): string =>
+     and (select value from carillon.entries where place = $1 and key = ${LAST_WRITE_ID_KEY_SQL}) = $3 for key share)`
+const updateWriteIdCte = (sync: boolean): string =>
   `${fenceCte(sync)},
    next as (update carillon.entries set value = $4
-     where place = $1 and key = ${MARK_KEY} and exists (select from mine) returning 1)`
-const PUT = `insert into carillon.entries (place, key, value)`
-const REPLACE = 'on conflict (place, key) do update set value = excluded.value'
+     where place = $1 and key = ${LAST_WRITE_ID_KEY_SQL} and exists (select from mine) returning 1)`
+const INSERT_ENTRIES_SQL = `insert into carillon.entries (place, key, value)`
+const UPSERT_CLAUSE = 'on conflict (place, key) do update set value = excluded.value'
 
 /** The write statements, by operation and sync mode. Each returns a row only if it was applied. */
 const STATEMENTS = {
-  nothing: bySyncMode(sync => `${advanceMarkCte(sync)} select 1 from next`),
+  nothing: bySyncMode(sync => `${updateWriteIdCte(sync)} select 1 from next`),
   // A single put is the most common write, so one INSERT stores both the entry and the ID of the write.
   put: bySyncMode(
-    sync => `${fenceCte(sync)} ${PUT} select $1, key, value
-      from mine, (values (${MARK_KEY}, $4::bytea), ($5, $6)) as given (key, value) ${REPLACE} returning 1`,
+    sync => `${fenceCte(sync)} ${INSERT_ENTRIES_SQL} select $1, key, value
+      from mine, (values (${LAST_WRITE_ID_KEY_SQL}, $4::bytea), ($5, $6)) as given (key, value) ${UPSERT_CLAUSE} returning 1`,
   ),
   all: bySyncMode(
-    sync => `${advanceMarkCte(sync)},
+    sync => `${updateWriteIdCte(sync)},
       gone as (delete from carillon.entries
         where place = $1 and key = any($5::bytea[]) and exists (select from next)),
-      here as (${PUT} select $1, key, value from unnest($6::bytea[], $7::bytea[]) as given (key, value)
-        where exists (select from next) ${REPLACE})
+      here as (${INSERT_ENTRIES_SQL} select $1, key, value from unnest($6::bytea[], $7::bytea[]) as given (key, value)
+        where exists (select from next) ${UPSERT_CLAUSE})
       select 1 from next`,
   ),
   clear: bySyncMode(
-    sync => `${advanceMarkCte(sync)},
+    sync => `${updateWriteIdCte(sync)},
       gone as (delete from carillon.entries where place = $1 and exists (select from next) and key in
-        (select key from carillon.entries where place = $1 and key >= $5 and key < $6 order by key limit ${CLEARED_MAX})
+        (select key from carillon.entries where place = $1 and key >= $5 and key < $6 order by key limit ${KEYS_PER_CLEAR_MAX})
         returning 1)
       select (select count(*) from gone) from next`,
   ),
 }
 
-interface Change extends Statement {
+interface WriteStatement extends Statement {
   readonly kind: keyof typeof STATEMENTS
   /** The statement's parameters, copied from the caller's buffers. */
   readonly values: readonly Uint8Array[]
@@ -92,33 +92,36 @@ interface KeysPage extends KeyRange {
  * Returns the ID of the slot's last write. Creates that row first if it is missing, as in a new slot or after a
  * rollback.
  */
-const ENSURE_MARK = `${PUT} values ($1, ${MARK_KEY}, '') on conflict (place, key) do update set value = entries.value returning null, value`
+const ENSURE_WRITE_ID_ROW_SQL = `${INSERT_ENTRIES_SQL} values ($1, ${LAST_WRITE_ID_KEY_SQL}, '') on conflict (place, key) do update set value = entries.value returning null, value`
 
-export function postgresDatabase(url: string): Connect {
+export function postgresDatabase(url: string): ConnectDatabase {
   return async () => {
     const database = await Database.of(url)
     return {
       slots: new PostgresSlots(database),
       prepare: () => prepareSchema(database),
       entries: async context => {
-        const [row] = await database.write(ENSURE_MARK, [context.lease.slot])
-        return new PostgresEntries(database, context, markIn(row))
+        const [row] = await database.write(ENSURE_WRITE_ID_ROW_SQL, [context.lease.slot])
+        return new PostgresEntries(database, context, lastWriteIdOf(row))
       },
       close: () => database.close(),
     }
   }
 }
 
-class PostgresEntries implements SlotEntries<Change> {
+class PostgresEntries implements SlotEntries<WriteStatement> {
   readonly base: string
   readonly #database: Database
   readonly #context: SlotContext
-  readonly #values = new ReadBatcher<readonly Uint8Array[], Array<Uint8Array | undefined>>({
+  readonly #valueBatcher = new ReadBatcher<readonly Uint8Array[], Array<Uint8Array | undefined>>({
     read: lists => this.#valuesOf(lists),
     sizeOf: keys => keys.length,
     sizeMax: BATCH_VALUES_MAX,
   })
-  readonly #keys = { ascending: this.#createKeyBatcher('asc'), descending: this.#createKeyBatcher('desc') }
+  readonly #keyBatchers = {
+    ascending: this.#createKeyBatcher('asc'),
+    descending: this.#createKeyBatcher('desc'),
+  }
 
   constructor(database: Database, context: SlotContext, base: string) {
     this.#database = database
@@ -126,51 +129,51 @@ class PostgresEntries implements SlotEntries<Change> {
     this.base = base
   }
 
-  prepareWrite(ops: readonly StoreOp[], sync: boolean): Change {
+  prepareWrite(ops: readonly StoreOp[], sync: boolean): WriteStatement {
     const [only] = ops
-    if (only === undefined) return changeOf('nothing', sync, [])
+    if (only === undefined) return createWriteStatement('nothing', sync, [])
     if (ops.length === 1 && only.type === 'put')
-      return changeOf('put', sync, [only.key.slice(), only.value.slice()])
+      return createWriteStatement('put', sync, [only.key.slice(), only.value.slice()])
     const last = new Map(ops.map(op => [toLatin1(op.key), op]))
     const puts = [...last.values()].filter(op => op.type === 'put')
     const deletes = [...last.values()].filter(op => op.type === 'del')
     const values = [deletes.map(({ key }) => key), puts.map(({ key }) => key), puts.map(({ value }) => value)]
-    return changeOf('all', sync, values.map(byteaArray))
+    return createWriteStatement('all', sync, values.map(byteaArray))
   }
 
-  prepareClear({ gte, lt }: KeyRange): Change {
-    return changeOf('clear', false, [gte.slice(), lt.slice()])
+  prepareClear({ gte, lt }: KeyRange): WriteStatement {
+    return createWriteStatement('clear', false, [gte.slice(), lt.slice()])
   }
 
-  async execute(step: SequencedWrite<Change>): Promise<Outcome | undefined> {
-    const { text, values } = this.#textOf(step)
+  async execute(step: SequencedWrite<WriteStatement>): Promise<StatementOutcome | undefined> {
+    const { text, values } = this.#buildQuery(step)
     const [row] = await this.#database.write(text, values)
     if (row === undefined) return undefined
     this.#database.noteWriteSucceeded()
-    return Number(row[0]) < CLEARED_MAX ? 'done' : 'more'
+    return Number(row[0]) < KEYS_PER_CLEAR_MAX ? 'done' : 'more'
   }
 
-  executeAll(steps: readonly SequencedWrite<Change>[]): Promise<boolean> {
+  executeAll(steps: readonly SequencedWrite<WriteStatement>[]): Promise<boolean> {
     return this.#database.writeAll([
-      { text: ENSURE_MARK, values: [this.#context.lease.slot] },
-      ...steps.map((step, i) => this.#textOf({ ...step, sync: i === steps.length - 1 })),
+      { text: ENSURE_WRITE_ID_ROW_SQL, values: [this.#context.lease.slot] },
+      ...steps.map((step, i) => this.#buildQuery({ ...step, sync: i === steps.length - 1 })),
     ])
   }
 
   async mark(): Promise<string> {
     const [row] = await this.#database.query(
-      `select null, value from carillon.entries where place = $1 and key = ${MARK_KEY}`,
+      `select null, value from carillon.entries where place = $1 and key = ${LAST_WRITE_ID_KEY_SQL}`,
       [this.#context.lease.slot],
     )
-    return markIn(row)
+    return lastWriteIdOf(row)
   }
 
   values(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
-    return this.#values.load(keys)
+    return this.#valueBatcher.load(keys)
   }
 
   async page({ gte, lt, reverse, values }: Required<CursorOptions>, max: number): Promise<Entry[]> {
-    const keys = reverse ? this.#keys.descending : this.#keys.ascending
+    const keys = reverse ? this.#keyBatchers.descending : this.#keyBatchers.ascending
     const rows = await (values
       ? this.#read(pageStatement(reverse), [gte, lt, max])
       : keys.load({ gte, lt, max }))
@@ -186,7 +189,7 @@ class PostgresEntries implements SlotEntries<Change> {
     const rows = await this.#read(
       `select null, value from unnest($2::bytea[]) with ordinality as wanted (key, nr)
        left join carillon.entries e on e.place = $1 and e.key = wanted.key order by nr`,
-      [byteaArray([NO_KEY, ...lists.flat()])],
+      [byteaArray([EMPTY_KEY, ...lists.flat()])],
     )
     const values = rows.map(([, value]) => (value === null ? undefined : plainBytes(value as Buffer)))
     return lists.map(keys => values.splice(0, keys.length))
@@ -202,7 +205,7 @@ class PostgresEntries implements SlotEntries<Change> {
 
   async #keysOf(pages: readonly KeysPage[], order: 'asc' | 'desc'): Promise<Row[][]> {
     const rows = await this.#read(
-      `select ${MARK_KEY} as key, (select value from carillon.entries where place = $1 and key = ${MARK_KEY}), 0 as nr
+      `select ${LAST_WRITE_ID_KEY_SQL} as key, (select value from carillon.entries where place = $1 and key = ${LAST_WRITE_ID_KEY_SQL}), 0 as nr
        union all select key, null, nr::integer
        from unnest($2::bytea[], $3::bytea[], $4::integer[]) with ordinality as page (gte, lt, most, nr), lateral (
          select key from carillon.entries where place = $1 and key >= gte and key < lt order by key ${order} limit most) found
@@ -222,15 +225,18 @@ class PostgresEntries implements SlotEntries<Change> {
    * Runs a query and returns all rows but the first. The first row holds the ID of the server's last write, which
    * reveals whether the server has lost writes.
    */
-  #read(text: string, values: Values): Promise<readonly Row[]> {
+  #read(text: string, values: QueryParameters): Promise<readonly Row[]> {
     const { lease, read } = this.#context
     return read(async () => {
       const [first, ...found] = await this.#database.query(text, [lease.slot, ...values])
-      return { mark: markIn(first), found }
+      return { mark: lastWriteIdOf(first), found }
     })
   }
 
-  #textOf({ statement, before, mark, sync }: SequencedWrite<Change>): { text: string; values: Values } {
+  #buildQuery({ statement, before, mark, sync }: SequencedWrite<WriteStatement>): {
+    text: string
+    values: QueryParameters
+  } {
     const { slot, epoch } = this.#context.lease
     return {
       text: STATEMENTS[statement.kind][`${sync}`],
@@ -239,12 +245,16 @@ class PostgresEntries implements SlotEntries<Change> {
   }
 }
 
-function changeOf(does: Change['kind'], sync: boolean, values: readonly Uint8Array[]): Change {
+function createWriteStatement(
+  does: WriteStatement['kind'],
+  sync: boolean,
+  values: readonly Uint8Array[],
+): WriteStatement {
   return { kind: does, sync, values, bytes: values.reduce((sum, { length }) => sum + length, 0) }
 }
 
 /** Extracts the ID of the last write from a row. The ID is empty before the slot's first write. */
-function markIn(row: Row | undefined): string {
+function lastWriteIdOf(row: Row | undefined): string {
   return row?.[1] == null ? '' : String(row[1])
 }
 
@@ -259,7 +269,7 @@ function bySyncMode(text: (sync: boolean) => string): { readonly true: string; r
 function pageStatement(reverse: boolean): string {
   const order = `key ${reverse ? 'desc' : 'asc'}`
   return `select key, value from (
-      select 0 as part, ${MARK_KEY} as key, (select value from carillon.entries where place = $1 and key = ${MARK_KEY}) as value
+      select 0 as part, ${LAST_WRITE_ID_KEY_SQL} as key, (select value from carillon.entries where place = $1 and key = ${LAST_WRITE_ID_KEY_SQL}) as value
       union all select 1, key, value from (
         select key, value, sum(octet_length(value)) over (order by ${order}) - octet_length(value) as before
         from (select key, value from carillon.entries where place = $1 and key >= $2 and key < $3 order by ${order} limit $4) page) sized

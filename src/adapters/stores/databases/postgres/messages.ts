@@ -10,29 +10,29 @@ import { byteaArray, type Database, type Row } from './database.ts'
 
 const CHANNEL = 'carillon_'
 /** Maximum messages per read. */
-const READ_MAX = 200
+const MESSAGES_PER_READ_MAX = 200
 /** The fallback poll interval while notifications work. */
 const FALLBACK_POLL_MS = 5000
 /** A node sends itself test notifications until one arrives. The interval doubles from the minimum to the maximum. */
-const PROBE_MS_MIN = 100
-const PROBE_MS_MAX = 60_000
+const NOTIFY_TEST_INTERVAL_MS_MIN = 100
+const NOTIFY_TEST_INTERVAL_MS_MAX = 60_000
 
 export class PostgresMessages implements Mailbox {
   readonly #database: Database
-  readonly #box: string
+  readonly #mailboxName: string
   /** IDs of delivered messages, which the next read deletes. */
   #deliveredIds: string[] = []
   readonly #poll = new PollBackoff()
   #listening: Promise<void> | undefined
-  #probeMs = PROBE_MS_MIN
-  #probedAt = Number.NEGATIVE_INFINITY
+  #notifyTestIntervalMs = NOTIFY_TEST_INTERVAL_MS_MIN
+  #notifyTestedAt = Number.NEGATIVE_INFINITY
   /** Whether there may be unread messages. */
   #isNotified = true
   #isClosed = false
 
   constructor(database: Database, box: string) {
     this.#database = database
-    this.#box = box
+    this.#mailboxName = box
   }
 
   async send(messages: readonly OutgoingMessage[]): Promise<void> {
@@ -43,13 +43,13 @@ export class PostgresMessages implements Mailbox {
            select receiver, $1, body from given order by nr)
        select pg_notify('${CHANNEL}' || receiver, ''), set_config('synchronous_commit', 'off', true)
        from (select distinct receiver from given) receivers`,
-      [this.#box, receivers, byteaArray(bodies)],
+      [this.#mailboxName, receivers, byteaArray(bodies)],
     )
   }
 
   async receive(): Promise<readonly Message[]> {
     const database = this.#database
-    this.#listening ??= database.listen(CHANNEL + this.#box, () => {
+    this.#listening ??= database.listen(CHANNEL + this.#mailboxName, () => {
       this.#isNotified = true
       this.#poll.wake()
     })
@@ -59,7 +59,7 @@ export class PostgresMessages implements Mailbox {
       if (!this.#isNotified) await this.#wait()
       if (this.#isClosed) break
       const isPoll = !this.#isNotified
-      const rows = await this.#next()
+      const rows = await this.#readNextBatch()
       if (rows.length === 0) continue
       this.#poll.reset()
       if (wasNotifying && isPoll && !this.#isNotified) database.isNotifying = false
@@ -81,26 +81,26 @@ export class PostgresMessages implements Mailbox {
     this.#isClosed = true
     this.#poll.wake()
     await Promise.all([
-      this.#database.unlisten(CHANNEL + this.#box),
+      this.#database.unlisten(CHANNEL + this.#mailboxName),
       this.#database
-        .query('delete from carillon.messages where receiver = $1', [this.#box])
+        .query('delete from carillon.messages where receiver = $1', [this.#mailboxName])
         .catch(() => undefined),
     ])
   }
 
   /** Deletes the previous batch and reads the next one. */
-  async #next(): Promise<readonly Row[]> {
+  async #readNextBatch(): Promise<readonly Row[]> {
     this.#isNotified = false
     try {
       const rows = await this.#database.control(
         // The SELECT still sees the rows that its own statement deletes, so it must exclude them.
         `with gone as (delete from carillon.messages where receiver = $1 and id = any($2::bigint[]))
          select m.id::text, sender, body from carillon.messages m
-         where receiver = $1 and m.id <> all($2::bigint[]) order by m.id limit ${READ_MAX}`,
-        [this.#box, this.#deliveredIds],
+         where receiver = $1 and m.id <> all($2::bigint[]) order by m.id limit ${MESSAGES_PER_READ_MAX}`,
+        [this.#mailboxName, this.#deliveredIds],
       )
       this.#deliveredIds = rows.map(([id]) => String(id))
-      this.#isNotified ||= rows.length === READ_MAX
+      this.#isNotified ||= rows.length === MESSAGES_PER_READ_MAX
       return rows
     } catch (error) {
       this.#isNotified = true
@@ -111,16 +111,16 @@ export class PostgresMessages implements Mailbox {
   /** Waits for a notification or the next poll. */
   #wait(): Promise<void> {
     const { isNotifying } = this.#database
-    if (isNotifying) this.#probeMs = PROBE_MS_MIN
+    if (isNotifying) this.#notifyTestIntervalMs = NOTIFY_TEST_INTERVAL_MS_MIN
     else this.#sendTestNotification()
     return this.#poll.wait(isNotifying ? FALLBACK_POLL_MS : undefined)
   }
 
   #sendTestNotification(): void {
     const now = performance.now()
-    if (now - this.#probedAt < this.#probeMs) return
-    this.#probedAt = now
-    this.#probeMs = Math.min(PROBE_MS_MAX, 2 * this.#probeMs)
-    this.#database.query('select pg_notify($1, $2)', [CHANNEL + this.#box, '']).catch(() => undefined)
+    if (now - this.#notifyTestedAt < this.#notifyTestIntervalMs) return
+    this.#notifyTestedAt = now
+    this.#notifyTestIntervalMs = Math.min(NOTIFY_TEST_INTERVAL_MS_MAX, 2 * this.#notifyTestIntervalMs)
+    this.#database.query('select pg_notify($1, $2)', [CHANNEL + this.#mailboxName, '']).catch(() => undefined)
   }
 }

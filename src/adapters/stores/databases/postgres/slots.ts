@@ -25,11 +25,11 @@ import {
 import type { Database, Row } from './database.ts'
 import { PostgresMessages } from './messages.ts'
 
-const LEASE = `interval '${LEASE_MS} ms'`
-const UNTIL = `clock_timestamp() + ${LEASE}`
-const IS_EXPIRED = `greatest(held_until, pg_postmaster_start_time() + ${LEASE}) < clock_timestamp()`
-const SILENT_MS = `extract(epoch from clock_timestamp() - held_until) * 1000 + ${LEASE_MS}`
-const HELD_SLOT_COLUMNS = `place, epoch, token, holder, held_until::text, ${SILENT_MS}, addresses, ${IS_EXPIRED}`
+const LEASE_INTERVAL_SQL = `interval '${LEASE_MS} ms'`
+const LEASE_EXPIRY_SQL = `clock_timestamp() + ${LEASE_INTERVAL_SQL}`
+const IS_EXPIRED = `greatest(held_until, pg_postmaster_start_time() + ${LEASE_INTERVAL_SQL}) < clock_timestamp()`
+const MS_SINCE_RENEWAL_SQL = `extract(epoch from clock_timestamp() - held_until) * 1000 + ${LEASE_MS}`
+const HELD_SLOT_COLUMNS = `place, epoch, token, holder, held_until::text, ${MS_SINCE_RENEWAL_SQL}, addresses, ${IS_EXPIRED}`
 /** The columns of a KnownSlot. $1 is the key of the metadata record, which contains the member ID. */
 const KNOWN_SLOT_COLUMNS = `${HELD_SLOT_COLUMNS}, (select value from carillon.entries e where e.place = p.place and key = $1)`
 /**
@@ -74,7 +74,7 @@ export class PostgresSlots implements DatabaseSlots {
       )
     const [row] = await this.#database.write(
       `update carillon.places
-       set epoch = epoch + 1, token = $2, holder = $3, held_until = ${UNTIL}, addresses = ${asMesh ? `'[]'` : 'null'}
+       set epoch = epoch + 1, token = $2, holder = $3, held_until = ${LEASE_EXPIRY_SQL}, addresses = ${asMesh ? `'[]'` : 'null'}
        ${holder.isStandIn === true ? `from ${SHORT_LOCK_TIMEOUT}` : ''}
        where place = $1 and (token is null or epoch = $4 or ${IS_EXPIRED}) returning epoch`,
       [slot, token, JSON.stringify(holder), dead],
@@ -85,7 +85,7 @@ export class PostgresSlots implements DatabaseSlots {
   async renew(slot: number, token: string, withSlots: boolean): Promise<Renewal | undefined> {
     // Renewals are not synced, because every holder gets a full lease period after a server restart.
     const rows = await this.#database.control(
-      `with renewed as (update carillon.places set held_until = ${UNTIL}
+      `with renewed as (update carillon.places set held_until = ${LEASE_EXPIRY_SQL}
          from ${SHORT_LOCK_TIMEOUT} locks, set_config('synchronous_commit', 'off', true) syncs
          where place = $2 and token = $3 returning 1)
        select ${KNOWN_SLOT_COLUMNS}, (select value from carillon.entries where place = $2 and key = ''::bytea)
@@ -98,7 +98,7 @@ export class PostgresSlots implements DatabaseSlots {
 
   async raiseEpoch(slot: number, token: string): Promise<string | undefined> {
     const [row] = await this.#database.write(
-      `update carillon.places set epoch = epoch + 1, held_until = ${UNTIL} where place = $1 and token = $2 returning epoch`,
+      `update carillon.places set epoch = epoch + 1, held_until = ${LEASE_EXPIRY_SQL} where place = $1 and token = $2 returning epoch`,
       [slot, token],
     )
     return row && String(row[0])
@@ -140,7 +140,7 @@ export class PostgresSlots implements DatabaseSlots {
 
   async announceWaiting(): Promise<void> {
     await this.#database.query(
-      `insert into carillon.mesh (awaited_until) values (${UNTIL})
+      `insert into carillon.mesh (awaited_until) values (${LEASE_EXPIRY_SQL})
        on conflict (is_one) do update set awaited_until = excluded.awaited_until`,
       [],
     )
@@ -155,7 +155,7 @@ export class PostgresSlots implements DatabaseSlots {
   }
 
   async access(): Promise<string | undefined> {
-    const stored = await this.#access()
+    const stored = await this.#readMeshSecret()
     if (stored === undefined) return undefined
     const updated = withDatabaseIdentity(stored, await databaseIdentity(this.#database))
     if (updated === undefined) return stored
@@ -165,7 +165,7 @@ export class PostgresSlots implements DatabaseSlots {
       updated,
       stored,
     ])
-    return this.#access()
+    return this.#readMeshSecret()
   }
 
   async isCopy(): Promise<boolean> {
@@ -176,7 +176,7 @@ export class PostgresSlots implements DatabaseSlots {
     return false
   }
 
-  async #access(): Promise<string | undefined> {
+  async #readMeshSecret(): Promise<string | undefined> {
     const [row] = await this.#database.query(
       'select access::text from carillon.mesh where access is not null',
       [],
@@ -229,11 +229,11 @@ function toHeldSlot([slot, epoch, token, holder, until, silentMs, addresses, isO
 // A database that was migrated by a dump also counts as a copy, which is harmless. A file-level copy keeps the
 // original's identity and is not detected (docs/databases/postgresql.md).
 
-const OIDS = `(select oid::text from pg_database where datname = current_database())
+const DATABASE_IDENTITY_SQL = `(select oid::text from pg_database where datname = current_database())
   || '/' || 'carillon.places'::regclass::oid`
 
 /** Returns an identity that changes when a dump is restored, but not when the server is upgraded. */
 async function databaseIdentity(database: Database): Promise<string> {
-  const [[oids] = []] = await database.query(`select ${OIDS}`, [])
+  const [[oids] = []] = await database.query(`select ${DATABASE_IDENTITY_SQL}`, [])
   return String(oids)
 }

@@ -1,12 +1,12 @@
 /** Builds a database backend from a RecordDriver (see driver.ts). */
 
-import type { Connect } from '../database-store.ts'
+import type { ConnectDatabase } from '../database-store.ts'
 import type { RecordDriver } from './driver.ts'
 import { inlineValue, RecordEntries } from './entries.ts'
 import { RecordMessages } from './messages.ts'
 import { RecordSlots } from './slots.ts'
 
-export function recordDatabase(connect: () => Promise<RecordDriver>): Connect {
+export function recordDatabase(connect: () => Promise<RecordDriver>): ConnectDatabase {
   return async () => {
     const driver = await connect()
     const ask = driver.space?.bind(driver)

@@ -64,16 +64,16 @@ export interface Records {
  * - `intent` stages a batch that is too large for one call.
  * - `messages` holds messages for the slot's holder.
  */
-export type Area = 'data' | 'pieces' | 'intent' | 'messages'
+export type SlotArea = 'data' | 'pieces' | 'intent' | 'messages'
 
 /**
  * One operation on a slot's entries. Keys and values are never empty, but range bounds may be. The operations of one
  * call never share a key, so they can be applied in any order.
  */
 export type EntryOp =
-  | { readonly type: 'put'; readonly area: Area; readonly key: Uint8Array; readonly value: Uint8Array }
-  | { readonly type: 'del'; readonly area: Area; readonly key: Uint8Array }
-  | ({ readonly type: 'clear'; readonly area: Area } & KeyRange)
+  | { readonly type: 'put'; readonly area: SlotArea; readonly key: Uint8Array; readonly value: Uint8Array }
+  | { readonly type: 'del'; readonly area: SlotArea; readonly key: Uint8Array }
+  | ({ readonly type: 'clear'; readonly area: SlotArea } & KeyRange)
 
 export interface Limits {
   /** Maximum size of one value. */
@@ -102,13 +102,13 @@ export interface RecordDriver extends Records {
   /** Applies operations to the `messages` area unconditionally. The call need not be atomic or durable. */
   apply(slot: number, parts: readonly EntryOp[]): Promise<void>
   /** Returns the values in the order of `keys`, which may contain duplicates. */
-  get(slot: number, area: Area, keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>>
+  get(slot: number, area: SlotArea, keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>>
   /**
    * Returns up to `max` entries from the start of a non-empty range, or from its end with `reverse`. Large entries may
    * shorten the page, but it is empty only if no entry exists. Keys compare as unsigned bytes. If `values` is false,
    * values may be empty.
    */
-  page(slot: number, area: Area, range: Required<CursorOptions>, max: number): Promise<Entry[]>
+  page(slot: number, area: SlotArea, range: Required<CursorOptions>, max: number): Promise<Entry[]>
 
   /** Returns the free space, for databases with a quota. */
   space?(): Promise<Space>

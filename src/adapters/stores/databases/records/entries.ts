@@ -14,10 +14,10 @@ import { fromLatin1, plainBytes, toLatin1 } from '../../../../lib/bytes.ts'
 import type { CursorOptions, KeyRange, StoreOp } from '../../../../ports/store.ts'
 import {
   type Entry,
-  type Outcome,
   PAGE_BYTES,
   type SlotContext,
   type SlotEntries,
+  type StatementOutcome,
 } from '../database-store.ts'
 import { ReadBatcher } from '../read-batcher.ts'
 import type { SequencedWrite, Statement } from '../recent-writes.ts'
@@ -35,18 +35,18 @@ const BATCH_PAGES_MAX = 64
  * A mark is the ID of a slot's last write. This value matches no write, so the caller assumes that its state is stale
  * and recovers under a new epoch.
  */
-const NO_MARK = '?'
-const INLINE = 0
-const CHUNKED = 1
+const UNKNOWN_WRITE_MARK = '?'
+const INLINE_VALUE_TAG = 0
+const CHUNKED_VALUE_TAG = 1
 
-type Change = Statement & ({ readonly parts: readonly EntryOp[] } | { readonly range: KeyRange })
+type WriteOrClear = Statement & ({ readonly parts: readonly EntryOp[] } | { readonly range: KeyRange })
 
 interface PageQuery {
   readonly range: Required<CursorOptions>
   readonly max: number
 }
 
-export class RecordEntries implements SlotEntries<Change> {
+export class RecordEntries implements SlotEntries<WriteOrClear> {
   base = ''
   readonly #driver: RecordDriver
   readonly #context: SlotContext
@@ -56,14 +56,14 @@ export class RecordEntries implements SlotEntries<Change> {
   readonly #chunkCounts = new Map<string, number>()
   /** False while a batch may be partly applied or still in flight. */
   #isConsistent = false
-  #batch: Promise<unknown> | undefined
+  #exclusiveOperation: Promise<unknown> | undefined
   readonly #reads = new Set<Promise<unknown>>()
-  readonly #values = new ReadBatcher<readonly Uint8Array[], Array<Uint8Array | undefined>>({
+  readonly #valueBatcher = new ReadBatcher<readonly Uint8Array[], Array<Uint8Array | undefined>>({
     read: lists => this.#read(() => this.#valuesOf(lists)),
     sizeOf: keys => keys.length,
     sizeMax: BATCH_VALUES_MAX,
   })
-  readonly #pages = new ReadBatcher<PageQuery, Entry[]>({
+  readonly #pageBatcher = new ReadBatcher<PageQuery, Entry[]>({
     read: pages => this.#read(() => Promise.all(pages.map(page => this.#pageOf(page)))),
     sizeOf: () => 1,
     sizeMax: BATCH_PAGES_MAX,
@@ -83,18 +83,18 @@ export class RecordEntries implements SlotEntries<Change> {
   }
 
   /** Builds a write statement. This backend syncs every write. */
-  prepareWrite(ops: readonly StoreOp[]): Change {
+  prepareWrite(ops: readonly StoreOp[]): WriteOrClear {
     const last = ops.length === 1 ? ops : new Map(ops.map(op => [toLatin1(op.key), op])).values()
     const parts: EntryOp[] = []
     for (const op of last) {
       const key = new Uint8Array(op.key)
       if (op.type === 'del') parts.push({ type: 'del', area: 'data', key })
-      else parts.push(...putsOf(key, op.value, this.#driver.limits.valueBytes))
+      else parts.push(...buildPutOps(key, op.value, this.#driver.limits.valueBytes))
     }
     return { parts, sync: true, bytes: parts.reduce((sum, part) => sum + bytesOf(part), 0) }
   }
 
-  prepareClear({ gte, lt }: KeyRange): Change {
+  prepareClear({ gte, lt }: KeyRange): WriteOrClear {
     return {
       range: { gte: new Uint8Array(gte), lt: new Uint8Array(lt) },
       sync: true,
@@ -102,9 +102,13 @@ export class RecordEntries implements SlotEntries<Change> {
     }
   }
 
-  async execute({ statement, before, mark }: SequencedWrite<Change>): Promise<Outcome | undefined> {
+  async execute({
+    statement,
+    before,
+    mark,
+  }: SequencedWrite<WriteOrClear>): Promise<StatementOutcome | undefined> {
     if (!this.#isConsistent || this.#head.mark !== before) return undefined
-    const given = 'parts' in statement ? statement.parts : await this.#clearingParts(statement.range)
+    const given = 'parts' in statement ? statement.parts : await this.#opsToClearRange(statement.range)
     const parts = this.#withChunkCleanup(given)
     const write = (): Promise<boolean> => this.#head.write(mark, parts)
     // A single operation, such as a journal commit, is atomic and need not block reads.
@@ -113,13 +117,13 @@ export class RecordEntries implements SlotEntries<Change> {
     return 'range' in statement && given[0]?.type === 'del' ? 'more' : 'done'
   }
 
-  async executeAll(steps: readonly SequencedWrite<Change>[]): Promise<boolean> {
+  async executeAll(steps: readonly SequencedWrite<WriteOrClear>[]): Promise<boolean> {
     for (const step of steps) if ((await this.execute(step)) === undefined) return false
     return true
   }
 
   async mark(): Promise<string> {
-    return (await this.#head.storedMark()) ?? NO_MARK
+    return (await this.#head.storedMark()) ?? UNKNOWN_WRITE_MARK
   }
 
   async fence(): Promise<string> {
@@ -134,11 +138,11 @@ export class RecordEntries implements SlotEntries<Change> {
   }
 
   values(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
-    return this.#values.load(keys)
+    return this.#valueBatcher.load(keys)
   }
 
   page(range: Required<CursorOptions>, max: number): Promise<Entry[]> {
-    return this.#pages.load({ range, max })
+    return this.#pageBatcher.load({ range, max })
   }
 
   /**
@@ -153,13 +157,13 @@ export class RecordEntries implements SlotEntries<Change> {
         return this.#isConsistent
       })
       .finally(() => {
-        this.#batch = undefined
+        this.#exclusiveOperation = undefined
       })
-    this.#batch = done.catch(() => undefined)
+    this.#exclusiveOperation = done.catch(() => undefined)
     return done
   }
 
-  async #clearingParts(range: KeyRange): Promise<EntryOp[]> {
+  async #opsToClearRange(range: KeyRange): Promise<EntryOp[]> {
     const area = 'data'
     if (isEmpty(range)) return []
     if (this.#driver.clearsRanges) return [{ type: 'clear', area, ...range }]
@@ -173,7 +177,7 @@ export class RecordEntries implements SlotEntries<Change> {
     const before = new Map<string, number>()
     for (const part of this.#chunkCounts.size === 0 ? [] : parts) {
       if (part.area !== 'data') continue
-      const names = part.type === 'clear' ? namesIn(part, this.#chunkCounts.keys()) : [toLatin1(part.key)]
+      const names = part.type === 'clear' ? keysInRange(part, this.#chunkCounts.keys()) : [toLatin1(part.key)]
       for (const name of names) {
         before.set(name, this.#chunkCounts.get(name) ?? 0)
         this.#chunkCounts.delete(name)
@@ -195,16 +199,17 @@ export class RecordEntries implements SlotEntries<Change> {
 
   #read<T>(read: () => Promise<T[]>): Promise<T[]> {
     return this.#context.read(async () => {
-      while (this.#batch !== undefined) await this.#batch
-      if (!this.#isConsistent) return { mark: NO_MARK, found: [] }
+      while (this.#exclusiveOperation !== undefined) await this.#exclusiveOperation
+      if (!this.#isConsistent) return { mark: UNKNOWN_WRITE_MARK, found: [] }
       const reading = read()
       this.#reads.add(reading)
       try {
         const found = await reading.finally(() => this.#reads.delete(reading))
         return { mark: await this.mark(), found }
       } catch (error) {
-        if (!isCarillonError(error, 'STORE_CORRUPT') || (await this.mark()) !== NO_MARK) throw error
-        return { mark: NO_MARK, found: [] }
+        if (!isCarillonError(error, 'STORE_CORRUPT') || (await this.mark()) !== UNKNOWN_WRITE_MARK)
+          throw error
+        return { mark: UNKNOWN_WRITE_MARK, found: [] }
       }
     })
   }
@@ -228,13 +233,13 @@ export class RecordEntries implements SlotEntries<Change> {
     for (const [key, stored] of page) {
       const value = inlineValue(stored) ?? (await this.#readChunkedValue(key, stored))
       entries.push([plainBytes(key), value])
-      if (stored[0] === CHUNKED && value.length >= PAGE_BYTES) break
+      if (stored[0] === CHUNKED_VALUE_TAG && value.length >= PAGE_BYTES) break
     }
     return entries
   }
 
   async #readChunkedValue(key: Uint8Array, stored: Uint8Array): Promise<Uint8Array> {
-    if (stored[0] === CHUNKED && stored.length === 9) {
+    if (stored[0] === CHUNKED_VALUE_TAG && stored.length === 9) {
       const head = Buffer.from(stored)
       const keys = Array.from({ length: head.readUInt32LE(5) }, (_, at) => chunkKey(key, at))
       const chunks = await readValues(this.#driver, this.#slot, 'pieces', keys)
@@ -250,15 +255,15 @@ export class RecordEntries implements SlotEntries<Change> {
 
 /** Returns the inline value, or undefined if the value is stored in chunks. */
 export function inlineValue(stored: Uint8Array): Uint8Array | undefined {
-  return stored[0] === INLINE ? plainBytes(stored).subarray(1) : undefined
+  return stored[0] === INLINE_VALUE_TAG ? plainBytes(stored).subarray(1) : undefined
 }
 
-function putsOf(key: Uint8Array, value: Uint8Array, valueBytes: number): EntryOp[] {
+function buildPutOps(key: Uint8Array, value: Uint8Array, valueBytes: number): EntryOp[] {
   const stored = new Uint8Array(1 + value.length)
   stored.set(value, 1)
   if (stored.length <= valueBytes) return [{ type: 'put', area: 'data', key, value: stored }]
   const chunks = splitIntoChunks(stored.subarray(1), valueBytes)
-  const head = Buffer.alloc(9, CHUNKED)
+  const head = Buffer.alloc(9, CHUNKED_VALUE_TAG)
   head.writeUInt32LE(value.length, 1)
   head.writeUInt32LE(chunks.length, 5)
   return [
@@ -278,7 +283,7 @@ function isEmpty({ gte, lt }: KeyRange): boolean {
   return Buffer.compare(gte, lt) >= 0
 }
 
-function namesIn(range: KeyRange, names: Iterable<string>): string[] {
+function keysInRange(range: KeyRange, names: Iterable<string>): string[] {
   const [gte, lt] = [toLatin1(range.gte), toLatin1(range.lt)]
   return [...names].filter(name => name >= gte && name < lt)
 }

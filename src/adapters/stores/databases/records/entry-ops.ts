@@ -6,13 +6,13 @@
 import { ByteReader, ByteWriter, CorruptBytes } from '../../../../lib/bytes.ts'
 import type { KeyRange } from '../../../../ports/store.ts'
 import { keyAfter } from '../database-store.ts'
-import type { Area, EntryOp, Limits, RecordDriver } from './driver.ts'
+import type { EntryOp, Limits, RecordDriver, SlotArea } from './driver.ts'
 
 /** Operation types and storage areas are encoded by their index in these arrays, so the order must not change. */
-const TYPES = ['put', 'del', 'clear'] as const
+const OP_TYPES = ['put', 'del', 'clear'] as const
 const AREAS = ['data', 'pieces'] as const
 /** The bytes that each encoded operation needs besides its key and value. */
-const PART_BYTES = 12
+const OP_OVERHEAD_BYTES = 12
 
 /** Covers every key of an area other than `data`. None of those keys starts with byte 255. */
 const WHOLE_AREA: KeyRange = { gte: Uint8Array.of(0), lt: Uint8Array.of(255) }
@@ -50,7 +50,7 @@ export function splitIntoChunks(bytes: Uint8Array, size: number): Uint8Array[] {
 export async function readValues(
   driver: RecordDriver,
   slot: number,
-  area: Area,
+  area: SlotArea,
   keys: readonly Uint8Array[],
 ): Promise<Array<Uint8Array | undefined>> {
   const { parts, bytes, valueBytes } = driver.limits
@@ -66,7 +66,7 @@ export async function readValues(
 }
 
 /** Lists all keys of an area other than `data`. */
-export async function listKeys(driver: RecordDriver, slot: number, area: Area): Promise<Uint8Array[]> {
+export async function listKeys(driver: RecordDriver, slot: number, area: SlotArea): Promise<Uint8Array[]> {
   const keys: Uint8Array[] = []
   for (let { gte } = WHOLE_AREA; ; ) {
     const range = { ...WHOLE_AREA, gte, reverse: false, values: false }
@@ -79,9 +79,11 @@ export async function listKeys(driver: RecordDriver, slot: number, area: Area): 
 
 /** Encodes each operation as a u8 type and a u8 area, followed by its length-prefixed key and value or range bounds. */
 export function encodeEntryOps(parts: readonly EntryOp[]): Uint8Array {
-  const out = new ByteWriter(parts.reduce((sum, part) => sum + bytesOf(part) + PART_BYTES, PART_BYTES))
+  const out = new ByteWriter(
+    parts.reduce((sum, part) => sum + bytesOf(part) + OP_OVERHEAD_BYTES, OP_OVERHEAD_BYTES),
+  )
   for (const part of parts) {
-    out.u8(TYPES.indexOf(part.type))
+    out.u8(OP_TYPES.indexOf(part.type))
     out.u8(AREAS.indexOf(part.area as 'data'))
     out.lenBytes(part.type === 'clear' ? part.gte : part.key)
     if (part.type !== 'del') out.lenBytes(part.type === 'put' ? part.value : part.lt)
@@ -95,7 +97,7 @@ export function decodeEntryOps(bytes: Uint8Array): EntryOp[] {
   const next = (): Uint8Array => reader.lenBytes(bytes.length)
   const parts: EntryOp[] = []
   while (reader.remaining > 0) {
-    const [type, area] = [TYPES[reader.u8()], AREAS[reader.u8()]]
+    const [type, area] = [OP_TYPES[reader.u8()], AREAS[reader.u8()]]
     if (type === undefined || area === undefined) throw new CorruptBytes('a part of an unknown kind')
     if (type === 'put') parts.push({ type, area, key: next(), value: next() })
     else if (type === 'del') parts.push({ type, area, key: next() })

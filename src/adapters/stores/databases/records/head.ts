@@ -25,9 +25,9 @@ import {
   splitIntoChunks,
 } from './entry-ops.ts'
 
-const NO_INTENT = new Uint8Array(0)
+const NO_STAGED_BATCH = new Uint8Array(0)
 
-interface Version {
+interface HeadVersion {
   /** The stored version string, or undefined if the head does not exist yet. */
   readonly text: string | undefined
   readonly epoch: number
@@ -71,7 +71,7 @@ export class SlotHead {
       // The stored epoch is ahead of this node's lease. If another node has taken the slot, raiseEpoch throws.
       // Otherwise the database lost a lease update, and raising the epoch catches up.
       if (version.epoch > Number(this.#lease.epoch)) await this.#lease.raiseEpoch()
-      else if (await this.#takeFrom(version, found?.body ?? NO_INTENT)) return
+      else if (await this.#tryTakeOver(version, found?.body ?? NO_STAGED_BATCH)) return
     }
   }
 
@@ -81,34 +81,34 @@ export class SlotHead {
    */
   async write(mark: string, parts: readonly EntryOp[]): Promise<boolean> {
     const { limits } = this.#driver
-    if (splitIntoCalls(parts, limits).length <= 1) return this.#set(mark, NO_INTENT, parts)
+    if (splitIntoCalls(parts, limits).length <= 1) return this.#compareAndSet(mark, NO_STAGED_BATCH, parts)
     const staged = splitIntoChunks(encodeEntryOps(parts), limits.valueBytes).map(
-      (value, at): EntryOp => ({ type: 'put', area: 'intent', key: digitsOf(at), value }),
+      (value, at): EntryOp => ({ type: 'put', area: 'intent', key: toDecimalBytes(at), value }),
     )
-    const intent = digitsOf(staged.length)
+    const intent = toDecimalBytes(staged.length)
     return (
-      (await this.#apply(staged, NO_INTENT)) &&
-      (await this.#set(mark, intent, [])) &&
+      (await this.#apply(staged, NO_STAGED_BATCH)) &&
+      (await this.#compareAndSet(mark, intent, [])) &&
       (await this.#apply(parts, intent)) &&
-      this.#deleteIntent(staged.map((_, at) => digitsOf(at)))
+      this.#deleteStagedBatch(staged.map((_, at) => toDecimalBytes(at)))
     )
   }
 
-  async #takeFrom(version: Version, intent: Uint8Array): Promise<boolean> {
-    if (!(await this.#set(version.mark, intent, [], version))) return false
+  async #tryTakeOver(version: HeadVersion, intent: Uint8Array): Promise<boolean> {
+    if (!(await this.#compareAndSet(version.mark, intent, [], version))) return false
     if (intent.length > 0) {
-      const parts = await this.#readIntent(intent)
+      const parts = await this.#readStagedBatch(intent)
       if (parts === undefined || !(await this.#apply(parts, intent))) return false
     }
-    return this.#deleteIntent(await listKeys(this.#driver, this.#name.id, 'intent'))
+    return this.#deleteStagedBatch(await listKeys(this.#driver, this.#name.id, 'intent'))
   }
 
   /**
    * Reads the staged operations. Returns undefined if the head has changed, because a new holder may have replaced the
    * chunks.
    */
-  async #readIntent(intent: Uint8Array): Promise<EntryOp[] | undefined> {
-    const keys = Array.from({ length: Number(toLatin1(intent)) }, (_, at) => digitsOf(at))
+  async #readStagedBatch(intent: Uint8Array): Promise<EntryOp[] | undefined> {
+    const keys = Array.from({ length: Number(toLatin1(intent)) }, (_, at) => toDecimalBytes(at))
     const chunks = await readValues(this.#driver, this.#name.id, 'intent', keys)
     if ((await this.#driver.record(this.#name))?.version !== this.#version.text) return undefined
     const isComplete = chunks.length > 0 && chunks.every(chunk => chunk !== undefined)
@@ -124,10 +124,10 @@ export class SlotHead {
    * Deletes the write-ahead chunks of a large batch. The first deletion also removes the head record's reference to
    * them.
    */
-  #deleteIntent(keys: readonly Uint8Array[]): Promise<boolean> {
+  #deleteStagedBatch(keys: readonly Uint8Array[]): Promise<boolean> {
     return this.#apply(
       keys.map(key => ({ type: 'del', area: 'intent', key })),
-      NO_INTENT,
+      NO_STAGED_BATCH,
     )
   }
 
@@ -137,11 +137,11 @@ export class SlotHead {
    */
   async #apply(parts: readonly EntryOp[], intent: Uint8Array): Promise<boolean> {
     for (const call of splitIntoCalls(parts, this.#driver.limits))
-      if (!(await this.#set(this.mark, intent, call))) return false
+      if (!(await this.#compareAndSet(this.mark, intent, call))) return false
     return true
   }
 
-  async #set(
+  async #compareAndSet(
     mark: string,
     body: Uint8Array,
     parts: readonly EntryOp[],
@@ -157,11 +157,11 @@ export class SlotHead {
   }
 }
 
-function parseVersion(text: string | undefined): Version {
+function parseVersion(text: string | undefined): HeadVersion {
   const [epoch = 0, step = 0, ...mark] = text?.split(' ') ?? []
   return { text, epoch: Number(epoch), step: Number(step), mark: mark.join(' ') }
 }
 
-function digitsOf(number: number): Uint8Array {
+function toDecimalBytes(number: number): Uint8Array {
   return fromLatin1(String(number))
 }

@@ -17,14 +17,14 @@ import type { MailboxSlots } from './slots.ts'
 
 const AREA = 'messages'
 /** Maximum chunks per read. */
-const READ_MAX = 200
+const CHUNKS_PER_READ_MAX = 200
 
 export class RecordMessages implements Mailbox {
   readonly #driver: RecordDriver
-  readonly #box: string
+  readonly #mailboxName: string
   readonly #slot: number
   readonly #listMailboxes: () => Promise<MailboxSlots>
-  #boxes: MailboxSlots
+  #slotsByMailbox: MailboxSlots
   #batchCount = 0
   /** The partly received batch of each sender. */
   readonly #partialBatches = new Map<string, { readonly batch: string; readonly chunks: Uint8Array[] }>()
@@ -40,9 +40,9 @@ export class RecordMessages implements Mailbox {
     boxes: MailboxSlots,
   ) {
     this.#driver = driver
-    this.#box = box
+    this.#mailboxName = box
     this.#listMailboxes = listMailboxes
-    this.#boxes = boxes
+    this.#slotsByMailbox = boxes
     // A holder that has lost its slot reads slot 0, which never receives messages.
     this.#slot = boxes.get(box) ?? 0
   }
@@ -59,16 +59,17 @@ export class RecordMessages implements Mailbox {
   }
 
   async send(messages: readonly OutgoingMessage[]): Promise<void> {
-    if (messages.some(({ to }) => !this.#boxes.has(to))) this.#boxes = await this.#listMailboxes()
-    const batch = digits(++this.#batchCount)
+    if (messages.some(({ to }) => !this.#slotsByMailbox.has(to)))
+      this.#slotsByMailbox = await this.#listMailboxes()
+    const batch = zeroPad(++this.#batchCount)
     const sent = [...Map.groupBy(messages, ({ to }) => to)].map(async ([to, some]) => {
-      const slot = this.#boxes.get(to)
+      const slot = this.#slotsByMailbox.get(to)
       if (slot === undefined) return
       const out = new ByteWriter()
       for (const { bytes } of some) out.lenBytes(bytes)
       const chunks = splitIntoChunks(out.view(), this.#driver.limits.valueBytes - 1)
       for (const [at, chunk] of chunks.entries()) {
-        const key = fromLatin1(`${to} ${this.#box} ${batch} ${digits(at)}`)
+        const key = fromLatin1(`${to} ${this.#mailboxName} ${batch} ${zeroPad(at)}`)
         const value = Buffer.concat([Uint8Array.of(at === chunks.length - 1 ? 1 : 0), chunk])
         await this.#driver.apply(slot, [{ type: 'put', area: AREA, key, value }])
       }
@@ -83,8 +84,8 @@ export class RecordMessages implements Mailbox {
 
   async receive(): Promise<readonly Message[]> {
     const range = {
-      gte: fromLatin1(`${this.#box} `),
-      lt: fromLatin1(`${this.#box}!`),
+      gte: fromLatin1(`${this.#mailboxName} `),
+      lt: fromLatin1(`${this.#mailboxName}!`),
       reverse: false,
       values: true,
     }
@@ -94,7 +95,7 @@ export class RecordMessages implements Mailbox {
       if (!this.#mayHaveUnread && !this.#isClosed) await this.#poll.wait()
       if (this.#isClosed) break
       this.#mayHaveUnread = false
-      const page = await this.#driver.page(this.#slot, AREA, range, READ_MAX)
+      const page = await this.#driver.page(this.#slot, AREA, range, CHUNKS_PER_READ_MAX)
       if (page.length === 0) continue
       // Read again immediately, because even a short page may be followed by more entries.
       this.#mayHaveUnread = true
@@ -149,6 +150,6 @@ export class RecordMessages implements Mailbox {
   }
 }
 
-function digits(number: number): string {
+function zeroPad(number: number): string {
   return String(number).padStart(12, '0')
 }

@@ -28,14 +28,14 @@ import {
 } from '../slots.ts'
 import type { RecordName, Records, VersionedRecord } from './driver.ts'
 
-const ACCESS: RecordName = { kind: 'mesh', id: 1 }
+const MESH_SECRET_RECORD: RecordName = { kind: 'mesh', id: 1 }
 /** A record that nodes update repeatedly while they wait for the mesh to bootstrap. */
-const AWAITED: RecordName = { kind: 'mesh', id: 2 }
+const BOOTSTRAP_WAITERS_RECORD: RecordName = { kind: 'mesh', id: 2 }
 /**
  * A query that takes this long counts as a database outage. The expiry countdown of every lease then restarts, because
  * other nodes' renewals may have been delayed too.
  */
-const SLOW_MS = 2000
+const SLOW_QUERY_MS = 2000
 
 interface LeaseRecord {
   readonly epoch: number
@@ -56,18 +56,21 @@ interface SlotContents {
   messages(box: string, boxes: () => Promise<MailboxSlots>): Promise<Mailbox>
 }
 
-type Ids = Pick<KnownSlot, 'store' | 'key'>
+type MemberAndKeyIds = Pick<KnownSlot, 'store' | 'key'>
 
 export class RecordSlots implements DatabaseSlots {
   readonly #driver: Records
   readonly #contents: SlotContents
   /** For each slot, the last observed renewal and when it was first seen (monotonic milliseconds). */
-  readonly #seen = new Map<number, { readonly until: string; readonly since: number }>()
+  readonly #observedRenewals = new Map<number, { readonly until: string; readonly since: number }>()
   #lastFailureAt = Number.NEGATIVE_INFINITY
   /** The lease records that this process last wrote, by slot. They save a read on each renewal. */
   readonly #lastWritten = new Map<number, VersionedRecord>()
-  readonly #ids = new Map<number, { readonly epoch: number; readonly at: number; readonly ids: Ids }>()
-  #awaited: { readonly version: string | undefined; readonly changedAt: number } | undefined
+  readonly #cachedIdsBySlot = new Map<
+    number,
+    { readonly epoch: number; readonly at: number; readonly ids: MemberAndKeyIds }
+  >()
+  #lastWaiterAnnouncement: { readonly version: string | undefined; readonly changedAt: number } | undefined
 
   constructor(driver: Records, contents: SlotContents) {
     this.#contents = contents
@@ -83,17 +86,17 @@ export class RecordSlots implements DatabaseSlots {
   }
 
   all(): Promise<KnownSlot[]> {
-    return this.#all(0)
+    return this.#listSlots(0)
   }
 
   async take(slot: number, { token, holder, dead, asMesh }: SlotClaim): Promise<string | undefined> {
-    const taken = await this.#change(slot, (lease, queriedAt) => {
+    const taken = await this.#updateLease(slot, (lease, queriedAt) => {
       // Finding our own token means that an earlier attempt succeeded but its response was lost.
       const isFree =
         lease?.token === undefined ||
         lease.token === token ||
         String(lease.epoch) === dead ||
-        this.#silentMs(slot, lease, queriedAt) >= LEASE_MS
+        this.#msSinceRenewal(slot, lease, queriedAt) >= LEASE_MS
       if (!isFree) return undefined
       return {
         epoch: (lease?.epoch ?? 0) + 1,
@@ -110,12 +113,12 @@ export class RecordSlots implements DatabaseSlots {
     const renewal = (lease: LeaseRecord | undefined): LeaseRecord | undefined =>
       lease?.token === token ? { ...lease, until: randomUUID() } : undefined
     // Renewals are not synced. A slow disk would delay the next renewal and make this node look dead.
-    const renewed = await this.#change(slot, renewal, true)
-    return renewed && { mark: undefined, slots: withSlots ? await this.#all(LEASE_MS) : undefined }
+    const renewed = await this.#updateLease(slot, renewal, true)
+    return renewed && { mark: undefined, slots: withSlots ? await this.#listSlots(LEASE_MS) : undefined }
   }
 
   async raiseEpoch(slot: number, token: string): Promise<string | undefined> {
-    const raised = await this.#changeOwn(slot, token, ({ epoch }) => ({
+    const raised = await this.#updateOwnLease(slot, token, ({ epoch }) => ({
       epoch: epoch + 1,
       until: randomUUID(),
     }))
@@ -123,22 +126,25 @@ export class RecordSlots implements DatabaseSlots {
   }
 
   async release(slot: number, token: string): Promise<void> {
-    await this.#changeOwn(slot, token, () => ({ token: undefined, addresses: undefined }))
+    await this.#updateOwnLease(slot, token, () => ({ token: undefined, addresses: undefined }))
   }
 
   async requestHandover({ slot, epoch, holder }: HeldSlot): Promise<void> {
-    await this.#change(slot, lease =>
+    await this.#updateLease(slot, lease =>
       lease?.epoch === Number(epoch) ? { ...lease, holder: { ...holder, isAskedFor: true } } : undefined,
     )
   }
 
   async announce(slot: number, token: string, addresses: readonly string[]): Promise<void> {
-    await this.#changeOwn(slot, token, () => ({ addresses }))
+    await this.#updateOwnLease(slot, token, () => ({ addresses }))
   }
 
   async isBootstrapped(slots: 'all' | 'held'): Promise<boolean> {
     for (const { slot, held } of await this.#readLeases())
-      if ((slots === 'all' || held?.isOver === false) && (await this.#stored(slot, MESH_KEY)) !== undefined)
+      if (
+        (slots === 'all' || held?.isOver === false) &&
+        (await this.#readSlotValue(slot, MESH_KEY)) !== undefined
+      )
         return true
     return false
   }
@@ -146,22 +152,27 @@ export class RecordSlots implements DatabaseSlots {
   async announceWaiting(): Promise<void> {
     // A failed swap is fine, because it means that another waiting node has updated the record.
     await this.#query(async () =>
-      this.#driver.swap(AWAITED, (await this.#driver.record(AWAITED))?.version, recordOf('')),
+      this.#driver.swap(
+        BOOTSTRAP_WAITERS_RECORD,
+        (await this.#driver.record(BOOTSTRAP_WAITERS_RECORD))?.version,
+        recordOf(''),
+      ),
     )
   }
 
   async hasWaitingNodes(): Promise<boolean> {
-    const version = (await this.#query(() => this.#driver.record(AWAITED)))?.version
-    this.#awaited ??= { version, changedAt: Number.NEGATIVE_INFINITY }
-    if (version !== this.#awaited.version) this.#awaited = { version, changedAt: performance.now() }
-    return performance.now() - this.#awaited.changedAt < LEASE_MS
+    const version = (await this.#query(() => this.#driver.record(BOOTSTRAP_WAITERS_RECORD)))?.version
+    this.#lastWaiterAnnouncement ??= { version, changedAt: Number.NEGATIVE_INFINITY }
+    if (version !== this.#lastWaiterAnnouncement.version)
+      this.#lastWaiterAnnouncement = { version, changedAt: performance.now() }
+    return performance.now() - this.#lastWaiterAnnouncement.changedAt < LEASE_MS
   }
 
   async access(): Promise<string | undefined> {
-    const record = await this.#query(() => this.#driver.record(ACCESS))
+    const record = await this.#query(() => this.#driver.record(MESH_SECRET_RECORD))
     if (record === undefined) return undefined
     const stored = utf8Of(record.body)
-    const home = await this.#home()
+    const home = await this.#databaseIdentity()
     const updated = home === undefined ? undefined : withDatabaseIdentity(stored, home)
     if (updated === undefined) return stored
     if (isMarkedAsCopy(updated)) {
@@ -169,7 +180,7 @@ export class RecordSlots implements DatabaseSlots {
       await this.#readLeases()
       await sleep(LEASE_MS)
     }
-    await this.#query(() => this.#driver.swap(ACCESS, record.version, recordOf(updated)))
+    await this.#query(() => this.#driver.swap(MESH_SECRET_RECORD, record.version, recordOf(updated)))
     return this.access()
   }
 
@@ -177,16 +188,16 @@ export class RecordSlots implements DatabaseSlots {
     const stored = await this.access()
     if (stored !== undefined) return isMarkedAsCopy(stored)
     // No secret is stored if the nodes have a configured one, so record only the database's identity.
-    await this.saveAccess(JSON.stringify({ home: await this.#home() }))
+    await this.saveAccess(JSON.stringify({ home: await this.#databaseIdentity() }))
     return false
   }
 
   saveAccess(access: string): Promise<void> {
     return this.#query(async () => {
       for (;;) {
-        const stored = await this.#driver.record(ACCESS)
+        const stored = await this.#driver.record(MESH_SECRET_RECORD)
         if (stored !== undefined && 'secrets' in JSON.parse(utf8Of(stored.body))) return
-        if (await this.#driver.swap(ACCESS, stored?.version, recordOf(access))) return
+        if (await this.#driver.swap(MESH_SECRET_RECORD, stored?.version, recordOf(access))) return
       }
     })
   }
@@ -202,14 +213,14 @@ export class RecordSlots implements DatabaseSlots {
   }
 
   /** Lists all slots. Member IDs rarely change within an epoch, so they are cached for `maxAgeMs`. */
-  async #all(maxAgeMs: number): Promise<KnownSlot[]> {
+  async #listSlots(maxAgeMs: number): Promise<KnownSlot[]> {
     const known = (await this.#readLeases()).map(async ({ slot, lease: { epoch, holder }, held }) => {
       const at = performance.now()
-      let stored = this.#ids.get(slot)
+      let stored = this.#cachedIdsBySlot.get(slot)
       if (stored?.epoch !== epoch || stored.ids.store === undefined || at - stored.at >= maxAgeMs) {
-        const meta = await this.#stored(slot, META_KEY)
+        const meta = await this.#readSlotValue(slot, META_KEY)
         stored = { epoch, at, ids: meta === undefined ? { store: undefined } : readStoreIds(meta) }
-        this.#ids.set(slot, stored)
+        this.#cachedIdsBySlot.set(slot, stored)
       }
       const isAwaited = held === undefined && holder.isAskedFor === true
       return { slot, epoch: String(epoch), ...stored.ids, held, isAwaited }
@@ -224,7 +235,7 @@ export class RecordSlots implements DatabaseSlots {
       const lease = parseLease(record)
       const { epoch, token, holder, until, addresses } = lease
       if (token === undefined) return { slot, lease, held: undefined }
-      const silentMs = this.#silentMs(slot, lease, queriedAt)
+      const silentMs = this.#msSinceRenewal(slot, lease, queriedAt)
       const isOver = silentMs >= LEASE_MS
       return {
         slot,
@@ -235,25 +246,27 @@ export class RecordSlots implements DatabaseSlots {
   }
 
   /** Returns how long a lease has gone unrenewed, according to a read that started at `queriedAt`. */
-  #silentMs(slot: number, { until }: LeaseRecord, queriedAt: number): number {
-    let seen = this.#seen.get(slot)
+  #msSinceRenewal(slot: number, { until }: LeaseRecord, queriedAt: number): number {
+    let seen = this.#observedRenewals.get(slot)
     if (seen?.until !== until) {
       seen = { until, since: performance.now() }
-      this.#seen.set(slot, seen)
+      this.#observedRenewals.set(slot, seen)
     }
     return Math.max(0, queriedAt - Math.max(seen.since, this.#lastFailureAt))
   }
 
-  #changeOwn(
+  #updateOwnLease(
     slot: number,
     token: string,
     change: (lease: LeaseRecord) => Partial<LeaseRecord>,
   ): Promise<LeaseRecord | undefined> {
-    return this.#change(slot, lease => (lease?.token === token ? { ...lease, ...change(lease) } : undefined))
+    return this.#updateLease(slot, lease =>
+      lease?.token === token ? { ...lease, ...change(lease) } : undefined,
+    )
   }
 
   /** Updates a lease in a compare-and-set loop. Resolves to the new record, or to undefined if `change` declines. */
-  #change(
+  #updateLease(
     slot: number,
     change: (lease: LeaseRecord | undefined, queriedAt: number) => LeaseRecord | undefined,
     mayBeLost = false,
@@ -276,11 +289,11 @@ export class RecordSlots implements DatabaseSlots {
     })
   }
 
-  #stored(slot: number, key: Uint8Array): Promise<Uint8Array | undefined> {
+  #readSlotValue(slot: number, key: Uint8Array): Promise<Uint8Array | undefined> {
     return this.#query(() => this.#contents.value(slot, key))
   }
 
-  #home(): Promise<string | undefined> {
+  #databaseIdentity(): Promise<string | undefined> {
     return this.#query(async () => this.#driver.home?.())
   }
 
@@ -290,7 +303,7 @@ export class RecordSlots implements DatabaseSlots {
       let isHealthy = false
       try {
         const result = await query()
-        isHealthy = performance.now() - from < SLOW_MS
+        isHealthy = performance.now() - from < SLOW_QUERY_MS
         return result
       } finally {
         if (!isHealthy) this.#lastFailureAt = performance.now()

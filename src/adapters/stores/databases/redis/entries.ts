@@ -11,46 +11,47 @@ import { CarillonError } from '../../../../errors.ts'
 import { plainBytes } from '../../../../lib/bytes.ts'
 import type { CursorOptions, KeyRange, Space, StoreOp } from '../../../../ports/store.ts'
 import {
-  type Connect,
+  type ConnectDatabase,
   type Entry,
-  type Outcome,
   PAGE_BYTES,
   type SlotContext,
   type SlotEntries,
-  UNBOUNDED,
+  type StatementOutcome,
+  UNLIMITED_SPACE,
 } from '../database-store.ts'
 import type { SequencedWrite, Statement } from '../recent-writes.ts'
-import { CLEAR, PAGE, WRITE } from './scripts.ts'
+import { CLEAR_RANGE_SCRIPT, READ_PAGE_SCRIPT, WRITE_BATCH_SCRIPT } from './scripts.ts'
 import { type Argument, Server } from './server.ts'
 import { holderKey, RedisSlots, valuesKey } from './slots.ts'
 
 /** Maximum keys deleted per script, because a script blocks the server. */
-const CLEARED_MAX = 1000
+const KEYS_PER_CLEAR_MAX = 1000
 /**
  * Time by which a write is on disk with `appendfsync everysec`. Redis blocks writes if a sync takes over two seconds.
  */
-const SYNCED_MS = 3000
+const DURABLE_AFTER_MS = 3000
 
-interface Change extends Statement {
+interface WriteStatement extends Statement {
   readonly script: string
   /** The script's arguments, copied from the caller's buffers. */
   readonly args: readonly Argument[]
 }
 
-export function redisDatabase(url: string): Connect {
+export function redisDatabase(url: string): ConnectDatabase {
   return async () => {
     const server = await Server.connect(url)
     return {
       slots: new RedisSlots(server),
       prepare: ({ isLax }) => checkServer(server, isLax),
-      entries: async context => new RedisEntries(server, context, await markOf(server, context.lease.slot)),
+      entries: async context =>
+        new RedisEntries(server, context, await readLastWriteId(server, context.lease.slot)),
       space: { full: 'no memory left (maxmemory)', ask: () => spaceOf(server) },
       close: () => server.close(),
     }
   }
 }
 
-class RedisEntries implements SlotEntries<Change> {
+class RedisEntries implements SlotEntries<WriteStatement> {
   readonly base: string
   readonly syncedMs: number | undefined
   readonly #server: Server
@@ -64,36 +65,40 @@ class RedisEntries implements SlotEntries<Change> {
     this.#context = context
     this.#keys = [`{carillon:${slot}}:keys`, valuesKey(slot), holderKey(slot)]
     this.base = base
-    this.syncedMs = context.options.isLax ? SYNCED_MS : undefined
+    this.syncedMs = context.options.isLax ? DURABLE_AFTER_MS : undefined
   }
 
-  prepareWrite(ops: readonly StoreOp[]): Change {
+  prepareWrite(ops: readonly StoreOp[]): WriteStatement {
     const args: Argument[] = []
-    const copy = copier(ops)
+    const copy = createBufferCopier(ops)
     for (const op of ops) {
       if (op.type === 'put') args.push('p', copy(op.key), copy(op.value))
       else args.push('d', copy(op.key))
     }
-    return this.#changeOf(WRITE, args)
+    return this.#createWriteStatement(WRITE_BATCH_SCRIPT, args)
   }
 
-  prepareClear({ gte, lt }: KeyRange): Change {
-    return this.#changeOf(CLEAR, [inclusiveBound(gte), exclusiveBound(lt), CLEARED_MAX])
+  prepareClear({ gte, lt }: KeyRange): WriteStatement {
+    return this.#createWriteStatement(CLEAR_RANGE_SCRIPT, [
+      inclusiveBound(gte),
+      exclusiveBound(lt),
+      KEYS_PER_CLEAR_MAX,
+    ])
   }
 
-  async execute(step: SequencedWrite<Change>): Promise<Outcome | undefined> {
-    const count = await this.#server.run<number>(...this.#callOf(step))
+  async execute(step: SequencedWrite<WriteStatement>): Promise<StatementOutcome | undefined> {
+    const count = await this.#server.run<number>(...this.#buildScriptCall(step))
     if (count === -1) return undefined
     this.#server.noteWriteSucceeded()
-    return count < CLEARED_MAX ? 'done' : 'more'
+    return count < KEYS_PER_CLEAR_MAX ? 'done' : 'more'
   }
 
-  async executeAll(steps: readonly SequencedWrite<Change>[]): Promise<boolean> {
-    return !(await this.#server.runAll<number>(steps.map(step => this.#callOf(step)))).includes(-1)
+  async executeAll(steps: readonly SequencedWrite<WriteStatement>[]): Promise<boolean> {
+    return !(await this.#server.runAll<number>(steps.map(step => this.#buildScriptCall(step)))).includes(-1)
   }
 
   mark(): Promise<string> {
-    return markOf(this.#server, this.#context.lease.slot)
+    return readLastWriteId(this.#server, this.#context.lease.slot)
   }
 
   async values(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
@@ -105,7 +110,9 @@ class RedisEntries implements SlotEntries<Change> {
 
   async page({ gte, lt, reverse, values }: Required<CursorOptions>, max: number): Promise<Entry[]> {
     const args = [inclusiveBound(gte), exclusiveBound(lt), max, PAGE_BYTES, reverse ? 'reverse' : '']
-    const page = await this.#read<Buffer>(() => this.#server.run(PAGE, this.#keys.slice(0, 2), args))
+    const page = await this.#read<Buffer>(() =>
+      this.#server.run(READ_PAGE_SCRIPT, this.#keys.slice(0, 2), args),
+    )
     const entries: Entry[] = []
     for (let i = 0; i < page.length; i += 2)
       entries.push([
@@ -126,22 +133,26 @@ class RedisEntries implements SlotEntries<Change> {
     })
   }
 
-  #callOf({ statement, before, mark }: SequencedWrite<Change>): [string, readonly string[], Argument[]] {
+  #buildScriptCall({
+    statement,
+    before,
+    mark,
+  }: SequencedWrite<WriteStatement>): [string, readonly string[], Argument[]] {
     return [statement.script, this.#keys, [this.#context.lease.epoch, before, mark, ...statement.args]]
   }
 
-  #changeOf(script: string, args: readonly Argument[]): Change {
+  #createWriteStatement(script: string, args: readonly Argument[]): WriteStatement {
     const bytes = args.reduce<number>((sum, arg) => sum + (typeof arg === 'object' ? arg.length : 0), 0)
     return { script, args, bytes, sync: !this.#context.options.isLax }
   }
 }
 
-async function markOf(server: Server, slot: number): Promise<string> {
+async function readLastWriteId(server: Server, slot: number): Promise<string> {
   return String((await server.command<Buffer | null>('HGET', [valuesKey(slot), ''])) ?? '')
 }
 
 /** Returns a function that copies the operations' keys and values into one shared allocation. */
-function copier(ops: readonly StoreOp[]): (bytes: Uint8Array) => Buffer {
+function createBufferCopier(ops: readonly StoreOp[]): (bytes: Uint8Array) => Buffer {
   let size = 0
   for (const op of ops) size += op.key.length + (op.type === 'put' ? op.value.length : 0)
   const all = Buffer.allocUnsafeSlow(size)
@@ -156,7 +167,7 @@ function copier(ops: readonly StoreOp[]): (bytes: Uint8Array) => Buffer {
 async function spaceOf(server: Server): Promise<Space> {
   const memory = await infoOf(server, 'memory')
   const totalBytes = Number(memory.get('maxmemory') ?? 0)
-  if (totalBytes === 0) return UNBOUNDED
+  if (totalBytes === 0) return UNLIMITED_SPACE
   return { freeBytes: Math.max(0, totalBytes - Number(memory.get('used_memory'))), totalBytes }
 }
 
@@ -192,7 +203,7 @@ async function checkServer(server: Server, isLax: boolean): Promise<void> {
 /** Returns a server setting, or undefined if CONFIG is forbidden. Hosted servers are then trusted to be durable. */
 async function settingOf(server: Server, name: string): Promise<string | undefined> {
   const response = await server.tryCommand<unknown>('CONFIG', ['GET', name])
-  return response === undefined ? undefined : pairsOf(response).get(name)
+  return response === undefined ? undefined : replyToMap(response).get(name)
 }
 
 async function infoOf(server: Server, section: string): Promise<ReadonlyMap<string, string>> {
@@ -203,7 +214,7 @@ async function infoOf(server: Server, section: string): Promise<ReadonlyMap<stri
 }
 
 /** Converts a flat RESP2 list of names and values, or a RESP3 map, to a Map. */
-function pairsOf(response: unknown): ReadonlyMap<string, string> {
+function replyToMap(response: unknown): ReadonlyMap<string, string> {
   if (response instanceof Map)
     return new Map([...response].map(([name, value]) => [String(name), String(value)]))
   const list = Array.isArray(response) ? response : Object.entries(response as object).flat()

@@ -8,17 +8,17 @@ import type { Mailbox, Message, OutgoingMessage } from '../../../network/databas
 import type { Server } from './server.ts'
 
 /** Maximum messages per read. */
-const READ_MAX = 200
+const MESSAGES_PER_READ_MAX = 200
 /**
  * The XREAD block time. It is short enough not to trigger a liveness probe
  * (adapters/stores/databases/database-server.ts).
  */
-const WAIT_MS = 800
+const XREAD_BLOCK_MS = 800
 /** A stream expires this long after its last write. A node that is suspended for longer loses its connections. */
 const STREAM_TTL_MS = 30_000
 
 /** KEYS: the stream. ARGV: the TTL, the sender and the message. */
-const SEND = `redis.call('xadd', KEYS[1], '*', 'from', ARGV[2], 'body', ARGV[3])
+const SEND_SCRIPT = `redis.call('xadd', KEYS[1], '*', 'from', ARGV[2], 'body', ARGV[3])
 redis.call('pexpire', KEYS[1], ARGV[1])`
 
 type Entry = [id: Buffer, fields: [Buffer, from: Buffer, Buffer, body: Buffer]]
@@ -29,24 +29,24 @@ type Streams = Array<[Buffer, Entry[]]> | Record<string, Entry[]>
 export class RedisMessages implements Mailbox {
   readonly #server: Server
   readonly #reader: StreamReader
-  readonly #box: string
+  readonly #mailboxName: string
   #stream: Stream | undefined
 
   constructor(server: Server, box: string) {
     this.#server = server
     this.#reader = StreamReader.of(server)
-    this.#box = box
+    this.#mailboxName = box
   }
 
   async send(messages: readonly OutgoingMessage[]): Promise<void> {
     const sent = messages.map(({ to, bytes }) =>
-      this.#server.run(SEND, [streamOf(to)], [STREAM_TTL_MS, this.#box, bytes]),
+      this.#server.run(SEND_SCRIPT, [streamOf(to)], [STREAM_TTL_MS, this.#mailboxName, bytes]),
     )
     await Promise.all(sent)
   }
 
   async receive(): Promise<readonly Message[]> {
-    this.#stream ??= this.#reader.add(streamOf(this.#box))
+    this.#stream ??= this.#reader.add(streamOf(this.#mailboxName))
     const stream = this.#stream
     while (stream.messages.length === 0 && !stream.isClosed)
       await new Promise<void>((resolve, reject) => {
@@ -60,8 +60,8 @@ export class RedisMessages implements Mailbox {
   async clear(): Promise<void> {}
 
   async close(): Promise<void> {
-    this.#reader.remove(streamOf(this.#box))
-    await this.#server.command('DEL', [streamOf(this.#box)]).catch(() => undefined)
+    this.#reader.remove(streamOf(this.#mailboxName))
+    await this.#server.command('DEL', [streamOf(this.#mailboxName)]).catch(() => undefined)
   }
 }
 
@@ -75,18 +75,18 @@ interface Stream {
 
 /** Reads all of a process's mailbox streams with one command. */
 class StreamReader {
-  static readonly #all = new WeakMap<Server, StreamReader>()
+  static readonly #readersByServer = new WeakMap<Server, StreamReader>()
   readonly #server: Server
   readonly #streams = new Map<string, Stream>()
-  #reading: { readonly keys: readonly string[]; readonly done: Promise<void> } | undefined
+  #readInFlight: { readonly keys: readonly string[]; readonly done: Promise<void> } | undefined
 
   private constructor(server: Server) {
     this.#server = server
   }
 
   static of(server: Server): StreamReader {
-    const reader = StreamReader.#all.get(server) ?? new StreamReader(server)
-    StreamReader.#all.set(server, reader)
+    const reader = StreamReader.#readersByServer.get(server) ?? new StreamReader(server)
+    StreamReader.#readersByServer.set(server, reader)
     return reader
   }
 
@@ -94,9 +94,9 @@ class StreamReader {
     const stream: Stream = { last: '0', messages: [], isClosed: false, wake: () => undefined }
     this.#streams.set(key, stream)
     // The in-flight XREAD does not include the new stream, so unblock it with an empty entry.
-    const [awaited] = this.#reading?.keys ?? []
+    const [awaited] = this.#readInFlight?.keys ?? []
     if (awaited !== undefined)
-      this.#server.run(SEND, [awaited], [STREAM_TTL_MS, '', '']).catch(() => undefined)
+      this.#server.run(SEND_SCRIPT, [awaited], [STREAM_TTL_MS, '', '']).catch(() => undefined)
     return stream
   }
 
@@ -110,18 +110,18 @@ class StreamReader {
 
   /** Resolves when any stream receives messages or the block time expires. */
   read(): Promise<void> {
-    if (this.#reading !== undefined) return this.#reading.done
+    if (this.#readInFlight !== undefined) return this.#readInFlight.done
     const keys = [...this.#streams.keys()]
     const done = this.#read(keys).finally(() => {
-      this.#reading = undefined
+      this.#readInFlight = undefined
     })
-    this.#reading = { keys, done }
+    this.#readInFlight = { keys, done }
     return done
   }
 
   async #read(keys: readonly string[]): Promise<void> {
     const read = await this.#server.blockingConnection.command<Streams | null>('XREAD', [
-      ...['COUNT', READ_MAX, 'BLOCK', WAIT_MS],
+      ...['COUNT', MESSAGES_PER_READ_MAX, 'BLOCK', XREAD_BLOCK_MS],
       ...['STREAMS', ...keys, ...[...this.#streams.values()].map(({ last }) => last)],
     ])
     for (const [key, entries] of Array.isArray(read) ? read : Object.entries(read ?? {})) {

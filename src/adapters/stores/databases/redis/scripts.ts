@@ -10,12 +10,12 @@
  * The start of every write script. It checks the lease epoch and the ID of the previous write, and then stores the ID
  * of this write. That ID is stored under the empty key, which real entries never use.
  */
-const ADVANCE_MARK = `if redis.call('hget', KEYS[3], 'epoch') ~= ARGV[1] then return -1 end
+const WRITE_GUARD_PRELUDE = `if redis.call('hget', KEYS[3], 'epoch') ~= ARGV[1] then return -1 end
 if (redis.call('hget', KEYS[2], '') or '') ~= ARGV[2] then return -1 end
 redis.call('hset', KEYS[2], '', ARGV[3])`
 
 /** Applies a batch. From ARGV[4], each put is 'p', key, value and each delete is 'd', key. */
-export const WRITE = `${ADVANCE_MARK}
+export const WRITE_BATCH_SCRIPT = `${WRITE_GUARD_PRELUDE}
 local i = 4
 while i <= #ARGV do
   local key = ARGV[i + 1]
@@ -32,7 +32,7 @@ return 0`
 /**
  * Clears a range. From ARGV[4]: the lower bound, the upper bound and the key limit. Returns the number of deleted keys.
  */
-export const CLEAR = `${ADVANCE_MARK}
+export const CLEAR_RANGE_SCRIPT = `${WRITE_GUARD_PRELUDE}
 local keys = redis.call('zrangebylex', KEYS[1], ARGV[4], ARGV[5], 'limit', 0, ARGV[6])
 for _, key in ipairs(keys) do
   redis.call('zrem', KEYS[1], key)
@@ -44,7 +44,7 @@ return #keys`
  * Reads a page. ARGV: the lower bound, the upper bound, the key limit, the byte limit, and 'reverse' or ''. Returns the
  * ID of the last write, followed by alternating keys and values.
  */
-export const PAGE = `local keys
+export const READ_PAGE_SCRIPT = `local keys
 if ARGV[5] == 'reverse' then keys = redis.call('zrevrangebylex', KEYS[1], ARGV[2], ARGV[1], 'limit', 0, ARGV[3])
 else keys = redis.call('zrangebylex', KEYS[1], ARGV[1], ARGV[2], 'limit', 0, ARGV[3]) end
 local page, bytes = { redis.call('hget', KEYS[2], '') or '' }, 0
@@ -86,7 +86,7 @@ return { isHeld(held[2], held[4]) and 1 or 0, redis.call('hexists', KEYS[2], ARG
  * Acquires a slot. KEYS: the holder's hash. ARGV: the lease duration, the token, the holder's identity, the epoch of a
  * holder known to be dead, and the addresses. Returns the new epoch, or false if the slot is held.
  */
-export const TAKE = `${LEASE_PRELUDE}
+export const ACQUIRE_SLOT_SCRIPT = `${LEASE_PRELUDE}
 local held = redis.call('hmget', KEYS[1], 'epoch', 'token', 'until')
 if held[1] ~= ARGV[4] and isHeld(held[2], held[3]) then return false end
 redis.call('hset', KEYS[1], 'token', ARGV[2], 'holder', ARGV[3], 'until', now + ARGV[1], 'addresses', ARGV[5])
@@ -96,7 +96,7 @@ return tostring(redis.call('hincrby', KEYS[1], 'epoch', 1))`
  * Renews a lease. KEYS: the holder's hash and the hash of values. ARGV: the lease duration, the token, and 'raise' to
  * increment the epoch or ''. Returns the epoch and the ID of the last write, or false if the slot was lost.
  */
-export const RENEW = `${LEASE_PRELUDE}
+export const RENEW_LEASE_SCRIPT = `${LEASE_PRELUDE}
 if redis.call('hget', KEYS[1], 'token') ~= ARGV[2] then return false end
 redis.call('hset', KEYS[1], 'until', now + ARGV[1])
 if ARGV[3] == 'raise' then redis.call('hincrby', KEYS[1], 'epoch', 1) end
@@ -106,7 +106,7 @@ return { redis.call('hget', KEYS[1], 'epoch'), redis.call('hget', KEYS[2], '') o
 export const UPDATE_HOLDER = `if redis.call('hget', KEYS[1], 'epoch') == ARGV[1] then redis.call('hset', KEYS[1], 'holder', ARGV[2]) end`
 
 /** Publishes the holder's addresses. KEYS: the holder's hash. ARGV: the token and the addresses. */
-export const ANNOUNCE = `if redis.call('hget', KEYS[1], 'token') == ARGV[1] then redis.call('hset', KEYS[1], 'addresses', ARGV[2]) end`
+export const PUBLISH_ADDRESSES_SCRIPT = `if redis.call('hget', KEYS[1], 'token') == ARGV[1] then redis.call('hset', KEYS[1], 'addresses', ARGV[2]) end`
 
 /** Releases a slot. KEYS: the holder's hash. ARGV: the token. */
-export const RELEASE = `if redis.call('hget', KEYS[1], 'token') == ARGV[1] then redis.call('hset', KEYS[1], 'token', '', 'addresses', '') end`
+export const RELEASE_SLOT_SCRIPT = `if redis.call('hget', KEYS[1], 'token') == ARGV[1] then redis.call('hset', KEYS[1], 'token', '', 'addresses', '') end`

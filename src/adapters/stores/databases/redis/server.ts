@@ -23,13 +23,13 @@ const READY_MS = 1000
 const HANDSHAKE_TIMEOUT_MS = 10_000
 const READY_POLL_MS = 20
 const RECONNECT = { firstMs: 50, maxMs: 1000 }
-const BLOB_STRING = 36
+const RESP_BLOB_STRING_TYPE = 36
 
 export class Server {
   /** The database name for error messages, without secrets. */
   readonly name: string
   /** Set only on the blocking connection, where it refers to the main connection. */
-  readonly #main: Server | undefined
+  readonly #mainConnection: Server | undefined
   #blockingConnection: Server | undefined
   #pendingProbe: Promise<void> | undefined
   #client: RedisClientType
@@ -42,13 +42,13 @@ export class Server {
 
   private constructor(name: string, client: RedisClientType, main?: Server) {
     this.name = name
-    this.#main = main
+    this.#mainConnection = main
     this.#client = client
     this.#listen(client)
     this.#stallDetector = new StallDetector({
       name: this.name,
       probe: async timeoutMs => {
-        await (this.#main ?? this).#sharedProbe(timeoutMs)
+        await (this.#mainConnection ?? this).#sharedProbe(timeoutMs)
         // Redis runs commands sequentially, so a successful probe means that no earlier command is still running.
         return new Set()
       },
@@ -82,7 +82,7 @@ export class Server {
       await Promise.race([client.connect(), promise])
     } catch (error) {
       client.destroy()
-      throw server.#translate(error)
+      throw server.#translateError(error)
     }
     return server
   }
@@ -105,7 +105,9 @@ export class Server {
   /** Sends a command. Strings in the response are returned as Buffers. */
   command<T>(name: string, args: readonly Argument[]): Promise<T> {
     return this.#execute([args], client =>
-      client.sendCommand<T>([name, ...args.map(argumentOf)], { typeMapping: { [BLOB_STRING]: Buffer } }),
+      client.sendCommand<T>([name, ...args.map(argumentOf)], {
+        typeMapping: { [RESP_BLOB_STRING_TYPE]: Buffer },
+      }),
     )
   }
 
@@ -164,7 +166,7 @@ export class Server {
       return await this.#stallDetector.track(work(client), { connection: () => client, bytes })
     } catch (error) {
       if (isDemoted(error) && client === this.#client) this.#reconnect()
-      throw this.#translate(error)
+      throw this.#translateError(error)
     }
   }
 
@@ -222,7 +224,7 @@ export class Server {
     }
   }
 
-  #translate(failure: unknown): CarillonError {
+  #translateError(failure: unknown): CarillonError {
     if (failure instanceof CarillonError) return failure
     const error = isErrorReply(failure) ? failure : (this.#connectionError ?? failure)
     if (isErrorReply(error)) return serverError(error, this.name, this.#hasWritten)
@@ -243,7 +245,7 @@ function argumentOf(value: Argument): string | Buffer {
  * Matches out-of-space errors anywhere in a message, because Redis before version 7 wraps script errors. MISCONF means
  * that the last save failed.
  */
-const FULL = /\bOOM\b|out of memory|no space left|\bMISCONF\b/i
+const OUT_OF_SPACE_PATTERN = /\bOOM\b|out of memory|no space left|\bMISCONF\b/i
 
 /** Configuration errors that fail startup: a wrong password, a missing permission or an unsupported server setting. */
 const CONFIG_ERRORS: ReadonlyArray<readonly [words: RegExp, code: ErrorCode]> = [
@@ -262,7 +264,7 @@ export function serverError(errorReply: Error, name: string, hasWritten: boolean
   const { message } = errorReply
   const text = `Storage error at ${name}: ${message}`
   const options = { cause: errorReply }
-  if (FULL.test(message)) return new CarillonError('STORE_FULL', text, options)
+  if (OUT_OF_SPACE_PATTERN.test(message)) return new CarillonError('STORE_FULL', text, options)
   const setting = hasWritten ? undefined : CONFIG_ERRORS.find(([words]) => words.test(message))
   if (setting !== undefined) return new DatabaseConfigError(setting[1], text + adviceFor(message), options)
   return new CarillonError('STORE_UNREACHABLE', text, options)

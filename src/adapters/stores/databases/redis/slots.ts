@@ -19,13 +19,20 @@ import {
   type SlotClaim,
 } from '../slots.ts'
 import { RedisMessages } from './messages.ts'
-import { ANNOUNCE, READ_SLOT, RELEASE, RENEW, TAKE, UPDATE_HOLDER } from './scripts.ts'
+import {
+  ACQUIRE_SLOT_SCRIPT,
+  PUBLISH_ADDRESSES_SCRIPT,
+  READ_SLOT,
+  RELEASE_SLOT_SCRIPT,
+  RENEW_LEASE_SCRIPT,
+  UPDATE_HOLDER,
+} from './scripts.ts'
 import type { Server } from './server.ts'
 
 /** Number of slots read per round trip. */
-const PAGE = 4
-const ACCESS = '{carillon:mesh}:access'
-const AWAITED = '{carillon:mesh}:awaited'
+const SLOTS_PER_READ = 4
+const MESH_SECRET_KEY = '{carillon:mesh}:access'
+const BOOTSTRAP_WAITERS_KEY = '{carillon:mesh}:awaited'
 
 type SlotReply = [
   isHeld: 0 | 1,
@@ -67,7 +74,7 @@ export class RedisSlots implements DatabaseSlots {
 
   async take(slot: number, { token, holder, dead, asMesh }: SlotClaim): Promise<string | undefined> {
     const epoch = await this.#server.run<Buffer | null>(
-      TAKE,
+      ACQUIRE_SLOT_SCRIPT,
       [holderKey(slot)],
       [LEASE_MS, token, JSON.stringify(holder), dead, asMesh ? '[]' : ''],
     )
@@ -84,7 +91,7 @@ export class RedisSlots implements DatabaseSlots {
   }
 
   async release(slot: number, token: string): Promise<void> {
-    await this.#server.run(RELEASE, [holderKey(slot)], [token])
+    await this.#server.run(RELEASE_SLOT_SCRIPT, [holderKey(slot)], [token])
   }
 
   async requestHandover({ slot, epoch, holder }: HeldSlot): Promise<void> {
@@ -93,7 +100,7 @@ export class RedisSlots implements DatabaseSlots {
   }
 
   async announce(slot: number, token: string, addresses: readonly string[]): Promise<void> {
-    await this.#server.run(ANNOUNCE, [holderKey(slot)], [token, JSON.stringify(addresses)])
+    await this.#server.run(PUBLISH_ADDRESSES_SCRIPT, [holderKey(slot)], [token, JSON.stringify(addresses)])
   }
 
   async isBootstrapped(slots: 'all' | 'held'): Promise<boolean> {
@@ -102,15 +109,15 @@ export class RedisSlots implements DatabaseSlots {
   }
 
   async announceWaiting(): Promise<void> {
-    await this.#server.command('SET', [AWAITED, 1, 'PX', LEASE_MS])
+    await this.#server.command('SET', [BOOTSTRAP_WAITERS_KEY, 1, 'PX', LEASE_MS])
   }
 
   async hasWaitingNodes(): Promise<boolean> {
-    return (await this.#server.command('EXISTS', [AWAITED])) === 1
+    return (await this.#server.command('EXISTS', [BOOTSTRAP_WAITERS_KEY])) === 1
   }
 
   async access(): Promise<string | undefined> {
-    const access = await this.#server.command<Buffer | null>('GET', [ACCESS])
+    const access = await this.#server.command<Buffer | null>('GET', [MESH_SECRET_KEY])
     return access === null ? undefined : String(access)
   }
 
@@ -124,7 +131,7 @@ export class RedisSlots implements DatabaseSlots {
   }
 
   async saveAccess(access: string): Promise<void> {
-    await this.#server.command('SET', [ACCESS, access, 'NX'])
+    await this.#server.command('SET', [MESH_SECRET_KEY, access, 'NX'])
   }
 
   async messages(token: string): Promise<Mailbox> {
@@ -137,7 +144,11 @@ export class RedisSlots implements DatabaseSlots {
     how: 'raise' | '',
   ): Promise<{ epoch: string; mark: string } | undefined> {
     const keys = [holderKey(slot), valuesKey(slot)]
-    const renewed = await this.#server.run<[Buffer, Buffer] | null>(RENEW, keys, [LEASE_MS, token, how])
+    const renewed = await this.#server.run<[Buffer, Buffer] | null>(RENEW_LEASE_SCRIPT, keys, [
+      LEASE_MS,
+      token,
+      how,
+    ])
     return renewed === null ? undefined : { epoch: String(renewed[0]), mark: String(renewed[1]) }
   }
 
@@ -145,7 +156,10 @@ export class RedisSlots implements DatabaseSlots {
   async #readSlots(count: number): Promise<SlotReply[]> {
     const all: SlotReply[] = []
     for (;;) {
-      const page = Array.from({ length: Math.min(PAGE, count - all.length) }, (_, at) => all.length + at + 1)
+      const page = Array.from(
+        { length: Math.min(SLOTS_PER_READ, count - all.length) },
+        (_, at) => all.length + at + 1,
+      )
       const reply = await Promise.all(
         page.map(slot =>
           this.#server.run<SlotReply | null>(

@@ -21,7 +21,7 @@ const BOUND_NUMERATOR = 5
 const BOUND_DENOMINATOR = 4
 
 /** The fixed-point value of one replica. */
-const UNIT = 65_536
+const FIXED_POINT_SCALE = 65_536
 
 export interface ZoneQuotas {
   /** The zone of each member. */
@@ -38,7 +38,7 @@ export interface ZoneQuotas {
  * Divides a replica set among zones round-robin. Two zones differ by at most one replica, unless the smaller zone has
  * run out of members. A node without a zone counts as its own zone.
  */
-export function zonesOf(zoneNames: readonly string[], replicaCount: number): ZoneQuotas {
+export function computeZoneQuotas(zoneNames: readonly string[], replicaCount: number): ZoneQuotas {
   const numbers = new Map<string, number>()
   const zoneOf = Int32Array.from(zoneNames, name => {
     const number = numbers.get(name) ?? numbers.size
@@ -69,8 +69,8 @@ export function replicaBounds(
   zones.zoneOf.forEach((zone, member) => {
     membersOf[zone]!.push(member)
   })
-  const lists = ranges * UNIT
-  const zoneShares = sharesOf(
+  const lists = ranges * FIXED_POINT_SCALE
+  const zoneShares = divideByWeight(
     membersOf.map(members => members.reduce((sum, member) => sum + (weights[member] as number), 0)),
     Array.from(zones.base, base => base * lists),
     Array.from(zones.base, (base, zone) => (base + (zones.mayHaveMore[zone] ? 1 : 0)) * lists),
@@ -78,14 +78,14 @@ export function replicaBounds(
   )
   const bounds = new Int32Array(weights.length)
   membersOf.forEach((members, zone) => {
-    const shares = sharesOf(
+    const shares = divideByWeight(
       members.map(member => weights[member] as number),
       members.map(() => 0),
       members.map(() => lists),
       zoneShares[zone] as number,
     )
     members.forEach((member, i) => {
-      bounds[member] = boundOf(shares[i] as number, ranges)
+      bounds[member] = loadLimitOf(shares[i] as number, ranges)
     })
   })
   return bounds
@@ -93,25 +93,25 @@ export function replicaBounds(
 
 /** Returns the maximum number of ranges that each member may own. */
 export function ownerBounds(weights: readonly number[], ranges: number): Int32Array {
-  const lists = ranges * UNIT
-  const shares = sharesOf(
+  const lists = ranges * FIXED_POINT_SCALE
+  const shares = divideByWeight(
     weights,
     weights.map(() => 0),
     weights.map(() => lists),
     lists,
   )
-  return Int32Array.from(shares, share => boundOf(share, ranges))
+  return Int32Array.from(shares, share => loadLimitOf(share, ranges))
 }
 
-function boundOf(share: number, ranges: number): number {
-  return Math.min(ranges, Math.ceil((share * BOUND_NUMERATOR) / (BOUND_DENOMINATOR * UNIT)))
+function loadLimitOf(share: number, ranges: number): number {
+  return Math.min(ranges, Math.ceil((share * BOUND_NUMERATOR) / (BOUND_DENOMINATOR * FIXED_POINT_SCALE)))
 }
 
 /**
  * Divides `total` by weight, with each share clamped to its floor and ceiling. A binary search finds the highest share
  * per unit of weight that fits the total.
  */
-function sharesOf(
+function divideByWeight(
   weights: readonly number[],
   floors: readonly number[],
   ceilings: readonly number[],

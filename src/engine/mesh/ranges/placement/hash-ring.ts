@@ -5,13 +5,13 @@
  * A member is represented by its index in the member list, which is sorted by ID. The index also breaks ties between
  * equal positions.
  *
- * To limit the build time, the ring is capped at TOTAL_MAX virtual nodes. Above a total weight of 4,096, every member
+ * To limit the build time, the ring is capped at RING_VIRTUAL_NODES_MAX virtual nodes. Above a total weight of 4,096, every member
  * gets proportionally fewer, and a join moves about twice the minimum number of ranges. Only the ratio of weights
  * matters, so small weights are better.
  */
 
 import { invariant } from '../../../../errors.ts'
-import { type Hash64, hash64, mixed32 } from '../../../../lib/hash.ts'
+import { type Hash64, hash64, murmurFinalize32 } from '../../../../lib/hash.ts'
 
 /**
  * Virtual nodes per unit of weight. A higher value balances better but takes longer to build: 1,000 members take about
@@ -20,10 +20,10 @@ import { type Hash64, hash64, mixed32 } from '../../../../lib/hash.ts'
 export const VIRTUAL_NODES = 64
 
 /** The cap on all virtual nodes. Every member still gets at least one. */
-export const TOTAL_MAX = 1 << 18
+export const RING_VIRTUAL_NODES_MAX = 1 << 18
 
 /** The hash increment between a member's virtual nodes: 2^32 divided by the golden ratio. */
-const STEP = 0x9e3779b9
+const HASH_INCREMENT = 0x9e3779b9
 
 export class Ring {
   /** The number of members. */
@@ -31,14 +31,14 @@ export class Ring {
   /** The member of each virtual node, in ring order. */
   readonly #members: Int32Array
   /** For each range, the first virtual node at or after its position. */
-  readonly #starts: Int32Array
+  readonly #startIndexByRange: Int32Array
   /** The last walk that visited each member, so that a walk visits a member only once. */
-  readonly #seenIn: Int32Array
-  #walk = 0
+  readonly #lastWalkByMember: Int32Array
+  #walkCount = 0
 
   constructor(stores: readonly { readonly store: string; readonly weight: number }[], ranges: number) {
     this.size = stores.length
-    this.#seenIn = new Int32Array(stores.length)
+    this.#lastWalkByMember = new Int32Array(stores.length)
     const hashes = stores.map(({ store }) => hash64(store))
     const totalWeight = stores.reduce((sum, { weight }) => sum + weight, 0)
     const counts = stores.map(({ weight }, i) => virtualNodes(weight, totalWeight, (hashes[i] as Hash64).hi))
@@ -48,27 +48,27 @@ export class Ring {
     let at = 0
     hashes.forEach(({ hi, lo }, member) => {
       for (let k = 0; k < (counts[member] as number); k++, at++) {
-        places[at] = mixed32(hi ^ mixed32(lo + Math.imul(k, STEP)))
+        places[at] = murmurFinalize32(hi ^ murmurFinalize32(lo + Math.imul(k, HASH_INCREMENT)))
         members[at] = member
       }
     })
     const sorted = sortByPosition(places, members)
     this.#members = sorted.members
-    this.#starts = startsOf(sorted.places, ranges)
+    this.#startIndexByRange = rangeStartIndexes(sorted.places, ranges)
   }
 
   /** Visits each member once, clockwise from the range's position, until `visit` returns true. Not reentrant. */
   walk(range: number, visit: (member: number) => boolean): void {
     const members = this.#members
     const total = members.length
-    const walk = ++this.#walk
-    let at = this.#starts[range] as number
+    const walk = ++this.#walkCount
+    let at = this.#startIndexByRange[range] as number
     let left = this.size
     for (let steps = 0; steps < total && left > 0; steps++) {
       const member = members[at] as number
       if (++at === total) at = 0
-      if (this.#seenIn[member] === walk) continue
-      this.#seenIn[member] = walk
+      if (this.#lastWalkByMember[member] === walk) continue
+      this.#lastWalkByMember[member] = walk
       left--
       if (visit(member)) return
     }
@@ -82,9 +82,9 @@ export class Ring {
  */
 export function virtualNodes(weight: number, totalWeight: number, hash: number): number {
   const wanted = weight * VIRTUAL_NODES
-  if (totalWeight * VIRTUAL_NODES <= TOTAL_MAX) return wanted
+  if (totalWeight * VIRTUAL_NODES <= RING_VIRTUAL_NODES_MAX) return wanted
   const roundingOffset = Math.floor(((hash >>> 16) * totalWeight) / 65_536)
-  const scaled = weight * TOTAL_MAX + roundingOffset
+  const scaled = weight * RING_VIRTUAL_NODES_MAX + roundingOffset
   return Math.max(1, (scaled - (scaled % totalWeight)) / totalWeight)
 }
 
@@ -116,7 +116,7 @@ function sortByPosition(
   return sorted
 }
 
-function startsOf(places: Uint32Array, ranges: number): Int32Array {
+function rangeStartIndexes(places: Uint32Array, ranges: number): Int32Array {
   const starts = new Int32Array(ranges)
   const width = 2 ** 32 / ranges
   let at = 0

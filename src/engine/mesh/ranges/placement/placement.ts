@@ -14,7 +14,7 @@
 
 import { invariant } from '../../../../errors.ts'
 import { RANGES_MAX } from '../../../../lib/hash.ts'
-import { ownerBounds, replicaBounds, type ZoneQuotas, zonesOf } from './bounded-loads.ts'
+import { computeZoneQuotas, ownerBounds, replicaBounds, type ZoneQuotas } from './bounded-loads.ts'
 import { Ring } from './hash-ring.ts'
 import { chooseOwners, chooseReplicas } from './replica-lists.ts'
 
@@ -42,7 +42,7 @@ export interface PlacementOptions {
 }
 
 /** The difference for one range between two placements. */
-interface Move {
+interface RangeMove {
   readonly range: number
   /** The members added to the replica set. */
   readonly joined: readonly RingMember[]
@@ -60,7 +60,7 @@ export class Placement {
   readonly quorum: number
   /** The size of a replica set without temporary replicas: min(R, members that are not `gone`). */
   readonly replicaCount: number
-  readonly #lists: readonly (readonly RingMember[])[]
+  readonly #replicaSets: readonly (readonly RingMember[])[]
   #rangesByStore: ReadonlyMap<string, readonly number[]> | undefined
 
   constructor(stores: readonly RingMember[], options: PlacementOptions) {
@@ -83,12 +83,12 @@ export class Placement {
     this.quorum = Math.floor(Math.min(replicas, stores.length) / 2) + 1
     const members = this.stores.filter(({ state }) => state !== 'gone')
     this.replicaCount = Math.min(replicas, members.length)
-    this.#lists = buildReplicaSets(members, options, this.replicaCount, this.quorum)
+    this.#replicaSets = buildReplicaSets(members, options, this.replicaCount, this.quorum)
   }
 
   /** Returns the range's replica set, with the preferred owner first and temporary replicas last. */
   list(range: number): readonly RingMember[] {
-    const list = this.#lists[range]
+    const list = this.#replicaSets[range]
     if (list === undefined) invariant(false, `range ${range} is one of ${this.options.ranges}`)
     return list
   }
@@ -103,15 +103,15 @@ export class Placement {
 
   /** Returns the ranges that a member replicates, even temporarily, in ascending order. */
   rangesOf(store: string): readonly number[] {
-    this.#rangesByStore ??= this.#index()
+    this.#rangesByStore ??= this.#indexRangesByStore()
     return this.#rangesByStore.get(store) ?? []
   }
 
   /** Returns the ranges whose replica set or owner has changed since `before`. */
-  moved(before: Placement): Move[] {
+  moved(before: Placement): RangeMove[] {
     const { ranges } = this.options
     invariant(ranges === before.options.ranges, 'a mesh has the same ranges for ever')
-    const moves: Move[] = []
+    const moves: RangeMove[] = []
     for (let range = 0; range < ranges; range++) {
       const [then, now] = [before.list(range), this.list(range)]
       const joined = now.filter(({ store }) => !then.some(other => other.store === store))
@@ -123,9 +123,9 @@ export class Placement {
     return moves
   }
 
-  #index(): Map<string, number[]> {
+  #indexRangesByStore(): Map<string, number[]> {
     const index = new Map<string, number[]>()
-    this.#lists.forEach((list, range) => {
+    this.#replicaSets.forEach((list, range) => {
       for (const { store } of list) {
         const ranges = index.get(store)
         if (ranges === undefined) index.set(store, [range])
@@ -150,7 +150,7 @@ function buildReplicaSets(
 ): (readonly RingMember[])[] {
   if (members.length === 0) return new Array(ranges).fill([])
   const weights = members.map(({ weight }) => weight)
-  const zones = zonesOf(members.map(zoneName), replicaCount)
+  const zones = computeZoneQuotas(members.map(zoneName), replicaCount)
   const single = ownership === 'single'
   const tables = single ? 1 : ranges
   const ring = new Ring(members, tables)

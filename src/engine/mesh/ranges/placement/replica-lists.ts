@@ -35,35 +35,35 @@ class ReplicaSetBuilder {
   readonly #zones: ZoneQuotas
   readonly #ranges: number
   readonly #replicaCount: number
-  readonly #bounds: Int32Array
+  readonly #loadLimits: Int32Array
   readonly #loads: Int32Array
   /** All replica sets in one flat array, with `#replicaCount` entries per range. */
   readonly #members: Int32Array
   /** The number of members of each list. Only the current list is incomplete. */
   readonly #lengths: Int32Array
   /** The number of members from each zone in the current list. */
-  readonly #inZone: Int32Array
-  #extraLeft = 0
+  readonly #replicaCountByZone: Int32Array
+  #extraZoneSlotsLeft = 0
   /** Ranges whose lists are no longer in ring order. */
-  readonly #unsorted = new Set<number>()
+  readonly #unsortedRanges = new Set<number>()
 
   constructor(ring: Ring, zones: ZoneQuotas, ranges: number, replicaCount: number, bounds: Int32Array) {
     this.#ring = ring
     this.#zones = zones
     this.#ranges = ranges
     this.#replicaCount = replicaCount
-    this.#bounds = bounds
+    this.#loadLimits = bounds
     this.#loads = new Int32Array(ring.size)
     this.#members = new Int32Array(ranges * replicaCount)
     this.#lengths = new Int32Array(ranges)
-    this.#inZone = new Int32Array(zones.base.length)
+    this.#replicaCountByZone = new Int32Array(zones.base.length)
   }
 
   build(): Int32Array {
     for (let range = 0; range < this.#ranges; range++) {
       this.#recountZones(range)
       this.#fill(range)
-      while (this.#length(range) < this.#replicaCount) this.#fillByForce(range)
+      while (this.#length(range) < this.#replicaCount) this.#addReplicaBySwapping(range)
     }
     this.#sort()
     return this.#members
@@ -77,8 +77,8 @@ class ReplicaSetBuilder {
   }
 
   /** Adds one replica, making room by swaps in earlier lists. Falls back to the least overloaded member. */
-  #fillByForce(range: number): void {
-    this.#unsorted.add(range)
+  #addReplicaBySwapping(range: number): void {
+    this.#unsortedRanges.add(range)
     for (let chains = 0; chains < SWAP_CHAINS_MAX; chains++) {
       this.#recountZones(range)
       const wanted = this.#candidates(range)
@@ -98,7 +98,8 @@ class ReplicaSetBuilder {
       for (const swap of chain) if (!this.#trySwap(swap)) break
     }
     this.#recountZones(range)
-    const overload = (member: number) => (this.#loads[member] as number) - (this.#bounds[member] as number)
+    const overload = (member: number) =>
+      (this.#loads[member] as number) - (this.#loadLimits[member] as number)
     const [first, ...others] = this.#candidates(range)
     invariant(first !== undefined, 'a list that is not full lacks someone')
     this.#add(
@@ -141,13 +142,13 @@ class ReplicaSetBuilder {
     this.#members[at] = by
     this.#loads[member]!--
     this.#loads[by]!++
-    this.#unsorted.add(range)
+    this.#unsortedRanges.add(range)
     return true
   }
 
   /** Restores ring order in the lists that were filled by force or changed by swaps. */
   #sort(): void {
-    for (const range of this.#unsorted) {
+    for (const range of this.#unsortedRanges) {
       const list = this.#list(range)
       const members = new Set(list)
       let at = 0
@@ -160,34 +161,35 @@ class ReplicaSetBuilder {
 
   /** Recomputes the zone counts for a range's list. */
   #recountZones(range: number): void {
-    this.#inZone.fill(0)
-    this.#extraLeft = this.#zones.extra
-    for (let i = 0; i < this.#length(range); i++) this.#count(this.#at(range, i))
+    this.#replicaCountByZone.fill(0)
+    this.#extraZoneSlotsLeft = this.#zones.extra
+    for (let i = 0; i < this.#length(range); i++) this.#countMemberInZone(this.#replicaAt(range, i))
   }
 
-  #count(member: number): void {
+  #countMemberInZone(member: number): void {
     const zone = this.#zoneOf(member)
-    if (this.#inZone[zone] === this.#zones.base[zone]) this.#extraLeft--
-    this.#inZone[zone]!++
+    if (this.#replicaCountByZone[zone] === this.#zones.base[zone]) this.#extraZoneSlotsLeft--
+    this.#replicaCountByZone[zone]!++
   }
 
   #countIn(range: number, zone: number): number {
     let count = 0
-    for (let i = 0; i < this.#length(range); i++) if (this.#zoneOf(this.#at(range, i)) === zone) count++
+    for (let i = 0; i < this.#length(range); i++)
+      if (this.#zoneOf(this.#replicaAt(range, i)) === zone) count++
     return count
   }
 
   #zoneHasRoom(member: number): boolean {
     const zone = this.#zoneOf(member)
-    const [has, base] = [this.#inZone[zone] as number, this.#zones.base[zone] as number]
-    return has < base || (has === base && this.#extraLeft > 0)
+    const [has, base] = [this.#replicaCountByZone[zone] as number, this.#zones.base[zone] as number]
+    return has < base || (has === base && this.#extraZoneSlotsLeft > 0)
   }
 
   #add(range: number, member: number): void {
     this.#members[range * this.#replicaCount + this.#length(range)] = member
     this.#lengths[range]!++
     this.#loads[member]!++
-    this.#count(member)
+    this.#countMemberInZone(member)
   }
 
   #list(range: number): Int32Array {
@@ -198,19 +200,19 @@ class ReplicaSetBuilder {
   }
 
   #has(range: number, member: number): boolean {
-    for (let i = 0; i < this.#length(range); i++) if (this.#at(range, i) === member) return true
+    for (let i = 0; i < this.#length(range); i++) if (this.#replicaAt(range, i) === member) return true
     return false
   }
 
   #hasRoom(member: number): boolean {
-    return (this.#loads[member] as number) < (this.#bounds[member] as number)
+    return (this.#loads[member] as number) < (this.#loadLimits[member] as number)
   }
 
   #zoneOf(member: number): number {
     return this.#zones.zoneOf[member] as number
   }
 
-  #at(range: number, i: number): number {
+  #replicaAt(range: number, i: number): number {
     return this.#members[range * this.#replicaCount + i] as number
   }
 
@@ -263,7 +265,7 @@ export function chooseOwners(lists: Int32Array, ranges: number, bounds: Int32Arr
 // Rarely, all candidates for a range have reached their bounds. A breadth-first search then finds the shortest chain of
 // swaps that moves load to a member below its bound (an augmenting path).
 
-interface Swaps {
+interface SwapSearch {
   /** The number of members. */
   readonly size: number
   /** The candidates for the open position. One of them must give up another range. */
@@ -281,7 +283,7 @@ export interface Swap {
 }
 
 /** Returns the swaps in execution order. Each swap makes room for the next, and the last frees a wanted member. */
-export function findSwapChain(swaps: Swaps): Swap[] | undefined {
+export function findSwapChain(swaps: SwapSearch): Swap[] | undefined {
   const reachedBy: (Swap | undefined)[] = new Array(swaps.size)
   const reached = new Uint8Array(swaps.size)
   const queue: number[] = []

@@ -81,9 +81,11 @@ interface DateSpan extends Span {
   readonly title: string
 }
 
-const MOMENT = String.raw`(\d{4}-\d\d-\d\d)(T\d\d:\d\d(?::\d\d)?)?(Z?)`
-const DATES = new RegExp(String.raw`^${MOMENT}(?:\.\.${MOMENT})?(?: (.*))?$`)
-const HOURS = /^([a-z]{3})(?:-([a-z]{3}))?(?: (\d\d):(\d\d)-(\d\d):(\d\d))?$/
+const DATE_TIME_PATTERN = String.raw`(\d{4}-\d\d-\d\d)(T\d\d:\d\d(?::\d\d)?)?(Z?)`
+const DATE_ENTRY_PATTERN = new RegExp(
+  String.raw`^${DATE_TIME_PATTERN}(?:\.\.${DATE_TIME_PATTERN})?(?: (.*))?$`,
+)
+const HOURS_ENTRY_PATTERN = /^([a-z]{3})(?:-([a-z]{3}))?(?: (\d\d):(\d\d)-(\d\d):(\d\d))?$/
 
 /** Parses a stored date entry. Throws STORE_FORMAT if the entry is invalid. */
 export function spanOf(text: string): DateSpan {
@@ -93,7 +95,7 @@ export function spanOf(text: string): DateSpan {
 }
 
 export function parseSpan(text: string): DateSpan | undefined {
-  const [, day, time, utc, lastDay = day, lastTime, , title = ''] = DATES.exec(text) ?? []
+  const [, day, time, utc, lastDay = day, lastTime, , title = ''] = DATE_ENTRY_PATTERN.exec(text) ?? []
   const from = Date.parse(`${day}${time ?? 'T00:00'}Z`)
   const to = Date.parse(`${lastDay}${lastTime ?? 'T00:00'}Z`) + (lastTime === undefined ? DAY_MS : 0)
   if (!(from < to)) return undefined
@@ -105,7 +107,7 @@ export function parseSpan(text: string): DateSpan | undefined {
  * span that extends past Sunday also covers the start of the week.
  */
 function weekSpansOf(text: string): Span[] {
-  const [, first = '', last = first, ...clock] = HOURS.exec(text) ?? []
+  const [, first = '', last = first, ...clock] = HOURS_ENTRY_PATTERN.exec(text) ?? []
   const [from, to] = [WEEKDAYS.indexOf(first), WEEKDAYS.indexOf(last)]
   if (from < 0 || to < from) throw unreadableEntryError(text)
   const [begin = 0, end = 0] = [0, 2].map(
@@ -165,10 +167,10 @@ export function intersection(timeSets: readonly TimeSet[]): TimeSet {
   return complement(union(timeSets.map(complement)))
 }
 
-export function delayed(timeSet: TimeSet, delayMs: number): TimeSet {
+export function delayTimeSet(timeSet: TimeSet, delayMs: number): TimeSet {
   return delayMs === 0
     ? timeSet
-    : at => shifted(timeSet, at, -delayMs, Number.NEGATIVE_INFINITY, Number.POSITIVE_INFINITY)
+    : at => shiftedSegmentAt(timeSet, at, -delayMs, Number.NEGATIVE_INFINITY, Number.POSITIVE_INFINITY)
 }
 
 function timeSetOfSpans(spans: readonly Span[]): TimeSet {
@@ -195,16 +197,22 @@ function timeSetOfSpans(spans: readonly Span[]): TimeSet {
 }
 
 /** Queries the set at `at + by`, shifts the resulting interval back, and clamps it to [from, to). */
-function shifted(timeSet: TimeSet, at: number, by: number, from: number, to: number): TimeSetSegment {
+function shiftedSegmentAt(
+  timeSet: TimeSet,
+  at: number,
+  by: number,
+  from: number,
+  to: number,
+): TimeSetSegment {
   const segment = timeSet(at + by)
   return { isIn: segment.isIn, from: Math.max(segment.from - by, from), to: Math.min(segment.to - by, to) }
 }
 
-function weekly(spans: readonly Span[]): TimeSet[] {
+function repeatWeekly(spans: readonly Span[]): TimeSet[] {
   const timeSet = timeSetOfSpans(spans)
   const ofWeek: TimeSet = local => {
     const monday = FIRST_MONDAY + Math.floor((local - FIRST_MONDAY) / WEEK_MS) * WEEK_MS
-    return shifted(timeSet, local, -monday, monday, monday + WEEK_MS)
+    return shiftedSegmentAt(timeSet, local, -monday, monday, monday + WEEK_MS)
   }
   return spans.length === 0 ? [] : [ofWeek]
 }
@@ -215,10 +223,10 @@ export class CalendarTimes {
   /** True if the calendar contains only whole days. */
   readonly isDays: boolean
   readonly #dates: readonly DateSpan[]
-  readonly #days: TimeSet
-  readonly #hours: TimeSet
-  readonly #local: TimeSet
-  readonly #utc: TimeSet
+  readonly #wholeDaySet: TimeSet
+  readonly #partialDaySet: TimeSet
+  readonly #localTimeSet: TimeSet
+  readonly #utcTimeSet: TimeSet
 
   constructor({ tz, dates, hours }: Calendar) {
     this.tz = tz
@@ -227,25 +235,28 @@ export class CalendarTimes {
     const local = this.#dates.filter(({ isUtc }) => !isUtc)
     const isDays = (span: Span): boolean => span.isDays
     this.isDays = week.every(isDays) && this.#dates.every(isDays)
-    this.#days = union([timeSetOfSpans(local.filter(isDays)), ...weekly(week.filter(isDays))])
+    this.#wholeDaySet = union([timeSetOfSpans(local.filter(isDays)), ...repeatWeekly(week.filter(isDays))])
     const isHours = (span: Span): boolean => !span.isDays
-    this.#hours = union([timeSetOfSpans(local.filter(isHours)), ...weekly(week.filter(isHours))])
-    this.#local = union([timeSetOfSpans(local), ...weekly(week)])
-    this.#utc = timeSetOfSpans(this.#dates.filter(({ isUtc }) => isUtc))
+    this.#partialDaySet = union([
+      timeSetOfSpans(local.filter(isHours)),
+      ...repeatWeekly(week.filter(isHours)),
+    ])
+    this.#localTimeSet = union([timeSetOfSpans(local), ...repeatWeekly(week)])
+    this.#utcTimeSet = timeSetOfSpans(this.#dates.filter(({ isUtc }) => isUtc))
   }
 
   /** The entries that cover whole days. */
   days(zone: ZoneRules): TimeSet {
-    return inZone(this.#days, zone)
+    return timeSetInZone(this.#wholeDaySet, zone)
   }
 
   /** The entries that have a time of day. */
   hours(zone: ZoneRules): TimeSet {
-    return union([inZone(this.#hours, zone), this.#utc])
+    return union([timeSetInZone(this.#partialDaySet, zone), this.#utcTimeSet])
   }
 
   all(zone: ZoneRules): TimeSet {
-    return union([inZone(this.#local, zone), this.#utc])
+    return union([timeSetInZone(this.#localTimeSet, zone), this.#utcTimeSet])
   }
 
   /** Returns the title of the date entry that contains `at`, or '' if there is none. */
@@ -257,10 +268,10 @@ export class CalendarTimes {
   }
 }
 
-function inZone(timeSet: TimeSet, zone: ZoneRules): TimeSet {
+function timeSetInZone(timeSet: TimeSet, zone: ZoneRules): TimeSet {
   return at => {
     const { start, end, offset } = zone.segmentAt(at)
-    return shifted(timeSet, at, offset, start, end)
+    return shiftedSegmentAt(timeSet, at, offset, start, end)
   }
 }
 

@@ -19,19 +19,19 @@ const MONTHS = 'january february march april may june july august september octo
   ' ',
 )
 const MONTH = `(?:${MONTHS.map(name => `${name.slice(0, 3)}(?:${name.slice(3)})?`).join('|')}|sept)`
-const NTH = String.raw`\d{1,2}(?:st|nd|rd|th)?`
+const ORDINAL_DAY_PATTERN = String.raw`\d{1,2}(?:st|nd|rd|th)?`
 const DATE = [
   String.raw`\d{4}[-/.]\d{1,2}[-/.]\d{1,2}`,
   String.raw`\d{1,2}[-/.]\d{1,2}[-/.](?:\d{4}|\d\d)`,
-  String.raw`${NTH}\.?[- ]?${MONTH}[-.,]? ?(?:\d{4}|\d\d(?! ${MONTH}))`,
-  String.raw`${MONTH}\.? ${NTH},? \d{4}`,
+  String.raw`${ORDINAL_DAY_PATTERN}\.?[- ]?${MONTH}[-.,]? ?(?:\d{4}|\d\d(?! ${MONTH}))`,
+  String.raw`${MONTH}\.? ${ORDINAL_DAY_PATTERN},? \d{4}`,
   String.raw`(?:19|20|21)\d{6}`,
 ].join('|')
 const TIME = String.raw`\d{1,2}:\d\d(?::\d\d(?:\.0+)?)?(?: ?[ap]m)?Z?`
-const UNTIL = String.raw` ?(?:\.\.\.?|[-/\u2013\u2014]|--|to|until) ?`
+const RANGE_SEPARATOR_PATTERN = String.raw` ?(?:\.\.\.?|[-/\u2013\u2014]|--|to|until) ?`
 /** Matches a date with an optional time, followed by an optional range end that may be in the next column. */
-const ENTRY = new RegExp(
-  String.raw`(?<![\p{L}\d])(${DATE})(?:[T ](${TIME}))?(?:${UNTIL}(${TIME})|(?:${UNTIL}|(" ?)?[,;\t] ?"?)(${DATE})(?:[T ](${TIME}))?)?(?![\p{L}\d:+]|-\d)`,
+const DATE_ENTRY_PATTERN = new RegExp(
+  String.raw`(?<![\p{L}\d])(${DATE})(?:[T ](${TIME}))?(?:${RANGE_SEPARATOR_PATTERN}(${TIME})|(?:${RANGE_SEPARATOR_PATTERN}|(" ?)?[,;\t] ?"?)(${DATE})(?:[T ](${TIME}))?)?(?![\p{L}\d:+]|-\d)`,
   'iu',
 )
 const ANY_DATE = new RegExp(String.raw`(?<![\p{L}\d])(?:${DATE})(?!\d)`, 'giu')
@@ -42,28 +42,31 @@ const LOOKS_LIKE_DATE = new RegExp(
 )
 
 // These patterns detect a second day that shares its month or year with a full date, as in "25 & 26 December 2030".
-const JOINER = String.raw`(?:[&+/~\u2013\u2014-]|\.\.+|\b(?:and|or|to|until|till|through|thru|und|bis|et|au|al|en|tot|och|og|[aeiy])\b|\bu\.)`
+const CONJUNCTION_PATTERN = String.raw`(?:[&+/~\u2013\u2014-]|\.\.+|\b(?:and|or|to|until|till|through|thru|und|bis|et|au|al|en|tot|och|og|[aeiy])\b|\bu\.)`
 const WEEKDAY = String.raw`(?:\b(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*\.?,? )?`
-const DAY_AND_MONTH = String.raw`(?:\d{1,2}[./-]\d{1,2}\.?|${NTH}\.? ?${MONTH}\.?|${MONTH}\.? ${NTH})`
-const JOINED_BEFORE = new RegExp(
-  String.raw`(?<![\p{L}\d:])(?:${DAY_AND_MONTH}|${NTH}\.?),? ?${JOINER} ?${WEEKDAY}$`,
+const DAY_AND_MONTH = String.raw`(?:\d{1,2}[./-]\d{1,2}\.?|${ORDINAL_DAY_PATTERN}\.? ?${MONTH}\.?|${MONTH}\.? ${ORDINAL_DAY_PATTERN})`
+const PRECEDING_JOINED_DAY_PATTERN = new RegExp(
+  String.raw`(?<![\p{L}\d:])(?:${DAY_AND_MONTH}|${ORDINAL_DAY_PATTERN}\.?),? ?${CONJUNCTION_PATTERN} ?${WEEKDAY}$`,
   'iu',
 )
-const LISTED_BEFORE = new RegExp(
-  String.raw`(?<![\p{L}\d:])(?:(${DAY_AND_MONTH})|(${NTH})\.?)(?:, ?| |(?<=\.))${WEEKDAY}$`,
+const PRECEDING_LISTED_DAY_PATTERN = new RegExp(
+  String.raw`(?<![\p{L}\d:])(?:(${DAY_AND_MONTH})|(${ORDINAL_DAY_PATTERN})\.?)(?:, ?| |(?<=\.))${WEEKDAY}$`,
   'iu',
 )
-const DAY_AFTER = new RegExp(
-  String.raw`^(?:,? ?(${JOINER}) ?|, )${WEEKDAY}(${DAY_AND_MONTH}|${NTH})(?![\p{L}\d:])`,
+const TRAILING_DAY_PATTERN = new RegExp(
+  String.raw`^(?:,? ?(${CONJUNCTION_PATTERN}) ?|, )${WEEKDAY}(${DAY_AND_MONTH}|${ORDINAL_DAY_PATTERN})(?![\p{L}\d:])`,
   'iu',
 )
-const TIME_AFTER = new RegExp(
+const TRAILING_TIME_PATTERN = new RegExp(
   String.raw`^[ ,;\t|"(]+(?:(?:from|after|until|ab|bis) )?(${TIME}|\d{1,2} ?[ap]m\b)`,
   'i',
 )
 const IGNORED_LINE = /^(?:#|```|\/\/|[\s,;"|]*$)/
 /** A title that may be meant as another day: "2030-12-25 & 26". */
-const LOOKS_LIKE_SECOND_DAY = new RegExp(String.raw`^${JOINER} ?${WEEKDAY}(?:\d|${MONTH}\.? \d)`, 'i')
+const LOOKS_LIKE_SECOND_DAY = new RegExp(
+  String.raw`^${CONJUNCTION_PATTERN} ?${WEEKDAY}(?:\d|${MONTH}\.? \d)`,
+  'i',
+)
 const DATE_HINT = 'Use a format like 2030-12-25, 2030-12-24..2031-01-01 or 2030-12-24T12:00..18:00'
 
 type DateOrder = 'day first' | 'month first' | undefined
@@ -150,7 +153,7 @@ function parseEntry(
   order: DateOrder,
   isNumbered: boolean,
 ): DatedEvent & Pick<EventLabel, 'categories'> {
-  const found = ENTRY.exec(line)
+  const found = DATE_ENTRY_PATTERN.exec(line)
   if (found === null && /(?:^|[,;\t])"?[3-6]\d{4}(?:$|[,;\t"])/.test(line))
     throw new RangeError(
       "The entry has no date, but may have a spreadsheet's day number. Format the column as a date, like 2030-12-25",
@@ -175,7 +178,7 @@ function parseEntry(
     throw new RangeError(
       'A second day needs a full date, so a form such as "2030-12-25 & 26" is not supported. Write each date on its own line, or a range like 2030-12-25..2030-12-26',
     )
-  const [, laterTime] = TIME_AFTER.exec(after) ?? []
+  const [, laterTime] = TRAILING_TIME_PATTERN.exec(after) ?? []
   if (laterTime !== undefined && parseClockTime(laterTime) !== 0)
     throw new RangeError(
       'The time is separate from its date. Write 2030-12-24T12:00..18:00, or remove the time for a whole day',
@@ -209,27 +212,35 @@ function textCellsOf(before: string, after: string): string[] {
 
 /** Whether the text before a date ends with another day. `date` is a local midnight. */
 function hasDayBefore(text: string, date: number, isNumbered: boolean): boolean {
-  const joined = JOINED_BEFORE.exec(text)?.[0]
-  const [, withMonth, bare] = LISTED_BEFORE.exec(text) ?? []
+  const joined = PRECEDING_JOINED_DAY_PATTERN.exec(text)?.[0]
+  const [, withMonth, bare] = PRECEDING_LISTED_DAY_PATTERN.exec(text) ?? []
   // In "July 4th - 2030-07-04", the first part is a title and not a second day.
   if (joined !== undefined)
-    return !(/[a-z]{3}/i.test(joined) && /[\u2013\u2014-] ?$/.test(joined) && namesDay(joined, date, [0]))
+    return !(
+      /[a-z]{3}/i.test(joined) &&
+      /[\u2013\u2014-] ?$/.test(joined) &&
+      mentionsNearbyDay(joined, date, [0])
+    )
   const listed = withMonth ?? (isNumbered ? undefined : bare)
-  return listed !== undefined && !namesDay(listed, date, [0]) && namesDay(listed, date, [-1, -2, -3])
+  return (
+    listed !== undefined &&
+    !mentionsNearbyDay(listed, date, [0]) &&
+    mentionsNearbyDay(listed, date, [-1, -2, -3])
+  )
 }
 
 function hasDayAfter(text: string, date: number): boolean {
-  const [, joiner, day] = DAY_AFTER.exec(text) ?? []
+  const [, joiner, day] = TRAILING_DAY_PATTERN.exec(text) ?? []
   if (day === undefined) return false
   if (joiner !== undefined && !/[\u2013\u2014-]/.test(joiner)) return true
   // A dash or a comma may also begin a title: "2nd Christmas Day", "July 4th (observed)".
-  if (namesDay(day, date, [0]) || /observed/i.test(text)) return false
-  if (joiner === undefined) return namesDay(day, date, [1])
+  if (mentionsNearbyDay(day, date, [0]) || /observed/i.test(text)) return false
+  if (joiner === undefined) return mentionsNearbyDay(day, date, [1])
   return /[./-]|[a-z]{3}/i.test(day) || Number(day) > civilFromDays(date / DAY_MS).day
 }
 
 /** Whether a number in `text` is the day of the month at one of these distances, in days, from `date`. */
-function namesDay(text: string, date: number, distances: readonly number[]): boolean {
+function mentionsNearbyDay(text: string, date: number, distances: readonly number[]): boolean {
   const numbers = (text.match(/\d+/g) ?? []).map(Number)
   return distances.some(days => numbers.includes(civilFromDays(date / DAY_MS + days).day))
 }

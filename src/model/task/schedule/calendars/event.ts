@@ -11,10 +11,10 @@ export interface DatedEvent {
   readonly title: string
 }
 
-const TITLE_MAX = 60
+const TITLE_LENGTH_MAX = 60
 /** The parsers never produce a date outside these bounds. */
-const STORED_FROM = Date.UTC(1166, 0)
-const STORED_TO = Date.UTC(10_000, 0)
+const STORED_DATE_MIN = Date.UTC(1166, 0)
+const STORED_DATE_MAX = Date.UTC(10_000, 0)
 
 /** Reduces a title to one short line without control characters, so that it is safe to print in a terminal. */
 export function sanitizeTitle(text: string): string {
@@ -24,7 +24,7 @@ export function sanitizeTitle(text: string): string {
       .replace(/[\s\p{Cc}]+/gu, ' ')
       .trim(),
   ]
-    .slice(0, TITLE_MAX)
+    .slice(0, TITLE_LENGTH_MAX)
     .join('')
     .trim()
 }
@@ -40,7 +40,7 @@ export function storedTitle(text: string): string {
   return DATE_LIKE_TITLE.test(title) ? sanitizeTitle(`(${title})`) : title
 }
 
-export function timesText({ from, to, kind }: DatedEvent): string {
+export function formatEventPeriod({ from, to, kind }: DatedEvent): string {
   const iso = (at: number): string => new Date(at).toISOString()
   if (kind === 'days') return [...new Set([from, to - DAY_MS])].map(at => iso(at).slice(0, 10)).join('..')
   return [from, to]
@@ -57,7 +57,9 @@ export function storedEventOf(entry: string): DatedEvent | undefined {
   if (span === undefined) return undefined
   const { from, to, title, isDays, isUtc } = span
   const event: DatedEvent = { from, to, title, kind: isDays ? 'days' : isUtc ? 'utc' : 'local' }
-  return from >= STORED_FROM && to < STORED_TO && `${timesText(event)} ${storedTitle(title)}`.trim() === entry
+  return from >= STORED_DATE_MIN &&
+    to < STORED_DATE_MAX &&
+    `${formatEventPeriod(event)} ${storedTitle(title)}`.trim() === entry
     ? event
     : undefined
 }

@@ -26,7 +26,7 @@ import {
   type CalendarTimes,
   calendarTimesOf,
   complement,
-  delayed,
+  delayTimeSet,
   intersection,
   type TimeSet,
   union,
@@ -41,10 +41,10 @@ const SEARCH_MS = 10 * 366 * DAY_MS
 /** Maximum calendar lookups per search. */
 const LOOKUPS_MAX = 100_000
 const MINUTE_MS = 60_000
-const QUARTER_MS = 15 * MINUTE_MS
+const QUARTER_HOUR_MS = 15 * MINUTE_MS
 /** Upper bound on the length of a local day, allowing for daylight saving transitions. */
-const LONG_DAY_MS = DAY_MS + 2 * 3_600_000
-const NONE = Number.POSITIVE_INFINITY
+const LONGEST_DAY_MS = DAY_MS + 2 * 3_600_000
+const NO_OCCURRENCE = Number.POSITIVE_INFINITY
 
 /** Returns the first occurrence after the given time, or Infinity if there is none. */
 type NextOccurrence = (after: number) => number
@@ -58,7 +58,7 @@ export interface Exclusion {
 
 export class ScheduleExceptions {
   readonly #schedule: RecurringSchedule
-  readonly #base: NextOccurrence
+  readonly #nextBaseOccurrence: NextOccurrence
   readonly #zone: ZoneRules
   readonly #calendars: ReadonlyArray<{
     readonly name: string
@@ -66,11 +66,11 @@ export class ScheduleExceptions {
     readonly zone: ZoneRules
     readonly closed: TimeSet
   }>
-  readonly #closed: TimeSet
+  readonly #closedTimes: TimeSet
   readonly #closedDays: TimeSet
   /** The times at which the calendars forbid a run, without any adjustment for jitter. */
   readonly #closedWithoutJitter: TimeSet
-  readonly #delayMs: number
+  readonly #jitterDelayMs: number
   #lookupsLeft = 0
   /** The timestamp at which the current search gives up. */
   #searchEnd = 0
@@ -84,11 +84,11 @@ export class ScheduleExceptions {
   ) {
     checkCalendars(schedule, calendars)
     this.#schedule = schedule
-    this.#base = after => base.next(after) ?? NONE
+    this.#nextBaseOccurrence = after => base.next(after) ?? NO_OCCURRENCE
     const tz = zoneNameOf(schedule)
     this.#zone = zones(tz)
     const { delayMs = 0 } = base
-    this.#delayMs = delayMs
+    this.#jitterDelayMs = delayMs
     const named = calendarsOf(schedule).map(name => {
       const times = calendarTimesOf(calendars.get(name)!)
       const zone = zones(times.tz ?? tz)
@@ -120,20 +120,20 @@ export class ScheduleExceptions {
         delayMs === 0
           ? all
           : union([
-              delayed(union(days), delayMs),
+              delayTimeSet(union(days), delayMs),
               ...hours,
-              intersection([delayed(all, delayMs), closedWithoutJitter]),
+              intersection([delayTimeSet(all, delayMs), closedWithoutJitter]),
             ]),
     }))
     this.#closedWithoutJitter = this.#countLookups(closedWithoutJitter)
-    this.#closed = this.#countLookups(union(this.#calendars.map(({ closed }) => closed)))
-    this.#closedDays = this.#countLookups(delayed(union(named.flatMap(({ days }) => days)), delayMs))
+    this.#closedTimes = this.#countLookups(union(this.#calendars.map(({ closed }) => closed)))
+    this.#closedDays = this.#countLookups(delayTimeSet(union(named.flatMap(({ days }) => days)), delayMs))
   }
 
   /** Returns the occurrences that will run. `lastAt` is the latest one that ran, possibly under older calendars. */
   recurrence(lastAt?: number): Recurrence {
-    const nextAfter = this.#allowed(this.#baseNotYetRun(lastAt))
-    return this.#search(after => {
+    const nextAfter = this.#applyCalendars(this.#occurrencesNotYetRun(lastAt))
+    return this.#withSearchLimits(after => {
       let at = nextAfter(after)
       for (let skip = this.skipAt(at); skip !== undefined; skip = this.skipAt(at)) at = nextAfter(skip.to)
       return at
@@ -142,7 +142,7 @@ export class ScheduleExceptions {
 
   /** Like `recurrence`, but includes the occurrences that a user has skipped. */
   unskipped(lastAt?: number): Recurrence {
-    return this.#search(this.#allowed(this.#baseNotYetRun(lastAt)))
+    return this.#withSearchLimits(this.#applyCalendars(this.#occurrencesNotYetRun(lastAt)))
   }
 
   /**
@@ -168,8 +168,8 @@ export class ScheduleExceptions {
   /** Returns the time to which `otherwise` moves an excluded occurrence, or undefined if the occurrence is dropped. */
   movedTo(at: number): number | undefined {
     if (this.#schedule.otherwise === undefined) return undefined
-    return this.#search(this.#allowed(after => (after < at ? at : NONE))).next(
-      at - 2 * MOVE_MS_MAX - LONG_DAY_MS,
+    return this.#withSearchLimits(this.#applyCalendars(after => (after < at ? at : NO_OCCURRENCE))).next(
+      at - 2 * MOVE_MS_MAX - LONGEST_DAY_MS,
     )
   }
 
@@ -185,11 +185,11 @@ export class ScheduleExceptions {
    */
   isMovedToEdge(at: number): boolean {
     const { otherwise } = this.#schedule
-    if (otherwise === undefined || this.#base(at - 1) === at) return false
+    if (otherwise === undefined || this.#nextBaseOccurrence(at - 1) === at) return false
     const edge = otherwise === 'next' ? at : at + MINUTE_MS
     const isEdgeOf = (timeSet: TimeSet): boolean => timeSet(edge - 1).isIn !== timeSet(edge).isIn
     // Only boundaries of excluded hours count. The boundaries of excluded days are already shifted by the jitter.
-    return isEdgeOf(this.#closed) && !isEdgeOf(this.#closedDays)
+    return isEdgeOf(this.#closedTimes) && !isEdgeOf(this.#closedDays)
   }
 
   skipAt(at: number): Skip | undefined {
@@ -203,7 +203,7 @@ export class ScheduleExceptions {
     const { name, times, zone } = closing
     if (name === this.#schedule.only)
       return { code: 'calendar', text: `it is outside of the calendar "${name}"` }
-    const title = times.titleAt(at - this.#delayMs, zone) || times.titleAt(at, zone)
+    const title = times.titleAt(at - this.#jitterDelayMs, zone) || times.titleAt(at, zone)
     return { code: 'calendar', text: `it is in the calendar "${name}"${title === '' ? '' : ` (${title})`}` }
   }
 
@@ -213,13 +213,13 @@ export class ScheduleExceptions {
   }
 
   /** Bounds each search. The time limit is measured from the next base occurrence, which may itself be years away. */
-  #search(nextAfter: NextOccurrence): Recurrence {
+  #withSearchLimits(nextAfter: NextOccurrence): Recurrence {
     return {
       next: after => {
-        const base = this.#base(after)
-        this.#beginSearch(base === NONE ? after : base)
+        const base = this.#nextBaseOccurrence(after)
+        this.#beginSearch(base === NO_OCCURRENCE ? after : base)
         const found = nextAfter(after)
-        return found === NONE || this.#lookupsLeft <= 0 ? undefined : found
+        return found === NO_OCCURRENCE || this.#lookupsLeft <= 0 ? undefined : found
       },
     }
   }
@@ -236,11 +236,12 @@ export class ScheduleExceptions {
   }
 
   /** Returns the base occurrences without those that already ran, so that a calendar change cannot repeat a run. */
-  #baseNotYetRun(lastAt: number | undefined): NextOccurrence {
-    const base = this.#base
+  #occurrencesNotYetRun(lastAt: number | undefined): NextOccurrence {
+    const base = this.#nextBaseOccurrence
     const { otherwise } = this.#schedule
     if (lastAt === undefined || otherwise === undefined) return base
-    if (otherwise === 'next') return this.#closed(lastAt).isIn ? after => base(Math.max(after, lastAt)) : base
+    if (otherwise === 'next')
+      return this.#closedTimes(lastAt).isIn ? after => base(Math.max(after, lastAt)) : base
     if (base(lastAt - 1) === lastAt || this.unskipped().next(lastAt - 1) === lastAt) return base
     for (let days = 1; days <= MOVE_DAYS_MAX; days++) {
       const done = this.#daysLater(lastAt, days)
@@ -249,7 +250,7 @@ export class ScheduleExceptions {
     return base
   }
 
-  #allowed(base: NextOccurrence): NextOccurrence {
+  #applyCalendars(base: NextOccurrence): NextOccurrence {
     const { otherwise } = this.#schedule
     if (otherwise === undefined) return after => this.#nextOpenOccurrence(base, after)
     const byDays: NextOccurrence = after =>
@@ -262,33 +263,33 @@ export class ScheduleExceptions {
 
   #nextOpenOccurrence(nextAfter: NextOccurrence, after: number): number {
     for (let at = nextAfter(after); this.#isWithinSearchLimit(at); ) {
-      const open = this.#firstTimeOutside(this.#closed, at, SEARCH_MS)
-      if (open === at || open === NONE) return open
+      const open = this.#firstTimeOutside(this.#closedTimes, at, SEARCH_MS)
+      if (open === at || open === NO_OCCURRENCE) return open
       at = nextAfter(open - 1)
     }
-    return NONE
+    return NO_OCCURRENCE
   }
 
   #moveAfterClosedHours(nextAfter: NextOccurrence, after: number): number {
     // If `after` is in a closed period, the earlier occurrences of that period were postponed and are still pending.
     const from = Math.max(this.#lastOpenTime(after), after - MOVE_MS_MAX)
     for (let at = nextAfter(from); this.#isWithinSearchLimit(at); ) {
-      const open = this.#firstTimeOutside(this.#closed, at, SEARCH_MS)
-      if (open - at <= MOVE_MS_MAX || open === NONE) return open
+      const open = this.#firstTimeOutside(this.#closedTimes, at, SEARCH_MS)
+      if (open - at <= MOVE_MS_MAX || open === NO_OCCURRENCE) return open
       at = nextAfter(open - MOVE_MS_MAX - 1)
     }
-    return NONE
+    return NO_OCCURRENCE
   }
 
   #moveBeforeClosedHours(nextAfter: NextOccurrence, after: number): number {
     for (let at = nextAfter(after); this.#isWithinSearchLimit(at); ) {
-      const open = this.#firstTimeOutside(this.#closed, at, SEARCH_MS)
+      const open = this.#firstTimeOutside(this.#closedTimes, at, SEARCH_MS)
       if (open === at) return at
       const last = this.#lastOpenTime(at) + 1 - MINUTE_MS
-      if (last > after && at - last <= MOVE_MS_MAX && !this.#closed(last).isIn) return last
-      at = open === NONE ? NONE : nextAfter(open - 1)
+      if (last > after && at - last <= MOVE_MS_MAX && !this.#closedTimes(last).isIn) return last
+      at = open === NO_OCCURRENCE ? NO_OCCURRENCE : nextAfter(open - 1)
     }
-    return NONE
+    return NO_OCCURRENCE
   }
 
   /** Returns the first time at or after `at` that is outside the set, or Infinity if it is more than `maxMs` away. */
@@ -298,17 +299,17 @@ export class ScheduleExceptions {
       if (!isIn) return edge
       edge = to
     }
-    return NONE
+    return NO_OCCURRENCE
   }
 
   /** Returns the last open time at or before `at`, or -Infinity if it is more than MOVE_MS_MAX earlier. */
   #lastOpenTime(at: number): number {
     for (let edge = at; at - edge <= MOVE_MS_MAX; ) {
-      const { isIn, from } = this.#closed(edge)
+      const { isIn, from } = this.#closedTimes(edge)
       if (!isIn) return edge
       edge = from - 1
     }
-    return -NONE
+    return -NO_OCCURRENCE
   }
 
   /**
@@ -317,12 +318,12 @@ export class ScheduleExceptions {
    * that move by the same amount in one step.
    */
   #moveOffClosedDays(base: NextOccurrence, after: number, direction: 1 | -1): number {
-    let [first, last] = [NONE, NONE]
+    let [first, last] = [NO_OCCURRENCE, NO_OCCURRENCE]
     for (
       let at = base(direction > 0 ? this.#farthestMoveOrigin(after, -1) : after);
       at < last && this.#isWithinSearchLimit(at);
     ) {
-      const { byMs, to } = this.#moveOf(at, direction)
+      const { byMs, to } = this.#dayShiftOf(at, direction)
       if (at + byMs > after && at + byMs < first) {
         first = at + byMs
         last = direction > 0 ? first : this.#farthestMoveOrigin(first, 1)
@@ -335,9 +336,9 @@ export class ScheduleExceptions {
   /** Returns the farthest time from which an occurrence could be moved past `at`. No move crosses a fully open day. */
   #farthestMoveOrigin(at: number, direction: 1 | -1): number {
     let edge = at
-    for (let days = 0; days <= MOVE_DAYS_MAX; days++, edge += direction * LONG_DAY_MS) {
-      const from = direction > 0 ? edge : edge - LONG_DAY_MS
-      if (this.#firstTimeOutside(complement(this.#closedDays), from, LONG_DAY_MS) === NONE) break
+    for (let days = 0; days <= MOVE_DAYS_MAX; days++, edge += direction * LONGEST_DAY_MS) {
+      const from = direction > 0 ? edge : edge - LONGEST_DAY_MS
+      if (this.#firstTimeOutside(complement(this.#closedDays), from, LONGEST_DAY_MS) === NO_OCCURRENCE) break
     }
     return edge
   }
@@ -346,9 +347,9 @@ export class ScheduleExceptions {
    * Returns how far an occurrence moves, or Infinity if it is dropped. The same result applies to all times before
    * `to`.
    */
-  #moveOf(at: number, direction: 1 | -1): { readonly byMs: number; readonly to: number } {
+  #dayShiftOf(at: number, direction: 1 | -1): { readonly byMs: number; readonly to: number } {
     const { offset } = this.#zone.segmentAt(at)
-    let lengthMs = NONE
+    let lengthMs = NO_OCCURRENCE
     for (let days = 0; days <= MOVE_DAYS_MAX; days++) {
       const moved = this.#daysLater(at, direction * days)
       const { isIn, to } = this.#closedDays(moved)
@@ -359,10 +360,13 @@ export class ScheduleExceptions {
         days > 0 &&
         (moved - there.start < DAY_MS / 8 || moved + there.offset !== at + offset + direction * days * DAY_MS)
       )
-        lengthMs = Math.min(lengthMs, QUARTER_MS - (((at % QUARTER_MS) + QUARTER_MS) % QUARTER_MS))
+        lengthMs = Math.min(
+          lengthMs,
+          QUARTER_HOUR_MS - (((at % QUARTER_HOUR_MS) + QUARTER_HOUR_MS) % QUARTER_HOUR_MS),
+        )
       if (!isIn) return { byMs: moved - at, to: at + lengthMs }
     }
-    return { byMs: NONE, to: at + lengthMs }
+    return { byMs: NO_OCCURRENCE, to: at + lengthMs }
   }
 
   /** Adds calendar days while preserving the local time of day. */

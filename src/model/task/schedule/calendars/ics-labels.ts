@@ -3,14 +3,14 @@
 import { allProperties, type Component, firstProperty, unescaped } from './ics-syntax.ts'
 import { CATEGORIES_MAX, type EventLabel, OBSERVANCE, WORKING_DAY } from './selection.ts'
 
-const TEXT_MAX = 300
+const TEXT_LENGTH_MAX = 300
 /** Feeds for China, Taiwan, Belarus and Russia name a worked weekend day only in its title. */
-const WORKING_TITLE =
+const WORKDAY_TITLE_PATTERN =
   /[补補]班|(?:[补補]行|调休|周[六日])上班|[(（]班[)）]|^рабоч(?:ий день|ая суббота)|(?:compensat\w+|make-?up) work(?:ing)? ?day/i
 
 /** Reads an event's label. A modified instance of a recurring event takes omitted fields from the `series` label. */
 export function labelOf(event: Component, series?: EventLabel): EventLabel {
-  const textOf = (name: string): string => (firstProperty(event, name)?.value ?? '').slice(0, TEXT_MAX)
+  const textOf = (name: string): string => (firstProperty(event, name)?.value ?? '').slice(0, TEXT_LENGTH_MAX)
   const title = unescaped(textOf('SUMMARY')) || (series?.title ?? '')
   // Google puts the kind of day on the first line of the description.
   const [kind = '', hint = ''] = textOf('DESCRIPTION').split(/\\n/i).map(unescaped)
@@ -20,7 +20,8 @@ export function labelOf(event: Component, series?: EventLabel): EventLabel {
   const isObservance =
     /^observance(?:$| in\b)/i.test(kind.trim()) ||
     (isGoogleHoliday ? /Google/ : /^[^<]*Google[^<]*[\s”]>\s/).test(hint)
-  const isWorked = /ALTERNATE-WORKDAY/i.test(textOf('X-APPLE-SPECIAL-DAY')) || WORKING_TITLE.test(title)
+  const isWorked =
+    /ALTERNATE-WORKDAY/i.test(textOf('X-APPLE-SPECIAL-DAY')) || WORKDAY_TITLE_PATTERN.test(title)
   const names = [
     isObservance ? OBSERVANCE : '',
     isWorked ? WORKING_DAY : '',
@@ -30,7 +31,7 @@ export function labelOf(event: Component, series?: EventLabel): EventLabel {
       value.split(/(?<!\\),/, CATEGORIES_MAX).map(unescaped),
     ),
   ]
-  const categories = [...new Set(names.flatMap(name => name.slice(0, TEXT_MAX).trim() || []))].slice(
+  const categories = [...new Set(names.flatMap(name => name.slice(0, TEXT_LENGTH_MAX).trim() || []))].slice(
     0,
     CATEGORIES_MAX,
   )

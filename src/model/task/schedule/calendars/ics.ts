@@ -45,8 +45,8 @@ const OVERRIDES_MAX = 200_000
 const ZONE_YEARS_MAX = 2000
 const YEAR_MS = 366 * DAY_MS
 const HOUR_MS = 3_600_000
-const NONE = Number.POSITIVE_INFINITY
-const LAST_DAY = daysFromCivil(9999, 12, 30) * DAY_MS
+const NO_OCCURRENCE = Number.POSITIVE_INFINITY
+const LAST_SUPPORTED_DAY = daysFromCivil(9999, 12, 30) * DAY_MS
 
 /**
  * Returns the file's events from the start of last year onwards. If all events are older, returns the last one, so that
@@ -84,7 +84,7 @@ export function parseIcsEvents(
   const isStored = new Set(stored)
   for (const each of read)
     selection.record(each.label, each.dates.some(date => isStored.has(date)) ? 'taken' : 'out-of-range')
-  if (reader.truncatedAt < NONE || dates.some(date => date.to > now && !isStored.has(date))) {
+  if (reader.truncatedAt < NO_OCCURRENCE || dates.some(date => date.to > now && !isStored.has(date))) {
     const lastDay = new Date(stored.at(-1)!.from).toISOString().slice(0, 10)
     selection.warnings.push(
       `The file has too many dates, so the calendar ends on ${lastDay}. Import the file again before then, or import fewer events.`,
@@ -120,11 +120,11 @@ function selectDatesToStore(
 ): DatedEvent[] {
   const sorted = dates.toSorted((a, b) => a.from - b.from)
   const recent = sorted.filter(event => event.to > from)
-  if (recent.length <= EVENTS_MAX && truncatedAt === NONE)
+  if (recent.length <= EVENTS_MAX && truncatedAt === NO_OCCURRENCE)
     return recent.length === 0 ? sorted.slice(-1) : recent
   const coming = recent.filter(event => event.to > now - DAY_MS && event.from <= truncatedAt)
   if (coming.length > 0) return coming.slice(0, EVENTS_MAX)
-  if (truncatedAt === NONE) return recent.slice(-EVENTS_MAX)
+  if (truncatedAt === NO_OCCURRENCE) return recent.slice(-EVENTS_MAX)
   throw new CarillonError(
     'INVALID',
     'ics has an event that recurs too often. Use the hours option for times that repeat every day.',
@@ -153,11 +153,11 @@ interface EventDuration {
 }
 
 class EventReader {
-  readonly #from: number
-  readonly #to: number
+  readonly #importStart: number
+  readonly #importEnd: number
   readonly #zones = new Map<string, Component>()
   /** For each TZID, a function that converts a local time to a timestamp. */
-  readonly #converters = new Map<string, (local: number) => number>()
+  readonly #converterByZone = new Map<string, (local: number) => number>()
   /** For each UID, the occurrences of a recurring event that separate RECURRENCE-ID events override. */
   readonly #overrides = new Map<string, IcsDateTime[]>()
   /** The zone of the calendar, or else the zone that the file declares. */
@@ -168,16 +168,16 @@ class EventReader {
   #daysTested = 0
   #occurrenceCount = 0
   #ruleCount = 0
-  #countTotal = 0
+  #sumOfCountParts = 0
   /** The time at which rule expansion stopped because it reached OCCURRENCES_MAX. */
-  truncatedAt = NONE
+  truncatedAt = NO_OCCURRENCE
 
   constructor(components: readonly Component[], from: number, to: number, tz: string | undefined) {
     const declared = components[0] && firstProperty(components[0], 'X-WR-TIMEZONE')
     this.#tz = tz ?? (declared && ianaZoneOf(declared.value))
     this.#offsetMs = offsetOfAuthor(this.#tz, from)
-    this.#from = from
-    this.#to = to
+    this.#importStart = from
+    this.#importEnd = to
     for (const component of components) {
       if (component.name === 'VTIMEZONE')
         this.#zones.set(unescaped(firstProperty(component, 'TZID')?.value ?? ''), component)
@@ -203,7 +203,7 @@ class EventReader {
     const exrule = firstProperty(event, 'EXRULE')
     if (exrule !== undefined)
       throw icsLineError(exrule.line, 'has an EXRULE, which is not supported. List the exceptions as EXDATE.')
-    const { start, days, ms } = this.#extentOf(event, written)
+    const { start, days, ms } = this.#startAndDurationOf(event, written)
     const isChange = firstProperty(event, 'RECURRENCE-ID') !== undefined
     const changed = isChange ? [] : (this.#overrides.get(firstProperty(event, 'UID')?.value ?? '') ?? [])
     this.#overrideCount += changed.length
@@ -238,13 +238,13 @@ class EventReader {
         stamp.tz !== 'UTC' &&
         at({ ...stamp, local: stamp.local + wholeDays * DAY_MS }) === end
       const [from, to] = isDays ? [stamp.local, stamp.local + wholeDays * DAY_MS] : [at(stamp), end]
-      if (to > LAST_DAY || from < -LAST_DAY / 10)
+      if (to > LAST_SUPPORTED_DAY || from < -LAST_SUPPORTED_DAY / 10)
         throw icsLineError(begin.line, 'has an event outside the years 1200 to 9999.')
       return [
         { from, to, title, kind: isDays ? 'days' : (stamp.tz ?? start.tz) === undefined ? 'local' : 'utc' },
       ]
     }
-    const since = this.#from - days * DAY_MS - ms - DAY_MS
+    const since = this.#importStart - days * DAY_MS - ms - DAY_MS
     const isAfter = (local: number, until: IcsDateTime): boolean =>
       isDay(until) ? midnightOf(local) > dayOf(until) : comparable({ ...start, local }) > comparable(until)
     const locals = isChange
@@ -270,7 +270,7 @@ class EventReader {
   }
 
   /** The start and length of an event. Recognises the ways in which programs write whole days as times. */
-  #extentOf(event: Component, start: IcsDateTime): EventDuration & { readonly start: IcsDateTime } {
+  #startAndDurationOf(event: Component, start: IcsDateTime): EventDuration & { readonly start: IcsDateTime } {
     const length = this.#lengthOf(event, start)
     const hasHours = allProperties(event, 'RRULE').some(({ value }) =>
       /HOURLY|MINUTELY|SECONDLY|BYHOUR/i.test(value),
@@ -352,11 +352,11 @@ class EventReader {
     // A rule without a match is normally an error. Rules that skip years are exempt, because their first match may lie
     // beyond the search limit. For example, Easter is written as rules that repeat every 19 years.
     const isSparse = rule.FREQ === 'YEARLY' && rule.INTERVAL > 1
-    if (firstTime === NONE && !isSparse)
+    if (firstTime === NO_OCCURRENCE && !isSparse)
       throw icsLineError(property.line, 'has a recurrence rule that matches no date.')
     const isFirst = firstTime === start.local
-    this.#countTotal += COUNT ?? 0
-    if (this.#countTotal > OCCURRENCES_MAX)
+    this.#sumOfCountParts += COUNT ?? 0
+    if (this.#sumOfCountParts > OCCURRENCES_MAX)
       throw icsLineError(
         property.line,
         `exceeds the limit of ${OCCURRENCES_MAX} for the sum of all COUNT values. Use UNTIL instead.`,
@@ -370,7 +370,7 @@ class EventReader {
     const times: number[] = []
     for (
       let local = stepper.nextLocal(since);
-      local < this.#to && !isOver(local);
+      local < this.#importEnd && !isOver(local);
       local = stepper.nextLocal(local + 1)
     ) {
       if (++this.#occurrenceCount > OCCURRENCES_MAX) {
@@ -390,9 +390,9 @@ class EventReader {
 
   /** Converts a date-time to a timestamp. A time without a zone is returned unchanged. */
   #instantOf({ local, tz }: IcsDateTime, line: number): number {
-    if (tz === undefined || tz === 'UTC' || !(Math.abs(local) < LAST_DAY)) return local
+    if (tz === undefined || tz === 'UTC' || !(Math.abs(local) < LAST_SUPPORTED_DAY)) return local
     // A zone caches about a century of offsets, so each time outside that window counts separately toward the limit.
-    const isNear = Math.abs(local - this.#from) < 50 * YEAR_MS
+    const isNear = Math.abs(local - this.#importStart) < 50 * YEAR_MS
     if (
       this.#zoneYears.add(`${tz} ${isNear ? Math.floor(local / YEAR_MS) : `${line} ${local}`}`).size >
       ZONE_YEARS_MAX
@@ -401,10 +401,10 @@ class EventReader {
         line,
         `uses too many time zones over too many years (the limit is ${ZONE_YEARS_MAX} combinations).`,
       )
-    let clock = this.#converters.get(tz)
+    let clock = this.#converterByZone.get(tz)
     if (clock === undefined) {
       clock = this.#converterFor(tz, line)
-      this.#converters.set(tz, clock)
+      this.#converterByZone.set(tz, clock)
     }
     return clock(local)
   }
@@ -458,7 +458,7 @@ class EventReader {
       start === undefined
         ? []
         : allProperties(part, 'RRULE').flatMap(rule =>
-            this.#expandRule(rule, start, this.#from - 2 * YEAR_MS, isAfter),
+            this.#expandRule(rule, start, this.#importStart - 2 * YEAR_MS, isAfter),
           )
     return [...stamps.map(({ local }) => local), ...ruled].map(local => ({
       local: local + Math.max(0, offset - before),

@@ -6,7 +6,7 @@ import { invalid } from '../../options/invalid-input.ts'
 import { calendarsOf, type Recurring, type RecurringSchedule } from '../schedule.ts'
 import type { CalendarsByName } from './calendar.ts'
 
-interface GivenCalendars {
+interface TaskCalendarOptions {
   readonly except?: string | readonly string[] | undefined
   readonly only?: string | undefined
   readonly otherwise?: Recurring['otherwise'] | 'skip'
@@ -14,29 +14,29 @@ interface GivenCalendars {
 }
 
 /** Maximum number of calendars in `except`, which ensures that their names fit into a definition. */
-export const EXCEPT_MAX = 5
+export const EXCLUDED_CALENDARS_MAX = 5
 export const CALENDAR_NAME = /^[A-Za-z0-9][\w.:-]{0,63}$/
-export const CALENDAR_NAME_TEXT =
+export const CALENDAR_NAME_HINT =
   'a calendar name of 1 to 64 letters, digits, underscores, dots, colons or hyphens'
 
 /** Converts a task's calendar options to their stored form. Throws INVALID, with `prefix` before the field name. */
 export function parseCalendarOptions(
-  { except, only, otherwise, from }: GivenCalendars,
+  { except, only, otherwise, from }: TaskCalendarOptions,
   prefix: string,
 ): Pick<Recurring, 'except' | 'only' | 'otherwise'> {
   const isName = (name: unknown): boolean => typeof name === 'string' && CALENDAR_NAME.test(name)
   const names = [...new Set([except === undefined ? [] : except].flat())].sort()
-  if (!names.every(isName) || names.length > EXCEPT_MAX)
+  if (!names.every(isName) || names.length > EXCLUDED_CALENDARS_MAX)
     throw invalid(
       `${prefix}except`,
       except,
-      `${CALENDAR_NAME_TEXT}, or an array of up to ${EXCEPT_MAX} names`,
+      `${CALENDAR_NAME_HINT}, or an array of up to ${EXCLUDED_CALENDARS_MAX} names`,
     )
   if (only !== undefined && (!isName(only) || names.includes(only)))
     throw invalid(
       `${prefix}only`,
       only,
-      isName(only) ? 'a calendar that is not also listed in except' : CALENDAR_NAME_TEXT,
+      isName(only) ? 'a calendar that is not also listed in except' : CALENDAR_NAME_HINT,
     )
   const invalidOtherwise = (allowed: string): CarillonError =>
     invalid(`${prefix}otherwise`, otherwise, allowed)

@@ -32,30 +32,30 @@ export interface CalendarOptions {
   readonly exclude?: string | readonly string[] | undefined
 }
 
-const TEXT_MAX = 4 * 1024 * 1024
+const FILE_LENGTH_MAX = 4 * 1024 * 1024
 
-const texts = (description: string) =>
+const stringOrListSchema = (description: string) =>
   Type.Optional(
     Type.Union(
       [
-        Type.String({ maxLength: TEXT_MAX }),
+        Type.String({ maxLength: FILE_LENGTH_MAX }),
         Type.Array(Type.String({ maxLength: 1000 }), { maxItems: 100_000 }),
       ],
       description,
     ),
   )
 
-const PATTERN = Type.String({ maxLength: 300 })
-const patterns = (purpose: string) =>
+const FILTER_PATTERN_SCHEMA = Type.String({ maxLength: 300 })
+const eventFilterSchema = (purpose: string) =>
   Type.Optional(
     Type.Union(
-      [PATTERN, Type.Array(PATTERN, { maxItems: 100 })],
+      [FILTER_PATTERN_SCHEMA, Type.Array(FILTER_PATTERN_SCHEMA, { maxItems: 100 })],
       `up to 100 titles or categories of the events to ${purpose}, like 'Christmas*'`,
     ),
   )
 
 /** Accepted so that an item of `calendars.list()` can be set again unchanged. */
-const LISTED_FIELDS: object = {
+const IGNORED_FIELD_SCHEMAS: object = {
   name: Type.Optional(
     Type.String({ description: 'a name as returned by calendars.list() (accepted but ignored)' }),
   ),
@@ -69,17 +69,19 @@ const LISTED_FIELDS: object = {
 
 export const CALENDAR_OPTIONS = Type.Closed(
   {
-    dates: texts("dates or date ranges, like ['2030-12-25 Christmas', '2030-12-27..2030-12-31']"),
-    hours: texts("weekly hours like 'mon-fri 09:00-17:00', as a string or an array of strings"),
+    dates: stringOrListSchema(
+      "dates or date ranges, like ['2030-12-25 Christmas', '2030-12-27..2030-12-31']",
+    ),
+    hours: stringOrListSchema("weekly hours like 'mon-fri 09:00-17:00', as a string or an array of strings"),
     ics: Type.Optional(
-      Type.String({ maxLength: TEXT_MAX, description: 'the text of an iCalendar file, up to 4 MiB' }),
+      Type.String({ maxLength: FILE_LENGTH_MAX, description: 'the text of an iCalendar file, up to 4 MiB' }),
     ),
     tz: Type.Optional(
       Type.String({ maxLength: 100, description: "an IANA time zone such as 'Europe/Paris'" }),
     ),
-    include: patterns('take'),
-    exclude: patterns('leave out'),
-    ...LISTED_FIELDS,
+    include: eventFilterSchema('take'),
+    exclude: eventFilterSchema('leave out'),
+    ...IGNORED_FIELD_SCHEMAS,
   } satisfies Fields<CalendarOptions>,
   'an object { dates, hours, ics, tz, include, exclude }',
 )

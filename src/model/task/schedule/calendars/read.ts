@@ -5,7 +5,7 @@ import { createValidator, invalid } from '../../options/schema.ts'
 import { checkZone, DAY_MS } from '../zone.ts'
 import { type Calendar, isIcs, spanOf, WEEKDAYS } from './calendar.ts'
 import { parseClockTime, parseDateList, WEEKDAY_NAMES } from './date-list.ts'
-import { sanitizeTitle, storedTitle, timesText } from './event.ts'
+import { formatEventPeriod, sanitizeTitle, storedTitle } from './event.ts'
 import { parseIcsEvents } from './ics.ts'
 import { CALENDAR_OPTIONS, type CalendarOptions } from './options.ts'
 import type { CalendarResult } from './report.ts'
@@ -13,21 +13,21 @@ import { Selection } from './selection.ts'
 
 /** Maximum dates per calendar. All calendars together must fit into 256 KiB. */
 const DATES_MAX = 2000
-const HOURS_MAX = 100
+const WEEKLY_TIME_RANGES_MAX = 100
 
-const check = createValidator(CALENDAR_OPTIONS, name =>
+const validateCalendarOptions = createValidator(CALENDAR_OPTIONS, name =>
   /^(file|path|url)$/i.test(name)
     ? 'read the file yourself, and pass its content as ics or dates'
     : undefined,
 )
 
-export type ReadCalendar = Calendar & Pick<CalendarResult, 'report'>
+export type ParsedCalendar = Calendar & Pick<CalendarResult, 'report'>
 
 /** Parses calendar options, or throws INVALID. `now` determines which years of an iCalendar file are imported. */
-export function readCalendar(options: CalendarOptions, now: number): ReadCalendar {
+export function readCalendar(options: CalendarOptions, now: number): ParsedCalendar {
   if (typeof options !== 'object' || options === null || Array.isArray(options))
     throw invalid('calendar', options, 'an object { dates, hours, ics, tz, include, exclude }')
-  check(options)
+  validateCalendarOptions(options)
   const { dates = [], hours = [], ics, tz } = options
   if (tz !== undefined) checkZone(tz)
   if (typeof dates === 'string' && isIcs(dates))
@@ -40,7 +40,7 @@ export function readCalendar(options: CalendarOptions, now: number): ReadCalenda
   for (const event of chosen) selection.record(event, 'taken')
   const events = [...chosen, ...(ics === undefined ? [] : parseIcsEvents(ics, now, options, selection))]
   // If several events have the same times, the first title wins.
-  const written = new Map(events.reverse().map(event => [timesText(event), storedTitle(event.title)]))
+  const written = new Map(events.reverse().map(event => [formatEventPeriod(event), storedTitle(event.title)]))
   const calendar = {
     ...(tz !== undefined && { tz }),
     dates: [...written].map(([times, title]) => `${times} ${title}`.trim()).sort(),
@@ -54,8 +54,8 @@ export function readCalendar(options: CalendarOptions, now: number): ReadCalenda
     )
   if (calendar.dates.length > DATES_MAX)
     throw invalid('dates', `${calendar.dates.length} dates`, `at most ${DATES_MAX}`)
-  if (calendar.hours.length > HOURS_MAX)
-    throw invalid('hours', `${calendar.hours.length} time ranges`, `at most ${HOURS_MAX}`)
+  if (calendar.hours.length > WEEKLY_TIME_RANGES_MAX)
+    throw invalid('hours', `${calendar.hours.length} time ranges`, `at most ${WEEKLY_TIME_RANGES_MAX}`)
   // Verify that every entry can be parsed back before it is stored.
   for (const date of calendar.dates) spanOf(date)
   const hasReport =

@@ -5,11 +5,11 @@
  * as `jitter` depends on the task.
  */
 
-import { quartzTimes, SIX_FIELDS } from './dialects.ts'
+import { CRON_FIELDS_WITH_SECONDS, parseQuartzCron } from './dialects.ts'
 import { type TranslatedSchedule, type Translation, translateTimes, tryParse } from './translated-schedule.ts'
 
 const [HOUR, DAY, MONTH, WEEKDAY] = [2, 3, 4, 5]
-const YEAR = /^(?:\*|\?|[12]\d{3}(?:[-/,]\d{1,4})*)$/
+const YEAR_FIELD_PATTERN = /^(?:\*|\?|[12]\d{3}(?:[-/,]\d{1,4})*)$/
 
 /**
  * Translates a foreign cron pattern, or returns undefined if it is not recognized. `hasTz` is true if the task sets
@@ -27,13 +27,13 @@ export function translateCronFields(
     fields.length === 6 &&
     (isEventBridge || fields[2] === '?' || fields[4] === '?' || /^[12]\d{3}/.test(fields[5] ?? ''))
   const year = endsWithYear || fields.length === 7 ? fields.pop() : undefined
-  if (year !== undefined && !YEAR.test(year)) return undefined
+  if (year !== undefined && !YEAR_FIELD_PATTERN.test(year)) return undefined
   if (fields.length === 5) fields.unshift('0')
-  if (fields.some(isHash)) return translateJenkinsHashes(fields)
+  if (fields.some(isJenkinsHash)) return translateJenkinsHashes(fields)
   // Sunday is 1 only if there is a `?` and a year. Spring also uses `?`, but has no year field and numbers Sunday 0.
   const sunday = hasQuestionMark && year !== undefined ? 1 : 0
   if (fields.some(isAmbiguous)) return undefined
-  const times = tryParse(() => quartzTimes([...fields, year?.replace('?', '*') ?? '*'], 'UTC', sunday))
+  const times = tryParse(() => parseQuartzCron([...fields, year?.replace('?', '*') ?? '*'], 'UTC', sunday))
   if (times === undefined) return undefined
   // Schedulers disagree on how the day fields combine if one of them is a star with a step.
   if (times.days && times.weekdays && [DAY, WEEKDAY].some(i => fields[i]?.startsWith('*'))) return undefined
@@ -42,7 +42,7 @@ export function translateCronFields(
 
 /** A step that is wider than its field, or a `?` outside the day fields, has no certain meaning. */
 function isAmbiguous(field: string, index: number): boolean {
-  const { min, max } = SIX_FIELDS[index]!
+  const { min, max } = CRON_FIELDS_WITH_SECONDS[index]!
   if (field.includes('?')) return field !== '?' || (index !== DAY && index !== WEEKDAY)
   return field.split(',').some(item => Number(item.split('/')[1]) > max - min + 1)
 }
@@ -70,9 +70,9 @@ function joinFields(fields: readonly string[]): string {
 }
 
 const UNITS = ['s', 'm', 'h', 'd'] as const
-const HASH = /^h(?:\((\d{1,2})-(\d{1,2})\))?(?:\/(\d{1,2}))?$/
+const JENKINS_HASH_PATTERN = /^h(?:\((\d{1,2})-(\d{1,2})\))?(?:\/(\d{1,2}))?$/
 
-function isHash(field: string): boolean {
+function isJenkinsHash(field: string): boolean {
   return /^h(?:$|[(/])/.test(field)
 }
 
@@ -83,15 +83,15 @@ function translateJenkinsHashes(fields: readonly string[]): Translation | undefi
   let canUseJitter = true
   for (const [i, field] of fields.entries()) {
     if (i === 0 && field === '0') continue
-    const parts = HASH.exec(field)
+    const parts = JENKINS_HASH_PATTERN.exec(field)
     if (parts === null) {
-      if (isHash(field)) return undefined
+      if (isJenkinsHash(field)) return undefined
       // A `*` in the day or month field does not prevent translating an `H` in the weekday field.
       if (field !== '*' || i < DAY) canUseJitter = false
       continue
     }
     const [, low, high, step] = parts
-    const { min, max } = SIX_FIELDS[i]!
+    const { min, max } = CRON_FIELDS_WITH_SECONDS[i]!
     // Jenkins picks only from the first 28 days of the month.
     const [from, to] = [Number(low ?? min), Number(high ?? (i === DAY ? 28 : max))]
     if (from > to || from < min || to > max) return undefined
@@ -101,7 +101,9 @@ function translateJenkinsHashes(fields: readonly string[]): Translation | undefi
     jitter = `${length}${i === WEEKDAY ? 'd' : UNITS[i]}`
     if (!canUseJitter) {
       const example = joinFields(
-        translated.map((each, at) => (isHash(each) ? String(SIX_FIELDS[at]!.min) : each)),
+        translated.map((each, at) =>
+          isJenkinsHash(each) ? String(CRON_FIELDS_WITH_SECONDS[at]!.min) : each,
+        ),
       )
       return {
         instead: `replace Jenkins's H with a fixed value, as in cron: '${example}'`,

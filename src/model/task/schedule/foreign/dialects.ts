@@ -31,7 +31,7 @@ const WEEKDAY: Field = { name: 'day of the week', min: 0, max: 7, names: 'sun mo
 const ZERO_BASED_WEEKDAY: Field = { ...WEEKDAY, max: 6 }
 
 /** The fields of a pattern that begins with the seconds. */
-export const SIX_FIELDS = [SECOND, MINUTE, HOUR, DAY, MONTH, ZERO_BASED_WEEKDAY] as const
+export const CRON_FIELDS_WITH_SECONDS = [SECOND, MINUTE, HOUR, DAY, MONTH, ZERO_BASED_WEEKDAY] as const
 
 const PARSER_MACROS = new Map([
   ...CRON_MACROS,
@@ -45,7 +45,7 @@ const PARSER_MACROS = new Map([
  * Parses a Kubernetes CronJob schedule. A day field is unrestricted if it contains a star without a step. At daylight
  * saving transitions, missing times are skipped and repeated times run twice.
  */
-export function kubernetesTimes(pattern: string, tz: string): ScheduleFields {
+export function parseKubernetesCron(pattern: string, tz: string): ScheduleFields {
   const [minute = '', hour = '', day = '', month = '', weekday = ''] = splitFields(
     CRON_MACROS.get(pattern) ?? pattern,
     5,
@@ -64,7 +64,7 @@ export function kubernetesTimes(pattern: string, tz: string): ScheduleFields {
 /**
  * Parses the inside of an EventBridge `cron(…)` expression. The year is last, Sunday is 1, and one day field is `?`.
  */
-export function eventBridgeTimes(pattern: string, tz: string): ScheduleFields {
+export function parseEventBridgeCron(pattern: string, tz: string): ScheduleFields {
   const fields = splitFields(pattern, 6)
   const [, , day, , weekday] = fields
   if ((day === '?') === (weekday === '?'))
@@ -72,11 +72,11 @@ export function eventBridgeTimes(pattern: string, tz: string): ScheduleFields {
       'INVALID',
       `'${pattern}' is not valid in EventBridge. Exactly one of the two day fields must be '?'.`,
     )
-  return quartzTimes(['0', ...fields], tz, 1)
+  return parseQuartzCron(['0', ...fields], tz, 1)
 }
 
 /** Parses Quartz syntax: seconds first, an optional year, and ranges that may wrap around. `sunday` is 1 in Quartz and EventBridge, and 0 in Spring. */
-export function quartzTimes(fields: readonly string[], tz: string, sunday: 0 | 1): ScheduleFields {
+export function parseQuartzCron(fields: readonly string[], tz: string, sunday: 0 | 1): ScheduleFields {
   const [second = '', minute = '', hour = '', day = '', month = '', weekday = '', year = '*'] = fields
   // In Quartz, a lone L is Saturday. In Spring, 7 is a second number for Sunday.
   const weekdays =
@@ -101,7 +101,7 @@ export function quartzTimes(fields: readonly string[], tz: string, sunday: 0 | 1
  * Parses the dialect of the cron-parser package, which BullMQ, pg-boss and Agenda use. An hour that repeats when
  * daylight saving ends runs twice only if the pattern matches every hour.
  */
-export function cronParserTimes(
+export function parseCronParserDialect(
   pattern: string,
   tz: string,
   gap: ScheduleFields['dst']['gap'] = 'shift',
@@ -120,7 +120,7 @@ export function cronParserTimes(
 }
 
 /** Parses a Graphile Worker pattern, which is always in UTC. A day field is unrestricted if it matches every value. */
-export function graphileTimes(pattern: string): ScheduleFields {
+export function parseGraphileCron(pattern: string): ScheduleFields {
   const [minute = '', hour = '', day = '', month = '', weekday = ''] = splitFields(pattern, 5)
   const days = parseField(day, DAY)
   const weekdays = toWeekdays(parseField(weekday.replace(/\*/g, '0-6'), WEEKDAY))

@@ -10,13 +10,13 @@ import { translateCronFields } from './cron-fields.ts'
 import { onCalendarTimes } from './on-calendar.ts'
 import { type TranslatedSchedule, type Translation, translateTimes, tryParse } from './translated-schedule.ts'
 
-const LENGTH_MAX = 512
-const ORDER = ['tz', 'cron', 'rrule', 'every', 'at', 'start', 'end', 'max', 'jitter'] as const
+const INPUT_LENGTH_MAX = 512
+const HINT_OPTION_ORDER = ['tz', 'cron', 'rrule', 'every', 'at', 'start', 'end', 'max', 'jitter'] as const
 const MACRO = /^@?(yearly|annually|monthly|weekly|daily|midnight|hourly)$/i
-const ZONED = /^(?:CRON_)?TZ=(\S+)\s+(.+)$/is
+const TZ_PREFIX_PATTERN = /^(?:CRON_)?TZ=(\S+)\s+(.+)$/is
 const ZONE_NAME = /^(?:UTC|[A-Z][A-Za-z_]+(?:\/[A-Za-z0-9_+-]+)+)$/
-const NUMBERS = 'zero one two three four five six seven eight nine ten eleven twelve'.split(' ')
-const MONTHS: Readonly<Record<string, number>> = { month: 1, quarter: 3, year: 12 }
+const NUMBER_WORDS = 'zero one two three four five six seven eight nine ten eleven twelve'.split(' ')
+const MONTHS_PER_UNIT: Readonly<Record<string, number>> = { month: 1, quarter: 3, year: 12 }
 
 /**
  * Returns a hint such as `write every: '5 minutes'`, or undefined if the syntax is not recognized. `hasTz` is true if
@@ -26,7 +26,7 @@ export function foreignScheduleHint(text: unknown, hasTz = false): string | unde
   const translation = tryTranslate(text, hasTz)
   if (translation === undefined) return undefined
   if ('instead' in translation) return translation.instead
-  const parts = ORDER.flatMap(name => {
+  const parts = HINT_OPTION_ORDER.flatMap(name => {
     const value = translation[name]
     return value === undefined ? [] : [`${name}: ${typeof value === 'number' ? value : `'${value}'`}`]
   })
@@ -63,7 +63,7 @@ export function toCrontabFields(text: string): string | undefined {
 }
 
 function tryTranslate(text: unknown, hasTz: boolean): Translation | undefined {
-  if (typeof text !== 'string' || text.length > LENGTH_MAX) return undefined
+  if (typeof text !== 'string' || text.length > INPUT_LENGTH_MAX) return undefined
   const found = translateSchedule(text.trim().replace(/^(["'])(.*)\1$/s, '$2'), hasTz)
   // The translated pattern may still be invalid because of errors in other fields.
   const isUsable = found === undefined || 'instead' in found || found.cron === undefined || isCron(found.cron)
@@ -72,7 +72,7 @@ function tryTranslate(text: unknown, hasTz: boolean): Translation | undefined {
 
 function translateSchedule(text: string, hasTz: boolean): Translation | undefined {
   if (isCron(text)) return { cron: text }
-  const zoned = ZONED.exec(text)
+  const zoned = TZ_PREFIX_PATTERN.exec(text)
   if (zoned !== null) {
     const [, tz, rest = ''] = zoned
     const inner: Translation | undefined = translateSchedule(rest, true)
@@ -116,9 +116,9 @@ function translateInterval(text: string): TranslatedSchedule | undefined {
   const normalized = text
     .toLowerCase()
     .replace(/^(?:an?|(?=[a-z]+$)) ?(?=[a-z])/, '1 ')
-    .replace(/[a-z]+/g, word => (NUMBERS.includes(word) ? String(NUMBERS.indexOf(word)) : word))
+    .replace(/[a-z]+/g, word => (NUMBER_WORDS.includes(word) ? String(NUMBER_WORDS.indexOf(word)) : word))
   const [, count, unit = ''] = /^(\d+) (month|quarter|year)s?$/.exec(normalized) ?? []
-  const months = Number(count) * (MONTHS[unit] ?? 0)
+  const months = Number(count) * (MONTHS_PER_UNIT[unit] ?? 0)
   if (months === 12) return { cron: '@yearly' }
   if (months > 0 && 12 % months === 0) return { cron: months === 1 ? '@monthly' : `0 0 1 */${months} *` }
   // Prefer the user's own spelling if it is a valid duration.

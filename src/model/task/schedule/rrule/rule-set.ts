@@ -15,9 +15,9 @@ import { RuleStepper, SLOT_SECONDS } from './stepper.ts'
 
 /** Maximum length of a rule, which must fit into a definition together with calendar names and skips. */
 export const RRULE_LENGTH_MAX = 4000
-const CACHE_MAX = 2048
-const NONE = Number.POSITIVE_INFINITY
-const EXAMPLE = "Write a rule like 'FREQ=WEEKLY;INTERVAL=2;BYDAY=MO;BYHOUR=9'."
+const CACHED_RULE_SETS_MAX = 2048
+const NO_OCCURRENCE = Number.POSITIVE_INFINITY
+const EXAMPLE_RULE_HINT = "Write a rule like 'FREQ=WEEKLY;INTERVAL=2;BYDAY=MO;BYHOUR=9'."
 
 interface ParsedRuleSet {
   /** The normalized text that is stored, with one property per line. */
@@ -61,14 +61,17 @@ function checkWithoutStart({ FREQ, COUNT, BYDAY, BYWEEKNO, BYMONTHDAY, BYYEARDAY
 }
 
 function parseRuleSet(given: string): ParsedRuleSet {
-  if (typeof given !== 'string' || given.trim() === '') throw ruleError('is empty', EXAMPLE)
+  if (typeof given !== 'string' || given.trim() === '') throw ruleError('is empty', EXAMPLE_RULE_HINT)
   if (given.length > RRULE_LENGTH_MAX)
     throw ruleError(
       `has ${given.length} characters`,
       `The limit is ${RRULE_LENGTH_MAX}. Move the dates into a calendar.`,
     )
   if (/^[\d*@]/.test(given.trim()) && !given.includes('='))
-    throw ruleError('is not a recurrence rule', `Cron patterns belong in the cron option. ${EXAMPLE}`)
+    throw ruleError(
+      'is not a recurrence rule',
+      `Cron patterns belong in the cron option. ${EXAMPLE_RULE_HINT}`,
+    )
   const texts: string[] = []
   const rules: Rule[] = []
   const stamps = { DTSTART: [] as IcsDateTime[], RDATE: [] as IcsDateTime[], EXDATE: [] as IcsDateTime[] }
@@ -78,7 +81,7 @@ function parseRuleSet(given: string): ParsedRuleSet {
     const name = written.toUpperCase()
     if (name === 'RRULE') {
       if (!value.includes('='))
-        throw ruleError(`has '${value.slice(0, 40)}', which is not a recurrence rule`, EXAMPLE)
+        throw ruleError(`has '${value.slice(0, 40)}', which is not a recurrence rule`, EXAMPLE_RULE_HINT)
       rules.push(parseRule(value))
       texts.push(value.toUpperCase())
       continue
@@ -100,7 +103,8 @@ function parseRuleSet(given: string): ParsedRuleSet {
       'Create one task per rule. Within a rule, separate the parts with semicolons.',
     )
   if (stamps.DTSTART.length > 1) throw ruleError('has DTSTART twice', 'Keep only one of them.')
-  if (rules.length + stamps.RDATE.length === 0) throw ruleError('has neither a rule nor an RDATE', EXAMPLE)
+  if (rules.length + stamps.RDATE.length === 0)
+    throw ruleError('has neither a rule nor an RDATE', EXAMPLE_RULE_HINT)
   const lines =
     texts.length === 1 ? texts : texts.map(each => (each.includes('FREQ=') ? `RRULE:${each}` : each))
   const text = lines.join('\n')
@@ -113,20 +117,20 @@ function parseRuleSet(given: string): ParsedRuleSet {
  * saving transition: a missing hour is skipped, and a repeated hour runs twice.
  */
 function isEveryHour({ FREQ, INTERVAL, BYHOUR, BYMINUTE }: Rule): boolean {
-  const stepSeconds = (SLOT_SECONDS[FREQ] ?? NONE) * INTERVAL
+  const stepSeconds = (SLOT_SECONDS[FREQ] ?? NO_OCCURRENCE) * INTERVAL
   return BYHOUR === undefined ? stepSeconds <= 3600 : stepSeconds < 3600 && BYMINUTE === undefined
 }
 
-const sets = new Map<string, RuleSet>()
+const ruleSetCache = new Map<string, RuleSet>()
 
 /** Parses a stored rule and caches the result. `start` is the task's `start` option in epoch ms. */
 export function ruleSetOf(text: string, tz: string, start: number | undefined): RuleSet {
   const key = `${tz} ${start} ${text}`
-  let set = sets.get(key)
+  let set = ruleSetCache.get(key)
   if (set === undefined) {
     set = new RuleSet(parseRuleSet(text), tz, start)
-    if (sets.size >= CACHE_MAX) sets.clear()
-    sets.set(key, set)
+    if (ruleSetCache.size >= CACHED_RULE_SETS_MAX) ruleSetCache.clear()
+    ruleSetCache.set(key, set)
   }
   return set
 }
@@ -136,11 +140,11 @@ export class RuleSet {
   readonly everyHour: boolean
   /** The time bounds of the rule's own occurrences. RDATE values may lie outside them. */
   readonly #from: number
-  readonly #until: number = NONE
+  readonly #until: number = NO_OCCURRENCE
   readonly #stepper: RuleStepper | undefined
-  readonly #added: readonly number[]
+  readonly #extraDates: readonly number[]
   /** The EXDATE values, as local times, local days and timestamps. */
-  readonly #excluded = { times: new Set<number>(), days: new Set<number>(), instants: new Set<number>() }
+  readonly #excludedDates = { times: new Set<number>(), days: new Set<number>(), instants: new Set<number>() }
 
   constructor({ rule, start, added, excluded }: ParsedRuleSet, tz: string, taskStart: number | undefined) {
     const instantOf = (stamp: IcsDateTime): number => localToInstant(stamp.local, stamp.tz ?? tz)
@@ -156,15 +160,15 @@ export class RuleSet {
     if (UNTIL !== undefined)
       this.#until = UNTIL.isDate ? localToInstant(UNTIL.local + DAY_MS, tz) - 1 : instantOf(UNTIL)
     for (const stamp of excluded) {
-      if (stamp.isDate) this.#excluded.days.add(stamp.local / DAY_MS)
-      else this.#excluded.instants.add(instantOf(stamp))
-      if (!stamp.isDate && isInTaskZone(stamp)) this.#excluded.times.add(stamp.local)
+      if (stamp.isDate) this.#excludedDates.days.add(stamp.local / DAY_MS)
+      else this.#excludedDates.instants.add(instantOf(stamp))
+      if (!stamp.isDate && isInTaskZone(stamp)) this.#excludedDates.times.add(stamp.local)
     }
     // An RDATE without a time uses the rule's time of day.
-    const example = this.#stepper?.nextLocal(first) ?? NONE
-    const time = (((example === NONE ? first : example) % DAY_MS) + DAY_MS) % DAY_MS
-    const { days, instants } = this.#excluded
-    this.#added = added
+    const example = this.#stepper?.nextLocal(first) ?? NO_OCCURRENCE
+    const time = (((example === NO_OCCURRENCE ? first : example) % DAY_MS) + DAY_MS) % DAY_MS
+    const { days, instants } = this.#excludedDates
+    this.#extraDates = added
       .map(stamp => instantOf(stamp.isDate ? { ...stamp, local: stamp.local + time } : stamp))
       .filter(at => !instants.has(at) && !days.has(Math.floor(localOf(at) / DAY_MS)))
       .sort((a, b) => a - b)
@@ -174,12 +178,13 @@ export class RuleSet {
    * Returns the first local time at or after `local` that matches the rule and no EXDATE, or Infinity if there is none.
    */
   nextLocal(local: number): number {
-    const { times, days } = this.#excluded
-    let found = local - DAY_MS > this.#until ? NONE : (this.#stepper?.nextLocal(local) ?? NONE)
+    const { times, days } = this.#excludedDates
+    let found =
+      local - DAY_MS > this.#until ? NO_OCCURRENCE : (this.#stepper?.nextLocal(local) ?? NO_OCCURRENCE)
     for (;;) {
       const day = Math.floor(found / DAY_MS)
       if (!days.has(day) && !times.has(found)) return found
-      found = this.#stepper?.nextLocal(days.has(day) ? (day + 1) * DAY_MS : found + 1) ?? NONE
+      found = this.#stepper?.nextLocal(days.has(day) ? (day + 1) * DAY_MS : found + 1) ?? NO_OCCURRENCE
     }
   }
 
@@ -188,7 +193,10 @@ export class RuleSet {
    */
   next(after: number, nextOfRule: (after: number) => number): number {
     let found = nextOfRule(Math.max(after, this.#from))
-    while (this.#excluded.instants.has(found)) found = nextOfRule(found)
-    return Math.min(found > this.#until ? NONE : found, this.#added.find(at => at > after) ?? NONE)
+    while (this.#excludedDates.instants.has(found)) found = nextOfRule(found)
+    return Math.min(
+      found > this.#until ? NO_OCCURRENCE : found,
+      this.#extraDates.find(at => at > after) ?? NO_OCCURRENCE,
+    )
   }
 }

@@ -7,8 +7,9 @@ import { ianaZoneOf } from '../windows-zones.ts'
 import { checkZone } from '../zone.ts'
 import { PART_NAMES, ruleError } from './rule.ts'
 
-const PROPERTY = /^(?:DT(?:START|END|STAMP)|(?:R|EX)(?:RULE|DATE)|DURATION|BEGIN|SUMMARY|UID)[:;=]/i
-const PART = new RegExp(`^(?:${PART_NAMES.join('|')}) ?=`, 'i')
+const PROPERTY_START_PATTERN =
+  /^(?:DT(?:START|END|STAMP)|(?:R|EX)(?:RULE|DATE)|DURATION|BEGIN|SUMMARY|UID)[:;=]/i
+const RULE_PART_PATTERN = new RegExp(`^(?:${PART_NAMES.join('|')}) ?=`, 'i')
 
 /** One string per property, without whitespace and with IANA zone names. Throws INVALID for an unknown zone. */
 export function splitProperties(text: string): string[] {
@@ -41,13 +42,16 @@ function unfoldLines(text: string): string {
   for (const line of text.split(/[\r\n]+/)) {
     const content = line.trim()
     const isContinuation = /^\s/.test(line) || /[;,:=]$/.test(result)
-    result += isContinuation && !PROPERTY.test(content) && !PART.test(content) ? content : `\n${content}`
+    result +=
+      isContinuation && !PROPERTY_START_PATTERN.test(content) && !RULE_PART_PATTERN.test(content)
+        ? content
+        : `\n${content}`
   }
   return result
 }
 
 function continuesRule(previous: string, word: string): boolean {
-  const isRule = /^RRULE:/i.test(previous) || PART.test(previous)
+  const isRule = /^RRULE:/i.test(previous) || RULE_PART_PATTERN.test(previous)
   return isRule && /^\w+=/.test(word) && ![previous, word].every(each => /FREQ=/i.test(each))
 }
 

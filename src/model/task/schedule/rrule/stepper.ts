@@ -13,7 +13,7 @@
 import { civilFromDays, DAY_MS, daysFromCivil, weekdayOf } from '../zone.ts'
 import type { Frequency, Rule } from './rule.ts'
 
-const DAY_S = 86_400
+const SECONDS_PER_DAY = 86_400
 /** The search limit. Every date falls on every weekday within 40 years. */
 const SEARCH_DAYS = 60 * 366
 /** A rule that has not reached its COUNT after this long is treated as ended. */
@@ -23,7 +23,7 @@ export const SLOT_SECONDS: Readonly<Partial<Record<Frequency, number>>> = {
   MINUTELY: 60,
   HOURLY: 3600,
 }
-const NONE = Number.POSITIVE_INFINITY
+const NO_OCCURRENCE = Number.POSITIVE_INFINITY
 
 export class RuleStepper {
   /** The rule, with unspecified day parts filled in from DTSTART. */
@@ -31,24 +31,24 @@ export class RuleStepper {
   /** DTSTART as a local time, in seconds. */
   readonly #start: number
   /** The slot length in seconds, or one day for frequencies of DAILY and longer. */
-  readonly #unit: number
+  readonly #slotSeconds: number
   /** The matching hours, minutes and seconds. Their combinations are not materialized, because there can be 86,400. */
   readonly #timesOfDay: readonly [readonly number[], readonly number[], readonly number[]]
   /** The last local time that COUNT allows. */
-  readonly #last: number = NONE
+  readonly #lastOccurrence: number = NO_OCCURRENCE
   /** Cache of the last computed period and its matching days. */
-  #period = Number.NaN
-  #days: readonly number[] = []
+  #cachedPeriod = Number.NaN
+  #cachedMatchingDays: readonly number[] = []
   /** Days tested so far, so that a caller with many rules can bound its work. */
   daysTested = 0
 
   /** `start` is DTSTART as a local time. The caller must apply UNTIL, which requires the time zone. */
   constructor(rule: Rule, start: number) {
     this.#start = Math.ceil(start / 1000)
-    const unit = SLOT_SECONDS[rule.FREQ] ?? DAY_S
-    this.#unit = unit
-    const day = Math.floor(this.#start / DAY_S)
-    const time = this.#start - day * DAY_S
+    const unit = SLOT_SECONDS[rule.FREQ] ?? SECONDS_PER_DAY
+    this.#slotSeconds = unit
+    const day = Math.floor(this.#start / SECONDS_PER_DAY)
+    const time = this.#start - day * SECONDS_PER_DAY
     this.#rule = withDefaultDays(rule, day)
     this.#timesOfDay = [
       unit > 3600 ? (rule.BYHOUR ?? [Math.floor(time / 3600)]) : [0],
@@ -59,34 +59,35 @@ export class RuleStepper {
     let last = start - 1
     for (let n = 0; n < rule.COUNT && last < start + COUNT_HORIZON_MS; n++) {
       const next = this.nextLocal(last + 1)
-      if (next === NONE) break
+      if (next === NO_OCCURRENCE) break
       last = next
     }
-    this.#last = last
+    this.#lastOccurrence = last
   }
 
   /** Returns the first matching local time at or after `local`, or Infinity if there is none. */
   nextLocal(local: number): number {
-    if (local > this.#last) return NONE
+    if (local > this.#lastOccurrence) return NO_OCCURRENCE
     const from = Math.max(Math.ceil(local / 1000), this.#start)
-    const found = (this.#unit === DAY_S ? this.#searchPeriods(from) : this.#searchSlots(from)) * 1000
-    return found > this.#last ? NONE : found
+    const found =
+      (this.#slotSeconds === SECONDS_PER_DAY ? this.#searchPeriods(from) : this.#searchSlots(from)) * 1000
+    return found > this.#lastOccurrence ? NO_OCCURRENCE : found
   }
 
   #searchPeriods(from: number): number {
     const { INTERVAL } = this.#rule
-    const today = Math.floor(from / DAY_S)
-    const origin = this.#periodOf(Math.floor(this.#start / DAY_S))
+    const today = Math.floor(from / SECONDS_PER_DAY)
+    const origin = this.#periodOf(Math.floor(this.#start / SECONDS_PER_DAY))
     const first = origin + Math.ceil((this.#periodOf(today) - origin) / INTERVAL) * INTERVAL
     for (let period = first; this.#firstDayOf(period) <= today + SEARCH_DAYS; period += INTERVAL) {
       const found = this.#firstMatchIn(this.#daysOf(period), from)
-      if (found < NONE) return found
+      if (found < NO_OCCURRENCE) return found
     }
-    return NONE
+    return NO_OCCURRENCE
   }
 
   #searchSlots(from: number): number {
-    const unit = this.#unit
+    const unit = this.#slotSeconds
     const step = unit * this.#rule.INTERVAL
     const origin = Math.floor(this.#start / unit) * unit
     const slotFrom = (at: number): number => origin + Math.ceil((at - origin) / step) * step
@@ -94,9 +95,9 @@ export class RuleStepper {
     // Days whose first slot has the same time of day have identical slots, so each such time is searched only once.
     const empty = new Set<number>()
     let slot = slotFrom(Math.floor(from / unit) * unit)
-    while (slot <= from + SEARCH_DAYS * DAY_S) {
-      const day = Math.floor(slot / DAY_S)
-      const [midnight, end] = [day * DAY_S, (day + 1) * DAY_S]
+    while (slot <= from + SEARCH_DAYS * SECONDS_PER_DAY) {
+      const day = Math.floor(slot / SECONDS_PER_DAY)
+      const [midnight, end] = [day * SECONDS_PER_DAY, (day + 1) * SECONDS_PER_DAY]
       if (empty.has(slot - midnight) || !this.#matchesDay(day)) {
         slot = slotFrom(end)
         continue
@@ -109,13 +110,15 @@ export class RuleStepper {
           slot = slotFrom(slot - (time % 60) + 60)
         else {
           const found =
-            unit === 1 && BYSECOND?.includes(time % 60) === false ? NONE : this.#firstMatchIn([slot], from)
-          if (found < NONE) return found
+            unit === 1 && BYSECOND?.includes(time % 60) === false
+              ? NO_OCCURRENCE
+              : this.#firstMatchIn([slot], from)
+          if (found < NO_OCCURRENCE) return found
           slot += step
         }
       }
     }
-    return NONE
+    return NO_OCCURRENCE
   }
 
   /**
@@ -142,7 +145,7 @@ export class RuleStepper {
       const i = position > 0 ? position - 1 : count + position
       if (i >= low && i < first) first = i
     }
-    return first < count ? timeAt(first) : NONE
+    return first < count ? timeAt(first) : NO_OCCURRENCE
   }
 
   #periodOf(day: number): number {
@@ -163,13 +166,13 @@ export class RuleStepper {
 
   /** Returns the local midnights of the period's matching days, in seconds. */
   #daysOf(period: number): readonly number[] {
-    if (period === this.#period) return this.#days
+    if (period === this.#cachedPeriod) return this.#cachedMatchingDays
     const days: number[] = []
     const end = this.#firstDayOf(period + 1)
     for (let day = this.#firstDayOf(period); day < end; day++)
-      if (this.#matchesDay(day)) days.push(day * DAY_S)
-    this.#period = period
-    this.#days = days
+      if (this.#matchesDay(day)) days.push(day * SECONDS_PER_DAY)
+    this.#cachedPeriod = period
+    this.#cachedMatchingDays = days
     return days
   }
 

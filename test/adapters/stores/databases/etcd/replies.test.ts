@@ -5,18 +5,18 @@ import { createServer } from 'node:http2'
 import type { AddressInfo } from 'node:net'
 import { buffer } from 'node:stream/consumers'
 import { expect, onTestFinished, test } from 'vitest'
-import { FRAME_BYTES } from '../../../../../src/adapters/stores/databases/etcd/connection.ts'
+import { GRPC_PREFIX_BYTES } from '../../../../../src/adapters/stores/databases/etcd/connection.ts'
 import { connect } from '../../../../../src/adapters/stores/databases/etcd/driver.ts'
 import { encode, type Field, Message } from '../../../../../src/adapters/stores/databases/etcd/protobuf.ts'
 
 /** Starts a member and returns its address. A string reply is sent as FAILED_PRECONDITION. */
 async function member(reply: (request: Message) => Field[] | string): Promise<string> {
   const server = createServer(async (request, response) => {
-    const answer = reply(new Message((await buffer(request)).subarray(FRAME_BYTES)))
+    const answer = reply(new Message((await buffer(request)).subarray(GRPC_PREFIX_BYTES)))
     if (typeof answer === 'string')
       return void response.writeHead(200, { 'grpc-status': 9, 'grpc-message': answer }).end()
-    const frame = encode(answer, FRAME_BYTES)
-    frame.writeUInt32BE(frame.length - FRAME_BYTES, 1)
+    const frame = encode(answer, GRPC_PREFIX_BYTES)
+    frame.writeUInt32BE(frame.length - GRPC_PREFIX_BYTES, 1)
     response.writeHead(200, { 'grpc-status': 0 }).end(frame)
   }).listen(0, '127.0.0.1')
   await once(server, 'listening')

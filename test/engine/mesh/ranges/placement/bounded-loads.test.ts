@@ -1,10 +1,10 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import {
+  computeZoneQuotas,
   EPSILON,
   ownerBounds,
   replicaBounds,
-  zonesOf,
 } from '../../../../../src/engine/mesh/ranges/placement/bounded-loads.ts'
 
 /**
@@ -29,7 +29,7 @@ function sharesInTurns(weights: readonly number[], ranges: number, places: numbe
 const weights = fc.array(fc.integer({ min: 1, max: 100 }), { minLength: 1, maxLength: 40 })
 const ranges = fc.integer({ min: 0, max: 16 }).map(log => 2 ** log)
 const own = (count: number, places: number) =>
-  zonesOf(
+  computeZoneQuotas(
     Array.from({ length: count }, (_, i) => `own ${i}`),
     places,
   )
@@ -42,7 +42,7 @@ describe('zonesOf', () => {
     ['a zone that runs out', ['a', 'b', 'b', 'b', 'b'], 4, [1, 3], 0],
     ['all members', ['a', 'b', 'b'], 3, [1, 2], 0],
   ])('assigns replica slots to zones round-robin: %s', (_case, names, places, base, extra) => {
-    const zones = zonesOf(names, places)
+    const zones = computeZoneQuotas(names, places)
     expect([...zones.base]).toEqual(base)
     expect(zones.extra).toBe(extra)
   })
@@ -51,7 +51,7 @@ describe('zonesOf', () => {
     fc.assert(
       fc.property(fc.array(fc.constantFrom('a', 'b', 'c', 'd'), { minLength: 1 }), fc.nat(), (names, n) => {
         const places = 1 + (n % names.length)
-        const { base, extra, mayHaveMore } = zonesOf(names, places)
+        const { base, extra, mayHaveMore } = computeZoneQuotas(names, places)
         expect(base.reduce((sum, count) => sum + count, 0) + extra).toBe(places)
         expect(extra).toBeLessThanOrEqual(mayHaveMore.filter(may => may).length)
       }),
@@ -95,7 +95,7 @@ describe('placeBounds', () => {
       [160, 160, 160, 160, 160, 160],
     ],
   ])('of 256 ranges: %s', (_case, weights, places, names, bounds) => {
-    expect([...replicaBounds(weights, zonesOf(names, places), 256, places)]).toEqual(bounds)
+    expect([...replicaBounds(weights, computeZoneQuotas(names, places), 256, places)]).toEqual(bounds)
   })
 
   test('leave room for every replica with any weights and zones', () => {
@@ -107,7 +107,7 @@ describe('placeBounds', () => {
       fc.property(zoned, ranges, fc.integer({ min: 1, max: 5 }), (members, ranges, replicas) => {
         const places = Math.min(replicas, members.length)
         const weights = members.map(([weight]) => weight)
-        const zones = zonesOf(
+        const zones = computeZoneQuotas(
           members.map(([, zone]) => zone),
           places,
         )

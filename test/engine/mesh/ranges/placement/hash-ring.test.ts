@@ -1,12 +1,12 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import {
+  RING_VIRTUAL_NODES_MAX,
   Ring,
-  TOTAL_MAX,
   VIRTUAL_NODES,
   virtualNodes,
 } from '../../../../../src/engine/mesh/ranges/placement/hash-ring.ts'
-import { hash64, mixed32 } from '../../../../../src/lib/hash.ts'
+import { hash64, murmurFinalize32 } from '../../../../../src/lib/hash.ts'
 import { arbitraryRanges, arbitraryStores, storeOf, storesOf } from './stores.ts'
 
 const byId = (a: { store: string }, b: { store: string }) => (a.store < b.store ? -1 : 1)
@@ -23,7 +23,9 @@ function byDistance(stores: readonly { store: string; weight: number }[], range:
   const distances = stores.map(({ store, weight }, member) => {
     const { hi, lo } = hash64(store)
     const ways = Array.from({ length: weight * VIRTUAL_NODES }, (_, k) => {
-      const place = mixed32(hi ^ mixed32((lo + Number((BigInt(k) * 0x9e3779b9n) % 2n ** 32n)) | 0))
+      const place = murmurFinalize32(
+        hi ^ murmurFinalize32((lo + Number((BigInt(k) * 0x9e3779b9n) % 2n ** 32n)) | 0),
+      )
       return Number((BigInt(place) - from + 2n ** 32n) % 2n ** 32n)
     })
     return { member, way: Math.min(...ways) }
@@ -118,7 +120,7 @@ describe('virtualNodes', () => {
   })
 
   test('stay near the total limit and decrease gradually as the ring grows', () => {
-    const hashes = Array.from({ length: 2000 }, (_, i) => mixed32(i + 1))
+    const hashes = Array.from({ length: 2000 }, (_, i) => murmurFinalize32(i + 1))
     let before = hashes.map(hash => virtualNodes(5, 10_000, hash))
     for (let weightOfAll = 10_000; weightOfAll < 10_400; weightOfAll += 5) {
       const counts = hashes.map(hash => virtualNodes(5, weightOfAll, hash))
@@ -129,6 +131,6 @@ describe('virtualNodes', () => {
       before = counts
     }
     const total = hashes.reduce((sum, hash) => sum + virtualNodes(5, 10_000, hash), 0)
-    expect(Math.abs(total / TOTAL_MAX - 1)).toBeLessThan(0.01)
+    expect(Math.abs(total / RING_VIRTUAL_NODES_MAX - 1)).toBeLessThan(0.01)
   })
 })

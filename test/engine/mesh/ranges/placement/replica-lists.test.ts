@@ -1,10 +1,10 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import {
+  computeZoneQuotas,
   ownerBounds,
   replicaBounds,
   type ZoneQuotas,
-  zonesOf,
 } from '../../../../../src/engine/mesh/ranges/placement/bounded-loads.ts'
 import { Ring } from '../../../../../src/engine/mesh/ranges/placement/hash-ring.ts'
 import {
@@ -28,7 +28,7 @@ function caseOf(stores: ReturnType<typeof storesOf>, ranges: number, replicas: n
   const zoneNames = sorted.map(({ zone, node }) => (zone === '' ? `node ${node}` : zone))
   return {
     ring: new Ring(sorted, ranges),
-    zones: zonesOf(zoneNames, places),
+    zones: computeZoneQuotas(zoneNames, places),
     zoneNames,
     weights: sorted.map(({ weight }) => weight),
     ranges,
