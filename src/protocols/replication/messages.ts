@@ -149,7 +149,7 @@ const layoutOf = memoizeByActorTable((vector, names) =>
     stable: { range, viewId, vector, upTo: vector },
     /** The count and a checksum of the ranges that the sender considers in sync with the receiver (sync-summary.ts). */
     'sync-summary': { range: noRange, count: varuint, sum: u32le },
-    /** Carries a Raft or epoch message (protocols/consensus/epoch-client.ts). */
+    /** Carries a Raft or epoch message (protocols/consensus/epoch-service.ts). */
     group: { range: noRange, bytes: lenBytes(RAFT_MESSAGE_BYTES_MAX) },
   }),
 )

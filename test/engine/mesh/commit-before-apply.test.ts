@@ -2,7 +2,7 @@
 
 import { describe, expect, test } from 'vitest'
 import { rangeOf } from '../../../src/lib/hash.ts'
-import type { EpochHolder } from '../../../src/protocols/consensus/strict-ranges.ts'
+import type { EpochHolder } from '../../../src/protocols/consensus/epoch-holder.ts'
 import { BEGAN_AT, type FixtureNode, RANGES } from './fixture.ts'
 import { AT_MOST_ONCE, EXACTLY_ONCE, type FixtureHandlers, idsOf, StrictFixture } from './strict-fixture.ts'
 

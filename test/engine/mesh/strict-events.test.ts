@@ -2,7 +2,7 @@
 
 import { expect, test, vi } from 'vitest'
 import { IntentStore } from '../../../src/engine/mesh/ranges/intents.ts'
-import { EpochHolder } from '../../../src/protocols/consensus/strict-ranges.ts'
+import { EpochHolder } from '../../../src/protocols/consensus/epoch-holder.ts'
 import { EXACTLY_ONCE, StrictFixture } from './strict-fixture.ts'
 
 async function running() {

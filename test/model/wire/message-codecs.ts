@@ -6,7 +6,7 @@ import { readToken, writeToken } from '../../../src/adapters/network/join-token.
 import { ByteReader, ByteWriter } from '../../../src/lib/bytes.ts'
 import { decode, encode, type Layout } from '../../../src/lib/layout.ts'
 import { Actors } from '../../../src/model/task/versions.ts'
-import { EPOCH_MESSAGE } from '../../../src/protocols/consensus/epoch-client.ts'
+import { EPOCH_MESSAGE } from '../../../src/protocols/consensus/epoch-service.ts'
 import { EPOCH_RESULTS, EPOCH_STEPS_LAYOUT, Epochs } from '../../../src/protocols/consensus/epochs.ts'
 import { SNAPSHOT } from '../../../src/protocols/consensus/group.ts'
 import { GENERATION } from '../../../src/protocols/consensus/group-disk.ts'

@@ -6,7 +6,7 @@
 import { SeededRandom } from '../../../sim/seeded-random.ts'
 import { SimulatedDisk, SimulatedStore } from '../../../sim/simulated-store.ts'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
-import { EpochService, type EpochServiceOptions } from '../../../src/protocols/consensus/epoch-client.ts'
+import { EpochService, type EpochServiceOptions } from '../../../src/protocols/consensus/epoch-service.ts'
 import type { CommitWatermarks, EpochResult, EpochStep } from '../../../src/protocols/consensus/epochs.ts'
 import { firstVotersOf } from '../../../src/protocols/consensus/group.ts'
 

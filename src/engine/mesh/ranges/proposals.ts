@@ -13,8 +13,8 @@
 
 import { EarliestTimer } from '../../../lib/earliest-timer.ts'
 import type { Clock } from '../../../ports/clock.ts'
+import type { EpochHolder, EpochLifecycle } from '../../../protocols/consensus/epoch-holder.ts'
 import type { CommitWatermarks } from '../../../protocols/consensus/epochs.ts'
-import type { EpochHolder, EpochLifecycle } from '../../../protocols/consensus/strict-ranges.ts'
 import type { Replication } from '../../../protocols/replication/replication.ts'
 import { VersionVector } from '../../../protocols/replication/version-vector.ts'
 import type { CommitLog } from '../../runs/commit-log.ts'

@@ -13,7 +13,7 @@
 import { CarillonError } from '../../errors.ts'
 import { EarliestTimer } from '../../lib/earliest-timer.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { EpochService } from './epoch-client.ts'
+import type { EpochService } from './epoch-service.ts'
 import type { CommitWatermarks, EpochResult, EpochStep } from './epochs.ts'
 
 export interface EpochLifecycle {
