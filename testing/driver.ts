@@ -8,7 +8,7 @@
  *
  * Invariant: the start and the end of a skip do not depend on the target of an `advance()`. A skip starts only after an
  * event. It lasts, across calls of `advance()`, until a task is almost due or the test acts. Tested by
- * test/testing/advance.test.ts.
+ * test/testing/advance.long.test.ts.
  */
 
 import type { VirtualClock } from '../sim/virtual-clock.ts'

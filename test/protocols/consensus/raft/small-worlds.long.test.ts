@@ -1,7 +1,7 @@
 /**
  * Exhaustively explores a three-member group up to a fixed depth, with two proposals, one voter change and one restart.
  * Messages can be reordered, lost or duplicated. To go deeper, run `RAFT_DEPTH=8 npx vitest run
- * test/protocols/consensus/raft/small-worlds.test.ts`.
+ * test/protocols/consensus/raft/small-worlds.long.test.ts`.
  */
 
 import { expect, test } from 'vitest'
