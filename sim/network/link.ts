@@ -14,7 +14,7 @@ export interface LinkConditions {
   readonly loss: number
   /** Probability that a liveness frame arrives twice. */
   readonly duplicate: number
-  /** Probability that a liveness frame is delayed by up to {@link LATE_MS_MAX}, and so reordered. */
+  /** Probability that a liveness frame is delayed by up to {@link REORDER_DELAY_MS_MAX}, and so reordered. */
   readonly late: number
   /** Bandwidth, or Infinity for no limit. */
   readonly bytesPerMs: number

@@ -40,7 +40,7 @@ interface QueuedResult {
 }
 
 export class StepHistory {
-  /** Recorded results in the order in which they settled. Those before `#position` have been delivered. */
+  /** Recorded results in the order in which they settled. Those before `#nextResultIndex` have been delivered. */
   readonly #results: readonly StepEntry[]
   #nextResultIndex = 0
   /**

@@ -6,7 +6,7 @@
  * (prefetch.ts), and stalled runs are returned. A run occupies its slot until the handler returns, even after a timeout
  * or cancellation. A late outcome produces only an event.
  *
- * The worker shares the application's thread, so it yields to the event loop after SLICE_MS.
+ * The worker shares the application's thread, so it yields to the event loop after TIME_SLICE_MS.
  */
 
 import { type ByteReader, ByteWriter } from '../../lib/bytes.ts'

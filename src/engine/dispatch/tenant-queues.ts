@@ -179,7 +179,7 @@ export class TenantQueues<R extends DueRun> {
 
   #delete({ tenant }: TenantQueue<R>): void {
     this.#queues.delete(tenant)
-    // The fast path in `take` needs `#latest` to be the only remaining queue.
+    // The fast path in `take` needs `#lastUsedQueue` to be the only remaining queue.
     if (this.#queues.size === 1) for (const queue of this.#queues.values()) this.#lastUsedQueue = queue
     else if (this.#lastUsedQueue?.tenant === tenant) this.#lastUsedQueue = undefined
   }

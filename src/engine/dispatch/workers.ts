@@ -16,7 +16,7 @@ export interface LocalLoad {
   window: number
   /** The capacity in use. */
   used: number
-  /** The highest `version` and `number` on any local worker. See `Credit`. */
+  /** The highest `version` and `number` on any local worker. See `HandlerCredit`. */
   version: number
   number: number
 }

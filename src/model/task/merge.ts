@@ -6,7 +6,7 @@
  *   engine/runs/reconciliation.ts reapplies the user changes of the lower generation.
  * - The definition, the pause flag and the cancellation are last-writer-wins registers. A cancellation takes effect
  *   only if its version is higher than the definition's.
- * - The schedule position (`Times`) belongs to one definition version. A higher version replaces the position, and
+ * - The schedule position (`SchedulePosition`) belongs to one definition version. A higher version replaces the position, and
  *   within a version its fields only increase. For other versions, only the `closed` watermark is retained.
  * - Conflicting states of a run are ordered by `compareRuns`. A final state beats an open state, a completion beats
  *   every other final state, and a later retry round beats an earlier one.

@@ -210,7 +210,7 @@ export class Detector {
     return this.#nextProbeAt
   }
 
-  /** Call every `beatMs` while `isWaiting`, and otherwise when a probe is due. `lateMs` is how late this call is. */
+  /** Call every `tickIntervalMs` while `isWaiting`, and otherwise when a probe is due. `lateMs` is how late this call is. */
   tick(now: number, lateMs: number): void {
     const { timings } = this.#options
     if (lateMs > timings.lateMsMax) {
