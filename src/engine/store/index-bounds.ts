@@ -89,12 +89,12 @@ export class NextDueBounds {
     this.#earliestDueByRange.set(range, NEVER)
   }
 
-  /** Lowers the bound for an entry that was found or is about to be written. Pass NOT_YET if a scan was incomplete. */
+  /** Lowers the bound for an entry that was found or is about to be written. Pass BEFORE_ALL_TIMES if a scan was incomplete. */
   lowerBound(range: number, due: number): void {
     if (due < this.of(range)) this.#earliestDueByRange.set(range, due)
   }
 
-  /** Returns the earliest possible due time in epoch ms, NEVER if nothing is due, or NOT_YET if it is unknown. */
+  /** Returns the earliest possible due time in epoch ms, NEVER if nothing is due, or BEFORE_ALL_TIMES if it is unknown. */
   of(range: number): number {
     return this.#earliestDueByRange.get(range) ?? BEFORE_ALL_TIMES
   }
