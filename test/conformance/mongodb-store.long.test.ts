@@ -209,7 +209,7 @@ describe.runIf(hasMongo)('on a dedicated server', () => {
     ] as const) {
       const refusal = await opened(url).catch(error => error)
       expect([refusal.constructor.name, refusal.message]).toEqual([
-        'StartRefusal',
+        'DatabaseConfigError',
         expect.stringMatching(why),
       ])
       expect(refusal.message).not.toContain('hidden')

@@ -8,7 +8,7 @@ import type { TestMesh } from '../../testing/index.ts'
 import { SimulatedNode } from '../../testing/simulated-node.ts'
 import { meshOf } from './meshes.ts'
 
-vi.setConfig({ testTimeout: 120_000, restoreMocks: true })
+vi.setConfig({ restoreMocks: true })
 
 const HOUR = 3_600_000
 const GUARANTEES = ['exactly-once', 'at-most-once', 'at-least-once'] as const
