@@ -2,23 +2,17 @@
 
 import { BaseSequencer, type TestSpecification } from 'vitest/node'
 
-/** These files take more than a minute. The order alternates files that mostly wait with files that compile or start many processes. */
+/**
+ * Slow files that use virtual time or mostly wait. Do not list files that start many processes or database servers.
+ * Running several of those together starves the servers.
+ */
 export const SLOWEST_FILES = [
   'testing/steps-deploys',
   'sim/mesh/mutants',
   'engine/mesh/client/worlds',
   'sim/mesh/world',
   'engine/mesh/client/rolling-restart',
-  'conformance/cassandra-store',
-  'adapters/stores/databases/etcd/etcd',
-  'soak/deploy',
-  'node/database-mesh',
-  'conformance/mongodb-store',
-  'integrations/frameworks/examples',
-  'adapters/stores/encrypted-store',
-  'node/failover',
   'node/strict-sleep',
-  'cli/deploy/deploy',
 ].map(name => `test/${name}.long.test.ts`)
 
 export class SlowestFirstSequencer extends BaseSequencer {
