@@ -26,14 +26,14 @@ function open(): void {
   onColourSchemeChange(() => state.changed())
   const [violation] = data.violations
   if (violation !== undefined) state.zoomToViolation(violation)
-  restoreFromUrl(state)
-  state.subscribe(() => saveToUrl(state))
+  restoreFromFragment(state)
+  state.subscribe(() => saveToFragment(state))
   document.documentElement.dataset.ready = `${data.recording.items.length} items`
   state.changed()
 }
 
 /** Restores the view from a fragment such as `#from=61.2&to=64&q=task:task-3&item=17`. Times are in seconds. */
-function restoreFromUrl(state: PageState): void {
+function restoreFromFragment(state: PageState): void {
   const params = new URLSearchParams(location.hash.slice(1))
   const [query, from, to, item] = ['q', 'from', 'to', 'item'].map(name => params.get(name))
   if (query !== null && query !== undefined) state.search(query)
@@ -41,7 +41,7 @@ function restoreFromUrl(state: PageState): void {
   if (item && Number(item) < state.recording.items.length) state.select(Number(item))
 }
 
-function saveToUrl(state: PageState): void {
+function saveToFragment(state: PageState): void {
   const { span, query, selected } = state
   const params = new URLSearchParams({ from: secondsOf(span.from), to: secondsOf(span.to), q: query })
   if (selected !== undefined) params.set('item', String(selected))
