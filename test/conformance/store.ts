@@ -76,7 +76,10 @@ export function storeConformance(
       expect(text(await settle(store.get(bytes('c'))))).toBe('55')
     })
 
-    test('does not let a write overtake the clear that was called before it', async () => {
+    // An overloaded server can make a large statement fail with this transient error, which a node would retry.
+    const retry = { count: 2, condition: /a connection was dropped silently/ }
+
+    test('does not let a write overtake the clear that was called before it', { retry }, async () => {
       const keys = Array.from({ length: 30_000 }, (_, at) => String(at).padStart(5, '0'))
       await settle(
         store.write(
