@@ -74,10 +74,15 @@ function placeOf(path: string): string {
   return path.replace(/^src[\\/]/, '').replaceAll(sep, '/')
 }
 
+/** Returns an entry point's path in `dist`. Scripts load these files by path, so they keep their released locations. */
+function entryPathOf(source: string): string {
+  return source === 'src/http/index' ? 'api/http-client' : placeOf(source).replace(/^integrations\//, '')
+}
+
 async function writePrograms(): Promise<void> {
   const bundle = await rolldown({
     input: Object.fromEntries(
-      [...ENTRIES, ...PROGRAMS].map(name => [placeOf(name), join(root, `${name}.ts`)]),
+      [...ENTRIES, ...PROGRAMS].map(name => [entryPathOf(name), join(root, `${name}.ts`)]),
     ),
     platform: 'node',
     external: (id, importer) => {
