@@ -24,7 +24,11 @@ export class RunWriter {
 
   /** Journals the run's state and its new steps. */
   writeRun(run: LiveRun): void {
-    if (this.isAttemptSuperseded(run)) return this.writeIncomingEntries(run)
+    if (this.isAttemptSuperseded(run)) {
+      // A stored run without steps has nothing to write.
+      if (run.n === 0 || run.steps !== undefined) this.writeIncomingEntries(run)
+      return
+    }
     // The first write of a run must also record that its occurrence was reached.
     if (run.n === 0 || run.state === 'waiting') this.writeRunAndTimes(run)
     else this.journal(run.record, { runs: [run] })
