@@ -3,13 +3,19 @@
 import { existsSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import { extname } from 'node:path'
-import { MessageChannel, type MessagePort, receiveMessageOnPort, Worker as Thread } from 'node:worker_threads'
+import {
+  MessageChannel,
+  type MessagePort,
+  receiveMessageOnPort,
+  type Worker as Thread,
+} from 'node:worker_threads'
 import type { OpenMonitor } from '../adapters/monitoring/monitor.ts'
 import { DATABASE } from '../adapters/network/addresses.ts'
-import { REAL_TIME } from '../adapters/system/real-time.ts'
+import { ignoreClockShift, isClockShifted, NATIVE_TIME } from '../adapters/system/native-time.ts'
 import { MessagePortChannel } from '../adapters/threads/channels.ts'
 import type { ClientThreadData } from '../adapters/threads/client-thread.ts'
 import type { EngineThreadReady } from '../adapters/threads/engine-thread.ts'
+import { createThread, preloadFlags, processFlags, threadFlags } from '../adapters/threads/node-flags.ts'
 import type { EngineThreadData, LogLine } from '../adapters/threads/thread-data.ts'
 import type { WorkerSpec } from '../adapters/workers/started-worker.ts'
 import type {
@@ -66,26 +72,46 @@ export function startThread<File extends keyof ThreadData>(
 ): Promise<StartedThread> {
   let transientError: unknown
   const start = async (): Promise<StartedThread> => {
-    const started = await startOnce(file, dataWith, { signal, log })
+    const started = await startWithNeededPreloads(withPreloads =>
+      startOnce(file, dataWith, withPreloads, { signal, log }),
+    )
     if (!('error' in started)) return started
     const error = fromWireError(started.error)
     if (started.mayPass === true) transientError = error
     throw error
   }
-  return tryAgain(REAL_TIME, start, {
+  return tryAgain(NATIVE_TIME, start, {
     ...{ pauseMs: STARTUP_RETRY_DELAY_MS, forMs: RETRY_MS_MAX },
     isTransient: error => error === transientError,
     onFirstRetry: ({ message }) => log?.(`Startup is delayed and will be retried: ${message}`),
   })
 }
 
+/** Matches the errors of a thread that cannot find or compile one of its modules. */
+const MODULE_ERROR = /Cannot find (module|package)|Unknown file extension|npm install/
+
+/**
+ * Starts a thread without the application's preloaded files, unless they set the process's clock or the user asks for
+ * them. If the thread then lacks a module, one of the files may be a module loader, so a second try includes them.
+ */
+async function startWithNeededPreloads(
+  start: (withPreloads: boolean) => Promise<StartedThread | StartupFailure>,
+): Promise<StartedThread | StartupFailure> {
+  if (isClockShifted || process.env.CARILLON_THREAD_PRELOAD === '1') return start(true)
+  const first = start(false)
+  const outcome = await first.catch((error: Error) => ({ error }))
+  const lacksModule = 'error' in outcome && MODULE_ERROR.test(outcome.error.message)
+  return lacksModule && preloadFlags().length > 0 ? start(true).catch(() => first) : first
+}
+
 async function startOnce<File extends keyof ThreadData>(
   file: File,
   dataWith: (port: MessagePort) => ThreadData[File],
+  withPreloads: boolean,
   { signal, log }: StartOptions,
 ): Promise<StartedThread | StartupFailure> {
   const { port1, port2 } = new MessageChannel()
-  const thread = newThread(file, dataWith(port2), port2)
+  const thread = newThread(file, dataWith(port2), port2, withPreloads)
   // Sanitize these messages, because they may contain user-supplied text that Node.js would print verbatim.
   thread.on('message', (message: string | LogLine | object) => {
     if (typeof message === 'string') process.emitWarning(printable(message), 'CarillonWarning')
@@ -106,6 +132,7 @@ async function startOnce<File extends keyof ThreadData>(
   try {
     const answer = await Promise.race([started, died, aborted])
     if (!answer.ready) return answer
+    if (!answer.isClockShifted) ignoreClockShift()
     const { slot, address, monitor } = answer
     return { channel: new MessagePortChannel(port1), thread, slot, address, monitor, died }
   } catch (error) {
@@ -131,20 +158,23 @@ const YOUNG_GENERATION_MB = 96
  */
 const SMALL_YOUNG_GENERATION_MB = 3
 
-function newThread(file: string, workerData: ThreadData[keyof ThreadData], port: MessagePort): Thread {
+function newThread(
+  file: string,
+  workerData: ThreadData[keyof ThreadData],
+  port: MessagePort,
+  withPreloads: boolean,
+): Thread {
   const entry = threadEntryUrl(file)
-  // A thread inherits the process's flags, and `--input-type` (used with `node -e`) prevents it from loading a file.
-  const hasInputTypeFlag = process.execArgv.some(flag => flag.startsWith('--input-type'))
   const { mesh } = workerData
   const isByDatabase = mesh !== undefined && 'listen' in mesh && mesh.listen === DATABASE
-  return new Thread(entry, {
-    workerData,
+  return createThread(entry, {
+    workerData: { ...workerData, flags: processFlags() },
     transferList: [port],
     name: 'carillon',
     resourceLimits: {
       maxYoungGenerationSizeMb: isByDatabase ? SMALL_YOUNG_GENERATION_MB : YOUNG_GENERATION_MB,
     },
-    ...(hasInputTypeFlag ? { execArgv: [] } : {}),
+    ...threadFlags(withPreloads),
   })
 }
 

@@ -70,7 +70,7 @@ describe.concurrent('the store option', () => {
         NODE_PROGRAM,
         JSON.stringify({ store: 'postgres://ann@127.0.0.1:1/name' }),
       ],
-      { encoding: 'utf8' },
+      { encoding: 'utf8', env: { ...process.env, CARILLON_THREAD_PRELOAD: '1' } },
     )
     expect(JSON.parse(stdout.split('\n')[0] as string).error).toMatchObject({
       code: 'UNSUPPORTED',

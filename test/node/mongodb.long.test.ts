@@ -40,7 +40,9 @@ test('startup names the missing driver package', async () => {
     } })`
   const options = JSON.stringify({ store: `mongodb://127.0.0.1:${await freePort()}/app` })
   const args = ['--import', `data:text/javascript,${encodeURIComponent(hook)}`, NODE_PROGRAM, options]
-  const { stdout } = await promisify(execFile)(process.execPath, args)
+  const { stdout } = await promisify(execFile)(process.execPath, args, {
+    env: { ...process.env, CARILLON_THREAD_PRELOAD: '1' },
+  })
   expect(JSON.parse(stdout.split('\n')[0] as string).error).toMatchObject({
     code: 'UNSUPPORTED',
     message: expect.stringContaining('npm install mongodb'),

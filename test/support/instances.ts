@@ -161,7 +161,10 @@ export class Instances {
     })
     const child = spawn(process.execPath, [PROGRAM, given], {
       stdio: ['ignore', 'inherit', 'pipe', 'ipc'],
-      env: { ...process.env, ...(isOneMachine === true ? {} : { NODE_OPTIONS: OTHER_MACHINE }) },
+      env: {
+        ...process.env,
+        ...(isOneMachine === true ? {} : { NODE_OPTIONS: OTHER_MACHINE, CARILLON_THREAD_PRELOAD: '1' }),
+      },
     })
     createInterface(child.stderr as NodeJS.ReadableStream).on('line', line =>
       this.lines.push(`${name}: ${line}`),

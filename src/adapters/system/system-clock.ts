@@ -7,15 +7,17 @@
 
 import { uptime } from 'node:os'
 import { invariant } from '../../errors.ts'
+import { microtask } from '../../lib/microtask.ts'
 import { MonotonicClock } from '../../lib/monotonic-clock.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
+import { defer, monotonicNow, setTimer, wallNow } from './native-time.ts'
 
 const delayMsMax = 2 ** 31 - 1
 
 export class SystemClock implements Clock {
   readonly #time = new MonotonicClock({
-    wall: () => Date.now(),
-    running: () => performance.now(),
+    wall: wallNow,
+    running: monotonicNow,
     uptime: uptimeMs,
   })
 
@@ -25,25 +27,24 @@ export class SystemClock implements Clock {
   }
 
   now(): number {
-    return Date.now()
+    return wallNow()
   }
 
   /** Checks for a system suspension only once per turn, because that check costs more than reading the time. */
   monotonic(): number {
     if (this.#hasCheckedThisTurn) return this.#time.nowUnchecked()
     this.#hasCheckedThisTurn = true
-    queueMicrotask(this.#endTurn)
+    microtask(this.#endTurn)
     return this.#time.now()
   }
 
   setTimer(delayMs: number, callback: () => void): Timer {
     invariant(!Number.isNaN(delayMs), 'the delay of a timer is a number')
-    const timeout = setTimeout(callback, Math.min(Math.max(Math.ceil(delayMs), 0), delayMsMax))
-    return { cancel: () => clearTimeout(timeout) }
+    return setTimer(Math.min(Math.max(Math.ceil(delayMs), 0), delayMsMax), callback)
   }
 
   defer(callback: () => void): void {
-    setImmediate(callback)
+    defer(callback)
   }
 }
 

@@ -9,6 +9,7 @@ import { ClientProxy } from '../../engine/mesh/client/proxy.ts'
 import { CarillonError } from '../../errors.ts'
 import { wireError } from '../../model/wire/frame.ts'
 import { type JoinSettings, type OpenedNetwork, openNetwork } from '../network/open-network.ts'
+import { isClockShifted } from '../system/native-time.ts'
 import { SystemClock } from '../system/system-clock.ts'
 import { SystemRandom } from '../system/system-random.ts'
 import { MessagePortChannel } from './channels.ts'
@@ -42,7 +43,7 @@ async function run({ port, mesh, waitMs }: ClientThreadData): Promise<void> {
     port.close()
     process.exit()
   }
-  port.postMessage({ ready: true } satisfies EngineThreadReady)
+  port.postMessage({ ready: true, isClockShifted } satisfies EngineThreadReady)
   relay.attach(new MessagePortChannel(port))
   await relay.stopped
   // Exit explicitly, because leftover libp2p timers would keep the thread alive for another second.

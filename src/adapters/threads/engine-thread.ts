@@ -22,6 +22,7 @@ import type { OpenedNetwork } from '../network/open-network.ts'
 import { DatabaseConfigError } from '../stores/databases/database-server.ts'
 import { type OpenDatabase, type OpenStore, openStore } from '../stores/open-store.ts'
 import { slotPath } from '../stores/slots.ts'
+import { isClockShifted } from '../system/native-time.ts'
 import { SystemClock } from '../system/system-clock.ts'
 import {
   type AttachRequest,
@@ -30,6 +31,7 @@ import {
   WorkerPools,
 } from '../workers/worker-pools.ts'
 import { MessagePortChannel } from './channels.ts'
+import { restoreProcessFlags } from './node-flags.ts'
 import { openEngine, STORE_WAIT_MS, startWithStoreTimeout } from './open-engine.ts'
 import type { EngineThreadData, LogLine } from './thread-data.ts'
 import { watchThreadPool } from './thread-pool.ts'
@@ -38,6 +40,8 @@ import { watchThreadPool } from './thread-pool.ts'
 export type EngineThreadReady =
   | {
       readonly ready: true
+      /** Whether a preloaded file has shifted this thread's clock. */
+      readonly isClockShifted: boolean
       readonly slot?: number | undefined
       /** The address on which the node listens for peers. */
       readonly address?: string | undefined
@@ -101,7 +105,13 @@ async function run(data: EngineThreadData): Promise<void> {
   // Stop the engine instead of the thread. Ending the thread during a LevelDB write can crash the process.
   process.on('uncaughtException', error => engine.failed(error))
   const address = network?.listensAt()
-  port.postMessage({ ready: true, slot: open.slot, address, monitor } satisfies EngineThreadReady)
+  port.postMessage({
+    ready: true,
+    isClockShifted,
+    slot: open.slot,
+    address,
+    monitor,
+  } satisfies EngineThreadReady)
   engine.attach(new MessagePortChannel(port))
   const attach = (worker: WorkerChannel): void => engine.attach(worker, { onlyWorks: true })
   const pools = new WorkerPools({
@@ -180,6 +190,7 @@ async function endThread(closed: Promise<void>): Promise<void> {
 
 if (workerData === null)
   throw new CarillonError('UNSUPPORTED', 'engine-thread cannot be run directly. Use createNode().')
+restoreProcessFlags(workerData.flags)
 run(workerData as EngineThreadData).catch((error: unknown) => {
   throw error
 })

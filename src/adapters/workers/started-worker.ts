@@ -8,6 +8,7 @@ import { CarillonError } from '../../errors.ts'
 import type { Profile } from '../../model/task/policy.ts'
 import { fromWireError, type WireError } from '../../model/wire/frame.ts'
 import type { WorkerChannel, WorkerChannelEvents } from '../../ports/worker-channel.ts'
+import { preloadFlags } from '../threads/node-flags.ts'
 
 /** The configuration of a handler's workers. It is sent to each worker, so it must be serializable. */
 export interface WorkerSpec {
@@ -51,14 +52,6 @@ export const MEMORY_ALLOWANCE_TAG = 0
 /** Returns the URL of the workers' entry point. It belongs to the `api` module, which adapters may not import. */
 export function workerEntryUrl(): URL {
   return new URL(`../../api/workers/worker-host${extname(import.meta.url)}`, import.meta.url)
-}
-
-/** Returns this process's Node flags for a worker, without those for eval, debugging, testing or watching. */
-export function inheritableNodeFlags(): string[] {
-  const flags = process.execArgv
-  // With `node -e`, the flags include the script's text, so pass none.
-  if (flags.some(flag => /^(-e|-p|-pe|--eval|--print|--input-type)\b/.test(flag))) return []
-  return flags.filter(flag => !/^--(inspect|test|watch)\b/.test(flag))
 }
 
 /** A handle to a worker thread or process. `closed` follows the last frame and describes how the worker exited. */
@@ -108,7 +101,9 @@ export class StartedWorker implements WorkerChannel {
       closed: (exitReason = 'the worker ended') => {
         this.#exitReason = exitReason
         ready.reject(
-          new CarillonError('INVALID', `Cannot load the handler: ${exitReason}`, { field: 'handler' }),
+          new CarillonError('INVALID', `Cannot load the handler: ${exitReason}${preloadHint()}`, {
+            field: 'handler',
+          }),
         )
         ended.resolve()
         if (!this.#isClosed) this.#events?.closed(exitReason)
@@ -139,4 +134,11 @@ export class StartedWorker implements WorkerChannel {
     if (this.#events === undefined) this.#bufferedFrames.push(bytes)
     else this.#events.frame(bytes)
   }
+}
+
+/** Names the preloaded files, because one of them may have crashed the worker before it loaded the handler. */
+function preloadHint(): string {
+  const flags = preloadFlags().join(', ')
+  if (flags === '') return ''
+  return `. Each worker also runs the preloaded files (${flags}). Skip code that must run only once, such as opening a port, when CARILLON_IS_WORKER is set in the environment.`
 }

@@ -10,14 +10,13 @@ import { spawn } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import type { Readable, Writable } from 'node:stream'
 import { fileURLToPath } from 'node:url'
-import { Worker as Thread } from 'node:worker_threads'
 import { startExitGuard } from '../shell/exit-guard.ts'
 import { shellWithoutInheritedFiles } from '../shell/process-group.ts'
 import { createStreamSender, StreamChannel } from '../threads/channels.ts'
+import { createThread, inheritableNodeFlags } from '../threads/node-flags.ts'
 import { heapMbOf } from './retained-memory.ts'
 import { allocateFrameRing, type FrameMessage, SharedFrameReader } from './shared-frames.ts'
 import {
-  inheritableNodeFlags,
   MEMORY_ALLOWANCE_TAG,
   REPLACEMENT_REQUEST_MESSAGE,
   type WorkerHandle,
@@ -33,7 +32,7 @@ export interface ThreadWorkerData {
 export function startWorkerThread(spec: WorkerSpec): WorkerHandle {
   const { memoryMb } = spec
   const memory = allocateFrameRing()
-  const thread = new Thread(workerEntryUrl(), {
+  const thread = createThread(workerEntryUrl(), {
     workerData: { spec, memory } satisfies ThreadWorkerData,
     name: `carillon ${spec.name}`,
     execArgv: inheritableNodeFlags(),

@@ -5,7 +5,7 @@
 
 import { type ChildProcess, fork } from 'node:child_process'
 import { extname } from 'node:path'
-import { inheritableNodeFlags } from '../../adapters/workers/started-worker.ts'
+import { inheritableNodeFlags } from '../../adapters/threads/node-flags.ts'
 import { CheckTally, SANDBOX_ERROR_TEXT, type StoredTask } from '../../api/steps/replay-check.ts'
 import { printable } from '../../lib/text.ts'
 import type { ExportedTask } from '../../model/task/options/export.ts'
