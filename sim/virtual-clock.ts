@@ -8,7 +8,9 @@
  * Yielding after every event would take a quarter of the running time.
  */
 
+import { defer } from '../src/adapters/system/native-time.ts'
 import { invariant } from '../src/errors.ts'
+import { isOriginal } from '../src/lib/microtask.ts'
 import type { Clock, Timer } from '../src/ports/clock.ts'
 import type { Random } from '../src/ports/random.ts'
 
@@ -26,12 +28,8 @@ interface VirtualClockOptions {
 /** The `loopEvery` value for simulations without real I/O. */
 export const EVENTS_PER_YIELD = 64
 const delayMsMax = 2 ** 31 - 1
-/**
- * The real scheduling functions. They are captured at load time, because a test framework may install fake timers
- * later.
- */
-const { nextTick } = process
-const immediate = setImmediate
+/** If a test framework has faked `process.nextTick`, a turn of the event loop is a slower substitute. */
+const nextTick = isOriginal(process.nextTick, 'nextTick') ? process.nextTick : defer
 
 interface Event {
   readonly at: number
@@ -194,7 +192,7 @@ function tick(): Promise<void> {
 }
 
 function yieldToEventLoop(): Promise<void> {
-  return new Promise(resolve => immediate(resolve))
+  return new Promise(resolve => defer(resolve))
 }
 
 /** A binary min-heap ordered by time and then by sequence number. */

@@ -12,8 +12,9 @@
  */
 
 import type { VirtualClock } from '../sim/virtual-clock.ts'
+import { monotonicNow } from '../src/adapters/system/native-time.ts'
 import { CarillonError } from '../src/errors.ts'
-import { nextRealLoopTurn, realNow, realSleep, realTimer } from './real-time.ts'
+import { nextRealLoopTurn, realSleep, realTimer } from './real-time.ts'
 import type { RunLog } from './run-log.ts'
 import { CLOCK_POLL_MS, IDLE_AFTER_MS, LOOKAHEAD_MS, type SimulatedNode } from './simulated-node.ts'
 import { SETTLE_MS, type UserTimers, type WorkTimers } from './timers.ts'
@@ -229,12 +230,12 @@ export class Driver {
   /** Waits in real time until no handler is blocking virtual time. */
   async #waitForHandlers(): Promise<void> {
     const { log } = this.#parts
-    let [last, waitedMs] = [realNow(), 0]
+    let [last, waitedMs] = [monotonicNow(), 0]
     for (let turns = 0; log.blockingRun !== undefined && this.#failure === undefined; turns++) {
       if (turns < LOOP_TURNS_BEFORE_SLEEP) await nextRealLoopTurn()
       else await realSleep(1)
       const { blockingRun: holder } = log
-      const now = realNow()
+      const now = monotonicNow()
       // Do not charge the handler for time in which the process was suspended, as on an overloaded machine.
       waitedMs += Math.min(now - last, COUNTED_TURN_MS_MAX)
       last = now

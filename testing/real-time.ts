@@ -1,30 +1,17 @@
-/**
- * The real timer functions, captured at load time so that a test framework's fake timers cannot stall the test mesh.
- * They are needed while a handler waits for real I/O.
- */
+/** Real delays, which the test mesh needs while a handler waits for real I/O. Fake timers do not affect them. */
 
-const {
-  setImmediate: realSetImmediate,
-  setTimeout: realSetTimeout,
-  clearTimeout: realClearTimeout,
-  performance: realPerformance,
-} = globalThis
+import { defer, setTimer } from '../src/adapters/system/native-time.ts'
 
 /** Resolves after one turn of the real event loop. */
 export function nextRealLoopTurn(): Promise<void> {
-  return new Promise(resolve => realSetImmediate(resolve))
+  return new Promise(resolve => defer(resolve))
 }
 
 export function realSleep(ms: number): Promise<void> {
-  return new Promise(resolve => realSetTimeout(resolve, ms))
-}
-
-export function realNow(): number {
-  return realPerformance.now()
+  return new Promise(resolve => setTimer(ms, resolve))
 }
 
 /** Sets a real timer and returns a function that cancels it. */
 export function realTimer(ms: number, callback: () => void): () => void {
-  const timer = realSetTimeout(callback, ms)
-  return () => realClearTimeout(timer)
+  return setTimer(ms, callback).cancel
 }

@@ -7,9 +7,11 @@
  */
 
 import { createHash, randomBytes } from 'node:crypto'
+import { setTimer } from '../adapters/system/native-time.ts'
 import { CarillonError, isCarillonError } from '../errors.ts'
 import { invalid } from '../model/task/options/invalid-input.ts'
 import { parseDuration } from '../model/task/schedule/duration.ts'
+import type { Timer } from '../ports/clock.ts'
 import {
   ACCESS_KEY_PREFIX,
   type AccessKeyCalls,
@@ -46,7 +48,7 @@ export class AccessKeys implements AccessKeyCalls {
   /** Access keys by hash. The cache is only as fresh as the last reload, unless this node subscribes to the setting. */
   #keysByHash: ReadonlyMap<string, AccessKeyView> = new Map()
   #unsubscribe: (() => void) | undefined
-  #idleTimer: ReturnType<typeof setTimeout> | undefined
+  #idleTimer: Timer | undefined
   readonly #reloader = new SingleFlight(() => this.#read(), RELOAD_INTERVAL_MS)
 
   constructor(settings: SharedSettings, now: () => number) {
@@ -129,12 +131,12 @@ export class AccessKeys implements AccessKeyCalls {
 
   #subscribe(): void {
     this.#unsubscribe ??= this.#settings.watch(SETTING, entries => this.#updateCache(entries))
-    if (this.#idleTimer !== undefined) return void this.#idleTimer.refresh()
-    this.#idleTimer = setTimeout(() => {
+    this.#idleTimer?.cancel()
+    const unsubscribe = (): void => {
       this.#unsubscribe?.()
       this.#unsubscribe = undefined
-      this.#idleTimer = undefined
-    }, UNSUBSCRIBE_AFTER_IDLE_MS).unref()
+    }
+    this.#idleTimer = setTimer(UNSUBSCRIBE_AFTER_IDLE_MS, unsubscribe, { ref: false })
   }
 }
 

@@ -6,6 +6,7 @@
  * The setting is read on demand, so it costs nothing while nobody uses the dashboard.
  */
 
+import { monotonicNow, setTimer } from '../adapters/system/native-time.ts'
 import type { RingView, StatusView } from '../model/task/views.ts'
 import { tokenHash } from './access-keys.ts'
 import type { MemberApi, MemberApis } from './contracts/access.ts'
@@ -86,7 +87,7 @@ export class HttpAddresses implements MemberApis {
   }
 
   async list(): Promise<readonly MemberApi[]> {
-    if (performance.now() - this.#loadedAt > LIST_CACHE_MS) await this.#reloader.refresh()
+    if (monotonicNow() - this.#loadedAt > LIST_CACHE_MS) await this.#reloader.refresh()
     return this.#members.map(({ token: _, ...member }) => member)
   }
 
@@ -117,7 +118,7 @@ export class HttpAddresses implements MemberApis {
   }
 
   #isFresh(): boolean {
-    return performance.now() - this.#loadedAt < AUTH_CACHE_MS
+    return monotonicNow() - this.#loadedAt < AUTH_CACHE_MS
   }
 
   /** Reloads the members' addresses. Keeps the cached addresses if the mesh does not respond. */
@@ -153,7 +154,7 @@ export class HttpAddresses implements MemberApis {
     } catch (error) {
       if (this.#members.length === 0) throw error
     }
-    this.#loadedAt = performance.now()
+    this.#loadedAt = monotonicNow()
   }
 
   async #announce(own: OwnApi): Promise<void> {
@@ -164,7 +165,7 @@ export class HttpAddresses implements MemberApis {
         return void (await this.#reloader.refresh())
       } catch {
         // The mesh is unavailable, or runs an older version that does not support this setting.
-        await new Promise<void>(resolve => setTimeout(resolve, ANNOUNCE_RETRY_MS).unref())
+        await new Promise<void>(resolve => setTimer(ANNOUNCE_RETRY_MS, resolve, { ref: false }))
       }
     }
   }

@@ -108,7 +108,7 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
     {
       ...started,
       random: new SystemRandom(),
-      clock: new SystemClock(),
+      clock: new SystemClock(log),
       handlerWorkers: new HandlerWorkers(started.thread),
     },
     {

@@ -4,6 +4,7 @@
  */
 
 import { ByteReader, ByteWriter, CorruptBytes } from '../lib/bytes.ts'
+import { microtask } from '../lib/microtask.ts'
 import type { WorkerChannel } from '../ports/worker-channel.ts'
 
 /** A component that sends and receives its own message types over the link. */
@@ -39,7 +40,7 @@ export class EngineLink {
   flushSoon(): void {
     if (this.#isFlushScheduled || !this.#open) return
     this.#isFlushScheduled = true
-    queueMicrotask(() => {
+    microtask(() => {
       this.#isFlushScheduled = false
       this.flush()
     })

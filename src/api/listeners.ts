@@ -1,5 +1,6 @@
 /** The listeners of a node or a client. */
 
+import { microtask } from '../lib/microtask.ts'
 import type { EngineEvent } from '../model/wire/calls.ts'
 import type { ClientEvents, NodeEvents } from './types.ts'
 
@@ -98,7 +99,7 @@ export function callListener<T>(listener: (event: T) => void, event: T): void {
   try {
     listener(event)
   } catch (error) {
-    queueMicrotask(() => {
+    microtask(() => {
       throw error
     })
   }

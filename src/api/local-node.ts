@@ -1,5 +1,6 @@
 /** The object that `createNode()` returns: a BaseClient with an engine thread and an optional HTTP API. */
 
+import { defer, setTimer } from '../adapters/system/native-time.ts'
 import { CarillonError } from '../errors.ts'
 import { type EngineEvent, encodeRangeSet } from '../model/wire/calls.ts'
 import { AccessKeys } from './access-keys.ts'
@@ -113,7 +114,7 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
     try {
       await startup
     } finally {
-      setImmediate(() => {
+      defer(() => {
         this.listeners.flushBuffered()
         this.announceListeners()
       })
@@ -128,7 +129,7 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
       hasListener: type => this.listeners.hasListener(type),
       status: () => this.status(),
       waitsFor: () => this.waitsFor,
-      later: (act, ms) => void setTimeout(act, ms).unref(),
+      later: (act, ms) => void setTimer(ms, act, { ref: false }),
     })
     this.listeners.setObserver(event => warnings.event(event))
     this.onHandlerWarning(line => warnings.logHandlerWarning(line))

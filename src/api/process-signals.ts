@@ -6,6 +6,8 @@
  * delivered together, and therefore count as one.
  */
 
+import { monotonicNow } from '../adapters/system/native-time.ts'
+
 const DUPLICATE_SIGNAL_MS = 100
 const SIGNALS = ['SIGINT', 'SIGTERM'] as const
 const EXIT_CODES = { SIGINT: 130, SIGTERM: 143 } as const
@@ -35,7 +37,7 @@ export function closeOnSignals(
   const { graceMs, onStop, onClosed = error => (error === undefined ? 0 : 1) } = options
   let first: { signal: string; at: number } | undefined
   const onSignal = (signal: StopSignal): void => {
-    const now = performance.now()
+    const now = monotonicNow()
     if (first === undefined) {
       first = { signal, at: now }
       onStop?.(signal)

@@ -12,7 +12,9 @@
  * it sees every acknowledged change. Frequent readers should use `watch` and cache the entries.
  */
 
+import { monotonicNow, setTimer } from '../adapters/system/native-time.ts'
 import { isCarillonError } from '../errors.ts'
+import { microtask } from '../lib/microtask.ts'
 import { sleep } from '../lib/try-again.ts'
 import { hashText } from '../model/task/derived-ids.ts'
 import { jsonText } from '../model/task/json-value.ts'
@@ -159,10 +161,10 @@ export class SingleFlight {
   }
 
   async #queryAfterDelay(): Promise<void> {
-    const waitMs = this.#lastQueryAt + this.#minIntervalMs - performance.now()
-    await new Promise<void>(resolve => (waitMs > 0 ? setTimeout(resolve, waitMs) : queueMicrotask(resolve)))
+    const waitMs = this.#lastQueryAt + this.#minIntervalMs - monotonicNow()
+    await new Promise<void>(resolve => (waitMs > 0 ? setTimer(waitMs, resolve) : microtask(resolve)))
     this.#scheduledQuery = undefined
-    this.#lastQueryAt = performance.now()
+    this.#lastQueryAt = monotonicNow()
     return this.#query()
   }
 }

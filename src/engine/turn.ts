@@ -5,6 +5,7 @@
  * The current time is cached for the whole turn, because reading the clock costs more than most operations that use it.
  */
 
+import { microtask } from '../lib/microtask.ts'
 import type { Clock } from '../ports/clock.ts'
 import type { Turn } from './runs/context.ts'
 
@@ -62,7 +63,7 @@ export class Turns implements Turn {
   readonly requestTurnEnd = (): void => {
     if (this.#isEndRequested || this.#host.isStopped()) return
     this.#isEndRequested = true
-    queueMicrotask(() => this.#end())
+    microtask(() => this.#end())
   }
 
   #end(): void {

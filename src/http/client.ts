@@ -24,6 +24,7 @@ import { WAIT_MS_MAX } from '../api/contracts/constants.ts'
 import { checkedFreeze, waitUntilFrozen } from '../api/contracts/freeze.ts'
 import { changesPayload, ignoresStepChanges, retryPlanOf, runToRetry } from '../api/contracts/retry.ts'
 import { CarillonError, TRANSIENT_REMOTE_CODES } from '../errors.ts'
+import { isDate } from '../lib/is-date.ts'
 import type { Static } from '../lib/json-schema.ts'
 import type { FreezeProgress, FreezeView, Thawed } from '../model/task/freeze.ts'
 import { checkStepName, invalid, serializeMessage } from '../model/task/options/invalid-input.ts'
@@ -404,7 +405,7 @@ export class HttpClient implements CommonCalls {
 }
 
 function timeToQueryParam(instant: RunsFilter['since']): string | undefined {
-  return instant instanceof Date ? instant.toISOString() : instant === undefined ? undefined : String(instant)
+  return isDate(instant) ? instant.toISOString() : instant === undefined ? undefined : String(instant)
 }
 
 function* chunksOf(tasks: readonly object[]): Generator<{ from: number; bodies: string[] }> {

@@ -4,6 +4,7 @@
 
 import { type IncomingMessage, type Server, type ServerResponse, STATUS_CODES } from 'node:http'
 import type { Duplex } from 'node:stream'
+import { setTimer } from '../adapters/system/native-time.ts'
 import { CarillonError } from '../errors.ts'
 import type { ErrorBody, ProblemBody } from './schemas/shared.ts'
 
@@ -68,8 +69,8 @@ export function handleParserErrors(server: Server): void {
     const head = `HTTP/1.1 ${status}\r\ncontent-type: application/json\r\ncontent-length: ${Buffer.byteLength(body)}\r\nconnection: close\r\n\r\n`
     socket.end(head + body)
     // Closing immediately with unread data would reset the connection, and the client would lose the response.
-    const timer = setTimeout(() => socket.destroy(), LINGER_MS)
-    socket.once('close', () => clearTimeout(timer))
+    const timer = setTimer(LINGER_MS, () => socket.destroy())
+    socket.once('close', () => timer.cancel())
   }
   server.on('request', (request: IncomingMessage, response: ServerResponse) => {
     latest.set(request.socket, response)

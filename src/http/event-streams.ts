@@ -5,8 +5,10 @@
  */
 
 import type { Writable } from 'node:stream'
+import { defer, monotonicNow, setRepeatingTimer, setTimer } from '../adapters/system/native-time.ts'
 import { CarillonError } from '../errors.ts'
 import type { EventFilter } from '../model/wire/events.ts'
+import type { Timer } from '../ports/clock.ts'
 
 /** Provides an event reader for each client. */
 export interface EventSource {
@@ -55,9 +57,9 @@ export class EventStreams {
   readonly #streams = new Set<Stream>()
   /** Streams with pending events, in the order in which they will be served. */
   readonly #streamsToFlush = new Set<Stream>()
-  #flushTimer: NodeJS.Timeout | NodeJS.Immediate | undefined
+  #isFlushScheduled = false
   #lastFlushAt = Number.NEGATIVE_INFINITY
-  #keepAliveTimer: NodeJS.Timeout | undefined
+  #keepAliveTimer: Timer | undefined
   /** The last encoded write. It is cached because most clients receive the same events. */
   #lastWrite: { readonly events: PendingEvents; readonly bytes: Buffer } | undefined
 
@@ -77,50 +79,49 @@ export class EventStreams {
         `This node already serves ${STREAMS_MAX} event streams, the maximum. Connect to another node.`,
       )
     const reader = this.#source.read(filter, () => this.#scheduleFlush(stream))
-    const stream: Stream = { response, reader, sentAt: performance.now() }
+    const stream: Stream = { response, reader, sentAt: monotonicNow() }
     this.#streams.add(stream)
     response.on('drain', () => this.#scheduleFlush(stream))
     response.on('close', () => {
       this.#streams.delete(stream)
       this.#streamsToFlush.delete(stream)
       reader.close()
-      if (this.#streams.size === 0) clearInterval(this.#keepAliveTimer)
+      if (this.#streams.size === 0) this.#keepAliveTimer?.cancel()
     })
     begin?.()
     response.write(': watching\n\n')
     if (this.#streams.size > 1) return
-    this.#keepAliveTimer = setInterval(() => this.#sendKeepAlives(), KEEP_ALIVE_MS / 3)
-    this.#keepAliveTimer.unref()
+    this.#keepAliveTimer = setRepeatingTimer(KEEP_ALIVE_MS / 3, () => this.#sendKeepAlives())
   }
 
   /** Ends all streams. */
   close(): void {
-    clearInterval(this.#keepAliveTimer)
+    this.#keepAliveTimer?.cancel()
     this.#lastWrite = undefined
     for (const { response } of [...this.#streams]) response.end()
   }
 
   #scheduleFlush(stream: Stream): void {
     this.#streamsToFlush.add(stream)
-    if (this.#flushTimer !== undefined) return
+    if (this.#isFlushScheduled) return
     const roundMs = FLUSH_INTERVAL_MS + this.#streams.size * FLUSH_INTERVAL_MS_PER_STREAM
-    const leftMs = this.#lastFlushAt + roundMs - performance.now()
-    this.#flushTimer =
-      leftMs <= 0
-        ? setImmediate(() => this.#flushStreams(true))
-        : setTimeout(() => this.#flushStreams(true), leftMs)
+    const leftMs = this.#lastFlushAt + roundMs - monotonicNow()
+    this.#isFlushScheduled = true
+    if (leftMs <= 0) defer(() => this.#flushStreams(true))
+    else setTimer(leftMs, () => this.#flushStreams(true))
   }
 
   /** Writes to the waiting streams until the time slice runs out. */
   #flushStreams(isFirst: boolean): void {
-    const from = performance.now()
+    const from = monotonicNow()
     if (isFirst) this.#lastFlushAt = from
-    this.#flushTimer = undefined
+    this.#isFlushScheduled = false
     for (const stream of this.#streamsToFlush) {
       this.#streamsToFlush.delete(stream)
       this.#write(stream)
-      if (this.#streamsToFlush.size > 0 && performance.now() - from >= FLUSH_TIME_SLICE_MS) {
-        this.#flushTimer = setImmediate(() => this.#flushStreams(false))
+      if (this.#streamsToFlush.size > 0 && monotonicNow() - from >= FLUSH_TIME_SLICE_MS) {
+        this.#isFlushScheduled = true
+        defer(() => this.#flushStreams(false))
         return
       }
     }
@@ -132,7 +133,7 @@ export class EventStreams {
     const events = reader.take(CHARS_PER_WRITE_MAX)
     if (events.length === 0) return
     const bytes = this.#encodeEvents(events)
-    stream.sentAt = performance.now()
+    stream.sentAt = monotonicNow()
     response.write(bytes)
     // More events may be pending. If the socket is full, its 'drain' event wakes the stream instead.
     if (bytes.length >= CHARS_PER_WRITE_MAX && !response.writableNeedDrain) this.#scheduleFlush(stream)
@@ -149,7 +150,7 @@ export class EventStreams {
   }
 
   #sendKeepAlives(): void {
-    const now = performance.now()
+    const now = monotonicNow()
     for (const stream of this.#streams) {
       if (now - stream.sentAt < KEEP_ALIVE_MS || stream.response.writableNeedDrain) continue
       stream.sentAt = now

@@ -7,6 +7,7 @@ import { createServer as createTlsServer } from 'node:https'
 import { createSecureContext } from 'node:tls'
 import type { Endpoint } from '../adapters/network/addresses.ts'
 import { addressText, CONNECTION_TIMEOUTS, limitConnections, urlOf } from '../adapters/system/http-server.ts'
+import { setTimer } from '../adapters/system/native-time.ts'
 import type { TlsFiles } from '../api/contracts/server.ts'
 import { CarillonError } from '../errors.ts'
 import { decodeFileLeniently } from '../lib/text.ts'
@@ -56,9 +57,9 @@ export async function listenAt(
       stopWatching?.()
       const closed = new Promise<void>(resolve => server.close(() => resolve()))
       endIdle()
-      const forceClose = setTimeout(() => server.closeAllConnections(), CLOSE_TIMEOUT_MS)
+      const forceClose = setTimer(CLOSE_TIMEOUT_MS, () => server.closeAllConnections())
       await closed
-      clearTimeout(forceClose)
+      forceClose.cancel()
     },
   }
 }

@@ -8,6 +8,7 @@ import { PassThrough, Readable, type Writable } from 'node:stream'
 import { getRequestListener, type HttpBindings, RequestError } from '@hono/node-server'
 import { type Context, Hono } from 'hono'
 import type { Endpoint } from '../adapters/network/addresses.ts'
+import { setRepeatingTimer } from '../adapters/system/native-time.ts'
 import type { ApiCaller } from '../api/contracts/access.ts'
 import type { HttpServer, TlsFiles } from '../api/contracts/server.ts'
 import { CarillonError, type ErrorCode, isCarillonError } from '../errors.ts'
@@ -281,14 +282,14 @@ function endWhenUnauthorized(
   everyMs: number,
   callerNow: () => Promise<ApiCaller | undefined>,
 ): void {
-  const timer = setInterval(() => {
+  const timer = setRepeatingTimer(everyMs, () => {
     callerNow().then(
       caller => caller === undefined && response.end(),
       // Keep the stream open, because a failed lookup does not mean that the key is invalid.
       () => undefined,
     )
-  }, everyMs)
-  response.once('close', () => clearInterval(timer))
+  })
+  response.once('close', () => timer.cancel())
 }
 
 /** Tells Hono that the response is being written directly to the socket. */

@@ -12,6 +12,7 @@ import { join } from 'node:path'
 import { StringDecoder } from 'node:string_decoder'
 import { startExitGuard } from '../shell/exit-guard.ts'
 import { shellWithoutInheritedFiles } from '../shell/process-group.ts'
+import { setTimer } from '../system/native-time.ts'
 import { buildContainerCommands, type ContainerSpec } from './runtime.ts'
 
 interface ContainerRun {
@@ -59,9 +60,9 @@ export async function runContainer(spec: ContainerSpec, run: ContainerRun): Prom
     isEnding = true
     // If `terminate` fails, the container does not exist yet. Kill the runtime process before it creates the container.
     if (graceMs > 0 && (await call(commands.terminate))) {
-      const killTimer = setTimeout(() => void call(remove).then(() => kill(child)), graceMs)
+      const killTimer = setTimer(graceMs, () => void call(remove).then(() => kill(child)))
       await ended.catch(() => undefined)
-      clearTimeout(killTimer)
+      killTimer.cancel()
     } else {
       kill(child)
       await call(remove)

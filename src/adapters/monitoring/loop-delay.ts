@@ -4,6 +4,10 @@
  * by reading, so independent scrapers see the same value.
  */
 
+import { performance } from 'node:perf_hooks'
+import type { Timer } from '../../ports/clock.ts'
+import { monotonicNow, setRepeatingTimer } from '../system/native-time.ts'
+
 const SAMPLE_INTERVAL_MS = 100
 const WINDOW_MS = 30_000
 
@@ -17,7 +21,7 @@ const FIELD_COUNT = 4
 export class LoopDelay {
   readonly shared: SharedArrayBuffer
   readonly #fields: Float64Array
-  #timer: NodeJS.Timeout | undefined
+  #timer: Timer | undefined
 
   /** Pass another thread's `shared` buffer to read its delay. Omit the argument to measure this thread. */
   constructor(shared = new SharedArrayBuffer(FIELD_COUNT * Float64Array.BYTES_PER_ELEMENT)) {
@@ -28,12 +32,12 @@ export class LoopDelay {
   /** Starts measuring this thread's event loop delay. The timer does not keep the process alive. */
   start(): this {
     this.#fields.set([now(), now()])
-    this.#timer = setInterval(() => this.#sampleDelay(), SAMPLE_INTERVAL_MS).unref()
+    this.#timer = setRepeatingTimer(SAMPLE_INTERVAL_MS, () => this.#sampleDelay())
     return this
   }
 
   stop(): void {
-    clearInterval(this.#timer)
+    this.#timer?.cancel()
   }
 
   /** The longest delay in the last 30 to 60 seconds, including a delay that is still in progress. */
@@ -58,5 +62,5 @@ export class LoopDelay {
 
 /** Returns a timestamp that is comparable across threads, unlike `performance.now()`. */
 function now(): number {
-  return performance.timeOrigin + performance.now()
+  return performance.timeOrigin + monotonicNow()
 }

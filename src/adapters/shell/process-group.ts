@@ -8,6 +8,8 @@
 
 import { spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
+import type { Timer } from '../../ports/clock.ts'
+import { monotonicNow, setRepeatingTimer } from '../system/native-time.ts'
 
 /**
  * How often a terminating process group is checked for survivors. The interval is short, because the system can reuse
@@ -22,7 +24,7 @@ const groups = new Set<ProcessGroup>()
 export class ProcessGroup {
   readonly id: number
   #killAt: number | undefined
-  #timer: NodeJS.Timeout | undefined
+  #timer: Timer | undefined
 
   /** `id` is the PID of the group leader. */
   constructor(id: number) {
@@ -34,13 +36,10 @@ export class ProcessGroup {
   /** Sends SIGTERM now, and SIGKILL after `killAfterMs` to the processes that are left. Only the first call counts. */
   end(killAfterMs: number): void {
     if (this.#killAt !== undefined) return
-    this.#killAt = performance.now() + killAfterMs
+    this.#killAt = monotonicNow() + killAfterMs
     this.signal('SIGTERM')
     // The timer need not keep the process alive, because a detached shell takes over at exit.
-    this.#timer = setInterval(
-      () => this.#poll(),
-      Math.max(1, Math.min(POLL_INTERVAL_MS, killAfterMs)),
-    ).unref()
+    this.#timer = setRepeatingTimer(Math.max(1, Math.min(POLL_INTERVAL_MS, killAfterMs)), () => this.#poll())
   }
 
   /** Stops tracking a command that exited normally. Background processes that redirected their output keep running. */
@@ -50,7 +49,7 @@ export class ProcessGroup {
 
   /** The time until SIGKILL, or 0 before `end` is called. */
   get leftMs(): number {
-    return Math.max(0, (this.#killAt ?? 0) - performance.now())
+    return Math.max(0, (this.#killAt ?? 0) - monotonicNow())
   }
 
   /** Signals the group and returns whether it contains any process. Signal 0 only checks for existence. */
@@ -69,7 +68,7 @@ export class ProcessGroup {
   }
 
   #stopTracking(): void {
-    clearInterval(this.#timer)
+    this.#timer?.cancel()
     groups.delete(this)
     if (groups.size === 0) process.off('exit', terminateGroupsOnExit)
   }

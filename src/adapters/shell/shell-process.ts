@@ -9,7 +9,7 @@ import { homedir, userInfo } from 'node:os'
 import { resolve } from 'node:path'
 import type { Readable, Writable } from 'node:stream'
 import { tryAgain } from '../../lib/try-again.ts'
-import { REAL_TIME } from '../system/real-time.ts'
+import { NATIVE_TIME } from '../system/native-time.ts'
 import { shellWithoutInheritedFiles } from './process-group.ts'
 
 interface StartedShell {
@@ -41,7 +41,7 @@ export async function startShell(
   const isTransient = (error: unknown): boolean =>
     RESOURCE_ERROR_CODES.includes((error as NodeJS.ErrnoException).code ?? '') && !options.signal.aborted
   try {
-    return await tryAgain(REAL_TIME, begin, {
+    return await tryAgain(NATIVE_TIME, begin, {
       pauseMs: SPAWN_RETRY_DELAY_MS,
       forMs: SPAWN_RETRY_TIMEOUT_MS,
       isTransient,

@@ -6,6 +6,8 @@
  * run and do not die of SIGPIPE. Aborting the run terminates them too.
  */
 
+import type { Timer } from '../../ports/clock.ts'
+import { monotonicNow, setTimer } from '../system/native-time.ts'
 import { ProcessGroup } from './process-group.ts'
 import { cronEnvironment, nodeEnvironment, redactStoreUrl, startShell } from './shell-process.ts'
 
@@ -68,7 +70,7 @@ const OUTPUT_CLOSE_TIMEOUT_MS = 1000
 export async function runCommand(spec: ShellCommand, signal: AbortSignal): Promise<CommandResult> {
   const { shell = '/bin/sh', outputMaxBytes = OUTPUT_MAX_BYTES, killAfterMs = KILL_AFTER_MS } = spec
   const environment = spec.as === 'cron' ? cronEnvironment(shell, spec.env) : nodeEnvironment(spec.env)
-  const startedAt = performance.now()
+  const startedAt = monotonicNow()
   const { child, pid, stdin, ...output } = await startShell(
     shell,
     spec.command,
@@ -83,22 +85,22 @@ export async function runCommand(spec: ShellCommand, signal: AbortSignal): Promi
   stdin?.on('error', () => undefined) // a command may leave its input unread
   stdin?.end(spec.stdin)
   return new Promise(resolve => {
-    let drainTimer: NodeJS.Timeout | undefined
+    let drainTimer: Timer | undefined
     const abort = (): void => {
       group.end(killAfterMs)
-      drainTimer = setTimeout(() => {
+      drainTimer = setTimer(killAfterMs + OUTPUT_CLOSE_TIMEOUT_MS, () => {
         output.stdout.destroy()
         output.stderr.destroy()
-      }, killAfterMs + OUTPUT_CLOSE_TIMEOUT_MS)
+      })
     }
     child.once('close', (exitCode, ended) => {
       signal.removeEventListener('abort', abort)
-      clearTimeout(drainTimer)
+      drainTimer?.cancel()
       group.release()
       resolve({
         exitCode,
         signal: ended,
-        durationMs: Math.round(performance.now() - startedAt),
+        durationMs: Math.round(monotonicNow() - startedAt),
         stdout: redactStoreUrl(stdout.text()),
         stderr: redactStoreUrl(stderr.text()),
         stdoutTruncated: stdout.truncated,

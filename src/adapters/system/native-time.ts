@@ -30,6 +30,11 @@ export function wallNow(): number {
   return wallClock()
 }
 
+/** Whether the application's `Date` is faked, and is more than a second away from the real time. */
+export function isDateFaked(): boolean {
+  return Date.now !== wallClock && Math.abs(Date.now() - wallClock()) > 1000
+}
+
 /** Stops following a shifted `Date`, because the shift does not apply to the engine's thread. */
 export function ignoreClockShift(): void {
   wallClock = nativeNow
@@ -57,6 +62,16 @@ export function setTimer(ms: number, callback: () => void, options?: { readonly 
   const cancelled = new AbortController()
   wait.call(scheduler, ms, { ...options, signal: cancelled.signal }).then(callback, () => undefined)
   return { cancel: () => cancelled.abort() }
+}
+
+/** Calls `callback` every `ms`, without keeping the process alive. */
+export function setRepeatingTimer(ms: number, callback: () => void): Timer {
+  const fire = (): void => {
+    timer = setTimer(ms, fire, { ref: false })
+    callback()
+  }
+  let timer = setTimer(ms, fire, { ref: false })
+  return { cancel: () => timer.cancel() }
 }
 
 /** The real timers, in the form that lib/try-again.ts takes. */

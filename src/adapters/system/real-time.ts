@@ -1,4 +1,7 @@
-/** Platform timers for code that needs delays but has no Clock (lib/try-again.ts). This file also works in browsers. */
+/**
+ * The global timers, for code that needs delays but has no Clock (lib/try-again.ts). This file also works in browsers.
+ * A test framework can fake these timers, so a node's code in the application's thread uses native-time.ts instead.
+ */
 
 import type { Clock } from '../../ports/clock.ts'
 

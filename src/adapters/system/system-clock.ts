@@ -10,9 +10,11 @@ import { invariant } from '../../errors.ts'
 import { microtask } from '../../lib/microtask.ts'
 import { MonotonicClock } from '../../lib/monotonic-clock.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
-import { defer, monotonicNow, setTimer, wallNow } from './native-time.ts'
+import { defer, isDateFaked, monotonicNow, setTimer, wallNow } from './native-time.ts'
 
 const delayMsMax = 2 ** 31 - 1
+const FAKED_DATE_WARNING =
+  'Date is faked, but this node runs tasks by the real clock. To control time in a test, use createTestMesh() from carillon/testing.'
 
 export class SystemClock implements Clock {
   readonly #time = new MonotonicClock({
@@ -26,7 +28,19 @@ export class SystemClock implements Clock {
     this.#hasCheckedThisTurn = false
   }
 
+  #warn: ((line: string) => void) | undefined
+
+  /** `warn` is called once if the application fakes `Date`, because its test may then wait for a task forever. */
+  constructor(warn?: (line: string) => void) {
+    this.#warn = warn
+  }
+
   now(): number {
+    const warn = this.#warn
+    if (warn !== undefined && isDateFaked()) {
+      this.#warn = undefined
+      warn(FAKED_DATE_WARNING)
+    }
     return wallNow()
   }
 

@@ -1,6 +1,7 @@
 /** Looks up the steps recorded by earlier invocations of a run, and replays their results in the original order. */
 
 import { Heap } from '../../lib/heap.ts'
+import { microtask } from '../../lib/microtask.ts'
 import { hashText } from '../../model/task/derived-ids.ts'
 import {
   CALL_KINDS,
@@ -195,7 +196,7 @@ export class StepHistory {
   deliver(entry: StepEntry, deliver: () => void): void {
     if (isSameEntry(this.#results[this.#nextResultIndex], entry) && !this.#hasJustDelivered) {
       this.#hasJustDelivered = true
-      queueMicrotask(() => {
+      microtask(() => {
         this.#hasJustDelivered = false
       })
       this.#markDelivered(entry)

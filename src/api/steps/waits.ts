@@ -3,6 +3,7 @@
  * remain, the run is suspended. The handler is not notified: its promises simply never settle.
  */
 
+import { microtask } from '../../lib/microtask.ts'
 import { progressNote } from '../../model/task/steps/continuation.ts'
 import {
   CALL_KINDS,
@@ -143,7 +144,7 @@ export class Waits {
         if (turn !== undefined) await turn
         if (!attempt.hasEnded) end()
         // Stay busy until the continuation has run, so that a step's retry cannot start concurrently with compensation.
-        queueMicrotask(() => attempt.endWork())
+        microtask(() => attempt.endWork())
       }
       host.setTimer(Math.max(0, Math.ceil(leftMs)), () => history.afterQueuedResults(() => void due()))
     })

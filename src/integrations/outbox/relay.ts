@@ -6,13 +6,14 @@
  * prevents duplicates.
  */
 
-import { REAL_TIME } from '../../adapters/system/real-time.ts'
+import { NATIVE_TIME, setTimer } from '../../adapters/system/native-time.ts'
 import type { Node } from '../../api/types.ts'
 import { isCarillonError } from '../../errors.ts'
 import { printable } from '../../lib/text.ts'
 import { backoffMs, sleep } from '../../lib/try-again.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
+import type { Timer } from '../../ports/clock.ts'
 import {
   escapeNonAscii,
   ignorePoolErrors,
@@ -146,7 +147,7 @@ class Relay implements OutboxRelay {
   #consecutiveFailures = 0
   /** The error messages logged during the current outage, so that each is logged once. */
   readonly #loggedErrors = new Set<string>()
-  #timer: NodeJS.Timeout | undefined
+  #timer: Timer | undefined
   #currentPoll: Promise<void>
 
   constructor(
@@ -162,7 +163,7 @@ class Relay implements OutboxRelay {
 
   async close(): Promise<void> {
     this.#isClosed = true
-    clearTimeout(this.#timer)
+    this.#timer?.cancel()
     await this.#currentPoll
   }
 
@@ -188,10 +189,10 @@ class Relay implements OutboxRelay {
       this.#consecutiveFailures === 0
         ? pollMs
         : backoffMs({ firstMs: pollMs, maxMs: BACKOFF_MS_MAX }, this.#consecutiveFailures)
-    this.#timer = setTimeout(() => {
+    const poll = (): void => {
       this.#currentPoll = this.#poll()
-    }, pauseMs)
-    this.#timer.unref()
+    }
+    this.#timer = setTimer(pauseMs, poll, { ref: false })
   }
 
   async #scheduleRows(rows: readonly Row[]): Promise<BatchOutcome> {
@@ -367,6 +368,6 @@ class SqliteOutboxTable implements OutboxTable {
 
   /** Waits for the application's transaction to end, because a rollback would restore the deleted rows. */
   async #waitForTransactionEnd(): Promise<void> {
-    while (isWithinTransaction(this.#db)) await sleep(REAL_TIME, 1)
+    while (isWithinTransaction(this.#db)) await sleep(NATIVE_TIME, 1)
   }
 }

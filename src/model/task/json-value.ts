@@ -6,6 +6,8 @@
  * class instances are serialized as their own fields.
  */
 
+import { isDate } from '../../lib/is-date.ts'
+
 /** Maximum size of a payload as UTF-8 JSON. */
 export const PAYLOAD_BYTES_MAX = 256 * 1024
 
@@ -113,9 +115,7 @@ function findNonJsonPart(value: unknown, depth: number): { path: string; found: 
 
 /** Detects an invalid Date, which JSON.stringify would turn into null. */
 function checkDate(value: object): { path: string; found: string } | undefined {
-  return value instanceof Date && Number.isNaN(value.getTime())
-    ? { path: '', found: 'an invalid Date' }
-    : undefined
+  return isDate(value) && Number.isNaN(value.getTime()) ? { path: '', found: 'an invalid Date' } : undefined
 }
 
 /** Classes that JSON.stringify serializes as `{}` regardless of their contents. */

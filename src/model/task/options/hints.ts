@@ -4,6 +4,7 @@
  * some libraries count retries where Carillon counts attempts.
  */
 
+import { isDate } from '../../../lib/is-date.ts'
 import { NAME_PATTERN } from '../ids.ts'
 import { foreignScheduleHint } from '../schedule/foreign/translate.ts'
 
@@ -44,7 +45,7 @@ const scheduleHint: HintBuilder = value => {
   const translated = foreignScheduleHint(value)
   if (translated !== undefined) return translated
   if (typeof value === 'string' && CRON_LIKE_PATTERN.test(value)) return useOptionHint('cron')(value)
-  if (value instanceof Date) return useOptionHint('at')(value)
+  if (isDate(value)) return useOptionHint('at')(value)
   if (typeof value === 'string' || typeof value === 'number') return useOptionHint('every')(value)
   return 'put the option `after`, `at`, `every` or `cron` at the top level of the task options'
 }
@@ -76,7 +77,7 @@ const booleanOptionHint =
 const propertyHints =
   (names: Readonly<Record<string, string>>, other: HintBuilder): HintBuilder =>
   value => {
-    if (typeof value !== 'object' || value === null || value instanceof Date) return other(value)
+    if (typeof value !== 'object' || value === null || isDate(value)) return other(value)
     const translated = Object.entries(value)
       .filter(([name, part]) => Object.hasOwn(names, name) && isQuotable(part))
       .map(([name, part]) =>
@@ -293,7 +294,7 @@ function isQuotable(value: unknown): boolean {
 
 /** Formats a value as a JavaScript literal. Never throws. */
 function toLiteral(value: unknown): string {
-  if (value instanceof Date) return Number.isNaN(value.getTime()) ? 'a Date' : `'${value.toISOString()}'`
+  if (isDate(value)) return Number.isNaN(value.getTime()) ? 'a Date' : `'${value.toISOString()}'`
   try {
     const json = JSON.stringify(value) ?? String(value)
     return typeof value === 'string' && !/['\\]/.test(json) ? `'${json.slice(1, -1)}'` : json

@@ -4,6 +4,7 @@
  */
 
 import { CarillonError } from '../../../errors.ts'
+import { isDate } from '../../../lib/is-date.ts'
 import { nearest } from '../../../lib/nearest.ts'
 import { redact, redactField, redactUrl } from '../../../lib/redact.ts'
 import { jsonText } from '../json-value.ts'
@@ -29,7 +30,7 @@ export function describeValue(value: unknown): string {
   if (typeof value === 'number') return String(value)
   if (typeof value === 'bigint') return truncate(`${value}n`)
   if (typeof value === 'symbol') return 'a symbol'
-  if (value instanceof Date) return Number.isNaN(value.getTime()) ? 'an invalid Date' : value.toISOString()
+  if (isDate(value)) return Number.isNaN(value.getTime()) ? 'an invalid Date' : value.toISOString()
   if (typeof value === 'string')
     return truncate(JSON.stringify(redact(value.slice(0, REDACTION_SCAN_LENGTH_MAX))))
   let text: string

@@ -10,6 +10,7 @@
  */
 
 import { CarillonError, isCarillonError } from '../../../errors.ts'
+import { isDate } from '../../../lib/is-date.ts'
 import { invalid } from '../options/invalid-input.ts'
 import { type Duration, parseDuration } from './duration.ts'
 import {
@@ -56,7 +57,7 @@ export interface InstantContext {
 /** Parses a timestamp into whole epoch milliseconds. Throws INVALID. */
 export function readInstant(value: Instant, field: string, context: InstantContext = {}): number {
   if (typeof value === 'string') return parseTimestampText(value, field, context.tz)
-  const at = typeof value === 'number' ? value : value instanceof Date ? value.getTime() : Number.NaN
+  const at = typeof value === 'number' ? value : isDate(value) ? value.getTime() : Number.NaN
   const unit = detectWrongUnit(at, context)
   if (unit !== undefined) throw wrongUnitError(value, at, unit, field)
   if (!Number.isFinite(at) || Math.abs(at) > INSTANT_MAX) throw invalidTimestampError(value, field)
