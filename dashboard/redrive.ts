@@ -90,5 +90,5 @@ function oneShotCopy(task: TaskView, payload: unknown): object {
     keep,
     tags: [...new Set([...tags, MANUAL_TAG])],
   }
-  return { name, payload, ...own }
+  return { name, payload, meta: task.meta, ...own }
 }

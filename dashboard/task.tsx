@@ -463,6 +463,12 @@ function Settings({ task, now }: { task: TaskView; now: number }): JSX.Element {
           {dateText(createdAt, now)}
         </dd>
       </dl>
+      {task.meta !== undefined && (
+        <details>
+          <summary>Meta</summary>
+          <pre>{JSON.stringify(task.meta, null, 2)}</pre>
+        </details>
+      )}
       {payload !== undefined && (
         <details>
           <summary>Payload</summary>

@@ -18,6 +18,7 @@ export type { BatchOptions } from './api/handlers/batches.ts'
 export type { HandlerOptions } from './api/handlers/define-handler.ts'
 export { defineHandler } from './api/handlers/define-handler.ts'
 export { type HandlerOf, handlerAt } from './api/handlers/handler-at.ts'
+export type { Middleware } from './api/handlers/handler-types.ts'
 export type { PayloadSchema } from './api/handlers/payload-schema.ts'
 export type {
   ContainerOptions,
@@ -89,6 +90,7 @@ export {
   parseCrontab,
 } from './model/task/crontab/parse.ts'
 export type { FreezeProgress, FreezeView, Thawed } from './model/task/freeze.ts'
+export type { Meta, MetaOptions } from './model/task/meta.ts'
 export type { RunHistory, RunsFilter } from './model/task/options/run-filter.ts'
 export type { Guarantee, Overlap, Policy, Precision, Profile } from './model/task/policy.ts'
 export type { CalendarView } from './model/task/schedule/calendars/calendar.ts'

@@ -1,6 +1,6 @@
 /** The entry point of the test kit. It validates the options and bootstraps the mesh. */
 
-import { checkHandlers } from '../src/api/node-options.ts'
+import { checkHandlers, checkHooks } from '../src/api/node-options.ts'
 import type { Handlers, NoHandlers } from '../src/api/types.ts'
 import { invalid } from '../src/model/task/options/schema.ts'
 import { instantOf } from '../src/model/task/options/validate.ts'
@@ -19,6 +19,8 @@ const KNOWN_OPTION_NAMES: readonly (keyof TestMeshOptions)[] = [
   'replicas',
   'handlerMs',
   'fakeDate',
+  'middleware',
+  'meta',
 ]
 const NODES_MAX = 20
 
@@ -47,6 +49,7 @@ export async function createTestMesh<const H extends Handlers = NoHandlers>(
 function settingsOf(options: TestMeshOptions<Handlers>): MeshSettings {
   checkOptionNames('options', options, KNOWN_OPTION_NAMES)
   checkHandlers(options.handlers)
+  checkHooks(options)
   const { nodes = 1, seed = 1, profile = 'balanced', fakeDate = false, handlerMs = 2000 } = options
   if (typeof seed !== 'number' && typeof seed !== 'string')
     throw invalid('seed', seed, 'a number or a string')
@@ -55,6 +58,8 @@ function settingsOf(options: TestMeshOptions<Handlers>): MeshSettings {
   if (typeof fakeDate !== 'boolean') throw invalid('fakeDate', fakeDate, 'true or false')
   return {
     handlers: options.handlers ?? {},
+    middleware: options.middleware,
+    meta: options.meta,
     nodes: checkInteger('nodes', nodes, 1, NODES_MAX),
     seed: String(seed),
     startAt: instantOf(options.startAt ?? Date.UTC(2026, 0, 1), undefined, 'startAt'),

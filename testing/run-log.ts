@@ -8,6 +8,7 @@
 
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { attachHandlerOptions, getHandlerMetadata } from '../src/api/handlers/define-handler.ts'
+import type { Middleware } from '../src/api/handlers/handler-types.ts'
 import type { HandlerRun, Run } from '../src/api/handlers/run.ts'
 import type { Handler } from '../src/api/types.ts'
 import type { RunFilter, TestRun } from './types.ts'
@@ -71,6 +72,25 @@ export class RunLog {
         results => (Array.isArray(results) ? results : []),
       )
     return many as unknown as Handler
+  }
+
+  /** Wraps middleware, so that its own work blocks virtual time like the work of a handler. */
+  wrapMiddleware(node: number, middleware: Middleware): Middleware {
+    return async (run, next) => {
+      const work: Invocation = { entries: [this.#entryOf(node, run)], waiting: 0, report: undefined }
+      const waitForNext = (): Promise<unknown> => {
+        work.waiting++
+        const inner = next()
+        void Promise.allSettled([inner]).then(() => work.waiting--)
+        return inner
+      }
+      this.#unreportedInvocations.add(work)
+      try {
+        return await this.#currentInvocation.run(work, middleware, run, waitForNext)
+      } finally {
+        this.#unreportedInvocations.delete(work)
+      }
+    }
   }
 
   /** The first run whose handler is working in real time and therefore blocking virtual time. */
@@ -208,10 +228,10 @@ export class RunLog {
     })
   }
 
-  #recordStart(node: number, run: Run): Entry {
+  #entryOf(node: number, run: Run): Entry {
     const at = this.#now()
     const { taskId: task, name, attempt, payload, scheduledAt, idempotencyKey: id } = run
-    const entry: Entry = {
+    return {
       task,
       handler: name,
       node,
@@ -220,11 +240,16 @@ export class RunLog {
       payload,
       scheduledAt,
       ...(run.backfilled && { backfilled: true }),
+      ...(Object.keys(run.meta).length > 0 && { meta: run.meta }),
       at,
       lateMs: at - scheduledAt,
       outcome: 'running',
       endedAt: null,
     }
+  }
+
+  #recordStart(node: number, run: Run): Entry {
+    const entry = this.#entryOf(node, run)
     this.#entries.push(entry)
     if (run.signal.aborted) this.#recordEnd(entry, 'aborted', run.signal.reason)
     run.signal.addEventListener('abort', () => this.#recordEnd(entry, 'aborted', run.signal.reason), {
@@ -264,7 +289,9 @@ export class RunLog {
     run.sleepUntil = (time, options) => this.awaitMesh(sleepUntil.call(run, time, options))
     run.waitFor = (name, options) => this.awaitMesh(waitFor.call(run, name, options))
     run.all = ((tasks: never, options: never) => this.awaitMesh(all.call(run, tasks, options))) as never
-    run.onEnd = () => {
+    const { onEnd } = run
+    run.onEnd = (kind, body) => {
+      onEnd?.(kind, body)
       this.#workflowInvocations.delete(invocation)
       for (const work of works) this.#unreportedInvocations.delete(work)
       if (!this.#unreportedInvocations.delete(invocation)) return

@@ -12,7 +12,7 @@ import type { SeededRandom } from '../sim/seeded-random.ts'
 import { SimulatedDisk, SimulatedStore } from '../sim/simulated-store.ts'
 import { Trace } from '../sim/trace.ts'
 import type { VirtualClock } from '../sim/virtual-clock.ts'
-import type { BaseClientParts } from '../src/api/base-client.ts'
+import type { BaseClientOptions, BaseClientParts } from '../src/api/base-client.ts'
 import { LocalNode } from '../src/api/local-node.ts'
 import type { Handlers, Node } from '../src/api/types.ts'
 import { DEFAULT_OPTIONS, type EngineOptions } from '../src/engine/config.ts'
@@ -39,7 +39,7 @@ export const RANGES = 16
 /** A fully replicated mesh counts as idle after this long without activity. */
 export const IDLE_AFTER_MS = 600
 
-interface NodeSettings {
+interface NodeSettings extends Pick<BaseClientOptions, 'middleware' | 'meta'> {
   readonly handlers: Handlers
   readonly concurrency: number
   readonly profile: Profile
@@ -206,11 +206,11 @@ export class SimulatedNode {
     died.catch(() => undefined)
     // There is no worker thread. `died` simulates its exit, and `close()` has nothing to wait for.
     const thread = { threadId: -1, once: () => undefined } as unknown as BaseClientParts['thread']
-    const { concurrency, profile, handlers } = this.#settings
+    const { concurrency, profile, handlers, middleware, meta } = this.#settings
     const worker = `node-${this.number}-${this.#incarnationCount}`
     return new LocalNode(
       { channel: ours, random: random.fork('front'), clock, thread, died },
-      { worker, profile, concurrency, handlers },
+      { worker, profile, concurrency, handlers, middleware, meta },
       { isAlone: this.host === undefined },
     ) as unknown as Node
   }

@@ -24,13 +24,14 @@ import type {
   RunFilter,
   SleepOptions,
   TestMesh,
+  TestMeshOptions,
   TestRun,
   UntilOptions,
 } from './types.ts'
 import { fakeDate } from './virtual-date.ts'
 
 /** The validated options, with defaults applied. */
-export interface MeshSettings {
+export interface MeshSettings extends Pick<TestMeshOptions, 'middleware' | 'meta'> {
   readonly handlers: Handlers
   readonly nodes: number
   readonly seed: string
@@ -86,10 +87,11 @@ export class SimulatedTestMesh implements TestMesh {
       const handlers: Record<string, Handler> = {}
       for (const [name, handler] of Object.entries(settings.handlers))
         handlers[name] = this.#runLog.wrapHandler(i, handler)
+      const middleware = settings.middleware?.map(each => this.#runLog.wrapMiddleware(i, each))
       return new SimulatedNode(
         i,
         { clock, random: random.fork(`node ${i}`), host, ...timers },
-        { handlers, concurrency, profile, replicas, join },
+        { handlers, concurrency, profile, replicas, join, middleware, meta: settings.meta },
         {
           reachable: () => this.#countReachableNodes(host),
           onActivity: () => this.#driver.recordActivity(),
@@ -329,6 +331,7 @@ export class SimulatedTestMesh implements TestMesh {
       call: promise => this.#runLog.awaitMesh(this.#driver.call(promise)),
       wait: (promise, what) => this.#runLog.awaitMesh(this.#driver.wait(promise, what)),
       wrapHandler: (handler, takesBatches) => this.#runLog.wrapHandler(node.number, handler, takesBatches),
+      wrapMiddleware: middleware => this.#runLog.wrapMiddleware(node.number, middleware),
       skewMs: () => node.skewMs,
     })
   }

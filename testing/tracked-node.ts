@@ -5,6 +5,7 @@
 
 import type { CalendarCalls } from '../src/api/calendars.ts'
 import type { HandlerOptions } from '../src/api/handlers/define-handler.ts'
+import type { Middleware } from '../src/api/handlers/handler-types.ts'
 import type { CallOptions, Handler, Node, Task } from '../src/api/types.ts'
 import type { RunHistory, RunsFilter } from '../src/model/task/options/run-filter.ts'
 import { readCalendar } from '../src/model/task/schedule/calendars/read.ts'
@@ -16,6 +17,7 @@ interface CallTracker {
   /** Awaits a result without advancing virtual time. */
   wait<T>(promise: Promise<T>, what: string): Promise<T>
   wrapHandler(handler: Handler, takesBatches: boolean): Handler
+  wrapMiddleware(middleware: Middleware): Middleware
   /** Returns how far the node's clock is ahead of the virtual time. */
   skewMs(): number
 }
@@ -50,6 +52,8 @@ export function trackedNode(node: Node, tracker: CallTracker): Node {
       const recorded = isOwn ? tracker.wrapHandler(handler, options?.batch !== undefined) : handler
       return node.handle(name, recorded, options as HandlerOptions & { readonly batch?: undefined })
     },
+    use: (middleware: Middleware) =>
+      node.use(typeof middleware === 'function' ? tracker.wrapMiddleware(middleware) : middleware),
     result: (id: string, options?: CallOptions) => tracker.wait(node.result(id, options), `the end of ${id}`),
     on(type: EngineEvent['type'], listener: Listener) {
       node.on(type, type === 'clock-jump' ? filterClockJumps(listener) : listener)

@@ -4,14 +4,20 @@
  * library.
  */
 
+import type { Middleware } from '../src/api/handlers/handler-types.ts'
 import type { CheckReport } from '../src/api/steps/replay-check.ts'
 import type { Duration, Handlers, Instant, Node, NoHandlers } from '../src/api/types.ts'
+import type { Meta, MetaOptions } from '../src/model/task/meta.ts'
 import type { Profile } from '../src/model/task/policy.ts'
 
 /** Options for `createTestMesh()`. */
 export interface TestMeshOptions<H = NoHandlers> {
   /** The handlers to register on every node, including restarted nodes. */
   readonly handlers?: (H & Handlers) | undefined
+  /** The middleware of every node, including restarted nodes, as in `createNode()`. */
+  readonly middleware?: readonly Middleware[] | undefined
+  /** Returns the default `meta` for tasks, as in `createNode()`. */
+  readonly meta?: (() => MetaOptions | undefined) | undefined
   /**
    * The number of nodes, from 1 to 20. A single node is standalone.
    * @default 1
@@ -71,6 +77,8 @@ export interface TestRun {
   readonly attempt: number
   /** The task's payload. */
   readonly payload: unknown
+  /** The context that was stored with the task, if any. */
+  readonly meta?: Meta
   /** The virtual time at which the run was due, in epoch milliseconds. */
   readonly scheduledAt: number
   /** Set if `node.backfill()` created the run. */

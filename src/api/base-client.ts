@@ -9,6 +9,7 @@ import { CarillonError } from '../errors.ts'
 import type { DefinitionInput } from '../model/task/definition.ts'
 import { idOfKey } from '../model/task/derived-ids.ts'
 import type { HandlerLimit } from '../model/task/limits.ts'
+import type { MetaOptions } from '../model/task/meta.ts'
 import type { CommandOptions, TaskOptions } from '../model/task/options/options.ts'
 import { invalid } from '../model/task/options/schema.ts'
 import { checkName, type TaskDefaults } from '../model/task/options/validate.ts'
@@ -33,6 +34,7 @@ import { ChildDefinitions, createTaskDefaults } from './handlers/child-definitio
 import { attachHandlerOptions, type HandlerOptions, handlerOptionsOf } from './handlers/define-handler.ts'
 import { getHandlerPlacement, handlerAt } from './handlers/handler-at.ts'
 import { HandlerRegistry } from './handlers/handler-registry.ts'
+import type { Middleware } from './handlers/handler-types.ts'
 import type { AnyHandler } from './handlers/inline-executor.ts'
 import type { ContainerOptions, HandlerAtOptions } from './handlers/placement-options.ts'
 import { Listeners } from './listeners.ts'
@@ -80,6 +82,8 @@ export interface BaseClientOptions {
   /** The default for handlers without their own `capture` option. */
   readonly capture?: 'console' | undefined
   readonly handlers: Handlers
+  readonly middleware?: readonly Middleware[] | undefined
+  readonly meta?: (() => MetaOptions | undefined) | undefined
   /**
    * True if the mesh bootstraps automatically, as on a shared database. `close()` then waits for calls that are queued
    * until the mesh is ready.
@@ -194,7 +198,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     const when = new DependencyScheduler({ clock, task, order })
     this.#scheduling = new Scheduling({
       ...{ engineCalls, readinessGate: readyWait, clock },
-      ...{ defaults: this.#defaults, handlers: this.#handlers, when, order },
+      ...{ defaults: this.#defaults, handlers: this.#handlers, when, order, meta: options.meta },
       quietMinutes: new AutoJitterPlanner({
         now,
         task,
@@ -258,6 +262,10 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       )
     const act = needsWrapper ? attachHandlerOptions(checked, handler as (of: unknown) => unknown) : handler
     return this.#handlers.set(name, act as AnyHandler, checked)
+  }
+
+  use(middleware: Middleware): void {
+    this.#handlers.use(middleware)
   }
 
   async ready(options?: CallOptions): Promise<void> {

@@ -10,6 +10,7 @@ import {
   hasOtherToken,
   withdrawApi,
 } from '../adapters/system/api-files.ts'
+import { inEmptyContext } from '../adapters/system/async-context.ts'
 import { instanceName, machineName, workerName } from '../adapters/system/process-identity.ts'
 import { SystemClock } from '../adapters/system/system-clock.ts'
 import { SystemRandom } from '../adapters/system/system-random.ts'
@@ -28,6 +29,7 @@ import {
   checkApiUrl,
   checkedLimits,
   checkHandlers,
+  checkHooks,
   encryptionKeys,
   monitorEventLoopDelay,
   monitorSettings,
@@ -118,6 +120,8 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
       labels: options.labels,
       limits: checkedLimits(options.limits),
       capture: options.capture,
+      middleware: options.middleware,
+      meta: options.meta,
       handlers: { ...commandHandler(options), ...options.handlers },
       autoBootstraps: store !== undefined && mesh?.join.length === 0,
     },
@@ -151,6 +155,7 @@ function checkOptions(options: CreateNodeOptions<Handlers>): void {
   if (typeof options !== 'object' || options === null)
     throw invalid('options', options, 'an object of node options')
   checkNodeShape(options)
+  checkHooks(options)
   checkHandlers(options.handlers)
   checkedLimits(options.limits)
 }
@@ -224,7 +229,7 @@ function createLogger({ log }: CreateNodeOptions<Handlers>): Log | undefined {
   if (log === false) return undefined
   if (log === undefined) return line => void process.stderr.write(`carillon: ${redact(line)}\n`)
   if (typeof log !== 'function') throw invalid('log', log, 'false, or a function that receives each log line')
-  return line => log(redact(line))
+  return line => inEmptyContext(() => log(redact(line)))
 }
 
 /** Returns true if the node starts child processes, which may leave orphaned processes behind. */

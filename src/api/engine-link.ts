@@ -3,6 +3,7 @@
  * incoming messages. Frames are flushed in a microtask, which measured a third faster than setImmediate.
  */
 
+import { inEmptyContext } from '../adapters/system/async-context.ts'
 import { ByteReader, ByteWriter, CorruptBytes } from '../lib/bytes.ts'
 import { microtask } from '../lib/microtask.ts'
 import type { WorkerChannel } from '../ports/worker-channel.ts'
@@ -33,7 +34,11 @@ export class EngineLink {
   /** Registers the components and starts the channel. Call this only once. */
   start(...users: LinkUser[]): void {
     this.#components.push(...users)
-    this.#channel.start({ frame: bytes => this.#onFrame(bytes), closed: () => this.#onClosed() })
+    // The channel retains the async context of the code that created the node.
+    this.#channel.start({
+      frame: bytes => inEmptyContext(() => this.#onFrame(bytes)),
+      closed: () => this.#onClosed(),
+    })
   }
 
   /** Schedules a flush in a microtask. */
@@ -84,6 +89,6 @@ export class EngineLink {
   #onClosed(): void {
     if (!this.#open) return
     this.#open = false
-    for (const user of this.#components) user.closed()
+    for (const user of this.#components) inEmptyContext(() => user.closed())
   }
 }

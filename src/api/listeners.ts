@@ -1,5 +1,6 @@
 /** The listeners of a node or a client. */
 
+import { inEmptyContext } from '../adapters/system/async-context.ts'
 import { microtask } from '../lib/microtask.ts'
 import type { EngineEvent } from '../model/wire/calls.ts'
 import type { ClientEvents, NodeEvents } from './types.ts'
@@ -97,7 +98,7 @@ export class Listeners {
 /** Calls a listener. If it throws, the error becomes an uncaught exception without interrupting the caller. */
 export function callListener<T>(listener: (event: T) => void, event: T): void {
   try {
-    listener(event)
+    inEmptyContext(() => listener(event))
   } catch (error) {
     microtask(() => {
       throw error

@@ -10,7 +10,7 @@ import { checkSignal } from './call-options.ts'
 import { withMeshSecret } from './environment.ts'
 import { CLIENT_EVENTS } from './listeners.ts'
 import { parseJoinSettings } from './mesh-options.ts'
-import { checkedLimits, checkHandlers } from './node-options.ts'
+import { checkedLimits, checkHandlers, checkHooks } from './node-options.ts'
 import { type CreateClientOptions, checkClientShape } from './options.ts'
 import { abortError, startThread } from './thread.ts'
 import type { Handlers } from './types.ts'
@@ -44,6 +44,8 @@ export async function openClient<C extends LocalClient>(
       labels: options.labels,
       limits: checkedLimits(options.limits),
       capture: options.capture,
+      middleware: options.middleware,
+      meta: options.meta,
       handlers: options.handlers ?? {},
     },
   )
@@ -60,6 +62,7 @@ function checkOptions(options: CreateClientOptions<Handlers>): void {
   if (typeof options !== 'object' || options === null)
     throw invalid('options', options, 'an object of client options')
   checkClientShape(options)
+  checkHooks(options)
   const { join, handlers, signal } = options
   if (join === undefined)
     throw invalid('join', join, 'an array of node addresses, or an array with one join token')

@@ -13,6 +13,7 @@ import { type HandlerLimit, parseHandlerLimit } from '../model/task/limits.ts'
 import { invalid } from '../model/task/options/schema.ts'
 import { checkName } from '../model/task/options/validate.ts'
 import { parseDuration } from '../model/task/schedule/duration.ts'
+import { checkedMiddleware } from './handlers/middleware.ts'
 import { API_URL_TEXT, type CreateNodeOptions } from './options.ts'
 import type { Handlers, NamedLimits } from './types.ts'
 
@@ -28,6 +29,19 @@ export function checkHandlers(handlers: Handlers | undefined): void {
     checkName(name, `handlers["${name}"]`)
     if (typeof handler !== 'function') throw invalid(`handlers["${name}"]`, handler, 'a function')
   }
+}
+
+/** Validates the `middleware` and `meta` options. Throws INVALID. */
+export function checkHooks({
+  middleware,
+  meta,
+}: {
+  readonly middleware?: unknown
+  readonly meta?: unknown
+}): void {
+  checkedMiddleware(middleware)
+  if (meta !== undefined && typeof meta !== 'function')
+    throw invalid('meta', meta, 'a function that returns an object of strings, like () => ({ requestId })')
 }
 
 /** Parses the `limits` option into a map by handler name. Throws INVALID. */

@@ -6,6 +6,7 @@
 
 import { type Fields, Type } from '../lib/json-schema.ts'
 import { NODE_NAME } from '../lib/text.ts'
+import type { MetaOptions } from '../model/task/meta.ts'
 import { clientOptionHint, nodeOptionHint } from '../model/task/options/hints.ts'
 import type { Duration } from '../model/task/options/options.ts'
 import {
@@ -20,6 +21,7 @@ import {
 } from '../model/task/options/schema.ts'
 import type { Profile } from '../model/task/policy.ts'
 import { LABELS_MAX } from '../model/task/policy-text.ts'
+import type { Middleware } from './handlers/handler-types.ts'
 import type { Handlers, NamedLimits } from './types.ts'
 
 /** Options for `createNode()`. */
@@ -60,6 +62,16 @@ export interface CreateNodeOptions<H> {
    * output is still printed.
    */
   readonly capture?: 'console' | undefined
+  /**
+   * Functions that wrap every attempt in this thread, for example to log it. The first function is the outermost.
+   * For a handler in a thread or a child process, export `middleware` from its file.
+   */
+  readonly middleware?: readonly Middleware[] | undefined
+  /**
+   * Returns the default `meta` for tasks. `schedule()` and `broadcast()` call this function in the caller's async
+   * context, so it can read an `AsyncLocalStorage`. The keys of a task's own `meta` take precedence.
+   */
+  readonly meta?: (() => MetaOptions | undefined) | undefined
   /**
    * How long finished runs stay in the run history. Pass a duration such as `'14d'`, or an object such as
    * `{ failures: '90d', runs: 1000 }`. `failures` sets how long failed runs and the hourly run counts are
@@ -341,6 +353,16 @@ export interface CreateClientOptions<H> {
    */
   readonly capture?: 'console' | undefined
   /**
+   * Functions that wrap every attempt in this thread, for example to log it. The first function is the outermost.
+   * For a handler in a thread or a child process, export `middleware` from its file.
+   */
+  readonly middleware?: readonly Middleware[] | undefined
+  /**
+   * Returns the default `meta` for tasks. `schedule()` and `broadcast()` call this function in the caller's async
+   * context, so it can read an `AsyncLocalStorage`. The keys of a task's own `meta` take precedence.
+   */
+  readonly meta?: (() => MetaOptions | undefined) | undefined
+  /**
    * The maximum number of concurrent runs per handler in this process, from 1 to 100,000. A handler's own
    * `concurrency` option takes precedence.
    * @default 100
@@ -436,6 +458,8 @@ const MESH_FIELD_SCHEMAS = {
 /** Options that both nodes and clients accept. */
 const WORKER_OPTIONS = {
   capture: oneOf(['console']),
+  middleware: Type.Unknown(),
+  meta: Type.Unknown(),
   handlers: Type.Any('an object of functions by name'),
   concurrency: integer(1, 100_000),
   limits: Type.Any("limits by handler name, like { mail: { concurrency: 5, rate: '100/m' } }"),

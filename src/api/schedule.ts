@@ -9,6 +9,7 @@ import { inParallel } from '../lib/in-parallel.ts'
 import { nodeText } from '../lib/text.ts'
 import { backoffMs, sleep } from '../lib/try-again.ts'
 import type { DefinitionInput } from '../model/task/definition.ts'
+import type { MetaOptions } from '../model/task/meta.ts'
 import { isExported } from '../model/task/options/export.ts'
 import type { CommandOptions, TaskOptions } from '../model/task/options/options.ts'
 import { invalid } from '../model/task/options/schema.ts'
@@ -40,6 +41,8 @@ interface SchedulingParts {
   readonly when: DependencyScheduler
   readonly quietMinutes: AutoJitterPlanner
   readonly order: TaskCallSequencer
+  /** Returns the meta of the caller's context. */
+  readonly meta?: (() => MetaOptions | undefined) | undefined
   task(id: string, options: CallOptions): Promise<TaskView | null>
   status(options: CallOptions): Promise<StatusView>
 }
@@ -287,10 +290,11 @@ export class Scheduling {
     list: readonly TaskOptions[],
     { requestId }: ChangeOptions,
     at: (i: number) => string,
+    meta?: MetaOptions,
   ): readonly DefinitionInput[] {
     const trace = tracing()?.current()
     this.#parts.engineCalls.beginList(list.length)
-    const tasks = list.map((options, i) => defineTask(options, this.#parts.defaults, at(i)))
+    const tasks = list.map((options, i) => defineTask(options, this.#parts.defaults, at(i), meta))
     if (this.#parts.handlers.checksPayloads)
       for (const [i, task] of tasks.entries()) this.#parts.handlers.checkPayload(task, at(i))
     const inputs = trace === undefined ? tasks : tasks.map(input => ({ ...input, trace }))
@@ -298,7 +302,7 @@ export class Scheduling {
   }
 
   async #scheduleOne(options: TaskOptions, call: ScheduleOptions): Promise<Task> {
-    const inputs = this.#buildDefinitions([options], call, () => '')
+    const inputs = this.#buildDefinitions([options], call, () => '', this.#parts.meta?.() ?? undefined)
     const [input] = inputs as readonly [DefinitionInput]
     const { answers, copies } = await this.#send(inputs, call)
     const ended = answers && (await this.#findFinished(inputs, answers, call.signal))
@@ -308,7 +312,7 @@ export class Scheduling {
   }
 
   async #scheduleAll(list: readonly TaskOptions[], call: ScheduleOptions): Promise<Task[]> {
-    const inputs = this.#buildDefinitions(list, call, i => `[${i}]`)
+    const inputs = this.#buildDefinitions(list, call, i => `[${i}]`, this.#parts.meta?.() ?? undefined)
     if (inputs.length === 0) return []
     const { answers, copies } = await this.#send(inputs, call)
     const rejected = answers?.find(answer => answer instanceof CarillonError)

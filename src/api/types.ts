@@ -17,7 +17,7 @@ import type {
   RecoverOptions,
 } from './contracts/common-calls.ts'
 import type { AnyHandlerOptions, HandlerOptions } from './handlers/define-handler.ts'
-import type { GivenTask, GivenTasks, MessageFor, ResultOf } from './handlers/handler-types.ts'
+import type { GivenTask, GivenTasks, MessageFor, Middleware, ResultOf } from './handlers/handler-types.ts'
 import type { ContainerOptions, HandlerAtOptions } from './handlers/placement-options.ts'
 import type { Run } from './handlers/run.ts'
 
@@ -324,6 +324,18 @@ export interface Node<H = NoHandlers> extends CommonCalls {
    * ```
    */
   handle(name: string, image: string, options: ContainerOptions): Promise<void>
+  /**
+   * Adds middleware, which wraps every attempt that starts in this thread from now on. Middleware that was added
+   * first is the outermost. For a handler in a thread or a child process, export `middleware` from its file.
+   * @example
+   * ```ts
+   * node.use((run, next) => {
+   *   console.log(`Starting ${run.name}, attempt ${run.attempt}`)
+   *   return next()
+   * })
+   * ```
+   */
+  use(middleware: Middleware): void
   /**
    * Sends a message to a run, which receives it with `run.waitFor(name)`. The message is stored until the run
    * reads it or finishes. Messages with the same name arrive in the order in which they were sent.

@@ -37,14 +37,20 @@ export async function runBlock({ code, language }: Block): Promise<{ compared: n
   const modules: Record<string, unknown> = {
     carillon: {
       ...carillon,
-      createNode: async (options: { readonly handlers?: carillon.Handlers } = {}) => {
-        const mesh = createTestMesh({ handlers: options.handlers })
+      createNode: async ({
+        handlers,
+        middleware,
+        meta,
+      }: carillon.CreateNodeOptions<carillon.Handlers> = {}) => {
+        const mesh = createTestMesh({ handlers, middleware, meta })
         meshes.push(mesh)
         return patient(await mesh)
       },
     },
     'carillon/guard': guard,
     'carillon/testing': { createTestMesh },
+    pino: await import('pino'),
+    'node:async_hooks': await import('node:async_hooks'),
     'node:sqlite': await import('node:sqlite'),
     'node:test': { test: (_: string, body: () => Promise<void>) => tests.push(body) },
     'node:assert/strict': await import('node:assert/strict'),

@@ -23,8 +23,9 @@ export const ENTRIES: Readonly<Record<string, string>> = {
   'carillon/testing': join(ROOT, 'testing/index.ts'),
 }
 
-/** Excerpts that need a web framework, Zod or Docker, or that only declare a type. */
-export const EXCERPT = /\bapp\.use\(|carillon\/(?:fastify|nest)|\bz\.object|run: 'container'|^declare module/
+/** Excerpts that need a web framework, Zod, Sentry or Docker, or that only declare a type. */
+export const EXCERPT =
+  /\bapp\.use\(|carillon\/(?:fastify|nest)|\bz\.object|run: 'container'|@sentry|^declare module/
 /** Examples that need threads, sockets or node options that the test mesh lacks. */
 export const NEEDS_PROCESS =
   /handlerAt|relayOutbox|sharedNode|labels:|commands:|const first = await createNode|\.dashboard\(|'node:(?:http|timers)/

@@ -17,6 +17,8 @@ export interface WorkerSpec {
   readonly name: string
   /** URL of the file whose default export is the handler. */
   readonly file: string
+  /** URLs of other files whose `middleware` export wraps the handler. */
+  readonly middlewareFiles?: readonly string[] | undefined
   /** The number of workers. Each executes one run at a time. */
   readonly count: number
   readonly version: number

@@ -1,6 +1,7 @@
 /** Schemas of the requests and responses of HTTP workers. */
 
 import { type Schema, type Static, Type } from '../../lib/json-schema.ts'
+import { STORED_META } from '../../model/task/options/schema.ts'
 import { RUNS_MAX, WAIT_MS_MAX } from './constants.ts'
 
 const DURATION = (text: string): Schema<string | number> =>
@@ -113,6 +114,7 @@ export const FETCH_RESPONSE = Type.Object({
       scheduledAt: Type.Number('scheduled time, epoch ms'),
       backfilled: Type.Optional(Type.Boolean('true if the run is part of a backfill')),
       tenant: Type.Optional(Type.String('the tenant that the task belongs to')),
+      meta: STORED_META,
       fence: Type.Optional(
         Type.String(
           'a fencing token that increases with every attempt (at-most-once and exactly-once tasks only)',

@@ -3,13 +3,16 @@
  * runs, because they could wait a long time. Each run in a batch gets its own outcome.
  */
 
+import { inEmptyContext } from '../../adapters/system/async-context.ts'
 import { CarillonError } from '../../errors.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
 import type { Duration } from '../../model/task/options/options.ts'
 import { parseDuration } from '../../model/task/schedule/duration.ts'
 import type { AbortReason } from '../../model/wire/worker-protocol.ts'
-import type { Clock } from '../../ports/clock.ts'
+import type { Clock, Timer } from '../../ports/clock.ts'
+import type { Middleware } from './handler-types.ts'
 import { abortRun, completeAttempt, failAttempt } from './inline-executor.ts'
+import { callThrough } from './middleware.ts'
 import { type PayloadSchema, withValidatedPayload } from './payload-schema.ts'
 import type { Executor, ExecutorHost, HandlerRun } from './run.ts'
 
@@ -37,10 +40,18 @@ interface BatchParts {
   readonly concurrency: number
   /** Called when the executor's `capacity` changes. */
   readonly onCapacityChanged: () => void
+  readonly middleware: () => readonly Middleware[]
+}
+
+interface BatchOutcomes {
+  complete(run: HandlerRun, result: unknown): void
+  fail(run: HandlerRun, error: unknown): void
 }
 
 const BATCH_MAX = 1000
 const WAIT_MS_MAX = 60_000
+/** How long a batch waits for runs whose middleware has not called `next()` yet. */
+const MIDDLEWARE_WAIT_MS = 100
 
 /** Validates and normalizes the `batch` option. Throws INVALID. */
 export function checkBatch(batch: number | BatchOptions): { readonly max: number; readonly waitMs: number } {
@@ -115,7 +126,7 @@ export class BatchExecutor implements Executor {
       this.#isStartScheduled = false
       // Check again, because a full batch may have started in the meantime.
       if (this.#waiting.length > 0 && this.#activeBatches.size < this.#parts.concurrency)
-        void this.#executeBatch()
+        void inEmptyContext(() => this.#executeBatch())
     }
     // Defer even without a wait time, so that the other runs from the same message join the batch.
     if (isFull || waitMs === 0) this.#parts.clock.defer(begin)
@@ -123,45 +134,97 @@ export class BatchExecutor implements Executor {
   }
 
   async #executeBatch(): Promise<void> {
-    const { max, handler } = this.#config
+    const { max } = this.#config
     const host = this.#host as ExecutorHost
     const taken = this.#waiting.splice(0, max)
     const batch = { size: taken.length }
     this.#activeBatches.add(batch)
     this.#parts.onCapacityChanged()
-    const runs: HandlerRun[] = []
     for (const run of taken) {
       Object.assign(run, DISABLED_WORKFLOW_METHODS)
       host.started(run)
-      if (await this.#validatePayload(run, host)) runs.push(run)
     }
-    if (runs.length > 0)
-      try {
-        const results = checkBatchResults(await handler(runs), runs.length)
-        for (const [i, run] of runs.entries()) {
-          const result = results[i]
-          if (result instanceof Error) failAttempt(run, host, result, true)
-          else completeAttempt(run, host, result, true)
-        }
-      } catch (error) {
-        for (const run of runs) failAttempt(run, host, error, true)
-      }
+    const middleware = this.#parts.middleware()
+    const end: BatchOutcomes = {
+      complete: (run, result) => completeAttempt(run, host, result, true),
+      fail: (run, error) => failAttempt(run, host, error, true),
+    }
+    await (middleware.length === 0
+      ? this.#callHandler(taken, end)
+      : this.#callThrough(middleware, taken, end))
     this.#activeBatches.delete(batch)
     this.#parts.onCapacityChanged()
     this.#scheduleBatch()
   }
 
-  /** Validates a run's payload. An invalid payload fails only that run, not the batch. */
-  async #validatePayload(run: HandlerRun, host: ExecutorHost): Promise<boolean> {
-    const { payload } = this.#config
-    if (payload === undefined) return true
+  async #callHandler(taken: readonly HandlerRun[], end: BatchOutcomes): Promise<void> {
+    const { handler, payload } = this.#config
+    const runs: HandlerRun[] = []
+    for (const run of taken)
+      try {
+        if (payload !== undefined) await withValidatedPayload(payload, run)
+        runs.push(run)
+      } catch (error) {
+        // An invalid payload fails only its own run.
+        end.fail(run, error)
+      }
+    if (runs.length === 0) return
     try {
-      await withValidatedPayload(payload, run)
-      return true
+      const results = checkBatchResults(await inEmptyContext(() => handler(runs)), runs.length)
+      for (const [i, run] of runs.entries()) {
+        const result = results[i]
+        if (result instanceof Error) end.fail(run, result)
+        else end.complete(run, result)
+      }
     } catch (error) {
-      failAttempt(run, host, error, true)
-      return false
+      for (const run of runs) end.fail(run, error)
     }
+  }
+
+  /**
+   * Calls the middleware for each run, and the handler for the runs that reach `next()`. Late runs get another call,
+   * because their middleware may be waiting for a lock that the earlier runs hold.
+   */
+  async #callThrough(
+    middleware: readonly Middleware[],
+    taken: readonly HandlerRun[],
+    end: BatchOutcomes,
+  ): Promise<void> {
+    const expected = new Set(taken)
+    const ready: HandlerRun[] = []
+    const pending = new Map<HandlerRun, PromiseWithResolvers<unknown>>()
+    const settleNext: BatchOutcomes = {
+      complete: (run, result) => pending.get(run)?.resolve(result),
+      fail: (run, error) => pending.get(run)?.reject(error),
+    }
+    let calls = Promise.resolve()
+    let timer: Timer | undefined
+    const flush = (): void => {
+      timer?.cancel()
+      timer = undefined
+      calls = calls.then(() => this.#callHandler(ready.splice(0), settleNext))
+    }
+    const arrive = (run: HandlerRun): void => {
+      if (!expected.delete(run)) return
+      if (expected.size === 0) flush()
+      else timer ??= this.#parts.clock.setTimer(MIDDLEWARE_WAIT_MS, flush)
+    }
+    const join = (run: HandlerRun): Promise<unknown> => {
+      const outcome = Promise.withResolvers<unknown>()
+      pending.set(run, outcome)
+      ready.push(run)
+      arrive(run)
+      return outcome.promise
+    }
+    const attempt = async (run: HandlerRun): Promise<void> => {
+      try {
+        end.complete(run, await inEmptyContext(() => callThrough(middleware, join, run)))
+      } catch (error) {
+        end.fail(run, error)
+      }
+      arrive(run)
+    }
+    await Promise.all(taken.map(attempt))
   }
 }
 

@@ -5,6 +5,7 @@ import { ByteWriter } from '../../lib/bytes.ts'
 import { type DefinitionInput, type FailedChild, writeDefinition } from '../../model/task/definition.ts'
 import { callerIdOfRun, followUpId, followUpIdPrefix, hashText } from '../../model/task/derived-ids.ts'
 import { findIdInSlot, hashSlotOfSequence } from '../../model/task/ids.ts'
+import type { Meta } from '../../model/task/meta.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import { defineTask, type TaskDefaults } from '../../model/task/options/validate.ts'
@@ -79,7 +80,7 @@ export class ChildDefinitions
     const stepSuffix = step === undefined ? '' : `/s${hashText(step).slice(0, 12)}`
     const baseId = followUpId(`${followUpIdPrefix(run.idempotencyKey)}${stepSuffix}`, index)
     const trace = tracing()?.current()
-    const defined = defineTask(task, this.#defaults)
+    const defined = defineTask(task, this.#defaults, '', inheritedMeta(run))
     this.#validatePayload(defined)
     const { inOrder, tenant = '' } = task
     const id =
@@ -103,7 +104,7 @@ export class ChildDefinitions
       )
     if (key !== undefined && (typeof key !== 'string' || key === ''))
       throw invalid('key', key, 'a non-empty string')
-    const input = defineTask(rest, this.#defaults)
+    const input = defineTask(rest, this.#defaults, '', inheritedMeta(run))
     this.#validatePayload(input)
     if (task.inOrder === true)
       throw invalid(
@@ -124,6 +125,10 @@ export class ChildDefinitions
       1,
     )
   }
+}
+
+function inheritedMeta(run: HandlerRun): Meta | undefined {
+  return run.message.meta === undefined ? undefined : run.meta
 }
 
 /** Returns the default task options for the profile of a node or client. */

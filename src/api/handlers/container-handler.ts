@@ -82,6 +82,7 @@ function environmentOf({
   backfilled,
   fence,
   tenant,
+  meta = {},
 }: HandlerRun): Record<string, string> {
   return {
     CARILLON_RUN: idempotencyKey,
@@ -90,6 +91,7 @@ function environmentOf({
     ...(backfilled ? { CARILLON_BACKFILLED: '1' } : {}),
     ...(fence === undefined ? {} : { CARILLON_FENCE: fence }),
     ...(tenant === undefined ? {} : { CARILLON_TENANT: tenant }),
+    ...(Object.keys(meta).length > 0 && { CARILLON_META: JSON.stringify(meta) }),
   }
 }
 

@@ -8,9 +8,11 @@ import { invalid } from '../../model/task/options/schema.ts'
 import { HandlerWorkers } from '../thread.ts'
 import type { Handler } from '../types.ts'
 import type { HandlerOptions } from './define-handler.ts'
-import { loadHandler } from './handler-file.ts'
+import { loadHandler, loadMiddleware } from './handler-file.ts'
+import type { Middleware } from './handler-types.ts'
 import { HttpHandler } from './http-handler.ts'
 import type { AnyHandler } from './inline-executor.ts'
+import { callThrough } from './middleware.ts'
 import {
   type ContainerOptions,
   type HandlerAtOptions,
@@ -34,6 +36,8 @@ export type HandlerOf<M> = (M extends { readonly default: infer F } ? F : M) ext
 export interface WorkerPoolPlacement {
   readonly run: 'thread' | 'process'
   readonly file: string
+  /** URLs of other files whose `middleware` export wraps the handler. */
+  readonly middlewareFiles?: readonly string[] | undefined
   readonly graceMs: number
   readonly memoryMb: number | undefined
 }
@@ -42,6 +46,8 @@ export interface HandlerPlacement {
   readonly options: HandlerOptions
   /** Loads the handler into this thread. Rejects with INVALID if loading fails. */
   readonly load: () => Promise<AnyHandler>
+  /** Loads the middleware that the handler's file exports. */
+  readonly loadMiddleware?: () => Promise<readonly Middleware[]>
   /** Undefined if the handler is called in the application thread. */
   readonly workers?: WorkerPoolPlacement | undefined
   /** Releases resources that are reused between runs, such as HTTP connections. */
@@ -76,7 +82,10 @@ export function handlerAt<M = Handler>(at: URL | string, options: HandlerAtOptio
   const place = createPlacement(at, options)
   let loading: Promise<AnyHandler> | undefined
   const handler = async (run: Parameters<AnyHandler>[0]): Promise<unknown> => {
-    loading ??= place.load()
+    loading ??= place.load().then(async handle => {
+      const middleware = (await place.loadMiddleware?.()) ?? []
+      return run => callThrough(middleware, handle, run)
+    })
     return (await loading)(run)
   }
   return Object.assign(handler, { [PLACEMENT]: place }) as unknown as HandlerOf<M>
@@ -87,6 +96,18 @@ export function getHandlerPlacement(handler: unknown): HandlerPlacement | undefi
   return (handler as { readonly [PLACEMENT]?: HandlerPlacement })[PLACEMENT]
 }
 
+/** Returns a handler whose threads or processes, if it has any, also use the middleware of these files. */
+export function withMiddlewareFiles(
+  handler: (run: never) => unknown,
+  middlewareFiles: readonly string[],
+): (run: never) => unknown {
+  const place = getHandlerPlacement(handler)
+  if (place?.workers === undefined) return handler
+  return Object.assign((run: never) => handler(run), {
+    [PLACEMENT]: { ...place, workers: { ...place.workers, middlewareFiles } },
+  })
+}
+
 function createPlacement(at: URL | string, given: HandlerAtOptions): HandlerPlacement {
   if (given?.run === 'container') return containerPlacement(at, given)
   if (given?.run === 'http') return httpPlacement(at, given)
@@ -94,7 +115,8 @@ function createPlacement(at: URL | string, given: HandlerAtOptions): HandlerPlac
   if (!(at instanceof URL) || at.protocol !== 'file:')
     throw invalid('handler', at, 'a function, or a file URL like new URL("./file.ts", import.meta.url)')
   const load = (): Promise<AnyHandler> => loadHandler(at.href)
-  return run === 'inline' ? { options, load } : { options, load, workers: { run, file: at.href, ...bounds } }
+  const inline = { options, load, loadMiddleware: () => loadMiddleware([at.href]) }
+  return run === 'inline' ? inline : { ...inline, workers: { run, file: at.href, ...bounds } }
 }
 
 function containerPlacement(at: URL | string, given: ContainerOptions): HandlerPlacement {

@@ -5,7 +5,9 @@ import { existsSync } from 'node:fs'
 import { dirname, relative, resolve, sep } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { CarillonError } from '../../errors.ts'
+import type { Middleware } from './handler-types.ts'
 import type { AnyHandler } from './inline-executor.ts'
+import { exportedMiddleware } from './middleware.ts'
 
 /** Imports the handler at a file URL. Rejects with an INVALID error that explains any failure. */
 export async function loadHandler(url: string): Promise<AnyHandler> {
@@ -27,6 +29,11 @@ export async function loadHandler(url: string): Promise<AnyHandler> {
   throw invalidHandlerError(
     `${path} has no function as its default export. Write \`export default function (run) {}\`.`,
   )
+}
+
+/** Imports the middleware that the files export, in order. */
+export async function loadMiddleware(urls: readonly string[]): Promise<readonly Middleware[]> {
+  return (await Promise.all(urls.map(url => import(url)))).flatMap(exportedMiddleware)
 }
 
 function invalidHandlerError(why: string): CarillonError {

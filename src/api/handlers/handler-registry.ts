@@ -13,7 +13,9 @@ import type { Worker } from '../workers/worker.ts'
 import { BatchExecutor } from './batches.ts'
 import { getHandlerMetadata, type HandlerOptions, sourceOf } from './define-handler.ts'
 import { getHandlerPlacement, type WorkerPoolPlacement } from './handler-at.ts'
+import type { Middleware } from './handler-types.ts'
 import { type AnyHandler, InlineExecutor, withConsoleCapture } from './inline-executor.ts'
+import { callThrough, checkedMiddleware } from './middleware.ts'
 import { checkPayload, type PayloadSchema } from './payload-schema.ts'
 
 interface HandlerRegistryParts {
@@ -29,6 +31,7 @@ interface HandlerRegistryOptions {
   readonly profile: Profile
   /** Either 'node' or 'client', for error messages. */
   readonly what: string
+  readonly middleware?: readonly Middleware[] | undefined
   readonly capture?: 'console' | undefined
   readonly labels?: readonly string[] | undefined
   /** Limits by handler name, for handlers without their own `limit` option. */
@@ -45,10 +48,17 @@ export class HandlerRegistry {
   readonly #closeCallbacks = new Set<() => void>()
   /** Payload schemas by handler name. */
   readonly #payloadSchemas = new Map<string, PayloadSchema>()
+  /** `use()` replaces this array, so that an attempt in flight keeps its middleware. */
+  #middleware: readonly Middleware[]
 
   constructor(parts: HandlerRegistryParts, options: HandlerRegistryOptions) {
     this.#parts = parts
     this.#options = options
+    this.#middleware = [...(options.middleware ?? [])]
+  }
+
+  use(middleware: Middleware): void {
+    this.#middleware = checkedMiddleware([...this.#middleware, middleware])
   }
 
   /** The names in the `limits` option that match no handler in this process. */
@@ -67,7 +77,9 @@ export class HandlerRegistry {
       return this.#startDedicatedWorkers(name, place.workers, all)
     }
     if (place.close !== undefined) this.#closeCallbacks.add(place.close)
-    return place.load().then(loaded => this.#registerInline(name, loaded, all))
+    return place
+      .load()
+      .then(async loaded => this.#registerInline(name, loaded, all, await place.loadMiddleware?.()))
   }
 
   /** True if any local handler has a payload schema. */
@@ -98,16 +110,24 @@ export class HandlerRegistry {
     this.#parts.worker.limit(name, stated)
   }
 
-  #registerInline(name: string, handle: AnyHandler, given: HandlerOptions): Promise<void> | undefined {
+  #registerInline(
+    name: string,
+    handle: AnyHandler,
+    given: HandlerOptions,
+    ofFile?: readonly Middleware[],
+  ): Promise<void> | undefined {
     const metadata = getHandlerMetadata(handle)
     const options = { ...metadata?.options, ...omitUndefined(given) }
     this.#declareLimit(name, options)
     const { concurrency, version, payload, broadcast, capture = this.#options.capture } = options
     const { worker, clock } = this.#parts
     if (payload !== undefined) this.#payloadSchemas.set(name, payload)
+    const middleware = (): readonly Middleware[] =>
+      ofFile === undefined ? this.#middleware : [...this.#middleware, ...ofFile]
     if (metadata?.batches === undefined) {
+      const wrapped: AnyHandler = run => callThrough(middleware(), handle, run)
       const executor = new InlineExecutor(
-        capture === 'console' ? withConsoleCapture(handle) : handle,
+        capture === 'console' ? withConsoleCapture(wrapped) : wrapped,
         sourceOf(handle),
       )
       worker.add(name, executor, concurrency, version, broadcast)
@@ -118,6 +138,7 @@ export class HandlerRegistry {
         clock,
         concurrency: concurrency ?? 1,
         onCapacityChanged: changed,
+        middleware,
       })
       worker.add(name, executor, executor.capacity, version, broadcast)
       changed()

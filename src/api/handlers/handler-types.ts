@@ -10,6 +10,7 @@
  *   }
  */
 
+import type { Meta } from '../../model/task/meta.ts'
 import type { CommandOptions, Duration, TaskOptions } from '../../model/task/options/options.ts'
 import type { Instant } from '../../model/task/schedule/instant.ts'
 import type {
@@ -27,6 +28,14 @@ import type {
  * message name is accepted, and values are not type-checked.
  */
 type NoMessages = Record<never, never>
+
+/**
+ * A function that wraps every attempt. `next()` calls the remaining middleware and the handler, and settles with the
+ * handler's result or error. If a workflow is suspended, `next()` resolves with `undefined`.
+ *
+ * Return a value to replace the result, or throw to fail the attempt.
+ */
+export type Middleware = (run: Run, next: () => Promise<unknown>) => unknown
 
 /**
  * The argument of a handler. A run is one execution of a task, and may take several attempts. This object
@@ -52,10 +61,22 @@ export interface Run<Payload = unknown, Messages = NoMessages> {
   readonly name: string
   /** The task's `tenant` option, such as a customer id, or `undefined` if the task has no tenant. */
   readonly tenant: string | undefined
+  /** The context that was stored with the task, such as a request id. Empty if the task has no `meta`. */
+  readonly meta: Meta
   /**
    * The attempt number, starting at 1. The number increases with each retry, including a retry after a crash.
    */
   readonly attempt: number
+  /**
+   * Whether the run has no retries left, so that a failure of this attempt is final. An earlier attempt can also
+   * fail permanently, for example with a `NonRetryableError`.
+   */
+  readonly isLastAttempt: boolean
+  /**
+   * Whether the workflow has left this worker to continue later, for example after a sleep. Middleware can read
+   * this property after `next()` has resolved.
+   */
+  readonly isSuspended: boolean
   /** The time at which the run was due, in epoch milliseconds. */
   readonly scheduledAt: number
   /**

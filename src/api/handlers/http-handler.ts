@@ -202,6 +202,7 @@ export class HttpHandler {
       ...(fence === undefined ? {} : { 'carillon-fence': fence }),
       // Percent-encode the tenant, because header values must be ASCII.
       ...(tenant === undefined ? {} : { 'carillon-tenant': encodeURIComponent(tenant) }),
+      ...(run.message.meta && { 'carillon-meta': encodeURIComponent(run.message.meta) }),
       ...(secret === undefined
         ? {}
         : { 'carillon-signature': signatureOf(secret, { at, key, fence, body }) }),

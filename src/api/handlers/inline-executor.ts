@@ -114,14 +114,19 @@ export function failAttempt(run: HandlerRun, host: ExecutorHost, error: unknown,
   if (run.hasSteps && !run.steps.hasEnded) {
     const { steps } = run
     return steps.whenFailed(() => {
-      const isLast = run.message.isLast === true || !isRetryable(error)
-      if (steps.hasEnded || steps.undo(isLast ? errorText(serializeThrown(error)) : undefined)) return
+      if (steps.hasEnded || startsCompensation(run, error)) return
       steps.fail(error)
       failAttempt(run, host, error, isAsync)
     })
   }
   if (OutcomeUnknownError.is(error)) return host.ended(run, 'lost', error.message, isAsync)
   host.ended(run, isRetryable(error) ? 'failed' : 'fatal', errorText(serializeThrown(error)), isAsync)
+}
+
+/** Starts or resumes compensation if the workflow's failure is final. Returns false if no compensation runs. */
+export function startsCompensation(run: HandlerRun, error: unknown): boolean {
+  const isLast = run.message.isLast === true || !isRetryable(error)
+  return run.steps.undo(isLast ? errorText(serializeThrown(error)) : undefined)
 }
 
 /**

@@ -72,8 +72,8 @@ export interface ProcessOptions extends OwnWorkersOptions {
  * - Any other status, including a redirect: the run fails permanently.
  *
  * Each request has the headers `idempotency-key`, `carillon-attempt` and `carillon-scheduled-at`. Where
- * applicable, it also has `carillon-backfilled`, `carillon-tenant` (percent-encoded) and `carillon-fence`. An
- * at-most-once run is not resent if the endpoint may have processed it.
+ * applicable, it also has `carillon-backfilled`, `carillon-tenant` (percent-encoded), `carillon-meta`
+ * (percent-encoded JSON) and `carillon-fence`. An at-most-once run is not resent if the endpoint may have processed it.
  */
 export interface HttpOptions extends HandlerOptions {
   /** Sends each run to the handler's URL as a POST request. */
@@ -101,8 +101,8 @@ export interface HttpOptions extends HandlerOptions {
  * - Any other code, or a kill: the attempt fails, and the task's retry policy applies.
  *
  * The environment contains `CARILLON_RUN` (the idempotency key), `CARILLON_ATTEMPT` and
- * `CARILLON_SCHEDULED_AT`. Where applicable, it also contains `CARILLON_BACKFILLED`, `CARILLON_TENANT` and
- * `CARILLON_FENCE`.
+ * `CARILLON_SCHEDULED_AT`. Where applicable, it also contains `CARILLON_BACKFILLED`, `CARILLON_TENANT`,
+ * `CARILLON_META` (JSON) and `CARILLON_FENCE`.
  */
 export interface ContainerOptions extends HandlerOptions {
   /** Starts a new container for each run, and removes the container afterwards. */

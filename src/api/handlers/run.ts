@@ -9,6 +9,7 @@ import { utf8Of } from '../../lib/bytes.ts'
 import type { FailedChild } from '../../model/task/definition.ts'
 import { hashText } from '../../model/task/derived-ids.ts'
 import { backfillSourceOf, runIdOf } from '../../model/task/ids.ts'
+import { type Meta, parseMeta } from '../../model/task/meta.ts'
 import type { Duration, TaskOptions } from '../../model/task/options/options.ts'
 import type { Instant } from '../../model/task/schedule/instant.ts'
 import { decodeRecordedSteps } from '../../model/wire/steps.ts'
@@ -120,7 +121,7 @@ export class HandlerRun implements Run {
   readonly handler: HandlerRegistration
   readonly message: RunMessage
   /** Called when the worker releases the run, because the handler has finished or been suspended. */
-  onEnd: (() => void) | undefined
+  onEnd: ((kind?: OutcomeKind, body?: string) => void) | undefined
   /** When the handler was invoked, in epoch ms. */
   startedAt = 0
   readonly #host: RunHost
@@ -164,6 +165,18 @@ export class HandlerRun implements Run {
 
   get tenant(): string | undefined {
     return this.message.tenant
+  }
+
+  get meta(): Meta {
+    return parseMeta(this.message.meta)
+  }
+
+  get isLastAttempt(): boolean {
+    return this.message.isLast === true || (this.hasSteps && this.steps.isCompensating)
+  }
+
+  get isSuspended(): boolean {
+    return suspendedRuns.has(this)
   }
 
   get version(): number {
@@ -324,10 +337,11 @@ export class HandlerRun implements Run {
   }
 
   /** Called by the worker to end the attempt. Returns the follow-up tasks. */
-  end(): readonly Uint8Array[] {
+  end(kind?: OutcomeKind, body?: string): readonly Uint8Array[] {
     this.#ended = true
     this.#steps?.end()
-    this.onEnd?.()
+    if (kind === 'waiting') suspendedRuns.add(this)
+    this.onEnd?.(kind, body)
     return this.#followUps ?? NO_FOLLOW_UPS
   }
 
@@ -341,6 +355,8 @@ export class HandlerRun implements Run {
 
 /** Each run's latest progress, as JSON. This is not a field of the run, because most runs report no progress. */
 const latestProgress = new WeakMap<HandlerRun, string>()
+
+const suspendedRuns = new WeakSet<HandlerRun>()
 
 /** The controllers behind `run.signal` for the few runs that clean up after a cancellation. */
 const cancelControllers = new WeakMap<HandlerRun, AbortController>()

@@ -2,6 +2,7 @@
  * Runs a workflow's compensations in reverse order after a permanent failure or a cancellation, and records each one.
  */
 
+import { AsyncResource } from 'node:async_hooks'
 import { utf8Of } from '../../lib/bytes.ts'
 import { sleep } from '../../lib/try-again.ts'
 import {
@@ -49,6 +50,8 @@ const MISSING_UNDO_MESSAGE =
 export class Compensations {
   readonly #parts: CompensationsParts
   readonly #completed: CompletedStep[] = []
+  /** The async context of the handler, which includes the stores that its middleware has set. */
+  readonly #context = new AsyncResource('Carillon')
   hasBegun = false
 
   constructor(parts: CompensationsParts) {
@@ -73,7 +76,7 @@ export class Compensations {
     if (why === undefined) return false
     this.hasBegun = true
     waits.clear()
-    attempt.whenIdle(() => void this.#compensateAll(why))
+    attempt.whenIdle(() => void this.#context.runInAsyncScope(() => this.#compensateAll(why)))
     return true
   }
 

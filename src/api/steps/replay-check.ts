@@ -214,6 +214,7 @@ export class ReplayCheck {
           firstLife,
           scheduledAt: instant,
           tenant: definition.tenant,
+          meta: definition.meta,
         },
         ...{ attempt: stored.attempt + begun, wantsStarted: false, fence: undefined, priority: 0 },
         ...{ source: definition.source, payloadStart: definition.payloadStart, payloadEnd: definition.end },

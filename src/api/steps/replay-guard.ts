@@ -168,12 +168,15 @@ export class ReplayGuard {
     timer = host.setTimer(this.branchWaitMs, end)
     this.#waitingStepCount++
     return new Promise((resolve, reject) => {
+      // Attach `begin` here, so that it runs in the async context of the handler.
+      const start = Promise.withResolvers<void>()
+      start.promise.then(begin).then(resolve, reject)
       const tryStart = (): boolean => {
         if (!isFree()) return false
         this.#waitingStepCount--
         // Start in a microtask, because `begin` may add a wait while the waits are being iterated.
         attempt.beginWork()
-        Promise.resolve().then(begin).then(resolve, reject)
+        start.resolve()
         host.defer(() => attempt.endWork())
         end()
         return true

@@ -4,6 +4,7 @@
  * blocks the run (replay-guard.ts) or the run was cancelled (clean-up.ts).
  */
 
+import { AsyncResource } from 'node:async_hooks'
 import { CarillonError } from '../../errors.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
@@ -107,11 +108,16 @@ export class RunSteps {
     const cleanUp = this.#cleanUp
     const go = cleanUp === undefined ? invoke : () => cleanUp.begin(invoke)
     if (this.#log.steps.chunkedCount === 0) go()
-    else this.#chunkFetcher.fetchRecorded(go)
+    else this.#chunkFetcher.fetchRecorded(AsyncResource.bind(go))
   }
 
   get isCleanUp(): boolean {
     return this.#cleanUp !== undefined
+  }
+
+  /** True once the run has failed permanently or was cancelled, so that only compensation remains. */
+  get isCompensating(): boolean {
+    return this.#log.steps.isCompensating
   }
 
   /** The version of the handler that began the run. */
@@ -563,6 +569,12 @@ export class RunSteps {
   whenFailed(done: () => void): void {
     this.#log.markHandlerFailed()
     this.whenIdle(done)
+  }
+
+  /** Prevents the run from being suspended until `done` resolves. */
+  keepBusyUntil(done: Promise<void>): void {
+    this.#attempt.beginWork()
+    void done.then(() => this.#attempt.endWork())
   }
 
   /** Records the handler's failure, after its steps have settled. */

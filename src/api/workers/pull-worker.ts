@@ -3,6 +3,7 @@
  * pending fetch requests, so the engine sends runs only while a request is waiting.
  */
 
+import { metaField } from '../../model/task/meta.ts'
 import type { AbortReason, OutcomeKind } from '../../model/wire/worker-protocol.ts'
 import type { Random } from '../../ports/random.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
@@ -192,5 +193,6 @@ export function fetchedRun({ lease, run }: LeasedRun): FetchedRun {
     ...(run.backfilled && { backfilled: true }),
     ...(fence && { fence }),
     ...(tenant && { tenant }),
+    ...metaField(run.message.meta),
   }
 }

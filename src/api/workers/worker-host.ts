@@ -25,8 +25,10 @@ import { EngineCalls } from '../calls.ts'
 import { EngineLink } from '../engine-link.ts'
 import { ChildDefinitions, createTaskDefaults } from '../handlers/child-definitions.ts'
 import { sourceOf } from '../handlers/define-handler.ts'
-import { loadHandler } from '../handlers/handler-file.ts'
+import { loadHandler, loadMiddleware } from '../handlers/handler-file.ts'
+import type { Middleware } from '../handlers/handler-types.ts'
 import { type AnyHandler, InlineExecutor, withConsoleCapture } from '../handlers/inline-executor.ts'
+import { callThrough } from '../handlers/middleware.ts'
 import type { Executor, ExecutorHost } from '../handlers/run.ts'
 import { tracingLoaded } from '../handlers/tracing.ts'
 import { Worker, type WorkerOptions } from './worker.ts'
@@ -60,8 +62,10 @@ async function runWorkerHost(
   const reportStartup = (answer: WorkerReady): void =>
     channel.send(Uint8Array.from(Buffer.from(JSON.stringify(answer))))
   let handle: AnyHandler
+  let middleware: readonly Middleware[]
   try {
     handle = await loadHandler(spec.file)
+    middleware = await loadMiddleware([...(spec.middlewareFiles ?? []), spec.file])
   } catch (error) {
     reportStartup({ ready: false, error: wireError(error) })
     return end()
@@ -96,8 +100,9 @@ async function runWorkerHost(
   }
   await tracingLoaded()
   link.start(engineCalls, worker)
+  const wrapped: AnyHandler = run => callThrough(middleware, handle, run)
   const executor = new InlineExecutor(
-    capture === 'console' ? withConsoleCapture(handle) : handle,
+    capture === 'console' ? withConsoleCapture(wrapped) : wrapped,
     sourceOf(handle),
   )
   const memoryMonitor = new RetainedMemoryMonitor(spec.memoryMb, spec.run === 'process', {

@@ -9,13 +9,15 @@
  * The worker shares the application's thread, so it yields to the event loop after TIME_SLICE_MS.
  */
 
+import { inEmptyContext } from '../../adapters/system/async-context.ts'
 import { type ByteReader, ByteWriter } from '../../lib/bytes.ts'
 import { Deque } from '../../lib/deque.ts'
 import { HandleMap } from '../../lib/fast-maps.ts'
 import type { HandlerLimit } from '../../model/task/limits.ts'
-import { processLabel, queueNameOf, TENANT_BYTES_MAX } from '../../model/task/policy-text.ts'
+import { processLabel, queueNameOf } from '../../model/task/policy-text.ts'
 import { STEP_BYTES_MAX } from '../../model/task/steps/entries.ts'
 import { MESSAGE } from '../../model/wire/frame.ts'
+import { RunAnnotations } from '../../model/wire/run-annotations.ts'
 import { STEPS_MESSAGE_BYTES_MAX } from '../../model/wire/steps.ts'
 import {
   ABORT_REASONS,
@@ -92,8 +94,7 @@ export class Worker implements LinkUser, ExecutorHost {
   readonly #handlersByName = new Map<string, HandlerState>()
   /** Mesh-wide limits, by handler name. */
   readonly #limits = new Map<string, HandlerLimit>()
-  /** The tenants of the runs in the next `runs` message, by run handle. */
-  readonly #tenants = new Map<number, string>()
+  readonly #annotations = new RunAnnotations()
   /** The runs that have been passed to executors, by run handle. */
   readonly #runs = new HandleMap<HandlerRun>()
   readonly #outcomes = new ByteWriter(16 * 1024)
@@ -279,11 +280,9 @@ export class Worker implements LinkUser, ExecutorHost {
 
   message(type: number, reader: ByteReader): boolean {
     if (type === MESSAGE.trace) this.#spans.setTraceContext(reader.varuint(), reader.ascii())
-    else if (type === MESSAGE.tenant) this.#tenants.set(reader.varuint(), reader.utf8(TENANT_BYTES_MAX))
     else if (type === MESSAGE.runs) {
       const count = reader.varuint()
-      for (let i = 0; i < count; i++) this.#enqueue(readRun(reader))
-      this.#tenants.clear()
+      for (let i = 0; i < count; i++) this.#enqueue(this.#annotations.attach(readRun(reader)))
       this.#sliceStartedAt = this.#clock.monotonic()
       this.#startAll()
       if (this.#waitingCount > 0) this.#scheduleStallCheck()
@@ -294,7 +293,7 @@ export class Worker implements LinkUser, ExecutorHost {
       const run = this.#runs.get(reader.varuint())
       const bytes = reader.lenBytes(STEPS_MESSAGE_BYTES_MAX)
       if (run?.hasSteps === true) run.steps.receiveUpdate(bytes)
-    } else return false
+    } else return this.#annotations.read(type, reader)
     return true
   }
 
@@ -343,7 +342,7 @@ export class Worker implements LinkUser, ExecutorHost {
     // Ignore a second outcome for the same run. It occurs if the run was suspended for a sleep or wait that the handler
     // did not await, and the handler then returns.
     if (this.#runs.get(handle) !== run) return
-    const followUps = run.end()
+    const followUps = run.end(kind, body)
     const wasInvoked = kind !== 'unstarted' && kind !== 'lost'
     const endedAt = wasInvoked ? this.#clock.now() : 0
     const startedAt = wasInvoked ? run.startedAt : 0
@@ -402,6 +401,7 @@ export class Worker implements LinkUser, ExecutorHost {
       events: this.#wantsEvents,
       ...(this.#spans.isEnabled ? { traces: true } : {}),
       tenants: true,
+      meta: true,
       handsOver: true,
     }
   }
@@ -410,8 +410,7 @@ export class Worker implements LinkUser, ExecutorHost {
     const handler = this.#queues[message.handler]?.handler
     if (handler === undefined || handler.isReleased || this.#draining) this.#returnUnstarted(message.handle)
     else {
-      const tenant = this.#tenants.size === 0 ? undefined : this.#tenants.get(message.handle)
-      handler.waiting.push(tenant === undefined ? message : { ...message, tenant })
+      handler.waiting.push(message)
       this.#waitingCount++
     }
   }
@@ -467,8 +466,8 @@ export class Worker implements LinkUser, ExecutorHost {
     this.#runs.set(message.handle, run)
     handler.running++
     const spans = tracing()
-    if (spans === undefined) executor.start(run, this)
-    else this.#spans.start(spans, run, () => executor.start(run, this))
+    if (spans === undefined) inEmptyContext(() => executor.start(run, this))
+    else inEmptyContext(() => this.#spans.start(spans, run, () => executor.start(run, this)))
   }
 
   /**

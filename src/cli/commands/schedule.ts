@@ -180,10 +180,20 @@ async function taskFromFlags(
     ...options,
     every,
     when: parseWhenFlag(flags),
+    meta: parseMetaFlags(flags),
     jitter: flags.read('--jitter', parseJitterFlag),
     tz,
     retry: parseRetryFlags(flags, options.retry as RetryOptions),
   })
+}
+
+function parseMetaFlags(flags: Flags): TaskOptions['meta'] {
+  const entries = flags.list('--meta')?.map(text => {
+    const at = text.indexOf('=')
+    if (at < 1) throw usageError(`--meta is '${text}'. Expected KEY=VALUE, like requestId=r-17.`)
+    return [text.slice(0, at), text.slice(at + 1)]
+  })
+  return entries && Object.fromEntries(entries)
 }
 
 function parseWhenFlag(flags: Flags): TaskOptions['when'] {

@@ -145,6 +145,7 @@ function taskLines(context: CommandContext, task: TaskView): string[] {
     ['occurrences', String(task.occurrences)],
     ['guarantee', `${policy.guarantee}, precision ${policy.precision}, priority ${policy.priority}`],
     ['tenant', printable(task.tenant ?? '')],
+    ['meta', task.meta === undefined ? '' : printable(JSON.stringify(task.meta))],
     ['retry', retryText],
     ['timeout', policy.timeoutMs === 0 ? 'none' : formatDuration(policy.timeoutMs)],
     [

@@ -125,10 +125,10 @@ function viewOf({ definition, options }: DeclaredTask): TaskView {
 
 /**
  * Returns normalized options, so that '1h' equals '60m'. Runs, pauses and skips are omitted, because an apply preserves
- * them.
+ * them. Meta is omitted, because a different meta alone does not replace a task.
  */
 function normalizedOptions(task: TaskView): Options {
-  const { id: _, occurrences: _fired, paused: _paused, ...options } = toExportedTask(task)
+  const { id: _, occurrences: _fired, paused: _paused, meta: _meta, ...options } = toExportedTask(task)
   const { guarantee, precision } = options
   return JSON.parse(
     JSON.stringify({

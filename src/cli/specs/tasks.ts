@@ -139,6 +139,11 @@ preserved. Check the result with \`carillon preview\`.`,
       taskFlag('--misfire <policy>', 'how to catch up on missed occurrences'),
       ...DST_OPTIONS,
       taskFlag('--tag <tag>', 'add a tag (repeatable)', 'tags'),
+      {
+        flags: '--meta <entry>',
+        text: 'KEY=VALUE to store as context with the task (repeatable)',
+        many: true,
+      },
       taskFlag('--key <key>', 'idempotency key: tasks with the same handler and key are deduplicated'),
       taskFlag(
         '--key-ttl <duration>',

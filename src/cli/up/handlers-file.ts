@@ -1,7 +1,7 @@
 /**
  * Loads a handlers file. The handlers are either its named exports, or the properties of its `handlers` or default
  * export, which allows names with dots. The optional `tasks` export lists tasks to schedule at every start, and may be
- * the only export. A load error is reported as one line with its location.
+ * the only export. So may `middleware`. A load error is reported as one line with its location.
  */
 
 import { readFile, stat } from 'node:fs/promises'
@@ -14,6 +14,8 @@ import {
   type Runtime,
   typeScriptUnsupportedMessage,
 } from '../../api/handlers/handler-file.ts'
+import type { Middleware } from '../../api/handlers/handler-types.ts'
+import { exportedMiddleware } from '../../api/handlers/middleware.ts'
 import type { HandlerAtOptions } from '../../api/handlers/placement-options.ts'
 import { textOfBytes } from '../../lib/text.ts'
 import { CliError, usageError } from '../arguments.ts'
@@ -24,6 +26,7 @@ type HandlerFunction = (run: never) => unknown
 interface HandlersFile {
   readonly handlers: Readonly<Record<string, HandlerFunction>>
   readonly tasks: readonly object[]
+  readonly middleware?: readonly Middleware[]
 }
 
 interface LoadParts extends Runtime {
@@ -81,6 +84,7 @@ function collectExports(module: Record<string, unknown>, path: string): Handlers
   const { tasks = [], handlers, default: main, ...named } = module
   if (!Array.isArray(tasks))
     throw usageError(`The \`tasks\` export of ${path} must be an array of task options.`)
+  const middleware = exportedMiddleware(module)
   const found: Record<string, HandlerFunction> = {}
   for (const source of [named, main, handlers]) {
     if (typeof source !== 'object' || source === null) continue
@@ -88,10 +92,12 @@ function collectExports(module: Record<string, unknown>, path: string): Handlers
       // If the file exports a handlers object, ignore the named exports. They are helpers, or the same handlers under
       // other names.
       if (source === named && (containsHandlers(main) || containsHandlers(handlers))) break
+      if (middleware.includes(value)) continue
       const handler = toHandler(value)
       if (handler !== undefined && name !== 'module.exports') found[name] = handler
     }
   }
+  if (middleware.length > 0) return { handlers: found, tasks, middleware }
   if (Object.keys(found).length > 0 || tasks.length > 0) return { handlers: found, tasks }
   if (typeof main === 'function')
     throw usageError(

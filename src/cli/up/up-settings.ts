@@ -1,7 +1,10 @@
 /** Converts the flags and environment of `carillon up` to node settings. */
 
+import { pathToFileURL } from 'node:url'
 import { parseAddress } from '../../adapters/network/addresses.ts'
 import { parseKeys, withEnvironment } from '../../api/environment.ts'
+import { withMiddlewareFiles } from '../../api/handlers/handler-at.ts'
+import type { Middleware } from '../../api/handlers/handler-types.ts'
 import { meshSettings } from '../../api/mesh-options.ts'
 import { checkApiUrl, parseListen } from '../../api/node-options.ts'
 import type { CreateNodeOptions } from '../../api/options.ts'
@@ -62,6 +65,7 @@ export async function loadSettings(context: CommandContext): Promise<Settings> {
 
   const handlers: Record<string, (run: never) => unknown> = {}
   const tasks: { path: string; tasks: readonly object[] }[] = []
+  const middleware = new Map<string, readonly Middleware[]>()
   for (const path of flags.list('--handlers') ?? []) {
     const file = await loadHandlers(path)
     const duplicate = Object.keys(file.handlers).find(name => Object.hasOwn(handlers, name))
@@ -71,7 +75,10 @@ export async function loadSettings(context: CommandContext): Promise<Settings> {
       )
     Object.assign(handlers, file.handlers)
     tasks.push({ path, tasks: file.tasks })
+    if (file.middleware !== undefined) middleware.set(pathToFileURL(path).href, file.middleware)
   }
+  for (const [name, handler] of Object.entries(handlers))
+    handlers[name] = withMiddlewareFiles(handler, [...middleware.keys()])
 
   const crontabPaths = flags.list('--crontab') ?? []
   const machine = machineOf(flags)
@@ -87,6 +94,7 @@ export async function loadSettings(context: CommandContext): Promise<Settings> {
   const limits = flags.list('--limit')
   const fromFlags: CreateNodeOptions<Handlers> = omitUndefined({
     ...{ ...options, dataDir, store, handlers, monitor },
+    middleware: middleware.size === 0 ? undefined : [...middleware.values()].flat(),
     encryption: await encryptionOf(context),
     commands: runsCommands ? all || allowed : undefined,
     ...labelsOf(flags.list('--label'), machine),

@@ -24,6 +24,8 @@ export interface DueRun {
   readonly reportedTenant?: string | undefined
   /** The trace context of the call that scheduled the task. */
   readonly trace?: string | undefined
+  /** The task's meta as JSON. */
+  readonly meta?: string | undefined
   /**
    * True if the run came from another engine. Such a run goes only to local workers, so it is never forwarded twice.
    */

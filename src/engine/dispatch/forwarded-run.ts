@@ -100,6 +100,10 @@ export class ForwardedRun implements DueRun {
     return this.#message.tenant
   }
 
+  get meta(): string | undefined {
+    return this.#message.meta
+  }
+
   get priority(): number {
     return this.#message.priority
   }
@@ -109,7 +113,7 @@ export class ForwardedRun implements DueRun {
   }
 
   get payloadBytes(): number {
-    return this.#payload.length + (this.#message.steps?.length ?? 0)
+    return this.#payload.length + (this.#message.steps?.length ?? 0) + (this.meta?.length ?? 0)
   }
 
   /** Appends the run's protocol message for a local worker. */

@@ -15,7 +15,6 @@
 import { invariant } from '../../errors.ts'
 import { type ByteReader, ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
 import type { HandlerLimit } from '../../model/task/limits.ts'
-import { TENANT_BYTES_MAX } from '../../model/task/policy-text.ts'
 import { STEP_BYTES_MAX } from '../../model/task/steps/entries.ts'
 import {
   type AttemptQuery,
@@ -26,6 +25,7 @@ import {
   writeReconciliation,
 } from '../../model/wire/attempt-reconciliation.ts'
 import { ITEMS_PER_MESSAGE_MAX, MESSAGE } from '../../model/wire/frame.ts'
+import { RunAnnotations } from '../../model/wire/run-annotations.ts'
 import { extractStepUpdate, STEPS_MESSAGE_BYTES_MAX } from '../../model/wire/steps.ts'
 import {
   ABORT_REASONS,
@@ -119,7 +119,7 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
   #outcomeCount = 0
   /** Metadata for the next batch of runs, by handle. */
   readonly #traces = new Map<number, string>()
-  readonly #tenants = new Map<number, string>()
+  readonly #annotations = new RunAnnotations()
   readonly #resumes = new Map<number, AttemptReattachment>()
 
   constructor(node: string, host: ForwardingLinkHost, ready?: () => void) {
@@ -145,13 +145,11 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
   }
 
   handleMessage(type: number, reader: ByteReader): boolean {
+    if (this.#annotations.read(type, reader)) return true
     if (type === MESSAGE.runs) this.#readRuns(reader)
     else if (type === MESSAGE.trace) {
       if (this.#traces.size >= ITEMS_PER_MESSAGE_MAX) throw new CorruptBytes('traces of too many runs')
       this.#traces.set(reader.varuint(), reader.ascii())
-    } else if (type === MESSAGE.tenant) {
-      if (this.#tenants.size >= ITEMS_PER_MESSAGE_MAX) throw new CorruptBytes('tenants of too many runs')
-      this.#tenants.set(reader.varuint(), reader.utf8(TENANT_BYTES_MAX))
     } else if (type === MESSAGE.resume) {
       if (this.#resumes.size >= ITEMS_PER_MESSAGE_MAX) throw new CorruptBytes('too many runs that go on')
       this.#resumes.set(...readResume(reader))
@@ -197,6 +195,7 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     this.#pendingHello = undefined
     this.#unreportedRuns = undefined
     this.#reclaimableRuns.clear()
+    this.#annotations.clear()
     this.#clearRunMetadata()
     this.#outgoing.reset()
     this.#outcomes.reset()
@@ -250,7 +249,13 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
       return window === undefined ? { name, window: 0, gone: true, ...stated } : { name, window, ...stated }
     })
     const window = Math.min(ITEMS_PER_MESSAGE_MAX, sum, this.held + room)
-    const wants = { events: false, traces: true, tenants: true, ...(seats.length > 0 && { seats }) } as const
+    const wants = {
+      events: false,
+      traces: true,
+      tenants: true,
+      meta: true,
+      ...(seats.length > 0 && { seats }),
+    } as const
     const text = JSON.stringify({ worker, window, handlers, running: [], ...wants } satisfies Hello)
     const left = this.#unreportedRuns
     if (text === this.#lastHello && left === undefined) return
@@ -380,7 +385,6 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
 
   #clearRunMetadata(): void {
     this.#traces.clear()
-    this.#tenants.clear()
     this.#resumes.clear()
   }
 
@@ -391,14 +395,13 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
       throw new CorruptBytes(`a run of handler ${message.handler}, of ${this.#handlers.length} announced`)
     }
     if (this.#forwardedRuns.has(message.handle)) throw new CorruptBytes(`run ${message.handle} came twice`)
-    const tenant = this.#tenants.get(message.handle)
-    const withTenant = tenant === undefined ? message : { ...message, tenant }
+    const annotated = this.#annotations.attach(message)
     const left =
       this.#reclaimableRuns.size === 0 ? undefined : this.#reclaimableRuns.get(nameOfAttempt(message))
     if (left !== undefined) return this.#resume(left, message)
     const run = new ForwardedRun(
       handler.name,
-      withTenant,
+      annotated,
       this,
       this.#worker,
       this.#traces.get(message.handle),

@@ -25,6 +25,7 @@ import {
   writeResume,
 } from '../../model/wire/attempt-reconciliation.ts'
 import { ITEMS_PER_MESSAGE_MAX, isCount, MESSAGE } from '../../model/wire/frame.ts'
+import { writeAnnotation } from '../../model/wire/run-annotations.ts'
 import { STEPS_MESSAGE_BYTES_MAX } from '../../model/wire/steps.ts'
 import {
   ABORT_REASONS,
@@ -146,6 +147,7 @@ export class WorkerConnection<R extends DueRun> {
   #wantsEvents = false
   #wantsTraces = false
   #wantsTenants = false
+  #wantsMeta = false
   #open = true
   /** The number of runs that have reserved capacity while they wait for a gate. */
   #reservedSlots = 0
@@ -363,7 +365,7 @@ export class WorkerConnection<R extends DueRun> {
   takeOutgoing(out: ByteWriter): void {
     if (this.#unsentAttempts.length > 0) {
       if (this.#wantsTraces) this.#writeTraces(out)
-      if (this.#wantsTenants) this.#writeTenants(out)
+      this.#writeAnnotations(out)
       if (this.#hasResumes) this.#writeResumes(out)
       this.#writeRuns(out)
     }
@@ -415,13 +417,11 @@ export class WorkerConnection<R extends DueRun> {
     }
   }
 
-  #writeTenants(out: ByteWriter): void {
-    for (const { run, handle, endedLabel: over } of this.#unsentAttempts) {
-      const tenant = over === undefined ? run.reportedTenant : undefined
-      if (tenant === undefined) continue
-      out.u8(MESSAGE.tenant)
-      out.varuint(handle)
-      out.utf8(tenant)
+  #writeAnnotations(out: ByteWriter): void {
+    for (const { run, handle, endedLabel } of this.#unsentAttempts) {
+      if (endedLabel !== undefined) continue
+      if (this.#wantsTenants) writeAnnotation(out, MESSAGE.tenant, handle, run.reportedTenant)
+      if (this.#wantsMeta) writeAnnotation(out, MESSAGE.meta, handle, run.meta)
     }
   }
 
@@ -495,6 +495,7 @@ export class WorkerConnection<R extends DueRun> {
     this.#wantsEvents = hello.events
     this.#wantsTraces = hello.traces === true
     this.#wantsTenants = hello.tenants === true
+    this.#wantsMeta = hello.meta === true
     this.#reportsStarts = hello.tellsStarts === true
     this.#supportsStepHandover = hello.handsOver === true
     this.#graceMs = hello.graceMs

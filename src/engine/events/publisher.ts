@@ -6,6 +6,7 @@
 
 import { utf8Of } from '../../lib/bytes.ts'
 import { runIdOf } from '../../model/task/ids.ts'
+import { metaField } from '../../model/task/meta.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
 import {
   durationOf,
@@ -34,7 +35,7 @@ interface EventPublisherParts {
   /** Returns the IDs of this node and of its current process. */
   readonly self: () => { readonly node: string; readonly start: string }
   readonly send: (topic: string, text: string) => void
-  /** Returns the task if it is in memory, so that events can include its tags. */
+  /** Returns the task if it is in memory, so that events can include its tags and meta. */
   readonly taskOf: (id: string) => TaskRecord | undefined
   /** Called after each subscription change, with whether run events have any subscriber. */
   readonly runsAreWatched: (areWatched: boolean) => void
@@ -240,12 +241,12 @@ export class EventPublisher {
       case 'failing': {
         const { run, count } = event
         const { id, task, name, scheduledAt, attempt } = run
-        const about = { task, run: id, name, scheduledAt, attempt, ...this.#tagsOf(task) }
-        return { type: 'failing', ...about, count, ...shortError(run.error) }
+        const about = { task, run: id, name, scheduledAt, attempt, ...this.#tagsAndMetaOf(task) }
+        return { type: 'failing', ...about, meta: run.meta, count, ...shortError(run.error) }
       }
       case 'missed':
       case 'late-end':
-        return { ...event, ...this.#tagsOf(event.task) }
+        return { ...event, ...this.#tagsAndMetaOf(event.task) }
       case 'store-full': {
         const { type, full, freeBytes } = event
         return { type, full, freeBytes }
@@ -259,9 +260,9 @@ export class EventPublisher {
     }
   }
 
-  #tagsOf(task: string): { tags?: readonly string[] } {
+  #tagsAndMetaOf(task: string): Pick<RunEventFields, 'tags' | 'meta'> {
     const record = this.#parts.taskOf(task)
-    return record === undefined ? {} : tagsOf(record)
+    return record === undefined ? {} : tagsAndMetaOf(record)
   }
 
   // --- batches
@@ -330,18 +331,18 @@ function hasRoom({ texts, bytes }: Batch): boolean {
   return texts.length < BATCH_EVENTS_MAX && bytes < BATCH_BYTES_MAX
 }
 
-function taskOf(record: TaskRecord): { task: string; name: string; tags?: readonly string[] } {
-  return { task: record.id, name: record.definition.name, ...tagsOf(record) }
+function taskOf(record: TaskRecord): Pick<RunEventFields, 'task' | 'name' | 'tags' | 'meta'> {
+  return { task: record.id, name: record.definition.name, ...tagsAndMetaOf(record) }
 }
 
-function tagsOf({ definition }: TaskRecord): { tags?: readonly string[] } {
+function tagsAndMetaOf({ definition }: TaskRecord): Pick<RunEventFields, 'tags' | 'meta'> {
   const { tags } = definition.policy
-  return tags.length === 0 ? {} : { tags }
+  return { ...(tags.length > 0 && { tags }), ...metaField(definition.meta) }
 }
 
 type RunEventFields = Pick<
   Extract<MeshEvent, { type: 'start' }>,
-  'task' | 'run' | 'name' | 'tags' | 'scheduledAt' | 'attempt'
+  'task' | 'run' | 'name' | 'tags' | 'meta' | 'scheduledAt' | 'attempt'
 >
 
 function runOf(record: TaskRecord, { instant, attempt }: Run): RunEventFields {

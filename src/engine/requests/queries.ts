@@ -210,7 +210,7 @@ export class Queries {
             .reverse()
     const runs = open.map(run => this.#view(record as LiveRecord, run))
     const seen = new Set(runs.map(run => run.id))
-    const kept = (await this.#store.endedRuns(id, record, max)).map(endedRunView)
+    const kept = (await this.#store.endedRuns(id, record, max)).map(each => endedRunView(each, record))
     const life = record?.life ?? this.#store.lastGenerationOf(id)
     // Prefer history entries, which have more detail. Runs that the history only counts appear briefly in the recent
     // results.
@@ -267,7 +267,7 @@ export class Queries {
     const ended = await this.#store.endedRuns(taskId, record, RUNS_MAX)
     const found =
       parsedRunId === undefined ? ended[0] : ended.find(each => each.run.instant === parsedRunId.instant)
-    if (found !== undefined) return endedRunView(found)
+    if (found !== undefined) return endedRunView(found, record)
     const all = await this.#history.ofTask(taskId, parsedRunId?.life ?? record?.life, RUNS_MAX)
     const past = all.filter(isRun)
     const last = parsedRunId === undefined ? past[0] : past.find(run => run.id === id)

@@ -251,6 +251,8 @@ function isSameTask(before: Definition, given: Definition): boolean {
   return (
     before.name === given.name &&
     before.tenant === given.tenant &&
+    // An export from an older version has the meta only in its record.
+    (given.meta === undefined || before.meta === given.meta) &&
     ((throttleMs ?? backfill) === undefined ? before.keyTtlMs : 0) === given.keyTtlMs &&
     isSameSchedule(before, given) &&
     haveSameFields(policy, given.policy) &&

@@ -62,8 +62,8 @@ export class LiveRun extends Run implements DueRun {
   }
 
   get payloadBytes(): number {
-    const { end, payloadStart } = this.record.definition
-    return end - payloadStart + (this.steps?.recordBytes ?? 0)
+    const { end, payloadStart, metaLength } = this.record.definition
+    return end - payloadStart + metaLength + (this.steps?.recordBytes ?? 0)
   }
 
   get handlerVersion(): number {
@@ -72,6 +72,10 @@ export class LiveRun extends Run implements DueRun {
 
   get reportedTenant(): string | undefined {
     return this.record.definition.tenant
+  }
+
+  get meta(): string | undefined {
+    return this.record.definition.meta
   }
 
   get trace(): string | undefined {

@@ -4,6 +4,7 @@
  */
 
 import { backfillSourceOf, runIdOf } from '../../model/task/ids.ts'
+import { metaField } from '../../model/task/meta.ts'
 import { DEFAULT_POLICY } from '../../model/task/policy.ts'
 import { NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
 import { isRunEnd, type TaskState } from '../../model/task/states.ts'
@@ -61,6 +62,7 @@ export function taskView(record: LiveRecord, self: string | undefined): TaskView
     schedule,
     policy: definition.policy,
     ...(definition.tenant === undefined ? {} : { tenant: definition.tenant }),
+    ...metaField(definition.meta),
     payload: payloadOf(record),
     ...(definition.keyTtlMs > 0 ? { keyTtlMs: definition.keyTtlMs } : {}),
     createdAt: definition.madeAt,
@@ -105,6 +107,7 @@ export function endedTaskView(ended: EndedRun): TaskView {
     schedule: definition?.schedule ?? { kind: 'at', at: run.instant },
     policy: definition?.policy ?? DEFAULT_POLICY,
     ...(definition?.tenant === undefined ? {} : { tenant: definition.tenant }),
+    ...metaField(definition?.meta),
     payload: definition?.hasPayload === true ? parseStoredJson(definition.payload) : undefined,
     createdAt: definition?.madeAt ?? ended.life,
     nextAt: null,
@@ -115,14 +118,16 @@ export function endedTaskView(ended: EndedRun): TaskView {
 }
 
 export function runView(record: LiveRecord, run: LiveRun, id: string): RunView {
-  const view = viewOf(record.id, record.definition.name, id, run)
+  const view = viewOf(record.id, record.definition.name, id, run, record.definition.meta)
   const progress = run.progress ?? (isRunEnd(run.state) ? undefined : storedProgress(run.steps))
   return progress === undefined ? view : { ...view, progress: parseStoredJson(Buffer.from(progress)) }
 }
 
-export function endedRunView(ended: EndedRun): RunView {
+/** `record` supplies the meta of a run that was stored without its task's definition. */
+export function endedRunView(ended: EndedRun, record?: LiveRecord): RunView {
   const { taskId, life, firstLife, run } = ended
-  return viewOf(taskId, ended.name, runIdOf(taskId, life, firstLife, run.instant), run)
+  const task = ended.task ?? (record?.life === life ? record : undefined)
+  return viewOf(taskId, ended.name, runIdOf(taskId, life, firstLife, run.instant), run, task?.definition.meta)
 }
 
 /** Returns the view of a run from the history, including its node, worker and lateness. */
@@ -147,7 +152,7 @@ export function historyRunView(
   }
 }
 
-function viewOf(task: string, name: string, id: string, run: Run): RunView {
+function viewOf(task: string, name: string, id: string, run: Run, meta: string | undefined): RunView {
   const ended = isRunEnd(run.state)
   const hold = replayMismatchOf(run) ?? mismatchBeingRechecked(run)
   const backfillOf = backfillSourceOf(task)
@@ -160,6 +165,7 @@ function viewOf(task: string, name: string, id: string, run: Run): RunView {
     scheduledAt: run.instant,
     manual: run.manual,
     ...(backfillOf === undefined ? {} : { backfillOf }),
+    ...metaField(meta),
     attempt: run.attempt,
     startedAt: run.startedAt === 0 ? null : run.startedAt,
     endedAt: ended ? run.endedAt : null,

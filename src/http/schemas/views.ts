@@ -7,6 +7,7 @@
 import { type Fields, Type } from '../../lib/json-schema.ts'
 import type { FreezeView } from '../../model/task/freeze.ts'
 import type { HangingRun } from '../../model/task/hanging.ts'
+import { STORED_META } from '../../model/task/options/schema.ts'
 import { ORIGINS } from '../../model/task/policy-text.ts'
 import { RUN_ENDS, RUN_STATES, TASK_STATES } from '../../model/task/states.ts'
 import type * as views from '../../model/task/views.ts'
@@ -54,6 +55,7 @@ export const RUN = Type.Object({
   scheduledAt: timestampSchema('scheduled time'),
   manual: Type.Boolean('true if the run was triggered manually'),
   backfillOf: Type.Optional(Type.String('the id of the recurring task that this run backfills')),
+  meta: STORED_META,
   attempt: Type.Integer('attempts started so far'),
   startedAt: orNull(timestampSchema('start of the latest attempt')),
   endedAt: orNull(timestampSchema('end time')),
@@ -106,6 +108,7 @@ export const TASK = Type.Object({
   schedule: Type.Object({ kind: Type.Enum(['at', 'every', 'cron']) }, { additionalProperties: true }),
   policy: POLICY,
   tenant: Type.Optional(Type.String('the tenant that the task belongs to')),
+  meta: STORED_META,
   payload: Type.Optional(Type.Unknown()),
   keyTtlMs: Type.Optional(
     Type.Integer('how long the idempotency key prevents duplicates after the task finishes, ms'),

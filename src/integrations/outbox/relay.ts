@@ -6,6 +6,7 @@
  * prevents duplicates.
  */
 
+import { inEmptyContext } from '../../adapters/system/async-context.ts'
 import { NATIVE_TIME, setTimer } from '../../adapters/system/native-time.ts'
 import type { Node } from '../../api/types.ts'
 import { isCarillonError } from '../../errors.ts'
@@ -111,7 +112,8 @@ export async function relayOutbox(
     () => rows.prepare(),
     why => log(`The outbox relay failed and will retry: ${printable(why)}`),
   )
-  const relay = new Relay(rows, tasks => node.schedule(tasks), { pollMs, log })
+  // The node's `meta` function must not see the request that happened to start the relay.
+  const relay = inEmptyContext(() => new Relay(rows, tasks => node.schedule(tasks), { pollMs, log }))
   node.closed?.then(
     () => relay.close(),
     () => relay.close(),

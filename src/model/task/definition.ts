@@ -21,12 +21,15 @@ import {
 import { PAYLOAD_BYTES_MAX } from './json-value.ts'
 import { DEFAULT_POLICY, type Policy } from './policy.ts'
 import {
+  metaIn,
   type Origin,
   originIn,
   queueNameOf,
   tenantIn,
   traceIn,
+  withMeta,
   withOrigin,
+  withoutMeta,
   withoutOrigin,
   withoutTenant,
   withoutTrace,
@@ -66,6 +69,8 @@ export interface DefinitionInput {
   /** The payload as JSON, or undefined if the task has no payload. */
   readonly payload: string | undefined
   readonly extras?: DefinitionExtras | undefined
+  /** The task's meta as JSON (meta.ts). */
+  readonly meta?: string | undefined
   /** The trace context of the call (policy-text.ts). */
   readonly trace?: string | undefined
   /** Set for recurring tasks that were created through the CLI or the HTTP API. */
@@ -107,8 +112,9 @@ export function writeDefinition(
   n: number,
 ): void {
   const recurring = input.schedule.kind !== 'at'
-  const { extras, trace, origin } = input
-  const ownText = origin === undefined ? input.policyText : withOrigin(input.policyText, origin)
+  const { extras, trace, origin, meta } = input
+  const baseText = meta === undefined ? input.policyText : withMeta(input.policyText, meta)
+  const ownText = origin === undefined ? baseText : withOrigin(baseText, origin)
   const policyText = trace === undefined ? ownText : withTrace(ownText, trace)
   out.u8(extras === undefined ? FORMAT : FORMAT_WITH_EXTRAS)
   out.u8(
@@ -161,6 +167,8 @@ export class Definition {
   readonly policy: Policy
   /** The customer or other group that the task belongs to. */
   readonly tenant: string | undefined
+  /** The length of the meta's JSON, or 0 if the task has no meta. */
+  readonly metaLength: number
   readonly keyTtlMs: number
   readonly extras: DefinitionExtras | undefined
   readonly payloadStart: number
@@ -193,7 +201,10 @@ export class Definition {
       this.scheduleText = reader.utf8(JSON_BYTES_MAX)
       this.name = decodeHandlerName(lastHandlerName)
     }
-    const policyText = (this.flags & HAS_POLICY_FLAG) === 0 ? '' : reader.utf8(JSON_BYTES_MAX)
+    const storedText = (this.flags & HAS_POLICY_FLAG) === 0 ? '' : reader.utf8(JSON_BYTES_MAX)
+    const meta = storedText === '' ? undefined : metaIn(storedText)
+    this.metaLength = meta?.length ?? 0
+    const policyText = meta === undefined ? storedText : withoutMeta(storedText, meta)
     const tenant = policyText === '' ? undefined : tenantIn(policyText)
     if (tenant !== undefined && tenant !== lastTenant) lastTenant = tenant
     this.tenant = tenant === undefined ? undefined : lastTenant
@@ -246,12 +257,17 @@ export class Definition {
     return traceIn(this.#policyText())
   }
 
+  /** The task's meta as JSON. It is decoded on demand, so that it is not in memory twice. */
+  get meta(): string | undefined {
+    return this.metaLength === 0 ? undefined : metaIn(this.#policyText())
+  }
+
   /** How the task was created, decoded on demand. Undefined means by application code, or unknown. */
   get origin(): Origin | undefined {
     return this.recurring ? originIn(withoutTrace(this.#policyText())) : undefined
   }
 
-  /** Returns the stored policy JSON, including the tenant, origin and trace context. */
+  /** Returns the stored policy JSON, including the tenant, meta, origin and trace context. */
   #policyText(): string {
     if ((this.flags & HAS_POLICY_FLAG) === 0) return ''
     const reader = new ByteReader(this.source)
@@ -350,7 +366,7 @@ export function readDefinitionRequest(reader: ByteReader): DefinitionRequest {
 }
 
 /** Maximum size of the schedule, policy or extras JSON. */
-const JSON_BYTES_MAX = 8 * 1024
+export const JSON_BYTES_MAX = 8 * 1024
 const CACHE_ENTRIES_MAX = 4096
 
 /** The most recently decoded caller id, cached because consecutive definitions usually come from the same caller. */

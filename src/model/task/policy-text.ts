@@ -1,5 +1,5 @@
 /**
- * Embeds a task's tenant, origin and trace context in its policy JSON. Older releases ignore these fields, so
+ * Embeds a task's tenant, meta, origin and trace context in its policy JSON. Older releases ignore these fields, so
  * mixed-version meshes keep working. The fields are stripped before the policy cache lookup. Tasks that differ only in
  * these fields therefore share one policy object, and their policies compare as equal.
  */
@@ -33,6 +33,30 @@ export function tenantIn(text: string): string | undefined {
 export function withoutTenant(text: string, tenant: string): string {
   const rest = text.slice(TENANT_PREFIX.length + tenant.length + 1)
   return `{${rest.startsWith(',') ? rest.slice(1) : rest}`
+}
+
+// --- Meta (meta.ts). This field precedes the origin. It is found at any position, because an older node copies it into
+// the middle of a backfill's policy.
+
+const META_PREFIX = '"meta":'
+const JSON_STRING = String.raw`"(?:[ !#-[\]-\uffff]|\\["\\/bfnrt]|\\u[0-9a-f]{4})*"`
+const META_ENTRY = `${JSON_STRING}:${JSON_STRING}`
+const META_FIELD = new RegExp(`[{,]${META_PREFIX}(\\{${META_ENTRY}(?:,${META_ENTRY})*\\})`)
+
+export function withMeta(policyText: string, meta: string): string {
+  return `${openForAppend(policyText)}${META_PREFIX}${meta}}`
+}
+
+/** Returns the meta in the policy JSON as valid JSON, or undefined if there is none. */
+export function metaIn(text: string): string | undefined {
+  return META_FIELD.exec(text)?.[1]
+}
+
+/** Removes the meta field from policy JSON that is known to contain this meta. */
+export function withoutMeta(text: string, meta: string): string {
+  const at = text.indexOf(META_PREFIX + meta)
+  const rest = text.slice(at + META_PREFIX.length + meta.length)
+  return at === 1 ? `{${rest.replace(/^,/, '')}` : text.slice(0, at - 1) + rest
 }
 
 // --- Origin. This field marks a recurring task that was not created by application code. The distinction matters

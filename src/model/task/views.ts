@@ -6,6 +6,7 @@
 import type { FreezeView } from './freeze.ts'
 import type { HangingRun } from './hanging.ts'
 import type { Lack } from './lost-changes.ts'
+import type { Meta } from './meta.ts'
 import type { Policy } from './policy.ts'
 import type { Origin } from './policy-text.ts'
 import type { Schedule } from './schedule/schedule.ts'
@@ -26,6 +27,8 @@ export interface TaskView {
   readonly policy: Policy
   /** The tenant that the task belongs to, if any. */
   readonly tenant?: string | undefined
+  /** The context that was stored with the task, if any. */
+  readonly meta?: Meta | undefined
   /** The payload passed to `schedule()`. */
   readonly payload: unknown
   /** For a task with a `key`, how long the key prevents duplicates after the task finishes, in milliseconds. */
@@ -159,6 +162,8 @@ export interface RunView {
   readonly manual: boolean
   /** For a backfill run, the id of the recurring task. */
   readonly backfillOf?: string
+  /** The context that was stored with the task, if any. */
+  readonly meta?: Meta | undefined
   /** The number of attempts started so far. */
   readonly attempt: number
   /** When the run started, in epoch milliseconds, or null if it has not started. */

@@ -13,6 +13,7 @@
  */
 
 import { CorruptBytes } from '../../lib/bytes.ts'
+import type { Meta } from '../task/meta.ts'
 import type { RunEnd } from '../task/states.ts'
 import type { StepView } from '../task/views.ts'
 
@@ -35,6 +36,8 @@ interface OfTask {
   readonly name: string
   /** The task's tags, if it has any. */
   readonly tags?: readonly string[]
+  /** The context that was stored with the task, if any. */
+  readonly meta?: Meta | undefined
 }
 
 /** The fields included in every event about a run. */

@@ -77,6 +77,8 @@ export const MESSAGE = {
    * the attempt running. Field: varuint attempt handle.
    */
   left: 43,
+  /** The meta of a run in the next `runs` message, if the hello requested it: varuint attempt handle, utf8 JSON. */
+  meta: 50,
 } as const
 
 /** The maximum size of the JSON in a request, a response or an event. */

@@ -40,6 +40,8 @@ export interface Hello {
   readonly traces?: true | undefined
   /** Requests the tenant of each run. */
   readonly tenants?: true | undefined
+  /** Requests the meta of each run. */
+  readonly meta?: true | undefined
   /**
    * The worker wants to be notified when the node closes, so that it can hand workflows over between two steps. The
    * notification is an `abort` message for SHUTDOWN_HANDLE.
@@ -111,6 +113,8 @@ export interface RunMessage {
   readonly isOnce?: boolean
   /** The tenant, which arrives in a separate message before the run. */
   readonly tenant?: string | undefined
+  /** The task's meta as JSON, which arrives in a separate message before the run. */
+  readonly meta?: string | undefined
   /**
    * The frame that holds the JSON payload in bytes [payloadStart, payloadEnd). The span is empty if there is no
    * payload.

@@ -86,6 +86,7 @@ describe('the hello message', () => {
       running: [],
       events: false,
       tenants: true,
+      meta: true,
       handsOver: true,
     }
     expect(engine.of('hello').map(each => each.hello)).toEqual([hello])

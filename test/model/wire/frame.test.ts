@@ -42,6 +42,7 @@ describe('wire enum values', () => {
         rollCall: 41,
         resume: 42,
         left: 43,
+        meta: 50,
       },
     })
     expect(SCHEDULE_STATUS).toEqual(['created', 'replaced', 'exists', 'error'])

@@ -18,6 +18,7 @@ import {
   writeReconciliation,
 } from '../../../model/wire/attempt-reconciliation.ts'
 import { ITEMS_PER_MESSAGE_MAX, JSON_BYTES_MAX, MESSAGE } from '../../../model/wire/frame.ts'
+import { RunAnnotations, writeAnnotation } from '../../../model/wire/run-annotations.ts'
 import { areCleanUpSteps, extractStepUpdate, STEPS_MESSAGE_BYTES_MAX } from '../../../model/wire/steps.ts'
 import {
   ABORT_REASONS,
@@ -106,6 +107,7 @@ export class ProxiedRuns {
   #reportedAt = 0
   /** Trace contexts for the next `runs` message, by gateway handle. */
   readonly #traces = new Map<number, string>()
+  readonly #annotations = new RunAnnotations()
   readonly #resumes = new Map<number, AttemptReattachment>()
   /**
    * Whether the gateway reconciles attempts. Older versions do not, and their attempts are retried as soon as the
@@ -141,6 +143,7 @@ export class ProxiedRuns {
 
   /** Handles a worker protocol message from the gateway. Returns false for any other message type. */
   fromGateway(type: number, reader: ByteReader, toGateway: ByteWriter): boolean {
+    if (this.#annotations.read(type, reader)) return true
     if (type === MESSAGE.runs) this.#relayRuns(reader, toGateway)
     else if (type === MESSAGE.trace) this.#traces.set(reader.varuint(), reader.ascii())
     else if (type === MESSAGE.resume) this.#resumes.set(...readResume(reader))
@@ -169,7 +172,8 @@ export class ProxiedRuns {
     if (count > ITEMS_PER_MESSAGE_MAX) throw new CorruptBytes(`${count} runs in a message`)
     const toWorker = this.#toWorker
     // Use a temporary buffer only if other messages must precede the runs.
-    const runs = this.#traces.size + this.#resumes.size === 0 ? toWorker : new ByteWriter(4096)
+    const runs =
+      this.#traces.size + this.#annotations.size + this.#resumes.size === 0 ? toWorker : new ByteWriter(4096)
     if (runs === toWorker) writeHead(toWorker, MESSAGE.runs, count)
     let begun = 0
     for (let i = 0; i < count; i++) {
@@ -177,7 +181,7 @@ export class ProxiedRuns {
       reader.varuint()
       const from = reader.position
       reader.position = start
-      const message = readRun(reader)
+      const message = this.#annotations.attach(readRun(reader))
       const { handle } = message
       if (handle === NO_REMOTE_HANDLE || this.#attemptsByRemoteHandle.has(handle))
         throw new CorruptBytes(`attempt ${handle} was handed out twice`)
@@ -193,6 +197,8 @@ export class ProxiedRuns {
       runs.slice(reader.source, from, reader.position)
       const trace = runs === toWorker ? undefined : this.#traces.get(handle)
       if (trace !== undefined) writeHead(toWorker, MESSAGE.trace, number).ascii(trace)
+      writeAnnotation(toWorker, MESSAGE.tenant, number, message.tenant)
+      writeAnnotation(toWorker, MESSAGE.meta, number, message.meta)
     }
     this.#traces.clear()
     if (runs !== toWorker && begun > 0) writeHead(toWorker, MESSAGE.runs, begun).bytes(runs.view())
@@ -328,6 +334,7 @@ export class ProxiedRuns {
     this.#gatewayReconciles = false
     this.#traces.clear()
     this.#resumes.clear()
+    this.#annotations.clear()
   }
 
   #detach(attempt: ClientAttempt): void {

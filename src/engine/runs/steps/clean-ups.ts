@@ -218,6 +218,7 @@ export function cleanUpDefinition(run: LiveRun, at: number): Uint8Array {
     ...{ id, name: definition.name, isGenerated: false, ifAbsent: true, keyTtlMs: 0, madeAt: now },
     schedule: { kind: 'at', at: now },
     policyText: definition.tenant === undefined ? policy : withTenant(policy, definition.tenant),
+    meta: definition.meta,
     payload: definition.hasPayload ? utf8Of(definition.payload) : undefined,
     extras: { cleansUp: { task, life, firstLife, instant } },
   } as const

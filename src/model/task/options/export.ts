@@ -60,6 +60,7 @@ export function toExportedTask(task: TaskView): ExportedTask {
     ...(schedule.kind !== 'at' && schedule.autoJitter !== undefined && { jitter: 'auto' }),
     ...policyOptions(policy, schedule),
     ...(tenant === undefined ? {} : { tenant }),
+    ...(task.meta === undefined ? {} : { meta: task.meta }),
     ...(isCounted ? { occurrences } : {}),
     ...(state === 'paused' ? { paused: true } : {}),
     ...(record === undefined ? {} : { record }),

@@ -5,6 +5,7 @@
  */
 
 import { type Fields, Type } from '../../../lib/json-schema.ts'
+import { META_FORMAT_HINT, type MetaOptions } from '../meta.ts'
 import {
   DEFAULT_POLICY,
   type Guarantee,
@@ -250,6 +251,12 @@ export interface TaskOptions<Name extends string = string, Payload = unknown> {
    */
   readonly tenant?: string | undefined
   /**
+   * Context that travels with the task, such as `{ requestId }`: an object of strings, up to 2,048 bytes as JSON.
+   * The handler reads it as `run.meta`, and follow-up and child tasks inherit it. Scheduling an existing task
+   * with only a different `meta` leaves the task unchanged.
+   */
+  readonly meta?: MetaOptions | undefined
+  /**
    * Runs the tasks of one tenant and handler sequentially, in the order they were scheduled (FIFO). Each task
    * starts after the previous `inOrder` task has finished, including its retries. Requires `tenant`. With
    * `inOrder`, tasks with the same `key` count as duplicates only if they also have the same tenant.
@@ -424,6 +431,7 @@ export const TASK_SCHEMA = object(
     label: LABEL,
     startWithin: DURATION,
     tenant: TENANT,
+    meta: Type.Any(META_FORMAT_HINT),
     inOrder: FLAG,
     retry: Type.Union(
       [Type.Boolean(), Type.Integer({ minimum: 1, maximum: 1000 }), object(RETRY_FIELD_SCHEMAS, 'an object')],

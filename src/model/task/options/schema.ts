@@ -14,6 +14,7 @@ import {
   Type,
 } from '../../../lib/json-schema.ts'
 import { NAME_PATTERN } from '../ids.ts'
+import type { Meta } from '../meta.ts'
 import {
   LABEL_FORMAT_HINT,
   LABEL_PATTERN,
@@ -61,6 +62,9 @@ export const TENANT = Type.String({
   pattern: TENANT_PATTERN.source,
   description: TENANT_FORMAT_HINT,
 })
+export const STORED_META = Type.Optional(
+  Type.Any<Meta>('the context that was stored with the task, as an object of strings'),
+)
 export const TAG = text(100, 'a tag of 1 to 100 characters')
 export const KEY = text(512, 'a string of 1 to 512 characters')
 

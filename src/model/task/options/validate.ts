@@ -11,6 +11,7 @@ import { CarillonError } from '../../../errors.ts'
 import type { DefinitionInput } from '../definition.ts'
 import { hashSlotOfSequence, inOrderKey, isInHashSlot, keyedIdInSlot, NAME_PATTERN } from '../ids.ts'
 import { jsonText, PAYLOAD_BYTES_MAX } from '../json-value.ts'
+import { type MetaOptions, serializeMeta } from '../meta.ts'
 import { KEY_TTL_MS } from '../pending.ts'
 import { DEFAULT_POLICY, type Policy, policyText } from '../policy.ts'
 import { withTenant } from '../policy-text.ts'
@@ -61,14 +62,21 @@ const POLICY_BYTES_MAX = 8000
 const FAST_PATH_TIMESTAMP_MIN = 1e11
 const FAST_PATH_TIMESTAMP_MAX = 1e14
 
-/** Validates task options, or throws INVALID. `at` prefixes field names in errors, for example '[3]' in a batch. */
+/**
+ * Validates task options, or throws INVALID. `at` prefixes field names in errors, for example '[3]' in a batch.
+ * `inherited` is the meta of the parent run or of the caller's context.
+ */
 export function defineTask(
   options: TaskOptions | CommandOptions,
   defaults: TaskDefaults,
   at = '',
+  inherited?: MetaOptions,
 ): DefinitionInput {
   try {
-    return tryFastPath(options, defaults, at) ?? validateFully(options, defaults, at)
+    const input = tryFastPath(options, defaults, at) ?? validateFully(options, defaults, at)
+    if (options.meta === undefined && inherited === undefined) return input
+    const field = at === '' ? 'meta' : `${at}.meta`
+    return { ...input, meta: serializeMeta(inherited, options.meta, input.policyText, field) }
   } catch (error) {
     if (error instanceof CarillonError) throw error
     // A getter, proxy or toJSON method in the user's options threw.
@@ -78,7 +86,7 @@ export function defineTask(
   }
 }
 
-const FAST_PATH_FIELDS = new Set(['name', 'payload', 'after', 'at'])
+const FAST_PATH_FIELDS = new Set(['name', 'payload', 'after', 'at', 'meta'])
 const FAST_PATH_POLICY = ['guarantee', 'priority', 'precision', 'timeout', 'startWithin', 'label'] as const
 const FAST_PATH_POLICY_FIELDS = new Set<string>(FAST_PATH_POLICY)
 

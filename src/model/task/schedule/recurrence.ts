@@ -428,6 +428,7 @@ const IGNORED_OPTIONS: Readonly<
   label: true,
   startWithin: true,
   tenant: true,
+  meta: true,
   inOrder: true,
   retry: true,
   timeout: true,

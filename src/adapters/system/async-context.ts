@@ -1,0 +1,21 @@
+/**
+ * Calls user code outside of every AsyncLocalStorage context. A handler or listener would otherwise inherit the context
+ * of whatever triggered it, such as the request that created the node or the run that has just finished.
+ */
+
+import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks'
+
+const createResource = (): AsyncResource => new AsyncResource('Carillon')
+
+const root = createResource()
+// Frameworks load modules lazily, so even this code can execute inside a request. Node.js has no API to leave all
+// contexts, so clear the symbol properties in which the resource captured them.
+for (const key of Object.getOwnPropertySymbols(root))
+  if (/context|store/i.test(key.description ?? '')) Reflect.set(root, key, undefined)
+
+/** Before Node.js 24, `enterWith()` modifies the current resource, so each call needs its own resource. */
+const needsOwnResource = '_propagate' in AsyncLocalStorage.prototype
+
+export function inEmptyContext<T>(act: () => T): T {
+  return (needsOwnResource ? root.runInAsyncScope(createResource) : root).runInAsyncScope(act)
+}

@@ -1,0 +1,132 @@
+import { AsyncLocalStorage } from 'node:async_hooks'
+import { setImmediate } from 'node:timers/promises'
+import { expect, test } from 'vitest'
+import { type Handler, type Middleware, NonRetryableError } from '../../src/index.ts'
+import { meshOf } from './meshes.ts'
+
+const context = new AsyncLocalStorage<string | undefined>()
+const fail = (): never => {
+  throw new Error('broken')
+}
+
+/** A mesh whose middleware logs each attempt, and puts the task's user into `context`. */
+async function logged() {
+  const log: string[] = []
+  const middleware: Middleware = async (run, next) => {
+    await setImmediate()
+    log.push(run.isLastAttempt ? 'last' : 'start')
+    try {
+      const result = await context.run(run.meta.user, next)
+      log.push(run.isSuspended ? 'suspended' : `returned ${result}`)
+    } catch (error) {
+      log.push('threw')
+      throw error
+    }
+  }
+  const mesh = await meshOf({ middleware: [middleware] })
+  const note = (what: string) => () => void log.push(`${what} as ${context.getStore()}`)
+  const start = async (handler: Handler, retry = 2) => {
+    mesh.node.handle('job', handler)
+    const task = await mesh.node.schedule({ name: 'job', retry, meta: { user: 'ann' } })
+    await mesh.advance('1m')
+    return task
+  }
+  return { mesh, log, note, start }
+}
+
+test('middleware wraps every attempt in the order in which it was added', async () => {
+  const { mesh, log, start } = await logged()
+  mesh.node.use(async (_, next) => `${await next()}!`)
+  const task = await start(run => (run.attempt === 1 ? fail() : context.getStore()))
+  expect(log).toEqual(['start', 'threw', 'last', 'returned ann!'])
+  expect(await task.result()).toBe('ann!')
+})
+
+test.each<[string, Middleware, string, number]>([
+  ['skips the handler', () => 'cached', 'completed', 0],
+  ['catches the error', (_, next) => next().catch(() => undefined), 'completed', 1],
+  ['does not await next()', (_, next) => void next(), 'failed', 2],
+  ['calls next() twice', (_, next) => next().catch(next), 'failed', 1],
+  ['throws', fail, 'failed', 0],
+])('middleware that %s determines the outcome', async (_, middleware, state, calls) => {
+  const { mesh, start } = await logged()
+  mesh.node.use(middleware)
+  const { id } = await start(fail)
+  expect(await mesh.node.runs(id)).toMatchObject([{ state }])
+  expect(mesh.ran('job')).toHaveLength(calls)
+})
+
+test('a suspension ends next(), and compensation runs inside next()', async () => {
+  const { log, note, start } = await logged()
+  const task = await start(async run => {
+    await run.step('book', note('book'), { undo: note('undo') })
+    await run.sleep('30s')
+    await run.step('pay', note('pay'))
+    fail()
+  }, 1)
+  expect(log).toEqual(['last', 'book as ann', 'suspended', 'last', 'pay as ann', 'undo as ann', 'threw'])
+  await expect(task.result()).rejects.toThrow('broken')
+})
+
+test('an error that middleware makes final starts compensation in the context of the handler', async () => {
+  const { mesh, log, note, start } = await logged()
+  mesh.node.use((_, next) => next().catch(() => Promise.reject(new NonRetryableError('final'))))
+  await start(run => run.step('book', () => 1, { undo: note('undo') }).then(fail))
+  expect(log).toEqual(['start', 'threw', 'undo as ann'])
+})
+
+test('the clean-up of a cancelled workflow has its middleware and meta', async () => {
+  const { mesh, log, note, start } = await logged()
+  const task = await start(async run => {
+    await run.step('book', () => 1, { undo: note('undo') })
+    await run.waitFor('never').finally(() => run.step('release', note('release'), { always: true }))
+  })
+  await mesh.node.cancel(task.id)
+  await mesh.advance('1m')
+  expect(log).toEqual(['start', 'suspended', 'last', 'release as ann', 'undo as ann', 'threw'])
+})
+
+test('a wait that lost a race does not suspend the run while its middleware finishes', async () => {
+  const { mesh, start } = await logged()
+  mesh.node.use((_, next) => next().finally(() => mesh.sleep('40s')))
+  const { id } = await start(run => Promise.race([run.waitFor('never'), run.step('quick', () => 7)]))
+  expect(await mesh.node.runs(id)).toMatchObject([{ state: 'completed', result: 7 }])
+})
+
+test('each run of a batch passes through the middleware with its own outcome', async () => {
+  const { mesh, log, note } = await logged()
+  mesh.node.use((run, next) => (run.payload === 0 ? 'skipped' : next()))
+  await mesh.node.schedule(
+    [0, 1, 2].map(payload => ({ name: 'job', payload, retry: 1, meta: { user: 'ann' } })),
+  )
+  mesh.node.handle('job', runs => note(`${runs.length} runs`)() ?? ['one', new Error('two')], { batch: 3 })
+  await mesh.advance('1s')
+  expect(log.filter(line => line !== 'last').sort()).toEqual([
+    '2 runs as undefined',
+    'returned one',
+    'returned skipped',
+    'threw',
+  ])
+})
+
+test('middleware that admits one run at a time does not deadlock a batch', async () => {
+  const mesh = await meshOf()
+  let isLocked = false
+  mesh.node.use(async (_, next) => {
+    while (isLocked) await mesh.sleep(10)
+    isLocked = true
+    await next()
+    isLocked = false
+  })
+  await mesh.node.schedule([{ name: 'job' }, { name: 'job' }, { name: 'job' }])
+  mesh.node.handle('job', () => undefined, { batch: 3 })
+  await mesh.advance('1s')
+  expect(mesh.ran({ outcome: 'completed' })).toHaveLength(3)
+})
+
+test('invalid middleware and meta options are rejected', async () => {
+  await expect(meshOf({ middleware: fail as never })).rejects.toThrow('an array of functions')
+  await expect(meshOf({ meta: {} as never })).rejects.toThrow('a function that returns')
+  const { node } = await meshOf()
+  expect(() => node.use(5 as never)).toThrow('middleware is 5')
+})
