@@ -43,7 +43,7 @@ test('reading an undeclared flag or declaring a flag without an option throws', 
 
 test('every task option has a flag, except the listed options', () => {
   const set = new Set(specsOf('schedule').map(({ sets }) => sets?.path[0]))
-  const readByHand = ['name', 'payload', 'every', 'when', 'tz', 'jitter']
+  const readByHand = ['name', 'payload', 'every', 'when', 'tz', 'jitter', 'meta']
   const onlyInFiles = ['keep']
   expect(Object.keys(TASK_SCHEMA.properties).filter(option => !set.has(option))).toEqual([
     ...readByHand,

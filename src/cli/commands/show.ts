@@ -30,6 +30,8 @@ export async function show(context: CommandContext, [given = '']: readonly strin
   }
   if (task !== null) for (const line of taskLines(context, task)) await context.print(line)
   else await context.print(`Task ${printable(toTaskId(id))} has finished. Only its run history is retained.`)
+  if (task === null && runs[0]?.meta !== undefined)
+    await context.print(`meta  ${printable(JSON.stringify(runs[0].meta))}`)
   const shown = new Set(task?.open.map(run => run.id))
   const others = runs.filter(run => !shown.has(run.id))
   if (others.length > 0) {
