@@ -8,8 +8,10 @@ export type {
   BackfillOptions,
   Calendars,
   FreezeOptions,
+  LimitChange,
   RetryPlan,
   RetryRunOptions,
+  SetLimitOptions,
   SkipOptions,
 } from './api/contracts/common-calls.ts'
 export { createClient } from './api/create-client.ts'
@@ -80,6 +82,7 @@ export type {
   TasksOf,
   TokenOptions,
   WatchFilter,
+  WithLimitOptions,
 } from './api/types.ts'
 export { CarillonError, type ErrorCode, isCarillonError } from './errors.ts'
 export { createHttpClient, type HttpClientOptions, type HttpNode } from './http/index.ts'

@@ -11,6 +11,7 @@ import { attachHandlerOptions, getHandlerMetadata } from '../src/api/handlers/de
 import type { Middleware } from '../src/api/handlers/handler-types.ts'
 import type { HandlerRun, Run } from '../src/api/handlers/run.ts'
 import type { Handler } from '../src/api/types.ts'
+import { RETRY_PERMIT } from '../src/lib/retry-permit.ts'
 import type { RunFilter, TestRun } from './types.ts'
 
 type Entry = { -readonly [Key in keyof TestRun]: TestRun[Key] }
@@ -289,6 +290,8 @@ export class RunLog {
     run.sleepUntil = (time, options) => this.awaitMesh(sleepUntil.call(run, time, options))
     run.waitFor = (name, options) => this.awaitMesh(waitFor.call(run, name, options))
     run.all = ((tasks: never, options: never) => this.awaitMesh(all.call(run, tasks, options))) as never
+    const retryPermit = run[RETRY_PERMIT]
+    run[RETRY_PERMIT] = signal => this.awaitMesh(Promise.resolve(retryPermit.call(run, signal)))
     const { onEnd } = run
     run.onEnd = (kind, body) => {
       onEnd?.(kind, body)

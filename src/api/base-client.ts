@@ -8,13 +8,13 @@ import { TaskCallSequencer } from '../engine/requests/call-order.ts'
 import { CarillonError } from '../errors.ts'
 import type { DefinitionInput } from '../model/task/definition.ts'
 import { idOfKey } from '../model/task/derived-ids.ts'
-import type { HandlerLimit } from '../model/task/limits.ts'
+import { type HandlerLimit, parseCallLimit } from '../model/task/limits.ts'
 import type { MetaOptions } from '../model/task/meta.ts'
 import type { CommandOptions, TaskOptions } from '../model/task/options/options.ts'
 import { invalid } from '../model/task/options/schema.ts'
 import { checkName, type TaskDefaults } from '../model/task/options/validate.ts'
 import type { Profile } from '../model/task/policy.ts'
-import type { Origin } from '../model/task/policy-text.ts'
+import { type Origin, TENANT_BYTES_MAX } from '../model/task/policy-text.ts'
 import { type OccurrenceSpec, occurrences } from '../model/task/schedule/recurrence.ts'
 import type { TaskView } from '../model/task/views.ts'
 import type { EngineEvent } from '../model/wire/calls.ts'
@@ -26,7 +26,13 @@ import { checkedCallOptions, parseGraceMs } from './call-options.ts'
 import { CallSender } from './call-sender.ts'
 import { EngineCalls } from './calls.ts'
 import { ClientCalls } from './client-calls.ts'
-import type { RetryPlan, RetryRunOptions, ScheduledBody } from './contracts/common-calls.ts'
+import type {
+  LimitChange,
+  RetryPlan,
+  RetryRunOptions,
+  ScheduledBody,
+  SetLimitOptions,
+} from './contracts/common-calls.ts'
 import { checkedFilter } from './contracts/event-filter.ts'
 import { EngineLink } from './engine-link.ts'
 import { EventFeed } from './events.ts'
@@ -37,6 +43,8 @@ import { HandlerRegistry } from './handlers/handler-registry.ts'
 import type { Middleware } from './handlers/handler-types.ts'
 import type { AnyHandler } from './handlers/inline-executor.ts'
 import type { ContainerOptions, HandlerAtOptions } from './handlers/placement-options.ts'
+import { Permits } from './limits/permits.ts'
+import { setLimit } from './limits/set-limit.ts'
 import { Listeners } from './listeners.ts'
 import { ReadinessGate } from './readiness.ts'
 import { retryRun } from './retry-run.ts'
@@ -58,6 +66,7 @@ import type {
   Task,
   WatchFilter,
   WithCalendars,
+  WithLimitOptions,
 } from './types.ts'
 import { Worker, type WorkerClock } from './workers/worker.ts'
 
@@ -110,6 +119,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   readonly #readinessGate: ReadinessGate
   readonly #waitForQueuedCalls: ((ms: number) => Promise<unknown> | undefined) | undefined
   readonly #worker: Worker
+  readonly #permits: Permits
   protected readonly listeners = new Listeners()
   /** Mesh-wide settings, which store calendars, alerts, access keys and API addresses. */
   readonly settings: SharedSettings
@@ -178,8 +188,10 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     this.childDefinitions = new ChildDefinitions(this.#defaults, kind.what, this.#engineCalls, task =>
       this.#handlers.checkPayload(task, ''),
     )
+    const permits = new Permits({ engineCalls, now, mayHaveLimit: name => this.#handlers.limits.has(name) })
+    this.#permits = permits
     this.#worker = new Worker(
-      { link, clock, random: parts.random },
+      { link, clock, random: parts.random, permits },
       { worker, window: WORKER_FLOW_CONTROL_WINDOW, concurrency, labels },
       this.childDefinitions,
     )
@@ -190,7 +202,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     })
     if (removeExitHook !== undefined) this.closed.then(removeExitHook, removeExitHook)
     this.#handlers = new HandlerRegistry(
-      { worker: this.#worker, handlerWorkers: parts.handlerWorkers, clock },
+      { worker: this.#worker, handlerWorkers: parts.handlerWorkers, permits, engineCalls, clock },
       { ...options, ...kind },
     )
     const task = (id: string, signal: AbortSignal | undefined): Promise<TaskView | null> =>
@@ -219,7 +231,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
 
   /** Returns the names in the `limits` option that match no handler in this process. */
   protected static handlersMissing(baseClient: BaseClient): readonly string[] {
-    return baseClient.#handlers.missing
+    return baseClient.#handlers.limits.unused
   }
 
   /** Registers a listener for recurring tasks that are scheduled without an explicit ID. */
@@ -266,6 +278,21 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
 
   use(middleware: Middleware): void {
     this.#handlers.use(middleware)
+  }
+
+  async withLimit<T>(name: string, fn: () => T | Promise<T>, options?: WithLimitOptions): Promise<T> {
+    const { cost, tenant, signal } = checkedCallOptions(options, ['cost', 'tenant', 'signal'])
+    const limit = parseCallLimit(name, cost)
+    if (typeof fn !== 'function') throw invalid('fn', fn, 'a function. Call withLimit(name, fn, options)')
+    if (tenant !== undefined && (typeof tenant !== 'string' || Buffer.byteLength(tenant) > TENANT_BYTES_MAX))
+      throw invalid('tenant', tenant, `a string of up to ${TENANT_BYTES_MAX} bytes`)
+    this.#handlers.limits.usedNames.add(name)
+    if (!this.#readinessGate.isOpen) await this.#readinessGate.ready(signal)
+    return this.#permits.withLimit(limit, tenant, fn, signal)
+  }
+
+  setLimit(name: string, options: SetLimitOptions): Promise<LimitChange> {
+    return setLimit(this, this.#defaults.now, name, options)
   }
 
   async ready(options?: CallOptions): Promise<void> {

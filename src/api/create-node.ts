@@ -157,7 +157,7 @@ function checkOptions(options: CreateNodeOptions<Handlers>): void {
   checkNodeShape(options)
   checkHooks(options)
   checkHandlers(options.handlers)
-  checkedLimits(options.limits)
+  checkedLimits(options.limits, options.handlers)
 }
 
 /** Waits for the handlers to load. Closes the node if one fails to load. */

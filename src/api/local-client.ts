@@ -67,7 +67,7 @@ function checkOptions(options: CreateClientOptions<Handlers>): void {
   if (join === undefined)
     throw invalid('join', join, 'an array of node addresses, or an array with one join token')
   checkHandlers(handlers)
-  checkedLimits(options.limits)
+  checkedLimits(options.limits, options.handlers)
   if (signal !== undefined) checkSignal(signal)
   if (signal?.aborted === true) throw abortError(signal)
 }

@@ -14,6 +14,7 @@ import { invalid } from '../model/task/options/schema.ts'
 import { checkName } from '../model/task/options/validate.ts'
 import { parseDuration } from '../model/task/schedule/duration.ts'
 import { checkedMiddleware } from './handlers/middleware.ts'
+import { DeclaredLimits } from './limits/declared-limits.ts'
 import { API_URL_TEXT, type CreateNodeOptions } from './options.ts'
 import type { Handlers, NamedLimits } from './types.ts'
 
@@ -45,15 +46,21 @@ export function checkHooks({
 }
 
 /** Parses the `limits` option into a map by handler name. Throws INVALID. */
-export function checkedLimits(limits: NamedLimits | undefined): ReadonlyMap<string, HandlerLimit> {
+export function checkedLimits(
+  limits: NamedLimits | undefined,
+  handlers?: Handlers,
+): ReadonlyMap<string, HandlerLimit> {
   if (limits !== undefined && (typeof limits !== 'object' || limits === null || !isPlainObject(limits)))
     throw invalid('limits', limits, "an object like { mail: { concurrency: 5, rate: '100/m' } }")
-  return new Map(
+  const entries = new Map(
     Object.entries(limits ?? {}).map(([name, limit]) => {
       const field = `limits["${name}"]`
       return [checkName(name, field), parseHandlerLimit(limit, field)]
     }),
   )
+  // Resolve the handlers' limit names and costs now, before the engine thread starts.
+  new DeclaredLimits(entries, handlers)
+  return entries
 }
 
 function isPlainObject(value: object): boolean {

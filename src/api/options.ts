@@ -93,7 +93,8 @@ export interface CreateNodeOptions<H> {
   readonly labels?: readonly string[] | undefined
   /**
    * Mesh-wide rate and concurrency limits, keyed by handler name, such as `{ email: { rate: '100/m' } }`.
-   * Equivalent to the `limit` option of `handle()`.
+   * Equivalent to the `limit` option of `handle()`. An entry without a handler declares a shared limit for
+   * other handlers, steps and `withLimit()`.
    */
   readonly limits?: NamedLimits | undefined
   /**

@@ -337,6 +337,16 @@ export interface Node<H = NoHandlers> extends CommonCalls {
    */
   use(middleware: Middleware): void
   /**
+   * Waits for a permit of the named limit, calls `fn`, and returns its result. The call counts against the
+   * limit's rate, and holds a concurrency slot until `fn` settles. Rejects with `INVALID` if no running
+   * process declares the limit. A waiting call is not stored, so it does not survive a restart.
+   * @example
+   * ```ts
+   * const response = await node.withLimit('partner', () => fetch('https://partner.example/stock'))
+   * ```
+   */
+  withLimit<T>(name: string, fn: () => T | Promise<T>, options?: WithLimitOptions): Promise<T>
+  /**
    * Sends a message to a run, which receives it with `run.waitFor(name)`. The message is stored until the run
    * reads it or finishes. Messages with the same name arrive in the order in which they were sent.
    * @param id - A run id or a task id. A task id selects the task's unfinished run, or else its next run.
@@ -566,3 +576,14 @@ export interface Client<H = NoHandlers>
 
 /** A schedule whose `except` or `only` option names a calendar, such as a list of holidays. */
 export type WithCalendars = { readonly except: string | readonly string[] } | { readonly only: string }
+
+/** Options for `withLimit()`. The `signal` aborts only the wait for a permit. */
+export interface WithLimitOptions extends CallOptions {
+  /**
+   * How much of the rate the call uses, as a whole number.
+   * @default 1
+   */
+  readonly cost?: number | undefined
+  /** The tenant to count the call for, if the limit has `per: 'tenant'`. */
+  readonly tenant?: string | undefined
+}

@@ -85,7 +85,7 @@ export class Warnings {
     this.#parts.later(() => {
       for (const name of missing())
         this.#parts.log(
-          `\`limits\` has an entry for handler "${printable(name)}", which is not registered in this process. The limit has no effect. Check the name.`,
+          `\`limits\` has an entry for handler "${printable(name)}", which is not registered in this process. Check the name. If the entry is a shared limit, add name: '${printable(name)}' to it.`,
         )
     }, MISSING_HANDLER_DELAY_MS)
   }

@@ -192,6 +192,7 @@ export class Engine {
       execution.dispatcher.flush()
       execution.forwardedRuns.flush()
       if (changes !== undefined) this.#ownershipChanged(changes)
+      execution.callPermits.flush()
       execution.limits.flush()
       mesh?.links.flush()
       requests.meshEvents.flush()
@@ -350,7 +351,10 @@ export class Engine {
       handlers: dispatcher.workers.handlerNames(),
       processes: dispatcher.workers.processes(),
       withoutWorker,
-      limits: limits.views((name, tenant) => dispatcher.ownWaiting(name, tenant)),
+      limits: limits.views(
+        (name, tenant) => dispatcher.ownWaiting(name, tenant),
+        name => this.execution.callPermits.waitingFor(name),
+      ),
       ...(this.#lack === undefined ? {} : { lack: this.#lack }),
       journalBytes: store.journal.bytes,
       freeBytes: space.freeBytes,

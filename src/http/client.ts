@@ -10,11 +10,13 @@ import type {
   ChangeOptions,
   CommonCalls,
   FreezeOptions,
+  LimitChange,
   RecoverOptions,
   RetryChange,
   RetryPlan,
   RetryRunOptions,
   ScheduledBody,
+  SetLimitOptions,
   SkipOptions,
   TasksFilter,
   TokenOptions,
@@ -300,6 +302,10 @@ export class HttpClient implements CommonCalls {
 
   thaw(call?: CallOptions): Promise<Thawed> {
     return this.#call('POST /v1/thaw', call)
+  }
+
+  setLimit(id: string, { signal, ...change }: SetLimitOptions): Promise<LimitChange> {
+    return this.#call('POST /v1/limits/{name}', { id, body: JSON.stringify(change), signal })
   }
 
   /** Returns the name and role of this client's token or access key. */

@@ -12,6 +12,8 @@ import { preloadFlags } from '../threads/node-flags.ts'
 
 /** The configuration of a handler's workers. It is sent to each worker, so it must be serializable. */
 export interface WorkerSpec {
+  /** True if each run must ask the application thread for its cost before it starts. */
+  readonly hasCostFunction?: boolean | undefined
   readonly run: 'thread' | 'process'
   /** The handler's name. */
   readonly name: string

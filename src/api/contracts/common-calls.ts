@@ -165,6 +165,13 @@ export interface CommonCalls {
    */
   thaw(options?: CallOptions): Promise<Thawed>
   /**
+   * Changes the rate of a limit on all nodes. `name` is the name of a shared limit, or of a handler that has a
+   * limit. The change survives restarts. Rejects with `INVALID` if no running process declares the limit.
+   * @example
+   * await node.setLimit('partner', { rate: '50/s', for: '2h' })
+   */
+  setLimit(name: string, options: SetLimitOptions): Promise<LimitChange>
+  /**
    * Returns the node's readiness, run counts, scheduling lag and view of the mesh.
    * @example
    * const { ready, runs } = await node.status()
@@ -346,6 +353,27 @@ export interface BackfillOptions extends CallOptions {
    * @default false
    */
   readonly dryRun?: boolean | undefined
+}
+
+/** Options for `setLimit()`. */
+export interface SetLimitOptions extends CallOptions {
+  /** The new rate, such as `'50/s'`, or `null` to restore the declared rate. */
+  readonly rate: string | null
+  /**
+   * How long the new rate applies, at least 1 s.
+   * @default Until the next change.
+   */
+  readonly for?: Duration | undefined
+}
+
+/** The result of `setLimit()`. */
+export interface LimitChange {
+  /** The limit's name. */
+  readonly name: string
+  /** The new rate, or `null` if the declared rate applies again. */
+  readonly rate: string | null
+  /** When the change expires, in epoch ms, or `null` if it does not expire. */
+  readonly until: number | null
 }
 
 /** Options for `freeze()`. */

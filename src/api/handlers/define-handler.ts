@@ -31,10 +31,11 @@ export interface HandlerOptions {
   /**
    * Limits this handler across the whole mesh, such as `{ concurrency: 5 }` or `{ rate: '100/m' }`. Add
    * `per: 'tenant'` to limit each tenant separately, or pass an array to combine limits. If live processes
-   * declare different limits, the strictest limit applies.
+   * declare different limits, the strictest limit applies. Handlers share a limit by giving the same `name`. A
+   * string refers to a limit that this process has already declared.
    * @default No limit.
    */
-  readonly limit?: LimitOptions | readonly LimitOptions[] | undefined
+  readonly limit?: string | LimitOptions | readonly LimitOptions[] | undefined
   /**
    * The version of a workflow's code. Increase the number when you remove steps, and branch on `run.version`
    * to support older runs. If you roll back a deploy, runs that started on the newer version wait until that

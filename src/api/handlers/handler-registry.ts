@@ -5,9 +5,13 @@
 
 import { CarillonError } from '../../errors.ts'
 import type { DefinitionInput } from '../../model/task/definition.ts'
-import { type HandlerLimit, parseHandlerLimit } from '../../model/task/limits.ts'
+import { type HandlerLimit, LIMITS_WITHOUT_HANDLER } from '../../model/task/limits.ts'
 import type { Profile } from '../../model/task/policy.ts'
 import type { Clock } from '../../ports/clock.ts'
+import type { EngineCalls } from '../calls.ts'
+import { CostGate, type CostsOf, serveCosts } from '../limits/cost-gate.ts'
+import { DeclaredLimits } from '../limits/declared-limits.ts'
+import type { Permits } from '../limits/permits.ts'
 import { HandlerWorkers } from '../thread.ts'
 import type { Worker } from '../workers/worker.ts'
 import { BatchExecutor } from './batches.ts'
@@ -17,9 +21,12 @@ import type { Middleware } from './handler-types.ts'
 import { type AnyHandler, InlineExecutor, withConsoleCapture } from './inline-executor.ts'
 import { callThrough, checkedMiddleware } from './middleware.ts'
 import { checkPayload, type PayloadSchema } from './payload-schema.ts'
+import type { Executor } from './run.ts'
 
 interface HandlerRegistryParts {
   readonly worker: Worker
+  readonly permits: Permits
+  readonly engineCalls: Pick<EngineCalls, 'call'>
   /** Undefined if dedicated threads and processes are not supported, as on a client. */
   readonly handlerWorkers: HandlerWorkers | undefined
   readonly clock: Pick<Clock, 'defer' | 'setTimer'>
@@ -29,6 +36,8 @@ interface HandlerRegistryOptions {
   /** The worker name that identifies this process in the mesh. */
   readonly worker: string
   readonly profile: Profile
+  /** The initial handlers, which may refer to each other's limits. */
+  readonly handlers: Readonly<Record<string, unknown>>
   /** Either 'node' or 'client', for error messages. */
   readonly what: string
   readonly middleware?: readonly Middleware[] | undefined
@@ -40,7 +49,9 @@ interface HandlerRegistryOptions {
 
 export class HandlerRegistry {
   readonly #parts: HandlerRegistryParts
-  readonly #names = new Set<string>()
+  readonly limits: DeclaredLimits
+  #hasCostFunctions = false
+  #costServer: Promise<void> | undefined
   readonly #options: HandlerRegistryOptions
   /** Names of the handlers whose dedicated workers are running or starting. */
   readonly #namesWithDedicatedWorkers = new Set<string>()
@@ -55,15 +66,12 @@ export class HandlerRegistry {
     this.#parts = parts
     this.#options = options
     this.#middleware = [...(options.middleware ?? [])]
+    this.limits = new DeclaredLimits(options.limits, options.handlers)
+    parts.worker.limit(LIMITS_WITHOUT_HANDLER, this.limits.withoutHandler)
   }
 
   use(middleware: Middleware): void {
     this.#middleware = checkedMiddleware([...this.#middleware, middleware])
-  }
-
-  /** The names in the `limits` option that match no handler in this process. */
-  get missing(): string[] {
-    return [...(this.#options.limits?.keys() ?? [])].filter(name => !this.#names.has(name))
   }
 
   /** Registers a handler. A plain function is available immediately. `options` override those from `handlerAt()`. */
@@ -82,20 +90,38 @@ export class HandlerRegistry {
       .then(async loaded => this.#registerInline(name, loaded, all, await place.loadMiddleware?.()))
   }
 
-  /** True if any local handler has a payload schema. */
+  /** True if any local handler has a payload schema or a cost function. */
   get checksPayloads(): boolean {
-    return this.#payloadSchemas.size > 0
+    return this.#payloadSchemas.size > 0 || this.#hasCostFunctions
   }
 
   /**
-   * Throws INVALID if a local handler's schema rejects the payload after a JSON round trip. `at` is the task's field
+   * Throws INVALID if a local handler's schema or limit rejects the payload after a JSON round trip. `at` is the task's field
    * path, for the error message.
    */
   checkPayload({ name, payload }: Pick<DefinitionInput, 'name' | 'payload'>, at: string): void {
     const schema = this.#payloadSchemas.get(name)
-    if (schema === undefined) return
+    if (schema === undefined && !this.limits.hasCostFunction(name)) return
     const value = payload === undefined ? undefined : (JSON.parse(payload) as unknown)
-    checkPayload(schema, value, name, at === '' ? 'payload' : `${at}.payload`)
+    const field = at === '' ? 'payload' : `${at}.payload`
+    const parsed = schema === undefined ? { value } : checkPayload(schema, value, name, field)
+    if (parsed !== undefined) this.limits.costsOf(name, parsed.value, field)
+  }
+
+  readonly #costsOf: CostsOf = async (name, payload) => {
+    const value: unknown = payload === '' ? undefined : JSON.parse(payload)
+    const schema = this.#payloadSchemas.get(name)
+    // If the schema rejects the payload or throws, the handler reports that failure.
+    const parsed = await (async () => schema?.['~standard'].validate(value) ?? { value })().catch(
+      () => undefined,
+    )
+    return parsed === undefined || parsed.issues !== undefined ? [] : this.limits.costsOf(name, parsed.value)
+  }
+
+  #gated(name: string, executor: Executor): Executor {
+    return this.limits.hasCostFunction(name)
+      ? new CostGate(executor, this.#parts.permits, this.#costsOf)
+      : executor
   }
 
   /** Releases the handlers' resources. Call this once no more runs will start. */
@@ -104,10 +130,11 @@ export class HandlerRegistry {
   }
 
   /** Declares the handler's limit through this thread's worker, even if the handler executes elsewhere. */
-  #declareLimit(name: string, { limit }: HandlerOptions): void {
-    this.#names.add(name)
-    const stated = limit === undefined ? this.#options.limits?.get(name) : parseHandlerLimit(limit)
-    this.#parts.worker.limit(name, stated)
+  #declareLimit(name: string, { limit }: HandlerOptions, batchSize?: number): void {
+    const { worker } = this.#parts
+    worker.limit(name, this.limits.declare(name, limit, batchSize))
+    worker.limit(LIMITS_WITHOUT_HANDLER, this.limits.withoutHandler)
+    this.#hasCostFunctions ||= this.limits.hasCostFunction(name)
   }
 
   #registerInline(
@@ -118,7 +145,7 @@ export class HandlerRegistry {
   ): Promise<void> | undefined {
     const metadata = getHandlerMetadata(handle)
     const options = { ...metadata?.options, ...omitUndefined(given) }
-    this.#declareLimit(name, options)
+    this.#declareLimit(name, options, metadata?.batches?.max)
     const { concurrency, version, payload, broadcast, capture = this.#options.capture } = options
     const { worker, clock } = this.#parts
     if (payload !== undefined) this.#payloadSchemas.set(name, payload)
@@ -130,17 +157,18 @@ export class HandlerRegistry {
         capture === 'console' ? withConsoleCapture(wrapped) : wrapped,
         sourceOf(handle),
       )
-      worker.add(name, executor, concurrency, version, broadcast)
+      worker.add(name, this.#gated(name, executor), concurrency, version, broadcast)
     } else {
       // Batch handlers do not capture console output, because a line cannot be attributed to one run.
-      const changed = (): void => worker.setCapacity(executor, executor.capacity)
+      const changed = (): void => worker.setCapacity(gated, executor.capacity)
       const executor = new BatchExecutor(metadata.batches, {
         clock,
         concurrency: concurrency ?? 1,
         onCapacityChanged: changed,
         middleware,
       })
-      worker.add(name, executor, executor.capacity, version, broadcast)
+      const gated = this.#gated(name, executor)
+      worker.add(name, gated, executor.capacity, version, broadcast)
       changed()
     }
     if (!this.#namesWithDedicatedWorkers.delete(name)) return undefined
@@ -165,8 +193,12 @@ export class HandlerRegistry {
     const { concurrency = HandlerWorkers.defaultCount, version = 1, broadcast } = options
     const { capture = this.#options.capture } = options
     this.#namesWithDedicatedWorkers.add(name)
+    const hasCostFunction = this.limits.hasCostFunction(name)
+    if (hasCostFunction)
+      this.#costServer ??= serveCosts(this.#parts.engineCalls, this.#costsOf).catch(() => undefined)
     await handlerWorkers.start({
       ...place,
+      ...(hasCostFunction && { hasCostFunction }),
       ...{
         name,
         count: concurrency,

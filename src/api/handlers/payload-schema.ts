@@ -55,11 +55,17 @@ export function isPayloadSchema(value: unknown): value is PayloadSchema {
   return isObject && typeof (value as Partial<PayloadSchema>)['~standard']?.validate === 'function'
 }
 
-/** Throws INVALID for an invalid payload. An asynchronous validator takes effect only when the task runs. */
-export function checkPayload(schema: PayloadSchema, payload: unknown, name: string, field: string): void {
+/** Returns the parsed payload, or throws INVALID. An asynchronous validator takes effect only when the task runs. */
+export function checkPayload(
+  schema: PayloadSchema,
+  payload: unknown,
+  name: string,
+  field: string,
+): { readonly value: unknown } | undefined {
   const checked = schema['~standard'].validate(payload)
-  if (checked instanceof Promise) checked.catch(() => undefined)
-  else if (checked.issues !== undefined) throw validationError(checked.issues, name, field)
+  if (checked instanceof Promise) return void checked.catch(() => undefined)
+  if (checked.issues !== undefined) throw validationError(checked.issues, name, field)
+  return checked
 }
 
 /** Returns the run with its parsed payload. An invalid payload throws or rejects with a non-retryable INVALID error. */

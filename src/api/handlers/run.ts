@@ -6,6 +6,7 @@
 import { format } from 'node:util'
 import { CarillonError } from '../../errors.ts'
 import { utf8Of } from '../../lib/bytes.ts'
+import { type CallPermit, RETRY_PERMIT } from '../../lib/retry-permit.ts'
 import type { FailedChild } from '../../model/task/definition.ts'
 import { hashText } from '../../model/task/derived-ids.ts'
 import { backfillSourceOf, runIdOf } from '../../model/task/ids.ts'
@@ -21,6 +22,7 @@ import {
   type RunMessage,
 } from '../../model/wire/worker-protocol.ts'
 import type { Timer } from '../../ports/clock.ts'
+import type { CallLimit, Permits } from '../limits/permits.ts'
 import { RunSteps } from '../steps/run-steps.ts'
 import type {
   ChildrenOptions,
@@ -51,6 +53,7 @@ export interface RunHost {
   owned(run: HandlerRun): Promise<boolean>
   now(): number
   readonly steps: WorkflowServices
+  readonly permits?: Permits | undefined
 }
 
 /** The additional services that the worker provides to workflow runs. */
@@ -274,6 +277,10 @@ export class HandlerRun implements Run {
     return this.#controller.signal
   }
 
+  [RETRY_PERMIT](signal: AbortSignal): Promise<CallPermit | undefined> | undefined {
+    return this.#host.permits?.forRetry(this, this.#steps?.current?.limit, signal)
+  }
+
   progress(value: unknown): void {
     if (this.#ended) return
     const json = JSON.stringify(value) ?? 'null'
@@ -415,6 +422,14 @@ class RunStepsHost implements StepsHost {
     const { name, message } = this.#run
     this.#host.log(message.handle, JSON.stringify({ at: this.now(), line: `carillon: ${text}` }))
     this.#host.steps.warn?.(`Handler "${name}": ${text}`)
+  }
+
+  stepPermit(limit: CallLimit | undefined, isFirst: boolean): Promise<CallPermit | undefined> | undefined {
+    return this.#host.permits?.forStep(this.#run, limit, isFirst)
+  }
+
+  retryPermit(signal: AbortSignal): Promise<CallPermit | undefined> | undefined {
+    return this.#run[RETRY_PERMIT](signal)
   }
 
   cancel(reason: Error): void {

@@ -1,7 +1,8 @@
 /** Executes a step's function with its timeout and retry policy, and records the result. */
 
 import { AsyncLocalStorage } from 'node:async_hooks'
-import { CarillonError } from '../../errors.ts'
+import { CarillonError, isCarillonError } from '../../errors.ts'
+import { type CallPermit, RETRY_PERMIT } from '../../lib/retry-permit.ts'
 import { retryDelayMs } from '../../model/task/retry.ts'
 import { NO_BODY, parseEntryBody, type StepEntry } from '../../model/task/steps/entries.ts'
 import { originalKeyOf } from '../../model/task/steps/keys.ts'
@@ -28,13 +29,17 @@ export interface ActiveStep {
   /** The encoded tasks that the step has scheduled. They are stored together with its result. */
   followUps: Uint8Array[] | undefined
   hasEnded: boolean
+  limit?: StepPlan['limit']
 }
 
 /** Tracks the step of the current async context, so that nested steps can be rejected. */
 const activeStep = new AsyncLocalStorage<ActiveStep>()
 
 interface StepCallsParts {
-  readonly host: Pick<StepsHost, 'id' | 'signal' | 'now' | 'random' | 'setTimer'>
+  readonly host: Pick<
+    StepsHost,
+    'id' | 'signal' | 'now' | 'random' | 'setTimer' | 'stepPermit' | 'retryPermit'
+  >
   readonly attempt: StepsAttempt
   readonly log: StepLog
   readonly waits: Waits
@@ -135,7 +140,7 @@ export class StepCalls {
   async #executeWithRetries<T>(
     key: string,
     fn: StepFunction<T>,
-    { retry, timeoutMs, undo }: StepPlan,
+    { retry, timeoutMs, undo, limit }: StepPlan,
     before: StepEntry | undefined,
   ): Promise<T> {
     const { host, attempt, log, waits, addCompensation } = this.#parts
@@ -149,11 +154,23 @@ export class StepCalls {
       if (blocked !== undefined) return blocked
       if (waits.handsOver)
         return waits.postpone(pending ?? { ...createStepEntry(key, 0, 0, false), at: host.now() })
-      const startedAt = host.now()
       attempt.beginWork()
       const step = this.#createActiveStep(key)
+      step.limit = limit
       try {
-        const body = encodeStepResult(await this.call(key, fn, attemptNumber, timeoutMs, step))
+        // A retry counts against the handler's limits, unless the step has its own limit.
+        const wait =
+          limit === undefined && attemptNumber === 1
+            ? undefined
+            : host.stepPermit?.(limit, pending === before)
+        const permitted = wait === undefined ? fn : await this.#withPermit(fn, wait)
+        if (permitted === undefined) {
+          // A run that was aborted before its first step is not blocked, so it must not wait again.
+          if (attempt.blockIfAborted() === undefined) host.signal.throwIfAborted()
+          continue
+        }
+        const startedAt = host.now()
+        const body = encodeStepResult(await this.call(key, permitted, attemptNumber, timeoutMs, step))
         const turn = attempt.turns.waitForResultTurn()
         if (turn !== undefined) await turn
         if (attempt.hasEnded) return NEVER_SETTLES
@@ -179,6 +196,29 @@ export class StepCalls {
       } finally {
         this.#onDelivered()
       }
+    }
+  }
+
+  /** Waits for a permit, and wraps `fn` to hold it. Resolves with undefined if the step must not start here anymore. */
+  async #withPermit<T>(
+    fn: StepFunction<T>,
+    wait: Promise<CallPermit | undefined>,
+  ): Promise<StepFunction<T> | undefined> {
+    const { host, attempt, waits } = this.#parts
+    try {
+      const permit = await wait
+      if (attempt.hasEnded || host.signal.aborted || waits.handsOver) return void permit?.release()
+      return async context => {
+        try {
+          permit?.begin()
+          return await fn(context)
+        } finally {
+          permit?.release()
+        }
+      }
+    } catch (error) {
+      if (isCarillonError(error, 'ABORTED')) return undefined
+      throw error
     }
   }
 
@@ -224,15 +264,24 @@ export class StepCalls {
 /** Computes the idempotency key and the signal only if the step reads them. */
 class LazyStepContext implements StepContext {
   readonly attempt: number
-  readonly #host: Pick<StepsHost, 'id' | 'signal'>
+  readonly #host: Pick<StepsHost, 'id' | 'signal' | 'retryPermit'>
   readonly #key: string
   readonly #timeout: AbortSignal | undefined
 
-  constructor(host: Pick<StepsHost, 'id' | 'signal'>, key: string, attempt: number, timeout?: AbortSignal) {
+  constructor(
+    host: Pick<StepsHost, 'id' | 'signal' | 'retryPermit'>,
+    key: string,
+    attempt: number,
+    timeout?: AbortSignal,
+  ) {
     this.#host = host
     this.#key = key
     this.attempt = attempt
     this.#timeout = timeout
+  }
+
+  [RETRY_PERMIT](signal: AbortSignal): Promise<CallPermit | undefined> | undefined {
+    return this.#host.retryPermit?.(signal)
   }
 
   get idempotencyKey(): string {

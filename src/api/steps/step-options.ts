@@ -5,7 +5,9 @@
  * results during this replay, so only code outside of steps executes again.
  */
 
+import type { CallPermit } from '../../lib/retry-permit.ts'
 import type { FailedChild } from '../../model/task/definition.ts'
+import { parseCallLimit } from '../../model/task/limits.ts'
 import { checkStepName } from '../../model/task/options/invalid-input.ts'
 import { checkStepShape, parseRetry, type TaskOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
@@ -14,6 +16,7 @@ import { parseDuration } from '../../model/task/schedule/duration.ts'
 import type { Instant } from '../../model/task/schedule/instant.ts'
 import type { Timer } from '../../ports/clock.ts'
 import { checkedCallOptions } from '../call-options.ts'
+import type { CallLimit } from '../limits/permits.ts'
 import type { OutcomeSequencer } from './turns.ts'
 
 export { checkStepName }
@@ -97,6 +100,16 @@ export interface StepOptions<T> extends DeployOptions {
    * @default false
    */
   readonly always?: boolean | undefined
+  /**
+   * The name of a limit from which each attempt of the step takes a permit. The step's `timeout` starts after
+   * the wait. A step that returns a stored result takes no permit.
+   */
+  readonly limit?: string | undefined
+  /**
+   * How much of the rate of `limit` each attempt uses, as a whole number.
+   * @default 1
+   */
+  readonly cost?: number | undefined
 }
 
 /** Options for `run.sleep()` and `run.sleepUntil()`. */
@@ -148,6 +161,7 @@ export interface DeployHints {
 
 export interface StepPlan extends DeployHints {
   readonly always: boolean
+  readonly limit?: CallLimit | undefined
   readonly retry: RetryPolicy
   /** 0 means no timeout. */
   readonly timeoutMs: number
@@ -171,14 +185,24 @@ export const DEFAULT_STEP_PLAN: StepPlan = {
  */
 export function parseStepOptions<T>(options: StepOptions<T> | undefined): StepPlan {
   if (options === undefined) return DEFAULT_STEP_PLAN
-  const checked = checkedCallOptions(options, ['retry', 'timeout', 'undo', 'always', 'was', 'added'])
-  const { undo, always } = checked
+  const checked = checkedCallOptions(options, [
+    'retry',
+    'timeout',
+    'undo',
+    'always',
+    'was',
+    'added',
+    'limit',
+    'cost',
+  ])
+  const { undo, always, limit, cost } = checked
   if (undo !== undefined && typeof undo !== 'function') throw invalid('undo', undo, 'a function')
   return {
     retry: NO_RETRY,
     timeoutMs: 0,
     undo: undo as StepPlan['undo'],
     always: parseBooleanOption(always, 'always'),
+    limit: (limit ?? cost) === undefined ? undefined : parseCallLimit(limit, cost),
     ...parseDeployHints(checked),
   }
 }
@@ -239,6 +263,10 @@ export interface StepsHost {
   random(): number
   defer(callback: () => void): void
   setTimer(ms: number, callback: () => void): Timer
+  /** Waits for the permit of a step's attempt. See `Permits.forStep`. */
+  stepPermit?(limit: CallLimit | undefined, isFirst: boolean): Promise<CallPermit | undefined> | undefined
+  /** Waits for the permit of a repeated request in the current step. */
+  retryPermit?(signal: AbortSignal): Promise<CallPermit | undefined> | undefined
   /** Sends an encoded step update to the engine. */
   sendSteps(bytes: Uint8Array): void
   /** Encodes a child task. `child` is its key in the parent run, and `again` is the failed child that it retries. */

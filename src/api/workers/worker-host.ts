@@ -31,6 +31,8 @@ import { type AnyHandler, InlineExecutor, withConsoleCapture } from '../handlers
 import { callThrough } from '../handlers/middleware.ts'
 import type { Executor, ExecutorHost } from '../handlers/run.ts'
 import { tracingLoaded } from '../handlers/tracing.ts'
+import { CostGate, remoteCosts } from '../limits/cost-gate.ts'
+import { Permits } from '../limits/permits.ts'
 import { Worker, type WorkerOptions } from './worker.ts'
 
 /**
@@ -87,8 +89,9 @@ async function runWorkerHost(
     { outstandingMax: PENDING_ENGINE_CALLS_MAX },
     () => undefined,
   )
+  const permits = new Permits({ engineCalls, now, mayHaveLimit: () => true })
   const worker = new Worker(
-    { link, clock, random },
+    { link, clock, random, permits },
     { worker: of, window: ASSIGNED_RUNS_MAX, concurrency: 1, labels, tellsStarts: true, noteStart, graceMs },
     new ChildDefinitions(defaults, 'node', engineCalls),
   )
@@ -107,22 +110,24 @@ async function runWorkerHost(
   )
   const memoryMonitor = new RetainedMemoryMonitor(spec.memoryMb, spec.run === 'process', {
     ...memoryEvents,
-    full: () => worker.setCapacity(measured, 0),
+    full: () => worker.setCapacity(gated, 0),
   })
-  const monitoredHost: ExecutorHost = {
-    started: run => worker.started(run),
+  const monitored = (host: ExecutorHost): ExecutorHost => ({
+    started: run => host.started(run),
     ended(run, ...end) {
       // Check memory first, because `ended` starts the next run immediately.
       memoryMonitor.check()
-      worker.ended(run, ...end)
+      host.ended(run, ...end)
     },
-  }
+  })
   const measured: Executor = {
     source: executor.source,
-    start: run => executor.start(run, monitoredHost),
+    start: (run, host) => executor.start(run, monitored(host)),
     abort: (run, reason) => executor.abort(run, reason),
   }
-  worker.add(name, measured, 1, version, spec.broadcast)
+  const gated =
+    spec.hasCostFunction === true ? new CostGate(measured, permits, remoteCosts(engineCalls)) : measured
+  worker.add(name, gated, 1, version, spec.broadcast)
 }
 
 if (parentPort !== null) {

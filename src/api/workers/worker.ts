@@ -13,7 +13,7 @@ import { inEmptyContext } from '../../adapters/system/async-context.ts'
 import { type ByteReader, ByteWriter } from '../../lib/bytes.ts'
 import { Deque } from '../../lib/deque.ts'
 import { HandleMap } from '../../lib/fast-maps.ts'
-import type { HandlerLimit } from '../../model/task/limits.ts'
+import { type HandlerLimit, LIMITS_WITHOUT_HANDLER } from '../../model/task/limits.ts'
 import { processLabel, queueNameOf } from '../../model/task/policy-text.ts'
 import { STEP_BYTES_MAX } from '../../model/task/steps/entries.ts'
 import { MESSAGE } from '../../model/wire/frame.ts'
@@ -119,7 +119,7 @@ export class Worker implements LinkUser, ExecutorHost {
   #whenIdle: (() => void) | undefined
 
   constructor(
-    ports: { link: EngineLink; clock: WorkerClock; random: Pick<Random, 'float'> },
+    ports: { link: EngineLink; clock: WorkerClock; random: Pick<Random, 'float'> } & Pick<RunHost, 'permits'>,
     options: WorkerOptions,
     tasks: Pick<RunHost, 'followUp' | 'owned'> & Pick<WorkflowServices, 'child'>,
   ) {
@@ -135,6 +135,7 @@ export class Worker implements LinkUser, ExecutorHost {
         if (options.tellsStarts === true) this.#link.flush()
       },
       followUp: (run, task, index, step) => tasks.followUp(run, task, index, step),
+      permits: ports.permits,
       owned: run => tasks.owned(run),
       now: () => ports.clock.now(),
       steps: {
@@ -203,6 +204,7 @@ export class Worker implements LinkUser, ExecutorHost {
   limit(name: string, limit: HandlerLimit | undefined): void {
     if (limit === undefined) this.#limits.delete(name)
     else this.#limits.set(name, limit)
+    if (name === LIMITS_WITHOUT_HANDLER && limit !== undefined) this.release(name)
   }
 
   /** Sets a fixed capacity for this executor's handler, including runs in flight, and disables prefetching. */
@@ -248,6 +250,7 @@ export class Worker implements LinkUser, ExecutorHost {
   /** Makes workflow runs stop before their next step, so that they continue in another process. */
   handOverSteps(): void {
     this.#isHandingOverWorkflows = true
+    this.#host.permits?.interruptSteps()
   }
 
   /** Returns true for a broadcast run, which no other process could continue. */
@@ -394,6 +397,7 @@ export class Worker implements LinkUser, ExecutorHost {
         name,
         window: isReleased ? 0 : prefetch.window,
         limit: this.#limits.get(registration.name),
+        ...(registration.name === LIMITS_WITHOUT_HANDLER && { gone: true }),
         ...(registration.version > 1 ? { version: registration.version } : {}),
         ...(registration.number > 1 ? { number: registration.number } : {}),
       })),

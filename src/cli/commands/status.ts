@@ -12,7 +12,19 @@ import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import { bytesText, formatDuration, timeText, wallClockText } from '../texts.ts'
 
-function limitText({ name, per, concurrency, rate, waitingMax, running, waiting }: LimitView): string {
+export function limitText(limit: LimitView, { now, zone }: CommandContext): string {
+  const {
+    name,
+    per,
+    concurrency,
+    rate,
+    waitingMax,
+    running,
+    waiting,
+    handlers = [],
+    changedUntil,
+    paused,
+  } = limit
   const bounds = [
     concurrency === undefined ? [] : `${concurrency} at a time`,
     rate ?? [],
@@ -21,7 +33,16 @@ function limitText({ name, per, concurrency, rate, waitingMax, running, waiting 
     .flat()
     .join(', ')
   const of = per === 'tenant' ? ' per tenant' : ''
-  return `${printable(name)}: ${bounds}${of} (${running} running, ${waiting} throttled)`
+  const notes = [
+    handlers.length === 0 ? [] : `used by ${handlers.join(', ')}`,
+    changedUntil === undefined
+      ? []
+      : `rate changed until ${changedUntil === null ? 'reset' : timeText(changedUntil, now, zone)}`,
+    paused ?? [],
+  ].flat()
+  return printable(
+    [`${name}: ${bounds}${of} (${running} running, ${waiting} throttled)`, ...notes].join('; '),
+  )
 }
 
 export async function status(context: CommandContext): Promise<number> {
@@ -54,7 +75,7 @@ export async function status(context: CommandContext): Promise<number> {
       `p50 ${formatDuration(latenessMs.p50)}, p99 ${formatDuration(latenessMs.p99)}, max ${formatDuration(latenessMs.max)}`,
     ],
     ['handlers', view.handlers.length === 0 ? 'none' : view.handlers.map(printable).join(', ')],
-    ...(view.limits ?? []).map((limit, i): StatusRow => [i === 0 ? 'limits' : '', limitText(limit)]),
+    ...(view.limits ?? []).map((limit, i): StatusRow => [i === 0 ? 'limits' : '', limitText(limit, context)]),
     ...(view.mesh === null ? [] : meshRows(view.mesh)),
   ]
   const clock = (at: number): string => timeText(at, view.now, context.zone)

@@ -5,6 +5,24 @@ import { CONNECTION_OPTIONS, TASK_ID_ARGUMENT, withDeprecatedAlias } from './opt
 
 export const MESH_COMMANDS: readonly CommandSpec[] = [
   {
+    name: 'limit',
+    also: ['limits'],
+    summary: 'show the limits, or change a rate on all nodes',
+    details: `A changed rate replaces the rate that the application declares. The change
+survives restarts and deploys.`,
+    words: [
+      { name: 'name', text: 'name of a shared limit, or of a handler with a limit', optional: true },
+      { name: 'rate', text: 'new rate, such as 50/s or 1000/h', optional: true },
+    ],
+    options: [
+      { flags: '--for <duration>', text: 'restore the declared rate after this long' },
+      { flags: '--reset', text: 'restore the declared rate now' },
+      ...CONNECTION_OPTIONS,
+    ],
+    examples: ['carillon limit', 'carillon limit partner 50/s --for 2h', 'carillon limit partner --reset'],
+    load: async () => (await import('../commands/limit.ts')).limit,
+  },
+  {
     name: 'freeze',
     summary: 'temporarily stop all nodes from starting runs',
     details: `The command waits for in-flight runs to finish. A workflow continues until its

@@ -271,7 +271,7 @@ export class AlertRules implements FailureReader {
 
 /** Whether the handler has a rate limit, in which case delays are intended. */
 function hasRateLimit({ limits = [] }: StatusView, handler: string): boolean {
-  return limits.some(({ name, rate }) => name === handler && rate !== undefined)
+  return limits.some(({ name, rate, handlers = [name] }) => handlers.includes(handler) && rate !== undefined)
 }
 
 /**

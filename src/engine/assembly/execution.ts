@@ -8,6 +8,7 @@ import type { CallRequest, CallResponses } from '../../model/wire/calls.ts'
 import { Dispatcher } from '../dispatch/dispatcher.ts'
 import type { ForwardedRun } from '../dispatch/forwarded-run.ts'
 import { ForwardedRuns } from '../dispatch/forwarded-runs.ts'
+import { CallPermits } from '../limits/call-permits.ts'
 import { Limits } from '../limits/limits.ts'
 import type { InternalCalls } from '../mesh/peers/internal-calls.ts'
 import { CalendarCache } from '../requests/calendars.ts'
@@ -49,6 +50,7 @@ export class Execution implements LifecycleHost {
   readonly recordCache: RecordCache
   readonly recovery: Recovery
   readonly limits: Limits
+  readonly callPermits: CallPermits
   /** Runs that other engines have sent to this node's workers. */
   readonly forwardedRuns: ForwardedRuns
   readonly dispatcher: Dispatcher<LiveRun | ForwardedRun>
@@ -70,6 +72,8 @@ export class Execution implements LifecycleHost {
     this.recordCache = this.#createRecordCache(context)
     this.recovery = this.#createRecovery(context)
     this.limits = this.#createLimits(context)
+    const isStandalone = (): boolean => engine.mesh === undefined
+    this.callPermits = new CallPermits({ ...context, limits: this.limits, isStandalone })
     this.forwardedRuns = this.#createForwardedRuns(context)
     this.dispatcher = this.#createDispatcher(context)
     this.takeover = this.#createTakeover(context)
@@ -182,6 +186,7 @@ export class Execution implements LifecycleHost {
       ...context,
       mesh: () => this.#engine.mesh?.forLimits,
       ready: (handler, tenant) => this.dispatcher.unthrottle(handler, tenant === '' ? undefined : tenant),
+      watchOverrides: listener => this.#engine.requests.settings.watch('limits', listener),
       isUncounted: handler => this.dispatcher.reconciler.mayHaveUntrackedAttempts(handler),
     })
   }

@@ -96,6 +96,7 @@ export class Requests {
       addresses: () => engine.mesh?.addresses() ?? [],
       rearm: record => recordCache.rearm(record),
       before: record => recordCache.orderedTasks.blockedBy(record),
+      callPermits: engine.execution.callPermits,
       permits: request => limits.receive(request),
       waitsFor: (handler, tenant) => limits.blockedReason(handler, tenant),
       otherTasks: {

@@ -13,7 +13,7 @@ import {
   outcomeWithoutResult,
 } from '../../model/wire/worker-protocol.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { Permit } from '../limits/limits.ts'
+import type { Permit } from '../limits/permit.ts'
 import { AttemptDeadlines } from './attempt-deadlines.ts'
 import type { DispatcherHost, DueRun } from './due-run.ts'
 import type { Attempt, HandlerCredit } from './worker-connection.ts'

@@ -34,8 +34,37 @@ const REQUEST_RETRY_MS = 5000
 /** What blocks a run: `permit` is the concurrency limit, and `start` is the rate limit. */
 export type BlockingLimitKind = 'permit' | 'start'
 
+/** What a run or call needs from a limit: `cost` rate tokens, and a concurrency slot if `hasSlot` is true. */
+export interface PermitSize {
+  readonly cost: number
+  readonly hasSlot: boolean
+}
+
+/** A handler, or a queue of calls, that waits for `count` permits. */
+interface Waiter extends PermitSize {
+  readonly who: string
+  readonly count: number
+  /** False if the waiter has not asked again since the last tick. */
+  isFresh: boolean
+}
+
+const ONE_RUN: PermitSize = { cost: 1, hasSlot: true }
+/** The share of a period, or of one second if that is shorter, that a request gets to reach its server. */
+const MARGIN_SHARE = 0.05
+/** The same share during the first second of activity, in which clients load code and open connections. */
+const COLD_MARGIN_SHARE = 0.25
+
 export class LimitAllowance {
   readonly key: LimitKey
+  /** The waiters in round-robin order. Only the first may take a permit, so cheap runs cannot starve costly ones. */
+  readonly waiters = new Map<string, Waiter>()
+  /** True if the first waiter has been woken for an available permit. */
+  isOffered = false
+  /** The cost of the first waiter, as last requested. */
+  #unit = 1
+  /** True if tokens have been taken since the last grant. */
+  #hasRemainder = false
+  #firstUsedAt: number | undefined
   #limit: LimitValues
   /**
    * The last declared rate limit. It is remembered so that handler starts are still counted while no worker declares a
@@ -58,7 +87,7 @@ export class LimitAllowance {
   #usedAt = 0
   #rateTokens = 0
   #rateTokensExpireAt = 0
-  /** The number of dispatched runs whose handlers have not started. */
+  /** The total cost of the dispatched runs whose handlers have not started. */
   #dispatched = 0
   #rateTokensToReturn = 0
   #permitsWanted = 0
@@ -94,63 +123,83 @@ export class LimitAllowance {
     return this.#permitsInUse
   }
 
-  isExhausted(shortage: BlockingLimitKind, now: number): boolean {
-    if (shortage === 'permit')
-      return (
-        this.bound.concurrency !== undefined && (this.#permitsInUse >= this.#quota || now >= this.#leaseUntil)
-      )
-    return this.bound.rate !== undefined && (this.#rateTokens <= 0 || now >= this.#rateTokensExpireAt)
+  marginMs(now: number): number {
+    this.#firstUsedAt ??= now
+    const share = now < this.#firstUsedAt + SHORT_PERIOD_MS ? COLD_MARGIN_SHARE : MARGIN_SHARE
+    return share * Math.min(SHORT_PERIOD_MS, this.#rate?.periodMs ?? 0)
   }
 
-  /** Records that `count` runs are waiting for a permit or a start. */
-  recordDemand(shortage: BlockingLimitKind, count: number): void {
+  isExhausted(shortage: BlockingLimitKind, now: number, { cost, hasSlot } = ONE_RUN): boolean {
+    const { concurrency, rate } = this.bound
+    if (shortage === 'permit')
+      return (
+        hasSlot && concurrency !== undefined && (this.#permitsInUse >= this.#quota || now >= this.#leaseUntil)
+      )
+    return cost > 0 && rate !== undefined && (this.#rateTokens < cost || now >= this.#rateTokensExpireAt)
+  }
+
+  /** Returns the waiter whose turn it is. Waiters without a free slot are skipped, because the slots' holders may be behind them. */
+  firstWaiter(now: number): Waiter | undefined {
+    for (const waiter of this.waiters.values()) if (!this.isExhausted('permit', now, waiter)) return waiter
+    return undefined
+  }
+
+  /** Requests the permits or starts that the waiters need. */
+  recordDemand(shortage: BlockingLimitKind, now: number): void {
     this.blockedOn = shortage
-    const wanted = Math.min(count, PERMITS_PER_REQUEST_MAX)
+    let demand = 0
+    for (const { count, cost, hasSlot } of this.waiters.values())
+      demand += count * (shortage === 'permit' ? Number(hasSlot) : cost)
     if (shortage === 'permit') {
+      const wanted = Math.min(demand, PERMITS_PER_REQUEST_MAX)
       if (this.#permitsWanted >= wanted) return
       this.#permitsWanted = wanted
     } else {
-      if (this.#rateTokensWanted >= wanted) return
+      const unit = this.firstWaiter(now)?.cost || 1
+      // Return tokens that are too few to use. Otherwise several nodes could each hold a part of what one needs.
+      if (this.#hasRemainder && this.#rateTokens > 0 && this.#rateTokens < unit) this.#returnTokens()
+      const wanted = Math.min(demand, PERMITS_PER_REQUEST_MAX * unit)
+      if (this.#rateTokensWanted >= wanted && this.#unit === unit) return
       this.#rateTokensWanted = wanted
+      this.#unit = unit
     }
     this.needsReport = true
   }
 
-  /** Takes a permit for a dispatched run. If this returns true, the caller must later call `begin` or `returnStart`. */
-  take(now: number): boolean {
-    this.#permitsInUse++
-    this.#usedAt = now
-    if (this.bound.rate === undefined) return false
-    this.#rateTokens--
-    this.#dispatched++
-    return true
-  }
-
-  /** Takes a permit for an attempt that a previous engine dispatched. That engine has counted its start. */
-  takeRunning(now: number): void {
-    this.#permitsInUse++
-    this.#usedAt = now
+  #returnTokens(): void {
+    this.#rateTokensToReturn += this.#rateTokens
+    this.#rateTokens = 0
     this.needsReport = true
   }
 
+  /** Takes a permit. If it has a cost, the caller must later call `begin` or `returnStart`. */
+  take(now: number, { cost, hasSlot }: PermitSize): void {
+    if (hasSlot) this.#permitsInUse++
+    this.#usedAt = now
+    this.#rateTokens -= cost
+    this.#dispatched += cost
+    this.#hasRemainder = true
+    this.isOffered = false
+  }
+
   /** Counts a handler's start towards the rate. */
-  begin(now: number): void {
+  begin(now: number, cost: number): void {
     const rate = this.#rate
-    this.#dispatched--
+    this.#dispatched -= cost
     if (rate === undefined) return
-    this.#recentStarts.add(now, 1, rate)
+    this.#recentStarts.add(now, cost, rate)
     const last = this.#unreportedStarts.at(-1)
-    if (last?.[0] === now) last[1]++
-    else this.#unreportedStarts.push([now, 1])
+    if (last?.[0] === now) last[1] += cost
+    else this.#unreportedStarts.push([now, cost])
     // If the rate limit's period is short, report the start to the coordinator immediately. Otherwise, the next
     // heartbeat is early enough.
     if (rate.periodMs < SHORT_PERIOD_MS) this.needsReport = true
   }
 
-  /** Puts back the rate-limit token of a dispatched run whose handler was never called. */
-  returnStart(now: number): void {
-    this.#dispatched--
-    this.#rateTokens = Math.max(0, this.#rateTokens) + 1
+  /** Puts back the rate-limit tokens of a dispatched run whose handler was never called. */
+  returnStart(now: number, cost: number): void {
+    this.#dispatched -= cost
+    this.#rateTokens = Math.max(0, this.#rateTokens) + cost
     this.#rateTokensExpireAt = Math.max(this.#rateTokensExpireAt, now + RATE_TOKEN_EXPIRY_MS)
   }
 
@@ -177,6 +226,7 @@ export class LimitAllowance {
     this.taken = taken
     this.why = why
     if (starts === 0) return
+    this.#hasRemainder = false
     this.#rateTokens = Math.max(0, this.#rateTokens) + starts
     this.#rateTokensExpireAt = now + RATE_TOKEN_EXPIRY_MS
     this.#rateTokensWanted = Math.max(0, this.#rateTokensWanted - starts)
@@ -195,11 +245,7 @@ export class LimitAllowance {
       this.#quota = this.#permitsInUse
       this.needsReport = true
     }
-    if (this.#rateTokens > 0 && now >= this.#rateTokensExpireAt) {
-      this.#rateTokensToReturn += this.#rateTokens
-      this.#rateTokens = 0
-      this.needsReport = true
-    }
+    if (this.#rateTokens > 0 && now >= this.#rateTokensExpireAt) this.#returnTokens()
     if (this.#unreportedStarts.length > 0) this.needsReport = true
     const held = this.#permitsHeld
     const isWaiting = this.blockedOn !== undefined || this.#permitsWanted + this.#rateTokensWanted > 0
@@ -222,7 +268,7 @@ export class LimitAllowance {
     if (this.blockedOn === 'permit' && this.#quota <= this.#permitsInUse)
       this.#permitsWanted = Math.max(1, this.#permitsWanted)
     if (this.blockedOn === 'start' && this.#rateTokens <= 0)
-      this.#rateTokensWanted = Math.max(1, this.#rateTokensWanted)
+      this.#rateTokensWanted = Math.max(this.#unit, this.#rateTokensWanted)
     const isNew = this.coordinator !== coordinator
     this.coordinator = coordinator
     if (isNew) this.#lastGrantNumber = 0
@@ -239,6 +285,7 @@ export class LimitAllowance {
       held: this.#permitsHeld,
       wants: this.#permitsWanted,
       starts: this.#rateTokensWanted,
+      ...(this.#unit > 1 && { unit: this.#unit }),
       // Starts granted by a previous coordinator are not returned to the new one.
       back: isNew ? 0 : this.#rateTokensToReturn,
       ...(rate === undefined

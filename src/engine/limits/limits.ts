@@ -8,7 +8,13 @@
  */
 
 import { CarillonError } from '../../errors.ts'
-import { type HandlerLimit, type LimitValues, rateText } from '../../model/task/limits.ts'
+import {
+  type HandlerLimit,
+  isRateOverride,
+  type LimitValues,
+  type RateOverride,
+  rateText,
+} from '../../model/task/limits.ts'
 import type { LimitView } from '../../model/task/views.ts'
 import type {
   CompetingCoordinatorClaim,
@@ -19,9 +25,12 @@ import type {
   QuotaRequest,
   SharedStarts,
 } from '../../model/wire/limits.ts'
+import type { SettingEntry } from '../../model/wire/settings.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
-import { type BlockingLimitKind, LimitAllowance } from './allowance.ts'
+import { type BlockingLimitKind, LimitAllowance, type PermitSize } from './allowance.ts'
 import { CoordinatorClaims } from './coordinator-claims.ts'
+import { LimitTable } from './limit-table.ts'
+import { Permit, type PermitHost, type PermitPart } from './permit.ts'
 import { limitKeyToString, MAJORITY_WINDOW_MS, PermitCoordinator } from './permit-coordinator.ts'
 
 /** The view of the mesh that limits need. */
@@ -47,66 +56,24 @@ export interface LimitsMesh {
 }
 
 interface LimitsParts {
-  readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
+  readonly clock: Pick<Clock, 'now' | 'monotonic' | 'setTimer'>
   /** Returns undefined on a standalone node. */
   readonly mesh: () => LimitsMesh | undefined
   /** Called when the handler's runs may start again. If `tenant` is set, this applies only to that tenant. */
   readonly ready: (handler: string, tenant: string | undefined) => void
   /** Whether the handler may have running attempts for which no node holds a permit. */
   readonly isUncounted?: (handler: string) => boolean
+  /** Subscribes to the rates that are set at run time. Called when the first limit is declared. */
+  readonly watchOverrides?: (listener: (entries: ReadonlyMap<string, SettingEntry>) => void) => void
   readonly requestTurnEnd: () => void
 }
 
 /** The result of a limit check. `all` blocks every run of the handler, and `tenant` blocks only that tenant's runs. */
 export type Admission = 'yes' | 'all' | 'tenant'
 
-/** A run holds its permit for as long as it occupies a worker. */
-export class Permit {
-  readonly #allowances: readonly LimitAllowance[]
-  /** The rate-limited allowances that are waiting to learn whether the handler starts. */
-  #awaitingStart: readonly LimitAllowance[]
-  readonly #now: () => number
-  readonly #changed: (allowance: LimitAllowance) => void
-
-  /** `isRunning` means that the handler already started under a previous engine. */
-  constructor(
-    allowances: readonly LimitAllowance[],
-    now: () => number,
-    changed: (allowance: LimitAllowance) => void,
-    isRunning = false,
-  ) {
-    this.#allowances = allowances
-    if (isRunning) for (const allowance of allowances) allowance.takeRunning(now())
-    this.#awaitingStart = isRunning ? [] : allowances.filter(allowance => allowance.take(now()))
-    this.#now = now
-    this.#changed = changed
-  }
-
-  /** True if `begin` must be called when the handler starts. */
-  get awaitsStart(): boolean {
-    return this.#awaitingStart.length > 0
-  }
-
-  /** Counts the handler's start towards the rate limits. */
-  begin(): void {
-    const rated = this.#awaitingStart
-    this.#awaitingStart = []
-    for (const allowance of rated) {
-      allowance.begin(this.#now())
-      if (allowance.needsReport) this.#changed(allowance)
-    }
-  }
-
-  /** Releases the permit. Pass `hasBegun: false` only if the handler certainly never started. */
-  release(hasBegun = true): void {
-    if (hasBegun) this.begin()
-    else for (const allowance of this.#awaitingStart) allowance.returnStart(this.#now())
-    this.#awaitingStart = []
-    for (const allowance of this.#allowances) {
-      allowance.release(this.#now())
-      this.#changed(allowance)
-    }
-  }
+/** What a run or call needs from the named limit. */
+export interface LimitClaim extends PermitSize {
+  readonly name: string
 }
 
 const STANDALONE_NODE = ''
@@ -119,7 +86,19 @@ const IDLE_INTERVAL_MS = 10_000
 export class Limits {
   readonly #parts: LimitsParts
   readonly #incarnation: number
-  readonly #declaredLimits = new Map<string, HandlerLimit>()
+  readonly table = new LimitTable()
+  #overrides: 'unwatched' | 'loading' | 'loaded' = 'unwatched'
+  /** The latest pause of each limit or handler. `until` is in monotonic ms. */
+  readonly #pauses = new Map<string, { readonly until: number; readonly why: string }>()
+  /** The allowances for which several handlers or queues of calls compete. */
+  readonly #contended = new Set<LimitAllowance>()
+  /** The number of dispatched runs that have yet to take their rate tokens in a worker, by handler and tenant. */
+  readonly #sentAhead = new Map<string, number>()
+  readonly #permitHost: PermitHost = {
+    now: () => this.#now,
+    setTimer: (ms, callback) => this.#parts.clock.setTimer(ms, callback),
+    changed: allowance => this.#onAllowanceChanged(allowance),
+  }
   readonly #allowances = new Map<string, LimitAllowance>()
   readonly #allowancesToReport = new Set<LimitAllowance>()
   readonly #coordinator: PermitCoordinator
@@ -137,9 +116,14 @@ export class Limits {
   readonly #incarnations = new Map<string, number>()
   /** Peers that have just started and still need a copy of the recent rate-limit usage. */
   readonly #newlyStartedPeers = new Set<string>()
-  #lastAdmittedAllowances: LimitAllowance[] = []
+  #lastAdmitted: { readonly who: string; readonly tenant: string; readonly parts: readonly PermitPart[] } = {
+    who: '',
+    tenant: '',
+    parts: [],
+  }
   #heartbeatSentAt = Number.NEGATIVE_INFINITY
   #timer: Timer | undefined
+  #resumeTimer: Timer | undefined
   #timerAt = Number.POSITIVE_INFINITY
   #nextMaintenanceAt = Number.POSITIVE_INFINITY
   #skippedMs = 0
@@ -153,7 +137,8 @@ export class Limits {
       isOnlyNode: () => (parts.mesh()?.nodes().length ?? 1) < 2,
       ownedSince: key => this.#ownedSinceOf(key),
       noMajorityReason: () => this.#noMajorityReason(),
-      isUncounted: handler => parts.isUncounted?.(handler) === true,
+      isUncounted: name => this.#handlersOf(name).some(handler => parts.isUncounted?.(handler)),
+      resumeAt: name => this.#pauses.get(name)?.until,
       isLive: node =>
         parts
           .mesh()
@@ -166,21 +151,85 @@ export class Limits {
 
   /** Sets the strictest limit that any live worker declares for the handler, or clears it. */
   setLimit(handler: string, limit: HandlerLimit | undefined): void {
-    const before = this.#declaredLimits.get(handler)
-    if (before === limit || JSON.stringify(before) === JSON.stringify(limit)) return
-    if (limit === undefined) this.#declaredLimits.delete(handler)
-    else this.#declaredLimits.set(handler, limit)
+    this.#applyChanges(this.table.declare(handler, limit))
+    const { watchOverrides } = this.#parts
+    if (limit === undefined || this.#overrides !== 'unwatched' || watchOverrides === undefined) return
+    this.#overrides = 'loading'
+    watchOverrides(entries => {
+      const overrides = new Map<string, RateOverride>()
+      for (const [name, { value }] of entries) if (isRateOverride(value)) overrides.set(name, value)
+      this.#overrides = 'loaded'
+      this.#applyChanges([...this.table.override(overrides), ...this.table.expire(this.#parts.clock.now())])
+      this.#parts.requestTurnEnd()
+    })
+  }
+
+  #applyChanges(names: readonly string[]): void {
+    if (names.length === 0) return
     for (const allowance of this.#allowances.values()) {
       const { key } = allowance
-      if (key.handler !== handler) continue
+      if (!names.includes(key.handler)) continue
+      const limit = this.table.limits.get(key.handler)
       allowance.bound = (key.tenant === undefined ? limit?.all : limit?.tenant) ?? {}
       allowance.needsReport = true
       this.#onAllowanceChanged(allowance)
+      // The waiters' costs and limits may have changed, so each must ask again.
+      this.#wake(allowance)
+      allowance.waiters.clear()
     }
   }
 
+  #expireOverrides(): void {
+    this.#applyChanges(this.table.expire(this.#parts.clock.now()))
+  }
+
   has(handler: string): boolean {
-    return this.#declaredLimits.size > 0 && this.#declaredLimits.has(handler)
+    const { declared } = this.table
+    return (declared.size > 0 && declared.has(handler)) || this.isPaused(handler)
+  }
+
+  /** Returns the names of a handler's limits, or the handler's own name if it has none. */
+  namesOf(handler: string): string[] {
+    const names = this.table.usesOf(handler).map(({ name }) => name)
+    return names.length === 0 ? [handler] : names
+  }
+
+  #handlersOf(name: string): readonly string[] {
+    return this.table.limits.get(name)?.handlers ?? [name]
+  }
+
+  /**
+   * Pauses a limit or a handler on this node, replacing any earlier pause. If this node is the limit's coordinator, it
+   * grants the rate evenly afterwards. `why` completes the phrase "is waiting because".
+   */
+  pause(name: string, forMs: number, why: string): void {
+    this.#pauses.set(name, { until: this.#now + forMs, why })
+    this.#coordinator.markAllDirty()
+    this.#wakeAfterPauses()
+  }
+
+  #wakeAfterPauses(): void {
+    this.#resumeTimer?.cancel()
+    this.#parts.requestTurnEnd()
+    const at = this.#nextResumeAt
+    if (at === Number.POSITIVE_INFINITY || this.#isStopped) return
+    this.#resumeTimer = this.#parts.clock.setTimer(Math.max(1, at - this.#now), () => this.#wakeAfterPauses())
+  }
+
+  isPaused(name: string): boolean {
+    return this.#pauses.size > 0 && this.#pauseReason(name) !== undefined
+  }
+
+  #pauseReason(name: string): string | undefined {
+    const pause = this.#pauses.get(name)
+    return pause !== undefined && pause.until > this.#now ? pause.why : undefined
+  }
+
+  /** The end of the first current pause, or Infinity. */
+  get #nextResumeAt(): number {
+    let at = Number.POSITIVE_INFINITY
+    for (const { until } of this.#pauses.values()) if (until > this.#now) at = Math.min(at, until)
+    return at
   }
 
   /**
@@ -188,52 +237,101 @@ export class Limits {
    * and dispatch the run.
    */
   admit(handler: string, tenant: string, waiting: number): Admission {
-    const limit = this.#declaredLimits.get(handler)
-    if (limit === undefined) return 'yes'
+    if (this.isPaused(handler)) return 'all'
+    const lookahead = this.#lookaheadOf(handler)
+    if (
+      lookahead !== undefined &&
+      (this.#sentAhead.get(limitKeyToString({ handler, tenant })) ?? 0) >= lookahead
+    )
+      return 'tenant'
+    const claims = this.table
+      .usesOf(handler)
+      .map(({ name, cost = 1 }) => ({ name, cost: lookahead === undefined ? cost : 0, hasSlot: true }))
+    return this.admitClaims(handler, claims, tenant, waiting)
+  }
+
+  /** Returns undefined unless all workers of the handler take the rate tokens themselves. */
+  #lookaheadOf(handler: string): number | undefined {
+    const uses = this.table.usesOf(handler)
+    return uses.every(({ lookahead }) => lookahead !== undefined) ? uses[0]?.lookahead : undefined
+  }
+
+  /** Like `admit`, for any waiter. `who` identifies the handler or queue of calls, which has `count` such claims. */
+  admitClaims(who: string, claims: readonly LimitClaim[], tenant: string, count: number): Admission {
+    // A standalone node could exceed a lowered rate just after a restart. A mesh pauses for longer than loading takes.
+    if (this.#overrides === 'loading' && this.#parts.mesh() === undefined) return 'all'
+    if (claims.some(({ name }) => this.isPaused(name))) return 'all'
+    this.#expireOverrides()
     const now = this.#now
-    const allowances = this.#allowancesOf(handler, tenant, limit)
+    const parts = this.#partsOf(claims, tenant)
+    const wait = ({ allowance, cost, hasSlot }: PermitPart, shortage?: BlockingLimitKind): Admission => {
+      allowance.waiters.set(who, { who, cost, hasSlot, count, isFresh: true })
+      if (allowance.waiters.size > 1) this.#contended.add(allowance)
+      if (shortage !== undefined) allowance.recordDemand(shortage, now)
+      if (allowance.needsReport) this.#allowancesToReport.add(allowance)
+      this.#scheduleMaintenance(now + HEARTBEAT_INTERVAL_MS)
+      return allowance.key.tenant === undefined ? 'all' : 'tenant'
+    }
     for (const shortage of LIMIT_KINDS)
-      for (const allowance of allowances) {
-        if (!allowance.isExhausted(shortage, now)) continue
-        allowance.recordDemand(shortage, waiting)
-        if (allowance.needsReport) this.#allowancesToReport.add(allowance)
-        this.#scheduleMaintenance(now + HEARTBEAT_INTERVAL_MS)
-        return allowance.key.tenant === undefined ? 'all' : 'tenant'
-      }
-    this.#lastAdmittedAllowances = allowances
+      for (const part of parts)
+        if (part.allowance.isExhausted(shortage, now, part)) return wait(part, shortage)
+    for (const part of parts) {
+      const competes = part.cost > 0 || (part.hasSlot && part.allowance.bound.concurrency !== undefined)
+      if (competes && (part.allowance.firstWaiter(now)?.who ?? who) !== who) return wait(part)
+    }
+    this.#lastAdmitted = { who, tenant, parts }
     return 'yes'
   }
 
-  #allowancesOf(handler: string, tenant: string, limit: HandlerLimit): LimitAllowance[] {
-    const allowances: LimitAllowance[] = []
+  #partsOf(claims: readonly LimitClaim[], tenant: string): PermitPart[] {
+    const parts: PermitPart[] = []
     // Always acquire in the same order. Otherwise two nodes could deadlock.
-    if (needsPermits(limit.tenant)) allowances.push(this.#allowanceOf({ handler, tenant }, limit.tenant))
-    if (needsPermits(limit.all)) allowances.push(this.#allowanceOf({ handler }, limit.all))
-    return allowances
+    for (const scope of ['tenant', 'all'] as const)
+      for (const { name: handler, cost, hasSlot } of claims) {
+        const bound = this.table.limits.get(handler)?.[scope]
+        if (!needsPermits(bound)) continue
+        const allowance = this.#allowanceOf(scope === 'all' ? { handler } : { handler, tenant }, bound)
+        // If the rate has been lowered below the cost, the run uses a whole period instead of waiting forever.
+        parts.push({ allowance, cost: Math.min(cost, bound.rate?.max ?? 0), hasSlot })
+      }
+    return parts
   }
 
-  /** Returns a permit for an attempt that is already running, even if that exceeds the limit. */
+  /**
+   * Returns a permit for an attempt that is already running, even if that exceeds the limit. A previous engine has
+   * counted its start.
+   */
   takeRunning(handler: string, tenant: string): Permit {
-    const limit = this.#declaredLimits.get(handler) ?? {}
-    const allowances = this.#allowancesOf(handler, tenant, limit)
+    const claims = this.table.usesOf(handler).map(({ name }) => ({ name, cost: 0, hasSlot: true }))
+    const parts = this.#partsOf(claims, tenant)
     // Report to the coordinator now, because nothing else may trigger a report.
-    for (const allowance of allowances) this.#allowancesToReport.add(allowance)
+    for (const { allowance } of parts) {
+      allowance.needsReport = true
+      this.#allowancesToReport.add(allowance)
+    }
     this.#scheduleMaintenance(this.#now + HEARTBEAT_INTERVAL_MS)
-    return new Permit(
-      allowances,
-      () => this.#now,
-      allowance => this.#onAllowanceChanged(allowance),
-      true,
-    )
+    return new Permit(this.#permitHost, parts, false)
   }
 
-  /** The permit of the run that was admitted last. */
+  /** The permit of the run or call that was admitted last. */
   take(): Permit {
-    return new Permit(
-      this.#lastAdmittedAllowances,
-      () => this.#now,
-      allowance => this.#onAllowanceChanged(allowance),
-    )
+    const { who: handler, tenant, parts } = this.#lastAdmitted
+    for (const { allowance } of parts) allowance.waiters.delete(handler)
+    const isShared = parts.some(({ allowance }) => this.table.limits.get(allowance.key.handler)?.isShared)
+    const permit = new Permit(this.#permitHost, parts, isShared)
+    if (this.#lookaheadOf(handler) === undefined) return permit
+    const key = limitKeyToString({ handler, tenant })
+    const add = (change: number): void => {
+      const count = (this.#sentAhead.get(key) ?? 0) + change
+      if (count === 0) this.#sentAhead.delete(key)
+      else this.#sentAhead.set(key, count)
+    }
+    add(1)
+    permit.onStart = () => {
+      add(-1)
+      this.#parts.ready(handler, tenant)
+    }
+    return permit
   }
 
   /**
@@ -246,7 +344,7 @@ export class Limits {
     waitingOf: (handler: string, tenant?: string) => number,
   ): CarillonError | undefined {
     if (!this.has(handler)) return undefined
-    const { all, tenant: each } = this.#declaredLimits.get(handler) ?? {}
+    const { all, tenant: each } = this.table.declared.get(handler) ?? {}
     if (all?.waiting !== undefined && waitingOf(handler) >= all.waiting)
       return queueFullError(`${all.waiting} runs of handler "${handler}" are waiting`)
     if (each?.waiting !== undefined && waitingOf(handler, tenant ?? '') >= each.waiting)
@@ -261,6 +359,7 @@ export class Limits {
   /** Advances the limits' clock by `ms` when a test fast-forwards time, so that rate-limit windows expire. */
   timeSkipped(ms: number): void {
     this.#skippedMs += ms
+    if (this.#pauses.size > 0) this.#wakeAfterPauses()
     this.#timerAt = Number.NaN
     this.#setTimer()
   }
@@ -271,6 +370,7 @@ export class Limits {
     if (this.#allowances.size === 0 && this.#coordinator.isIdle && this.#newlyStartedPeers.size === 0) return
     const now = this.#now
     if (now >= this.#nextMaintenanceAt) this.#runMaintenance(now)
+    for (const allowance of this.#contended) this.#serveFirstWaiter(allowance, now)
     const messages = new OutgoingPermitMessages(this.#self, this.#incarnation)
     for (const node of this.#newlyStartedPeers)
       messages.to(node).copies = this.#coordinator.allRateSnapshots()
@@ -342,6 +442,7 @@ export class Limits {
 
   stop(): void {
     this.#isStopped = true
+    this.#resumeTimer?.cancel()
     this.#timer?.cancel()
   }
 
@@ -350,22 +451,28 @@ export class Limits {
     let isWaiting = false
     for (const { blockedOn: lacking } of this.#allowances.values())
       if (lacking !== undefined) isWaiting = true
-    return isWaiting
-      ? Math.min(this.#nextMaintenanceAt, this.#coordinator.nextAt) - this.#now
+    const permitAt = isWaiting
+      ? Math.min(this.#nextMaintenanceAt, this.#coordinator.nextAt)
       : Number.POSITIVE_INFINITY
+    return Math.min(permitAt, this.#nextResumeAt) - this.#now
   }
 
   /** Returns a human-readable reason why a limit blocks the handler or tenant, or undefined if none does. */
   blockedReason(handler: string, tenant: string | undefined): string | undefined {
-    const limit = this.#declaredLimits.get(handler)
-    if (limit === undefined) return undefined
-    const keys: LimitKey[] = [{ handler, tenant: tenant ?? '' }, { handler }]
+    const names = this.table.usesOf(handler).map(({ name }) => name)
+    const paused = [handler, ...names].find(name => this.isPaused(name))
+    if (paused !== undefined) return `is waiting because ${this.#pauseReason(paused)}`
+    const keys = names.flatMap((name): LimitKey[] => [
+      { handler: name, tenant: tenant ?? '' },
+      { handler: name },
+    ])
     const allowance = keys
       .map(key => this.#allowances.get(limitKeyToString(key)))
       .find(each => each?.blockedOn !== undefined)
     if (allowance === undefined) return undefined
     const { bound, key, blockedOn: lacking, taken, why } = allowance
-    const of = `handler "${handler}"${key.tenant ? ` for tenant "${key.tenant}"` : ''}`
+    const kind = this.table.limits.get(key.handler)?.isShared === true ? 'shared limit' : 'handler'
+    const of = `${kind} "${key.handler}"${key.tenant ? ` for tenant "${key.tenant}"` : ''}`
     const because = why === undefined ? '' : ` (${why})`
     if (lacking === 'start' && bound.rate !== undefined)
       return `is waiting because ${of} has reached its rate limit of ${rateText(bound.rate)}${because}`
@@ -373,10 +480,17 @@ export class Limits {
     return `is waiting for the concurrency limit of ${of}: ${Math.min(taken, most)} of ${most} slots are in use${because}`
   }
 
-  /** Returns the active limits, sorted by handler. `waitingOf` counts the queued runs of a handler or tenant. */
-  views(waitingOf: (handler: string, tenant?: string) => number): LimitView[] {
+  /** Returns the active limits, sorted by name. `waitingOf` counts the queued runs of a handler or tenant, and `callsOf` a limit's waiting calls. */
+  views(
+    waitingOf: (handler: string, tenant?: string) => number,
+    callsOf: (name: string) => number = () => 0,
+  ): LimitView[] {
+    this.#expireOverrides()
     const views: LimitView[] = []
-    for (const [name, { all, tenant }] of [...this.#declaredLimits].sort(([a], [b]) => (a < b ? -1 : 1))) {
+    for (const [name, limit] of [...this.table.limits].sort(([a], [b]) => (a < b ? -1 : 1))) {
+      const { all, tenant, handlers, isShared, override } = limit
+      const paused = this.#pauseReason(name)
+      const queued = (of?: string): number => handlers.reduce((sum, each) => sum + waitingOf(each, of), 0)
       const own = [...this.#allowances.values()].filter(({ key }) => key.handler === name)
       const view = (bound: LimitValues, isPerTenant: boolean): LimitView => {
         const held = own.filter(({ key }) => (key.tenant !== undefined) === isPerTenant)
@@ -385,8 +499,13 @@ export class Limits {
           name,
           ...(isPerTenant ? { per: 'tenant' } : {}),
           ...viewOf(bound),
+          ...(isShared && { handlers }),
+          ...(override !== undefined && override.rate === bound.rate && { changedUntil: override.until }),
+          ...(paused !== undefined && { paused }),
           running: held.reduce((sum, { used }) => sum + used, 0),
-          waiting: waiting.reduce((sum, { key }) => sum + waitingOf(name, key.tenant), 0),
+          waiting:
+            (bound === (all ?? tenant) ? callsOf(name) : 0) +
+            (paused === undefined ? waiting.reduce((sum, { key }) => sum + queued(key.tenant), 0) : queued()),
         }
       }
       if (all !== undefined) views.push(view(all, false))
@@ -432,22 +551,52 @@ export class Limits {
 
   /** Wakes blocked runs and queues a report to the coordinator, as needed after an allowance has changed. */
   #onAllowanceChanged(allowance: LimitAllowance): void {
-    const { blockedOn: lacking, key } = allowance
+    const { blockedOn: lacking } = allowance
     if (allowance.needsReport) this.#allowancesToReport.add(allowance)
     if (lacking !== undefined && !allowance.isExhausted(lacking, this.#now)) {
       allowance.blockedOn = undefined
-      this.#parts.ready(key.handler, key.tenant)
+      this.#wake(allowance)
     }
     this.#parts.requestTurnEnd()
   }
 
+  /** Makes the waiters ask again in the next turn. */
+  #wake({ key, waiters }: LimitAllowance): void {
+    for (const handler of new Set([...this.#handlersOf(key.handler), ...waiters.keys()]))
+      this.#parts.ready(handler, key.tenant)
+    this.#parts.requestTurnEnd()
+  }
+
+  /** Requests what the first waiter lacks, or wakes it. A waiter that ignores the offer must not block the others. */
+  #serveFirstWaiter(allowance: LimitAllowance, now: number): void {
+    const first = allowance.firstWaiter(now)
+    if (allowance.waiters.size === 0) this.#contended.delete(allowance)
+    else if (first === undefined || allowance.isExhausted('start', now, first)) {
+      allowance.isOffered = false
+      allowance.recordDemand(first === undefined ? 'permit' : 'start', now)
+      if (allowance.needsReport) this.#allowancesToReport.add(allowance)
+    } else {
+      this.#wake(allowance)
+      if (allowance.isOffered) allowance.waiters.clear()
+      allowance.isOffered = !allowance.isOffered
+    }
+  }
+
   #runMaintenance(now: number): void {
     this.#detectRestarts()
+    this.#expireOverrides()
+    // Remove the waiters whose runs or calls have been cancelled.
+    for (const allowance of this.#contended) {
+      this.#wake(allowance)
+      for (const waiter of allowance.waiters.values())
+        if (waiter.isFresh) waiter.isFresh = false
+        else allowance.waiters.delete(waiter.who)
+    }
     let isBusy = false
     for (const [text, allowance] of this.#allowances) {
-      const setLimit = allowance.tick(now)
-      if (setLimit === 'over') this.#allowances.delete(text)
-      else if (setLimit === 'busy') isBusy = true
+      const state = allowance.tick(now)
+      if (state === 'over' && !this.#contended.has(allowance)) this.#allowances.delete(text)
+      else if (state !== 'quiet') isBusy = true
       if (allowance.needsReport) this.#allowancesToReport.add(allowance)
     }
     this.#coordinator.sweep()

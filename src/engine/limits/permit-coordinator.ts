@@ -42,7 +42,9 @@ interface CoordinatorParts {
   /** Returns an explanation if this node lacks a majority, and undefined otherwise. */
   readonly noMajorityReason: () => string | undefined
   readonly isLive: (node: string) => boolean
-  readonly isUncounted: (handler: string) => boolean
+  readonly isUncounted: (name: string) => boolean
+  /** Returns the end of the limit's latest pause, in monotonic ms. */
+  readonly resumeAt?: (name: string) => number | undefined
 }
 
 export function limitKeyToString({ handler, tenant }: LimitKey): string {
@@ -202,7 +204,10 @@ export class PermitCoordinator {
         noMajority ?? (isOwn ? undefined : 'another node is taking over enforcement of the limit')
       const pauseReason = rejection === undefined ? this.#pauseReason(pool.key, now) : undefined
       if (rejection === undefined && pauseReason === undefined)
-        this.#nextRebalanceAt = Math.min(this.#nextRebalanceAt, pool.balance(now) ?? Number.POSITIVE_INFINITY)
+        this.#nextRebalanceAt = Math.min(
+          this.#nextRebalanceAt,
+          pool.balance(now, this.#parts.resumeAt?.(pool.key.handler)) ?? Number.POSITIVE_INFINITY,
+        )
       // Without ownership and a majority, leases are not renewed. During a takeover pause, existing leases are renewed.
       for (const { node, grant } of pool.takeGrants(rejection ?? pauseReason))
         grants.push({ node, grant: rejection === undefined ? grant : { ...grant, at: -LEASE_MS } })

@@ -27,6 +27,8 @@ interface PermitHolder {
   unacknowledged: Array<{ readonly n: number; readonly quota: number; readonly starts: number }>
   permitsWanted: number
   startsWanted: number
+  /** The smallest number of starts that the node can use. */
+  unit?: number | undefined
   /** The rate-limit tokens to include in the node's next grant. Each token lets one run start. */
   starts: number
   /**
@@ -53,6 +55,10 @@ interface PermitHolder {
 const TIME_SLICE_MS = 200
 /** A node that is silent for this long loses its permits, even if it is still considered live. */
 const SILENT_MS_MAX = 30_000
+/** Even pacing catches up on at most this much time, which compensates for late timers. */
+const PACING_SLACK_MS = 20
+/** After a pause, pacing ends this long after the first period even if the limit was not used up. */
+const PACING_EXTRA_MS = 10_000
 
 export interface AddressedGrant {
   readonly node: string
@@ -74,6 +80,8 @@ export class PermitPool {
    * limit, for example during a restart.
    */
   #rate: Rate | undefined
+  /** After a pause: when the pause ended, when the next token is due, and how many tokens have been granted since. */
+  #pacing: { readonly from: number; nextAt: number; count: number } | undefined
 
   /** `nextNumber` supplies grant numbers. They are never reused, even after a holder is removed. */
   constructor(key: LimitKey, nextNumber: () => number) {
@@ -161,6 +169,7 @@ export class PermitPool {
       0,
       request.starts - holder.unacknowledged.reduce((sum, { starts }) => sum + starts, 0),
     )
+    holder.unit = request.unit
     holder.pending = request.pending
     holder.incarnation = request.life
     holder.bound = request.bound
@@ -251,9 +260,11 @@ export class PermitPool {
 
   /**
    * Distributes the free permits and starts. Returns when to call it again, or undefined if only a request can change
-   * anything.
+   * anything. `resumeAt` is the end of the limit's latest pause.
    */
-  balance(now: number): number | undefined {
+  balance(now: number, resumeAt?: number): number | undefined {
+    if (resumeAt !== undefined && resumeAt !== this.#pacing?.from)
+      this.#pacing = { from: resumeAt, nextAt: resumeAt, count: 0 }
     const { concurrency, rate } = this.#strictestLimit
     const turn = concurrency === undefined ? undefined : this.#balancePermits(now, concurrency)
     const start = rate === undefined ? undefined : this.#distributeRateTokens(now)
@@ -365,9 +376,22 @@ export class PermitPool {
       .sort((a, b) => a.startsServedAt - b.startsServedAt)
     let free = rate.max - this.#countRecentStarts(now)
     for (const holder of this.#holders.values()) free -= unusedRateTokensOf(holder)
+    // Spread the first period's tokens evenly after a pause. The sliding window then preserves that spacing.
+    const { from = 0, count = rate.max } = this.#pacing ?? {}
+    const pacing = count < rate.max && now < from + rate.periodMs + PACING_EXTRA_MS ? this.#pacing : undefined
+    const intervalMs = rate.periodMs / rate.max
+    if (pacing !== undefined) pacing.nextAt = Math.max(pacing.nextAt, now - PACING_SLACK_MS)
     for (const [i, holder] of waiting.entries()) {
-      if (free <= 0) break
-      const given = Math.min(holder.startsWanted, Math.ceil(free / (waiting.length - i)))
+      const unit = Math.min(holder.unit ?? 1, holder.startsWanted, rate.max)
+      const due = pacing === undefined ? free : Math.floor((now - pacing.nextAt) / intervalMs) + 1
+      // Let tokens accumulate for this node. Serving the next node instead would starve costly runs.
+      if (free < unit || due <= 0) break
+      const share = Math.ceil(Math.min(free, due) / (waiting.length - i))
+      const given = Math.min(holder.startsWanted, Math.max(unit, share))
+      if (pacing !== undefined) {
+        pacing.nextAt += given * intervalMs
+        pacing.count += given
+      }
       holder.startsWanted -= given
       holder.starts += given
       holder.startsServedAt = now
@@ -376,6 +400,8 @@ export class PermitPool {
       if (holder.pending === undefined) this.#windowOf(`${holder.node}/0`).add(now, given, rate)
     }
     if (waiting.every(({ startsWanted }) => startsWanted === 0)) return undefined
+    if (pacing !== undefined && free > 0)
+      return Math.max(pacing.nextAt, now + Math.min(intervalMs, PACING_SLACK_MS))
     // The whole rate limit is tied up in granted but unused tokens, so waiting frees nothing and no timer is needed.
     // The holders report when they use or return the tokens.
     if (this.#windows.size === 0) return undefined

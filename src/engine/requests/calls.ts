@@ -20,6 +20,8 @@ import { CAPABILITIES } from '../../model/wire/capabilities.ts'
 import type { PermitsRequest, PermitsResponse } from '../../model/wire/limits.ts'
 import type { SettingName } from '../../model/wire/settings.ts'
 import type { EventFeed } from '../events/mesh-events.ts'
+import type { CallPermits } from '../limits/call-permits.ts'
+import { CostQueries } from '../limits/cost-queries.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import { AlertHistory } from './alert-history.ts'
 import { AttemptCalls } from './attempt-calls.ts'
@@ -66,6 +68,7 @@ export interface CallsParts extends CommandsParts {
   readonly watch: EventFeed['poll']
   /** Handles another node's message about rate and concurrency limits. */
   readonly permits: (request: PermitsRequest) => PermitsResponse
+  readonly callPermits: CallPermits
   /** Describes the limit that blocks runs of this handler and tenant, if there is one. */
   readonly waitsFor: (handler: string, tenant: string | undefined) => string | undefined
   /** Returns the ID of the task that is ahead of an `inOrder` task in its queue. */
@@ -89,6 +92,7 @@ type CallHandlers = {
 export class Calls {
   readonly #parts: CallsParts
   readonly #queries: Queries
+  readonly #costQueries = new CostQueries()
   /** Handles the calls that wait for a run to finish. */
   readonly results: ResultCalls
   readonly #commands: Commands
@@ -188,6 +192,12 @@ export class Calls {
     responder.answer(call, handle instanceof Promise ? await handle : handle)
   }
 
+  /** Ends the waits and releases the permits of a caller that has disconnected. */
+  disconnected(caller: Responder): void {
+    this.results.forget(caller)
+    this.#parts.callPermits.disconnected(caller)
+  }
+
   #invokeHandler<M extends TableMethod>(
     request: CallRequest<M>,
     responder: Responder,
@@ -257,6 +267,13 @@ export class Calls {
     'past-runs': request => this.#syncHistory(request),
     'run-notes': request => this.#syncHistory(request),
     permits: request => this.#parts.permits(request),
+    'take-permit': (request, caller) => this.#parts.callPermits.take(caller, request).then(() => ({})),
+    'end-permit': ({ permit, state }, caller) => {
+      this.#parts.callPermits.end(caller, permit, state)
+      return {}
+    },
+    cost: ({ handler, payload }) => this.#costQueries.ask(handler, payload),
+    'next-cost': ({ answer }) => this.#costQueries.next(answer),
   }
 
   /** Returns this node's status without querying other nodes. */

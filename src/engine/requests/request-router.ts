@@ -125,7 +125,7 @@ export class RequestRouter implements SessionHost {
   closed(session: Session, death?: string): void {
     const { subscribers, calls, requestTurnEnd } = this.#parts
     subscribers.remove(session)
-    calls.results.forget(session)
+    calls.disconnected(session)
     this.#peersFor(session)?.forwarder.gone(session)
     session.connection.closed(death)
     requestTurnEnd()

@@ -1,9 +1,9 @@
-/** The routes for freezing the mesh and managing its members. */
+/** The routes for freezing the mesh, changing its limits and managing its members. */
 
 import { Type } from '../../lib/json-schema.ts'
 import { DURATION } from '../../model/task/options/schema.ts'
 import { route } from '../route.ts'
-import { MEMBER, orNull, text } from '../schemas/shared.ts'
+import { MEMBER, orNull, text, timestampSchema } from '../schemas/shared.ts'
 import { DRAIN_PROGRESS_SCHEMA, FREEZE, RING } from '../schemas/views.ts'
 
 const UNCONFIRMED_NODES_SCHEMA = Type.Array(Type.String(), 'nodes that have not confirmed the change')
@@ -43,6 +43,22 @@ export const MESH_ROUTES = [
       silent: UNCONFIRMED_NODES_SCHEMA,
     }),
     handle: (node, { signal }) => node.thaw({ signal }),
+  }),
+  route('POST /v1/limits/{name}', 'setLimit', {
+    role: 'operator',
+    summary: 'Change the rate of a limit',
+    description:
+      'Applies to all nodes, for example `{"rate":"50/s","for":"2h"}`. A `rate` of null restores the declared rate. `GET /v1/status` lists the limits.',
+    body: Type.Closed(
+      { rate: orNull(Type.String("a rate such as '50/s'")), for: Type.Optional(DURATION) },
+      'an object { rate, for }',
+    ),
+    answer: Type.Object({
+      name: Type.String(),
+      rate: orNull(Type.String()),
+      until: orNull(timestampSchema('expiry of the change')),
+    }),
+    handle: (node, { id, body, signal }) => node.setLimit(id, { ...body, signal }),
   }),
   route('GET /v1/members', 'members', {
     role: 'viewer',

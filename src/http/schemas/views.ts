@@ -325,6 +325,9 @@ const STALLED_RUN_SCHEMA = Type.Object({
 
 const HANDLER_LIMIT_SCHEMA = Type.Object({
   name: HANDLER_NAME_SCHEMA,
+  handlers: Type.Optional(Type.Array(Type.String(), 'the handlers that share a named limit')),
+  changedUntil: Type.Optional(orNull(timestampSchema('expiry of a rate that was set at run time'))),
+  paused: Type.Optional(Type.String('the reason why the limit is paused')),
   per: Type.Optional(Type.Enum(['tenant'])),
   concurrency: Type.Optional(Type.Integer()),
   rate: Type.Optional(Type.String()),

@@ -7,6 +7,7 @@
  */
 
 import { REAL_TIME } from '../../adapters/system/real-time.ts'
+import { retryPermitOf } from '../../lib/retry-permit.ts'
 import { backoffMs, sleep } from '../../lib/try-again.ts'
 import { hashText } from '../../model/task/derived-ids.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
@@ -74,7 +75,7 @@ const sentRequests = new WeakMap<object, Map<string, string>>()
  *
  * The request is retried after network errors, timeouts and the statuses 408, 409, 425, 429, 502, 503 and
  * 504. Retries honour `Retry-After`. When `repeatFor` has passed, the last response is returned or the last
- * network error is thrown.
+ * network error is thrown. Each retry counts against the rate limit of the step, or else of the handler.
  * @example
  * ```ts
  * const response = await fetchOnce(run, 'https://bank.example/charges', {
@@ -97,7 +98,10 @@ export async function fetchOnce(
   const request = await prepareRequest(run, effectKey(run.idempotencyKey, name), new Request(url, init))
   const isRepeatable = keyed || IDEMPOTENT_METHODS.has(request.method)
   for (let tries = 1; ; tries++) {
+    const permit = tries === 1 ? undefined : await retryPermitOf(run, signal)
+    permit?.begin()
     const { response, error } = await attempt(fetch, String(url), { ...init, ...request }, signal, timeoutMs)
+    permit?.release()
     signal.throwIfAborted()
     const shouldRetry =
       response === undefined

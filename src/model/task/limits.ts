@@ -4,11 +4,25 @@
  * wins.
  */
 
+import { CarillonError } from '../../errors.ts'
+import { NAME_PATTERN } from './ids.ts'
 import { invalid, unknownOptionsError } from './options/invalid-input.ts'
 import { parseDuration } from './schedule/duration.ts'
 
 /** Concurrency, rate and queue limits for a handler. An omitted limit does not apply. */
 export interface LimitOptions {
+  /**
+   * Handlers that give the same name share one limit. Steps and `withLimit()` refer to the limit by this name.
+   * @default The handler's name.
+   */
+  readonly name?: string | undefined
+  /**
+   * How much of the `rate` one run uses: a whole number, or a function that computes it from the payload. The
+   * function may be called more than once per run. The cost does not affect `concurrency`.
+   * @default 1
+   */
+  // biome-ignore lint/suspicious/noExplicitAny: the options do not know the handler's payload type
+  readonly cost?: number | ((payload: any) => number) | undefined
   /** The maximum number of concurrent runs across all nodes. */
   readonly concurrency?: number | undefined
   /**
@@ -43,7 +57,31 @@ export interface LimitValues {
 export interface HandlerLimit {
   readonly all?: LimitValues | undefined
   readonly tenant?: LimitValues | undefined
+  /**
+   * The individual limits, if any has a name or a cost. `all` and `tenant` then hold their strictest values, which a
+   * version without shared limits applies to each handler separately.
+   */
+  readonly uses?: readonly LimitUse[] | undefined
 }
+
+/** A handler's declaration of one limit. */
+export interface LimitUse extends Omit<HandlerLimit, 'uses'> {
+  readonly name?: string | undefined
+  readonly cost?: number | undefined
+  /** The `cost` function. It exists only in the thread that declared the limit. */
+  readonly costOf?: ((payload: unknown) => unknown) | undefined
+  /** If set, the worker takes the rate tokens, and an owner sends at most this many runs per tenant ahead. */
+  readonly lookahead?: number | undefined
+}
+
+/** A rate that was set at run time. It applies until the epoch time `until`, or indefinitely. */
+export interface RateOverride {
+  readonly rate: Rate
+  readonly until: number | null
+}
+
+/** The placeholder handler through which a worker announces limits that belong to no handler. */
+export const LIMITS_WITHOUT_HANDLER = '~limits'
 
 export const CONCURRENCY_MAX = 100_000
 const RATE_MAX = 1_000_000
@@ -51,9 +89,9 @@ const PERIOD_MS_MIN = 100
 const PERIOD_MS_MAX = 31 * 86_400_000
 /** Maximum for the `waiting` limit. Waiting runs are counted in memory, and a longer queue would not fit there. */
 export const WAITING_RUNS_MAX = 25_000
-const LIMIT_OPTION_NAMES = ['concurrency', 'rate', 'waiting', 'per']
+const LIMIT_OPTION_NAMES = ['concurrency', 'rate', 'waiting', 'per', 'name', 'cost']
 const LIMIT_FORMAT_HINT =
-  "an object { concurrency, rate, waiting, per }, like { concurrency: 5 } or { rate: '100/m', per: 'tenant' }"
+  "an object { concurrency, rate, waiting, per, name, cost }, like { concurrency: 5 } or { rate: '100/m', per: 'tenant' }"
 const RATE_FORMAT_HINT = "a rate such as '100/m', '5/s' or '1000/12h', with a period from 100 ms to 31 days"
 
 /** Parses the `limit` option, which is one limit or an array of limits. Throws INVALID. */
@@ -61,10 +99,11 @@ export function parseHandlerLimit(given: unknown, field = 'limit'): HandlerLimit
   const list = Array.isArray(given) ? (given as readonly unknown[]) : [given]
   const limits = list.map((each, i) => parseLimit(each, Array.isArray(given) ? `${field}[${i}]` : field))
   if (limits.length === 0) throw invalid(field, given, LIMIT_FORMAT_HINT)
-  return strictestLimit(limits) as HandlerLimit
+  return limitOfUses(limits)
 }
 
-function parseLimit(given: unknown, field: string): HandlerLimit {
+function parseLimit(given: unknown, field: string): LimitUse {
+  if (isLimitName(given)) return { name: given }
   if (typeof given !== 'object' || given === null) throw invalid(field, given, LIMIT_FORMAT_HINT)
   const unknown = Object.keys(given).filter(name => !LIMIT_OPTION_NAMES.includes(name))
   if (unknown.length > 0)
@@ -72,9 +111,15 @@ function parseLimit(given: unknown, field: string): HandlerLimit {
       unknown.map(name => ({ name, field: `${field}.${name}`, hint: undefined })),
       LIMIT_OPTION_NAMES,
     )
-  const { concurrency, rate, waiting, per } = given as LimitOptions
-  if (concurrency === undefined && rate === undefined && waiting === undefined)
-    throw invalid(field, given, LIMIT_FORMAT_HINT)
+  const { concurrency, rate, waiting, per, name, cost } = given as LimitOptions
+  if (name !== undefined) checkLimitName(name, `${field}.name`)
+  if (cost !== undefined && typeof cost !== 'function' && !isCount(cost, RATE_MAX))
+    throw invalid(`${field}.cost`, cost, `a whole number from 1 to ${RATE_MAX}, or a function of the payload`)
+  const use = { name, ...(typeof cost === 'function' ? { costOf: cost } : { cost }) }
+  if (concurrency === undefined && rate === undefined && waiting === undefined) {
+    if (name === undefined || per !== undefined) throw invalid(field, given, LIMIT_FORMAT_HINT)
+    return use
+  }
   if (concurrency !== undefined && !isCount(concurrency, CONCURRENCY_MAX))
     throw invalid(`${field}.concurrency`, concurrency, `a whole number from 1 to ${CONCURRENCY_MAX}`)
   if (waiting !== undefined && !isCount(waiting, WAITING_RUNS_MAX))
@@ -85,11 +130,62 @@ function parseLimit(given: unknown, field: string): HandlerLimit {
     ...(rate === undefined ? {} : { rate: parseRate(rate, `${field}.rate`) }),
     ...(waiting === undefined ? {} : { waiting }),
   }
-  return per === 'tenant' ? { tenant: bound } : { all: bound }
+  return per === 'tenant' ? { ...use, tenant: bound } : { ...use, all: bound }
+}
+
+function isLimitName(name: unknown): name is string {
+  return typeof name === 'string' && NAME_PATTERN.test(name)
+}
+
+function checkLimitName(name: unknown, field: string): string {
+  if (isLimitName(name)) return name
+  throw invalid(
+    field,
+    name,
+    "the name of a limit, such as 'partner': up to 200 letters, digits or the characters _ . : -",
+  )
+}
+
+/** Validates the limit of a step or of a `withLimit()` call. Throws INVALID. */
+export function parseCallLimit(name: unknown, cost: unknown = 1): { name: string; cost: number } {
+  if (!isCost(cost)) throw invalid('cost', cost, 'a whole number, 0 or more')
+  return { name: checkLimitName(name, 'limit'), cost }
+}
+
+function isCost(cost: unknown): cost is number {
+  return cost === 0 || isCount(cost, Number.MAX_SAFE_INTEGER)
+}
+
+/** Returns the cost if it fits into one period of the limit. Throws INVALID otherwise. */
+export function checkCost(cost: unknown, name: string, { all, tenant }: HandlerLimit, field: string): number {
+  const rates = [all?.rate ?? [], tenant?.rate ?? []].flat()
+  const reject = (why: string): never => {
+    throw new CarillonError('INVALID', why, { field })
+  }
+  if (!isCost(cost))
+    return reject(`The cost for limit "${name}" is ${String(cost)}. Return a whole number, 0 or more.`)
+  if (rates.length === 0)
+    reject(`Limit "${name}" has no rate, and a cost applies only to a rate. Add a rate, or remove the cost.`)
+  for (const rate of rates)
+    if (cost > rate.max)
+      reject(
+        `A cost of ${cost} exceeds the whole limit "${name}" of ${rateText(rate)}. Lower the cost by splitting the work, or raise the rate.`,
+      )
+  return cost
+}
+
+export function unknownLimitError(field: string, name: string, known: Iterable<string>): CarillonError {
+  const names = [...new Set(known)].sort().slice(0, 20)
+  const list = names.length === 0 ? '' : ` Known limits: ${names.join(', ')}.`
+  return new CarillonError(
+    'INVALID',
+    `Unknown limit "${name}".${list} Check the name, or declare the limit first with the handler option limit: { name: '${name}', rate: '20/s' }.`,
+    { field },
+  )
 }
 
 /** Parses a rate such as '100/m'. Throws INVALID. */
-function parseRate(text: unknown, field: string): Rate {
+export function parseRate(text: unknown, field: string): Rate {
   const [, digits, period = ''] =
     /^\s*(\d{1,7})\s*(?:\/|\bper\b)\s*(\S.*)$/.exec(typeof text === 'string' ? text : '') ?? []
   const max = Number(digits)
@@ -110,13 +206,47 @@ function isCount(value: unknown, max: number): value is number {
 
 /** Combines limits by taking the strictest value of each field. Returns undefined if there are no limits. */
 export function strictestLimit(limits: Iterable<HandlerLimit>): HandlerLimit | undefined {
+  const limit = limitOfUses([...limits].flatMap(each => each.uses ?? each))
+  return (limit.all ?? limit.tenant) === undefined ? undefined : limit
+}
+
+export function limitOfUses(uses: readonly LimitUse[]): HandlerLimit {
+  const isPlain = uses.every(
+    ({ name, cost, costOf, lookahead }) => (name ?? cost ?? costOf ?? lookahead) === undefined,
+  )
+  return isPlain ? strictestValues(uses) : { ...strictestValues(uses), uses: mergeUses(uses) }
+}
+
+/** Returns a handler's limits with their effective names, sorted by name. */
+export function usesOf(handler: string, limit: HandlerLimit): Array<LimitUse & { readonly name: string }> {
+  const uses: readonly LimitUse[] = limit.uses ?? [limit]
+  return mergeUses(uses.map(use => ({ ...use, name: use.name ?? handler })))
+}
+
+/** Combines the declarations that have the same name. The highest cost applies. */
+function mergeUses<Use extends LimitUse>(uses: readonly Use[]): Use[] {
+  const byName = new Map<string, Use>()
+  for (const use of uses) {
+    const known = byName.get(use.name ?? '') ?? use
+    byName.set(use.name ?? '', {
+      ...use,
+      ...strictestValues([known, use]),
+      cost: Math.max(known.cost ?? 0, use.cost ?? 0) || undefined,
+      costOf: known.costOf ?? use.costOf,
+      // The owner must take the tokens unless every worker does.
+      lookahead: known.lookahead && use.lookahead,
+    })
+  }
+  return [...byName].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, use]) => use)
+}
+
+export function strictestValues(limits: Iterable<HandlerLimit>): HandlerLimit {
   let all: LimitValues | undefined
   let tenant: LimitValues | undefined
   for (const limit of limits) {
     all = stricterLimitValues(all, limit.all)
     tenant = stricterLimitValues(tenant, limit.tenant)
   }
-  if (all === undefined && tenant === undefined) return undefined
   return { ...(all === undefined ? {} : { all }), ...(tenant === undefined ? {} : { tenant }) }
 }
 
@@ -147,9 +277,21 @@ function stricterRate(a: Rate | undefined, b: Rate | undefined): Rate | undefine
 
 /** Validates a limit that was received from another thread or process. */
 export function isHandlerLimit(value: unknown): value is HandlerLimit {
+  if (!isLimitUse(value)) return false
+  const { uses = [] } = value as HandlerLimit
+  return Array.isArray(uses) && uses.every(isLimitUse)
+}
+
+function isLimitUse(value: unknown): boolean {
   if (typeof value !== 'object' || value === null) return false
-  const { all, tenant } = value as HandlerLimit
-  return (all === undefined || isLimitValues(all)) && (tenant === undefined || isLimitValues(tenant))
+  const { all = {}, tenant = {}, name, cost = 1, lookahead = 1 } = value as LimitUse
+  if (name !== undefined && !isLimitName(name)) return false
+  return [all, tenant].every(isLimitValues) && [cost, lookahead].every(count => isCount(count, RATE_MAX))
+}
+
+export function isRateOverride(value: unknown): value is RateOverride {
+  if (!isLimitValues(value) || value.rate === undefined || !('until' in value)) return false
+  return value.until === null || Number.isFinite(value.until)
 }
 
 export function isLimitValues(value: unknown): value is LimitValues {

@@ -582,8 +582,14 @@ export interface MeshView {
 
 /** A concurrency, rate or queue limit that applies to a handler, with its current usage. */
 export interface LimitView {
-  /** The handler name. */
+  /** The limit's name, which defaults to the name of its handler. */
   readonly name: string
+  /** The handlers that share the limit. Present only for a limit that was declared with a name. */
+  readonly handlers?: readonly string[]
+  /** Present if `setLimit()` has changed the rate: when the change expires in epoch ms, or null for never. */
+  readonly changedUntil?: number | null
+  /** The reason why the limit is paused, if it is. */
+  readonly paused?: string
   /** `'tenant'` if the limit applies to each tenant separately. */
   readonly per?: 'tenant'
   /** The maximum number of concurrent runs. */

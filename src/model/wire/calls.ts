@@ -39,9 +39,13 @@ import type { WireError } from './frame.ts'
 import type { CopiedRuns, EncodedNotes, RunFilter, RunNotesReport } from './history.ts'
 import {
   areClaimedRanges,
+  areCosts,
   areGrants,
   areQuotaRequests,
   areSharedStarts,
+  type CostAnswer,
+  type CostQuery,
+  isPermitState,
   type PermitsResponse,
 } from './limits.ts'
 import { type EntryChange, isEntryName, SETTING_NAMES, type SettingName } from './settings.ts'
@@ -253,6 +257,31 @@ export const CALLS = {
     answer<{ setting: string | null }>(),
     { waits: 'up to waitMs' },
   ),
+
+  // --- Permits for single calls (engine/limits/call-permits.ts). The caller chooses the number `permit`.
+  /**
+   * Waits for the limit `name`, or else for the rate limits of `handler`. `hasSlot` means that the caller already holds
+   * a concurrency slot. `isPrepaid` means that the caller's run has just started and has not used its own rate tokens.
+   */
+  'take-permit': defineNodeCall(
+    {
+      permit: isCount,
+      name: optional(isString),
+      handler: optional(isString),
+      tenant: optional(isString),
+      costs: optional(areCosts),
+      hasSlot: optional(isBoolean),
+      isPrepaid: optional(isBoolean),
+    },
+    answer<EmptyResponse>(),
+    { waits: 'without limit' },
+  ),
+  'end-permit': defineNodeCall({ permit: isCount, state: isPermitState }, answer<EmptyResponse>()),
+  /** A handler thread or process asks for the costs of a payload. The application thread answers in `next-cost`. */
+  cost: defineNodeCall({ handler: isString, payload: isString }, answer<CostAnswer>(), { isLocal: true }),
+  'next-cost': defineNodeCall({ answer: optional(isObject<CostAnswer>) }, answer<CostQuery>(), {
+    isLocal: true,
+  }),
 
   // --- Calls about the receiving node and its mesh.
   /** With `own`, the status of other nodes is omitted. */

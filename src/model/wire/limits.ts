@@ -7,8 +7,9 @@
 import { isLimitValues, type LimitValues } from '../task/limits.ts'
 import { isCount } from './frame.ts'
 
-/** Identifies the limit of a handler or of one of its tenants. The tenant '' stands for runs without a tenant. */
+/** Identifies a limit, or one tenant's part of it. The tenant '' stands for runs without a tenant. */
 export interface LimitKey {
+  /** The limit's name, which defaults to the name of its handler. */
   readonly handler: string
   readonly tenant?: string | undefined
 }
@@ -22,6 +23,8 @@ export interface QuotaRequest extends LimitKey {
   readonly wants: number
   /** The number of rate-limited starts requested. */
   readonly starts: number
+  /** The cost of the next run, if above 1. A smaller grant of starts would be useless. */
+  readonly unit?: number | undefined
   /**
    * The number of unused rate limit permits that the sender returns. This matters only to a coordinator that counts a
    * permit as used as soon as it is granted.
@@ -87,6 +90,33 @@ export interface PermitsResponse {
   readonly rivals?: readonly CompetingCoordinatorClaim[]
 }
 
+/** The cost of a call for each limit, as [name, cost] pairs. */
+export type LimitCosts = ReadonlyArray<readonly [string, number]>
+
+/** Asks the application thread for the costs of a payload, which is JSON or empty. */
+export interface CostQuery {
+  readonly id: number
+  readonly handler: string
+  readonly payload: string
+}
+
+export interface CostAnswer {
+  readonly id: number
+  readonly costs?: LimitCosts
+  readonly error?: string
+}
+
+export function areCosts(value: unknown): value is LimitCosts {
+  return (
+    Array.isArray(value) &&
+    value.every(each => Array.isArray(each) && typeof each[0] === 'string' && isCount(each[1]))
+  )
+}
+
+export function isPermitState(value: unknown): value is 'begun' | 'ended' | 'unused' {
+  return value === 'begun' || value === 'ended' || value === 'unused'
+}
+
 const LIST_LENGTH_MAX = 100_000
 
 const isLimitKey = ({ handler, tenant }: Partial<LimitKey>): boolean =>
@@ -141,7 +171,7 @@ function isQuotaRequest(value: unknown): boolean {
   return (
     isLimitKey(request) &&
     isLimitValues(bound) &&
-    [held, wants, starts, back, seen, pending].every(isCount) &&
+    [held, wants, starts, back, seen, pending, request.unit ?? 1].every(isCount) &&
     [at, life].every(Number.isFinite) &&
     [recent, begun].every(areAgeCountPairs)
   )

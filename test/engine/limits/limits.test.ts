@@ -185,3 +185,16 @@ test('a rate limit removed while runs wait leaves no timers after its period', (
   clock.advance(3_700_000)
   expect(clock.pending).toBe(0)
 })
+
+test('a paused limit starts nothing, and then resumes at even intervals', () => {
+  const { clock, limits, start } = nodeWith()
+  limits.setLimit('work', { all: { rate: { max: 10, periodMs: 1000 } } })
+  limits.pause('work', 500, 'the partner is busy')
+  expect(limits.blockedReason('work', undefined)).toBe('is waiting because the partner is busy')
+  const starts: number[] = []
+  for (let at = 0; at < 2500; at += 5) {
+    for (; start(); starts.push(at)) limits.take().release()
+    clock.advance(5)
+  }
+  expect(starts.map(at => Math.floor(at / 100))).toEqual(Array.from({ length: 20 }, (_, i) => 5 + i))
+})

@@ -1,0 +1,133 @@
+/** Takes permits for single calls from the engine (engine/limits/call-permits.ts). */
+
+import { CarillonError, isCarillonError } from '../../errors.ts'
+import type { CallPermit } from '../../lib/retry-permit.ts'
+import type { CallFields } from '../../model/wire/calls.ts'
+import type { LimitCosts } from '../../model/wire/limits.ts'
+import type { EngineCalls } from '../calls.ts'
+
+/** The limit of a step or call. */
+export interface CallLimit {
+  readonly name: string
+  readonly cost: number
+}
+
+interface LimitedRun {
+  readonly name: string
+  readonly tenant: string | undefined
+  readonly startedAt: number
+  readonly attemptSignal: AbortSignal
+}
+
+interface PermitsParts {
+  readonly engineCalls: Pick<EngineCalls, 'call'>
+  readonly now: () => number
+  /** Returns false if the handler is known to have no limit. */
+  readonly mayHaveLimit: (handler: string) => boolean
+}
+
+/** A step that starts this soon after its handler uses the permit of the run. */
+const PREPAID_MS = 25
+
+export class Permits {
+  readonly #parts: PermitsParts
+  readonly #costs = new WeakMap<LimitedRun, LimitCosts>()
+  readonly #runsWithUsedPermit = new WeakSet<LimitedRun>()
+  readonly #handOver = new AbortController()
+  #lastId = 0
+
+  constructor(parts: PermitsParts) {
+    this.#parts = parts
+  }
+
+  /** Calls `fn` while holding a permit of the limit. */
+  async withLimit<T>(
+    { name, cost }: CallLimit,
+    tenant: string | undefined,
+    fn: () => T | Promise<T>,
+    signal: AbortSignal | undefined,
+  ): Promise<T> {
+    const permit = await this.#take({ name, tenant, costs: [[name, cost]] }, signal)
+    try {
+      permit?.begin()
+      return await fn()
+    } finally {
+      permit?.release()
+    }
+  }
+
+  /** Takes the permit that starts a run whose cost is a function. */
+  forRun(run: LimitedRun, costs: LimitCosts, signal: AbortSignal): Promise<CallPermit | undefined> {
+    this.#costs.set(run, costs)
+    return this.forRetry(run, undefined, signal)
+  }
+
+  /** Takes rate tokens for a repeated request, from the step's limit or else from the handler's limits. */
+  forRetry(
+    run: LimitedRun,
+    limit: CallLimit | undefined,
+    signal: AbortSignal,
+  ): Promise<CallPermit | undefined> {
+    return this.#take({ ...this.#requestOf(run, limit), hasSlot: true }, signal)
+  }
+
+  /**
+   * Takes the permit for an attempt of a step, or returns undefined if no limit applies. `isFirst` is false if this
+   * invocation of the handler has already tried the step. Rejects with ABORTED after an abort or `interruptSteps`.
+   */
+  forStep(
+    run: LimitedRun,
+    limit: CallLimit | undefined,
+    isFirst: boolean,
+  ): Promise<CallPermit | undefined> | undefined {
+    const { now, mayHaveLimit } = this.#parts
+    if (limit === undefined && !mayHaveLimit(run.name)) return undefined
+    const isPrepaid =
+      isFirst && !this.#runsWithUsedPermit.has(run) && Math.abs(now() - run.startedAt) < PREPAID_MS
+    this.#runsWithUsedPermit.add(run)
+    const { signal } = this.#handOver
+    return this.#take(
+      { ...this.#requestOf(run, limit), isPrepaid },
+      AbortSignal.any([run.attemptSignal, ...(signal.aborted ? [] : [signal])]),
+    )
+  }
+
+  /** Ends the current waits of all steps, so that their runs can move to another process. */
+  interruptSteps(): void {
+    this.#handOver.abort()
+  }
+
+  #requestOf(run: LimitedRun, limit: CallLimit | undefined): PermitRequest {
+    const costs: LimitCosts | undefined =
+      limit === undefined ? this.#costs.get(run) : [[limit.name, limit.cost]]
+    return { name: limit?.name, handler: run.name, tenant: run.tenant, costs }
+  }
+
+  async #take(request: PermitRequest, signal: AbortSignal | undefined): Promise<CallPermit | undefined> {
+    const { engineCalls } = this.#parts
+    const permit = ++this.#lastId
+    // A report fails only if the session has ended, which releases the permit too.
+    const report = (state: CallFields<'end-permit'>['state']): void =>
+      void engineCalls.call({ method: 'end-permit', permit, state }).catch(() => undefined)
+    try {
+      await engineCalls.call({ method: 'take-permit', permit, ...request }, signal)
+    } catch (cause) {
+      if (signal?.aborted === true) report('unused')
+      if (!isCarillonError(cause, 'INVALID') || cause.field !== 'method') throw cause
+      // An older node counts only the starts of runs.
+      if (request.name === undefined) return undefined
+      const why = `Cannot use limit "${request.name}", because the connected node runs a Carillon version without shared limits. Upgrade all nodes first.`
+      throw new CarillonError('UNSUPPORTED', why, { cause })
+    }
+    let hasBegun = false
+    return {
+      begin() {
+        hasBegun = true
+        report('begun')
+      },
+      release: () => report(hasBegun ? 'ended' : 'unused'),
+    }
+  }
+}
+
+type PermitRequest = Omit<CallFields<'take-permit'>, 'permit'>
