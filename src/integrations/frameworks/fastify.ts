@@ -1,9 +1,11 @@
 /** `carillon/fastify`: a Fastify plugin that starts a node. This module does not import Fastify. */
 
 import '../../check-node.ts'
+import { setTimer } from '../../adapters/system/native-time.ts'
 import { createNode } from '../../api/create-node.ts'
 import type { CreateNodeOptions } from '../../api/options.ts'
-import type { DashboardHandler, DashboardOptions, Handlers } from '../../api/types.ts'
+import type { DashboardHandler, DashboardOptions, Handlers, Node } from '../../api/types.ts'
+import { CarillonError } from '../../errors.ts'
 
 /** Options for the Fastify plugin: `dashboard`, and all options of `createNode()` except `signals`. */
 export interface CarillonPluginOptions extends Omit<CreateNodeOptions<Handlers>, 'signals'> {
@@ -22,6 +24,7 @@ interface FastifyLike {
   /** `level` is undefined if Fastify's logging is disabled. */
   readonly log: { readonly level?: string; warn(line: string): void }
   readonly prefix: string
+  readonly initialConfig?: { readonly pluginTimeout?: number }
   decorate(name: string, value: unknown): void
   addHook(name: 'preClose' | 'onClose', hook: () => Promise<void>): void
   register(plugin: (scope: FastifyLike) => Promise<void>): void
@@ -48,7 +51,10 @@ export async function carillon(instance: object, options: CarillonPluginOptions)
   const fastify = instance as FastifyLike
   const { page, dashboard = page, ...rest } = options
   const log = fastify.log.level === undefined ? undefined : (line: string) => fastify.log.warn(line)
-  const node = await createNode({ log, ...rest })
+  const node = await beforePluginTimeout(
+    () => createNode({ log, ...rest }),
+    fastify.initialConfig?.pluginTimeout,
+  )
   try {
     fastify.decorate('carillon', node)
     fastify.addHook('preClose', async () => node.closeDashboard())
@@ -68,6 +74,26 @@ export async function carillon(instance: object, options: CarillonPluginOptions)
     await node.close({ graceMs: 0 })
     throw error
   }
+}
+
+/** How long before Fastify's own timeout the plugin reports a slow start. */
+const TIMEOUT_MARGIN_MS = 100
+
+/**
+ * Rejects just before Fastify abandons the plugin. Fastify's error would suggest a missing `done()` call, and the node
+ * would later start and run tasks although the application has failed.
+ */
+function beforePluginTimeout<H>(start: () => Promise<Node<H>>, timeoutMs = 0): Promise<Node<H>> {
+  if (timeoutMs === 0) return start()
+  return new Promise((resolve, reject) => {
+    const timer = setTimer(Math.max(0, timeoutMs - TIMEOUT_MARGIN_MS), () => {
+      starting.then(node => node.close()).catch(() => undefined)
+      const message = `The Carillon node did not start within Fastify's pluginTimeout of ${timeoutMs} ms. It may be waiting for its database, or for another process to release its storage. Raise the limit, as in Fastify({ pluginTimeout: 120_000 }).`
+      reject(new CarillonError('TIMEOUT', message))
+    })
+    const starting = start()
+    starting.finally(() => timer.cancel()).then(resolve, reject)
+  })
 }
 
 // These are the markers that fastify-plugin sets. They make the decorator visible to the whole application.

@@ -4,6 +4,9 @@ import '../../check-node.ts'
 import { createNode } from '../../api/create-node.ts'
 import type { CreateNodeOptions } from '../../api/options.ts'
 import type { Handlers, Node, NoHandlers } from '../../api/types.ts'
+import { HANDLER_PROVIDERS, HandlerProviders } from './nest-handlers.ts'
+
+export { Handler } from './nest-handlers.ts'
 
 /**
  * The options of `createNode()`, except `signals`. Call `app.enableShutdownHooks()` to close the node on
@@ -30,9 +33,9 @@ export interface CarillonDynamicModule {
   global: true
   /** The modules that were passed to `forRootAsync()`. */
   imports: any[]
-  /** The providers for the node and its shutdown hooks. */
+  /** The providers for the node and its lifecycle hooks. */
   providers: any[]
-  /** The exported {@link Carillon} injection token. */
+  /** The exported injection tokens, including {@link Carillon}. */
   exports: any[]
 }
 // biome-ignore-end lint/suspicious/noExplicitAny: see above
@@ -91,6 +94,16 @@ export class CarillonModule {
       beforeApplicationShutdown: () => node.closeDashboard(),
       onApplicationShutdown: () => node.close(),
     })
+    const startupOf = (node: Node, providers: HandlerProviders) => ({
+      async onApplicationBootstrap() {
+        try {
+          providers.register(node)
+        } catch (error) {
+          await node.close({ graceMs: 0 })
+          throw error
+        }
+      },
+    })
     return {
       module: CarillonModule,
       global: true,
@@ -98,8 +111,10 @@ export class CarillonModule {
       providers: [
         { provide: Carillon, inject, useFactory: start },
         { provide: 'CarillonShutdown', inject: [Carillon], useFactory: hooksOf },
+        { provide: HANDLER_PROVIDERS, inject: [], useFactory: () => new HandlerProviders() },
+        { provide: 'CarillonStartup', inject: [Carillon, HANDLER_PROVIDERS], useFactory: startupOf },
       ],
-      exports: [Carillon],
+      exports: [Carillon, HANDLER_PROVIDERS],
     }
   }
 }

@@ -93,6 +93,17 @@ test('the plugin works below a prefix and frees its data directory, and the modu
   expect(stdout).toMatch(/^INVALID\n400\n20[01]\n1\n$/)
 })
 
+test('the Nest decorator and the Fastify plugin timeout work with the real frameworks', {
+  timeout: LONG_MS,
+}, async () => {
+  await cp(join(import.meta.dirname, 'startup-program.mjs'), join(examples, 'startup-program.mjs'))
+  const { stdout } = await promisify(execFile)(process.execPath, ['startup-program.mjs'], {
+    cwd: examples,
+    env,
+  })
+  expect(stdout).toBe('ok\n')
+})
+
 describe.each(Object.entries(EXAMPLES))('%s', { timeout: LONG_MS }, (name, handlerFile) => {
   test('runs tasks, requires a login for the dashboard, and finishes a run on SIGTERM with the dashboard open', async () => {
     const folder = join(examples, name)

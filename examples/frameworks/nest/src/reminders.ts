@@ -1,18 +1,19 @@
 import { setTimeout } from 'node:timers/promises'
 import { Body, Controller, Injectable, type OnModuleInit, Post } from '@nestjs/common'
 import type { Run } from 'carillon'
-import { Carillon } from 'carillon/nest'
+import { Carillon, Handler } from 'carillon/nest'
 
 @Injectable()
 export class Reminders implements OnModuleInit {
   constructor(private readonly node: Carillon) {}
 
   async onModuleInit() {
-    this.node.handle('remind', (run: Run<{ to: string }>) => this.remind(run.payload.to))
     await this.node.schedule({ id: 'daily', name: 'remind', payload: { to: 'team' }, cron: '0 9 * * *' })
   }
 
-  async remind(to: string) {
+  @Handler('remind')
+  async remind(run: Run<{ to: string }>) {
+    const { to } = run.payload
     console.log(`reminding ${to}`)
     await setTimeout(1000) // simulates sending an email
     return `reminded ${to}`
