@@ -81,6 +81,7 @@ export async function createNode<const H extends Handlers = NoHandlers>(
 }
 
 async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNode> {
+  const builtInHandlers = commandHandler(options)
   const store = storeUrl(options)
   const address = parseListen(options.http, 'http')
   const givenUrl = checkApiUrl(options.http)
@@ -122,7 +123,7 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
       capture: options.capture,
       middleware: options.middleware,
       meta: options.meta,
-      handlers: { ...commandHandler(options), ...options.handlers },
+      handlers: { ...builtInHandlers, ...options.handlers },
       autoBootstraps: store !== undefined && mesh?.join.length === 0,
     },
     { ...started, commands: options.commands },

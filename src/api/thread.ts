@@ -12,6 +12,7 @@ import {
 import type { OpenMonitor } from '../adapters/monitoring/monitor.ts'
 import { DATABASE } from '../adapters/network/addresses.ts'
 import { ignoreClockShift, isClockShifted, NATIVE_TIME } from '../adapters/system/native-time.ts'
+import { assertNodeRuntime, assertPosix, runtimeName } from '../adapters/system/platform.ts'
 import { MessagePortChannel } from '../adapters/threads/channels.ts'
 import type { ClientThreadData } from '../adapters/threads/client-thread.ts'
 import type { EngineThreadReady } from '../adapters/threads/engine-thread.ts'
@@ -236,7 +237,10 @@ export class HandlerWorkers {
   }
 
   /** Resolves once the handler's workers have started. Any previous workers keep running until then. */
-  start(spec: WorkerSpec): Promise<void> {
+  async start(spec: WorkerSpec): Promise<void> {
+    if (spec.run === 'process') assertPosix('process')
+    else if (spec.memoryMb !== undefined && runtimeName() === 'Bun')
+      assertNodeRuntime("memoryMb with run: 'thread'", "V8's heap limits for threads", "Use run: 'process'")
     return this.#request({ name: spec.name, spec })
   }
 

@@ -3,7 +3,7 @@
  * packages are pinned to exact versions.
  */
 
-import { createSecretKey, type KeyObject } from 'node:crypto'
+import { createSecretKey, getCiphers, type KeyObject } from 'node:crypto'
 import { Socket } from 'node:net'
 import { noise } from '@chainsafe/libp2p-noise'
 import { asCrypto, defaultCrypto, nodeCrypto } from '@chainsafe/libp2p-noise/crypto'
@@ -49,8 +49,8 @@ export function coalesceWrites(raw: object): void {
   }
 }
 
-/** The message size from which Node's native cipher is faster than the WebAssembly cipher. */
-const NATIVE_CIPHER_BYTES_MIN = 1200
+/** The message size from which Node's native cipher is faster than the WebAssembly cipher. Bun has no native one. */
+const NATIVE_CIPHER_BYTES_MIN = getCiphers().includes('chacha20-poly1305') ? 1200 : Number.POSITIVE_INFINITY
 
 /**
  * Creates a Noise encrypter that avoids internal exceptions, whose stack traces cost more than the encryption. For each

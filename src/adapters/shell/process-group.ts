@@ -6,8 +6,9 @@
  * If this process is killed with SIGKILL, its groups keep running.
  */
 
-import { spawn } from 'node:child_process'
+import { type ChildProcess, spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
+import type { Readable } from 'node:stream'
 import type { Timer } from '../../ports/clock.ts'
 import { monotonicNow, setRepeatingTimer } from '../system/native-time.ts'
 
@@ -130,4 +131,19 @@ unset carillon_file
   // Without these flags, bash reads the user's startup files when stdin is a socket, as Node's pipes are.
   if (existsSync(BASH)) return { file: BASH, args: ['--norc', '-p', '-c', close + script] }
   return { file: '/bin/sh', args: ['-c', `if (exec 10<&0) 2>/dev/null; then ${close}fi\n${script}`] }
+}
+
+/**
+ * Calls `listener` once the child has exited and `output` has been read. Bun emits the child's 'close' event without
+ * waiting for descriptors above 2.
+ */
+export function onClosed(
+  child: ChildProcess,
+  output: Readable,
+  listener: (code: number | null, signal: NodeJS.Signals | null) => void,
+): void {
+  child.once('close', (code, signal) => {
+    if (output.destroyed) listener(code, signal)
+    else output.once('close', () => listener(code, signal))
+  })
 }

@@ -8,7 +8,8 @@
 
 import type { Timer } from '../../ports/clock.ts'
 import { monotonicNow, setTimer } from '../system/native-time.ts'
-import { ProcessGroup } from './process-group.ts'
+import { assertPosix } from '../system/platform.ts'
+import { onClosed, ProcessGroup } from './process-group.ts'
 import { cronEnvironment, nodeEnvironment, redactStoreUrl, startShell } from './shell-process.ts'
 
 export interface ShellCommand {
@@ -93,7 +94,7 @@ export async function runCommand(spec: ShellCommand, signal: AbortSignal): Promi
         output.stderr.destroy()
       })
     }
-    child.once('close', (exitCode, ended) => {
+    onClosed(child, output.stderr, (exitCode, ended) => {
       signal.removeEventListener('abort', abort)
       drainTimer?.cancel()
       group.release()
@@ -128,6 +129,7 @@ interface ShellRun {
 
 /** The handler of shell tasks; its payload is a ShellCommand. A failed command fails the attempt. */
 export function shellHandler(options: ShellHandlerOptions): (run: ShellRun) => Promise<CommandResult> {
+  assertPosix('commands')
   return async run => {
     const spec = parseShellCommand(run.payload)
     if (!isAllowed(spec.command, options.allow)) await options.complete

@@ -10,6 +10,7 @@
 import { closeSync, fstatSync, openSync, readdirSync, readFileSync, type Stats, statSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { dirname, join } from 'node:path'
+import { runtimeName } from '../system/platform.ts'
 
 export interface FileLock {
   /** Safe to call twice. */
@@ -17,7 +18,7 @@ export interface FileLock {
 }
 
 interface Binding {
-  /** Throws EAGAIN if the byte range is already locked. */
+  /** Throws EAGAIN, or EBUSY on Windows, if the byte range is already locked. */
   tryLock(fd: number, offset: number, length: number, exclusive: boolean): void
 }
 
@@ -25,12 +26,14 @@ interface Binding {
 const LOCKED_BYTE_OFFSET = 2 ** 30
 
 /**
- * Locks a file, or returns undefined if any process already has the lock. Without the native addon (as on Alpine and
- * 32-bit ARM) or kernel support (gVisor), the returned lock has no effect and only LevelDB's lock applies.
+ * Locks a file, or returns undefined if any process already has the lock. Without the native addon (as on Alpine, Deno
+ * and 32-bit ARM) or kernel support (gVisor), the returned lock has no effect and only LevelDB's lock applies.
  */
 export function lockFile(path: string): FileLock | undefined {
   const fd = openSync(path, 'r+')
-  if (tryLock(fd, LOCKED_BYTE_OFFSET, 1) !== 'taken') return lockHandle(fd)
+  // macOS locks only whole files.
+  const result = process.platform === 'darwin' ? tryLock(fd, 0, 0) : tryLock(fd, LOCKED_BYTE_OFFSET, 1)
+  if (result !== 'taken') return lockHandle(fd)
   closeSync(fd)
   return undefined
 }
@@ -69,7 +72,8 @@ export function isOpenInThisProcess(path: string): boolean {
     return false
   }
   return open.some(fd => {
-    const each = tryStat(() => fstatSync(Number(fd)))
+    // Deno's fstat knows only the descriptors that JavaScript code opened.
+    const each = tryStat(() => (runtimeName() === 'Deno' ? statSync(`/dev/fd/${fd}`) : fstatSync(Number(fd))))
     return each !== undefined && each.ino === file.ino && each.dev === file.dev
   })
 }
@@ -99,7 +103,8 @@ function tryLock(fd: number, offset: number, length: number): 'locked' | 'taken'
     tryLock(fd, offset, length, true)
     return 'locked'
   } catch (error) {
-    return (error as NodeJS.ErrnoException).code === 'EAGAIN' ? 'taken' : 'unsupported'
+    const { code } = error as NodeJS.ErrnoException
+    return code === 'EAGAIN' || code === 'EBUSY' ? 'taken' : 'unsupported'
   }
 }
 
@@ -108,7 +113,8 @@ let cachedAddon: { readonly binding: Binding | undefined } | undefined
 /** Loads the native addon directly, because the package's own loader adds 20 to 40 ms to every startup. */
 function binding(): Binding | undefined {
   if (cachedAddon !== undefined) return cachedAddon.binding
-  if (process.platform === 'linux' && !hasGlibc()) {
+  // Deno lacks a libuv function that the addon calls, and the missing symbol kills the process.
+  if (runtimeName() === 'Deno' || (process.platform === 'linux' && !hasGlibc())) {
     cachedAddon = { binding: undefined }
     return undefined
   }

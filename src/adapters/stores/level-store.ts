@@ -124,7 +124,7 @@ export class LevelStore implements Store {
     const scale = Math.min(1, totalBytes / SMALL_DISK_BYTES)
     this.#writeBufferSize = this.#options.writeBufferSize ?? Math.max(scale * WRITE_BUFFER_SIZE, MIB / 4)
     if (freeBytes < (await this.#bytesNeededToOpen())) await this.#ballast.release()
-    const { ClassicLevel } = await import('classic-level')
+    const { ClassicLevel } = await import('classic-level').catch(explainMissingBinary)
     const level = new ClassicLevel<Uint8Array, Uint8Array>(this.#path, {
       keyEncoding: 'view',
       valueEncoding: 'view',
@@ -358,7 +358,8 @@ export class LevelStore implements Store {
     logs.pop()
     for (const log of logs) {
       try {
-        const file = await openFile(join(this.#path, log), 'r')
+        // Windows can sync a file only through a writable handle.
+        const file = await openFile(join(this.#path, log), process.platform === 'win32' ? 'r+' : 'r')
         await file.datasync().finally(() => file.close())
       } catch (error) {
         // A missing log needs no sync, because LevelDB deletes a log only after syncing its contents to a table.
@@ -480,4 +481,14 @@ class Ballast {
       await file.close()
     }
   }
+}
+
+/** Rethrows an error from loading LevelDB, with the remedies if the platform has no prebuilt binary. */
+function explainMissingBinary(cause: NodeJS.ErrnoException): never {
+  if (cause.code !== 'ERR_DLOPEN_FAILED' && !cause.message.includes('No native build')) throw cause
+  throw new CarillonError(
+    'UNSUPPORTED',
+    `Cannot use a data directory, because LevelDB's native module does not load on ${process.platform}-${process.arch}. Compile it with \`npm rebuild classic-level --build-from-source\`, or use a database with the store option. The loader reported: ${cause.message.split('\n')[0]}`,
+    { cause },
+  )
 }

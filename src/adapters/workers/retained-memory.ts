@@ -9,6 +9,7 @@
 
 import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
+import { runtimeName } from '../system/platform.ts'
 
 const MIB = 1024 * 1024
 /**
@@ -124,6 +125,7 @@ let gc: ((options: object) => void) | undefined
 
 /** Forces a full GC that returns memory to the operating system, so that garbage does not count as retained. */
 function collectGarbage(): void {
+  if (runtimeName() === 'Bun') return void Reflect.get(globalThis, 'Bun').gc(true)
   if (gc === undefined) {
     setFlagsFromString('--expose-gc')
     gc = runInNewContext('gc') as (options: object) => void

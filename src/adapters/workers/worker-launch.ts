@@ -11,7 +11,7 @@ import { readFileSync } from 'node:fs'
 import type { Readable, Writable } from 'node:stream'
 import { fileURLToPath } from 'node:url'
 import { startExitGuard } from '../shell/exit-guard.ts'
-import { shellWithoutInheritedFiles } from '../shell/process-group.ts'
+import { onClosed, shellWithoutInheritedFiles } from '../shell/process-group.ts'
 import { createStreamSender, StreamChannel } from '../threads/channels.ts'
 import { createThread, inheritableNodeFlags } from '../threads/node-flags.ts'
 import { heapMbOf } from './retained-memory.ts'
@@ -129,7 +129,7 @@ export function startWorkerProcess(spec: WorkerSpec): WorkerHandle {
         endGuard?.()
       })
       // Wait for 'close' instead of 'exit', so that all of the worker's frames have been read.
-      child.once('close', () => closed(exitReason as string))
+      onClosed(child, child.stdio[4] as Readable, () => closed(exitReason as string))
     },
     send: bytes => channel.send(bytes),
     kill,

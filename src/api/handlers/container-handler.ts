@@ -8,6 +8,7 @@ import { existsSync } from 'node:fs'
 import { promisify } from 'node:util'
 import { runContainer } from '../../adapters/containers/run-container.ts'
 import type { ContainerSpec } from '../../adapters/containers/runtime.ts'
+import { assertPosix } from '../../adapters/system/platform.ts'
 import { CarillonError } from '../../errors.ts'
 import { RESULT_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
 import type { AnyHandler } from './inline-executor.ts'
@@ -54,6 +55,7 @@ export function containerHandler(spec: ContainerSpec, graceMs: number): AnyHandl
 
 /** Rejects with INVALID if the container runtime or the runc root file system is missing. */
 export async function checkRuntime({ runtime, image }: ContainerSpec): Promise<void> {
+  assertPosix('container')
   if (runtime === 'runc' && !existsSync(image))
     throw new CarillonError(
       'INVALID',

@@ -5,6 +5,7 @@
 
 import { type ChildProcess, fork } from 'node:child_process'
 import { extname } from 'node:path'
+import { assertNodeRuntime } from '../../adapters/system/platform.ts'
 import { inheritableNodeFlags } from '../../adapters/threads/node-flags.ts'
 import { CheckTally, SANDBOX_ERROR_TEXT, type StoredTask } from '../../api/steps/replay-check.ts'
 import { printable } from '../../lib/text.ts'
@@ -53,6 +54,12 @@ export async function check(context: CommandContext, [path = '']: readonly strin
 }
 
 function forkReplayProcess(path: string, isGuarded: boolean, isApp: boolean): ChildProcess {
+  if (isGuarded)
+    assertNodeRuntime(
+      'Blocking the side effects of handlers',
+      "Node's permission model",
+      'Pass --with-effects',
+    )
   const permission = process.allowedNodeEnvironmentFlags.has('--permission')
     ? '--permission'
     : '--experimental-permission'

@@ -50,6 +50,10 @@ SystemCallErrorNumber=EPERM`
 
 export async function installService(context: CommandContext): Promise<number> {
   const { flags } = context
+  if (process.platform !== 'linux' && !flags.has('--print'))
+    throw usageError(
+      "Cannot install a systemd service, because systemd runs only on Linux. Run `carillon up` under this system's service manager, or pass --print to see the unit.",
+    )
   const name = flags.text('--name') ?? 'carillon'
   if (!/^[a-z_][\w-]{0,30}$/i.test(name))
     throw usageError(
