@@ -21,6 +21,7 @@ export default defineConfig({
   test: {
     include: ['test/**/*.test.ts', 'examples/**/*.test.ts'],
     setupFiles: [own('test/seeds.ts')],
+    globalSetup: [own('test/support/run-directory.ts')],
     pool: 'forks',
     // Node.js loads the code under test itself, as in production. Vite would turn each use of an import into
     // a getter call, which slows the simulator down. As a result, `vi.mock` cannot replace that code's imports.

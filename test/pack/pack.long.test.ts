@@ -3,11 +3,9 @@
  * on the oldest supported and the current Node.js version. The Node.js binaries are npm packages, so npm caches them.
  */
 
-import { spawn } from 'node:child_process'
-import { existsSync } from 'node:fs'
 import { mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { delimiter, dirname, join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import {
   CHECKED,
@@ -19,19 +17,10 @@ import {
   TESTS,
   TSCONFIG,
 } from './programs.ts'
+import { npm, ROOT, run, tarball } from './project.ts'
 
-const ROOT = join(import.meta.dirname, '..', '..')
 const OLDEST = '22.12.0'
 const TOO_OLD = '20.18.0'
-
-interface Ended {
-  readonly code: number | null
-  readonly stdout: string
-  readonly stderr: string
-}
-
-/** A command that takes this long is killed. */
-const HANG_MS = 240_000
 
 let scratch: string
 let user: string
@@ -173,15 +162,9 @@ async function runProgram(node: string, program: string, dataDir: string): Promi
 }
 
 async function makeUser(): Promise<void> {
-  const packed = join(scratch, 'packed')
-  await mkdir(packed)
   await mkdir(user)
-  await npm(['pack', '--pack-destination', packed], ROOT)
-  const [tarball, ...others] = await readdir(packed)
-  if (tarball === undefined || others.length > 0) throw new Error('npm pack made not one tarball')
-
   await writeJson(join(user, 'package.json'), { name: 'user', private: true, type: 'module' })
-  await npm(['install', '--prefer-offline', '--ignore-scripts=false', join(packed, tarball)], user)
+  await npm(['install', '--prefer-offline', '--ignore-scripts=false', await tarball()], user)
   await writeJson(join(user, 'tsconfig.json'), TSCONFIG)
   for (const [name, text] of Object.entries({ ...PROGRAMS, ...CHECKED, ...HANDLERS, ...TESTS }))
     await writeFile(join(user, name), text)
@@ -220,53 +203,4 @@ function nodeOf(version: string): string {
 
 async function writeJson(path: string, value: unknown): Promise<void> {
   await writeFile(path, JSON.stringify(value, undefined, 2))
-}
-
-/** Runs the npm that started this test, or else the npm on the PATH. */
-async function npm(args: readonly string[], cwd: string): Promise<void> {
-  const script = process.env.npm_execpath
-  const known = script !== undefined && /npm-cli\.c?js$/.test(script) && existsSync(script)
-  const [command, first] = known ? [process.execPath, [script]] : ['npm', []]
-  const { code, stdout, stderr } = await run(command, [...first, ...args], { cwd })
-  if (code !== 0) throw new Error(`npm ${args.join(' ')} ended with ${code}\n${stdout}\n${stderr}`)
-}
-
-/** Runs a command to completion. On timeout the command is killed and its exit code is null. */
-function run(command: string, args: readonly string[], { cwd }: { cwd: string }): Promise<Ended> {
-  const { promise, resolve, reject } = Promise.withResolvers<Ended>()
-  const child = spawn(command, args, { cwd, env: cleanEnvironment(), stdio: ['ignore', 'pipe', 'pipe'] })
-  let stdout = ''
-  let stderr = ''
-  child.stdout.setEncoding('utf8').on('data', (text: string) => {
-    stdout += text
-  })
-  child.stderr.setEncoding('utf8').on('data', (text: string) => {
-    stderr += text
-  })
-  const limit = setTimeout(() => {
-    stderr += `\nkilled: no end after ${HANG_MS} ms`
-    child.kill('SIGKILL')
-  }, HANG_MS)
-  child.once('error', reject)
-  child.once('close', code => resolve({ code, stdout, stderr }))
-  return promise.finally(() => clearTimeout(limit))
-}
-
-/**
- * Returns the environment without npm's and vitest's variables. CA settings are kept because the registry may need
- * them.
- */
-function cleanEnvironment(): NodeJS.ProcessEnv {
-  const clean: NodeJS.ProcessEnv = {}
-  for (const [name, value] of Object.entries(process.env)) {
-    if (
-      /^(?:npm_(?!config_)|npm_config_local_prefix$|VITEST|NODE_(?!EXTRA_CA_CERTS$)|INIT_CWD$|TEST$|PROD$|DEV$)/.test(
-        name,
-      )
-    )
-      continue
-    clean[name] = value
-  }
-  clean.PATH = [dirname(process.execPath), process.env.PATH].join(delimiter)
-  return clean
 }
