@@ -36,6 +36,7 @@ import type { Mutant } from '../mutants/mutant.ts'
 import { combineMutants, patchMutant } from '../mutants/patched.ts'
 import { STORAGE_MUTANTS } from '../mutants/storage-mutants.ts'
 import { AUDIT_MUTANTS } from './audit/audit-mutants.ts'
+import { FLOW_MUTANTS } from './flow/flow-mutants.ts'
 import {
   TIMING_MUTANTS,
   UNCOMMITTED_COMPLETION_MUTANT,
@@ -299,6 +300,7 @@ const MULTI_NODE_MUTANTS: readonly Mutant[] = [
 export const MESH_MUTANTS: readonly MeshMutant[] = [
   ...SINGLE_NODE_MUTANTS.map(mutant => ({ ...mutant, isLocal: true })),
   ...WORKFLOW_MUTANTS.map(mutant => ({ ...mutant, isLocal: true })),
+  ...FLOW_MUTANTS.map(mutant => ({ ...mutant, isLocal: true })),
   ...TIMING_MUTANTS.map(mutant => ({ ...mutant, isLocal: true })),
   { ...UNCOMMITTED_COMPLETION_MUTANT, isLocal: false },
   { ...UNCONFIRMED_FREEZE_MUTANT, isLocal: false },

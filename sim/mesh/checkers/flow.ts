@@ -1,5 +1,5 @@
 /**
- * Checks the guarantees in docs/guides/{priorities,rate-limiting}.md. An ordered task starts only after its
+ * Checks the guarantees in docs/guides/{priorities,rate-limiting,shared-limits}.md. An ordered task starts only after its
  * predecessors have completed. No concurrency or rate limit is exceeded. Every task eventually runs.
  *
  * Exceptions: both sides of a partition run at-least-once tasks in their own order. A limit is exceeded only by the
@@ -8,10 +8,12 @@
  */
 
 import { rangeOf } from '../../../src/lib/hash.ts'
+import type { Rate } from '../../../src/model/task/limits.ts'
 import { RANGES } from '../engine-node.ts'
 import {
   HANDLER_CONCURRENCY_LIMIT,
   HANDLER_RATE_LIMIT,
+  SHARED_RATE_LIMIT,
   TENANT_CONCURRENCY_LIMIT,
 } from '../flow/flow-handlers.ts'
 import type { FlowHistory, FlowInvocation, FlowTask } from '../flow/flow-history.ts'
@@ -41,7 +43,18 @@ export const flowControlChecker: MeshChecker = {
       for (const text of orderViolations(history, flowHistory, tasks)) fail(text)
     }
     for (const text of concurrencyViolations(history, flowHistory)) fail(text)
-    for (const text of rateViolations(history, flowHistory)) fail(text)
+    const { requests } = flowHistory
+    const paced = flowHistory.entries.filter(({ handler }) => handler === 'paced')
+    for (const text of rateViolations(history, flowHistory, paced, HANDLER_RATE_LIMIT, 'runs started'))
+      fail(text)
+    for (const text of rateViolations(
+      history,
+      flowHistory,
+      requests,
+      SHARED_RATE_LIMIT,
+      'units of the shared limit were used',
+    ))
+      fail(text)
     for (const { story: taskLog, handler } of flowHistory.tasks) {
       const { ackAt = Number.POSITIVE_INFINITY, outcome } = taskLog.ops[0] ?? {}
       const due = Math.max(ackAt, clockCaughtUpAt(history))
@@ -107,11 +120,15 @@ function* concurrencyViolations(history: MeshHistory, flowHistory: FlowHistory):
   }
 }
 
-function* rateViolations(history: MeshHistory, flowHistory: FlowHistory): Iterable<string> {
-  const { max, periodMs } = HANDLER_RATE_LIMIT
-  const paced = flowHistory.entries.filter(({ handler }) => handler === 'paced')
-  for (const [at, entry] of paced.entries()) {
-    const recent = paced
+function* rateViolations(
+  history: MeshHistory,
+  flowHistory: FlowHistory,
+  starts: readonly FlowInvocation[],
+  { max, periodMs }: Rate,
+  what: string,
+): Iterable<string> {
+  for (const [at, entry] of starts.entries()) {
+    const recent = starts
       .slice(0, at + 1)
       .filter(
         each =>
@@ -119,8 +136,8 @@ function* rateViolations(history: MeshHistory, flowHistory: FlowHistory): Iterab
           countsAgainstLimit(history, each, entry, Math.min(entry.at, each.at + REPORT_DELAY_MS)),
       )
     if (recent.length <= max) continue
-    const ids = recent.map(({ taskId }) => taskId)
-    yield `${recent.length} runs started in the window up to ${formatSeconds(entry.at)}, despite a rate limit of ${max} in ${periodMs} ms\n${formatFlowTimeline(history, flowHistory, ids)}`
+    const ids = [...new Set(recent.map(({ taskId }) => taskId))]
+    yield `${recent.length} ${what} in the window up to ${formatSeconds(entry.at)}, despite a rate limit of ${max} in ${periodMs} ms\n${formatFlowTimeline(history, flowHistory, ids)}`
   }
 }
 

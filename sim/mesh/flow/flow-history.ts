@@ -2,8 +2,11 @@
 
 import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 
+/** The handlers that use the shared limit. */
+export const SHARING_HANDLERS = ['fixed-cost', 'computed-cost', 'limited-step'] as const
+
 /** `paced` has concurrency and rate limits. `sequence` runs each tenant's tasks in order. */
-export type FlowHandler = 'paced' | 'sequence'
+export type FlowHandler = 'paced' | 'sequence' | (typeof SHARING_HANDLERS)[number]
 
 export interface FlowTask {
   readonly story: MeshTaskLog
@@ -30,6 +33,8 @@ export class FlowHistory {
   readonly tasks: FlowTask[] = []
   /** All invocations in chronological order. */
   readonly entries: FlowInvocation[] = []
+  /** The requests under the shared limit in chronological order. A request appears once per unit of its cost. */
+  readonly requests: FlowInvocation[] = []
 
   constructor(now: () => number) {
     this.#now = now
@@ -42,18 +47,22 @@ export class FlowHistory {
     return entered
   }
 
+  recordRequest(entry: FlowInvocation, cost: number): void {
+    for (let i = 0; i < cost; i++) this.requests.push({ ...entry, at: this.#now() })
+  }
+
   recordEnd(entry: FlowInvocation, isCompleted: boolean): void {
     entry.endedAt = this.#now()
     entry.isCompleted = isCompleted
   }
 
   /**
-   * IDs of the unfinished tasks of the rate-limited handler. Their replicas may differ, because only the owner's record
+   * IDs of the unfinished tasks of the rate-limited handlers. Their replicas may differ, because only the owner's record
    * shows that a run is due while it waits for a permit.
    */
   get waiting(): ReadonlySet<string> {
     const done = new Set(this.entries.filter(({ isCompleted }) => isCompleted).map(({ taskId }) => taskId))
-    const ids = this.tasks.filter(({ handler }) => handler === 'paced').map(({ story }) => story.id)
+    const ids = this.tasks.filter(({ handler }) => handler !== 'sequence').map(({ story }) => story.id)
     return new Set(ids.filter(id => !done.has(id)))
   }
 

@@ -14,7 +14,7 @@ import type { MeshClient } from '../tasks/mesh-client.ts'
 import type { MeshOp } from '../tasks/mesh-op.ts'
 import { isLastCallSettled, PERSISTENT_RETRY, specOf } from '../tasks/planned-calls.ts'
 import type { FlowPayload } from './flow-handlers.ts'
-import type { FlowHandler, FlowHistory } from './flow-history.ts'
+import { type FlowHandler, type FlowHistory, SHARING_HANDLERS } from './flow-history.ts'
 
 interface WorkloadPorts {
   readonly clock: VirtualClock
@@ -48,6 +48,11 @@ export class FlowWorkload {
   #scheduleRandomTask(): void {
     const { random, history } = this.#ports
     const tenant = pickOf(this.#ports.random, TENANTS)
+    // A burst exhausts the shared limit, although the average load stays well below it.
+    for (let left = random.float() < 0.1 ? 6 : 0; left > 0; left--) {
+      const cost = 1 + Math.floor(random.float() * 4)
+      this.#schedule(pickOf(random, SHARING_HANDLERS), { tenant, cost, ms: random.float() * 200, fails: 0 })
+    }
     if (random.float() < 0.5)
       return this.#schedule('paced', { tenant, ms: 50 + random.float() * 1000, fails: 0 })
     const last = history.tasks.findLast(task => task.handler === 'sequence' && task.tenant === tenant)
