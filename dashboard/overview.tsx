@@ -9,6 +9,7 @@ import { clockText, formatDuration, issuesText, numberText, pluralize, relativeT
 import { IssueList } from './issue-card.tsx'
 import { failingTasks, findIssues, findRecentlyFailed, type Issue } from './issues.ts'
 import { labelOf } from './labels.ts'
+import { Limits } from './limits.tsx'
 import { type Page, useLoaded, useMesh } from './mesh.ts'
 import { Nodes } from './nodes.tsx'
 import { ErrorBanner, useNow } from './parts.tsx'
@@ -218,6 +219,7 @@ export function Overview(): JSX.Element {
             <p class="soft small">Based on the first {numberText(TASKS_LOADED_MAX)} tasks</p>
           )}
         </section>
+        <Limits limits={status.limits ?? []} now={now} />
         <Nodes status={status} ring={ring} />
         <UpcomingTasks tasks={tasks.items} now={now} />
       </aside>

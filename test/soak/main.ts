@@ -14,6 +14,7 @@ import { meshKills } from './mesh-kills.ts'
 import { meshLoad } from './mesh-load.ts'
 import { meshPartitions } from './mesh-partitions.ts'
 import { replication } from './replication.ts'
+import { sharedLimits } from './shared-limits.ts'
 import { simulation } from './simulation.ts'
 import { zones } from './zones.ts'
 
@@ -31,6 +32,7 @@ const USAGE = `npm run soak -- NAME [options]
               --listen ADDRESS (default database), --one-machine: they see each other's processes end
   mesh-partitions  real processes, each with a network of its own, cut into parts: --scenario NAME (default all)
   mesh-load   three real processes under an even load, whose memory and handles must not grow: --minutes M (default 30)
+  shared-limits  three real processes share a rate limit through 429 responses, a rolling deploy and kill -9
   simulation  seeds of the simulator, each in every mix of faults: --seeds N (default 1000)
   mesh        seeds of simulated meshes without tasks, each in the next mix of faults: --seeds N (default 2000)
   tasks       the same with tasks and their judges: --seeds N (default 5000)
@@ -73,6 +75,7 @@ else if (name === 'tasks') {
 } else if (name === 'replication') {
   failures = await replication({ seeds: number('seeds', values.seeds, 1000, 1), seed })
 } else if (name === 'zones') failures = zones()
+else if (name === 'shared-limits') failures = await sharedLimits()
 else if (name === 'latency') failures = latency()
 else refuse(name === undefined ? 'which soak?' : `there is no soak "${name}"`)
 for (const failure of failures.slice(0, 20)) console.error(`FAILED: ${failure}`)

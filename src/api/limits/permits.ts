@@ -2,9 +2,8 @@
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import type { CallPermit } from '../../lib/retry-permit.ts'
-import type { CallFields } from '../../model/wire/calls.ts'
+import type { CallFields, CallRequest, Method } from '../../model/wire/calls.ts'
 import type { LimitCosts } from '../../model/wire/limits.ts'
-import type { EngineCalls } from '../calls.ts'
 
 /** The limit of a step or call. */
 export interface CallLimit {
@@ -20,7 +19,9 @@ interface LimitedRun {
 }
 
 interface PermitsParts {
-  readonly engineCalls: Pick<EngineCalls, 'call'>
+  readonly engineCalls: {
+    call<M extends Method>(request: CallRequest<M>, signal?: AbortSignal): Promise<unknown>
+  }
   readonly now: () => number
   /** Returns false if the handler is known to have no limit. */
   readonly mayHaveLimit: (handler: string) => boolean
