@@ -27,7 +27,7 @@ async function run(
     `import { createNode, handlerAt } from '${INDEX}'
     const file = new URL('mail.mjs', import.meta.url)
     try {
-      await using node = await createNode({ handlers: { mail: ${handler} } })
+      await using node = await createNode({ dataDir: 'data', handlers: { mail: ${handler} } })
       console.log(await (await node.schedule({ name: 'mail' })).result())
     } catch (error) {
       console.log(error.message)
@@ -54,9 +54,14 @@ test('the error names a preloaded file that crashes a handler worker', async () 
   expect(message).toMatch(/chdir.*-r \.\/first file\.cjs.*CARILLON_IS_WORKER/)
 })
 
-test("the engine thread runs Yarn's Plug'n'Play file", async () => {
+test("the engine thread runs Yarn's Plug'n'Play file, and can still sync its data directory", async () => {
   const flags = ['-r', './.pnp.cjs', '--import', "data:text/javascript,process.chdir('.')"]
-  expect(await run(flags, { file: '.pnp.cjs' })).toEqual(['sent', 'main engine'])
+  // Yarn's file handles do not implement these methods.
+  const code = `const { promises } = require('node:fs')
+    const { open } = promises
+    promises.open = async (...args) => Object.assign(await open(...args), { sync: null, datasync: null })
+    require('node:module').syncBuiltinESMExports()`
+  expect(await run(flags, { file: '.pnp.cjs', code })).toEqual(['sent', 'main engine'])
 })
 
 test('the engine thread runs a loader without which it cannot load its modules', async () => {

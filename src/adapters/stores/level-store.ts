@@ -28,6 +28,7 @@ import { CarillonError, invariant, isCarillonError } from '../../errors.ts'
 import { plainBytes } from '../../lib/bytes.ts'
 import type { CursorOptions, KeyRange, Space, Store, StoreCursor, StoreOp } from '../../ports/store.ts'
 import { storeError } from '../system/atomic-files.ts'
+import { syncFileData } from '../system/sync-file.ts'
 import { type FileLock, replaceProcessLock } from './file-lock.ts'
 
 /**
@@ -360,7 +361,7 @@ export class LevelStore implements Store {
       try {
         // Windows can sync a file only through a writable handle.
         const file = await openFile(join(this.#path, log), process.platform === 'win32' ? 'r+' : 'r')
-        await file.datasync().finally(() => file.close())
+        await syncFileData(file.fd).finally(() => file.close())
       } catch (error) {
         // A missing log needs no sync, because LevelDB deletes a log only after syncing its contents to a table.
         if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error

@@ -4,6 +4,7 @@ import { randomUUID } from 'node:crypto'
 import { link, open, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CarillonError } from '../../errors.ts'
+import { syncFile } from './sync-file.ts'
 
 /** Atomically creates or replaces a file. */
 export function writeAtomically(directory: string, name: string, text: string): Promise<void> {
@@ -45,7 +46,7 @@ async function write(
 export async function syncDirectory(path: string): Promise<void> {
   if (process.platform === 'win32') return
   const directory = await open(path, 'r')
-  await directory.sync().finally(() => directory.close())
+  await syncFile(directory.fd).finally(() => directory.close())
 }
 
 /** Returns the file's text, or undefined if the file does not exist. */

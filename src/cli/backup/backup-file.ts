@@ -11,6 +11,7 @@ import { createHash, randomBytes } from 'node:crypto'
 import { type FileHandle, open, realpath, rename, rm, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { syncDirectory } from '../../adapters/system/atomic-files.ts'
+import { syncFile } from '../../adapters/system/sync-file.ts'
 import type { ExportedTask } from '../../model/task/options/export.ts'
 import type { TaskState } from '../../model/task/states.ts'
 import type { Inbox } from '../../model/wire/backup.ts'
@@ -144,7 +145,7 @@ async function writeAtomically<T>(
       if (buffered.length >= CHUNK_BYTES) await flush()
     })
     await flush()
-    await file.sync().catch(failed)
+    await syncFile(file.fd).catch(failed)
     await file.close().catch(failed)
     await rename(partial, path).catch(failed)
     await syncDirectory(dirname(path)).catch(failed)

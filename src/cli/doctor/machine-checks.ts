@@ -5,6 +5,7 @@ import { open, readFile, rm, statfs } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import { dirname, join, resolve } from 'node:path'
 import type { Endpoint } from '../../adapters/network/addresses.ts'
+import { syncFileData } from '../../adapters/system/sync-file.ts'
 import { parseAddress } from '../../api/node-options.ts'
 import type { CommandContext } from '../context.ts'
 import { bytesText } from '../texts.ts'
@@ -121,7 +122,7 @@ async function checkFsyncLatency(path: string): Promise<Finding> {
       for (let i = 0; i < FSYNC_SAMPLES; i++) {
         const from = performance.now()
         await handle.write('x')
-        await handle.datasync()
+        await syncFileData(handle.fd)
         times.push(performance.now() - from)
       }
     } finally {
