@@ -20,7 +20,7 @@ export default defineConfig({
   },
   test: {
     include: ['test/**/*.test.ts', 'examples/**/*.test.ts'],
-    setupFiles: [own('test/seeds.ts')],
+    setupFiles: [own('test/seeds.ts'), own('test/support/bundled-threads.ts')],
     globalSetup: [own('test/support/run-directory.ts')],
     pool: 'forks',
     // Node.js loads the code under test itself, as in production. Vite would turn each use of an import into

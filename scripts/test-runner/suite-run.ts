@@ -89,7 +89,11 @@ export class SuiteRun {
     const output = step.isBackground && this.#hasForegroundWork ? openSync(log, 'a') : 'inherit'
     const args = step.isVitest ? [...step.args, ...reportFlags(reportIn(folder))] : step.args
     // Tests start hundreds of processes. A shared compile cache halves the cost of each start.
-    const env = { ...process.env, NODE_COMPILE_CACHE: join(this.#scratch, 'compiled') }
+    const env = {
+      ...process.env,
+      NODE_COMPILE_CACHE: join(this.#scratch, 'compiled'),
+      TEST_THREAD_BUNDLE: join(this.#scratch, 'threads'),
+    }
     if (output === 'inherit') print(`\n=== ${step.name}`)
     const child = new StepProcess({ ...step, args }, env, output)
     if (output === 'inherit') child.runInForeground()

@@ -24,11 +24,14 @@ const longFiles = Object.groupBy(
 const QUICK_MUTANTS =
   'replay-stops-early,credit-leak,recurrence-from-now,follow-ups-dropped,follow-up not relayed,requestId forgotten'
 
+const BUNDLE = script('bundle', 'scripts/test-runner/bundle-threads.ts')
+
 export const QUICK_SUITE: readonly Step[] = [
   typeCheck('types:source', '.'),
   typeCheck('types:viewer', 'sim/viewer/browser'),
   typeCheck('types:dashboard', 'dashboard'),
   script('lint', 'node_modules/@biomejs/biome/bin/biome check --error-on-warnings .'),
+  BUNDLE,
   vitest('unit', ['--exclude', LONG_TESTS]),
   {
     name: 'mutants',
@@ -40,6 +43,7 @@ export const QUICK_SUITE: readonly Step[] = [
 ]
 
 export const LONG_SUITE: readonly Step[] = [
+  BUNDLE,
   // These tests rebuild `dist`, so they cannot run beside the real-time tests.
   vitest('pack', [...longFiles.pack, '--maxWorkers', '2']),
   { ...script('released', 'test/released/main.mjs'), timeoutMinutes: 40 },

@@ -1,6 +1,7 @@
 /** A node process for dashboard tests. It takes JSON options and reports its API address (see node-process.ts). */
 
 import { createNode } from '../../src/index.ts'
+import '../support/bundled-threads.ts'
 
 const node = await createNode({
   ...JSON.parse(process.argv[2] as string),

@@ -13,6 +13,7 @@ import { createNode, type Handlers, type Node, type Run } from '../../src/index.
 import { Chromium, chromiumPath } from '../support/chromium.ts'
 import { checkCount, click, expectAccessible, holds, signIn, write } from '../support/dashboard-helpers.ts'
 import { freePort } from '../support/free-port.ts'
+import '../support/bundled-threads.ts'
 
 const TOKEN = 'a-token-that-only-this-test-knows'
 const HOSTILE = '<img src=x onerror="document.title=`taken`">'

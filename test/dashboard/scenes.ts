@@ -11,6 +11,7 @@ import { buildPage } from '../../scripts/dashboard.ts'
 import { Chromium, chromiumPath } from '../support/chromium.ts'
 import { checkCount, expectAccessible, holds, signIn, write } from '../support/dashboard-helpers.ts'
 import { openScene, SCENE_TOKEN, type Scene } from './scene.ts'
+import '../support/bundled-threads.ts'
 
 const DOCS = join(import.meta.dirname, '../../docs')
 /** Screenshots are mostly background, so they compress well. */

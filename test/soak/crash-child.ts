@@ -9,6 +9,7 @@ import { SeededRandom } from '../../sim/seeded-random.ts'
 import { createNode, isCarillonError, type Run, type TaskOptions } from '../../src/index.ts'
 import { instant, sumOf } from './crash.ts'
 import { driveSetAside } from './set-aside.ts'
+import '../support/bundled-threads.ts'
 
 interface Payload {
   readonly kind: string

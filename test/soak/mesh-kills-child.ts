@@ -4,6 +4,7 @@ import { openSync, writeSync } from 'node:fs'
 import { SeededRandom } from '../../sim/seeded-random.ts'
 import { createNode, isCarillonError, type Run } from '../../src/index.ts'
 import { driveSetAside } from './set-aside.ts'
+import '../support/bundled-threads.ts'
 
 const [data, story, name, ...addresses] = process.argv.slice(2) as [string, string, string, ...string[]]
 const [listen, ...join] = addresses as [string, ...string[]]

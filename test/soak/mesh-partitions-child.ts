@@ -3,6 +3,7 @@
 import { openSync, writeSync } from 'node:fs'
 import { createNode, isCarillonError, type Run } from '../../src/index.ts'
 import type { Answer, Request } from './partition-machines.ts'
+import '../support/bundled-threads.ts'
 
 const [data, story, self, network, founders, ...addresses] = process.argv.slice(2) as [
   string,

@@ -4,6 +4,7 @@ import { existsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createNode, type Run } from '../../src/index.ts'
 import type { Report } from './node-process.ts'
+import './bundled-threads.ts'
 
 /** Waits until the file that the payload names exists, and then for `delayMs`. */
 async function afterGate({ payload }: Run<string>, delayMs: number): Promise<void> {

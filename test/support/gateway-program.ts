@@ -6,6 +6,7 @@
 import { appendFileSync, existsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type * as Carillon from '../../src/index.ts'
+import './bundled-threads.ts'
 
 const { from, file, ...options } = JSON.parse(process.argv[2] as string)
 const { createNode, createClient } = (await import(from)) as typeof Carillon

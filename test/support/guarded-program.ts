@@ -6,6 +6,7 @@
 import pg from 'pg'
 import { createNode, type Run } from '../../src/index.ts'
 import { guardTables, once } from '../../src/integrations/guard/index.ts'
+import './bundled-threads.ts'
 
 const [dataDir = '', connectionString = ''] = process.argv.slice(2)
 const pool = new pg.Pool({ connectionString })

@@ -6,6 +6,7 @@
  */
 
 import { appendFileSync } from 'node:fs'
+import './bundled-threads.ts'
 
 const { name, library, entry, url, listen, file, pendingCallsMax = Infinity } = JSON.parse(process.argv[2])
 const CALL_MS = 100

@@ -2,6 +2,7 @@
 
 import { createNode } from '../../src/index.ts'
 import type { Report } from './node-process.ts'
+import './bundled-threads.ts'
 
 function tell(report: Report): void {
   console.log(JSON.stringify(report))

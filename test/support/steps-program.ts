@@ -6,6 +6,7 @@
 import { appendFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createNode, type Run } from '../../src/index.ts'
+import './bundled-threads.ts'
 
 interface Life {
   readonly dataDir: string

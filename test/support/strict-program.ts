@@ -8,6 +8,7 @@ import { existsSync, openSync, writeSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createNode, isCarillonError, type Run } from '../../src/index.ts'
 import type { StrictTask } from './strict-checker.ts'
+import './bundled-threads.ts'
 
 const { story, ...options } = JSON.parse(process.argv[2] as string) as { story: string }
 const file = openSync(story, 'a')
