@@ -101,16 +101,20 @@ function scanLocalMinutes(
 }
 
 const formatsByZone = new Map<string, Intl.DateTimeFormat>()
-const utcOffsetCache = new Map<string, number>()
+const utcOffsetCache = new Map<string, Map<number, number>>()
 
 /** Returns local time minus UTC, in ms. Results are cached per quarter hour, because offsets change only then. */
 export function offsetOf(tz: string, at: number): number {
-  const quarter = Math.floor(at / QUARTER_HOUR_MS) * QUARTER_HOUR_MS
-  const key = `${tz} ${quarter}`
-  let offset = utcOffsetCache.get(key)
+  let offsets = utcOffsetCache.get(tz)
+  if (offsets === undefined) {
+    offsets = new Map()
+    utcOffsetCache.set(tz, offsets)
+  }
+  const quarter = Math.floor(at / QUARTER_HOUR_MS)
+  let offset = offsets.get(quarter)
   if (offset === undefined) {
-    offset = readOffset(tz, quarter)
-    utcOffsetCache.set(key, offset)
+    offset = readOffset(tz, quarter * QUARTER_HOUR_MS)
+    offsets.set(quarter, offset)
   }
   return offset
 }

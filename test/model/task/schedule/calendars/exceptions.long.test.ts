@@ -105,9 +105,10 @@ test('occurrences are skipped and moved as in the model, including across DST tr
   fc.assert(
     fc.property(drawn, ({ tz, cron, otherwise, days, weekdays, daysTz, hours }) => {
       const dates = days.map(day => new Date(BEGIN + day * DAY_MS).toISOString().slice(0, 10))
+      const midnights = dates.map(Date.parse)
       const isClosedDay = (at: number): boolean => {
         const wall = new Date(at + offsetOf(daysTz ?? tz, at))
-        return dates.includes(wall.toISOString().slice(0, 10)) || weekdays.includes(wall.getUTCDay())
+        return midnights.includes(wall.setUTCHours(0, 0, 0, 0)) || weekdays.includes(wall.getUTCDay())
       }
       const isInHours = (at: number): boolean => {
         if (hours === undefined) return true
