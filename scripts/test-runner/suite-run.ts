@@ -88,11 +88,12 @@ export class SuiteRun {
     const log = join(folder, 'output.log')
     const output = step.isBackground && this.#hasForegroundWork ? openSync(log, 'a') : 'inherit'
     const args = step.isVitest ? [...step.args, ...reportFlags(reportIn(folder))] : step.args
-    // Tests start hundreds of processes. A shared compile cache halves the cost of each start.
+    // Tests start hundreds of processes. The steps share a compile cache, a thread bundle and the packed package.
     const env = {
       ...process.env,
       NODE_COMPILE_CACHE: join(this.#scratch, 'compiled'),
       TEST_THREAD_BUNDLE: join(this.#scratch, 'threads'),
+      TEST_PACK_DIRECTORY: join(this.#scratch, 'packed'),
     }
     if (output === 'inherit') print(`\n=== ${step.name}`)
     const child = new StepProcess({ ...step, args }, env, output)

@@ -30,7 +30,7 @@ const HANG_MS = 240_000
 /** Returns the path of the packed package. The first caller in a test run builds it, and the others wait. */
 export async function tarball(): Promise<string> {
   if (process.env.TEST_TARBALL !== undefined) return process.env.TEST_TARBALL
-  const folder = join(RUN_DIRECTORY, 'packed')
+  const folder = process.env.TEST_PACK_DIRECTORY ?? join(RUN_DIRECTORY, 'packed')
   const finished = join(folder, 'finished')
   const isFirst = await mkdir(folder).then(
     () => true,

@@ -21,6 +21,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, onTestFinished, test 
 import { parseAllDocuments } from 'yaml'
 import type { RunView, StatusView } from '../../../src/model/task/views.ts'
 import { ROOT } from '../../architecture/source.ts'
+import { tarball } from '../../pack/project.ts'
 import { textOf } from '../../readme/pages.ts'
 import { Chromium, chromiumPath } from '../../support/chromium.ts'
 import { holds, signIn } from '../../support/dashboard-helpers.ts'
@@ -28,8 +29,6 @@ import { freePort } from '../../support/free-port.ts'
 import { hasPostgres, PostgresServer } from '../../support/postgres-server.ts'
 import { Containers, ENV, type Image, Processes, run, type Variables } from './containers.ts'
 
-const SOURCE =
-  'src sim testing dashboard scripts docs templates package.json tsconfig.json tsconfig.build.json LICENSE'
 const SLOWLY = { interval: 500, timeout: 120_000 }
 const processes = new Processes()
 const has = (program: string): boolean => spawnSync('sh', ['-c', `command -v ${program}`]).status === 0
@@ -42,12 +41,9 @@ let dockerfile: string
 
 beforeAll(async () => {
   scratch = mkdtempSync(join(tmpdir(), 'carillon-deploy-'))
-  // Build in a copy, because other tests build in the repository.
-  const built = join(scratch, 'built')
-  for (const name of SOURCE.split(' ')) cpSync(join(ROOT, name), join(built, name), { recursive: true })
-  symlinkSync(join(ROOT, 'node_modules'), join(built, 'node_modules'))
-  await run(built, ['node', 'scripts/build.ts'])
-  await run(scratch, ['node', 'built/dist/cli/main.js', 'init', 'jobs', '--helm'])
+  await run(scratch, ['tar', '-xzf', await tarball()])
+  symlinkSync(join(ROOT, 'node_modules'), join(scratch, 'package/node_modules'))
+  await run(scratch, ['node', 'package/dist/cli/main.js', 'init', 'jobs', '--helm'])
   project = join(scratch, 'jobs')
   secret = parseEnv(read('.env'))
   dockerfile = read('Dockerfile').replaceAll('\\\n', '')

@@ -4,13 +4,14 @@
  */
 
 import { execFile, spawn } from 'node:child_process'
-import { cp, mkdtemp, readFile, rm, symlink, writeFile } from 'node:fs/promises'
+import { cp, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { basename, delimiter, dirname, join } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
 import { createHttpClient } from '../../../src/index.ts'
 import { ROOT } from '../../architecture/source.ts'
+import { tarball } from '../../pack/project.ts'
 import { freePort } from '../../support/free-port.ts'
 
 /** Maps each example to the file that contains its handler. */
@@ -21,16 +22,6 @@ const EXAMPLES = {
   next: 'node.ts',
   sveltekit: 'src/node.server.ts',
 }
-const PACKAGE = [
-  'src',
-  'sim',
-  'testing',
-  'dashboard',
-  'scripts',
-  'package.json',
-  'tsconfig.json',
-  'tsconfig.build.json',
-]
 const MADE = ['node_modules', 'data', 'dist', 'build', '.next', '.svelte-kit']
 const LOGIN = { authorization: `Basic ${btoa('admin:of this test')}` }
 const JSON_BODY = { 'content-type': 'application/json' }
@@ -54,13 +45,10 @@ beforeAll(async () => {
     ...{ NEXT_TELEMETRY_DISABLED: '1', DO_NOT_TRACK: '1', XDG_CONFIG_HOME: join(scratch, 'config') },
     ...{ ADMIN_PASSWORD: 'of this test', NO_COLOR: '1', SHUTDOWN_TIMEOUT: '3600' },
   }
-  for (const path of PACKAGE) await cp(join(ROOT, path), join(scratch, path), { recursive: true })
+  const packed = await tarball()
+  await cp(packed, join(scratch, basename(packed)))
   const filter = (path: string): boolean => !MADE.includes(basename(path))
   await cp(join(ROOT, 'examples', 'frameworks'), examples, { recursive: true, filter })
-  await symlink(join(ROOT, 'node_modules'), join(scratch, 'node_modules'), 'junction')
-  await npm(scratch, 'pack')
-  // The examples must resolve only the packages that they install.
-  for (const path of ['node_modules', ...PACKAGE]) await rm(join(scratch, path), { recursive: true })
   await npm(examples, 'ci', '--prefer-offline', '--ignore-scripts')
 }, LONG_MS)
 
