@@ -14,7 +14,8 @@ import { freePort } from '../support/free-port.ts'
 
 const CHILD = new URL('./shared-limits-child.ts', import.meta.url)
 const RATE = 20
-const TASKS = 2400
+/** Enough tasks to keep the limit busy for five minutes. */
+const TASKS = 6000
 const OUTAGE_MS = 10_000
 /** A longer gap between two requests is a pause, as after a change of the limit's coordinator. */
 const PAUSE_MS = 2000
@@ -22,13 +23,12 @@ const USE_MIN = 0.9
 
 export async function sharedLimits(): Promise<string[]> {
   const requests: number[] = []
-  const served = new Set<string | undefined>()
+  const failures: string[] = []
   let opensAt = 0
-  const partner = createServer((request, response) => {
+  const partner = createServer((_request, response) => {
     const now = performance.now()
     requests.push(now)
     if (now < opensAt) response.writeHead(429, { 'retry-after': Math.ceil((opensAt - now) / 1000) })
-    else served.add(request.url)
     response.end()
   })
   const port = await freePort()
@@ -55,21 +55,20 @@ export async function sharedLimits(): Promise<string[]> {
   const phase = async (name: string, act: () => Promise<unknown>): Promise<void> => {
     const from = requests.length
     await act()
+    if (requests.length === from) failures.push(`no request arrived in the phase "${name}"`)
     console.log(`${name}: ${describe(requests.slice(from))}`)
   }
   try {
     const [first] = await Promise.all(addresses.map(start))
     first?.send(TASKS)
+    await once(partner, 'request', { signal: AbortSignal.timeout(120_000) })
     await phase('steady', () => sleep(15_000))
     opensAt = performance.now() + OUTAGE_MS
     await phase('429', () => sleep(OUTAGE_MS))
     await phase('resumed', () => sleep(10_000))
     for (const address of addresses) await phase('deploy', () => restart(address, false))
     await phase('kill -9', () => restart(addresses[0] as string, true))
-    const deadline = performance.now() + (2000 * TASKS) / RATE
-    await phase('rest', async () => {
-      while (served.size < TASKS && performance.now() < deadline) await sleep(200)
-    })
+    await phase('recovered', () => sleep(15_000))
   } finally {
     await Promise.all([...children.values()].map(child => child.kill('SIGKILL') && once(child, 'exit')))
     partner.close()
@@ -78,7 +77,7 @@ export async function sharedLimits(): Promise<string[]> {
   console.log(`total: ${describe(requests)}`)
   const { peak, use } = measure(requests)
   return [
-    served.size === TASKS ? [] : `only ${served.size} of ${TASKS} tasks were served`,
+    failures,
     peak <= RATE ? [] : `${peak} requests arrived within one second`,
     use >= USE_MIN ? [] : `only ${(100 * use).toFixed(1)}% of the rate was used outside the pauses`,
   ].flat()

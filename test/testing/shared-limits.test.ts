@@ -181,3 +181,15 @@ test('runs and steps that are cancelled while they wait never start and take no 
   expect(partner.times).toHaveLength(2)
   expect(partner.spanMs()).toBeLessThan(5500)
 })
+
+test('an occasional slow request does not exceed the rate at the server', async () => {
+  const mesh = await meshOf()
+  const partner = partnerOf(mesh)
+  let count = 0
+  const work = () => mesh.sleep(++count === 45 ? 300 : 5).then(() => partner.call())
+  mesh.node.handle('work', work, { limit: { name: 'partner', rate: '20/s' } })
+  await mesh.node.schedule(tasks('work', 100))
+  await mesh.advance('5s')
+  expect(partner.times).toHaveLength(100)
+  expect(partner.peak()).toBe(20)
+})

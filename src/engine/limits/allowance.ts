@@ -11,6 +11,7 @@
 
 import type { LimitValues, Rate } from '../../model/task/limits.ts'
 import type { LimitKey, PermitGrant, QuotaRequest } from '../../model/wire/limits.ts'
+import { ArrivalMargin } from './arrival-margin.ts'
 import { LEASE_MS } from './permit-coordinator.ts'
 import { RateWindow } from './rate-window.ts'
 
@@ -49,10 +50,6 @@ interface Waiter extends PermitSize {
 }
 
 const ONE_RUN: PermitSize = { cost: 1, hasSlot: true }
-/** The share of a period, or of one second if that is shorter, that a request gets to reach its server. */
-const MARGIN_SHARE = 0.05
-/** The same share during the first second of activity, in which clients load code and open connections. */
-const COLD_MARGIN_SHARE = 0.25
 
 export class LimitAllowance {
   readonly key: LimitKey
@@ -64,7 +61,7 @@ export class LimitAllowance {
   #unit = 1
   /** True if tokens have been taken since the last grant. */
   #hasRemainder = false
-  #firstUsedAt: number | undefined
+  readonly margin = new ArrivalMargin()
   #limit: LimitValues
   /**
    * The last declared rate limit. It is remembered so that handler starts are still counted while no worker declares a
@@ -121,12 +118,6 @@ export class LimitAllowance {
 
   get used(): number {
     return this.#permitsInUse
-  }
-
-  marginMs(now: number): number {
-    this.#firstUsedAt ??= now
-    const share = now < this.#firstUsedAt + SHORT_PERIOD_MS ? COLD_MARGIN_SHARE : MARGIN_SHARE
-    return share * Math.min(SHORT_PERIOD_MS, this.#rate?.periodMs ?? 0)
   }
 
   isExhausted(shortage: BlockingLimitKind, now: number, { cost, hasSlot } = ONE_RUN): boolean {

@@ -206,7 +206,8 @@ export class PermitCoordinator {
       if (rejection === undefined && pauseReason === undefined)
         this.#nextRebalanceAt = Math.min(
           this.#nextRebalanceAt,
-          pool.balance(now, this.#parts.resumeAt?.(pool.key.handler)) ?? Number.POSITIVE_INFINITY,
+          pool.balance(now, this.#parts.resumeAt?.(pool.key.handler), this.#parts.isLive) ??
+            Number.POSITIVE_INFINITY,
         )
       // Without ownership and a majority, leases are not renewed. During a takeover pause, existing leases are renewed.
       for (const { node, grant } of pool.takeGrants(rejection ?? pauseReason))

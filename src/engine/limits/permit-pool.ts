@@ -260,14 +260,15 @@ export class PermitPool {
 
   /**
    * Distributes the free permits and starts. Returns when to call it again, or undefined if only a request can change
-   * anything. `resumeAt` is the end of the limit's latest pause.
+   * anything. `resumeAt` is the end of the limit's latest pause. Only live nodes get starts, because the starts of a
+   * stopped node stay unusable until its lease expires.
    */
-  balance(now: number, resumeAt?: number): number | undefined {
+  balance(now: number, resumeAt?: number, isLive = (_node: string) => true): number | undefined {
     if (resumeAt !== undefined && resumeAt !== this.#pacing?.from)
       this.#pacing = { from: resumeAt, nextAt: resumeAt, count: 0 }
     const { concurrency, rate } = this.#strictestLimit
     const turn = concurrency === undefined ? undefined : this.#balancePermits(now, concurrency)
-    const start = rate === undefined ? undefined : this.#distributeRateTokens(now)
+    const start = rate === undefined ? undefined : this.#distributeRateTokens(now, isLive)
     return turn === undefined || start === undefined ? (turn ?? start) : Math.min(turn, start)
   }
 
@@ -368,11 +369,11 @@ export class PermitPool {
     }
   }
 
-  #distributeRateTokens(now: number): number | undefined {
+  #distributeRateTokens(now: number, isLive: (node: string) => boolean): number | undefined {
     const { rate } = this.#strictestLimit
     if (rate === undefined) return undefined
     const waiting = [...this.#holders.values()]
-      .filter(({ startsWanted }) => startsWanted > 0)
+      .filter(({ node, startsWanted }) => startsWanted > 0 && isLive(node))
       .sort((a, b) => a.startsServedAt - b.startsServedAt)
     let free = rate.max - this.#countRecentStarts(now)
     for (const holder of this.#holders.values()) free -= unusedRateTokensOf(holder)

@@ -18,24 +18,20 @@ export class Permit {
   onStart: (() => void) | undefined
   readonly #host: PermitHost
   readonly #parts: readonly PermitPart[]
-  readonly #marginMs: number
+  readonly #hasMargin: boolean
+  #begunAt: number | undefined
   /** The parts whose rate tokens have not been counted yet. */
   #uncounted: readonly PermitPart[]
   #marginTimer: Timer | undefined
 
-  /**
-   * A request reaches its server some time after the handler starts. With `hasMargin`, the start is therefore counted
-   * after a short delay, or when the handler returns if that is sooner.
-   */
+  /** With `hasMargin`, the start is counted after a short delay (arrival-margin.ts). */
   constructor(host: PermitHost, parts: readonly PermitPart[], hasMargin: boolean) {
     const now = host.now()
     this.#host = host
     this.#parts = parts
     for (const part of parts) part.allowance.take(now, part)
     this.#uncounted = parts.filter(({ cost }) => cost > 0)
-    this.#marginMs = hasMargin
-      ? Math.max(0, ...this.#uncounted.map(({ allowance }) => allowance.marginMs(now)))
-      : 0
+    this.#hasMargin = hasMargin
   }
 
   /** True if `begin` must be called when the handler starts. */
@@ -46,8 +42,13 @@ export class Permit {
   /** Counts the handler's start towards the rate limits. */
   begin(): void {
     this.#notifyStart()
-    if (this.#marginMs === 0) this.#count()
-    else this.#marginTimer ??= this.#host.setTimer(this.#marginMs, () => this.#count())
+    if (!this.#hasMargin || this.#uncounted.length === 0) return this.#count()
+    const now = this.#host.now()
+    const margins = this.#uncounted.map(({ allowance: { margin, bound } }) =>
+      margin.allowedMs(now, bound.rate),
+    )
+    this.#begunAt ??= now
+    this.#marginTimer ??= this.#host.setTimer(Math.max(...margins), () => this.#count())
   }
 
   /** Releases the permit. Pass `hasBegun: false` only if the handler certainly never started. */
@@ -74,6 +75,8 @@ export class Permit {
     this.#uncounted = []
     for (const { allowance, cost } of parts) {
       allowance.begin(this.#host.now(), cost)
+      if (this.#begunAt !== undefined)
+        allowance.margin.record(this.#begunAt, this.#host.now(), allowance.bound.rate)
       if (allowance.needsReport) this.#host.changed(allowance)
     }
   }

@@ -51,3 +51,11 @@ test('a standalone coordinator discards a limit after its period', () => {
   keeper.sweep()
   expect([keeper.isIdle, keeper.hasUnsharedStarts]).toEqual([true, false])
 })
+
+test('a node that has stopped gets no share of the rate', () => {
+  const pool = new PermitPool({ handler: 'work' }, () => 1)
+  const request = { ...ask(0, 0, 0), bound: { rate: { max: 10, periodMs: 1000 } }, starts: 10, pending: 0 }
+  for (const node of ['stopped', 'live']) pool.receiveRequest(node, request, 0)
+  pool.balance(0, undefined, node => node === 'live')
+  expect(pool.takeGrants().map(({ grant }) => grant.starts)).toEqual([0, 10])
+})
