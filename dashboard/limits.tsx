@@ -30,7 +30,7 @@ export function Limits({ limits, now }: { limits: readonly LimitView[]; now: num
 
 function boundsText({ rate, concurrency, waitingMax, per }: LimitView): string {
   const bounds = [rate, concurrency && `${concurrency} at a time`, waitingMax && `queue of ${waitingMax}`]
-  return bounds.filter(Boolean).join(', ') + (per === 'tenant' ? ' per tenant' : '')
+  return (bounds.filter(Boolean).join(', ') || 'paused') + (per === 'tenant' ? ' per tenant' : '')
 }
 
 function notesOf(

@@ -16,6 +16,7 @@ export type {
 } from './api/contracts/common-calls.ts'
 export { createClient } from './api/create-client.ts'
 export { createNode } from './api/create-node.ts'
+export type { Backoff } from './api/handlers/backoff.ts'
 export type { BatchOptions } from './api/handlers/batches.ts'
 export type { HandlerOptions } from './api/handlers/define-handler.ts'
 export { defineHandler } from './api/handlers/define-handler.ts'
@@ -33,6 +34,7 @@ export type {
 } from './api/handlers/placement-options.ts'
 export type { Run } from './api/handlers/run.ts'
 export { NonRetryableError } from './api/handlers/run-errors.ts'
+export { RateLimitError, type RateLimitErrorOptions } from './api/limits/rate-limit-error.ts'
 export type { CreateClientOptions, CreateNodeOptions, KeepRunsOptions, MeshOptions } from './api/options.ts'
 export type {
   ChildrenOptions,

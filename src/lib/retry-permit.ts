@@ -1,4 +1,4 @@
-/** Lets `fetchOnce()` count its retries against the limits of the run or step that it receives. */
+/** Lets `fetchOnce()` count its retries against the limits of the run or step that it receives, and pause them. */
 
 /** A global symbol, because a handlers file and the CLI may load different copies of the package. */
 export const RETRY_PERMIT = Symbol.for('carillon.retryPermit')
@@ -20,4 +20,24 @@ export function retryPermitOf(
 ): Promise<CallPermit | undefined> | undefined {
   const permits: RetryPermits = context
   return permits[RETRY_PERMIT]?.(signal)
+}
+
+/** Reports a 429 response to the run or step context. The argument is the `Retry-After` delay in ms, if any. */
+export const BACK_OFF = Symbol.for('carillon.backOff')
+
+/** The pause after a rate limit error that gives no delay. */
+export const DEFAULT_PAUSE_MS = 1000
+/** A longer `Retry-After` delay is probably a mistake. */
+export const RETRY_AFTER_MS_MAX = 3_600_000
+
+export function reportTooManyRequests(context: object, retryAfterMs: number | undefined): void {
+  const target: { [BACK_OFF]?(retryAfterMs: number | undefined): void } = context
+  target[BACK_OFF]?.(retryAfterMs)
+}
+
+/** Converts a `Retry-After` header, which is seconds or a date, to ms. Returns undefined if it is missing or malformed. */
+export function parseRetryAfter(header: string | null | undefined, now: number): number | undefined {
+  const text = header?.trim() ?? ''
+  const ms = /^\d+(?:\.\d+)?$/.test(text) ? Math.ceil(Number(text) * 1000) : Date.parse(text) - now
+  return Number.isNaN(ms) ? undefined : Math.max(0, ms)
 }

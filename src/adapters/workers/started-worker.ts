@@ -14,6 +14,9 @@ import { preloadFlags } from '../threads/node-flags.ts'
 export interface WorkerSpec {
   /** True if each run must ask the application thread for its cost before it starts. */
   readonly hasCostFunction?: boolean | undefined
+  /** The application thread has a `backoff` function for the handler. */
+  readonly hasBackoff?: boolean | undefined
+  readonly hasBreaker?: boolean | undefined
   readonly run: 'thread' | 'process'
   /** The handler's name. */
   readonly name: string

@@ -6,6 +6,7 @@
 import { type LimitOptions, parseHandlerLimit } from '../../model/task/limits.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
 import { checkedCallOptions, isTaskOption } from '../call-options.ts'
+import type { Backoff } from './backoff.ts'
 import { type BatchConfig, type BatchOptions, checkBatch, createBatchConfig } from './batches.ts'
 import type { AnyHandler } from './inline-executor.ts'
 import {
@@ -36,6 +37,18 @@ export interface HandlerOptions {
    * @default No limit.
    */
   readonly limit?: string | LimitOptions | readonly LimitOptions[] | undefined
+  /**
+   * Chooses the delay after the handler throws, such as `attempt => attempt * 1000`. Return `false` to fail the
+   * run permanently. The task's `retry` option still sets the maximum number of attempts.
+   * @default The delay of the task's `retry` option.
+   */
+  readonly backoff?: Backoff | undefined
+  /**
+   * Pauses this handler in the whole mesh when most of its recent attempts have failed. One run at a time then
+   * probes the handler, and the first success ends the pause. Alerts report the pause as `failed`.
+   * @default false
+   */
+  readonly circuitBreaker?: boolean | undefined
   /**
    * The version of a workflow's code. Increase the number when you remove steps, and branch on `run.version`
    * to support older runs. If you roll back a deploy, runs that started on the newer version wait until that
@@ -207,7 +220,17 @@ function unwrapSingleResult(results: unknown): unknown {
   return only
 }
 
-const OPTION_NAMES = ['concurrency', 'limit', 'version', 'capture', 'payload', 'batch', 'broadcast'] as const
+const OPTION_NAMES = [
+  'concurrency',
+  'limit',
+  'version',
+  'capture',
+  'payload',
+  'batch',
+  'broadcast',
+  'backoff',
+  'circuitBreaker',
+] as const
 
 /** Validates handler options. Throws INVALID. */
 export function handlerOptionsOf(options: HandlerOptions | undefined): HandlerOptions {
@@ -226,6 +249,14 @@ export function handlerOptionsOf(options: HandlerOptions | undefined): HandlerOp
   if (checked.batch !== undefined) checkBatch(checked.batch)
   if (checked.broadcast !== undefined && typeof checked.broadcast !== 'boolean')
     throw invalid('broadcast', checked.broadcast, 'true or false')
+  if (checked.backoff !== undefined && typeof checked.backoff !== 'function')
+    throw invalid(
+      'backoff',
+      checked.backoff,
+      'a function like attempt => attempt * 1000. For a standard backoff, pass `retry` to schedule()',
+    )
+  if (checked.circuitBreaker !== undefined && typeof checked.circuitBreaker !== 'boolean')
+    throw invalid('circuitBreaker', checked.circuitBreaker, 'true or false')
   return checked
 }
 
@@ -247,7 +278,6 @@ const TASK_OPTION_ALIASES = [
   'attempts',
   'retries',
   'retrylimit',
-  'backoff',
   'locklifetime',
   'lockduration',
   'cron',

@@ -7,13 +7,16 @@ import { CarillonError } from '../../errors.ts'
 import type { DefinitionInput } from '../../model/task/definition.ts'
 import { type HandlerLimit, LIMITS_WITHOUT_HANDLER } from '../../model/task/limits.ts'
 import type { Profile } from '../../model/task/policy.ts'
+import type { CostAnswer, CostQuery } from '../../model/wire/limits.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { EngineCalls } from '../calls.ts'
 import { CostGate, type CostsOf, serveCosts } from '../limits/cost-gate.ts'
 import { DeclaredLimits } from '../limits/declared-limits.ts'
 import type { Permits } from '../limits/permits.ts'
+import { decodeStepError } from '../steps/step-values.ts'
 import { HandlerWorkers } from '../thread.ts'
 import type { Worker } from '../workers/worker.ts'
+import { localBackoff } from './backoff.ts'
 import { BatchExecutor } from './batches.ts'
 import { getHandlerMetadata, type HandlerOptions, sourceOf } from './define-handler.ts'
 import { getHandlerPlacement, type WorkerPoolPlacement } from './handler-at.ts'
@@ -118,6 +121,13 @@ export class HandlerRegistry {
     return parsed === undefined || parsed.issues !== undefined ? [] : this.limits.costsOf(name, parsed.value)
   }
 
+  async #answer({ handler, payload, attempt }: CostQuery): Promise<Omit<CostAnswer, 'id'>> {
+    if (attempt === undefined) return { costs: await this.#costsOf(handler, payload) }
+    return {
+      delay: await this.#parts.worker.backoffs.get(handler)?.(attempt, decodeStepError(Buffer.from(payload))),
+    }
+  }
+
   #gated(name: string, executor: Executor): Executor {
     return this.limits.hasCostFunction(name)
       ? new CostGate(executor, this.#parts.permits, this.#costsOf)
@@ -129,10 +139,12 @@ export class HandlerRegistry {
     for (const close of this.#closeCallbacks) close()
   }
 
-  /** Declares the handler's limit through this thread's worker, even if the handler executes elsewhere. */
-  #declareLimit(name: string, { limit }: HandlerOptions, batchSize?: number): void {
+  /** Declares the handler's limit and failure options through this thread's worker, even if the handler executes elsewhere. */
+  #declareLimit(name: string, { limit, backoff, circuitBreaker }: HandlerOptions, batchSize?: number): void {
     const { worker } = this.#parts
-    worker.limit(name, this.limits.declare(name, limit, batchSize))
+    const declared = this.limits.declare(name, limit, batchSize)
+    worker.limit(name, circuitBreaker === true ? { ...declared, breaker: true } : declared)
+    worker.backoffs.set(name, localBackoff(backoff))
     worker.limit(LIMITS_WITHOUT_HANDLER, this.limits.withoutHandler)
     this.#hasCostFunctions ||= this.limits.hasCostFunction(name)
   }
@@ -194,11 +206,16 @@ export class HandlerRegistry {
     const { capture = this.#options.capture } = options
     this.#namesWithDedicatedWorkers.add(name)
     const hasCostFunction = this.limits.hasCostFunction(name)
-    if (hasCostFunction)
-      this.#costServer ??= serveCosts(this.#parts.engineCalls, this.#costsOf).catch(() => undefined)
+    const hasBackoff = options.backoff !== undefined
+    if (hasCostFunction || hasBackoff)
+      this.#costServer ??= serveCosts(this.#parts.engineCalls, query => this.#answer(query)).catch(
+        () => undefined,
+      )
     await handlerWorkers.start({
       ...place,
       ...(hasCostFunction && { hasCostFunction }),
+      ...(hasBackoff && { hasBackoff }),
+      ...(options.circuitBreaker === true && { hasBreaker: true }),
       ...{
         name,
         count: concurrency,

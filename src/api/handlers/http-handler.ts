@@ -2,8 +2,8 @@
  * Executes runs by sending signed POST requests to a service. The response body is the result. The service may receive
  * a run more than once, with the same `idempotency-key` (see docs/guides/http-handlers.md).
  *
- * If the service responds with Retry-After, this process pauses the handler's requests. The wait does not consume an
- * attempt.
+ * If the service responds with Retry-After, the handler pauses without using an attempt. A 429 pauses it in the whole
+ * mesh, and a 503 in this process.
  *
  * Invariant: an at-most-once run is never resent after a request that may have reached the service. Tested by
  * test/node/http-handler.long.test.ts.
@@ -13,7 +13,15 @@ import { createHmac } from 'node:crypto'
 import type * as http from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { CarillonError } from '../../errors.ts'
+import {
+  parseRetryAfter,
+  RETRY_AFTER_MS_MAX,
+  reportTooManyRequests,
+  retryPermitOf,
+} from '../../lib/retry-permit.ts'
+import { boundedPauseMs } from '../../model/wire/limits.ts'
 import { RESULT_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
+import { RateLimitError } from '../limits/rate-limit-error.ts'
 import type { AnyHandler } from './inline-executor.ts'
 import type { HandlerRun } from './run.ts'
 import { isRetryable, OutcomeUnknownError } from './run-errors.ts'
@@ -42,9 +50,6 @@ interface RequestState {
 
 /** Error codes for a connection that the peer has closed. */
 const CONNECTION_CLOSED_CODES: readonly string[] = ['ECONNRESET', 'EPIPE']
-/** Bounds for Retry-After. A longer delay is probably a mistake, and a zero delay would cause a busy loop. */
-const RETRY_AFTER_MS_MAX = 3_600_000
-const RETRY_AFTER_MS_MIN = 100
 /** Maximum number of characters from an error response to include in the error message. */
 const REASON_LENGTH_MAX = 500
 /** How long an at-most-once run keeps trying to connect. It gets no second attempt, and the service may be starting. */
@@ -74,13 +79,22 @@ export class HttpHandler {
   }
 
   readonly handle: AnyHandler = async run => {
-    for (;;) {
+    for (let isRepeat = false; ; isRepeat = true) {
+      const waits = isRepeat || this.#pausedUntil > Date.now()
       await this.#waitForRetryAfter(run)
-      const answer = await this.#post(run)
+      const permit = waits ? await retryPermitOf(run, run.signal) : undefined
+      permit?.begin()
+      const answer = await this.#post(run).finally(() => permit?.release())
       const { status } = answer
       if (status >= 200 && status < 300) return resultOf(answer)
       const waitMs =
         status === 429 || status === 503 ? retryAfterMs(answer.headers['retry-after']) : undefined
+      if (status === 429) {
+        // A last attempt waits here instead. An at-most-once run cannot restart, and an older owner would fail the run.
+        if (waitMs !== undefined && run.message.isLast !== true)
+          throw new RateLimitError({ retryAfter: waitMs, message: this.#statusError(answer).message })
+        reportTooManyRequests(run, waitMs)
+      }
       if (waitMs !== undefined) this.#pausedUntil = Math.max(this.#pausedUntil, Date.now() + waitMs)
       // Never resend an at-most-once run after a 503. A proxy also returns that status if the service crashed after
       // doing the work.
@@ -233,9 +247,8 @@ function signatureOf(secret: string, { at, key, fence = '', body }: SignedFields
 
 /** Converts a Retry-After header to milliseconds. Returns undefined if the header is missing or malformed. */
 export function retryAfterMs(header: string | undefined): number | undefined {
-  if (header === undefined) return undefined
-  const ms = /^\d+$/.test(header) ? Number(header) * 1000 : Date.parse(header) - Date.now()
-  return Number.isNaN(ms) ? undefined : Math.min(RETRY_AFTER_MS_MAX, Math.max(RETRY_AFTER_MS_MIN, ms))
+  const ms = parseRetryAfter(header, Date.now())
+  return ms === undefined ? undefined : boundedPauseMs(Math.min(RETRY_AFTER_MS_MAX, ms))
 }
 
 function resultOf({ headers, body }: ServiceResponse): unknown {

@@ -5,6 +5,7 @@ import { invokeHandler } from '../../adapters/system/call-stack.ts'
 import { CarillonError } from '../../errors.ts'
 import { findLossyPart } from '../../model/task/json-value.ts'
 import { stepDisplayName } from '../../model/task/steps/keys.ts'
+import type { RetryHint } from '../../model/wire/retry-hint.ts'
 import {
   ABORT_TEXT,
   type AbortReason,
@@ -111,21 +112,52 @@ function completeWorkflow(run: HandlerRun, host: ExecutorHost, result: unknown):
 
 /** Finishes an attempt with the error that the handler threw. */
 export function failAttempt(run: HandlerRun, host: ExecutorHost, error: unknown, isAsync: boolean): void {
+  run.backOffAfter(error)
+  const pauseMs = run.pauseMsAfter(error)
+  if (pauseMs !== undefined) return endFailedAttempt(run, host, error, isAsync, { pauseMs })
+  const { backoff } = run.handler
+  if (backoff === undefined || run.isLastAttempt || run.attemptSignal.aborted || !isRetryable(error))
+    return endFailedAttempt(run, host, error, isAsync, isRetryable(error) && {})
+  const decided = backoff(run.attempt, error)
+    .catch((cause: unknown) => {
+      run.log(
+        'carillon: The backoff function failed, so the retry option applies: %s',
+        serializeThrown(cause).message,
+      )
+      return undefined
+    })
+    .then(delayMs => endFailedAttempt(run, host, error, true, delayMs !== false && { delayMs }))
+  if (run.hasSteps) run.steps.keepBusyUntil(decided)
+}
+
+/** `retry` is false if the failure is permanent. */
+function endFailedAttempt(
+  run: HandlerRun,
+  host: ExecutorHost,
+  error: unknown,
+  isAsync: boolean,
+  retry: RetryHint | false,
+): void {
   if (run.hasSteps && !run.steps.hasEnded) {
     const { steps } = run
     return steps.whenFailed(() => {
-      if (steps.hasEnded || startsCompensation(run, error)) return
+      if (steps.hasEnded || startsCompensation(run, error, retry === false)) return
       steps.fail(error)
-      failAttempt(run, host, error, isAsync)
+      endFailedAttempt(run, host, error, isAsync, retry)
     })
   }
   if (OutcomeUnknownError.is(error)) return host.ended(run, 'lost', error.message, isAsync)
-  host.ended(run, isRetryable(error) ? 'failed' : 'fatal', errorText(serializeThrown(error)), isAsync)
+  host.ended(
+    run,
+    retry === false ? 'fatal' : 'failed',
+    errorText({ ...retry, ...serializeThrown(error) }),
+    isAsync,
+  )
 }
 
 /** Starts or resumes compensation if the workflow's failure is final. Returns false if no compensation runs. */
-export function startsCompensation(run: HandlerRun, error: unknown): boolean {
-  const isLast = run.message.isLast === true || !isRetryable(error)
+export function startsCompensation(run: HandlerRun, error: unknown, isFatal = !isRetryable(error)): boolean {
+  const isLast = isFatal || (run.message.isLast === true && run.pauseMsAfter(error) === undefined)
   return run.steps.undo(isLast ? errorText(serializeThrown(error)) : undefined)
 }
 

@@ -164,7 +164,16 @@ interface ParsedFileOptions {
 }
 
 /** Options that are valid for every value of `run`. */
-const COMMON_OPTIONS = ['run', 'concurrency', 'limit', 'version', 'capture', 'broadcast'] as const
+const COMMON_OPTIONS = [
+  'run',
+  'concurrency',
+  'limit',
+  'version',
+  'capture',
+  'broadcast',
+  'backoff',
+  'circuitBreaker',
+] as const
 const FILE_OPTIONS = [...COMMON_OPTIONS, 'grace', 'memoryMb'] as const
 const FILE_RUN_MODES: ReadonlyArray<ParsedFileOptions['run']> = ['inline', 'thread', 'process']
 const DEFAULT_GRACE = '5s'

@@ -6,13 +6,20 @@
 import { format } from 'node:util'
 import { CarillonError } from '../../errors.ts'
 import { utf8Of } from '../../lib/bytes.ts'
-import { type CallPermit, RETRY_PERMIT } from '../../lib/retry-permit.ts'
+import {
+  BACK_OFF,
+  type CallPermit,
+  DEFAULT_PAUSE_MS,
+  RETRY_AFTER_MS_MAX,
+  RETRY_PERMIT,
+} from '../../lib/retry-permit.ts'
 import type { FailedChild } from '../../model/task/definition.ts'
 import { hashText } from '../../model/task/derived-ids.ts'
 import { backfillSourceOf, runIdOf } from '../../model/task/ids.ts'
 import { type Meta, parseMeta } from '../../model/task/meta.ts'
 import type { Duration, TaskOptions } from '../../model/task/options/options.ts'
 import type { Instant } from '../../model/task/schedule/instant.ts'
+import { boundedPauseMs } from '../../model/wire/limits.ts'
 import { decodeRecordedSteps } from '../../model/wire/steps.ts'
 import {
   type AbortReason,
@@ -23,6 +30,7 @@ import {
 } from '../../model/wire/worker-protocol.ts'
 import type { Timer } from '../../ports/clock.ts'
 import type { CallLimit, Permits } from '../limits/permits.ts'
+import { requestedPauseMs } from '../limits/rate-limit-error.ts'
 import { RunSteps } from '../steps/run-steps.ts'
 import type {
   ChildrenOptions,
@@ -32,7 +40,9 @@ import type {
   StepsHost,
   WaitOptions,
 } from '../steps/step-options.ts'
+import type { DelayOf } from './backoff.ts'
 import type { Run } from './handler-types.ts'
+import { isRetryable } from './run-errors.ts'
 
 export type { Run } from './handler-types.ts'
 
@@ -54,6 +64,8 @@ export interface RunHost {
   now(): number
   readonly steps: WorkflowServices
   readonly permits?: Permits | undefined
+  /** Pauses the named limit, or else the limits of the run's handler. */
+  backOff?(run: HandlerRun, forMs: number, limit: string | undefined): void
 }
 
 /** The additional services that the worker provides to workflow runs. */
@@ -109,6 +121,7 @@ const NO_FOLLOW_UPS: readonly Uint8Array[] = []
 export interface HandlerRegistration {
   readonly name: string
   readonly executor: Executor
+  readonly backoff?: DelayOf | undefined
   readonly version: number
   /** How many times this name has been registered in this process, including this registration. */
   readonly number: number
@@ -281,6 +294,27 @@ export class HandlerRun implements Run {
     return this.#host.permits?.forRetry(this, this.#steps?.current?.limit, signal)
   }
 
+  [BACK_OFF](retryAfterMs: number | undefined): void {
+    const forMs = boundedPauseMs(Math.min(retryAfterMs ?? DEFAULT_PAUSE_MS, RETRY_AFTER_MS_MAX))
+    this.#host.backOff?.(this, forMs, this.#steps?.current?.limit?.name)
+    if (retryAfterMs !== undefined) rateLimitedUntil.set(this, this.#host.now() + forMs)
+  }
+
+  /** If the error is a RateLimitError, starts its pause. Returns the pause in ms if the work may then be repeated. */
+  backOffAfter(error: unknown, limit?: CallLimit): number | undefined {
+    const forMs = requestedPauseMs(error)
+    if (forMs === undefined) return undefined
+    this.#host.backOff?.(this, forMs, this.#host.permits?.pausedLimits.get(Object(error)) ?? limit?.name)
+    return this.message.isOnce === true ? undefined : forMs
+  }
+
+  /** Returns the remaining pause in ms if a failure with this error is due to a rate limit and uses no attempt. */
+  pauseMsAfter(error: unknown): number | undefined {
+    if (this.message.isOnce === true || !isRetryable(error)) return undefined
+    const leftMs = Math.ceil((rateLimitedUntil.get(this) ?? 0) - this.#host.now())
+    return requestedPauseMs(error) ?? (leftMs > 0 ? leftMs : undefined)
+  }
+
   progress(value: unknown): void {
     if (this.#ended) return
     const json = JSON.stringify(value) ?? 'null'
@@ -365,6 +399,9 @@ const latestProgress = new WeakMap<HandlerRun, string>()
 
 const suspendedRuns = new WeakSet<HandlerRun>()
 
+/** When the `Retry-After` delay of an attempt's latest 429 response ends, in epoch ms. */
+const rateLimitedUntil = new WeakMap<HandlerRun, number>()
+
 /** The controllers behind `run.signal` for the few runs that clean up after a cancellation. */
 const cancelControllers = new WeakMap<HandlerRun, AbortController>()
 
@@ -430,6 +467,14 @@ class RunStepsHost implements StepsHost {
 
   retryPermit(signal: AbortSignal): Promise<CallPermit | undefined> | undefined {
     return this.#run[RETRY_PERMIT](signal)
+  }
+
+  tooManyRequests(retryAfterMs: number | undefined): void {
+    this.#run[BACK_OFF](retryAfterMs)
+  }
+
+  backOffAfter(error: unknown, limit?: CallLimit): number | undefined {
+    return this.#run.backOffAfter(error, limit)
   }
 
   cancel(reason: Error): void {

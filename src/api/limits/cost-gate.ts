@@ -5,7 +5,7 @@
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import type { CallPermit } from '../../lib/retry-permit.ts'
-import type { LimitCosts } from '../../model/wire/limits.ts'
+import type { CostAnswer, CostQuery, LimitCosts } from '../../model/wire/limits.ts'
 import { type AbortReason, errorText } from '../../model/wire/worker-protocol.ts'
 import type { EngineCalls } from '../calls.ts'
 import type { Executor, ExecutorHost, HandlerRun } from '../handlers/run.ts'
@@ -78,13 +78,16 @@ export function remoteCosts(engineCalls: Pick<EngineCalls, 'call'>): CostsOf {
   }
 }
 
-/** Answers the queries of `remoteCosts` in the application thread. Rejects when the node closes. */
-export async function serveCosts(engineCalls: Pick<EngineCalls, 'call'>, costsOf: CostsOf): Promise<never> {
+/** Answers the queries of `remoteCosts` and `remoteBackoff` in the application thread. Rejects when the node closes. */
+export async function serveCosts(
+  engineCalls: Pick<EngineCalls, 'call'>,
+  answerOf: (query: CostQuery) => Promise<Omit<CostAnswer, 'id'>>,
+): Promise<never> {
   let query = await engineCalls.call({ method: 'next-cost' })
   for (;;) {
-    const { id, handler, payload } = query
-    const answer = await costsOf(handler, payload).then(
-      costs => ({ id, costs }),
+    const { id } = query
+    const answer = await answerOf(query).then(
+      fields => ({ id, ...fields }),
       (error: unknown) => ({ id, error: serializeThrown(error).message }),
     )
     query = await engineCalls.call({ method: 'next-cost', answer })

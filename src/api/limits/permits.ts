@@ -4,6 +4,7 @@ import { CarillonError, isCarillonError } from '../../errors.ts'
 import type { CallPermit } from '../../lib/retry-permit.ts'
 import type { CallFields, CallRequest, Method } from '../../model/wire/calls.ts'
 import type { LimitCosts } from '../../model/wire/limits.ts'
+import { requestedPauseMs } from './rate-limit-error.ts'
 
 /** The limit of a step or call. */
 export interface CallLimit {
@@ -35,6 +36,8 @@ export class Permits {
   readonly #costs = new WeakMap<LimitedRun, LimitCosts>()
   readonly #runsWithUsedPermit = new WeakSet<LimitedRun>()
   readonly #handOver = new AbortController()
+  /** The limit of each RateLimitError that has passed through `withLimit()`. */
+  readonly pausedLimits = new WeakMap<object, string>()
   #lastId = 0
 
   constructor(parts: PermitsParts) {
@@ -52,9 +55,21 @@ export class Permits {
     try {
       permit?.begin()
       return await fn()
+    } catch (error) {
+      const forMs = requestedPauseMs(error)
+      if (forMs !== undefined) {
+        this.pausedLimits.set(Object(error), name)
+        void this.backOff({ name, forMs })
+      }
+      throw error
     } finally {
       permit?.release()
     }
+  }
+
+  /** Pauses limits in the whole mesh. Never rejects, because the next rate limit error repeats a lost report. */
+  async backOff(request: CallFields<'back-off'>): Promise<void> {
+    await this.#parts.engineCalls.call({ method: 'back-off', ...request }).catch(() => undefined)
   }
 
   /** Takes the permit that starts a run whose cost is a function. */

@@ -33,7 +33,7 @@ interface CompletedStep {
 }
 
 interface CompensationsParts {
-  readonly host: Pick<StepsHost, 'now' | 'setTimer' | 'failed'>
+  readonly host: Pick<StepsHost, 'now' | 'setTimer' | 'failed' | 'backOffAfter'>
   readonly attempt: StepsAttempt
   readonly log: StepLog
   readonly history: StepHistory
@@ -131,6 +131,12 @@ export class Compensations {
         await this.#commit(entry, 'done', NO_BODY)
         return undefined
       } catch (error) {
+        const pauseMs = host.backOffAfter?.(error)
+        if (pauseMs !== undefined) {
+          await sleep(host, pauseMs)
+          tries--
+          continue
+        }
         if (tries < COMPENSATION_ATTEMPTS_MAX && isRetryable(error)) {
           await sleep(host, RETRY_MS * tries)
           continue

@@ -2,7 +2,7 @@
 
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { CarillonError, isCarillonError } from '../../errors.ts'
-import { type CallPermit, RETRY_PERMIT } from '../../lib/retry-permit.ts'
+import { BACK_OFF, type CallPermit, RETRY_PERMIT } from '../../lib/retry-permit.ts'
 import { retryDelayMs } from '../../model/task/retry.ts'
 import { NO_BODY, parseEntryBody, type StepEntry } from '../../model/task/steps/entries.ts'
 import { originalKeyOf } from '../../model/task/steps/keys.ts'
@@ -38,7 +38,15 @@ const activeStep = new AsyncLocalStorage<ActiveStep>()
 interface StepCallsParts {
   readonly host: Pick<
     StepsHost,
-    'id' | 'signal' | 'now' | 'random' | 'setTimer' | 'stepPermit' | 'retryPermit'
+    | 'id'
+    | 'signal'
+    | 'now'
+    | 'random'
+    | 'setTimer'
+    | 'stepPermit'
+    | 'retryPermit'
+    | 'tooManyRequests'
+    | 'backOffAfter'
   >
   readonly attempt: StepsAttempt
   readonly log: StepLog
@@ -83,14 +91,14 @@ export class StepCalls {
       result = activeStep.run(step, fn, new LazyStepContext(host, this.#idempotencySuffix(key), 1))
     } catch (error) {
       step.hasEnded = true
-      return this.#onFailure(key, error)
+      return this.#onThrown(key, fn, error)
     }
     if (!isThenable(result)) return this.#onSuccess(key, startedAt, result, step)
     return Promise.resolve(result).then(
       value => this.#onSuccess(key, startedAt, value, step),
       (error: unknown) => {
         step.hasEnded = true
-        return this.#onFailure(key, error)
+        return this.#onThrown(key, fn, error)
       },
     )
   }
@@ -120,6 +128,31 @@ export class StepCalls {
     }
   }
 
+  #onThrown<T>(key: string, fn: StepFunction<T>, error: unknown): Promise<T> {
+    const pending = this.#postponeIfRateLimited(key, error, undefined, 1, 0)
+    if (pending === undefined) return this.#onFailure(key, error)
+    this.#onDelivered()
+    return this.#executeWithRetries(key, fn, DEFAULT_STEP_PLAN, undefined, pending)
+  }
+
+  /** After a RateLimitError, records that the step repeats after the pause. `uncounted` tries used no attempt. */
+  #postponeIfRateLimited(
+    key: string,
+    error: unknown,
+    limit: StepPlan['limit'],
+    tries: number,
+    uncounted: number,
+  ): StepEntry | undefined {
+    const { host, attempt, log } = this.#parts
+    const pauseMs = host.backOffAfter?.(error, limit)
+    if (pauseMs === undefined || attempt.hasEnded) return undefined
+    const body = encodeStepError(serializeThrown(error))
+    const pending = { ...createStepEntry(key, tries, uncounted + 1, false), at: host.now() + pauseMs, body }
+    log.append(pending)
+    log.flush()
+    return pending
+  }
+
   async #onFailure(key: string, error: unknown): Promise<never> {
     const { attempt, log } = this.#parts
     const turn = attempt.turns.waitForTurn()
@@ -142,14 +175,17 @@ export class StepCalls {
     fn: StepFunction<T>,
     { retry, timeoutMs, undo, limit }: StepPlan,
     before: StepEntry | undefined,
+    latest = before,
   ): Promise<T> {
     const { host, attempt, log, waits, addCompensation } = this.#parts
-    let pending = before
+    let pending = latest
     for (;;) {
       const begunAt = pending?.ms ?? 0
       const tries = (pending?.tries ?? 0) + 1
       const attemptNumber = tries - begunAt
-      if (pending !== undefined && attemptNumber > 1) await waits.until(pending)
+      // After a rate limit error, the entry has an error although no attempt has been used.
+      const isRepeat = attemptNumber > 1 || (pending?.body.length ?? 0) > 0
+      if (pending !== undefined && isRepeat) await waits.until(pending)
       const blocked = attempt.hasEnded ? NEVER_SETTLES : attempt.blockIfAborted()
       if (blocked !== undefined) return blocked
       if (waits.handsOver)
@@ -160,9 +196,7 @@ export class StepCalls {
       try {
         // A retry counts against the handler's limits, unless the step has its own limit.
         const wait =
-          limit === undefined && attemptNumber === 1
-            ? undefined
-            : host.stepPermit?.(limit, pending === before)
+          limit === undefined && !isRepeat ? undefined : host.stepPermit?.(limit, pending === before)
         const permitted = wait === undefined ? fn : await this.#withPermit(fn, wait)
         if (permitted === undefined) {
           // A run that was aborted before its first step is not blocked, so it must not wait again.
@@ -181,6 +215,11 @@ export class StepCalls {
         await attempt.commit(step.followUps)
         return parseEntryBody(body) as T
       } catch (error) {
+        const postponed = this.#postponeIfRateLimited(key, error, limit, tries, begunAt)
+        if (postponed !== undefined) {
+          pending = postponed
+          continue
+        }
         const isLast = attemptNumber >= retry.max || !isRetryable(error)
         const turn = isLast ? attempt.turns.waitForTurn() : undefined
         if (turn !== undefined) await turn
@@ -264,12 +303,12 @@ export class StepCalls {
 /** Computes the idempotency key and the signal only if the step reads them. */
 class LazyStepContext implements StepContext {
   readonly attempt: number
-  readonly #host: Pick<StepsHost, 'id' | 'signal' | 'retryPermit'>
+  readonly #host: Pick<StepsHost, 'id' | 'signal' | 'retryPermit' | 'tooManyRequests'>
   readonly #key: string
   readonly #timeout: AbortSignal | undefined
 
   constructor(
-    host: Pick<StepsHost, 'id' | 'signal' | 'retryPermit'>,
+    host: Pick<StepsHost, 'id' | 'signal' | 'retryPermit' | 'tooManyRequests'>,
     key: string,
     attempt: number,
     timeout?: AbortSignal,
@@ -282,6 +321,10 @@ class LazyStepContext implements StepContext {
 
   [RETRY_PERMIT](signal: AbortSignal): Promise<CallPermit | undefined> | undefined {
     return this.#host.retryPermit?.(signal)
+  }
+
+  [BACK_OFF](retryAfterMs: number | undefined): void {
+    this.#host.tooManyRequests?.(retryAfterMs)
   }
 
   get idempotencyKey(): string {

@@ -267,6 +267,10 @@ export interface StepsHost {
   stepPermit?(limit: CallLimit | undefined, isFirst: boolean): Promise<CallPermit | undefined> | undefined
   /** Waits for the permit of a repeated request in the current step. */
   retryPermit?(signal: AbortSignal): Promise<CallPermit | undefined> | undefined
+  /** Reports a 429 response in the current step. */
+  tooManyRequests?(retryAfterMs: number | undefined): void
+  /** See `HandlerRun.backOffAfter`. */
+  backOffAfter?(error: unknown, limit?: CallLimit): number | undefined
   /** Sends an encoded step update to the engine. */
   sendSteps(bytes: Uint8Array): void
   /** Encodes a child task. `child` is its key in the parent run, and `again` is the failed child that it retries. */

@@ -23,8 +23,9 @@ import { wireError } from '../../model/wire/frame.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
 import { EngineCalls } from '../calls.ts'
 import { EngineLink } from '../engine-link.ts'
+import { localBackoff, remoteBackoff } from '../handlers/backoff.ts'
 import { ChildDefinitions, createTaskDefaults } from '../handlers/child-definitions.ts'
-import { sourceOf } from '../handlers/define-handler.ts'
+import { getHandlerMetadata, sourceOf } from '../handlers/define-handler.ts'
 import { loadHandler, loadMiddleware } from '../handlers/handler-file.ts'
 import type { Middleware } from '../handlers/handler-types.ts'
 import { type AnyHandler, InlineExecutor, withConsoleCapture } from '../handlers/inline-executor.ts'
@@ -127,6 +128,12 @@ async function runWorkerHost(
   }
   const gated =
     spec.hasCostFunction === true ? new CostGate(measured, permits, remoteCosts(engineCalls)) : measured
+  const { backoff, circuitBreaker } = getHandlerMetadata(handle)?.options ?? {}
+  worker.backoffs.set(
+    name,
+    spec.hasBackoff === true ? remoteBackoff(engineCalls, name) : localBackoff(backoff),
+  )
+  if (spec.hasBreaker ?? circuitBreaker) worker.limit(name, { breaker: true })
   worker.add(name, gated, 1, version, spec.broadcast)
 }
 

@@ -33,6 +33,7 @@ import {
 import type { Clock } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
 import type { EngineLink, LinkUser } from '../engine-link.ts'
+import type { DelayOf } from '../handlers/backoff.ts'
 import {
   type Executor,
   type ExecutorHost,
@@ -55,6 +56,8 @@ interface HandlerState {
   starting: boolean
   /** True if other workers have taken over this handler. */
   isReleased: boolean
+  /** The number of pauses that the engine has yet to confirm. Runs that arrive meanwhile are returned. */
+  pendingPauses: number
 }
 
 /** The clock methods that a worker uses. */
@@ -94,6 +97,8 @@ export class Worker implements LinkUser, ExecutorHost {
   readonly #handlersByName = new Map<string, HandlerState>()
   /** Mesh-wide limits, by handler name. */
   readonly #limits = new Map<string, HandlerLimit>()
+  /** The `backoff` option for the next registration of each handler. */
+  readonly backoffs = new Map<string, DelayOf | undefined>()
   readonly #annotations = new RunAnnotations()
   /** The runs that have been passed to executors, by run handle. */
   readonly #runs = new HandleMap<HandlerRun>()
@@ -136,6 +141,7 @@ export class Worker implements LinkUser, ExecutorHost {
       },
       followUp: (run, task, index, step) => tasks.followUp(run, task, index, step),
       permits: ports.permits,
+      backOff: (run, forMs, limit) => void this.#backOff(run, forMs, limit),
       owned: run => tasks.owned(run),
       now: () => ports.clock.now(),
       steps: {
@@ -170,6 +176,7 @@ export class Worker implements LinkUser, ExecutorHost {
       name,
       executor,
       version,
+      backoff: this.backoffs.get(name),
       number: (known?.registration.number ?? 0) + 1,
     }
     if (known !== undefined) {
@@ -188,6 +195,7 @@ export class Worker implements LinkUser, ExecutorHost {
         waiting,
         starting: false,
         isReleased: false,
+        pendingPauses: 0,
       }
       this.#handlers.push(handler)
       for (const label of new Set([undefined, ...(this.#options.labels ?? [])]))
@@ -362,6 +370,9 @@ export class Worker implements LinkUser, ExecutorHost {
     const handler = this.#handlerAt(index)
     const { prefetch } = handler
     handler.running--
+    // This failure may open the circuit breaker, which cannot stop prefetched runs.
+    if ((kind === 'failed' || kind === 'fatal') && this.#limits.get(run.name)?.breaker === true)
+      this.#requeueExcessRuns(handler, 0)
     const before = prefetch.window
     if (wasInvoked && prefetch.recordRun(endedAt - startedAt, isAsync)) {
       this.announce()
@@ -369,6 +380,20 @@ export class Worker implements LinkUser, ExecutorHost {
     }
     this.#startWaiting(handler)
     this.#notifyIfIdle()
+  }
+
+  /** Pauses limits, and returns the prefetched runs that could otherwise start during the pause. */
+  async #backOff(run: HandlerRun, forMs: number, limit: string | undefined): Promise<void> {
+    const confirmed = this.#host.permits?.backOff({ forMs, name: limit, handler: run.name })
+    const affected = this.#handlers.filter(
+      ({ registration: { name } }) => name === run.name || this.#limits.has(name),
+    )
+    for (const handler of affected) {
+      handler.pendingPauses++
+      this.#requeueExcessRuns(handler, 0)
+    }
+    await confirmed
+    for (const handler of affected) handler.pendingPauses--
   }
 
   #notifyIfIdle(): void {
@@ -412,7 +437,8 @@ export class Worker implements LinkUser, ExecutorHost {
 
   #enqueue(message: RunMessage): void {
     const handler = this.#queues[message.handler]?.handler
-    if (handler === undefined || handler.isReleased || this.#draining) this.#returnUnstarted(message.handle)
+    if (handler === undefined || handler.isReleased || handler.pendingPauses > 0 || this.#draining)
+      this.#returnUnstarted(message.handle)
     else {
       handler.waiting.push(message)
       this.#waitingCount++

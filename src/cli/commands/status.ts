@@ -41,7 +41,7 @@ export function limitText(limit: LimitView, { now, zone }: CommandContext): stri
     paused ?? [],
   ].flat()
   return printable(
-    [`${name}: ${bounds}${of} (${running} running, ${waiting} throttled)`, ...notes].join('; '),
+    [`${name}: ${bounds || 'paused'}${of} (${running} running, ${waiting} throttled)`, ...notes].join('; '),
   )
 }
 

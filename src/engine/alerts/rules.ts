@@ -158,6 +158,7 @@ export class AlertRules implements FailureReader {
       ...diskIncidents(alert, observed).map(each => ({ ...each, ...since })),
       ...stalledRunIncidents(alert, status),
       ...replayMismatchIncidents(status),
+      ...openBreakerIncidents(status),
       ...calendars(observed),
       ...clock(alert, observed),
       ...this.#missingReplicas(observed),
@@ -314,6 +315,14 @@ function stalledRunIncidents({ neverRanMs }: Alert, { hanging = [], now }: Statu
       const { label, name: handler, task, startedAt: since } = each
       return { kind: 'never-ran', subject: hangingKeyOf(each), label, handler, task, text, since }
     })
+}
+
+function openBreakerIncidents({ limits = [] }: StatusView): Incident[] {
+  const names = new Set(limits.filter(({ circuitOpen }) => circuitOpen).map(({ name }) => name))
+  return [...names].map(name => {
+    const text = `${name} is paused by its circuit breaker, because most attempts failed. It resumes when a probe succeeds`
+    return { kind: 'failed', subject: `${name}/breaker`, label: name, handler: name, text }
+  })
 }
 
 /** Reports replay mismatches after a delay, because a rolling deploy can block a run briefly. */

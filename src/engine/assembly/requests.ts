@@ -97,6 +97,7 @@ export class Requests {
       rearm: record => recordCache.rearm(record),
       before: record => recordCache.orderedTasks.blockedBy(record),
       callPermits: engine.execution.callPermits,
+      pauses: limits.pauses,
       permits: request => limits.receive(request),
       waitsFor: (handler, tenant) => limits.blockedReason(handler, tenant),
       otherTasks: {

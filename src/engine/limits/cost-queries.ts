@@ -1,5 +1,5 @@
 /**
- * Relays cost queries from handler threads and processes to the application thread. A `cost` function is a closure, so
+ * Relays queries from handler threads and processes to the application thread. A `cost` or `backoff` function is a closure, so
  * only the thread that registered the handler can call it.
  */
 
@@ -11,9 +11,9 @@ export class CostQueries {
   #wakePoll: (() => void) | undefined
   #lastId = 0
 
-  ask(handler: string, payload: string): Promise<CostAnswer> {
+  ask(handler: string, payload: string, attempt?: number): Promise<CostAnswer> {
     const id = ++this.#lastId
-    this.#unsent.push({ id, handler, payload })
+    this.#unsent.push({ id, handler, payload, attempt })
     this.#wakePoll?.()
     return new Promise(resolve => this.#unanswered.set(id, resolve))
   }

@@ -30,6 +30,7 @@ import type { Clock, Timer } from '../../ports/clock.ts'
 import { type BlockingLimitKind, LimitAllowance, type PermitSize } from './allowance.ts'
 import { CoordinatorClaims } from './coordinator-claims.ts'
 import { LimitTable } from './limit-table.ts'
+import { BREAKER_REASON, Pauses } from './pauses.ts'
 import { Permit, type PermitHost, type PermitPart } from './permit.ts'
 import { limitKeyToString, MAJORITY_WINDOW_MS, PermitCoordinator } from './permit-coordinator.ts'
 
@@ -77,6 +78,9 @@ export interface LimitClaim extends PermitSize {
 }
 
 const STANDALONE_NODE = ''
+/** The limit of a handler whose circuit breaker is half-open. No user's limit can have this prefix. */
+const PROBE_PREFIX = '~probe/'
+const PROBE_LIMIT: HandlerLimit = { all: { concurrency: 1 } }
 const LIMIT_KINDS: readonly BlockingLimitKind[] = ['permit', 'start']
 /** The interval for renewing leases and releasing unused permits. It must be well below the lease duration. */
 const HEARTBEAT_INTERVAL_MS = 300
@@ -87,6 +91,7 @@ export class Limits {
   readonly #parts: LimitsParts
   readonly #incarnation: number
   readonly table = new LimitTable()
+  readonly pauses: Pauses
   #overrides: 'unwatched' | 'loading' | 'loaded' = 'unwatched'
   /** The latest pause of each limit or handler. `until` is in monotonic ms. */
   readonly #pauses = new Map<string, { readonly until: number; readonly why: string }>()
@@ -132,6 +137,22 @@ export class Limits {
   constructor(parts: LimitsParts) {
     this.#parts = parts
     this.#incarnation = this.#now
+    this.pauses = new Pauses({
+      clock: parts.clock,
+      now: () => this.#now,
+      namesOf: handler => this.namesOf(handler),
+      apply: (name, forMs, why) => this.pause(name, forMs, why),
+      peers: () =>
+        parts
+          .mesh()
+          ?.nodes()
+          .filter(({ node }) => node !== this.#self) ?? [],
+      send: (node, pauses, failed) => {
+        const request = { method: 'permits', from: this.#self, asks: [], grants: [], pauses } as const
+        parts.mesh()?.send(node, request, response => response ?? failed())
+        parts.requestTurnEnd()
+      },
+    })
     this.#coordinator = new PermitCoordinator({
       now: () => this.#now,
       isOnlyNode: () => (parts.mesh()?.nodes().length ?? 1) < 2,
@@ -150,7 +171,9 @@ export class Limits {
   // --- for the dispatcher
 
   /** Sets the strictest limit that any live worker declares for the handler, or clears it. */
-  setLimit(handler: string, limit: HandlerLimit | undefined): void {
+  setLimit(handler: string, declared: HandlerLimit | undefined): void {
+    this.pauses.declareBreaker(handler, declared?.breaker === true)
+    const limit = (declared?.all ?? declared?.tenant) === undefined ? undefined : declared
     this.#applyChanges(this.table.declare(handler, limit))
     const { watchOverrides } = this.#parts
     if (limit === undefined || this.#overrides !== 'unwatched' || watchOverrides === undefined) return
@@ -185,7 +208,9 @@ export class Limits {
 
   has(handler: string): boolean {
     const { declared } = this.table
-    return (declared.size > 0 && declared.has(handler)) || this.isPaused(handler)
+    return (
+      (declared.size > 0 && declared.has(handler)) || this.isPaused(handler) || this.pauses.isTripped(handler)
+    )
   }
 
   /** Returns the names of a handler's limits, or the handler's own name if it has none. */
@@ -247,6 +272,8 @@ export class Limits {
     const claims = this.table
       .usesOf(handler)
       .map(({ name, cost = 1 }) => ({ name, cost: lookahead === undefined ? cost : 0, hasSlot: true }))
+    if (this.pauses.isTripped(handler))
+      claims.unshift({ name: PROBE_PREFIX + handler, cost: 0, hasSlot: true })
     return this.admitClaims(handler, claims, tenant, waiting)
   }
 
@@ -288,7 +315,9 @@ export class Limits {
     // Always acquire in the same order. Otherwise two nodes could deadlock.
     for (const scope of ['tenant', 'all'] as const)
       for (const { name: handler, cost, hasSlot } of claims) {
-        const bound = this.table.limits.get(handler)?.[scope]
+        const bound = (handler.startsWith(PROBE_PREFIX) ? PROBE_LIMIT : this.table.limits.get(handler))?.[
+          scope
+        ]
         if (!needsPermits(bound)) continue
         const allowance = this.#allowanceOf(scope === 'all' ? { handler } : { handler, tenant }, bound)
         // If the rate has been lowered below the cost, the run uses a whole period instead of waiting forever.
@@ -367,6 +396,7 @@ export class Limits {
   /** Sends the pending requests, grants and heartbeats. Call this at the end of a turn. */
   flush(): void {
     if (this.#isStopped) return
+    this.pauses.flush()
     if (this.#allowances.size === 0 && this.#coordinator.isIdle && this.#newlyStartedPeers.size === 0) return
     const now = this.#now
     if (now >= this.#nextMaintenanceAt) this.#runMaintenance(now)
@@ -412,7 +442,16 @@ export class Limits {
   }
 
   /** Handles a `permits` message from another node. */
-  receive({ from, asks, grants, keeps = [], copies = [], life }: PermitsRequest): PermitsResponse {
+  receive({
+    from,
+    asks,
+    grants,
+    keeps = [],
+    copies = [],
+    life,
+    pauses = [],
+  }: PermitsRequest): PermitsResponse {
+    this.pauses.receive(pauses)
     if (copies.length > 0) this.#coordinator.mergeStarts(copies)
     if (life !== undefined && this.#incarnations.get(from) !== life) {
       this.#incarnations.set(from, life)
@@ -427,6 +466,7 @@ export class Limits {
   }
 
   ownershipChanged(acquired: readonly number[], released: ReadonlySet<number>): void {
+    this.pauses.resend()
     const now = this.#now
     for (const range of released) this.#ownedSince.delete(range)
     for (const range of acquired) this.#ownedSince.set(range, now)
@@ -442,6 +482,7 @@ export class Limits {
 
   stop(): void {
     this.#isStopped = true
+    this.pauses.stop()
     this.#resumeTimer?.cancel()
     this.#timer?.cancel()
   }
@@ -462,6 +503,7 @@ export class Limits {
     const names = this.table.usesOf(handler).map(({ name }) => name)
     const paused = [handler, ...names].find(name => this.isPaused(name))
     if (paused !== undefined) return `is waiting because ${this.#pauseReason(paused)}`
+    if (this.pauses.isTripped(handler)) return `is waiting because ${BREAKER_REASON}`
     const keys = names.flatMap((name): LimitKey[] => [
       { handler: name, tenant: tenant ?? '' },
       { handler: name },
@@ -510,6 +552,15 @@ export class Limits {
       }
       if (all !== undefined) views.push(view(all, false))
       if (tenant !== undefined) views.push(view(tenant, true))
+    }
+    // A paused handler is listed even if it has no limit of its own.
+    for (const name of this.#pauses.keys()) {
+      const circuitOpen = this.pauses.isTripped(name)
+      const paused = circuitOpen ? BREAKER_REASON : this.#pauseReason(name)
+      if (paused === undefined) continue
+      if (!this.table.limits.has(name)) views.push({ name, paused, running: 0, waiting: waitingOf(name) })
+      for (const [at, view] of views.entries())
+        if (circuitOpen && view.name === name) views[at] = { ...view, paused, circuitOpen }
     }
     return views
   }

@@ -22,6 +22,7 @@ import type { SettingName } from '../../model/wire/settings.ts'
 import type { EventFeed } from '../events/mesh-events.ts'
 import type { CallPermits } from '../limits/call-permits.ts'
 import { CostQueries } from '../limits/cost-queries.ts'
+import type { Pauses } from '../limits/pauses.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import { AlertHistory } from './alert-history.ts'
 import { AttemptCalls } from './attempt-calls.ts'
@@ -69,6 +70,7 @@ export interface CallsParts extends CommandsParts {
   /** Handles another node's message about rate and concurrency limits. */
   readonly permits: (request: PermitsRequest) => PermitsResponse
   readonly callPermits: CallPermits
+  readonly pauses: Pauses
   /** Describes the limit that blocks runs of this handler and tenant, if there is one. */
   readonly waitsFor: (handler: string, tenant: string | undefined) => string | undefined
   /** Returns the ID of the task that is ahead of an `inOrder` task in its queue. */
@@ -272,7 +274,11 @@ export class Calls {
       this.#parts.callPermits.end(caller, permit, state)
       return {}
     },
-    cost: ({ handler, payload }) => this.#costQueries.ask(handler, payload),
+    'back-off': ({ forMs, name, handler }) => {
+      this.#parts.pauses.backOff(forMs, name, handler)
+      return {}
+    },
+    cost: ({ handler, payload, attempt }) => this.#costQueries.ask(handler, payload, attempt),
     'next-cost': ({ answer }) => this.#costQueries.next(answer),
   }
 

@@ -43,7 +43,13 @@ import { createOccurrences, Features, isInternalRecord } from './lifecycle/featu
 import type { RunHooks } from './lifecycle/hooks.ts'
 import type { RunContext } from './lifecycle/host.ts'
 import { MissedRuns } from './lifecycle/missed-runs.ts'
-import { retryAfterTimeout, retryLostAttempt, retryOrFail } from './lifecycle/retries.ts'
+import {
+  countForBreaker,
+  retryAfterFailure,
+  retryAfterTimeout,
+  retryLostAttempt,
+  retryOrFail,
+} from './lifecycle/retries.ts'
 import { RunWriter } from './lifecycle/run-writer.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 import { isBlockedByOverlap, type Occurrences } from './occurrences.ts'
@@ -225,6 +231,8 @@ export class Lifecycle implements FeatureLifecycle {
       return this.settle(run.record)
     }
     const body = outcome.body.length === 0 ? NO_BYTES : outcome.body.slice()
+    if (kind === 'failed') return retryAfterFailure(this, run, endedAt, body)
+    countForBreaker(this, run, kind !== 'completed')
     const rejection =
       followUps.length === 0 ? undefined : this.context.host.followUps.followUpRefusal(followUps)
     if (rejection !== undefined)

@@ -328,6 +328,7 @@ const HANDLER_LIMIT_SCHEMA = Type.Object({
   handlers: Type.Optional(Type.Array(Type.String(), 'the handlers that share a named limit')),
   changedUntil: Type.Optional(orNull(timestampSchema('expiry of a rate that was set at run time'))),
   paused: Type.Optional(Type.String('the reason why the limit is paused')),
+  circuitOpen: Type.Optional(Type.Boolean("whether the handler's circuit breaker is open")),
   per: Type.Optional(Type.Enum(['tenant'])),
   concurrency: Type.Optional(Type.Integer()),
   rate: Type.Optional(Type.String()),

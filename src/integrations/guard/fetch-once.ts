@@ -7,7 +7,7 @@
  */
 
 import { REAL_TIME } from '../../adapters/system/real-time.ts'
-import { retryPermitOf } from '../../lib/retry-permit.ts'
+import { parseRetryAfter, reportTooManyRequests, retryPermitOf } from '../../lib/retry-permit.ts'
 import { backoffMs, sleep } from '../../lib/try-again.ts'
 import { hashText } from '../../model/task/derived-ids.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
@@ -76,6 +76,7 @@ const sentRequests = new WeakMap<object, Map<string, string>>()
  * The request is retried after network errors, timeouts and the statuses 408, 409, 425, 429, 502, 503 and
  * 504. Retries honour `Retry-After`. When `repeatFor` has passed, the last response is returned or the last
  * network error is thrown. Each retry counts against the rate limit of the step, or else of the handler.
+ * A 429 response pauses that limit in the whole mesh.
  * @example
  * ```ts
  * const response = await fetchOnce(run, 'https://bank.example/charges', {
@@ -101,6 +102,8 @@ export async function fetchOnce(
     const permit = tries === 1 ? undefined : await retryPermitOf(run, signal)
     permit?.begin()
     const { response, error } = await attempt(fetch, String(url), { ...init, ...request }, signal, timeoutMs)
+    const retryAfterMs = parseRetryAfter(response?.headers.get('retry-after'), Date.now())
+    if (response?.status === 429) reportTooManyRequests(run, retryAfterMs)
     permit?.release()
     signal.throwIfAborted()
     const shouldRetry =
@@ -109,7 +112,7 @@ export async function fetchOnce(
         : NOT_PROCESSED_STATUSES.has(response.status) ||
           (isRepeatable && UNKNOWN_OUTCOME_STATUSES.has(response.status)) ||
           (keyed && response.status === IN_FLIGHT_STATUS)
-    const pauseMs = Math.max(backoffMs(RETRY_BACKOFF, tries - 1, Math.random()), retryAfterMs(response))
+    const pauseMs = Math.max(backoffMs(RETRY_BACKOFF, tries - 1, Math.random()), retryAfterMs ?? 0)
     if (!shouldRetry || Date.now() + pauseMs >= until) {
       if (response === undefined) throw error
       return response
@@ -172,13 +175,6 @@ async function attempt(
   } finally {
     clearTimeout(timer)
   }
-}
-
-/** Parses the Retry-After header, which is either seconds or a date. */
-function retryAfterMs(response: Response | undefined): number {
-  const text = response?.headers.get('retry-after')?.trim() ?? ''
-  const ms = /^\d+$/.test(text) ? Number(text) * 1000 : Date.parse(text) - Date.now()
-  return Number.isNaN(ms) ? 0 : Math.max(0, ms)
 }
 
 function isUnsent(error: unknown): boolean {

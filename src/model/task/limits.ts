@@ -62,10 +62,12 @@ export interface HandlerLimit {
    * version without shared limits applies to each handler separately.
    */
   readonly uses?: readonly LimitUse[] | undefined
+  /** The handler has a circuit breaker. Older versions ignore this. */
+  readonly breaker?: true | undefined
 }
 
 /** A handler's declaration of one limit. */
-export interface LimitUse extends Omit<HandlerLimit, 'uses'> {
+export interface LimitUse extends Omit<HandlerLimit, 'uses' | 'breaker'> {
   readonly name?: string | undefined
   readonly cost?: number | undefined
   /** The `cost` function. It exists only in the thread that declared the limit. */
@@ -206,7 +208,9 @@ function isCount(value: unknown, max: number): value is number {
 
 /** Combines limits by taking the strictest value of each field. Returns undefined if there are no limits. */
 export function strictestLimit(limits: Iterable<HandlerLimit>): HandlerLimit | undefined {
-  const limit = limitOfUses([...limits].flatMap(each => each.uses ?? each))
+  const list = [...limits]
+  const limit = limitOfUses(list.flatMap(each => each.uses ?? ((each.all ?? each.tenant) ? each : [])))
+  if (list.some(({ breaker }) => breaker === true)) return { ...limit, breaker: true }
   return (limit.all ?? limit.tenant) === undefined ? undefined : limit
 }
 

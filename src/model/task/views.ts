@@ -590,6 +590,8 @@ export interface LimitView {
   readonly changedUntil?: number | null
   /** The reason why the limit is paused, if it is. */
   readonly paused?: string
+  /** Present while the circuit breaker of the handler with this name is open or probing. */
+  readonly circuitOpen?: boolean
   /** `'tenant'` if the limit applies to each tenant separately. */
   readonly per?: 'tenant'
   /** The maximum number of concurrent runs. */

@@ -41,6 +41,7 @@ import {
   areClaimedRanges,
   areCosts,
   areGrants,
+  arePauses,
   areQuotaRequests,
   areSharedStarts,
   type CostAnswer,
@@ -277,8 +278,17 @@ export const CALLS = {
     { waits: 'without limit' },
   ),
   'end-permit': defineNodeCall({ permit: isCount, state: isPermitState }, answer<EmptyResponse>()),
-  /** A handler thread or process asks for the costs of a payload. The application thread answers in `next-cost`. */
-  cost: defineNodeCall({ handler: isString, payload: isString }, answer<CostAnswer>(), { isLocal: true }),
+  /** Pauses the limit `name` in the whole mesh, or else the limits of `handler`. */
+  'back-off': defineNodeCall(
+    { forMs: isCount, name: optional(isString), handler: optional(isString) },
+    answer<EmptyResponse>(),
+  ),
+  /** A handler thread or process asks for costs or a backoff delay. The application thread answers in `next-cost`. */
+  cost: defineNodeCall(
+    { handler: isString, payload: isString, attempt: optional(isCount) },
+    answer<CostAnswer>(),
+    { isLocal: true },
+  ),
   'next-cost': defineNodeCall({ answer: optional(isObject<CostAnswer>) }, answer<CostQuery>(), {
     isLocal: true,
   }),
@@ -374,6 +384,7 @@ export const CALLS = {
       grants: areGrants,
       keeps: areClaimedRanges,
       copies: areSharedStarts,
+      pauses: optional(arePauses),
     },
     answer<PermitsResponse>(),
   ),

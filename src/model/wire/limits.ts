@@ -71,6 +71,34 @@ export interface SharedStarts extends LimitKey {
   readonly starts: ReadonlyArray<readonly [process: string, ages: ReadonlyArray<readonly [number, number]>]>
 }
 
+/** The pause of a limit or handler (engine/limits/pauses.ts). */
+export interface SharedPause {
+  readonly name: string
+  /** Of two pauses with the same name, the higher version wins. */
+  readonly version: number
+  readonly leftMs: number
+  /** Present for a circuit breaker: how often it has opened in a row, or 0 if it is closed. */
+  readonly trips?: number | undefined
+}
+
+/** A shorter pause would cause a busy loop. */
+const PAUSE_MS_MIN = 100
+const PAUSE_MS_MAX = 31 * 86_400_000
+
+export function boundedPauseMs(ms: number): number {
+  return Math.min(PAUSE_MS_MAX, Math.max(PAUSE_MS_MIN, Math.ceil(ms)))
+}
+
+export function arePauses(value: unknown): value is readonly SharedPause[] {
+  const isPause = (each: Partial<SharedPause> | null): boolean =>
+    typeof each?.name === 'string' &&
+    Number.isFinite(each.version) &&
+    isCount(each.leftMs) &&
+    each.leftMs <= PAUSE_MS_MAX &&
+    isCount(each.trips ?? 0)
+  return Array.isArray(value) && value.length <= LIST_LENGTH_MAX && value.every(isPause)
+}
+
 export interface PermitsRequest {
   readonly method: 'permits'
   readonly from: string
@@ -79,6 +107,8 @@ export interface PermitsRequest {
   /** The ranges whose limits the sender claims to coordinate. Any other owner of these ranges pauses its grants. */
   readonly keeps?: readonly number[] | undefined
   readonly copies?: readonly SharedStarts[] | undefined
+  /** Older versions ignore this. */
+  readonly pauses?: readonly SharedPause[] | undefined
   /** The sender's incarnation. When it changes, the receiver sends its copies of the recent starts. */
   readonly life?: number | undefined
 }
@@ -98,11 +128,14 @@ export interface CostQuery {
   readonly id: number
   readonly handler: string
   readonly payload: string
+  /** If set, the query asks for the handler's `backoff` after this attempt, and `payload` is the error. */
+  readonly attempt?: number | undefined
 }
 
 export interface CostAnswer {
   readonly id: number
   readonly costs?: LimitCosts
+  readonly delay?: number | false | undefined
   readonly error?: string
 }
 

@@ -62,6 +62,14 @@ test('failures are grouped by task for recurring tasks, and by handler otherwise
   expect(look()).toEqual([])
 })
 
+test('an open circuit breaker is an incident, but a rate limit pause is not', () => {
+  const limits = [
+    { name: 'mail', paused: 'open', circuitOpen: true },
+    { name: 'sync', paused: '429' },
+  ]
+  expect(look({ limits })).toMatchObject([{ kind: 'failed', handler: 'mail' }])
+})
+
 test('an alert ignores handlers and incident kinds that it does not list', () => {
   rules.failed(task('1', 'mail'), 1, '')
   rules.failed(task('2', 'report'), 1, '')

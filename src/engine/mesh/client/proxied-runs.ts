@@ -18,6 +18,7 @@ import {
   writeReconciliation,
 } from '../../../model/wire/attempt-reconciliation.ts'
 import { ITEMS_PER_MESSAGE_MAX, JSON_BYTES_MAX, MESSAGE } from '../../../model/wire/frame.ts'
+import { splitRetryHint } from '../../../model/wire/retry-hint.ts'
 import { RunAnnotations, writeAnnotation } from '../../../model/wire/run-annotations.ts'
 import { areCleanUpSteps, extractStepUpdate, STEPS_MESSAGE_BYTES_MAX } from '../../../model/wire/steps.ts'
 import {
@@ -85,6 +86,7 @@ export class ClientAttempt implements AttemptFields {
   get state(): ClientAttemptState {
     const { outcome, remoteHandle } = this
     if (outcome === undefined) return remoteHandle === NO_REMOTE_HANDLE ? 'left' : 'held'
+    if (outcome.kind === 'failed' && splitRetryHint(outcome.body).pauseMs !== undefined) return 'returned'
     return outcome.kind === 'unstarted' || outcome.kind === 'waiting' ? 'returned' : 'ended'
   }
 }

@@ -24,7 +24,7 @@ export interface LifecycleHost {
   readonly freeze: { readonly latest: FreezeView | undefined }
   readonly calendars: NodeCalendars
   readonly dispatcher: RunDispatcher<LiveRun>
-  readonly limits: Pick<Limits, 'blockedReason'>
+  readonly limits: Pick<Limits, 'blockedReason' | 'pauses'>
   readonly recordCache: RecordScheduler
   readonly takeover: OtherNodesRuns
   readonly recovery: CrashRecovery

@@ -3,10 +3,12 @@
  * model/task/retry.ts computes the backoff. Manual retries are in requests/change-tasks.ts.
  */
 
+import { handlerOf } from '../../../model/task/policy-text.ts'
 import { NEVER } from '../../../model/task/record.ts'
 import { mayRetry, retryDelayMs } from '../../../model/task/retry.ts'
 import { requeue, retryLater, returnUnstarted } from '../../../model/task/transitions.ts'
 import type { WireError } from '../../../model/wire/frame.ts'
+import { splitRetryHint } from '../../../model/wire/retry-hint.ts'
 import { errorMessageOf } from '../attempt-log.ts'
 import { LOST_ATTEMPTS_MAX, lostError } from '../crash-marks.ts'
 import type { LiveRun } from '../live-run.ts'
@@ -19,6 +21,7 @@ export function retryOrFail(
   at: number,
   error: Uint8Array,
   isFatal: boolean,
+  delayMs?: number,
 ): void {
   const { now, random, host } = lifecycle.context
   const { record } = run
@@ -26,14 +29,39 @@ export function retryOrFail(
   run.steps?.endAttempt()
   if (isFatal || !mayRetry(run.roundAttempts, policy)) return failPermanently(lifecycle, run, at, error)
   lifecycle.hooks.attemptEnded(run, 'failed', at, errorMessageOf(error))
-  const retryAt = now() + retryDelayMs(policy.retry, run.roundAttempts - 1, () => random.float())
+  const retryAt = now() + (delayMs ?? retryDelayMs(policy.retry, run.roundAttempts - 1, () => random.float()))
   lifecycle.writer.journal(record, retryLater(run, retryAt, error))
   if (record.tenure === undefined) lifecycle.events.retried(run, () => lifecycle.runId(run), retryAt)
   host.recordCache.rearm(record)
   if (retryAt <= now()) lifecycle.settle(record)
 }
 
+/** Handles a retryable error of a handler, following the worker's retry hint. */
+export function retryAfterFailure(
+  lifecycle: LifecycleCore,
+  run: LiveRun,
+  at: number,
+  body: Uint8Array,
+): void {
+  const { error, delayMs, pauseMs } = splitRetryHint(body)
+  if (pauseMs === undefined || run.record.definition.policy.guarantee === 'at-most-once') {
+    countForBreaker(lifecycle, run, true)
+    return retryOrFail(lifecycle, run, at, error, false, delayMs)
+  }
+  lifecycle.context.host.limits.pauses.holdBack(handlerOf(run.name), pauseMs)
+  run.steps?.endAttempt()
+  requeueUnstarted(lifecycle, run)
+}
+
+/** Reports an attempt to its handler's circuit breaker. The clean-up of a cancelled run does not count. */
+export function countForBreaker(lifecycle: LifecycleCore, run: LiveRun, hasFailed: boolean): void {
+  const { pauses } = lifecycle.context.host.limits
+  if (pauses.hasBreakers && run.record.definition.extras?.cleansUp === undefined)
+    pauses.recordAttempt(handlerOf(run.name), hasFailed)
+}
+
 export function retryAfterTimeout(lifecycle: LifecycleCore, run: LiveRun): void {
+  countForBreaker(lifecycle, run, true)
   const message = `the handler did not end within ${run.record.definition.policy.timeoutMs} ms`
   const error: WireError = { name: 'TimeoutError', message, code: 'TIMEOUT' }
   retryOrFail(lifecycle, run, lifecycle.context.now(), Buffer.from(JSON.stringify(error)), false)
@@ -53,6 +81,7 @@ export function retryLostAttempt(
   const { record } = run
   const { guarantee, retry } = record.definition.policy
   const error = lostError(why)
+  if (hasWorkerDied) countForBreaker(lifecycle, run, true)
   if (guarantee === 'at-most-once') return lifecycle.end(run, 'unknown', now(), error)
   // A crash is rarely the run's own fault, so it must not exhaust a small attempt limit.
   const max = retry.max > 1 || hasWorkerDied ? Math.max(retry.max, LOST_ATTEMPTS_MAX) : NEVER

@@ -1,0 +1,19 @@
+import { expect, onTestFinished, test } from 'vitest'
+import { createNode } from '../../src/index.ts'
+
+const FILE = new URL('../support/rate-limited-handler.ts', import.meta.url)
+
+test.each(['thread', 'process'] as const)(
+  'RateLimitError, backoff and circuitBreaker apply in a %s',
+  async run => {
+    const node = await createNode({ log: false })
+    onTestFinished(() => node.close({ graceMs: 0 }))
+    const errors: Error[] = []
+    const backoff = (attempt: number, error: Error) => errors.push(error) > 0 && attempt < 10 && 0
+    await node.handle('call', FILE, { run, concurrency: 1, backoff, circuitBreaker: true })
+    const task = await node.schedule({ name: 'call', retry: { max: 20, base: '1h' } })
+    await expect(task.result()).rejects.toThrow('after 10 attempts: down')
+    expect(errors[0]).toMatchObject({ message: 'down', calls: 2 })
+    expect((await node.status()).limits).toMatchObject([{ name: 'call', circuitOpen: true }])
+  },
+)
