@@ -3,7 +3,7 @@
 import { utf8Of } from '../../lib/bytes.ts'
 import type { Duration } from '../../model/task/options/options.ts'
 import { parseDuration } from '../../model/task/schedule/duration.ts'
-import type { EngineCalls } from '../calls.ts'
+import type { CostAnswer, CostQuery } from '../../model/wire/limits.ts'
 import { encodeStepError, stepError } from '../steps/step-values.ts'
 import { serializeThrown } from './run-errors.ts'
 
@@ -40,10 +40,13 @@ function isError(value: unknown): value is Error {
 }
 
 /** Evaluates the option for a handler thread or process, by asking the application thread that has the function. */
-export function remoteBackoff(engineCalls: Pick<EngineCalls, 'call'>, handler: string): DelayOf {
+export function remoteBackoff(
+  ask: (query: Omit<CostQuery, 'id'>) => Promise<CostAnswer>,
+  handler: string,
+): DelayOf {
   return async (attempt, thrown) => {
     const payload = utf8Of(encodeStepError(stepError(thrown)))
-    const { delay, error } = await engineCalls.call({ method: 'cost', handler, payload, attempt })
+    const { delay, error } = await ask({ handler, payload, attempt })
     if (error !== undefined) throw new Error(error)
     return delay
   }

@@ -131,7 +131,9 @@ async function runWorkerHost(
   const { backoff, circuitBreaker } = getHandlerMetadata(handle)?.options ?? {}
   worker.backoffs.set(
     name,
-    spec.hasBackoff === true ? remoteBackoff(engineCalls, name) : localBackoff(backoff),
+    spec.hasBackoff === true
+      ? remoteBackoff(query => engineCalls.call({ method: 'cost', ...query }), name)
+      : localBackoff(backoff),
   )
   if (spec.hasBreaker ?? circuitBreaker) worker.limit(name, { breaker: true })
   worker.add(name, gated, 1, version, spec.broadcast)
