@@ -11,7 +11,7 @@
 
 import { createHmac } from 'node:crypto'
 import type * as http from 'node:http'
-import { setTimeout as sleep } from 'node:timers/promises'
+import { NATIVE_TIME, setTimer, wallNow } from '../../adapters/system/native-time.ts'
 import { CarillonError } from '../../errors.ts'
 import {
   parseRetryAfter,
@@ -19,6 +19,7 @@ import {
   reportTooManyRequests,
   retryPermitOf,
 } from '../../lib/retry-permit.ts'
+import { sleep } from '../../lib/try-again.ts'
 import { boundedPauseMs } from '../../model/wire/limits.ts'
 import { RESULT_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
 import { RateLimitError } from '../limits/rate-limit-error.ts'
@@ -80,7 +81,7 @@ export class HttpHandler {
 
   readonly handle: AnyHandler = async run => {
     for (let isRepeat = false; ; isRepeat = true) {
-      const waits = isRepeat || this.#pausedUntil > Date.now()
+      const waits = isRepeat || this.#pausedUntil > wallNow()
       await this.#waitForRetryAfter(run)
       const permit = waits ? await retryPermitOf(run, run.signal) : undefined
       permit?.begin()
@@ -95,7 +96,7 @@ export class HttpHandler {
           throw new RateLimitError({ retryAfter: waitMs, message: this.#statusError(answer).message })
         reportTooManyRequests(run, waitMs)
       }
-      if (waitMs !== undefined) this.#pausedUntil = Math.max(this.#pausedUntil, Date.now() + waitMs)
+      if (waitMs !== undefined) this.#pausedUntil = Math.max(this.#pausedUntil, wallNow() + waitMs)
       // Never resend an at-most-once run after a 503. A proxy also returns that status if the service crashed after
       // doing the work.
       const mayBeDone = status === 503 && run.message.isOnce === true
@@ -109,18 +110,19 @@ export class HttpHandler {
   }
 
   async #waitForRetryAfter(run: HandlerRun): Promise<void> {
-    for (let leftMs = this.#pausedUntil - Date.now(); leftMs > 0; leftMs = this.#pausedUntil - Date.now()) {
+    for (let leftMs = this.#pausedUntil - wallNow(); leftMs > 0; leftMs = this.#pausedUntil - wallNow()) {
       run.log(
         `${this.#target.url.origin} is busy. Waiting ${Math.ceil(leftMs / 1000)} s, as requested by its Retry-After header.`,
       )
-      await sleep(leftMs, undefined, { signal: run.signal })
+      await sleep(NATIVE_TIME, leftMs, run.signal)
+      run.signal.throwIfAborted()
     }
   }
 
   async #post(run: HandlerRun): Promise<ServiceResponse> {
     const body = Buffer.from(run.payload === undefined ? '' : JSON.stringify(run.payload))
     const { isOnce = false, isLast = false } = run.message
-    const connectUntil = Date.now() + (isOnce ? Math.min(CONNECT_RETRY_MS_MAX, this.#target.timeoutMs) : 0)
+    const connectUntil = wallNow() + (isOnce ? Math.min(CONNECT_RETRY_MS_MAX, this.#target.timeoutMs) : 0)
     let agent = isLast ? this.#noKeepAliveAgent : this.#agent
     for (;;) {
       const { state, answer } = this.#send(run, body, agent)
@@ -135,8 +137,9 @@ export class HttpHandler {
           agent = this.#noKeepAliveAgent
           continue
         }
-        if (!isConnected && Date.now() + CONNECT_RETRY_DELAY_MS < connectUntil) {
-          await sleep(CONNECT_RETRY_DELAY_MS, undefined, { signal: run.signal })
+        if (!isConnected && wallNow() + CONNECT_RETRY_DELAY_MS < connectUntil) {
+          await sleep(NATIVE_TIME, CONNECT_RETRY_DELAY_MS, run.signal)
+          run.signal.throwIfAborted()
           continue
         }
         const failed =
@@ -166,14 +169,14 @@ export class HttpHandler {
     let isAnswered = false
     const answer = new Promise<ServiceResponse>((resolve, reject) => {
       const stop = (): void => void request.destroy(new CarillonError('ABORTED', 'The run was aborted.'))
-      const timer = setTimeout(() => {
+      const timer = setTimer(timeoutMs, () => {
         const why = `${url.origin} did not respond within ${timeoutMs} ms. Check the service, or increase the handler's timeout option.`
         request.destroy(new CarillonError('TIMEOUT', why))
-      }, timeoutMs)
+      })
       if (signal.aborted) stop()
       else signal.addEventListener('abort', stop, { once: true })
       request.once('close', () => {
-        clearTimeout(timer)
+        timer.cancel()
         signal.removeEventListener('abort', stop)
       })
       request.once('error', reject)
@@ -247,7 +250,7 @@ function signatureOf(secret: string, { at, key, fence = '', body }: SignedFields
 
 /** Converts a Retry-After header to milliseconds. Returns undefined if the header is missing or malformed. */
 export function retryAfterMs(header: string | undefined): number | undefined {
-  const ms = parseRetryAfter(header, Date.now())
+  const ms = parseRetryAfter(header, wallNow())
   return ms === undefined ? undefined : boundedPauseMs(Math.min(RETRY_AFTER_MS_MAX, ms))
 }
 
