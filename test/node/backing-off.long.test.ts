@@ -1,5 +1,6 @@
 import { expect, onTestFinished, test } from 'vitest'
-import { createNode } from '../../src/index.ts'
+import { createClient, createNode } from '../../src/index.ts'
+import call from '../support/rate-limited-handler.ts'
 
 const FILE = new URL('../support/rate-limited-handler.ts', import.meta.url)
 
@@ -17,3 +18,16 @@ test.each(['thread', 'process'] as const)(
     expect((await node.status()).limits).toMatchObject([{ name: 'call', circuitOpen: true }])
   },
 )
+
+test("RateLimitError, backoff and circuitBreaker apply to a client's batch handler", async () => {
+  const secret = 'a-secret-for-the-backing-off-tests'
+  await using node = await createNode({ listen: '127.0.0.1:0', mesh: { secret, expect: 1 }, log: false })
+  await using client = await createClient({ join: [String(node.address)], mesh: { secret } })
+  const errors: Error[] = []
+  const backoff = (attempt: number, error: Error) => errors.push(error) > 0 && attempt < 10 && 0
+  client.handle('call', call, { batch: 5, backoff, circuitBreaker: true })
+  const task = await client.schedule({ name: 'call', retry: { max: 20, base: '1h' } })
+  await expect(task.result()).rejects.toThrow('after 10 attempts: down')
+  expect(errors).toHaveLength(10)
+  expect((await node.status()).limits).toMatchObject([{ name: 'call', circuitOpen: true }])
+})
