@@ -36,6 +36,7 @@ export type { Run } from './api/handlers/run.ts'
 export { NonRetryableError } from './api/handlers/run-errors.ts'
 export { RateLimitError, type RateLimitErrorOptions } from './api/limits/rate-limit-error.ts'
 export type { CreateClientOptions, CreateNodeOptions, KeepRunsOptions, MeshOptions } from './api/options.ts'
+export type { EachOptions, EachPage } from './api/steps/loop-pages.ts'
 export type {
   ChildrenOptions,
   DeployOptions,

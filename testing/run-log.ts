@@ -267,8 +267,8 @@ export class RunLog {
     const { step, sleep, sleepUntil, waitFor, all } = run
     const works = new Set<Invocation>()
     const watched =
-      <Args extends unknown[]>(fn: (...args: Args) => unknown) =>
-      async (...args: Args): Promise<unknown> => {
+      <Args extends unknown[], Result>(fn: (...args: Args) => Result | PromiseLike<Result>) =>
+      async (...args: Args): Promise<Result> => {
         const work: Invocation = { entries: invocation.entries, waiting: 0, report: undefined }
         works.add(work)
         this.#unreportedInvocations.add(work)
@@ -285,6 +285,14 @@ export class RunLog {
       return this.awaitMesh(
         step.call(run, name, typeof fn === 'function' ? watched(fn) : fn, undo as never),
       ) as never
+    }
+    const each = run.each.bind(run)
+    run.each = (name, fetchPage, options) => {
+      this.#workflowInvocations.add(invocation)
+      const items = each(name, typeof fetchPage === 'function' ? watched(fetchPage) : fetchPage, options)
+      const { next } = items
+      items.next = () => this.awaitMesh(next())
+      return items
     }
     run.sleep = (duration, options) => this.awaitMesh(sleep.call(run, duration, options))
     run.sleepUntil = (time, options) => this.awaitMesh(sleepUntil.call(run, time, options))

@@ -45,3 +45,33 @@ test.each(['thread', 'process'] as const)(
     })
   },
 )
+
+test.each(['thread', 'process'] as const)('a loop in a %s resumes at its next item', async place => {
+  const folder = mkdtempSync(join(tmpdir(), 'carillon-steps-close-'))
+  onTestFinished(() => rmSync(folder, { recursive: true, force: true }))
+  const [file, rows] = [join(folder, 'walk.mjs'), join(folder, 'rows')]
+  writeFileSync(rows, '')
+  writeFileSync(
+    file,
+    `import { appendFileSync } from 'node:fs'
+    import { setTimeout } from 'node:timers/promises'
+    export default async run => {
+      for await (const _ of run.each('rows', () => ({ items: [...Array(10_000).keys()] })))
+        await setTimeout(50, appendFileSync(${JSON.stringify(rows)}, '.'))
+    }`,
+  )
+  const options = { dataDir: join(folder, 'data'), log: false } as const
+  const walk = handlerAt(pathToFileURL(file), { run: place, concurrency: 1 })
+  const first = await createNode({ ...options, handlers: { walk } })
+  await first.schedule({ id: 'a', name: 'walk' })
+  await vi.waitUntil(() => readFileSync(rows).length >= 2, 60_000)
+  await first.close({ graceMs: 30_000 })
+
+  const nextRow = async (run: Run) => {
+    for await (const row of run.each('rows', () => ({ items: [...Array(10_000).keys()] }))) return row
+    return undefined
+  }
+  const next = await createNode({ ...options, handlers: { walk: nextRow } })
+  onTestFinished(() => next.close())
+  expect(await next.result('a')).toMatchObject({ attempt: 1, result: readFileSync(rows).length })
+})

@@ -9,6 +9,7 @@ import { crash } from './crash.ts'
 import { deploy } from './deploy.ts'
 import { hours } from './hours.ts'
 import { latency } from './latency.ts'
+import { longLoop } from './long-loop.ts'
 import { mesh } from './mesh.ts'
 import { meshKills } from './mesh-kills.ts'
 import { meshLoad } from './mesh-load.ts'
@@ -33,6 +34,7 @@ const USAGE = `npm run soak -- NAME [options]
   mesh-partitions  real processes, each with a network of its own, cut into parts: --scenario NAME (default all)
   mesh-load   three real processes under an even load, whose memory and handles must not grow: --minutes M (default 30)
   shared-limits  three real processes share a rate limit through 429 responses, a rolling deploy and kill -9
+  long-loop   run.each over 1,000,000 rows in real processes, through three deploys and then through kill -9
   simulation  seeds of the simulator, each in every mix of faults: --seeds N (default 1000)
   mesh        seeds of simulated meshes without tasks, each in the next mix of faults: --seeds N (default 2000)
   tasks       the same with tasks and their judges: --seeds N (default 5000)
@@ -76,6 +78,7 @@ else if (name === 'tasks') {
   failures = await replication({ seeds: number('seeds', values.seeds, 1000, 1), seed })
 } else if (name === 'zones') failures = zones()
 else if (name === 'shared-limits') failures = await sharedLimits()
+else if (name === 'long-loop') failures = longLoop()
 else if (name === 'latency') failures = latency()
 else refuse(name === undefined ? 'which soak?' : `there is no soak "${name}"`)
 for (const failure of failures.slice(0, 20)) console.error(`FAILED: ${failure}`)

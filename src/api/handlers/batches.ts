@@ -237,6 +237,7 @@ const throwStepsUnsupported = (): never => {
 }
 const DISABLED_WORKFLOW_METHODS = {
   step: throwStepsUnsupported,
+  each: throwStepsUnsupported,
   sleep: throwStepsUnsupported,
   sleepUntil: throwStepsUnsupported,
   waitFor: throwStepsUnsupported,

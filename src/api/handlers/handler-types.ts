@@ -13,6 +13,7 @@
 import type { Meta } from '../../model/task/meta.ts'
 import type { CommandOptions, Duration, TaskOptions } from '../../model/task/options/options.ts'
 import type { Instant } from '../../model/task/schedule/instant.ts'
+import type { EachOptions, EachPage } from '../steps/loop-pages.ts'
 import type {
   ChildrenOptions,
   IfChanged,
@@ -184,6 +185,27 @@ export interface Run<Payload = unknown, Messages = NoMessages> {
    * ```
    */
   step<T>(name: string, fn: (context: StepContext) => T | Promise<T>, options?: StepOptions<T>): Promise<T>
+  /**
+   * Iterates over paginated data, and stores the position in one checkpoint. A deploy stops the loop between
+   * two items and repeats none. A crash repeats at most one page. A retry resumes at the item that threw.
+   *
+   * A resumed loop skips the finished items, so local variables such as counters do not include those items.
+   * @param name - Identifies the loop within the run, like the name of a step.
+   * @param fetchPage - Returns `{ items, cursor }`, with no cursor after the last page. The function receives
+   * `undefined` for the first page, and then the JSON form of the previous cursor.
+   * @example
+   * ```ts
+   * for await (const row of run.each('rows', cursor => fetchPage(cursor))) await sendEmail(row)
+   * ```
+   */
+  // biome-ignore lint/suspicious/noExplicitAny: TypeScript cannot infer a parameter from the same function's result
+  each<Item, Cursor = any>(
+    name: string,
+    fetchPage: (
+      cursor: Cursor | undefined,
+    ) => EachPage<Item, NoInfer<Cursor>> | PromiseLike<EachPage<Item, NoInfer<Cursor>>>,
+    options?: EachOptions<Item>,
+  ): AsyncIterableIterator<Item>
   /**
    * Pauses the run for a duration, in milliseconds or as a string such as `'3d'`. The sleep survives
    * restarts.

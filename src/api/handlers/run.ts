@@ -31,6 +31,7 @@ import {
 import type { Timer } from '../../ports/clock.ts'
 import type { CallLimit, Permits } from '../limits/permits.ts'
 import { requestedPauseMs } from '../limits/rate-limit-error.ts'
+import type { EachOptions, EachPage } from '../steps/loop-pages.ts'
 import { RunSteps } from '../steps/run-steps.ts'
 import type {
   ChildrenOptions,
@@ -219,6 +220,15 @@ export class HandlerRun implements Run {
     return this.#ended ? NEVER_SETTLED : this.steps.step(name, fn, options)
   }
 
+  each<Item, Cursor>(
+    name: string,
+    fetchPage: (cursor: Cursor | undefined) => EachPage<Item> | PromiseLike<EachPage<Item>>,
+    options?: EachOptions<Item>,
+  ): AsyncIterableIterator<Item> {
+    if (this.#ended) this.steps.end()
+    return this.steps.each(name, fetchPage, options)
+  }
+
   sleep(duration: Duration, options?: SleepOptions): Promise<void> {
     return this.#ended ? NEVER_SETTLED : this.steps.sleep(duration, options)
   }
@@ -355,7 +365,8 @@ export class HandlerRun implements Run {
       )
     }
     // A step's follow-ups are stored with its result, because a replay does not execute the step again.
-    const step = this.#steps?.current
+    const item = this.#steps?.loopScope()
+    const step = this.#steps?.current ?? item
     const followUps = (step === undefined ? this.#followUps : step.followUps) ?? []
     if (followUps.length >= FOLLOW_UPS_MAX) {
       throw new CarillonError(
@@ -364,13 +375,16 @@ export class HandlerRun implements Run {
       )
     }
     const { id, bytes } = this.#host.followUp(this, task, followUps.length, step?.key)
-    if (this.#followUpBytes + bytes.length > FOLLOW_UPS_BYTES_MAX) {
+    // In a loop, the size limit applies to each item.
+    const usedBytes =
+      item === undefined ? this.#followUpBytes : followUps.reduce((sum, { length }) => sum + length, 0)
+    if (usedBytes + bytes.length > FOLLOW_UPS_BYTES_MAX) {
       throw new CarillonError(
         'TOO_MANY',
         `The tasks created with run.schedule() in this run exceed the total limit of ${FOLLOW_UPS_BYTES_MAX} bytes. Use smaller payloads, or schedule the tasks from several runs.`,
       )
     }
-    this.#followUpBytes += bytes.length
+    if (item === undefined) this.#followUpBytes += bytes.length
     followUps.push(bytes)
     if (step === undefined) this.#followUps = followUps
     else step.followUps = followUps
@@ -449,6 +463,14 @@ class RunStepsHost implements StepsHost {
 
   get progress(): string | undefined {
     return latestProgress.get(this.#run)
+  }
+
+  reportProgress(value: unknown): void {
+    this.#run.progress(value)
+  }
+
+  get attempt(): number {
+    return this.#run.attempt
   }
 
   handsOver(isRequested: boolean): boolean {

@@ -59,8 +59,7 @@ export class CallSite {
     return this.#stack
   }
 
-  captureSources(): () => readonly string[] {
-    const { stack } = this
+  captureSources(stack = this.stack): () => readonly string[] {
     return () => [this.#host.source, ...functionSourcesOnStack(stack, this.#firstCallStack)]
   }
 

@@ -9,7 +9,7 @@ import {
   type StepEntry,
   type StepKind,
 } from '../../model/task/steps/entries.ts'
-import { originalKeyOf, stepKeyOf } from '../../model/task/steps/keys.ts'
+import { isInLoop, originalKeyOf, stepKeyOf } from '../../model/task/steps/keys.ts'
 import { droppedStepNoteKey, noteOf } from '../../model/task/steps/notes.ts'
 import type { Steps } from '../../model/task/steps.ts'
 import type { CallNumbers } from './call-numbers.ts'
@@ -79,7 +79,10 @@ export class StepHistory {
         : [...known.values()]
             .filter(
               entry =>
-                entry.state !== 'open' && !INTERNAL_KINDS.includes(entry.kind) && !isAbandonedEntry(entry),
+                entry.state !== 'open' &&
+                !INTERNAL_KINDS.includes(entry.kind) &&
+                !isAbandonedEntry(entry) &&
+                !isInLoop(entry),
             )
             .sort((a, b) => a.order - b.order)
     let handler: string | undefined

@@ -5,6 +5,7 @@
  */
 
 import { AsyncResource } from 'node:async_hooks'
+import { captureStack } from '../../adapters/system/call-stack.ts'
 import { CarillonError } from '../../errors.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
@@ -18,10 +19,18 @@ import {
   stepDisplayName,
   stepKeyOf,
 } from '../../model/task/steps/keys.ts'
-import { droppedStepNoteKey, isCleanUp, NOTE, noteEntry, noteOf } from '../../model/task/steps/notes.ts'
+import {
+  droppedStepNoteKey,
+  isCleanUp,
+  LOOP_NOTE_PREFIX,
+  NOTE,
+  noteEntry,
+  noteOf,
+} from '../../model/task/steps/notes.ts'
 import { Steps } from '../../model/task/steps.ts'
 import { decodeStepUpdate } from '../../model/wire/steps.ts'
 import { RESULT_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
+import { checkedCallOptions } from '../call-options.ts'
 import { WorkflowAttempt } from './attempt.ts'
 import { CallOrder, type TrackedCall } from './call-order.ts'
 import { CallSite } from './call-site.ts'
@@ -30,6 +39,8 @@ import { ChildWaits } from './child-waits.ts'
 import { ChunkFetcher } from './chunk-fetcher.ts'
 import { CancellationCleanup } from './clean-up.ts'
 import { Compensations } from './compensations.ts'
+import { type EachOptions, loopError } from './loop-pages.ts'
+import { type LoopCall, type LoopScope, Loops } from './loops.ts'
 import { createHoldReason, ReplayGuard } from './replay-guard.ts'
 import { predictReplay, type ReplayPrediction, type StopPoint } from './replay-prediction.ts'
 import { StepHistory, type StepLookup } from './replayed-steps.ts'
@@ -78,6 +89,7 @@ export class RunSteps {
   readonly #callOrder: CallOrder
   readonly #callSite: CallSite
   #lazyWaitMatcher: WaitIdentity | undefined
+  #loops: Loops | undefined
   #lazyChildren: ChildWaits | undefined
   #lazyCompensations: Compensations | undefined
 
@@ -165,7 +177,70 @@ export class RunSteps {
     throw Object.assign(error, { retryable: false })
   }
 
+  /** Returns the loop item that the caller is processing, if any. */
+  loopScope(): LoopScope | undefined {
+    return this.#loops?.currentScope()
+  }
+
+  /** Rejects a call that a replay must reach, because a replay skips the finished items of a loop. */
+  #assertNotInLoop(what: string, remedy: string): void {
+    const loop = this.loopScope()?.loop
+    if (loop !== undefined) throw loopError(loop.name, `cannot contain ${what}. ${remedy}`)
+  }
+
+  /** Looks up a call within the current loop item. Returns undefined outside of loops. */
+  #lookUpInLoop(kind: StepKind, name: string, was: readonly string[]): StepLookup | undefined {
+    const scope = this.loopScope()
+    if (scope === undefined || this.#loops === undefined) return undefined
+    this.#callSite.numbers.branch = ''
+    return this.#history.lookUp(
+      kind,
+      this.#loops.enterCall(scope, name),
+      '',
+      was.map(former => scope.key + former),
+    )
+  }
+
   // --- Workflow methods
+
+  each<Item, Cursor>(
+    name: string,
+    fetchPage: LoopCall<Item, Cursor>['fetchPage'],
+    options: EachOptions<Item> = {},
+  ): AsyncIterableIterator<Item> {
+    this.#assertNotInStep('loop ', name)
+    checkStepName(name, 'name')
+    if (typeof fetchPage !== 'function')
+      throw invalid('fetchPage', fetchPage, 'a function that returns { items, cursor }')
+    const { key } = checkedCallOptions(options, ['key'])
+    if (key !== undefined && typeof key !== 'function')
+      throw invalid('key', key, 'a function that identifies an item')
+    this.#loops ??= new Loops(this.#parts)
+    return this.#loops.iterate({
+      name,
+      fetchPage,
+      key,
+      sources: this.#callSite.captureSources(captureStack()),
+      open: () => this.#callInParallelBranch('step', name, '', () => this.#openLoop(name)),
+      block: step => this.#blockIfNeeded(name, this.#log.steps.get('step', step.key)),
+      onFinished: step =>
+        this.#trackCall({ kind: 'step', key: step.key, known: undefined, added: false }, () =>
+          Promise.resolve(),
+        ),
+    })
+  }
+
+  async #openLoop(name: string): Promise<StepEntry | undefined> {
+    const lookup = this.#lookUp('step', name)
+    const { key, known } = lookup
+    if (known !== undefined && known.state !== 'open')
+      return this.#trackCall({ kind: 'step', key, known, added: false }, () =>
+        this.#replayResult(known, () => undefined),
+      )
+    const step: StepEntry = { ...STEP_ENTRY_DEFAULTS, kind: 'step', key, state: 'open' }
+    const hasStarted = this.#log.steps.get('begin', LOOP_NOTE_PREFIX + key) !== undefined
+    return this.#startUnlessCodeChanged('step', name, lookup, hasStarted, async () => step)
+  }
 
   step<T>(name: string, fn: StepFunction<T>, options?: StepOptions<T>): Promise<T> {
     this.#assertNotInStep('step ', name)
@@ -173,6 +248,10 @@ export class RunSteps {
     if (typeof fn !== 'function') throw invalid('fn', fn, 'a function that executes the step')
     const plan = parseStepOptions(options)
     if (plan.always) this.#cleanUp?.onAlwaysStep()
+    if (plan.undo !== undefined)
+      this.#assertNotInLoop('a step with `undo`', 'Put the compensation on a step before the loop.')
+    const inLoop = this.#lookUpInLoop('step', name, plan.was)
+    if (inLoop !== undefined) return this.#step(name, { ...inLoop, isNew: false }, fn, plan, options)
     return this.#callInParallelBranch('step', name, '', () => {
       this.#callSite.checkOverlap(name)
       const lookup = this.#lookUp('step', name, '', plan.was)
@@ -225,6 +304,9 @@ export class RunSteps {
 
   #startSleep(call: ParsedWait): Promise<void> {
     const within = this.#calls.current
+    const inLoop =
+      within === undefined ? this.#lookUpInLoop('sleep', call.label || call.name, call.was) : undefined
+    if (inLoop !== undefined) return this.#sleep(call, inLoop)
     if (within === undefined) return this.#matchAndStartWait(call, lookup => this.#sleep(call, lookup))
     // This sleep is inside a step. A replay skips finished steps, so number the sleep within its step. Otherwise it
     // would shift the numbers of later sleeps.
@@ -264,6 +346,7 @@ export class RunSteps {
 
   waitFor<T>(name: string, options?: WaitOptions): Promise<T> {
     this.#assertNotInStep('the wait for ', name)
+    this.#assertNotInLoop('run.waitFor()', 'Wait before or after the loop.')
     const call = waitCall(name, options)
     return this.#matchAndStartWait(call, lookup => this.#wait<T>(call, lookup))
   }
@@ -297,6 +380,7 @@ export class RunSteps {
 
   all(tasks: readonly TaskOptions[], options?: ChildrenOptions): Promise<unknown[]> {
     this.#assertNotInStep('run.all()')
+    this.#assertNotInLoop('run.all()', 'Start the tasks with run.schedule().')
     const plan = parseChildrenOptions(tasks, options)
     this.#callSite.enter()
     const call = stepKeyOf('all', plan.name, this.#history.count('all', plan.name))
@@ -498,6 +582,7 @@ export class RunSteps {
         }
       return this.#waits.forever()
     }
+    this.#loops?.confirmExits()
     this.#log.markErrorsCaught()
     if (known === undefined) this.#log.checkCapacity(room, 0)
     return undefined
@@ -530,6 +615,7 @@ export class RunSteps {
    * Calls back once no step is in flight. Ending the attempt earlier could let a retry run the same step concurrently.
    */
   whenIdle(done: () => void): void {
+    this.#loops?.stop()
     this.#attempt.whenIdle(done)
   }
 
@@ -560,6 +646,7 @@ export class RunSteps {
 
   /** Called when the handler returns. Sends the remaining entries, which are stored with the run's result. */
   complete(): void {
+    this.#loops?.confirmExits('')
     this.#log.markErrorsCaught()
     this.#log.flushIfNeeded()
     this.end()
@@ -579,6 +666,7 @@ export class RunSteps {
 
   /** Records the handler's failure, after its steps have settled. */
   fail(error: unknown): void {
+    this.#loops?.revokeExits()
     this.#log.recordHandlerFailure(error)
     this.end()
   }

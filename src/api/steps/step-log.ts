@@ -105,6 +105,12 @@ export class StepLog {
     this.#unsent.push(entry)
   }
 
+  /** Appends an entry that must be committed before another step starts. */
+  appendBeforeNextStep(entry: StepEntry): void {
+    this.append(entry)
+    this.#requiredCommit = this.#lastWrite + 1
+  }
+
   /** Records the outcome of an entry. */
   settle(entry: StepEntry, state: 'done' | 'failed', body: Uint8Array = NO_BODY): StepEntry {
     return this.settleNew({ ...entry }, state, body)

@@ -238,6 +238,7 @@ function parseBooleanOption(value: unknown, field: string): boolean {
 export interface StepsHost {
   readonly id: string
   readonly signal: AbortSignal
+  readonly attempt: number
   readonly handlerVersion: number
   /** A hash of the handler and the payload. Invocations with the same hash are expected to make the same calls. */
   readonly fingerprint: string
@@ -251,6 +252,7 @@ export interface StepsHost {
   readonly scheduledAt: number
   /** The latest progress of this invocation, as JSON. */
   readonly progress: string | undefined
+  reportProgress(value: unknown): void
   /**
    * Returns whether the run must stop before its next step and continue in another process, as during a shutdown.
    * `isRequested` is true if the node that owns the task has asked for that.

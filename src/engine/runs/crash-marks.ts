@@ -9,6 +9,7 @@
 
 import { truncateMiddle } from '../../lib/text.ts'
 import { CRASH_MARK } from '../../model/task/compatibility-codec.ts'
+import { LOOP_NOTE_PREFIX } from '../../model/task/steps/notes.ts'
 import type { WireError } from '../../model/wire/frame.ts'
 import { errorText } from '../../model/wire/worker-protocol.ts'
 import type { LiveRun } from './live-run.ts'
@@ -77,8 +78,14 @@ export function wasLostInQuarantine(run: LiveRun): boolean {
  * point.
  */
 export function madeProgress({ steps, startedAt }: LiveRun): boolean {
-  for (const { kind, state, at } of steps?.values() ?? [])
-    if (state === 'done' && at >= startedAt && kind !== 'begin' && kind !== 'message' && kind !== 'child')
+  for (const { kind, key, state, at } of steps?.values() ?? [])
+    if (
+      state === 'done' &&
+      at >= startedAt &&
+      (kind !== 'begin' || key.startsWith(LOOP_NOTE_PREFIX)) &&
+      kind !== 'message' &&
+      kind !== 'child'
+    )
       return true
   return false
 }

@@ -65,6 +65,16 @@ export function stepDisplayName({ key }: { readonly key: string }): string {
   return count === 1 ? name : `${name}#${count}`
 }
 
+/** Returns the name prefix of the calls for one item or page of a `run.each()` loop, as in `rows[17]>send`. */
+export function loopScopeOf(loop: string, position: number | `page ${number}`): string {
+  return `${loop}[${position}]>`
+}
+
+/** Returns true for a call inside a loop. A replay does not reach the calls of finished items. */
+export function isInLoop({ key }: { readonly key: string }): boolean {
+  return /\[(?:page )?\d+\]>/.test(key)
+}
+
 /** Returns the key of the `all` entry that a child belongs to, for example `all` for `all/3`. */
 export function groupOfChild(key: string): string {
   return key.slice(0, key.lastIndexOf('/'))

@@ -64,6 +64,8 @@ export const NOTE = {
   handOver: '/hand-over',
 } as const
 
+/** Prefix of the checkpoints of `run.each()` (api/steps/loops.ts). Their `at` is when the loop last advanced. */
+export const LOOP_NOTE_PREFIX = '/loop '
 export const DROPPED_NOTE_PREFIX = '/dropped '
 /** The key prefix of the metadata entries that help a replay match each call in the handler to its stored step. */
 export const CALL_NOTE_PREFIX = '/call '

@@ -13,11 +13,12 @@ import {
   STEP_ENTRY_DEFAULTS,
   type StepEntry,
 } from './entries.ts'
-import { groupOfChild, nameOfKey, originalKeyOf, stepDisplayName } from './keys.ts'
+import { groupOfChild, isInLoop, nameOfKey, originalKeyOf, stepDisplayName } from './keys.ts'
 import {
   CALL_NOTE_PREFIX,
   DROPPED_NOTE_PREFIX,
   isCleanUp,
+  LOOP_NOTE_PREFIX,
   NOTE,
   noteEntry,
   noteOf,
@@ -113,7 +114,9 @@ function findRetryStart(steps: Steps, id: string, name: string): StepEntry {
 }
 
 function isSettledCall(entry: StepEntry): boolean {
-  return CALL_KINDS.includes(entry.kind) && entry.state !== 'open' && !isAbandonedEntry(entry)
+  return (
+    CALL_KINDS.includes(entry.kind) && entry.state !== 'open' && !isAbandonedEntry(entry) && !isInLoop(entry)
+  )
 }
 
 /**
@@ -134,6 +137,11 @@ function rewindTo(steps: Steps, first: StepEntry): void {
     const { kind, key } = entry
     if (kind === 'child') return isGroupRetained(groupOfChild(key))
     if (kind === 'all') return isGroupRetained(key)
+    // A loop that ended with `break` has no step, so only its checkpoint keeps it from starting over.
+    if (kind === 'begin' && key.startsWith(LOOP_NOTE_PREFIX)) {
+      const checkpoint = noteOf<{ scope: string; exitedIn?: number }>(steps, key)
+      return checkpoint?.scope === '' && checkpoint.exitedIn !== undefined && entry.at < first.at
+    }
     if (kind === 'begin' && (key.startsWith(CALL_NOTE_PREFIX) || key === NOTE.reordered)) return true
     if (kind === 'begin')
       return key === '' || key === NOTE.slow || key.startsWith(DROPPED_NOTE_PREFIX) || isGroupRetained(key)

@@ -1,0 +1,353 @@
+/**
+ * Implements `run.each()`. A loop overwrites one note, its checkpoint, and is recorded as one step when it finishes.
+ *
+ * Invariant: every item before a stored checkpoint has been processed. Any checkpoint may therefore win a merge between
+ * replicas. A page starts only after the previous page's checkpoint is committed, so a crash repeats at most one page.
+ * Tested by test/testing/loops.test.ts.
+ */
+
+import { AsyncLocalStorage } from 'node:async_hooks'
+import { jsonBody, type StepEntry } from '../../model/task/steps/entries.ts'
+import { loopScopeOf, originalKeyOf } from '../../model/task/steps/keys.ts'
+import { LOOP_NOTE_PREFIX, noteEntry, noteOf } from '../../model/task/steps/notes.ts'
+import type { WorkflowAttempt } from './attempt.ts'
+import { type Bookmark, type EachOptions, type EachPage, LoopPage, loopError } from './loop-pages.ts'
+import type { StepHistory } from './replayed-steps.ts'
+import type { StepLog } from './step-log.ts'
+import { NEVER_SETTLES, type StepsHost } from './step-options.ts'
+
+/** A slow page is also saved at this interval, so that a loop advances even if every attempt times out. */
+const CHECKPOINT_INTERVAL_MS = 1000
+/** Leaves room for a call number within the limit of a stored key. */
+const SCOPED_NAME_LENGTH_MAX = 280
+
+interface Checkpoint {
+  /** The outer item of a nested loop. The loops of all outer items share one note. */
+  readonly scope: string
+  /** The current page's cursor, as JSON. */
+  cursor?: string | undefined
+  bookmark?: Bookmark | undefined
+  pages: number
+  done: number
+  /** Numbers the current item in step keys. Unlike `done`, it also increases if that item disappears. */
+  serial: number
+  isFinished?: true
+  /** The attempt that left the loop early and continued, or 0 if the exit may have been a `throw`. */
+  exitedIn?: number | undefined
+}
+
+export interface LoopCall<Item, Cursor> extends EachOptions<Item> {
+  readonly name: string
+  fetchPage(cursor: Cursor | undefined): EachPage<Item> | PromiseLike<EachPage<Item>>
+  /** Returns the open step of an outermost loop, or undefined if the loop has finished earlier. */
+  open(): Promise<StepEntry | undefined>
+  /** Returns a substitute promise if the run may not start new work. */
+  block(step: StepEntry): Promise<never> | undefined
+  /** The sources of the calling functions. Slow. */
+  sources(): readonly string[]
+  onFinished(step: StepEntry): Promise<void>
+}
+
+interface Loop {
+  readonly step: StepEntry
+  readonly noteKey: string
+  readonly name: string
+  readonly checkpoint: Checkpoint
+  /** When the loop last advanced, in epoch ms. */
+  advancedAt: number
+  locate?: (() => Bookmark) | undefined
+}
+
+/** One execution of the loop's body or of its page function. */
+export interface LoopScope {
+  readonly owner: Loops
+  readonly parent: LoopScope | undefined
+  /** Defined only while the scope is executing. */
+  loop?: Loop | undefined
+  /** The prefix of the step names in this scope. */
+  key: string
+  followUps?: Uint8Array[] | undefined
+  innerLoopCounts?: Map<string, number>
+}
+
+interface LoopsParts {
+  readonly host: StepsHost
+  readonly attempt: WorkflowAttempt
+  readonly log: StepLog
+  readonly history: StepHistory
+}
+
+const activeScope = new AsyncLocalStorage<LoopScope | undefined>()
+
+export class Loops {
+  readonly #parts: LoopsParts
+  /** The loops whose current item keeps the run from being suspended. */
+  readonly #busy = new Set<Loop>()
+  /** The loops that the handler left early, by note key. */
+  readonly #exited = new Map<string, Loop>()
+  /** An iterator cannot distinguish `break` from `throw`, so an exit is stored only when the handler continues. */
+  readonly #unconfirmedExits = new Map<Loop, { scope: LoopScope; sources(): readonly string[] }>()
+  #isStopped = false
+  #reportedProgress: string | undefined
+
+  constructor(parts: LoopsParts) {
+    this.#parts = parts
+  }
+
+  /** Returns the scope that the caller is executing in, if any. */
+  currentScope(): LoopScope | undefined {
+    const stored = activeScope.getStore()
+    if (stored?.owner !== this) return undefined
+    let scope: LoopScope | undefined = stored
+    while (scope !== undefined && scope.loop === undefined) scope = scope.parent
+    // A parallel branch that starts right after a loop inherits the first item's context. Detach that branch.
+    if (scope !== stored) activeScope.enterWith(scope)
+    return scope
+  }
+
+  /** Returns the stored name of a call in a scope. The call may suspend the run, so the position is saved first. */
+  enterCall({ loop, key }: LoopScope, name: string): string {
+    if (key.length + name.length > SCOPED_NAME_LENGTH_MAX)
+      throw loopError(
+        loop?.name ?? '',
+        `cannot store "${name}", because the combined name is too long. Use shorter names.`,
+      )
+    if (loop !== undefined && this.#busy.has(loop)) {
+      this.#save(loop)
+      this.#release(loop)
+    }
+    return key + name
+  }
+
+  iterate<Item, Cursor>(call: LoopCall<Item, Cursor>): AsyncIterableIterator<Item> {
+    const parent = this.currentScope()
+    let scope: LoopScope
+    const items = this.#run(call, parent, () => scope)
+    return {
+      [Symbol.asyncIterator]() {
+        return this
+      },
+      next: () => {
+        // The body of `for await` continues in the async context that is current when `next()` returns.
+        scope = { owner: this, parent, key: '' }
+        const result = items.next()
+        activeScope.enterWith(scope)
+        return result
+      },
+      return: () => items.return(),
+    }
+  }
+
+  async *#run<Item, Cursor>(
+    call: LoopCall<Item, Cursor>,
+    parent: LoopScope | undefined,
+    nextScope: () => LoopScope,
+  ): AsyncGenerator<Item, void> {
+    const { host, attempt, log, history } = this.#parts
+    const step = parent?.loop?.step ?? (await call.open())
+    if (step === undefined) return
+    const loop = this.#load(call.name, step, parent)
+    const { checkpoint } = loop
+    const { exitedIn } = checkpoint
+    if (
+      log.steps.isCompensating ? exitedIn !== undefined && history.hasUndelivered : exitedIn === host.attempt
+    )
+      return void this.#exited.set(loop.noteKey, loop)
+    await call.block(step)
+    history.markResumed()
+    checkpoint.exitedIn = undefined
+    const startedAt = host.now()
+    let previous: LoopPage<Item> | undefined
+    await this.#commit(loop)
+    while (!checkpoint.isFinished) {
+      await this.#pauseIfNeeded(loop)
+      const page = await this.#fetch(loop, call, parent)
+      if (previous !== undefined && page.cursor === previous.cursor && page.end === previous.end)
+        throw loopError(
+          call.name,
+          'received the same page and cursor twice. Return the cursor of the next page, and no cursor after the last page.',
+        )
+      previous = page
+      let index = this.#resumeIndex(loop, page)
+      loop.locate = () => page.bookmark(index)
+      let savedAt = host.now()
+      let followUps: Uint8Array[] | undefined
+      while (index < page.items.length) {
+        const paused = this.#pauseIfNeeded(loop)
+        if (paused !== undefined) await paused
+        const scope = this.#enter(loop, nextScope(), checkpoint.serial)
+        let isProcessed = false
+        try {
+          yield page.items[index] as Item
+          isProcessed = true
+        } finally {
+          if (!isProcessed) {
+            checkpoint.exitedIn = 0
+            this.#save(loop)
+            this.#unconfirmedExits.set(loop, { scope, sources: call.sources })
+          }
+          scope.loop = undefined
+          this.#release(loop)
+        }
+        index++
+        checkpoint.done++
+        checkpoint.serial++
+        loop.advancedAt = host.now()
+        this.confirmExits(scope.key)
+        if (index === page.items.length) followUps = scope.followUps
+        else if (scope.followUps !== undefined || loop.advancedAt - savedAt >= CHECKPOINT_INTERVAL_MS) {
+          await this.#commit(loop, scope.followUps)
+          savedAt = host.now()
+        }
+      }
+      loop.locate = checkpoint.bookmark = undefined
+      loop.advancedAt = host.now()
+      checkpoint.pages++
+      checkpoint.cursor = page.cursor
+      if (page.cursor === undefined) checkpoint.isFinished = true
+      await this.#commit(loop, followUps)
+    }
+    if (parent !== undefined) return
+    await attempt.turns.waitForResultTurn()
+    // A sleep in the body abandons an open step, but a finished entry still wins over the abandoned entry.
+    const ms = Math.max(0, Math.round(host.now() - startedAt))
+    log.settle({ ...step, tries: 1, ms }, 'done', jsonBody({ done: checkpoint.done }))
+    await this.#commit(loop)
+    await call.onFinished(step)
+  }
+
+  #load(ownName: string, step: StepEntry, parent: LoopScope | undefined): Loop {
+    const { steps } = this.#parts.log
+    let name = originalKeyOf(step.key)
+    let noteKey = LOOP_NOTE_PREFIX + name
+    if (parent !== undefined) {
+      parent.innerLoopCounts ??= new Map()
+      const count = (parent.innerLoopCounts.get(ownName) ?? 0) + 1
+      parent.innerLoopCounts.set(ownName, count)
+      const numbered = count === 1 ? ownName : `${ownName}#${count}`
+      name = this.enterCall(parent, numbered)
+      noteKey = `${parent.loop?.noteKey}[]${numbered}`
+    }
+    const scope = parent?.key ?? ''
+    const stored = noteOf<Checkpoint>(steps, noteKey)
+    const checkpoint = stored?.scope === scope ? stored : { scope, pages: 0, done: 0, serial: 0 }
+    this.#exited.delete(noteKey)
+    return { step, name, noteKey, checkpoint, advancedAt: steps.get('begin', noteKey)?.at ?? 0 }
+  }
+
+  async #fetch<Item, Cursor>(
+    loop: Loop,
+    call: LoopCall<Item, Cursor>,
+    parent: LoopScope | undefined,
+  ): Promise<LoopPage<Item>> {
+    const { cursor, pages } = loop.checkpoint
+    const scope = this.#enter(loop, { owner: this, parent, key: '' }, `page ${pages}`)
+    try {
+      const page = await activeScope.run(scope, call.fetchPage, cursor && JSON.parse(cursor))
+      if (scope.followUps !== undefined)
+        throw loopError(
+          call.name,
+          'cannot schedule follow-ups in its page function. Call run.schedule() in the loop body.',
+        )
+      return new LoopPage(call.name, page, call.key)
+    } finally {
+      scope.loop = undefined
+      this.#release(loop)
+    }
+  }
+
+  #resumeIndex<Item>({ checkpoint, name }: Loop, page: LoopPage<Item>): number {
+    if (checkpoint.bookmark === undefined) return 0
+    const found = page.find(checkpoint.bookmark)
+    if (found?.isSameItem !== true) checkpoint.serial++
+    if (found === undefined)
+      this.#parts.host.warn(
+        `run.each("${name}") cannot find its position in a page that has changed, and starts that page again. If the items have no stable id, pass the key option.`,
+      )
+    return found?.index ?? 0
+  }
+
+  #enter(loop: Loop, scope: LoopScope, position: number | `page ${number}`): LoopScope {
+    scope.loop = loop
+    scope.key = loopScopeOf(loop.name, position)
+    this.#busy.add(loop)
+    this.#parts.attempt.beginWork()
+    return scope
+  }
+
+  #release(loop: Loop): void {
+    if (!this.#busy.delete(loop)) return
+    this.#parts.attempt.waits.onResultDelivered()
+    this.#parts.attempt.endWork()
+  }
+
+  /** Stops the loop between two items if the attempt is over or must continue in another process. */
+  #pauseIfNeeded(loop: Loop): Promise<never> | undefined {
+    const { host, attempt } = this.#parts
+    if (attempt.hasEnded || this.#isStopped) return NEVER_SETTLES
+    if (attempt.isAborted || !attempt.waits.handsOver) return attempt.blockIfAborted()
+    this.#save(loop)
+    return attempt.waits.postpone({ ...loop.step, at: host.now() })
+  }
+
+  /** Adds the checkpoint to the next write. */
+  #save({ checkpoint, noteKey, name, locate, advancedAt }: Loop): void {
+    const { host, log } = this.#parts
+    if (locate !== undefined) checkpoint.bookmark = locate()
+    const { scope, done, pages } = checkpoint
+    const note = noteEntry(log.steps, noteKey, checkpoint)
+    // The revision grows with the position, so that a merge favours the attempt that got further.
+    log.appendBeforeNextStep({ ...note, tries: Math.max(note.tries, done + pages), at: advancedAt })
+    if (scope !== '' || host.progress !== this.#reportedProgress) return
+    host.reportProgress({ loop: name, done })
+    this.#reportedProgress = host.progress
+  }
+
+  async #commit(loop: Loop, followUps?: readonly Uint8Array[]): Promise<void> {
+    const { attempt } = this.#parts
+    if (attempt.hasEnded) return NEVER_SETTLES
+    this.#save(loop)
+    attempt.beginWork()
+    await attempt.commit(followUps)
+    attempt.waits.onResultDelivered()
+    attempt.endWork()
+  }
+
+  /**
+   * Called when the handler continues, so that later replays in this attempt skip the loops that it has left.
+   * `finishedScope` is the key of an item that has finished, or '' if the handler has returned.
+   */
+  confirmExits(finishedScope?: string): void {
+    const { host, attempt, log } = this.#parts
+    if (this.#unconfirmedExits.size === 0 || attempt.isAborted || attempt.hasEnded) return
+    for (const [loop, { scope, sources }] of this.#unconfirmedExits) {
+      const isFinal =
+        finishedScope === undefined ? isLeftByBreak(sources().join()) : scope.key.startsWith(finishedScope)
+      if (!isFinal) continue
+      this.#unconfirmedExits.delete(loop)
+      loop.checkpoint.exitedIn = host.attempt
+      this.#exited.set(loop.noteKey, loop)
+      this.#save(loop)
+      log.flush(scope.followUps)
+    }
+  }
+
+  /** Called when the attempt fails. An exit may have been a `throw`, so the retry must resume those loops. */
+  revokeExits(): void {
+    for (const loop of this.#exited.values()) {
+      loop.checkpoint.exitedIn = 0
+      this.#save(loop)
+    }
+  }
+
+  /** Called when the handler settles. A loop that the handler did not await must not keep the run open. */
+  stop(): void {
+    this.#isStopped = true
+    for (const loop of this.#busy) this.#release(loop)
+  }
+}
+
+/** Returns false if the handler may be handling an error from the loop's body, which a replay must not skip. */
+function isLeftByBreak(source: string): boolean {
+  return /\bbreak\b/.test(source) || !/\b(?:catch|finally|allSettled)\b/.test(source)
+}

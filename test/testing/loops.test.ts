@@ -1,0 +1,245 @@
+/** `run.each()` resumes at its checkpoint after deploys, crashes, retries and sleeps. */
+
+import { expect, test } from 'vitest'
+import type { Run } from '../../src/index.ts'
+import { meshOf } from './meshes.ts'
+
+const range = (length: number) => Array.from({ length }, (_, i) => i)
+const pagesOf =
+  (total: number) =>
+  (cursor = 0) => ({
+    items: range(total).slice(cursor, cursor + 5),
+    cursor: cursor + 5 < total ? cursor + 5 : null,
+  })
+
+type Walk = (run: Run, visit: (item: unknown) => Promise<void>) => Promise<unknown>
+const plain: Walk = async (run, visit) => {
+  for await (const row of run.each('rows', cursor => pagesOf(30)(cursor))) await visit(row)
+}
+
+async function start(walk: Walk, options = {}, nodes = 1) {
+  const mesh = await meshOf({ nodes })
+  const seen: unknown[] = []
+  const handler = (run: Run) =>
+    walk(run, item => {
+      seen.push(item)
+      return mesh.sleep(100)
+    })
+  mesh.node.handle('walk', handler)
+  await mesh.node.schedule({ id: 'a', name: 'walk', ...options })
+  /** Waits for `count` more items, and then replaces the handler's node. */
+  const replace = async (count: number, how: 'deploy' | 'crash' = 'deploy') => {
+    const target = seen.length + count
+    for (let i = 0; i < 2000 && seen.length < target; i++) await mesh.advance(50)
+    if (how === 'crash') mesh.crash(0)
+    else await mesh.node.close({ graceMs: 20_000 })
+    await mesh.advance('2s')
+    const next = await mesh.restart(0)
+    next.handle('walk', handler)
+  }
+  const finish = async () => {
+    await mesh.advance('1m')
+    return (await mesh.node.runs('a'))[0]
+  }
+  return { mesh, seen, handler, replace, finish }
+}
+
+test.each([
+  ['at-least-once', 1],
+  ['at-least-once', 3],
+  ['exactly-once', 3],
+])('deploys repeat no item of an %s loop on %i nodes', async (guarantee, nodes) => {
+  const { mesh, seen, replace, finish } = await start(plain, { guarantee, retry: false }, nodes)
+  await replace(7)
+  await replace(7)
+  expect(seen.length).toBeLessThan(30)
+  expect((await mesh.node.runs('a'))[0]?.progress).toEqual({ loop: 'rows', done: expect.any(Number) })
+  expect(await finish()).toMatchObject({ state: 'completed', attempt: 1, steps: [{ name: 'rows' }] })
+  expect(seen).toEqual(range(30))
+})
+
+test('an at-most-once loop finishes within the grace period', async () => {
+  const { seen, replace } = await start(plain, { guarantee: 'at-most-once' })
+  await replace(7)
+  expect(seen).toEqual(range(30))
+})
+
+test('each crash repeats at most one page, and an advancing loop is not poison', async () => {
+  const { seen, replace, finish } = await start(plain)
+  for (const _ of range(4)) await replace(7, 'crash')
+  expect(await finish()).toMatchObject({ state: 'completed' })
+  expect([...new Set(seen)]).toEqual(range(30))
+  expect(seen.length).toBeLessThanOrEqual(30 + 4 * 5)
+})
+
+test('a retry resumes at the item that threw, even after a step in a finally block', async () => {
+  const { seen, finish } = await start(async (run, visit) => {
+    try {
+      for await (const row of run.each('rows', pagesOf(12))) {
+        if (row === 7 && run.attempt === 1) throw new Error('offline')
+        if (row > 99) break
+        await visit(row)
+      }
+    } finally {
+      await run.step('unlock', () => 1)
+    }
+  })
+  expect(await finish()).toMatchObject({ state: 'completed', attempt: 2 })
+  expect(seen).toEqual(range(12))
+})
+
+test('a sleep in a catch block does not skip the remaining items', async () => {
+  let failures = 0
+  const { seen, finish } = await start(async (run, visit) => {
+    try {
+      for await (const row of run.each('rows', pagesOf(12))) {
+        if (row === 7 && failures++ === 0) throw new Error('offline')
+        await visit(row)
+      }
+    } catch (error) {
+      await run.sleep('5s')
+      throw error
+    }
+  })
+  await finish()
+  expect(seen).toEqual(range(12))
+})
+
+test('no item is skipped when the checkpoints of two partitions merge', async () => {
+  const walk: Walk = async (run, visit) => {
+    for await (const row of run.each('rows', pagesOf(400))) await visit(row)
+  }
+  const { mesh, seen, handler, finish } = await start(walk, {}, 3)
+  await mesh.advance('1s')
+  for (const node of mesh.nodes.slice(1)) node.handle('walk', handler)
+  mesh.partition([0], [1, 2])
+  await mesh.advance('30s')
+  mesh.heal()
+  expect(await finish()).toMatchObject({ state: 'completed' })
+  expect(new Set(seen).size).toBe(400)
+})
+
+test('a replay skips consecutive loops that finished or ended with break', async () => {
+  const { seen, finish } = await start(async (run, visit) => {
+    for (const last of [2, 99, 1]) {
+      for await (const row of run.each('rows', pagesOf(6))) {
+        await visit(row)
+        if (row === last) break
+      }
+      await run.sleep('5s')
+    }
+  })
+  expect(await finish()).toMatchObject({ state: 'completed', attempt: 1 })
+  expect(seen).toEqual([3, 6, 2].flatMap(range))
+})
+
+test('steps, sleeps and follow-ups belong to their item', async () => {
+  const { mesh, seen, replace, finish } = await start(async (run, visit) => {
+    for await (const row of run.each('rows', cursor => run.step('fetch', () => pagesOf(8)(cursor)))) {
+      run.schedule({ name: 'mail', payload: await run.step('send', () => visit(row).then(() => row)) })
+      if (row % 3 === 0) await run.sleep('3s')
+    }
+    await run.sleep('3s')
+    await run.step('send', () => visit(8))
+  })
+  await replace(2)
+  await replace(3)
+  mesh.node.handle('mail', () => undefined)
+  expect(await finish()).toMatchObject({ state: 'completed', attempt: 1 })
+  expect(seen).toEqual(range(9))
+  expect(
+    mesh
+      .ran('mail')
+      .map(({ payload }) => payload)
+      .sort(),
+  ).toEqual(range(8))
+})
+
+test('nested loops, parallel loops and parallel steps resume independently', async () => {
+  const { seen, replace, finish } = await start((run, visit) => {
+    const nested = async () => {
+      for await (const a of run.each('outer', pagesOf(3)))
+        for await (const b of run.each('inner', pagesOf(7))) await visit(`${a} ${b}`)
+    }
+    const steps = async () => {
+      for (const i of range(9)) await run.step('beside', () => visit(`step ${i}`))
+    }
+    return Promise.all([nested(), plain(run, visit), steps(), run.sleep('20s')])
+  })
+  await replace(11)
+  await replace(17)
+  expect(await finish()).toMatchObject({ state: 'completed', attempt: 1 })
+  expect([seen.length, new Set(seen).size]).toEqual([60, 60])
+})
+
+test.each<[string, (done: number) => Array<{ n: number }>]>([
+  [
+    'finished rows disappear',
+    done =>
+      range(9)
+        .slice(done)
+        .map(n => ({ n })),
+  ],
+  ['finished rows are edited', done => range(9).map(n => ({ n, sent: n < done }))],
+  ['all rows are edited', done => range(9).map(n => ({ n, id: BigInt(n), done }))],
+  ['a row is inserted', done => [...(done > 0 ? [-1] : []), ...range(9)].map(n => ({ n }))],
+])('a loop finds its position if %s', async (_, rows) => {
+  let done = 0
+  const { seen, replace, finish } = await start(async (run, visit) => {
+    for await (const { n } of run.each('rows', () => ({ items: rows(done) })))
+      await visit(n).then(() => done++)
+  })
+  await replace(3)
+  await finish()
+  expect(seen).toEqual(range(9))
+})
+
+test('empty pages and falsy cursors do not end a loop', async () => {
+  const cursors = [undefined, 0, '', false, null]
+  const { seen, finish } = await start(async (run, visit) => {
+    const page = (at: (typeof cursors)[number]) => ({
+      items: at === false ? [1] : [],
+      cursor: cursors[cursors.indexOf(at) + 1],
+    })
+    for await (const row of run.each('rows', page)) await visit(row)
+  })
+  expect(await finish()).toMatchObject({ state: 'completed' })
+  expect(seen).toEqual([1])
+})
+
+test.each<[string, unknown, ((run: Run) => unknown)?]>([
+  ['same page and cursor twice', 1],
+  ['cannot store the cursor', 1n],
+  ['cannot contain run.waitFor()', null, run => run.waitFor('go')],
+  ['cannot contain run.all()', null, run => run.all([{ name: 'mail' }])],
+  ['a step with `undo`', null, run => run.step('a', () => 1, { undo: () => 1 })],
+])('invalid use fails without a retry: %s', async (message, cursor, body) => {
+  const { finish } = await start(async run => {
+    for await (const _ of run.each('rows', () => ({ items: [1], cursor }))) await body?.(run)
+  })
+  expect(await finish()).toMatchObject({
+    state: 'failed',
+    attempt: 1,
+    error: { message: expect.stringContaining(message) },
+  })
+})
+
+test('a loop advances through timeouts that are shorter than its page', async () => {
+  const walk: Walk = async (run, visit) => {
+    for await (const row of run.each('rows', () => ({ items: range(30) }))) await visit(row)
+  }
+  const { seen, finish } = await start(walk, { timeout: 1500 })
+  expect(await finish()).toMatchObject({ state: 'completed', attempt: 3 })
+  expect([...new Set(seen)]).toEqual(range(30))
+})
+
+test('cancellation stops the loop and compensates earlier steps', async () => {
+  const { mesh, seen, finish } = await start(async (run, visit) => {
+    await run.step('lock', () => 1, { undo: () => visit('unlock') })
+    await plain(run, visit)
+  })
+  await mesh.advance(250)
+  await mesh.node.cancel('a')
+  await finish()
+  expect(seen).toEqual([0, 1, 2, 'unlock'])
+})
