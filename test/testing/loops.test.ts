@@ -1,7 +1,7 @@
 /** `run.each()` resumes at its checkpoint after deploys, crashes, retries and sleeps. */
 
 import { expect, test } from 'vitest'
-import type { Run } from '../../src/index.ts'
+import { RateLimitError, type Run } from '../../src/index.ts'
 import { meshOf } from './meshes.ts'
 
 const range = (length: number) => Array.from({ length }, (_, i) => i)
@@ -242,4 +242,30 @@ test('cancellation stops the loop and compensates earlier steps', async () => {
   await mesh.node.cancel('a')
   await finish()
   expect(seen).toEqual([0, 1, 2, 'unlock'])
+})
+
+test('a RateLimitError resumes at the item that threw', async () => {
+  let failures = 0
+  const { seen, finish } = await start((run, visit) =>
+    plain(run, row => {
+      if (row === 7 && failures++ === 0) throw new RateLimitError({ retryAfter: '5s' })
+      return visit(row)
+    }),
+  )
+  expect(await finish()).toMatchObject({ state: 'completed' })
+  expect(seen).toEqual(range(30))
+})
+
+test('a replay check processes no item, and a retry from the loop starts it over', async () => {
+  const walk: Walk = async (run, visit) => {
+    await plain(run, visit)
+    throw new Error('wrong total')
+  }
+  const { mesh, seen, handler, finish } = await start(walk, { retry: false })
+  await mesh.advance('1s')
+  await mesh.check({ walk: handler })
+  await finish()
+  await mesh.node.retry('a', { from: 'rows' })
+  await finish()
+  expect(seen).toEqual([30, 30].flatMap(range))
 })
