@@ -215,7 +215,7 @@ export class SeededMember {
   }
 
   get sentBytes(): number {
-    return this.host.traffic.planes.liveness.sentBytes
+    return this.host.traffic.channels.liveness.sentBytes
   }
 
   die(powerCut: boolean): void {

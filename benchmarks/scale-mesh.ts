@@ -88,11 +88,11 @@ export class ScaleNode {
   }
 
   get work(): Work {
-    const planes = Object.values(this.host.traffic.planes)
+    const channels = Object.values(this.host.traffic.channels)
     return {
       ...this.#counts,
-      frames: planes.reduce((sum, { sentFrames }) => sum + sentFrames, 0),
-      sentBytes: planes.reduce((sum, { sentBytes }) => sum + sentBytes, 0),
+      frames: channels.reduce((sum, { sentFrames }) => sum + sentFrames, 0),
+      sentBytes: channels.reduce((sum, { sentBytes }) => sum + sentBytes, 0),
     }
   }
 

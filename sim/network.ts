@@ -66,10 +66,10 @@ export class SimulatedNetwork implements Network, DiallerOwner {
     this.frameBytesMax = options.frameBytesMax ?? FRAME_BYTES_MAX
     this.creditBytes = options.creditBytes ?? CREDIT_BYTES
     this.#listens = options.listens ?? true
-    for (const plane of ['liveness', 'replication', 'bulk', 'calls'] as const) {
+    for (const channel of ['liveness', 'replication', 'bulk', 'calls'] as const) {
       invariant(
-        this.creditBytes[plane] >= 2 * this.frameBytesMax[plane],
-        `the credit of ${plane} is at least two frames`,
+        this.creditBytes[channel] >= 2 * this.frameBytesMax[channel],
+        `the credit of ${channel} is at least two frames`,
       )
     }
     host.attach(this)
@@ -129,10 +129,10 @@ export class SimulatedNetwork implements Network, DiallerOwner {
     this.process.clock.defer(() => this.#flushDisconnect(peer))
   }
 
-  send(peer: string, plane: NetworkChannel, frame: Uint8Array): boolean {
-    const max = this.frameBytesMax[plane]
-    invariant(frame.length >= 1 && frame.length <= max, `a frame of ${plane} has 1 to ${max} bytes`)
-    return this.#sockets.get(peer)?.send(plane, frame) ?? false
+  send(peer: string, channel: NetworkChannel, frame: Uint8Array): boolean {
+    const max = this.frameBytesMax[channel]
+    invariant(frame.length >= 1 && frame.length <= max, `a frame of ${channel} has 1 to ${max} bytes`)
+    return this.#sockets.get(peer)?.send(channel, frame) ?? false
   }
 
   stop(): Promise<void> {
@@ -174,17 +174,17 @@ export class SimulatedNetwork implements Network, DiallerOwner {
     if (this.#state === 'up' && end.state === 'opening') this.#openSocket(end)
   }
 
-  received(end: Socket, plane: NetworkChannel, frame: Uint8Array): void {
-    if (frame.length > this.frameBytesMax[plane]) {
+  received(end: Socket, channel: NetworkChannel, frame: Uint8Array): void {
+    if (frame.length > this.frameBytesMax[channel]) {
       this.#dropSocket(end, 'closed')
       return
     }
     this.process.trace.markBytes(TRACE_EVENT_KIND.frameIn, frame)
-    this.#events?.frame(end.peer, plane, frame)
+    this.#events?.frame(end.peer, channel, frame)
   }
 
-  onDrained(end: Socket, plane: NetworkChannel): void {
-    this.#events?.drained(end.peer, plane)
+  onDrained(end: Socket, channel: NetworkChannel): void {
+    this.#events?.drained(end.peer, channel)
   }
 
   lost(end: Socket, why: DisconnectReason): void {

@@ -69,8 +69,8 @@ export class ConnectionEnd implements Socket {
     this.other.#flush()
   }
 
-  send(plane: NetworkChannel, frame: Uint8Array): boolean {
-    return this.state === 'open' && this.#pipe.send(plane, frame)
+  send(channel: NetworkChannel, frame: Uint8Array): boolean {
+    return this.state === 'open' && this.#pipe.send(channel, frame)
   }
 
   /** Closes this end, and optionally sends a reset to the peer. The caller emits the local `disconnected` event. */

@@ -44,7 +44,7 @@ export interface Socket {
   readonly watchers: Set<CloseListener>
   randomOf(purpose: string): Random
   open(): void
-  send(plane: NetworkChannel, frame: Uint8Array): boolean
+  send(channel: NetworkChannel, frame: Uint8Array): boolean
   close(sendsReset: boolean): void
   resetByPeer(): void
   markHalfOpen(): void
@@ -81,8 +81,8 @@ export interface HostedNetwork {
   expect(end: Socket): void
   // The following are called inside the process.
   accept(end: Socket): void
-  received(end: Socket, plane: NetworkChannel, frame: Uint8Array): void
-  onDrained(end: Socket, plane: NetworkChannel): void
+  received(end: Socket, channel: NetworkChannel, frame: Uint8Array): void
+  onDrained(end: Socket, channel: NetworkChannel): void
   lost(end: Socket, why: DisconnectReason): void
 }
 

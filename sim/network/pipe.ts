@@ -18,7 +18,7 @@ import { FRAME_OVERHEAD_BYTES } from './traffic.ts'
 const frameCopyBuffers = new CopyBuffers(16 * 1024)
 
 interface Frame {
-  readonly plane: NetworkChannel
+  readonly channel: NetworkChannel
   readonly bytes: Uint8Array
   readonly sentAt: number
 }
@@ -56,20 +56,20 @@ export class Pipe {
     this.#socket = end
   }
 
-  send(plane: NetworkChannel, bytes: Uint8Array): boolean {
+  send(channel: NetworkChannel, bytes: Uint8Array): boolean {
     const { holder, host, link } = this.#socket
-    const credit = this.#credits[plane]
-    if (credit.inFlightBytes + bytes.length > holder.creditBytes[plane]) {
+    const credit = this.#credits[channel]
+    if (credit.inFlightBytes + bytes.length > holder.creditBytes[channel]) {
       credit.isSenderBlocked = true
       return false
     }
-    host.traffic.sent(plane, bytes.length)
-    if (plane === 'liveness' && link.isCut) {
-      host.traffic.lost(plane)
+    host.traffic.sent(channel, bytes.length)
+    if (channel === 'liveness' && link.isCut) {
+      host.traffic.lost(channel)
       return true
     }
     credit.inFlightBytes += bytes.length
-    const frame = { plane, bytes: frameCopyBuffers.copy(bytes), sentAt: host.switch.clock.monotonic() }
+    const frame = { channel, bytes: frameCopyBuffers.copy(bytes), sentAt: host.switch.clock.monotonic() }
     if (this.#queuedFrames.length > 0 || !this.#transmit(frame)) this.#queueForRetransmit(frame)
     return true
   }
@@ -98,16 +98,16 @@ export class Pipe {
   #transmit(frame: Frame): boolean {
     const { link, other, host } = this.#socket
     const { clock } = host.switch
-    const random = this.#socket.randomOf(frame.plane)
+    const random = this.#socket.randomOf(frame.channel)
     if (other.state === 'opening' || link.isBlocked) return false
     const now = clock.monotonic()
     this.#wireFreeAt =
       Math.max(now, this.#wireFreeAt) + (frame.bytes.length + FRAME_OVERHEAD_BYTES) / link.bytesPerMs
     if (link.loss > 0 && streamOf(random, 'loss').float() < link.loss) {
-      host.traffic.lost(frame.plane)
-      if (frame.plane === 'liveness')
-        clock.setTimer(0, () => this.#releaseCredit(frame.plane, frame.bytes.length))
-      return frame.plane === 'liveness'
+      host.traffic.lost(frame.channel)
+      if (frame.channel === 'liveness')
+        clock.setTimer(0, () => this.#releaseCredit(frame.channel, frame.bytes.length))
+      return frame.channel === 'liveness'
     }
     const silentFrom = Math.max(this.arrivesAt, this.#wireFreeAt)
     this.arrivesAt = Math.max(this.arrivesAt, this.#wireFreeAt + latencyOf(link, random))
@@ -153,8 +153,9 @@ export class Pipe {
    * Delivers a frame to the receiver. A liveness frame may be delayed or duplicated according to `link`, the link's
    * state when the frame was sent.
    */
-  #onFrameArrival({ plane, bytes }: Frame, link: LinkState): void {
-    if (plane !== 'liveness') return this.#deliver(plane, bytes, () => this.#onConsumed(plane, bytes.length))
+  #onFrameArrival({ channel, bytes }: Frame, link: LinkState): void {
+    if (channel !== 'liveness')
+      return this.#deliver(channel, bytes, () => this.#onConsumed(channel, bytes.length))
     const { clock } = this.#socket.host.switch
     const random = this.#socket.randomOf('reordering')
     const maybeLate = (deliver: () => void): void => {
@@ -163,39 +164,39 @@ export class Pipe {
       else deliver()
     }
     const again = link.duplicate > 0 && random.float() < link.duplicate ? bytes.slice() : undefined
-    maybeLate(() => this.#deliver(plane, bytes, () => this.#releaseCredit(plane, bytes.length)))
-    if (again !== undefined) maybeLate(() => this.#deliver(plane, again))
+    maybeLate(() => this.#deliver(channel, bytes, () => this.#releaseCredit(channel, bytes.length)))
+    if (again !== undefined) maybeLate(() => this.#deliver(channel, again))
   }
 
-  #deliver(plane: NetworkChannel, bytes: Uint8Array, taken?: () => void): void {
+  #deliver(channel: NetworkChannel, bytes: Uint8Array, taken?: () => void): void {
     const { other } = this.#socket
     other.holder.process.deliver(() => {
       if (other.state !== 'open') return
       taken?.()
-      other.host.traffic.received(plane, bytes.length)
-      other.holder.received(other, plane, bytes)
+      other.host.traffic.received(channel, bytes.length)
+      other.holder.received(other, channel, bytes)
     })
   }
 
-  #onConsumed(plane: NetworkChannel, bytes: number): void {
+  #onConsumed(channel: NetworkChannel, bytes: number): void {
     const { holder, other, host } = this.#socket
-    const credit = this.#credits[plane]
+    const credit = this.#credits[channel]
     credit.consumedBytes += bytes
-    if (credit.consumedBytes < holder.creditBytes[plane] / 2) return
+    if (credit.consumedBytes < holder.creditBytes[channel] / 2) return
     const announced = credit.consumedBytes
     credit.consumedBytes = 0
     const isOver = (): boolean => this.#socket.state === 'closed' || other.state === 'closed'
-    host.switch.packet('credit', other.host, host, isOver, () => this.#releaseCredit(plane, announced))
+    host.switch.packet('credit', other.host, host, isOver, () => this.#releaseCredit(channel, announced))
   }
 
-  #releaseCredit(plane: NetworkChannel, bytes: number): void {
+  #releaseCredit(channel: NetworkChannel, bytes: number): void {
     const { holder } = this.#socket
-    const credit = this.#credits[plane]
+    const credit = this.#credits[channel]
     credit.inFlightBytes -= bytes
-    if (!credit.isSenderBlocked || credit.inFlightBytes > holder.creditBytes[plane] / 2) return
+    if (!credit.isSenderBlocked || credit.inFlightBytes > holder.creditBytes[channel] / 2) return
     credit.isSenderBlocked = false
     holder.process.deliver(() => {
-      if (this.#socket.state === 'open') holder.onDrained(this.#socket, plane)
+      if (this.#socket.state === 'open') holder.onDrained(this.#socket, channel)
     })
   }
 }

@@ -19,7 +19,7 @@ interface ChannelTraffic {
 }
 
 export class Traffic {
-  readonly planes: Readonly<Record<NetworkChannel, ChannelTraffic>> = {
+  readonly channels: Readonly<Record<NetworkChannel, ChannelTraffic>> = {
     liveness: zeroCounters(),
     replication: zeroCounters(),
     bulk: zeroCounters(),
@@ -28,20 +28,20 @@ export class Traffic {
   /** Number of outgoing connection attempts. */
   dials = 0
 
-  sent(plane: NetworkChannel, bytes: number): void {
-    const traffic = this.planes[plane]
+  sent(channel: NetworkChannel, bytes: number): void {
+    const traffic = this.channels[channel]
     traffic.sentFrames++
     traffic.sentBytes += bytes + FRAME_OVERHEAD_BYTES
   }
 
-  received(plane: NetworkChannel, bytes: number): void {
-    const traffic = this.planes[plane]
+  received(channel: NetworkChannel, bytes: number): void {
+    const traffic = this.channels[channel]
     traffic.receivedFrames++
     traffic.receivedBytes += bytes + FRAME_OVERHEAD_BYTES
   }
 
-  lost(plane: NetworkChannel): void {
-    this.planes[plane].lostFrames++
+  lost(channel: NetworkChannel): void {
+    this.channels[channel].lostFrames++
   }
 }
 

@@ -123,7 +123,7 @@ export class HttpAddresses implements MemberApis {
 
   /** Reloads the members' addresses. Keeps the cached addresses if the mesh does not respond. */
   async #reload(): Promise<void> {
-    const { settings, ring, status, isStandalone: isAlone } = this.#parts
+    const { settings, ring, status, isStandalone } = this.#parts
     const own = this.#ownApi
     if (own === undefined) return
     const signal = AbortSignal.any([this.#stopped.signal, AbortSignal.timeout(READ_TIMEOUT_MS)])
@@ -137,7 +137,7 @@ export class HttpAddresses implements MemberApis {
         this.#members = [self]
         this.#dashboardOrigins = own.urls
       }
-      if (!isAlone) {
+      if (!isStandalone) {
         const [entries, { nodes }] = await Promise.all([settings.read(SETTING, { signal }), ring({ signal })])
         const stores = nodes.flatMap(({ node, stores }) => stores.map(each => ({ ...each, node })))
         const urlsOf = ({ urls, machine }: AddressEntry): readonly string[] =>

@@ -415,11 +415,11 @@ export class EngineCalls implements LinkUser {
 
   /** Returns the outcomes, replacing `created` with `exists` where an earlier identical call created the task. */
   #markRepeatedTasks(
-    { tasksWithUserId: named = [], count }: Batch,
+    { tasksWithUserId = [], count }: Batch,
     results: ScheduleOutcomes['answers'],
   ): ScheduleOutcomes['answers'] {
     let answers: ScheduleOutcome[] | undefined
-    for (const { index, id, n } of named) {
+    for (const { index, id, n } of tasksWithUserId) {
       const result = results?.[index]
       if (!this.#retryDeduplicator.recordResponse(id, n, result) || (result ?? 'created') !== 'created')
         continue

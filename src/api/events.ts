@@ -149,14 +149,14 @@ export class EventFeed {
   }
 
   async #poll(topics: readonly string[]): Promise<void> {
-    const { query: ask, clock } = this.#parts
+    const { query, clock } = this.#parts
     const polling = new AbortController()
     this.#polling = polling
     while (this.#polling === polling) {
       let pauseMs = POLL_PAUSE_MS
       try {
         const request = { method: 'watch', topics, after: this.#cursor, waitMs: LONG_POLL_MS } as const
-        const response = await ask(request, polling.signal)
+        const response = await query(request, polling.signal)
         // A newer poll loop has replaced this one. It uses the same cursor, so this response can be dropped.
         if (this.#polling !== polling) return
         this.#cursor = response.after

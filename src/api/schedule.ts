@@ -158,7 +158,7 @@ export class Scheduling {
     call: ChangeOptions,
     origin: Origin | undefined,
   ): Promise<ReadonlyArray<ScheduledBody | CarillonError>> {
-    const { defaults, readinessGate: readyWait, engineCalls, when } = this.#parts
+    const { defaults, readinessGate, engineCalls, when } = this.#parts
     const imported = list.flatMap((task, i) =>
       isExported(task) ? [importedTask(task, defaults, list.length === 1 ? '' : `[${i}]`)] : [],
     )
@@ -166,7 +166,7 @@ export class Scheduling {
     const defined = this.#buildDefinitions(others, call, i =>
       list.length === 1 ? '' : `[${list.indexOf(others[i]!)}]`,
     )
-    await readyWait.ready(call.signal)
+    await readinessGate.ready(call.signal)
     const parts: ImportParts = {
       engineCalls,
       task: (id, signal) => this.#parts.task(id, { signal }),

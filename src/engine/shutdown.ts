@@ -109,7 +109,7 @@ export class Shutdown {
     const from = clock.monotonic()
     const until = from + graceMs
     const asked = mesh?.forwarder.callsWithDeadline ?? []
-    const isAnswered = (): boolean => asked.every(({ pendingParts: left }) => left === 0)
+    const isAnswered = (): boolean => asked.every(({ pendingParts }) => pendingParts === 0)
     if (mesh?.hasFailoverNode === true) await this.#leaveToSuccessor(until, isAnswered)
     this.#engine.state = 'closing'
     this.pauseDispatch()

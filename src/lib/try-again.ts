@@ -13,8 +13,8 @@ export interface Backoff {
  * Returns the exponential backoff after `pauses` earlier delays. `jitter`, in [0, 1), reduces it by up to half so that
  * callers do not retry simultaneously.
  */
-export function backoffMs({ firstMs, maxMs: mostMs }: Backoff, pauses: number, jitter = 1): number {
-  return Math.min(mostMs, firstMs * 2 ** pauses) * (0.5 + jitter / 2)
+export function backoffMs({ firstMs, maxMs }: Backoff, pauses: number, jitter = 1): number {
+  return Math.min(maxMs, firstMs * 2 ** pauses) * (0.5 + jitter / 2)
 }
 
 /** Resolves after `ms`, or as soon as the signal aborts. */
@@ -62,7 +62,7 @@ interface TryAgainOptions extends PollOptions {
 export async function tryAgain<T>(
   clock: Timers,
   work: () => Promise<T>,
-  { pauseMs, forMs = Number.POSITIVE_INFINITY, isTransient: mayPass, onFirstRetry: waits }: TryAgainOptions,
+  { pauseMs, forMs = Number.POSITIVE_INFINITY, isTransient, onFirstRetry }: TryAgainOptions,
 ): Promise<T> {
   let until: number | undefined
   for (let isFirst = true; ; isFirst = false) {
@@ -70,8 +70,8 @@ export async function tryAgain<T>(
       return await work()
     } catch (error) {
       until ??= clock.monotonic() + forMs
-      if (mayPass?.(error) === false || clock.monotonic() >= until) throw error
-      if (isFirst) waits?.(error instanceof Error ? error : new Error(String(error)))
+      if (isTransient?.(error) === false || clock.monotonic() >= until) throw error
+      if (isFirst) onFirstRetry?.(error instanceof Error ? error : new Error(String(error)))
     }
     await sleep(clock, pauseMs)
   }

@@ -47,7 +47,7 @@ describe('the liveness channel', () => {
     // The tolerance is five standard deviations of 32 frames.
     expect(Math.abs(numbersAt(b, a, 'liveness').length - 3500)).toBeLessThan(160)
     expect(numbersAt(a, b, 'liveness')).toHaveLength(5000)
-    expect(a.host.traffic.planes.liveness.lostFrames).toBe(5000 - numbersAt(b, a, 'liveness').length)
+    expect(a.host.traffic.channels.liveness.lostFrames).toBe(5000 - numbersAt(b, a, 'liveness').length)
   })
 
   test('duplicates, delays and reorders frames as the link does', async () => {
@@ -451,11 +451,11 @@ test('host traffic is counted per channel across process restarts', async () => 
   await nets.clock.advanceBy(1000)
   send(a, b, 'bulk', 1, 1000)
   await nets.clock.advanceBy(100)
-  const { liveness, bulk, replication } = a.host.traffic.planes
+  const { liveness, bulk, replication } = a.host.traffic.channels
   expect([liveness.sentFrames, liveness.sentBytes]).toEqual([10, 10 * (100 + FRAME_OVERHEAD_BYTES)])
   expect([bulk.sentFrames, bulk.sentBytes]).toEqual([2, 2 * (1000 + FRAME_OVERHEAD_BYTES)])
   expect(replication.sentFrames).toBe(0)
-  expect(b.host.traffic.planes.bulk.receivedBytes).toBe(bulk.sentBytes)
+  expect(b.host.traffic.channels.bulk.receivedBytes).toBe(bulk.sentBytes)
   expect(a.host.traffic.dials).toBe(2)
 })
 

@@ -27,7 +27,7 @@ const REFRESH_INTERVAL_MS = 300_000
 /** Evaluates alerts for the node until its engine stops. */
 export function watchAlerts(engine: Engine, { clock, deliver, log, ownUrl }: NodeAlertsOptions): void {
   const { events, mesh, status } = engine
-  const { internalCalls: own, calls, settings } = engine.requests
+  const { internalCalls, calls, settings } = engine.requests
   const { calendars, freeze } = engine.execution
   const node = mesh === undefined ? status.store : ownNodeId(engine)
   const names = new NodeNames(engine, node)
@@ -62,9 +62,9 @@ export function watchAlerts(engine: Engine, { clock, deliver, log, ownUrl }: Nod
       if (url === undefined) return undefined
       return `${url.replace(/\/$/, '')}/#/${task === undefined ? '' : `tasks/${encodeURIComponent(task)}`}`
     },
-    read: name => own.ask<'setting'>({ method: 'setting', id: settingId(name) }),
+    read: name => internalCalls.ask<'setting'>({ method: 'setting', id: settingId(name) }),
     change: (name, change) =>
-      own.change<'change-setting'>({ method: 'change-setting', id: settingId(name), change }),
+      internalCalls.change<'change-setting'>({ method: 'change-setting', id: settingId(name), change }),
     listen: rules => {
       events.failureReader = rules
     },

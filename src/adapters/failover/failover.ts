@@ -192,7 +192,7 @@ export class Failover {
     if (member.state === 'live') this.#lastLiveTokens.set(slot, held?.token)
     const seen = {
       isAway: wasGone || member.state !== 'live',
-      wasHeard: this.#lastLiveTokens.get(slot) === held?.token,
+      wasSeenLive: this.#lastLiveTokens.get(slot) === held?.token,
     }
     if (!isSlotAbandoned(held, { ...seen, isSteady: this.#parts.shared.isSteady })) {
       this.#abandonedSlots.delete(slot)
@@ -249,13 +249,13 @@ interface HolderLiveness {
   /** Whether membership considers the slot's member unreachable. */
   readonly isAway: boolean
   /** Whether the member was ever live under this holder. If not, the holder may just be slow to connect. */
-  readonly wasHeard: boolean
+  readonly wasSeenLive: boolean
 }
 
 /** Returns whether the slot has no active holder, based on the lease, membership and local processes. */
 export function isSlotAbandoned(
   held: HeldSlot | undefined,
-  { isSteady, isAway, wasHeard }: HolderLiveness,
+  { isSteady, isAway, wasSeenLive }: HolderLiveness,
 ): boolean {
   if (held === undefined || hasHolderExited(held)) return true
   // No holder could renew its lease while the database was unreachable.
@@ -263,7 +263,7 @@ export function isSlotAbandoned(
   const [address] = held.addresses ?? []
   // A starting node has no address yet and may renew late while it loads its code, so wait for the lease to expire.
   if (address === undefined || address.startsWith(`${DATABASE}:`)) return held.isOver
-  return isAway && (held.isOver || (wasHeard && held.silentMs >= RENEWAL_LATE_MS))
+  return isAway && (held.isOver || (wasSeenLive && held.silentMs >= RENEWAL_LATE_MS))
 }
 
 /** Returns this process's position when live processes are sorted by slot count. The lowest slot number breaks ties. */

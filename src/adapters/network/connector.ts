@@ -151,7 +151,7 @@ export class Connector {
         const { reason, byThem, version } = outcome
         host.onRejected({ address, host: address, peer: link.peer, reason, byThem, version })
         void link.close()
-        return { kind: 'failed', why: 'rejected', isTold: true }
+        return { kind: 'failed', why: 'rejected', isReported: true }
       }
       case 'secrets':
         void link.close()
@@ -246,7 +246,7 @@ class PendingLink {
    * Buffers channel streams that arrive before the last message of the admission handshake. This can happen because
    * separate streams are not ordered.
    */
-  #earlyStreams: { readonly plane: NetworkChannel; readonly stream: ByteStream }[] | undefined = []
+  #earlyStreams: { readonly channel: NetworkChannel; readonly stream: ByteStream }[] | undefined = []
 
   constructor(link: EncryptedLink) {
     this.link = link
@@ -254,14 +254,14 @@ class PendingLink {
 
   attach(channel: NetworkChannel, stream: ByteStream): void {
     if (this.#earlyStreams === undefined) this.connection?.attach(channel, stream)
-    else this.#earlyStreams.push({ plane: channel, stream })
+    else this.#earlyStreams.push({ channel, stream })
   }
 
   /** Attaches the buffered streams after the connection is admitted. */
   release(): void {
     const held = this.#earlyStreams ?? []
     this.#earlyStreams = undefined
-    for (const { plane: channel, stream } of held) this.connection?.attach(channel, stream)
+    for (const { channel, stream } of held) this.connection?.attach(channel, stream)
   }
 
   ended(why: LinkCloseReason): void {

@@ -15,8 +15,8 @@ export type DialResult =
    * The peer is connected, through this dial or another. `EndpointDial.ended` is called when the connection is lost.
    */
   | { kind: 'attached'; peer: string }
-  /** `isTold` is set if the failure has already been reported to the operator. */
-  | { kind: 'failed'; why: DialFailure; isTold?: boolean }
+  /** `isReported` is set if the failure has already been reported to the operator. */
+  | { kind: 'failed'; why: DialFailure; isReported?: boolean }
   /** The address is this node's own. */
   | { kind: 'self' }
   /** The dial neither failed nor connected. Retry after a backoff. */

@@ -76,7 +76,7 @@ export class MdnsLan implements LanDiscovery {
   #respondedAt = Number.NEGATIVE_INFINITY
   #discoveryWaiters: (() => void)[] = []
 
-  constructor(ports: LanPorts, { name, warn: tell }: LanOptions) {
+  constructor(ports: LanPorts, { name, warn }: LanOptions) {
     this.#ports = ports
     this.#meshServiceName = `${tagOf(name)}._sub.${SERVICE}`
     this.#instance = `${Buffer.from(ports.random.bytes(8)).toString('hex')}.${SERVICE}`
@@ -84,7 +84,7 @@ export class MdnsLan implements LanDiscovery {
       query: packet => this.#onQuery(packet),
       response: (packet, from) => this.#onResponse(packet, from),
       failed: (address, why) =>
-        tell(
+        warn(
           `mDNS discovery does not work on ${address} (${why}). Allow multicast to 224.0.0.251, port 5353, or list node addresses in \`join\`.`,
         ),
     })

@@ -52,7 +52,7 @@ export class PeerConnection {
   readonly #channels = new Map<NetworkChannel, ChannelStream>()
   readonly #readyChannels = new Set<NetworkChannel>()
   /** Frames that arrived before this side was up. The peer's credit bounds their size. */
-  #earlyFrames: { readonly plane: NetworkChannel; readonly frame: Uint8Array }[] = []
+  #earlyFrames: { readonly channel: NetworkChannel; readonly frame: Uint8Array }[] = []
   #openTimer: Timer | undefined
   #lastReceivedAt: number
   /** The total of bytes sent at the time when data last arrived from the peer. */
@@ -160,12 +160,12 @@ export class PeerConnection {
     this.upAt = this.#clock.monotonic()
     this.#openTimer?.cancel()
     this.#host.onUp(this)
-    for (const { plane: on, frame } of this.#earlyFrames.splice(0)) this.#onFrame(on, frame)
+    for (const { channel, frame } of this.#earlyFrames.splice(0)) this.#onFrame(channel, frame)
   }
 
   #onFrame(channel: NetworkChannel, frame: Uint8Array): void {
     if (this.state === 'up') this.#host.frame(this, channel, frame)
-    else if (this.state === 'opening') this.#earlyFrames.push({ plane: channel, frame })
+    else if (this.state === 'opening') this.#earlyFrames.push({ channel, frame })
   }
 
   #onActivity(): void {

@@ -201,11 +201,11 @@ export class GossipTopics implements Topics {
 
   #updateSubscribers(topics: Iterable<string>): void {
     for (const topic of [...topics]) {
-      const isHeard = (this.#gossip?.getSubscribers(topic).length ?? 0) > 0
-      if (isHeard === this.#topicsWithSubscribers.has(topic)) continue
-      if (isHeard) this.#topicsWithSubscribers.add(topic)
+      const hasSubscribers = (this.#gossip?.getSubscribers(topic).length ?? 0) > 0
+      if (hasSubscribers === this.#topicsWithSubscribers.has(topic)) continue
+      if (hasSubscribers) this.#topicsWithSubscribers.add(topic)
       else this.#topicsWithSubscribers.delete(topic)
-      this.#events?.subscribersChanged(topic, isHeard)
+      this.#events?.subscribersChanged(topic, hasSubscribers)
     }
   }
 

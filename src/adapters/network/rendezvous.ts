@@ -54,7 +54,7 @@ export class Rendezvous {
     }
     if (result.why === 'refused') return (await this.#tryListen()) ? { kind: 'self' } : result
     this.#failures += result.why === 'timeout' ? FAILURES_BEFORE_WARNING : 1
-    if (result.isTold !== true && this.#failures >= FAILURES_BEFORE_WARNING)
+    if (result.isReported !== true && this.#failures >= FAILURES_BEFORE_WARNING)
       this.#warn('the process on that port is not a Carillon node. Stop that process')
     return result
   }

@@ -47,7 +47,7 @@ interface FreezeWaitOptions {
 export async function waitUntilFrozen(
   node: Pick<CommonCalls, 'frozen'>,
   wanted: FreezeView,
-  { clock, signal, onProgress: waits }: FreezeWaitOptions,
+  { clock, signal, onProgress }: FreezeWaitOptions,
 ): Promise<FreezeView> {
   let allRespondedAt = clock.monotonic()
   for (let pauses = 0; ; pauses++) {
@@ -68,7 +68,7 @@ export async function waitUntilFrozen(
       if (silent.length === 0) allRespondedAt = clock.monotonic()
       else if (running === 0 && clock.monotonic() - allRespondedAt >= CONFIRM_TIMEOUT_MS)
         throw unconfirmedError(silent)
-      await waits?.(progress)
+      await onProgress?.(progress)
     }
     await sleep(clock, backoffMs(POLL_BACKOFF, pauses), signal)
   }

@@ -93,9 +93,9 @@ export class WorkflowAttempt implements StepsAttempt {
    * either finish or reach its next step.
    */
   #suspendIfAborted(): void {
-    const { pendingCommitCount: savingCount } = this.#log
-    if (this.#hasEnded || savingCount < this.#pendingWorkCount) return
-    if (savingCount > 0 || this.#isBlocked) this.suspend()
+    const { pendingCommitCount } = this.#log
+    if (this.#hasEnded || pendingCommitCount < this.#pendingWorkCount) return
+    if (pendingCommitCount > 0 || this.#isBlocked) this.suspend()
   }
 
   suspend(): void {

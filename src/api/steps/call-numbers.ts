@@ -151,15 +151,15 @@ export class CallNumbers {
 
   #mayGetOtherBranchResult(
     { next }: SameNameCalls,
-    { branchByNumber: byNumber, numbersByBranch: byBranch, newBranchIndex: movedTo }: StoredBranches,
+    { branchByNumber, numbersByBranch, newBranchIndex }: StoredBranches,
     number: number,
   ): boolean {
-    if (movedTo !== undefined) return this.branch !== '' && this.branch !== movedTo
-    if (byBranch.size < 2) return false
+    if (newBranchIndex !== undefined) return this.branch !== '' && this.branch !== newBranchIndex
+    if (numbersByBranch.size < 2) return false
     // The call arrived out of order. That is unsafe if a branch used the name more than once, because the branches may
     // take their items from a shared queue and get different items on replay.
-    if (number !== next) return byNumber.size > byBranch.size
-    return (byNumber.get(number) ?? this.branch) !== this.branch
+    if (number !== next) return branchByNumber.size > numbersByBranch.size
+    return (branchByNumber.get(number) ?? this.branch) !== this.branch
   }
 
   #hasStoredEntry({ kind, name, label }: SameNameCalls, number: number): boolean {

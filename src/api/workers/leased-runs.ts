@@ -146,7 +146,7 @@ export class LeasedRuns implements WorkerCalls {
     if (leased === undefined)
       return this.#finishedLeases.has(lease) ? undefined : leaseLost(lease, 'the lease expired')
     for (const line of log) leased.run.log('%s', line)
-    const { abortReason: over } = leased
+    const { abortReason } = leased
     if (returned) this.#finishLease(lease, 'unstarted')
     else if (error !== undefined) {
       const { retryable = true, ...rest } = typeof error === 'string' ? { message: error } : error
@@ -160,7 +160,7 @@ export class LeasedRuns implements WorkerCalls {
         return tooLong as CarillonError
       }
     }
-    if (over !== undefined) return leaseLost(lease, ABORT_REASON_TEXT[over] ?? over)
+    if (abortReason !== undefined) return leaseLost(lease, ABORT_REASON_TEXT[abortReason] ?? abortReason)
     this.#finishedLeases.add(lease)
     if (this.#finishedLeases.size > FINISHED_LEASES_MAX)
       this.#finishedLeases.delete(this.#finishedLeases.values().next().value as string)

@@ -252,13 +252,13 @@ export class Alerts {
 
   /** Attaches the rules. If the set of alerts has changed, also loads recent failures for the new alerts. */
   async #attachRules(): Promise<AlertRules> {
-    const { clock, listen, reportFailuresSince: tellFailedSince } = this.#parts
+    const { clock, listen, reportFailuresSince } = this.#parts
     this.#rules ??= new AlertRules(() => clock.now())
     listen(this.#rules)
     const names = [...this.#alerts.keys()].join()
     // Ignore errors, because the history is unavailable while the store is unreachable.
     if (names !== this.#lastAlertNames)
-      await tellFailedSince(clock.now() - FAILURE_LOOKBACK_MS).catch(() => undefined)
+      await reportFailuresSince(clock.now() - FAILURE_LOOKBACK_MS).catch(() => undefined)
     this.#lastAlertNames = names
     return this.#rules
   }

@@ -214,11 +214,11 @@ export class AttemptReconciler<R extends DueRun> {
   /** Returns true if a client may be running attempts of the handler for which no engine holds a permit. */
   mayHaveUntrackedAttempts(handler: string): boolean {
     const now = this.#parts.clock.monotonic()
-    for (const { registration: seat, respondedAt: answeredAt, until } of this.#clients.values()) {
-      if (!seat.handlers.includes(handler)) continue
-      if (now < this.#lastUnclaimedAt + PERMIT_RECOUNT_MS || (answeredAt === undefined && now < until))
+    for (const { registration, respondedAt, until } of this.#clients.values()) {
+      if (!registration.handlers.includes(handler)) continue
+      if (now < this.#lastUnclaimedAt + PERMIT_RECOUNT_MS || (respondedAt === undefined && now < until))
         return true
-      if (seat.left?.some(name => handlerOf(name) === handler) === true) return true
+      if (registration.left?.some(name => handlerOf(name) === handler) === true) return true
     }
     return false
   }
@@ -226,8 +226,9 @@ export class AttemptReconciler<R extends DueRun> {
   /** True if a client may be running attempts of any handler that no engine is tracking. */
   get mayHaveAnyUntrackedAttempts(): boolean {
     return [...this.#clients.values()].some(
-      ({ registration: seat }) =>
-        (seat.left?.length ?? 0) > 0 || seat.handlers.some(name => this.mayHaveUntrackedAttempts(name)),
+      ({ registration }) =>
+        (registration.left?.length ?? 0) > 0 ||
+        registration.handlers.some(name => this.mayHaveUntrackedAttempts(name)),
     )
   }
 

@@ -56,8 +56,8 @@ export class AttemptRecovery<R extends DueRun> {
       return host.onAttemptsReported()
     }
     for (const attempt of [...connection.attempts.values()]) {
-      const { run, endedLabel: over, handle } = attempt
-      if (over !== undefined || run.isForwarded || !names.has(host.nameOf(run))) continue
+      const { run, endedLabel, handle } = attempt
+      if (endedLabel !== undefined || run.isForwarded || !names.has(host.nameOf(run))) continue
       connection.detach(attempt)
       this.#parts.attempts.releasePermit(handle, true)
       this.#parts.attempts.untrack(attempt)
@@ -76,16 +76,16 @@ export class AttemptRecovery<R extends DueRun> {
   }
 
   onClosed(connection: WorkerConnection<R>, death?: string): void {
-    const { registrations: seats, isRemote } = connection
-    this.#parts.reconciler.requery(isRemote ? undefined : seats)
-    if (seats.length === 0 || this.#stopped) return this.#removeConnection(connection, death)
+    const { registrations, isRemote } = connection
+    this.#parts.reconciler.requery(isRemote ? undefined : registrations)
+    if (registrations.length === 0 || this.#stopped) return this.#removeConnection(connection, death)
     this.#disconnected.set(
       connection,
       this.#parts.clock.setTimer(ATTEMPT_REPORT_TIMEOUT_MS, () =>
         this.#disconnected.set(connection, undefined),
       ),
     )
-    const handlers = new Set(seats.flatMap(seat => seat.handlers))
+    const handlers = new Set(registrations.flatMap(each => each.handlers))
     for (const attempt of [...connection.attempts.values()]) {
       if (connection.mayHaveBegun(attempt) && handlers.has(attempt.run.name)) continue
       // The host may have aborted this attempt while handling the loss of an earlier one.
@@ -100,8 +100,8 @@ export class AttemptRecovery<R extends DueRun> {
   flush(): void {
     if (this.#disconnected.size === 0) return
     for (const [connection, timer] of this.#disconnected) {
-      const isLiveForwarded = ({ run, endedLabel: over }: Attempt<R>): boolean =>
-        run.isForwarded && over === undefined
+      const isLiveForwarded = ({ run, endedLabel }: Attempt<R>): boolean =>
+        run.isForwarded && endedLabel === undefined
       const haveResponded = this.#parts.reconciler.haveResponded(connection.registrations)
       if (timer !== undefined && (!haveResponded || [...connection.attempts.values()].some(isLiveForwarded)))
         continue

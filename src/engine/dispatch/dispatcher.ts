@@ -249,7 +249,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   /** The number of attempts that local workers hold or are about to receive. */
   get localAttemptCount(): number {
     let count = 0
-    for (const { isRemote, attemptCount: taken } of this.workers) if (!isRemote) count += taken
+    for (const { isRemote, attemptCount } of this.workers) if (!isRemote) count += attemptCount
     return count
   }
 
@@ -306,7 +306,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   runningRuns(): R[] {
     const runs: R[] = []
     for (const { attempts } of this.workers) {
-      for (const { run, endedLabel: over } of attempts.values()) if (over === undefined) runs.push(run)
+      for (const { run, endedLabel } of attempts.values()) if (endedLabel === undefined) runs.push(run)
     }
     return runs
   }

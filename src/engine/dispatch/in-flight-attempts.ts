@@ -130,12 +130,12 @@ export class InFlightAttempts<R extends DueRun> {
   }
 
   ended(attempt: Attempt<R>, outcome: OutcomeMessage): void {
-    const { run, endedLabel: over } = attempt
+    const { run, endedLabel } = attempt
     this.releasePermit(attempt.handle, outcome.kind !== 'unstarted')
     const host = this.#parts.hostOf(run)
-    if (over !== undefined) {
+    if (endedLabel !== undefined) {
       this.#deadlines.cancel(attempt)
-      return host.lateEnd(run, over, attempt.number, outcome)
+      return host.lateEnd(run, endedLabel, attempt.number, outcome)
     }
     this.untrack(attempt)
     if (outcome.kind === 'lost') host.lost(run, deathCauseOf(outcome))
@@ -145,13 +145,13 @@ export class InFlightAttempts<R extends DueRun> {
 
   /** Ends an attempt whose worker has disconnected. */
   lose(attempt: Attempt<R>, death: string | undefined): void {
-    const { run, endedLabel: over, number, handle, credit } = attempt
+    const { run, endedLabel, number, handle, credit } = attempt
     const host = this.#parts.hostOf(run)
     const mayHaveBegun = credit.worker.mayHaveBegun(attempt)
     this.releasePermit(handle, mayHaveBegun)
-    if (over !== undefined) {
+    if (endedLabel !== undefined) {
       this.#deadlines.cancel(attempt)
-      return host.lateEnd(run, over, number, undefined)
+      return host.lateEnd(run, endedLabel, number, undefined)
     }
     attempt.endedLabel = ''
     this.untrack(attempt)
@@ -177,7 +177,7 @@ export class InFlightAttempts<R extends DueRun> {
   }
 
   #expire(due: ReadonlyArray<Attempt<R>>): void {
-    const isOver = ({ endedLabel: over }: Attempt<R>): boolean => over !== undefined
+    const isOver = ({ endedLabel }: Attempt<R>): boolean => endedLabel !== undefined
     for (const { credit, handle } of due.filter(isOver)) {
       const { worker } = credit
       if (worker.attempts.has(handle)) worker.onStuck()

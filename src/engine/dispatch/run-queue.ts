@@ -173,13 +173,13 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
   #decrementCounts(run: R): void {
     this.#waiting--
     if (run.isForwarded) this.#forwardedWaiting--
-    const { queuedTenant: queuedFor } = run
+    const { queuedTenant } = run
     run.queuedTenant = undefined
-    if (queuedFor === undefined) return
+    if (queuedTenant === undefined) return
     this.#withTenantCount--
-    const left = (this.#countByTenant.get(queuedFor) ?? 0) - 1
-    if (left > 0) this.#countByTenant.set(queuedFor, left)
-    else this.#countByTenant.delete(queuedFor)
+    const left = (this.#countByTenant.get(queuedTenant) ?? 0) - 1
+    if (left > 0) this.#countByTenant.set(queuedTenant, left)
+    else this.#countByTenant.delete(queuedTenant)
   }
 
   #clearWithdrawn(): void {

@@ -383,8 +383,8 @@ export class WorkerConnection<R extends DueRun> {
   }
 
   /** Returns true if the worker may have invoked the attempt's handler. */
-  mayHaveBegun({ isSent, isStarted, isResumed: goesOn }: Attempt<R>): boolean {
-    return goesOn || (isSent && (isStarted || !this.#reportsStarts))
+  mayHaveBegun({ isSent, isStarted, isResumed }: Attempt<R>): boolean {
+    return isResumed || (isSent && (isStarted || !this.#reportsStarts))
   }
 
   /** Called when the channel has closed. Safe to call twice. */
@@ -408,8 +408,8 @@ export class WorkerConnection<R extends DueRun> {
   }
 
   #writeTraces(out: ByteWriter): void {
-    for (const { run, handle, endedLabel: over } of this.#unsentAttempts) {
-      const trace = over === undefined ? run.trace : undefined
+    for (const { run, handle, endedLabel } of this.#unsentAttempts) {
+      const trace = endedLabel === undefined ? run.trace : undefined
       if (trace === undefined) continue
       out.u8(MESSAGE.trace)
       out.varuint(handle)
@@ -427,8 +427,8 @@ export class WorkerConnection<R extends DueRun> {
 
   #writeResumes(out: ByteWriter): void {
     this.#hasResumes = false
-    for (const { handle, endedLabel: over, resume } of this.#unsentAttempts)
-      if (over === undefined && resume !== undefined) writeResume(out, handle, resume)
+    for (const { handle, endedLabel, resume } of this.#unsentAttempts)
+      if (endedLabel === undefined && resume !== undefined) writeResume(out, handle, resume)
   }
 
   #writeRuns(out: ByteWriter): void {

@@ -58,12 +58,12 @@ export class Workers<R extends DueRun> {
    * disconnected.
    */
   localRegistrations(): ClientRegistration[] {
-    return this.#local.flatMap(({ registrations: seats }) => seats)
+    return this.#local.flatMap(({ registrations }) => registrations)
   }
 
   /** Returns the most recent session of a local client. */
   sessionOf(client: string): WorkerConnection<R> | undefined {
-    return this.#local.findLast(({ registrations: seats }) => seats[0]?.worker === client)
+    return this.#local.findLast(({ registrations }) => registrations[0]?.worker === client)
   }
 
   /** Returns true if any worker has this handler. */

@@ -57,12 +57,12 @@ export class AutoForget {
   }
 
   async #watch(): Promise<void> {
-    const { clock, view, healthReports: witnesses, forget } = this.#parts
+    const { clock, view, healthReports, forget } = this.#parts
     const { signal } = this.#stopped
     while (this.#goneSince.size > 0 && !signal.aborted) {
       await sleep(clock, CHECK_INTERVAL_MS, signal)
       if (signal.aborted || this.#findOverdueMember() === undefined) continue
-      const reports = await witnesses()
+      const reports = await healthReports()
       // Remove one member per check. The next removal needs reports about the new view.
       const store = this.#findOverdueMember()
       if (store !== undefined && !signal.aborted && isSafeToForget(view(), reports)) await forget(store)

@@ -67,8 +67,8 @@ export class Drain {
 
   /** Resolves when the member has left. A step that exceeds `limitMs` is left unfinished. */
   async run(limitMs = Number.POSITIVE_INFINITY): Promise<void> {
-    const { ranges, membership, running, renew, isKeptOnce, storedRanges: kept, copies } = this.#parts
-    const unreplicatedRanges = isKeptOnce() ? kept() : []
+    const { ranges, membership, running, renew, isKeptOnce, storedRanges, copies } = this.#parts
+    const unreplicatedRanges = isKeptOnce() ? storedRanges() : []
     if (!isKeptOnce())
       await this.#waitUntil(async () => {
         await ranges.handOver(Math.min(limitMs, HAND_OVER_MS))

@@ -198,7 +198,7 @@ export class Mesh implements MeshCalls {
         probeMs: TIMINGS[options.profile].probeMs,
         meshId: () => this.membership.meshId,
         founders: () => this.membership.founders,
-        heard: node => this.membership.markAlive(node),
+        markAlive: node => this.membership.markAlive(node),
         exchangeViews: id => this.membership.exchangeViews(id as StoreId),
         askForVoters: () => this.clockSkews.pollWhileMissing(),
         lacks: (node, capability) => this.capabilities.lacks(node, capability),
@@ -272,12 +272,12 @@ export class Mesh implements MeshCalls {
       here: calls.history,
       backup: calls.backup,
     })
-    const { history, historyTransfer: copies } = store
-    if (history.runHistory !== undefined && copies !== undefined)
+    const { history, historyTransfer } = store
+    if (history.runHistory !== undefined && historyTransfer !== undefined)
       this.#historySync = new HistorySync({
         ...peers,
         past: history.runHistory,
-        copies,
+        copies: historyTransfer,
         links: () => this.links.all,
       })
     this.forLimits = createLimitsMesh(peers)

@@ -48,15 +48,15 @@ export function routeNetworkEvents(
       readiness.dialFailed(address, why)
       membership.events.dialFailed(address, why)
     },
-    frame: (node, plane, frame) => {
+    frame: (node, channel, frame) => {
       ranges.contact.received(node)
-      if (plane === 'calls') guard(() => channels.frame(node, frame))
-      else if (plane !== 'liveness') guard(() => ranges.frame(node, plane, frame))
-      else membership.events.frame(node, plane, frame)
+      if (channel === 'calls') guard(() => channels.frame(node, frame))
+      else if (channel !== 'liveness') guard(() => ranges.frame(node, channel, frame))
+      else membership.events.frame(node, channel, frame)
     },
-    drained: (node, plane) => {
-      if (plane === 'calls') guard(() => channels.drained(node))
-      else if (plane !== 'liveness') guard(() => ranges.transport.drained(node, plane))
+    drained: (node, channel) => {
+      if (channel === 'calls') guard(() => channels.drained(node))
+      else if (channel !== 'liveness') guard(() => ranges.transport.drained(node, channel))
     },
   }
 }

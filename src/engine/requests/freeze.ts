@@ -263,9 +263,9 @@ export class Freeze implements FreezeCalls {
  * Returns the number of running attempts in the mesh, as the larger of two totals. Owners count a run from its
  * dispatch. Workers count it until the handler returns, even after an abort.
  */
-function countRunningAttempts({ confirmed: told }: ExchangeResult): number {
+function countRunningAttempts({ confirmed }: ExchangeResult): number {
   const sum = (of: (each: FreezeReport) => number): number =>
-    told.reduce((total, each) => total + of(each), 0)
+    confirmed.reduce((total, each) => total + of(each), 0)
   return Math.max(
     sum(({ atWorkers }) => atWorkers),
     sum(({ handedOut }) => handedOut),

@@ -74,11 +74,11 @@ export class HangingRunFinder {
   /** Falls back to the cached values while the store is unavailable, so that a status call never blocks. */
   async #successesOf(runs: readonly LiveRun[]): Promise<ReadonlyArray<Success | undefined>> {
     const { store } = this.#parts
-    const { runHistory: past } = store.history
+    const { runHistory } = store.history
     const ids = runs.map(({ record }) => record.id)
-    if (past !== undefined && store.writesBlockedBy === undefined) {
+    if (runHistory !== undefined && store.writesBlockedBy === undefined) {
       const read = (): Promise<Array<Success | undefined>> =>
-        past.successes.of(runs.map(({ record }) => record))
+        runHistory.successes.of(runs.map(({ record }) => record))
       const found = await store.readHistory(read, []).catch(() => undefined)
       if (found !== undefined) this.#cachedSuccesses = new Map(ids.map((id, i) => [id, found[i]]))
     }

@@ -94,8 +94,9 @@ export class HistoryBackup {
   }
 
   #requireHistoryTransfer(): HistoryTransfer {
-    const { historyTransfer: copies } = this.#parts.store
-    if (copies === undefined) throw new CarillonError('CONFLICT', 'This node does not store run history.')
-    return copies
+    const { historyTransfer } = this.#parts.store
+    if (historyTransfer === undefined)
+      throw new CarillonError('CONFLICT', 'This node does not store run history.')
+    return historyTransfer
   }
 }

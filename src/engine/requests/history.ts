@@ -371,9 +371,11 @@ export class AttemptHistory {
 
   async #ownerAtTime(id: string, at: number): Promise<string | undefined> {
     const { store, mesh, now } = this.#parts
-    const { runHistory: past } = store.history
-    if (past === undefined || at > now()) return undefined
-    return mesh() === undefined ? past.nodesByStartId.node : past.owners.ownerAt(store.rangeOf(id), at)
+    const { runHistory } = store.history
+    if (runHistory === undefined || at > now()) return undefined
+    return mesh() === undefined
+      ? runHistory.nodesByStartId.node
+      : runHistory.owners.ownerAt(store.rangeOf(id), at)
   }
 }
 

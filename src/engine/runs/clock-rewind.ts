@@ -43,8 +43,8 @@ export class ClockRewind {
   constructor(parts: ClockRewindParts) {
     this.#parts = parts
     this.#timer = new EarliestTimer(parts.clock, () => this.#startSearch())
-    const { runHistory: past } = parts.store.history
-    if (past !== undefined) past.onRunsImported = () => this.check()
+    const { runHistory } = parts.store.history
+    if (runHistory !== undefined) runHistory.onRunsImported = () => this.check()
   }
 
   /**

@@ -69,11 +69,11 @@ export class RemoteStepUpdates {
   }
 
   #poll(run: LiveRun, steps: Steps): void {
-    const { fetchUpdate: ask, runId } = this.#parts
+    const { fetchUpdate, runId } = this.#parts
     // If this node is still a replica of the task, replication may already have delivered new entries.
     this.#deliver(run, steps)
     this.#polling.add(run)
-    ask(runId(run), steps.incomingCount)
+    fetchUpdate(runId(run), steps.incomingCount)
       .then(
         update => {
           if (update === null || run.place !== 'sent' || run.steps !== steps) return

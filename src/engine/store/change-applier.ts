@@ -211,11 +211,11 @@ export class ChangeApplier<R extends Run> {
 
   /** Drops a record. If it is in the index, the flush of `segment` deletes it there. */
   drop(record: TaskRecord<R>, segment: number): void {
-    const { memory, unflushed: unspilled, history } = this.#parts
+    const { memory, unflushed, history } = this.#parts
     if (record.kept.length > 0) history.removeEarlierRuns(record)
     if (record.definition.recurring) history.runHistory?.successes.forget(record)
     memory.remove(record)
-    unspilled.remove(record)
+    unflushed.remove(record)
     record.gone = true
     if (Number.isNaN(record.indexedDue)) return
     record.segment = segment
@@ -224,12 +224,12 @@ export class ChangeApplier<R extends Run> {
 
   /** Drops a range's records from memory and returns the live ones. The caller deletes them from the index. */
   deleteRange(range: number): TaskRecord<R>[] {
-    const { memory, unflushed: unspilled, history } = this.#parts
+    const { memory, unflushed, history } = this.#parts
     const records = memory.range(range)
     const live = records?.live.values() ?? []
     for (const record of [...live, ...(records?.ended.values() ?? [])]) {
       memory.remove(record)
-      unspilled.remove(record)
+      unflushed.remove(record)
       record.gone = true
     }
     for (const [key, record] of memory.tombstones) if (record.range === range) memory.tombstones.delete(key)
@@ -243,12 +243,12 @@ export class ChangeApplier<R extends Run> {
   }
 
   #insert(base: TaskRecord<R> | undefined, record: TaskRecord<R>): TaskRecord<R> | undefined {
-    const { memory, unflushed: unspilled } = this.#parts
+    const { memory, unflushed } = this.#parts
     if (base !== undefined && base !== record) {
       // Keep any tombstone. Otherwise crash recovery could build on a dropped record of the same generation.
       record.indexedDue = base.indexedDue
       memory.remove(base)
-      unspilled.remove(base)
+      unflushed.remove(base)
       base.gone = true
     }
     memory.put(record)

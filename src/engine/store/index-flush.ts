@@ -128,12 +128,12 @@ export class IndexFlusher<R extends Run> {
 
   /** Flushes a single segment, so that callers of `idle` can run between segments. */
   async #run(): Promise<void> {
-    const { unflushed: unspilled } = this.#parts
+    const { unflushed } = this.#parts
     await this.#clearDeletedRanges()
     const segment = this.#nextSegment()
     if (segment === undefined || this.#stopped) return
     await this.#drainJournal()
-    const records = unspilled.recordsOfSegment(segment.number)
+    const records = unflushed.recordsOfSegment(segment.number)
     for (let at = 0; at < records.length && !this.#stopped; )
       at = await this.#trackBatch(this.#writeChunk(records, at))
     // Ranges deleted meanwhile are cleared before this segment's last batch.
@@ -170,10 +170,10 @@ export class IndexFlusher<R extends Run> {
    */
   async #writeRunHistory(): Promise<void> {
     const { store, journal, history } = this.#parts
-    const { runHistory: past } = history
-    if (past === undefined) return this.#drainJournal()
-    await past.load()
-    const { ops, stored } = past.takeOps(journal.appendedSeq)
+    const { runHistory } = history
+    if (runHistory === undefined) return this.#drainJournal()
+    await runHistory.load()
+    const { ops, stored } = runHistory.takeOps(journal.appendedSeq)
     await this.#drainJournal()
     await store.write(ops, true)
     stored()
@@ -192,7 +192,7 @@ export class IndexFlusher<R extends Run> {
 
   /** Writes a chunk of the records, and returns where the next begins. */
   async #writeChunk(records: readonly TaskRecord<R>[], from: number): Promise<number> {
-    const { store, unflushed: unspilled, memory, actorOps, onFlushed: spilled } = this.#parts
+    const { store, unflushed, memory, actorOps, onFlushed } = this.#parts
     const ops: StoreOp[] = []
     const chunk: TaskRecord<R>[] = []
     let bytes = 0
@@ -200,7 +200,7 @@ export class IndexFlusher<R extends Run> {
     for (; at < records.length && chunk.length < CHUNK_RECORDS && bytes < CHUNK_BYTES; at++) {
       const record = records[at] as TaskRecord<R>
       if (!memory.has(record)) continue
-      unspilled.remove(record)
+      unflushed.remove(record)
       bytes += this.#addRecordOps(record, ops)
       chunk.push(record)
     }
@@ -210,7 +210,7 @@ export class IndexFlusher<R extends Run> {
     await store.write([...actorOps(), ...ops], false)
     this.#onBatchWritten(chunk)
     this.#recordsBeingWritten = new Set()
-    for (const record of chunk) if (!record.gone) spilled(record)
+    for (const record of chunk) if (!record.gone) onFlushed(record)
     return at
   }
 

@@ -340,11 +340,11 @@ export class UnflushedRecords<R extends Run> {
 
   remove(record: TaskRecord<R>): void {
     if (record.segment === 0) return
-    const { unflushedPrev: unspilledPrev, unflushedNext: unspilledNext } = record
-    if (unspilledPrev !== undefined) unspilledPrev.unflushedNext = unspilledNext
-    else if (unspilledNext !== undefined) this.#listHeadBySegment.set(record.segment, unspilledNext)
+    const { unflushedPrev, unflushedNext } = record
+    if (unflushedPrev !== undefined) unflushedPrev.unflushedNext = unflushedNext
+    else if (unflushedNext !== undefined) this.#listHeadBySegment.set(record.segment, unflushedNext)
     else this.#listHeadBySegment.delete(record.segment)
-    if (unspilledNext !== undefined) unspilledNext.unflushedPrev = unspilledPrev
+    if (unflushedNext !== undefined) unflushedNext.unflushedPrev = unflushedPrev
     record.segment = 0
     record.unflushedPrev = undefined
     record.unflushedNext = undefined

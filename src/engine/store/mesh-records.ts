@@ -170,13 +170,13 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   constructor(options: MeshRecordsOptions, parts: MeshRecordsParts<R>) {
     this.#options = options
     this.#parts = parts
-    const { memory, unflushed: unspilled, history, requests, identity, host } = parts
+    const { memory, unflushed, history, requests, identity, host } = parts
     this.#actors = identity.startIds
     this.#makeRun = host.makeRun.bind(host)
     const actors = this.#actors
     this.#applier = new ChangeApplier<R>({
       memory,
-      unflushed: unspilled,
+      unflushed,
       history,
       requests,
       actors,
@@ -241,7 +241,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
 
   #publish(range: number, actor: number, n: number, change: Change, now: number): void {
     const { journal, history, host } = this.#parts
-    const { historyRunCount: pastCount } = history
+    const { historyRunCount } = history
     const applied = this.#applier.change(range, actor, n, change, now)
     const { record, before, ended, forgotten } = this.#markUnflushed(applied, journal.segment)
     const draft = this.drafts.published(range, change.id, n)
@@ -254,7 +254,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
       forgotten,
       change,
       isNew,
-      hasPastRun: history.historyRunCount > pastCount,
+      hasPastRun: history.historyRunCount > historyRunCount,
       draft,
     })
   }

@@ -277,8 +277,8 @@ class Replay<R extends Run> {
    * gap.
    */
   #handleGap(expected: number, found: number): number {
-    const { repair, toleratesGaps: goesOnBehindGaps, isInDatabase } = this.#input
-    if (!repair && !goesOnBehindGaps) {
+    const { repair, toleratesGaps, isInDatabase } = this.#input
+    if (!repair && !toleratesGaps) {
       throw new CarillonError(
         'STORE_CORRUPT',
         `Writes ${expected} to ${found - 1} in the write-ahead log are missing. ${recoveryAdvice(isInDatabase)}`,
@@ -289,13 +289,13 @@ class Replay<R extends Run> {
   }
 
   #checkMissingRecords(): void {
-    const { missingRecords: baseless } = this.#reader
-    const { repair, toleratesGaps: goesOnBehindGaps, isInDatabase } = this.#input
-    if (baseless.size === 0 || repair || goesOnBehindGaps) return
-    const [id] = baseless
+    const { missingRecords } = this.#reader
+    const { repair, toleratesGaps, isInDatabase } = this.#input
+    if (missingRecords.size === 0 || repair || toleratesGaps) return
+    const [id] = missingRecords
     throw new CarillonError(
       'STORE_CORRUPT',
-      `The write-ahead log has changes for ${baseless.size} tasks that are missing from storage, such as "${id}". ${recoveryAdvice(isInDatabase)}`,
+      `The write-ahead log has changes for ${missingRecords.size} tasks that are missing from storage, such as "${id}". ${recoveryAdvice(isInDatabase)}`,
     )
   }
 }

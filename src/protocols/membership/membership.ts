@@ -271,8 +271,8 @@ export class Membership {
   get #isBusy(): boolean {
     if (!this.#admitted || this.#bootstrapper !== undefined || this.#soloBootstrapper !== undefined)
       return true
-    const { detector, hasPendingUpdates: newsWaiting } = this.#loadedMembers()
-    return detector.isWaiting || (newsWaiting && this.#peers.hasAny) || this.#peers.hasPendingHandshake
+    const { detector, hasPendingUpdates } = this.#loadedMembers()
+    return detector.isWaiting || (hasPendingUpdates && this.#peers.hasAny) || this.#peers.hasPendingHandshake
   }
 
   #tick(now: number, late: number): void {

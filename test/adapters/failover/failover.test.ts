@@ -13,11 +13,11 @@ function held(changes: Partial<HeldSlot> = {}): HeldSlot {
   return { ...known, silentMs: 500, isOver: false, holder: ELSEWHERE, ...changes }
 }
 
-const STEADY = { isSteady: true, isAway: true, wasHeard: true }
+const STEADY = { isSteady: true, isAway: true, wasSeenLive: true }
 const LIVE = { ...STEADY, isAway: false }
 
 test('a slot is abandoned if it was released or its local process has exited', () => {
-  const unsure = { isSteady: false, isAway: false, wasHeard: false }
+  const unsure = { isSteady: false, isAway: false, wasSeenLive: false }
   expect(isSlotAbandoned(undefined, unsure)).toBe(true)
   expect(isSlotAbandoned(held(), STEADY)).toBe(false)
   expect(isSlotAbandoned(held({ holder: thisProcess() }), STEADY)).toBe(false)

@@ -78,7 +78,7 @@ describe('at the well-known port', () => {
 
   test('a rejection by another mesh is not reported twice', async () => {
     const { lines, dialled } = rendezvous()
-    const refused = { ...FAILED, isTold: true }
+    const refused = { ...FAILED, isReported: true }
     await dialled(refused, refused, refused, refused)
     expect(lines).toEqual([])
   })

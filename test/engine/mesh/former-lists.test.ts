@@ -38,7 +38,7 @@ test('retiring a replica list after several days does not cause a message loop',
   await bed.settled()
   await bed.advance(10_000)
   const sent = (): number =>
-    bed.nodes.reduce((sum, { host }) => sum + host.traffic.planes.replication.sentFrames, 0)
+    bed.nodes.reduce((sum, { host }) => sum + host.traffic.channels.replication.sentFrames, 0)
   const before = sent()
   await bed.advance(10_000)
   // An idle mesh sends one digest per range to two replicas every ten seconds.

@@ -3,7 +3,7 @@ import { MembershipFixture } from '../../support/membership-mesh.ts'
 
 /** Measures the mean and maximum bytes per second that a node sends on the liveness channel, including headers. */
 async function quietTraffic(mesh: MembershipFixture, ms: number): Promise<{ mean: number; most: number }> {
-  const sent = () => mesh.members.map(({ host }) => host.traffic.planes.liveness.sentBytes)
+  const sent = () => mesh.members.map(({ host }) => host.traffic.channels.liveness.sentBytes)
   const before = sent()
   await mesh.run(ms)
   const each = sent().map((bytes, i) => ((bytes - before[i]!) * 1000) / ms)

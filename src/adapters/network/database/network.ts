@@ -148,7 +148,7 @@ export class DatabaseNetwork implements Network {
   send(peer: string, channel: NetworkChannel, frame: Uint8Array): boolean {
     invariant(
       frame.length > 0 && frame.length <= this.frameBytesMax[channel],
-      'a frame has a length that its plane allows',
+      'a frame has a length that its channel allows',
     )
     const connection = this.#connectionsByNodeId.get(peer)
     if (connection?.send(channel, frame) !== true) return false

@@ -89,12 +89,13 @@ export class DatabaseTopics implements Topics {
     const changed = [...new Set([...before, ...after])].filter(
       topic => before.has(topic) !== after.has(topic),
     )
-    const heard = changed.filter(topic => this.hasSubscribers(topic))
+    const subscribedBefore = changed.filter(topic => this.hasSubscribers(topic))
     if (wanted === undefined) this.#peerSubscriptions.delete(peer)
     else this.#peerSubscriptions.set(peer, wanted)
     for (const topic of changed) {
-      const isHeard = this.hasSubscribers(topic)
-      if (isHeard !== heard.includes(topic)) this.#events?.subscribersChanged(topic, isHeard)
+      const hasSubscribers = this.hasSubscribers(topic)
+      if (hasSubscribers !== subscribedBefore.includes(topic))
+        this.#events?.subscribersChanged(topic, hasSubscribers)
     }
   }
 }

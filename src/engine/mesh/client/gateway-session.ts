@@ -29,7 +29,7 @@ interface GatewaySessionHost {
   /** Called for worker protocol messages and events. */
   work(session: GatewaySession, type: number, reader: ByteReader): void
   /** Called after each frame has been processed. */
-  heard(session: GatewaySession): void
+  frameReceived(session: GatewaySession): void
   /** Called when the gateway ends the session or sends a malformed message (`isBroken`). */
   ended(session: GatewaySession, isBroken: boolean): void
 }
@@ -110,7 +110,7 @@ export class GatewaySession {
       if (!(error instanceof CorruptBytes) && !(error instanceof SyntaxError)) throw error
       this.#host.ended(this, true)
     }
-    this.#host.heard(this)
+    this.#host.frameReceived(this)
   }
 
   #readMessage(reader: ByteReader): void {

@@ -189,8 +189,8 @@ class AddressBook {
     const discovered = new Set(
       addresses.slice(0, DISCOVERED_ADDRESSES_MAX).filter(each => each.length <= ADDRESS_LENGTH_MAX),
     )
-    for (const [address, { isConfigured: isGiven }] of this.#entries)
-      if (!isGiven && !discovered.has(address)) this.#entries.delete(address)
+    for (const [address, { isConfigured }] of this.#entries)
+      if (!isConfigured && !discovered.has(address)) this.#entries.delete(address)
     for (const address of discovered)
       if (!this.#entries.has(address))
         this.#entries.set(address, { isConfigured: false, failedAt: 0, why: undefined })

@@ -196,14 +196,14 @@ export class ClientProxy {
       if (this.#rejection !== undefined && this.#gateways.haveAllRejected)
         this.#firstConnection?.reject(this.#rejection)
     },
-    frame: (node, plane, frame) => {
-      if (plane !== 'calls') return
+    frame: (node, channel, frame) => {
+      if (channel !== 'calls') return
       // A fragment of a long frame also proves that the gateway is alive.
       if (this.#session?.node === node) this.#session.lastReceivedAt = this.#clock.monotonic()
       this.#channels.frame(node, frame)
     },
-    drained: (node, plane) => {
-      if (plane === 'calls') this.#channels.drained(node)
+    drained: (node, channel) => {
+      if (channel === 'calls') this.#channels.drained(node)
     },
   }
 
@@ -256,7 +256,7 @@ export class ClientProxy {
         throw error
       }
     },
-    heard: (session: GatewaySession): void => {
+    frameReceived: (session: GatewaySession): void => {
       if (this.#isGatewayClosing && this.#session === session) this.#failOver(session, 'the node is closing')
       this.#flush()
     },

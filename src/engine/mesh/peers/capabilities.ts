@@ -32,8 +32,8 @@ export class PeerCapabilities {
     this.#events = events
     return {
       ...events,
-      frame: (node, plane, frame) => {
-        if (!this.rejections.has(node)) events.frame(node, plane, frame)
+      frame: (node, channel, frame) => {
+        if (!this.rejections.has(node)) events.frame(node, channel, frame)
       },
       disconnected: (node, why) => {
         if (!this.rejections.delete(node)) events.disconnected(node, why)

@@ -253,8 +253,8 @@ export class ClockSkews {
 }
 
 /** Returns the part of a skew that network latency cannot explain. */
-function minimumSkewMs({ ms, uncertaintyMs: doubtMs }: Skew): number {
-  const certain = Math.max(0, Math.abs(ms) - doubtMs)
+function minimumSkewMs({ ms, uncertaintyMs }: Skew): number {
+  const certain = Math.max(0, Math.abs(ms) - uncertaintyMs)
   return ms < 0 && certain > 0 ? -certain : certain
 }
 

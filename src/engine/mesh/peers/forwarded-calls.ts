@@ -167,23 +167,23 @@ const EMPTY_LIST: readonly never[] = Object.freeze([])
 
 /** Builds the error for a part that timed out. `why` explains why no node accepted the part, if that is known. */
 export function timeoutError(
-  { call, unresponsiveNode: unanswered }: CallPart,
+  { call, unresponsiveNode }: CallPart,
   why: string | undefined,
   afterMs: number,
   rejection: string | undefined,
 ): CarillonError {
   const { request } = call
   const what = request.method === 'schedule' ? 'the task' : `"${request.id}"`
-  if (unanswered !== undefined && call.isChange) {
+  if (unresponsiveNode !== undefined && call.isChange) {
     return new CarillonError(
       'NOT_DURABLE',
-      `Node ${unanswered}, which is responsible for ${what}, did not respond within ${afterMs} ms. The call may or may not have taken effect. Retry with the same id or key.`,
+      `Node ${unresponsiveNode}, which is responsible for ${what}, did not respond within ${afterMs} ms. The call may or may not have taken effect. Retry with the same id or key.`,
     )
   }
-  if (unanswered !== undefined) {
+  if (unresponsiveNode !== undefined) {
     return new CarillonError(
       'UNREACHABLE',
-      `Node ${unanswered}, which is responsible for ${what}, did not respond within ${afterMs} ms. Retry the call, or call another node.`,
+      `Node ${unresponsiveNode}, which is responsible for ${what}, did not respond within ${afterMs} ms. Retry the call, or call another node.`,
     )
   }
   if (why !== undefined)
@@ -227,7 +227,7 @@ export class CallLimits {
     this.#earliestTimer = new EarliestTimer(clock, () => {
       const calls = this.#expired()
       if (calls.length > 0) expired(calls)
-      for (const { deadline: until } of this.#calls) return this.#earliestTimer.fireBy(until)
+      for (const { deadline } of this.#calls) return this.#earliestTimer.fireBy(deadline)
     })
   }
 
@@ -327,5 +327,7 @@ export class ClientCalls {
 
 /** Returns the first earlier change that prevents sending the part to this node in this round. */
 export function findBlockingChange({ before }: CallPart, node: string, round: number): CallPart | undefined {
-  return before.find(({ isSettled, inFlight: at }) => !isSettled && (at?.node !== node || at.round !== round))
+  return before.find(
+    ({ isSettled, inFlight }) => !isSettled && (inFlight?.node !== node || inFlight.round !== round),
+  )
 }

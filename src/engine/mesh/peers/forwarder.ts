@@ -376,8 +376,8 @@ export class Forwarder {
 }
 
 /** Whether a transient rejection leaves the outcome unknown, because an earlier unanswered try may have succeeded. */
-function isOutcomeUnknown({ unresponsiveNode: unanswered, call }: CallPart, rejection: unknown): boolean {
-  return unanswered !== undefined && call.isChange && isTransientStoreError(rejection)
+function isOutcomeUnknown({ unresponsiveNode, call }: CallPart, rejection: unknown): boolean {
+  return unresponsiveNode !== undefined && call.isChange && isTransientStoreError(rejection)
 }
 
 function lastResponseText(node: string, error: CarillonError): string {

@@ -242,7 +242,7 @@ export class PeerLink {
     this.#pending.clear()
     this.#pendingBytes = 0
     this.#host.closed(this)
-    for (const { responder: asker } of pending) asker.lost()
+    for (const { responder } of pending) responder.lost()
     this.#host.requestTurnEnd()
   }
 }

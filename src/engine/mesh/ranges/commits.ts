@@ -99,23 +99,27 @@ export class Commits implements CommitLog {
 
   #waitForQuorum(position: LogPosition, wanted: AckLevel, done: CommitCallback): void {
     this.#wait(this.#quorumWaits, position, wanted, this.#options.patienceMs, (inTime, copies, fate) => {
-      const { writesBlockedBy: writesWait } = this.#parts.store
+      const { writesBlockedBy } = this.#parts.store
       if (inTime) done(undefined, copies)
       else if (fate !== undefined) done(notCommittedError(fate), 0)
-      else if (wanted === 'up' && writesWait === undefined) this.#waitForQuorum(position, 'any', done)
-      else done(writesWait === undefined ? notDurableError(copies) : notYetWrittenError(writesWait), copies)
+      else if (wanted === 'up' && writesBlockedBy === undefined) this.#waitForQuorum(position, 'any', done)
+      else
+        done(
+          writesBlockedBy === undefined ? notDurableError(copies) : notYetWrittenError(writesBlockedBy),
+          copies,
+        )
     })
   }
 
   confirmed(position: LogPosition, done: (firm: boolean, copies: number) => void): void {
-    const { store, deadlineChanged: waits } = this.#parts
+    const { store, deadlineChanged } = this.#parts
     if (position.dots.size === 0) return done(false, 0)
     store.journal.endLazyWait()
     // Only the replica confirmations remain to wait for. The Raft commits that these changes needed have already
     // completed.
     position.strict.clear()
     this.#wait(this.#allReplicaWaits, position, 'all', this.#options.firmMs, done)
-    waits()
+    deadlineChanged()
   }
 
   atomically(task: OwnedTask, write: () => void): void {

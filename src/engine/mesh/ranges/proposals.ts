@@ -173,10 +173,10 @@ export class Proposals implements EpochLifecycle {
   /** Proposes the changes of this turn. Runs last at the end of a turn. */
   flush(): void {
     for (const range of this.#rangesToSweep) this.#sweep(range)
-    const { rangesWithWork: touched } = this.#parts.store.mesh.drafts
-    if (touched.size === 0) return
-    const all = [...touched]
-    touched.clear()
+    const { rangesWithWork } = this.#parts.store.mesh.drafts
+    if (rangesWithWork.size === 0) return
+    const all = [...rangesWithWork]
+    rangesWithWork.clear()
     for (const { range, isOpen } of all) if (isOpen) this.#propose(this.#tenures.get(range) as OpenTenure)
   }
 

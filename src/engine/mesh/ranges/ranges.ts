@@ -62,7 +62,7 @@ interface RangesParts {
   /** Returns the members that bootstrapped the mesh. */
   readonly founders: () => readonly string[]
   /** Records that a node is alive, and returns its member ID. */
-  readonly heard: (node: string) => string | undefined
+  readonly markAlive: (node: string) => string | undefined
   readonly exchangeViews: (store: string) => void
   readonly lacks: (node: string, capability: Capability) => boolean
   readonly detectClockJump: () => void
@@ -141,8 +141,8 @@ export class Ranges {
     this.transport = new Transport(network, store.actors, {
       meshId: parts.meshId,
       nodeOf,
-      heard: node => {
-        const id = parts.heard(node)
+      markAlive: node => {
+        const id = parts.markAlive(node)
         return id !== undefined && this.#nodes.has(id) ? id : undefined
       },
       received: (from, message) => {
@@ -368,9 +368,9 @@ export class Ranges {
     return missed
   }
 
-  frame(node: string, plane: 'replication' | 'bulk', frame: Uint8Array): void {
+  frame(node: string, channel: 'replication' | 'bulk', frame: Uint8Array): void {
     this.owners.detectSuspension()
-    this.transport.frame(node, plane, frame)
+    this.transport.frame(node, channel, frame)
     this.#parts.requestTurnEnd()
   }
 
@@ -469,7 +469,7 @@ export class Ranges {
 
   /** The number of ranges for which this member stores data. */
   get storedRangeCount(): number {
-    return this.#sum(({ hasData: holds }) => (holds ? 1 : 0))
+    return this.#sum(({ hasData }) => (hasData ? 1 : 0))
   }
 
   /** The number of incoming and outgoing range copies in progress. */

@@ -18,7 +18,7 @@ export interface TransportHost {
   /** Returns the node that runs a member. */
   nodeOf(store: string): string | undefined
   /** Records that a node is alive, and returns its member ID if known. */
-  heard(node: string): string | undefined
+  markAlive(node: string): string | undefined
   received(store: string, message: ReplicationMessage): void
 }
 
@@ -110,7 +110,7 @@ export class Transport {
   }
 
   frame(node: string, channel: ReplicationChannel, frame: Uint8Array): void {
-    const store = this.#host.heard(node)
+    const store = this.#host.markAlive(node)
     const peer = this.#peer(node)
     if (store === undefined || peer === undefined) return
     let messages: ReplicationMessage[]

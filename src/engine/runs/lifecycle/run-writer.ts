@@ -47,8 +47,8 @@ export class RunWriter {
    * Returns true if the local attempt has lost a merge to a concurrent attempt. Other replicas would ignore its
    * `running` state, so only its steps are written.
    */
-  isAttemptSuperseded({ record, place, state, isFenced, actor, n, dispatchedN: handedN }: LiveRun): boolean {
-    if (n === handedN || actor < 0 || isFenced || place !== 'sent' || state !== 'running') return false
+  isAttemptSuperseded({ record, place, state, isFenced, actor, n, dispatchedN }: LiveRun): boolean {
+    if (n === dispatchedN || actor < 0 || isFenced || place !== 'sent' || state !== 'running') return false
     const { store } = this.context
     const own = store.actorOf(record)
     return actor !== own && store.identity.startIds.compare(actor, own) > 0

@@ -121,11 +121,11 @@ export class HistoryReader {
   }
 
   get #sortedUnflushed(): readonly UnflushedRun[] {
-    const { unflushed: fresh, version } = this.#history
+    const { unflushed, version } = this.#history
     if (this.#sortedUnflushedCache?.version !== version)
       this.#sortedUnflushedCache = {
         version,
-        entries: fresh.toSorted((a, b) => Buffer.compare(a.place, b.place)),
+        entries: unflushed.toSorted((a, b) => Buffer.compare(a.place, b.place)),
       }
     return this.#sortedUnflushedCache?.entries ?? []
   }

@@ -146,7 +146,7 @@ export class HistoryTransfer {
     since: number,
     after: Uint8Array | undefined,
   ): Promise<HistoryTransferPage> {
-    const { nodesByStartId: startNodes, counts } = this.#history
+    const { nodesByStartId, counts } = this.#history
     const page = await this.#reader.page({
       ...{ since, until: Number.MAX_VALUE, state: undefined, ranges, after, limit: PAGE_SIZE },
       fits: () => true,
@@ -164,7 +164,7 @@ export class HistoryTransfer {
         toBase64(value),
         note === undefined ? '' : toBase64(encodeNotes(note)),
       ])
-      const node = startNodes.nodeOf(run.start)
+      const node = nodesByStartId.nodeOf(run.start)
       if (node !== undefined) named[hexOf(run.start)] = node
     }
     const hours: Array<CopiedRuns['counts'][number]> = []

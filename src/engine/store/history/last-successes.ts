@@ -95,7 +95,7 @@ export class LastSuccesses {
 
   /** Merges the unflushed entries with the stored values. Call this before `takeOps`. */
   async load(): Promise<void> {
-    const entries = [...this.#unflushed].filter(([, { isMerged: isWhole }]) => !isWhole)
+    const entries = [...this.#unflushed].filter(([, { isMerged }]) => !isMerged)
     for (let from = 0; from < entries.length; from += PAGE_SIZE) {
       const page = entries.slice(from, from + PAGE_SIZE)
       const written = await this.#readStored(page.map(([, entry]) => entry))
@@ -116,7 +116,7 @@ export class LastSuccesses {
    * and remain in the journal.
    */
   takeOps(): { readonly ops: StoreOp[]; readonly stored: () => void } {
-    const taken = [...this.#unflushed].filter(([, { isMerged: isWhole }]) => isWhole)
+    const taken = [...this.#unflushed].filter(([, { isMerged }]) => isMerged)
     const ops = taken.map(([, { success, ...place }]): StoreOp => {
       const key = keyOf(place)
       return success === undefined

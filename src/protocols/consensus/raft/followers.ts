@@ -33,7 +33,7 @@ interface FollowerProgress {
   isAsked: boolean
   /** True while the follower is receiving a snapshot. */
   isRestoring: boolean
-  heardAt: number
+  lastContactAt: number
   round: number
 }
 
@@ -61,7 +61,7 @@ export class Followers {
   }
 
   describe(): object {
-    const peers = [...this.#progressByFollower].map(([to, { heardAt: _, ...rest }]) => [to, rest])
+    const peers = [...this.#progressByFollower].map(([to, { lastContactAt: _, ...rest }]) => [to, rest])
     return { peers, round: this.#heartbeatRound, reads: this.#pendingReads }
   }
 
@@ -108,11 +108,11 @@ export class Followers {
 
   /** Gives every follower a full election timeout to respond. */
   restartTimeouts(): void {
-    for (const progress of this.#progressByFollower.values()) progress.heardAt = this.#leader.now
+    for (const progress of this.#progressByFollower.values()) progress.lastContactAt = this.#leader.now
   }
 
   extendTimeouts(byMs: number): void {
-    for (const progress of this.#progressByFollower.values()) progress.heardAt += byMs
+    for (const progress of this.#progressByFollower.values()) progress.lastContactAt += byMs
   }
 
   /** Starts a heartbeat round that confirms the leadership, and returns its number. */
@@ -182,7 +182,7 @@ export class Followers {
   /** Updates the follower's progress. If the follower rejected the entries, probes at an earlier index. */
   acknowledged(from: string, { ok, index, hint, round }: RaftMessage & { readonly type: 'ack' }): void {
     const progress = this.#progressOf(from)
-    progress.heardAt = this.#leader.now
+    progress.lastContactAt = this.#leader.now
     if (round > progress.round) {
       progress.round = round
       this.#confirmReads()
@@ -220,7 +220,7 @@ export class Followers {
       // A new follower's log position is unknown, so start the search for a match at the last entry.
       const next = Math.max(1, this.#log.last)
       const state = { isProbing: true, isAsked: false, isRestoring: false }
-      progress = { match: 0, next, ...state, heardAt: this.#leader.now, round: 0 }
+      progress = { match: 0, next, ...state, lastContactAt: this.#leader.now, round: 0 }
       this.#progressByFollower.set(id, progress)
     }
     return progress
@@ -238,7 +238,7 @@ export class Followers {
   }
 
   #isResponsive(id: string): boolean {
-    return this.#progressOf(id).heardAt + this.#options.electionMs > this.#leader.now
+    return this.#progressOf(id).lastContactAt + this.#options.electionMs > this.#leader.now
   }
 }
 

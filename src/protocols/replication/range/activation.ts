@@ -49,10 +49,10 @@ export class Activation {
   }
 
   begin(now: number): void {
-    const { awakeMs, resumedAt: wokeAt, options } = this.#replica.parts
+    const { awakeMs, resumedAt, options } = this.#replica.parts
     this.#replica.role = 'activating'
     this.#startedAt = awakeMs()
-    this.#hasJustResumed = now - wokeAt() < options.unsureWhenActsMs
+    this.#hasJustResumed = now - resumedAt() < options.unsureWhenActsMs
     this.restartRound(now)
   }
 

@@ -86,10 +86,10 @@ export class ActiveCopies {
   }
 
   #onChunkRequest(from: string, message: CopyRequest, now: number): void {
-    const { parts, range, applied, hasData: holds } = this.#replica
+    const { parts, range, applied, hasData } = this.#replica
     const { host, options } = parts
     let sender = this.#sendersByMember.get(from)
-    if (sender?.copy !== message.copy && message.chunk === 0 && holds) {
+    if (sender?.copy !== message.copy && message.chunk === 0 && hasData) {
       sender = new CopySender(message, applied, now)
       this.#sendersByMember.set(from, sender)
     }

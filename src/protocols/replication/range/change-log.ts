@@ -140,7 +140,7 @@ export class ChangeLog {
         count,
         after,
         bytes,
-        isSentWithNext: goesOn = false,
+        isSentWithNext = false,
       } = this.#batches[this.#detachedCount] as ChangeBatch
       if (bytes.byteLength < bytes.buffer.byteLength)
         this.#batches[this.#detachedCount] = {
@@ -149,7 +149,7 @@ export class ChangeLog {
           count,
           after,
           bytes: bytes.slice(),
-          isSentWithNext: goesOn,
+          isSentWithNext,
         }
     }
     this.#countAtSweep = this.#batches.length

@@ -75,10 +75,10 @@ export class Handover {
   }
 
   onGrant(grant: IncomingHandover): void {
-    const { host, options, resumedAt: wokeAt } = this.#replica.parts
+    const { host, options, resumedAt } = this.#replica.parts
     // Ignore requests just after a suspension. The sender waits only `sealMs`, so another member may own the range by
     // now.
-    if (host.clock.monotonic() - wokeAt() < options.sealMs) return
+    if (host.clock.monotonic() - resumedAt() < options.sealMs) return
     // A leaving member declines immediately, with a digest that shows it as not ready.
     if (this.#replica.role === 'replica' && !this.#replica.isReady)
       this.#replica.digestExchange.sendDigest(grant.from)

@@ -52,7 +52,7 @@ function bed(network = new NarrowNetwork()) {
   const host: TransportHost = {
     meshId: () => MESH,
     nodeOf: store => Object.entries(STORES).find(([, id]) => id === store)?.[0],
-    heard: node => STORES[node as keyof typeof STORES],
+    markAlive: node => STORES[node as keyof typeof STORES],
     received: (_, message) => received.push(message),
   }
   const transport = new Transport(network, actors, host)
