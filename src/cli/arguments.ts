@@ -24,6 +24,14 @@ export function usageError(message: string): CliError {
   return new CliError(EXIT.usage, 'INVALID', message)
 }
 
+export function taskNotFoundError(id: string): CliError {
+  return new CliError(
+    EXIT.failed,
+    'NOT_FOUND',
+    `Task '${id}' was not found. List tasks with \`carillon ls\`.`,
+  )
+}
+
 export function parseIntegerArg(text: string, flag: string, min: number, max: number): number {
   const value = /^-?\d+$/.test(text.trim()) ? Number(text) : Number.NaN
   if (value >= min && value <= max) return value

@@ -68,25 +68,6 @@ export async function runProgram(given: readonly string[], world: CliEnvironment
   }
 }
 
-/** Returns a command's help at a fixed width, for the CLI reference. The name '' selects the top-level help. */
-export function helpOf(name: string): string {
-  let text = ''
-  const stream = {
-    write(more: string) {
-      text += more
-      return true
-    },
-  }
-  const program = buildProgram({ stdout: stream, stderr: stream, env: {} }, async () => undefined)
-  const words = name === '' ? [] : name.split(' ')
-  try {
-    program.parse([...words, '--help'], { from: 'user' })
-  } catch (error) {
-    if (!(error instanceof CommanderError) || error.exitCode !== 0) throw error
-  }
-  return text.trimEnd()
-}
-
 type RunCommand = (spec: CommandSpec, words: readonly string[], values: FlagValues) => Promise<void>
 
 function buildProgram(world: Pick<CliEnvironment, 'stdout' | 'stderr' | 'env'>, call: RunCommand): Command {

@@ -1,7 +1,6 @@
 import { describe, expect, test, vi } from 'vitest'
 import { candidatesOf } from '../../src/cli/complete.ts'
 import { Flags } from '../../src/cli/flags.ts'
-import { helpOf } from '../../src/cli/program.ts'
 import { COMMANDS } from '../../src/cli/specs/commands.ts'
 import { carillon, FakeNode } from './fake-node.ts'
 
@@ -21,7 +20,8 @@ describe.each([
   })
 
   test('the help marks the old spelling as deprecated, and completion omits it', async () => {
-    expect(helpOf(command)).toMatch(new RegExp(`\n  ${old} .*deprecated: use ${current}\n`))
+    const { out } = await carillon([...command.split(' '), '--help'])
+    expect(out).toMatch(new RegExp(`\n  ${old} .*deprecated: use ${current}\n`))
     const { values } = await candidatesOf([...command.split(' '), '--'], async () => [])
     expect(values.map(([flag]) => flag).filter(flag => flag === old || flag === current)).toEqual([current])
   })

@@ -12,7 +12,15 @@ import {
 import type { CalendarOptions } from '../../model/task/schedule/calendars/options.ts'
 import type { CalendarResult } from '../../model/task/schedule/calendars/report.ts'
 import { checkZone, DAY_MS } from '../../model/task/schedule/zone.ts'
-import { CliError, EXIT, omitUndefined, parseJsonArg, pluralize, usageError } from '../arguments.ts'
+import {
+  CliError,
+  EXIT,
+  omitUndefined,
+  parseJsonArg,
+  pluralize,
+  taskNotFoundError,
+  usageError,
+} from '../arguments.ts'
 import { reportLines } from '../calendar-report.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
@@ -28,12 +36,7 @@ export async function skip(context: CommandContext, [id = '', ...words]: readonl
   const { flags, now } = context
   const node = await findNode(context)
   const task = await node.task(id)
-  if (task === null)
-    throw new CliError(
-      EXIT.failed,
-      'NOT_FOUND',
-      `Task '${id}' was not found. List tasks with \`carillon ls\`.`,
-    )
+  if (task === null) throw taskNotFoundError(id)
   const tz = flags.text('--tz') ?? ('tz' in task.schedule ? task.schedule.tz : undefined) ?? context.zone
   checkZone(tz)
   const text = words.join(' ')

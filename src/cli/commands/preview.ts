@@ -22,7 +22,7 @@ import {
 import { calendarsOf, type RecurringSchedule, zoneNameOf } from '../../model/task/schedule/schedule.ts'
 import { checkZone } from '../../model/task/schedule/zone.ts'
 import { formatIdList, isDependencySchedule } from '../../model/task/when.ts'
-import { CliError, EXIT, parseDurationArg, usageError } from '../arguments.ts'
+import { EXIT, parseDurationArg, taskNotFoundError, usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import type { Flag } from '../flags.ts'
@@ -183,12 +183,7 @@ async function previewTask(
     throw usageError(`${other} cannot be used to preview an existing task. Use it with a pattern instead.`)
   const node = await findNode(context)
   const task = await node.task(id)
-  if (task === null)
-    throw new CliError(
-      EXIT.failed,
-      'NOT_FOUND',
-      `Task '${id}' was not found. List tasks with \`carillon ls\`.`,
-    )
+  if (task === null) throw taskNotFoundError(id)
   const { schedule } = task
   const what = scheduleText(schedule, context.zone)
   const zone = flags.text('--tz') ?? ('tz' in schedule ? schedule.tz : undefined) ?? context.zone

@@ -206,8 +206,9 @@ export class Takeover {
       if (run.isFenced) this.#parts.ownership().noticeFence(range, run.fence)
       if (run.place === 'idle') continue
       if (record.gone || !record.isOpen(run))
-        this.#withdrawRun(run, run.state === 'cancelled' ? 'cancelled' : 'elsewhere')
-      else if (run.place === 'queued' && run.state !== 'queued') this.#withdrawRun(run, 'elsewhere')
+        this.#parts.lifecycle.withdrawRun(run, run.state === 'cancelled' ? 'cancelled' : 'elsewhere')
+      else if (run.place === 'queued' && run.state !== 'queued')
+        this.#parts.lifecycle.withdrawRun(run, 'elsewhere')
       else if (run.place === 'sent' && run.state !== 'running') {
         // Another node has reported the end of a concurrent attempt. The local attempt continues without using up a
         // retry, and its next write counts as the later change.
@@ -217,7 +218,7 @@ export class Takeover {
         // Another node considered the local attempt lost and started a newer one. This node must not journal that start
         // as its own.
         run.journaledAttempts = run.attempt
-        this.#withdrawRun(run, 'elsewhere')
+        this.#parts.lifecycle.withdrawRun(run, 'elsewhere')
       }
     }
     for (const run of forgotten) this.#abandonRun(record, run)
@@ -230,7 +231,7 @@ export class Takeover {
 
   /** Abandons a run that is no longer in its record, so that nothing more is journaled for it. */
   #abandonRun(record: LiveRecord, run: LiveRun): void {
-    this.#withdrawRun(run, 'elsewhere')
+    this.#parts.lifecycle.withdrawRun(run, 'elsewhere')
     run.state = 'unknown'
     this.#parts.forgotten(record, run)
   }
@@ -238,15 +239,11 @@ export class Takeover {
   /** Abandons the runs of a record that was dropped because the task ended on other nodes. */
   recordDropped(record: LiveRecord): void {
     for (const run of record.runs) {
-      if (isRunEnd(run.state)) this.#withdrawRun(run, 'elsewhere')
+      if (isRunEnd(run.state)) this.#parts.lifecycle.withdrawRun(run, 'elsewhere')
       else this.#abandonRun(record, run)
     }
     this.#parts.forgotten(record)
     this.#parts.recordCache.rearm(record)
-  }
-
-  #withdrawRun(run: LiveRun, reason: 'cancelled' | 'replaced' | 'elsewhere'): void {
-    this.#parts.lifecycle.withdrawRun(run, reason)
   }
 
   /**

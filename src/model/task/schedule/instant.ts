@@ -19,6 +19,7 @@ import {
   daysFromCivil,
   instantOfLocal,
   isZone,
+  type LocalFields,
   localFields,
   weekdayOf,
   zoneOf,
@@ -176,14 +177,7 @@ function isoOf(at: number): string {
   return at <= INSTANT_MAX ? new Date(at).toISOString() : 'far beyond the year 9999'
 }
 
-interface DateTimeFields {
-  readonly year: number
-  readonly month: number
-  readonly day: number
-  readonly hour: number
-  readonly minute: number
-  readonly second: number
-  readonly ms: number
+interface DateTimeFields extends Omit<LocalFields, 'weekday'> {
   readonly offsetMs?: number | undefined
   readonly zone?: string | undefined
 }

@@ -46,7 +46,7 @@ interface OffsetSegment {
 }
 
 /** A local time split into calendar fields. */
-interface LocalFields {
+export interface LocalFields {
   readonly year: number
   /** From 1 to 12. */
   readonly month: number
