@@ -44,6 +44,7 @@ test('the OpenAPI description lists exactly the routes', () => {
 const LOCAL: Readonly<Record<string, string>> = {
   handle: 'handlers are code of a process',
   use: 'middleware is code of a process',
+  withLimit: 'the limited function is code of a process',
   on: 'listeners are code of a process',
   off: 'as on',
   close: 'a node is closed by its process; drain makes it leave',

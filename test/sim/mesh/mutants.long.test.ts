@@ -24,9 +24,6 @@ describe('a single-node mutant is detected within a few seeds', () => {
     ['early-fire', /^timeliness: .* before its scheduled time/],
     ['no-sync', /^durability: .* (was not executed|no member stores it)/],
     ['follow-ups-dropped', /^durability: .* is a follow-up of .* was not executed/],
-    ['limit-not-shared', /^flow: .* of the shared limit/],
-    ['cost-ignored', /^flow: .* of the shared limit/],
-    ['step-retry-uncounted', /^flow: .* of the shared limit/],
     ['freeze-forgotten', /^freeze: .* although the mesh was frozen/],
     ['skip-in-memory', /^skip: .* though it was skipped/],
     ['backfill-forgotten', /^backfill: .* after /],
@@ -60,6 +57,21 @@ describe('a workload with many steps, sagas and repeated calls', () => {
   ])('exposes %s', async (name, by) => {
     const { faults } = await runPlan(plan, { ...run, mutant: findMeshMutant(name) })
     expect(faults).toContainEqual(expect.stringMatching(by))
+  })
+})
+
+describe('a workload with a shared limit', () => {
+  const run = { seed: 1, minutes: 1 }
+  const tasks = { gapMs: 800, hasFlow: true }
+  const plan = planOf({ ...run, about: 'one node without faults', nodes: 1, strikes: [], tasks })
+
+  test('passes without a mutant', async () => {
+    expect((await runPlan(plan, run)).faults).toEqual([])
+  })
+
+  test.each(['limit-not-shared', 'cost-ignored', 'step-retry-uncounted'])('exposes %s', async name => {
+    const { faults } = await runPlan(plan, { ...run, mutant: findMeshMutant(name) })
+    expect(faults).toContainEqual(expect.stringMatching(/^flow: .* of the shared limit/))
   })
 })
 
