@@ -12,10 +12,10 @@ import type { TaskOptions } from '../src/model/task/options/options.ts'
 import { defineTask } from '../src/model/task/options/validate.ts'
 import { DEFAULT_POLICY } from '../src/model/task/policy.ts'
 import { checkCalendars } from '../src/model/task/schedule/calendars/names.ts'
-import { calendarsOf } from '../src/model/task/schedule/schedule.ts'
+import { calendarsOf, type Exclusions } from '../src/model/task/schedule/schedule.ts'
 import { localFields } from '../src/model/task/schedule/zone.ts'
 import type { TaskView } from '../src/model/task/views.ts'
-import { isDependencySchedule } from '../src/model/task/when.ts'
+import { awaitedIds, isDependencySchedule, periodUnitOf } from '../src/model/task/when.ts'
 import { calendars } from './calendars.ts'
 import { BROWSER_ZONE, formatExactDuration } from './format.ts'
 import { errorOf } from './mesh.ts'
@@ -37,6 +37,8 @@ const DEFAULT_DRAFT = {
   cron: '0 9 * * 1-5',
   rrule: 'FREQ=WEEKLY;INTERVAL=2;BYDAY=MO;BYHOUR=9',
   awaited: '',
+  match: 'all',
+  per: '',
   tz: BROWSER_ZONE,
   gap: 'auto',
   twice: 'auto',
@@ -73,9 +75,10 @@ export function emptyDraft(more: Partial<Draft> = {}): Draft {
 export function draftOf(task: TaskView): Draft {
   const { schedule, policy, payload } = task
   const { retry, timeoutMs, misfire, keep } = policy
+  const exclusions: Exclusions = schedule.kind === 'at' ? (policy.calendars ?? {}) : schedule
   // A task with calendars but no zone uses UTC. Defaulting to the browser's zone would shift its calendar days.
   const tz =
-    ('tz' in schedule ? schedule.tz : undefined) ?? (calendarsOf(schedule).length > 0 ? 'UTC' : BROWSER_ZONE)
+    exclusions.tz ?? (calendarsOf(exclusions).length > 0 || periodUnitOf(schedule) ? 'UTC' : BROWSER_ZONE)
   const {
     start,
     end,
@@ -86,7 +89,7 @@ export function draftOf(task: TaskView): Draft {
     except = [],
     only = '',
     otherwise = 'skip',
-  } = schedule.kind === 'at' ? {} : schedule
+  } = exclusions
   const when = isDependencySchedule(schedule) ? 'when' : 'isRrule' in schedule ? 'rrule' : schedule.kind
   const local = (at: number | undefined): string => (at === undefined ? '' : formatDateTimeInput(at, tz))
   const length = (ms: number | undefined): string =>
@@ -105,7 +108,13 @@ export function draftOf(task: TaskView): Draft {
     ...(schedule.kind === 'cron' ? { [when]: schedule.pattern } : {}),
     ...(schedule.kind === 'cron' ? { gap: schedule.dst.gap, twice: schedule.dst.overlap } : {}),
     ...{ first, except: except.join(', '), only, otherwise },
-    ...(isDependencySchedule(schedule) ? { awaited: schedule.when.all.join(', ') } : {}),
+    ...(isDependencySchedule(schedule)
+      ? {
+          awaited: awaitedIds(schedule.when).join(', '),
+          match: schedule.when.any ? 'any' : 'all',
+          per: schedule.when.per ?? '',
+        }
+      : {}),
     start: when === 'when' ? '' : local(start),
     end: local(end),
     max: max === undefined ? '' : String(max),
@@ -126,7 +135,7 @@ export function draftOf(task: TaskView): Draft {
 }
 
 const TIME_FIELDS: readonly Field[] =
-  'when after at every from cron rrule awaited tz gap twice start end max jitter first except only otherwise'.split(
+  'when after at every from cron rrule awaited match per tz gap twice start end max jitter first except only otherwise'.split(
     ' ',
   ) as Field[]
 /** The task options that correspond to `TIME_FIELDS`. */
@@ -189,16 +198,22 @@ export function isRecurring({ when }: Draft): boolean {
 function scheduleOptionsOf(draft: Draft, anchor: TaskOptions['anchor']): object {
   const { when, after, at, every, cron, gap, twice, start, end, max, jitter } = draft
   const tz = trimmedOrUndefined(draft.tz)
-  if (when === 'now') return {}
-  if (when === 'after') return { after: after.trim() }
-  if (when === 'at') return { at, tz }
-  if (when === 'when')
-    return { when: { all: draft.awaited.split(/[\s,]+/).filter(Boolean) }, max: parseNumberField(max) }
+  if (when === 'when') {
+    const ids = { [draft.match]: draft.awaited.split(/[\s,]+/).filter(Boolean) }
+    return {
+      ...(draft.per === '' ? { when: ids } : { when: { ...ids, per: draft.per }, tz }),
+      max: parseNumberField(max),
+    }
+  }
   const except = trimmedOrUndefined(draft.except)
     ?.split(/[\s,]+/)
     .filter(Boolean)
   const only = trimmedOrUndefined(draft.only)
   const hasCalendars = (except ?? only) !== undefined
+  const quietHours = hasCalendars ? { except, only, tz } : {}
+  if (when === 'now') return quietHours
+  if (when === 'after') return { after: after.trim(), ...quietHours }
+  if (when === 'at') return { at, tz, ...quietHours }
   const limits = {
     ...{
       start: trimmedOrUndefined(start),

@@ -123,7 +123,7 @@ export function scheduleInWords(schedule: Schedule, now: number): string {
 }
 
 export function scheduleText(schedule: Schedule, now: number): string {
-  if (isDependencySchedule(schedule)) return describeDependencies(schedule.when.all)
+  if (isDependencySchedule(schedule)) return describeDependencies(schedule)
   if (schedule.kind === 'at') return `once, ${dateText(schedule.at, now)}`
   const base =
     schedule.kind === 'every'

@@ -221,7 +221,9 @@ function ScheduleFields({ parts }: { parts: FormParts }): JSX.Element {
   const isLocal = when === 'cron' || when === 'rrule'
   const hasCalendars = draft.except !== '' || draft.only !== ''
   const hasZone =
-    isLocal || when === 'at' || (when !== 'when' && (draft.start + draft.end !== '' || hasCalendars))
+    isLocal ||
+    when === 'at' ||
+    (when === 'when' ? draft.per !== '' : draft.start + draft.end !== '' || hasCalendars)
   return (
     <fieldset>
       <legend>Schedule</legend>
@@ -266,8 +268,20 @@ function ScheduleFields({ parts }: { parts: FormParts }): JSX.Element {
         {when === 'when' && (
           <>
             <TextField parts={parts} field="awaited" label="Task IDs" placeholder="load, rates">
-              The task runs whenever all these tasks have completed since its last run.
+              The task runs whenever {draft.match} of these tasks have completed since its last run.
             </TextField>
+            <SelectField
+              parts={parts}
+              field="match"
+              label="Wait for"
+              values={{ all: 'all tasks', any: 'any task' }}
+            />
+            <SelectField
+              parts={parts}
+              field="per"
+              label="Pair by period"
+              values={{ '': 'none', hour: 'hour', day: 'day', week: 'week', month: 'month' }}
+            />
             <TextField parts={parts} field="max" label="Maximum runs" inputMode="numeric" />
           </>
         )}
@@ -319,7 +333,7 @@ function ScheduleFields({ parts }: { parts: FormParts }): JSX.Element {
           </div>
         </details>
       )}
-      {isRecurring(draft) && (calendars.size > 0 || hasCalendars) && (
+      {when !== 'when' && (calendars.size > 0 || hasCalendars) && (
         <div class="pair">
           <TextField
             parts={parts}
@@ -335,7 +349,7 @@ function ScheduleFields({ parts }: { parts: FormParts }): JSX.Element {
             list="calendars"
             placeholder="none"
           />
-          {hasCalendars && (
+          {hasCalendars && isRecurring(draft) && (
             <SelectField
               parts={parts}
               field="otherwise"

@@ -4,7 +4,7 @@ import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
 import { isPendingOneShot } from '../src/model/task/pending.ts'
 import type { RunView, TaskView } from '../src/model/task/views.ts'
-import { isDependencySchedule } from '../src/model/task/when.ts'
+import { awaitedIds, isDependencySchedule } from '../src/model/task/when.ts'
 import { BackfillDialog, mayBackfill } from './backfill.tsx'
 import { refreshCalendars } from './calendars.ts'
 import { ConfirmDialog, Dialog } from './dialog.tsx'
@@ -335,7 +335,7 @@ function UpcomingSection({
 }): JSX.Element | null {
   const { calls } = useMesh()
   const { id, schedule, state } = task
-  if (isDependencySchedule(schedule)) return <Dependencies task={task} all={schedule.when.all} />
+  if (isDependencySchedule(schedule)) return <Dependencies task={task} all={awaitedIds(schedule.when)} />
   const hasSkips = 'skips' in schedule
   const instants = nextOccurrences(task, Number.POSITIVE_INFINITY, UPCOMING_SHOWN)
   if (instants.length === 0 && !hasSkips) {

@@ -127,5 +127,5 @@ export type {
   TaskView,
   Verdict,
 } from './model/task/views.ts'
-export type { WhenOptions } from './model/task/when.ts'
+export type { WhenAnyOptions, WhenOptions } from './model/task/when.ts'
 export type { EngineEvent } from './model/wire/calls.ts'

@@ -26,6 +26,8 @@ export interface Mix {
   readonly hasFlow?: boolean
   /** Whether to replace the default workload with freezes, skips, backfills and task dependencies. */
   readonly hasTiming?: boolean
+  /** With `hasTiming`, whether the workload exercises `when.per` instead. */
+  readonly hasPeriods?: boolean
   /** Whether to run only the audit workload, at a higher rate. */
   readonly isAuditOnly?: boolean
   /** Whether clients call at a high rate, and continue during recovery. */
@@ -163,6 +165,13 @@ const TIMING_MIXES: Readonly<Record<string, Mix>> = Object.fromEntries(
     .map(([name, mix]) => [name.replace('task-', 'timing-'), { ...mix, hasTiming: true }]),
 )
 
+/** The mixes with `when.per`. They are never drawn at random, so that saved seeds keep their mix. */
+const PERIOD_MIXES: Readonly<Record<string, Mix>> = Object.fromEntries(
+  Object.entries(TIMING_MIXES)
+    .filter(([name]) => /^timing-(calm|crash|partition|storm)$/.test(name))
+    .map(([name, mix]) => [name.replace('timing-', 'period-'), { ...mix, hasPeriods: true }]),
+)
+
 const AUDIT_MIX: Mix = { faults: ['halves', 'isolate'], hasTasks: true, isAuditOnly: true, nodesMax: 5 }
 
 export const MESH_MIXES: Readonly<Record<string, Mix>> = {
@@ -171,6 +180,7 @@ export const MESH_MIXES: Readonly<Record<string, Mix>> = {
   ...STRICT_MIXES,
   ...FLOW_MIXES,
   ...TIMING_MIXES,
+  ...PERIOD_MIXES,
   'task-audit': AUDIT_MIX,
   'strict-audit': { ...AUDIT_MIX, hasStrict: true },
 }
@@ -183,5 +193,6 @@ export function drawMix(seed: number, nodes = Number.POSITIVE_INFINITY): string 
   const names = Object.entries(MESH_MIXES)
     .filter(([, { hasStrict = false, nodesMin = 0 }]) => hasStrict === (seed % 2 === 0) && nodesMin <= nodes)
     .map(([name]) => name)
+    .filter(name => !Object.hasOwn(PERIOD_MIXES, name))
   return pickOf(new SeededRandom(`mesh mix ${seed}`), names)
 }

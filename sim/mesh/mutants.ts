@@ -37,6 +37,7 @@ import { combineMutants, patchMutant } from '../mutants/patched.ts'
 import { STORAGE_MUTANTS } from '../mutants/storage-mutants.ts'
 import { AUDIT_MUTANTS } from './audit/audit-mutants.ts'
 import { FLOW_MUTANTS } from './flow/flow-mutants.ts'
+import { PERIOD_MUTANTS } from './timing/periods.ts'
 import {
   TIMING_MUTANTS,
   UNCOMMITTED_COMPLETION_MUTANT,
@@ -302,6 +303,7 @@ export const MESH_MUTANTS: readonly MeshMutant[] = [
   ...WORKFLOW_MUTANTS.map(mutant => ({ ...mutant, isLocal: true })),
   ...FLOW_MUTANTS.map(mutant => ({ ...mutant, isLocal: true })),
   ...TIMING_MUTANTS.map(mutant => ({ ...mutant, isLocal: true })),
+  ...PERIOD_MUTANTS.map(mutant => ({ ...mutant, isLocal: true })),
   { ...UNCOMMITTED_COMPLETION_MUTANT, isLocal: false },
   { ...UNCONFIRMED_FREEZE_MUTANT, isLocal: false },
   ...AUDIT_MUTANTS.map(mutant => ({ ...mutant, isLocal: false })),

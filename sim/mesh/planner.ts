@@ -197,6 +197,7 @@ export function planMesh(options: PlanOptions): MeshPlan {
               ? { hasAudit: true, calls: [], hasSteps: false, hasSagas: false }
               : {}),
             ...(mix.hasFlow === true ? { hasFlow: true } : {}),
+            ...(mix.hasPeriods === true ? { hasPeriods: true } : {}),
             // Disable the default workload, because its checkers would mistake a freeze for an outage.
             ...(mix.hasTiming === true
               ? { hasTiming: true, calls: [], hasSteps: false, hasSagas: false }

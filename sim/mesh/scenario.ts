@@ -416,6 +416,7 @@ const SCENARIO_SCHEMA = objectSchema(
         hasSagas: booleanSchema(),
         hasFlow: booleanSchema(),
         hasTiming: booleanSchema(),
+        hasPeriods: booleanSchema(),
         hasStrict: booleanSchema(),
         hasAudit: booleanSchema(),
         night: objectSchema(
@@ -425,7 +426,7 @@ const SCENARIO_SCHEMA = objectSchema(
         ),
         calls: list(CALL_SCHEMA, 'an array of calls'),
       },
-      'an object { clients, gapMs, recurringMax, repeatShare, embeddedShare, isBad, hasSteps, hasSagas, hasFlow, hasTiming, hasStrict, hasAudit, night, calls }',
+      'an object { clients, gapMs, recurringMax, repeatShare, embeddedShare, isBad, hasSteps, hasSagas, hasFlow, hasTiming, hasPeriods, hasStrict, hasAudit, night, calls }',
     ),
     mutant: stringSchema('the name of a known bug', 100),
     judge: stringSchema('the name of a judge', 100),

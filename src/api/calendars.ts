@@ -69,8 +69,9 @@ export class CalendarCalls implements Calendars {
     checkCalendarName(name)
     if (!(await settings.read('calendars', options)).has(name)) return false
     const users: string[] = []
-    for await (const { id, schedule, state } of tasks({ signal: options?.signal })) {
-      if (FINAL_TASK_STATES.includes(state) || !calendarsOf(schedule).includes(name)) continue
+    for await (const { id, schedule, policy, state } of tasks({ signal: options?.signal })) {
+      if (FINAL_TASK_STATES.includes(state) || !calendarsOf(policy.calendars ?? schedule).includes(name))
+        continue
       if (users.push(id) > LISTED_TASKS_MAX) break
     }
     if (users.length > 0) {

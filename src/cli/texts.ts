@@ -3,6 +3,7 @@
  * zone. `--json` output uses epoch milliseconds instead.
  */
 
+import type { TaskCalendars } from '../model/task/policy.ts'
 import { jitterText } from '../model/task/schedule/auto-jitter.ts'
 import { exceptionsText } from '../model/task/schedule/calendars/exceptions-text.ts'
 import { DURATION_UNITS, formatExactDuration } from '../model/task/schedule/duration.ts'
@@ -63,9 +64,9 @@ export function instantText(at: number | null, now: number, zone: string): strin
 }
 
 /** Formats a schedule in the notation in which it was defined. */
-export function scheduleText(schedule: Schedule, zone: string): string {
-  if (isDependencySchedule(schedule)) return describeDependencies(schedule.when.all)
-  if (schedule.kind === 'at') return `once at ${wallClockText(schedule.at, zone)}`
+export function scheduleText(schedule: Schedule, zone: string, calendars: TaskCalendars = {}): string {
+  if (isDependencySchedule(schedule)) return describeDependencies(schedule)
+  if (schedule.kind === 'at') return `once at ${wallClockText(schedule.at, zone)}${exceptionsText(calendars)}`
   const base =
     schedule.kind === 'every'
       ? `every ${formatExactDuration(schedule.everyMs)}${schedule.from === 'completion' ? ' after each run finishes' : ''}`

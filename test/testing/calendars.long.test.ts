@@ -314,9 +314,9 @@ test('invalid calendar and skip arguments are rejected with a hint', async () =>
       /only with a calendar in `except` or `only`/,
     ],
     [
-      () => node.schedule({ name: 'job', after: '1h', except: 'weekend' }),
+      () => node.schedule({ name: 'job', after: '1h', except: 'weekend', otherwise: 'skip' }),
       'INVALID',
-      /only with `every`, `cron` or `rrule`/,
+      /a one-off task waits/,
     ],
     [() => node.schedule({ name: 'job', rrule: '' }), 'INVALID', /rrule is ""/],
     [

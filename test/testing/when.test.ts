@@ -239,7 +239,10 @@ test('explain reports a dependency cycle that two nodes created concurrently', a
 test.each([
   [{ when: ['load'] }, 'when', /\{ all: \["load"\] \}/],
   [{ when: new Date(0) }, 'when', /use `at`/],
-  [{ when: { any: ['load'] } }, 'when.any', /only `all`/],
+  [{ when: { some: ['load'] } }, 'when.some', /only `all`, `any` and `per`/],
+  [{ when: { all: ['load'], any: ['rates'] } }, 'when.any', /not both/],
+  [{ when: { all: ['load'], per: 'year' } }, 'when.per', /'week' or 'month'/],
+  [{ when: { all: ['load'], per: 'day' }, tz: 'Mars' }, 'tz', /Mars/],
   [{ when: { all: [] } }, 'when.all', /1 to 32/],
   [{ when: { all: ['load', 'load'] } }, 'when.all[1]', /each id to appear only once/],
   [{ when: { all: [{ id: 'load' }] } }, 'when.all[0]', /Pass task\.id/],

@@ -1,5 +1,6 @@
 /** All checkers of the mesh simulation. Those with the most informative failures come first. */
 
+import { periodChecker } from '../timing/periods.ts'
 import { backfill, dependencyChecker, freezeChecker, skipChecker } from '../timing/timing-checkers.ts'
 import { AUDIT_CHECKERS } from './audit.ts'
 import { bootCounterChecker } from './boots.ts'
@@ -44,6 +45,7 @@ export const TASK_CHECKERS: readonly MeshChecker[] = [
   skipChecker,
   backfill,
   dependencyChecker,
+  periodChecker,
   resourceLeakChecker,
 ]
 

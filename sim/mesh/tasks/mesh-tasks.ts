@@ -97,7 +97,15 @@ export class MeshWorkloads {
     tasks.timing = timing
     this.#timingWorkload =
       timing &&
-      new TimingWorkload({ clock, random: random.fork('timing'), trace, history, seen: timing, nodes })
+      new TimingWorkload({
+        clock,
+        random: random.fork('timing'),
+        trace,
+        history,
+        seen: timing,
+        nodes,
+        hasPeriods: plan.hasPeriods === true,
+      })
     const audit = plan.hasAudit === true ? new AuditHistory(this.#now) : undefined
     tasks.audit = audit
     this.#auditWorkload =

@@ -47,6 +47,8 @@ export interface TaskPlan {
   readonly hasFlow?: boolean | undefined
   /** Whether to add freezes, skips, backfills and tasks with `when`. */
   readonly hasTiming?: boolean | undefined
+  /** With `hasTiming`, whether the workload exercises `when.per` instead. */
+  readonly hasPeriods?: boolean | undefined
   /** Whether half of the tasks are exactly-once or at-most-once. */
   readonly hasStrict?: boolean | undefined
   /** Whether to add the audit workload (sim/mesh/audit). */

@@ -225,7 +225,10 @@ function* dependencyViolations(
 }
 
 /** Reports unexplained duplicates among the invocations of one run. */
-function* duplicateViolations(history: MeshHistory, entries: readonly TimedInvocation[]): Iterable<string> {
+export function* duplicateViolations(
+  history: MeshHistory,
+  entries: readonly TimedInvocation[],
+): Iterable<string> {
   yield* strictViolations(history, entries)
   for (const [i, again] of entries.slice(1).entries()) {
     const { node, at: since, completedAt } = entries[i] as TimedInvocation
@@ -292,7 +295,7 @@ function wasRolledBackPastFreeze(history: MeshHistory, { at }: TimedInvocation, 
 }
 
 /** Whether work that was due at `dueAt` must have happened before the end of the simulation. */
-function isOverdue(history: MeshHistory, dueAt: number): boolean {
+export function isOverdue(history: MeshHistory, dueAt: number): boolean {
   return Math.max(dueAt, clockCaughtUpAt(history)) < history.endedAt - END_MARGIN_MS
 }
 
@@ -300,7 +303,7 @@ function hasCompleted({ completedAt }: TimedInvocation): boolean {
   return completedAt < Number.POSITIVE_INFINITY
 }
 
-function describeInvocation(entry: TimedInvocation | undefined): string {
+export function describeInvocation(entry: TimedInvocation | undefined): string {
   if (entry === undefined) return ''
   const end = hasCompleted(entry) ? ` and completed at ${formatSeconds(entry.completedAt)}` : ''
   return `${entry.run} began on n${entry.node} at ${formatSeconds(entry.at)}${end}`

@@ -80,6 +80,8 @@ export class TimingHistory {
   readonly skips: AcknowledgedSkip[] = []
   readonly backfills: BackfillCall[] = []
   readonly dependentTasks: DependentTask[] = []
+  /** The tasks with `when.per`. */
+  readonly periodTasks: Array<Pick<DependentTask, 'id' | 'all'>> = []
 
   invocationsOf(task: string): TimedInvocation[] {
     return this.entries.filter(entry => entry.task === task)

@@ -12,6 +12,7 @@ import type { Trace } from '../../trace.ts'
 import type { VirtualClock } from '../../virtual-clock.ts'
 import type { MeshHistory } from '../history.ts'
 import type { TaskNode } from '../tasks/engine-link.ts'
+import { runPeriods } from './periods.ts'
 import type { BackfillCall, DependencyPair, TimingHistory } from './timing-history.ts'
 import { TimingUser } from './timing-user.ts'
 
@@ -22,6 +23,8 @@ interface WorkloadPorts {
   readonly history: MeshHistory
   readonly seen: TimingHistory
   readonly nodes: readonly TaskNode[]
+  /** Whether to run the `when.per` users (periods.ts) instead of the other users. */
+  readonly hasPeriods: boolean
 }
 
 const HOUR_MS = 3_600_000
@@ -50,13 +53,16 @@ export class TimingWorkload {
   }
 
   start(): void {
-    const users = [
-      this.#runFreezes(),
-      this.#runDependencyCancelRaces(),
-      ...GUARANTEES.map((guarantee, i) => this.#runBackfills(`past-${i}`, guarantee, 1 + 2 * i)),
-      ...GUARANTEES.map((guarantee, i) => this.#runSkips(`skipping-${i}`, guarantee)),
-      ...Array.from({ length: DEPENDENCY_USER_COUNT }, (_, i) => this.#runDependencies(i)),
-    ]
+    const { hasPeriods, seen } = this.#ports
+    const users = hasPeriods
+      ? [0, 1, 2, 3].map(i => runPeriods(this.#createUser(`periods-${i}`), i, seen, () => this.#isStopped))
+      : [
+          this.#runFreezes(),
+          this.#runDependencyCancelRaces(),
+          ...GUARANTEES.map((guarantee, i) => this.#runBackfills(`past-${i}`, guarantee, 1 + 2 * i)),
+          ...GUARANTEES.map((guarantee, i) => this.#runSkips(`skipping-${i}`, guarantee)),
+          ...Array.from({ length: DEPENDENCY_USER_COUNT }, (_, i) => this.#runDependencies(i)),
+        ]
     for (const user of users)
       user.catch((error: unknown) => this.#ports.history.fault(`a user failed: ${error}`))
   }

@@ -11,7 +11,11 @@
 import { isCarillonError } from '../../errors.ts'
 import { IMPORT_ROLE, RESTORE_HISTORY_ROLE } from '../../http/contract.ts'
 import { printable } from '../../lib/text.ts'
+import type { TaskOptions } from '../../model/task/options/options.ts'
+import { zoneOf } from '../../model/task/schedule/zone.ts'
 import { FINAL_TASK_STATES, type TaskState } from '../../model/task/states.ts'
+import { requiredCount } from '../../model/task/when.ts'
+import { PeriodPairing } from '../../model/task/when-periods.ts'
 import type { Inbox } from '../../model/wire/backup.ts'
 import type { CopiedRuns } from '../../model/wire/history.ts'
 import { EXIT, pluralize } from '../arguments.ts'
@@ -137,7 +141,7 @@ async function planRestore({ summary, lines }: Backup, node: RemoteNode, now: nu
   const states: RestorePlan['states'] = {}
   const atOnce: Array<RestorePlan['atOnce'][number]> = []
   const inboxes: Array<RestorePlan['inboxes'][number]> = []
-  const waiting = new Map<string, { readonly name: string; readonly awaited: number | undefined }>()
+  const waiting = new Map<string, WaitingTask>()
   let hasHistory = false
   for await (const line of lines()) {
     if ('history' in line && !isEmpty(line.history)) hasHistory = true
@@ -158,11 +162,11 @@ async function planRestore({ summary, lines }: Backup, node: RemoteNode, now: nu
     )
     if (start !== undefined) atOnce.push({ id, name, why: start.why, at: start.at })
     else if (line.state === 'waiting' || (line.task.when !== undefined && line.state !== 'paused'))
-      waiting.set(id, { name, awaited: line.task.when?.all.length })
+      waiting.set(id, { name, when: line.task.when, tz: line.task.tz })
   }
   for (const { inbox, of: id } of inboxes) {
     const task = waiting.get(id)
-    if (task === undefined || !wouldWake(inbox, task.awaited)) continue
+    if (task === undefined || !wouldWake(inbox, task)) continue
     atOnce.push({ id, name: task.name, why: 'wakes', at: summary.at })
     waiting.delete(id)
   }
@@ -177,12 +181,15 @@ async function planRestore({ summary, lines }: Backup, node: RemoteNode, now: nu
   }
 }
 
-/** Returns true if the pending messages would wake the task. `awaited` is the number of its `when` dependencies. */
-function wouldWake({ notices = [], when }: Inbox, awaited: number | undefined): boolean {
-  return (
-    notices.some(({ kind }) => kind !== 'sweep') ||
-    (when !== undefined && when.completions.length === awaited)
-  )
+type WaitingTask = Pick<TaskOptions, 'name' | 'when' | 'tz'>
+
+/** Returns true if the pending messages would wake the task. */
+function wouldWake(inbox: Inbox, { when, tz = 'UTC' }: WaitingTask): boolean {
+  if (inbox.notices?.some(({ kind }) => kind !== 'sweep')) return true
+  if (when === undefined || inbox.when === undefined) return false
+  const { completions } = inbox.when
+  if (when.per === undefined) return completions.length >= requiredCount(when)
+  return new PeriodPairing(completions, when.per, zoneOf(tz)).firstReady(requiredCount(when)) !== undefined
 }
 
 async function printPlan(context: CommandContext, { summary }: Backup, plan: RestorePlan): Promise<void> {

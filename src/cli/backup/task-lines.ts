@@ -3,8 +3,10 @@
 import { isFollowUpId } from '../../model/task/derived-ids.ts'
 import { isNotice } from '../../model/task/notices.ts'
 import { paginate } from '../../model/task/options/run-filter.ts'
+import { zoneOf } from '../../model/task/schedule/zone.ts'
 import type { RunView, TaskView } from '../../model/task/views.ts'
-import { dependencyIdsOf } from '../../model/task/when.ts'
+import { dependencyIdsOf, isDependencySchedule } from '../../model/task/when.ts'
+import { type Completion, PeriodPairing, REMEMBERED_PERIODS_MAX } from '../../model/task/when-periods.ts'
 import type { BackupPage, BackupSnapshotSet, BackupTask } from '../../model/wire/backup.ts'
 import { exportWithChunks } from '../commands/export.ts'
 import type { RemoteNode } from '../remote.ts'
@@ -57,14 +59,27 @@ export async function* linesWithoutSnapshot(node: RemoteNode): AsyncGenerator<Ba
 
 /**
  * Returns the backup line that records which of a task's `when` dependencies have completed. Like the engine, it
- * retains only the latest completion of each dependency.
+ * retains only the latest completion of each dependency, in each period.
  */
 function completionLines({ view, lifeMin = 0 }: BackupTask, all: BackupPage['completions']): BackupLine[] {
   const { id, createdAt, lastAt, schedule } = view
   const newestFirst = all.filter(({ life }) => life >= lifeMin).sort((a, b) => b.at - a.at)
-  const completions = (dependencyIdsOf(schedule) ?? [])
-    .flatMap(awaited => newestFirst.find(({ from }) => from === awaited) ?? [])
-    .map(({ from, at }) => ({ from, at }))
+  const ids = dependencyIdsOf(schedule) ?? []
+  const completions: Completion[] = []
+  if (isDependencySchedule(schedule) && schedule.when.per !== undefined) {
+    const { pending, finished } = new PeriodPairing(
+      newestFirst,
+      schedule.when.per,
+      zoneOf(schedule.tz ?? 'UTC'),
+    )
+    if (finished.size > 0)
+      completions.push({ from: id, at: createdAt, periods: [...finished].slice(0, REMEMBERED_PERIODS_MAX) })
+    for (const { from, at, scheduledAt } of [...pending.values()].flat())
+      completions.push({ from, at, scheduledAt })
+  } else {
+    const latest = ids.flatMap(awaited => newestFirst.find(({ from }) => from === awaited) ?? [])
+    for (const { from, at } of latest) completions.push({ from, at })
+  }
   return completions.length === 0 ? [] : [{ inbox: { when: { createdAt, lastAt, completions } }, of: id }]
 }
 

@@ -30,7 +30,9 @@ export async function exportTasks(context: CommandContext): Promise<number> {
   for await (const task of node.tasks({ ...filter, whole: true })) {
     // Finished tasks would run again after an import, so they are exported only if `--state` selects them.
     if (filter.state === undefined && FINAL_TASK_STATES.includes(task.state)) continue
-    for (const name of calendarsOf(task.schedule).filter(each => !written.has(each))) {
+    for (const name of calendarsOf(task.policy.calendars ?? task.schedule).filter(
+      each => !written.has(each),
+    )) {
       written.add(name)
       calendars ??= await node.calendars.list()
       const { tz, dates, hours } = calendars.find(each => each.name === name) ?? {}

@@ -56,7 +56,7 @@ async function printTaskTable(
   for await (const task of takeFirst(tasks, Math.max(limit, TASKS_TO_SORT_MAX))) {
     const command = commandOfTask(task)
     const next = nextRunText(task, now, timeText)
-    const when = scheduleText(task.schedule, zone)
+    const when = scheduleText(task.schedule, zone, task.policy.calendars)
     const schedule = task.policy.backfill === undefined ? when : when.replace('once at', 'backfill of')
     const row = [task.id, task.name, displayState(task), lastRunText(task), next, schedule]
     lines.push({ at: sortKey(task), row: [...row, command] })

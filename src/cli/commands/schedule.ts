@@ -12,9 +12,10 @@ import { indexCalendars } from '../../model/task/schedule/calendars/calendar.ts'
 import type { CalendarOptions } from '../../model/task/schedule/calendars/options.ts'
 import { parseInterval } from '../../model/task/schedule/cron-advice.ts'
 import { quartzInterpretation } from '../../model/task/schedule/foreign/cron-fields.ts'
+import { PERIODS } from '../../model/task/schedule/period.ts'
 import type { RecurringSchedule } from '../../model/task/schedule/schedule.ts'
 import { CHUNK_TASK_NAME } from '../../model/task/steps/chunks.ts'
-import { dependencyIdsOf, describeDependencies } from '../../model/task/when.ts'
+import { dependencyIdsOf, describeDependencies, isDependencySchedule } from '../../model/task/when.ts'
 import { CliError, EXIT, omitUndefined, parseDurationArg, parseJsonArg, usageError } from '../arguments.ts'
 import { reportLines } from '../calendar-report.ts'
 import type { CommandContext } from '../context.ts'
@@ -91,9 +92,9 @@ async function printScheduledTask(
   const awaited = task ? dependencyIdsOf(task.schedule) : undefined
   const when =
     instant === null
-      ? awaited === undefined
+      ? task === null || !isDependencySchedule(task.schedule)
         ? ''
-        : `, to run ${describeDependencies(awaited)}`
+        : `, to run ${describeDependencies(task.schedule)}`
       : `, ${what} ${instantText(instant, now, zone)}`
   const copies = response.copies > 1 ? `, stored on ${response.copies} nodes` : ''
   const same = response.ended === true ? 'already finished, not restarted:' : 'already exists, unchanged:'
@@ -102,7 +103,11 @@ async function printScheduledTask(
   await context.print(`${did} ${response.id}${hasStarted ? ', first run now' : ''}${when}${copies}`)
   if (response.ended === true && task === null && hasEnd(context.flags))
     context.warn(`carillon: Task ${response.id} will not run, because its schedule ends in the past.`)
-  const { tz = 'UTC', except, only } = (task?.schedule ?? {}) as Partial<RecurringSchedule>
+  const {
+    tz = 'UTC',
+    except,
+    only,
+  } = (task?.policy.calendars ?? task?.schedule ?? {}) as Partial<RecurringSchedule>
   const hasCalendars = (except ?? only) !== undefined
   if (
     hasCalendars &&
@@ -198,13 +203,16 @@ function parseMetaFlags(flags: Flags): TaskOptions['meta'] {
 
 function parseWhenFlag(flags: Flags): TaskOptions['when'] {
   const given = flags.value('--when') as readonly string[] | undefined
+  const per = PERIODS.find(each => each === flags.text('--per'))
+  if (given === undefined && (flags.has('--any') || per !== undefined))
+    throw usageError('--any and --per need --when. Example: --when load,rates --per day')
   if (given === undefined) return undefined
   const time = given.find(text => /\*|^@|^\d\d?:\d\d|^\d{4}-\d\d-\d\d/.test(text))
   if (time !== undefined)
     throw usageError(
       `--when is '${time}'. Expected task IDs. To run at a given time, use ${/[*@]/.test(time) ? '--cron' : '--at'}.`,
     )
-  return { all: given }
+  return flags.has('--any') ? { any: given, per } : { all: given, per }
 }
 
 function parseJitterFlag(text: string, flag: string): TaskOptions['jitter'] {

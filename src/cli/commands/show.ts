@@ -142,7 +142,7 @@ function taskLines(context: CommandContext, task: TaskView): string[] {
         ? ''
         : `${instantText(task.lastSuccess.endedAt, now, zone)}, most recent success`,
     ],
-    ['schedule', scheduleText(schedule, zone)],
+    ['schedule', scheduleText(schedule, zone, task.policy.calendars)],
     ['', limits],
     ['occurrences', String(task.occurrences)],
     ['guarantee', `${policy.guarantee}, precision ${policy.precision}, priority ${policy.priority}`],

@@ -1,5 +1,6 @@
 /** Specs of the commands that create, show and change tasks. */
 
+import { PERIODS } from '../../model/task/schedule/period.ts'
 import type { OptionSpec } from '../flags.ts'
 import { DISPLAY_STATE_OPTION, TASK_STATE_OPTION } from '../states.ts'
 import type { CommandSpec } from './command.ts'
@@ -99,9 +100,15 @@ preserved. Check the result with \`carillon preview\`.`,
         many: true,
         commas: true,
       },
+      { flags: '--any', text: 'with --when, run each time any one of the tasks has completed' },
+      {
+        flags: '--per <period>',
+        text: 'with --when, pair the runs scheduled in the same period',
+        choices: PERIODS,
+      },
       {
         ...TZ_OPTION,
-        text: 'time zone for --cron and --rrule (default: UTC), and for times without an offset',
+        text: 'time zone for --cron, --rrule and --per (default: UTC), and for times without an offset',
       },
       taskFlag('--first <when>', 'also run a recurring task once when it is first created'),
       ...CALENDAR_FLAGS,

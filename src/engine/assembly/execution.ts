@@ -207,9 +207,9 @@ export class Execution implements LifecycleHost {
     return new Dispatcher<LiveRun | ForwardedRun>({ clock }, this.#engine.options.dispatcher, {
       own: lifecycle.attempts,
       forwarded: forwardedRuns,
-      // A run must pass these checks (gates) before it goes to a worker. Both gates write the run's start to the
+      // A run must pass these checks (gates) before it goes to a worker. The last two write the run's start to the
       // journal, so the dispatcher consults them only after the limits have admitted the run.
-      gates: [recovery, lifecycle.claimGate],
+      gates: [lifecycle.quietHours, recovery, lifecycle.claimGate],
       limits,
       recoveryHost: {
         nameOf: (run: LiveRun) => this.takeover.attemptNameOf(run),

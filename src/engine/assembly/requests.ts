@@ -74,6 +74,10 @@ export class Requests {
       order: this.#order,
       refusal: () => this.#engine.writeRefusal,
       queueRefusal: ({ name, tenant }) => limits.rejectionOf(name, tenant, waitingOf),
+      hasOutdatedNode: () => {
+        const { mesh } = this.#engine
+        return mesh?.nodes.some(node => mesh.capabilities.lacks(node, 'strict-commit')) === true
+      },
       stampOf: definition => orderedTasks.stampOf(definition),
     })
   }

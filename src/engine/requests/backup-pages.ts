@@ -23,7 +23,7 @@ import type { Clock } from '../../ports/clock.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { TaskCalendarRules } from '../runs/schedule-exceptions.ts'
 import { taskView } from '../runs/views.ts'
-import { decodeMarker, isMarker } from '../runs/when/markers.ts'
+import { decodeMarker, isMarker, isPairable } from '../runs/when/markers.ts'
 import {
   classOf,
   copyForHistory,
@@ -111,8 +111,15 @@ async function pageOf(
     completions: records
       .filter(({ definition }) => isMarker(definition))
       .map(decodeMarker)
-      .filter(({ kind }) => kind === 'completed')
-      .map(({ to, from, at, stamp: [life] }) => ({ to, from, at, life })),
+      .filter(isPairable)
+      .map(({ to, from, at, scheduledAt, periods, stamp: [life] }) => ({
+        to,
+        from,
+        at,
+        scheduledAt,
+        periods,
+        life,
+      })),
     lastRuns: (await Promise.all(tasks.map(record => missingLastRun(parts, record)))).flat(),
     after,
   }

@@ -103,6 +103,7 @@ function usableCalendars(entries: ReadonlyMap<string, SettingEntry>): CalendarsB
 }
 
 export function hasCalendars(definition: Definition | undefined): boolean {
+  if (definition?.policy.calendars !== undefined) return true
   return definition?.hasExtendedSchedule === true && calendarsOf(definition.schedule).length > 0
 }
 
@@ -113,6 +114,17 @@ export function hasCalendars(definition: Definition | undefined): boolean {
 export function checkNewSchedule(exceptions: TaskCalendarRules, definition: Definition): void {
   const known = hasCalendars(definition) ? exceptions.calendars.known() : undefined
   if (known === undefined) return
+  const names = definition.policy.calendars
+  if (names !== undefined) {
+    checkCalendars(names, known)
+    if (Number.isFinite(exceptions.nextStartAt(names, definition.at, []))) return
+    const field = names.only === undefined ? 'except' : 'only'
+    throw invalid(
+      field,
+      names[field],
+      'a calendar that allows the task to run, but the ten years after its due time are excluded',
+    )
+  }
   const schedule = definition.schedule as RecurringSchedule
   checkCalendars(schedule, known)
   const since = Math.floor(definition.madeAt)

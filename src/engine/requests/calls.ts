@@ -147,7 +147,7 @@ export class Calls {
       waitsFor: parts.waitsFor,
       before: parts.before,
       freeze: parts.freeze,
-      waitReasons: (id, all) => waitReasons(id, all, lifecycle.when.waitsFor(id, all), parts.otherTasks),
+      waitReasons: (id, schedule) => waitReasons(id, schedule, lifecycle.when, parts.otherTasks),
       hanging: () => this.#hangingRunFinder.find(),
     })
     this.#queries = new Queries(parts.store, this.history, lifecycle.exceptions)

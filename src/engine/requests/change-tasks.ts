@@ -18,7 +18,7 @@ import { addManualRun, isExhaustedTombstone, retryManually, setPaused } from '..
 import type { CallRequest, MethodOf } from '../../model/wire/calls.ts'
 import { isPoison } from '../runs/crash-marks.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
-import { type LiveRecord, LiveRun } from '../runs/live-run.ts'
+import { isPostponed, type LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { MissedOccurrences } from '../runs/occurrences.ts'
 import type { Ownership } from '../runs/ownership.ts'
 import { isFromCompletion } from '../runs/schedule-exceptions.ts'
@@ -129,7 +129,11 @@ function pause(parts: CommandParts, record: LiveRecord): object {
   // pause again so that its newer timestamp wins.
   const mayBeResumed = !isStrict(record.definition.policy) && parts.ownership.mayLackChanges(record.range)
   if (record.paused && !mayBeResumed) return answer
-  if (!record.paused && record.nextAt === NEVER && !record.runs.some(run => run.state === 'waiting')) {
+  if (
+    !record.paused &&
+    record.nextAt === NEVER &&
+    !record.runs.some(run => run.state === 'waiting' || isPostponed(run))
+  ) {
     throw new CarillonError(
       'CONFLICT',
       `Cannot pause task "${record.id}": the task has no upcoming occurrence.`,

@@ -152,7 +152,7 @@ export class Queries {
   #withLastRuns(tasks: readonly ListedTask[]): Promise<TaskView[]> {
     const addLastRuns = (all: readonly ListedTask[]): Promise<TaskView[]> =>
       withLastRuns(this.#store, this.#history, all)
-    return tasks.some(({ times }) => times?.definition.hasExtendedSchedule)
+    return tasks.some(({ times }) => times?.definition.hasExtendedSchedule || hasCalendars(times?.definition))
       ? withNextRuns(this.#exceptions, tasks).then(addLastRuns)
       : addLastRuns(tasks)
   }
@@ -337,6 +337,14 @@ export async function withNextRuns<T extends Pick<ListedTask, 'view' | 'times'>>
   if (tasks.some(({ times }) => hasCalendars(times?.definition))) await exceptions.loadCalendars()
   return tasks.map(task => {
     const { view, times } = task
+    if (view.policy.calendars !== undefined) {
+      const at = exceptions.nextStartAt(
+        view.policy.calendars,
+        view.nextAt ?? Number.POSITIVE_INFINITY,
+        view.open,
+      )
+      return { ...task, view: { ...view, nextAt: Number.isFinite(at) ? at : null } }
+    }
     if (times?.definition.hasExtendedSchedule !== true) return task
     const nextAt = exceptions.nextRunAt(times)
     return {

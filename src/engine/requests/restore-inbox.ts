@@ -9,7 +9,9 @@ import { isJson } from '../../lib/json.ts'
 import { Definition } from '../../model/task/definition.ts'
 import { writeNotice } from '../../model/task/notices.ts'
 import { BEFORE_ALL_TIMES } from '../../model/task/record.ts'
-import type { Completion, Notice } from '../../model/wire/backup.ts'
+import { INSTANT_MAX, INSTANT_MIN } from '../../model/task/schedule/zone.ts'
+import { type Completion, PENDING_COMPLETIONS_MAX } from '../../model/task/when-periods.ts'
+import type { Notice } from '../../model/wire/backup.ts'
 import type { CallRequest } from '../../model/wire/calls.ts'
 import { isHidden } from '../../model/wire/settings.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
@@ -29,14 +31,22 @@ export function restoreInbox(
   const { id, definition, lastAt } = record
   const isValid =
     isListOf(notices, notice => isNoticeFor(id, notice)) &&
-    (when === undefined || isListOf(when?.completions, isCompletion))
+    (when === undefined || isListOf(when?.completions, isCompletion, PENDING_COMPLETIONS_MAX + 1))
   if (isHidden(id) || !isValid) throw invalidInbox(id)
   const messages = notices.map((notice, i) => encodeNotice(notice, id, `${caller} ${n} ${i}`, now()))
   if (when?.createdAt === definition.madeAt && (when.lastAt ?? BEFORE_ALL_TIMES) === lastAt)
-    for (const [i, { from, at }] of when.completions.entries())
+    for (const [i, { from, at, scheduledAt, periods }] of when.completions.entries())
       messages.push(
         encodeMarker(
-          { kind: 'completed', to: id, from, stamp: stampOf(record), at },
+          {
+            kind: periods ? 'counted' : 'completed',
+            to: id,
+            from,
+            stamp: stampOf(record),
+            at,
+            scheduledAt,
+            periods,
+          },
           `${caller} ${n} ${i}`,
           now(),
         ),
@@ -54,14 +64,14 @@ function encodeNotice(notice: Notice, target: string, name: string, now: number)
   return bytes
 }
 
-function isListOf<T>(list: readonly T[], isValid: (item: T) => boolean): boolean {
-  return (
-    Array.isArray(list) && list.length <= MESSAGES_MAX && list.every(item => item !== null && isValid(item))
-  )
+function isListOf<T>(list: readonly T[], isValid: (item: T) => boolean, max = MESSAGES_MAX): boolean {
+  return Array.isArray(list) && list.length <= max && list.every(item => item !== null && isValid(item))
 }
 
-function isCompletion({ from, at }: Completion): boolean {
-  return isId(from) && isTimestamp(at)
+function isCompletion({ from, at, scheduledAt = at, periods = [] }: Completion): boolean {
+  const isInCalendar = (time: number): boolean =>
+    typeof time === 'number' && time >= INSTANT_MIN && time <= INSTANT_MAX
+  return isId(from) && isTimestamp(at) && isInCalendar(scheduledAt) && isListOf(periods, isInCalendar)
 }
 
 function isNoticeFor(target: string, notice: Notice): boolean {

@@ -16,13 +16,14 @@ import type { Recurring } from '../../model/task/schedule/schedule.ts'
 import { toSortableKeyPart } from '../../model/task/staged.ts'
 import { distinctGeneration } from '../../model/task/strict-precedence.ts'
 import { carriedOccurrenceCount, maxOccurrencesOf } from '../../model/task/transitions.ts'
+import { isDependencySchedule } from '../../model/task/when.ts'
 import type { ScheduleStatus } from '../../model/wire/frame.ts'
 import { FOLLOW_UPS_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
 import type { LogPosition } from '../runs/commit-log.ts'
 import { notCommittedError } from '../runs/commit-log.ts'
 import type { EngineContext } from '../runs/context.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
-import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
+import { isPostponed, type LiveRecord, type LiveRun } from '../runs/live-run.ts'
 import type { OwnedTask } from '../runs/ownership.ts'
 import { isSameIgnoringSkips, replaceTask, withExistingJitter } from '../runs/replace-definition.ts'
 import { receiptIdOf, writeReceipt } from '../runs/strict/receipts.ts'
@@ -38,6 +39,8 @@ interface ScheduleCallsParts extends EngineContext {
   readonly refusal: () => CarillonError | undefined
   /** Returns an error if the handler's queue limit rejects another task that is due now. */
   readonly queueRefusal: (definition: Definition) => CarillonError | undefined
+  /** Returns true if a member of the mesh is known to run version 0.3.0. */
+  readonly hasOutdatedNode: () => boolean
   /** Returns the highest timestamp in an `inOrder` task's queue. */
   readonly stampOf: (definition: Definition) => number
 }
@@ -361,9 +364,19 @@ export class ScheduleCalls {
 
   #define(given: Definition, position: LogPosition): ScheduleResult | undefined {
     const record = this.#parts.store.inMemory(given.id)
+    if (
+      given.policy.calendars !== undefined &&
+      !(record && (given.ifAbsent || sameDefinition(record.definition, given)))
+    ) {
+      this.#checkUpgraded('calendars on a one-off task')
+      checkNewSchedule(this.#parts.lifecycle.exceptions, given)
+    }
     if (!given.recurring && record?.definition.recurring !== true)
       return this.#upsert(given, record, position)
     const definition = record === undefined ? given : withExistingJitter(record.definition, given)
+    const { schedule } = definition
+    if (isDependencySchedule(schedule) && (schedule.when.per ?? schedule.when.any) !== undefined)
+      this.#checkUpgraded('when.per or when.any')
     // Validate only new or changed schedules, so that an expired calendar cannot break an application's startup.
     if (
       definition.hasExtendedSchedule &&
@@ -373,6 +386,14 @@ export class ScheduleCalls {
     return this.#parts.lifecycle.when.defineWithSubscriptions(given, record, () =>
       this.#upsert(definition, record, position),
     )
+  }
+
+  #checkUpgraded(feature: string): void {
+    if (this.#parts.hasOutdatedNode())
+      throw new CarillonError(
+        'CONFLICT',
+        `Cannot use ${feature} while a node runs Carillon 0.3.0. Upgrade all nodes first.`,
+      )
   }
 
   #upsert(
@@ -609,7 +630,9 @@ function withDebounce(record: LiveRecord | undefined, definition: Definition): D
   if (record === undefined || (debounce === undefined && throttleMs === undefined)) return definition
   const before = record.definition
   if (before.recurring) return definition
-  const isDue = record.runs.some(run => run.state === 'queued' && !run.manual && record.isOpen(run))
+  const isDue = record.runs.some(
+    run => (run.state === 'queued' || isPostponed(run)) && !run.manual && record.isOpen(run),
+  )
   if (isDue) return withTimes(definition, before.at, definition.madeAt)
   const isAhead = record.nextAt !== NEVER
   if (throttleMs !== undefined) {

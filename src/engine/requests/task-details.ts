@@ -36,7 +36,7 @@ export class TaskDetails {
     if (task === null || !isDependencySchedule(task.schedule)) return { task }
     const { when } = this.#parts.lifecycle
     const isWaiting = task.occurrences < (task.schedule.max ?? Number.POSITIVE_INFINITY)
-    const waitsFor = isWaiting ? when.waitsFor(id, task.schedule.when.all) : []
+    const waitsFor = isWaiting ? when.waitsFor(id, task.schedule) : []
     return { task: { ...task, waitsFor, ...(when.hasUndeliveredSubscription(id) && { isUntold: true }) } }
   }
 

@@ -369,8 +369,9 @@ export class CrashSuspectTracker implements EventReader {
     const acquiredAt = this.#acquiredAfterCrashAt.get(run.record.range) ?? BEFORE_ALL_TIMES
     const lostAt = this.#ownerLostAt.get(run.record.range) ?? BEFORE_ALL_TIMES
     const until = Math.max(this.#crashRestartAt, Math.min(acquiredAt, lostAt))
-    if (until === BEFORE_ALL_TIMES || run.returned > 0) return false
     const { policy, madeAt } = run.record.definition
+    // Quiet hours also increase `returned`, for a run that has never started.
+    if (until === BEFORE_ALL_TIMES || (run.returned > 0 && policy.calendars === undefined)) return false
     return Math.max(policy.backfill === undefined ? run.instant : madeAt, run.retryAt) <= until
   }
 }

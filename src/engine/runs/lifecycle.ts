@@ -75,6 +75,7 @@ export class Lifecycle implements FeatureLifecycle {
   readonly exceptions: Features['exceptions']
   readonly steps: Features['steps']
   readonly when: Features['when']
+  readonly quietHours: Features['quietHours']
 
   constructor(options: LifecycleOptions, context: RunContext) {
     this.options = options
@@ -87,6 +88,7 @@ export class Lifecycle implements FeatureLifecycle {
     this.exceptions = features.exceptions
     this.steps = features.steps
     this.when = features.when
+    this.quietHours = features.quietHours
     this.attempts = new Attempts(this, this.reporter.attemptLog)
     this.missedRuns = new MissedRuns(this, this.reporter.attemptLog)
     this.occurrences = createOccurrences(this)

@@ -116,6 +116,11 @@ export function isCreatedEarly({ state, startedAt, manual }: LiveRun): boolean {
   return state === 'waiting' && startedAt === 0 && !manual
 }
 
+/** Returns true if calendars have postponed the run's first attempt (quiet-hours.ts). Users see such a run as queued. */
+export function isPostponed(run: Run): boolean {
+  return run.state === 'retrying' && run.attempt === 0 && run.body.length === 0
+}
+
 /** Returns the `startWithin` deadline of a run that awaits its first attempt, or NEVER if no deadline applies. */
 export function startDeadlineOf(run: LiveRun): number {
   const { startWithinMs } = run.record.definition.policy

@@ -13,6 +13,7 @@
  */
 
 import { isTransientStoreError } from '../../errors.ts'
+import type { Definition } from '../../model/task/definition.ts'
 import { runIdOf } from '../../model/task/ids.ts'
 import { areConcurrent, inheritanceNotices, revivesCancelled } from '../../model/task/inheritance.ts'
 import { outcomeInquiriesFor } from '../../model/task/notices.ts'
@@ -40,6 +41,8 @@ interface Repair {
 
 /** How many recent runs are searched for a completion. */
 const RUNS_READ_MAX = 20
+
+type CompletedRun = EndedRun & { readonly definition: Definition | undefined }
 
 export class PartitionReconciler {
   readonly #parts: ReconciliationParts
@@ -111,26 +114,34 @@ export class PartitionReconciler {
     if (record.gone || record.outbox || !ownership().mayLackChanges(record.range)) return
     if (copy !== undefined && (copy.sender.contains(copy.receiver) || copy.receiver.coversAll(record.dots)))
       return
-    const { kind, to, from, stamp } = decodeMarker(record)
+    const { kind, to, from, stamp, hasPeriod } = decodeMarker(record)
     if (kind !== 'waits') return
-    store.mesh.afterRead(this.#lastCompletionOf(to), last => {
-      if (last === undefined || last.run.endedAt <= writtenAt || record.gone) return
-      const { life, firstLife, run } = last
-      const mark = { kind: 'completed', to: from, from: to, stamp, at: run.endedAt } as const
-      const about = runEndKey(runIdOf(to, life, firstLife, run.instant))
-      this.#add(record, { record, followUps: () => [encodeMarker(mark, about, now())] })
+    store.mesh.afterRead(this.#completionsOf(to), all => {
+      // Without `per`, several completions cause only one run, so the latest completion is enough.
+      const missed = all.slice(0, hasPeriod ? undefined : 1).filter(({ run }) => run.endedAt > writtenAt)
+      if (missed.length === 0 || record.gone) return
+      const markerOf = ({ life, firstLife, run, definition }: CompletedRun): Uint8Array => {
+        const scheduledAt =
+          hasPeriod && (definition ? this.#parts.lifecycle.when.nominalTimeOf(definition, run) : run.instant)
+        const mark = { kind: 'completed', to: from, from: to, stamp, at: run.endedAt, scheduledAt } as const
+        return encodeMarker(mark, runEndKey(runIdOf(to, life, firstLife, run.instant)), now())
+      }
+      this.#add(record, { record, followUps: () => missed.map(markerOf) })
     })
   }
 
-  async #lastCompletionOf(id: string): Promise<EndedRun | undefined> {
+  /** Returns the task's recent completions, newest first. */
+  async #completionsOf(id: string): Promise<CompletedRun[]> {
     const { store } = this.#parts
     const [record] = await store.loadForEngine([id])
     try {
       const runs = await store.endedRuns(id, record, RUNS_READ_MAX)
-      return runs.find(({ run }) => run.state === 'completed')
+      return runs
+        .filter(({ run }) => run.state === 'completed')
+        .map(ended => ({ ...ended, definition: (ended.task ?? record)?.definition }))
     } catch (error) {
       // Skip the repair if the store is temporarily unavailable, because the other replicas make the same repair.
-      if (isTransientStoreError(error)) return undefined
+      if (isTransientStoreError(error)) return []
       throw error
     } finally {
       if (record !== undefined) store.release(record)

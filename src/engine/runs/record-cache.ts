@@ -13,7 +13,7 @@ import { Backlog } from './backlog.ts'
 import type { EngineContext } from './context.ts'
 import { isDue, OrderedTasks } from './in-order.ts'
 import type { Lifecycle } from './lifecycle.ts'
-import { type LiveRecord, type LiveRun, startDeadlineOf } from './live-run.ts'
+import { isPostponed, type LiveRecord, type LiveRun, startDeadlineOf } from './live-run.ts'
 import { OrderHorizon } from './order-horizon.ts'
 import { isMarker } from './when/markers.ts'
 
@@ -221,8 +221,8 @@ export class RecordCache {
     let isOpen = false
     for (const run of record.runs) {
       if (run.place !== 'idle') return true
-      // A suspended run can wait for days, so it does not keep its record in memory.
-      if (!isRunEnd(run.state) && run.state !== 'waiting') isOpen = true
+      // A suspended or postponed run can wait for days, so it does not keep its record in memory.
+      if (!isRunEnd(run.state) && run.state !== 'waiting' && !isPostponed(run)) isOpen = true
     }
     if (this.#isActiveBeyondLookahead(record)) return true
     if (this.#backlog.isEvictable(record) || this.#isWaitingForPredecessor(record)) return false

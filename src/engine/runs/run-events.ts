@@ -7,6 +7,7 @@ import { effectiveDueTime, type FreezeView } from '../../model/task/freeze.ts'
 import type { RunEnd } from '../../model/task/states.ts'
 import { isVisibleStep, type StepEntry, type VisibleStep } from '../../model/task/steps/entries.ts'
 import { NOTE, noteOf } from '../../model/task/steps/notes.ts'
+import { periodUnitOf } from '../../model/task/when.ts'
 import type { OutcomeMessage } from '../../model/wire/worker-protocol.ts'
 import type { Events } from '../events/events.ts'
 import { LateEvents, type LateEventsParts } from './commit-log.ts'
@@ -59,6 +60,7 @@ export class RunEvents {
     const handler = totals.of(name)
     handler.busyMs += Math.max(0, endedAt - startedAt)
     if (run.attempt !== 1 || run.manual || wasResumed || policy.backfill !== undefined) return
+    if (isDelayedByDesign(run)) return
     const instant = effectiveDueTime(this.#freeze(), run.instant, startedAt)
     handler.lag.record(Math.max(0, startedAt - instant))
     // A task can be scheduled for a time in the past, so lateness counts from its creation at the earliest.
@@ -149,4 +151,10 @@ export class StepEvents {
       else this.#late.wait(record.definition.name, position, error, emitIfCurrent)
     })
   }
+}
+
+/** Returns true if the run is meant to start after its scheduled time, because of quiet hours or `when.per`. */
+function isDelayedByDesign({ record: { definition }, returned }: LiveRun): boolean {
+  if (definition.recurring) return periodUnitOf(definition.schedule) !== undefined
+  return returned > 0 && definition.policy.calendars !== undefined
 }

@@ -19,6 +19,7 @@
 
 import type { Definition } from '../../model/task/definition.ts'
 import { elapsedOccurrences, type MissedOccurrences } from '../../model/task/misfire.ts'
+import type { TaskCalendars } from '../../model/task/policy.ts'
 import { BEFORE_ALL_TIMES, NEVER } from '../../model/task/record.ts'
 import type { CalendarsByName } from '../../model/task/schedule/calendars/calendar.ts'
 import {
@@ -29,8 +30,9 @@ import {
 import { missingCalendar } from '../../model/task/schedule/calendars/names.ts'
 import type { Recurrence } from '../../model/task/schedule/recurrence.ts'
 import { calendarsOf, type RecurringSchedule } from '../../model/task/schedule/schedule.ts'
-import type { ZoneLookup } from '../../model/task/schedule/zone.ts'
+import { INSTANT_MAX, type ZoneLookup } from '../../model/task/schedule/zone.ts'
 import { advanceSchedule, maxOccurrencesOf } from '../../model/task/transitions.ts'
+import type { Reason } from '../../model/task/views.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { isCreatedEarly, type LiveRecord, type LiveRun } from './live-run.ts'
 
@@ -40,7 +42,7 @@ export interface NodeCalendars {
   known(): CalendarsByName | undefined
   /** Fetches the calendars from their owner. Rejects if the owner does not respond and nothing is cached. */
   refresh(): Promise<void>
-  /** Calls `act` once the calendars are loaded. */
+  /** Calls `act` once, when the calendars are next loaded or changed. */
   whenKnown(act: () => void): void
   /** Reports that a due task refers to a calendar that does not exist. */
   missing(name: string, task: string): void
@@ -86,6 +88,9 @@ export class TaskCalendarRules {
   /** Due records that are waiting for the calendars to load. */
   readonly #recordsAwaitingCalendars = new Set<LiveRecord>()
   readonly #cache = new WeakMap<Definition, readonly [CalendarsByName, ScheduleExceptions]>()
+  readonly #oneOffCache = new WeakMap<TaskCalendars, readonly [CalendarsByName, ScheduleExceptions]>()
+  /** The most recently found excluded interval of each rule set, so that many postponed tasks share one search. */
+  readonly #closedIntervals = new WeakMap<ScheduleExceptions, readonly [from: number, to: number]>()
 
   constructor(parts: ExceptionParts) {
     this.#parts = parts
@@ -107,6 +112,57 @@ export class TaskCalendarRules {
     )
     this.#cache.set(definition, [calendars, made])
     return made
+  }
+
+  /** Like `of`, for the calendars of a one-off task. */
+  ofOneOff(names: TaskCalendars): ScheduleExceptions | undefined {
+    const calendars = this.calendars.known()
+    const [before, known] = this.#oneOffCache.get(names) ?? []
+    if (before === calendars) return known
+    if (calendars === undefined || this.missingIn(names) !== undefined) return undefined
+    const made = new ScheduleExceptions(names, { next: () => undefined }, calendars, this.#parts.zones)
+    this.#oneOffCache.set(names, [calendars, made])
+    return made
+  }
+
+  /** Returns the first allowed time from `at` on, or NEVER. Returns undefined if a calendar is unavailable. */
+  opensAt(names: TaskCalendars, at: number): number | undefined {
+    const rules = this.ofOneOff(names)
+    if (rules === undefined) return undefined
+    const [from = NEVER, to = NEVER] = this.#closedIntervals.get(rules) ?? []
+    if (from <= at && at < Math.min(to, from + MOVE_MS_MAX)) return to
+    const opensAt = at > INSTANT_MAX ? NEVER : rules.opensAt(at)
+    if (opensAt > at) this.#closedIntervals.set(rules, [at, opensAt])
+    return opensAt
+  }
+
+  /** Returns when the first attempt of a one-off task can start, or NEVER if that time is unknown or has passed. */
+  nextStartAt(
+    names: TaskCalendars,
+    nextAt: number,
+    runs: ReadonlyArray<Pick<LiveRun, 'state' | 'attempt'>>,
+  ): number {
+    const now = Math.floor(this.#parts.now())
+    const isDue = runs.some(
+      ({ state, attempt }) => attempt === 0 && (state === 'queued' || state === 'retrying'),
+    )
+    return this.opensAt(names, isDue ? now : Math.max(now, nextAt)) ?? NEVER
+  }
+
+  /** Returns the name of a calendar that is known not to exist. */
+  missingIn(names: TaskCalendars): string | undefined {
+    const known = this.calendars.known()
+    return known && missingCalendar(names, known)
+  }
+
+  /** Explains why the rules for these calendars are unavailable. */
+  unavailableReason(names: TaskCalendars): Reason {
+    const name = this.missingIn(names)
+    const text =
+      name === undefined
+        ? 'The task cannot run until the node responsible for it has loaded the calendars.'
+        : `The task cannot run because the calendar "${name}" does not exist. Create it with \`carillon calendar set ${name}\`.`
+    return { code: 'no-calendar', text }
   }
 
   #calendarsFor({ schedule }: Definition): CalendarsByName | undefined {

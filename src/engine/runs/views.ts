@@ -35,7 +35,7 @@ import type { RunNotes } from '../store/history/attempt-notes.ts'
 import type { EndedRun } from '../store/history/ended-run.ts'
 import type { HistoryRun } from '../store/history/history-format.ts'
 import { taskStateOf } from '../store/history/recent-results.ts'
-import type { LiveRecord, LiveRun } from './live-run.ts'
+import { isPostponed, type LiveRecord, type LiveRun } from './live-run.ts'
 
 export function stateOf(record: TaskRecord): TaskState {
   if (record.cancelled) return 'cancelled'
@@ -153,7 +153,8 @@ export function historyRunView(
 }
 
 function viewOf(task: string, name: string, id: string, run: Run, meta: string | undefined): RunView {
-  const ended = isRunEnd(run.state)
+  const state = isPostponed(run) ? 'queued' : run.state
+  const ended = isRunEnd(state)
   const hold = replayMismatchOf(run) ?? mismatchBeingRechecked(run)
   const backfillOf = backfillSourceOf(task)
   const body = run.body.length === 0 ? undefined : parseStoredJson(run.body)
@@ -161,7 +162,7 @@ function viewOf(task: string, name: string, id: string, run: Run, meta: string |
     id,
     task,
     name,
-    state: run.state,
+    state,
     scheduledAt: run.instant,
     manual: run.manual,
     ...(backfillOf === undefined ? {} : { backfillOf }),
@@ -169,7 +170,7 @@ function viewOf(task: string, name: string, id: string, run: Run, meta: string |
     attempt: run.attempt,
     startedAt: run.startedAt === 0 ? null : run.startedAt,
     endedAt: ended ? run.endedAt : null,
-    retryAt: run.state === 'retrying' ? run.retryAt : null,
+    retryAt: state === 'retrying' ? run.retryAt : null,
     ...(run.state === 'waiting' ? { wakeAt: finiteOrNull(run.retryAt) } : {}),
     ...(run.steps === undefined || run.steps.isOnlyRetryNote
       ? {}

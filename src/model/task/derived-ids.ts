@@ -73,6 +73,12 @@ export function backfillIdOf(task: string, key: string | undefined, at: number):
   )
 }
 
+/** Returns the time of the occurrence in a backfill task's id. */
+export function backfillTimeOf(id: string): number | undefined {
+  const at = /\/(-?\d+)\.\d+$/.exec(id)?.[1]
+  return at === undefined ? undefined : Number(at)
+}
+
 /** The ids that the backfill of an occurrence may have. New backfills use the first. Earlier releases included the jitter in the id. */
 export function backfillIdsOf(
   task: string,

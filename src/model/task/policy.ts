@@ -83,6 +83,8 @@ export interface Policy {
    * period.
    */
   readonly throttleMs?: number | undefined
+  /** The calendars of a one-off task. A recurring task has its calendars in its schedule. */
+  readonly calendars?: TaskCalendars | undefined
   /** The retention of the task's run history. If absent, the node's retention applies. */
   readonly keep?: KeepPolicy | undefined
   /**
@@ -97,6 +99,19 @@ export interface Policy {
         readonly concurrency: number
       }
     | undefined
+}
+
+/** The calendars that restrict when the attempts of a one-off task may start. */
+export interface TaskCalendars {
+  /** The names of the calendars during which no attempt starts. */
+  readonly except?: readonly string[] | undefined
+  /** The name of the calendar outside of which no attempt starts. */
+  readonly only?: string | undefined
+  /**
+   * The IANA time zone for calendars that have no time zone of their own.
+   * @default 'UTC'
+   */
+  readonly tz?: string | undefined
 }
 
 /** The retention of a task's run history. */

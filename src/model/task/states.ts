@@ -70,7 +70,7 @@ export const CONSECUTIVE_FAILURES_MAX = 20
 
 /** The states that may follow each state of a run. A user may start `failed` and `unknown` runs again. */
 const RUN_TRANSITIONS: Readonly<Record<RunState, readonly RunState[]>> = {
-  queued: ['running', 'cancelled', 'missed', 'skipped'],
+  queued: ['running', 'retrying', 'cancelled', 'missed', 'skipped'],
   running: ['queued', 'retrying', 'waiting', 'completed', 'failed', 'cancelled', 'unknown'],
   waiting: ['queued', 'retrying', 'failed', 'cancelled', 'skipped'],
   retrying: ['queued', 'cancelled', 'skipped', 'failed'],

@@ -83,6 +83,12 @@ export function retryLater<R extends Run>(run: R, retryAt: number, error: Uint8A
   return { times: true, runs: [run] }
 }
 
+/** Postpones a queued run without using up an attempt. The higher `returned` count makes this state win a merge. */
+export function postponeRun<R extends Run>(run: R, until: number): Update<R> {
+  run.returned++
+  return retryLater(run, until, run.body)
+}
+
 /** Suspends a workflow run. Its handler is replayed at `wakeAt`, or earlier if an awaited event arrives. */
 export function suspend<R extends Run>(run: R, wakeAt: number): Update<R> {
   setRunState(run, 'waiting')

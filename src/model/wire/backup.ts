@@ -2,6 +2,7 @@
 
 import type { ChildNotice } from '../task/notices.ts'
 import type { TaskView } from '../task/views.ts'
+import type { Completion } from '../task/when-periods.ts'
 import type { CopiedRuns } from './history.ts'
 
 /** A set of mutually consistent snapshots, one on each node that owns ranges. */
@@ -76,8 +77,3 @@ export interface Inbox {
 export type Notice =
   | { readonly kind: 'cancel' }
   | { readonly kind: 'child' | 'sweep'; readonly at: number; readonly content: ChildNotice }
-
-export interface Completion {
-  readonly from: string
-  readonly at: number
-}

@@ -29,6 +29,8 @@ describe('a single-node mutant is detected within a few seeds', () => {
     ['backfill-forgotten', /^backfill: .* after /],
     ['completion-reused', /^when: .* as run \d, after/],
     ['completion-told-later', /^when: .* has not run/],
+    ['periods-mixed', /^per: .* before its dependencies/],
+    ['late-period-dropped', /^per: .* has not run/],
   ])('%s', async (name, by) => {
     const mutants = MESH_MUTANTS.filter(mutant => mutant.name === name && mutant.isLocal)
     for await (const { found } of hunt({ seed: 1, seeds: 8, minutes: 2 }, mutants, ofOneNode(by))) {

@@ -1,7 +1,6 @@
 /** Explains how calendars and skips affect an occurrence. It uses the current calendars, even for past times. */
 
 import { iso } from '../../../lib/text.ts'
-import { missingCalendar } from '../../../model/task/schedule/calendars/names.ts'
 import { recurrenceOf } from '../../../model/task/schedule/recurrence.ts'
 import type { RecurringSchedule } from '../../../model/task/schedule/schedule.ts'
 import type { Reason, Verdict } from '../../../model/task/views.ts'
@@ -14,13 +13,7 @@ const SEARCHED_OCCURRENCES_MAX = 500
 /** Returns a reason if the task is waiting for a calendar. */
 export function missingCalendarReason({ definition, exceptions }: OccurrenceFacts): Reason | undefined {
   if (!definition.hasExtendedSchedule || exceptions.of(definition) !== undefined) return undefined
-  const known = exceptions.calendars.known()
-  const name = known && missingCalendar(definition.schedule as RecurringSchedule, known)
-  const text =
-    name === undefined
-      ? 'The task cannot run until the node responsible for it has loaded the calendars.'
-      : `The task cannot run because the calendar "${name}" does not exist. Create it with \`carillon calendar set ${name}\`.`
-  return { code: 'no-calendar', text }
+  return exceptions.unavailableReason(definition.schedule as RecurringSchedule)
 }
 
 /** Returns a reason if a calendar or a skip excludes the time. */

@@ -13,11 +13,12 @@ import { Jitter } from '../../../model/task/schedule/jitter.ts'
 import { recurrenceOf } from '../../../model/task/schedule/recurrence.ts'
 import { isRunEnd } from '../../../model/task/states.ts'
 import type { Explanation, Reason, StatusView } from '../../../model/task/views.ts'
-import { dependencyIdsOf } from '../../../model/task/when.ts'
+import { type DependencySchedule, dependencyIdsOf, isDependencySchedule } from '../../../model/task/when.ts'
 import type { FreezeCalls } from '../../../model/wire/calls.ts'
 import type { RecordedEvent } from '../../events/event-types.ts'
 import type { Events } from '../../events/events.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
+import { quietHoursReason } from '../../runs/quiet-hours.ts'
 import type { TaskCalendarRules } from '../../runs/schedule-exceptions.ts'
 import { runView, stateOf } from '../../runs/views.ts'
 import { RECORDED_ATTEMPTS_MAX } from '../../store/history/attempt-notes.ts'
@@ -48,7 +49,7 @@ interface ExplainerParts {
   readonly freeze: Pick<FreezeCalls, 'view' | 'latest' | 'waitsForWord'>
   readonly hanging: () => Promise<readonly HangingRun[]>
   /** Explains which dependencies a `when` task is waiting for. */
-  readonly waitReasons: (id: string, all: readonly string[]) => Promise<readonly Reason[]>
+  readonly waitReasons: (id: string, schedule: DependencySchedule) => Promise<readonly Reason[]>
 }
 
 const HISTORY_RUNS_MAX = 1000
@@ -95,7 +96,7 @@ export class Explainer {
       record?.definition ??
       past.find(({ ended }) => ended.task !== undefined)?.ended.task?.definition
     if (definition === undefined) throw notFound(id)
-    const awaited = dependencyIdsOf(definition.schedule)
+    const awaited = isDependencySchedule(definition.schedule) ? definition.schedule : undefined
     const isAwaiting = awaited !== undefined && record !== undefined && record.nextAt !== NEVER
     if (isAwaiting && given === undefined && parsedRunId === undefined && !record.hasOpenRun)
       return this.#explainDependencyWait(record, awaited)
@@ -104,7 +105,9 @@ export class Explainer {
     const nextAt =
       record?.definition.hasExtendedSchedule === true
         ? exceptions.nextRunAt(record)
-        : (record?.nextAt ?? NEVER)
+        : record?.definition.policy.calendars !== undefined
+          ? exceptions.nextStartAt(record.definition.policy.calendars, record.nextAt, record.runs)
+          : (record?.nextAt ?? NEVER)
     // During a freeze, explain the blocked occurrence by default.
     const { freeze } = this.#parts
     const isHeld = (freeze.view !== undefined || freeze.waitsForWord) && record?.hasOpenRun === false
@@ -165,6 +168,8 @@ export class Explainer {
         ? runView(record, open, runIdOf(record.id, record.life, record.firstLife, open.instant))
         : ((await history.viewsOf(ended === undefined ? [] : [ended]))[0] ?? null)
     if (record !== undefined) store.release(record)
+    const { calendars } = definition.policy
+    const quiet = calendars && at === record?.nextAt && quietHoursReason(exceptions, calendars, at)
     const ownerThen = noted.ownerThen ?? this.#likelyOwner(ended)
     return {
       task: taskId,
@@ -178,6 +183,7 @@ export class Explainer {
         ...withFreeze(freeze, finding, facts, view),
         ...(await this.#backfillReasons(facts)),
         ...exceptionReasons(facts, finding),
+        ...(quiet ? [quiet] : []),
         ...removedStepsReason(view),
         ...returned.map(each => requeuedReason(each, facts.nameOf)),
         ...this.#takeoverReasons(ownerThen, ended),
@@ -193,7 +199,7 @@ export class Explainer {
   }
 
   /** Explains a `when` task that has no open run. */
-  async #explainDependencyWait(record: LiveRecord, awaited: readonly string[]): Promise<Explanation> {
+  async #explainDependencyWait(record: LiveRecord, awaited: DependencySchedule): Promise<Explanation> {
     const { store, now, waitReasons } = this.#parts
     const { id, definition, paused } = record
     const reasons: Reason[] = []

@@ -7,7 +7,7 @@ import { formatExactDuration } from '../../../model/task/schedule/duration.ts'
 import { type Recurrence, recurrenceOf } from '../../../model/task/schedule/recurrence.ts'
 import type { RecurringSchedule } from '../../../model/task/schedule/schedule.ts'
 import type { Reason } from '../../../model/task/views.ts'
-import { dependencyIdsOf, describeDependencies } from '../../../model/task/when.ts'
+import { describeDependencies, isDependencySchedule } from '../../../model/task/when.ts'
 import { stateOf } from '../../runs/views.ts'
 import { explainSkipped, skippedFrom } from './ended-run.ts'
 import { excludedReason, missingCalendarReason } from './exceptions.ts'
@@ -83,11 +83,10 @@ function notScheduledReason(facts: OccurrenceFacts): Reason | undefined {
   const { schedule } = definition
   const isRun = past.some(({ ended }) => ended.run.instant === at)
   if (isRun) return undefined
-  const awaited = dependencyIdsOf(schedule)
-  if (awaited !== undefined)
+  if (isDependencySchedule(schedule))
     return {
       code: 'not-scheduled',
-      text: `The task has no time-based schedule. It runs ${describeDependencies(awaited)}.`,
+      text: `The task has no time-based schedule. It runs ${describeDependencies(schedule)}.`,
     }
   if (schedule.kind === 'at')
     return schedule.at === at

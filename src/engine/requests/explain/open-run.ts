@@ -4,8 +4,9 @@ import { iso } from '../../../lib/text.ts'
 import { heldAdvice } from '../../../model/task/held.ts'
 import { runIdOf } from '../../../model/task/ids.ts'
 import { describeReplayMismatch, replayMismatchOf } from '../../../model/task/steps/notes.ts'
-import type { LiveRun } from '../../runs/live-run.ts'
+import { isPostponed, type LiveRun } from '../../runs/live-run.ts'
 import { isBlockedByOverlap } from '../../runs/occurrences.ts'
+import { calendarsOfRun, quietHoursReason } from '../../runs/quiet-hours.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 import {
   attemptLocationText,
@@ -23,7 +24,7 @@ interface OpenRunParts {
 
 export function explainOpenRun(
   run: LiveRun,
-  { at, record, nameOf, noWorkerReason }: OccurrenceFacts,
+  { at, now, exceptions, record, nameOf, noWorkerReason }: OccurrenceFacts,
   { store, waitsFor }: OpenRunParts,
 ): Finding {
   if (run.state === 'running') {
@@ -34,7 +35,13 @@ export function explainOpenRun(
       `Attempt ${run.attempt} has been running${by === undefined ? '' : ` on ${attemptLocationText(by, nameOf)}`} since ${iso(run.startedAt || at)}.`,
     )
   }
-  if (run.state === 'retrying')
+  const calendars = run.state === 'waiting' || record?.paused === true ? undefined : calendarsOfRun(run)
+  const isRetry = run.state === 'retrying' && !isPostponed(run)
+  const quiet =
+    calendars &&
+    quietHoursReason(exceptions, calendars, Math.floor(isRetry ? Math.max(now, run.retryAt) : now))
+  if (quiet !== undefined) return { verdict: 'waiting', reasons: [quiet] }
+  if (isRetry)
     return createFinding(
       'waiting',
       'retry',

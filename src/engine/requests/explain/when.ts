@@ -6,8 +6,16 @@
 import { isCarillonError } from '../../../errors.ts'
 import { iso } from '../../../lib/text.ts'
 import type { Reason, RunView, TaskView } from '../../../model/task/views.ts'
-import { cycleText, dependencyIdsOf, findDependencyCycle, formatIdList } from '../../../model/task/when.ts'
+import {
+  awaitedIds,
+  cycleText,
+  type DependencySchedule,
+  dependencyIdsOf,
+  findDependencyCycle,
+  formatIdList,
+} from '../../../model/task/when.ts'
 import type { Clock } from '../../../ports/clock.ts'
+import type { TaskDependencies } from '../../runs/when/when.ts'
 
 export interface OtherTasks {
   readonly clock: Pick<Clock, 'setTimer'>
@@ -19,17 +27,30 @@ export interface OtherTasks {
 /** Limits how long an unreachable owner can delay the explanation. */
 const QUERY_TIMEOUT_MS = 2000
 
-/** `all` lists the dependencies, and `missing` lists those that have not completed. */
+const LISTED_PERIODS_MAX = 10
+
 export async function waitReasons(
   id: string,
-  all: readonly string[],
-  missing: readonly string[],
+  schedule: DependencySchedule,
+  dependencies: Pick<TaskDependencies, 'waitsFor' | 'incompletePeriods'>,
   others: OtherTasks,
 ): Promise<Reason[]> {
+  const { any, per } = schedule.when
+  const all = awaitedIds(schedule.when)
+  const missing = dependencies.waitsFor(id, schedule)
   const done = all.filter(each => !missing.includes(each))
-  const have = (ids: readonly string[]): string => `${formatIdList(ids)} ${ids.length === 1 ? 'has' : 'have'}`
+  const have = (ids: readonly string[]): string =>
+    any === undefined && ids.length > 1 ? `${formatIdList(ids)} have` : `${formatIdList(ids, 'or')} has`
   if (missing.length === 0) return [{ code: 'when', text: `${have(all)} completed, so the next run is due.` }]
-  const text = `The task waits until ${have(missing)} completed.${done.length === 0 ? '' : ` ${have(done)} already completed.`}`
+  const scope = per === undefined ? '' : ` for ${done.length === 0 ? 'a new' : 'the latest'} ${per}`
+  const text = `The task waits until ${have(missing)} completed${scope}.${done.length === 0 ? '' : ` ${have(done)} already completed.`}`
+  const periods = dependencies
+    .incompletePeriods(id, schedule)
+    .slice(0, LISTED_PERIODS_MAX)
+    .map(({ start, missing }) => ({
+      code: 'period',
+      text: `${have(missing)} not completed for the ${per} that starts at ${iso(start)}.`,
+    }))
   const awaited = async (each: string): Promise<readonly string[] | undefined> => {
     const task = each === id ? undefined : await others.task(each)
     return task === undefined ? all : task === null ? undefined : dependencyIdsOf(task.schedule)
@@ -40,6 +61,7 @@ export async function waitReasons(
   ])
   return [
     { code: 'when', text },
+    ...periods,
     // Concurrent `schedule()` calls can create a cycle that neither call detects.
     ...(cycle === undefined
       ? []

@@ -11,6 +11,7 @@ import type { RunEnd } from '../../../model/task/states.ts'
 import type { AttemptNote } from '../../store/history/attempt-notes.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import { Occurrences } from '../occurrences.ts'
+import { QuietHours } from '../quiet-hours.ts'
 import { TaskCalendarRules } from '../schedule-exceptions.ts'
 import { StepRecorder } from '../steps.ts'
 import { isMarker } from '../when/markers.ts'
@@ -25,6 +26,7 @@ export class Features implements RunHooks {
   readonly steps: StepRecorder
   readonly when: TaskDependencies
   readonly exceptions: TaskCalendarRules
+  readonly quietHours: QuietHours
   readonly #context: RunContext
 
   constructor(lifecycle: FeatureLifecycle) {
@@ -33,12 +35,14 @@ export class Features implements RunHooks {
     this.reporter = new RunReporter(lifecycle)
     this.steps = new StepRecorder(lifecycle, context, options.deadMs)
     this.when = new TaskDependencies(lifecycle, context)
+    this.quietHours = new QuietHours(lifecycle)
     this.exceptions = createExceptions(lifecycle, this.steps)
   }
 
   unownedTaskLoaded(record: LiveRecord): void {
     const { host, now, ownership } = this.#context
     if (record.definition.hasExtendedSchedule) this.exceptions.prefetchCalendars(record)
+    else if (record.definition.policy.calendars !== undefined) host.calendars.known()
     // An at-most-once or exactly-once task cannot run until Raft confirms the new owner. Reserve its FIFO position now,
     // so that later tasks do not overtake it.
     if (record.definition.policy.inOrder === true && ownership().owns(record.range))
@@ -46,6 +50,8 @@ export class Features implements RunHooks {
   }
 
   tryHandleRecord(record: LiveRecord, now: number): boolean {
+    // Also release the run of a task whose new definition has no calendars.
+    if (record.runs.length > 0) this.quietHours.release(record, now)
     return (
       this.steps.tryHandleRecord(record) ||
       (record.definition.hasExtendedSchedule && this.exceptions.tryHandleRecord(record, now))
@@ -63,7 +69,7 @@ export class Features implements RunHooks {
 
   mayStart(run: LiveRun): boolean {
     const { takeover, recovery } = this.#context.host
-    return !takeover.mayHaveBegun(run) && recovery.prepare(run)
+    return !takeover.mayHaveBegun(run) && !this.quietHours.tryPostpone(run) && recovery.prepare(run)
   }
 
   attemptEnded(run: LiveRun, end: AttemptNote['end'], at: number, error?: string): void {

@@ -44,6 +44,8 @@ export class MissedRuns {
     const freeze = host.freeze.latest
     if (record.paused) return PAUSED_REASON
     if (wasDelayedByFreeze(freeze, run.instant, now())) return wasFrozenText(freeze)
+    if (record.definition.policy.calendars !== undefined && run.returned > 0)
+      return 'the calendars of the task postponed it'
     if (!host.dispatcher.hasWorker(name)) return `no process with a handler "${name}" was up`
     if (isBlockedByOverlap(run)) return 'the previous run had not finished'
     return limit?.replace(/^is waiting/, 'it was waiting') ?? `no worker of handler "${name}" was free`

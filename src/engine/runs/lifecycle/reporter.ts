@@ -51,7 +51,8 @@ export class RunReporter {
     for (const { instant, state, steps } of change.runs) {
       const run = record.findRun(instant)
       if (run?.state !== state) continue
-      if (state === 'retrying') events.retried(run, () => this.#lifecycle.runId(run), run.retryAt)
+      if (state === 'retrying' && !this.#lifecycle.quietHours.hasPostponed(run))
+        events.retried(run, () => this.#lifecycle.runId(run), run.retryAt)
       if (!isRunEnd(state)) continue
       const proposed = draft?.findRun(instant)
       run.steps = steps

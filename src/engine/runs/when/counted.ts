@@ -24,12 +24,18 @@ type ConsumedCompletions = NonNullable<Marker['took']>
 export function withConsumedCompletions(
   completions: readonly StoredMarker[],
   previous: Marker | undefined,
+  dependencies: readonly string[],
 ): ConsumedCompletions {
-  return completions.map(({ from, at, record }) => {
+  const consumed: ConsumedCompletions = completions.map(({ from, at, record }) => {
     const earlier = previous?.took?.find(([task]) => task === from)?.[2] ?? []
     const newest: CountedCompletion = [hash32(record.id, 0), Math.floor(at)]
     return [from, at, [newest, ...earlier].slice(0, REMEMBERED_COMPLETIONS_MAX)]
   })
+  // With `any`, a run consumes completions of only some dependencies.
+  const others = previous?.took?.filter(
+    ([task]) => dependencies.includes(task) && !completions.some(({ from }) => from === task),
+  )
+  return [...consumed, ...(others ?? [])]
 }
 
 export function wasCounted(

@@ -13,6 +13,7 @@ import { RESERVED_NAME_SUFFIX } from '../../../model/task/compatibility-codec.ts
 import { type Definition, writeDefinition } from '../../../model/task/definition.ts'
 import { callerIdOfRun, hashText } from '../../../model/task/derived-ids.ts'
 import { findIdInSlot, hashSlotOfId } from '../../../model/task/ids.ts'
+import type { Completion } from '../../../model/task/when-periods.ts'
 import { LOAD_FIRST_DUE_TIME } from '../../timers/due-loader.ts'
 import type { LiveRecord } from '../live-run.ts'
 
@@ -24,7 +25,7 @@ export type DefinitionStamp = readonly [life: number, rev: number, hlc: number]
 
 export type CountedCompletion = readonly [markIdHash: number, at: number]
 
-export interface Marker {
+export interface Marker extends Completion {
   /**
    * - `waits`, `leaves`: task `from` subscribes to task `to`, or unsubscribes.
    * - `completed`, `failed`: a run of the awaited task `from` has ended in that state.
@@ -32,10 +33,9 @@ export interface Marker {
    */
   readonly kind: 'waits' | 'leaves' | 'completed' | 'failed' | 'counted'
   readonly to: string
-  readonly from: string
   readonly stamp: DefinitionStamp
-  /** When the reported event happened, in epoch ms. */
-  readonly at: number
+  /** Set in the subscription of a task with `when.per`, which also needs scheduled times and backfill runs. */
+  readonly hasPeriod?: true | undefined
   /** The sender's hybrid logical clock, in `completed` and `failed` markers. Earlier releases omit it. */
   readonly hlc?: number
   readonly error?: string | undefined
@@ -52,6 +52,11 @@ export interface StoredMarker extends Marker {
 
 export function isMarker({ name }: Pick<Definition, 'name'>): boolean {
   return name === MARKER_HANDLER
+}
+
+/** Returns true for a completion, or for the list of periods that have run. */
+export function isPairable({ kind, periods }: Marker): boolean {
+  return kind === 'completed' || periods !== undefined
 }
 
 export function stampOf({ life, rev, hlc }: LiveRecord): DefinitionStamp {

@@ -1,7 +1,8 @@
 /**
  * Runs a task when the tasks that it depends on have completed (model/task/when.ts). Each awaited task has a
  * subscription marker (markers.ts), and sends a marker back for each completion. When the dependent task has one from
- * every awaited task, it consumes them and opens a run.
+ * every awaited task, it consumes them and opens a run. With `any`, one completion is enough. With `per`, only
+ * completions of the same period count together (model/task/when-periods.ts).
  *
  * Invariants:
  * 1. No run opens before all awaited tasks have completed, and no completion counts twice. The commit that opens the
@@ -10,7 +11,7 @@
  *    dependent task's definition. They refer to a task ID, so the awaited task can be replaced, end or be created
  *    later. `schedule` resolves once the subscriptions have arrived.
  * 3. Two partitioned owners with the same markers open the same run, because its scheduled time is the time of the last
- *    completion.
+ *    completion, or the start of the period with `per`.
  *
  * Markers can arrive in any order. Among one dependent task's subscription markers, the greatest stamp wins.
  */
@@ -18,16 +19,26 @@
 import { ByteReader } from '../../../lib/bytes.ts'
 import { EarliestTimer } from '../../../lib/earliest-timer.ts'
 import { type Definition, readDefinitionRequest } from '../../../model/task/definition.ts'
-import { outboxRequestNumber } from '../../../model/task/derived-ids.ts'
+import { backfillTimeOf, outboxRequestNumber } from '../../../model/task/derived-ids.ts'
 import { isStrict } from '../../../model/task/policy.ts'
 import { NEVER } from '../../../model/task/record.ts'
+import { Jitter } from '../../../model/task/schedule/jitter.ts'
+import { zoneOf } from '../../../model/task/schedule/zone.ts'
 import type { RunEnd } from '../../../model/task/states.ts'
-import { dependencyIdsOf } from '../../../model/task/when.ts'
+import {
+  awaitedIds,
+  type DependencySchedule,
+  dependencyIdsOf,
+  isDependencySchedule,
+  periodUnitOf,
+  requiredCount,
+} from '../../../model/task/when.ts'
+import { PeriodPairing, REMEMBERED_PERIODS_MAX } from '../../../model/task/when-periods.ts'
 import type { CopyVectors } from '../../../protocols/replication/replica-host.ts'
 import { errorMessageOf } from '../attempt-log.ts'
 import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
 import type { RunContext } from '../lifecycle/host.ts'
-import type { LiveRecord, LiveRun } from '../live-run.ts'
+import { isCreatedEarly, type LiveRecord, type LiveRun } from '../live-run.ts'
 import { wasCounted, withConsumedCompletions } from './counted.ts'
 import {
   compareStamps,
@@ -35,6 +46,7 @@ import {
   decodeMarker,
   encodeMarker,
   isMarker,
+  isPairable,
   type Marker,
   MarkerIndex,
   runEndKey,
@@ -51,6 +63,11 @@ const UNMATCHED_RETENTION_MS = 86_400_000
 const RECHECK_DELAY_MS = 1000
 const ERROR_LENGTH_MAX = 500
 const NO_MARKERS: readonly Uint8Array[] = Object.freeze([])
+
+export interface IncompletePeriod {
+  readonly start: number
+  readonly missing: readonly string[]
+}
 
 export function dependenciesOf(definition: Definition): readonly string[] | undefined {
   return definition.recurring ? dependencyIdsOf(definition.schedule) : undefined
@@ -85,8 +102,8 @@ export class TaskDependencies {
   }
 
   /** Returns true if another task may depend on this task. */
-  isAwaited({ id }: LiveRecord): boolean {
-    return this.#markers.has(id)
+  isAwaited(record: LiveRecord): boolean {
+    return this.#markers.size > 0 && this.#markers.has(awaitedIdOf(record))
   }
 
   /**
@@ -102,10 +119,33 @@ export class TaskDependencies {
     return false
   }
 
-  /** Returns the awaited tasks that have not completed since this task's last run. */
-  waitsFor(id: string, all: readonly string[]): string[] {
-    const marks = this.#markers.of(id)
-    return all.filter(each => !marks.some(({ kind, from }) => kind === 'completed' && from === each))
+  /** Returns the awaited tasks that have not completed since this task's last run, or in its latest period. */
+  waitsFor(id: string, schedule: DependencySchedule): string[] {
+    const stored = this.#markers.of(id)
+    const pairing = this.#pair(schedule, stored)
+    const marks =
+      pairing === undefined
+        ? stored
+        : (pairing.pending.get(Math.max(...pairing.pending.keys(), ...pairing.finished)) ?? [])
+    return missingDependencies(schedule, marks)
+  }
+
+  /** Returns the periods in which only some dependencies have completed, latest first. */
+  incompletePeriods(id: string, schedule: DependencySchedule): IncompletePeriod[] {
+    return [...(this.#pair(schedule, this.#markers.of(id))?.pending ?? [])]
+      .map(([start, marks]) => ({ start, missing: missingDependencies(schedule, marks) }))
+      .filter(({ missing }) => missing.length > 0)
+      .sort((a, b) => b.start - a.start)
+  }
+
+  /** Returns undefined if the task does not use `per`. */
+  #pair(
+    { when, tz = 'UTC' }: DependencySchedule,
+    marks: readonly StoredMarker[],
+  ): PeriodPairing<StoredMarker> | undefined {
+    return (
+      when.per && new PeriodPairing(marks.filter(isPairable), when.per, (this.#parts.zones ?? zoneOf)(tz))
+    )
   }
 
   /** Returns true if one of the task's subscriptions is still in the outbox. */
@@ -153,7 +193,10 @@ export class TaskDependencies {
 
   #subscriptionMarkers(kind: Marker['kind'], record: LiveRecord, tasks: readonly string[]): Uint8Array[] {
     const [at, stamp] = [this.#parts.now(), stampOf(record)]
-    return tasks.map(to => encodeMarker({ kind, to, from: record.id, stamp, at }, stamp.join(), at))
+    const hasPeriod = periodUnitOf(record.definition.schedule) !== undefined || undefined
+    return tasks.map(to =>
+      encodeMarker({ kind, to, from: record.id, stamp, at, hasPeriod }, stamp.join(), at),
+    )
   }
 
   /** Returns the markers that notify subscribers of the end of this run. */
@@ -162,21 +205,34 @@ export class TaskDependencies {
     state: RunEnd,
     at: number,
     body: Uint8Array,
-    subscriptions = latestSubscriptions(this.#markers.of(run.record.id)),
+    subscriptions = latestSubscriptions(this.#markers.of(awaitedIdOf(run.record))),
   ): readonly Uint8Array[] {
     const isFailure = state === 'failed' || state === 'unknown'
     if (state !== 'completed' && !isFailure) return NO_MARKERS
-    const { id } = run.record
+    const id = awaitedIdOf(run.record)
     const eventKey = runEndKey(this.#lifecycle.runId(run), isFailure ? run.retryRound : undefined)
     const end = isFailure
       ? ({ kind: 'failed', error: errorMessageOf(body)?.slice(0, ERROR_LENGTH_MAX) } as const)
       : ({ kind: 'completed' } as const)
     const hlc = this.#parts.hlc()
     return subscriptions
-      .filter(({ kind }) => kind === 'waits')
-      .map(({ from, stamp }) =>
-        encodeMarker({ ...end, to: from, from: id, stamp, at, hlc }, eventKey, this.#parts.now()),
-      )
+      .filter(({ kind, hasPeriod }) => kind === 'waits' && (hasPeriod || id === run.record.id))
+      .map(({ from, stamp, hasPeriod }) => {
+        const scheduledAt = hasPeriod && this.nominalTimeOf(run.record.definition, run)
+        return encodeMarker(
+          { ...end, to: from, from: id, stamp, at, hlc, scheduledAt },
+          eventKey,
+          this.#parts.now(),
+        )
+      })
+  }
+
+  /** Returns the run's scheduled time without jitter, which could move the run into the next period. */
+  nominalTimeOf(definition: Definition, { instant, manual }: Pick<LiveRun, 'instant' | 'manual'>): number {
+    if (definition.policy.backfill !== undefined) return backfillTimeOf(definition.id) ?? instant
+    if (manual) return instant
+    const exceptions = definition.hasExtendedSchedule ? this.#lifecycle.exceptions.of(definition) : undefined
+    return new Jitter(definition, exceptions).nominalOf(instant)
   }
 
   /** Returns the markers that another node omitted when it completed this run, because it lacked the subscriptions. */
@@ -184,7 +240,7 @@ export class TaskDependencies {
     const { record, state, endedAt, actor, n, body } = run
     if (state !== 'completed' || isStrict(record.definition.policy)) return NO_MARKERS
     if (copy?.receiver.covers(actor, n) === true) return NO_MARKERS
-    const subscriptions = latestSubscriptions(this.#markers.of(record.id)).filter(
+    const subscriptions = latestSubscriptions(this.#markers.of(awaitedIdOf(record))).filter(
       subscription => subscription.at < endedAt && copy?.sender.coversAll(subscription.record.dots) !== true,
     )
     // Omit the completion markers that the other node did write. They replicate before the completion itself, so the
@@ -279,7 +335,7 @@ export class TaskDependencies {
     else this.#checkLater(id, RECHECK_DELAY_MS)
   }
 
-  /** Keeps the latest completion of each awaited task, and opens a run if all of them have completed. */
+  /** Keeps the latest completion of each awaited task, and opens a run if enough of them have completed. */
   #processCompletions(id: string, record: LiveRecord | undefined): void {
     const { store } = this.#parts
     const all =
@@ -290,10 +346,19 @@ export class TaskDependencies {
     ends.sort((a, b) => b.at - a.at)
     const isOfGeneration = ({ stamp }: Marker): boolean =>
       record !== undefined && all.length > 0 && inheritsMarkers(record, stamp)
-    const counted = ends.find(mark => mark.kind === 'counted' && isOfGeneration(mark))
+    const stored = record?.definition.schedule
+    const schedule = stored !== undefined && isDependencySchedule(stored) ? stored : undefined
+    const isPaired = (mark: Marker): boolean =>
+      schedule?.when.per !== undefined &&
+      isPairable(mark) &&
+      isOfGeneration(mark) &&
+      (mark.from === id || all.includes(mark.from))
+    const pairing = schedule && this.#pair(schedule, ends.filter(isPaired))
+    for (const mark of pairing?.surplus ?? []) this.#lifecycle.expiry.drop(mark.record)
+    const counted = pairing ? undefined : ends.find(mark => mark.kind === 'counted' && isOfGeneration(mark))
     const completed = new Map<string, StoredMarker>()
     for (const mark of ends) {
-      if (mark === counted) continue
+      if (mark === counted || isPaired(mark)) continue
       const isWanted = isOfGeneration(mark) && all.includes(mark.from)
       // Keep a marker that is addressed to a newer definition of the task, which this replica may not have received
       // yet.
@@ -308,36 +373,59 @@ export class TaskDependencies {
       else this.#lifecycle.expiry.drop(mark.record)
     }
     if (record === undefined) return
-    for (const { kind, from, error = 'no error was recorded' } of ends)
-      if (kind === 'failed' && all.includes(from) && !completed.has(from) && !record.paused)
+    const required = schedule === undefined ? NEVER : requiredCount(schedule.when)
+    for (const mark of ends) {
+      const { kind, from, error = 'no error was recorded' } = mark
+      if (kind !== 'failed' || !all.includes(from) || required < all.length || record.paused) continue
+      if (pairing?.awaits(mark) ?? !completed.has(from))
         this.#parts.events.failureReader?.blockedByDependency(id, record.definition.name, from, error)
-    if (all.length > 0 && completed.size === all.length)
-      this.#openDependentRun(record, [...completed.values()], counted)
+    }
+    if (pairing !== undefined) this.#openPeriodRun(record, pairing, required)
+    else if (completed.size >= required) this.#openDependentRun(record, [...completed.values()], counted)
     store.release(record)
   }
 
   #openDependentRun(record: LiveRecord, marks: readonly StoredMarker[], previous: Marker | undefined): void {
-    const { commitLog } = this.#parts
-    const lifecycle = this.#lifecycle
     // While a run is waiting to start, further completions coalesce into at most one more run.
-    const isDue = (run: LiveRun): boolean => run.state === 'queued' && run.attempt === 0 && record.isOpen(run)
-    if (record.paused || record.runs.some(run => !run.manual && isDue(run))) return
-
+    if (record.paused || record.runs.some(run => !run.manual && isUnstarted(run))) return
     const resumedAt = (record.pausedVersion?.hlc ?? 0) / 1000
     let instant = Math.floor(Math.max(record.lastAt + 1, resumedAt, ...marks.map(({ at }) => at)))
     while (record.findRun(instant) !== undefined) instant++
+    const took = withConsumedCompletions(marks, previous, dependenciesOf(record.definition) ?? [])
+    this.#consume(record, marks, { at: instant, took }, `${instant}`)
+  }
+
+  /** Opens the run of the earliest complete period. A period waits for other runs, so `overlap` never drops it. */
+  #openPeriodRun(record: LiveRecord, pairing: PeriodPairing<StoredMarker>, required: number): void {
+    const ready = pairing.firstReady(required)
+    const open = record.runs.filter(run => record.isOpen(run) && !isCreatedEarly(run))
+    const openMax = record.definition.policy.overlap === 'allow' ? this.#lifecycle.options.openRunsMax : 1
+    if (ready === undefined || record.paused || open.length >= openMax || open.some(isUnstarted)) return
+    const [at, completions] = ready
+    const periods = [at, ...pairing.finished].slice(0, REMEMBERED_PERIODS_MAX)
+    // Two owners can write different lists for one period, so each list needs its own marker.
+    this.#consume(record, [...completions, ...pairing.lists], { at, periods }, `${at} ${this.#parts.hlc()}`)
+  }
+
+  /** Atomically deletes the markers, opens a run scheduled at `summary.at`, and stores `summary` in a `counted` marker. */
+  #consume(
+    record: LiveRecord,
+    marks: readonly StoredMarker[],
+    summary: Pick<Marker, 'at' | 'took' | 'periods'>,
+    key: string,
+  ): void {
+    const lifecycle = this.#lifecycle
     const { id, life } = record
-    const took = withConsumedCompletions(marks, previous)
-    const mark = { kind: 'counted', to: id, from: id, stamp: stampOf(record), at: instant, took } as const
-    const counted = encodeMarker(mark, `${life} ${instant}`, this.#parts.now())
-    commitLog().atomically(record, () => {
+    const mark = { kind: 'counted', to: id, from: id, stamp: stampOf(record), ...summary } as const
+    const counted = encodeMarker(mark, `${life} ${key}`, this.#parts.now())
+    this.#parts.commitLog().atomically(record, () => {
       for (const mark of marks) lifecycle.expiry.drop(mark.record)
-      lifecycle.occurrences.open(record, instant)
+      const update = lifecycle.occurrences.open(record, summary.at)
       lifecycle.writer.writeWithFollowUps(
         { record },
         record.nextAt === NEVER ? this.unsubscribeMarkers(record) : [counted],
         () => {
-          if (!record.gone) lifecycle.writer.journal(record, { times: true })
+          if (!record.gone) lifecycle.writer.journal(record, update)
         },
       )
     })
@@ -358,6 +446,21 @@ function inheritsMarkers(
   // (model/task/strict-precedence.ts). Completions still carry that instance's stamp, so accept them.
   if (collectedIn > life) return isStrict(definition.policy)
   return collectedIn === life || firstLife
+}
+
+/** Returns the ID under which other tasks depend on the record. A backfill run belongs to its recurring task. */
+function awaitedIdOf({ id, definition }: LiveRecord): string {
+  return definition.policy.backfill?.of ?? id
+}
+
+function missingDependencies({ when }: DependencySchedule, marks: readonly Marker[]): string[] {
+  const all = awaitedIds(when)
+  const missing = all.filter(each => !marks.some(({ kind, from }) => kind === 'completed' && from === each))
+  return all.length - missing.length >= requiredCount(when) ? [] : missing
+}
+
+function isUnstarted(run: LiveRun): boolean {
+  return run.state === 'queued' && run.attempt === 0 && run.record.isOpen(run)
 }
 
 function isSubscription({ kind }: Marker): boolean {

@@ -57,6 +57,7 @@ export function toExportedTask(task: TaskView): ExportedTask {
     // A throttled task exports only its due time. The next `schedule()` call supplies the throttle period again.
     ...(keyTtlMs === undefined || policy.throttleMs !== undefined ? {} : { keyTtl: keyTtlMs }),
     ...scheduleOptions(schedule),
+    ...policy.calendars,
     ...(schedule.kind !== 'at' && schedule.autoJitter !== undefined && { jitter: 'auto' }),
     ...policyOptions(policy, schedule),
     ...(tenant === undefined ? {} : { tenant }),
@@ -68,8 +69,15 @@ export function toExportedTask(task: TaskView): ExportedTask {
 }
 
 function scheduleOptions(schedule: TaskView['schedule']): Partial<TaskOptions> {
-  if (isDependencySchedule(schedule))
-    return { when: { all: schedule.when.all }, ...(schedule.max !== undefined && { max: schedule.max }) }
+  if (isDependencySchedule(schedule)) {
+    const {
+      when: { all, any, per },
+      max,
+      tz,
+    } = schedule
+    const when = { ...(any === undefined ? { all } : { any }), ...(per !== undefined && { per }) }
+    return { when, ...(max !== undefined && { max }), ...(tz !== undefined && { tz }) }
+  }
   if (schedule.kind === 'at') return { at: exportTimestamp(schedule.at) }
   if (schedule.kind === 'cron') {
     const { tz, dst } = schedule

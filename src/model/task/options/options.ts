@@ -19,9 +19,10 @@ import type { RetryPolicy } from '../retry.ts'
 import { CALENDAR_NAME_HINT, EXCLUDED_CALENDARS_MAX } from '../schedule/calendars/names.ts'
 import { type Duration, parseDuration } from '../schedule/duration.ts'
 import { type Instant, type InstantContext, readInclusiveEnd, readInstant } from '../schedule/instant.ts'
+import { PERIODS } from '../schedule/period.ts'
 import { RRULE_LENGTH_MAX } from '../schedule/rrule/rule-set.ts'
 import type { Recurring } from '../schedule/schedule.ts'
-import type { WhenOptions } from '../when.ts'
+import type { WhenAnyOptions, WhenOptions } from '../when.ts'
 import { optionHint } from './hints.ts'
 import {
   createValidator,
@@ -147,11 +148,12 @@ export interface TaskOptions<Name extends string = string, Payload = unknown> {
   readonly rrule?: string | undefined
   /**
    * Runs the task after other tasks, as in `{ all: ['load', 'rates'] }`. The task runs whenever all dependencies
-   * have completed since its previous run or its creation. Set `max: 1` to run only once.
+   * have completed since its previous run or its creation. Set `max: 1` to run only once. Add `per: 'day'` to
+   * pair completions by their scheduled day, or use `{ any: [...] }` to run after any one of the tasks.
    */
-  readonly when?: WhenOptions | undefined
+  readonly when?: WhenOptions | WhenAnyOptions | undefined
   /**
-   * The IANA time zone, such as `'Europe/Paris'`, for `cron`, `rrule` and calendars that have no zone of
+   * The IANA time zone, such as `'Europe/Paris'`, for `cron`, `rrule`, `when.per` and calendars that have no zone of
    * their own. Required if the task's `at` option (the time of a one-off run) is a string without a UTC
    * offset.
    * @default 'UTC'
@@ -206,12 +208,14 @@ export interface TaskOptions<Name extends string = string, Payload = unknown> {
    */
   readonly first?: 'now' | undefined
   /**
-   * Prevents a recurring task from running during the dates and hours of the named calendars, such as public
-   * holidays. Create the calendars with `node.calendars.set()`.
+   * Prevents a task from running during the dates and hours of the named calendars, such as public
+   * holidays. A one-off task and its retries wait for the next allowed time.
+   * Create the calendars with `node.calendars.set()`.
    */
   readonly except?: string | readonly string[] | undefined
   /**
-   * Runs a recurring task only during the dates and hours of the named calendar, such as business hours.
+   * Runs a task only during the dates and hours of the named calendar, such as business hours.
+   * A one-off task and its retries wait for the next allowed time.
    * Create the calendar with `node.calendars.set()`.
    */
   readonly only?: string | undefined
@@ -223,7 +227,8 @@ export interface TaskOptions<Name extends string = string, Payload = unknown> {
    * - `next`: the occurrence moves to the next allowed time.
    * - `previous`: the occurrence moves to the last allowed minute before it.
    *
-   * If the whole day is excluded, a moved occurrence keeps its time of day.
+   * If the whole day is excluded, a moved occurrence keeps its time of day. A one-off task always waits, and accepts
+   * only `next`.
    * @default 'skip'
    */
   readonly otherwise?: 'skip' | 'next' | 'previous' | undefined
@@ -408,7 +413,14 @@ export const TASK_SCHEMA = object(
     anchor: INSTANT,
     cron: text(256, 'a cron pattern of 5 or 6 fields, or a macro like @daily'),
     rrule: text(RRULE_LENGTH_MAX, "a recurrence rule like 'FREQ=WEEKLY;INTERVAL=2;BYDAY=MO;BYHOUR=9'"),
-    when: object({ all: Type.Array(NAME, 'the ids of 1 to 32 tasks') }, '{ all: [task ids] }'),
+    when: object(
+      {
+        all: Type.Array(NAME, 'the ids of 1 to 32 tasks'),
+        any: Type.Array(NAME, 'the ids of 1 to 32 tasks'),
+        per: oneOf(PERIODS),
+      },
+      '{ all: [task ids] } or { any: [task ids] }, optionally with per',
+    ),
     tz: text(100, "an IANA time zone such as 'Europe/Paris'"),
     dst: object({
       gap: oneOf(['auto', 'skip', 'shift']),
@@ -505,8 +517,11 @@ export const RECURRING_OPTIONS: OptionMappings<Omit<Recurring, 'autoJitter'>> = 
 
 /**
  * Options stored in the policy. `debounce` and `throttle` apply per call and are not exported. `backfill` is internal.
+ * `calendars` combines several options.
  */
-export const POLICY_OPTIONS: OptionMappings<Omit<Policy, 'debounce' | 'throttleMs' | 'backfill'>> = {
+export const POLICY_OPTIONS: OptionMappings<
+  Omit<Policy, 'debounce' | 'throttleMs' | 'backfill' | 'calendars'>
+> = {
   guarantee: { option: 'guarantee' },
   precision: { option: 'precision' },
   priority: { option: 'priority' },

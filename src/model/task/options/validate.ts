@@ -254,7 +254,7 @@ function validateFully(
 }
 
 const OPTIONS_INCOMPATIBLE_WITH_WHEN = [
-  ...(['after', 'at', 'every', 'cron', 'rrule', 'from', 'anchor', 'tz', 'dst', 'start', 'end'] as const),
+  ...(['after', 'at', 'every', 'cron', 'rrule', 'from', 'anchor', 'dst', 'start', 'end'] as const),
   ...(['jitter', 'first', 'except', 'only', 'otherwise'] as const),
   ...(['misfire', 'debounce', 'throttle', 'inOrder'] as const),
 ]
@@ -274,7 +274,21 @@ function parseDependencySchedule(task: TaskOptions | CommandOptions, prefix: str
       task[other],
       `this option to be omitted, because a task with \`when\` runs as soon as its dependencies complete${WHEN_CONFLICT_HINTS[other] ?? ''}`,
     )
-  return task.max === undefined ? schedule : { ...schedule, max: task.max }
+  const { tz, max, startWithin, when } = task
+  if (tz !== undefined && when?.per === undefined)
+    throw invalid(
+      `${prefix}tz`,
+      tz,
+      'this option to be omitted, because a task with `when` uses a time zone only for `when.per`',
+    )
+  if (startWithin !== undefined && when?.per !== undefined)
+    throw invalid(
+      `${prefix}startWithin`,
+      startWithin,
+      'this option to be omitted, because a run with `when.per` is scheduled at the start of its period',
+    )
+  if (typeof tz === 'string') checkZoneField(tz, `${prefix}tz`)
+  return { ...schedule, ...(max !== undefined && { max }), ...(tz !== undefined && { tz }) }
 }
 
 /** Validates an `inOrder` task, and returns the hash slot of its FIFO sequence. */
@@ -352,6 +366,7 @@ function checkIdShape(options: unknown, at: string): void {
 const KEYED_TASK_ID_PATTERN = /^key-[0-9a-f]{40}$/
 
 const SCHEDULE_OPTION_NAMES = ['after', 'at', 'every', 'cron', 'rrule'] as const
+const CALENDAR_OPTION_NAMES: ReadonlyArray<keyof TaskOptions> = ['except', 'only', 'otherwise']
 const RECURRING_OPTION_ENTRIES = Object.entries<OptionMapping>(RECURRING_OPTIONS)
 const POLICY_OPTION_ENTRIES = Object.entries<OptionMapping>(POLICY_OPTIONS)
 
@@ -366,7 +381,7 @@ function scheduleOf(task: TaskOptions, madeAt: number, prefix: string): Schedule
   const [kind] = given
   const recurring = kind === 'every' || kind === 'cron' || kind === 'rrule'
   for (const [, { option: field }] of RECURRING_OPTION_ENTRIES) {
-    if (task[field] !== undefined && !recurring)
+    if (task[field] !== undefined && !recurring && !CALENDAR_OPTION_NAMES.includes(field))
       throw invalid(
         `${prefix}${field}`,
         task[field],
@@ -513,7 +528,21 @@ function policyOf(
       task.overlap,
       'this option to be used only with `every`, `cron` or `rrule`',
     )
-  return policy
+  const hasCalendars = schedule.kind === 'at' && (task.except ?? task.only ?? task.otherwise) !== undefined
+  return hasCalendars ? { ...policy, calendars: parseOneOffCalendars(task, prefix) } : policy
+}
+
+function parseOneOffCalendars(task: TaskOptions, prefix: string): Policy['calendars'] {
+  const { except, only } = parseCalendarOptions(task, prefix)
+  const { tz, otherwise = 'next' } = task
+  if (otherwise !== 'next')
+    throw invalid(
+      `${prefix}otherwise`,
+      otherwise,
+      "'next', because a one-off task waits for the next allowed time. To drop a run that would wait too long, set `startWithin`",
+    )
+  if (tz !== undefined) checkZoneField(tz, `${prefix}tz`)
+  return (except ?? only) === undefined ? undefined : { except, only, tz }
 }
 
 /** Parses a timestamp that is not a task option. Errors refer to it as `field`. */

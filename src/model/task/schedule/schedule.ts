@@ -4,6 +4,7 @@
  */
 
 import { parseCron } from './cron.ts'
+import type { Period } from './period.ts'
 
 /** How a schedule handles local times that a daylight saving transition skips (a gap) or repeats (an overlap). */
 export interface DstPolicy {
@@ -107,12 +108,21 @@ export interface EverySchedule extends Recurring, Skipping {
    */
   readonly anchor: number
   /**
-   * The ids of the tasks that this task depends on. If present, the task runs when all of them have completed, instead of at an
+   * The ids of the tasks that this task depends on. If present, the task runs after those tasks, instead of at an
    * interval.
    */
-  readonly when?: { readonly all: readonly string[] } | undefined
+  readonly when?:
+    | {
+        /** The tasks that must all complete. Empty if `any` is set. */
+        readonly all: readonly string[]
+        /** The tasks of which one must complete. */
+        readonly any?: readonly string[] | undefined
+        /** The period by which completions are paired. */
+        readonly per?: Period | undefined
+      }
+    | undefined
   /**
-   * The IANA time zone for calendars that have no time zone of their own.
+   * The IANA time zone for `when.per`, and for calendars that have no time zone of their own.
    * @default 'UTC'
    */
   readonly tz?: string | undefined
@@ -132,6 +142,9 @@ export interface CronSchedule extends Recurring, Skipping {
   readonly dst: DstPolicy
 }
 
+/** The fields of a schedule that exclude times. A one-off task has some of these fields in its policy. */
+export type Exclusions = Recurring & Skipping & Pick<EverySchedule, 'tz'>
+
 export type RecurringSchedule = EverySchedule | CronSchedule
 /** The schedule of a task in its stored form, with all times and durations in milliseconds. */
 export type Schedule = AtSchedule | RecurringSchedule
@@ -147,7 +160,7 @@ export interface Recurrence {
   next(after: number): number | undefined
 }
 
-export function zoneNameOf(schedule: RecurringSchedule): string {
+export function zoneNameOf(schedule: Exclusions): string {
   return schedule.tz ?? 'UTC'
 }
 

@@ -1,12 +1,12 @@
 /** Formats a schedule's calendars and skips for the CLI and the dashboard. */
 
-import { type RecurringSchedule, type Skip, zoneNameOf } from '../schedule.ts'
+import { type Exclusions, type Skip, zoneNameOf } from '../schedule.ts'
 import { DAY_MS, localToInstant, zoneOf } from '../zone.ts'
 
 const SKIPS_SHOWN = 3
 
 /** Returns a suffix such as ', except france, otherwise next, skips 2030-12-24', or '' if there are no exceptions. */
-export function exceptionsText(schedule: RecurringSchedule): string {
+export function exceptionsText(schedule: Exclusions): string {
   const { except, only, otherwise, skips = [] } = schedule
   const more = skips.length > SKIPS_SHOWN ? ` and ${skips.length - SKIPS_SHOWN} more` : ''
   const skipped = skips
@@ -25,7 +25,7 @@ export function exceptionsText(schedule: RecurringSchedule): string {
  * Shifts a skip of whole days back to midnight for display. Such a skip is stored with the task's jitter added to both
  * ends.
  */
-function withoutJitter(skip: Skip, schedule: RecurringSchedule): Skip {
+function withoutJitter(skip: Skip, schedule: Exclusions): Skip {
   const { jitterMs = 0 } = schedule
   const zone = zoneOf(zoneNameOf(schedule))
   const sinceMidnight = (at: number): number =>

@@ -19,7 +19,7 @@
  * milliseconds.
  */
 
-import { calendarsOf, type Recurrence, type RecurringSchedule, type Skip, zoneNameOf } from '../schedule.ts'
+import { calendarsOf, type Exclusions, type Recurrence, type Skip, zoneNameOf } from '../schedule.ts'
 import { DAY_MS, localToInstant, type ZoneLookup, type ZoneRules, zoneOf } from '../zone.ts'
 import {
   type CalendarsByName,
@@ -57,7 +57,7 @@ export interface Exclusion {
 }
 
 export class ScheduleExceptions {
-  readonly #schedule: RecurringSchedule
+  readonly #schedule: Exclusions
   readonly #nextBaseOccurrence: NextOccurrence
   readonly #zone: ZoneRules
   readonly #calendars: ReadonlyArray<{
@@ -77,7 +77,7 @@ export class ScheduleExceptions {
 
   /** `base` yields the occurrences before calendars and skips are applied. Throws INVALID if a calendar is missing. */
   constructor(
-    schedule: RecurringSchedule,
+    schedule: Exclusions,
     base: Recurrence,
     calendars: CalendarsByName,
     zones: ZoneLookup = zoneOf,

@@ -3,7 +3,7 @@
 import { CarillonError } from '../../../../errors.ts'
 import { nearest } from '../../../../lib/nearest.ts'
 import { invalid } from '../../options/invalid-input.ts'
-import { calendarsOf, type Recurring, type RecurringSchedule } from '../schedule.ts'
+import { calendarsOf, type Recurring } from '../schedule.ts'
 import type { CalendarsByName } from './calendar.ts'
 
 interface TaskCalendarOptions {
@@ -55,12 +55,12 @@ export function parseCalendarOptions(
 }
 
 /** Returns the first calendar name that the schedule uses but `calendars` does not contain. */
-export function missingCalendar(schedule: RecurringSchedule, calendars: CalendarsByName): string | undefined {
+export function missingCalendar(schedule: Recurring, calendars: CalendarsByName): string | undefined {
   return calendarsOf(schedule).find(name => !calendars.has(name))
 }
 
 /** Throws INVALID if the schedule uses a calendar that does not exist. */
-export function checkCalendars(schedule: RecurringSchedule, calendars: CalendarsByName): void {
+export function checkCalendars(schedule: Recurring, calendars: CalendarsByName): void {
   const name = missingCalendar(schedule, calendars)
   if (name === undefined) return
   const names = [...calendars.keys()].sort()

@@ -1,0 +1,139 @@
+/**
+ * Applies `only` and `except` to one-off tasks. No attempt is dispatched at a time that the task's calendars exclude, or
+ * while one of them is unavailable. The check happens when a run is queued, and again when it leaves the queue.
+ *
+ * A postponed run is stored like a pending retry, and `retryAt` is the time of its next check. The run therefore keeps its
+ * ID and its FIFO position, survives a failover, and does not look overdue to other replicas.
+ */
+
+import { iso } from '../../lib/text.ts'
+import type { TaskCalendars } from '../../model/task/policy.ts'
+import { NEVER } from '../../model/task/record.ts'
+import { postponeRun, requeue } from '../../model/task/transitions.ts'
+import type { Reason } from '../../model/task/views.ts'
+import type { GateDecision, RunGate } from '../dispatch/due-run.ts'
+import type { FeatureLifecycle } from './lifecycle/feature-lifecycle.ts'
+import { isPostponed, type LiveRecord, type LiveRun, startDeadlineOf } from './live-run.ts'
+import type { TaskCalendarRules } from './schedule-exceptions.ts'
+
+/** The longest interval between checks of a postponed run. Each check costs a write. */
+const RECHECK_MS = 3_600_000
+/** The interval while a calendar is unavailable. It is short enough to sustain the alert about a missing calendar. */
+const UNAVAILABLE_RECHECK_MS = 30_000
+/** Maximum tasks that react immediately to a changed calendar. Other tasks notice the change at their next check. */
+const WATCHED_TASKS_MAX = 10_000
+
+export class QuietHours implements RunGate<LiveRun> {
+  readonly #lifecycle: FeatureLifecycle
+  /** The time of the next check, by task ID, for the runs that this node postponed most recently. */
+  readonly #watched = new Map<string, number>()
+  #isListening = false
+
+  constructor(lifecycle: FeatureLifecycle) {
+    this.#lifecycle = lifecycle
+  }
+
+  /** Returns true if the run must not start now. */
+  appliesTo(run: LiveRun): boolean {
+    if (calendarsOfRun(run) === undefined) return false
+    const now = Math.floor(this.#lifecycle.context.now())
+    return this.#opensAt(run, now) !== now
+  }
+
+  /** Rejects the run. The lifecycle then tries to queue the run again, which postpones it. */
+  enter(_run: LiveRun, answer: (decision: GateDecision) => void): void {
+    answer(false)
+  }
+
+  leave(): void {}
+
+  /** Postpones a queued run if it must not start now. Returns true in that case. */
+  tryPostpone(run: LiveRun): boolean {
+    const calendars = calendarsOfRun(run)
+    if (calendars === undefined) return false
+    const { context, writer, exceptions } = this.#lifecycle
+    const { record } = run
+    const now = Math.floor(context.now())
+    const opensAt = this.#opensAt(run, now)
+    if (opensAt === now) return false
+    const missing = exceptions.missingIn(calendars)
+    if (missing !== undefined) exceptions.calendars.missing(missing, record.id)
+    const checkAt = Math.min(opensAt ?? now + UNAVAILABLE_RECHECK_MS, now + RECHECK_MS, startDeadlineOf(run))
+    writer.journal(record, postponeRun(run, checkAt))
+    this.#watch(record.id, checkAt)
+    return true
+  }
+
+  /** Requeues the task's postponed runs whose check is due, or that may start sooner than expected. */
+  release(record: LiveRecord, now: number): void {
+    for (const run of record.runs) {
+      if (run.state !== 'retrying' || run.place !== 'idle' || !record.isOpen(run)) continue
+      if (!this.hasPostponed(run)) continue
+      if (run.retryAt > now && (this.#opensAt(run, Math.floor(now)) ?? NEVER) >= run.retryAt) {
+        this.#watch(record.id, run.retryAt)
+        continue
+      }
+      this.#watched.delete(record.id)
+      requeue(run)
+    }
+  }
+
+  /** Returns true if the retrying run is known to wait for its calendars, and not for a retry delay. */
+  hasPostponed(run: LiveRun): boolean {
+    return isPostponed(run) || this.#watched.get(run.record.id) === run.retryAt
+  }
+
+  #opensAt(run: LiveRun, now: number): number | undefined {
+    const calendars = calendarsOfRun(run)
+    if (calendars === undefined) return now
+    return run.record.paused ? NEVER : this.#lifecycle.exceptions.opensAt(calendars, now)
+  }
+
+  #watch(id: string, checkAt: number): void {
+    const { context, exceptions } = this.#lifecycle
+    this.#watched.set(id, checkAt)
+    const [oldest] = this.#watched.size > WATCHED_TASKS_MAX ? this.#watched.keys() : []
+    if (oldest !== undefined) this.#watched.delete(oldest)
+    if (this.#isListening) return
+    this.#isListening = true
+    exceptions.calendars.whenKnown(() => void this.#recheckWatched().catch(context.failed))
+  }
+
+  async #recheckWatched(): Promise<void> {
+    const { store, requestTurnEnd } = this.#lifecycle.context
+    this.#isListening = false
+    // After a failed read, each task is still checked at its stored time.
+    const records = await store.loadForEngine([...this.#watched.keys()]).catch(() => [])
+    for (const record of records) {
+      if (record === undefined || store.peek(record.id) !== record) continue
+      this.#lifecycle.settle(record)
+      store.release(record)
+    }
+    requestTurnEnd()
+  }
+}
+
+/** Returns the calendars that restrict the run. Triggered runs, resumed attempts and compensation are not restricted. */
+export function calendarsOfRun(run: LiveRun): TaskCalendars | undefined {
+  const { policy, extras } = run.record.definition
+  if (policy.calendars === undefined || run.manual || extras?.cleansUp !== undefined) return undefined
+  const isContinuing = run.steps !== undefined && (run.steps.attemptStartedAt > 0 || run.steps.isCompensating)
+  return isContinuing ? undefined : policy.calendars
+}
+
+/** Explains why no attempt can start at `at`. Returns undefined if the calendars allow that time. */
+export function quietHoursReason(
+  rules: TaskCalendarRules,
+  calendars: TaskCalendars,
+  at: number,
+): Reason | undefined {
+  const opensAt = rules.opensAt(calendars, at)
+  if (opensAt === at) return undefined
+  if (opensAt === undefined) return rules.unavailableReason(calendars)
+  const next =
+    opensAt === NEVER
+      ? 'The calendars allow no time in the next ten years. Change the calendars, or cancel the task'
+      : `The next allowed time is ${iso(opensAt)}`
+  const why = rules.ofOneOff(calendars)?.exclusionAt(at)?.text
+  return { code: 'calendar', text: `The run cannot start at ${iso(at)}, because ${why}. ${next}.` }
+}
