@@ -8,7 +8,7 @@ import { CarillonError } from '../src/errors.ts'
 import { readJson } from '../src/lib/json.ts'
 import type { DefinitionInput } from '../src/model/task/definition.ts'
 import { toExportedTask } from '../src/model/task/options/export.ts'
-import type { TaskOptions } from '../src/model/task/options/options.ts'
+import type { AnyTaskOptions } from '../src/model/task/options/options.ts'
 import { defineTask } from '../src/model/task/options/validate.ts'
 import { DEFAULT_POLICY } from '../src/model/task/policy.ts'
 import { checkCalendars } from '../src/model/task/schedule/calendars/names.ts'
@@ -149,7 +149,7 @@ const RETRY_FIELDS: readonly Field[] = ['attempts', 'retryKind', 'retryBase', 'r
  * Converts the form's fields to task options. Throws INVALID if the payload is not JSON. `validateDraft` checks
  * everything else.
  */
-export function optionsOf(draft: Draft, task?: TaskView): TaskOptions {
+export function optionsOf(draft: Draft, task?: TaskView): AnyTaskOptions {
   const before = task === undefined ? DEFAULT_DRAFT : draftOf(task)
   const isEdited = (...fields: readonly Field[]): boolean =>
     fields.some(field => draft[field] !== before[field])
@@ -158,10 +158,10 @@ export function optionsOf(draft: Draft, task?: TaskView): TaskOptions {
   const known = Object.entries(task === undefined ? {} : currentOptions(task))
   const times = Object.fromEntries(
     known.filter(([option]) => TIME_OPTION_NAMES.includes(option)),
-  ) as Partial<TaskOptions>
+  ) as Partial<AnyTaskOptions>
   const rest = Object.fromEntries(
     known.filter(([option]) => !TIME_OPTION_NAMES.includes(option)),
-  ) as Partial<TaskOptions>
+  ) as Partial<AnyTaskOptions>
   const hasTimes = task !== undefined && !isEdited(...TIME_FIELDS)
   return omitUndefined({
     ...rest,
@@ -180,11 +180,11 @@ export function optionsOf(draft: Draft, task?: TaskView): TaskOptions {
     ...(isRecurring(draft) || draft.when === 'when' ? {} : { overlap: undefined }),
     ...(draft.when === 'when' ? { misfire: undefined } : {}),
     tags: draft.tags.split(',').flatMap(tag => tag.trim() || []),
-  }) as TaskOptions
+  }) as AnyTaskOptions
 }
 
 /** Returns the options that reschedule the task without changing it. */
-export function currentOptions(task: TaskView): TaskOptions {
+export function currentOptions(task: TaskView): AnyTaskOptions {
   // Drop the exported fields that an update must not send. With `keyTtl`, the node would ignore the update as a
   // duplicate of the idempotency key. The node preserves the occurrence count itself.
   const { keyTtl: _, occurrences: _fired, paused: _paused, ...options } = toExportedTask(task)
@@ -195,7 +195,7 @@ export function isRecurring({ when }: Draft): boolean {
   return when === 'cron' || when === 'rrule' || when === 'every'
 }
 
-function scheduleOptionsOf(draft: Draft, anchor: TaskOptions['anchor']): object {
+function scheduleOptionsOf(draft: Draft, anchor: AnyTaskOptions['anchor']): object {
   const { when, after, at, every, cron, gap, twice, start, end, max, jitter } = draft
   const tz = trimmedOrUndefined(draft.tz)
   if (when === 'when') {
@@ -270,7 +270,7 @@ function omitUndefined(options: object): object {
 }
 
 export interface DraftValidation {
-  readonly options?: TaskOptions
+  readonly options?: AnyTaskOptions
   readonly defined?: DefinitionInput
   readonly error?: CarillonError
 }

@@ -97,6 +97,7 @@ export {
 } from './model/task/crontab/parse.ts'
 export type { FreezeProgress, FreezeView, Thawed } from './model/task/freeze.ts'
 export type { Meta, MetaOptions } from './model/task/meta.ts'
+export type { AnyTaskOptions } from './model/task/options/options.ts'
 export type { RunHistory, RunsFilter } from './model/task/options/run-filter.ts'
 export type { Guarantee, Overlap, Policy, Precision, Profile } from './model/task/policy.ts'
 export type { CalendarView } from './model/task/schedule/calendars/calendar.ts'

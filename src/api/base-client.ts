@@ -10,7 +10,7 @@ import type { DefinitionInput } from '../model/task/definition.ts'
 import { idOfKey } from '../model/task/derived-ids.ts'
 import { type HandlerLimit, parseCallLimit } from '../model/task/limits.ts'
 import type { MetaOptions } from '../model/task/meta.ts'
-import type { CommandOptions, TaskOptions } from '../model/task/options/options.ts'
+import type { AnyTaskOptions, CommandOptions } from '../model/task/options/options.ts'
 import { invalid } from '../model/task/options/schema.ts'
 import { checkName, type TaskDefaults } from '../model/task/options/validate.ts'
 import type { Profile } from '../model/task/policy.ts'
@@ -240,13 +240,13 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   }
 
   schedule(
-    tasks: TaskOptions | CommandOptions | readonly (TaskOptions | CommandOptions)[],
+    tasks: AnyTaskOptions | CommandOptions | readonly (AnyTaskOptions | CommandOptions)[],
     options?: ScheduleOptions,
   ): Promise<unknown> {
     return this.#scheduling.schedule(tasks, options)
   }
 
-  broadcast(task: TaskOptions, options?: ChangeOptions): Promise<Task<never>[]> {
+  broadcast(task: AnyTaskOptions, options?: ChangeOptions): Promise<Task<never>[]> {
     return this.#scheduling.broadcast(task, options)
   }
 
@@ -310,7 +310,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
    * nothing.
    */
   scheduleEach(
-    list: readonly TaskOptions[],
+    list: readonly AnyTaskOptions[],
     options?: ChangeOptions,
     origin?: Origin,
   ): Promise<ReadonlyArray<ScheduledBody | CarillonError>> {

@@ -11,7 +11,7 @@ import { backoffMs, sleep } from '../lib/try-again.ts'
 import type { DefinitionInput } from '../model/task/definition.ts'
 import type { MetaOptions } from '../model/task/meta.ts'
 import { isExported } from '../model/task/options/export.ts'
-import type { CommandOptions, TaskOptions } from '../model/task/options/options.ts'
+import type { AnyTaskOptions, CommandOptions } from '../model/task/options/options.ts'
 import { invalid } from '../model/task/options/schema.ts'
 import { defineTask, type TaskDefaults } from '../model/task/options/validate.ts'
 import { type Origin, queueNameOf } from '../model/task/policy-text.ts'
@@ -66,33 +66,33 @@ export class Scheduling {
   }
 
   schedule(
-    tasks: TaskOptions | CommandOptions | readonly (TaskOptions | CommandOptions)[],
+    tasks: AnyTaskOptions | CommandOptions | readonly (AnyTaskOptions | CommandOptions)[],
     options?: ScheduleOptions,
   ): Promise<unknown> {
     const spans = tracing()
     if (spans === undefined) return this.#schedule(tasks, options)
     const what = Array.isArray(tasks)
       ? `${tasks.length} tasks`
-      : String((tasks as TaskOptions)?.name ?? 'command')
+      : String((tasks as AnyTaskOptions)?.name ?? 'command')
     return spans.traceSchedule(what, () => this.#schedule(tasks, options))
   }
 
   #schedule(
-    tasks: TaskOptions | CommandOptions | readonly (TaskOptions | CommandOptions)[],
+    tasks: AnyTaskOptions | CommandOptions | readonly (AnyTaskOptions | CommandOptions)[],
     options: ScheduleOptions | undefined,
   ): Promise<unknown> {
     try {
       // Users of other libraries may call schedule('mail', data). Do not validate the second argument in that case, so
       // that the error points to the real mistake in the first argument.
       const call = typeof tasks === 'object' ? checkedScheduleOptions(options) : {}
-      if (Array.isArray(tasks)) return this.#scheduleAll(tasks as readonly TaskOptions[], call)
-      return this.#scheduleOne(tasks as TaskOptions, call)
+      if (Array.isArray(tasks)) return this.#scheduleAll(tasks as readonly AnyTaskOptions[], call)
+      return this.#scheduleOne(tasks as AnyTaskOptions, call)
     } catch (error) {
       return Promise.reject(error)
     }
   }
 
-  async broadcast(task: TaskOptions, options?: ChangeOptions): Promise<Task<never>[]> {
+  async broadcast(task: AnyTaskOptions, options?: ChangeOptions): Promise<Task<never>[]> {
     const { signal, requestId } = checkedChangeOptions(options)
     const named = (['id', 'key'] as const).find(field => task?.[field] !== undefined)
     if (named !== undefined)
@@ -142,7 +142,7 @@ export class Scheduling {
    * nothing.
    */
   async each(
-    list: readonly TaskOptions[],
+    list: readonly AnyTaskOptions[],
     options?: ChangeOptions,
     origin?: Origin,
   ): Promise<ReadonlyArray<ScheduledBody | CarillonError>> {
@@ -154,7 +154,7 @@ export class Scheduling {
 
   /** Restores the exported tasks in the list, and schedules the other tasks normally. */
   async #import(
-    list: readonly TaskOptions[],
+    list: readonly AnyTaskOptions[],
     call: ChangeOptions,
     origin: Origin | undefined,
   ): Promise<ReadonlyArray<ScheduledBody | CarillonError>> {
@@ -287,7 +287,7 @@ export class Scheduling {
   }
 
   #buildDefinitions(
-    list: readonly TaskOptions[],
+    list: readonly AnyTaskOptions[],
     { requestId }: ChangeOptions,
     at: (i: number) => string,
     meta?: MetaOptions,
@@ -301,7 +301,7 @@ export class Scheduling {
     return requestId === undefined ? inputs : withDeterministicIds(requestId, inputs)
   }
 
-  async #scheduleOne(options: TaskOptions, call: ScheduleOptions): Promise<Task> {
+  async #scheduleOne(options: AnyTaskOptions, call: ScheduleOptions): Promise<Task> {
     const inputs = this.#buildDefinitions([options], call, () => '', this.#parts.meta?.() ?? undefined)
     const [input] = inputs as readonly [DefinitionInput]
     const { answers, copies } = await this.#send(inputs, call)
@@ -311,7 +311,7 @@ export class Scheduling {
     return task
   }
 
-  async #scheduleAll(list: readonly TaskOptions[], call: ScheduleOptions): Promise<Task[]> {
+  async #scheduleAll(list: readonly AnyTaskOptions[], call: ScheduleOptions): Promise<Task[]> {
     const inputs = this.#buildDefinitions(list, call, i => `[${i}]`, this.#parts.meta?.() ?? undefined)
     if (inputs.length === 0) return []
     const { answers, copies } = await this.#send(inputs, call)

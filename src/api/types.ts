@@ -7,6 +7,7 @@ import type { LimitOptions } from '../model/task/limits.ts'
 import type { CommandOptions } from '../model/task/options/options.ts'
 import type { OccurrenceSpec } from '../model/task/schedule/recurrence.ts'
 import type { DrainView } from '../model/task/views.ts'
+import type { Dependencies } from '../model/task/when.ts'
 import type { EngineEvent } from '../model/wire/calls.ts'
 import type { Role } from './contracts/access.ts'
 import type {
@@ -236,7 +237,7 @@ export interface Node<H = NoHandlers> extends CommonCalls {
    * await node.schedule({ id: 'backup', command: './backup.sh', cron: '0 3 * * *' })
    * ```
    */
-  schedule(task: CommandOptions, options?: ScheduleOptions): Promise<Task>
+  schedule(task: CommandOptions<Dependencies>, options?: ScheduleOptions): Promise<Task>
   /**
    * Schedules several tasks in one call, which is much faster than awaiting one call per task.
    *

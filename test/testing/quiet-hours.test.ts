@@ -22,7 +22,7 @@ async function meshAt(time: string, nodes = 1): Promise<TestMesh> {
 }
 
 const starts = (mesh: TestMesh, name = 'sms'): string[] =>
-  mesh.ran(name).map(({ startedAt }) => new Date(startedAt).toISOString().slice(8, 16))
+  mesh.ran(name).map(({ at }) => new Date(at).toISOString().slice(8, 16))
 
 describe.each([
   [1, 'at-least-once'],

@@ -11,8 +11,14 @@
  */
 
 import type { Meta } from '../../model/task/meta.ts'
-import type { CommandOptions, Duration, TaskOptions } from '../../model/task/options/options.ts'
+import type {
+  AnyTaskOptions,
+  CommandOptions,
+  Duration,
+  TaskOptions,
+} from '../../model/task/options/options.ts'
 import type { Instant } from '../../model/task/schedule/instant.ts'
+import type { Dependencies, WhenOptions } from '../../model/task/when.ts'
 import type { EachOptions, EachPage } from '../steps/loop-pages.ts'
 import type {
   ChildrenOptions,
@@ -340,17 +346,21 @@ export type ResultOf<H, Name> = Name extends keyof H
  * A task definition whose payload must match the handler `Name` in `H`. If `H` has no such handler, any
  * payload is accepted.
  */
-export type TaskFor<H, Name extends string = string> = Name extends keyof H & string
-  ? TaskOptions<Name, PayloadOf<H, Name>>
-  : TaskOptions<Name>
+export type TaskFor<
+  H,
+  Name extends string = string,
+  When extends Dependencies = WhenOptions,
+> = Name extends keyof H & string
+  ? TaskOptions<Name, PayloadOf<H, Name>, When>
+  : TaskOptions<Name, unknown, When>
 
 /**
  * The task argument of `schedule()`: {@link TaskOptions} with a payload that matches the handler. Omitting a
  * payload that the handler needs is a compile error.
  */
 export type GivenTask<H, Name extends string, Payload> = [keyof H] extends [never]
-  ? TaskOptions<Name>
-  : TaskFor<H, Name> & { readonly name: Name; readonly payload?: Inferred<Payload> } & Needed<
+  ? AnyTaskOptions<Name>
+  : TaskFor<H, Name, Dependencies> & { readonly name: Name; readonly payload?: Inferred<Payload> } & Needed<
         H,
         Name,
         Payload
@@ -361,13 +371,13 @@ export type GivenTask<H, Name extends string, Payload> = [keyof H] extends [neve
  * against the named handler.
  */
 export type GivenTasks<H, Names extends readonly unknown[]> = {
-  readonly [I in keyof Names]: ListedTask<H, Names[I]> | CommandOptions
+  readonly [I in keyof Names]: ListedTask<H, Names[I]> | CommandOptions<Dependencies>
 }
 
 /** One task in the array passed to `schedule()`. Its payload must match the named handler. */
 type ListedTask<H, Name> = { readonly name: Name } & ([keyof H] extends [never]
-  ? TaskOptions
-  : TaskFor<H, Name & string>)
+  ? AnyTaskOptions
+  : TaskFor<H, Name & string, Dependencies>)
 
 declare const NOTHING: unique symbol
 /**

@@ -11,7 +11,7 @@
 import { isCarillonError } from '../../errors.ts'
 import { IMPORT_ROLE, RESTORE_HISTORY_ROLE } from '../../http/contract.ts'
 import { printable } from '../../lib/text.ts'
-import type { TaskOptions } from '../../model/task/options/options.ts'
+import type { AnyTaskOptions } from '../../model/task/options/options.ts'
 import { zoneOf } from '../../model/task/schedule/zone.ts'
 import { FINAL_TASK_STATES, type TaskState } from '../../model/task/states.ts'
 import { requiredCount } from '../../model/task/when.ts'
@@ -181,7 +181,7 @@ async function planRestore({ summary, lines }: Backup, node: RemoteNode, now: nu
   }
 }
 
-type WaitingTask = Pick<TaskOptions, 'name' | 'when' | 'tz'>
+type WaitingTask = Pick<AnyTaskOptions, 'name' | 'when' | 'tz'>
 
 /** Returns true if the pending messages would wake the task. */
 function wouldWake(inbox: Inbox, { when, tz = 'UTC' }: WaitingTask): boolean {

@@ -7,7 +7,7 @@
 import type { ScheduledBody } from '../../api/contracts/common-calls.ts'
 import { nearest } from '../../lib/nearest.ts'
 import { printable } from '../../lib/text.ts'
-import type { RetryOptions, TaskOptions } from '../../model/task/options/options.ts'
+import type { AnyTaskOptions, RetryOptions } from '../../model/task/options/options.ts'
 import { indexCalendars } from '../../model/task/schedule/calendars/calendar.ts'
 import type { CalendarOptions } from '../../model/task/schedule/calendars/options.ts'
 import { parseInterval } from '../../model/task/schedule/cron-advice.ts'
@@ -147,7 +147,7 @@ function hasEnd(flags: Flags): boolean {
  * The task options that are built from command-line flags. The type is partial because a `--command` task has no
  * handler name.
  */
-type TaskOptionsFromFlags = Partial<TaskOptions>
+type TaskOptionsFromFlags = Partial<AnyTaskOptions>
 
 /**
  * Builds the task from the flags. Most flags map directly to an option (specs/tasks.ts), and this function converts the
@@ -192,7 +192,7 @@ async function taskFromFlags(
   })
 }
 
-function parseMetaFlags(flags: Flags): TaskOptions['meta'] {
+function parseMetaFlags(flags: Flags): AnyTaskOptions['meta'] {
   const entries = flags.list('--meta')?.map(text => {
     const at = text.indexOf('=')
     if (at < 1) throw usageError(`--meta is '${text}'. Expected KEY=VALUE, like requestId=r-17.`)
@@ -201,7 +201,7 @@ function parseMetaFlags(flags: Flags): TaskOptions['meta'] {
   return entries && Object.fromEntries(entries)
 }
 
-function parseWhenFlag(flags: Flags): TaskOptions['when'] {
+function parseWhenFlag(flags: Flags): AnyTaskOptions['when'] {
   const given = flags.value('--when') as readonly string[] | undefined
   const per = PERIODS.find(each => each === flags.text('--per'))
   if (given === undefined && (flags.has('--any') || per !== undefined))
@@ -215,7 +215,7 @@ function parseWhenFlag(flags: Flags): TaskOptions['when'] {
   return flags.has('--any') ? { any: given, per } : { all: given, per }
 }
 
-function parseJitterFlag(text: string, flag: string): TaskOptions['jitter'] {
+function parseJitterFlag(text: string, flag: string): AnyTaskOptions['jitter'] {
   if (text === 'auto') return text
   if (!/\d/.test(text)) throw usageError(`${flag} is '${text}'. Expected auto or a duration like 10m.`)
   return parseDurationArg(text, flag)
@@ -250,7 +250,7 @@ export function rruleUsesLocalZone(flags: Flags, rule: string | undefined): bool
 }
 
 /** Builds the `retry` option from `--retry`. `more` holds the values of the other `--retry-*` flags. */
-function parseRetryFlags(flags: Flags, more: RetryOptions | undefined): TaskOptions['retry'] {
+function parseRetryFlags(flags: Flags, more: RetryOptions | undefined): AnyTaskOptions['retry'] {
   if (flags.text('--retry') === 'off') {
     if (more !== undefined) throw usageError('--retry off cannot be combined with other --retry flags.')
     return false

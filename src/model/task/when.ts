@@ -37,6 +37,9 @@ export interface WhenAnyOptions {
   readonly all?: undefined
 }
 
+/** Either form of a task's `when` option. */
+export type Dependencies = WhenOptions | WhenAnyOptions
+
 type StoredWhen = NonNullable<EverySchedule['when']>
 export type DependencySchedule = EverySchedule & { readonly when: StoredWhen }
 

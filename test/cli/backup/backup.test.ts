@@ -278,3 +278,26 @@ test('a directory or nonexistent path is rejected', async () => {
     err: expect.stringContaining('Cannot find'),
   })
 })
+
+test('a restore preserves finished and incomplete periods, and a run that waits for its calendar', async () => {
+  const [here, there, file] = [await noted(), await noted(), fileOf('')]
+  const complete = async (node: Node<Handlers>, id: string, ...days: number[]): Promise<void> => {
+    for (const day of days)
+      await (await node.schedule({ id, name: 'echo', at: Date.UTC(2020, 0, day, 5) })).result()
+  }
+  await here.cli('schedule', 'echo', '--id', 'report', '--when', 'a,b', '--per', 'day')
+  const year = new Date().getUTCFullYear() + 2
+  await here.node.calendars.set('later', { dates: [`${year}-01-01`] })
+  await here.cli('schedule', 'echo', '--id', 'sms', '--only', 'later')
+  await complete(here.node, 'a', 1, 2, 3)
+  await complete(here.node, 'b', 1)
+  await expect.poll(async () => (await here.node.runs('report'))[0]?.state, PATIENT).toBe('completed')
+  await here.cli('backup', file)
+  expect(await there.cli('restore', file, '--yes')).toMatchObject({ code: 0 })
+  await complete(there.node, 'a', 1)
+  await complete(there.node, 'b', 1, 2)
+  await expect
+    .poll(() => there.node.task('report'), PATIENT)
+    .toMatchObject({ lastAt: Date.UTC(2020, 0, 2), occurrences: 2 })
+  expect(await there.node.task('sms')).toMatchObject({ nextAt: Date.UTC(year, 0, 1) })
+})

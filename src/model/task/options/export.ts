@@ -8,15 +8,15 @@ import { DEFAULT_POLICY, type Policy } from '../policy.ts'
 import type { TaskView } from '../views.ts'
 import { isDependencySchedule } from '../when.ts'
 import {
+  type AnyTaskOptions,
   exportTimestamp,
   type OptionMapping,
   type OptionMappings,
   POLICY_OPTIONS,
   RECURRING_OPTIONS,
-  type TaskOptions,
 } from './options.ts'
 
-export interface ExportedTask extends TaskOptions {
+export interface ExportedTask extends AnyTaskOptions {
   /** The number of scheduled occurrences so far. Set only for a task with `max`. */
   readonly occurrences?: number | undefined
   readonly paused?: boolean | undefined
@@ -40,7 +40,7 @@ export function isExported(task: object): task is ExportedTask & { readonly id: 
 }
 
 /** Version 0.1.0 gave `inOrder` tasks that were created over HTTP an id that validation now rejects. */
-function hasLegacyInOrderId({ inOrder }: Partial<TaskOptions>, id: string): boolean {
+function hasLegacyInOrderId({ inOrder }: Partial<AnyTaskOptions>, id: string): boolean {
   return inOrder === true && /^req-[0-9a-f]{40}$/.test(id)
 }
 
@@ -68,7 +68,7 @@ export function toExportedTask(task: TaskView): ExportedTask {
   }
 }
 
-function scheduleOptions(schedule: TaskView['schedule']): Partial<TaskOptions> {
+function scheduleOptions(schedule: TaskView['schedule']): Partial<AnyTaskOptions> {
   if (isDependencySchedule(schedule)) {
     const {
       when: { all, any, per },
@@ -96,7 +96,7 @@ function scheduleOptions(schedule: TaskView['schedule']): Partial<TaskOptions> {
 }
 
 /** Always exports `guarantee` and `precision`, because their defaults depend on the importing node's profile. */
-function policyOptions(policy: Policy, schedule: TaskView['schedule']): Partial<TaskOptions> {
+function policyOptions(policy: Policy, schedule: TaskView['schedule']): Partial<AnyTaskOptions> {
   const { guarantee, precision } = policy
   const { overlap, ...others } = optionsOf(POLICY_OPTIONS, policy, DEFAULT_POLICY)
   return {
@@ -112,7 +112,7 @@ function optionsOf<Stored>(
   table: OptionMappings<Stored>,
   stored: NoInfer<Stored>,
   defaults?: NoInfer<Stored>,
-): Partial<TaskOptions> {
+): Partial<AnyTaskOptions> {
   const options: Record<string, unknown> = {}
   for (const [field, entry] of Object.entries(table) as Array<[keyof Stored, OptionMapping]>) {
     const storedValue = stored[field]

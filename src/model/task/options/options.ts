@@ -22,7 +22,7 @@ import { type Instant, type InstantContext, readInclusiveEnd, readInstant } from
 import { PERIODS } from '../schedule/period.ts'
 import { RRULE_LENGTH_MAX } from '../schedule/rrule/rule-set.ts'
 import type { Recurring } from '../schedule/schedule.ts'
-import type { WhenAnyOptions, WhenOptions } from '../when.ts'
+import type { Dependencies, WhenOptions } from '../when.ts'
 import { optionHint } from './hints.ts'
 import {
   createValidator,
@@ -99,7 +99,11 @@ export interface MisfireOptions {
  * @example
  * await node.schedule({ id: 'nightly', name: 'report', cron: '0 3 * * *', tz: 'Europe/Paris' })
  */
-export interface TaskOptions<Name extends string = string, Payload = unknown> {
+export interface TaskOptions<
+  Name extends string = string,
+  Payload = unknown,
+  When extends Dependencies = WhenOptions,
+> {
   /**
    * The task id: 1 to 200 letters, digits or `_ . : -` characters. Scheduling an existing id replaces that task.
    * An identical definition changes nothing, so an application can schedule its recurring tasks at every startup.
@@ -151,7 +155,7 @@ export interface TaskOptions<Name extends string = string, Payload = unknown> {
    * have completed since its previous run or its creation. Set `max: 1` to run only once. Add `per: 'day'` to
    * pair completions by their scheduled day, or use `{ any: [...] }` to run after any one of the tasks.
    */
-  readonly when?: WhenOptions | WhenAnyOptions | undefined
+  readonly when?: When | undefined
   /**
    * The IANA time zone, such as `'Europe/Paris'`, for `cron`, `rrule`, `when.per` and calendars that have no zone of
    * their own. Required if the task's `at` option (the time of a one-off run) is a string without a UTC
@@ -346,6 +350,13 @@ export interface TaskOptions<Name extends string = string, Payload = unknown> {
   readonly keep?: KeepOptions | Duration | undefined
 }
 
+/** {@link TaskOptions} whose `when` option may use either `all` or `any`. */
+export type AnyTaskOptions<Name extends string = string, Payload = unknown> = TaskOptions<
+  Name,
+  Payload,
+  Dependencies
+>
+
 /** How long a debounced task waits for further `schedule()` calls before it runs. */
 export interface DebounceOptions {
   /**
@@ -376,7 +387,8 @@ export interface KeepOptions {
 }
 
 /** A task that runs a shell command. Only nodes with the `commands` option execute such tasks. */
-export interface CommandOptions extends Omit<TaskOptions, 'name' | 'payload'> {
+export interface CommandOptions<When extends Dependencies = WhenOptions>
+  extends Omit<TaskOptions<string, unknown, When>, 'name' | 'payload'> {
   /** The shell command, up to 65,536 characters. */
   readonly command: string
   /** Always `'command'`, the built-in handler that runs shell commands. You can omit this property. */

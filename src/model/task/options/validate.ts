@@ -26,6 +26,7 @@ import { type Recurring, type Schedule, storedDstPolicy } from '../schedule/sche
 import { checkZone } from '../schedule/zone.ts'
 import { toDependencySchedule } from '../when.ts'
 import {
+  type AnyTaskOptions,
   type CommandOptions,
   checkTaskShape,
   type Duration,
@@ -35,7 +36,6 @@ import {
   POLICY_OPTIONS,
   parseDurationOrDefault,
   RECURRING_OPTIONS,
-  type TaskOptions,
 } from './options.ts'
 import { invalid, NAME_TEXT } from './schema.ts'
 
@@ -67,7 +67,7 @@ const FAST_PATH_TIMESTAMP_MAX = 1e14
  * `inherited` is the meta of the parent run or of the caller's context.
  */
 export function defineTask(
-  options: TaskOptions | CommandOptions,
+  options: AnyTaskOptions | CommandOptions,
   defaults: TaskDefaults,
   at = '',
   inherited?: MetaOptions,
@@ -91,7 +91,7 @@ const FAST_PATH_POLICY = ['guarantee', 'priority', 'precision', 'timeout', 'star
 const FAST_PATH_POLICY_FIELDS = new Set<string>(FAST_PATH_POLICY)
 
 /** Policy options that passed full validation, with the JSON (`text`) that they produced under `defaultText`. */
-interface CachedPolicy extends Pick<TaskOptions, (typeof FAST_PATH_POLICY)[number]> {
+interface CachedPolicy extends Pick<AnyTaskOptions, (typeof FAST_PATH_POLICY)[number]> {
   readonly defaultText: string
   readonly text: string
 }
@@ -100,7 +100,7 @@ interface CachedPolicy extends Pick<TaskOptions, (typeof FAST_PATH_POLICY)[numbe
 const cachedPolicyByHandler = new Map<string, CachedPolicy | null>()
 const CACHED_HANDLERS_MAX = 10_000
 
-function isSamePolicy(task: TaskOptions, known: CachedPolicy): boolean {
+function isSamePolicy(task: AnyTaskOptions, known: CachedPolicy): boolean {
   return (
     task.guarantee === known.guarantee &&
     task.priority === known.priority &&
@@ -112,7 +112,7 @@ function isSamePolicy(task: TaskOptions, known: CachedPolicy): boolean {
 }
 
 /** Caches a validated task's name and policy. The cached options are primitives, so the caller cannot mutate them. */
-function cachePolicy(name: string, task: TaskOptions, defaults: TaskDefaults, text: string): void {
+function cachePolicy(name: string, task: AnyTaskOptions, defaults: TaskDefaults, text: string): void {
   if (cachedPolicyByHandler.size >= CACHED_HANDLERS_MAX && !cachedPolicyByHandler.has(name)) return
   for (const field in task) {
     if (FAST_PATH_FIELDS.has(field) || FAST_PATH_POLICY_FIELDS.has(field)) continue
@@ -135,7 +135,7 @@ function cachePolicy(name: string, task: TaskOptions, defaults: TaskDefaults, te
 
 /** Defines a common task without using the schema. Returns undefined if the task needs full validation. */
 function tryFastPath(
-  options: TaskOptions | CommandOptions,
+  options: AnyTaskOptions | CommandOptions,
   defaults: TaskDefaults,
   at: string,
 ): DefinitionInput | undefined {
@@ -146,14 +146,14 @@ function tryFastPath(
     if (!FAST_PATH_POLICY_FIELDS.has(field)) return undefined
     hasPolicy = true
   }
-  const { name, payload, after, at: given } = options as TaskOptions
+  const { name, payload, after, at: given } = options as AnyTaskOptions
   const known = cachedPolicyByHandler.get(name)
   if (known === undefined) return undefined
   let { policyText } = defaults
   if (hasPolicy) {
     // Full validation ignores inherited properties, so the fast path must not read them.
     if (Object.getPrototypeOf(options) !== Object.prototype) return undefined
-    if (known?.defaultText !== policyText || !isSamePolicy(options as TaskOptions, known)) return undefined
+    if (known?.defaultText !== policyText || !isSamePolicy(options as AnyTaskOptions, known)) return undefined
     policyText = known.text
   }
   const madeAt = defaults.now()
@@ -182,7 +182,7 @@ function tryFastPath(
 }
 
 function validateFully(
-  options: TaskOptions | CommandOptions,
+  options: AnyTaskOptions | CommandOptions,
   defaults: TaskDefaults,
   at: string,
 ): DefinitionInput {
@@ -192,8 +192,8 @@ function validateFully(
   const prefix = at === '' ? '' : `${at}.`
   const whenSchedule = options?.when === undefined ? undefined : parseDependencySchedule(options, prefix)
   checkTaskShape(options, at)
-  const { command, ...rest } = options as TaskOptions & { command?: string }
-  const task: TaskOptions =
+  const { command, ...rest } = options as AnyTaskOptions & { command?: string }
+  const task: AnyTaskOptions =
     command === undefined ? rest : { ...rest, name: rest.name ?? 'command', payload: { command } }
   if (command !== undefined && (rest.payload !== undefined || (rest.name ?? 'command') !== 'command')) {
     throw invalid(`${prefix}command`, command, 'either a command or a handler name and payload, but not both')
@@ -259,13 +259,13 @@ const OPTIONS_INCOMPATIBLE_WITH_WHEN = [
   ...(['misfire', 'debounce', 'throttle', 'inOrder'] as const),
 ]
 
-const WHEN_CONFLICT_HINTS: Readonly<Partial<Record<keyof TaskOptions, string>>> = {
+const WHEN_CONFLICT_HINTS: Readonly<Partial<Record<keyof AnyTaskOptions, string>>> = {
   first: '. Call trigger(id) to run the task now',
   except: '. Set the calendar on a dependency instead',
   only: '. Set the calendar on a dependency instead',
 }
 
-function parseDependencySchedule(task: TaskOptions | CommandOptions, prefix: string): Schedule {
+function parseDependencySchedule(task: AnyTaskOptions | CommandOptions, prefix: string): Schedule {
   const schedule = toDependencySchedule(task.when, task.id, `${prefix}when`)
   const other = OPTIONS_INCOMPATIBLE_WITH_WHEN.find(field => task[field] !== undefined)
   if (other !== undefined)
@@ -292,7 +292,7 @@ function parseDependencySchedule(task: TaskOptions | CommandOptions, prefix: str
 }
 
 /** Validates an `inOrder` task, and returns the hash slot of its FIFO sequence. */
-function inOrderSlotOf({ name, tenant, id, ...rest }: TaskOptions, prefix: string): number {
+function inOrderSlotOf({ name, tenant, id, ...rest }: AnyTaskOptions, prefix: string): number {
   const rejection = (allowed: string): CarillonError => invalid(`${prefix}inOrder`, true, allowed)
   if (tenant === undefined)
     throw rejection('`tenant` to be set as well, because tasks are ordered per tenant')
@@ -315,7 +315,7 @@ function inOrderSlotOf({ name, tenant, id, ...rest }: TaskOptions, prefix: strin
 const parseCoalescingPeriod = durationParser(366 * 86_400_000, 'a duration from 1 ms to 366 days')
 
 /** Parses `debounce` and `throttle`, which coalesce several `schedule()` calls into one run. */
-function parseCoalescing(task: TaskOptions, prefix: string): Pick<Policy, 'debounce' | 'throttleMs'> {
+function parseCoalescing(task: AnyTaskOptions, prefix: string): Pick<Policy, 'debounce' | 'throttleMs'> {
   const { debounce, throttle, key, id } = task
   if (debounce === undefined && throttle === undefined) return {}
   const field = debounce === undefined ? 'throttle' : 'debounce'
@@ -366,11 +366,11 @@ function checkIdShape(options: unknown, at: string): void {
 const KEYED_TASK_ID_PATTERN = /^key-[0-9a-f]{40}$/
 
 const SCHEDULE_OPTION_NAMES = ['after', 'at', 'every', 'cron', 'rrule'] as const
-const CALENDAR_OPTION_NAMES: ReadonlyArray<keyof TaskOptions> = ['except', 'only', 'otherwise']
+const CALENDAR_OPTION_NAMES: ReadonlyArray<keyof AnyTaskOptions> = ['except', 'only', 'otherwise']
 const RECURRING_OPTION_ENTRIES = Object.entries<OptionMapping>(RECURRING_OPTIONS)
 const POLICY_OPTION_ENTRIES = Object.entries<OptionMapping>(POLICY_OPTIONS)
 
-function scheduleOf(task: TaskOptions, madeAt: number, prefix: string): Schedule {
+function scheduleOf(task: AnyTaskOptions, madeAt: number, prefix: string): Schedule {
   const given = SCHEDULE_OPTION_NAMES.filter(kind => task[kind] !== undefined)
   if (given.length > 1)
     throw invalid(
@@ -446,7 +446,7 @@ function scheduleOf(task: TaskOptions, madeAt: number, prefix: string): Schedule
   }
 }
 
-function parseRecurringOptions(task: TaskOptions, context: InstantContext, prefix: string): Recurring {
+function parseRecurringOptions(task: AnyTaskOptions, context: InstantContext, prefix: string): Recurring {
   const recurring = storeOptions<Recurring>({}, RECURRING_OPTION_ENTRIES, task, prefix, context)
   const { start, end } = recurring
   if (start !== undefined && end !== undefined && end < start)
@@ -459,7 +459,7 @@ function parseRecurringOptions(task: TaskOptions, context: InstantContext, prefi
 function storeOptions<Stored extends object>(
   stored: Stored,
   table: ReadonlyArray<readonly [string, OptionMapping]>,
-  task: TaskOptions,
+  task: AnyTaskOptions,
   prefix: string,
   context: InstantContext = {},
 ): Stored {
@@ -508,7 +508,7 @@ function checkHasOccurrences(
 }
 
 function policyOf(
-  task: TaskOptions,
+  task: AnyTaskOptions,
   profile: Partial<Policy>,
   schedule: Schedule,
   prefix: string,
@@ -532,7 +532,7 @@ function policyOf(
   return hasCalendars ? { ...policy, calendars: parseOneOffCalendars(task, prefix) } : policy
 }
 
-function parseOneOffCalendars(task: TaskOptions, prefix: string): Policy['calendars'] {
+function parseOneOffCalendars(task: AnyTaskOptions, prefix: string): Policy['calendars'] {
   const { except, only } = parseCalendarOptions(task, prefix)
   const { tz, otherwise = 'next' } = task
   if (otherwise !== 'next')
