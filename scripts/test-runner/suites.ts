@@ -75,6 +75,7 @@ export const LONG_SUITE: readonly Step[] = [
   simulation('sim:strict', '--mesh --mix strict-storm --seed 32 --seeds 40 --minutes 0.15'),
   simulation('sim:flow', '--mesh --mix flow-storm --seed 1 --seeds 20 --minutes 0.2'),
   simulation('sim:timing', '--mesh --mix timing-storm --seed 1 --seeds 10 --minutes 1 --nodes 4'),
+  simulation('sim:periods', '--mesh --mix period-storm --seed 1 --seeds 3 --minutes 1 --nodes 3'),
   simulation('sim:one-member', '--mesh --mix timing-crash --seed 1 --seeds 40 --minutes 1 --nodes 1'),
 ]
 

@@ -115,4 +115,4 @@ export const PERIOD_MUTANTS: readonly Mutant[] = [
       },
     'period-calm',
   ),
-]
+].map(mutant => ({ ...mutant, minutes: 0.4 }))
