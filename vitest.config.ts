@@ -34,6 +34,7 @@ export default defineConfig({
     maxConcurrency: 12,
     // These timeouts only detect hangs. They must be long enough for a busy machine.
     testTimeout: 300_000,
+    teardownTimeout: 120_000,
     hookTimeout: 300_000,
     expect: { poll: { timeout: 60_000 } },
   },

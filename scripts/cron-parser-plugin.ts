@@ -10,8 +10,8 @@ const LOADER = PARSER.replace(/\.js$/, '.lazy.mjs')
 /**
  * Replaces load-cron-parser.cjs with an ES module that contains the field parser and evaluates it on first use.
  *
- * A CommonJS module would make every entry point import rolldown's runtime. That runtime calls `createRequire(import.meta.url)`, which throws when
- * a user bundles Carillon as CommonJS.
+ * A CommonJS module would make every entry point import rolldown's runtime. That runtime needs Node.js, but
+ * `carillon/http` must also run in browsers.
  */
 export function cronFieldsOnly(): Plugin {
   return {

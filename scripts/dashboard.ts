@@ -7,6 +7,7 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { rolldown } from 'rolldown'
 import { cronFieldsOnly } from './cron-parser-plugin.ts'
+import { failOnWarning } from './package/layout.ts'
 
 const root = join(import.meta.dirname, '..')
 const STYLES = [
@@ -31,10 +32,8 @@ export async function buildPage(file = join(root, 'dist', 'page', 'index.html'))
     plugins: [cronFieldsOnly()],
     // Lets the bundler drop the validator's Node.js-only code generation.
     transform: { define: { 'typeof process': '"undefined"' } },
-    onLog(_, { code, message }) {
-      // Fail on any warning. An unresolved Node.js import would leave the dashboard blank.
-      throw new Error(`the page can't be built: ${code} ${message}`)
-    },
+    // An unresolved Node.js import would leave the dashboard blank.
+    onLog: failOnWarning,
   })
   const { output } = await bundle.generate({ format: 'esm', minify: true, codeSplitting: false })
   await bundle.close()

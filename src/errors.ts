@@ -3,6 +3,8 @@
  * test the code instead of the message. docs/reference/errors.md describes each code.
  */
 
+import { shareIdentity } from './class-identity.ts'
+
 export type ErrorCode =
   // Call errors
   /**
@@ -226,6 +228,7 @@ export class CarillonError extends Error {
     this.owner = options.owner
   }
 }
+shareIdentity(CarillonError, 'CarillonError')
 
 /**
  * Checks whether a value is a {@link CarillonError}. If you pass `code`, the error must also have that code.

@@ -1,8 +1,6 @@
 /** Starts the thread of a node or a client, and waits until it is up. */
 
-import { existsSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
-import { extname } from 'node:path'
 import {
   MessageChannel,
   type MessagePort,
@@ -17,6 +15,7 @@ import { MessagePortChannel } from '../adapters/threads/channels.ts'
 import type { ClientThreadData } from '../adapters/threads/client-thread.ts'
 import type { EngineThreadReady } from '../adapters/threads/engine-thread.ts'
 import { createThread, preloadFlags, processFlags, threadFlags } from '../adapters/threads/node-flags.ts'
+import { type Program, threadProgram } from '../adapters/threads/programs.ts'
 import type { EngineThreadData, LogLine } from '../adapters/threads/thread-data.ts'
 import type { WorkerSpec } from '../adapters/workers/started-worker.ts'
 import type {
@@ -111,8 +110,10 @@ async function startOnce<File extends keyof ThreadData>(
   withPreloads: boolean,
   { signal, log }: StartOptions,
 ): Promise<StartedThread | StartupFailure> {
+  const program = await threadProgram(file)
+  if (signal?.aborted) throw abortError(signal)
   const { port1, port2 } = new MessageChannel()
-  const thread = newThread(file, dataWith(port2), port2, withPreloads)
+  const thread = newThread(program, dataWith(port2), port2, withPreloads)
   // Sanitize these messages, because they may contain user-supplied text that Node.js would print verbatim.
   thread.on('message', (message: string | LogLine | object) => {
     if (typeof message === 'string') process.emitWarning(printable(message), 'CarillonWarning')
@@ -137,7 +138,7 @@ async function startOnce<File extends keyof ThreadData>(
     const { slot, address, monitor } = answer
     return { channel: new MessagePortChannel(port1), thread, slot, address, monitor, died }
   } catch (error) {
-    if (signal?.aborted === true) void thread.terminate()
+    if (signal?.aborted) void thread.terminate()
     throw error
   } finally {
     signal?.removeEventListener('abort', abort)
@@ -160,15 +161,14 @@ const YOUNG_GENERATION_MB = 96
 const SMALL_YOUNG_GENERATION_MB = 3
 
 function newThread(
-  file: string,
+  program: Program,
   workerData: ThreadData[keyof ThreadData],
   port: MessagePort,
   withPreloads: boolean,
 ): Thread {
-  const entry = threadEntryUrl(file)
   const { mesh } = workerData
   const isByDatabase = mesh !== undefined && 'listen' in mesh && mesh.listen === DATABASE
-  return createThread(entry, {
+  return createThread(program, {
     workerData: { ...workerData, flags: processFlags() },
     transferList: [port],
     name: 'carillon',
@@ -177,17 +177,6 @@ function newThread(
     },
     ...threadFlags(withPreloads),
   })
-}
-
-function threadEntryUrl(file: string): URL {
-  // `import.meta.url` is undefined in some CommonJS bundles.
-  const here = import.meta.url as string | undefined
-  const entry = here === undefined ? null : URL.parse(`../adapters/threads/${file}${extname(here)}`, here)
-  if (entry !== null && existsSync(entry)) return entry
-  throw new CarillonError(
-    'UNSUPPORTED',
-    'Carillon cannot find its worker thread files, because it was bundled. Exclude it from the bundle (`--external:carillon` in esbuild, `--external carillon` in rolldown) and deploy node_modules.',
-  )
 }
 
 /**

@@ -6,6 +6,7 @@
 import { createHash } from 'node:crypto'
 import { readFile, stat } from 'node:fs/promises'
 import { gzip } from 'node:zlib'
+import { loadEmbeddedFiles } from '../adapters/system/embedded-files.ts'
 import type { MemberApi } from '../api/contracts/access.ts'
 import type { SignInKind } from './contract.ts'
 
@@ -29,7 +30,7 @@ const cache = new Map<SignInKind, { readonly key: string; readonly page: Promise
 
 /** Returns the cached dashboard, and reloads it if the file has been rebuilt. */
 async function currentDashboard(file: URL, signIn: SignInKind): Promise<DashboardAsset> {
-  const key = `${file} ${(await stat(file)).mtimeMs}`
+  const key = `${file} ${(await stat(file).catch(() => undefined))?.mtimeMs}`
   const known = cache.get(signIn)
   const page = known?.key === key ? known.page : readDashboard(file, signIn)
   cache.set(signIn, { key, page })
@@ -57,7 +58,11 @@ export async function dashboardResponse(
 }
 
 async function readDashboard(file: URL, signIn: SignInKind): Promise<DashboardAsset> {
-  const built = await readFile(file, 'utf8')
+  const built = await readFile(file, 'utf8').catch(async error => {
+    const embedded = await loadEmbeddedFiles()
+    if (embedded === undefined) throw error
+    return embedded.dashboard()
+  })
   const html = signIn === 'file' ? built : built.replace('<html', `<html data-sign-in="${signIn}"`)
   const bytes = Buffer.from(html)
   const gzipped = await new Promise<Buffer>((resolve, reject) =>

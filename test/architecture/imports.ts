@@ -8,7 +8,7 @@ import { importsOf } from './source.ts'
 
 /** The modules of `src`, from the lowest layer to the highest. A module may import from lower layers. */
 const LAYERS: readonly (readonly Module[])[] = [
-  [{ name: 'base', files: ['errors.ts', 'check-node.ts', 'package-version.ts'] }],
+  [{ name: 'base', files: ['errors.ts', 'class-identity.ts', 'check-node.ts', 'package-version.ts'] }],
   [{ name: 'ports' }, { name: 'lib', mayImport: ['ports'] }],
   [{ name: 'model/task' }],
   [{ name: 'model/wire' }],

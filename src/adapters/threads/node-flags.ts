@@ -7,6 +7,7 @@
  */
 
 import { Worker as Thread, type WorkerOptions } from 'node:worker_threads'
+import type { Program } from './programs.ts'
 
 /** A flag, followed by its value if the value is a separate argument. */
 type Flag = [name: string, ...value: string[]]
@@ -65,9 +66,11 @@ export function threadFlags(withPreloads: boolean): Pick<WorkerOptions, 'env' | 
  * Starts a thread, omitting process-wide flags such as `--max-old-space-size` from `execArgv`. Node.js rejects those
  * flags for a thread, and identifies them only in its error message.
  */
-export function createThread(entry: URL | string, options: WorkerOptions): Thread {
+export function createThread(entry: Program, options: WorkerOptions): Thread {
   try {
-    return new Thread(entry, options)
+    return 'script' in entry
+      ? new Thread(entry.script, { ...options, eval: true })
+      : new Thread(entry, options)
   } catch (error) {
     const { code, message } = error as NodeJS.ErrnoException
     if (code !== 'ERR_WORKER_INVALID_EXEC_ARGV') throw error

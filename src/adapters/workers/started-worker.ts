@@ -3,7 +3,6 @@
  * process.
  */
 
-import { extname } from 'node:path'
 import { CarillonError } from '../../errors.ts'
 import type { Profile } from '../../model/task/policy.ts'
 import { fromWireError, type WireError } from '../../model/wire/frame.ts'
@@ -55,11 +54,6 @@ export const REPLACEMENT_REQUEST_MESSAGE = 'replace'
  * follows.
  */
 export const MEMORY_ALLOWANCE_TAG = 0
-
-/** Returns the URL of the workers' entry point. It belongs to the `api` module, which adapters may not import. */
-export function workerEntryUrl(): URL {
-  return new URL(`../../api/workers/worker-host${extname(import.meta.url)}`, import.meta.url)
-}
 
 /** A handle to a worker thread or process. `closed` follows the last frame and describes how the worker exited. */
 export interface WorkerHandle {

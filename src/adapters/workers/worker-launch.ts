@@ -14,6 +14,7 @@ import { startExitGuard } from '../shell/exit-guard.ts'
 import { onClosed, shellWithoutInheritedFiles } from '../shell/process-group.ts'
 import { createStreamSender, StreamChannel } from '../threads/channels.ts'
 import { createThread, inheritableNodeFlags } from '../threads/node-flags.ts'
+import { workerProgram } from '../threads/programs.ts'
 import { heapMbOf } from './retained-memory.ts'
 import { allocateFrameRing, type FrameMessage, SharedFrameReader } from './shared-frames.ts'
 import {
@@ -21,7 +22,6 @@ import {
   REPLACEMENT_REQUEST_MESSAGE,
   type WorkerHandle,
   type WorkerSpec,
-  workerEntryUrl,
 } from './started-worker.ts'
 
 export interface ThreadWorkerData {
@@ -32,7 +32,7 @@ export interface ThreadWorkerData {
 export function startWorkerThread(spec: WorkerSpec): WorkerHandle {
   const { memoryMb } = spec
   const memory = allocateFrameRing()
-  const thread = createThread(workerEntryUrl(), {
+  const thread = createThread(workerProgram(), {
     workerData: { spec, memory } satisfies ThreadWorkerData,
     name: `carillon ${spec.name}`,
     execArgv: inheritableNodeFlags(),
@@ -80,19 +80,23 @@ export function startWorkerProcess(spec: WorkerSpec): WorkerHandle {
   const { memoryMb } = spec
   const { file, args } = shellWithoutInheritedFiles('exec "$@"', [0, 1, 2, 3, 4])
   const heap = memoryMb === undefined ? [] : [`--max-old-space-size=${heapMbOf(memoryMb)}`]
+  const entry = workerProgram()
   const program = [
     process.execPath,
     ...inheritableNodeFlags(),
     ...heap,
-    fileURLToPath(workerEntryUrl()),
+    // A script is too long for an argument, so Node.js reads it from stdin.
+    'script' in entry ? '-' : fileURLToPath(entry),
     JSON.stringify(spec),
   ]
   const child = spawn(file, [...args, file, ...program], {
     detached: true,
     env: { SHLVL: '1', ...process.env },
     // Descriptor 3 carries frames to the worker, and descriptor 4 carries frames from it.
-    stdio: ['ignore', 'inherit', 'inherit', 'pipe', 'pipe'],
+    stdio: ['script' in entry ? 'pipe' : 'ignore', 'inherit', 'inherit', 'pipe', 'pipe'],
   })
+  // A write fails only if the process has died, which its 'close' event reports.
+  if ('script' in entry) child.stdin?.on('error', () => undefined).end(entry.script)
   const channel = new StreamChannel(
     child.stdio[4] as Readable,
     createStreamSender(child.stdio[3] as Writable),

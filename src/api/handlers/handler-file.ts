@@ -6,6 +6,7 @@ import { dirname, relative, resolve, sep } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { CarillonError } from '../../errors.ts'
 import type { Middleware } from './handler-types.ts'
+import { importFile } from './import-file.ts'
 import type { AnyHandler } from './inline-executor.ts'
 import { exportedMiddleware } from './middleware.ts'
 
@@ -19,7 +20,7 @@ export async function loadHandler(url: string): Promise<AnyHandler> {
     throw invalidHandlerError(typeScriptUnsupportedMessage(path, CURRENT_RUNTIME.nodeVersion))
   let main: unknown
   try {
-    main = ((await import(url)) as { default?: unknown }).default
+    main = (await importFile(url)).default
   } catch (error) {
     throw invalidHandlerError(describeImportError(error, { path, full, ...CURRENT_RUNTIME }))
   }
@@ -33,7 +34,7 @@ export async function loadHandler(url: string): Promise<AnyHandler> {
 
 /** Imports the middleware that the files export, in order. */
 export async function loadMiddleware(urls: readonly string[]): Promise<readonly Middleware[]> {
-  return (await Promise.all(urls.map(url => import(url)))).flatMap(exportedMiddleware)
+  return (await Promise.all(urls.map(importFile))).flatMap(exportedMiddleware)
 }
 
 function invalidHandlerError(why: string): CarillonError {

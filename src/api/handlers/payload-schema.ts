@@ -4,7 +4,7 @@
  */
 
 import { CarillonError } from '../../errors.ts'
-import { HandlerRun } from './run.ts'
+import type { HandlerRun } from './run.ts'
 
 /** One validation error that a schema found in a payload. */
 interface Issue {
@@ -77,7 +77,9 @@ export function withValidatedPayload(
     if (checked.issues !== undefined)
       throw Object.assign(validationError(checked.issues, run.name, 'payload'), { retryable: false })
     // Unit tests may call the handler with a plain object instead of a real run.
-    if (!(run instanceof HandlerRun)) return { ...(run as object), payload: checked.value } as HandlerRun
+    // A real run may come from another copy of the package, so `instanceof` cannot identify it.
+    if (typeof run.takePayload !== 'function')
+      return { ...(run as object), payload: checked.value } as HandlerRun
     run.takePayload(checked.value)
     return run
   }

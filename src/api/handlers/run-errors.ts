@@ -1,5 +1,6 @@
 /** Converts handler errors to and from their stored form. */
 
+import { shareIdentity } from '../../class-identity.ts'
 import { CarillonError } from '../../errors.ts'
 import type { RunView } from '../../model/task/views.ts'
 import type { WireError } from '../../model/wire/frame.ts'
@@ -18,6 +19,7 @@ export class NonRetryableError extends Error {
   /** Always `false`, which disables retries. */
   readonly retryable = false
 }
+shareIdentity(NonRetryableError, 'NonRetryableError')
 
 /** Thrown if an external service may have executed an at-most-once run but did not report the outcome. */
 export class OutcomeUnknownError extends Error {

@@ -1,6 +1,7 @@
 /** The error with which a handler, a step or a call reports the rate limit of an external service. */
 
 import { wallNow } from '../../adapters/system/native-time.ts'
+import { shareIdentity } from '../../class-identity.ts'
 import { isDate } from '../../lib/is-date.ts'
 import { DEFAULT_PAUSE_MS, parseRetryAfter } from '../../lib/retry-permit.ts'
 import type { Duration } from '../../model/task/options/options.ts'
@@ -48,6 +49,7 @@ export class RateLimitError extends Error {
     Object.defineProperty(this, BRAND, { value: ms })
   }
 }
+shareIdentity(RateLimitError, 'RateLimitError')
 
 function millisecondsOf(retryAfter: Duration | Date): number {
   const value = isDate(retryAfter) ? retryAfter.getTime() - wallNow() : retryAfter

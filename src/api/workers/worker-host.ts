@@ -144,7 +144,7 @@ if (parentPort !== null) {
   const channel = new ThreadChannel(parentPort, memory)
   const noteStart = (handle: number, at: number): void => channel.noteStart(handle, at)
   const memoryEvents = { replace: () => channel.replace(), allow: () => undefined }
-  await runWorkerHost(spec, { channel, noteStart, memoryEvents, end: () => process.exit() })
+  void runWorkerHost(spec, { channel, noteStart, memoryEvents, end: () => process.exit() })
 } else {
   const [, , spec] = process.argv
   if (spec === undefined)
@@ -164,7 +164,7 @@ if (parentPort !== null) {
       send(frame)
     },
   }
-  await runWorkerHost(JSON.parse(spec) as WorkerSpec, {
+  void runWorkerHost(JSON.parse(spec) as WorkerSpec, {
     channel: new StreamChannel(input, send),
     memoryEvents,
     end: () => process.exit(),

@@ -4,6 +4,7 @@ import '../../check-node.ts'
 import { createNode } from '../../api/create-node.ts'
 import type { CreateNodeOptions } from '../../api/options.ts'
 import type { Handlers, Node, NoHandlers } from '../../api/types.ts'
+import { shareIdentity } from '../../class-identity.ts'
 import { HANDLER_PROVIDERS, HandlerProviders } from './nest-handlers.ts'
 
 export { Handler } from './nest-handlers.ts'
@@ -118,3 +119,6 @@ export class CarillonModule {
     }
   }
 }
+
+shareIdentity(Carillon, 'Carillon')
+shareIdentity(CarillonModule, 'CarillonModule')

@@ -1,0 +1,128 @@
+/** Bundles the ES modules and the CommonJS entry points. Native packages and peer dependencies stay external. */
+
+import { globSync } from 'node:fs'
+import { join } from 'node:path'
+import {
+  type CodeSplittingGroup,
+  type OutputChunk,
+  type OutputOptions,
+  type Plugin,
+  rolldown,
+} from 'rolldown'
+import { cronFieldsOnly } from '../cron-parser-plugin.ts'
+import {
+  COMMANDS,
+  dependencies,
+  ENTRIES,
+  entryPathOf,
+  failOnWarning,
+  packageOf,
+  peerDependencies,
+  root,
+  THREADS,
+  writeToDist,
+} from './layout.ts'
+import { crossRealmChecks, importAsRequire, ownPlaces } from './plugins.ts'
+
+/** The startup paths that must load quickly, by name. See `filesOfStarts`. */
+const STARTS = {
+  user: 'src/index.ts',
+  engine: 'src/adapters/threads/engine-thread.ts',
+  client: 'src/adapters/threads/client-thread.ts',
+  worker: 'src/api/workers/worker-host.ts',
+  http: 'src/http/index.ts',
+  cli: 'src/{check-node,cli/{program,machine,http-node,commands/*}}.ts',
+}
+/** Pairs of startup paths that get their own chunk, because they share much code that no other path needs. */
+const PAIRS = ['user-worker', 'engine-client']
+
+export function writeEsModules(): Promise<OutputChunk[]> {
+  return writeModules([...ENTRIES, ...THREADS, ...COMMANDS], ownPlaces('esm'), {
+    format: 'esm',
+    entryFileNames: '[name].js',
+    chunkFileNames: 'parts/[name]-[hash].js',
+    codeSplitting: { groups: filesOfStarts() },
+  })
+}
+
+/** Covers only the application's thread. Carillon's own threads always run the ES modules. */
+export function writeCommonJs(): Promise<OutputChunk[]> {
+  return writeModules(
+    ENTRIES,
+    [...ownPlaces('cjs'), importAsRequire(['@opentelemetry/api']), crossRealmChecks()],
+    {
+      format: 'cjs',
+      strict: true,
+      exports: 'named',
+      esModule: true,
+      entryFileNames: '[name].cjs',
+      chunkFileNames: 'parts/[name]-[hash].cjs',
+    },
+  )
+}
+
+async function writeModules(
+  entries: string[],
+  plugins: Plugin[],
+  options: OutputOptions,
+): Promise<OutputChunk[]> {
+  const bundle = await rolldown({
+    input: Object.fromEntries(entries.map(name => [entryPathOf(name), join(root, `${name}.ts`)])),
+    platform: 'node',
+    // Bundle a peer dependency when a library imports it. The metrics serializer needs one even if the user has not
+    // installed it.
+    external: (id, importer) =>
+      packageOf(id) in dependencies ||
+      (packageOf(id) in peerDependencies && !importer?.includes('node_modules')),
+    plugins: [...plugins, cronFieldsOnly()],
+    onLog: failOnWarning,
+  })
+  const { output } = await bundle.generate({
+    ...options,
+    comments: { legal: true, annotation: false, jsdoc: false },
+  })
+  await bundle.close()
+  const chunks = output.filter(file => file.type === 'chunk')
+  for (const { fileName, code } of chunks) writeToDist(fileName, inLatin1(code))
+  return chunks
+}
+
+/**
+ * Groups modules into chunks by the startup paths that load them. By default, each combination of importers, including
+ * dynamic ones, would get a chunk. `import 'carillon'` would then load 70 files, at 1 ms of CPU time each.
+ */
+function filesOfStarts(): CodeSplittingGroup[] {
+  const startsOf = new Map<string, string[]>()
+  const look = (graph: Parameters<Exclude<CodeSplittingGroup['name'], string>>[1]): void => {
+    const filesOf = (pattern: string): string[] =>
+      globSync(pattern, { cwd: root }).map(file => join(root, file))
+    for (const [start, pattern] of Object.entries(STARTS)) {
+      const loaded = new Set(filesOf(pattern))
+      for (const id of loaded) {
+        startsOf.set(id, [...(startsOf.get(id) ?? []), start])
+        for (const next of graph.getModuleInfo(id)?.importedIds ?? []) loaded.add(next)
+      }
+    }
+    // Keep the entry modules out of the groups. This includes the Node.js version check, because an old Node.js may
+    // fail to load the rest of a shared chunk.
+    for (const file of Object.values(STARTS).flatMap(filesOf)) startsOf.delete(file)
+  }
+  const fileOf = (starts: readonly string[] = []): string => {
+    const name = starts.join('-')
+    return starts.includes('http') ? 'http' : starts.length < 2 || PAIRS.includes(name) ? name : 'shared'
+  }
+  // A group also captures its modules' imports, so groups that more startup paths load need a higher priority.
+  return ['engine', 'user', ...PAIRS, 'shared', 'http'].map((file, i) => ({
+    debugName: file,
+    priority: i,
+    name(id, graph) {
+      if (startsOf.size === 0) look(graph)
+      return fileOf(startsOf.get(id)) === file ? file : null
+    },
+  }))
+}
+
+/** Escapes characters outside Latin-1, because a single one doubles the memory that V8 needs for the file's source. */
+function inLatin1(code: string): string {
+  return code.replace(/[^\0-\xff]/g, letter => `\\u${letter.charCodeAt(0).toString(16).padStart(4, '0')}`)
+}

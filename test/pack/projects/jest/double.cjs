@@ -1,0 +1,1 @@
+module.exports = run => run.payload * 2

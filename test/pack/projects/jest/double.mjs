@@ -1,0 +1,1 @@
+export default run => run.payload * 2
