@@ -6,6 +6,7 @@
 import { type CarillonError, isCarillonError } from '../../errors.ts'
 import { waitUntil } from '../../lib/try-again.ts'
 import type { RequestDedupEntry } from '../../model/task/change.ts'
+import { parseRunId, runIdOf } from '../../model/task/ids.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import { mismatchBeingRechecked } from '../../model/task/steps/notes.ts'
 import { type CallRequest, callDefinitionOf, type MeshCalls } from '../../model/wire/calls.ts'
@@ -163,7 +164,7 @@ export class Commands {
     position.addStrict(task)
     if (known?.answer !== undefined) {
       if (known.dot !== undefined) position.addAll(known.dot.range, [known.dot])
-      return this.#respondAfterCommit(responder, call, JSON.parse(known.answer) as object, position, isFirm)
+      return this.#respondAfterCommit(responder, call, JSON.parse(known.answer) as object, position, method)
     }
     const refusal = (isFirm ? undefined : this.#parts.refusal()) ?? ownership.quorumRejection()
     if (refusal !== undefined) throw round.checkChange(range, refusal)
@@ -203,7 +204,7 @@ export class Commands {
     if (position.strict.size === 0 || record?.gone === false)
       this.#recordRequest(record, { caller, n, answer: JSON.stringify(answer) }, madeAt)
     if (record !== undefined) position.addAll(record.range, record.dots)
-    this.#respondAfterCommit(responder, call, answer, position, preventsRuns(method))
+    this.#respondAfterCommit(responder, call, answer, position, method)
   }
 
   /**
@@ -226,12 +227,13 @@ export class Commands {
     call: number,
     answer: object,
     position: LogPosition,
-    isFirm: boolean,
+    method: Command,
   ): void {
     const commitLog = this.#parts.commitLog()
     commitLog.committed(position, (error, copies) => {
       if (error !== undefined) responder.refuse(call, error)
-      else if (!isFirm) responder.answer(call, { ...answer, copies })
+      else if (method === 'trigger') responder.answer(call, { ...this.#withCurrentRunId(answer), copies })
+      else if (!preventsRuns(method)) responder.answer(call, { ...answer, copies })
       else {
         commitLog.confirmed(position, (firm, confirmed) =>
           responder.answer(call, { ...answer, firm, copies: Math.max(copies, confirmed) }),
@@ -239,6 +241,20 @@ export class Commands {
       }
     })
     this.#parts.requestTurnEnd()
+  }
+
+  /**
+   * Corrects the run ID in a trigger's response if a merge has meanwhile moved the run to a newer generation of the task
+   * (`misdirectedActions`).
+   */
+  #withCurrentRunId(answer: { readonly run?: string }): object {
+    const run = parseRunId(answer.run ?? '')
+    if (run === undefined || !this.#parts.ownership().isShared) return answer
+    const record = this.#parts.store.peek(run.taskId)
+    if (typeof record !== 'object' || record.firstLife || isStrict(record.definition.policy)) return answer
+    return record.life < run.instant
+      ? { ...answer, run: runIdOf(record.id, record.life, false, run.instant) }
+      : answer
   }
 
   async #load(taskId: string): Promise<LiveRecord | undefined> {

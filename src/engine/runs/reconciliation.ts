@@ -15,7 +15,12 @@
 import { isTransientStoreError } from '../../errors.ts'
 import type { Definition } from '../../model/task/definition.ts'
 import { runIdOf } from '../../model/task/ids.ts'
-import { areConcurrent, inheritanceNotices, revivesCancelled } from '../../model/task/inheritance.ts'
+import {
+  areConcurrent,
+  inheritanceNotices,
+  misdirectedActions,
+  revivesCancelled,
+} from '../../model/task/inheritance.ts'
 import { outcomeInquiriesFor } from '../../model/task/notices.ts'
 import { type Conflict, overriddenNotices } from '../../model/task/overridden.ts'
 import { isStrict } from '../../model/task/policy.ts'
@@ -74,7 +79,8 @@ export class PartitionReconciler {
    */
   #repairSupersededTask(loser: LiveRecord, winner: LiveRecord, seen: VersionVector | undefined): void {
     const { now, requestWindowMs } = this.#parts
-    const inherits = areConcurrent(loser, winner)
+    const isConcurrent = areConcurrent(loser, winner)
+    const inherits = isConcurrent || misdirectedActions(loser, winner).length > 0
     const inquires = loser.definition.extras?.parent?.life !== winner.definition.extras?.parent?.life
     if (!(inherits || inquires)) return
     // A stale loser needs no repair, with one exception: a retried request recreated a cancelled task. That happens if
@@ -83,7 +89,7 @@ export class PartitionReconciler {
     this.#add(loser, {
       record: winner,
       followUps: () => [
-        ...(inherits ? inheritanceNotices(loser, winner, now()) : []),
+        ...(inherits ? inheritanceNotices(loser, winner, isConcurrent, now()) : []),
         ...(inquires ? outcomeInquiriesFor(loser.definition, now()) : []),
       ],
     })

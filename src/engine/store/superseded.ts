@@ -29,7 +29,7 @@ export class SupersededGenerations<R extends Run> {
     now: number,
   ): TaskRecord<R> | undefined {
     let base = this.#entries.get(change.id)?.record
-    if ((base?.life ?? 0) < change.life && change.definition === undefined && winner.firstLife) {
+    if ((base?.life ?? 0) < change.life && change.definition === undefined) {
       base = new TaskRecord<R>(change.id, options.range, change.life, true, winner.definition)
       base.rev = UNKNOWN_DEFINITION_REV
     }

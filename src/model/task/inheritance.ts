@@ -42,12 +42,32 @@ export function areConcurrent(loser: TaskRecord, winner: TaskRecord): boolean {
   return winner.firstLife || (!loser.firstLife && !hasEnded(loser) && isSameRequest(loser, winner))
 }
 
-export function inheritanceNotices(loser: TaskRecord, winner: TaskRecord, now: number): Uint8Array[] {
+/**
+ * Returns the triggers and the pause that an outdated owner applied to `loser` after the task had been created again as
+ * `winner`. The callers addressed the new task.
+ */
+export function misdirectedActions(loser: TaskRecord, winner: TaskRecord): LostUserAction[] {
+  if (winner.outbox || winner.cancelled || isStrict(winner.definition.policy)) return []
+  const actions = unfinishedTriggersOf(loser, winner.life)
+  const { pausedVersion, paused } = loser
+  if (pausedVersion !== undefined && !hasEnded(loser) && pausedVersion.hlc > winner.life * 1000)
+    actions.push({ kind: 'pause', paused, hlc: pausedVersion.hlc })
+  return actions
+}
+
+/** `isConcurrent` is the result of `areConcurrent` at the time of the merge. */
+export function inheritanceNotices(
+  loser: TaskRecord,
+  winner: TaskRecord,
+  isConcurrent: boolean,
+  now: number,
+): Uint8Array[] {
+  const actions = isConcurrent ? userActionsToInherit(loser, winner) : misdirectedActions(loser, winner)
   return [
-    ...userActionsToInherit(loser, winner).map(each =>
+    ...actions.map(each =>
       encodeInheritanceNotice(winner.id, winner.life, each, now, inheritanceContextOf(each, loser, winner)),
     ),
-    ...loser.runs.flatMap(run => childOutcomeNotices(run, winner, now)),
+    ...(isConcurrent ? loser.runs.flatMap(run => childOutcomeNotices(run, winner, now)) : []),
   ].filter(({ length }) => length <= DEFINITION_BYTES_MAX)
 }
 
@@ -137,9 +157,9 @@ function repeatsRun(loser: TaskRecord, winner: TaskRecord, { instant }: Run): bo
  * Returns the unfinished, manually triggered runs of the task that a merge discarded, so that the surviving task can
  * run them. Runs that the merge aborted are included, because they have no end time.
  */
-function unfinishedTriggersOf(loser: TaskRecord): LostUserAction[] {
+function unfinishedTriggersOf(loser: TaskRecord, after = Number.NEGATIVE_INFINITY): LostUserAction[] {
   return loser.runs
-    .filter(run => run.manual && run.endedAt === 0)
+    .filter(run => run.manual && run.endedAt === 0 && run.instant > after)
     .map(({ instant }) => ({ kind: 'trigger', instant }))
 }
 

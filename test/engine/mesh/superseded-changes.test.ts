@@ -116,3 +116,34 @@ test('an inherited change that overtakes the surviving generation waits for it',
   await bed.advance(3000)
   expect(await taskAt(loser)).toMatchObject({ state: 'paused' })
 })
+
+const triggeredRuns = async () => (await bed.done(winner.api.runs('t'))).filter(run => run.manual)
+
+/** Gives the winner a task that knowingly replaces an earlier task with the same id. */
+async function recreate(): Promise<void> {
+  await create(winner, 'second')
+  await bed.done(winner.api.cancel('t'))
+  await create(winner, 'third')
+}
+
+test('a recreated task inherits a later trigger from an outdated owner', async () => {
+  await recreate()
+  const deliver = await change(node => node.trigger('t'))
+  await deliver()
+  expect(await triggeredRuns()).toHaveLength(1)
+})
+
+test('a recreated task inherits a later pause from an outdated owner', async () => {
+  await recreate()
+  const deliver = await change(node => node.pause('t'))
+  await deliver()
+  expect(await taskAt(winner)).toMatchObject({ state: 'paused' })
+})
+
+test('a recreated task inherits no trigger or pause from before its creation', async () => {
+  const deliver = await change(node => node.trigger('t').then(() => node.pause('t')))
+  await recreate()
+  await deliver()
+  expect(await taskAt(winner)).toMatchObject({ state: 'waiting' })
+  expect(await triggeredRuns()).toEqual([])
+})
