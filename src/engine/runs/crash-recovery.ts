@@ -12,6 +12,7 @@
  * strict suspect.
  */
 
+import { automaticHlc } from '../../model/task/automatic-pause.ts'
 import { BEFORE_ALL_TIMES, NEVER, NO_BYTES } from '../../model/task/record.ts'
 import type { RunState } from '../../model/task/states.ts'
 import { setPaused, startAttempt } from '../../model/task/transitions.ts'
@@ -292,7 +293,7 @@ export class Recovery implements RunGate<LiveRun> {
     }
     lifecycle.attempts.outcome(run, outcome)
     if (record.gone || record.paused || record.nextAt === NEVER) return
-    store.updated(record, setPaused(record, true, record.next, hlc(), store.actorOf(record)))
+    store.updated(record, setPaused(record, true, record.next, automaticHlc(hlc()), store.actorOf(record)))
     recordCache.rearm(record)
   }
 }

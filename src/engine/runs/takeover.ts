@@ -5,7 +5,8 @@
  *   be running is watched until it ends or that node is gone.
  * - When a range is released, queued runs are withdrawn and unwritten starts are journaled for the next owner. Running
  *   attempts continue, and this node writes their outcomes (docs/internals/replication.md, rules 4 and 15).
- * - When a remote change arrives, local attempts of runs that ended elsewhere are aborted.
+ * - When a remote change arrives, local attempts of runs that ended elsewhere are aborted. An attempt continues if its
+ *   run failed only because the attempt was presumed lost (surviving-attempts.ts).
  * - Attempts that the previous engine detached during a graceful shutdown resume here once their nodes report them
  *   (docs/internals/failover.md, K5 to K7). Attempts on clients also resume after a crash, even if their start was
  *   never journaled (engine/dispatch/attempt-reconciler.ts).
@@ -26,6 +27,7 @@ import type { Lifecycle } from './lifecycle.ts'
 import { continueRunning, type LiveRecord, type LiveRun } from './live-run.ts'
 import { nextAttemptAt, type RecordCache } from './record-cache.ts'
 import type { AttemptHandover } from './strict/attempt-handover.ts'
+import { SurvivingAttempts } from './surviving-attempts.ts'
 
 export interface TakeoverParts extends EngineContext {
   readonly lifecycle: Lifecycle
@@ -47,6 +49,7 @@ const NO_RANGES: readonly number[] = []
 
 export class Takeover {
   readonly #parts: TakeoverParts
+  readonly #survivingAttempts: SurvivingAttempts
   /**
    * The records that other nodes changed in this turn. The value is true if the owner must journal the schedule
    * position.
@@ -64,6 +67,7 @@ export class Takeover {
 
   constructor(parts: TakeoverParts) {
     this.#parts = parts
+    this.#survivingAttempts = new SurvivingAttempts(parts)
   }
 
   /** The number of attempts that may be running elsewhere and are being watched. */
@@ -175,6 +179,7 @@ export class Takeover {
       this.#overdueRecordByRange.delete(range)
       possibleStarts.acquired(range)
     }
+    this.#survivingAttempts.endTurn()
     lifecycle.attempts.heldOutcomes.releaseResolved()
     for (const run of this.#continuedAttempts.splice(0))
       if (run.place === 'sent' && !run.isFenced && !run.record.gone) lifecycle.writer.writeRun(run)
@@ -196,12 +201,13 @@ export class Takeover {
   }
 
   /** Called after a change or a copied record from another node has been merged. */
-  applied({ record, before, ended, forgotten, hasUnwrittenTimes }: ApplyResult<LiveRun>): void {
+  applied({ record, before, ended, forgotten, hasUnwrittenTimes, pausedBefore }: ApplyResult<LiveRun>): void {
     const { endedElsewhere, lifecycle } = this.#parts
     if (before !== undefined && before !== record) this.recordDropped(before)
     if (record === undefined) return
     const { range } = record
     this.#parts.handover()?.changed(record)
+    this.#survivingAttempts.merged(record, ended, pausedBefore)
     for (const run of record.runs) {
       if (run.isFenced) this.#parts.ownership().noticeFence(range, run.fence)
       if (run.place === 'idle') continue
@@ -222,7 +228,7 @@ export class Takeover {
       }
     }
     for (const run of forgotten) this.#abandonRun(record, run)
-    for (const run of ended) endedElsewhere(record, run)
+    for (const run of ended) if (isRunEnd(run.state)) endedElsewhere(record, run)
     // Any resulting changes must follow this one in the journal, so they wait until the end of the turn.
     const writesTimes = ended.length > 0 || hasUnwrittenTimes === true
     this.#remotelyChangedRecords.set(record, writesTimes || this.#remotelyChangedRecords.get(record) === true)

@@ -3,6 +3,7 @@
  * running store use this code. Journaling is the caller's job.
  */
 
+import { type PauseSnapshot, pauseSnapshotOf } from '../../model/task/automatic-pause.ts'
 import { type Change, changeTimeOf } from '../../model/task/change.ts'
 import type { Definition } from '../../model/task/definition.ts'
 import { requestNumberOf } from '../../model/task/derived-ids.ts'
@@ -62,6 +63,8 @@ export interface ApplyResult<R extends Run> {
    * The merge has discarded that version's schedule position.
    */
   readonly hasUnwrittenTimes?: boolean
+  /** Set if the task was paused before the merge. */
+  readonly pausedBefore?: PauseSnapshot | undefined
   readonly conflict?: Conflict | undefined
   readonly copy?: CopyVectors | undefined
 }
@@ -107,6 +110,7 @@ export class ChangeApplier<R extends Run> {
       const loser = this.#superseded.apply(change, base, options, now)
       return { ...NOTHING_APPLIED, ignored: loser && { loser, winner: base } }
     }
+    const pause = base && pauseSnapshotOf(base)
     const conflict = base && conflictWithChange(base, change)
     const merged = applyChange(isDisplaced ? undefined : base, change, options)
     if (merged.kind === 'none') return NOTHING_APPLIED
@@ -115,7 +119,8 @@ export class ChangeApplier<R extends Run> {
     if (!record.outbox) retainFinishedRuns(this.#parts.history, record, change, actor, n, record !== base)
     const ended = this.#collectEndedRuns(record, alreadyEnded)
     const hasUnwrittenTimes = unwritten.some(isWrittenInOtherVersion)
-    return { record, before, ended, forgotten: NONE, conflict, hasUnwrittenTimes }
+    const pausedBefore = record === base ? pause : undefined
+    return { record, before, ended, forgotten: NONE, conflict, hasUnwrittenTimes, pausedBefore }
   }
 
   #displace(record: TaskRecord<R>, strictLife: number): void {
@@ -180,6 +185,7 @@ export class ChangeApplier<R extends Run> {
     }
     const alreadyEnded = endedRunsOf(base)
     const unwritten = unjournaledRunsOf(base)
+    const pause = base && pauseSnapshotOf(base)
     const conflict = base && conflictWithReplica(base, other)
     const open = base?.runs.filter(run => !isRunEnd(run.state)) ?? NONE
     const record =
@@ -196,7 +202,8 @@ export class ChangeApplier<R extends Run> {
     }
     const ignored = other.life < record.life ? { loser: other, winner: record } : undefined
     const hasUnwrittenTimes = unwritten.some(isWrittenInOtherVersion)
-    return { record, before, ended, forgotten, ignored, conflict, hasUnwrittenTimes }
+    const pausedBefore = record === base ? pause : undefined
+    return { record, before, ended, forgotten, ignored, conflict, hasUnwrittenTimes, pausedBefore }
   }
 
   #noteRecreated(
@@ -335,7 +342,8 @@ export function retainFinishedRuns(
     const { instant, manual } = run
     const now = record.runs.find(each => each.instant === instant && each.manual === manual)
     if (now === undefined || now.actor !== actor || now.n !== n) continue
-    if (run.state === 'queued') history.remove(record.id)
+    const isReopened = run.state === 'running' && run.retryRound > 0 && !record.gone
+    if (run.state === 'queued' || isReopened) history.remove(record.id)
     // The run history uses the actor to identify the node that wrote the outcome.
     run.actor = actor
     // A change carries only the new steps, and a retry of a failed run needs all of them.

@@ -42,7 +42,7 @@ export function attemptLocationText(
 /** Returns when the task was last paused or resumed, in epoch ms. Version timestamps are in microseconds. */
 export function pauseChangedAt(record: LiveRecord | undefined): number | undefined {
   const hlc = record?.pausedVersion?.hlc
-  return hlc === undefined ? undefined : hlc / 1000
+  return hlc === undefined ? undefined : Math.floor(hlc) / 1000
 }
 
 export function pausedText(record: LiveRecord): string {
