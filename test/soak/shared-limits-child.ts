@@ -23,12 +23,11 @@ const node = await createNode({
     ),
   },
 })
-process.on('message', (length: number) => {
-  const names = ['plain', 'weighted', 'workflow'] as const
-  void node.schedule(
-    names.flatMap(name => Array.from({ length: length / 3 }, (_, i) => ({ id: `${name}-${i}`, name }))),
-  )
-})
 process.on('disconnect', () => void node.close().then(() => process.exit(0)))
 await node.ready()
 process.send?.('ready')
+// Two nodes alone schedule more than the limit allows. A call may fail while another node restarts.
+const tasks = (['plain', 'weighted', 'workflow'] as const).flatMap(name =>
+  Array.from({ length: 4 }, () => ({ name })),
+)
+setInterval(() => void node.schedule(tasks).catch(() => undefined), 1000)

@@ -1,6 +1,7 @@
 /**
  * Three real processes share 20 requests a second against a mock partner. The partner responds with 429 for ten seconds,
- * then each process is restarted, and one is killed. Requests are timed when they reach the partner.
+ * then each process is restarted, and one is killed. Requests are timed when they reach the partner, so the test
+ * needs an idle machine.
  */
 
 import { type ChildProcess, fork } from 'node:child_process'
@@ -14,8 +15,6 @@ import { freePort } from '../support/free-port.ts'
 
 const CHILD = new URL('./shared-limits-child.ts', import.meta.url)
 const RATE = 20
-/** Enough tasks to keep the limit busy for five minutes. */
-const TASKS = 6000
 const OUTAGE_MS = 10_000
 /** A longer gap between two requests is a pause, as after a change of the limit's coordinator. */
 const PAUSE_MS = 2000
@@ -37,12 +36,11 @@ export async function sharedLimits(): Promise<string[]> {
   const addresses: string[] = []
   for (let i = 0; i < 3; i++) addresses.push(`127.0.0.1:${await freePort()}`)
   const children = new Map<string, ChildProcess>()
-  const start = async (address: string): Promise<ChildProcess> => {
+  const start = async (address: string): Promise<void> => {
     const dataDir = join(dir, String(addresses.indexOf(address)))
     const child = fork(CHILD, [`http://127.0.0.1:${port}`, dataDir, address, ...addresses])
     children.set(address, child)
     await once(child, 'message', { signal: AbortSignal.timeout(120_000) })
-    return child
   }
   const restart = async (address: string, isKilled: boolean): Promise<void> => {
     const child = children.get(address) as ChildProcess
@@ -59,8 +57,7 @@ export async function sharedLimits(): Promise<string[]> {
     console.log(`${name}: ${describe(requests.slice(from))}`)
   }
   try {
-    const [first] = await Promise.all(addresses.map(start))
-    first?.send(TASKS)
+    await Promise.all(addresses.map(start))
     await once(partner, 'request', { signal: AbortSignal.timeout(120_000) })
     await phase('steady', () => sleep(15_000))
     opensAt = performance.now() + OUTAGE_MS
