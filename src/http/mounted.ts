@@ -19,6 +19,8 @@ import { type Body, createApi, createRequestListener } from './server.ts'
 interface FrameworkObject extends ParsedRequest {
   readonly raw?: object
   readonly req?: { readonly raw?: object }
+  /** The URL before Express, NestJS or Fastify removed the mount path or rewrote the URL. */
+  readonly originalUrl?: string
   hijack?(): void
 }
 
@@ -44,18 +46,20 @@ export function mountApi(
     throw new Error("the application's authorize callback failed. See the application's log.")
   }
   const answer = async (
-    given: object,
+    given: FrameworkObject,
     { url, method, headers, signal }: Pick<Request, 'url' | 'method' | 'headers' | 'signal'>,
     body: Body,
   ): Promise<Response> => {
     const innerUrl = new URL(url)
+    const outerUrl = given.originalUrl ?? innerUrl.pathname
     if (`${innerUrl.pathname}/`.startsWith(`${path}/`))
       innerUrl.pathname = innerUrl.pathname.slice(path.length)
     const login =
       authorize &&
       (async () =>
         requireSameOrigin(await userOf(authorize, given).catch(onAuthorizeError), headers, innerUrl.host))
-    return api.fetch(new Request(innerUrl, { method, headers, signal }), { body, login })
+    const basePath = basePathOf(outerUrl, innerUrl.pathname)
+    return api.fetch(new Request(innerUrl, { method, headers, signal }), { body, login, basePath })
   }
   return {
     close: api.close,
@@ -82,6 +86,17 @@ export function mountApi(
       return undefined
     },
   }
+}
+
+/**
+ * Returns the mount path. Some routers remove that path without a trace. The result is then `..`, which leads from
+ * `v1/openapi.json` to any mount path.
+ */
+function basePathOf(outerUrl: string, innerPath: string): string {
+  const [outerPath = ''] = outerUrl.split('?')
+  const prefix = outerPath.endsWith(innerPath) ? outerPath.slice(0, -innerPath.length) : ''
+  // A client would read a prefix with two leading slashes as a host name.
+  return /^\/[^/\\]/.test(prefix) ? prefix : '..'
 }
 
 async function userOf(

@@ -82,6 +82,8 @@ export interface RouteRequest<Query = unknown, Body = unknown> {
   readonly origin: Origin | undefined
   /** Undefined if a public route was called without a token. */
   readonly caller: ApiCaller | undefined
+  /** The URL under which the API is served, relative to the OpenAPI document. */
+  readonly basePath: string
 }
 
 /**

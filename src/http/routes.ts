@@ -35,7 +35,10 @@ const ALL_ROUTES = [
       { openapi: Type.String() },
       { additionalProperties: true, description: 'an OpenAPI 3.1 document' },
     ),
-    handle: async () => description(),
+    handle: async (_, { basePath }): Promise<OpenApiDocument> => ({
+      ...description(),
+      servers: [{ url: basePath }],
+    }),
   }),
 ]
 

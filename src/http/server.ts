@@ -67,6 +67,8 @@ export type Body = AsyncIterable<Uint8Array> | Iterable<Uint8Array>
 /** Per-request context. The body is read from here instead of from the Request object. */
 interface Bindings {
   readonly body: Body
+  /** The server URL for the OpenAPI document. Set only when the API is mounted. */
+  readonly basePath?: string
   /** The raw response. Set only on the node's own server, not when the API is mounted. */
   readonly outgoing?: ServerResponse | undefined
   /** Authenticates the caller through the application's login. */
@@ -239,6 +241,7 @@ async function handle(parts: Parts, route: Route, context: AppContext): Promise<
     requestId: requestIdOf(context),
     origin: originOf(context),
     caller,
+    basePath: context.env.basePath ?? '/',
   }
   const { elevated } = route
   if (caller !== undefined && elevated?.applies(request.body) === true)

@@ -48,6 +48,7 @@ const FORMS: Readonly<Record<string, () => Promise<Ask>>> = {
     return serve(async (request, response) =>
       page(
         Object.assign(request, {
+          originalUrl: request.url,
           url: request.url?.slice('/jobs'.length) || '/',
           body: await parsed(request),
         }),
@@ -96,6 +97,11 @@ describe.each(Object.entries(FORMS))('%s', (name, open) => {
     expect(changed).toEqual(['ann', 'ann'])
   })
 
+  test('names the mount path in the OpenAPI document', async () => {
+    const response = await (await open())('/v1/openapi.json')
+    expect(await response.json()).toMatchObject({ servers: [{ url: '/jobs' }] })
+  })
+
   test('streams events without buffering', async () => {
     const { body } = await (await open())('/v1/events?types=scheduled', as('bob'))
     const reader = (body as ReadableStream).pipeThrough(new TextDecoderStream()).getReader()
@@ -105,6 +111,13 @@ describe.each(Object.entries(FORMS))('%s', (name, open) => {
     expect((await next.finally(() => clearInterval(again))).value).toContain('"type":"scheduled"')
     await reader.cancel()
   })
+})
+
+test('the OpenAPI server URL is relative if the router hides the mount path', async () => {
+  const dashboard = node.dashboard({ token: TOKEN })
+  const app = new Hono().mount('/jobs', request => dashboard(request))
+  const response = await app.request('/jobs/v1/openapi.json')
+  expect(await response.json()).toMatchObject({ servers: [{ url: '..' }] })
 })
 
 test("the application's login is ignored for cross-origin requests", async () => {
