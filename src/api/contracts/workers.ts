@@ -79,6 +79,9 @@ export const END_BODY = Type.Object(
                 name: Type.Optional(Type.String()),
                 stack: Type.Optional(Type.String()),
                 retryable: Type.Optional(Type.Boolean('a boolean: false fails the run without retries')),
+                retryAfter: Type.Optional(
+                  DURATION('reports a rate limit, and pauses the handler for this long'),
+                ),
               }),
             ]),
           ),

@@ -29,6 +29,7 @@ import type {
 import type { ChildDefinitions } from '../handlers/child-definitions.ts'
 import { serializeResult } from '../handlers/inline-executor.ts'
 import { serializeThrown } from '../handlers/run-errors.ts'
+import { RateLimitError } from '../limits/rate-limit-error.ts'
 import { fetchedRun, type LeasedRun, PullWorker } from './pull-worker.ts'
 import type { WorkerClock } from './worker.ts'
 
@@ -147,12 +148,10 @@ export class LeasedRuns implements WorkerCalls {
       return this.#finishedLeases.has(lease) ? undefined : leaseLost(lease, 'the lease expired')
     for (const line of log) leased.run.log('%s', line)
     const { abortReason } = leased
+    let rejection: CarillonError | undefined
     if (returned) this.#finishLease(lease, 'unstarted')
-    else if (error !== undefined) {
-      const { retryable = true, ...rest } = typeof error === 'string' ? { message: error } : error
-      const text = errorText({ ...rest, name: rest.name ?? 'Error' } satisfies WireError)
-      this.#finishLease(lease, retryable ? 'failed' : 'fatal', text)
-    } else {
+    else if (error !== undefined) rejection = this.#failAttempt(leased, error)
+    else {
       try {
         this.#finishLease(lease, 'completed', result === undefined ? undefined : serializeResult(result))
       } catch (tooLong) {
@@ -164,7 +163,25 @@ export class LeasedRuns implements WorkerCalls {
     this.#finishedLeases.add(lease)
     if (this.#finishedLeases.size > FINISHED_LEASES_MAX)
       this.#finishedLeases.delete(this.#finishedLeases.values().next().value as string)
-    return undefined
+    return rejection
+  }
+
+  /** Fails the attempt, and starts the pause that `retryAfter` requests. Returns an error if that field is malformed. */
+  #failAttempt({ lease, run }: LeasedRun, error: NonNullable<RunEnd['error']>): CarillonError | undefined {
+    const { retryable = true, retryAfter, ...rest } = typeof error === 'string' ? { message: error } : error
+    let pauseMs: number | undefined
+    let rejection: CarillonError | undefined
+    try {
+      if (retryAfter !== undefined) pauseMs = run.backOffAfter(new RateLimitError({ retryAfter }))
+    } catch (cause) {
+      if (!isCarillonError(cause)) throw cause
+      rejection = cause
+    }
+    const name = rest.name ?? (retryAfter === undefined ? 'Error' : 'RateLimitError')
+    const hint = retryable && pauseMs !== undefined && { pauseMs }
+    const text = errorText({ ...hint, ...rest, name } satisfies WireError)
+    this.#finishLease(lease, retryable ? 'failed' : 'fatal', text)
+    return rejection
   }
 
   #finishLease(lease: string, ...[kind, body]: Parameters<LeasedRun['end']>): void {
