@@ -1,7 +1,7 @@
-"""A Python worker with an empty handler for the workers benchmark, built on the example worker."""
+"""A Python worker with an empty handler for the workers benchmark."""
 import pathlib, sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).parent.parent / "examples/workers"))
-from worker import work
+sys.path.insert(0, str(pathlib.Path(__file__).parent.parent / "python"))
+from carillon import Worker
 
-work({"nothing": lambda run: None}, limit=500)
+Worker({"nothing": lambda run: None}, prefetch=499).run()
