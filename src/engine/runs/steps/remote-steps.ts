@@ -60,7 +60,7 @@ export class RemoteSteps {
     const isFirst = entries.some(isBeginEntry)
     if (!isFirst && !entries.some(({ kind }) => CALL_KINDS.includes(kind))) return
     // An at-most-once or exactly-once attempt already sends its steps through strict/attempt-handover.ts. That path
-    // cannot create a cleanup task, so send the first step and any steps after a cancellation here too.
+    // needs a local replica, so send the first step and any steps after a cancellation here too.
     if (run.isFenced && !isCancelled && !isFirst) return
     const { id, life, firstLife } = run.record
     const request: Request = {
@@ -130,6 +130,21 @@ export class RemoteSteps {
     if (!ownership().ownsTask(cleanUp.record)) return 'pending'
     if (cleanUp.state === 'waiting') cleanUps.addSteps(cleanUp, generation, entries)
     return (await this.#isCommitted(cleanUp)) ? 'cancelled' : 'pending'
+  }
+
+  /** Resolves to true if the run's cancellation is committed. Waits for a stalled commit or an unreachable database. */
+  async confirmCancelled(id: string, life: number, instant: number): Promise<boolean> {
+    const { store, retryLater } = this.#parts
+    while (!this.#isStopped) {
+      try {
+        if ((await store.whenCommitDecided(id)) !== 'stalled')
+          return await this.#wasCancelled(id, life, instant)
+      } catch (error) {
+        if (!this.#isStopped && !isCarillonError(error, 'STORE_UNREACHABLE')) throw error
+      }
+      if (!this.#isStopped) await new Promise<void>(retryLater)
+    }
+    return false
   }
 
   async #wasCancelled(id: string, life: number, instant: number): Promise<boolean> {

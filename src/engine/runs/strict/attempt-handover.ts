@@ -21,6 +21,7 @@ import type { CallResponses } from '../../../model/wire/calls.ts'
 import { decodeSteps } from '../../../model/wire/steps.ts'
 import { findStagedItems, writeStagedItem } from '../../store/staged-records.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
+import { cleanUpDefinition, isBeginEntry, mayNeedCleanUp } from '../steps/clean-ups.ts'
 import type { StrictInbox } from './inbox.ts'
 import type { StrictParts } from './parts.ts'
 import { type AttemptEvent, cloneEvent, encodeReport } from './report.ts'
@@ -158,11 +159,16 @@ export class AttemptHandover {
     about: { event: AttemptEvent; fence: number; attempt: number; enteredAt: number },
   ): void {
     const { store, lifecycle, clock, ownership } = this.#parts
-    const { id, range, definition } = run.record
+    const { id, range, life, definition } = run.record
     const { event, fence } = about
     if (!ownership().isReplicaOf(range)) return
     const by = run.by && { node: run.by.node || (store.node ?? ''), worker: run.by.worker }
     const notes = event.kind === 'steps' ? undefined : run.notes
+    const message = event.kind === 'steps' ? decodeSteps(event.bytes) : undefined
+    const cleanUp =
+      message?.entries.some(isBeginEntry) === true && mayNeedCleanUp(run)
+        ? { life, instant: run.instant, definition: cleanUpDefinition(run, clock.now()) }
+        : undefined
     const bytes = encodeReport({
       ...about,
       task: id,
@@ -170,6 +176,7 @@ export class AttemptHandover {
       run: lifecycle.runId(run),
       by,
       notes,
+      cleanUp,
     })
     const writer = store.actors.nameOf(store.identity.actor.index)
     const key = `${toSortableKeyPart(fence)}-${writer}-${toSortableKeyPart(++this.#reportCount)}`
@@ -181,10 +188,10 @@ export class AttemptHandover {
     this.#rangesWithReports.add(range)
     this.#timer.fireBy(clock.monotonic() + POLL_MS_MAX)
     this.#inbox.scheduleProcessing(range)
-    if (event.kind !== 'steps' || run.place !== 'sent' || run.dispatchedFence !== fence) return
+    if (message === undefined || run.place !== 'sent' || run.dispatchedFence !== fence) return
     const entry = this.#trackDetachedAttempt(run)
     entry.dot = { actor: last.dotActor, n: last.dotN }
-    entry.unconfirmed = Math.max(entry.unconfirmed, decodeSteps(event.bytes).number)
+    entry.unconfirmed = Math.max(entry.unconfirmed, message.number)
     this.#pollIn(entry, POLL_MS_MIN)
   }
 

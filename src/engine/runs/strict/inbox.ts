@@ -14,9 +14,10 @@ import { parseRunId } from '../../../model/task/ids.ts'
 import { type StagedItem, stagedBytes, stagedItems, toSortableKeyPart } from '../../../model/task/staged.ts'
 import { START_PREFIX_BYTES } from '../../../model/task/versions.ts'
 import type { CallRequest, CallResponses } from '../../../model/wire/calls.ts'
-import { encodeStepUpdate } from '../../../model/wire/steps.ts'
+import { decodeSteps, encodeStepUpdate } from '../../../model/wire/steps.ts'
 import { findStagedItems, removeStagedItem } from '../../store/staged-records.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
+import { isBeginEntry } from '../steps/clean-ups.ts'
 import type { StrictParts } from './parts.ts'
 import { decodeReport, type Report } from './report.ts'
 
@@ -24,6 +25,8 @@ interface PendingInput {
   readonly item: StagedItem<LiveRecord>
   /** The tasks whose records must be in memory. */
   readonly tasks: readonly string[]
+  /** Starts a further read that `accept` depends on. Returns undefined if the input can be accepted in this turn. */
+  readonly prepare?: () => Promise<void> | undefined
   readonly accept: () => void
 }
 
@@ -113,14 +116,18 @@ export class StrictInbox {
     }
     this.#rangesInProgress.set(range, false)
     const tasks = inputs.flatMap(input => input.tasks)
-    store.mesh.load(range, tasks, () => {
+    const onLoaded = (): void => {
       const role = this.#roleIn(range)
+      const reads = role === 'holder' ? inputs.flatMap(input => input.prepare?.() ?? []) : []
+      if (reads.length > 0)
+        return store.mesh.afterRead(Promise.all(reads), () => store.mesh.load(range, tasks, onLoaded))
       if (role === 'holder') commitLog().atomically(store.changeTargetIn(range, true), accept)
       else if (role === 'direct') store.mesh.drafts.writeWithoutConsensus(accept)
       const hasMore = this.#rangesInProgress.get(range) === true
       this.#rangesInProgress.delete(range)
       if (hasMore) this.scheduleProcessing(range)
-    })
+    }
+    store.mesh.load(range, tasks, onLoaded)
   }
 
   /** True if this process has staged the item. */
@@ -138,15 +145,7 @@ export class StrictInbox {
     const { store, followUp } = this.#parts
     const waiting = (kind: 'report' | 'follow-up'): StagedItem<LiveRecord>[] =>
       findStagedItems(store, range, kind).filter(item => this.#isWaiting(item))
-    const reports = waiting('report').map((item): PendingInput => {
-      const report = decodeReport(stagedBytes(item))
-      return {
-        item,
-        tasks:
-          report.event.kind === 'steps' ? [report.task, cleanUpIdOf(report.task, report.run)] : [report.task],
-        accept: () => this.#acceptReport(range, report),
-      }
-    })
+    const reports = waiting('report').map(item => this.#inputOfReport(range, item))
     const followUps = waiting('follow-up').map((item): PendingInput => {
       const definition = stagedBytes(item)
       return {
@@ -158,10 +157,53 @@ export class StrictInbox {
     return [...reports, ...followUps]
   }
 
+  /** The report of a first step also creates the cleanup task, if the run was cancelled before it had any steps. */
+  #inputOfReport(range: number, item: StagedItem<LiveRecord>): PendingInput {
+    const { store, lifecycle } = this.#parts
+    const report = decodeReport(stagedBytes(item))
+    const { task, event, cleanUp } = report
+    const accept = (): void => this.#acceptReport(range, report)
+    if (event.kind !== 'steps') return { item, tasks: [task], accept }
+    const tasks = [task, cleanUpIdOf(task, report.run)]
+    if (cleanUp === undefined) return { item, tasks, accept }
+    let checkedEpoch: number | undefined
+    let isCancelled = false
+    return {
+      item,
+      tasks,
+      prepare: () => {
+        const epoch = store.mesh.drafts.in(range)?.epoch
+        if (epoch === checkedEpoch || this.#runOf(report) !== undefined) return undefined
+        checkedEpoch = epoch
+        return lifecycle.steps.remote.confirmCancelled(task, cleanUp.life, cleanUp.instant).then(result => {
+          isCancelled = result
+        })
+      },
+      accept: () => {
+        if (isCancelled) {
+          const { generation, entries } = decodeSteps(event.bytes)
+          const target = store.changeTargetIn(range, true)
+          lifecycle.steps.cleanUps.createLate(
+            target,
+            cleanUp.definition,
+            generation,
+            entries.filter(isBeginEntry),
+          )
+        }
+        accept()
+      },
+    }
+  }
+
+  /** Returns the run, unless the reported attempt has been cancelled or superseded. */
+  #runOf({ task, fence }: Report): LiveRun | undefined {
+    return this.#parts.store.inMemory(task)?.runs.find(each => isRunningWithFence(each, fence))
+  }
+
   #acceptReport(range: number, report: Report): void {
     const { store, lifecycle } = this.#parts
     const { event, notes } = report
-    const run = store.inMemory(report.task)?.runs.find(each => isRunningWithFence(each, report.fence))
+    const run = this.#runOf(report)
     if (run === undefined && event.kind === 'steps') {
       const [cleanUp] = store.inMemory(cleanUpIdOf(report.task, report.run))?.runs ?? []
       if (cleanUp?.state === 'waiting') lifecycle.steps.recordLateSteps(cleanUp, event.bytes)

@@ -51,6 +51,8 @@ const REPORT_LAYOUT = struct({
   by: optional(struct({ node: text, worker: text })),
   notes: optional(mapped(lenBytes(CHANGE_BYTES_MAX), decodeNotes, encodeNotes)),
   event: ATTEMPT_EVENT_LAYOUT,
+  /** Accompanies the first step. A run that was cancelled before that step has no cleanup task and may have no record. */
+  cleanUp: optional(struct({ life: f64, instant: f64, definition: lenBytes(CHANGE_BYTES_MAX) })),
 })
 
 export type Report = ValueOf<typeof REPORT_LAYOUT>

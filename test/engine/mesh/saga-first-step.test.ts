@@ -1,0 +1,58 @@
+/** An exactly-once saga is cancelled during its first step, and the owner loses its epoch before that step commits. */
+
+import { expect, test, vi } from 'vitest'
+import { EpochHolder } from '../../../src/protocols/consensus/epoch-holder.ts'
+import { EXACTLY_ONCE, StrictFixture } from './strict-fixture.ts'
+
+/** Starts a saga whose two parallel steps end in about 500 and 600 ms. */
+async function booking() {
+  const undone: string[] = []
+  const bed = await StrictFixture.start({
+    trip: async (run, node) => {
+      const book = (key: string, ms: number) =>
+        run.step(key, () => node.sleep(ms), { undo: () => void undone.push(key) })
+      await Promise.all([book('car', 1000), book('hotel', 1100)])
+    },
+  })
+  await bed.done(bed.api.schedule({ id: 't', name: 'trip', ...EXACTLY_ONCE }), 10_000)
+  await bed.advance(500)
+  return { bed, undone, owner: bed.ownerOf('t') }
+}
+
+test.each(['keeps running', 'restarts'])(
+  'the steps are compensated after a partition if the former owner %s',
+  async fate => {
+    const { bed, undone, owner } = await booking()
+    await bed.done(owner.api.cancel('t'))
+    bed.isolate(owner)
+    await bed.advance(30_000)
+    if (fate === 'restarts') {
+      owner.crash()
+      bed.switch.heal()
+      await bed.restart(owner)
+    }
+    await bed.heal()
+    await bed.until(() => undone.includes('car'), 70_000)
+    expect(undone).toEqual(['hotel', 'car'])
+    expect(await bed.storedIds('report')).toEqual([])
+  },
+)
+
+test('the steps are compensated if the next tenure publishes the cancel', async () => {
+  const { bed, undone, owner } = await booking()
+  const { commit } = EpochHolder.prototype
+  // Raft commits the cancel, but its response and all later proposals are lost.
+  using commits = vi
+    .spyOn(EpochHolder.prototype, 'commit')
+    .mockImplementation(() => undefined)
+    .mockImplementationOnce(function (this: EpochHolder, request) {
+      commit.call(this, { ...request, committed: () => undefined })
+    })
+  const cancelling = owner.api.cancel('t')
+  await bed.advance(1000)
+  commits.mockRestore()
+  bed.renewEpoch('t')
+  expect(await bed.done(cancelling, 10_000)).toBe(true)
+  await bed.until(() => undone.includes('car'), 70_000)
+  expect(undone).toEqual(['hotel', 'car'])
+})
