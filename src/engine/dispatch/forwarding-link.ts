@@ -196,7 +196,8 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     this.#unreportedRuns = undefined
     this.#reclaimableRuns.clear()
     this.#annotations.clear()
-    this.#clearRunMetadata()
+    this.#traces.clear()
+    this.#resumes.clear()
     this.#outgoing.reset()
     this.#outcomes.reset()
     this.#outcomeCount = 0
@@ -379,13 +380,13 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
   #readRuns(reader: ByteReader): void {
     const count = reader.varuint()
     if (count > ITEMS_PER_MESSAGE_MAX) throw new CorruptBytes(`${count} runs in a message`)
-    for (let i = 0; i < count; i++) this.#acceptRun(readRun(reader))
-    this.#clearRunMetadata()
-  }
-
-  #clearRunMetadata(): void {
-    this.#traces.clear()
-    this.#resumes.clear()
+    for (let i = 0; i < count; i++) {
+      const message = readRun(reader)
+      this.#acceptRun(message)
+      // The other entries belong to a later `runs` message of the same frame.
+      if (this.#traces.size > 0) this.#traces.delete(message.handle)
+      if (this.#resumes.size > 0) this.#resumes.delete(message.handle)
+    }
   }
 
   #acceptRun(message: RunMessage): void {

@@ -187,6 +187,8 @@ export class ProxiedRuns {
       const { handle } = message
       if (handle === NO_REMOTE_HANDLE || this.#attemptsByRemoteHandle.has(handle))
         throw new CorruptBytes(`attempt ${handle} was handed out twice`)
+      const trace = runs === toWorker ? undefined : this.#traces.get(handle)
+      if (trace !== undefined) this.#traces.delete(handle)
       const resume = runs === toWorker ? undefined : this.#resumes.get(handle)
       if (resume !== undefined) {
         this.#resumes.delete(handle)
@@ -197,12 +199,10 @@ export class ProxiedRuns {
       begun++
       runs.varuint(number)
       runs.slice(reader.source, from, reader.position)
-      const trace = runs === toWorker ? undefined : this.#traces.get(handle)
       if (trace !== undefined) writeHead(toWorker, MESSAGE.trace, number).ascii(trace)
       writeAnnotation(toWorker, MESSAGE.tenant, number, message.tenant)
       writeAnnotation(toWorker, MESSAGE.meta, number, message.meta)
     }
-    this.#traces.clear()
     if (runs !== toWorker && begun > 0) writeHead(toWorker, MESSAGE.runs, begun).bytes(runs.view())
   }
 
