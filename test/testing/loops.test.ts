@@ -94,6 +94,7 @@ test('a sleep in a catch block does not skip the remaining items', async () => {
     try {
       for await (const row of run.each('rows', pagesOf(12))) {
         if (row === 7 && failures++ === 0) throw new Error('offline')
+        if (row > 99) break
         await visit(row)
       }
     } catch (error) {
@@ -119,11 +120,11 @@ test('no item is skipped when the checkpoints of two partitions merge', async ()
   expect(new Set(seen).size).toBe(400)
 })
 
-test('a replay skips consecutive loops that finished or ended with break', async () => {
+test('a replay repeats no step of consecutive loops that finished or ended with break', async () => {
   const { seen, finish } = await start(async (run, visit) => {
     for (const last of [2, 99, 1]) {
       for await (const row of run.each('rows', pagesOf(6))) {
-        await visit(row)
+        await run.step('visit', () => visit(row))
         if (row === last) break
       }
       await run.sleep('5s')
@@ -268,4 +269,84 @@ test('a replay check processes no item, and a retry from the loop starts it over
   await mesh.node.retry('a', { from: 'rows' })
   await finish()
   expect(seen).toEqual([30, 30].flatMap(range))
+})
+
+test('a replay resumes at the item that ended the loop, and creates its follow-up once', async () => {
+  const { mesh, seen, handler, finish } = await start(async (run, visit) => {
+    let found: number | undefined
+    for await (const row of run.each('rows', pagesOf(9))) {
+      await visit(row)
+      if (row < 2) continue
+      found = row
+      run.schedule({ name: 'mail' })
+      break
+    }
+    await run.step('after', () => visit('after'))
+    await run.sleep('30s')
+    return found
+  })
+  mesh.node.handle('mail', () => undefined)
+  await mesh.advance('5s')
+  expect(mesh.ran('mail')).toHaveLength(1)
+  expect(await mesh.check({ walk: handler })).toMatchObject({ ok: true, findings: [] })
+  expect(await finish()).toMatchObject({ state: 'completed', attempt: 1, result: 2 })
+  expect(seen).toEqual([0, 1, 2, 'after', 2])
+  expect(mesh.ran('mail')).toHaveLength(1)
+})
+
+test('cancellation compensates a step that follows a loop with break', async () => {
+  const { mesh, seen, finish } = await start(async (run, visit) => {
+    for await (const row of run.each('rows', pagesOf(9))) if (row === 2) break
+    await run.step('lock', () => 1, { undo: () => visit('unlock') })
+    await run.sleep('1h')
+  })
+  await mesh.advance('5s')
+  await mesh.node.cancel('a')
+  await finish()
+  expect(seen).toEqual(['unlock'])
+})
+
+test('a body can remove items from the array of its page', async () => {
+  const items = range(6)
+  const { seen, finish } = await start(async (run, visit) => {
+    for await (const row of run.each('rows', () => ({ items }))) await visit(row).then(() => items.shift())
+  })
+  await finish()
+  expect(seen).toEqual(range(6))
+})
+
+test('limited steps in the body run once through a rate limit error and a deploy', async () => {
+  let failures = 0
+  const { mesh, seen, replace, finish } = await start(
+    async (run, visit) => {
+      for await (const row of run.each('rows', pagesOf(12))) {
+        const send = () =>
+          row === 7 && failures++ === 0
+            ? Promise.reject(new RateLimitError({ retryAfter: '9s' }))
+            : visit(row)
+        await run.step('send', send, { limit: 'partner' })
+      }
+    },
+    { after: '1s', retry: false },
+  )
+  const declare = () => mesh.node.handle('sync', () => 1, { limit: { name: 'partner', rate: '2/s' } })
+  declare()
+  await replace(3)
+  declare()
+  await mesh.advance('8s')
+  expect(seen.length).toBeLessThanOrEqual(7)
+  expect(await finish()).toMatchObject({ state: 'completed', attempt: 1 })
+  expect(seen).toEqual(range(12))
+})
+
+test('a retry from the loop repeats the steps of its items', async () => {
+  const walk: Walk = async (run, visit) => {
+    for await (const row of run.each('rows', pagesOf(3))) await run.step('send', () => visit(row))
+    throw new Error('wrong total')
+  }
+  const { mesh, seen, finish } = await start(walk, { retry: false })
+  await finish()
+  await mesh.node.retry('a', { from: 'rows' })
+  await finish()
+  expect(seen).toEqual([3, 3].flatMap(range))
 })

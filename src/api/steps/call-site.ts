@@ -59,7 +59,8 @@ export class CallSite {
     return this.#stack
   }
 
-  captureSources(stack = this.stack): () => readonly string[] {
+  captureSources(): () => readonly string[] {
+    const { stack } = this
     return () => [this.#host.source, ...functionSourcesOnStack(stack, this.#firstCallStack)]
   }
 

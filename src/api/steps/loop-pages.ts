@@ -1,7 +1,8 @@
 /** Validates the pages of `run.each()`, and finds a loop's position in a page that was fetched again. */
 
+import { inspect } from 'node:util'
 import { CarillonError } from '../../errors.ts'
-import { hashText } from '../../model/task/derived-ids.ts'
+import { hash64Hex } from '../../lib/hash.ts'
 
 /** One page of a `run.each()` loop. */
 export interface EachPage<Item, Cursor = unknown> {
@@ -20,14 +21,16 @@ export interface EachOptions<Item> {
   readonly key?: ((item: Item) => unknown) | undefined
 }
 
-/** A position in a page, with the hashes of the items on both sides and of the page's end. */
+/** A position in a page, with checksums of the finished items, the current item and the later items. */
 export interface Bookmark {
   readonly index: number
-  readonly previous: string
-  readonly next: string
-  readonly end: string
+  readonly finished: number
+  readonly current: number
+  readonly later: number
+  readonly laterCount: number
 }
 
+const CHECKSUM_MODULUS = 2 ** 48
 const CURSOR_BYTES_MAX = 64 * 1024
 
 export function loopError(loop: string, problem: string): CarillonError {
@@ -41,11 +44,14 @@ export class LoopPage<Item> {
   /** Identifies the page's length and its last item. */
   readonly end: string
   readonly #key: (item: Item) => unknown
+  /** The checksum of each prefix of the page. Most pages finish without a bookmark and never need these. */
+  #prefixSums: number[] | undefined
 
   constructor(loop: string, page: EachPage<Item>, key: (item: Item) => unknown = defaultKey) {
     if (!Array.isArray(page?.items))
       throw loopError(loop, 'received a page without an `items` array. Return { items, cursor }.')
-    this.items = page.items
+    // The body may remove finished items from the original array.
+    this.items = [...page.items]
     this.#key = key
     this.end = `${this.items.length} ${this.#hashAt(this.items.length - 1)}`
     if (page.cursor === undefined || page.cursor === null) return
@@ -58,32 +64,64 @@ export class LoopPage<Item> {
   }
 
   bookmark(index: number): Bookmark {
-    return { index, previous: this.#hashAt(index - 1), next: this.#hashAt(index), end: this.end }
+    const laterCount = this.items.length - index - 1
+    return {
+      index,
+      finished: this.#checksum(0, index),
+      current: this.#checksum(index, 1),
+      later: this.#checksum(index + 1, laterCount),
+      laterCount,
+    }
   }
 
   /**
-   * Returns where to resume, and whether the bookmarked item is there. Returns undefined if the position is lost. If
-   * the neighbours disagree, the earlier position wins, because repeating an item is safer than skipping an item.
+   * Returns where to resume, and whether the bookmarked item is there. A position is safe if all unfinished items
+   * follow it, or if only finished items precede it. Returns undefined if the page must start again.
    */
-  find({ index, previous, next, end }: Bookmark): { index: number; isSameItem: boolean } | undefined {
-    if (this.#hashAt(index) === next) return { index, isSameItem: true }
-    const hashes = this.items.map((_, i) => this.#hashAt(i))
-    const nextAt = hashes.indexOf(next)
-    const previousAt = hashes.indexOf(previous)
-    if (nextAt >= 0 && (previousAt < 0 || nextAt <= previousAt + 1))
-      return { index: nextAt, isSameItem: true }
-    // The page has not shifted, so an item without an ID was edited in place.
+  find({
+    index,
+    finished,
+    current,
+    later,
+    laterCount,
+  }: Bookmark): { index: number; isSameItem: boolean } | undefined {
+    const isCurrent = (at: number): boolean => this.#checksum(at, 1) === current
+    const startsLater = (at: number): boolean => this.#checksum(at, laterCount) === later
+    const startsUnfinished = (at: number): boolean => isCurrent(at) && startsLater(at + 1)
+    const moved = startsUnfinished(index) ? index : this.items.findIndex((_, at) => startsUnfinished(at))
+    if (moved >= 0) return { index: moved, isSameItem: true }
+    const isGone = !this.items.some((_, at) => isCurrent(at))
+    const laterAt = isGone && laterCount > 0 ? this.items.findIndex((_, at) => startsLater(at)) : -1
     const item = this.items[index]
-    if (nextAt < 0 && end === this.end && item && typeof item === 'object' && this.#key(item) === item)
-      return { index, isSameItem: true }
-    return previousAt >= 0 || index === 0 ? { index: previousAt + 1, isSameItem: false } : undefined
+    const isKeyedByContent = typeof item === 'object' && item !== null && this.#key(item) === item
+    // The page has not shifted, so an item without an ID was edited in place.
+    if (isKeyedByContent && laterAt === index + 1) return { index, isSameItem: true }
+    if (this.#checksum(0, index) === finished) return { index, isSameItem: isCurrent(index) }
+    if (laterAt === 0 || isCurrent(0)) return { index: 0, isSameItem: isCurrent(0) }
+    // Without an ID, an item that seems to be gone may have been edited and moved.
+    const hasIds =
+      laterAt > 0 && this.items.every(each => typeof each !== 'object' || this.#key(each) !== each)
+    return hasIds ? { index: laterAt, isSameItem: false } : undefined
   }
 
-  #hashAt(index: number): string {
+  /** Returns a checksum that ignores the order of the items, or NaN if the page is too short. */
+  #checksum(from: number, count: number): number {
+    if (this.#prefixSums === undefined) {
+      const sums = [0]
+      for (const at of this.items.keys()) sums.push(((sums[at] ?? 0) + this.#hashAt(at)) % CHECKSUM_MODULUS)
+      this.#prefixSums = sums
+    }
+    const difference = (this.#prefixSums[from + count] ?? Number.NaN) - (this.#prefixSums[from] ?? Number.NaN)
+    return (difference + CHECKSUM_MODULUS) % CHECKSUM_MODULUS
+  }
+
+  #hashAt(index: number): number {
     const item = this.items[index]
-    if (item === undefined) return ''
-    const json = toJson(this.#key(item), (_, value) => (typeof value === 'bigint' ? String(value) : value))
-    return hashText(json ?? '').slice(0, 12)
+    const key = item === undefined ? undefined : this.#key(item)
+    const json = toJson(key, (_, value) => (typeof value === 'bigint' ? String(value) : value))
+    // JSON cannot distinguish maps or circular objects.
+    const text = json === undefined || json === '{}' ? inspect(key) : json
+    return Number.parseInt(hash64Hex(text).slice(0, 12), 16)
   }
 }
 

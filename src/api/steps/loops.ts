@@ -3,6 +3,7 @@
  *
  * Invariant: every item before a stored checkpoint has been processed. Any checkpoint may therefore win a merge between
  * replicas. A page starts only after the previous page's checkpoint is committed, so a crash repeats at most one page.
+ * An iterator cannot distinguish `break` from `throw`, so the item that ends a loop early does not count as processed.
  * Tested by test/testing/loops.test.ts.
  */
 
@@ -32,8 +33,10 @@ interface Checkpoint {
   /** Numbers the current item in step keys. Unlike `done`, it also increases if that item disappears. */
   serial: number
   isFinished?: true
-  /** The attempt that left the loop early and continued, or 0 if the exit may have been a `throw`. */
-  exitedIn?: number | undefined
+  /** True if the handler has ever left the loop early, so that recorded steps may follow the loop. */
+  hasExited?: true
+  /** How many follow-ups of the current item were created after an early exit. */
+  scheduled?: number | undefined
 }
 
 export interface LoopCall<Item, Cursor> extends EachOptions<Item> {
@@ -43,8 +46,6 @@ export interface LoopCall<Item, Cursor> extends EachOptions<Item> {
   open(): Promise<StepEntry | undefined>
   /** Returns a substitute promise if the run may not start new work. */
   block(step: StepEntry): Promise<never> | undefined
-  /** The sources of the calling functions. Slow. */
-  sources(): readonly string[]
   onFinished(step: StepEntry): Promise<void>
 }
 
@@ -83,10 +84,8 @@ export class Loops {
   readonly #parts: LoopsParts
   /** The loops whose current item keeps the run from being suspended. */
   readonly #busy = new Set<Loop>()
-  /** The loops that the handler left early, by note key. */
-  readonly #exited = new Map<string, Loop>()
-  /** An iterator cannot distinguish `break` from `throw`, so an exit is stored only when the handler continues. */
-  readonly #unconfirmedExits = new Map<Loop, { scope: LoopScope; sources(): readonly string[] }>()
+  /** The items that ended their loop early and whose follow-ups have not been created yet. */
+  readonly #exits = new Map<Loop, LoopScope>()
   #isStopped = false
   #reportedProgress: string | undefined
 
@@ -148,14 +147,11 @@ export class Loops {
     if (step === undefined) return
     const loop = this.#load(call.name, step, parent)
     const { checkpoint } = loop
-    const { exitedIn } = checkpoint
-    if (
-      log.steps.isCompensating ? exitedIn !== undefined && history.hasUndelivered : exitedIn === host.attempt
-    )
-      return void this.#exited.set(loop.noteKey, loop)
+    // Compensation and replay checks process no items, but must reach the steps that follow the loop.
+    if (checkpoint.hasExited && history.hasUndelivered && (log.steps.isCompensating || host.isReplayCheck))
+      return
     await call.block(step)
     history.markResumed()
-    checkpoint.exitedIn = undefined
     const startedAt = host.now()
     let previous: LoopPage<Item> | undefined
     await this.#commit(loop)
@@ -182,9 +178,9 @@ export class Loops {
           isProcessed = true
         } finally {
           if (!isProcessed) {
-            checkpoint.exitedIn = 0
+            checkpoint.hasExited = true
             this.#save(loop)
-            this.#unconfirmedExits.set(loop, { scope, sources: call.sources })
+            if (scope.followUps !== undefined) this.#exits.set(loop, scope)
           }
           scope.loop = undefined
           this.#release(loop)
@@ -192,11 +188,13 @@ export class Loops {
         index++
         checkpoint.done++
         checkpoint.serial++
+        followUps = scope.followUps?.slice(checkpoint.scheduled)
+        checkpoint.scheduled = undefined
         loop.advancedAt = host.now()
-        this.confirmExits(scope.key)
-        if (index === page.items.length) followUps = scope.followUps
-        else if (scope.followUps !== undefined || loop.advancedAt - savedAt >= CHECKPOINT_INTERVAL_MS) {
-          await this.#commit(loop, scope.followUps)
+        this.flushExits(scope.key)
+        if (index === page.items.length) break
+        if (followUps !== undefined || loop.advancedAt - savedAt >= CHECKPOINT_INTERVAL_MS) {
+          await this.#commit(loop, followUps)
           savedAt = host.now()
         }
       }
@@ -231,7 +229,6 @@ export class Loops {
     const scope = parent?.key ?? ''
     const stored = noteOf<Checkpoint>(steps, noteKey)
     const checkpoint = stored?.scope === scope ? stored : { scope, pages: 0, done: 0, serial: 0 }
-    this.#exited.delete(noteKey)
     return { step, name, noteKey, checkpoint, advancedAt: steps.get('begin', noteKey)?.at ?? 0 }
   }
 
@@ -259,7 +256,10 @@ export class Loops {
   #resumeIndex<Item>({ checkpoint, name }: Loop, page: LoopPage<Item>): number {
     if (checkpoint.bookmark === undefined) return 0
     const found = page.find(checkpoint.bookmark)
-    if (found?.isSameItem !== true) checkpoint.serial++
+    if (found?.isSameItem !== true) {
+      checkpoint.serial++
+      checkpoint.scheduled = undefined
+    }
     if (found === undefined)
       this.#parts.host.warn(
         `run.each("${name}") cannot find its position in a page that has changed, and starts that page again. If the items have no stable id, pass the key option.`,
@@ -313,30 +313,18 @@ export class Loops {
     attempt.endWork()
   }
 
-  /**
-   * Called when the handler continues, so that later replays in this attempt skip the loops that it has left.
-   * `finishedScope` is the key of an item that has finished, or '' if the handler has returned.
-   */
-  confirmExits(finishedScope?: string): void {
-    const { host, attempt, log } = this.#parts
-    if (this.#unconfirmedExits.size === 0 || attempt.isAborted || attempt.hasEnded) return
-    for (const [loop, { scope, sources }] of this.#unconfirmedExits) {
-      const isFinal =
-        finishedScope === undefined ? isLeftByBreak(sources().join()) : scope.key.startsWith(finishedScope)
-      if (!isFinal) continue
-      this.#unconfirmedExits.delete(loop)
-      loop.checkpoint.exitedIn = host.attempt
-      this.#exited.set(loop.noteKey, loop)
+  /** Creates the follow-ups of the items that ended a loop within `outerScope`. Called when the handler continues. */
+  flushExits(outerScope = ''): void {
+    const { attempt, log } = this.#parts
+    if (this.#exits.size === 0 || attempt.isAborted || attempt.hasEnded) return
+    for (const [loop, { key, followUps = [] }] of this.#exits) {
+      if (!key.startsWith(outerScope)) continue
+      this.#exits.delete(loop)
+      const { scheduled = 0 } = loop.checkpoint
+      if (followUps.length <= scheduled) continue
+      loop.checkpoint.scheduled = followUps.length
       this.#save(loop)
-      log.flush(scope.followUps)
-    }
-  }
-
-  /** Called when the attempt fails. An exit may have been a `throw`, so the retry must resume those loops. */
-  revokeExits(): void {
-    for (const loop of this.#exited.values()) {
-      loop.checkpoint.exitedIn = 0
-      this.#save(loop)
+      log.flush(followUps.slice(scheduled))
     }
   }
 
@@ -345,9 +333,4 @@ export class Loops {
     this.#isStopped = true
     for (const loop of this.#busy) this.#release(loop)
   }
-}
-
-/** Returns false if the handler may be handling an error from the loop's body, which a replay must not skip. */
-function isLeftByBreak(source: string): boolean {
-  return /\bbreak\b/.test(source) || !/\b(?:catch|finally|allSettled)\b/.test(source)
 }

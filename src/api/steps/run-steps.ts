@@ -5,7 +5,6 @@
  */
 
 import { AsyncResource } from 'node:async_hooks'
-import { captureStack } from '../../adapters/system/call-stack.ts'
 import { CarillonError } from '../../errors.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
@@ -132,6 +131,11 @@ export class RunSteps {
     return this.#log.steps.isCompensating
   }
 
+  /** True if this invocation has started to execute compensations. */
+  get hasBegunCompensation(): boolean {
+    return this.#lazyCompensations?.hasBegun === true
+  }
+
   /** The version of the handler that began the run. */
   get version(): number {
     return this.#log.steps.version || (this.#history.isEmpty ? this.#host.handlerVersion : 1)
@@ -220,7 +224,6 @@ export class RunSteps {
       name,
       fetchPage,
       key,
-      sources: this.#callSite.captureSources(captureStack()),
       open: () => this.#callInParallelBranch('step', name, '', () => this.#openLoop(name)),
       block: step => this.#blockIfNeeded(name, this.#log.steps.get('step', step.key)),
       onFinished: step =>
@@ -276,12 +279,7 @@ export class RunSteps {
     }
     const limited = withRetryAndTimeout(plan, options)
     const execute = (): Promise<T> => this.#calls.execute(key, fn, limited, known)
-    if (
-      plan.always &&
-      this.isCleanUp &&
-      !this.#attempt.isAborted &&
-      this.#lazyCompensations?.hasBegun !== true
-    )
+    if (plan.always && this.isCleanUp && !this.#attempt.isAborted && !this.hasBegunCompensation)
       return execute()
     return this.#startUnlessCodeChanged('step', name, lookup, plan.added, () => {
       const blocked = this.#blockIfNeeded(name, known, 1, plan.added)
@@ -531,6 +529,7 @@ export class RunSteps {
       throw invalid('payload', payload, `a JSON value of at most ${RESULT_BYTES_MAX} bytes`)
     if (this.hasEnded) return NEVER_SETTLES
     if (this.#cleanUp !== undefined) return this.#cleanUp.cancellation('')
+    this.#loops?.flushExits()
     this.#log.restart(Buffer.from(text))
     this.#attempt.suspend()
     return NEVER_SETTLES
@@ -566,7 +565,7 @@ export class RunSteps {
   ): Promise<never> | undefined {
     if (this.#attempt.isAborted) return this.#attempt.blockIfAborted()
     if (this.#cleanUp !== undefined)
-      return this.#lazyCompensations?.hasBegun === true ? NEVER_SETTLES : this.#cleanUp.cancellation(name)
+      return this.hasBegunCompensation ? NEVER_SETTLES : this.#cleanUp.cancellation(name)
     if (this.#log.steps.isCompensating) {
       // The handler was replayed only to register its compensation functions, so compensation can start now.
       this.#host.defer(() => this.undo())
@@ -582,7 +581,7 @@ export class RunSteps {
         }
       return this.#waits.forever()
     }
-    this.#loops?.confirmExits()
+    this.#loops?.flushExits()
     this.#log.markErrorsCaught()
     if (known === undefined) this.#log.checkCapacity(room, 0)
     return undefined
@@ -646,7 +645,7 @@ export class RunSteps {
 
   /** Called when the handler returns. Sends the remaining entries, which are stored with the run's result. */
   complete(): void {
-    this.#loops?.confirmExits('')
+    this.#loops?.flushExits()
     this.#log.markErrorsCaught()
     this.#log.flushIfNeeded()
     this.end()
@@ -659,14 +658,13 @@ export class RunSteps {
   }
 
   /** Prevents the run from being suspended until `done` resolves. */
-  keepBusyUntil(done: Promise<void>): void {
+  keepBusyUntil(done: Promise<unknown>): void {
     this.#attempt.beginWork()
     void done.then(() => this.#attempt.endWork())
   }
 
   /** Records the handler's failure, after its steps have settled. */
   fail(error: unknown): void {
-    this.#loops?.revokeExits()
     this.#log.recordHandlerFailure(error)
     this.end()
   }

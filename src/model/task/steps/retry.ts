@@ -139,8 +139,13 @@ function rewindTo(steps: Steps, first: StepEntry): void {
     if (kind === 'all') return isGroupRetained(key)
     // A loop that ended with `break` has no step, so only its checkpoint keeps it from starting over.
     if (kind === 'begin' && key.startsWith(LOOP_NOTE_PREFIX)) {
-      const checkpoint = noteOf<{ scope: string; exitedIn?: number }>(steps, key)
-      return checkpoint?.scope === '' && checkpoint.exitedIn !== undefined && entry.at < first.at
+      const checkpoint = noteOf<{ scope: string; hasExited?: true; isFinished?: true }>(steps, key)
+      return (
+        checkpoint?.scope === '' &&
+        checkpoint.hasExited === true &&
+        !checkpoint.isFinished &&
+        entry.at < first.at
+      )
     }
     if (kind === 'begin' && (key.startsWith(CALL_NOTE_PREFIX) || key === NOTE.reordered)) return true
     if (kind === 'begin')
