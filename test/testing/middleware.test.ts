@@ -1,7 +1,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { setImmediate } from 'node:timers/promises'
 import { expect, test } from 'vitest'
-import { type Handler, type Middleware, NonRetryableError } from '../../src/index.ts'
+import { type Handler, type Middleware, NonRetryableError, RateLimitError } from '../../src/index.ts'
 import { meshOf } from './meshes.ts'
 
 const context = new AsyncLocalStorage<string | undefined>()
@@ -130,3 +130,71 @@ test('invalid middleware and meta options are rejected', async () => {
   const { node } = await meshOf()
   expect(() => node.use(5 as never)).toThrow('middleware is 5')
 })
+
+test.each([
+  { error: new Error('again'), retry: 2, finals: [false], backoffs: 1 },
+  { error: new Error('stop'), retry: 2, finals: [true], backoffs: 1 },
+  { error: new NonRetryableError('bad'), retry: 2, finals: [true], backoffs: 0 },
+  { error: new RateLimitError(), retry: 1, finals: [false], backoffs: 0 },
+])('isLastAttempt says whether a failure is final: $error.message', async ({ error, retry, ...expected }) => {
+  for (const thrower of ['handler', 'middleware']) {
+    const seen = { finals: [] as boolean[], backoffs: 0 }
+    const mesh = await meshOf()
+    const act = (who: string) =>
+      who === thrower && seen.finals.length === 0 ? Promise.reject(error) : undefined
+    mesh.node.use((run, next) =>
+      next().catch(thrown => {
+        seen.finals.push(run.isLastAttempt)
+        throw thrown
+      }),
+    )
+    mesh.node.use((_, next) => act('middleware') ?? next())
+    const backoff = () => {
+      seen.backoffs++
+      return error.message !== 'stop' && 10
+    }
+    mesh.node.handle('job', () => act('handler'), { backoff })
+    await mesh.node.schedule({ id: 'a', name: 'job', retry })
+    await mesh.advance('5s')
+    expect(seen).toEqual(expected)
+    expect(await mesh.node.runs('a')).toMatchObject([{ state: seen.finals[0] ? 'failed' : 'completed' }])
+  }
+})
+
+test('compensation runs inside the middleware if backoff ends the retries', async () => {
+  const { mesh, log, note } = await logged()
+  mesh.node.handle('job', run => run.step('a', () => 1, { undo: note('undo') }).then(fail), {
+    backoff: () => false,
+  })
+  await mesh.node.schedule({ name: 'job', meta: { user: 'ann' } })
+  await mesh.advance('5s')
+  expect(log).toEqual(['start', 'undo as ann', 'threw'])
+})
+
+test.each(['failure', 'cancellation'])(
+  'compensation after a %s outlasts rate limits longer than the timeout',
+  async cause => {
+    const mesh = await meshOf()
+    const log: string[] = []
+    const limited = (who: string): never => {
+      log.push(who)
+      throw new RateLimitError({ retryAfter: '1m' })
+    }
+    mesh.node.use((_, next) => (log.length === 1 ? limited('middleware') : next()))
+    mesh.node.handle('job', async run => {
+      await run.step('a', () => 1, { undo: () => log.push('a') })
+      await run.step('b', () => 1, { undo: () => (log.length === 0 ? limited('undo') : log.push('b')) })
+      await (cause === 'failure' ? fail() : run.sleep('1h'))
+    })
+    await mesh.node.schedule({ id: 'a', name: 'job', retry: false, timeout: '5s' })
+    await mesh.advance('1s')
+    if (cause === 'cancellation') await mesh.node.cancel('a')
+    await mesh.advance('50s')
+    expect(log).toEqual(['undo'])
+    await mesh.advance('2m')
+    expect(log).toEqual(['undo', 'middleware', 'b', 'a'])
+    expect(await mesh.node.runs('a')).toMatchObject([
+      cause === 'failure' ? { state: 'failed', error: { message: 'broken' } } : { state: 'cancelled' },
+    ])
+  },
+)

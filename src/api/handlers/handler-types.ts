@@ -75,8 +75,9 @@ export interface Run<Payload = unknown, Messages = NoMessages> {
    */
   readonly attempt: number
   /**
-   * Whether the run has no retries left, so that a failure of this attempt is final. An earlier attempt can also
-   * fail permanently, for example with a `NonRetryableError`.
+   * Whether a failure of this attempt is final. In a handler, this means that the run has no retries left. After
+   * `next()` has rejected in middleware, the value also reflects the error: true for a `NonRetryableError` or if
+   * `backoff` returned `false`, and false for a `RateLimitError` that uses no attempt.
    */
   readonly isLastAttempt: boolean
   /**

@@ -113,21 +113,38 @@ function completeWorkflow(run: HandlerRun, host: ExecutorHost, result: unknown):
 /** Finishes an attempt with the error that the handler threw. */
 export function failAttempt(run: HandlerRun, host: ExecutorHost, error: unknown, isAsync: boolean): void {
   run.backOffAfter(error)
+  const retry = decideRetry(run, error)
+  if (!(retry instanceof Promise)) return endFailedAttempt(run, host, error, isAsync, retry)
+  const ended = retry.then(decided => endFailedAttempt(run, host, error, true, decided))
+  if (run.hasSteps) run.steps.keepBusyUntil(ended)
+}
+
+/**
+ * Decides how to retry after an error, or returns false if the failure is permanent. The decision is stored on the run,
+ * so that middleware sees it in `isLastAttempt` and the `backoff` function is called once per error.
+ */
+export function decideRetry(run: HandlerRun, error: unknown): RetryHint | false | Promise<RetryHint | false> {
+  if (run.failure !== undefined && run.failure.error === error && isRetryable(error)) return run.failure.retry
+  run.failure = undefined
+  const decide = (retry: RetryHint | false): RetryHint | false => {
+    run.failure = { error, retry }
+    return retry
+  }
   const pauseMs = run.pauseMsAfter(error)
-  if (pauseMs !== undefined) return endFailedAttempt(run, host, error, isAsync, { pauseMs })
+  if (pauseMs !== undefined) return decide({ pauseMs })
   const { backoff } = run.handler
   if (backoff === undefined || run.isLastAttempt || run.attemptSignal.aborted || !isRetryable(error))
-    return endFailedAttempt(run, host, error, isAsync, isRetryable(error) && {})
-  const decided = backoff(run.attempt, error)
-    .catch((cause: unknown) => {
+    return decide(isRetryable(error) && {})
+  return backoff(run.attempt, error).then(
+    delayMs => decide(delayMs !== false && { delayMs }),
+    (cause: unknown) => {
       run.log(
         'carillon: The backoff function failed, so the retry option applies: %s',
         serializeThrown(cause).message,
       )
-      return undefined
-    })
-    .then(delayMs => endFailedAttempt(run, host, error, true, delayMs !== false && { delayMs }))
-  if (run.hasSteps) run.steps.keepBusyUntil(decided)
+      return decide({})
+    },
+  )
 }
 
 /** `retry` is false if the failure is permanent. */
@@ -141,7 +158,7 @@ function endFailedAttempt(
   if (run.hasSteps && !run.steps.hasEnded) {
     const { steps } = run
     return steps.whenFailed(() => {
-      if (steps.hasEnded || startsCompensation(run, error, retry === false)) return
+      if (steps.hasEnded || startsCompensation(run, error)) return
       steps.fail(error)
       endFailedAttempt(run, host, error, isAsync, retry)
     })
@@ -156,9 +173,10 @@ function endFailedAttempt(
 }
 
 /** Starts or resumes compensation if the workflow's failure is final. Returns false if no compensation runs. */
-export function startsCompensation(run: HandlerRun, error: unknown, isFatal = !isRetryable(error)): boolean {
-  const isLast = isFatal || (run.message.isLast === true && run.pauseMsAfter(error) === undefined)
-  return run.steps.undo(isLast ? errorText(serializeThrown(error)) : undefined)
+export function startsCompensation(run: HandlerRun, error: unknown): boolean {
+  // A rate limit can interrupt a replay before it has registered the compensations. The next replay executes them.
+  if (!run.isLastAttempt) return run.steps.hasBegunCompensation
+  return run.steps.undo(errorText(serializeThrown(error)))
 }
 
 /**

@@ -7,7 +7,7 @@ import { invokeHandler } from '../../adapters/system/call-stack.ts'
 import { CarillonError } from '../../errors.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
 import type { Middleware } from './handler-types.ts'
-import { type AnyHandler, startsCompensation } from './inline-executor.ts'
+import { type AnyHandler, decideRetry, startsCompensation } from './inline-executor.ts'
 import type { HandlerRun } from './run.ts'
 import { rebuildHandlerError } from './run-errors.ts'
 
@@ -59,6 +59,10 @@ async function callChain(
     const result = await middleware(run, next)
     // Middleware that returns nothing keeps the handler's outcome, unless the middleware has caught the error.
     return result === undefined && !hasInnerFailed ? inner : result
+  } catch (error) {
+    // Outer middleware reads the decision from `run.isLastAttempt`.
+    if (index > 0) await decideRetry(run, error)
+    throw error
   } finally {
     hasReturned = true
   }
@@ -97,7 +101,9 @@ function callHandler(handle: AnyHandler, run: HandlerRun, chainEnd: Promise<void
   }
   const failed = (error: unknown): void => {
     thrown = error
-    if (!run.hasSteps) return reject(error)
+    const decided = Promise.resolve(decideRetry(run, error))
+    if (!run.hasSteps) return void decided.then(() => reject(error))
+    run.steps.keepBusyUntil(decided)
     run.steps.whenFailed(() =>
       deliver(
         () => reject(error),

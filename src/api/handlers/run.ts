@@ -20,6 +20,7 @@ import { type Meta, parseMeta } from '../../model/task/meta.ts'
 import type { Duration, TaskOptions } from '../../model/task/options/options.ts'
 import type { Instant } from '../../model/task/schedule/instant.ts'
 import { boundedPauseMs } from '../../model/wire/limits.ts'
+import type { RetryHint } from '../../model/wire/retry-hint.ts'
 import { decodeRecordedSteps } from '../../model/wire/steps.ts'
 import {
   type AbortReason,
@@ -139,6 +140,8 @@ export class HandlerRun implements Run {
   readonly message: RunMessage
   /** Called when the worker releases the run, because the handler has finished or been suspended. */
   onEnd: ((kind?: OutcomeKind, body?: string) => void) | undefined
+  /** The attempt's latest error. `retry` is false if that error is permanent. */
+  failure: { readonly error: unknown; readonly retry: RetryHint | false } | undefined
   /** When the handler was invoked, in epoch ms. */
   startedAt = 0
   readonly #host: RunHost
@@ -189,6 +192,9 @@ export class HandlerRun implements Run {
   }
 
   get isLastAttempt(): boolean {
+    const retry = this.failure?.retry
+    if (retry === false) return true
+    if (retry?.pauseMs !== undefined) return false
     return this.message.isLast === true || (this.hasSteps && this.steps.isCompensating)
   }
 

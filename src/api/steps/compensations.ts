@@ -111,8 +111,9 @@ export class Compensations {
       // During a shutdown, suspend the run so that another process executes the remaining compensations. Stay here if a
       // compensation has failed, because its error would be lost, or if a pending wait would delay the resumption.
       const now = host.now()
-      if (waits.handsOver && problems.length === 0 && steps.wakeAt(now) <= now) return attempt.suspend()
-      const problem = await this.#compensateStep(each)
+      const canSuspend = problems.length === 0 && steps.wakeAt(now) <= now
+      if (waits.handsOver && canSuspend) return attempt.suspend()
+      const problem = await this.#compensateStep(each, canSuspend)
       if (problem !== undefined) problems.push(`step "${each.key}" could not be undone: ${problem}`)
     }
     if (attempt.hasEnded) return
@@ -122,7 +123,10 @@ export class Compensations {
   }
 
   /** Runs one compensation with retries. Returns the error message if it fails. */
-  async #compensateStep({ key, undo, result }: CompletedStep): Promise<string | undefined> {
+  async #compensateStep(
+    { key, undo, result }: CompletedStep,
+    canSuspend: boolean,
+  ): Promise<string | undefined> {
     const { host, attempt, calls } = this.#parts
     for (let tries = 1; !attempt.hasEnded; tries++) {
       const entry = { kind: 'undo', key, tries } as const
@@ -133,7 +137,10 @@ export class Compensations {
       } catch (error) {
         const pauseMs = host.backOffAfter?.(error)
         if (pauseMs !== undefined) {
-          await sleep(host, pauseMs)
+          // A long pause could outlast the task's timeout or a deploy, so the run waits in the paused queue instead.
+          const suspends = canSuspend && pauseMs > RETRY_MS
+          await sleep(host, suspends ? RETRY_MS : pauseMs)
+          if (suspends && !attempt.hasEnded) attempt.suspend()
           tries--
           continue
         }
