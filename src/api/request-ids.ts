@@ -12,6 +12,7 @@ import { type CarillonError, isCarillonError } from '../errors.ts'
 import { CALLER_BYTES, type DefinitionInput } from '../model/task/definition.ts'
 import { hashText } from '../model/task/derived-ids.ts'
 import { findIdInSlot, hashSlotOfId } from '../model/task/ids.ts'
+import { isSameExplicitMeta } from '../model/task/meta.ts'
 import { invalid } from '../model/task/options/invalid-input.ts'
 import type { ChangeRequest } from '../model/wire/calls.ts'
 import { checkedCallOptions } from './call-options.ts'
@@ -186,7 +187,8 @@ function isSameDefinition(before: DefinitionInput, input: DefinitionInput): bool
     before.name === input.name &&
     before.payload === input.payload &&
     before.policyText === input.policyText &&
-    before.keyTtlMs === input.keyTtlMs
+    before.keyTtlMs === input.keyTtlMs &&
+    (input.isGenerated || input.ifAbsent || isSameExplicitMeta(before, input))
   )
 }
 

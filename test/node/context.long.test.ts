@@ -4,12 +4,15 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
+import { setTimeout } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { expect, onTestFinished, test } from 'vitest'
-import { createClient, createNode, type Meta } from '../../src/index.ts'
+import { createClient, createNode, type Meta, type Node, type Run } from '../../src/index.ts'
 import { enqueue, relayOutbox } from '../../src/integrations/outbox/index.ts'
 import { ROOT } from '../architecture/source.ts'
 import { SECRET } from '../support/loopback-nodes.ts'
@@ -95,4 +98,62 @@ test('the middleware of a handlers file wraps inline, thread and process handler
     )
   expect(await carillon('show', 'thread')).toContain('{"query":"a=b"}')
   await expect(carillon('schedule', 'inline', '--meta', 'query')).rejects.toThrow('Expected KEY=VALUE')
+})
+
+test('meta reaches HTTP handlers and shell commands', async () => {
+  await using server = createServer((request, response) => {
+    response.setHeader('content-type', 'application/json')
+    response.end(decodeURIComponent(String(request.headers['carillon-meta'])))
+  }).listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  await using node = await createNode({ commands: true })
+  await node.handle('post', new URL(`http://127.0.0.1:${(server.address() as AddressInfo).port}`), {
+    run: 'http',
+  })
+  const meta = { user: 'Zoë "Z"\n' }
+  expect(await (await node.schedule({ name: 'post', meta })).result()).toEqual(meta)
+  const command = await node.schedule({ command: 'printf %s "$CARILLON_META"', meta })
+  expect(await command.result()).toMatchObject({ stdout: JSON.stringify(meta) })
+})
+
+test('a loop that a client began keeps its position and meta through backup and restore', async () => {
+  const cwd = await mkdtemp(join(tmpdir(), 'carillon-loop-'))
+  onTestFinished(() => rm(cwd, { recursive: true, force: true }))
+  const carillon = ({ http }: Node, ...args: string[]) =>
+    execute(process.execPath, [join(ROOT, 'src/cli/main.ts'), ...args, '--url', http!.url], {
+      cwd,
+      env: { ...process.env, CARILLON_TOKEN: http!.token },
+    })
+  const items = [...Array(5000).keys()]
+  const seen: number[] = []
+  let isSlow = true
+  const walk = async (run: Run) => {
+    for await (const row of run.each('rows', () => ({ items }))) {
+      seen.push(row)
+      if (isSlow) await setTimeout(20)
+    }
+    return run.meta
+  }
+  const options = { http: { listen: '127.0.0.1:0' }, log: false } as const
+  await using source = await createNode({
+    ...options,
+    listen: '127.0.0.1:0',
+    mesh: { secret: SECRET, expect: 1 },
+  })
+  await using client = await createClient({
+    join: [source.address!],
+    mesh: { secret: SECRET },
+    meta: () => ({ user: 'ann' }),
+    handlers: { walk },
+  })
+  await client.schedule({ id: 'a', name: 'walk' })
+  await expect.poll(() => seen.length, { timeout: 60_000 }).toBeGreaterThan(2)
+  await client.close({ graceMs: 30_000 })
+  await carillon(source, 'backup', 'file')
+  isSlow = false
+  await using target = await createNode(options)
+  await carillon(target, 'restore', 'file', '--yes')
+  target.handle('walk', walk)
+  expect(await target.result('a')).toMatchObject({ result: { user: 'ann' } })
+  expect(seen).toEqual(items)
 })

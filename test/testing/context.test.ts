@@ -27,7 +27,7 @@ test('meta reaches follow-ups and children on other nodes under every guarantee'
     ).toEqual([{ guarantee, kind: 'child' }, { guarantee }])
 })
 
-test('views, exports, events, history and backfills carry the meta, and a new meta alone changes nothing', async () => {
+test('views, exports, events, history and backfills carry the meta', async () => {
   const mesh = await meshOf({ handlers: { job: () => undefined } })
   const { node } = mesh
   const heard: unknown[] = []
@@ -35,7 +35,6 @@ test('views, exports, events, history and backfills carry the meta, and a new me
   const watched = node.watch({ types: ['run'] }).next()
   const task = { id: 'hourly', name: 'job', cron: '30 * * * *' }
   await node.schedule({ ...task, meta })
-  expect((await node.schedule({ ...task, meta: { requestId: 'other' } })).status).toBe('exists')
   await mesh.advance('1h')
   expect(heard).toEqual([meta])
   expect((await watched).value).toMatchObject({ meta })
@@ -82,4 +81,19 @@ test('handlers and listeners see neither the context of the caller nor that of a
     await mesh.advance('1s')
   })
   expect(seen).toEqual(Array(8).fill(undefined))
+})
+
+test('explicit meta updates an existing task, and meta from the context does not', async () => {
+  let request = 0
+  const { node } = await meshOf({ meta: () => ({ request: `${++request}` }) })
+  const schedule = async (meta?: Meta) => {
+    const { status } = await node.schedule({ id: 'a', name: 'job', every: '1h', meta })
+    return [status, (await node.task('a'))?.meta]
+  }
+  await schedule({ team: 'x', 7: 'y' })
+  expect(await schedule({ team: 'x', 7: 'y' })).toEqual(['exists', { request: '1', team: 'x', 7: 'y' }])
+  expect(await schedule({ team: 'x', 7: 'z' })).toEqual(['replaced', { request: '3', team: 'x', 7: 'z' }])
+  expect(await schedule()).toEqual(['replaced', { request: '4' }])
+  expect(await schedule()).toEqual(['exists', { request: '4' }])
+  expect(await schedule({ request: 'own' })).toEqual(['replaced', { request: 'own' }])
 })

@@ -125,6 +125,7 @@ interface ShellRun {
   readonly signal: AbortSignal
   readonly scheduledAt?: number
   readonly backfilled?: boolean
+  readonly meta?: Readonly<Record<string, string>>
 }
 
 /** The handler of shell tasks; its payload is a ShellCommand. A failed command fails the attempt. */
@@ -145,17 +146,18 @@ export function shellHandler(options: ShellHandlerOptions): (run: ShellRun) => P
 }
 
 /**
- * Returns the environment variables that tell a command its scheduled time and whether it is a backfill. Crontab
- * entries get them only during a backfill, so that their normal environment matches cron's.
+ * Returns the environment variables that tell a command its scheduled time, its meta and whether it is a backfill.
+ * Crontab entries get them only during a backfill, so that their normal environment matches cron's.
  */
 function occurrenceEnv(
-  { scheduledAt, backfilled = false }: ShellRun,
+  { scheduledAt, backfilled = false, meta = {} }: ShellRun,
   { as }: ShellCommand,
 ): Record<string, string> {
   if (scheduledAt === undefined || (as === 'cron' && !backfilled)) return {}
   return {
     CARILLON_SCHEDULED_AT: new Date(scheduledAt).toISOString(),
     ...(backfilled && { CARILLON_BACKFILLED: '1' }),
+    ...(Object.keys(meta).length > 0 && { CARILLON_META: JSON.stringify(meta) }),
   }
 }
 

@@ -5,6 +5,7 @@
 
 import { isDeepStrictEqual } from 'node:util'
 import type { DefinitionInput } from '../../model/task/definition.ts'
+import { metaField } from '../../model/task/meta.ts'
 import { toExportedTask } from '../../model/task/options/export.ts'
 import { DEFAULT_POLICY, type Policy } from '../../model/task/policy.ts'
 import type { CalendarsByName } from '../../model/task/schedule/calendars/calendar.ts'
@@ -117,6 +118,7 @@ function viewOf({ definition, options }: DeclaredTask): TaskView {
   const { tenant: _, ...policy } = JSON.parse(definition.policyText) as Policy & { tenant?: string }
   return {
     ...{ id, name, state: 'scheduled', schedule, tenant: options.tenant },
+    ...metaField(definition.meta),
     policy: { ...DEFAULT_POLICY, ...policy },
     payload: payload === undefined ? undefined : JSON.parse(payload),
     ...{ createdAt: madeAt, nextAt: null, lastAt: null, occurrences: 0, open: [] },
@@ -125,10 +127,10 @@ function viewOf({ definition, options }: DeclaredTask): TaskView {
 
 /**
  * Returns normalized options, so that '1h' equals '60m'. Runs, pauses and skips are omitted, because an apply preserves
- * them. Meta is omitted, because a different meta alone does not replace a task.
+ * them.
  */
 function normalizedOptions(task: TaskView): Options {
-  const { id: _, occurrences: _fired, paused: _paused, meta: _meta, ...options } = toExportedTask(task)
+  const { id: _, occurrences: _fired, paused: _paused, ...options } = toExportedTask(task)
   const { guarantee, precision } = options
   return JSON.parse(
     JSON.stringify({

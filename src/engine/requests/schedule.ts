@@ -7,6 +7,7 @@ import { CarillonError, isCarillonError } from '../../errors.ts'
 import { ByteReader, CorruptBytes } from '../../lib/bytes.ts'
 import { Definition, withTimes } from '../../model/task/definition.ts'
 import { hashText, isFollowUpId, requestNumberOf } from '../../model/task/derived-ids.ts'
+import { isSameExplicitMeta } from '../../model/task/meta.ts'
 import { outcomeInquiriesFor } from '../../model/task/notices.ts'
 import type { Policy } from '../../model/task/policy.ts'
 import { isStrict } from '../../model/task/policy.ts'
@@ -607,7 +608,7 @@ function isAdoptedByApp(before: Definition, definition: Definition): boolean {
 function sameDefinition(a: Definition, b: Definition): boolean {
   if (a.name !== b.name || !isSameIgnoringSkips(a, b) || !samePolicy(a.policy, b.policy)) return false
   if (!Object.is(a.at, b.at) || a.keyTtlMs !== b.keyTtlMs || a.tenant !== b.tenant) return false
-  return Buffer.compare(a.payload, b.payload) === 0
+  return Buffer.compare(a.payload, b.payload) === 0 && isSameExplicitMeta(a, b)
 }
 
 /** Equal policies are usually the same object, so compare by identity first. */

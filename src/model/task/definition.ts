@@ -21,6 +21,7 @@ import {
 import { PAYLOAD_BYTES_MAX } from './json-value.ts'
 import { DEFAULT_POLICY, type Policy } from './policy.ts'
 import {
+  ambientMaskIn,
   metaIn,
   type Origin,
   originIn,
@@ -71,6 +72,8 @@ export interface DefinitionInput {
   readonly extras?: DefinitionExtras | undefined
   /** The task's meta as JSON (meta.ts). */
   readonly meta?: string | undefined
+  /** Marks the keys of `meta` that came from the caller's context (meta.ts). */
+  readonly ambientMask?: string | undefined
   /** The trace context of the call (policy-text.ts). */
   readonly trace?: string | undefined
   /** Set for recurring tasks that were created through the CLI or the HTTP API. */
@@ -113,7 +116,7 @@ export function writeDefinition(
 ): void {
   const recurring = input.schedule.kind !== 'at'
   const { extras, trace, origin, meta } = input
-  const baseText = meta === undefined ? input.policyText : withMeta(input.policyText, meta)
+  const baseText = meta === undefined ? input.policyText : withMeta(input.policyText, meta, input.ambientMask)
   const ownText = origin === undefined ? baseText : withOrigin(baseText, origin)
   const policyText = trace === undefined ? ownText : withTrace(ownText, trace)
   out.u8(extras === undefined ? FORMAT : FORMAT_WITH_EXTRAS)
@@ -260,6 +263,10 @@ export class Definition {
   /** The task's meta as JSON. It is decoded on demand, so that it is not in memory twice. */
   get meta(): string | undefined {
     return this.metaLength === 0 ? undefined : metaIn(this.#policyText())
+  }
+
+  get ambientMask(): string | undefined {
+    return ambientMaskIn(this.#policyText())
   }
 
   /** How the task was created, decoded on demand. Undefined means by application code, or unknown. */

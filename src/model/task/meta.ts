@@ -1,6 +1,6 @@
 /**
  * A task's `meta` is a small map of strings that describes the context in which the task was scheduled. It is stored as
- * JSON inside the policy text (policy-text.ts), and is not compared when a task is scheduled again.
+ * JSON inside the policy text (policy-text.ts).
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -47,6 +47,27 @@ export function serializeMeta(
     `${field} is ${bytes} bytes as JSON, but ${limit}. Move large values to the payload.`,
     { field },
   )
+}
+
+/** Returns one digit for each key of the merged meta: 1 if the key came from the caller's context, and otherwise 0. */
+export function ambientMaskOf(meta: string | undefined, own: MetaOptions = {}): string | undefined {
+  const digits = Object.keys(parseMeta(meta)).map(key => (Object.hasOwn(own, key) ? 0 : 1))
+  return digits.includes(1) ? digits.join('') : undefined
+}
+
+interface StoredMeta {
+  readonly meta?: string | undefined
+  readonly ambientMask?: string | undefined
+}
+
+/** Compares the keys that either task sets explicitly. Keys from the caller's context differ with every request. */
+export function isSameExplicitMeta(a: StoredMeta, b: StoredMeta): boolean {
+  if (a.meta === b.meta) return true
+  const explicitKeys = [a, b].flatMap(({ meta, ambientMask }) =>
+    Object.keys(parseMeta(meta)).filter((_, i) => ambientMask?.[i] !== '1'),
+  )
+  const [before, after] = [parseMeta(a.meta), parseMeta(b.meta)]
+  return explicitKeys.every(key => before[key] === after[key])
 }
 
 const NO_META: Meta = Object.freeze({})

@@ -41,10 +41,18 @@ export function withoutTenant(text: string, tenant: string): string {
 const META_PREFIX = '"meta":'
 const JSON_STRING = String.raw`"(?:[ !#-[\]-\uffff]|\\["\\/bfnrt]|\\u[0-9a-f]{4})*"`
 const META_ENTRY = `${JSON_STRING}:${JSON_STRING}`
+const AMBIENT_FIELD = /^,"ambient":"([01]+)"/
 const META_FIELD = new RegExp(`[{,]${META_PREFIX}(\\{${META_ENTRY}(?:,${META_ENTRY})*\\})`)
 
-export function withMeta(policyText: string, meta: string): string {
-  return `${openForAppend(policyText)}${META_PREFIX}${meta}}`
+export function withMeta(policyText: string, meta: string, ambientMask?: string): string {
+  const ambient = ambientMask === undefined ? '' : `,"ambient":"${ambientMask}"`
+  return `${openForAppend(policyText)}${META_PREFIX}${meta}${ambient}}`
+}
+
+/** Returns the mask that follows the meta and marks the keys from the caller's context, if there are any. */
+export function ambientMaskIn(text: string): string | undefined {
+  const meta = META_FIELD.exec(text)
+  return meta === null ? undefined : AMBIENT_FIELD.exec(text.slice(meta.index + meta[0].length))?.[1]
 }
 
 /** Returns the meta in the policy JSON as valid JSON, or undefined if there is none. */
@@ -52,10 +60,10 @@ export function metaIn(text: string): string | undefined {
   return META_FIELD.exec(text)?.[1]
 }
 
-/** Removes the meta field from policy JSON that is known to contain this meta. */
+/** Removes the meta and its mask from policy JSON that is known to contain this meta. */
 export function withoutMeta(text: string, meta: string): string {
   const at = text.indexOf(META_PREFIX + meta)
-  const rest = text.slice(at + META_PREFIX.length + meta.length)
+  const rest = text.slice(at + META_PREFIX.length + meta.length).replace(AMBIENT_FIELD, '')
   return at === 1 ? `{${rest.replace(/^,/, '')}` : text.slice(0, at - 1) + rest
 }
 

@@ -40,11 +40,12 @@ function stored(options: Partial<TaskOptions>, more?: Partial<DefinitionInput>):
 
 test('any meta survives encoding, shares the policy object and leaves the other fields intact', () => {
   const options = fc.record({ tags: fc.array(text, { maxLength: 2 }), tenant: optional('acme') })
-  const more = fc.record({ trace: optional(TRACE), origin: optional('cli') })
+  const more = fc.record({ trace: optional(TRACE), origin: optional('cli'), ambientMask: optional('01') })
   fc.assert(
     fc.property(fc.dictionary(text, text, { maxKeys: 4 }), options, more, (meta, options, more) => {
       const found = stored({ ...options, meta }, more)
       expect(Object.entries(parseMeta(found.meta))).toEqual(Object.entries(meta))
+      expect(found.ambientMask).toBe(found.meta && more.ambientMask)
       expect(found.policy).toBe(stored(options).policy)
       expect([found.tenant, found.trace, found.origin]).toEqual([options.tenant, more.trace, more.origin])
     }),

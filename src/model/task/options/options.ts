@@ -262,7 +262,7 @@ export interface TaskOptions<
   /**
    * Context that travels with the task, such as `{ requestId }`: an object of strings, up to 2,048 bytes as JSON.
    * The handler reads it as `run.meta`, and follow-up and child tasks inherit it. Scheduling an existing task
-   * with only a different `meta` leaves the task unchanged.
+   * with a different `meta` updates the task.
    */
   readonly meta?: MetaOptions | undefined
   /**

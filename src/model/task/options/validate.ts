@@ -11,7 +11,7 @@ import { CarillonError } from '../../../errors.ts'
 import type { DefinitionInput } from '../definition.ts'
 import { hashSlotOfSequence, inOrderKey, isInHashSlot, keyedIdInSlot, NAME_PATTERN } from '../ids.ts'
 import { jsonText, PAYLOAD_BYTES_MAX } from '../json-value.ts'
-import { type MetaOptions, serializeMeta } from '../meta.ts'
+import { ambientMaskOf, type MetaOptions, serializeMeta } from '../meta.ts'
 import { KEY_TTL_MS } from '../pending.ts'
 import { DEFAULT_POLICY, type Policy, policyText } from '../policy.ts'
 import { withTenant } from '../policy-text.ts'
@@ -76,7 +76,9 @@ export function defineTask(
     const input = tryFastPath(options, defaults, at) ?? validateFully(options, defaults, at)
     if (options.meta === undefined && inherited === undefined) return input
     const field = at === '' ? 'meta' : `${at}.meta`
-    return { ...input, meta: serializeMeta(inherited, options.meta, input.policyText, field) }
+    const meta = serializeMeta(inherited, options.meta, input.policyText, field)
+    // Only a task with a chosen id is compared with a later definition.
+    return { ...input, meta, ambientMask: input.isGenerated ? undefined : ambientMaskOf(meta, options.meta) }
   } catch (error) {
     if (error instanceof CarillonError) throw error
     // A getter, proxy or toJSON method in the user's options threw.
