@@ -221,3 +221,12 @@ test.each([
   expect(err).toMatch(why)
   expect(code).toBe(2)
 })
+
+test('apply updates a task whose meta has changed', async () => {
+  const { node, cli } = await start()
+  await cli('apply', file('shop', { ...WEEKLY, meta: { team: 'a' } }))
+  const changed = file('shop', { ...WEEKLY, meta: { team: 'b' } })
+  expect((await cli('apply', changed)).out).toContain('1 changed')
+  expect((await node.task('weekly'))?.meta).toEqual({ team: 'b' })
+  expect((await cli('apply', changed)).out).toContain('1 unchanged')
+})
