@@ -1,4 +1,4 @@
-import { existsSync, globSync, lstatSync } from 'node:fs'
+import { globSync, lstatSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
@@ -45,7 +45,8 @@ describe('an installation', () => {
     expect(await outputOf(folder, [yarn, 'node', 'app.mjs', JSON.stringify(ON_DISK)], env)).toBe(APP_OUTPUT)
   })
 
-  test.runIf(existsSync(join(ROOT, '.git')))(
+  // npm installs every development dependency for this build, which takes minutes.
+  test.runIf(process.env.TEST_GIT_INSTALL === '1')(
     'from a git URL builds the last commit and runs tasks',
     async () => {
       const folder = await copyProject('app')
