@@ -165,7 +165,7 @@ const TIMING_MIXES: Readonly<Record<string, Mix>> = Object.fromEntries(
     .map(([name, mix]) => [name.replace('task-', 'timing-'), { ...mix, hasTiming: true }]),
 )
 
-/** The mixes with `when.per`. They are never drawn at random, so that saved seeds keep their mix. */
+/** The mixes with `when.per`. */
 const PERIOD_MIXES: Readonly<Record<string, Mix>> = Object.fromEntries(
   Object.entries(TIMING_MIXES)
     .filter(([name]) => /^timing-(calm|crash|partition|storm)$/.test(name))
@@ -193,6 +193,12 @@ export function drawMix(seed: number, nodes = Number.POSITIVE_INFINITY): string 
   const names = Object.entries(MESH_MIXES)
     .filter(([, { hasStrict = false, nodesMin = 0 }]) => hasStrict === (seed % 2 === 0) && nodesMin <= nodes)
     .map(([name]) => name)
-    .filter(name => !Object.hasOwn(PERIOD_MIXES, name))
-  return pickOf(new SeededRandom(`mesh mix ${seed}`), names)
+  // A separate random stream selects the period mixes, so that all other seeds keep their mix.
+  const isPeriodMix = (name: string): boolean => Object.hasOwn(PERIOD_MIXES, name)
+  const candidate = pickOf(new SeededRandom(`mesh period mix ${seed}`), names)
+  if (isPeriodMix(candidate)) return candidate
+  return pickOf(
+    new SeededRandom(`mesh mix ${seed}`),
+    names.filter(name => !isPeriodMix(name)),
+  )
 }

@@ -39,7 +39,7 @@ test('the replica count, network profile and default mix are random', () => {
   expect(new Set(drawn.map(({ replicas }) => replicas))).toEqual(new Set([1, 2, 3, 5]))
   expect(new Set(drawn.map(({ profile }) => profile))).toEqual(new Set(['local', 'lan', 'wan']))
   const mixes = Array.from({ length: 1000 }, (_, seed) => drawMix(seed))
-  expect(new Set(mixes)).toEqual(new Set(MIXES.filter(mix => !mix.startsWith('period-'))))
+  expect(new Set(mixes)).toEqual(new Set(Object.keys(MESH_MIXES)))
   expect(mixes.filter(mix => MESH_MIXES[mix]?.hasStrict)).toHaveLength(500)
   // The plan equals the plan for the chosen mix.
   for (const [seed, plan] of drawn.entries())
