@@ -1,6 +1,7 @@
 /** Tests `when.per` and `when.any`. */
 
 import { describe, expect, test } from 'vitest'
+import type { Run } from '../../src/index.ts'
 import { periodStart } from '../../src/model/task/schedule/period.ts'
 import { zoneOf } from '../../src/model/task/schedule/zone.ts'
 import { PENDING_COMPLETIONS_MAX, PeriodPairing } from '../../src/model/task/when-periods.ts'
@@ -102,4 +103,38 @@ describe.each([
     expect(periodsRun(mesh)).toHaveLength(runs)
     expect((await mesh.node.explain('report')).reasons[0]?.text).toContain('until load or rates has')
   })
+})
+
+test.each([0, 1])('an unfinished period on side %i of a partition survives a later period', async side => {
+  const finished: number[] = []
+  const report = ({ scheduledAt, attempt }: Run): void => {
+    const day = new Date(scheduledAt).getUTCDate()
+    if (day === 1 && attempt === 1) throw new Error('busy')
+    finished.push(day)
+  }
+  const mesh = await meshOf({ nodes: 2, handlers: { work, report } })
+  const retry = { kind: 'fixed', base: '2m', max: 2 } as const
+  await mesh.node.schedule({ id: 'report', name: 'report', when: { any: ['0', '1'], per: 'day' }, retry })
+  await mesh.advance('2s')
+  mesh.partition([0], [1])
+  await mesh.advance('40s')
+  for (const [i, node] of mesh.nodes.entries())
+    await node.schedule({ id: `${i}`, name: 'work', at: Date.UTC(2020, 0, i === side ? 1 : 2) })
+  await mesh.advance('5s')
+  expect(periodsRun(mesh).sort()).toEqual(['01-01T00', '01-02T00'])
+  mesh.heal()
+  await mesh.advance('4m')
+  expect(finished).toEqual([2, 1])
+  expect((await mesh.node.task('report'))?.open).toEqual([])
+})
+
+test('a run for an earlier period is reported as neither manual nor late', async () => {
+  const mesh = await meshOf({ handlers: { work } })
+  await mesh.node.schedule(REPORT)
+  await mesh.advance('1h')
+  for (const day of [9, 3]) await complete(mesh, day, 'load', 'rates')
+  const runs = await mesh.node.runs('report')
+  expect(runs.map(run => run.manual)).toEqual([false, false])
+  for (const { id } of runs)
+    expect((await mesh.node.explain(id)).reasons.map(({ code }) => code)).not.toContain('late')
 })

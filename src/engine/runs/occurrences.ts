@@ -3,7 +3,6 @@
  * occurrences still run after a period without a node or worker. Both decisions depend only on the task's record.
  */
 
-import type { Update } from '../../model/task/change.ts'
 import { type FreezeView, wasDelayedByFreeze, wasFrozenText } from '../../model/task/freeze.ts'
 import { catchUp, isMissed, latestOccurrences, type MissedOccurrences } from '../../model/task/misfire.ts'
 import type { Policy } from '../../model/task/policy.ts'
@@ -118,17 +117,9 @@ export class Occurrences {
     }
   }
 
-  /** Opens the run of a `when` task with the given scheduled time. Returns the update to journal. */
-  open(record: LiveRecord, instant: number): Update<LiveRun> {
-    const next = this.#nextAfter(record, this.recurrence(record) as Recurrence, instant)
-    if (instant > record.lastAt) this.#openRun(record, instant, next)
-    else if (record.findRun(instant) === undefined) {
-      // A later period has already run. Only a manual run can be open below the record's `closed` watermark.
-      const run = new LiveRun(record, instant, true)
-      openRun(record, run, next)
-      return { times: true, runs: [run] }
-    }
-    return { times: true }
+  /** Opens the run of a `when` task with the given scheduled time. */
+  open(record: LiveRecord, instant: number): void {
+    this.#openRun(record, instant, this.#nextAfter(record, this.recurrence(record) as Recurrence, instant))
   }
 
   /**

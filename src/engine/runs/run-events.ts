@@ -7,7 +7,6 @@ import { effectiveDueTime, type FreezeView } from '../../model/task/freeze.ts'
 import type { RunEnd } from '../../model/task/states.ts'
 import { isVisibleStep, type StepEntry, type VisibleStep } from '../../model/task/steps/entries.ts'
 import { NOTE, noteOf } from '../../model/task/steps/notes.ts'
-import { periodUnitOf } from '../../model/task/when.ts'
 import type { OutcomeMessage } from '../../model/wire/worker-protocol.ts'
 import type { Events } from '../events/events.ts'
 import { LateEvents, type LateEventsParts } from './commit-log.ts'
@@ -155,6 +154,5 @@ export class StepEvents {
 
 /** Returns true if the run is meant to start after its scheduled time, because of quiet hours or `when.per`. */
 function isDelayedByDesign({ record: { definition }, returned }: LiveRun): boolean {
-  if (definition.recurring) return periodUnitOf(definition.schedule) !== undefined
-  return returned > 0 && definition.policy.calendars !== undefined
+  return definition.runsByPeriod || (returned > 0 && definition.policy.calendars !== undefined)
 }

@@ -250,6 +250,11 @@ export class Definition {
     return this.recurring ? scheduleOf(this.scheduleText) : { kind: 'at', at: this.at }
   }
 
+  /** True if the task uses `when.per`. Its runs are scheduled in the past, and can open in any order. */
+  get runsByPeriod(): boolean {
+    return this.recurring && this.scheduleText.includes('"per":')
+  }
+
   /** The name of the queue from which workers receive the task's runs: `handler` or `handler@label`. */
   get queue(): string {
     return this.policy.label === undefined ? this.name : queueNameOf(this.name, this.policy.label)

@@ -155,11 +155,12 @@ function repeatsRun(loser: TaskRecord, winner: TaskRecord, { instant }: Run): bo
 
 /**
  * Returns the unfinished, manually triggered runs of the task that a merge discarded, so that the surviving task can
- * run them. Runs that the merge aborted are included, because they have no end time.
+ * run them. Runs that the merge aborted are included, because they have no end time. `when.per` runs count as triggered,
+ * because they have consumed their period's completions.
  */
 function unfinishedTriggersOf(loser: TaskRecord, after = Number.NEGATIVE_INFINITY): LostUserAction[] {
   return loser.runs
-    .filter(run => run.manual && run.endedAt === 0 && run.instant > after)
+    .filter(run => (run.manual || loser.definition.runsByPeriod) && run.endedAt === 0 && run.instant > after)
     .map(({ instant }) => ({ kind: 'trigger', instant }))
 }
 

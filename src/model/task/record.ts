@@ -311,6 +311,8 @@ export class TaskRecord<R extends Run = Run> {
 
   /** Advances the `closed` watermark to just before the earliest open scheduled run, but not past `lastAt`. */
   advanceClosedWatermark(): void {
+    // An earlier period can still get a run, here or on the other side of a partition.
+    if (this.definition.runsByPeriod) return
     let open = NEVER
     for (const run of this.runs) {
       if (!run.manual && run.instant < open && this.isOpen(run)) open = run.instant
@@ -320,8 +322,8 @@ export class TaskRecord<R extends Run = Run> {
   }
 
   /**
-   * Removes the runs at or below the `closed` watermark, and finished manual runs. Call this only if no other actor can
-   * still write to those runs, because a late change would reopen a removed run.
+   * Removes the runs at or below the `closed` watermark, and finished manual and `when.per` runs. Call this only if no other
+   * actor can still write to those runs, because a late change would reopen a removed run.
    */
   prune(): void {
     const ended = this.runs.filter(run => !this.isOpen(run))
@@ -329,7 +331,7 @@ export class TaskRecord<R extends Run = Run> {
     if (ended.length === 0) return
     // Retain the last run of an ended task, because it determines the task's final state and expiry.
     const last = ended.length === this.runs.length && this.nextAt === NEVER ? this.runs.at(-1) : undefined
-    const shouldRetain = (run: R): boolean => run === last || (!run.manual && run.instant > this.closed)
+    const shouldRetain = (run: R): boolean => run === last || !this.#canPrune(run)
     // `closedBefore` was just cleared, so some finished runs of older definitions now appear open. Those runs are
     // removed too.
     this.#retainRuns(run => !ended.includes(run) || (shouldRetain(run) && !this.isOpen(run)))
@@ -354,7 +356,7 @@ export class TaskRecord<R extends Run = Run> {
   }
 
   #canPrune(run: R): boolean {
-    return !this.isOpen(run) && (run.manual || run.instant <= this.closed)
+    return !this.isOpen(run) && (run.manual || run.instant <= this.closed || this.definition.runsByPeriod)
   }
 
   /**

@@ -86,8 +86,9 @@ export function requeuedReason({ startedAt, endedAt, ...where }: AttemptView, na
 function lateReason(
   run: HistoryRun['ended']['run'],
   startedAttempts: readonly AttemptView[],
-  { policy, madeAt }: Definition,
+  { policy, madeAt, runsByPeriod }: Definition,
 ): Reason | undefined {
+  if (runsByPeriod) return undefined
   const [first] = startedAttempts
   // Lateness is unknown if the first attempt was not recorded.
   if (run.attempt > 1 && first?.attempt !== 1) return undefined
@@ -97,7 +98,7 @@ function lateReason(
     return undefined
   return {
     code: 'late',
-    text: `The run started ${formatExactDuration(lateMs)} after ${run.instant < madeAt ? 'the task was created' : 'its scheduled time'}. Possible causes: ${policy.inOrder === true ? 'earlier tasks were ahead in the queue, ' : ''}no worker was free, or no node could start it.`,
+    text: `The run started ${formatExactDuration(lateMs)} after ${run.instant < madeAt ? 'the task was created' : 'its scheduled time'}. Possible causes: ${policy.calendars === undefined ? '' : 'its calendars postponed it, '}${policy.inOrder === true ? 'earlier tasks were ahead in the queue, ' : ''}no worker was free, or no node could start it.`,
   }
 }
 

@@ -30,7 +30,6 @@ import {
   type DependencySchedule,
   dependencyIdsOf,
   isDependencySchedule,
-  periodUnitOf,
   requiredCount,
 } from '../../../model/task/when.ts'
 import { PeriodPairing, REMEMBERED_PERIODS_MAX } from '../../../model/task/when-periods.ts'
@@ -193,7 +192,7 @@ export class TaskDependencies {
 
   #subscriptionMarkers(kind: Marker['kind'], record: LiveRecord, tasks: readonly string[]): Uint8Array[] {
     const [at, stamp] = [this.#parts.now(), stampOf(record)]
-    const hasPeriod = periodUnitOf(record.definition.schedule) !== undefined || undefined
+    const hasPeriod = record.definition.runsByPeriod || undefined
     return tasks.map(to =>
       encodeMarker({ kind, to, from: record.id, stamp, at, hasPeriod }, stamp.join(), at),
     )
@@ -420,12 +419,12 @@ export class TaskDependencies {
     const counted = encodeMarker(mark, `${life} ${key}`, this.#parts.now())
     this.#parts.commitLog().atomically(record, () => {
       for (const mark of marks) lifecycle.expiry.drop(mark.record)
-      const update = lifecycle.occurrences.open(record, summary.at)
+      lifecycle.occurrences.open(record, summary.at)
       lifecycle.writer.writeWithFollowUps(
         { record },
         record.nextAt === NEVER ? this.unsubscribeMarkers(record) : [counted],
         () => {
-          if (!record.gone) lifecycle.writer.journal(record, update)
+          if (!record.gone) lifecycle.writer.journal(record, { times: true })
         },
       )
     })
