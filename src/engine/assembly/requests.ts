@@ -76,7 +76,7 @@ export class Requests {
       queueRefusal: ({ name, tenant }) => limits.rejectionOf(name, tenant, waitingOf),
       hasOutdatedNode: () => {
         const { mesh } = this.#engine
-        return mesh?.nodes.some(node => mesh.capabilities.lacks(node, 'strict-commit')) === true
+        return mesh?.nodes.some(node => mesh.capabilities.lacks(node, 'task-conditions')) === true
       },
       stampOf: definition => orderedTasks.stampOf(definition),
     })

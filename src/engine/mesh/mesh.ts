@@ -262,7 +262,13 @@ export class Mesh implements MeshCalls {
     const { calls, requestRouter: router } = host
     const rejection = (): string | undefined => this.#meshRejection.why
     this.forwarder = new Forwarder(
-      { ...peers, router, rejection, forgetHere: asker => calls.results.forget(asker) },
+      {
+        ...peers,
+        router,
+        rejection,
+        capabilities: this.capabilities,
+        forgetHere: asker => calls.results.forget(asker),
+      },
       requests,
     )
     this.taskListing = new MeshTaskListing({ ...peers, here: request => calls.tasks(request) }, requests)

@@ -17,7 +17,7 @@ import type { Recurring } from '../../model/task/schedule/schedule.ts'
 import { toSortableKeyPart } from '../../model/task/staged.ts'
 import { distinctGeneration } from '../../model/task/strict-precedence.ts'
 import { carriedOccurrenceCount, maxOccurrencesOf } from '../../model/task/transitions.ts'
-import { isDependencySchedule } from '../../model/task/when.ts'
+import { taskConditionsError, usesTaskConditions } from '../../model/wire/capabilities.ts'
 import type { ScheduleStatus } from '../../model/wire/frame.ts'
 import { FOLLOW_UPS_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
 import type { LogPosition } from '../runs/commit-log.ts'
@@ -366,18 +366,15 @@ export class ScheduleCalls {
   #define(given: Definition, position: LogPosition): ScheduleResult | undefined {
     const record = this.#parts.store.inMemory(given.id)
     if (
-      given.policy.calendars !== undefined &&
+      usesTaskConditions(given) &&
       !(record && (given.ifAbsent || sameDefinition(record.definition, given)))
     ) {
-      this.#checkUpgraded('calendars on a one-off task')
+      if (this.#parts.hasOutdatedNode()) throw taskConditionsError(given)
       checkNewSchedule(this.#parts.lifecycle.exceptions, given)
     }
     if (!given.recurring && record?.definition.recurring !== true)
       return this.#upsert(given, record, position)
     const definition = record === undefined ? given : withExistingJitter(record.definition, given)
-    const { schedule } = definition
-    if (isDependencySchedule(schedule) && (schedule.when.per ?? schedule.when.any) !== undefined)
-      this.#checkUpgraded('when.per or when.any')
     // Validate only new or changed schedules, so that an expired calendar cannot break an application's startup.
     if (
       definition.hasExtendedSchedule &&
@@ -387,14 +384,6 @@ export class ScheduleCalls {
     return this.#parts.lifecycle.when.defineWithSubscriptions(given, record, () =>
       this.#upsert(definition, record, position),
     )
-  }
-
-  #checkUpgraded(feature: string): void {
-    if (this.#parts.hasOutdatedNode())
-      throw new CarillonError(
-        'CONFLICT',
-        `Cannot use ${feature} while a node runs Carillon 0.3.0. Upgrade all nodes first.`,
-      )
   }
 
   #upsert(

@@ -3,14 +3,33 @@
  * announces its capabilities in its response to the `clock` call. Version 0.3.0 announces none.
  */
 
+import { CarillonError } from '../../errors.ts'
+import type { Definition } from '../task/definition.ts'
+
 export const CAPABILITIES = [
   // The node commits strict changes before it applies them, and processes staged records.
   'strict-commit',
   // The node takes snapshots for consistent backups.
   'backup-snapshot',
+  // The node applies `when.per`, `when.any` and the calendars of one-off tasks.
+  'task-conditions',
 ] as const
 
 export type Capability = (typeof CAPABILITIES)[number]
+
+/** Returns true if a node without the capability `task-conditions` would ignore some of the task's options. */
+export function usesTaskConditions(definition: Definition): boolean {
+  if (!definition.recurring) return definition.policy.calendars !== undefined
+  return definition.runsByPeriod || definition.scheduleText.includes('"any":')
+}
+
+export function taskConditionsError({ recurring }: Definition): CarillonError {
+  const feature = recurring ? 'when.per or when.any' : 'calendars on a one-off task'
+  return new CarillonError(
+    'CONFLICT',
+    `Cannot use ${feature} while a node runs Carillon 0.3.0. Upgrade all nodes first.`,
+  )
+}
 
 export function unsupportedVersionText(subject: string): string {
   return `${subject} runs a Carillon version older than 0.3.0. Upgrade every node to 0.3.0 first, or stop all nodes and upgrade them together`

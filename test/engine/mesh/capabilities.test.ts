@@ -1,6 +1,6 @@
 /** Meshes in which some members respond like earlier releases. test/released/upgrade.mjs runs the real packages. */
 
-import { afterEach, expect, test } from 'vitest'
+import { afterEach, expect, test, vi } from 'vitest'
 import type { LocalNode } from '../../../src/api/local-node.ts'
 import { CarillonError } from '../../../src/errors.ts'
 import { type FixtureNode, MeshFixture } from './fixture.ts'
@@ -56,6 +56,35 @@ test('a member of version 0.3.0 is accepted, and has no capabilities', async () 
     message: expect.stringContaining('node n2 does not support consistent backups'),
   })
 })
+
+test.each(['before', 'after'])(
+  'options that 0.3.0 would ignore are rejected %s its version is known, without affecting other tasks',
+  async moment => {
+    const { api, engine } = await meshWith('0.3.0')
+    await bed.done(api.calendars.set('office', { hours: ['mon'] }))
+    if (moment === 'before') {
+      const supports = vi.spyOn(engine.mesh!.capabilities, 'supports')
+      const lacks = vi.spyOn(engine.mesh!.capabilities, 'lacks').mockReturnValue(true)
+      supports.mockReturnValue(undefined)
+      bed.clock.setTimer(200, () => {
+        supports.mockRestore()
+        lacks.mockRestore()
+      })
+    }
+    const kinds = [
+      { when: { any: ['a'] } },
+      { when: { all: ['a'], per: 'day' } },
+      { only: 'office' },
+      {},
+    ] as const
+    const calls = Array.from({ length: 40 }, (_, i) =>
+      api.schedule({ id: `new-${i}`, name: 'work', ...kinds[i % 4] }).then(() => 'accepted', String),
+    )
+    expect(await bed.done(Promise.all(calls))).toEqual(
+      calls.map((_, i) => (i % 4 === 3 ? 'accepted' : expect.stringContaining('Upgrade all nodes first'))),
+    )
+  },
+)
 
 test.each([1, 2])(
   'a node beside %i members of version 0.2.0 starts no runs until they are upgraded',

@@ -169,6 +169,7 @@ export class ForwarderFixture {
             )
           },
         },
+        capabilities: { supports: () => true },
         rejection: () => this.rejection,
         forgetHere: () => {
           this.forgottenHere++

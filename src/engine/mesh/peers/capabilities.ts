@@ -45,7 +45,12 @@ export class PeerCapabilities {
    * Whether the node is known to lack the capability. Returns false if the node has not announced its capabilities yet.
    */
   lacks(node: string, capability: Capability): boolean {
-    return this.#announced.get(node)?.includes(capability) === false
+    return this.supports(node, capability) === false
+  }
+
+  /** Returns undefined if the node has not announced its capabilities yet. */
+  supports(node: string, capability: Capability): boolean | undefined {
+    return this.#announced.get(node)?.includes(capability)
   }
 
   announced(node: string, capabilities: unknown): void {

@@ -16,12 +16,14 @@
 import { CarillonError, isCarillonError, isTransientStoreError } from '../../../errors.ts'
 import type { Definition } from '../../../model/task/definition.ts'
 import type { TaskRequest } from '../../../model/wire/calls.ts'
+import { taskConditionsError, usesTaskConditions } from '../../../model/wire/capabilities.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import { isRetryableRejection, RejectedRounds } from '../../requests/call-order.ts'
 import type { Client, RequestRouter } from '../../requests/request-router.ts'
 import type { Responder } from '../../requests/results.ts'
 import type { ScheduleResults } from '../../requests/schedule.ts'
 import { isUndecided } from '../../runs/commit-log.ts'
+import type { PeerCapabilities } from './capabilities.ts'
 import {
   CallLimits,
   type CallLimitsOptions,
@@ -45,6 +47,7 @@ export interface ForwarderOptions extends CallLimitsOptions, RetryBackoffOptions
 interface ForwarderParts extends OwnerLookupParts {
   readonly clock: Clock
   readonly rangeOf: (id: string) => number
+  readonly capabilities: Pick<PeerCapabilities, 'supports'>
   readonly router: Pick<RequestRouter, 'scheduleHere' | 'callHere'>
   /** Returns why the mesh rejects this node, or undefined if no rejection is known. */
   readonly rejection: () => string | undefined
@@ -175,7 +178,7 @@ export class Forwarder {
   }
 
   #send(node: string, parts: readonly CallPart[]): void {
-    const { self, link, router, forgetHere } = this.#parts
+    const { self, link, router, capabilities, forgetHere } = this.#parts
     const { call } = parts[0] as CallPart
     const { request } = call
     const peer = node === self ? undefined : (link(node) as PeerLink)
@@ -197,8 +200,18 @@ export class Forwarder {
       for (const { indexes } of parts)
         for (let i = 0; i < indexes.length; i++)
           definitions.push(request.definitions[indexes[i] as number] as Definition)
+      const isCurrent = capabilities.supports(node, 'task-conditions')
       if (peer === undefined) router.scheduleHere(definitions, request.mark, responder, round)
-      else peer.schedule(definitions, request.mark, responder, at.round)
+      else if (isCurrent === true || !definitions.some(usesTaskConditions))
+        peer.schedule(definitions, request.mark, responder, at.round)
+      else if (isCurrent === false) scheduleOnOlderNode(peer, definitions, request.mark, responder, at.round)
+      else {
+        const error = new CarillonError('NOT_OWNER', 'The node has not announced its capabilities yet.')
+        responder.scheduled(
+          definitions.map(() => error),
+          0,
+        )
+      }
     } else if (peer === undefined) {
       at.forget = () => forgetHere(responder)
       router.callHere(responder, 0, request, round)
@@ -373,6 +386,26 @@ export class Forwarder {
     if (call.pendingParts === 0) this.#limits.remove(call)
     this.#routeFollowers(part)
   }
+}
+
+/** Rejects the tasks whose options a 0.3.0 node would ignore, and forwards the other tasks of the batch. */
+function scheduleOnOlderNode(
+  peer: PeerLink,
+  definitions: readonly Definition[],
+  mark: number,
+  responder: Required<LinkResponder>,
+  round: number,
+): void {
+  const scheduled = (results: ScheduleResults, copies: number): void => {
+    let next = 0
+    responder.scheduled(
+      definitions.map(each => (usesTaskConditions(each) ? taskConditionsError(each) : results[next++])),
+      copies,
+    )
+  }
+  const supported = definitions.filter(each => !usesTaskConditions(each))
+  if (supported.length === 0) scheduled([], 0)
+  else peer.schedule(supported, mark, { ...responder, scheduled }, round)
 }
 
 /** Whether a transient rejection leaves the outcome unknown, because an earlier unanswered try may have succeeded. */
