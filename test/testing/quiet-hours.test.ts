@@ -63,9 +63,17 @@ test('a retry, and a run behind a limit, wait for the next morning', async () =>
   const mesh = await meshAt('16:59')
   mesh.node.handle('limited', () => {}, { limit: { rate: '1/m' } })
   await mesh.advance('30s')
-  await mesh.node.schedule({ ...SMS, payload: 'flaky', retry: { kind: 'fixed', base: '5m', max: 2 } })
+  const { id } = await mesh.node.schedule({
+    ...SMS,
+    payload: 'flaky',
+    retry: { kind: 'fixed', base: '5m', max: 2 },
+  })
   await mesh.node.schedule([1, 2].map(payload => ({ ...SMS, name: 'limited', payload })))
-  await mesh.advance('17h')
+  await mesh.advance('1h')
+  const open = [{ state: 'retrying', retryAt: Date.parse('2030-01-08T09:00Z') }]
+  expect(await mesh.node.task(id)).toMatchObject({ open })
+  expect(await mesh.node.runs(id)).toMatchObject(open)
+  await mesh.advance('16h')
   expect(starts(mesh)).toEqual(['07T16:59', '08T09:00'])
   expect(starts(mesh, 'limited')).toEqual(['07T16:59', '08T09:00'])
 })

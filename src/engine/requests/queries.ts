@@ -13,6 +13,7 @@ import type { RecordedEvent } from '../events/event-types.ts'
 import type { EventReader } from '../events/events.ts'
 import type { LogPosition } from '../runs/commit-log.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
+import { withAllowedRetryTime } from '../runs/quiet-hours.ts'
 import { type TaskCalendarRules, withoutPastSkips } from '../runs/schedule-exceptions.ts'
 import { endedRunView, openRunView, taskView } from '../runs/views.ts'
 import type { RecordKey } from '../store/index-reader.ts'
@@ -208,7 +209,10 @@ export class Queries {
             .visible(record)
             .runs.filter(run => !isRunEnd(run.state))
             .reverse()
-    const runs = open.map(run => this.#view(record as LiveRecord, run))
+    const calendars = record?.definition.policy.calendars
+    const runs = open.map(run =>
+      withAllowedRetryTime(this.#exceptions, calendars, this.#view(record as LiveRecord, run)),
+    )
     const seen = new Set(runs.map(run => run.id))
     const kept = (await this.#store.endedRuns(id, record, max)).map(each => endedRunView(each, record))
     const life = record?.life ?? this.#store.lastGenerationOf(id)
@@ -343,7 +347,8 @@ export async function withNextRuns<T extends Pick<ListedTask, 'view' | 'times'>>
         view.nextAt ?? Number.POSITIVE_INFINITY,
         view.open,
       )
-      return { ...task, view: { ...view, nextAt: Number.isFinite(at) ? at : null } }
+      const open = view.open.map(run => withAllowedRetryTime(exceptions, view.policy.calendars, run))
+      return { ...task, view: { ...view, open, nextAt: Number.isFinite(at) ? at : null } }
     }
     if (times?.definition.hasExtendedSchedule !== true) return task
     const nextAt = exceptions.nextRunAt(times)

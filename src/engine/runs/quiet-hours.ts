@@ -10,7 +10,7 @@ import { iso } from '../../lib/text.ts'
 import type { TaskCalendars } from '../../model/task/policy.ts'
 import { NEVER } from '../../model/task/record.ts'
 import { postponeRun, requeue } from '../../model/task/transitions.ts'
-import type { Reason } from '../../model/task/views.ts'
+import type { Reason, RunView } from '../../model/task/views.ts'
 import type { GateDecision, RunGate } from '../dispatch/due-run.ts'
 import type { FeatureLifecycle } from './lifecycle/feature-lifecycle.ts'
 import { isPostponed, type LiveRecord, type LiveRun, startDeadlineOf } from './live-run.ts'
@@ -111,6 +111,17 @@ export class QuietHours implements RunGate<LiveRun> {
     }
     requestTurnEnd()
   }
+}
+
+/** Replaces the stored `retryAt`, which can be the time of the next check, with the next allowed time if that is known. */
+export function withAllowedRetryTime(
+  rules: TaskCalendarRules,
+  calendars: TaskCalendars | undefined,
+  run: RunView,
+): RunView {
+  if (calendars === undefined || run.retryAt === null || run.manual) return run
+  const retryAt = rules.opensAt(calendars, Math.floor(run.retryAt)) ?? NEVER
+  return retryAt > run.retryAt && retryAt < NEVER ? { ...run, retryAt } : run
 }
 
 /** Returns the calendars that restrict the run. Triggered runs, resumed attempts and compensation are not restricted. */
