@@ -9,6 +9,7 @@
 import { type HandlerOptions, handlerOptionsOf } from '../../api/handlers/define-handler.ts'
 import type { Node } from '../../api/types.ts'
 import { CarillonError } from '../../errors.ts'
+import { parseHandlerLimit } from '../../model/task/limits.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import { checkName } from '../../model/task/options/validate.ts'
 
@@ -117,7 +118,9 @@ export class HandlerProviders {
   register(node: Node): void {
     this.#isRegistered = true
     if (startingApplication === this) startingApplication = undefined
-    for (const { instance, name, key, options } of this.#uniqueMethods()) {
+    // Nest chooses the order of providers, but a limit must be declared before a handler refers to it.
+    const methods = [...this.#uniqueMethods()].sort((a, b) => referenceShare(a) - referenceShare(b))
+    for (const { instance, name, key, options } of methods) {
       const handler = (run: unknown): unknown => Reflect.get(instance, key).call(instance, run)
       // Workflows detect changed code by the handler's source.
       handler.toString = () => String(Reflect.get(instance, key))
@@ -147,4 +150,12 @@ type BoundMethod = HandlerMethod & { readonly instance: object }
 
 function labelOf({ instance, key }: BoundMethod): string {
   return `${instance.constructor.name}.${String(key)}()`
+}
+
+/** Returns the fraction of a handler's limits that only refer to another declaration by name. */
+function referenceShare({ options: { limit } }: HandlerMethod): number {
+  const uses = limit === undefined ? undefined : parseHandlerLimit(limit).uses
+  return uses === undefined
+    ? 0
+    : uses.filter(use => (use.all ?? use.tenant) === undefined).length / uses.length
 }

@@ -1,0 +1,16 @@
+import { expect, test } from 'vitest'
+import { Handler, HandlerProviders } from '../../../src/integrations/frameworks/nest-handlers.ts'
+import { meshOf } from '../../testing/meshes.ts'
+
+test('a decorated method may refer to a limit that a later method declares', async () => {
+  const { node } = await meshOf()
+  const provider = { work: () => 0 }
+  const descriptor = { value: provider.work }
+  Handler('user', { limit: 'partner' })(provider, 'work', descriptor)
+  Handler('owner', { limit: { name: 'partner', rate: '5/s' } })(provider, 'work', descriptor)
+  const providers = new HandlerProviders()
+  providers.add(provider)
+  providers.register(node)
+  await (await node.schedule({ name: 'user' })).result()
+  expect((await node.status()).limits).toMatchObject([{ name: 'partner', handlers: ['owner', 'user'] }])
+})
