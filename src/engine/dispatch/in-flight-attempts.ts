@@ -115,7 +115,8 @@ export class InFlightAttempts<R extends DueRun> {
     const attempt = this.of(run)
     const holder = attempt.credit.worker
     const isWithWorker = holder.abort(attempt, this.#parts.hostOf(run).label(run), reason)
-    if (!isWithWorker) this.releasePermit(attempt.handle, false)
+    if (isWithWorker) this.#permits.get(attempt.handle)?.endProbe()
+    else this.releasePermit(attempt.handle, false)
     this.untrack(attempt)
     if (isWithWorker && holder.graceMs !== undefined) this.#deadlines.set(attempt, holder.graceMs)
     return isWithWorker

@@ -120,6 +120,15 @@ export class LimitAllowance {
     return this.#permitsInUse
   }
 
+  hasLease(now: number): boolean {
+    return now < this.#leaseUntil
+  }
+
+  /** Whether a permit of this size uses anything that the limit bounds. */
+  restricts({ cost, hasSlot }: PermitSize): boolean {
+    return cost > 0 || (hasSlot && this.bound.concurrency !== undefined)
+  }
+
   isExhausted(shortage: BlockingLimitKind, now: number, { cost, hasSlot } = ONE_RUN): boolean {
     const { concurrency, rate } = this.bound
     if (shortage === 'permit')

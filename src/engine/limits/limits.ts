@@ -33,6 +33,7 @@ import { LimitTable } from './limit-table.ts'
 import { BREAKER_REASON, Pauses } from './pauses.ts'
 import { Permit, type PermitHost, type PermitPart } from './permit.ts'
 import { limitKeyToString, MAJORITY_WINDOW_MS, PermitCoordinator } from './permit-coordinator.ts'
+import { Reservations } from './reservations.ts'
 
 /** The view of the mesh that limits need. */
 export interface LimitsMesh {
@@ -104,6 +105,7 @@ export class Limits {
     setTimer: (ms, callback) => this.#parts.clock.setTimer(ms, callback),
     changed: allowance => this.#onAllowanceChanged(allowance),
   }
+  readonly #reservations = new Reservations(this.#permitHost)
   readonly #allowances = new Map<string, LimitAllowance>()
   readonly #allowancesToReport = new Set<LimitAllowance>()
   readonly #coordinator: PermitCoordinator
@@ -299,29 +301,49 @@ export class Limits {
       this.#scheduleMaintenance(now + HEARTBEAT_INTERVAL_MS)
       return allowance.key.tenant === undefined ? 'all' : 'tenant'
     }
-    for (const shortage of LIMIT_KINDS)
-      for (const part of parts)
-        if (part.allowance.isExhausted(shortage, now, part)) return wait(part, shortage)
-    for (const part of parts) {
-      const competes = part.cost > 0 || (part.hasSlot && part.allowance.bound.concurrency !== undefined)
-      if (competes && (part.allowance.firstWaiter(now)?.who ?? who) !== who) return wait(part)
+    const check = (needed: readonly PermitPart[]): Admission => {
+      for (const shortage of LIMIT_KINDS)
+        for (const part of needed)
+          if (part.allowance.isExhausted(shortage, now, part)) return wait(part, shortage)
+      for (const part of needed)
+        if (part.allowance.restricts(part) && (part.allowance.firstWaiter(now)?.who ?? who) !== who)
+          return wait(part)
+      return 'yes'
     }
-    this.#lastAdmitted = { who, tenant, parts }
+    const reserves = parts.length > 1 && parts.some(this.#isShared)
+    if (reserves) parts.sort(this.#reservationOrder)
+    const missing = parts.slice(this.#reservations.countValid(who, tenant, parts))
+    for (const part of reserves ? missing.splice(0, missing.length - 1) : []) {
+      const admission = check([part])
+      if (admission !== 'yes') return admission
+      this.#reservations.add(who, tenant, part)
+    }
+    const admission = check(missing)
+    if (admission !== 'yes') return admission
+    this.#lastAdmitted = { who, tenant, parts: missing }
     return 'yes'
   }
+
+  readonly #isShared = ({ allowance }: PermitPart): boolean =>
+    this.table.limits.get(allowance.key.handler)?.isShared === true
+
+  /** A reservation should delay few runs, and briefly. Limits with fewer users come first, and then slower rates. */
+  readonly #reservationOrder = (a: PermitPart, b: PermitPart): number =>
+    Number(a.allowance.key.tenant === undefined) - Number(b.allowance.key.tenant === undefined) ||
+    Number(this.#isShared(a)) - Number(this.#isShared(b)) ||
+    (b.allowance.bound.rate?.periodMs ?? 0) - (a.allowance.bound.rate?.periodMs ?? 0)
 
   #partsOf(claims: readonly LimitClaim[], tenant: string): PermitPart[] {
     const parts: PermitPart[] = []
     // Always acquire in the same order. Otherwise two nodes could deadlock.
     for (const scope of ['tenant', 'all'] as const)
       for (const { name: handler, cost, hasSlot } of claims) {
-        const bound = (handler.startsWith(PROBE_PREFIX) ? PROBE_LIMIT : this.table.limits.get(handler))?.[
-          scope
-        ]
+        const isProbe = handler.startsWith(PROBE_PREFIX)
+        const bound = (isProbe ? PROBE_LIMIT : this.table.limits.get(handler))?.[scope]
         if (!needsPermits(bound)) continue
         const allowance = this.#allowanceOf(scope === 'all' ? { handler } : { handler, tenant }, bound)
         // If the rate has been lowered below the cost, the run uses a whole period instead of waiting forever.
-        parts.push({ allowance, cost: Math.min(cost, bound.rate?.max ?? 0), hasSlot })
+        parts.push({ allowance, cost: Math.min(cost, bound.rate?.max ?? 0), hasSlot, isProbe })
       }
     return parts
   }
@@ -344,10 +366,10 @@ export class Limits {
 
   /** The permit of the run or call that was admitted last. */
   take(): Permit {
-    const { who: handler, tenant, parts } = this.#lastAdmitted
+    const { who: handler, tenant, parts: missing } = this.#lastAdmitted
+    const parts = [...this.#reservations.remove(handler, tenant), ...missing]
     for (const { allowance } of parts) allowance.waiters.delete(handler)
-    const isShared = parts.some(({ allowance }) => this.table.limits.get(allowance.key.handler)?.isShared)
-    const permit = new Permit(this.#permitHost, parts, isShared)
+    const permit = new Permit(this.#permitHost, parts, parts.some(this.#isShared))
     if (this.#lookaheadOf(handler) === undefined) return permit
     const key = limitKeyToString({ handler, tenant })
     const add = (change: number): void => {
@@ -544,7 +566,9 @@ export class Limits {
           ...(isShared && { handlers }),
           ...(override !== undefined && override.rate === bound.rate && { changedUntil: override.until }),
           ...(paused !== undefined && { paused }),
-          running: held.reduce((sum, { used }) => sum + used, 0),
+          running:
+            held.reduce((sum, { used }) => sum + used, 0) -
+            this.#reservations.slots.filter(({ allowance }) => held.includes(allowance)).length,
           waiting:
             (bound === (all ?? tenant) ? callsOf(name) : 0) +
             (paused === undefined ? waiting.reduce((sum, { key }) => sum + queued(key.tenant), 0) : queued()),
@@ -636,6 +660,7 @@ export class Limits {
   #runMaintenance(now: number): void {
     this.#detectRestarts()
     this.#expireOverrides()
+    for (const { who, tenant } of this.#reservations.expire(now)) this.#parts.ready(who, tenant)
     // Remove the waiters whose runs or calls have been cancelled.
     for (const allowance of this.#contended) {
       this.#wake(allowance)

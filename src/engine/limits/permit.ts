@@ -5,6 +5,10 @@ import type { LimitAllowance, PermitSize } from './allowance.ts'
 
 export interface PermitPart extends PermitSize {
   readonly allowance: LimitAllowance
+  /** True if the part has already been taken from the allowance (reservations.ts). */
+  readonly isReserved?: boolean
+  /** True for the single slot of a half-open circuit breaker. */
+  readonly isProbe: boolean
 }
 
 export interface PermitHost {
@@ -17,7 +21,7 @@ export class Permit {
   /** Called once, when the handler starts or the permit is released. */
   onStart: (() => void) | undefined
   readonly #host: PermitHost
-  readonly #parts: readonly PermitPart[]
+  #parts: readonly PermitPart[]
   readonly #hasMargin: boolean
   #begunAt: number | undefined
   /** The parts whose rate tokens have not been counted yet. */
@@ -29,7 +33,7 @@ export class Permit {
     const now = host.now()
     this.#host = host
     this.#parts = parts
-    for (const part of parts) part.allowance.take(now, part)
+    for (const part of parts) if (part.isReserved !== true) part.allowance.take(now, part)
     this.#uncounted = parts.filter(({ cost }) => cost > 0)
     this.#hasMargin = hasMargin
   }
@@ -63,6 +67,15 @@ export class Permit {
       if (hasSlot) allowance.release(host.now())
       host.changed(allowance)
     }
+  }
+
+  /** Allows the next probe of a circuit breaker. During an outage, an aborted handler may never return. */
+  endProbe(): void {
+    const probe = this.#parts.find(({ isProbe }) => isProbe)
+    if (probe === undefined) return
+    this.#parts = this.#parts.filter(part => part !== probe)
+    probe.allowance.release(this.#host.now())
+    this.#host.changed(probe.allowance)
   }
 
   #notifyStart(): void {

@@ -1,0 +1,82 @@
+/**
+ * Lets a run collect its shares of several limits one by one. Two busy limits are rarely free at the same moment, so a
+ * run that needs both would otherwise starve. A reserved share counts like the share of a dispatched run.
+ *
+ * Reservations expire, because the run may have been cancelled, or may wait for a step that needs the reserved share.
+ */
+
+import { Permit, type PermitHost, type PermitPart } from './permit.ts'
+
+interface Reservation {
+  /** The handler or queue of calls. */
+  readonly who: string
+  readonly tenant: string
+  readonly until: number
+  readonly parts: PermitPart[]
+}
+
+/** A longer time helps runs that wait for slow limits, but keeps the reserved shares from other runs. */
+const RESERVATION_MS = 2000
+
+export class Reservations {
+  readonly #host: PermitHost
+  readonly #reservations = new Map<string, Reservation>()
+
+  constructor(host: PermitHost) {
+    this.#host = host
+  }
+
+  /** Returns how many of the leading `parts` are reserved. Cancels a reservation that is outdated or has lost its lease. */
+  countValid(who: string, tenant: string, parts: readonly PermitPart[]): number {
+    const reservation = this.#reservations.size === 0 ? undefined : this.#reservations.get(keyOf(who, tenant))
+    if (reservation === undefined) return 0
+    const isValid = reservation.parts.every(
+      (part, at) =>
+        part.allowance === parts[at]?.allowance &&
+        part.cost === parts[at].cost &&
+        (!part.allowance.restricts(part) || part.allowance.hasLease(this.#host.now())),
+    )
+    if (isValid) return reservation.parts.length
+    this.#cancel(reservation)
+    return 0
+  }
+
+  add(who: string, tenant: string, part: PermitPart): void {
+    const now = this.#host.now()
+    const key = keyOf(who, tenant)
+    const reservation = this.#reservations.get(key) ?? { who, tenant, until: now + RESERVATION_MS, parts: [] }
+    this.#reservations.set(key, reservation)
+    reservation.parts.push({ ...part, isReserved: true })
+    part.allowance.waiters.delete(who)
+    part.allowance.take(now, part)
+  }
+
+  /** Ends a reservation. Returns its parts, which the caller must pass to a permit. */
+  remove(who: string, tenant: string): readonly PermitPart[] {
+    if (this.#reservations.size === 0) return []
+    const key = keyOf(who, tenant)
+    const parts = this.#reservations.get(key)?.parts ?? []
+    this.#reservations.delete(key)
+    return parts
+  }
+
+  /** Cancels and returns the expired reservations. */
+  expire(now: number): readonly Reservation[] {
+    const expired = [...this.#reservations.values()].filter(({ until }) => until <= now)
+    for (const reservation of expired) this.#cancel(reservation)
+    return expired
+  }
+
+  /** The reserved parts that occupy a concurrency slot. */
+  get slots(): PermitPart[] {
+    return [...this.#reservations.values()].flatMap(({ parts }) => parts.filter(({ hasSlot }) => hasSlot))
+  }
+
+  #cancel({ who, tenant }: Reservation): void {
+    new Permit(this.#host, this.remove(who, tenant), false).release(false)
+  }
+}
+
+function keyOf(who: string, tenant: string): string {
+  return JSON.stringify([who, tenant])
+}
