@@ -97,7 +97,6 @@ test('text and empty responses are valid results', async () => {
 test.each([
   [500, 3],
   [409, 3],
-  [429, 3],
   [302, 1],
   [400, 1],
   [404, 1],
@@ -107,6 +106,12 @@ test.each([
   expect([run.state, run.attempt, received.length]).toEqual(['failed', attempts, attempts])
   expect(run.error?.message).toBe(`${url().origin} responded with HTTP ${code}: no such picture`)
   expect(new Set(received.map(({ headers }) => headers['idempotency-key']))).toEqual(new Set([run.id]))
+})
+
+test('HTTP 429 without Retry-After uses no attempt', async () => {
+  answer = (request, response, count) => (count === 1 ? status(429) : json)(request, response, count)
+  const run = await ran({ retry: false })
+  expect([run.state, run.attempt, received.length]).toEqual(['completed', 1, 2])
 })
 
 test('Retry-After delays all runs without consuming an attempt', async () => {

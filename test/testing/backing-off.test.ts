@@ -148,9 +148,9 @@ test('a failure after fetchOnce has returned a 429 uses no attempt', async () =>
 })
 
 test('retryAfter accepts durations and header values', () => {
-  const values = ['2m', 250, '30', null, -5, new Date(0), new Date(0).toUTCString()]
+  const values = ['2m', 250, '30', null, -5, new Date(0), new Date(0).toUTCString(), '1.5', '', Number.NaN]
   expect(values.map(retryAfter => new RateLimitError({ retryAfter }).retryAfterMs)).toEqual([
-    120_000, 250, 30_000, 1000, 0, 0, 0,
+    120_000, 250, 30_000, 1000, 0, 0, 0, 1500, 1000, 1000,
   ])
   expect(() => new RateLimitError({ retryAfter: 'soon' })).toThrow('retryAfter')
 })

@@ -2,8 +2,8 @@
  * Executes runs by sending signed POST requests to a service. The response body is the result. The service may receive
  * a run more than once, with the same `idempotency-key` (see docs/guides/http-handlers.md).
  *
- * If the service responds with Retry-After, the handler pauses without using an attempt. A 429 pauses it in the whole
- * mesh, and a 503 in this process.
+ * A 429 pauses the handler in the whole mesh, and a 503 with Retry-After pauses the handler in this process. Neither uses
+ * an attempt.
  *
  * Invariant: an at-most-once run is never resent after a request that may have reached the service. Tested by
  * test/node/http-handler.long.test.ts.

@@ -67,8 +67,9 @@ export interface ProcessOptions extends OwnWorkersOptions {
  * Options for a handler that is an HTTP endpoint. Each run is a POST request with the payload as its JSON
  * body. The response determines the outcome:
  * - 2xx: the run completes. The result is the response body, which is parsed if its content type is JSON.
- * - 429 or 503 with `Retry-After`: this process pauses the handler's requests, and no attempt is counted.
- * - 408, 409, 425, 429, 5xx or no response: the attempt fails, and the task's retry policy applies.
+ * - 429: the handler pauses in the whole mesh, and no attempt is counted.
+ * - 503 with `Retry-After`: this process pauses the handler's requests, and no attempt is counted.
+ * - 408, 409, 425, 5xx or no response: the attempt fails, and the task's retry policy applies.
  * - Any other status, including a redirect: the run fails permanently.
  *
  * Each request has the headers `idempotency-key`, `carillon-attempt` and `carillon-scheduled-at`. Where

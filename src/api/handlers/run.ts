@@ -306,14 +306,20 @@ export class HandlerRun implements Run {
     return this.#controller.signal
   }
 
+  /** The limit of the enclosing `withLimit()` call or step. */
+  get #currentLimit(): CallLimit | undefined {
+    return this.#host.permits?.currentLimit ?? this.#steps?.current?.limit
+  }
+
   [RETRY_PERMIT](signal: AbortSignal): Promise<CallPermit | undefined> | undefined {
-    return this.#host.permits?.forRetry(this, this.#steps?.current?.limit, signal)
+    return this.#host.permits?.forRetry(this, this.#currentLimit, signal)
   }
 
   [BACK_OFF](retryAfterMs: number | undefined): void {
     const forMs = boundedPauseMs(Math.min(retryAfterMs ?? DEFAULT_PAUSE_MS, RETRY_AFTER_MS_MAX))
-    this.#host.backOff?.(this, forMs, this.#steps?.current?.limit?.name)
-    if (retryAfterMs !== undefined) rateLimitedUntil.set(this, this.#host.now() + forMs)
+    this.#host.backOff?.(this, forMs, this.#currentLimit?.name)
+    for (const scope of [this, this.#steps?.current ?? this])
+      rateLimitedUntil.set(scope, this.#host.now() + forMs)
   }
 
   /** If the error is a RateLimitError, starts its pause. Returns the pause in ms if the work may then be repeated. */
@@ -325,9 +331,9 @@ export class HandlerRun implements Run {
   }
 
   /** Returns the remaining pause in ms if a failure with this error is due to a rate limit and uses no attempt. */
-  pauseMsAfter(error: unknown): number | undefined {
+  pauseMsAfter(error: unknown, runOrStep: object = this): number | undefined {
     if (this.message.isOnce === true || !isRetryable(error)) return undefined
-    const leftMs = Math.ceil((rateLimitedUntil.get(this) ?? 0) - this.#host.now())
+    const leftMs = Math.ceil((rateLimitedUntil.get(runOrStep) ?? 0) - this.#host.now())
     return requestedPauseMs(error) ?? (leftMs > 0 ? leftMs : undefined)
   }
 
@@ -419,8 +425,8 @@ const latestProgress = new WeakMap<HandlerRun, string>()
 
 const suspendedRuns = new WeakSet<HandlerRun>()
 
-/** When the `Retry-After` delay of an attempt's latest 429 response ends, in epoch ms. */
-const rateLimitedUntil = new WeakMap<HandlerRun, number>()
+/** When the pause after the latest 429 response of an attempt or step ends, in epoch ms. */
+const rateLimitedUntil = new WeakMap<object, number>()
 
 /** The controllers behind `run.signal` for the few runs that clean up after a cancellation. */
 const cancelControllers = new WeakMap<HandlerRun, AbortController>()
@@ -501,8 +507,10 @@ class RunStepsHost implements StepsHost {
     this.#run[BACK_OFF](retryAfterMs)
   }
 
-  backOffAfter(error: unknown, limit?: CallLimit): number | undefined {
-    return this.#run.backOffAfter(error, limit)
+  backOffAfter(error: unknown, step?: { readonly limit?: CallLimit | undefined }): number | undefined {
+    const run = this.#run
+    const pauseMs = run.backOffAfter(error, step?.limit)
+    return pauseMs ?? (step === undefined || run.signal.aborted ? undefined : run.pauseMsAfter(error, step))
   }
 
   cancel(reason: Error): void {

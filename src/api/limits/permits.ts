@@ -1,5 +1,6 @@
 /** Takes permits for single calls from the engine (engine/limits/call-permits.ts). */
 
+import { AsyncLocalStorage } from 'node:async_hooks'
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import type { CallPermit } from '../../lib/retry-permit.ts'
 import type { CallFields, CallRequest, Method } from '../../model/wire/calls.ts'
@@ -10,6 +11,8 @@ import { requestedPauseMs } from './rate-limit-error.ts'
 export interface CallLimit {
   readonly name: string
   readonly cost: number
+  /** Overrides the tenant of the calling run. */
+  readonly tenant?: string
 }
 
 interface LimitedRun {
@@ -31,6 +34,13 @@ interface PermitsParts {
 /** A step that starts this soon after its handler uses the permit of the run. */
 const PREPAID_MS = 25
 
+/** The innermost `withLimit()` call of the current async context. */
+const activeCall = new AsyncLocalStorage<{
+  readonly owner: Permits
+  readonly limit: CallLimit
+  hasEnded: boolean
+}>()
+
 export class Permits {
   readonly #parts: PermitsParts
   readonly #costs = new WeakMap<LimitedRun, LimitCosts>()
@@ -44,6 +54,12 @@ export class Permits {
     this.#parts = parts
   }
 
+  /** The limit of the enclosing `withLimit()` call, if any. */
+  get currentLimit(): CallLimit | undefined {
+    const call = activeCall.getStore()
+    return call?.owner === this && !call.hasEnded ? call.limit : undefined
+  }
+
   /** Calls `fn` while holding a permit of the limit. */
   async withLimit<T>(
     { name, cost }: CallLimit,
@@ -52,9 +68,10 @@ export class Permits {
     signal: AbortSignal | undefined,
   ): Promise<T> {
     const permit = await this.#take({ name, tenant, costs: [[name, cost]] }, signal)
+    const call = { owner: this, limit: { name, cost, tenant: tenant ?? '' }, hasEnded: false }
     try {
       permit?.begin()
-      return await fn()
+      return await activeCall.run(call, fn)
     } catch (error) {
       const forMs = requestedPauseMs(error)
       if (forMs !== undefined) {
@@ -63,6 +80,7 @@ export class Permits {
       }
       throw error
     } finally {
+      call.hasEnded = true
       permit?.release()
     }
   }
@@ -116,7 +134,7 @@ export class Permits {
   #requestOf(run: LimitedRun, limit: CallLimit | undefined): PermitRequest {
     const costs: LimitCosts | undefined =
       limit === undefined ? this.#costs.get(run) : [[limit.name, limit.cost]]
-    return { name: limit?.name, handler: run.name, tenant: run.tenant, costs }
+    return { name: limit?.name, handler: run.name, tenant: limit?.tenant ?? run.tenant, costs }
   }
 
   async #take(request: PermitRequest, signal: AbortSignal | undefined): Promise<CallPermit | undefined> {

@@ -54,7 +54,9 @@ shareIdentity(RateLimitError, 'RateLimitError')
 function millisecondsOf(retryAfter: Duration | Date): number {
   const value = isDate(retryAfter) ? retryAfter.getTime() - wallNow() : retryAfter
   if (typeof value === 'number' && Number.isFinite(value)) return Math.max(0, Math.ceil(value))
-  const isHeader = typeof value === 'string' && /^\d+$| GMT$/.test(value)
+  // Parsing a missing header must not turn the pause into a failure.
+  if (value === '' || Number.isNaN(value)) return DEFAULT_PAUSE_MS
+  const isHeader = typeof value === 'string' && /^\d+(?:\.\d+)?$| GMT$/.test(value)
   return (isHeader ? parseRetryAfter(value, wallNow()) : undefined) ?? parseDuration(value, 'retryAfter')
 }
 

@@ -91,14 +91,14 @@ export class StepCalls {
       result = activeStep.run(step, fn, new LazyStepContext(host, this.#idempotencySuffix(key), 1))
     } catch (error) {
       step.hasEnded = true
-      return this.#onThrown(key, fn, error)
+      return this.#onThrown(step, fn, error)
     }
     if (!isThenable(result)) return this.#onSuccess(key, startedAt, result, step)
     return Promise.resolve(result).then(
       value => this.#onSuccess(key, startedAt, value, step),
       (error: unknown) => {
         step.hasEnded = true
-        return this.#onThrown(key, fn, error)
+        return this.#onThrown(step, fn, error)
       },
     )
   }
@@ -128,26 +128,30 @@ export class StepCalls {
     }
   }
 
-  #onThrown<T>(key: string, fn: StepFunction<T>, error: unknown): Promise<T> {
-    const pending = this.#postponeIfRateLimited(key, error, undefined, 1, 0)
+  #onThrown<T>(step: ActiveStep, fn: StepFunction<T>, error: unknown): Promise<T> {
+    const { key } = step
+    const pending = this.#postponeIfRateLimited(step, error, 1, 0)
     if (pending === undefined) return this.#onFailure(key, error)
     this.#onDelivered()
     return this.#executeWithRetries(key, fn, DEFAULT_STEP_PLAN, undefined, pending)
   }
 
-  /** After a RateLimitError, records that the step repeats after the pause. `uncounted` tries used no attempt. */
+  /** After a RateLimitError or a 429, records that the step repeats after the pause. `uncounted` tries used no attempt. */
   #postponeIfRateLimited(
-    key: string,
+    step: ActiveStep,
     error: unknown,
-    limit: StepPlan['limit'],
     tries: number,
     uncounted: number,
   ): StepEntry | undefined {
     const { host, attempt, log } = this.#parts
-    const pauseMs = host.backOffAfter?.(error, limit)
+    const pauseMs = host.backOffAfter?.(error, step)
     if (pauseMs === undefined || attempt.hasEnded) return undefined
     const body = encodeStepError(serializeThrown(error))
-    const pending = { ...createStepEntry(key, tries, uncounted + 1, false), at: host.now() + pauseMs, body }
+    const pending = {
+      ...createStepEntry(step.key, tries, uncounted + 1, false),
+      at: host.now() + pauseMs,
+      body,
+    }
     log.append(pending)
     log.flush()
     return pending
@@ -197,14 +201,14 @@ export class StepCalls {
         // A retry counts against the handler's limits, unless the step has its own limit.
         const wait =
           limit === undefined && !isRepeat ? undefined : host.stepPermit?.(limit, pending === before)
-        const permitted = wait === undefined ? fn : await this.#withPermit(fn, wait)
-        if (permitted === undefined) {
+        const permit = wait === undefined ? undefined : await this.#awaitPermit(wait)
+        if (permit === 'interrupted') {
           // A run that was aborted before its first step is not blocked, so it must not wait again.
           if (attempt.blockIfAborted() === undefined) host.signal.throwIfAborted()
           continue
         }
         const startedAt = host.now()
-        const body = encodeStepResult(await this.call(key, permitted, attemptNumber, timeoutMs, step))
+        const body = encodeStepResult(await this.call(key, fn, attemptNumber, timeoutMs, step, permit))
         const turn = attempt.turns.waitForResultTurn()
         if (turn !== undefined) await turn
         if (attempt.hasEnded) return NEVER_SETTLES
@@ -215,7 +219,7 @@ export class StepCalls {
         await attempt.commit(step.followUps)
         return parseEntryBody(body) as T
       } catch (error) {
-        const postponed = this.#postponeIfRateLimited(key, error, limit, tries, begunAt)
+        const postponed = this.#postponeIfRateLimited(step, error, tries, begunAt)
         if (postponed !== undefined) {
           pending = postponed
           continue
@@ -238,27 +242,17 @@ export class StepCalls {
     }
   }
 
-  /** Waits for a permit, and wraps `fn` to hold it. Resolves with undefined if the step must not start here anymore. */
-  async #withPermit<T>(
-    fn: StepFunction<T>,
-    wait: Promise<CallPermit | undefined>,
-  ): Promise<StepFunction<T> | undefined> {
+  /** Waits for a permit. Resolves with 'interrupted' if the step must not start here anymore. */
+  async #awaitPermit(wait: Promise<CallPermit | undefined>): Promise<CallPermit | undefined | 'interrupted'> {
     const { host, attempt, waits } = this.#parts
     try {
       const permit = await wait
-      if (attempt.hasEnded || host.signal.aborted || waits.handsOver) return void permit?.release()
-      return async context => {
-        try {
-          permit?.begin()
-          return await fn(context)
-        } finally {
-          permit?.release()
-        }
-      }
+      if (!attempt.hasEnded && !host.signal.aborted && !waits.handsOver) return permit
+      permit?.release()
     } catch (error) {
-      if (isCarillonError(error, 'ABORTED')) return undefined
-      throw error
+      if (!isCarillonError(error, 'ABORTED')) throw error
     }
+    return 'interrupted'
   }
 
   /** Calls the function once. Rejects after `timeoutMs` (0 means no limit) and ignores any later result. */
@@ -268,6 +262,7 @@ export class StepCalls {
     tries: number,
     timeoutMs: number,
     step = this.#createActiveStep(key),
+    permit?: CallPermit,
   ): Promise<T> {
     const { host } = this.#parts
     const name = this.#idempotencySuffix(key)
@@ -275,6 +270,7 @@ export class StepCalls {
     const context = new LazyStepContext(host, name, tries, controller?.signal)
     let timer: Timer | undefined
     try {
+      permit?.begin()
       if (controller === undefined) return await activeStep.run(step, fn, context)
       const timeout = new Promise<never>((_, reject) => {
         timer = host.setTimer(timeoutMs, () => {
@@ -290,6 +286,7 @@ export class StepCalls {
     } finally {
       step.hasEnded = true
       timer?.cancel()
+      permit?.release()
     }
   }
 

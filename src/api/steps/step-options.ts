@@ -271,8 +271,8 @@ export interface StepsHost {
   retryPermit?(signal: AbortSignal): Promise<CallPermit | undefined> | undefined
   /** Reports a 429 response in the current step. */
   tooManyRequests?(retryAfterMs: number | undefined): void
-  /** See `HandlerRun.backOffAfter`. */
-  backOffAfter?(error: unknown, limit?: CallLimit): number | undefined
+  /** Like `HandlerRun.backOffAfter`, but also returns the remaining pause if the step has received a 429 response. */
+  backOffAfter?(error: unknown, step?: Pick<StepPlan, 'limit'>): number | undefined
   /** Sends an encoded step update to the engine. */
   sendSteps(bytes: Uint8Array): void
   /** Encodes a child task. `child` is its key in the parent run, and `again` is the failed child that it retries. */

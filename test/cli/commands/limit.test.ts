@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest'
+import { RateLimitError } from '../../../src/index.ts'
 import { realNode } from './real-node.ts'
 
 test('limit changes, lists and resets a rate', async () => {
@@ -18,4 +19,14 @@ test('limit changes, lists and resets a rate', async () => {
     code: 2,
     err: expect.stringContaining("'100/m'"),
   })
+})
+
+test('limit, status and explain show a pause', async () => {
+  const { node, cli } = await realNode({})
+  node.handle('sync', () => Promise.reject(new RateLimitError({ retryAfter: '1h' })))
+  await node.schedule({ id: 'first', name: 'sync' })
+  for (const args of [['limit'], ['status'], ['explain', 'first']])
+    await expect
+      .poll(async () => (await cli(...args)).out.replace(/\s+/g, ' '))
+      .toMatch(/"sync" is paused until .* after a rate limit error/)
 })
