@@ -13,49 +13,21 @@ import {
   isRateOverride,
   type LimitValues,
   type RateOverride,
-  rateText,
 } from '../../model/task/limits.ts'
 import type { LimitView } from '../../model/task/views.ts'
-import type {
-  CompetingCoordinatorClaim,
-  LimitKey,
-  PermitGrant,
-  PermitsRequest,
-  PermitsResponse,
-  QuotaRequest,
-  SharedStarts,
-} from '../../model/wire/limits.ts'
+import type { LimitKey, PermitGrant, PermitsRequest, PermitsResponse } from '../../model/wire/limits.ts'
 import type { SettingEntry } from '../../model/wire/settings.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import { type BlockingLimitKind, LimitAllowance, type PermitSize } from './allowance.ts'
 import { CoordinatorClaims } from './coordinator-claims.ts'
+import { LimitPeers, type LimitsMesh } from './limit-peers.ts'
 import { LimitTable } from './limit-table.ts'
-import { BREAKER_REASON, Pauses } from './pauses.ts'
+import { blockedReason, type LimitsState, limitViews } from './limit-views.ts'
+import { OutgoingPermitMessages } from './outgoing-messages.ts'
+import { Pauses } from './pauses.ts'
 import { Permit, type PermitHost, type PermitPart } from './permit.ts'
-import { limitKeyToString, MAJORITY_WINDOW_MS, PermitCoordinator } from './permit-coordinator.ts'
+import { limitKeyToString, PermitCoordinator } from './permit-coordinator.ts'
 import { Reservations } from './reservations.ts'
-
-/** The view of the mesh that limits need. */
-export interface LimitsMesh {
-  readonly self: string
-  /** Returns the range of a limit's key. The range's owner coordinates the limit. */
-  rangeOf(text: string): number
-  ownerOf(range: number): string | undefined
-  /** All nodes of the mesh, this one included. */
-  nodes(): ReadonlyArray<{
-    readonly node: string
-    readonly isLive: boolean
-    /** An ID that changes whenever the node's process restarts. */
-    readonly start?: string
-  }>
-  /**
-   * When a node last reconnected without having restarted, in monotonic ms. It may hold permits from another
-   * coordinator.
-   */
-  readonly reunitedAt: number
-  /** Sends a request to a node. `done` is called once, with undefined if the request failed. */
-  send(node: string, request: PermitsRequest, done: (response: PermitsResponse | undefined) => void): void
-}
 
 interface LimitsParts {
   readonly clock: Pick<Clock, 'now' | 'monotonic' | 'setTimer'>
@@ -78,7 +50,6 @@ export interface LimitClaim extends PermitSize {
   readonly name: string
 }
 
-const STANDALONE_NODE = ''
 /** The limit of a handler whose circuit breaker is half-open. No user's limit can have this prefix. */
 const PROBE_PREFIX = '~probe/'
 const PROBE_LIMIT: HandlerLimit = { all: { concurrency: 1 } }
@@ -110,15 +81,7 @@ export class Limits {
   readonly #allowancesToReport = new Set<LimitAllowance>()
   readonly #coordinator: PermitCoordinator
   readonly #claims = new CoordinatorClaims()
-  /**
-   * For each peer, the send time of the latest coordinator heartbeat that the peer acknowledged, in monotonic ms. These
-   * times show whether this node still reaches a majority.
-   */
-  readonly #claimConfirmedAt = new Map<string, number>()
-  /** When this node became the owner of each range. */
-  readonly #ownedSince = new Map<number, number>()
-  /** The last known start ID of each node, for detecting restarts. */
-  readonly #startIds = new Map<string, string>()
+  readonly #peers: LimitPeers
   /** The incarnation in each node's latest message. */
   readonly #incarnations = new Map<string, number>()
   /** Peers that have just started and still need a copy of the recent rate-limit usage. */
@@ -139,6 +102,7 @@ export class Limits {
   constructor(parts: LimitsParts) {
     this.#parts = parts
     this.#incarnation = this.#now
+    this.#peers = new LimitPeers({ mesh: parts.mesh, now: () => this.#now, skippedMs: () => this.#skippedMs })
     this.pauses = new Pauses({
       clock: parts.clock,
       now: () => this.#now,
@@ -148,9 +112,9 @@ export class Limits {
         parts
           .mesh()
           ?.nodes()
-          .filter(({ node }) => node !== this.#self) ?? [],
+          .filter(({ node }) => node !== this.#peers.self) ?? [],
       send: (node, pauses, failed) => {
-        const request = { method: 'permits', from: this.#self, asks: [], grants: [], pauses } as const
+        const request = { method: 'permits', from: this.#peers.self, asks: [], grants: [], pauses } as const
         parts.mesh()?.send(node, request, response => response ?? failed())
         parts.requestTurnEnd()
       },
@@ -158,15 +122,11 @@ export class Limits {
     this.#coordinator = new PermitCoordinator({
       now: () => this.#now,
       isOnlyNode: () => (parts.mesh()?.nodes().length ?? 1) < 2,
-      ownedSince: key => this.#ownedSinceOf(key),
-      noMajorityReason: () => this.#noMajorityReason(),
+      ownedSince: key => this.#peers.ownedSinceOf(key),
+      noMajorityReason: () => this.#peers.noMajorityReason(),
       isUncounted: name => this.#handlersOf(name).some(handler => parts.isUncounted?.(handler)),
       resumeAt: name => this.#pauses.get(name)?.until,
-      isLive: node =>
-        parts
-          .mesh()
-          ?.nodes()
-          .some(each => each.node === node && each.isLive) ?? node === STANDALONE_NODE,
+      isLive: node => this.#peers.isLive(node),
     })
   }
 
@@ -423,25 +383,25 @@ export class Limits {
     const now = this.#now
     if (now >= this.#nextMaintenanceAt) this.#runMaintenance(now)
     for (const allowance of this.#contended) this.#serveFirstWaiter(allowance, now)
-    const messages = new OutgoingPermitMessages(this.#self, this.#incarnation)
+    const messages = new OutgoingPermitMessages(this.#peers.self, this.#incarnation)
     for (const node of this.#newlyStartedPeers)
       messages.to(node).copies = this.#coordinator.allRateSnapshots()
     this.#newlyStartedPeers.clear()
     for (const allowance of this.#allowancesToReport) {
-      const coordinator = this.#coordinatorOf(allowance.key)
+      const coordinator = this.#peers.coordinatorOf(allowance.key)
       if (coordinator === undefined) {
         allowance.why = 'no node is currently available to enforce the limit'
         continue
       }
       const ask = allowance.nextRequest(coordinator, now)
-      if (coordinator === this.#self) this.#coordinator.receiveRequest(coordinator, ask)
+      if (coordinator === this.#peers.self) this.#coordinator.receiveRequest(coordinator, ask)
       else messages.ask(coordinator, ask)
     }
     this.#allowancesToReport.clear()
     for (const { node, grant } of this.#coordinator.flush())
-      if (node === this.#self) this.#onGrant(node, grant)
+      if (node === this.#peers.self) this.#onGrant(node, grant)
       else messages.grant(node, grant)
-    const hasUnsharedStarts = this.#coordinator.hasUnsharedStarts && this.#livePeers.length > 0
+    const hasUnsharedStarts = this.#coordinator.hasUnsharedStarts && this.#peers.livePeers.length > 0
     if (
       (this.#coordinator.isActive || hasUnsharedStarts) &&
       now >= this.#heartbeatSentAt + HEARTBEAT_INTERVAL_MS
@@ -449,12 +409,12 @@ export class Limits {
       // Send a heartbeat to all nodes, because granting requires recent responses from a majority.
       this.#heartbeatSentAt = now
       const copies = hasUnsharedStarts ? this.#coordinator.takeRateSnapshots() : []
-      for (const { node } of this.#livePeers) {
+      for (const { node } of this.#peers.livePeers) {
         const message = messages.to(node)
         if (copies.length > 0) message.copies = [...(message.copies ?? []), ...copies]
       }
-      messages.keeps = [...this.#ownedSince.keys()]
-      this.#delayGrantsForRivals(this.#claims.record(this.#self, messages.keeps, now))
+      messages.keeps = this.#peers.ownedRanges
+      this.#peers.delayGrantsForRivals(this.#claims.record(this.#peers.self, messages.keeps, now))
     }
     for (const request of messages.all) this.#send(request.node, request.message)
     if (this.#allowancesToReport.size > 0) this.#parts.requestTurnEnd()
@@ -479,7 +439,7 @@ export class Limits {
       this.#incarnations.set(from, life)
       if (this.#coordinator.allRateSnapshots().length > 0) this.#newlyStartedPeers.add(from)
     }
-    this.#delayGrantsForRivals(keeps.map(range => [range, 0]))
+    this.#peers.delayGrantsForRivals(keeps.map(range => [range, 0]))
     for (const ask of asks) this.#coordinator.receiveRequest(from, ask)
     for (const grant of grants) this.#onGrant(from, grant)
     this.#parts.requestTurnEnd()
@@ -489,16 +449,14 @@ export class Limits {
 
   ownershipChanged(acquired: readonly number[], released: ReadonlySet<number>): void {
     this.pauses.resend()
-    const now = this.#now
-    for (const range of released) this.#ownedSince.delete(range)
-    for (const range of acquired) this.#ownedSince.set(range, now)
+    this.#peers.ownershipChanged(acquired, released)
     const { rangeOf } = this.#parts.mesh() ?? {}
     const moved = new Set([...released, ...acquired])
     if (rangeOf !== undefined && !this.#coordinator.isIdle)
       this.#coordinator.drop(key => moved.has(rangeOf(limitKeyToString(key))))
     if (this.#allowances.size === 0) return
     for (const allowance of this.#allowances.values())
-      if (this.#coordinatorOf(allowance.key) !== allowance.coordinator)
+      if (this.#peers.coordinatorOf(allowance.key) !== allowance.coordinator)
         this.#allowancesToReport.add(allowance)
   }
 
@@ -522,26 +480,7 @@ export class Limits {
 
   /** Returns a human-readable reason why a limit blocks the handler or tenant, or undefined if none does. */
   blockedReason(handler: string, tenant: string | undefined): string | undefined {
-    const names = this.table.usesOf(handler).map(({ name }) => name)
-    const paused = [handler, ...names].find(name => this.isPaused(name))
-    if (paused !== undefined) return `is waiting because ${this.#pauseReason(paused)}`
-    if (this.pauses.isTripped(handler)) return `is waiting because ${BREAKER_REASON}`
-    const keys = names.flatMap((name): LimitKey[] => [
-      { handler: name, tenant: tenant ?? '' },
-      { handler: name },
-    ])
-    const allowance = keys
-      .map(key => this.#allowances.get(limitKeyToString(key)))
-      .find(each => each?.blockedOn !== undefined)
-    if (allowance === undefined) return undefined
-    const { bound, key, blockedOn: lacking, taken, why } = allowance
-    const kind = this.table.limits.get(key.handler)?.isShared === true ? 'shared limit' : 'handler'
-    const of = `${kind} "${key.handler}"${key.tenant ? ` for tenant "${key.tenant}"` : ''}`
-    const because = why === undefined ? '' : ` (${why})`
-    if (lacking === 'start' && bound.rate !== undefined)
-      return `is waiting because ${of} has reached its rate limit of ${rateText(bound.rate)}${because}`
-    const most = bound.concurrency ?? 0
-    return `is waiting for the concurrency limit of ${of}: ${Math.min(taken, most)} of ${most} slots are in use${because}`
+    return blockedReason(this.#state, handler, tenant)
   }
 
   /** Returns the active limits, sorted by name. `waitingOf` counts the queued runs of a handler or tenant, and `callsOf` a limit's waiting calls. */
@@ -550,53 +489,23 @@ export class Limits {
     callsOf: (name: string) => number = () => 0,
   ): LimitView[] {
     this.#expireOverrides()
-    const views: LimitView[] = []
-    for (const [name, limit] of [...this.table.limits].sort(([a], [b]) => (a < b ? -1 : 1))) {
-      const { all, tenant, handlers, isShared, override } = limit
-      const paused = this.#pauseReason(name)
-      const queued = (of?: string): number => handlers.reduce((sum, each) => sum + waitingOf(each, of), 0)
-      const own = [...this.#allowances.values()].filter(({ key }) => key.handler === name)
-      const view = (bound: LimitValues, isPerTenant: boolean): LimitView => {
-        const held = own.filter(({ key }) => (key.tenant !== undefined) === isPerTenant)
-        const waiting = held.filter(({ blockedOn: lacking }) => lacking !== undefined)
-        return {
-          name,
-          ...(isPerTenant ? { per: 'tenant' } : {}),
-          ...viewOf(bound),
-          ...(isShared && { handlers }),
-          ...(override !== undefined && override.rate === bound.rate && { changedUntil: override.until }),
-          ...(paused !== undefined && { paused }),
-          running:
-            held.reduce((sum, { used }) => sum + used, 0) -
-            this.#reservations.slots.filter(({ allowance }) => held.includes(allowance)).length,
-          waiting:
-            (bound === (all ?? tenant) ? callsOf(name) : 0) +
-            (paused === undefined ? waiting.reduce((sum, { key }) => sum + queued(key.tenant), 0) : queued()),
-        }
-      }
-      if (all !== undefined) views.push(view(all, false))
-      if (tenant !== undefined) views.push(view(tenant, true))
+    return limitViews(this.#state, waitingOf, callsOf)
+  }
+
+  get #state(): LimitsState {
+    return {
+      table: this.table,
+      pauses: this.pauses,
+      allowances: this.#allowances,
+      reservations: this.#reservations,
+      pauseReasons: new Map([...this.#pauses.keys()].map(name => [name, this.#pauseReason(name)])),
     }
-    // A paused handler is listed even if it has no limit of its own.
-    for (const name of this.#pauses.keys()) {
-      const circuitOpen = this.pauses.isTripped(name)
-      const paused = circuitOpen ? BREAKER_REASON : this.#pauseReason(name)
-      if (paused === undefined) continue
-      if (!this.table.limits.has(name)) views.push({ name, paused, running: 0, waiting: waitingOf(name) })
-      for (const [at, view] of views.entries())
-        if (circuitOpen && view.name === name) views[at] = { ...view, paused, circuitOpen }
-    }
-    return views
   }
 
   // --- this node's permits
 
   get #now(): number {
     return this.#parts.clock.monotonic() + this.#skippedMs
-  }
-
-  get #self(): string {
-    return this.#parts.mesh()?.self ?? STANDALONE_NODE
   }
 
   #allowanceOf(key: LimitKey, bound: LimitValues): LimitAllowance {
@@ -658,7 +567,10 @@ export class Limits {
   }
 
   #runMaintenance(now: number): void {
-    this.#detectRestarts()
+    for (const node of this.#peers.takeRestarted()) {
+      this.#onConnectionLost(node)
+      this.#coordinator.markRestarted(node)
+    }
     this.#expireOverrides()
     for (const { who, tenant } of this.#reservations.expire(now)) this.#parts.ready(who, tenant)
     // Remove the waiters whose runs or calls have been cancelled.
@@ -685,77 +597,18 @@ export class Limits {
 
   // --- the other nodes
 
-  /**
-   * Delays granting permits for ranges that another node also claims to coordinate. The delay lets the other node's
-   * permits expire first.
-   */
-  #delayGrantsForRivals(rivals: readonly CompetingCoordinatorClaim[]): void {
-    for (const [range, ageMs] of rivals) {
-      const since = this.#ownedSince.get(range)
-      if (since !== undefined) this.#ownedSince.set(range, Math.max(since, this.#now - ageMs))
-    }
-  }
-
-  get #livePeers(): Array<{ readonly node: string; readonly isLive: boolean }> {
-    const { nodes, self } = { nodes: this.#parts.mesh()?.nodes() ?? [], self: this.#self }
-    return nodes.filter(({ node, isLive }) => node !== self && isLive)
-  }
-
-  #coordinatorOf(key: LimitKey): string | undefined {
-    const mesh = this.#parts.mesh()
-    if (mesh === undefined) return STANDALONE_NODE
-    return mesh.ownerOf(mesh.rangeOf(limitKeyToString(key)))
-  }
-
-  #ownedSinceOf(key: LimitKey): number | undefined {
-    const mesh = this.#parts.mesh()
-    if (mesh === undefined) return Number.NEGATIVE_INFINITY
-    const range = mesh.rangeOf(limitKeyToString(key))
-    const since = this.#ownedSince.get(range)
-    return since === undefined ? undefined : Math.max(since, mesh.reunitedAt + this.#skippedMs)
-  }
-
-  #noMajorityReason(): string | undefined {
-    const mesh = this.#parts.mesh()
-    if (mesh === undefined) return undefined
-    const from = this.#now - MAJORITY_WINDOW_MS
-    const nodes = mesh.nodes()
-    const answering = nodes.filter(
-      ({ node, isLive }) =>
-        node === mesh.self ||
-        (isLive && (this.#claimConfirmedAt.get(node) ?? Number.NEGATIVE_INFINITY) > from),
-    )
-    if (2 * answering.length > nodes.length || nodes.length <= 2) return undefined
-    // Of two equal halves, only the one with the smallest node id grants permits.
-    const hasSmallest = answering.some(({ node }) => nodes.every(other => node <= other.node))
-    if (2 * answering.length === nodes.length && hasSmallest) return undefined
-    return `only ${answering.length} of ${nodes.length} nodes are reachable, and limits require a majority`
-  }
-
   #send(node: string, message: PermitsRequest): void {
     const at = this.#now
     this.#parts.mesh()?.send(node, message, response => {
       if (response === undefined) return this.#onConnectionLost(node)
-      this.#delayGrantsForRivals(response.rivals ?? [])
-      const lackedMajority = this.#noMajorityReason() !== undefined
+      this.#peers.delayGrantsForRivals(response.rivals ?? [])
+      const lackedMajority = this.#peers.noMajorityReason() !== undefined
       // Count the response towards the majority only if the request listed the ranges that this node coordinates
       // (`keeps`). Other responses would not reveal a competing coordinator.
-      if (message.keeps !== undefined) this.#claimConfirmedAt.set(node, at)
-      if (lackedMajority && this.#noMajorityReason() === undefined) this.#coordinator.markAllDirty()
+      if (message.keeps !== undefined) this.#peers.confirmClaim(node, at)
+      if (lackedMajority && this.#peers.noMajorityReason() === undefined) this.#coordinator.markAllDirty()
       this.#parts.requestTurnEnd()
     })
-  }
-
-  /** Detects restarts from the start IDs. A node that restarts quickly may never appear unreachable. */
-  #detectRestarts(): void {
-    for (const { node, start } of this.#parts.mesh()?.nodes() ?? []) {
-      const before = this.#startIds.get(node)
-      if (start === undefined || start === before) continue
-      this.#startIds.set(node, start)
-      if (before === undefined) continue
-      this.#onConnectionLost(node)
-      this.#coordinator.markRestarted(node)
-    }
   }
 
   /** Makes the allowances resend their full state to this coordinator, because messages may have been lost. */
@@ -789,58 +642,6 @@ export class Limits {
   }
 }
 
-/** The requests and grants for one node in one turn. */
-interface PermitMessage {
-  readonly asks: QuotaRequest[]
-  readonly grants: PermitGrant[]
-  /** Snapshots of recent rate-limit usage, shared in case the coordinator fails. */
-  copies?: readonly SharedStarts[]
-}
-
-/** Collects a turn's outgoing messages by node. */
-class OutgoingPermitMessages {
-  readonly #from: string
-  readonly #incarnation: number
-  readonly #byNode = new Map<string, PermitMessage>()
-  /** The ranges whose limits this node claims to coordinate. */
-  keeps: readonly number[] | undefined
-
-  constructor(from: string, life: number) {
-    this.#from = from
-    this.#incarnation = life
-  }
-
-  to(node: string): PermitMessage {
-    let message = this.#byNode.get(node)
-    if (message === undefined) {
-      message = { asks: [], grants: [] }
-      this.#byNode.set(node, message)
-    }
-    return message
-  }
-
-  ask(node: string, ask: QuotaRequest): void {
-    this.to(node).asks.push(ask)
-  }
-
-  grant(node: string, grant: PermitGrant): void {
-    this.to(node).grants.push(grant)
-  }
-
-  get all(): Array<{ readonly node: string; readonly message: PermitsRequest }> {
-    return [...this.#byNode].map(([node, message]) => ({
-      node,
-      message: {
-        method: 'permits',
-        from: this.#from,
-        life: this.#incarnation,
-        ...message,
-        ...(this.keeps === undefined ? {} : { keeps: this.keeps }),
-      },
-    }))
-  }
-}
-
 function needsPermits(bound: LimitValues | undefined): bound is LimitValues {
   return bound !== undefined && (bound.concurrency !== undefined || bound.rate !== undefined)
 }
@@ -850,16 +651,4 @@ function queueFullError(what: string): CarillonError {
     'QUEUE_FULL',
     `The queue is full: ${what} on the node responsible for this task. Retry later, or raise the \`waiting\` limit.`,
   )
-}
-
-function viewOf({
-  concurrency,
-  rate,
-  waiting,
-}: LimitValues): Pick<LimitView, 'concurrency' | 'rate' | 'waitingMax'> {
-  return {
-    ...(concurrency === undefined ? {} : { concurrency }),
-    ...(rate === undefined ? {} : { rate: rateText(rate) }),
-    ...(waiting === undefined ? {} : { waitingMax: waiting }),
-  }
 }

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
-import { Limits, type LimitsMesh } from '../../../src/engine/limits/limits.ts'
+import type { LimitsMesh } from '../../../src/engine/limits/limit-peers.ts'
+import { Limits } from '../../../src/engine/limits/limits.ts'
 import { RateWindow } from '../../../src/engine/limits/rate-window.ts'
 import { ManualClock } from '../dispatch/fixture.ts'
 

@@ -4,7 +4,8 @@
  */
 
 import { SeededRandom } from '../../../sim/seeded-random.ts'
-import { Limits, type LimitsMesh } from '../../../src/engine/limits/limits.ts'
+import type { LimitsMesh } from '../../../src/engine/limits/limit-peers.ts'
+import { Limits } from '../../../src/engine/limits/limits.ts'
 import type { Permit } from '../../../src/engine/limits/permit.ts'
 import { LEASE_MS } from '../../../src/engine/limits/permit-coordinator.ts'
 import type { HandlerLimit } from '../../../src/model/task/limits.ts'

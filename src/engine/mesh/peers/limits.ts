@@ -7,7 +7,7 @@ import { parseJson } from '../../../model/wire/frame.ts'
 import type { PermitsResponse } from '../../../model/wire/limits.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
-import type { LimitsMesh } from '../../limits/limits.ts'
+import type { LimitsMesh } from '../../limits/limit-peers.ts'
 import type { PeerLink } from './links.ts'
 
 interface LimitsMeshParts {

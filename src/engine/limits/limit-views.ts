@@ -1,0 +1,102 @@
+/** Describes the limits of this node for `status()` and `explain()`. */
+
+import { type LimitValues, rateText } from '../../model/task/limits.ts'
+import type { LimitView } from '../../model/task/views.ts'
+import type { LimitKey } from '../../model/wire/limits.ts'
+import type { LimitAllowance } from './allowance.ts'
+import type { LimitTable } from './limit-table.ts'
+import { BREAKER_REASON, type Pauses } from './pauses.ts'
+import { limitKeyToString } from './permit-coordinator.ts'
+import type { Reservations } from './reservations.ts'
+
+export interface LimitsState {
+  readonly table: LimitTable
+  readonly pauses: Pauses
+  readonly allowances: ReadonlyMap<string, LimitAllowance>
+  readonly reservations: Reservations
+  /** The limits and handlers that have been paused. The reason is undefined if the pause has ended. */
+  readonly pauseReasons: ReadonlyMap<string, string | undefined>
+}
+
+export function blockedReason(
+  { table, pauses, allowances, pauseReasons }: LimitsState,
+  handler: string,
+  tenant: string | undefined,
+): string | undefined {
+  const names = table.usesOf(handler).map(({ name }) => name)
+  const paused = [handler, ...names].find(name => pauseReasons.get(name) !== undefined)
+  if (paused !== undefined) return `is waiting because ${pauseReasons.get(paused)}`
+  if (pauses.isTripped(handler)) return `is waiting because ${BREAKER_REASON}`
+  const keys = names.flatMap((name): LimitKey[] => [
+    { handler: name, tenant: tenant ?? '' },
+    { handler: name },
+  ])
+  const allowance = keys
+    .map(key => allowances.get(limitKeyToString(key)))
+    .find(each => each?.blockedOn !== undefined)
+  if (allowance === undefined) return undefined
+  const { bound, key, blockedOn: lacking, taken, why } = allowance
+  const kind = table.limits.get(key.handler)?.isShared === true ? 'shared limit' : 'handler'
+  const of = `${kind} "${key.handler}"${key.tenant ? ` for tenant "${key.tenant}"` : ''}`
+  const because = why === undefined ? '' : ` (${why})`
+  if (lacking === 'start' && bound.rate !== undefined)
+    return `is waiting because ${of} has reached its rate limit of ${rateText(bound.rate)}${because}`
+  const most = bound.concurrency ?? 0
+  return `is waiting for the concurrency limit of ${of}: ${Math.min(taken, most)} of ${most} slots are in use${because}`
+}
+
+export function limitViews(
+  { table, pauses, allowances, reservations, pauseReasons }: LimitsState,
+  waitingOf: (handler: string, tenant?: string) => number,
+  callsOf: (name: string) => number,
+): LimitView[] {
+  const views: LimitView[] = []
+  for (const [name, limit] of [...table.limits].sort(([a], [b]) => (a < b ? -1 : 1))) {
+    const { all, tenant, handlers, isShared, override } = limit
+    const paused = pauseReasons.get(name)
+    const queued = (of?: string): number => handlers.reduce((sum, each) => sum + waitingOf(each, of), 0)
+    const own = [...allowances.values()].filter(({ key }) => key.handler === name)
+    const view = (bound: LimitValues, isPerTenant: boolean): LimitView => {
+      const held = own.filter(({ key }) => (key.tenant !== undefined) === isPerTenant)
+      const waiting = held.filter(({ blockedOn: lacking }) => lacking !== undefined)
+      return {
+        name,
+        ...(isPerTenant ? { per: 'tenant' } : {}),
+        ...viewOf(bound),
+        ...(isShared && { handlers }),
+        ...(override !== undefined && override.rate === bound.rate && { changedUntil: override.until }),
+        ...(paused !== undefined && { paused }),
+        running:
+          held.reduce((sum, { used }) => sum + used, 0) -
+          reservations.slots.filter(({ allowance }) => held.includes(allowance)).length,
+        waiting:
+          (bound === (all ?? tenant) ? callsOf(name) : 0) +
+          (paused === undefined ? waiting.reduce((sum, { key }) => sum + queued(key.tenant), 0) : queued()),
+      }
+    }
+    if (all !== undefined) views.push(view(all, false))
+    if (tenant !== undefined) views.push(view(tenant, true))
+  }
+  // A paused handler is listed even if it has no limit of its own.
+  for (const name of pauseReasons.keys()) {
+    const circuitOpen = pauses.isTripped(name)
+    const paused = circuitOpen ? BREAKER_REASON : pauseReasons.get(name)
+    if (paused === undefined) continue
+    if (!table.limits.has(name)) views.push({ name, paused, running: 0, waiting: waitingOf(name) })
+    for (const [at, view] of views.entries())
+      if (circuitOpen && view.name === name) views[at] = { ...view, paused, circuitOpen }
+  }
+  return views
+}
+
+function viewOf({
+  concurrency,
+  rate,
+  waiting,
+}: LimitValues): Pick<LimitView, 'concurrency' | 'rate' | 'waitingMax'> {
+  return {
+    ...(concurrency === undefined ? {} : { concurrency }),
+    ...(rate === undefined ? {} : { rate: rateText(rate) }),
+    ...(waiting === undefined ? {} : { waitingMax: waiting }),
+  }
+}
