@@ -9,7 +9,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { buildPage } from '../../scripts/dashboard.ts'
-import { createNode, type Handlers, type Node, type Run } from '../../src/index.ts'
+import { createNode, type Handlers, type Node, RateLimitError, type Run } from '../../src/index.ts'
 import { Chromium, chromiumPath } from '../support/chromium.ts'
 import { checkCount, click, expectAccessible, holds, signIn, write } from '../support/dashboard-helpers.ts'
 import { eventually } from '../support/loopback-nodes.ts'
@@ -48,6 +48,7 @@ try {
   await skipping(browser, node)
   await backfilling(browser, node)
   await runningTwice(browser, node)
+  await showsPausedLimit(browser, node)
   // Chromium logs expected 404s for unused task ids and finished tasks.
   const expected = /404 \(Not Found\).*\/v1\/tasks\/(?:night|payday|reminder|mail-\d)"/
   assert.deepEqual(
@@ -220,4 +221,13 @@ async function driving(page: Chromium, node: Node<Handlers>): Promise<void> {
   // Retried runs are distinguished from failures that still need attention.
   await holds(page, `text('h1').includes('failed and were retried')`)
   for (const id of ids) assert.equal((await node.runs(id, { limit: 1 }))[0]?.state, 'completed')
+}
+
+async function showsPausedLimit(page: Chromium, node: Node<Handlers>): Promise<void> {
+  const limit = { name: 'partner', rate: '20/s' }
+  node.handle('sync', () => Promise.reject(new RateLimitError({ retryAfter: '1h' })), { limit })
+  await node.schedule({ name: 'sync' })
+  await page.evaluate(`location.hash = '#/'`)
+  await holds(page, `/1 throttled.*used by sync.*is paused until/.test(text('[aria-labelledby=limits]'))`)
+  await expectAccessible(page, 'a paused limit')
 }
