@@ -44,6 +44,7 @@ The package has the following entry points. Types listed under "supporting-types
 
 export async function apiPages(): Promise<Pages> {
   const entries = entryPoints()
+  if (entries.size === 0) throw new Error('No entry in the `exports` of package.json declares its types.')
   const out = mkdtempSync(join(tmpdir(), 'carillon-api-'))
   try {
     const entryPoints = [...entries.keys()].map(path => `${root}/${path}.ts`)
@@ -70,7 +71,8 @@ export async function apiPages(): Promise<Pages> {
 function entryPoints(): Map<string, string> {
   const { name, exports } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
   return new Map(
-    Object.entries<{ types?: string }>(exports).flatMap(([subpath, { types }]) => {
+    Object.entries<{ default?: { types: string } }>(exports).flatMap(([subpath, conditions]) => {
+      const types = conditions.default?.types
       if (types === undefined) return []
       const path = types.slice('./dist/'.length, -'.d.ts'.length)
       return [[path.startsWith('testing/') ? path : `src/${path}`, name + subpath.slice(1)] as const]
