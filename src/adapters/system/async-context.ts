@@ -7,7 +7,14 @@ import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks'
 
 const createResource = (): AsyncResource => new AsyncResource('Carillon')
 
-const root = createResource()
+/** Without `hasRef()`, `jest --detectOpenHandles` reports a resource that is never garbage-collected as a leak. */
+class UnreferencedResource extends AsyncResource {
+  hasRef(): boolean {
+    return false
+  }
+}
+
+const root = new UnreferencedResource('Carillon')
 // Frameworks load modules lazily, so even this code can execute inside a request. Node.js has no API to leave all
 // contexts, so clear the symbol properties in which the resource captured them.
 for (const key of Object.getOwnPropertySymbols(root))

@@ -99,7 +99,9 @@ function findNonJsonPart(value: unknown, depth: number): { path: string; found: 
   }
   const prototype = Object.getPrototypeOf(value) as object | null
   if (prototype !== Object.prototype && prototype !== null) {
-    const kind = NON_JSON_CLASSES.find(each => value instanceof each)
+    // A value from another realm, such as an error from Node.js in a Jest test, fails `instanceof`.
+    const foreignClass = value instanceof Object ? '' : Object.prototype.toString.call(value).slice(8, -1)
+    const kind = NON_JSON_CLASSES.find(each => value instanceof each || each.name === foreignClass)
     if (kind !== undefined) return { path: '', found: `a ${kind.name}` }
     if (ArrayBuffer.isView(value)) return { path: '', found: 'binary data (encode it as base64)' }
   }
