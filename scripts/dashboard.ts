@@ -5,7 +5,7 @@
 
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { rolldown } from 'rolldown'
+import { type OutputChunk, rolldown } from 'rolldown'
 import { cronFieldsOnly } from './cron-parser-plugin.ts'
 import { failOnWarning } from './package/layout.ts'
 
@@ -25,7 +25,11 @@ const STYLES = [
 ]
 const read = (path: string): string => readFileSync(join(root, path), 'utf8')
 
-export async function buildPage(file = join(root, 'dist', 'page', 'index.html')): Promise<string> {
+export async function buildPage(file?: string): Promise<string> {
+  return writePage(await bundleScript(), file)
+}
+
+export async function bundleScript(): Promise<OutputChunk> {
   const bundle = await rolldown({
     input: join(root, 'dashboard', 'main.tsx'),
     platform: 'browser',
@@ -37,6 +41,10 @@ export async function buildPage(file = join(root, 'dist', 'page', 'index.html'))
   })
   const { output } = await bundle.generate({ format: 'esm', minify: true, codeSplitting: false })
   await bundle.close()
+  return output[0]
+}
+
+export function writePage(script: OutputChunk, file = join(root, 'dist', 'page', 'index.html')): string {
   const styles = [
     'node_modules/uplot/dist/uPlot.min.css',
     ...STYLES.map(name => `dashboard/style/${name}.css`),
@@ -46,7 +54,7 @@ export async function buildPage(file = join(root, 'dist', 'page', 'index.html'))
     // Replacer functions prevent the expansion of `$&`. End tags are escaped, because they close the element even
     // inside a string.
     .replace('/* style/*.css */', () => style.replaceAll('</style', '<\\/style'))
-    .replace('// main.tsx', () => output[0].code.replaceAll(/<\/(script)/gi, '<\\/$1'))
+    .replace('// main.tsx', () => script.code.replaceAll(/<\/(script)/gi, '<\\/$1'))
   mkdirSync(dirname(file), { recursive: true })
   writeFileSync(file, html)
   return file

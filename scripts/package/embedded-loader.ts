@@ -32,7 +32,7 @@ export function createLoader(files: Readonly<Record<string, string>>, ownSource:
       const load = (name: string): unknown => {
         if (name === 'classic-level' && !isInstalled(name))
           throw new Error(
-            'A data directory needs the native module classic-level, which cannot be bundled. Run `npm install classic-level@3` beside the bundle, or use a database store.',
+            "A data directory needs the native module classic-level, which cannot be bundled. Run `npm install classic-level@3` beside the bundle, or use a database store. In Next.js, set serverExternalPackages: ['carillon'] instead.",
           )
         if (!Object.hasOwn(files, name)) return installed(name)
         let loaded = modules.get(name)

@@ -45,7 +45,7 @@ export async function writeEmbedded(dashboardFile: Promise<string>): Promise<Out
   const source = createLoader.toString()
   writeToDist(
     'embedded.cjs',
-    `exports.files = (${source})(${JSON.stringify(files, null, 1)}, ${JSON.stringify(source)})\n`,
+    `/*! Contains third-party code. Its licences are in dist/licences.txt of the carillon package. */\nexports.files = (${source})(${JSON.stringify(files, null, 1)}, ${JSON.stringify(source)})\n`,
   )
   return chunks
 }

@@ -9,20 +9,10 @@ export function writeLicences(chunks: readonly OutputChunk[]): void {
   const folders = new Set(
     modules.flatMap(id => /^\0?(.*[\\/]node_modules[\\/](?:@[^\\/]+[\\/])?[^\\/]+)[\\/]/.exec(id)?.[1] ?? []),
   )
-  const packages = [...folders]
-    .map(folder => {
-      const { name, version, license } = JSON.parse(
-        readFileSync(join(folder, 'package.json'), 'utf8'),
-      ) as Record<'name' | 'version' | 'license', string>
-      const file = readdirSync(folder).find(each => /^licen[cs]e/i.test(each))
-      return {
-        name,
-        version,
-        license,
-        text: file === undefined ? '' : readFileSync(join(folder, file), 'utf8'),
-      }
-    })
-    .sort((a, b) => a.name.localeCompare(b.name) || a.version.localeCompare(b.version))
+  const byVersion = new Map([...folders].map(readPackage).map(each => [`${each.name}@${each.version}`, each]))
+  const packages = [...byVersion.values()].sort(
+    (a, b) => a.name.localeCompare(b.name) || a.version.localeCompare(b.version),
+  )
   const texts = packages.map(each => `${each.name} ${each.version}: ${each.license}\n\n${each.text.trim()}\n`)
   writeFileSync(join(dist, 'licences.txt'), texts.join(`\n${'-'.repeat(80)}\n\n`))
   const components = packages.map(({ name, version, license }) => ({
@@ -40,4 +30,20 @@ export function writeLicences(chunks: readonly OutputChunk[]): void {
     components,
   }
   writeFileSync(join(dist, 'sbom.cdx.json'), `${JSON.stringify(bill, null, 1)}\n`)
+}
+
+function readPackage(folder: string): Record<'name' | 'version' | 'license' | 'text', string> {
+  const read = (file: string): string => readFileSync(join(folder, file), 'utf8')
+  const readAll = (names: RegExp): string =>
+    readdirSync(folder)
+      .filter(file => names.test(file))
+      .map(read)
+      .join('\n')
+  const { name, version, license, repository } = JSON.parse(read('package.json'))
+  const text =
+    readAll(/^licen[cs]e/i) ||
+    /^#+ licen[cs]e\s(.*?)(?=^#|(?!.))/ims.exec(readAll(/^readme/i))?.[1] ||
+    `The package contains no licence text. See ${repository?.url ?? repository ?? `the npm package ${name}`}.`
+  // The Apache licence requires redistributors to include NOTICE files.
+  return { name, version, license, text: `${text}\n${readAll(/^notice/i)}` }
 }

@@ -22,7 +22,7 @@ import {
   THREADS,
   writeToDist,
 } from './layout.ts'
-import { crossRealmChecks, importAsRequire, ownPlaces } from './plugins.ts'
+import { crossRealmChecks, importAsRequire, optionalImports, ownPlaces } from './plugins.ts'
 
 /** The startup paths that must load quickly, by name. See `filesOfStarts`. */
 const STARTS = {
@@ -37,7 +37,8 @@ const STARTS = {
 const PAIRS = ['user-worker', 'engine-client']
 
 export function writeEsModules(): Promise<OutputChunk[]> {
-  return writeModules([...ENTRIES, ...THREADS, ...COMMANDS], ownPlaces('esm'), {
+  const plugins = [...ownPlaces('esm'), optionalImports(Object.keys(peerDependencies))]
+  return writeModules([...ENTRIES, ...THREADS, ...COMMANDS], plugins, {
     format: 'esm',
     entryFileNames: '[name].js',
     chunkFileNames: 'parts/[name]-[hash].js',
@@ -83,7 +84,7 @@ async function writeModules(
   })
   await bundle.close()
   const chunks = output.filter(file => file.type === 'chunk')
-  for (const { fileName, code } of chunks) writeToDist(fileName, inLatin1(code))
+  for (const { fileName, code } of chunks) writeToDist(fileName, inLatin1(withRuntimeImports(code)))
   return chunks
 }
 
@@ -120,6 +121,11 @@ function filesOfStarts(): CodeSplittingGroup[] {
       return fileOf(startsOf.get(id)) === file ? file : null
     },
   }))
+}
+
+/** Stops Turbopack and webpack from looking for a handler's file in the bundle. Rolldown would strip the comment. */
+function withRuntimeImports(code: string): string {
+  return code.replaceAll('await import(url)', 'await import(/* webpackIgnore: true */ url)')
 }
 
 /** Escapes characters outside Latin-1, because a single one doubles the memory that V8 needs for the file's source. */

@@ -2,7 +2,8 @@
 
 import { posix, relative } from 'node:path'
 import type { Plugin } from 'rolldown'
-import { placeOf, root, THREADS } from './layout.ts'
+import { placeOf, root } from './layout.ts'
+import { TRACING_HINT } from './tracing.ts'
 
 export function replaceModule(id: RegExp, code: string): Plugin {
   return { name: 'replace-module', load: { filter: { id }, handler: () => code } }
@@ -13,13 +14,22 @@ function rewriteSource(name: string, marker: string, rewrite: (code: string, id:
   return { name, transform: { filter: { id: /\.ts$/, code: marker }, handler: rewrite } }
 }
 
+function importsOf(names: readonly string[]): RegExp {
+  return new RegExp(`(?<!typeof )import\\(('(?:${names.join('|')})')\\)`, 'g')
+}
+
+/** Turbopack and webpack tolerate a missing package only inside a try block. */
+export function optionalImports(names: readonly string[]): Plugin {
+  const load = '(async () => { try { return await $& } catch (error) { throw error } })()'
+  return rewriteSource('optional-imports', 'import(', code => code.replace(importsOf(names), load))
+}
+
 /** Loads the named packages with `require`, because Jest and embedded programs cannot resolve them with `import()`. */
 export function importAsRequire(names: readonly string[]): Plugin {
-  const imports = new RegExp(`(?<!typeof )import\\(('(?:${names.join('|')})')\\)`, 'g')
   // Bundlers tolerate a missing optional package only inside a try block.
   const load =
     'new Promise((resolve, reject) => { try { resolve(require($1)) } catch (error) { reject(error) } })'
-  return rewriteSource('import-as-require', 'import(', code => code.replace(imports, load))
+  return rewriteSource('import-as-require', 'import(', code => code.replace(importsOf(names), load))
 }
 
 /** Jest runs modules in a separate realm, where the errors and promises of Node.js itself fail `instanceof`. */
@@ -37,6 +47,9 @@ export function crossRealmChecks(): Plugin {
   )
 }
 
+/** Skips the examples in error messages, which follow a double-quoted path. The source code uses single quotes. */
+const OWN_URL = /(?<!", )import\.meta\.url/g
+
 /**
  * Makes `import.meta.url` the module's unbundled path in `dist`, so that relative URLs work from any chunk. Inside an
  * application's bundle, it becomes a path below the bundle's directory, at which no file exists.
@@ -50,7 +63,7 @@ export function ownPlaces(format: 'esm' | 'cjs'): Plugin[] {
       const place = placeOf(relative(root, id)).replace(/\.ts$/, '.js')
       return code
         .replaceAll(".ts', import.meta.url", ".js', import.meta.url")
-        .replaceAll('import.meta.url', `__urlInDist("${place}")`)
+        .replace(OWN_URL, `__urlInDist("${place}")`)
     }),
     replaceModule(
       /embedded-files\.ts$/,
@@ -74,23 +87,8 @@ function __urlInDist(path) {
 	const url = ${chunkUrl};
 	return new URL((url.split("?")[0].endsWith("/${fileName}") ? "${up}/" : "./.carillon-bundled/dist/") + path, url).href;
 }`
-        return format === 'esm' && source.includes('__embeddedModule') ? code + tracingHints(up) : code
+        return format === 'esm' && source.includes('__embeddedModule') ? code + TRACING_HINT : code
       },
     },
   ]
-}
-
-/**
- * Returns a function that is never called. File tracers, such as that of Next.js, follow `createRequire` and copy these
- * files with their imports. esbuild and rolldown ignore it.
- */
-function tracingHints(up: string): string {
-  const modules = [...THREADS.map(name => `${up}/${placeOf(name)}.js`), 'fs-native-extensions']
-  return `
-import __nodeModule from "node:module";
-export function __filesToTrace() {
-	const require = __nodeModule.createRequire(import.meta.url);
-${modules.map(name => `\trequire("${name}");`).join('\n')}
-	require("${up}/../../fs-native-extensions/prebuilds/" + process.platform + "-" + process.arch + "/fs-native-extensions.node");
-}`
 }

@@ -4,12 +4,12 @@ import { installProject, outputOf } from './project.ts'
 describe.each(['jest-29', 'jest-30'])('%s', name => {
   let project: string
   beforeAll(async () => {
-    project = await installProject(name, 'jest')
+    project = await installProject('app', name, 'jest')
   })
 
   test.each([
-    ['Babel', []],
-    ['ts-jest', ['--preset=ts-jest']],
+    ['Babel', ['--detectOpenHandles']],
+    ['ts-jest', ['--preset=ts-jest', '--runInBand']],
   ])('runs real nodes and the test mesh with %s', async (_, flags) => {
     const output = await outputOf(project, [
       'jest',
@@ -18,6 +18,6 @@ describe.each(['jest-29', 'jest-30'])('%s', name => {
       '--cacheDirectory=cache',
       ...flags,
     ])
-    expect(JSON.parse(output)).toMatchObject({ numPassedTests: 4, numFailedTests: 0 })
+    expect(JSON.parse(output)).toMatchObject({ numPassedTests: 6, numFailedTests: 0, openHandles: [] })
   })
 })

@@ -79,6 +79,17 @@ describe('an esbuild bundle', () => {
     expect(await runApp(folder, { ...ON_DISK, ...network }, file)).toBe(APP_OUTPUT)
   })
 
+  test('runs workflows and the HTTP API when its names are minified', async () => {
+    const folder = await copyProject()
+    const flags = ['--bundle', '--minify', '--platform=node', `--outdir=${folder}`]
+    await outputOf(tools, ['esbuild', 'features.cjs', ...flags])
+    await writeFile(
+      join(folder, 'main.cjs'),
+      "require('./features.js').useFeatures({}).then(() => console.log('ok'))",
+    )
+    expect(await outputOf(folder, ['node', 'main.cjs'])).toBe('ok')
+  })
+
   for (const [name, isInstalled, start] of [
     ['PostgreSQL', hasPostgres, () => PostgresServer.start()],
     ['Redis', hasRedis, () => RedisServer.start()],

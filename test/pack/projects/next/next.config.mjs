@@ -1,1 +1,1 @@
-export default { output: 'standalone', serverExternalPackages: ['carillon'] }
+export default { output: 'standalone', ...(process.env.EXTERNAL && { serverExternalPackages: ['carillon'] }) }

@@ -4,14 +4,21 @@ import { sharedNode } from 'carillon/shared'
 const { defineHandler } = require('carillon')
 
 const getNode = sharedNode({
-  dataDir: './data',
+  dataDir: process.env.DATA_DIR,
   handlers: { double: defineHandler({}, run => run.payload * 2) },
 })
 
-export async function POST() {
+async function runTasks() {
   const node = await getNode()
-  const task = await node.schedule({ name: 'double', payload: 21 })
+  await node.handle('file', new URL(process.env.HANDLER_URL), { run: 'inline' })
+  const results = []
+  for (const name of ['double', 'file'])
+    results.push(await (await node.schedule({ name, payload: 21 })).result())
   const dashboard = node.dashboard({ path: '/jobs', authorize: () => 'admin' })
   const { status } = await dashboard(new Request('http://localhost/jobs'))
-  return Response.json({ result: await task.result(), dashboard: status })
+  return { results, dashboard: status }
+}
+
+export async function POST() {
+  return Response.json(await runTasks().catch(error => error.message))
 }
