@@ -125,13 +125,11 @@ function normalizeGroup(argv: readonly string[]): readonly string[] {
 /**
  * Returns a hint for an unknown command. `hasSuggestion` is true if the parser has already suggested a similar command.
  */
-export function suggestCommand(word: string, hasSuggestion: boolean): string | undefined {
+export function suggestCommand(word: string, suggested: readonly string[]): string | undefined {
   if (Object.hasOwn(AMBIGUOUS_COMMAND_HINTS, word)) return AMBIGUOUS_COMMAND_HINTS[word]
-  if (hasSuggestion) return undefined
-  const near = nearest(
-    word,
-    NAMES_AND_ALIASES.map(({ words }) => words[0] as string),
-  )
+  // Commander's suggestions win ties. Commander does not know the aliases, which may be closer.
+  const near = nearest(word, [...suggested, ...NAMES_AND_ALIASES.map(({ words }) => words[0] as string)])
+  if (near === undefined || suggested.includes(near)) return undefined
   // All short words have a small edit distance, so their first letters must also match.
-  return near === undefined || (word.length < 5 && near[0] !== word[0]) ? undefined : `did you mean ${near}?`
+  return word.length < 5 && near[0] !== word[0] ? undefined : `did you mean ${near}?`
 }

@@ -218,7 +218,9 @@ function positionalIdHint(
 /** Returns a hint for an unknown command. */
 function commandHint(message: string): string | undefined {
   const [, word] = /^unknown command '([^']*)'/.exec(message) ?? []
-  return word === undefined ? undefined : suggestCommand(word, message.includes('(did you mean '))
+  return word === undefined
+    ? undefined
+    : suggestCommand(word, /\(did you mean (?:one of )?(.*)\?\)/.exec(message)?.[1]?.split(', ') ?? [])
 }
 
 /** Suggests Carillon's equivalent of a flag that comes from another tool. */
