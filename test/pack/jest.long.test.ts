@@ -1,5 +1,12 @@
 import { beforeAll, describe, expect, test } from 'vitest'
-import { installProject, outputOf } from './project.ts'
+import { installNodes, nodeIn, OLDEST } from './node-versions.ts'
+import { copyProject, installProject, outputOf } from './project.ts'
+
+let nodes: string
+beforeAll(async () => {
+  nodes = await copyProject()
+  await installNodes(nodes, [OLDEST])
+})
 
 describe.each(['jest-29', 'jest-30'])('%s', name => {
   let project: string
@@ -8,11 +15,13 @@ describe.each(['jest-29', 'jest-30'])('%s', name => {
   })
 
   test.each([
-    ['Babel', ['--detectOpenHandles']],
-    ['ts-jest', ['--preset=ts-jest', '--runInBand']],
-  ])('runs real nodes and the test mesh with %s', async (_, flags) => {
+    ['Babel', OLDEST, []],
+    ['Babel', process.versions.node, ['--detectOpenHandles']],
+    ['ts-jest', process.versions.node, ['--preset=ts-jest', '--runInBand']],
+  ])('runs real nodes and the test mesh with %s on Node.js %s', async (_, version, flags) => {
     const output = await outputOf(project, [
-      'jest',
+      version === OLDEST ? nodeIn(nodes, OLDEST) : process.execPath,
+      'node_modules/jest/bin/jest.js',
       '--json',
       '--testTimeout=120000',
       '--cacheDirectory=cache',

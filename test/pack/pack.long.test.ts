@@ -7,6 +7,7 @@ import { mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'node:
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
+import { installNodes, nodeIn, OLDEST } from './node-versions.ts'
 import {
   CHECKED,
   HANDLERS,
@@ -19,7 +20,6 @@ import {
 } from './programs.ts'
 import { npm, ROOT, run, tarball } from './project.ts'
 
-const OLDEST = '22.12.0'
 const TOO_OLD = '20.18.0'
 
 let scratch: string
@@ -31,7 +31,7 @@ beforeAll(async () => {
   user = join(scratch, 'user')
   nodes = join(scratch, 'nodes')
   // Wait for both even if one fails, because the directory is removed afterwards.
-  const made = await Promise.allSettled([makeUser(), installNodes()])
+  const made = await Promise.allSettled([makeUser(), installNodes(nodes, [OLDEST, TOO_OLD])])
   for (const each of made) if (each.status === 'rejected') throw each.reason
 })
 
@@ -77,7 +77,7 @@ describe('the packed package', () => {
     ['this', 'program.cjs'],
     ['this', 'program.ts'],
   ])('runs and restarts on its data: Node %s, %s', async (version, program) => {
-    const node = version === 'this' ? process.execPath : nodeOf(version)
+    const node = version === 'this' ? process.execPath : nodeIn(nodes, version)
     const dataDir = join(scratch, `data-${version}-${program}`)
     const expected = { node: version === 'this' ? process.version : `v${version}`, result: 42 }
 
@@ -99,7 +99,7 @@ describe('the packed package', () => {
     'provides a test kit that works with node:test: Node %s, %s',
     { timeout: 60_000 },
     async (version, file) => {
-      const node = version === 'this' ? process.execPath : nodeOf(version)
+      const node = version === 'this' ? process.execPath : nodeIn(nodes, version)
       const { code, stdout, stderr } = await run(node, ['--test', '--test-reporter=tap', file], { cwd: user })
       expect(code, `${stdout}\n${stderr}`).toBe(0)
       expect(stdout).toMatch(/^# pass 1$/m)
@@ -107,7 +107,9 @@ describe('the packed package', () => {
   )
 
   test('names the required version on an unsupported Node.js', async () => {
-    const { code, stderr } = await run(nodeOf(TOO_OLD), ['program.mjs', join(scratch, 'none')], { cwd: user })
+    const { code, stderr } = await run(nodeIn(nodes, TOO_OLD), ['program.mjs', join(scratch, 'none')], {
+      cwd: user,
+    })
     expect(code).toBe(1)
     expect(stderr).toContain('22.12')
     expect(stderr).toContain(TOO_OLD)
@@ -126,7 +128,7 @@ describe('the packed command line', () => {
   })
 
   test('runs JavaScript handlers on the oldest Node.js and explains why TypeScript fails there', async () => {
-    const node = nodeOf(OLDEST)
+    const node = nodeIn(nodes, OLDEST)
     const main = join(user, 'node_modules', 'carillon', 'dist', 'cli', 'main.js')
     const up = (file: string) =>
       run(node, [main, 'up', '--memory', '--http', 'off', '--handlers', file, '--json', '--for', '6s'], {
@@ -149,7 +151,7 @@ describe('the packed command line', () => {
 
   test('names the required version in one line on an unsupported Node.js', async () => {
     const main = join(user, 'node_modules', 'carillon', 'dist', 'cli', 'main.js')
-    const { code, stderr } = await run(nodeOf(TOO_OLD), [main, 'ls'], { cwd: user })
+    const { code, stderr } = await run(nodeIn(nodes, TOO_OLD), [main, 'ls'], { cwd: user })
     expect(code).toBe(1)
     expect(stderr).toBe(`carillon needs Node >= 22.12, and this is Node ${TOO_OLD}. Upgrade Node.js.\n`)
   })
@@ -172,33 +174,6 @@ async function makeUser(): Promise<void> {
   await mkdir(join(user, 'node_modules', '@types'), { recursive: true })
   const types = join('node_modules', '@types', 'node')
   await symlink(join(ROOT, types), join(user, types), 'junction')
-}
-
-/** Installs the platform packages behind the `node` package directly, so that no install script has to run. */
-async function installNodes(): Promise<void> {
-  await mkdir(nodes)
-  await writeJson(join(nodes, 'package.json'), { name: 'nodes', private: true })
-  const platform = process.platform === 'win32' ? 'win' : process.platform
-  const prefix = platform === 'darwin' && process.arch === 'arm64' ? 'node-bin' : 'node'
-  const specs = [OLDEST, TOO_OLD].map(version => {
-    const arch = process.arch
-    return `${aliasOf(version)}@npm:${prefix}-${platform}-${arch}@${version}`
-  })
-  await npm(['install', '--prefer-offline', '--no-bin-links', ...specs], nodes)
-}
-
-function aliasOf(version: string): string {
-  return `node-${version.replaceAll('.', '-')}`
-}
-
-function nodeOf(version: string): string {
-  return join(
-    nodes,
-    'node_modules',
-    aliasOf(version),
-    'bin',
-    process.platform === 'win32' ? 'node.exe' : 'node',
-  )
 }
 
 async function writeJson(path: string, value: unknown): Promise<void> {
