@@ -141,6 +141,16 @@ export function optional<T>(layout: Layout<T>, isPresent = bool): Layout<T | und
   }
 }
 
+/** An optional last field that takes no bytes if it is absent. Data from before the field was added stays readable. */
+export function trailing<T>(layout: Layout<T>): Layout<T | undefined> {
+  return {
+    write(out, value) {
+      if (value !== undefined) layout.write(out, value)
+    },
+    read: reader => (reader.remaining > 0 ? layout.read(reader) : undefined),
+  }
+}
+
 /** Part of a struct: either named field layouts, or an object layout whose fields are merged in. */
 type StructPart = Layout<object> | Readonly<Record<string, Layout<unknown>>>
 type FieldsOf<P> = P extends Layout<infer T> ? T : { readonly [K in keyof P]: ValueOf<P[K]> }

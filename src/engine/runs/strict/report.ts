@@ -13,6 +13,7 @@ import {
   mapped,
   optional,
   struct,
+  trailing,
   union,
   utf8,
   type ValueOf,
@@ -52,7 +53,7 @@ const REPORT_LAYOUT = struct({
   notes: optional(mapped(lenBytes(CHANGE_BYTES_MAX), decodeNotes, encodeNotes)),
   event: ATTEMPT_EVENT_LAYOUT,
   /** Accompanies the first step. A run that was cancelled before that step has no cleanup task and may have no record. */
-  cleanUp: optional(struct({ life: f64, instant: f64, definition: lenBytes(CHANGE_BYTES_MAX) })),
+  cleanUp: trailing(struct({ life: f64, instant: f64, definition: lenBytes(CHANGE_BYTES_MAX) })),
 })
 
 export type Report = ValueOf<typeof REPORT_LAYOUT>
