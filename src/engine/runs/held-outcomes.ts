@@ -69,6 +69,6 @@ export class HeldOutcomes {
   }
 
   stop(): void {
-    this.#earliestTimer.cancel()
+    this.#earliestTimer.stop()
   }
 }

@@ -95,7 +95,7 @@ export class OrderedTasks {
   }
 
   stop(): void {
-    this.#earliestTimer.cancel()
+    this.#earliestTimer.stop()
   }
 
   /** The number of tasks that are waiting for predecessors. */

@@ -258,7 +258,7 @@ export class CallLimits {
   }
 
   stop(): void {
-    this.#earliestTimer.cancel()
+    this.#earliestTimer.stop()
   }
 
   #expired(): ForwardedCall[] {

@@ -140,7 +140,7 @@ export class WaitingCalls {
   }
 
   stop(): void {
-    this.#earliestTimer.cancel()
+    this.#earliestTimer.stop()
   }
 
   #scheduleProbe(range: WaitingRange): void {

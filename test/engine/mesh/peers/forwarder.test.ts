@@ -363,3 +363,10 @@ test.each([[[undefined]], ['NOT_DURABLE']])(
     expect(client.answers.get(1)).toEqual([[undefined, undefined]])
   },
 )
+
+test('a call that arrives after the forwarder has stopped sets no timers', () => {
+  const bed = new ForwarderFixture(1)
+  bed.forwarder.stop()
+  schedule(bed, new StubClient(), 0)
+  expect(bed.clock.pending).toBe(0)
+})
