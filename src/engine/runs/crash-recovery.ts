@@ -109,7 +109,8 @@ export class Recovery implements RunGate<LiveRun> {
     if (wasLost(run)) {
       run.precaution = 'alone'
       if (run.startedAt > 0) this.#runtimeBeforeCrashMs.set(run, this.#parts.now() - run.startedAt)
-    } else if (this.possibleStarts.mayHaveBegun(run)) run.precaution = 'alone'
+    } else if (this.possibleStarts.mayHaveBegun(run, this.#parts.lifecycle.when.earliestStartOf(run)))
+      run.precaution = 'alone'
     else {
       run.precaution = 'none'
       setCrashMark(run, false)
@@ -366,13 +367,13 @@ export class CrashSuspectTracker implements EventReader {
    * Returns true if the run was due before the crash was detected. A run that became due during the takeover cannot
    * have caused the crash.
    */
-  mayHaveBegun(run: LiveRun): boolean {
+  mayHaveBegun(run: LiveRun, dueAt: number = run.instant): boolean {
     const acquiredAt = this.#acquiredAfterCrashAt.get(run.record.range) ?? BEFORE_ALL_TIMES
     const lostAt = this.#ownerLostAt.get(run.record.range) ?? BEFORE_ALL_TIMES
     const until = Math.max(this.#crashRestartAt, Math.min(acquiredAt, lostAt))
     const { policy, madeAt } = run.record.definition
     // Quiet hours also increase `returned`, for a run that has never started.
     if (until === BEFORE_ALL_TIMES || (run.returned > 0 && policy.calendars === undefined)) return false
-    return Math.max(policy.backfill === undefined ? run.instant : madeAt, run.retryAt) <= until
+    return Math.max(policy.backfill === undefined ? dueAt : madeAt, run.retryAt) <= until
   }
 }

@@ -82,6 +82,8 @@ export class TaskDependencies {
   #tasksToCheck = new Set<string>()
   /** The time of each task's delayed check, in monotonic ms. */
   readonly #delayedChecks = new Map<string, number>()
+  /** The latest period that this node opened for each task, and when that period became ready to run. */
+  readonly #openedPeriods = new WeakMap<LiveRecord, { readonly start: number; readonly readyAt: number }>()
   readonly #timer: EarliestTimer
 
   constructor(lifecycle: FeatureLifecycle, parts: RunContext) {
@@ -135,6 +137,12 @@ export class TaskDependencies {
       .map(([start, marks]) => ({ start, missing: missingDependencies(schedule, marks) }))
       .filter(({ missing }) => missing.length > 0)
       .sort((a, b) => b.start - a.start)
+  }
+
+  /** Returns a time before which the run cannot have started. With `per`, it can be long after the scheduled time. */
+  earliestStartOf({ record, instant }: LiveRun): number {
+    const period = this.#openedPeriods.get(record)
+    return period?.start === instant ? period.readyAt : instant
   }
 
   /** Returns undefined if the task does not use `per`. */
@@ -387,8 +395,7 @@ export class TaskDependencies {
   #openDependentRun(record: LiveRecord, marks: readonly StoredMarker[], previous: Marker | undefined): void {
     // While a run is waiting to start, further completions coalesce into at most one more run.
     if (record.paused || record.runs.some(run => !run.manual && isUnstarted(run))) return
-    const resumedAt = (record.pausedVersion?.hlc ?? 0) / 1000
-    let instant = Math.floor(Math.max(record.lastAt + 1, resumedAt, ...marks.map(({ at }) => at)))
+    let instant = Math.floor(Math.max(record.lastAt + 1, readyTimeOf(record, marks)))
     while (record.findRun(instant) !== undefined) instant++
     const took = withConsumedCompletions(marks, previous, dependenciesOf(record.definition) ?? [])
     this.#consume(record, marks, { at: instant, took }, `${instant}`)
@@ -401,6 +408,7 @@ export class TaskDependencies {
     const openMax = record.definition.policy.overlap === 'allow' ? this.#lifecycle.options.openRunsMax : 1
     if (ready === undefined || record.paused || open.length >= openMax || open.some(isUnstarted)) return
     const [at, completions] = ready
+    this.#openedPeriods.set(record, { start: at, readyAt: readyTimeOf(record, completions) })
     const periods = [at, ...pairing.finished].slice(0, REMEMBERED_PERIODS_MAX)
     // Two owners can write different lists for one period, so each list needs its own marker.
     this.#consume(record, [...completions, ...pairing.lists], { at, periods }, `${at} ${this.#parts.hlc()}`)
@@ -450,6 +458,11 @@ function inheritsMarkers(
 /** Returns the ID under which other tasks depend on the record. A backfill run belongs to its recurring task. */
 function awaitedIdOf({ id, definition }: LiveRecord): string {
   return definition.policy.backfill?.of ?? id
+}
+
+/** Returns the time of the last completion, or the time at which the task was resumed if that is later. */
+function readyTimeOf({ pausedVersion }: LiveRecord, completions: readonly Marker[]): number {
+  return Math.max((pausedVersion?.hlc ?? 0) / 1000, ...completions.map(({ at }) => at))
 }
 
 function missingDependencies({ when }: DependencySchedule, marks: readonly Marker[]): string[] {
