@@ -12,8 +12,6 @@
  * The ids of the follow-ups derive from their content, so each takes effect once. The merge itself stays a join.
  */
 
-import { isTransientStoreError } from '../../errors.ts'
-import type { Definition } from '../../model/task/definition.ts'
 import { runIdOf } from '../../model/task/ids.ts'
 import {
   areConcurrent,
@@ -27,11 +25,11 @@ import { isStrict } from '../../model/task/policy.ts'
 import type { CopyVectors } from '../../protocols/replication/replica-host.ts'
 import type { VersionVector } from '../../protocols/replication/version-vector.ts'
 import type { ApplyResult } from '../store/change-applier.ts'
-import type { EndedRun } from '../store/history/ended-run.ts'
 import type { EngineContext } from './context.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 import { decodeMarker, encodeMarker, isMarker, runEndKey } from './when/markers.ts'
+import { type MissedCompletion, readMissedCompletions } from './when/missed-completions.ts'
 
 interface ReconciliationParts extends EngineContext {
   readonly lifecycle: Lifecycle
@@ -43,11 +41,6 @@ interface Repair {
   readonly conflict?: Conflict
   readonly followUps: () => readonly Uint8Array[]
 }
-
-/** How many recent runs are searched for a completion. */
-const RUNS_READ_MAX = 20
-
-type CompletedRun = EndedRun & { readonly definition: Definition | undefined }
 
 export class PartitionReconciler {
   readonly #parts: ReconciliationParts
@@ -120,38 +113,20 @@ export class PartitionReconciler {
     if (record.gone || record.outbox || !ownership().mayLackChanges(record.range)) return
     if (copy !== undefined && (copy.sender.contains(copy.receiver) || copy.receiver.coversAll(record.dots)))
       return
-    const { kind, to, from, stamp, hasPeriod } = decodeMarker(record)
+    const subscription = decodeMarker(record)
+    const { kind, to, from, stamp } = subscription
     if (kind !== 'waits') return
-    store.mesh.afterRead(this.#completionsOf(to), all => {
-      // Without `per`, several completions cause only one run, so the latest completion is enough.
-      const missed = all.slice(0, hasPeriod ? undefined : 1).filter(({ run }) => run.endedAt > writtenAt)
+    const reading = readMissedCompletions(store, subscription, writtenAt, (definition, run) =>
+      this.#parts.lifecycle.when.nominalTimeOf(definition, run),
+    )
+    store.mesh.afterRead(reading, missed => {
       if (missed.length === 0 || record.gone) return
-      const markerOf = ({ life, firstLife, run, definition }: CompletedRun): Uint8Array => {
-        const scheduledAt =
-          hasPeriod && (definition ? this.#parts.lifecycle.when.nominalTimeOf(definition, run) : run.instant)
+      const markerOf = ({ taskId, life, firstLife, run, scheduledAt }: MissedCompletion): Uint8Array => {
         const mark = { kind: 'completed', to: from, from: to, stamp, at: run.endedAt, scheduledAt } as const
-        return encodeMarker(mark, runEndKey(runIdOf(to, life, firstLife, run.instant)), now())
+        return encodeMarker(mark, runEndKey(runIdOf(taskId, life, firstLife, run.instant)), now())
       }
       this.#add(record, { record, followUps: () => missed.map(markerOf) })
     })
-  }
-
-  /** Returns the task's recent completions, newest first. */
-  async #completionsOf(id: string): Promise<CompletedRun[]> {
-    const { store } = this.#parts
-    const [record] = await store.loadForEngine([id])
-    try {
-      const runs = await store.endedRuns(id, record, RUNS_READ_MAX)
-      return runs
-        .filter(({ run }) => run.state === 'completed')
-        .map(ended => ({ ...ended, definition: (ended.task ?? record)?.definition }))
-    } catch (error) {
-      // Skip the repair if the store is temporarily unavailable, because the other replicas make the same repair.
-      if (isTransientStoreError(error)) return []
-      throw error
-    } finally {
-      if (record !== undefined) store.release(record)
-    }
   }
 
   #add(cause: LiveRecord | LiveRun, repair: Repair): void {
