@@ -8,7 +8,7 @@ import type { Mutant } from '../../mutants/mutant.ts'
 import { patchMutant } from '../../mutants/patched.ts'
 import { below, pickOf } from '../../seeded-random.ts'
 import type { MeshChecker } from '../checkers/checker.ts'
-import { hasPoisonRun, poisonRuns } from '../checkers/task-log.ts'
+import { poisonRuns } from '../checkers/task-log.ts'
 import { describeInvocation, duplicateViolations, isOverdue } from './timing-checkers.ts'
 import type { TimingHistory } from './timing-history.ts'
 import type { TimingUser } from './timing-user.ts'
@@ -51,8 +51,7 @@ export async function runPeriods(
 /**
  * An hour gets one run, after every dependency has completed a run that was scheduled in that hour.
  *
- * Exceptions: an attempt is repeated after a crash or partition, and a run may fail as poison. A poison run of the
- * dependent task pauses that task, so its remaining hours get no run.
+ * Exceptions: an attempt is repeated after a crash or partition, and a run may fail as poison.
  */
 export const periodChecker: MeshChecker = {
   name: 'per',
@@ -75,11 +74,9 @@ export const periodChecker: MeshChecker = {
         if (first !== undefined && first.at < readyAt)
           fail(`${describeInvocation(first)}, before its dependencies completed that hour`)
         for (const text of duplicateViolations(history, entries)) fail(text)
-        const isPoisoned =
-          hasPoisonRun(history, { id }) ||
-          poisonRuns(history).some(
-            run => all.includes(run.backfillOf ?? run.task) && hourOf(run.scheduledAt) === hour,
-          )
+        const isPoisoned = poisonRuns(history).some(
+          run => [id, ...all].includes(run.backfillOf ?? run.task) && hourOf(run.scheduledAt) === hour,
+        )
         if (first === undefined && isOverdue(history, readyAt) && !isPoisoned)
           fail(`${id} has not run for the hour ${hour}, although its dependencies completed`)
       }
