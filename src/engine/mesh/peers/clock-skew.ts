@@ -31,6 +31,8 @@ export interface ClockSkewsParts {
 
 interface Skew {
   readonly ms: number
+  /** The local wall time minus the monotonic time, at which `ms` applies. */
+  readonly offset: number
   /** The maximum measurement error. */
   readonly uncertaintyMs: number
   /** True if the skew is an estimate, because the peer has not been measured since the local clock jumped. */
@@ -42,7 +44,7 @@ interface Skew {
 export interface ClockSkewsOptions {
   /** The interval between clock comparisons, in ms. */
   readonly skewMs: number
-  /** The smallest clock jump that triggers an immediate comparison, in ms. Default: 1000. */
+  /** The smallest clock jump that triggers an immediate comparison, in ms. Default: 1000. Infinity also ignores drift. */
   readonly clockStepMsMin?: number
 }
 
@@ -136,7 +138,22 @@ export class ClockSkews {
     const offset = clock.now() - clock.monotonic()
     const stepMs = offset - this.#offset
     this.#offset = offset
-    if (Math.abs(stepMs) >= (this.#options.clockStepMsMin ?? CLOCK_JUMP_MS_MIN)) this.wasSet(stepMs)
+    const { clockStepMsMin = CLOCK_JUMP_MS_MIN } = this.#options
+    if (Math.abs(stepMs) >= clockStepMsMin) this.wasSet(stepMs)
+    else if (this.#isLocalClockWrong && Number.isFinite(clockStepMsMin)) this.#compensateDrift(offset)
+  }
+
+  /** Keeps the corrected clock at the majority's time while the wrong clock drifts between two comparisons. */
+  #compensateDrift(offset: number): void {
+    let hasDrifted = false
+    for (const [node, skew] of this.#skewByNode) {
+      // Truncated, because the wall clock has a resolution of 1 ms.
+      const driftMs = Math.trunc(offset - skew.offset)
+      if (driftMs === 0) continue
+      this.#skewByNode.set(node, afterLocalStep(skew, driftMs))
+      hasDrifted = true
+    }
+    if (hasDrifted) this.#updateClockCorrection()
   }
 
   /** Starts a new comparison after the local clock has jumped by `stepMs`. */
@@ -145,7 +162,7 @@ export class ClockSkews {
     if (this.#skewByNode.size === 0) return
     // Until a node responds, assume that its clock did not jump.
     for (const [node, skew] of this.#skewByNode)
-      this.#skewByNode.set(node, { ...skew, ms: skew.ms - stepMs, isAssumed: true })
+      this.#skewByNode.set(node, { ...afterLocalStep(skew, stepMs), isAssumed: true })
     this.#updateClockCorrection()
     // Repeated jumps must not extend a comparison forever.
     if (this.#isCompared) this.#comparingSince = clock.monotonic()
@@ -197,6 +214,7 @@ export class ClockSkews {
           if (typeof now !== 'number') return
           this.#skewByNode.set(link.node, {
             ms: now - (clock.now() - uncertaintyMs),
+            offset: clock.now() - clock.monotonic(),
             uncertaintyMs,
             isConfirmed: answer.isConfirmed === true,
           })
@@ -239,7 +257,9 @@ export class ClockSkews {
     const measured = all.filter(({ isAssumed }) => isAssumed !== true)
     const agreeing = measured.filter(skew => Math.abs(minimumSkewMs(skew)) < RECOVERED_SKEW_MS)
     const isOverruled = this.#isLocalClockWrong && agreeing.length * 2 <= measured.length
-    this.#parts.corrected?.(isOverruled ? Math.round(majoritySkew(all.map(({ ms }) => ms))) : 0)
+    // Use the earliest time that each peer can have, so that a measurement error does not start runs early.
+    const earliest = all.map(({ ms, uncertaintyMs }) => ms - uncertaintyMs)
+    this.#parts.corrected?.(isOverruled ? Math.round(majoritySkew(earliest)) : 0)
   }
 
   #evaluate(): void {
@@ -250,6 +270,10 @@ export class ClockSkews {
     if (this.#isLocalClockWrong !== wasWrong)
       this.#parts.statusChanged(this.#isLocalClockWrong ? -majoritySkew(skews) : undefined)
   }
+}
+
+function afterLocalStep(skew: Skew, stepMs: number): Skew {
+  return { ...skew, ms: skew.ms - stepMs, offset: skew.offset + stepMs }
 }
 
 /** Returns the part of a skew that network latency cannot explain. */

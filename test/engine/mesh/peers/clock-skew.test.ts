@@ -71,3 +71,42 @@ test.each([
   expect(wrongByMs).toBe(expected)
   clockSkews.stop()
 })
+
+test.each([
+  { title: 'gains time', driftMs: 9, requestMs: 0 },
+  { title: 'loses time', driftMs: -9, requestMs: 0 },
+  { title: 'is measured with a slow request', driftMs: 0, requestMs: 200 },
+])("a wrong clock that $title is corrected to the majority's time", async ({ driftMs, requestMs }) => {
+  const clock = new VirtualClock({ wallMs: 1e12 })
+  const trueTime = (): number => 1e12 + clock.monotonic()
+  const call: PeerLink['call'] = (_, { answered }) => {
+    clock.setTimer(requestMs, () => answered(JSON.stringify({ now: trueTime() })))
+    return 1
+  }
+  const links = ['a', 'b'].map(node => ({ node, isFull: false, call }) as unknown as PeerLink)
+  let correctionMs = 0
+  clock.jump(-30_000)
+  const clockSkews = new ClockSkews(
+    {
+      clock,
+      links: () => links,
+      members: () => ['a', 'b'],
+      wasSet: () => {},
+      statusChanged: () => {},
+      corrected: ms => {
+        correctionMs = ms
+      },
+      answered: () => {},
+      isMissing: () => false,
+    },
+    { skewMs: 60_000 },
+  )
+  for (const link of links) clockSkews.opened(link)
+  for (let second = 0; second < 3; second++) {
+    await clock.advanceBy(1000)
+    clock.jump(driftMs)
+    clockSkews.detectJump()
+    expect(clock.now() + correctionMs - trueTime()).toBe(0)
+  }
+  clockSkews.stop()
+})
