@@ -36,7 +36,7 @@ export class CostGate implements Executor {
     let permit: CallPermit | undefined
     try {
       const costs = await this.#costsOf(run.name, run.payloadText)
-      permit = await this.#permits.forRun(run, costs, wait.signal)
+      permit = await this.#permits.forRun(run, run.message.handle, costs, wait.signal)
     } catch (error) {
       if (!isCarillonError(error, 'INVALID')) return host.ended(run, 'unstarted', undefined, true)
       host.started(run)

@@ -91,9 +91,14 @@ export class Permits {
   }
 
   /** Takes the permit that starts a run whose cost is a function. */
-  forRun(run: LimitedRun, costs: LimitCosts, signal: AbortSignal): Promise<CallPermit | undefined> {
+  forRun(
+    run: LimitedRun,
+    handle: number,
+    costs: LimitCosts,
+    signal: AbortSignal,
+  ): Promise<CallPermit | undefined> {
     this.#costs.set(run, costs)
-    return this.forRetry(run, undefined, signal)
+    return this.#take({ ...this.#requestOf(run, undefined), hasSlot: true, startsRun: handle }, signal)
   }
 
   /** Takes rate tokens for a repeated request, from the step's limit or else from the handler's limits. */

@@ -73,7 +73,12 @@ export class Execution implements LifecycleHost {
     this.recovery = this.#createRecovery(context)
     this.limits = this.#createLimits(context)
     const isStandalone = (): boolean => engine.mesh === undefined
-    this.callPermits = new CallPermits({ ...context, limits: this.limits, isStandalone })
+    this.callPermits = new CallPermits({
+      ...context,
+      limits: this.limits,
+      isStandalone,
+      suspendBlame: (handler, handle) => this.recovery.suspendBlame(handler, handle),
+    })
     this.forwardedRuns = this.#createForwardedRuns(context)
     this.dispatcher = this.#createDispatcher(context)
     this.takeover = this.#createTakeover(context)

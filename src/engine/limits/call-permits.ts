@@ -10,9 +10,13 @@ import type { Clock } from '../../ports/clock.ts'
 import type { LimitClaim, Limits } from './limits.ts'
 import type { Permit } from './permit.ts'
 
+type BeforeStart = (start: () => void) => void
+
 interface CallPermitsParts {
   readonly clock: Pick<Clock, 'setTimer'>
   readonly limits: Limits
+  /** Stops blaming a waiting run for crashes. Returns the function to call before the run starts, if the run is a suspect. */
+  readonly suspendBlame: (handler: string, handle: number) => BeforeStart | undefined
   readonly isStandalone: () => boolean
   readonly requestTurnEnd: () => void
 }
@@ -22,6 +26,7 @@ interface PermitCall {
   readonly request: CallRequest<'take-permit'>
   readonly resolve: () => void
   readonly reject: (error: unknown) => void
+  readonly beforeStart: BeforeStart | undefined
   permit?: Permit
 }
 
@@ -56,7 +61,9 @@ export class CallPermits {
         `${calls.size} calls of this process are waiting for limits. Await earlier calls first, or schedule tasks instead.`,
       )
     return new Promise((resolve, reject) => {
-      const call = { caller, request, resolve, reject }
+      const { handler = '', startsRun } = request
+      const beforeStart = startsRun === undefined ? undefined : this.#parts.suspendBlame(handler, startsRun)
+      const call = { caller, request, resolve, reject, beforeStart }
       const key = queueKeyOf(request)
       const queue = this.#queues.get(key) ?? { calls: new Set() }
       this.#callers.set(caller, calls.set(request.permit, call))
@@ -117,7 +124,8 @@ export class CallPermits {
       return false
     call.permit = limits.take()
     queue.calls.delete(call)
-    call.resolve()
+    if (call.beforeStart === undefined) call.resolve()
+    else call.beforeStart(call.resolve)
     return true
   }
 

@@ -13,6 +13,7 @@
  */
 
 import { automaticHlc } from '../../model/task/automatic-pause.ts'
+import { handlerOf } from '../../model/task/policy-text.ts'
 import { BEFORE_ALL_TIMES, NEVER, NO_BYTES } from '../../model/task/record.ts'
 import type { RunState } from '../../model/task/states.ts'
 import { setPaused, startAttempt } from '../../model/task/transitions.ts'
@@ -24,6 +25,7 @@ import type { EventReader } from '../events/events.ts'
 import { CommitWait } from './commit-log.ts'
 import type { EngineContext } from './context.ts'
 import {
+  hasCrashMark,
   markAsPoison,
   quarantineMs,
   setCrashMark,
@@ -84,7 +86,7 @@ export class Recovery implements RunGate<LiveRun> {
 
   constructor(parts: RecoveryParts) {
     this.#parts = parts
-    this.possibleStarts = new CrashSuspectTracker(parts.now, parts.ownedBy)
+    this.possibleStarts = new CrashSuspectTracker(parts.now, () => parts.clock.monotonic(), parts.ownedBy)
     parts.events.subscribe(this.possibleStarts)
     this.#commitWait = new CommitWait(parts)
     this.#quarantine = new Quarantine({
@@ -139,6 +141,27 @@ export class Recovery implements RunGate<LiveRun> {
   excuseLoss(run: LiveRun): void {
     setCrashMark(run, false)
     this.#runsExemptFromBlame.add(run)
+  }
+
+  /**
+   * Clears the crash mark while the suspect waits in its worker for rate tokens. The returned function restores the mark,
+   * and calls back when the handler may be invoked. Returns undefined for any other run.
+   */
+  suspendBlame(handler: string, handle: number): ((start: () => void) => void) | undefined {
+    const run = this.#suspect
+    if (run?.handle !== handle || handlerOf(run.name) !== handler) return undefined
+    const isSuperseded = this.#parts.lifecycle.writer.isAttemptSuperseded(run)
+    if (isSuperseded || !hasCrashMark(run) || !this.#mayWrite(run)) return undefined
+    setCrashMark(run, false)
+    this.#write(run)
+    return start => {
+      // The attempt or its isolation period may have ended during the wait.
+      if (run.handle !== handle || run.precaution !== 'alone' || !this.#mayBlame(run)) return start()
+      this.#markAsCrashSuspect(run)
+      this.#write(run)
+      if (run.roundAttempts >= COMMIT_CRASH_MARK_FROM_ATTEMPT) this.#commitWait.afterCommit(run.record, start)
+      else this.#afterCrashMarkSent(run.record, start)
+    }
   }
 
   onHandlerStarted(run: LiveRun): void {
@@ -305,8 +328,16 @@ export class Recovery implements RunGate<LiveRun> {
 /** A range acquired within this time after a member became unreachable may have belonged to that member. */
 const CRASH_TAKEOVER_WINDOW_MS = 60_000
 
+/** The wall clock counts as set back once it has lost this much against the monotonic clock. */
+const CLOCK_SET_BACK_MS_MIN = 1000
+
 export class CrashSuspectTracker implements EventReader {
   readonly #now: () => number
+  readonly #monotonic: () => number
+  /** When this node restarted after a crash, in monotonic ms. */
+  #crashRestartMonotonic = Number.NEGATIVE_INFINITY
+  /** When each range's owner became unreachable, in monotonic ms. */
+  readonly #ownerLostMonotonic = new Map<number, number>()
   /** After an unclean shutdown of this node, runs in any range that were due up to this time may have started. */
   #crashRestartAt = BEFORE_ALL_TIMES
   /** When each range was acquired, for ranges that may have come from a crashed node. */
@@ -321,14 +352,16 @@ export class CrashSuspectTracker implements EventReader {
   readonly #ownerLostAt = new Map<number, number>()
 
   /** `now` returns epoch ms. */
-  constructor(now: () => number, ownedBy: RecoveryParts['ownedBy']) {
+  constructor(now: () => number, monotonic: () => number, ownedBy: RecoveryParts['ownedBy']) {
     this.#ownedBy = ownedBy
     this.#now = now
+    this.#monotonic = monotonic
   }
 
   /** Records that the previous process did not shut down cleanly. `now` is the start time of this process. */
   recordUncleanShutdown(now: number): void {
     this.#crashRestartAt = now
+    this.#crashRestartMonotonic = this.#monotonic()
   }
 
   read(event: RecordedEvent): void {
@@ -336,7 +369,10 @@ export class CrashSuspectTracker implements EventReader {
     if (event.state === 'live') this.#live.add(event.store)
     else if (this.#live.delete(event.store)) {
       this.#lastMemberLostAt = this.#now()
-      for (const range of this.#ownedBy(event.store)) this.#ownerLostAt.set(range, this.#lastMemberLostAt)
+      for (const range of this.#ownedBy(event.store)) {
+        this.#ownerLostAt.set(range, this.#lastMemberLostAt)
+        this.#ownerLostMonotonic.set(range, this.#monotonic())
+      }
     }
   }
 
@@ -374,6 +410,16 @@ export class CrashSuspectTracker implements EventReader {
     const { policy, madeAt } = run.record.definition
     // Quiet hours also increase `returned`, for a run that has never started.
     if (until === BEFORE_ALL_TIMES || (run.returned > 0 && policy.calendars === undefined)) return false
-    return Math.max(policy.backfill === undefined ? dueAt : madeAt, run.retryAt) <= until
+    const from = Math.max(policy.backfill === undefined ? dueAt : madeAt, run.retryAt)
+    return from <= until && from <= this.#crashTimeByCurrentClock(run.record.range) + CLOCK_SET_BACK_MS_MIN
+  }
+
+  /**
+   * Returns when the range's latest crash was detected, in epoch ms. If a fast clock has since been corrected, the recorded
+   * time lies in the future, and would make every run a suspect until then.
+   */
+  #crashTimeByCurrentClock(range: number): number {
+    const lostAt = this.#ownerLostMonotonic.get(range) ?? Number.NEGATIVE_INFINITY
+    return this.#now() - (this.#monotonic() - Math.max(this.#crashRestartMonotonic, lostAt))
   }
 }

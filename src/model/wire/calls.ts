@@ -273,6 +273,8 @@ export const CALLS = {
       costs: optional(areCosts),
       hasSlot: optional(isBoolean),
       isPrepaid: optional(isBoolean),
+      /** The handle of the run, if its handler is invoked only after this call. */
+      startsRun: optional(isCount),
     },
     answer<EmptyResponse>(),
     { waits: 'without limit' },

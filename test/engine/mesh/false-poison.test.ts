@@ -115,3 +115,35 @@ describe('a worker that disconnects', () => {
     await expectCompletionAfterCrash(bed)
   })
 })
+
+describe('a run whose cost is a function', () => {
+  test('is not blamed for crashes while it waits for rate tokens', async () => {
+    const bed = new MeshFixture(5, { replicas: 5 })
+    await bed.found()
+    const invoked: string[] = []
+    for (const { api } of bed.up)
+      api.handle('work', run => void invoked.push(run.taskId), { limit: { rate: '2/30s', cost: () => 2 } })
+    for (const id of ['first', 'a']) {
+      await bed.call(node => node.schedule({ id, name: 'work' }))
+      await bed.advance(4000)
+    }
+    bed.ownerOf('a').crash()
+    await bed.clock.runUntil(() => bed.up.some(({ engine }) => engine.status.runs.running > 0), 10_000)
+    await bed.advance(500)
+    bed.ownerOf('a').crash()
+    expect(invoked).toEqual(['first'])
+    await bed.advance(40_000)
+    expect(await bed.call(node => node.runs('a'))).toMatchObject([{ state: 'completed' }])
+  })
+
+  test('fails as poison after its handler has crashed two nodes', async () => {
+    const bed = new MeshFixture(5, { replicas: 5 })
+    await bed.found()
+    for (const node of bed.up)
+      node.api.handle('work', () => node.crash(), { limit: { rate: '100/s', cost: () => 2 } })
+    await bed.call(node => node.schedule({ id: 'a', name: 'work', after: 4000 }))
+    await bed.advance(20_000)
+    expect(bed.up).toHaveLength(3)
+    expect(await bed.call(node => node.runs('a'))).toMatchObject([{ error: { name: 'SetAside' } }])
+  })
+})

@@ -59,6 +59,7 @@ test('a run may have started on a dead node only if it was due before the failur
   let now = 1000
   const starts = new CrashSuspectTracker(
     () => now,
+    () => now,
     () => [3],
   )
   const member = { type: 'member', node: 'n', store: 's', addresses: [] } as const
@@ -93,3 +94,29 @@ test('a quarantined run that reaches a sleep wakes on time', async () => {
   expect(Math.max(...lateMs.values())).toBeLessThan(200)
   await bed.expectConverged()
 })
+
+test.each(['restart', 'takeover'])(
+  'runs that become due after a %s are not suspects once a fast clock is corrected',
+  kind => {
+    let now = 10_000
+    let aheadMs = 400_000
+    const starts = new CrashSuspectTracker(
+      () => now + aheadMs,
+      () => now,
+      () => [3],
+    )
+    if (kind === 'restart') starts.recordUncleanShutdown(now + aheadMs)
+    else {
+      for (const state of ['live', 'away'] as const)
+        starts.read({ type: 'member', node: 'n', store: 's', addresses: [], state })
+      starts.acquired(3)
+    }
+    aheadMs = 0
+    now = 20_000
+    const run = { retryAt: 0, returned: 0, record: { range: 3, definition: { policy: {} } } }
+    expect([10_000, 15_000].map(instant => starts.mayHaveBegun({ ...run, instant } as never))).toEqual([
+      true,
+      false,
+    ])
+  },
+)
