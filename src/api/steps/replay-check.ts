@@ -20,7 +20,7 @@ import {
 import type { Steps } from '../../model/task/steps.ts'
 import type { WireError } from '../../model/wire/frame.ts'
 import { decodeSteps, encodeRecordedSteps, encodeStepUpdate } from '../../model/wire/steps.ts'
-import type { Clock } from '../../ports/clock.ts'
+import type { Clock, Timer } from '../../ports/clock.ts'
 import { getHandlerMetadata, sourceOf } from '../handlers/define-handler.ts'
 import { getHandlerPlacement } from '../handlers/handler-at.ts'
 import { type AnyHandler, InlineExecutor } from '../handlers/inline-executor.ts'
@@ -84,6 +84,8 @@ type ReplayCheckClock = Pick<Clock, 'now' | 'defer' | 'setTimer'>
 export const SANDBOX_ERROR_TEXT = 'Access to this API has been restricted'
 /** The time limit for replaying one run. Workflow timers are capped at half of this limit. */
 const REPLAY_TIMEOUT_MS = 10_000
+/** The most time that one event-loop turn can count towards the time limit. */
+const TIMEOUT_TICK_MS = 250
 /**
  * Maximum number of distinct findings in a report. Further findings are grouped by handler, because step names that
  * contain IDs would make every finding unique.
@@ -162,7 +164,7 @@ export class ReplayCheck {
     const { promise, resolve } = Promise.withResolvers<RunVerdict>()
     const begun = stored.state === 'waiting' ? 0 : 1
     let hold: ReplayMismatch | undefined
-    const timer = clock.setTimer(REPLAY_TIMEOUT_MS, () =>
+    const timer = setReplayTimeout(clock, () =>
       end({
         verdict: 'unknown',
         text: `because the handler was still executing code outside of steps after ${REPLAY_TIMEOUT_MS / 1000} s`,
@@ -229,6 +231,21 @@ export class ReplayCheck {
     })
     return promise
   }
+}
+
+/**
+ * Counts the time limit in ticks. A single timer would also charge the run for time in which the process was suspended
+ * or was replaying other runs.
+ */
+function setReplayTimeout(clock: ReplayCheckClock, onTimeout: () => void): Timer {
+  let remainingMs = REPLAY_TIMEOUT_MS
+  const tick = (): void => {
+    remainingMs -= TIMEOUT_TICK_MS
+    if (remainingMs > 0) timer = clock.setTimer(TIMEOUT_TICK_MS, tick)
+    else onTimeout()
+  }
+  let timer = clock.setTimer(TIMEOUT_TICK_MS, tick)
+  return { cancel: () => timer.cancel() }
 }
 
 type RunVerdict = Pick<CheckedRun, 'verdict' | 'text'>
