@@ -17,7 +17,7 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseEnv } from 'node:util'
-import { afterAll, afterEach, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
+import { afterAll, afterEach, beforeAll, describe, expect, onTestFailed, onTestFinished, test } from 'vitest'
 import { parseAllDocuments } from 'yaml'
 import type { RunView, StatusView } from '../../../src/model/task/views.ts'
 import { ROOT } from '../../architecture/source.ts'
@@ -340,11 +340,14 @@ test('the node:cluster example restarts a killed worker in its slot and stops on
   const here = `join: ['local:${await freePort()}'], listen: '127.0.0.1:0'`
   writeFileSync(join(project, 'cluster.js'), block('cluster.isPrimary').replace("join: ['local']", here))
   const primary = processes.start(project, ['node', '--env-file', '.env', 'cluster.js'])
+  onTestFailed(() => console.error(primary.output))
   const members = async () => {
     const status: StatusView = JSON.parse(await carillon('status', '--json'))
     return [states(status), status.mesh?.stores.map(({ boot }) => boot).sort()]
   }
   await expect.poll(members, SLOWLY).toEqual(['live live live', [1, 1, 1]])
+  // A node can join the mesh before its HTTP API has started.
+  await expect.poll(() => existsSync(join(project, 'carillon-data/slot-2/HTTP'))).toBe(true)
   process.kill(JSON.parse(read('carillon-data/slot-2/HTTP')).pid, 'SIGKILL')
   await expect.poll(members, SLOWLY).toEqual(['live live live', [1, 1, 2]])
   expect(await carillon(...GREET)).toContain('hello, you')
