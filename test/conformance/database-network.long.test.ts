@@ -1,6 +1,7 @@
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { afterAll, beforeAll, describe } from 'vitest'
+import type { MailboxInfo, MessageTable } from '../../src/adapters/network/database/messages.ts'
 import { DatabaseNetwork } from '../../src/adapters/network/database/network.ts'
 import { DatabaseStore } from '../../src/adapters/stores/databases/database-store.ts'
 import { postgresDatabase } from '../../src/adapters/stores/databases/postgres/entries.ts'
@@ -14,6 +15,20 @@ import { type TopicsFixture, topicsConformance } from './topics.ts'
 
 const SUPPORTS = { kill: true, strangers: false, frameLimits: true }
 
+/**
+ * The conformance tests assume a fault-free network. All their nodes share one event loop, so a busy machine can delay
+ * a renewal until the lease expires, which closes the node's connections. A released lease still closes them.
+ */
+function withoutLeaseExpiry(table: MessageTable): MessageTable {
+  const renewed = (boxes: ReadonlyMap<string, MailboxInfo>) =>
+    new Map([...boxes].map(([address, box]) => [address, { ...box, isSilent: false }]))
+  return {
+    ...table,
+    boxes: () => table.boxes().then(renewed),
+    watch: watcher => table.watch((boxes, queriedAt) => watcher(renewed(boxes), queriedAt)),
+  }
+}
+
 function bedOn(open: (slots: number) => DatabaseStore) {
   return async ({ count, small }: FixtureOptions): Promise<TopicsFixture> => {
     const stores: Array<DatabaseStore> = []
@@ -26,7 +41,7 @@ function bedOn(open: (slots: number) => DatabaseStore) {
       const most = small?.node === at ? small.frameBytesMax : undefined
       nodes.push(
         new DatabaseNetwork(
-          { table: await shared.messages(), random: new SystemRandom() },
+          { table: withoutLeaseExpiry(await shared.messages()), random: new SystemRandom() },
           {
             self: `node-${randomUUID()}`,
             address: shared.address,

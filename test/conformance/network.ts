@@ -429,6 +429,11 @@ function sceneOf(make: (options: FixtureOptions) => Promise<NetworkFixture>) {
     const rest = flows.map(flow => ({ flow, at: 0, refusedAt: -1 }))
     const goOn = (each: (typeof rest)[number]): boolean => {
       const { from, to, plane, frames } = each.flow
+      // A closed connection never drains, so report the cause instead of a timeout.
+      if (each.at < frames.length && !from.isConnected(to.self))
+        expect.fail(
+          `The connection closed while frames were being sent: ${[...from.told, ...to.told].join(', ')}`,
+        )
       if (each.refusedAt === from.drainedCount(to.self, plane)) return false
       while (each.at < frames.length && from.send(to.self, plane, frames[each.at] as Uint8Array)) each.at++
       each.refusedAt = each.at < frames.length ? from.drainedCount(to.self, plane) : -1
@@ -462,7 +467,8 @@ function connections(one: NetworkLog, other: NetworkLog): number {
 }
 
 function numbered(number: number, length: number): Uint8Array {
-  const frame = Uint8Array.from({ length }, (_, at) => (at * 7 + number) & 255)
+  const frame = new Uint8Array(length)
+  for (let at = 0; at < length; at++) frame[at] = (at * 7 + number) & 255
   if (length >= 4) new DataView(frame.buffer).setUint32(0, number)
   return frame
 }

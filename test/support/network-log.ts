@@ -118,7 +118,8 @@ export class NetworkLog {
 
   #frame(received: ReceivedFrame): void {
     this.#event(undefined)
-    expect(this.#connected.has(received.peer), 'frames come from the connected').toBe(true)
+    if (!this.#connected.has(received.peer))
+      expect.fail(`a frame came from the disconnected peer ${received.peer}`)
     this.frames.push(received)
     this.onFrame(received)
   }
@@ -130,8 +131,9 @@ export class NetworkLog {
   }
 
   #event(line: string | undefined): void {
-    expect(this.#inside, `told inside a call: ${line ?? 'a frame'}`).toBe(false)
-    expect(this.#over, `told after the end of stop: ${line ?? 'a frame'}`).toBe(false)
+    // These checks run for every frame, and thousands of `expect()` calls would block the event loop.
+    if (this.#inside) expect.fail(`an event fired inside a call: ${line ?? 'a frame'}`)
+    if (this.#over) expect.fail(`an event fired after stop() finished: ${line ?? 'a frame'}`)
     if (line !== undefined) this.told.push(line)
   }
 

@@ -106,3 +106,35 @@ test('a frame handler that throws resets its connection, and other peers lose no
   await network.stop()
   expect(events).toEqual(['b frame', 'b reset', 'c frame'])
 })
+
+test("closes a connection when the peer's lease expires", async () => {
+  const hello = encodeMessage({ kind: 'hello', connection: 1, node: 'b', address: 'database:b' })
+  const batch = [{ from: 'b', bytes: hello }]
+  const base = new Tables().table('a')
+  let reportLease = (_isSilent: boolean): void => undefined
+  const table: MessageTable = {
+    ...base,
+    receive: async () => (batch.length > 0 ? batch.splice(0) : base.receive()),
+    watch: watcher => {
+      reportLease = isSilent => watcher(new Map([['database:b', { name: 'b', isSilent }]]), performance.now())
+      return () => undefined
+    },
+  }
+  const network = new DatabaseNetwork(
+    { table, random: new SystemRandom() },
+    { self: 'a', address: 'database:a' },
+  )
+  const connected = Promise.withResolvers<string>()
+  const disconnects: string[] = []
+  await network.start({
+    ...{ frame: () => undefined, dialFailed: () => undefined, drained: () => undefined },
+    connected: connected.resolve,
+    disconnected: (peer, why) => disconnects.push(`${peer} ${why}`),
+  })
+  await connected.promise
+  reportLease(false)
+  expect(disconnects).toEqual([])
+  reportLease(true)
+  await network.stop()
+  expect(disconnects).toEqual(['b timeout'])
+})
