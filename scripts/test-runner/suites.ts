@@ -7,8 +7,11 @@ import { ROOT, type Step } from './step.ts'
 const LONG_TESTS = '**/*.long.test.ts'
 /** Long tests in these folders use virtual time or only compute, so they can run in the background. */
 const CPU_BOUND = /^test\/(?:sim|testing|model|protocols|engine|architecture)\//
-/** This file starts real processes, unlike the rest of its folder. */
-const ROLLING_RESTART = 'test/engine/mesh/client/rolling-restart.long.test.ts'
+/** These files start real nodes, whose calls have real-time deadlines, unlike the rest of their folders. */
+const WITH_REAL_NODES = new Set([
+  'test/engine/mesh/client/rolling-restart.long.test.ts',
+  'test/engine/requests/queries.long.test.ts',
+])
 
 const longFiles = Object.groupBy(
   globSync(`{test,examples}/${LONG_TESTS}`, { cwd: ROOT, exclude: ['**/node_modules'] }).map(file =>
@@ -16,7 +19,7 @@ const longFiles = Object.groupBy(
   ),
   file => {
     if (file.startsWith('test/pack/')) return 'pack'
-    return CPU_BOUND.test(file) && file !== ROLLING_RESTART ? 'cpuBound' : 'realTime'
+    return CPU_BOUND.test(file) && !WITH_REAL_NODES.has(file) ? 'cpuBound' : 'realTime'
   },
 ) as Record<'pack' | 'cpuBound' | 'realTime', string[]>
 

@@ -5,6 +5,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { afterEach, describe, expect, test } from 'vitest'
 import { readOptions } from '../../sim/command-line.ts'
@@ -98,7 +99,8 @@ describe('with several jobs', () => {
     expect(children).toHaveLength(2)
     parent.kill(signal)
     expect(await ended).toBe(signal)
-    await expect.poll(() => children.filter(isThere)).toEqual([])
+    // A child may first finish its seed, which has no time limit at low priority.
+    while (children.some(isThere)) await sleep(50)
   })
 })
 
