@@ -14,7 +14,7 @@ import type { MeshChecker } from './checker.ts'
 import { replicationDeadline } from './duplicate-causes.ts'
 import { mayBeLostWithDisk } from './manual-runs.ts'
 import { isWorkflowRun } from './steps.ts'
-import { formatTimeline, hasCompleted } from './task-log.ts'
+import { formatTimeline, guaranteeOf, hasCompleted } from './task-log.ts'
 
 export const runHistoryChecker: MeshChecker = {
   name: 'past-runs',
@@ -56,9 +56,16 @@ export const runHistoryChecker: MeshChecker = {
         const why = tasks.explanations.get(run)
         if (why !== undefined) history.count('explained runs')
         const isExplainedAsCompleted = why?.verdict === 'ran' && why.reasons[0]?.code === 'completed'
+        // A merge can discard an at-least-once run. `explain()` then names the surviving run of the same occurrence.
+        const explained = why?.run?.id ?? run
+        const isDiscarded =
+          states === undefined &&
+          guaranteeOf(taskLog) === 'at-least-once' &&
+          withoutGeneration(explained) === before
+        const surviving = isDiscarded ? (runs.get(explained) ?? []) : []
         // Recurring tasks keep running, so a run may have finished after the history was read.
         const isWrong = isExplainedAsCompleted
-          ? !attempts.some(mayHaveCompleted)
+          ? ![...attempts, ...surviving].some(mayHaveCompleted)
           : states?.has('completed') === true
         if (why !== undefined && isWrong)
           fail(

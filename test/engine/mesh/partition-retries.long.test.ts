@@ -238,6 +238,19 @@ test('explain reports a run that one generation has completed and the other has 
   expect(await bed.call(node => node.explain(`t@${at}`))).toMatchObject({ verdict: 'ran' })
 })
 
+test('explain reports no failed attempt for a run that both sides have completed', async () => {
+  await start(2, 2)
+  await bed.call(node => node.schedule({ id: 't', name: 'child', after: '1m' }))
+  await split()
+  await bed.advance(90_000)
+  await heal()
+  const { attempts, reasons } = await bed.call(node => node.explain('t'))
+  expect(attempts.map(({ end }) => end)).toEqual(['completed', 'completed'])
+  const codes = reasons.map(({ code }) => code)
+  expect(codes).not.toContain('attempt-failed')
+  expect(codes).toContain('ran-twice')
+})
+
 test('a child reports to a parent that only the other side stores', async () => {
   await start(4, 2)
   const parents = Array.from({ length: 30 }, (_, i) => ({ id: `parent${i}`, name: 'parent' }))

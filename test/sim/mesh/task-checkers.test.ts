@@ -11,6 +11,7 @@ import { TASK_CHECKERS } from '../../../sim/mesh/checkers/index.ts'
 import { resourceLeakChecker } from '../../../sim/mesh/checkers/limits.ts'
 import { recurrenceChecker } from '../../../sim/mesh/checkers/recurrence.ts'
 import { requestsChecker } from '../../../sim/mesh/checkers/requests.ts'
+import { runHistoryChecker } from '../../../sim/mesh/checkers/run-history.ts'
 import { timelinessChecker } from '../../../sim/mesh/checkers/timeliness.ts'
 import { RANGES } from '../../../sim/mesh/engine-node.ts'
 import { FlowHistory } from '../../../sim/mesh/flow/flow-history.ts'
@@ -25,7 +26,7 @@ import { rangeOf } from '../../../src/lib/hash.ts'
 import { runIdOf } from '../../../src/model/task/ids.ts'
 import { DEFAULT_POLICY, type Policy } from '../../../src/model/task/policy.ts'
 import type { Schedule } from '../../../src/model/task/schedule/schedule.ts'
-import type { RunView } from '../../../src/model/task/views.ts'
+import type { Explanation, RunView } from '../../../src/model/task/views.ts'
 import type { StoreId } from '../../../src/protocols/membership/view.ts'
 
 const PLAN = planMesh({ seed: 1, mix: 'task-calm', minutes: 3, nodes: 3 })
@@ -157,6 +158,24 @@ function justStarted(node: number, busy: number): void {
 function looked(node: number, range: number, changes: Partial<Inspection> = {}): Inspection {
   return { node, range, owns: node === 0, isListed: true, records: new Map(), waiting: new Set(), ...changes }
 }
+
+describe('past-runs', () => {
+  test.each([
+    ['accepts the surviving run of the same occurrence', 'a~2@20000', 'completed', DEFAULT_POLICY, 0],
+    ['rejects a run of another occurrence', 'a~2@21000', 'completed', DEFAULT_POLICY, 1],
+    ['rejects a run that did not complete', 'a~2@20000', 'failed', DEFAULT_POLICY, 1],
+    ['rejects another run of a strict task', 'a~2@20000', 'completed', AT_MOST_ONCE, 1],
+  ] as const)('as the explanation of a discarded run, %s', (_, id, end, policy, count) => {
+    const op = oneShot('a', 1000, 20_000, { spec: spec({ kind: 'at', at: 20_000 }, { policy }) })
+    ran(op, 20_000, { end: 'failed', abortReason: 'elsewhere' })
+    ran(op, 21_000, { runId: id, life: 2, end })
+    const run = { id, task: 'a', name: 'quick', state: end, endedAt: 21_010 } as RunView
+    const reasons: Explanation['reasons'] = [{ code: 'completed', text: '' }]
+    tasks.pastRuns = [run]
+    tasks.explanations = new Map([['a@20000', { verdict: 'ran', reasons, run } as Explanation]])
+    expect(judged(runHistoryChecker)).toEqual(Array(count).fill('a@20000 is explained as ran, '))
+  })
+})
 
 describe('durability', () => {
   test('a poison run must be listed, must have been invoked, and needs two crashes', () => {

@@ -55,12 +55,20 @@ export function explainEndedRun(
       const reasons: Reason[] = [
         { code: run.state, text: `The run ${how} at ${iso(run.endedAt)}${tries}${why}` },
       ]
-      for (const { end, attempt, worker, node, error: why } of startedAttempts.slice(0, -1))
+      // During a partition, an earlier attempt may have completed on the other side.
+      const earlier = startedAttempts.slice(0, -1)
+      const unsuccessful = earlier.filter(({ end }) => end !== 'completed')
+      for (const { end, attempt, worker, node, error: why } of unsuccessful)
         reasons.push({
           code: end === 'lost' ? 'attempt-lost' : 'attempt-failed',
           text: `Attempt ${attempt} on ${attemptLocationText({ node, worker }, nameOf)} ${end === 'lost' ? 'was lost' : 'failed'}${why === undefined ? '.' : `: ${why}`}`,
         })
-      if (startedAttempts.some(({ end }) => end === 'lost' || end === 'open'))
+      if (unsuccessful.length < earlier.length)
+        reasons.push({
+          code: 'ran-twice',
+          text: 'The handler ran more than once, because a node started the run without knowing the result of another attempt.',
+        })
+      else if (startedAttempts.some(({ end }) => end === 'lost' || end === 'open'))
         reasons.push({
           code: 'ran-twice',
           text: 'The handler may have done its work more than once, because an attempt was lost before its result was stored.',
