@@ -443,7 +443,7 @@ export class ScheduleCalls {
     const { store, lifecycle, now } = this.#parts
     const definition = given.policy.inOrder === true ? clampToOwnerClock(given, now()) : given
     if (this.#hasScheduleEnded(definition)) return EXISTS
-    const previousGeneration = definition.isGenerated ? undefined : store.lastGenerationOf(definition.id)
+    const previousGeneration = definition.isGenerated ? undefined : this.#previousGenerationOf(definition)
     const before = definition.isGenerated ? undefined : store.inMemory(definition.id)
     const record = this.#createRecord(
       definition,
@@ -460,6 +460,15 @@ export class ScheduleCalls {
     lifecycle.settle(record)
     position?.add(record)
     return undefined
+  }
+
+  #previousGenerationOf({ id, policy }: Definition): number | undefined {
+    const { store, ownership } = this.#parts
+    const known = store.lastGenerationOf(id)
+    const copied = store.historyTransfer?.generations.of(id)
+    if (known !== undefined || copied === undefined) return known
+    // A replica that lacks changes cannot recognize a retried creation, which must still inherit a cancellation.
+    return isStrict(policy) || !ownership().mayLackChanges(store.rangeOf(id)) ? copied : undefined
   }
 
   #createRecord(

@@ -28,6 +28,7 @@ import type { Store, StoreCursor, StoreOp } from '../../ports/store.ts'
 import type { RangeState } from '../../protocols/replication/replica-host.ts'
 import type { ChangeTarget } from './drafts.ts'
 import type { EndedRun } from './history/ended-run.ts'
+import { FinishedGenerations } from './history/finished-generations.ts'
 import { HistoryReader } from './history/history-reader.ts'
 import { HistoryTransfer } from './history/history-transfer.ts'
 import type { RunHistoryOptions } from './history/options.ts'
@@ -175,8 +176,10 @@ export class TaskStore<R extends Run> {
     const past = options.past && new RunHistoryStore(options.past, ports.clock, this.#retryingStore)
     this.history = new RecentResults(options.history, taskId => this.#onDeadTaskEvicted(taskId), past)
     this.#historyReader = past && new HistoryReader(past, this.#retryingStore)
+    const generations = new FinishedGenerations(this.history, ports.clock, options.history.completedMs)
     this.historyTransfer =
-      past && new HistoryTransfer(past, this.#historyReader as HistoryReader, this.#retryingStore)
+      past &&
+      new HistoryTransfer(past, this.#historyReader as HistoryReader, this.#retryingStore, generations)
   }
 
   /** Starts a new boot on the open store, and replays the journal. */

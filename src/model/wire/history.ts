@@ -50,5 +50,7 @@ export interface CopiedRuns {
    * older nodes omit them.
    */
   readonly successes?: readonly unknown[]
+  /** The generations of recently finished tasks. Only a replica's first page has them, and older nodes omit them. */
+  readonly generations?: readonly unknown[]
   readonly after: string | null
 }

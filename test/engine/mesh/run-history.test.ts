@@ -57,6 +57,32 @@ test('a joining node receives the run history and last successes of its ranges',
     })
 })
 
+test.each([
+  ['at-most-once', 2],
+  ['at-least-once', 1],
+] as const)(
+  'a recreated %s task gets a new run ID after its range moves (replicas: %i)',
+  async (guarantee, replicas) => {
+    bed = new MeshFixture(3, { routed: true, replicas, seed: 'joins' })
+    bed.handle('work')
+    await bed.found()
+    const at = Math.ceil(bed.clock.now()) + 1000
+    const tasks = Array.from({ length: 20 }, (_, i) => ({ id: `task-${i}`, name: 'work', at, guarantee }))
+    await bed.call(node => node.schedule(tasks))
+    await bed.advance(15_000)
+    const joined = bed.add()
+    await bed.restart(joined)
+    await bed.settled()
+    // Wait until the new owner no longer suspects a partition.
+    await bed.advance(65_000)
+    expect(tasks.some(({ id }) => bed.ownerOf(id) === joined)).toBe(true)
+    await bed.call(node => node.schedule(tasks))
+    await bed.advance(5000)
+    expect(bed.entered).toHaveLength(40)
+    expect(new Set(bed.entered.map(({ key }) => key)).size).toBe(40)
+  },
+)
+
 test('explain names a past owner after its crash and after its restart', async () => {
   bed = new MeshFixture(3, { routed: true, seed: 'owners' })
   bed.handle('work')

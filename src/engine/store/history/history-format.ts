@@ -12,6 +12,7 @@
  * - `h l <range> <id>`: the last success of a recurring task (last-successes.ts).
  * - `h v`, `h s`: the ownership history (ownership-history.ts).
  * - `h w`: copied ranges whose history has not been fetched yet (history-transfer.ts).
+ * - `h g`: the generations of finished tasks in copied ranges (finished-generations.ts).
  * - `h m`: the size of each class, and the last journal blob that was counted.
  *
  * A run's value is: u8 format, 4 bytes `<start>` of the process that wrote the outcome, and lenBytes of a finished run
@@ -288,6 +289,7 @@ export function startIdKey(start: Uint8Array): Uint8Array {
 }
 
 export const HISTORY_META_KEY = Uint8Array.of(HISTORY_PREFIX, META_PREFIX)
+export const FINISHED_GENERATIONS_KEY = Uint8Array.of(HISTORY_PREFIX, 0x67)
 export const UNFETCHED_RANGES_KEY = Uint8Array.of(HISTORY_PREFIX, 0x77)
 
 function writeTaskKeyPrefix(key: Uint8Array, range: number, id: string): number {

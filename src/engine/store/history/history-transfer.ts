@@ -13,11 +13,13 @@ import type { CopiedRuns } from '../../../model/wire/history.ts'
 import type { StoreOp } from '../../../ports/store.ts'
 import type { RetryingStore } from '../retrying-store.ts'
 import { decodeNotes, encodeNotes } from './attempt-notes.ts'
+import { type FinishedGenerations, parseGenerations } from './finished-generations.ts'
 import {
   classOf,
   decodeHistoryRun,
   decodePosition,
   encodePosition,
+  FINISHED_GENERATIONS_KEY,
   HISTORY_KEY_PREFIX_BYTES,
   historyKeysOlderThan,
   historyPositionOf,
@@ -41,6 +43,7 @@ export class HistoryTransfer {
   readonly #history: RunHistoryStore
   readonly #reader: HistoryReader
   readonly #store: RetryingStore
+  readonly generations: FinishedGenerations
   /** For each range with missing history, the time from which it must be fetched. */
   readonly missingSince = new Map<number, number>()
   /** The ranges that this store has held continuously since it was opened. */
@@ -54,12 +57,19 @@ export class HistoryTransfer {
   /** Called when a range's history needs to be fetched. */
   onMissing: (range: number) => void = () => undefined
 
-  constructor(past: RunHistoryStore, reader: HistoryReader, store: RetryingStore) {
+  constructor(
+    past: RunHistoryStore,
+    reader: HistoryReader,
+    store: RetryingStore,
+    generations: FinishedGenerations,
+  ) {
+    this.generations = generations
     this.#history = past
     this.#reader = reader
     this.#store = store
     past.onIncomplete = range => this.#markMissing(range)
     past.onRangeDeleted = range => {
+      generations.retainRange(range)
       this.#heldRanges.delete(range)
       if (this.missingSince.delete(range)) this.#save()
     }
@@ -68,7 +78,11 @@ export class HistoryTransfer {
   /** Loads the list of ranges to fetch. `heldRanges` are the ranges that this store replicates. */
   async open(heldRanges: Iterable<number>): Promise<void> {
     for (const range of heldRanges) this.#heldRanges.add(range)
-    const [value] = await this.#store.getMany([UNFETCHED_RANGES_KEY])
+    const [value, generations] = await this.#store.getMany([UNFETCHED_RANGES_KEY, FINISHED_GENERATIONS_KEY])
+    if (generations !== undefined)
+      this.generations.merge(
+        parseChecksummedJson(generations, 'the generations of finished tasks', parseGenerations),
+      )
     const missingSince =
       value === undefined ? {} : parseChecksummedJson(value, 'the copied ranges', read => read as object)
     for (const [range, since] of Object.entries(missingSince))
@@ -134,7 +148,8 @@ export class HistoryTransfer {
     const page = await this.page(ranges, since, after)
     this.pagesServed++
     if (page.after === undefined) for (const range of ranges) this.servedRanges.add(range)
-    return page
+    const generations = after === undefined ? this.generations.exportRanges(ranges) : []
+    return generations.length === 0 ? page : { ...page, generations }
   }
 
   /**
@@ -178,10 +193,13 @@ export class HistoryTransfer {
   /** Stores a page from another replica, and returns the next cursor. Throws CorruptBytes without changing anything. */
   async adopt(response: unknown): Promise<string | null> {
     const { runs, notes, starts, counts, successes, after } = decodeHistoryPage(response)
+    const generations = parseGenerations((response as CopiedRuns).generations ?? [])
     for (const [range, id, success] of successes) this.#history.successes.merge({ range, id }, success)
     for (const [start, node] of starts) this.#history.nodesByStartId.learn(Buffer.from(start, 'hex'), node)
     const ops = [...notes, ...this.#history.nodesByStartId.takeOps()]
     for (const [hour, range, all] of counts) ops.push(await this.#history.counts.merge({ hour, range }, all))
+    if (this.generations.merge(generations))
+      ops.push({ type: 'put', key: FINISHED_GENERATIONS_KEY, value: toChecksummedJson(this.generations.all) })
     await this.#history.adopt(runs, ops)
     return after
   }

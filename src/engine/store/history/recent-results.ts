@@ -34,6 +34,13 @@ export interface RecentResultsOptions {
   readonly perTaskMax: number
 }
 
+export interface FinishedGeneration {
+  readonly range: number
+  readonly id: string
+  readonly life: number
+  readonly endedAt: number
+}
+
 /** A finished task. Its run stays in memory only until it is flushed to the index. */
 class EndedTaskEntry {
   readonly taskId: string
@@ -41,6 +48,7 @@ class EndedTaskEntry {
   readonly range: number
   readonly life: number
   readonly firstLife: boolean
+  readonly hasGeneratedId: boolean
   readonly instant: number
   readonly endedAt: number
   readonly state: RunState
@@ -65,6 +73,7 @@ class EndedTaskEntry {
     this.range = ended.range
     this.life = ended.life
     this.firstLife = ended.firstLife
+    this.hasGeneratedId = ended.task?.definition.isGenerated === true
     this.instant = run.instant
     this.endedAt = run.endedAt
     this.state = run.state
@@ -219,6 +228,12 @@ export class RecentResults {
   *finishedTasksIn(state: TaskState): Generator<{ readonly range: number; readonly id: string }> {
     for (const { state: end, range, taskId } of this.#byTask.values())
       if (taskStateOf(end) === state) yield { range, id: taskId }
+  }
+
+  /** Yields the finished tasks whose IDs can be reused. Dead tasks are omitted, because they still have records. */
+  *generationsIn(ranges: ReadonlySet<number>): Generator<FinishedGeneration> {
+    for (const { range, taskId: id, life, endedAt, dead, hasGeneratedId } of this.#entries.values())
+      if (ranges.has(range) && !dead && !hasGeneratedId) yield { range, id, life, endedAt }
   }
 
   /** Removes a finished task because it was retried, deleted or recreated. */
