@@ -140,8 +140,8 @@ export type ErrorCode =
   | 'NOT_OWNER'
   /**
    * The outcome of the call is unknown. Too few replicas confirmed the write within 5 seconds, or the task's owner did not
-   * respond within 10 seconds. Repeat the call with the same task ID or key. Carillon treats a prompt repeat from the same
-   * node or client as the same request.
+   * respond within 10 seconds. Repeat the call with the same `key`. The same `id` also prevents a duplicate,
+   * if the same node or client repeats the call within 40 seconds of the first call.
    */
   | 'NOT_DURABLE'
   /**

@@ -217,8 +217,8 @@ export interface Node<H = NoHandlers> extends CommonCalls {
    * @throws `INVALID` if an option is invalid. Nothing is scheduled.
    * @throws `CONFLICT` if the existing task with this id cannot be changed as requested.
    * @throws `QUEUE_FULL`, `TOO_MANY` or `STORE_FULL` if there is no capacity for the task.
-   * @throws `NOT_DURABLE` if the write was not confirmed in time. Repeat the call with the same `id` or
-   * `key`.
+   * @throws `NOT_DURABLE` if the write was not confirmed in time. Repeat the call with the same `key`, or
+   * with the same `id` within 40 seconds of the first call.
    * @throws `CLOSED` or `ENGINE_STOPPED` if the node is no longer running.
    * @example
    * ```ts

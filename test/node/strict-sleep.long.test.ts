@@ -36,7 +36,7 @@ afterAll(() => {
   rmSync(dir, { recursive: true, force: true })
 })
 
-const told = (): string => readFileSync(story, 'utf8')
+const readLog = (): string => readFileSync(story, 'utf8')
 const sees = (what: (said: Report) => boolean, but?: StrictNode): boolean =>
   nodes.every(node => node === but || what(node.said))
 
@@ -59,7 +59,7 @@ function load(name: string, lastsMs: number): StrictTask[] {
 }
 
 const startedOf = (those: readonly StrictTask[], kind: string): number =>
-  those.filter(({ id }) => id.includes(kind) && told().includes(`starts ${id} `)).length
+  those.filter(({ id }) => id.includes(kind) && readLog().includes(`starts ${id} `)).length
 
 /** Suspends the node until its peers have restarted its runs. Calls `wakes` just before resuming it. */
 async function stoppedUntilReplaced(
@@ -75,31 +75,37 @@ async function stoppedUntilReplaced(
   node.child.kill('SIGSTOP')
   rmSync(`${story}.hold`)
   try {
-    await eventually(() => sees(({ live }) => live === 2, node), 'it is held for dead')
-    const again = (): boolean => made.some(({ id }) => told().split(`ends ${id} `).length > 1 && isAgain(id))
+    await eventually(() => sees(({ live }) => live === 2, node), 'its peers declare it dead')
+    const again = (): boolean =>
+      made.some(({ id }) => readLog().split(`ends ${id} `).length > 1 && isAgain(id))
     await eventually(again, 'its runs have ended elsewhere')
   } finally {
     wakes(performance.now() - from)
     node.child.kill('SIGCONT')
   }
   await eventually(() => sees(({ live }) => live === 3), 'it is back')
-  await eventually(() => openOf(made, told()).length === 0, 'all have ended')
+  await eventually(() => openOf(made, readLog()).length === 0, 'all have ended')
 }
 
 /** The run has begun twice, and the later attempt has ended. */
 function isAgain(id: string): boolean {
-  const starts = told()
+  const starts = readLog()
     .split('\n')
     .filter(line => line.startsWith(`starts ${id} `))
   const last = starts.at(-1)?.replace('starts', 'ends')
-  return starts.length > 1 && told().includes(`${last}\n`)
+  return starts.length > 1 && readLog().includes(`${last}\n`)
 }
 
-const broken = (looksAtFences: boolean): string[] => brokenGuarantees(tasks, told(), { looksAtFences })
+const broken = (looksAtFences: boolean): string[] => brokenGuarantees(tasks, readLog(), { looksAtFences })
+
+function expectNoViolation(): void {
+  const violations = broken(true)
+  expect(violations, violations[0]).toEqual([])
+}
 
 test('strict guarantees hold when a process is stopped and resumed', async () => {
   await stoppedUntilReplaced(nodes[0] as StrictNode, 'stopped', () => undefined)
-  expect(broken(true)).toEqual([])
+  expectNoViolation()
   // Verify that the check can fail: without fences, the late completions are violations.
   expect(broken(false).join('\n')).toContain('ended twice')
 })
@@ -107,7 +113,7 @@ test('strict guarantees hold when a process is stopped and resumed', async () =>
 test('strict guarantees hold after a machine suspend that the monotonic clock does not show', async () => {
   const node = nodes[1] as StrictNode
   await stoppedUntilReplaced(node, 'suspended', sleptMs => node.setClock({ sleptMs }))
-  expect(broken(true)).toEqual([])
+  expectNoViolation()
 })
 
 test('strict guarantees hold when a clock jumps an hour ahead and back', async () => {
@@ -120,7 +126,7 @@ test('strict guarantees hold when a clock jumps an hour ahead and back', async (
   await eventually(() => node.said.refused.includes('CLOCK_WRONG'), 'it knows that its clock is wrong')
   await sleep(2000)
   node.setClock({ aheadMs: 0 })
-  await eventually(() => openOf(made, told()).length === 0, 'all have ended')
-  expect(broken(true)).toEqual([])
-  expect(told()).not.toContain(`starts ${later.id} `)
+  await eventually(() => openOf(made, readLog()).length === 0, 'all have ended')
+  expectNoViolation()
+  expect(readLog()).not.toContain(`starts ${later.id} `)
 })

@@ -11,24 +11,28 @@ export interface StrictTask {
   readonly ms: number
 }
 
-interface Story {
+interface TaskLog {
   /** The fences in log order. */
   readonly starts: string[]
   readonly ends: string[]
-  readonly told: string[]
+  readonly results: string[]
+  /** The codes of the errors after which the caller retried. */
+  readonly errors: string[]
   isLost: boolean
 }
 
-function storiesOf(text: string): ReadonlyMap<string, Story> {
-  const stories = new Map<string, Story>()
+function parseLog(text: string): ReadonlyMap<string, TaskLog> {
+  const logs = new Map<string, TaskLog>()
   for (const line of text.trim().split('\n')) {
     const [what, id = '', fence = ''] = line.split(' ')
-    const story = stories.get(id) ?? { starts: [], ends: [], told: [], isLost: false }
-    stories.set(id, story)
-    if (what === 'lost') story.isLost = true
-    else if (what === 'starts' || what === 'ends' || what === 'told') story[what].push(fence)
+    const log = logs.get(id) ?? { starts: [], ends: [], results: [], errors: [], isLost: false }
+    logs.set(id, log)
+    if (what === 'lost') log.isLost = true
+    else if (what === 'error') log.errors.push(fence)
+    else if (what === 'result') log.results.push(fence)
+    else if (what === 'starts' || what === 'ends') log[what].push(fence)
   }
-  return stories
+  return logs
 }
 
 /**
@@ -40,33 +44,33 @@ export function brokenGuarantees(
   text: string,
   { looksAtFences }: { readonly looksAtFences: boolean },
 ): string[] {
-  const stories = storiesOf(text)
+  const logs = parseLog(text)
   const broken: string[] = []
   for (const { id, guarantee } of tasks) {
-    const { starts = [], ends = [], told = [], isLost = false } = stories.get(id) ?? {}
-    const said = `${id}, ${guarantee}: starts ${starts}; ends ${ends}; told ${told}${isLost ? '; lost' : ''}`
-    if (new Set(starts).size < starts.length) broken.push(`two attempts have one fence: ${said}`)
+    const { starts = [], ends = [], results = [], errors = [], isLost = false } = logs.get(id) ?? {}
+    const details = `${id}, ${guarantee}: starts ${starts}; ends ${ends}; results ${results}; errors ${errors}${isLost ? '; lost' : ''}`
+    if (new Set(starts).size < starts.length) broken.push(`two attempts have one fence: ${details}`)
     if (guarantee === 'at-most-once') {
-      if (starts.length > 1) broken.push(`started again: ${said}`)
-      if (told.length === 0 && !isLost) broken.push(`nobody knows how it ended: ${said}`)
+      if (starts.length > 1) broken.push(`started again: ${details}`)
+      if (results.length === 0 && !isLost) broken.push(`no outcome: ${details}`)
       continue
     }
-    const accepted = new Set(looksAtFences ? told : ends)
-    if (accepted.size === 0) broken.push(`missed: ${said}`)
-    if (accepted.size > 1) broken.push(`ended twice: ${said}`)
-    if (told.some(fence => !ends.includes(fence)))
-      broken.push(`told of an end that no handler reached: ${said}`)
+    const accepted = new Set(looksAtFences ? results : ends)
+    if (accepted.size === 0) broken.push(`missed: ${details}`)
+    if (accepted.size > 1) broken.push(`ended twice: ${details}`)
+    if (results.some(fence => !ends.includes(fence)))
+      broken.push(`a result that no handler returned: ${details}`)
   }
   return broken
 }
 
 /** Returns the tasks for which the log has no outcome yet. */
 export function openOf(tasks: readonly StrictTask[], text: string): string[] {
-  const stories = storiesOf(text)
+  const logs = parseLog(text)
   return tasks
     .filter(({ id }) => {
-      const { told = [], isLost = false } = stories.get(id) ?? {}
-      return told.length === 0 && !isLost
+      const { results = [], isLost = false } = logs.get(id) ?? {}
+      return results.length === 0 && !isLost
     })
     .map(({ id }) => id)
 }

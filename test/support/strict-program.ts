@@ -19,32 +19,36 @@ const node = await createNode({
   ...options,
   concurrency: 1000,
   handlers: {
-    work: async (run: Run<{ ms: number }>) => {
-      note('starts', run.taskId, run.fence)
+    work: async (run: Run<{ id: string; ms: number }>) => {
+      note('starts', run.payload.id, run.fence)
       await sleep(run.payload.ms)
-      while (run.taskId.includes('-long-') && existsSync(`${story}.hold`)) await sleep(20)
-      note('ends', run.taskId, run.fence)
+      while (run.payload.id.includes('-long-') && existsSync(`${story}.hold`)) await sleep(20)
+      note('ends', run.payload.id, run.fence)
       return run.fence
     },
   },
 })
 
-/** Schedules the task and waits for its outcome. Rejected and unanswered calls are retried. */
-async function carryOut({ id, guarantee, at, ms }: StrictTask): Promise<void> {
+/**
+ * Schedules the task and waits for its outcome. Rejected and unanswered calls are retried. The task has a key, because
+ * a late retry with only an ID would create a second task once the first has finished.
+ */
+async function scheduleAndWait({ id, guarantee, at, ms }: StrictTask): Promise<void> {
   for (;;) {
     try {
-      const task = await node.schedule({ id, name: 'work', payload: { ms }, guarantee, at })
-      return note('told', id, (await task.result()) as string)
+      const task = await node.schedule({ key: id, name: 'work', payload: { id, ms }, guarantee, at })
+      return note('result', id, (await task.result()) as string)
     } catch (error) {
       if (isCarillonError(error, 'RUN_LOST')) return note('lost', id)
       if (isCarillonError(error, 'CLOSED')) return
+      note('error', id, isCarillonError(error) ? error.code : 'unexpected')
       await sleep(200)
     }
   }
 }
 
 process.on('message', (tasks: readonly StrictTask[]) => {
-  for (const task of tasks) void carryOut(task)
+  for (const task of tasks) void scheduleAndWait(task)
 })
 process.on('disconnect', () => process.exit())
 setInterval(async () => {
