@@ -86,12 +86,12 @@ export class RecordTimers<R extends Run> {
   }
 
   /**
-   * Returns the wall clock in epoch ms. A backward jump is detected immediately, because runs would otherwise start
-   * early and new calls would look too old.
+   * Returns the wall clock in epoch ms. A jump is detected immediately. After a backward jump, runs would otherwise
+   * start early. After a forward jump or a suspend, a new schedule would otherwise begin in the past.
    */
   now(): number {
     const now = this.wall.now()
-    if (now - this.#clock.now() <= CLOCK_TOLERANCE_MS) return now
+    if (Math.abs(now - this.#clock.now()) <= CLOCK_TOLERANCE_MS) return now
     this.clockChanged()
     return this.wall.now()
   }

@@ -27,9 +27,9 @@ test('arming a record just before a wake-up leaves only one timer', async () => 
   expect(virtual.pending).toBe(0)
 })
 
-test('a small backward clock step takes effect before the next wake-up', () => {
+test.each([-175, 800, 3600_000])('a clock step of %i ms takes effect before the next wake-up', stepMs => {
   const virtual = new VirtualClock()
-  let skewMs = 175
+  let skewMs = -stepMs
   const clock = nodeClock(virtual, virtual, () => skewMs)
   const host = { due: () => undefined, onWakeEnd: () => undefined, clockJumped: () => undefined }
   const timers = new RecordTimers<Run>({ clock }, { sleepMsMax: 1000, sliceMax: 16, sliceMs: 5 }, host)
