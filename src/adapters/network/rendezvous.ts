@@ -55,7 +55,7 @@ export class Rendezvous {
     if (result.why === 'refused') return (await this.#tryListen()) ? { kind: 'self' } : result
     this.#failures += result.why === 'timeout' ? FAILURES_BEFORE_WARNING : 1
     if (result.isReported !== true && this.#failures >= FAILURES_BEFORE_WARNING)
-      this.#warn('the process on that port is not a Carillon node. Stop that process')
+      this.#warn('the process on that port is overloaded or is not a Carillon node. Check that process')
     return result
   }
 

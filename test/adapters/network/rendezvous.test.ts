@@ -70,8 +70,8 @@ describe('at the well-known port', () => {
     expect(lines).toEqual([])
     await dialled(FAILED)
     expect(lines).toEqual([
-      'Local discovery (join "local:7500") failed at 127.0.0.1:7500: the process on that port is not a ' +
-        'Carillon node. Stop that process, or set another port on all nodes, like "local:7500".',
+      'Local discovery (join "local:7500") failed at 127.0.0.1:7500: the process on that port is overloaded or is not a ' +
+        'Carillon node. Check that process, or set another port on all nodes, like "local:7500".',
     ])
     expect([it.isHeld, listened]).toEqual([false, []])
   })
