@@ -220,8 +220,8 @@ export class Execution implements LifecycleHost {
         nameOf: (run: LiveRun) => this.takeover.attemptNameOf(run),
         onAttemptsReported: () => this.takeover.restartLost(),
         relayAttemptList: (question, attempts) => forwardedRuns.relayAttemptList(question, attempts),
-        onRegistrationsChanged: seats => {
-          this.registrationsWritten = writeRegistrations(store.shared, seats).catch(
+        onRegistrationsChanged: registrations => {
+          this.registrationsWritten = writeRegistrations(store.shared, registrations).catch(
             error => isTransientStoreError(error) || failed(error),
           )
         },

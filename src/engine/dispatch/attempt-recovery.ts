@@ -17,7 +17,7 @@ export interface RecoveryHost<R extends DueRun> {
   onAttemptsReported(): void
   /** Relays a client's list of attempts to the engine that requested it. */
   relayAttemptList(query: AttemptQuery, attempts: string): void
-  onRegistrationsChanged(seats: readonly StoredRegistration[]): void
+  onRegistrationsChanged(registrations: readonly StoredRegistration[]): void
 }
 
 interface RecoveryParts<R extends DueRun> {

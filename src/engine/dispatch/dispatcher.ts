@@ -96,7 +96,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     this.workers = new Workers<R>(options.inFlightBytesMax)
     this.reconciler = new AttemptReconciler({
       clock: ports.clock,
-      onRegistrationsChanged: seats => parts.recoveryHost?.onRegistrationsChanged(seats),
+      onRegistrationsChanged: registrations => parts.recoveryHost?.onRegistrationsChanged(registrations),
     })
     const { workers, reconciler } = this
     this.#queues = new HandlerQueues(options.queueMax, workers, parts.own)

@@ -575,7 +575,7 @@ function parseHello(text: string): Hello {
   }
   if (graceMs !== undefined && !isCount(graceMs)) throw new CorruptBytes(`a hello with a grace of ${graceMs}`)
   if (!isStringArray(left)) throw new CorruptBytes('a hello with attempts without names')
-  if (!areRegistrations(seats)) throw new CorruptBytes('a hello with seats that can not be read')
+  if (!areRegistrations(seats)) throw new CorruptBytes('a hello message has invalid client registrations')
   return hello as Hello
 }
 

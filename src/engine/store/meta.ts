@@ -99,7 +99,7 @@ export async function registerBoot(
     journalFrom: known?.journalFrom ?? 1,
     mesh: (known === undefined && replicated) || known?.mesh === true ? true : undefined,
   }
-  const [end, seats] = await store.getMany([SHUTDOWN_MARKER_KEY, REGISTRATIONS_KEY])
+  const [end, registrations] = await store.getMany([SHUTDOWN_MARKER_KEY, REGISTRATIONS_KEY])
   // Older versions do not update the marker, so it counts only if it names the previous boot.
   const wasUncleanShutdown =
     known !== undefined && end !== undefined && Buffer.from(end).toString() === runningMarker(known.boot)
@@ -124,15 +124,15 @@ export async function registerBoot(
     startIds: startIdsOf(actors),
     fresh: known === undefined,
     wasUncleanShutdown,
-    registrations: readRegistrations(seats),
+    registrations: readRegistrations(registrations),
   }
 }
 
 export function writeRegistrations(
   store: Pick<Store, 'write'>,
-  seats: readonly StoredRegistration[],
+  registrations: readonly StoredRegistration[],
 ): Promise<void> {
-  return store.write([{ type: 'put', key: REGISTRATIONS_KEY, value: toChecksummedJson(seats) }], {
+  return store.write([{ type: 'put', key: REGISTRATIONS_KEY, value: toChecksummedJson(registrations) }], {
     sync: true,
   })
 }
@@ -148,7 +148,7 @@ function readRegistrations(bytes: Uint8Array | undefined): readonly StoredRegist
       : parseChecksummedJson(
           bytes,
           'the saved list of connected clients',
-          seats => seats as StoredRegistration[],
+          registrations => registrations as StoredRegistration[],
         )
   } catch {
     return []
