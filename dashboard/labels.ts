@@ -14,3 +14,11 @@ export function labelOf({ id, payload }: Pick<TaskView, 'id' | 'payload'>): stri
   const command = isUserSuppliedId(id) ? '' : commandOf(payload)
   return command === '' ? id : shortJson(command, LABEL_LENGTH_MAX)
 }
+
+/** The title of a task's page. The handler and the key replace an ID that the user did not choose. */
+export function titleOf(task: Pick<TaskView, 'id' | 'name' | 'payload'>): string {
+  const { id, name } = task
+  const label = labelOf(task)
+  if (label !== id || (isUserSuppliedId(id) && !id.includes('/'))) return label
+  return name
+}

@@ -6,19 +6,18 @@
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
 import { isRunEnd } from '../src/model/task/states.ts'
-import type { RunView, StepView, TaskView } from '../src/model/task/views.ts'
+import type { RunView, TaskView } from '../src/model/task/views.ts'
 import type { MeshEvent } from '../src/model/wire/events.ts'
 import { AttemptsTimeline } from './attempts.tsx'
 import { EditPayloadDialog } from './edit-payload-dialog.tsx'
-import { dateText, formatDuration, shortJson, timeWithSecondsText } from './format.ts'
+import { dateText, timeWithSecondsText } from './format.ts'
 import { OutcomeIcon } from './marks.tsx'
 import { useLoaded, useMesh } from './mesh.ts'
 import { outcomeOf } from './outcomes.ts'
 import { CallButton, ErrorBanner } from './parts.tsx'
 import { useHasRole } from './role.tsx'
 import { describeExplanation, describeRun } from './run-descriptions.ts'
-
-const STEPS_SHOWN = 50
+import { Steps } from './steps.tsx'
 
 export function RunDetails({
   run,
@@ -32,7 +31,7 @@ export function RunDetails({
   again: () => void
 }): JSX.Element {
   const { calls } = useMesh()
-  const { id, scheduledAt, state, error, result, steps = [], progress } = run
+  const { id, scheduledAt, state, error, result, steps = [] } = run
   const isOpen = !isRunEnd(state)
   const concernsRun = (event: MeshEvent): boolean => 'run' in event && event.run === id
   const { value: logs = [] } = useLoaded(
@@ -88,11 +87,7 @@ export function RunDetails({
         {steps.length > 0 && (
           <>
             <h3>Steps</h3>
-            <ol class="steps">
-              {steps.slice(-STEPS_SHOWN).map((step, i) => (
-                <Step key={`${step.name} ${i}`} step={step} now={now} />
-              ))}
-            </ol>
+            <Steps steps={steps} now={now} />
           </>
         )}
         {logs.length > 0 && (
@@ -108,7 +103,6 @@ export function RunDetails({
             </pre>
           </>
         )}
-        {progress !== undefined && !isRunEnd(state) && <TitledJson title="Progress" value={progress} />}
         {result !== undefined && result !== null && <TitledJson title="Result" value={result} />}
         {error !== undefined && state !== 'skipped' && state !== 'missed' && (
           <>
@@ -193,39 +187,5 @@ function TitledJson({ title, value }: { title: string; value: unknown }): JSX.El
       <h3>{title}</h3>
       <pre>{typeof value === 'string' ? value : JSON.stringify(value, null, 2)}</pre>
     </>
-  )
-}
-
-const STEP_KIND_LABELS = {
-  step: '',
-  sleep: 'sleep',
-  wait: 'wait for',
-  all: 'wait for child tasks',
-  undo: 'undo',
-} as const
-
-function Step({ step, now }: { step: StepView; now: number }): JSX.Element {
-  const { name, kind, state, endedAt, ms, attempt = 1, result, error, until } = step
-  const words =
-    kind === 'sleep' || kind === 'all' ? STEP_KIND_LABELS[kind] : `${STEP_KIND_LABELS[kind]} ${name}`.trim()
-  return (
-    <li>
-      <OutcomeIcon
-        outcome={state === 'completed' ? 'ok' : state === 'failed' ? 'failed' : 'waiting'}
-        word={state}
-      />
-      <b>{words}</b>
-      <span class="soft">
-        {endedAt !== null && timeWithSecondsText(endedAt)}
-        {ms !== undefined && `, took ${formatDuration(ms)}`}
-        {attempt > 1 && `, attempt ${attempt}`}
-        {step.unasked === true && ', no longer called by the handler'}
-        {step.bytes !== undefined && `, ${step.bytes} bytes`}
-        {endedAt === null && typeof until === 'number' && `until ${dateText(until, now)}`}
-      </span>
-      <code>
-        {error === undefined ? (result === undefined ? '' : shortJson(result, 120)) : error.message}
-      </code>
-    </li>
   )
 }

@@ -1,7 +1,7 @@
 /** The view of a single task: its recent runs, upcoming occurrences, settings and actions. */
 
 import type { JSX } from 'preact'
-import { useState } from 'preact/hooks'
+import { useEffect, useState } from 'preact/hooks'
 import { isPendingOneShot } from '../src/model/task/pending.ts'
 import type { RunView, TaskView } from '../src/model/task/views.ts'
 import { awaitedIds, isDependencySchedule } from '../src/model/task/when.ts'
@@ -20,7 +20,7 @@ import {
   toSentence,
 } from './format.ts'
 import { failureCountText, isFailing } from './issues.ts'
-import { labelOf } from './labels.ts'
+import { titleOf } from './labels.ts'
 import { errorOf, useLoaded, useMesh } from './mesh.ts'
 import { isDefinedInCode } from './origin.tsx'
 import { CallButton, ErrorBanner, Loading, useNotify, useNow } from './parts.tsx'
@@ -28,12 +28,14 @@ import { useHasRole } from './role.tsx'
 import { hrefOf } from './route.ts'
 import { awaitedMessage } from './run-descriptions.ts'
 import { OccurrenceDetails, RunDetails } from './run-details.tsx'
+import { RunProgress } from './run-progress.tsx'
 import { TaskOccurrences } from './task-occurrences.tsx'
 import { nextOccurrences } from './timeline-rows.ts'
 import { UpcomingOccurrences } from './upcoming.tsx'
 
 const RUNS_LOADED_MAX = 100
 const UPCOMING_SHOWN = 6
+const PROGRESS_REFRESH_MS = 2000
 
 /** `chosen` is the ID of the selected run. `at` selects a time instead, which need not have a run. */
 export function Task({
@@ -66,6 +68,16 @@ export function Task({
     10_000,
     event => event.type === 'gap' || ('task' in event && event.task === id),
   )
+  const title = titleOf(value?.task ?? { id, name: value?.runs[0]?.name ?? id, payload: undefined })
+  useEffect(() => {
+    document.title = `${title}, Carillon`
+  }, [title])
+  // Progress reports emit no events, so a running task is polled more often.
+  useEffect(() => {
+    if (value?.task?.state !== 'running' || document.visibilityState !== 'visible') return undefined
+    const timer = setTimeout(again, PROGRESS_REFRESH_MS)
+    return () => clearTimeout(timer)
+  }, [value])
   if (value === undefined) {
     return (
       <main>
@@ -81,6 +93,7 @@ export function Task({
     chosenAt === undefined
       ? (runs.find(each => each.id === chosen) ?? runs[0])
       : runs.find(({ scheduledAt }) => scheduledAt === chosenAt)
+  const activeRun = task?.open.find(open => open.id === run?.id) ?? task?.open[0]
   const next = task === null ? [] : nextOccurrences(task, Number.POSITIVE_INFINITY, UPCOMING_SHOWN)
   return (
     <main class="task">
@@ -89,12 +102,13 @@ export function Task({
           <p class="soft">
             <a href={hrefOf('tasks')}>Tasks</a>
           </p>
-          <h1>{task === null ? id : labelOf(task)}</h1>
+          <h1>{title}</h1>
           <p class="soft">{task === null ? missingTaskText(runs) : taskSummaryText(task, now)}</p>
         </div>
         {task !== null && <Actions task={task} again={again} />}
       </header>
       <ErrorBanner error={error} at={knownAt} again={again} />
+      {activeRun !== undefined && <RunProgress run={activeRun} now={now} />}
       <div class="wide">
         {runs.length === 0 && (
           <section class="card">
@@ -411,7 +425,7 @@ function Settings({ task, now }: { task: TaskView; now: number }): JSX.Element {
     <section aria-labelledby="settings">
       <h2 id="settings">Settings</h2>
       <dl class="card facts">
-        {labelOf(task) !== task.id && (
+        {titleOf(task) !== task.id && (
           <>
             <dt>id</dt>
             <dd>{task.id}</dd>

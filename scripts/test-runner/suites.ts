@@ -55,6 +55,7 @@ export const LONG_SUITE: readonly Step[] = [
   script('browser:nodes', 'test/dashboard/nodes.ts', ['chromium']),
   script('browser:changes', 'test/dashboard/changes.ts', ['chromium']),
   script('browser:outage', 'test/dashboard/outage.ts', ['chromium']),
+  script('browser:task-page', 'test/dashboard/task-page.ts', ['chromium']),
   script('browser:scenes', 'test/dashboard/scenes.ts', ['chromium']),
   crash('crash:level', '--kills 9'),
   crash('crash:postgres', '--kills 9 --store postgres', ['pg_ctlcluster']),

@@ -130,6 +130,11 @@ const PROGRESS_BAR_DELAY_MS = 1000
 const REDRAW_INTERVAL_MS = 100
 const BAR_WIDTH = 24
 
+/** Draws a share from 0 to 1. */
+export function barText(share: number): string {
+  return `[${'#'.repeat(Math.round(share * BAR_WIDTH)).padEnd(BAR_WIDTH, '-')}]`
+}
+
 /** A progress bar on stderr for work of more than a second; in terminals only, and removed at the end. */
 export class ProgressBar {
   readonly #context: CommandContext
@@ -158,9 +163,8 @@ export class ProgressBar {
       return
     this.#drawnAt = now
     const share = this.#total === 0 ? 1 : Math.min(1, done / this.#total)
-    const full = Math.round(share * BAR_WIDTH)
     const left = share === 0 ? '' : `, ${formatDuration((elapsedMs / share) * (1 - share))} left`
-    const text = `${this.#label} [${'#'.repeat(full)}${'-'.repeat(BAR_WIDTH - full)}] ${done}/${this.#total}${left}`
+    const text = `${this.#label} ${barText(share)} ${done}/${this.#total}${left}`
     world.stderr.write(`\r\x1b[K${text.slice(0, (world.stderr.columns ?? 80) - 1)}`)
   }
 

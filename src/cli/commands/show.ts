@@ -11,6 +11,7 @@ import type { RemoteNode } from '../remote.ts'
 import { displayState } from '../states.ts'
 import { tableLines } from '../table.ts'
 import { formatDuration, instantText, relativeText, scheduleText, wallClockText } from '../texts.ts'
+import { follow, progressLine } from './follow.ts'
 import { failuresText } from './ls.ts'
 import { runText, stepLines } from './steps.ts'
 
@@ -19,6 +20,7 @@ const PRINTED_LINES_MAX = 40
 export async function show(context: CommandContext, [given = '']: readonly string[]): Promise<number> {
   const node = await findNode(context)
   const id = await resolveIdOrKey(node, given)
+  if (context.flags.has('--follow')) await follow(context, node, toTaskId(id), id)
   const task = await node.task(toTaskId(id))
   const runs = await node.runs(id, { limit: 10 }).catch(error => {
     if (task === null && toCliFailure(error).code === 'NOT_FOUND') throw notFoundError(id)
@@ -131,6 +133,7 @@ function taskLines(context: CommandContext, task: TaskView): string[] {
     ['id', task.id],
     ['handler', task.name],
     ['state', paintState(context, displayState(task))],
+    ['progress', task.open.map(run => progressLine(run, now)).find(Boolean) ?? ''],
     task.waitsFor === undefined
       ? ['next', instantText(task.nextAt, now, zone)]
       : ['waits for', task.waitsFor.join(', ')],

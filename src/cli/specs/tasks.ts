@@ -223,8 +223,11 @@ created at the destination if they are missing.`,
     also: ['get', 'describe', 'inspect', 'task'],
     summary: "show a task's schedule, policies, runs and last error",
     words: [TASK_OR_RUN_ID_ARGUMENT],
-    options: CONNECTION_OPTIONS,
-    examples: ['carillon show nightly', 'carillon show nightly --json'],
+    options: [
+      { flags: '-f, --follow', text: 'show a progress bar until the current or next run finishes' },
+      ...CONNECTION_OPTIONS,
+    ],
+    examples: ['carillon show nightly', 'carillon show nightly --follow', 'carillon show nightly --json'],
     load: async () => (await import('../commands/show.ts')).show,
   },
   {

@@ -36,6 +36,7 @@ import type { EndedRun } from '../store/history/ended-run.ts'
 import type { HistoryRun } from '../store/history/history-format.ts'
 import { taskStateOf } from '../store/history/recent-results.ts'
 import { isPostponed, type LiveRecord, type LiveRun } from './live-run.ts'
+import { progressFields } from './progress-rate.ts'
 
 export function stateOf(record: TaskRecord): TaskState {
   if (record.cancelled) return 'cancelled'
@@ -120,7 +121,9 @@ export function endedTaskView(ended: EndedRun): TaskView {
 export function runView(record: LiveRecord, run: LiveRun, id: string): RunView {
   const view = viewOf(record.id, record.definition.name, id, run, record.definition.meta)
   const progress = run.progress ?? (isRunEnd(run.state) ? undefined : storedProgress(run.steps))
-  return progress === undefined ? view : { ...view, progress: parseStoredJson(Buffer.from(progress)) }
+  return progress === undefined
+    ? view
+    : { ...view, ...progressFields(run, progress, json => parseStoredJson(Buffer.from(json))) }
 }
 
 /** `record` supplies the meta of a run that was stored without its task's definition. */

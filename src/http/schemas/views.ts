@@ -72,6 +72,8 @@ export const RUN = Type.Object({
     }),
   ),
   progress: Type.Optional(Type.Unknown()),
+  fractionDone: Type.Optional(Type.Number('the finished share of the work, from 0 to 1')),
+  estimatedEndAt: Type.Optional(timestampSchema('when the run will finish at its recent rate of progress')),
   node: Type.Optional(Type.String('the node that executed the run, if known')),
   worker: Type.Optional(Type.String('the process that executed the run')),
   latenessMs: Type.Optional(Type.Number('delay between the scheduled time and the start, ms')),

@@ -191,6 +191,10 @@ export interface RunView {
   }
   /** The latest value passed to `run.progress()`. */
   readonly progress?: unknown
+  /** The finished share of the work, from 0 to 1. Set if `progress` is a number, `{ percent }` or `{ done, total }`. */
+  readonly fractionDone?: number
+  /** When the run will finish at its recent rate of progress, in epoch milliseconds. Absent if the rate is unknown. */
+  readonly estimatedEndAt?: number | undefined
   /**
    * When a `waiting` run resumes, in epoch milliseconds. Null if only a message or a child task can resume the
    * run.

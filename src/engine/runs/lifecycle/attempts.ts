@@ -14,6 +14,7 @@ import type { AttemptLog } from '../attempt-log.ts'
 import { hasCrashMark, WORKER_DISCONNECTED_TEXT } from '../crash-marks.ts'
 import { HeldOutcomes } from '../held-outcomes.ts'
 import { continueRunning, type LiveRun } from '../live-run.ts'
+import { setProgress } from '../progress-rate.ts'
 import type { LifecycleCore } from './core.ts'
 import type { RunContext } from './host.ts'
 import { requeueUnstarted, retryAfterTimeout, retryLostAttempt } from './retries.ts'
@@ -166,8 +167,10 @@ export class Attempts implements OwnRunsHost<LiveRun> {
   }
 
   progress(run: LiveRun, json: string): void {
-    run.progress = json
-    this.#committedState(run).progress = json
+    const at = this.#context.clock.now()
+    const committed = this.#committedState(run)
+    setProgress(run, json, at)
+    if (committed !== run) setProgress(committed, json, at)
   }
 
   log(run: LiveRun, json: string): void {

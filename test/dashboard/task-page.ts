@@ -1,0 +1,66 @@
+/**
+ * Tests a task's page in a real browser. Run with `node test/dashboard/task-page.ts`, and add a file name to save a PNG
+ * screenshot. Needs Chromium (`apt-get install chromium`).
+ */
+
+import assert from 'node:assert/strict'
+import { writeFileSync } from 'node:fs'
+import { buildPage } from '../../scripts/dashboard.ts'
+import { createNode, type Run } from '../../src/index.ts'
+import { Chromium, chromiumPath } from '../support/chromium.ts'
+import { checkCount, click, expectAccessible, holds, signIn } from '../support/dashboard-helpers.ts'
+import '../support/bundled-threads.ts'
+
+const MARKUP = '<i>rows</i>'
+const started = Promise.withResolvers<Run>()
+const finished = Promise.withResolvers<void>()
+
+async function exportRows(run: Run): Promise<void> {
+  await run.step('open', () => 'ok')
+  for (let page = 0; page < 60; page++) {
+    await run.step(`fetch-${page}`, () => page)
+    await run.step('write', () => page)
+  }
+  run.progress({ done: 400, total: 1000, message: MARKUP })
+  started.resolve(run)
+  await finished.promise
+}
+
+assert.ok(chromiumPath, 'Chromium is not installed')
+await buildPage()
+const node = await createNode({ http: '127.0.0.1:0', handlers: { export: exportRows }, log: false })
+const page = await Chromium.open(chromiumPath)
+try {
+  const { url, token } = node.http as { url: string; token: string }
+  const { id } = await node.schedule({ name: 'export', key: 'cust-5' })
+  const run = await started.promise
+  page.origins.push(url)
+  await page.show(`${url}/#/tasks/${id}`)
+  await signIn(page, token)
+  await holds(page, `text('h1') === 'export' && document.title === 'export, Carillon'`)
+  await holds(page, `document.querySelector('.top + .run-progress progress')?.value === 0.4`)
+  await holds(page, `text('.run-progress p').endsWith('400 of 1000, ${MARKUP}')`)
+  await holds(page, `document.querySelectorAll('.steps li').length === 3`)
+  await holds(
+    page,
+    `text('.steps').includes('fetch-* 60 times') && text('.steps').includes('write 60 times')`,
+  )
+
+  const reporter = setInterval(() => run.progress({ done: 410, total: 1000 }), 500).unref()
+  await holds(page, `/^41%, about \\d+m.* left/.test(text('.run-progress p'))`)
+  clearInterval(reporter)
+
+  await expectAccessible(page, 'a task with progress')
+  if (process.argv[2] !== undefined) writeFileSync(process.argv[2], await page.picture(1200))
+
+  await page.evaluate(`document.querySelector('.steps summary').click()`)
+  await click(page, '.steps', 'Show earlier steps')
+  await holds(page, `document.querySelectorAll('.steps .steps li').length === 60`)
+  finished.resolve()
+  await holds(page, `document.querySelector('.run-progress') === null && text('h1').startsWith('export')`)
+  assert.deepEqual(page.complaints, [])
+} finally {
+  await page.close()
+  await node.close({ graceMs: 0 })
+}
+console.log(`${checkCount()} checks of the task page`)
