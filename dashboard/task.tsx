@@ -29,6 +29,7 @@ import { hrefOf } from './route.ts'
 import { awaitedMessage } from './run-descriptions.ts'
 import { OccurrenceDetails, RunDetails } from './run-details.tsx'
 import { RunProgress } from './run-progress.tsx'
+import { TaskAudit } from './task-audit.tsx'
 import { TaskOccurrences } from './task-occurrences.tsx'
 import { nextOccurrences } from './timeline-rows.ts'
 import { UpcomingOccurrences } from './upcoming.tsx'
@@ -78,12 +79,14 @@ export function Task({
     const timer = setTimeout(again, PROGRESS_REFRESH_MS)
     return () => clearTimeout(timer)
   }, [value])
+  const audit = useHasRole('operator') && <TaskAudit id={id} loadedAt={knownAt} now={now} />
   if (value === undefined) {
     return (
       <main>
         <h1>{id}</h1>
         {error?.code === 'NOT_FOUND' ? <TaskNotFound id={id} /> : <ErrorBanner error={error} again={again} />}
         <Loading error={error} />
+        {error?.code === 'NOT_FOUND' && audit}
       </main>
     )
   }
@@ -128,6 +131,7 @@ export function Task({
           <OccurrenceDetails key={chosenAt} id={id} at={chosenAt} task={task} now={now} />
         )}
         {run !== undefined && <RunDetails key={run.id} run={run} task={task} now={now} again={again} />}
+        {audit}
       </div>
       {task !== null && (
         <aside>

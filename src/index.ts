@@ -4,6 +4,7 @@
 
 import './check-node.ts'
 
+export type { AuditFilter } from './api/contracts/audit.ts'
 export type {
   BackfillOptions,
   Calendars,
@@ -129,4 +130,5 @@ export type {
   Verdict,
 } from './model/task/views.ts'
 export type { WhenAnyOptions, WhenOptions } from './model/task/when.ts'
+export type { AuditEntry, AuditPage } from './model/wire/audit.ts'
 export type { EngineEvent } from './model/wire/calls.ts'

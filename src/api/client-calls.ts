@@ -34,11 +34,14 @@ import type {
   StatusView,
   TaskView,
 } from '../model/task/views.ts'
+import type { AuditChange, AuditPage } from '../model/wire/audit.ts'
 import type { BackupPage, BackupReadRequest, BackupSnapshotSet, Inbox } from '../model/wire/backup.ts'
 import type { CallFields, CallResponses, ForgottenStore, TaskFilter } from '../model/wire/calls.ts'
 import type { CopiedRuns } from '../model/wire/history.ts'
+import { auditQueryOf } from './audit-query.ts'
 import { checkedCallOptions, checkSignal } from './call-options.ts'
 import { type CallSender, rethrowBackupError } from './call-sender.ts'
+import type { AuditFilter } from './contracts/audit.ts'
 import type { BackfillOptions, FreezeOptions, SkipOptions } from './contracts/common-calls.ts'
 import { checkedFreeze, waitUntilFrozen } from './contracts/freeze.ts'
 import type { CallOptions, ChangeOptions, RecoverOptions, TasksFilter, TokenOptions } from './types.ts'
@@ -145,6 +148,19 @@ export class ClientCalls {
 
   async logs(id: string, options?: CallOptions): Promise<RunLog> {
     return (await this.#sender.query('logs', { id }, options)).logs
+  }
+
+  /** `hidden` lists the operations that the caller may not see. */
+  async audit(filter?: AuditFilter, hidden?: readonly string[]): Promise<AuditPage> {
+    const query = { ...auditQueryOf(filter, this.#clock.now()), hidden }
+    if (hidden !== undefined && !Array.isArray(hidden))
+      throw invalid('the second argument', hidden, 'a single filter object, which may include `signal`')
+    return this.#sender.query('audit', { query }, { signal: filter?.signal })
+  }
+
+  async recordChanges(changes: readonly AuditChange[]): Promise<void> {
+    for (let at = 0; at < changes.length; at += PAGE_SIZE)
+      await this.#sender.query('audit-record', { changes: changes.slice(at, at + PAGE_SIZE) }, undefined)
   }
 
   async cancel(id: string, options?: ChangeOptions): Promise<boolean> {

@@ -149,6 +149,10 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
     this.onRecurringWithoutId(task => duplicateScheduleCheck.onScheduled(task))
   }
 
+  warn(line: string): void {
+    this.#log?.(line)
+  }
+
   /** Emits the audit event for a change made through the HTTP API. */
   changed(change: Omit<Extract<EngineEvent, { type: 'changed' }>, 'type'>): void {
     this.listeners.emit({ type: 'changed', ...change })

@@ -5,6 +5,7 @@ import type { RetryChange } from '../api/contracts/common-calls.ts'
 import { LocalClient, openClient } from '../api/local-client.ts'
 import { TOKEN_PREFIX } from '../api/mesh-options.ts'
 import { CarillonError } from '../errors.ts'
+import { audited } from '../http/audited.ts'
 import { errorBody } from '../http/error-responses.ts'
 import * as failures from '../http/failures.ts'
 import { waitForResult } from '../http/routes/runs.ts'
@@ -19,6 +20,11 @@ const WITHOUT_JOIN_HINT = "Run the command on that node's machine, without --joi
 export class MeshClient extends LocalClient implements RemoteNode {
   readonly keys = new AccessKeys(this.settings, Date.now)
   readonly #closing = new AbortController()
+  /** The mesh secret identifies nobody, so changes are recorded under the local user name. */
+  readonly #audited: MeshClient = audited(
+    this,
+    `join:${process.env.USER ?? process.env.USERNAME ?? 'unknown'}`,
+  )
 
   /**
    * Rejects with the same errors as `createClient()`. With a join token the secret is ignored, because it may be set in
@@ -30,14 +36,23 @@ export class MeshClient extends LocalClient implements RemoteNode {
       throw usageError(
         "--join needs the mesh secret. Set CARILLON_SECRET to the contents of the file MESH_SECRET in a member's data directory. Alternatively, pass --join a token from `carillon token`.",
       )
-    return openClient(
+    const client = await openClient(
       { join, mesh: isToken || secret === undefined ? mesh : { ...mesh, secret } },
       MeshClient,
     )
+    return client.#audited
+  }
+
+  warn(line: string): void {
+    process.stderr.write(`carillon: ${line}\n`)
   }
 
   async scheduleTasks(tasks: readonly object[], isManual = false): Promise<readonly RemoteScheduleResult[]> {
-    const answers = await this.scheduleEach(tasks as readonly TaskOptions[], {}, isManual ? 'cli' : undefined)
+    const answers = await this.#audited.scheduleEach(
+      tasks as readonly TaskOptions[],
+      {},
+      isManual ? 'cli' : undefined,
+    )
     return answers.map(answer => (answer instanceof CarillonError ? errorBody(answer) : answer))
   }
 
@@ -46,7 +61,7 @@ export class MeshClient extends LocalClient implements RemoteNode {
   }
 
   retryFailures(filter?: failures.RetryFilter, change?: RetryChange): AsyncGenerator<failures.Retried> {
-    return paginate(after => failures.retryFailures(this, { ...filter, after }, change))
+    return paginate(after => failures.retryFailures(this.#audited, { ...filter, after }, change))
   }
 
   endWithin(id: string, waitMs: number): Promise<RunView | null> {

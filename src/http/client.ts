@@ -2,6 +2,7 @@
 
 import { REAL_TIME } from '../adapters/system/real-time.ts'
 import type { AccessKeyCalls, ApiCaller, MemberApi } from '../api/contracts/access.ts'
+import type { AuditFilter } from '../api/contracts/audit.ts'
 import type {
   Alerts,
   BackfillOptions,
@@ -40,6 +41,7 @@ import {
 } from '../model/task/options/run-filter.ts'
 import type { OccurrenceSpec } from '../model/task/schedule/recurrence.ts'
 import type * as views from '../model/task/views.ts'
+import type { AuditPage } from '../model/wire/audit.ts'
 import type { BackupPage, BackupReadRequest, BackupSnapshotSet, Inbox } from '../model/wire/backup.ts'
 import type { ForgottenStore } from '../model/wire/calls.ts'
 import type { MeshEvent } from '../model/wire/events.ts'
@@ -197,6 +199,11 @@ export class HttpClient implements CommonCalls {
 
   async logs(id: string, call?: CallOptions): Promise<views.RunLog> {
     return (await this.#call('GET /v1/tasks/{id}/logs', { ...call, id })).logs
+  }
+
+  audit({ signal, since, until, ...fields }: AuditFilter = {}): Promise<AuditPage> {
+    const query = { ...fields, since: timeToQueryParam(since), until: timeToQueryParam(until) }
+    return this.#call('GET /v1/audit', { query, signal })
   }
 
   async cancel(id: string, call?: ChangeOptions): Promise<boolean> {

@@ -3,6 +3,7 @@
  */
 
 import type { AccessKeyCalls, ApiCaller, MemberApis, Role } from '../api/contracts/access.ts'
+import type { AuditFilter } from '../api/contracts/audit.ts'
 import type {
   Alerts,
   CallOptions,
@@ -20,6 +21,7 @@ import { createValidator, type HintProvider } from '../model/task/options/schema
 import type { Origin } from '../model/task/policy-text.ts'
 import type { OccurrenceSpec } from '../model/task/schedule/recurrence.ts'
 import type { DrainView, RunView } from '../model/task/views.ts'
+import type { AuditChange, AuditPage } from '../model/wire/audit.ts'
 import type { BackupPage, BackupReadRequest, BackupSnapshotSet, Inbox } from '../model/wire/backup.ts'
 import type { CallResponses, EngineEvent, TaskFilter } from '../model/wire/calls.ts'
 import type { CopiedRuns } from '../model/wire/history.ts'
@@ -35,6 +37,11 @@ export interface NodeCalls extends CommonCalls {
   readonly workers: WorkerCalls
   /** Why the mesh has not become ready yet, or undefined once it has been ready. */
   readonly waitsFor: string | undefined
+  /** `hidden` lists the operations that the caller may not see. */
+  audit(filter?: AuditFilter, hidden?: readonly string[]): Promise<AuditPage>
+  /** Adds entries to the audit log. */
+  recordChanges(changes: readonly AuditChange[]): Promise<void>
+  warn(line: string): void
   /** Emits the audit event for a change made through the API. */
   changed(change: Omit<Extract<EngineEvent, { type: 'changed' }>, 'type'>): void
   /** Returns the reason why the mesh is not ready, or null if it is ready. */

@@ -6,6 +6,7 @@
 import { Type } from '../lib/json-schema.ts'
 import { type OpenApiDocument, openApiOf } from './openapi.ts'
 import { type Route, route } from './route.ts'
+import { AUDIT_ROUTE } from './routes/audit.ts'
 import { BACKUP_ROUTES } from './routes/backups.ts'
 import { CALENDAR_ROUTES } from './routes/calendars.ts'
 import { MESH_ROUTES } from './routes/mesh.ts'
@@ -25,6 +26,7 @@ const ALL_ROUTES = [
   ...MESH_ROUTES,
   ...FAILURE_ROUTES,
   ...ACCESS_ROUTES,
+  AUDIT_ROUTE,
   ...ALERT_ROUTES,
   ...WORKER_ROUTES,
   route('GET /v1/openapi.json', 'openapi', {

@@ -18,6 +18,7 @@ import { createValidator, describeValue, invalid } from '../model/task/options/s
 import type { Origin } from '../model/task/policy-text.ts'
 import type { EventFilter } from '../model/wire/events.ts'
 import { Authenticator, checkRole, resolveCors, unauthorized } from './access.ts'
+import { audited } from './audited.ts'
 import { ORIGIN_HEADER, PROGRAM_ORIGIN, type SignInKind } from './contract.ts'
 import { dashboardResponse } from './dashboard.ts'
 import { errorBody, PROBLEM_TYPE, problemBody, wantsProblem } from './error-responses.ts'
@@ -246,9 +247,10 @@ async function handle(parts: Parts, route: Route, context: AppContext): Promise<
   const { elevated } = route
   if (caller !== undefined && elevated?.applies(request.body) === true)
     checkRole(caller, elevated.role, `${route.at} ${elevated.condition}`)
-  const body = await route.handle(node, request)
+  const isChange = caller !== undefined && isAudited(route)
+  const body = await route.handle(isChange ? audited(node, caller.name) : node, request)
   if (route.events !== undefined) return openStream(parts, context, body)
-  if (caller !== undefined && isAudited(route)) {
+  if (isChange) {
     const { id: createdId } = body as { id?: unknown }
     const subjectId = id === '' && typeof createdId === 'string' ? createdId : id
     node.changed({ by: caller.name, call: route.call, id: subjectId === '' ? null : subjectId })

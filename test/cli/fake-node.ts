@@ -24,6 +24,7 @@ import type {
   StatusView,
   TaskView,
 } from '../../src/model/task/views.ts'
+import type { AuditPage } from '../../src/model/wire/audit.ts'
 import type { ForgottenStore } from '../../src/model/wire/calls.ts'
 import type { EventFilter, MeshEvent } from '../../src/model/wire/events.ts'
 
@@ -172,6 +173,10 @@ export class FakeNode implements RemoteNode {
       ...{ attempts: [], nextAt: task.nextAt, owner: 'n1' },
       ownerThen: null,
     }
+  }
+
+  async audit(): Promise<AuditPage> {
+    return { entries: [], after: null, unreachable: [], truncatedAt: null }
   }
 
   async logs(id: string): Promise<readonly { run: string; at: number; line: string }[]> {

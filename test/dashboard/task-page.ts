@@ -6,6 +6,7 @@
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { buildPage } from '../../scripts/dashboard.ts'
+import { createHttpClient } from '../../src/http/index.ts'
 import { createNode, type Run } from '../../src/index.ts'
 import { Chromium, chromiumPath } from '../support/chromium.ts'
 import { checkCount, click, expectAccessible, holds, signIn } from '../support/dashboard-helpers.ts'
@@ -49,6 +50,12 @@ try {
   const reporter = setInterval(() => run.progress({ done: 410, total: 1000 }), 500).unref()
   await holds(page, `/^41%, about \\d+m.* left/.test(text('.run-progress p'))`)
   clearInterval(reporter)
+
+  await click(page, '.top', 'Pause')
+  await click(page, '.top', 'Resume')
+  await holds(page, `/Resumed by token.*Paused by token/.test(text('.audit'))`)
+  await createHttpClient({ url, token }).send(id, MARKUP)
+  await holds(page, `text('.audit').includes('Message sent by token ${MARKUP}')`)
 
   await expectAccessible(page, 'a task with progress')
   if (process.argv[2] !== undefined) writeFileSync(process.argv[2], await page.picture(1200))

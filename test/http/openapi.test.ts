@@ -69,6 +69,8 @@ test('every node method has a route or a documented exemption', () => {
     'logWarningsTo',
     'serve',
     'changed',
+    'recordChanges',
+    'warn',
     'closeExtensions',
     'announceListeners',
     'onRecurringWithoutId',

@@ -21,7 +21,9 @@ import type {
   StatusView,
   TaskView,
 } from '../../model/task/views.ts'
+import type { AuditPage } from '../../model/wire/audit.ts'
 import type { EventFilter, MeshEvent } from '../../model/wire/events.ts'
+import type { AuditFilter } from './audit.ts'
 
 /**
  * The methods that are available on the results of `createNode()`, `createClient()` and `createHttpClient()`.
@@ -80,6 +82,13 @@ export interface CommonCalls {
    * for (const { line } of await node.logs('nightly-report')) console.log(line)
    */
   logs(id: string, options?: CallOptions): Promise<RunLog>
+  /**
+   * Returns a page of the audit log, newest first. The log records who made each change through the CLI, the
+   * dashboard or the HTTP API.
+   * @example
+   * const { entries } = await node.audit({ task: 'nightly-report', since: '7d' })
+   */
+  audit(filter?: AuditFilter): Promise<AuditPage>
   /**
    * Cancels a task, or a single run if you pass a run id. Pending runs do not start, and running handlers are
    * aborted. Returns `false` if the task or run had already finished.

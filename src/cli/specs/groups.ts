@@ -35,7 +35,7 @@ export const COMMAND_GROUPS: readonly CommandGroup[] = [
     id: 'runs',
     title: 'Monitor and retry runs',
     summary: 'Read run history and logs, retry failed runs and configure alerts.',
-    commands: commandsNamed('runs', 'logs', 'watch', 'explain', 'failures', 'retry', 'alert'),
+    commands: commandsNamed('runs', 'logs', 'watch', 'explain', 'failures', 'retry', 'alert', 'audit'),
   },
   {
     id: 'workflows',

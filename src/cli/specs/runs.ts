@@ -81,6 +81,23 @@ of a shell command appears after the command exits, with stdout before stderr.`,
     load: async () => (await import('../commands/logs.ts')).logs,
   },
   {
+    name: 'audit',
+    summary: 'list who paused, cancelled, retried or changed what',
+    details: `The command lists the latest 100 changes made through the CLI, the dashboard
+or the HTTP API. With --json, it prints all changes, one per line.`,
+    words: [{ ...TASK_OR_RUN_ID_ARGUMENT, text: 'task ID or key', optional: true }],
+    options: [
+      { flags: '--by <name>', text: 'only changes by this access key or user' },
+      { flags: '--action <action>', text: 'only this action, such as pause or cancel' },
+      { flags: '--since <time>', text: 'only changes since this time: 22:00, yesterday, 24h' },
+      { flags: '--until <time>', text: 'only changes before this time' },
+      LIMIT_OPTION,
+      ...CONNECTION_OPTIONS,
+    ],
+    examples: ['carillon audit nightly', 'carillon audit --by ann --since 24h'],
+    load: async () => (await import('../commands/audit.ts')).audit,
+  },
+  {
     name: 'watch',
     also: ['events'],
     summary: 'stream live events from all nodes',

@@ -12,11 +12,13 @@ import { ScheduleCalls } from '../requests/schedule.ts'
 import { Settings } from '../requests/settings.ts'
 import type { EngineContext } from '../runs/context.ts'
 import { RemoteStepUpdates } from '../runs/remote-step-updates.ts'
+import type { AuditStore } from '../store/audit-store.ts'
 import type { EngineBase } from './base.ts'
 import type { Execution } from './execution.ts'
 
 interface RequestsHost extends EngineBase {
   readonly execution: Execution
+  readonly storage: { readonly audit: AuditStore }
   readonly status: StatusView
   readonly writeRefusal: CarillonError | undefined
   readonly shutdown: { closeForClient(graceMs: number): Promise<void> }
@@ -93,6 +95,7 @@ export class Requests {
       order: this.#order,
       refusal: () => engine.writeRefusal,
       status: () => engine.status,
+      auditStore: engine.storage.audit,
       close: graceMs => engine.shutdown.closeForClient(graceMs),
       wallNow: () => engine.ports.clock.now(),
       token: ttlMs => engine.ports.makeToken?.(ttlMs),

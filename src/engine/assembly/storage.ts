@@ -1,8 +1,11 @@
 /** Step 1 of the engine's assembly: the task store, its commit log and the disk space monitor. */
 
+import { isCarillonError } from '../../errors.ts'
 import { DiskSpaceMonitor } from '../disk-space.ts'
 import { LocalLog } from '../runs/commit-log.ts'
 import { LiveRun } from '../runs/live-run.ts'
+import { AuditStore } from '../store/audit-store.ts'
+import { RUN_HISTORY_DEFAULTS } from '../store/history/options.ts'
 import { TaskStore, type TaskStoreHost } from '../store/task-store.ts'
 import type { EngineBase } from './base.ts'
 import type { Execution } from './execution.ts'
@@ -16,6 +19,7 @@ interface StorageHost extends EngineBase {
 
 export class Storage {
   readonly store: TaskStore<LiveRun>
+  readonly audit: AuditStore
   readonly space: DiskSpaceMonitor
   /** The commit log of a standalone node. */
   readonly localLog = new LocalLog(callback => this.store.afterSync(callback))
@@ -31,6 +35,12 @@ export class Storage {
       { ...options.store, replicated: ports.network !== undefined },
       storeHost(engine, this.space),
     )
+    const { failedMs, othersMs } = options.store.past ?? RUN_HISTORY_DEFAULTS
+    this.audit = new AuditStore({
+      store: this.store,
+      now: () => clock.now(),
+      retentionMs: Math.max(failedMs, othersMs),
+    })
   }
 
   /** Removes expired history and checks the disk space, at most once per `housekeepingMs`. */
@@ -40,6 +50,11 @@ export class Storage {
     this.#housekeepingAt = now
     this.store.history.sweep(now)
     this.store.history.runHistory?.sweep(now)
+    // A sweep that a shutdown interrupts is repeated after the restart.
+    if (this.audit.isSweepDue)
+      this.audit
+        .sweep()
+        .catch((error: unknown) => isCarillonError(error, 'CLOSED') || this.#engine.failed(error))
     this.store.journal.closeIdle()
     this.space.check().catch((error: unknown) => this.#engine.failed(error))
   }

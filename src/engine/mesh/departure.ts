@@ -5,6 +5,7 @@ import type { DrainView } from '../../model/task/views.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Membership } from '../../protocols/membership/membership.ts'
 import type { Events } from '../events/events.ts'
+import type { AuditLog } from '../requests/audit-log.ts'
 import type { LiveRun } from '../runs/live-run.ts'
 import { renewStoreIdAtNextStart } from '../store/meta.ts'
 import type { TaskStore } from '../store/task-store.ts'
@@ -26,6 +27,7 @@ export interface DepartureHost {
 interface DepartureParts {
   readonly clock: Clock
   readonly events: Events
+  readonly audit: AuditLog
   readonly membership: Membership
   readonly ranges: Ranges
   readonly replicas: Pick<ReplicaLocator, 'placement'>
@@ -108,11 +110,11 @@ export class Departure {
   }
 
   #makeDrain(): Drain {
-    const { clock, ranges, membership, replicas } = this.#parts
+    const { clock, ranges, membership, replicas, audit } = this.#parts
     const renew = (): Promise<void> => renewStoreIdAtNextStart(this.#host.store.shared)
     const { running, store } = this.#host
     return new Drain({
-      ...{ clock, ranges, membership, running, renew, copies: store.historyTransfer },
+      ...{ clock, ranges, membership, running, renew, audit, copies: store.historyTransfer },
       isKeptOnce: () => replicas.placement.replicaCount === 1,
       // No member copies an unused range or fetches its history, so the drain must not wait for it.
       storedRanges: () =>

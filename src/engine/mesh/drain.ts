@@ -22,6 +22,7 @@ import type { DrainView } from '../../model/task/views.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Membership } from '../../protocols/membership/membership.ts'
 import type { ViewMember } from '../../protocols/membership/view.ts'
+import type { AuditLog } from '../requests/audit-log.ts'
 import type { HistoryTransfer } from '../store/history/history-transfer.ts'
 import type { Ranges } from './ranges/ranges.ts'
 
@@ -33,6 +34,7 @@ const HAND_OVER_MS = 3000
 
 interface DrainParts {
   readonly clock: Clock
+  readonly audit: Pick<AuditLog, 'handOver'>
   readonly ranges: Pick<Ranges, 'handOver' | 'status' | 'storedRangeCount'>
   readonly membership: Pick<Membership, 'withdraw' | 'leave' | 'isAdmitted'>
   /** Whether each range has only one replica. */
@@ -83,6 +85,8 @@ export class Drain {
     await this.#waitUntil(() => ranges.storedRangeCount === 0, limitMs)
     if (copies !== undefined)
       await this.#awaitHistoryTransfer(copies, unreplicatedRanges, Math.min(limitMs, HISTORY_PAGE_TIMEOUT_MS))
+    const auditHandover = this.#parts.audit.handOver()
+    if (auditHandover !== undefined) await this.#waitFor(auditHandover, limitMs)
     this.#step = 'leaving'
     if (membership.isAdmitted) await membership.leave()
     await renew()
@@ -99,6 +103,14 @@ export class Drain {
       before = copies.pagesServed
       await this.#waitUntil(isDone, limitMs)
     }
+  }
+
+  #waitFor(work: Promise<unknown>, forMs: number): Promise<void> {
+    let isDone = false
+    void work.then(() => {
+      isDone = true
+    })
+    return this.#waitUntil(() => isDone, forMs)
   }
 
   #waitUntil(isDone: () => boolean | Promise<boolean>, forMs: number): Promise<void> {

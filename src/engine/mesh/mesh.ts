@@ -214,7 +214,14 @@ export class Mesh implements MeshCalls {
     )
     this.#replicas = new ReplicaLocator(this.membership, this.ranges)
     this.departure = new Departure(
-      { clock, events, membership: this.membership, ranges: this.ranges, replicas: this.#replicas },
+      {
+        clock,
+        events,
+        membership: this.membership,
+        ranges: this.ranges,
+        replicas: this.#replicas,
+        audit: host.calls.audit,
+      },
       host,
     )
     const { requests } = options
@@ -254,6 +261,7 @@ export class Mesh implements MeshCalls {
           this.ranges.learnVoters(node, group)
           this.capabilities.announced(node, capabilities)
           host.freeze.receiveState(freeze)
+          host.calls.audit.peerResponded(node, this.links.get(node))
         },
         isMissing: () => host.freeze.awaitsMeshState || this.ranges.waitsForVoters,
       },

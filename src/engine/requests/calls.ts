@@ -24,8 +24,10 @@ import type { CallPermits } from '../limits/call-permits.ts'
 import { CostQueries } from '../limits/cost-queries.ts'
 import type { Pauses } from '../limits/pauses.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
+import type { AuditStore } from '../store/audit-store.ts'
 import { AlertHistory } from './alert-history.ts'
 import { AttemptCalls } from './attempt-calls.ts'
+import { AuditLog } from './audit-log.ts'
 import { backfill } from './backfill.ts'
 import { BackupCoordinator } from './backup-cut.ts'
 import type { RetryRound, TaskCallSequencer } from './call-order.ts'
@@ -53,6 +55,7 @@ export interface CallsOptions {
 
 export interface CallsParts extends CommandsParts {
   readonly order: TaskCallSequencer
+  readonly auditStore: AuditStore
   /** Reads the wall clock, instead of using the time cached for this turn. */
   readonly wallNow: () => number
   readonly status: () => StatusView
@@ -100,6 +103,7 @@ export class Calls {
   readonly #commands: Commands
   readonly #details: TaskDetails
   readonly alertHistory: AlertHistory
+  readonly audit: AuditLog
   readonly settings: SettingRecords
   readonly history: HistoryQueries
   readonly backup: HistoryBackup
@@ -168,6 +172,7 @@ export class Calls {
     this.#commands = new Commands(parts, this.history)
     this.alertHistory = new AlertHistory(parts, this.#queries)
     this.settings = new SettingRecords(parts)
+    this.audit = new AuditLog(parts)
   }
 
   /** Handles a call. The response may be sent after the promise resolves. A thrown error becomes the error response. */
@@ -229,6 +234,12 @@ export class Calls {
     'backup-read': request => this.backups.read(request),
     'backup-close': ({ backup }) => this.backups.close(backup),
     'backup-step': ({ backup, step }) => this.backups.participant.step(backup, step),
+    audit: ({ query }) => this.audit.page(query),
+    'audit-record': ({ changes }) => this.audit.record(changes).then(() => ({})),
+    'audit-read': ({ query }) => this.audit.read(query),
+    'audit-offer': async ({ positions }) => ({ missing: await this.#parts.auditStore.missing(positions) }),
+    'audit-copy': ({ entries, truncatedAt }) =>
+      this.#parts.auditStore.add(entries, truncatedAt).then(() => ({})),
     setting: request => this.settings.read(request),
     'change-setting': (request, _, round) =>
       this.#parts.order.change([{ id: request.id }], () => this.settings.change(request, round)),

@@ -7,6 +7,7 @@
  * - `ms`: the clients that may be running attempts.
  * - `mf`: the latest freeze of the mesh.
  * - `mo`: an upper bound on the due times of accepted `inOrder` tasks.
+ * - `mu`: present if the audit log has been used. The value is the time up to which the log was truncated.
  * - `a/<actor>`: the store, boot and start ID of an actor index.
  * - `c`: the index's version vector as of the last flush (standalone).
  * - `c/<range>`: a range's state as of the last flushed segment (mesh).
@@ -19,6 +20,7 @@
  * - `r/<range>/<id>/<instant>`: the last run and the details of a finished task.
  * - `x/<seq>`: a corrupt journal blob that a repair skipped.
  * - `h...`: the run history (history/history-format.ts).
+ * - `u...`: the audit log (audit-store.ts).
  * - `n/...`: the credentials of a node whose store is a database (adapters/network/credentials.ts).
  * - `g/...`: Raft state (protocols/consensus/group-disk.ts).
  * - `v/...`: membership state (protocols/membership/persistence.ts).
@@ -38,6 +40,7 @@ export const SHUTDOWN_MARKER_KEY = Uint8Array.of(0x6d, 0x65)
 export const REGISTRATIONS_KEY = Uint8Array.of(0x6d, 0x73)
 export const FREEZE_KEY = Uint8Array.of(0x6d, 0x66)
 export const ORDER_HORIZON_KEY = Uint8Array.of(0x6d, 0x6f)
+export const AUDIT_MARKER_KEY = Uint8Array.of(0x6d, 0x75)
 export const INDEX_VECTOR_KEY = Uint8Array.of(0x63)
 export const REQUESTS_KEY = Uint8Array.of(0x71)
 

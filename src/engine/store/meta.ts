@@ -13,6 +13,7 @@ import type { Random } from '../../ports/random.ts'
 import type { Store, StoreOp } from '../../ports/store.ts'
 import { type Actor, STORE_ID_BYTES } from './journal-blob.ts'
 import {
+  AUDIT_MARKER_KEY,
   actorKey,
   keysWithPrefix,
   META_KEY,
@@ -60,6 +61,8 @@ export interface Identity {
   readonly wasUncleanShutdown: boolean
   /** The clients that may still be running attempts from the previous boot. */
   readonly registrations: readonly StoredRegistration[]
+  /** The value of AUDIT_MARKER_KEY at startup. */
+  readonly auditMarker?: Uint8Array | undefined
 }
 
 /** The persisted registration of a client that runs handlers (engine/dispatch/attempt-reconciler.ts). */
@@ -99,7 +102,11 @@ export async function registerBoot(
     journalFrom: known?.journalFrom ?? 1,
     mesh: (known === undefined && replicated) || known?.mesh === true ? true : undefined,
   }
-  const [end, registrations] = await store.getMany([SHUTDOWN_MARKER_KEY, REGISTRATIONS_KEY])
+  const [end, registrations, auditMarker] = await store.getMany([
+    SHUTDOWN_MARKER_KEY,
+    REGISTRATIONS_KEY,
+    AUDIT_MARKER_KEY,
+  ])
   // Older versions do not update the marker, so it counts only if it names the previous boot.
   const wasUncleanShutdown =
     known !== undefined && end !== undefined && Buffer.from(end).toString() === runningMarker(known.boot)
@@ -125,6 +132,7 @@ export async function registerBoot(
     fresh: known === undefined,
     wasUncleanShutdown,
     registrations: readRegistrations(registrations),
+    auditMarker,
   }
 }
 

@@ -26,6 +26,14 @@ import type {
   TaskView,
 } from '../task/views.ts'
 import {
+  type AuditMatches,
+  type AuditPage,
+  isAuditChange,
+  isAuditPosition,
+  isAuditQuery,
+  isStoredAuditEntry,
+} from './audit.ts'
+import {
   BACKUP_STEPS,
   type BackupPage,
   type BackupSnapshotSet,
@@ -80,6 +88,8 @@ const isEntryChange = check<EntryChange>(value => {
 /** These two checks are shallow. The contents are validated where they are used. */
 const isObject = <T>(value: unknown): value is T => typeof value === 'object' && value !== null
 const isList = <T>(value: unknown): value is readonly T[] => Array.isArray(value)
+const listOf = <T>(is: TypeGuard<T>): TypeGuard<readonly T[]> =>
+  check(value => isList(value) && value.every(is))
 const optional = <T>(is: TypeGuard<T>): TypeGuard<T | undefined> =>
   check(value => value === undefined || is(value))
 
@@ -238,6 +248,21 @@ export const CALLS = {
   'backup-step': defineNodeCall(
     { backup: isString, step: isBackupStep },
     answer<{ snapshot?: Omit<NodeSnapshot, 'node'> }>(),
+  ),
+
+  // --- The audit log (engine/requests/audit-log.ts).
+  audit: defineNodeCall({ query: isAuditQuery }, answer<AuditPage>()),
+  'audit-record': defineNodeCall({ changes: listOf(isAuditChange) }, answer<EmptyResponse>()),
+  /** Reads only the receiving node's log. */
+  'audit-read': defineNodeCall({ query: isAuditQuery }, answer<AuditMatches>()),
+  /** Returns the positions for which the receiving node has no entry. */
+  'audit-offer': defineNodeCall(
+    { positions: listOf(isAuditPosition) },
+    answer<{ missing: readonly string[] }>(),
+  ),
+  'audit-copy': defineNodeCall(
+    { entries: listOf(isStoredAuditEntry), truncatedAt: isCount },
+    answer<EmptyResponse>(),
   ),
 
   // --- Shared settings (settings.ts). `known` is the hash of the caller's copy. The response is null if that copy is

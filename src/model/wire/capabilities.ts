@@ -11,6 +11,8 @@ export const CAPABILITIES = [
   'strict-commit',
   // The node takes snapshots for consistent backups.
   'backup-snapshot',
+  // The node stores the audit log.
+  'audit-log',
   // The node applies `when.per`, `when.any` and the calendars of one-off tasks.
   'task-conditions',
 ] as const

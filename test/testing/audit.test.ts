@@ -1,0 +1,67 @@
+import { expect, test } from 'vitest'
+import type { NodeCalls } from '../../src/http/route.ts'
+import type { Node } from '../../src/index.ts'
+import { meshOf } from './meshes.ts'
+
+const record = (node: unknown, ...ids: string[]) =>
+  (node as NodeCalls).recordChanges(ids.map(id => ({ by: 'ann', call: 'pause', id, task: id })))
+const idsOn = async (node: Pick<Node, 'audit'> | undefined) =>
+  (await node?.audit())?.entries.map(({ id }) => id)
+
+test('an entry survives a power failure and expires with the history', async () => {
+  const mesh = await meshOf()
+  await record(mesh.node, 'a')
+  mesh.crash(0, { powerCut: true })
+  await mesh.restart(0)
+  await mesh.advance('29d')
+  await record(mesh.node, 'b')
+  expect(await idsOn(mesh.node)).toEqual(['b', 'a'])
+  expect((await mesh.node.audit({ since: '1d' })).entries).toMatchObject([{ id: 'b' }])
+  expect((await mesh.node.audit({ until: '1d' })).entries).toMatchObject([{ id: 'a' }])
+  await mesh.advance('2d')
+  expect(await mesh.node.audit()).toMatchObject({ entries: [{ id: 'b' }], truncatedAt: null })
+})
+
+test('pages list every entry once, even after the recording node is lost', async () => {
+  const mesh = await meshOf({ nodes: 3 })
+  const ids = Array.from({ length: 1200 }, (_, i) => `t${i}`)
+  await record(mesh.nodes[1], ...ids)
+  mesh.crash(1, { powerCut: true })
+  const first = await mesh.node.audit({ limit: 600 })
+  const second = await mesh.node.audit({ limit: 600, after: first.after as string })
+  expect([...first.entries, ...second.entries].map(({ id }) => id)).toEqual(ids.toReversed())
+  expect(second).toMatchObject({ after: null, unreachable: [expect.any(String)] })
+})
+
+test('both sides of a partition exchange their entries afterwards', async () => {
+  const mesh = await meshOf({ nodes: 3 })
+  mesh.partition([0], [1, 2])
+  await record(mesh.nodes[0], 'a')
+  await record(mesh.nodes[1], 'b')
+  await mesh.advance('30s')
+  expect(await idsOn(mesh.node)).toEqual(['a'])
+  mesh.heal()
+  await mesh.advance('90s')
+  mesh.partition([0], [1], [2])
+  for (const node of mesh.nodes) expect(await idsOn(node)).toEqual(['b', 'a'])
+})
+
+test('a node with an empty disk receives the log from a restarted node', async () => {
+  const mesh = await meshOf({ nodes: 3 })
+  await record(mesh.node, 'a')
+  for (const i of [0, 1, 2]) {
+    mesh.crash(i)
+    await mesh.restart(i, { wipe: i === 2 })
+    await mesh.advance('10s')
+  }
+  mesh.partition([2])
+  expect(await idsOn(mesh.nodes[2])).toEqual(['a'])
+})
+
+test.each([{ limit: 0 }, { call: 'paused' }, { after: 'x' }, { by: 1 }, { user: 'ann' }, 'nightly'])(
+  'audit(%j) is rejected',
+  async filter => {
+    const { node } = await meshOf()
+    await expect(node.audit(filter as never)).rejects.toMatchObject({ code: 'INVALID' })
+  },
+)
