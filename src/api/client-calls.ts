@@ -20,6 +20,7 @@ import {
   invalid,
 } from '../model/task/options/schema.ts'
 import { checkId } from '../model/task/options/validate.ts'
+import type { RunForecast } from '../model/task/run-forecast.ts'
 import { parseDuration } from '../model/task/schedule/duration.ts'
 import { readInstant, readPastInstant } from '../model/task/schedule/instant.ts'
 import { checkZone } from '../model/task/schedule/zone.ts'
@@ -144,6 +145,10 @@ export class ClientCalls {
   async explain(id: string, at?: Instant, options?: CallOptions): Promise<Explanation> {
     const instant = at === undefined ? undefined : readInstant(at, 'at', { now: this.#clock.now() })
     return (await this.#sender.query('explain', { id, at: instant }, options)).explanation
+  }
+
+  async forecast(id: string, options?: CallOptions): Promise<RunForecast> {
+    return (await this.#sender.query('forecast', { id }, options)).forecast
   }
 
   async logs(id: string, options?: CallOptions): Promise<RunLog> {

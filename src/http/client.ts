@@ -39,6 +39,7 @@ import {
   type RunHistory,
   type RunsFilter,
 } from '../model/task/options/run-filter.ts'
+import type { RunForecast } from '../model/task/run-forecast.ts'
 import type { OccurrenceSpec } from '../model/task/schedule/recurrence.ts'
 import type * as views from '../model/task/views.ts'
 import type { AuditPage } from '../model/wire/audit.ts'
@@ -191,6 +192,10 @@ export class HttpClient implements CommonCalls {
 
   async restoreHistory({ after: _, ...copy }: CopiedRuns): Promise<void> {
     await this.#call('POST /v1/runs/copy', { body: JSON.stringify(copy) })
+  }
+
+  forecast(id: string, call?: CallOptions): Promise<RunForecast> {
+    return this.#call('GET /v1/tasks/{id}/forecast', { ...call, id })
   }
 
   explain(id: string, at?: Instant, call?: CallOptions): Promise<views.Explanation> {

@@ -7,6 +7,7 @@ import { parseArgs } from 'node:util'
 import { DATABASES } from '../support/databases.ts'
 import { crash } from './crash.ts'
 import { deploy } from './deploy.ts'
+import { forecast } from './forecast.ts'
 import { hours } from './hours.ts'
 import { latency } from './latency.ts'
 import { longLoop } from './long-loop.ts'
@@ -34,6 +35,7 @@ const USAGE = `npm run soak -- NAME [options]
   mesh-partitions  real processes, each with a network of its own, cut into parts: --scenario NAME (default all)
   mesh-load   three real processes under an even load, whose memory and handles must not grow: --minutes M (default 30)
   shared-limits  three real processes share a rate limit through 429 responses, a rolling deploy and kill -9
+  forecast    estimated against real waits, in virtual time: --runs N (default 1000), --scenario NAME (default all)
   long-loop   run.each over 1,000,000 rows in real processes, through three deploys and then through kill -9
   simulation  seeds of the simulator, each in every mix of faults: --seeds N (default 1000)
   mesh        seeds of simulated meshes without tasks, each in the next mix of faults: --seeds N (default 2000)
@@ -78,6 +80,8 @@ else if (name === 'tasks') {
   failures = await replication({ seeds: number('seeds', values.seeds, 1000, 1), seed })
 } else if (name === 'zones') failures = zones()
 else if (name === 'shared-limits') failures = await sharedLimits()
+else if (name === 'forecast')
+  failures = await forecast(number('runs', values.runs, 1000, 1), seed, values.scenario)
 else if (name === 'long-loop') failures = longLoop()
 else if (name === 'latency') failures = latency()
 else refuse(name === undefined ? 'which soak?' : `there is no soak "${name}"`)
@@ -90,6 +94,7 @@ function read() {
       allowPositionals: true,
       options: {
         kills: { type: 'string' },
+        runs: { type: 'string' },
         minutes: { type: 'string' },
         seeds: { type: 'string' },
         seed: { type: 'string' },

@@ -1,5 +1,6 @@
 /** Connects the alert rules to one node's engine. */
 
+import { DeadlineMonitor } from '../../engine/alerts/deadlines.ts'
 import { Alerts, type AlertsParts } from '../../engine/alerts/notifier.ts'
 import type { Engine } from '../../engine/engine.ts'
 import { shortNode } from '../../lib/text.ts'
@@ -31,10 +32,28 @@ export function watchAlerts(engine: Engine, { clock, deliver, log, ownUrl }: Nod
   const { calendars, freeze } = engine.execution
   const node = mesh === undefined ? status.store : ownNodeId(engine)
   const names = new NodeNames(engine, node)
+  const sharedSettings: Pick<AlertsParts, 'read' | 'change'> = {
+    read: name => internalCalls.ask<'setting'>({ method: 'setting', id: settingId(name) }),
+    change: (name, change) =>
+      internalCalls.change<'change-setting'>({ method: 'change-setting', id: settingId(name), change }),
+  }
+  const { store, ownership } = engine.execution.lifecycle.context
+  const deadlines = new DeadlineMonitor({
+    ...sharedSettings,
+    store,
+    tasks: events.deadlines,
+    forecaster: calls.forecaster,
+    calls: internalCalls,
+    owns: range => ownership().owns(range),
+    now: () => clock.now(),
+  })
   const alerts = new Alerts({
     clock,
     observed: async () => {
       if (!engine.isDatabaseUnreachable) await names.refresh()
+      // Do not wait for the check, because an unreachable node or store must not delay the other alerts.
+      if (events.failureReader !== undefined && !engine.isDatabaseUnreachable)
+        deadlines.check().catch(error => log(`Checking doneBy deadlines failed: ${String(error)}`))
       const nameOf = (each: string): string => names.of(each)
       return {
         // Await the status first, so that the remaining fields are all read at the same moment.
@@ -45,6 +64,7 @@ export function watchAlerts(engine: Engine, { clock, deliver, log, ownUrl }: Nod
         nameOf,
         calendars: events.failureReader !== undefined ? calendars.views : [],
         awaited: calendars.awaited,
+        deadlines: deadlines.incidents,
         isCutOff: engine.isDatabaseUnreachable,
         frozenUntil: freeze.latest?.until,
       }
@@ -62,9 +82,7 @@ export function watchAlerts(engine: Engine, { clock, deliver, log, ownUrl }: Nod
       if (url === undefined) return undefined
       return `${url.replace(/\/$/, '')}/#/${task === undefined ? '' : `tasks/${encodeURIComponent(task)}`}`
     },
-    read: name => internalCalls.ask<'setting'>({ method: 'setting', id: settingId(name) }),
-    change: (name, change) =>
-      internalCalls.change<'change-setting'>({ method: 'change-setting', id: settingId(name), change }),
+    ...sharedSettings,
     listen: rules => {
       events.failureReader = rules
     },

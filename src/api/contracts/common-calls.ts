@@ -7,6 +7,7 @@ import type { AlertOptions, AlertView } from '../../engine/alerts/options.ts'
 import type { FreezeProgress, FreezeView, Thawed } from '../../model/task/freeze.ts'
 import type { Duration, Instant } from '../../model/task/options/options.ts'
 import type { RunHistory, RunsFilter } from '../../model/task/options/run-filter.ts'
+import type { RunForecast } from '../../model/task/run-forecast.ts'
 import type { CalendarView } from '../../model/task/schedule/calendars/calendar.ts'
 import type { CalendarOptions } from '../../model/task/schedule/calendars/options.ts'
 import type { CalendarResult } from '../../model/task/schedule/calendars/report.ts'
@@ -75,6 +76,14 @@ export interface CommonCalls {
    * const { verdict, reasons } = await node.explain('nightly-report', '2030-01-31T02:00:00Z')
    */
   explain(id: string, at?: Instant, options?: CallOptions): Promise<Explanation>
+  /**
+   * Estimates when a waiting task will start, and returns its position in the queue and what it waits for. A task id
+   * selects the task's oldest unfinished run, or else its next run. A run id selects that run. The estimate assumes
+   * that no new runs overtake the run. Rejects with `NOT_FOUND` for an unknown task.
+   * @example
+   * const { position, startsAt, blockedBy } = await node.forecast('invoice-17')
+   */
+  forecast(id: string, options?: CallOptions): Promise<RunForecast>
   /**
    * Returns the log lines of one run, or of a task's latest runs. Includes `run.log()` lines and captured console
    * output.

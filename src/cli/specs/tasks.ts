@@ -139,6 +139,7 @@ preserved. Check the result with \`carillon preview\`.`,
         '--start-within <duration>',
         'mark a run as missed if it has not started this long after it was due',
       ),
+      taskFlag('--done-by <time>', 'alert if a run will not finish by this time of day, such as 06:00'),
       taskFlag(
         '--overlap <policy>',
         'what to do when an occurrence is due before the previous run has finished',

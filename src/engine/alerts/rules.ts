@@ -44,6 +44,8 @@ export interface NodeObservation {
   /** When the latest freeze ended or will end. No run is expected to start before then. */
   readonly frozenUntil?: number | undefined
   readonly calendars?: readonly CalendarView[]
+  /** The runs that miss their `doneBy` deadline. */
+  readonly deadlines?: readonly Incident[]
   /** The missing calendars, each with a local task that needs it. */
   readonly awaited?: ReadonlyArray<{ readonly name: string; readonly task: string }>
 }
@@ -167,6 +169,7 @@ export class AlertRules implements FailureReader {
         : [...this.#neverRanIncidents(alert, observed), ...this.#lateRunIncidents(alert, observed)]),
       ...this.#blockedByDependency.values(),
       ...failures,
+      ...(observed.deadlines ?? []),
       // Avoid reporting the same tasks as both failed and dead.
       ...(alert.on.includes('failed') && now - this.#failedAt < DEAD_SUPPRESSION_MS
         ? []

@@ -105,6 +105,7 @@ export class Requests {
       before: record => recordCache.orderedTasks.blockedBy(record),
       callPermits: engine.execution.callPermits,
       pauses: limits.pauses,
+      queues: engine.execution,
       permits: request => limits.receive(request),
       waitsFor: (handler, tenant) => limits.blockedReason(handler, tenant),
       otherTasks: {

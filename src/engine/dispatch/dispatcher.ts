@@ -302,6 +302,11 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return this.#queues.waitingRuns()
   }
 
+  /** Lists the runs in one queue that this engine owns. */
+  queuedRuns(name: string): R[] {
+    return this.#queues.ownRuns(name)
+  }
+
   /** Returns the runs that workers currently hold. */
   runningRuns(): R[] {
     const runs: R[] = []

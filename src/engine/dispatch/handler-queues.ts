@@ -141,6 +141,10 @@ export class HandlerQueues<R extends DueRun> {
     return waiting
   }
 
+  ownRuns(name: string): R[] {
+    return this.#queues.get(name)?.ownRuns() ?? []
+  }
+
   waiting(name: string): number {
     return this.#queues.get(name)?.waiting ?? 0
   }

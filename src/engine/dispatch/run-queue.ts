@@ -81,6 +81,11 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
     return this.#withTenantCount > 0
   }
 
+  /** Lists the queued runs that this engine owns, by priority and then by tenant. */
+  ownRuns(): R[] {
+    return this.#priorities.flatMap(({ own }) => own.runs())
+  }
+
   push(run: R): void {
     this.#tenantQueuesOf(run).push(run, run.tenant ?? NO_TENANT)
     this.#incrementCounts(run)

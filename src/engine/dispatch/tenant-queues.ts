@@ -68,6 +68,11 @@ class TenantQueue<R extends DueRun> {
     return this.#runs.shift() as R
   }
 
+  runs(): R[] {
+    const handles = [...this.#handles]
+    return [...this.#runs].filter((run, i) => run.handle === handles[i])
+  }
+
   clearWithdrawn(): void {
     for (let left = this.#runs.length; left > 0; left--) {
       const run = this.#runs.shift() as R
@@ -137,6 +142,11 @@ export class TenantQueues<R extends DueRun> {
       queue.isThrottled = true
     }
     return undefined
+  }
+
+  /** Lists the queued runs tenant by tenant, in round-robin order. */
+  runs(): R[] {
+    return [...new Set([...this.#rotation, ...this.#queues.values()])].flatMap(queue => queue.runs())
   }
 
   clearWithdrawn(): void {

@@ -5,6 +5,7 @@
 
 import { Buckets, Histogram } from '../../lib/histogram.ts'
 import type { RunEnd } from '../../model/task/states.ts'
+import { DeadlineTasks } from './deadline-tasks.ts'
 import type { RecordedEvent } from './event-types.ts'
 import type { EventPublisher } from './publisher.ts'
 
@@ -46,6 +47,7 @@ export class Events {
    */
   readonly lateness = new Histogram()
   readonly totals = new RunTotals()
+  readonly deadlines = new DeadlineTasks()
   /** Set while any client in the mesh watches runs. Check `watcher.wants` before building an event. */
   watcher: EventPublisher | undefined
 
@@ -83,6 +85,8 @@ const LAG_BOUNDS_MS = [
   1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000, 60_000, 600_000, 3_600_000,
 ]
 
+export const RECENT_DURATIONS_MAX = 256
+
 export class HandlerTotals {
   readonly name: string
   /** The number of runs with each outcome. */
@@ -102,11 +106,20 @@ export class HandlerTotals {
   missed = 0
   /** The total time spent in the handler. */
   busyMs = 0
+  /** The durations of the latest attempts, as a ring buffer. */
+  readonly recentMs: number[] = []
+  #nextRecent = 0
   /** The delay from the scheduled time to the start of the first attempt, in ms. */
   readonly lag = new Buckets(LAG_BOUNDS_MS)
 
   constructor(name: string) {
     this.name = name
+  }
+
+  recordDuration(ms: number): void {
+    this.busyMs += ms
+    this.recentMs[this.#nextRecent] = ms
+    this.#nextRecent = (this.#nextRecent + 1) % RECENT_DURATIONS_MAX
   }
 }
 
@@ -124,6 +137,11 @@ export class RunTotals {
     }
     const label = labelOf(name, this.#byName)
     return this.#byName.get(label) ?? this.#add(label)
+  }
+
+  /** Returns undefined if the handler has no totals of its own. */
+  find(name: string): HandlerTotals | undefined {
+    return this.#byName.get(name)
   }
 
   /** Iterates over the handlers in the order of their first runs. */

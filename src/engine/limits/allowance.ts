@@ -11,6 +11,7 @@
 
 import type { LimitValues, Rate } from '../../model/task/limits.ts'
 import type { LimitKey, PermitGrant, QuotaRequest } from '../../model/wire/limits.ts'
+import type { RateUsage } from '../../model/wire/queue-load.ts'
 import { ArrivalMargin } from './arrival-margin.ts'
 import { LEASE_MS } from './permit-coordinator.ts'
 import { RateWindow } from './rate-window.ts'
@@ -93,6 +94,8 @@ export class LimitAllowance {
   #requestedAt = Number.NEGATIVE_INFINITY
   /** This node's starts within the last period, for reporting to a new coordinator. */
   readonly #recentStarts = new RateWindow()
+  #startCount = 0
+  #totalCost = 0
   /** The starts that have not been reported to the coordinator. */
   #unreportedStarts: Array<[at: number, count: number]> = []
   readonly #incarnation: number
@@ -188,12 +191,20 @@ export class LimitAllowance {
     this.#dispatched -= cost
     if (rate === undefined) return
     this.#recentStarts.add(now, cost, rate)
+    if (cost > 0) this.#startCount++
+    this.#totalCost += cost
     const last = this.#unreportedStarts.at(-1)
     if (last?.[0] === now) last[1] += cost
     else this.#unreportedStarts.push([now, cost])
     // If the rate limit's period is short, report the start to the coordinator immediately. Otherwise, the next
     // heartbeat is early enough.
     if (rate.periodMs < SHORT_PERIOD_MS) this.needsReport = true
+  }
+
+  rateUsage(now: number): RateUsage {
+    const { handler: name, tenant } = this.key
+    const meanCost = this.#totalCost / Math.max(1, this.#startCount)
+    return { name, tenant, meanCost, starts: [...this.#recentStarts.ages(now), [0, this.#dispatched]] }
   }
 
   /** Puts back the rate-limit tokens of a dispatched run whose handler was never called. */

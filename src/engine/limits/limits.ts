@@ -16,6 +16,7 @@ import {
 } from '../../model/task/limits.ts'
 import type { LimitView } from '../../model/task/views.ts'
 import type { LimitKey, PermitGrant, PermitsRequest, PermitsResponse } from '../../model/wire/limits.ts'
+import type { RateUsage } from '../../model/wire/queue-load.ts'
 import type { SettingEntry } from '../../model/wire/settings.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import { type BlockingLimitKind, LimitAllowance, type PermitSize } from './allowance.ts'
@@ -490,6 +491,25 @@ export class Limits {
   ): LimitView[] {
     this.#expireOverrides()
     return limitViews(this.#state, waitingOf, callsOf)
+  }
+
+  /** Returns this node's recent use of the named rate limits. */
+  rateUsage(names: readonly string[]): RateUsage[] {
+    return [...this.#allowances.values()]
+      .filter(({ key, bound }) => bound.rate !== undefined && names.includes(key.handler))
+      .map(allowance => allowance.rateUsage(this.#now))
+  }
+
+  /** Returns how long the handler stays paused, or Infinity while its circuit breaker is open. */
+  pausedForMs(handler: string): number {
+    if (this.pauses.isTripped(handler)) return Number.POSITIVE_INFINITY
+    const now = this.#now
+    return (
+      Math.max(
+        now,
+        ...[handler, ...this.namesOf(handler)].map(name => this.#pauses.get(name)?.until ?? now),
+      ) - now
+    )
   }
 
   get #state(): LimitsState {

@@ -283,7 +283,7 @@ function createTask(
 
 /** Builds the policy of a backfill task, without the options that would skip a late run. */
 function policyOf({ id, policy, tenant }: Definition, { concurrency }: Request): string {
-  const { misfire: _, startWithinMs: _within, overlap: _overlap, tags, ...same } = policy
+  const { misfire: _, startWithinMs: _within, overlap: _overlap, doneBy: _doneBy, tags, ...same } = policy
   const text = policyText({
     ...same,
     tags: [...tags.slice(0, TAGS_MAX - 1), backfillTagOf(id)],

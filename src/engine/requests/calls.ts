@@ -35,12 +35,15 @@ import { type Command, toTaskId } from './change-tasks.ts'
 import { Commands, type CommandsParts, isCommand } from './commands.ts'
 import { Explainer } from './explain/explainer.ts'
 import { type OtherTasks, waitReasons } from './explain/when.ts'
+import { Forecaster } from './forecast/forecaster.ts'
+import type { QueueParts } from './forecast/local-queues.ts'
 import { HangingRunFinder } from './hanging.ts'
 import { AttemptHistory, HistoryQueries, handleHistorySync } from './history.ts'
 import { HistoryBackup } from './history-backup.ts'
 import { mergedStatus } from './merge-responses.ts'
 import { Queries, RecentLogs } from './queries.ts'
 import { type Responder, ResultCalls } from './results.ts'
+import { RunDurations } from './run-durations.ts'
 import { SettingRecords } from './setting-owner.ts'
 import type { Settings } from './settings.ts'
 import { TaskDetails } from './task-details.ts'
@@ -74,6 +77,7 @@ export interface CallsParts extends CommandsParts {
   readonly permits: (request: PermitsRequest) => PermitsResponse
   readonly callPermits: CallPermits
   readonly pauses: Pauses
+  readonly queues: QueueParts
   /** Describes the limit that blocks runs of this handler and tenant, if there is one. */
   readonly waitsFor: (handler: string, tenant: string | undefined) => string | undefined
   /** Returns the ID of the task that is ahead of an `inOrder` task in its queue. */
@@ -109,7 +113,7 @@ export class Calls {
   readonly backup: HistoryBackup
   readonly backups: BackupCoordinator
   readonly #attemptHistory: AttemptHistory
-  readonly #explainer: Explainer
+  readonly forecaster: Forecaster
   readonly #attempts: AttemptCalls
   readonly #hangingRunFinder: HangingRunFinder
 
@@ -135,15 +139,16 @@ export class Calls {
       mesh: parts.mesh,
     })
     const { lifecycle, events, wallNow, running } = parts
+    const durations = new RunDurations(store, events.totals)
     this.#hangingRunFinder = new HangingRunFinder({
-      ...{ store, running, totals: events.totals, now: wallNow },
+      ...{ store, running, durations, now: wallNow },
       recurrence: record =>
         record.definition.hasExtendedSchedule
           ? lifecycle.exceptions.recurrence(record)
           : lifecycle.occurrences.recurrence(record),
       runId: run => lifecycle.runId(run),
     })
-    this.#explainer = new Explainer({
+    const explainer = new Explainer({
       ...{ store, history: this.history, noted: this.#attemptHistory, events: parts.events, now: parts.now },
       status: parts.status,
       exceptions: lifecycle.exceptions,
@@ -154,6 +159,7 @@ export class Calls {
       waitReasons: (id, schedule) => waitReasons(id, schedule, lifecycle.when, parts.otherTasks),
       hanging: () => this.#hangingRunFinder.find(),
     })
+    this.forecaster = new Forecaster({ ...parts, durations, explainer, exceptions: lifecycle.exceptions })
     this.#queries = new Queries(parts.store, this.history, lifecycle.exceptions)
     this.results = new ResultCalls(options.waitersMax, {
       ...parts,
@@ -217,7 +223,9 @@ export class Calls {
     task: ({ id }) => this.#details.task(id),
     runs: ({ id, limit }) => this.#details.runs(id, limit),
     logs: async ({ id }) => ({ logs: await this.#details.logs(id) }),
-    explain: async ({ id, at }) => ({ explanation: await this.#explainer.explain(id, at) }),
+    explain: async ({ id, at }) => ({ explanation: await this.forecaster.explain(id, at) }),
+    forecast: async ({ id }) => ({ forecast: await this.forecaster.forecast(id) }),
+    'queue-load': ({ handlers }) => this.forecaster.ownLoad(handlers),
     owned: async request => ({ owned: await this.#attempts.owned(request) }),
     news: async request => ({ news: await this.#attempts.news(request) }),
     'remote-steps': async request => ({ state: await this.#parts.lifecycle.steps.remote.receive(request) }),

@@ -14,14 +14,14 @@ import {
 import type { Recurrence } from '../../model/task/schedule/recurrence.ts'
 import { parsedPayload, taskLabel } from '../../model/task/task-label.ts'
 import { isHidden } from '../../model/wire/settings.ts'
-import type { HandlerTotals, RunTotals } from '../events/events.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { Success } from '../store/history/last-successes.ts'
 import type { TaskStore } from '../store/task-store.ts'
+import { type RunDurations, SAMPLES_MIN } from './run-durations.ts'
 
 interface HangingParts {
   readonly store: TaskStore<LiveRun>
-  readonly totals: RunTotals
+  readonly durations: RunDurations
   /** Returns the time in epoch ms. */
   readonly now: () => number
   /** Returns the runs of this node's tasks that workers are executing. */
@@ -34,8 +34,8 @@ interface HangingParts {
 /** The maximum number of runs to check, starting with the oldest. */
 const CHECKED_RUNS_MAX = 1000
 const REPORTED_RUNS_MAX = 50
-/** The minimum number of finished attempts for a meaningful average duration. */
-const SAMPLES_MIN = 3
+/** The longest durations beyond this quantile are ignored, so that earlier hangs do not hide the next. */
+const USUAL_QUANTILE = 0.95
 
 export class HangingRunFinder {
   readonly #parts: HangingParts
@@ -47,7 +47,7 @@ export class HangingRunFinder {
   }
 
   async find(): Promise<readonly HangingRun[]> {
-    const { running, now, totals } = this.#parts
+    const { running, now, durations } = this.#parts
     const at = now()
     const old = running()
       .filter(({ state, startedAt, record }) => {
@@ -58,13 +58,16 @@ export class HangingRunFinder {
       .slice(0, CHECKED_RUNS_MAX)
     if (old.length === 0) return []
     const successes = await this.#successesOf(old)
+    const usual = new Map<string, number[]>()
+    for (const { name, recurring } of old.map(({ record }) => record.definition))
+      if (!recurring && !usual.has(name)) usual.set(name, usualDurations(await durations.ofHandler(name, at)))
     const found = old.flatMap((run, i) => {
       const { record, startedAt } = run
       const success = successes?.[i]
       const behind = this.#countBlockedOccurrences(run, at)
       const took = record.definition.recurring
         ? (success?.took ?? [])
-        : averageDuration(totals.of(record.definition.name))
+        : (usual.get(record.definition.name) ?? [])
       if (!isHung(at - startedAt, took, behind)) return []
       return [this.#view(run, behind, medianDuration(took), success?.endedAt)]
     })
@@ -122,8 +125,8 @@ export class HangingRunFinder {
   }
 }
 
-/** Returns the handler's average duration since startup, or an empty list if there are too few samples. */
-function averageDuration({ ends, retried, busyMs }: HandlerTotals): number[] {
-  const count = ends.completed + ends.failed + retried
-  return count < SAMPLES_MIN ? [] : [busyMs / count]
+/** Returns the durations without outliers, or an empty list if there are too few samples. */
+function usualDurations(recent: readonly number[]): number[] {
+  if (recent.length < SAMPLES_MIN) return []
+  return recent.toSorted((a, b) => a - b).slice(0, Math.ceil(recent.length * USUAL_QUANTILE))
 }

@@ -141,6 +141,16 @@ export class Backlog {
     return wasEvictable
   }
 
+  /** Yields the waiting records of a queue that are in memory. */
+  *recordsOf(name: string): Iterable<LiveRecord> {
+    for (const waiting of [this.#inMemoryQueues, this.#evictable])
+      for (const { records } of waiting.get(name)?.values() ?? []) yield* records
+  }
+
+  hasEvictedOf(name: string): boolean {
+    return this.#evictedHandlers.has(name)
+  }
+
   get hasEvicted(): boolean {
     return this.#evictedHandlers.size > 0
   }

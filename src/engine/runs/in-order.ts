@@ -103,6 +103,22 @@ export class OrderedTasks {
     return this.#waiting
   }
 
+  /** Lists the sequences that have waiting tasks in the wanted queues. The task IDs are in execution order. */
+  waitingSequences(
+    isWanted: (queue: string) => boolean,
+  ): Array<{ key: string; queue: string; active: readonly string[]; waiting: string[] }> {
+    return [...this.#sequences.values()].flatMap(({ key, active, waiting }) => {
+      const [first] = waiting.values()
+      if (first === undefined || !isWanted(first.queue)) return []
+      return {
+        key,
+        queue: first.queue,
+        active,
+        waiting: [...waiting.values()].sort(compare).map(({ id }) => id),
+      }
+    })
+  }
+
   /** Counts the waiting tasks of one handler and tenant. */
   waitingOf(name: string, tenant: string): number {
     return this.#sequences.get(sequenceKeyOf({ name, tenant, policy: DEFAULT_POLICY }))?.waiting.size ?? 0

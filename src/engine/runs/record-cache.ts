@@ -105,6 +105,10 @@ export class RecordCache {
     return this.#backlog.size + this.orderedTasks.waiting
   }
 
+  get backlog(): Pick<Backlog, 'recordsOf' | 'hasEvictedOf'> {
+    return this.#backlog
+  }
+
   /** Must be called before any record is released, because `mustStayInMemory` needs the due loader's ranges. */
   prepare(ranges: number): void {
     this.#dueLoader.start(ranges)
@@ -136,6 +140,7 @@ export class RecordCache {
     const record = store.workingCopyOf(given)
     if (record !== given) this.disarm(given)
     if (isStaged(record.definition) || isReceipt(record.definition)) return this.#parts.staged(record)
+    this.#parts.events.deadlines.observe(record)
     if (this.#parts.lifecycle.when.observe(record)) return
     // A run that waits for queue capacity must stay in the backlog, because no timer would wake it.
     if (this.#backlog.size > 0 && !(hasRunAwaitingQueue(record) && ownership().ownsTask(record)))
@@ -210,6 +215,7 @@ export class RecordCache {
 
   /** Sets the timer of a blocked record to its `startWithin` deadline, or clears the timer if it has none. */
   #armStartDeadline(record: LiveRecord): void {
+    this.#parts.events.deadlines.observe(record)
     const by = earliestStartDeadline(record)
     if (by === NEVER) this.#parts.recordTimers.disarm(record)
     else this.#parts.recordTimers.arm(record, by)

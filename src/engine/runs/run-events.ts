@@ -57,7 +57,7 @@ export class RunEvents {
     const { lateness, totals } = this.#events
     const { name, policy, madeAt } = run.record.definition
     const handler = totals.of(name)
-    handler.busyMs += Math.max(0, endedAt - startedAt)
+    handler.recordDuration(Math.max(0, endedAt - startedAt))
     if (run.attempt !== 1 || run.manual || wasResumed || policy.backfill !== undefined) return
     if (isDelayedByDesign(run)) return
     const instant = effectiveDueTime(this.#freeze(), run.instant, startedAt)

@@ -26,7 +26,7 @@ import {
   TAG_FILTER_PARAM,
   text,
 } from '../schemas/shared.ts'
-import { EXPLANATION, RUN, RUN_COUNT } from '../schemas/views.ts'
+import { EXPLANATION, FORECAST, RUN, RUN_COUNT } from '../schemas/views.ts'
 
 const RUNS_PAGE_SCHEMA = Type.Object({ runs: Type.Array(RUN), after: CURSOR })
 const PERIOD_QUERY_PARAMS = {
@@ -119,6 +119,14 @@ export const RUN_ROUTES = [
     // Query parameters are always strings, so convert epoch milliseconds to a number.
     handle: (node, { id, query: { at }, signal }) =>
       node.explain(id, /^\d{12,}$/.test(at ?? '') ? Number(at) : at, { signal }),
+  }),
+  route('GET /v1/tasks/{id}/forecast', 'forecast', {
+    role: 'viewer',
+    summary: 'Estimate when a task will start',
+    description:
+      "Accepts a task id or a run id. A task id selects the task's oldest unfinished run, or else its next run.",
+    answer: FORECAST,
+    handle: (node, { id, signal }) => node.forecast(id, { signal }),
   }),
   route('GET /v1/tasks/{id}/logs', 'logs', {
     role: 'viewer',

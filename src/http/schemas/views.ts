@@ -9,6 +9,7 @@ import type { FreezeView } from '../../model/task/freeze.ts'
 import type { HangingRun } from '../../model/task/hanging.ts'
 import { STORED_META } from '../../model/task/options/schema.ts'
 import { ORIGINS } from '../../model/task/policy-text.ts'
+import type { RunForecast } from '../../model/task/run-forecast.ts'
 import { RUN_ENDS, RUN_STATES, TASK_STATES } from '../../model/task/states.ts'
 import type * as views from '../../model/task/views.ts'
 import { VERDICTS } from '../../model/task/views.ts'
@@ -92,6 +93,7 @@ const POLICY = Type.Object(
     inOrder: Type.Optional(
       Type.Boolean('true if the task waits for earlier tasks with the same handler and tenant (FIFO)'),
     ),
+    doneBy: Type.Optional(Type.String('the time of day by which each run should finish')),
     startWithinMs: Type.Optional(Type.Number('maximum start delay before a run counts as missed, ms')),
   },
   { additionalProperties: true },
@@ -188,14 +190,17 @@ const ATTEMPT = Type.Object({
   error: Type.Optional(Type.String()),
 } satisfies Fields<views.AttemptView>)
 
+const REASON = Type.Object({
+  code: Type.String('a stable reason code'),
+  text: Type.String('a human-readable reason'),
+})
+
 export const EXPLANATION = Type.Object({
   task: Type.String(),
   name: HANDLER_NAME_SCHEMA,
   at: orNull(timestampSchema('the scheduled time that this explanation is about')),
   verdict: Type.Enum(VERDICTS),
-  reasons: Type.Array(
-    Type.Object({ code: Type.String('a stable reason code'), text: Type.String('a human-readable reason') }),
-  ),
+  reasons: Type.Array(REASON),
   run: orNull(RUN),
   attempts: Type.Array(ATTEMPT),
   nextAt: orNull(timestampSchema("the task's next occurrence")),
@@ -204,6 +209,18 @@ export const EXPLANATION = Type.Object({
     Type.String('the node that was responsible for the task at that time, or null if unknown'),
   ),
 } satisfies Fields<views.Explanation>)
+
+export const FORECAST = Type.Object({
+  task: Type.String(),
+  state: Type.Enum(['scheduled', 'waiting', 'running', 'none']),
+  scheduledAt: orNull(timestampSchema('the scheduled time of the run')),
+  position: orNull(Type.Integer("the run's place among its handler's queued runs, starting at 1")),
+  startsAt: orNull(timestampSchema('the estimated start')),
+  endsAt: orNull(timestampSchema('the estimated end')),
+  blockedBy: orNull(REASON),
+  doneBy: orNull(timestampSchema("the run's deadline")),
+  isPartial: Type.Boolean('true if some queued runs could not be counted'),
+} satisfies Fields<RunForecast>)
 
 // --- A mesh and its members.
 

@@ -7,7 +7,7 @@
  * The kinds of incident that an alert can report.
  *
  * - `failed`: a run failed permanently, or a circuit breaker is open.
- * - `late`: runs started late, or are waiting for a failed dependency.
+ * - `late`: runs started late, miss their `doneBy` deadline, or are waiting for a failed dependency.
  * - `never-ran`: a run is overdue, stalled, or blocked by a replay mismatch.
  * - `dead`: the number of dead tasks is growing.
  * - `clock`: a node's clock differs from the other clocks.

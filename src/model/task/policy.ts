@@ -59,6 +59,8 @@ export interface Policy {
   readonly tags: readonly string[]
   /** How long after its scheduled time a run may still start, in milliseconds. */
   readonly startWithinMs?: number | undefined
+  /** The time of day by which each run should finish. Without a time zone, the schedule's zone or else UTC applies. */
+  readonly doneBy?: string | undefined
   /** The label that a worker needs to run the task. */
   readonly label?: string | undefined
   /**

@@ -13,6 +13,7 @@ import {
   isFreezeState,
   type Thawed,
 } from '../task/freeze.ts'
+import type { RunForecast } from '../task/run-forecast.ts'
 import type {
   BackfillView,
   DrainView,
@@ -57,6 +58,7 @@ import {
   isPermitState,
   type PermitsResponse,
 } from './limits.ts'
+import type { QueueLoad } from './queue-load.ts'
 import { type EntryChange, isEntryName, SETTING_NAMES, type SettingName } from './settings.ts'
 
 /** The length of a base64 bitmap of 65,536 ranges. */
@@ -79,6 +81,7 @@ const areTopics = check<readonly string[]>(
 const areOutboxIds = check<readonly string[]>(
   value => isList(value) && value.length <= OUTBOX_IDS_MAX && value.every(isString),
 )
+const areStrings = check<readonly string[]>(value => isList(value) && value.every(isString))
 const isSettingName = check<SettingName>(value => SETTING_NAMES.includes(value as SettingName))
 const isBackupStep = check<BackupStep>(value => BACKUP_STEPS.includes(value as BackupStep))
 const isEntryChange = check<EntryChange>(value => {
@@ -173,6 +176,8 @@ export const CALLS = {
    * Explains why the task did or did not run. `at` or a run ID selects the occurrence, which defaults to the latest.
    */
   explain: defineTaskQuery({ at: optional(isNumber) }, answer<{ explanation: Explanation }>()),
+  /** Estimates when a run starts and ends. */
+  forecast: defineTaskQuery({}, answer<{ forecast: RunForecast }>()),
   /** Whether that attempt of the run still counts: it has not been taken over, cancelled or ended. */
   owned: defineTaskQuery({ attempt: isCount, fence: optional(isString) }, answer<{ owned: boolean }>()),
   /**
@@ -403,6 +408,8 @@ export const CALLS = {
     { notes: isList<EncodedNotes>, runs: isList<CopiedRuns['runs'][number]> },
     answer<EmptyResponse>(),
   ),
+  /** Returns this node's queued and running work for these handlers. */
+  'queue-load': defineNodeCall({ handlers: areStrings }, answer<QueueLoad>()),
   /** Exchanges requests and grants for mesh-wide concurrency and rate limits. See PermitsRequest in limits.ts. */
   permits: defineNodeCall(
     {

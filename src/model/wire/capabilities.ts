@@ -15,6 +15,8 @@ export const CAPABILITIES = [
   'audit-log',
   // The node applies `when.per`, `when.any` and the calendars of one-off tasks.
   'task-conditions',
+  // The node reports its queues for forecasts.
+  'queue-load',
 ] as const
 
 export type Capability = (typeof CAPABILITIES)[number]

@@ -19,6 +19,7 @@ export const SETTING_NAMES = [
   'alerts',
   'alerts-told',
   'calendars',
+  'features',
   'http-addresses',
   'limits',
 ] as const

@@ -66,6 +66,7 @@ export class RunReporter {
 
   #reportEnd(run: LiveRun, isInHistory: boolean, isInherited: boolean): void {
     this.#lifecycle.events.ended(run)
+    this.#lifecycle.context.events.deadlines.runEnded(run.record.definition, run)
     if (isInHistory) this.attemptLog.ended(run)
     this.#lifecycle.context.host.results.ended(run.record, run, isInherited)
   }

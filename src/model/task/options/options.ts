@@ -5,6 +5,7 @@
  */
 
 import { type Fields, Type } from '../../../lib/json-schema.ts'
+import { DONE_BY_HINT, parseDoneBy } from '../done-by.ts'
 import { META_FORMAT_HINT, type MetaOptions } from '../meta.ts'
 import {
   DEFAULT_POLICY,
@@ -279,6 +280,13 @@ export interface TaskOptions<
    */
   readonly startWithin?: Duration | undefined
   /**
+   * The time of day by which each run should finish, such as `'06:00'` or `'06:00 Europe/Paris'`. The time zone
+   * defaults to `tz`, or else UTC. A `late` alert fires as soon as a due run is expected to miss the deadline. The
+   * run itself is not affected.
+   * @default no deadline
+   */
+  readonly doneBy?: string | undefined
+  /**
    * Restricts the task to workers that have this label in their `labels` option, such as `'gpu'`. By default, any
    * worker with the handler can run the task.
    */
@@ -454,6 +462,7 @@ export const TASK_SCHEMA = object(
     priority: integer(-100, 100),
     label: LABEL,
     startWithin: DURATION,
+    doneBy: Type.String({ maxLength: 100, description: DONE_BY_HINT }),
     tenant: TENANT,
     meta: Type.Any(META_FORMAT_HINT),
     inOrder: FLAG,
@@ -570,6 +579,7 @@ export const POLICY_OPTIONS: OptionMappings<
       ...(runs !== undefined && { runs }),
     }),
   },
+  doneBy: { option: 'doneBy', keep: parseDoneBy },
 }
 
 /** A loosely typed entry of an option table, for code that iterates over the table. */

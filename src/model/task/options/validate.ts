@@ -523,7 +523,9 @@ function policyOf(
       'this option to be false or omitted, because an at-most-once task is never retried',
     )
   }
-  const policy = storeOptions({ ...profile, guarantee }, POLICY_OPTION_ENTRIES, task, prefix)
+  // `doneBy` stores the time zone itself if the schedule does not.
+  const context = { tz: 'tz' in schedule ? undefined : task.tz }
+  const policy = storeOptions({ ...profile, guarantee }, POLICY_OPTION_ENTRIES, task, prefix, context)
   if (schedule.kind === 'at' && task.overlap !== undefined)
     throw invalid(
       `${prefix}overlap`,

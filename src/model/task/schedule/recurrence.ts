@@ -427,6 +427,7 @@ const IGNORED_OPTIONS: Readonly<
   priority: true,
   label: true,
   startWithin: true,
+  doneBy: true,
   tenant: true,
   meta: true,
   inOrder: true,

@@ -1,0 +1,195 @@
+/** Estimates when the runs of this node's tasks start and end. All work is done on demand. */
+
+import { isCarillonError } from '../../../errors.ts'
+import { deadlineOf } from '../../../model/task/done-by.ts'
+import { parseRunId } from '../../../model/task/ids.ts'
+import { NEVER } from '../../../model/task/record.ts'
+import { queueText, type RunForecast } from '../../../model/task/run-forecast.ts'
+import type { Explanation } from '../../../model/task/views.ts'
+import { isDependencySchedule } from '../../../model/task/when.ts'
+import type { FreezeCalls, MeshCalls } from '../../../model/wire/calls.ts'
+import type { QueueLoad } from '../../../model/wire/queue-load.ts'
+import { isCreatedEarly, type LiveRecord, type LiveRun } from '../../runs/live-run.ts'
+import type { TaskCalendarRules } from '../../runs/schedule-exceptions.ts'
+import type { TaskStore } from '../../store/task-store.ts'
+import { hasCalendars } from '../calendars.ts'
+import { toTaskId } from '../change-tasks.ts'
+import type { Explainer } from '../explain/explainer.ts'
+import { type RunDurations, remainingMs } from '../run-durations.ts'
+import { localQueues, type QueueParts } from './local-queues.ts'
+import { QueueModel } from './queue-model.ts'
+
+interface ForecasterParts {
+  readonly store: TaskStore<LiveRun>
+  readonly queues: QueueParts
+  readonly durations: RunDurations
+  readonly explainer: Explainer
+  readonly exceptions: TaskCalendarRules
+  readonly freeze: Pick<FreezeCalls, 'view'>
+  readonly mesh: () => MeshCalls | undefined
+  readonly now: () => number
+}
+
+type QueueLookup = (record: LiveRecord, run: LiveRun | undefined) => Partial<RunForecast>
+/** The simulated queues by handler. Estimates that share this cache need only one simulation per handler. */
+export type QueueCache = Map<string, QueueLookup>
+
+const PEER_TIMEOUT_MS = 1000
+/** The reason codes of runs that wait in a queue. */
+const QUEUE_CODES: ReadonlySet<string> = new Set(['busy', 'limit', 'order', 'not-reached'])
+const NO_FORECAST: Omit<RunForecast, 'task'> = {
+  state: 'none',
+  scheduledAt: null,
+  position: null,
+  startsAt: null,
+  endsAt: null,
+  blockedBy: null,
+  doneBy: null,
+  isPartial: false,
+}
+
+export class Forecaster {
+  readonly #parts: ForecasterParts
+
+  constructor(parts: ForecasterParts) {
+    this.#parts = parts
+  }
+
+  /** Rejects with NOT_FOUND if the task has neither a record nor any history. */
+  async forecast(id: string): Promise<RunForecast> {
+    const forecast = await this.#load(toTaskId(id), parseRunId(id)?.instant)
+    if (forecast.state === 'scheduled' || forecast.state === 'running') return forecast
+    const { reasons } = await this.#parts.explainer.explain(id, forecast.scheduledAt ?? undefined)
+    return forecast.state === 'waiting' ? { ...forecast, blockedBy: reasons[0] ?? null } : forecast
+  }
+
+  /** Explains an occurrence, and adds the position and the estimated start if its run is queued. */
+  async explain(id: string, given: number | undefined): Promise<Explanation> {
+    const explanation = await this.#parts.explainer.explain(id, given)
+    const { task, at, reasons } = explanation
+    if (!reasons.some(({ code }) => QUEUE_CODES.has(code))) return explanation
+    const forecast = await this.#load(task, at ?? undefined)
+    if (forecast.position === null) return explanation
+    return {
+      ...explanation,
+      reasons: [...reasons, { code: 'forecast', text: queueText(forecast, this.#parts.now()) }],
+    }
+  }
+
+  async #load(task: string, at: number | undefined): Promise<RunForecast> {
+    const { store } = this.#parts
+    const [record] = await store.loadStored([task])
+    if (record === undefined) return { task, ...NO_FORECAST }
+    return this.estimate(store.visible(record), at).finally(() => store.release(record))
+  }
+
+  /** Forecasts the run at `at`, without `blockedBy`. The default is the oldest unfinished run, or else the next run. */
+  async estimate(record: LiveRecord, at?: number, cache: QueueCache = new Map()): Promise<RunForecast> {
+    const { durations, exceptions, now } = this.#parts
+    const { id: task, definition } = record
+    if (hasCalendars(definition)) await exceptions.loadCalendars()
+    const sorted = (await durations.ofTask(record, now())).toSorted((a, b) => a - b)
+    const run = record.runs.find(
+      each => record.isOpen(each) && !isCreatedEarly(each) && each.instant === (at ?? each.instant),
+    )
+    if (run === undefined && isDependencySchedule(definition.schedule))
+      return { task, ...NO_FORECAST, state: record.nextAt === NEVER || at !== undefined ? 'none' : 'waiting' }
+    const scheduledAt =
+      run?.instant ?? (definition.hasExtendedSchedule ? exceptions.nextRunAt(record) : record.nextAt)
+    if (scheduledAt === NEVER || scheduledAt !== (at ?? scheduledAt)) return { task, ...NO_FORECAST }
+    const start = await this.#startOf(record, run, scheduledAt, cache)
+    const { startsAt = null } = start
+    const leftMs = startsAt === null ? undefined : remainingMs(sorted, Math.max(0, now() - startsAt))
+    return {
+      task,
+      ...NO_FORECAST,
+      state: 'waiting',
+      ...start,
+      scheduledAt,
+      endsAt: leftMs === undefined ? null : Math.round(Math.max(now(), startsAt ?? 0) + leftMs),
+      doneBy: deadlineOf(definition, scheduledAt),
+    }
+  }
+
+  async #startOf(
+    record: LiveRecord,
+    run: LiveRun | undefined,
+    scheduledAt: number,
+    cache: QueueCache,
+  ): Promise<Partial<RunForecast>> {
+    const { exceptions, freeze } = this.#parts
+    const { name, policy } = record.definition
+    const now = Math.floor(this.#parts.now())
+    if (run?.state === 'running') return { state: 'running', startsAt: Math.round(run.startedAt) }
+    if (run?.state === 'waiting' || (record.paused && run === undefined)) return {}
+    const dueAt = Math.ceil(Math.max(now, run?.state === 'retrying' ? run.retryAt : scheduledAt))
+    const allowedAt =
+      policy.calendars === undefined || run?.manual
+        ? dueAt
+        : (exceptions.opensAt(policy.calendars, dueAt) ?? NEVER)
+    if (allowedAt > now)
+      return {
+        state: scheduledAt > now ? 'scheduled' : 'waiting',
+        startsAt: timeOrNull(Math.max(allowedAt, freeze.view?.until ?? 0)),
+      }
+    const lookup = cache.get(name) ?? (await this.#simulate(name))
+    cache.set(name, lookup)
+    // The run may have started while the other nodes were being queried.
+    return run?.place === 'sent'
+      ? { state: 'running', startsAt: Math.round(run.startedAt) }
+      : lookup(record, run)
+  }
+
+  async #simulate(handler: string): Promise<QueueLookup> {
+    const { queues, mesh, freeze } = this.#parts
+    const { limits } = queues
+    const sharing = limits.namesOf(handler).flatMap(name => limits.table.limits.get(name)?.handlers ?? [])
+    const handlers = [...new Set([handler, ...sharing])]
+    const others = await Promise.all((mesh()?.others.live ?? []).map(node => this.#loadOf(node, handlers)))
+    const durations = await this.#durationsOf(handlers)
+    const now = this.#parts.now()
+    const { load, places } = localQueues(queues, handlers, mesh()?.others.self ?? '', now)
+    // Sort by node, so that all nodes break ties in the same way.
+    const loads = [{ ...load, durations }, ...others.filter(each => each !== undefined)].sort((a, b) =>
+      a.node < b.node ? -1 : 1,
+    )
+    const model = new QueueModel(loads, limits, (freeze.view?.until ?? now) - now)
+    const isPartial = others.includes(undefined) || loads.some(each => each.isPartial)
+    return ({ id, definition: { queue } }, run) => {
+      // A run that waits on disk is behind all runs in memory.
+      const last = load.isPartial ? load.lanes.findLast(lane => lane.queue === queue) : undefined
+      const place = (run && places.get(run)) ?? places.get(id) ?? (last && { lane: last, index: last.count })
+      if (place === undefined) return {}
+      const { position, waitMs } = model.estimate(place)
+      return { position, startsAt: timeOrNull(now + waitMs), isPartial }
+    }
+  }
+
+  /** Answers another node's `queue-load` call. */
+  async ownLoad(handlers: readonly string[]): Promise<QueueLoad> {
+    const { queues, mesh, now } = this.#parts
+    const durations = await this.#durationsOf(handlers)
+    return { ...localQueues(queues, handlers, mesh()?.others.self ?? '', now()).load, durations }
+  }
+
+  /** Returns undefined if the node is outdated or does not respond. */
+  async #loadOf(node: string, handlers: readonly string[]): Promise<QueueLoad | undefined> {
+    const mesh = this.#parts.mesh()
+    if (mesh === undefined || mesh.capabilities.lacks(node, 'queue-load')) return undefined
+    try {
+      return (await mesh.others.ask(node, { method: 'queue-load', handlers }, PEER_TIMEOUT_MS)) as QueueLoad
+    } catch (error) {
+      if (isCarillonError(error)) return undefined
+      throw error
+    }
+  }
+
+  #durationsOf(handlers: readonly string[]): Promise<QueueLoad['durations']> {
+    const { durations, now } = this.#parts
+    return Promise.all(handlers.map(async name => [name, await durations.ofHandler(name, now())] as const))
+  }
+}
+
+function timeOrNull(at: number): number | null {
+  return Number.isFinite(at) ? Math.round(at) : null
+}

@@ -1,0 +1,286 @@
+/**
+ * Predicts start times by simulating how the queues of all nodes drain. The model uses the dispatcher's own `RunQueue`
+ * for priorities and tenants. Every run takes its handler's mean duration, and no new runs arrive.
+ */
+
+import { Heap } from '../../../lib/heap.ts'
+import { handlerOf } from '../../../model/task/policy-text.ts'
+import type { QueueLane, QueueLoad } from '../../../model/wire/queue-load.ts'
+import type { DueRun } from '../../dispatch/due-run.ts'
+import { RunQueue } from '../../dispatch/run-queue.ts'
+import type { Admission, Limits } from '../../limits/limits.ts'
+import { remainingMs } from '../run-durations.ts'
+import type { LanePlace } from './local-queues.ts'
+
+/** Later starts are extrapolated, because the simulation blocks the engine's thread. */
+const STARTS_MAX = 5000
+/** A worker's window for a handler that is faster than this also includes this much prefetched work. */
+const PREFETCH_MS = 20
+
+/** Worker slots, concurrency permits or rate tokens. */
+interface Pool {
+  free: number
+  /** The lanes that left their queue's rotation to wait for this pool. */
+  readonly throttled: Lane[]
+}
+
+interface Claim {
+  readonly pool: Pool
+  readonly amount: number
+  /** Whether a shortage blocks the whole queue or only one lane. */
+  readonly scope: Exclude<Admission, 'yes'>
+  /** How long the amount stays taken. Undefined means until the run ends. */
+  readonly forMs?: number
+}
+
+/** One queue on one node. */
+interface Source {
+  readonly node: string
+  readonly queue: RunQueue<Lane>
+  readonly meanMs: number
+  readonly resumesAt: number
+  /** The claims that all lanes of the queue have in common. */
+  readonly sharedClaims: readonly Claim[]
+  /** The worker slots of all nodes, starting with this node's. */
+  readonly workers: ReadonlyArray<{ readonly node: string; readonly pool: Pool }>
+}
+
+/** A lane is one entry in its queue, and rejoins the queue after each start. Its `tenant` is its index in `#lanes`. */
+interface Lane extends DueRun {
+  readonly given: QueueLane
+  readonly source: Source
+  readonly claims: readonly Claim[]
+  readonly starts: QueueEstimate[]
+}
+
+export interface QueueEstimate {
+  readonly position: number
+  /** Infinity if the model cannot tell when the run starts. */
+  readonly waitMs: number
+}
+
+type ModelLimits = Pick<Limits, 'table' | 'pausedForMs'>
+
+export class QueueModel {
+  readonly #loads: readonly QueueLoad[]
+  readonly #limits: ModelLimits
+  readonly #pools = new Map<string, Pool>()
+  readonly #lanes: Lane[] = []
+  /** The least recently served source comes first. */
+  readonly #sources = new Set<Source>()
+  readonly #releases = new Heap<{ at: number; claim?: Pick<Claim, 'pool' | 'amount'> }>(
+    [],
+    (a, b) => a.at - b.at,
+  )
+  readonly #startCounts = new Map<string, number>()
+  readonly #meanCosts = new Map<string, number>()
+  #startsLeft = STARTS_MAX
+  /** The simulated time in ms from now. */
+  #time = 0
+
+  /** No run starts within `frozenMs`. */
+  constructor(loads: readonly QueueLoad[], limits: ModelLimits, frozenMs: number) {
+    this.#loads = loads
+    this.#limits = limits
+    this.#addRateUsage()
+    for (const queue of new Set(
+      loads.flatMap(load => [...load.lanes, ...load.running].map(each => each.queue)),
+    ))
+      this.#addQueue(queue, Math.max(frozenMs, limits.pausedForMs(handlerOf(queue))))
+    do this.#dispatch()
+    while (this.#startsLeft > 0 && this.#sources.size > 0 && this.#advance())
+  }
+
+  estimate({ lane: given, index }: LanePlace): QueueEstimate {
+    const own = this.#lanes.find(lane => lane.given === given)
+    const simulated = own?.starts[index]
+    if (simulated !== undefined) return simulated
+    // The remaining runs start by priority, and round-robin among the lanes of one priority.
+    const rounds = index - (own?.starts.length ?? 0)
+    const started = this.#startCounts.get(handlerOf(given.queue)) ?? 0
+    let position = started + 1
+    for (const {
+      name,
+      priority,
+      given: { count },
+      starts,
+    } of this.#lanes) {
+      if (name !== given.queue || priority < given.priority) continue
+      const left = count - starts.length
+      position += priority > given.priority ? left : Math.min(left, rounds)
+    }
+    const isMoving = this.#startsLeft === 0 && this.#time > 0 && started > 0 && given.sequence?.width !== 0
+    return { position, waitMs: isMoving ? (this.#time * position) / started : Number.POSITIVE_INFINITY }
+  }
+
+  #addRateUsage(): void {
+    const rates = this.#loads.flatMap(load => load.rates)
+    for (const { name, tenant, starts } of rates) {
+      const rate = this.#limits.table.limits.get(name)?.[tenant === undefined ? 'all' : 'tenant']?.rate
+      if (rate === undefined) continue
+      const pool = this.#pool(rate.max, 'rate', name, tenant)
+      for (const [ageMs, amount] of starts) this.#take({ pool, amount }, Math.max(0, rate.periodMs - ageMs))
+    }
+    for (const [name, all] of Map.groupBy(
+      rates.filter(rate => rate.meanCost > 0),
+      rate => rate.name,
+    ))
+      this.#meanCosts.set(name, Math.round(meanOf(all.map(({ meanCost }) => meanCost))))
+  }
+
+  #addQueue(name: string, resumesAt: number): void {
+    const handler = handlerOf(name)
+    const sorted = this.#loads
+      .flatMap(load => new Map(load.durations).get(handler) ?? [])
+      .sort((a, b) => a - b)
+    const meanMs = sorted.length === 0 ? Number.POSITIVE_INFINITY : Math.max(0.01, meanOf(sorted))
+    const workers = this.#loads.flatMap(({ node, windows }) => {
+      const window = new Map(windows).get(name) ?? 0
+      const slots = meanMs < PREFETCH_MS ? Math.ceil((window * meanMs) / (meanMs + PREFETCH_MS)) : window
+      return slots === 0 ? [] : [{ node, pool: this.#pool(slots, 'workers', handler, node) }]
+    })
+    const running = this.#loads.flatMap(load => load.running).filter(({ queue }) => queue === name)
+    for (const [i, attempt] of running.entries()) {
+      // Spread the ends over the distribution, because attempts that started together do not end together.
+      const leftMs =
+        remainingMs(sorted, attempt.elapsedMs, (i + 0.5) / running.length) ??
+        Math.max(meanMs, attempt.elapsedMs)
+      for (const { node, pool } of workers) if (node === attempt.node) this.#take({ pool, amount: 1 }, leftMs)
+      for (const claim of this.#claimsOf(attempt)) if (claim.forMs === undefined) this.#take(claim, leftMs)
+    }
+    this.#releases.push({ at: resumesAt })
+    const sharedClaims = this.#claimsOf({ queue: name, tenant: '' }).filter(({ scope }) => scope === 'all')
+    for (const { node, lanes } of this.#loads) {
+      const localFirst = workers.toSorted((a, b) => Number(b.node === node) - Number(a.node === node))
+      const source = {
+        node,
+        queue: new RunQueue<Lane>(name),
+        meanMs,
+        resumesAt,
+        sharedClaims,
+        workers: localFirst,
+      }
+      for (const given of lanes) if (given.queue === name) this.#addLane(source, given)
+    }
+  }
+
+  #addLane(source: Source, given: QueueLane): void {
+    const lane: Lane = {
+      given,
+      source,
+      claims: this.#claimsOf(given),
+      starts: [],
+      name: given.queue,
+      priority: given.priority,
+      tenant: String(this.#lanes.length),
+      handle: 1,
+      attempt: 0,
+      timeoutMs: 0,
+      payloadBytes: 0,
+      isForwarded: false,
+      place: 'queued',
+      queue: undefined,
+      queuedTenant: undefined,
+    }
+    this.#lanes.push(lane)
+    this.#sources.add(source)
+    source.queue.push(lane)
+  }
+
+  #claimsOf({ queue, tenant, sequence }: Pick<QueueLane, 'queue' | 'tenant' | 'sequence'>): Claim[] {
+    const { table } = this.#limits
+    const claims: Claim[] = []
+    for (const scope of ['all', 'tenant'] as const)
+      for (const { name, cost = 1, lookahead } of table.usesOf(handlerOf(queue))) {
+        const { concurrency, rate } = table.limits.get(name)?.[scope] ?? {}
+        const of = scope === 'all' ? undefined : tenant
+        if (concurrency !== undefined)
+          claims.push({ pool: this.#pool(concurrency, 'permits', name, of), amount: 1, scope })
+        if (rate === undefined) continue
+        // Only workers can evaluate a cost function, so the model uses the average of the earlier costs.
+        const amount = Math.min(
+          rate.max,
+          lookahead === undefined ? cost : (this.#meanCosts.get(name) ?? cost),
+        )
+        claims.push({ pool: this.#pool(rate.max, 'rate', name, of), amount, scope, forMs: rate.periodMs })
+      }
+    if (sequence !== undefined)
+      claims.push({ pool: this.#pool(sequence.width, 'order', sequence.key), amount: 1, scope: 'tenant' })
+    return claims
+  }
+
+  #pool(size: number, ...names: Array<string | undefined>): Pool {
+    const key = JSON.stringify(names)
+    const pool = this.#pools.get(key) ?? { free: size, throttled: [] }
+    this.#pools.set(key, pool)
+    return pool
+  }
+
+  #take(claim: Pick<Claim, 'pool' | 'amount'>, forMs: number): void {
+    claim.pool.free -= claim.amount
+    this.#releases.push({ at: this.#time + forMs, claim })
+  }
+
+  /** Moves the time to the next release. Returns false if there is none. */
+  #advance(): boolean {
+    const { at = Number.POSITIVE_INFINITY, claim } = this.#releases.pop() ?? {}
+    if (at === Number.POSITIVE_INFINITY) return false
+    this.#time = at
+    if (claim === undefined) return true
+    claim.pool.free += claim.amount
+    for (const { source, tenant } of claim.pool.throttled.splice(0)) source.queue.unthrottle(tenant)
+    return true
+  }
+
+  /** A source that starts a run moves to the end of the set, where this loop visits it again. */
+  #dispatch(): void {
+    for (const source of this.#sources) {
+      if (this.#startsLeft === 0 || source.resumesAt > this.#time || !this.#startNext(source)) continue
+      this.#startsLeft--
+      this.#sources.delete(source)
+      if (source.queue.waiting > 0) this.#sources.add(source)
+    }
+  }
+
+  #startNext(source: Source): boolean {
+    const { queue, meanMs } = source
+    if (source.sharedClaims.some(isShort)) return false
+    const pool = this.#freeWorker(source)
+    const lane = pool && queue.shiftOwn(this.#admit)
+    if (pool === undefined || lane === undefined) return false
+    this.#take({ pool, amount: 1 }, meanMs)
+    for (const claim of lane.claims) this.#take(claim, claim.forMs ?? meanMs)
+    const handler = handlerOf(queue.name)
+    const position = (this.#startCounts.get(handler) ?? 0) + 1
+    this.#startCounts.set(handler, position)
+    lane.starts.push({ position, waitMs: this.#time })
+    // The queue compares handles to find the oldest run. Assume that all lanes filled up over the same period.
+    lane.handle = 1 + lane.starts.length / lane.given.count
+    if (lane.starts.length < lane.given.count) queue.push(lane)
+    return true
+  }
+
+  /** A node that has queued runs of its own accepts runs only from nodes without workers. */
+  #freeWorker({ node: self, workers, queue: { name } }: Source): Pool | undefined {
+    const isOpen = (node: string): boolean =>
+      node === self ||
+      workers[0]?.node !== self ||
+      ![...this.#sources].some(each => each.node === node && each.queue.name === name)
+    return workers.find(({ node, pool }) => pool.free > 0 && isOpen(node))?.pool
+  }
+
+  readonly #admit = (index: string): Admission => {
+    const lane = this.#lanes[Number(index)] as Lane
+    const short = lane.claims.find(isShort)
+    short?.pool.throttled.push(lane)
+    return short === undefined ? 'yes' : 'tenant'
+  }
+}
+
+function isShort({ pool, amount }: Claim): boolean {
+  return pool.free < amount
+}
+
+function meanOf(values: readonly number[]): number {
+  return values.reduce((sum, value) => sum + value, 0) / values.length
+}
