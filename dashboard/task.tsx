@@ -28,6 +28,7 @@ import { useHasRole } from './role.tsx'
 import { hrefOf } from './route.ts'
 import { awaitedMessage } from './run-descriptions.ts'
 import { OccurrenceDetails, RunDetails } from './run-details.tsx'
+import { RunForecastCard } from './run-forecast.tsx'
 import { RunProgress } from './run-progress.tsx'
 import { TaskAudit } from './task-audit.tsx'
 import { TaskOccurrences } from './task-occurrences.tsx'
@@ -113,6 +114,7 @@ export function Task({
       <ErrorBanner error={error} at={knownAt} again={again} />
       {activeRun !== undefined && <RunProgress run={activeRun} now={now} />}
       <div class="wide">
+        {task !== null && <RunForecastCard key={id} id={id} now={now} />}
         {runs.length === 0 && (
           <section class="card">
             <p class="soft">

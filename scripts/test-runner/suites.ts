@@ -54,6 +54,7 @@ export const LONG_SUITE: readonly Step[] = [
   script('browser:viewer', 'test/sim/viewer/browser.ts', ['chromium']),
   script('browser:nodes', 'test/dashboard/nodes.ts', ['chromium']),
   script('browser:changes', 'test/dashboard/changes.ts', ['chromium']),
+  script('browser:forecast', 'test/dashboard/forecast.ts', ['chromium']),
   script('browser:outage', 'test/dashboard/outage.ts', ['chromium']),
   script('browser:task-page', 'test/dashboard/task-page.ts', ['chromium']),
   script('browser:scenes', 'test/dashboard/scenes.ts', ['chromium']),

@@ -35,7 +35,7 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
 }
 
 /** Returns the share of the estimates that were within a fifth of the real wait. */
-export async function forecastAccuracy(
+async function forecastAccuracy(
   scenario: string,
   nodes: number,
   runs: number,
@@ -76,18 +76,6 @@ export async function forecastAccuracy(
     const startedAt = starts.get(task) as number
     return startsAt !== null && Math.abs(startsAt - startedAt) <= (startedAt - askedAt) / 5
   })
-  if (process.env.DBG)
-    console.log(
-      queued
-        .filter(f => !accurate.includes(f))
-        .sort((a, b) => a.position! - b.position!)
-        .filter((_, i) => i % 4 == 0)
-        .map(
-          f =>
-            `${f.position}:${((f.startsAt! - askedAt) / 1e3).toFixed(0)}/${((starts.get(f.task)! - askedAt) / 1e3).toFixed(0)}`,
-        )
-        .join(' '),
-    ) // DBG
   return accurate.length / queued.length
 }
 

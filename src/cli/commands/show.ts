@@ -1,6 +1,7 @@
 /** The commands that show the details of one task: `show`, `steps` and `runs ID`. */
 
 import { type NodeNamer, nodeNamer, printable } from '../../lib/text.ts'
+import { doneByText } from '../../model/task/done-by.ts'
 import type { LastRun, RunView, TaskView } from '../../model/task/views.ts'
 import { isDependencySchedule } from '../../model/task/when.ts'
 import { CliError, EXIT } from '../arguments.ts'
@@ -158,6 +159,7 @@ function taskLines(context: CommandContext, task: TaskView): string[] {
       `${misfire.kind}${misfire.kind === 'all' ? ` (at most ${misfire.max})` : ''}, when more than ${formatDuration(misfire.afterMs)} late`,
     ],
     ['overlap', schedule.kind === 'at' ? '' : policy.overlap],
+    ['done by', printable(doneByText(task))],
     ['tags', policy.tags.map(printable).join(', ')],
     ['payload', task.payload === undefined ? '' : shortJson(task.payload, 2000)],
     ['source', originText(task)],

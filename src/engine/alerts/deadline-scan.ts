@@ -42,7 +42,10 @@ export class DeadlineScan {
     const ranges = Array.from({ length: store.identity.meta.ranges }, (_, range) => range)
     for (const range of ranges) if (!owns(range)) this.#scanned.delete(range)
     const pending = ranges.filter(range => owns(range) && !this.#scanned.has(range))
-    if (pending.length > 0 || tasks.checkAt.size > 0) this.#isInUse ||= await this.#syncSetting()
+    if (!this.#isInUse && pending.length + tasks.checkAt.size > 0 && (await this.#syncSetting())) {
+      this.#isInUse = true
+      this.#scanned.clear()
+    }
     let budget = TASKS_PER_STEP
     for (const range of pending) {
       while (this.#isInUse) {

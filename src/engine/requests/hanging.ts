@@ -10,6 +10,7 @@ import {
   isHung,
   medianDuration,
   mergeHangingRuns,
+  NONBLOCKING_HUNG_MS_MIN,
 } from '../../model/task/hanging.ts'
 import type { Recurrence } from '../../model/task/schedule/recurrence.ts'
 import { parsedPayload, taskLabel } from '../../model/task/task-label.ts'
@@ -59,7 +60,8 @@ export class HangingRunFinder {
     if (old.length === 0) return []
     const successes = await this.#successesOf(old)
     const usual = new Map<string, number[]>()
-    for (const { name, recurring } of old.map(({ record }) => record.definition))
+    const candidates = old.filter(({ startedAt }) => at - startedAt >= NONBLOCKING_HUNG_MS_MIN)
+    for (const { name, recurring } of candidates.map(({ record }) => record.definition))
       if (!recurring && !usual.has(name)) usual.set(name, usualDurations(await durations.ofHandler(name, at)))
     const found = old.flatMap((run, i) => {
       const { record, startedAt } = run

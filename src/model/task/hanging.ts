@@ -45,7 +45,7 @@ export const BLOCKED_OCCURRENCES_MAX = 1000
 /** Minimum duration before any run can count as hung. */
 export const HUNG_MS_MIN = 10_000
 /** Minimum duration before a run that blocks no later occurrences can count as hung. */
-const NONBLOCKING_HUNG_MS_MIN = 60_000
+export const NONBLOCKING_HUNG_MS_MIN = 60_000
 /** A run without history counts as hung after a minute if it blocks three occurrences, and otherwise after an hour. */
 const FIRST_RUN_HUNG_MS = 60_000
 const FIRST_RUN_BLOCKED_MIN = 3

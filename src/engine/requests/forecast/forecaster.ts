@@ -59,8 +59,15 @@ export class Forecaster {
   async forecast(id: string): Promise<RunForecast> {
     const forecast = await this.#load(toTaskId(id), parseRunId(id)?.instant)
     if (forecast.state === 'scheduled' || forecast.state === 'running') return forecast
-    const { reasons } = await this.#parts.explainer.explain(id, forecast.scheduledAt ?? undefined)
-    return forecast.state === 'waiting' ? { ...forecast, blockedBy: reasons[0] ?? null } : forecast
+    const { name, reasons } = await this.#parts.explainer.explain(id, forecast.scheduledAt ?? undefined)
+    if (forecast.state === 'none') return forecast
+    const [reason = null] = reasons
+    if (reason?.code !== 'not-reached' || forecast.position === null)
+      return { ...forecast, blockedBy: reason }
+    // The queue is full, so the task has no run yet for the explainer to describe.
+    const limit = this.#parts.queues.limits.blockedReason(name, undefined)
+    const text = `The run is due and ${limit ?? 'is waiting for room in the queue'}.`
+    return { ...forecast, blockedBy: { code: limit === undefined ? 'busy' : 'limit', text } }
   }
 
   /** Explains an occurrence, and adds the position and the estimated start if its run is queued. */
