@@ -1,6 +1,8 @@
 /** The filter controls of a list. Their values are stored in the URL. */
 
 import type { ComponentChildren, JSX } from 'preact'
+import { useEffect, useState } from 'preact/hooks'
+import { SEARCH_TEXT_LENGTH_MAX } from '../src/model/task/options/content-filter.ts'
 import { hrefOf, type Route } from './route.ts'
 import { goTo } from './use-route.ts'
 
@@ -58,5 +60,34 @@ export function Filters({
         {behind}
       </form>
     </search>
+  )
+}
+
+const TYPING_PAUSE_MS = 250
+
+/** Returns the search text once the user pauses, because each search makes every node scan its data. */
+export function useSearchText({ query }: Route): string {
+  const typed = query.q?.trim() ?? ''
+  const [text, setText] = useState(typed)
+  useEffect(() => {
+    const timer = setTimeout(() => setText(typed), TYPING_PAUSE_MS)
+    return () => clearTimeout(timer)
+  }, [typed])
+  return text
+}
+
+export function SearchBox({ place, label }: { place: Route; label: string }): JSX.Element {
+  return (
+    <label class="long">
+      {label}
+      <input
+        id="find"
+        type="search"
+        maxLength={SEARCH_TEXT_LENGTH_MAX}
+        value={place.query.q ?? ''}
+        onInput={event => setFilter(place, 'q', event.currentTarget.value)}
+        placeholder="Press / to search"
+      />
+    </label>
   )
 }

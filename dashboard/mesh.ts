@@ -9,6 +9,7 @@ import { CarillonError, isCarillonError, TRANSIENT_REMOTE_CODES } from '../src/e
 import { HttpClient } from '../src/http/client.ts'
 import { Transport } from '../src/http/transport.ts'
 import { isHiddenAsEnded } from '../src/model/task/pending.ts'
+import type { TaskSearchPage } from '../src/model/task/search.ts'
 import type { TaskState } from '../src/model/task/states.ts'
 import type { RunCount, RunView, TaskView } from '../src/model/task/views.ts'
 import type { MeshEvent } from '../src/model/wire/events.ts'
@@ -101,6 +102,12 @@ export class Mesh {
     )
     await refreshCalendars(this.calls, page.tasks)
     return { items: page.tasks.filter(task => !isHiddenAsEnded(task, filter)), after: page.after }
+  }
+
+  async searchTasks(filter: Parameters<HttpClient['searchTasks']>[0]): Promise<TaskSearchPage> {
+    const page = await this.calls.searchTasks(filter)
+    await refreshCalendars(this.calls, page.tasks)
+    return page
   }
 
   /** Fetches finished runs of all tasks, newest first. */

@@ -9,7 +9,7 @@ import { Chart } from './chart.tsx'
 import { type Column, TableHead } from './columns.tsx'
 import { ErrorCard } from './error-card.tsx'
 import { errorGroups } from './error-groups.ts'
-import { Filters, setFilter } from './filters.tsx'
+import { Filters, SearchBox, setFilter, useSearchText } from './filters.tsx'
 import { clockText, dateText, formatDuration, nodeText, numberText, shortJson } from './format.ts'
 import { isCrontabTask, labelOf } from './labels.ts'
 import { OutcomeIcon } from './marks.tsx'
@@ -19,6 +19,7 @@ import { latenessOf, outcomeOf } from './outcomes.ts'
 import { ErrorBanner, Loading, useNow } from './parts.tsx'
 import { PERIODS, periodOf } from './periods.ts'
 import { hrefOf, type Route } from './route.ts'
+import { RunSearch } from './run-search.tsx'
 
 const PAGE_SIZE = 50
 const FAILURES_LOADED_MAX = 1000
@@ -31,6 +32,8 @@ export function Runs({ place }: { place: Route }): JSX.Element {
   const { state = '', task = '', name = '', tag = '', node = '' } = place.query
   const when = PERIODS.find(({ id }) => id === place.query.when)?.id ?? 'day'
   const key = JSON.stringify([when, state, task, name, tag, node])
+  const own = Object.entries({ state, task, name, tag, node }).filter(([, text]) => text !== '')
+  const q = useSearchText(place)
   const [pages, setPages] = useState({ key, count: 1 })
   const count = pages.key === key ? pages.count : 1
   const { value, at, error, again } = useLoaded(
@@ -38,7 +41,6 @@ export function Runs({ place }: { place: Route }): JSX.Element {
     async signal => {
       const { since, until } = periodOf(when, Date.now())
       const period = { since: String(since), ...(until !== undefined && { until: String(until) }) }
-      const own = Object.entries({ state, task, name, tag, node }).filter(([, text]) => text !== '')
       const endedAs = (end: string): Promise<Page<RunView>> =>
         mesh.history({ ...period, state: end, retried: 'false' }, FAILURES_LOADED_MAX, undefined, signal)
       const [listed, failures, lost, counts] = await Promise.all([
@@ -115,7 +117,7 @@ export function Runs({ place }: { place: Route }): JSX.Element {
       <section aria-labelledby="all">
         <h2 id="all">All runs</h2>
         <Filters place={place} title="Outcome" states={RUN_ENDS} behind={<NodeFilter place={place} />}>
-          <label class="long">
+          <label>
             Task ID contains
             <input
               type="search"
@@ -123,16 +125,25 @@ export function Runs({ place }: { place: Route }): JSX.Element {
               onInput={event => setFilter(place, 'task', event.currentTarget.value.trim())}
             />
           </label>
+          <SearchBox place={place} label="Search by key or contents" />
         </Filters>
-        {value?.listed.items.length === 0 && (
+        {q !== '' && (
+          <RunSearch
+            key={`${key} ${q}`}
+            filter={{ ...periodOf(when, now), ...Object.fromEntries(own), text: q }}
+            now={now}
+            table={runs => <Table runs={runs} labels={value?.labels ?? new Map()} now={now} />}
+          />
+        )}
+        {q === '' && value?.listed.items.length === 0 && (
           <p class="soft nothing">
             {value.counts.length === 0 ? 'No runs finished in this period.' : 'No runs match the filters.'}
           </p>
         )}
-        {value !== undefined && value.listed.items.length > 0 && (
+        {q === '' && value !== undefined && value.listed.items.length > 0 && (
           <Table runs={value.listed.items} labels={value.labels} now={now} />
         )}
-        {value?.listed.after != null && PAGE_SIZE * count < 1000 && (
+        {q === '' && value?.listed.after != null && PAGE_SIZE * count < 1000 && (
           <p class="more">
             <button type="button" onClick={() => setPages({ key, count: count + 1 })}>
               Show more

@@ -1,9 +1,10 @@
 /**
  * The model of the infinitely scrolling task list. Pages load on demand, and only the displayed fields are retained.
- * The server filters by state, handler and tag. Substring search on IDs and commands runs here, across all pages.
+ * The server applies the filters and the search text.
  */
 
 import type { Schedule } from '../src/model/task/schedule/schedule.ts'
+import type { TaskSearchPage } from '../src/model/task/search.ts'
 import type { TaskState } from '../src/model/task/states.ts'
 import type { TaskView } from '../src/model/task/views.ts'
 import { isFailing } from './issues.ts'
@@ -30,28 +31,31 @@ const PAGE_SIZE = 500
 const LARGE_PAGE_SIZE = 1000
 
 export class TaskList {
-  readonly #mesh: Pick<Mesh, 'tasks'>
+  readonly #mesh: Pick<Mesh, 'tasks' | 'searchTasks'>
   readonly #filter: TasksFilter
   readonly #search: string
-  readonly #searchLowerCase: string
   readonly #onChange: () => void
   readonly #stopController = new AbortController()
   #nextPageCursor: string | undefined
-  /** The tasks whose idempotency key equals the search text. A search by ID would miss them. */
-  #idempotencyKeyMatches: readonly TaskView[] | undefined
   #pageRequest: Promise<void> | undefined
   rows: TaskRow[] = []
-  /** The number of tasks fetched, including those that do not match the search. */
+  /** The number of tasks examined, including those that do not match the search. */
   seen = 0
+  /** The fraction of all tasks that the search has covered. */
+  progress = 0
   /** True once the last page has been loaded. */
   isWhole = false
   error: unknown
 
-  constructor(mesh: Pick<Mesh, 'tasks'>, filter: TasksFilter, part: string, changed: () => void) {
+  constructor(
+    mesh: Pick<Mesh, 'tasks' | 'searchTasks'>,
+    filter: TasksFilter,
+    part: string,
+    changed: () => void,
+  ) {
     this.#mesh = mesh
     this.#filter = filter
-    this.#search = part
-    this.#searchLowerCase = part.toLowerCase()
+    this.#search = part.trim()
     this.#onChange = changed
   }
 
@@ -88,26 +92,23 @@ export class TaskList {
     if (this.isWhole && this.seen <= PAGE_SIZE) this.rows.sort(byNextRun)
   }
 
+  async #fetchPage(limit: number, signal: AbortSignal): Promise<TaskSearchPage> {
+    const cursor = this.#nextPageCursor
+    if (this.#search !== '')
+      return this.#mesh.searchTasks({ ...this.#filter, text: this.#search, limit, cursor, signal })
+    const { items, after } = await this.#mesh.tasks(this.#filter, limit, cursor, signal)
+    return { tasks: items, cursor: after, scanned: items.length, progress: 0 }
+  }
+
   async #readPage(limit: number): Promise<void> {
     const { signal } = this.#stopController
     try {
-      if (this.#idempotencyKeyMatches === undefined) {
-        const key = this.#search.trim()
-        this.#idempotencyKeyMatches =
-          key === ''
-            ? []
-            : (await this.#mesh.tasks({ ...this.#filter, key }, PAGE_SIZE, undefined, signal)).items
-        this.rows = this.#idempotencyKeyMatches.map(rowOf)
-      }
-      const known = new Set(this.#idempotencyKeyMatches.map(({ id }) => id))
-      const { items, after } = await this.#mesh.tasks(this.#filter, limit, this.#nextPageCursor, signal)
-      const fits = (task: TaskView): boolean =>
-        [task.id, labelOf(task)].some(text => text.toLowerCase().includes(this.#searchLowerCase))
-      const fitting = items.filter(task => !known.has(task.id) && fits(task))
-      this.rows = [...this.rows, ...fitting.map(rowOf)]
-      this.seen += items.length
-      this.#nextPageCursor = after ?? undefined
-      this.isWhole = after === null
+      const { tasks, cursor, scanned, progress } = await this.#fetchPage(limit, signal)
+      this.rows = [...this.rows, ...tasks.map(rowOf)]
+      this.seen += scanned
+      this.progress = progress
+      this.#nextPageCursor = cursor ?? undefined
+      this.isWhole = cursor === null
       this.error = undefined
       this.#sortIfSmall()
     } catch (error) {

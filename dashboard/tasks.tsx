@@ -9,7 +9,7 @@ import type { MeshEvent } from '../src/model/wire/events.ts'
 import { callEach } from './bulk.ts'
 import { type Column, TableHead } from './columns.tsx'
 import { Dialog } from './dialog.tsx'
-import { Filters, setFilter } from './filters.tsx'
+import { Filters, SearchBox, useSearchText } from './filters.tsx'
 import { numberText, pluralize, relativeTimeText, scheduleText } from './format.ts'
 import { failureCountText } from './issues.ts'
 import { OutcomeIcon } from './marks.tsx'
@@ -51,7 +51,8 @@ export function Tasks({ place }: { place: Route }): JSX.Element {
   const mesh = useMesh()
   const now = useNow()
   const mayWork = useHasRole('worker')
-  const { state = '', name = '', tag = '', q = '' } = place.query
+  const { state = '', name = '', tag = '' } = place.query
+  const q = useSearchText(place)
   const key = JSON.stringify([state, name, tag, q])
   const [, redraw] = useReducer<number, void>(count => count + 1, 0)
   const [version, setVersion] = useState(0)
@@ -101,7 +102,7 @@ export function Tasks({ place }: { place: Route }): JSX.Element {
     isWorkerEvent,
   )
   const lacking = new Set(status?.withoutWorker.map(each => each.name))
-  const { rows = [], isWhole = false, seen = 0 } = list.current ?? {}
+  const { rows = [], isWhole = false, seen = 0, progress = 0 } = list.current ?? {}
   const pick = (id: string): void => {
     const next = new Set(picked)
     if (!next.delete(id)) next.add(id)
@@ -136,17 +137,14 @@ export function Tasks({ place }: { place: Route }): JSX.Element {
           )
         }
       >
-        <label class="long">
-          Search by ID, command or key
-          <input
-            id="find"
-            type="search"
-            value={q}
-            onInput={event => setFilter(place, 'q', event.currentTarget.value)}
-            placeholder="Press / to search"
-          />
-        </label>
+        <SearchBox place={place} label="Search by ID, key or contents" />
       </Filters>
+      {q !== '' && error === undefined && (
+        <p class="soft coverage" role="status">
+          {isWhole ? 'Searched all tasks.' : `Searched ${Math.floor(progress * 100)}% of the tasks.`}{' '}
+          <a href={hrefOf('runs', undefined, { q, name, tag })}>Search finished runs</a>
+        </p>
+      )}
       <ErrorBanner
         error={error === undefined ? undefined : errorOf(error)}
         at={known?.at}

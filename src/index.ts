@@ -14,6 +14,7 @@ export type {
   RetryRunOptions,
   SetLimitOptions,
   SkipOptions,
+  TaskSearchFilter,
 } from './api/contracts/common-calls.ts'
 export { createClient } from './api/create-client.ts'
 export { createNode } from './api/create-node.ts'
@@ -113,6 +114,7 @@ export {
   type RruleOccurrences,
 } from './model/task/schedule/recurrence.ts'
 export type { DstPolicy, Schedule } from './model/task/schedule/schedule.ts'
+export type { ContentFilter, FoundRun, RunSearchPage, TaskSearchPage } from './model/task/search.ts'
 export type { RunEnd, RunState, TaskState } from './model/task/states.ts'
 export type {
   AttemptView,

@@ -4,6 +4,7 @@ import { CarillonError } from '../errors.ts'
 import { idsOfKey } from '../model/task/derived-ids.ts'
 import type { FreezeProgress, FreezeView, Thawed } from '../model/task/freeze.ts'
 import { PAYLOAD_BYTES_MAX } from '../model/task/json-value.ts'
+import { checkContentFilter } from '../model/task/options/content-filter.ts'
 import { checkStepName, serializeMessage } from '../model/task/options/invalid-input.ts'
 import type { Instant } from '../model/task/options/options.ts'
 import {
@@ -17,6 +18,7 @@ import {
   checkBackfillShape,
   checkFilterShape,
   checkRunsFilterShape,
+  checkTaskSearchShape,
   invalid,
 } from '../model/task/options/schema.ts'
 import { checkId } from '../model/task/options/validate.ts'
@@ -24,6 +26,12 @@ import type { RunForecast } from '../model/task/run-forecast.ts'
 import { parseDuration } from '../model/task/schedule/duration.ts'
 import { readInstant, readPastInstant } from '../model/task/schedule/instant.ts'
 import { checkZone } from '../model/task/schedule/zone.ts'
+import {
+  isContentSearch,
+  type RunSearchPage,
+  SEARCH_PAGE_SIZE_MAX,
+  type TaskSearchPage,
+} from '../model/task/search.ts'
 import type {
   BackfillView,
   DrainView,
@@ -38,13 +46,19 @@ import type {
 import type { AuditChange, AuditPage } from '../model/wire/audit.ts'
 import type { BackupPage, BackupReadRequest, BackupSnapshotSet, Inbox } from '../model/wire/backup.ts'
 import type { CallFields, CallResponses, ForgottenStore, TaskFilter } from '../model/wire/calls.ts'
-import type { CopiedRuns } from '../model/wire/history.ts'
 import { auditQueryOf } from './audit-query.ts'
+import type { AuditFilter } from './contracts/audit.ts'
+import type { CopiedRuns, RunFilter } from '../model/wire/history.ts'
 import { checkedCallOptions, checkSignal } from './call-options.ts'
 import { type CallSender, rethrowBackupError } from './call-sender.ts'
-import type { AuditFilter } from './contracts/audit.ts'
-import type { BackfillOptions, FreezeOptions, SkipOptions } from './contracts/common-calls.ts'
+import type {
+  BackfillOptions,
+  FreezeOptions,
+  SkipOptions,
+  TaskSearchFilter,
+} from './contracts/common-calls.ts'
 import { checkedFreeze, waitUntilFrozen } from './contracts/freeze.ts'
+import { matchingRuns, matchingTasks, rethrowSearchError } from './contracts/search.ts'
 import type { CallOptions, ChangeOptions, RecoverOptions, TasksFilter, TokenOptions } from './types.ts'
 import type { WorkerClock } from './workers/worker.ts'
 
@@ -106,6 +120,7 @@ export class ClientCalls {
   async *tasks(filter: TasksFilter = {}): AsyncGenerator<TaskView> {
     if (typeof filter !== 'object' || filter === null)
       throw invalid('filter', filter, 'an object { state, name, tag, signal }')
+    if (isContentSearch(filter)) return yield* matchingTasks(this, filter)
     const { signal, ...rest } = filter
     if (signal !== undefined) checkSignal(signal)
     for await (const page of paginate(after => this.taskPage(rest, { after, limit: PAGE_SIZE }, { signal })))
@@ -120,19 +135,42 @@ export class ClientCalls {
 
   /** Queries the run history of all tasks. Throws INVALID for an invalid filter. */
   #history(filter: RunsFilter): RunHistory {
-    const { signal, since, until, limit, cursor, ...rest } = filter
-    checkRunsFilterShape({ ...rest, since, until, limit, cursor })
-    if (signal !== undefined) checkSignal(signal)
-    const now = this.#clock.now()
-    const instant = (value: RunsFilter['since'], field: string): number | undefined =>
-      value === undefined ? undefined : readPastInstant(value, field, { now })
-    const query = { ...rest, since: instant(since, 'since'), until: instant(until, 'until') }
+    const query = this.#runFilterOf(filter)
+    if (isContentSearch(filter)) return matchingRuns(this, filter)
+    const { signal, limit, cursor } = filter
     const source: HistorySource = {
       page: (after, pageSize) =>
         this.#sender.query('history', { filter: query, after, limit: pageSize }, { signal }),
       counts: async () => (await this.#sender.query('run-counts', { filter: query }, { signal })).counts,
     }
     return new PagedHistory(source, { limit, cursor })
+  }
+
+  /** Validates the filter, and converts its times to epoch ms. Throws INVALID. */
+  #runFilterOf(filter: RunsFilter): RunFilter {
+    const { signal, since, until, limit, cursor, ...rest } = filter
+    checkRunsFilterShape({ ...rest, since, until, limit, cursor })
+    if (signal !== undefined) checkSignal(signal)
+    const now = this.#clock.now()
+    const instant = (value: RunsFilter['since'], field: string): number | undefined =>
+      value === undefined ? undefined : readPastInstant(value, field, { now })
+    return { ...rest, since: instant(since, 'since'), until: instant(until, 'until') }
+  }
+
+  async searchTasks(search: TaskSearchFilter): Promise<TaskSearchPage> {
+    const { signal, limit, cursor, ...filter } = checkedSearch(search)
+    checkTaskSearchShape({ ...filter, limit, cursor })
+    return this.#sender
+      .query('search-tasks', { filter, ...searchPaging(search) }, { signal })
+      .catch(rethrowSearchError)
+  }
+
+  async searchRuns(search: RunsFilter): Promise<RunSearchPage> {
+    const filter = this.#runFilterOf(checkedSearch(search))
+    const { signal } = search
+    return this.#sender
+      .query('search-runs', { filter, ...searchPaging(search) }, { signal })
+      .catch(rethrowSearchError)
   }
 
   async #runsOf(id: string, options?: RunsOptions): Promise<readonly RunView[]> {
@@ -303,6 +341,20 @@ export function serializeValue(value: unknown): string {
   if (bytes <= PAYLOAD_BYTES_MAX) return text
   const why = `value is ${bytes} bytes as JSON, which exceeds the limit of ${PAYLOAD_BYTES_MAX}. Store large data elsewhere and send a reference to it.`
   throw new CarillonError('INVALID', why, { field: 'value' })
+}
+
+function checkedSearch<Filter extends TaskSearchFilter | RunsFilter>(filter: Filter): Filter {
+  if (typeof filter !== 'object' || filter === null)
+    throw invalid('filter', filter, 'an object { where, text }')
+  checkContentFilter(filter)
+  return filter
+}
+
+function searchPaging({ cursor, limit = 100 }: Pick<RunsFilter, 'cursor' | 'limit'>): {
+  after: string | undefined
+  limit: number
+} {
+  return { after: cursor, limit: Math.min(limit, SEARCH_PAGE_SIZE_MAX) }
 }
 
 function matchesFilter(

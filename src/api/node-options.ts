@@ -142,7 +142,7 @@ export function parseRetention({
   keep,
 }: Pick<CreateNodeOptions<Handlers>, 'keep'>): Partial<RunHistoryOptions> {
   if (keep === undefined) return {}
-  const { age, failures, runs, bytes } = typeof keep === 'object' ? keep : { age: keep }
+  const { age, failures, runs, bytes, payloadBytes } = typeof keep === 'object' ? keep : { age: keep }
   const { othersMs, failedMs } = RUN_HISTORY_DEFAULTS
   const field = typeof keep === 'object' ? 'keep.age' : 'keep'
   const ageMs = age === undefined ? othersMs : parseDuration(age, field)
@@ -152,6 +152,7 @@ export function parseRetention({
     ...(runs === undefined ? {} : { hourMax: runs }),
     ...(runs === 0 ? { minuteMax: 0 } : {}),
     ...(bytes === undefined ? {} : { bytesMax: bytes }),
+    ...(payloadBytes === undefined ? {} : { payloadBytesMax: payloadBytes }),
   }
 }
 

@@ -270,6 +270,12 @@ export interface KeepRunsOptions {
    * @default 128 MiB
    */
   readonly bytes?: number | undefined
+  /**
+   * The largest payload to store with a finished run, in bytes of JSON, up to 4096. `runs({ where })` can search only
+   * stored payloads. Pass 0 to store no payloads in the run history.
+   * @default 1024
+   */
+  readonly payloadBytes?: number | undefined
 }
 
 /** Settings for a mesh, which is a cluster of nodes that share and replicate tasks. */
@@ -436,6 +442,7 @@ const RETENTION_FIELD_SCHEMAS = {
   failures: DURATION,
   runs: integer(0, 1_000_000),
   bytes: integer(1_000_000, 1_000_000_000_000),
+  payloadBytes: integer(0, 4096),
 } satisfies Fields<KeepRunsOptions>
 
 const MESH_FIELD_SCHEMAS = {
@@ -483,7 +490,7 @@ export const NODE_SCHEMA = object(
     }),
     keep: Type.Union(
       [DURATION, object(RETENTION_FIELD_SCHEMAS, 'an object')],
-      "a duration like '14d', or { age, failures, runs, bytes }",
+      "a duration like '14d', or { age, failures, runs, bytes, payloadBytes }",
     ),
     ...WORKER_OPTIONS,
     durability: oneOf(['sync', 'interval']),

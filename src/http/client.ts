@@ -19,6 +19,7 @@ import type {
   ScheduledBody,
   SetLimitOptions,
   SkipOptions,
+  TaskSearchFilter,
   TasksFilter,
   TokenOptions,
   WatchFilter,
@@ -26,10 +27,12 @@ import type {
 import { WAIT_MS_MAX } from '../api/contracts/constants.ts'
 import { checkedFreeze, waitUntilFrozen } from '../api/contracts/freeze.ts'
 import { changesPayload, ignoresStepChanges, retryPlanOf, runToRetry } from '../api/contracts/retry.ts'
+import { matchingRuns, matchingTasks, rethrowSearchError } from '../api/contracts/search.ts'
 import { CarillonError, TRANSIENT_REMOTE_CODES } from '../errors.ts'
 import { isDate } from '../lib/is-date.ts'
 import type { Static } from '../lib/json-schema.ts'
 import type { FreezeProgress, FreezeView, Thawed } from '../model/task/freeze.ts'
+import { checkContentFilter } from '../model/task/options/content-filter.ts'
 import { checkStepName, invalid, serializeMessage } from '../model/task/options/invalid-input.ts'
 import type { Instant } from '../model/task/options/options.ts'
 import {
@@ -41,6 +44,12 @@ import {
 } from '../model/task/options/run-filter.ts'
 import type { RunForecast } from '../model/task/run-forecast.ts'
 import type { OccurrenceSpec } from '../model/task/schedule/recurrence.ts'
+import {
+  isContentSearch,
+  type RunSearchPage,
+  SEARCH_PAGE_SIZE_MAX,
+  type TaskSearchPage,
+} from '../model/task/search.ts'
 import type * as views from '../model/task/views.ts'
 import type { AuditPage } from '../model/wire/audit.ts'
 import type { BackupPage, BackupReadRequest, BackupSnapshotSet, Inbox } from '../model/wire/backup.ts'
@@ -141,6 +150,7 @@ export class HttpClient implements CommonCalls {
   }
 
   async *tasks({ signal, whole, ...fields }: TasksFilter = {}): AsyncGenerator<views.TaskView> {
+    if (isContentSearch(fields)) return yield* matchingTasks(this, { ...fields, whole, signal })
     const query = { ...fields, whole: whole === true || undefined, limit: PAGE_SIZE }
     for await (const page of paginate(after =>
       this.#call('GET /v1/tasks', { query: { ...query, after }, signal }),
@@ -154,7 +164,8 @@ export class HttpClient implements CommonCalls {
     of: string | RunsFilter,
     { limit, signal }: RunsOptions = {},
   ): Promise<readonly views.RunView[]> | RunHistory {
-    if (typeof of === 'object' && of !== null) return this.#history(of)
+    if (typeof of === 'object' && of !== null)
+      return isContentSearch(of) ? matchingRuns(this, of) : this.#history(of)
     return this.#call('GET /v1/tasks/{id}/runs', { id: of, query: { limit }, signal }).then(
       ({ runs }) => runs,
     )
@@ -168,6 +179,23 @@ export class HttpClient implements CommonCalls {
       counts: async () => (await this.#call('GET /v1/runs/counts', { query: period, signal })).counts,
     }
     return new PagedHistory(source, { limit, cursor })
+  }
+
+  async searchTasks({ signal, cursor, ...filter }: TaskSearchFilter): Promise<TaskSearchPage> {
+    const query = { ...filter, ...searchParams(filter), after: cursor }
+    const { after, ...page } = await this.#call('GET /v1/search/tasks', { query, signal }).catch(
+      rethrowSearchError,
+    )
+    return { ...page, cursor: after }
+  }
+
+  async searchRuns({ signal, cursor, since, until, ...filter }: RunsFilter): Promise<RunSearchPage> {
+    const period = { since: timeToQueryParam(since), until: timeToQueryParam(until) }
+    const query = { ...filter, ...searchParams(filter), ...period, after: cursor }
+    const { after, ...page } = await this.#call('GET /v1/search/runs', { query, signal }).catch(
+      rethrowSearchError,
+    )
+    return { ...page, cursor: after }
   }
 
   openBackup(): Promise<BackupSnapshotSet> {
@@ -420,6 +448,15 @@ export class HttpClient implements CommonCalls {
     test: async (id, call) =>
       void (await this.#call('POST /v1/alerts/{name}/test', { ...call, id, isOnce: true })),
   }
+}
+
+/** Validates the conditions before they are serialized, because JSON would drop an undefined value. */
+function searchParams({ where, text, limit }: Pick<RunsFilter, 'where' | 'text' | 'limit'>): {
+  where: string | undefined
+  limit: number | undefined
+} {
+  checkContentFilter({ where, text })
+  return { where: JSON.stringify(where), limit: limit && Math.min(limit, SEARCH_PAGE_SIZE_MAX) }
 }
 
 function timeToQueryParam(instant: RunsFilter['since']): string | undefined {

@@ -162,7 +162,7 @@ export function route<
   spec: RouteSpec<Query, Body, Documented, Result>,
 ): Route<At, ObjectOf<Query>, Result> {
   const [method, path] = at.split(' ') as [HttpMethod, string]
-  const isAboutTasks = /^\/v1\/(?:tasks|runs|failures|calendars|backups$)\b/.test(path)
+  const isAboutTasks = /^\/v1\/(?:tasks|runs|search|failures|calendars|backups$)\b/.test(path)
   const check =
     spec.body === undefined || spec.isCheckedByCall ? undefined : createValidator(spec.body, spec.advice)
   return {

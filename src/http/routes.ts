@@ -12,6 +12,7 @@ import { CALENDAR_ROUTES } from './routes/calendars.ts'
 import { MESH_ROUTES } from './routes/mesh.ts'
 import { ACCESS_ROUTES, ALERT_ROUTES, STATUS_ROUTES } from './routes/node.ts'
 import { FAILURE_ROUTES, RUN_ROUTES } from './routes/runs.ts'
+import { SEARCH_ROUTES } from './routes/search.ts'
 import { PREVIEW_ROUTE, TASK_ROUTES } from './routes/tasks.ts'
 import { WORKER_ROUTES } from './routes/workers.ts'
 
@@ -19,6 +20,7 @@ import { WORKER_ROUTES } from './routes/workers.ts'
 const ALL_ROUTES = [
   ...TASK_ROUTES,
   ...RUN_ROUTES,
+  ...SEARCH_ROUTES,
   ...BACKUP_ROUTES,
   PREVIEW_ROUTE,
   ...CALENDAR_ROUTES,

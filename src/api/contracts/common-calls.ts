@@ -11,6 +11,7 @@ import type { RunForecast } from '../../model/task/run-forecast.ts'
 import type { CalendarView } from '../../model/task/schedule/calendars/calendar.ts'
 import type { CalendarOptions } from '../../model/task/schedule/calendars/options.ts'
 import type { CalendarResult } from '../../model/task/schedule/calendars/report.ts'
+import type { ContentFilter, RunSearchPage, TaskSearchPage } from '../../model/task/search.ts'
 import type { TaskState } from '../../model/task/states.ts'
 import type {
   BackfillView,
@@ -68,6 +69,20 @@ export interface CommonCalls {
    * for await (const run of node.runs({ since: '24h', state: 'failed' })) console.log(run.id)
    */
   runs(filter: RunsFilter): RunHistory
+  /**
+   * Searches tasks by their contents for about 500 ms, and reports how far the search got. Pass the returned `cursor`
+   * to continue. To get all matches in one loop, use `tasks({ where })`.
+   * @example
+   * const { tasks, cursor, progress } = await node.searchTasks({ where: { 'payload.customer': 'cust-5' } })
+   */
+  searchTasks(filter: TaskSearchFilter): Promise<TaskSearchPage>
+  /**
+   * Searches finished runs by their contents for about 500 ms, newest first. Reports how far the search got, and
+   * whether the history is incomplete. Returns up to `limit` runs: 100 by default, and at most 1,000.
+   * @example
+   * const { runs, cursor, sampled } = await node.searchRuns({ text: 'cust-5', since: '24h' })
+   */
+  searchRuns(filter: RunsFilter): Promise<RunSearchPage>
   /**
    * Explains why a task ran, did not run, or is waiting. To ask about a specific past or future run, pass its
    * run id, or pass the task id and the run's scheduled time. By default, the call explains the latest
@@ -433,7 +448,7 @@ export interface TokenOptions extends CallOptions {
 }
 
 /** Selects the tasks that `tasks()` returns. */
-export interface TasksFilter extends CallOptions {
+export interface TasksFilter extends CallOptions, ContentFilter {
   /** Only tasks in this state. */
   readonly state?: TaskState | undefined
   /** Only tasks with this handler name. */
@@ -450,6 +465,17 @@ export interface TasksFilter extends CallOptions {
    * @default false
    */
   readonly whole?: boolean | undefined
+}
+
+/** Selects the tasks that `searchTasks()` returns. */
+export interface TaskSearchFilter extends Omit<TasksFilter, 'whole'> {
+  /**
+   * The maximum number of tasks to return. A page holds at most 1,000.
+   * @default 100
+   */
+  readonly limit?: number | undefined
+  /** The cursor of the previous page, to continue that search. */
+  readonly cursor?: string | undefined
 }
 
 /** Selects the events that `watch()` returns. An empty filter selects all events. */

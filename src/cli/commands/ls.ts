@@ -6,6 +6,7 @@ import { EXIT } from '../arguments.ts'
 import { type CommandContext, printJsonArray } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import { paintState } from '../progress.ts'
+import { contentFilterOf } from '../search.ts'
 import { type DisplayStateFilter, displayState, listTasksByDisplayState } from '../states.ts'
 import { tableLines } from '../table.ts'
 import { commandOfTask, formatDuration, instantText, relativeText, scheduleText } from '../texts.ts'
@@ -26,8 +27,11 @@ interface SortableRow {
 
 export async function ls(context: CommandContext): Promise<number> {
   const limit = context.flags.number('--limit', 1, 10_000_000) ?? Infinity
+  const filter = {
+    ...context.flags.texts<DisplayStateFilter>('--state', '--name', '--tag', '--tenant', '--key'),
+    ...contentFilterOf(context.flags),
+  }
   const node = await findNode(context)
-  const filter = context.flags.texts<DisplayStateFilter>('--state', '--name', '--tag', '--tenant', '--key')
   if (context.json) {
     await printJsonArray(context, takeFirst(listTasksByDisplayState(node, filter), limit))
     return EXIT.done

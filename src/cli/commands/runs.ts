@@ -6,6 +6,7 @@
 import type { FailureFilter } from '../../http/failures.ts'
 import { printable } from '../../lib/text.ts'
 import type { RunsFilter } from '../../model/task/options/run-filter.ts'
+import { type ContentFilter, isContentSearch } from '../../model/task/search.ts'
 import { isRunEnd, type RunState } from '../../model/task/states.ts'
 import type { RunCount, RunView } from '../../model/task/views.ts'
 import { EXIT, omitUndefined, usageError } from '../arguments.ts'
@@ -15,6 +16,7 @@ import type { Flag } from '../flags.ts'
 import { parseTimeArg } from '../instants.ts'
 import { outcomeText, paintState, shortJson } from '../progress.ts'
 import type { RemoteNode } from '../remote.ts'
+import { contentFilterOf, searchHistory } from '../search.ts'
 import { tableLines } from '../table.ts'
 import { commandOfTask, fetchCommands, formatDuration, relativeText, wallClockText } from '../texts.ts'
 import { fetchNodeNamer, resolveIdOrKey, runLines, runs as runsOfTask } from './show.ts'
@@ -28,15 +30,11 @@ export async function runs(context: CommandContext, ids: readonly string[]): Pro
     const found = others.find(flag => flags.has(flag))
     if (found !== undefined) throw usageError(`${found} ${why}`)
   }
-  const filter = flags.texts<RunsFilter>(
-    '--since',
-    '--until',
-    '--state',
-    '--name',
-    '--tag',
-    '--key',
-    '--node',
-  )
+  const filter = {
+    ...flags.texts<RunsFilter>('--since', '--until', '--state', '--name', '--tag', '--key', '--node'),
+    ...contentFilterOf(flags),
+  }
+  if (flags.has('--counts')) rejectFlags('cannot be combined with --counts.', '--where', '--text')
   if (id !== undefined) {
     rejectFlags(
       'applies to all tasks and cannot be combined with an ID.',
@@ -66,22 +64,27 @@ export async function runs(context: CommandContext, ids: readonly string[]): Pro
   if (flags.has('--counts')) return printCounts(context, await node.runs(query).counts())
   const history =
     id === undefined
-      ? node.runs({ ...query, limit: maxRuns })
-      : taskHistory(node, await resolveIdOrKey(node, id), query, maxRuns)
+      ? finishedRuns(context, node, { ...query, limit: maxRuns })
+      : taskHistory(context, node, await resolveIdOrKey(node, id), query, maxRuns)
   if (!context.json) return printHistory(context, node, history, maxRuns, id !== undefined)
   await printJsonArray(context, history)
   return EXIT.done
 }
 
+function finishedRuns(context: CommandContext, node: RemoteNode, filter: RunsFilter): AsyncIterable<RunView> {
+  return isContentSearch(filter) ? searchHistory(context, node, filter) : node.runs(filter)
+}
+
 /** Yields the runs of exactly this task. The history query alone would also match on part of an ID. */
 async function* taskHistory(
+  context: CommandContext,
   node: RemoteNode,
   id: string,
   query: RunsFilter,
   maxRuns: number,
 ): AsyncGenerator<RunView> {
   let count = 0
-  for await (const run of node.runs({ ...query, task: id })) {
+  for await (const run of finishedRuns(context, node, { ...query, task: id })) {
     if (run.task !== id && run.backfillOf !== id) continue
     yield run
     if (++count >= maxRuns) return
@@ -182,7 +185,7 @@ async function printCounts(context: CommandContext, counts: readonly RunCount[])
   return EXIT.done
 }
 
-interface UnfinishedRunFilter extends Pick<RunsFilter, 'name' | 'tag' | 'key' | 'node'> {
+interface UnfinishedRunFilter extends ContentFilter, Pick<RunsFilter, 'name' | 'tag' | 'key' | 'node'> {
   /** The state of an unfinished run. */
   readonly state: RunState
   readonly id: string | undefined
@@ -259,10 +262,10 @@ async function printUnfinishedRuns(
 
 async function fetchUnfinishedRuns(
   node: RemoteNode,
-  { state, id, name, tag, key, node: wanted = '' }: UnfinishedRunFilter,
+  { state, id, name, tag, key, where, text, node: wanted = '' }: UnfinishedRunFilter,
 ): Promise<UnfinishedRun[]> {
   const runs: UnfinishedRun[] = []
-  const tasks = node.tasks({ ...(state === 'running' ? { state } : {}), name, tag, key })
+  const tasks = node.tasks({ ...(state === 'running' ? { state } : {}), name, tag, key, where, text })
   for await (const task of tasks)
     for (const run of task.open) {
       if (run.state !== state || (id !== undefined && id !== run.task && id !== run.id)) continue

@@ -87,3 +87,12 @@ export const LIMIT_OPTION: OptionSpec = { flags: '-n, --limit <n>', text: 'maxim
 export const TASK_ID_ARGUMENT = { name: 'id', text: 'task ID', completion: 'task' } as const
 export const TASK_OR_RUN_ID_ARGUMENT = { ...TASK_ID_ARGUMENT, text: 'task ID or run ID' } as const
 export const TASK_IDS_ARGUMENT = { name: 'ids', text: 'task IDs', completion: 'task', many: true } as const
+
+export const SEARCH_OPTIONS: readonly OptionSpec[] = [
+  {
+    flags: '--where <field=value>',
+    text: 'only if payload.*, meta.*, result.* or error.message equals this value (repeatable)',
+    many: true,
+  },
+  { flags: '--text <text>', text: 'only if the ID, payload, meta, result or error contains this text' },
+]

@@ -43,6 +43,7 @@ import { HistorySync } from './peers/history-sync.ts'
 import { createLimitsMesh, type LimitsMeshAdapter } from './peers/limits.ts'
 import { type LinkLimits, PeerLinks } from './peers/links.ts'
 import { reachableOwner } from './peers/owner-lookup.ts'
+import { MeshSearch } from './peers/search.ts'
 import { MeshTaskListing } from './peers/task-listing.ts'
 import type { Placement } from './ranges/placement/placement.ts'
 import { Ranges, type RangesOptions } from './ranges/ranges.ts'
@@ -112,6 +113,7 @@ export class Mesh implements MeshCalls {
   readonly forwarder: Forwarder
   readonly taskListing: MeshTaskListing
   readonly historyListing: HistoryListing
+  readonly search: MeshSearch
   readonly #historySync: HistorySync | undefined
   /** The mesh interface that rate and concurrency limits use. */
   readonly forLimits: LimitsMeshAdapter
@@ -280,6 +282,7 @@ export class Mesh implements MeshCalls {
       requests,
     )
     this.taskListing = new MeshTaskListing({ ...peers, here: request => calls.tasks(request) }, requests)
+    this.search = new MeshSearch({ ...peers, capabilities: this.capabilities, here: calls }, requests)
     this.historyListing = new HistoryListing({
       ...peers,
       all: new RangeFanOut(peers, requests),

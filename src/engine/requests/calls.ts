@@ -44,6 +44,8 @@ import { mergedStatus } from './merge-responses.ts'
 import { Queries, RecentLogs } from './queries.ts'
 import { type Responder, ResultCalls } from './results.ts'
 import { RunDurations } from './run-durations.ts'
+import { searchRuns } from './search/runs.ts'
+import { TaskSearch } from './search/tasks.ts'
 import { SettingRecords } from './setting-owner.ts'
 import type { Settings } from './settings.ts'
 import { TaskDetails } from './task-details.ts'
@@ -233,6 +235,8 @@ export class Calls {
     outbox: request => this.#delegateToMesh(request),
     tasks: request => this.tasks(request),
     history: ({ filter, after, limit, ranges }) => this.history.page(filter, after, limit, rangesOf(ranges)),
+    'search-tasks': request => this.searchTasks(request),
+    'search-runs': request => this.searchRuns(request),
     'run-counts': async ({ filter, ranges }) => ({
       counts: await this.history.counts(filter, rangesOf(ranges)),
     }),
@@ -320,6 +324,14 @@ export class Calls {
     if (history.runHistory === undefined || copies === undefined)
       throw new CarillonError('CONFLICT', 'This node does not store run history.')
     return handleHistorySync(copies, history.runHistory, request) as Promise<CallResponses[R['method']]>
+  }
+
+  searchTasks(request: CallRequest<'search-tasks'>): Promise<CallResponses['search-tasks']> {
+    return new TaskSearch(this.#parts, request).page(this.#queries)
+  }
+
+  searchRuns(request: CallRequest<'search-runs'>): Promise<CallResponses['search-runs']> {
+    return searchRuns(this.#parts, this.history, request)
   }
 
   /** Returns a page of the tasks stored on this node. */

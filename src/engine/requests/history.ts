@@ -28,7 +28,7 @@ import {
   hourOf,
   isNotesKey,
 } from '../store/history/history-format.ts'
-import type { HistoryReader } from '../store/history/history-reader.ts'
+import type { HistoryReader, HistoryScan } from '../store/history/history-reader.ts'
 import { decodeHistoryPage, type HistoryTransfer } from '../store/history/history-transfer.ts'
 import { COUNTED_STATES } from '../store/history/run-counts.ts'
 import type { RunHistoryStore, WrittenNotes } from '../store/history/run-history.ts'
@@ -38,6 +38,12 @@ const PAGE_SIZE_MAX = 1000
 const HOUR_MS = 3_600_000
 /** The largest timestamp that a Date supports, in epoch ms. */
 const TIMESTAMP_MAX = 8.64e15
+
+/** Turns a listing into a search by contents. `fits` replaces `runPredicate`. */
+interface HistorySearch extends Pick<HistoryScan, 'fits' | 'budget'> {
+  /** Returns additional fields for the view of a matching run. */
+  readonly fieldsOf: (run: HistoryRun) => object
+}
 
 export class HistoryQueries {
   readonly #store: TaskStore<LiveRun>
@@ -52,6 +58,7 @@ export class HistoryQueries {
     after: string | undefined,
     limit: number,
     ranges: ReadonlySet<number> | undefined,
+    search?: HistorySearch,
   ): Promise<CallResponses['history']> {
     const place = after === undefined ? undefined : parseHistoryCursor(after)
     const max = Math.min(Math.max(1, limit), PAGE_SIZE_MAX)
@@ -63,11 +70,12 @@ export class HistoryQueries {
         ranges,
         after: place,
         limit: max,
-        fits: runPredicate(filter),
+        fits: search?.fits ?? runPredicate(filter),
+        budget: search?.budget,
       })
       const retriedFlags = filter.retried === undefined ? [] : await wereRetried(this.#store, past, page.runs)
       const wanted = page.runs.filter((_, i) => retriedFlags[i] === filter.retried)
-      const views = await this.#views(past, wanted)
+      const views = await this.#views(past, wanted, search)
       const runs =
         filter.node === undefined ? views : views.filter(run => ranOnNode(run, filter.node as string))
       return { runs, after: page.after === undefined ? null : cursorText(page.after) }
@@ -75,10 +83,13 @@ export class HistoryQueries {
     return this.#store.readHistory(read, { runs: [], after: null })
   }
 
-  async #views(past: HistoryReader, runs: readonly HistoryRun[]): Promise<RunView[]> {
+  async #views(past: HistoryReader, runs: readonly HistoryRun[], search?: HistorySearch): Promise<RunView[]> {
     const startNodes = this.#store.history.runHistory?.nodesByStartId
     const notes = await past.notesOf(runs)
-    return runs.map((run, i) => historyRunView(run, notes[i], startNodes?.nodeOf(run.start)))
+    return runs.map((run, i) => ({
+      ...historyRunView(run, notes[i], startNodes?.nodeOf(run.start)),
+      ...search?.fieldsOf(run),
+    }))
   }
 
   /** Counts runs by whole hours, so the first and last hour may extend beyond the requested period. */
@@ -162,7 +173,7 @@ export class HistoryQueries {
 }
 
 /** Builds a predicate for the filter. The time, state and node are checked elsewhere. */
-function runPredicate({ name, tag, task, key }: RunFilter): (run: HistoryRun) => boolean {
+export function runPredicate({ name, tag, task, key }: RunFilter): (run: HistoryRun) => boolean {
   if ([name, tag, task, key].every(wanted => wanted === undefined)) return () => true
   const part = task?.toLowerCase()
   // Users often know a task by its key, so the `task` filter also matches keys.
@@ -177,7 +188,7 @@ function runPredicate({ name, tag, task, key }: RunFilter): (run: HistoryRun) =>
     isKeyed?.(toKeyedTask(ended)) !== false
 }
 
-function toKeyedTask({ name, taskId: id, task }: HistoryRun['ended']): KeyedTask {
+export function toKeyedTask({ name, taskId: id, task }: HistoryRun['ended']): KeyedTask {
   return { name, id, tenant: task?.definition.tenant }
 }
 

@@ -60,7 +60,7 @@ export class Queries {
     const exists = !isExhaustedTombstone(record)
     this.#store.release(record)
     if (!exists) return { task: null }
-    const [task = null] = await this.#withLastRuns([entry])
+    const [task = null] = await this.withLastRuns([entry])
     return { task }
   }
 
@@ -83,9 +83,9 @@ export class Queries {
         tasks.push({ view, kept: [...each.kept], life: each.life, times: each.times })
         bytes += each.bytes()
         if (tasks.length >= max || bytes >= RESPONSE_BYTES_MAX)
-          return { tasks: await this.#withLastRuns(tasks), after: cursorOf(each) }
+          return { tasks: await this.withLastRuns(tasks), after: cursorOf(each) }
       }
-      if (end === undefined) return { tasks: await this.#withLastRuns(tasks), after: null }
+      if (end === undefined) return { tasks: await this.withLastRuns(tasks), after: null }
       at = end
     }
   }
@@ -137,7 +137,7 @@ export class Queries {
         if (stop !== undefined) {
           tasks.push(...here)
           const ranges = encodeRangeSet([...covered].filter(owns))
-          return { tasks: await this.#withLastRuns(tasks), after: cursorOf(stop), ranges }
+          return { tasks: await this.withLastRuns(tasks), after: cursorOf(stop), ranges }
         }
         if (end === undefined) break
         at = end
@@ -147,10 +147,10 @@ export class Queries {
     }
     // A range that was lost during the read stays omitted even if it came back, because tasks may have been missed.
     const ranges = encodeRangeSet(covered)
-    return { tasks: await this.#withLastRuns(tasks), after: null, ranges }
+    return { tasks: await this.withLastRuns(tasks), after: null, ranges }
   }
 
-  #withLastRuns(tasks: readonly ListedTask[]): Promise<TaskView[]> {
+  withLastRuns(tasks: readonly ListedTask[]): Promise<TaskView[]> {
     const addLastRuns = (all: readonly ListedTask[]): Promise<TaskView[]> =>
       withLastRuns(this.#store, this.#history, all)
     return tasks.some(({ times }) => times?.definition.hasExtendedSchedule || hasCalendars(times?.definition))
@@ -316,9 +316,9 @@ export class Queries {
         this.#store.release(record)
       }
       if (last !== undefined && (tasks.length >= limit || bytes >= RESPONSE_BYTES_MAX))
-        return { tasks: await this.#withLastRuns(tasks), after: cursorOf(last) }
+        return { tasks: await this.withLastRuns(tasks), after: cursorOf(last) }
     }
-    return { tasks: await this.#withLastRuns(tasks), after: null }
+    return { tasks: await this.withLastRuns(tasks), after: null }
   }
 
   async #load(id: string): Promise<LiveRecord | undefined> {
@@ -407,7 +407,14 @@ function hasWaitingWorkflow({ open }: TaskView): boolean {
   )
 }
 
-function taskPredicate({ state, name, tag, tenant, key, whole }: TaskFilter): (task: TaskView) => boolean {
+export function taskPredicate({
+  state,
+  name,
+  tag,
+  tenant,
+  key,
+  whole,
+}: TaskFilter): (task: TaskView) => boolean {
   const isKeyed = key === undefined ? undefined : keyPredicate(key)
   // Hide finished tasks that are retained only for deduplication. Tasks with a long `keyTtl` stay visible, because
   // earlier releases listed them.

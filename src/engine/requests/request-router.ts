@@ -45,6 +45,10 @@ interface Peers {
   readonly taskListing: {
     page(filter: TaskFilter, after: string | undefined, limit: number): Promise<object>
   }
+  readonly search: {
+    tasks(request: CallRequest<'search-tasks'>): Promise<object>
+    runs(request: CallRequest<'search-runs'>): Promise<object>
+  }
   readonly historyListing: {
     page(filter: RunFilter, after: string | undefined, limit: number): Promise<object>
     counts(filter: RunFilter): Promise<readonly object[]>
@@ -199,12 +203,14 @@ export class RequestRouter implements SessionHost {
 
 /** Starts a mesh-wide listing. Returns undefined for other calls, and for listings of specific local ranges. */
 function startMeshListing(
-  { taskListing, historyListing }: Peers,
+  { taskListing, historyListing, search }: Peers,
   request: CallRequest,
 ): Promise<object> | undefined {
   if ('ranges' in request && request.ranges !== undefined) return undefined
   if (request.method === 'tasks') return taskListing.page(request.filter, request.after, request.limit)
   if (request.method === 'history') return historyListing.page(request.filter, request.after, request.limit)
+  if (request.method === 'search-tasks') return search.tasks(request)
+  if (request.method === 'search-runs') return search.runs(request)
   if (request.method === 'copy-history') return historyListing.copy(request.after)
   if (request.method === 'restore-history') return historyListing.restore(request.copy)
   if (request.method === 'run-counts')

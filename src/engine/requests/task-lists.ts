@@ -103,11 +103,11 @@ export class EndedTasks {
   }
 }
 
-function isListed({ id, definition }: LiveRecord): boolean {
+export function isListed({ id, definition }: LiveRecord): boolean {
   return !isHidden(id) && !isNotice(definition) && !isChunkTask(definition)
 }
 
-function compareKeys(a: RecordKey, b: RecordKey): number {
+export function compareKeys(a: RecordKey, b: RecordKey): number {
   return a.range - b.range || (a.id < b.id ? -1 : a.id > b.id ? 1 : 0)
 }
 

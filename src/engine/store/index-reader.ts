@@ -252,6 +252,12 @@ export class IndexReader<R extends Run> {
     return { heads, isLast: end === undefined && ids.length <= limit }
   }
 
+  async indexPage({ range, id }: RecordKey, limit: number): Promise<IndexPage<R>> {
+    const { lt } = keysOfRange('t', range)
+    const read = await readEntries(this.#parts.store, taskKey(range, `${id}\u0000`), lt, limit)
+    return { ...read, decode: (key, value) => this.#decode(taskIdOf(key), range, value) }
+  }
+
   /** The ranges with records in the index. */
   async rangesWithRecords(count: number, concurrency: number): Promise<Set<number>> {
     const ranges = new Set<number>()
@@ -404,6 +410,10 @@ function isAfter(a: RecordKey, b: RecordKey): boolean {
 interface TaskEntries {
   readonly entries: ReadonlyArray<readonly [key: Uint8Array, value: Uint8Array]>
   readonly isLast: boolean
+}
+
+export interface IndexPage<R extends Run> extends TaskEntries {
+  readonly decode: (key: Uint8Array, value: Uint8Array) => TaskRecord<R>
 }
 
 /** The size limit of a page. A larger limit means fewer reads but more memory. */

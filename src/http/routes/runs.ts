@@ -34,6 +34,17 @@ const PERIOD_QUERY_PARAMS = {
   until: text(60, 'a timestamp or a duration before now: only runs that finished before then'),
   name: HANDLER_FILTER_PARAM,
 }
+export const RUN_FILTER_PARAMS = {
+  ...PERIOD_QUERY_PARAMS,
+  state: Type.Optional(Type.Enum(RUN_ENDS, `one of ${RUN_ENDS.join(', ')}`)),
+  tag: TAG_FILTER_PARAM,
+  task: text(256, 'a task id, or part of a task id'),
+  key: text(512, 'the idempotency key of the task'),
+  node: text(200, 'the id or id suffix of the node that executed the run'),
+  retried: Type.Optional(
+    Type.Enum(['true', 'false'], 'true (only runs that were retried manually) or false (only other runs)'),
+  ),
+}
 const opaqueArraySchema = (what: string) => Type.Array(Type.Unknown(), `${what}, in an internal format`)
 const HISTORY_EXPORT_FIELDS = {
   runs: opaqueArraySchema('runs with their attempts and log lines'),
@@ -59,18 +70,7 @@ export const RUN_ROUTES = [
     description:
       'Returns a page of finished runs of all tasks, newest first. To get the next page, pass the `after` value of the response.',
     query: {
-      ...PERIOD_QUERY_PARAMS,
-      state: Type.Optional(Type.Enum(RUN_ENDS, `one of ${RUN_ENDS.join(', ')}`)),
-      tag: TAG_FILTER_PARAM,
-      task: text(256, 'a task id, or part of a task id'),
-      key: text(512, 'the idempotency key of the task'),
-      node: text(200, 'the id or id suffix of the node that executed the run'),
-      retried: Type.Optional(
-        Type.Enum(
-          ['true', 'false'],
-          'true (only runs that were retried manually) or false (only other runs)',
-        ),
-      ),
+      ...RUN_FILTER_PARAMS,
       limit: limit('runs per page, 100 by default'),
       after: cursorParam(600),
     },

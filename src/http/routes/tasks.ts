@@ -32,6 +32,14 @@ const BATCH_RESULT_SCHEMA = Type.Object({
 })
 const TASK_AND_RUN_ID_SCHEMA = Type.Object({ id: Type.String(), run: Type.String() })
 
+export const TASK_FILTER_PARAMS = {
+  state: Type.Optional(Type.Enum(TASK_STATES, `one of ${TASK_STATES.join(', ')}`)),
+  name: HANDLER_FILTER_PARAM,
+  tag: TAG_FILTER_PARAM,
+  tenant: text(200, 'a tenant'),
+  key: text(512, 'an idempotency key'),
+}
+
 export const TASK_ROUTES = [
   route('POST /v1/tasks', 'schedule', {
     role: 'worker',
@@ -80,11 +88,7 @@ export const TASK_ROUTES = [
     description:
       'Returns a page of matching tasks. To get the next page, pass the `after` value of the response. With `whole=true`, each task includes its full internal state in `record`. To recreate the task, send `record` to `POST /v1/tasks` together with the task options.',
     query: {
-      state: Type.Optional(Type.Enum(TASK_STATES, `one of ${TASK_STATES.join(', ')}`)),
-      name: HANDLER_FILTER_PARAM,
-      tag: TAG_FILTER_PARAM,
-      tenant: text(200, 'a tenant'),
-      key: text(512, 'an idempotency key'),
+      ...TASK_FILTER_PARAMS,
       whole: Type.Optional(
         Type.Enum(['true'], "true, to include each task's full internal state for export"),
       ),

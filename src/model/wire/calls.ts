@@ -14,6 +14,7 @@ import {
   type Thawed,
 } from '../task/freeze.ts'
 import type { RunForecast } from '../task/run-forecast.ts'
+import type { ContentFilter, RunSearchPage, TaskSearchPage } from '../task/search.ts'
 import type {
   BackfillView,
   DrainView,
@@ -222,6 +223,15 @@ export const CALLS = {
   history: defineListCall(
     { filter: isObject<RunFilter>, ...PAGINATION_FIELDS },
     answer<{ runs: readonly RunView[]; after: string | null }>(),
+  ),
+  /** Searches by contents for a limited time (engine/requests/search). */
+  'search-tasks': defineListCall(
+    { filter: isObject<TaskFilter & ContentFilter>, ...PAGINATION_FIELDS },
+    answer<TaskSearchPage>(),
+  ),
+  'search-runs': defineListCall(
+    { filter: isObject<RunFilter & ContentFilter>, ...PAGINATION_FIELDS },
+    answer<RunSearchPage>(),
   ),
   /** Counts finished runs by handler and hour. Only the filter's `since`, `until` and `name` apply. */
   'run-counts': defineListCall(

@@ -17,6 +17,8 @@ export const CAPABILITIES = [
   'task-conditions',
   // The node reports its queues for forecasts.
   'queue-load',
+  // The node searches tasks and runs by their contents.
+  'search',
 ] as const
 
 export type Capability = (typeof CAPABILITIES)[number]

@@ -24,7 +24,9 @@ import { isKnownTask, isStatus } from '../../requests/merge-responses.ts'
 import { callWithTimeout, type PeerLink } from './links.ts'
 import type { RetryBackoffOptions } from './owner-lookup.ts'
 
-interface RangeFanOutParts {
+export interface RangeFanOutParts {
+  /** Names the queried data in error messages. Defaults to the run history. */
+  readonly subject?: string
   readonly clock: Clock
   readonly self: string
   readonly ranges: number
@@ -33,14 +35,15 @@ interface RangeFanOutParts {
   readonly link: (node: string) => PeerLink | undefined
 }
 
-interface RangeFanOutOptions extends RetryBackoffOptions {
+export interface RangeFanOutOptions extends RetryBackoffOptions {
   readonly callDeadlineMs: number
 }
 
 /** Describes how to build a query's remote request, run it locally and parse a remote response. */
 export interface RangesQuery<A> {
   readonly request: (ranges: string) => CallRequest
-  readonly here: (ranges: ReadonlySet<number>) => Promise<A>
+  /** May return an error instead of throwing it, so that the query is retried. */
+  readonly here: (ranges: ReadonlySet<number>) => Promise<A | CarillonError>
   /** Parses a remote node's response. Throws CorruptBytes if it is malformed. */
   readonly read: (answer: unknown) => A
 }
@@ -75,7 +78,7 @@ export class RangeFanOut {
       await Promise.all(asked)
       if (remaining.size === 0 || byNode.size > 0) continue
       if (clock.monotonic() >= until)
-        throw unavailableRangesError(remaining, ranges, [...failedNodes.values()].at(-1))
+        throw unavailableRangesError(remaining, this.#parts, [...failedNodes.values()].at(-1))
       // Every replica of the remaining ranges has failed, so back off and try them all again.
       failedNodes.clear()
       await sleep(clock, backoffMs(this.#options.again, tries))
@@ -150,13 +153,13 @@ export class RangeFanOut {
 
 function unavailableRangesError(
   remaining: ReadonlySet<number>,
-  ranges: number,
+  { ranges, subject = 'the run history' }: RangeFanOutParts,
   cause: CarillonError | undefined,
 ): CarillonError {
   const why = cause === undefined ? 'No replica is connected.' : cause.message
   return new CarillonError(
     'NOT_OWNER',
-    `Cannot read part of the run history (${remaining.size} of ${ranges} hash ranges). Request this page again when the nodes that store it are reachable. Cause: ${why}`,
+    `Cannot read part of ${subject} (${remaining.size} of ${ranges} hash ranges). Request this page again when the nodes that store it are reachable. Cause: ${why}`,
     { cause },
   )
 }

@@ -110,7 +110,7 @@ function completeUpTo(pages: ReadonlyArray<Pick<Page, 'after'>>): Uint8Array | u
 }
 
 /** Merges pages from disjoint sets of ranges. */
-function mergePages(pages: readonly Page[], limit: number, rangeOf: (id: string) => number): Page {
+export function mergePages(pages: readonly Page[], limit: number, rangeOf: (id: string) => number): Page {
   const bound = completeUpTo(pages)
   const found = pages
     .flatMap(({ runs }) => runs.map(run => ({ run, place: sortKeyOfRun(run, rangeOf) })))
@@ -150,7 +150,7 @@ function parsePage(answer: unknown): Page {
   return { runs, after }
 }
 
-function isRun(run: Partial<RunView> | null): boolean {
+export function isRun(run: Partial<RunView> | null): boolean {
   return (
     typeof run?.task === 'string' && Number.isFinite(run.scheduledAt) && Number.isFinite(run.endedAt ?? 0)
   )

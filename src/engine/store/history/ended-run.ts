@@ -5,6 +5,8 @@
  * Layout: u8 format, u32 crc32 of what follows, ascii task id, ascii handler, f64 life, u8 flags, varuint 1, the run,
  * [HAS_TASK_FLAG: varuint occurrences, f64 last instant, varuint count of earlier runs, f64 instants, lenBytes definition]. The
  * HAS_TASK_FLAG part was added without a format change, because older versions stop reading after the run.
+ *
+ * An entry of the run history ends with the run's payload, if HISTORY_PAYLOAD_FLAG is set. Older versions ignore it.
  */
 
 import { ByteReader, type ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
@@ -24,6 +26,10 @@ export interface EndedRun {
   readonly run: Run
   /** Set if the task finished with this run, unless an older version stored the run. */
   readonly task?: EndedTask | undefined
+  /** In the run history, the run's payload. It is empty if the run had none, and undefined if it was not retained. */
+  readonly payload?: Uint8Array | undefined
+  /** True if the result was too large for the run history. */
+  readonly isResultOmitted?: boolean | undefined
 }
 
 /** The details that are retained about a finished task. */
@@ -41,6 +47,8 @@ const FORMAT = 1
 const FIRST_GENERATION_FLAG = 1
 const RECURRING_FLAG = 2
 const HAS_TASK_FLAG = 4
+const HISTORY_PAYLOAD_FLAG = 8
+const RESULT_OMITTED_FLAG = 16
 const EARLIER_RUNS_MAX = 100_000
 /** Larger payloads are not retained, to limit the disk space and memory of each finished task. */
 const PAYLOAD_BYTES_MAX = 4096
@@ -65,7 +73,7 @@ export function encodeEndedRun(out: ByteWriter, ended: EndedRun): Uint8Array {
 
 /** Resets `out`, and writes the run there. */
 export function writeEndedRun(out: ByteWriter, ended: EndedRun, hasPayload: boolean): void {
-  const { task } = ended
+  const { task, payload } = ended
   out.reset()
   out.u8(FORMAT)
   out.u32le(0)
@@ -75,7 +83,9 @@ export function writeEndedRun(out: ByteWriter, ended: EndedRun, hasPayload: bool
   out.u8(
     (ended.firstLife ? FIRST_GENERATION_FLAG : 0) |
       (ended.recurring ? RECURRING_FLAG : 0) |
-      (task === undefined ? 0 : HAS_TASK_FLAG),
+      (task === undefined ? 0 : HAS_TASK_FLAG) |
+      (payload === undefined ? 0 : HISTORY_PAYLOAD_FLAG) |
+      (ended.isResultOmitted === true ? RESULT_OMITTED_FLAG : 0),
   )
   out.varuint(1)
   writeRunState(out, ended.run)
@@ -86,6 +96,7 @@ export function writeEndedRun(out: ByteWriter, ended: EndedRun, hasPayload: bool
     for (const instant of task.earlier) out.f64(instant)
     out.lenBytes(hasPayload ? retainedBytes(task.definition) : withoutPayload(task.definition))
   }
+  if (payload !== undefined) out.bytes(payload)
   out.patchU32(1, crc32(out.view(5)))
 }
 
@@ -105,7 +116,9 @@ export function decodeEndedRun(bytes: Uint8Array, range: number): EndedRun {
   if (run === undefined) throw new CorruptBytes('the run record is empty')
   const [firstLife, recurring] = [(flags & FIRST_GENERATION_FLAG) !== 0, (flags & RECURRING_FLAG) !== 0]
   const task = (flags & HAS_TASK_FLAG) === 0 ? undefined : readTask(reader)
-  return { taskId, name, range, life, firstLife, recurring, run, task }
+  const payload = (flags & HISTORY_PAYLOAD_FLAG) === 0 ? undefined : bytes.subarray(reader.position)
+  const isResultOmitted = (flags & RESULT_OMITTED_FLAG) !== 0
+  return { taskId, name, range, life, firstLife, recurring, run, task, payload, isResultOmitted }
 }
 
 function readTask(reader: ByteReader): EndedTask {

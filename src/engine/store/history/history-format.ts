@@ -1,6 +1,6 @@
 /**
  * The storage format of the run history (run-history.ts). An entry can outlive its task by days, so it includes the
- * task's definition without the payload.
+ * task's definition. It includes the payload only up to a size limit.
  *
  * All keys start with `h`. `<class>` is a retention class, and `<start>` is the prefix of a process's start ID.
  *

@@ -42,6 +42,10 @@ export interface HistoryScan {
   readonly limit: number
   /** An additional filter. Returns true to include the run. */
   readonly fits: (run: HistoryRun) => boolean
+  /** Limits the scan by time instead of by the number of runs. */
+  readonly budget?:
+    | { readonly isSpent: boolean; readonly mustYield: boolean; yield(): Promise<void> }
+    | undefined
 }
 
 export interface HistoryScanPage {
@@ -73,7 +77,7 @@ export class HistoryReader {
   }
 
   async page(query: HistoryScan): Promise<HistoryScanPage> {
-    const { since, until, state, ranges, limit, fits } = query
+    const { since, until, state, ranges, limit, fits, budget } = query
     const runs: HistoryRun[] = []
     const sources = this.#openMergeSources(query)
     let last: Uint8Array | undefined
@@ -94,8 +98,9 @@ export class HistoryReader {
             bytes += next.value.length
           }
         }
-        if (runs.length >= limit || ++scanned >= SCANNED_RUNS_MAX || bytes >= PAGE_BYTES)
-          return { runs, after: next.place }
+        if (budget?.mustYield === true) await budget.yield()
+        const isSpent = budget?.isSpent ?? ++scanned >= SCANNED_RUNS_MAX
+        if (runs.length >= limit || isSpent || bytes >= PAGE_BYTES) return { runs, after: next.place }
       }
     } finally {
       for (const source of sources) await source.close()

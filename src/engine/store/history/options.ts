@@ -15,6 +15,8 @@ export interface RunHistoryOptions {
   readonly minuteMax: number
   /** The total size limit. Beyond it, the oldest runs are deleted, failures last. */
   readonly bytesMax: number
+  /** Larger payloads are not stored with their runs. */
+  readonly payloadBytesMax: number
 }
 
 export const RUN_HISTORY_DEFAULTS: RunHistoryOptions = {
@@ -23,4 +25,5 @@ export const RUN_HISTORY_DEFAULTS: RunHistoryOptions = {
   hourMax: 5000,
   minuteMax: 20,
   bytesMax: 128 * 1024 * 1024,
+  payloadBytesMax: 1024,
 }

@@ -72,6 +72,7 @@ const OPEN_NOTES_MAX = 1000
 export class RunHistoryStore {
   readonly #clock: Clock
   readonly #store: RetryingStore
+  readonly options: RunHistoryOptions
   readonly counts: RunCounts
   readonly nodesByStartId: NodesByStartId
   readonly owners: OwnershipHistory
@@ -100,6 +101,7 @@ export class RunHistoryStore {
   onRangeDeleted: (range: number) => void = () => undefined
 
   constructor(options: RunHistoryOptions, clock: Clock, store: RetryingStore) {
+    this.options = options
     this.#clock = clock
     this.#store = store
     this.counts = new RunCounts(store)
@@ -189,7 +191,13 @@ export class RunHistoryStore {
   #addEntry(kind: number, ended: EndedRun): void {
     const run = copyForHistory(ended.run)
     const place = encodePosition(historyPositionOf(ended))
-    const value = encodeHistoryRun({ ended: { ...ended, run }, start: this.nodesByStartId.of(run.actor) })
+    const { taskId, name, range, life, firstLife, recurring, task } = ended
+    const original = ended.run.steps?.payload ?? task?.definition.payload
+    const payload =
+      original !== undefined && original.length <= this.options.payloadBytesMax ? original : undefined
+    const isResultOmitted = run.body.length < ended.run.body.length
+    const entry = { taskId, name, range, life, firstLife, recurring, run, task, payload, isResultOmitted }
+    const value = encodeHistoryRun({ ended: entry, start: this.nodesByStartId.of(run.actor) })
     this.#unflushed.push({ kind, place, value, runsMax: ended.task?.definition.policy.keep?.runs })
     this.version++
   }

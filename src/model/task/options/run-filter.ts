@@ -1,11 +1,12 @@
 /** The public filter for the run history, and an iterable that fetches the history page by page. */
 
+import type { ContentFilter } from '../search.ts'
 import type { RunEnd } from '../states.ts'
 import type { RunCount, RunView } from '../views.ts'
 import type { Duration, Instant } from './options.ts'
 
 /** A filter for the run history. A run must match every field that is set. */
-export interface RunsFilter {
+export interface RunsFilter extends ContentFilter {
   /** Only runs that finished at or after this time. A duration such as `'24h'` means that long ago. */
   readonly since?: Instant | Duration | undefined
   /** Only runs that finished before this time. A duration such as `'1h'` means that long ago. */

@@ -68,9 +68,24 @@ export const STORED_META = Type.Optional(
 export const TAG = text(100, 'a tag of 1 to 100 characters')
 export const KEY = text(512, 'a string of 1 to 512 characters')
 
-export const checkFilterShape = createValidator(
-  object({ state: oneOf(TASK_STATES), name: NAME, tag: TAG, tenant: TENANT, key: KEY, whole: FLAG }),
-)
+/** content-filter.ts validates these fields. */
+const CONTENT_FILTER = { where: Type.Unknown(), text: Type.Unknown() }
+const TASK_FILTER = {
+  state: oneOf(TASK_STATES),
+  name: NAME,
+  tag: TAG,
+  tenant: TENANT,
+  key: KEY,
+  ...CONTENT_FILTER,
+}
+const PAGING = {
+  limit: integer(1, 1_000_000_000),
+  cursor: text(600, 'the cursor returned with the previous page'),
+}
+
+export const checkTaskSearchShape = createValidator(object({ ...TASK_FILTER, ...PAGING }))
+
+export const checkFilterShape = createValidator(object({ ...TASK_FILTER, whole: FLAG }))
 
 export const checkRunsFilterShape = createValidator(
   object({
@@ -83,8 +98,8 @@ export const checkRunsFilterShape = createValidator(
       description: 'at least 4 characters of a node id or store id',
     }),
     retried: FLAG,
-    limit: integer(1, 1_000_000_000),
-    cursor: text(600, 'the cursor returned with the previous page'),
+    ...CONTENT_FILTER,
+    ...PAGING,
   }),
 )
 

@@ -1,0 +1,50 @@
+/** The `--where` and `--text` flags of `carillon ls` and `carillon runs`. */
+
+import type { RunsFilter } from '../model/task/options/run-filter.ts'
+import { type ContentFilter, gapWarnings, mergeGaps, NO_GAPS, searchPages } from '../model/task/search.ts'
+import type { RunView } from '../model/task/views.ts'
+import { usageError } from './arguments.ts'
+import type { CommandContext } from './context.ts'
+import type { Flags } from './flags.ts'
+import type { RemoteNode } from './remote.ts'
+
+const PAGE_SIZE = 500
+
+export function contentFilterOf(flags: Flags): ContentFilter {
+  const where = new Map<string, string>()
+  for (const condition of flags.list('--where') ?? []) {
+    const [, field, value = ''] = /^([^=]*[^=!<>~\s])=(.*)$/s.exec(condition) ?? []
+    if (field === undefined)
+      throw usageError(
+        `--where is '${condition}'. Expected FIELD=VALUE, such as payload.customer=cust-5. To search all fields, use --text.`,
+      )
+    if (where.has(field)) throw usageError(`--where names ${field} twice. Search for one value at a time.`)
+    where.set(field, value)
+  }
+  return {
+    ...flags.texts<ContentFilter>('--text'),
+    ...(where.size > 0 && { where: Object.fromEntries(where) }),
+  }
+}
+
+/** Yields the matching runs. Warns on stderr if the searched history is incomplete. */
+export async function* searchHistory(
+  context: CommandContext,
+  node: RemoteNode,
+  filter: RunsFilter,
+): AsyncGenerator<RunView> {
+  let remaining = filter.limit ?? Number.POSITIVE_INFINITY
+  let gaps = NO_GAPS
+  try {
+    for await (const page of searchPages(cursor =>
+      node.searchRuns({ ...filter, limit: Math.min(remaining, PAGE_SIZE), cursor }),
+    )) {
+      gaps = mergeGaps([gaps, page])
+      yield* page.runs
+      remaining -= page.runs.length
+      if (remaining <= 0) return
+    }
+  } finally {
+    for (const warning of gapWarnings(gaps)) context.warn(warning)
+  }
+}

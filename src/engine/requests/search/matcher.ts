@@ -1,0 +1,97 @@
+/** Tests tasks and runs against a content filter. Values are walked without recursion, because users control their depth. */
+
+import { checkContentFilter } from '../../../model/task/options/content-filter.ts'
+import type { ContentFilter } from '../../../model/task/search.ts'
+import type { RunView } from '../../../model/task/views.ts'
+
+export interface Contents extends Pick<RunView, 'task' | 'meta' | 'result' | 'error'> {
+  readonly payload?: unknown
+}
+
+/** Bounds the comparisons per stored byte. */
+const NEEDLE_LENGTH_MAX = 32
+const LOWER_CASE_BIT = 0x20
+
+export class ContentMatcher {
+  readonly #conditions: ReadonlyArray<{ readonly path: readonly string[]; readonly value: string }>
+  readonly #text: string | undefined
+  /** The longest part of the wanted values that JSON never escapes. */
+  readonly #needle: Uint8Array
+
+  /** Throws INVALID. */
+  constructor(filter: ContentFilter) {
+    checkContentFilter(filter)
+    const { where = {}, text } = filter
+    this.#conditions = Object.entries(where).map(([field, value]) => ({
+      // Meta is flat, so its keys can contain dots.
+      path: field.startsWith('meta.') ? ['meta', field.slice('meta.'.length)] : field.split('.'),
+      value: String(value),
+    }))
+    this.#text = text === undefined ? undefined : foldCase(text)
+    const [longest = ''] = [text ?? '', ...this.#conditions.map(({ value }) => value)]
+      .flatMap(value => value.split(/[^\w .:@-]/))
+      .sort((a, b) => b.length - a.length)
+    this.#needle = Uint8Array.from(
+      longest.slice(-NEEDLE_LENGTH_MAX),
+      each => each.charCodeAt(0) | LOWER_CASE_BIT,
+    )
+  }
+
+  /** Returns false if encoded data cannot match. This avoids decoding most records. */
+  mayMatch(bytes: Uint8Array, start = 0, end = bytes.length): boolean {
+    const needle = this.#needle
+    const { length } = needle
+    for (let at = start; at + length <= end; at++) {
+      let same = 0
+      while (same < length && ((bytes[at + same] as number) | LOWER_CASE_BIT) === needle[same]) same++
+      if (same === length) return true
+    }
+    return false
+  }
+
+  /** Whether the filter depends on this field. */
+  reads(field: 'payload' | 'result'): boolean {
+    return this.#text !== undefined || this.#conditions.some(({ path }) => path[0] === field)
+  }
+
+  /** `hasKey` means that the search text is the task's deduplication key. */
+  matches(contents: Contents, hasKey: boolean): boolean {
+    if (!this.#conditions.every(({ path, value }) => hasValueAt(contents, path, value))) return false
+    const { task, payload, meta, result, error } = contents
+    return (
+      this.#text === undefined ||
+      hasKey ||
+      containsText([task, payload, meta, result, error?.message], this.#text)
+    )
+  }
+}
+
+function hasValueAt(root: object, path: readonly string[], wanted: string): boolean {
+  const pending: Array<readonly [value: unknown, depth: number]> = [[root, 0]]
+  for (const [value, depth] of pending) {
+    const key = path[depth]
+    if (typeof value !== 'object' || value === null) {
+      if (key === undefined && value !== undefined && String(value) === wanted) return true
+    } else if (key !== undefined && Object.prototype.propertyIsEnumerable.call(value, key))
+      pending.push([(value as Record<string, unknown>)[key], depth + 1])
+    else if (Array.isArray(value)) for (const item of value) pending.push([item, depth])
+  }
+  return false
+}
+
+function containsText(pending: unknown[], text: string): boolean {
+  for (const value of pending) {
+    if (value === undefined || value === null) continue
+    if (typeof value === 'object') for (const item of Object.values(value)) pending.push(item)
+    else if (foldCase(String(value)).includes(text)) return true
+  }
+  return false
+}
+
+/**
+ * Converts to lower case, independently of a letter's position in its word. The dotted capital I and the Kelvin sign
+ * stay unchanged, because they would become ASCII letters that `mayMatch` cannot see.
+ */
+function foldCase(text: string): string {
+  return text.replace(/[^\u0130\u212a]+/g, part => part.toLowerCase()).replaceAll('ς', 'σ')
+}

@@ -1,0 +1,122 @@
+import { afterEach, expect, test, vi } from 'vitest'
+import { SearchBudget } from '../../src/engine/requests/search/budget.ts'
+import { RUN_HISTORY_DEFAULTS, type RunHistoryOptions } from '../../src/engine/store/history/options.ts'
+import type { RunsFilter, TasksFilter } from '../../src/index.ts'
+import { searchPages } from '../../src/model/task/search.ts'
+import { listed, NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
+
+const where = { 'payload.customer': 'cust-5' }
+const payload = { customer: 'cust-5' }
+let bed: NodeFixture
+
+async function start(past: Partial<RunHistoryOptions> = {}): Promise<void> {
+  bed = new NodeFixture({ store: { ...SHORT_SEGMENTS.store!, ranges: 4, past: { ...RUN_HISTORY_DEFAULTS, ...past } } })
+  bed.handle('echo', run => run.payload)
+  bed.handle('charge', run => {
+    if (run.payload.customer === 'cust-5') throw new Error('card declined')
+  })
+  await bed.start()
+}
+
+async function schedule(...tasks: object[]): Promise<void> {
+  await bed.done(bed.node.schedule(tasks.map(task => ({ name: 'echo', payload, ...task }))))
+  await bed.clock.advanceBy(100)
+}
+
+const taskIds = async (filter: TasksFilter) => (await bed.done(listed(bed.node.tasks(filter)))).map(({ id }) => id)
+const runTasks = async (filter: RunsFilter) => (await bed.done(listed(bed.node.runs(filter)))).map(({ task }) => task)
+const searchRuns = (filter: RunsFilter) => bed.done(bed.node.searchRuns(filter))
+
+afterEach(() => {
+  vi.restoreAllMocks()
+  return bed.stop()
+})
+
+test('a search sees the current state of tasks in memory and on disk, newest first', async () => {
+  await start()
+  await schedule(...['stored', 'changed', 'cancelled'].map(id => ({ id, after: '1d' })))
+  await schedule(...Array.from({ length: 200 }, () => ({ after: '1d', payload: { customer: 'cust-50' } })))
+  await bed.away(1000)
+  expect((await bed.done(bed.node.status())).tasks.inMemory).toBe(0)
+  await schedule({ id: 'new', after: '1d' }, { id: 'changed', after: '1d', payload: 'other' })
+  await bed.done(bed.node.cancel('cancelled'))
+  expect(await taskIds({ where })).toEqual(['new', 'stored'])
+  expect(await taskIds({ text: 'OTHER' })).toEqual(['changed'])
+  expect(await taskIds({ where, name: 'charge' })).toEqual([])
+  expect(await taskIds({ text: 'cust-5' })).toHaveLength(202)
+})
+
+test('tasks and runs are found by meta, result, error and key', async () => {
+  await start()
+  await schedule({ id: 'done', meta: { request: 'r-1' } })
+  await schedule({ id: 'dead', name: 'charge', retry: { attempts: 1 } }, { key: 'invoice 7', payload: 1 })
+  for (const _ of ['in memory', 'on disk']) {
+    expect(await runTasks({ where })).toEqual(['dead', 'done'])
+    expect(await runTasks({ where: { 'meta.request': 'r-1', 'result.customer': 'cust-5' } })).toEqual(['done'])
+    expect(await taskIds({ where: { 'result.customer': 'cust-5' }, state: 'completed' })).toEqual(['done'])
+    for (const find of [runTasks, taskIds]) {
+      expect(await find({ where: { 'error.message': 'card declined' } })).toEqual(['dead'])
+      expect(await find({ text: 'invoice 7' })).toEqual([expect.stringMatching(/^key-/)])
+    }
+    await bed.away(1000)
+  }
+})
+
+test('a run that was retried with a new payload is found by that payload', async () => {
+  await start()
+  await schedule({ id: 'a', name: 'charge', retry: { attempts: 1 } })
+  await bed.done(bed.node.retry('a', { payload: { customer: 'cust-6' } }))
+  await bed.clock.advanceBy(100)
+  expect((await searchRuns({ text: 'cust-' })).runs).toMatchObject([
+    { state: 'completed', payload: { customer: 'cust-6' } },
+    { state: 'failed', payload },
+  ])
+})
+
+test.each([{ every: '1h' }, { after: '1h' }])('a run keeps its payload if its task %j is replaced', async when => {
+  await start()
+  bed.handle('slow', () => bed.sleep(5000))
+  await schedule({ id: 'a', name: 'slow', ...when })
+  await bed.done(bed.node.trigger('a'))
+  await bed.clock.advanceBy(1000)
+  await schedule({ id: 'a', name: 'slow', ...when, payload: 'other' })
+  await bed.clock.advanceBy(6000)
+  expect(await runTasks({ where })).toEqual(['a'])
+})
+
+test('a search that runs out of time reports its progress and continues without gaps', async () => {
+  await start()
+  await schedule(...Array.from({ length: 30 }, () => ({ after: '1d' })))
+  for (const id of ['a', 'b']) await schedule({ id })
+  vi.spyOn(SearchBudget.prototype, 'isSpent', 'get').mockReturnValue(true)
+  const pages = await bed.done(listed(searchPages(cursor => bed.node.searchTasks({ where, cursor }))))
+  expect(pages.map(({ progress }) => progress)).toEqual([0, 0.25, 0.5, 0.75, 1])
+  expect(pages.flatMap(({ tasks }) => tasks)).toHaveLength(30)
+  const { runs, cursor, searchedTo } = await searchRuns({ where })
+  expect(runs).toMatchObject([{ task: 'b', endedAt: searchedTo }])
+  expect(await runTasks({ where, cursor: cursor as string })).toEqual(['a'])
+})
+
+test.each([
+  [21, ['fits']],
+  [0, []],
+])('with a payload limit of %i bytes, the search reports runs that it could not check', async (payloadBytesMax, found) => {
+  await start({ payloadBytesMax })
+  bed.handle('large', () => 'x'.repeat(5000))
+  await schedule({ id: 'fits' }, { payload: { ...payload, n: 1 } }, { name: 'large', payload: undefined })
+  expect(await searchRuns({ where })).toMatchObject({ runs: found.map(task => ({ task })), omitted: ['echo'] })
+  expect(await searchRuns({ where: { result: 'x' } })).toMatchObject({ omitted: ['large'] })
+  expect(await searchRuns({ where: { 'meta.a': 'x' } })).toMatchObject({ omitted: [] })
+})
+
+test('the search names the handlers whose history is a sample in the searched period', async () => {
+  await start({ hourMax: 2, minuteMax: 0 })
+  await schedule({}, {})
+  expect((await searchRuns({ where })).sampled).toEqual([])
+  await schedule({})
+  expect((await searchRuns({ where, since: '1s' })).sampled).toEqual(['echo'])
+  await bed.away(3 * 3_600_000)
+  expect((await searchRuns({ where })).sampled).toEqual(['echo'])
+  for (const filter of [{ since: '1h' }, { state: 'failed' }, { name: 'charge' }] as const)
+    expect((await searchRuns({ where, ...filter })).sampled).toEqual([])
+})
