@@ -20,6 +20,8 @@ export interface BenchmarkOptions {
   /** Does about a tenth of the work, as a smoke test. Do not quote the results. */
   readonly quick: boolean
   readonly say: (line: string) => void
+  /** The number of tasks, for the benchmarks that accept it. */
+  readonly size?: string | undefined
   /** The baseline commit for the `kept` benchmarks. */
   readonly against?: string | undefined
   /** `throughput` measures an encrypted store too. */

@@ -1,5 +1,5 @@
 /**
- * `npm run bench -- NAME [--quick] [--repeat N] [--json FILE] [--against COMMIT] [--stores A,B] [--encrypted]`: runs one benchmark in real time,
+ * `npm run bench -- NAME [--quick] [--repeat N] [--size N] [--json FILE] [--against COMMIT] [--stores A,B] [--encrypted]`: runs one benchmark in real time,
  * and prints the median and the spread. Machines are shared and noisy: compare rows of one run, not runs.
  */
 
@@ -22,6 +22,7 @@ const NAMES = [
   'steps',
   'lateness',
   'pending',
+  'search',
   'precision',
   'wheel',
   'store',
@@ -44,6 +45,7 @@ const { values, positionals } = parseArgs({
     repeat: { type: 'string' },
     against: { type: 'string' },
     encrypted: { type: 'boolean' },
+    size: { type: 'string' },
     stores: { type: 'string' },
     json: { type: 'string' },
   },

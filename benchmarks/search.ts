@@ -17,15 +17,25 @@ export const search: Benchmark = {
     assert.ok(n > 0 && n % BULK === 0, `--size must be a multiple of ${BULK}`)
     const dataDir = freshDir()
     const starts: Array<{ readonly dueAt: number; readonly lateMs: number }> = []
-    const probe = ({ scheduledAt }: Run): void => void starts.push({ dueAt: scheduledAt, lateMs: Date.now() - scheduledAt })
+    const probe = ({ scheduledAt }: Run): void =>
+      void starts.push({ dueAt: scheduledAt, lateMs: Date.now() - scheduledAt })
     const node = await createNode({ dataDir, handlers: { probe, work: (_: Run) => undefined } })
     for (let from = 0; from < n; from += BULK)
       await node.schedule(
-        Array.from({ length: BULK }, (_, i) => ({ name: 'work' as const, payload: { ...PAYLOAD, customer: `cust-${from + i}` }, after: '1d' })),
+        Array.from({ length: BULK }, (_, i) => ({
+          name: 'work' as const,
+          payload: { ...PAYLOAD, customer: `cust-${from + i}` },
+          after: '1d',
+        })),
       )
     const now = Date.now()
     await node.schedule(
-      Array.from({ length: PROBES }, (_, i) => ({ id: `probe-${i}`, name: 'probe' as const, every: '1s', anchor: now + (i * 1000) / PROBES })),
+      Array.from({ length: PROBES }, (_, i) => ({
+        id: `probe-${i}`,
+        name: 'probe' as const,
+        every: '1s',
+        anchor: now + (i * 1000) / PROBES,
+      })),
     )
     await sleep(3000)
     const find = async (filter: ContentFilter): Promise<void> => {
@@ -45,7 +55,9 @@ export const search: Benchmark = {
       await work()
       const { ms, cpuUs } = watch()
       await sleep(1000)
-      const lateness = starts.filter(({ dueAt }) => dueAt >= from && dueAt <= from + ms).map(({ lateMs }) => lateMs)
+      const lateness = starts
+        .filter(({ dueAt }) => dueAt >= from && dueAt <= from + ms)
+        .map(({ lateMs }) => lateMs)
       results.push({ name, n, ms, cpuUsPerTask: cpuUs / n, ...percentiles(lateness) })
     }
     await node.close()

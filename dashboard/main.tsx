@@ -161,7 +161,7 @@ function Layout({ signOut }: { signOut: (why?: string) => void }): JSX.Element {
   )
 }
 
-/** The `/` key focuses the task search from any view. */
+/** The `/` key focuses the view's search box, or else opens the task search. */
 function onSearchShortcut(event: KeyboardEvent): void {
   const isTyping =
     event.target instanceof Element && event.target.closest('input, textarea, select, dialog') !== null

@@ -41,7 +41,7 @@ export function RunSearch({
   }, [calls, pages, isSearching])
   return (
     <>
-      <ErrorBanner error={error} at={undefined} again={() => setError(undefined)} />
+      <ErrorBanner error={error} again={() => setError(undefined)} />
       {last === undefined ? (
         <Loading error={error} />
       ) : (

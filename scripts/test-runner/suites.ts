@@ -53,6 +53,7 @@ export const LONG_SUITE: readonly Step[] = [
   script('terminal', 'test/terminal/main.ts', ['tmux']),
   script('browser:viewer', 'test/sim/viewer/browser.ts', ['chromium']),
   script('browser:nodes', 'test/dashboard/nodes.ts', ['chromium']),
+  script('browser:search', 'test/dashboard/search.ts', ['chromium']),
   script('browser:changes', 'test/dashboard/changes.ts', ['chromium']),
   script('browser:forecast', 'test/dashboard/forecast.ts', ['chromium']),
   script('browser:outage', 'test/dashboard/outage.ts', ['chromium']),

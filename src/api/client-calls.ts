@@ -46,11 +46,11 @@ import type {
 import type { AuditChange, AuditPage } from '../model/wire/audit.ts'
 import type { BackupPage, BackupReadRequest, BackupSnapshotSet, Inbox } from '../model/wire/backup.ts'
 import type { CallFields, CallResponses, ForgottenStore, TaskFilter } from '../model/wire/calls.ts'
-import { auditQueryOf } from './audit-query.ts'
-import type { AuditFilter } from './contracts/audit.ts'
 import type { CopiedRuns, RunFilter } from '../model/wire/history.ts'
+import { auditQueryOf } from './audit-query.ts'
 import { checkedCallOptions, checkSignal } from './call-options.ts'
 import { type CallSender, rethrowBackupError } from './call-sender.ts'
+import type { AuditFilter } from './contracts/audit.ts'
 import type {
   BackfillOptions,
   FreezeOptions,

@@ -275,12 +275,15 @@ test('each run state has a description', () => {
     expect(story({ state }).length).toBeGreaterThan(20)
 })
 
-test('the task list loads pages lazily and searches all pages for an id substring', async () => {
+test('the task list loads pages lazily and continues a search after an empty page', async () => {
   const all = Array.from({ length: 2300 }, (_, i) => taskOf(`t-${i}`))
   let asked = 0
   const mesh = {
-    tasks: async ({ key }: { readonly key?: string }, limit: number, after = '0') => {
-      if (key !== undefined) return { items: key === 'T-22' ? [taskOf('key-17')] : [], after: null }
+    searchTasks: async ({ text, cursor }: { readonly text?: string; readonly cursor?: string }) =>
+      cursor === undefined
+        ? { tasks: [], cursor: 'next', scanned: 2000, progress: 0.9 }
+        : { tasks: all.filter(({ id }) => id === text), cursor: null, scanned: 300, progress: 1 },
+    tasks: async (_: object, limit: number, after = '0') => {
       asked++
       const behind = Number(after) + limit
       return { items: all.slice(Number(after), behind), after: behind < all.length ? String(behind) : null }
@@ -289,11 +292,9 @@ test('the task list loads pages lazily and searches all pages for an id substrin
   const list = new TaskList(mesh, {}, '', () => undefined)
   await list.fill(600)
   expect([list.rows.length, list.isWhole, asked]).toEqual([1000, false, 1])
-  const found = new TaskList(mesh, {}, 'T-22', () => undefined)
+  const found = new TaskList(mesh, {}, 't-22', () => undefined)
   await found.fill(1000)
-  // The task whose key matches the search comes first.
-  expect([found.rows.length, found.isWhole, found.seen]).toEqual([112, true, 2300])
-  expect(found.rows[0]?.id).toBe('key-17')
+  expect([found.rows.length, found.isWhole, found.seen]).toEqual([1, true, 2300])
   found.put('t-22', null)
   expect(found.rows.some(({ id }) => id === 't-22')).toBe(false)
 })
@@ -306,15 +307,13 @@ test('a short task list stays sorted by next run as tasks update', async () => {
   expect(list.rows.map(({ id }) => id)).toEqual(['t-2', 't-1', 't-3'])
 })
 
-test('a crontab task is labelled and searchable by its command', async () => {
+test('a crontab task is labelled by its command', async () => {
   const id = 'crontab:crontab:00321b06318a9001'
   const line = taskOf(id, { name: 'command', payload: { command: 'backup --all', env: {} } })
   const span = { from: NOW - 60 * MINUTE, to: NOW + 60 * MINUTE }
   expect(timelineRows([line], [], span)[0]).toMatchObject({ name: 'backup --all', task: id })
   const mesh = {
-    tasks: async ({ key }: { readonly key?: string }) => ({
-      ...{ items: key === undefined ? [line, taskOf('other')] : [], after: null },
-    }),
+    searchTasks: async () => ({ tasks: [line], cursor: null, scanned: 2, progress: 1 }),
   }
   const list = new TaskList(mesh, {}, 'Backup', () => undefined)
   await list.fill(10)

@@ -26,14 +26,17 @@ try {
   page.origins.push(node.http.url)
   await page.show(node.http.url)
   await page.until(`document.querySelector('#token') !== null`)
-  await signIn(page, node.http.token)
   await page.evaluate(`location.hash = '#/tasks'`)
+  await signIn(page, node.http.token)
   await write(page, '#find', MARKUP)
   await holds(page, `${rows(1)} && text('tbody').includes('other')`)
   await write(page, '#find', '.*')
   await holds(page, `text('.nothing').startsWith('No tasks match')`)
   await write(page, '#find', 'CUST-5')
-  await holds(page, `${rows(1)} && text('tbody').includes('waits') && text('.coverage').includes('all tasks')`)
+  await holds(
+    page,
+    `${rows(1)} && text('tbody').includes('waits') && text('.coverage').includes('all tasks')`,
+  )
   await expectAccessible(page, 'a search for tasks')
 
   await page.evaluate(`document.querySelector('.coverage a').click()`)

@@ -33,16 +33,21 @@ const cli = (...words: string[]) => carillon(words, { node: client })
 test('a viewer can search, and a caller without a token cannot', async () => {
   expect(await listed(client.tasks({ where }))).toMatchObject([{ id: 'waits' }])
   expect(await listed(client.runs({ where, since: '1h', retried: false }))).toMatchObject([{ task: 'ran' }])
-  for (const kind of ['tasks', 'runs']) expect((await fetch(`${api.url}/v1/search/${kind}?text=a`)).status).toBe(401)
+  for (const kind of ['tasks', 'runs'])
+    expect((await fetch(`${api.url}/v1/search/${kind}?text=a`)).status).toBe(401)
 })
 
-test.each(['where=a', 'where=null', 'where={}', 'where={"customer":1}', 'where={"payload":{}}', 'text=a&after=x'])(
-  'the query %s is rejected',
-  async query => {
-    for (const kind of ['tasks', 'runs'])
-      expect((await api.request('GET', `/v1/search/${kind}?${query}`)).body.error?.code).toBe('INVALID')
-  },
-)
+test.each([
+  'where=a',
+  'where=null',
+  'where={}',
+  'where={"customer":1}',
+  'where={"payload":{}}',
+  'text=a&after=x',
+])('the query %s is rejected', async query => {
+  for (const kind of ['tasks', 'runs'])
+    expect((await api.request('GET', `/v1/search/${kind}?${query}`)).body.error?.code).toBe('INVALID')
+})
 
 test('a condition is never ignored', async () => {
   for (const node of [api.node, client]) {
@@ -53,7 +58,8 @@ test('a condition is never ignored', async () => {
 })
 
 test('the client explains the response of an older node', async () => {
-  const fetch = async () => Response.json({ error: { code: 'NOT_FOUND', message: 'no route' } }, { status: 404 })
+  const fetch = async () =>
+    Response.json({ error: { code: 'NOT_FOUND', message: 'no route' } }, { status: 404 })
   const old = new HttpNode({ url: api.url, timeoutMs: 60_000, fetch })
   await expect(listed(old.tasks({ where }))).rejects.toThrow('Upgrade all nodes')
 })
@@ -65,7 +71,8 @@ test('ls and runs apply --where and --text, and warn about an incomplete history
   expect(JSON.parse(out)).toMatchObject([{ task: 'ran', payload: { customer } }])
   expect(err).toContain('did not retain the payload or result of some runs of talk')
   expect((await cli('runs', 'ran', '--text', 'absent')).out).toContain('No matching runs')
-  const running = async () => JSON.parse((await cli('runs', '--state', 'running', '--text', 'FIRST', '--json')).out)
+  const running = async () =>
+    JSON.parse((await cli('runs', '--state', 'running', '--text', 'FIRST', '--json')).out)
   await expect.poll(running).toMatchObject([{ task: 'runs' }])
 })
 

@@ -2,6 +2,7 @@ import { afterEach, expect, test, vi } from 'vitest'
 import { SearchBudget } from '../../src/engine/requests/search/budget.ts'
 import { RUN_HISTORY_DEFAULTS, type RunHistoryOptions } from '../../src/engine/store/history/options.ts'
 import type { RunsFilter, TasksFilter } from '../../src/index.ts'
+import { rangeOf } from '../../src/lib/hash.ts'
 import { searchPages } from '../../src/model/task/search.ts'
 import { listed, NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
 
@@ -10,7 +11,9 @@ const payload = { customer: 'cust-5' }
 let bed: NodeFixture
 
 async function start(past: Partial<RunHistoryOptions> = {}): Promise<void> {
-  bed = new NodeFixture({ store: { ...SHORT_SEGMENTS.store!, ranges: 4, past: { ...RUN_HISTORY_DEFAULTS, ...past } } })
+  bed = new NodeFixture({
+    store: { ...SHORT_SEGMENTS.store!, ranges: 4, past: { ...RUN_HISTORY_DEFAULTS, ...past } },
+  })
   bed.handle('echo', run => run.payload)
   bed.handle('charge', run => {
     if (run.payload.customer === 'cust-5') throw new Error('card declined')
@@ -23,8 +26,10 @@ async function schedule(...tasks: object[]): Promise<void> {
   await bed.clock.advanceBy(100)
 }
 
-const taskIds = async (filter: TasksFilter) => (await bed.done(listed(bed.node.tasks(filter)))).map(({ id }) => id)
-const runTasks = async (filter: RunsFilter) => (await bed.done(listed(bed.node.runs(filter)))).map(({ task }) => task)
+const taskIds = async (filter: TasksFilter) =>
+  (await bed.done(listed(bed.node.tasks(filter)))).map(({ id }) => id)
+const runTasks = async (filter: RunsFilter) =>
+  (await bed.done(listed(bed.node.runs(filter)))).map(({ task }) => task)
 const searchRuns = (filter: RunsFilter) => bed.done(bed.node.searchRuns(filter))
 
 afterEach(() => {
@@ -46,13 +51,28 @@ test('a search sees the current state of tasks in memory and on disk, newest fir
   expect(await taskIds({ text: 'cust-5' })).toHaveLength(202)
 })
 
+test('a search covers a range that needs several reads', async () => {
+  await start()
+  const task = { after: '1d', payload: { ...payload, text: 'x'.repeat(200_000) } }
+  const ids = Array.from({ length: 200 }, (_, i) => `t-${i}`)
+    .filter(id => rangeOf(id, 4) === 0)
+    .slice(0, 26)
+    .sort()
+  await schedule(...ids.map(id => ({ ...task, id })))
+  await bed.away(1000)
+  expect(await taskIds({ text: ids.at(-1) })).toEqual([ids.at(-1)])
+  expect((await taskIds({ where })).sort()).toEqual(ids)
+})
+
 test('tasks and runs are found by meta, result, error and key', async () => {
   await start()
   await schedule({ id: 'done', meta: { request: 'r-1' } })
-  await schedule({ id: 'dead', name: 'charge', retry: { attempts: 1 } }, { key: 'invoice 7', payload: 1 })
+  await schedule({ id: 'dead', name: 'charge', retry: { max: 1 } }, { key: 'invoice 7', payload: 1 })
   for (const _ of ['in memory', 'on disk']) {
     expect(await runTasks({ where })).toEqual(['dead', 'done'])
-    expect(await runTasks({ where: { 'meta.request': 'r-1', 'result.customer': 'cust-5' } })).toEqual(['done'])
+    expect(await runTasks({ where: { 'meta.request': 'r-1', 'result.customer': 'cust-5' } })).toEqual([
+      'done',
+    ])
     expect(await taskIds({ where: { 'result.customer': 'cust-5' }, state: 'completed' })).toEqual(['done'])
     for (const find of [runTasks, taskIds]) {
       expect(await find({ where: { 'error.message': 'card declined' } })).toEqual(['dead'])
@@ -64,7 +84,7 @@ test('tasks and runs are found by meta, result, error and key', async () => {
 
 test('a run that was retried with a new payload is found by that payload', async () => {
   await start()
-  await schedule({ id: 'a', name: 'charge', retry: { attempts: 1 } })
+  await schedule({ id: 'a', name: 'charge', retry: { max: 1 } })
   await bed.done(bed.node.retry('a', { payload: { customer: 'cust-6' } }))
   await bed.clock.advanceBy(100)
   expect((await searchRuns({ text: 'cust-' })).runs).toMatchObject([
@@ -73,16 +93,22 @@ test('a run that was retried with a new payload is found by that payload', async
   ])
 })
 
-test.each([{ every: '1h' }, { after: '1h' }])('a run keeps its payload if its task %j is replaced', async when => {
-  await start()
-  bed.handle('slow', () => bed.sleep(5000))
-  await schedule({ id: 'a', name: 'slow', ...when })
-  await bed.done(bed.node.trigger('a'))
-  await bed.clock.advanceBy(1000)
-  await schedule({ id: 'a', name: 'slow', ...when, payload: 'other' })
-  await bed.clock.advanceBy(6000)
-  expect(await runTasks({ where })).toEqual(['a'])
-})
+test.each([{ every: '1h' }, { after: '1h' }])(
+  'a run does not take the payload of a later definition %j',
+  async when => {
+    await start()
+    bed.handle('slow', () => bed.sleep(5000))
+    await schedule({ id: 'a', name: 'slow', ...when })
+    await bed.done(bed.node.trigger('a'))
+    await bed.clock.advanceBy(1000)
+    await schedule({ id: 'a', name: 'slow', ...when, payload: 'other' })
+    await bed.clock.advanceBy(6000)
+    expect(await searchRuns({ text: 'other' })).toMatchObject({ runs: [], omitted: ['slow'] })
+    await bed.done(bed.node.trigger('a'))
+    await bed.clock.advanceBy(6000)
+    expect(await runTasks({ text: 'other' })).toEqual(['a'])
+  },
+)
 
 test('a search that runs out of time reports its progress and continues without gaps', async () => {
   await start()
@@ -100,20 +126,26 @@ test('a search that runs out of time reports its progress and continues without 
 test.each([
   [21, ['fits']],
   [0, []],
-])('with a payload limit of %i bytes, the search reports runs that it could not check', async (payloadBytesMax, found) => {
-  await start({ payloadBytesMax })
-  bed.handle('large', () => 'x'.repeat(5000))
-  await schedule({ id: 'fits' }, { payload: { ...payload, n: 1 } }, { name: 'large', payload: undefined })
-  expect(await searchRuns({ where })).toMatchObject({ runs: found.map(task => ({ task })), omitted: ['echo'] })
-  expect(await searchRuns({ where: { result: 'x' } })).toMatchObject({ omitted: ['large'] })
-  expect(await searchRuns({ where: { 'meta.a': 'x' } })).toMatchObject({ omitted: [] })
-})
+])(
+  'with a payload limit of %i bytes, the search reports runs that it could not check',
+  async (payloadBytesMax, found) => {
+    await start({ payloadBytesMax })
+    bed.handle('large', () => 'x'.repeat(5000))
+    await schedule({ id: 'fits' }, { payload: { ...payload, n: 1 } }, { name: 'large', payload: undefined })
+    expect(await searchRuns({ where })).toMatchObject({
+      runs: found.map(task => ({ task })),
+      omitted: ['echo'],
+    })
+    expect(await searchRuns({ where: { result: 'x' } })).toMatchObject({ omitted: ['large'] })
+    expect(await searchRuns({ where: { 'meta.a': 'x' } })).toMatchObject({ omitted: [] })
+  },
+)
 
 test('the search names the handlers whose history is a sample in the searched period', async () => {
   await start({ hourMax: 2, minuteMax: 0 })
   await schedule({}, {})
   expect((await searchRuns({ where })).sampled).toEqual([])
-  await schedule({})
+  await schedule({}, {}, {}, {})
   expect((await searchRuns({ where, since: '1s' })).sampled).toEqual(['echo'])
   await bed.away(3 * 3_600_000)
   expect((await searchRuns({ where })).sampled).toEqual(['echo'])

@@ -8,15 +8,25 @@ import { listed } from '../../node/fixture.ts'
 
 const where = { 'payload.group': 1 }
 const NUMBERS = Array.from({ length: 60 }, (_, n) => n)
-const expected = (prefix: string) => NUMBERS.filter(n => n % 2 === 1).map(n => `${prefix}-${n}`).sort()
+const expected = (prefix: string) =>
+  NUMBERS.filter(n => n % 2 === 1)
+    .map(n => `${prefix}-${n}`)
+    .sort()
 let mesh: TestMesh<Handlers>
 
 beforeAll(async () => {
   mesh = await createTestMesh<Handlers>({ nodes: 4, handlers: { work: () => undefined } })
   await mesh.node.schedule(
     NUMBERS.flatMap(n => {
-      const task = { name: 'work', payload: { group: n % 2 }, ...(n < 4 && { guarantee: 'at-most-once' as const }) }
-      return [{ ...task, id: `waits-${n}`, after: '1d' }, { ...task, id: `ran-${n}` }]
+      const task = {
+        name: 'work',
+        payload: { group: n % 2 },
+        ...(n < 4 && { guarantee: 'at-most-once' as const }),
+      }
+      return [
+        { ...task, id: `waits-${n}`, after: '1d' },
+        { ...task, id: `ran-${n}` },
+      ]
     }),
   )
   await mesh.advance('5s')

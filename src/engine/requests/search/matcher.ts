@@ -17,6 +17,10 @@ export class ContentMatcher {
   readonly #text: string | undefined
   /** The longest part of the wanted values that JSON never escapes. */
   readonly #needle: Uint8Array
+  /** True if the needle ends a value inside JSON, so that `cust-5` can skip `cust-50`. */
+  readonly #endsValue: boolean
+  /** How far the needle can advance, by the byte under its last position (Boyer-Moore-Horspool). */
+  readonly #shifts: Uint8Array
 
   /** Throws INVALID. */
   constructor(filter: ContentFilter) {
@@ -31,20 +35,27 @@ export class ContentMatcher {
     const [longest = ''] = [text ?? '', ...this.#conditions.map(({ value }) => value)]
       .flatMap(value => value.split(/[^\w .:@-]/))
       .sort((a, b) => b.length - a.length)
+    this.#endsValue =
+      longest !== '' && this.#conditions.some(({ path, value }) => path.length > 1 && value.endsWith(longest))
     this.#needle = Uint8Array.from(
       longest.slice(-NEEDLE_LENGTH_MAX),
       each => each.charCodeAt(0) | LOWER_CASE_BIT,
     )
+    const { length } = this.#needle
+    this.#shifts = new Uint8Array(256).fill(length)
+    for (const [i, byte] of this.#needle.subarray(0, -1).entries()) this.#shifts[byte] = length - 1 - i
   }
 
   /** Returns false if encoded data cannot match. This avoids decoding most records. */
   mayMatch(bytes: Uint8Array, start = 0, end = bytes.length): boolean {
     const needle = this.#needle
     const { length } = needle
-    for (let at = start; at + length <= end; at++) {
+    const shifts = this.#shifts
+    for (let at = start; at + length <= end; ) {
       let same = 0
       while (same < length && ((bytes[at + same] as number) | LOWER_CASE_BIT) === needle[same]) same++
-      if (same === length) return true
+      if (same === length && !(this.#endsValue && isDigit(bytes[at + length]))) return true
+      at += shifts[(bytes[at + length - 1] as number) | LOWER_CASE_BIT] as number
     }
     return false
   }
@@ -64,6 +75,10 @@ export class ContentMatcher {
       containsText([task, payload, meta, result, error?.message], this.#text)
     )
   }
+}
+
+function isDigit(byte = 0): boolean {
+  return byte >= 0x30 && byte <= 0x39
 }
 
 function hasValueAt(root: object, path: readonly string[], wanted: string): boolean {

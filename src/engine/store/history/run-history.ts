@@ -158,7 +158,11 @@ export class RunHistoryStore {
     if (kind === undefined) return false
     const { id, life, firstLife, fired, lastAt } = record
     const task = { definition, fired, lastAt, earlier: NO_INSTANTS }
-    this.#addEntry(kind, { taskId: id, name, range, life, firstLife, recurring: false, run, task })
+    this.#addEntry(
+      kind,
+      { taskId: id, name, range, life, firstLife, recurring: false, run, task },
+      wasReplacedDuring(record, run),
+    )
     return true
   }
 
@@ -188,11 +192,11 @@ export class RunHistoryStore {
     if (this.#isCounting) this.counts.add(range, name, 'completed', at)
   }
 
-  #addEntry(kind: number, ended: EndedRun): void {
+  #addEntry(kind: number, ended: EndedRun, isReplaced = false): void {
     const run = copyForHistory(ended.run)
     const place = encodePosition(historyPositionOf(ended))
     const { taskId, name, range, life, firstLife, recurring, task } = ended
-    const original = ended.run.steps?.payload ?? task?.definition.payload
+    const original = ended.run.steps?.payload ?? (isReplaced ? undefined : task?.definition.payload)
     const payload =
       original !== undefined && original.length <= this.options.payloadBytesMax ? original : undefined
     const isResultOmitted = run.body.length < ended.run.body.length
@@ -377,6 +381,12 @@ export class RunHistoryStore {
 }
 
 const NO_INSTANTS: readonly number[] = Object.freeze([])
+
+/** Whether the task was redefined after the run started, so that its payload may differ from the run's payload. */
+function wasReplacedDuring({ rev, hlc }: TaskRecord, { startedAt }: Run): boolean {
+  // Hybrid logical clock values are in microseconds.
+  return rev > 1 && startedAt > 0 && Math.floor(hlc / 1000) > startedAt
+}
 
 function runKeyOf({ range, instant, id }: Omit<HistoryPosition, 'endedAt'>): string {
   return `${range} ${instant} ${id}`

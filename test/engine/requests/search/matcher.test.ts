@@ -33,14 +33,22 @@ test.each<[ContentFilter, boolean]>([
 })
 
 test('the byte filter never rejects a match', () => {
-  const part = fc.string({ unit: fc.constantFrom(...'aAkKi5_@ "\\\n/äÄΣςİ\u212a😀'), minLength: 1, maxLength: 4 })
+  const part = fc.string({
+    unit: fc.constantFrom(...'aAkKi5_@ "\\\n/äÄΣςİ\u212a😀'),
+    minLength: 1,
+    maxLength: 4,
+  })
   fc.assert(
     fc.property(part, part, part, (before, middle, after) => {
       const payload = before + middle + after
       const bytes = Buffer.from(JSON.stringify(payload))
       for (const filter of [{ text: middle }, { where: { payload } }])
         expect(new ContentMatcher(filter).matches({ task: '', payload }, false)).toBe(true)
-      for (const filter of [{ text: middle.toLowerCase() }, { text: middle.toUpperCase() }, { where: { payload } }]) {
+      for (const filter of [
+        { text: middle.toLowerCase() },
+        { text: middle.toUpperCase() },
+        { where: { payload } },
+      ]) {
         const matcher = new ContentMatcher(filter)
         if (matcher.matches({ task: '', payload }, false)) expect(matcher.mayMatch(bytes)).toBe(true)
       }
@@ -64,5 +72,7 @@ test('an arbitrary filter either works or is rejected as invalid', () => {
 
 test('a deeply nested payload does not overflow the stack', () => {
   const payload: unknown = JSON.parse(`${'['.repeat(50_000)}"x"${']'.repeat(50_000)}`)
-  expect(new ContentMatcher({ text: 'x', where: { payload: 'x' } }).matches({ task: '', payload }, false)).toBe(true)
+  expect(
+    new ContentMatcher({ text: 'x', where: { payload: 'x' } }).matches({ task: '', payload }, false),
+  ).toBe(true)
 })
