@@ -76,7 +76,8 @@ export function Task({
   }, [title])
   // Progress reports emit no events, so a running task is polled more often.
   useEffect(() => {
-    if (value?.task?.state !== 'running' || document.visibilityState !== 'visible') return undefined
+    if (!value?.task?.open.some(run => run.state === 'running') || document.visibilityState !== 'visible')
+      return undefined
     const timer = setTimeout(again, PROGRESS_REFRESH_MS)
     return () => clearTimeout(timer)
   }, [value])

@@ -1,4 +1,5 @@
-import { expect, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
+import { AuditStore } from '../../src/engine/store/audit-store.ts'
 import type { NodeCalls } from '../../src/http/route.ts'
 import type { Node } from '../../src/index.ts'
 import { meshOf } from './meshes.ts'
@@ -56,6 +57,20 @@ test('a node with an empty disk receives the log from a restarted node', async (
   }
   mesh.partition([2])
   expect(await idsOn(mesh.nodes[2])).toEqual(['a'])
+})
+
+test('a draining node hands over the entries that only it stores', async () => {
+  const mesh = await meshOf({ nodes: 2 })
+  // This entry imitates one from a third node that was lost while it sent its copies.
+  const copy = vi.spyOn(AuditStore.prototype, 'add')
+  onTestFinished(() => copy.mockRestore())
+  await record(mesh.node, 'a')
+  const store = copy.mock.contexts[0] as AuditStore
+  await mesh.until(store.add([store.stamp({ by: 'ann', call: 'pause', id: 'b' })]))
+  await mesh.node.drain()
+  await mesh.advance('30s')
+  expect(await mesh.nodes[1]?.audit()).toMatchObject({ entries: [{ id: 'b' }, { id: 'a' }], unreachable: [] })
+  expect((await mesh.nodes[1]?.ring())?.nodes).toHaveLength(1)
 })
 
 test.each([{ limit: 0 }, { call: 'paused' }, { after: 'x' }, { by: 1 }, { user: 'ann' }, 'nightly'])(
