@@ -16,8 +16,9 @@ export function labelOf({ id, payload }: Pick<TaskView, 'id' | 'payload'>): stri
 }
 
 /** The title of a task's page. The handler and the key replace an ID that the user did not choose. */
-export function titleOf(task: Pick<TaskView, 'id' | 'name' | 'payload'>): string {
-  const { id, name } = task
+export function titleOf(task: Pick<TaskView, 'id' | 'name' | 'key' | 'payload'>): string {
+  const { id, name, key } = task
+  if (key !== undefined) return `${name}: ${shortJson(key, LABEL_LENGTH_MAX)}`
   const label = labelOf(task)
   if (label !== id || (isUserSuppliedId(id) && !id.includes('/'))) return label
   return name

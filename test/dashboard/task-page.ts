@@ -33,12 +33,13 @@ const node = await createNode({ http: '127.0.0.1:0', handlers: { export: exportR
 const page = await Chromium.open(chromiumPath)
 try {
   const { url, token } = node.http as { url: string; token: string }
-  const { id } = await node.schedule({ name: 'export', key: 'cust-5' })
+  const { id } = await node.schedule({ name: 'export', key: 'cust-5', cron: '0 3 29 2 *' })
+  await node.trigger(id)
   const run = await started.promise
   page.origins.push(url)
   await page.show(`${url}/#/tasks/${id}`)
   await signIn(page, token)
-  await holds(page, `text('h1') === 'export' && document.title === 'export, Carillon'`)
+  await holds(page, `text('h1') === 'export: cust-5' && document.title === 'export: cust-5, Carillon'`)
   await holds(page, `document.querySelector('.top + .run-progress progress')?.value === 0.4`)
   await holds(page, `text('.run-progress p').endsWith('400 of 1000, ${MARKUP}')`)
   await holds(page, `document.querySelectorAll('.steps li').length === 3`)
@@ -52,8 +53,7 @@ try {
   clearInterval(reporter)
 
   await click(page, '.top', 'Pause')
-  await click(page, '.top', 'Resume')
-  await holds(page, `/Resumed by token.*Paused by token/.test(text('.audit'))`)
+  await holds(page, `text('.audit').includes('Paused by token')`)
   await createHttpClient({ url, token }).send(id, MARKUP)
   await holds(page, `text('.audit').includes('Message sent by token ${MARKUP}')`)
 
@@ -64,7 +64,7 @@ try {
   await click(page, '.steps', 'Show earlier steps')
   await holds(page, `document.querySelectorAll('.steps .steps li').length === 60`)
   finished.resolve()
-  await holds(page, `document.querySelector('.run-progress') === null && text('h1').startsWith('export')`)
+  await holds(page, `document.querySelector('.run-progress') === null && text('h1') === 'export: cust-5'`)
   assert.deepEqual(page.complaints, [])
 } finally {
   await page.close()

@@ -133,6 +133,7 @@ function taskLines(context: CommandContext, task: TaskView): string[] {
   const rows: (readonly [string, string])[] = [
     ['id', task.id],
     ['handler', task.name],
+    ['key', printable(task.key ?? '')],
     ['state', paintState(context, displayState(task))],
     ['progress', task.open.map(run => progressLine(run, now)).find(Boolean) ?? ''],
     task.waitsFor === undefined

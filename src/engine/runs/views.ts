@@ -64,6 +64,7 @@ export function taskView(record: LiveRecord, self: string | undefined): TaskView
     policy: definition.policy,
     ...(definition.tenant === undefined ? {} : { tenant: definition.tenant }),
     ...metaField(definition.meta),
+    ...keyField(definition.key),
     payload: payloadOf(record),
     ...(definition.keyTtlMs > 0 ? { keyTtlMs: definition.keyTtlMs } : {}),
     createdAt: definition.madeAt,
@@ -73,6 +74,10 @@ export function taskView(record: LiveRecord, self: string | undefined): TaskView
     open: record.runs.filter(run => !isRunEnd(run.state)).map(run => openRunView(record, run, self)),
     ...(definition.origin === undefined ? {} : { origin: definition.origin }),
   }
+}
+
+function keyField(key: string | undefined): Pick<TaskView, 'key'> {
+  return key === undefined ? {} : { key }
 }
 
 /** Returns the task's payload, or the replacement payload if a one-off task's run was given one. */
@@ -109,6 +114,7 @@ export function endedTaskView(ended: EndedRun): TaskView {
     policy: definition?.policy ?? DEFAULT_POLICY,
     ...(definition?.tenant === undefined ? {} : { tenant: definition.tenant }),
     ...metaField(definition?.meta),
+    ...keyField(definition?.key),
     payload: definition?.hasPayload === true ? parseStoredJson(definition.payload) : undefined,
     createdAt: definition?.madeAt ?? ended.life,
     nextAt: null,

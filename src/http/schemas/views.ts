@@ -114,6 +114,7 @@ export const TASK = Type.Object({
   tenant: Type.Optional(Type.String('the tenant that the task belongs to')),
   meta: STORED_META,
   payload: Type.Optional(Type.Unknown()),
+  key: Type.Optional(Type.String('the idempotency key')),
   keyTtlMs: Type.Optional(
     Type.Integer('how long the idempotency key prevents duplicates after the task finishes, ms'),
   ),

@@ -22,14 +22,17 @@ import { PAYLOAD_BYTES_MAX } from './json-value.ts'
 import { DEFAULT_POLICY, type Policy } from './policy.ts'
 import {
   ambientMaskIn,
+  keyIn,
   metaIn,
   type Origin,
   originIn,
   queueNameOf,
   tenantIn,
   traceIn,
+  withKey,
   withMeta,
   withOrigin,
+  withoutKey,
   withoutMeta,
   withoutOrigin,
   withoutTenant,
@@ -70,6 +73,8 @@ export interface DefinitionInput {
   /** The payload as JSON, or undefined if the task has no payload. */
   readonly payload: string | undefined
   readonly extras?: DefinitionExtras | undefined
+  /** The deduplication key, which is stored only for display. */
+  readonly key?: string | undefined
   /** The task's meta as JSON (meta.ts). */
   readonly meta?: string | undefined
   /** Marks the keys of `meta` that came from the caller's context (meta.ts). */
@@ -115,8 +120,9 @@ export function writeDefinition(
   n: number,
 ): void {
   const recurring = input.schedule.kind !== 'at'
-  const { extras, trace, origin, meta } = input
-  const baseText = meta === undefined ? input.policyText : withMeta(input.policyText, meta, input.ambientMask)
+  const { extras, trace, origin, meta, key } = input
+  const keyedText = key === undefined ? input.policyText : withKey(input.policyText, key, meta)
+  const baseText = meta === undefined ? keyedText : withMeta(keyedText, meta, input.ambientMask)
   const ownText = origin === undefined ? baseText : withOrigin(baseText, origin)
   const policyText = trace === undefined ? ownText : withTrace(ownText, trace)
   out.u8(extras === undefined ? FORMAT : FORMAT_WITH_EXTRAS)
@@ -270,6 +276,13 @@ export class Definition {
     return this.metaLength === 0 ? undefined : metaIn(this.#policyText())
   }
 
+  /** The deduplication key, decoded on demand. Earlier releases did not store it. */
+  get key(): string | undefined {
+    if (!this.id.startsWith('key-')) return undefined
+    const { meta } = this
+    return keyIn(meta === undefined ? this.#policyText() : withoutMeta(this.#policyText(), meta))
+  }
+
   get ambientMask(): string | undefined {
     return ambientMaskIn(this.#policyText())
   }
@@ -400,7 +413,7 @@ const scheduleCache = new Map<string, Schedule>()
 function policyOf(written: string): Policy {
   const known = policyCache.get(written)
   if (known !== undefined) return known
-  const text = withoutOrigin(withoutTrace(written))
+  const text = withoutKey(withoutOrigin(withoutTrace(written)))
   if (text === '{}') return DEFAULT_POLICY
   return intern(policyCache, text, () =>
     Object.freeze({ ...DEFAULT_POLICY, ...(parseObject(text) as Partial<Policy>) }),

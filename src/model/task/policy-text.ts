@@ -1,5 +1,5 @@
 /**
- * Embeds a task's tenant, meta, origin and trace context in its policy JSON. Older releases ignore these fields, so
+ * Embeds a task's tenant, key, meta, origin and trace context in its policy JSON. Older releases ignore these fields, so
  * mixed-version meshes keep working. The fields are stripped before the policy cache lookup. Tasks that differ only in
  * these fields therefore share one policy object, and their policies compare as equal.
  */
@@ -65,6 +65,32 @@ export function withoutMeta(text: string, meta: string): string {
   const at = text.indexOf(META_PREFIX + meta)
   const rest = text.slice(at + META_PREFIX.length + meta.length).replace(AMBIENT_FIELD, '')
   return at === 1 ? `{${rest.replace(/^,/, '')}` : text.slice(0, at - 1) + rest
+}
+
+// --- Key. The task ID contains only a hash of the key, so this field stores the key for display. It precedes the meta.
+
+const KEY_PREFIX = '"taskKey":'
+const KEY_FIELD = new RegExp(`[{,]${KEY_PREFIX}(${JSON_STRING})`)
+/** The key is omitted if the policy and the meta leave no room. A character takes up to 3 of their 7,500 bytes. */
+const TEXT_WITH_KEY_LENGTH_MAX = 2500
+
+export function withKey(policyText: string, key: string, meta = ''): string {
+  const text = `${openForAppend(policyText)}${KEY_PREFIX}${JSON.stringify(key)}}`
+  return text.length + meta.length > TEXT_WITH_KEY_LENGTH_MAX ? policyText : text
+}
+
+/** The meta must already have been removed from the JSON, because it may have a field of the same name. */
+export function keyIn(text: string): string | undefined {
+  const json = KEY_FIELD.exec(text)?.[1]
+  return json === undefined ? undefined : (JSON.parse(json) as string)
+}
+
+/** The meta must already have been removed from the JSON. */
+export function withoutKey(text: string): string {
+  const field = KEY_FIELD.exec(text)
+  if (field === null) return text
+  const rest = text.slice(field.index + field[0].length)
+  return field.index === 0 ? `{${rest.replace(/^,/, '')}` : text.slice(0, field.index) + rest
 }
 
 // --- Origin. This field marks a recurring task that was not created by application code. The distinction matters

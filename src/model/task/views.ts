@@ -31,6 +31,8 @@ export interface TaskView {
   readonly meta?: Meta | undefined
   /** The payload passed to `schedule()`. */
   readonly payload: unknown
+  /** The task's deduplication key. Absent if an earlier release created the task, or if long tags and meta leave no room. */
+  readonly key?: string | undefined
   /** For a task with a `key`, how long the key prevents duplicates after the task finishes, in milliseconds. */
   readonly keyTtlMs?: number | undefined
   /** When the task was created, in epoch milliseconds. */

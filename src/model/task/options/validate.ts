@@ -174,6 +174,7 @@ function tryFastPath(
     id: defaults.mintId(at === ''),
     isGenerated: true,
     ifAbsent: false,
+    key: undefined,
     keyTtlMs: 0,
     name,
     madeAt,
@@ -245,6 +246,7 @@ function validateFully(
     id: taskId,
     isGenerated: !hasExplicitId,
     ifAbsent: isKeyed && !isCoalesced,
+    key,
     // A throttled task is retained for one period after it ends, so that the next call can see when it last ran.
     keyTtlMs: isCoalesced ? (coalescing.throttleMs ?? 0) : isKeyed ? Math.max(1, keyTtlMs) : 0,
     name: task.name,
