@@ -17,7 +17,7 @@ import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import type { Ownership } from '../../runs/ownership.ts'
 import { endedRunView, endedTaskView, runView, taskView } from '../../runs/views.ts'
 import type { EndedRun } from '../../store/history/ended-run.ts'
-import type { IndexPage, RecordKey } from '../../store/index-reader.ts'
+import type { RecordKey } from '../../store/index-reader.ts'
 import { hasIdPrefix, taskIdOf } from '../../store/keys.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 import { keyPredicate } from '../history.ts'
@@ -32,7 +32,7 @@ interface TaskSearchParts {
   readonly ownership: () => Ownership
 }
 
-const INDEX_BATCH_SIZE = 4000
+const INDEX_BATCH_SIZE = 1000
 const LOAD_BATCH_SIZE = 100
 const PAGE_BYTES = 1024 * 1024
 
@@ -94,16 +94,9 @@ export class TaskSearch {
     const isEnd = state === 'completed' || state === 'cancelled' || state === 'missed'
     const finished = Map.groupBy(isEnd ? store.history.finishedTasksIn(state) : [], ({ range }) => range)
     let end: RecordKey | undefined
-    const starts = wanted.map(range => (range === from.range ? from : { range, id: '' }))
-    let next: Promise<IndexPage<LiveRun>> | undefined
-    for (const [i, start] of starts.entries()) {
-      const { range } = start
-      const first = await (next ?? store.indexPage(start, INDEX_BATCH_SIZE))
-      // The store reads the next range while this thread scans. A failure matters only if that range is reached.
-      const nextStart = starts[i + 1]
-      next = nextStart && store.indexPage(nextStart, INDEX_BATCH_SIZE)
-      next?.catch(() => undefined)
-      const id = await this.#scanRange(start, first, inMemory.get(range) ?? [], finished.get(range) ?? [])
+    for (const range of wanted) {
+      const start = range === from.range ? from : { range, id: '' }
+      const id = await this.#scanRange(start, inMemory.get(range) ?? [], finished.get(range) ?? [])
       this.#assertOwner([range])
       if (id === undefined) continue
       end = { range, id }
@@ -122,14 +115,13 @@ export class TaskSearch {
   /** Scans a range after `start`. Returns the ID at which the page ends, or undefined if the page can continue. */
   async #scanRange(
     start: RecordKey,
-    first: IndexPage<LiveRun>,
     inMemory: readonly LiveRecord[],
     finished: readonly RecordKey[],
   ): Promise<string | undefined> {
     const { store } = this.#parts
     const budget = this.#budget
-    for (let after = start.id, batch = first; ; ) {
-      const { entries, isLast, decode } = batch
+    for (let after = start.id; ; ) {
+      const { entries, isLast, decode } = await store.indexPage({ ...start, id: after }, INDEX_BATCH_SIZE)
       const lastKey = isLast ? undefined : entries.at(-1)?.[0]
       const last = lastKey === undefined ? LAST_ID : taskIdOf(lastKey)
       const isInBatch = ({ id }: RecordKey): boolean => id > after && id <= last
@@ -150,7 +142,6 @@ export class TaskSearch {
       if (budget.mustYield) await budget.yield()
       if (isLast) return undefined
       after = last
-      batch = await store.indexPage({ range: start.range, id: after }, INDEX_BATCH_SIZE)
     }
   }
 
