@@ -97,3 +97,19 @@ test.each([
   await mesh.node.schedule({ id: 'a', name: 'job', doneBy: '06:00', ...options })
   expect((await mesh.node.forecast('a')).doneBy).toBe(Date.parse(expected))
 })
+
+test('estimates are accurate if only one node of a mesh has workers', async () => {
+  await using mesh = await createTestMesh({ nodes: 3, seed: 1 })
+  mesh.node.handle('job', () => mesh.sleep(200), { concurrency: 4 })
+  const tasks = await mesh.node.schedule(
+    Array.from({ length: 150 }, (_, i) => ({ id: `t${i}`, name: 'job' })),
+  )
+  await mesh.advance(500)
+  const askedAt = mesh.now
+  const all = await Promise.all(tasks.slice(60, 100).map(({ id }) => mesh.node.forecast(id)))
+  await mesh.advance('10s')
+  const ratios = all.map(
+    ({ task, startsAt }) => (Number(startsAt) - askedAt) / (Number(mesh.ran({ task })[0]?.at) - askedAt),
+  )
+  expect(ratios.filter(ratio => Math.abs(ratio - 1) <= 0.2).length).toBeGreaterThanOrEqual(36)
+})

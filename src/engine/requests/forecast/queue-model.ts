@@ -16,6 +16,8 @@ import type { LanePlace } from './local-queues.ts'
 const STARTS_MAX = 5000
 /** A worker's window for a handler that is faster than this also includes this much prefetched work. */
 const PREFETCH_MS = 20
+/** The model's handles range from 1 for the oldest run to this value. */
+const NEWEST_HANDLE = 2
 
 /** Worker slots, concurrency permits or rate tokens. */
 interface Pool {
@@ -41,8 +43,8 @@ interface Source {
   readonly resumesAt: number
   /** The claims that all lanes of the queue have in common. */
   readonly sharedClaims: readonly Claim[]
-  /** The worker slots of all nodes, starting with this node's. */
-  readonly workers: ReadonlyArray<{ readonly node: string; readonly pool: Pool }>
+  /** The worker slots of all nodes, starting with this node's. `credit` limits the runs forwarded to a busy node. */
+  readonly workers: ReadonlyArray<{ readonly node: string; readonly pool: Pool; readonly credit: Pool }>
 }
 
 /** A lane is one entry in its queue, and rejoins the queue after each start. Its `tenant` is its index in `#lanes`. */
@@ -51,6 +53,8 @@ interface Lane extends DueRun {
   readonly source: Source
   readonly claims: readonly Claim[]
   readonly starts: QueueEstimate[]
+  /** The number of runs that have not left the queue. */
+  left: number
 }
 
 export interface QueueEstimate {
@@ -137,21 +141,20 @@ export class QueueModel {
     const workers = this.#loads.flatMap(({ node, windows }) => {
       const window = new Map(windows).get(name) ?? 0
       const slots = meanMs < PREFETCH_MS ? Math.ceil((window * meanMs) / (meanMs + PREFETCH_MS)) : window
-      return slots === 0 ? [] : [{ node, pool: this.#pool(slots, 'workers', handler, node) }]
+      return slots === 0 ? [] : [{ node, slots, pool: this.#pool(slots, 'workers', handler, node) }]
     })
-    const running = this.#loads.flatMap(load => load.running).filter(({ queue }) => queue === name)
-    for (const [i, attempt] of running.entries()) {
-      // Spread the ends over the distribution, because attempts that started together do not end together.
-      const leftMs =
-        remainingMs(sorted, attempt.elapsedMs, (i + 0.5) / running.length) ??
-        Math.max(meanMs, attempt.elapsedMs)
-      for (const { node, pool } of workers) if (node === attempt.node) this.#take({ pool, amount: 1 }, leftMs)
-      for (const claim of this.#claimsOf(attempt)) if (claim.forMs === undefined) this.#take(claim, leftMs)
-    }
     this.#releases.push({ at: resumesAt })
     const sharedClaims = this.#claimsOf({ queue: name, tenant: '' }).filter(({ scope }) => scope === 'all')
     for (const { node, lanes } of this.#loads) {
-      const localFirst = workers.toSorted((a, b) => Number(b.node === node) - Number(a.node === node))
+      const share = workers.some(each => each.node === node)
+        ? 0
+        : 1 / (this.#loads.length - workers.length + 1)
+      const localFirst = workers
+        .toSorted((a, b) => Number(b.node === node) - Number(a.node === node))
+        .map(each => ({
+          ...each,
+          credit: this.#pool(Math.ceil(each.slots * share), 'credit', name, node, each.node),
+        }))
       const source = {
         node,
         queue: new RunQueue<Lane>(name),
@@ -162,6 +165,19 @@ export class QueueModel {
       }
       for (const given of lanes) if (given.queue === name) this.#addLane(source, given)
     }
+    const running = this.#loads
+      .flatMap(load => load.running.map(each => ({ ...each, owner: load.node })))
+      .filter(({ queue }) => queue === name)
+    for (const [i, attempt] of running.entries()) {
+      // Spread the ends over the distribution, because attempts that started together do not end together.
+      const leftMs =
+        remainingMs(sorted, attempt.elapsedMs, (i + 0.5) / running.length) ??
+        Math.max(meanMs, attempt.elapsedMs)
+      for (const { node, pool } of workers) if (node === attempt.node) this.#take({ pool, amount: 1 }, leftMs)
+      const credit = this.#pool(0, 'credit', name, attempt.owner, attempt.node)
+      this.#take({ pool: credit, amount: 1 }, leftMs)
+      for (const claim of this.#claimsOf(attempt)) if (claim.forMs === undefined) this.#take(claim, leftMs)
+    }
   }
 
   #addLane(source: Source, given: QueueLane): void {
@@ -170,6 +186,7 @@ export class QueueModel {
       source,
       claims: this.#claimsOf(given),
       starts: [],
+      left: given.count,
       name: given.queue,
       priority: given.priority,
       tenant: String(this.#lanes.length),
@@ -235,38 +252,57 @@ export class QueueModel {
   /** A source that starts a run moves to the end of the set, where this loop visits it again. */
   #dispatch(): void {
     for (const source of this.#sources) {
-      if (this.#startsLeft === 0 || source.resumesAt > this.#time || !this.#startNext(source)) continue
-      this.#startsLeft--
+      if (this.#startsLeft === 0 || source.resumesAt > this.#time || !this.#serve(source)) continue
       this.#sources.delete(source)
       if (source.queue.waiting > 0) this.#sources.add(source)
     }
   }
 
-  #startNext(source: Source): boolean {
-    const { queue, meanMs } = source
-    if (source.sharedClaims.some(isShort)) return false
-    const pool = this.#freeWorker(source)
-    const lane = pool && queue.shiftOwn(this.#admit)
-    if (pool === undefined || lane === undefined) return false
-    this.#take({ pool, amount: 1 }, meanMs)
-    for (const claim of lane.claims) this.#take(claim, claim.forMs ?? meanMs)
-    const handler = handlerOf(queue.name)
-    const position = (this.#startCounts.get(handler) ?? 0) + 1
-    this.#startCounts.set(handler, position)
-    lane.starts.push({ position, waitMs: this.#time })
-    // The queue compares handles to find the oldest run. Assume that all lanes filled up over the same period.
-    lane.handle = 1 + lane.starts.length / lane.given.count
-    if (lane.starts.length < lane.given.count) queue.push(lane)
-    return true
+  /** Starts or forwards one run. Returns false if the source is blocked. */
+  #serve(source: Source): boolean {
+    const { node: self, queue, workers } = source
+    for (const { node, pool, credit } of workers) {
+      const host =
+        node === self
+          ? undefined
+          : [...this.#sources].find(each => each.node === node && each.queue.name === queue.name)
+      // A node that has queued runs of its own accepts only a fixed share, and only from nodes without workers.
+      if ((host === undefined ? pool : credit).free <= 0) continue
+      const run = this.#shift(source, node === self)
+      if (run === undefined) return false
+      if (host === undefined) this.#start(run, pool)
+      else {
+        credit.free--
+        const claims = [...run.claims, { pool: credit, amount: 1, scope: 'all' as const }]
+        host.queue.push({ ...run, claims, isForwarded: true, tenant: undefined, handle: NEWEST_HANDLE })
+      }
+      return true
+    }
+    return false
   }
 
-  /** A node that has queued runs of its own accepts runs only from nodes without workers. */
-  #freeWorker({ node: self, workers, queue: { name } }: Source): Pool | undefined {
-    const isOpen = (node: string): boolean =>
-      node === self ||
-      workers[0]?.node !== self ||
-      ![...this.#sources].some(each => each.node === node && each.queue.name === name)
-    return workers.find(({ node, pool }) => pool.free > 0 && isOpen(node))?.pool
+  /** Removes the next run from the queue, and takes its claims unless its owner has done so. */
+  #shift({ queue, sharedClaims }: Source, isLocal: boolean): Lane | undefined {
+    const isBlocked = sharedClaims.some(isShort)
+    if (isBlocked && queue.waiting === queue.ownWaiting) return undefined
+    const admit = isBlocked ? (): Admission => 'all' : this.#admit
+    const lane = isLocal ? queue.shift(admit) : queue.shiftOwn(admit)
+    if (lane === undefined || lane.isForwarded) return lane
+    for (const { pool, amount } of lane.claims) pool.free -= amount
+    lane.left--
+    // The queue compares handles to find the oldest run. Assume that all lanes filled up over the same period.
+    lane.handle = NEWEST_HANDLE - lane.left / lane.given.count
+    if (lane.left > 0) queue.push(lane)
+    return lane
+  }
+
+  #start({ name, claims, starts, source: { meanMs } }: Lane, worker: Pool): void {
+    this.#take({ pool: worker, amount: 1 }, meanMs)
+    for (const claim of claims) this.#releases.push({ at: this.#time + (claim.forMs ?? meanMs), claim })
+    const position = (this.#startCounts.get(handlerOf(name)) ?? 0) + 1
+    this.#startCounts.set(handlerOf(name), position)
+    starts.push({ position, waitMs: this.#time })
+    this.#startsLeft--
   }
 
   readonly #admit = (index: string): Admission => {
