@@ -22,6 +22,8 @@ export default defineConfig({
     include: ['test/**/*.test.ts', 'examples/**/*.test.ts'],
     setupFiles: [own('test/seeds.ts'), own('test/support/bundled-threads.ts')],
     globalSetup: [own('test/support/run-directory.ts')],
+    // Tests block their own event loop, for example in spawnSync(), and do so for longer on a busy machine.
+    env: { CARILLON_WATCHDOG: '1h' },
     pool: 'forks',
     // Node.js loads the code under test itself, as in production. Vite would turn each use of an import into
     // a getter call, which slows the simulator down. As a result, `vi.mock` cannot replace that code's imports.

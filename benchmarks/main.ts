@@ -27,6 +27,7 @@ const NAMES = [
   'wheel',
   'store',
   'idle',
+  'watchdog',
   'start',
   'placement',
   'membership',

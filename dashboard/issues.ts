@@ -3,6 +3,13 @@
 import { frozenText, nodesText } from '../src/model/task/freeze.ts'
 import { hangingKeyOf, hangingReason, hangingTitle } from '../src/model/task/hanging.ts'
 import { heldTitle } from '../src/model/task/held.ts'
+import { parseRunId } from '../src/model/task/ids.ts'
+import {
+  incidentAdvice,
+  incidentSubject,
+  incidentText,
+  recentIncidents,
+} from '../src/model/task/process-incident.ts'
 import { CONSECUTIVE_FAILURES_MAX } from '../src/model/task/states.ts'
 import type { LastRun, RingView, RunView, StatusView, TaskView } from '../src/model/task/views.ts'
 import { dateText, pluralize, shortJson, toSentence } from './format.ts'
@@ -106,6 +113,7 @@ export function findIssues({
     ...freezeIssues(status, now),
     ...hangingIssues(status, now),
     ...replayMismatchIssues(status),
+    ...processIssues(status, now),
   ]
   if (!takesWork)
     issues.push({
@@ -188,6 +196,19 @@ function hangingIssues({ hanging = [], now: nodeNow }: StatusView, now: number):
     end: each.run,
     see: { view: 'tasks', id: each.task },
   }))
+}
+
+function processIssues(status: StatusView, now: number): Issue[] {
+  return recentIncidents(status).map(each => {
+    const task = parseRunId(each.runs[0] ?? '')?.taskId
+    return {
+      key: `process ${incidentSubject(each)}`,
+      isBad: false,
+      title: each.kind === 'blocked' ? 'The event loop was blocked' : 'A process probably ran out of memory',
+      reason: `${incidentText(each, at => dateText(at, now))}. ${incidentAdvice(each)}`,
+      ...(task !== undefined && { see: { view: 'tasks', id: task } }),
+    }
+  })
 }
 
 function replayMismatchIssues({ held = [] }: StatusView): Issue[] {

@@ -4,6 +4,7 @@
  */
 
 import type { Worker as Thread } from 'node:worker_threads'
+import { startProbe, type WatchdogSettings } from '../adapters/watchdog/probe.ts'
 import { TaskCallSequencer } from '../engine/requests/call-order.ts'
 import { CarillonError } from '../errors.ts'
 import type { DefinitionInput } from '../model/task/definition.ts'
@@ -90,6 +91,8 @@ export interface BaseClientOptions {
   readonly limits?: ReadonlyMap<string, HandlerLimit> | undefined
   /** The default for handlers without their own `capture` option. */
   readonly capture?: 'console' | undefined
+  /** Undefined if the watchdog is disabled. */
+  readonly watchdog?: WatchdogSettings | undefined
   readonly handlers: Handlers
   readonly middleware?: readonly Middleware[] | undefined
   readonly meta?: (() => MetaOptions | undefined) | undefined
@@ -196,6 +199,18 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       this.childDefinitions,
     )
     this.#link.start(this.#engineCalls, this.#worker)
+    if (options.watchdog !== undefined)
+      startProbe(
+        {
+          thread: parts.thread,
+          worker,
+          runs: () => this.#worker.activeRuns,
+          // A node of an earlier release rejects the call.
+          report: incident =>
+            void engineCalls.call({ method: 'report-incident', incident }).catch(() => undefined),
+        },
+        options.watchdog,
+      )
     const removeExitHook = parts.handlerWorkers?.saveAtExit(() => {
       this.#link.flush()
       return this.#worker.hasLogged

@@ -37,6 +37,7 @@ import {
   parseRetention,
   storeUrl,
   urlOfSlot,
+  watchdogSettings,
 } from './node-options.ts'
 import { substituteFor } from './node-substitute.ts'
 import { type CreateNodeOptions, checkNodeShape } from './options.ts'
@@ -88,6 +89,7 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
   const monitor = monitorSettings(options)
   const log = createLogger(options)
   const mesh = meshSettings(options)
+  const watchdog = watchdogSettings(options)
   startThreadPool()
   const canTrace = tracingLoaded()
   const { nodeName = instanceName() } = options
@@ -120,6 +122,7 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
       concurrency: options.concurrency ?? 100,
       labels: options.labels,
       limits: checkedLimits(options.limits),
+      watchdog,
       capture: options.capture,
       middleware: options.middleware,
       meta: options.meta,

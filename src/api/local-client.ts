@@ -10,7 +10,7 @@ import { checkSignal } from './call-options.ts'
 import { withMeshSecret } from './environment.ts'
 import { CLIENT_EVENTS } from './listeners.ts'
 import { parseJoinSettings } from './mesh-options.ts'
-import { checkedLimits, checkHandlers, checkHooks } from './node-options.ts'
+import { checkedLimits, checkHandlers, checkHooks, watchdogSettings } from './node-options.ts'
 import { type CreateClientOptions, checkClientShape } from './options.ts'
 import { abortError, startThread } from './thread.ts'
 import type { Handlers } from './types.ts'
@@ -34,6 +34,7 @@ export async function openClient<C extends LocalClient>(
   checkOptions(options)
   const { join, waitMs = CONNECT_TIMEOUT_MS, signal } = options
   const entry = parseJoinSettings(join, withMeshSecret(options, process.env))
+  const watchdog = watchdogSettings(options)
   const started = await startThread('client-thread', port => ({ port, mesh: entry, waitMs }), { signal })
   const client = new Class(
     { ...started, random: new SystemRandom(), clock: new SystemClock() },
@@ -43,6 +44,7 @@ export async function openClient<C extends LocalClient>(
       concurrency: options.concurrency ?? 100,
       labels: options.labels,
       limits: checkedLimits(options.limits),
+      watchdog,
       capture: options.capture,
       middleware: options.middleware,
       meta: options.meta,

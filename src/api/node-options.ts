@@ -6,6 +6,7 @@ import type { MonitorSettings } from '../adapters/monitoring/monitor.ts'
 import { dialableAddresses, type Endpoint } from '../adapters/network/addresses.ts'
 import { DATABASE_KINDS, databaseKindOf } from '../adapters/stores/databases/kinds.ts'
 import { portOfSlot } from '../adapters/stores/slots.ts'
+import type { WatchdogSettings } from '../adapters/watchdog/probe.ts'
 import { RUN_HISTORY_DEFAULTS, type RunHistoryOptions } from '../engine/store/history/options.ts'
 import { CarillonError } from '../errors.ts'
 import { redactUrl } from '../lib/redact.ts'
@@ -233,4 +234,20 @@ export function apiUrls(url: string, host: string): readonly string[] {
   const defaultPort = protocol === 'https:' ? 443 : 80
   const endpoints = dialableAddresses({ host, port: port === '' ? defaultPort : Number(port) })
   return [...new Set([...endpoints.map(each => new URL(`${protocol}//${each}`).origin), new URL(url).origin])]
+}
+
+const WATCHDOG_MS_DEFAULT = 2000
+const WATCHDOG_MS_MIN = 1000
+
+/** Returns undefined if the watchdog is disabled. Throws INVALID. */
+export function watchdogSettings({
+  watchdog,
+  log,
+}: Pick<CreateNodeOptions<Handlers>, 'watchdog' | 'log'>): WatchdogSettings | undefined {
+  const field = watchdog === undefined ? 'CARILLON_WATCHDOG' : 'watchdog'
+  const value = watchdog ?? (process.env.CARILLON_WATCHDOG || true)
+  if (value === false || value === 'false') return undefined
+  const thresholdMs = value === true || value === 'true' ? WATCHDOG_MS_DEFAULT : parseDuration(value, field)
+  if (thresholdMs < WATCHDOG_MS_MIN) throw invalid(field, value, 'a duration of 1 s or more, or false')
+  return { thresholdMs, logsToStderr: log === undefined }
 }

@@ -63,6 +63,12 @@ export interface CreateNodeOptions<H> {
    */
   readonly capture?: 'console' | undefined
   /**
+   * Reports code that blocks the event loop for this long, at least 1 second. `false` disables these reports,
+   * and a node's report after an out-of-memory crash.
+   * @default the environment variable `CARILLON_WATCHDOG`, or else '2s'
+   */
+  readonly watchdog?: Duration | boolean | undefined
+  /**
    * Functions that wrap every attempt in this thread, for example to log it. The first function is the outermost.
    * For a handler in a thread or a child process, export `middleware` from its file.
    */
@@ -360,6 +366,12 @@ export interface CreateClientOptions<H> {
    */
   readonly capture?: 'console' | undefined
   /**
+   * Reports code that blocks the event loop for this long, at least 1 second. `false` disables these reports,
+   * and a node's report after an out-of-memory crash.
+   * @default the environment variable `CARILLON_WATCHDOG`, or else '2s'
+   */
+  readonly watchdog?: Duration | boolean | undefined
+  /**
    * Functions that wrap every attempt in this thread, for example to log it. The first function is the outermost.
    * For a handler in a thread or a child process, export `middleware` from its file.
    */
@@ -466,6 +478,7 @@ const MESH_FIELD_SCHEMAS = {
 /** Options that both nodes and clients accept. */
 const WORKER_OPTIONS = {
   capture: oneOf(['console']),
+  watchdog: Type.Union([DURATION, Type.Boolean()], { description: "a duration like '2s', or false" }),
   middleware: Type.Unknown(),
   meta: Type.Unknown(),
   handlers: Type.Any('an object of functions by name'),

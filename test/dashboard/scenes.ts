@@ -5,9 +5,11 @@
  */
 
 import assert from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { buildPage } from '../../scripts/dashboard.ts'
+import { createNode } from '../../src/index.ts'
 import { Chromium, chromiumPath } from '../support/chromium.ts'
 import { checkCount, expectAccessible, holds, signIn, write } from '../support/dashboard-helpers.ts'
 import { openScene, SCENE_TOKEN, type Scene } from './scene.ts'
@@ -36,6 +38,7 @@ try {
     /ERR_CONNECTION_REFUSED|503 \(Service Unavailable\)|404 \(Not Found\).*\/v1\/tasks\/invoice-7"/
   const others = browser.complaints.filter(each => !expected.test(each))
   assert.deepEqual(others, [])
+  await blockedEventLoop(browser)
 } catch (error) {
   console.error(`FAILED: ${error instanceof Error ? error.stack : String(error)}`)
   process.exitCode = 1
@@ -46,7 +49,7 @@ try {
 console.log(`${checkCount()} looks at the page of meshes with and without a past`)
 process.exit()
 
-async function enter(page: Chromium, { urls }: Scene): Promise<void> {
+async function enter(page: Chromium, { urls }: Pick<Scene, 'urls'>): Promise<void> {
   page.origins.push(...urls)
   await page.show(urls[0] as string)
   await page.evaluate('sessionStorage.clear()')
@@ -100,6 +103,21 @@ async function trouble(page: Chromium): Promise<void> {
   await write(page, 'dialog textarea', '{ "to": "eve@example.com" }')
   await page.evaluate(`document.querySelector('dialog form').requestSubmit()`)
   await holds(page, `text('.why').includes('completed') && text('pre').includes('eve@example.com')`)
+}
+
+async function blockedEventLoop(page: Chromium): Promise<void> {
+  await using node = await createNode({
+    http: { listen: '127.0.0.1:0', token: SCENE_TOKEN },
+    watchdog: '1s',
+    log: false,
+    handlers: { report: () => void spawnSync('sleep', ['2.5']) },
+  })
+  await (await node.schedule({ id: 'nightly', name: 'report' })).result()
+  await enter(page, { urls: [node.http?.url as string] })
+  await holds(page, `text('.needs').includes('Handler report blocked the event loop')`)
+  await expectAccessible(page, 'a blocked event loop')
+  await page.evaluate(`document.querySelector('.needs a[href*=nightly]').click()`)
+  await holds(page, `text('.why').includes('Handler report blocked the event loop')`)
 }
 
 async function picture(page: Chromium, name: string): Promise<void> {

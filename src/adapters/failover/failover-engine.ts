@@ -18,6 +18,7 @@ import type { OpenDatabase } from '../stores/open-store.ts'
 import type { SystemClock } from '../system/system-clock.ts'
 import { type OpenedEngine, openEngine, startWithStoreTimeout } from '../threads/open-engine.ts'
 import type { EngineThreadData, MeshSettings } from '../threads/thread-data.ts'
+import { IncidentStore } from '../watchdog/incident-store.ts'
 import type { FailoverTarget, SlotEngine } from './failover.ts'
 
 /** Time for running attempts to finish before the slot is released. A longer time would delay the slot's new runs. */
@@ -68,6 +69,7 @@ export async function startFailoverEngine(host: FailoverHost, target: FailoverTa
     })
     await startWithStoreTimeout(opened.engine, data)
     await open.shared?.announce(opened.network?.network.addresses ?? [])
+    await new IncidentStore(opened.engine).open()
     await openAlerts(opened.engine, clock, { commands: data.commands, log })
   } catch (error) {
     opened?.engine.failed(error)

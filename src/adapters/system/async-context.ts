@@ -20,9 +20,10 @@ const root = new UnreferencedResource('Carillon')
 for (const key of Object.getOwnPropertySymbols(root))
   if (/context|store/i.test(key.description ?? '')) Reflect.set(root, key, undefined)
 
-/** Before Node.js 24, `enterWith()` modifies the current resource, so each call needs its own resource. */
-const needsOwnResource = '_propagate' in AsyncLocalStorage.prototype
+/** Before Node.js 24, AsyncLocalStorage is built on async hooks. */
+export const usesAsyncHooks: boolean = '_propagate' in AsyncLocalStorage.prototype
 
 export function inEmptyContext<T>(act: () => T): T {
-  return (needsOwnResource ? root.runInAsyncScope(createResource) : root).runInAsyncScope(act)
+  // With async hooks, `enterWith()` modifies the current resource, so each call needs its own resource.
+  return (usesAsyncHooks ? root.runInAsyncScope(createResource) : root).runInAsyncScope(act)
 }

@@ -3,7 +3,7 @@
  * with the engine thread, its first message reports whether startup succeeded.
  */
 
-import { type MessagePort, workerData } from 'node:worker_threads'
+import { type MessagePort, parentPort, workerData } from 'node:worker_threads'
 import { DEFAULT_CLIENT_OPTIONS } from '../../engine/config.ts'
 import { ClientProxy } from '../../engine/mesh/client/proxy.ts'
 import { CarillonError } from '../../errors.ts'
@@ -12,6 +12,8 @@ import { type JoinSettings, type OpenedNetwork, openNetwork } from '../network/o
 import { isClockShifted } from '../system/native-time.ts'
 import { SystemClock } from '../system/system-clock.ts'
 import { SystemRandom } from '../system/system-random.ts'
+import type { WatchdogRequest } from '../watchdog/messages.ts'
+import { Watchdog } from '../watchdog/watchdog.ts'
 import { MessagePortChannel } from './channels.ts'
 import type { EngineThreadReady } from './engine-thread.ts'
 
@@ -45,6 +47,13 @@ async function run({ port, mesh, waitMs }: ClientThreadData): Promise<void> {
   }
   port.postMessage({ ready: true, isClockShifted } satisfies EngineThreadReady)
   relay.attach(new MessagePortChannel(port))
+  parentPort?.once('message', (request: WatchdogRequest) =>
+    new Watchdog(request, {
+      blocked: (incident, isOver) => {
+        if (isOver) request.watchdog.postMessage(incident)
+      },
+    }).start(),
+  )
   await relay.stopped
   // Exit explicitly, because leftover libp2p timers would keep the thread alive for another second.
   process.exit()

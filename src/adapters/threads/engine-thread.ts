@@ -24,6 +24,9 @@ import { type OpenDatabase, type OpenStore, openStore } from '../stores/open-sto
 import { slotPath } from '../stores/slots.ts'
 import { isClockShifted } from '../system/native-time.ts'
 import { SystemClock } from '../system/system-clock.ts'
+import { IncidentStore } from '../watchdog/incident-store.ts'
+import type { WatchdogRequest } from '../watchdog/messages.ts'
+import { Watchdog } from '../watchdog/watchdog.ts'
 import {
   type AttachRequest,
   type FlushLogsRequest,
@@ -118,9 +121,12 @@ async function run(data: EngineThreadData): Promise<void> {
     attach,
     log: warn,
   })
-  parentPort?.on('message', (request: PoolRequest | AttachRequest | FlushLogsRequest) => {
+  const incidents = new IncidentStore(engine)
+  const incidentsLoaded = incidents.open()
+  parentPort?.on('message', (request: PoolRequest | AttachRequest | FlushLogsRequest | WatchdogRequest) => {
     if ('saved' in request) void flushRunLogs(engine, request.saved)
     else if ('attach' in request) attach(new MessagePortChannel(request.attach))
+    else if ('watchdog' in request) void incidentsLoaded.then(() => new Watchdog(request, incidents).start())
     else pools.request(request)
   })
   const { slot } = open

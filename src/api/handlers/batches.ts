@@ -4,6 +4,7 @@
  */
 
 import { inEmptyContext } from '../../adapters/system/async-context.ts'
+import { trackRun } from '../../adapters/watchdog/current-run.ts'
 import { CarillonError } from '../../errors.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
 import type { Duration } from '../../model/task/options/options.ts'
@@ -170,7 +171,10 @@ export class BatchExecutor implements Executor {
       }
     if (runs.length === 0) return
     try {
-      const results = checkBatchResults(await inEmptyContext(() => handler(runs)), runs.length)
+      const results = checkBatchResults(
+        await inEmptyContext(() => trackRun(runs[0] as HandlerRun, () => handler(runs))),
+        runs.length,
+      )
       for (const [i, run] of runs.entries()) {
         const result = results[i]
         if (result instanceof Error) end.fail(run, result)

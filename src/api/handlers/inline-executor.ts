@@ -2,6 +2,7 @@
 
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { invokeHandler } from '../../adapters/system/call-stack.ts'
+import { trackRun } from '../../adapters/watchdog/current-run.ts'
 import { CarillonError } from '../../errors.ts'
 import { findLossyPart } from '../../model/task/json-value.ts'
 import { stepDisplayName } from '../../model/task/steps/keys.ts'
@@ -37,7 +38,7 @@ export class InlineExecutor implements Executor {
     let result: unknown
     let promise: Promise<unknown> | undefined
     try {
-      result = invokeHandler(handle, run)
+      result = trackRun(run, () => invokeHandler(handle, run))
       promise = promiseOf(result)
     } catch (error) {
       return failAttempt(run, host, error, false)

@@ -274,6 +274,10 @@ export class Worker implements LinkUser, ExecutorHost {
     })
   }
 
+  get activeRuns(): Iterable<HandlerRun> {
+    return this.#runs.values()
+  }
+
   /** True if any run in flight has written a log line. */
   get hasLogged(): boolean {
     return [...this.#runs.values()].some(run => run.hasLogged)

@@ -5,6 +5,7 @@ import { frozenText, nodesText } from '../../model/task/freeze.ts'
 import { hangingAdvice, hangingReason, hangingTitle } from '../../model/task/hanging.ts'
 import { heldAdvice, heldTitle } from '../../model/task/held.ts'
 import { dataLossText } from '../../model/task/lost-changes.ts'
+import { incidentAdvice, incidentText, recentIncidents } from '../../model/task/process-incident.ts'
 import type { LimitView, MeshView } from '../../model/task/views.ts'
 import { CLOCK_SKEW_TOLERANCE_MS } from '../../ports/clock.ts'
 import { EXIT, pluralize } from '../arguments.ts'
@@ -95,6 +96,10 @@ export async function status(context: CommandContext): Promise<number> {
   for (const each of view.held ?? []) {
     await context.print(context.paint('red', printable(heldTitle(each))))
     await context.print(`  -> ${printable(heldAdvice(each.run))}`)
+  }
+  for (const each of recentIncidents(view)) {
+    await context.print(context.paint('yellow', printable(incidentText(each, clock))))
+    await context.print(`  -> ${incidentAdvice(each)}`)
   }
   for (const [title, text] of rows) await context.print(`${context.paint('dim', title.padEnd(12))} ${text}`)
   if (!view.takesWork)

@@ -7,7 +7,7 @@ import { DEFAULT_HTTP_ADDRESS, dataDirOf, findNode, listSlotDirectories } from '
 import { checkDataDirectory } from './data-checks.ts'
 import { type Finding, failure, unknown } from './finding.ts'
 import { checkDisk, checkEnvironment, checkSystemClock, port } from './machine-checks.ts'
-import { checkClockSkew, checkPeers, checkStuckRuns, checkWorkload } from './node-checks.ts'
+import { checkClockSkew, checkIncidents, checkPeers, checkStuckRuns, checkWorkload } from './node-checks.ts'
 
 export async function doctor(context: CommandContext): Promise<number> {
   const { flags } = context
@@ -55,7 +55,7 @@ async function checkRunningNode(
     const status = await node.status()
     const ofMesh = status.mesh === null ? [] : checkPeers(status.mesh)
     return {
-      first: checkStuckRuns(status, context.zone),
+      first: [...checkStuckRuns(status, context.zone), ...checkIncidents(status, context.zone)],
       rest: [...checkWorkload(status), ...checkClockSkew(status, context.now), ...ofMesh],
     }
   } catch (error) {

@@ -5,6 +5,7 @@ import { frozenText } from '../../model/task/freeze.ts'
 import { hangingAdvice, hangingReason, hangingTitle } from '../../model/task/hanging.ts'
 import { heldAdvice, heldTitle } from '../../model/task/held.ts'
 import { dataLossText } from '../../model/task/lost-changes.ts'
+import { incidentAdvice, incidentText, recentIncidents } from '../../model/task/process-incident.ts'
 import type { MeshView, StatusView } from '../../model/task/views.ts'
 import { CLOCK_SKEW_TOLERANCE_MS } from '../../ports/clock.ts'
 import { pluralize } from '../arguments.ts'
@@ -26,6 +27,13 @@ export function checkStuckRuns(status: StatusView, zone: string): Finding[] {
     failure('work', printable(heldTitle(each)), printable(heldAdvice(each.run))),
   )
   return [...hangs, ...held]
+}
+
+export function checkIncidents(status: StatusView, zone: string): Finding[] {
+  const clock = (at: number): string => timeText(at, status.now, zone)
+  return recentIncidents(status).map(each =>
+    warning('work', printable(incidentText(each, clock)), incidentAdvice(each)),
+  )
 }
 
 export function checkWorkload(status: StatusView): Finding[] {

@@ -13,6 +13,7 @@ export interface PendingNotice extends ReportedIncident {
 
 /** The incident kinds, ordered so that causes precede their effects. */
 const KIND_DISPLAY_ORDER: readonly AlertKind[] = [
+  'process',
   'outage',
   'disk',
   'clock',

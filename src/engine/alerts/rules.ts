@@ -10,6 +10,7 @@ import { type Alert, type AlertKind, alertCoversKind } from '../../model/task/al
 import { hangingKeyOf, hangingReason, hangingTitle } from '../../model/task/hanging.ts'
 import { heldAdvice, heldTitle } from '../../model/task/held.ts'
 import { MissingReplicaMonitor } from '../../model/task/missing-replicas.ts'
+import { incidentSubject, recentIncidents } from '../../model/task/process-incident.ts'
 import { type CalendarView, calendarExpiryWarning } from '../../model/task/schedule/calendars/calendar.ts'
 import { formatRoughDuration } from '../../model/task/schedule/duration.ts'
 import type { StatusView } from '../../model/task/views.ts'
@@ -161,6 +162,7 @@ export class AlertRules implements FailureReader {
       ...stalledRunIncidents(alert, status),
       ...replayMismatchIncidents(status),
       ...openBreakerIncidents(status),
+      ...processIncidents(status),
       ...calendars(observed),
       ...clock(alert, observed),
       ...this.#missingReplicas(observed),
@@ -318,6 +320,19 @@ function stalledRunIncidents({ neverRanMs }: Alert, { hanging = [], now }: Statu
       const { label, name: handler, task, startedAt: since } = each
       return { kind: 'never-ran', subject: hangingKeyOf(each), label, handler, task, text, since }
     })
+}
+
+/** Each incident has a fixed time, so the alert's queue sends it only once. */
+function processIncidents(status: StatusView): Incident[] {
+  return recentIncidents(status).map(each => ({
+    kind: 'process',
+    subject: incidentSubject(each),
+    label: '',
+    text: `${each.text} (process ${each.worker})`,
+    since: each.at,
+    at: each.at + each.ms,
+    ...(each.handler !== undefined && { handler: each.handler }),
+  }))
 }
 
 function openBreakerIncidents({ limits = [] }: StatusView): Incident[] {

@@ -34,6 +34,7 @@ import type { RetryRound, TaskCallSequencer } from './call-order.ts'
 import { type Command, toTaskId } from './change-tasks.ts'
 import { Commands, type CommandsParts, isCommand } from './commands.ts'
 import { Explainer } from './explain/explainer.ts'
+import { withIncidents } from './explain/incidents.ts'
 import { type OtherTasks, waitReasons } from './explain/when.ts'
 import { Forecaster } from './forecast/forecaster.ts'
 import type { QueueParts } from './forecast/local-queues.ts'
@@ -41,6 +42,7 @@ import { HangingRunFinder } from './hanging.ts'
 import { AttemptHistory, HistoryQueries, handleHistorySync } from './history.ts'
 import { HistoryBackup } from './history-backup.ts'
 import { mergedStatus } from './merge-responses.ts'
+import { ProcessIncidents } from './process-incidents.ts'
 import { Queries, RecentLogs } from './queries.ts'
 import { type Responder, ResultCalls } from './results.ts'
 import { RunDurations } from './run-durations.ts'
@@ -108,6 +110,7 @@ export class Calls {
   readonly results: ResultCalls
   readonly #commands: Commands
   readonly #details: TaskDetails
+  readonly incidents: ProcessIncidents
   readonly alertHistory: AlertHistory
   readonly audit: AuditLog
   readonly settings: SettingRecords
@@ -178,6 +181,7 @@ export class Calls {
       mesh: parts.mesh,
     })
     this.#commands = new Commands(parts, this.history)
+    this.incidents = new ProcessIncidents(wallNow)
     this.alertHistory = new AlertHistory(parts, this.#queries)
     this.settings = new SettingRecords(parts)
     this.audit = new AuditLog(parts)
@@ -225,9 +229,13 @@ export class Calls {
     task: ({ id }) => this.#details.task(id),
     runs: ({ id, limit }) => this.#details.runs(id, limit),
     logs: async ({ id }) => ({ logs: await this.#details.logs(id) }),
-    explain: async ({ id, at }) => ({ explanation: await this.forecaster.explain(id, at) }),
     forecast: async ({ id }) => ({ forecast: await this.forecaster.forecast(id) }),
     'queue-load': ({ handlers }) => this.forecaster.ownLoad(handlers),
+    explain: async ({ id, at }) => {
+      const explanation = await this.forecaster.explain(id, at)
+      if (!this.incidents.mayAffect(explanation)) return { explanation }
+      return { explanation: withIncidents(explanation, await this.#status(false)) }
+    },
     owned: async request => ({ owned: await this.#attempts.owned(request) }),
     news: async request => ({ news: await this.#attempts.news(request) }),
     'remote-steps': async request => ({ state: await this.#parts.lifecycle.steps.remote.receive(request) }),
@@ -297,6 +305,10 @@ export class Calls {
       this.#parts.callPermits.end(caller, permit, state)
       return {}
     },
+    'report-incident': ({ incident }) => {
+      this.incidents.report(incident)
+      return {}
+    },
     'back-off': ({ forMs, name, handler }) => {
       this.#parts.pauses.backOff(forMs, name, handler)
       return {}
@@ -308,7 +320,13 @@ export class Calls {
   /** Returns this node's status without querying other nodes. */
   async ownStatus(): Promise<StatusView> {
     const hanging = await this.#hangingRunFinder.find()
-    return { ...this.#parts.status(), hanging, held: this.#parts.lifecycle.steps.held.views() }
+    const incidents = this.incidents.all
+    return {
+      ...this.#parts.status(),
+      ...(incidents.length > 0 && { incidents }),
+      hanging,
+      held: this.#parts.lifecycle.steps.held.views(),
+    }
   }
 
   async #status(isOwn: boolean): Promise<StatusView> {

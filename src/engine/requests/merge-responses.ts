@@ -8,6 +8,7 @@ import { CarillonError } from '../../errors.ts'
 import { mergeHangingRuns } from '../../model/task/hanging.ts'
 import { mergeHeldRuns } from '../../model/task/held.ts'
 import { parseRunId } from '../../model/task/ids.ts'
+import { retainedIncidents } from '../../model/task/process-incident.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import type { LimitView, MeshView, RunView, StatusView, StoreTold, TaskView } from '../../model/task/views.ts'
 import type { KnownTask, PeerTaskReports } from '../../model/wire/calls.ts'
@@ -87,8 +88,13 @@ export function mergedStatus(own: StatusView, others: readonly StatusView[]): St
   const except = others.flatMap(({ freeze, store }) =>
     freeze === undefined ? (mesh.stores.find(each => each.store === store)?.node ?? []) : [],
   )
+  const incidents = retainedIncidents(
+    all.flatMap(status => status.incidents ?? []),
+    own.now,
+  )
   return {
     ...own,
+    ...(incidents.length > 0 && { incidents }),
     ...(own.freeze !== undefined && except.length > 0 ? { freeze: { ...own.freeze, except } } : {}),
     processes: all.flatMap(({ processes = [] }) => processes),
     withoutWorker: mergeWithoutWorker(all),

@@ -6,6 +6,7 @@
  * - `me`: whether the latest boot shut down cleanly.
  * - `ms`: the clients that may be running attempts.
  * - `mf`: the latest freeze of the mesh.
+ * - `mi`: recent event loop blocks and out-of-memory crashes (adapters/watchdog/incident-store.ts).
  * - `mo`: an upper bound on the due times of accepted `inOrder` tasks.
  * - `mu`: present if the audit log has been used. The value is the time up to which the log was truncated.
  * - `a/<actor>`: the store, boot and start ID of an actor index.
@@ -39,6 +40,7 @@ export const RENEW_STORE_ID_KEY = Uint8Array.of(0x6d, 0x72)
 export const SHUTDOWN_MARKER_KEY = Uint8Array.of(0x6d, 0x65)
 export const REGISTRATIONS_KEY = Uint8Array.of(0x6d, 0x73)
 export const FREEZE_KEY = Uint8Array.of(0x6d, 0x66)
+export const INCIDENTS_KEY = Uint8Array.of(0x6d, 0x69)
 export const ORDER_HORIZON_KEY = Uint8Array.of(0x6d, 0x6f)
 export const AUDIT_MARKER_KEY = Uint8Array.of(0x6d, 0x75)
 export const INDEX_VECTOR_KEY = Uint8Array.of(0x63)

@@ -9,6 +9,7 @@ import type { FreezeView } from '../../model/task/freeze.ts'
 import type { HangingRun } from '../../model/task/hanging.ts'
 import { STORED_META } from '../../model/task/options/schema.ts'
 import { ORIGINS } from '../../model/task/policy-text.ts'
+import type { ProcessIncident } from '../../model/task/process-incident.ts'
 import type { RunForecast } from '../../model/task/run-forecast.ts'
 import { RUN_ENDS, RUN_STATES, TASK_STATES } from '../../model/task/states.ts'
 import type * as views from '../../model/task/views.ts'
@@ -413,6 +414,20 @@ export const STATUS = Type.Object({
     Type.Array(
       BLOCKED_RUNS,
       'workflows blocked because their recorded steps no longer match the code, grouped by handler',
+    ),
+  ),
+  incidents: Type.Optional(
+    Type.Array(
+      Type.Object({
+        kind: Type.Enum(['blocked', 'out-of-memory']),
+        worker: Type.String(),
+        at: Type.Number('epoch ms'),
+        ms: Type.Number('the duration of a block'),
+        text: Type.String(),
+        handler: Type.Optional(Type.String()),
+        runs: Type.Array(Type.String()),
+      } satisfies Fields<ProcessIncident>),
+      'the latest event loop blocks and out-of-memory crashes, newest first',
     ),
   ),
   withoutWorker: Type.Array(Type.Object({ name: Type.String(), waiting: Type.Integer() })),

@@ -15,6 +15,7 @@
  * - `disk`: a node is low on disk space or cannot write to its database.
  * - `outage`: all nodes were down while tasks were due.
  * - `calendar`: a calendar is missing or ends soon.
+ * - `process`: the event loop of a process was blocked, or a process ran out of memory.
  */
 export const ALERT_KINDS = [
   'failed',
@@ -26,6 +27,7 @@ export const ALERT_KINDS = [
   'disk',
   'outage',
   'calendar',
+  'process',
 ] as const
 export type AlertKind = (typeof ALERT_KINDS)[number]
 
@@ -63,7 +65,7 @@ export interface Alert {
 }
 
 export const DEFAULT_ALERT: Omit<Alert, 'url' | 'command' | 'handlers'> = {
-  on: ALERT_KINDS.filter(kind => kind !== 'calendar'),
+  on: ALERT_KINDS.filter(kind => kind !== 'calendar' && kind !== 'process'),
   lateMs: 60_000,
   neverRanMs: 300_000,
   dead: 10,

@@ -9,6 +9,7 @@ import type { Lack } from './lost-changes.ts'
 import type { Meta } from './meta.ts'
 import type { Policy } from './policy.ts'
 import type { Origin } from './policy-text.ts'
+import type { ProcessIncident } from './process-incident.ts'
 import type { Schedule } from './schedule/schedule.ts'
 import type { RunEnd, RunState, TaskState } from './states.ts'
 import { isDependencySchedule } from './when.ts'
@@ -734,6 +735,11 @@ export interface StatusView {
    * they had recorded.
    */
   readonly held?: readonly HeldRuns[]
+  /**
+   * The latest event loop blocks and out-of-memory crashes in the mesh, newest first. The list has up to 20 of each
+   * kind from the last 7 days, and is missing if there are none.
+   */
+  readonly incidents?: readonly ProcessIncident[]
   /** The handler names for which runs are waiting because no process has registered the handler. */
   readonly withoutWorker: ReadonlyArray<{
     /** The name of the missing handler. */

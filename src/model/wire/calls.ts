@@ -13,6 +13,7 @@ import {
   isFreezeState,
   type Thawed,
 } from '../task/freeze.ts'
+import { isProcessIncident } from '../task/process-incident.ts'
 import type { RunForecast } from '../task/run-forecast.ts'
 import type { ContentFilter, RunSearchPage, TaskSearchPage } from '../task/search.ts'
 import type {
@@ -320,6 +321,8 @@ export const CALLS = {
     { waits: 'without limit' },
   ),
   'end-permit': defineNodeCall({ permit: isCount, state: isPermitState }, answer<EmptyResponse>()),
+  /** A client reports that its event loop was blocked. */
+  'report-incident': defineNodeCall({ incident: isProcessIncident }, answer<EmptyResponse>()),
   /** Pauses the limit `name` in the whole mesh, or else the limits of `handler`. */
   'back-off': defineNodeCall(
     { forMs: isCount, name: optional(isString), handler: optional(isString) },

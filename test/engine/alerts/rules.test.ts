@@ -54,6 +54,24 @@ function look(fields?: object, alert: object = {}): Incident[] {
 
 const task = (id: string, handler: string, recurring = false) => ({ id, handler, recurring })
 
+test('a blocked event loop is sent once, to the alerts that cover its handler', () => {
+  const block = {
+    kind: 'blocked',
+    worker: 'web:7',
+    at: now - 9000,
+    ms: 8000,
+    handler: 'report',
+    text: 'Blocked',
+    runs: [],
+  }
+  const fields = { now, incidents: [block] }
+  expect(look(fields)).toMatchObject([{ kind: 'process', text: 'Blocked (process web:7)' }])
+  expect(look(fields, { handlers: ['mail'] })).toEqual([])
+  expect(look(fields, { on: ['failed'] })).toEqual([])
+  const sent = markSent(withIncidents({}, look(fields), now, 60_000), now)
+  expect(withIncidents(sent, look(fields), now + 120_000, 60_000)).toEqual(sent)
+})
+
 test('failures are grouped by task for recurring tasks, and by handler otherwise', () => {
   rules.failed(task('backup', 'command', true), 1, 'disk full')
   rules.failed(task('report', 'command', true), 1, 'no host')

@@ -1,0 +1,64 @@
+/** Counts how often the watchdog names the handler that blocks the event loop, among busy innocent handlers. */
+
+import { execFileSync } from 'node:child_process'
+import { url as debuggerUrl } from 'node:inspector'
+import { createNode, type Run } from '../src/index.ts'
+import type { Benchmark } from './benchmark.ts'
+import { sleep } from './measure.ts'
+
+const BLOCK_MS = 2000
+
+function compute(cpuMs: number): void {
+  const before = process.cpuUsage()
+  while (process.cpuUsage(before).user < cpuMs * 1000) for (let i = 0; i < 100_000; i++);
+}
+
+const BLOCKERS: Record<string, (run: Run) => unknown> = {
+  immediately: () => compute(BLOCK_MS),
+  afterAwait: async () => {
+    await sleep(5)
+    compute(BLOCK_MS)
+  },
+  inTimer: () => new Promise(resolve => setTimeout(() => resolve(compute(BLOCK_MS)), 5)),
+  inStep: run => run.step('compute', () => compute(BLOCK_MS)),
+  inSystemCall: async () => {
+    await sleep(5)
+    execFileSync('sleep', [String(BLOCK_MS / 1000)])
+  },
+}
+
+export const watchdog: Benchmark = {
+  name: 'watchdog',
+  about: 'how often the handler that blocks the event loop is named',
+  async run({ quick, say }) {
+    const names = Object.keys(BLOCKERS)
+    const trials = quick ? names.length : 20
+    const innocent = async ({ signal }: Run): Promise<void> => {
+      while (!signal.aborted) {
+        compute(1)
+        await sleep(5)
+      }
+    }
+    const handlers: typeof BLOCKERS = { ...BLOCKERS, innocent }
+    const node = await createNode({ watchdog: '1s', log: false, handlers })
+    await node.schedule([{ name: 'innocent' }, { name: 'innocent' }])
+    let named = 0
+    let misnamed = 0
+    for (let i = 0; i < trials; i++) {
+      const name = names[i % names.length] as string
+      const from = Date.now()
+      await (await node.schedule({ name })).result()
+      await sleep(300)
+      const { incidents = [] } = await node.status()
+      for (const { handler, text } of incidents.filter(({ at }) => at > from - BLOCK_MS / 2)) {
+        say(text)
+        if (handler === name) named++
+        else if (handler !== undefined) misnamed++
+      }
+    }
+    await node.close({ graceMs: 0 })
+    return [
+      { name: 'blocks', n: trials, named, misnamed, debuggingPorts: debuggerUrl() === undefined ? 0 : 1 },
+    ]
+  },
+}

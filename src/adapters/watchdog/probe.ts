@@ -1,0 +1,71 @@
+/** The watchdog's counterpart in the application thread. It answers pings, and samples the stack when interrupted. */
+
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
+import { performance } from 'node:perf_hooks'
+import { isMainThread, MessageChannel, type Worker as Thread } from 'node:worker_threads'
+import type { ProcessIncident } from '../../model/task/process-incident.ts'
+import { monotonicNow } from '../system/native-time.ts'
+import { runtimeName } from '../system/platform.ts'
+import { runSources, type TrackedRun } from './current-run.ts'
+import { createMemorySampler } from './memory-sampler.ts'
+import type { ProbeMessage, WatchdogRequest } from './messages.ts'
+import { StackSampler } from './stack-sampler.ts'
+
+export type WatchdogSettings = Pick<WatchdogRequest, 'thresholdMs' | 'logsToStderr'>
+
+interface ProbeParts {
+  readonly thread: Thread
+  readonly worker: string
+  readonly runs: () => Iterable<TrackedRun>
+  /** Sends a client's incident to its node. */
+  readonly report: (incident: ProcessIncident) => void
+}
+
+/** An interrupt that takes longer than this to arrive has waited for native code. */
+const LATE_INTERRUPT_MS = 20
+
+/** Makes `thread` watch this thread until `thread` exits. Only the main thread of Node.js can be interrupted. */
+export function startProbe({ thread, worker, runs, report }: ProbeParts, settings: WatchdogSettings): void {
+  if (!isMainThread || runtimeName() !== 'Node.js') return
+  const { port1: port, port2: watchdog } = new MessageChannel()
+  const channel = `carillon:watchdog:${thread.threadId}`
+  const stacks = new StackSampler()
+  const sampleMemory = createMemorySampler()
+  const hasInspector = process.features.inspector && process.permission === undefined
+  const inspector = hasInspector ? process.getBuiltinModule('node:inspector') : undefined
+  // A debugger's breakpoint would look like a block.
+  const canInterrupt = (): boolean => inspector !== undefined && inspector.url() === undefined
+  const send = (message: ProbeMessage): void => port.postMessage(message)
+
+  const onInterrupt = (sentAtUptime: unknown): void => {
+    try {
+      const culprit = stacks.sample((process.uptime() - Number(sentAtUptime)) * 1000 > LATE_INTERRUPT_MS)
+      send({ type: 'stack', culprit, memory: sampleMemory(culprit), canInterrupt: canInterrupt() })
+    } catch {
+      // The interrupted code may have filled the stack. An error here would become an uncaught exception.
+    }
+  }
+  let busyBeforeMs = totalBusyMs()
+  const pong = (): void => {
+    const busyMs = totalBusyMs() - busyBeforeMs
+    busyBeforeMs += busyMs
+    const origins = stacks.takeOrigins()
+    send({ type: 'pong', busyMs, origins, memory: sampleMemory(), canInterrupt: canInterrupt() })
+  }
+
+  port.on('message', (message: 'ping' | ProcessIncident) => (message === 'ping' ? pong() : report(message)))
+  port.unref()
+  subscribe(channel, onInterrupt)
+  runSources.add(runs)
+  thread.once('exit', () => {
+    runSources.delete(runs)
+    unsubscribe(channel, onInterrupt)
+    port.close()
+  })
+  pong()
+  thread.postMessage({ ...settings, watchdog, worker, channel } satisfies WatchdogRequest, [watchdog])
+}
+
+function totalBusyMs(): number {
+  return monotonicNow() - performance.nodeTiming.idleTime
+}
