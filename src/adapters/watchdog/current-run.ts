@@ -36,7 +36,11 @@ let starting: RunTag | undefined
 export function trackRun({ name, message }: TrackedRun, act: () => unknown): unknown {
   if (runSources.size === 0) return act()
   const tag = { name, handle: message.handle }
-  if (!usesAsyncHooks) return storage.run(tag, act)
+  if (!usesAsyncHooks) {
+    // `run()` costs twice as much. The enclosing `inEmptyContext()` or promise callback restores the context.
+    storage.enterWith(tag)
+    return act()
+  }
   starting = tag
   try {
     const result = act()
