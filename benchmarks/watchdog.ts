@@ -1,6 +1,6 @@
 /** Counts how often the watchdog names the handler that blocks the event loop, among busy innocent handlers. */
 
-import { execFileSync } from 'node:child_process'
+import { execFileSync, spawnSync } from 'node:child_process'
 import { url as debuggerUrl } from 'node:inspector'
 import { createNode, type Run } from '../src/index.ts'
 import type { Benchmark } from './benchmark.ts'
@@ -19,11 +19,24 @@ const BLOCKERS: Record<string, (run: Run) => unknown> = {
     await sleep(5)
     compute(BLOCK_MS)
   },
-  inTimer: () => new Promise(resolve => setTimeout(() => resolve(compute(BLOCK_MS)), 5)),
   inStep: run => run.step('compute', () => compute(BLOCK_MS)),
   inSystemCall: async () => {
     await sleep(5)
     execFileSync('sleep', [String(BLOCK_MS / 1000)])
+  },
+  returnsAfterNativeCall: async () => {
+    await sleep(5)
+    spawnSync('sleep', [String(BLOCK_MS / 1000)])
+  },
+  awaitsAfterNativeCall: async () => {
+    const later = sleep(50)
+    await sleep(5)
+    spawnSync('sleep', [String(BLOCK_MS / 1000)])
+    await later
+  },
+  inAtomicsWait: async () => {
+    await sleep(5)
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, BLOCK_MS)
   },
 }
 

@@ -91,6 +91,8 @@ export class SuiteRun {
     // Tests start hundreds of processes. The steps share a compile cache, a thread bundle and the packed package.
     const env = {
       ...process.env,
+      // Test scripts block their own event loop in synchronous calls, which take longer on a busy machine.
+      CARILLON_WATCHDOG: '1h',
       NODE_COMPILE_CACHE: join(this.#scratch, 'compiled'),
       TEST_THREAD_BUNDLE: join(this.#scratch, 'threads'),
       TEST_PACK_DIRECTORY: join(this.#scratch, 'packed'),

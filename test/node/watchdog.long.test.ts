@@ -1,12 +1,13 @@
 /** Blocks, suspends and crashes real processes, and checks what the watchdog reports. */
 
-import { execFile, execFileSync, spawn } from 'node:child_process'
+import { execFile, execFileSync, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest'
 import { createClient, createNode, type Node } from '../../src/index.ts'
 import { LoopbackNodes, SECRET } from '../support/loopback-nodes.ts'
+import { hasPostgres, PostgresServer } from '../support/postgres-server.ts'
 
 const TOKEN = 'a-token-that-only-this-test-knows'
 let nodes: LoopbackNodes
@@ -79,6 +80,60 @@ test('the log, explain and doctor name the handler that blocks after an await, o
 
   parse()
   await expect.poll(() => latestText(node)).toMatch(/^Application code blocked .* at parse/)
+})
+
+test('a handler that returns directly after a native call is named the second time, and its neighbours never', async () => {
+  let gate = Promise.withResolvers<void>()
+  let waiting = 0
+  const meet = (): Promise<void> => {
+    if (++waiting % 3 === 0) gate.resolve()
+    return gate.promise
+  }
+  const innocent = async (): Promise<void> => await meet()
+  const native = async (): Promise<void> => {
+    await meet()
+    spawnSync('sleep', ['2.5'])
+  }
+  const node = nodes.add(await createNode({ watchdog: '1s', log: false, handlers: { innocent, native } }))
+  for (const text of [/^(Unidentified code|Handler native) blocked/, /^Handler native blocked/]) {
+    gate = Promise.withResolvers()
+    for (const name of ['innocent', 'native', 'innocent'] as const) await node.schedule({ name })
+    await gate.promise
+    await expect.poll(() => latestText(node)).toMatch(text)
+  }
+})
+
+test('a handler is not named for a shared timer that it created', async () => {
+  const queue: Array<() => void> = []
+  let timer: NodeJS.Timeout | undefined
+  onTestFinished(() => clearInterval(timer))
+  const innocent = (): Promise<void> => {
+    timer ??= setInterval(() => queue.pop()?.(), 10)
+    return new Promise(() => undefined)
+  }
+  const node = nodes.add(await createNode({ watchdog: '1s', log: false, handlers: { innocent } }))
+  await node.schedule({ name: 'innocent' })
+  queue.push(parse)
+  await expect.poll(() => latestText(node)).toMatch(/^Unidentified code blocked .* at parse/)
+})
+
+test('sampling a nearly full stack neither crashes the process nor changes its stack traces', async () => {
+  const program = await startProgram({})
+  program.schedule('deep')
+  expect(await program.exited, program.stderr()).toEqual([7, null])
+})
+
+test.runIf(hasPostgres)('a node with a database store reports an out-of-memory crash', async () => {
+  const server = await PostgresServer.start()
+  onTestFinished(() => server.stop())
+  const store = await server.database()
+  const program = await startProgram({ store }, ['--max-old-space-size=150'])
+  program.schedule('leak')
+  await program.exited
+  await using node = await createNode({ store, log: false })
+  await expect
+    .poll(async () => JSON.stringify((await node.status()).incidents))
+    .toContain('Active runs: leak')
 })
 
 test('every node of a mesh reports a block in a client', async () => {

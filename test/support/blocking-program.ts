@@ -9,6 +9,21 @@ function spin(): never {
   for (;;);
 }
 
+/** Waits while the stack has room for only this many more frames. */
+function waitNearOverflow(frames: number): void {
+  const cell = new Int32Array(new SharedArrayBuffer(4))
+  const descend = (): number => {
+    try {
+      const room = descend()
+      if (room === frames) Atomics.wait(cell, 0, 0, 700)
+      return room + 1
+    } catch {
+      return 1
+    }
+  }
+  descend()
+}
+
 const node = await createNode({
   watchdog: '1s',
   http: { listen: '127.0.0.1:0', token: 'a-token-that-only-this-test-knows' },
@@ -28,6 +43,13 @@ const node = await createNode({
     stop: () => {
       console.log('stopping')
       process.kill(process.pid, 'SIGSTOP')
+    },
+    deep: async () => {
+      for (const frames of [100, 400, 500, 600]) {
+        waitNearOverflow(frames)
+        await sleep(20)
+      }
+      process.exit(typeof new Error().stack === 'string' ? 7 : 8)
     },
     wait: () => void spawnSync('sleep', ['2']),
     exit: () => {

@@ -49,13 +49,18 @@ export function isHandlerStarting(): boolean {
 export function captureStack(): CallStack {
   const { prepareStackTrace, stackTraceLimit } = Error
   const holder: { stack?: unknown } = {}
-  // Reflect.set does not throw if the intrinsics are frozen.
-  Reflect.set(Error, 'prepareStackTrace', (_: Error, frames: CallStack) => frames)
-  Reflect.set(Error, 'stackTraceLimit', FRAMES_MAX)
-  Error.captureStackTrace(holder)
-  const frames: CallStack = Array.isArray(holder.stack) ? holder.stack : []
-  Reflect.set(Error, 'prepareStackTrace', prepareStackTrace)
-  Reflect.set(Error, 'stackTraceLimit', stackTraceLimit)
+  let frames: CallStack
+  try {
+    // Reflect.set does not throw if the intrinsics are frozen.
+    Reflect.set(Error, 'prepareStackTrace', (_: Error, frames: CallStack) => frames)
+    Reflect.set(Error, 'stackTraceLimit', FRAMES_MAX)
+    Error.captureStackTrace(holder)
+    frames = Array.isArray(holder.stack) ? holder.stack : []
+  } finally {
+    // The capture throws if the stack is nearly full.
+    Reflect.set(Error, 'prepareStackTrace', prepareStackTrace)
+    Reflect.set(Error, 'stackTraceLimit', stackTraceLimit)
+  }
   if (!isInvoking) return frames
   const file = frames[0]?.getFileName()
   const end = frames.findIndex(

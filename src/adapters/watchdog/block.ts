@@ -37,6 +37,11 @@ export class Block {
     return this.#workMs + TICK_MS >= this.#thresholdMs
   }
 
+  /** Whether most of the work was done by code that returned before it could be sampled. */
+  get isMissed(): boolean {
+    return workOf(this.#samples.filter(each => each.isMissed)) > this.#workMs / 2
+  }
+
   tick(elapsedMs: number, { cpuMs, isSleeping }: ThreadUsage): void {
     const usedMs = Math.max(0, cpuMs - this.#cpuMs)
     const workMs = isSleeping ? TICK_MS : Math.min(TICK_MS, usedMs)

@@ -5,9 +5,11 @@
  * application. There, a function that is named after the handler awaits the handler, and so appears in async stack traces.
  */
 
-import { AsyncLocalStorage } from 'node:async_hooks'
+import { AsyncLocalStorage, executionAsyncId, executionAsyncResource } from 'node:async_hooks'
+import { isPromise } from 'node:util/types'
 import { usesAsyncHooks } from '../system/async-context.ts'
 import type { CallStack } from '../system/call-stack.ts'
+import { enableCheckpoints, renewCheckpoints } from './promise-checkpoints.ts'
 
 export interface TrackedRun {
   readonly id: string
@@ -19,6 +21,8 @@ export interface TrackedRun {
 interface RunTag {
   readonly name: string
   readonly handle?: number
+  /** The async scope in which the handler was called. */
+  readonly asyncId?: number
 }
 
 type Awaiter = (result: Promise<unknown>) => Promise<unknown>
@@ -35,10 +39,11 @@ let starting: RunTag | undefined
 /** Calls `act`, and attributes its synchronous and asynchronous work to the run. */
 export function trackRun({ name, message }: TrackedRun, act: () => unknown): unknown {
   if (runSources.size === 0) return act()
-  const tag = { name, handle: message.handle }
+  const tag = { name, handle: message.handle, asyncId: executionAsyncId() }
   if (!usesAsyncHooks) {
     // `run()` costs twice as much. The enclosing `inEmptyContext()` or promise callback restores the context.
     storage.enterWith(tag)
+    enableCheckpoints()
     return act()
   }
   starting = tag
@@ -59,6 +64,11 @@ function awaiterOf(name: string): Awaiter {
   return awaiter
 }
 
+/** Keeps the promise checkpoints enabled only while runs are active. */
+export function updateCheckpoints(): void {
+  if (!usesAsyncHooks) renewCheckpoints([...runSources].some(runs => !runs()[Symbol.iterator]().next().done))
+}
+
 export function activeRuns(): TrackedRun[] {
   return [...runSources].flatMap(source => [...source()])
 }
@@ -68,9 +78,17 @@ export function currentRuns(stack: CallStack): TrackedRun[] | undefined {
   const runs = activeRuns()
   const tag = usesAsyncHooks ? (starting ?? tagOnStack(stack)) : storage.getStore()
   if (tag === undefined) return usesAsyncHooks && runs.length > 0 ? undefined : []
-  return runs.filter(
+  const tagged = runs.filter(
     ({ name, message: { handle } }) => name === tag.name && handle === (tag.handle ?? handle),
   )
+  return tagged.length > 0 && !usesAsyncHooks && isInCallback(tag) ? undefined : tagged
+}
+
+/** A timer or connection keeps the context of the run that created it, even when it works for other code. */
+function isInCallback({ asyncId }: RunTag): boolean {
+  const current = executionAsyncId()
+  // Promise callbacks have the id 0, unless the application enables async hooks.
+  return current !== 0 && current !== asyncId && !isPromise(executionAsyncResource())
 }
 
 function tagOnStack(stack: CallStack): RunTag | undefined {

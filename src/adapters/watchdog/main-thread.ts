@@ -25,18 +25,18 @@ export function mainThreadUsage(): ThreadUsage {
 }
 
 /**
- * Makes the main thread publish to a diagnostics channel, even in an endless loop. The in-process inspector opens no port,
+ * Makes the main thread call the probe's `onInterrupt`, even in an endless loop. The in-process inspector opens no port,
  * and its debugger stays disabled, so the thread is never paused. The session closes without waiting for the response,
  * because Node.js waits for open sessions when the process exits.
  */
 export function interruptMainThread(channel: string): void {
-  const publish = `process.getBuiltinModule('node:diagnostics_channel').channel(${JSON.stringify(channel)}).publish`
+  const callee = `process.getBuiltinModule('node:diagnostics_channel').channel(${JSON.stringify(channel)}).onInterrupt`
   try {
     const session = new (process.getBuiltinModule('node:inspector').Session)()
     session.connectToMainThread()
     try {
       session.post('Runtime.evaluate', {
-        expression: `${publish}(${process.uptime()})\n//# sourceURL=${INTERRUPT_SCRIPT}`,
+        expression: `${callee}(${process.uptime()})\n//# sourceURL=${INTERRUPT_SCRIPT}`,
       })
     } finally {
       session.disconnect()

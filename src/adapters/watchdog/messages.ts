@@ -10,7 +10,7 @@ export interface WatchdogRequest {
   readonly watchdog: MessagePort
   readonly worker: string
   readonly thresholdMs: number
-  /** The diagnostics channel that makes the application thread send a stack sample. */
+  /** The diagnostics channel whose `onInterrupt` makes the application thread send a stack sample. */
   readonly channel: string
   /** True if the log goes to standard error, which the watchdog can write to during a block. */
   readonly logsToStderr: boolean
@@ -22,6 +22,8 @@ export interface Culprit {
   readonly run?: string | undefined
   /** True if the code is known to belong to no active run. */
   readonly isApplication?: boolean
+  /** True if the code had already returned while runs were active. */
+  readonly isMissed?: boolean
   readonly location?: string | undefined
 }
 

@@ -1,14 +1,15 @@
 /** The watchdog's counterpart in the application thread. It answers pings, and samples the stack when interrupted. */
 
-import { subscribe, unsubscribe } from 'node:diagnostics_channel'
+import { channel as channelNamed } from 'node:diagnostics_channel'
 import { performance } from 'node:perf_hooks'
 import { isMainThread, MessageChannel, type Worker as Thread } from 'node:worker_threads'
 import type { ProcessIncident } from '../../model/task/process-incident.ts'
 import { monotonicNow } from '../system/native-time.ts'
 import { runtimeName } from '../system/platform.ts'
-import { runSources, type TrackedRun } from './current-run.ts'
+import { runSources, type TrackedRun, updateCheckpoints } from './current-run.ts'
 import { createMemorySampler } from './memory-sampler.ts'
 import type { ProbeMessage, WatchdogRequest } from './messages.ts'
+import { allowCheckpoints } from './promise-checkpoints.ts'
 import { StackSampler } from './stack-sampler.ts'
 
 export type WatchdogSettings = Pick<WatchdogRequest, 'thresholdMs' | 'logsToStderr'>
@@ -37,29 +38,33 @@ export function startProbe({ thread, worker, runs, report }: ProbeParts, setting
   const canInterrupt = (): boolean => inspector !== undefined && inspector.url() === undefined
   const send = (message: ProbeMessage): void => port.postMessage(message)
 
-  const onInterrupt = (sentAtUptime: unknown): void => {
-    try {
-      const culprit = stacks.sample((process.uptime() - Number(sentAtUptime)) * 1000 > LATE_INTERRUPT_MS)
-      send({ type: 'stack', culprit, memory: sampleMemory(culprit), canInterrupt: canInterrupt() })
-    } catch {
-      // The interrupted code may have filled the stack. An error here would become an uncaught exception.
-    }
+  const onInterrupt = (sentAtUptime: number): void => {
+    const culprit = stacks.sample((process.uptime() - sentAtUptime) * 1000 > LATE_INTERRUPT_MS)
+    send({ type: 'stack', culprit, memory: sampleMemory(culprit), canInterrupt: canInterrupt() })
   }
   let busyBeforeMs = totalBusyMs()
   const pong = (): void => {
     const busyMs = totalBusyMs() - busyBeforeMs
     busyBeforeMs += busyMs
+    updateCheckpoints()
     const origins = stacks.takeOrigins()
     send({ type: 'pong', busyMs, origins, memory: sampleMemory(), canInterrupt: canInterrupt() })
   }
 
-  port.on('message', (message: 'ping' | ProcessIncident) => (message === 'ping' ? pong() : report(message)))
+  port.on('message', (message: 'ping' | 'missed' | ProcessIncident) => {
+    if (message === 'ping') pong()
+    else if (message === 'missed') allowCheckpoints()
+    else report(message)
+  })
   port.unref()
-  subscribe(channel, onInterrupt)
+  // Unlike a global, a channel is also reachable from outside a `vm` context. The function is not a subscriber, because the
+  // interrupted code may have filled the stack, and a subscriber's stack overflow would become an uncaught exception.
+  const holder = Object.assign(channelNamed(channel), { onInterrupt })
   runSources.add(runs)
   thread.once('exit', () => {
     runSources.delete(runs)
-    unsubscribe(channel, onInterrupt)
+    updateCheckpoints()
+    Reflect.deleteProperty(holder, 'onInterrupt')
     port.close()
   })
   pong()

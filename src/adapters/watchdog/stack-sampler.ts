@@ -6,8 +6,9 @@
 import { basename } from 'node:path'
 import { truncateMiddle } from '../../lib/text.ts'
 import { type CallStack, captureStack } from '../system/call-stack.ts'
-import { currentRuns } from './current-run.ts'
+import { activeRuns, currentRuns } from './current-run.ts'
 import { type Culprit, INTERRUPT_SCRIPT } from './messages.ts'
+import { isCheckpoint } from './promise-checkpoints.ts'
 
 const LOCATION_BYTES_MAX = 200
 /** Part of the path of Carillon's own files. In a bundle, they cannot be told from the application's files. */
@@ -20,6 +21,7 @@ export class StackSampler {
   /**
    * Native code cannot be interrupted, so a late interrupt arrives on entry to the next JavaScript function. That
    * function is innocent. Its caller made the native call, and without a caller the blocking code has already returned.
+   * Only a checkpoint still has the context of that code.
    */
   sample(isLate: boolean): Culprit {
     const all = captureStack()
@@ -27,7 +29,7 @@ export class StackSampler {
     const callers = stack
       .slice(isLate && isAtEntry(stack[0]) ? 1 : 0)
       .filter(each => !each.isAsync() && each.getFileName()?.startsWith('node:') === false)
-    if (callers.length === 0) return {}
+    if (callers.length === 0 && !isCheckpoint(stack[0])) return { isMissed: activeRuns().length > 0 }
     const runs = currentRuns(stack)
     const owner = { handler: runs?.[0]?.name, run: runs?.length === 1 ? runs[0]?.id : undefined }
     const frame = applicationFrame(callers)
