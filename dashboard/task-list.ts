@@ -1,8 +1,9 @@
 /**
  * The model of the infinitely scrolling task list. Pages load on demand, and only the displayed fields are retained.
- * The server applies the filters and the search text.
+ * The server applies the filters and the search text. If a node is too old for that, the list searches IDs and labels.
  */
 
+import { isCarillonError } from '../src/errors.ts'
 import type { Schedule } from '../src/model/task/schedule/schedule.ts'
 import type { TaskSearchPage } from '../src/model/task/search.ts'
 import type { TaskState } from '../src/model/task/states.ts'
@@ -33,11 +34,12 @@ const LARGE_PAGE_SIZE = 1000
 export class TaskList {
   readonly #mesh: Pick<Mesh, 'tasks' | 'searchTasks'>
   readonly #filter: TasksFilter
-  readonly #search: string
   readonly #onChange: () => void
   readonly #stopController = new AbortController()
+  readonly #idsFoundByKey = new Set<string>()
   #nextPageCursor: string | undefined
   #pageRequest: Promise<void> | undefined
+  readonly search: string
   rows: TaskRow[] = []
   /** The number of tasks examined, including those that do not match the search. */
   seen = 0
@@ -45,6 +47,8 @@ export class TaskList {
   progress = 0
   /** True once the last page has been loaded. */
   isWhole = false
+  /** True if the search covers only IDs, commands and keys, because a node cannot search by contents. */
+  isSearchLimited = false
   error: unknown
 
   constructor(
@@ -55,7 +59,7 @@ export class TaskList {
   ) {
     this.#mesh = mesh
     this.#filter = filter
-    this.#search = part.trim()
+    this.search = part.trim()
     this.#onChange = changed
   }
 
@@ -94,10 +98,31 @@ export class TaskList {
 
   async #fetchPage(limit: number, signal: AbortSignal): Promise<TaskSearchPage> {
     const cursor = this.#nextPageCursor
-    if (this.#search !== '')
-      return this.#mesh.searchTasks({ ...this.#filter, text: this.#search, limit, cursor, signal })
+    if (this.search !== '' && !this.isSearchLimited) {
+      try {
+        return await this.#mesh.searchTasks({ ...this.#filter, text: this.search, limit, cursor, signal })
+      } catch (error) {
+        // A listing cannot continue from the cursor of a search.
+        if (!isCarillonError(error, 'CONFLICT') || cursor !== undefined) throw error
+        this.isSearchLimited = true
+      }
+    }
     const { items, after } = await this.#mesh.tasks(this.#filter, limit, cursor, signal)
-    return { tasks: items, cursor: after, scanned: items.length, progress: 0 }
+    const tasks = this.isSearchLimited ? await this.#matchLocally(items, signal) : items
+    return { tasks, cursor: after, scanned: items.length, progress: 0 }
+  }
+
+  /** Filters a page by ID and label. The first page also gets the tasks whose key equals the search text. */
+  async #matchLocally(page: readonly TaskView[], signal: AbortSignal): Promise<TaskView[]> {
+    const keyed =
+      this.#nextPageCursor === undefined
+        ? (await this.#mesh.tasks({ ...this.#filter, key: this.search }, PAGE_SIZE, undefined, signal)).items
+        : []
+    for (const { id } of keyed) this.#idsFoundByKey.add(id)
+    const part = this.search.toLowerCase()
+    const matches = (task: TaskView): boolean =>
+      [task.id, labelOf(task)].some(text => text.toLowerCase().includes(part))
+    return [...keyed, ...page.filter(task => !this.#idsFoundByKey.has(task.id) && matches(task))]
   }
 
   async #readPage(limit: number): Promise<void> {

@@ -102,7 +102,7 @@ export function Tasks({ place }: { place: Route }): JSX.Element {
     isWorkerEvent,
   )
   const lacking = new Set(status?.withoutWorker.map(each => each.name))
-  const { rows = [], isWhole = false, seen = 0, progress = 0 } = list.current ?? {}
+  const { rows = [], isWhole = false, seen = 0 } = list.current ?? {}
   const pick = (id: string): void => {
     const next = new Set(picked)
     if (!next.delete(id)) next.add(id)
@@ -141,7 +141,7 @@ export function Tasks({ place }: { place: Route }): JSX.Element {
       </Filters>
       {q !== '' && error === undefined && (
         <p class="soft coverage" role="status">
-          {isWhole ? 'Searched all tasks.' : `Searched ${Math.floor(progress * 100)}% of the tasks.`}{' '}
+          {coverageText(list.current, q)}{' '}
           <a href={hrefOf('runs', undefined, { q, name, tag })}>Search finished runs</a>
         </p>
       )}
@@ -244,6 +244,14 @@ function Row({
       <td class="end soft">{nextAt === null || state === 'paused' ? '' : relativeTimeText(nextAt, now)}</td>
     </tr>
   )
+}
+
+/** `list` still belongs to the previous search text until the first page of the new search has loaded. */
+function coverageText(list: TaskList | undefined, search: string): string {
+  if (list?.search !== search) return 'Searching…'
+  if (list.isSearchLimited)
+    return 'This search covers only IDs, commands and complete keys, because a node runs an older Carillon version.'
+  return list.isWhole ? 'Searched all tasks.' : `Searched ${Math.floor(list.progress * 100)}% of the tasks.`
 }
 
 const isWorkerEvent = ({ type }: MeshEvent): boolean => type === 'no-worker'

@@ -299,6 +299,21 @@ test('the task list loads pages lazily and continues a search after an empty pag
   expect(found.rows.some(({ id }) => id === 't-22')).toBe(false)
 })
 
+test('the task list searches IDs and keys on all pages while a node cannot search by contents', async () => {
+  const mesh = {
+    searchTasks: () => Promise.reject(new CarillonError('CONFLICT', 'Upgrade all nodes first.')),
+    tasks: async ({ key }: { readonly key?: string }, _: number, after?: string) => {
+      if (key === 'A') return { items: [taskOf('key-1'), taskOf('key-a')], after: null }
+      return after === undefined
+        ? { items: [taskOf('a1'), taskOf('b1')], after: 'next' }
+        : { items: [taskOf('a2'), taskOf('key-a')], after: null }
+    },
+  }
+  const list = new TaskList(mesh, {}, 'A', () => undefined)
+  await list.fill(100)
+  expect(list.rows.map(({ id }) => id).sort()).toEqual(['a1', 'a2', 'key-1', 'key-a'])
+})
+
 test('a short task list stays sorted by next run as tasks update', async () => {
   const all = [1, 2, 3].map(n => taskOf(`t-${n}`, { nextAt: NOW + n * MINUTE }))
   const list = new TaskList({ tasks: async () => ({ items: all, after: null }) }, {}, '', () => undefined)
