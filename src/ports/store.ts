@@ -50,6 +50,13 @@ export interface StoreCursor {
   close(): Promise<void>
 }
 
+/** Entries decoded as UTF-8. Invalid bytes become U+FFFD, and every ASCII byte is preserved. */
+export interface TextPage {
+  readonly entries: ReadonlyArray<readonly [key: string, value: string]>
+  /** True if no further entries follow. Always true for an empty page. */
+  readonly isLast: boolean
+}
+
 /** Storage capacity. The values are Infinity if there is no limit. */
 export interface Space {
   readonly freeBytes: number
@@ -64,6 +71,8 @@ export interface Store {
   get(key: Uint8Array): Promise<Uint8Array | undefined>
   getMany(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>>
   cursor(options: CursorOptions): StoreCursor
+  /** Reads up to `max` entries from the start of the range. Implement this only if it is faster than `cursor`. */
+  readText?(range: KeyRange, max: number): Promise<TextPage>
   /** Deletes every key of the range; not atomic, not synced (a crash may leave a part). */
   clear(range: KeyRange): Promise<void>
   /** Reopens the store after STORE_FULL or STORE_UNREACHABLE. Rejects with the same code while the problem persists. */

@@ -78,6 +78,21 @@ test('tasks and runs are found by meta, result, error and key', async () => {
       expect(await find({ where: { 'error.message': 'card declined' } })).toEqual(['dead'])
       expect(await find({ text: 'invoice 7' })).toEqual([expect.stringMatching(/^key-/)])
     }
+    expect(await runTasks({ text: 'VOICE' })).toHaveLength(1)
+    expect(await taskIds({ text: 'VOICE', state: 'completed' })).toHaveLength(1)
+    await bed.away(1000)
+  }
+})
+
+test('a search does not reveal the secret in an alert setting', async () => {
+  await start()
+  await bed.done(bed.node.alerts.set('ops', { command: 'true --token=hunter2', on: ['clock'] }))
+  for (const _ of ['in memory', 'on disk']) {
+    for (const state of [undefined, 'paused'] as const) {
+      const search = (text: string) => bed.done(bed.node.searchTasks({ text, state, limit: 1 }))
+      expect(await search('hunter2')).toEqual(await search('hunter3'))
+    }
+    expect(await runTasks({ text: 'hunter2' })).toEqual([])
     await bed.away(1000)
   }
 })

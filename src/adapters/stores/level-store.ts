@@ -26,7 +26,15 @@ import { dirname, join } from 'node:path'
 import type { ClassicLevel, Iterator as LevelIterator } from 'classic-level'
 import { CarillonError, invariant, isCarillonError } from '../../errors.ts'
 import { plainBytes } from '../../lib/bytes.ts'
-import type { CursorOptions, KeyRange, Space, Store, StoreCursor, StoreOp } from '../../ports/store.ts'
+import type {
+  CursorOptions,
+  KeyRange,
+  Space,
+  Store,
+  StoreCursor,
+  StoreOp,
+  TextPage,
+} from '../../ports/store.ts'
 import { storeError } from '../system/atomic-files.ts'
 import { syncFileData } from '../system/sync-file.ts'
 import { type FileLock, replaceProcessLock } from './file-lock.ts'
@@ -65,6 +73,13 @@ const emptyKey = new Uint8Array(0)
 const noValue = new Uint8Array(0)
 const firstKey = Uint8Array.of(0)
 const lastKey = Uint8Array.of(255)
+/** Returns keys as strings. Unlike 'utf8', this encoding passes binary range bounds to LevelDB unchanged. */
+const TEXT_KEY_ENCODING = {
+  name: 'text-key',
+  format: 'utf8',
+  encode: (bound: Uint8Array | string): string => bound as string,
+  decode: (key: string): string => key,
+} as const
 const MIB = 1024 * 1024
 const WRITE_BUFFER_SIZE = 8 * MIB
 /** Size of one table file. Larger files mean fewer files, but longer compactions and more mapped memory. */
@@ -198,6 +213,25 @@ export class LevelStore implements Store {
       highWaterMarkBytes: PAGE_BYTES,
     })
     return new LevelCursor(iterator, error => this.#translateError(error, 'read'))
+  }
+
+  /** A cursor allocates two native buffers per entry, which cost much more than two strings. */
+  async readText({ gte, lt }: KeyRange, max: number): Promise<TextPage> {
+    const iterator = this.#requireOpen().iterator<Uint8Array | string, string>({
+      gte,
+      lt,
+      keyEncoding: TEXT_KEY_ENCODING,
+      valueEncoding: 'utf8',
+      highWaterMarkBytes: PAGE_BYTES,
+    })
+    try {
+      const entries = (await iterator.nextv(max)) as Array<[string, string]>
+      return { entries, isLast: entries.length < max && (await iterator.nextv(1)).length === 0 }
+    } catch (error) {
+      throw this.#translateError(error, 'read')
+    } finally {
+      await iterator.close()
+    }
   }
 
   async reopen(): Promise<void> {

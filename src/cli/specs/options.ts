@@ -94,5 +94,5 @@ export const SEARCH_OPTIONS: readonly OptionSpec[] = [
     text: 'only if payload.*, meta.*, result.* or error.message equals this value (repeatable)',
     many: true,
   },
-  { flags: '--text <text>', text: 'only if the ID, payload, meta, result or error contains this text' },
+  { flags: '--text <text>', text: 'only if the ID, key, payload, meta, result or error contains this text' },
 ]

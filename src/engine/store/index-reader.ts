@@ -252,10 +252,34 @@ export class IndexReader<R extends Run> {
     return { heads, isLast: end === undefined && ids.length <= limit }
   }
 
-  async indexPage({ range, id }: RecordKey, limit: number): Promise<IndexPage<R>> {
-    const { lt } = keysOfRange('t', range)
-    const read = await readEntries(this.#parts.store, taskKey(range, `${id}\u0000`), lt, limit)
-    return { ...read, decode: (key, value) => this.#decode(taskIdOf(key), range, value) }
+  async indexPage({ range, id }: RecordKey, limit: number, filter: IndexFilter): Promise<IndexPage<R>> {
+    const { store } = this.#parts
+    const { gte: prefix, lt } = keysOfRange('t', range)
+    const gte = taskKey(range, `${id}\u0000`)
+    const { entries, isLast } = await (store.readText({ gte, lt }, limit) ??
+      readEntries(store, gte, lt, limit))
+    const idStart = Buffer.from(prefix).toString().length
+    const candidates: Array<readonly [id: string, value: Uint8Array]> = []
+    const unread: string[] = []
+    let lastId = id
+    for (const entry of entries) {
+      const key = entry[0]
+      const value = entry[1]
+      lastId = typeof key === 'string' ? key.slice(idStart) : taskIdOf(key)
+      if (!filter(lastId, value)) continue
+      if (typeof value === 'string') unread.push(lastId)
+      else candidates.push([lastId, value])
+    }
+    // A record cannot be decoded from its text, because the text lacks the binary fields.
+    const values = unread.length === 0 ? [] : await store.getMany(unread.map(each => taskKey(range, each)))
+    for (const [i, value] of values.entries())
+      if (value !== undefined) candidates.push([unread[i] as string, value])
+    return {
+      candidates,
+      decode: (each, value) => this.#decode(each, range, value),
+      scanned: entries.length,
+      end: isLast ? undefined : lastId,
+    }
   }
 
   /** The ranges with records in the index. */
@@ -412,8 +436,16 @@ interface TaskEntries {
   readonly isLast: boolean
 }
 
-export interface IndexPage<R extends Run> extends TaskEntries {
-  readonly decode: (key: Uint8Array, value: Uint8Array) => TaskRecord<R>
+/** Selects the records to decode. `encoded` is either bytes or text, as in `TextPage`. */
+export type IndexFilter = (id: string, encoded: Uint8Array | string) => boolean
+
+export interface IndexPage<R extends Run> {
+  /** The records that passed the filter. */
+  readonly candidates: ReadonlyArray<readonly [id: string, value: Uint8Array]>
+  readonly decode: (id: string, value: Uint8Array) => TaskRecord<R>
+  readonly scanned: number
+  /** The last scanned ID, or undefined at the end of the range. */
+  readonly end: string | undefined
 }
 
 /** The size limit of a page. A larger limit means fewer reads but more memory. */

@@ -106,12 +106,6 @@ export function taskIdOf(key: Uint8Array): string {
   return asciiFrom(key, 3, key.length)
 }
 
-/** Whether the ID in a task's key starts with `prefix`. */
-export function hasIdPrefix(key: Uint8Array, prefix: string): boolean {
-  for (let i = 0; i < prefix.length; i++) if (key[3 + i] !== prefix.charCodeAt(i)) return false
-  return true
-}
-
 export function rangeOfKey(key: Uint8Array): number {
   return ((key[1] as number) << 8) | (key[2] as number)
 }

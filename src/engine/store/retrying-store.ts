@@ -9,7 +9,7 @@ import { CarillonError, isCarillonError, isTransientStoreError } from '../../err
 import { withFullStop } from '../../lib/full-stop.ts'
 import { sleep } from '../../lib/try-again.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
-import type { CursorOptions, KeyRange, Store, StoreCursor, StoreOp } from '../../ports/store.ts'
+import type { CursorOptions, KeyRange, Store, StoreCursor, StoreOp, TextPage } from '../../ports/store.ts'
 
 /** Called with the error when writes become blocked or the cause changes, and with undefined when they resume. */
 type BlockedListener = (failure: CarillonError | undefined) => void
@@ -60,6 +60,12 @@ export class RetryingStore {
 
   getMany(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
     return this.#retryRead(() => this.store.getMany(keys))
+  }
+
+  /** Returns undefined if the store does not support text reads. */
+  readText(range: KeyRange, max: number): Promise<TextPage> | undefined {
+    const read = this.store.readText?.bind(this.store, range, max)
+    return read && this.#retryRead(read)
   }
 
   /** Opens an ascending cursor. If the store is reopened, the cursor resumes on a newer snapshot. */

@@ -37,7 +37,13 @@ import { RecentResults } from './history/recent-results.ts'
 import { RunHistoryStore } from './history/run-history.ts'
 import { IndexedIdBounds, NextDueBounds } from './index-bounds.ts'
 import { IndexFlusher, PendingRangeDeletions } from './index-flush.ts'
-import { type DueEntry, type IndexPage, IndexReader, type RecordKey } from './index-reader.ts'
+import {
+  type DueEntry,
+  type IndexFilter,
+  type IndexPage,
+  IndexReader,
+  type RecordKey,
+} from './index-reader.ts'
 import type { JournalOptions } from './journal.ts'
 import { type AfterSync, Journal, REPLAYED_SEGMENT } from './journal.ts'
 import { type ChangeSink, type LocalChanges, MeshChanges, StandaloneChanges } from './local-changes.ts'
@@ -543,9 +549,9 @@ export class TaskStore<R extends Run> {
     return this.#apiReads.withTimeout(() => this.#reader.page(after, limit, range))
   }
 
-  /** Returns the encoded records that follow `after` in its range. The records in memory may be newer. */
-  indexPage(after: RecordKey, limit: number): Promise<IndexPage<R>> {
-    return this.#apiReads.withTimeout(() => this.#reader.indexPage(after, limit))
+  /** Scans up to `limit` records that follow `after` in its range. The records in memory may be newer. */
+  indexPage(after: RecordKey, limit: number, filter: IndexFilter): Promise<IndexPage<R>> {
+    return this.#apiReads.withTimeout(() => this.#reader.indexPage(after, limit, filter))
   }
 
   // --- writing

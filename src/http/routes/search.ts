@@ -16,7 +16,7 @@ const SEARCH_PARAMS = {
   where: text(12_000, WHERE_HINT),
   text: text(
     SEARCH_TEXT_LENGTH_MAX,
-    'plain text to find in the task id, payload, meta, result or error message',
+    'plain text to find in the task id, key, payload, meta, result or error message',
   ),
   limit: limit('matches per page, 100 by default'),
   after: cursorParam(600),

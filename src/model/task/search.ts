@@ -13,8 +13,8 @@ export interface ContentFilter {
    */
   readonly where?: Readonly<Record<string, string | number | boolean | null>> | undefined
   /**
-   * Text that the task id, or a value in the payload, meta, result or error message, must contain. The search ignores
-   * case and supports no wildcards. A task also matches if the text is exactly its deduplication key.
+   * Text that the task id, the deduplication key, or a value in the payload, meta, result or error message must contain.
+   * The search ignores case and supports no wildcards.
    */
   readonly text?: string | undefined
 }

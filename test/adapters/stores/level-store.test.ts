@@ -63,6 +63,24 @@ describe('LevelStore', () => {
     await again.close()
   })
 
+  test('reads text between binary bounds, and reports whether more entries follow', async () => {
+    const store = new LevelStore(path)
+    await store.open()
+    const keyOf = (n: number) => Uint8Array.of(0xf0, n, 0x61)
+    const values = [Buffer.alloc(2 ** 21), Uint8Array.of(0xe2, 0x82, 0x62, 0, 0x63), Uint8Array.of(1)]
+    await store.write(
+      values.map((value, i) => ({ type: 'put', key: keyOf(0xfd + i), value })),
+      { sync: false },
+    )
+    const lt = keyOf(0xff)
+    expect((await store.readText({ gte: keyOf(0xfd), lt }, 10)).isLast).toBe(false)
+    expect(await store.readText({ gte: keyOf(0xfe), lt }, 10)).toEqual({
+      entries: [['\ufffd\ufffda', '\ufffdb\0c']],
+      isLast: true,
+    })
+    await store.close()
+  })
+
   async function nameOf(prefix: string): Promise<string> {
     const name = (await readdir(path)).find(name => name.startsWith(prefix))
     expect(name).toBeDefined()

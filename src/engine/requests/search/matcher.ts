@@ -6,6 +6,7 @@ import type { RunView } from '../../../model/task/views.ts'
 
 export interface Contents extends Pick<RunView, 'task' | 'meta' | 'result' | 'error'> {
   readonly payload?: unknown
+  readonly key?: string | undefined
 }
 
 /** Bounds the comparisons per stored byte. */
@@ -21,6 +22,8 @@ export class ContentMatcher {
   readonly #endsValue: boolean
   /** How far the needle can advance, by the byte under its last position (Boyer-Moore-Horspool). */
   readonly #shifts: Uint8Array
+  /** Finds the needle in text. The dot is the only special character that a needle can contain. */
+  readonly #needlePattern: RegExp
 
   /** Throws INVALID. */
   constructor(filter: ContentFilter) {
@@ -37,10 +40,9 @@ export class ContentMatcher {
       .sort((a, b) => b.length - a.length)
     this.#endsValue =
       longest !== '' && this.#conditions.some(({ path, value }) => path.length > 1 && value.endsWith(longest))
-    this.#needle = Uint8Array.from(
-      longest.slice(-NEEDLE_LENGTH_MAX),
-      each => each.charCodeAt(0) | LOWER_CASE_BIT,
-    )
+    const needle = longest.slice(-NEEDLE_LENGTH_MAX)
+    this.#needlePattern = new RegExp(needle.replaceAll('.', '\\.') + (this.#endsValue ? '(?!\\d)' : ''), 'i')
+    this.#needle = Uint8Array.from(needle, each => each.charCodeAt(0) | LOWER_CASE_BIT)
     const { length } = this.#needle
     this.#shifts = new Uint8Array(256).fill(length)
     for (const [i, byte] of this.#needle.subarray(0, -1).entries()) this.#shifts[byte] = length - 1 - i
@@ -60,19 +62,24 @@ export class ContentMatcher {
     return false
   }
 
+  /** Like `mayMatch`, for encoded data that was read as UTF-8. */
+  mayMatchText(text: string): boolean {
+    return this.#needlePattern.test(text)
+  }
+
   /** Whether the filter depends on this field. */
   reads(field: 'payload' | 'result'): boolean {
     return this.#text !== undefined || this.#conditions.some(({ path }) => path[0] === field)
   }
 
-  /** `hasKey` means that the search text is the task's deduplication key. */
+  /** `hasKey` means that the task's ID was derived from the search text. Not every task stores its key. */
   matches(contents: Contents, hasKey: boolean): boolean {
     if (!this.#conditions.every(({ path, value }) => hasValueAt(contents, path, value))) return false
-    const { task, payload, meta, result, error } = contents
+    const { task, key, payload, meta, result, error } = contents
     return (
       this.#text === undefined ||
       hasKey ||
-      containsText([task, payload, meta, result, error?.message], this.#text)
+      containsText([task, key, payload, meta, result, error?.message], this.#text)
     )
   }
 }

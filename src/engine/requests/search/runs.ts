@@ -42,7 +42,10 @@ export async function searchRuns(
     const hasKey = isKeyed?.(toKeyedTask(ended)) === true
     if (
       (hasKey || matcher.mayMatch(value)) &&
-      matcher.matches({ ...endedRunView(ended), ...payloadField(run) }, hasKey)
+      matcher.matches(
+        { ...endedRunView(ended), ...payloadField(run), key: ended.task?.definition.key },
+        hasKey,
+      )
     )
       return true
     if (

@@ -12,13 +12,13 @@ import { isRunEnd } from '../../../model/task/states.ts'
 import { isExhaustedTombstone } from '../../../model/task/transitions.ts'
 import type { TaskView } from '../../../model/task/views.ts'
 import { type CallFields, decodeRangeSet } from '../../../model/wire/calls.ts'
+import { isHidden } from '../../../model/wire/settings.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import type { Ownership } from '../../runs/ownership.ts'
 import { endedRunView, endedTaskView, runView, taskView } from '../../runs/views.ts'
 import type { EndedRun } from '../../store/history/ended-run.ts'
-import type { RecordKey } from '../../store/index-reader.ts'
-import { hasIdPrefix, taskIdOf } from '../../store/keys.ts'
+import type { IndexFilter, IndexPage, RecordKey } from '../../store/index-reader.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 import { keyPredicate } from '../history.ts'
 import { cursorOf, LAST_ID, parseTaskCursor, type Queries, taskPredicate } from '../queries.ts'
@@ -33,6 +33,7 @@ interface TaskSearchParts {
 }
 
 const INDEX_BATCH_SIZE = 1000
+const READS_PER_BATCH_MAX = 8
 const LOAD_BATCH_SIZE = 100
 const PAGE_BYTES = 1024 * 1024
 
@@ -89,20 +90,42 @@ export class TaskSearch {
       range => range < count && range >= from.range + Number(from.id === LAST_ID),
     )
     this.#assertOwner(wanted)
-    const inMemory = Map.groupBy(store.records(), ({ range }) => range)
+    const inMemory = await this.#recordsInMemory(wanted)
     const { state } = filter
     const isEnd = state === 'completed' || state === 'cancelled' || state === 'missed'
     const finished = Map.groupBy(isEnd ? store.history.finishedTasksIn(state) : [], ({ range }) => range)
     let end: RecordKey | undefined
-    for (const range of wanted) {
-      const start = range === from.range ? from : { range, id: '' }
-      const id = await this.#scanRange(start, inMemory.get(range) ?? [], finished.get(range) ?? [])
+    const starts = wanted.map(range => (range === from.range ? from : { range, id: '' }))
+    let next: Promise<IndexPage<LiveRun>> | undefined
+    for (const [i, start] of starts.entries()) {
+      const { range } = start
+      const first = next ?? this.#readBatch(start)
+      // The store reads one range while this thread filters the other. A failure matters only if its range is reached.
+      const nextStart = starts[i + 1]
+      next = nextStart && this.#readBatch(nextStart)
+      next?.catch(() => undefined)
+      const id = await this.#scanRange(
+        start,
+        await first,
+        inMemory.get(range) ?? [],
+        finished.get(range) ?? [],
+      )
       this.#assertOwner([range])
       if (id === undefined) continue
       end = { range, id }
       break
     }
     return taskSearchPage(await queries.withLastRuns(this.#found), this.#scanned, end, count)
+  }
+
+  async #recordsInMemory(ranges: readonly number[]): Promise<ReadonlyMap<number, readonly LiveRecord[]>> {
+    const byRange = new Map<number, LiveRecord[]>(ranges.map(range => [range, []]))
+    const records = [...this.#parts.store.records()]
+    for (let at = 0; at < records.length; at += INDEX_BATCH_SIZE) {
+      for (const record of records.slice(at, at + INDEX_BATCH_SIZE)) byRange.get(record.range)?.push(record)
+      if (this.#budget.mustYield) await this.#budget.yield()
+    }
+    return byRange
   }
 
   #assertOwner(ranges: readonly number[]): void {
@@ -115,20 +138,18 @@ export class TaskSearch {
   /** Scans a range after `start`. Returns the ID at which the page ends, or undefined if the page can continue. */
   async #scanRange(
     start: RecordKey,
+    first: IndexPage<LiveRun>,
     inMemory: readonly LiveRecord[],
     finished: readonly RecordKey[],
   ): Promise<string | undefined> {
-    const { store } = this.#parts
     const budget = this.#budget
-    for (let after = start.id; ; ) {
-      const { entries, isLast, decode } = await store.indexPage({ ...start, id: after }, INDEX_BATCH_SIZE)
-      const lastKey = isLast ? undefined : entries.at(-1)?.[0]
-      const last = lastKey === undefined ? LAST_ID : taskIdOf(lastKey)
+    for (let after = start.id, batch = first; ; ) {
+      const last = batch.end ?? LAST_ID
       const isInBatch = ({ id }: RecordKey): boolean => id > after && id <= last
       const ids = new Set(finished.filter(isInBatch).map(({ id }) => id))
-      this.#scanned += entries.length + ids.size
-      for (const [key, value] of entries.filter(this.#mayMatchEntry)) {
-        const record = decode(key, value)
+      this.#scanned += batch.scanned + ids.size
+      for (const [id, value] of batch.candidates) {
+        const record = batch.decode(id, value)
         if (!record.outbox && this.#matchRecord(record) !== undefined) ids.add(record.id)
         if (budget.mustYield) await budget.yield()
       }
@@ -140,13 +161,40 @@ export class TaskSearch {
       const fullAt = await this.#collect([...ids].sort())
       if (fullAt !== undefined || budget.isSpent) return fullAt ?? last
       if (budget.mustYield) await budget.yield()
-      if (isLast) return undefined
+      if (batch.end === undefined) return undefined
       after = last
+      batch = await this.#readBatch({ range: start.range, id: after })
     }
   }
 
-  readonly #mayMatchEntry = (entry: readonly [key: Uint8Array, value: Uint8Array]): boolean =>
-    this.#matcher.mayMatch(entry[1]) || (this.#hasKey !== undefined && hasIdPrefix(entry[0], 'key-'))
+  /** Reads the index after a key, and skips pages without candidates. */
+  async #readBatch({ range, id }: RecordKey): Promise<IndexPage<LiveRun>> {
+    const budget = this.#budget
+    for (let after = id, scanned = 0, reads = 1; ; reads++) {
+      const page = await this.#parts.store.indexPage(
+        { range, id: after },
+        INDEX_BATCH_SIZE,
+        this.#mayMatchEntry,
+      )
+      scanned += page.scanned
+      if (
+        page.end === undefined ||
+        page.candidates.length > 0 ||
+        reads === READS_PER_BATCH_MAX ||
+        budget.isSpent
+      )
+        return { ...page, scanned }
+      if (budget.mustYield) await budget.yield()
+      after = page.end
+    }
+  }
+
+  /** Hidden tasks can hold secrets. They are never compared, so not even the response time depends on a match. */
+  readonly #mayMatchEntry: IndexFilter = (id, encoded) => {
+    if (isHidden(id)) return false
+    if (this.#hasKey !== undefined && id.startsWith('key-')) return true
+    return typeof encoded === 'string' ? this.#matcher.mayMatchText(encoded) : this.#matcher.mayMatch(encoded)
+  }
 
   /** Adds the tasks whose current state matches. Returns the last added ID if the page is full. */
   async #collect(ids: readonly string[]): Promise<string | undefined> {
@@ -183,7 +231,8 @@ export class TaskSearch {
     const view = endedTaskView(ended)
     const hasKey = this.#hasKey?.(view) === true
     if (!this.#passesFilter(view, hasKey)) return
-    if (!this.#matcher.matches({ ...endedRunView(ended), payload: view.payload }, hasKey)) return
+    if (!this.#matcher.matches({ ...endedRunView(ended), key: view.key, payload: view.payload }, hasKey))
+      return
     this.#found.push({ view, kept: [], life: ended.life })
     this.#bytes += ended.task?.definition.payload.length ?? 0
   }
@@ -193,16 +242,17 @@ export class TaskSearch {
     const { store } = this.#parts
     const matcher = this.#matcher
     const record = store.visible(stored)
+    if (!isListed(record)) return undefined
     const { definition } = record
     const hasKey = this.#hasKey?.(definition) === true
     const mayMatch =
       hasKey ||
       matcher.mayMatch(definition.source, definition.start, definition.end) ||
       record.runs.some(({ body, steps }) => matcher.mayMatch(body) || steps?.payload !== undefined)
-    if (!mayMatch || !isListed(record)) return undefined
+    if (!mayMatch) return undefined
     const view = taskView(record, store.node)
     if (!this.#passesFilter(view, hasKey)) return undefined
-    const contents = { task: view.id, payload: view.payload, meta: view.meta }
+    const contents = { task: view.id, key: view.key, payload: view.payload, meta: view.meta }
     if (matcher.matches(contents, hasKey)) return view
     // The record of a recurring task holds finished runs only briefly, so matching them would be unpredictable.
     const runs = record.runs.filter(({ state }) => !definition.recurring || !isRunEnd(state))

@@ -34,7 +34,7 @@ test.each<[ContentFilter, boolean]>([
 
 test('the byte filter never rejects a match', () => {
   const part = fc.string({
-    unit: fc.constantFrom(...'aAkKi5_@ "\\\n/äÄΣςİ\u212a😀'),
+    unit: fc.constantFrom(...'aAkKi5_@.([*- "\\\n/äÄΣςİ\u212a😀'),
     minLength: 1,
     maxLength: 4,
   })
@@ -50,7 +50,8 @@ test('the byte filter never rejects a match', () => {
         { where: { payload } },
       ]) {
         const matcher = new ContentMatcher(filter)
-        if (matcher.matches({ task: '', payload }, false)) expect(matcher.mayMatch(bytes)).toBe(true)
+        if (!matcher.matches({ task: '', payload }, false)) continue
+        expect([matcher.mayMatch(bytes), matcher.mayMatchText(bytes.toString())]).toEqual([true, true])
       }
     }),
     { numRuns: 500 },
