@@ -41,7 +41,8 @@ interface PermitHolder {
   /** The `at` of the node's latest request. */
   at: number
   servedAt: number
-  startsServedAt: number
+  /** The node's place in the round-robin order for rate-limit tokens. The lowest is served first. */
+  tokenTurn: number
   /** True if a grant must be sent to the node. */
   needsGrant: boolean
   /** True if the node has restarted, so its current process does not hold these permits. */
@@ -82,6 +83,7 @@ export class PermitPool {
   #rate: Rate | undefined
   /** After a pause: when the pause ended, when the next token is due, and how many tokens have been granted since. */
   #pacing: { readonly from: number; nextAt: number; count: number } | undefined
+  #lastTokenTurn = 0
 
   /** `nextNumber` supplies grant numbers. They are never reused, even after a holder is removed. */
   constructor(key: LimitKey, nextNumber: () => number) {
@@ -152,7 +154,7 @@ export class PermitPool {
         lastRequestAt: now,
         at: request.at,
         servedAt: 0,
-        startsServedAt: 0,
+        tokenTurn: 0,
         needsGrant: true,
         hasRestarted: false,
       },
@@ -374,7 +376,7 @@ export class PermitPool {
     if (rate === undefined) return undefined
     const waiting = [...this.#holders.values()]
       .filter(({ node, startsWanted }) => startsWanted > 0 && isLive(node))
-      .sort((a, b) => a.startsServedAt - b.startsServedAt)
+      .sort((a, b) => a.tokenTurn - b.tokenTurn)
     let free = rate.max - this.#countRecentStarts(now)
     for (const holder of this.#holders.values()) free -= unusedRateTokensOf(holder)
     // Spread the first period's tokens evenly after a pause. The sliding window then preserves that spacing.
@@ -382,6 +384,7 @@ export class PermitPool {
     const pacing = count < rate.max && now < from + rate.periodMs + PACING_EXTRA_MS ? this.#pacing : undefined
     const intervalMs = rate.periodMs / rate.max
     if (pacing !== undefined) pacing.nextAt = Math.max(pacing.nextAt, now - PACING_SLACK_MS)
+    const served: Array<{ holder: PermitHolder; given: number }> = []
     for (const [i, holder] of waiting.entries()) {
       const unit = Math.min(holder.unit ?? 1, holder.startsWanted, rate.max)
       const due = pacing === undefined ? free : Math.floor((now - pacing.nextAt) / intervalMs) + 1
@@ -395,11 +398,13 @@ export class PermitPool {
       }
       holder.startsWanted -= given
       holder.starts += given
-      holder.startsServedAt = now
+      served.push({ holder, given })
       holder.needsGrant = true
       free -= given
       if (holder.pending === undefined) this.#windowOf(`${holder.node}/0`).add(now, given, rate)
     }
+    // The first nodes get the remainder of an uneven split, so the nodes with the smaller shares go first next time.
+    for (const { holder } of served.sort((a, b) => a.given - b.given)) holder.tokenTurn = ++this.#lastTokenTurn
     if (waiting.every(({ startsWanted }) => startsWanted === 0)) return undefined
     if (pacing !== undefined && free > 0)
       return Math.max(pacing.nextAt, now + Math.min(intervalMs, PACING_SLACK_MS))

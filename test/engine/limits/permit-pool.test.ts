@@ -59,3 +59,15 @@ test('a node that has stopped gets no share of the rate', () => {
   pool.balance(0, undefined, node => node === 'live')
   expect(pool.takeGrants().map(({ grant }) => grant.starts)).toEqual([0, 10])
 })
+
+test.each([1, 2, 4, 5])('three nodes get equal shares of a rate of %i per period', max => {
+  const pool = new PermitPool({ handler: 'work' }, () => 1)
+  const request = { ...ask(0, 0, 0), bound: { rate: { max, periodMs: 1000 } }, starts: 64 }
+  const totals: Record<string, number> = { a: 0, b: 0, c: 0 }
+  for (const node of Object.keys(totals)) pool.receiveRequest(node, request, 0)
+  for (let round = 1; round <= 6; round++) {
+    pool.balance(2000 * round)
+    for (const { node, grant } of pool.takeGrants()) totals[node] = Number(totals[node]) + grant.starts
+  }
+  expect(totals).toEqual({ a: 2 * max, b: 2 * max, c: 2 * max })
+})
