@@ -66,6 +66,13 @@ export class Deque<T> implements Iterable<T> {
     for (let i = 0; i < this.#length; i++) yield this.#ring[(this.#head + i) & (this.#ring.length - 1)] as T
   }
 
+  /** Copies the items from first to last. This is much faster than iterating. */
+  toArray(): T[] {
+    const first = this.#ring.slice(this.#head, this.#head + this.#length)
+    const wrapped = this.#length - first.length
+    return (wrapped === 0 ? first : first.concat(this.#ring.slice(0, wrapped))) as T[]
+  }
+
   #resize(capacity: number): void {
     const ring = new Array<T | undefined>(capacity).fill(undefined)
     for (let i = 0; i < this.#length; i++) ring[i] = this.#ring[(this.#head + i) & (this.#ring.length - 1)]

@@ -32,6 +32,7 @@ describe('Deque', () => {
           expect(deque.length).toBe(model.length)
           expect(deque.peek()).toBe(model[0])
           expect([...deque]).toEqual(model)
+          expect(deque.toArray()).toEqual(model)
         }
       }),
       { numRuns: 60 },

@@ -64,6 +64,17 @@ test('a start beyond the simulated runs is extrapolated', async () => {
   await mesh.advance(1100)
   await mesh.node.schedule({ id: 'last', name: 'job' })
   expect(await summary(mesh, 'last')).toEqual([6000, 6000, 'busy'])
+  await mesh.node.freeze({ for: '1h' })
+  expect(await summary(mesh, 'last')).toEqual([6000, 3600 + 5998, 'frozen'])
+})
+
+test('an extrapolated start counts the tenants ahead, and a rate limit that is not reached yet', async () => {
+  await using mesh = await createTestMesh()
+  mesh.node.handle('job', () => mesh.sleep('1s'), { concurrency: 1, limit: { rate: '5100/d' } })
+  await mesh.node.schedule(Array.from({ length: 5201 }, (_, i) => ({ name: 'job', tenant: `t${i}` })))
+  await mesh.advance(1100)
+  await mesh.node.schedule({ id: 'last', name: 'job' })
+  expect(await summary(mesh, 'last')).toEqual([5200, expect.closeTo(86_400, -1), 'busy'])
 })
 
 test('tasks that wait for something other than capacity report the cause', async () => {

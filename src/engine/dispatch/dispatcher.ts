@@ -302,8 +302,8 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return this.#queues.waitingRuns()
   }
 
-  /** Lists the runs in one queue that this engine owns. */
-  queuedRuns(name: string): R[] {
+  /** Lists the runs in one queue that this engine owns, with one list for each priority and tenant. */
+  queuedRuns(name: string): R[][] {
     return this.#queues.ownRuns(name)
   }
 

@@ -141,7 +141,7 @@ export class HandlerQueues<R extends DueRun> {
     return waiting
   }
 
-  ownRuns(name: string): R[] {
+  ownRuns(name: string): R[][] {
     return this.#queues.get(name)?.ownRuns() ?? []
   }
 

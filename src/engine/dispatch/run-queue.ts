@@ -81,8 +81,8 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
     return this.#withTenantCount > 0
   }
 
-  /** Lists the queued runs that this engine owns, by priority and then by tenant. */
-  ownRuns(): R[] {
+  /** Lists the queued runs that this engine owns, with one list for each priority and tenant. */
+  ownRuns(): R[][] {
     return this.#priorities.flatMap(({ own }) => own.runs())
   }
 

@@ -69,8 +69,10 @@ class TenantQueue<R extends DueRun> {
   }
 
   runs(): R[] {
-    const handles = [...this.#handles]
-    return [...this.#runs].filter((run, i) => run.handle === handles[i])
+    const runs = this.#runs.toArray()
+    if (this.#staleEntries.count === 0) return runs
+    const handles = this.#handles.toArray()
+    return runs.filter((run, i) => run.handle === handles[i])
   }
 
   clearWithdrawn(): void {
@@ -144,9 +146,13 @@ export class TenantQueues<R extends DueRun> {
     return undefined
   }
 
-  /** Lists the queued runs tenant by tenant, in round-robin order. */
-  runs(): R[] {
-    return [...new Set([...this.#rotation, ...this.#queues.values()])].flatMap(queue => queue.runs())
+  /** Lists each tenant's queued runs. The tenants are in round-robin order. */
+  runs(): R[][] {
+    const throttled = [...this.#queues.values()].filter(queue => queue.isThrottled)
+    return this.#rotation
+      .toArray()
+      .concat(throttled)
+      .map(queue => queue.runs())
   }
 
   clearWithdrawn(): void {

@@ -404,7 +404,8 @@ export class PermitPool {
       if (holder.pending === undefined) this.#windowOf(`${holder.node}/0`).add(now, given, rate)
     }
     // The first nodes get the remainder of an uneven split, so the nodes with the smaller shares go first next time.
-    for (const { holder } of served.sort((a, b) => a.given - b.given)) holder.tokenTurn = ++this.#lastTokenTurn
+    for (const { holder } of served.sort((a, b) => a.given - b.given))
+      holder.tokenTurn = ++this.#lastTokenTurn
     if (waiting.every(({ startsWanted }) => startsWanted === 0)) return undefined
     if (pacing !== undefined && free > 0)
       return Math.max(pacing.nextAt, now + Math.min(intervalMs, PACING_SLACK_MS))

@@ -141,10 +141,10 @@ export class Backlog {
     return wasEvictable
   }
 
-  /** Yields the waiting records of a queue that are in memory. */
-  *recordsOf(name: string): Iterable<LiveRecord> {
+  /** Yields the waiting records of a queue that are in memory, grouped by tenant. */
+  *recordsOf(name: string): Iterable<ReadonlySet<LiveRecord>> {
     for (const waiting of [this.#inMemoryQueues, this.#evictable])
-      for (const { records } of waiting.get(name)?.values() ?? []) yield* records
+      for (const { records } of waiting.get(name)?.values() ?? []) yield records
   }
 
   hasEvictedOf(name: string): boolean {

@@ -155,7 +155,7 @@ export class Forecaster {
     const others = await Promise.all((mesh()?.others.live ?? []).map(node => this.#loadOf(node, handlers)))
     const durations = await this.#durationsOf(handlers)
     const now = this.#parts.now()
-    const { load, places } = localQueues(queues, handlers, mesh()?.others.self ?? '', now)
+    const { load, placeOf } = localQueues(queues, handlers, mesh()?.others.self ?? '', now)
     // Sort by node, so that all nodes break ties in the same way.
     const loads = [{ ...load, durations }, ...others.filter(each => each !== undefined)].sort((a, b) =>
       a.node < b.node ? -1 : 1,
@@ -165,7 +165,7 @@ export class Forecaster {
     return ({ id, definition: { queue } }, run) => {
       // A run that waits on disk is behind all runs in memory.
       const last = load.isPartial ? load.lanes.findLast(lane => lane.queue === queue) : undefined
-      const place = (run && places.get(run)) ?? places.get(id) ?? (last && { lane: last, index: last.count })
+      const place = (run && placeOf(run)) ?? placeOf(id) ?? (last && { lane: last, index: last.count })
       if (place === undefined) return {}
       const { position, waitMs } = model.estimate(place)
       return { position, startsAt: timeOrNull(now + waitMs), isPartial }

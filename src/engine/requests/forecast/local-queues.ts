@@ -23,10 +23,13 @@ export interface LanePlace {
 
 interface LocalQueues {
   readonly load: Omit<QueueLoad, 'durations'>
-  /** The places by run, or by task ID if the run has not reached the dispatcher. */
-  readonly places: ReadonlyMap<LiveRun | string, LanePlace>
+  readonly placeOf: (member: Member) => LanePlace | undefined
 }
 
+/** A run, or its task's ID if the run has not reached the dispatcher. */
+type Member = LiveRun | string
+
+/** Copies whole lists where possible, because visiting each run of a long queue would block the engine's thread. */
 export function localQueues(
   { dispatcher, recordCache, limits, running }: QueueParts,
   handlers: readonly string[],
@@ -35,21 +38,25 @@ export function localQueues(
 ): LocalQueues {
   const isWanted = (queue: string): boolean => handlers.includes(handlerOf(queue))
   const queues = [...dispatcher.waitingRuns().keys()].filter(isWanted)
-  const queued = queues.flatMap(queue => dispatcher.queuedRuns(queue)).filter(run => !run.isForwarded)
+  const queued = queues.flatMap(queue => dispatcher.queuedRuns(queue)) as LiveRun[][]
   const started = running().filter(({ name }) => isWanted(name))
-  const lanes = new Map<string, QueueLane & { count: number }>()
-  const places = new Map<LiveRun | string, LanePlace>()
-  const add = (run: LiveRun | string, of: Omit<QueueLane, 'count'>): void => {
-    const key = of.sequence?.key ?? `${of.queue} ${of.priority} ${of.tenant}`
-    const lane = lanes.get(key) ?? { ...of, count: 0 }
-    lanes.set(key, lane)
-    places.set(run, { lane, index: lane.count++ })
+  const lanes = new Map<string, { lane: QueueLane & { count: number }; members: readonly Member[] }>()
+  const add = (members: readonly Member[], of: Omit<QueueLane, 'count'>): void => {
+    const { queue, priority, tenant, sequence } = of
+    const key = sequence?.key ?? `${queue} ${priority} ${tenant}`
+    const known = lanes.get(key)
+    if (known === undefined)
+      lanes.set(key, { lane: { queue, priority, tenant, sequence, count: members.length }, members })
+    else {
+      known.members = known.members.concat(members)
+      known.lane.count += members.length
+    }
   }
 
   const sequenceOf = new Map<string, QueueLane['sequence']>()
   const sequences = recordCache.orderedTasks.waitingSequences(isWanted)
   const active = new Map(
-    sequences.length === 0 ? [] : [...queued, ...started].map(run => [run.record.id, run]),
+    sequences.length === 0 ? [] : [...queued.flat(), ...started].map(run => [run.record.id, run]),
   )
   const laneOf = ({ name, priority, tenant = '', record }: LiveRun): Omit<QueueLane, 'count'> => ({
     queue: name,
@@ -62,21 +69,36 @@ export function localQueues(
     const sequence = { key, width: ids.filter(id => active.has(id)).length }
     for (const id of ids) sequenceOf.set(id, sequence)
   }
-  for (const run of queued) add(run, laneOf(run))
+  for (const runs of queued) {
+    const groups =
+      sequences.length === 0 ? [runs] : Map.groupBy(runs, run => sequenceOf.get(run.record.id)).values()
+    for (const group of groups) if (group[0] !== undefined) add(group, laneOf(group[0]))
+  }
   for (const { key, queue, active: ids, waiting } of sequences) {
     const [first] = ids.flatMap(id => active.get(id) ?? [])
     const lane = first ? laneOf(first) : { queue, priority: 0, tenant: '', sequence: { key, width: 0 } }
-    for (const id of waiting) add(id, lane)
+    add(waiting, lane)
   }
   for (const queue of queues)
-    for (const { id, definition } of recordCache.backlog.recordsOf(queue))
-      add(id, { queue, priority: definition.policy.priority, tenant: definition.tenant ?? '' })
+    for (const records of recordCache.backlog.recordsOf(queue))
+      for (const [priority, group] of Map.groupBy(records, record => record.definition.policy.priority))
+        add(
+          group.map(({ id }) => id),
+          { queue, priority, tenant: group[0]?.definition.tenant ?? '' },
+        )
 
+  const all = [...lanes.values()]
   return {
-    places,
+    placeOf: member => {
+      for (const { lane, members } of all) {
+        const index = members.indexOf(member)
+        if (index >= 0) return { lane, index }
+      }
+      return undefined
+    },
     load: {
       node,
-      lanes: [...lanes.values()],
+      lanes: all.map(({ lane }) => lane),
       running: started.map(run => ({
         ...laneOf(run),
         node: run.by?.node || node,

@@ -21,7 +21,11 @@ const NEWEST_HANDLE = 2
 
 /** Worker slots, concurrency permits or rate tokens. */
 interface Pool {
+  readonly size: number
   free: number
+  /** The rate tokens that were used before the simulation, and the age of the oldest. */
+  usedBefore: number
+  ageMs: number
   /** The lanes that left their queue's rotation to wait for this pool. */
   readonly throttled: Lane[]
 }
@@ -70,6 +74,9 @@ export class QueueModel {
   readonly #limits: ModelLimits
   readonly #pools = new Map<string, Pool>()
   readonly #lanes: Lane[] = []
+  readonly #simulated = new Map<QueueLane, Lane>()
+  /** The mean duration and the end of any pause, by queue. */
+  readonly #timings = new Map<string, Pick<Source, 'meanMs' | 'resumesAt'>>()
   /** The least recently served source comes first. */
   readonly #sources = new Set<Source>()
   readonly #releases = new Heap<{ at: number; claim?: Pick<Claim, 'pool' | 'amount'> }>(
@@ -87,34 +94,47 @@ export class QueueModel {
     this.#loads = loads
     this.#limits = limits
     this.#addRateUsage()
-    for (const queue of new Set(
-      loads.flatMap(load => [...load.lanes, ...load.running].map(each => each.queue)),
-    ))
+    const queues = new Set<string>()
+    for (const { lanes, running } of loads) for (const { queue } of [...lanes, ...running]) queues.add(queue)
+    for (const queue of queues)
       this.#addQueue(queue, Math.max(frozenMs, limits.pausedForMs(handlerOf(queue))))
     do this.#dispatch()
     while (this.#startsLeft > 0 && this.#sources.size > 0 && this.#advance())
   }
 
-  estimate({ lane: given, index }: LanePlace): QueueEstimate {
-    const own = this.#lanes.find(lane => lane.given === given)
-    const simulated = own?.starts[index]
-    if (simulated !== undefined) return simulated
-    // The remaining runs start by priority, and round-robin among the lanes of one priority.
-    const rounds = index - (own?.starts.length ?? 0)
-    const started = this.#startCounts.get(handlerOf(given.queue)) ?? 0
-    let position = started + 1
-    for (const {
-      name,
-      priority,
-      given: { count },
-      starts,
-    } of this.#lanes) {
-      if (name !== given.queue || priority < given.priority) continue
-      const left = count - starts.length
-      position += priority > given.priority ? left : Math.min(left, rounds)
+  estimate(place: LanePlace): QueueEstimate {
+    return this.#simulated.get(place.lane)?.starts[place.index] ?? this.#extrapolate(place)
+  }
+
+  #extrapolate(place: LanePlace): QueueEstimate {
+    const { lane, index } = place
+    const started = this.#startCounts.get(handlerOf(lane.queue)) ?? 0
+    const position = started + this.#unstartedBefore(place) + 1
+    if (this.#startsLeft > 0 || started === 0 || lane.sequence?.width === 0)
+      return { position, waitMs: Number.POSITIVE_INFINITY }
+    const { meanMs = 0, resumesAt = 0 } = this.#timings.get(lane.queue) ?? {}
+    let waitMs = resumesAt + (Math.max(meanMs, this.#time - resumesAt) * position) / started
+    // A limit may take effect only after the simulated starts, for example a large hourly rate.
+    for (const { pool, amount, scope, forMs = meanMs } of this.#claimsOf(lane)) {
+      const before = scope === 'all' ? position - 1 : index
+      const periods = Math.floor((pool.usedBefore + before * amount) / pool.size)
+      if (periods > 0) waitMs = Math.max(waitMs, periods * forMs - pool.ageMs)
     }
-    const isMoving = this.#startsLeft === 0 && this.#time > 0 && started > 0 && given.sequence?.width !== 0
-    return { position, waitMs: isMoving ? (this.#time * position) / started : Number.POSITIVE_INFINITY }
+    return { position, waitMs }
+  }
+
+  /** Counts the runs ahead that were not simulated. They start by priority, and round-robin within a priority. */
+  #unstartedBefore({ lane: own, index }: LanePlace): number {
+    const ownTurn = Math.max(...this.#loads.map(({ lanes }) => lanes.indexOf(own)))
+    const rounds = index - (this.#simulated.get(own)?.starts.length ?? 0)
+    let before = 0
+    for (const { lanes } of this.#loads)
+      lanes.forEach((lane, turn) => {
+        if (lane.queue !== own.queue || lane.priority < own.priority) return
+        const left = lane.count - (this.#simulated.get(lane)?.starts.length ?? 0)
+        before += lane.priority > own.priority ? left : Math.min(left, rounds + Number(turn < ownTurn))
+      })
+    return before
   }
 
   #addRateUsage(): void {
@@ -123,7 +143,12 @@ export class QueueModel {
       const rate = this.#limits.table.limits.get(name)?.[tenant === undefined ? 'all' : 'tenant']?.rate
       if (rate === undefined) continue
       const pool = this.#pool(rate.max, 'rate', name, tenant)
-      for (const [ageMs, amount] of starts) this.#take({ pool, amount }, Math.max(0, rate.periodMs - ageMs))
+      for (const [ageMs, amount] of starts) {
+        if (ageMs >= rate.periodMs) continue
+        this.#take({ pool, amount }, rate.periodMs - ageMs)
+        pool.usedBefore += amount
+        pool.ageMs = Math.max(pool.ageMs, ageMs)
+      }
     }
     for (const [name, all] of Map.groupBy(
       rates.filter(rate => rate.meanCost > 0),
@@ -144,6 +169,7 @@ export class QueueModel {
       return slots === 0 ? [] : [{ node, slots, pool: this.#pool(slots, 'workers', handler, node) }]
     })
     this.#releases.push({ at: resumesAt })
+    this.#timings.set(name, { meanMs, resumesAt })
     const sharedClaims = this.#claimsOf({ queue: name, tenant: '' }).filter(({ scope }) => scope === 'all')
     for (const { node, lanes } of this.#loads) {
       const share = workers.some(each => each.node === node)
@@ -163,7 +189,9 @@ export class QueueModel {
         sharedClaims,
         workers: localFirst,
       }
-      for (const given of lanes) if (given.queue === name) this.#addLane(source, given)
+      // Lanes are served round-robin, so the simulation ends before it reaches any further lanes.
+      for (const given of lanes.filter(({ queue }) => queue === name).slice(0, STARTS_MAX))
+        this.#addLane(source, given)
     }
     const running = this.#loads
       .flatMap(load => load.running.map(each => ({ ...each, owner: load.node })))
@@ -200,6 +228,7 @@ export class QueueModel {
       queuedTenant: undefined,
     }
     this.#lanes.push(lane)
+    this.#simulated.set(given, lane)
     this.#sources.add(source)
     source.queue.push(lane)
   }
@@ -228,7 +257,7 @@ export class QueueModel {
 
   #pool(size: number, ...names: Array<string | undefined>): Pool {
     const key = JSON.stringify(names)
-    const pool = this.#pools.get(key) ?? { free: size, throttled: [] }
+    const pool = this.#pools.get(key) ?? { size, free: size, usedBefore: 0, ageMs: 0, throttled: [] }
     this.#pools.set(key, pool)
     return pool
   }
