@@ -7,6 +7,7 @@
 import { CarillonError } from '../src/errors.ts'
 import { readJson } from '../src/lib/json.ts'
 import type { DefinitionInput } from '../src/model/task/definition.ts'
+import { doneByText } from '../src/model/task/done-by.ts'
 import { toExportedTask } from '../src/model/task/options/export.ts'
 import type { AnyTaskOptions } from '../src/model/task/options/options.ts'
 import { defineTask } from '../src/model/task/options/validate.ts'
@@ -55,6 +56,7 @@ const DEFAULT_DRAFT = {
   retryBase: '1s',
   retryMaxDelay: '1h',
   timeout: '',
+  doneBy: '',
   misfire: 'once',
   overlap: 'allow',
   guarantee: 'at-least-once',
@@ -124,6 +126,7 @@ export function draftOf(task: TaskView): Draft {
     retryBase: formatExactDuration(retry.baseMs),
     retryMaxDelay: formatExactDuration(retry.maxDelayMs),
     timeout: length(timeoutMs),
+    doneBy: 'tz' in schedule ? (policy.doneBy ?? '') : doneByText(task),
     misfire: misfire.kind,
     overlap: policy.overlap,
     guarantee: policy.guarantee,
@@ -163,11 +166,15 @@ export function optionsOf(draft: Draft, task?: TaskView): AnyTaskOptions {
     known.filter(([option]) => !TIME_OPTION_NAMES.includes(option)),
   ) as Partial<AnyTaskOptions>
   const hasTimes = task !== undefined && !isEdited(...TIME_FIELDS)
+  const schedule: Partial<AnyTaskOptions> = hasTimes
+    ? times
+    : scheduleOptionsOf(draft, draft.every === before.every ? times.anchor : undefined)
   return omitUndefined({
     ...rest,
     id: trimmedOrUndefined(draft.id),
     name: draft.name.trim(),
-    ...(hasTimes ? times : scheduleOptionsOf(draft, draft.every === before.every ? times.anchor : undefined)),
+    ...schedule,
+    ...(isEdited('doneBy', ...TIME_FIELDS) ? { doneBy: doneByOptionOf(draft, schedule.tz) } : {}),
     ...changed('payload', () => parsePayload(draft.payload)),
     ...(isEdited('guarantee', ...RETRY_FIELDS) ? { retry: retryOptionOf(draft) } : {}),
     ...changed('timeout', () => trimmedOrUndefined(draft.timeout)),
@@ -229,6 +236,14 @@ function scheduleOptionsOf(draft: Draft, anchor: AnyTaskOptions['anchor']): obje
   const hasLocal = start !== '' || end !== '' || hasCalendars
   const from = draft.from === 'phase' ? undefined : draft.from
   return { every: every.trim(), from, anchor, tz: hasLocal ? tz : undefined, ...limits }
+}
+
+/** Adds the form's time zone if the schedule has none, because the node would otherwise assume UTC. */
+function doneByOptionOf(draft: Draft, scheduleZone: string | undefined): string | undefined {
+  const text = trimmedOrUndefined(draft.doneBy)
+  return scheduleZone === undefined && /^\d+:\d\d$/.test(text ?? '')
+    ? `${text} ${draft.tz.trim()}`.trim()
+    : text
 }
 
 /** Builds the `retry` option from the form's fields. At-most-once tasks accept only `retry: false`. */

@@ -423,6 +423,7 @@ function AdvancedFields({ parts, isNew }: { parts: FormParts; isNew: boolean }):
   const at = problem === undefined ? undefined : formFieldOfError(problem)
   const advancedFields = [
     'timeout',
+    'doneBy',
     'misfire',
     'overlap',
     'guarantee',
@@ -436,6 +437,10 @@ function AdvancedFields({ parts, isNew }: { parts: FormParts; isNew: boolean }):
       <summary>Advanced: timeout, overlap, tags</summary>
       <div class="pair">
         <TextField parts={parts} field="timeout" label="Timeout per attempt" placeholder="none" />
+        <TextField parts={parts} field="doneBy" label="Done by" placeholder="no deadline">
+          A time of day, such as 06:00, in {draft.tz.trim() || 'UTC'} unless you add a time zone. Alerts
+          report runs that will miss this deadline.
+        </TextField>
         {isRecurring(draft) && (
           <SelectField parts={parts} field="overlap" label="If runs overlap" values={OVERLAP_LABELS} />
         )}

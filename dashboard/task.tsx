@@ -2,6 +2,7 @@
 
 import type { JSX } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
+import { doneByText } from '../src/model/task/done-by.ts'
 import { isPendingOneShot } from '../src/model/task/pending.ts'
 import type { RunView, TaskView } from '../src/model/task/views.ts'
 import { awaitedIds, isDependencySchedule } from '../src/model/task/when.ts'
@@ -448,6 +449,12 @@ function Settings({ task, now }: { task: TaskView; now: number }): JSX.Element {
         <dd>{retries}</dd>
         <dt>timeout</dt>
         <dd>{timeoutMs === 0 ? 'none' : formatDuration(timeoutMs)}</dd>
+        {policy.doneBy !== undefined && (
+          <>
+            <dt>done by</dt>
+            <dd>{doneByText(task)}</dd>
+          </>
+        )}
         <dt>guarantee</dt>
         <dd>{guarantee.replaceAll('-', ' ')}</dd>
         <dt>precision</dt>

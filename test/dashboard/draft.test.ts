@@ -10,6 +10,7 @@ import {
   validateDraft,
 } from '../../dashboard/draft.ts'
 import { idOfKey } from '../../src/model/task/derived-ids.ts'
+import { doneByText } from '../../src/model/task/done-by.ts'
 import { defineTask } from '../../src/model/task/options/validate.ts'
 import { DEFAULT_POLICY } from '../../src/model/task/policy.ts'
 import { clockChangeEffectText, nextClockChange } from '../../src/model/task/schedule/clock-changes.ts'
@@ -103,4 +104,19 @@ test('the effect of each daylight saving transition is described', () => {
 
 test('a payload with a 64-bit id is rejected instead of rounded', () => {
   expect(() => parsePayload('{"customer":1234567890123456789}')).toThrow('would become 1234567890123456800')
+})
+
+const NIGHTLY = { cron: '0 2 * * *', tz: 'Europe/Paris' }
+
+test.each([
+  [NIGHTLY, { payload: '1' }, '06:00 Europe/Paris'],
+  [NIGHTLY, { tz: 'Asia/Tokyo' }, '06:00 Asia/Tokyo'],
+  [NIGHTLY, { when: 'every' }, '06:00 Europe/Paris'],
+  [NIGHTLY, { doneBy: '07:00 UTC' }, '07:00 UTC'],
+  [NIGHTLY, { doneBy: '' }, ''],
+  [{ after: '1d' }, { at: '2027-03-01T09:00', tz: 'Asia/Tokyo' }, '06:00 UTC'],
+  [{ every: '1h' }, { doneBy: '07:00', tz: 'Asia/Tokyo' }, '07:00 Asia/Tokyo'],
+] as const)('the deadline of %j after the edit %j is %j', (options, edit, expected) => {
+  const task = viewOf({ id: 'a', name: 'work', doneBy: '06:00', ...options })
+  expect(doneByText(viewOf(optionsOf({ ...draftOf(task), ...edit }, task)))).toBe(expected)
 })

@@ -9,7 +9,7 @@ import { buildPage } from '../../scripts/dashboard.ts'
 import { createHttpClient } from '../../src/http/index.ts'
 import { createNode, type Run } from '../../src/index.ts'
 import { Chromium, chromiumPath } from '../support/chromium.ts'
-import { checkCount, click, expectAccessible, holds, signIn } from '../support/dashboard-helpers.ts'
+import { checkCount, click, expectAccessible, holds, signIn, write } from '../support/dashboard-helpers.ts'
 import '../support/bundled-threads.ts'
 
 const MARKUP = '<i>rows</i>'
@@ -65,6 +65,18 @@ try {
   await holds(page, `document.querySelectorAll('.steps .steps li').length === 60`)
   finished.resolve()
   await holds(page, `document.querySelector('.run-progress') === null && text('h1') === 'export: cust-5'`)
+
+  await node.schedule({ id: 'report', name: 'export', cron: '0 3 29 2 *', tz: 'Asia/Tokyo', doneBy: '06:00' })
+  for (const [field, value, deadline] of [
+    ['timeout', '1h', '06:00'],
+    ['doneBy', '07:30', '07:30'],
+  ] as const) {
+    await page.evaluate(`location.hash = '#/schedule/report'`)
+    await holds(page, `document.querySelector('#of-doneBy')?.value === '06:00'`)
+    await write(page, `#of-${field}`, value)
+    await page.evaluate(`document.querySelector('form.fields').requestSubmit()`)
+    await holds(page, `text('[aria-labelledby=settings]').includes('done by${deadline} Asia/Tokyo')`)
+  }
   assert.deepEqual(page.complaints, [])
 } finally {
   await page.close()
