@@ -109,6 +109,9 @@ export class HandlerTotals {
   /** The durations of the latest attempts, as a ring buffer. */
   readonly recentMs: number[] = []
   #nextRecent = 0
+  /** Like `recentMs`, but without failed attempts. */
+  readonly recentSuccessMs: number[] = []
+  #nextSuccess = 0
   /** The delay from the scheduled time to the start of the first attempt, in ms. */
   readonly lag = new Buckets(LAG_BOUNDS_MS)
 
@@ -116,10 +119,13 @@ export class HandlerTotals {
     this.name = name
   }
 
-  recordDuration(ms: number): void {
+  recordDuration(ms: number, isSuccess: boolean): void {
     this.busyMs += ms
     this.recentMs[this.#nextRecent] = ms
     this.#nextRecent = (this.#nextRecent + 1) % RECENT_DURATIONS_MAX
+    if (!isSuccess) return
+    this.recentSuccessMs[this.#nextSuccess] = ms
+    this.#nextSuccess = (this.#nextSuccess + 1) % RECENT_DURATIONS_MAX
   }
 }
 

@@ -62,7 +62,8 @@ export class HangingRunFinder {
     const usual = new Map<string, number[]>()
     const candidates = old.filter(({ startedAt }) => at - startedAt >= NONBLOCKING_HUNG_MS_MIN)
     for (const { name, recurring } of candidates.map(({ record }) => record.definition))
-      if (!recurring && !usual.has(name)) usual.set(name, usualDurations(await durations.ofHandler(name, at)))
+      if (!recurring && !usual.has(name))
+        usual.set(name, usualDurations(await durations.ofSuccesses(name, at)))
     const found = old.flatMap((run, i) => {
       const { record, startedAt } = run
       const success = successes?.[i]

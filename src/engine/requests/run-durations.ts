@@ -22,8 +22,16 @@ export class RunDurations {
   }
 
   /** Returns the durations of recent attempts in ms. Uses the run history if this process has seen too few. */
-  async ofHandler(name: string, now: number): Promise<readonly number[]> {
-    const recent = this.#totals.find(name)?.recentMs ?? []
+  ofHandler(name: string, now: number): Promise<readonly number[]> {
+    return this.#recentOrStored(this.#totals.find(name)?.recentMs ?? [], name, now)
+  }
+
+  /** Omits failed attempts, because the quick failures of an outage would make a normal run look slow. */
+  ofSuccesses(name: string, now: number): Promise<readonly number[]> {
+    return this.#recentOrStored(this.#totals.find(name)?.recentSuccessMs ?? [], name, now)
+  }
+
+  async #recentOrStored(recent: readonly number[], name: string, now: number): Promise<readonly number[]> {
     if (recent.length >= SAMPLES_MIN) return recent
     let stored = this.#stored.get(name)
     if (stored === undefined || Math.abs(now - stored.at) > CACHE_MS) {
@@ -37,7 +45,7 @@ export class RunDurations {
 
   /** A recurring task uses its own history, because one handler can serve very different tasks. */
   ofTask(record: LiveRecord, now: number): Promise<readonly number[]> {
-    if (!record.definition.recurring) return this.ofHandler(record.definition.name, now)
+    if (!record.definition.recurring) return this.ofSuccesses(record.definition.name, now)
     return this.#read(async () => {
       const [success] = (await this.#store.history.runHistory?.successes.of([record])) ?? []
       return [...(success?.took ?? [])]

@@ -53,11 +53,11 @@ export class RunEvents {
   }
 
   /** Records the handler's duration and the run's lateness. `wasResumed` is true if the run continued after a wait. */
-  recordTiming(run: LiveRun, { startedAt, endedAt }: OutcomeMessage, wasResumed: boolean): void {
+  recordTiming(run: LiveRun, { kind, startedAt, endedAt }: OutcomeMessage, wasResumed: boolean): void {
     const { lateness, totals } = this.#events
     const { name, policy, madeAt } = run.record.definition
     const handler = totals.of(name)
-    handler.recordDuration(Math.max(0, endedAt - startedAt))
+    handler.recordDuration(Math.max(0, endedAt - startedAt), kind === 'completed' || kind === 'waiting')
     if (run.attempt !== 1 || run.manual || wasResumed || policy.backfill !== undefined) return
     if (isDelayedByDesign(run)) return
     const instant = effectiveDueTime(this.#freeze(), run.instant, startedAt)

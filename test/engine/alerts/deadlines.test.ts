@@ -112,6 +112,17 @@ describe('a standalone node', () => {
     expect(sent).toEqual([expect.stringContaining('a run usually takes 2 s')])
   })
 
+  test('accepts a run of the usual length after many quick failures', async () => {
+    bed.node.handle('sync', run => (run.payload ? bed.sleep(90_000) : Promise.reject(new Error('down'))))
+    await schedule(
+      ...Array.from({ length: 80 }, (_, i) => ({ name: 'sync', payload: i < 3, retry: false as const })),
+    )
+    await bed.until(2 * MINUTE)
+    await schedule({ name: 'sync', payload: true })
+    await bed.until(4 * MINUTE)
+    expect(sent).toEqual([])
+  })
+
   test('accepts a long run if the handler often has long runs', async () => {
     await schedule(...Array.from({ length: 50 }, (_, i) => ({ name: 'job', payload: i < 45 ? 10 : 50_000 })))
     await bed.until(MINUTE)
