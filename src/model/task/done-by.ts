@@ -6,6 +6,7 @@ import { INSTANT_MAX, INSTANT_MIN, instantOfLocal, isZone, localFields } from '.
 
 export const DONE_BY_HINT =
   "a 24-hour time of day with an optional IANA time zone, like '06:00' or '06:00 Europe/Paris'"
+const MINUTE_MS = 60_000
 const DONE_BY_PATTERN = /^([01]?\d|2[0-3]):([0-5]\d)(?: (\S+))?$/
 
 interface DeadlineTask {
@@ -33,7 +34,10 @@ export function doneByText({ policy: { doneBy = '' }, schedule }: DeadlineTask):
 export function deadlineOf(task: DeadlineTask, scheduledAt: number): number | null {
   const [, hour, minute, tz = ''] = DONE_BY_PATTERN.exec(doneByText(task)) ?? []
   if (!isZone(tz) || scheduledAt < INSTANT_MIN || scheduledAt > INSTANT_MAX) return null
-  const { year, month, day } = localFields(tz, scheduledAt)
+  const { year, month, day, ...time } = localFields(tz, scheduledAt)
   const on = (date: number): number => instantOfLocal(tz, year, month, date, Number(hour), Number(minute))
-  return on(day) > scheduledAt ? on(day) : on(day + 1)
+  if (on(day) > scheduledAt) return on(day)
+  // After the clocks move back, a time that has passed once can come again.
+  const minutesLeft = (Number(hour) - time.hour) * 60 + Number(minute) - time.minute
+  return minutesLeft > 0 ? (Math.floor(scheduledAt / MINUTE_MS) + minutesLeft) * MINUTE_MS : on(day + 1)
 }

@@ -278,18 +278,26 @@ function parseDependencySchedule(task: AnyTaskOptions | CommandOptions, prefix: 
       task[other],
       `this option to be omitted, because a task with \`when\` runs as soon as its dependencies complete${WHEN_CONFLICT_HINTS[other] ?? ''}`,
     )
-  const { tz, max, startWithin, when } = task
+  const { tz, max, startWithin, doneBy, when } = task
   if (tz !== undefined && when?.per === undefined)
     throw invalid(
       `${prefix}tz`,
       tz,
-      'this option to be omitted, because a task with `when` uses a time zone only for `when.per`',
+      doneBy === undefined
+        ? 'this option to be omitted, because a task with `when` uses a time zone only for `when.per`'
+        : "this option to be omitted for a task with `when`. Name the time zone in doneBy, like '06:00 Europe/Paris'",
     )
   if (startWithin !== undefined && when?.per !== undefined)
     throw invalid(
       `${prefix}startWithin`,
       startWithin,
       'this option to be omitted, because a run with `when.per` is scheduled at the start of its period',
+    )
+  if (doneBy !== undefined && (when?.per === 'week' || when?.per === 'month'))
+    throw invalid(
+      `${prefix}doneBy`,
+      doneBy,
+      `this option to be omitted, because the deadline would fall on the first day of the ${when.per}. Set doneBy on a dependency instead`,
     )
   if (typeof tz === 'string') checkZoneField(tz, `${prefix}tz`)
   return { ...schedule, ...(max !== undefined && { max }), ...(tz !== undefined && { tz }) }
