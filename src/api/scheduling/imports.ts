@@ -12,11 +12,14 @@ import {
   backfillSourceOf,
   findIdInSlot,
   hashSlotOfSequence,
+  inOrderKey,
   isInHashSlot,
+  keyedIdInSlot,
   NAME_PATTERN,
 } from '../../model/task/ids.ts'
 import type { ExportedTask } from '../../model/task/options/export.ts'
 import { checkId, defineTask, type TaskDefaults } from '../../model/task/options/validate.ts'
+import { keyCandidatesIn } from '../../model/task/policy-text.ts'
 import type { TaskView } from '../../model/task/views.ts'
 import type { EngineCalls } from '../calls.ts'
 import type { ScheduledBody } from '../contracts/common-calls.ts'
@@ -41,7 +44,8 @@ export function importedTask(line: ExportedTask, defaults: TaskDefaults, at: str
   const { id, name, tenant, inOrder } = options
   const place = inOrder === true && tenant !== undefined ? hashSlotOfSequence(name, tenant) : undefined
   const isPlain = NAME_PATTERN.test(id ?? '') && (place === undefined || isInHashSlot(place, id ?? ''))
-  if (isPlain) return { line, input: defineTask(options, defaults, at) }
+  if (isPlain)
+    return { line, input: { ...defineTask(options, defaults, at), key: exportedKey(line, place, defaults) } }
   const input = defineTask({ ...options, id: undefined }, defaults, at)
   // The exported ID would fail validation, so it is set after the task is defined. It is either the generated ID of a
   // child task, or the ID of an `inOrder` task that version 0.1.0 put in the wrong hash range.
@@ -55,6 +59,24 @@ export function importedTask(line: ExportedTask, defaults: TaskDefaults, at: str
       id: keepsId ? own : findIdInSlot(place, n => `${own.slice(0, 190)}-${n}`),
     },
   }
+}
+
+/**
+ * Finds the task's key, which only the exported record contains. Without the key, a 0.3.0 node would consider the task
+ * edited, and would retry a dead task. Searching the record avoids loading the engine's decoder. A payload can contain
+ * a similar field, so the key must produce the task's ID.
+ */
+function exportedKey(
+  { id, name, tenant, record }: ExportedTask,
+  slot: number | undefined,
+  defaults: TaskDefaults,
+): string | undefined {
+  if (record === undefined || !id?.startsWith('key-')) return undefined
+  const idOf = (key: string): string =>
+    slot === undefined
+      ? defaults.idOfKey(name, key)
+      : keyedIdInSlot(slot, defaults.idOfKey(name, inOrderKey(key, tenant)))
+  return keyCandidatesIn(Buffer.from(record, 'base64').toString()).find(key => idOf(key) === id)
 }
 
 /** Imports the tasks and returns one result or error per task. */

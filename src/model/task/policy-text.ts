@@ -85,6 +85,11 @@ export function keyIn(text: string): string | undefined {
   return json === undefined ? undefined : (JSON.parse(json) as string)
 }
 
+/** Returns the value of every field in the text that looks like a stored key. */
+export function keyCandidatesIn(text: string): string[] {
+  return Array.from(text.matchAll(new RegExp(KEY_FIELD, 'g')), ([, json = '']) => JSON.parse(json) as string)
+}
+
 /** The meta must already have been removed from the JSON. */
 export function withoutKey(text: string): string {
   const field = KEY_FIELD.exec(text)

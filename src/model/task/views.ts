@@ -32,7 +32,10 @@ export interface TaskView {
   readonly meta?: Meta | undefined
   /** The payload passed to `schedule()`. */
   readonly payload: unknown
-  /** The task's deduplication key. Absent if an earlier release created the task, or if long tags and meta leave no room. */
+  /**
+   * The task's deduplication key. Absent if an earlier release created the task, if the task was replaced by id, or if
+   * long tags and meta leave no room.
+   */
   readonly key?: string | undefined
   /** For a task with a `key`, how long the key prevents duplicates after the task finishes, in milliseconds. */
   readonly keyTtlMs?: number | undefined
