@@ -50,7 +50,7 @@ await writeFile(
 )
 
 const clean = Object.fromEntries(
-  Object.entries(process.env).filter(([name]) => !/^(CARILLON(?!_WATCHDOG)|NO_COLOR|FORCE_COLOR)/.test(name)),
+  Object.entries(process.env).filter(([name]) => !/^(CARILLON|NO_COLOR|FORCE_COLOR)/.test(name)),
 )
 function start(args, env = {}) {
   const child = spawn(process.execPath, [command, ...args], { cwd, env: { ...clean, ...env }, stdio: 'pipe' })

@@ -14,7 +14,7 @@ if (scratchDir === undefined) {
   process.exit(2)
 }
 // The caller's settings must not point a check at a real node.
-for (const name of Object.keys(process.env)) if (/^CARILLON_(?!WATCHDOG)/.test(name)) delete process.env[name]
+for (const name of Object.keys(process.env)) if (name.startsWith('CARILLON_')) delete process.env[name]
 
 export const root = resolve(packageRoot)
 export const scratch = join(resolve(scratchDir), `${process.pid}-${Date.now()}`)
