@@ -213,7 +213,7 @@ describe('storage decoders', () => {
       fc.property(run, instant, fc.boolean(), fc.boolean(), (each, life, firstLife, recurring) => {
         const ended = { taskId: 'a', name: 'mail', range: 1, life, firstLife, recurring, run: each }
         const again = decodeEndedRun(encodeEndedRun(out, ended), 1)
-        expect({ ...again, run: undefined }).toEqual({ ...ended, run: undefined })
+        expect({ ...again, run: undefined }).toEqual({ ...ended, run: undefined, isResultOmitted: false })
         expect(again.run).toMatchObject({
           instant: each.instant,
           state: each.state,
