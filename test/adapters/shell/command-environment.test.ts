@@ -29,6 +29,10 @@ async function around(spec: object): Promise<{ cwd: string | undefined; env: Rec
 
 describe('a command scheduled through the API', () => {
   test("inherits the node's environment and working directory, but not its secrets", async () => {
+    // The test runner sets this variable, which is not a secret.
+    const watchdog = process.env.CARILLON_WATCHDOG
+    vi.stubEnv('CARILLON_WATCHDOG', undefined)
+    onTestFinished(() => void vi.stubEnv('CARILLON_WATCHDOG', watchdog))
     const { cwd, env } = await around({ env: { OWN: 'too' } })
     expect(cwd).toBe(realpathSync('.'))
     expect(env).toMatchObject({ OF_THE_NODE: 'yes', OWN: 'too' })
