@@ -22,12 +22,16 @@ export interface BenchmarkOptions {
   readonly say: (line: string) => void
   /** The number of tasks, for the benchmarks that accept it. */
   readonly size?: string | undefined
-  /** The baseline commit for the `kept` benchmarks. */
+  /** The baseline commit for the benchmarks that compare two versions. */
   readonly against?: string | undefined
   /** `throughput` measures an encrypted store too. */
   readonly encrypted?: boolean | undefined
   /** Comma-separated names of the backends that the `stores` benchmark measures. */
   readonly stores?: string | undefined
+  /** Comma-separated names of the libraries and workloads that the `usual` benchmark measures. */
+  readonly only?: string | undefined
+  /** The network delay to the database in the `usual` benchmark, in milliseconds. */
+  readonly delay?: string | undefined
 }
 
 export interface Benchmark {

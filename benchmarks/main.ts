@@ -1,6 +1,8 @@
 /**
- * `npm run bench -- NAME [--quick] [--repeat N] [--size N] [--json FILE] [--against COMMIT] [--stores A,B] [--encrypted]`: runs one benchmark in real time,
- * and prints the median and the spread. Machines are shared and noisy: compare rows of one run, not runs.
+ * `npm run bench -- NAME [--quick] [--repeat N] [--json FILE]` runs one benchmark in real time. benchmark.ts describes
+ * the options that only some benchmarks accept.
+ *
+ * The command prints the median and the spread. Machines are shared and noisy: compare rows of one run, not runs.
  */
 
 import { writeFileSync } from 'node:fs'
@@ -16,6 +18,7 @@ const NAMES = [
   'kept-postgres',
   'workers',
   'stores',
+  'usual',
   'database-mesh',
   'database-ways',
   'database-start',
@@ -48,6 +51,8 @@ const { values, positionals } = parseArgs({
     encrypted: { type: 'boolean' },
     size: { type: 'string' },
     stores: { type: 'string' },
+    only: { type: 'string' },
+    delay: { type: 'string' },
     json: { type: 'string' },
   },
 })

@@ -5,7 +5,7 @@
 
 import { type ChildProcess, execFile, execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { chownSync, existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
+import { chownSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { delimiter, join } from 'node:path'
 import { createInterface } from 'node:readline'
@@ -14,6 +14,7 @@ import { promisify } from 'node:util'
 import { freePort } from './free-port.ts'
 
 const DEBIAN = '/usr/lib/postgresql'
+const MS_PER_TICK = 10
 
 /** Returns the folder that contains `initdb`, or undefined if PostgreSQL is not installed. */
 function binaries(): string | undefined {
@@ -151,6 +152,19 @@ export class PostgresServer {
     return count
   }
 
+  /** Returns the CPU time that the server's processes have used. Works only on Linux. */
+  cpuMs(): number {
+    const postmaster = String(this.#process?.pid)
+    let ticks = 0
+    for (const pid of readdirSync('/proc').filter(name => /^\d+$/.test(name))) {
+      const [, parent, ...fields] = statFieldsOf(pid)
+      // The four fields are the user and system time of the process, and of its children that have exited.
+      if (pid === postmaster || parent === postmaster)
+        for (const field of fields.slice(9, 13)) ticks += Number(field)
+    }
+    return ticks * MS_PER_TICK
+  }
+
   /** Creates an empty database and returns its URL. */
   database(): string {
     const name = `test_${++this.#databases}`
@@ -199,6 +213,16 @@ export class PostgresServer {
       encoding: 'utf8',
       stdio: ['ignore', 'pipe', 'pipe'],
     }).trim()
+  }
+}
+
+/** Returns the fields of /proc/PID/stat that follow the command's name, or no fields if the process has exited. */
+function statFieldsOf(pid: string): string[] {
+  try {
+    const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
+    return stat.slice(stat.lastIndexOf(')') + 2).split(' ')
+  } catch {
+    return []
   }
 }
 

@@ -24,3 +24,14 @@ export function sourceAt(commit: string): string {
   execFileSync('npm', ['ci', '--omit=dev', '--ignore-scripts', '--no-audit', '--no-fund'], { cwd })
   return join(cwd, 'src/index.ts')
 }
+
+/** Builds the package of a commit with this checkout's tools. Returns its entry file, which is deleted at exit. */
+export function packageAt(commit: string): string {
+  const cwd = mkdtempSync(join(tmpdir(), 'carillon-package-'))
+  process.once('exit', () => rmSync(cwd, { recursive: true, force: true }))
+  symlinkSync(join(ROOT, 'node_modules'), join(cwd, 'node_modules'))
+  execFileSync('git', ['archive', `--output=${join(cwd, 'source.tar')}`, commit], { cwd: ROOT })
+  execFileSync('tar', ['-xf', 'source.tar'], { cwd })
+  execFileSync(process.execPath, ['scripts/build.ts'], { cwd })
+  return join(cwd, 'dist/index.js')
+}

@@ -23,7 +23,7 @@ export class TcpProxy {
   /** The text that starts a hold, and the queue for that hold. */
   #heldFrom: { readonly text: string; readonly held: Array<() => void> } | undefined
 
-  private constructor(target: number) {
+  private constructor(target: number, delayMs: number) {
     this.target = target
     this.#server = createServer({ noDelay: true }, near => {
       if (this.isClosed) return void near.destroy()
@@ -49,8 +49,9 @@ export class TcpProxy {
         if (this.#forgotten.has(near)) return
         if (this.#heldFrom !== undefined && data.includes(this.#heldFrom.text))
           this.#held = this.#heldFrom.held
-        if (this.#held === undefined) far.write(data)
-        else this.#held.push(() => far.write(data))
+        if (this.#held !== undefined) this.#held.push(() => far.write(data))
+        else if (delayMs > 0) setTimeout(() => far.write(data), delayMs)
+        else far.write(data)
       })
       far.on('data', data => {
         if (!this.isMute && !this.#forgotten.has(near)) near.write(data)
@@ -58,8 +59,9 @@ export class TcpProxy {
     })
   }
 
-  static async to(port: number): Promise<TcpProxy> {
-    const proxy = new TcpProxy(port)
+  /** `delayMs` delays all data on its way to the server. */
+  static async to(port: number, delayMs = 0): Promise<TcpProxy> {
+    const proxy = new TcpProxy(port, delayMs)
     proxy.#server.listen(0, '127.0.0.1')
     await once(proxy.#server, 'listening')
     return proxy
