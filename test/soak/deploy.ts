@@ -10,6 +10,7 @@ import { spawn } from 'node:child_process'
 import { loadavg } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { RECONNECT_GRACE_MS } from '../../src/adapters/failover/disconnected-holders.ts'
 import { LEASE_MS } from '../../src/adapters/stores/databases/slots.ts'
 import { type App, builtPackage, Instances, type Note } from '../support/instances.ts'
 import { startPgBouncer } from '../support/pgbouncer.ts'
@@ -22,7 +23,7 @@ export interface DeployOptions extends Pick<App, 'entry' | 'listen' | 'isOneMach
   readonly store: 'postgres' | 'redis'
   /**
    * Latency bound for calls. After `kill -9` on another machine, calls for the dead node's tasks may take one lease
-   * longer.
+   * longer, or one reconnection grace period longer if the nodes connect directly to PostgreSQL.
    */
   readonly slowestMs: number
   /** The entry file of an earlier Carillon version. */
@@ -39,6 +40,7 @@ class Scene {
   readonly failures: string[] = []
   readonly options: DeployOptions
   readonly #ends: Array<() => Promise<unknown>> = []
+  #isPooled = false
   url!: string
   server!: PostgresServer | RedisServer
   app!: Instances
@@ -66,6 +68,7 @@ class Scene {
     )
     const { port } = isPooled ? this.keep(await startPgBouncer(server.port)) : server
     const url = server.database().replace(`:${server.port}`, `:${port}`)
+    this.#isPooled = isPooled
     this.url = url
     this.server = server
     this.app = this.keep(new Instances({ library: 'carillon', url, entry, listen, isOneMachine }))
@@ -134,8 +137,10 @@ class Scene {
   }
 
   async kill(): Promise<void> {
-    const { slowestMs, isOneMachine } = this.options
+    const { slowestMs, isOneMachine, store } = this.options
     const leaseMs = isOneMachine === true ? 0 : LEASE_MS
+    const detectionMs =
+      store === 'postgres' && !this.#isPooled ? Math.min(leaseMs, RECONNECT_GRACE_MS) : leaseMs
     let killedAt = 0
     const kill = async (): Promise<void> => {
       await sleep(1000)
@@ -143,7 +148,7 @@ class Scene {
       killedAt = Date.now()
       await sleep(leaseMs + 2000)
     }
-    await this.calm('kill -9 of one', kill, { namedMs: slowestMs + leaseMs })
+    await this.calm('kill -9 of one', kill, { namedMs: slowestMs + detectionMs })
     // This covers the killed node's own runs and those that it dispatched to other nodes, which may start just after
     // the kill.
     await this.nothingLost('after it', ({ at }) => Math.abs(at - killedAt) < UNWRITTEN_MS)
@@ -229,6 +234,17 @@ const SCENARIOS = {
     await scene.begin({ isPooled: true })
     await scene.deploys()
     await scene.kill()
+  },
+
+  /** A proxy repeatedly closes all connections of one instance, which must keep its slot. */
+  async disconnect(scene: Scene) {
+    await scene.begin()
+    await scene.outage('closed connections', async () => {
+      for (const { proxy } of [...scene.app.living, ...scene.app.living]) {
+        proxy.cut()
+        await sleep(1700)
+      }
+    })
   },
 
   /** The database server crashes and stays down for longer than a lease. */

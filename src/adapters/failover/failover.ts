@@ -6,7 +6,8 @@
  * Every write carries its holder's epoch, so only the newest holder of a slot can write
  * (adapters/stores/databases/slots.ts). A node that is wrongly considered dead loses its slot, but no task is lost. To
  * keep that rare, a slot is taken only if it was released, its holder has exited, or its holder is silent both in the
- * database and on the network. If nodes communicate through the database, the whole lease must expire.
+ * database and on the network. If nodes communicate through the database, the whole lease must expire, unless the holder's
+ * database sessions have closed (disconnected-holders.ts).
  *
  * A database that recovers with older data may show a slot as abandoned although a newer holder is alive. That holder
  * needs time to rewrite the lost changes (adapters/stores/databases/lease.ts), so takeover is delayed when a slot's
@@ -29,6 +30,8 @@ import {
   RENEWAL_LATE_MS,
 } from '../stores/databases/slots.ts'
 import { type SlotHolder, thisProcess } from '../system/process-identity.ts'
+import { DisconnectedHolders } from './disconnected-holders.ts'
+import { OverdueCalls, type SentCall } from './overdue-calls.ts'
 
 export interface FailoverTarget {
   readonly known: KnownSlot
@@ -45,7 +48,7 @@ export interface SlotEngine {
 }
 
 interface FailoverParts {
-  readonly shared: Pick<SharedDatabase, 'slot' | 'slots' | 'watchSlots' | 'isSteady'>
+  readonly shared: Pick<SharedDatabase, 'slot' | 'slots' | 'watchSlots' | 'isSteady' | 'connectedSince'>
   /** Returns undefined while this node is shutting down and must not take slots. */
   readonly view: () => MemberView | undefined
   readonly log: (line: string) => void
@@ -93,6 +96,10 @@ export class Failover {
    * been in contact with the slot's current holder.
    */
   readonly #lastLiveTokens = new Map<number, string | undefined>()
+  readonly #disconnectedHolders = new DisconnectedHolders()
+  readonly #overdueCalls = new OverdueCalls(() => this.#schedulePoll(0))
+  /** Whether the latest listing showed the state of any holder's sessions. */
+  #seesSessions = false
   /** When each member became unreachable, by member ID. */
   #unreachableSince = new Map<string, number>()
   /** The first slot listing that this node received. */
@@ -119,6 +126,11 @@ export class Failover {
     )
     this.#unwatch ??= this.#parts.shared.watchSlots((slots, queriedAt) => this.#checkSlots(slots, queriedAt))
     this.#schedulePoll(0)
+  }
+
+  /** Checks the slots early if the node does not answer the call, because its sessions may have closed. */
+  callForwarded(node: string, call: SentCall): void {
+    if (this.#seesSessions) this.#overdueCalls.sent(node, call)
   }
 
   /** Stops all failover engines and releases their slots. */
@@ -149,15 +161,19 @@ export class Failover {
     const stores = this.#parts.view()?.stores ?? []
     const now = performance.now()
     const rankMs = takeoverRankOf(this.#self, slots) * TAKEOVER_DELAY_PER_RANK_MS
+    const { connectedSince } = this.#parts.shared
+    this.#seesSessions = slots.some(({ isDisconnected }) => isDisconnected !== undefined)
     let pollMs = Number.POSITIVE_INFINITY
     for (const known of slots) {
       const { slot, held } = known
       this.#detectEpochRollback(known, queriedAt)
       const engine = this.#engines.get(slot)
       if (held?.holder.isAskedFor === true) void engine?.stop()
+      const graceMs = this.#disconnectedHolders.graceLeftMs(known, queriedAt, connectedSince)
       const member = stores.find(({ store }) => store === known.store)
       if (member === undefined || engine !== undefined || slot === this.#parts.shared.slot) continue
-      const at = this.#earliestTakeoverAt({ known, member }, now) + rankMs
+      if (graceMs > 0) pollMs = Math.min(pollMs, Math.ceil(graceMs))
+      const at = this.#earliestTakeoverAt({ known, member }, now, graceMs === 0) + rankMs
       const awaySince = this.#unreachableSince.get(member.store) ?? Number.NEGATIVE_INFINITY
       if (at <= now) this.#startTakeover({ known, member })
       else
@@ -182,7 +198,7 @@ export class Failover {
   }
 
   /** Returns the earliest time at which any node may take over the slot, or Infinity if the slot is still in use. */
-  #earliestTakeoverAt({ known, member }: FailoverTarget, now: number): number {
+  #earliestTakeoverAt({ known, member }: FailoverTarget, now: number, staysDisconnected: boolean): number {
     const { slot, epoch, held, isAwaited } = known
     // Treat the member as gone if its lease has expired and was never renewed since this node started. Failure
     // detection would be slow here, because this node has never contacted the member.
@@ -193,6 +209,7 @@ export class Failover {
     const seen = {
       isAway: wasGone || member.state !== 'live',
       wasSeenLive: this.#lastLiveTokens.get(slot) === held?.token,
+      staysDisconnected,
     }
     if (!isSlotAbandoned(held, { ...seen, isSteady: this.#parts.shared.isSteady })) {
       this.#abandonedSlots.delete(slot)
@@ -250,19 +267,23 @@ interface HolderLiveness {
   readonly isAway: boolean
   /** Whether the member was ever live under this holder. If not, the holder may just be slow to connect. */
   readonly wasSeenLive: boolean
+  /** Whether the holder's database sessions closed, and it has not reconnected within the grace period. */
+  readonly staysDisconnected?: boolean
 }
 
 /** Returns whether the slot has no active holder, based on the lease, membership and local processes. */
 export function isSlotAbandoned(
   held: HeldSlot | undefined,
-  { isSteady, isAway, wasSeenLive }: HolderLiveness,
+  { isSteady, isAway, wasSeenLive, staysDisconnected = false }: HolderLiveness,
 ): boolean {
   if (held === undefined || hasHolderExited(held)) return true
+  const [address] = held.addresses ?? []
+  const usesTcp = address !== undefined && !address.startsWith(`${DATABASE}:`)
+  if (staysDisconnected && (isAway || !usesTcp)) return true
   // No holder could renew its lease while the database was unreachable.
   if (!isSteady) return false
-  const [address] = held.addresses ?? []
   // A starting node has no address yet and may renew late while it loads its code, so wait for the lease to expire.
-  if (address === undefined || address.startsWith(`${DATABASE}:`)) return held.isOver
+  if (!usesTcp) return held.isOver
   return isAway && (held.isOver || (wasSeenLive && held.silentMs >= RENEWAL_LATE_MS))
 }
 
@@ -273,8 +294,8 @@ export function takeoverRankOf(
 ): number {
   const keyOf = ({ machine, pid }: Pick<SlotHolder, 'machine' | 'pid'>): string => `${machine} ${pid}`
   const counts = new Map<string, number>()
-  for (const { held } of slots)
-    if (held !== undefined && !held.isOver && !hasHolderExited(held))
+  for (const { held, isDisconnected } of slots)
+    if (held !== undefined && !held.isOver && isDisconnected !== true && !hasHolderExited(held))
       counts.set(keyOf(held.holder), (counts.get(keyOf(held.holder)) ?? 0) + 1)
   const order = [...counts].sort(([, a], [, b]) => a - b).map(([key]) => key)
   return Math.max(0, order.indexOf(keyOf(self)))

@@ -11,14 +11,8 @@ import { openDataDir, openSlot } from './data-dir.ts'
 import type { DatabaseStore } from './databases/database-store.ts'
 import { databaseStore } from './databases/kinds.ts'
 import { type SharedDatabase, SLOTS_MAX } from './databases/shared-database.ts'
-import type { KnownSlot } from './databases/slots.ts'
+import { FAILOVER_RENEW_MS, type KnownSlot } from './databases/slots.ts'
 import { MemoryStore } from './memory-store.ts'
-
-/**
- * The lease renewal interval when other nodes can take over this node's database slot. It is shorter than the default,
- * so that they detect a failure sooner (adapters/failover/failover.ts).
- */
-const FAILOVER_RENEW_MS = 500
 
 export interface OpenStore {
   readonly store: Store

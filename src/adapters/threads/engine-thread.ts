@@ -176,6 +176,8 @@ async function startFailover(
       if (type === 'view') failover.viewChanged()
     },
   })
+  if (engine.mesh !== undefined)
+    engine.mesh.forwarder.onForwarded = (node, part) => failover.callForwarded(node, part)
   return failover
 }
 

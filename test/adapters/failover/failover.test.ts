@@ -69,6 +69,7 @@ describe('a node in slot 1 with a peer in slot 2', () => {
   let stopped: number[]
   let lines: string[]
   let state: 'live' | 'away'
+  let connectedSince: number
   let failover: Failover
   const known = (slot: number, epoch: number, more: Partial<KnownSlot> = {}): KnownSlot => ({
     ...{ slot, epoch: String(epoch), store: `store ${slot}` },
@@ -81,6 +82,7 @@ describe('a node in slot 1 with a peer in slot 2', () => {
       toFake: ['setTimeout', 'clearTimeout', 'setInterval', 'clearInterval', 'performance'],
     })
     ;[slots, taken, stopped, lines, state] = [[known(1, 5), known(2, 5)], [], [], [], 'live']
+    connectedSince = 0
     const stores = () =>
       [1, 2].map(slot => ({
         store: `store ${slot}`,
@@ -90,6 +92,9 @@ describe('a node in slot 1 with a peer in slot 2', () => {
     failover = new Failover({
       shared: {
         ...{ slot: 1, isSteady: true, slots: async () => slots },
+        get connectedSince() {
+          return connectedSince
+        },
         watchSlots: watcher => {
           const timer = setInterval(() => watcher(slots, performance.now()), 500)
           return () => clearInterval(timer)
@@ -136,6 +141,53 @@ describe('a node in slot 1 with a peer in slot 2', () => {
     expect(taken).toEqual([])
     state = 'live'
     await vi.advanceTimersByTimeAsync(500)
+    state = 'away'
+    await vi.advanceTimersByTimeAsync(500)
+    expect(taken).toEqual([2])
+  })
+
+  /** Returns the peer's slot. The next listing follows 490 ms after the first call in a test. */
+  const renewed = (until: string, silentMs: number, isDisconnected: boolean, address = 'database:2') =>
+    known(2, 5, { held: held({ addresses: [address], until, silentMs }), isDisconnected })
+
+  test('takes over from a disconnected peer after the grace period', async () => {
+    await shown(renewed('1', 700, true), 980)
+    expect(taken).toEqual([])
+    await vi.advanceTimersByTimeAsync(20)
+    expect(taken).toEqual([2])
+  })
+
+  test('notices a disconnected peer sooner if a call to it is overdue', async () => {
+    await shown(renewed('1', 0, false), 500)
+    failover.callForwarded('node-2', { inFlight: true })
+    await shown(renewed('1', 700, true), 590)
+    expect(taken).toEqual([])
+    await vi.advanceTimersByTimeAsync(30)
+    expect(taken).toEqual([2])
+  })
+
+  test('restarts the grace period whenever a disconnected peer renews', async () => {
+    for (let renewal = 0; renewal < 10; renewal++) await shown(renewed(`${renewal}`, 700, true), 450)
+    expect(taken).toEqual([])
+  })
+
+  test('waits until the renewal of a disconnected peer is overdue', async () => {
+    await shown(renewed('1', 600, true), 2000)
+    expect(taken).toEqual([])
+  })
+
+  test('ignores a disconnected peer that has not renewed since this node reconnected', async () => {
+    await shown(renewed('1', 0, false), 500)
+    connectedSince = performance.now()
+    await shown(renewed('1', 700, true), 4000)
+    expect(taken).toEqual([])
+    await shown(renewed('2', 700, true), 1000)
+    expect(taken).toEqual([2])
+  })
+
+  test('leaves a disconnected peer its slot while the peer is reachable by TCP', async () => {
+    await shown(renewed('1', 700, true, '10.0.0.1:7400'), 2000)
+    expect(taken).toEqual([])
     state = 'away'
     await vi.advanceTimersByTimeAsync(500)
     expect(taken).toEqual([2])

@@ -13,7 +13,7 @@ import { CarillonError, isCarillonError, isTransientStoreError } from '../../../
 import { hasProcessExited, holderText, thisProcess } from '../../system/process-identity.ts'
 import { DatabaseTimeoutError } from './database-server.ts'
 import type { RecentWrites, SequencedWrite, Statement } from './recent-writes.ts'
-import type { DatabaseSlots, KnownSlot } from './slots.ts'
+import { type DatabaseSlots, type KnownSlot, RENEWAL_LATE_MS } from './slots.ts'
 
 /** A longer gap between renewals indicates a database outage, which may have affected other nodes too. */
 const OUTAGE_GAP_MS = 2500
@@ -23,6 +23,12 @@ const OUTAGE_GAP_MS = 2500
  */
 const RECONNECT_GRACE_MS_MIN = 3000
 const RECONNECT_GRACE_MS_MAX = 15_000
+/**
+ * After a lost connection, a renewal is tried immediately and then at this interval for a short time. Other nodes take
+ * the slot of a holder that stays disconnected (adapters/failover/disconnected-holders.ts).
+ */
+const RECONNECT_INTERVAL_MS = 50
+const RECONNECT_DURATION_MS = 1000
 
 /** Receives a slot listing that is at least as recent as `queriedAt` (monotonic milliseconds). */
 export type SlotsWatcher = (slots: readonly KnownSlot[], queriedAt: number) => void
@@ -34,12 +40,14 @@ export class Lease {
   readonly token: string
   #epoch: string
   readonly #renewal: LeaseRenewal
+  readonly #unwatchConnection: (() => void) | undefined
   readonly #takenAt = new Date().toISOString()
   /** The announced addresses, or undefined for a standalone node. */
   #addresses: readonly string[] | undefined
   #lostError: CarillonError | undefined
   #isReleased = false
   #renewedAt = performance.now()
+  #connectedSince = this.#renewedAt
   /**
    * The end of the grace period after startup or a database outage. By then, every other live node should have renewed
    * its lease.
@@ -58,6 +66,7 @@ export class Lease {
     this.slot = slot
     this.token = token
     this.#epoch = epoch
+    this.#unwatchConnection = databaseSlots.watchConnection?.(() => this.#onConnectionLost())
     this.#renewal = new LeaseRenewal(renewMs, async () => {
       const queriedAt = performance.now()
       const renewal = await databaseSlots.renew(slot, token, this.watchers.size > 0)
@@ -67,6 +76,7 @@ export class Lease {
       if (gapMs > OUTAGE_GAP_MS)
         this.#reconnectGraceEndsAt =
           now + Math.max(RECONNECT_GRACE_MS_MIN, Math.min(RECONNECT_GRACE_MS_MAX, gapMs))
+      this.#connectedSince = Math.min(this.connectedSince, now)
       this.#renewedAt = now
       // Do not await the callback, because restoring lost writes can take longer than the lease.
       void this.renewed(renewal?.mark)
@@ -81,6 +91,21 @@ export class Lease {
   get isSteady(): boolean {
     const now = performance.now()
     return now - this.#renewedAt <= OUTAGE_GAP_MS && now >= this.#reconnectGraceEndsAt
+  }
+
+  /**
+   * The monotonic time since which this node has kept its connection and renewed on time. Infinity during an
+   * interruption.
+   */
+  get connectedSince(): number {
+    const isLate = performance.now() - this.#renewedAt > RENEWAL_LATE_MS
+    return isLate ? Number.POSITIVE_INFINITY : this.#connectedSince
+  }
+
+  #onConnectionLost(): void {
+    if (this.#connectedSince === Number.POSITIVE_INFINITY) return
+    this.#connectedSince = Number.POSITIVE_INFINITY
+    this.#renewal.hurry()
   }
 
   /** The fencing epoch that every write must include. */
@@ -150,6 +175,7 @@ export class Lease {
   /** Releases the slot, so that the next node need not wait for the lease to expire. Safe to call twice. */
   async release(): Promise<void> {
     this.#isReleased = true
+    this.#unwatchConnection?.()
     this.#renewal.stop()
     if (this.#lostError !== undefined) return
     // If the release fails, the lease simply expires.
@@ -166,11 +192,20 @@ class LeaseRenewal {
   readonly #renew: () => Promise<void>
   readonly #everyMs: number
   #timer: NodeJS.Timeout | undefined
+  #isRenewing = false
+  /** Failed renewals are retried quickly until this monotonic time. */
+  #hurryUntil = Number.NEGATIVE_INFINITY
 
   constructor(everyMs: number, renew: () => Promise<void>) {
     this.#everyMs = everyMs
     this.#renew = renew
-    this.#renewSoon()
+    this.#renewAfter(everyMs)
+  }
+
+  /** Renews immediately, unless a renewal is in flight, and retries quickly if the renewal fails. */
+  hurry(): void {
+    this.#hurryUntil = performance.now() + RECONNECT_DURATION_MS
+    if (this.#timer !== undefined && !this.#isRenewing) this.#renewAfter(0)
   }
 
   /** Safe to call twice. */
@@ -179,20 +214,25 @@ class LeaseRenewal {
     this.#timer = undefined
   }
 
-  #renewSoon(): void {
-    this.#timer = setTimeout(() => void this.#renewNow(), this.#everyMs)
+  #renewAfter(ms: number): void {
+    clearTimeout(this.#timer)
+    this.#timer = setTimeout(() => void this.#renewNow(), ms)
     this.#timer.unref()
   }
 
   async #renewNow(): Promise<void> {
     const timer = this.#timer
+    let pauseMs = this.#everyMs
+    this.#isRenewing = true
     try {
       await this.#renew()
     } catch (error) {
       // Ignore database errors. Either the connection recovers or the next write reports the problem.
       if (!isCarillonError(error)) throw error
+      if (performance.now() < this.#hurryUntil) pauseMs = RECONNECT_INTERVAL_MS
     }
-    if (this.#timer === timer) this.#renewSoon()
+    this.#isRenewing = false
+    if (this.#timer === timer) this.#renewAfter(pauseMs)
   }
 }
 

@@ -53,6 +53,11 @@ export class SharedDatabase {
     return this.#lease.isSteady
   }
 
+  /** The monotonic time since which this node's database connection was uninterrupted. Infinity during an interruption. */
+  get connectedSince(): number {
+    return this.#lease.connectedSince
+  }
+
   /** Returns whether any slot belongs to a mesh. Until then, this node is the only slot holder. */
   isBootstrapped(): Promise<boolean> {
     return this.#databaseSlots.isBootstrapped('all')

@@ -15,7 +15,13 @@ import { hasProcessExited, type SlotHolder } from '../../system/process-identity
  */
 export const LEASE_MS = 5000
 
-/** A renewal counts as late after this time. Holders that support failover renew twice a second. */
+/**
+ * The lease renewal interval when other nodes can take over this node's slot. It is shorter than the default, so that
+ * they detect a failure sooner (adapters/failover/failover.ts).
+ */
+export const FAILOVER_RENEW_MS = 500
+
+/** A renewal counts as late after this time. */
 export const RENEWAL_LATE_MS = 1200
 
 export interface HeldSlot {
@@ -46,6 +52,8 @@ export interface KnownSlot {
   readonly held: HeldSlot | undefined
   /** Whether a failover engine released the slot for an instance that requested it. */
   readonly isAwaited?: boolean
+  /** Whether all of the holder's database sessions are closed. Undefined if the server cannot tell, as behind a pooler. */
+  readonly isDisconnected?: boolean | undefined
 }
 
 /** State that is returned with a lease renewal, so that an idle node needs no other queries. */
@@ -79,6 +87,11 @@ export interface DatabaseSlots {
   take(slot: number, taker: SlotClaim): Promise<string | undefined>
   /** Renews a lease. Returns undefined if another node holds the slot. */
   renew(slot: number, token: string, withSlots: boolean): Promise<Renewal | undefined>
+  /**
+   * Reports each loss of the connection that renews leases. Returns a function that unsubscribes. A backend needs this
+   * method only if it sets `isDisconnected`.
+   */
+  watchConnection?(onLost: () => void): () => void
   /** Raises the epoch and renews the lease. Returns the new epoch, or undefined if another node holds the slot. */
   raiseEpoch(slot: number, token: string): Promise<string | undefined>
   /** Releases a slot but retains the description of its last holder. */

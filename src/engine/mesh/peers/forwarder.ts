@@ -75,6 +75,8 @@ export class Forwarder {
   readonly #unblocked: CallPart[] = []
   /** The number of retries so far. */
   retryCount = 0
+  /** Called when a call that has a deadline is sent to another node. */
+  onForwarded: ((node: string, part: CallPart) => void) | undefined
 
   constructor(parts: ForwarderParts, options: ForwarderOptions) {
     this.#parts = parts
@@ -193,6 +195,7 @@ export class Forwarder {
     }
     const at = { node, round: this.#round, forget: (): void => undefined }
     for (const part of parts) part.inFlight = at
+    if (peer !== undefined && !call.hasNoDeadline) this.onForwarded?.(node, parts[0] as CallPart)
     const responder = this.#responder(parts, at)
     const round = this.#rejectedRounds.at(at.round)
     if (request.method === 'schedule') {

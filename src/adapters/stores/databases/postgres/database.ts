@@ -1,8 +1,8 @@
 /**
  * Connects to a PostgreSQL database through the optional `pg` package.
  *
- * Statements are unnamed and leave no session state, so they work through PgBouncer in transaction mode. LISTEN is the
- * exception, but it is only an optimization.
+ * Statements are unnamed and leave no session state, so they work through PgBouncer in transaction mode. LISTEN and the
+ * session lock (session-lock.ts) are exceptions, but they are only optimizations.
  *
  * A process uses three connections for all of its slots: one for writes, one for reads and one for control. The control
  * connection carries short, repeatable statements that never wait for the disk: leases, messages and liveness probes.
@@ -23,6 +23,7 @@ import {
   StallDetector,
 } from '../database-server.ts'
 import { Connection } from './connection.ts'
+import { SessionLock } from './session-lock.ts'
 
 export type QueryParameters = ReadonlyArray<Uint8Array | string | number | readonly string[]>
 export type Row = readonly unknown[]
@@ -60,6 +61,7 @@ interface RunningStatement {
 export class Database {
   /** The database name for error messages, without secrets. */
   readonly name: string
+  readonly sessionLock = new SessionLock()
   readonly #writer: Connection<pg.Client>
   readonly #reader: Connection<pg.Client>
   readonly #controlConnection: Connection<pg.Client>
@@ -84,12 +86,17 @@ export class Database {
         keepAlive: true,
         keepAliveInitialDelayMillis: KEEP_ALIVE_MS,
       })
-    this.#writer = new Connection({ newClient })
-    this.#reader = new Connection({ newClient })
+    const prepare = async (client: pg.Client): Promise<void> => void (await this.sessionLock.acquire(client))
+    this.#writer = new Connection({ newClient, prepare })
+    this.#reader = new Connection({ newClient, prepare })
     this.#controlConnection = new Connection({
       newClient,
-      prepare: client => this.#subscribeToChannels(client),
+      prepare: async client => {
+        await this.sessionLock.controlSessionBegan(client)
+        await this.#subscribeToChannels(client)
+      },
       ended: () => {
+        this.sessionLock.controlSessionEnded()
         this.isNotifying = false
         for (const onNotify of this.#channels.values()) onNotify()
       },

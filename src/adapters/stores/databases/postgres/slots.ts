@@ -24,14 +24,20 @@ import {
 } from '../slots.ts'
 import type { Database, Row } from './database.ts'
 import { PostgresMessages } from './messages.ts'
+import { isLockFreeSql } from './session-lock.ts'
 
 const LEASE_INTERVAL_SQL = `interval '${LEASE_MS} ms'`
 const LEASE_EXPIRY_SQL = `clock_timestamp() + ${LEASE_INTERVAL_SQL}`
 const IS_EXPIRED = `greatest(held_until, pg_postmaster_start_time() + ${LEASE_INTERVAL_SQL}) < clock_timestamp()`
 const MS_SINCE_RENEWAL_SQL = `extract(epoch from clock_timestamp() - held_until) * 1000 + ${LEASE_MS}`
 const HELD_SLOT_COLUMNS = `place, epoch, token, holder, held_until::text, ${MS_SINCE_RENEWAL_SQL}, addresses, ${IS_EXPIRED}`
-/** The columns of a KnownSlot. $1 is the key of the metadata record, which contains the member ID. */
-const KNOWN_SLOT_COLUMNS = `${HELD_SLOT_COLUMNS}, (select value from carillon.entries e where e.place = p.place and key = $1)`
+/**
+ * Returns the columns of a KnownSlot. $1 is the key of the metadata record, which contains the member ID. $2 is the key
+ * of this process's session lock, or 0 if it has none. Without a lock of its own, a process checks no other locks.
+ */
+const knownSlotColumns = (hasLock: boolean): string =>
+  `${HELD_SLOT_COLUMNS}, (select value from carillon.entries e where e.place = p.place and key = $1),
+   ${hasLock ? isLockFreeSql(`nullif(nullif((holder ->> 'sessionLock')::bigint, 0), $2)`) : 'nullif($2::bigint, 0)'}`
 /**
  * Limits the wait for a row lock to 500 ms, because other slots share the connection. A suspended node, or a commit
  * that waits for a standby, could hold the lock for a long time.
@@ -58,9 +64,10 @@ export class PostgresSlots implements DatabaseSlots {
   }
 
   async all(): Promise<KnownSlot[]> {
+    const { key = 0 } = this.#database.sessionLock
     const rows = await this.#database.control(
-      `select ${KNOWN_SLOT_COLUMNS} from carillon.places p order by place`,
-      [META_KEY],
+      `select ${knownSlotColumns(key !== 0)} from carillon.places p order by place`,
+      [META_KEY, key],
     )
     return rows.map(toKnownSlot)
   }
@@ -83,17 +90,26 @@ export class PostgresSlots implements DatabaseSlots {
   }
 
   async renew(slot: number, token: string, withSlots: boolean): Promise<Renewal | undefined> {
-    // Renewals are not synced, because every holder gets a full lease period after a server restart.
+    const { key = 0 } = this.#database.sessionLock
+    // Renewals are not synced, because every holder gets a full lease period after a server restart. Each renewal
+    // publishes the session lock again, because a new connection may go through a pooler.
     const rows = await this.#database.control(
-      `with renewed as (update carillon.places set held_until = ${LEASE_EXPIRY_SQL}
+      `with renewed as (update carillon.places set held_until = ${LEASE_EXPIRY_SQL},
+           holder = holder || jsonb_build_object('sessionLock', $2::bigint)
          from ${SHORT_LOCK_TIMEOUT} locks, set_config('synchronous_commit', 'off', true) syncs
-         where place = $2 and token = $3 returning 1)
-       select ${KNOWN_SLOT_COLUMNS}, (select value from carillon.entries where place = $2 and key = ''::bytea)
-       from carillon.places p where exists (select from renewed) ${withSlots ? '' : 'and place = $2'} order by place`,
-      [META_KEY, slot, token],
+         where place = $3 and token = $4 returning 1)
+       select ${knownSlotColumns(key !== 0)}, (select value from carillon.entries where place = $3 and key = ''::bytea)
+       from carillon.places p where exists (select from renewed) ${withSlots ? '' : 'and place = $3'} order by place`,
+      [META_KEY, key, slot, token],
     )
     if (rows.length === 0) return undefined
     return { mark: String(rows[0]?.at(-1) ?? ''), slots: withSlots ? rows.map(toKnownSlot) : undefined }
+  }
+
+  watchConnection(onLost: () => void): () => void {
+    const { lossWatchers } = this.#database.sessionLock
+    lossWatchers.add(onLost)
+    return () => void lossWatchers.delete(onLost)
   }
 
   async raiseEpoch(slot: number, token: string): Promise<string | undefined> {
@@ -207,6 +223,7 @@ function toKnownSlot(row: Row): KnownSlot {
     ...(meta === null ? { store: undefined } : readStoreIds(plainBytes(meta))),
     held: token === null ? undefined : toHeldSlot(row),
     isAwaited: token === null && (holder as SlotHolder | null)?.isAskedFor === true,
+    isDisconnected: (row[9] as boolean | null) ?? undefined,
   }
 }
 
