@@ -31,6 +31,7 @@ const NAMES = [
   'store',
   'idle',
   'watchdog',
+  'outbox',
   'start',
   'placement',
   'membership',

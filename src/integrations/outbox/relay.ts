@@ -7,7 +7,7 @@
  */
 
 import { inEmptyContext } from '../../adapters/system/async-context.ts'
-import { NATIVE_TIME, setTimer } from '../../adapters/system/native-time.ts'
+import { monotonicNow, NATIVE_TIME, setTimer } from '../../adapters/system/native-time.ts'
 import type { Node } from '../../api/types.ts'
 import { isCarillonError } from '../../errors.ts'
 import { printable } from '../../lib/text.ts'
@@ -15,6 +15,7 @@ import { backoffMs, sleep } from '../../lib/try-again.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import type { Timer } from '../../ports/clock.ts'
+import { isPgPool, OutboxListener } from './listener.ts'
 import {
   escapeNonAscii,
   ignorePoolErrors,
@@ -39,6 +40,12 @@ export interface RelayOptions {
    * @default 50
    */
   readonly pollMs?: number | undefined
+  /**
+   * Whether an idle relay waits for a PostgreSQL notification instead of polling. The relay then opens one
+   * connection outside the pool, and adds a trigger to the outbox table. Other databases ignore this option.
+   * @default true
+   */
+  readonly listen?: boolean | undefined
   /**
    * Receives warnings, for example when the database is unreachable. An ongoing problem is logged once.
    * @default Writes to stderr.
@@ -72,8 +79,11 @@ interface Connection {
 const PERMANENT_ERROR_CODES = new Set(['INVALID', 'CONFLICT', 'UNSUPPORTED'])
 const ROWS_PER_BATCH_MAX = 200
 const BACKOFF_MS_MAX = 5000
+/** The relay polls for this long after the last row, so that a busy application sends no notifications. */
+const IDLE_AFTER_MS = 500
 /** Checks that the table exists, without needing more permissions than the relay already has. */
 const TABLE_EXISTS_SQL = 'select id, tasks, refused from carillon_outbox where 1 = 0'
+const HAS_PENDING_ROWS_SQL = 'exists (select 1 from carillon_outbox where refused is null)'
 const SELECT_PENDING_ROWS_SQL = `select id, tasks from carillon_outbox where refused is null order by id limit ${ROWS_PER_BATCH_MAX}`
 
 /**
@@ -104,16 +114,21 @@ export async function relayOutbox(
 ): Promise<OutboxRelay> {
   if (typeof (node as Scheduling | undefined)?.schedule !== 'function')
     throw invalid('node', node, 'the result of createNode(), createClient() or createHttpClient()')
-  const { pollMs = 50, log = line => process.stderr.write(`carillon: ${line}\n`) } = options
+  const { pollMs = 50, listen = true, log = line => process.stderr.write(`carillon: ${line}\n`) } = options
   if (!Number.isFinite(pollMs) || pollMs < 1) throw invalid('pollMs', pollMs, 'at least 1 millisecond')
+  if (typeof listen !== 'boolean') throw invalid('listen', listen, 'true or false')
   const rows = isSyncDatabase(db) ? new SqliteOutboxTable(db) : new ServerOutboxTable(db)
   ignorePoolErrors(db)
   await retryAtStart(
     () => rows.prepare(),
     why => log(`The outbox relay failed and will retry: ${printable(why)}`),
   )
+  const createListener = (wake: () => void): OutboxListener | undefined =>
+    listen && isPgPool(db) ? new OutboxListener({ pool: db, pollMs, wake, log }) : undefined
   // The node's `meta` function must not see the request that happened to start the relay.
-  const relay = inEmptyContext(() => new Relay(rows, tasks => node.schedule(tasks), { pollMs, log }))
+  const relay = inEmptyContext(
+    () => new Relay(rows, tasks => node.schedule(tasks), { pollMs, log, createListener }),
+  )
   node.closed?.then(
     () => relay.close(),
     () => relay.close(),
@@ -124,11 +139,14 @@ export async function relayOutbox(
 interface RelaySettings {
   readonly pollMs: number
   readonly log: (line: string) => void
+  readonly createListener: (wake: () => void) => OutboxListener | undefined
 }
 
 interface OutboxTable {
   /** Creates the table if it does not exist. */
   prepare(): Promise<void>
+  /** Returns false only if the table has no pending rows. This is cheaper than an empty batch. */
+  mayHaveRows(): Promise<boolean>
   /**
    * Passes the oldest rows to `relay` and returns their count. Relayed rows are deleted. Rejected rows are marked and
    * skipped from then on.
@@ -145,7 +163,11 @@ class Relay implements OutboxRelay {
   readonly #outboxTable: OutboxTable
   readonly #schedule: (tasks: readonly TaskOptions[]) => Promise<unknown>
   readonly #options: RelaySettings
+  readonly #listener: OutboxListener | undefined
   #isClosed = false
+  /** True while the relay has no timer, and relies on the listener. */
+  #isAsleep = false
+  #activeAt = monotonicNow()
   #consecutiveFailures = 0
   /** The error messages logged during the current outage, so that each is logged once. */
   readonly #loggedErrors = new Set<string>()
@@ -160,39 +182,55 @@ class Relay implements OutboxRelay {
     this.#outboxTable = rows
     this.#schedule = schedule
     this.#options = options
-    this.#currentPoll = this.#poll()
+    this.#listener = options.createListener(() => this.#wake())
+    this.#currentPoll = this.#poll(true)
   }
 
   async close(): Promise<void> {
     this.#isClosed = true
     this.#timer?.cancel()
     await this.#currentPoll
+    await this.#listener?.close()
   }
 
-  async #poll(): Promise<void> {
+  #wake(): void {
+    this.#activeAt = monotonicNow()
+    if (!this.#isAsleep || this.#isClosed) return
+    this.#isAsleep = false
+    this.#currentPoll = this.#poll(true)
+  }
+
+  async #poll(expectsRows: boolean): Promise<void> {
     const { pollMs } = this.#options
     let count = 0
     try {
+      const mayHaveRows = expectsRows || (await this.#outboxTable.mayHaveRows())
       do {
-        count = await this.#outboxTable.processBatch(rows => this.#scheduleRows(rows))
+        if (mayHaveRows) count = await this.#outboxTable.processBatch(rows => this.#scheduleRows(rows))
+        // Rows that another relay has locked count as activity too.
+        if (count > 0 || (mayHaveRows && !expectsRows)) this.#activeAt = monotonicNow()
         this.#consecutiveFailures = 0
         if (this.#loggedErrors.size > 0) this.#options.log('The outbox relay has recovered.')
         this.#loggedErrors.clear()
       } while (count >= ROWS_PER_BATCH_MAX && !this.#isClosed)
     } catch (error) {
       this.#consecutiveFailures++
+      this.#listener?.closeIfPoolEnded()
       const why = error instanceof Error ? error.message : String(error)
       if (!this.#isClosed && !this.#loggedErrors.has(why))
         this.#options.log(`The outbox relay failed and will retry: ${printable(why)}`)
       this.#loggedErrors.add(why)
     }
     if (this.#isClosed) return
+    if (this.#consecutiveFailures === 0 && monotonicNow() - this.#activeAt >= IDLE_AFTER_MS)
+      this.#listener?.startWaiting()
     const pauseMs =
       this.#consecutiveFailures === 0
         ? pollMs
         : backoffMs({ firstMs: pollMs, maxMs: BACKOFF_MS_MAX }, this.#consecutiveFailures)
     const poll = (): void => {
-      this.#currentPoll = this.#poll()
+      this.#isAsleep = this.#listener?.isWaiting === true
+      if (!this.#isAsleep) this.#currentPoll = this.#poll(count > 0 || this.#consecutiveFailures > 0)
     }
     this.#timer = setTimer(pauseMs, poll, { ref: false })
   }
@@ -286,6 +324,18 @@ class ServerOutboxTable implements OutboxTable {
     })
   }
 
+  mayHaveRows(): Promise<boolean> {
+    return this.#withConnection(async connection => {
+      const autocommit = isMySql(connection) ? '@@autocommit' : '1'
+      const [row] = await rowsOf(
+        connection.query(`select ${HAS_PENDING_ROWS_SQL} as pending, ${autocommit} as autocommit`),
+      )
+      // Without autocommit, the query has opened a transaction, whose snapshot would hide all later rows.
+      if (Number(row?.autocommit) !== 1) await connection.query('commit')
+      return Number(row?.pending) !== 0
+    })
+  }
+
   processBatch(relay: (rows: readonly Row[]) => Promise<BatchOutcome>): Promise<number> {
     return this.#withConnection(async connection => {
       // MySQL's default isolation level takes gap locks, which would block inserts.
@@ -342,6 +392,7 @@ function isMissingTable(error: unknown): boolean {
 /** The outbox table in SQLite. No lock is held while scheduling, because it would block all other writers. */
 class SqliteOutboxTable implements OutboxTable {
   readonly #db: SyncDatabase
+  #selectPending: ReturnType<SyncDatabase['prepare']> | undefined
 
   constructor(db: SyncDatabase) {
     this.#db = db
@@ -355,10 +406,15 @@ class SqliteOutboxTable implements OutboxTable {
       .run()
   }
 
+  async mayHaveRows(): Promise<boolean> {
+    return true
+  }
+
   async processBatch(relay: (rows: readonly Row[]) => Promise<BatchOutcome>): Promise<number> {
     // Inside the application's transaction, this connection would see uncommitted rows.
     if (isWithinTransaction(this.#db)) return 0
-    const rows = this.#db.prepare(SELECT_PENDING_ROWS_SQL).all() as Row[]
+    this.#selectPending ??= this.#db.prepare(SELECT_PENDING_ROWS_SQL)
+    const rows = this.#selectPending.all() as Row[]
     if (rows.length === 0) return 0
     const { done, rejected } = await relay(rows)
     await this.#waitForTransactionEnd()
