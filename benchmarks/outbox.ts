@@ -13,7 +13,7 @@ import type { Benchmark, BenchmarkResult } from './benchmark.ts'
 import { PAYLOAD, percentiles, sleep } from './measure.ts'
 
 const IDLE_MS = 4000
-const LOAD_MS = 1000
+const LOAD_MS = 400
 const WRITERS = 8
 const TASK = { name: 'work', payload: PAYLOAD }
 
@@ -81,7 +81,7 @@ export const outbox: Benchmark = {
       await pool.end()
     }
     const rates = subjects.map((): number[] => [])
-    for (let turn = 0; turn < (quick ? 1 : 3); turn++)
+    for (let turn = 0; turn < (quick ? 1 : 9); turn++)
       for (const [i, subject] of subjects.entries()) rates[i]?.push(await commitRate(subject))
     await Promise.all([node.close(), ...subjects.map(({ app }) => app.end())])
     await server.stop()
