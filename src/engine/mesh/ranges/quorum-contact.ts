@@ -33,15 +33,17 @@ export class QuorumContact {
   #replicas = 0
   #needsPeers = false
   #hasLiveQuorum = false
-  /** When the last frame from any member arrived, in monotonic ms. */
-  #receivedAt: number
+  /**
+   * When the last frame from any member arrived, in monotonic ms. A process starts without a lease, because its stored
+   * view shows members as live that it may be unable to reach.
+   */
+  #receivedAt = Number.NEGATIVE_INFINITY
   #viewChangedAt = 0
   #rejoinGraceEndsAt = 0
 
   constructor(clock: Pick<Clock, 'monotonic' | 'now'>, options: QuorumContactOptions) {
     this.#clock = clock
     this.#options = options
-    this.#receivedAt = clock.monotonic()
   }
 
   viewChanged(view: ReplicationView, memberNodes: Iterable<string>, replicas: number): void {
