@@ -182,6 +182,7 @@ export class Execution implements LifecycleHost {
       lifecycle: this.lifecycle,
       recordCache: this.recordCache,
       hasLivePeer: range => (this.#engine.mesh?.ranges.replica(range)?.others.length ?? 0) > 0,
+      waitsForPermit: handler => this.limits.hasCostFunction(handler),
       ownedBy: store => this.#engine.mesh?.ranges.replication?.ownedBy(store) ?? [],
     })
   }

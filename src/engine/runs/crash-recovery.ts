@@ -6,7 +6,8 @@
  *
  * In a mesh, a quarantined attempt starts in two steps. Its start is committed first, which can be slow, and a crash
  * during that wait says nothing about the handler. The mark that blames the run for the next crash is written
- * afterwards, immediately before the run goes to its worker.
+ * afterwards, immediately before the run goes to its worker. A run whose cost is a function cannot start without a
+ * permit from this engine, so its mark is written only when that permit is granted.
  *
  * Every run is checked before it is offered, but only suspects wait at this gate. The gate also obtains the claim of a
  * strict suspect.
@@ -42,6 +43,8 @@ export interface RecoveryParts extends EngineContext {
   readonly lifecycle: Lifecycle
   /** Returns true if another live node receives the range's changes. */
   readonly hasLivePeer: (range: number) => boolean
+  /** Returns true if the handler's workers request a permit from the engine before they start a run. */
+  readonly waitsForPermit: (handler: string) => boolean
   /** Returns the ranges that a member owns. During a `member` event, the result still reflects the previous view. */
   readonly ownedBy: (store: string) => readonly number[]
   readonly recordCache: RecordCache
@@ -82,6 +85,8 @@ export class Recovery implements RunGate<LiveRun> {
   readonly #runsToBlameOnceStarted = new WeakSet<LiveRun>()
   /** The run that is blamed if the process dies now. */
   #suspect: LiveRun | undefined
+  /** The suspect that has no crash mark yet, because its worker still has to request a permit. */
+  #runToBlameAfterPermit: LiveRun | undefined
   #isClosing = false
 
   constructor(parts: RecoveryParts) {
@@ -144,23 +149,23 @@ export class Recovery implements RunGate<LiveRun> {
   }
 
   /**
-   * Clears the crash mark while the suspect waits in its worker for rate tokens. The returned function restores the mark,
-   * and calls back when the handler may be invoked. Returns undefined for any other run.
+   * Exempts the suspect from blame while it waits in its worker for rate tokens. The returned function sets the crash
+   * mark, and calls back when the handler may be invoked. Returns undefined for any other run.
    */
   suspendBlame(handler: string, handle: number): ((start: () => void) => void) | undefined {
-    const run = this.#suspect
-    if (run?.handle !== handle || handlerOf(run.name) !== handler) return undefined
-    const isSuperseded = this.#parts.lifecycle.writer.isAttemptSuperseded(run)
-    if (isSuperseded || !hasCrashMark(run) || !this.#mayWrite(run)) return undefined
-    setCrashMark(run, false)
-    this.#write(run)
+    const run = [this.#runToBlameAfterPermit, this.#suspect].find(each => each?.handle === handle)
+    if (run === undefined || handlerOf(run.name) !== handler) return undefined
+    // The run already has the mark if only some of its handler's workers declare a cost function.
+    if (run !== this.#runToBlameAfterPermit) {
+      const isSuperseded = this.#parts.lifecycle.writer.isAttemptSuperseded(run)
+      if (isSuperseded || !hasCrashMark(run) || !this.#mayWrite(run)) return undefined
+      setCrashMark(run, false)
+      this.#write(run)
+    }
     return start => {
       // The attempt or its isolation period may have ended during the wait.
       if (run.handle !== handle || run.precaution !== 'alone' || !this.#mayBlame(run)) return start()
-      this.#markAsCrashSuspect(run)
-      this.#write(run)
-      if (run.roundAttempts >= COMMIT_CRASH_MARK_FROM_ATTEMPT) this.#commitWait.afterCommit(run.record, start)
-      else this.#afterCrashMarkSent(run.record, start)
+      this.#markThenStart(run, start)
     }
   }
 
@@ -174,6 +179,7 @@ export class Recovery implements RunGate<LiveRun> {
   /** Releases the run from quarantine. The end of its attempt is journaled by the end of the turn. */
   leave(run: LiveRun): void {
     if (this.#suspect === run) this.#suspect = undefined
+    if (this.#runToBlameAfterPermit === run) this.#runToBlameAfterPermit = undefined
     this.#quarantine.release(run)
   }
 
@@ -219,23 +225,30 @@ export class Recovery implements RunGate<LiveRun> {
     const counts =
       run.precaution === 'alone' && !this.#runsExemptFromBlame.delete(run) && !wasDisconnected(run)
     if (!counts) this.#runsToBlameOnceStarted.delete(run)
-    const isSuspect = counts && !this.#runsToBlameOnceStarted.has(run)
+    const isLocalSuspect = counts && !this.#runsToBlameOnceStarted.has(run)
+    const waitsForPermit = isLocalSuspect && this.#parts.waitsForPermit(handlerOf(run.name))
+    if (waitsForPermit) this.#runToBlameAfterPermit = run
+    const isSuspect = isLocalSuspect && !waitsForPermit
     startAttempt(run, this.#parts.now())
     run.journaledAttempts = run.attempt
     // On a standalone node, write the crash flag together with the start. Writing it afterwards would only add a second
     // disk sync.
-    const isStandalone = !this.#parts.ownership().isShared
-    const isMarkCommitted = isSuspect && (isStandalone || run.roundAttempts >= COMMIT_CRASH_MARK_FROM_ATTEMPT)
+    const isMarkCommitted = isSuspect && !this.#parts.ownership().isShared
     if (isMarkCommitted) this.#markAsCrashSuspect(run)
     else setCrashMark(run, false)
     this.#write(run)
     this.#commitWait.afterCommit(record, () => {
       const mayMark = isWanted('running') && this.#mayBlame(run)
       if (!isSuspect || isMarkCommitted || !mayMark) return respond()
-      this.#markAsCrashSuspect(run)
-      this.#write(run)
-      this.#afterCrashMarkSent(record, respond)
+      this.#markThenStart(run, respond)
     })
+  }
+
+  #markThenStart(run: LiveRun, start: () => void): void {
+    this.#markAsCrashSuspect(run)
+    this.#write(run)
+    if (run.roundAttempts >= COMMIT_CRASH_MARK_FROM_ATTEMPT) this.#commitWait.afterCommit(run.record, start)
+    else this.#afterCrashMarkSent(run.record, start)
   }
 
   #mayBlame(run: LiveRun): boolean {

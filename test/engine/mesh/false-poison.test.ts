@@ -136,6 +136,27 @@ describe('a run whose cost is a function', () => {
     expect(await bed.call(node => node.runs('a'))).toMatchObject([{ state: 'completed' }])
   })
 
+  test('is not blamed for a crash before its worker has requested rate tokens', async () => {
+    const bed = new MeshFixture(5, { replicas: 5 })
+    await bed.found()
+    const invoked: string[] = []
+    let crashesLeft = 0
+    for (const node of bed.up) {
+      const cost = (): number => {
+        // The worker has the run, and has yet to request its tokens.
+        if (crashesLeft-- > 0) node.crash()
+        return 2
+      }
+      node.api.handle('work', run => void invoked.push(run.taskId), { limit: { rate: '100/s', cost } })
+    }
+    await bed.call(node => node.schedule({ id: 'a', name: 'work', after: 4000 }))
+    crashesLeft = 2
+    await bed.advance(30_000)
+    expect(bed.up).toHaveLength(3)
+    expect(await bed.call(node => node.runs('a'))).toMatchObject([{ state: 'completed' }])
+    expect(invoked).toEqual(['a'])
+  })
+
   test('fails as poison after its handler has crashed two nodes', async () => {
     const bed = new MeshFixture(5, { replicas: 5 })
     await bed.found()
