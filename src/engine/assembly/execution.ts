@@ -8,6 +8,7 @@ import type { CallRequest, CallResponses } from '../../model/wire/calls.ts'
 import { Dispatcher } from '../dispatch/dispatcher.ts'
 import type { ForwardedRun } from '../dispatch/forwarded-run.ts'
 import { ForwardedRuns } from '../dispatch/forwarded-runs.ts'
+import { OwnerCheck } from '../dispatch/owner-check.ts'
 import { CallPermits } from '../limits/call-permits.ts'
 import { Limits } from '../limits/limits.ts'
 import type { InternalCalls } from '../mesh/peers/internal-calls.ts'
@@ -216,6 +217,7 @@ export class Execution implements LifecycleHost {
       // A run must pass these checks (gates) before it goes to a worker. The last two write the run's start to the
       // journal, so the dispatcher consults them only after the limits have admitted the run.
       gates: [lifecycle.quietHours, recovery, lifecycle.claimGate],
+      forwardedGates: [new OwnerCheck(clock)],
       limits,
       recoveryHost: {
         nameOf: (run: LiveRun) => this.takeover.attemptNameOf(run),

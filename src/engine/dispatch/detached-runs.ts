@@ -101,6 +101,9 @@ export class DetachedRuns implements RunOrigin {
 
   // --- RunOrigin
 
+  /** Never called, because a detached run is already with its worker. */
+  afterRoundTrip(): void {}
+
   reportWorker(): void {}
 
   started(run: ForwardedRun, at: number): void {

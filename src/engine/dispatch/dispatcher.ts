@@ -46,6 +46,8 @@ interface DispatcherParts<R extends DueRun> {
   readonly own: OwnRunsHost<R>
   readonly forwarded: DispatcherHost<R>
   readonly gates: ReadonlyArray<RunGate<R>>
+  /** The gates for runs that other engines own. */
+  readonly forwardedGates: ReadonlyArray<RunGate<R>>
   /** The rate and concurrency limits of handlers. A throttled run stays in the queue. */
   readonly limits?: Pick<Limits, 'setLimit' | 'has' | 'admit' | 'take' | 'takeRunning'> | undefined
   /** Callbacks for attempts that outlive their engine or their connection. */
@@ -470,8 +472,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     const { payloadBytes } = run
     this.#queues.dequeued(run)
     credit.worker.reserve(credit, payloadBytes)
-    if (run.isForwarded) this.#start(credit, run, payloadBytes)
-    else this.#passGates(credit, run, payloadBytes, 0)
+    this.#passGates(credit, run, payloadBytes, 0)
   }
 
   /**
@@ -479,7 +480,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
    * it.
    */
   #passGates(credit: HandlerCredit<R>, run: R, payloadBytes: number, from: number): void {
-    const { gates } = this.#parts
+    const gates = this.#gatesOf(run)
     for (let at = from; at < gates.length; at++) {
       const gate = gates[at] as RunGate<R>
       if (gate.appliesTo(run)) return this.#consultGate(gate, credit, run, payloadBytes, at + 1)
@@ -541,7 +542,11 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     run.queue = undefined
     if (this.#runsSeenByGates.size === 0 || !this.#runsSeenByGates.delete(run)) return
     this.#runsDeferredByGates.delete(run)
-    for (const gate of this.#parts.gates) gate.leave(run)
+    for (const gate of this.#gatesOf(run)) gate.leave(run)
+  }
+
+  #gatesOf(run: R): ReadonlyArray<RunGate<R>> {
+    return run.isForwarded ? this.#parts.forwardedGates : this.#parts.gates
   }
 
   #hostOf(run: R): DispatcherHost<R> {

@@ -118,8 +118,8 @@ export interface OwnRunsHost<R extends DueRun> extends DispatcherHost<R> {
 }
 
 // A gate decides whether and when a run may occupy a worker, for example after a write has committed. The dispatcher
-// consults its gates in order, once a worker has capacity. Forwarded runs skip the gates, because they passed their
-// owner's.
+// consults its gates in order, once a worker has capacity. Forwarded runs have passed their owner's gates, so they
+// have a separate list.
 
 export interface RunGate<R extends DueRun> {
   /** Returns false if the run bypasses this gate. */

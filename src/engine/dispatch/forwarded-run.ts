@@ -10,6 +10,8 @@ import type { DueRun } from './due-run.ts'
 
 /** Receives the reports about a forwarded run. Normally this is the link over which the run arrived. */
 export interface RunOrigin {
+  /** Calls back once the owner has responded to a new request. Never calls back if the link closes first. */
+  afterRoundTrip(done: () => void): void
   /** Reports which local worker has the run. */
   reportWorker(run: ForwardedRun, worker: string): void
   started(run: ForwardedRun, at: number): void

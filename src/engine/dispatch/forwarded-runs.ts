@@ -112,7 +112,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   close(): void {
     this.isClosing = true
     this.#mustAnnounceNow = true
-    for (const run of this.#queuedRuns()) this.#returnRun(run)
+    for (const run of this.#allRuns().filter(isWaiting)) this.#returnRun(run)
     this.#parts.requestTurnEnd()
   }
 
@@ -193,7 +193,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
 
   withdrawRun(run: ForwardedRun, reason: AbortReason): void {
     const dispatcher = this.#parts.dispatcher()
-    if (run.place === 'queued') this.#returnRun(run)
+    if (isWaiting(run)) this.#returnRun(run)
     // An aborted run keeps using credit, both here and at its owner, until the worker reports the outcome.
     else if (run.place === 'sent' && !dispatcher.abort(run, reason))
       run.origin?.reportOutcome(run, outcomeWithoutResult(0, 'unstarted'))
@@ -278,7 +278,11 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   }
 
   #queuedRuns(): ForwardedRun[] {
-    return [...this.#links].flatMap(link => [...link.forwardedRuns]).filter(({ place }) => place === 'queued')
+    return this.#allRuns().filter(({ place }) => place === 'queued')
+  }
+
+  #allRuns(): ForwardedRun[] {
+    return [...this.#links].flatMap(link => [...link.forwardedRuns])
   }
 
   #cancelAnnounceTimer(): void {
@@ -344,6 +348,11 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
       link.announce(this.#parts.worker(), windows, room, limits, loads, registrations)
     }
   }
+}
+
+/** Whether the run is in a queue or at a gate, so that no worker has it yet. */
+function isWaiting({ place }: ForwardedRun): boolean {
+  return place === 'queued' || place === 'claiming'
 }
 
 // --- Window size. An engine accepts as many runs of a handler as its workers have capacity for, minus the runs already

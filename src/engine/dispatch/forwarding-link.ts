@@ -46,10 +46,13 @@ import { nameOfAttempt } from './attempt-reports.ts'
 import type { DetachedRuns } from './detached-runs.ts'
 import { ForwardedRun, type RunOrigin } from './forwarded-run.ts'
 
+/** Sends a request to the peer, and calls back when its response arrives. */
+export type Ping = (responded: () => void) => void
+
 /** The worker side of a link, as seen by the connection to the peer engine. */
 export interface LinkWorker {
   /** Called when the link opens or reopens. Queues a hello for the end of the turn. */
-  opened(): void
+  opened(ping: Ping): void
   /**
    * Handles a worker protocol message from the peer. Returns false for other message types. Throws CorruptBytes if the
    * message is malformed.
@@ -102,6 +105,9 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
   readonly #host: ForwardingLinkHost
   readonly #onOutputReady: (() => void) | undefined
   #open = false
+  #ping: Ping | undefined
+  /** The callbacks that share this turn's ping. */
+  #pingCallbacks: Array<() => void> | undefined
   /** The runs that have no outcome yet, keyed by the peer's handle. */
   #forwardedRuns = new Map<number, ForwardedRun>()
   #handlers: AnnouncedHandler[] = []
@@ -130,8 +136,9 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
 
   // --- LinkWorker
 
-  opened(): void {
+  opened(ping: Ping): void {
     this.closed()
+    this.#ping = ping
     this.#open = true
     const left = this.#host.detached.offer(this.node)
     if (left.length > 0) this.#unreportedRuns = left
@@ -173,6 +180,7 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
 
   takeOutgoing(out: ByteWriter): void {
     if (!this.#open) return
+    this.#pingCallbacks = undefined
     if (this.#pendingHello !== undefined) {
       out.u8(MESSAGE.hello)
       out.utf8(this.#pendingHello)
@@ -187,6 +195,7 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
   closed(): void {
     if (!this.#open) return
     this.#open = false
+    this.#pingCallbacks = undefined
     const forwardedRuns = [...this.#forwardedRuns.values()]
     this.#forwardedRuns.clear()
     this.#handlers = []
@@ -314,6 +323,15 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
   }
 
   // --- RunOrigin
+
+  afterRoundTrip(done: () => void): void {
+    if (this.#pingCallbacks !== undefined) return void this.#pingCallbacks.push(done)
+    const callbacks = [done]
+    this.#pingCallbacks = callbacks
+    this.#ping?.(() => {
+      for (const callback of callbacks) callback()
+    })
+  }
 
   reportWorker(run: ForwardedRun, worker: string): void {
     writeExecutingWorker(this.#outgoing, run.remoteHandle, worker)

@@ -26,7 +26,7 @@ class Place {
   readonly said: string[] = []
 
   open(): void {
-    this.#world.link.opened()
+    this.#world.link.opened(responded => responded())
     this.turn()
   }
 

@@ -134,6 +134,7 @@ export class DispatcherFixture {
         own: this.host,
         forwarded: parts.forwarded ?? this.host,
         gates: [this.limit, claims],
+        forwardedGates: [],
         onRejected: run => void this.refused.push(run.id),
       },
     )

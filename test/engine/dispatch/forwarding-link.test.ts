@@ -18,9 +18,9 @@ test.each([
     onRunReceived: ignore,
   }
   const link = new ForwardingLink('owner', host as unknown as ForwardingLinkHost)
-  link.opened()
+  link.opened(responded => responded())
   link.handleMessage(MESSAGE.trace, traceMessage())
-  if (reopens) link.opened()
+  if (reopens) link.opened(responded => responded())
   link.announce('worker', new Map([['mail', 1]]), 1)
   for (const handle of [6, 7]) link.handleMessage(MESSAGE.runs, runsMessage(handle))
   expect([...link.forwardedRuns].map(each => each.trace)).toEqual([undefined, expected])

@@ -82,7 +82,7 @@ export class ForwardingWorld {
     if (this.isStale) this.notice()
     if (this.connection !== undefined) return
     this.connection = this.owner.dispatcher.attach('owner')
-    this.link.opened()
+    this.link.opened(responded => responded())
   }
 
   /** Drops the link and all frames in transit. Unless `isNoticed` is set, the helper detects the loss later. */

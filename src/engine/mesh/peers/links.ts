@@ -85,7 +85,7 @@ export class PeerLink {
 
   start(): void {
     this.#channel.start({ frame: bytes => this.#onFrame(bytes), closed: () => this.#onClosed() })
-    this.#worker?.opened()
+    this.#worker?.opened(responded => this.#ping(responded))
     this.#host.requestTurnEnd()
   }
 
@@ -150,6 +150,14 @@ export class PeerLink {
     if (!this.#isOpen) return
     this.#channel.close()
     this.#onClosed()
+  }
+
+  /** Cancels call 0. No such call exists, so this is the cheapest request that gets a response. */
+  #ping(responded: () => void): void {
+    this.call(
+      { method: 'forget', call: 0 },
+      { answered: responded, refused: responded, lost: () => undefined },
+    )
   }
 
   #writeRound(round: number | undefined): void {
