@@ -105,11 +105,14 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
   /** Removes and returns the next run. Forwarded runs bypass `admit`. */
   shift(admit?: AdmissionCheck): R | undefined {
     if (this.#forwardedWaiting === 0) return this.shiftOwn(admit)
-    for (const { own, forwarded } of this.#levelsToServe(true)) {
+    const levels = this.#levelsToServe(true)
+    for (const { own, forwarded } of levels) {
       const run = this.#lastRunWasForwarded
         ? (own.take(admit) ?? forwarded.take())
         : (forwarded.take() ?? own.take(admit))
-      if (run !== undefined) return this.#recordDequeued(run)
+      if (run === undefined) continue
+      this.#countDispatch(levels)
+      return this.#recordDequeued(run)
     }
     return undefined
   }
@@ -120,9 +123,15 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
       const run = (this.#priorities[0] as PriorityLevel<R>).own.take(admit)
       return run === undefined ? undefined : this.#recordDequeued(run)
     }
-    for (const { own } of this.#levelsToServe(false)) {
+    const levels = this.#levelsToServe(false)
+    for (const { own } of levels) {
       const run = own.take(admit)
-      if (run !== undefined) return this.#recordDequeued(run)
+      if (run !== undefined) {
+        this.#countDispatch(levels)
+        return this.#recordDequeued(run)
+      }
+      // A limit blocks all tenants. Asking for a lower priority would only request permits that stay idle.
+      if (own.head() !== undefined) break
     }
     return undefined
   }
@@ -147,12 +156,15 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
         (withForwarded && forwarded.head()) || Number.POSITIVE_INFINITY,
       )
     const waiting = all.filter(each => headOf(each) < Number.POSITIVE_INFINITY)
-    if (waiting.length < 2) return waiting
-    if (++this.#highPriorityStreak < LOW_PRIORITY_INTERVAL) return waiting
-    this.#highPriorityStreak = 0
+    if (waiting.length < 2 || this.#highPriorityStreak < LOW_PRIORITY_INTERVAL - 1) return waiting
     const [, ...lower] = waiting
     const first = lower.reduce((a, b) => (headOf(b) < headOf(a) ? b : a))
     return [first, ...waiting.filter(each => each !== first)]
+  }
+
+  /** Only dispatches count towards the turn of the lower priorities. A check that a limit blocks must not use it up. */
+  #countDispatch(levels: ReadonlyArray<PriorityLevel<R>>): void {
+    if (levels.length > 1) this.#highPriorityStreak = (this.#highPriorityStreak + 1) % LOW_PRIORITY_INTERVAL
   }
 
   #recordDequeued(run: R): R {

@@ -3,10 +3,13 @@
  * tenant's runs are FIFO. A tenant with a million queued runs therefore delays another tenant by only one run. Runs
  * without a tenant share one queue.
  *
- * A tenant that has reached its limit leaves the rotation, and costs nothing until `unthrottle` is called.
+ * A tenant that has reached its limit leaves the rotation, and costs nothing until `unthrottle` is called. The tenant
+ * keeps its turn, because in a mesh it is also throttled while its permit is on the way from another node. Otherwise,
+ * network timing would decide the order of service.
  */
 
 import { Deque } from '../../lib/deque.ts'
+import { Heap } from '../../lib/heap.ts'
 import type { Admission } from '../limits/limits.ts'
 import type { DueRun } from './due-run.ts'
 
@@ -25,6 +28,8 @@ class TenantQueue<R extends DueRun> {
   readonly #staleEntries: StaleEntryCounter
   /** True while the queue is out of the rotation because its tenant has reached a limit. */
   isThrottled = false
+  /** Orders the queues that were throttled at their turn. The lowest has waited longest, and 0 means no missed turn. */
+  missedTurn = 0
 
   constructor(tenant: string, withdrawn: StaleEntryCounter) {
     this.tenant = tenant
@@ -92,6 +97,9 @@ export class TenantQueues<R extends DueRun> {
   readonly #queues = new Map<string, TenantQueue<R>>()
   /** The unthrottled queues in round-robin order. A queue may be empty if its runs were withdrawn. */
   readonly #rotation = new Deque<TenantQueue<R>>()
+  /** The queues that missed their turn and are no longer throttled. They are served before the rotation. */
+  readonly #resumed = new Heap<TenantQueue<R>>([], (a, b) => a.missedTurn - b.missedTurn)
+  #missedTurns = 0
   /** The most recently used queue. If only one queue exists, this is always that queue. */
   #lastUsedQueue: TenantQueue<R> | undefined
   /** The queue of a requeued run, which is served once ahead of the rotation. */
@@ -112,12 +120,12 @@ export class TenantQueues<R extends DueRun> {
     if (!queue.isThrottled) this.#queueToServeFirst = queue
   }
 
-  /** Returns a throttled tenant to the rotation. */
+  /** Resumes serving a throttled tenant. */
   unthrottle(tenant: string): void {
     const queue = this.#queues.get(tenant)
     if (queue?.isThrottled !== true) return
     queue.isThrottled = false
-    this.#rotation.push(queue)
+    this.#resumed.push(queue)
   }
 
   /** Returns the handle of the next run, or undefined if no run can be dispatched. */
@@ -134,7 +142,7 @@ export class TenantQueues<R extends DueRun> {
       if (admission === 'all') return undefined
       const isFirst = queue === this.#queueToServeFirst
       this.#queueToServeFirst = undefined
-      if (!isFirst) this.#rotation.shift()
+      if (!isFirst) this.#leaveFront()
       if (admission === 'yes') {
         const run = queue.shift()
         if (!isFirst) this.#rotate(queue)
@@ -142,16 +150,17 @@ export class TenantQueues<R extends DueRun> {
       }
       if (isFirst) continue
       queue.isThrottled = true
+      queue.missedTurn ||= ++this.#missedTurns
     }
     return undefined
   }
 
   /** Lists each tenant's queued runs. The tenants are in round-robin order. */
   runs(): R[][] {
-    const throttled = [...this.#queues.values()].filter(queue => queue.isThrottled)
-    return this.#rotation
-      .toArray()
-      .concat(throttled)
+    return [...this.#queues.values()]
+      .filter(queue => queue.missedTurn > 0)
+      .sort((a, b) => a.missedTurn - b.missedTurn)
+      .concat(this.#rotation.toArray())
       .map(queue => queue.runs())
   }
 
@@ -168,15 +177,24 @@ export class TenantQueues<R extends DueRun> {
       if (this.#queueToServeFirst.head() !== undefined) return this.#queueToServeFirst
       this.#queueToServeFirst = undefined
     }
-    for (let queue = this.#rotation.peek(); queue !== undefined; queue = this.#rotation.peek()) {
+    for (let queue = this.#front(); queue !== undefined; queue = this.#front()) {
       if (queue.head() !== undefined) return queue
-      this.#rotation.shift()
+      this.#leaveFront()
       this.#delete(queue)
     }
     return undefined
   }
 
+  #front(): TenantQueue<R> | undefined {
+    return this.#resumed.peek() ?? this.#rotation.peek()
+  }
+
+  #leaveFront(): void {
+    if (this.#resumed.pop() === undefined) this.#rotation.shift()
+  }
+
   #rotate(queue: TenantQueue<R>): void {
+    queue.missedTurn = 0
     if (queue.head() === undefined) this.#delete(queue)
     else this.#rotation.push(queue)
   }

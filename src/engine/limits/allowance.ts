@@ -1,6 +1,7 @@
 /**
  * This node's share of one limit: its concurrency permits and its granted starts. A free permit is reused for the next
  * run without a request. It is returned when the coordinator recalls it, or after it has been idle for a while.
+ * Permits count as idle unless the node uses its whole quota, so one busy permit does not keep the others here.
  *
  * A start counts towards the rate when the handler is called, which can be long after dispatch. Until then the start is
  * pending, and the coordinator does not grant it to another node.
@@ -82,7 +83,8 @@ export class LimitAllowance {
   #permitsInUse = 0
   #quota = 0
   #leaseUntil = Number.NEGATIVE_INFINITY
-  #usedAt = 0
+  /** When the quota last grew or was fully used. */
+  #quotaNeededAt = 0
   #rateTokens = 0
   #rateTokensExpireAt = 0
   /** The total cost of the dispatched runs whose handlers have not started. */
@@ -176,9 +178,8 @@ export class LimitAllowance {
   }
 
   /** Takes a permit. If it has a cost, the caller must later call `begin` or `returnStart`. */
-  take(now: number, { cost, hasSlot }: PermitSize): void {
+  take({ cost, hasSlot }: PermitSize): void {
     if (hasSlot) this.#permitsInUse++
-    this.#usedAt = now
     this.#rateTokens -= cost
     this.#dispatched += cost
     this.#hasRemainder = true
@@ -216,8 +217,8 @@ export class LimitAllowance {
 
   /** Releases the permit of a run that has ended. */
   release(now: number): void {
+    if (this.#permitsInUse >= this.#quota) this.#quotaNeededAt = now
     this.#permitsInUse--
-    this.#usedAt = now
     // The freed permit is above this node's quota. Report the release, so that the coordinator can give the permit to
     // another node.
     if (this.#permitsInUse >= this.#quota) this.needsReport = true
@@ -227,7 +228,7 @@ export class LimitAllowance {
   applyGrant(grant: PermitGrant, now: number): void {
     const { n, quota, starts, at, taken, why } = grant
     const more = quota - this.#quota
-    if (more > 0) this.#usedAt = now
+    if (more > 0) this.#quotaNeededAt = now
     if (more > 0) this.#permitsWanted = Math.max(0, this.#permitsWanted - more)
     this.#lastGrantNumber = n
     this.#quota = quota
@@ -248,12 +249,10 @@ export class LimitAllowance {
    * only remembers recent starts.
    */
   tick(now: number): 'busy' | 'quiet' | 'over' {
-    if (
-      this.#quota > this.#permitsInUse &&
-      this.blockedOn === undefined &&
-      now >= this.#usedAt + PERMIT_IDLE_MS
-    ) {
-      this.#quota = this.#permitsInUse
+    if (this.#quota > this.#permitsInUse && this.blockedOn === undefined) {
+      // Withdraw the rest of the request. Otherwise the coordinator would keep granting permits that stay idle here.
+      this.#permitsWanted = 0
+      if (now >= this.#quotaNeededAt + PERMIT_IDLE_MS) this.#quota = this.#permitsInUse
       this.needsReport = true
     }
     if (this.#rateTokens > 0 && now >= this.#rateTokensExpireAt) this.#returnTokens()

@@ -278,11 +278,11 @@ export class Limits {
     }
     const reserves = parts.length > 1 && parts.some(this.#isShared)
     if (reserves) parts.sort(this.#reservationOrder)
-    const missing = parts.slice(this.#reservations.countValid(who, tenant, parts))
+    const missing = this.#reservations.missing(who, tenant, parts)
     for (const part of reserves ? missing.splice(0, missing.length - 1) : []) {
       const admission = check([part])
       if (admission !== 'yes') return admission
-      this.#reservations.add(who, tenant, part)
+      this.#reservations.add(who, part)
     }
     const admission = check(missing)
     if (admission !== 'yes') return admission

@@ -30,10 +30,9 @@ export class Permit {
 
   /** With `hasMargin`, the start is counted after a short delay (arrival-margin.ts). */
   constructor(host: PermitHost, parts: readonly PermitPart[], hasMargin: boolean) {
-    const now = host.now()
     this.#host = host
     this.#parts = parts
-    for (const part of parts) if (part.isReserved !== true) part.allowance.take(now, part)
+    for (const part of parts) if (part.isReserved !== true) part.allowance.take(part)
     this.#uncounted = parts.filter(({ cost }) => cost > 0)
     this.#hasMargin = hasMargin
   }

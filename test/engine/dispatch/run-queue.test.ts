@@ -124,3 +124,49 @@ test('a stream of high-priority runs does not starve lower priorities', () => {
   expect(taken.filter(priority => priority !== 5)).toEqual([-1, -2, -3])
   expect(taken.slice(0, LOW_PRIORITY_INTERVAL - 1).every(priority => priority === 5)).toBe(true)
 })
+
+test('checks that a limit blocks do not change the share of the lower priorities', () => {
+  for (const blockedChecks of [1, 2, 3]) {
+    const queue = new RunQueue<TestRun>('a')
+    for (let handle = 1; handle <= 200; handle++) queued(queue, handle, handle % 2)
+    const priorities = Array.from({ length: 3 * LOW_PRIORITY_INTERVAL }, () => {
+      for (let i = 0; i < blockedChecks; i++) expect(queue.shift(() => 'all')).toBeUndefined()
+      return queue.shift(() => 'yes')?.priority
+    })
+    expect(priorities.flatMap((priority, i) => (priority === 0 ? [i + 1] : []))).toEqual(
+      [1, 2, 3].map(n => n * LOW_PRIORITY_INTERVAL),
+    )
+  }
+})
+
+function queueOfTenants(
+  runs: ReadonlyArray<readonly [tenant: string, priority?: number]>,
+): RunQueue<TestRun> {
+  const queue = new RunQueue<TestRun>('a')
+  for (const [i, [tenant, priority = 0]] of runs.entries()) {
+    const run = new TestRun(`${tenant}${i}`, 'a', { tenant, priority })
+    run.handle = i + 1
+    queue.push(run)
+  }
+  return queue
+}
+
+test('lower priorities request no permits while a limit blocks all tenants', () => {
+  const queue = queueOfTenants([['low'], ['high', 1]])
+  const asked: string[] = []
+  const run = queue.shift(tenant => {
+    asked.push(tenant)
+    return 'all'
+  })
+  expect([run, asked]).toEqual([undefined, ['high']])
+  expect(queue.shift(tenant => (tenant === 'high' ? 'tenant' : 'yes'))?.tenant).toBe('low')
+})
+
+test('throttled tenants keep their turns, in whichever order they are resumed', () => {
+  const queue = queueOfTenants([...'xyzxyz'].map(tenant => [tenant]))
+  expect(queue.shift(tenant => (tenant === 'z' ? 'yes' : 'tenant'))?.tenant).toBe('z')
+  queue.unthrottle('y')
+  queue.unthrottle('x')
+  expect(queue.ownRuns().map(([run]) => run?.tenant)).toEqual([...'xyz'])
+  expect(Array.from({ length: 5 }, () => queue.shift(() => 'yes')?.tenant)).toEqual([...'xyzxy'])
+})

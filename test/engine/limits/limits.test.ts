@@ -199,3 +199,48 @@ test('a paused limit starts nothing, and then resumes at even intervals', () => 
   }
   expect(starts.map(at => Math.floor(at / 100))).toEqual(Array.from({ length: 20 }, (_, i) => 5 + i))
 })
+
+test('a node that keeps using one permit returns the others', () => {
+  const held: number[] = []
+  const mesh: LimitsMesh = {
+    ...{ self: 'here', reunitedAt: Number.NEGATIVE_INFINITY, rangeOf: () => 0, ownerOf: () => 'there' },
+    nodes: () => ['here', 'there'].map(node => ({ node, isLive: true })),
+    send: (_, { asks }, done) => {
+      for (const ask of asks) held.push(ask.held + ask.wants)
+      done({})
+    },
+  }
+  const { clock, limits, start } = nodeWith(mesh)
+  limits.setLimit('work', { all: { concurrency: 10 } })
+  start()
+  clock.advance(1)
+  const grant = { handler: 'work', n: 1, quota: 4, starts: 0, at: clock.monotonic(), taken: 4 }
+  limits.receive({ method: 'permits', from: 'there', asks: [], grants: [grant] })
+  for (let i = 0; i < 15; i++) {
+    expect(start()).toBe(true)
+    const permit = limits.take()
+    clock.advance(100)
+    permit.release()
+  }
+  expect([held[0], held.at(-1)]).toEqual([5, 1])
+})
+
+test('a run can use the slot that its handler has reserved for another tenant', () => {
+  const { clock, limits, start } = nodeWith()
+  const partner = { name: 'partner', all: { concurrency: 1 } }
+  limits.setLimit('other', { ...partner, uses: [partner] })
+  limits.setLimit('work', { all: { concurrency: 1 }, uses: [{ all: { concurrency: 1 } }, partner] })
+  limits.admit('other', '', 1)
+  clock.defer(() => limits.flush())
+  clock.advance(1)
+  expect(limits.admit('other', '', 1)).toBe('yes')
+  const blocker = limits.take()
+  for (let i = 0; i < 2; i++) {
+    expect(start('first')).toBe(false)
+    clock.advance(1)
+  }
+  blocker.release()
+  expect(start('urgent')).toBe(true)
+  limits.take().release()
+  expect(start('first')).toBe(true)
+})
