@@ -1,6 +1,8 @@
 /**
  * Predicts start times by simulating how the queues of all nodes drain. The model uses the dispatcher's own `RunQueue`
  * for priorities and tenants. Every run takes its handler's mean duration, and no new runs arrive.
+ *
+ * Each node has its own queues, and gets an equal share of a contended concurrency limit (permit-pool.ts).
  */
 
 import { Heap } from '../../../lib/heap.ts'
@@ -28,6 +30,9 @@ interface Pool {
   ageMs: number
   /** The lanes that left their queue's rotation to wait for this pool. */
   readonly throttled: Lane[]
+  /** Only for concurrency permits: the number that each node holds, and the nodes that wait for another. */
+  readonly held: Map<string, number>
+  readonly waiting: Set<string>
 }
 
 interface Claim {
@@ -37,7 +42,11 @@ interface Claim {
   readonly scope: Exclude<Admission, 'yes'>
   /** How long the amount stays taken. Undefined means until the run ends. */
   readonly forMs?: number
+  /** The node that holds a concurrency permit. */
+  readonly node?: string | undefined
 }
+
+type Share = Pick<Claim, 'pool' | 'amount' | 'node'>
 
 /** One queue on one node. */
 interface Source {
@@ -79,10 +88,7 @@ export class QueueModel {
   readonly #timings = new Map<string, Pick<Source, 'meanMs' | 'resumesAt'>>()
   /** The least recently served source comes first. */
   readonly #sources = new Set<Source>()
-  readonly #releases = new Heap<{ at: number; claim?: Pick<Claim, 'pool' | 'amount'> }>(
-    [],
-    (a, b) => a.at - b.at,
-  )
+  readonly #releases = new Heap<{ at: number; claim?: Share }>([], (a, b) => a.at - b.at)
   readonly #startCounts = new Map<string, number>()
   readonly #meanCosts = new Map<string, number>()
   #startsLeft = STARTS_MAX
@@ -170,8 +176,10 @@ export class QueueModel {
     })
     this.#releases.push({ at: resumesAt })
     this.#timings.set(name, { meanMs, resumesAt })
-    const sharedClaims = this.#claimsOf({ queue: name, tenant: '' }).filter(({ scope }) => scope === 'all')
     for (const { node, lanes } of this.#loads) {
+      const sharedClaims = this.#claimsOf({ queue: name, tenant: '' }, node).filter(
+        ({ scope }) => scope === 'all',
+      )
       const share = workers.some(each => each.node === node)
         ? 0
         : 1 / (this.#loads.length - workers.length + 1)
@@ -204,7 +212,8 @@ export class QueueModel {
       for (const { node, pool } of workers) if (node === attempt.node) this.#take({ pool, amount: 1 }, leftMs)
       const credit = this.#pool(0, 'credit', name, attempt.owner, attempt.node)
       this.#take({ pool: credit, amount: 1 }, leftMs)
-      for (const claim of this.#claimsOf(attempt)) if (claim.forMs === undefined) this.#take(claim, leftMs)
+      for (const claim of this.#claimsOf(attempt, attempt.owner))
+        if (claim.forMs === undefined) this.#take(claim, leftMs)
     }
   }
 
@@ -212,7 +221,7 @@ export class QueueModel {
     const lane: Lane = {
       given,
       source,
-      claims: this.#claimsOf(given),
+      claims: this.#claimsOf(given, source.node),
       starts: [],
       left: given.count,
       name: given.queue,
@@ -233,7 +242,10 @@ export class QueueModel {
     source.queue.push(lane)
   }
 
-  #claimsOf({ queue, tenant, sequence }: Pick<QueueLane, 'queue' | 'tenant' | 'sequence'>): Claim[] {
+  #claimsOf(
+    { queue, tenant, sequence }: Pick<QueueLane, 'queue' | 'tenant' | 'sequence'>,
+    node?: string,
+  ): Claim[] {
     const { table } = this.#limits
     const claims: Claim[] = []
     for (const scope of ['all', 'tenant'] as const)
@@ -241,7 +253,7 @@ export class QueueModel {
         const { concurrency, rate } = table.limits.get(name)?.[scope] ?? {}
         const of = scope === 'all' ? undefined : tenant
         if (concurrency !== undefined)
-          claims.push({ pool: this.#pool(concurrency, 'permits', name, of), amount: 1, scope })
+          claims.push({ pool: this.#pool(concurrency, 'permits', name, of), amount: 1, scope, node })
         if (rate === undefined) continue
         // Only workers can evaluate a cost function, so the model uses the average of the earlier costs.
         const amount = Math.min(
@@ -257,13 +269,21 @@ export class QueueModel {
 
   #pool(size: number, ...names: Array<string | undefined>): Pool {
     const key = JSON.stringify(names)
-    const pool = this.#pools.get(key) ?? { size, free: size, usedBefore: 0, ageMs: 0, throttled: [] }
+    const pool = this.#pools.get(key) ?? {
+      size,
+      free: size,
+      usedBefore: 0,
+      ageMs: 0,
+      throttled: [],
+      held: new Map(),
+      waiting: new Set(),
+    }
     this.#pools.set(key, pool)
     return pool
   }
 
-  #take(claim: Pick<Claim, 'pool' | 'amount'>, forMs: number): void {
-    claim.pool.free -= claim.amount
+  #take(claim: Share, forMs: number): void {
+    use(claim, 1)
     this.#releases.push({ at: this.#time + forMs, claim })
   }
 
@@ -273,15 +293,18 @@ export class QueueModel {
     if (at === Number.POSITIVE_INFINITY) return false
     this.#time = at
     if (claim === undefined) return true
-    claim.pool.free += claim.amount
+    use(claim, -1)
     for (const { source, tenant } of claim.pool.throttled.splice(0)) source.queue.unthrottle(tenant)
     return true
   }
 
-  /** A source that starts a run moves to the end of the set, where this loop visits it again. */
+  /** Like a limit's coordinator, serves the node with the fewest permits first, and then the least recently served. */
   #dispatch(): void {
-    for (const source of this.#sources) {
-      if (this.#startsLeft === 0 || source.resumesAt > this.#time || !this.#serve(source)) continue
+    while (this.#startsLeft > 0) {
+      const source = [...this.#sources]
+        .sort((a, b) => permitsOf(a) - permitsOf(b))
+        .find(each => each.resumesAt <= this.#time && this.#serve(each))
+      if (source === undefined) return
       this.#sources.delete(source)
       if (source.queue.waiting > 0) this.#sources.add(source)
     }
@@ -317,7 +340,7 @@ export class QueueModel {
     const admit = isBlocked ? (): Admission => 'all' : this.#admit
     const lane = isLocal ? queue.shift(admit) : queue.shiftOwn(admit)
     if (lane === undefined || lane.isForwarded) return lane
-    for (const { pool, amount } of lane.claims) pool.free -= amount
+    for (const claim of lane.claims) use(claim, 1)
     lane.left--
     // The queue compares handles to find the oldest run. Assume that all lanes filled up over the same period.
     lane.handle = NEWEST_HANDLE - lane.left / lane.given.count
@@ -338,12 +361,33 @@ export class QueueModel {
     const lane = this.#lanes[Number(index)] as Lane
     const short = lane.claims.find(isShort)
     short?.pool.throttled.push(lane)
+    for (const { pool, node } of lane.claims) if (node !== undefined) pool.waiting.delete(node)
+    if (short?.node !== undefined) short.pool.waiting.add(short.node)
     return short === undefined ? 'yes' : 'tenant'
   }
 }
 
-function isShort({ pool, amount }: Claim): boolean {
-  return pool.free < amount
+/** Takes a share from its pool, or returns it if `sign` is -1. */
+function use({ pool, amount, node }: Share, sign: 1 | -1): void {
+  pool.free -= sign * amount
+  if (node !== undefined) pool.held.set(node, heldBy(node, pool) + sign * amount)
+}
+
+function heldBy(node: string, pool: Pool): number {
+  return pool.held.get(node) ?? 0
+}
+
+/** Counts the permits of overall concurrency limits that the source's node holds. */
+function permitsOf({ node, sharedClaims }: Source): number {
+  return sharedClaims.reduce((sum, { pool }) => sum + heldBy(node, pool), 0)
+}
+
+/** A coordinator gives free permits to the waiting nodes that hold fewer, even if those nodes cannot use them yet. */
+function isShort({ pool, amount, node }: Claim): boolean {
+  let reserved = 0
+  if (node !== undefined)
+    for (const other of pool.waiting) reserved += Number(heldBy(other, pool) < heldBy(node, pool))
+  return pool.free - reserved < amount
 }
 
 function meanOf(values: readonly number[]): number {
