@@ -1,8 +1,8 @@
 /**
  * Connects to a PostgreSQL database through the optional `pg` package.
  *
- * Statements are unnamed and leave no session state, so they work through PgBouncer in transaction mode. LISTEN and the
- * session lock (session-lock.ts) are exceptions, but they are only optimizations.
+ * No statement depends on session state, so all of them work through PgBouncer in transaction mode. LISTEN, the session
+ * lock (session-lock.ts) and prepared statements (prepared-statements.ts) are only optimizations.
  *
  * A process uses three connections for all of its slots: one for writes, one for reads and one for control. The control
  * connection carries short, repeatable statements that never wait for the disk: leases, messages and liveness probes.
@@ -23,11 +23,12 @@ import {
   StallDetector,
 } from '../database-server.ts'
 import { Connection } from './connection.ts'
+import { enablePreparedStatements, type Sql, statementFor } from './prepared-statements.ts'
 import { SessionLock } from './session-lock.ts'
 
 export type QueryParameters = ReadonlyArray<Uint8Array | string | number | readonly string[]>
 export type Row = readonly unknown[]
-type Query = (text: string, values: QueryParameters) => Promise<Row[]>
+type Query = (sql: Sql, values: QueryParameters) => Promise<Row[]>
 
 /** The control connection is replaced if a probe gets no response within this time. */
 const CONTROL_TIMEOUT_MS = 1000
@@ -86,13 +87,17 @@ export class Database {
         keepAlive: true,
         keepAliveInitialDelayMillis: KEEP_ALIVE_MS,
       })
-    const prepare = async (client: pg.Client): Promise<void> => void (await this.sessionLock.acquire(client))
+    const prepare = async (client: pg.Client): Promise<void> => {
+      await this.sessionLock.acquire(client)
+      await enablePreparedStatements(client)
+    }
     this.#writer = new Connection({ newClient, prepare })
     this.#reader = new Connection({ newClient, prepare })
     this.#controlConnection = new Connection({
       newClient,
       prepare: async client => {
         await this.sessionLock.controlSessionBegan(client)
+        await enablePreparedStatements(client)
         await this.#subscribeToChannels(client)
       },
       ended: () => {
@@ -161,19 +166,19 @@ export class Database {
   }
 
   /** Runs a statement on the write connection. */
-  write(text: string, values: QueryParameters): Promise<Row[]> {
-    return this.#execute(this.#writer, bytesOf(values), query => query(text, values))
+  write(sql: Sql, values: QueryParameters): Promise<Row[]> {
+    return this.#execute(this.#writer, bytesOf(values), query => query(sql, values))
   }
 
   /** Runs the statements in one transaction. Rolls back and returns false if any statement returns no rows. */
   async writeAll(
-    statements: ReadonlyArray<{ readonly text: string; readonly values: QueryParameters }>,
+    statements: ReadonlyArray<{ readonly sql: Sql; readonly values: QueryParameters }>,
   ): Promise<boolean> {
     const bytes = statements.reduce((sum, { values }) => sum + bytesOf(values), 0)
     return this.#execute(this.#writer, bytes, async query => {
       await query('begin', [])
-      for (const { text, values } of statements) {
-        if ((await query(text, values)).length > 0) continue
+      for (const { sql, values } of statements) {
+        if ((await query(sql, values)).length > 0) continue
         await query('rollback', [])
         return false
       }
@@ -183,22 +188,22 @@ export class Database {
   }
 
   /** Runs a statement on the read connection, concurrently with writes. */
-  query(text: string, values: QueryParameters): Promise<Row[]> {
-    return this.#execute(this.#reader, bytesOf(values), query => query(text, values))
+  query(sql: Sql, values: QueryParameters): Promise<Row[]> {
+    return this.#execute(this.#reader, bytesOf(values), query => query(sql, values))
   }
 
   /**
    * Runs a statement on the control connection. It must be short and must not wait for a sync, because a probe may
    * abort it.
    */
-  async control(text: string, values: QueryParameters): Promise<Row[]> {
+  async control(sql: Sql, values: QueryParameters): Promise<Row[]> {
     try {
-      return await this.#execute(this.#controlConnection, bytesOf(values), query => query(text, values))
+      return await this.#execute(this.#controlConnection, bytesOf(values), query => query(sql, values))
     } catch (error) {
       // Reconnecting can hit the server's connection limit. Fall back to the read connection, so that the lease
       // survives.
       if (reasonOf((error as Error).cause ?? error).code !== TOO_MANY_CONNECTIONS) throw error
-      return this.query(text, values)
+      return this.query(sql, values)
     }
   }
 
@@ -230,9 +235,10 @@ export class Database {
     let session: RunningStatement | undefined
     const query_timeout = QUERY_TIMEOUT_MS + Math.ceil(bytes / MIN_THROUGHPUT_BYTES_PER_MS)
     const { answer, giveUp } = connection.use(client =>
-      work(async (text, values) => {
+      work(async (sql, values) => {
+        const { name, text } = statementFor(client, sql)
         session = { client, text, since: performance.now() }
-        const config = { text, values: [...values], rowMode: 'array', query_timeout }
+        const config = { name, text, values: [...values], rowMode: 'array', query_timeout }
         return (await client.query(config as pg.QueryArrayConfig)).rows
       }),
     )

@@ -23,6 +23,7 @@ import {
 import { ReadBatcher } from '../read-batcher.ts'
 import type { SequencedWrite, Statement } from '../recent-writes.ts'
 import { byteaArray, Database, type QueryParameters, type Row } from './database.ts'
+import { prepared, type Sql } from './prepared-statements.ts'
 import { prepareSchema } from './schema.ts'
 import { PostgresSlots } from './slots.ts'
 
@@ -55,19 +56,19 @@ const UPSERT_CLAUSE = 'on conflict (place, key) do update set value = excluded.v
 
 /** The write statements, by operation and sync mode. Each returns a row only if it was applied. */
 const STATEMENTS = {
-  nothing: bySyncMode(sync => `${updateWriteIdCte(sync)} select 1 from next`),
+  nothing: bySyncMode(sync => prepared(`${updateWriteIdCte(sync)} select 1 from next`)),
   // A single put is the most common write, so one INSERT stores both the entry and the ID of the write.
-  put: bySyncMode(
-    sync => `${fenceCte(sync)} ${INSERT_ENTRIES_SQL} select $1, key, value
-      from mine, (values (${LAST_WRITE_ID_KEY_SQL}, $4::bytea), ($5, $6)) as given (key, value) ${UPSERT_CLAUSE} returning 1`,
+  put: bySyncMode(sync =>
+    prepared(`${fenceCte(sync)} ${INSERT_ENTRIES_SQL} select $1, key, value
+      from mine, (values (${LAST_WRITE_ID_KEY_SQL}, $4::bytea), ($5, $6)) as given (key, value) ${UPSERT_CLAUSE} returning 1`),
   ),
-  all: bySyncMode(
-    sync => `${updateWriteIdCte(sync)},
+  all: bySyncMode(sync =>
+    prepared(`${updateWriteIdCte(sync)},
       gone as (delete from carillon.entries
         where place = $1 and key = any($5::bytea[]) and exists (select from next)),
       here as (${INSERT_ENTRIES_SQL} select $1, key, value from unnest($6::bytea[], $7::bytea[]) as given (key, value)
         where exists (select from next) ${UPSERT_CLAUSE})
-      select 1 from next`,
+      select 1 from next`),
   ),
   clear: bySyncMode(
     sync => `${updateWriteIdCte(sync)},
@@ -77,6 +78,12 @@ const STATEMENTS = {
       select (select count(*) from gone) from next`,
   ),
 }
+
+/** The subquery forces one index lookup per key. A join could be planned as a scan of the whole slot. */
+const READ_VALUES_SQL = prepared(
+  `select null, (select value from carillon.entries e where e.place = $1 and e.key = wanted.key)
+   from unnest($2::bytea[]) with ordinality as wanted (key, nr) order by nr`,
+)
 
 interface WriteStatement extends Statement {
   readonly kind: keyof typeof STATEMENTS
@@ -146,8 +153,8 @@ class PostgresEntries implements SlotEntries<WriteStatement> {
   }
 
   async execute(step: SequencedWrite<WriteStatement>): Promise<StatementOutcome | undefined> {
-    const { text, values } = this.#buildQuery(step)
-    const [row] = await this.#database.write(text, values)
+    const { sql, values } = this.#buildQuery(step)
+    const [row] = await this.#database.write(sql, values)
     if (row === undefined) return undefined
     this.#database.noteWriteSucceeded()
     return Number(row[0]) < KEYS_PER_CLEAR_MAX ? 'done' : 'more'
@@ -155,7 +162,7 @@ class PostgresEntries implements SlotEntries<WriteStatement> {
 
   executeAll(steps: readonly SequencedWrite<WriteStatement>[]): Promise<boolean> {
     return this.#database.writeAll([
-      { text: ENSURE_WRITE_ID_ROW_SQL, values: [this.#context.lease.slot] },
+      { sql: ENSURE_WRITE_ID_ROW_SQL, values: [this.#context.lease.slot] },
       ...steps.map((step, i) => this.#buildQuery({ ...step, sync: i === steps.length - 1 })),
     ])
   }
@@ -186,11 +193,7 @@ class PostgresEntries implements SlotEntries<WriteStatement> {
   async #valuesOf(
     lists: ReadonlyArray<readonly Uint8Array[]>,
   ): Promise<Array<Array<Uint8Array | undefined>>> {
-    const rows = await this.#read(
-      `select null, value from unnest($2::bytea[]) with ordinality as wanted (key, nr)
-       left join carillon.entries e on e.place = $1 and e.key = wanted.key order by nr`,
-      [byteaArray([EMPTY_KEY, ...lists.flat()])],
-    )
+    const rows = await this.#read(READ_VALUES_SQL, [byteaArray([EMPTY_KEY, ...lists.flat()])])
     const values = rows.map(([, value]) => (value === null ? undefined : plainBytes(value as Buffer)))
     return lists.map(keys => values.splice(0, keys.length))
   }
@@ -225,21 +228,21 @@ class PostgresEntries implements SlotEntries<WriteStatement> {
    * Runs a query and returns all rows but the first. The first row holds the ID of the server's last write, which
    * reveals whether the server has lost writes.
    */
-  #read(text: string, values: QueryParameters): Promise<readonly Row[]> {
+  #read(sql: Sql, values: QueryParameters): Promise<readonly Row[]> {
     const { lease, read } = this.#context
     return read(async () => {
-      const [first, ...found] = await this.#database.query(text, [lease.slot, ...values])
+      const [first, ...found] = await this.#database.query(sql, [lease.slot, ...values])
       return { mark: lastWriteIdOf(first), found }
     })
   }
 
   #buildQuery({ statement, before, mark, sync }: SequencedWrite<WriteStatement>): {
-    text: string
+    sql: Sql
     values: QueryParameters
   } {
     const { slot, epoch } = this.#context.lease
     return {
-      text: STATEMENTS[statement.kind][`${sync}`],
+      sql: STATEMENTS[statement.kind][`${sync}`],
       values: [slot, epoch, Buffer.from(before), Buffer.from(mark), ...statement.values],
     }
   }
@@ -258,8 +261,8 @@ function lastWriteIdOf(row: Row | undefined): string {
   return row?.[1] == null ? '' : String(row[1])
 }
 
-function bySyncMode(text: (sync: boolean) => string): { readonly true: string; readonly false: string } {
-  return { true: text(true), false: text(false) }
+function bySyncMode(sql: (sync: boolean) => Sql): { readonly true: Sql; readonly false: Sql } {
+  return { true: sql(true), false: sql(false) }
 }
 
 /**

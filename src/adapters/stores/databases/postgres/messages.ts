@@ -7,6 +7,7 @@ import { plainBytes } from '../../../../lib/bytes.ts'
 import type { Mailbox, Message, OutgoingMessage } from '../../../network/database/messages.ts'
 import { PollBackoff } from '../poll-backoff.ts'
 import { byteaArray, type Database, type Row } from './database.ts'
+import { prepared } from './prepared-statements.ts'
 
 const CHANNEL = 'carillon_'
 /** Maximum messages per read. */
@@ -16,6 +17,18 @@ const FALLBACK_POLL_MS = 5000
 /** A node sends itself test notifications until one arrives. The interval doubles from the minimum to the maximum. */
 const NOTIFY_TEST_INTERVAL_MS_MIN = 100
 const NOTIFY_TEST_INTERVAL_MS_MAX = 60_000
+
+const SEND_SQL =
+  prepared(`with given as (select * from unnest($2::text[], $3::bytea[]) with ordinality as given (receiver, body, nr)),
+     put as (insert into carillon.messages (receiver, sender, body)
+       select receiver, $1, body from given order by nr)
+   select pg_notify('${CHANNEL}' || receiver, ''), set_config('synchronous_commit', 'off', true)
+   from (select distinct receiver from given) receivers`)
+/** The SELECT still sees the rows that its own statement deletes, so it must exclude them. */
+const READ_SQL =
+  prepared(`with gone as (delete from carillon.messages where receiver = $1 and id = any($2::bigint[]))
+   select m.id::text, sender, body from carillon.messages m
+   where receiver = $1 and m.id <> all($2::bigint[]) order by m.id limit ${MESSAGES_PER_READ_MAX}`)
 
 export class PostgresMessages implements Mailbox {
   readonly #database: Database
@@ -37,14 +50,7 @@ export class PostgresMessages implements Mailbox {
 
   async send(messages: readonly OutgoingMessage[]): Promise<void> {
     const [receivers, bodies] = [messages.map(({ to }) => to), messages.map(({ bytes }) => bytes)]
-    await this.#database.control(
-      `with given as (select * from unnest($2::text[], $3::bytea[]) with ordinality as given (receiver, body, nr)),
-         put as (insert into carillon.messages (receiver, sender, body)
-           select receiver, $1, body from given order by nr)
-       select pg_notify('${CHANNEL}' || receiver, ''), set_config('synchronous_commit', 'off', true)
-       from (select distinct receiver from given) receivers`,
-      [this.#mailboxName, receivers, byteaArray(bodies)],
-    )
+    await this.#database.control(SEND_SQL, [this.#mailboxName, receivers, byteaArray(bodies)])
   }
 
   async receive(): Promise<readonly Message[]> {
@@ -92,13 +98,7 @@ export class PostgresMessages implements Mailbox {
   async #readNextBatch(): Promise<readonly Row[]> {
     this.#isNotified = false
     try {
-      const rows = await this.#database.control(
-        // The SELECT still sees the rows that its own statement deletes, so it must exclude them.
-        `with gone as (delete from carillon.messages where receiver = $1 and id = any($2::bigint[]))
-         select m.id::text, sender, body from carillon.messages m
-         where receiver = $1 and m.id <> all($2::bigint[]) order by m.id limit ${MESSAGES_PER_READ_MAX}`,
-        [this.#mailboxName, this.#deliveredIds],
-      )
+      const rows = await this.#database.control(READ_SQL, [this.#mailboxName, this.#deliveredIds])
       this.#deliveredIds = rows.map(([id]) => String(id))
       this.#isNotified ||= rows.length === MESSAGES_PER_READ_MAX
       return rows

@@ -1,0 +1,47 @@
+/**
+ * Prepares frequent statements once per session. Parsing and planning a small write takes the server longer than
+ * executing it.
+ *
+ * Behind a pooler, consecutive statements may run in different server sessions. All statements stay unnamed there.
+ */
+
+import type pg from 'pg'
+
+/** A statement that is worth preparing. Its plan must not depend on parameter values or table sizes. */
+export interface PreparedStatement {
+  readonly name: string
+  readonly text: string
+}
+
+export type Sql = string | PreparedStatement
+
+let statementCount = 0
+
+export function prepared(text: string): PreparedStatement {
+  return { name: `carillon_${++statementCount}`, text }
+}
+
+/**
+ * Returns a row only in a direct session, because a pooler reports a made-up backend PID at startup.
+ *
+ * A plan that was cached while a table was small would keep scanning the whole table as it grows, so sequential scans
+ * are disabled. That setting inflates the estimated cost of unavoidable scans, which would trigger JIT compilation.
+ */
+const CONFIGURE_SESSION_SQL = `select set_config('enable_seqscan', 'off', false), set_config('jit', 'off', false)
+  where pg_backend_pid() = $1`
+
+const directSessions = new WeakSet<pg.Client>()
+
+/** Enables prepared statements in a new session, unless it runs through a pooler. */
+export async function enablePreparedStatements(client: pg.Client): Promise<void> {
+  const { processID } = client as unknown as { readonly processID: number | null }
+  // If the connection was lost, the session's next statement reports the error.
+  const result = await client.query(CONFIGURE_SESSION_SQL, [processID]).catch(() => undefined)
+  if (result?.rowCount === 1) directSessions.add(client)
+}
+
+/** Returns the statement's text, and its name if the session can prepare it. */
+export function statementFor(client: pg.Client, sql: Sql): { readonly name?: string; readonly text: string } {
+  if (typeof sql === 'string') return { text: sql }
+  return directSessions.has(client) ? sql : { text: sql.text }
+}
