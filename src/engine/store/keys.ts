@@ -29,7 +29,7 @@
 
 import { writeSortableF64 } from '../../lib/bytes.ts'
 
-const TASK_PREFIX = 0x74
+export const TASK_PREFIX = 0x74
 const DUE_PREFIX = 0x64
 const JOURNAL_PREFIX = 0x6a
 const EARLIER_RUN_PREFIX = 0x65

@@ -7,9 +7,11 @@
  * server's garbage collection.
  */
 
+import { TASK_PREFIX } from '../../../engine/store/keys.ts'
 import { CarillonError, isTransientStoreError } from '../../../errors.ts'
 import type { CursorOptions, KeyRange, Space, Store, StoreCursor, StoreOp } from '../../../ports/store.ts'
 import { retryOnLostConnection, SharedServer } from './database-server.ts'
+import { KeyFilter } from './key-filter.ts'
 import { type Lease, LeasedWrites } from './lease.ts'
 import { RecentWrites, type SequencedWrite, type Statement } from './recent-writes.ts'
 import { SharedDatabase } from './shared-database.ts'
@@ -98,6 +100,11 @@ export class DatabaseStore implements Store {
   #parts: Parts | undefined
   #closed: Promise<void> | undefined
   #space = UNLIMITED_SPACE
+  readonly #taskKeys = new KeyFilter({
+    prefix: TASK_PREFIX,
+    writesApplied: async () => this.#requireOpen().writes.enqueue(async () => undefined),
+    cursor: range => this.cursor({ ...range, values: false }),
+  })
 
   constructor(server: ConnectDatabase | SharedServer<Database>, options: Partial<DatabaseStoreOptions> = {}) {
     this.#server = server instanceof SharedServer ? server : new SharedServer(server)
@@ -148,6 +155,7 @@ export class DatabaseStore implements Store {
 
   async write(ops: readonly StoreOp[], { sync }: { readonly sync: boolean }): Promise<void> {
     const { entries, writes } = this.#requireOpen()
+    this.#taskKeys.addWrite(ops)
     await writes.enqueue(() => writes.change(entries.prepareWrite(ops, sync)))
   }
 
@@ -163,7 +171,16 @@ export class DatabaseStore implements Store {
   }
 
   async getMany(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
-    return keys.length === 0 ? [] : this.#requireOpen().entries.values(keys)
+    if (keys.length === 0) return []
+    const { entries, lease } = this.#requireOpen()
+    lease.check()
+    const isAbsent = keys.map(key => this.#taskKeys.isAbsent(key))
+    const wanted = keys.filter((_, i) => !isAbsent[i])
+    const values = wanted.length === 0 ? [] : await entries.values(wanted)
+    const missed = wanted[values.indexOf(undefined)]
+    if (missed !== undefined) this.#taskKeys.recordMiss(missed)
+    let next = 0
+    return isAbsent.map(absent => (absent ? undefined : values[next++]))
   }
 
   cursor(options: CursorOptions): StoreCursor {
