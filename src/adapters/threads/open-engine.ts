@@ -22,6 +22,11 @@ const RANGE_LOAD_CONCURRENCY = 16
  * for longer.
  */
 const PROBE_PAUSE_MS = 10_000
+/**
+ * How long a completion that nobody awaits may wait to share a commit on a database. A commit there costs a statement,
+ * and a `schedule()` call that arrives meanwhile has to wait for it.
+ */
+const DATABASE_LAZY_COMMIT_MS = 20
 
 /** How long startup tolerates an unavailable database. A startup that takes longer than this to fail is not retried. */
 export const STORE_WAIT_MS = 5000
@@ -131,7 +136,8 @@ function buildEngineOptions(
   const { replicas, zone, weight, profile, ownership, forgetAfterMs } = data.mesh ?? mesh
   // Keep segments small on small disks, because an index flush temporarily doubles a segment's space.
   const segmentBytesMax = Math.min(store.journal.segmentBytesMax, diskBytes / 64)
-  const journal = { ...store.journal, durability: data.durability, segmentBytesMax }
+  const lazyMs = data.store === undefined ? store.journal.lazyMs : DATABASE_LAZY_COMMIT_MS
+  const journal = { ...store.journal, durability: data.durability, segmentBytesMax, lazyMs }
   const { join = [], foundsAlone, expect } = network ?? {}
   const isAdoptable = shared !== undefined
   const probeRestMs = data.mesh?.listen === DATABASE ? PROBE_PAUSE_MS : undefined
