@@ -65,10 +65,11 @@ export class Cipher {
    */
   decrypt(storageKey: Uint8Array, stored: Uint8Array): Uint8Array {
     if (stored.length === 0) return stored
-    return plainBytes(this.#tryDecrypt(storageKey, stored) ?? Buffer.concat([CORRUPT_PREFIX, stored]))
+    return plainBytes(this.tryDecrypt(storageKey, stored) ?? Buffer.concat([CORRUPT_PREFIX, stored]))
   }
 
-  #tryDecrypt(storageKey: Uint8Array, stored: Uint8Array): Uint8Array | undefined {
+  /** Decrypts a value, or returns undefined if authentication fails. */
+  tryDecrypt(storageKey: Uint8Array, stored: Uint8Array): Uint8Array | undefined {
     if (stored.length <= HEADER_BYTES + TAG_BYTES) return undefined
     const decipher = createDecipheriv(
       ALGORITHM,

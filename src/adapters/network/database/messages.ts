@@ -126,7 +126,7 @@ export interface MailboxInfo {
 export interface Mailbox {
   /** Resolves once all messages are visible to their recipients. */
   send(messages: readonly OutgoingMessage[]): Promise<void>
-  /** Waits a limited time for messages and returns them. The next call deletes them. */
+  /** Waits a limited time for messages and returns them. A later call deletes them. */
   receive(): Promise<readonly Message[]>
   /** Deletes messages addressed to nodes that have stopped. */
   clear(): Promise<void>

@@ -23,11 +23,12 @@ import {
   StallDetector,
 } from '../database-server.ts'
 import { Connection } from './connection.ts'
-import { enablePreparedStatements, type Sql, statementFor } from './prepared-statements.ts'
+import { enablePreparedStatements, isDirectSession, type Sql, statementFor } from './prepared-statements.ts'
 import { SessionLock } from './session-lock.ts'
 
 export type QueryParameters = ReadonlyArray<Uint8Array | string | number | readonly string[]>
 export type Row = readonly unknown[]
+type ChannelListener = (payload?: string) => void
 type Query = (sql: Sql, values: QueryParameters) => Promise<Row[]>
 
 /** The control connection is replaced if a probe gets no response within this time. */
@@ -68,7 +69,7 @@ export class Database {
   readonly #controlConnection: Connection<pg.Client>
   readonly #stallDetector: StallDetector<RunningStatement>
   readonly #controlTimeout = new GrowingTimeout(CONTROL_TIMEOUT_MS)
-  readonly #channels = new Map<string, () => void>()
+  readonly #channels = new Map<string, ChannelListener>()
   /** Whether LISTEN notifications are known to arrive. A listener resets this when it misses one. */
   isNotifying = false
   /** Connections with no response since this time may have been dropped. */
@@ -153,9 +154,10 @@ export class Database {
 
   /**
    * Calls `onNotify` for each notification, and whenever one may have been missed. Notifications may never arrive
-   * through a pooler in transaction mode.
+   * through a pooler in transaction mode. The payload is passed only in a direct session, where every missed
+   * notification is reported by a call without a payload.
    */
-  async listen(channel: string, onNotify: () => void): Promise<void> {
+  async listen(channel: string, onNotify: ChannelListener): Promise<void> {
     this.#channels.set(channel, onNotify)
     // If this fails, the next session subscribes when it connects.
     await this.control(`listen "${channel}"`, []).catch(() => undefined)
@@ -292,16 +294,18 @@ export class Database {
   }
 
   async #subscribeToChannels(client: pg.Client): Promise<void> {
-    client.on('notification', ({ channel }) => {
+    client.on('notification', ({ channel, payload }) => {
       // Trust LISTEN only if a notification arrives while the connection is idle. A transaction pooler drops those, but
       // may by chance deliver one during a statement.
       this.isNotifying ||= !this.#controlConnection.isBusy
-      this.#channels.get(channel)?.()
+      this.#channels.get(channel)?.(isDirectSession(client) ? payload : undefined)
     })
-    for (const channel of this.#channels.keys())
+    for (const [channel, onNotify] of this.#channels) {
       await client.query(`listen "${channel}"`).catch((error: unknown) => {
         if (!isServerError(error)) throw error
       })
+      onNotify()
+    }
   }
 
   #errorOf(error: unknown): CarillonError {

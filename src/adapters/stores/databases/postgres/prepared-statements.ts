@@ -25,9 +25,11 @@ export function prepared(text: string): PreparedStatement {
  * Returns a row only in a direct session, because a pooler reports a made-up backend PID at startup.
  *
  * A plan that was cached while a table was small would keep scanning the whole table as it grows, so sequential scans
- * are disabled. That setting inflates the estimated cost of unavoidable scans, which would trigger JIT compilation.
+ * are disabled. Bitmap scans are disabled because they revisit deleted messages until the next vacuum, whereas an index
+ * scan marks them as dead. These settings inflate the estimated cost of unavoidable scans, so JIT compilation is off.
  */
-const CONFIGURE_SESSION_SQL = `select set_config('enable_seqscan', 'off', false), set_config('jit', 'off', false)
+const CONFIGURE_SESSION_SQL = `select set_config('enable_seqscan', 'off', false), set_config('enable_bitmapscan', 'off', false),
+    set_config('jit', 'off', false)
   where pg_backend_pid() = $1`
 
 const directSessions = new WeakSet<pg.Client>()
@@ -38,6 +40,11 @@ export async function enablePreparedStatements(client: pg.Client): Promise<void>
   // If the connection was lost, the session's next statement reports the error.
   const result = await client.query(CONFIGURE_SESSION_SQL, [processID]).catch(() => undefined)
   if (result?.rowCount === 1) directSessions.add(client)
+}
+
+/** Returns whether the client has a server session of its own. Call this after `enablePreparedStatements`. */
+export function isDirectSession(client: pg.Client): boolean {
+  return directSessions.has(client)
 }
 
 /** Returns the statement's text, and its name if the session can prepare it. */
