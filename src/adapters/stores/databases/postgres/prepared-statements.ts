@@ -5,7 +5,7 @@
  * Behind a pooler, consecutive statements may run in different server sessions. All statements stay unnamed there.
  */
 
-import type pg from 'pg'
+import type { Session } from './session-lock.ts'
 
 /** A statement that is worth preparing. Its plan must not depend on parameter values or table sizes. */
 export interface PreparedStatement {
@@ -32,23 +32,22 @@ const CONFIGURE_SESSION_SQL = `select set_config('enable_seqscan', 'off', false)
     set_config('jit', 'off', false)
   where pg_backend_pid() = $1`
 
-const directSessions = new WeakSet<pg.Client>()
+const directSessions = new WeakSet<Session>()
 
 /** Enables prepared statements in a new session, unless it runs through a pooler. */
-export async function enablePreparedStatements(client: pg.Client): Promise<void> {
-  const { processID } = client as unknown as { readonly processID: number | null }
+export async function enablePreparedStatements(client: Session): Promise<void> {
   // If the connection was lost, the session's next statement reports the error.
-  const result = await client.query(CONFIGURE_SESSION_SQL, [processID]).catch(() => undefined)
+  const result = await client.query(CONFIGURE_SESSION_SQL, [client.processID]).catch(() => undefined)
   if (result?.rowCount === 1) directSessions.add(client)
 }
 
 /** Returns whether the client has a server session of its own. Call this after `enablePreparedStatements`. */
-export function isDirectSession(client: pg.Client): boolean {
+export function isDirectSession(client: Session): boolean {
   return directSessions.has(client)
 }
 
 /** Returns the statement's text, and its name if the session can prepare it. */
-export function statementFor(client: pg.Client, sql: Sql): { readonly name?: string; readonly text: string } {
+export function statementFor(client: Session, sql: Sql): { readonly name?: string; readonly text: string } {
   if (typeof sql === 'string') return { text: sql }
   return directSessions.has(client) ? sql : { text: sql.text }
 }

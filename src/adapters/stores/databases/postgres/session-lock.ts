@@ -8,8 +8,8 @@
 
 import { randomInt } from 'node:crypto'
 
-/** The part of a `pg` client that the lock needs. */
-interface Session {
+/** The part of a `pg` client that is needed to prepare a session. */
+export interface Session {
   /** The backend PID that the server or pooler reported at startup. */
   readonly processID?: number | null
   query(text: string, values: unknown[]): Promise<{ readonly rowCount: number | null }>
