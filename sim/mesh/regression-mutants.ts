@@ -3,6 +3,9 @@
  * docs/internals/replication.md for the protocol rules involved.
  */
 
+import { OwnerCheck } from '../../src/engine/dispatch/owner-check.ts'
+import { Limits } from '../../src/engine/limits/limits.ts'
+import { QuorumContact } from '../../src/engine/mesh/ranges/quorum-contact.ts'
 import { HeldOutcomes } from '../../src/engine/runs/held-outcomes.ts'
 import { Takeover } from '../../src/engine/runs/takeover.ts'
 import { IndexReader } from '../../src/engine/store/index-reader.ts'
@@ -133,6 +136,39 @@ export const REGRESSION_MUTANTS: readonly Mutant[] = [
       }
     },
     'task-disks',
+  ),
+  patchMutant(
+    'lease-at-startup',
+    'a restarted node executes calls before it has heard from any member',
+    QuorumContact.prototype,
+    'viewChanged',
+    viewChanged => {
+      const started = new WeakSet<QuorumContact>()
+      return function (this: unknown, view, memberNodes, replicas) {
+        const contact = this as QuorumContact
+        const nodes = [...(memberNodes as Iterable<string>)]
+        viewChanged.call(contact, view, nodes, replicas)
+        if (!started.has(contact)) contact.received(nodes[0] ?? '')
+        started.add(contact)
+      }
+    },
+    'strict-rush',
+  ),
+  patchMutant(
+    'delayed-run-starts',
+    'a forwarded strict run starts without a round trip to its owner',
+    OwnerCheck.prototype,
+    'appliesTo',
+    () => () => false,
+    'strict-lone',
+  ),
+  patchMutant(
+    'blamed-before-permit',
+    'a run with a cost function is blamed for a crash before it has requested its permit',
+    Limits.prototype,
+    'hasCostFunction',
+    () => () => false,
+    'flow-crash',
   ),
 ]
 
