@@ -13,7 +13,16 @@ function compute(cpuMs: number): void {
   while (process.cpuUsage(before).user < cpuMs * 1000) for (let i = 0; i < 100_000; i++);
 }
 
+function computeLater(): Promise<void> {
+  return new Promise(resolve => setImmediate(() => resolve(compute(BLOCK_MS))))
+}
+
 const BLOCKERS: Record<string, (run: Run) => unknown> = {
+  // This comes first, because nothing may depend on an earlier block.
+  returnsAfterNativeCall: async () => {
+    await sleep(5)
+    spawnSync('sleep', [String(BLOCK_MS / 1000)])
+  },
   immediately: () => compute(BLOCK_MS),
   afterAwait: async () => {
     await sleep(5)
@@ -23,10 +32,6 @@ const BLOCKERS: Record<string, (run: Run) => unknown> = {
   inSystemCall: async () => {
     await sleep(5)
     execFileSync('sleep', [String(BLOCK_MS / 1000)])
-  },
-  returnsAfterNativeCall: async () => {
-    await sleep(5)
-    spawnSync('sleep', [String(BLOCK_MS / 1000)])
   },
   awaitsAfterNativeCall: async () => {
     const later = sleep(50)
@@ -38,6 +43,21 @@ const BLOCKERS: Record<string, (run: Run) => unknown> = {
     await sleep(5)
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, BLOCK_MS)
   },
+  inTimeout: async () => {
+    setTimeout(() => execFileSync('sleep', [String(BLOCK_MS / 1000)]), 5)
+    await sleep(50)
+  },
+  inHelpersImmediate: async () => {
+    await computeLater()
+    await sleep(5)
+  },
+  nativeCallInTimeout: () =>
+    new Promise<void>(resolve =>
+      setTimeout(() => {
+        spawnSync('sleep', [String(BLOCK_MS / 1000)])
+        resolve()
+      }, 5),
+    ),
 }
 
 export const watchdog: Benchmark = {

@@ -82,7 +82,7 @@ test('the log, explain and doctor name the handler that blocks after an await, o
   await expect.poll(() => latestText(node)).toMatch(/^Application code blocked .* at parse/)
 })
 
-test('a handler that returns directly after a native call is named the second time, and its neighbours never', async () => {
+test('a handler that returns directly after a native call is named each time, and its neighbours never', async () => {
   let gate = Promise.withResolvers<void>()
   let waiting = 0
   const meet = (): Promise<void> => {
@@ -95,13 +95,94 @@ test('a handler that returns directly after a native call is named the second ti
     spawnSync('sleep', ['2.5'])
   }
   const node = nodes.add(await createNode({ watchdog: '1s', log: false, handlers: { innocent, native } }))
-  for (const text of [/^(Unidentified code|Handler native) blocked/, /^Handler native blocked/]) {
+  for (const count of [1, 2]) {
     gate = Promise.withResolvers()
     for (const name of ['innocent', 'native', 'innocent'] as const) await node.schedule({ name })
     await gate.promise
-    await expect.poll(() => latestText(node)).toMatch(text)
+    await expect
+      .poll(async () => (await node.status()).incidents?.map(({ handler }) => handler))
+      .toEqual(Array(count).fill('native'))
   }
 })
+
+test.each(['native', 'nativeWithAsyncHooks'])(
+  'the first block of a process names the handler %s',
+  async name => {
+    const program = await startProgram({})
+    program.schedule(name)
+    await expect.poll(program.stderr).toContain(`Handler ${name} blocked`)
+  },
+)
+
+function parseLater(): Promise<void> {
+  return new Promise(resolve => setImmediate(() => resolve(parse())))
+}
+
+test.each<[string, () => Promise<unknown>]>([
+  [
+    'a timeout that it does not await',
+    () => {
+      setTimeout(() => parse(), 1)
+      return sleep(50)
+    },
+  ],
+  [
+    'an interval',
+    () =>
+      new Promise<void>(resolve => {
+        const timer = setInterval(() => {
+          clearInterval(timer)
+          resolve(parse())
+        }, 1)
+      }),
+  ],
+  ['an immediate that another function starts', () => parseLater().then(() => sleep(5))],
+  [
+    'a timeout that ends with a native call',
+    () =>
+      new Promise<void>(resolve =>
+        setTimeout(() => {
+          spawnSync('sleep', ['2.5'])
+          resolve()
+        }, 1),
+      ),
+  ],
+])('a handler is named for a block in %s', async (_, timed) => {
+  const node = nodes.add(await createNode({ watchdog: '1s', log: false, handlers: { timed } }))
+  await node.schedule({ name: 'timed' })
+  await expect.poll(() => latestText(node)).toMatch(/^Handler timed blocked/)
+})
+
+test.each<[string, (batch: PromiseWithResolvers<void>) => () => Promise<void>]>([
+  [
+    'that other code awaits too',
+    batch => {
+      void batch.promise.then(() => undefined)
+      return startFlush(() => batch.resolve(parse()), batch.promise)
+    },
+  ],
+  [
+    'that awaits only its own promises',
+    batch =>
+      startFlush(async () => {
+        parse()
+        await null
+      }, batch.promise),
+  ],
+])('a handler is not named for a shared timeout %s', async (_, prepare) => {
+  const innocent = prepare(Promise.withResolvers())
+  const node = nodes.add(await createNode({ watchdog: '1s', log: false, handlers: { innocent } }))
+  await node.schedule({ name: 'innocent' })
+  await expect.poll(() => latestText(node)).toMatch(/^Unidentified code blocked .* at parse/)
+})
+
+/** Returns a handler that starts the timer of a shared batch, and then waits. */
+function startFlush(flush: () => unknown, done: Promise<void>): () => Promise<void> {
+  return async () => {
+    setTimeout(flush, 1)
+    await done
+  }
+}
 
 test('a handler is not named for a shared timer that it created', async () => {
   const queue: Array<() => void> = []

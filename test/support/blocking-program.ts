@@ -1,5 +1,6 @@
 /** A node process whose handlers block the event loop or exhaust the heap. It takes JSON options (see node-process.ts). */
 
+import { createHook } from 'node:async_hooks'
 import { spawnSync } from 'node:child_process'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createNode } from '../../src/index.ts'
@@ -50,6 +51,15 @@ const node = await createNode({
         await sleep(20)
       }
       process.exit(typeof new Error().stack === 'string' ? 7 : 8)
+    },
+    native: async () => {
+      await sleep(1)
+      spawnSync('sleep', ['2.5'])
+    },
+    nativeWithAsyncHooks: async () => {
+      createHook({ before: () => undefined }).enable()
+      await sleep(1)
+      spawnSync('sleep', ['2.5'])
     },
     wait: () => void spawnSync('sleep', ['2']),
     exit: () => {

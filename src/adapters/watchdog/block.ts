@@ -37,11 +37,6 @@ export class Block {
     return this.#workMs + TICK_MS >= this.#thresholdMs
   }
 
-  /** Whether most of the work was done by code that returned before it could be sampled. */
-  get isMissed(): boolean {
-    return workOf(this.#samples.filter(each => each.isMissed)) > this.#workMs / 2
-  }
-
   tick(elapsedMs: number, { cpuMs, isSleeping }: ThreadUsage): void {
     const usedMs = Math.max(0, cpuMs - this.#cpuMs)
     const workMs = isSleeping ? TICK_MS : Math.min(TICK_MS, usedMs)
@@ -62,9 +57,17 @@ export class Block {
     elapsedMs: number,
     isOver: boolean,
     origins?: ReadonlyMap<string, string>,
+    awaited: readonly number[] = [],
   ): Pick<ProcessIncident, 'ms' | 'text' | 'handler' | 'runs'> {
     const ms = Math.round(Math.max(this.#workMs, elapsedMs - this.#suspendedMs))
-    const identified = this.#samples.filter(({ handler, location }) => (handler ?? location) !== undefined)
+    const identified = this.#samples
+      .map(
+        (each): WeightedSample =>
+          each.ifAwaited === undefined || awaited.includes(each.ifAwaited)
+            ? each
+            : { location: each.location, workMs: each.workMs },
+      )
+      .filter(({ handler, location }) => (handler ?? location) !== undefined)
     const top = heaviest(identified, ({ handler, isApplication }) => handler ?? isApplication)
     const isToBlame = (samples: readonly WeightedSample[]): boolean =>
       workOf(samples) > Math.min(this.#workMs / 2, this.#thresholdMs)

@@ -15,10 +15,11 @@ export interface TrackedRun {
   readonly id: string
   readonly name: string
   readonly message: { readonly handle: number }
+  readonly handler: { readonly executor: { readonly source?: string } }
 }
 
 /** Identifies a run without retaining its payload, because a timer or socket can hold a context indefinitely. */
-interface RunTag {
+export interface RunTag {
   readonly name: string
   readonly handle?: number
   /** The async scope in which the handler was called. */
@@ -73,22 +74,33 @@ export function activeRuns(): TrackedRun[] {
   return [...runSources].flatMap(source => [...source()])
 }
 
-/** Returns the active runs that the executing code may belong to, which all have one handler. Undefined means unknown. */
+export function currentTag(): RunTag | undefined {
+  return storage.getStore()
+}
+
+/** Gives the rest of the executing callback an equal tag with its own identity, and returns that tag. */
+export function forkTag(): RunTag | undefined {
+  const tag = storage.getStore()
+  if (tag !== undefined) storage.enterWith({ ...tag })
+  return storage.getStore()
+}
+
+/** Returns the active runs whose context the executing code has, which all have one handler. Undefined means unknown. */
 export function currentRuns(stack: CallStack): TrackedRun[] | undefined {
   const runs = activeRuns()
   const tag = usesAsyncHooks ? (starting ?? tagOnStack(stack)) : storage.getStore()
   if (tag === undefined) return usesAsyncHooks && runs.length > 0 ? undefined : []
-  const tagged = runs.filter(
+  return runs.filter(
     ({ name, message: { handle } }) => name === tag.name && handle === (tag.handle ?? handle),
   )
-  return tagged.length > 0 && !usesAsyncHooks && isInCallback(tag) ? undefined : tagged
 }
 
 /** A timer or connection keeps the context of the run that created it, even when it works for other code. */
-function isInCallback({ asyncId }: RunTag): boolean {
+export function isInCallback(): boolean {
+  if (usesAsyncHooks) return false
   const current = executionAsyncId()
   // Promise callbacks have the id 0, unless the application enables async hooks.
-  return current !== 0 && current !== asyncId && !isPromise(executionAsyncResource())
+  return current !== 0 && current !== storage.getStore()?.asyncId && !isPromise(executionAsyncResource())
 }
 
 function tagOnStack(stack: CallStack): RunTag | undefined {

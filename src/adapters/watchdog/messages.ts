@@ -22,8 +22,8 @@ export interface Culprit {
   readonly run?: string | undefined
   /** True if the code is known to belong to no active run. */
   readonly isApplication?: boolean
-  /** True if the code had already returned while runs were active. */
-  readonly isMissed?: boolean
+  /** The ID of a timer callback. If set, `handler` and `run` apply only if the pong lists this ID in `awaited`. */
+  readonly ifAwaited?: number | undefined
   readonly location?: string | undefined
 }
 
@@ -50,5 +50,7 @@ export type ProbeMessage = { readonly memory: MemorySample; readonly canInterrup
       readonly busyMs: number
       /** The original locations of the stack samples since the previous pong, according to source maps. */
       readonly origins: ReadonlyMap<string, string>
+      /** The sampled timer callbacks since the previous pong that only their own run has awaited. */
+      readonly awaited: readonly number[]
     }
 )

@@ -9,7 +9,6 @@ import { runtimeName } from '../system/platform.ts'
 import { runSources, type TrackedRun, updateCheckpoints } from './current-run.ts'
 import { createMemorySampler } from './memory-sampler.ts'
 import type { ProbeMessage, WatchdogRequest } from './messages.ts'
-import { allowCheckpoints } from './promise-checkpoints.ts'
 import { StackSampler } from './stack-sampler.ts'
 
 export type WatchdogSettings = Pick<WatchdogRequest, 'thresholdMs' | 'logsToStderr'>
@@ -48,12 +47,12 @@ export function startProbe({ thread, worker, runs, report }: ProbeParts, setting
     busyBeforeMs += busyMs
     updateCheckpoints()
     const origins = stacks.takeOrigins()
-    send({ type: 'pong', busyMs, origins, memory: sampleMemory(), canInterrupt: canInterrupt() })
+    const awaited = stacks.timers.takeAwaited()
+    send({ type: 'pong', busyMs, origins, awaited, memory: sampleMemory(), canInterrupt: canInterrupt() })
   }
 
-  port.on('message', (message: 'ping' | 'missed' | ProcessIncident) => {
+  port.on('message', (message: 'ping' | ProcessIncident) => {
     if (message === 'ping') pong()
-    else if (message === 'missed') allowCheckpoints()
     else report(message)
   })
   port.unref()

@@ -1,14 +1,15 @@
 /**
  * Identifies the code that the watchdog has interrupted. `sample` executes in the middle of that code, so it must change
- * no shared state. It even avoids regular expressions, which would overwrite `RegExp.$1`.
+ * no state that the code can see. It even avoids regular expressions, which would overwrite `RegExp.$1`.
  */
 
 import { basename } from 'node:path'
 import { truncateMiddle } from '../../lib/text.ts'
 import { type CallStack, captureStack } from '../system/call-stack.ts'
-import { activeRuns, currentRuns } from './current-run.ts'
+import { currentRuns, isInCallback } from './current-run.ts'
 import { type Culprit, INTERRUPT_SCRIPT } from './messages.ts'
 import { isCheckpoint } from './promise-checkpoints.ts'
+import { TimerOwners } from './timer-owner.ts'
 
 const LOCATION_BYTES_MAX = 200
 /** Part of the path of Carillon's own files. In a bundle, they cannot be told from the application's files. */
@@ -16,12 +17,13 @@ const OWN_FILES =
   /^(.*)adapters\/watchdog\/stack-sampler\.ts$/.exec(import.meta.url)?.[1] ?? 'node_modules/carillon/'
 
 export class StackSampler {
+  readonly timers: TimerOwners = new TimerOwners()
   readonly #sampled = new Map<string, NodeJS.CallSite>()
 
   /**
    * Native code cannot be interrupted, so a late interrupt arrives on entry to the next JavaScript function. That
    * function is innocent. Its caller made the native call, and without a caller the blocking code has already returned.
-   * Only a checkpoint still has the context of that code.
+   * Only a checkpoint, or the end of a timer in Node.js, still has the context of that code.
    */
   sample(isLate: boolean): Culprit {
     const all = captureStack()
@@ -29,9 +31,14 @@ export class StackSampler {
     const callers = stack
       .slice(isLate && isAtEntry(stack[0]) ? 1 : 0)
       .filter(each => !each.isAsync() && each.getFileName()?.startsWith('node:') === false)
-    if (callers.length === 0 && !isCheckpoint(stack[0])) return { isMissed: activeRuns().length > 0 }
+    if (callers.length === 0 && !isCheckpoint(stack[0]) && !isAfterTimer(stack)) return {}
     const runs = currentRuns(stack)
-    const owner = { handler: runs?.[0]?.name, run: runs?.length === 1 ? runs[0]?.id : undefined }
+    const [run] = runs ?? []
+    const belongs = run !== undefined && (!isInCallback() || this.timers.belongsTo(run, callers))
+    const owner: Culprit = {
+      ...(belongs !== false && { handler: run?.name, run: runs?.length === 1 ? run?.id : undefined }),
+      ...(typeof belongs === 'number' && { ifAwaited: belongs }),
+    }
     const frame = applicationFrame(callers)
     if (frame === undefined) return owner
     const location = locationOf(frame, frame.getFileName() ?? '', frame.getLineNumber())
@@ -45,6 +52,12 @@ export class StackSampler {
     this.#sampled.clear()
     return new Map(sampled.map(([location, frame]) => [location, originOf(frame) ?? location]))
   }
+}
+
+/** Whether Node.js is still in the scope of a timer whose callback has returned. */
+function isAfterTimer(stack: CallStack): boolean {
+  const isInTimers = stack.some(each => each.getFileName() === 'node:internal/timers')
+  return isInTimers && stack.every(each => each.getFileName()?.startsWith('node:')) && isInCallback()
 }
 
 function isAtEntry(frame: NodeJS.CallSite | undefined): boolean {

@@ -93,10 +93,9 @@ export class Watchdog {
     }
     this.#ping = undefined
     if (!ping.block.isLong) return
-    if (ping.block.isMissed) this.#request.watchdog.postMessage('missed')
     // The block began at most one tick before the ping.
     const elapsedMs = Math.min(message.busyMs, performance.now() - ping.sentAt + TICK_MS)
-    const block = ping.block.describe(elapsedMs, true, message.origins)
+    const block = ping.block.describe(elapsedMs, true, message.origins, message.awaited)
     this.#sink.blocked({ kind: 'blocked', worker, at: ping.at, ...block }, true)
   }
 
