@@ -42,7 +42,8 @@ export function RunDetails({
   )
   const { value: explanation } = useLoaded(
     `why ${id}`,
-    signal => calls.explain(id, undefined, { signal }),
+    // The page's forecast card shows the position and the estimated start.
+    signal => calls.explain(id, undefined, { forecast: false, signal }),
     isOpen ? 5000 : 60_000,
     concernsRun,
   )

@@ -5,13 +5,23 @@ import { dateText, relativeTimeText } from './format.ts'
 import { useLoaded, useMesh } from './mesh.ts'
 import { humanizeTimesAndNodes } from './run-descriptions.ts'
 
-export function RunForecastCard({ id, now }: { id: string; now: number }): JSX.Element | null {
+/** Without `run`, the card describes the task's oldest unfinished run, or else its next run. */
+export function RunForecastCard({
+  task,
+  run,
+  now,
+}: {
+  task: string
+  run: string | undefined
+  now: number
+}): JSX.Element | null {
+  const id = run ?? task
   const { calls } = useMesh()
   const { value } = useLoaded(
     `forecast ${id}`,
     signal => calls.forecast(id, { signal }),
     5000,
-    event => 'task' in event && event.task === id,
+    event => 'task' in event && event.task === task,
   )
   if (value === undefined || (value.position === null && value.doneBy === null)) return null
   const { position, startsAt, endsAt, blockedBy, doneBy, isPartial } = value

@@ -116,7 +116,9 @@ export function Task({
       <ErrorBanner error={error} at={knownAt} again={again} />
       {activeRun !== undefined && <RunProgress run={activeRun} now={now} />}
       <div class="wide">
-        {task !== null && <RunForecastCard key={id} id={id} now={now} />}
+        {task !== null && (
+          <RunForecastCard key={id} task={id} run={run?.state === 'queued' ? run.id : undefined} now={now} />
+        )}
         {runs.length === 0 && (
           <section class="card">
             <p class="soft">
@@ -401,7 +403,7 @@ function Dependencies({ task, all }: { task: TaskView; all: readonly string[] })
   const { id, waitsFor = [] } = task
   const { value } = useLoaded(
     `awaited ${id} ${waitsFor}`,
-    signal => calls.explain(id, undefined, { signal }),
+    signal => calls.explain(id, undefined, { forecast: false, signal }),
     10_000,
   )
   const problems = value?.reasons.filter(({ code }) => code === 'circle' || code.startsWith('awaited-')) ?? []

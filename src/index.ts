@@ -8,6 +8,7 @@ export type { AuditFilter } from './api/contracts/audit.ts'
 export type {
   BackfillOptions,
   Calendars,
+  ExplainOptions,
   FreezeOptions,
   LimitChange,
   RetryPlan,

@@ -53,6 +53,7 @@ import { type CallSender, rethrowBackupError } from './call-sender.ts'
 import type { AuditFilter } from './contracts/audit.ts'
 import type {
   BackfillOptions,
+  ExplainOptions,
   FreezeOptions,
   SkipOptions,
   TaskSearchFilter,
@@ -180,9 +181,12 @@ export class ClientCalls {
     return (await this.#sender.query('runs', { id, limit }, { signal })).runs
   }
 
-  async explain(id: string, at?: Instant, options?: CallOptions): Promise<Explanation> {
+  async explain(id: string, at?: Instant, options?: ExplainOptions): Promise<Explanation> {
+    const { signal, forecast } = checkedCallOptions(options, ['forecast', 'signal'])
+    if (forecast !== undefined && typeof forecast !== 'boolean')
+      throw invalid('forecast', forecast, 'true or false')
     const instant = at === undefined ? undefined : readInstant(at, 'at', { now: this.#clock.now() })
-    return (await this.#sender.query('explain', { id, at: instant }, options)).explanation
+    return (await this.#sender.query('explain', { id, at: instant, forecast }, { signal })).explanation
   }
 
   async forecast(id: string, options?: CallOptions): Promise<RunForecast> {

@@ -10,6 +10,7 @@ import type {
   CallOptions,
   ChangeOptions,
   CommonCalls,
+  ExplainOptions,
   FreezeOptions,
   LimitChange,
   RecoverOptions,
@@ -226,8 +227,9 @@ export class HttpClient implements CommonCalls {
     return this.#call('GET /v1/tasks/{id}/forecast', { ...call, id })
   }
 
-  explain(id: string, at?: Instant, call?: CallOptions): Promise<views.Explanation> {
-    return this.#call('GET /v1/tasks/{id}/explain', { ...call, id, query: { at: timeToQueryParam(at) } })
+  explain(id: string, at?: Instant, { forecast, ...call }: ExplainOptions = {}): Promise<views.Explanation> {
+    const query = { at: timeToQueryParam(at), forecast: forecast === false ? 'false' : undefined } as const
+    return this.#call('GET /v1/tasks/{id}/explain', { ...call, id, query })
   }
 
   async logs(id: string, call?: CallOptions): Promise<views.RunLog> {

@@ -1,7 +1,9 @@
 /** Checks the forecast on a task's page. Run with `node test/dashboard/forecast.ts`. Needs Chromium. */
 
 import assert from 'node:assert/strict'
+import { mock } from 'node:test'
 import { buildPage } from '../../scripts/dashboard.ts'
+import { Forecaster } from '../../src/engine/requests/forecast/forecaster.ts'
 import type { NodeCalls } from '../../src/http/route.ts'
 import { startHttp } from '../../src/http/server.ts'
 import { createTestMesh } from '../../testing/index.ts'
@@ -25,6 +27,8 @@ const server = await startHttp(node as unknown as NodeCalls, {
   port: 0,
   token: SCENE_TOKEN,
 })
+const estimates = mock.method(Forecaster.prototype, 'estimate').mock
+const forecasts = mock.method(Forecaster.prototype, 'forecast').mock
 const page = await Chromium.open(chromiumPath)
 try {
   page.origins.push(server.url)
@@ -34,6 +38,9 @@ try {
   await page.evaluate(`location.hash = '#/tasks/d'`)
   await holds(page, `/queue position\\s*3\\s*estimated start\\s*in [23] ?h/.test(${CARD})`)
   await holds(page, `/rate limit of 1.h.*expected to be missed/s.test(${CARD})`)
+  await holds(page, `/rate limit of 1.h/.test(text('.why'))`)
+  // Only the card computes a forecast.
+  assert.ok(estimates.callCount() <= forecasts.callCount())
   await expectAccessible(page, 'the forecast of a queued task')
   await node.cancel('b')
   await holds(page, `/queue position\\s*2/.test(${CARD})`)

@@ -21,6 +21,8 @@ test('the estimate follows priorities once a run has finished', async () => {
   expect((await mesh.node.explain('d')).reasons.at(-1)?.text).toBe(
     'The run is number 3 in the queue and should start in about 26 s.',
   )
+  const { reasons } = await mesh.node.explain('d', undefined, { forecast: false })
+  expect(reasons.map(({ code }) => code)).toEqual(['busy'])
   expect((await mesh.node.forecast('a')).state).toBe('none')
   expect((await mesh.node.forecast('b')).state).toBe('running')
   // The call waits 6 s for the running attempt.

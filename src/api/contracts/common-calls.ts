@@ -90,7 +90,7 @@ export interface CommonCalls {
    * @example
    * const { verdict, reasons } = await node.explain('nightly-report', '2030-01-31T02:00:00Z')
    */
-  explain(id: string, at?: Instant, options?: CallOptions): Promise<Explanation>
+  explain(id: string, at?: Instant, options?: ExplainOptions): Promise<Explanation>
   /**
    * Estimates when a waiting task will start, and returns its position in the queue and what it waits for. A task id
    * selects the task's oldest unfinished run, or else its next run. A run id selects that run. The estimate assumes
@@ -407,6 +407,16 @@ export interface LimitChange {
   readonly rate: string | null
   /** When the change expires, in epoch ms, or `null` if it does not expire. */
   readonly until: number | null
+}
+
+/** Options for `explain()`. */
+export interface ExplainOptions extends CallOptions {
+  /**
+   * Whether to add a queued run's position and estimated start to the reasons. The estimate simulates the queues of all
+   * nodes, so pass `false` if you do not need it.
+   * @default true
+   */
+  readonly forecast?: boolean | undefined
 }
 
 /** Options for `freeze()`. */

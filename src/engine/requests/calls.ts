@@ -231,8 +231,8 @@ export class Calls {
     logs: async ({ id }) => ({ logs: await this.#details.logs(id) }),
     forecast: async ({ id }) => ({ forecast: await this.forecaster.forecast(id) }),
     'queue-load': ({ handlers }) => this.forecaster.ownLoad(handlers),
-    explain: async ({ id, at }) => {
-      const explanation = await this.forecaster.explain(id, at)
+    explain: async ({ id, at, forecast = true }) => {
+      const explanation = await this.forecaster.explain(id, at, forecast)
       if (!this.incidents.mayAffect(explanation)) return { explanation }
       return { explanation: withIncidents(explanation, await this.#status(false)) }
     },

@@ -114,11 +114,19 @@ export const RUN_ROUTES = [
     summary: 'Explain why a task ran or did not run',
     description:
       'Select a past or future occurrence with `at` or with a run id. The default is the latest occurrence.',
-    query: { at: text(60, 'a timestamp, such as 2030-01-31T09:00:00Z or epoch milliseconds') },
+    query: {
+      at: text(60, 'a timestamp, such as 2030-01-31T09:00:00Z or epoch milliseconds'),
+      forecast: Type.Optional(
+        Type.Enum(['true', 'false'], 'false omits the position and estimated start of a queued run'),
+      ),
+    },
     answer: EXPLANATION,
     // Query parameters are always strings, so convert epoch milliseconds to a number.
-    handle: (node, { id, query: { at }, signal }) =>
-      node.explain(id, /^\d{12,}$/.test(at ?? '') ? Number(at) : at, { signal }),
+    handle: (node, { id, query: { at, forecast }, signal }) =>
+      node.explain(id, /^\d{12,}$/.test(at ?? '') ? Number(at) : at, {
+        forecast: forecast !== 'false',
+        signal,
+      }),
   }),
   route('GET /v1/tasks/{id}/forecast', 'forecast', {
     role: 'viewer',

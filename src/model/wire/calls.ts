@@ -177,7 +177,10 @@ export const CALLS = {
   /**
    * Explains why the task did or did not run. `at` or a run ID selects the occurrence, which defaults to the latest.
    */
-  explain: defineTaskQuery({ at: optional(isNumber) }, answer<{ explanation: Explanation }>()),
+  explain: defineTaskQuery(
+    { at: optional(isNumber), forecast: optional(isBoolean) },
+    answer<{ explanation: Explanation }>(),
+  ),
   /** Estimates when a run starts and ends. */
   forecast: defineTaskQuery({}, answer<{ forecast: RunForecast }>()),
   /** Whether that attempt of the run still counts: it has not been taken over, cancelled or ended. */

@@ -70,11 +70,11 @@ export class Forecaster {
     return { ...forecast, blockedBy: { code: limit === undefined ? 'busy' : 'limit', text } }
   }
 
-  /** Explains an occurrence, and adds the position and the estimated start if its run is queued. */
-  async explain(id: string, given: number | undefined): Promise<Explanation> {
+  /** Explains an occurrence, and with `withForecast` adds the position and the estimated start of a queued run. */
+  async explain(id: string, given: number | undefined, withForecast: boolean): Promise<Explanation> {
     const explanation = await this.#parts.explainer.explain(id, given)
     const { task, at, reasons } = explanation
-    if (!reasons.some(({ code }) => QUEUE_CODES.has(code))) return explanation
+    if (!withForecast || !reasons.some(({ code }) => QUEUE_CODES.has(code))) return explanation
     const forecast = await this.#load(task, at ?? undefined)
     if (forecast.position === null) return explanation
     return {
