@@ -17,10 +17,13 @@ export function goTo(href: string, replaces = false): void {
 }
 
 export function useRoute(): Route {
-  const [route, setRoute] = useState(() => parseRoute(location.hash))
+  const [firstHash] = useState(location.hash)
+  const [route, setRoute] = useState(() => parseRoute(firstHash))
   useEffect(() => {
     const onHashChange = (): void => setRoute(parseRoute(location.hash))
     addEventListener('hashchange', onHashChange)
+    // Effects run after the first paint, and the hash may have changed by then.
+    if (location.hash !== firstHash) onHashChange()
     return () => removeEventListener('hashchange', onHashChange)
   }, [])
   return route
