@@ -15,6 +15,8 @@ const HANDOVER_TIMEOUT_MS = 3000
  * attempts running.
  */
 const JOINT_SHUTDOWN_WINDOW_MS = 500
+/** How long a stopping node keeps serving while it flushes its journal for the successor, ms. */
+const JOURNAL_FLUSH_TIMEOUT_MS = 3000
 /** How long other nodes have to report the attempts that they keep for this engine's successor, ms. */
 const DETACH_TIMEOUT_MS = 1000
 /** How long replicas have to acknowledge this node's last writes, ms. */
@@ -148,12 +150,29 @@ export class Shutdown {
     )
     if (ports.isStandIn !== true)
       await sleep(clock, Math.max(0, Math.min(until, from + JOINT_SHUTDOWN_WINDOW_MS) - clock.monotonic()))
+    await this.#flushJournal(until)
     dispatcher.pause()
     execution.recovery.pause()
     execution.takeover.prepareShutdown()
     dispatcher.detachRemoteRuns()
     turns.requestTurnEnd()
     await this.#waitUntil(() => this.#awaitedAttempts(from) === 0, clock.monotonic() + DETACH_TIMEOUT_MS)
+  }
+
+  /**
+   * Calls wait while the successor replays the journal, which can hold many thousands of changes. This engine can flush
+   * those changes to the index while it still answers calls.
+   */
+  async #flushJournal(until: number): Promise<void> {
+    const { clock, storage, turns } = this.#engine
+    const now = clock.monotonic()
+    if (now >= until) return
+    const isFlushed = storage.store.journal.closeSegment()
+    turns.requestTurnEnd()
+    await this.#waitUntil(
+      () => isFlushed() || storage.store.writesBlockedBy !== undefined,
+      Math.min(until, now + JOURNAL_FLUSH_TIMEOUT_MS),
+    )
   }
 
   /** Counts the attempts that a shutdown begun at `from` waits for. Attempts at clients are excluded once their gateways are known to stay up. */

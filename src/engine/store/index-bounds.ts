@@ -20,9 +20,12 @@ const FUTURE_IDS_MAX = 1000
 export class IndexedIdBounds {
   /** For each range, an upper bound on the generated task IDs on disk. A range without an entry has none. */
   readonly #highestIdByRange = new LastLookupCachingMap<number, string>()
+  /** The ranges that are known to have no records on disk. */
+  readonly emptyRanges = new Set<number>()
 
   /** Raises the bound for an ID that is about to be written to the index. */
   raiseBound(range: number, id: string): void {
+    this.emptyRanges.delete(range)
     if (id.startsWith(GENERATED_ID_FIRST_CHAR) && id > (this.#highestIdByRange.get(range) ?? ''))
       this.#highestIdByRange.set(range, id)
   }

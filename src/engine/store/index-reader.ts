@@ -220,16 +220,15 @@ export class IndexReader<R extends Run> {
     after: string | undefined,
     limit: number,
   ): Promise<{ heads: RecordHead[]; isLast: boolean }> {
-    const { memory, clearing, store } = this.#parts
+    const { memory, clearing, store, newest } = this.#parts
     const all = keysOfRange('t', range)
     const gte = after === undefined ? all.gte : taskKey(range, `${after}\u0000`)
     const flusher = this.#parts.flusher()
-    let read: TaskEntries
-    let flushCount: number
-    do {
+    let read: TaskEntries = { entries: [], isLast: true }
+    for (let flushCount = -1; flushCount !== flusher.count && !newest.emptyRanges.has(range); ) {
       flushCount = flusher.count
       read = await readEntries(store, gte, all.lt, limit)
-    } while (flushCount !== flusher.count)
+    }
     const isRead = !clearing.has(range)
     const lastKey = read.entries.at(-1)?.[0]
     const end = read.isLast || !isRead || lastKey === undefined ? undefined : taskIdOf(lastKey)

@@ -118,8 +118,11 @@ export class Journal {
   #syncedSeq: number
   #segment: JournalSegment
   #closedSegments: JournalSegment[] = []
+  /** The segments up to this number are closed and flushed as soon as possible. */
+  #urgentSegment = Number.NEGATIVE_INFINITY
   #nextCommitCallbacks: AfterSync[] = []
   #inFlightCallbacks: AfterSync[] = []
+  #beforeCommit: Set<() => void> | undefined
   /** When the first callback for the next commit, and for the commit in flight, was registered (monotonic ms). */
   #waitingSince = 0
   #committingSince = 0
@@ -182,7 +185,7 @@ export class Journal {
   /** The oldest closed segment, or undefined if it is not yet due to be flushed. */
   get oldestFlushable(): JournalSegment | undefined {
     const [oldest, next] = this.#closedSegments
-    if (oldest === undefined || next !== undefined) return oldest
+    if (oldest === undefined || next !== undefined || oldest.number <= this.#urgentSegment) return oldest
     return this.#clock.monotonic() - oldest.closedAt >= this.#options.restMs ? oldest : undefined
   }
 
@@ -325,6 +328,8 @@ export class Journal {
     }
     invariant(this.#openEntryOffset < 0, 'no commit in the middle of a change')
     this.#isWriting = true
+    if (this.#beforeCommit !== undefined) for (const write of this.#beforeCommit) write()
+    this.#beforeCommit = undefined
     const seq = this.#seq++
     const out = this.#out
     const blob = sealBlob(out, seq, this.actor)
@@ -336,6 +341,16 @@ export class Journal {
     this.#nextCommitCallbacks = []
     this.#recordCommit(blob.length)
     this.#write(seq, blob)
+  }
+
+  /**
+   * Calls `write` just before the uncommitted changes are written, or immediately if there are none. Repeated requests
+   * for the same function and commit result in one call.
+   */
+  beforeCommit(write: () => void): void {
+    if (this.#uncommittedCount === 0) return write()
+    this.#beforeCommit ??= new Set()
+    this.#beforeCommit.add(write)
   }
 
   /** Resolves once everything appended so far is synced; rejects if that failed. */
@@ -351,6 +366,19 @@ export class Journal {
     const { idleMs, idleChangesMin } = this.#options
     if (this.#isWriting || this.#uncommittedCount > 0 || this.#segment.changes < idleChangesMin) return
     if (this.#clock.monotonic() - this.#committedAt >= idleMs) this.#rotate()
+  }
+
+  /**
+   * Closes the current segment and makes it due for flushing. Returns a function that reports whether all changes so
+   * far have reached the index.
+   */
+  closeSegment(): () => boolean {
+    const { number, bytes } = this.#segment
+    const last = bytes === 0 && this.#uncommittedCount === 0 ? number - 1 : number
+    this.#urgentSegment = last
+    // A segment ends with a commit, so uncommitted changes postpone the rotation until the next one.
+    if (last === number && this.#uncommittedCount === 0) this.#rotate()
+    return () => (this.#closedSegments[0] ?? this.#segment).number > last
   }
 
   /** Removes the oldest segment after it was flushed. `firstSeq` is the new start of the journal. */
@@ -389,7 +417,8 @@ export class Journal {
     this.#uncommittedCount = 0
     this.#lazyChangeCount = 0
     const { segmentBytesMax, segmentChangesMax } = this.#options
-    if (segment.bytes >= segmentBytesMax || segment.changes >= segmentChangesMax) this.#rotate()
+    const isFull = segment.bytes >= segmentBytesMax || segment.changes >= segmentChangesMax
+    if (isFull || segment.number <= this.#urgentSegment) this.#rotate()
   }
 
   #rotate(): void {

@@ -229,6 +229,9 @@ export class TaskStore<R extends Run> {
       ranges: identity.meta.ranges,
       states: this.#restartData.snapshots(() => this.#host.rangeStates?.() ?? []),
     })
+    // In a database, a write for each copied range would delay the next commit by as many round trips.
+    if (isInDatabase && this.historyTransfer !== undefined)
+      this.historyTransfer.saveBeforeCommit = save => this.#journal.beforeCommit(save)
     this.#markReplayedUnflushed()
     if (replayed.nextSeq > replayed.firstSeq) {
       const states = this.#restartData.adoptedStates
@@ -240,9 +243,13 @@ export class TaskStore<R extends Run> {
     const withRecords = replicated
       ? await this.#reader.rangesWithRecords(count, concurrency)
       : new Set<number>()
-    // Let the due loader skip the empty ranges.
-    for (let range = 0; replicated && range < count; range++)
-      if (!withRecords.has(range)) this.nextDue.resetBound(range)
+    for (let range = 0; replicated && range < count; range++) {
+      if (withRecords.has(range)) continue
+      // Let the due loader skip the empty ranges.
+      this.nextDue.resetBound(range)
+      // Calls wait while a new member copies its ranges, and both sides would need a round trip per range.
+      if (isInDatabase) this.#idBounds.emptyRanges.add(range)
+    }
     await this.#idBounds.read(store, withRecords, idTimePrefix(now), concurrency)
     for (const [range] of memory.ranges()) withRecords.add(range)
     // A range without tasks can still have run history.

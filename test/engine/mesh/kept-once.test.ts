@@ -74,6 +74,26 @@ test('ranges of a dead node have no owner until its store returns, and no task i
   expect(new Set(bed.entered.map(({ task }) => task)).size).toBe(8 * RANGES)
 })
 
+test('a closing node leaves its successor no changes to replay', async () => {
+  await founded(3)
+  const [first, , closing] = bed.nodes as [FixtureNode, FixtureNode, FixtureNode]
+  await schedule(first, tasks(5000, 'flushed'))
+  await closing.stop(10_000)
+  const started = bed.restart(closing)
+  const replayed: number[] = []
+  closing.engine.events.subscribe({
+    read: event => void (event.type === 'started' && replayed.push(event.replayed)),
+  })
+  await started
+  expect(replayed).toEqual([0])
+  await bed.advance(10_000)
+  expect(bed.entered.map(({ task }) => task).sort()).toEqual(
+    tasks(0, 'flushed')
+      .map(each => (each as { id: string }).id)
+      .sort(),
+  )
+})
+
 async function ranTasks(node: FixtureNode, label: string): Promise<string[]> {
   await schedule(node, tasks(0, label))
   await bed.advance(3000)

@@ -1,6 +1,7 @@
 /** Tests the behaviour that distinguishes a replicated store from a standalone one. */
 
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
+import { UNFETCHED_RANGES_KEY } from '../../../src/engine/store/history/history-format.ts'
 import { RUN_HISTORY_DEFAULTS } from '../../../src/engine/store/history/options.ts'
 import type { TaskStoreOptions } from '../../../src/engine/store/task-store.ts'
 import { ByteWriter } from '../../../src/lib/bytes.ts'
@@ -487,6 +488,39 @@ describe('a replicated journal with a corrupt blob', () => {
     const { vector } = bed.started.states.get(range) ?? stateOf()
     expect([vector.of(actor), vector.holes]).toEqual([4, [{ actor, n: 3 }]])
     expect([...bed.tasks.rangeRecords(range)]).toMatchObject([{ id: 'a', pausedVersion: { rev: 3 } }])
+  })
+})
+
+describe('a range copy in a database', () => {
+  test('reads the index only if the range has records there', async () => {
+    const bed = await meshBed({ isInDatabase: true })
+    const cursor = vi.spyOn(bed.store, 'cursor')
+    const range = bed.tasks.rangeOf('a')
+    const ids = async (): Promise<string[]> =>
+      (await bed.run(bed.tasks.mesh.pageOf(range, undefined, 10))).heads.map(({ id }) => id)
+    new TaskDriver(bed).carryOut('create', 'a', false, 0)
+    expect([await ids(), cursor.mock.calls.length]).toEqual([['a'], 0])
+    const isFlushed = bed.tasks.journal.closeSegment()
+    await bed.settle()
+    expect([isFlushed(), bed.tasks.inMemory('a')]).toEqual([true, undefined])
+    expect(await ids()).toEqual(['a'])
+  })
+
+  test('saves the ranges with missing history once, before their commit', async () => {
+    const journal = { ...OPTIONS.journal, segmentChangesMax: 1000 }
+    const bed = await meshBed({ isInDatabase: true, past: RUN_HISTORY_DEFAULTS, journal })
+    const writes: string[] = []
+    bed.onWrite = (_, __, [op]) =>
+      void writes.push(
+        op !== undefined && Buffer.compare(op.key, UNFETCHED_RANGES_KEY) === 0 ? 'list' : 'commit',
+      )
+    new TaskDriver(bed).carryOut('create', 'a', false, 0)
+    for (const range of [0, 1]) bed.tasks.history.runHistory?.onIncomplete(range)
+    await bed.drain()
+    expect(writes).toEqual(['list', 'commit'])
+    bed.crash()
+    await bed.open()
+    expect([...(bed.tasks.historyTransfer?.missingSince.keys() ?? [])].sort()).toEqual([0, 1])
   })
 })
 

@@ -56,6 +56,8 @@ export class HistoryTransfer {
   #completeUntil = 0
   /** Called when a range's history needs to be fetched. */
   onMissing: (range: number) => void = () => undefined
+  /** Calls `save` before the journal's next commit. It may combine the calls for ranges that move together. */
+  saveBeforeCommit: (save: () => void) => void = save => save()
 
   constructor(
     past: RunHistoryStore,
@@ -71,7 +73,7 @@ export class HistoryTransfer {
     past.onRangeDeleted = range => {
       generations.retainRange(range)
       this.#heldRanges.delete(range)
-      if (this.missingSince.delete(range)) this.#save()
+      if (this.missingSince.delete(range)) this.saveBeforeCommit(this.#save)
     }
   }
 
@@ -111,7 +113,7 @@ export class HistoryTransfer {
     this.#heldRanges.add(range)
     if (since < (this.missingSince.get(range) ?? Number.POSITIVE_INFINITY)) {
       this.missingSince.set(range, since)
-      this.#save()
+      this.saveBeforeCommit(this.#save)
     }
     this.onMissing(range)
   }
@@ -132,7 +134,7 @@ export class HistoryTransfer {
     this.#save()
   }
 
-  #save(): void {
+  readonly #save = (): void => {
     const value = toChecksummedJson(Object.fromEntries(this.missingSince))
     const ops: StoreOp[] = [{ type: 'put', key: UNFETCHED_RANGES_KEY, value }]
     // The error can be ignored here, because a store failure stops the engine.
