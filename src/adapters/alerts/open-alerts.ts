@@ -11,16 +11,26 @@ interface AlertsOptions {
   readonly dataDir?: string | undefined
 }
 
+type AlertModules = [
+  typeof import('./node-alerts.ts'),
+  typeof import('./alert-delivery.ts'),
+  typeof import('../system/api-files.ts'),
+]
+
+export function loadAlerts(): Promise<AlertModules> {
+  return Promise.all([
+    import('./node-alerts.ts'),
+    import('./alert-delivery.ts'),
+    import('../system/api-files.ts'),
+  ])
+}
+
 export async function openAlerts(
   engine: Engine,
   clock: Clock,
   { commands = false, log, dataDir }: AlertsOptions,
 ): Promise<void> {
-  const [{ watchAlerts }, { deliverAlert }, { findApi }] = await Promise.all([
-    import('./node-alerts.ts'),
-    import('./alert-delivery.ts'),
-    import('../system/api-files.ts'),
-  ])
+  const [{ watchAlerts }, { deliverAlert }, { findApi }] = await loadAlerts()
   watchAlerts(engine, {
     clock,
     deliver: (alert, message) => deliverAlert(alert, message, commands),

@@ -10,6 +10,7 @@ import type { EngineThreadData, LogLine } from '../threads/thread-data.ts'
 import { openDataDir, openSlot } from './data-dir.ts'
 import type { DatabaseStore } from './databases/database-store.ts'
 import { databaseStore } from './databases/kinds.ts'
+import { PreloadedStore } from './databases/preloaded-store.ts'
 import { type SharedDatabase, SLOTS_MAX } from './databases/shared-database.ts'
 import { FAILOVER_RENEW_MS, type KnownSlot } from './databases/slots.ts'
 import { MemoryStore } from './memory-store.ts'
@@ -100,12 +101,13 @@ async function openDatabase(
   return slots === undefined ? open : { ...open, slot: store.slot }
 }
 
-function asMeshDatabase(store: DatabaseStore): OpenDatabase {
+function asMeshDatabase(database: DatabaseStore): OpenDatabase {
+  const store = new PreloadedStore(database)
   return {
     store,
-    shared: store.shared,
+    shared: database.shared,
     openBeside: async deadSlot => {
-      const other = store.createSibling({ deadSlot, renewMs: FAILOVER_RENEW_MS })
+      const other = database.createSibling({ deadSlot, renewMs: FAILOVER_RENEW_MS })
       await other.open()
       return asMeshDatabase(other)
     },

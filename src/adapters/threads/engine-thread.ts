@@ -14,7 +14,7 @@ import { CarillonError, isTransientStoreError } from '../../errors.ts'
 import { dataLossText } from '../../model/task/lost-changes.ts'
 import { type WireError, wireError } from '../../model/wire/frame.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
-import { openAlerts } from '../alerts/open-alerts.ts'
+import { loadAlerts, openAlerts } from '../alerts/open-alerts.ts'
 import type { Failover } from '../failover/failover.ts'
 import type { OpenMonitor } from '../monitoring/monitor.ts'
 import { OTHERS_IN_DATABASE } from '../network/addresses.ts'
@@ -68,6 +68,8 @@ async function run(data: EngineThreadData): Promise<void> {
   let failover: Failover | undefined
   watchThreadPool(warn)
   try {
+    // Calls from other nodes wait while a slot changes hands, so load the code that follows startup in advance.
+    if (data.store !== undefined && data.mesh !== undefined) await Promise.all([loadAlerts(), loadFailover()])
     for (;;) {
       open = await openStore(data, clock)
       const { shared } = open
@@ -153,17 +155,20 @@ async function flushRunLogs(engine: Engine, saved: Int32Array): Promise<void> {
   Atomics.notify(saved, 0)
 }
 
-/** Loads and starts failover, which only mesh nodes with a database need. */
+/** Only mesh nodes with a database need this code. */
+function loadFailover(): Promise<
+  [typeof import('../failover/failover.ts'), typeof import('../failover/failover-engine.ts')]
+> {
+  return Promise.all([import('../failover/failover.ts'), import('../failover/failover-engine.ts')])
+}
+
 async function startFailover(
   data: EngineThreadData,
   engine: Engine,
   open: OpenDatabase,
   clock: SystemClock,
 ): Promise<Failover> {
-  const [{ Failover }, { startFailoverEngine }] = await Promise.all([
-    import('../failover/failover.ts'),
-    import('../failover/failover-engine.ts'),
-  ])
+  const [{ Failover }, { startFailoverEngine }] = await loadFailover()
   const failover = new Failover({
     shared: open.shared,
     view: () => (engine.isLeaving ? undefined : engine.mesh?.membership.view),

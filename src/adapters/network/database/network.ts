@@ -427,8 +427,8 @@ export async function openDatabaseNetwork(
   credentials: Pick<Credentials, 'nodeKey'>,
   database: SharedDatabase,
 ): Promise<OpenedNetwork> {
-  const isFounded = await database.isBootstrapped()
-  const other = (await database.addresses()).find(address => !address.startsWith(`${DATABASE}:`))
+  const [isFounded, addresses] = await Promise.all([database.isBootstrapped(), database.addresses()])
+  const other = addresses.find(address => !address.startsWith(`${DATABASE}:`))
   if (other !== undefined)
     throw new CarillonError(
       'CONFLICT',

@@ -126,8 +126,9 @@ async function takeDeadSlot(
   { slot, epoch: dead, held }: Pick<KnownSlot, 'slot' | 'epoch' | 'held'>,
   { token, renewMs }: { readonly token: string; readonly renewMs: number },
 ): Promise<Lease> {
-  // Check again, because the holder may have renewed its lease in the meantime.
-  const now = (await databaseSlots.held(slot)).find(each => each.slot === slot)
+  // Check again, because the holder may have renewed its lease in the meantime. A released slot needs no check, because
+  // a new holder would have raised the epoch.
+  const now = held && (await databaseSlots.held(slot)).find(each => each.slot === slot)
   const isBack = now !== undefined && now.until !== held?.until && !hasProcessExited(now.holder)
   const epoch = isBack
     ? undefined
