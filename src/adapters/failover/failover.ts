@@ -6,8 +6,8 @@
  * Every write carries its holder's epoch, so only the newest holder of a slot can write
  * (adapters/stores/databases/slots.ts). A node that is wrongly considered dead loses its slot, but no task is lost. To
  * keep that rare, a slot is taken only if it was released, its holder has exited, or its holder is silent both in the
- * database and on the network. If nodes communicate through the database, the whole lease must expire, unless the holder's
- * database sessions have closed (disconnected-holders.ts).
+ * database and on the network. If nodes communicate through the database, the whole lease must expire, unless the
+ * holder's database sessions have closed (disconnected-holders.ts).
  *
  * A database that recovers with older data may show a slot as abandoned although a newer holder is alive. That holder
  * needs time to rewrite the lost changes (adapters/stores/databases/lease.ts), so takeover is delayed when a slot's
@@ -74,6 +74,8 @@ const STARTUP_DELAY_MS = 1000
  * least loaded node tries first.
  */
 const TAKEOVER_DELAY_PER_RANK_MS = 100
+/** The delay is shorter for a disconnected holder, because calls have already waited for its grace period. */
+const DISCONNECTED_DELAY_PER_RANK_MS = 25
 /** Time reserved for an instance to acquire a slot that it has requested. */
 const HANDOVER_GRACE_MS = 1000
 /** Delay before retrying a slot that failed to open or whose engine failed. */
@@ -160,7 +162,7 @@ export class Failover {
     if (this.#isStopped) return
     const stores = this.#parts.view()?.stores ?? []
     const now = performance.now()
-    const rankMs = takeoverRankOf(this.#self, slots) * TAKEOVER_DELAY_PER_RANK_MS
+    const rank = takeoverRankOf(this.#self, slots)
     const { connectedSince } = this.#parts.shared
     this.#seesSessions = slots.some(({ isDisconnected }) => isDisconnected !== undefined)
     let pollMs = Number.POSITIVE_INFINITY
@@ -173,14 +175,14 @@ export class Failover {
       const member = stores.find(({ store }) => store === known.store)
       if (member === undefined || engine !== undefined || slot === this.#parts.shared.slot) continue
       if (graceMs > 0) pollMs = Math.min(pollMs, Math.ceil(graceMs))
+      const rankMs = rank * (graceMs === 0 ? DISCONNECTED_DELAY_PER_RANK_MS : TAKEOVER_DELAY_PER_RANK_MS)
       const at = this.#earliestTakeoverAt({ known, member }, now, graceMs === 0) + rankMs
       const awaySince = this.#unreachableSince.get(member.store) ?? Number.NEGATIVE_INFINITY
+      // Once the slot has a new holder, polling would only compete with that holder's startup.
+      const isOldHolder = held !== undefined && held.token === (this.#lastLiveTokens.get(slot) ?? held.token)
+      const mayBeReleased = isOldHolder && now - awaySince < FAST_POLL_DURATION_MS
       if (at <= now) this.#startTakeover({ known, member })
-      else
-        pollMs = Math.min(
-          pollMs,
-          held !== undefined && now - awaySince < FAST_POLL_DURATION_MS ? FAST_POLL_INTERVAL_MS : at - now,
-        )
+      else pollMs = Math.min(pollMs, mayBeReleased ? FAST_POLL_INTERVAL_MS : at - now)
     }
     this.#initialSlots ??= slots
     if (pollMs < Number.POSITIVE_INFINITY) this.#schedulePoll(pollMs)
@@ -287,16 +289,23 @@ export function isSlotAbandoned(
   return isAway && (held.isOver || (wasSeenLive && held.silentMs >= RENEWAL_LATE_MS))
 }
 
-/** Returns this process's position when live processes are sorted by slot count. The lowest slot number breaks ties. */
+/**
+ * Returns this process's position when live processes are sorted by slot count. The lowest slot number breaks ties. A
+ * process that has only failover engines left is shutting down, so it is not ranked.
+ */
 export function takeoverRankOf(
   self: Pick<SlotHolder, 'machine' | 'pid'>,
   slots: readonly KnownSlot[],
 ): number {
   const keyOf = ({ machine, pid }: Pick<SlotHolder, 'machine' | 'pid'>): string => `${machine} ${pid}`
   const counts = new Map<string, number>()
-  for (const { held, isDisconnected } of slots)
-    if (held !== undefined && !held.isOver && isDisconnected !== true && !hasHolderExited(held))
-      counts.set(keyOf(held.holder), (counts.get(keyOf(held.holder)) ?? 0) + 1)
-  const order = [...counts].sort(([, a], [, b]) => a - b).map(([key]) => key)
+  const running = new Set<string>()
+  for (const { held, isDisconnected } of slots) {
+    if (held === undefined || held.isOver || isDisconnected === true || hasHolderExited(held)) continue
+    const key = keyOf(held.holder)
+    counts.set(key, (counts.get(key) ?? 0) + 1)
+    if (held.holder.isStandIn !== true) running.add(key)
+  }
+  const order = [...counts].sort(([, a], [, b]) => a - b).flatMap(([key]) => (running.has(key) ? key : []))
   return Math.max(0, order.indexOf(keyOf(self)))
 }

@@ -61,6 +61,8 @@ test('takeover candidates are ranked by fewest slots, then by lowest slot number
   expect(ranks(slots(by('a'), by('b'), by('c'), undefined))).toEqual([0, 1, 2])
   expect(ranks(slots(by('a'), by('b'), by('c'), by('a')))).toEqual([2, 0, 1])
   expect(ranks(slots(by('a'), by('a'), by('c'), by('b')))).toEqual([2, 1, 0])
+  // Process a has released its own slot, so it will take no other.
+  expect(ranks(slots(undefined, { ...by('a'), isStandIn: true }, by('b'), by('c'))).slice(1)).toEqual([0, 1])
 })
 
 describe('a node in slot 1 with a peer in slot 2', () => {
@@ -70,6 +72,7 @@ describe('a node in slot 1 with a peer in slot 2', () => {
   let lines: string[]
   let state: 'live' | 'away'
   let connectedSince: number
+  let polls = 0
   let failover: Failover
   const known = (slot: number, epoch: number, more: Partial<KnownSlot> = {}): KnownSlot => ({
     ...{ slot, epoch: String(epoch), store: `store ${slot}` },
@@ -91,7 +94,11 @@ describe('a node in slot 1 with a peer in slot 2', () => {
       }))
     failover = new Failover({
       shared: {
-        ...{ slot: 1, isSteady: true, slots: async () => slots },
+        ...{ slot: 1, isSteady: true },
+        slots: async () => {
+          polls++
+          return slots
+        },
         get connectedSince() {
           return connectedSince
         },
@@ -191,6 +198,18 @@ describe('a node in slot 1 with a peer in slot 2', () => {
     state = 'away'
     await vi.advanceTimersByTimeAsync(500)
     expect(taken).toEqual([2])
+  })
+
+  test('polls the slot of an unreachable peer only until the slot has a new holder', async () => {
+    state = 'away'
+    failover.viewChanged()
+    const first = polls
+    await vi.advanceTimersByTimeAsync(100)
+    expect(polls - first).toBeGreaterThan(2)
+    await shown(known(2, 6, { held: held({ token: 'of the successor' }) }), 40)
+    const second = polls
+    await vi.advanceTimersByTimeAsync(500)
+    expect(polls).toBe(second)
   })
 
   test('leaves a requested slot to the requester until a timeout', async () => {
