@@ -126,6 +126,11 @@ class Scene {
     await this.app.ask('load')
   }
 
+  noTakeover(what: string): void {
+    const line = this.app.lines.find(each => each.includes('stopped without a graceful shutdown'))
+    this.check(line === undefined, `${what}: a live node was taken for dead: ${line}`)
+  }
+
   async deploys(changes?: Partial<App>): Promise<void> {
     await this.calm('a deploy in place', () => this.app.deploy('in place', changes))
     await this.calm('an overlapping deploy', () => this.app.deploy('overlapping', changes))
@@ -245,6 +250,7 @@ const SCENARIOS = {
         await sleep(1700)
       }
     })
+    scene.noTakeover('closed connections')
   },
 
   /** The database server crashes and stays down for longer than a lease. */
@@ -298,6 +304,28 @@ const SCENARIOS = {
     await scene.calm('an overlapping way back', () => app.deploy('overlapping', {}, 3000), NO_LIMITS)
     await scene.calm('an overlapping upgrade', () => app.deploy('overlapping', to, 3000), NO_LIMITS)
     await scene.nothingLost('after all three', () => true)
+    scene.noTakeover('the upgrades')
+  },
+
+  /**
+   * One instance still runs the earlier version, which holds no session lock. It must keep its slot while it is
+   * disconnected for less than a lease.
+   */
+  async mixed(scene: Scene) {
+    const { earlier, entry = join(ROOT, 'src/index.ts') } = scene.options
+    await scene.begin({ entry })
+    const { app } = scene
+    await app.living[0]?.end('SIGTERM')
+    const old = await app.start({ entry: earlier })
+    await scene.calm('both versions', () => old.ask('load').then(() => sleep(2000)), NO_LIMITS)
+    await scene.outage('closed connections of the earlier version', async () => {
+      old.proxy.isClosed = true
+      old.proxy.cut()
+      await sleep(2000)
+      old.proxy.isClosed = false
+    })
+    scene.noTakeover('both versions')
+    await scene.kill()
   },
 }
 
@@ -337,7 +365,7 @@ export async function deploy({ scenario, busy, ...options }: SoakOptions): Promi
   const names = all.filter(name => scenario === undefined || name === scenario)
   if (names.length === 0) return [`there is no scenario "${scenario}": there are ${all.join(', ')}`]
   const entry = builtPackage()
-  const earlier = names.includes('upgrade') ? sourceAt(RELEASED) : undefined
+  const earlier = names.includes('upgrade') || names.includes('mixed') ? sourceAt(RELEASED) : undefined
   const loops = Array.from({ length: busy }, () =>
     spawn('sh', ['-c', `while kill -0 ${process.pid}; do :; done 2>&-`]),
   )
