@@ -47,6 +47,14 @@ export const search: Benchmark = {
       'no search': () => sleep(2000),
       // The value is a prefix of a ninth of all customer ids.
       where: () => find({ where: { 'payload.customer': 'cust-5' } }),
+      // All tasks match, and the search stops at the newest.
+      'newest of all': async () => {
+        for await (const task of node.tasks({ text: 'cust-' }))
+          return assert.ok(
+            Number((task.payload as { customer: string }).customer.slice('cust-'.length)) >= n - BULK,
+          )
+        assert.fail('no task was found')
+      },
       text: () => find({ text: `CUST-${n - 1}` }),
     }
     const results: BenchmarkResult[] = []

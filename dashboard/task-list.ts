@@ -91,9 +91,10 @@ export class TaskList {
     this.#stopController.abort()
   }
 
-  /** Sorts a list that fits in one page by next run. Longer lists keep the server's order. */
+  /** Sorts a list that fits in one page by next run. Longer lists and search results keep the server's order. */
   #sortIfSmall(): void {
-    if (this.isWhole && this.seen <= PAGE_SIZE) this.rows.sort(byNextRun)
+    const isNewestFirst = this.search !== '' && !this.isSearchLimited
+    if (this.isWhole && this.seen <= PAGE_SIZE && !isNewestFirst) this.rows.sort(byNextRun)
   }
 
   async #fetchPage(limit: number, signal: AbortSignal): Promise<TaskSearchPage> {

@@ -64,6 +64,15 @@ test('the client explains the response of an older node', async () => {
   await expect(listed(old.tasks({ where }))).rejects.toThrow('Upgrade all nodes')
 })
 
+test('ls shows the newest matches first, whenever they are due', async () => {
+  const task = { name: 'talk', payload: 'by age' }
+  await api.node.schedule({ ...task, id: 'age-1', after: '1d' })
+  await api.node.schedule({ ...task, id: 'age-2', after: '3d' })
+  await api.node.schedule({ ...task, id: 'age-3', after: '2d' })
+  const { out } = await cli('ls', '--where', 'payload=by age', '--limit', '2')
+  expect(out.match(/age-\d/g)).toEqual(['age-3', 'age-2'])
+})
+
 test('ls and runs apply --where and --text, and warn about an incomplete history', async () => {
   const flags = ['--where', `payload.customer=${customer}`, '--json']
   expect(JSON.parse((await cli('ls', ...flags)).out)).toMatchObject([{ id: 'waits' }])

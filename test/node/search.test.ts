@@ -1,5 +1,6 @@
-import { afterEach, expect, test, vi } from 'vitest'
+import { afterEach, expect, onTestFinished, test, vi } from 'vitest'
 import { SearchBudget } from '../../src/engine/requests/search/budget.ts'
+import { RETAINED_SCANS_MAX, SCAN_MATCHES_MAX } from '../../src/engine/requests/search/tasks.ts'
 import { RUN_HISTORY_DEFAULTS, type RunHistoryOptions } from '../../src/engine/store/history/options.ts'
 import type { RunsFilter, TasksFilter } from '../../src/index.ts'
 import { rangeOf } from '../../src/lib/hash.ts'
@@ -49,6 +50,76 @@ test('a search sees the current state of tasks in memory and on disk, newest fir
   expect(await taskIds({ text: 'OTHER' })).toEqual(['changed'])
   expect(await taskIds({ where, name: 'charge' })).toEqual([])
   expect(await taskIds({ text: 'cust-5' })).toHaveLength(202)
+})
+
+/** Schedules tasks in groups of three that have the same age. Returns their IDs, newest first. */
+async function scheduleByAge(groups: number): Promise<string[]> {
+  const ids: string[] = []
+  for (let group = 0; group < groups; group++) {
+    const added = ['a', 'b', 'c'].map(name => `${(group * 7) % groups}-${name}`)
+    await schedule(...added.map(id => ({ id, after: '1d' })))
+    ids.push(...added)
+    if (group === groups / 2) await bed.away(1000)
+  }
+  return ids.reverse()
+}
+
+async function pagesOf(limit: number, from?: string | null) {
+  const search = (cursor = from ?? undefined) => bed.node.searchTasks({ where, limit, cursor })
+  const pages = await bed.done(listed(searchPages(search)))
+  return {
+    ids: pages.flatMap(({ tasks }) => tasks.map(({ id }) => id)),
+    scans: pages.filter(({ scanned }) => scanned > 0).length,
+  }
+}
+
+test('tasks come newest first across pages, from one scan', async () => {
+  await start()
+  const ids = await scheduleByAge(10)
+  expect(await pagesOf(4)).toEqual({ ids, scans: 1 })
+})
+
+test('a search with more matches than a scan notes continues with further scans', async () => {
+  const defaults = { ...SCAN_MATCHES_MAX }
+  onTestFinished(() => void Object.assign(SCAN_MATCHES_MAX, defaults))
+  Object.assign(SCAN_MATCHES_MAX, { first: 5, later: 11 })
+  await start()
+  const ids = await scheduleByAge(10)
+  expect(await pagesOf(4)).toEqual({ ids, scans: 4 })
+})
+
+test.each([
+  ['a restart', () => bed.away(1000)],
+  ['its scan has expired', () => bed.clock.advanceBy(61_000)],
+])('a cursor continues after %s', async (_, wait) => {
+  await start()
+  const ids = await scheduleByAge(10)
+  const { cursor } = await bed.done(bed.node.searchTasks({ where, limit: 4 }))
+  // The index still has the older copy of this task.
+  await schedule({ id: 'late', after: '1d' }, { id: ids.at(-1), after: '2d' })
+  await wait()
+  expect(await pagesOf(4, cursor)).toEqual({ ids: ids.slice(4, -1), scans: 1 })
+})
+
+test('a later page omits the tasks that no longer match, and keeps a replaced task in its place', async () => {
+  await start()
+  const ids = await scheduleByAge(4)
+  const { cursor } = await bed.done(bed.node.searchTasks({ where, limit: 2 }))
+  await bed.done(bed.node.cancel(ids[2] as string))
+  await schedule({ id: ids[3], after: '1d', payload: 'other' }, { id: ids[5], after: '2d' })
+  expect(await pagesOf(2, cursor)).toEqual({ ids: ids.slice(4), scans: 0 })
+})
+
+test('too many long searches are rejected until an earlier one is idle', async () => {
+  await start()
+  const search = () => bed.node.searchTasks({ where, limit: 1 })
+  await scheduleByAge(2)
+  await bed.done(Promise.all(Array.from({ length: 2 * RETAINED_SCANS_MAX }, search)))
+  vi.spyOn(SearchBudget.prototype, 'isSpent', 'get').mockReturnValue(true)
+  await bed.done(Promise.all(Array.from({ length: RETAINED_SCANS_MAX }, search)))
+  await expect(bed.done(search())).rejects.toMatchObject({ code: 'TOO_MANY' })
+  await bed.clock.advanceBy(5000)
+  expect((await pagesOf(100)).ids).toHaveLength(6)
 })
 
 test('a search covers a range that needs several reads', async () => {
@@ -131,7 +202,7 @@ test('a search that runs out of time reports its progress and continues without 
   for (const id of ['a', 'b']) await schedule({ id })
   vi.spyOn(SearchBudget.prototype, 'isSpent', 'get').mockReturnValue(true)
   const pages = await bed.done(listed(searchPages(cursor => bed.node.searchTasks({ where, cursor }))))
-  expect(pages.map(({ progress }) => progress)).toEqual([0, 0.25, 0.5, 0.75, 1])
+  expect(pages.map(({ progress }) => progress)).toEqual([0.25, 0.5, 0.75, 1])
   expect(pages.flatMap(({ tasks }) => tasks)).toHaveLength(30)
   const { runs, cursor, searchedTo } = await searchRuns({ where })
   expect(runs).toMatchObject([{ task: 'b', endedAt: searchedTo }])

@@ -49,7 +49,7 @@ export interface CommonCalls {
   result(id: string, options?: CallOptions): Promise<RunView>
   /**
    * Iterates over the tasks that match the filter, fetching pages as needed. Listing permanently failed tasks
-   * (`state: 'dead'`) is fast. Other filters scan every task.
+   * (`state: 'dead'`) is fast. Other filters scan every task. With `where` or `text`, the newest tasks come first.
    * @example
    * for await (const task of node.tasks({ state: 'dead' })) console.log(task.id)
    */
@@ -71,7 +71,8 @@ export interface CommonCalls {
   runs(filter: RunsFilter): RunHistory
   /**
    * Searches tasks by their contents for about 500 ms, and reports how far the search got. Pass the returned `cursor`
-   * to continue. To get all matches in one loop, use `tasks({ where })`.
+   * to continue. The matches follow, newest first, once all tasks have been scanned. To get all matches in one loop,
+   * use `tasks({ where })`.
    * @example
    * const { tasks, cursor, progress } = await node.searchTasks({ where: { 'payload.customer': 'cust-5' } })
    */

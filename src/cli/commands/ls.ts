@@ -1,5 +1,6 @@
 /** `carillon ls`: lists tasks with their state, last outcome and next run. */
 
+import { isContentSearch } from '../../model/task/search.ts'
 import { CONSECUTIVE_FAILURES_MAX } from '../../model/task/states.ts'
 import type { TaskView } from '../../model/task/views.ts'
 import { EXIT } from '../arguments.ts'
@@ -37,12 +38,10 @@ export async function ls(context: CommandContext): Promise<number> {
     return EXIT.done
   }
   const frozen = fetchFreezeState(node)
-  const exit = await printTaskTable(
-    context,
-    listTasksByDisplayState(node, filter),
-    limit,
-    Object.keys(filter).length > 0,
-  )
+  const exit = await printTaskTable(context, listTasksByDisplayState(node, filter), limit, {
+    isFiltered: Object.keys(filter).length > 0,
+    isNewestFirst: isContentSearch(filter),
+  })
   warnIfFrozen(context, await frozen)
   return exit
 }
@@ -51,19 +50,19 @@ async function printTaskTable(
   context: CommandContext,
   tasks: AsyncIterable<TaskView>,
   limit: number,
-  isFiltered: boolean,
+  { isFiltered, isNewestFirst }: { isFiltered: boolean; isNewestFirst: boolean },
 ): Promise<number> {
   const { now, zone, width } = context
   const lines: SortableRow[] = []
   const timeText = (at: number): string =>
     width === undefined || width >= WIDE_TERMINAL_COLUMNS ? instantText(at, now, zone) : relativeText(at, now)
-  for await (const task of takeFirst(tasks, Math.max(limit, TASKS_TO_SORT_MAX))) {
+  for await (const task of takeFirst(tasks, isNewestFirst ? limit : Math.max(limit, TASKS_TO_SORT_MAX))) {
     const command = commandOfTask(task)
     const next = nextRunText(task, now, timeText)
     const when = scheduleText(task.schedule, zone, task.policy.calendars)
     const schedule = task.policy.backfill === undefined ? when : when.replace('once at', 'backfill of')
     const row = [task.id, task.name, displayState(task), lastRunText(task), next, schedule]
-    lines.push({ at: sortKey(task), row: [...row, command] })
+    lines.push({ at: isNewestFirst ? lines.length : sortKey(task), row: [...row, command] })
   }
   const rows = lines
     .sort((a, b) => a.at - b.at || ((a.row[0] as string) < (b.row[0] as string) ? -1 : 1))

@@ -61,6 +61,7 @@ export class Requests {
   stop(): void {
     this.settings.stop()
     this.calls.backups.participant.stop()
+    this.calls.taskSearches.stop()
     this.meshEvents.stop()
     this.remoteStepUpdates.stop()
   }

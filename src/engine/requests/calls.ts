@@ -47,7 +47,7 @@ import { Queries, RecentLogs } from './queries.ts'
 import { type Responder, ResultCalls } from './results.ts'
 import { RunDurations } from './run-durations.ts'
 import { searchRuns } from './search/runs.ts'
-import { TaskSearch } from './search/tasks.ts'
+import { TaskSearches } from './search/tasks.ts'
 import { SettingRecords } from './setting-owner.ts'
 import type { Settings } from './settings.ts'
 import { TaskDetails } from './task-details.ts'
@@ -119,6 +119,7 @@ export class Calls {
   readonly backups: BackupCoordinator
   readonly #attemptHistory: AttemptHistory
   readonly forecaster: Forecaster
+  readonly taskSearches: TaskSearches
   readonly #attempts: AttemptCalls
   readonly #hangingRunFinder: HangingRunFinder
 
@@ -166,6 +167,7 @@ export class Calls {
     })
     this.forecaster = new Forecaster({ ...parts, durations, explainer, exceptions: lifecycle.exceptions })
     this.#queries = new Queries(parts.store, this.history, lifecycle.exceptions)
+    this.taskSearches = new TaskSearches(parts, this.#queries)
     this.results = new ResultCalls(options.waitersMax, {
       ...parts,
       queries: this.#queries,
@@ -243,7 +245,7 @@ export class Calls {
     outbox: request => this.#delegateToMesh(request),
     tasks: request => this.tasks(request),
     history: ({ filter, after, limit, ranges }) => this.history.page(filter, after, limit, rangesOf(ranges)),
-    'search-tasks': request => this.searchTasks(request),
+    'search-tasks': request => this.taskSearches.page(request),
     'search-runs': request => this.searchRuns(request),
     'run-counts': async ({ filter, ranges }) => ({
       counts: await this.history.counts(filter, rangesOf(ranges)),
@@ -342,10 +344,6 @@ export class Calls {
     if (history.runHistory === undefined || copies === undefined)
       throw new CarillonError('CONFLICT', 'This node does not store run history.')
     return handleHistorySync(copies, history.runHistory, request) as Promise<CallResponses[R['method']]>
-  }
-
-  searchTasks(request: CallRequest<'search-tasks'>): Promise<CallResponses['search-tasks']> {
-    return new TaskSearch(this.#parts, request).page(this.#queries)
   }
 
   searchRuns(request: CallRequest<'search-runs'>): Promise<CallResponses['search-runs']> {

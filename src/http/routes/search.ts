@@ -29,7 +29,7 @@ export const SEARCH_ROUTES = [
   route('GET /v1/search/tasks', 'searchTasks', {
     role: 'viewer',
     summary: 'Find tasks by their contents',
-    description: PAGING,
+    description: `Returns the newest tasks first, once all tasks have been scanned. ${PAGING}`,
     query: { ...SEARCH_PARAMS, ...TASK_FILTER_PARAMS },
     answer: Type.Object({
       tasks: Type.Array(TASK),

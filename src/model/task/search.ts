@@ -21,13 +21,13 @@ export interface ContentFilter {
 
 /** One page of the results of `searchTasks()`. */
 export interface TaskSearchPage {
-  /** The matching tasks of this page, newest first. A later page can contain newer tasks. */
+  /** The next matching tasks, newest first by `createdAt`. Pages are empty until all tasks have been scanned. */
   readonly tasks: readonly TaskView[]
   /** Continues the search, even after an empty page. Null if the search is complete. */
   readonly cursor: string | null
   /** The number of tasks examined for this page. */
   readonly scanned: number
-  /** The estimated fraction of all tasks that this page and the earlier pages cover, from 0 to 1. */
+  /** The estimated fraction of all tasks that have been scanned, from 0 to 1. */
   readonly progress: number
 }
 

@@ -9,10 +9,13 @@ import { shortNode } from '../../../lib/text.ts'
 import { mergeGaps, type RunSearchPage, type TaskSearchPage } from '../../../model/task/search.ts'
 import { type CallRequest, encodeRangeSet } from '../../../model/wire/calls.ts'
 import type { Calls } from '../../requests/calls.ts'
-import { parseTaskCursor } from '../../requests/queries.ts'
 import { endTimeOf } from '../../requests/search/runs.ts'
-import { taskSearchPage } from '../../requests/search/tasks.ts'
-import { compareKeys } from '../../requests/task-lists.ts'
+import {
+  formatSearchCursor,
+  newestFirst,
+  type PartialTaskPage,
+  parseSearchCursor,
+} from '../../requests/search/task-pages.ts'
 import type { PeerCapabilities } from './capabilities.ts'
 import { RangeFanOut, type RangeFanOutOptions, type RangeFanOutParts } from './fan-out.ts'
 import { isRun, mergePages } from './history-listing.ts'
@@ -21,7 +24,7 @@ import { type OwnerLookupParts, reachableOwner } from './owner-lookup.ts'
 interface MeshSearchParts extends RangeFanOutParts, OwnerLookupParts {
   readonly rangeOf: (id: string) => number
   readonly capabilities: Pick<PeerCapabilities, 'lacks'>
-  readonly here: Pick<Calls, 'searchTasks' | 'searchRuns'>
+  readonly here: Pick<Calls, 'taskSearches' | 'searchRuns'>
 }
 
 export class MeshSearch {
@@ -39,31 +42,38 @@ export class MeshSearch {
   }
 
   async tasks(request: CallRequest<'search-tasks'>): Promise<TaskSearchPage> {
-    const { here, rangeOf, ranges: count } = this.#parts
-    const pages = await this.#owners.query<TaskSearchPage>({
-      request: ranges => ({ ...request, ranges }),
+    const { taskSearches } = this.#parts.here
+    const { after = taskSearches.firstCursor() } = request
+    const { search } = parseSearchCursor(after)
+    const pages = await this.#owners.query<PartialTaskPage>({
+      request: ranges => ({ ...request, after, ranges }),
       here: ranges =>
-        here.searchTasks({ ...request, ranges: encodeRangeSet(ranges) }).catch((error: unknown) => {
-          if (isCarillonError(error, 'NOT_OWNER')) return error
-          throw error
-        }),
+        taskSearches
+          .page({ ...request, after, ranges: encodeRangeSet(ranges) })
+          .then(parseTaskPage, (error: unknown) => {
+            if (isCarillonError(error, 'NOT_OWNER')) return error
+            throw error
+          }),
       read: parseTaskPage,
     })
+    // A node that is still scanning returns the request's cursor, so the merged page is empty.
     const [bound] = pages
-      .flatMap(({ cursor }) => (cursor === null ? [] : parseTaskCursor(cursor)))
-      .sort(compareKeys)
+      .flatMap(({ cursor }) => (cursor === null ? [] : parseSearchCursor(cursor).after))
+      .sort(newestFirst)
     const found = pages
-      .flatMap(({ tasks }) => tasks.map(task => ({ task, range: rangeOf(task.id), id: task.id })))
-      .filter(key => bound === undefined || compareKeys(key, bound) <= 0)
-      .sort(compareKeys)
+      .flatMap(({ tasks, positions }) =>
+        tasks.map((task, i) => ({ task, createdAt: positions[i] as number, id: task.id })),
+      )
+      .filter(position => bound === undefined || newestFirst(position, bound) <= 0)
+      .sort(newestFirst)
     const shown = found.slice(0, request.limit)
     const end = found.length > shown.length ? shown.at(-1) : bound
-    return taskSearchPage(
-      shown.map(({ task }) => task),
-      totalScanned(pages),
-      end,
-      count,
-    )
+    return {
+      tasks: shown.map(({ task }) => task),
+      cursor: end === undefined ? null : formatSearchCursor({ search, after: end }),
+      scanned: totalScanned(pages),
+      progress: Math.min(...pages.map(({ progress }) => progress)),
+    }
   }
 
   async runs(request: CallRequest<'search-runs'>): Promise<RunSearchPage> {
@@ -99,9 +109,13 @@ function totalScanned(pages: ReadonlyArray<{ readonly scanned: number }>): numbe
   return pages.reduce((sum, { scanned }) => sum + scanned, 0)
 }
 
-function parseTaskPage(answer: unknown): TaskSearchPage {
-  const page = answer as TaskSearchPage
-  if (isPage(page) && Array.isArray(page.tasks) && page.tasks.every(task => typeof task?.id === 'string'))
+function parseTaskPage(answer: unknown): PartialTaskPage {
+  const page = answer as PartialTaskPage
+  if (
+    isPage(page) &&
+    Array.isArray(page.tasks) &&
+    page.tasks.every((task, i) => typeof task?.id === 'string' && typeof page.positions?.[i] === 'number')
+  )
     return page
   throw new CorruptBytes('invalid page of matching tasks')
 }

@@ -1,263 +1,166 @@
 /**
- * Searches this node's tasks by contents, in the order of the index. No index orders tasks by age, so only each page is
- * sorted newest first.
+ * Searches this node's tasks by contents, newest first. The pages of a search are empty until its scan (task-scan.ts) is
+ * complete. The following pages load the tasks at the positions that the scan has noted.
  *
- * The scan notes the records in memory before it reads the index. A record that is not in memory at that time is in the
- * index, so a concurrent flush cannot hide a task. Either copy may be outdated, so each match is loaded and tested again.
+ * Invariant: a cursor alone determines where the results continue. The retained scans are only a cache, so a restart or
+ * a change of ownership costs another scan, but neither repeats nor skips an unchanged task.
  */
 
 import { CarillonError } from '../../../errors.ts'
+import { hash32 } from '../../../lib/hash.ts'
 import { SEARCH_PAGE_SIZE_MAX, type TaskSearchPage } from '../../../model/task/search.ts'
-import { isRunEnd } from '../../../model/task/states.ts'
-import { isExhaustedTombstone } from '../../../model/task/transitions.ts'
-import type { TaskView } from '../../../model/task/views.ts'
 import { type CallFields, decodeRangeSet } from '../../../model/wire/calls.ts'
-import { isHidden } from '../../../model/wire/settings.ts'
-import type { Clock } from '../../../ports/clock.ts'
-import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
-import type { Ownership } from '../../runs/ownership.ts'
-import { endedRunView, endedTaskView, runView, taskView } from '../../runs/views.ts'
-import type { EndedRun } from '../../store/history/ended-run.ts'
-import type { IndexFilter, IndexPage, RecordKey } from '../../store/index-reader.ts'
-import type { TaskStore } from '../../store/task-store.ts'
-import { keyPredicate } from '../history.ts'
-import { cursorOf, LAST_ID, parseTaskCursor, type Queries, taskPredicate } from '../queries.ts'
-import { estimateResponseBytes, isListed, type ListedTask } from '../task-lists.ts'
+import type { Timer } from '../../../ports/clock.ts'
+import type { Queries } from '../queries.ts'
+import type { ListedTask } from '../task-lists.ts'
 import { SearchBudget } from './budget.ts'
-import { ContentMatcher } from './matcher.ts'
+import { LOAD_BATCH_SIZE, TaskMatcher } from './task-matcher.ts'
+import {
+  BEFORE_NEWEST,
+  formatSearchCursor,
+  type PartialTaskPage,
+  parseSearchCursor,
+  type SearchPosition,
+} from './task-pages.ts'
+import { assertOwner, TaskScan, type TaskSearchParts } from './task-scan.ts'
 
-interface TaskSearchParts {
-  readonly clock: Clock
-  readonly store: TaskStore<LiveRun>
-  readonly ownership: () => Ownership
+interface RetainedScan {
+  readonly scan: TaskScan
+  /** In monotonic ms. */
+  readonly usedAt: number
+  readonly expiry: Timer
 }
 
-const INDEX_BATCH_SIZE = 1000
-const READS_PER_BATCH_MAX = 8
-const LOAD_BATCH_SIZE = 100
+interface LoadedPage {
+  readonly tasks: ListedTask[]
+  readonly positions: number[]
+  /** Undefined if no match follows. */
+  readonly end: SearchPosition | undefined
+}
+
+/** The number of matches that a scan notes. Most callers stop early, so the first scan of a search notes fewer. */
+export const SCAN_MATCHES_MAX = { first: 10_000, later: 100_000 }
+export const RETAINED_SCANS_MAX = 16
+const SCAN_RETENTION_MS = 60_000
+/** A scan that has not been used for this long may make room for another. */
+const SCAN_IDLE_MS = 5000
 const PAGE_BYTES = 1024 * 1024
 
-/** Builds a page that covers the tasks up to `end`, or all remaining tasks if `end` is undefined. */
-export function taskSearchPage(
-  tasks: readonly TaskView[],
-  scanned: number,
-  end: RecordKey | undefined,
-  ranges: number,
-): TaskSearchPage {
-  return {
-    tasks: tasks.toSorted((a, b) => b.createdAt - a.createdAt),
-    cursor: end === undefined ? null : cursorOf(end),
-    scanned,
-    progress: end === undefined ? 1 : end.range / ranges,
+export class TaskSearches {
+  readonly #parts: TaskSearchParts
+  readonly #queries: Pick<Queries, 'withLastRuns'>
+  /** The least recently used scan comes first. */
+  readonly #scans = new Map<string, RetainedScan>()
+  #searchCount = 0
+  #isStopped = false
+
+  constructor(parts: TaskSearchParts, queries: Pick<Queries, 'withLastRuns'>) {
+    this.#parts = parts
+    this.#queries = queries
+  }
+
+  /** Returns the cursor that starts a new search. */
+  firstCursor(): string {
+    const { clock, store } = this.#parts
+    const search = [hash32(store.node ?? ''), clock.now(), ++this.#searchCount]
+      .map(n => Math.abs(n).toString(36))
+      .join('_')
+    return formatSearchCursor({ search, after: BEFORE_NEWEST })
+  }
+
+  /** Rejects with INVALID or TOO_MANY, and with NOT_OWNER unless this node owns all requested ranges. */
+  async page(request: CallFields<'search-tasks'>): Promise<TaskSearchPage | PartialTaskPage> {
+    const { clock, store, ownership } = this.#parts
+    const budget = new SearchBudget(clock)
+    const matcher = new TaskMatcher(store, request.filter)
+    const { search, after } = parseSearchCursor(request.after ?? this.firstCursor())
+    const count = store.identity.meta.ranges
+    const ranges = [
+      ...(request.ranges === undefined ? Array(count).keys() : decodeRangeSet(request.ranges)),
+    ].filter(range => range < count)
+    assertOwner(ownership(), ranges)
+    const key = JSON.stringify([search, request.ranges, request.filter])
+    let scan = this.#scans.get(key)?.scan
+    if (scan?.covers(after) !== true) {
+      const matchesMax = SCAN_MATCHES_MAX[after.id === BEFORE_NEWEST.id ? 'first' : 'later']
+      scan = new TaskScan(this.#parts, matcher, { ranges, after, matchesMax })
+    }
+    const scanned = await scan.advance(budget)
+    this.#retain(key, scan)
+    const { tasks, positions, end }: LoadedPage = scan.isComplete
+      ? await loadPage(scan, matcher, after, Math.min(request.limit, SEARCH_PAGE_SIZE_MAX), budget)
+      : { tasks: [], positions: [], end: after }
+    assertOwner(ownership(), ranges)
+    // A request for specific ranges may be repeated, because the merged page can end earlier than this one.
+    if (end === undefined && request.ranges === undefined) this.#drop(key)
+    return {
+      tasks: await this.#queries.withLastRuns(tasks),
+      cursor: end === undefined ? null : formatSearchCursor({ search, after: end }),
+      scanned,
+      progress: scan.progress,
+      ...(request.ranges !== undefined && { positions }),
+    }
+  }
+
+  stop(): void {
+    this.#isStopped = true
+    for (const key of this.#scans.keys()) this.#drop(key)
+  }
+
+  /** Never drops a long scan that is in use, because searches that drop each other's scans would never finish. */
+  #retain(key: string, scan: TaskScan): void {
+    if (this.#isStopped) return
+    const { clock } = this.#parts
+    const usedAt = clock.monotonic()
+    this.#drop(key)
+    if (this.#scans.size >= RETAINED_SCANS_MAX) {
+      const [unneeded] =
+        [...this.#scans].find(([, each]) => each.scan.isRepeatable || usedAt >= each.usedAt + SCAN_IDLE_MS) ??
+        []
+      if (unneeded !== undefined) this.#drop(unneeded)
+      else if (scan.isRepeatable) return
+      else
+        throw new CarillonError(
+          'TOO_MANY',
+          `Cannot search the tasks, because ${RETAINED_SCANS_MAX} long searches are in progress on one node. Retry in a few seconds.`,
+        )
+    }
+    this.#scans.set(key, { scan, usedAt, expiry: clock.setTimer(SCAN_RETENTION_MS, () => this.#drop(key)) })
+  }
+
+  #drop(key: string): void {
+    this.#scans.get(key)?.expiry.cancel()
+    this.#scans.delete(key)
   }
 }
 
-/** The search for one page. */
-export class TaskSearch {
-  readonly #parts: TaskSearchParts
-  readonly #request: CallFields<'search-tasks'>
-  readonly #budget: SearchBudget
-  readonly #matcher: ContentMatcher
-  readonly #hasKey: ReturnType<typeof keyPredicate> | undefined
-  readonly #passesFilter: (task: TaskView, hasKey: boolean) => boolean
-  readonly #found: ListedTask[] = []
-  #bytes = 0
-  #scanned = 0
-
-  /** Throws INVALID. */
-  constructor(parts: TaskSearchParts, request: CallFields<'search-tasks'>) {
-    const { filter } = request
-    this.#parts = parts
-    this.#request = request
-    this.#budget = new SearchBudget(parts.clock)
-    this.#matcher = new ContentMatcher(filter)
-    this.#hasKey = filter.text === undefined ? undefined : keyPredicate(filter.text)
-    // A search for a key also lists a finished task that still reserves the key.
-    const [plain, keyed] = [
-      taskPredicate(filter),
-      taskPredicate({ ...filter, key: filter.key ?? filter.text }),
-    ]
-    this.#passesFilter = (task, hasKey) => (hasKey ? keyed : plain)(task)
-  }
-
-  /** Rejects with NOT_OWNER unless this node owns all requested ranges. */
-  async page(queries: Pick<Queries, 'withLastRuns'>): Promise<TaskSearchPage> {
-    const { store } = this.#parts
-    const { after, ranges, filter } = this.#request
-    const count = store.identity.meta.ranges
-    const from = after === undefined ? { range: 0, id: '' } : parseTaskCursor(after)
-    const wanted = [...(ranges === undefined ? Array(count).keys() : decodeRangeSet(ranges))].filter(
-      range => range < count && range >= from.range + Number(from.id === LAST_ID),
-    )
-    this.#assertOwner(wanted)
-    const inMemory = await this.#recordsInMemory(wanted)
-    const { state } = filter
-    const isEnd = state === 'completed' || state === 'cancelled' || state === 'missed'
-    const finished = Map.groupBy(isEnd ? store.history.finishedTasksIn(state) : [], ({ range }) => range)
-    let end: RecordKey | undefined
-    const starts = wanted.map(range => (range === from.range ? from : { range, id: '' }))
-    let next: Promise<IndexPage<LiveRun>> | undefined
-    for (const [i, start] of starts.entries()) {
-      const { range } = start
-      const first = next ?? this.#readBatch(start)
-      // The store reads one range while this thread filters the other. A failure matters only if its range is reached.
-      const nextStart = starts[i + 1]
-      next = nextStart && this.#readBatch(nextStart)
-      next?.catch(() => undefined)
-      const id = await this.#scanRange(
-        start,
-        await first,
-        inMemory.get(range) ?? [],
-        finished.get(range) ?? [],
-      )
-      this.#assertOwner([range])
-      if (id === undefined) continue
-      end = { range, id }
-      break
+/** Loads the tasks after the position that still match. */
+async function loadPage(
+  scan: TaskScan,
+  matcher: TaskMatcher,
+  after: SearchPosition,
+  limit: number,
+  budget: SearchBudget,
+): Promise<LoadedPage> {
+  const tasks: ListedTask[] = []
+  const positions: number[] = []
+  let end = after
+  let bytes = 0
+  do {
+    const batch = scan.matchesAfter(end, Math.min(LOAD_BATCH_SIZE, limit - tasks.length))
+    if (batch.length === 0) break
+    const loaded = await matcher.load(batch.map(({ id }) => id))
+    for (const [i, position] of batch.entries()) {
+      if (bytes >= PAGE_BYTES) break
+      end = position
+      const match = loaded[i]
+      if (match === undefined) continue
+      tasks.push(match.task)
+      positions.push(position.createdAt)
+      bytes += match.bytes
     }
-    return taskSearchPage(await queries.withLastRuns(this.#found), this.#scanned, end, count)
-  }
-
-  async #recordsInMemory(ranges: readonly number[]): Promise<ReadonlyMap<number, readonly LiveRecord[]>> {
-    const byRange = new Map<number, LiveRecord[]>(ranges.map(range => [range, []]))
-    const records = [...this.#parts.store.records()]
-    for (let at = 0; at < records.length; at += INDEX_BATCH_SIZE) {
-      for (const record of records.slice(at, at + INDEX_BATCH_SIZE)) byRange.get(record.range)?.push(record)
-      if (this.#budget.mustYield) await this.#budget.yield()
-    }
-    return byRange
-  }
-
-  #assertOwner(ranges: readonly number[]): void {
-    const ownership = this.#parts.ownership()
-    const lost = ranges.find(range => ownership.rejection(range) !== undefined)
-    if (lost !== undefined)
-      throw new CarillonError('NOT_OWNER', `Some tasks are moving to another node (hash range ${lost}).`)
-  }
-
-  /** Scans a range after `start`. Returns the ID at which the page ends, or undefined if the page can continue. */
-  async #scanRange(
-    start: RecordKey,
-    first: IndexPage<LiveRun>,
-    inMemory: readonly LiveRecord[],
-    finished: readonly RecordKey[],
-  ): Promise<string | undefined> {
-    const budget = this.#budget
-    for (let after = start.id, batch = first; ; ) {
-      const last = batch.end ?? LAST_ID
-      const isInBatch = ({ id }: RecordKey): boolean => id > after && id <= last
-      const ids = new Set(finished.filter(isInBatch).map(({ id }) => id))
-      this.#scanned += batch.scanned + ids.size
-      for (const [id, value] of batch.candidates) {
-        const record = batch.decode(id, value)
-        if (!record.outbox && this.#matchRecord(record) !== undefined) ids.add(record.id)
-        if (budget.mustYield) await budget.yield()
-      }
-      for (const record of inMemory.filter(isInBatch)) {
-        if (Number.isNaN(record.indexedDue)) this.#scanned++
-        if (this.#matchRecord(record) !== undefined) ids.add(record.id)
-        if (budget.mustYield) await budget.yield()
-      }
-      const fullAt = await this.#collect([...ids].sort())
-      if (fullAt !== undefined || budget.isSpent) return fullAt ?? last
-      if (budget.mustYield) await budget.yield()
-      if (batch.end === undefined) return undefined
-      after = last
-      batch = await this.#readBatch({ range: start.range, id: after })
-    }
-  }
-
-  /** Reads the index after a key, and skips pages without candidates. */
-  async #readBatch({ range, id }: RecordKey): Promise<IndexPage<LiveRun>> {
-    const budget = this.#budget
-    for (let after = id, scanned = 0, reads = 1; ; reads++) {
-      const page = await this.#parts.store.indexPage(
-        { range, id: after },
-        INDEX_BATCH_SIZE,
-        this.#mayMatchEntry,
-      )
-      scanned += page.scanned
-      if (
-        page.end === undefined ||
-        page.candidates.length > 0 ||
-        reads === READS_PER_BATCH_MAX ||
-        budget.isSpent
-      )
-        return { ...page, scanned }
-      if (budget.mustYield) await budget.yield()
-      after = page.end
-    }
-  }
-
-  /** Hidden tasks can hold secrets. They are never compared, so not even the response time depends on a match. */
-  readonly #mayMatchEntry: IndexFilter = (id, encoded) => {
-    if (isHidden(id)) return false
-    if (this.#hasKey !== undefined && id.startsWith('key-')) return true
-    return typeof encoded === 'string' ? this.#matcher.mayMatchText(encoded) : this.#matcher.mayMatch(encoded)
-  }
-
-  /** Adds the tasks whose current state matches. Returns the last added ID if the page is full. */
-  async #collect(ids: readonly string[]): Promise<string | undefined> {
-    const { store } = this.#parts
-    const limit = Math.min(this.#request.limit, SEARCH_PAGE_SIZE_MAX)
-    for (let at = 0; at < ids.length; at += LOAD_BATCH_SIZE) {
-      const batch = ids.slice(at, at + LOAD_BATCH_SIZE)
-      const ended = new Map((await store.lastRuns(batch)).map(each => [each.taskId, each]))
-      const records = await store.loadStored(batch)
-      try {
-        for (const [i, id] of batch.entries()) {
-          const record = records[i]
-          if (record !== undefined && !isExhaustedTombstone(record)) this.#addRecord(record)
-          else this.#addEnded(ended.get(id))
-          if (this.#found.length >= limit || this.#bytes >= PAGE_BYTES) return id
-        }
-      } finally {
-        for (const record of records) if (record !== undefined) store.release(record)
-      }
-      if (this.#budget.mustYield) await this.#budget.yield()
-    }
-    return undefined
-  }
-
-  #addRecord(record: LiveRecord): void {
-    const view = this.#matchRecord(record)
-    if (view === undefined) return
-    this.#found.push({ view, kept: [...record.kept], life: record.life, times: record })
-    this.#bytes += estimateResponseBytes(record, false)
-  }
-
-  #addEnded(ended: EndedRun | undefined): void {
-    if (ended === undefined || this.#request.filter.state === undefined) return
-    const view = endedTaskView(ended)
-    const hasKey = this.#hasKey?.(view) === true
-    if (!this.#passesFilter(view, hasKey)) return
-    if (!this.#matcher.matches({ ...endedRunView(ended), key: view.key, payload: view.payload }, hasKey))
-      return
-    this.#found.push({ view, kept: [], life: ended.life })
-    this.#bytes += ended.task?.definition.payload.length ?? 0
-  }
-
-  /** Returns the task's view if the task matches. */
-  #matchRecord(stored: LiveRecord): TaskView | undefined {
-    const { store } = this.#parts
-    const matcher = this.#matcher
-    const record = store.visible(stored)
-    if (!isListed(record)) return undefined
-    const { definition } = record
-    const hasKey = this.#hasKey?.(definition) === true
-    const mayMatch =
-      hasKey ||
-      matcher.mayMatch(definition.source, definition.start, definition.end) ||
-      record.runs.some(({ body, steps }) => matcher.mayMatch(body) || steps?.payload !== undefined)
-    if (!mayMatch) return undefined
-    const view = taskView(record, store.node)
-    if (!this.#passesFilter(view, hasKey)) return undefined
-    const contents = { task: view.id, key: view.key, payload: view.payload, meta: view.meta }
-    if (matcher.matches(contents, hasKey)) return view
-    // The record of a recurring task holds finished runs only briefly, so matching them would be unpredictable.
-    const runs = record.runs.filter(({ state }) => !definition.recurring || !isRunEnd(state))
-    return runs.some(run => matcher.matches({ ...runView(record, run, ''), ...contents }, hasKey))
-      ? view
-      : undefined
-  }
+    if (budget.mustYield) await budget.yield()
+  } while (bytes < PAGE_BYTES && !budget.isSpent)
+  const isLast = scan.end === undefined && scan.matchesAfter(end, 1).length === 0
+  return { tasks, positions, end: isLast ? undefined : end }
 }
