@@ -101,6 +101,8 @@ export interface BaseClientOptions {
    * until the mesh is ready.
    */
   readonly autoBootstraps?: boolean | undefined
+  /** True if forwarding tasks is expensive, because nodes communicate through the database. */
+  readonly keepsListsLocal?: boolean | undefined
 }
 
 const WORKER_FLOW_CONTROL_WINDOW = 4000
@@ -150,7 +152,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     const link = new EngineLink(parts.channel)
     const engineCalls = new EngineCalls(
       { link, random: parts.random, now },
-      { outstandingMax: PENDING_CALLS_MAX },
+      { outstandingMax: PENDING_CALLS_MAX, keepsListsLocal: options.keepsListsLocal },
       event => this.#onEvent(event),
     )
     const readyWait = new ReadinessGate(waitMs => engineCalls.call({ method: 'ready', waitMs }), {

@@ -39,6 +39,8 @@ import { RetryDeduplicator } from './request-ids.ts'
 interface CallerOptions {
   /** Maximum number of unacknowledged tasks. Beyond this limit, `schedule()` rejects with TOO_MANY. */
   readonly outstandingMax: number
+  /** If true, long lists of tasks get IDs in ranges that this node owns. */
+  readonly keepsListsLocal?: boolean | undefined
 }
 
 /** The outcome of scheduling one task. */
@@ -133,7 +135,7 @@ export class EngineCalls implements LinkUser {
 
   /** Notifies the ID generator that the next `length` IDs belong to one list of tasks. */
   beginList(length: number): void {
-    this.#ids.beginList(length)
+    this.#ids.beginList(length, this.#options.keepsListsLocal)
   }
 
   /** Schedules the tasks in order. Resolves with their outcomes once the engine acknowledges them. */

@@ -1,6 +1,7 @@
 /** createNode: checks the options, starts the engine's thread, and returns the node. */
 
 import type { Endpoint } from '../adapters/network/addresses.ts'
+import { DATABASE } from '../adapters/network/addresses.ts'
 import { shellHandler } from '../adapters/shell/shell.ts'
 import { portOfSlot, slotPath } from '../adapters/stores/slots.ts'
 import {
@@ -128,6 +129,7 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
       meta: options.meta,
       handlers: { ...builtInHandlers, ...options.handlers },
       autoBootstraps: store !== undefined && mesh?.join.length === 0,
+      keepsListsLocal: mesh?.listen === DATABASE,
     },
     { ...started, commands: options.commands },
   )

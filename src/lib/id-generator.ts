@@ -14,6 +14,8 @@
  * - A long list saturates a node, so its runs spread to other nodes anyway. It is split into 16 groups, because more
  *   groups would add per-range overhead and messages. In a burst of lists, groups grow further, since the number of
  *   lists spreads the load.
+ * - If nodes communicate through a database, a long list gets ranges that the receiving node owns. Forwarding would
+ *   write each payload to the database twice and read it once.
  *
  * Stores may contain legacy IDs of 18 letters and digits without a mark. Legacy and user-supplied IDs are hashed whole.
  * A user-supplied ID that matches the generated format is treated as generated. That is harmless, and the leading zero
@@ -48,6 +50,11 @@ const BURST_GROUP_IDS_MAX = 1024
  * tasks would accumulate in one range.
  */
 const LOCAL_GROUP_MS = 1000
+/**
+ * The shortest list that may stay on the receiving node. It is twice the default concurrency, so the node forwards some
+ * of the list's runs and the other nodes do not stay idle.
+ */
+const LOCAL_LIST_LENGTH_MIN = 200
 /** How many ID suffixes are tried to find one that hashes to a range that the local engine owns. */
 const LOCAL_SUFFIX_TRIES_MAX = 4096
 
@@ -103,6 +110,7 @@ export class IdGenerator {
    * times.
    */
   #listGroupCapacity = 0
+  #isListLocal = false
   /** Exponentially decaying count of the IDs in recent long lists, and the time of its last update. */
   #recentIdCount = 0
   #burstUpdatedAt = Number.NEGATIVE_INFINITY
@@ -128,9 +136,13 @@ export class IdGenerator {
     this.#localSuffixExpiresAt = Number.NEGATIVE_INFINITY
   }
 
-  /** Prepares to generate IDs for a list of `length` tasks, by choosing how many consecutive IDs share a range. */
-  beginList(length: number): void {
-    const isLong = length > GROUPS_PER_LONG_LIST * GROUP_IDS_MAX
+  /**
+   * Prepares to generate IDs for a list of `length` tasks, by choosing how many consecutive IDs share a range. With
+   * `prefersLocal`, a long list uses only ranges that the engine owns.
+   */
+  beginList(length: number, prefersLocal = false): void {
+    this.#isListLocal = prefersLocal && length >= LOCAL_LIST_LENGTH_MIN
+    const isLong = this.#isListLocal || length > GROUPS_PER_LONG_LIST * GROUP_IDS_MAX
     if (!isLong && this.#listGroupCapacity === 0) return
     this.#listGroupCapacity = isLong ? this.#groupCapacityForList(length) : 0
     this.#nextGroup(this.#listGroupCapacity || 1)
@@ -162,7 +174,7 @@ export class IdGenerator {
     if (this.#isLocal === undefined) return this.next()
     this.#advanceTime()
     if (this.#idsInLocalGroup === GROUP_IDS_MAX || this.#timestampMs >= this.#localSuffixExpiresAt)
-      this.#startLocalGroup(this.#isLocal)
+      this.#startLocalGroup()
     this.#idsInLocalGroup++
     return buildId(this.#timePrefix, this.#count++, this.#localSuffix)
   }
@@ -179,12 +191,18 @@ export class IdGenerator {
     return buildId(this.#timePrefix, this.#count++, tail)
   }
 
-  #startLocalGroup(isLocal: (id: string) => boolean): void {
+  #startLocalGroup(): void {
     this.#idsInLocalGroup = 0
     this.#localSuffixExpiresAt = this.#timestampMs + LOCAL_GROUP_MS
-    for (let tries = 0; tries < LOCAL_SUFFIX_TRIES_MAX; tries++) {
-      this.#localSuffix = this.#nextSuffix()
-      if (isLocal(`${this.#timePrefix}000${this.#localSuffix}`)) break
+    this.#localSuffix = this.#nextLocalSuffix()
+  }
+
+  /** Returns the ID suffix of a new group in a range that the engine owns, if such a range is known. */
+  #nextLocalSuffix(): string {
+    const head = `${idTimePrefix(0)}000`
+    for (let tries = 1; ; tries++) {
+      const suffix = this.#nextSuffix()
+      if (tries === LOCAL_SUFFIX_TRIES_MAX || this.#isLocal?.(head + suffix) !== false) return suffix
     }
   }
 
@@ -203,7 +221,7 @@ export class IdGenerator {
   #nextGroup(capacity: number): void {
     this.#groupCapacity = capacity
     this.#idsInGroup = 0
-    this.#suffix = this.#nextSuffix()
+    this.#suffix = this.#isListLocal ? this.#nextLocalSuffix() : this.#nextSuffix()
   }
 
   /** Returns the ID suffix of a new group. */

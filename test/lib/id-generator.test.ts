@@ -204,6 +204,25 @@ describe('an ID generated for a locally owned range', () => {
     expect(ids.nextLocal().slice(12)).not.toBe(made.at(-1)?.slice(12))
   })
 
+  test.for([
+    [199, true, false],
+    [200, true, true],
+    [5000, true, true],
+    [5000, false, false],
+  ])(
+    'is used for a list of %i tasks if local ranges are preferred (%s): %s',
+    ([length, prefers, isLocal]) => {
+      const ids = idsOf(9)
+      ids.setLocalPredicate(isNear)
+      ids.beginList(length, prefers)
+      const made = madeOf(ids, length)
+      expect(made.every(isNear)).toBe(isLocal)
+      expect(new Set(made.map(id => rangeOf(id, RANGES))).size).toBeGreaterThan(4)
+      ids.beginList(100, prefers)
+      expect(madeOf(ids, 100).every(isNear)).toBe(false)
+    },
+  )
+
   test('is unique and time-ordered among ordinary IDs', () => {
     const ids = idsOf(7)
     ids.setLocalPredicate(isNear)

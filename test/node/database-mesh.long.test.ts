@@ -306,6 +306,34 @@ describe.concurrent.each([
     },
   )
 
+  test.runIf(isInstalled)(
+    "keep a long list of tasks on one node with listen: 'database', and still share its runs",
+    async ({ expect, onTestFinished }) => {
+      const options = { store: bed.database(), listen: 'database', log: false } as const
+      const nodes = [await createNode(options), await createNode(options)]
+      const { promise: released, resolve: release } = Promise.withResolvers<void>()
+      onTestFinished(async () => {
+        release()
+        await Promise.all(nodes.map(node => node.close()))
+      })
+      const started = [0, 0]
+      for (const [i, node] of nodes.entries())
+        node.handle('work', () => {
+          started[i]++
+          return released
+        })
+      const ownersOf = async (length: number) => {
+        const tasks = await nodes[0].schedule(Array.from({ length }, () => ({ name: 'later', after: '1h' })))
+        const sample = tasks.filter((_, i) => i % 10 === 0)
+        return new Set(await Promise.all(sample.map(async ({ id }) => (await nodes[0].explain(id)).owner)))
+      }
+      await expect.poll(async () => (await ownersOf(100)).size, { timeout: 30_000 }).toBe(2)
+      await expect.poll(async () => (await ownersOf(200)).size, { timeout: 30_000 }).toBe(1)
+      await nodes[0].schedule(Array.from({ length: 200 }, () => ({ name: 'work' })))
+      await expect.poll(() => started, { timeout: 30_000 }).toEqual([100, 100])
+    },
+  )
+
   test.runIf(isInstalled)('reject mesh.expect', async () => {
     const refused = createNode({ store: bed.database(), listen: '127.0.0.1:0', mesh: { expect: 3 } })
     await expect(refused).rejects.toMatchObject({ code: 'INVALID', field: 'mesh.expect' })
