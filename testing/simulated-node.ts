@@ -12,6 +12,7 @@ import type { SeededRandom } from '../sim/seeded-random.ts'
 import { SimulatedDisk, SimulatedStore } from '../sim/simulated-store.ts'
 import { Trace } from '../sim/trace.ts'
 import type { VirtualClock } from '../sim/virtual-clock.ts'
+import { auditOwnCalls } from '../src/api/audit-own-calls.ts'
 import type { BaseClientOptions, BaseClientParts } from '../src/api/base-client.ts'
 import { LocalNode } from '../src/api/local-node.ts'
 import type { Handlers, Node } from '../src/api/types.ts'
@@ -208,11 +209,12 @@ export class SimulatedNode {
     const thread = { threadId: -1, once: () => undefined } as unknown as BaseClientParts['thread']
     const { concurrency, profile, handlers, middleware, meta } = this.#settings
     const worker = `node-${this.number}-${this.#incarnationCount}`
-    return new LocalNode(
+    const node = new LocalNode(
       { channel: ours, random: random.fork('front'), clock, thread, died },
       { worker, profile, concurrency, handlers, middleware, meta },
       { isAlone: this.host === undefined },
-    ) as unknown as Node
+    )
+    return auditOwnCalls(node) as unknown as Node
   }
 
   #onEngineStopped(process: SimulatedProcess, error: unknown): void {

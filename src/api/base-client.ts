@@ -7,6 +7,7 @@ import type { Worker as Thread } from 'node:worker_threads'
 import { startProbe, type WatchdogSettings } from '../adapters/watchdog/probe.ts'
 import { TaskCallSequencer } from '../engine/requests/call-order.ts'
 import { CarillonError } from '../errors.ts'
+import { printable } from '../lib/text.ts'
 import type { DefinitionInput } from '../model/task/definition.ts'
 import { idOfKey } from '../model/task/derived-ids.ts'
 import { type HandlerLimit, parseCallLimit } from '../model/task/limits.ts'
@@ -18,15 +19,18 @@ import type { Profile } from '../model/task/policy.ts'
 import { type Origin, TENANT_BYTES_MAX } from '../model/task/policy-text.ts'
 import { type OccurrenceSpec, occurrences } from '../model/task/schedule/recurrence.ts'
 import type { TaskView } from '../model/task/views.ts'
+import { APP_PREFIX, type AuditPage } from '../model/wire/audit.ts'
 import type { EngineEvent } from '../model/wire/calls.ts'
 import type { MeshEvent } from '../model/wire/events.ts'
 import type { Random } from '../ports/random.ts'
 import type { WorkerChannel } from '../ports/worker-channel.ts'
+import { AuditBuffer } from './audit-buffer.ts'
 import { CalendarCalls } from './calendars.ts'
 import { checkedCallOptions, parseGraceMs } from './call-options.ts'
 import { CallSender } from './call-sender.ts'
 import { EngineCalls } from './calls.ts'
 import { ClientCalls } from './client-calls.ts'
+import type { AuditFilter } from './contracts/audit.ts'
 import type {
   LimitChange,
   RetryPlan,
@@ -143,6 +147,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   readonly #scheduling: Scheduling
   readonly #kind: ClientKind
   readonly #sender: CallSender
+  readonly #auditBuffer: AuditBuffer
   #closing: Promise<void> | undefined
   #closedResolvers!: { resolve: () => void; reject: (error: CarillonError) => void }
 
@@ -237,6 +242,16 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       task: (id, call) => this.task(id, call),
       status: call => this.status(call),
     })
+    this.#auditBuffer = new AuditBuffer({
+      by: APP_PREFIX + worker,
+      clock,
+      write: changes =>
+        this.recordChanges(changes).catch((error: Error) =>
+          this.warn(
+            printable(`The audit log may lack ${changes.length} of this process's changes. ${error.message}`),
+          ),
+        ),
+    })
     const handlersReady = Object.entries(options.handlers)
       .map(([name, handler]) => this.#handlers.set(name, handler as AnyHandler))
       .filter(each => each !== undefined)
@@ -250,6 +265,20 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   protected static handlersMissing(baseClient: BaseClient): readonly string[] {
     return baseClient.#handlers.limits.unused
   }
+
+  /** Records the changes that `schedule()` makes from now on, and returns the buffer for other changes. */
+  startAuditing(): AuditBuffer {
+    this.#scheduling.onChange = change => this.#auditBuffer.add(change)
+    return this.#auditBuffer
+  }
+
+  override async audit(filter?: AuditFilter, hidden?: readonly string[]): Promise<AuditPage> {
+    await this.#auditBuffer.flush()
+    return super.audit(filter, hidden)
+  }
+
+  /** Logs a warning. A client has no log. */
+  warn(_line: string): void {}
 
   /** Registers a listener for recurring tasks that are scheduled without an explicit ID. */
   protected onRecurringWithoutId(listener: (task: DefinitionInput) => void): void {
@@ -408,6 +437,8 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     // Return prefetched runs first, so that an at-most-once run that never started is not recorded as lost.
     this.#worker.drain()
     if (!this.#kind.isStandalone) this.#worker.handOverSteps()
+    const audited = this.#auditBuffer.close()
+    if (audited !== undefined) await audited
     try {
       await this.#engineCalls.call({ method: 'close', graceMs })
     } catch (error) {
@@ -427,6 +458,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     this.feed.stop()
     this.#readinessGate.stop(error)
     this.#engineCalls.stop(error)
+    void this.#auditBuffer.close()
     this.#link.close()
     this.#closedResolvers.reject(error)
     void this.closeExtensions()

@@ -3,6 +3,7 @@
  * types.
  */
 
+import { auditOwnCalls } from './audit-own-calls.ts'
 import { LocalClient, openClient } from './local-client.ts'
 import { substituteFor } from './node-substitute.ts'
 import type { CreateClientOptions } from './options.ts'
@@ -27,5 +28,5 @@ import type { Client, Handlers, NoHandlers } from './types.ts'
 export async function createClient<const H extends Handlers = NoHandlers>(
   options: CreateClientOptions<H>,
 ): Promise<Client<H>> {
-  return (substituteFor(options) ?? (await openClient(options, LocalClient))) as Client<H>
+  return (substituteFor(options) ?? auditOwnCalls(await openClient(options, LocalClient))) as Client<H>
 }

@@ -18,6 +18,7 @@ import { SystemRandom } from '../adapters/system/system-random.ts'
 import { startThreadPool, widenThreadPool } from '../adapters/threads/thread-pool.ts'
 import { redact } from '../lib/redact.ts'
 import { invalid } from '../model/task/options/schema.ts'
+import { auditOwnCalls } from './audit-own-calls.ts'
 import type { TlsFiles } from './contracts/server.ts'
 import { unusedTokenWarning, withEnvironment } from './environment.ts'
 import { getHandlerPlacement } from './handlers/handler-at.ts'
@@ -133,6 +134,7 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
     },
     { ...started, commands: options.commands },
   )
+  auditOwnCalls(node)
   if (monitor !== undefined) monitorEventLoopDelay(monitor, node.closed)
   if (log !== undefined) {
     node.logWarningsTo(log)

@@ -149,7 +149,7 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
     this.onRecurringWithoutId(task => duplicateScheduleCheck.onScheduled(task))
   }
 
-  warn(line: string): void {
+  override warn(line: string): void {
     this.#log?.(line)
   }
 

@@ -18,6 +18,7 @@ import { type Origin, queueNameOf } from '../model/task/policy-text.ts'
 import { hasScheduleEnded, recurrenceOf } from '../model/task/schedule/recurrence.ts'
 import { hasPendingRuns, type StatusView, type TaskView } from '../model/task/views.ts'
 import type { Clock } from '../ports/clock.ts'
+import { type Change, isCoalesced, taskChange } from './audit-changes.ts'
 import { checkedCallOptions } from './call-options.ts'
 import type { EngineCalls, ScheduleOutcome, ScheduleOutcomes } from './calls.ts'
 import type { ScheduledBody } from './contracts/common-calls.ts'
@@ -60,6 +61,8 @@ export class Scheduling {
   readonly #parts: SchedulingParts
   /** Called for each recurring task that is scheduled without an explicit ID. */
   onRecurringWithoutId: ((task: DefinitionInput) => void) | undefined
+  /** Called for each task that `schedule()` replaces, and each recurring task that it creates. */
+  onChange: ((change: Change) => void) | undefined
 
   constructor(parts: SchedulingParts) {
     this.#parts = parts
@@ -305,6 +308,7 @@ export class Scheduling {
     const inputs = this.#buildDefinitions([options], call, () => '', this.#parts.meta?.() ?? undefined)
     const [input] = inputs as readonly [DefinitionInput]
     const { answers, copies } = await this.#send(inputs, call)
+    this.#reportChange(options, input, answers?.[0])
     const ended = answers && (await this.#findFinished(inputs, answers, call.signal))
     const task = this.#createTaskHandle(input, answers?.[0], copies, ended?.has(0))
     this.#reportRecurringWithoutId(inputs)
@@ -315,6 +319,8 @@ export class Scheduling {
     const inputs = this.#buildDefinitions(list, call, i => `[${i}]`, this.#parts.meta?.() ?? undefined)
     if (inputs.length === 0) return []
     const { answers, copies } = await this.#send(inputs, call)
+    for (let i = 0; i < inputs.length; i++)
+      this.#reportChange(list[i], inputs[i] as DefinitionInput, answers?.[i])
     const rejected = answers?.find(answer => answer instanceof CarillonError)
     if (rejected !== undefined) {
       // `results` is not enumerable, so that logging the error does not print the whole list.
@@ -323,6 +329,17 @@ export class Scheduling {
     this.#reportRecurringWithoutId(inputs)
     const ended = answers && (await this.#findFinished(inputs, answers, call.signal))
     return inputs.map((input, i) => this.#createTaskHandle(input, answers?.[i], copies, ended?.has(i)))
+  }
+
+  /** `options` may be missing, because the caller can empty its list while the call is in flight. */
+  #reportChange(
+    options: AnyTaskOptions | undefined,
+    input: DefinitionInput,
+    answer: ScheduleOutcome = 'created',
+  ): void {
+    const isChange = answer === 'created' ? input.schedule.kind !== 'at' : answer === 'replaced'
+    if (!isChange || (options !== undefined && isCoalesced(options))) return
+    for (const change of taskChange('schedule', input.id, answer as string)) this.onChange?.(change)
   }
 
   #reportRecurringWithoutId(inputs: readonly DefinitionInput[]): void {

@@ -16,7 +16,7 @@ export function auditGapTexts(
   )
   if (truncatedAt !== null)
     texts.push(
-      `Entries up to ${timeText(truncatedAt)} were deleted, because the audit log reached its size limit.`,
+      `Some entries up to ${timeText(truncatedAt)} were deleted, because the audit log reached its size limit.`,
     )
   return texts
 }

@@ -43,7 +43,7 @@ export class MeshClient extends LocalClient implements RemoteNode {
     return client.#audited
   }
 
-  warn(line: string): void {
+  override warn(line: string): void {
     process.stderr.write(`carillon: ${line}\n`)
   }
 

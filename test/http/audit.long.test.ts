@@ -8,6 +8,7 @@ import { CarillonError } from '../../src/errors.ts'
 import { audited } from '../../src/http/audited.ts'
 import { HttpClient } from '../../src/http/client.ts'
 import { ROUTES } from '../../src/http/routes.ts'
+import { createClient } from '../../src/index.ts'
 import { realNode } from '../cli/commands/real-node.ts'
 import { ApiFixture } from './api-fixture.ts'
 
@@ -87,6 +88,30 @@ test('an interrupted call is recorded as unconfirmed, and a failed recording is 
   expect(node.recordChanges.mock.lastCall).toMatchObject([[{ id: 'a', unconfirmed: true }]])
   await audited(node, 'ann').pause('b')
   expect(node.warn.mock.calls).toEqual([['The audit log may lack this change: pause b by ann. Disk full.']])
+})
+
+test('a node and a client write their buffered entries when they close, and a request is recorded once', async () => {
+  const dataDir = mkdtempSync(join(tmpdir(), 'carillon-audit-'))
+  onTestFinished(() => rmSync(dataDir, { recursive: true }))
+  const mesh = { secret: '0123456789abcdefghijklmnopqrstuvwxyz' }
+  const options = { dataDir, listen: '127.0.0.1:0', mesh }
+  const { api, admin } = await open(options)
+  const client = await createClient({ join: [api.node.address as string], mesh })
+  await client.schedule({ id: 'a', name: 'double', every: '1d' })
+  await client.pause('a')
+  await client.close()
+  await admin.resume('a')
+  await api.node.trigger('a')
+  await api.node.cancel('a')
+  await api.close()
+  const { entries } = await (await open(options)).admin.audit()
+  expect(entries.map(({ by, call }) => `${by.split(':')[0]} ${call}`).sort()).toEqual([
+    'app cancel',
+    'app pause',
+    'app schedule',
+    'app trigger',
+    'token resume',
+  ])
 })
 
 test('commands with --join are recorded', async () => {

@@ -21,7 +21,7 @@ export const AUDITED_CALLS = [
 export interface AuditFilter {
   /** Only changes to the task with this id, or to its runs. A run id selects the run's task. */
   readonly task?: string | undefined
-  /** Only changes by the access key or user with this name. */
+  /** Only changes by the access key or user with this name. `'app:'` selects all calls in application code. */
   readonly by?: string | undefined
   /** Only this operation, such as `pause`. */
   readonly call?: string | undefined

@@ -108,8 +108,8 @@ export interface CommonCalls {
    */
   logs(id: string, options?: CallOptions): Promise<RunLog>
   /**
-   * Returns a page of the audit log, newest first. The log records who made each change through the CLI, the
-   * dashboard or the HTTP API.
+   * Returns a page of the audit log, newest first. The log records who made each change, in application code
+   * or through the CLI, the dashboard or the HTTP API.
    * @example
    * const { entries } = await node.audit({ task: 'nightly-report', since: '7d' })
    */

@@ -86,11 +86,12 @@ of a shell command appears after the command exits, with stdout before stderr.`,
   {
     name: 'audit',
     summary: 'list who paused, cancelled, retried or changed what',
-    details: `The command lists the latest 100 changes made through the CLI, the dashboard
-or the HTTP API. With --json, it prints all changes, one per line.`,
+    details: `The command lists the latest 100 changes made in application code or through
+the CLI, the dashboard or the HTTP API. With --json, it prints all changes, one
+per line.`,
     words: [{ ...TASK_OR_RUN_ID_ARGUMENT, text: 'task ID or key', optional: true }],
     options: [
-      { flags: '--by <name>', text: 'only changes by this access key or user' },
+      { flags: '--by <name>', text: 'only changes by this access key or user, or app: for code' },
       { flags: '--action <action>', text: 'only this action, such as pause or cancel' },
       { flags: '--since <time>', text: 'only changes since this time: 22:00, yesterday, 24h' },
       { flags: '--until <time>', text: 'only changes before this time' },

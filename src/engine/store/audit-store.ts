@@ -4,19 +4,20 @@
  * - `ue <position>`: an entry, as checksummed JSON.
  * - `ut <task hash> <position>`: the index by task.
  *
- * A position has 40 hex digits: the inverted time (12), an inverted sequence number (8), the start ID of the recording
- * process (12) and the task hash (8). Storage keys are never encrypted, so they contain no names.
+ * A position has 40 hex digits: the inverted time (12), an inverted sequence number (7), the quota (1), the start ID of
+ * the recording process (12) and the task hash (8). Storage keys are never encrypted, so they contain no names.
  */
 
 import { hexOf, tryDecode, utf8Of } from '../../lib/bytes.ts'
 import { parseChecksummedJson, toChecksummedJson, verifyChecksum } from '../../lib/checksum.ts'
 import { hash32 } from '../../lib/hash.ts'
-import type {
-  AuditChange,
-  AuditEntry,
-  AuditMatches,
-  AuditQuery,
-  StoredAuditEntry,
+import {
+  APP_PREFIX,
+  type AuditChange,
+  type AuditEntry,
+  type AuditMatches,
+  type AuditQuery,
+  type StoredAuditEntry,
 } from '../../model/wire/audit.ts'
 import type { StoreOp } from '../../ports/store.ts'
 import { AUDIT_MARKER_KEY } from './keys.ts'
@@ -24,6 +25,14 @@ import type { Identity } from './meta.ts'
 import type { SharedStore } from './retrying-store.ts'
 
 const ENTRIES_MAX = 200_000
+/** Each quota has its own size limit, so an application's frequent calls displace only each other. */
+const QUOTAS = { operators: 'f', application: 'e', frequent: 'd' }
+const QUOTA_DIGIT = 19
+/** The size limit of each of the application's quotas, relative to that of operators. */
+const APP_SHARE = 0.25
+const FREQUENT_CALLS = ['schedule', 'cancel', 'send']
+/** A buffered change keeps its own time within this bound, because a client's clock may be wrong. */
+const BACKDATE_MS_MAX = 60_000
 const PAGE_SIZE = 500
 const SWEEP_INTERVAL_MS = 3_600_000
 const TIME_MAX = 2 ** 48 - 1
@@ -71,11 +80,16 @@ export class AuditStore {
   }
 
   /** Gives a change its time and its position. */
-  stamp(change: AuditChange): StoredAuditEntry {
-    const at = Math.floor(this.#parts.now())
+  stamp({ at: madeAt, ...change }: AuditChange): StoredAuditEntry {
+    const now = this.#parts.now()
+    const at = Math.floor(Math.min(now, Math.max(madeAt ?? now, now - BACKDATE_MS_MAX)))
     const start = hexOf(this.#parts.store.identity.actor.startId).slice(0, 12)
     return [
-      timePrefix(at) + hex(~this.#sequence++ >>> 0, 8) + start + taskHash(change.task),
+      timePrefix(at) +
+        hex(~this.#sequence++ & 0xfffffff, 7) +
+        quotaOf(change) +
+        start +
+        taskHash(change.task),
       { at, ...change },
     ]
   }
@@ -161,18 +175,20 @@ export class AuditStore {
     return hasGrown || Math.abs(this.#parts.now() - this.#sweptAt) >= SWEEP_INTERVAL_MS
   }
 
-  /** Deletes expired entries, and the oldest entries beyond the size limit. */
+  /** Deletes expired entries, and the oldest entries beyond each quota's size limit. */
   async sweep(): Promise<void> {
     this.#sweptAt = this.#parts.now()
     this.#addedSinceSweep = 0
     const since = this.#retainedSince
-    let count = 0
+    const counts: Record<string, number> = {}
     for await (const page of this.positions()) {
       const ops: StoreOp[] = []
       for (const position of page) {
         const at = timeOf(position)
         if (at >= since) {
-          if (++count <= this.#entriesMax) continue
+          const quota = position.charAt(QUOTA_DIGIT)
+          counts[quota] = (counts[quota] ?? 0) + 1
+          if (counts[quota] <= this.#entriesMax * (quota === QUOTAS.operators ? 1 : APP_SHARE)) continue
           this.#truncatedAt = Math.max(this.truncatedAt, at)
         }
         ops.push({ type: 'del', key: entryKey(position) }, { type: 'del', key: indexKey(position) })
@@ -184,7 +200,13 @@ export class AuditStore {
 
 function matches(entry: AuditEntry, query: AuditQuery): boolean {
   const { task = entry.task, by = entry.by, call = entry.call, hidden = [] } = query
-  return task === entry.task && by === entry.by && call === entry.call && !hidden.includes(entry.call)
+  const isBy = by === entry.by || (by === APP_PREFIX && entry.by.startsWith(by))
+  return task === entry.task && isBy && call === entry.call && !hidden.includes(entry.call)
+}
+
+function quotaOf({ by, call }: AuditChange): string {
+  if (!by.startsWith(APP_PREFIX)) return QUOTAS.operators
+  return FREQUENT_CALLS.includes(call) ? QUOTAS.frequent : QUOTAS.application
 }
 
 function hex(value: number, digits: number): string {

@@ -11,8 +11,8 @@ const ADMIN_CALLS = [...MESH_ROUTES, ...ACCESS_ROUTES, ...ALERT_ROUTES]
   .map(({ call }) => call)
 
 const ENTRY = Type.Object({
-  at: Type.Number('when the change was recorded, epoch ms'),
-  by: Type.String('the name of the access key or user'),
+  at: Type.Number('when the change was made, epoch ms'),
+  by: Type.String('the name of the access key or user, or app:PROCESS for application code'),
   call: Type.String('the operation'),
   id: orNull(Type.String('the id or name of the changed object')),
   task: Type.Optional(Type.String('the task id, if a task or run was changed')),

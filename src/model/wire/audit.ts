@@ -2,13 +2,16 @@
 
 /** One change in the audit log. */
 export interface AuditEntry {
-  /** When the change was recorded, in epoch milliseconds. */
+  /** When the change was made, in epoch milliseconds. */
   readonly at: number
-  /** The name of the access key or dashboard user, `token` for a node's token, or `join:USER` for `carillon --join`. */
+  /**
+   * The name of the access key or dashboard user, `token` for a node's token, `join:USER` for `carillon --join`, or
+   * `app:PROCESS` for a call in application code.
+   */
   readonly by: string
   /** The operation, such as `pause` or `setCalendar`. */
   readonly call: string
-  /** The id or name of the changed object, or null if the change applies to the whole node or mesh. */
+  /** The id or name of the changed object, or null if the change applies to the whole node or mesh, or if the entry counts unlisted calls. */
   readonly id: string | null
   /** The task id, if the changed object is a task or one of its runs. */
   readonly task?: string | undefined
@@ -26,11 +29,15 @@ export interface AuditPage {
   readonly after: string | null
   /** The ids of the nodes whose log could not be read. Entries that only those nodes store are missing. */
   readonly unreachable: readonly string[]
-  /** If the log exceeded its size limit, entries up to this time (epoch milliseconds) were deleted early. Otherwise null. */
+  /** If the log exceeded a size limit, some entries up to this time (epoch milliseconds) were deleted early. Otherwise null. */
   readonly truncatedAt: number | null
 }
 
-export type AuditChange = Omit<AuditEntry, 'at'>
+/** `at` is set if the change has waited in a buffer. */
+export type AuditChange = Omit<AuditEntry, 'at'> & { readonly at?: number }
+
+/** The start of `by` in the entries of application code. */
+export const APP_PREFIX = 'app:'
 
 /** A position is the unique ID of an entry. Positions sort newest first (engine/store/audit-store.ts). */
 export type StoredAuditEntry = readonly [position: string, entry: AuditEntry]
@@ -60,8 +67,11 @@ export function isAuditPosition(value: unknown): value is string {
 }
 
 export function isAuditChange(value: unknown): value is AuditChange {
-  const { by, call, id, task = '', detail = '' } = (value ?? {}) as Partial<AuditChange>
-  return [by, call, id === null ? '' : id, task, detail].every(text => typeof text === 'string')
+  const { at = 0, by, call, id, task = '', detail = '' } = (value ?? {}) as Partial<AuditChange>
+  return (
+    Number.isFinite(at) &&
+    [by, call, id === null ? '' : id, task, detail].every(text => typeof text === 'string')
+  )
 }
 
 export function isStoredAuditEntry(value: unknown): value is StoredAuditEntry {
