@@ -100,9 +100,8 @@ export function trackedNode(node: Node, tracker: CallTracker): Node {
   const calls = node.calendars as CalendarCalls
   const calendars: Node['calendars'] = {
     list: options => tracker.call(calls.list(options)),
-    // Parse the calendar here, because virtual time would advance while the node lazily loads the parser.
-    set: async (name, calendar, options) =>
-      tracker.call(calls.keep(name, readCalendar(calendar, calls.now()), options)),
+    // Pass the parser, because virtual time would advance while the node lazily loads it.
+    set: (name, calendar, options) => tracker.call(calls.set(name, calendar, options, readCalendar)),
     remove: (name, options) => tracker.call(calls.remove(name, options)),
   }
 

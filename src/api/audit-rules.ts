@@ -3,8 +3,10 @@
 import { type ErrorCode, isCarillonError } from '../errors.ts'
 import { isExported } from '../model/task/options/export.ts'
 import { type Change, change, isCoalesced, taskChange } from './audit-changes.ts'
+import type { BaseClient } from './base-client.ts'
+import type { AccessKeyCalls } from './contracts/access.ts'
 import type { RetryRunOptions } from './contracts/common-calls.ts'
-import type { LocalNode } from './local-node.ts'
+import type { Alerts } from './types.ts'
 
 export type Rule = (args: unknown[], result: unknown) => readonly Change[]
 /** For each method, returns the changes that a call made. `result` is undefined if the call was interrupted. */
@@ -17,7 +19,7 @@ type Rules<T> = {
 /** A change may have taken effect despite these errors. */
 const UNCONFIRMED_CODES: readonly ErrorCode[] = ['ABORTED', 'NOT_DURABLE', 'UNREACHABLE', 'STORE_UNREACHABLE']
 
-export const RULES: Rules<LocalNode> = {
+export const RULES: Rules<BaseClient & { readonly keys: AccessKeyCalls; readonly alerts: Alerts }> = {
   scheduleEach: ([tasks], results) =>
     tasks.flatMap((task, i) => {
       const result = results?.[i]

@@ -26,11 +26,9 @@ const LISTED_TASKS_MAX = 5
 
 export class CalendarCalls implements Calendars {
   readonly #parts: CalendarCallsParts
-  readonly now: () => number
 
   constructor(parts: CalendarCallsParts) {
     this.#parts = parts
-    this.now = parts.now
   }
 
   async list(options?: CallOptions): Promise<readonly CalendarView[]> {
@@ -40,17 +38,15 @@ export class CalendarCalls implements Calendars {
       .sort((a, b) => (a.name < b.name ? -1 : 1))
   }
 
-  async set(name: string, calendar: CalendarOptions, options?: CallOptions): Promise<CalendarResult> {
-    const { readCalendar } = await import('../model/task/schedule/calendars/read.ts')
-    return this.keep(name, readCalendar(calendar, this.now()), options)
-  }
-
-  /** Stores a calendar that has already been parsed. */
-  async keep(
+  /** The test kit passes `parse`, so that the parser is not loaded in virtual time. */
+  async set(
     name: string,
-    { report, ...value }: ParsedCalendar,
+    calendar: CalendarOptions,
     options?: CallOptions,
+    parse?: (calendar: CalendarOptions, now: number) => ParsedCalendar,
   ): Promise<CalendarResult> {
+    const read = parse ?? (await import('../model/task/schedule/calendars/read.ts')).readCalendar
+    const { report, ...value } = read(calendar, this.#parts.now())
     const { settings } = this.#parts
     checkCalendarName(name)
     // Skip the write if nothing changed, because applications typically set their calendars on every start.

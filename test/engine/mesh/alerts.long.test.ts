@@ -6,6 +6,7 @@ import type { LocalNode } from '../../../src/api/local-node.ts'
 import { type AlertOptions, parseAlertOptions } from '../../../src/engine/alerts/options.ts'
 import { CarillonError } from '../../../src/errors.ts'
 import type { Alert, AlertMessage } from '../../../src/model/task/alert.ts'
+import { readCalendar } from '../../../src/model/task/schedule/calendars/read.ts'
 import type { Store } from '../../../src/ports/store.ts'
 import { type FixtureNode, MeshFixture } from './fixture.ts'
 
@@ -507,8 +508,8 @@ test('a default alert reports once that a calendar ends within 60 days', async (
   const { calendars } = (bed.nodes[0] as FixtureNode).api as unknown as LocalNode
   const inDays = (days: number): string =>
     new Date(bed.clock.now() + days * 86_400_000).toISOString().slice(0, 10)
-  await bed.done(calendars.keep('far', { dates: [inDays(62)], hours: [] }))
-  await bed.done(calendars.keep('france', { dates: [inDays(58)], hours: [] }))
+  await bed.done(calendars.set('far', { dates: [inDays(62)] }, undefined, readCalendar))
+  await bed.done(calendars.set('france', { dates: [inDays(58)] }, undefined, readCalendar))
   const last = inDays(58)
   await bed.advance(300_000)
   expect(sent).toMatchObject([
