@@ -9,6 +9,7 @@ import {
 } from 'node:worker_threads'
 import type { OpenMonitor } from '../adapters/monitoring/monitor.ts'
 import { DATABASE } from '../adapters/network/addresses.ts'
+import { memoryBudget } from '../adapters/system/memory-budget.ts'
 import { ignoreClockShift, isClockShifted, NATIVE_TIME } from '../adapters/system/native-time.ts'
 import { assertNodeRuntime, assertPosix, runtimeName } from '../adapters/system/platform.ts'
 import { MessagePortChannel } from '../adapters/threads/channels.ts'
@@ -173,7 +174,9 @@ function newThread(
     transferList: [port],
     name: 'carillon',
     resourceLimits: {
-      maxYoungGenerationSizeMb: isByDatabase ? SMALL_YOUNG_GENERATION_MB : YOUNG_GENERATION_MB,
+      maxYoungGenerationSizeMb: isByDatabase
+        ? SMALL_YOUNG_GENERATION_MB
+        : YOUNG_GENERATION_MB * memoryBudget().share,
     },
     ...threadFlags(withPreloads),
   })

@@ -37,6 +37,11 @@ export interface EngineOptions {
    * less often.
    */
   readonly backlogMax: number
+  /**
+   * A task counts towards `queueMax`, `backlogMax` and `loadedMax` once for each started unit of its payload. A node
+   * derives the unit from its memory limit (adapters/system/memory-budget.ts).
+   */
+  readonly payloadUnitBytes: number
   /** New tasks are rejected when the disk has fewer free bytes than this reserve. */
   readonly freeBytesMin: number
   /** Caps the `freeBytesMin` reserve at this fraction of the disk size. */
@@ -87,6 +92,7 @@ export const DEFAULT_OPTIONS: EngineOptions = {
   forwardedRuns: { windowMax: 256, announceMs: 50 },
   lifecycle: { lazyStartMs: 5, lazyStartMsMax: 100, openRunsMax: 1000, deadMs: 30 * 86_400_000 },
   backlogMax: 50_000,
+  payloadUnitBytes: Number.POSITIVE_INFINITY,
   freeBytesMin: 128 * 1024 * 1024,
   freeShareMax: 0.25,
   housekeepingMs: 1000,

@@ -10,6 +10,7 @@ import { type NetworkStorage, type OpenedNetwork, openNetwork } from '../network
 import { databaseName } from '../stores/databases/database-server.ts'
 import type { OpenStore } from '../stores/open-store.ts'
 import { portOfSlot } from '../stores/slots.ts'
+import { memoryBudget } from '../system/memory-budget.ts'
 import type { SystemClock } from '../system/system-clock.ts'
 import { SystemRandom } from '../system/system-random.ts'
 import type { EngineThreadData, MeshSettings } from './thread-data.ts'
@@ -132,10 +133,11 @@ function buildEngineOptions(
   network: OpenedNetwork | undefined,
   diskBytes: number,
 ): Partial<EngineOptions> {
-  const { store, mesh } = DEFAULT_OPTIONS
+  const { store, mesh, dispatcher } = DEFAULT_OPTIONS
+  const { share, payloadUnitBytes } = memoryBudget()
   const { replicas, zone, weight, profile, ownership, forgetAfterMs } = data.mesh ?? mesh
   // Keep segments small on small disks, because an index flush temporarily doubles a segment's space.
-  const segmentBytesMax = Math.min(store.journal.segmentBytesMax, diskBytes / 64)
+  const segmentBytesMax = Math.min(store.journal.segmentBytesMax * share, diskBytes / 64)
   const lazyMs = data.store === undefined ? store.journal.lazyMs : DATABASE_LAZY_COMMIT_MS
   const journal = { ...store.journal, durability: data.durability, segmentBytesMax, lazyMs }
   const { join = [], foundsAlone, expect } = network ?? {}
@@ -147,6 +149,8 @@ function buildEngineOptions(
   }
   return {
     ...remote,
+    payloadUnitBytes,
+    dispatcher: { ...dispatcher, inFlightBytesMax: dispatcher.inFlightBytesMax * share },
     mesh: {
       ...mesh,
       join,

@@ -1,7 +1,7 @@
 /** Measures the application thread's heap and the process's resident memory, each with its limit. */
 
-import { totalmem } from 'node:os'
 import { INCIDENT_RUNS_MAX } from '../../model/task/process-incident.ts'
+import { memoryLimitBytes } from '../system/memory-budget.ts'
 import { activeRuns, type TrackedRun } from './current-run.ts'
 import type { Culprit, MemorySample } from './messages.ts'
 
@@ -14,7 +14,7 @@ export function createMemorySampler(): (culprit?: Culprit) => MemorySample {
   const flags = `${process.env.NODE_OPTIONS} ${process.execArgv.join(' ')}`
   const oldSpaceMb = Number([...flags.matchAll(/--max[-_]old[-_]space[-_]size=(\d+)/g)].at(-1)?.[1])
   const heapLimit = oldSpaceMb * 2 ** 20 || v8.getHeapStatistics().heap_size_limit
-  const residentLimit = Math.min(totalmem(), process.constrainedMemory() || totalmem())
+  const residentLimit = memoryLimitBytes()
   return culprit => {
     const old = v8.getHeapSpaceStatistics().filter(space => !space.space_name.startsWith('new_'))
     const heap = { bytes: old.reduce((sum, space) => sum + space.space_used_size, 0), limit: heapLimit }

@@ -4,6 +4,8 @@
  */
 
 import { isTransientStoreError } from '../../errors.ts'
+import type { PayloadWeigher } from '../../model/task/payload-weight.ts'
+import { handlerOf } from '../../model/task/policy-text.ts'
 import type { CallRequest, CallResponses } from '../../model/wire/calls.ts'
 import { Dispatcher } from '../dispatch/dispatcher.ts'
 import type { ForwardedRun } from '../dispatch/forwarded-run.ts'
@@ -61,6 +63,13 @@ export class Execution implements LifecycleHost {
   /** The latest write of the client registrations. Shutdown waits for it. */
   registrationsWritten: Promise<unknown> | undefined
   readonly #engine: ExecutionHost
+  /** A `waiting` limit counts the runs in memory. The tasks of such a handler weigh 1, so that they all fit there. */
+  readonly #weigh: PayloadWeigher = (queue, payloadBytes) => {
+    const unit = this.#engine.options.payloadUnitBytes
+    return payloadBytes <= unit || this.limits.capsQueue(handlerOf(queue))
+      ? 1
+      : Math.ceil(payloadBytes / unit)
+  }
 
   constructor(engine: ExecutionHost, context: EngineContext) {
     this.#engine = engine
@@ -145,6 +154,7 @@ export class Execution implements LifecycleHost {
   #createTimers({ clock, events }: EngineContext): RecordTimers<LiveRun> {
     const { options, turns, storage } = this.#engine
     return new RecordTimers<LiveRun>({ clock }, options.timers, {
+      weigh: this.#weigh,
       due: (record, now) => {
         turns.setNow(now)
         this.lifecycle.settle(record)
@@ -170,6 +180,7 @@ export class Execution implements LifecycleHost {
       ...context,
       lifecycle: this.lifecycle,
       recordTimers: this.recordTimers,
+      weigh: this.#weigh,
       staged: record => {
         this.#engine.mesh?.strictRuns.staged(record)
         this.#engine.mesh?.ranges.proposals?.noticeStaged(record.range)
@@ -219,6 +230,7 @@ export class Execution implements LifecycleHost {
       gates: [lifecycle.quietHours, recovery, lifecycle.claimGate],
       forwardedGates: [new OwnerCheck(clock)],
       limits,
+      weigh: this.#weigh,
       recoveryHost: {
         nameOf: (run: LiveRun) => this.takeover.attemptNameOf(run),
         onAttemptsReported: () => this.takeover.restartLost(),

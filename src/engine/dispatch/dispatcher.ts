@@ -8,6 +8,7 @@
 
 import { invariant } from '../../errors.ts'
 import type { ByteWriter } from '../../lib/bytes.ts'
+import { EQUAL_WEIGHTS, type PayloadWeigher } from '../../model/task/payload-weight.ts'
 import { handlerOf } from '../../model/task/policy-text.ts'
 import type { AttemptQuery } from '../../model/wire/attempt-reconciliation.ts'
 import { encodeHandOverRequest } from '../../model/wire/steps.ts'
@@ -34,7 +35,7 @@ import { Workers } from './workers.ts'
 
 export interface DispatcherOptions {
   /**
-   * Maximum queued runs. Callers check `roomFor` before they offer a run. A higher value uses more memory but reads the
+   * Maximum weight of queued runs. Callers check `roomFor` before they offer a run. A higher value uses more memory but reads the
    * index less often.
    */
   readonly queueMax: number
@@ -50,6 +51,7 @@ interface DispatcherParts<R extends DueRun> {
   readonly forwardedGates: ReadonlyArray<RunGate<R>>
   /** The rate and concurrency limits of handlers. A throttled run stays in the queue. */
   readonly limits?: Pick<Limits, 'setLimit' | 'has' | 'admit' | 'take' | 'takeRunning'> | undefined
+  readonly weigh?: PayloadWeigher | undefined
   /** Callbacks for attempts that outlive their engine or their connection. */
   readonly recoveryHost?: RecoveryHost<R> | undefined
   /** Called when a worker registers or replaces the named handler. */
@@ -101,7 +103,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
       onRegistrationsChanged: registrations => parts.recoveryHost?.onRegistrationsChanged(registrations),
     })
     const { workers, reconciler } = this
-    this.#queues = new HandlerQueues(options.queueMax, workers, parts.own)
+    this.#queues = new HandlerQueues(options.queueMax, parts.weigh ?? EQUAL_WEIGHTS, workers, parts.own)
     this.#attempts = new InFlightAttempts(ports.clock, {
       workers,
       hostOf: run => this.#hostOf(run),

@@ -41,6 +41,8 @@ export interface DueRun {
   queue: HandlerQueue | undefined
   /** The tenant under which the run was queued. Only the queue sets this field. */
   queuedTenant: string | undefined
+  /** The weight with which the run was queued (payload-weight.ts). Only the dispatcher sets this field. */
+  queuedWeight: number
   /** The run's current or most recent worker. Only the worker's connection sets this field. */
   by?: WorkerName | undefined
 }

@@ -32,6 +32,7 @@ export class ForwardedRun implements DueRun {
   handle = 0
   queue: DueRun['queue'] = undefined
   queuedTenant: string | undefined = undefined
+  queuedWeight = 1
   by: DueRun['by'] = undefined
   /** True if the run was already queued at the previous check for waiting runs. */
   hasWaited = false

@@ -6,6 +6,7 @@
 import { invariant } from '../../errors.ts'
 import { Deque } from '../../lib/deque.ts'
 import { LastLookupCachingMap } from '../../lib/fast-maps.ts'
+import type { PayloadWeigher } from '../../model/task/payload-weight.ts'
 import { handlerOf } from '../../model/task/policy-text.ts'
 import type { DueRun, HandlerQueue, OwnRunsHost } from './due-run.ts'
 import { RunQueue } from './run-queue.ts'
@@ -16,6 +17,7 @@ const BATCH_MAX = 64
 
 export class HandlerQueues<R extends DueRun> {
   readonly #queueMax: number
+  readonly #weigh: PayloadWeigher
   readonly #workers: Pick<Workers<R>, 'hasHandler' | 'freeCapacity'>
   readonly #host: Pick<OwnRunsHost<R>, 'noWorker'>
   /** The queues by handler name. */
@@ -23,9 +25,11 @@ export class HandlerQueues<R extends DueRun> {
   /** The non-empty queues whose handler has a worker, in round-robin order. */
   readonly #rotation = new Deque<RunQueue<R>>()
   #queuedCount = 0
+  #queuedWeight = 0
 
-  constructor(queueMax: number, workers: Workers<R>, host: OwnRunsHost<R>) {
+  constructor(queueMax: number, weigh: PayloadWeigher, workers: Workers<R>, host: OwnRunsHost<R>) {
     this.#queueMax = queueMax
+    this.#weigh = weigh
     this.#workers = workers
     this.#host = host
   }
@@ -37,12 +41,13 @@ export class HandlerQueues<R extends DueRun> {
   /**
    * How many more runs of a handler fit. A handler may queue as many runs as there is room left for the other handlers, so one handler
    * without a worker takes at most half of the capacity, and two take a third each. The same rule applies to the tenants of a handler.
+   * Capacity is measured in weight, so fewer runs fit if their payloads are large.
    */
   roomFor(name: string, tenant?: string): number {
-    const free = this.#queueMax - this.#queuedCount - this.waiting(name)
     const queue = this.#queues.get(name)
+    const free = this.#queueMax - this.#queuedWeight - (queue?.weight ?? 0)
     const isShared = queue !== undefined && (tenant !== undefined || queue.hasTenants)
-    return Math.max(0, isShared ? free - queue.waitingOf(tenant) : free)
+    return Math.max(0, isShared ? free - queue.weightOf(tenant) : free)
   }
 
   hold(name: string): void {
@@ -63,7 +68,9 @@ export class HandlerQueues<R extends DueRun> {
     const queue = this.#queueOf(run.name)
     run.place = 'queued'
     run.queue = queue
+    run.queuedWeight = this.#weigh(queue.name, run.payloadBytes)
     this.#queuedCount++
+    this.#queuedWeight += run.queuedWeight
     if (!queue.reportedNoWorker) this.#joinRotation(queue)
     if (isFirst) queue.unshift(run)
     else queue.push(run)
@@ -72,11 +79,13 @@ export class HandlerQueues<R extends DueRun> {
   /** Records that the run was shifted from its queue to be dispatched. */
   dequeued(run: R): void {
     this.#queuedCount--
+    this.#queuedWeight -= run.queuedWeight
     run.queue = undefined
   }
 
   withdraw(run: R, queue: HandlerQueue): void {
     this.#queuedCount--
+    this.#queuedWeight -= run.queuedWeight
     queue.withdraw(run)
     if (queue.reportedNoWorker) this.#deleteIfEmpty(queue.name)
   }

@@ -36,6 +36,9 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
   /** The number of queued runs per tenant, excluding runs without a tenant. */
   readonly #countByTenant = new Map<string, number>()
   #withTenantCount = 0
+  #weight = 0
+  /** For each tenant with large payloads, how much the weight of its queued runs exceeds their number. */
+  readonly #extraWeightByTenant = new Map<string, number>()
   /** The number of runs dispatched ahead of lower priorities since a lower priority was last served. */
   #highPriorityStreak = 0
   #lastRunWasForwarded = true
@@ -74,6 +77,16 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
     return tenant === undefined
       ? this.#waiting - this.#withTenantCount
       : (this.#countByTenant.get(tenant) ?? 0)
+  }
+
+  /** The total weight of the queued runs. */
+  get weight(): number {
+    return this.#weight
+  }
+
+  /** Returns the weight of the tenant's queued runs. An undefined `tenant` means the runs without a tenant. */
+  weightOf(tenant: string | undefined): number {
+    return this.waitingOf(tenant) + (this.#extraWeightByTenant.get(tenant ?? NO_TENANT) ?? 0)
   }
 
   /** True if any queued run has a tenant. */
@@ -178,6 +191,7 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
     if (run.isForwarded) this.#forwardedWaiting++
     const { tenant } = run
     run.queuedTenant = tenant
+    this.#countWeight(run, 1)
     if (tenant === undefined) return
     this.#withTenantCount++
     this.#countByTenant.set(tenant, (this.#countByTenant.get(tenant) ?? 0) + 1)
@@ -190,6 +204,7 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
   #decrementCounts(run: R): void {
     this.#waiting--
     if (run.isForwarded) this.#forwardedWaiting--
+    this.#countWeight(run, -1)
     const { queuedTenant } = run
     run.queuedTenant = undefined
     if (queuedTenant === undefined) return
@@ -197,6 +212,14 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
     const left = (this.#countByTenant.get(queuedTenant) ?? 0) - 1
     if (left > 0) this.#countByTenant.set(queuedTenant, left)
     else this.#countByTenant.delete(queuedTenant)
+  }
+
+  #countWeight({ queuedWeight, queuedTenant = NO_TENANT }: R, sign: 1 | -1): void {
+    this.#weight += sign * queuedWeight
+    if (queuedWeight === 1) return
+    const extra = (this.#extraWeightByTenant.get(queuedTenant) ?? 0) + sign * (queuedWeight - 1)
+    if (extra > 0) this.#extraWeightByTenant.set(queuedTenant, extra)
+    else this.#extraWeightByTenant.delete(queuedTenant)
   }
 
   #clearWithdrawn(): void {

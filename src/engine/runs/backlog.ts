@@ -7,6 +7,7 @@
  * take all of it. A handler's queues are served round-robin.
  */
 
+import { EQUAL_WEIGHTS, type PayloadWeigher, weightOf } from '../../model/task/payload-weight.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 
@@ -18,6 +19,8 @@ interface BacklogQueue {
   readonly name: string
   readonly tenant: string | undefined
   readonly records: Set<LiveRecord>
+  /** The total weight of the records (payload-weight.ts). */
+  weight: number
 }
 
 /** The queues by handler and then by tenant, in round-robin order. */
@@ -27,7 +30,8 @@ type QueuesByHandler = Map<string, Map<string | undefined, BacklogQueue>>
 const FULL_TENANTS_MAX = 64
 
 export class Backlog {
-  readonly #inMemoryRecordsMax: number
+  readonly #inMemoryWeightMax: number
+  readonly #weigh: PayloadWeigher
   readonly #dispatcher: () => Pick<RunDispatcher<LiveRun>, 'hold' | 'release'>
   readonly #inMemoryQueues: QueuesByHandler = new Map()
   /** Overflow records, which stay in memory only until they are indexed. */
@@ -35,17 +39,22 @@ export class Backlog {
   /** The queue that holds each record. It cannot be derived, because the task's handler or tenant may have changed. */
   readonly #locations = new Map<
     LiveRecord,
-    { readonly waiting: QueuesByHandler; readonly line: BacklogQueue }
+    { readonly waiting: QueuesByHandler; readonly line: BacklogQueue; readonly weight: number }
   >()
-  #inMemoryCount = 0
+  #inMemoryWeight = 0
   /** The handlers that have evicted due records. */
   #evictedHandlers = new Set<string>()
   /** The handlers that have had due records evicted since the latest reload began. */
   #evictedSinceReload = new Set<string>()
 
-  /** `heldMax` is the maximum number of records that stay in memory. */
-  constructor(heldMax: number, dispatcher: () => Pick<RunDispatcher<LiveRun>, 'hold' | 'release'>) {
-    this.#inMemoryRecordsMax = heldMax
+  /** `heldMax` is the maximum weight of the records that stay in memory. */
+  constructor(
+    heldMax: number,
+    dispatcher: () => Pick<RunDispatcher<LiveRun>, 'hold' | 'release'>,
+    weigh: PayloadWeigher = EQUAL_WEIGHTS,
+  ) {
+    this.#inMemoryWeightMax = heldMax
+    this.#weigh = weigh
     this.#dispatcher = dispatcher
   }
 
@@ -60,15 +69,17 @@ export class Backlog {
     if (place?.waiting === this.#inMemoryQueues && place.line.name === name && place.line.tenant === tenant)
       return
     this.remove(record)
-    const free = this.#inMemoryRecordsMax - this.#inMemoryCount
+    const free = this.#inMemoryWeightMax - this.#inMemoryWeight
     const waiting =
-      (this.#inMemoryQueues.get(name)?.get(tenant)?.records.size ?? 0) < free
+      (this.#inMemoryQueues.get(name)?.get(tenant)?.weight ?? 0) < free
         ? this.#inMemoryQueues
         : this.#evictable
-    if (waiting === this.#inMemoryQueues) this.#inMemoryCount++
+    const weight = weightOf(record.definition, this.#weigh)
+    if (waiting === this.#inMemoryQueues) this.#inMemoryWeight += weight
     const line = ensureQueue(waiting, name, tenant)
     line.records.add(record)
-    this.#locations.set(record, { waiting, line })
+    line.weight += weight
+    this.#locations.set(record, { waiting, line, weight })
     this.#dispatcher().hold(name)
   }
 
@@ -76,10 +87,11 @@ export class Backlog {
     const place = this.#locations.size === 0 ? undefined : this.#locations.get(record)
     if (place === undefined) return
     this.#locations.delete(record)
-    const { waiting, line } = place
+    const { waiting, line, weight } = place
     const { name, tenant, records } = line
     this.#dispatcher().release(name)
-    if (waiting === this.#inMemoryQueues) this.#inMemoryCount--
+    if (waiting === this.#inMemoryQueues) this.#inMemoryWeight -= weight
+    line.weight -= weight
     records.delete(record)
     if (records.size > 0) return
     const queues = waiting.get(name)
@@ -183,7 +195,7 @@ function ensureQueue(waiting: QueuesByHandler, name: string, tenant: string | un
   }
   let line = queues.get(tenant)
   if (line === undefined) {
-    line = { name, tenant, records: new Set() }
+    line = { name, tenant, records: new Set(), weight: 0 }
     queues.set(tenant, line)
   }
   return line

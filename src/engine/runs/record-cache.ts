@@ -3,6 +3,7 @@
  * backlog, or is evicted and reloaded later. Records that are due beyond the due loader's lookahead exist only on disk.
  */
 
+import { type PayloadWeigher, weightOf } from '../../model/task/payload-weight.ts'
 import { NEVER } from '../../model/task/record.ts'
 import { isReceipt, isStaged } from '../../model/task/staged.ts'
 import { isRunEnd } from '../../model/task/states.ts'
@@ -30,6 +31,7 @@ interface RecordCacheOptions {
 interface RecordCacheParts extends EngineContext {
   readonly recordTimers: RecordTimers<LiveRun>
   readonly lifecycle: Lifecycle
+  readonly weigh: PayloadWeigher
   /** Called when a record of the strict commit protocol is in memory. Such records have no timer. */
   readonly staged: (record: LiveRecord) => void
 }
@@ -67,11 +69,13 @@ export class RecordCache {
     this.#parts = parts
     const { store, clock, lifecycle, failed, requestTurnEnd } = parts
     const dispatcher = (): RunDispatcher<LiveRun> => lifecycle.dispatcher
-    this.#backlog = new Backlog(options.backlogMax, dispatcher)
+    this.#backlog = new Backlog(options.backlogMax, dispatcher, parts.weigh)
     this.#overdueMs = options.overdueMs
     this.#dueLoader = new DueLoader<LiveRun>({ store, clock }, options.dueLoader, {
       loaded: record => lifecycle.adopt(record),
       residentCount: () => lifecycle.when.marks,
+      extraWeight: () => parts.recordTimers.extraWeight,
+      weightOf: record => weightOf(record.definition, parts.weigh),
       shouldReload: () => this.#backlog.shouldReload(this.#roomFor, options.queueMax * RELOAD_FREE_SHARE),
       beginReload: () => this.#backlog.beginReload(),
     })
@@ -103,6 +107,11 @@ export class RecordCache {
   /** The number of due records that wait for queue capacity, a worker or their predecessors. */
   get waiting(): number {
     return this.#backlog.size + this.orderedTasks.waiting
+  }
+
+  /** True if due records that other nodes own must be evicted. */
+  get #isCrowded(): boolean {
+    return this.#parts.store.size + this.#parts.recordTimers.extraWeight > this.#replicaEvictionSize
   }
 
   get backlog(): Pick<Backlog, 'recordsOf' | 'hasEvictedOf'> {
@@ -181,7 +190,7 @@ export class RecordCache {
   scheduleOverdueCheck(record: LiveRecord): void {
     const { recordTimers, store } = this.#parts
     recordTimers.arm(record, recordTimers.wall.now() + this.#overdueMs)
-    if (store.size > this.#replicaEvictionSize) store.release(record)
+    if (this.#isCrowded) store.release(record)
   }
 
   /** Moves a due record to the backlog, because its queue is full or no worker has its handler. */
@@ -234,7 +243,7 @@ export class RecordCache {
     if (this.#backlog.isEvictable(record) || this.#isWaitingForPredecessor(record)) return false
     if (!isOpen && (!this.#dueLoader.covers(record.range, record.dueAt, record.id) || this.#isAsleep(record)))
       return false
-    return this.#parts.store.size <= this.#replicaEvictionSize || !this.#isDueElsewhere(record)
+    return !this.#isCrowded || !this.#isDueElsewhere(record)
   }
 
   /**

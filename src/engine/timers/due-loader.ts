@@ -22,7 +22,7 @@ import { firstDueKey, taskIdOfDueKey } from '../store/keys.ts'
 export interface DueLoaderOptions {
   /** How far ahead tasks are loaded. A longer time uses more memory but fewer cursors. */
   readonly aheadMs: number
-  /** Loading pauses while this many records are in memory. */
+  /** Loading pauses while this many records are in memory. A record with a timer counts with its weight. */
   readonly loadedMax: number
   readonly pageMax: number
   /**
@@ -50,6 +50,9 @@ interface DueLoaderHost<R extends Run> {
   loaded(record: TaskRecord<R>): void
   /** Returns the number of records that are never evicted. They do not count towards `loadedMax`. */
   residentCount?(): number
+  /** Returns how much the weight of the records with a timer exceeds their number (payload-weight.ts). */
+  extraWeight?(): number
+  weightOf?(record: TaskRecord<R>): number
   /** Whether the run queue has room for evicted due records. */
   shouldReload(): boolean
   /** Called before the evicted records are reloaded. The returned function receives true if the reload was complete. */
@@ -170,7 +173,8 @@ export class DueLoader<R extends Run> {
   }
 
   get #freeRecordCapacity(): number {
-    return this.#options.loadedMax - this.#store.size + (this.#host.residentCount?.() ?? 0)
+    const weight = this.#store.size + (this.#host.extraWeight?.() ?? 0)
+    return this.#options.loadedMax - weight + (this.#host.residentCount?.() ?? 0)
   }
 
   #lowerReloadMark(range: number, position: Position): void {
@@ -274,15 +278,17 @@ export class DueLoader<R extends Run> {
     await this.#store.flushBatchWritten()
     const cursor = this.#store.dueCursor(range, keyAfter(range, from))
     let position = from
+    let pageMax = FIRST_PAGE_MAX
     try {
       for (let page = 0; page < pages || position.due <= LOAD_FIRST_DUE_TIME; page++) {
-        const pageMax = page === 0 ? FIRST_PAGE_MAX : this.#options.pageMax
         const max = Math.min(pageMax, Math.max(1, this.#freeRecordCapacity))
         const entries = await cursor.next(max)
         const keys = entries.map(([key]) => key)
         const later = keys.findIndex(key => readSortableF64(key, DUE_TIME_OFFSET) >= target)
+        let heaviest = 1
         for (const { record } of await this.#store.loadDue(later < 0 ? keys : keys.slice(0, later))) {
           if (record === undefined) continue
+          heaviest = Math.max(heaviest, this.#host.weightOf?.(record) ?? 1)
           this.#host.loaded(record)
           this.#store.release(record)
         }
@@ -290,6 +296,8 @@ export class DueLoader<R extends Run> {
           const next = later < 0 ? NEVER : readSortableF64(keys[later] as Uint8Array, DUE_TIME_OFFSET)
           return { position: { due: target, id: '' }, next }
         }
+        // The sizes of the next records are unknown, so assume that they resemble this page.
+        pageMax = Math.ceil(this.#options.pageMax / heaviest)
         const key = keys.at(-1) as Uint8Array
         position = { due: readSortableF64(key, DUE_TIME_OFFSET), id: taskIdOfDueKey(key) }
         if (!shouldContinue() && position.due > LOAD_FIRST_DUE_TIME) break

@@ -7,6 +7,7 @@
  */
 
 import { wholeSecondWithin } from '../../lib/earliest-timer.ts'
+import { type PayloadWeigher, weightOf } from '../../model/task/payload-weight.ts'
 import { PRECISION_MS, type Precision } from '../../model/task/policy.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
@@ -27,6 +28,7 @@ interface RecordTimersHost<R extends Run> {
   /** Called after the records of one wake-up have been handled. */
   onWakeEnd(now: number): void
   clockJumped(byMs: number): void
+  readonly weigh?: PayloadWeigher | undefined
 }
 
 const PRECISION_CLASSES: readonly Precision[] = ['high', 'normal', 'low']
@@ -53,6 +55,8 @@ export class RecordTimers<R extends Run> {
   #wakeAt = Number.POSITIVE_INFINITY
   #stopped = true
   wakeUps = 0
+  /** How much the weight of the armed records exceeds their number. */
+  extraWeight = 0
 
   constructor(ports: { clock: Clock }, options: RecordTimersOptions, host: RecordTimersHost<R>) {
     this.#clock = ports.clock
@@ -113,6 +117,8 @@ export class RecordTimers<R extends Run> {
     const index = PRECISION_CLASSES.indexOf(record.definition.policy.precision)
     const handle = (this.#wheels[index] as TimingWheel<TaskRecord<R>>).add(at, record)
     record.timer = handle * WHEEL_INDEX_RADIX + index
+    const { weigh } = this.#host
+    if (weigh !== undefined) this.#setExtraWeight(record, weightOf(record.definition, weigh) - 1)
     if (at < this.#wakeAt) this.#scheduleWake()
   }
 
@@ -121,6 +127,12 @@ export class RecordTimers<R extends Run> {
     const index = record.timer % WHEEL_INDEX_RADIX
     ;(this.#wheels[index] as TimingWheel<TaskRecord<R>>).cancel((record.timer - index) / WHEEL_INDEX_RADIX)
     record.timer = -1
+    this.#setExtraWeight(record, 0)
+  }
+
+  #setExtraWeight(record: TaskRecord<R>, extra: number): void {
+    this.extraWeight += extra - record.timerExtraWeight
+    record.timerExtraWeight = extra
   }
 
   /**
@@ -191,6 +203,7 @@ export class RecordTimers<R extends Run> {
         const count = wheel.advance(now, due, Math.min(256, sliceMax))
         for (const record of due) {
           record.timer = -1
+          this.#setExtraWeight(record, 0)
           this.#host.due(record, now)
         }
         if (count < Math.min(256, sliceMax)) break

@@ -151,6 +151,8 @@ export class TaskRecord<R extends Run = Run> {
   indexedDue: number
   /** The record's handle in the timing wheel, or -1 if no timer is armed (engine/timers/record-timers.ts). */
   timer: number
+  /** How much the record's weight exceeded 1 when its timer was armed (payload-weight.ts). It is 0 without a timer. */
+  timerExtraWeight = 0
   /** The number of calls that are using the record. A pinned record is not evicted from memory. */
   pins = 0
   /** True once the task has ended or left the store. Code that still references the record must release it. */

@@ -47,6 +47,7 @@ export class TestRun implements DueRun {
   handle = 0
   queue: DueRun['queue'] = undefined
   queuedTenant: string | undefined = undefined
+  queuedWeight = 1
 
   constructor(id: string, name: string, options: RunOptions) {
     this.id = id

@@ -235,6 +235,7 @@ export class QueueModel {
       place: 'queued',
       queue: undefined,
       queuedTenant: undefined,
+      queuedWeight: 1,
     }
     this.#lanes.push(lane)
     this.#simulated.set(given, lane)

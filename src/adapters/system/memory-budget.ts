@@ -1,0 +1,33 @@
+/** Sizes the engine's buffers and queues from the memory that the process may use. */
+
+import { totalmem } from 'node:os'
+
+const KIB = 1024
+const MIB = 1024 * KIB
+
+/** Every size has its full value from this memory limit on, except `payloadUnitBytes`. */
+const AMPLE_BYTES = 1024 * MIB
+/** The sizes stop shrinking at this fraction of their full value. */
+const SHARE_MIN = 1 / 4
+const PAYLOAD_UNIT_BYTES_MAX = 4 * KIB
+
+export interface MemoryBudget {
+  /** The factor, from 1/4 to 1, for buffer sizes that were chosen for a process with ample memory. */
+  readonly share: number
+  /** A task counts towards the engine's queue limits once for each started unit of its payload. */
+  readonly payloadUnitBytes: number
+}
+
+/** Returns the memory limit of the container, or else the memory of the machine. */
+export function memoryLimitBytes(): number {
+  return Math.min(totalmem(), process.constrainedMemory?.() || totalmem())
+}
+
+/** The unit is 1 KiB per GiB of memory, so the payloads of 250,000 preloaded tasks fill a quarter of the memory. */
+export function memoryBudget(limitBytes: number = memoryLimitBytes()): MemoryBudget {
+  const scale = Math.max(SHARE_MIN, limitBytes / AMPLE_BYTES)
+  return {
+    share: Math.min(1, scale),
+    payloadUnitBytes: Math.min(PAYLOAD_UNIT_BYTES_MAX, Math.floor(scale * KIB)),
+  }
+}

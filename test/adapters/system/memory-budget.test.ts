@@ -1,0 +1,30 @@
+import { totalmem } from 'node:os'
+import { afterEach, expect, test, vi } from 'vitest'
+import { memoryBudget } from '../../../src/adapters/system/memory-budget.ts'
+
+const MIB = 1024 * 1024
+
+afterEach(() => void vi.restoreAllMocks())
+
+test.each([
+  [64, 0.25, 256],
+  [512, 0.5, 512],
+  [1024, 1, 1024],
+  [2048, 1, 2048],
+  [65_536, 1, 4096],
+])(
+  'a limit of %i MiB gives buffers a share of %d and a payload unit of %i bytes',
+  (mib, share, payloadUnitBytes) => {
+    expect(memoryBudget(mib * MIB)).toEqual({ share, payloadUnitBytes })
+  },
+)
+
+test("the budget follows the container's memory limit", () => {
+  vi.spyOn(process, 'constrainedMemory').mockReturnValue(512 * MIB)
+  expect(memoryBudget()).toEqual({ share: 0.5, payloadUnitBytes: 512 })
+})
+
+test.each([0, 2 ** 64])("a container limit of %d means that the machine's memory applies", limit => {
+  vi.spyOn(process, 'constrainedMemory').mockReturnValue(limit)
+  expect(memoryBudget()).toEqual(memoryBudget(totalmem()))
+})

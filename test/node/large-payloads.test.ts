@@ -1,0 +1,98 @@
+/** The limits on tasks in memory also bound their bytes, because a task with a large payload counts as several. */
+
+import { expect, test } from 'vitest'
+import { DEFAULT_OPTIONS, type EngineOptions } from '../../src/engine/config.ts'
+import { NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
+
+const UNIT_BYTES = 100
+/** Its JSON weighs 10 units. */
+const LARGE = 'x'.repeat(10 * UNIT_BYTES - 2)
+/** Every limit exceeds the number of tasks in these tests, so only their weight can reach it. */
+const OPTIONS: Partial<EngineOptions> = {
+  ...SHORT_SEGMENTS,
+  payloadUnitBytes: UNIT_BYTES,
+  dispatcher: { ...DEFAULT_OPTIONS.dispatcher, queueMax: 400 },
+  backlogMax: 400,
+  dueLoader: { ...DEFAULT_OPTIONS.dueLoader, loadedMax: 1000, pageMax: 100 },
+}
+const TASKS = 200
+
+async function scheduleAll(
+  bed: NodeFixture,
+  task: { payload: string; after?: string; tenant?: string },
+): Promise<void> {
+  await bed.done(bed.node.schedule(Array.from({ length: TASKS }, () => ({ name: 'work', ...task }))))
+  // Let the index flush evict the tasks that do not fit.
+  await bed.clock.advanceBy(3000)
+}
+
+async function tasksInMemory(bed: NodeFixture): Promise<number> {
+  return (await bed.done(bed.node.status())).tasks.inMemory
+}
+
+function expectEachRanOnce(bed: NodeFixture, count: number): void {
+  expect(bed.entered).toHaveLength(count)
+  expect(new Set(bed.entered.map(({ task }) => task)).size).toBe(count)
+}
+
+test.each([
+  ['small', 'x', TASKS],
+  // The queue and the backlog each take 20. The first one starts, and a task from the backlog takes its place.
+  ['large', LARGE, 40],
+])(
+  'a busy handler keeps only as many %s tasks in memory as fit, and runs all',
+  async (_, payload, expected) => {
+    const bed = new NodeFixture(OPTIONS, { concurrency: 1 })
+    const { promise: released, resolve: release } = Promise.withResolvers<void>()
+    bed.handle('work', () => released)
+    await bed.start()
+    await scheduleAll(bed, { payload })
+    expect(await tasksInMemory(bed)).toBe(expected)
+    release()
+    await bed.clock.advanceBy(5000)
+    expectEachRanOnce(bed, TASKS)
+    await bed.stop()
+  },
+)
+
+test('a tenant with large payloads leaves room in the queue for other tenants', async () => {
+  const bed = new NodeFixture(OPTIONS, { concurrency: 1 })
+  bed.handle('work', () => bed.sleep(1000))
+  await bed.start()
+  await scheduleAll(bed, { payload: LARGE, tenant: 'flood' })
+  const startedBefore = bed.entered.length
+  const { id } = await bed.done(bed.node.schedule({ name: 'work', tenant: 'other' }))
+  await bed.clock.advanceBy(3000)
+  expect(bed.entered.slice(startedBefore).map(({ task }) => task)).toContain(id)
+  await bed.stop()
+})
+
+test('preloading pauses at the weight limit, and resumes when the loaded tasks have run', async () => {
+  const bed = new NodeFixture(OPTIONS)
+  bed.handle('work')
+  await bed.start()
+  await scheduleAll(bed, { payload: LARGE, after: '5m' })
+  expect(await tasksInMemory(bed)).toBe(0)
+  await bed.until(299_000)
+  // 100 tasks fill the limit, and the last page may exceed it.
+  expect(await tasksInMemory(bed)).toBeGreaterThanOrEqual(100)
+  expect(await tasksInMemory(bed)).toBeLessThan(100 + 32)
+  await bed.until(303_000)
+  expectEachRanOnce(bed, TASKS)
+  await bed.stop()
+})
+
+test('a limit on waiting runs is reached even if the payloads are large', async () => {
+  const bed = new NodeFixture(OPTIONS, { concurrency: 1 })
+  await bed.start()
+  bed.node.handle('work', () => bed.sleep(60_000), { limit: { waiting: TASKS - 1 } })
+  await bed.clock.advanceBy(10)
+  await bed.done(bed.node.schedule({ name: 'work' }))
+  await bed.clock.advanceBy(10)
+  await bed.done(
+    bed.node.schedule(Array.from({ length: TASKS - 1 }, () => ({ name: 'work', payload: LARGE }))),
+  )
+  await bed.clock.advanceBy(3000)
+  await expect(bed.done(bed.node.schedule({ name: 'work' }))).rejects.toMatchObject({ code: 'QUEUE_FULL' })
+  await bed.stop()
+})
