@@ -147,8 +147,9 @@ export class EngineCalls implements LinkUser {
     if (this.#batch.count >= EARLY_FLUSH_TASK_COUNT) this.#link.flush()
     else this.#link.flushSoon()
     if (signal === undefined) return promise
+    const userIds = inputs.filter(({ isGenerated }) => !isGenerated).map(({ id }) => id)
     return abortable(promise, signal, () => {
-      for (const { id, isGenerated } of inputs) if (!isGenerated) this.#retryDeduplicator.recordAborted(id)
+      for (const id of userIds) this.#retryDeduplicator.recordAborted(id)
     })
   }
 
@@ -176,7 +177,7 @@ export class EngineCalls implements LinkUser {
     const answers = new Promise<ScheduleOutcomes>((resolve, reject) =>
       waiting.push({ count: inputs.length, resolve, reject }),
     )
-    if (count >= BATCH_TASKS_MAX || this.#batchDefinitions.position >= BATCH_BYTES_MAX) this.#sealBatch()
+    if (count >= BATCH_TASKS_MAX || this.#batchDefinitions.position >= BATCH_BYTES_MAX) this.#link.flush()
     return answers
   }
 
@@ -292,10 +293,11 @@ export class EngineCalls implements LinkUser {
 
   flush(out: ByteWriter): void {
     this.#ids.endTurn()
-    this.#sealBatch()
-    if (this.#messages.position === 0) return
-    out.bytes(this.#messages.view())
-    this.#messages.reset()
+    if (this.#messages.position > 0) {
+      out.borrow(this.#messages.view())
+      this.#messages.reset()
+    }
+    this.#sealBatch(out)
   }
 
   message(type: number, reader: ByteReader): boolean {
@@ -363,18 +365,17 @@ export class EngineCalls implements LinkUser {
     this.#batch.tasksWithUserId.push({ index, id: input.id, n })
   }
 
-  /** Turns the current batch into a message. */
-  #sealBatch(): void {
+  /** Turns the current batch into a message, which waits for the next flush unless `out` is the outgoing frame. */
+  #sealBatch(out: ByteWriter = this.#messages): void {
     const batch = this.#batch
     if (batch.count === 0) return
     const call = ++this.#lastCallId
     this.#batches.set(call, batch)
-    const out = this.#messages
     out.u8(MESSAGE.schedule)
     out.varuint(call)
     out.varuint(batch.hasUserRequestId ? 0 : this.#lowestUnansweredRequest())
     out.varuint(batch.count)
-    out.bytes(this.#batchDefinitions.view())
+    out.borrow(this.#batchDefinitions.view())
     this.#batchDefinitions.reset()
     this.#batch = newBatch(this.#nextRequestNumber)
   }

@@ -4,7 +4,8 @@
  */
 
 import { inEmptyContext } from '../adapters/system/async-context.ts'
-import { ByteReader, ByteWriter, CorruptBytes } from '../lib/bytes.ts'
+import { ByteReader, type ByteWriter, CorruptBytes } from '../lib/bytes.ts'
+import { FrameWriter } from '../lib/frame-writer.ts'
 import { microtask } from '../lib/microtask.ts'
 import type { WorkerChannel } from '../ports/worker-channel.ts'
 
@@ -14,7 +15,7 @@ export interface LinkUser {
    * Handles a message, or returns false if the type belongs to another component. The type byte has already been read.
    */
   message(type: number, reader: ByteReader): boolean
-  /** Appends this component's pending messages to the outgoing frame. */
+  /** Appends this component's pending messages to the outgoing frame. The frame is taken before any other call. */
   flush(out: ByteWriter): void
   /** Called when the channel closes. */
   closed(): void
@@ -23,7 +24,7 @@ export interface LinkUser {
 export class EngineLink {
   readonly #channel: WorkerChannel
   readonly #components: LinkUser[] = []
-  readonly #out = new ByteWriter(16 * 1024)
+  readonly #out = new FrameWriter(16 * 1024)
   #isFlushScheduled = false
   #open = true
 
@@ -62,9 +63,8 @@ export class EngineLink {
   flush(): void {
     if (!this.#open) return
     for (const user of this.#components) user.flush(this.#out)
-    if (this.#out.position === 0) return
-    this.#channel.send(this.#out.take())
-    this.#out.reset()
+    const frame = this.#out.takeFrame()
+    if (frame !== undefined) this.#channel.send(frame)
   }
 
   /**

@@ -315,10 +315,20 @@ export class Scheduling {
     return task
   }
 
-  async #scheduleAll(list: readonly AnyTaskOptions[], call: ScheduleOptions): Promise<Task[]> {
+  /** Not async, because a suspended function would keep the payloads' JSON in memory until the response arrives. */
+  #scheduleAll(list: readonly AnyTaskOptions[], call: ScheduleOptions): Promise<Task[]> {
     const inputs = this.#buildDefinitions(list, call, i => `[${i}]`, this.#parts.meta?.() ?? undefined)
-    if (inputs.length === 0) return []
-    const { answers, copies } = await this.#send(inputs, call)
+    if (inputs.length === 0) return Promise.resolve([])
+    return this.#awaitAll(this.#send(inputs, call), list, inputs.map(withoutLargePayload), call)
+  }
+
+  async #awaitAll(
+    sending: Promise<ScheduleOutcomes>,
+    list: readonly AnyTaskOptions[],
+    inputs: readonly DefinitionInput[],
+    call: ScheduleOptions,
+  ): Promise<Task[]> {
+    const { answers, copies } = await sending
     for (let i = 0; i < inputs.length; i++)
       this.#reportChange(list[i], inputs[i] as DefinitionInput, answers?.[i])
     const rejected = answers?.find(answer => answer instanceof CarillonError)
@@ -388,6 +398,15 @@ export class Scheduling {
     const task = new ScheduledTask(input, answer ?? 'created', copies, this.#parts.engineCalls)
     return ended === true ? Object.assign(task, { ended }) : task
   }
+}
+
+/** A shorter payload takes less memory than the copy of the definition that would release it. */
+const RELEASED_PAYLOAD_LENGTH_MIN = 256
+
+/** Releases the payload of a one-off task that was sent. The warnings about recurring tasks compare their payloads. */
+function withoutLargePayload(input: DefinitionInput): DefinitionInput {
+  const isLarge = (input.payload?.length ?? 0) >= RELEASED_PAYLOAD_LENGTH_MIN
+  return isLarge && input.schedule.kind === 'at' ? { ...input, payload: undefined } : input
 }
 
 /** Validates the call options of `schedule()`. Throws INVALID. */

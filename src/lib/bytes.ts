@@ -150,6 +150,11 @@ export class ByteWriter {
     this.#position += bytes.length
   }
 
+  /** Like `bytes`, but a FrameWriter reads the bytes only when its frame is taken. They must not change until then. */
+  borrow(bytes: Uint8Array): void {
+    this.bytes(bytes)
+  }
+
   /** Writes bytes [start, end) of `source`. */
   slice(source: Uint8Array, start: number, end: number): void {
     if (!(start >= 0 && start <= end && end <= source.length)) {

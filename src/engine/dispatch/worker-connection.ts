@@ -361,7 +361,7 @@ export class WorkerConnection<R extends DueRun> {
     this.#updates.lenBytes(bytes)
   }
 
-  /** Appends this turn's runs, step updates and aborts. */
+  /** Appends this turn's runs, step updates and aborts. `out` borrows the runs until the next run is dispatched. */
   takeOutgoing(out: ByteWriter): void {
     if (this.#unsentAttempts.length > 0) {
       if (this.#wantsTraces) this.#writeTraces(out)
@@ -453,7 +453,7 @@ export class WorkerConnection<R extends DueRun> {
       if (next - first > dropped) {
         out.u8(MESSAGE.runs)
         out.varuint(next - first - dropped)
-        if (dropped === 0) out.slice(bytes, from, to)
+        if (dropped === 0) out.borrow(bytes.subarray(from, to))
         else for (let i = first; i < next; i++) this.#writeUnlessEnded(out, bytes, i, end)
       }
       first = next

@@ -4,7 +4,8 @@
  */
 
 import { CarillonError } from '../../errors.ts'
-import { ByteReader, ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
+import { ByteReader, CorruptBytes } from '../../lib/bytes.ts'
+import { FrameWriter } from '../../lib/frame-writer.ts'
 import { readDefinition } from '../../model/task/change.ts'
 import type { Definition } from '../../model/task/definition.ts'
 import { type CallRequest, type EngineEvent, validateRequest } from '../../model/wire/calls.ts'
@@ -58,7 +59,7 @@ export class Session {
   readonly #channel: WorkerChannel
   readonly #host: SessionHost
   readonly connection: SessionWorker
-  readonly #out = new ByteWriter(16 * 1024)
+  readonly #out = new FrameWriter(16 * 1024)
   readonly #rejectedRounds = new RejectedRounds()
   /** The retry round of the messages being decoded (call-order.ts). */
   round: RetryRound = NO_RETRY_ROUND
@@ -89,9 +90,8 @@ export class Session {
   flush(): void {
     if (!this.#open) return
     this.connection.takeOutgoing(this.#out)
-    if (this.#out.position === 0) return
-    this.#channel.send(this.#out.take())
-    this.#out.reset()
+    const frame = this.#out.takeFrame()
+    if (frame !== undefined) this.#channel.send(frame)
   }
 
   scheduled(call: number, results: ScheduleResults, count: number, copies: number): void {
