@@ -53,7 +53,13 @@ function tasksPerRound(bytes: number): number {
 async function measure(entry: string, bytes: number, count: number): Promise<PayloadFigures> {
   const dir = freshDir()
   try {
-    const { stdout } = await promisify(execFile)(process.execPath, [CHILD, entry, dir, `${bytes}`, `${count}`])
+    const { stdout } = await promisify(execFile)(process.execPath, [
+      CHILD,
+      entry,
+      dir,
+      `${bytes}`,
+      `${count}`,
+    ])
     return JSON.parse(stdout) as PayloadFigures
   } finally {
     removeDir(dir)

@@ -5,17 +5,23 @@ import { totalmem } from 'node:os'
 const KIB = 1024
 const MIB = 1024 * KIB
 
-/** Every size has its full value from this memory limit on, except `payloadUnitBytes`. */
+/** Buffers have their full size from this memory limit on. */
 const AMPLE_BYTES = 1024 * MIB
 /** The sizes stop shrinking at this fraction of their full value. */
 const SHARE_MIN = 1 / 4
 const PAYLOAD_UNIT_BYTES_MAX = 4 * KIB
+const LOCAL_COMMIT_BYTES_MAX = 512 * KIB
 
 export interface MemoryBudget {
   /** The factor, from 1/4 to 1, for buffer sizes that were chosen for a process with ample memory. */
   readonly share: number
   /** A task counts towards the engine's queue limits once for each started unit of its payload. */
   readonly payloadUnitBytes: number
+  /**
+   * The size at which a journal commit to a data directory is closed. Each of LevelDB's threads retains the memory of its
+   * largest writes. Smaller commits need more syncs, so a process with more than 1 GiB has no limit.
+   */
+  readonly localCommitBytesMax: number | undefined
 }
 
 /** Returns the memory limit of the container, or else the memory of the machine. */
@@ -29,5 +35,6 @@ export function memoryBudget(limitBytes: number = memoryLimitBytes()): MemoryBud
   return {
     share: Math.min(1, scale),
     payloadUnitBytes: Math.min(PAYLOAD_UNIT_BYTES_MAX, Math.floor(scale * KIB)),
+    localCommitBytesMax: scale <= 1 ? LOCAL_COMMIT_BYTES_MAX : undefined,
   }
 }

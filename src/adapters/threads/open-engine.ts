@@ -134,12 +134,14 @@ function buildEngineOptions(
   diskBytes: number,
 ): Partial<EngineOptions> {
   const { store, mesh, dispatcher } = DEFAULT_OPTIONS
-  const { share, payloadUnitBytes } = memoryBudget()
+  const { share, payloadUnitBytes, localCommitBytesMax } = memoryBudget()
   const { replicas, zone, weight, profile, ownership, forgetAfterMs } = data.mesh ?? mesh
   // Keep segments small on small disks, because an index flush temporarily doubles a segment's space.
   const segmentBytesMax = Math.min(store.journal.segmentBytesMax * share, diskBytes / 64)
   const lazyMs = data.store === undefined ? store.journal.lazyMs : DATABASE_LAZY_COMMIT_MS
-  const journal = { ...store.journal, durability: data.durability, segmentBytesMax, lazyMs }
+  // Commits to a database are not limited, because each one costs a round trip.
+  const blobBytesMax = data.store === undefined ? localCommitBytesMax : undefined
+  const journal = { ...store.journal, durability: data.durability, segmentBytesMax, lazyMs, blobBytesMax }
   const { join = [], foundsAlone, expect } = network ?? {}
   const isAdoptable = shared !== undefined
   const probeRestMs = data.mesh?.listen === DATABASE ? PROBE_PAUSE_MS : undefined

@@ -3,8 +3,11 @@
  *
  * The journal uses group commit. Changes are appended to a blob, and a commit writes the blob as one synced value.
  * Changes that arrive during a commit go into the next blob. A lone change therefore waits for one sync, while under
- * load thousands share it. Two buffers alternate, because allocating megabytes per commit would cost more than the
- * sync.
+ * load thousands share it. A blob that reaches `blobBytesMax` is sealed at the end of the turn, and waits in a queue.
+ * Blobs are written one at a time and in order, so only the last one on disk can be torn.
+ *
+ * Buffers are reused, because allocating one per commit would cost more than the sync. A buffer belongs to its blob
+ * until the store has confirmed the write, including all retries. The store must copy any bytes that it needs later.
  *
  * `afterSync` callbacks run in order, after the sync that covers everything appended before the call. A failed sync is
  * never retried, and stops the engine. If the disk is full, the blob is unacknowledged until the store has been
@@ -32,6 +35,12 @@ export interface JournalOptions {
    */
   readonly durability: 'sync' | 'interval'
   readonly intervalMs: number
+  /**
+   * A blob takes no further turns once it has this many bytes. Larger blobs share a sync among more changes. But the
+   * store copies each blob several times, and the allocator retains the memory of large copies. Undefined means no
+   * limit.
+   */
+  readonly blobBytesMax?: number | undefined
   /**
    * A segment is closed at this many bytes or changes. Larger segments mean fewer flushes, but more memory and a slower
    * startup.
@@ -93,6 +102,23 @@ const COMMIT_LATENCY_BUCKETS_MS = [0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 5
  */
 export type AfterSync = (error?: CarillonError) => void
 
+/** A blob that is complete, but not yet written. */
+interface SealedBlob {
+  readonly seq: number
+  readonly bytes: Uint8Array
+  /** The owner of `bytes`. */
+  readonly buffer: ByteWriter
+  readonly callbacks: AfterSync[]
+  /** When the first of the callbacks was registered (monotonic ms). */
+  waitingSince: number
+  /** True if the blob must be synced, whatever the durability. */
+  isSyncDue: boolean
+}
+
+const BUFFER_BYTES = 64 * 1024
+/** Buffers beyond this number are left to the garbage collector after a burst. */
+const SPARE_BUFFERS_MAX = 16
+
 export class Journal {
   readonly #store: RetryingStore
   readonly #clock: Clock
@@ -103,8 +129,10 @@ export class Journal {
   readonly #lastChangeNumbers: number[]
   /** In a mesh, captures the changed range states when a segment is closed. */
   readonly #captureRangeStates: (() => StateChanges) | undefined
-  #out = new ByteWriter(64 * 1024)
-  #spareBuffer = new ByteWriter(64 * 1024)
+  #out = new ByteWriter(BUFFER_BYTES)
+  readonly #spareBuffers: ByteWriter[] = []
+  /** The blobs that wait for the write in flight, oldest first. */
+  readonly #queuedBlobs: SealedBlob[] = []
   #openEntryOffset = -1
   #uncommittedCount = 0
   /**
@@ -271,7 +299,12 @@ export class Journal {
       this.#clock.defer(() => callback(error))
       return
     }
-    if (this.#uncommittedCount > 0 || this.#wantsSync) {
+    const queued = this.#uncommittedCount > 0 ? undefined : this.#queuedBlobs.at(-1)
+    if (queued !== undefined) {
+      if (queued.callbacks.length === 0) queued.waitingSince = this.#clock.monotonic()
+      queued.callbacks.push(callback)
+      queued.isSyncDue ||= this.#syncDue
+    } else if (this.#uncommittedCount > 0 || this.#wantsSync) {
       if (this.#nextCommitCallbacks.length === 0) this.#waitingSince = this.#clock.monotonic()
       this.#nextCommitCallbacks.push(callback)
     } else if (this.#isWriting) {
@@ -320,27 +353,35 @@ export class Journal {
 
   /** Starts a commit if there are changes and no commit is in flight. */
   flush(): void {
-    if (this.#isWriting || this.#fatalError !== undefined) return
+    if (this.#fatalError !== undefined) return
+    const { blobBytesMax = Number.POSITIVE_INFINITY } = this.#options
+    if (this.#uncommittedCount > 0 && this.#out.position >= blobBytesMax) this.#queuedBlobs.push(this.#seal())
+    if (this.#isWriting) return
+    const queued = this.#queuedBlobs.shift()
+    if (queued !== undefined) return this.#write(queued)
     if (this.isLazy) return this.#lazyCommitTimer.fireBy(this.#lazyUntil)
     if (this.#uncommittedCount === 0) {
       if (this.#nextCommitCallbacks.length > 0) this.#syncEmpty()
       return
     }
+    this.#write(this.#seal())
+  }
+
+  #seal(): SealedBlob {
     invariant(this.#openEntryOffset < 0, 'no commit in the middle of a change')
-    this.#isWriting = true
     if (this.#beforeCommit !== undefined) for (const write of this.#beforeCommit) write()
     this.#beforeCommit = undefined
     const seq = this.#seq++
-    const out = this.#out
-    const blob = sealBlob(out, seq, this.actor)
-    this.#out = this.#spareBuffer
-    this.#spareBuffer = out
+    const buffer = this.#out
+    const bytes = sealBlob(buffer, seq, this.actor)
+    this.#out = this.#spareBuffers.pop() ?? new ByteWriter(BUFFER_BYTES)
     beginBlob(this.#out)
-    this.#inFlightCallbacks = this.#nextCommitCallbacks
-    this.#committingSince = this.#waitingSince
+    const callbacks = this.#nextCommitCallbacks
     this.#nextCommitCallbacks = []
-    this.#recordCommit(blob.length)
-    this.#write(seq, blob)
+    const isSyncDue = this.#syncDue
+    this.#syncDue = false
+    this.#recordCommit(bytes.length)
+    return { seq, bytes, buffer, callbacks, waitingSince: this.#waitingSince, isSyncDue }
   }
 
   /**
@@ -361,11 +402,13 @@ export class Journal {
     })
   }
 
-  /** Closes the segment early if it has been idle. Call this periodically. */
+  /** Releases spare buffers and closes the segment early if the journal has been idle. Call this periodically. */
   closeIdle(): void {
     const { idleMs, idleChangesMin } = this.#options
-    if (this.#isWriting || this.#uncommittedCount > 0 || this.#segment.changes < idleChangesMin) return
-    if (this.#clock.monotonic() - this.#committedAt >= idleMs) this.#rotate()
+    if (this.#isWriting || this.#uncommittedCount > 0 || this.#clock.monotonic() - this.#committedAt < idleMs)
+      return
+    this.#spareBuffers.splice(1)
+    if (this.#segment.changes >= idleChangesMin) this.#rotate()
   }
 
   /**
@@ -408,7 +451,6 @@ export class Journal {
 
   #recordCommit(bytes: number): void {
     this.commits++
-    this.#committedAt = this.#clock.monotonic()
     this.bytesWritten += bytes
     const segment = this.#segment
     segment.lastSeq = this.#seq - 1
@@ -429,21 +471,26 @@ export class Journal {
     this.#segment = newSegment(this.#segment.number + 1, this.#seq)
   }
 
-  #write(seq: number, blob: Uint8Array): void {
-    const sync = this.#options.durability === 'sync' || this.#syncDue
-    this.#syncDue = false
+  #write({ seq, bytes, buffer, callbacks, waitingSince, isSyncDue }: SealedBlob): void {
+    const sync = this.#options.durability === 'sync' || isSyncDue
+    this.#isWriting = true
     this.#isSyncing = sync
-    this.#store.write([{ type: 'put', key: journalKey(seq), value: blob }], sync).then(
+    this.#inFlightCallbacks = callbacks
+    this.#committingSince = waitingSince
+    this.#committedAt = this.#clock.monotonic()
+    this.#store.write([{ type: 'put', key: journalKey(seq), value: bytes }], sync).then(
       () => {
         this.commitMs.record(this.#clock.monotonic() - this.#committedAt)
-        this.#onWritten(sync)
+        if (this.#spareBuffers.length < SPARE_BUFFERS_MAX) this.#spareBuffers.push(buffer)
+        this.#onWritten(seq, sync)
       },
       (error: unknown) => this.#fail(error),
     )
   }
 
-  #onWritten(synced: boolean): void {
-    if (synced) this.#syncedSeq = this.#seq - 1
+  /** `seq` is the latest blob that the store has. */
+  #onWritten(seq: number, synced: boolean): void {
+    if (synced) this.#syncedSeq = seq
     else this.#armSync()
     this.#isWriting = false
     const callbacks = this.#inFlightCallbacks
@@ -461,8 +508,10 @@ export class Journal {
       this.#syncTimer = undefined
       if (!this.#unsynced || this.#fatalError !== undefined) return
       this.#unsynced = false
-      this.#syncDue = true
-      if (this.#uncommittedCount > 0) this.flush()
+      const [queued] = this.#queuedBlobs
+      if (queued !== undefined) queued.isSyncDue = true
+      else this.#syncDue = true
+      if (queued !== undefined || this.#uncommittedCount > 0) this.flush()
       else if (!this.#isWriting) this.#syncEmpty()
     })
   }
@@ -474,8 +523,9 @@ export class Journal {
     this.#inFlightCallbacks = this.#nextCommitCallbacks
     this.#committingSince = this.#waitingSince
     this.#nextCommitCallbacks = []
+    const seq = this.#seq - 1
     this.#store.write([], true).then(
-      () => this.#onWritten(true),
+      () => this.#onWritten(seq, true),
       (error: unknown) => this.#fail(error),
     )
   }
@@ -484,11 +534,10 @@ export class Journal {
   #armBlockedTimer(): void {
     const now = this.#clock.monotonic()
     const isCommitting = this.#inFlightCallbacks.length > 0
+    const queued = this.#queuedBlobs.find(({ callbacks }) => callbacks.length > 0)
     const since = isCommitting
       ? this.#committingSince
-      : this.#nextCommitCallbacks.length > 0
-        ? this.#waitingSince
-        : now
+      : (queued?.waitingSince ?? (this.#nextCommitCallbacks.length > 0 ? this.#waitingSince : now))
     const ms = Math.max(0, since + this.#options.fullPatienceMs - now)
     this.#blockedTimer = this.#clock.setTimer(ms, () => {
       if (this.#blockedBy !== undefined)
@@ -500,7 +549,11 @@ export class Journal {
   /** Passes an error to the waiting callbacks. Their changes may or may not become durable. */
   #rejectWaiters(error: CarillonError, all = true): void {
     const callbacks = all
-      ? [...this.#inFlightCallbacks, ...this.#nextCommitCallbacks]
+      ? [
+          ...this.#inFlightCallbacks,
+          ...this.#queuedBlobs.flatMap(({ callbacks }) => callbacks.splice(0)),
+          ...this.#nextCommitCallbacks,
+        ]
       : this.#inFlightCallbacks
     this.#inFlightCallbacks = []
     if (all) this.#nextCommitCallbacks = []

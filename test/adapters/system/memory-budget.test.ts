@@ -15,16 +15,21 @@ test.each([
 ])(
   'a limit of %i MiB gives buffers a share of %d and a payload unit of %i bytes',
   (mib, share, payloadUnitBytes) => {
-    expect(memoryBudget(mib * MIB)).toEqual({ share, payloadUnitBytes })
+    expect(memoryBudget(mib * MIB)).toMatchObject({ share, payloadUnitBytes })
   },
 )
 
 test("the budget follows the container's memory limit", () => {
   vi.spyOn(process, 'constrainedMemory').mockReturnValue(512 * MIB)
-  expect(memoryBudget()).toEqual({ share: 0.5, payloadUnitBytes: 512 })
+  expect(memoryBudget()).toMatchObject({ share: 0.5, payloadUnitBytes: 512 })
 })
 
 test.each([0, 2 ** 64])("a container limit of %d means that the machine's memory applies", limit => {
   vi.spyOn(process, 'constrainedMemory').mockReturnValue(limit)
   expect(memoryBudget()).toEqual(memoryBudget(totalmem()))
+})
+
+test('commits to a data directory are limited only up to 1 GiB of memory', () => {
+  expect(memoryBudget(1024 * MIB).localCommitBytesMax).toBe(512 * 1024)
+  expect(memoryBudget(1536 * MIB).localCommitBytesMax).toBeUndefined()
 })
