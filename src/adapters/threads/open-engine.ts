@@ -28,6 +28,11 @@ const PROBE_PAUSE_MS = 10_000
  * and a `schedule()` call that arrives meanwhile has to wait for it.
  */
 const DATABASE_LAZY_COMMIT_MS = 20
+/**
+ * The longest pause between retries of a call when each range is stored once. A moving range rejects calls until it is
+ * copied, and nothing announces the end of the copy. A growing pause could therefore double the caller's wait.
+ */
+const UNREPLICATED_RETRY_MS_MAX = 40
 
 /** How long startup tolerates an unavailable database. A startup that takes longer than this to fail is not retried. */
 export const STORE_WAIT_MS = 5000
@@ -145,6 +150,9 @@ function buildEngineOptions(
   const { join = [], foundsAlone, expect } = network ?? {}
   const isAdoptable = shared !== undefined
   const probeRestMs = data.mesh?.listen === DATABASE ? PROBE_PAUSE_MS : undefined
+  const { requests } = mesh
+  const again =
+    isAdoptable && replicas === 1 ? { ...requests.again, maxMs: UNREPLICATED_RETRY_MS_MAX } : requests.again
   const remote = data.store && {
     database: databaseName(data.store),
     dueLoader: { ...DEFAULT_OPTIONS.dueLoader, rangesAtOnce: RANGE_LOAD_CONCURRENCY },
@@ -166,6 +174,7 @@ function buildEngineOptions(
       forgetAfterMs,
       isAdoptable,
       probeRestMs,
+      requests: { ...requests, again },
     },
     store: {
       ...store,
