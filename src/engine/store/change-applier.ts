@@ -226,7 +226,7 @@ export class ChangeApplier<R extends Run> {
     record.gone = true
     if (Number.isNaN(record.indexedDue)) return
     record.segment = segment
-    memory.tombstones.set(memory.keyOf(record), record)
+    memory.addTombstone(record)
   }
 
   /** Drops a range's records from memory and returns the live ones. The caller deletes them from the index. */

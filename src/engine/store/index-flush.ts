@@ -20,7 +20,7 @@ import type { RecentResults } from './history/recent-results.ts'
 import type { IndexedIdBounds, NextDueBounds } from './index-bounds.ts'
 import type { Journal, JournalSegment } from './journal.ts'
 import { dueKey, journalKey, keysOfRange, META_KEY, taskKey } from './keys.ts'
-import type { Memtable, UnflushedRecords } from './memtable.ts'
+import type { Memtable, Tombstone, UnflushedRecords } from './memtable.ts'
 import { encodeMeta, type StoreMeta } from './meta.ts'
 import { encodeSnapshot } from './record-codec.ts'
 import type { RetryingStore } from './retrying-store.ts'
@@ -255,7 +255,7 @@ export class IndexFlusher<R extends Run> {
     const { store, journal, memory, history, meta } = this.#parts
     const { tombstones } = memory
     const ops: StoreOp[] = []
-    const ended: TaskRecord<R>[] = []
+    const ended: Tombstone[] = []
     await history.runHistory?.load()
     for (const record of tombstones.values()) {
       if (record.segment > segment.number) continue

@@ -22,6 +22,12 @@ import {
 } from '../../model/task/record.ts'
 import { isStaged } from '../../model/task/staged.ts'
 
+/** What remains of a dropped record until a flush deletes it from the index. */
+export type Tombstone = Pick<
+  TaskRecord,
+  'id' | 'range' | 'life' | 'outbox' | 'indexedDue' | 'segment' | 'gone'
+>
+
 /** The records of one range. */
 interface RangeRecords<R extends Run> {
   /** The live records, including the outbox. */
@@ -62,7 +68,7 @@ interface MemtableOptions {
 export class Memtable<R extends Run> {
   readonly options: MemtableOptions
   readonly live = new ChurnMap<string, TaskRecord<R>>()
-  readonly tombstones = new Map<string, TaskRecord<R>>()
+  readonly tombstones = new Map<string, Tombstone>()
   readonly #ranges = new LastLookupCachingMap<number, RangeRecords<R>>()
   /** The finished records, in the order in which they finished on this replica. */
   readonly #ended = new SlotList<EndedEntry<R>>()
@@ -100,7 +106,7 @@ export class Memtable<R extends Run> {
     return this.options.replicated && this.rangeOf(id) !== range
   }
 
-  keyOf(record: TaskRecord<R>): string {
+  keyOf(record: Tombstone): string {
     return record.outbox ? outboxKey(record.range, record.id) : record.id
   }
 
@@ -125,7 +131,13 @@ export class Memtable<R extends Run> {
     return (this.isOutbox(range, id) ? records.outbox.get(id) : this.live.get(id)) ?? records.ended.find(id)
   }
 
-  tombstoneOf(range: number, id: string): TaskRecord<R> | undefined {
+  /** The tombstone does not reference the record, so the payload is released long before the segment is flushed. */
+  addTombstone(record: TaskRecord<R>): void {
+    const { id, range, life, outbox, indexedDue, segment } = record
+    this.tombstones.set(this.keyOf(record), { id, range, life, outbox, indexedDue, segment, gone: true })
+  }
+
+  tombstoneOf(range: number, id: string): Tombstone | undefined {
     return this.tombstones.get(this.isOutbox(range, id) ? outboxKey(range, id) : id)
   }
 

@@ -47,7 +47,7 @@ import {
 import type { JournalOptions } from './journal.ts'
 import { type AfterSync, Journal, REPLAYED_SEGMENT } from './journal.ts'
 import { type ChangeSink, type LocalChanges, MeshChanges, StandaloneChanges } from './local-changes.ts'
-import { Memtable, UnflushedRecords } from './memtable.ts'
+import { Memtable, type Tombstone, UnflushedRecords } from './memtable.ts'
 import type { MeshRecordsHost } from './mesh-records.ts'
 import { MeshRecords } from './mesh-records.ts'
 import { MeshRequestLog } from './mesh-request-log.ts'
@@ -583,8 +583,11 @@ export class TaskStore<R extends Run> {
     if (this.#mesh !== undefined) this.#mesh.place(record)
     else {
       const { live, tombstones } = this.#memory
-      const before = live.get(record.id) ?? (tombstones.size === 0 ? undefined : tombstones.get(record.id))
-      if (before !== record) {
+      const current = live.get(record.id)
+      if (current !== record) {
+        // A tombstone is not in the unflushed list. Its `segment` only says when it can be removed.
+        if (current?.gone === false) this.#unflushed.remove(current)
+        const before = current ?? (tombstones.size === 0 ? undefined : tombstones.get(record.id))
         if (before !== undefined) this.#replaceGeneration(before, record)
         live.set(record.id, record)
       }
@@ -648,7 +651,7 @@ export class TaskStore<R extends Run> {
     if (record.definition.recurring) this.history.runHistory?.successes.forget(record)
     if (!Number.isNaN(record.indexedDue)) {
       record.segment = this.#journal.segment
-      this.#memory.tombstones.set(record.id, record)
+      this.#memory.addTombstone(record)
     }
   }
 
@@ -743,10 +746,8 @@ export class TaskStore<R extends Run> {
   }
 
   /** Replaces the previous generation of an ID, whose record is still in memory or in the index. */
-  #replaceGeneration(before: TaskRecord<R>, record: TaskRecord<R>): void {
+  #replaceGeneration(before: Tombstone, record: TaskRecord<R>): void {
     record.indexedDue = before.indexedDue
-    // A tombstone is not in the unflushed list. Its `segment` only says when it can be removed.
-    if (!before.gone) this.#unflushed.remove(before)
     this.#memory.tombstones.delete(before.id)
     before.gone = true
   }
