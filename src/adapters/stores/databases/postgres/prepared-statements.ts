@@ -5,6 +5,7 @@
  * Behind a pooler, consecutive statements may run in different server sessions. All statements stay unnamed there.
  */
 
+import { LEASE_MS } from '../slots.ts'
 import type { Session } from './session-lock.ts'
 
 /** A statement that is worth preparing. Its plan must not depend on parameter values or table sizes. */
@@ -27,9 +28,12 @@ export function prepared(text: string): PreparedStatement {
  * A plan that was cached while a table was small would keep scanning the whole table as it grows, so sequential scans
  * are disabled. Bitmap scans are disabled because they revisit deleted messages until the next vacuum, whereas an index
  * scan marks them as dead. These settings inflate the estimated cost of unavoidable scans, so JIT compilation is off.
+ *
+ * Notifications carry messages, so they can fill the socket of a suspended process or a failed machine. The blocked
+ * session then holds a snapshot, which stops vacuum in the whole database. The TCP timeout ends that session.
  */
 const CONFIGURE_SESSION_SQL = `select set_config('enable_seqscan', 'off', false), set_config('enable_bitmapscan', 'off', false),
-    set_config('jit', 'off', false)
+    set_config('jit', 'off', false), set_config('tcp_user_timeout', '${4 * LEASE_MS}', false)
   where pg_backend_pid() = $1`
 
 const directSessions = new WeakSet<Session>()
