@@ -89,6 +89,11 @@ export function hashedSuffixStart(id: string): number {
   return isGenerated ? SEPARATOR_INDEX + 1 : 0
 }
 
+/** Returns when the ID was generated, in epoch ms, or undefined if it does not have the generated format. */
+export function generatedAt(id: string): number | undefined {
+  return hashedSuffixStart(id) === 0 ? undefined : Number.parseInt(id.slice(0, TIME_LENGTH), 36)
+}
+
 /** Returns true if the same node or client instance generated both IDs. */
 export function haveSameCaller(a: string, b: string): boolean {
   return a.slice(CALLER_ID_INDEX) === b.slice(CALLER_ID_INDEX)

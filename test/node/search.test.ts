@@ -1,5 +1,6 @@
 import { afterEach, expect, onTestFinished, test, vi } from 'vitest'
 import { SearchBudget } from '../../src/engine/requests/search/budget.ts'
+import { ContentMatcher } from '../../src/engine/requests/search/matcher.ts'
 import { RETAINED_SCANS_MAX, SCAN_MATCHES_MAX } from '../../src/engine/requests/search/tasks.ts'
 import { RUN_HISTORY_DEFAULTS, type RunHistoryOptions } from '../../src/engine/store/history/options.ts'
 import type { RunsFilter, TasksFilter } from '../../src/index.ts'
@@ -86,6 +87,27 @@ test('a search with more matches than a scan notes continues with further scans'
   await start()
   const ids = await scheduleByAge(10)
   expect(await pagesOf(4)).toEqual({ ids, scans: 4 })
+})
+
+test('a search skips old generated IDs without losing them, and a replaced task keeps its place', async () => {
+  const defaults = { ...SCAN_MATCHES_MAX }
+  onTestFinished(() => void Object.assign(SCAN_MATCHES_MAX, defaults))
+  Object.assign(SCAN_MATCHES_MAX, { first: 3, later: 50 })
+  await start()
+  const ids: string[] = []
+  for (let n = 0; n < 40; n++) {
+    const [task] = await bed.done(bed.node.schedule([{ name: 'echo', payload, after: '1d' }]))
+    ids.unshift(task.id)
+    await bed.clock.advanceBy(200)
+  }
+  await schedule({ id: ids.at(-1), after: '2d' })
+  await bed.away(1000)
+  const examined = vi.spyOn(ContentMatcher.prototype, 'mayMatch')
+  const { tasks } = await bed.done(bed.node.searchTasks({ where, limit: 1 }))
+  expect(tasks.map(({ id }) => id)).toEqual(ids.slice(0, 1))
+  // A call with one argument tests an index entry.
+  expect(examined.mock.calls.filter(call => call.length === 1).length).toBeLessThan(40)
+  expect((await pagesOf(2)).ids).toEqual(ids)
 })
 
 test.each([

@@ -1,6 +1,7 @@
 /** The order of a task search's results, and its cursors. */
 
 import { CarillonError } from '../../../errors.ts'
+import { generatedAt } from '../../../lib/id-generator.ts'
 import type { TaskSearchPage } from '../../../model/task/search.ts'
 import type { TaskView } from '../../../model/task/views.ts'
 
@@ -20,6 +21,21 @@ export interface PartialTaskPage extends TaskSearchPage {
 }
 
 export const BEFORE_NEWEST: SearchPosition = { createdAt: Number.MAX_SAFE_INTEGER, id: '' }
+
+/** A new task's `createdAt` is normally at most this much later than the time in its generated ID. */
+const CREATION_DELAY_MS_MAX = 100
+
+/**
+ * Returns the latest time at which a task with this ID can be placed. A task with a generated ID keeps its place when it
+ * is replaced, so that a scan can rule out old tasks without decoding them.
+ */
+export function latestPositionTime(id: string): number {
+  return (generatedAt(id) ?? Number.POSITIVE_INFINITY) + CREATION_DELAY_MS_MAX
+}
+
+export function positionOf({ id, createdAt }: SearchPosition): SearchPosition {
+  return { id, createdAt: Math.min(createdAt, latestPositionTime(id)) }
+}
 
 export function newestFirst(a: SearchPosition, b: SearchPosition): number {
   return b.createdAt - a.createdAt || Number(a.id < b.id) - Number(a.id > b.id)

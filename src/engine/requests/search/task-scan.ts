@@ -11,12 +11,12 @@ import { Heap } from '../../../lib/heap.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import type { Ownership } from '../../runs/ownership.ts'
-import type { IndexPage, RecordKey } from '../../store/index-reader.ts'
+import type { IndexFilter, IndexPage, RecordKey } from '../../store/index-reader.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 import { LAST_ID } from '../queries.ts'
 import type { SearchBudget } from './budget.ts'
 import { LOAD_BATCH_SIZE, type TaskMatcher } from './task-matcher.ts'
-import { newestFirst, type SearchPosition } from './task-pages.ts'
+import { latestPositionTime, newestFirst, positionOf, type SearchPosition } from './task-pages.ts'
 
 export interface TaskSearchParts {
   readonly clock: Clock
@@ -154,6 +154,17 @@ export class TaskScan {
     if (this.#newest.length > this.#scope.matchesMax) this.#newest.pop()
   }
 
+  /** The match that the next newer match will displace. Undefined while the heap has space. */
+  get #oldestKept(): SearchPosition | undefined {
+    return this.#newest.length < this.#scope.matchesMax ? undefined : this.#newest.peek()
+  }
+
+  readonly #isCandidate: IndexFilter = (id, encoded) => {
+    const oldest = this.#oldestKept
+    if (oldest !== undefined && latestPositionTime(id) < oldest.createdAt) return false
+    return this.#matcher.mayMatchEntry(id, encoded)
+  }
+
   async #recordsInMemory(
     ranges: readonly number[],
     budget: SearchBudget,
@@ -177,9 +188,10 @@ export class TaskScan {
     const matches = new Map<string, number>()
     const note = ({ id, createdAt }: SearchPosition): void =>
       void matches.set(id, Math.max(createdAt, matches.get(id) ?? createdAt))
-    const oldest = this.#newest.length < this.#scope.matchesMax ? undefined : this.#newest.peek()
+    const oldest = this.#oldestKept
     const test = (record: LiveRecord): void => {
-      const position = { createdAt: this.#parts.store.visible(record).definition.madeAt, id: record.id }
+      const { madeAt } = this.#parts.store.visible(record).definition
+      const position = positionOf({ createdAt: madeAt, id: record.id })
       // Parsing the contents is slow, so skip it if the position alone rules out the task.
       if (oldest !== undefined && newestFirst(oldest, position) < 0) return
       if (newestFirst(this.#scope.after, position) >= 0 || this.#matcher.matchRecord(record) !== undefined)
@@ -200,7 +212,7 @@ export class TaskScan {
     }
     for (let at = 0; at < finishedIds.length; at += LOAD_BATCH_SIZE) {
       for (const loaded of await this.#matcher.load(finishedIds.slice(at, at + LOAD_BATCH_SIZE)))
-        if (loaded !== undefined) note(loaded.task.view)
+        if (loaded !== undefined) note(positionOf(loaded.task.view))
       if (budget.mustYield) await budget.yield()
     }
     return matches
@@ -212,7 +224,7 @@ export class TaskScan {
       const page = await this.#parts.store.indexPage(
         { range, id: after },
         INDEX_BATCH_SIZE,
-        this.#matcher.mayMatchEntry,
+        this.#isCandidate,
       )
       scanned += page.scanned
       if (
