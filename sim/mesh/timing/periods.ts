@@ -14,7 +14,8 @@ import type { TimingHistory } from './timing-history.ts'
 import type { TimingUser } from './timing-user.ts'
 
 const HOUR_MS = 3_600_000
-const FIRST_HOUR = Date.UTC(2020, 0, 1)
+/** Precedes every simulated date, because only past hours can be backfilled. The earliest date is in dst-schedules.ts. */
+const FIRST_HOUR = Date.UTC(2017, 0, 1)
 const GUARANTEES = ['at-least-once', 'exactly-once'] as const
 
 export async function runPeriods(
