@@ -6,6 +6,7 @@
 import { OwnerCheck } from '../../src/engine/dispatch/owner-check.ts'
 import { Limits } from '../../src/engine/limits/limits.ts'
 import { QuorumContact } from '../../src/engine/mesh/ranges/quorum-contact.ts'
+import { CrashSuspectTracker } from '../../src/engine/runs/crash-recovery.ts'
 import { HeldOutcomes } from '../../src/engine/runs/held-outcomes.ts'
 import { Takeover } from '../../src/engine/runs/takeover.ts'
 import { IndexReader } from '../../src/engine/store/index-reader.ts'
@@ -168,6 +169,14 @@ export const REGRESSION_MUTANTS: readonly Mutant[] = [
     Limits.prototype,
     'hasCostFunction',
     () => () => false,
+    'flow-crash',
+  ),
+  patchMutant(
+    'blamed-for-downtime',
+    'a restarted node counts its crash against runs that became due while it was down',
+    CrashSuspectTracker.prototype,
+    'recordCrashDetection',
+    () => () => {},
     'flow-crash',
   ),
 ]

@@ -128,6 +128,7 @@ export class Engine {
     this.#mesh = new Mesh({ clock, random, network, events }, this.options.mesh, {
       ...this.#context,
       takeover,
+      possibleStarts: execution.recovery.possibleStarts,
       strictParts: {
         ...this.#context,
         lifecycle,

@@ -23,6 +23,7 @@ import type { Calls } from '../requests/calls.ts'
 import type { Freeze } from '../requests/freeze.ts'
 import type { RequestRouter } from '../requests/request-router.ts'
 import type { ScheduleCalls } from '../requests/schedule.ts'
+import type { CrashSuspectTracker } from '../runs/crash-recovery.ts'
 import type { LiveRun } from '../runs/live-run.ts'
 import { StrictRuns, type StrictRunsParts } from '../runs/strict/strict-runs.ts'
 import type { Takeover } from '../runs/takeover.ts'
@@ -77,6 +78,7 @@ interface MeshPorts {
 /** The parts of the engine that the mesh depends on. */
 interface MeshHost extends DepartureHost {
   readonly takeover: Takeover
+  readonly possibleStarts: Pick<CrashSuspectTracker, 'recordCrashDetection'>
   readonly strictParts: StrictRunsParts
   readonly scheduleCalls: ScheduleCalls
   readonly requestRouter: RequestRouter
@@ -258,7 +260,11 @@ export class Mesh implements MeshCalls {
         members: () => this.nodes,
         wasSet: () => this.ranges.replication?.revalidateOwnership(),
         statusChanged: wrongByMs => this.#onClockStatusChanged(wrongByMs),
-        answered: (node, { group, name, freeze, capabilities }) => {
+        crash: store.identity.wasUncleanShutdown
+          ? { store: meta.store, crashedBoot: meta.boot - 1 }
+          : undefined,
+        answered: (node, { group, name, freeze, capabilities, outageAgeMs }) => {
+          if (typeof outageAgeMs === 'number') host.possibleStarts.recordCrashDetection(outageAgeMs)
           this.names.learn(node, name)
           this.ranges.learnVoters(node, group)
           this.capabilities.announced(node, capabilities)

@@ -289,13 +289,17 @@ export class Calls {
     drain: request => this.#delegateToMesh(request),
     recover: request => this.#delegateToMesh(request),
     close: ({ graceMs }) => this.#parts.close(graceMs).then(() => ({})),
-    clock: () => ({
+    clock: ({ store, crashedBoot }) => ({
       now: this.#parts.wallNow(),
       isConfirmed: this.#parts.mesh()?.isClockConfirmed === true,
       group: this.#parts.mesh()?.voters ?? null,
       capabilities: CAPABILITIES,
       name: this.#parts.mesh()?.name,
       ...this.#parts.freeze.word,
+      outageAgeMs:
+        store === undefined || crashedBoot === undefined
+          ? undefined
+          : this.#parts.mesh()?.membership.outageAgeMs(store, crashedBoot),
     }),
     known: ({ id }) => this.#details.known(id),
     noted: ({ id, at }) => this.#attemptHistory.here(id, at),

@@ -223,7 +223,10 @@ export class Recovery implements RunGate<LiveRun> {
       if (isUnused) lifecycle.attempts.outcome(run, outcomeWithoutResult(0, 'unstarted'))
     }
     const counts =
-      run.precaution === 'alone' && !this.#runsExemptFromBlame.delete(run) && !wasDisconnected(run)
+      run.precaution === 'alone' &&
+      !this.#runsExemptFromBlame.delete(run) &&
+      !wasDisconnected(run) &&
+      (wasLost(run) || !this.possibleStarts.wasDueAfterCrash(run, lifecycle.when.earliestStartOf(run)))
     if (!counts) this.#runsToBlameOnceStarted.delete(run)
     const isLocalSuspect = counts && !this.#runsToBlameOnceStarted.has(run)
     const waitsForPermit = isLocalSuspect && this.#parts.waitsForPermit(handlerOf(run.name))
@@ -337,6 +340,11 @@ export class Recovery implements RunGate<LiveRun> {
 
 // --- Possible starts. An attempt's start is journaled a few ms late, so a run that crashes its process immediately
 // leaves no trace. The next owner therefore treats every run that was due before the crash as a suspect.
+//
+// A restarted node does not know when it crashed, so it suspects every run that was due before the restart. Its peers
+// report when they detected the crash. Invariant: a crash does not count against a run that became due after that time.
+// The run is still isolated, because a peer may have mistaken a partition for the crash. Tested by
+// test/engine/mesh/false-poison.test.ts.
 
 /** A range acquired within this time after a member became unreachable may have belonged to that member. */
 const CRASH_TAKEOVER_WINDOW_MS = 60_000
@@ -349,6 +357,8 @@ export class CrashSuspectTracker implements EventReader {
   readonly #monotonic: () => number
   /** When this node restarted after a crash, in monotonic ms. */
   #crashRestartMonotonic = Number.NEGATIVE_INFINITY
+  /** When a peer first saw that this node's previous process was unreachable, in monotonic ms. */
+  #crashDetectedMonotonic = Number.POSITIVE_INFINITY
   /** When each range's owner became unreachable, in monotonic ms. */
   readonly #ownerLostMonotonic = new Map<number, number>()
   /** After an unclean shutdown of this node, runs in any range that were due up to this time may have started. */
@@ -375,6 +385,11 @@ export class CrashSuspectTracker implements EventReader {
   recordUncleanShutdown(now: number): void {
     this.#crashRestartAt = now
     this.#crashRestartMonotonic = this.#monotonic()
+  }
+
+  /** Records that a peer saw this node's previous process become unreachable `ageMs` ago. */
+  recordCrashDetection(ageMs: number): void {
+    this.#crashDetectedMonotonic = Math.min(this.#crashDetectedMonotonic, this.#monotonic() - ageMs)
   }
 
   read(event: RecordedEvent): void {
@@ -417,14 +432,24 @@ export class CrashSuspectTracker implements EventReader {
    * have caused the crash.
    */
   mayHaveBegun(run: LiveRun, dueAt: number = run.instant): boolean {
-    const acquiredAt = this.#acquiredAfterCrashAt.get(run.record.range) ?? BEFORE_ALL_TIMES
-    const lostAt = this.#ownerLostAt.get(run.record.range) ?? BEFORE_ALL_TIMES
-    const until = Math.max(this.#crashRestartAt, Math.min(acquiredAt, lostAt))
-    const { policy, madeAt } = run.record.definition
+    const until = Math.max(this.#crashRestartAt, this.#previousOwnerLostAt(run.record.range))
+    const { policy } = run.record.definition
     // Quiet hours also increase `returned`, for a run that has never started.
     if (until === BEFORE_ALL_TIMES || (run.returned > 0 && policy.calendars === undefined)) return false
-    const from = Math.max(policy.backfill === undefined ? dueAt : madeAt, run.retryAt)
+    const from = earliestAttemptAt(run, dueAt)
     return from <= until && from <= this.#crashTimeByCurrentClock(run.record.range) + CLOCK_SET_BACK_MS_MIN
+  }
+
+  /** Returns true if the run is a suspect only because it became due between this node's crash and its restart. */
+  wasDueAfterCrash(run: LiveRun, dueAt: number = run.instant): boolean {
+    const detectedAt = this.#now() - (this.#monotonic() - this.#crashDetectedMonotonic)
+    return earliestAttemptAt(run, dueAt) > Math.max(detectedAt, this.#previousOwnerLostAt(run.record.range))
+  }
+
+  /** Returns when the range's previous owner became unreachable, or BEFORE_ALL_TIMES if no owner did. */
+  #previousOwnerLostAt(range: number): number {
+    const acquiredAt = this.#acquiredAfterCrashAt.get(range) ?? BEFORE_ALL_TIMES
+    return Math.min(acquiredAt, this.#ownerLostAt.get(range) ?? BEFORE_ALL_TIMES)
   }
 
   /**
@@ -435,4 +460,10 @@ export class CrashSuspectTracker implements EventReader {
     const lostAt = this.#ownerLostMonotonic.get(range) ?? Number.NEGATIVE_INFINITY
     return this.#now() - (this.#monotonic() - Math.max(this.#crashRestartMonotonic, lostAt))
   }
+}
+
+/** Returns the earliest time at which the run's next attempt could have started, in epoch ms. */
+function earliestAttemptAt({ record, retryAt }: LiveRun, dueAt: number): number {
+  const { policy, madeAt } = record.definition
+  return Math.max(policy.backfill === undefined ? dueAt : madeAt, retryAt)
 }

@@ -391,7 +391,8 @@ export const CALLS = {
    * Returns the node's wall clock in epoch ms and its display name. `group` is null until the node belongs to a mesh.
    */
   clock: defineNodeCall(
-    {},
+    // A caller that has restarted after a crash names its member ID and the boot that crashed.
+    { store: optional(isString), crashedBoot: optional(isNumber) },
     answer<{
       now: number
       /** True if a majority of the measured clocks agree with this node's clock. Older versions omit it. */
@@ -401,6 +402,8 @@ export const CALLS = {
       capabilities?: readonly string[]
       name?: string | undefined
       freeze?: FreezeState | 'unheard'
+      /** How many ms ago this node saw `crashedBoot` become unreachable. Omitted if it did not, and by older versions. */
+      outageAgeMs?: number | undefined
     }>(),
   ),
   /** Sends the caller's freeze state, and returns the receiver's state after merging. */
@@ -861,6 +864,7 @@ export interface PeerFreezeStates {
 /** Handles the calls that need a mesh. */
 export interface MeshCalls {
   readonly isClockConfirmed: boolean
+  readonly membership: { outageAgeMs(store: string, boot: number): number | undefined }
   readonly capabilities: { lacks(node: string, capability: Capability): boolean }
   /** The Raft voters known to this node, or undefined if it has not joined a mesh. */
   readonly voters: KnownVoters | undefined

@@ -18,7 +18,7 @@ import { GossipQueue } from './gossip-queue.ts'
 import { COUNTER_MAX, encodeGossipUpdate, type GossipUpdate } from './member-codec.ts'
 import { UPDATES_PER_FRAME_MAX } from './messages.ts'
 import type { MembershipOptions, MembershipSelf } from './options.ts'
-import type { MembershipDisk, StoredMember } from './persistence.ts'
+import type { MembershipDisk, Outage, StoredMember } from './persistence.ts'
 import { checkRollback, type StartClaim, type StartHistory, withJournalSeq } from './rollback-check.ts'
 import { Roster } from './roster.ts'
 import { crashWitnessesWanted, delayUntilGoneMs, type Timings, transmissionsMax } from './timings.ts'
@@ -28,6 +28,8 @@ interface MembersActions
   extends Pick<DetectorActions, 'helpers' | 'ping' | 'pingThrough' | 'nack' | 'ackIndirectly'> {
   /** Returns the monotonic time in ms. */
   now(): number
+  /** Returns the time in epoch ms. */
+  wallNow(): number
   /** The view may have changed. */
   changed(): void
   /** Called when a gossip update is queued. */
@@ -63,6 +65,8 @@ export class Members {
   readonly #unsavedMembers = new Set<StoreId>()
   /** The time at which this node first saw each member as `away`. */
   readonly #awaySince = new Map<StoreId, number>()
+  /** Each member's latest outage. It remains after the member restarts, so that the member can ask for it. */
+  readonly #outages = new Map<StoreId, Outage>()
   #ownRecord: MemberRecord
   #changedAt: number
 
@@ -114,10 +118,11 @@ export class Members {
 
   /** Restores the persisted members without gossiping them. */
   load(members: ReadonlyMap<StoreId, StoredMember>, now: number): void {
-    for (const [store, { record, memory, removed }] of members) {
+    for (const [store, { record, memory, removed, outage }] of members) {
       if (removed) this.roster.remove(store)
       if (memory !== undefined) this.#startHistories.set(store, memory)
       if (record === undefined || removed) continue
+      if (outage !== undefined) this.#outages.set(store, outage)
       // If this node previously ran under another member ID, mark that member as unreachable (`away`). Peers may not
       // know its last boot, and would mistake a live record for a restart.
       const isFormer = record.node === this.#ownRecord.node && store !== this.#ownRecord.store
@@ -162,6 +167,7 @@ export class Members {
     if (before !== undefined && after.boot > before.boot) this.crash.forget(after.store)
     if (after.state !== 'away') this.#awaySince.delete(after.store)
     else if (before?.state !== 'away') this.#awaySince.set(after.store, this.#actions.now())
+    this.#trackOutage(after)
     this.#updates.delete(crashKey(after.store, this.#deps.self.store))
     if (before === undefined || after.boot > before.boot) {
       this.#save(after.store)
@@ -172,6 +178,18 @@ export class Members {
     }
     this.#viewChanged()
     return true
+  }
+
+  #trackOutage({ store, boot, state }: MemberRecord): void {
+    const isKnown = this.#outages.get(store)?.boot === boot
+    if (state === 'live' && isKnown) this.#outages.delete(store)
+    else if (state !== 'live' && !isKnown) this.#outages.set(store, { boot, at: this.#actions.wallNow() })
+  }
+
+  /** Returns how many ms ago this node saw that boot of the member become unreachable, or undefined if it did not. */
+  outageAgeMs(store: StoreId, boot: number): number | undefined {
+    const outage = this.#outages.get(store)
+    return outage?.boot === boot ? this.#actions.wallNow() - outage.at : undefined
   }
 
   /**
@@ -187,6 +205,7 @@ export class Members {
     this.crash.forget(store)
     this.#startHistories.delete(store)
     this.#awaySince.delete(store)
+    this.#outages.delete(store)
     this.#unsavedMembers.delete(store)
     this.#updates.delete(recordKey(store))
     this.#deps.disk.putMember(store, { record: undefined, memory: undefined, removed: true })
@@ -453,6 +472,7 @@ export class Members {
       record: this.roster.get(store),
       memory: this.#startHistories.get(store),
       removed: false,
+      outage: this.#outages.get(store),
     })
   }
 

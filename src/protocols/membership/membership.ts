@@ -233,6 +233,11 @@ export class Membership {
     return this.#members?.roster.isRemoved(store) === true
   }
 
+  /** Returns how many ms ago this node saw that boot of the member become unreachable, or undefined if it did not. */
+  outageAgeMs(store: StoreId, boot: number): number | undefined {
+    return this.#members?.outageAgeMs(store, boot)
+  }
+
   /** Exchanges full states with a member whose messages show a different view. */
   exchangeViews(store: StoreId): void {
     const peer = this.#state === 'running' && this.#admitted ? this.#peers.of(store) : undefined
@@ -334,6 +339,7 @@ export class Membership {
     const gossip = this.#gossip
     return new Members(deps, own, {
       now: () => this.#now(),
+      wallNow: () => this.#ports.clock.now(),
       changed: () => this.#onViewChanged(),
       updateQueued: () => this.#ticker.reschedule(),
       suspected: store => this.#hostNotifier.later(host => host.suspected(store)),

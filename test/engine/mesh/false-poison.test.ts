@@ -168,3 +168,53 @@ describe('a run whose cost is a function', () => {
     expect(await bed.call(node => node.runs('a'))).toMatchObject([{ error: { name: 'SetAside' } }])
   })
 })
+
+describe('a node that restarts after a crash', () => {
+  /** Schedules a run that is due in 5 seconds. Its handler crashes the owner, and no other node has the handler. */
+  async function withDeadlyRun(): Promise<{ bed: MeshFixture; owner: FixtureNode }> {
+    const bed = new MeshFixture(3)
+    await bed.found()
+    const owner = bed.ownerOf('a')
+    bed.handle('work', (_, node) => node.crash(), [owner.number])
+    await bed.call(node => node.schedule({ id: 'a', name: 'work', after: 5000 }))
+    return { bed, owner }
+  }
+
+  /** Restarts the node until it stays up, and returns the number of crashes. */
+  async function countCrashes(bed: MeshFixture, node: FixtureNode): Promise<number> {
+    for (let crashes = 0; crashes < 5; crashes++) {
+      await bed.restart(node)
+      await bed.advance(15_000)
+      if (node.isUp) return crashes
+    }
+    return Number.POSITIVE_INFINITY
+  }
+
+  test.each([
+    ['stayed up', false],
+    ['restarted too', true],
+  ])(
+    'does not count that crash against a run that became due later, if its peers %s',
+    async (_, restartsPeers) => {
+      const { bed, owner } = await withDeadlyRun()
+      owner.crash()
+      await bed.advance(8000)
+      for (const peer of restartsPeers ? bed.up : []) {
+        await peer.stop()
+        await bed.restart(peer)
+        await bed.advance(3000)
+      }
+      expect(await countCrashes(bed, owner)).toBe(2)
+      expect(await bed.call(node => node.runs('a'))).toMatchObject([{ error: { name: 'SetAside' } }])
+    },
+  )
+
+  test('counts that crash against a run that was due before it', async () => {
+    const { bed, owner } = await withDeadlyRun()
+    await bed.advance(6000)
+    owner.crash()
+    await bed.advance(8000)
+    expect(await countCrashes(bed, owner)).toBe(1)
+    expect(await bed.call(node => node.runs('a'))).toMatchObject([{ error: { name: 'SetAside' } }])
+  })
+})

@@ -23,6 +23,8 @@ export interface ClockSkewsParts {
   readonly statusChanged: (wrongByMs: number | undefined) => void
   /** The offset that turns this node's clock into that of the majority, ms. It is 0 unless the clock is wrong. */
   readonly corrected?: (byMs: number) => void
+  /** The boot of this member that crashed, if the previous process did not shut down cleanly. */
+  readonly crash?: { readonly store: string; readonly crashedBoot: number } | undefined
   /** The response also carries the node's capabilities, name, voters and freeze state. */
   readonly answered: (node: string, answer: Partial<CallResponses['clock']>) => void
   /** Whether the node still needs information that only a clock response carries. */
@@ -203,7 +205,7 @@ export class ClockSkews {
     if (!this.#isCompared) this.#pendingNodes.add(link.node)
     const clearPending = (): void => void this.#pendingNodes.delete(link.node)
     link.call(
-      { method: 'clock' },
+      { method: 'clock', ...this.#parts.crash },
       {
         answered: json => {
           const answer = parseJson(json) as Partial<CallResponses['clock']>
