@@ -22,9 +22,9 @@ interface TimedWorkload {
 
 const WORKLOADS: Readonly<Record<string, TimedWorkload>> = {
   steady: { workload: { kind: 'steady', perSec: 300 / INSTANCES }, warmUpMs: 10_000, ms: 10_000 },
-  callers: { workload: { kind: 'callers', callers: 16, hasKey: false }, warmUpMs: 2000, ms: 4000 },
-  keyed: { workload: { kind: 'callers', callers: 16, hasKey: true }, warmUpMs: 2000, ms: 4000 },
-  batches: { workload: { kind: 'batches', size: 500 }, warmUpMs: 1000, ms: 3000 },
+  callers: { workload: { kind: 'callers', callers: 16, hasKey: false }, warmUpMs: 4000, ms: 4000 },
+  keyed: { workload: { kind: 'callers', callers: 16, hasKey: true }, warmUpMs: 4000, ms: 4000 },
+  batches: { workload: { kind: 'batches', size: 500 }, warmUpMs: 3000, ms: 3000 },
 }
 const SERVER_SETTINGS = { max_connections: 200, shared_preload_libraries: 'pg_stat_statements' }
 
