@@ -62,10 +62,13 @@ const STATEMENTS = {
     prepared(`${fenceCte(sync)} ${INSERT_ENTRIES_SQL} select $1, key, value
       from mine, (values (${LAST_WRITE_ID_KEY_SQL}, $4::bytea), ($5, $6)) as given (key, value) ${UPSERT_CLAUSE} returning 1`),
   ),
+  // The subquery forces one index lookup per deleted key. A plan for `key = any(...)` that was cached while the table
+  // was small would scan the whole slot.
   all: bySyncMode(sync =>
     prepared(`${updateWriteIdCte(sync)},
-      gone as (delete from carillon.entries
-        where place = $1 and key = any($5::bytea[]) and exists (select from next)),
+      gone as (delete from carillon.entries where exists (select from next) and ctid = any(array(
+        select (select ctid from carillon.entries e where e.place = $1 and e.key = deleted.key)
+        from unnest($5::bytea[]) as deleted (key)))),
       here as (${INSERT_ENTRIES_SQL} select $1, key, value from unnest($6::bytea[], $7::bytea[]) as given (key, value)
         where exists (select from next) ${UPSERT_CLAUSE})
       select 1 from next`),
