@@ -89,9 +89,13 @@ export function hashedSuffixStart(id: string): number {
   return isGenerated ? SEPARATOR_INDEX + 1 : 0
 }
 
-/** Returns when the ID was generated, in epoch ms, or undefined if it does not have the generated format. */
+/** A user's zero-padded number can have the generated format, but it reads as a time before this one. */
+const PLAUSIBLE_TIME_MIN = Date.UTC(2000, 0, 1)
+
+/** Returns when the ID was generated, in epoch ms, or undefined if it does not look like a generated ID. */
 export function generatedAt(id: string): number | undefined {
-  return hashedSuffixStart(id) === 0 ? undefined : Number.parseInt(id.slice(0, TIME_LENGTH), 36)
+  const at = hashedSuffixStart(id) === 0 ? 0 : Number.parseInt(id.slice(0, TIME_LENGTH), 36)
+  return at < PLAUSIBLE_TIME_MIN ? undefined : at
 }
 
 /** Returns true if the same node or client instance generated both IDs. */

@@ -4,6 +4,7 @@ import { rangeOf } from '../../src/lib/hash.ts'
 import {
   GENERATED_ID_LENGTH,
   GROUP_IDS_MAX,
+  generatedAt,
   hashedSuffixStart,
   IdGenerator,
   idTimePrefix,
@@ -184,6 +185,12 @@ describe('the range of generated IDs', () => {
       }
     }
   })
+})
+
+test("generatedAt reads the time of a generated ID, but not of a user's ID", () => {
+  expect(generatedAt(idsOf(1).next())).toBe(NOW)
+  expect(generatedAt('invoice-1')).toBeUndefined()
+  expect(generatedAt('000000000123_invoice_1')).toBeUndefined()
 })
 
 describe('an ID generated for a locally owned range', () => {

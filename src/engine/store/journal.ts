@@ -36,9 +36,9 @@ export interface JournalOptions {
   readonly durability: 'sync' | 'interval'
   readonly intervalMs: number
   /**
-   * A blob takes no further turns once it has this many bytes. Larger blobs share a sync among more changes. But the
-   * store copies each blob several times, and the allocator retains the memory of large copies. Undefined means no
-   * limit.
+   * Once a blob has this many bytes, changes from later turns go into the next blob. Larger blobs share a sync among
+   * more changes. But the store copies each blob several times, and the allocator retains the memory of large copies.
+   * Undefined means no limit.
    */
   readonly blobBytesMax?: number | undefined
   /**

@@ -97,7 +97,7 @@ export class OutboxListener {
   async close(): Promise<void> {
     this.#retryAt = Number.POSITIVE_INFINITY
     this.#state = 'polling'
-    // Another relay must take over the lock, or the polling.
+    // Release the lock, so that another relay can listen or poll in this relay's place.
     if (this.#session !== undefined) await this.#unlock(this.#session).catch(ignore)
     await this.#disconnect()
   }

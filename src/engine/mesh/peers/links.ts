@@ -152,7 +152,7 @@ export class PeerLink {
     this.#onClosed()
   }
 
-  /** Cancels call 0. No such call exists, so this is the cheapest request that gets a response. */
+  /** Pings the peer. The protocol has no ping request, so this cancels call 0, which never exists. */
   #ping(responded: () => void): void {
     this.call(
       { method: 'forget', call: 0 },

@@ -83,7 +83,10 @@ export class InlineDecoder {
     return true
   }
 
-  /** Returns undefined unless the payload is an authentic message for this receiver. */
+  /**
+   * Returns undefined unless the payload has an authentic message for this receiver. The row ID is not authenticated. A
+   * forged ID can only make the receiver lose a message, which resets the connection between the two nodes.
+   */
   decode(payload: string): InlineMessage | undefined {
     const [, id = '', keyId = '', text = ''] = PAYLOAD_PATTERN.exec(payload) ?? []
     const sender = this.#sendersByKeyId.get(keyId)

@@ -16,8 +16,8 @@ export interface Session {
 }
 
 /**
- * A pooler reports a made-up backend PID at startup. The second function is the one that `isLockFreeSql` needs, so the
- * statement fails if the role may not call it.
+ * A pooler reports a made-up backend PID at startup. The statement also calls `pg_try_advisory_xact_lock`, to check
+ * that the role may test the locks of other nodes.
  */
 const ACQUIRE_SQL =
   'select pg_advisory_lock_shared($1), pg_try_advisory_xact_lock($1) where pg_backend_pid() = $2'
