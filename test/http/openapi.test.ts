@@ -70,6 +70,7 @@ test('every node method has a route or a documented exemption', () => {
     'serve',
     'changed',
     'recordChanges',
+    'startAuditing',
     'warn',
     'closeExtensions',
     'announceListeners',
