@@ -28,7 +28,10 @@ export type ErrorCode =
    * with a new `requestId`.
    */
   | 'TOO_OLD'
-  /** An internal queue is full. Wait for earlier calls to finish, then try again. */
+  /**
+   * An internal queue is full, or a node is already serving 16 long task searches. Wait for earlier calls to finish, then
+   * try again.
+   */
   | 'TOO_MANY'
   /**
    * The handler has reached its limit of waiting runs, so the task was not created. Try again later, or set `whenFull:
