@@ -1,7 +1,7 @@
 /** A parent retries a failed child while the owner of one of them has not yet seen the latest change. */
 
 import { expect, test } from 'vitest'
-import { EXACTLY_ONCE, StrictFixture } from './strict-fixture.ts'
+import { EXACTLY_ONCE, idsOf, StrictFixture } from './strict-fixture.ts'
 
 const ONE_ATTEMPT = { retry: { max: 1 } } as const
 
@@ -84,4 +84,37 @@ test.each([
   expect(attempt).toBe(3)
   await bed.heal()
   expect(await bed.resultOf('t')).toEqual([result])
+})
+
+test('a retried child keeps its steps although all of its replicas were unreachable', async () => {
+  const charged: string[] = []
+  const bed = new StrictFixture(4, { routed: true, replicas: 2 })
+  bed.handle('parent', run =>
+    run.all(idsOf('item', 40).map(payload => ({ name: 'child', payload, ...ONE_ATTEMPT }))),
+  )
+  let isBroken = true
+  bed.handle('child', async run => {
+    await run.step('charge', () => void charged.push(run.payload as string))
+    if (isBroken) throw new Error('broken')
+  })
+  await bed.found()
+  await bed.done(bed.api.schedule({ id: 't', name: 'parent', ...ONE_ATTEMPT }), 10_000)
+  await bed.advance(5000)
+  expect(charged).toHaveLength(40)
+
+  // The other two nodes become the temporary owners of children that they have never stored.
+  const owner = bed.ownerOf('t')
+  const [peer, ...unreachable] = bed.nodes.filter(node => node !== owner)
+  bed.switch.partition(
+    [owner.host, peer!.host],
+    unreachable.map(({ host }) => host),
+  )
+  await bed.advance(50_000)
+  isBroken = false
+  await bed.done(owner.api.retry('t'), 20_000)
+  await bed.advance(10_000)
+  await bed.heal()
+  await bed.resultOf('t')
+  expect(charged).toHaveLength(40)
+  await bed.stop()
 })

@@ -276,7 +276,7 @@ export class NoticeProcessor {
   }
 
   async #retryChild(record: LiveRecord, id: string): Promise<() => void> {
-    const { store, commitLog, lifecycle, children, ownership, now } = this.#parts
+    const { store, commitLog, lifecycle, children, now } = this.#parts
     const [read] = await store.loadForEngine([id])
     // The history does not have the end of a strict child until that end is committed.
     if (read === undefined) await store.whenCommitDecided(id)
@@ -288,18 +288,25 @@ export class NoticeProcessor {
       // The child ended during the read, so start over to load its outcome.
       if (failed === undefined && read !== undefined) return lifecycle.settle(record)
       const ageMs = now() - record.hlc / 1000
-      if (
-        failed !== undefined &&
-        isFailureNotReplicatedYet(record, failed) &&
-        (!isTaskFinished(failed) || ownership().mayLackChanges(record.range, ageMs))
-      )
-        return this.#postpone(record, ageMs)
+      const hasEnded = failed === undefined && last !== undefined
+      if (!hasEnded && this.#mayLackFailure(record, id, failed, ageMs)) return this.#postpone(record, ageMs)
       commitLog().atomically(isStrict(record.definition.policy) ? record : subject, () => {
         if (!children.executeRetryRequest(record, failed, last?.run)) this.#runAsTasks.add(record)
       })
       if (failed !== undefined) lifecycle.settle(failed)
       lifecycle.settle(record)
     }
+  }
+
+  /** Returns true if the failure that `request` retries may still be on its way to this node. */
+  #mayLackFailure(request: LiveRecord, id: string, child: LiveRecord | undefined, ageMs: number): boolean {
+    const { store, ownership } = this.#parts
+    const mayLackChanges = ownership().mayLackChanges(request.range, ageMs)
+    if (child !== undefined)
+      return isFailureNotReplicatedYet(request, child) && (!isTaskFinished(child) || mayLackChanges)
+    // A temporary owner may never have stored the child, and a replacement would repeat the child's steps. The owner
+    // of a strict task always has every committed change.
+    return mayLackChanges && !isStrict(request.definition.policy) && store.lastGenerationOf(id) === undefined
   }
 }
 
