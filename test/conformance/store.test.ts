@@ -14,19 +14,25 @@ storeConformance(
   { runs: 300 },
 )
 
-storeConformance(
-  'LevelStore',
-  async () => {
-    const path = await mkdtemp(join(tmpdir(), 'carillon-store-'))
-    return {
-      store: new LevelStore(path),
-      again: () => new LevelStore(path),
-      settle: promise => promise,
-      dispose: () => rm(path, { recursive: true }),
-    }
-  },
-  { runs: 30 },
-)
+const valueLog = {
+  keys: { gte: Uint8Array.of(0), lt: Uint8Array.of(255) },
+  valueBytesMin: 1,
+  setInUse: async () => {},
+}
+for (const [name, options] of Object.entries({ LevelStore: {}, 'LevelStore with a value log': { valueLog } }))
+  storeConformance(
+    name,
+    async () => {
+      const path = await mkdtemp(join(tmpdir(), 'carillon-store-'))
+      return {
+        store: new LevelStore(path, options),
+        again: () => new LevelStore(path, options),
+        settle: promise => promise,
+        dispose: () => rm(path, { recursive: true }),
+      }
+    },
+    { runs: 30 },
+  )
 
 storeConformance(
   'SimulatedStore',

@@ -11,17 +11,22 @@
  * because opening LevelDB twice in one process would release LevelDB's lock (see file-lock.ts). Version 0.1.0 uses only
  * LevelDB's lock.
  *
+ * FORMAT says 3 while the journal has commits in a value log (value-log.ts), which earlier releases cannot read. A
+ * graceful shutdown empties the value log and restores format 1.
+ *
  * A directory that contains unrelated files is rejected and left unchanged.
  */
 
-import { access, constants, mkdir, readdir, readFile, realpath, rm } from 'node:fs/promises'
+import { access, constants, mkdir, open, readdir, readFile, realpath, rm } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { dirname, join, resolve } from 'node:path'
+import { keysWithPrefix } from '../../engine/store/keys.ts'
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import { tryAgain } from '../../lib/try-again.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Store } from '../../ports/store.ts'
 import { storeError, syncDirectory, writeAtomically, writeIfAbsent } from '../system/atomic-files.ts'
+import { syncFileData } from '../system/sync-file.ts'
 import { type FileLock, isOpenInThisProcess, lockFile } from './file-lock.ts'
 import { LevelStore } from './level-store.ts'
 import { slotPath } from './slots.ts'
@@ -41,6 +46,9 @@ interface DataDir {
 }
 
 const format = 1
+const FORMAT_WITH_VALUE_LOG = 3
+/** Journal commits of this size or more go to the value log. For smaller commits, its extra sync outweighs the gain. */
+const LARGE_COMMIT_BYTES = 256 * 1024
 const product = 'carillon'
 const LOCK_RETRY_MS = 100
 const DEFAULT_LOCK_WAIT_MS = 5000
@@ -183,13 +191,28 @@ function assertKnownFormat(text: string, formatPath: string): void {
     found = undefined
   }
   const record = typeof found === 'object' && found !== null ? (found as Record<string, unknown>) : {}
-  if (record.product === product && record.format === format) return
+  if (record.product === product && (record.format === format || record.format === FORMAT_WITH_VALUE_LOG))
+    return
   const excerpt = text.length > 80 ? `${text.slice(0, 80)}…` : text
   const message =
     record.product === product
-      ? `specifies data format ${JSON.stringify(record.format)}, but this Carillon version supports format ${format}. Use the version that wrote the data`
+      ? `specifies data format ${JSON.stringify(record.format)}, but this Carillon version supports formats ${format} and ${FORMAT_WITH_VALUE_LOG}. Use the version that wrote the data`
       : `contains ${JSON.stringify(excerpt)} instead of ${JSON.stringify({ format, product })}. It is corrupt or belongs to another program. Restore the file`
   throw new CarillonError('STORE_FORMAT', `The file ${formatPath} ${message}, or use another data directory.`)
+}
+
+/** Overwrites the format's single digit, which is atomic. Replacing the file would detach the lock from its path. */
+async function setFormat(path: string, digit: number): Promise<void> {
+  const file = await open(join(path, 'FORMAT'), 'r+')
+  try {
+    const text = await file.readFile('latin1')
+    const position = text.search(/(?<="format"\s*:\s*)\d/)
+    if (text[position] === String(digit)) return
+    await file.write(Buffer.from(String(digit)), 0, 1, position)
+    await syncFileData(file.fd)
+  } finally {
+    await file.close()
+  }
 }
 
 interface LockedStore {
@@ -222,7 +245,13 @@ async function openLocked(path: string): Promise<LockedStore> {
     if (isOpenInThisProcess(join(database, 'LOCK'))) {
       throw new CarillonError('STORE_LOCKED', `This process has already opened the database in ${database}.`)
     }
-    const store = new LevelStore(database)
+    const store = new LevelStore(database, {
+      valueLog: {
+        keys: keysWithPrefix('j'),
+        valueBytesMin: LARGE_COMMIT_BYTES,
+        setInUse: isInUse => setFormat(path, isInUse ? FORMAT_WITH_VALUE_LOG : format),
+      },
+    })
     await store.open()
     return { store, lock }
   } catch (error) {

@@ -17,11 +17,12 @@
  * Corruption is not detected here. With classic-level's settings, LevelDB skips table checksums and silently drops
  * damaged log records. Callers must add their own checksums and sequence numbers.
  *
+ * Large journal commits are stored outside LevelDB (value-log.ts).
+ *
  * Keys must not be empty, because the empty key is reserved for test writes.
  */
 
-import { randomBytes } from 'node:crypto'
-import { open, open as openFile, readdir, rm, stat, statfs } from 'node:fs/promises'
+import { open as openFile, readdir, stat, statfs } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { ClassicLevel, Iterator as LevelIterator } from 'classic-level'
 import { CarillonError, invariant, isCarillonError } from '../../errors.ts'
@@ -37,7 +38,9 @@ import type {
 } from '../../ports/store.ts'
 import { storeError } from '../system/atomic-files.ts'
 import { syncFileData } from '../system/sync-file.ts'
+import { Ballast } from './ballast.ts'
 import { type FileLock, replaceProcessLock } from './file-lock.ts'
+import { ValueLog, type ValueLogOptions } from './value-log.ts'
 
 /**
  * Sizes are in bytes. The defaults were tuned in benchmarks/store.ts, with short-lived blobs of 5 and 100 KB and with
@@ -54,6 +57,8 @@ export interface LevelStoreOptions {
   readonly compression?: boolean
   /** The free space that `reopen` requires. Defaults to about twice writeBufferSize. */
   readonly reopenFreeBytesMin?: number
+  /** Without this option, all values are stored in LevelDB. */
+  readonly valueLog?: ValueLogOptions
 }
 
 /** The database type, including the LevelDB-specific methods that this file uses. */
@@ -115,6 +120,9 @@ export class LevelStore implements Store {
   #lock: FileLock | undefined
   #writeBufferSize = WRITE_BUFFER_SIZE
   readonly #ballast: Ballast
+  readonly #valueLog: ValueLog | undefined
+  /** Whether the disk has room to copy the value log into LevelDB, as of the latest check. */
+  #hasSpaceForValueLog = false
   #largestWriteBytes = 0
   /** Whether there have been writes since the last compaction. */
   #needsCompaction = true
@@ -131,6 +139,7 @@ export class LevelStore implements Store {
     this.#path = path
     this.#options = options
     this.#ballast = new Ballast(join(path, 'BALLAST'))
+    this.#valueLog = options.valueLog && new ValueLog(path, options.valueLog)
   }
 
   async open(): Promise<void> {
@@ -165,10 +174,16 @@ export class LevelStore implements Store {
         `Another process is opening the database in ${this.#path}. Each node needs its own data directory.`,
       )
     }
+    try {
+      await this.#valueLog?.open(keys => this.#cursorOn(level, keys))
+    } catch (error) {
+      await level.close().finally(() => this.#lock?.release())
+      throw this.#translateError(error, 'open')
+    }
     this.#level = level
     // Recreate the ballast file, which reserves emergency disk space, before a compaction can use the space that
     // deleting it freed.
-    await this.#fillBallast(await this.#spaceOf(this.#path))
+    await this.#onSpaceChecked(await this.#spaceOf(this.#path))
     // The last writes of an earlier process may be in the page cache only.
     this.#unsynced = true
   }
@@ -176,18 +191,45 @@ export class LevelStore implements Store {
   write(ops: readonly StoreOp[], options: { readonly sync: boolean }): Promise<void> {
     const { sync } = options
     this.#largestWriteBytes = Math.max(this.#largestWriteBytes, bytesOf(ops))
+    const [op] = ops
+    const log = sync && ops.length === 1 && this.#hasSpaceForValueLog ? this.#valueLog : undefined
+    if (op?.type === 'put' && log?.accepts(op.key, op.value) === true)
+      return this.#enqueue(sync, async level =>
+        level.put(op.key, await log.append(op.key, op.value), { sync }),
+      )
     return this.#enqueue(sync, level => apply(level, ops, sync))
   }
 
   clear(range: KeyRange): Promise<void> {
-    return this.#enqueue(false, level => level.clear({ gte: range.gte, lt: range.lt }))
+    return this.#enqueue(false, async level => {
+      await level.clear({ gte: range.gte, lt: range.lt })
+      if (this.#valueLog?.overlaps(range) === true) await this.#deleteUnusedFiles(level)
+    })
   }
 
   compact(): Promise<void> {
-    return this.#enqueue(false, level => level.compactRange(firstKey, lastKey))
+    return this.#enqueue(false, async level => {
+      await this.#emptyValueLog(level)
+      await level.compactRange(firstKey, lastKey)
+    })
+  }
+
+  /** Moves all values from the value log into LevelDB. Must run in the write queue. */
+  async #emptyValueLog(level: LevelDatabase): Promise<void> {
+    for await (const [key, value] of this.#valueLog?.entries(level) ?? []) await level.put(key, value)
+    await this.#deleteUnusedFiles(level)
+  }
+
+  /** Must run in the write queue. */
+  async #deleteUnusedFiles(level: LevelDatabase): Promise<void> {
+    await this.#valueLog?.deleteUnusedFiles(level, async () => {
+      await apply(level, [], true)
+      await this.#syncOlderLogs()
+    })
   }
 
   async get(key: Uint8Array): Promise<Uint8Array | undefined> {
+    if (this.#valueLog?.covers(key) === true) return (await this.getMany([key]))[0]
     try {
       return toPlainBytes(await this.#requireOpen().get(key))
     } catch (error) {
@@ -197,15 +239,22 @@ export class LevelStore implements Store {
 
   async getMany(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
     try {
-      return (await this.#requireOpen().getMany(keys as Uint8Array[])).map(toPlainBytes)
+      const level = this.#requireOpen()
+      const values = this.#valueLog?.getMany(level, keys) ?? level.getMany(keys as Uint8Array[])
+      return (await values).map(toPlainBytes)
     } catch (error) {
       throw this.#translateError(error, 'read')
     }
   }
 
   cursor(options: CursorOptions): StoreCursor {
+    const cursor = this.#cursorOn(this.#requireOpen(), options)
+    return this.#valueLog?.overlaps(options) === true ? this.#valueLog.resolving(cursor) : cursor
+  }
+
+  #cursorOn(level: LevelDatabase, options: CursorOptions): StoreCursor {
     const { gte, lt, reverse = false, values = true } = options
-    const iterator = this.#requireOpen().iterator<Uint8Array, Uint8Array>({
+    const iterator = level.iterator<Uint8Array, Uint8Array>({
       gte,
       lt,
       reverse,
@@ -215,7 +264,7 @@ export class LevelStore implements Store {
     return new LevelCursor(iterator, error => this.#translateError(error, 'read'))
   }
 
-  /** A cursor allocates two native buffers per entry, which cost much more than two strings. */
+  /** A cursor allocates two native buffers per entry, which cost much more than two strings. Does not read the value log. */
   async readText({ gte, lt }: KeyRange, max: number): Promise<TextPage> {
     const iterator = this.#requireOpen().iterator<Uint8Array | string, string>({
       gte,
@@ -279,20 +328,21 @@ export class LevelStore implements Store {
   /** Returns the disk usage. LevelDB's estimate covers only tables, so the log files are added. */
   async bytes(): Promise<number> {
     const tables = await this.#requireOpen().approximateSize(firstKey, lastKey)
-    return (await this.#logSizes()).reduce((sum, size) => sum + size, tables)
+    return (await this.#logSizes()).reduce((sum, size) => sum + size, tables + (this.#valueLog?.bytes ?? 0))
   }
 
   /** Returns the disk space. Call this periodically, because it also starts a compaction when space is low. */
   async space(): Promise<Space> {
     const space = await this.#spaceOf(this.#path)
     const { freeBytes, totalBytes } = space
-    await this.#fillBallast(space)
+    await this.#onSpaceChecked(space)
     const isLow = freeBytes < Math.min(LOW_SPACE_BYTES, totalBytes * LOW_SPACE_FRACTION)
     if (isLow && this.#needsCompaction && performance.now() >= this.#nextCompactionAt) this.#reclaimSpace()
     return space
   }
 
-  async #fillBallast({ freeBytes }: Space): Promise<void> {
+  async #onSpaceChecked({ freeBytes }: Space): Promise<void> {
+    this.#hasSpaceForValueLog = freeBytes >= LOW_SPACE_BYTES
     // Reserve enough space to convert a log that contains the largest write to a table.
     const bytes = Math.max(this.#writeBufferSize, this.#largestWriteBytes) + this.#writeBufferSize + MIB
     if (freeBytes < SMALL_DISK_BYTES && freeBytes > 2 * bytes) await this.#ballast.fill(bytes)
@@ -329,7 +379,12 @@ export class LevelStore implements Store {
     }
   }
 
+  /** Also empties the value log, so that earlier releases can open the store. If that fails, the files stay valid. */
   close(): Promise<void> {
+    this.#enqueue(false, async level => {
+      if (this.#hasSpaceForValueLog) await this.#emptyValueLog(level)
+      await this.#valueLog?.markUnusedIfEmpty()
+    }).catch(() => undefined)
     return this.#closeLevel()
   }
 
@@ -338,6 +393,7 @@ export class LevelStore implements Store {
     this.#level = undefined
     this.#lock = undefined
     await this.#writeLoop
+    await this.#valueLog?.closeActiveFile()
     await level?.close()
     lock?.release()
   }
@@ -462,60 +518,6 @@ class LevelCursor implements StoreCursor {
 /** Returns a plain Uint8Array view of a Buffer, because callers expect slice() to copy. */
 function toPlainBytes<T extends Uint8Array | undefined>(bytes: T): T {
   return (bytes && plainBytes(bytes)) as T
-}
-
-const CHUNK_BYTES = 1024 * 1024
-
-/**
- * A file that reserves disk space and is deleted when the disk is full. LevelDB needs free space to open, and it cannot
- * clean up an interrupted compaction before that.
- */
-class Ballast {
-  readonly #path: string
-  /** The last known size of the file. */
-  #bytes = 0
-  #filling: Promise<void> | undefined
-
-  constructor(path: string) {
-    this.#path = path
-  }
-
-  /** Creates or enlarges the file. Does not fail if there is too little space. */
-  fill(bytes: number): Promise<void> {
-    if (this.#bytes >= bytes) return Promise.resolve()
-    this.#filling ??= this.#fill(bytes).finally(() => {
-      this.#filling = undefined
-    })
-    return this.#filling
-  }
-
-  async release(): Promise<void> {
-    await this.#filling
-    await rm(this.#path, { force: true })
-    this.#bytes = 0
-  }
-
-  async #fill(bytes: number): Promise<void> {
-    try {
-      const existing = await stat(this.#path).catch(() => undefined)
-      if ((existing?.size ?? 0) < bytes) await this.#write(bytes)
-      this.#bytes = bytes
-    } catch {
-      await rm(this.#path, { force: true }).catch(() => undefined)
-      this.#bytes = 0
-    }
-  }
-
-  async #write(bytes: number): Promise<void> {
-    const file = await open(this.#path, 'w', 0o600)
-    try {
-      // Write random bytes, because zeros would reserve nothing on a compressing file system.
-      const chunk = randomBytes(CHUNK_BYTES)
-      for (let at = 0; at < bytes; at += CHUNK_BYTES) await file.write(chunk)
-    } finally {
-      await file.close()
-    }
-  }
 }
 
 /** Rethrows an error from loading LevelDB, with the remedies if the platform has no prebuilt binary. */

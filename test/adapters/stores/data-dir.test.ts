@@ -157,7 +157,7 @@ describe('openDataDir', () => {
     [
       'a newer one',
       '{"format":2,"product":"carillon"}',
-      /format 2, .* supports format 1\. Use the version that wrote the data/,
+      /format 2, .* supports formats 1 and 3\. Use the version that wrote the data/,
     ],
     ['no number', '{"format":"1","product":"carillon"}', /format "1"/],
     ['another product', '{"format":1,"product":"bells"}', /corrupt or belongs to another program/],

@@ -1,0 +1,164 @@
+/** Large journal commits in a data directory. A copy of the open directory stands for the state after `kill -9`. */
+
+import {
+  cpSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  truncateSync,
+  writeFileSync,
+} from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import fc from 'fast-check'
+import { expect, onTestFinished, test } from 'vitest'
+import { openDataDir } from '../../../src/adapters/stores/data-dir.ts'
+import { ValueLog } from '../../../src/adapters/stores/value-log.ts'
+import { SystemClock } from '../../../src/adapters/system/system-clock.ts'
+import { journalKey, keysWithPrefix } from '../../../src/engine/store/keys.ts'
+import { runs } from '../../support/tasks.ts'
+
+const MIB = 1024 * 1024
+const JOURNAL = keysWithPrefix('j')
+
+function newDirectory() {
+  const path = mkdtempSync(join(tmpdir(), 'carillon-value-log-'))
+  onTestFinished(() => rmSync(path, { recursive: true, force: true }))
+  return path
+}
+
+async function open(path = newDirectory()) {
+  const dir = await openDataDir(path, { clock: new SystemClock() })
+  onTestFinished(() => dir.close())
+  return dir
+}
+
+function crashed({ path }) {
+  const copy = newDirectory()
+  cpSync(path, copy, { recursive: true })
+  return copy
+}
+
+const commit = ({ store }, seq, bytes = MIB, sync = true) =>
+  store.write([{ type: 'put', key: journalKey(seq), value: Buffer.alloc(bytes, seq) }], { sync })
+const filesOf = ({ path }) => readdirSync(join(path, 'db')).filter(name => name.endsWith('.vlog'))
+const formatOf = ({ path }) => JSON.parse(readFileSync(join(path, 'FORMAT'), 'utf8')).format
+const isIntact = async ({ store }, seq) => Buffer.alloc(MIB, seq).equals(await store.get(journalKey(seq)))
+
+test('small commits, unsynced commits and other keys leave the directory in format 1', async () => {
+  const dir = await open()
+  await commit(dir, 1, 256 * 1024 - 1)
+  await commit(dir, 2, MIB, false)
+  await dir.store.write([{ type: 'put', key: Buffer.from('t'), value: Buffer.alloc(MIB) }], { sync: true })
+  expect([formatOf(dir), filesOf(dir)]).toEqual([1, []])
+})
+
+test('large commits survive repeated crashes, and a graceful shutdown restores format 1', async () => {
+  let dir = await open()
+  for (const seq of [1, 2, 3]) {
+    await commit(dir, seq)
+    dir = await open(crashed(dir))
+    expect([formatOf(dir), filesOf(dir).length]).toEqual([3, seq])
+  }
+  await dir.close()
+  expect([formatOf(dir), filesOf(dir)]).toEqual([1, []])
+  dir = await open(dir.path)
+  for (const seq of [1, 2, 3]) expect(await isIntact(dir, seq)).toBe(true)
+})
+
+test('a file is deleted with its last commit', async () => {
+  const dir = await open()
+  for (let seq = 1; seq <= 17; seq++) await commit(dir, seq)
+  expect(await dir.store.bytes()).toBeGreaterThan(17 * MIB)
+  await dir.store.clear({ ...JOURNAL, lt: journalKey(16) })
+  expect(filesOf(dir)).toHaveLength(2)
+  await dir.store.clear({ ...JOURNAL, lt: journalKey(17) })
+  expect(filesOf(dir)).toHaveLength(1)
+  expect(await isIntact(dir, 17)).toBe(true)
+  await dir.store.clear(JOURNAL)
+  expect(filesOf(dir)).toEqual([])
+  await commit(dir, 18)
+  expect(await isIntact(await open(crashed(dir)), 18)).toBe(true)
+})
+
+test('an open cursor can still read a deleted commit', async () => {
+  const dir = await open()
+  await commit(dir, 1)
+  const cursor = dir.store.cursor(JOURNAL)
+  await dir.store.clear(JOURNAL)
+  expect((await cursor.next(1))[0][1].length).toBe(MIB)
+  await cursor.close()
+})
+
+test('a file that a crash left without a pointer is deleted', async () => {
+  const path = crashed(await open())
+  writeFileSync(join(path, 'db/000001.vlog'), 'torn')
+  const dir = await open(path)
+  await commit(dir, 1)
+  await dir.store.clear({ ...JOURNAL, lt: journalKey(1) })
+  expect(filesOf(dir)).toEqual(['000002.vlog'])
+})
+
+test('compaction removes an overwritten commit from the disk, as key rotation requires', async () => {
+  const dir = await open()
+  await commit(dir, 1)
+  await commit(dir, 2)
+  await commit(dir, 1, 10)
+  await dir.store.compact()
+  expect(filesOf(dir)).toEqual([])
+  expect((await dir.store.get(journalKey(1))).length).toBe(10)
+  expect(await isIntact(dir, 2)).toBe(true)
+})
+
+test('a truncated file yields a short value, and can be restored after a shutdown', async () => {
+  const first = await open()
+  await commit(first, 1)
+  const path = crashed(first)
+  truncateSync(join(path, 'db/000001.vlog'), 100)
+  const damaged = await open(path)
+  expect((await damaged.store.get(journalKey(1))).length).toBe(100)
+  await damaged.close()
+  expect(formatOf(damaged)).toBe(3)
+  cpSync(join(first.path, 'db/000001.vlog'), join(path, 'db/000001.vlog'))
+  expect(await isIntact(await open(path), 1)).toBe(true)
+})
+
+test('a failed append stores no pointer and stops later writes', async () => {
+  const dir = await open()
+  mkdirSync(join(dir.path, 'db/000001.vlog'))
+  await expect(commit(dir, 1)).rejects.toMatchObject({ code: 'STORE_FAILED' })
+  await expect(commit(dir, 2, 10)).rejects.toMatchObject({ code: 'STORE_FAILED' })
+  expect(await dir.store.get(journalKey(1))).toBeUndefined()
+})
+
+async function logWithOneValue() {
+  const path = newDirectory()
+  const log = new ValueLog(path, { keys: JOURNAL, valueBytesMin: 1, setInUse: async () => {} })
+  const pointer = await log.append(journalKey(1), Buffer.alloc(100))
+  await log.closeActiveFile()
+  return { path, log, pointer }
+}
+
+test('a file stays until the deletion of its pointers is synced', async () => {
+  const { path, log } = await logWithOneValue()
+  const deleting = log.deleteUnusedFiles({ getMany: async () => [undefined] }, () =>
+    Promise.reject(new Error('EIO')),
+  )
+  await expect(deleting).rejects.toThrow('EIO')
+  expect(readdirSync(path)).toHaveLength(1)
+})
+
+test('a corrupt pointer never yields more bytes than its file has', async () => {
+  const { log, pointer } = await logWithOneValue()
+  await fc.assert(
+    fc.asyncProperty(fc.array(fc.tuple(fc.nat(15), fc.nat(255)), { maxLength: 4 }), async changes => {
+      const corrupt = pointer.slice()
+      for (const [at, byte] of changes) corrupt[at] = byte
+      const [value] = await log.getMany({ getMany: async () => [corrupt] }, [journalKey(1)])
+      expect(value.length).toBeLessThanOrEqual(100)
+    }),
+    runs(300),
+  )
+})
