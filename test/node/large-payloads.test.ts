@@ -17,10 +17,7 @@ const OPTIONS: Partial<EngineOptions> = {
 }
 const TASKS = 200
 
-async function scheduleAll(
-  bed: NodeFixture,
-  task: { payload: string; after?: string; tenant?: string },
-): Promise<void> {
+async function scheduleAll(bed: NodeFixture, task: object): Promise<void> {
   await bed.done(bed.node.schedule(Array.from({ length: TASKS }, () => ({ name: 'work', ...task }))))
   // Let the index flush evict the tasks that do not fit.
   await bed.clock.advanceBy(3000)
@@ -73,12 +70,49 @@ test('preloading pauses at the weight limit, and resumes when the loaded tasks h
   await bed.start()
   await scheduleAll(bed, { payload: LARGE, after: '5m' })
   expect(await tasksInMemory(bed)).toBe(0)
-  await bed.until(299_000)
+  await bed.until(289_000)
   // 100 tasks fill the limit, and the last page may exceed it.
   expect(await tasksInMemory(bed)).toBeGreaterThanOrEqual(100)
   expect(await tasksInMemory(bed)).toBeLessThan(100 + 32)
+  await bed.until(299_000)
+  // Tasks that are due within 10 seconds may also use the reserve of 25%.
+  expect(await tasksInMemory(bed)).toBeGreaterThanOrEqual(125)
+  expect(await tasksInMemory(bed)).toBeLessThan(125 + 32)
   await bed.until(303_000)
   expectEachRanOnce(bed, TASKS)
+  await bed.stop()
+})
+
+test.each([
+  ['25s', 100],
+  ['8s', 150],
+])('new tasks that are due in %s leave memory beyond a weight limit, and all run', async (after, max) => {
+  const bed = new NodeFixture(OPTIONS)
+  bed.handle('work')
+  await bed.start()
+  await scheduleAll(bed, { payload: LARGE, after })
+  expect(await tasksInMemory(bed)).toBeLessThanOrEqual(max)
+  await bed.until(Number.parseInt(after, 10) * 1000 + 3000)
+  expectEachRanOnce(bed, TASKS)
+  await bed.stop()
+})
+
+test('runs that wait for a retry leave memory beyond the weight limit, and do not delay other tasks', async () => {
+  const bed = new NodeFixture(OPTIONS)
+  bed.handle('work', ({ attempt }) => {
+    if (attempt === 1) throw new Error('unavailable')
+  })
+  bed.handle('other')
+  await bed.start()
+  const { id } = await bed.done(bed.node.schedule({ name: 'other', after: '5m' }))
+  await scheduleAll(bed, { payload: LARGE, retry: { kind: 'fixed', base: '10m', jitter: false } })
+  await bed.until(20_000)
+  expectEachRanOnce(bed, TASKS)
+  expect(await tasksInMemory(bed)).toBeLessThan(100 + 32)
+  await bed.until(300_100)
+  expect(bed.entered.at(-1)?.task).toBe(id)
+  await bed.until(630_000)
+  expect(bed.entered).toHaveLength(2 * TASKS + 1)
   await bed.stop()
 })
 

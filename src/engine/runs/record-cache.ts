@@ -230,7 +230,7 @@ export class RecordCache {
     else this.#parts.recordTimers.arm(record, by)
   }
 
-  /** Returns true if the record must stay in memory even though it is indexed. */
+  /** Returns true if the record must stay in memory even though it is indexed. Otherwise, the caller may evict it. */
   mustStayInMemory(record: LiveRecord): boolean {
     if (isMarker(record.definition)) return true
     let isOpen = false
@@ -243,7 +243,15 @@ export class RecordCache {
     if (this.#backlog.isEvictable(record) || this.#isWaitingForPredecessor(record)) return false
     if (!isOpen && (!this.#dueLoader.covers(record.range, record.dueAt, record.id) || this.#isAsleep(record)))
       return false
-    return !this.#isCrowded || !this.#isDueElsewhere(record)
+    return !this.#isCrowded || !(this.#isDueElsewhere(record) || this.#tryPostpone(record))
+  }
+
+  /** Leaves a record that only waits for its timer to the due loader, if memory is full. */
+  #tryPostpone(record: LiveRecord): boolean {
+    if (record.timer < 0 || record.definition.policy.inOrder === true) return false
+    // The precautions for a run that is suspected of a crash exist only in memory.
+    if (record.runs.some(({ precaution }) => precaution !== 'none')) return false
+    return this.#dueLoader.tryPostpone(record.range, record.dueAt, this.#parts.recordTimers.wall.now())
   }
 
   /**

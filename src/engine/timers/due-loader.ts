@@ -10,6 +10,9 @@
  *
  * A due record is evicted if the run queue is full. The range's reload mark is at or before the first such entry. Once
  * the queue has room, the entries between the mark and the position are read again.
+ *
+ * When memory is full, the loader switches to a short lookahead, and has a reserve for the tasks within it. Tasks that
+ * are due later therefore cannot crowd out the next ones. Those later tasks may be evicted, which rewinds the position.
  */
 
 import { readSortableF64 } from '../../lib/bytes.ts'
@@ -22,7 +25,10 @@ import { firstDueKey, taskIdOfDueKey } from '../store/keys.ts'
 export interface DueLoaderOptions {
   /** How far ahead tasks are loaded. A longer time uses more memory but fewer cursors. */
   readonly aheadMs: number
-  /** Loading pauses while this many records are in memory. A record with a timer counts with its weight. */
+  /**
+   * With this many records in memory, only the tasks within the short lookahead are loaded. A record with a timer counts
+   * with its weight.
+   */
   readonly loadedMax: number
   readonly pageMax: number
   /**
@@ -80,6 +86,13 @@ const PAGES_PER_ROUND = 8
 const FIRST_PAGE_MAX = 32
 /** A scan that hit the memory limit resumes when this fraction of `loadedMax` is free. */
 const RESUME_FREE_FRACTION = 1 / 8
+/** The short lookahead, as a fraction of `aheadMs`. */
+const SHORT_LOOKAHEAD_FRACTION = 1 / 6
+/**
+ * The extra capacity for tasks within the short lookahead, as a fraction of `loadedMax`. Those tasks are evicted only
+ * beyond twice this reserve, so that a scan does not evict the page that it has just loaded.
+ */
+const RESERVE_FRACTION = 1 / 4
 
 export class DueLoader<R extends Run> {
   readonly #store: DueLoaderStore<R>
@@ -95,9 +108,13 @@ export class DueLoader<R extends Run> {
   /** For each rewound range, the due time from which it must be read again. */
   readonly #rewindTimeByRange = new Map<number, number>()
   #isWaitingForRoom = false
+  /** Set when `loadedMax` is reached, and cleared when RESUME_FREE_FRACTION of it is free again. */
+  #isFull = false
+  /** Whether the latest scan uses the short lookahead. */
+  #isShortScan = false
   #stopped = false
   #nextRange = 0
-  /** Every task due before this time is in memory or marked for reloading. */
+  /** Every task due before this time is in memory, marked for reloading or covered by a pending rewind. */
   loadedUntil = BEFORE_ALL_TIMES
 
   constructor(
@@ -123,14 +140,24 @@ export class DueLoader<R extends Run> {
 
   /** Whether all of the range's entries up to `due` have been loaded. */
   isRead(range: number, due: number): boolean {
-    const isUnderWay = this.#rangesBeingRead.has(range) || this.#rewindTimeByRange.has(range)
-    return !isUnderWay && (this.#positions[range] as Position).due > due
+    const isLoading = this.#rangesBeingRead.has(range) || (this.#rewindTimeByRange.get(range) ?? NEVER) <= due
+    return !isLoading && (this.#positions[range] as Position).due > due
   }
 
   /** Makes the loader read the range again from `due`, because those records were evicted. */
   rewind(range: number, due: number): void {
     this.#rewindTimeByRange.set(range, Math.min(due, this.#rewindTimeByRange.get(range) ?? due))
-    this.loadedUntil = BEFORE_ALL_TIMES
+  }
+
+  /** Returns true if memory is too full for a record that is due later. The loader then reads its entry again in time. */
+  tryPostpone(range: number, due: number, now: number): boolean {
+    const { aheadMs, loadedMax } = this.#options
+    const isDueSoon = due <= now + aheadMs * SHORT_LOOKAHEAD_FRACTION
+    const weightMax = isDueSoon ? loadedMax * (1 + 2 * RESERVE_FRACTION) : loadedMax
+    if (due <= now || this.#weight <= weightMax) return false
+    this.#isFull = true
+    this.rewind(range, due)
+    return true
   }
 
   /** Marks a due record that was evicted because the run queue is full. It is reloaded when there is room. */
@@ -146,10 +173,15 @@ export class DueLoader<R extends Run> {
    */
   advance(now: number): Promise<void> | undefined {
     if (this.#scanInFlight !== undefined || this.#stopped) return undefined
-    const { aheadMs, loadedMax } = this.#options
+    const { loadedMax } = this.#options
+    const free = loadedMax - this.#weight
+    this.#isFull = free <= (this.#isFull ? loadedMax * RESUME_FREE_FRACTION : 0)
+    this.#isShortScan = this.#isFull
+    const aheadMs = this.#options.aheadMs * (this.#isShortScan ? SHORT_LOOKAHEAD_FRACTION : 1)
     for (const [range, due] of this.#rewindTimeByRange) {
+      this.loadedUntil = Math.min(this.loadedUntil, due)
       this.#store.nextDue.lowerBound(range, due)
-      if ((this.#positions[range] as Position).due > due) this.#positions[range] = { due, id: '' }
+      if ((this.#positions[range] as Position).due >= due) this.#positions[range] = { due, id: '' }
     }
     this.#rewindTimeByRange.clear()
     let work: Promise<void> | undefined
@@ -172,9 +204,15 @@ export class DueLoader<R extends Run> {
     await this.#scanInFlight?.catch(() => undefined)
   }
 
+  get #weight(): number {
+    return this.#store.size + (this.#host.extraWeight?.() ?? 0) - (this.#host.residentCount?.() ?? 0)
+  }
+
   get #freeRecordCapacity(): number {
-    const weight = this.#store.size + (this.#host.extraWeight?.() ?? 0)
-    return this.#options.loadedMax - weight + (this.#host.residentCount?.() ?? 0)
+    const { loadedMax } = this.#options
+    if (this.#isShortScan) return Math.ceil(loadedMax * (1 + RESERVE_FRACTION)) - this.#weight
+    // A long scan must stop at the first eviction. Otherwise it would load and evict every remaining entry.
+    return this.#isFull ? 0 : loadedMax - this.#weight
   }
 
   #lowerReloadMark(range: number, position: Position): void {
@@ -199,6 +237,7 @@ export class DueLoader<R extends Run> {
         const range = behind[i] as number
         if (this.#freeRecordCapacity <= 0 && (this.#positions[range] as Position).due > LOAD_FIRST_DUE_TIME) {
           this.#isWaitingForRoom = true
+          this.#isFull = true
           this.#nextRange = range
           return
         }

@@ -94,7 +94,10 @@ export class World implements DueLoaderStore<Run> {
     const each = this.#of(record)
     if (!each.inMemory || each.dirty || each.fired) return
     const { range, indexedDue, id } = record
-    if (!each.leaving && this.dueLoader.covers(range, indexedDue, id)) return
+    if (!each.leaving && this.dueLoader.covers(range, indexedDue, id)) {
+      if (this.#writing.has(each) || !this.dueLoader.tryPostpone(range, indexedDue, this.clock.now())) return
+      this.#postponed.add(each)
+    }
     each.inMemory = false
     if (!each.leaving) return
     each.leaving = false
@@ -153,12 +156,15 @@ export class World implements DueLoaderStore<Run> {
   }
 
   #writing = new Set<Held>()
+  /** The evicted records whose rewind takes effect when the idle loader next advances. */
+  readonly #postponed = new Set<Held>()
 
   /** Fires due tasks while the queue has room, then advances the loader. */
   wake(): void {
     for (const each of this.held.values()) if (each.inMemory) this.#settle(each)
     for (const each of this.held.values())
       if (each.leaving && !this.#writing.has(each)) this.release(each.record)
+    if (this.running === undefined) this.#postponed.clear()
     const begun = this.dueLoader.advance(this.clock.now())
     if (begun === undefined) return
     this.running = begun.then(
@@ -187,7 +193,7 @@ export class World implements DueLoaderStore<Run> {
     expect(this.error).toBeUndefined()
     if (this.running !== undefined) return
     for (const { record, inMemory, fired, passedOver } of this.held.values()) {
-      if (inMemory || fired || passedOver) continue
+      if (inMemory || fired || passedOver || this.#postponed.has(this.#of(record))) continue
       const { range, indexedDue, id } = record
       expect(this.dueLoader.covers(range, indexedDue, id), `${id}, due at ${indexedDue}, is nowhere`).toBe(
         false,

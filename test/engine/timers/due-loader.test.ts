@@ -180,7 +180,8 @@ describe('the due loader', () => {
     await made.clock.advanceBy(100)
     expect(made.dueLoader.covers(0, 300, 't3')).toBe(true)
     expect(made.dueLoader.covers(0, 300, 't4')).toBe(false)
-    for (let i = 12; i < 15; i++) made.set(`u${i}`, 1, 100_000)
+    // Also fill the reserve, so that the position stays where it is.
+    for (let i = 12; i < 19; i++) made.set(`u${i}`, 1, 100_000)
     made.wake()
     expect(made.held.get('t3')).toMatchObject({ inMemory: false, passedOver: true })
     await made.clock.advanceBy(20)
@@ -191,6 +192,7 @@ describe('the due loader', () => {
     }
     const fired = [...made.held].filter(([, each]) => each.fired).map(([id]) => id)
     expect(fired).toEqual(expect.arrayContaining(['t0', 't1', 't2', 't3']))
+    expect(made.dueLoader.covers(0, 300, 't4')).toBe(false)
   })
 
   test('reloads evicted tasks one at a time as queue slots become free', async () => {
