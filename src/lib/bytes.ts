@@ -281,6 +281,11 @@ export class ByteWriter {
   }
 }
 
+/** Copies a view that covers less than half of its buffer, so that a long-lived view does not keep the buffer alive. */
+export function compactBytes(bytes: Uint8Array): Uint8Array {
+  return 2 * bytes.length < bytes.buffer.byteLength ? new Uint8Array(bytes) : bytes
+}
+
 const numberBytes = new Uint8Array(8)
 const numberView = new DataView(numberBytes.buffer)
 

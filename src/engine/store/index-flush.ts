@@ -210,7 +210,7 @@ export class IndexFlusher<R extends Run> {
     await store.write([...actorOps(), ...ops], false)
     this.#onBatchWritten(chunk)
     this.#recordsBeingWritten = new Set()
-    for (const record of chunk) if (!record.gone) onFlushed(record)
+    for (const record of chunk) onFlushed(record)
     return at
   }
 
@@ -267,7 +267,7 @@ export class IndexFlusher<R extends Run> {
       // Both keys are being deleted, so a new record with this ID must write them again.
       record.indexedDue = Number.NaN
     }
-    const results = history.takeOps(this.#out)
+    const results = history.takeOps(this.#out, segment.number)
     const past = history.runHistory?.takeOps(journal.appendedSeq)
     ops.push(...results.ops, ...(past?.ops ?? []))
     const journalFrom = segment.lastSeq + 1

@@ -13,6 +13,7 @@
  */
 
 import { type CarillonError, invariant } from '../../errors.ts'
+import { compactBytes } from '../../lib/bytes.ts'
 import { idTimePrefix } from '../../lib/id-generator.ts'
 import { type Update, writeCreated, writeEnded, writeUpdate } from '../../model/task/change.ts'
 import { hashText, isFollowUpId } from '../../model/task/derived-ids.ts'
@@ -316,7 +317,7 @@ export class TaskStore<R extends Run> {
       isSegmentApplied: segment => this.#mesh?.isSegmentApplied(segment) ?? true,
       actorOps: () => this.#actorOps(),
       segmentOps: segment => this.#restartData.segmentOps(segment, this.#ports.clock.now()),
-      onFlushed: record => this.release(record),
+      onFlushed: record => this.#onFlushed(record),
       failed: error => this.#host.failed(error),
       done: () => this.#host.requestTurnEnd(),
     })
@@ -595,6 +596,7 @@ export class TaskStore<R extends Run> {
     writeCreated(this.#changes.begin(record.range), record)
     this.#finishChange(record)
     record.definedN = record.dotN
+    if (record.rev === 1 && Number.isNaN(record.indexedDue)) record.createdSegment = record.segment
     this.#mesh?.created(record)
   }
 
@@ -735,6 +737,14 @@ export class TaskStore<R extends Run> {
 
   stagedRecordsIn(range: number): ReadonlySet<TaskRecord<R>> {
     return this.#memory.range(range)?.staged ?? NO_RECORDS
+  }
+
+  /** A record that stays in memory must not keep the payloads of the other tasks in its frame alive. */
+  #onFlushed(record: TaskRecord<R>): void {
+    if (!record.gone) this.release(record)
+    if (this.#memory.find(record.range, record.id) !== record) return
+    record.definition.releaseFrame()
+    for (const run of record.runs) run.body = compactBytes(run.body)
   }
 
   /** Returns the writes for actors that are not on disk yet. */

@@ -11,7 +11,7 @@
  * use format 2. All others use format 1, which older releases can read.
  */
 
-import { ByteReader, ByteWriter, CorruptBytes, hexOf } from '../../lib/bytes.ts'
+import { ByteReader, ByteWriter, CorruptBytes, compactBytes, hexOf } from '../../lib/bytes.ts'
 import {
   decodeHandlerName,
   decodeScheduleText,
@@ -162,9 +162,9 @@ let lastTenant: string | undefined
 
 /** A decoded task definition. It references `source` without copying, so `source` must not be modified. */
 export class Definition {
-  readonly source: Uint8Array
-  readonly start: number
-  readonly end: number
+  source: Uint8Array
+  start: number
+  end: number
   readonly flags: number
   readonly madeAt: number
   readonly requestNumber: number
@@ -180,7 +180,7 @@ export class Definition {
   readonly metaLength: number
   readonly keyTtlMs: number
   readonly extras: DefinitionExtras | undefined
-  readonly payloadStart: number
+  payloadStart: number
   /** The hash range of the task id, or -1 until the request has been routed. */
   range = -1
 
@@ -229,6 +229,15 @@ export class Definition {
     if ((this.flags & HAS_PAYLOAD_FLAG) === 0 && this.payloadStart !== end)
       throw new CorruptBytes('payload without its flag')
     reader.position = end
+  }
+
+  /** Moves the definition out of a much larger frame. This changes `source` and the offsets, so read them together. */
+  releaseFrame(): void {
+    const { source, start, end } = this
+    this.source = compactBytes(source.subarray(start, end))
+    this.start = 0
+    this.end = end - start
+    this.payloadStart -= start
   }
 
   get isGenerated(): boolean {

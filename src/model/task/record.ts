@@ -141,6 +141,8 @@ export class TaskRecord<R extends Run = Run> {
 
   /** The oldest journal segment with a change that is not yet flushed to the index, or 0 (engine/store/memtable.ts). */
   segment = 0
+  /** The journal segment in which this process created the task, or 0 if the record was loaded or replicated. */
+  createdSegment = 0
   unflushedPrev: TaskRecord<R> | undefined = undefined
   unflushedNext: TaskRecord<R> | undefined = undefined
   /** In a mesh, the record's index in its range's list of live or ended records (engine/store/memtable.ts). */

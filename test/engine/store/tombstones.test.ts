@@ -1,12 +1,7 @@
-import { setImmediate } from 'node:timers/promises'
-import { setFlagsFromString } from 'node:v8'
-import { runInNewContext } from 'node:vm'
 import { expect, test } from 'vitest'
 import { type Run, TaskRecord } from '../../../src/model/task/record.ts'
+import { collectGarbage } from '../../support/collect-garbage.ts'
 import { definition, StoreFixture } from './fixture.ts'
-
-setFlagsFromString('--expose-gc')
-const collectGarbage = runInNewContext('gc') as () => void
 
 /** Creates a task, flushes it to the index and drops it. Returns a weak reference to its payload's buffer. */
 async function dropIndexedTask(bed: StoreFixture): Promise<WeakRef<ArrayBufferLike>> {
@@ -27,9 +22,7 @@ test('a dropped task releases its payload before a flush deletes it from the ind
   bed.holds = () => true
   await bed.open()
   const payload = await dropIndexedTask(bed)
-  // A weak reference keeps its target alive until the current turn ends.
-  await setImmediate()
-  collectGarbage()
+  await collectGarbage()
   expect(bed.tasks.peek('a')).toBe('absent')
   expect(payload.deref()).toBeUndefined()
 })

@@ -9,7 +9,7 @@
  * An entry of the run history ends with the run's payload, if HISTORY_PAYLOAD_FLAG is set. Older versions ignore it.
  */
 
-import { ByteReader, type ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
+import { ByteReader, type ByteWriter, CorruptBytes, compactBytes } from '../../../lib/bytes.ts'
 import { crc32 } from '../../../lib/checksum.ts'
 import { readRuns, writeRunState } from '../../../model/task/change.ts'
 import { DEFINITION_BYTES_MAX, Definition, withoutPayload } from '../../../model/task/definition.ts'
@@ -34,7 +34,7 @@ export interface EndedRun {
 
 /** The details that are retained about a finished task. */
 export interface EndedTask {
-  /** The payload is omitted if it is larger than PAYLOAD_BYTES_MAX. */
+  /** The payload is omitted if it is larger than RETAINED_PAYLOAD_BYTES_MAX. */
   readonly definition: Definition
   /** The number of scheduled occurrences. */
   readonly fired: number
@@ -51,7 +51,7 @@ const HISTORY_PAYLOAD_FLAG = 8
 const RESULT_OMITTED_FLAG = 16
 const EARLIER_RUNS_MAX = 100_000
 /** Larger payloads are not retained, to limit the disk space and memory of each finished task. */
-const PAYLOAD_BYTES_MAX = 4096
+export const RETAINED_PAYLOAD_BYTES_MAX = 4096
 
 /** Copies the retained part of a definition, because the original may be a view of a much larger buffer. */
 export function retainedDefinition(definition: Definition): Definition {
@@ -59,9 +59,31 @@ export function retainedDefinition(definition: Definition): Definition {
   return new Definition(new ByteReader(bytes), bytes.length)
 }
 
+/** Copies a finished run into a plain object that references neither its record nor a frame. */
+export function retainedRun(run: Run): Run {
+  const { retryAt, steps, version, body } = run
+  return Object.assign(copyRunSummary(run), { retryAt, steps, version, body: compactBytes(body) })
+}
+
+/** Copies the state, counters and times of a finished run. */
+export function copyRunSummary(run: Run): Run {
+  const copy = new Run(run.instant, run.manual)
+  copy.state = run.state
+  copy.attempt = run.attempt
+  copy.retryRound = run.retryRound
+  copy.earlierAttempts = run.earlierAttempts
+  copy.returned = run.returned
+  copy.startedAt = run.startedAt
+  copy.endedAt = run.endedAt
+  copy.fence = run.fence
+  copy.actor = run.actor
+  copy.n = run.n
+  return copy
+}
+
 function retainedBytes(definition: Definition): Uint8Array {
   const { source, start, end, payloadStart } = definition
-  const keepsPayload = end - payloadStart <= PAYLOAD_BYTES_MAX
+  const keepsPayload = end - payloadStart <= RETAINED_PAYLOAD_BYTES_MAX
   return keepsPayload ? source.subarray(start, end) : withoutPayload(definition)
 }
 

@@ -26,10 +26,10 @@ import {
   readSortableF64,
   writeSortableF64,
 } from '../../../lib/bytes.ts'
-import { Run } from '../../../model/task/record.ts'
+import type { Run } from '../../../model/task/record.ts'
 import type { RunState } from '../../../model/task/states.ts'
 import { START_PREFIX_BYTES } from '../../../model/task/versions.ts'
-import { decodeEndedRun, type EndedRun, writeEndedRun } from './ended-run.ts'
+import { copyRunSummary, decodeEndedRun, type EndedRun, writeEndedRun } from './ended-run.ts'
 
 const HISTORY_PREFIX = 0x68
 const RUN_PREFIX = 0x72
@@ -110,17 +110,7 @@ export function decodeHistoryRun(bytes: Uint8Array, range: number): Pick<History
 
 /** Copies the run, because a retry may modify the original. A large result is omitted. */
 export function copyForHistory(run: Run): Run {
-  const copy = new Run(run.instant, run.manual)
-  copy.state = run.state
-  copy.attempt = run.attempt
-  copy.retryRound = run.retryRound
-  copy.earlierAttempts = run.earlierAttempts
-  copy.returned = run.returned
-  copy.startedAt = run.startedAt
-  copy.endedAt = run.endedAt
-  copy.fence = run.fence
-  copy.actor = run.actor
-  copy.n = run.n
+  const copy = copyRunSummary(run)
   const isLarge = run.state === 'completed' && run.body.length > HISTORY_RESULT_BYTES_MAX
   if (!isLarge) copy.body = run.body
   return copy

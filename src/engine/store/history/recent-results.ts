@@ -16,11 +16,19 @@
 import type { ByteWriter } from '../../../lib/bytes.ts'
 import { Deque } from '../../../lib/deque.ts'
 import { ChurnMap, LastLookupCachingMap } from '../../../lib/fast-maps.ts'
+import type { Definition } from '../../../model/task/definition.ts'
 import type { Run, TaskRecord } from '../../../model/task/record.ts'
 import type { RunState, TaskState } from '../../../model/task/states.ts'
 import type { StoreOp } from '../../../ports/store.ts'
 import { endedRunKey } from '../keys.ts'
-import { type EndedRun, type EndedTask, encodeEndedRun, retainedDefinition } from './ended-run.ts'
+import {
+  type EndedRun,
+  type EndedTask,
+  encodeEndedRun,
+  RETAINED_PAYLOAD_BYTES_MAX,
+  retainedDefinition,
+  retainedRun,
+} from './ended-run.ts'
 import type { RunHistoryStore } from './run-history.ts'
 
 export interface RecentResultsOptions {
@@ -63,6 +71,7 @@ class EndedTaskEntry {
   /** True if the entry is in the index or is being written to it. */
   isInIndex: boolean
   gone = false
+  #isRecordReleased = false
 
   constructor(ended: EndedRun, isInIndex: boolean) {
     const { run } = ended
@@ -85,6 +94,15 @@ class EndedTaskEntry {
 
   get dead(): boolean {
     return isDead(this.state)
+  }
+
+  /** Copies the retained data. The engine's run references its record, and through it the payload and its whole frame. */
+  releaseRecord(): void {
+    const { task, run } = this
+    if (this.#isRecordReleased || task === undefined || run === undefined) return
+    this.#isRecordReleased = true
+    this.task = { ...task, definition: retainedDefinition(task.definition) }
+    this.run = retainedRun(run)
   }
 }
 
@@ -128,6 +146,8 @@ export class RecentResults {
   /** Each task's earlier runs that the next flush writes. */
   #unflushedRuns = new Map<string, EndedRun[]>()
   #keysToDelete: Uint8Array[] = []
+  /** An upper bound on the large payloads that the entries still reference. */
+  #largePayloadBytes = 0
   readonly #onDeadTaskEvicted: (taskId: string) => void
   readonly runHistory: RunHistoryStore | undefined
   /** The number of added runs that the run history also stored. */
@@ -151,6 +171,7 @@ export class RecentResults {
   add(record: TaskRecord, run: Run, last: boolean, isCopy = false): boolean {
     const isInHistory = this.runHistory?.add(record, run, isCopy) === true
     if (isInHistory) this.historyRunCount++
+    if (last) this.#countPayload(record.definition)
     if (!last) this.#retainEarlierRun(record, endedRunOf(record, run))
     else if (isSimpleCompletion(record, run) && !this.#entries.has(record.id)) this.#deferEntry(record, run)
     else this.addLastRun(toLastRun(record, run))
@@ -263,10 +284,7 @@ export class RecentResults {
     return count
   }
 
-  /**
-   * Evicts expired entries, and copies definitions out of large frames so that the frames can be freed. Call this every
-   * second.
-   */
+  /** Evicts expired entries, and releases the records of finished tasks. Call this every second. */
   sweep(now: number): void {
     const waitMs = Math.min(DEFER_ENTRY_MS, this.#options.completedMs)
     this.#buildDeferredEntries(({ endedAt }) => endedAt <= now && now - endedAt < waitMs)
@@ -278,18 +296,34 @@ export class RecentResults {
         this.#evict(ring)
       }
     }
-    for (const entry of this.#unflushedEntries) {
-      const { task } = entry
-      if (task === undefined || entry.gone) continue
-      const { definition } = task
-      if (definition.source.length === definition.end - definition.start) continue
-      entry.task = { ...task, definition: retainedDefinition(definition) }
+    for (const entry of this.#unflushedEntries) entry.releaseRecord()
+  }
+
+  /** Releases the large payloads of finished tasks once they exceed LARGE_PAYLOADS_BYTES_MAX in total. */
+  #countPayload({ end, payloadStart }: Definition): void {
+    if (end - payloadStart <= RETAINED_PAYLOAD_BYTES_MAX) return
+    this.#largePayloadBytes += end - payloadStart
+    if (this.#largePayloadBytes <= LARGE_PAYLOADS_BYTES_MAX) return
+    this.#largePayloadBytes = end - payloadStart
+    this.#buildDeferredEntries()
+    for (const entry of this.#unflushedEntries) entry.releaseRecord()
+  }
+
+  /**
+   * Builds the entries that replay could not rebuild once `segment` is deleted. A task that was created in a later
+   * segment still has all its changes in the journal. Under load, that holds for all recent results of a handler.
+   */
+  #buildEntriesThrough(segment: number): void {
+    for (const { records, runs } of this.#deferredEntries.values()) {
+      const count = [...records].findLastIndex(({ createdSegment }) => createdSegment <= segment) + 1
+      for (let i = 0; i < count; i++)
+        this.#addEntry(toLastRun(records.shift() as TaskRecord, runs.shift() as Run))
     }
   }
 
-  /** Returns the writes for the next synced batch of a flush. Call `stored` after the write. */
-  takeOps(out: ByteWriter): { ops: StoreOp[]; stored: () => void } {
-    this.#buildDeferredEntries()
+  /** Returns the writes for the synced batch that ends the flush of `segment`. Call `stored` after the write. */
+  takeOps(out: ByteWriter, segment = Number.POSITIVE_INFINITY): { ops: StoreOp[]; stored: () => void } {
+    this.#buildEntriesThrough(segment)
     const ops: StoreOp[] = this.#keysToDelete.map(key => ({ type: 'del', key }))
     this.#keysToDelete = []
     const entries = this.#unflushedEntries.filter(entry => !entry.gone && entry.run !== undefined)
@@ -463,6 +497,7 @@ export class RecentResults {
  * every second and delay due runs.
  */
 const DEFER_ENTRY_MS = 2000
+const LARGE_PAYLOADS_BYTES_MAX = 8 * 1024 * 1024
 /** A queue is compacted only if it has more removed entries than this. */
 const REMOVED_ENTRIES_MAX = 16
 
