@@ -4,6 +4,7 @@
  */
 
 import type { Worker as Thread } from 'node:worker_threads'
+import { memoryBudget } from '../adapters/system/memory-budget.ts'
 import { startProbe, type WatchdogSettings } from '../adapters/watchdog/probe.ts'
 import { TaskCallSequencer } from '../engine/requests/call-order.ts'
 import { CarillonError } from '../errors.ts'
@@ -157,7 +158,11 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     const link = new EngineLink(parts.channel)
     const engineCalls = new EngineCalls(
       { link, random: parts.random, now },
-      { outstandingMax: PENDING_CALLS_MAX, keepsListsLocal: options.keepsListsLocal },
+      {
+        outstandingMax: PENDING_CALLS_MAX,
+        outstandingBytesMax: memoryBudget().unacknowledgedBytesMax,
+        keepsListsLocal: options.keepsListsLocal,
+      },
       event => this.#onEvent(event),
     )
     const readyWait = new ReadinessGate(waitMs => engineCalls.call({ method: 'ready', waitMs }), {

@@ -39,6 +39,8 @@ import { RetryDeduplicator } from './request-ids.ts'
 interface CallerOptions {
   /** Maximum number of unacknowledged tasks. Beyond this limit, `schedule()` rejects with TOO_MANY. */
   readonly outstandingMax: number
+  /** Once the unacknowledged tasks have this many bytes, `schedule()` rejects with TOO_MANY. Undefined means no limit. */
+  readonly outstandingBytesMax?: number
   /** If true, long lists of tasks get IDs in ranges that this node owns. */
   readonly keepsListsLocal?: boolean | undefined
 }
@@ -66,6 +68,8 @@ interface Batch {
   /** True if the batch uses a `requestId` from the user instead of this caller's request numbers. */
   hasUserRequestId: boolean
   count: number
+  /** The size of the encoded tasks. It is set when the batch is sealed. */
+  bytes: number
   readonly waiting: ScheduleWaiter[]
   /** The tasks with a user-supplied ID. They are tracked because the user may repeat the call. */
   tasksWithUserId: Array<{ readonly index: number; readonly id: string; readonly n: number }> | undefined
@@ -107,6 +111,7 @@ export class EngineCalls implements LinkUser {
   readonly #pendingWrites = new Set<number>()
   readonly #retryDeduplicator = new RetryDeduplicator()
   #unacknowledgedTaskCount = 0
+  #unacknowledgedBytes = 0
   #stopError: CarillonError | undefined
 
   constructor(
@@ -371,6 +376,8 @@ export class EngineCalls implements LinkUser {
     if (batch.count === 0) return
     const call = ++this.#lastCallId
     this.#batches.set(call, batch)
+    batch.bytes = this.#batchDefinitions.position
+    this.#unacknowledgedBytes += batch.bytes
     out.u8(MESSAGE.schedule)
     out.varuint(call)
     out.varuint(batch.hasUserRequestId ? 0 : this.#lowestUnansweredRequest())
@@ -403,6 +410,7 @@ export class EngineCalls implements LinkUser {
     if (batch === undefined) return
     this.#batches.delete(call)
     this.#unacknowledgedTaskCount -= count
+    this.#unacknowledgedBytes -= batch.bytes
     const answers = this.#markRepeatedTasks(batch, results)
     const all = { answers, copies }
     let at = 0
@@ -457,12 +465,19 @@ export class EngineCalls implements LinkUser {
         `Cannot schedule more tasks: ${this.#unacknowledgedTaskCount} tasks are waiting for acknowledgement, and the limit is ${this.#options.outstandingMax}. Await earlier schedule() calls first.`,
       )
     }
+    const { outstandingBytesMax = Number.POSITIVE_INFINITY } = this.#options
+    if (count > 0 && this.#unacknowledgedBytes >= outstandingBytesMax) {
+      return new CarillonError(
+        'TOO_MANY',
+        `Cannot schedule more tasks: ${this.#unacknowledgedBytes} bytes of tasks are waiting for acknowledgement, and the limit is ${outstandingBytesMax}. Await earlier schedule() calls first.`,
+      )
+    }
     return undefined
   }
 }
 
 function newBatch(firstN: number): Batch {
-  return { firstN, hasUserRequestId: false, count: 0, waiting: [], tasksWithUserId: undefined }
+  return { firstN, hasUserRequestId: false, count: 0, bytes: 0, waiting: [], tasksWithUserId: undefined }
 }
 
 async function mergeOutcomes(

@@ -20,8 +20,10 @@ beforeEach(() => {
   engine = new FakeEngine(theirs)
   link = new EngineLink(ours)
   const random = { float: () => 0.5, bytes: (length: number) => new Uint8Array(length).fill(0xab) }
-  engineCalls = new EngineCalls({ link, random, now: () => now }, { outstandingMax: 50_000 }, event =>
-    events.push(event),
+  engineCalls = new EngineCalls(
+    { link, random, now: () => now },
+    { outstandingMax: 50_000, outstandingBytesMax: 10_000_000 },
+    event => events.push(event),
   )
   link.start(engineCalls)
 })
@@ -114,6 +116,20 @@ describe('schedule', () => {
   test('calls beyond the in-flight limit are rejected until responses arrive', async () => {
     const first = engineCalls.schedule(Array.from({ length: 50_000 }, (_, i) => input(`t${i}`)))
     await expect(engineCalls.schedule([input('more')])).rejects.toMatchObject({ code: 'TOO_MANY' })
+    await settled()
+    acceptAll()
+    for (const { call, definitions } of engine.of('schedule')) engine.scheduled(call, definitions.length)
+    await first
+    await engineCalls.schedule([input('more')])
+  })
+
+  test('one list may exceed the byte limit, but further tasks are rejected until it is acknowledged', async () => {
+    const payload = JSON.stringify('x'.repeat(200_000))
+    const first = engineCalls.schedule(Array.from({ length: 60 }, (_, i) => input(`t${i}`, payload)))
+    await expect(engineCalls.schedule([input('more')])).rejects.toMatchObject({
+      code: 'TOO_MANY',
+      message: expect.stringContaining('bytes of tasks'),
+    })
     await settled()
     acceptAll()
     for (const { call, definitions } of engine.of('schedule')) engine.scheduled(call, definitions.length)

@@ -10,7 +10,8 @@ const AMPLE_BYTES = 1024 * MIB
 /** The sizes stop shrinking at this fraction of their full value. */
 const SHARE_MIN = 1 / 4
 const PAYLOAD_UNIT_BYTES_MAX = 4 * KIB
-const LOCAL_COMMIT_BYTES_MAX = 512 * KIB
+const SMALL_COMMIT_BYTES = 512 * KIB
+const LARGE_COMMIT_BYTES = 3 * MIB
 
 export interface MemoryBudget {
   /** The factor, from 1/4 to 1, for buffer sizes that were chosen for a process with ample memory. */
@@ -18,10 +19,14 @@ export interface MemoryBudget {
   /** A task counts towards the engine's queue limits once for each started unit of its payload. */
   readonly payloadUnitBytes: number
   /**
-   * The size at which a journal commit to a data directory is closed. Each of LevelDB's threads retains the memory of its
-   * largest writes. Smaller commits need more syncs, so a process with more than 1 GiB has no limit.
+   * The size at which a journal commit to a data directory is closed. The journal's buffers and LevelDB's threads retain
+   * the memory of their largest commits. Smaller commits need more syncs.
    */
-  readonly localCommitBytesMax: number | undefined
+  readonly localCommitBytesMax: number
+  /** The total size of the tasks that `schedule()` has sent and the engine has not acknowledged. */
+  readonly unacknowledgedBytesMax: number
+  /** The total size of the changes that a mesh member retains for replicas that have fallen behind. */
+  readonly replicationLogBytesMax: number
 }
 
 /** Returns the memory limit of the container, or else the memory of the machine. */
@@ -35,6 +40,8 @@ export function memoryBudget(limitBytes: number = memoryLimitBytes()): MemoryBud
   return {
     share: Math.min(1, scale),
     payloadUnitBytes: Math.min(PAYLOAD_UNIT_BYTES_MAX, Math.floor(scale * KIB)),
-    localCommitBytesMax: scale <= 1 ? LOCAL_COMMIT_BYTES_MAX : undefined,
+    localCommitBytesMax: scale <= 1 ? SMALL_COMMIT_BYTES : LARGE_COMMIT_BYTES,
+    unacknowledgedBytesMax: Math.floor((scale * AMPLE_BYTES) / 4),
+    replicationLogBytesMax: Math.floor((scale * AMPLE_BYTES) / 8),
   }
 }

@@ -139,7 +139,7 @@ function buildEngineOptions(
   diskBytes: number,
 ): Partial<EngineOptions> {
   const { store, mesh, dispatcher } = DEFAULT_OPTIONS
-  const { share, payloadUnitBytes, localCommitBytesMax } = memoryBudget()
+  const { share, payloadUnitBytes, localCommitBytesMax, replicationLogBytesMax } = memoryBudget()
   const { replicas, zone, weight, profile, ownership, forgetAfterMs } = data.mesh ?? mesh
   // Keep segments small on small disks, because an index flush temporarily doubles a segment's space.
   const segmentBytesMax = Math.min(store.journal.segmentBytesMax * share, diskBytes / 64)
@@ -150,7 +150,10 @@ function buildEngineOptions(
   const { join = [], foundsAlone, expect } = network ?? {}
   const isAdoptable = shared !== undefined
   const probeRestMs = data.mesh?.listen === DATABASE ? PROBE_PAUSE_MS : undefined
-  const { requests } = mesh
+  const { requests, tasks } = mesh
+  const ranges = ownership === 'single' ? 1 : store.ranges
+  const { log } = tasks.replication
+  const logBytesMax = Math.min(log.bytesMax, replicationLogBytesMax / ranges)
   const again =
     isAdoptable && replicas === 1 ? { ...requests.again, maxMs: UNREPLICATED_RETRY_MS_MAX } : requests.again
   const remote = data.store && {
@@ -175,11 +178,12 @@ function buildEngineOptions(
       isAdoptable,
       probeRestMs,
       requests: { ...requests, again },
+      tasks: { ...tasks, replication: { ...tasks.replication, log: { ...log, bytesMax: logBytesMax } } },
     },
     store: {
       ...store,
       ...{
-        ranges: ownership === 'single' ? 1 : store.ranges,
+        ranges,
         repair: data.repair,
         isInDatabase: data.store !== undefined,
         journal,

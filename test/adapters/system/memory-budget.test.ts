@@ -29,7 +29,14 @@ test.each([0, 2 ** 64])("a container limit of %d means that the machine's memory
   expect(memoryBudget()).toEqual(memoryBudget(totalmem()))
 })
 
-test('commits to a data directory are limited only up to 1 GiB of memory', () => {
+test('commits to a data directory are smaller with up to 1 GiB of memory', () => {
   expect(memoryBudget(1024 * MIB).localCommitBytesMax).toBe(512 * 1024)
-  expect(memoryBudget(1536 * MIB).localCommitBytesMax).toBeUndefined()
+  expect(memoryBudget(1536 * MIB).localCommitBytesMax).toBe(3 * MIB)
+})
+
+test('unacknowledged tasks may fill a quarter of the memory, and replication logs an eighth', () => {
+  expect(memoryBudget(512 * MIB)).toMatchObject({
+    unacknowledgedBytesMax: 128 * MIB,
+    replicationLogBytesMax: 64 * MIB,
+  })
 })
