@@ -158,7 +158,7 @@ async function warmBulk(bench: BenchMesh, name: string, share: number): Promise<
 }
 
 /** Measures the throughput until all tasks of the request have completed. */
-async function rate(
+export async function rate(
   bench: BenchMesh,
   name: string,
   request: Request & { readonly count: number },

@@ -16,6 +16,7 @@ const NAMES = [
   'kept',
   'kept-times',
   'kept-postgres',
+  'paired',
   'payloads',
   'workers',
   'stores',

@@ -1,0 +1,89 @@
+/**
+ * Compares the throughput of the working tree with that of a baseline commit (`--against`). Both versions stay running
+ * and warm, and alternate in short rounds. That resolves smaller differences than `kept`, which measures each process once.
+ */
+
+import { join } from 'node:path'
+import { sourceAt } from '../test/support/source-at.ts'
+import type { Benchmark, BenchmarkResult } from './benchmark.ts'
+import { rate } from './kept.ts'
+import { sleep } from './measure.ts'
+import { BenchMesh } from './mesh-nodes.ts'
+
+const WARM_UP_ROUNDS = 2
+const ROUNDS = 6
+/** Lets one version finish its index flush before the other version is measured. */
+const PAUSE_MS = 200
+
+type Load = Parameters<typeof rate>[2]
+type Contender = readonly [bench: BenchMesh, load: Load]
+
+let baseline: string | undefined
+
+export const paired: Benchmark = {
+  name: 'paired',
+  about: 'throughput of this source over that of a commit, in alternating rounds on warm processes',
+  repeat: 3,
+  async run({ quick, say, against = 'c2b3e37e' }) {
+    baseline ??= sourceAt(against)
+    process.env.NODE_COMPILE_CACHE ??= join(baseline, '../../compiled')
+    say(`against ${against}`)
+    const count = quick ? 4000 : 40_000
+    const bulk = { do: 'bulk', count } as const
+    const largeBulk = { do: 'bulk', count: 3 * count } as const
+    const callers = { do: 'callers', count, parallel: 64 } as const
+    return [
+      ...(await withBothVersions(BenchMesh.alone, async (now, before) => [
+        await compare('one node, bulk', [now, largeBulk], [before, largeBulk]),
+        await compare('one node, 64 callers', [now, callers], [before, callers]),
+      ])),
+      ...(await withBothVersions(
+        entry => BenchMesh.start(3, entry),
+        async (now, before) => [
+          await compare('three nodes, bulk', [now, bulk], [before, bulk]),
+          await compare(
+            'three nodes, exactly-once / at-least-once',
+            [now, { ...bulk, guarantee: 'exactly-once' }],
+            [now, bulk],
+          ),
+        ],
+      )),
+    ]
+  },
+}
+
+async function withBothVersions(
+  start: (entry: string | undefined) => Promise<BenchMesh>,
+  measure: (now: BenchMesh, before: BenchMesh) => Promise<BenchmarkResult[]>,
+): Promise<BenchmarkResult[]> {
+  const now = await start(undefined)
+  try {
+    const before = await start(baseline)
+    return await measure(now, before).finally(() => before.stop())
+  } finally {
+    await now.stop()
+  }
+}
+
+/** The rates cover the total time of all rounds, so they include the slow rounds with an index flush. */
+async function compare(name: string, subject: Contender, reference: Contender): Promise<BenchmarkResult> {
+  const own = { contender: subject, secondsPerTask: 0, cpuUs: 0 }
+  const other = { contender: reference, secondsPerTask: 0, cpuUs: 0 }
+  for (let round = -WARM_UP_ROUNDS; round < ROUNDS; round++) {
+    for (const side of round % 2 === 0 ? [own, other] : [other, own]) {
+      const [bench, load] = side.contender
+      const { value, cpuUs = 0 } = await rate(bench, name, load)
+      await sleep(PAUSE_MS)
+      if (round < 0) continue
+      side.secondsPerTask += 1 / value / ROUNDS
+      side.cpuUs += cpuUs / ROUNDS
+    }
+  }
+  return {
+    name,
+    perSec: 1 / own.secondsPerTask,
+    referencePerSec: 1 / other.secondsPerTask,
+    ratio: other.secondsPerTask / own.secondsPerTask,
+    cpuRatio: own.cpuUs / other.cpuUs,
+  }
+}
