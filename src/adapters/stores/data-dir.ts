@@ -35,6 +35,10 @@ interface DataDirOptions {
   readonly clock: Clock
   /** How long to wait for the lock, so that a restart can outlast a slow shutdown. Defaults to 5000. */
   readonly waitMs?: number
+  /** If true, a missing or truncated journal file is not an error. */
+  readonly repair?: boolean | undefined
+  /** A slot stays in format 1, because an earlier release reads FORMAT of occupied slots while it looks for a free one. */
+  readonly isSlot?: boolean
 }
 
 interface DataDir {
@@ -207,7 +211,8 @@ async function setFormat(path: string, digit: number): Promise<void> {
   try {
     const text = await file.readFile('latin1')
     const position = text.search(/(?<="format"\s*:\s*)\d/)
-    if (text[position] === String(digit)) return
+    // A higher format is always written again, because an earlier process may have crashed before its sync.
+    if (digit === format && text[position] === String(digit)) return
     await file.write(Buffer.from(String(digit)), 0, 1, position)
     await syncFileData(file.fd)
   } finally {
@@ -223,7 +228,7 @@ interface LockedStore {
 async function openStore(path: string, options: DataDirOptions): Promise<LockedStore> {
   const { clock, waitMs = DEFAULT_LOCK_WAIT_MS } = options
   try {
-    return await tryAgain(clock, () => openLocked(path), {
+    return await tryAgain(clock, () => openLocked(path, options), {
       pauseMs: LOCK_RETRY_MS,
       forMs: waitMs,
       isTransient: isLocked,
@@ -237,7 +242,7 @@ function isLocked(error: unknown): error is CarillonError {
   return isCarillonError(error, 'STORE_LOCKED')
 }
 
-async function openLocked(path: string): Promise<LockedStore> {
+async function openLocked(path: string, { repair, isSlot }: DataDirOptions): Promise<LockedStore> {
   const lock = lockFormatFile(path)
   try {
     const database = join(path, 'db')
@@ -248,7 +253,8 @@ async function openLocked(path: string): Promise<LockedStore> {
     const store = new LevelStore(database, {
       valueLog: {
         keys: keysWithPrefix('j'),
-        valueBytesMin: LARGE_COMMIT_BYTES,
+        valueBytesMin: isSlot === true ? Number.POSITIVE_INFINITY : LARGE_COMMIT_BYTES,
+        repair,
         setInUse: isInUse => setFormat(path, isInUse ? FORMAT_WITH_VALUE_LOG : format),
       },
     })
@@ -308,7 +314,7 @@ export async function openSlot(givenPath: string, count: number, options: DataDi
   const openLowest = async (): Promise<OpenSlot> => {
     for (let slot = 1; ; slot++) {
       try {
-        return { slot, ...(await openDataDir(slotPath(path, slot), { ...options, waitMs: 0 })) }
+        return { slot, ...(await openDataDir(slotPath(path, slot), { ...options, waitMs: 0, isSlot: true })) }
       } catch (error) {
         if (!isLocked(error)) throw error
         if (slot >= count) throw allSlotsTakenError(path, count, error)

@@ -40,7 +40,7 @@ import { storeError } from '../system/atomic-files.ts'
 import { syncFileData } from '../system/sync-file.ts'
 import { Ballast } from './ballast.ts'
 import { type FileLock, replaceProcessLock } from './file-lock.ts'
-import { ValueLog, type ValueLogOptions } from './value-log.ts'
+import { PAGE_BYTES, ValueLog, type ValueLogOptions } from './value-log.ts'
 
 /**
  * Sizes are in bytes. The defaults were tuned in benchmarks/store.ts, with short-lived blobs of 5 and 100 KB and with
@@ -98,8 +98,6 @@ const BLOCK_SIZE = 8 * 1024
  * are memory-mapped, so RSS can grow by this number times MAX_FILE_SIZE, although the kernel can reclaim those pages.
  */
 const MAX_OPEN_FILES = 100
-/** A cursor's page ends early at this size. */
-const PAGE_BYTES = MIB
 /**
  * On disks below this size, LevelDB's files are scaled down, because compaction needs room for both old and new files.
  */
@@ -121,8 +119,8 @@ export class LevelStore implements Store {
   #writeBufferSize = WRITE_BUFFER_SIZE
   readonly #ballast: Ballast
   readonly #valueLog: ValueLog | undefined
-  /** Whether the disk has room to copy the value log into LevelDB, as of the latest check. */
-  #hasSpaceForValueLog = false
+  /** The free disk space as of the latest check. */
+  #freeBytes = 0
   #largestWriteBytes = 0
   /** Whether there have been writes since the last compaction. */
   #needsCompaction = true
@@ -192,7 +190,8 @@ export class LevelStore implements Store {
     const { sync } = options
     this.#largestWriteBytes = Math.max(this.#largestWriteBytes, bytesOf(ops))
     const [op] = ops
-    const log = sync && ops.length === 1 && this.#hasSpaceForValueLog ? this.#valueLog : undefined
+    // Avoid the value log on a nearly full disk, because `close` needs room to copy it into LevelDB.
+    const log = sync && ops.length === 1 && this.#freeBytes >= LOW_SPACE_BYTES ? this.#valueLog : undefined
     if (op?.type === 'put' && log?.accepts(op.key, op.value) === true)
       return this.#enqueue(sync, async level =>
         level.put(op.key, await log.append(op.key, op.value), { sync }),
@@ -342,7 +341,7 @@ export class LevelStore implements Store {
   }
 
   async #onSpaceChecked({ freeBytes }: Space): Promise<void> {
-    this.#hasSpaceForValueLog = freeBytes >= LOW_SPACE_BYTES
+    this.#freeBytes = freeBytes
     // Reserve enough space to convert a log that contains the largest write to a table.
     const bytes = Math.max(this.#writeBufferSize, this.#largestWriteBytes) + this.#writeBufferSize + MIB
     if (freeBytes < SMALL_DISK_BYTES && freeBytes > 2 * bytes) await this.#ballast.fill(bytes)
@@ -382,7 +381,7 @@ export class LevelStore implements Store {
   /** Also empties the value log, so that earlier releases can open the store. If that fails, the files stay valid. */
   close(): Promise<void> {
     this.#enqueue(false, async level => {
-      if (this.#hasSpaceForValueLog) await this.#emptyValueLog(level)
+      if (this.#freeBytes > 2 * (this.#valueLog?.bytes ?? 0)) await this.#emptyValueLog(level)
       await this.#valueLog?.markUnusedIfEmpty()
     }).catch(() => undefined)
     return this.#closeLevel()

@@ -34,11 +34,11 @@ export interface OpenDatabase extends OpenStore {
 }
 
 export async function openStore(data: EngineThreadData, clock: Clock): Promise<OpenStore | OpenDatabase> {
-  const { dataDir, store: url, slots, keys } = data
+  const { dataDir, store: url, slots, keys, repair } = data
   if (url !== undefined) return applyEncryption(await openDatabase(url, data), keys)
   if (dataDir !== undefined && slots !== undefined)
-    return applyEncryption(await openSlot(dataDir, slots, { clock }), keys)
-  if (dataDir !== undefined) return applyEncryption(await openDataDir(dataDir, { clock }), keys)
+    return applyEncryption(await openSlot(dataDir, slots, { clock, repair }), keys)
+  if (dataDir !== undefined) return applyEncryption(await openDataDir(dataDir, { clock, repair }), keys)
   const store = new MemoryStore()
   await store.open()
   return { store, close: () => store.close() }

@@ -6,14 +6,15 @@
  * - A value is synced before its pointer is written. A crash in between leaves only unreferenced bytes.
  * - A file is deleted only after the removal of all its pointers is synced.
  *
- * The files have no headers or checksums. A damaged or truncated value is returned as it is, and the caller's checksum
- * detects the damage.
+ * The files have no headers or checksums, so the caller's checksum must detect changed bytes. A missing or truncated
+ * file cannot result from a crash, and causes STORE_CORRUPT.
  *
  * Pointer layout, little-endian: u32 magic, u32 file number, u32 offset, u32 length.
  */
 
 import { type FileHandle, open, readdir, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
+import { CarillonError } from '../../errors.ts'
 import type { KeyRange, StoreCursor } from '../../ports/store.ts'
 import { storeError, syncDirectory } from '../system/atomic-files.ts'
 import { syncFileData } from '../system/sync-file.ts'
@@ -23,6 +24,8 @@ export interface ValueLogOptions {
   readonly keys: KeyRange
   /** Smaller values stay in LevelDB, because a value in a file needs a second sync. */
   readonly valueBytesMin: number
+  /** If true, a value in a missing or truncated file is returned shortened, so that the caller can discard it. */
+  readonly repair?: boolean | undefined
   /** Called with true before the first pointer is written, and with false when the store closes without pointers. */
   setInUse(isInUse: boolean): Promise<void>
 }
@@ -31,6 +34,8 @@ export interface ValueLogOptions {
 interface PointerSource {
   getMany(keys: Uint8Array[]): Promise<Array<Uint8Array | undefined>>
 }
+
+type Entry = [key: Uint8Array, value: Uint8Array]
 
 interface Pointer {
   readonly file: number
@@ -50,6 +55,8 @@ const POINTER_BYTES = 16
 const FILE_NAME = /^(\d{1,9})\.vlog$/
 /** A new file is started at this size. Smaller files release space sooner, but each costs a directory sync. */
 const FILE_BYTES = 16 * 1024 * 1024
+/** A cursor's page ends early at this size. */
+export const PAGE_BYTES = 1024 * 1024
 const SCAN_PAGE_ENTRIES = 1000
 
 /** The methods that change or list the files must run in the store's write queue. */
@@ -141,10 +148,19 @@ export class ValueLog {
   /** Wraps a cursor, so that it returns values in place of pointers. */
   resolving(cursor: StoreCursor): StoreCursor {
     this.#readers.add(cursor)
+    const unresolved: Entry[] = []
     return {
       next: async max => {
-        const page = await cursor.next(max)
-        for (const entry of page) entry[1] = await this.#resolve(...entry)
+        const page: Entry[] = []
+        for (let bytes = 0; page.length < max && bytes < PAGE_BYTES; ) {
+          if (unresolved.length === 0)
+            for (const entry of (await cursor.next(max)).reverse()) unresolved.push(entry)
+          const entry = unresolved.pop()
+          if (entry === undefined) break
+          entry[1] = await this.#resolve(...entry)
+          bytes += entry[1].length
+          page.push(entry)
+        }
         return page
       },
       close: () => {
@@ -157,9 +173,19 @@ export class ValueLog {
   async #resolve(key: Uint8Array, stored: Uint8Array): Promise<Uint8Array> {
     const pointer = decodePointer(stored)
     if (pointer === undefined || !this.covers(key)) return stored
-    return this.#read(pointer).catch((error: unknown) => {
-      throw storeError(error, `Cannot read ${this.#pathOf(pointer.file)}`)
+    const path = this.#pathOf(pointer.file)
+    const value = await this.#read(pointer).catch((error: unknown) => {
+      throw storeError(error, `Cannot read ${path}`)
     })
+    if (value.length === pointer.length) return value
+    // Track a missing file too, so that its number is not reused and the log still counts as in use.
+    const file = this.#files.get(pointer.file) ?? this.#addFile(pointer.file)
+    file.keys.push(new Uint8Array(key))
+    if (this.#options.repair === true) return value
+    throw new CarillonError(
+      'STORE_CORRUPT',
+      `The journal file ${path} is missing or truncated. Restore the data directory from a backup, or start once with \`repair: true\` to continue without the lost data.`,
+    )
   }
 
   /** If the file is truncated or missing, the value is shortened or empty. */
@@ -170,7 +196,8 @@ export class ValueLog {
     const handle = await open(this.#pathOf(file), 'r')
     try {
       for (let at = 0; at < value.length; ) {
-        const { bytesRead } = await handle.read(value, at, value.length - at, offset + at)
+        // Older versions of Yarn Plug'n'Play accept only a Buffer here.
+        const { bytesRead } = await handle.read(Buffer.from(value.buffer), at, value.length - at, offset + at)
         if (bytesRead === 0) return value.subarray(0, at)
         at += bytesRead
       }
@@ -181,7 +208,7 @@ export class ValueLog {
   }
 
   /** Yields the values in the files. A truncated value is skipped, so that its file can still be restored. */
-  async *entries(source: PointerSource): AsyncGenerator<[key: Uint8Array, value: Uint8Array]> {
+  async *entries(source: PointerSource): AsyncGenerator<Entry> {
     for (const file of this.#files.values()) {
       for (const [key, pointer] of await pointersTo(file, source)) {
         const value = await this.#read(pointer)

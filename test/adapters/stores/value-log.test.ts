@@ -14,7 +14,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import fc from 'fast-check'
 import { expect, onTestFinished, test } from 'vitest'
-import { openDataDir } from '../../../src/adapters/stores/data-dir.ts'
+import { openDataDir, openSlot } from '../../../src/adapters/stores/data-dir.ts'
 import { ValueLog } from '../../../src/adapters/stores/value-log.ts'
 import { SystemClock } from '../../../src/adapters/system/system-clock.ts'
 import { journalKey, keysWithPrefix } from '../../../src/engine/store/keys.ts'
@@ -29,8 +29,8 @@ function newDirectory() {
   return path
 }
 
-async function open(path = newDirectory()) {
-  const dir = await openDataDir(path, { clock: new SystemClock() })
+async function open(path = newDirectory(), options = {}) {
+  const dir = await openDataDir(path, { clock: new SystemClock(), ...options })
   onTestFinished(() => dir.close())
   return dir
 }
@@ -112,17 +112,43 @@ test('compaction removes an overwritten commit from the disk, as key rotation re
   expect(await isIntact(dir, 2)).toBe(true)
 })
 
-test('a truncated file yields a short value, and can be restored after a shutdown', async () => {
+test.each([
+  ['truncated', file => truncateSync(file, 100), 100],
+  ['missing', rmSync, 0],
+])('a %s file is reported as corrupt, and can be restored or repaired', async (_, damage, length) => {
   const first = await open()
   await commit(first, 1)
   const path = crashed(first)
-  truncateSync(join(path, 'db/000001.vlog'), 100)
+  damage(join(path, 'db/000001.vlog'))
   const damaged = await open(path)
-  expect((await damaged.store.get(journalKey(1))).length).toBe(100)
+  await expect(damaged.store.get(journalKey(1))).rejects.toThrow(/000001.vlog is missing or truncated/)
   await damaged.close()
   expect(formatOf(damaged)).toBe(3)
+
+  const repaired = await open(crashed(damaged), { repair: true })
+  expect((await repaired.store.get(journalKey(1))).length).toBe(length)
+  await repaired.store.clear(JOURNAL)
+  await repaired.close()
+  expect(formatOf(repaired)).toBe(1)
+
   cpSync(join(first.path, 'db/000001.vlog'), join(path, 'db/000001.vlog'))
   expect(await isIntact(await open(path), 1)).toBe(true)
+})
+
+test('a slot stays in format 1', async () => {
+  const slot = await openSlot(newDirectory(), 2, { clock: new SystemClock() })
+  await commit(slot, 1)
+  expect([formatOf(slot), filesOf(slot)]).toEqual([1, []])
+  await slot.close()
+})
+
+test('a page ends at about 1 MiB of values, although their pointers are small', async () => {
+  const dir = await open()
+  for (const seq of [1, 2, 3]) await commit(dir, seq, MIB / 2)
+  const cursor = dir.store.cursor(JOURNAL)
+  for (const seqs of [[1, 2], [3], []])
+    expect((await cursor.next(200)).map(([, value]) => value[0])).toEqual(seqs)
+  await cursor.close()
 })
 
 test('a failed append stores no pointer and stops later writes', async () => {
@@ -135,7 +161,7 @@ test('a failed append stores no pointer and stops later writes', async () => {
 
 async function logWithOneValue() {
   const path = newDirectory()
-  const log = new ValueLog(path, { keys: JOURNAL, valueBytesMin: 1, setInUse: async () => {} })
+  const log = new ValueLog(path, { keys: JOURNAL, valueBytesMin: 1, repair: true, setInUse: async () => {} })
   const pointer = await log.append(journalKey(1), Buffer.alloc(100))
   await log.closeActiveFile()
   return { path, log, pointer }
