@@ -50,6 +50,8 @@ export interface Ownership {
    * change (small `ageMs`), also allows for an undetected partition.
    */
   mayLackChanges(range: number, ageMs?: number): boolean
+  /** Like `mayLackChanges`, but false for a confirmed owner in a mesh whose members all store every range. */
+  mayLackTasks(range: number, ageMs: number): boolean
   /** Returns the minimum generation for a task that is created in the range now. */
   generationMin(range: number): number
   /** Returns true if an attempt that this actor started may still be running on another node. */
@@ -72,6 +74,7 @@ export const STANDALONE_OWNERSHIP: Ownership = {
   confirm: (_, done) => done(true),
   quorumRejection: () => undefined,
   mayLackChanges: () => false,
+  mayLackTasks: () => false,
   generationMin: () => Number.NEGATIVE_INFINITY,
   mayRunElsewhere: () => false,
 }

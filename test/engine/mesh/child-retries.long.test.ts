@@ -118,3 +118,21 @@ test('a retried child keeps its steps although all of its replicas were unreacha
   expect(charged).toHaveLength(40)
   await bed.stop()
 })
+
+test('an expired child is replaced without waiting for a crashed node if all nodes store every range', async () => {
+  let isBroken = true
+  const bed = await StrictFixture.start(
+    {
+      parent: run => run.all(idsOf('item', 20).map(payload => ({ name: 'child', payload, ...ONE_ATTEMPT }))),
+      child: () => (isBroken ? Promise.reject(new Error('broken')) : undefined),
+    },
+    { history: { deadMax: 2 } },
+  )
+  await bed.done(bed.api.schedule({ id: 't', name: 'parent', ...ONE_ATTEMPT }), 10_000)
+  await bed.advance(90_000)
+  bed.nodes[2]!.crash()
+  await bed.advance(10_000)
+  isBroken = false
+  await bed.done(bed.api.retry('t'), 10_000)
+  expect(await bed.done(bed.api.result('t'), 2000)).toMatchObject({ state: 'completed' })
+})

@@ -20,7 +20,7 @@ export interface OwnersParts {
   readonly self: string
   readonly ranges: number
   readonly actors: Pick<Actors, 'nameOf'>
-  readonly contact: Pick<QuorumContact, 'hasWriteQuorum' | 'mayBePartitioned' | 'canDiverge'>
+  readonly contact: Pick<QuorumContact, 'hasWriteQuorum' | 'mayBePartitioned' | 'hasSpares' | 'canDiverge'>
   readonly incarnations: Pick<IncarnationTracker, 'isLive'>
   /** Returns undefined until this node has joined a mesh. */
   readonly replication: () => Replication | undefined
@@ -232,6 +232,12 @@ export class Owners implements Ownership {
     const replica = replication()?.replica(range)
     if (replica === undefined || replica.unsure || replica.lists.open.length > 0) return true
     return ageMs < PARTITION_DETECTION_MS || contact.mayBePartitioned
+  }
+
+  mayLackTasks(range: number, ageMs: number): boolean {
+    const { contact, replication } = this.#parts
+    const isConfirmed = replication()?.replica(range)?.unsure === false
+    return (contact.hasSpares || !isConfirmed) && this.mayLackChanges(range, ageMs)
   }
 
   generationMin(range: number): number {

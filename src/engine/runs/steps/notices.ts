@@ -301,12 +301,15 @@ export class NoticeProcessor {
   /** Returns true if the failure that `request` retries may still be on its way to this node. */
   #mayLackFailure(request: LiveRecord, id: string, child: LiveRecord | undefined, ageMs: number): boolean {
     const { store, ownership } = this.#parts
-    const mayLackChanges = ownership().mayLackChanges(request.range, ageMs)
     if (child !== undefined)
-      return isFailureNotReplicatedYet(request, child) && (!isTaskFinished(child) || mayLackChanges)
+      return (
+        isFailureNotReplicatedYet(request, child) &&
+        (!isTaskFinished(child) || ownership().mayLackChanges(request.range, ageMs))
+      )
     // A temporary owner may never have stored the child, and a replacement would repeat the child's steps. The owner
     // of a strict task always has every committed change.
-    return mayLackChanges && !isStrict(request.definition.policy) && store.lastGenerationOf(id) === undefined
+    if (isStrict(request.definition.policy) || store.lastGenerationOf(id) !== undefined) return false
+    return ownership().mayLackTasks(request.range, ageMs)
   }
 }
 
