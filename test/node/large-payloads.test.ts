@@ -52,6 +52,21 @@ test.each([
   },
 )
 
+test('preloaded tasks leave memory again if their queue is full when they become due', async () => {
+  const bed = new NodeFixture(OPTIONS, { concurrency: 1 })
+  const { promise: released, resolve: release } = Promise.withResolvers<void>()
+  bed.handle('work', () => released)
+  await bed.start()
+  await scheduleAll(bed, { payload: LARGE, after: '5m' })
+  await bed.until(305_000)
+  // The queue and the backlog each take 20, and one task is running.
+  expect(await tasksInMemory(bed)).toBeLessThanOrEqual(41)
+  release()
+  await bed.clock.advanceBy(5000)
+  expectEachRanOnce(bed, TASKS)
+  await bed.stop()
+})
+
 test('a tenant with large payloads leaves room in the queue for other tenants', async () => {
   const bed = new NodeFixture(OPTIONS, { concurrency: 1 })
   bed.handle('work', () => bed.sleep(1000))
@@ -96,6 +111,26 @@ test.each([
   expectEachRanOnce(bed, TASKS)
   await bed.stop()
 })
+
+test.each([
+  [1000, 25_000, LARGE],
+  [50, 25_000, 'x'],
+  [50, 300_000, 'x'],
+])(
+  'FIFO tasks beyond a weight of %i, due in %i ms, leave memory and run in order',
+  async (loadedMax, after, payload) => {
+    const bed = new NodeFixture({ ...OPTIONS, dueLoader: { ...OPTIONS.dueLoader, loadedMax } })
+    bed.handle('work')
+    await bed.start()
+    const task = { name: 'work', payload, tenant: 'a', inOrder: true, after }
+    const tasks = await bed.done(bed.node.schedule(Array.from({ length: TASKS }, () => task)))
+    await bed.until(3000)
+    expect(await tasksInMemory(bed)).toBeLessThanOrEqual(100)
+    await bed.until(after + 5000)
+    expect(bed.entered.map(({ task }) => task)).toEqual(tasks.map(({ id }) => id))
+    await bed.stop()
+  },
+)
 
 test('runs that wait for a retry leave memory beyond the weight limit, and do not delay other tasks', async () => {
   const bed = new NodeFixture(OPTIONS)

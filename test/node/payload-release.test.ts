@@ -69,13 +69,15 @@ test('finished tasks keep at most 8 MiB of large payloads, and release the rest 
   await bed.stop()
 })
 
+/** Too large for the run history, so that only the recent results can return it. */
+const resultOf = i => String(i).padEnd(5000)
 const SMALL_SEGMENTS = withJournal({ segmentChangesMax: 16 })
-/** Every fifth task finishes several segments after its creation. */
-const taskOf = i => ({ name: 'work', payload: i, after: i % 5 === 0 ? 50 : 0 })
+/** Three tasks finish several segments after their creation. */
+const taskOf = i => ({ name: 'work', payload: i, after: [0, 5, 10].includes(i) ? 50 : 0 })
 
 test.each([30, 33, 36, 39])('all %i results survive a crash between index flushes', async count => {
   const bed = new NodeFixture(SMALL_SEGMENTS)
-  bed.handle('work', ({ payload }) => payload)
+  bed.handle('work', ({ payload }) => resultOf(payload))
   await bed.start()
   const ids = []
   for (let i = 0; i < count; i++) {
@@ -86,14 +88,14 @@ test.each([30, 33, 36, 39])('all %i results survive a crash between index flushe
   bed.crash()
   await bed.start()
   for (const [i, id] of ids.entries())
-    expect(await bed.done(bed.node.result(id))).toMatchObject({ result: i })
+    expect(await bed.done(bed.node.result(id))).toMatchObject({ result: resultOf(i) })
   expect(bed.entered).toHaveLength(count)
   await bed.stop()
 })
 
 test.each([1, 3])('all results survive a crash of all %i mesh nodes between index flushes', async nodes => {
   const bed = new MeshFixture(nodes, { routed: true, segmentChangesMax: 16 })
-  bed.handle('work', ({ payload }) => payload)
+  bed.handle('work', ({ payload }) => resultOf(payload))
   await bed.found()
   const ids = []
   for (let i = 0; i < 39; i++) {
@@ -105,7 +107,7 @@ test.each([1, 3])('all results survive a crash of all %i mesh nodes between inde
   for (const node of bed.nodes) await bed.restart(node)
   await bed.advance(20_000)
   for (const [i, id] of ids.entries())
-    expect(await bed.done(bed.nodes[0].api.result(id))).toMatchObject({ result: i })
+    expect(await bed.done(bed.nodes[0].api.result(id))).toMatchObject({ result: resultOf(i) })
   expect(bed.entered).toHaveLength(ids.length)
   await bed.stop()
 })

@@ -158,6 +158,7 @@ export class Execution implements LifecycleHost {
       due: (record, now) => {
         turns.setNow(now)
         this.lifecycle.settle(record)
+        this.recordCache.timerFired(record)
       },
       onWakeEnd: now => {
         this.freeze.refresh()

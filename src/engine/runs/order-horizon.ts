@@ -14,7 +14,7 @@ import type { Definition } from '../../model/task/definition.ts'
 import { NEVER } from '../../model/task/record.ts'
 import { firstDueKey, ORDER_HORIZON_KEY } from '../store/keys.ts'
 import type { TaskStore } from '../store/task-store.ts'
-import { DUE_TIME_OFFSET, type DueLoaderOptions } from '../timers/due-loader.ts'
+import { DUE_TIME_OFFSET, type DueLoaderOptions, SHORT_LOOKAHEAD_FRACTION } from '../timers/due-loader.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 
 interface OrderHorizonParts {
@@ -51,7 +51,7 @@ export class OrderHorizon {
   constructor(parts: OrderHorizonParts, { aheadMs, pageMax }: DueLoaderOptions) {
     this.#parts = parts
     this.#pageMax = pageMax
-    this.#lookaheadMs = aheadMs / 2
+    this.#lookaheadMs = (aheadMs * SHORT_LOOKAHEAD_FRACTION) / 2
   }
 
   /** Finds the tasks that an earlier process accepted while the clock showed a later time. */
@@ -129,7 +129,7 @@ export class OrderHorizon {
     }
   }
 
-  /** Persists the upper bound. The bound has slack, so a busy node writes it only twice a minute. */
+  /** Persists the upper bound. The bound has slack, so a busy node writes it only every few seconds. */
   #saveBound(): void {
     if (this.#isStopped) return
     const { store, failed } = this.#parts

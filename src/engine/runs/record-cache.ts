@@ -15,7 +15,7 @@ import type { EngineContext } from './context.ts'
 import { isDue, OrderedTasks } from './in-order.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import { isPostponed, type LiveRecord, type LiveRun, startDeadlineOf } from './live-run.ts'
-import { OrderHorizon } from './order-horizon.ts'
+import { isImmediate, OrderHorizon } from './order-horizon.ts'
 import { isMarker } from './when/markers.ts'
 
 interface RecordCacheOptions {
@@ -193,6 +193,17 @@ export class RecordCache {
     if (this.#isCrowded) store.release(record)
   }
 
+  /**
+   * Evicts a preloaded record that is due but cannot start. No flush will evict it, and FIFO tasks that fill the memory
+   * would wait forever for the due loader to read their predecessors.
+   */
+  timerFired(record: LiveRecord): void {
+    const isEvictable = this.#isWaitingForPredecessor(record)
+      ? this.#isCrowded || weightOf(record.definition, this.#parts.weigh) > 1
+      : this.#backlog.size > 0 && this.#backlog.isEvictable(record)
+    if (isEvictable) this.#parts.store.release(record)
+  }
+
   /** Moves a due record to the backlog, because its queue is full or no worker has its handler. */
   defer(record: LiveRecord): void {
     this.#armStartDeadline(record)
@@ -248,7 +259,8 @@ export class RecordCache {
 
   /** Leaves a record that only waits for its timer to the due loader, if memory is full. */
   #tryPostpone(record: LiveRecord): boolean {
-    if (record.timer < 0 || record.definition.policy.inOrder === true) return false
+    if (record.timer < 0 || isImmediate(record.definition)) return false
+    if (record.definition.policy.inOrder === true && this.orderedTasks.isActive(record)) return false
     // The precautions for a run that is suspected of a crash exist only in memory.
     if (record.runs.some(({ precaution }) => precaution !== 'none')) return false
     return this.#dueLoader.tryPostpone(record.range, record.dueAt, this.#parts.recordTimers.wall.now())

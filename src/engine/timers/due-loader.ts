@@ -87,7 +87,7 @@ const FIRST_PAGE_MAX = 32
 /** A scan that hit the memory limit resumes when this fraction of `loadedMax` is free. */
 const RESUME_FREE_FRACTION = 1 / 8
 /** The short lookahead, as a fraction of `aheadMs`. */
-const SHORT_LOOKAHEAD_FRACTION = 1 / 6
+export const SHORT_LOOKAHEAD_FRACTION = 1 / 6
 /**
  * The extra capacity for tasks within the short lookahead, as a fraction of `loadedMax`. Those tasks are evicted only
  * beyond twice this reserve, so that a scan does not evict the page that it has just loaded.
