@@ -305,9 +305,12 @@ export class Scheduling {
   }
 
   async #scheduleOne(options: AnyTaskOptions, call: ScheduleOptions): Promise<Task> {
-    const inputs = this.#buildDefinitions([options], call, () => '', this.#parts.meta?.() ?? undefined)
-    const [input] = inputs as readonly [DefinitionInput]
-    const { answers, copies } = await this.#send(inputs, call)
+    let inputs = this.#buildDefinitions([options], call, () => '', this.#parts.meta?.() ?? undefined)
+    const sending = this.#send(inputs, call)
+    const input = withoutLargePayload(inputs[0] as DefinitionInput)
+    // Overwrite the variable, because a suspended function keeps all its variables in memory.
+    if (input !== inputs[0]) inputs = [input]
+    const { answers, copies } = await sending
     this.#reportChange(options, input, answers?.[0])
     const ended = answers && (await this.#findFinished(inputs, answers, call.signal))
     const task = this.#createTaskHandle(input, answers?.[0], copies, ended?.has(0))
