@@ -268,25 +268,28 @@ export class Scheduling {
    * Sends the tasks once the mesh is ready. Tasks that had to wait get a new timestamp, because the engine rejects old
    * requests.
    */
-  #sendOnce(
-    inputs: readonly DefinitionInput[],
-    { signal, requestId }: ChangeOptions,
-  ): Promise<ScheduleOutcomes> {
-    const send = (list: readonly DefinitionInput[]): Promise<ScheduleOutcomes> => {
-      if (requestId === undefined) return this.#parts.engineCalls.schedule(list, signal)
-      const ids = list.map(({ id }) => id)
-      return this.#parts.engineCalls.scheduleWithRequestId(
-        hashRequestId(requestId, 'schedule', ids),
-        list,
-        signal,
-      )
-    }
-    if (this.#parts.readinessGate.isOpen) return send(inputs)
+  #sendOnce(inputs: readonly DefinitionInput[], call: ChangeOptions): Promise<ScheduleOutcomes> {
+    if (this.#parts.readinessGate.isOpen) return this.#sendToEngine(inputs, call)
     const fresh = (): readonly DefinitionInput[] => {
       const madeAt = this.#parts.defaults.now()
       return inputs.map(input => withTimestamp(input, madeAt))
     }
-    return this.#parts.readinessGate.runWhenReady(() => send(fresh()), inputs.length, signal)
+    return this.#parts.readinessGate.runWhenReady(
+      () => this.#sendToEngine(fresh(), call),
+      inputs.length,
+      call.signal,
+    )
+  }
+
+  /** Not a closure, because the stack trace of a rejection would keep the closure and its payloads in memory. */
+  #sendToEngine(
+    inputs: readonly DefinitionInput[],
+    { signal, requestId }: ChangeOptions,
+  ): Promise<ScheduleOutcomes> {
+    const { engineCalls } = this.#parts
+    if (requestId === undefined) return engineCalls.schedule(inputs, signal)
+    const ids = inputs.map(({ id }) => id)
+    return engineCalls.scheduleWithRequestId(hashRequestId(requestId, 'schedule', ids), inputs, signal)
   }
 
   #buildDefinitions(

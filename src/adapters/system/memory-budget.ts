@@ -10,6 +10,9 @@ const AMPLE_BYTES = 1024 * MIB
 /** The sizes stop shrinking at this fraction of their full value. */
 const SHARE_MIN = 1 / 4
 const PAYLOAD_UNIT_BYTES_MAX = 4 * KIB
+/** The approximate size of a busy process without any payloads. */
+const BASE_BYTES = 256 * MIB
+const UNACKNOWLEDGED_BYTES_MIN = 32 * MIB
 const SMALL_COMMIT_BYTES = 512 * KIB
 const LARGE_COMMIT_BYTES = 3 * MIB
 
@@ -23,7 +26,10 @@ export interface MemoryBudget {
    * the memory of their largest commits. Smaller commits need more syncs.
    */
   readonly localCommitBytesMax: number
-  /** The total size of the tasks that `schedule()` has sent and the engine has not acknowledged. */
+  /**
+   * The total size of the tasks that `schedule()` has sent and the engine has not acknowledged. The frames and the
+   * journal's buffers need about three times this size.
+   */
   readonly unacknowledgedBytesMax: number
   /** The total size of the changes that a mesh member retains for replicas that have fallen behind. */
   readonly replicationLogBytesMax: number
@@ -41,7 +47,7 @@ export function memoryBudget(limitBytes: number = memoryLimitBytes()): MemoryBud
     share: Math.min(1, scale),
     payloadUnitBytes: Math.min(PAYLOAD_UNIT_BYTES_MAX, Math.floor(scale * KIB)),
     localCommitBytesMax: scale <= 1 ? SMALL_COMMIT_BYTES : LARGE_COMMIT_BYTES,
-    unacknowledgedBytesMax: Math.floor((scale * AMPLE_BYTES) / 4),
+    unacknowledgedBytesMax: Math.max(UNACKNOWLEDGED_BYTES_MIN, Math.floor((limitBytes - BASE_BYTES) / 4)),
     replicationLogBytesMax: Math.floor((scale * AMPLE_BYTES) / 8),
   }
 }

@@ -34,9 +34,9 @@ test('commits to a data directory are smaller with up to 1 GiB of memory', () =>
   expect(memoryBudget(1536 * MIB).localCommitBytesMax).toBe(3 * MIB)
 })
 
-test('unacknowledged tasks may fill a quarter of the memory, and replication logs an eighth', () => {
+test('unacknowledged tasks and replication logs may each fill 64 MiB of a 512 MiB container', () => {
   expect(memoryBudget(512 * MIB)).toMatchObject({
-    unacknowledgedBytesMax: 128 * MIB,
+    unacknowledgedBytesMax: 64 * MIB,
     replicationLogBytesMax: 64 * MIB,
   })
 })
