@@ -35,3 +35,10 @@ export function packageAt(commit: string): string {
   execFileSync(process.execPath, ['scripts/build.ts'], { cwd })
   return join(cwd, 'dist/index.js')
 }
+
+/** Unpacks the package of a release into `dir`, and returns its entry file. `archive` is relative to the test folder. */
+export function releasedPackage(dir: string, archive: string): string {
+  execFileSync('tar', ['-xzf', join(ROOT, 'test', archive), '-C', dir])
+  symlinkSync(join(ROOT, 'node_modules'), join(dir, 'package/node_modules'))
+  return join(dir, 'package/dist/index.js')
+}

@@ -1,8 +1,7 @@
 /** Performs a rolling restart of three gateway processes while a client executes 30-second runs. */
 
-import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
@@ -10,6 +9,7 @@ import { type Client, createClient } from '../../../../src/index.ts'
 import { freePort } from '../../../support/free-port.ts'
 import { SECRET } from '../../../support/loopback-nodes.ts'
 import { NodeProcess } from '../../../support/node-process.ts'
+import { releasedPackage } from '../../../support/source-at.ts'
 
 const ROOT = join(import.meta.dirname, '../../../..')
 const PROGRAM = join(ROOT, 'test/support/gateway-program.ts')
@@ -35,12 +35,6 @@ afterEach(async () => {
   for (const each of [...nodes, ...others]) each.kill()
   rmSync(dir, { recursive: true, force: true, maxRetries: 10 })
 })
-
-function released(archive: string): string {
-  execFileSync('tar', ['-xzf', join(ROOT, 'test', archive), '-C', dir])
-  symlinkSync(join(ROOT, 'node_modules'), join(dir, 'package/node_modules'))
-  return join(dir, 'package/dist/index.js')
-}
 
 function node(n: number, from: string): NodeProcess {
   const options = { dataDir: join(dir, `data-${n}`), listen: addresses[n], join: addresses.toSpliced(n, 1) }
@@ -112,14 +106,17 @@ test.each(['SIGTERM', 'SIGKILL'] as const)(
 )
 
 test('runs of a version 0.1.0 client are aborted by a rolling restart, then complete', async () => {
-  await restartAll(await start(NEW, released('released/data/package-0.1.0.tgz')), 'SIGTERM', 5000, [
-    'at-least-once',
-  ])
+  await restartAll(
+    await start(NEW, releasedPackage(dir, 'released/data/package-0.1.0.tgz')),
+    'SIGTERM',
+    5000,
+    ['at-least-once'],
+  )
   expect(happened('aborted')).not.toEqual([])
 })
 
 test('a run of a new client restarts only after an abort while nodes of version 0.3.0 are replaced', async () => {
-  const client = await start(released('released-3/data/package.tgz'), NEW)
+  const client = await start(releasedPackage(dir, 'released-3/data/package.tgz'), NEW)
   const ids = await restartAll(client, 'SIGKILL', 10_000, ['at-least-once'])
   expect(happened('began')).toEqual([...ids, ...happened('aborted')].sort())
 })
