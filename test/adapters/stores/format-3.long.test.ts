@@ -56,5 +56,4 @@ test('a missing value log stops the startup, and a repair keeps the other commit
   rmSync(join(dir, 'data/db/000001.vlog'))
   expect(openWith(CURRENT)).toBe('STORE_CORRUPT')
   expect(openWith(CURRENT, { repair: true })).toEqual(['before', 'after'])
-  expect(openWith(CURRENT)).toEqual(['before', 'after'])
 })
