@@ -15,6 +15,7 @@
  * are due later therefore cannot crowd out the next ones. Those later tasks may be evicted, which rewinds the position.
  */
 
+import { invariant } from '../../errors.ts'
 import { readSortableF64 } from '../../lib/bytes.ts'
 import { BEFORE_ALL_TIMES, NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
 import type { Clock } from '../../ports/clock.ts'
@@ -134,7 +135,8 @@ export class DueLoader<R extends Run> {
 
   /** Whether the loader has passed this index entry. If so, the record must stay in memory. */
   covers(range: number, due: number, id: string): boolean {
-    if (due === NEVER) return false
+    // NaN is the due time of a record that was never indexed.
+    if (due === NEVER || Number.isNaN(due)) return false
     return !isBefore(this.#positions[range] as Position, { due, id })
   }
 
@@ -146,6 +148,7 @@ export class DueLoader<R extends Run> {
 
   /** Makes the loader read the range again from `due`, because those records were evicted. */
   rewind(range: number, due: number): void {
+    invariant(!Number.isNaN(due), 'only an indexed record is read again')
     this.#rewindTimeByRange.set(range, Math.min(due, this.#rewindTimeByRange.get(range) ?? due))
   }
 

@@ -169,6 +169,14 @@ describe('the due loader', () => {
     expect([...made.held.values()].filter(each => each.fired)).toHaveLength(30)
   })
 
+  test('does not cover a record that was never indexed, so its eviction causes no rewind', async () => {
+    const made = new World(16, 4, 0, [1])
+    made.wake()
+    await made.clock.advanceBy(20)
+    expect(made.dueLoader.covers(0, 50, 't0')).toBe(true)
+    expect(made.dueLoader.covers(0, Number.NaN, 't0')).toBe(false)
+  })
+
   test('rereads evicted tasks that are due exactly at its position', async () => {
     const made = new World(16, 4, 0, [1])
     for (let i = 0; i < 10; i++) made.set(`t${i}`, 0, 300)
