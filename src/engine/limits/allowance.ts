@@ -33,6 +33,8 @@ const PERMITS_PER_REQUEST_MAX = 64
 const SHORT_PERIOD_MS = 1000
 /** An unsatisfied request is repeated after this time. */
 const REQUEST_RETRY_MS = 5000
+/** A request for rate tokens to another node is repeated sooner, so that its lease is valid when the tokens arrive. */
+const LEASE_RENEWAL_MS = 800
 
 /** What blocks a run: `permit` is the concurrency limit, and `start` is the rate limit. */
 export type BlockingLimitKind = 'permit' | 'start'
@@ -224,8 +226,8 @@ export class LimitAllowance {
     if (this.#permitsInUse >= this.#quota) this.needsReport = true
   }
 
-  /** Applies a grant from the coordinator. */
-  applyGrant(grant: PermitGrant, now: number): void {
+  /** Applies a grant from the coordinator. `isRemote` means that the coordinator is another node. */
+  applyGrant(grant: PermitGrant, now: number, isRemote = false): void {
     const { n, quota, starts, at, taken, why } = grant
     const more = quota - this.#quota
     if (more > 0) this.#quotaNeededAt = now
@@ -240,6 +242,8 @@ export class LimitAllowance {
     if (starts === 0) return
     this.#hasRemainder = false
     this.#rateTokens = Math.max(0, this.#rateTokens) + starts
+    // The grant may have been delayed by a partition, during which the coordinator gave the tokens to other nodes.
+    if (isRemote && !this.hasLease(now)) return this.#returnTokens()
     this.#rateTokensExpireAt = now + RATE_TOKEN_EXPIRY_MS
     this.#rateTokensWanted = Math.max(0, this.#rateTokensWanted - starts)
   }
@@ -248,7 +252,7 @@ export class LimitAllowance {
    * Returns idle permits and expired starts. The result is `over` if the allowance can be deleted, and `quiet` if it
    * only remembers recent starts.
    */
-  tick(now: number): 'busy' | 'quiet' | 'over' {
+  tick(now: number, isRemote = false): 'busy' | 'quiet' | 'over' {
     if (this.#quota > this.#permitsInUse && this.blockedOn === undefined) {
       // Withdraw the rest of the request. Otherwise the coordinator would keep granting permits that stay idle here.
       this.#permitsWanted = 0
@@ -259,9 +263,10 @@ export class LimitAllowance {
     if (this.#unreportedStarts.length > 0) this.needsReport = true
     const held = this.#permitsHeld
     const isWaiting = this.blockedOn !== undefined || this.#permitsWanted + this.#rateTokensWanted > 0
+    const retryMs = isRemote && this.#rateTokensWanted > 0 ? LEASE_RENEWAL_MS : REQUEST_RETRY_MS
     if (
       held + this.#dispatched > 0 ||
-      (isWaiting && (this.why !== undefined || now >= this.#requestedAt + REQUEST_RETRY_MS))
+      (isWaiting && (this.why !== undefined || now >= this.#requestedAt + retryMs))
     )
       this.needsReport = true
     if (held + this.#permitsInUse > 0 || isWaiting || this.needsReport || this.blockedOn !== undefined)

@@ -560,7 +560,7 @@ export class Limits {
     }
     // Ignore a grant from a former coordinator.
     if (allowance?.coordinator !== node) return
-    allowance.applyGrant(grant, this.#now)
+    allowance.applyGrant(grant, this.#now, node !== this.#peers.self)
     this.#onAllowanceChanged(allowance)
   }
 
@@ -613,7 +613,7 @@ export class Limits {
     }
     let isBusy = false
     for (const [text, allowance] of this.#allowances) {
-      const state = allowance.tick(now)
+      const state = allowance.tick(now, allowance.coordinator !== this.#peers.self)
       if (state === 'over' && !this.#contended.has(allowance)) this.#allowances.delete(text)
       else if (state !== 'quiet') isBusy = true
       if (allowance.needsReport) this.#allowancesToReport.add(allowance)
