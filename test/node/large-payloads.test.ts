@@ -67,6 +67,17 @@ test('preloaded tasks leave memory again if their queue is full when they become
   await bed.stop()
 })
 
+test('a preloaded FIFO task misses its deadline on time while its predecessor is running', async () => {
+  const bed = new NodeFixture(OPTIONS)
+  bed.handle('work', () => bed.sleep(3_600_000))
+  await bed.start()
+  const task = { name: 'work', payload: LARGE, tenant: 'a', inOrder: true }
+  const [, second] = await bed.done(bed.node.schedule([task, { ...task, after: '5m', startWithin: '10s' }]))
+  await bed.until(311_000)
+  expect(await bed.done(bed.node.result(second.id))).toMatchObject({ state: 'missed' })
+  await bed.stop()
+})
+
 test('a tenant with large payloads leaves room in the queue for other tenants', async () => {
   const bed = new NodeFixture(OPTIONS, { concurrency: 1 })
   bed.handle('work', () => bed.sleep(1000))

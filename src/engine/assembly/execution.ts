@@ -158,7 +158,7 @@ export class Execution implements LifecycleHost {
       due: (record, now) => {
         turns.setNow(now)
         this.lifecycle.settle(record)
-        this.recordCache.timerFired(record)
+        this.recordCache.evictIfBlocked(record)
       },
       onWakeEnd: now => {
         this.freeze.refresh()

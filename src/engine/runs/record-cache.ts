@@ -197,11 +197,12 @@ export class RecordCache {
    * Evicts a preloaded record that is due but cannot start. No flush will evict it, and FIFO tasks that fill the memory
    * would wait forever for the due loader to read their predecessors.
    */
-  timerFired(record: LiveRecord): void {
+  evictIfBlocked(record: LiveRecord): void {
     const isEvictable = this.#isWaitingForPredecessor(record)
       ? this.#isCrowded || weightOf(record.definition, this.#parts.weigh) > 1
       : this.#backlog.size > 0 && this.#backlog.isEvictable(record)
-    if (isEvictable) this.#parts.store.release(record)
+    // A timer here is a `startWithin` deadline, which does not fire for an evicted record.
+    if (isEvictable && (record.timer < 0 || this.#isCrowded)) this.#parts.store.release(record)
   }
 
   /** Moves a due record to the backlog, because its queue is full or no worker has its handler. */
@@ -219,10 +220,13 @@ export class RecordCache {
     return false
   }
 
-  /** Reloads the evicted due records of ranges that this node has just acquired. */
+  /** Called after the records of newly owned ranges were adopted. Makes room, and reloads the evicted due records. */
   acquired(ranges: readonly number[]): void {
+    const { store } = this.#parts
     let isBehind = false
     for (const range of ranges) {
+      if (this.#isCrowded)
+        for (const record of store.rangeRecords(range)) this.evictIfBlocked(store.workingCopyOf(record))
       this.#horizon.acquired(range)
       const due = this.#earliestEvictedDue.get(range)
       if (due === undefined) continue
