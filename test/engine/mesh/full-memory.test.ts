@@ -22,6 +22,8 @@ test.each([
   const ids = (await bed.done(bed.api.schedule(Array.from({ length: 150 }, () => task)), 10_000)).map(
     ({ id }) => id,
   )
+  // Further commits make the replicas flush the tasks too.
+  for (let i = 0; i < 4; i++) await bed.done(bed.api.schedule({ name: 'work', after: '1h' }))
   await bed.advance(dueAt - bed.now - 5)
   bed.ownerOf(ids[0]).crash()
   await bed.advance(30_000)
