@@ -88,7 +88,7 @@ describe.concurrent('a data directory', () => {
     const opening = createNode({ dataDir })
     await expect(opening).rejects.toMatchObject({ code: 'STORE_FORMAT' })
     await expect(opening).rejects.toThrow(
-      /specifies data format 99, but this Carillon version supports format 1/,
+      /specifies data format 99, but this Carillon version supports formats 1 and 3/,
     )
     expect(await readdir(dataDir)).toEqual(['FORMAT'])
     expect(await readFile(join(dataDir, 'FORMAT'), 'utf8')).toBe(text)
