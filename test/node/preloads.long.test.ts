@@ -16,7 +16,7 @@ process.getBuiltinModule('fs').appendFileSync('places', place + ' ')
 /** Runs one task. Returns its result or the startup error, and the places in which the preloaded file ran. */
 async function run(
   flags: string[],
-  { env = {}, file = 'first file.cjs', code = '', handler = "() => 'sent'" } = {},
+  { env = {}, file = 'first file.cjs', code = '', handler = "() => 'sent'", beforeClose = '' } = {},
 ) {
   const cwd = mkdtempSync(join(tmpdir(), 'carillon-preloads-'))
   onTestFinished(() => rmSync(cwd, { recursive: true }))
@@ -29,6 +29,7 @@ async function run(
     try {
       await using node = await createNode({ dataDir: 'data', handlers: { mail: ${handler} } })
       console.log(await (await node.schedule({ name: 'mail' })).result())
+      ${beforeClose}
     } catch (error) {
       console.log(error.message)
     }`,
@@ -47,6 +48,13 @@ test('the engine thread skips a preloaded file, and handler workers run it', asy
   const expected = ['sent', 'main worker']
   expect(await run(processWide, { env: { NODE_OPTIONS }, handler: inWorker('thread') })).toEqual(expected)
   expect(await run(['--import=./first file.cjs'], { handler: inWorker('process') })).toEqual(expected)
+})
+
+test('no replacement worker starts while the node closes its data directory', async () => {
+  // The shutdown must copy these payloads into LevelDB, which gives a replacement time to start.
+  const beforeClose =
+    "await node.schedule(Array(200).fill({ name: 'mail', payload: 'x'.repeat(200_000), after: '1h' }))"
+  expect(await run(REQUIRE, { handler: inWorker('thread'), beforeClose })).toEqual(['sent', 'main worker'])
 })
 
 test('the error names a preloaded file that crashes a handler worker', async () => {

@@ -123,6 +123,12 @@ async function run(data: EngineThreadData): Promise<void> {
     attach,
     log: warn,
   })
+  // The engine kills its workers before it closes the store. The pools must not replace those workers meanwhile.
+  engine.events.subscribe({
+    read: ({ type }) => {
+      if (type === 'stopped') void pools.stop()
+    },
+  })
   const incidents = new IncidentStore(engine)
   const incidentsLoaded = incidents.open()
   parentPort?.on('message', (request: PoolRequest | AttachRequest | FlushLogsRequest | WatchdogRequest) => {
