@@ -17,6 +17,8 @@ export interface Job {
 
 /** Maximum unreported jobs per process. Running ahead keeps the other processes busy during a slow seed. */
 const LOOKAHEAD_JOBS = 32
+/** A process is replaced after this many jobs. Its heap grows with each mesh seed, and is full after about 450 seeds. */
+const JOBS_PER_PROCESS = 40
 
 interface JobOptions {
   readonly processes: number
@@ -70,6 +72,7 @@ interface PooledProcess {
   readonly child: ChildProcess
   /** The running job, or undefined if the process is idle. */
   current: PendingJob | undefined
+  finishedJobs: number
   watchdog?: NodeJS.Timeout
 }
 
@@ -128,13 +131,17 @@ class ProcessPool {
       // Results contain values that JSON cannot represent.
       serialization: 'advanced',
     })
-    const worker: PooledProcess = { child, current: undefined }
+    const worker: PooledProcess = { child, current: undefined, finishedJobs: 0 }
     this.#processes.add(worker)
     const finished = (result: SeedResult): void => {
       const { current } = worker
       clearTimeout(worker.watchdog)
       worker.current = undefined
       current?.done(result)
+      if (++worker.finishedJobs === JOBS_PER_PROCESS) {
+        this.#processes.delete(worker)
+        child.kill('SIGKILL')
+      }
       this.#dispatchNext()
     }
     child.on('message', (response: JobResponse) => finished(response))
