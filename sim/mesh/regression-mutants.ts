@@ -10,6 +10,7 @@ import { CrashSuspectTracker } from '../../src/engine/runs/crash-recovery.ts'
 import { HeldOutcomes } from '../../src/engine/runs/held-outcomes.ts'
 import { Takeover } from '../../src/engine/runs/takeover.ts'
 import { IndexReader } from '../../src/engine/store/index-reader.ts'
+import { Journal } from '../../src/engine/store/journal.ts'
 import { RangeStates } from '../../src/engine/store/range-states.ts'
 import { MonotonicClock } from '../../src/lib/monotonic-clock.ts'
 import { Activation } from '../../src/protocols/replication/range/activation.ts'
@@ -169,6 +170,14 @@ export const REGRESSION_MUTANTS: readonly Mutant[] = [
     Limits.prototype,
     'hasCostFunction',
     () => () => false,
+    'flow-crash',
+  ),
+  patchMutant(
+    'mark-written-before-start',
+    'the local write of a crash mark can fail before the handler is invoked',
+    Journal.prototype,
+    'pauseWrites',
+    () => () => {},
     'flow-crash',
   ),
   patchMutant(

@@ -68,6 +68,8 @@ const COMMIT_CRASH_MARK_FROM_ATTEMPT = 4
  * first.
  */
 const NETWORK_FLUSH_TICKS = 3
+/** The longest time for which the local write of a crash flag waits for the worker to invoke the handler. */
+const CRASH_MARK_WRITE_DELAY_MS = 10
 
 export class Recovery implements RunGate<LiveRun> {
   readonly possibleStarts: CrashSuspectTracker
@@ -171,6 +173,7 @@ export class Recovery implements RunGate<LiveRun> {
 
   onHandlerStarted(run: LiveRun): void {
     this.#quarantine.onHandlerStarted(run)
+    if (run === this.#suspect) this.#parts.store.journal.resumeWrites()
     if (!this.#runsToBlameOnceStarted.delete(run) || run.isFenced || !this.#mayBlame(run)) return
     this.#markAsCrashSuspect(run)
     this.#write(run)
@@ -197,6 +200,7 @@ export class Recovery implements RunGate<LiveRun> {
   /** Called at shutdown. No further quarantined run starts, and no run is blamed for the exit. */
   pause(): void {
     this.#isClosing = true
+    this.#parts.store.journal.resumeWrites()
     this.#quarantine.pause()
     const run = this.#suspect
     if (run?.state !== 'running' || !this.#mayWrite(run)) return
@@ -277,8 +281,10 @@ export class Recovery implements RunGate<LiveRun> {
     const { clock, hasLivePeer, requestTurnEnd, store } = this.#parts
     const deferred = (left: number): void => (left === 0 ? done() : clock.defer(() => deferred(left - 1)))
     requestTurnEnd()
-    if (hasLivePeer(record.range)) deferred(NETWORK_FLUSH_TICKS)
-    else store.afterSync(done)
+    if (!hasLivePeer(record.range)) return store.afterSync(done)
+    // A failure of the flag's own write would stop the engine before the handler starts, and the peer would blame the run.
+    store.journal.pauseWrites(CRASH_MARK_WRITE_DELAY_MS)
+    deferred(NETWORK_FLUSH_TICKS)
   }
 
   #owns(record: LiveRecord): boolean {
