@@ -444,25 +444,30 @@ test('trace 65: lost changes are retransmitted during continuous writes', () => 
 // Trace 77 (rule 12). A run finishes on the previous owner, and the new owner misses the outcome. Only owners push
 // changes, so the new owner must request the outcome even while its own writes are in flight. Otherwise the run would
 // stay open and no finished record could be dropped.
-test('trace 77: a continuously writing owner fetches changes that only other replicas have', () => {
-  const bed = new ReplicationFixture()
-  const [a, b, c] = [...bed.list()] as [string, string, string]
-  const sent: AppendMessage[] = []
-  bed.world.onSend = (_from, _to, message) => {
-    if (message.type === 'append') sent.push(message)
-  }
-  bed.answered(bed.world.clients.call('create', 't0', a, { at: bed.inMs(60_000) }))
-  bed.pass(1000)
-  // Deliver a non-owner's change to only one replica.
-  const [change] = [...changesOf(sent[0]?.batches[0] as ChangeBatch)]
-  const bytes = change?.bytes as Uint8Array
-  const actor = bed.world.actors.learn(Uint8Array.of(9, 9, 9, 9, 9, 9, 9, 9))
-  const batches = [singleChangeBatch({ actor, n: 1 }, [], bytes)]
-  bed.site(b).process?.receive(c, { type: 'append', range: 0, batches })
-  for (let i = 0; i < 30; i++) {
-    bed.world.clients.call('create', `more-${i}`, a, { at: bed.inMs(60_000) })
-    bed.pass(50)
-  }
-  expect(replicaOf(bed, b).applied.covers(actor, 1)).toBe(true)
-  expect(replicaOf(bed, a).applied.covers(actor, 1)).toBe(true)
-})
+// A former owner also echoes the new owner's changes, which must not postpone that request (seed 6840300).
+test.each([false, true])(
+  'trace 77: a busy owner requests a change that only a replica has (echoes: %s)',
+  echoes => {
+    const bed = new ReplicationFixture()
+    const [a, b, c] = [...bed.list()] as [string, string, string]
+    const sent: AppendMessage[] = []
+    bed.world.onSend = (_from, _to, message) => {
+      if (message.type === 'append') sent.push(message)
+    }
+    bed.answered(bed.world.clients.call('create', 't0', a, { at: bed.inMs(60_000) }))
+    bed.pass(1000)
+    // Deliver a non-owner's change to only one replica.
+    const [change] = [...changesOf(sent[0]?.batches[0] as ChangeBatch)]
+    const bytes = change?.bytes as Uint8Array
+    const actor = bed.world.actors.learn(Uint8Array.of(9, 9, 9, 9, 9, 9, 9, 9))
+    const batches = [singleChangeBatch({ actor, n: 1 }, [], bytes)]
+    bed.site(b).process?.receive(c, { type: 'append', range: 0, batches })
+    for (let i = 0; i < 30; i++) {
+      bed.world.clients.call('create', `more-${i}`, a, { at: bed.inMs(60_000) })
+      if (echoes) for (const to of [a, c]) bed.site(to).process?.receive(b, sent[0] as AppendMessage)
+      bed.pass(50)
+    }
+    expect(replicaOf(bed, b).applied.covers(actor, 1)).toBe(true)
+    expect(replicaOf(bed, a).applied.covers(actor, 1)).toBe(true)
+  },
+)

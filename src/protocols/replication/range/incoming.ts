@@ -75,7 +75,10 @@ export class IncomingMessages implements InboxHandler {
 
   #onAppend(from: string, { batches }: AppendMessage, defers: boolean): void {
     const now = this.#parts.host.clock.monotonic()
-    this.#replica.peer(from).appendedAt = now
+    // A former owner echoes the owner's changes until its own are confirmed. Those duplicates must not postpone the
+    // request for its own changes (see `#onDigest`).
+    if (batches.some(batch => this.#replica.applied.of(batch.actor) < lastSequenceOf(batch)))
+      this.#replica.peer(from).appendedAt = now
     let [needsConfirmation, gap] = [false, false]
     const take = (batch: ChangeBatch): void => {
       if (this.#replica.applied.of(batch.actor) >= lastSequenceOf(batch)) needsConfirmation = true

@@ -41,7 +41,7 @@ export class PeerProgress {
   askedAt = Number.NEGATIVE_INFINITY
   copyOfferedAt = Number.NEGATIVE_INFINITY
   digestAt = Number.NEGATIVE_INFINITY
-  /** When changes were last received from the peer. */
+  /** When the peer last sent a change that this replica lacked. */
   appendedAt = Number.NEGATIVE_INFINITY
   /** The unconfirmed send that the retransmission timer is tracking. Later sends are tracked once it is confirmed. */
   #inFlight: { readonly upTo: VersionVector; readonly at: number } | undefined
