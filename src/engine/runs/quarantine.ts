@@ -4,8 +4,8 @@
  * when the current one ends or has survived long enough. If the process crashes again, the next owner knows which run
  * to fail as poison (crash-marks.ts).
  *
- * Waiting runs use no worker capacity. When the quarantine is free, the first run of each handler is dispatched again,
- * and whichever gets a worker first starts.
+ * Waiting runs use no worker capacity. Handlers are served round-robin, so that a handler with many suspects does not
+ * delay the others.
  *
  * Invariant: a process executes at most one run that is marked as quarantined. Tested by
  * test/engine/runs/quarantine.test.ts.
@@ -43,7 +43,8 @@ interface QuarantinedRun extends Pick<WaitingRun, 'run' | 'done'> {
 }
 
 /**
- * All waiting runs start within about this time. A higher value catches slow crashes even when many runs are suspects.
+ * The time that all waiting runs share for their isolation. A higher value catches slow crashes even when many runs are
+ * suspects.
  */
 const TOTAL_QUARANTINE_MS = 60_000
 
@@ -58,6 +59,9 @@ export class Quarantine {
   #waiting: WaitingRun[] = []
   /** The run that is currently isolated or about to start. */
   #current: QuarantinedRun | undefined
+  #startCount = 0
+  /** The value of `#startCount` at each handler's latest start. */
+  readonly #lastStartByHandler = new Map<string, number>()
   #isPaused = false
   #isStopped = false
   #timer: Timer | undefined
@@ -116,27 +120,37 @@ export class Quarantine {
   }
 
   /**
-   * Releases the first waiting run of each handler, because the quarantine cannot know which handler has a free worker.
+   * Dispatches the first waiting run of the least recently served handler. The quarantine cannot know whether that
+   * handler has a free worker, so it tries the next handler if the run has not started after this turn.
    */
-  #admitNext(): void {
-    if (this.#waiting.length === 0) return
-    const first = new Map<string, WaitingRun>()
-    const withdrawn: WaitingRun[] = []
-    this.#waiting = this.#waiting.filter(each => {
-      const { run, handle } = each
-      // The run was withdrawn while it waited.
-      if (run.handle !== handle) withdrawn.push(each)
-      else if (first.has(run.name)) return true
-      else first.set(run.name, each)
-      return false
-    })
+  #admitNext(triedHandlers = new Set<string>()): void {
+    if (this.#waiting.length === 0) return this.#lastStartByHandler.clear()
+    const withdrawn = this.#waiting.filter(({ run, handle }) => run.handle !== handle)
+    const next = this.#nextWaitingRun(triedHandlers)
+    this.#waiting = this.#waiting.filter(each => each !== next && each.run.handle === each.handle)
     for (const { done } of withdrawn) done(false)
-    for (const { done } of first.values()) done(true)
     this.#parts.requestTurnEnd()
+    if (next === undefined) return
+    triedHandlers.add(next.run.name)
+    next.done(true)
+    this.#parts.clock.defer(() => {
+      if (this.#current === undefined && !this.#isStopped) this.#admitNext(triedHandlers)
+    })
+  }
+
+  #nextWaitingRun(triedHandlers: ReadonlySet<string>): WaitingRun | undefined {
+    const lastStartOf = ({ run }: WaitingRun): number => this.#lastStartByHandler.get(run.name) ?? 0
+    let next: WaitingRun | undefined
+    for (const each of this.#waiting) {
+      if (each.run.handle !== each.handle || triedHandlers.has(each.run.name)) continue
+      if (next === undefined || lastStartOf(each) < lastStartOf(next)) next = each
+    }
+    return next
   }
 
   #begin(current: QuarantinedRun): void {
     this.#current = current
+    this.#lastStartByHandler.set(current.run.name, ++this.#startCount)
     this.#parts.claim(current.run, mayStart => {
       current.done(mayStart)
       if (current.isOver || this.#isStopped) return

@@ -16,18 +16,18 @@ import { Quarantine } from '../../../src/engine/runs/quarantine.ts'
 describe('Quarantine', () => {
   let clock: VirtualClock
   let quarantine: Quarantine
-  let told: string[]
+  let events: string[]
   /** The simulated commit latency. */
   const KEPT_MS = 2
 
   beforeEach(() => {
     clock = new VirtualClock()
-    told = []
+    events = []
     quarantine = new Quarantine({
       clock,
       claim: (run, done) => void clock.setTimer(KEPT_MS, () => done(run.state !== 'cancelled')),
       committed: (_, done) => void clock.setTimer(KEPT_MS, done),
-      cleared: run => told.push(`${nameOf(run)} cleared`),
+      cleared: run => events.push(`${nameOf(run)} cleared`),
       requestTurnEnd: () => {},
     })
   })
@@ -46,7 +46,7 @@ describe('Quarantine', () => {
     quarantine.enter(of, ms, go => {
       if (go === 'later') isLater = true
       else if (go && isLater) isServed() && enter(of, ms, isServed)
-      else told.push(`${nameOf(of)} ${go ? 'begins' : 'does not'}`)
+      else events.push(`${nameOf(of)} ${go ? 'begins' : 'does not'}`)
     })
     return of
   }
@@ -54,12 +54,12 @@ describe('Quarantine', () => {
   test('starts the next run after the previous outcome is committed', async () => {
     const [a] = ['a', 'b'].map(name => enter(run(name)))
     await clock.advanceBy(100)
-    expect(told).toEqual(['a begins'])
+    expect(events).toEqual(['a begins'])
     quarantine.release(a as LiveRun)
     await clock.advanceBy(KEPT_MS * 2 - 1)
-    expect(told).toEqual(['a begins'])
+    expect(events).toEqual(['a begins'])
     await clock.advanceBy(2)
-    expect(told).toEqual(['a begins', 'b begins'])
+    expect(events).toEqual(['a begins', 'b begins'])
   })
 
   test('clears a run that survives its quarantine period', async () => {
@@ -68,15 +68,15 @@ describe('Quarantine', () => {
     await clock.advanceBy(2000)
     quarantine.onHandlerStarted(a as LiveRun)
     await clock.advanceBy(999)
-    expect(told).toEqual(['a begins'])
+    expect(events).toEqual(['a begins'])
     await clock.advanceBy(KEPT_MS * 2 + 2)
-    expect(told).toEqual(['a begins', 'a cleared', 'b begins'])
+    expect(events).toEqual(['a begins', 'a cleared', 'b begins'])
   })
 
   test('waits at most three seconds for a handler to start', async () => {
     for (const name of ['a', 'b']) enter(run(name))
     await clock.advanceBy(3000 + 1000 + KEPT_MS * 3 + 1)
-    expect(told).toEqual(['a begins', 'a cleared', 'b begins'])
+    expect(events).toEqual(['a begins', 'a cleared', 'b begins'])
   })
 
   test('skips a run whose worker has no capacity', async () => {
@@ -85,7 +85,14 @@ describe('Quarantine', () => {
     for (const name of ['c', 'd']) enter(run(name))
     quarantine.release(a)
     await clock.advanceBy(100)
-    expect(told).toEqual(['a begins', 'c begins'])
+    expect(events).toEqual(['a begins', 'c begins'])
+  })
+
+  test('serves handlers round-robin', async () => {
+    for (const id of ['a1', 'a2', 'a3', 'b1', 'b2', 'c1']) enter(run(id, id[0]))
+    await clock.advanceBy(60_000)
+    const starts = events.filter(each => each.endsWith('begins')).map(each => each.slice(0, 2))
+    expect(starts).toEqual(['a1', 'b1', 'c1', 'a2', 'b2', 'a3'])
   })
 
   test('skips runs that were withdrawn or finished while waiting', async () => {
@@ -95,13 +102,13 @@ describe('Quarantine', () => {
     enter(run('d'))
     quarantine.release(a)
     await clock.advanceBy(100)
-    expect(told).toEqual(['a begins', 'b does not', 'c does not', 'd begins'])
+    expect(events).toEqual(['a begins', 'b does not', 'c does not', 'd begins'])
   })
 
   test('starts 3,000 runs within 80 seconds', async () => {
     for (let i = 0; i < 3000; i++) enter(run(`${i}`), 20_000)
     await clock.advanceBy(80_000)
-    expect(told.filter(each => each.endsWith('begins'))).toHaveLength(3000)
+    expect(events.filter(each => each.endsWith('begins'))).toHaveLength(3000)
   })
 
   test('starts no more runs after pause', async () => {
@@ -109,7 +116,7 @@ describe('Quarantine', () => {
     quarantine.pause()
     enter(run('c'))
     await clock.advanceBy(5000)
-    expect(told).toEqual(['b does not', 'c does not', 'a begins', 'a cleared'])
+    expect(events).toEqual(['b does not', 'c does not', 'a begins', 'a cleared'])
   })
 })
 
