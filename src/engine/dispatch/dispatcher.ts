@@ -80,11 +80,6 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   #loadVersion = 0
   /** The number of runs that have reserved worker capacity while they wait for a gate's decision. */
   #awaitingGateCount = 0
-  /**
-   * The runs that have entered a pre-dispatch check (`RunGate`). The gates are notified when such a run leaves the
-   * dispatcher.
-   */
-  readonly #runsSeenByGates = new Set<R>()
   /** Runs that a gate has deferred until other runs finish. */
   readonly #runsDeferredByGates = new Set<R>()
   #paused = false
@@ -494,7 +489,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     const { handle } = run
     let last: GateDecision | undefined
     run.place = 'claiming'
-    this.#runsSeenByGates.add(run)
+    run.hasEnteredGate = true
     this.#awaitingGateCount++
     const answer = (decision: GateDecision): void => {
       const hasWaited = last === 'later'
@@ -542,8 +537,9 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     run.place = 'idle'
     run.handle = 0
     run.queue = undefined
-    if (this.#runsSeenByGates.size === 0 || !this.#runsSeenByGates.delete(run)) return
-    this.#runsDeferredByGates.delete(run)
+    if (!run.hasEnteredGate) return
+    run.hasEnteredGate = false
+    if (this.#runsDeferredByGates.size > 0) this.#runsDeferredByGates.delete(run)
     for (const gate of this.#gatesOf(run)) gate.leave(run)
   }
 

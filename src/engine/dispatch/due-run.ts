@@ -43,6 +43,8 @@ export interface DueRun {
   queuedTenant: string | undefined
   /** The weight with which the run was queued (payload-weight.ts). Only the dispatcher sets this field. */
   queuedWeight: number
+  /** True if the gates must be notified when the run becomes idle. Only the dispatcher sets this field. */
+  hasEnteredGate: boolean
   /** The run's current or most recent worker. Only the worker's connection sets this field. */
   by?: WorkerName | undefined
 }

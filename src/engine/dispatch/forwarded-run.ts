@@ -33,6 +33,7 @@ export class ForwardedRun implements DueRun {
   queue: DueRun['queue'] = undefined
   queuedTenant: string | undefined = undefined
   queuedWeight = 1
+  hasEnteredGate = false
   by: DueRun['by'] = undefined
   /** True if the run was already queued at the previous check for waiting runs. */
   hasWaited = false

@@ -13,6 +13,7 @@ export class LiveRun extends Run implements DueRun {
   queue: DueRun['queue'] = undefined
   queuedTenant: string | undefined = undefined
   queuedWeight = 1
+  hasEnteredGate = false
   /** The number of attempts in the journal. It lags behind `attempt` until the delayed start is written. */
   journaledAttempts = 0
   /** The fencing token of the most recently dispatched attempt. */

@@ -119,12 +119,15 @@ export class Quarantine {
     this.#timer?.cancel()
   }
 
+  #admitNext(): void {
+    if (this.#waiting.length > 0) this.#tryNextHandler(new Set())
+  }
+
   /**
    * Dispatches the first waiting run of the least recently served handler. The quarantine cannot know whether that
    * handler has a free worker, so it tries the next handler if the run has not started after this turn.
    */
-  #admitNext(triedHandlers = new Set<string>()): void {
-    if (this.#waiting.length === 0) return this.#lastStartByHandler.clear()
+  #tryNextHandler(triedHandlers: Set<string>): void {
     const withdrawn = this.#waiting.filter(({ run, handle }) => run.handle !== handle)
     const next = this.#nextWaitingRun(triedHandlers)
     this.#waiting = this.#waiting.filter(each => each !== next && each.run.handle === each.handle)
@@ -134,7 +137,7 @@ export class Quarantine {
     triedHandlers.add(next.run.name)
     next.done(true)
     this.#parts.clock.defer(() => {
-      if (this.#current === undefined && !this.#isStopped) this.#admitNext(triedHandlers)
+      if (this.#current === undefined && !this.#isStopped) this.#tryNextHandler(triedHandlers)
     })
   }
 
@@ -174,6 +177,7 @@ export class Quarantine {
 
   #free(): void {
     this.#current = undefined
+    if (this.#waiting.length === 0) this.#lastStartByHandler.clear()
     this.#admitNext()
   }
 }

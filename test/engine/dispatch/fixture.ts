@@ -48,6 +48,7 @@ export class TestRun implements DueRun {
   queue: DueRun['queue'] = undefined
   queuedTenant: string | undefined = undefined
   queuedWeight = 1
+  hasEnteredGate = false
 
   constructor(id: string, name: string, options: RunOptions) {
     this.id = id

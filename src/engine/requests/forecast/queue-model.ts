@@ -236,6 +236,7 @@ export class QueueModel {
       queue: undefined,
       queuedTenant: undefined,
       queuedWeight: 1,
+      hasEnteredGate: false,
     }
     this.#lanes.push(lane)
     this.#simulated.set(given, lane)
