@@ -58,17 +58,17 @@ export interface RecoveryParts extends EngineContext {
 const UNCONFIRMED_SUSPECTS_MAX = 100
 
 /**
- * From this attempt number on, the flag that blames the run for a crash is committed before the handler starts. Earlier
- * attempts only send the flag, so a handler that crashes immediately could escape blame.
+ * From this attempt number on, the mark that blames the run for a crash is committed before the handler starts. Earlier
+ * attempts only send the mark, so a handler that crashes immediately could escape blame.
  */
 const COMMIT_CRASH_MARK_FROM_ATTEMPT = 4
 
 /**
- * The number of event loop iterations to wait before starting a suspect run, so that its crash flag reaches the network
+ * The number of event loop iterations to wait before starting a suspect run, so that its crash mark reaches the network
  * first.
  */
 const NETWORK_FLUSH_TICKS = 3
-/** The longest time for which the local write of a crash flag waits for the worker to invoke the handler. */
+/** The longest time for which the local write of a crash mark waits for the worker to invoke the handler. */
 const CRASH_MARK_WRITE_DELAY_MS = 10
 
 export class Recovery implements RunGate<LiveRun> {
@@ -134,8 +134,11 @@ export class Recovery implements RunGate<LiveRun> {
   enter(run: LiveRun, done: (mayStart: GateDecision) => void, isRemote = false): void {
     if (isRemote) this.#runsToBlameOnceStarted.add(run)
     else this.#runsToBlameOnceStarted.delete(run)
-    if (run.precaution === 'alone' && this.#quarantine.waiting >= UNCONFIRMED_SUSPECTS_MAX && !wasLost(run))
+    if (run.precaution === 'alone' && this.#quarantine.waiting >= UNCONFIRMED_SUSPECTS_MAX && !wasLost(run)) {
       run.precaution = 'written'
+      // The quarantine may have just dispatched this run, and must then dispatch another.
+      this.#quarantine.release(run)
+    }
     if (run.precaution === 'alone')
       this.#quarantine.enter(run, quarantineMs(this.#runtimeBeforeCrashMs.get(run) ?? 0), done)
     else this.#claim(run, done)
@@ -181,7 +184,10 @@ export class Recovery implements RunGate<LiveRun> {
 
   /** Releases the run from quarantine. The end of its attempt is journaled by the end of the turn. */
   leave(run: LiveRun): void {
-    if (this.#suspect === run) this.#suspect = undefined
+    if (this.#suspect === run) {
+      this.#suspect = undefined
+      this.#parts.store.journal.resumeWrites()
+    }
     if (this.#runToBlameAfterPermit === run) this.#runToBlameAfterPermit = undefined
     this.#quarantine.release(run)
   }
@@ -238,7 +244,7 @@ export class Recovery implements RunGate<LiveRun> {
     const isSuspect = isLocalSuspect && !waitsForPermit
     startAttempt(run, this.#parts.now())
     run.journaledAttempts = run.attempt
-    // On a standalone node, write the crash flag together with the start. Writing it afterwards would only add a second
+    // On a standalone node, write the crash mark together with the start. Writing it afterwards would only add a second
     // disk sync.
     const isMarkCommitted = isSuspect && !this.#parts.ownership().isShared
     if (isMarkCommitted) this.#markAsCrashSuspect(run)
@@ -274,7 +280,7 @@ export class Recovery implements RunGate<LiveRun> {
   }
 
   /**
-   * Calls back once the flag that blames the run would survive a crash: after it is sent to a peer, or else synced to
+   * Calls back once the mark that blames the run would survive a crash: after it is sent to a peer, or else synced to
    * disk. Waiting longer would raise the chance that an unrelated crash is blamed on the run.
    */
   #afterCrashMarkSent(record: LiveRecord, done: () => void): void {
@@ -282,7 +288,7 @@ export class Recovery implements RunGate<LiveRun> {
     const deferred = (left: number): void => (left === 0 ? done() : clock.defer(() => deferred(left - 1)))
     requestTurnEnd()
     if (!hasLivePeer(record.range)) return store.afterSync(done)
-    // A failure of the flag's own write would stop the engine before the handler starts, and the peer would blame the run.
+    // A failure of the mark's own write would stop the engine before the handler starts, and the peer would blame the run.
     store.journal.pauseWrites(CRASH_MARK_WRITE_DELAY_MS)
     deferred(NETWORK_FLUSH_TICKS)
   }
@@ -299,7 +305,7 @@ export class Recovery implements RunGate<LiveRun> {
   }
 
   #clear(run: LiveRun): void {
-    // Leave the crash flag alone if another node's concurrent attempt has superseded this one, because the flag belongs
+    // Leave the crash mark alone if another node's concurrent attempt has superseded this one, because the mark belongs
     // to that attempt.
     if (this.#parts.lifecycle.writer.isAttemptSuperseded(run)) return
     this.clearSuspicion(run)

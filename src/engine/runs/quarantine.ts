@@ -43,7 +43,7 @@ interface QuarantinedRun extends Pick<WaitingRun, 'run' | 'done'> {
 }
 
 /**
- * The time that all waiting runs share for their isolation. A higher value catches slow crashes even when many runs are
+ * The total isolation time, divided among the waiting runs. A higher value catches slow crashes even when many runs are
  * suspects.
  */
 const TOTAL_QUARANTINE_MS = 60_000
@@ -120,32 +120,33 @@ export class Quarantine {
   }
 
   #admitNext(): void {
-    if (this.#waiting.length > 0) this.#tryNextHandler(new Set())
+    if (this.#waiting.length > 0) this.#tryNextQueue(new Set())
   }
 
   /**
-   * Dispatches the first waiting run of the least recently served handler. The quarantine cannot know whether that
-   * handler has a free worker, so it tries the next handler if the run has not started after this turn.
+   * Dispatches the first waiting run of the least recently served handler. That handler may lack a free worker, or the
+   * run's tenant may be at its limit. Another handler or tenant is then tried in the next event loop iteration.
    */
-  #tryNextHandler(triedHandlers: Set<string>): void {
+  #tryNextQueue(triedQueues: Set<string>): void {
     const withdrawn = this.#waiting.filter(({ run, handle }) => run.handle !== handle)
-    const next = this.#nextWaitingRun(triedHandlers)
+    const next = this.#nextWaitingRun(triedQueues)
     this.#waiting = this.#waiting.filter(each => each !== next && each.run.handle === each.handle)
     for (const { done } of withdrawn) done(false)
     this.#parts.requestTurnEnd()
     if (next === undefined) return
-    triedHandlers.add(next.run.name)
+    triedQueues.add(queueKeyOf(next.run))
     next.done(true)
     this.#parts.clock.defer(() => {
-      if (this.#current === undefined && !this.#isStopped) this.#tryNextHandler(triedHandlers)
+      if (this.#current === undefined && !this.#isStopped) this.#tryNextQueue(triedQueues)
     })
   }
 
-  #nextWaitingRun(triedHandlers: ReadonlySet<string>): WaitingRun | undefined {
+  #nextWaitingRun(triedQueues: ReadonlySet<string>): WaitingRun | undefined {
     const lastStartOf = ({ run }: WaitingRun): number => this.#lastStartByHandler.get(run.name) ?? 0
     let next: WaitingRun | undefined
     for (const each of this.#waiting) {
-      if (each.run.handle !== each.handle || triedHandlers.has(each.run.name)) continue
+      if (each.run.handle !== each.handle || (triedQueues.size > 0 && triedQueues.has(queueKeyOf(each.run))))
+        continue
       if (next === undefined || lastStartOf(each) < lastStartOf(next)) next = each
     }
     return next
@@ -180,4 +181,8 @@ export class Quarantine {
     if (this.#waiting.length === 0) this.#lastStartByHandler.clear()
     this.#admitNext()
   }
+}
+
+function queueKeyOf({ name, tenant = '' }: LiveRun): string {
+  return `${name}\n${tenant}`
 }

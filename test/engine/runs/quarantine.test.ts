@@ -88,6 +88,15 @@ describe('Quarantine', () => {
     expect(events).toEqual(['a begins', 'c begins'])
   })
 
+  test('skips a run whose tenant is at its limit', async () => {
+    const a = enter(run('a'))
+    enter(Object.assign(run('b'), { tenant: 'throttled' }), 1000, () => false)
+    enter(run('c'))
+    quarantine.release(a)
+    await clock.advanceBy(100)
+    expect(events).toEqual(['a begins', 'c begins'])
+  })
+
   test('serves handlers round-robin', async () => {
     for (const id of ['a1', 'a2', 'a3', 'b1', 'b2', 'c1']) enter(run(id, id[0]))
     await clock.advanceBy(60_000)

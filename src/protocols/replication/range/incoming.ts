@@ -75,8 +75,8 @@ export class IncomingMessages implements InboxHandler {
 
   #onAppend(from: string, { batches }: AppendMessage, defers: boolean): void {
     const now = this.#parts.host.clock.monotonic()
-    // A former owner echoes the owner's changes until its own are confirmed. Those duplicates must not postpone the
-    // request for its own changes (see `#onDigest`).
+    // A former owner with unconfirmed changes also sends the new owner's changes back to it. Those duplicates must not
+    // postpone the request for the unconfirmed changes (see `#onDigest`).
     if (batches.some(batch => this.#replica.applied.of(batch.actor) < lastSequenceOf(batch)))
       this.#replica.peer(from).appendedAt = now
     let [needsConfirmation, gap] = [false, false]
