@@ -353,7 +353,7 @@ export class Journal {
     this.#lazyUntil = Number.NEGATIVE_INFINITY
   }
 
-  /** Starts no write for `ms`, or until `resumeWrites` is called. Unlike lazy changes, the changes are still replicated. */
+  /** Starts no write for `ms`, or until `resumeWrites` is called. Changes appended meanwhile are still sent to peers. */
   pauseWrites(ms: number): void {
     this.#pausedUntil = this.#clock.monotonic() + ms
   }
