@@ -39,10 +39,15 @@ export function* findUnjustifiedPoisonRuns(history: MeshHistory, tasks: TaskHist
 
 /** When a node first saw that the crashed process had ended. Runs that became due before then count as possibly started (docs/reference/edge-cases.md). */
 function crashDetectedAt({ starts, views }: MeshHistory, node: number, crashedAt: number): number {
-  const crashed = starts.findLast(start => start.node === node && start.at <= crashedAt)?.startId
+  // A restarted node's first view comes from its disk. If that view lists an earlier process of the crashed node as live,
+  // the restarted node has not detected the crash.
+  const startIds = starts
+    .filter(start => start.node === node && start.at <= crashedAt)
+    .map(start => start.startId)
   const first = views.find(
     ({ at, view }) =>
-      at >= crashedAt && !view.stores.some(({ startId, state }) => startId === crashed && state === 'live'),
+      at >= crashedAt &&
+      !view.stores.some(({ startId, state }) => startIds.includes(startId) && state === 'live'),
   )
   return first?.at ?? crashedAt
 }
