@@ -62,13 +62,25 @@ function explainDoubleCreation(history: MeshHistory, op: MeshOp): string | undef
   const { sentAt, ackAt = history.endedAt } = op
   const isSingleNode = everyNode(history).length === 1
   if (isSingleNode && crashedDuringCall(history, op)) return 'the only node died'
-  const apart = findPartitionOrPause(history, sentAt, ackAt)
+  const apart = findPartitionOrPause(history, sentAt, ackAt) ?? findPartitionDuringRepeat(history, op)
   if (apart !== undefined) return apart
   // Clogged links act like a partition once a running node that has received the call is declared unreachable.
   const receivers = op.isRouted ? everyNode(history) : op.sends.map(({ node }) => node)
   if (history.alarms.some(alarm => wasWronglyDeclaredAway(history, alarm, receivers, sentAt, ackAt)))
     return 'failover'
   return maxNodesDown(history, sentAt, ackAt) >= QUORUM_LOSS_COUNT ? 'several down' : undefined
+}
+
+/**
+ * A caller can repeat a call after its acknowledgement. During a partition, the repeated call can reach a second owner
+ * (docs/reference/edge-cases.md, "What if a repeated call reaches two different owners?").
+ */
+function findPartitionDuringRepeat(
+  history: MeshHistory,
+  { sends, answers, ackAt = history.endedAt }: MeshOp,
+): string | undefined {
+  const repeat = sends.find(({ at }) => at > ackAt)
+  return repeat && findPartitionOrPause(history, repeat.at, Math.max(repeat.at, answers.at(-1)?.at ?? 0))
 }
 
 /** Whether a trigger may have reached several nodes or a process that died, so that its retry was not recognized. */

@@ -975,6 +975,22 @@ describe('requests', () => {
     expect(judged(requestsChecker)).toEqual([])
   })
 
+  test.each([
+    ['never', [], 1],
+    ['before it', [3000], 1],
+    ['during it', [11_000], 0],
+  ])(
+    'a later partition excuses a second generation only with a repeated call: %s',
+    (_, repeats, failures) => {
+      const op = oneShot('a', 1000, 2000)
+      for (const at of repeats) op.sends.push({ at, node: 1 })
+      ran(op, 2001, { end: 'failed' })
+      ran(op, 12_000, { life: 2 })
+      strike('halves', 10_000, 15_000, [0], [1, 2])
+      expect(judged(requestsChecker)).toHaveLength(failures)
+    },
+  )
+
   test('clogged links excuse a second generation only if they cause a failover', () => {
     const op = oneShot('a', 1000, 2000, { ackAt: 9000, isRouted: true })
     ran(op, 2001)
