@@ -60,6 +60,16 @@ export function wasPartitioned(history: MeshHistory, node: number, since: number
   return linkFaultsOf(history, node).some(each => overlaps(each, since, until))
 }
 
+/** Whether the node's process started during an isolation that still lasts at the given time. */
+export function wasIsolatedSinceStart(history: MeshHistory, node: number, at: number): boolean {
+  const start = history.starts.findLast(each => each.node === node && each.at <= at)
+  if (start === undefined) return false
+  return history.injectedFaults.some(
+    ({ fault, nodes, from, to }) =>
+      ISOLATION_FAULTS.includes(fault) && nodes.includes(node) && from <= start.at && at <= to,
+  )
+}
+
 /** The faults that blocked a link of the node. */
 export function linkFaultsOf(history: MeshHistory, node: number): InjectedFault[] {
   return history.injectedFaults.filter(each => {

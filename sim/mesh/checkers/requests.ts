@@ -8,7 +8,13 @@ import type { MeshHistory } from '../history.ts'
 import type { MeshOp, MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { MeshChecker } from './checker.ts'
 import { wasWronglyDeclaredAway } from './duplicate-causes.ts'
-import { explainRestart, findPartitionOrPause, maxNodesDown, QUORUM_LOSS_COUNT } from './fault-queries.ts'
+import {
+  explainRestart,
+  findPartitionOrPause,
+  maxNodesDown,
+  QUORUM_LOSS_COUNT,
+  wasIsolatedSinceStart,
+} from './fault-queries.ts'
 import { formatTimeline, guaranteeOf } from './task-log.ts'
 
 export const requestsChecker: MeshChecker = {
@@ -33,7 +39,7 @@ export const requestsChecker: MeshChecker = {
       if (generations.size > 1) {
         // Two owners may have executed the request independently, and assigned different generation numbers. Both treat
         // theirs as the first generation, so the run IDs must still be equal. That is checked below.
-        const reason = isStrict ? undefined : creation && explainDoubleCreation(history, creation)
+        const reason = isStrict ? undefined : creation && explainDoubleCreation(history, taskLog, creation)
         if (reason === undefined) {
           fail(
             `${taskLog.id} was created once, but has ${generations.size} generations\n${formatTimeline(history, taskLog)}`,
@@ -58,11 +64,13 @@ export const requestsChecker: MeshChecker = {
   },
 }
 
-function explainDoubleCreation(history: MeshHistory, op: MeshOp): string | undefined {
+function explainDoubleCreation(history: MeshHistory, taskLog: MeshTaskLog, op: MeshOp): string | undefined {
   const { sentAt, ackAt = history.endedAt } = op
   const isSingleNode = everyNode(history).length === 1
   if (isSingleNode && crashedDuringCall(history, op)) return 'the only node died'
-  const apart = findPartitionOrPause(history, sentAt, ackAt) ?? findPartitionDuringRepeat(history, op)
+  const apart =
+    findPartitionOrPause(history, sentAt, ackAt) ??
+    findPartitionDuringRepeat(history, op, secondGenerationStartAt(taskLog))
   if (apart !== undefined) return apart
   // Clogged links act like a partition once a running node that has received the call is declared unreachable.
   const receivers = op.isRouted ? everyNode(history) : op.sends.map(({ node }) => node)
@@ -73,14 +81,23 @@ function explainDoubleCreation(history: MeshHistory, op: MeshOp): string | undef
 
 /**
  * A caller can repeat a call after its acknowledgement. During a partition, the repeated call can reach a second owner
- * (docs/reference/edge-cases.md, "What if a repeated call reaches two different owners?").
+ * (docs/reference/edge-cases.md, "What if a repeated call reaches two different owners?"). A repeat explains the second
+ * generation only if it came first, and if its receiver may have believed that it had a write quorum.
  */
 function findPartitionDuringRepeat(
   history: MeshHistory,
   { sends, answers, ackAt = history.endedAt }: MeshOp,
+  secondGenerationAt: number,
 ): string | undefined {
-  const repeat = sends.find(({ at }) => at > ackAt)
+  const repeat = sends.find(
+    ({ at, node }) => at > ackAt && at <= secondGenerationAt && !wasIsolatedSinceStart(history, node, at),
+  )
   return repeat && findPartitionOrPause(history, repeat.at, Math.max(repeat.at, answers.at(-1)?.at ?? 0))
+}
+
+/** Returns when the first attempt of the task's second generation started. */
+function secondGenerationStartAt({ attempts }: MeshTaskLog): number {
+  return attempts.find(({ life }) => life !== attempts[0]?.life)?.startedAt ?? Number.POSITIVE_INFINITY
 }
 
 /** Whether a trigger may have reached several nodes or a process that died, so that its retry was not recognized. */

@@ -979,6 +979,7 @@ describe('requests', () => {
     ['never', [], 1],
     ['before it', [3000], 1],
     ['during it', [11_000], 0],
+    ['after the second generation has started', [13_000], 1],
   ])(
     'a later partition excuses a second generation only with a repeated call: %s',
     (_, repeats, failures) => {
@@ -987,6 +988,23 @@ describe('requests', () => {
       ran(op, 2001, { end: 'failed' })
       ran(op, 12_000, { life: 2 })
       strike('halves', 10_000, 15_000, [0], [1, 2])
+      expect(judged(requestsChecker)).toHaveLength(failures)
+    },
+  )
+
+  test.each([
+    ['before its isolation', 9000, 0],
+    ['during its isolation', 10_500, 1],
+  ])(
+    'an isolated node may execute a repeated creation only if it started earlier: started %s',
+    (_, startedAt, failures) => {
+      const op = oneShot('a', 1000, 2000)
+      op.sends.push({ at: 11_000, node: 1 })
+      ran(op, 2001, { end: 'failed' })
+      ran(op, 12_000, { life: 2 })
+      started(0, 0)
+      started(1, startedAt)
+      strike('isolate', 10_000, 15_000, [1], [0, 2])
       expect(judged(requestsChecker)).toHaveLength(failures)
     },
   )
