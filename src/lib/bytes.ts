@@ -377,6 +377,12 @@ export class ByteReader {
     return this.bytes(this.#readLength(maxLength))
   }
 
+  /** Like {@link lenBytes}, but returns a reader of the bytes, which is cheaper to create than a view. */
+  nested(): ByteReader {
+    const start = this.#advance(this.varuint())
+    return new ByteReader(this.source, start, this.#position)
+  }
+
   ascii(): string {
     const length = this.u8()
     const start = this.#advance(length)

@@ -216,7 +216,8 @@ export class ScheduleCalls {
    */
   #taskForOwnershipCheck(definition: Definition): OwnedTask {
     const { store } = this.#parts
-    const task = { range: store.rangeOf(definition.id, definition.range), definition }
+    definition.range = store.rangeOf(definition.id, definition.range)
+    const task = { range: definition.range, definition }
     if (definition.isGenerated || isStrict(definition.policy)) return task
     const known = store.changeTargetOf(definition.id)
     return isStrict(known.definition.policy) ? known : task

@@ -10,7 +10,7 @@ import { requestNumberOf } from '../../model/task/derived-ids.ts'
 import { applyChange, hasEnded, mergeRecords } from '../../model/task/merge.ts'
 import { type Conflict, conflictWithChange, conflictWithReplica } from '../../model/task/overridden.ts'
 import { isStrict } from '../../model/task/policy.ts'
-import { NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
+import { listOf, NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import { strictCreationReplaces, strictTaskTakesPrecedence } from '../../model/task/strict-precedence.ts'
 import type { Actors } from '../../model/task/versions.ts'
@@ -118,7 +118,7 @@ export class ChangeApplier<R extends Run> {
     const before = this.#insert(base, record)
     if (!record.outbox) retainFinishedRuns(this.#parts.history, record, change, actor, n, record !== base)
     const ended = this.#collectEndedRuns(record, alreadyEnded)
-    const hasUnwrittenTimes = unwritten.some(isWrittenInOtherVersion)
+    const hasUnwrittenTimes = unwritten.length > 0 && unwritten.some(isWrittenInOtherVersion)
     const pausedBefore = record === base ? pause : undefined
     return { record, before, ended, forgotten: NONE, conflict, hasUnwrittenTimes, pausedBefore }
   }
@@ -265,25 +265,30 @@ export class ChangeApplier<R extends Run> {
   #collectEndedRuns(record: TaskRecord<R>, alreadyEnded: readonly R[]): readonly R[] {
     const { memory, history } = this.#parts
     if (record.gone) history.keepEarlierRuns(record)
-    // Runs keep their order, so a finished run is almost always the next entry of `alreadyEnded`.
-    let next = 0
-    const isEnded = (run: R): boolean => {
-      if (!isRunEnd(run.state)) return false
-      if (alreadyEnded[next] !== run) return !alreadyEnded.includes(run)
-      next++
-      return false
-    }
-    const ended = record.runs.length === 0 ? NONE : record.runs.filter(isEnded)
+    const ended = endedRunsOf(record, alreadyEnded)
     record.pruneOldest(ENDED_RUNS_MAX)
     memory.markPrunable(record)
     return ended
   }
 }
 
-function endedRunsOf<R extends Run>(record: TaskRecord<R> | undefined): readonly R[] {
-  return record === undefined || record.runs.length === 0
-    ? NONE
-    : record.runs.filter(run => isRunEnd(run.state))
+/** Returns the record's finished runs, except for the `known` ones. Allocates nothing if there are none. */
+function endedRunsOf<R extends Run>(
+  record: TaskRecord<R> | undefined,
+  known: readonly R[] = NONE,
+): readonly R[] {
+  if (record === undefined) return NONE
+  let ended: R[] | undefined
+  // Runs keep their order, so a known run is almost always the next entry of `known`.
+  let next = 0
+  for (const run of record.runs) {
+    if (!isRunEnd(run.state)) continue
+    if (next < known.length && known[next] === run) next++
+    else if (known.includes(run)) continue
+    else if (ended === undefined) ended = listOf(run)
+    else ended.push(run)
+  }
+  return ended ?? NONE
 }
 
 function unjournaledRunsOf<R extends Run>(record: TaskRecord<R> | undefined): readonly R[] {
@@ -339,8 +344,7 @@ export function retainFinishedRuns(
   if (change.dropped && change.runs.length === 0) history.remove(record.id)
   const isTaskFinished = change.dropped || (record.nextAt === NEVER && !record.hasOpenRun)
   for (const run of change.runs) {
-    const { instant, manual } = run
-    const now = record.runs.find(each => each.instant === instant && each.manual === manual)
+    const now = record.matchingRun(run)
     if (now === undefined || now.actor !== actor || now.n !== n) continue
     const isReopened = run.state === 'running' && run.retryRound > 0 && !record.gone
     if (run.state === 'queued' || isReopened) history.remove(record.id)

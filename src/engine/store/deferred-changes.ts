@@ -69,9 +69,7 @@ export class DeferredTask {
 }
 
 function changeAt({ bytes }: DeferredBatch, at: number): ByteReader {
-  const reader = new ByteReader(bytes, at)
-  const length = reader.varuint()
-  return new ByteReader(bytes, reader.position, reader.position + length)
+  return new ByteReader(bytes, at).nested()
 }
 
 export class DeferredChanges {

@@ -60,6 +60,15 @@ export class Proposal {
   get count(): number {
     return this.definitions.length
   }
+
+  /**
+   * Clears the lists of a published proposal. A proposal is created before its first change, so it is often in V8's old
+   * generation. Its lists would keep every finished task alive until the next full collection.
+   */
+  release(): void {
+    for (const list of [this.definitions, this.waiters, this.requests] as unknown[][])
+      list.fill(undefined).length = 0
+  }
 }
 
 /** The drafts and proposals of one range during one epoch. */

@@ -14,11 +14,10 @@ import {
   readCreation,
   type Update,
 } from '../../model/task/change.ts'
-import type { Definition } from '../../model/task/definition.ts'
 import { requestNumberOf } from '../../model/task/derived-ids.ts'
 import { mergeRun } from '../../model/task/merge.ts'
 import { isStrict } from '../../model/task/policy.ts'
-import { NO_BYTES, Run, type TaskRecord } from '../../model/task/record.ts'
+import { Run, type TaskRecord } from '../../model/task/record.ts'
 import { isStaged } from '../../model/task/staged.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import type { Actors } from '../../model/task/versions.ts'
@@ -235,7 +234,11 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
       const known = own?.definitions[next - own.n]
       // Prime the memtable's cache with the known range, so that it need not hash the ID again.
       if (known !== undefined) this.#parts.memory.rangeOf(known.id, known.range)
-      this.#publish(range, actor, next, this.#decodeChange(reader.lenBytes(bytes.length), known), now)
+      const change =
+        known === undefined
+          ? this.#decodeChange(reader.lenBytes(bytes.length))
+          : withOwnBodies(readChange(reader.nested(), this.#actors.learning, known))
+      this.#publish(range, actor, next, change, now)
     }
   }
 
@@ -397,17 +400,12 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     host.applied?.(reinstated)
   }
 
-  #decodeChange(bytes: Uint8Array, known?: Definition): Change {
+  #decodeChange(bytes: Uint8Array): Change {
     // Copy the definition and the results. The record references these bytes, and would otherwise keep the whole frame
     // in memory.
-    const isCopied = known === undefined && definesTask(bytes)
-    const change: Change = readChange(
-      new ByteReader(isCopied ? this.#definitionBuffers.copy(bytes) : bytes),
-      this.#actors.learning,
-      known,
-    )
-    if (!isCopied) for (const run of change.runs) run.body = run.body.length > 0 ? run.body.slice() : NO_BYTES
-    return change
+    const { learning } = this.#actors
+    if (definesTask(bytes)) return readChange(new ByteReader(this.#definitionBuffers.copy(bytes)), learning)
+    return withOwnBodies(readChange(new ByteReader(bytes), learning))
   }
 
   /** Returns and clears the flag that says that the range's replicas may differ and must compare their records. */
@@ -826,4 +824,10 @@ function isCovered({ pastDots, dotActor, dotN }: TaskRecord, vector: VersionVect
 
 function plainRun(_: TaskRecord, instant: number, manual: boolean): Run {
   return new Run(instant, manual)
+}
+
+/** Copies the results and errors of a decoded change, so that its runs do not keep the source buffer in memory. */
+function withOwnBodies(change: Change): Change {
+  for (const run of change.runs) if (run.body.length > 0) run.body = run.body.slice()
+  return change
 }

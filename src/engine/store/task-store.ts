@@ -610,7 +610,7 @@ export class TaskStore<R extends Run> {
     // Propose changes to strict tasks, and removals that are part of a strict transaction. Other changes are journaled
     // directly, even within such a transaction.
     if (drafts !== undefined && (update.dropped === true || isStrict(record.definition.policy))) {
-      const timed = update.dropped === true ? { ...update, times: true } : update
+      const timed = update.dropped === true ? withTimes(update) : update
       if (timed.times === true) record.advanceClosedWatermark()
       return this.mesh.drafts.updated(drafts, record, withOpenRuns(record, timed))
     }
@@ -632,9 +632,7 @@ export class TaskStore<R extends Run> {
     if (mesh !== undefined && !(isSingleRunEnd(update) && mesh.canDropImmediately(record))) {
       // Include the schedule position, because the record is retained and must be identical on every replica.
       record.advanceClosedWatermark()
-      // Avoid an object spread in the common case. It would cost more than encoding the change.
-      const timed = isSingleRunEnd(update) ? { runs, times: true, dropped: true } : { ...update, times: true }
-      const fullUpdate = withOpenRuns(record, timed)
+      const fullUpdate = withOpenRuns(record, withTimes(update))
       writeUpdate(this.#changes.begin(record.range), record, fullUpdate, this.#changes.writer)
       this.#finishChange(record)
       return mesh.ended(record, fullUpdate)
@@ -780,6 +778,15 @@ export class TaskStore<R extends Run> {
 /** Detects the most common change: one run ends, and its task finishes with it. */
 function isSingleRunEnd({ runs, times, register, request }: Update): boolean {
   return runs?.length === 1 && times !== true && register === undefined && request === undefined
+}
+
+/** Adds the schedule position to the update that ends a task. */
+function withTimes<R extends Run>(end: Update<R>): Update<R> {
+  const { runs, news } = end
+  // Avoid an object spread in the common case. It would cost more than encoding the change.
+  if (runs !== undefined && news === undefined && isSingleRunEnd(end))
+    return { runs, times: true, dropped: true }
+  return { ...end, times: true }
 }
 
 /**

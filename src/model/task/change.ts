@@ -45,7 +45,7 @@ import {
   readDefinitionHeader,
   readDefinitionRequest,
 } from './definition.ts'
-import { Run, type TaskRecord } from './record.ts'
+import { listOf, Run, type TaskRecord } from './record.ts'
 import { isRunEnd, RUN_STATES, type RunState } from './states.ts'
 import { readSteps } from './steps.ts'
 import {
@@ -469,7 +469,10 @@ function readRunState<R extends Run>(
   const at = reader.f64()
   if (state === 'retrying' || state === 'waiting') run.retryAt = at
   else if (isRunEnd(state)) run.endedAt = at
-  run.body = reader.lenBytes(BODY_BYTES_MAX)
+  const bodyLength = reader.varuint()
+  if (bodyLength > BODY_BYTES_MAX)
+    throw new CorruptBytes(`length ${bodyLength} exceeds the limit of ${BODY_BYTES_MAX}`)
+  if (bodyLength > 0) run.body = reader.bytes(bodyLength)
   if ((bits & RETRIED_MANUALLY_FLAG) !== 0) {
     run.retryRound = reader.varuint()
     run.earlierAttempts = reader.varuint()
@@ -504,11 +507,13 @@ export function readRuns<R extends Run>(
 ): R[] {
   const count = reader.varuint()
   if (count > RUNS_MAX) throw new CorruptBytes(`too many runs (${count})`)
-  const runs: R[] = []
+  let runs: R[] | undefined
   for (let i = 0; i < count; i++) {
     const run = readRunState(reader, make, actors, stepOnlyRuns)
     after?.(run)
-    runs.push(run)
+    // Most lists have one run, and push() would allocate 17 slots.
+    if (runs === undefined) runs = listOf(run)
+    else runs.push(run)
   }
-  return runs
+  return runs ?? []
 }

@@ -173,7 +173,8 @@ function finalSchedulePosition({ definition }: TaskRecord, { runs: [run] }: Chan
 /** Returns the definition version that the change applies to. */
 function versionOf(change: Change, record: TaskRecord, actor: number): Version {
   const { version } = change
-  if (version !== undefined) return version.actor === CHANGE_AUTHOR ? { ...version, actor } : version
+  if (version !== undefined)
+    return version.actor === CHANGE_AUTHOR ? { rev: version.rev, hlc: version.hlc, actor } : version
   // A change without a version refers to the first definition that its author wrote. That definition is either still
   // the record's current one, or has been replaced.
   const isCurrent = record.rev === 1 && (record.actor === actor || record.definition.isGenerated)
@@ -302,8 +303,9 @@ function advanceSchedulePosition(record: TaskRecord, times: SchedulePosition, en
 }
 
 /** Merges new steps into their run. If the run is missing, it has finished and no longer needs the steps. */
-function mergeSteps(record: TaskRecord, { instant, manual, steps }: Run): void {
-  const run = record.runs.find(each => each.instant === instant && each.manual === manual)
+function mergeSteps(record: TaskRecord, change: Run): void {
+  const { steps } = change
+  const run = record.matchingRun(change)
   if (run === undefined || steps === undefined) return
   if (run.steps === undefined) run.steps = steps
   else run.steps.merge(steps)
@@ -323,10 +325,9 @@ export function mergeRun<R extends Run>(
   change.version = storedVersionOf(change.version ?? version, record, options.compareActors)
   change.actor = options.actor
   change.n = options.n
-  const { instant, manual } = change
-  let run = record.runs.find(each => each.instant === instant && each.manual === manual)
+  let run = record.matchingRun(change)
   if (run === undefined) {
-    run = options.makeRun(record, instant, manual)
+    run = options.makeRun(record, change.instant, change.manual)
     record.addRun(run)
   } else {
     // Merge the steps no matter which state wins, because a replayed handler must not repeat them.

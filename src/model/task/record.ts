@@ -189,6 +189,12 @@ export class TaskRecord<R extends Run = Run> {
     return undefined
   }
 
+  /** Unlike `findRun`, distinguishes a triggered run from a scheduled run with the same time. */
+  matchingRun({ instant, manual }: Pick<Run, 'instant' | 'manual'>): R | undefined {
+    for (const run of this.runs) if (run.instant === instant && run.manual === manual) return run
+    return undefined
+  }
+
   addRun(run: R): void {
     const { runs } = this
     let at = runs.length
@@ -445,7 +451,8 @@ const EMPTY_VERSION_VECTOR: readonly Dot[] = Object.freeze([])
 export const NO_WATERMARKS: readonly ClosedWatermark[] = Object.freeze([])
 const NO_INSTANTS: number[] = []
 
-function listOf<T>(...items: T[]): T[] {
+/** Creates an array without spare capacity. Unlike an array literal, V8 never allocates it in the old generation. */
+export function listOf<T>(...items: T[]): T[] {
   return items
 }
 

@@ -271,6 +271,7 @@ export class Proposals implements EpochLifecycle {
       if (tenure.isStalled) host.served(range)
       tenure.isStalled = false
       for (const { done } of proposal.waiters) done('committed')
+      proposal.release()
     }
   }
 
