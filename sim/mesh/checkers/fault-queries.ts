@@ -47,11 +47,13 @@ export function wasPartitionedOrPaused(
   since: number,
   until = since,
 ): boolean {
-  return (
-    wasPartitioned(history, node, since, until) ||
-    history.injectedFaults.some(
-      each => each.fault === 'pause' && each.nodes.includes(node) && overlaps(each, since, until),
-    )
+  return wasPartitioned(history, node, since, until) || wasPaused(history, node, since, until)
+}
+
+/** Whether the node was paused during or shortly before the interval. */
+export function wasPaused(history: MeshHistory, node: number, since: number, until: number): boolean {
+  return history.injectedFaults.some(
+    each => each.fault === 'pause' && each.nodes.includes(node) && overlaps(each, since, until),
   )
 }
 
@@ -187,10 +189,8 @@ export function findPartitionOrPause(
   until: number,
 ): 'partition' | 'pause' | undefined {
   if (hadPartition(history, since, until)) return 'partition'
-  const wasPaused = history.injectedFaults.some(
-    each => each.fault === 'pause' && overlaps(each, since, until),
-  )
-  return wasPaused ? 'pause' : undefined
+  const hadPause = history.injectedFaults.some(each => each.fault === 'pause' && overlaps(each, since, until))
+  return hadPause ? 'pause' : undefined
 }
 
 /** Whether so many nodes were down that an owner may have activated without a quorum. */

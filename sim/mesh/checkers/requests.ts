@@ -11,9 +11,11 @@ import { wasWronglyDeclaredAway } from './duplicate-causes.ts'
 import {
   explainRestart,
   findPartitionOrPause,
+  hadPartition,
   maxNodesDown,
   QUORUM_LOSS_COUNT,
   wasIsolatedSinceStart,
+  wasPaused,
 } from './fault-queries.ts'
 import { formatTimeline, guaranteeOf } from './task-log.ts'
 
@@ -70,7 +72,7 @@ function explainDoubleCreation(history: MeshHistory, taskLog: MeshTaskLog, op: M
   if (isSingleNode && crashedDuringCall(history, op)) return 'the only node died'
   const apart =
     findPartitionOrPause(history, sentAt, ackAt) ??
-    findPartitionDuringRepeat(history, op, secondGenerationStartAt(taskLog))
+    explainRepeatedCreation(history, op, secondGenerationStartAt(taskLog))
   if (apart !== undefined) return apart
   // Clogged links act like a partition once a running node that has received the call is declared unreachable.
   const receivers = op.isRouted ? everyNode(history) : op.sends.map(({ node }) => node)
@@ -80,19 +82,27 @@ function explainDoubleCreation(history: MeshHistory, taskLog: MeshTaskLog, op: M
 }
 
 /**
- * A caller can repeat a call after its acknowledgement. During a partition, the repeated call can reach a second owner
- * (docs/reference/edge-cases.md, "What if a repeated call reaches two different owners?"). A repeat explains the second
- * generation only if it came first, and if its receiver may have believed that it had a write quorum.
+ * A caller can repeat a call after its acknowledgement. The repeat can reach a second owner during a partition, or if
+ * the first owner is suspended (docs/reference/edge-cases.md, "What if a repeated call reaches two different owners?").
+ * A repeat explains the second generation only if it came first, and if its receiver may have had a write quorum.
  */
-function findPartitionDuringRepeat(
+function explainRepeatedCreation(
   history: MeshHistory,
-  { sends, answers, ackAt = history.endedAt }: MeshOp,
+  { sends, answers, isRouted, ackAt = history.endedAt }: MeshOp,
   secondGenerationAt: number,
 ): string | undefined {
-  const repeat = sends.find(
-    ({ at, node }) => at > ackAt && at <= secondGenerationAt && !wasIsolatedSinceStart(history, node, at),
-  )
-  return repeat && findPartitionOrPause(history, repeat.at, Math.max(repeat.at, answers.at(-1)?.at ?? 0))
+  const firstOwners = isRouted
+    ? everyNode(history)
+    : answers.filter(({ at }) => at <= ackAt).map(({ node }) => node)
+  for (const { at: sentAt, node } of sends) {
+    if (sentAt <= ackAt || sentAt > secondGenerationAt || wasIsolatedSinceStart(history, node, sentAt))
+      continue
+    const answer = answers.find(each => each.node === node && each.at >= sentAt)
+    const until = Math.min(answer?.at ?? secondGenerationAt, secondGenerationAt)
+    if (hadPartition(history, sentAt, until)) return 'partition'
+    if (firstOwners.some(owner => wasPaused(history, owner, sentAt, until))) return 'pause'
+  }
+  return undefined
 }
 
 /** Returns when the first attempt of the task's second generation started. */

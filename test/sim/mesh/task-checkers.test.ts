@@ -91,6 +91,12 @@ function call(story: MeshTaskLog, method: Method, sentAt: number, changes: Parti
   return op
 }
 
+/** Records that the call was sent again, and was answered after 5 ms. */
+function repeat(op: MeshOp, at: number, node: number): void {
+  op.sends.push({ at, node })
+  op.answers.push({ at: at + 5, node, code: 'done' })
+}
+
 function oneShot(id: string, sentAt: number, at: number, changes: Partial<MeshOp> = {}): MeshOp {
   const schedule: Schedule = { kind: 'at', at }
   return call(tasks.taskLog(id), 'schedule', sentAt, {
@@ -984,7 +990,7 @@ describe('requests', () => {
     'a later partition excuses a second generation only with a repeated call: %s',
     (_, repeats, failures) => {
       const op = oneShot('a', 1000, 2000)
-      for (const at of repeats) op.sends.push({ at, node: 1 })
+      for (const at of repeats) repeat(op, at, 1)
       ran(op, 2001, { end: 'failed' })
       ran(op, 12_000, { life: 2 })
       strike('halves', 10_000, 15_000, [0], [1, 2])
@@ -999,7 +1005,8 @@ describe('requests', () => {
     'an isolated node may execute a repeated creation only if it started earlier: started %s',
     (_, startedAt, failures) => {
       const op = oneShot('a', 1000, 2000)
-      op.sends.push({ at: 11_000, node: 1 })
+      repeat(op, 9900, 2)
+      repeat(op, 11_000, 1)
       ran(op, 2001, { end: 'failed' })
       ran(op, 12_000, { life: 2 })
       started(0, 0)
@@ -1008,6 +1015,18 @@ describe('requests', () => {
       expect(judged(requestsChecker)).toHaveLength(failures)
     },
   )
+
+  test.each([
+    ['the first owner', 0, 0],
+    ['another node', 2, 1],
+  ])('only a pause of the first owner excuses a repeated creation: pausing %s', (_, node, failures) => {
+    const op = oneShot('a', 1000, 2000)
+    repeat(op, 11_000, 1)
+    ran(op, 2001, { end: 'failed' })
+    ran(op, 12_000, { life: 2 })
+    strike('pause', 10_000, 15_000, [node])
+    expect(judged(requestsChecker)).toHaveLength(failures)
+  })
 
   test('clogged links excuse a second generation only if they cause a failover', () => {
     const op = oneShot('a', 1000, 2000, { ackAt: 9000, isRouted: true })
