@@ -6,12 +6,15 @@
  * - Both sides changed the same generation. An overridden cancel or skip is written again (model/task/overridden.ts).
  * - Both sides created the same child for different generations of its parent. The parent of the superseded child asks for the end of
  *   the surviving child.
+ * - A parent retried its child, and the merge ended or discarded that retry. The child is asked for its outcome again
+ *   (model/task/retried-children.ts).
  * - The owner completed a run without knowing that a `when` task waits for it. The missing mark is written now.
  *
  * Every replica that sees both sides writes the repair as a follow-up, because the next owner may only ever see the merged state.
  * The ids of the follow-ups derive from their content, so each takes effect once. The merge itself stays a join.
  */
 
+import type { ParentRun } from '../../model/task/definition.ts'
 import { runIdOf } from '../../model/task/ids.ts'
 import {
   areConcurrent,
@@ -22,6 +25,7 @@ import {
 import { outcomeInquiriesFor } from '../../model/task/notices.ts'
 import { type Conflict, overriddenNotices } from '../../model/task/overridden.ts'
 import { isStrict } from '../../model/task/policy.ts'
+import { inquiriesForDiscardedRetry, inquiriesForFinishedRetry } from '../../model/task/retried-children.ts'
 import type { CopyVectors } from '../../protocols/replication/replica-host.ts'
 import type { VersionVector } from '../../protocols/replication/version-vector.ts'
 import type { ApplyResult } from '../store/change-applier.ts'
@@ -36,6 +40,8 @@ interface ReconciliationParts extends EngineContext {
   readonly requestWindowMs: number
 }
 
+type RepairCause = LiveRecord | LiveRun | ParentRun
+
 interface Repair {
   readonly record: LiveRecord
   readonly conflict?: Conflict
@@ -44,8 +50,8 @@ interface Repair {
 
 export class PartitionReconciler {
   readonly #parts: ReconciliationParts
-  /** The repairs to write after the current batch of remote changes, keyed by the record or run that caused each. */
-  #pendingRepairs = new Map<LiveRecord | LiveRun, Repair>()
+  /** The repairs to write after the current batch of remote changes, keyed by their causes. */
+  #pendingRepairs = new Map<RepairCause, Repair>()
 
   constructor(parts: ReconciliationParts) {
     this.#parts = parts
@@ -58,6 +64,7 @@ export class PartitionReconciler {
     if (before !== undefined) this.#repairSupersededTask(before, record, copy?.sender)
     if (isMarker(record.definition)) return this.#repairLateSubscription(record, copy)
     if (conflict !== undefined) this.#repairConflict(record, conflict)
+    this.#repairRetriedChild(record)
     const { when } = this.#parts.lifecycle
     if (ended.length === 0 || !when.isAwaited(record)) return
     for (const run of ended) {
@@ -75,7 +82,8 @@ export class PartitionReconciler {
     const isConcurrent = areConcurrent(loser, winner)
     const inherits = isConcurrent || misdirectedActions(loser, winner).length > 0
     const inquires = loser.definition.extras?.parent?.life !== winner.definition.extras?.parent?.life
-    if (!(inherits || inquires)) return
+    const retries = inquiriesForDiscardedRetry(loser, now())
+    if (!(inherits || inquires || retries.length > 0)) return
     // A stale loser needs no repair, with one exception: a retried request recreated a cancelled task. That happens if
     // the replica received the cancellation without the original creation, and so could not deduplicate the retry.
     if (seen?.coversAll(loser.dots) === true && !revivesCancelled(loser, winner, requestWindowMs)) return
@@ -84,6 +92,7 @@ export class PartitionReconciler {
       followUps: () => [
         ...(inherits ? inheritanceNotices(loser, winner, isConcurrent, now()) : []),
         ...(inquires ? outcomeInquiriesFor(loser.definition, now()) : []),
+        ...retries,
       ],
     })
   }
@@ -101,6 +110,15 @@ export class PartitionReconciler {
       conflict,
       followUps: () => overriddenNotices(record, conflict, this.#parts.now()),
     })
+  }
+
+  /** Without a recent partition, the node that ended the child knew of the retry, and has reported to the right step. */
+  #repairRetriedChild(record: LiveRecord): void {
+    const parent = record.definition.extras?.parent
+    if (parent === undefined || record.outbox) return
+    const inquiries = inquiriesForFinishedRetry(record, this.#parts.now())
+    if (inquiries.length > 0 && this.#parts.ownership().mayLackChanges(record.range))
+      this.#add(parent, { record, followUps: () => inquiries })
   }
 
   /**
@@ -129,7 +147,7 @@ export class PartitionReconciler {
     })
   }
 
-  #add(cause: LiveRecord | LiveRun, repair: Repair): void {
+  #add(cause: RepairCause, repair: Repair): void {
     if (this.#pendingRepairs.size === 0) this.#parts.clock.defer(() => this.#write())
     this.#pendingRepairs.set(cause, repair)
   }

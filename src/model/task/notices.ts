@@ -96,6 +96,11 @@ export interface InquiryNotice extends ChildNotice {
   readonly inquirer: ParentRun
   /** The id of the failed child, if the target is a request to retry that child. */
   readonly again?: string | undefined
+  /**
+   * Set if the parent has retried the child. If the child has failed in an earlier retry round, a merge has discarded
+   * the retry, so the child is retried again. Older releases report that failure instead.
+   */
+  readonly retryRound?: number
 }
 
 export function isOutcomeInquiry({ name }: Pick<Definition, 'name'>): boolean {
@@ -112,13 +117,27 @@ export function isOutcomeInquiry({ name }: Pick<Definition, 'name'>): boolean {
 export function outcomeInquiriesFor({ id, extras }: Definition, now: number): Uint8Array[] {
   const inquirer = extras?.parent
   if (inquirer === undefined) return []
-  const notice: InquiryNotice = {
-    parent: { task: id, life: -1, instant: -1, child: '' },
-    ok: false,
-    inquirer,
-    again: extras?.again,
-  }
+  const notice: InquiryNotice = { ...emptyNoticeTo(id), inquirer, again: extras?.again }
   return [writeNotice('inquiry', id, `${id} inquiry ${inquirer.life}`, now, notice)]
+}
+
+/**
+ * Builds the notice that asks a retried child for its outcome (retried-children.ts). `inquirer` names the parent's step
+ * that waits for the retry.
+ */
+export function encodeRetryInquiry(
+  id: string,
+  inquirer: ParentRun,
+  retryRound: number,
+  now: number,
+): Uint8Array {
+  const notice: InquiryNotice = { ...emptyNoticeTo(id), inquirer, retryRound }
+  return writeNotice('inquiry', id, `${id} retry ${inquirer.life} ${inquirer.child}`, now, notice)
+}
+
+/** Returns a child outcome for a nonexistent run of the task. */
+function emptyNoticeTo(task: string): ChildNotice {
+  return { parent: { task, life: -1, instant: -1, child: '' }, ok: false }
 }
 
 export function isNotice({ name }: Pick<Definition, 'name'>): boolean {

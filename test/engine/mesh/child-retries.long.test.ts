@@ -1,6 +1,6 @@
 /** A parent retries a failed child while the owner of one of them has not yet seen the latest change. */
 
-import { expect, test } from 'vitest'
+import { expect, onTestFinished, test } from 'vitest'
 import { EXACTLY_ONCE, idsOf, StrictFixture } from './strict-fixture.ts'
 
 const ONE_ATTEMPT = { retry: { max: 1 } } as const
@@ -136,3 +136,43 @@ test('an expired child is replaced without waiting for a crashed node if all nod
   await bed.done(bed.api.retry('t'), 10_000)
   expect(await bed.done(bed.api.result('t'), 2000)).toMatchObject({ state: 'completed' })
 })
+
+test.each([
+  { created: 'before', end: 'completion', result: 'first' },
+  { created: 'during', end: 'completion', result: 'first' },
+  { created: 'during', end: 'failure', result: 'retried' },
+])(
+  'a parent continues if a merge replaces its retry with a reported $end of a child created $created a partition',
+  async ({ created, end, result }) => {
+    const bed = new StrictFixture(2, { routed: true, replicas: 2 })
+    onTestFinished(() => bed.stop())
+    const [reporter, retrier] = bed.nodes
+    const [parentAfter, after] = created === 'before' ? ['0s', '60s'] : ['60s', '0s']
+    let isHealed = false
+    bed.handle('parent', async (run, node) => {
+      // The children that are created later win the merge.
+      if (node === reporter && !isHealed) await node.sleep(2000)
+      return run.all(['flaky', 'slow'].map(name => ({ name, after, ...ONE_ATTEMPT })))
+    })
+    bed.handle('flaky', async (run, node) => {
+      if (isHealed) return 'retried'
+      if (node === reporter && end === 'completion') return 'first'
+      if (run.attempt === 1) throw new Error('broken')
+      await node.sleep(1_000_000)
+    })
+    // The reporter's copy of the parent receives the first outcome, and still waits for this child at the merge.
+    bed.handle('slow', (_, node) => (node === reporter ? node.sleep(60_000) : undefined))
+    await bed.found()
+    const retry = { max: 2, kind: 'fixed', base: 1 } as const
+    await bed.done(bed.api.schedule({ id: 't', name: 'parent', after: parentAfter, retry }), 10_000)
+    await bed.advance(5000)
+    bed.isolate(reporter!)
+    await bed.advance(75_000)
+    expect(bed.entered).toContainEqual(
+      expect.objectContaining({ node: retrier!.number, task: 't', attempt: 2 }),
+    )
+    isHealed = true
+    await bed.heal()
+    expect(await bed.resultOf('t')).toEqual([result, null])
+  },
+)

@@ -14,7 +14,7 @@ import { runIdOf } from '../../../model/task/ids.ts'
 import { type ChildNotice, writeNotice } from '../../../model/task/notices.ts'
 import { isStrict } from '../../../model/task/policy.ts'
 import type { Run } from '../../../model/task/record.ts'
-import type { RunEnd } from '../../../model/task/states.ts'
+import { isRunEnd, type RunEnd } from '../../../model/task/states.ts'
 import {
   type AwaitedChildren,
   awaitedChildrenOf,
@@ -92,7 +92,7 @@ export class ChildTasks {
   ): Uint8Array {
     const isDead =
       run?.state === 'failed' && dead !== undefined && dead.definition.policy.guarantee !== 'at-most-once'
-    const end = childNotice(id, (run?.state ?? 'unknown') as RunEnd, run?.body ?? NO_BODY)
+    const end = childNotice(id, finalStateOf(run), run?.body ?? NO_BODY)
     const notice: ChildNotice = {
       parent,
       id,
@@ -189,7 +189,7 @@ export class ChildTasks {
    * Retries a failed child for its parent, unless a user already has. Also records the key of the parent's step, so
    * that the child's next outcome is delivered only once that step has reached the parent's owner.
    */
-  #retryForParentStep(run: LiveRun, key: string | undefined): void {
+  retryForParentStep(run: LiveRun, key: string | undefined): void {
     run.steps ??= new Steps()
     run.steps.add(noteEntry(run.steps, NOTE.retriedAs, key))
     if (run.state === 'failed') this.#restart(run)
@@ -210,7 +210,7 @@ export class ChildTasks {
       return false
     }
     if (failed !== undefined && (!isTaskFinished(failed) || run?.state === 'failed')) {
-      if (run !== undefined) this.#retryForParentStep(run as LiveRun, definition.extras?.parent?.child)
+      if (run !== undefined) this.retryForParentStep(run as LiveRun, definition.extras?.parent?.child)
       lifecycle.expiry.drop(record)
     } else if (run?.state === 'completed')
       lifecycle.writer.writeWithFollowUps(
@@ -228,6 +228,12 @@ export function isFailureNotReplicatedYet(request: LiveRecord, child: LiveRecord
   const failedRound = request.definition.extras?.againRound ?? 0
   const round = child.runs.at(-1)?.retryRound ?? 0
   return round < failedRound || (round === failedRound && !isTaskFinished(child))
+}
+
+/** A finished task keeps an open run only if its cancellation was merged with a retry. */
+function finalStateOf(run: Run | undefined): RunEnd {
+  if (run === undefined) return 'unknown'
+  return isRunEnd(run.state) ? run.state : 'cancelled'
 }
 
 function childNumberInGroup(group: StepEntry, child: string): number {

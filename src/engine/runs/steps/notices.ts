@@ -25,7 +25,7 @@ import { isTaskFinished } from '../../../model/task/transitions.ts'
 import { ENDED_RUNS_MAX } from '../../store/change-applier.ts'
 import { applyInheritedAction, type InheritanceParts, reopenFinishedTask } from '../inheritance.ts'
 import type { RunContext } from '../lifecycle/host.ts'
-import type { LiveRecord } from '../live-run.ts'
+import type { LiveRecord, LiveRun } from '../live-run.ts'
 import type { OwnedTask } from '../ownership.ts'
 import { type ChildTasks, isFailureNotReplicatedYet } from './children.ts'
 import type { ResultChunks } from './result-chunks.ts'
@@ -90,7 +90,7 @@ export class NoticeProcessor {
       const { id, definition } = record
       const again = definition.extras?.again
       if (isChunkDeletionNotice(definition)) this.#loadThenApply(record, () => this.#sweep(record))
-      else if (isOutcomeInquiry(definition)) this.#loadThenApply(record, () => this.#respondToInquiry(record))
+      else if (isOutcomeInquiry(definition)) this.#loadThenApply(record, () => this.#executeInquiry(record))
       else if (mayReopen(record)) this.#loadThenApply(record, () => this.#deliverInheritedTrigger(record))
       else if (again !== undefined) this.#loadThenApply(record, () => this.#retryChild(record, again))
       else {
@@ -225,13 +225,38 @@ export class NoticeProcessor {
     return () => undefined
   }
 
+  /** Repeats a retry that a merge discarded, if the child has failed in an earlier round. Otherwise responds. */
+  async #executeInquiry(record: LiveRecord): Promise<() => void> {
+    const { store, commitLog, lifecycle, children } = this.#parts
+    const { inquirer, retryRound } = decodeNotice(record) as InquiryNotice
+    if (retryRound === undefined) return this.#respondToInquiry(record)
+    const id = noticeTargetOf(record.id)
+    const [read] = await store.loadForEngine([id])
+    if (read === undefined) return this.#respondToInquiry(record)
+    if (!hasFailedBefore(read, retryRound)) {
+      store.release(read)
+      return this.#respondToInquiry(record)
+    }
+    return () => {
+      const subject = this.#writableTargetOf(record, id)
+      if (subject === undefined) return
+      const child = this.#currentRecord(id, read)
+      if (child === undefined || !hasFailedBefore(child, retryRound)) return lifecycle.settle(record)
+      commitLog().atomically(subject, () => {
+        children.retryForParentStep(child.runs.at(-1) as LiveRun, inquirer.child)
+        lifecycle.expiry.drop(record)
+      })
+      lifecycle.settle(child)
+    }
+  }
+
   /**
    * Responds to a parent's query for a child's outcome, using committed state only. An unfinished child needs no
    * response, because it reports its outcome when it ends.
    */
   async #respondToInquiry(record: LiveRecord): Promise<() => void> {
     const { store, lifecycle, children, ownership, now } = this.#parts
-    const { inquirer, again } = decodeNotice(record) as InquiryNotice
+    const { inquirer, again, retryRound } = decodeNotice(record) as InquiryNotice
     let state = await this.#stateOfChild(record.range, noticeTargetOf(record.id))
     if (again !== undefined && !state.isPending && state.run === undefined) {
       // The ID belongs to a request to retry a child, so look up the retried child instead. Until the request has
@@ -250,7 +275,9 @@ export class NoticeProcessor {
       if (isPending) {
         // Until the parent's generations are merged, the earlier one can consume the child's notice and finish.
         const reportsToEarlier = (child?.definition.extras?.parent?.life ?? inquirer.life) < inquirer.life
-        return reportsToEarlier && mayLackChanges
+        // The child may have ended on the other side of a partition, and have reported that before the retry.
+        const mayHaveReported = retryRound !== undefined
+        return (reportsToEarlier || mayHaveReported) && mayLackChanges
           ? this.#postpone(record, ageMs)
           : lifecycle.expiry.drop(record)
       }
@@ -311,6 +338,11 @@ export class NoticeProcessor {
     if (isStrict(request.definition.policy) || store.lastGenerationOf(id) !== undefined) return false
     return ownership().mayLackTasks(request.range, ageMs)
   }
+}
+
+function hasFailedBefore({ runs }: LiveRecord, retryRound: number): boolean {
+  const run = runs.at(-1)
+  return run?.state === 'failed' && run.retryRound < retryRound
 }
 
 function decodeNotice({ definition }: LiveRecord): ChildNotice {
