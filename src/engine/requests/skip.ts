@@ -8,6 +8,7 @@
 
 import { CarillonError } from '../../errors.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
+import { isStrict } from '../../model/task/policy.ts'
 import { NEVER } from '../../model/task/record.ts'
 import { readInstant } from '../../model/task/schedule/instant.ts'
 import { Jitter } from '../../model/task/schedule/jitter.ts'
@@ -19,12 +20,14 @@ import { dependencyIdsOf } from '../../model/task/when.ts'
 import type { CallRequest } from '../../model/wire/calls.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
+import type { Ownership } from '../runs/ownership.ts'
 import { isFromCompletion, lastProcessedAt } from '../runs/schedule-exceptions.ts'
 import { addSkipSpan, removeSkipSpan, SKIPS_MAX, setSkips } from '../runs/skips.ts'
 import type { TaskStore } from '../store/task-store.ts'
 
 interface SkipParts {
   readonly lifecycle: Lifecycle
+  readonly ownership: Pick<Ownership, 'mayLackChanges'>
   readonly store: TaskStore<LiveRun>
   readonly now: () => number
   readonly hlc: () => number
@@ -88,7 +91,10 @@ export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, re
       'TOO_MANY',
       `Task "${id}" already has the maximum of ${SKIPS_MAX} skips. To exclude more dates, set \`except\` to a calendar.`,
     )
-  if (JSON.stringify(skips) !== JSON.stringify(schedule.skips ?? []))
+  // If another owner may have undone an existing skip, write the skip again so that its newer version wins.
+  const mayBeUndone =
+    undo !== true && !isStrict(definition.policy) && parts.ownership.mayLackChanges(record.range)
+  if (mayBeUndone || JSON.stringify(skips) !== JSON.stringify(before))
     setSkips(parts, record, skips, processedUpTo)
   const nextAt = record.definition.hasExtendedSchedule ? exceptions.upcoming(record) : record.nextAt
   // Undoing an explicit period also lists past occurrences, which a backfill can now run.

@@ -4,6 +4,7 @@
  * - The owner created a task that already existed on the other side. The surviving generation inherits the users' changes of the
  *   other generation (model/task/inheritance.ts).
  * - Both sides changed the same generation. An overridden cancel or skip is written again (model/task/overridden.ts).
+ * - Both sides executed the same `resume()` or replacement. A pause or cancel between the two executions is written again.
  * - Both sides created the same child for different generations of its parent. The parent of the superseded child asks for the end of
  *   the surviving child.
  * - A parent retried its child, and the merge ended or discarded that retry. The child is asked for its outcome again
@@ -14,16 +15,18 @@
  * The ids of the follow-ups derive from their content, so each takes effect once. The merge itself stays a join.
  */
 
+import type { PauseSnapshot } from '../../model/task/automatic-pause.ts'
 import type { ParentRun } from '../../model/task/definition.ts'
 import { runIdOf } from '../../model/task/ids.ts'
 import {
   areConcurrent,
   inheritanceNotices,
   misdirectedActions,
+  repeatsCancelledReplacement,
   revivesCancelled,
 } from '../../model/task/inheritance.ts'
 import { outcomeInquiriesFor } from '../../model/task/notices.ts'
-import { type Conflict, overriddenNotices } from '../../model/task/overridden.ts'
+import { type Conflict, overriddenNotices, restoredPauseNotices } from '../../model/task/overridden.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import { inquiriesForDiscardedRetry, inquiriesForFinishedRetry } from '../../model/task/retried-children.ts'
 import type { CopyVectors } from '../../protocols/replication/replica-host.ts'
@@ -40,7 +43,7 @@ interface ReconciliationParts extends EngineContext {
   readonly requestWindowMs: number
 }
 
-type RepairCause = LiveRecord | LiveRun | ParentRun
+type RepairCause = LiveRecord | LiveRun | ParentRun | PauseSnapshot
 
 interface Repair {
   readonly record: LiveRecord
@@ -58,12 +61,17 @@ export class PartitionReconciler {
   }
 
   /** Called after a change or a copied record from another node has been merged. */
-  applied({ record, before, ignored, ended, conflict, copy }: ApplyResult<LiveRun>): void {
+  applied(applied: ApplyResult<LiveRun>): void {
+    const { record, before, ignored, ended, conflict, copy, pausedBefore } = applied
     if (ignored !== undefined) this.#repairSupersededTask(ignored.loser, ignored.winner, copy?.receiver)
     if (record === undefined) return
     if (before !== undefined) this.#repairSupersededTask(before, record, copy?.sender)
     if (isMarker(record.definition)) return this.#repairLateSubscription(record, copy)
     if (conflict !== undefined) this.#repairConflict(record, conflict)
+    if (applied.isRepeatedResume === true && pausedBefore !== undefined) {
+      const notices = restoredPauseNotices(record, pausedBefore, this.#parts.now())
+      if (notices.length > 0) this.#add(pausedBefore, { record, followUps: () => notices })
+    }
     this.#repairRetriedChild(record)
     const { when } = this.#parts.lifecycle
     if (ended.length === 0 || !when.isAwaited(record)) return
@@ -79,14 +87,16 @@ export class PartitionReconciler {
    */
   #repairSupersededTask(loser: LiveRecord, winner: LiveRecord, seen: VersionVector | undefined): void {
     const { now, requestWindowMs } = this.#parts
-    const isConcurrent = areConcurrent(loser, winner)
+    const isRevived = repeatsCancelledReplacement(loser, winner, requestWindowMs)
+    const isConcurrent = isRevived || areConcurrent(loser, winner)
     const inherits = isConcurrent || misdirectedActions(loser, winner).length > 0
     const inquires = loser.definition.extras?.parent?.life !== winner.definition.extras?.parent?.life
     const retries = inquiriesForDiscardedRetry(loser, now())
     if (!(inherits || inquires || retries.length > 0)) return
     // A stale loser needs no repair, with one exception: a retried request recreated a cancelled task. That happens if
     // the replica received the cancellation without the original creation, and so could not deduplicate the retry.
-    if (seen?.coversAll(loser.dots) === true && !revivesCancelled(loser, winner, requestWindowMs)) return
+    const isStale = !isRevived && seen?.coversAll(loser.dots) === true
+    if (isStale && !revivesCancelled(loser, winner, requestWindowMs)) return
     this.#add(loser, {
       record: winner,
       followUps: () => [

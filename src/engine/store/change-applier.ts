@@ -65,6 +65,8 @@ export interface ApplyResult<R extends Run> {
   readonly hasUnwrittenTimes?: boolean
   /** Set if the task was paused before the merge. */
   readonly pausedBefore?: PauseSnapshot | undefined
+  /** True if the change resumes the task for a request that another owner had already executed. */
+  readonly isRepeatedResume?: boolean
   readonly conflict?: Conflict | undefined
   readonly copy?: CopyVectors | undefined
 }
@@ -96,6 +98,7 @@ export class ChangeApplier<R extends Run> {
     const isOutbox = memory.isOutbox(range, change.id)
     if (base === undefined && change.definition !== undefined)
       this.#noteRecreated(change.definition, isOutbox, { range, actor })
+    const isRepeatedResume = change.register?.what === 'resumed' && this.#repeatsRequest(change, actor)
     recordRequests(requests, change, { range, actor, n }, isOutbox, now)
     const alreadyEnded = endedRunsOf(base)
     const unwritten = unjournaledRunsOf(base)
@@ -120,7 +123,21 @@ export class ChangeApplier<R extends Run> {
     const ended = this.#collectEndedRuns(record, alreadyEnded)
     const hasUnwrittenTimes = unwritten.length > 0 && unwritten.some(isWrittenInOtherVersion)
     const pausedBefore = record === base ? pause : undefined
-    return { record, before, ended, forgotten: NONE, conflict, hasUnwrittenTimes, pausedBefore }
+    return {
+      record,
+      before,
+      ended,
+      forgotten: NONE,
+      conflict,
+      hasUnwrittenTimes,
+      pausedBefore,
+      isRepeatedResume,
+    }
+  }
+
+  #repeatsRequest({ request }: Change, actor: number): boolean {
+    const first = request && this.#parts.requests.peek(request.caller, request.n)?.dot
+    return first !== undefined && first.actor !== actor
   }
 
   #displace(record: TaskRecord<R>, strictLife: number): void {

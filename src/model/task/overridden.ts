@@ -4,6 +4,7 @@
  * skips that a merge has overridden, and encodes them as notices. Tested by: test/engine/mesh/concurrent-changes.test.ts.
  */
 
+import { isAutomatic, type PauseSnapshot } from './automatic-pause.ts'
 import type { Change } from './change.ts'
 import type { Definition } from './definition.ts'
 import { haveSameRequestId } from './inheritance.ts'
@@ -54,6 +55,20 @@ export function overriddenNotices(record: TaskRecord, conflict: Conflict, now: n
   return skips.length === 0
     ? []
     : [encodeInheritanceNotice(id, life, { kind: 'skips', skips, against: hlc }, now)]
+}
+
+/**
+ * Returns the notice that restores a user's pause, after a repeated `resume()` request has ended it. The notice's
+ * timestamp directly follows that resume, so every later pause or resume still wins.
+ */
+export function restoredPauseNotices(
+  record: TaskRecord,
+  { version }: PauseSnapshot,
+  now: number,
+): Uint8Array[] {
+  const { id, life, paused, pausedVersion } = record
+  if (paused || pausedVersion === undefined || isAutomatic(version) || hasEnded(record)) return []
+  return [encodeInheritanceNotice(id, life, { kind: 'pause', paused: true, hlc: pausedVersion.hlc + 1 }, now)]
 }
 
 /**

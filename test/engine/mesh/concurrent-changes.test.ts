@@ -27,6 +27,7 @@ const CASES: Record<string, readonly [first: Call[], second: Call[], expected: o
   'skip-then-skip': [[skip(2)], [skip(3)], { nextAt: hour(4) }],
   'skips-then-skips': [[skip(2), skip(4), skip(6)], [skip(3), skip(5)], { nextAt: hour(7) }],
   'skip-then-replacement': [[skip(2)], [schedule(1)], { payload: 1, nextAt: hour(3) }],
+  'undo-then-repeated-skip': [[undo], [skip(1)], { nextAt: hour(2) }],
   'skip-then-undo': [[skip(2)], [undo], { nextAt: hour(1) }],
 }
 

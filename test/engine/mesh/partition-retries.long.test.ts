@@ -154,6 +154,41 @@ describe.each([
   })
 })
 
+test('a retried resume keeps a later pause, and a retried replacement keeps a later cancel', async () => {
+  await start(4)
+  const hourly = (id: string, payload: number) => ({ ...HOURLY, id, payload })
+  const resume = (node: Node, id: string, requestId: string) => node.resume(id, { requestId })
+  const replace = async (node: Node, id: string, requestId: string) =>
+    void (await node.schedule(hourly(id, 2), { requestId }))
+  const cases = [
+    { id: 'paused', call: resume, change: 'pause', secondRequest: 'paused', expected: { state: 'paused' } },
+    {
+      id: 'resumed',
+      call: resume,
+      change: 'pause',
+      secondRequest: 'new 1',
+      expected: { state: 'scheduled' },
+    },
+    { id: 'cancelled', call: replace, change: 'cancel', secondRequest: 'cancelled', expected: null },
+    { id: 'recreated', call: replace, change: 'cancel', secondRequest: 'new 2', expected: { payload: 2 } },
+  ] as const
+  await bed.call(node => node.schedule(cases.map(({ id }) => hourly(id, 1))))
+  for (const id of ['paused', 'resumed']) await bed.call(node => node.pause(id))
+  await bed.advance(5000)
+  const [one, other] = await split()
+  for (const { id, call, change, secondRequest } of cases) {
+    await on<unknown>(one, node => call(node, id, id))
+    await bed.advance(10)
+    await on<unknown>(other, node => node[change](id))
+    await bed.advance(10)
+    await on<unknown>(other, node => call(node, id, secondRequest))
+  }
+  await heal()
+  for (const { id, expected } of cases)
+    expect.soft({ task: await task(id) }, id).toMatchObject({ task: expected })
+  await bed.expectConverged()
+})
+
 test('a cancel outlasts a retried creation whose only replica returns minutes after the partition', async () => {
   await start(4, 2)
   const [one, late] = await split()
