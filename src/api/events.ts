@@ -11,6 +11,7 @@ import type { CallRequest, CallResponses } from '../model/wire/calls.ts'
 import {
   type EventBatch,
   type EventFilter,
+  HEARTBEAT_MS,
   type MeshEvent,
   matchesEvent,
   readBatch,
@@ -28,6 +29,8 @@ const LONG_POLL_MS = 5000
 const RETRY_DELAY_MS = 500
 /** The pause between polls, which lets events accumulate into one response. */
 const POLL_PAUSE_MS = 20
+/** A reachable node's first batch arrives within this time. */
+const FIRST_BATCH_WITHIN_MS = 2 * HEARTBEAT_MS
 /** Maximum number of (node, topic) pairs whose sequence numbers are tracked. A restarted node counts as a new node. */
 const TRACKED_EVENT_SOURCES_MAX = 10_000
 
@@ -36,6 +39,8 @@ export class EventFeed {
   readonly #recentEvents = new RecentEvents()
   /** The next expected sequence number, keyed by node incarnation and topic. */
   readonly #nextSequence = new Map<string, number>()
+  /** When each topic gained its first reader, in monotonic ms. */
+  #watchedSince = new Map<string, number>()
   readonly #watcherClosers = new Set<() => void>()
   #topics: readonly string[] = []
   /** The cursor from the last response. */
@@ -134,6 +139,8 @@ export class EventFeed {
     const topics = [...wanted]
     if (topics.length === this.#topics.length && topics.every(topic => this.#topics.includes(topic))) return
     this.#topics = topics
+    const now = this.#parts.clock.monotonic()
+    this.#watchedSince = new Map(topics.map(topic => [topic, this.#watchedSince.get(topic) ?? now]))
     // Discard the sequence numbers of unwatched topics. Otherwise, subscribing again would report a false gap.
     for (const source of this.#nextSequence.keys())
       if (!wanted.has(source.slice(source.indexOf(' ') + 1))) this.#nextSequence.delete(source)
@@ -160,8 +167,9 @@ export class EventFeed {
         // A newer poll loop has replaced this one. It uses the same cursor, so this response can be dropped.
         if (this.#polling !== polling) return
         this.#cursor = response.after
-        for (const text of response.batches) this.#receiveBatch(text)
-        if (response.batches.length === 0) pauseMs = 0
+        let eventCount = 0
+        for (const text of response.batches) eventCount += this.#receiveBatch(text)
+        if (eventCount === 0) pauseMs = 0
       } catch (error) {
         if (this.#polling !== polling) return
         if (isCarillonError(error, 'ENGINE_STOPPED') || isCarillonError(error, 'CLOSED')) {
@@ -174,25 +182,40 @@ export class EventFeed {
     }
   }
 
-  #receiveBatch(text: string): void {
+  /** Returns the number of events that the batch added to the buffer. */
+  #receiveBatch(text: string): number {
     let batch: EventBatch
     try {
       batch = readBatch(text)
     } catch (error) {
       // Skip a corrupt batch. The next batch's sequence number will reveal the gap.
-      if (error instanceof CorruptBytes) return
+      if (error instanceof CorruptBytes) return 0
       throw error
     }
     const { node, start, topic, at, first, events } = batch
     const source = `${start} ${topic}`
     const expected = this.#nextSequence.get(source)
     // Gossip can reorder batches. Drop a late batch, because its events were already reported as a gap.
-    if (expected !== undefined && first < expected) return
+    if (expected !== undefined && first < expected) return 0
     if (this.#nextSequence.size >= TRACKED_EVENT_SOURCES_MAX) this.#nextSequence.clear()
     this.#nextSequence.set(source, first + events.length)
     const missing = expected === undefined ? 0 : first - expected
-    const gap: MeshEvent[] = missing > 0 ? [{ type: 'gap', count: missing, at, node }] : []
-    this.#recentEvents.add(topic, [...gap, ...events], text.length)
+    const hasGap = expected === undefined ? this.#isLateFirstBatch(batch) : missing > 0
+    const added: readonly MeshEvent[] = hasGap
+      ? [{ type: 'gap', count: missing, at, node }, ...events]
+      : events
+    if (added.length > 0) this.#recentEvents.add(topic, added, text.length)
+    return added.length
+  }
+
+  /**
+   * Whether the node was unreachable before its first batch arrived. No earlier sequence number exists to reveal the
+   * events that were lost in that time.
+   */
+  #isLateFirstBatch({ topic, uptimeMs = 0 }: EventBatch): boolean {
+    const now = this.#parts.clock.monotonic()
+    const watchedMs = now - (this.#watchedSince.get(topic) ?? now)
+    return Math.min(watchedMs, uptimeMs) > FIRST_BATCH_WITHIN_MS
   }
 }
 

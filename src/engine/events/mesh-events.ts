@@ -60,8 +60,10 @@ export class MeshEvents {
     })
     events.subscribe(this.#eventPublisher)
     topics?.listen({
-      subscribersChanged: (topic, isSubscribed) =>
-        this.#setSubscribed(this.#remoteTopics, topic, isSubscribed),
+      subscribersChanged: (topic, isSubscribed) => {
+        // The settings topic carries no event batches, so it must not get heartbeats.
+        if (topic !== SETTINGS_TOPIC) this.#setSubscribed(this.#remoteTopics, topic, isSubscribed)
+      },
       message: (topic, bytes) => {
         // An unreadable message is ignored. Subscribers see it as a gap.
         const text = tryDecode(() => utf8Of(bytes))

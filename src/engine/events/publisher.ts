@@ -2,6 +2,9 @@
  * Publishes this node's events on the topics (model/wire/events.ts) that have subscribers. The first event is sent at
  * the end of its turn. After that, each topic sends at most 20 batches per second. Events that do not fit are dropped
  * and counted, so a subscriber cannot slow down a busy node.
+ *
+ * A subscriber detects lost events only when a later batch arrives. Each topic therefore sends a heartbeat, which is a
+ * batch that may be empty, when the topic gains a subscriber and every `HEARTBEAT_MS` while it has one.
  */
 
 import { utf8Of } from '../../lib/bytes.ts'
@@ -20,6 +23,7 @@ import { dependencyIdsOf } from '../../model/task/when.ts'
 import {
   EVENTS_TOPIC,
   type EventError,
+  HEARTBEAT_MS,
   handlerTopic,
   isRunsTopic,
   MEMBERS_TOPIC,
@@ -83,20 +87,34 @@ export class EventPublisher {
   #membersBatch: Batch | undefined
   /** The batches that have something to send. */
   readonly #pendingBatches = new Set<Batch>()
+  readonly #startedAt: number
+  /** Set only while a topic has a subscriber. */
+  #heartbeatTimer: Timer | undefined
+  #isStopped = false
 
   constructor(parts: EventPublisherParts) {
     this.#parts = parts
+    this.#startedAt = parts.clock.monotonic()
   }
 
   /** Sets whether a topic has any local or remote subscriber. */
   setSubscribed(topic: string, isSubscribed: boolean): void {
-    if (isSubscribed === this.#subscribedTopics.has(topic)) return
+    if (isSubscribed !== this.#subscribedTopics.has(topic)) this.#changeSubscription(topic, isSubscribed)
+    if (isSubscribed) this.#markPending(this.#batchOf(topic))
+    this.#updateHeartbeatTimer()
+  }
+
+  #changeSubscription(topic: string, isSubscribed: boolean): void {
     if (isSubscribed) this.#subscribedTopics.add(topic)
     else this.#subscribedTopics.delete(topic)
+    const wasSubscribedBefore = this.#batches.has(topic)
     const batch = isSubscribed ? this.#batchOf(topic) : undefined
     // Events were not counted while there was no subscriber. Skip a number, so that a subscriber returning from a
     // partition sees a gap.
-    if (batch !== undefined && batch.texts.length === 0 && batch.next > 0) batch.first = ++batch.next
+    if (batch !== undefined && wasSubscribedBefore) {
+      batch.next++
+      if (batch.texts.length === 0) batch.first = batch.next
+    }
     if (topic === EVENTS_TOPIC) this.#otherEventsBatch = batch
     else if (topic === MEMBERS_TOPIC) this.#membersBatch = batch
     else if (topic === RUNS_TOPIC) this.#allRunsBatch = batch
@@ -106,6 +124,19 @@ export class EventPublisher {
       else this.#handlerBatches.set(name, batch)
     }
     this.#parts.runsAreWatched(this.#allRunsBatch !== undefined || this.#handlerBatches.size > 0)
+  }
+
+  #updateHeartbeatTimer(): void {
+    if (this.#isStopped || this.#subscribedTopics.size === 0) {
+      this.#heartbeatTimer?.cancel()
+      this.#heartbeatTimer = undefined
+      return
+    }
+    this.#heartbeatTimer ??= this.#parts.clock.setTimer(HEARTBEAT_MS, () => {
+      this.#heartbeatTimer = undefined
+      for (const topic of this.#subscribedTopics) this.#markPending(this.#batchOf(topic))
+      this.#updateHeartbeatTimer()
+    })
   }
 
   #batchOf(topic: string): Batch {
@@ -311,8 +342,10 @@ export class EventPublisher {
     const { topic, first, next, texts } = batch
     this.#pendingBatches.delete(batch)
     const { clock, self, send } = this.#parts
-    send(topic, serializeBatch({ ...self(), topic, at: clock.now(), first }, texts))
-    batch.sentAt = now
+    const uptimeMs = Math.floor(now - this.#startedAt)
+    send(topic, serializeBatch({ ...self(), topic, at: clock.now(), first, uptimeMs }, texts))
+    // A heartbeat must not delay the next event.
+    if (next > first) batch.sentAt = now
     batch.first = first + texts.length
     batch.texts.length = 0
     batch.bytes = 0
@@ -323,6 +356,8 @@ export class EventPublisher {
   }
 
   stop(): void {
+    this.#isStopped = true
+    this.#updateHeartbeatTimer()
     for (const { timer } of this.#batches.values()) timer?.cancel()
   }
 }

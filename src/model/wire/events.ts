@@ -9,7 +9,7 @@
  * - `members`: membership changes as the watched node sees them. These are not sent to other nodes.
  *
  * Each node numbers its events per topic, including the events that it drops. A reader can therefore detect every gap,
- * wherever the events were lost.
+ * wherever the events were lost. Heartbeats carry the current number, so detection does not depend on later events.
  */
 
 import { CorruptBytes } from '../../lib/bytes.ts'
@@ -264,6 +264,9 @@ export const RUNS_TOPIC = 'runs'
 export const EVENTS_TOPIC = 'events'
 export const MEMBERS_TOPIC = 'members'
 
+/** The interval at which a node sends a batch, even an empty one, on each topic that has subscribers. */
+export const HEARTBEAT_MS = 5000
+
 /** The maximum number of topics in one `watch` request. */
 export const WATCHED_TOPICS_MAX = 100
 
@@ -303,15 +306,17 @@ export interface EventBatch {
   readonly at: number
   /** The sequence number of the first event. A jump from the previous batch means that events were lost. */
   readonly first: number
+  /** How long the node has been running, ms. Older releases omit this field and send no heartbeats. */
+  readonly uptimeMs?: number | undefined
   readonly events: readonly MeshEvent[]
 }
 
 /** Builds a batch's JSON from serialized events, which omit their `node` field. */
 export function serializeBatch(
-  { node, start, topic, at, first }: Omit<EventBatch, 'events'>,
+  { node, start, topic, at, first, uptimeMs }: Omit<EventBatch, 'events'>,
   events: readonly string[],
 ): string {
-  const head = JSON.stringify({ node, start, topic, at, first })
+  const head = JSON.stringify({ node, start, topic, at, first, uptimeMs })
   return `${head.slice(0, -1)},"events":[${events.join(',')}]}`
 }
 
@@ -323,7 +328,7 @@ export function readBatch(text: string): EventBatch {
   } catch (cause) {
     throw new CorruptBytes('the event batch is not valid JSON', { cause })
   }
-  const { node, start, topic, at, first, events } = (value ?? {}) as {
+  const { node, start, topic, at, first, uptimeMs, events } = (value ?? {}) as {
     readonly [field in keyof EventBatch]?: unknown
   }
   const areStrings = [node, start, topic].every(each => typeof each === 'string')
@@ -339,6 +344,7 @@ export function readBatch(text: string): EventBatch {
       at: at as number,
       first: first as number,
     },
+    ...(typeof uptimeMs === 'number' ? { uptimeMs } : {}),
     // Event types are not validated, because newer versions may add types.
     events: events.map(({ at, ...event }) => ({ ...event, at, node }) as MeshEvent),
   }

@@ -140,3 +140,21 @@ test('a period without subscribers leaves a gap in the sequence numbers', async 
     [2, 1],
   ])
 })
+
+test('a topic sends heartbeats only while it has a subscriber', async () => {
+  await clock.advanceBy(60_000)
+  expect(sent).toEqual([])
+  eventPublisher.setSubscribed('runs', true)
+  await clock.advanceBy(1)
+  start(recordOf('mail'))
+  await clock.advanceBy(1)
+  expect(numbers()).toEqual([
+    [0, 0],
+    [0, 1],
+  ])
+  await clock.advanceBy(5000)
+  expect(numbers().slice(2)).toEqual([[1, 0]])
+  eventPublisher.setSubscribed('runs', false)
+  await clock.advanceBy(60_000)
+  expect(sent).toHaveLength(3)
+})

@@ -83,6 +83,67 @@ test('events lost in a partition are reported as a gap, and delivery resumes', a
   expect(events.filter(event => 'task' in event && /^t1\d\d$/.test(event.task))).toHaveLength(30)
 })
 
+/** Isolates the first node while 30 runs finish on the other two, and ends the partition. No traffic follows. */
+async function finishRunsInPartition(duringPartition?: () => void): Promise<void> {
+  const [first, ...others] = bed.nodes as [FixtureNode, ...FixtureNode[]]
+  const tasks = Array.from({ length: 30 }, (_, i) => ({ name: 'work', id: `t${i}`, after: 15_000 }))
+  await bed.done(first.api.schedule(tasks.map(task => ({ ...task, guarantee: 'exactly-once' as const }))))
+  await bed.advance(1000)
+  bed.switch.partition(
+    [first.host],
+    others.map(({ host }) => host),
+  )
+  duringPartition?.()
+  await bed.advance(40_000)
+  expect(bed.entered).toHaveLength(30)
+  bed.switch.heal()
+  await bed.settled()
+  await bed.advance(6000)
+}
+
+/** Returns the number of nodes whose events were reported as lost. */
+const nodesWithGaps = (events: readonly MeshEvent[]): number =>
+  new Set(events.filter(({ type }) => type === 'gap').map(({ node }) => node)).size
+
+test('a watcher receives a gap after a partition, even if no event follows', async () => {
+  await meshOf(3)
+  const events = watched(bed.nodes[0] as FixtureNode, { types: ['run'] })
+  await bed.advance(1000)
+  await finishRunsInPartition()
+  expect(nodesWithGaps(events)).toBe(2)
+})
+
+test('an isolated watcher receives a gap if another watcher kept the topic subscribed', async () => {
+  await meshOf(3)
+  const events = watched(bed.nodes[0] as FixtureNode, { types: ['run'] })
+  watched(bed.nodes[1] as FixtureNode, { types: ['run'] })
+  await bed.advance(1000)
+  await finishRunsInPartition()
+  expect(nodesWithGaps(events)).toBe(2)
+})
+
+test('a watcher that starts during a partition receives a gap after the partition', async () => {
+  await meshOf(3)
+  let events: MeshEvent[] = []
+  await finishRunsInPartition(() => {
+    events = watched(bed.nodes[0] as FixtureNode, { types: ['run'] })
+  })
+  expect(nodesWithGaps(events)).toBe(2)
+})
+
+test('a healthy mesh reports no gap when watchers start and a node joins', async () => {
+  await meshOf(3)
+  await bed.advance(30_000)
+  const early = watched(bed.nodes[0] as FixtureNode)
+  await schedule(0, 30)
+  await bed.advance(30_000)
+  const late = watched(bed.nodes[1] as FixtureNode)
+  await bed.advance(30_000)
+  await bed.restart(bed.add())
+  await bed.advance(30_000)
+  expect(nodesWithGaps([...early, ...late])).toBe(0)
+})
+
 test('runs that finish during a storage outage are reported after it ends', async () => {
   await meshOf(3)
   const events = watched(bed.nodes[0] as FixtureNode, { types: ['run'] })
