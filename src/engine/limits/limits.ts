@@ -8,6 +8,7 @@
  */
 
 import { CarillonError } from '../../errors.ts'
+import { TimerGroup } from '../../lib/timer-group.ts'
 import {
   type HandlerLimit,
   isRateOverride,
@@ -72,9 +73,11 @@ export class Limits {
   readonly #contended = new Set<LimitAllowance>()
   /** The number of dispatched runs that have yet to take their rate tokens in a worker, by handler and tenant. */
   readonly #sentAhead = new Map<string, number>()
+  /** A run that outlives a graceful shutdown never releases its permit, so `stop` must cancel the permit's timer. */
+  readonly #permitTimers = new TimerGroup()
   readonly #permitHost: PermitHost = {
     now: () => this.#now,
-    setTimer: (ms, callback) => this.#parts.clock.setTimer(ms, callback),
+    setTimer: (ms, callback) => this.#permitTimers.set(this.#parts.clock, ms, callback),
     changed: allowance => this.#onAllowanceChanged(allowance),
   }
   readonly #reservations = new Reservations(this.#permitHost)
@@ -475,6 +478,7 @@ export class Limits {
   stop(): void {
     this.#isStopped = true
     this.pauses.stop()
+    this.#permitTimers.stop()
     this.#resumeTimer?.cancel()
     this.#timer?.cancel()
   }

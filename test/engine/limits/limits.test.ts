@@ -43,6 +43,23 @@ test('a standalone node grants itself permits up to the limit and has no timers 
   expect(clock.pending).toBe(0)
 })
 
+test('stopping leaves no timer for runs that still hold a permit of a shared rate limit', () => {
+  const { clock, limits, start } = nodeWith()
+  const all = { rate: { max: 10, periodMs: 1000 } }
+  limits.setLimit('work', { all, uses: [{ name: 'api', all }] })
+  start()
+  clock.advance(1)
+  const [startsBefore, startsAfter] = [1, 2].map(() => {
+    expect(start()).toBe(true)
+    return limits.take()
+  })
+  clock.advance(0)
+  startsBefore?.begin()
+  limits.stop()
+  startsAfter?.begin()
+  expect(clock.pending).toBe(0)
+})
+
 test('a stricter limit applies as soon as it is received', () => {
   const { clock, limits, start } = nodeWith()
   limits.setLimit('work', { all: { concurrency: 5 } })
