@@ -103,7 +103,7 @@ function describeEvent(event: MeshEvent, { now, zone }: CommandContext, nameOf: 
     case 'gap':
       return event.count === 0
         ? 'the connection was lost: events may be missing'
-        : `${event.count} events were dropped because they arrived too fast`
+        : `${event.count} events were dropped because they arrived too fast or a node was unreachable`
     default:
       // An event type from a newer version of Carillon.
       return JSON.stringify(event)

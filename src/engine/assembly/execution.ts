@@ -94,7 +94,11 @@ export class Execution implements LifecycleHost {
     this.takeover = this.#createTakeover(context)
     this.clockRewind = new ClockRewind({ ...context, lifecycle })
     const { requestWindowMs } = options.store
-    this.reconciliation = new PartitionReconciler({ ...context, lifecycle, requestWindowMs })
+    const hasOlderMember = (): boolean => {
+      const { mesh } = this.#engine
+      return mesh?.nodes.some(node => mesh.capabilities.lacks(node, 'strict-commit')) === true
+    }
+    this.reconciliation = new PartitionReconciler({ ...context, lifecycle, requestWindowMs, hasOlderMember })
   }
 
   get followUps(): FollowUpScheduler {

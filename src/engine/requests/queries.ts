@@ -219,7 +219,7 @@ export class Queries {
     // Prefer history entries, which have more detail. Runs that the history only counts appear briefly in the recent
     // results.
     const past = (await this.#history.ofTask(id, life, max)).filter(isRun)
-    const ended = [...past, ...kept]
+    const ended = withoutOverriddenEnds([...past, ...kept])
     for (const view of ended) {
       if (seen.has(view.id)) continue
       seen.add(view.id)
@@ -273,7 +273,7 @@ export class Queries {
       parsedRunId === undefined ? ended[0] : ended.find(each => each.run.instant === parsedRunId.instant)
     if (found !== undefined) return endedRunView(found, record)
     const all = await this.#history.ofTask(taskId, parsedRunId?.life ?? record?.life, RUNS_MAX)
-    const past = all.filter(isRun)
+    const past = withoutOverriddenEnds(all.filter(isRun))
     const last = parsedRunId === undefined ? past[0] : past.find(run => run.id === id)
     if (last !== undefined) return last
     // A generated ID implies that the task once existed, so it gets NO_RESULT instead.
@@ -391,6 +391,15 @@ export function notFound(id: string): CarillonError {
 /** Returns false for history entries that record skipped occurrences, for which no run existed. */
 function isRun({ error }: RunView): boolean {
   return error === undefined || !('from' in error)
+}
+
+/**
+ * Removes the other outcomes of runs that have completed. Both sides of a partition can end an at-least-once run. The
+ * completion wins the merge, although the other outcome may be the newer history entry.
+ */
+function withoutOverriddenEnds(ends: readonly RunView[]): RunView[] {
+  const completedIds = new Set(ends.filter(({ state }) => state === 'completed').map(({ id }) => id))
+  return ends.filter(({ id, state }) => state === 'completed' || !completedIds.has(id))
 }
 
 function isRunning({ state }: Pick<RunView, 'state'>): boolean {

@@ -16,17 +16,21 @@
  */
 
 import type { PauseSnapshot } from '../../model/task/automatic-pause.ts'
-import type { ParentRun } from '../../model/task/definition.ts'
+import type { Definition, ParentRun } from '../../model/task/definition.ts'
 import { runIdOf } from '../../model/task/ids.ts'
 import {
   areConcurrent,
   inheritanceNotices,
   misdirectedActions,
-  repeatsCancelledReplacement,
   revivesCancelled,
 } from '../../model/task/inheritance.ts'
 import { outcomeInquiriesFor } from '../../model/task/notices.ts'
-import { type Conflict, overriddenNotices, restoredPauseNotices } from '../../model/task/overridden.ts'
+import {
+  type Conflict,
+  overriddenNotices,
+  restoredCancelNotices,
+  restoredPauseNotices,
+} from '../../model/task/overridden.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import { inquiriesForDiscardedRetry, inquiriesForFinishedRetry } from '../../model/task/retried-children.ts'
 import type { CopyVectors } from '../../protocols/replication/replica-host.ts'
@@ -41,9 +45,11 @@ import { type MissedCompletion, readMissedCompletions } from './when/missed-comp
 interface ReconciliationParts extends EngineContext {
   readonly lifecycle: Lifecycle
   readonly requestWindowMs: number
+  /** Whether a member runs version 0.3.0. */
+  readonly hasOlderMember: () => boolean
 }
 
-type RepairCause = LiveRecord | LiveRun | ParentRun | PauseSnapshot
+type RepairCause = LiveRecord | LiveRun | Definition | ParentRun | PauseSnapshot
 
 interface Repair {
   readonly record: LiveRecord
@@ -62,14 +68,14 @@ export class PartitionReconciler {
 
   /** Called after a change or a copied record from another node has been merged. */
   applied(applied: ApplyResult<LiveRun>): void {
-    const { record, before, ignored, ended, conflict, copy, pausedBefore } = applied
+    const { record, before, ignored, ended, conflict, copy, pausedBefore, firstResumedAt } = applied
     if (ignored !== undefined) this.#repairSupersededTask(ignored.loser, ignored.winner, copy?.receiver)
     if (record === undefined) return
     if (before !== undefined) this.#repairSupersededTask(before, record, copy?.sender)
     if (isMarker(record.definition)) return this.#repairLateSubscription(record, copy)
     if (conflict !== undefined) this.#repairConflict(record, conflict)
-    if (applied.isRepeatedResume === true && pausedBefore !== undefined) {
-      const notices = restoredPauseNotices(record, pausedBefore, this.#parts.now())
+    if (firstResumedAt !== undefined && pausedBefore !== undefined) {
+      const notices = restoredPauseNotices(record, pausedBefore, firstResumedAt, this.#parts.now())
       if (notices.length > 0) this.#add(pausedBefore, { record, followUps: () => notices })
     }
     this.#repairRetriedChild(record)
@@ -87,16 +93,16 @@ export class PartitionReconciler {
    */
   #repairSupersededTask(loser: LiveRecord, winner: LiveRecord, seen: VersionVector | undefined): void {
     const { now, requestWindowMs } = this.#parts
-    const isRevived = repeatsCancelledReplacement(loser, winner, requestWindowMs)
-    const isConcurrent = isRevived || areConcurrent(loser, winner)
+    const cancels = restoredCancelNotices(loser, winner, requestWindowMs, now())
+    if (cancels.length > 0) this.#add(loser.definition, { record: winner, followUps: () => cancels })
+    const isConcurrent = areConcurrent(loser, winner)
     const inherits = isConcurrent || misdirectedActions(loser, winner).length > 0
     const inquires = loser.definition.extras?.parent?.life !== winner.definition.extras?.parent?.life
     const retries = inquiriesForDiscardedRetry(loser, now())
     if (!(inherits || inquires || retries.length > 0)) return
     // A stale loser needs no repair, with one exception: a retried request recreated a cancelled task. That happens if
     // the replica received the cancellation without the original creation, and so could not deduplicate the retry.
-    const isStale = !isRevived && seen?.coversAll(loser.dots) === true
-    if (isStale && !revivesCancelled(loser, winner, requestWindowMs)) return
+    if (seen?.coversAll(loser.dots) === true && !revivesCancelled(loser, winner, requestWindowMs)) return
     this.#add(loser, {
       record: winner,
       followUps: () => [
@@ -127,8 +133,10 @@ export class PartitionReconciler {
     const parent = record.definition.extras?.parent
     if (parent === undefined || record.outbox) return
     const inquiries = inquiriesForFinishedRetry(record, this.#parts.now())
-    if (inquiries.length > 0 && this.#parts.ownership().mayLackChanges(record.range))
-      this.#add(parent, { record, followUps: () => inquiries })
+    if (inquiries.length === 0 || !this.#parts.ownership().mayLackChanges(record.range)) return
+    // Version 0.3.0 would count a repeated failure against the parent's next retry.
+    if (record.runs.at(-1)?.state === 'failed' && this.#parts.hasOlderMember()) return
+    this.#add(parent, { record, followUps: () => inquiries })
   }
 
   /**

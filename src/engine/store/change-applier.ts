@@ -65,8 +65,8 @@ export interface ApplyResult<R extends Run> {
   readonly hasUnwrittenTimes?: boolean
   /** Set if the task was paused before the merge. */
   readonly pausedBefore?: PauseSnapshot | undefined
-  /** True if the change resumes the task for a request that another owner had already executed. */
-  readonly isRepeatedResume?: boolean
+  /** If the change repeats a `resume()` request that another owner has executed, the time of that execution. */
+  readonly firstResumedAt?: number | undefined
   readonly conflict?: Conflict | undefined
   readonly copy?: CopyVectors | undefined
 }
@@ -98,7 +98,8 @@ export class ChangeApplier<R extends Run> {
     const isOutbox = memory.isOutbox(range, change.id)
     if (base === undefined && change.definition !== undefined)
       this.#noteRecreated(change.definition, isOutbox, { range, actor })
-    const isRepeatedResume = change.register?.what === 'resumed' && this.#repeatsRequest(change, actor)
+    const firstResumedAt =
+      change.register?.what === 'resumed' ? this.#firstExecutionAt(change, actor) : undefined
     recordRequests(requests, change, { range, actor, n }, isOutbox, now)
     const alreadyEnded = endedRunsOf(base)
     const unwritten = unjournaledRunsOf(base)
@@ -131,13 +132,13 @@ export class ChangeApplier<R extends Run> {
       conflict,
       hasUnwrittenTimes,
       pausedBefore,
-      isRepeatedResume,
+      firstResumedAt,
     }
   }
 
-  #repeatsRequest({ request }: Change, actor: number): boolean {
-    const first = request && this.#parts.requests.peek(request.caller, request.n)?.dot
-    return first !== undefined && first.actor !== actor
+  #firstExecutionAt({ request }: Change, actor: number): number | undefined {
+    const first = request && this.#parts.requests.peek(request.caller, request.n)
+    return first?.dot === undefined || first.dot.actor === actor ? undefined : first.at
   }
 
   #displace(record: TaskRecord<R>, strictLife: number): void {
@@ -205,6 +206,7 @@ export class ChangeApplier<R extends Run> {
     const pause = base && pauseSnapshotOf(base)
     const conflict = base && conflictWithReplica(base, other)
     const open = base?.runs.filter(run => !isRunEnd(run.state)) ?? NONE
+    const unsuccessful = alreadyEnded.filter(run => run.state !== 'completed')
     const record =
       base === undefined || this.winsIdConflict(other, base, seen)
         ? other
@@ -215,7 +217,10 @@ export class ChangeApplier<R extends Run> {
     if (!record.outbox) {
       if (before !== undefined) history.remove(id)
       const last = hasEnded(record) || (record.nextAt === NEVER && !record.hasOpenRun)
-      for (const run of ended) history.add(record, run, last && run === record.runs.at(-1), true)
+      // A completion on the other side of a partition replaces the outcome that this replica has stored.
+      const overridden = record === base ? unsuccessful.filter(run => run.state === 'completed') : NONE
+      for (const run of [...overridden, ...ended])
+        history.add(record, run, last && run === record.runs.at(-1), true)
     }
     const ignored = other.life < record.life ? { loser: other, winner: record } : undefined
     const hasUnwrittenTimes = unwritten.some(isWrittenInOtherVersion)

@@ -23,6 +23,8 @@ export interface KnownRequest {
   readonly answer: string | undefined
   /** In a mesh, the change that the request made, if any. */
   readonly dot?: RequestChangeId | undefined
+  /** In a mesh, when this member executed or learned the request, in epoch ms. */
+  readonly at?: number | undefined
 }
 
 /** The interface of both the standalone request log and the mesh request log (mesh-request-log.ts). */

@@ -137,22 +137,6 @@ export function revivesCancelled(loser: TaskRecord, winner: TaskRecord, requestW
   return loser.cancelled && isSameRequest(loser, winner) && winner.life - loser.life < requestWindowMs
 }
 
-/**
- * Returns true if a request that replaced the loser before its cancellation has also created the winner. The winner's
- * owner knew the cancellation but not the replacement, so it treated the retried request as a new one.
- */
-export function repeatsCancelledReplacement(
-  loser: TaskRecord,
-  winner: TaskRecord,
-  requestWindowMs: number,
-): boolean {
-  const [first, retry] = [loser.definition, winner.definition]
-  if (!loser.cancelled || loser.rev <= 1 || winner.rev > 1 || winner.outbox || hasEnded(winner)) return false
-  return (
-    !isStrict(retry.policy) && isSameRequest(loser, winner) && retry.madeAt - first.madeAt < requestWindowMs
-  )
-}
-
 function isSameRequest({ definition: a, rev }: TaskRecord, { definition: b }: TaskRecord): boolean {
   return rev !== UNKNOWN_DEFINITION_REV && haveSameRequestId(a, b)
 }

@@ -10,6 +10,7 @@ import type { Definition } from './definition.ts'
 import { haveSameRequestId } from './inheritance.ts'
 import { hasEnded } from './merge.ts'
 import { encodeInheritanceNotice } from './notices.ts'
+import { isStrict } from './policy.ts'
 import type { TaskRecord } from './record.ts'
 import type { Skip } from './schedule/schedule.ts'
 
@@ -58,17 +59,39 @@ export function overriddenNotices(record: TaskRecord, conflict: Conflict, now: n
 }
 
 /**
- * Returns the notice that restores a user's pause, after a repeated `resume()` request has ended it. The notice's
- * timestamp directly follows that resume, so every later pause or resume still wins.
+ * Returns the notice that restores a user's pause, if the pause came between two executions of one `resume()` request.
+ * The notice's timestamp directly follows the second execution, so every later pause or resume still wins.
  */
 export function restoredPauseNotices(
   record: TaskRecord,
   { version }: PauseSnapshot,
+  firstResumedAt: number,
   now: number,
 ): Uint8Array[] {
   const { id, life, paused, pausedVersion } = record
-  if (paused || pausedVersion === undefined || isAutomatic(version) || hasEnded(record)) return []
+  if (paused || pausedVersion === undefined || hasEnded(record)) return []
+  if (isAutomatic(version) || version.hlc / 1000 <= firstResumedAt) return []
   return [encodeInheritanceNotice(id, life, { kind: 'pause', paused: true, hlc: pausedVersion.hlc + 1 }, now)]
+}
+
+/**
+ * Returns the notice that restores a cancellation, if it came between two executions of one `schedule()` request. The
+ * first execution replaced `loser`. The second found that task cancelled, and created `winner`. The notice does not
+ * cancel a definition from a later call.
+ */
+export function restoredCancelNotices(
+  loser: TaskRecord,
+  winner: TaskRecord,
+  requestWindowMs: number,
+  now: number,
+): Uint8Array[] {
+  const { cancelVersion, definition: first } = loser
+  const { id, life, definition: retry } = winner
+  if (!loser.cancelled || cancelVersion === undefined || loser.rev <= 1) return []
+  if (winner.rev > 1 || winner.outbox || hasEnded(winner) || isStrict(retry.policy)) return []
+  const isRetry = haveSameRequestId(first, retry) && retry.madeAt - first.madeAt < requestWindowMs
+  if (!isRetry || !wasScheduledBefore(loser, cancelVersion.hlc)) return []
+  return [encodeInheritanceNotice(id, life, { kind: 'cancel', hlc: (retry.madeAt + 1) * 1000 }, now)]
 }
 
 /**

@@ -189,6 +189,27 @@ test('a retried resume keeps a later pause, and a retried replacement keeps a la
   await bed.expectConverged()
 })
 
+test('a retried resume or replacement overrides a pause or cancel that preceded its first execution', async () => {
+  await start(4)
+  await bed.call(node => node.schedule(['paused', 'cancelled'].map(id => ({ ...HOURLY, id }))))
+  await bed.call(node => node.pause('paused'))
+  await bed.advance(5000)
+  const [one, other] = await split()
+  // Two changes give the earlier pause and cancel a higher revision than the calls of the first side.
+  await on(other, node => node.resume('paused').then(() => node.pause('paused')))
+  await on(other, node => node.skip('cancelled').then(() => node.cancel('cancelled')))
+  for (const side of [one, other]) {
+    await bed.advance(100)
+    await on(side, node => node.resume('paused', { requestId: 'resume' }))
+    await on(side, node =>
+      node.schedule({ ...HOURLY, id: 'cancelled', payload: 2 }, { requestId: 'replace' }),
+    )
+  }
+  await heal()
+  expect.soft(await task('paused')).toMatchObject({ state: 'scheduled' })
+  expect.soft(await task('cancelled')).toMatchObject({ state: 'scheduled', payload: 2 })
+})
+
 test('a cancel outlasts a retried creation whose only replica returns minutes after the partition', async () => {
   await start(4, 2)
   const [one, late] = await split()
@@ -271,6 +292,31 @@ test('explain reports a run that one generation has completed and the other has 
   await heal()
   expect(bed.entered).toHaveLength(1)
   expect(await bed.call(node => node.explain(`t@${at}`))).toMatchObject({ verdict: 'ran' })
+})
+
+test('result() and runs() report a completion although the other side failed the run later', async () => {
+  const completedMs = 120_000
+  bed = new MeshFixture(2, { routed: true, replicas: 2, history: { completedMs } })
+  // Each node completes half of the tasks, so that the owner of some tasks has recorded the failure.
+  bed.handle('work', async (run, node) => {
+    if (run.payload === node.number) return
+    await node.sleep(5000)
+    throw new Error('broken')
+  })
+  await bed.found()
+  const tasks = Array.from({ length: 8 }, (_, i) => ({ id: `t${i}`, name: 'work', payload: i % 2 }))
+  await bed.call(node => node.schedule(tasks.map(each => ({ ...each, after: '1m', retry: false }))))
+  await split()
+  await bed.advance(30_000)
+  await heal()
+  // The second check reads the run history, because the recent results have expired.
+  for (const waitMs of [0, 2 * completedMs]) {
+    await bed.advance(waitMs)
+    for (const { id } of tasks) {
+      expect(await bed.call(node => node.result(id))).toMatchObject({ state: 'completed' })
+      expect(await bed.call(node => node.runs(id))).toMatchObject([{ state: 'completed' }])
+    }
+  }
 })
 
 test('explain reports no failed attempt for a run that both sides have completed', async () => {

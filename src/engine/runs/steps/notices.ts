@@ -277,7 +277,9 @@ export class NoticeProcessor {
         const reportsToEarlier = (child?.definition.extras?.parent?.life ?? inquirer.life) < inquirer.life
         // The child may have ended on the other side of a partition, and have reported that before the retry.
         const mayHaveReported = retryRound !== undefined
-        return (reportsToEarlier || mayHaveReported) && mayLackChanges
+        // A discarded retry must be repeated if the surviving child fails.
+        const awaitsRetry = (child?.runs.at(-1)?.retryRound ?? 0) < (retryRound ?? 0)
+        return awaitsRetry || ((reportsToEarlier || mayHaveReported) && mayLackChanges)
           ? this.#postpone(record, ageMs)
           : lifecycle.expiry.drop(record)
       }
