@@ -80,7 +80,10 @@ function storeHost(engine: StorageHost, space: DiskSpaceMonitor): TaskStoreHost<
       engine.execution.takeover.applied(applied)
       engine.execution.clockRewind.merged(applied.record)
     },
-    endedElsewhere: record => engine.execution.takeover.recordDropped(record),
+    endedElsewhere: record => {
+      engine.execution.reconciliation.recordDropped(record)
+      engine.execution.takeover.recordDropped(record)
+    },
     beforeCopy: (range, id) => engine.execution.takeover.beforeCopy(range, id),
     rangeStates: () => engine.mesh?.ranges.replication?.states() ?? [],
     keepsEnds: () => engine.mesh?.ranges.contact.mayHaveSecondQuorum === true,

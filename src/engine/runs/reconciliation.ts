@@ -9,6 +9,7 @@
  *   the surviving child.
  * - A parent retried its child, and the merge ended or discarded that retry. The child is asked for its outcome again
  *   (model/task/retried-children.ts).
+ * - One side ended a run, while the other side started children for it. Those children are cancelled.
  * - The owner completed a run without knowing that a `when` task waits for it. The missing mark is written now.
  *
  * Every replica that sees both sides writes the repair as a follow-up, because the next owner may only ever see the merged state.
@@ -33,6 +34,7 @@ import {
 } from '../../model/task/overridden.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import { inquiriesForDiscardedRetry, inquiriesForFinishedRetry } from '../../model/task/retried-children.ts'
+import type { Steps } from '../../model/task/steps.ts'
 import type { CopyVectors } from '../../protocols/replication/replica-host.ts'
 import type { VersionVector } from '../../protocols/replication/version-vector.ts'
 import type { ApplyResult } from '../store/change-applier.ts'
@@ -49,7 +51,7 @@ interface ReconciliationParts extends EngineContext {
   readonly hasOlderMember: () => boolean
 }
 
-type RepairCause = LiveRecord | LiveRun | Definition | ParentRun | PauseSnapshot
+type RepairCause = LiveRecord | LiveRun | Definition | ParentRun | PauseSnapshot | Steps
 
 interface Repair {
   readonly record: LiveRecord
@@ -68,7 +70,8 @@ export class PartitionReconciler {
 
   /** Called after a change or a copied record from another node has been merged. */
   applied(applied: ApplyResult<LiveRun>): void {
-    const { record, before, ignored, ended, conflict, copy, pausedBefore, firstResumedAt } = applied
+    const { record, before, ignored, ended, forgotten, conflict, copy, pausedBefore, firstResumedAt } =
+      applied
     if (ignored !== undefined) this.#repairSupersededTask(ignored.loser, ignored.winner, copy?.receiver)
     if (record === undefined) return
     if (before !== undefined) this.#repairSupersededTask(before, record, copy?.sender)
@@ -79,6 +82,10 @@ export class PartitionReconciler {
       if (notices.length > 0) this.#add(pausedBefore, { record, followUps: () => notices })
     }
     this.#repairRetriedChild(record)
+    // A failed run keeps its children, because the run may be reopened or retried.
+    for (const run of ended)
+      if (run.state === 'completed' || run.state === 'cancelled') this.#cancelOrphans(run)
+    for (const run of forgotten) this.#cancelOrphans(run)
     const { when } = this.#parts.lifecycle
     if (ended.length === 0 || !when.isAwaited(record)) return
     for (const run of ended) {
@@ -126,6 +133,20 @@ export class PartitionReconciler {
       conflict,
       followUps: () => overriddenNotices(record, conflict, this.#parts.now()),
     })
+  }
+
+  /** Called when a record is dropped because a range copy shows that its task has finished. */
+  recordDropped({ runs }: LiveRecord): void {
+    for (const run of runs) this.#cancelOrphans(run)
+  }
+
+  /** The node that ended the run has cancelled only the children that it knew. */
+  #cancelOrphans(run: LiveRun): void {
+    const { steps, record } = run
+    const { lifecycle, ownership } = this.#parts
+    if (steps === undefined || run.isFenced || !ownership().mayLackChanges(record.range)) return
+    const notices = lifecycle.steps.childCancellationsOf(run)
+    if (notices.length > 0) this.#add(steps, { record, followUps: () => notices })
   }
 
   /** Without a recent partition, the node that ended the child knew of the retry, and has reported to the right step. */

@@ -478,6 +478,11 @@ export class StepRecorder {
     ]
   }
 
+  /** Returns a cancellation notice for each unfinished child of the run. */
+  childCancellationsOf(run: LiveRun): Uint8Array[] {
+    return this.#children.cancelNoticesOf(run)
+  }
+
   /** Returns the notices that delete a failed task's result chunks when its record is dropped. */
   sweepsOf({ runs }: LiveRecord): Uint8Array[] {
     return runs.flatMap(run => this.#chunks.sweepOf(run))

@@ -332,6 +332,37 @@ test('explain reports no failed attempt for a run that both sides have completed
   expect(codes).toContain('ran-twice')
 })
 
+test.each([
+  ['cancels', 'changes'],
+  ['cancels', 'records'],
+  ['completes', 'changes'],
+  ['completes', 'records'],
+])('children are cancelled if the other side %s their parent, in a merge of %s', async (end, exchanged) => {
+  bed = new MeshFixture(3, { routed: true })
+  bed.handle('endless', run => run.waitFor('never'))
+  bed.handle('parent', async (run, node) => {
+    await run.sleep('12s')
+    if (node === isolated) await run.all([{ name: 'endless' }])
+    else if (end === 'cancels') await run.waitFor('never')
+  })
+  await bed.found()
+  const isolated = bed.ownerOf('t')
+  await bed.call(node => node.schedule({ id: 't', name: 'parent' }))
+  await bed.advance(2000)
+  const [, majority] = partition([isolated])
+  await bed.advance(20_000)
+  if (end === 'cancels') await on(majority, node => node.cancel('t'))
+  await bed.advance(1000)
+  // A restart empties the send log.
+  for (const node of exchanged === 'records' ? bed.nodes.filter(each => each !== isolated) : []) {
+    node.crash()
+    await bed.restart(node)
+  }
+  await heal()
+  const child = bed.entered.find(each => each.task !== 't')?.task as string
+  expect(await bed.call(node => node.result(child))).toMatchObject({ state: 'cancelled' })
+})
+
 test('a child reports to a parent that only the other side stores', async () => {
   await start(4, 2)
   const parents = Array.from({ length: 30 }, (_, i) => ({ id: `parent${i}`, name: 'parent' }))
