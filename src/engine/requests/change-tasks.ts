@@ -13,7 +13,7 @@ import { isStrict } from '../../model/task/policy.ts'
 import { NEVER } from '../../model/task/record.ts'
 import type { RecurringSchedule } from '../../model/task/schedule/schedule.ts'
 import { checkRequestedTransition, isRunEnd } from '../../model/task/states.ts'
-import { isCleanUp, replayMismatchOf } from '../../model/task/steps/notes.ts'
+import { isCleanUp, mismatchBeingRechecked, replayMismatchOf } from '../../model/task/steps/notes.ts'
 import { planStepRetry, recheckHeldRun, type StepRetryOptions } from '../../model/task/steps/retry.ts'
 import { addManualRun, isExhaustedTombstone, retryManually, setPaused } from '../../model/task/transitions.ts'
 import type { CallRequest, MethodOf } from '../../model/wire/calls.ts'
@@ -214,6 +214,11 @@ function retry(parts: CommandParts, id: string, record: LiveRecord, options: Ste
       `Cannot retry run ${runId}, because it is at-most-once. Schedule a new task instead.`,
     )
   }
+  if (mismatchBeingRechecked(run) !== undefined)
+    throw new CarillonError(
+      'CONFLICT',
+      `Cannot retry run ${runId} now, because Carillon is checking whether the handler matches its stored steps. Try again in a few seconds.`,
+    )
   // The state machine allows requeuing a running run after a lost attempt, but a caller must not request that.
   if (!isRunEnd(run.state) && !isBlocked)
     throw new CarillonError(

@@ -117,20 +117,12 @@ export class Commands {
   /** Loads the record, and any calendars or failed run that the command needs. */
   async #loadForCommand(request: CallRequest<Command>): Promise<LiveRecord | undefined> {
     const { method, id } = request
-    let record = await this.#load(toTaskId(id))
+    const record = await this.#load(toTaskId(id))
     if (needsCalendars(request, record)) {
       await this.#parts.lifecycle.exceptions.calendars.refresh()
       return this.#load(toTaskId(id))
     }
-    if (method !== 'retry') return record
-    const isReplaying = (): boolean =>
-      record?.runs.some(run => mismatchBeingRechecked(run) !== undefined) === true
-    if (isReplaying()) {
-      await waitUntil(this.#parts.clock, () => !isReplaying(), BLOCKED_REPLAY_WAIT)
-      record = await this.#load(toTaskId(id))
-    }
-    if (record === undefined) return record
-    return this.#parts.ownership().ownsTask(record) ? this.#reviveRun(record, id) : record
+    return method === 'retry' && record !== undefined ? this.#prepareRetry(record, id) : record
   }
 
   #apply(
@@ -263,11 +255,19 @@ export class Commands {
     return (await this.#parts.store.load([taskId]))[0]
   }
 
-  /** Restores the run to retry from the history. The record is pinned in memory during the read. */
-  async #reviveRun(record: LiveRecord, id: string): Promise<LiveRecord | undefined> {
+  /**
+   * Restores the run to retry from the history, and waits until that run is not being replayed. The wait comes last,
+   * because a replay can start during any disk read. The record is pinned in memory meanwhile.
+   */
+  async #prepareRetry(record: LiveRecord, id: string): Promise<LiveRecord | undefined> {
+    const { store, ownership, clock } = this.#parts
+    const instant = parseRunId(id)?.instant
+    const isReplaying = (run: LiveRun): boolean =>
+      (instant === undefined || run.instant === instant) && mismatchBeingRechecked(run) !== undefined
     record.pins++
     try {
-      await reviveFailedRun(this.#parts.store, this.#history, record, id)
+      if (ownership().ownsTask(record)) await reviveFailedRun(store, this.#history, record, id)
+      await waitUntil(clock, () => !record.runs.some(isReplaying), BLOCKED_REPLAY_WAIT)
       return await this.#load(record.id)
     } finally {
       record.pins--
