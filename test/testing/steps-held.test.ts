@@ -84,6 +84,17 @@ describe('a renamed step', () => {
     expect([(await last())?.state, did]).toEqual(['completed', ['charge', 'charge card']])
   })
 
+  test('rejects a retry with advice if the recheck waits too long for a worker', async () => {
+    const { mesh } = await deployed(order([], 'charge'))
+    const work = (run: Run) => (run.taskId === 'a' ? order([], 'charge card')(run) : mesh.sleep('1m'))
+    mesh.node.handle('work', work, { concurrency: 1 })
+    await mesh.advance('3545s')
+    await mesh.node.schedule({ id: 'b', name: 'work' })
+    await mesh.advance('8s')
+    const { id } = (await mesh.node.runs('a'))[0]
+    await expect(mesh.until(mesh.node.retry(id))).rejects.toThrow(/checking whether the handler matches/)
+  })
+
   test('stops blocking the run after a rollback to the previous handler', async () => {
     const did: string[] = []
     const { mesh, use, last } = await deployed(order(did, 'charge'))

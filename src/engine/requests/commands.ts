@@ -256,18 +256,24 @@ export class Commands {
   }
 
   /**
-   * Restores the run to retry from the history, and waits until that run is not being replayed. The wait comes last,
-   * because a replay can start during any disk read. The record is pinned in memory meanwhile.
+   * Waits until the run to retry is not being replayed, and restores that run from the history if necessary. A replay
+   * can start during the history read, so both steps may repeat. The record is pinned in memory meanwhile.
    */
   async #prepareRetry(record: LiveRecord, id: string): Promise<LiveRecord | undefined> {
     const { store, ownership, clock } = this.#parts
     const instant = parseRunId(id)?.instant
-    const isReplaying = (run: LiveRun): boolean =>
-      (instant === undefined || run.instant === instant) && mismatchBeingRechecked(run) !== undefined
+    const isIdle = (): boolean =>
+      !record.runs.some(
+        run =>
+          (instant === undefined || run.instant === instant) && mismatchBeingRechecked(run) !== undefined,
+      )
+    const until = clock.monotonic() + BLOCKED_REPLAY_WAIT.forMs
     record.pins++
     try {
-      if (ownership().ownsTask(record)) await reviveFailedRun(store, this.#history, record, id)
-      await waitUntil(clock, () => !record.runs.some(isReplaying), BLOCKED_REPLAY_WAIT)
+      do {
+        await waitUntil(clock, isIdle, { ...BLOCKED_REPLAY_WAIT, forMs: until - clock.monotonic() })
+        if (ownership().ownsTask(record)) await reviveFailedRun(store, this.#history, record, id)
+      } while (!isIdle() && clock.monotonic() < until)
       return await this.#load(record.id)
     } finally {
       record.pins--
