@@ -444,6 +444,8 @@ export class CrashSuspectTracker implements EventReader {
    * have caused the crash.
    */
   mayHaveBegun(run: LiveRun, dueAt: number = run.instant): boolean {
+    // The start of a strict run is committed before its handler is invoked, so every such start leaves a trace.
+    if (run.isFenced) return false
     const until = Math.max(this.#crashRestartAt, this.#previousOwnerLostAt(run.record.range))
     const { policy } = run.record.definition
     // Quiet hours also increase `returned`, for a run that has never started.

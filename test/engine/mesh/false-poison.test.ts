@@ -22,6 +22,26 @@ test.each([0.2, 0.4])(
   },
 )
 
+test.each([
+  ['at-least-once', 'one at a time'],
+  ['at-most-once', 'together'],
+  ['exactly-once', 'together'],
+] as const)('%s runs that became due before a crash was detected start %s', async (guarantee, expected) => {
+  const bed = new MeshFixture(3, { routed: true })
+  bed.handle('work', (_, node) => node.sleep(50))
+  await bed.found()
+  const owner = bed.ownerOf('t0')
+  const ids = Array.from({ length: 60 }, (_, i) => `t${i}`).filter(id => bed.ownerOf(id) === owner)
+  await bed.call(node => node.schedule(ids.map(id => ({ id, name: 'work', after: 2000, guarantee }))))
+  await bed.advance(1000)
+  owner.crash({ powerCut: true })
+  await bed.advance(30_000)
+  const starts = bed.entered.map(({ at }) => at)
+  expect(starts).toHaveLength(ids.length)
+  const together = starts.filter(at => at < Math.min(...starts) + 50).length
+  expect(together > bed.up.length ? 'together' : 'one at a time').toBe(expected)
+})
+
 test('orderly shutdowns do not count as the first of two crashes', async () => {
   const bed = new MeshFixture(5, { replicas: 5 })
   await bed.found()
