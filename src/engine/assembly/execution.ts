@@ -94,10 +94,7 @@ export class Execution implements LifecycleHost {
     this.takeover = this.#createTakeover(context)
     this.clockRewind = new ClockRewind({ ...context, lifecycle })
     const { requestWindowMs } = options.store
-    const hasOlderMember = (): boolean => {
-      const { mesh } = this.#engine
-      return mesh?.nodes.some(node => mesh.capabilities.lacks(node, 'strict-commit')) === true
-    }
+    const hasOlderMember = (): boolean => this.#engine.mesh?.hasMemberWithout('strict-commit') === true
     this.reconciliation = new PartitionReconciler({ ...context, lifecycle, requestWindowMs, hasOlderMember })
   }
 

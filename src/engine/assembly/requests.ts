@@ -77,10 +77,7 @@ export class Requests {
       order: this.#order,
       refusal: () => this.#engine.writeRefusal,
       queueRefusal: ({ name, tenant }) => limits.rejectionOf(name, tenant, waitingOf),
-      hasOutdatedNode: () => {
-        const { mesh } = this.#engine
-        return mesh?.nodes.some(node => mesh.capabilities.lacks(node, 'task-conditions')) === true
-      },
+      hasOutdatedNode: () => this.#engine.mesh?.hasMemberWithout('task-conditions') === true,
       stampOf: definition => orderedTasks.stampOf(definition),
     })
   }

@@ -8,6 +8,7 @@ import { hexOf } from '../../lib/bytes.ts'
 import { FREEZE_UNKNOWN_CODE, freezeUnknownText } from '../../model/task/freeze.ts'
 import type { MeshView } from '../../model/task/views.ts'
 import type { CallResponses, KnownVoters, MeshCalls, MeshRequest } from '../../model/wire/calls.ts'
+import type { Capability } from '../../model/wire/capabilities.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Network } from '../../ports/network.ts'
 import { type Random, streamOf } from '../../ports/random.ts'
@@ -437,6 +438,11 @@ export class Mesh implements MeshCalls {
   get nodes(): readonly string[] {
     const { isAdmitted, view } = this.membership
     return isAdmitted ? [...new Set(view.stores.map(({ node }) => node))] : []
+  }
+
+  /** Whether a member has announced its capabilities without this one, because it runs an older version. */
+  hasMemberWithout(capability: Capability): boolean {
+    return this.nodes.some(node => this.capabilities.lacks(node, capability))
   }
 
   holdDeliveries(except: ReadonlySet<string>): (() => void) | undefined {
