@@ -21,7 +21,7 @@ interface Last extends Fire {
 
 export const failover: Benchmark = {
   name: 'failover',
-  about: 'kill -9 of one of three nodes: until the others go on with what it did',
+  about: 'kill -9 of one of three nodes: the time until the others take over its tasks',
   async run({ quick, say }) {
     return killed(quick ? 2 : 9, 'at-least-once', say)
   },
@@ -48,7 +48,7 @@ export async function killed(
     })
     for (let kill = 0; kill < kills; kill++) {
       say(`kill ${kill + 1} of ${kills}`)
-      await oneKill(bench, kill, guarantee, ticks, runs)
+      await oneKill(bench, kill, guarantee, say, ticks, runs)
     }
   } finally {
     await bench.stop()
@@ -67,20 +67,24 @@ async function oneKill(
   bench: BenchMesh,
   kill: number,
   guarantee: Guarantee,
+  say: (line: string) => void,
   ticks: number[],
   runs: number[],
 ): Promise<void> {
   const victim = kill % bench.nodes.length
   const others = bench.nodes.filter((_, i) => i !== victim)
-  await others[0]?.ask({
-    do: 'schedule',
-    tasks: Array.from({ length: LONG }, (_, i) => ({
-      id: `long-${kill}-${i}`,
-      name: 'long',
-      after: 10,
-      retry: { max: 100 },
-      guarantee,
-    })),
+  const tasks = Array.from({ length: LONG }, (_, i) => ({
+    id: `long-${kill}-${i}`,
+    name: 'long',
+    after: 10,
+    retry: { max: 100 },
+    guarantee,
+  }))
+  const schedule = () => others[0]?.ask({ do: 'schedule', tasks })
+  // On a saturated machine, the node that was just restarted can take longer to catch up than one call waits.
+  await schedule()?.catch((error: Error) => {
+    say(`repeating a call that failed after the restart: ${error.message}`)
+    return schedule()
   })
   await sleep(3000)
   const last = new Map<string, Last>()
@@ -95,12 +99,12 @@ async function oneKill(
   const waits = new Set(hit.map(({ task }) => task))
   while (waits.size > 0) {
     await sleep(500)
-    const told = await Promise.all(others.map(node => node.ask({ do: 'fires' })))
-    const next = told.flatMap(({ fires = [] }) => fires).sort((a, b) => a.at - b.at)
+    const responses = await Promise.all(others.map(node => node.ask({ do: 'fires' })))
+    const next = responses.flatMap(({ fires = [] }) => fires).sort((a, b) => a.at - b.at)
     for (const { task, at } of next)
       if (at >= killedAt && waits.delete(task)) (task.startsWith('tick') ? ticks : runs).push(at - killedAt)
     if (Date.now() > killedAt + AGAIN_MS_MAX)
-      throw new Error(`${[...waits].join(', ')} were not begun again in ${AGAIN_MS_MAX} ms`)
+      throw new Error(`${[...waits].join(', ')} did not start again within ${AGAIN_MS_MAX} ms`)
   }
   await bench.nodes[victim]?.start()
   await bench.settled()

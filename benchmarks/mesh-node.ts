@@ -119,9 +119,9 @@ async function answer(request: Request): Promise<Answer> {
       await node.schedule([...request.tasks] as never)
       return {}
     case 'fires': {
-      const told = fires
+      const reported = fires
       fires = []
-      return { fires: told }
+      return { fires: reported }
     }
     case 'watch':
       void watch()
