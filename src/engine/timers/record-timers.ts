@@ -95,7 +95,8 @@ export class RecordTimers<R extends Run> {
    */
   now(): number {
     const now = this.wall.now()
-    if (Math.abs(now - this.#clock.now()) <= CLOCK_TOLERANCE_MS) return now
+    const aheadMs = now - this.#clock.now()
+    if (aheadMs < CLOCK_RESOLUTION_MS && aheadMs >= -CLOCK_TOLERANCE_MS) return now
     this.clockChanged()
     return this.wall.now()
   }
@@ -243,6 +244,8 @@ class Utilization {
 const JUMP_THRESHOLD_MS = 1000
 /** The system clock has whole milliseconds, so the measured offset can vary by this much without a real change. */
 const CLOCK_TOLERANCE_MS = 1.5
+/** A time that is this far ahead of a later reading of the system clock proves that the system clock was set back. */
+const CLOCK_RESOLUTION_MS = 1
 
 export class WallClock {
   readonly #clock: Clock
@@ -260,10 +263,14 @@ export class WallClock {
 
   /** Refreshes the offset from the system clock. Returns the size of a clock jump in ms, or 0. */
   read(): number {
-    const offset = this.#clock.now() - this.#clock.monotonic()
+    const expected = this.now()
+    const system = this.#clock.now()
+    const offset = system - this.#clock.monotonic()
     const change = offset - this.#offset
+    const wasSetBack = expected - system >= CLOCK_RESOLUTION_MS
     // Truncation to milliseconds only lowers the measured offset, so the higher reading is more accurate.
-    if (change > 0 || change < -CLOCK_TOLERANCE_MS) this.#offset = offset
+    if (change <= 0 && !wasSetBack) return 0
+    this.#offset = offset
     return Math.abs(change) > JUMP_THRESHOLD_MS ? change : 0
   }
 }

@@ -46,6 +46,16 @@ describe('WallClock', () => {
     expect(wall.now()).toBe(BEGAN_AT + 700.5)
   })
 
+  test.each([0.125, 0.5, 1])('does not enter a millisecond early after a step back of %f ms', stepMs => {
+    const clock = new SetClock()
+    const wall = new WallClock(clock)
+    clock.offset -= stepMs
+    for (; clock.elapsed < 5; clock.elapsed += 0.125) {
+      wall.read()
+      expect(Math.floor(wall.now())).toBeLessThanOrEqual(clock.now())
+    }
+  })
+
   test('ignores a clock step until the next reading', async () => {
     const clock = new VirtualClock({ wallMs: BEGAN_AT })
     const wall = new WallClock(clock)
