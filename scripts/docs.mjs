@@ -1,9 +1,9 @@
 /**
  * Runs the documentation tools. Their dependencies are installed into site/ on first use, so the root install stays small.
- * This file is JavaScript so that `npm run docs` works in a fresh clone, before `npm ci` has installed Node.js 24.
+ * The site includes the API reference, which is generated first and is not committed.
  *
  *     serve      serves the manual with live reload (further arguments, such as --port, go to VitePress)
- *     generate   rewrites the generated pages under docs/reference
+ *     generate   rewrites the committed, generated pages under docs/reference
  *     build      writes the static site to site/.vitepress/dist, and fails on a dead link
  *     check      type-checks site/, fails on an outdated generated page, then builds
  */
@@ -16,17 +16,28 @@ const site = join(import.meta.dirname, '..', 'site')
 const VITEPRESS = 'node_modules/vitepress/bin/vitepress.js'
 const [command = '', ...rest] = process.argv.slice(2)
 
+const api = ['reference/write-api.ts']
 const build = [VITEPRESS, 'build', '.', ...rest]
 const scripts = new Map([
-  ['serve', [[VITEPRESS, 'dev', '.', ...rest]]],
+  ['serve', [api, [VITEPRESS, 'dev', '.', ...rest]]],
   ['generate', [['reference/main.ts']]],
-  ['build', [build]],
-  ['check', [['../node_modules/typescript/bin/tsc', '-p', '.'], ['reference/main.ts', '--check'], build]],
+  ['build', [api, build]],
+  [
+    'check',
+    [['../node_modules/typescript/bin/tsc', '-p', '.'], ['reference/main.ts', '--check'], api, build],
+  ],
 ]).get(command)
 
 if (scripts === undefined) {
   console.error('Usage: node scripts/docs.mjs serve | generate | build | check')
   process.exit(2)
+}
+
+if (!existsSync(join(site, '..', 'node_modules'))) {
+  console.error(
+    "The reference is generated from Carillon's source, which needs its dependencies. Run `npm ci` first.",
+  )
+  process.exit(1)
 }
 
 install()

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { type DefaultTheme, defineConfig, type Plugin } from 'vitepress'
 import { contentsOf, type Entry, slugOf } from '../contents.ts'
-import { asIndex, githubMarkdown } from './markdown.ts'
+import { API_GUIDE, API_INDEX, asIndex, githubMarkdown } from './markdown.ts'
 import { SEARCH } from './search.ts'
 
 const site = fileURLToPath(new URL('..', import.meta.url))
@@ -15,6 +15,7 @@ export default defineConfig({
   title: 'Carillon',
   description,
   srcDir: docs,
+  srcExclude: [API_GUIDE],
   rewrites: asIndex,
   // Without this, every page embeds the whole sidebar configuration.
   metaChunk: true,
@@ -29,7 +30,7 @@ export default defineConfig({
   },
   themeConfig: {
     siteTitle: `Carillon ${version}`,
-    sidebar: contentsOf(read).map(entry => sidebarItem(entry, 0)),
+    sidebar: contentsOf(page => read(page).replace(API_GUIDE, API_INDEX)).map(entry => sidebarItem(entry, 0)),
     outline: [2, 3],
     search: { provider: 'local', options: SEARCH },
   },

@@ -1,13 +1,17 @@
 /** Lets VitePress render pages that are written as plain GitHub Markdown. */
 
-import { existsSync, readFileSync } from 'node:fs'
-import { basename, dirname, relative, resolve } from 'node:path'
+import { existsSync, globSync, readFileSync } from 'node:fs'
+import { basename, dirname, relative, resolve, sep } from 'node:path'
 import type { MarkdownRenderer } from 'vitepress'
 
 type Token = ReturnType<MarkdownRenderer['parse']>[number]
 
 /** Vue would treat any other tag, such as the placeholder `<name>`, as an unclosed component. */
 const HTML = /^<(?:!--|\/?(?:a|br|kbd|sub|sup)\b)/
+
+/** The repository and the package have only this page about the API. The site replaces it with the generated reference. */
+export const API_GUIDE = 'reference/api.md'
+export const API_INDEX = 'reference/api/README.md'
 
 /** A folder's README is its index page. */
 export function asIndex(path: string): string {
@@ -21,6 +25,7 @@ export function githubMarkdown(md: MarkdownRenderer, docs: string): void {
       if (token.type === 'html_inline' && !HTML.test(token.content)) token.type = 'text'
       if (token.type !== 'link_open') continue
       const close = inline.find((each, j) => j > i && each.type === 'link_close') as Token
+      redirectApiLink(token, inline[i + 1] as Token, env.path, docs)
       adaptLink(token, close, env.path, docs)
     }
   })
@@ -38,6 +43,19 @@ export function githubMarkdown(md: MarkdownRenderer, docs: string): void {
     if (info.trim() !== 'mermaid') return fence(tokens, i, ...rest)
     return `<MermaidDiagram source="${encodeURIComponent(content)}" />`
   }
+}
+
+/** Points a link to the API guide at the page of the type that its label names, or else at the API index. */
+function redirectApiLink(open: Token, label: Token, page: string, docs: string): void {
+  const href = open.attrGet('href') ?? ''
+  if (!href.endsWith('api.md') || resolve(dirname(page), href) !== resolve(docs, API_GUIDE)) return
+  const [target] =
+    label.type === 'code_inline'
+      ? globSync(`reference/api/**/${label.content}.md`, { cwd: docs })
+      : [API_INDEX]
+  if (target === undefined)
+    throw new Error(`Dead link in ${relative(docs, page)}: the API has no ${label.content}`)
+  open.attrSet('href', relative(dirname(page), resolve(docs, target)).replaceAll(sep, '/'))
 }
 
 /** VitePress checks links between pages. This function checks and adapts links to all other files. */

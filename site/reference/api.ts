@@ -3,7 +3,13 @@
 import { globSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, sep } from 'node:path'
-import { Application, Converter, type TypeDocOptions } from 'typedoc'
+import {
+  Application,
+  Converter,
+  type DeclarationReflection,
+  ReflectionKind,
+  type TypeDocOptions,
+} from 'typedoc'
 import type { PluginOptions } from 'typedoc-plugin-markdown'
 import { NOTICE, type Pages, page } from './markdown.ts'
 
@@ -19,7 +25,7 @@ const OPTIONS: TypeDocOptions & PluginOptions & { internalModule: string } = {
   skipErrorChecking: true,
   logLevel: 'Warn',
   readme: 'none',
-  // Line numbers would make the committed pages change with every edit.
+  // The site does not serve source files.
   disableSources: true,
   excludeExternals: true,
   excludeInternal: true,
@@ -52,6 +58,9 @@ export async function apiPages(): Promise<Pages> {
     app.converter.on(Converter.EVENT_RESOLVE_BEGIN, ({ project }) => {
       for (const module of project.children ?? [])
         module.name = entries.get(module.name) ?? entries.get(`${module.name}/index`) ?? module.name
+      // Generic aliases that users cannot import exist only for type inference.
+      for (const alias of project.getReflectionsByKind(ReflectionKind.TypeAlias) as DeclarationReflection[])
+        if (alias.parent?.name === SUPPORTING && alias.typeParameters?.length) project.removeReflection(alias)
     })
     const project = await app.convert()
     if (project !== undefined) await app.generateOutputs(project)

@@ -2,7 +2,6 @@
 
 import { globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join, sep } from 'node:path'
-import { apiPages } from './api.ts'
 import { cliPages } from './cli.ts'
 import { errorsPage } from './errors.ts'
 import { eventsPage } from './events.ts'
@@ -18,10 +17,9 @@ const pages: Pages = {
   'events.md': eventsPage(),
   'http.md': httpPage(),
   'metrics.md': await metricsPage(),
-  ...(await apiPages()),
 }
 const existing: Pages = Object.fromEntries(
-  globSync('**/*.md', { cwd: folder })
+  globSync('**/*.md', { cwd: folder, exclude: ['api/**'] })
     .map(path => [path.replaceAll(sep, '/'), readFileSync(join(folder, path), 'utf8')] as const)
     .filter(([, text]) => text.includes(NOTICE)),
 )

@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { contentsOf, pagesOf } from '../../site/contents.ts'
-import { PAGES, textOf } from '../readme/pages.ts'
+import { MANUAL, PAGES, textOf } from '../readme/pages.ts'
 import { anchorsOf, type Files, linkViolations } from './links.ts'
 import { filesUnder, ROOT } from './source.ts'
 
@@ -19,7 +19,7 @@ test('the README links to the table of contents and the contributor guide', () =
 
 test('the table of contents lists every page exactly once', () => {
   const listed = ['README.md', ...pagesOf(contentsOf(page => textOf(`docs/${page}`)))]
-  expect(listed.map(page => `docs/${page}`).sort()).toEqual(filesUnder('docs', '.md'))
+  expect(listed.map(page => `docs/${page}`).sort()).toEqual(MANUAL)
 })
 
 test('pages in the package link only to files in the package', () => {
@@ -28,11 +28,7 @@ test('pages in the package link only to files in the package', () => {
   const isPacked = (path: string): boolean => matches(path) && !matches(`!${path}`)
   expect(['docs/README.md', 'docs/internals/README.md', 'src'].filter(isPacked)).toEqual(['docs/README.md'])
   const packed: Files = { exists: path => isPacked(path) && files.exists(path), read: textOf }
-  expect(
-    filesUnder('docs', '.md')
-      .filter(isPacked)
-      .flatMap(page => linkViolations(page, packed)),
-  ).toEqual([])
+  expect(MANUAL.filter(isPacked).flatMap(page => linkViolations(page, packed))).toEqual([])
 })
 
 test('each page that the code names exists', () => {

@@ -13,9 +13,9 @@ const reference = (page: string): string => textOf(`docs/reference/${page}`)
 const matches = (text: string, pattern: RegExp): string[] =>
   [...text.matchAll(pattern)].map(([, name = '']) => name)
 
-/** The third-level headings, without formatting and without the `?` or `()` of an API member. */
+/** The third-level headings, without formatting. */
 function headings(markdown: string): string[] {
-  return matches(markdown, /^### (.+)/gm).map(heading => heading.replace(/[`~?()]/g, ''))
+  return matches(markdown, /^### (.+)/gm).map(heading => heading.replaceAll('`', ''))
 }
 
 /** Returns the code spans in the first column of a page's tables. */
@@ -28,16 +28,7 @@ function listed(page: string): string[] {
     )
 }
 
-/** Returns an interface's member names, recognized by their two-space indentation. */
-function membersOf(path: string, name: string): string[] {
-  const body =
-    new RegExp(`^export interface ${name}\\b.*?\\{\\n(.*?)^\\}`, 'ms').exec(textOf(path))?.[1] ?? ''
-  return [
-    ...new Set([...body.matchAll(/^ {2}(?:readonly )?(\w+)\??[:(<]/gm)].map(([, member = '']) => member)),
-  ]
-}
-
-// The API and event pages need the site's dependencies, so `node scripts/docs.mjs check` compares those.
+// The event page needs the site's dependencies, so `node scripts/docs.mjs check` compares it.
 test('the generated pages are up to date (run `npm run docs:generate`)', async () => {
   const pages = {
     ...cliPages(),
@@ -81,21 +72,11 @@ test('each metric has a section', () => {
   )
 })
 
-test.each([
-  ['src/api/options.ts', 'CreateNodeOptions', 'interfaces/CreateNodeOptions'],
-  ['src/api/options.ts', 'MeshOptions', 'interfaces/MeshOptions'],
-  ['src/api/types.ts', 'Node', 'interfaces/Node'],
-  ['src/api/contracts/common-calls.ts', 'CommonCalls', 'interfaces/Node'],
-  ['src/model/task/options/options.ts', 'TaskOptions', 'interfaces/TaskOptions'],
-  ['src/model/task/options/options.ts', 'RetryOptions', 'interfaces/RetryOptions'],
-  ['src/api/handlers/handler-types.ts', 'Run', 'interfaces/Run'],
-  ['testing/types.ts', 'TestMeshOptions', 'testing/interfaces/TestMeshOptions'],
-  ['testing/types.ts', 'TestMesh', 'testing/interfaces/TestMesh'],
-])('the API reference has every member in %s of %s', (path, name, page) => {
-  const members = membersOf(path, name)
-  expect(members.length).toBeGreaterThan(3)
-  const documented = headings(reference(`api/carillon/${page}.md`))
-  expect(members.filter(member => !documented.includes(member))).toEqual([])
+test('the API page names the file that declares each type', () => {
+  const rows = [...reference('api.md').matchAll(/^\| `(\w+)` \|.*\| `(.+)` \|$/gm)]
+  expect(rows.length).toBeGreaterThan(5)
+  for (const [, name, file] of rows)
+    expect(matches(textOf(`src/${file}.ts`), /^export interface (\w+)/gm)).toContain(name)
 })
 
 test('each event has a section', () => {
