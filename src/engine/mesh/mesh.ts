@@ -37,7 +37,7 @@ import { NodeNames } from './node-names.ts'
 import { ownershipMismatchError, ownershipModeOf, rangeCountMismatchError } from './ownership-mode.ts'
 import { PeerCapabilities } from './peers/capabilities.ts'
 import { PeerChannels, type SessionKind } from './peers/channels.ts'
-import { ClockSkews, type ClockSkewsOptions, WRONG_CLOCK, wrongClockMessage } from './peers/clock-skew.ts'
+import { type ClockSkews, WRONG_CLOCK, wrongClockMessage } from './peers/clock-skew.ts'
 import { OtherNodes, RangeFanOut } from './peers/fan-out.ts'
 import { Forwarder, type ForwarderOptions } from './peers/forwarder.ts'
 import { HistoryListing } from './peers/history-listing.ts'
@@ -45,6 +45,7 @@ import { HistorySync } from './peers/history-sync.ts'
 import { createLimitsMesh, type LimitsMeshAdapter } from './peers/limits.ts'
 import { type LinkLimits, PeerLinks } from './peers/links.ts'
 import { reachableOwner } from './peers/owner-lookup.ts'
+import { PeerStatus, type PeerStatusOptions } from './peers/peer-status.ts'
 import { MeshSearch } from './peers/search.ts'
 import { MeshTaskListing } from './peers/task-listing.ts'
 import type { Placement } from './ranges/placement/placement.ts'
@@ -66,7 +67,7 @@ export interface MeshOptions extends Omit<MembershipOptions, 'ranges'> {
   readonly forgetAfterMs?: number | undefined
   readonly tasks: RangesOptions
   /** `link` limits the pending calls to each node. */
-  readonly requests: ForwarderOptions & ClockSkewsOptions & { readonly link: LinkLimits }
+  readonly requests: ForwarderOptions & PeerStatusOptions & { readonly link: LinkLimits }
 }
 
 interface MeshPorts {
@@ -112,6 +113,7 @@ export class Mesh implements MeshCalls {
   readonly channels: PeerChannels
   readonly links: PeerLinks
   readonly capabilities: PeerCapabilities
+  readonly #peerStatus: PeerStatus
   readonly clockSkews: ClockSkews
   readonly forwarder: Forwarder
   readonly taskListing: MeshTaskListing
@@ -205,7 +207,7 @@ export class Mesh implements MeshCalls {
         founders: () => this.membership.founders,
         markAlive: node => this.membership.markAlive(node),
         exchangeViews: id => this.membership.exchangeViews(id as StoreId),
-        askForVoters: () => this.clockSkews.pollWhileMissing(),
+        askForVoters: () => this.#peerStatus.pollWhileMissing(),
         lacks: (node, capability) => this.capabilities.lacks(node, capability),
         detectClockJump: () => this.clockSkews.detectJump(),
         mayBegin: () => this.clockSkews.isCompared() && this.#meshRejection.exclusionReason === undefined,
@@ -247,13 +249,13 @@ export class Mesh implements MeshCalls {
         open: node => this.channels.open(node, 'node'),
         workerFor: node => host.forwardedRuns.link(node),
         opened: link => {
-          this.clockSkews.opened(link)
+          this.#peerStatus.opened(link)
           this.forwarder.retryNow()
         },
       },
       requests.link,
     )
-    this.clockSkews = new ClockSkews(
+    this.#peerStatus = new PeerStatus(
       {
         clock: host.uncorrectedClock,
         corrected: host.correctClock,
@@ -276,6 +278,7 @@ export class Mesh implements MeshCalls {
       },
       requests,
     )
+    this.clockSkews = this.#peerStatus.clockSkews
     const { calls, requestRouter: router } = host
     const rejection = (): string | undefined => this.#meshRejection.why
     this.forwarder = new Forwarder(
@@ -358,7 +361,7 @@ export class Mesh implements MeshCalls {
       if (!isFounder) freeze.joined()
       // Ask the peers again whether the mesh is frozen. That state travels in the responses to clock queries, and
       // responses from before this node joined may have lacked it.
-      this.clockSkews.pollWhileMissing()
+      this.#peerStatus.pollWhileMissing()
     }
     const { placement } = this
     store.history.runHistory?.owners.recordOwners(view.ranges, range => placement.owner(range)?.node)
@@ -478,7 +481,7 @@ export class Mesh implements MeshCalls {
     this.departure.stop()
     this.#readiness.stop()
     this.#autoForget?.stop()
-    this.clockSkews.stop()
+    this.#peerStatus.stop()
     this.#historySync?.stop()
     this.forwarder.stop()
     this.links.stop()

@@ -1,7 +1,7 @@
 /**
  * One node's state of a mesh-wide freeze (model/task/freeze.ts). Each node stores the state on its own disk, because a
  * node that starts during a partition could not read a shared setting. A freeze or thaw is broadcast. The state also
- * travels in clock responses (engine/mesh/peers/clock-skew.ts), so it needs no messages of its own otherwise.
+ * travels in clock responses (engine/mesh/peers/peer-status.ts), so it needs no messages of its own otherwise.
  *
  * Invariant: once `progress` reports `isStill`, no run is dispatched until the freeze ends.
  *

@@ -1,20 +1,16 @@
 /**
  * Measures the clock skew to other nodes and decides whether the local clock is wrong. Each peer's time is compared
  * with the midpoint of the request, so the error is at most half the round trip. The last measurement of an unreachable
- * node is retained.
+ * node is retained. The requests are sent by peer-status.ts.
  *
  * Invariant: after startup or a clock change, no run starts until the clock has been compared with the peers' clocks.
  * Otherwise, a fast clock would start runs early. The wait lasts at most `COMPARISON_TIMEOUT_MS`.
  */
 
-import type { CallResponses } from '../../../model/wire/calls.ts'
-import { parseJson } from '../../../model/wire/frame.ts'
-import type { Clock, Timer } from '../../../ports/clock.ts'
-import type { PeerLink } from './links.ts'
+import type { Clock } from '../../../ports/clock.ts'
 
 export interface ClockSkewsParts {
   readonly clock: Clock
-  readonly links: () => Iterable<PeerLink>
   /** The node IDs of the mesh's members, including unreachable ones. */
   readonly members: () => readonly string[]
   /** Called when the local clock jumps. No run may start until `isCompared()` returns true. */
@@ -23,12 +19,6 @@ export interface ClockSkewsParts {
   readonly statusChanged: (wrongByMs: number | undefined) => void
   /** The offset that turns this node's clock into that of the majority, ms. It is 0 unless the clock is wrong. */
   readonly corrected?: (byMs: number) => void
-  /** The boot of this member that crashed, if the previous process did not shut down cleanly. */
-  readonly crash?: { readonly store: string; readonly crashedBoot: number } | undefined
-  /** The response also carries the node's capabilities, name, voters and freeze state. */
-  readonly answered: (node: string, answer: Partial<CallResponses['clock']>) => void
-  /** Whether the node still needs information that only a clock response carries. */
-  readonly isMissing: () => boolean
 }
 
 interface Skew {
@@ -44,8 +34,6 @@ interface Skew {
 }
 
 export interface ClockSkewsOptions {
-  /** The interval between clock comparisons, in ms. */
-  readonly skewMs: number
   /** The smallest clock jump that triggers an immediate comparison, in ms. Default: 1000. Infinity also ignores drift. */
   readonly clockStepMsMin?: number
 }
@@ -54,8 +42,6 @@ const CLOCK_JUMP_MS_MIN = 1000
 const COMPARISON_TIMEOUT_MS = 2000
 /** Timers read the wall clock once a second, so they may use the old time for this long after a jump. */
 const TIMER_RESYNC_MS = 1100
-const RETRY_MS = 50
-const RETRY_MS_MAX = 2000
 
 export class ClockSkews {
   readonly #parts: ClockSkewsParts
@@ -70,17 +56,13 @@ export class ClockSkews {
   /** Whether any node has responded in the current comparison. */
   #hasResponse = false
   #isLocalClockWrong = false
-  #isStopped = false
   /** Wall time minus monotonic time. A change in this value reveals a clock jump. */
   #offset: number
-  #timer: Timer | undefined
-  #retryTimer: Timer | undefined
 
   constructor(parts: ClockSkewsParts, options: ClockSkewsOptions) {
     this.#parts = parts
     this.#options = options
     this.#offset = parts.clock.now() - parts.clock.monotonic()
-    this.#scheduleComparison()
   }
 
   /**
@@ -129,9 +111,8 @@ export class ClockSkews {
     )
   }
 
-  opened(link: PeerLink): void {
+  peerConnected(): void {
     this.#comparingSince ??= this.#parts.clock.monotonic()
-    this.#queryClock(link)
   }
 
   /** Detects a jump of the wall clock. Call this before any action that depends on the time. */
@@ -160,7 +141,7 @@ export class ClockSkews {
 
   /** Starts a new comparison after the local clock has jumped by `stepMs`. */
   wasSet(stepMs: number): void {
-    const { clock, links, wasSet } = this.#parts
+    const { clock, wasSet } = this.#parts
     if (this.#skewByNode.size === 0) return
     // Until a node responds, assume that its clock did not jump.
     for (const [node, skew] of this.#skewByNode)
@@ -170,65 +151,34 @@ export class ClockSkews {
     if (this.#isCompared) this.#comparingSince = clock.monotonic()
     this.#isCompared = false
     this.#hasResponse = false
-    for (const link of links()) this.#queryClock(link)
     wasSet()
   }
 
-  /** Polls the peers with exponential backoff while `isMissing()` returns true. */
-  pollWhileMissing(afterMs = RETRY_MS): void {
-    const { clock, isMissing, links } = this.#parts
-    if (this.#isStopped || this.#retryTimer !== undefined || !isMissing()) return
-    this.#retryTimer = clock.setTimer(afterMs, () => {
-      this.#retryTimer = undefined
-      if (isMissing()) for (const link of links()) this.#queryClock(link)
-      this.pollWhileMissing(Math.min(2 * afterMs, RETRY_MS_MAX))
-    })
+  /** Call this before requesting a node's time. Returns the `sentAt` argument for `endMeasurement()`. */
+  beginMeasurement(node: string): number {
+    if (!this.#isCompared) this.#pendingNodes.add(node)
+    return this.#parts.clock.monotonic()
   }
 
-  stop(): void {
-    this.#isStopped = true
-    this.#timer?.cancel()
-    this.#retryTimer?.cancel()
+  cancelMeasurement(node: string): void {
+    this.#pendingNodes.delete(node)
   }
 
-  #scheduleComparison(): void {
-    this.#timer = this.#parts.clock.setTimer(this.#options.skewMs, () => {
-      for (const link of this.#parts.links()) this.#queryClock(link)
-      this.#scheduleComparison()
-    })
-  }
-
-  #queryClock(link: PeerLink): void {
-    if (link.isFull) return
+  /** Records the time that a node has reported, and whether a majority agrees with that node's clock. */
+  endMeasurement(node: string, sentAt: number, peerNow: number, isConfirmed: boolean): void {
     const { clock } = this.#parts
-    const from = clock.monotonic()
-    if (!this.#isCompared) this.#pendingNodes.add(link.node)
-    const clearPending = (): void => void this.#pendingNodes.delete(link.node)
-    link.call(
-      { method: 'clock', ...this.#parts.crash },
-      {
-        answered: json => {
-          const answer = parseJson(json) as Partial<CallResponses['clock']>
-          this.#parts.answered(link.node, answer)
-          const { now } = answer
-          const uncertaintyMs = (clock.monotonic() - from) / 2
-          clearPending()
-          if (typeof now !== 'number') return
-          this.#skewByNode.set(link.node, {
-            ms: now - (clock.now() - uncertaintyMs),
-            offset: clock.now() - clock.monotonic(),
-            uncertaintyMs,
-            isConfirmed: answer.isConfirmed === true,
-          })
-          this.#dropRemovedNodes()
-          this.#hasResponse = true
-          if (this.#isCompared) this.#evaluate()
-          else this.isCompared()
-        },
-        refused: clearPending,
-        lost: clearPending,
-      },
-    )
+    const uncertaintyMs = (clock.monotonic() - sentAt) / 2
+    this.#pendingNodes.delete(node)
+    this.#skewByNode.set(node, {
+      ms: peerNow - (clock.now() - uncertaintyMs),
+      offset: clock.now() - clock.monotonic(),
+      uncertaintyMs,
+      isConfirmed,
+    })
+    this.#dropRemovedNodes()
+    this.#hasResponse = true
+    if (this.#isCompared) this.#evaluate()
+    else this.isCompared()
   }
 
   /**

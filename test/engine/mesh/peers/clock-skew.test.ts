@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../../../sim/virtual-clock.ts'
-import { ClockSkews } from '../../../../src/engine/mesh/peers/clock-skew.ts'
 import type { PeerLink } from '../../../../src/engine/mesh/peers/links.ts'
+import { PeerStatus } from '../../../../src/engine/mesh/peers/peer-status.ts'
 
 /** Creates a link whose peer responds after `tookMs` with a clock that is `aheadMs` ahead. */
 function linkOf(clock: VirtualClock, node: string, tookMs: number, aheadMs: number): PeerLink {
@@ -21,7 +21,7 @@ test('a clock difference that latency could explain is not reported as skew', as
     linkOf(clock, 'wrong', 100, 5000),
     linkOf(clock, 'back', 2, -900),
   ]
-  const clockSkews = new ClockSkews(
+  const peers = new PeerStatus(
     {
       clock,
       links: () => links,
@@ -33,11 +33,13 @@ test('a clock difference that latency could explain is not reported as skew', as
     },
     { skewMs: 60_000 },
   )
-  for (const link of links) clockSkews.opened(link)
-  expect(clockSkews.of('slow')).toBeUndefined()
+  for (const link of links) peers.opened(link)
+  expect(peers.clockSkews.of('slow')).toBeUndefined()
   await clock.advanceBy(2000)
-  expect([clockSkews.of('slow'), clockSkews.of('wrong'), clockSkews.of('back')]).toEqual([0, 4900, -900])
-  clockSkews.stop()
+  expect([peers.clockSkews.of('slow'), peers.clockSkews.of('wrong'), peers.clockSkews.of('back')]).toEqual([
+    0, 4900, -900,
+  ])
+  peers.stop()
 })
 
 test.each([
@@ -49,7 +51,7 @@ test.each([
   const removed = ['c', 'd', 'e', 'f'].map(node => linkOf(clock, node, 0, 60_000))
   let nodes = [...links, ...removed].map(({ node }) => node)
   let wrongByMs: number | undefined
-  const clockSkews = new ClockSkews(
+  const peers = new PeerStatus(
     {
       clock,
       links: () => links,
@@ -63,13 +65,13 @@ test.each([
     },
     { skewMs: 60_000 },
   )
-  for (const link of [...links, ...removed]) clockSkews.opened(link)
+  for (const link of [...links, ...removed]) peers.opened(link)
   await clock.advanceBy(61_000)
   expect(wrongByMs).toBe(-60_000)
   nodes = members
   await clock.advanceBy(60_000)
   expect(wrongByMs).toBe(expected)
-  clockSkews.stop()
+  peers.stop()
 })
 
 test.each([
@@ -86,7 +88,7 @@ test.each([
   const links = ['a', 'b'].map(node => ({ node, isFull: false, call }) as unknown as PeerLink)
   let correctionMs = 0
   clock.jump(-30_000)
-  const clockSkews = new ClockSkews(
+  const peers = new PeerStatus(
     {
       clock,
       links: () => links,
@@ -101,12 +103,12 @@ test.each([
     },
     { skewMs: 60_000 },
   )
-  for (const link of links) clockSkews.opened(link)
+  for (const link of links) peers.opened(link)
   for (let second = 0; second < 3; second++) {
     await clock.advanceBy(1000)
     clock.jump(driftMs)
-    clockSkews.detectJump()
+    peers.clockSkews.detectJump()
     expect(clock.now() + correctionMs - trueTime()).toBe(0)
   }
-  clockSkews.stop()
+  peers.stop()
 })
