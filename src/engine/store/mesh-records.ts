@@ -1,7 +1,7 @@
 /**
  * The task store's interface to replication. It applies remote changes immediately or later (deferred-changes.ts),
- * merges copied records, deletes ranges, and retains finished records until all replicas know that they finished. Every
- * operation is journaled first.
+ * merges copied records and deletes ranges. Every operation is journaled first. record-retention.ts decides when a
+ * finished record is dropped, and replica-reads.ts loads records for replication.
  */
 
 import { invariant, isTransientStoreError, storeFailed } from '../../errors.ts'
@@ -16,7 +16,6 @@ import {
 } from '../../model/task/change.ts'
 import { requestNumberOf } from '../../model/task/derived-ids.ts'
 import { mergeRun } from '../../model/task/merge.ts'
-import { isStrict } from '../../model/task/policy.ts'
 import { Run, type TaskRecord } from '../../model/task/record.ts'
 import { isStaged } from '../../model/task/staged.ts'
 import { isRunEnd } from '../../model/task/states.ts'
@@ -44,16 +43,15 @@ import type { Memtable, UnflushedRecords } from './memtable.ts'
 import { decodeCopiedRequests, type MeshRequestLog, recordCopiedRequests } from './mesh-request-log.ts'
 import type { Identity } from './meta.ts'
 import { canonicalRecordString, decodeFromReplica, encodeForReplica, headOf } from './record-codec.ts'
+import { RecordRetention, type RecordRetentionHost, type RecordRetentionOptions } from './record-retention.ts'
+import { type PageCallback, type RecordPage, ReplicaReads } from './replica-reads.ts'
 
-interface MeshRecordsOptions {
-  readonly requestWindowMs: number
-  readonly endedKeepMs: number
-  readonly endedBytesMax: number
+interface MeshRecordsOptions extends RecordRetentionOptions {
   readonly history: RecentResultsOptions
 }
 
 /** Callbacks through which the store notifies the engine of replicated changes. */
-export interface MeshRecordsHost<R extends Run> extends DraftsHost<R> {
+export interface MeshRecordsHost<R extends Run> extends DraftsHost<R>, RecordRetentionHost {
   /** Called when a record leaves memory, because it was flushed to the index or deleted. */
   evicted(record: TaskRecord<R>): void
   failed(error: unknown): void
@@ -64,20 +62,8 @@ export interface MeshRecordsHost<R extends Run> extends DraftsHost<R> {
   published?(published: PublishedChange<R>): void
   /** Called when a deferred change cannot be decoded. The version vector already counts it as applied. */
   unreadable?(range: number, actor: number, n: number): void
-  /** Called when a record of generation `life` is dropped. A recreated ID must get a higher generation. */
-  dropped?(range: number, life: number): void
   /** Called when a record is dropped because a range copy shows that its task has finished. */
   endedElsewhere?(record: TaskRecord<R>): void
-  /**
-   * Whether cancelled tasks and finished children must be retained. The other side of a partition could recreate them
-   * without reaching any replica on this side.
-   */
-  keepsEnds?(): boolean
-  /**
-   * Whether some members do not replicate every range. A network partition could then leave one side without any
-   * replica of a range.
-   */
-  hasSpares?(): boolean
   beforeCopy?(range: number, id: string): void
 }
 
@@ -112,8 +98,6 @@ interface MeshRecordsParts<R extends Run> {
   readonly release: (record: TaskRecord<R>) => void
 }
 
-/** The interval between sweeps for expired finished records, as a fraction of their retention time. */
-const SWEEP_INTERVAL_FRACTION = 1 / 1000
 /**
  * Deferred changes older than this may be applied. They belong to long-lived tasks and would otherwise fill the memory.
  */
@@ -135,16 +119,10 @@ const APPLY_BATCH_CHANGES = 64
 const HISTORY_DECODE_INTERVAL_MS = 1000
 /** Beyond this size no more changes are deferred, and waiting ones are applied. */
 const DEFERRED_BYTES_MAX = 64 * 1024 * 1024
-/**
- * How long a cancelled task's record is retained after its creation, as a multiple of the request deduplication window.
- * This keeps a retried creation from reviving the task. The extra half allows time to detect a partition.
- */
-const CANCEL_RETENTION_WINDOWS = 1.5
 const ALL = Number.POSITIVE_INFINITY
 const NONE = Number.NEGATIVE_INFINITY
 
 export class MeshRecords<R extends Run> implements ReplicaRecords {
-  readonly #options: MeshRecordsOptions
   readonly #parts: MeshRecordsParts<R>
   readonly #applier: ChangeApplier<R>
   readonly drafts: Drafts<R>
@@ -159,15 +137,11 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   readonly #finishedRuns: FinishedRuns
   /** For each range, the pending read of the records that its next deferred changes need. */
   readonly #pendingLoadByRange = new Map<number, Promise<void>>()
-  /** For each range, the latest version vector that all replicas are known to cover. */
-  readonly #stableVectorByRange = new Map<number, VersionVector>()
-  readonly #rangesWithRetainedEnds = new Set<number>()
+  readonly #retention: RecordRetention<R>
+  readonly #reads: ReplicaReads<R>
   #nextHistoryDecodeAt = NONE
-  #sweptAt = NONE
-  #isStopped = false
 
   constructor(options: MeshRecordsOptions, parts: MeshRecordsParts<R>) {
-    this.#options = options
     this.#parts = parts
     const { memory, unflushed, history, requests, identity, host } = parts
     this.#actors = identity.startIds
@@ -184,11 +158,17 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     this.drafts = new Drafts(memory, actors, host)
     requests.proposed = this.drafts
     this.#finishedRuns = new FinishedRuns(history, actors.learning, options.history.completedMax)
+    this.#retention = new RecordRetention(options, {
+      ...parts,
+      applier: this.#applier,
+      drafts: this.drafts,
+      deferred: this.#deferred,
+    })
+    this.#reads = new ReplicaReads({ ...parts, applyDeferred: range => this.applyDeferred(range) })
   }
 
-  /** Prevents new reads and suppresses the callbacks of pending reads, before the store is closed. */
   stop(): void {
-    this.#isStopped = true
+    this.#reads.stop()
   }
 
   get isLazy(): boolean {
@@ -302,7 +282,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     this.updated(record, update)
     // Drop a temporary record of the strict commit protocol immediately, because no late change can revive it. Other
     // records stay until all replicas know that they finished.
-    if (isStaged(record.definition)) this.#drop(record)
+    if (isStaged(record.definition)) this.#retention.drop(record)
     else memory.put(record)
   }
 
@@ -315,7 +295,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     const { range, id, definition, pastDots, kept } = record
     if (definition.recurring || kept.length > 0 || pastDots.length > 0) return false
     if (record.gone || record.timesVersion !== undefined || record.hasOpenRequestedRun) return false
-    return this.#parts.changes.isOnlyWriter(record) && !this.#hasDeferredChanges(range, id)
+    return this.#parts.changes.isOnlyWriter(record) && !this.#retention.hasDeferredChanges(range, id)
   }
 
   /** Drops a record that passed `canDropImmediately`, after its end was journaled. */
@@ -464,14 +444,6 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   }
 
   /**
-   * Whether the task has journaled changes that its record lacks. The record must not be dropped then, because replay
-   * would apply those changes before the drop.
-   */
-  #hasDeferredChanges(range: number, id: string): boolean {
-    return this.#deferred.has(range) && this.#deferred.ids(range).has(id)
-  }
-
-  /**
    * Applies overdue deferred changes. Call this every second, and more often while changes arrive, because a large
    * batch would delay due runs.
    */
@@ -556,10 +528,9 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
         else this.#reportApplied(range, change, applied, deferred.segment)
       }
     }
-    const stable = this.#stableVectorByRange.get(range)
     // Drop the finished records that all replicas already have. They had not been built yet when replication reported
     // that.
-    if (stable !== undefined) this.#dropFullyReplicated(range, stable)
+    this.#retention.dropFullyReplicated(range)
   }
 
   // --- dropping records
@@ -567,7 +538,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   /** Called when all replicas of the range cover `vector`. Tasks that finished within it no longer need a record. */
   stable(range: number, vector: VersionVector): void {
     const { reader, host } = this.#parts
-    this.#stableVectorByRange.set(range, vector)
+    this.#retention.setStableVector(range, vector)
     if (this.#deferred.has(range) && !this.#pendingLoadByRange.has(range)) {
       this.#skipStaged(range)
       const isNew = (id: string): boolean => reader.isKnownAbsent(range, id)
@@ -578,7 +549,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
       for (const task of passed) lifeMax = Math.max(lifeMax, this.#recordFinishedTask(task, now))
       if (lifeMax > NONE) host.dropped?.(range, lifeMax)
     }
-    this.#dropFullyReplicated(range, vector)
+    this.#retention.dropFullyReplicated(range)
   }
 
   /** Records the request and the run of a finished task, and returns the task's generation. */
@@ -603,7 +574,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     for (const deferred of this.#deferred.take(range, ALL))
       for (const { actor, n, bytes } of changesOf(deferred))
         tryDecode(() => this.#recordRequestsOf(range, actor, n, bytes))
-    this.#stableVectorByRange.delete(range)
+    this.#retention.rangeDeleted(range)
     journal.append(JOURNAL_ENTRY_KIND.recordsDeleted, range)
     history.runHistory?.onRangeDeleted(range)
     clearing.add(range)
@@ -617,92 +588,14 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     invariant(record !== undefined, 'what is dropped is there')
     const wasLive = !record.gone
     if (wasLive) this.drafts.onRemoteChange(range, id)
-    this.#drop(record)
+    this.#retention.drop(record)
     if (wasLive) host.evicted(record)
     host.dropped?.(range, record.life)
     host.endedElsewhere?.(record)
   }
 
-  #drop(record: TaskRecord<R>): void {
-    const { journal } = this.#parts
-    const out = journal.beginNonChangeEntry(JOURNAL_ENTRY_KIND.dropped, record.range)
-    out.ascii(record.id)
-    out.f64(record.life)
-    journal.endEntry()
-    this.#applier.drop(record, journal.segment)
-  }
-
-  /**
-   * Drops the finished records and prunes the active records whose changes all replicas have, according to `vector`.
-   */
-  #dropFullyReplicated(range: number, vector: VersionVector): void {
-    const { memory, host, release } = this.#parts
-    const records = memory.range(range)
-    if (records === undefined) return
-    const isKnownToAll = (record: TaskRecord<R>): boolean =>
-      isCovered(record, vector) && !this.#hasDeferredChanges(range, record.id)
-    const retriableSince =
-      host.hasSpares?.() === true
-        ? this.#parts.clock.now() - CANCEL_RETENTION_WINDOWS * this.#options.requestWindowMs
-        : ALL
-    let lifeMax = NONE
-    for (const record of records.ended.values()) {
-      if (!isKnownToAll(record)) continue
-      const isChild = !record.outbox && record.definition.extras?.parent !== undefined
-      if (
-        mayBeRevived(record, retriableSince) ||
-        ((record.cancelled || isChild) && host.keepsEnds?.() === true)
-      ) {
-        this.#rangesWithRetainedEnds.add(range)
-        continue
-      }
-      this.#drop(record)
-      lifeMax = Math.max(lifeMax, record.life)
-    }
-    if (lifeMax > NONE) host.dropped?.(range, lifeMax)
-    for (const record of records.toPrune) {
-      const drafts = this.drafts.in(range)
-      const draft = drafts?.records.get(record.id)
-      if (!isKnownToAll(record) || (draft !== undefined && drafts?.isPending(draft) === true)) continue
-      draft?.prune()
-      record.prune()
-      records.toPrune.delete(record)
-      release(record)
-    }
-  }
-
-  /**
-   * Drops finished records that exceed the age or size limit, even if some replicas have not seen them finish. Call
-   * this frequently.
-   */
   sweepEnded(now: number): void {
-    const { memory } = this.#parts
-    const { endedKeepMs, endedBytesMax } = this.#options
-    this.#dropRetainedEnds()
-    if (memory.endedBytes > endedBytesMax) {
-      for (const { record } of memory.ended()) {
-        if (memory.endedBytes <= endedBytesMax) break
-        this.#dropEarly(record)
-      }
-    }
-    if (now >= this.#sweptAt && now - this.#sweptAt < endedKeepMs * SWEEP_INTERVAL_FRACTION) return
-    this.#sweptAt = now
-    for (const { record, endAt } of memory.ended()) if (endAt + endedKeepMs <= now) this.#dropEarly(record)
-  }
-
-  #dropRetainedEnds(): void {
-    if (this.#rangesWithRetainedEnds.size === 0 || this.#parts.host.keepsEnds?.() === true) return
-    for (const range of [...this.#rangesWithRetainedEnds]) {
-      this.#rangesWithRetainedEnds.delete(range)
-      const stable = this.#stableVectorByRange.get(range)
-      if (stable !== undefined) this.#dropFullyReplicated(range, stable)
-    }
-  }
-
-  #dropEarly(record: TaskRecord<R>): void {
-    if (this.#hasDeferredChanges(record.range, record.id)) return
-    this.#drop(record)
-    this.#parts.host.dropped?.(record.range, record.life)
+    this.#retention.sweepEnded(now)
   }
 
   saveState(range: number, state: RangeState): void {
@@ -715,63 +608,24 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
 
   // --- reads for replication
 
-  /** Applies the range's deferred changes, then loads the records. Returns undefined if they are already in memory. */
   loadIn(range: number, ids: readonly string[]): Promise<void> | undefined {
-    const { reader } = this.#parts
-    const applying = this.applyDeferred(range)
-    return applying === undefined ? reader.loadIn(range, ids) : applying.then(() => reader.loadIn(range, ids))
+    return this.#reads.loadIn(range, ids)
   }
 
-  /** A page of a range's records after its deferred changes are applied (IndexReader.pageOf). */
-  async pageOf(
-    range: number,
-    after: string | undefined,
-    limit: number,
-  ): Promise<{ heads: RecordHead[]; isLast: boolean }> {
-    await this.applyDeferred(range)
-    return this.#parts.reader.pageOf(range, after, limit)
+  pageOf(range: number, after: string | undefined, limit: number): Promise<RecordPage> {
+    return this.#reads.pageOf(range, after, limit)
   }
 
   load(range: number, ids: readonly string[], done: () => void): void {
-    if (this.#isStopped) return
-    const loading = this.loadIn(range, ids)
-    // Loaded records stay in memory for the turn that follows.
-    if (loading === undefined) done()
-    else this.afterRead(loading, done)
+    this.#reads.load(range, ids, done)
   }
 
-  page(
-    range: number,
-    after: string | undefined,
-    limit: number,
-    done: (heads: readonly RecordHead[], isLast: boolean) => void,
-  ): void {
-    if (this.#isStopped) return
-    const { memory, release } = this.#parts
-    this.afterRead(this.pageOf(range, after, limit), ({ heads, isLast }) => {
-      const ids = heads.map(({ id }) => id)
-      const now: RecordHead[] = []
-      for (const id of ids) {
-        const record = memory.find(range, id)
-        // The record has left memory, or was dropped, since the page was read.
-        if (record === undefined) return this.page(range, after, limit, done)
-        now.push(headOf(record))
-      }
-      done(now, isLast)
-      for (const id of ids) {
-        const record = memory.find(range, id)
-        if (record !== undefined) release(record)
-      }
-    })
+  page(range: number, after: string | undefined, limit: number, done: PageCallback): void {
+    this.#reads.page(range, after, limit, done)
   }
 
-  /** Calls `done` in a new turn when the read completes, unless the store has stopped. */
   afterRead<T>(reading: Promise<T>, done: (value: T) => void): void {
-    const { host } = this.#parts
-    reading
-      .then(value => this.#isStopped || done(value))
-      .then(() => host.requestTurnEnd())
-      .catch((error: unknown) => host.failed(error))
+    this.#reads.afterRead(reading, done)
   }
 
   hasRecord(range: number, id: string): boolean {
@@ -805,21 +659,6 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   canonical(record: TaskRecord<R>, prunes = false): string {
     return canonicalRecordString(record, this.#actors, prunes)
   }
-}
-
-/**
- * True if a retry of the original `schedule()` call could recreate this cancelled task. That cannot happen with a
- * generated ID, because the caller learns the ID only after its last retry.
- */
-function mayBeRevived({ cancelled, definition }: TaskRecord, retriableSince: number): boolean {
-  return (
-    cancelled && definition.madeAt > retriableSince && !definition.isGenerated && !isStrict(definition.policy)
-  )
-}
-
-function isCovered({ pastDots, dotActor, dotN }: TaskRecord, vector: VersionVector): boolean {
-  if (dotActor >= 0 && vector.contiguousOf(dotActor) < dotN) return false
-  return pastDots.length === 0 || vector.coversAll(pastDots)
 }
 
 function plainRun(_: TaskRecord, instant: number, manual: boolean): Run {

@@ -1,0 +1,182 @@
+/**
+ * Decides when a mesh member drops the record of a finished task. The record is retained until all replicas know that
+ * the task has finished, so that a late change cannot revive it. An age limit and a size limit bound the wait.
+ */
+
+import { isStrict } from '../../model/task/policy.ts'
+import type { Run, TaskRecord } from '../../model/task/record.ts'
+import type { Clock } from '../../ports/clock.ts'
+import type { VersionVector } from '../../protocols/replication/version-vector.ts'
+import type { ChangeApplier } from './change-applier.ts'
+import type { DeferredChanges } from './deferred-changes.ts'
+import type { Drafts } from './drafts.ts'
+import type { Journal } from './journal.ts'
+import { JOURNAL_ENTRY_KIND } from './journal-blob.ts'
+import type { Memtable } from './memtable.ts'
+
+export interface RecordRetentionOptions {
+  readonly requestWindowMs: number
+  readonly endedKeepMs: number
+  readonly endedBytesMax: number
+}
+
+export interface RecordRetentionHost {
+  /** Called when a record of generation `life` is dropped. A recreated ID must get a higher generation. */
+  dropped?(range: number, life: number): void
+  /**
+   * Whether cancelled tasks and finished children must be retained. The other side of a partition could recreate them
+   * without reaching any replica on this side.
+   */
+  keepsEnds?(): boolean
+  /**
+   * Whether some members do not replicate every range. A network partition could then leave one side without any
+   * replica of a range.
+   */
+  hasSpares?(): boolean
+}
+
+interface RecordRetentionParts<R extends Run> {
+  readonly journal: Journal
+  readonly memory: Memtable<R>
+  readonly applier: ChangeApplier<R>
+  readonly drafts: Drafts<R>
+  readonly deferred: DeferredChanges
+  readonly clock: Clock
+  readonly host: RecordRetentionHost
+  /** Evicts a record from memory unless it is still in use. */
+  readonly release: (record: TaskRecord<R>) => void
+}
+
+/** The interval between sweeps for expired finished records, as a fraction of their retention time. */
+const SWEEP_INTERVAL_FRACTION = 1 / 1000
+/**
+ * How long a cancelled task's record is retained after its creation, as a multiple of the request deduplication window.
+ * This keeps a retried creation from reviving the task. The extra half allows time to detect a partition.
+ */
+const CANCEL_RETENTION_WINDOWS = 1.5
+const NONE = Number.NEGATIVE_INFINITY
+
+export class RecordRetention<R extends Run> {
+  readonly #options: RecordRetentionOptions
+  readonly #parts: RecordRetentionParts<R>
+  /** For each range, the latest version vector that all replicas are known to cover. */
+  readonly #stableVectorByRange = new Map<number, VersionVector>()
+  readonly #rangesWithRetainedEnds = new Set<number>()
+  #sweptAt = NONE
+
+  constructor(options: RecordRetentionOptions, parts: RecordRetentionParts<R>) {
+    this.#options = options
+    this.#parts = parts
+  }
+
+  setStableVector(range: number, vector: VersionVector): void {
+    this.#stableVectorByRange.set(range, vector)
+  }
+
+  rangeDeleted(range: number): void {
+    this.#stableVectorByRange.delete(range)
+  }
+
+  /**
+   * Whether the task has journaled changes that its record lacks. The record must not be dropped then, because replay
+   * would apply those changes before the drop.
+   */
+  hasDeferredChanges(range: number, id: string): boolean {
+    return this.#parts.deferred.has(range) && this.#parts.deferred.ids(range).has(id)
+  }
+
+  drop(record: TaskRecord<R>): void {
+    const { journal } = this.#parts
+    const out = journal.beginNonChangeEntry(JOURNAL_ENTRY_KIND.dropped, record.range)
+    out.ascii(record.id)
+    out.f64(record.life)
+    journal.endEntry()
+    this.#parts.applier.drop(record, journal.segment)
+  }
+
+  /** Drops the finished records and prunes the active records whose changes all replicas have. */
+  dropFullyReplicated(range: number): void {
+    const { memory, host, release } = this.#parts
+    const records = memory.range(range)
+    const vector = this.#stableVectorByRange.get(range)
+    if (records === undefined || vector === undefined) return
+    const isKnownToAll = (record: TaskRecord<R>): boolean =>
+      isCovered(record, vector) && !this.hasDeferredChanges(range, record.id)
+    const retriableSince =
+      host.hasSpares?.() === true
+        ? this.#parts.clock.now() - CANCEL_RETENTION_WINDOWS * this.#options.requestWindowMs
+        : Number.POSITIVE_INFINITY
+    let lifeMax = NONE
+    for (const record of records.ended.values()) {
+      if (!isKnownToAll(record)) continue
+      const isChild = !record.outbox && record.definition.extras?.parent !== undefined
+      if (
+        mayBeRevived(record, retriableSince) ||
+        ((record.cancelled || isChild) && host.keepsEnds?.() === true)
+      ) {
+        this.#rangesWithRetainedEnds.add(range)
+        continue
+      }
+      this.drop(record)
+      lifeMax = Math.max(lifeMax, record.life)
+    }
+    if (lifeMax > NONE) host.dropped?.(range, lifeMax)
+    for (const record of records.toPrune) {
+      const drafts = this.#parts.drafts.in(range)
+      const draft = drafts?.records.get(record.id)
+      if (!isKnownToAll(record) || (draft !== undefined && drafts?.isPending(draft) === true)) continue
+      draft?.prune()
+      record.prune()
+      records.toPrune.delete(record)
+      release(record)
+    }
+  }
+
+  /**
+   * Drops finished records that exceed the age or size limit, even if some replicas have not seen them finish. Call
+   * this frequently.
+   */
+  sweepEnded(now: number): void {
+    const { memory } = this.#parts
+    const { endedKeepMs, endedBytesMax } = this.#options
+    this.#dropRetainedEnds()
+    if (memory.endedBytes > endedBytesMax) {
+      for (const { record } of memory.ended()) {
+        if (memory.endedBytes <= endedBytesMax) break
+        this.#dropEarly(record)
+      }
+    }
+    if (now >= this.#sweptAt && now - this.#sweptAt < endedKeepMs * SWEEP_INTERVAL_FRACTION) return
+    this.#sweptAt = now
+    for (const { record, endAt } of memory.ended()) if (endAt + endedKeepMs <= now) this.#dropEarly(record)
+  }
+
+  #dropRetainedEnds(): void {
+    if (this.#rangesWithRetainedEnds.size === 0 || this.#parts.host.keepsEnds?.() === true) return
+    for (const range of [...this.#rangesWithRetainedEnds]) {
+      this.#rangesWithRetainedEnds.delete(range)
+      this.dropFullyReplicated(range)
+    }
+  }
+
+  #dropEarly(record: TaskRecord<R>): void {
+    if (this.hasDeferredChanges(record.range, record.id)) return
+    this.drop(record)
+    this.#parts.host.dropped?.(record.range, record.life)
+  }
+}
+
+/**
+ * True if a retry of the original `schedule()` call could recreate this cancelled task. That cannot happen with a
+ * generated ID, because the caller learns the ID only after its last retry.
+ */
+function mayBeRevived({ cancelled, definition }: TaskRecord, retriableSince: number): boolean {
+  return (
+    cancelled && definition.madeAt > retriableSince && !definition.isGenerated && !isStrict(definition.policy)
+  )
+}
+
+function isCovered({ pastDots, dotActor, dotN }: TaskRecord, vector: VersionVector): boolean {
+  if (dotActor >= 0 && vector.contiguousOf(dotActor) < dotN) return false
+  return pastDots.length === 0 || vector.coversAll(pastDots)
+}
