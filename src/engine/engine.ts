@@ -140,7 +140,7 @@ export class Engine {
       },
       scheduleCalls: requests.scheduleCalls,
       requestRouter: requests.router,
-      calls: requests.calls,
+      services: requests.services,
       forwardedRuns: execution.forwardedRuns,
       freeze: execution.freeze,
       name: this.options.name,
@@ -214,7 +214,7 @@ export class Engine {
     if (acquired.length > 0) mesh?.forwarder.retryNow()
     execution.clockRewind.check()
     if (released.size > 0) {
-      requests.calls.results.released(released)
+      requests.services.results.released(released)
       requests.remoteStepUpdates.startPolling()
     }
     requests.subscribers.owned(owned)
@@ -341,7 +341,7 @@ export class Engine {
       ...(freeze === undefined ? {} : { freeze }),
       ...(this.ports.isStandIn === true ? { isStandIn: true } : {}),
       tasks: {
-        inMemory: store.size - this.requests.calls.settings.inMemory - lifecycle.when.marks,
+        inMemory: store.size - this.requests.services.settings.inMemory - lifecycle.when.marks,
         armed: recordTimers.armed,
         dead: store.history.deadCount,
       },

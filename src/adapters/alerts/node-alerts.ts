@@ -28,7 +28,7 @@ const REFRESH_INTERVAL_MS = 300_000
 /** Evaluates alerts for the node until its engine stops. */
 export function watchAlerts(engine: Engine, { clock, deliver, log, ownUrl }: NodeAlertsOptions): void {
   const { events, mesh, status } = engine
-  const { internalCalls, calls, settings } = engine.requests
+  const { internalCalls, services, settings } = engine.requests
   const { calendars, freeze } = engine.execution
   const node = mesh === undefined ? status.store : ownNodeId(engine)
   const names = new NodeNames(engine, node)
@@ -42,7 +42,7 @@ export function watchAlerts(engine: Engine, { clock, deliver, log, ownUrl }: Nod
     ...sharedSettings,
     store,
     tasks: events.deadlines,
-    forecaster: calls.forecaster,
+    forecaster: services.forecaster,
     calls: internalCalls,
     owns: range => ownership().owns(range),
     now: () => clock.now(),
@@ -57,7 +57,7 @@ export function watchAlerts(engine: Engine, { clock, deliver, log, ownUrl }: Nod
       const nameOf = (each: string): string => names.of(each)
       return {
         // Await the status first, so that the remaining fields are all read at the same moment.
-        status: await calls.ownStatus(),
+        status: await services.status.own(),
         node,
         totals: events.totals,
         now: clock.now(),
@@ -75,8 +75,8 @@ export function watchAlerts(engine: Engine, { clock, deliver, log, ownUrl }: Nod
       engine.upSince = at
     },
     changed: look => settings.onNotification('alerts', look),
-    reportFailuresSince: at => calls.alertHistory.reportFailuresSince(at),
-    succeededAt: subject => calls.alertHistory.succeededAt(subject),
+    reportFailuresSince: at => services.alertHistory.reportFailuresSince(at),
+    succeededAt: subject => services.alertHistory.succeededAt(subject),
     linkTo: async task => {
       const url = names.url ?? (await ownUrl?.())
       if (url === undefined) return undefined

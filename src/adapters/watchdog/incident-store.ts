@@ -42,7 +42,7 @@ export class IncidentStore implements IncidentSink {
 
   /** Loads the stored incidents, and reports how the previous process ended. */
   async open(): Promise<void> {
-    const { incidents } = this.#engine.requests.calls
+    const { incidents } = this.#engine.requests.services
     const { meta, wasUncleanShutdown } = this.#engine.storage.store.identity
     // Unreadable diagnostics must not stop the node.
     const stored = await this.#load().catch(() => undefined)
@@ -57,7 +57,7 @@ export class IncidentStore implements IncidentSink {
 
   blocked(incident: ProcessIncident, isOver: boolean): void {
     this.#block = isOver ? undefined : incident
-    this.#engine.requests.calls.incidents.report(incident, isOver)
+    this.#engine.requests.services.incidents.report(incident, isOver)
   }
 
   setCrashReport(report: ProcessIncident | undefined): void {
@@ -110,7 +110,7 @@ export class IncidentStore implements IncidentSink {
       this.#isDirty = false
       const value = toChecksummedJson({
         boot: storage.store.identity.meta.boot,
-        incidents: requests.calls.incidents.all,
+        incidents: requests.services.incidents.all,
         pending: [this.#block, this.#crashReport].filter(each => each !== undefined),
       } satisfies StoredIncidents)
       // The journal reports storage failures.

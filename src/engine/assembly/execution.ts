@@ -39,7 +39,7 @@ interface ExecutionHost extends EngineBase {
    */
   readonly requests: {
     readonly scheduleCalls: FollowUpScheduler
-    readonly calls: { readonly results: ResultCalls }
+    readonly services: { readonly results: ResultCalls }
     readonly internalCalls: InternalCalls
     readonly settings: Settings
   }
@@ -103,7 +103,7 @@ export class Execution implements LifecycleHost {
   }
 
   get results(): ResultCalls {
-    return this.#engine.requests.calls.results
+    return this.#engine.requests.services.results
   }
 
   diverts(run: LiveRun, event: AttemptEvent, fence?: number): boolean {

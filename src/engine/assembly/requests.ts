@@ -6,6 +6,7 @@ import type { StatusView } from '../../model/task/views.ts'
 import { MeshEvents } from '../events/mesh-events.ts'
 import { InternalCalls } from '../mesh/peers/internal-calls.ts'
 import { TaskCallSequencer } from '../requests/call-order.ts'
+import type { CallServices, CallsParts } from '../requests/call-services.ts'
 import { Calls } from '../requests/calls.ts'
 import { RequestRouter, Subscribers } from '../requests/request-router.ts'
 import { ScheduleCalls } from '../requests/schedule.ts'
@@ -14,6 +15,7 @@ import type { EngineContext } from '../runs/context.ts'
 import { RemoteStepUpdates } from '../runs/remote-step-updates.ts'
 import type { AuditStore } from '../store/audit-store.ts'
 import type { EngineBase } from './base.ts'
+import { createCallServices } from './call-services.ts'
 import type { Execution } from './execution.ts'
 
 interface RequestsHost extends EngineBase {
@@ -27,6 +29,7 @@ interface RequestsHost extends EngineBase {
 export class Requests {
   readonly subscribers = new Subscribers()
   readonly scheduleCalls: ScheduleCalls
+  readonly services: CallServices
   readonly calls: Calls
   readonly router: RequestRouter
   /** Sends the engine's own calls through the router. */
@@ -43,7 +46,9 @@ export class Requests {
     const { clock, events, random } = context
     events.subscribe(this.subscribers)
     this.scheduleCalls = this.#createScheduleCalls(context)
-    this.calls = this.#createCalls(context)
+    const parts = this.#callsParts(context)
+    this.services = createCallServices(engine.options.calls, parts)
+    this.calls = new Calls(parts, this.services)
     const { scheduleCalls, calls, subscribers } = this
     this.router = new RequestRouter({
       ...context,
@@ -60,8 +65,8 @@ export class Requests {
 
   stop(): void {
     this.settings.stop()
-    this.calls.backups.participant.stop()
-    this.calls.taskSearches.stop()
+    this.services.backups.participant.stop()
+    this.services.taskSearches.stop()
     this.meshEvents.stop()
     this.remoteStepUpdates.stop()
   }
@@ -82,10 +87,10 @@ export class Requests {
     })
   }
 
-  #createCalls(context: EngineContext): Calls {
+  #callsParts(context: EngineContext): CallsParts {
     const engine = this.#engine
     const { lifecycle, freeze, running, limits, recordCache } = engine.execution
-    return new Calls(engine.options.calls, {
+    return {
       ...context,
       lifecycle,
       freeze,
@@ -114,7 +119,7 @@ export class Requests {
       settingChanged: name => this.settings.changed(name),
       watchSetting: (name, hash, waitMs) => this.settings.when(name, hash, waitMs),
       watch: request => this.meshEvents.feed.poll(request),
-    })
+    }
   }
 
   #createRemoteStepUpdates({ clock, ownership }: EngineContext): RemoteStepUpdates {

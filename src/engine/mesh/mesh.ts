@@ -20,7 +20,7 @@ import type { MemberView, StoreId } from '../../protocols/membership/view.ts'
 import type { ForwardedRuns } from '../dispatch/forwarded-runs.ts'
 import type { RecordedEvent } from '../events/event-types.ts'
 import type { Events } from '../events/events.ts'
-import type { Calls } from '../requests/calls.ts'
+import type { CallServices } from '../requests/call-services.ts'
 import type { Freeze } from '../requests/freeze.ts'
 import type { RequestRouter } from '../requests/request-router.ts'
 import type { ScheduleCalls } from '../requests/schedule.ts'
@@ -84,7 +84,7 @@ interface MeshHost extends DepartureHost {
   readonly strictParts: StrictRunsParts
   readonly scheduleCalls: ScheduleCalls
   readonly requestRouter: RequestRouter
-  readonly calls: Calls
+  readonly services: CallServices
   readonly forwardedRuns: ForwardedRuns
   /** The node's display name. */
   readonly name: string | undefined
@@ -227,7 +227,7 @@ export class Mesh implements MeshCalls {
         membership: this.membership,
         ranges: this.ranges,
         replicas: this.#replicas,
-        audit: host.calls.audit,
+        audit: host.services.audit,
       },
       host,
     )
@@ -272,14 +272,14 @@ export class Mesh implements MeshCalls {
           this.ranges.learnVoters(node, group)
           this.capabilities.announced(node, capabilities)
           host.freeze.receiveState(freeze)
-          host.calls.audit.peerResponded(node, this.links.get(node))
+          host.services.audit.peerResponded(node, this.links.get(node))
         },
         isMissing: () => host.freeze.awaitsMeshState || this.ranges.waitsForVoters,
       },
       requests,
     )
     this.clockSkews = this.#peerStatus.clockSkews
-    const { calls, requestRouter: router } = host
+    const { services, requestRouter: router } = host
     const rejection = (): string | undefined => this.#meshRejection.why
     this.forwarder = new Forwarder(
       {
@@ -287,17 +287,17 @@ export class Mesh implements MeshCalls {
         router,
         rejection,
         capabilities: this.capabilities,
-        forgetHere: asker => calls.results.forget(asker),
+        forgetHere: asker => services.results.forget(asker),
       },
       requests,
     )
-    this.taskListing = new MeshTaskListing({ ...peers, here: request => calls.tasks(request) }, requests)
-    this.search = new MeshSearch({ ...peers, capabilities: this.capabilities, here: calls }, requests)
+    this.taskListing = new MeshTaskListing({ ...peers, here: request => services.tasks(request) }, requests)
+    this.search = new MeshSearch({ ...peers, capabilities: this.capabilities, here: services }, requests)
     this.historyListing = new HistoryListing({
       ...peers,
       all: new RangeFanOut(peers, requests),
-      here: calls.history,
-      backup: calls.backup,
+      here: services.history,
+      backup: services.backup,
     })
     const { history, historyTransfer } = store
     if (history.runHistory !== undefined && historyTransfer !== undefined)

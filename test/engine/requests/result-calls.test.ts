@@ -1,15 +1,17 @@
 /** A result waiter is registered before its task is read from storage. */
 
 import { expect, test } from 'vitest'
+import { createCallServices } from '../../../src/engine/assembly/call-services.ts'
 import { Events } from '../../../src/engine/events/events.ts'
 import { NO_RETRY_ROUND, TaskCallSequencer } from '../../../src/engine/requests/call-order.ts'
-import { Calls, type CallsParts } from '../../../src/engine/requests/calls.ts'
+import type { CallServices, CallsParts } from '../../../src/engine/requests/call-services.ts'
+import { Calls } from '../../../src/engine/requests/calls.ts'
 import { LogPosition } from '../../../src/engine/runs/commit-log.ts'
 import type { LiveRecord } from '../../../src/engine/runs/live-run.ts'
 
 const LIVE = { nextAt: 1, hasOpenRun: true, runs: [], kept: [] } as unknown as LiveRecord
 
-function slowCalls(): { calls: Calls; read: () => Promise<void> } {
+function slowCalls(): { calls: Calls; services: CallServices; read: () => Promise<void> } {
   let read = (): void => undefined
   const store = {
     rangeOf: () => 0,
@@ -28,10 +30,11 @@ function slowCalls(): { calls: Calls; read: () => Promise<void> } {
     ownership: () => ownership,
     commitLog: () => ({ position: () => new LogPosition() }),
     requestTurnEnd: () => undefined,
-  }
-  const calls = new Calls({ logTasksMax: 1, logLinesMax: 1, waitersMax: 10 }, parts as unknown as CallsParts)
+  } as unknown as CallsParts
+  const services = createCallServices({ logTasksMax: 1, logLinesMax: 1, waitersMax: 10 }, parts)
   return {
-    calls,
+    calls: new Calls(parts, services),
+    services,
     read: async () => {
       read()
       await new Promise(resolve => setImmediate(resolve))
@@ -51,23 +54,23 @@ function asker(): { answered: unknown[]; refused: unknown[]; answer: () => void;
 }
 
 test('a result call abandoned during the read leaves no waiter', async () => {
-  const { calls, read } = slowCalls()
+  const { calls, services, read } = slowCalls()
   const who = asker()
   void calls.handle(who, 1, { method: 'result', id: 't' }, NO_RETRY_ROUND)
   await calls.handle(who, 2, { method: 'forget', call: 1 }, NO_RETRY_ROUND)
   await read()
-  calls.results.released(new Set([0]))
+  services.results.released(new Set([0]))
   expect(who.refused).toEqual([])
 })
 
 test('a result call is rejected once if the range moves during the read', async () => {
-  const { calls, read } = slowCalls()
+  const { calls, services, read } = slowCalls()
   const who = asker()
   void calls.handle(who, 1, { method: 'result', id: 't' }, NO_RETRY_ROUND)
-  calls.results.released(new Set([0]))
+  services.results.released(new Set([0]))
   expect(who.refused).toMatchObject([[1, { code: 'NOT_OWNER' }]])
   await read()
-  calls.results.released(new Set([0]))
+  services.results.released(new Set([0]))
   expect(who.refused).toHaveLength(1)
   expect(who.answered).toEqual([])
 })

@@ -8,7 +8,7 @@ import { CorruptBytes } from '../../../lib/bytes.ts'
 import { shortNode } from '../../../lib/text.ts'
 import { mergeGaps, type RunSearchPage, type TaskSearchPage } from '../../../model/task/search.ts'
 import { type CallRequest, encodeRangeSet } from '../../../model/wire/calls.ts'
-import type { Calls } from '../../requests/calls.ts'
+import type { CallServices } from '../../requests/call-services.ts'
 import { endTimeOf } from '../../requests/search/runs.ts'
 import {
   formatSearchCursor,
@@ -24,7 +24,7 @@ import { type OwnerLookupParts, reachableOwner } from './owner-lookup.ts'
 interface MeshSearchParts extends RangeFanOutParts, OwnerLookupParts {
   readonly rangeOf: (id: string) => number
   readonly capabilities: Pick<PeerCapabilities, 'lacks'>
-  readonly here: Pick<Calls, 'taskSearches' | 'searchRuns'>
+  readonly here: Pick<CallServices, 'taskSearches' | 'searchRuns'>
 }
 
 export class MeshSearch {

@@ -1,0 +1,92 @@
+/** Builds the services that answer calls. */
+
+import { decodeRangeSet } from '../../model/wire/calls.ts'
+import { CostQueries } from '../limits/cost-queries.ts'
+import { AlertHistory } from '../requests/alert-history.ts'
+import { AttemptCalls } from '../requests/attempt-calls.ts'
+import { AuditLog } from '../requests/audit-log.ts'
+import { BackupCoordinator } from '../requests/backup-cut.ts'
+import type { CallServices, CallsOptions, CallsParts } from '../requests/call-services.ts'
+import { assertOwner } from '../requests/calls.ts'
+import { toTaskId } from '../requests/change-tasks.ts'
+import { Commands } from '../requests/commands.ts'
+import { Explainer } from '../requests/explain/explainer.ts'
+import { waitReasons } from '../requests/explain/when.ts'
+import { Forecaster } from '../requests/forecast/forecaster.ts'
+import { HangingRunFinder } from '../requests/hanging.ts'
+import { AttemptHistory, HistoryQueries } from '../requests/history.ts'
+import { HistoryBackup } from '../requests/history-backup.ts'
+import { NodeStatus } from '../requests/node-status.ts'
+import { ProcessIncidents } from '../requests/process-incidents.ts'
+import { Queries, RecentLogs } from '../requests/queries.ts'
+import { ResultCalls } from '../requests/results.ts'
+import { RunDurations } from '../requests/run-durations.ts'
+import { searchRuns } from '../requests/search/runs.ts'
+import { TaskSearches } from '../requests/search/tasks.ts'
+import { SettingRecords } from '../requests/setting-owner.ts'
+import { TaskDetails } from '../requests/task-details.ts'
+
+export function createCallServices(options: CallsOptions, parts: CallsParts): CallServices {
+  const { store, lifecycle, events, wallNow } = parts
+  const { exceptions } = lifecycle
+  const history = new HistoryQueries(store)
+  const attemptHistory = new AttemptHistory({ ...parts, history })
+  const queries = new Queries(store, history, exceptions)
+  const durations = new RunDurations(store, events.totals)
+  const incidents = new ProcessIncidents(wallNow)
+  const hangingRuns = new HangingRunFinder({
+    ...parts,
+    durations,
+    now: wallNow,
+    recurrence: record =>
+      record.definition.hasExtendedSchedule
+        ? exceptions.recurrence(record)
+        : lifecycle.occurrences.recurrence(record),
+    runId: run => lifecycle.runId(run),
+  })
+  const explainer = new Explainer({
+    ...parts,
+    history,
+    exceptions,
+    noted: attemptHistory,
+    isServed: name => lifecycle.dispatcher.hasWorker(name),
+    waitReasons: (id, schedule) => waitReasons(id, schedule, lifecycle.when, parts.otherTasks),
+    hanging: () => hangingRuns.find(),
+  })
+  const results = new ResultCalls(options.waitersMax, {
+    ...parts,
+    queries,
+    check: (id, round) => assertOwner(parts, id, round),
+  })
+  const logs = new RecentLogs(options.logTasksMax, options.logLinesMax)
+  events.subscribe(logs)
+  const details = new TaskDetails({ ...parts, queries, history, logs })
+  return {
+    results,
+    details,
+    incidents,
+    history,
+    attemptHistory,
+    commands: new Commands(parts, history),
+    status: new NodeStatus({ ...parts, hangingRuns, incidents }),
+    alertHistory: new AlertHistory(parts, queries),
+    settings: new SettingRecords(parts),
+    audit: new AuditLog(parts),
+    backup: new HistoryBackup(parts),
+    backups: new BackupCoordinator({ ...parts, history, exceptions }),
+    attempts: new AttemptCalls({
+      ...parts,
+      load: async id => (await store.loadStored([toTaskId(id)]))[0],
+      known: id => details.known(id),
+    }),
+    forecaster: new Forecaster({ ...parts, durations, explainer, exceptions }),
+    costQueries: new CostQueries(),
+    taskSearches: new TaskSearches(parts, queries),
+    searchRuns: request => searchRuns(parts, history, request),
+    tasks: ({ filter, after, limit, ranges }) => {
+      if (ranges === undefined) return queries.tasks(filter, after, limit)
+      const owns = (range: number): boolean => parts.ownership().rejection(range) === undefined
+      return queries.tasksOf(decodeRangeSet(ranges), owns, filter, after, limit)
+    },
+  }
+}

@@ -1,0 +1,199 @@
+/** Maps each call method to the service that computes its response. */
+
+import { CarillonError } from '../../errors.ts'
+import {
+  type CallRequest,
+  type CallResponses,
+  decodeRangeSet,
+  type MeshRequest,
+  type Method,
+} from '../../model/wire/calls.ts'
+import { CAPABILITIES } from '../../model/wire/capabilities.ts'
+import { backfill } from './backfill.ts'
+import type { RetryRound } from './call-order.ts'
+import type { CallServices, CallsParts } from './call-services.ts'
+import type { Command } from './change-tasks.ts'
+import { withIncidents } from './explain/incidents.ts'
+import { handleHistorySync } from './history.ts'
+import type { Responder } from './results.ts'
+
+/**
+ * The methods in the handler table. Commands (change-tasks.ts) and result calls (results.ts) send their own responses
+ * after a commit.
+ */
+export type TableMethod = Exclude<Method, Command | 'result' | 'end'>
+export type CallHandlers = {
+  readonly [M in TableMethod]: (
+    request: CallRequest<M>,
+    responder: Responder,
+    round: RetryRound,
+  ) => CallResponses[M] | Promise<CallResponses[M]>
+}
+
+export function callHandlers(parts: CallsParts, services: CallServices): CallHandlers {
+  return {
+    // Tasks
+    task: ({ id }) => services.details.task(id),
+    runs: ({ id, limit }) => services.details.runs(id, limit),
+    logs: async ({ id }) => ({ logs: await services.details.logs(id) }),
+    known: ({ id }) => services.details.known(id),
+    forecast: async ({ id }) => ({ forecast: await services.forecaster.forecast(id) }),
+    'queue-load': ({ handlers }) => services.forecaster.ownLoad(handlers),
+    explain: async ({ id, at, forecast = true }) => {
+      const explanation = await services.forecaster.explain(id, at, forecast)
+      if (!services.incidents.mayAffect(explanation)) return { explanation }
+      return { explanation: withIncidents(explanation, await services.status.read(false)) }
+    },
+    tasks: request => services.tasks(request),
+    'search-tasks': request => services.taskSearches.page(request),
+    backfill: (request, _, round) =>
+      parts.order.change([{ id: request.id }], () => backfill(parts, request, round)),
+    forget: ({ call }, responder) => {
+      services.results.forget(responder, call)
+      return {}
+    },
+
+    // Attempts
+    owned: async request => ({ owned: await services.attempts.owned(request) }),
+    news: async request => ({ news: await services.attempts.news(request) }),
+    'remote-steps': async request => ({ state: await parts.lifecycle.steps.remote.receive(request) }),
+    attempt: request => delegateToMesh(parts, request),
+    outbox: request => delegateToMesh(parts, request),
+
+    // Run history
+    history: ({ filter, after, limit, ranges }) =>
+      services.history.page(filter, after, limit, rangesOf(ranges)),
+    'search-runs': request => services.searchRuns(request),
+    'run-counts': async ({ filter, ranges }) => ({
+      counts: await services.history.counts(filter, rangesOf(ranges)),
+    }),
+    noted: ({ id, at }) => services.attemptHistory.here(id, at),
+    'past-runs': request => syncHistory(parts, request),
+    'run-notes': request => syncHistory(parts, request),
+
+    // Backups
+    'copy-history': ({ after, ranges }) => services.backup.page(after, rangesOf(ranges)),
+    'restore-history': ({ copy, ranges }) => services.backup.restore(copy, rangesOf(ranges)),
+    'backup-open': () => services.backups.open(),
+    'backup-read': request => services.backups.read(request),
+    'backup-close': ({ backup }) => services.backups.close(backup),
+    'backup-step': ({ backup, step }) => services.backups.participant.step(backup, step),
+
+    // Audit log
+    audit: ({ query }) => services.audit.page(query),
+    'audit-record': ({ changes }) => services.audit.record(changes).then(() => ({})),
+    'audit-read': ({ query }) => services.audit.read(query),
+    'audit-offer': async ({ positions }) => ({ missing: await parts.auditStore.missing(positions) }),
+    'audit-copy': ({ entries, truncatedAt }) => parts.auditStore.add(entries, truncatedAt).then(() => ({})),
+
+    // Settings
+    setting: request => services.settings.read(request),
+    'change-setting': (request, _, round) =>
+      parts.order.change([{ id: request.id }], () => services.settings.change(request, round)),
+    'watch-setting': ({ name, known, waitMs }) => parts.watchSetting(name, known, waitMs),
+
+    // Freezes
+    freeze: async ({ forMs, why }) => ({ freeze: await parts.freeze.freeze(forMs, why) }),
+    thaw: () => parts.freeze.thaw(),
+    frozen: () => parts.freeze.progress(),
+    'freeze-state': ({ state }) => parts.freeze.exchange(state),
+
+    // Limits
+    permits: request => parts.permits(request),
+    'take-permit': (request, caller) => parts.callPermits.take(caller, request).then(() => ({})),
+    'end-permit': ({ permit, state }, caller) => {
+      parts.callPermits.end(caller, permit, state)
+      return {}
+    },
+    'back-off': ({ forMs, name, handler }) => {
+      parts.pauses.backOff(forMs, name, handler)
+      return {}
+    },
+    cost: ({ handler, payload, attempt }) => services.costQueries.ask(handler, payload, attempt),
+    'next-cost': ({ answer }) => services.costQueries.next(answer),
+
+    // This node
+    status: async ({ own }) => ({ status: await services.status.read(own === true) }),
+    ready: async request =>
+      localNotReady(parts, request) ??
+      (parts.mesh() === undefined ? STANDALONE_READY : await delegateToMesh(parts, request)),
+    watch: request => parts.watch(request),
+    'report-incident': ({ incident }) => {
+      services.incidents.report(incident)
+      return {}
+    },
+    close: ({ graceMs }) => parts.close(graceMs).then(() => ({})),
+
+    // The mesh
+    peers: () => ({ addresses: parts.addresses() }),
+    token: ({ ttlMs }) => ({ token: createJoinToken(parts, ttlMs) }),
+    ring: request => delegateToMesh(parts, request),
+    'forget-stores': request => delegateToMesh(parts, request),
+    older: () => ({ nodes: [] }),
+    drain: request => delegateToMesh(parts, request),
+    recover: request => delegateToMesh(parts, request),
+    clock: ({ store, crashedBoot }) => ({
+      now: parts.wallNow(),
+      isConfirmed: parts.mesh()?.isClockConfirmed === true,
+      group: parts.mesh()?.voters ?? null,
+      capabilities: CAPABILITIES,
+      name: parts.mesh()?.name,
+      ...parts.freeze.word,
+      outageAgeMs:
+        store === undefined || crashedBoot === undefined
+          ? undefined
+          : parts.mesh()?.membership.outageAgeMs(store, crashedBoot),
+    }),
+  }
+}
+
+function syncHistory<R extends CallRequest<'past-runs' | 'run-notes'>>(
+  parts: CallsParts,
+  request: R,
+): Promise<CallResponses[R['method']]> {
+  const { history, historyTransfer: copies } = parts.store
+  if (history.runHistory === undefined || copies === undefined)
+    throw new CarillonError('CONFLICT', 'This node does not store run history.')
+  return handleHistorySync(copies, history.runHistory, request) as Promise<CallResponses[R['method']]>
+}
+
+function createJoinToken(parts: CallsParts, ttlMs: number | undefined): string {
+  const token = parts.token(ttlMs)
+  if (token !== undefined) return token
+  throw new CarillonError(
+    'CONFLICT',
+    'Cannot create a join token on a standalone node. Start the node with `listen` (`carillon up --listen`).',
+  )
+}
+
+/**
+ * Returns a "not ready" response if a local problem, such as a full disk, blocks new work. This applies only to
+ * immediate health checks (`waitMs` is 0), and not to calls that wait for the mesh to form.
+ */
+function localNotReady(
+  parts: CallsParts,
+  { waitMs }: { readonly waitMs: number },
+): CallResponses['ready'] | undefined {
+  const rejection = waitMs === 0 ? parts.refusal() : undefined
+  return rejection && { ready: false, missing: rejection.message, isShutOut: false }
+}
+
+function delegateToMesh<R extends MeshRequest>(
+  parts: CallsParts,
+  request: R,
+): Promise<CallResponses[R['method']]> {
+  const mesh = parts.mesh()
+  if (mesh === undefined)
+    throw new CarillonError(
+      'CONFLICT',
+      'This operation needs a mesh, but the node is standalone. Start the node with `listen` (`carillon up --listen`).',
+    )
+  return mesh.answer(request) as Promise<CallResponses[R['method']]>
+}
+
+function rangesOf(text: string | undefined): Set<number> | undefined {
+  return text === undefined ? undefined : decodeRangeSet(text)
+}
+
+/** A standalone node has no mesh to wait for. */
+const STANDALONE_READY: CallResponses['ready'] = { ready: true, missing: null, isShutOut: false }

@@ -1,0 +1,90 @@
+/** The services that answer calls, and the engine parts that they depend on. assembly/call-services.ts builds them. */
+
+import type { StatusView } from '../../model/task/views.ts'
+import type { CallRequest, CallResponses, FreezeCalls, TasksRequest } from '../../model/wire/calls.ts'
+import type { PermitsRequest, PermitsResponse } from '../../model/wire/limits.ts'
+import type { SettingName } from '../../model/wire/settings.ts'
+import type { EventFeed } from '../events/mesh-events.ts'
+import type { CallPermits } from '../limits/call-permits.ts'
+import type { CostQueries } from '../limits/cost-queries.ts'
+import type { Pauses } from '../limits/pauses.ts'
+import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
+import type { AuditStore } from '../store/audit-store.ts'
+import type { AlertHistory } from './alert-history.ts'
+import type { AttemptCalls } from './attempt-calls.ts'
+import type { AuditLog } from './audit-log.ts'
+import type { BackupCoordinator } from './backup-cut.ts'
+import type { TaskCallSequencer } from './call-order.ts'
+import type { Commands, CommandsParts } from './commands.ts'
+import type { OtherTasks } from './explain/when.ts'
+import type { Forecaster } from './forecast/forecaster.ts'
+import type { QueueParts } from './forecast/local-queues.ts'
+import type { AttemptHistory, HistoryQueries } from './history.ts'
+import type { HistoryBackup } from './history-backup.ts'
+import type { NodeStatus } from './node-status.ts'
+import type { ProcessIncidents } from './process-incidents.ts'
+import type { ResultCalls } from './results.ts'
+import type { TaskSearches } from './search/tasks.ts'
+import type { SettingRecords } from './setting-owner.ts'
+import type { Settings } from './settings.ts'
+import type { TaskDetails } from './task-details.ts'
+
+export interface CallsOptions {
+  /** Limits on the in-memory logs: the number of tasks, and the lines per task. */
+  readonly logTasksMax: number
+  readonly logLinesMax: number
+  /** The maximum number of calls that wait for a result. */
+  readonly waitersMax: number
+}
+
+export interface CallsParts extends CommandsParts {
+  readonly order: TaskCallSequencer
+  readonly auditStore: AuditStore
+  /** Reads the wall clock, instead of using the time cached for this turn. */
+  readonly wallNow: () => number
+  readonly status: () => StatusView
+  /** Returns the runs of this node's tasks that workers are executing. */
+  readonly running: () => readonly LiveRun[]
+  /** Returns the addresses of all live members. */
+  readonly addresses: () => readonly string[]
+  /** Creates a join token. Returns undefined on a standalone node. */
+  readonly token: (ttlMs: number | undefined) => string | undefined
+  readonly freeze: FreezeCalls
+  readonly otherTasks: OtherTasks
+  readonly settingChanged: (name: SettingName) => void
+  readonly watchSetting: Settings['when']
+  readonly watch: EventFeed['poll']
+  /** Handles another node's message about rate and concurrency limits. */
+  readonly permits: (request: PermitsRequest) => PermitsResponse
+  readonly callPermits: CallPermits
+  readonly pauses: Pauses
+  readonly queues: QueueParts
+  /** Describes the limit that blocks runs of this handler and tenant, if there is one. */
+  readonly waitsFor: (handler: string, tenant: string | undefined) => string | undefined
+  /** Returns the ID of the task that is ahead of an `inOrder` task in its queue. */
+  readonly before: (record: LiveRecord) => string | undefined
+  readonly close: (graceMs: number) => Promise<void>
+}
+
+export interface CallServices {
+  /** Handles the calls that wait for a run to finish. */
+  readonly results: ResultCalls
+  readonly commands: Commands
+  readonly details: TaskDetails
+  readonly status: NodeStatus
+  readonly incidents: ProcessIncidents
+  readonly alertHistory: AlertHistory
+  readonly audit: AuditLog
+  readonly settings: SettingRecords
+  readonly history: HistoryQueries
+  readonly backup: HistoryBackup
+  readonly backups: BackupCoordinator
+  readonly attempts: AttemptCalls
+  readonly attemptHistory: AttemptHistory
+  readonly forecaster: Forecaster
+  readonly costQueries: CostQueries
+  readonly taskSearches: TaskSearches
+  readonly searchRuns: (request: CallRequest<'search-runs'>) => Promise<CallResponses['search-runs']>
+  /** Returns a page of the tasks stored on this node. */
+  readonly tasks: (request: TasksRequest) => Promise<CallResponses['tasks']>
+}

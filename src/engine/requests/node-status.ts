@@ -1,0 +1,40 @@
+/** Builds the response to a `status` call. */
+
+import type { StatusView } from '../../model/task/views.ts'
+import type { CommandsParts } from './commands.ts'
+import type { HangingRunFinder } from './hanging.ts'
+import { mergedStatus } from './merge-responses.ts'
+import type { ProcessIncidents } from './process-incidents.ts'
+
+interface NodeStatusParts extends Pick<CommandsParts, 'lifecycle' | 'mesh'> {
+  readonly status: () => StatusView
+  readonly hangingRuns: HangingRunFinder
+  readonly incidents: ProcessIncidents
+}
+
+export class NodeStatus {
+  readonly #parts: NodeStatusParts
+
+  constructor(parts: NodeStatusParts) {
+    this.#parts = parts
+  }
+
+  /** Returns this node's status without querying other nodes. */
+  async own(): Promise<StatusView> {
+    const hanging = await this.#parts.hangingRuns.find()
+    const incidents = this.#parts.incidents.all
+    return {
+      ...this.#parts.status(),
+      ...(incidents.length > 0 && { incidents }),
+      hanging,
+      held: this.#parts.lifecycle.steps.held.views(),
+    }
+  }
+
+  /** Merges the statuses of all reachable nodes, unless `isOwn` is true. */
+  async read(isOwn: boolean): Promise<StatusView> {
+    if (isOwn) return this.own()
+    const [own, others] = await Promise.all([this.own(), this.#parts.mesh()?.others.statuses()])
+    return mergedStatus(own, others ?? [])
+  }
+}
