@@ -344,10 +344,10 @@ export class Alerts {
   }
 
   /** Returns the entries to send, or undefined if none are due or this node may not send the alert. */
-  #entriesDueToSend(queue: AlertQueue, { command = '' }: Alert): AlertQueue | undefined {
+  #entriesDueToSend(queue: AlertQueue, alert: Alert): AlertQueue | undefined {
     const now = this.#parts.clock.now()
-    const { waiting, dueAt } = unsentEntriesOf(queue, now)
-    if (this.#forbiddenCommands.has(command)) return undefined
+    const { waiting, dueAt } = unsentEntriesOf(queue, alert, now)
+    if (this.#forbiddenCommands.has(alert.command ?? '')) return undefined
     if (dueAt <= now) return waiting
     this.#dueAt = Math.min(this.#dueAt, dueAt)
     return undefined

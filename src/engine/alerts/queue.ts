@@ -13,9 +13,11 @@
  * 4. A resolution is sent once, and only for a reported incident. An unreported incident that ends is removed.
  *    Notifications that a node sent without storage are merged in later (`withSent`), unless their resolution has been
  *    sent.
+ * 5. Only entries that the alert's current settings cover are sent. The other entries stay until they expire, because a
+ *    node with outdated settings must not delete a notification.
  */
 
-import type { AlertKind } from '../../model/task/alert.ts'
+import { type Alert, type AlertKind, alertCovers } from '../../model/task/alert.ts'
 import { type PendingNotice, resolvedText } from './message.ts'
 import type { Incident } from './rules.ts'
 
@@ -35,6 +37,8 @@ export interface AlertQueueEntry {
   readonly passed?: number
   readonly label?: string
   readonly task?: string
+  /** The affected handler. Versions before 0.5.0 do not store it. */
+  readonly handler?: string
   /** When the incident began. `last` is when a node last observed it. */
   readonly from?: number
   readonly last?: number
@@ -93,7 +97,7 @@ export function withIncidents(
 ): AlertQueue {
   const next: Record<string, AlertQueueEntry> = { ...queue }
   for (const incident of incidents) {
-    const { kind, text, label, task, since = now, at = now } = incident
+    const { kind, text, label, task, handler, since = now, at = now } = incident
     const key = incidentKeyOf(incident)
     const known = next[key]
     const telling = text.slice(0, INCIDENT_TEXT_CHARS_MAX)
@@ -109,6 +113,7 @@ export function withIncidents(
       next[key] = {
         ...{ at: now, telling, label, from: isOpen ? (known.from ?? known.at) : since, last: at },
         ...(task === undefined ? {} : { task }),
+        ...(handler === undefined ? {} : { handler }),
         ...(isOpen ? { sent: known.sent ?? known.at } : {}),
       }
       continue
@@ -155,11 +160,13 @@ export async function withResolved(
 /** Returns the entries that are waiting to be sent, and the earliest time to send them. */
 export function unsentEntriesOf(
   queue: AlertQueue,
+  alert: Alert,
   now: number,
 ): { readonly waiting: AlertQueue; readonly dueAt: number } {
   const all = Object.entries(queue).filter(
-    ([, { telling, passed = Number.NEGATIVE_INFINITY }]) =>
-      telling !== undefined || now - passed < INCIDENT_STALE_MS,
+    ([key, { telling, handler, passed = Number.NEGATIVE_INFINITY }]) =>
+      (telling !== undefined || now - passed < INCIDENT_STALE_MS) &&
+      alertCovers(alert, parseIncidentKey(key)[0], handler),
   )
   const gatheredAt = Math.min(...all.map(([, { at }]) => at)) + GROUP_WAIT_MS
   return { waiting: Object.fromEntries(all), dueAt: Math.max(gatheredAt, queue[SEND_LEASE_KEY]?.at ?? 0) }

@@ -6,7 +6,7 @@
  */
 
 import { shortNode } from '../../lib/text.ts'
-import { type Alert, type AlertKind, alertCoversKind } from '../../model/task/alert.ts'
+import { type Alert, type AlertKind, alertCovers } from '../../model/task/alert.ts'
 import { hangingKeyOf, hangingReason, hangingTitle } from '../../model/task/hanging.ts'
 import { heldAdvice, heldTitle } from '../../model/task/held.ts'
 import { MissingReplicaMonitor } from '../../model/task/missing-replicas.ts'
@@ -177,10 +177,7 @@ export class AlertRules implements FailureReader {
         ? []
         : this.#deadTasks(alert, status)),
     ]
-    const isWanted = ({ kind, handler }: Incident): boolean =>
-      alertCoversKind(kind, alert) &&
-      (handler === undefined || alert.handlers === undefined || alert.handlers.includes(handler))
-    const wanted = found.filter(isWanted)
+    const wanted = found.filter(({ kind, handler }) => alertCovers(alert, kind, handler))
     if (wanted.some(({ kind }) => kind === 'dead')) this.#hasReportedDead = true
     return wanted
   }

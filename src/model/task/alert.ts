@@ -75,10 +75,11 @@ export const DEFAULT_ALERT: Omit<Alert, 'url' | 'command' | 'handlers'> = {
 }
 
 /**
- * Returns true if the alert reports this kind of incident. Older releases store "all kinds" as a list without
- * `calendar`, so an alert with that full list also reports calendar incidents.
+ * Returns true if the alert reports this kind of incident for this handler. Older releases store "all kinds" as a list
+ * without `calendar` and `process`, so an alert with that full list also reports those kinds.
  */
-export function alertCoversKind(kind: AlertKind, { on }: Pick<Alert, 'on'>): boolean {
+export function alertCovers({ on, handlers }: Alert, kind: AlertKind, handler: string | undefined): boolean {
+  if (handler !== undefined && handlers !== undefined && !handlers.includes(handler)) return false
   return on.includes(kind) || DEFAULT_ALERT.on.every(each => on.includes(each))
 }
 
