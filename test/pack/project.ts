@@ -7,7 +7,7 @@ import { spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { cp, mkdir, mkdtemp, writeFile } from 'node:fs/promises'
 import { delimiter, dirname, join } from 'node:path'
-import { vi } from 'vitest'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { VERSION } from '../../src/package-version.ts'
 
 export const ROOT = join(import.meta.dirname, '..', '..')
@@ -28,16 +28,17 @@ interface Ended {
 const HANG_MS = 240_000
 
 /** Returns the path of the packed package. The first caller in a test run builds it, and the others wait. */
-export async function tarball(): Promise<string> {
+export async function tarball(runDirectory = RUN_DIRECTORY): Promise<string> {
   if (process.env.TEST_TARBALL !== undefined) return process.env.TEST_TARBALL
-  const folder = process.env.TEST_PACK_DIRECTORY ?? join(RUN_DIRECTORY, 'packed')
+  const folder = process.env.TEST_PACK_DIRECTORY ?? join(runDirectory, 'packed')
   const finished = join(folder, 'finished')
   const isFirst = await mkdir(folder).then(
     () => true,
     () => false,
   )
   if (isFirst) await npm(['pack', '--pack-destination', folder], ROOT).finally(() => writeFile(finished, ''))
-  await vi.waitUntil(() => existsSync(finished), { timeout: HANG_MS })
+  for (const deadline = Date.now() + HANG_MS; !existsSync(finished); await sleep(50))
+    if (Date.now() > deadline) throw new Error(`Another test did not finish packing within ${HANG_MS} ms.`)
   return join(folder, `carillon-${VERSION}.tgz`)
 }
 

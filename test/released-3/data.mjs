@@ -20,7 +20,19 @@ import {
   LARGE,
   SECRET,
 } from './data/contents.mjs'
-import { carillon, fits, freeAddress, group, judge, load, root, same, scratch, TOKEN, until } from './kit.mjs'
+import {
+  carillon,
+  fits,
+  freeAddress,
+  group,
+  load,
+  root,
+  runGroups,
+  same,
+  scratch,
+  TOKEN,
+  until,
+} from './kit.mjs'
 
 const [SOON, LATER] = [300_000, 400 * 86_400_000]
 /** The archive, how its node ended, how much later it is opened, and what is opened. */
@@ -268,7 +280,7 @@ async function openOne([kind, end, after, source], folder) {
       fits(followUps, [{ payload: 'last', nextAt: FAR }], 'its follow-ups')
     })
 
-  await judge()
+  await runGroups()
 }
 
 await (process.env.CASE === undefined ? openAll() : openOne(CASES[process.env.CASE], process.env.FOLDER))

@@ -44,7 +44,7 @@ const groups = []
 export const group = (name, check) => groups.push({ name, check })
 
 /** Runs the groups in order, prints a line for each failure and then the count, and exits. */
-export async function judge(only = process.env.ONLY) {
+export async function runGroups(only = process.env.ONLY) {
   const stray = []
   process.on('unhandledRejection', error => stray.push(error))
   process.on('uncaughtException', error => stray.push(error))

@@ -6,7 +6,18 @@
 
 import { readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { carillon, freeAddress, group, judge, load, manifest, root, scratch, TOKEN, until } from './kit.mjs'
+import {
+  carillon,
+  freeAddress,
+  group,
+  load,
+  manifest,
+  root,
+  runGroups,
+  scratch,
+  TOKEN,
+  until,
+} from './kit.mjs'
 import { lossesOf, shapesOfRoutes, shapesOfTypes, shapesOfValues } from './shapes.mjs'
 
 const FILE = join(import.meta.dirname, 'surface.json')
@@ -243,4 +254,4 @@ for (const [name, read] of Object.entries(PARTS))
         losses.slice(0, 20).join('; ') + (losses.length > 20 ? `; and ${losses.length - 20} more` : ''),
       )
   })
-await judge()
+await runGroups()

@@ -5,7 +5,7 @@
  *     node upgrade.mjs PATH-TO-PACKAGE-ROOT SCRATCH-DIR
  *
  * By default it starts from version 0.1.0, which is too old for a rolling upgrade. It checks the rejection, then stops all nodes and
- * upgrades them together. `released-3/upgrade.mjs` sets UPGRADE_FROM to the archive of a later release. That upgrade is rolling, and its
+ * upgrades them together. The `upgrade.mjs` of a later release sets UPGRADE_FROM to its archive. That upgrade is rolling, and its
  * workload includes exactly-once and at-most-once tasks.
  *
  * What counts is what users were told and what handlers wrote down. Each node is a process of its own (this file again, with UPGRADE_NODE set).
