@@ -9,6 +9,7 @@
  * - `mi`: recent event loop blocks and out-of-memory crashes (adapters/watchdog/incident-store.ts).
  * - `mo`: an upper bound on the due times of accepted `inOrder` tasks.
  * - `mu`: present if the audit log has been used. The value is the time up to which the log was truncated.
+ * - `mv`: present once the range states cover the store's early standalone boots (early-boots.ts).
  * - `a/<actor>`: the store, boot and start ID of an actor index.
  * - `c`: the index's version vector as of the last flush (standalone).
  * - `c/<range>`: a range's state as of the last flushed segment (mesh).
@@ -43,6 +44,7 @@ export const FREEZE_KEY = Uint8Array.of(0x6d, 0x66)
 export const INCIDENTS_KEY = Uint8Array.of(0x6d, 0x69)
 export const ORDER_HORIZON_KEY = Uint8Array.of(0x6d, 0x6f)
 export const AUDIT_MARKER_KEY = Uint8Array.of(0x6d, 0x75)
+export const EARLY_BOOTS_COVERED_KEY = Uint8Array.of(0x6d, 0x76)
 export const INDEX_VECTOR_KEY = Uint8Array.of(0x63)
 export const REQUESTS_KEY = Uint8Array.of(0x71)
 

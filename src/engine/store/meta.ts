@@ -276,8 +276,11 @@ function unhex(text: string): Uint8Array {
 /** For each actor and range, the number of the last change that the index includes. */
 export type IndexVector = Map<number, Float64Array>
 
-/** The number of recent boots whose vectors are stored. */
-const STORED_BOOT_VECTORS_MAX = 64
+/**
+ * The number of recent boots whose vectors are stored. Replay needs only the boots that are still in the journal. A mesh
+ * needs all boots, and rebuilds the earlier vectors from the records (early-boots.ts).
+ */
+export const STORED_BOOT_VECTORS_MAX = 64
 
 export function encodeVector(vector: IndexVector): Uint8Array {
   const latest = [...vector].sort(([a], [b]) => a - b).slice(-STORED_BOOT_VECTORS_MAX)

@@ -8,6 +8,7 @@ import type { Actors } from '../../model/task/versions.ts'
 import type { Store, StoreOp } from '../../ports/store.ts'
 import type { RangeState } from '../../protocols/replication/replica-host.ts'
 import { ChangeApplier } from './change-applier.ts'
+import { coverEarlyBoots } from './early-boots.ts'
 import { type JournalSegment, REPLAYED_SEGMENT } from './journal.ts'
 import { INDEX_VECTOR_KEY, keysWithPrefix, numberFromKey, REQUESTS_KEY } from './keys.ts'
 import type { UnflushedRecords } from './memtable.ts'
@@ -82,6 +83,9 @@ export class MeshRestartData implements RestartData {
   adoptedStates: StateChanges | undefined
   readonly #requests: MeshRequestLog
   #actors!: Actors
+  /** The states as the index and the journal had them at startup. */
+  #replayedStates: ReadonlyMap<number, RangeState> = new Map()
+  #opsForFirstFlush: StoreOp[] = []
 
   constructor(requests: MeshRequestLog) {
     this.#requests = requests
@@ -108,20 +112,22 @@ export class MeshRestartData implements RestartData {
     })
     const reader = new MeshBlobReader(input, { fold, states })
     const replayed = await replay(input, reader)
+    this.#replayedStates = withoutEmptyStates(states.all)
+    this.#opsForFirstFlush = await coverEarlyBoots(store, identity, states.all)
     this.adoptedStates = diffStates(stored, states.all)
-    this.states = new Map([...states.all].filter(([, state]) => !isEmptyState(state)))
+    this.states = withoutEmptyStates(states.all)
     return replayed
   }
 
   snapshots(read: () => Iterable<readonly [number, RangeState]>): () => StateChanges {
-    const snapshots = new StateSnapshots(this.states, read)
+    const snapshots = new StateSnapshots(this.#replayedStates, read)
     return () => snapshots.take()
   }
 
   segmentOps(segment: JournalSegment, now: number): StoreOp[] {
     this.#requests.sweep(now)
     const states = segment.states === undefined ? [] : stateOps(segment.states, this.#actors)
-    return [...states, ...this.#requests.takeOps(segment.lastSeq, now)]
+    return [...states, ...this.#opsForFirstFlush.splice(0), ...this.#requests.takeOps(segment.lastSeq, now)]
   }
 
   async #readRequests(store: Store, now: number): Promise<void> {
@@ -141,4 +147,8 @@ export class MeshRestartData implements RestartData {
       await cursor.close()
     }
   }
+}
+
+function withoutEmptyStates(states: ReadonlyMap<number, RangeState>): Map<number, RangeState> {
+  return new Map([...states].filter(([, state]) => !isEmptyState(state)))
 }
