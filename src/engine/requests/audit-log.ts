@@ -7,18 +7,16 @@
  * members, and names those that did not respond. Tested by test/testing/audit.test.ts.
  */
 
-import { CarillonError, isCarillonError } from '../../errors.ts'
-import { CorruptBytes } from '../../lib/bytes.ts'
-import {
-  type AuditChange,
-  type AuditMatches,
-  type AuditPage,
-  type AuditQuery,
-  isAuditPosition,
-  isStoredAuditEntry,
-  type StoredAuditEntry,
+import { CarillonError } from '../../errors.ts'
+import type {
+  AuditChange,
+  AuditMatches,
+  AuditPage,
+  AuditQuery,
+  StoredAuditEntry,
 } from '../../model/wire/audit.ts'
-import type { CallRequest, CallResponses, MeshCalls } from '../../model/wire/calls.ts'
+import type { CallResponses, MeshCalls, PeerRequest } from '../../model/wire/calls.ts'
+import type { PeerMethod } from '../../model/wire/responses.ts'
 import type { EngineContext } from '../runs/context.ts'
 import type { AuditStore } from '../store/audit-store.ts'
 
@@ -54,21 +52,20 @@ export class AuditLog {
   }
 
   async page(query: AuditQuery): Promise<AuditPage> {
-    const unreachable: string[] = []
-    const readPeer = async (node: string): Promise<AuditMatches> => {
-      const { entries, truncatedAt } = (await this.#ask(node, { method: 'audit-read', query })) ?? {}
-      if (Array.isArray(entries) && entries.every(isStoredAuditEntry) && typeof truncatedAt === 'number')
-        return { entries, truncatedAt }
-      unreachable.push(node)
-      return NO_MATCHES
-    }
-    const logs = await Promise.all([this.read(query), ...this.#peers.map(readPeer)])
+    const peers = this.#peers
+    const others = this.#parts.mesh()?.others
+    const live = peers.filter(node => others?.live.includes(node))
+    const [own, remote] = await Promise.all([
+      this.read(query),
+      others?.askAll(live, { method: 'audit-read', query }, PEER_TIMEOUT_MS),
+    ])
+    const logs = [own, ...(remote?.responses.values() ?? [])]
     const merged = [...new Map(logs.flatMap(log => log.entries))].sort(([a], [b]) => (a < b ? -1 : 1))
     const page = merged.slice(0, query.limit)
     return {
       entries: page.map(([, entry]) => entry),
       after: merged.length > page.length ? (page.at(-1)?.[0] ?? null) : null,
-      unreachable: unreachable.sort(),
+      unreachable: peers.filter(node => !remote?.responses.has(node)).sort(),
       truncatedAt: Math.max(...logs.map(log => log.truncatedAt)) || null,
     }
   }
@@ -100,7 +97,7 @@ export class AuditLog {
     const { auditStore } = this.#parts
     for await (const positions of auditStore.positions()) {
       const { missing } = (await this.#ask(node, { method: 'audit-offer', positions })) ?? {}
-      if (!Array.isArray(missing) || !missing.every(isAuditPosition)) return false
+      if (missing === undefined) return false
       if (missing.length > 0 && !(await this.#copy(node, await auditStore.get(missing)))) return false
     }
     return true
@@ -119,18 +116,13 @@ export class AuditLog {
   }
 
   /** Returns undefined if the node is unreachable, fails or has no audit log. */
-  async #ask<R extends CallRequest>(
+  async #ask<M extends PeerMethod>(
     node: string,
-    request: R,
+    request: PeerRequest<M>,
     withinMs = PEER_TIMEOUT_MS,
-  ): Promise<Partial<CallResponses[R['method']]> | undefined> {
-    const mesh = this.#parts.mesh()
-    if (!mesh?.others.live.includes(node) || mesh.capabilities.lacks(node, 'audit-log')) return undefined
-    try {
-      return (await mesh.others.ask(node, request, withinMs)) as CallResponses[R['method']]
-    } catch (error) {
-      if (isCarillonError(error) || error instanceof CorruptBytes) return undefined
-      throw error
-    }
+  ): Promise<CallResponses[M] | undefined> {
+    const others = this.#parts.mesh()?.others
+    if (!others?.live.includes(node)) return undefined
+    return (await others.askAll<M>([node], request, withinMs)).responses.get(node)
   }
 }

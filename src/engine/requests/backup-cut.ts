@@ -18,7 +18,7 @@ import { CarillonError, isCarillonError } from '../../errors.ts'
 import { sleep } from '../../lib/try-again.ts'
 import { nodesText } from '../../model/task/freeze.ts'
 import type { BackupPage, BackupSnapshotSet, BackupStep, NodeSnapshot } from '../../model/wire/backup.ts'
-import type { CallRequest, CallResponses } from '../../model/wire/calls.ts'
+import type { CallRequest, CallResponses, PeerRequest } from '../../model/wire/calls.ts'
 import { snapshotLostError } from '../store/snapshots.ts'
 import { BackupParticipant, type BackupParts, DRAIN_MS } from './backup-participant.ts'
 
@@ -104,13 +104,13 @@ export class BackupCoordinator {
 
   async #callNode<M extends 'backup-step' | 'backup-read'>(
     node: string,
-    request: CallRequest<M>,
+    request: PeerRequest<M>,
   ): Promise<CallResponses[M]> {
     const others = this.#parts.mesh()?.others
     if (others === undefined)
       throw new CarillonError('NOT_FOUND', `Cannot back up node ${node}, because this node is standalone.`)
     try {
-      return (await others.ask(node, request as CallRequest, RESPONSE_TIMEOUT_MS)) as CallResponses[M]
+      return await others.ask<M>(node, request, RESPONSE_TIMEOUT_MS)
     } catch (error) {
       if (isCarillonError(error, 'NOT_OWNER') || isCarillonError(error, 'INVALID')) throw error
       // Wrap any other error as a lost snapshot. Rethrowing a peer's STORE_FAILED would stop this engine as if its own

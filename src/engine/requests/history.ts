@@ -395,20 +395,6 @@ export function isCounted({ end }: AttemptView): boolean {
   return end !== 'returned'
 }
 
-/** Validates another node's response. */
-export function isRunNotesReport(value: unknown): value is RunNotesReport {
-  const { attempts, ownerThen } = (value ?? {}) as Partial<RunNotesReport>
-  const isOwner = ownerThen === null || typeof ownerThen === 'string'
-  return isOwner && Array.isArray(attempts) && attempts.every(isAttemptView)
-}
-
-function isAttemptView(value: Partial<AttemptView> | null): boolean {
-  const { attempt, node, worker, startedAt, endedAt, end, latenessMs } = value ?? {}
-  const areTexts = [node, worker, end].every(text => typeof text === 'string')
-  const areInstants = [startedAt, endedAt, latenessMs].every(at => at === null || typeof at === 'number')
-  return areTexts && areInstants && typeof attempt === 'number'
-}
-
 function attemptView({ startedAt, endedAt, error, ...note }: AttemptNote, instant: number): AttemptView {
   return {
     ...note,

@@ -11,7 +11,7 @@ import { parseRunId } from '../../model/task/ids.ts'
 import { retainedIncidents } from '../../model/task/process-incident.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import type { LimitView, MeshView, RunView, StatusView, StoreTold, TaskView } from '../../model/task/views.ts'
-import type { KnownTask, PeerTaskReports } from '../../model/wire/calls.ts'
+import type { PeerTaskReports } from '../../model/wire/calls.ts'
 
 /** `open` means that the run has not finished, or that too few replicas responded to tell. */
 type RemoteResult = RunView | 'open' | undefined
@@ -64,12 +64,6 @@ export function notReplicatedYet(id: string): CarillonError {
     'NOT_OWNER',
     `Task "${id}" has moved to a node that is still loading it from the other nodes. Retry the call.`,
   )
-}
-
-/** Validates another node's response. */
-export function isKnownTask(value: unknown): value is KnownTask {
-  const { task, runs } = (value ?? {}) as Partial<KnownTask>
-  return typeof task === 'object' && Array.isArray(runs)
 }
 
 // --- Merging status
@@ -143,10 +137,4 @@ function mergeLimits(all: readonly StatusView[]): LimitView[] {
     limits.set(key, { ...each, running: running + each.running, waiting: waiting + each.waiting })
   }
   return [...limits.values()]
-}
-
-/** Validates another node's status response. */
-export function isStatus(value: unknown): value is { readonly status: StatusView } {
-  const { withoutWorker, mesh } = (value as { status?: Partial<StatusView> } | null)?.status ?? {}
-  return Array.isArray(withoutWorker) && Array.isArray(mesh?.refusals) && typeof mesh?.ranges === 'object'
 }

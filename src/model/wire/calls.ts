@@ -1,6 +1,7 @@
 /**
  * The RPC calls that an engine serves, except `schedule`. Each request and response is one JSON object. CALLS defines
- * every call once. Its types, its input validation and its routing in a mesh are derived from that definition.
+ * every call once. Its types, its input validation and its routing in a mesh are derived from that definition. A call
+ * that one engine makes to another also needs the shape of its response in responses.ts.
  */
 
 import type { CarillonError } from '../../errors.ts'
@@ -61,6 +62,7 @@ import {
   type PermitsResponse,
 } from './limits.ts'
 import type { QueueLoad } from './queue-load.ts'
+import type { PeerMethod } from './responses.ts'
 import { type EntryChange, isEntryName, SETTING_NAMES, type SettingName } from './settings.ts'
 
 /** The length of a base64 bitmap of 65,536 ranges. */
@@ -231,7 +233,8 @@ export const CALLS = {
   /** Searches by contents for a limited time (engine/requests/search). */
   'search-tasks': defineListCall(
     { filter: isObject<TaskFilter & ContentFilter>, ...PAGINATION_FIELDS },
-    answer<TaskSearchPage>(),
+    // If the request has `ranges`, `positions` holds the sort key of each task.
+    answer<TaskSearchPage & { positions?: readonly number[] }>(),
   ),
   'search-runs': defineListCall(
     { filter: isObject<RunFilter & ContentFilter>, ...PAGINATION_FIELDS },
@@ -861,6 +864,31 @@ export interface PeerFreezeStates {
   readonly answers: ReadonlyMap<string, NodeFreeze>
 }
 
+export type PeerRequest<M extends PeerMethod> = CallRequest<M> & { readonly method: M }
+
+/** The outcome of one call to several nodes. Each node is in exactly one field, in the order in which it was called. */
+export interface PeerResponses<M extends PeerMethod> {
+  readonly responses: ReadonlyMap<string, CallResponses[M]>
+  /** The nodes that were disconnected, overloaded or too slow, or sent a malformed response. */
+  readonly unreachable: readonly string[]
+  /** The nodes that responded with an error, or whose version does not support the call. */
+  readonly rejected: readonly string[]
+}
+
+/** Calls other nodes (engine/mesh/peers/ask.ts). */
+export interface PeerCalls {
+  ask<M extends PeerMethod>(
+    node: string,
+    request: PeerRequest<M>,
+    withinMs: number,
+  ): Promise<CallResponses[M]>
+  askAll<M extends PeerMethod>(
+    nodes: readonly string[],
+    request: PeerRequest<M>,
+    withinMs: number,
+  ): Promise<PeerResponses<M>>
+}
+
 /** Handles the calls that need a mesh. */
 export interface MeshCalls {
   readonly isClockConfirmed: boolean
@@ -875,11 +903,10 @@ export interface MeshCalls {
   answer(request: MeshRequest): Promise<CallResponses[MeshRequest['method']]>
   /** Delivers only the outbox entries with these ids until the returned function is called. */
   holdDeliveries(except: ReadonlySet<string>): (() => void) | undefined
-  readonly others: {
+  readonly others: PeerCalls & {
     readonly self: string
     /** The live nodes other than this one. */
     readonly live: readonly string[]
-    ask(node: string, request: CallRequest, withinMs: number): Promise<unknown>
     /** Queries the task's current and former replicas. */
     known(id: string): Promise<PeerTaskReports>
     /** Queries the task's current and former replicas for their notes on one occurrence. */

@@ -9,43 +9,40 @@ import { backoffMs, sleep } from '../../../lib/try-again.ts'
 import type { FreezeState } from '../../../model/task/freeze.ts'
 import type { StatusView } from '../../../model/task/views.ts'
 import {
-  type CallRequest,
   type CallResponses,
   encodeRangeSet,
+  type PeerCalls,
   type PeerFreezeStates,
+  type PeerRequest,
+  type PeerResponses,
   type PeerRunNotes,
   type PeerTaskReports,
 } from '../../../model/wire/calls.ts'
-import { parseJson } from '../../../model/wire/frame.ts'
-import type { Clock } from '../../../ports/clock.ts'
+import type { PeerMethod } from '../../../model/wire/responses.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
-import { isRunNotesReport } from '../../requests/history.ts'
-import { isKnownTask, isStatus } from '../../requests/merge-responses.ts'
-import { callWithTimeout, type PeerLink } from './links.ts'
+import { ask, askAll, type Peers } from './ask.ts'
 import type { RetryBackoffOptions } from './owner-lookup.ts'
 
-export interface RangeFanOutParts {
+export interface RangeFanOutParts extends Peers {
   /** Names the queried data in error messages. Defaults to the run history. */
   readonly subject?: string
-  readonly clock: Clock
   readonly self: string
   readonly ranges: number
   /** Returns the range's replica nodes, owner first. */
   readonly replicas: (range: number) => readonly string[]
-  readonly link: (node: string) => PeerLink | undefined
 }
 
 export interface RangeFanOutOptions extends RetryBackoffOptions {
   readonly callDeadlineMs: number
 }
 
-/** Describes how to build a query's remote request, run it locally and parse a remote response. */
-export interface RangesQuery<A> {
-  readonly request: (ranges: string) => CallRequest
+/** Describes how to send a query to another node, and how to run it locally. */
+interface RangesQuery<M extends PeerMethod> {
+  readonly request: (ranges: string) => PeerRequest<M>
   /** May return an error instead of throwing it, so that the query is retried. */
-  readonly here: (ranges: ReadonlySet<number>) => Promise<A | CarillonError>
-  /** Parses a remote node's response. Throws CorruptBytes if it is malformed. */
-  readonly read: (answer: unknown) => A
+  readonly here: (ranges: ReadonlySet<number>) => Promise<CallResponses[M] | CarillonError>
+  /** Checks what the shape of a remote response cannot show. Throws CorruptBytes. */
+  readonly verify?: (response: CallResponses[M]) => unknown
 }
 
 /** After this timeout, the query moves on to another replica. */
@@ -61,10 +58,10 @@ export class RangeFanOut {
   }
 
   /** Rejects with NOT_OWNER if no replica of some range responds. */
-  async query<A>(query: RangesQuery<A>): Promise<A[]> {
+  async query<M extends PeerMethod>(query: RangesQuery<M>): Promise<CallResponses[M][]> {
     const { clock, ranges } = this.#parts
     const until = clock.monotonic() + this.#options.callDeadlineMs
-    const answers: A[] = []
+    const answers: CallResponses[M][] = []
     const failedNodes = new Map<string, CarillonError>()
     const remaining = new Set(Array.from({ length: ranges }, (_, range) => range))
     for (let tries = 0; remaining.size > 0; tries++) {
@@ -87,8 +84,8 @@ export class RangeFanOut {
   }
 
   /** Sends the request once to every live replica of every range. Rejects unless all replicas confirm it. */
-  async broadcast({ request, here }: Omit<RangesQuery<unknown>, 'read'>): Promise<void> {
-    const { clock, self, ranges, replicas, link } = this.#parts
+  async broadcast<M extends PeerMethod>({ request, here }: RangesQuery<M>): Promise<void> {
+    const { self, ranges, replicas } = this.#parts
     const byNode = new Map<string, Set<number>>()
     for (let range = 0; range < ranges; range++) {
       const nodes = replicas(range)
@@ -102,13 +99,7 @@ export class RangeFanOut {
     const confirmations = [...byNode].map(([node, own]) =>
       node === self
         ? here(own)
-        : callWithTimeout(
-            clock,
-            node,
-            link(node),
-            request(encodeRangeSet(own)),
-            this.#options.callDeadlineMs,
-          ),
+        : ask<M>(this.#parts, node, request(encodeRangeSet(own)), this.#options.callDeadlineMs),
     )
     await Promise.all(confirmations)
   }
@@ -130,16 +121,16 @@ export class RangeFanOut {
   }
 
   /** Returns errors that are transient or specific to this node, and throws all other errors. */
-  async #queryNode<A>(
+  async #queryNode<M extends PeerMethod>(
     node: string,
     ranges: ReadonlySet<number>,
-    { request, here, read }: RangesQuery<A>,
-  ): Promise<A | CarillonError> {
+    { request, here, verify }: RangesQuery<M>,
+  ): Promise<CallResponses[M] | CarillonError> {
     if (node === this.#parts.self) return here(ranges)
     try {
-      const { clock, link } = this.#parts
-      const asked = request(encodeRangeSet(ranges))
-      return read(parseJson(await callWithTimeout(clock, node, link(node), asked, RESPONSE_TIMEOUT_MS)))
+      const response = await ask<M>(this.#parts, node, request(encodeRangeSet(ranges)), RESPONSE_TIMEOUT_MS)
+      verify?.(response)
+      return response
     } catch (error) {
       if (isCarillonError(error, 'INVALID')) throw error
       if (isCarillonError(error)) return error
@@ -166,11 +157,9 @@ function unavailableRangesError(
 
 // --- Parallel queries to other nodes for their status or their copy of a task
 
-interface OtherNodesParts {
-  readonly clock: Clock
+interface OtherNodesParts extends Peers {
   readonly self: string
   readonly view: () => MemberView
-  readonly link: (node: string) => PeerLink | undefined
   /** Returns the current and former replicas of the task. */
   readonly replicas: (id: string) => Iterable<string>
   /** Whether the live replicas may lack data about the task that unreachable members have. */
@@ -188,7 +177,7 @@ const FREEZE_TIMEOUT_MS = 2000
  */
 const STATUS_QUERY_NODES_MAX = 32
 
-export class OtherNodes {
+export class OtherNodes implements PeerCalls {
   readonly #parts: OtherNodesParts
 
   constructor(parts: OtherNodesParts) {
@@ -203,32 +192,44 @@ export class OtherNodes {
     return this.#liveNodes(() => true)
   }
 
-  async ask(node: string, request: CallRequest, withinMs: number): Promise<unknown> {
-    const { clock, link } = this.#parts
-    return parseJson(await callWithTimeout(clock, node, link(node), request, withinMs))
+  ask<M extends PeerMethod>(
+    node: string,
+    request: PeerRequest<M>,
+    withinMs: number,
+  ): Promise<CallResponses[M]> {
+    return ask<M>(this.#parts, node, request, withinMs)
   }
 
-  async known(id: string): Promise<PeerTaskReports> {
-    const { answers, isWhole } = await this.#queryReplicas(id, { method: 'known', id })
-    return { answers: answers.filter(isKnownTask), isWhole }
+  askAll<M extends PeerMethod>(
+    nodes: readonly string[],
+    request: PeerRequest<M>,
+    withinMs: number,
+  ): Promise<PeerResponses<M>> {
+    return askAll<M>(this.#parts, nodes, request, withinMs)
   }
 
-  async noted(id: string, at: number): Promise<PeerRunNotes> {
-    const { answers, isWhole } = await this.#queryReplicas(id, { method: 'noted', id, at })
-    return { answers: answers.filter(isRunNotesReport), isWhole }
+  known(id: string): Promise<PeerTaskReports> {
+    return this.#queryReplicas(id, { method: 'known', id })
   }
 
-  async #queryReplicas(id: string, request: CallRequest): Promise<{ answers: unknown[]; isWhole: boolean }> {
+  noted(id: string, at: number): Promise<PeerRunNotes> {
+    return this.#queryReplicas(id, { method: 'noted', id, at })
+  }
+
+  async #queryReplicas<M extends PeerMethod>(
+    id: string,
+    request: PeerRequest<M>,
+  ): Promise<{ answers: CallResponses[M][]; isWhole: boolean }> {
     const replicas = new Set(this.#parts.replicas(id))
     const nodes = this.#liveNodes(store => replicas.has(store))
-    const { answers, isSilent } = await this.#queryAll(nodes, request, REPLICA_TIMEOUT_MS)
-    return { answers, isWhole: !isSilent && !this.#parts.mayLack(id) }
+    const { responses, unreachable } = await this.askAll<M>(nodes, request, REPLICA_TIMEOUT_MS)
+    return { answers: [...responses.values()], isWhole: unreachable.length === 0 && !this.#parts.mayLack(id) }
   }
 
   async statuses(): Promise<readonly StatusView[]> {
     const nodes = this.#liveNodes(() => true).slice(0, STATUS_QUERY_NODES_MAX)
-    const { answers } = await this.#queryAll(nodes, { method: 'status', own: true }, STATUS_TIMEOUT_MS)
-    return answers.filter(isStatus).map(({ status }) => status)
+    const { responses } = await this.askAll(nodes, { method: 'status', own: true }, STATUS_TIMEOUT_MS)
+    return [...responses.values()].map(({ status }) => status).filter(({ mesh }) => mesh !== null)
   }
 
   /**
@@ -236,25 +237,10 @@ export class OtherNodes {
    * attempts.
    */
   async freezes(state: FreezeState | undefined): Promise<PeerFreezeStates> {
-    const { clock, link, view, self } = this.#parts
-    const nodes = new Set(view().stores.map(({ node }) => node))
-    const answers = new Map<string, CallResponses['freeze-state']>()
-    const ask = async (node: string): Promise<void> => {
-      try {
-        const json = await callWithTimeout(
-          clock,
-          node,
-          link(node),
-          { method: 'freeze-state', state },
-          FREEZE_TIMEOUT_MS,
-        )
-        answers.set(node, parseJson(json) as CallResponses['freeze-state'])
-      } catch (error) {
-        if (!isCarillonError(error)) throw error
-      }
-    }
-    await Promise.all([...nodes].filter(node => node !== self).map(ask))
-    return { self, answers }
+    const { view, self } = this.#parts
+    const nodes = [...new Set(view().stores.map(({ node }) => node))].filter(node => node !== self)
+    const { responses } = await this.askAll(nodes, { method: 'freeze-state', state }, FREEZE_TIMEOUT_MS)
+    return { self, answers: responses }
   }
 
   /** Returns the other live nodes that pass the filter, sorted by ID. */
@@ -262,24 +248,5 @@ export class OtherNodes {
     const { view, self } = this.#parts
     const stores = view().stores.filter(each => each.state === 'live' && isAsked(each.store))
     return [...new Set(stores.map(({ node }) => node))].filter(node => node !== self).sort()
-  }
-
-  /** Returns the responses in node order. `isSilent` is true if any node was unreachable, overloaded or too slow. */
-  async #queryAll(
-    nodes: readonly string[],
-    request: CallRequest,
-    withinMs: number,
-  ): Promise<{ answers: unknown[]; isSilent: boolean }> {
-    const { clock, link } = this.#parts
-    const ends = await Promise.allSettled(
-      nodes.map(node => callWithTimeout(clock, node, link(node), request, withinMs)),
-    )
-    const errors = ends.flatMap(end => (end.status === 'rejected' ? [end.reason] : []))
-    return {
-      answers: ends.flatMap(end => (end.status === 'fulfilled' ? [parseJson(end.value)] : [])),
-      isSilent: errors.some(
-        error => isCarillonError(error, 'UNREACHABLE') || isCarillonError(error, 'TOO_MANY'),
-      ),
-    }
   }
 }

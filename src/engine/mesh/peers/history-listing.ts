@@ -4,15 +4,15 @@
  */
 
 import { CarillonError } from '../../../errors.ts'
-import { CorruptBytes, fromBase64 } from '../../../lib/bytes.ts'
-import type { RunCount, RunView } from '../../../model/task/views.ts'
+import { fromBase64 } from '../../../lib/bytes.ts'
+import type { RunCount } from '../../../model/task/views.ts'
 import type { CallResponses } from '../../../model/wire/calls.ts'
 import type { CopiedRuns, RunFilter } from '../../../model/wire/history.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
 import { cursorText, newestFirst, parseHistoryCursor, sortKeyOfRun } from '../../requests/history.ts'
 import type { HistoryBackup } from '../../requests/history-backup.ts'
 import { decodeHistoryPage } from '../../store/history/history-transfer.ts'
-import type { RangeFanOut, RangesQuery } from './fan-out.ts'
+import type { RangeFanOut } from './fan-out.ts'
 
 type Page = CallResponses['history']
 
@@ -45,31 +45,29 @@ export class HistoryListing {
     const { all, here, rangeOf } = this.#parts
     const max = Math.min(Math.max(1, limit), PAGE_SIZE_MAX)
     if (after !== undefined) parseHistoryCursor(after)
-    const query: RangesQuery<Page> = {
+    const pages = await all.query<'history'>({
       request: ranges => ({ method: 'history', filter, after, limit: max, ranges }),
       here: ranges => here.page(filter, after, max, ranges),
-      read: parsePage,
-    }
-    return mergePages(await all.query(query), max, rangeOf)
+    })
+    return mergePages(pages, max, rangeOf)
   }
 
   async counts(filter: RunFilter): Promise<readonly RunCount[]> {
     const { all, here } = this.#parts
-    const query: RangesQuery<readonly RunCount[]> = {
+    const responses = await all.query<'run-counts'>({
       request: ranges => ({ method: 'run-counts', filter, ranges }),
-      here: ranges => here.counts(filter, ranges),
-      read: parseCounts,
-    }
-    return mergeCounts((await all.query(query)).flat())
+      here: async ranges => ({ counts: await here.counts(filter, ranges) }),
+    })
+    return mergeCounts(responses.flatMap(({ counts }) => counts))
   }
 
   async copy(after: string | undefined): Promise<CopiedRuns> {
     const { all, backup } = this.#parts
     if (after !== undefined) parseHistoryCursor(after)
-    const pages = await all.query<CopiedRuns>({
+    const pages = await all.query<'copy-history'>({
       request: ranges => ({ method: 'copy-history', after, ranges }),
       here: ranges => backup.page(after, ranges),
-      read: answer => decodeHistoryPage(answer) && (answer as CopiedRuns),
+      verify: decodeHistoryPage,
     })
     const bound = completeUpTo(pages)
     return {
@@ -95,7 +93,7 @@ export class HistoryListing {
         'CONFLICT',
         `Cannot restore the run history while node ${away.node} is unreachable. Restart that node or remove it with \`carillon forget\`, then restore again.`,
       )
-    await all.broadcast({
+    await all.broadcast<'restore-history'>({
       request: ranges => ({ method: 'restore-history', copy, ranges }),
       here: ranges => backup.restore(copy, ranges),
     })
@@ -141,27 +139,4 @@ function sumOf(a: RunCount, b: RunCount): RunCount {
     skipped: a.skipped + b.skipped,
     unknown: a.unknown + b.unknown,
   }
-}
-
-function parsePage(answer: unknown): Page {
-  const { runs, after } = (answer ?? {}) as Partial<Page>
-  if (!Array.isArray(runs) || !runs.every(isRun) || (after !== null && typeof after !== 'string'))
-    throw new CorruptBytes('a page of runs that can not be read')
-  return { runs, after }
-}
-
-export function isRun(run: Partial<RunView> | null): boolean {
-  return (
-    typeof run?.task === 'string' && Number.isFinite(run.scheduledAt) && Number.isFinite(run.endedAt ?? 0)
-  )
-}
-
-const RUN_COUNT_FIELDS = ['hour', 'completed', 'failed', 'cancelled', 'missed', 'skipped', 'unknown'] as const
-
-function parseCounts(answer: unknown): readonly RunCount[] {
-  const { counts } = (answer ?? {}) as { readonly counts?: unknown }
-  const isCount = (count: Partial<RunCount> | null): boolean =>
-    typeof count?.name === 'string' && RUN_COUNT_FIELDS.every(state => Number.isSafeInteger(count[state]))
-  if (!Array.isArray(counts) || !counts.every(isCount)) throw new CorruptBytes('counts that can not be read')
-  return counts as RunCount[]
 }

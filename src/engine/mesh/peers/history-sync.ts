@@ -9,22 +9,20 @@
 import { isCarillonError } from '../../../errors.ts'
 import { CorruptBytes, toBase64 } from '../../../lib/bytes.ts'
 import { type CallRequest, encodeRangeSet } from '../../../model/wire/calls.ts'
-import { parseJson } from '../../../model/wire/frame.ts'
 import type { CopiedRuns, EncodedNotes } from '../../../model/wire/history.ts'
-import type { Clock, Timer } from '../../../ports/clock.ts'
+import type { Timer } from '../../../ports/clock.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
 import type { HistoryTransfer } from '../../store/history/history-transfer.ts'
 import type { RunHistoryStore, UnflushedRangeRun, WrittenNotes } from '../../store/history/run-history.ts'
-import { callWithTimeout, type PeerLink } from './links.ts'
+import { ask, type Peers } from './ask.ts'
+import type { PeerLink } from './links.ts'
 
-interface HistorySyncParts {
-  readonly clock: Clock
+interface HistorySyncParts extends Peers {
   readonly self: string
   readonly past: RunHistoryStore
   readonly copies: HistoryTransfer
   /** Returns the range's replica nodes, owner first. */
   readonly replicas: (range: number) => readonly string[]
-  readonly link: (node: string) => PeerLink | undefined
   readonly links: () => Iterable<PeerLink>
   readonly view: () => MemberView
   readonly requestTurnEnd: () => void
@@ -107,7 +105,7 @@ export class HistorySync {
   }
 
   #send(node: string): void {
-    const { clock, link } = this.#parts
+    const { link } = this.#parts
     const waiting = this.#sendQueues.get(node) ?? []
     const to = link(node)
     if (this.#isStopped || this.#sending.has(node)) return
@@ -116,7 +114,7 @@ export class HistorySync {
     const notes = first.flatMap(({ note }) => note ?? [])
     const runs = first.flatMap(({ run }) => (run === undefined ? [] : [run]))
     this.#sending.add(node)
-    callWithTimeout(clock, node, to, { method: 'run-notes', notes, runs }, RESPONSE_TIMEOUT_MS).then(
+    ask(this.#parts, node, { method: 'run-notes', notes, runs }, RESPONSE_TIMEOUT_MS).then(
       () => {
         this.#sending.delete(node)
         waiting.splice(0, first.length)
@@ -227,18 +225,17 @@ export class HistorySync {
 
   /** Returns false if the fetch failed and must be retried. */
   async #fetchHistoryFrom(node: string, ranges: ReadonlyMap<number, number>): Promise<boolean> {
-    const { clock, link, copies, requestTurnEnd } = this.#parts
+    const { link, copies, requestTurnEnd } = this.#parts
     const text = encodeRangeSet(ranges.keys())
     const since = Math.min(...ranges.values())
     let after: string | null | undefined
     while (after !== null && !this.#isStopped) {
-      const to = link(node)
-      if (to === undefined) return false
-      const request: CallRequest = { method: 'past-runs', ranges: text, since, after }
-      const response = callWithTimeout(clock, node, to, request, 2 * RESPONSE_TIMEOUT_MS)
+      if (link(node) === undefined) return false
+      const request: CallRequest<'past-runs'> = { method: 'past-runs', ranges: text, since, after }
+      const response = ask(this.#parts, node, request, 2 * RESPONSE_TIMEOUT_MS)
       requestTurnEnd()
       try {
-        after = await copies.adopt(parseJson(await response))
+        after = await copies.adopt(await response)
       } catch (error) {
         if (isCarillonError(error) || error instanceof CorruptBytes) return false
         throw error

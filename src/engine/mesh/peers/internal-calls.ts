@@ -11,9 +11,11 @@ import type {
   MethodOf,
   TaskRequest,
 } from '../../../model/wire/calls.ts'
+import type { PeerMethod } from '../../../model/wire/responses.ts'
 import type { Random } from '../../../ports/random.ts'
 import type { Client, RequestRouter } from '../../requests/request-router.ts'
 import type { Responder } from '../../requests/results.ts'
+import { decodeResponse } from './ask.ts'
 
 interface InternalCallsPorts {
   readonly random: Random
@@ -22,6 +24,7 @@ interface InternalCallsPorts {
 }
 
 interface PendingCall {
+  readonly method: PeerMethod
   readonly resolve: (answer: never) => void
   readonly reject: (error: unknown) => void
 }
@@ -39,16 +42,18 @@ export class InternalCalls implements Client, Responder {
     this.#router = router
   }
 
-  ask<M extends TaskRequest['method']>(request: CallRequest<M> & TaskRequest): Promise<CallResponses[M]> {
+  ask<M extends TaskRequest['method'] & PeerMethod>(
+    request: CallRequest<M> & TaskRequest,
+  ): Promise<CallResponses[M]> {
     const call = ++this.#call
     return new Promise<CallResponses[M]>((resolve, reject) => {
-      this.#pending.set(call, { resolve, reject })
+      this.#pending.set(call, { method: request.method as M, resolve, reject })
       this.#router.internalCall(this, call, request)
     })
   }
 
   /** Sends a change with a request ID, so that retries are deduplicated. */
-  change<M extends MethodOf<'change'>>(
+  change<M extends MethodOf<'change'> & PeerMethod>(
     request: CallFields<M> & { readonly method: M },
   ): Promise<CallResponses[M]> {
     this.#caller ??= hexOf(this.#ports.random.bytes(CALLER_BYTES))
@@ -61,7 +66,11 @@ export class InternalCalls implements Client, Responder {
   }
 
   answerText(call: number, json: string): void {
-    this.answer(call, JSON.parse(json) as object)
+    const pending = this.#take(call)
+    if (pending === undefined) return
+    const response = decodeResponse(undefined, pending.method, json)
+    if (response instanceof CarillonError) pending.reject(response)
+    else pending.resolve(response as never)
   }
 
   refuse(call: number, error: unknown): void {

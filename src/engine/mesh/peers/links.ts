@@ -6,7 +6,7 @@
  * The number of pending calls is limited. Callers must check `isFull` before sending.
  */
 
-import { CarillonError } from '../../../errors.ts'
+import type { CarillonError } from '../../../errors.ts'
 import { ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
 import { encodeCall } from '../../../model/task/compatibility-codec.ts'
 import type { Definition } from '../../../model/task/definition.ts'
@@ -261,46 +261,6 @@ const ALL_CREATED: ScheduleResults = Object.freeze([])
 function validateResponse(text: string): void {
   const answer = parseJson(text)
   if (typeof answer !== 'object' || answer === null) throw new CorruptBytes('an answer that is no object')
-}
-
-// --- A single request with a timeout
-
-/**
- * Resolves with the JSON response. Rejects with UNREACHABLE if the link is missing or times out, with TOO_MANY if the
- * link is full, or with the node's own error.
- */
-export function callWithTimeout(
-  clock: Clock,
-  node: string,
-  link: PeerLink | undefined,
-  request: CallRequest,
-  withinMs: number,
-): Promise<string> {
-  return new Promise((resolve, reject) => {
-    if (link === undefined) return reject(unreachableError(node))
-    if (link.isFull)
-      return reject(
-        new CarillonError('TOO_MANY', `Too many calls are in flight to node ${node}. Retry later.`),
-      )
-    let call = 0
-    const timer = clock.setTimer(withinMs, () => {
-      link.forget(call)
-      reject(unreachableError(node))
-    })
-    const settle = (end: () => void): void => {
-      timer.cancel()
-      end()
-    }
-    call = link.call(request, {
-      answered: json => settle(() => resolve(json)),
-      refused: error => settle(() => reject(error)),
-      lost: () => settle(() => reject(unreachableError(node))),
-    })
-  })
-}
-
-function unreachableError(node: string): CarillonError {
-  return new CarillonError('UNREACHABLE', `Node ${node} is not responding.`)
 }
 
 // --- PeerLinks maintains a link to each connected member

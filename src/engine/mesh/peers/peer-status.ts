@@ -4,8 +4,8 @@
  */
 
 import type { CallResponses } from '../../../model/wire/calls.ts'
-import { parseJson } from '../../../model/wire/frame.ts'
 import type { Timer } from '../../../ports/clock.ts'
+import { askOnLink } from './ask.ts'
 import { ClockSkews, type ClockSkewsOptions, type ClockSkewsParts } from './clock-skew.ts'
 import type { PeerLink } from './links.ts'
 
@@ -13,7 +13,7 @@ interface PeerStatusParts extends ClockSkewsParts {
   readonly links: () => Iterable<PeerLink>
   /** The boot of this member that crashed, if the previous process did not shut down cleanly. */
   readonly crash?: { readonly store: string; readonly crashedBoot: number } | undefined
-  readonly answered: (node: string, status: Partial<CallResponses['clock']>) => void
+  readonly answered: (node: string, status: CallResponses['clock']) => void
   /** Whether this node still needs information that only a peer's status carries. */
   readonly isMissing: () => boolean
 }
@@ -82,19 +82,10 @@ export class PeerStatus {
     if (link.isFull) return
     const { node } = link
     const sentAt = this.clockSkews.beginMeasurement(node)
-    const failed = (): void => this.clockSkews.cancelMeasurement(node)
-    link.call(
-      { method: 'clock', ...this.#parts.crash },
-      {
-        answered: json => {
-          const status = parseJson(json) as Partial<CallResponses['clock']>
-          this.#parts.answered(node, status)
-          if (typeof status.now !== 'number') return failed()
-          this.clockSkews.endMeasurement(node, sentAt, status.now, status.isConfirmed === true)
-        },
-        refused: failed,
-        lost: failed,
-      },
-    )
+    askOnLink(link, { method: 'clock', ...this.#parts.crash }, status => {
+      if (status === undefined) return this.clockSkews.cancelMeasurement(node)
+      this.#parts.answered(node, status)
+      this.clockSkews.endMeasurement(node, sentAt, status.now, status.isConfirmed === true)
+    })
   }
 }

@@ -7,23 +7,16 @@ import { CarillonError, isCarillonError } from '../../../errors.ts'
 import { CorruptBytes } from '../../../lib/bytes.ts'
 import { shortNode } from '../../../lib/text.ts'
 import { mergeGaps, type RunSearchPage, type TaskSearchPage } from '../../../model/task/search.ts'
-import { type CallRequest, encodeRangeSet } from '../../../model/wire/calls.ts'
+import { type CallRequest, type CallResponses, encodeRangeSet } from '../../../model/wire/calls.ts'
 import type { CallServices } from '../../requests/call-services.ts'
 import { endTimeOf } from '../../requests/search/runs.ts'
-import {
-  formatSearchCursor,
-  newestFirst,
-  type PartialTaskPage,
-  parseSearchCursor,
-} from '../../requests/search/task-pages.ts'
-import type { PeerCapabilities } from './capabilities.ts'
+import { formatSearchCursor, newestFirst, parseSearchCursor } from '../../requests/search/task-pages.ts'
 import { RangeFanOut, type RangeFanOutOptions, type RangeFanOutParts } from './fan-out.ts'
-import { isRun, mergePages } from './history-listing.ts'
+import { mergePages } from './history-listing.ts'
 import { type OwnerLookupParts, reachableOwner } from './owner-lookup.ts'
 
 interface MeshSearchParts extends RangeFanOutParts, OwnerLookupParts {
   readonly rangeOf: (id: string) => number
-  readonly capabilities: Pick<PeerCapabilities, 'lacks'>
   readonly here: Pick<CallServices, 'taskSearches' | 'searchRuns'>
 }
 
@@ -45,23 +38,21 @@ export class MeshSearch {
     const { taskSearches } = this.#parts.here
     const { after = taskSearches.firstCursor() } = request
     const { search } = parseSearchCursor(after)
-    const pages = await this.#owners.query<PartialTaskPage>({
+    const pages = await this.#owners.query<'search-tasks'>({
       request: ranges => ({ ...request, after, ranges }),
       here: ranges =>
-        taskSearches
-          .page({ ...request, after, ranges: encodeRangeSet(ranges) })
-          .then(parseTaskPage, (error: unknown) => {
-            if (isCarillonError(error, 'NOT_OWNER')) return error
-            throw error
-          }),
-      read: parseTaskPage,
+        taskSearches.page({ ...request, after, ranges: encodeRangeSet(ranges) }).catch((error: unknown) => {
+          if (isCarillonError(error, 'NOT_OWNER')) return error
+          throw error
+        }),
+      verify: verifyPositions,
     })
     // A node that is still scanning returns the request's cursor, so the merged page is empty.
     const [bound] = pages
       .flatMap(({ cursor }) => (cursor === null ? [] : parseSearchCursor(cursor).after))
       .sort(newestFirst)
     const found = pages
-      .flatMap(({ tasks, positions }) =>
+      .flatMap(({ tasks, positions = [] }) =>
         tasks.map((task, i) => ({ task, createdAt: positions[i] as number, id: task.id })),
       )
       .filter(position => bound === undefined || newestFirst(position, bound) <= 0)
@@ -78,10 +69,9 @@ export class MeshSearch {
 
   async runs(request: CallRequest<'search-runs'>): Promise<RunSearchPage> {
     const { here, rangeOf } = this.#parts
-    const pages = await this.#replicas.query<RunSearchPage>({
+    const pages = await this.#replicas.query<'search-runs'>({
       request: ranges => ({ ...request, ranges }),
       here: ranges => here.searchRuns({ ...request, ranges: encodeRangeSet(ranges) }),
-      read: parseRunPage,
     })
     const lists = pages.map(({ runs, cursor }) => ({ runs, after: cursor }))
     const { runs, after } = mergePages(lists, request.limit, rangeOf)
@@ -97,7 +87,7 @@ export class MeshSearch {
   /** Throws CONFLICT if the node that would be asked first cannot search. */
   #requireSupport(nodes: readonly string[]): readonly string[] {
     const [first] = nodes
-    if (first === undefined || !this.#parts.capabilities.lacks(first, 'search')) return nodes
+    if (first === undefined || !this.#parts.capabilities?.lacks(first, 'search')) return nodes
     throw new CarillonError(
       'CONFLICT',
       `Cannot search by contents while node ${shortNode(first)} runs an older Carillon version. Upgrade all nodes first.`,
@@ -109,24 +99,7 @@ function totalScanned(pages: ReadonlyArray<{ readonly scanned: number }>): numbe
   return pages.reduce((sum, { scanned }) => sum + scanned, 0)
 }
 
-function parseTaskPage(answer: unknown): PartialTaskPage {
-  const page = answer as PartialTaskPage
-  if (
-    isPage(page) &&
-    Array.isArray(page.tasks) &&
-    page.tasks.every((task, i) => typeof task?.id === 'string' && typeof page.positions?.[i] === 'number')
-  )
-    return page
-  throw new CorruptBytes('invalid page of matching tasks')
-}
-
-function parseRunPage(answer: unknown): RunSearchPage {
-  const page = answer as RunSearchPage
-  if (isPage(page) && [page.runs, page.sampled, page.omitted].every(Array.isArray) && page.runs.every(isRun))
-    return page
-  throw new CorruptBytes('invalid page of matching runs')
-}
-
-function isPage(page: TaskSearchPage | RunSearchPage | null): boolean {
-  return typeof page?.scanned === 'number' && (page.cursor === null || typeof page.cursor === 'string')
+function verifyPositions({ tasks, positions = [] }: CallResponses['search-tasks']): void {
+  if (positions.length !== tasks.length)
+    throw new CorruptBytes(`the search page has ${tasks.length} tasks but ${positions.length} sort positions`)
 }

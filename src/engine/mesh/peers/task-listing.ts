@@ -17,19 +17,16 @@ import {
   type TaskFilter,
   type TasksRequest,
 } from '../../../model/wire/calls.ts'
-import { parseJson } from '../../../model/wire/frame.ts'
-import type { Clock } from '../../../ports/clock.ts'
 import { cursorOf, LAST_ID, parseTaskCursor } from '../../requests/queries.ts'
 import type { RecordKey } from '../../store/index-reader.ts'
-import { callWithTimeout } from './links.ts'
+import { askWithSize, type Peers } from './ask.ts'
 import { type OwnerLookupParts, type RetryBackoffOptions, reachableOwner } from './owner-lookup.ts'
 
 interface ListingOptions extends RetryBackoffOptions {
   readonly callDeadlineMs: number
 }
 
-interface ListingParts extends OwnerLookupParts {
-  readonly clock: Clock
+interface ListingParts extends OwnerLookupParts, Peers {
   readonly ranges: number
   readonly rangeOf: (id: string) => number
   readonly here: (request: TasksRequest) => Promise<CallResponses['tasks']>
@@ -128,14 +125,14 @@ export class MeshTaskListing {
     limit: number,
     withinMs: number,
   ): Promise<NodePage | CarillonError> {
-    const { clock, self, ranges, here, link } = this.#parts
+    const { self, ranges, here } = this.#parts
     const wanted = encodeRangeSet(Array.from({ length: ranges - from.range }, (_, i) => from.range + i))
     const after = from.id === '' && from.range === 0 ? undefined : cursor(from)
     const request: TasksRequest = { method: 'tasks', filter, after, limit, ranges: wanted }
     try {
       if (node === self) return parseNodePage(await here(request), from, 0)
-      const json = await callWithTimeout(clock, node, link(node), request, withinMs)
-      return parseNodePage(parseJson(json) as CallResponses['tasks'] | null, from, json.length)
+      const { response, size } = await askWithSize(this.#parts, node, request, withinMs)
+      return parseNodePage(response, from, size)
     } catch (error) {
       if (isTransientError(error)) return error
       if (node !== self && isCarillonError(error) && TRANSIENT_REMOTE_CODES.has(error.code)) return error
@@ -150,12 +147,12 @@ export class MeshTaskListing {
   }
 }
 
-/** Validates a node's response. Throws CorruptBytes if it is malformed. */
-function parseNodePage(answer: CallResponses['tasks'] | null, from: RecordKey, bytes: number): NodePage {
-  const { tasks, after, ranges } = answer ?? NO_ANSWER
-  const isPlain = Array.isArray(tasks) && tasks.every(task => typeof task?.id === 'string')
-  if (!isPlain || (after !== null && typeof after !== 'string'))
-    throw new CorruptBytes('a page of tasks that can not be read')
+/** Decodes the cursor and the ranges of a response. Throws CorruptBytes. */
+function parseNodePage(
+  { tasks, after, ranges }: CallResponses['tasks'],
+  from: RecordKey,
+  bytes: number,
+): NodePage {
   return {
     from,
     tasks,
@@ -164,8 +161,6 @@ function parseNodePage(answer: CallResponses['tasks'] | null, from: RecordKey, b
     bytes,
   }
 }
-
-const NO_ANSWER: { readonly [field in keyof CallResponses['tasks']]?: undefined } = {}
 
 function parsePageEnd(after: string): RecordKey {
   try {

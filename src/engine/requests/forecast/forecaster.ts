@@ -1,6 +1,5 @@
 /** Estimates when the runs of this node's tasks start and end. All work is done on demand. */
 
-import { isCarillonError } from '../../../errors.ts'
 import { deadlineOf } from '../../../model/task/done-by.ts'
 import { parseRunId } from '../../../model/task/ids.ts'
 import { NEVER } from '../../../model/task/record.ts'
@@ -152,16 +151,16 @@ export class Forecaster {
     const { limits } = queues
     const sharing = limits.namesOf(handler).flatMap(name => limits.table.limits.get(name)?.handlers ?? [])
     const handlers = [...new Set([handler, ...sharing])]
-    const others = await Promise.all((mesh()?.others.live ?? []).map(node => this.#loadOf(node, handlers)))
+    const peers = mesh()?.others.live ?? []
+    const remote = await mesh()?.others.askAll(peers, { method: 'queue-load', handlers }, PEER_TIMEOUT_MS)
+    const others = [...(remote?.responses.values() ?? [])]
     const durations = await this.#durationsOf(handlers)
     const now = this.#parts.now()
     const { load, placeOf } = localQueues(queues, handlers, mesh()?.others.self ?? '', now)
     // Sort by node, so that all nodes break ties in the same way.
-    const loads = [{ ...load, durations }, ...others.filter(each => each !== undefined)].sort((a, b) =>
-      a.node < b.node ? -1 : 1,
-    )
+    const loads = [{ ...load, durations }, ...others].sort((a, b) => (a.node < b.node ? -1 : 1))
     const model = new QueueModel(loads, limits, (freeze.view?.until ?? now) - now)
-    const isPartial = others.includes(undefined) || loads.some(each => each.isPartial)
+    const isPartial = others.length < peers.length || loads.some(each => each.isPartial)
     return ({ id, definition: { queue } }, run) => {
       // A run that waits on disk is behind all runs in memory.
       const last = load.isPartial ? load.lanes.findLast(lane => lane.queue === queue) : undefined
@@ -177,18 +176,6 @@ export class Forecaster {
     const { queues, mesh, now } = this.#parts
     const durations = await this.#durationsOf(handlers)
     return { ...localQueues(queues, handlers, mesh()?.others.self ?? '', now()).load, durations }
-  }
-
-  /** Returns undefined if the node is outdated or does not respond. */
-  async #loadOf(node: string, handlers: readonly string[]): Promise<QueueLoad | undefined> {
-    const mesh = this.#parts.mesh()
-    if (mesh === undefined || mesh.capabilities.lacks(node, 'queue-load')) return undefined
-    try {
-      return (await mesh.others.ask(node, { method: 'queue-load', handlers }, PEER_TIMEOUT_MS)) as QueueLoad
-    } catch (error) {
-      if (isCarillonError(error)) return undefined
-      throw error
-    }
   }
 
   #durationsOf(handlers: readonly string[]): Promise<QueueLoad['durations']> {
