@@ -3,7 +3,8 @@
  * command-line spelling, so error messages do too. Reading a flag that the command does not declare always throws.
  */
 
-import type { AnySchema } from '../model/task/options/schema.ts'
+import type { Schema } from '../lib/json-schema.ts'
+import { type AnySchema, DURATION, INSTANT } from '../model/task/options/schema.ts'
 import { parseDurationArg, parseIntegerArg, parseJsonArg } from './arguments.ts'
 
 /** The kind of value that shell completion offers for an argument. */
@@ -97,8 +98,8 @@ export class Flags {
   }
 
   /**
-   * Builds an options object from the flags that have `sets`. Integers are checked against their schema's bounds, a
-   * `<duration>` becomes milliseconds, and `parseTime` converts a `<time>`.
+   * Builds an options object from the flags that have `sets`. Each option's schema selects the parser: an integer is
+   * checked against its bounds, a duration becomes milliseconds, and `parseTime` converts a timestamp.
    */
   options<Options>(parseTime: (flag: Flag) => unknown = flag => this.text(flag)): Options {
     const options: Record<string, unknown> = {}
@@ -108,13 +109,18 @@ export class Flags {
       const { type, minimum = -Infinity, maximum = Infinity } = spec.sets.schema
       let value: unknown = this.value(flag)
       if (type === 'integer') value = this.number(flag, minimum, maximum)
-      else if (spec.flags.endsWith('<duration>')) value = this.duration(flag)
-      else if (spec.flags.endsWith('<time>')) value = parseTime(flag)
+      else if (includesUnion(spec.sets.schema, DURATION)) value = this.duration(flag)
+      else if (includesUnion(spec.sets.schema, INSTANT)) value = parseTime(flag)
       const [name = '', part] = spec.sets.path
       options[name] = part === undefined ? value : { ...(options[name] as object), [part]: value }
     }
     return options as Options
   }
+}
+
+/** Returns true if the schema or one of its alternatives is `union`. An optional copy of a union shares its `anyOf` array. */
+function includesUnion({ anyOf = [] }: AnySchema, union: Schema): boolean {
+  return anyOf === (union as AnySchema).anyOf || anyOf.some(each => includesUnion(each, union))
 }
 
 export function longFlag({ flags }: Pick<OptionSpec, 'flags'>): Flag {

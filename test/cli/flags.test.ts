@@ -25,6 +25,12 @@ test('flags are parsed by their option schemas into nested options', () => {
   })
 })
 
+test('the placeholder in the help text does not affect parsing', () => {
+  const specs = ['--done-by <time>', '--debounce <wait>', '--end <date>'].map(flags => taskFlag(flags, ''))
+  const flags = new Flags(specs, { doneBy: '06:00', debounce: '2s', end: 'noon' })
+  expect(flags.options(() => 12)).toEqual({ doneBy: '06:00', debounce: 2000, end: 12 })
+})
+
 test('an out-of-range number is rejected with the flag name', () => {
   expect(() => new Flags(specsOf('up'), { expect: '49' }).options()).toThrow(
     "--expect is '49'. Expected an integer from 1 to 48",

@@ -2,9 +2,10 @@
 
 import { randomBytes } from 'node:crypto'
 import { idOfKey } from '../../model/task/derived-ids.ts'
-import type { CommandOptions, TaskOptions } from '../../model/task/options/options.ts'
+import type { AnyTaskOptions, CommandOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import { defineTask, type TaskDefaults } from '../../model/task/options/validate.ts'
+import type { Dependencies } from '../../model/task/when.ts'
 import { escapeNonAscii, isSyncDatabase, run, statement, type Transaction, toPromiseApi } from './sql.ts'
 
 /** A task that `enqueue()` wrote to the outbox table. */
@@ -20,7 +21,7 @@ export interface EnqueuedTask {
  * The task that you pass to `enqueue()`. The options are those of `schedule()`, except `id`. Use `key` to
  * prevent duplicates.
  */
-type Options = Omit<TaskOptions, 'id'> | Omit<CommandOptions, 'id'>
+type Options = Omit<AnyTaskOptions, 'id'> | Omit<CommandOptions<Dependencies>, 'id'>
 
 const DEFAULTS: TaskDefaults = {
   policy: {},
@@ -71,7 +72,7 @@ function enqueueNow(
   tasks: Options | readonly Options[],
 ): Promise<EnqueuedTask | EnqueuedTask[]> {
   const isList = Array.isArray(tasks)
-  const list = (isList ? tasks : [tasks]) as readonly TaskOptions[]
+  const list = (isList ? tasks : [tasks]) as readonly AnyTaskOptions[]
   if (list.length > TASKS_PER_ROW_MAX)
     throw invalid('tasks', list.length, `at most ${TASKS_PER_ROW_MAX} tasks per call`)
   if (list.length === 0) return Promise.resolve([])
@@ -85,6 +86,13 @@ function enqueueNow(
         options.id,
         'this option to be omitted, because the outbox derives the id from the key. Use key to deduplicate the task',
       )
+    const isCoalesced = (options?.debounce ?? options?.throttle) !== undefined
+    if (isCoalesced && options.key === undefined)
+      throw invalid(
+        isList ? `${at}.key` : 'key',
+        undefined,
+        'a key that identifies which calls debounce or throttle merges into one run',
+      )
     const { after: _, ...rest } = { ...options, key: options?.key ?? `outbox ${row} ${i}` }
     const { id, schedule, payload } = defineTask(
       typeof options === 'object' && options !== null ? { ...options, key: rest.key } : options,
@@ -92,8 +100,11 @@ function enqueueNow(
       at,
     )
     ids.push({ id })
-    const instant = schedule.kind === 'at' ? { at: schedule.at } : {}
-    return { ...rest, ...instant, payload: payload === undefined ? undefined : JSON.parse(payload) }
+    // Store the due time, so that a slow relay does not add to the delay. Debounce and throttle set that time themselves.
+    const instant = schedule.kind === 'at' && !isCoalesced ? { at: schedule.at } : {}
+    // The node derives a shell command's payload, and rejects a task that has both.
+    const hasPayload = payload !== undefined && options.payload !== undefined
+    return { ...rest, ...instant, payload: hasPayload ? JSON.parse(payload) : undefined }
   })
   const text = JSON.stringify(stored)
   if (text.length > ROW_CHARS_MAX)

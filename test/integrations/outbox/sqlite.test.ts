@@ -62,6 +62,12 @@ test('a task is scheduled only if its transaction commits', async () => {
   expect(lines).toEqual([])
 })
 
+test.each(['debounce', 'throttle'])('%s without a key is rejected before the row is written', option => {
+  expect(() => enqueue(app, { name: 'mail', [option]: '1s' })).toThrow(
+    expect.objectContaining({ code: 'INVALID', field: 'key' }),
+  )
+})
+
 test('relaying a row twice creates only one task', async () => {
   const relay = await relayOutbox(node, file, { log })
   await relay.close()
