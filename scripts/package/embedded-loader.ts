@@ -7,12 +7,13 @@ interface Loader extends EmbeddedFiles {
 }
 
 /**
- * `files` maps names to deflated text in base64. `ownSource` is this function's original text. A script cannot use
+ * `files` maps names to Brotli data in base64. `ownSource` is this function's original text. A script cannot use
  * `toString()`, because the application's bundler may rewrite the function.
  */
 export function createLoader(files: Readonly<Record<string, string>>, ownSource: string): Loader {
-  const { inflateRawSync } = process.getBuiltinModule('node:zlib')
-  const read = (name: string): string => inflateRawSync(Buffer.from(files[name] ?? '', 'base64')).toString()
+  const { brotliDecompressSync } = process.getBuiltinModule('node:zlib')
+  const read = (name: string): string =>
+    brotliDecompressSync(Buffer.from(files[name] ?? '', 'base64')).toString()
   const json = JSON.stringify
   const loader: Loader = {
     dashboard: () => read('dashboard'),

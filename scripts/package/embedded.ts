@@ -5,7 +5,7 @@
 
 import { readFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { deflateRawSync } from 'node:zlib'
+import { brotliCompressSync, constants } from 'node:zlib'
 import { type OutputChunk, type Plugin, rolldown } from 'rolldown'
 import { cronFieldsOnly } from '../cron-parser-plugin.ts'
 import { createLoader } from './embedded-loader.ts'
@@ -37,10 +37,12 @@ export async function writeEmbedded(dashboardFile: Promise<string>): Promise<Out
   const { output } = await bundle.generate({ format: 'cjs', strict: true, comments: false })
   await bundle.close()
   const chunks = output.filter(file => file.type === 'chunk')
-  const deflate = (text: string): string => deflateRawSync(text).toString('base64')
+  // The two higher quality levels are much slower.
+  const params = { [constants.BROTLI_PARAM_QUALITY]: 9 }
+  const compress = (text: string): string => brotliCompressSync(text, { params }).toString('base64')
   const files = {
-    ...Object.fromEntries(chunks.map(({ fileName, code }) => [`./${fileName}`, deflate(code)])),
-    dashboard: deflate(readFileSync(await dashboardFile, 'utf8')),
+    ...Object.fromEntries(chunks.map(({ fileName, code }) => [`./${fileName}`, compress(code)])),
+    dashboard: compress(readFileSync(await dashboardFile, 'utf8')),
   }
   const source = createLoader.toString()
   writeToDist(

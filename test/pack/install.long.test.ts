@@ -15,11 +15,14 @@ beforeAll(async () => {
 })
 
 describe('an installation', () => {
-  test('with npm stays within 20 packages and 25 MB', async () => {
+  test('with npm stays within 20 packages and 25 MB on disk', async () => {
     const folder = await installProject('app')
     const packages = (await outputOf(folder, ['npm', 'ls', '--all', '--parseable'])).split('\n').slice(1)
     expect(packages.length).toBeLessThanOrEqual(20)
-    const sizes = globSync('node_modules/**', { cwd: folder }).map(file => lstatSync(join(folder, file)).size)
+    // Count whole 4 KiB blocks, as `du` does on common file systems.
+    const sizes = globSync('node_modules/**', { cwd: folder }).map(
+      file => Math.ceil(lstatSync(join(folder, file)).size / 4096) * 4096,
+    )
     expect(sizes.reduce((sum, size) => sum + size)).toBeLessThanOrEqual(25_000_000)
   })
 
