@@ -8,7 +8,7 @@ import type { Execution } from './assembly/execution.ts'
 import type { Requests } from './assembly/requests.ts'
 import type { Storage } from './assembly/storage.ts'
 
-/** How long a stopping node waits for other nodes to take over its ranges, ms. */
+/** How long a stopping node waits for other nodes to take over its ranges and its Raft vote, ms. */
 const HANDOVER_TIMEOUT_MS = 3000
 /**
  * How long a stopping node waits to see whether its peers are stopping too, before it relies on them to keep its
@@ -116,6 +116,7 @@ export class Shutdown {
     this.#engine.state = 'closing'
     this.pauseDispatch()
     // Other nodes take over immediately. Running attempts still finish here.
+    const voteHandover = mesh?.ranges.handOverVote('stopping', HANDOVER_TIMEOUT_MS)
     await mesh?.ranges.handOver(HANDOVER_TIMEOUT_MS)
     execution.recordTimers.stop()
     await this.#waitUntil(() => this.#awaitedAttempts(from) === 0 && isAnswered(), until)
@@ -130,6 +131,7 @@ export class Shutdown {
     await storage.store.journal.drain()
     // Wait until the last outcomes are replicated. Otherwise, the next owner would repeat those runs.
     await mesh?.ranges.awaitReplication(REPLICATION_TIMEOUT_MS)
+    await voteHandover
   }
 
   /**

@@ -26,6 +26,8 @@ export interface LimitsMesh {
    * coordinator.
    */
   readonly reunitedAt: number
+  /** Describes what the nodes lack to be a majority of the mesh, or returns undefined if they are a majority. */
+  missingMajority(nodes: readonly string[]): string | undefined
   /** Sends a request to a node. `done` is called once, with undefined if the request failed. */
   send(node: string, request: PermitsRequest, done: (response: PermitsResponse | undefined) => void): void
 }
@@ -101,11 +103,8 @@ export class LimitPeers {
         node === mesh.self ||
         (isLive && (this.#claimConfirmedAt.get(node) ?? Number.NEGATIVE_INFINITY) > from),
     )
-    if (2 * answering.length > nodes.length || nodes.length <= 2) return undefined
-    // Of two equal halves, only the one with the smallest node id grants permits.
-    const hasSmallest = answering.some(({ node }) => nodes.every(other => node <= other.node))
-    if (2 * answering.length === nodes.length && hasSmallest) return undefined
-    return `only ${answering.length} of ${nodes.length} nodes are reachable, and limits require a majority`
+    const missing = mesh.missingMajority(answering.map(({ node }) => node))
+    return missing === undefined ? undefined : `${missing}, and limits require a majority`
   }
 
   ownershipChanged(acquired: readonly number[], released: ReadonlySet<number>): void {
@@ -131,7 +130,11 @@ export class LimitPeers {
   /** Returns the nodes that have restarted since the last call. A node that restarts quickly may never appear unreachable. */
   takeRestarted(): string[] {
     const restarted: string[] = []
-    for (const { node, start } of this.#parts.mesh()?.nodes() ?? []) {
+    const nodes = this.#parts.mesh()?.nodes() ?? []
+    if (this.#startIds.size > nodes.length)
+      for (const byNode of [this.#startIds, this.#claimConfirmedAt])
+        for (const id of byNode.keys()) if (!nodes.some(({ node }) => node === id)) byNode.delete(id)
+    for (const { node, start } of nodes) {
       if (start === undefined) continue
       if (start !== (this.#startIds.get(node) ?? start)) restarted.push(node)
       this.#startIds.set(node, start)

@@ -6,7 +6,7 @@
  * - `runs`: The node's running attempts finish.
  * - `copies`: The node withdraws from all replica sets. It retains each range until all new replicas have confirmed the
  *   data.
- * - `leaving`: The member is removed from the roster.
+ * - `leaving`: The member waits until it is no longer a Raft voter, and is then removed from the roster.
  *
  * With one replica per range, no member can take over before the third step. Tasks then pause while they are copied,
  * and the new owners fetch the run history before the node leaves.
@@ -35,7 +35,7 @@ const HAND_OVER_MS = 3000
 interface DrainParts {
   readonly clock: Clock
   readonly audit: Pick<AuditLog, 'handOver'>
-  readonly ranges: Pick<Ranges, 'handOver' | 'status' | 'storedRangeCount'>
+  readonly ranges: Pick<Ranges, 'handOver' | 'handOverVote' | 'status' | 'storedRangeCount'>
   readonly membership: Pick<Membership, 'withdraw' | 'leave' | 'isAdmitted'>
   /** Whether each range has only one replica. */
   readonly isKeptOnce: () => boolean
@@ -71,6 +71,8 @@ export class Drain {
   async run(limitMs = Number.POSITIVE_INFINITY): Promise<void> {
     const { ranges, membership, running, renew, isKeptOnce, storedRanges, copies } = this.#parts
     const unreplicatedRanges = isKeptOnce() ? storedRanges() : []
+    // The vote usually moves during the first steps. A leader of an older version moves it only after the withdrawal.
+    await ranges.handOverVote('leaving', 0)
     if (!isKeptOnce())
       await this.#waitUntil(async () => {
         await ranges.handOver(Math.min(limitMs, HAND_OVER_MS))
@@ -88,6 +90,7 @@ export class Drain {
     const auditHandover = this.#parts.audit.handOver()
     if (auditHandover !== undefined) await this.#waitFor(auditHandover, limitMs)
     this.#step = 'leaving'
+    await ranges.handOverVote('leaving', limitMs)
     if (membership.isAdmitted) await membership.leave()
     await renew()
     this.#step = 'left'

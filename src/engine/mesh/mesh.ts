@@ -32,6 +32,7 @@ import type { OpenedStore, TaskStore } from '../store/task-store.ts'
 import { AutoForget } from './auto-forget.ts'
 import { Departure, type DepartureHost } from './departure.ts'
 import { membersToForget } from './drain.ts'
+import { missingMajority } from './majority.ts'
 import { routeNetworkEvents } from './network-events.ts'
 import { NodeNames } from './node-names.ts'
 import { ownershipMismatchError, ownershipModeOf, rangeCountMismatchError } from './ownership-mode.ts'
@@ -307,7 +308,7 @@ export class Mesh implements MeshCalls {
         copies: historyTransfer,
         links: () => this.links.all,
       })
-    this.forLimits = createLimitsMesh(peers)
+    this.forLimits = createLimitsMesh({ ...peers, missingMajority: nodes => this.#missingMajority(nodes) })
     this.others = new OtherNodes({
       ...peers,
       replicas: id => this.#replicas.storesOf(store.rangeOf(id)),
@@ -452,15 +453,26 @@ export class Mesh implements MeshCalls {
     return this.ranges.replication?.holdDeliveries(except)
   }
 
-  /** Returns an error if this node can reach fewer than half of the members. */
+  /**
+   * Returns an error if this node can reach fewer than half of the members. With a majority of the voters, `gone`
+   * members do not count, because a mesh that has scaled down still lists them.
+   */
   inSmallerPart(): CarillonError | undefined {
     const { stores } = this.membership.view
-    const live = stores.filter(({ state }) => state === 'live').length
-    if (live * 2 >= stores.length) return undefined
+    const live = stores.filter(({ state }) => state === 'live').map(({ node }) => node)
+    const hasMajority = this.#missingMajority(live) === undefined
+    const counted = hasMajority ? stores.filter(({ state }) => state !== 'gone') : stores
+    if (live.length * 2 >= counted.length) return undefined
     return new CarillonError(
       'NOT_OWNER',
-      `Cannot change the mesh configuration, because this node can reach only ${live} of ${stores.length} nodes. Use a node that can reach at least half of them.`,
+      `Cannot change the mesh configuration, because this node can reach only ${live.length} of ${counted.length} nodes. Use a node that can reach at least half of them.`,
     )
+  }
+
+  #missingMajority(reachable: readonly string[]): string | undefined {
+    const nodes = [...new Set(this.membership.view.stores.map(({ node }) => node))]
+    const hasOlderMember = this.hasMemberWithout('voter-majority')
+    return missingMajority({ nodes, voterSets: this.ranges.voterNodeSets, hasOlderMember }, reachable)
   }
 
   /**

@@ -19,6 +19,8 @@ export const CAPABILITIES = [
   'queue-load',
   // The node searches tasks and runs by their contents.
   'search',
+  // The node requires a majority of the Raft voters, instead of the roster, for limits.
+  'voter-majority',
 ] as const
 
 export type Capability = (typeof CAPABILITIES)[number]

@@ -7,14 +7,17 @@
 import { ByteReader, CorruptBytes } from '../../lib/bytes.ts'
 import { EarliestTimer } from '../../lib/earliest-timer.ts'
 import {
+  bool,
   decode,
   encode,
   hex,
   type Layout,
   lenBytes,
+  list,
   mapped,
   optional,
   rest,
+  struct,
   union,
   type ValueOf,
   varuint,
@@ -23,8 +26,10 @@ import type { Clock } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
 import type { Store } from '../../ports/store.ts'
 import { EPOCH_RESULTS, EPOCH_STEPS_LAYOUT, type EpochResult, type EpochStep } from './epochs.ts'
-import { Group, type GroupMember, type GroupOptions } from './group.ts'
+import { Group, type GroupOptions } from './group.ts'
 import { RaftStorage } from './group-disk.ts'
+import { Retirements } from './retirements.ts'
+import type { GroupMember, Retirement } from './voter-selection.ts'
 
 export interface EpochServiceOptions extends GroupOptions {
   /**
@@ -67,11 +72,18 @@ const PRESENT_IF_BYTES_REMAIN: Layout<boolean> = {
   read: reader => reader.remaining > 0,
 }
 
+const VOTERS_MAX = 1000
+const VOTERS_AT_ENTRY = { index: varuint, term: varuint, voters: list(hex(16), VOTERS_MAX) }
+
 export const EPOCH_MESSAGE = union('kind', {
   group: { bytes: rest },
   ask: { number: varuint, steps: withLength(EPOCH_STEPS_LAYOUT) },
   told: { number: varuint, answers: withLength(EPOCH_RESULTS) },
   elsewhere: { number: varuint, leader: optional(hex(16), PRESENT_IF_BYTES_REMAIN) },
+  /** The sender wants to give up its vote. Versions before 0.5.0 ignore this message and the next. */
+  retiring: { boot: varuint, isLeaving: bool },
+  /** The voters have changed. Members outside the group have no log from which to learn this. */
+  voters: { generation: varuint, ...VOTERS_AT_ENTRY, proposed: optional(struct(VOTERS_AT_ENTRY)) },
 })
 type EpochMessage = ValueOf<typeof EPOCH_MESSAGE>
 
@@ -80,6 +92,7 @@ export class EpochService {
   readonly #parts: EpochServiceParts
   readonly #options: EpochServiceOptions
   readonly #earliestTimer: EarliestTimer
+  readonly #retirements = new Retirements()
   #lastRequestNumber = 0
   /** This member's unanswered requests, by request number. */
   readonly #pending = new Map<number, PendingRequest>()
@@ -95,10 +108,12 @@ export class EpochService {
     this.#parts = parts
     this.#options = options
     this.#earliestTimer = new EarliestTimer(parts.clock, () => this.#resendExpired())
-    const { clock, random, store, self, stores, copies, firstVoters, failed } = parts
+    const { clock, random, store, self, copies, firstVoters, failed } = parts
     this.group = new Group(
       {
-        ...{ clock, random, self, stores, copies, firstVoters, failed, disk: new RaftStorage(store, self) },
+        ...{ clock, random, self, copies, firstVoters, failed, disk: new RaftStorage(store, self) },
+        stores: () => this.#members(),
+        votersChanged: () => this.#announceVoters(),
         send: (to, bytes) => this.#sendMessage(to, { kind: 'group', bytes }),
         applied: (index, answers) => this.#respond(this.#requestsByLogIndex, index, answers),
         confirmed: read => {
@@ -125,7 +140,36 @@ export class EpochService {
     this.#send(number, pending)
   }
 
+  /**
+   * Asks the group to give this member's vote to another member, and not to choose this member again. The message can
+   * be lost, so repeat the call while `group.awaitsHandover` is true.
+   */
+  retire(retirement: Retirement): void {
+    const { self, stores } = this.#parts
+    const boot = stores().find(({ store }) => store === self)?.boot
+    if (boot === undefined || this.#isStopped) return
+    const message = { kind: 'retiring', boot, isLeaving: retirement === 'leaving' } as const
+    this.#broadcast(message)
+    this.group.wake()
+    this.#receive(self, message)
+  }
+
+  #members(): readonly GroupMember[] {
+    return this.#retirements.apply(this.#parts.stores())
+  }
+
+  #announceVoters(): void {
+    const { term = 0, proposed, ...known } = this.group.known
+    this.#broadcast({ kind: 'voters', ...known, term, proposed })
+  }
+
+  #broadcast(message: EpochMessage): void {
+    for (const { store, isConnected } of this.#parts.stores())
+      if (isConnected && store !== this.#parts.self) this.#sendMessage(store, message)
+  }
+
   viewChanged(): void {
+    this.#retirements.prune(this.#parts.stores())
     this.group.viewChanged()
     const leader = this.#leader
     if (leader !== undefined && !this.#isLive(leader)) this.#onLeaderChanged(undefined)
@@ -146,9 +190,21 @@ export class EpochService {
   #receive(from: string, message: EpochMessage): void {
     if (this.#isStopped) return
     if (message.kind === 'group') return this.group.receive(from, message.bytes)
+    if (message.kind === 'voters') {
+      const { kind: _, ...known } = message
+      return this.group.learn(known)
+    }
+    if (message.kind === 'retiring') {
+      const retirement = message.isLeaving ? 'leaving' : 'stopping'
+      if (this.#retirements.record(from, message.boot, retirement)) this.group.viewChanged()
+      return
+    }
     const { number } = message
     if (message.kind === 'ask') return this.#serve({ store: from, number, steps: message.steps })
-    if (message.kind === 'told') return this.#onResponse(number, message.answers)
+    if (message.kind === 'told') {
+      if (this.#leader === undefined && this.#isLive(from)) this.#leader = from
+      return this.#onResponse(number, message.answers)
+    }
     const { leader } = message
     const pending = this.#pending.get(number)
     if (pending === undefined || leader === undefined || leader === this.#parts.self) return
@@ -170,7 +226,7 @@ export class EpochService {
   // --- Requesting side
 
   #isLive(id: string): boolean {
-    return this.#parts.stores().some(({ store, isLive }) => isLive && store === id)
+    return this.#members().some(({ store, isLive }) => isLive && store === id)
   }
 
   #send(number: number, pending: PendingRequest): void {
@@ -185,9 +241,9 @@ export class EpochService {
 
   /** Picks the next live member to ask. Voters come first, because they know the leader. */
   #nextMember(): string | undefined {
-    const { self, stores } = this.#parts
+    const { self } = this.#parts
     const voters = this.group.voters
-    const live = stores().filter(({ store, isLive }) => isLive && store !== self)
+    const live = this.#members().filter(({ store, isLive }) => isLive && store !== self)
     const inOrder = live.map(({ store }) => store).sort((a, b) => voterRank(voters, a) - voterRank(voters, b))
     return inOrder[this.#nextMemberIndex++ % Math.max(1, inOrder.length)]
   }

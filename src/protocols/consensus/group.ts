@@ -30,9 +30,10 @@ import {
   type RaftStorage,
 } from './group-disk.ts'
 import { RaftLog } from './raft/log.ts'
-import { LOG_BASE_LAYOUT, type LogBase, RAFT_MESSAGE, type Voters } from './raft/messages.ts'
+import { LOG_BASE_LAYOUT, type LogBase, RAFT_MESSAGE } from './raft/messages.ts'
 import type { HardState, RaftOutput } from './raft/output.ts'
 import { Raft, type RaftOptions } from './raft/raft.ts'
+import { type GroupMember, isAtTarget, nextVoterStep, targetVoters } from './voter-selection.ts'
 
 export interface GroupOptions extends RaftOptions {
   /**
@@ -50,7 +51,7 @@ interface GroupParts {
   readonly disk: RaftStorage
   /** This member's ID. */
   readonly self: string
-  /** The mesh members that are not `gone`. */
+  /** All members of the mesh. */
   readonly stores: () => readonly GroupMember[]
   /** The number of replicas per range. */
   readonly copies: () => number
@@ -66,6 +67,8 @@ interface GroupParts {
   readonly confirmed: (read: number) => void
   /** Called when the leader changes, with undefined if there is no leader. */
   readonly leaderChanged: (store: string | undefined) => void
+  /** Called when this member's log has a new configuration, and again when that configuration is committed. */
+  readonly votersChanged: () => void
   readonly failed: (error: unknown) => void
 }
 
@@ -91,6 +94,10 @@ export class Group {
   /** Send time of each unacknowledged snapshot, by member. */
   readonly #snapshotSentAt = new Map<string, number>()
   #reportedVoters: KnownVoters | undefined
+  /** Identifies the state of the log that `votersChanged` last reported. */
+  #notifiedConfiguration = ''
+  /** True while the leader has further voter changes to make. */
+  #isReconfiguring = false
   /** True once the persisted state is loaded. */
   #isOpen = false
   #opening: Promise<void> | undefined
@@ -168,6 +175,10 @@ export class Group {
   learn(reported: KnownVoters): void {
     this.#reportedVoters =
       this.#reportedVoters === undefined ? reported : mergeKnownVoters(this.#reportedVoters, reported)
+    const { generation, index, voters } = this.#reportedVoters
+    if (generation !== this.#generation.number || voters.includes(this.#parts.self)) return
+    this.#raftWithCurrentTime()?.reportRemoval(index)
+    this.#processOutput()
   }
 
   /**
@@ -184,6 +195,27 @@ export class Group {
 
   get isVoter(): boolean {
     return this.voters.includes(this.#parts.self)
+  }
+
+  /** True if so many voters have been removed from the mesh that only `recover` can restore a quorum. */
+  get needsRecovery(): boolean {
+    const known = this.known
+    const { voters } = known.proposed ?? known
+    return 2 * this.#parts.stores().filter(({ store }) => voters.includes(store)).length <= voters.length
+  }
+
+  /** True while the group needs this member to keep running, although the member is stopping or leaving. */
+  get awaitsHandover(): boolean {
+    const members = this.#parts.stores()
+    const own = members.find(({ store }) => store === this.#parts.self)
+    if (own?.retirement === undefined || members.length === 1) return false
+    const { voters, proposed } = this.known
+    if (![...voters, ...(proposed?.voters ?? [])].includes(own.store)) return false
+    if (own.retirement === 'leaving') return !this.needsRecovery
+    const hasSuccessor = members.some(({ isLive, retirement }) => isLive && retirement === undefined)
+    if (!hasSuccessor || this.missingQuorum !== undefined) return false
+    const state = { voters, learners: [], leader: this.leader, members, replicas: this.#parts.copies() }
+    return proposed !== undefined || !isAtTarget(state, targetVoters(state))
   }
 
   /** Starts the group or ends its idle mode. Called for each request, and when the member joins a mesh. */
@@ -263,6 +295,7 @@ export class Group {
     const raft = this.#raftWithCurrentTime() ?? this.#startRaft(new RaftLog(this.#initialLogBase()))
     if (message.type === 'ack' && this.#snapshotSentAt.delete(from)) raft.restored(from, true)
     raft.receive(from, message)
+    if (this.#isReconfiguring) this.#reconcileVoters(raft)
     this.#processOutput()
   }
 
@@ -278,7 +311,7 @@ export class Group {
   async recover(): Promise<void> {
     await this.open()
     const id = Buffer.from(Array.from({ length: GENERATION_BYTES }, () => this.#parts.random.float() * 256))
-    const generation = { number: this.#generation.number + 1, id: id.toString('hex') }
+    const generation = { number: this.known.generation + 1, id: id.toString('hex') }
     const epochs = Epochs.decode(this.#epochs.encode())
     const log = this.#raft?.log
     // Apply the remaining entries too, because they may have been committed without this member's knowledge.
@@ -349,21 +382,25 @@ export class Group {
 
   /** Adjusts the voters to the current mesh membership. */
   #reconcileVoters(raft: Raft): void {
-    if (!raft.isReadyLeader) return
+    this.#isReconfiguring = raft.role === 'leader'
+    if (!raft.isReadyLeader || raft.isTransferring || raft.log.changedAt > raft.commit) return
     const { self, stores, copies } = this.#parts
-    const there = stores()
-    const { voters, learners } = raft.log.voters
-    const isLive = (id: string): boolean => there.some(({ store, isLive }) => store === id && isLive)
-    const successor = voters.find(id => id !== self && isLive(id))
-    if (!isLive(self) && successor !== undefined) return raft.transferLeadership(successor)
+    const state = { ...raft.log.voters, leader: self, members: stores(), replicas: copies() }
+    const target = targetVoters(state)
+    this.#isReconfiguring = !isAtTarget(state, target)
+    if (!this.#isReconfiguring) return
     const matches = raft.matches()
-    const next = nextVoters({ self, voters, learners, matches, commit: raft.commit }, there, copies())
-    if (next !== undefined) raft.changeVoters(next)
+    // Under load, a distant member is always behind the commit index. It only needs the latest configuration.
+    const step = nextVoterStep(state, target, id => (matches.get(id) ?? 0) >= Math.max(1, raft.log.changedAt))
+    if (step === undefined) return
+    if ('change' in step) raft.changeVoters(step.change)
+    else raft.transferLeadership(step.transferTo)
   }
 
   /** Schedules ticks often enough to distinguish a suspension of this process from a silent leader. */
   #scheduleTick(): void {
     if (this.#raft === undefined || this.#isStopped) return
+    if (this.#raft.nextAt === Number.POSITIVE_INFINITY) return this.#earliestTimer.cancel()
     this.#earliestTimer.set(Math.min(this.#raft.nextAt, this.#tickedAt + this.#raft.leaderTimeoutMs * 0.4))
   }
 
@@ -418,6 +455,7 @@ export class Group {
     this.#reads = this.#reads.filter(each => !isApplied(each))
     raft.synced(output.number)
     this.#compact(raft)
+    this.#notifyVoterChange(raft)
     this.#isProcessingOutput = false
     this.#processOutput()
   }
@@ -441,6 +479,17 @@ export class Group {
     // Only the next leader knows whether the pending proposals were committed, so requesters must retry there.
     if (leader !== this.#parts.self) this.#rejectProposals()
     this.#parts.leaderChanged(leader)
+  }
+
+  #notifyVoterChange(raft: Raft): void {
+    const { changedAt } = raft.log
+    // The term is included because a commit in a new term voids the uncommitted changes of earlier terms.
+    const term = raft.log.termAt(this.#appliedIndex)
+    const configuration = `${this.#generation.number} ${term} ${changedAt} ${changedAt > this.#appliedIndex}`
+    if (configuration === this.#notifiedConfiguration) return
+    this.#notifiedConfiguration = configuration
+    this.#parts.votersChanged()
+    this.#reconcileVoters(raft)
   }
 
   #rejectProposals(): void {
@@ -471,7 +520,7 @@ export class Group {
   /** Installs a snapshot. It takes effect only after it is synced. */
   #receiveSnapshot(from: string, { term, base, state }: ValueOf<typeof SNAPSHOT>): void {
     const epochs = Epochs.decode(state)
-    const raft = this.#raft ?? this.#startRaft(new RaftLog(this.#initialLogBase()))
+    const raft = this.#raftWithCurrentTime() ?? this.#startRaft(new RaftLog(this.#initialLogBase()))
     // Dropping the snapshot is safe, because the leader resends it after a timeout.
     if (this.#isProcessingOutput || term < raft.term) return
     if (base.index <= raft.commit) {
@@ -509,61 +558,4 @@ function mergeKnownVoters(a: KnownVoters, b: KnownVoters): KnownVoters {
     .filter(({ index, term }) => index > newer.index && term >= (newer.term ?? Number.POSITIVE_INFINITY))
     .sort((x, y) => y.term - x.term || y.index - x.index)
   return { ...newer, proposed }
-}
-
-/** Deterministically picks three founders as voters, or one if there are fewer than three. */
-export function firstVotersOf(founders: readonly string[]): readonly string[] {
-  return [...founders].sort().slice(0, founders.length >= 3 ? 3 : 1)
-}
-
-// --- Voter selection. A group has three voters, or five with at least five members and replicas. Smaller meshes have
-// one, because two voters would tolerate no failure. A replacement first catches up as a learner. The lost voter is
-// then removed, and the learner is promoted.
-
-export interface GroupMember {
-  readonly store: string
-  readonly isLive: boolean
-}
-
-interface CurrentVoterState extends Voters {
-  readonly self: string
-  /** The last log index that each follower is known to have. */
-  readonly matches: ReadonlyMap<string, number>
-  readonly commit: number
-}
-
-/**
- * Returns the next configuration for the leader to propose, or undefined if no change is needed or possible yet.
- * `stores` lists the members that are not `gone`.
- */
-function nextVoters(
-  now: CurrentVoterState,
-  stores: readonly GroupMember[],
-  copies: number,
-): Voters | undefined {
-  const { voters, learners, self } = now
-  const size = stores.length >= 5 && copies >= 5 ? 5 : stores.length >= 3 ? 3 : 1
-  const isThere = (id: string): boolean => stores.some(({ store }) => store === id)
-  const lost = voters.filter(id => !isThere(id) && id !== self)
-  const kept = voters.filter(id => !lost.includes(id))
-  const wanted = stores
-    .filter(({ store, isLive }) => isLive && !voters.includes(store))
-    .map(({ store }) => store)
-    // Prefer existing learners.
-    .sort((a, b) => Number(learners.includes(b)) - Number(learners.includes(a)) || (a < b ? -1 : 1))
-    .slice(0, Math.max(0, size - kept.length))
-  if (wanted.length !== learners.length || wanted.some(id => !learners.includes(id)))
-    return { voters, learners: wanted }
-  const isReady = (id: string): boolean => (now.matches.get(id) ?? 0) >= now.commit && now.commit > 0
-  if (!wanted.every(isReady)) return undefined
-  const [gone] = lost
-  if (gone !== undefined) return { voters: voters.filter(id => id !== gone), learners }
-  if (voters.length > size) {
-    const leaves = voters.findLast(id => id !== self)
-    return { voters: voters.filter(id => id !== leaves), learners }
-  }
-  if (wanted.length === 0) return undefined
-  // A sole voter promotes all learners in one step, to avoid a configuration with two voters.
-  const coming = voters.length === 1 ? wanted : wanted.slice(0, 1)
-  return { voters: [...voters, ...coming], learners: learners.filter(id => !coming.includes(id)) }
 }

@@ -82,6 +82,7 @@ test('every permit that arrives after demand has ended is returned', () => {
   const seen: number[] = []
   const mesh: LimitsMesh = {
     ...{ self: 'here', reunitedAt: Number.NEGATIVE_INFINITY, rangeOf: () => 0, ownerOf: () => 'keeper' },
+    missingMajority: () => undefined,
     nodes: () => ['here', 'keeper'].map(node => ({ node, isLive: true })),
     send: (_, { asks }, done) => {
       for (const ask of asks) if (ask.held === 0) seen.push(ask.seen)
@@ -147,6 +148,7 @@ test.each([
 function ratedNode(max: number) {
   const mesh: LimitsMesh = {
     ...{ self: 'here', reunitedAt: Number.NEGATIVE_INFINITY, rangeOf: () => 0, ownerOf: () => 'here' },
+    missingMajority: () => undefined,
     nodes: () => [{ node: 'here', isLive: true, start }],
     send: () => undefined,
   }
@@ -221,6 +223,7 @@ test('a node that keeps using one permit returns the others', () => {
   const held: number[] = []
   const mesh: LimitsMesh = {
     ...{ self: 'here', reunitedAt: Number.NEGATIVE_INFINITY, rangeOf: () => 0, ownerOf: () => 'there' },
+    missingMajority: () => undefined,
     nodes: () => ['here', 'there'].map(node => ({ node, isLive: true })),
     send: (_, { asks }, done) => {
       for (const ask of asks) held.push(ask.held + ask.wants)

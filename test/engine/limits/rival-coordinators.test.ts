@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { Limits } from '../../../src/engine/limits/limits.ts'
+import { missingMajority } from '../../../src/engine/mesh/majority.ts'
 import { createLimitsMesh } from '../../../src/engine/mesh/peers/limits.ts'
 import type { LinkResponder } from '../../../src/engine/mesh/peers/links.ts'
 import { ManualClock } from '../dispatch/fixture.ts'
@@ -21,6 +22,8 @@ function bridgedMesh(limit) {
     const mesh = createLimitsMesh({
       clock,
       self,
+      missingMajority: reachable =>
+        missingMajority({ nodes: names, voterSets: [names], hasOlderMember: false }, reachable),
       rangeOf: () => 0,
       nodeFor: () => self,
       view: () => ({ id: 'bridged', stores }) as never,

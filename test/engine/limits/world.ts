@@ -8,6 +8,7 @@ import type { LimitsMesh } from '../../../src/engine/limits/limit-peers.ts'
 import { Limits } from '../../../src/engine/limits/limits.ts'
 import type { Permit } from '../../../src/engine/limits/permit.ts'
 import { LEASE_MS } from '../../../src/engine/limits/permit-coordinator.ts'
+import { missingMajority } from '../../../src/engine/mesh/majority.ts'
 import type { HandlerLimit } from '../../../src/model/task/limits.ts'
 import type { PermitsRequest } from '../../../src/model/wire/limits.ts'
 import { ManualClock } from '../dispatch/fixture.ts'
@@ -191,6 +192,11 @@ export class LimitWorld {
       ownerOf: range => this.#owners.get(node.part)?.[range],
       nodes: () =>
         this.nodes.map(({ name, isUp, part }) => ({ node: name, isLive: isUp && part === node.part })),
+      missingMajority: reachable =>
+        missingMajority(
+          { nodes: this.nodes.map(({ name }) => name), voterSets: [], hasOlderMember: false },
+          reachable,
+        ),
       get reunitedAt() {
         return node.reunitedAt
       },

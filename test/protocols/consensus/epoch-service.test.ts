@@ -71,18 +71,26 @@ test('an idle group grows from one voter to three and survives the loss of the f
   expect(await asked(world, idOf(1), steps)).toMatchObject([{ ok: true, epoch: 1 }])
 })
 
-test('the group recovers within a second when membership reports the leader dead', async () => {
-  const world = new EpochWorld(4, 3)
-  await world.start()
-  await asked(world, idOf(0), [{ kind: 'acquire', range: 1, after: 0, holder: startOf(idOf(0), 1) }])
-  const leader = world.leader as string
-  const other = [0, 1, 2].map(idOf).find(id => id !== leader) as string
-  world.crash(leader)
-  const from = world.clock.monotonic()
-  const told = await asked(world, other, [{ kind: 'acquire', range: 1, after: 1, holder: startOf(other, 1) }])
-  expect(told).toMatchObject([{ ok: true, epoch: 2 }])
-  expect(world.clock.monotonic() - from).toBeLessThan(1000)
-})
+test.each([1, 2, 3, 4, 5, 6, 7, 8])(
+  'a leader that is reported dead is replaced within a second (%i)',
+  async seed => {
+    const world = new EpochWorld(seed, 3)
+    world.delayRate = 0
+    await world.start()
+    await asked(world, idOf(0), [{ kind: 'acquire', range: 1, after: 0, holder: startOf(idOf(0), 1) }])
+    const leader = world.leader as string
+    const other = [0, 1, 2].map(idOf).find(id => id !== leader) as string
+    // A message from the leader that arrived after the report would count as a sign of life.
+    await world.clock.advanceBy(20)
+    world.crash(leader)
+    const from = world.clock.monotonic()
+    const told = await asked(world, other, [
+      { kind: 'acquire', range: 1, after: 1, holder: startOf(other, 1) },
+    ])
+    expect(told).toMatchObject([{ ok: true, epoch: 2 }])
+    expect(world.clock.monotonic() - from).toBeLessThan(1000)
+  },
+)
 
 test('after a restart, members know that the group was used before a leader is elected', async () => {
   const world = new EpochWorld(5, 3)

@@ -8,7 +8,7 @@ import { SimulatedDisk, SimulatedStore } from '../../../sim/simulated-store.ts'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
 import { EpochService, type EpochServiceOptions } from '../../../src/protocols/consensus/epoch-service.ts'
 import type { CommitWatermarks, EpochResult, EpochStep } from '../../../src/protocols/consensus/epochs.ts'
-import { firstVotersOf } from '../../../src/protocols/consensus/group.ts'
+import { firstVotersOf } from '../../../src/protocols/consensus/voter-selection.ts'
 
 export const OPTIONS: EpochServiceOptions = {
   electionMs: 1500,
@@ -43,6 +43,8 @@ export class EpochWorld {
   /** The members that have left permanently. */
   readonly gone = new Set<string>()
   lossRate = 0
+  /** The share of messages that take up to 500 ms. */
+  delayRate = 0.02
   readonly #truth = new Map<number, Truth>()
   readonly #founders: readonly string[]
   answered = 0
@@ -77,7 +79,11 @@ export class EpochWorld {
         stores: () =>
           [...this.nodes.keys()]
             .filter(each => !this.gone.has(each))
-            .map(store => ({ store, isLive: this.of(store).service !== undefined || store === id })),
+            .map(store => {
+              const { service, boot } = this.of(store)
+              const isLive = service !== undefined || store === id
+              return { store, boot, zone: '', isLive, isConnected: isLive, isGone: false }
+            }),
         copies: () => 3,
         firstVoters: () => firstVotersOf(this.#founders),
         send: (to, bytes) => this.#send(id, to, bytes),
@@ -125,7 +131,7 @@ export class EpochWorld {
     if (this.cuts.has(`${from}>${to}`) || this.random.float() < this.lossRate) return
     const copy = bytes.slice()
     const boot = this.of(to).boot
-    this.clock.setTimer(0.2 + this.random.float() * (this.random.float() < 0.02 ? 500 : 3), () => {
+    this.clock.setTimer(0.2 + this.random.float() * (this.random.float() < this.delayRate ? 500 : 3), () => {
       const node = this.of(to)
       if (node.boot === boot) node.service?.receive(from, copy)
     })

@@ -14,6 +14,7 @@ interface LimitsMeshParts {
   readonly clock: Clock
   readonly self: string
   readonly view: () => MemberView
+  readonly missingMajority: LimitsMesh['missingMajority']
   readonly rangeOf: (id: string) => number
   readonly nodeFor: (range: number) => string | undefined
   readonly link: (node: string) => PeerLink | undefined
@@ -28,26 +29,26 @@ export function createLimitsMesh({
   clock,
   self,
   view,
+  missingMajority,
   rangeOf,
   nodeFor,
   link,
 }: LimitsMeshParts): LimitsMeshAdapter {
   let reunitedAt = Number.NEGATIVE_INFINITY
   /** The start ID of each unreachable member. A member that returns with the same ID was partitioned, not restarted. */
-  const away = new Map<string, string>()
+  let away = new Map<string, string>()
   let seen: { readonly view: string; readonly nodes: ReturnType<LimitsMesh['nodes']> } | undefined
   return {
     self,
+    missingMajority,
     ownerOf: nodeFor,
     get reunitedAt() {
       return reunitedAt
     },
     viewChanged: ({ stores }) => {
-      for (const { store, state, startId } of stores) {
-        if (state !== 'live') away.set(store, startId)
-        else if (away.get(store) === startId) reunitedAt = clock.monotonic()
-        if (state === 'live') away.delete(store)
-      }
+      if (stores.some(({ store, state, startId }) => state === 'live' && away.get(store) === startId))
+        reunitedAt = clock.monotonic()
+      away = new Map(stores.filter(({ state }) => state !== 'live').map(each => [each.store, each.startId]))
     },
     // Hash the limit's key to a range as if it were a task ID. No real task ID can have this prefix.
     rangeOf: text => rangeOf(`~limit/${text}`),

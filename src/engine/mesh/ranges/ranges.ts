@@ -14,7 +14,11 @@ import type { Network } from '../../../ports/network.ts'
 import type { Random } from '../../../ports/random.ts'
 import { EpochHolder } from '../../../protocols/consensus/epoch-holder.ts'
 import { EpochService, type EpochServiceOptions } from '../../../protocols/consensus/epoch-service.ts'
-import { firstVotersOf, type GroupMember } from '../../../protocols/consensus/group.ts'
+import {
+  firstVotersOf,
+  type GroupMember,
+  type Retirement,
+} from '../../../protocols/consensus/voter-selection.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
 import { defaultAckLevel } from '../../../protocols/replication/acknowledgements.ts'
 import { CatchUp } from '../../../protocols/replication/catch-up.ts'
@@ -168,7 +172,10 @@ export class Ranges {
   viewChanged(view: MemberView, placement: Placement, quorum: number, isFounder: boolean): void {
     const { clock, requestTurnEnd } = this.#parts
     this.#view = view
+    const formerNodes = this.#nodes.values()
     this.#nodes = new Map(view.stores.map(({ store, node }) => [store, node]))
+    const nodes = new Set(this.#nodes.values())
+    for (const node of formerNodes) if (!nodes.has(node)) this.#raftNodes.delete(node)
     this.#incarnations.update(view)
     this.#goneSince.update(view, clock.now())
     this.owners.viewChanged()
@@ -294,7 +301,33 @@ export class Ranges {
   }
 
   get waitsForVoters(): boolean {
-    return this.#strict?.waitsForVoters === true
+    return this.#strict?.waitsForVoters === true || this.#epochs?.group.awaitsHandover === true
+  }
+
+  /** The nodes of the current voters, and of any proposed voters. Empty if the group can never have a quorum again. */
+  get voterNodeSets(): ReadonlyArray<readonly string[]> {
+    const group = this.#epochs?.group
+    if (group === undefined || group.needsRecovery) return []
+    const { voters, proposed } = group.known
+    const sets = proposed === undefined ? [voters] : [voters, proposed.voters]
+    return sets.map(stores => stores.map(id => this.#nodeOf(id)))
+  }
+
+  /** Gives this member's Raft vote to another member. Stops waiting for the result after `limitMs`. */
+  handOverVote(retirement: Retirement, limitMs: number): Promise<void> {
+    const { clock, askForVoters } = this.#parts
+    // In a shared database, another process continues as the same member, and the vote stays with that member.
+    if (retirement === 'stopping' && this.#view?.isKeptOnce === true) return Promise.resolve()
+    let repeatAt = Number.NEGATIVE_INFINITY
+    return this.#waitUntil(limitMs, () => {
+      if (this.#isStopped) return true
+      if (clock.monotonic() >= repeatAt) {
+        repeatAt = clock.monotonic() + this.#options.epochs.askAgainMs
+        this.#epochs?.retire(retirement)
+        askForVoters()
+      }
+      return this.#epochs?.group.awaitsHandover !== true
+    })
   }
 
   /** Records the Raft voters that a node reported. `known` is undefined if the node's version has no Raft. */
@@ -316,13 +349,15 @@ export class Ranges {
     this.#epochs?.receive(from, bytes)
   }
 
-  /** Returns the candidates for the Raft group. Members are excluded while they are `gone`. */
   #raftCandidates(): readonly GroupMember[] {
     const self = this.#parts.network.self
-    const candidates = this.#view?.stores.filter(({ state }) => state !== 'gone') ?? []
-    return candidates.map(({ store, node, state }) => ({
+    return (this.#view?.stores ?? []).map(({ store, node, state, boot, zone }) => ({
       store,
+      boot,
+      zone,
       isLive: state === 'live' && (node === self || this.#raftNodes.has(node)),
+      isGone: state === 'gone',
+      isConnected: node === self || this.transport.isConnected(store),
     }))
   }
 
@@ -523,6 +558,7 @@ export class GoneSince {
 
   /** `now` is in epoch ms. */
   update({ stores }: MemberView, now: number): void {
+    for (const store of this.#since.keys()) if (this.#isRemoved(store)) this.#since.delete(store)
     const live = new Set(stores.filter(({ state }) => state === 'live').map(({ node }) => node))
     for (const { store, node, state } of stores) {
       if (state !== 'gone') this.#since.delete(store)

@@ -130,7 +130,10 @@ export class Followers {
   }
 
   heartbeat(): void {
-    for (const id of this.ids()) {
+    const ids = this.ids()
+    for (const id of this.#progressByFollower.keys())
+      if (!ids.includes(id)) this.#progressByFollower.delete(id)
+    for (const id of ids) {
       const progress = this.#progressOf(id)
       // Resend unacknowledged entries, which may have been lost.
       if (progress.match + 1 < progress.next && !progress.isProbing) {

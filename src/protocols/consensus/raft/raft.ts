@@ -71,6 +71,8 @@ export class Raft {
   /** Index of the first entry of this leader's term. */
   #termStartIndex = 0
   #transferTarget: { readonly id: string; readonly until: number } | undefined
+  /** The index of a committed configuration that does not include this member as a voter, or -1. */
+  #removedAt = -1
   #isIdle = false
   /** Time of the leader's last activity, which determines when it goes idle. */
   #lastActivityAt = 0
@@ -129,6 +131,10 @@ export class Raft {
     return this.#role === 'leader' && this.#commitIndex >= this.#termStartIndex
   }
 
+  get isTransferring(): boolean {
+    return this.#transferTarget !== undefined
+  }
+
   /** True in idle mode, in which heartbeats are infrequent. */
   get isIdle(): boolean {
     return this.#isIdle
@@ -139,9 +145,10 @@ export class Raft {
     return this.#isIdle ? 3 * this.#options.restMs : this.#options.electionMs
   }
 
-  /** The time at which `tick` should next be called. */
+  /** The time at which `tick` should next be called. Infinity for a member outside the group. */
   get nextAt(): number {
-    return this.#role === 'leader' ? this.#heartbeatAt : this.#electionAt
+    if (this.#role === 'leader') return this.#heartbeatAt
+    return this.#mayCampaign || this.#leader !== undefined ? this.#electionAt : Number.POSITIVE_INFINITY
   }
 
   /** Returns each follower's match index. Meaningful only on the leader. */
@@ -236,6 +243,17 @@ export class Raft {
     this.#electionAt = from + Math.max(0, others.indexOf(this.id)) * (heartbeatMs / 2)
   }
 
+  /**
+   * Reports that this member is not a voter as of the committed entry at `index`. The leader sends a removed voter no
+   * more entries. Without this report, the removed voter would campaign forever and keep the group awake.
+   */
+  reportRemoval(index: number): void {
+    if (this.#role === 'leader') return
+    const wasVoter = this.#mayCampaign
+    this.#removedAt = Math.max(this.#removedAt, index)
+    if (wasVoter && !this.#mayCampaign) this.#becomeFollower(this.#term, undefined)
+  }
+
   /** Reports whether a snapshot transfer to the follower succeeded. */
   restored(id: string, isWhole: boolean): void {
     this.#followers.restored(id, isWhole)
@@ -275,7 +293,7 @@ export class Raft {
     if (this.#role === 'leader') this.#tickLeader()
     else if (now >= this.#electionAt) {
       if (this.#mayCampaign) this.#campaign(true, false)
-      else this.#resetElectionTimer()
+      else this.#becomeFollower(this.#term, undefined)
     }
   }
 
@@ -312,6 +330,7 @@ export class Raft {
 
   get #mayCampaign(): boolean {
     const { log } = this
+    if (this.#removedAt >= log.changedAt) return false
     if (log.voters.voters.includes(this.id)) return true
     return log.changedAt > this.#commitIndex && log.votersAt(log.changedAt - 1).voters.includes(this.id)
   }
