@@ -78,7 +78,7 @@ export class EngineLink {
       while (reader.remaining > 0) {
         const type = reader.u8()
         if (!this.#components.some(user => user.message(type, reader)))
-          throw new CorruptBytes(`message ${type}`)
+          throw new CorruptBytes(`the engine sent the unknown message type ${type}`)
       }
     } catch (error) {
       if (!(error instanceof CorruptBytes) && !(error instanceof SyntaxError)) throw error

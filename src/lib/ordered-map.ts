@@ -9,7 +9,7 @@
  * Keys are compared by UTF-16 units, so keys that hold bytes as latin1 sort like unsigned bytes.
  */
 
-import { invariant } from '../errors.ts'
+import { InvariantError, invariant } from '../errors.ts'
 
 const chunkLengthMax = 512
 
@@ -114,7 +114,7 @@ export class OrderedMap<V> {
     this.#isChunkListShared = true
     return new OrderedMapSnapshot(this.#chunks, () => {
       this.#openSnapshotCount--
-      invariant(this.#openSnapshotCount >= 0, 'a snapshot is closed once')
+      invariant(this.#openSnapshotCount >= 0, 'a snapshot of an ordered map was closed twice')
       if (this.#openSnapshotCount === 0) this.#isChunkListShared = false
     })
   }
@@ -130,7 +130,10 @@ export class OrderedMap<V> {
 
   #writableChunk(index: number): Chunk<V> {
     const chunk = this.#chunks[index]
-    invariant(chunk !== undefined, 'a key has a chunk')
+    if (chunk === undefined)
+      throw new InvariantError(
+        `chunk ${index} does not exist in an ordered map with ${this.#chunks.length} chunks`,
+      )
     if (this.#openSnapshotCount === 0 || chunk.epoch === this.#epoch) return chunk
     const copy = { keys: chunk.keys.slice(), values: chunk.values.slice(), epoch: this.#epoch }
     this.#writableChunkList()[index] = copy

@@ -237,7 +237,7 @@ function expectType<T extends AdmissionMessage['type']>(
   if (message.type === 'refuse' && message.reason !== undefined) {
     throw new AdmissionRejected(message.reason, true, message.version)
   }
-  throw new CorruptBytes(`${message.type} instead of ${type}`)
+  throw new CorruptBytes(`expected the handshake message "${type}", but received "${message.type}"`)
 }
 
 /** Reads and writes length-prefixed admission messages. Reading fails if the peer sends too many bytes. */
@@ -280,7 +280,11 @@ class AdmissionStream {
     this.#receivedByteCount += bytes.length
     if (this.#fault !== undefined) return
     if (this.#receivedByteCount > HANDSHAKE_BYTES_MAX) {
-      this.#fail(new CorruptBytes('more than admission takes'))
+      this.#fail(
+        new CorruptBytes(
+          `the handshake has ${this.#receivedByteCount} bytes (the limit is ${HANDSHAKE_BYTES_MAX})`,
+        ),
+      )
       return
     }
     this.#unparsedBytes = Buffer.concat([this.#unparsedBytes, bytes])
@@ -302,7 +306,8 @@ class AdmissionStream {
   #takeCompleteMessage(): Uint8Array | undefined {
     if (this.#unparsedBytes.length < 2) return undefined
     const length = ((this.#unparsedBytes[0] as number) << 8) | (this.#unparsedBytes[1] as number)
-    if (length === 0 || length > MESSAGE_BYTES_MAX) throw new CorruptBytes(`a message of ${length} bytes`)
+    if (length === 0 || length > MESSAGE_BYTES_MAX)
+      throw new CorruptBytes(`a handshake message has ${length} bytes (expected 1 to ${MESSAGE_BYTES_MAX})`)
     if (this.#unparsedBytes.length < 2 + length) return undefined
     const message = this.#unparsedBytes.subarray(2, 2 + length)
     this.#unparsedBytes = this.#unparsedBytes.subarray(2 + length)

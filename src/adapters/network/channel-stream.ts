@@ -143,7 +143,8 @@ export class ChannelStream {
   #onFrame(frame: Uint8Array): void {
     if (this.#isStopped) return
     this.#peerCreditBytes -= frame.length
-    if (this.#peerCreditBytes < 0) throw new CorruptBytes('more than the credit')
+    if (this.#peerCreditBytes < 0)
+      throw new CorruptBytes(`the peer exceeded its flow control credit by ${-this.#peerCreditBytes} bytes`)
     this.#host.frame(frame)
     this.#bytesConsumedSinceGrant += frame.length
     if (this.#bytesConsumedSinceGrant < this.#limits.creditBytes / 2 || this.#isStopped) return
@@ -160,7 +161,9 @@ export class ChannelStream {
     if (this.#isStopped) return
     this.#sendCreditBytes += bytes
     if (this.#sendCreditBytes > CREDIT_BYTES_MAX)
-      throw new CorruptBytes(`a credit of ${this.#sendCreditBytes} bytes`)
+      throw new CorruptBytes(
+        `the peer granted ${this.#sendCreditBytes} bytes of flow control credit (the limit is ${CREDIT_BYTES_MAX})`,
+      )
     if (!this.#isReady) {
       this.#isReady = true
       this.#host.onReady()

@@ -114,8 +114,10 @@ export class FrameDecoder {
   }
 
   #checkHeader(head: Uint8Array, at: number): number {
-    if (head[at] !== MAGIC || head[at + 3] !== 0) throw new CorruptBytes('no frame of Carillon')
-    if (head[at + 1] !== VERSION) throw new CorruptBytes(`frame version ${head[at + 1]}`)
+    if (head[at] !== MAGIC || head[at + 3] !== 0)
+      throw new CorruptBytes('the data does not start with a Carillon frame header')
+    if (head[at + 1] !== VERSION)
+      throw new CorruptBytes(`unsupported frame version ${head[at + 1]} (expected ${VERSION})`)
     const length =
       (head[at + 4] as number) * 0x1000000 +
       (((head[at + 5] as number) << 16) | ((head[at + 6] as number) << 8) | (head[at + 7] as number))
@@ -123,18 +125,21 @@ export class FrameDecoder {
     switch (this.#type) {
       case FRAME_TYPE_CODES.data:
         if (length < 1 || length > this.#bytesMax) {
-          throw new CorruptBytes(`a frame of ${length} bytes, at most ${this.#bytesMax}`)
+          throw new CorruptBytes(`a data frame has ${length} bytes (expected 1 to ${this.#bytesMax})`)
         }
         return length
       case FRAME_TYPE_CODES.credit:
-        if (length !== CREDIT_FRAME_BODY_BYTES) throw new CorruptBytes(`a credit of ${length} bytes`)
+        if (length !== CREDIT_FRAME_BODY_BYTES)
+          throw new CorruptBytes(
+            `a flow control frame has ${length} bytes (expected ${CREDIT_FRAME_BODY_BYTES})`,
+          )
         return length
       case FRAME_TYPE_CODES.ping:
       case FRAME_TYPE_CODES.pong:
-        if (length !== 0) throw new CorruptBytes(`a ping of ${length} bytes`)
+        if (length !== 0) throw new CorruptBytes(`a ping or pong frame has ${length} bytes (expected 0)`)
         return length
       default:
-        throw new CorruptBytes(`frame type ${this.#type}`)
+        throw new CorruptBytes(`unknown frame type ${this.#type}`)
     }
   }
 

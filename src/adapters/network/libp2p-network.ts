@@ -6,7 +6,7 @@
  * duplicate-connections.ts picks one connection per peer. peer-connection.ts and channel-stream.ts transfer frames.
  */
 
-import { CarillonError, invariant } from '../../errors.ts'
+import { CarillonError, InvariantError, invariant } from '../../errors.ts'
 import { hexOf } from '../../lib/bytes.ts'
 import { wholeSecondWithin } from '../../lib/earliest-timer.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
@@ -150,7 +150,10 @@ export class Libp2pNetwork implements Network {
     const creditBytes = options.creditBytes ?? CREDIT_BYTES
     for (const channel of CHANNELS_BY_PRIORITY) {
       const isEnough = creditBytes[channel] >= 2 * this.frameBytesMax[channel]
-      invariant(isEnough, `the credit of ${channel} is at least two frames`)
+      if (!isEnough)
+        throw new InvariantError(
+          `the flow control credit of the ${channel} channel (${creditBytes[channel]} bytes) is less than two frames`,
+        )
     }
     this.#dialPermits = new Semaphore(parts.limits.dialsMax)
     this.#usedTokens = new UsedTokens(options.usedTokens)
@@ -203,7 +206,8 @@ export class Libp2pNetwork implements Network {
 
   /** Rejects with LISTEN_FAILED if it can't listen at the address. */
   async start(events: NetworkEvents): Promise<void> {
-    invariant(this.#state === 'new', 'a network is started once')
+    if (this.#state !== 'new')
+      throw new InvariantError(`the network was started twice (its state is ${this.#state})`)
     this.#state = 'up'
     this.#events = events
     await this.#usedTokens.load(this.#ports.clock.now())
@@ -226,7 +230,7 @@ export class Libp2pNetwork implements Network {
   }
 
   connect(address: string): void {
-    invariant(this.#state !== 'new', 'a network is started before it dials')
+    invariant(this.#state !== 'new', 'connect() was called before the network was started')
     if (this.#state !== 'up' || this.#diallers.has(address)) return
     this.#diallers.set(address, new Dialler(this.#dialHost, address))
   }
@@ -255,7 +259,9 @@ export class Libp2pNetwork implements Network {
   send(peer: string, channel: NetworkChannel, frame: Uint8Array): boolean {
     const max = this.frameBytesMax[channel]
     if (frame.length < 1 || frame.length > max)
-      invariant(false, `a frame of ${channel} has 1 to ${max} bytes`)
+      throw new InvariantError(
+        `a frame on the ${channel} channel has ${frame.length} bytes (expected 1 to ${max})`,
+      )
     return this.#connections.current(peer)?.send(channel, frame) ?? false
   }
 

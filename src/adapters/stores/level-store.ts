@@ -141,7 +141,7 @@ export class LevelStore implements Store {
   }
 
   async open(): Promise<void> {
-    invariant(this.#level === undefined, 'a level store is opened once')
+    invariant(this.#level === undefined, 'the LevelDB store was opened twice')
     await this.#assertNoOrphanedFiles()
     const { freeBytes, totalBytes } = await this.#spaceOf(dirname(this.#path))
     const scale = Math.min(1, totalBytes / SMALL_DISK_BYTES)

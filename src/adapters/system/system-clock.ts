@@ -53,7 +53,7 @@ export class SystemClock implements Clock {
   }
 
   setTimer(delayMs: number, callback: () => void): Timer {
-    invariant(!Number.isNaN(delayMs), 'the delay of a timer is a number')
+    invariant(!Number.isNaN(delayMs), 'a timer was set with a delay of NaN')
     return setTimer(Math.min(Math.max(Math.ceil(delayMs), 0), delayMsMax), callback)
   }
 

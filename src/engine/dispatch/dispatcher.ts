@@ -6,7 +6,7 @@
  * chosen round-robin. Remote workers, which are other engines, get only runs that no local worker has room for, and never forwarded runs.
  */
 
-import { invariant } from '../../errors.ts'
+import { InvariantError } from '../../errors.ts'
 import type { ByteWriter } from '../../lib/bytes.ts'
 import { EQUAL_WEIGHTS, type PayloadWeigher } from '../../model/task/payload-weight.ts'
 import { handlerOf } from '../../model/task/policy-text.ts'
@@ -146,7 +146,10 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
 
   /** Queues a run. The next `flush()` that finds a worker with capacity dispatches it. */
   offer(run: R): void {
-    invariant(run.place === 'idle', 'a run is offered once at a time')
+    if (run.place !== 'idle')
+      throw new InvariantError(
+        `a run of handler "${run.name}" was queued while its dispatch state was "${run.place}" (expected "idle")`,
+      )
     run.handle = this.#attempts.newHandle()
     this.#loadVersion++
     this.#queues.add(run, run === this.#attempts.returned)
@@ -493,10 +496,10 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     this.#awaitingGateCount++
     const answer = (decision: GateDecision): void => {
       const hasWaited = last === 'later'
-      invariant(
-        last === undefined || (hasWaited && decision !== 'later'),
-        'a gate answers once, and again only after `later`',
-      )
+      if (!(last === undefined || (hasWaited && decision !== 'later')))
+        throw new InvariantError(
+          `the check before a run starts decided twice ("${last}", then "${decision}")`,
+        )
       last = decision
       // The run may have been withdrawn, or even offered again, while the gate was deciding.
       const isWanted = run.handle === handle

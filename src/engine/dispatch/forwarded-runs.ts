@@ -14,7 +14,7 @@
  * announced immediately.
  */
 
-import { invariant } from '../../errors.ts'
+import { InvariantError } from '../../errors.ts'
 import type { ByteWriter } from '../../lib/bytes.ts'
 import type { AttemptQuery, AttemptReattachment } from '../../model/wire/attempt-reconciliation.ts'
 import {
@@ -224,7 +224,9 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   }
 
   timedOut(): void {
-    invariant(false, 'the timeout of a forwarded run is measured where it came from')
+    throw new InvariantError(
+      'a forwarded run timed out on this node, but only the owner of its task may enforce the timeout',
+    )
   }
 
   lost(run: ForwardedRun, death?: string): void {
@@ -291,7 +293,10 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   }
 
   #returnRun(run: ForwardedRun): void {
-    invariant(this.#parts.dispatcher().withdraw(run), 'a queued run can be withdrawn')
+    if (!this.#parts.dispatcher().withdraw(run))
+      throw new InvariantError(
+        `a forwarded run of handler "${run.name}" cannot be removed from its queue (its dispatch state is "${run.place}")`,
+      )
     run.origin?.reportOutcome(run, outcomeWithoutResult(0, 'unstarted'))
   }
 

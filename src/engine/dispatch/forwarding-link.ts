@@ -12,7 +12,7 @@
  * - Clients always keep their attempts. The queries that locate those attempts pass through this link (attempt-reconciler.ts).
  */
 
-import { invariant } from '../../errors.ts'
+import { InvariantError } from '../../errors.ts'
 import { type ByteReader, ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
 import type { HandlerLimit } from '../../model/task/limits.ts'
 import { STEP_BYTES_MAX } from '../../model/task/steps/entries.ts'
@@ -155,10 +155,14 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     if (this.#annotations.read(type, reader)) return true
     if (type === MESSAGE.runs) this.#readRuns(reader)
     else if (type === MESSAGE.trace) {
-      if (this.#traces.size >= ITEMS_PER_MESSAGE_MAX) throw new CorruptBytes('traces of too many runs')
+      if (this.#traces.size >= ITEMS_PER_MESSAGE_MAX)
+        throw new CorruptBytes(`more than ${ITEMS_PER_MESSAGE_MAX} trace contexts arrived before their runs`)
       this.#traces.set(reader.varuint(), reader.ascii())
     } else if (type === MESSAGE.resume) {
-      if (this.#resumes.size >= ITEMS_PER_MESSAGE_MAX) throw new CorruptBytes('too many runs that go on')
+      if (this.#resumes.size >= ITEMS_PER_MESSAGE_MAX)
+        throw new CorruptBytes(
+          `the steps of more than ${ITEMS_PER_MESSAGE_MAX} workflows arrived before their runs`,
+        )
       this.#resumes.set(...readResume(reader))
     } else if (type === MESSAGE.rollCall)
       this.#host.relayQuery({ ...readAttemptQuery(reader), asker: this.node })
@@ -364,7 +368,10 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
 
   reportOutcome(run: ForwardedRun, outcome: OutcomeMessage): void {
     const { remoteHandle } = run
-    invariant(this.#forwardedRuns.get(remoteHandle) === run, 'a run is answered once, and over its own link')
+    if (this.#forwardedRuns.get(remoteHandle) !== run)
+      throw new InvariantError(
+        `the outcome of forwarded run ${remoteHandle} of handler "${run.name}" was reported twice or to the wrong node`,
+      )
     this.#untrackRun(run)
     run.origin = undefined
     copyOutcome(this.#outcomes, remoteHandle, outcome)
@@ -375,7 +382,10 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
   #untrackRun(run: ForwardedRun): void {
     this.#forwardedRuns.delete(run.remoteHandle)
     const handler = this.#handlersByName.get(run.name)
-    invariant(handler !== undefined && handler.held > 0, 'a forwarded run is counted until it is answered')
+    if (handler === undefined || handler.held <= 0)
+      throw new InvariantError(
+        `a forwarded run of handler "${run.name}" ended, but the count of such runs is ${handler?.held}`,
+      )
     handler.held--
   }
 
@@ -397,7 +407,8 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
 
   #readRuns(reader: ByteReader): void {
     const count = reader.varuint()
-    if (count > ITEMS_PER_MESSAGE_MAX) throw new CorruptBytes(`${count} runs in a message`)
+    if (count > ITEMS_PER_MESSAGE_MAX)
+      throw new CorruptBytes(`a message has ${count} runs (the limit is ${ITEMS_PER_MESSAGE_MAX})`)
     for (let i = 0; i < count; i++) {
       const message = readRun(reader)
       this.#acceptRun(message)
@@ -411,9 +422,12 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     if (!this.#open) return
     const handler = this.#handlers[message.handler]
     if (handler === undefined) {
-      throw new CorruptBytes(`a run of handler ${message.handler}, of ${this.#handlers.length} announced`)
+      throw new CorruptBytes(
+        `a run refers to handler index ${message.handler}, but only ${this.#handlers.length} handlers were announced`,
+      )
     }
-    if (this.#forwardedRuns.has(message.handle)) throw new CorruptBytes(`run ${message.handle} came twice`)
+    if (this.#forwardedRuns.has(message.handle))
+      throw new CorruptBytes(`the run with handle ${message.handle} was received twice`)
     const annotated = this.#annotations.attach(message)
     const left =
       this.#reclaimableRuns.size === 0 ? undefined : this.#reclaimableRuns.get(nameOfAttempt(message))

@@ -3,7 +3,7 @@
  * has no worker leaves the rotation, and is reported once.
  */
 
-import { invariant } from '../../errors.ts'
+import { InvariantError } from '../../errors.ts'
 import { Deque } from '../../lib/deque.ts'
 import { LastLookupCachingMap } from '../../lib/fast-maps.ts'
 import type { PayloadWeigher } from '../../model/task/payload-weight.ts'
@@ -58,7 +58,10 @@ export class HandlerQueues<R extends DueRun> {
 
   release(name: string): void {
     const queue = this.#queues.get(name)
-    invariant(queue !== undefined && queue.held > 0, 'only a held run is released')
+    if (queue === undefined || queue.held <= 0)
+      throw new InvariantError(
+        `a run of handler "${name}" was released, but the count of held runs is ${queue?.held}`,
+      )
     queue.held--
     if (queue.reportedNoWorker) this.#deleteIfEmpty(queue.name)
   }

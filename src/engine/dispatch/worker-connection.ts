@@ -485,7 +485,10 @@ export class WorkerConnection<R extends DueRun> {
       if (known === undefined)
         this.#credits.set(name, { worker: this, handler, usage: this.#usageOf(name), ...declared })
       else if (known.handler === handler) Object.assign(known, declared)
-      else throw new CorruptBytes(`a hello that moves handler "${name}" from ${known.handler} to ${handler}`)
+      else
+        throw new CorruptBytes(
+          `a worker changed the index of handler "${name}" from ${known.handler} to ${handler}`,
+        )
     }
     const name = typeof hello.worker === 'string' ? hello.worker.slice(0, WORKER_NAME_CHARS_MAX) : ''
     // An engine announces its own ID instead of a process name, unless it has exactly one worker.
@@ -523,7 +526,7 @@ export class WorkerConnection<R extends DueRun> {
   #readStarted(reader: ByteReader): void {
     const attempt = this.#attempts.get(reader.varuint())
     const at = reader.f64()
-    if (!isTimestamp(at)) throw new CorruptBytes(`started at ${at}`)
+    if (!isTimestamp(at)) throw new CorruptBytes(`a worker reported the invalid start time ${at}`)
     if (attempt === undefined || !attempt.isSent || attempt.isStarted || attempt.endedLabel !== undefined)
       return
     attempt.isStarted = true
@@ -532,12 +535,13 @@ export class WorkerConnection<R extends DueRun> {
 
   #readOutcomes(reader: ByteReader): void {
     const count = reader.varuint()
-    if (count > ITEMS_PER_MESSAGE_MAX) throw new CorruptBytes(`${count} outcomes in a message`)
+    if (count > ITEMS_PER_MESSAGE_MAX)
+      throw new CorruptBytes(`a message has ${count} outcomes (the limit is ${ITEMS_PER_MESSAGE_MAX})`)
     for (let i = 0; i < count; i++) {
       const outcome = readOutcome(reader)
       const { handle, startedAt, endedAt } = outcome
       if (!isTimestamp(startedAt) || !isTimestamp(endedAt)) {
-        throw new CorruptBytes(`an outcome from ${startedAt} to ${endedAt}`)
+        throw new CorruptBytes(`an outcome has an invalid start time (${startedAt}) or end time (${endedAt})`)
       }
       const attempt = this.#attempts.get(handle)
       if (attempt === undefined || !attempt.isSent) {
@@ -566,15 +570,16 @@ function parseHello(text: string): Hello {
   try {
     hello = JSON.parse(text) as Partial<Hello> | null
   } catch (cause) {
-    throw new CorruptBytes('a hello that is not JSON', { cause })
+    throw new CorruptBytes("a worker's hello message is not valid JSON", { cause })
   }
   const { handlers, window, events, graceMs, left = [], seats = [] } = hello ?? {}
   const areHandlers = Array.isArray(handlers) && handlers.every(isHandler)
   if (!areHandlers || !isCount(window) || typeof events !== 'boolean') {
-    throw new CorruptBytes('a hello without its handlers and windows')
+    throw new CorruptBytes("a worker's hello message has an invalid handlers, window or events field")
   }
-  if (graceMs !== undefined && !isCount(graceMs)) throw new CorruptBytes(`a hello with a grace of ${graceMs}`)
-  if (!isStringArray(left)) throw new CorruptBytes('a hello with attempts without names')
+  if (graceMs !== undefined && !isCount(graceMs))
+    throw new CorruptBytes(`a worker's hello message has the invalid grace period ${graceMs}`)
+  if (!isStringArray(left)) throw new CorruptBytes("a worker's hello message has an invalid list of attempts")
   if (!areRegistrations(seats)) throw new CorruptBytes('a hello message has invalid client registrations')
   return hello as Hello
 }

@@ -287,9 +287,10 @@ export async function handleHistorySync(
 function notesFrom(notes: EncodedNotes): WrittenNotes {
   const { range, key, value } = notes ?? {}
   if (typeof range !== 'number' || typeof key !== 'string' || typeof value !== 'string')
-    throw new CorruptBytes('notes that can not be read')
+    throw new CorruptBytes('a copied attempt log has an invalid range, key or value')
   const read = { range, key: fromBase64(key), value: fromBase64(value) }
-  if (!isNotesKey(read.key)) throw new CorruptBytes('notes in the place of something else')
+  if (!isNotesKey(read.key))
+    throw new CorruptBytes(`a copied attempt log of range ${range} has the key of another kind of record`)
   decodeNotes(read.value)
   return read
 }

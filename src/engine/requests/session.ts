@@ -192,14 +192,15 @@ export class Session {
       this.round = this.#rejectedRounds.at(reader.varuint())
       return
     }
-    if (!this.connection.handleMessage(type, reader)) throw new CorruptBytes(`unknown message ${type}`)
+    if (!this.connection.handleMessage(type, reader)) throw new CorruptBytes(`unknown message type ${type}`)
   }
 
   #readSchedule(reader: ByteReader): void {
     const call = reader.varuint()
     const mark = reader.varuint()
     const count = reader.varuint()
-    if (count === 0 || count > ITEMS_PER_MESSAGE_MAX) throw new CorruptBytes(`${count} items in a batch`)
+    if (count === 0 || count > ITEMS_PER_MESSAGE_MAX)
+      throw new CorruptBytes(`a batch has ${count} tasks (expected 1 to ${ITEMS_PER_MESSAGE_MAX})`)
     const definitions: Definition[] = []
     for (let i = 0; i < count; i++) definitions.push(readDefinition(reader, reader.u32le()))
     this.#host.schedule(this, call, definitions, mark)

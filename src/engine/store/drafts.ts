@@ -11,7 +11,7 @@
  * test/engine/mesh/commit-before-apply.test.ts.
  */
 
-import { invariant } from '../../errors.ts'
+import { InvariantError } from '../../errors.ts'
 import { ByteWriter } from '../../lib/bytes.ts'
 import { ChurnMap, LastLookupCachingMap } from '../../lib/fast-maps.ts'
 import { type ChangeWriter, type Update, writeCreated, writeUpdate } from '../../model/task/change.ts'
@@ -293,7 +293,10 @@ export class Drafts<R extends Run> {
     if (!isStrict(definition.policy) || this.#isBypassed) return undefined
     if (id !== undefined && this.#memory.isOutbox(range, id)) return undefined
     const drafts = this.#ranges.get(range)
-    invariant(drafts !== undefined, 'only the holder of the epoch changes a strict task')
+    if (drafts === undefined)
+      throw new InvariantError(
+        `an at-most-once or exactly-once task was changed on a node that does not hold the epoch of range ${range}`,
+      )
     return drafts
   }
 
@@ -301,7 +304,8 @@ export class Drafts<R extends Run> {
   created(drafts: RangeDrafts<R>, record: TaskRecord<R>): void {
     const { definition } = record
     if (record.tenure === undefined) {
-      invariant(!this.#memory.has(record), 'a stored record is not replaced by a proposal')
+      if (this.#memory.has(record))
+        throw new InvariantError(`an uncommitted change replaced the stored record of task "${record.id}"`)
       record.outbox = this.#memory.isOutbox(record.range, record.id)
       // Hide a new outbox record or at-least-once task until its creation is committed. Its later changes need no
       // commit, so it could otherwise start too early.
@@ -319,7 +323,10 @@ export class Drafts<R extends Run> {
   updated(drafts: RangeDrafts<R>, given: TaskRecord<R>, update: Update<R>): void {
     const isStored = given.tenure === undefined && (given.outbox || !isStrict(given.definition.policy))
     const record = isStored ? this.#createDraft(drafts, given) : given
-    invariant(isStored || drafts.records.get(record.id) === record, 'a strict task changes through its draft')
+    if (!isStored && drafts.records.get(record.id) !== record)
+      throw new InvariantError(
+        `task "${record.id}" was changed outside its working copy, which bypasses the Raft commit`,
+      )
     this.#scratch.reset()
     writeUpdate(this.#scratch, record, update, drafts.writer)
     this.#append(drafts, record)
@@ -381,6 +388,9 @@ export class Drafts<R extends Run> {
     const draft = this.in(range)?.records.get(id)
     if (draft === undefined || !isStrict(draft.definition.policy)) return
     this.#host.conflicted?.(range)
-    invariant(this.in(range) === undefined, 'outdated drafts are discarded')
+    if (this.in(range) !== undefined)
+      throw new InvariantError(
+        `the working copies of range ${range} were not discarded after another node changed task "${id}"`,
+      )
   }
 }

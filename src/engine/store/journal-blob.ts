@@ -140,7 +140,7 @@ function* entriesOf(bytes: Uint8Array): Generator<BlobEntry> {
     const n = reader.varuint()
     const length = reader.u32le()
     if (length > reader.remaining)
-      throw new CorruptBytes(`entry of ${length} bytes, ${reader.remaining} left`)
+      throw new CorruptBytes(`a journal entry declares ${length} bytes, but only ${reader.remaining} remain`)
     const start = reader.position
     yield { kind, range, n, body: new ByteReader(bytes, start, start + length) }
     reader.position = start + length

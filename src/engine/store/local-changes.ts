@@ -4,7 +4,7 @@
  * and has returned uses a new actor, whose changes are journaled like remote changes.
  */
 
-import { invariant } from '../../errors.ts'
+import { InvariantError } from '../../errors.ts'
 import type { ByteWriter } from '../../lib/bytes.ts'
 import type { ChangeWriter } from '../../model/task/change.ts'
 import { NO_BYTES, type TaskRecord } from '../../model/task/record.ts'
@@ -117,7 +117,10 @@ export class MeshChanges implements LocalChanges {
     const sink = this.#sinkOf(range)
     const { actor, nextN: n } = sink
     const journal = this.#journal
-    invariant(actor !== own.index || n === journal.nextN(range), 'a dot names one change')
+    if (actor === own.index && n !== journal.nextN(range))
+      throw new InvariantError(
+        `replication numbers the next change of range ${range} as ${n}, but the journal expects ${journal.nextN(range)}`,
+      )
     const out =
       actor === own.index ? journal.begin(range) : journal.beginRemote(range, n, startIds.startIdOf(actor))
     if (this.writer.actor !== actor) this.writer = { actor, actors: startIds }
@@ -136,7 +139,8 @@ export class MeshChanges implements LocalChanges {
   }
 
   #sinkOf(range: number): RangeSink {
-    invariant(this.sink !== undefined, 'replication is there before anything is written')
+    if (this.sink === undefined)
+      throw new InvariantError(`range ${range} was changed before replication started`)
     return this.sink.writerOf(range)
   }
 }

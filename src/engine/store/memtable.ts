@@ -9,7 +9,7 @@
  * A standalone store has only live records and tombstones, and does not group them by range.
  */
 
-import { invariant } from '../../errors.ts'
+import { InvariantError } from '../../errors.ts'
 import { ChurnMap, LastLookupCachingMap, LazyIndex } from '../../lib/fast-maps.ts'
 import { rangeOf } from '../../lib/hash.ts'
 import { hasEnded } from '../../model/task/merge.ts'
@@ -365,7 +365,8 @@ export class UnflushedRecords<R extends Run> {
   /** The records of the oldest segment. */
   recordsOfSegment(segment: number): TaskRecord<R>[] {
     for (const other of this.#listHeadBySegment.keys())
-      invariant(other >= segment, 'segments are spilled oldest first')
+      if (other < segment)
+        throw new InvariantError(`journal segment ${segment} was flushed before the older segment ${other}`)
     const records: TaskRecord<R>[] = []
     for (let at = this.#listHeadBySegment.get(segment); at !== undefined; at = at.unflushedNext)
       records.push(at)

@@ -443,11 +443,14 @@ export interface CopiedRequests {
 
 /** Decodes the request log entries that arrive with a range copy. Throws CorruptBytes. */
 export function decodeCopiedRequests(range: number, bytes: Uint8Array, actors: Actors): CopiedRequests {
-  if (bytes.length > COPIED_REQUEST_LOG_BYTES_MAX) throw new CorruptBytes(`requests of ${bytes.length} bytes`)
+  if (bytes.length > COPIED_REQUEST_LOG_BYTES_MAX)
+    throw new CorruptBytes(
+      `a copied request log has ${bytes.length} bytes (the limit is ${COPIED_REQUEST_LOG_BYTES_MAX})`,
+    )
   const reader = new ByteReader(bytes)
   const format = reader.u8()
   if (format !== COPIED_REQUESTS_FORMAT && format !== COPIED_REQUESTS_FORMAT - 1)
-    throw new CorruptBytes(`requests of format ${format}, known is ${COPIED_REQUESTS_FORMAT}`)
+    throw new CorruptBytes(`unsupported request log format ${format} (expected ${COPIED_REQUESTS_FORMAT})`)
   const marks = new Map<string, number>()
   for (let left = readCount(reader, COPIED_REQUEST_LOG_BYTES_MAX, WATERMARK_BYTES_MIN); left > 0; left--)
     marks.set(readHex(reader, CALLER_BYTES), reader.varuint())
@@ -457,17 +460,22 @@ export function decodeCopiedRequests(range: number, bytes: Uint8Array, actors: A
     const caller = readHex(reader, CALLER_BYTES)
     const n = reader.varuint()
     const length = format < COPIED_REQUESTS_FORMAT ? 1 : reader.varuint()
-    if (length === 0 || length > REQUESTS_PER_SPAN_MAX) throw new CorruptBytes(`${length} requests at once`)
+    if (length === 0 || length > REQUESTS_PER_SPAN_MAX)
+      throw new CorruptBytes(
+        `a request log entry covers ${length} requests (expected 1 to ${REQUESTS_PER_SPAN_MAX})`,
+      )
     const at = reader.f64()
-    if (!Number.isFinite(at)) throw new CorruptBytes('a request without its instant')
+    if (!Number.isFinite(at)) throw new CorruptBytes(`a request log entry has the invalid timestamp ${at}`)
     const dot = { range, actor: actors.learning.read(reader), n: reader.varuint() }
-    if (dot.n === 0) throw new CorruptBytes('a dot without a number')
+    if (dot.n === 0)
+      throw new CorruptBytes('a request log entry refers to change 0 (change numbers start at 1)')
     const hasResponse = reader.u8()
-    if (hasResponse > 1) throw new CorruptBytes(`unknown flags ${hasResponse}`)
+    if (hasResponse > 1) throw new CorruptBytes(`a request log entry has the unknown flags ${hasResponse}`)
     const answer = hasResponse === 0 ? undefined : reader.utf8(RESPONSE_BYTES_MAX)
     requests.push({ caller, n, count: length, at, dot, answer })
   }
-  if (reader.remaining > 0) throw new CorruptBytes(`${reader.remaining} bytes follow requests`)
+  if (reader.remaining > 0)
+    throw new CorruptBytes(`${reader.remaining} unexpected bytes follow the request log`)
   return { requests, marks }
 }
 

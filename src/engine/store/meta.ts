@@ -247,7 +247,9 @@ function validateMeta(value: unknown): StoreMeta {
     n => Number.isSafeInteger(n) && (n as number) > 0,
   )
   if (!arePositiveIntegers || (ranges as number) > RANGES_MAX)
-    throw new CorruptBytes('a number is out of bounds')
+    throw new CorruptBytes(
+      `a counter is not a positive integer, or the number of ranges (${ranges}) exceeds ${RANGES_MAX}`,
+    )
   if (typeof store !== 'string' || !/^[0-9a-f]{32}$/.test(store))
     throw new CorruptBytes('the store id is missing')
   return value as StoreMeta
@@ -294,7 +296,9 @@ export function decodeVector(bytes: Uint8Array | undefined, ranges: number): Ind
     const vector: IndexVector = new Map()
     for (const [actor, ns] of value as Array<[number, number[]]>) {
       if (!Number.isSafeInteger(actor) || ns.length !== ranges)
-        throw new CorruptBytes('the record is incomplete')
+        throw new CorruptBytes(
+          `actor ${actor} is invalid or lacks a change number for each of the ${ranges} ranges`,
+        )
       vector.set(actor, Float64Array.from(ns))
     }
     return vector

@@ -82,7 +82,9 @@ export class RangeStates {
     if (fillsGaps && n - vector.of(actor) > MISSING_CHANGES_PER_GAP_MAX) return
     for (let missing = vector.of(actor) + 1; missing < n; missing++) {
       if (!fillsGaps)
-        throw new CorruptBytes(`change ${n} of an actor follows ${missing - 1} in range ${range}`)
+        throw new CorruptBytes(
+          `changes ${missing} to ${n - 1} of actor ${actor} are missing from range ${range}`,
+        )
       vector = vector.withHole(actor, missing)
     }
     this.all.set(range, { ...state, vector: vector.advance(actor, n) })

@@ -94,7 +94,10 @@ export class MeshBlobReader<R extends Run> implements BlobReader {
 
   #decodeStep({ kind, range, n, body }: BlobEntry, actor: number): ReplayStep<R> | ReplayStep<R>[] {
     const { meta, startIds } = this.#input.identity
-    if (range >= meta.ranges) throw new CorruptBytes(`range ${range}`)
+    if (range >= meta.ranges)
+      throw new CorruptBytes(
+        `a journal entry refers to range ${range}, but the store has ${meta.ranges} ranges`,
+      )
     switch (kind) {
       case JOURNAL_ENTRY_KIND.change: {
         const change = readChange(body, startIds.learning)

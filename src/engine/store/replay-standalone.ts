@@ -66,7 +66,10 @@ export class StandaloneBlobReader<R extends Run> implements BlobReader {
       if (MESH_ONLY_ENTRY_KINDS.has(kind)) throw meshStoreError()
       if (kind !== JOURNAL_ENTRY_KIND.change)
         throw new CorruptBytes(`entry of kind ${kind}, which this version doesn't know`)
-      if (range >= meta.ranges) throw new CorruptBytes(`range ${range}`)
+      if (range >= meta.ranges)
+        throw new CorruptBytes(
+          `a journal entry refers to range ${range}, but the store has ${meta.ranges} ranges`,
+        )
       changes.push({ change: readChange(body, startIds), range, n })
     }
     return changes

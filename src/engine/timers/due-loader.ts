@@ -15,7 +15,7 @@
  * are due later therefore cannot crowd out the next ones. Those later tasks may be evicted, which rewinds the position.
  */
 
-import { invariant } from '../../errors.ts'
+import { InvariantError } from '../../errors.ts'
 import { readSortableF64 } from '../../lib/bytes.ts'
 import { BEFORE_ALL_TIMES, NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
 import type { Clock } from '../../ports/clock.ts'
@@ -148,7 +148,8 @@ export class DueLoader<R extends Run> {
 
   /** Makes the loader read the range again from `due`, because those records were evicted. */
   rewind(range: number, due: number): void {
-    invariant(!Number.isNaN(due), 'only an indexed record is read again')
+    if (Number.isNaN(due))
+      throw new InvariantError(`a record of range ${range} was evicted without a due time in the index`)
     this.#rewindTimeByRange.set(range, Math.min(due, this.#rewindTimeByRange.get(range) ?? due))
   }
 

@@ -194,7 +194,7 @@ export class Definition {
       throw new CorruptBytes(`unsupported definition format ${format} (expected 1 or 2)`)
     this.flags = reader.u8()
     if (format === FORMAT && (this.flags & HAS_EXTRAS_FLAG) !== 0)
-      throw new CorruptBytes('extras in format 1')
+      throw new CorruptBytes('a task definition in format 1 has workflow fields, which need format 2')
     this.madeAt = reader.f64()
     reader.skip(CALLER_BYTES)
     this.requestNumber = reader.varuint()
@@ -225,9 +225,14 @@ export class Definition {
         ? undefined
         : (parseObject(reader.utf8(JSON_BYTES_MAX)) as DefinitionExtras)
     this.payloadStart = reader.position
-    if (this.payloadStart > end) throw new CorruptBytes('definition longer than its frame')
+    if (this.payloadStart > end)
+      throw new CorruptBytes(
+        `a task definition exceeds its declared length by ${this.payloadStart - end} bytes`,
+      )
     if ((this.flags & HAS_PAYLOAD_FLAG) === 0 && this.payloadStart !== end)
-      throw new CorruptBytes('payload without its flag')
+      throw new CorruptBytes(
+        `${end - this.payloadStart} unexpected bytes follow a task definition that has no payload`,
+      )
     reader.position = end
   }
 
@@ -446,11 +451,12 @@ function parseObject(text: string): object {
   let value: unknown
   try {
     value = JSON.parse(text)
-  } catch (cause) {
-    throw new CorruptBytes(`not JSON: ${text.slice(0, 80)}`, { cause })
+  } catch {
+    // The SyntaxError is not attached, because it quotes the text, which may contain user data.
+    throw new CorruptBytes(`a field of a task definition (${text.length} characters) is not valid JSON`)
   }
   if (typeof value !== 'object' || value === null)
-    throw new CorruptBytes(`not an object: ${text.slice(0, 80)}`)
+    throw new CorruptBytes(`a field of a task definition (${text.length} characters) is not a JSON object`)
   return value
 }
 

@@ -9,7 +9,7 @@
  * {@link TaskState} describes the task states. A dead task is retained so that its run can be retried manually.
  */
 
-import { CarillonError, invariant } from '../../errors.ts'
+import { CarillonError, InvariantError } from '../../errors.ts'
 
 export const TASK_STATES = [
   'scheduled',
@@ -92,8 +92,7 @@ function canTransition(from: RunState, to: RunState): boolean {
 
 /** Asserts that a transition made by the engine is legal. An illegal transition is a bug. */
 export function assertTransition(from: RunState, to: RunState): void {
-  // The `if` avoids building the message on the hot path.
-  if (!canTransition(from, to)) invariant(false, `a run may not go from ${from} to ${to}`)
+  if (!canTransition(from, to)) throw new InvariantError(`a run may not go from ${from} to ${to}`)
 }
 
 /** Throws CONFLICT if a transition that a user requested is illegal. */

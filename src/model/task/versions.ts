@@ -178,7 +178,7 @@ export function readVersion(reader: ByteReader, actors: ActorCodec): Version {
 
 export function readHlc(reader: ByteReader): number {
   const hlc = reader.f64()
-  if (Number.isNaN(hlc)) throw new CorruptBytes('a version whose hlc is not a number')
+  if (Number.isNaN(hlc)) throw new CorruptBytes('the timestamp of a version is NaN')
   return hlc
 }
 

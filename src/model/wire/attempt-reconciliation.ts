@@ -85,7 +85,7 @@ export function parseReportedAttempts(json: string): readonly AttemptReportEntry
     isCount(each[1]) &&
     CLIENT_ATTEMPT_STATES.includes(each[2])
   if (!Array.isArray(attempts) || !attempts.every(isAttempt))
-    throw new CorruptBytes('kept attempts without their names')
+    throw new CorruptBytes("a client's list of attempts is malformed")
   return attempts
 }
 

@@ -325,8 +325,9 @@ export function readBatch(text: string): EventBatch {
   let value: unknown
   try {
     value = JSON.parse(text)
-  } catch (cause) {
-    throw new CorruptBytes('the event batch is not valid JSON', { cause })
+  } catch {
+    // The SyntaxError is not attached, because it quotes the text, which may contain user data.
+    throw new CorruptBytes(`the event batch (${text.length} characters) is not valid JSON`)
   }
   const { node, start, topic, at, first, uptimeMs, events } = (value ?? {}) as {
     readonly [field in keyof EventBatch]?: unknown

@@ -9,6 +9,7 @@
 import { CarillonError, type ErrorCode } from '../../errors.ts'
 import { type ByteReader, type ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
 import { RANGES_MAX } from '../../lib/hash.ts'
+import { typeText } from './shapes.ts'
 
 export const MESSAGE = {
   // client -> engine
@@ -140,10 +141,12 @@ export function fromWireError(error: WireError): CarillonError {
 /** Parses and validates a received error. Throws CorruptBytes. */
 export function readError(text: string): CarillonError {
   const error = parseJson(text) as Partial<Record<keyof WireError, unknown>> | null
-  if (typeof error?.message !== 'string') throw new CorruptBytes('a refusal without its reason')
+  if (typeof error?.message !== 'string') throw new CorruptBytes('an error response has no message')
   for (const field of [error.code, error.field, error.owner])
     if (field !== undefined && typeof field !== 'string')
-      throw new CorruptBytes('a refusal that can not be read')
+      throw new CorruptBytes(
+        `the code, field or owner of an error response is ${typeText(field)} (expected a string)`,
+      )
   return fromWireError(error as WireError)
 }
 
@@ -151,7 +154,8 @@ export function readError(text: string): CarillonError {
 export function readScheduled(reader: ByteReader): ScheduledResponse {
   const count = reader.varuint()
   const copies = reader.varuint()
-  if (count > ITEMS_PER_MESSAGE_MAX) throw new CorruptBytes(`${count} items in an answer`)
+  if (count > ITEMS_PER_MESSAGE_MAX)
+    throw new CorruptBytes(`a batch response has ${count} results (the limit is ${ITEMS_PER_MESSAGE_MAX})`)
   if (reader.u8() === 0) return { count, copies, results: undefined }
   const results: Array<Exclude<ScheduleStatus, 'error'> | CarillonError> = []
   let error: CarillonError | undefined
@@ -160,9 +164,13 @@ export function readScheduled(reader: ByteReader): ScheduledResponse {
     const status = SCHEDULE_STATUS[code]
     if (status === 'error') error = readError(reader.utf8(JSON_BYTES_MAX))
     if (status === 'error' || code === REPEATED_ERROR_STATUS) {
-      if (error === undefined) throw new CorruptBytes('an error that is the same as none')
+      if (error === undefined)
+        throw new CorruptBytes(
+          `result ${results.length} of a batch response repeats the previous error, but there is no previous error`,
+        )
       results.push(error)
-    } else if (status === undefined) throw new CorruptBytes(`status ${code} of a task`)
+    } else if (status === undefined)
+      throw new CorruptBytes(`a batch response has the unknown task status ${code}`)
     else results.push(status)
   }
   return { count, copies, results }
@@ -196,7 +204,9 @@ export function readOwnedRanges(reader: ByteReader): OwnedRanges {
   const of = reader.varuint()
   const count = reader.varuint()
   if (of === 0 || of > RANGES_MAX || count > OWNED_RANGES_MAX)
-    throw new CorruptBytes(`${count} of ${of} ranges`)
+    throw new CorruptBytes(
+      `a node claims to own ${count} of ${of} ranges (expected at most ${OWNED_RANGES_MAX} of 1 to ${RANGES_MAX})`,
+    )
   return { of, ranges: Array.from({ length: count }, () => reader.varuint()) }
 }
 
@@ -204,8 +214,9 @@ export function readOwnedRanges(reader: ByteReader): OwnedRanges {
 export function parseJson(text: string): unknown {
   try {
     return JSON.parse(text)
-  } catch (cause) {
-    throw new CorruptBytes('what should be JSON is not', { cause })
+  } catch {
+    // The SyntaxError is not attached, because it quotes the text, which may contain user data.
+    throw new CorruptBytes(`a message of ${text.length} characters is not valid JSON`)
   }
 }
 

@@ -16,7 +16,10 @@ export class RunAnnotations {
   /** Reads a `tenant` or `meta` message. Returns false for any other type. */
   read(type: number, reader: ByteReader): boolean {
     if (type !== MESSAGE.tenant && type !== MESSAGE.meta) return false
-    if (this.size > ITEMS_PER_MESSAGE_MAX) throw new CorruptBytes('tenants or meta of too many runs')
+    if (this.size > ITEMS_PER_MESSAGE_MAX)
+      throw new CorruptBytes(
+        `more than ${ITEMS_PER_MESSAGE_MAX} tenant or meta values arrived before their runs`,
+      )
     const handle = reader.varuint()
     const known = this.#byHandle.get(handle)
     this.#byHandle.set(handle, {

@@ -153,11 +153,12 @@ export function readSetting(text: string): Setting {
   let written: unknown
   try {
     written = JSON.parse(text)
-  } catch (cause) {
-    throw new CorruptBytes('a setting that is no JSON', { cause })
+  } catch {
+    // The SyntaxError is not attached, because it quotes the text, which may contain user data.
+    throw new CorruptBytes(`a shared setting of ${text.length} characters is not valid JSON`)
   }
   if (!Array.isArray(written) || !written.every(isSerializedEntry))
-    throw new CorruptBytes('a setting of another form')
+    throw new CorruptBytes('a shared setting is not a list of valid entries')
   return new Map(
     written.map(([name, life, count, version, at, value]) => [
       name,

@@ -77,7 +77,8 @@ export function decodeSteps(bytes: Uint8Array): StepsMessage {
     readEntries(reader),
     reader.varuint(),
   ]
-  if (count > FOLLOW_UPS_MAX) throw new CorruptBytes(`${count} child tasks, at most ${FOLLOW_UPS_MAX}`)
+  if (count > FOLLOW_UPS_MAX)
+    throw new CorruptBytes(`a step has ${count} child tasks (the limit is ${FOLLOW_UPS_MAX})`)
   const children: Uint8Array[] = []
   for (let i = 0; i < count; i++) children.push(reader.lenBytes(DEFINITION_BYTES_MAX))
   const message = { now, number, generation, entries, children, tried: readEntries(reader) }

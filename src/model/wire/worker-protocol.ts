@@ -181,7 +181,7 @@ export function readRun(reader: ByteReader): RunMessage {
   const steps = (flags & HAS_STEPS_FLAG) === 0 ? undefined : reader.lenBytes(STEPS_RECORD_BYTES_MAX)
   const length = reader.varuint()
   if (length > PAYLOAD_BYTES_MAX)
-    throw new CorruptBytes(`a payload of ${length} bytes, at most ${PAYLOAD_BYTES_MAX}`)
+    throw new CorruptBytes(`a payload has ${length} bytes (the limit is ${PAYLOAD_BYTES_MAX})`)
   const payloadStart = reader.position
   reader.skip(length)
   return {
@@ -312,20 +312,22 @@ const DEATH_CAUSE_LENGTH_MAX = 500
 function readBody(reader: ByteReader): Uint8Array {
   const length = reader.varuint()
   if (length > RESULT_BYTES_MAX)
-    throw new CorruptBytes(`a result of ${length} bytes, at most ${RESULT_BYTES_MAX}`)
+    throw new CorruptBytes(`a result has ${length} bytes (the limit is ${RESULT_BYTES_MAX})`)
   return length === 0 ? NO_BYTES : reader.bytes(length)
 }
 
 export function readOutcome(reader: ByteReader): OutcomeMessage {
   const handle = reader.varuint()
   const kind = OUTCOMES[reader.u8()]
-  if (kind === undefined) throw new CorruptBytes('unknown kind of outcome')
+  if (kind === undefined)
+    throw new CorruptBytes(`unknown kind of outcome for the attempt with handle ${handle}`)
   const startedAt = reader.f64()
   const endedAt = reader.f64()
   const body = readBody(reader)
   const count = reader.varuint()
   if (count === 0) return { handle, kind, startedAt, endedAt, body, followUps: NO_FOLLOW_UPS }
-  if (count > FOLLOW_UPS_MAX) throw new CorruptBytes(`${count} follow-ups, at most ${FOLLOW_UPS_MAX}`)
+  if (count > FOLLOW_UPS_MAX)
+    throw new CorruptBytes(`an outcome has ${count} follow-up tasks (the limit is ${FOLLOW_UPS_MAX})`)
   const followUps: Uint8Array[] = []
   for (let i = 0; i < count; i++) followUps.push(reader.lenBytes(DEFINITION_BYTES_MAX))
   return { handle, kind, startedAt, endedAt, body, followUps }

@@ -18,7 +18,7 @@
  * must be synced before the following sends.
  */
 
-import { invariant } from '../../errors.ts'
+import { InvariantError, invariant } from '../../errors.ts'
 import { bootstrapQuorum } from './timings.ts'
 import type { MemberRecord, StoreId } from './view.ts'
 
@@ -112,7 +112,10 @@ export class BootstrapPaxos {
   #proposal: Proposal | undefined
 
   constructor(self: StoreId, expect: number, state?: BootstrapState) {
-    invariant(state === undefined || state.expect === expect, 'a store takes part under one expect')
+    if (state !== undefined && state.expect !== expect)
+      throw new InvariantError(
+        `the mesh bootstrap expects ${expect} members, but its stored state expects ${state?.expect}`,
+      )
     this.#self = self
     this.#expectedMemberCount = expect
     this.#participants = new Set(state?.seen ?? [])
@@ -154,10 +157,10 @@ export class BootstrapPaxos {
 
   /** Starts Paxos phase 1 with a ballot above all known ballots. */
   propose(ours: BootstrapDecision): BootstrapEffect[] {
-    invariant(
-      ours.founders.length >= bootstrapQuorum(this.#expectedMemberCount),
-      'the founders are at least a quorum',
-    )
+    if (ours.founders.length < bootstrapQuorum(this.#expectedMemberCount))
+      throw new InvariantError(
+        `a new mesh was proposed with ${ours.founders.length} of ${this.#expectedMemberCount} members, which is not a quorum`,
+      )
     if (this.hasTooManyParticipants) return []
     const ballot = { counter: (this.#promised?.counter ?? 0) + 1, store: this.#self }
     this.#promised = ballot
@@ -274,7 +277,7 @@ export class BootstrapPaxos {
 
   #decideIfAccepted(proposal: Proposal): BootstrapEffect[] {
     if (proposal.accepts.size < bootstrapQuorum(this.#expectedMemberCount)) return []
-    invariant(proposal.value !== undefined, 'what is decided was proposed')
+    invariant(proposal.value !== undefined, 'a quorum accepted a bootstrap proposal that has no value')
     return [{ type: 'decided', value: proposal.value }]
   }
 

@@ -62,5 +62,9 @@ export function encodeGossipUpdate(update: GossipUpdate): Uint8Array {
 }
 
 function text(lengthMax: number): Layout<string> {
-  return checked(ascii, ({ length }) => length <= lengthMax, `a text longer than ${lengthMax}`)
+  return checked(
+    ascii,
+    ({ length }) => length <= lengthMax,
+    `a string in a member record is longer than ${lengthMax} characters`,
+  )
 }

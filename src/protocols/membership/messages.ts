@@ -170,7 +170,8 @@ export function encodeMessage(
 
 /** Decodes a membership frame into its sender's IDs and its message. Throws CorruptBytes. */
 export function decodeMessage(frame: Uint8Array): Envelope {
-  if (frame.length > FRAME_BYTES_MAX) throw new CorruptBytes(`a frame of ${frame.length} bytes`)
+  if (frame.length > FRAME_BYTES_MAX)
+    throw new CorruptBytes(`a membership frame has ${frame.length} bytes (the limit is ${FRAME_BYTES_MAX})`)
   const { from, ...message } = decode(INCOMING_FRAME_LAYOUT, frame)
   return { meshId: from.meshId === NO_MESH_ID ? undefined : from.meshId, startId: from.startId, message }
 }

@@ -336,7 +336,7 @@ describe('Dispatcher: claims', () => {
     bed.dispatcher.flush()
     const [done] = bed.claims
     done?.(true)
-    expect(() => done?.(true)).toThrow('answers once')
+    expect(() => done?.(true)).toThrow('decided twice')
   })
 })
 
@@ -757,7 +757,7 @@ describe('WorkerConnection: misbehaving workers', () => {
   test('rejects a hello that is not JSON or reorders handlers', () => {
     const worker = new DispatcherFixture().worker({ a: 1, b: 1 })
     expect(() => say(worker.connection, MESSAGE.hello, out => out.utf8('{'))).toThrow(CorruptBytes)
-    expect(() => worker.hello({ b: 1 })).toThrow('moves handler "b"')
+    expect(() => worker.hello({ b: 1 })).toThrow('changed the index of handler "b"')
   })
 
   test('clamps windows', () => {

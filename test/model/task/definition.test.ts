@@ -148,14 +148,14 @@ describe('Definition', () => {
     ['of an unknown format', byHand({ format: 3 }), /format 3/],
     ['with a NaN timestamp', byHand({ at: Number.NaN }), /timestamp NaN/],
     ['with an infinite timestamp', byHand({ at: Number.POSITIVE_INFINITY }), /timestamp Infinity/],
+    ['with a payload that it does not announce', byHand({ rest: out => out.u8(1) }), /has no payload/],
+    ['with a policy that is not JSON', byHand({ flags: 4, rest: out => out.utf8('{') }), /not valid JSON/],
     [
-      'with a payload that it does not announce',
-      byHand({ rest: out => out.u8(1) }),
-      /payload without its flag/,
+      'with a policy that is no object',
+      byHand({ flags: 4, rest: out => out.utf8('7') }),
+      /not a JSON object/,
     ],
-    ['with a policy that is not JSON', byHand({ flags: 4, rest: out => out.utf8('{') }), /not JSON/],
-    ['with a policy that is no object', byHand({ flags: 4, rest: out => out.utf8('7') }), /not an object/],
-    ['with a policy that is null', byHand({ flags: 4, rest: out => out.utf8('null') }), /not an object/],
+    ['with a policy that is null', byHand({ flags: 4, rest: out => out.utf8('null') }), /not a JSON object/],
     [
       'with a text that is too long',
       byHand({ flags: 4, rest: out => out.utf8(' '.repeat(8193)) }),
@@ -184,7 +184,7 @@ describe('Definition', () => {
     }
     // The definition's fields extend past the declared length.
     const two = Buffer.concat([bytes, bytes])
-    expect(() => readDefinition(new ByteReader(two), bytes.length - 1)).toThrow(/longer than its frame/)
+    expect(() => readDefinition(new ByteReader(two), bytes.length - 1)).toThrow(/exceeds its declared length/)
   })
 
   test('rejects a definition without a payload that is truncated at any byte', () => {

@@ -98,7 +98,7 @@ describe('a run', () => {
     const { payloadStart, payloadEnd } = readRun(new ByteReader(fits))
     expect(payloadEnd - payloadStart).toBe(PAYLOAD_BYTES_MAX)
     const long = written(out => writeRun(out, plain, longest, 0, PAYLOAD_BYTES_MAX + 1))
-    expect(() => readRun(new ByteReader(long))).toThrow(/at most/)
+    expect(() => readRun(new ByteReader(long))).toThrow(/the limit is/)
   })
 
   test('is rejected when truncated at any byte', () => {
@@ -155,7 +155,7 @@ describe('an outcome', () => {
         out.varuint(RESULT_BYTES_MAX + 1)
         out.bytes(new Uint8Array(RESULT_BYTES_MAX + 1))
       },
-      /at most 262144/,
+      /the limit is 262144/,
     ],
     [
       'with too many follow-ups',
@@ -163,7 +163,7 @@ describe('an outcome', () => {
         for (const byte of [0, ...new Uint8Array(16), 0]) out.u8(byte)
         out.varuint(FOLLOW_UPS_MAX + 1)
       },
-      /at most 1000/,
+      /the limit is 1000/,
     ],
     [
       'with more follow-ups than there are',

@@ -176,7 +176,7 @@ test('oversized counts and frames are rejected', () => {
   // Replace the record count, which is the second-to-last byte, with the varuint 16,383.
   const lie = Buffer.concat([many.subarray(0, -2), Uint8Array.of(0xff, 0x7f, 0)])
   expect(() => decodeMessage(lie)).toThrow(/list of 16383/)
-  expect(() => decodeMessage(new Uint8Array(FRAME_BYTES_MAX + 1))).toThrow(/frame of/)
+  expect(() => decodeMessage(new Uint8Array(FRAME_BYTES_MAX + 1))).toThrow(/membership frame has/)
   expect(() => decodeMessage(new Uint8Array(0))).toThrow(CorruptBytes)
 })
 

@@ -69,7 +69,8 @@ export function encodeMessage(message: DatabaseMessage): Uint8Array {
 export function decodeMessage(bytes: Uint8Array): DatabaseMessage | undefined {
   return tryDecode(() => {
     const reader = new ByteReader(bytes)
-    if (reader.u8() !== VERSION) throw new CorruptBytes('of another version')
+    if (reader.u8() !== VERSION)
+      throw new CorruptBytes(`unsupported message version ${bytes[0]} (expected ${VERSION})`)
     const kind = KINDS[reader.u8()]
     const connection = reader.u32le()
     switch (kind) {
@@ -83,7 +84,8 @@ export function decodeMessage(bytes: Uint8Array): DatabaseMessage | undefined {
         while (reader.remaining > 0) {
           const channel = reader.u8()
           const length = reader.u32le()
-          if (channel >= CHANNELS.length || length === 0) throw new CorruptBytes('no frame')
+          if (channel >= CHANNELS.length || length === 0)
+            throw new CorruptBytes(`invalid frame header (channel ${channel}, length ${length})`)
           // Copy the frame, because the receiver takes ownership of its buffer.
           frames.push({ channel, frame: new Uint8Array(reader.bytes(length)) })
         }
@@ -92,14 +94,17 @@ export function decodeMessage(bytes: Uint8Array): DatabaseMessage | undefined {
       case 'close':
         return { kind, connection }
       default:
-        throw new CorruptBytes('of an unknown kind')
+        throw new CorruptBytes('unknown kind of connection message')
     }
   })
 }
 
 function readNodeIdOrAddress(reader: ByteReader): string {
   const text = reader.ascii()
-  if (text.length === 0 || text.length > TEXT_BYTES_MAX) throw new CorruptBytes('no name')
+  if (text.length === 0 || text.length > TEXT_BYTES_MAX)
+    throw new CorruptBytes(
+      `a node ID or address has ${text.length} characters (expected 1 to ${TEXT_BYTES_MAX})`,
+    )
   return text
 }
 

@@ -7,7 +7,7 @@
  * ends on a close message, on a lost message, or when the peer exits or stops renewing its lease.
  */
 
-import { CarillonError, invariant } from '../../../errors.ts'
+import { CarillonError, InvariantError } from '../../../errors.ts'
 import { backoffMs, sleep, tryAgain } from '../../../lib/try-again.ts'
 import type {
   DialFailure,
@@ -146,10 +146,10 @@ export class DatabaseNetwork implements Network {
   }
 
   send(peer: string, channel: NetworkChannel, frame: Uint8Array): boolean {
-    invariant(
-      frame.length > 0 && frame.length <= this.frameBytesMax[channel],
-      'a frame has a length that its channel allows',
-    )
+    if (frame.length <= 0 || frame.length > this.frameBytesMax[channel])
+      throw new InvariantError(
+        `a frame on the ${channel} channel has ${frame.length} bytes (expected 1 to ${this.frameBytesMax[channel]})`,
+      )
     const connection = this.#connectionsByNodeId.get(peer)
     if (connection?.send(channel, frame) !== true) return false
     this.#flushSoon()

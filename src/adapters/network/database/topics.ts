@@ -119,6 +119,6 @@ function readFrame(frame: Uint8Array): TopicFrame {
     case MESSAGE_FRAME_TYPE:
       return { topic: reader.utf8(NAME_BYTES_MAX), bytes: reader.bytes(reader.remaining) }
     default:
-      throw new CorruptBytes('of an unknown kind')
+      throw new CorruptBytes('unknown kind of topic message')
   }
 }

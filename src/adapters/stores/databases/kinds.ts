@@ -47,7 +47,7 @@ export async function databaseStore(
   options: Partial<DatabaseStoreOptions> = {},
 ): Promise<DatabaseStore> {
   const kind = databaseKindOf(url)
-  invariant(kind !== undefined, 'the URL of a store was checked')
+  invariant(kind !== undefined, 'a database URL with an unsupported scheme passed validation')
   const [database, { DatabaseStore }] = await Promise.all([kind.load(), import('./database-store.ts')])
   return new DatabaseStore(database(url), options)
 }

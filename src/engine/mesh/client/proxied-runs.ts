@@ -171,7 +171,8 @@ export class ProxiedRuns {
 
   #relayRuns(reader: ByteReader, toGateway: ByteWriter): void {
     const count = reader.varuint()
-    if (count > ITEMS_PER_MESSAGE_MAX) throw new CorruptBytes(`${count} runs in a message`)
+    if (count > ITEMS_PER_MESSAGE_MAX)
+      throw new CorruptBytes(`a message has ${count} runs (the limit is ${ITEMS_PER_MESSAGE_MAX})`)
     const toWorker = this.#toWorker
     // Use a temporary buffer only if other messages must precede the runs.
     const runs =
@@ -186,7 +187,7 @@ export class ProxiedRuns {
       const message = this.#annotations.attach(readRun(reader))
       const { handle } = message
       if (handle === NO_REMOTE_HANDLE || this.#attemptsByRemoteHandle.has(handle))
-        throw new CorruptBytes(`attempt ${handle} was handed out twice`)
+        throw new CorruptBytes(`the attempt handle ${handle} is reserved or already in use`)
       const trace = runs === toWorker ? undefined : this.#traces.get(handle)
       if (trace !== undefined) this.#traces.delete(handle)
       const resume = runs === toWorker ? undefined : this.#resumes.get(handle)
@@ -208,7 +209,7 @@ export class ProxiedRuns {
 
   #trackNewAttempt(message: RunMessage): ClientAttempt {
     if (this.#attemptsByRemoteHandle.size >= ITEMS_PER_MESSAGE_MAX)
-      throw new CorruptBytes(`more than ${ITEMS_PER_MESSAGE_MAX} attempts at a time`)
+      throw new CorruptBytes(`the node sent more than ${ITEMS_PER_MESSAGE_MAX} concurrent attempts`)
     const attempt = new ClientAttempt(this.#nextNumber++, message)
     this.#openAttempts.set(attempt.number, attempt)
     this.#attemptsByRemoteHandle.set(attempt.remoteHandle, attempt)
@@ -288,7 +289,8 @@ export class ProxiedRuns {
 
   #relayOutcomes(reader: ByteReader, toGateway: ByteWriter): void {
     const count = reader.varuint()
-    if (count > ITEMS_PER_MESSAGE_MAX) throw new CorruptBytes(`${count} outcomes in a message`)
+    if (count > ITEMS_PER_MESSAGE_MAX)
+      throw new CorruptBytes(`a message has ${count} outcomes (the limit is ${ITEMS_PER_MESSAGE_MAX})`)
     const now = this.#clock.monotonic()
     const sent: ClientAttempt[] = []
     for (let i = 0; i < count; i++) {

@@ -375,13 +375,14 @@ export class ClientProxy {
     if (type === MESSAGE.abort) this.#onAbort(session, reader)
     else if (type === MESSAGE.near) writeOwnedRanges(this.#outbox.out, readOwnedRanges(reader))
     else if (type === MESSAGE.event) this.#onEvent(reader.utf8(JSON_BYTES_MAX))
-    else throw new CorruptBytes(`unknown message ${type}`)
+    else throw new CorruptBytes(`unknown message type ${type}`)
   }
 
   #onAbort(session: GatewaySession, reader: ByteReader): void {
     const handle = reader.varuint()
     const reason = ABORT_REASONS[reader.u8()]
-    if (reason === undefined) throw new CorruptBytes('unknown abort reason')
+    if (reason === undefined)
+      throw new CorruptBytes(`unknown abort reason for the attempt with handle ${handle}`)
     if (handle !== SHUTDOWN_HANDLE) this.#runs.aborted(handle, reason)
     // If there is no other gateway, stay with the closing one, which still accepts outcomes.
     else if (this.#gateways.hasOther(session.node)) this.#isGatewayClosing = true
@@ -424,7 +425,7 @@ export class ClientProxy {
     } else {
       const out = this.#session?.out ?? new ByteWriter()
       if (!this.#runs.fromWorker(message.report, reader, out))
-        throw new CorruptBytes(`unknown message ${message.report}`)
+        throw new CorruptBytes(`unknown message type ${message.report}`)
     }
   }
 

@@ -85,7 +85,8 @@ export function readAppMessage(reader: ByteReader): AppMessage {
     const call = reader.varuint()
     reader.varuint() // Skip the deduplication mark, which is relayed unchanged.
     const count = reader.varuint()
-    if (count === 0 || count > ITEMS_PER_MESSAGE_MAX) throw new CorruptBytes(`${count} items in a batch`)
+    if (count === 0 || count > ITEMS_PER_MESSAGE_MAX)
+      throw new CorruptBytes(`a batch has ${count} tasks (expected 1 to ${ITEMS_PER_MESSAGE_MAX})`)
     for (let i = 0; i < count; i++) reader.skip(reader.u32le())
     const bytes = reader.source.slice(from, reader.position)
     return { type: 'ask', kind: 'schedule', call, count, hasNoDeadline: false, bytes }

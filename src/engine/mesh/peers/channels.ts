@@ -109,16 +109,18 @@ export class PeerChannels {
     if (kind === FRAME_KIND.close) channel.lost()
     else if (kind === FRAME_KIND.part || kind === FRAME_KIND.last)
       channel.received(reader.bytes(reader.remaining), kind === FRAME_KIND.last)
-    else throw new CorruptBytes(`a frame of sessions of kind ${kind}`)
+    else throw new CorruptBytes(`unknown session frame kind ${kind}`)
   }
 
   #acceptSession(peer: Peer, number: number, isIncoming: boolean, kind: SessionKind | undefined): void {
     if (!isIncoming || kind === undefined || peer.channels.has(keyOf(number, true)))
-      throw new CorruptBytes('a session that is not opened as it should be')
+      throw new CorruptBytes(
+        `the peer cannot open session ${number}: the session exists, belongs to this node or has an unknown kind`,
+      )
     let incomingCount = 0
     for (const key of peer.channels.keys()) if (key >= 0) incomingCount++
     if (incomingCount >= SESSIONS_MAX)
-      throw new CorruptBytes(`more than ${SESSIONS_MAX} sessions of one peer`)
+      throw new CorruptBytes(`the peer opened more than ${SESSIONS_MAX} sessions`)
     this.#host.opened(peer.node, kind, this.#createChannel(peer, number, true))
   }
 
@@ -214,7 +216,9 @@ class PeerChannel implements WorkerChannel {
     if (!this.#isOpen) return
     this.#fragmentBytes += part.length
     if (this.#fragmentBytes > CHANNEL_FRAME_BYTES_MAX)
-      throw new CorruptBytes(`a frame of a session of more than ${CHANNEL_FRAME_BYTES_MAX} bytes`)
+      throw new CorruptBytes(
+        `a session frame has at least ${this.#fragmentBytes} bytes (the limit is ${CHANNEL_FRAME_BYTES_MAX})`,
+      )
     this.#fragments.push(part)
     if (!isLast) return
     const whole = this.#fragments.length === 1 ? part : Buffer.concat(this.#fragments)

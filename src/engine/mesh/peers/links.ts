@@ -12,6 +12,7 @@ import { encodeCall } from '../../../model/task/compatibility-codec.ts'
 import type { Definition } from '../../../model/task/definition.ts'
 import type { CallRequest } from '../../../model/wire/calls.ts'
 import { JSON_BYTES_MAX, MESSAGE, parseJson, readError, readScheduled } from '../../../model/wire/frame.ts'
+import { typeText } from '../../../model/wire/shapes.ts'
 import type { Clock, Timer } from '../../../ports/clock.ts'
 import type { WorkerChannel } from '../../../ports/worker-channel.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
@@ -212,7 +213,7 @@ export class PeerLink {
     // Skip the peer's events, which are meant for its own clients.
     else if (type === MESSAGE.event) reader.utf8(JSON_BYTES_MAX)
     else if (this.#worker?.handleMessage(type, reader) !== true)
-      throw new CorruptBytes(`unknown message ${type}`)
+      throw new CorruptBytes(`unknown message type ${type}`)
   }
 
   #readBatchResponse(reader: ByteReader): void {
@@ -222,7 +223,9 @@ export class PeerLink {
     if (pending === undefined) return
     // A count of 0 denotes a plain call, which must never get a batch response.
     if (pending.count !== count || count === 0)
-      throw new CorruptBytes(`${count} answers to ${pending.count} tasks`)
+      throw new CorruptBytes(
+        `call ${call} scheduled ${pending.count} tasks, but its response has ${count} results`,
+      )
     this.#take(call)
     pending.responder.scheduled?.(results ?? ALL_CREATED, copies)
   }
@@ -234,7 +237,10 @@ export class PeerLink {
     const pending = this.#pending.get(call)
     if (pending === undefined) return
     // Validate before removing the pending call, so that a malformed response still reports the call as lost.
-    if (pending.count > 0) throw new CorruptBytes('the answer to a batch is none')
+    if (pending.count > 0)
+      throw new CorruptBytes(
+        `call ${call} scheduled ${pending.count} tasks, but its response is not a batch response`,
+      )
     const error = isOk ? undefined : readError(text)
     if (isOk) validateResponse(text)
     this.#take(call)
@@ -260,7 +266,8 @@ const ALL_CREATED: ScheduleResults = Object.freeze([])
 /** Validates a response, because it is relayed unchanged and must not break the client's parser. */
 function validateResponse(text: string): void {
   const answer = parseJson(text)
-  if (typeof answer !== 'object' || answer === null) throw new CorruptBytes('an answer that is no object')
+  if (typeof answer !== 'object' || answer === null)
+    throw new CorruptBytes(`a response is ${typeText(answer)} (expected an object)`)
 }
 
 // --- PeerLinks maintains a link to each connected member

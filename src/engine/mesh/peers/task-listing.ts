@@ -166,7 +166,7 @@ function parsePageEnd(after: string): RecordKey {
   try {
     return parseTaskCursor(after)
   } catch (cause) {
-    throw new CorruptBytes('a page of tasks that ends nowhere', { cause })
+    throw new CorruptBytes('a page of tasks has an invalid cursor', { cause })
   }
 }
 

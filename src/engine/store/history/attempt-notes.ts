@@ -50,13 +50,15 @@ export function encodeNotes(notes: RunNotes): Uint8Array {
 
 /** Decodes and validates the stored attempts and log lines of a run. Throws CorruptBytes. */
 export function decodeNotes(bytes: Uint8Array): RunNotes {
-  if (bytes.length > NOTES_BYTES_MAX) throw new CorruptBytes(`notes of ${bytes.length} bytes`)
+  if (bytes.length > NOTES_BYTES_MAX)
+    throw new CorruptBytes(`an attempt log has ${bytes.length} bytes (the limit is ${NOTES_BYTES_MAX})`)
   let value: Partial<RunNotes> | null
   try {
     value = JSON.parse(Buffer.from(verifyChecksum(bytes)).toString()) as Partial<RunNotes> | null
   } catch (cause) {
     if (cause instanceof CorruptBytes) throw cause
-    throw new CorruptBytes('notes that are not JSON', { cause })
+    // The SyntaxError is not attached, because it quotes the text, which may contain user data.
+    throw new CorruptBytes(`an attempt log of ${bytes.length} bytes is not valid JSON`)
   }
   const { attempts, lines } = value ?? {}
   if (
@@ -65,7 +67,7 @@ export function decodeNotes(bytes: Uint8Array): RunNotes {
     !Array.isArray(lines) ||
     !lines.every(isLogLine)
   )
-    throw new CorruptBytes('notes without attempts and lines')
+    throw new CorruptBytes('an attempt log has an invalid list of attempts or log lines')
   return value as RunNotes
 }
 

@@ -147,7 +147,8 @@ function readTask(reader: ByteReader): EndedTask {
   const fired = reader.varuint()
   const lastAt = reader.f64()
   const count = reader.varuint()
-  if (count > EARLIER_RUNS_MAX) throw new CorruptBytes(`${count} runs of an ended task`)
+  if (count > EARLIER_RUNS_MAX)
+    throw new CorruptBytes(`a finished task lists ${count} earlier runs (the limit is ${EARLIER_RUNS_MAX})`)
   const earlier: number[] = []
   for (let i = 0; i < count; i++) earlier.push(reader.f64())
   const bytes = reader.lenBytes(DEFINITION_BYTES_MAX)

@@ -239,12 +239,12 @@ export function decodeHistoryPage(response: unknown): DecodedHistoryPage {
   const isWellFormed =
     [runs, counts, successes].every(Array.isArray) && typeof starts === 'object' && starts !== null
   if (!isWellFormed || (after !== null && typeof after !== 'string'))
-    throw new CorruptBytes('past runs of another store that can not be read')
+    throw new CorruptBytes('a copied page of run history has a missing or invalid field')
   const notes: StoreOp[] = []
   const found = (runs as unknown[]).map(each => {
     const [kind, place, value, note] = each as unknown[]
     if (!Number.isSafeInteger(kind) || [place, value, note].some(part => typeof part !== 'string'))
-      throw new CorruptBytes('a past run of another store without its place')
+      throw new CorruptBytes('a copied run has an invalid retention class, position, value or attempt log')
     const run = {
       kind: kind as number,
       place: fromBase64(place as string),
@@ -255,9 +255,11 @@ export function decodeHistoryPage(response: unknown): DecodedHistoryPage {
     const { state } = past.ended.run
     // A run in the wrong retention class would not expire correctly.
     if (run.kind !== classOf(retentionMsOf(run.kind), isFailure(state)))
-      throw new CorruptBytes(`a ${state} run of class ${run.kind}`)
+      throw new CorruptBytes(`a copied run in the state ${state} has the wrong retention class ${run.kind}`)
     if (Buffer.compare(encodePosition(historyPositionOf(past.ended)), run.place) !== 0)
-      throw new CorruptBytes('a past run in the place of another')
+      throw new CorruptBytes(
+        `a copied run of task "${past.ended.taskId}" does not match its position in the history`,
+      )
     const noted = fromBase64(note as string)
     if (noted.length > 0 && tryDecode(() => decodeNotes(noted)) !== undefined)
       notes.push({ type: 'put', key: notesKey(known, past.start), value: noted })
@@ -270,7 +272,7 @@ export function decodeHistoryPage(response: unknown): DecodedHistoryPage {
         START_ID_PREFIX_PATTERN.test(start) && typeof node === 'string' && node.length <= 200,
     )
   )
-    throw new CorruptBytes('starts that can not be read')
+    throw new CorruptBytes('a copied page of run history has an invalid process ID or node ID')
   return {
     ...{ runs: found, notes, starts: named, after },
     counts: (counts as unknown[]).map(parseHourCounts),
@@ -283,7 +285,7 @@ const START_ID_PREFIX_PATTERN = new RegExp(`^[0-9a-f]{${2 * START_PREFIX_BYTES}}
 function parseCopiedSuccess(each: unknown): CopiedSuccess {
   const [range, id, success] = Array.isArray(each) ? (each as unknown[]) : []
   if (!Number.isSafeInteger(range) || (range as number) >= 65_536 || typeof id !== 'string')
-    throw new CorruptBytes('a last success of another store that can not be read')
+    throw new CorruptBytes('a copied last-success record has an invalid range or task ID')
   return [range as number, id, parseSuccess(success)]
 }
 
@@ -291,10 +293,10 @@ function parseHourCounts(each: unknown): DecodedHistoryPage['counts'][number] {
   const [hour, range, counts] = Array.isArray(each) ? (each as unknown[]) : []
   const isPlace = Number.isSafeInteger(hour) && Number.isSafeInteger(range) && (range as number) < 65_536
   if (!isPlace || typeof counts !== 'object' || counts === null)
-    throw new CorruptBytes('counts of another store that can not be read')
+    throw new CorruptBytes('the copied hourly run counts are malformed')
   try {
     return [hour as number, range as number, parseCounts(counts)]
   } catch (cause) {
-    throw new CorruptBytes('counts of another store that can not be read', { cause })
+    throw new CorruptBytes('the copied hourly run counts are malformed', { cause })
   }
 }

@@ -27,7 +27,7 @@
  *   are not tied to a process start.
  */
 
-import { CarillonError, invariant } from '../../../errors.ts'
+import { CarillonError, InvariantError } from '../../../errors.ts'
 import { loadCronParser } from './load-cron-parser.cjs'
 import { civilFromDays, daysFromCivil, weekdayOf } from './zone.ts'
 
@@ -165,7 +165,10 @@ export class CronPattern {
     const time = this.#matchesDay(today) ? this.#nextTime(from - today * SECONDS_PER_DAY) : -1
     if (time >= 0) return (today * SECONDS_PER_DAY + time) * 1000
     const day = this.#nextDay(today + 1)
-    invariant(day !== undefined, `the cron pattern ${this.text} fires within 40 years`)
+    if (day === undefined)
+      throw new InvariantError(
+        `the cron pattern ${this.text} passed validation, but has no occurrence within 40 years`,
+      )
     return (day * SECONDS_PER_DAY + this.#nextTime(0)) * 1000
   }
 

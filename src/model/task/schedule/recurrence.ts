@@ -14,7 +14,7 @@
  * (see zone.ts).
  */
 
-import { invariant } from '../../../errors.ts'
+import { InvariantError, invariant } from '../../../errors.ts'
 import { optionHint } from '../options/hints.ts'
 import { invalid, unknownOptionError, unknownOptionsError } from '../options/invalid-input.ts'
 import type { Instant, TaskOptions } from '../options/options.ts'
@@ -132,7 +132,7 @@ export function recurrenceOf(
   return {
     delayMs: before,
     next(after) {
-      invariant(!Number.isNaN(after), 'an occurrence is asked for after an instant')
+      invariant(!Number.isNaN(after), 'the next occurrence was requested after the timestamp NaN')
       const found = afterCompletion ? Math.max(base(after), start) : base(Math.max(after - before, start - 1))
       return found <= end ? found + jitter : undefined
     },
@@ -238,7 +238,8 @@ export function stableJitter(taskId: string, jitterMs: number): number {
 type NextOccurrence = (after: number) => number
 
 function intervalStepper({ everyMs, from, anchor }: EverySchedule): NextOccurrence {
-  invariant(everyMs >= 1, 'an interval is at least 1 ms')
+  if (!(everyMs >= 1))
+    throw new InvariantError(`a schedule has an interval of ${everyMs} ms (expected at least 1)`)
   if (from === 'completion') return after => after + everyMs
   return after => anchor + (Math.floor((after - anchor) / everyMs) + 1) * everyMs
 }
@@ -289,7 +290,8 @@ function nextOccurrenceInZone(
       if (missing < start + offset) found = Math.min(found, missing - offsetBefore)
     }
     if (found < end) {
-      invariant(found >= at, 'an occurrence is after the one before')
+      if (found < at)
+        throw new InvariantError(`the search for an occurrence from ${at} returned the earlier time ${found}`)
       return found
     }
     // Skip ahead to just before the next local match. The margin makes this safe for any UTC offset.

@@ -12,7 +12,7 @@
  * minus UTC, in ms. Offsets are not always whole minutes (Monrovia used -00:44:30 until 1972).
  */
 
-import { CarillonError, invariant } from '../../../errors.ts'
+import { CarillonError, InvariantError } from '../../../errors.ts'
 import { nearest } from '../../../lib/nearest.ts'
 
 export const DAY_MS = 86_400_000
@@ -157,7 +157,8 @@ class Zone implements ZoneRules {
     if (last !== undefined && index === this.#lastChunk && instant >= last.start && instant < last.end)
       return last
     const found = this.#segmentsOfChunk(index).find(segment => instant < segment.end)
-    invariant(found !== undefined && instant >= found.start, 'the chunk of an instant has its segment')
+    if (found === undefined || instant < found.start)
+      throw new InvariantError(`the time zone cache has no UTC offset for the timestamp ${instant}`)
     this.#lastSegment = found
     this.#lastChunk = index
     return found
@@ -215,7 +216,7 @@ export function weekdayOf(days: number): number {
 
 function segmentsBetween(tz: string, from: number, to: number): OffsetSegment[] {
   const formatter = formatterOf(tz)
-  invariant(formatter !== undefined, `the zone ${tz} was checked`)
+  if (formatter === undefined) throw new InvariantError(`the unknown time zone ${tz} passed validation`)
   const starts = [from]
   const offsets = [offsetAt(formatter, from)]
   for (let probe = from; probe < to; ) {
@@ -271,7 +272,8 @@ function offsetAt(formatter: Intl.DateTimeFormat, instant: number): number {
   const minutes = Number(text.slice(at + 4, at + 6))
   const seconds = text.length > at + 6 ? Number(text.slice(at + 7, at + 9)) : 0
   const size = ((hours * 60 + minutes) * 60 + seconds) * 1000
-  invariant(Number.isInteger(size), `Intl writes an offset as GMT+hh:mm, not as '${text}'`)
+  if (!Number.isInteger(size))
+    throw new InvariantError(`Intl formatted a UTC offset as '${text}' (expected GMT+hh:mm)`)
   return text[at] === '-' ? -size : size
 }
 

@@ -161,7 +161,8 @@ export function readEntries(reader: ByteReader): StepEntry[] {
     const bits = reader.u8()
     const kind = STEP_KINDS[bits & 15]
     const state = STEP_STATES[(bits >> 4) & 7]
-    if (kind === undefined || state === undefined) throw new CorruptBytes(`unknown step ${bits}`)
+    if (kind === undefined || state === undefined)
+      throw new CorruptBytes(`a workflow step has an unknown kind or state (code ${bits})`)
     const key = reader.utf8(4 * STEP_KEY_LENGTH_MAX)
     const order = reader.varuint()
     const at = reader.f64()

@@ -1,6 +1,6 @@
 /** The in-memory Raft log. */
 
-import { invariant } from '../../../errors.ts'
+import { InvariantError } from '../../../errors.ts'
 import type { Entry, LogBase, Voters } from './messages.ts'
 
 /** Holds the entries after the base, which is the last entry that was compacted into a snapshot. */
@@ -41,7 +41,10 @@ export class RaftLog {
   /** At most `max` entries from the index on. */
   from(index: number, max = Number.POSITIVE_INFINITY): readonly Entry[] {
     const at = index - this.#base.index - 1
-    invariant(at >= 0, 'dropped entries are not read')
+    if (at < 0)
+      throw new InvariantError(
+        `Raft entry ${index} was read, but the log is compacted up to entry ${this.#base.index}`,
+      )
     return this.#entries.slice(at, at + max)
   }
 
@@ -53,7 +56,10 @@ export class RaftLog {
 
   /** Removes the entry at `index` and all later entries. */
   truncateFrom(index: number): void {
-    invariant(index > this.#base.index, 'what the base stands for is committed')
+    if (index <= this.#base.index)
+      throw new InvariantError(
+        `the Raft log was truncated from entry ${index}, but its snapshot includes entry ${this.#base.index}`,
+      )
     this.#entries.length = index - this.#base.index - 1
     if (index <= this.#lastVoterChangeIndex) this.#lastVoterChangeIndex = this.#findLastVoterChange()
   }
@@ -62,7 +68,10 @@ export class RaftLog {
   compactTo(index: number): void {
     if (index <= this.#base.index) return
     const term = this.termAt(index)
-    invariant(term !== undefined, 'only entries that are there are dropped')
+    if (term === undefined)
+      throw new InvariantError(
+        `the Raft log was compacted up to entry ${index}, but its last entry is ${this.last}`,
+      )
     const voters = this.votersAt(index)
     this.#entries = this.#entries.slice(index - this.#base.index)
     this.#base = { index, term, voters }

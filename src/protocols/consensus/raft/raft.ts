@@ -20,7 +20,7 @@
  *   leader is thus detected when the group is needed, and a healthy leader is not disrupted.
  */
 
-import { invariant } from '../../../errors.ts'
+import { InvariantError } from '../../../errors.ts'
 import type { Random } from '../../../ports/random.ts'
 import { Followers, majorityOf } from './followers.ts'
 import type { RaftLog } from './log.ts'
@@ -425,7 +425,8 @@ export class Raft {
   // --- Log replication
 
   #onAppend(from: string, message: RaftMessage & { readonly type: 'append' }): void {
-    invariant(this.#role !== 'leader', 'a term has one leader')
+    if (this.#role === 'leader')
+      throw new InvariantError(`this member and ${from} are both Raft leaders in term ${message.term}`)
     this.#becomeFollower(this.#term, from)
     const { index, before, entries, commit, round } = message
     if (index < this.#commitIndex && this.log.termAt(index) === undefined) {
@@ -441,7 +442,10 @@ export class Raft {
       const at = index + 1 + i
       if (this.log.termAt(at) === entry.term) continue
       if (at <= this.log.last) {
-        invariant(at > this.#commitIndex, 'a committed entry stays')
+        if (at <= this.#commitIndex)
+          throw new InvariantError(
+            `Raft leader ${from} tried to overwrite entry ${at}, but the log is committed up to entry ${this.#commitIndex}`,
+          )
         this.log.truncateFrom(at)
         this.#output.truncated(at)
       }

@@ -98,7 +98,10 @@ export function decodeEntryOps(bytes: Uint8Array): EntryOp[] {
   const parts: EntryOp[] = []
   while (reader.remaining > 0) {
     const [type, area] = [OP_TYPES[reader.u8()], AREAS[reader.u8()]]
-    if (type === undefined || area === undefined) throw new CorruptBytes('a part of an unknown kind')
+    if (type === undefined || area === undefined)
+      throw new CorruptBytes(
+        `a stored operation has an unknown type or key area at byte ${reader.position - 2}`,
+      )
     if (type === 'put') parts.push({ type, area, key: next(), value: next() })
     else if (type === 'del') parts.push({ type, area, key: next() })
     else parts.push({ type, area, gte: next(), lt: next() })

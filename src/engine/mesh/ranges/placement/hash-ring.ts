@@ -10,7 +10,7 @@
  * matters, so small weights are better.
  */
 
-import { invariant } from '../../../../errors.ts'
+import { InvariantError } from '../../../../errors.ts'
 import { type Hash64, hash64, murmurFinalize32 } from '../../../../lib/hash.ts'
 
 /**
@@ -72,7 +72,7 @@ export class Ring {
       left--
       if (visit(member)) return
     }
-    invariant(left === 0, 'each member stands on the ring')
+    if (left !== 0) throw new InvariantError(`${left} members have no position on the hash ring`)
   }
 }
 

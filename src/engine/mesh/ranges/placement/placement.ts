@@ -12,7 +12,7 @@
  * and the other replicas are standbys.
  */
 
-import { invariant } from '../../../../errors.ts'
+import { InvariantError } from '../../../../errors.ts'
 import { RANGES_MAX } from '../../../../lib/hash.ts'
 import { computeZoneQuotas, ownerBounds, replicaBounds, type ZoneQuotas } from './bounded-loads.ts'
 import { Ring } from './hash-ring.ts'
@@ -65,19 +65,21 @@ export class Placement {
 
   constructor(stores: readonly RingMember[], options: PlacementOptions) {
     const { ranges, replicas } = options
-    invariant(
-      Number.isInteger(Math.log2(ranges)) && ranges >= 1 && ranges <= RANGES_MAX,
-      `${ranges} ranges are a power of two up to ${RANGES_MAX}`,
-    )
-    invariant(Number.isSafeInteger(replicas) && replicas >= 1, `replicas are 1 or more, not ${replicas}`)
-    for (const { store, weight } of stores)
-      invariant(
-        Number.isSafeInteger(weight) && weight >= 1 && weight <= WEIGHT_MAX,
-        `store ${store} has a whole weight from 1 to ${WEIGHT_MAX}, not ${weight}`,
+    if (!Number.isInteger(Math.log2(ranges)) || ranges < 1 || ranges > RANGES_MAX)
+      throw new InvariantError(
+        `the number of hash ranges is ${ranges} (expected a power of two up to ${RANGES_MAX})`,
       )
+    if (!Number.isSafeInteger(replicas) || replicas < 1)
+      throw new InvariantError(`the number of replicas is ${replicas} (expected a positive integer)`)
+    for (const { store, weight } of stores)
+      if (!Number.isSafeInteger(weight) || weight < 1 || weight > WEIGHT_MAX)
+        throw new InvariantError(
+          `member ${store} has the weight ${weight} (expected an integer from 1 to ${WEIGHT_MAX})`,
+        )
     this.stores = [...stores].sort(byId)
     this.stores.forEach(({ store }, i) => {
-      invariant(store !== this.stores[i + 1]?.store, `store ${store} is in a view once`)
+      if (store === this.stores[i + 1]?.store)
+        throw new InvariantError(`member ${store} appears twice in the membership view`)
     })
     this.options = options
     this.quorum = Math.floor(Math.min(replicas, stores.length) / 2) + 1
@@ -89,7 +91,8 @@ export class Placement {
   /** Returns the range's replica set, with the preferred owner first and temporary replicas last. */
   list(range: number): readonly RingMember[] {
     const list = this.#replicaSets[range]
-    if (list === undefined) invariant(false, `range ${range} is one of ${this.options.ranges}`)
+    if (list === undefined)
+      throw new InvariantError(`range ${range} does not exist in a mesh with ${this.options.ranges} ranges`)
     return list
   }
 
@@ -110,7 +113,8 @@ export class Placement {
   /** Returns the ranges whose replica set or owner has changed since `before`. */
   moved(before: Placement): RangeMove[] {
     const { ranges } = this.options
-    invariant(ranges === before.options.ranges, 'a mesh has the same ranges for ever')
+    if (ranges !== before.options.ranges)
+      throw new InvariantError(`the number of hash ranges changed from ${before.options.ranges} to ${ranges}`)
     const moves: RangeMove[] = []
     for (let range = 0; range < ranges; range++) {
       const [then, now] = [before.list(range), this.list(range)]

@@ -6,7 +6,7 @@
  * is worse than overloading a member.
  */
 
-import { invariant } from '../../../../errors.ts'
+import { InvariantError } from '../../../../errors.ts'
 import type { ZoneQuotas } from './bounded-loads.ts'
 import type { Ring } from './hash-ring.ts'
 
@@ -101,7 +101,8 @@ class ReplicaSetBuilder {
     const overload = (member: number) =>
       (this.#loads[member] as number) - (this.#loadLimits[member] as number)
     const [first, ...others] = this.#candidates(range)
-    invariant(first !== undefined, 'a list that is not full lacks someone')
+    if (first === undefined)
+      throw new InvariantError(`range ${range} needs another replica, but no member is eligible`)
     this.#add(
       range,
       others.reduce((least, member) => (overload(member) < overload(least) ? member : least), first),
