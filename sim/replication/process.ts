@@ -163,6 +163,10 @@ export class Process implements ReplicaRecords, FollowUpHost {
     return isUp && !network.isCut(this.store, store) && !network.isCut(store, this.store)
   }
 
+  answersRecordsQueries(): boolean {
+    return true
+  }
+
   send(store: string, message: ReplicationMessage): void {
     this.world.network.send(this.store, store, message)
   }

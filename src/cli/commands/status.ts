@@ -5,6 +5,7 @@ import { frozenText, nodesText } from '../../model/task/freeze.ts'
 import { hangingAdvice, hangingReason, hangingTitle } from '../../model/task/hanging.ts'
 import { heldAdvice, heldTitle } from '../../model/task/held.ts'
 import { dataLossText } from '../../model/task/lost-changes.ts'
+import { MISMATCHED_RANGES_ADVICE, mismatchedRangesText } from '../../model/task/missing-replicas.ts'
 import { incidentAdvice, incidentText, recentIncidents } from '../../model/task/process-incident.ts'
 import type { LimitView, MeshView } from '../../model/task/views.ts'
 import { CLOCK_SKEW_TOLERANCE_MS } from '../../ports/clock.ts'
@@ -169,6 +170,11 @@ async function printMeshProblems(context: CommandContext, mesh: MeshView): Promi
     context.print(context.paint(style, text))
   if (mesh.ready === false)
     await printStyled('red', `This node is not ready to accept tasks: ${printable(mesh.missing ?? '')}`)
+  if (ranges.mismatched !== undefined)
+    await printStyled(
+      'red',
+      `A copy is incomplete: ${mismatchedRangesText(ranges.mismatched)}. ${MISMATCHED_RANGES_ADVICE}`,
+    )
   if (quorum !== null && ranges.belowQuorum > 0)
     await printStyled(
       'red',

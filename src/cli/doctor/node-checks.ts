@@ -5,6 +5,7 @@ import { frozenText } from '../../model/task/freeze.ts'
 import { hangingAdvice, hangingReason, hangingTitle } from '../../model/task/hanging.ts'
 import { heldAdvice, heldTitle } from '../../model/task/held.ts'
 import { dataLossText } from '../../model/task/lost-changes.ts'
+import { MISMATCHED_RANGES_ADVICE, mismatchedRangesText } from '../../model/task/missing-replicas.ts'
 import { incidentAdvice, incidentText, recentIncidents } from '../../model/task/process-incident.ts'
 import type { MeshView, StatusView } from '../../model/task/views.ts'
 import { CLOCK_SKEW_TOLERANCE_MS } from '../../ports/clock.ts'
@@ -118,6 +119,8 @@ export function checkPeers(mesh: MeshView): Finding[] {
           'Restart the node. The new process takes the tasks back.',
         ),
       )
+  if (ranges.mismatched !== undefined)
+    findings.push(failure('peers', mismatchedRangesText(ranges.mismatched), MISMATCHED_RANGES_ADVICE))
   if (ready && ranges.belowReplicas > 0)
     findings.push(
       warning(

@@ -9,7 +9,7 @@ import { shortNode } from '../../lib/text.ts'
 import { type Alert, type AlertKind, alertCovers } from '../../model/task/alert.ts'
 import { hangingKeyOf, hangingReason, hangingTitle } from '../../model/task/hanging.ts'
 import { heldAdvice, heldTitle } from '../../model/task/held.ts'
-import { MissingReplicaMonitor } from '../../model/task/missing-replicas.ts'
+import { MissingReplicaMonitor, mismatchedRangesText } from '../../model/task/missing-replicas.ts'
 import { incidentSubject, recentIncidents } from '../../model/task/process-incident.ts'
 import { type CalendarView, calendarExpiryWarning } from '../../model/task/schedule/calendars/calendar.ts'
 import { formatRoughDuration } from '../../model/task/schedule/duration.ts'
@@ -166,6 +166,7 @@ export class AlertRules implements FailureReader {
       ...calendars(observed),
       ...clock(alert, observed),
       ...this.#missingReplicas(observed),
+      ...mismatchIncidents(observed),
       ...(isStarting
         ? []
         : [...this.#neverRanIncidents(alert, observed), ...this.#lateRunIncidents(alert, observed)]),
@@ -272,6 +273,19 @@ export class AlertRules implements FailureReader {
   }
 }
 
+function mismatchIncidents({ status, node, nameOf = shortNode }: NodeObservation): Incident[] {
+  const count = status.mesh?.ranges.mismatched
+  if (count === undefined) return []
+  return [
+    {
+      kind: 'copies',
+      subject: node,
+      label: nameOf(node),
+      text: `${nameOf(node)}: ${mismatchedRangesText(count)}`,
+    },
+  ]
+}
+
 /** Whether the handler has a rate limit, in which case delays are intended. */
 function hasRateLimit({ limits = [] }: StatusView, handler: string): boolean {
   return limits.some(({ name, rate, handlers = [name] }) => handlers.includes(handler) && rate !== undefined)
@@ -290,6 +304,7 @@ export function canConfirmResolved(
   const others = (mesh?.stores ?? []).filter(({ state, node: each }) => state === 'live' && each !== node)
   switch (kind) {
     case 'copies':
+      if (subject !== '') return subject === node
       return mesh !== null && mesh.ready !== false && mesh.ranges.belowReplicas === 0
     case 'disk':
       return subject === '' ? isCutOff !== true : subject === node

@@ -272,6 +272,7 @@ export class Mesh implements MeshCalls {
           this.names.learn(node, name)
           this.ranges.learnVoters(node, group)
           this.capabilities.announced(node, capabilities)
+          this.ranges.transport.announced(node, capabilities)
           host.freeze.receiveState(freeze)
           host.services.audit.peerResponded(node, this.links.get(node))
         },

@@ -42,6 +42,9 @@ export function meshView(ring: RingParts, parts: MeshParts): MeshView {
   const { quorum } = membership
   const suspects = new Set<string>(membership.suspects)
   const { acting, unsure } = ranges.status()
+  const mismatched = [...(ranges.replication?.replicas() ?? [])].filter(
+    each => each.contentCheck.isMismatched,
+  ).length
   const { missing } = readiness
   return {
     ready: missing === undefined,
@@ -57,6 +60,7 @@ export function meshView(ring: RingParts, parts: MeshParts): MeshView {
       of: view.ranges,
       ...countUnderReplicated(ring),
       copying: ranges.copying,
+      ...(mismatched > 0 && { mismatched }),
     },
     stores: view.stores.map(({ startId: _, ...each }) => ({
       ...each,

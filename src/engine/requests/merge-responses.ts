@@ -78,6 +78,7 @@ export function mergedStatus(own: StatusView, others: readonly StatusView[]): St
   const meshes = all.flatMap(status => (status.mesh?.id === mesh.id ? status.mesh : []))
   const maxOf = (of: (ranges: MeshView['ranges']) => number): number =>
     Math.max(...meshes.map(({ ranges }) => of(ranges)))
+  const mismatched = maxOf(ranges => ranges.mismatched ?? 0)
   const refusals = new Map(meshes.flatMap(each => each.refusals).map(each => [each.line, each]))
   const except = others.flatMap(({ freeze, store }) =>
     freeze === undefined ? (mesh.stores.find(each => each.store === store)?.node ?? []) : [],
@@ -101,6 +102,7 @@ export function mergedStatus(own: StatusView, others: readonly StatusView[]): St
         ...mesh.ranges,
         belowReplicas: maxOf(ranges => ranges.belowReplicas),
         belowQuorum: maxOf(ranges => ranges.belowQuorum),
+        ...(mismatched > 0 && { mismatched }),
       },
       stores: mesh.stores.map(each => {
         const status = all.find(({ store }) => store === each.store)

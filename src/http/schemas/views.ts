@@ -314,6 +314,11 @@ const MESH = Type.Object({
       'number of hash ranges (groups of tasks) with too few live replicas to accept writes',
     ),
     copying: Type.Integer('number of hash ranges (groups of tasks) being copied to or from the node'),
+    mismatched: Type.Optional(
+      Type.Integer(
+        'number of hash ranges that a node keeps, because their new replicas have different contents',
+      ),
+    ),
   } satisfies Fields<views.MeshView['ranges']>),
   stores: Type.Array(MEMBER_STATUS_SCHEMA),
   strict: Type.Optional(orNull(RAFT_GROUP_SCHEMA)),

@@ -32,3 +32,10 @@ export class MissingReplicaMonitor {
     return { text, away, forMs: now - Math.min(...this.#unreachableSince.values()) }
   }
 }
+
+export function mismatchedRangesText(count: number): string {
+  return `the new replicas of ${count} hash ${count === 1 ? 'range' : 'ranges'} lack tasks, so the previous node keeps its data`
+}
+
+export const MISMATCHED_RANGES_ADVICE =
+  'Keep all nodes and their data. See "A range has different contents" in docs/operations/troubleshooting.md.'

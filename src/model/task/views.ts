@@ -532,6 +532,11 @@ export interface MeshView {
     readonly belowQuorum: number
     /** The number of ranges (shards of the tasks) being copied to or from this node. */
     readonly copying: number
+    /**
+     * The number of ranges (shards of the tasks) that a node keeps, because their new replicas have different
+     * contents. It is absent if there is no such range.
+     */
+    readonly mismatched?: number
   }
   /**
    * The state of the Raft consensus group: the nodes that vote on changes to at-most-once and exactly-once

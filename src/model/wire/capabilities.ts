@@ -21,6 +21,8 @@ export const CAPABILITIES = [
   'search',
   // The node requires a majority of the Raft voters, instead of the roster, for limits.
   'voter-majority',
+  // The node confirms the contents of a range before another member deletes its copy.
+  'content-check',
 ] as const
 
 export type Capability = (typeof CAPABILITIES)[number]

@@ -44,6 +44,8 @@ import type { VersionVector } from './version-vector.ts'
 /** Number of hash buckets per range. A repair copies only the buckets that differ. */
 export const HASH_BUCKETS_PER_RANGE = 64
 export const COPIED_REQUEST_LOG_BYTES_MAX = 4 * 1024 * 1024
+/** The number of records per page of a content check. */
+export const CHECKED_RECORDS_MAX = 256
 const BATCHES_MAX = 100_000
 const RECORDS_MAX = 100_000
 const HOPS_MAX = 2
@@ -151,6 +153,15 @@ const layoutOf = memoizeByActorTable((vector, names) =>
     'sync-summary': { range: noRange, count: varuint, sum: u32le },
     /** Carries a Raft or epoch message (protocols/consensus/epoch-service.ts). */
     group: { range: noRange, bytes: lenBytes(RAFT_MESSAGE_BYTES_MAX) },
+    /** Requests the digests of records (range/content-check.ts). `ids` is sorted, and all IDs follow `after`. */
+    'records-query': {
+      range,
+      number: varuint,
+      after: optional(ascii),
+      ids: list(ascii, CHECKED_RECORDS_MAX),
+    },
+    /** One digest for each requested ID, and the sender's version vector after it has read the records. */
+    'records-response': { range, number: varuint, vector, digests: list(u32le, CHECKED_RECORDS_MAX) },
   }),
 )
 
@@ -166,6 +177,8 @@ export type CopyRequest = Message<'copy-want'>
 export type CopyChunk = Message<'copy-chunk'>
 export type CopyEnd = Message<'copy-end'>
 export type BucketHashes = Message<'tree'>
+export type RecordsQuery = Message<'records-query'>
+export type RecordsResponse = Message<'records-response'>
 export type DeliverFollowUp = Message<'relay'>
 export type FollowUpDelivered = Message<'relayed'>
 

@@ -131,6 +131,8 @@ export interface ReplicaHost {
   readonly transport: {
     /** Returns true if there is a connection to the member, even if it responds slowly. */
     isConnected(store: string): boolean
+    /** Returns whether the member's version knows `records-query`, or undefined if that is not known yet. */
+    answersRecordsQueries(store: string): boolean | undefined
     /** Sends a message on a best-effort basis. The protocol retransmits lost messages. */
     send(store: string, message: ReplicationMessage): void
   }

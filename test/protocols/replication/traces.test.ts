@@ -272,7 +272,8 @@ test('trace 25: a chunk that arrives after range deletion is ignored', () => {
     .map(({ disk }) => disk.store)
     .find(each => ![a, b, c].includes(each))
   for (let i = 0; i < 60; i++) bed.world.clients.call('create', `t${i}`, a, { at: bed.inMs(60_000) })
-  bed.pass(1000)
+  // The spare deletes its partial copy only when all three replicas have the tasks.
+  bed.pass(6000)
   const late: Array<() => void> = []
   const send = bed.world.network.send.bind(bed.world.network)
   bed.world.network.send = (from, to, message: ReplicationMessage) => {

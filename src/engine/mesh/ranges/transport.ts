@@ -5,6 +5,7 @@
  */
 
 import { CorruptBytes } from '../../../lib/bytes.ts'
+import type { Capability } from '../../../model/wire/capabilities.ts'
 import type { Network } from '../../../ports/network.ts'
 import { FrameReader, FrameWriter, isBulk } from '../../../protocols/replication/frames.ts'
 import type { ReplicationMessage } from '../../../protocols/replication/messages.ts'
@@ -54,6 +55,8 @@ export class Transport {
   /** The queues of each node. They are created on first use and dropped with the connection. */
   readonly #peers = new Map<string, PeerQueues>()
   readonly #connected = new Set<string>()
+  /** The capabilities that each node has announced on its current connection. It may reconnect with an older version. */
+  readonly #capabilities = new Map<string, readonly unknown[]>()
   readonly #queuesToFlush = new Map<ChannelQueue, string>()
   /** The number of messages dropped because a send buffer was full. */
   dropped = 0
@@ -71,7 +74,21 @@ export class Transport {
 
   disconnected(node: string): void {
     this.#connected.delete(node)
+    this.#capabilities.delete(node)
     this.#peers.delete(node)
+  }
+
+  announced(node: string, capabilities: unknown): void {
+    if (this.#connected.has(node))
+      this.#capabilities.set(node, Array.isArray(capabilities) ? capabilities : [])
+  }
+
+  answersRecordsQueries(store: string): boolean | undefined {
+    return this.#supports(this.#host.nodeOf(store) ?? '', 'content-check')
+  }
+
+  #supports(node: string, capability: Capability): boolean | undefined {
+    return this.#capabilities.get(node)?.includes(capability)
   }
 
   isConnected(store: string): boolean {

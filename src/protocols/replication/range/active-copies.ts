@@ -227,10 +227,15 @@ export class ActiveCopies {
     }
     if (now < this.#nextComparisonAt || applied !== synced) return
     this.#nextComparisonAt = nextStaggeredTime(now, options.treeMs, range)
-    const at = synced.hash(actor => host.records.nameOf(actor))
+    this.sendHashes(this.#replica.others)
+  }
+
+  /** Sends the bucket hashes. A member with the same version vector then copies the buckets that differ. */
+  sendHashes(to: readonly string[]): void {
+    const { parts, range, synced } = this.#replica
+    const at = synced.hash(actor => parts.host.records.nameOf(actor))
     this.#hashRecords(buckets => {
-      for (const store of this.#replica.others)
-        host.transport.send(store, { type: 'tree', range, at, buckets })
+      for (const store of to) parts.host.transport.send(store, { type: 'tree', range, at, buckets })
     })
   }
 

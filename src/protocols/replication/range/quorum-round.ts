@@ -131,7 +131,7 @@ export function hasWithdrawn(view: ReplicationView | WithdrawalView, store: stri
   return 'hasWithdrawn' in view && view.hasWithdrawn(store)
 }
 
-/** Returns true if this member may delete its replica of the range. */
+/** Returns true if this member may delete its replica of the range, provided that the content check passes. */
 export function mayDelete(round: QuorumRound, view: RangeDeletionState, self: string): boolean {
   const { viewId, list, quorum, applied, synced, isBusy, durable, leaves } = view
   if (isBusy || list.length === 0 || list.includes(self)) return false

@@ -203,8 +203,8 @@ export class CopyReceiver {
    * member only has to have seen the task's definition. Later changes do not matter, because an isolated member may
    * have kept running a cancelled task (trace 76).
    */
-  hasEndedAt(vector: VersionVector, { dots, definedBy }: RecordHead): boolean {
-    return vector.coversAll(definedBy === undefined ? dots : [definedBy])
+  hasEndedAt(vector: VersionVector, head: RecordHead): boolean {
+    return coversDefinition(vector, head)
   }
 
   #mergeRecords(
@@ -248,6 +248,10 @@ export class CopyReceiver {
     }
     return false
   }
+}
+
+export function coversDefinition(vector: VersionVector, { dots, definedBy }: RecordHead): boolean {
+  return vector.coversAll(definedBy === undefined ? dots : [definedBy])
 }
 
 /**
@@ -304,11 +308,16 @@ export function hashBuckets(
   })
 }
 
-function addToBucketHash(sums: number[], { id, dots }: RecordHead, store: ReplicaRecords): void {
+function addToBucketHash(sums: number[], head: RecordHead, store: ReplicaRecords): void {
+  const bucket = bucketOf(head.id)
+  sums[bucket] = ((sums[bucket] as number) + recordDigest(head, store)) >>> 0
+}
+
+/** Returns an unsigned 32-bit hash that is equal on replicas that have applied the same changes to the record. */
+export function recordDigest({ id, dots }: RecordHead, store: ReplicaRecords): number {
   let sum = hash32(id, 3)
   for (const { actor, n } of dots) sum = (sum + hash32(`${id} ${store.nameOf(actor)} ${n}`, 4)) >>> 0
-  const bucket = bucketOf(id)
-  sums[bucket] = ((sums[bucket] as number) + sum) >>> 0
+  return sum
 }
 
 /** Returns the indexes of the buckets whose hashes differ. */

@@ -26,6 +26,7 @@ import { VersionVector } from '../version-vector.ts'
 import { Activation } from './activation.ts'
 import { ActiveCopies } from './active-copies.ts'
 import { ChangeLog } from './change-log.ts'
+import { ContentCheck } from './content-check.ts'
 import { DigestExchange } from './digests.ts'
 import { Handover } from './handover.ts'
 import { Inbox } from './inbox.ts'
@@ -69,6 +70,7 @@ export class RangeReplica implements Replica {
   readonly saved: SavedState
   readonly #stability = new Stability(this)
   readonly orphans = new OrphanedChanges(this)
+  readonly contentCheck = new ContentCheck(this)
   round: QuorumRound | undefined
   handedOver = false
   /** True if this member is a temporary owner, because the owner named by the view denies ownership. */
@@ -178,6 +180,7 @@ export class RangeReplica implements Replica {
     this.#stability.viewChanged()
     // Update the list even if only its order changed, because the order determines the owner.
     this.list = [...list]
+    if (list.includes(self)) this.contentCheck.reset()
     if (!sameMembers(before, list)) this.isOnlyReplica = false
     if (!sameMembers(before, list) || this.quorum !== view.quorum) {
       if (before.length > 0) {
@@ -278,7 +281,8 @@ export class RangeReplica implements Replica {
       const [isBusy, { durable }] = [host.runs.isBusy(this.range), this.parts]
       const leaves = hasWithdrawn(this.parts.view(), self)
       const deletionView = { viewId, list, quorum, applied, synced, isBusy, durable, leaves }
-      if (mayDelete(this.round, deletionView, self)) this.deleteRange()
+      if (mayDelete(this.round, deletionView, self) && this.contentCheck.confirm(this.round, now))
+        this.deleteRange()
     }
   }
 
@@ -381,6 +385,12 @@ export class RangeReplica implements Replica {
       case 'copy-want':
       case 'copy-end':
         this.activeCopies.receive(from, message, now)
+        break
+      case 'records-query':
+        this.contentCheck.answer(from, message)
+        break
+      case 'records-response':
+        this.contentCheck.onResponse(from, message)
         break
       case 'relay':
       case 'relayed':
@@ -485,6 +495,7 @@ export class RangeReplica implements Replica {
     // The former sets can be discarded. The next view change records the current set again.
     this.lists = FormerReplicaSets.NONE
     this.inbox.clear()
+    this.contentCheck.reset()
     this.#cancelSyncCallbacks()
     this.parts.touch(this)
     host.records.afterSync(() => {

@@ -98,9 +98,12 @@ export interface Replica {
     onGrant(grant: { readonly from: string; readonly number: number; readonly vector: VersionVector }): void
   }
   readonly activeCopies: {
+    /** The copy or repair that is being received, if any. */
+    readonly incoming: object | undefined
     readonly isReceivingRange: boolean
     covers(dot: Dot): boolean
     chunk(from: string, message: CopyChunk, now: number, done: () => void): void
+    sendHashes(to: readonly string[]): void
     compareHashes(from: string, message: BucketHashes, now: number): void
   }
   readonly activation: {
