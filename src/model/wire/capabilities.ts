@@ -23,6 +23,8 @@ export const CAPABILITIES = [
   'voter-majority',
   // The node confirms the contents of a range before another member deletes its copy.
   'content-check',
+  // The node reads delta-encoded version vectors.
+  'vector-deltas',
 ] as const
 
 export type Capability = (typeof CAPABILITIES)[number]

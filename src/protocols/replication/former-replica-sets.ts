@@ -67,7 +67,8 @@ export class FormerReplicaSets {
     return retained.length === this.all.length ? this : new FormerReplicaSets(retained)
   }
 
-  join(other: FormerReplicaSets): FormerReplicaSets {
+  /** Merges the sets. A retired set that was replaced before `expiry` is not added again once it was forgotten. */
+  join(other: FormerReplicaSets, expiry = Number.NEGATIVE_INFINITY): FormerReplicaSets {
     if (other.all.length === 0 || other === this) return this
     this.#byKey ??= new Map(this.all.map(list => [keyOf(list.members), list]))
     // Copy lazily, because most merges change nothing.
@@ -75,6 +76,7 @@ export class FormerReplicaSets {
     for (const list of other.all) {
       const key = keyOf(list.members)
       const before = (lists ?? this.#byKey).get(key)
+      if (before === undefined && !isUnretired(list) && list.formerAt < expiry) continue
       const joined = before === undefined ? list : mergeSets(before, list)
       if (joined === before) continue
       lists ??= new Map(this.#byKey)

@@ -15,6 +15,7 @@ import {
   writeMessage,
 } from './messages.ts'
 import type { ActorNames } from './state-codec.ts'
+import { VectorDeltas } from './vector-deltas.ts'
 
 const MAGIC_C = 0x43
 const MAGIC_R = 0x52
@@ -35,6 +36,7 @@ export function isBulk({ type }: ReplicationMessage): boolean {
 export class FrameWriter {
   readonly #meshId: Uint8Array
   readonly #names: ActorNames
+  readonly #vectors: VectorDeltas
   readonly #bytesMax: number
   readonly #message = new ByteWriter(4096)
   readonly #frame = new ByteWriter(4096)
@@ -42,11 +44,14 @@ export class FrameWriter {
 
   constructor(mesh: string, names: ActorNames, bytesMax: number) {
     this.#meshId = Buffer.from(mesh, 'hex')
-    this.#names = names
+    this.#vectors = new VectorDeltas(names)
+    this.#names = { learning: names.learning, vectors: this.#vectors }
     this.#bytesMax = bytesMax
   }
 
-  add(message: ReplicationMessage): void {
+  /** `usesDeltas` may be true only if the receiver can read delta-encoded version vectors. */
+  add(message: ReplicationMessage, usesDeltas = false): void {
+    this.#vectors.range = usesDeltas ? message.range : undefined
     this.#message.reset()
     writeMessage(this.#message, message, this.#names)
     const bytes = this.#message.view()
@@ -103,7 +108,7 @@ export class FrameReader {
 
   constructor(mesh: string, names: ActorNames) {
     this.#meshId = Buffer.from(mesh, 'hex')
-    this.#names = names
+    this.#names = { learning: names.learning, vectors: new VectorDeltas(names) }
   }
 
   /** Returns the frame's messages. Throws CorruptBytes, discarding all of them, if any part is invalid. */

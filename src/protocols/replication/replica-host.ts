@@ -40,6 +40,8 @@ export type { RangeState }
 export interface RecordHead {
   readonly id: string
   readonly dots: readonly Dot[]
+  /** Replaces `dots` in comparisons of a long-lived record, whose old dots each replica removes at a different time. */
+  readonly versions?: string | undefined
   /**
    * The ID of the change that defined the task, if known. If a member has applied this change but has no record, the
    * task has finished there, regardless of later runs elsewhere.

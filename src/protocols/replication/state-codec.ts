@@ -34,12 +34,14 @@ import { VersionVector } from './version-vector.ts'
 export interface ActorNames {
   /** Encodes actors as start IDs. Reading an unknown start ID assigns it a new local number. */
   readonly learning: ActorCodec
+  /** Replaces the plain encoding of version vectors on a connection (vector-deltas.ts). */
+  readonly vectors?: Layout<VersionVector>
 }
 
 const MEMBER_ID_BYTES = 16
 const NO_DOTS: readonly Dot[] = []
-const DOTS_MAX = 20_000
-const FORMER_REPLICA_SETS_MAX = 1000
+/** Only the input's length limits a list that grows with the mesh's age. A fixed limit would make old data unreadable. */
+const ANY_COUNT = Number.MAX_SAFE_INTEGER
 const MEMBERS_MAX = 1000
 const QUORUM_MAX = 1000
 const STATE_FORMAT = 1
@@ -55,7 +57,7 @@ export function writeDot(out: ByteWriter, actor: number, n: number, names: Actor
 }
 
 export function readDots(reader: ByteReader, names: ActorNames): readonly Dot[] {
-  const count = readCount(reader, DOTS_MAX, START_ID_BYTES + 1)
+  const count = readCount(reader, ANY_COUNT, START_ID_BYTES + 1)
   if (count === 0) return NO_DOTS
   const dots: Dot[] = []
   for (let i = 0; i < count; i++) dots.push(readDot(reader, names))
@@ -69,23 +71,40 @@ export function readDot(reader: ByteReader, names: ActorNames): Dot {
   return { actor, n }
 }
 
-function writeVector(out: ByteWriter, vector: VersionVector, names: ActorNames): void {
+export function writeVector(out: ByteWriter, vector: VersionVector, names: ActorNames): void {
   const { actors, ns } = vector
   out.varuint(actors.length)
   for (let i = 0; i < actors.length; i++) writeDot(out, actors[i] as number, ns[i] as number, names)
+  writeVectorEnd(out, vector, names)
+}
+
+/** Writes the fields that follow a vector's entries. */
+export function writeVectorEnd(out: ByteWriter, vector: VersionVector, names: ActorNames): void {
   writeDots(out, vector.holes, names)
   out.f64(vector.life)
 }
 
-function readVector(reader: ByteReader, names: ActorNames): VersionVector {
-  const dots = readDots(reader, names)
-  if (new Set(dots.map(({ actor }) => actor)).size < dots.length)
-    throw new CorruptBytes('an actor comes twice')
+export function readVector(reader: ByteReader, names: ActorNames): VersionVector {
+  return readVectorEnd(reader, VersionVector.EMPTY.withEntries(readDots(reader, names)), names)
+}
+
+/** Reads the fields that follow a vector's entries, and validates the vector. */
+export function readVectorEnd(
+  reader: ByteReader,
+  { actors, ns }: VersionVector,
+  names: ActorNames,
+): VersionVector {
+  for (let i = 1; i < actors.length; i++)
+    if (actors[i] === actors[i - 1]) throw new CorruptBytes(`a version vector lists actor ${actors[i]} twice`)
   const holes = readDots(reader, names)
   const life = reader.f64()
-  if (Number.isNaN(life)) throw new CorruptBytes('a life that is not a number')
-  const vector = VersionVector.from(dots, holes, life)
-  for (const { actor, n } of holes) if (vector.of(actor) < n) throw new CorruptBytes('a hole beyond its log')
+  if (Number.isNaN(life)) throw new CorruptBytes('the task generation in a version vector is NaN')
+  const vector = new VersionVector(actors, ns, holes, life)
+  for (const { actor, n } of holes)
+    if (vector.of(actor) < n)
+      throw new CorruptBytes(
+        `a version vector lists change ${n} as missing, but ends at change ${vector.of(actor)}`,
+      )
   return vector
 }
 
@@ -125,7 +144,7 @@ const formerReplicaSetLayout = checked(
   'a list without its time',
 )
 export const lists = mapped(
-  list(formerReplicaSetLayout, FORMER_REPLICA_SETS_MAX),
+  list(formerReplicaSetLayout, ANY_COUNT),
   all => FormerReplicaSets.from(all),
   ({ all }) => all,
 )
@@ -139,7 +158,10 @@ export function memoizeByActorTable<T>(
     const known = layouts.get(names)
     if (known !== undefined) return known
     const layout = make(
-      { write: (out, vector) => writeVector(out, vector, names), read: reader => readVector(reader, names) },
+      names.vectors ?? {
+        write: (out, vector) => writeVector(out, vector, names),
+        read: reader => readVector(reader, names),
+      },
       names,
     )
     layouts.set(names, layout)

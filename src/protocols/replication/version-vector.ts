@@ -5,6 +5,9 @@
  *
  * Vectors are immutable, so an idle range can share one object for its applied, synced and confirmed state.
  *
+ * A vector has an entry for every process that has ever written to its range, which can be thousands. Operations
+ * therefore make one pass over the sorted entries, and results share the `actors` array where possible.
+ *
  * `life` is the highest generation of any dropped record. A recreated task ID starts above it, even though the ID
  * itself was forgotten. Comparisons ignore `life`.
  */
@@ -38,10 +41,7 @@ export class VersionVector {
     holes: readonly Dot[] = [],
     life = Number.NEGATIVE_INFINITY,
   ): VersionVector {
-    const sorted = [...dots].sort((a, b) => a.actor - b.actor)
-    const actors = sorted.map(dot => dot.actor)
-    const ns = sorted.map(dot => dot.n)
-    return new VersionVector(actors, ns, holes, life)
+    return VersionVector.EMPTY.withEntries([...dots], holes, life)
   }
 
   get isEmpty(): boolean {
@@ -57,8 +57,67 @@ export class VersionVector {
 
   /** Returns the actor's highest sequence number, ignoring holes. */
   of(actor: number): number {
-    const i = this.actors.indexOf(actor)
+    const i = this.#indexOf(actor)
     return i < 0 ? 0 : (this.ns[i] as number)
+  }
+
+  #indexOf(actor: number): number {
+    const { actors } = this
+    for (let low = 0, high = actors.length - 1; low <= high; ) {
+      const middle = (low + high) >> 1
+      const found = actors[middle] as number
+      if (found === actor) return middle
+      if (found < actor) low = middle + 1
+      else high = middle - 1
+    }
+    return -1
+  }
+
+  /** Returns the entries that differ from those of `before`, sorted by actor. An entry that is absent here has n = 0. */
+  changedSince(before: VersionVector): Dot[] {
+    const { actors, ns } = this
+    const changed: Dot[] = []
+    if (ns === before.ns) return changed
+    const count = before.actors.length
+    let j = 0
+    for (let i = 0; i < actors.length; i++) {
+      const actor = actors[i] as number
+      while (j < count && (before.actors[j] as number) < actor)
+        changed.push({ actor: before.actors[j++] as number, n: 0 })
+      const had = j < count && before.actors[j] === actor ? before.ns[j++] : 0
+      if (had !== ns[i]) changed.push({ actor, n: ns[i] as number })
+    }
+    while (j < count) changed.push({ actor: before.actors[j++] as number, n: 0 })
+    return changed
+  }
+
+  /** Returns the entries that are higher than those of `other`, ignoring holes. */
+  aheadOf(other: VersionVector): Dot[] {
+    return this.changedSince(other).filter(({ actor, n }) => n > other.of(actor))
+  }
+
+  /** Returns a vector with these entries replaced. Each actor may appear once, and n = 0 removes its entry. */
+  withEntries(entries: readonly Dot[], holes = this.holes, life = this.life): VersionVector {
+    if (entries.every(({ actor, n }) => n > 0 && this.#indexOf(actor) >= 0)) {
+      if (entries.length === 0) return new VersionVector(this.actors, this.ns, holes, life)
+      const ns = this.ns.slice()
+      for (const { actor, n } of entries) ns[this.#indexOf(actor)] = n
+      return new VersionVector(this.actors, ns, holes, life)
+    }
+    const actors: number[] = []
+    const ns: number[] = []
+    let i = 0
+    for (const { actor, n } of entries.toSorted((a, b) => a.actor - b.actor)) {
+      for (; i < this.actors.length && (this.actors[i] as number) <= actor; i++) {
+        if (this.actors[i] === actor) continue
+        actors.push(this.actors[i] as number)
+        ns.push(this.ns[i] as number)
+      }
+      if (n === 0) continue
+      actors.push(actor)
+      ns.push(n)
+    }
+    return new VersionVector(actors.concat(this.actors.slice(i)), ns.concat(this.ns.slice(i)), holes, life)
   }
 
   /** Returns the sequence number up to which all of the actor's changes are applied, without gaps. */
@@ -80,8 +139,11 @@ export class VersionVector {
   /** True if this version vector covers everything that the other covers. */
   contains(other: VersionVector): boolean {
     if (this === other) return true
-    for (let i = 0; i < other.actors.length; i++) {
-      if (this.of(other.actors[i] as number) < (other.ns[i] as number)) return false
+    const { actors, ns } = this
+    for (let i = actors.length - 1, j = ns === other.ns ? -1 : other.actors.length - 1; j >= 0; j--) {
+      const actor = other.actors[j] as number
+      while (i >= 0 && (actors[i] as number) > actor) i--
+      if (i < 0 || actors[i] !== actor || (ns[i] as number) < (other.ns[j] as number)) return false
     }
     return this.holes.length === 0 || this.holes.every(({ actor, n }) => !other.covers(actor, n))
   }
@@ -94,12 +156,16 @@ export class VersionVector {
    * Returns a vector that also covers the actor's changes `n` to `last`. `n` must be the actor's next sequence number.
    */
   advance(actor: number, n: number, last = n): VersionVector {
-    const i = this.actors.indexOf(actor)
+    const i = this.#indexOf(actor)
     if (i < 0) {
-      invariant(n === 1, `the first change of an actor has n 1, not ${n}`)
-      return VersionVector.from([...this.dots(), { actor, n: last }], this.holes, this.life)
+      invariant(n === 1, `the first change of actor ${actor} must have number 1, but has number ${n}`)
+      return this.withEntries([{ actor, n: last }])
     }
-    if (n !== (this.ns[i] as number) + 1) invariant(false, `change ${n} of an actor follows ${this.ns[i]}`)
+    if (n !== (this.ns[i] as number) + 1)
+      invariant(
+        false,
+        `changes must be applied in sequence, but change ${n} of actor ${actor} follows change ${this.ns[i]}`,
+      )
     const ns = this.ns.slice()
     ns[i] = last
     return new VersionVector(this.actors, ns, this.holes, this.life)
@@ -152,20 +218,13 @@ export class VersionVector {
     const life = Math.max(this.life, other.life)
     if (this.contains(other)) return this.withGeneration(life)
     if (other.contains(this)) return other.withGeneration(life)
-    const ns = new Map<number, number>()
-    for (const { actor, n } of [...this.dots(), ...other.dots()])
-      ns.set(actor, Math.max(n, ns.get(actor) ?? 0))
     const open = (mine: VersionVector, others: VersionVector): Dot[] =>
       mine.holes.filter(hole => others.of(hole.actor) < hole.n || !others.covers(hole.actor, hole.n))
     const holes = open(this, other)
     for (const hole of open(other, this)) {
       if (!holes.some(each => each.actor === hole.actor && each.n === hole.n)) holes.push(hole)
     }
-    return VersionVector.from(
-      [...ns].map(([actor, n]) => ({ actor, n })),
-      holes,
-      life,
-    )
+    return this.withEntries(other.aheadOf(this), holes, life)
   }
 
   /** Returns the intersection of all vectors, stopping at each actor's first hole. */
@@ -173,16 +232,14 @@ export class VersionVector {
     const [first, ...rest] = vectors
     if (first === undefined) return VersionVector.EMPTY
     if (rest.every(each => each === first) && first.holes.length === 0) return first
-    const actors: number[] = []
-    const ns: number[] = []
-    for (const actor of first.actors) {
-      let n = first.contiguousOf(actor)
-      for (const each of rest) n = Math.min(n, each.contiguousOf(actor))
-      if (n === 0) continue
-      actors.push(actor)
-      ns.push(n)
-    }
-    return new VersionVector(actors, ns, NO_HOLES, Number.NEGATIVE_INFINITY)
+    const lowered = new Map<number, Dot>()
+    for (const each of vectors)
+      for (const { actor } of [...first.aheadOf(each), ...each.holes])
+        lowered.set(actor, {
+          actor,
+          n: Math.min(lowered.get(actor)?.n ?? first.of(actor), each.contiguousOf(actor)),
+        })
+    return first.withEntries([...lowered.values()], NO_HOLES, Number.NEGATIVE_INFINITY)
   }
 
   /** Iterates over each actor's highest dot, in ascending actor order. */
@@ -205,17 +262,26 @@ export class VersionVector {
 
   /**
    * Returns a hash that is the same on every member. It sums per-actor hashes, so the local actor order does not
-   * matter.
+   * matter. If `similar` has been hashed before, only the entries that differ from it need work.
    */
-  hash(nameOf: (actor: number) => string): string {
+  hash(nameOf: (actor: number) => string, similar = VersionVector.EMPTY): string {
     if (this.#hash !== undefined) return this.#hash
-    let [a, b] = [0, 0]
-    const add = (text: string): void => {
-      a = (a + hash32(text, 1)) >>> 0
-      b = (b + hash32(text, 2)) >>> 0
+    const known = similar.#hash
+    const base = known === undefined ? VersionVector.EMPTY : similar
+    let a = Number.parseInt(known?.slice(0, 8) ?? '0', 16)
+    let b = Number.parseInt(known?.slice(8) ?? '0', 16)
+    const add = (sign: number, actor: number, n: number): void => {
+      if (n === 0) return
+      const text = `${nameOf(actor)} ${n}`
+      a = (a + sign * hash32(text, 1)) >>> 0
+      b = (b + sign * hash32(text, 2)) >>> 0
     }
-    for (const { actor, n } of this.dots()) add(`${nameOf(actor)} ${n}`)
-    for (const { actor, n } of this.holes) add(`${nameOf(actor)} -${n}`)
+    for (const { actor, n } of this.changedSince(base)) {
+      add(-1, actor, base.of(actor))
+      add(1, actor, n)
+    }
+    for (const { actor, n } of base.holes) add(-1, actor, -n)
+    for (const { actor, n } of this.holes) add(1, actor, -n)
     this.#hash = a.toString(16).padStart(8, '0') + b.toString(16).padStart(8, '0')
     return this.#hash
   }

@@ -4,7 +4,7 @@
  * disconnected, because replication retransmits them.
  */
 
-import { CorruptBytes } from '../../../lib/bytes.ts'
+import { CorruptBytes, tryDecode } from '../../../lib/bytes.ts'
 import type { Capability } from '../../../model/wire/capabilities.ts'
 import type { Network } from '../../../ports/network.ts'
 import { FrameReader, FrameWriter, isBulk } from '../../../protocols/replication/frames.ts'
@@ -105,7 +105,7 @@ export class Transport {
       this.dropped++
       return
     }
-    queue.writer.add(message)
+    queue.writer.add(message, this.#supports(node, 'vector-deltas'))
     this.#queuesToFlush.set(queue, node)
   }
 
@@ -129,7 +129,9 @@ export class Transport {
   frame(node: string, channel: ReplicationChannel, frame: Uint8Array): void {
     const store = this.#host.markAlive(node)
     const peer = this.#peer(node)
-    if (store === undefined || peer === undefined) return
+    if (peer === undefined) return
+    // The messages of an unknown member are ignored. They are still decoded, because later frames depend on them.
+    if (store === undefined) return void tryDecode(() => peer[channel].reader.read(frame))
     let messages: ReplicationMessage[]
     try {
       messages = peer[channel].reader.read(frame)

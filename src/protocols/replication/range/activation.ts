@@ -14,7 +14,7 @@
 
 import { invariant } from '../../../errors.ts'
 import { canRetireSet, hasAllAcknowledged, QuorumRound } from './quorum-round.ts'
-import type { Replica } from './replica.ts'
+import type { Replica, ReplicaParts } from './replica.ts'
 
 export class Activation {
   readonly #replica: Replica
@@ -227,14 +227,13 @@ export class Activation {
 
   #retireFormerSets(round: QuorumRound): void {
     const replica = this.#replica
-    const { self, host, options } = replica.parts
+    const { self } = replica.parts
     const isGone = (store: string): boolean => this.#isGone(store)
     // Retire a former replica set only once its changes are synced here, not merely applied. The message that announces
     // the retirement carries the synced version vector, which must cover them (trace 78).
     const retired = replica.lists.retire(list => canRetireSet(round, list, self, replica.synced, isGone))
-    // Retain retired sets for a while. Otherwise, a member that missed the retirement would reintroduce them.
     const hasRetiredAny = retired !== replica.lists
-    const lists = hasRetiredAny ? retired : retired.forget(host.clock.now() - 2 * options.goneRetireMs)
+    const lists = hasRetiredAny ? retired : retired.forget(retiredSetsExpiry(replica.parts))
     if (lists === replica.lists) return
     replica.lists = lists
     replica.save()
@@ -243,6 +242,14 @@ export class Activation {
     // former replica may hold more changes.
     this.#sendFormerSets()
   }
+}
+
+/**
+ * A retired replica set is forgotten if it was replaced before the returned time. It is retained until then, because a
+ * member that missed the retirement would reintroduce it.
+ */
+export function retiredSetsExpiry({ host, options }: ReplicaParts): number {
+  return host.clock.now() - 2 * options.goneRetireMs
 }
 
 /** Returns true if any member responded under a different view than the round's. */

@@ -178,10 +178,7 @@ export class ChangeLog {
    */
   missingBatches(applied: VersionVector, has: VersionVector, bytesMax: number): ChangeBatch[] | undefined {
     const wanted = new Map<number, number>()
-    for (const [i, actor] of applied.actors.entries()) {
-      const from = has.of(actor)
-      if (from < (applied.ns[i] as number)) wanted.set(actor, from + 1)
-    }
+    for (const { actor } of applied.aheadOf(has)) wanted.set(actor, has.of(actor) + 1)
     for (const { actor, n } of has.holes) if (applied.covers(actor, n)) return undefined
     // Search from the end, because most peers lack only the last few batches.
     let at = this.#batches.length

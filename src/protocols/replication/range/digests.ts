@@ -14,6 +14,8 @@ export class DigestExchange {
   readonly #replica: Replica
   readonly #parts: ReplicaParts
   #hashedVector: VersionVector | undefined
+  /** The last vector whose hash was computed. The next hash is derived from it. */
+  #hashBase: VersionVector | undefined
   #wasReady = false
   #wasOwner = false
   #stateNumber = 0
@@ -36,7 +38,10 @@ export class DigestExchange {
   }
 
   #hash(): string {
-    return this.#replica.synced.hash(actor => this.#parts.host.records.nameOf(actor))
+    const { synced } = this.#replica
+    const hash = synced.hash(actor => this.#parts.host.records.nameOf(actor), this.#hashBase)
+    this.#hashBase = synced
+    return hash
   }
 
   isInSync(store: string): boolean {

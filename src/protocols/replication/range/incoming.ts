@@ -5,6 +5,7 @@ import type { Dot } from '../../../model/task/versions.ts'
 import { type ChangeBatch, changesOf, lastSequenceOf, singleChangeBatch } from '../change-batch.ts'
 import type { FormerReplicaSets } from '../former-replica-sets.ts'
 import type { AppendMessage, Digest, ReplicaStateMessage } from '../messages.ts'
+import { retiredSetsExpiry } from './activation.ts'
 import type { InboxHandler, ReceivedMessage } from './inbox.ts'
 import type { Replica, ReplicaParts } from './replica.ts'
 
@@ -147,7 +148,7 @@ export class IncomingMessages implements InboxHandler {
 
   #mergeFormerSets(others: FormerReplicaSets, now: number): void {
     const before = this.#replica.lists
-    const lists = before.join(others)
+    const lists = before.join(others, retiredSetsExpiry(this.#parts))
     if (lists === before) return
     this.#replica.lists = lists
     if (this.#replica.list.includes(this.#parts.self) || this.#replica.hasData) this.#replica.save()

@@ -100,10 +100,8 @@ export class PeerProgress {
     this.confirmed = confirmed
     const upTo = this.#inFlight?.upTo
     if (!this.#settleInFlight(now)) {
-      const isPart = upTo?.actors.some(actor => {
-        const had = before?.of(actor) ?? 0
-        return had < upTo.of(actor) && confirmed.of(actor) > had
-      })
+      const had = before ?? VersionVector.EMPTY
+      const isPart = upTo?.aheadOf(had).some(({ actor }) => confirmed.of(actor) > had.of(actor))
       if (isPart) this.resendAt = Math.max(this.resendAt, now + this.confirmTimeoutMs(resendMs))
       return
     }
@@ -143,25 +141,9 @@ export class PeerProgress {
    * it, it would never expire in a busy range (trace 65).
    */
   markSent(batches: readonly ChangeBatch[], now: number, resendMs: number): void {
-    const { actors, ns, holes } = this.sent
-    const reached = ns.slice()
-    let more: Map<number, number> | undefined
-    for (const batch of batches) {
-      const { actor } = batch
-      const n = lastSequenceOf(batch)
-      const i = actors.indexOf(actor)
-      if (i >= 0) reached[i] = n
-      else {
-        more ??= new Map()
-        more.set(actor, n)
-      }
-    }
-    const sent = new VersionVector(actors, reached, holes, Number.NEGATIVE_INFINITY)
-    this.sent = more === undefined ? sent : sent.join(VersionVector.from(dotsOf(more)))
+    const reached = new Map<number, Dot>()
+    for (const batch of batches) reached.set(batch.actor, { actor: batch.actor, n: lastSequenceOf(batch) })
+    this.sent = this.sent.withEntries([...reached.values()])
     if (this.#inFlight === undefined) this.#trackInFlight(now, resendMs)
   }
-}
-
-function dotsOf(ns: ReadonlyMap<number, number>): Dot[] {
-  return [...ns].map(([actor, n]) => ({ actor, n }))
 }

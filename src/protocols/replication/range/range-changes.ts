@@ -8,7 +8,7 @@ import { CorruptBytes } from '../../../lib/bytes.ts'
 import type { Dot } from '../../../model/task/versions.ts'
 import { type ChangeBatch, changesOf, lastSequenceOf, singleChangeBatch } from '../change-batch.ts'
 import type { RangeState } from '../replica-host.ts'
-import type { VersionVector } from '../version-vector.ts'
+import { VersionVector } from '../version-vector.ts'
 import type { Replica } from './replica.ts'
 
 export class RemoteChanges {
@@ -132,6 +132,8 @@ export class RangeWriter {
   #lastPendingSequence = 0
   /** The latest change of each other actor that was applied since the last local change. */
   readonly #causalDependencies = new Map<number, number>()
+  /** The changes that were on disk at startup, or in the first copy, until a local change has listed them. */
+  #initialDependencies = VersionVector.EMPTY
 
   nextN(actor: number, applied: VersionVector): number {
     return (this.#lastPendingSequence || applied.of(actor)) + 1
@@ -160,17 +162,31 @@ export class RangeWriter {
    * Makes the next local change depend on the actor's changes only up to `n`, because the following one was unreadable.
    */
   limitDependency(actor: number, n: number): void {
+    this.#expandInitialDependencies()
     if ((this.#causalDependencies.get(actor) ?? 0) <= n) return
     if (n > 0) this.#causalDependencies.set(actor, n)
     else this.#causalDependencies.delete(actor)
   }
 
-  addDependencies(dots: Iterable<Dot>, before: VersionVector): void {
-    for (const { actor, n } of dots) if (before.of(actor) < n) this.#causalDependencies.set(actor, n)
+  /** Adds the changes that `vector` covers beyond `before`. */
+  addDependencies(vector: VersionVector, before: VersionVector): void {
+    // A vector can be long, and most replicas never write to the range.
+    if (before.isEmpty) this.#initialDependencies = vector
+    else
+      for (const { actor, n } of vector.contiguousDots())
+        if (before.of(actor) < n) this.#causalDependencies.set(actor, n)
+  }
+
+  #expandInitialDependencies(): void {
+    if (this.#initialDependencies.isEmpty) return
+    for (const { actor, n } of this.#initialDependencies.contiguousDots())
+      if (!this.#causalDependencies.has(actor)) this.#causalDependencies.set(actor, n)
+    this.#initialDependencies = VersionVector.EMPTY
   }
 
   /** Returns the dependencies for the change being written, and clears them. */
   takeDependencies(): readonly Dot[] {
+    this.#expandInitialDependencies()
     if (this.#causalDependencies.size === 0) return NO_DEPENDENCIES
     const causes = [...this.#causalDependencies].map(([actor, n]) => ({ actor, n }))
     this.#causalDependencies.clear()
@@ -179,6 +195,7 @@ export class RangeWriter {
 
   clear(): void {
     this.actor = undefined
+    this.#initialDependencies = VersionVector.EMPTY
     this.#lastPendingSequence = 0
     this.#causalDependencies.clear()
   }

@@ -314,7 +314,8 @@ function addToBucketHash(sums: number[], head: RecordHead, store: ReplicaRecords
 }
 
 /** Returns an unsigned 32-bit hash that is equal on replicas that have applied the same changes to the record. */
-export function recordDigest({ id, dots }: RecordHead, store: ReplicaRecords): number {
+export function recordDigest({ id, dots, versions }: RecordHead, store: ReplicaRecords): number {
+  if (versions !== undefined) return hash32(`${id} ${versions}`, 3)
   let sum = hash32(id, 3)
   for (const { actor, n } of dots) sum = (sum + hash32(`${id} ${store.nameOf(actor)} ${n}`, 4)) >>> 0
   return sum

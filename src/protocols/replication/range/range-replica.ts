@@ -23,7 +23,7 @@ import { FormerReplicaSets, LivePeers, sameMembers } from '../former-replica-set
 import type { ReplicationMessage } from '../messages.ts'
 import type { RangeState } from '../replica-host.ts'
 import { VersionVector } from '../version-vector.ts'
-import { Activation } from './activation.ts'
+import { Activation, retiredSetsExpiry } from './activation.ts'
 import { ActiveCopies } from './active-copies.ts'
 import { ChangeLog } from './change-log.ts'
 import { ContentCheck } from './content-check.ts'
@@ -106,7 +106,7 @@ export class RangeReplica implements Replica {
     this.digestExchange = new DigestExchange(this)
     this.handover = new Handover(this)
     this.activation = new Activation(this)
-    this.#writer.addDependencies(this.applied.contiguousDots(), VersionVector.EMPTY)
+    this.#writer.addDependencies(this.applied, VersionVector.EMPTY)
   }
 
   /**
@@ -184,7 +184,9 @@ export class RangeReplica implements Replica {
     if (!sameMembers(before, list)) this.isOnlyReplica = false
     if (!sameMembers(before, list) || this.quorum !== view.quorum) {
       if (before.length > 0) {
-        this.lists = this.lists.add(before, this.quorum, host.clock.now())
+        this.lists = this.lists
+          .forget(retiredSetsExpiry(this.parts))
+          .add(before, this.quorum, host.clock.now())
         for (const store of list)
           if (!before.includes(store) && store !== self) this.peer(store).resetProgress()
         if (list.includes(self) && !before.includes(self)) this.ready = false
@@ -477,7 +479,7 @@ export class RangeReplica implements Replica {
   mergeCopiedVector(vector: VersionVector, now: number): void {
     const before = this.applied
     this.applied = before.join(vector)
-    this.#writer.addDependencies(vector.contiguousDots(), before)
+    this.#writer.addDependencies(vector, before)
     this.save()
     this.updateRole(now)
   }
