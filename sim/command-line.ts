@@ -3,6 +3,7 @@
 import { existsSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { parseArgs } from 'node:util'
+import { LIFECYCLE_MIX } from './lifecycle/plan.ts'
 import { ANY_MIX, MESH_MIXES } from './mesh/mixes.ts'
 import { MESH_MUTANTS } from './mesh/mutants.ts'
 import { meshMutantNames } from './mesh/regression-mutants.ts'
@@ -18,6 +19,7 @@ export const USAGE = `npm run sim -- [options]
   --timeout SECONDS     abandons a seed after this much real time and continues with the next (default: no limit)
   --minutes M           virtual minutes of fault injection per seed (default 3, or 2 with --mutants)
   --mix NAME            fault mix: ${Object.keys(MIXES).join(', ')} (default all);
+                        ${LIFECYCLE_MIX}: months of restarts, deploys and scaling, starting from one node;
                         with --mesh: ${Object.keys(MESH_MIXES).join(', ')}
                         (default ${ANY_MIX}: each seed picks a mix)
   --mesh                simulates a mesh instead of a standalone node; each seed picks the size (3 to 20 nodes),
@@ -92,8 +94,12 @@ export function readOptions(args: string[]): Options {
     },
   })
   const isMesh = values.mesh || values.nodes !== undefined || values.scenario !== undefined
-  const mixes = isMesh ? [ANY_MIX, ...Object.keys(MESH_MIXES)] : Object.keys(MIXES)
+  const mixes = isMesh ? [ANY_MIX, ...Object.keys(MESH_MIXES)] : [...Object.keys(MIXES), LIFECYCLE_MIX]
   const mix = values.mix ?? (isMesh ? ANY_MIX : 'all')
+  for (const option of ['mesh', 'nodes', 'minutes', 'html'] as const) {
+    if (mix === LIFECYCLE_MIX && values[option] !== undefined && values[option] !== false)
+      throw new Error(`--${option} is not allowed with --mix ${mix}`)
+  }
   if (!mixes.includes(mix)) {
     if (!isMesh && (mix === ANY_MIX || Object.hasOwn(MESH_MIXES, mix)))
       throw new Error(`--mix ${mix} requires --mesh`)

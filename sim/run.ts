@@ -64,7 +64,8 @@ export interface World {
   runCheckers(fail: (checker: string, text: string, kind?: FailureKind) => void): void
   /** Returns an explanation if the simulation did too little work to be meaningful. */
   tooLittleWork(): string | undefined
-  recording(): Recording
+  /** Absent if the timeline viewer cannot show this kind of simulation. */
+  recording?(): Recording
 }
 
 /** Maximum number of violations reported per checker. */
@@ -73,7 +74,7 @@ const ABORTED_MESSAGE = 'the simulation itself failed'
 
 /** Runs one simulation and its checkers. `random` is passed to the injected bug, if there is one. */
 export async function runWorld(
-  options: RunOptions,
+  options: Omit<RunOptions, 'minutes'>,
   history: SimulationHistory,
   random: Random,
   make: (trace: Trace, storeHook: StoreHook | undefined) => World,
@@ -121,6 +122,6 @@ export async function runWorld(
     failures: distinctFailures(violations),
     counters: history.counters,
     virtualMs: history.now - startedAt,
-    ...(recorded ? { recording: world.recording() } : {}),
+    ...(recorded && world.recording !== undefined ? { recording: world.recording() } : {}),
   }
 }

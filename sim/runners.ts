@@ -1,9 +1,11 @@
 /**
- * Creates the seed runner that the options select: standalone, mesh or scenario. Every child process builds the same
- * runner.
+ * Creates the seed runner that the options select: standalone, mesh, lifecycle or scenario. Every child process builds
+ * the same runner.
  */
 
 import type { Options } from './command-line.ts'
+import { LIFECYCLE_MIX } from './lifecycle/plan.ts'
+import { runLifecycle } from './lifecycle/world.ts'
 import { planMesh } from './mesh/planner.ts'
 import { findMeshMutant } from './mesh/regression-mutants.ts'
 import { runMesh, runPlan } from './mesh/run.ts'
@@ -14,6 +16,7 @@ import { runSeed } from './world.ts'
 
 export function runnerOf(options: Options): SeedRunner {
   if (options.scenario !== undefined) return scenarioRunner(options, options.scenario)
+  if (options.mix === LIFECYCLE_MIX) return lifecycleRunner(options)
   return options.isMesh ? meshRunner(options) : nodeRunner(options)
 }
 
@@ -63,6 +66,21 @@ function meshRunner(options: Options): SeedRunner {
     canShrink: true,
     mixOf: seed => planMesh({ seed, minutes, mix, nodes }).mix,
     work: describeMeshWork,
+  }
+}
+
+function lifecycleRunner(options: Options): SeedRunner {
+  const { mix, mutant: name } = options
+  const mutant = MUTANTS.find(each => each.name === name)
+  const [option, title] = mutantLabels(name)
+  return {
+    run: (seed, isRerun) => runLifecycle({ seed, mutant, ...outputOptionsFor(options, seed, isRerun) }),
+    options: ` --mix ${mix}${option}`,
+    title: `mix ${mix}${title}`,
+    canShrink: false,
+    mixOf: () => mix,
+    work: ({ counters: { days = 0, boots = 0, attempts = 0 } }) =>
+      `${days} days, ${boots} boots, ${attempts} attempts`,
   }
 }
 

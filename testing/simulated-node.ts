@@ -4,7 +4,7 @@
  * scheduled times.
  */
 
-import { channelPair } from '../sim/channel.ts'
+import { createApiNode } from '../sim/api-node.ts'
 import type { SimulatedHost } from '../sim/network/host.ts'
 import { SimulatedNetwork } from '../sim/network.ts'
 import { ProcessStore, SimulatedProcess } from '../sim/process.ts'
@@ -12,9 +12,7 @@ import type { SeededRandom } from '../sim/seeded-random.ts'
 import { SimulatedDisk, SimulatedStore } from '../sim/simulated-store.ts'
 import { Trace } from '../sim/trace.ts'
 import type { VirtualClock } from '../sim/virtual-clock.ts'
-import { auditOwnCalls } from '../src/api/audit-own-calls.ts'
-import type { BaseClientOptions, BaseClientParts } from '../src/api/base-client.ts'
-import { LocalNode } from '../src/api/local-node.ts'
+import type { BaseClientOptions } from '../src/api/base-client.ts'
 import type { Handlers, Node } from '../src/api/types.ts'
 import { DEFAULT_OPTIONS, type EngineOptions } from '../src/engine/config.ts'
 import { Engine } from '../src/engine/engine.ts'
@@ -198,23 +196,16 @@ export class SimulatedNode {
   }
 
   #createApiNode(engine: Engine, process: SimulatedProcess, random: SeededRandom, clock: Clock): Node {
-    const ports = { clock: this.#ports.clock, random, latencyMs: () => 0 }
-    const [theirs, ours] = channelPair(ports, process, process)
-    engine.attach(theirs)
     const died = new Promise<never>((_, reject) => {
       this.#reportEngineDeath = reject
     })
     died.catch(() => undefined)
-    // There is no worker thread. `died` simulates its exit, and `close()` has nothing to wait for.
-    const thread = { threadId: -1, once: () => undefined } as unknown as BaseClientParts['thread']
     const { concurrency, profile, handlers, middleware, meta } = this.#settings
     const worker = `node-${this.number}-${this.#incarnationCount}`
-    const node = new LocalNode(
-      { channel: ours, random: random.fork('front'), clock, thread, died },
+    return createApiNode(
+      { engine, process, random, virtualClock: this.#ports.clock, clock, died },
       { worker, profile, concurrency, handlers, middleware, meta },
-      { isAlone: this.host === undefined },
-    )
-    return auditOwnCalls(node) as unknown as Node
+    ) as unknown as Node
   }
 
   #onEngineStopped(process: SimulatedProcess, error: unknown): void {
