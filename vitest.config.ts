@@ -20,7 +20,11 @@ export default defineConfig({
   },
   test: {
     include: ['test/**/*.test.ts', 'examples/**/*.test.ts'],
-    setupFiles: [own('test/seeds.ts'), own('test/support/bundled-threads.ts')],
+    setupFiles: [
+      own('scripts/test-runner/measure-file.ts'),
+      own('test/seeds.ts'),
+      own('test/support/bundled-threads.ts'),
+    ],
     globalSetup: [own('test/support/run-directory.ts')],
     // Tests block their own event loop, for example in spawnSync(), and do so for longer on a busy machine.
     env: { CARILLON_WATCHDOG: '1h' },

@@ -1,50 +1,61 @@
 /**
- * Runs the quick suite (`npm test`) or the long suite (`npm run test:all`).
+ * Runs the quick suite (`npm test`), the named tests, or everything (`npm run test:all`).
  * The last line of output is always `N passed, N failed`. It counts each Vitest test and each other step.
  */
 
 import { parseArgs } from 'node:util'
+import { GROUPS } from './test-runner/groups.ts'
 import type { Step } from './test-runner/step.ts'
-import { SuiteRun } from './test-runner/suite-run.ts'
-import { LONG_SUITE, QUICK_SUITE } from './test-runner/suites.ts'
+import { type SuiteOptions, SuiteRun } from './test-runner/suite-run.ts'
+import { PARTS, stepsNamed, stepsOf } from './test-runner/suites.ts'
 
-const STEPS = [...QUICK_SUITE, ...LONG_SUITE]
-const USAGE = `Usage: node scripts/test.ts [--long] [--keep-going] [STEP...]
+const USAGE = `Usage: node scripts/test.ts [--all] [--keep-going] [--slowest N] [NAME...]
 
-  --long         runs the long suite instead of the quick suite
+  --all          runs everything instead of the quick suite
   --keep-going   continues after a failed step
-  STEP           runs only the named steps of either suite ("sim" also selects "sim:mesh")
+  --slowest N    lists the N slowest test files (default: 10)
+  NAME           runs only the named suites, groups and steps ("sim" also selects "sim:mesh")
 
-Quick steps: ${QUICK_SUITE.map(step => step.name).join(' ')}
-Long steps: ${LONG_SUITE.map(step => step.name).join(' ')}`
+Suites: quick core
+Groups: ${GROUPS.map(({ name }) => name).join(' ')}
+Steps: ${stepsOf(PARTS)
+  .map(({ name }) => name)
+  .join(' ')}`
 
-const { steps, keepGoing } = readArguments()
-const run = new SuiteRun({ keepGoing, requireTools: process.env.CI === 'true', print: console.log })
+const { steps, ...options } = readArguments()
+const run = new SuiteRun({ ...options, requireTools: process.env.CI === 'true', print: console.log })
 // Each step has its own process group, so it does not receive the terminal's signals.
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => run.interrupt(signal))
 process.exitCode = (await run.execute(steps)) ? 0 : 1
 
-function readArguments(): { steps: readonly Step[]; keepGoing: boolean } {
+function readArguments(): { steps: readonly Step[] } & Omit<SuiteOptions, 'requireTools' | 'print'> {
   try {
     const { values, positionals } = parseArgs({
-      options: { long: { type: 'boolean' }, 'keep-going': { type: 'boolean' }, help: { type: 'boolean' } },
+      options: {
+        all: { type: 'boolean' },
+        'keep-going': { type: 'boolean', default: false },
+        slowest: { type: 'string', default: '10' },
+        help: { type: 'boolean' },
+      },
       allowPositionals: true,
     })
     if (values.help) {
       console.log(USAGE)
       process.exit(0)
     }
-    const suite = values.long ? LONG_SUITE : QUICK_SUITE
-    const named = [...new Set(positionals.flatMap(stepsNamed))]
-    return { steps: named.length > 0 ? named : suite, keepGoing: values['keep-going'] === true }
+    if (!/^\d+$/.test(values.slowest))
+      throw new Error(`--slowest is "${values.slowest}". Expected a whole number.`)
+    const defaults = values.all ? PARTS : ['quick']
+    const names = positionals.length > 0 ? positionals : defaults
+    const otherGroups = GROUPS.map(({ name }) => name).filter(name => !names.includes(name))
+    return {
+      steps: stepsNamed(names),
+      keepGoing: values['keep-going'],
+      slowestCount: Number(values.slowest),
+      leftOut: names.includes('core') ? otherGroups : [],
+    }
   } catch (error) {
     console.error(`${(error as Error).message}\n\n${USAGE}`)
     process.exit(2)
   }
-}
-
-function stepsNamed(name: string): Step[] {
-  const found = STEPS.filter(step => step.name === name || step.name.startsWith(`${name}:`))
-  if (found.length === 0) throw new Error(`No step is named "${name}".`)
-  return found
 }

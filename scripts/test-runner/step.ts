@@ -3,7 +3,7 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { setPriority } from 'node:os'
-import { join } from 'node:path'
+import { join, relative, sep } from 'node:path'
 
 export interface Step {
   readonly name: string
@@ -27,6 +27,11 @@ const NICENESS_MAX = 19
 /** Time for a step to stop its servers after a signal. */
 const STOP_GRACE_MS = 5000
 
+/** Returns a path relative to the repository root, with forward slashes on every system. */
+export function relativePath(absolutePath: string): string {
+  return relative(ROOT, absolutePath).replaceAll(sep, '/')
+}
+
 export class StepProcess {
   /** Resolves with the reason for the failure, or with undefined if the process succeeded. */
   readonly failure: Promise<string | undefined>
@@ -35,8 +40,8 @@ export class StepProcess {
   #timer: NodeJS.Timeout | undefined
   #timedOut = false
 
-  /** `output` is a file descriptor, or the runner's own output. */
-  constructor(step: Step, env: NodeJS.ProcessEnv, output: number | 'inherit') {
+  /** `output` is a file descriptor. */
+  constructor(step: Step, env: NodeJS.ProcessEnv, output: number) {
     this.#timeoutMinutes = step.timeoutMinutes ?? 20
     this.#child = spawn(process.execPath, step.args, {
       cwd: ROOT,

@@ -3,18 +3,32 @@
  * other processes. Background steps are CPU-bound, and use the CPU time that the foreground leaves idle.
  */
 
-import { closeSync, existsSync, mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs'
+import { closeSync, existsSync, mkdtempSync, openSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { delimiter, join } from 'node:path'
+import { childrenCpuSeconds } from './cpu-time.ts'
+import { failureExcerpt, followLines } from './output.ts'
 import { type Step, StepProcess } from './step.ts'
-import { type Counts, readReport, reportFlags } from './vitest-report.ts'
+import { formatSlowest, type Timing } from './timings.ts'
+import { type Counts, readCounts, reportFlags, type VitestEvent } from './vitest-report.ts'
 
 export interface SuiteOptions {
   /** Continues after a failed step. */
   readonly keepGoing: boolean
   /** Fails a step whose tools are missing, instead of skipping it. */
   readonly requireTools: boolean
+  /** How many of the slowest test files the summary lists. */
+  readonly slowestCount: number
+  /** The groups that the summary lists as left out. */
+  readonly leftOut: readonly string[]
   readonly print: (text: string) => void
+}
+
+interface Outcome {
+  /** The reason why the process failed, or undefined if it succeeded. */
+  readonly exitFailure: string | undefined
+  /** The failed tests with their messages, or else an excerpt of the output. */
+  readonly details: readonly string[]
 }
 
 export class SuiteRun {
@@ -23,6 +37,9 @@ export class SuiteRun {
   readonly #running = new Set<StepProcess>()
   readonly #counts: Counts = { passed: 0, failed: 0, skipped: 0 }
   readonly #failures: string[] = []
+  readonly #stepTimings: Timing[] = []
+  readonly #fileTimings: Timing[] = []
+  #countedCpuSeconds = childrenCpuSeconds() ?? 0
   #hasForegroundWork = false
   #isStopped = false
 
@@ -71,22 +88,69 @@ export class SuiteRun {
       }
       const startedAt = performance.now()
       const folder = mkdtempSync(join(this.#scratch, 'step-'))
-      const exitFailure =
-        missing === undefined ? await this.#runStep(step, folder) : `${missing} is not installed`
+      const { exitFailure, details } =
+        missing === undefined
+          ? await this.#runStep(step, folder)
+          : { exitFailure: `${missing} is not installed`, details: [] }
       if (this.#isStopped) return
       const failure = this.#count(step, folder, exitFailure)
-      print(`=== ${step.name}: ${failure ?? 'passed'} (${secondsSince(startedAt)})`)
+      const cpuSeconds = this.#takeCpuSeconds()
+      const name = step.isBackground ? `${step.name} (background)` : step.name
+      this.#stepTimings.push({ name, wallSeconds: (performance.now() - startedAt) / 1000, cpuSeconds })
+      const cpu = cpuSeconds === undefined ? '' : `, ${cpuSeconds.toFixed(1)} s of CPU time`
+      print(
+        `=== ${step.name}: ${failure === undefined ? 'passed' : `FAILED: ${failure}`} (${secondsSince(startedAt)}${cpu})`,
+      )
       if (failure === undefined) continue
-      this.#failures.push(`The step '${step.name}' failed: ${failure}`)
+      this.#failures.push(`The step '${step.name}' failed: ${failure}`, ...details)
       if (!keepGoing) this.#stop('SIGTERM')
     }
   }
 
-  /** The output of a background step is printed when the step ends, so that it stays in one piece. */
-  async #runStep(step: Step, folder: string): Promise<string | undefined> {
+  /** Returns the CPU time of the step that has just exited. The system adds that time to the total at the exit. */
+  #takeCpuSeconds(): number | undefined {
+    const total = childrenCpuSeconds()
+    if (total === undefined) return undefined
+    const seconds = total - this.#countedCpuSeconds
+    this.#countedCpuSeconds = total
+    return seconds
+  }
+
+  /**
+   * The output of a background step is printed when the step ends, so that it stays in one piece. Failed Vitest tests
+   * are always printed immediately.
+   */
+  async #runStep(step: Step, folder: string): Promise<Outcome> {
     const { print } = this.#options
-    const log = join(folder, 'output.log')
-    const output = step.isBackground && this.#hasForegroundWork ? openSync(log, 'a') : 'inherit'
+    const isBackground = step.isBackground && this.#hasForegroundWork
+    const output: string[] = []
+    const failedTests: string[] = []
+    const finishOutput = followLines(outputIn(folder), line => {
+      output.push(line)
+      if (!isBackground) print(line)
+    })
+    const finishEvents = followLines(eventsIn(folder), line => {
+      const event = JSON.parse(line) as VitestEvent
+      if ('failure' in event) {
+        failedTests.push(event.failure)
+        print(event.failure)
+      } else this.#fileTimings.push({ ...event, name: `${event.name} (${step.name})` })
+    })
+    if (!isBackground) print(`\n=== ${step.name}`)
+    const child = this.#spawn(step, folder)
+    if (isBackground) child.runInBackground()
+    else child.runInForeground()
+    this.#running.add(child)
+    const exitFailure = await child.failure
+    this.#running.delete(child)
+    finishOutput()
+    finishEvents()
+    if (this.#isStopped) this.#failures.push(...failedTests)
+    else if (isBackground) print(`\n=== ${step.name}, in the background\n${output.join('\n')}`)
+    return { exitFailure, details: failedTests.length > 0 ? failedTests : failureExcerpt(output) }
+  }
+
+  #spawn(step: Step, folder: string): StepProcess {
     const args = step.isVitest ? [...step.args, ...reportFlags(reportIn(folder))] : step.args
     // Tests start hundreds of processes. The steps share a compile cache, a thread bundle and the packed package.
     const env = {
@@ -96,20 +160,12 @@ export class SuiteRun {
       NODE_COMPILE_CACHE: join(this.#scratch, 'compiled'),
       TEST_THREAD_BUNDLE: join(this.#scratch, 'threads'),
       TEST_PACK_DIRECTORY: join(this.#scratch, 'packed'),
+      TEST_EVENT_FILE: eventsIn(folder),
     }
-    if (output === 'inherit') print(`\n=== ${step.name}`)
+    const output = openSync(outputIn(folder), 'a')
     const child = new StepProcess({ ...step, args }, env, output)
-    if (output === 'inherit') child.runInForeground()
-    else child.runInBackground()
-    this.#running.add(child)
-    const failure = await child.failure
-    this.#running.delete(child)
-    if (output !== 'inherit') {
-      closeSync(output)
-      if (!this.#isStopped)
-        print(`\n=== ${step.name}, in the background\n${readFileSync(log, 'utf8').trimEnd()}`)
-    }
-    return failure
+    closeSync(output)
+    return child
   }
 
   /** Adds a finished step to the totals. Returns the reason if the step failed. */
@@ -119,8 +175,7 @@ export class SuiteRun {
       return exitFailure
     }
     try {
-      const { counts, failures } = readReport(reportIn(folder))
-      this.#failures.push(...failures)
+      const counts = readCounts(reportIn(folder))
       this.#counts.passed += counts.passed
       this.#counts.skipped += counts.skipped
       // An error outside any test shows only in the exit code.
@@ -134,14 +189,29 @@ export class SuiteRun {
 
   /** Repeats the failures, because a CI system may keep only the end of the output. */
   #printSummary(duration: string): void {
-    const { print } = this.#options
+    const { print, slowestCount, leftOut } = this.#options
     const { passed, failed, skipped } = this.#counts
+    if (this.#fileTimings.length > 0) {
+      print(formatSlowest('Slowest files by wall time', this.#fileTimings, 'wallSeconds', slowestCount))
+      print(formatSlowest('Slowest files by CPU time', this.#fileTimings, 'cpuSeconds', slowestCount))
+    }
+    print(formatSlowest('Steps', this.#stepTimings, 'wallSeconds'))
+    if (leftOut.length > 0)
+      print(`\nGroups left out: ${leftOut.join(', ')}. \`npm run test:all\` runs everything.`)
     if (skipped > 0)
       print('\nThe skipped tests need another operating system, or a tool that is not installed.')
     if (failed > 0) print(`\nFAILED after ${duration}:\n${this.#failures.join('\n')}`)
     else print(`\nAll steps passed in ${duration}.`)
     print(`${passed} passed, ${failed} failed${skipped > 0 ? `, ${skipped} skipped` : ''}`)
   }
+}
+
+function outputIn(folder: string): string {
+  return join(folder, 'output.log')
+}
+
+function eventsIn(folder: string): string {
+  return join(folder, 'events.jsonl')
 }
 
 function reportIn(folder: string): string {

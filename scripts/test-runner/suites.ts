@@ -1,10 +1,16 @@
-/** The steps of the quick and the long suite. docs/internals/testing.md describes them. */
+/**
+ * Divides the tests into parts: the quick suite, the core suite and the groups. Each test belongs to exactly one part.
+ * docs/internals/testing.md describes the parts and their steps.
+ */
 
 import { globSync } from 'node:fs'
 import { sep } from 'node:path'
+import { GROUPS, matchesAny } from './groups.ts'
+import { SLOW_FILES } from './slow-files.ts'
 import { ROOT, type Step } from './step.ts'
 
-const LONG_TESTS = '**/*.long.test.ts'
+export const PARTS: readonly string[] = ['quick', 'core', ...GROUPS.map(({ name }) => name)]
+
 /** Long tests in these folders use virtual time or only compute, so they can run in the background. */
 const CPU_BOUND = /^test\/(?:sim|testing|model|protocols|engine|architecture)\//
 /** These files start real nodes, whose calls have real-time deadlines, unlike the rest of their folders. */
@@ -13,77 +19,121 @@ const WITH_REAL_NODES = new Set([
   'test/engine/requests/queries.long.test.ts',
 ])
 
-const longFiles = Object.groupBy(
-  globSync(`{test,examples}/${LONG_TESTS}`, { cwd: ROOT, exclude: ['**/node_modules'] }).map(file =>
-    file.replaceAll(sep, '/'),
-  ),
-  file => {
-    if (file.startsWith('test/pack/')) return 'pack'
-    return CPU_BOUND.test(file) && !WITH_REAL_NODES.has(file) ? 'cpuBound' : 'realTime'
-  },
-) as Record<'pack' | 'cpuBound' | 'realTime', string[]>
+const TEST_FILES = globSync('{test,examples}/**/*.test.ts', { cwd: ROOT, exclude: ['**/node_modules'] })
+  .map(file => file.replaceAll(sep, '/'))
+  .map(file => ({ file, ...placeOf(file) }))
 
 /** Mutants of each kind that the first seeds detect. `npm run sim -- --mutants` runs all mutants. */
 const QUICK_MUTANTS =
   'replay-stops-early,credit-leak,recurrence-from-now,follow-ups-dropped,follow-up not relayed,requestId forgotten'
 
-const BUNDLE = script('bundle', 'scripts/test-runner/bundle-threads.ts')
-
-export const QUICK_SUITE: readonly Step[] = [
-  typeCheck('types:source', '.'),
-  typeCheck('types:viewer', 'sim/viewer/browser'),
-  typeCheck('types:dashboard', 'dashboard'),
-  script('lint', 'node_modules/@biomejs/biome/bin/biome check --error-on-warnings .'),
-  BUNDLE,
-  vitest('unit', ['--exclude', LONG_TESTS]),
-  {
-    name: 'mutants',
-    args: ['sim/main.ts', '--mutants', '--mutant', QUICK_MUTANTS, '--seeds', '20', '--minutes', '1'],
-    isBackground: true,
-  },
-  simulation('sim:node', '--seed 1 --seeds 40 --minutes 0.3'),
-  simulation('sim:mesh', '--mesh --seed 1 --seeds 12 --minutes 0.15'),
-]
-
-export const LONG_SUITE: readonly Step[] = [
-  BUNDLE,
-  // These tests rebuild `dist`, so they cannot run beside the real-time tests.
-  vitest('pack', [...longFiles.pack, '--maxWorkers', '2']),
-  { ...script('released', 'test/released/main.mjs'), timeoutMinutes: 40 },
-  script('terminal', 'test/terminal/main.ts', ['tmux']),
-  script('browser:viewer', 'test/sim/viewer/browser.ts', ['chromium']),
-  script('browser:nodes', 'test/dashboard/nodes.ts', ['chromium']),
-  script('browser:search', 'test/dashboard/search.ts', ['chromium']),
-  script('browser:changes', 'test/dashboard/changes.ts', ['chromium']),
-  script('browser:forecast', 'test/dashboard/forecast.ts', ['chromium']),
-  script('browser:outage', 'test/dashboard/outage.ts', ['chromium']),
-  script('browser:task-page', 'test/dashboard/task-page.ts', ['chromium']),
-  script('browser:scenes', 'test/dashboard/scenes.ts', ['chromium']),
-  crash('crash:level', '--kills 9'),
-  crash('crash:postgres', '--kills 9 --store postgres', ['pg_ctlcluster']),
-  crash('crash:redis', '--kills 9 --store redis', ['redis-server']),
-  crash('crash:mongodb', '--kills 5 --store mongodb', ['mongod']),
-  crash('crash:mongodb-cluster', '--kills 6 --store mongodb --servers 3', ['mongod']),
-  crash('crash:etcd', '--kills 5 --store etcd', ['etcd']),
-  crash('crash:etcd-cluster', '--kills 6 --store etcd --servers 3', ['etcd']),
-  script('partitions', 'test/soak/main.ts mesh-partitions --scenario short', ['unshare', 'ip', 'nft']),
-  // This step leaves the least CPU time idle. It comes last, when most background work is done.
-  vitest('real-time', longFiles.realTime),
-
-  {
+/** Returns the steps of the given parts, in the order of execution. */
+export function stepsOf(parts: readonly string[]): Step[] {
+  const only = (part: string, ...steps: Step[]): Step[] => (parts.includes(part) ? steps : [])
+  // The parts share their Vitest steps, so that a small group does not leave workers idle.
+  const testFiles = (name: string, ...flags: string[]): Step[] => {
+    const files = TEST_FILES.filter(({ part, step }) => step === name && parts.includes(part))
+    return files.length === 0 ? [] : [vitest(name, [...files.map(({ file }) => file), ...flags])]
+  }
+  const foreground = [
+    ...only(
+      'quick',
+      typeCheck('types:source', '.'),
+      typeCheck('types:viewer', 'sim/viewer/browser'),
+      typeCheck('types:dashboard', 'dashboard'),
+      script('lint', 'node_modules/@biomejs/biome/bin/biome check --error-on-warnings .'),
+    ),
+    script('bundle', 'scripts/test-runner/bundle-threads.ts'),
+    ...testFiles('unit'),
+    ...testFiles('slow'),
+    // These tests rebuild `dist`, so they cannot run beside the real-time tests.
+    ...testFiles('pack', '--maxWorkers=2'),
+    ...only('core', released('core')),
+    ...only('older-apis', released('older-apis')),
+    ...only('manual', script('terminal', 'test/terminal/main.ts', ['tmux'])),
+    ...only(
+      'browser',
+      script('browser:viewer', 'test/sim/viewer/browser.ts', ['chromium']),
+      script('browser:nodes', 'test/dashboard/nodes.ts', ['chromium']),
+      script('browser:search', 'test/dashboard/search.ts', ['chromium']),
+      script('browser:changes', 'test/dashboard/changes.ts', ['chromium']),
+      script('browser:forecast', 'test/dashboard/forecast.ts', ['chromium']),
+      script('browser:outage', 'test/dashboard/outage.ts', ['chromium']),
+      script('browser:task-page', 'test/dashboard/task-page.ts', ['chromium']),
+      script('browser:scenes', 'test/dashboard/scenes.ts', ['chromium']),
+    ),
+    ...only(
+      'core',
+      crash('crash:level', '--kills 9'),
+      crash('crash:postgres', '--kills 9 --store postgres', ['pg_ctlcluster']),
+      crash('crash:redis', '--kills 9 --store redis', ['redis-server']),
+      script('partitions', 'test/soak/main.ts mesh-partitions --scenario short', ['unshare', 'ip', 'nft']),
+    ),
+    ...only(
+      'mongodb',
+      crash('crash:mongodb', '--kills 5 --store mongodb', ['mongod']),
+      crash('crash:mongodb-cluster', '--kills 6 --store mongodb --servers 3', ['mongod']),
+    ),
+    ...only(
+      'etcd',
+      crash('crash:etcd', '--kills 5 --store etcd', ['etcd']),
+      crash('crash:etcd-cluster', '--kills 6 --store etcd --servers 3', ['etcd']),
+    ),
+    // This step leaves the least CPU time idle. It comes last, when most background work is done.
+    ...testFiles('real-time'),
+  ]
+  const background = [
+    ...only('quick', simulation('sim:mesh', '--mesh --seed 1 --seeds 12 --minutes 0.15')),
     // A background test may get almost no CPU time, so only the step has a timeout.
-    ...vitest('cpu-bound', [...longFiles.cpuBound, '--maxWorkers=2', '--testTimeout=0', '--hookTimeout=0']),
-    isBackground: true,
-  },
-  { ...script('docs', 'scripts/docs.mjs check'), isBackground: true },
-  simulation('sim:more-nodes', '--seed 41 --seeds 120 --minutes 0.3'),
-  simulation('sim:more-meshes', '--mesh --seed 13 --seeds 128 --minutes 0.15'),
-  simulation('sim:strict', '--mesh --mix strict-storm --seed 32 --seeds 40 --minutes 0.15'),
-  simulation('sim:flow', '--mesh --mix flow-storm --seed 1 --seeds 20 --minutes 0.2'),
-  simulation('sim:timing', '--mesh --mix timing-storm --seed 1 --seeds 10 --minutes 1 --nodes 4'),
-  simulation('sim:periods', '--mesh --mix period-storm --seed 1 --seeds 3 --minutes 1 --nodes 3'),
-  simulation('sim:one-member', '--mesh --mix timing-crash --seed 1 --seeds 40 --minutes 1 --nodes 1'),
-]
+    ...testFiles('cpu-bound', '--maxWorkers=2', '--testTimeout=0', '--hookTimeout=0'),
+    ...only(
+      'core',
+      {
+        name: 'mutants',
+        args: ['sim/main.ts', '--mutants', '--mutant', QUICK_MUTANTS, '--seeds', '20', '--minutes', '1'],
+      },
+      script('docs', 'scripts/docs.mjs check'),
+      simulation('sim:node', '--seed 1 --seeds 160 --minutes 0.3'),
+      simulation('sim:more-meshes', '--mesh --seed 13 --seeds 128 --minutes 0.15'),
+      simulation('sim:strict', '--mesh --mix strict-storm --seed 32 --seeds 40 --minutes 0.15'),
+      simulation('sim:flow', '--mesh --mix flow-storm --seed 1 --seeds 20 --minutes 0.2'),
+      simulation('sim:timing', '--mesh --mix timing-storm --seed 1 --seeds 10 --minutes 1 --nodes 4'),
+      simulation('sim:periods', '--mesh --mix period-storm --seed 1 --seeds 3 --minutes 1 --nodes 3'),
+      simulation('sim:one-member', '--mesh --mix timing-crash --seed 1 --seeds 40 --minutes 1 --nodes 1'),
+    ),
+  ]
+  return [...foreground, ...background.map(step => ({ ...step, isBackground: true }))]
+}
+
+/** Returns the steps for the names of parts and steps. The name "sim" also selects "sim:mesh". */
+export function stepsNamed(names: readonly string[]): Step[] {
+  const allSteps = stepsOf(PARTS)
+  const parts = names.filter(name => PARTS.includes(name))
+  const named = names
+    .filter(name => !PARTS.includes(name))
+    .flatMap(name => {
+      const found = allSteps.filter(step => step.name === name || step.name.startsWith(`${name}:`))
+      if (found.length === 0) throw new Error(`No suite, group or step is named "${name}".`)
+      return found
+    })
+  const selected = [...named, ...(parts.length > 0 ? stepsOf(parts) : [])]
+  return allSteps.flatMap(({ name }) => selected.find(step => step.name === name) ?? [])
+}
+
+function placeOf(file: string): { part: string; step: string } {
+  if (SLOW_FILES.includes(file)) return { part: 'core', step: 'slow' }
+  if (!file.endsWith('.long.test.ts')) return { part: 'quick', step: 'unit' }
+  const part = GROUPS.find(({ tests }) => matchesAny(file, tests))?.name ?? 'core'
+  if (file.startsWith('test/pack/')) return { part, step: 'pack' }
+  return { part, step: CPU_BOUND.test(file) && !WITH_REAL_NODES.has(file) ? 'cpu-bound' : 'real-time' }
+}
+
+function released(selection: string): Step {
+  return {
+    ...script(`released:${selection}`, `test/released/main.mjs --${selection}`),
+    timeoutMinutes: 40,
+  }
+}
 
 function script(name: string, command: string, needs: readonly string[] = []): Step {
   return { name, args: command.split(' '), needs }
@@ -103,7 +153,7 @@ function vitest(name: string, args: readonly string[]): Step {
 }
 
 function simulation(name: string, flags: string): Step {
-  return { ...script(name, `sim/main.ts ${flags} --jobs 2`), isBackground: true }
+  return script(name, `sim/main.ts ${flags} --jobs 2`)
 }
 
 function crash(name: string, flags: string, needs?: readonly string[]): Step {

@@ -1,8 +1,11 @@
-/** Reads the test counts and failures from Vitest's JSON report. */
+/** Passes results from Vitest to the test runner: events during the run, and the test counts at its end. */
 
-import { readFileSync } from 'node:fs'
-import { relative } from 'node:path'
-import { ROOT } from './step.ts'
+import { appendFileSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { Timing } from './timings.ts'
+
+/** A failure's description, or the timing of a finished test file. */
+export type VitestEvent = { readonly failure: string } | Timing
 
 export interface Counts {
   passed: number
@@ -14,27 +17,29 @@ interface Report {
   readonly numPassedTests: number
   readonly numFailedTests: number
   readonly numTotalTests: number
-  readonly testResults: ReadonlyArray<{
-    readonly name: string
-    readonly assertionResults: ReadonlyArray<{ fullName: string; failureMessages: string[] | null }>
-  }>
 }
 
 export function reportFlags(file: string): string[] {
-  return ['--reporter=default', '--reporter=json', `--outputFile.json=${file}`]
+  const failureReporter = join(import.meta.dirname, 'failure-reporter.ts')
+  return [
+    '--reporter=default',
+    `--reporter=${failureReporter}`,
+    '--reporter=json',
+    `--outputFile.json=${file}`,
+  ]
+}
+
+/** Does nothing if Vitest was started without the test runner. */
+export function sendEvent(event: VitestEvent): void {
+  const file = process.env.TEST_EVENT_FILE
+  if (file !== undefined) appendFileSync(file, `${JSON.stringify(event)}\n`)
 }
 
 /** Throws if the report is missing, or does not show that a test ran. */
-export function readReport(file: string): { counts: Counts; failures: string[] } {
+export function readCounts(file: string): Counts {
   const report = JSON.parse(readFileSync(file, 'utf8')) as Report
   const { numPassedTests: passed, numFailedTests: failed, numTotalTests: total } = report
   if (![passed, failed, total].every(Number.isInteger)) throw new Error("Vitest's report has no counts")
   if (passed + failed === 0) throw new Error('Vitest ran no tests')
-  const failures = report.testResults.flatMap(({ name, assertionResults }) =>
-    assertionResults.flatMap(({ fullName, failureMessages }) => {
-      const excerpt = failureMessages?.[0]?.split('\n', 3).join('\n').slice(0, 600)
-      return excerpt === undefined ? [] : `failed: ${relative(ROOT, name)}: ${fullName}\n${excerpt}`
-    }),
-  )
-  return { counts: { passed, failed, skipped: total - passed - failed }, failures }
+  return { passed, failed, skipped: total - passed - failed }
 }

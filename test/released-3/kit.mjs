@@ -50,7 +50,7 @@ export async function runGroups(only = process.env.ONLY) {
   process.on('uncaughtException', error => stray.push(error))
   const report = (name, error) =>
     console.log(
-      `${name}: ${String(error?.message ?? error)
+      `FAILED: ${name}: ${String(error?.message ?? error)
         .trim()
         .replace(/\s*\n\s*/g, ' ')
         .slice(0, 2000)}`,

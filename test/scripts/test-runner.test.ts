@@ -1,11 +1,9 @@
-import { existsSync, globSync, mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join, sep } from 'node:path'
+import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
-import { SLOWEST_FILES } from '../../scripts/test-runner/sequencer.ts'
 import { ROOT, type Step } from '../../scripts/test-runner/step.ts'
 import { type SuiteOptions, SuiteRun } from '../../scripts/test-runner/suite-run.ts'
-import { LONG_SUITE } from '../../scripts/test-runner/suites.ts'
 
 const HANG = 'setInterval(() => {}, 1000)'
 const FAIL = 'process.exit(3)'
@@ -22,6 +20,8 @@ async function execute(steps: Step[], options: Partial<SuiteOptions> = {}, signa
   const run = new SuiteRun({
     keepGoing: false,
     requireTools: false,
+    slowestCount: 10,
+    leftOut: [],
     print: text => lines.push(text),
     ...options,
   })
@@ -86,18 +86,71 @@ test.each([
 ])(
   'counts a Vitest run with %s',
   async (_, [numPassedTests, numFailedTests, numTotalTests], code, lastLine) => {
-    const report = JSON.stringify({ numPassedTests, numFailedTests, numTotalTests, testResults: [] })
+    const report = JSON.stringify({ numPassedTests, numFailedTests, numTotalTests })
     const program = `fs.writeFileSync(process.argv.at(-1).split('=')[1], '${report}'); process.exit(${code})`
     expect(await execute([step(program, { isVitest: true })])).toMatchObject({ lastLine })
   },
 )
 
-test('each long test file belongs to exactly one step', () => {
-  const files = globSync('test/**/*.long.test.ts', { cwd: ROOT }).map(file => file.replaceAll(sep, '/'))
-  const listed = LONG_SUITE.flatMap(({ args }) => args).filter(arg => files.includes(arg))
-  expect(listed.sort()).toEqual(files.sort())
+test('a failing script ends the run with its first error and its last lines', async () => {
+  const noise = 'for (let i = 0; i < 100; i++) console.log("passed", i);'
+  const script = `${noise} console.log('seed 7 FAILED'); ${noise} process.stdout.write('the end'); ${FAIL}`
+  const { output } = await execute([step(script)])
+  expect(output.split('FAILED after')[1]).toMatch(
+    /exit code 3\nseed 7 FAILED\n.*\nthe end\n0 passed, 1 failed$/s,
+  )
 })
 
-test('the files that start first exist', () => {
-  expect(SLOWEST_FILES.filter(file => !existsSync(join(ROOT, file)))).toEqual([])
+test('a failed test in the background is printed while its step still runs', async () => {
+  const failing = `fs.appendFileSync(process.env.TEST_EVENT_FILE, '{"failure":"FAILED: early"}\\n'); ${HANG}`
+  const lines: string[] = []
+  const run = new SuiteRun({
+    keepGoing: true,
+    requireTools: false,
+    slowestCount: 0,
+    leftOut: [],
+    print: text => lines.push(text),
+  })
+  const finished = run.execute([step(HANG), step(failing, { isBackground: true })])
+  onTestFinished(async () => {
+    run.interrupt('SIGTERM')
+    await finished
+  })
+  await expect.poll(() => lines).toContain('FAILED: early')
+})
+
+test('a Vitest run ends with the message of each failed test, hook, import and unhandled error', async () => {
+  const folder = mkdtempSync(join(tmpdir(), 'carillon-runner-'))
+  onTestFinished(() => rmSync(folder, { recursive: true }))
+  const setupFiles = [join(ROOT, 'scripts/test-runner/measure-file.ts')]
+  writeFileSync(
+    join(folder, 'vitest.config.mjs'),
+    `export default ${JSON.stringify({ test: { globals: true, setupFiles } })}`,
+  )
+  writeFileSync(join(folder, 'import.test.js'), "throw new Error('bad import')")
+  writeFileSync(
+    join(folder, 'sum.test.js'),
+    `test('adds', () => expect(1 + 1).toBe(3))
+    test('rejects', () => new Promise(resolve => { Promise.reject(new Error('stray')); setTimeout(resolve) }))
+    describe('server', () => { beforeAll(() => { throw new Error('bad hook') }); test('starts', () => {}) })`,
+  )
+  const args = ['node_modules/vitest/vitest.mjs', 'run', '--root', folder]
+  const [log, summary] = (await execute([{ name: 'a', args, isVitest: true }])).output.split('FAILED after')
+  expect(log).toMatch(/by CPU time\n +[\d.]+ +[\d.]+ .*sum.test.js \(a\)/)
+  expect(summary).toMatch(/sum.test.js: adds\nAssertionError: expected 2 to be 3.*\n +at .*sum.test.js:1:/)
+  expect(summary).toContain('sum.test.js: server\nError: bad hook')
+  expect(summary).toContain('import.test.js\nError: bad import')
+  expect(summary).toContain('sum.test.js\nError: stray')
+})
+
+test.runIf(process.platform === 'linux')('the summary gives each step its own CPU time', async () => {
+  const busy = step('while (process.cpuUsage().user < 400_000) new Array(1e5).fill(0)', { name: 'busy' })
+  const { output } = await execute([busy, step(PASS, { name: 'idle' })])
+  const cpuSeconds = (name: string) => Number(output.match(new RegExp(`([\\d.]+)  ${name}`))?.[1])
+  expect(cpuSeconds('busy')).toBeGreaterThanOrEqual(0.4)
+  expect(cpuSeconds('idle')).toBeLessThan(cpuSeconds('busy'))
+})
+
+test('the summary names the groups that were left out', async () => {
+  expect((await execute([], { leftOut: ['etcd', 'cli'] })).output).toContain('Groups left out: etcd, cli.')
 })

@@ -1,5 +1,5 @@
 /**
- * `npm run soak -- NAME` runs a test that takes too long for `npm run test:all`. The latest totals are in
+ * `npm run soak -- NAME` runs a test that takes too long for `npm run test:all`. The tests are listed in
  * docs/internals/testing.md.
  */
 

@@ -9,10 +9,11 @@
  */
 
 import { execFile } from 'node:child_process'
-import { mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { delimiter, dirname, join } from 'node:path'
 import { promisify } from 'node:util'
+import { tarball } from '../pack/project.ts'
 import { PAGES, textOf } from '../readme/pages.ts'
 import { Terminal } from './tmux.ts'
 import { difference, filesOf, kindsOf, type Step, stepsOf } from './transcript.ts'
@@ -112,17 +113,12 @@ function withoutNpm({ command }: Step, printed: readonly string[]): readonly str
 
 /** Packs the package, and installs it as a user does; returns the folder of its command. */
 async function install(): Promise<string> {
-  const packed = join(scratch, 'packed')
   const prefix = join(scratch, 'prefix')
-  mkdirSync(packed)
   mkdirSync(prefix)
   const env = Object.fromEntries(
     Object.entries(process.env).filter(([name]) => !/^npm_(?!config_)|^npm_config_local_prefix$/.test(name)),
   )
-  await run('npm', ['pack', '--pack-destination', packed], { cwd: ROOT, env })
-  const [tarball] = readdirSync(packed)
-  if (tarball === undefined) throw new Error('npm pack made no tarball')
-  await run('npm', ['install', '--global', '--prefix', prefix, '--prefer-offline', join(packed, tarball)], {
+  await run('npm', ['install', '--global', '--prefix', prefix, '--prefer-offline', await tarball(scratch)], {
     cwd: scratch,
     env,
   })
