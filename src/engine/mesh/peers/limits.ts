@@ -1,13 +1,7 @@
-/**
- * Adapts the mesh for rate and concurrency limits (engine/limits/limits.ts). A limit's coordinator is the owner of its
- * key's range.
- */
-
-import { parseJson } from '../../../model/wire/frame.ts'
-import type { PermitsResponse } from '../../../model/wire/limits.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
 import type { LimitsMesh } from '../../limits/limit-peers.ts'
+import { askOnLink } from './ask.ts'
 import type { PeerLink } from './links.ts'
 
 interface LimitsMeshParts {
@@ -66,11 +60,7 @@ export function createLimitsMesh({
     send: (node, request, done) => {
       const peer = link(node)
       if (peer === undefined || peer.isFull) return done(undefined)
-      peer.call(request, {
-        answered: json => done(parseJson(json) as PermitsResponse),
-        refused: () => done(undefined),
-        lost: () => done(undefined),
-      })
+      askOnLink(peer, request, done)
     },
   }
 }
