@@ -1,8 +1,8 @@
 /** Reads the tasks of a mesh, with their pending messages, as lines of a backup. */
 
 import { isFollowUpId } from '../../model/task/derived-ids.ts'
-import { isNotice } from '../../model/task/notices.ts'
 import { paginate } from '../../model/task/options/run-filter.ts'
+import { recordKind } from '../../model/task/record-kind.ts'
 import { zoneOf } from '../../model/task/schedule/zone.ts'
 import type { RunView, TaskView } from '../../model/task/views.ts'
 import { dependencyIdsOf, isDependencySchedule } from '../../model/task/when.ts'
@@ -54,7 +54,7 @@ export async function* linesOfSnapshot(node: RemoteNode, cut: BackupSnapshotSet)
 /** The fallback for nodes that do not support snapshots. Each task is read at a different time. */
 export async function* linesWithoutSnapshot(node: RemoteNode): AsyncGenerator<BackupLine> {
   for await (const view of node.tasks({ whole: true }))
-    if (!isNotice(view)) yield* linesOfTask(node, { view })
+    if (recordKind(view) !== 'notice') yield* linesOfTask(node, { view })
 }
 
 /**

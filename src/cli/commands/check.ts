@@ -10,7 +10,7 @@ import { inheritableNodeFlags } from '../../adapters/threads/node-flags.ts'
 import { CheckTally, SANDBOX_ERROR_TEXT, type StoredTask } from '../../api/steps/replay-check.ts'
 import { printable } from '../../lib/text.ts'
 import type { ExportedTask } from '../../model/task/options/export.ts'
-import { isChunkTask } from '../../model/task/steps/chunks.ts'
+import { recordKind } from '../../model/task/record-kind.ts'
 import { CliError, EXIT, omitUndefined, usageError } from '../arguments.ts'
 import type { CheckResponse } from '../check-host.ts'
 import type { CommandContext } from '../context.ts'
@@ -130,7 +130,7 @@ async function* batchesOf(
   let pieces: Record<string, string> = {}
   let length = 0
   for await (const { id = '', name, record, payload } of lines) {
-    if (isChunkTask({ id, name })) {
+    if (recordKind({ id, name }) === 'chunk') {
       pieces[id] = String(payload)
       length += String(payload).length
     }

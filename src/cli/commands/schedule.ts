@@ -8,13 +8,13 @@ import type { ScheduledBody } from '../../api/contracts/common-calls.ts'
 import { nearest } from '../../lib/nearest.ts'
 import { printable } from '../../lib/text.ts'
 import type { AnyTaskOptions, RetryOptions } from '../../model/task/options/options.ts'
+import { RESERVED_HANDLERS } from '../../model/task/record-kind.ts'
 import { indexCalendars } from '../../model/task/schedule/calendars/calendar.ts'
 import type { CalendarOptions } from '../../model/task/schedule/calendars/options.ts'
 import { parseInterval } from '../../model/task/schedule/cron-advice.ts'
 import { quartzInterpretation } from '../../model/task/schedule/foreign/cron-fields.ts'
 import { PERIODS } from '../../model/task/schedule/period.ts'
 import type { RecurringSchedule } from '../../model/task/schedule/schedule.ts'
-import { CHUNK_TASK_NAME } from '../../model/task/steps/chunks.ts'
 import { dependencyIdsOf, describeDependencies, isDependencySchedule } from '../../model/task/when.ts'
 import { CliError, EXIT, omitUndefined, parseDurationArg, parseJsonArg, usageError } from '../arguments.ts'
 import { reportLines } from '../calendar-report.ts'
@@ -299,7 +299,7 @@ async function scheduleFile(context: CommandContext, path: string): Promise<numb
     await checkHandlers(
       context,
       node,
-      handlerNames(tasks).filter(name => name !== CHUNK_TASK_NAME),
+      handlerNames(tasks).filter(name => name !== RESERVED_HANDLERS.chunk),
     )
   await requireImportRole(node, tasks)
   if (calendars.length > 0) await addCalendars(context, node, calendars)

@@ -7,23 +7,21 @@ import {
   isCancelNotice,
   isChunkDeletionNotice,
   isInheritanceNotice,
-  isNotice,
   isOutcomeInquiry,
   noticeTargetOf,
 } from '../../model/task/notices.ts'
 import { TaskRecord } from '../../model/task/record.ts'
-import { isStaged, type StagedItem, stagedBytes, stagedItems } from '../../model/task/staged.ts'
-import { isChunkTask } from '../../model/task/steps/chunks.ts'
+import { isHidden, recordKind } from '../../model/task/record-kind.ts'
+import { type StagedItem, stagedBytes, stagedItems } from '../../model/task/staged.ts'
 import { START_PREFIX_BYTES } from '../../model/task/versions.ts'
 import type { TaskView } from '../../model/task/views.ts'
 import { isDependencySchedule } from '../../model/task/when.ts'
 import type { BackupPage, BackupReadRequest, BackupTask, Notice } from '../../model/wire/backup.ts'
-import { isHidden } from '../../model/wire/settings.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { TaskCalendarRules } from '../runs/schedule-exceptions.ts'
 import { taskView } from '../runs/views.ts'
-import { decodeMarker, isMarker, isPairable } from '../runs/when/markers.ts'
+import { decodeMarker, isPairable } from '../runs/when/markers.ts'
 import {
   classOf,
   copyForHistory,
@@ -60,7 +58,9 @@ export async function readBackupPage(
   if (piece !== undefined) {
     const record = await snapshot.get(store.rangeOf(piece), piece)
     const tasks =
-      record !== undefined && isChunkTask(record.definition) ? [{ view: taskView(record, undefined) }] : []
+      record !== undefined && recordKind(record.definition) === 'chunk'
+        ? [{ view: taskView(record, undefined) }]
+        : []
     return { tasks, notices: [], completions: [], lastRuns: [], after: null }
   }
   const from = after === undefined ? { range: 0, id: '' } : parseTaskCursor(after)
@@ -89,8 +89,8 @@ async function pageOf(
   records: readonly LiveRecord[],
   after: string | null,
 ): Promise<BackupPage> {
-  const visible = records.filter(({ id, definition }) => !isHidden(id) && !isChunkTask(definition))
-  const tasks = visible.filter(({ definition }) => !isNotice(definition))
+  const visible = records.filter(({ id }) => !isHidden(id))
+  const tasks = records.filter(({ definition }) => recordKind(definition) === 'task')
   const listed = await withNextRuns(
     parts.exceptions,
     tasks.map(record => ({ view: listedView(parts.store, record, true), times: record })),
@@ -105,11 +105,13 @@ async function pageOf(
     notices: visible
       .filter(
         ({ definition }) =>
-          isNotice(definition) && !isInheritanceNotice(definition) && !isOutcomeInquiry(definition),
+          recordKind(definition) === 'notice' &&
+          !isInheritanceNotice(definition) &&
+          !isOutcomeInquiry(definition),
       )
       .map(record => ({ to: noticeTargetOf(record.id), notice: noticeOf(record) })),
     completions: records
-      .filter(({ definition }) => isMarker(definition))
+      .filter(({ definition }) => recordKind(definition) === 'marker')
       .map(decodeMarker)
       .filter(isPairable)
       .map(({ to, from, at, scheduledAt, periods, stamp: [life] }) => ({
@@ -131,7 +133,7 @@ async function pageOf(
  */
 function stagedFollowUps(records: readonly LiveRecord[]): StagedItem<LiveRecord>[] {
   return stagedItems(
-    records.filter(({ definition }) => isStaged(definition)),
+    records.filter(({ definition }) => recordKind(definition) === 'staged'),
     'follow-up',
   )
 }

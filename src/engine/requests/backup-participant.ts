@@ -4,7 +4,8 @@
  */
 
 import { waitUntil } from '../../lib/try-again.ts'
-import { isStaged, stagedItems } from '../../model/task/staged.ts'
+import { recordKind } from '../../model/task/record-kind.ts'
+import { stagedItems } from '../../model/task/staged.ts'
 import type { BackupPage, BackupReadRequest, BackupStep, NodeSnapshot } from '../../model/wire/backup.ts'
 import type { CallResponses, MeshCalls } from '../../model/wire/calls.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
@@ -139,7 +140,9 @@ export class BackupParticipant {
   #inheritedIntents(range: number): LiveRecord[] {
     const { store } = this.#parts
     if (store.mesh.drafts.in(range) !== undefined) return []
-    const staged = [...store.rangeRecords(range)].filter(({ definition }) => isStaged(definition))
+    const staged = [...store.rangeRecords(range)].filter(
+      ({ definition }) => recordKind(definition) === 'staged',
+    )
     return stagedItems(staged, 'intent').flatMap(({ parts }) => parts)
   }
 

@@ -12,9 +12,9 @@ import {
   mergeHangingRuns,
   NONBLOCKING_HUNG_MS_MIN,
 } from '../../model/task/hanging.ts'
+import { isHidden } from '../../model/task/record-kind.ts'
 import type { Recurrence } from '../../model/task/schedule/recurrence.ts'
 import { parsedPayload, taskLabel } from '../../model/task/task-label.ts'
-import { isHidden } from '../../model/wire/settings.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { Success } from '../store/history/last-successes.ts'
 import type { TaskStore } from '../store/task-store.ts'

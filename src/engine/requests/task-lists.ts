@@ -3,14 +3,12 @@
  * (store/history). They are merged with the records in one order, so a cursor works for both.
  */
 
-import { isNotice } from '../../model/task/notices.ts'
 import type { Run } from '../../model/task/record.ts'
+import { recordKind } from '../../model/task/record-kind.ts'
 import { CONSECUTIVE_FAILURES_MAX, type RunEnd } from '../../model/task/states.ts'
-import { isChunkTask } from '../../model/task/steps/chunks.ts'
 import { isExhaustedTombstone } from '../../model/task/transitions.ts'
 import type { LastRun, TaskView } from '../../model/task/views.ts'
 import type { TaskFilter } from '../../model/wire/calls.ts'
-import { isHidden } from '../../model/wire/settings.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import { referencedChunkIds } from '../runs/steps/result-chunks.ts'
 import { endedTaskView, taskView } from '../runs/views.ts'
@@ -103,8 +101,8 @@ export class EndedTasks {
   }
 }
 
-export function isListed({ id, definition }: LiveRecord): boolean {
-  return !isHidden(id) && !isNotice(definition) && !isChunkTask(definition)
+export function isListed({ definition }: LiveRecord): boolean {
+  return recordKind(definition) === 'task'
 }
 
 export function compareKeys(a: RecordKey, b: RecordKey): number {

@@ -33,6 +33,7 @@ import {
   restoredPauseNotices,
 } from '../../model/task/overridden.ts'
 import { isStrict } from '../../model/task/policy.ts'
+import { recordKind } from '../../model/task/record-kind.ts'
 import { inquiriesForDiscardedRetry, inquiriesForFinishedRetry } from '../../model/task/retried-children.ts'
 import type { Steps } from '../../model/task/steps.ts'
 import type { CopyVectors } from '../../protocols/replication/replica-host.ts'
@@ -41,7 +42,7 @@ import type { ApplyResult } from '../store/change-applier.ts'
 import type { EngineContext } from './context.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
-import { decodeMarker, encodeMarker, isMarker, runEndKey } from './when/markers.ts'
+import { decodeMarker, encodeMarker, runEndKey } from './when/markers.ts'
 import { type MissedCompletion, readMissedCompletions } from './when/missed-completions.ts'
 
 interface ReconciliationParts extends EngineContext {
@@ -75,7 +76,7 @@ export class PartitionReconciler {
     if (ignored !== undefined) this.#repairSupersededTask(ignored.loser, ignored.winner, copy?.receiver)
     if (record === undefined) return
     if (before !== undefined) this.#repairSupersededTask(before, record, copy?.sender)
-    if (isMarker(record.definition)) return this.#repairLateSubscription(record, copy)
+    if (recordKind(record.definition) === 'marker') return this.#repairLateSubscription(record, copy)
     if (conflict !== undefined) this.#repairConflict(record, conflict)
     if (firstResumedAt !== undefined && pausedBefore !== undefined) {
       const notices = restoredPauseNotices(record, pausedBefore, firstResumedAt, this.#parts.now())

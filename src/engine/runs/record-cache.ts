@@ -5,7 +5,7 @@
 
 import { type PayloadWeigher, weightOf } from '../../model/task/payload-weight.ts'
 import { NEVER } from '../../model/task/record.ts'
-import { isReceipt, isStaged } from '../../model/task/staged.ts'
+import { recordKind } from '../../model/task/record-kind.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
 import { DueLoader, type DueLoaderOptions } from '../timers/due-loader.ts'
@@ -16,7 +16,6 @@ import { isDue, OrderedTasks } from './in-order.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import { isPostponed, type LiveRecord, type LiveRun, startDeadlineOf } from './live-run.ts'
 import { isImmediate, OrderHorizon } from './order-horizon.ts'
-import { isMarker } from './when/markers.ts'
 
 interface RecordCacheOptions {
   readonly dueLoader: DueLoaderOptions
@@ -148,7 +147,8 @@ export class RecordCache {
     if (given.tenure?.isOpen === false) return
     const record = store.workingCopyOf(given)
     if (record !== given) this.disarm(given)
-    if (isStaged(record.definition) || isReceipt(record.definition)) return this.#parts.staged(record)
+    const kind = recordKind(record.definition)
+    if (kind === 'staged' || kind === 'receipt') return this.#parts.staged(record)
     this.#parts.events.deadlines.observe(record)
     if (this.#parts.lifecycle.when.observe(record)) return
     // A run that waits for queue capacity must stay in the backlog, because no timer would wake it.
@@ -247,7 +247,7 @@ export class RecordCache {
 
   /** Returns true if the record must stay in memory even though it is indexed. Otherwise, the caller may evict it. */
   mustStayInMemory(record: LiveRecord): boolean {
-    if (isMarker(record.definition)) return true
+    if (recordKind(record.definition) === 'marker') return true
     let isOpen = false
     for (const run of record.runs) {
       if (run.place !== 'idle') return true

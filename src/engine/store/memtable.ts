@@ -20,7 +20,7 @@ import {
   type Run,
   type TaskRecord,
 } from '../../model/task/record.ts'
-import { isStaged } from '../../model/task/staged.ts'
+import { recordKind } from '../../model/task/record-kind.ts'
 
 /** What remains of a dropped record until a flush deletes it from the index. */
 export type Tombstone = Pick<
@@ -170,7 +170,7 @@ export class Memtable<R extends Run> {
     record.gone = false
     if (!records.live.has(record)) records.live.add(record)
     if (matchesIndex) this.markPrunable(record)
-    if (isStaged(record.definition)) records.staged.add(record)
+    if (recordKind(record.definition) === 'staged') records.staged.add(record)
     if (record.outbox) {
       if (records.outbox.get(record.id) === undefined) this.#outboxCount++
       records.outbox.set(record.id, record)
@@ -198,7 +198,7 @@ export class Memtable<R extends Run> {
   mustRetain(record: TaskRecord<R>): boolean {
     if (!this.options.replicated) return false
     if (record.gone) return record.endedEntry?.isRead !== true
-    return record.outbox || isStaged(record.definition)
+    return record.outbox || recordKind(record.definition) === 'staged'
   }
 
   /** Returns the timestamp of the record's entry in the due-time index. */

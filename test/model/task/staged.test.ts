@@ -3,9 +3,8 @@ import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../sim/seeded-random.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
 import { CALLER_BYTES } from '../../../src/model/task/definition.ts'
+import { isHidden, recordKind } from '../../../src/model/task/record-kind.ts'
 import {
-  isReceipt,
-  isStaged,
   type StagedKind,
   stagedBytes,
   stagedDefinitions,
@@ -14,7 +13,6 @@ import {
   stagedPrefix,
   toSortableKeyPart,
 } from '../../../src/model/task/staged.ts'
-import { isHidden } from '../../../src/model/wire/settings.ts'
 
 const PART = 256 * 1024
 const KINDS = ['intent', 'report', 'follow-up', 'receipt'] as const
@@ -72,8 +70,8 @@ test('every staged id is hidden, and belongs to its range', () => {
 
 test.each(KINDS)('the kind %s is recognized by its definition', kind => {
   const found = recordsOf(kind, 'key', new Uint8Array(1)).map(({ definition }) => [
-    isReceipt(definition),
-    isStaged(definition),
+    recordKind(definition) === 'receipt',
+    recordKind(definition) === 'staged',
   ])
   expect(found).toEqual([[kind === 'receipt', kind !== 'receipt']])
 })

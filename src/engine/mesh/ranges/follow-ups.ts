@@ -3,7 +3,8 @@
  * creation.
  */
 
-import { isNotice, noticeTargetOf } from '../../../model/task/notices.ts'
+import { noticeTargetOf } from '../../../model/task/notices.ts'
+import { recordKind } from '../../../model/task/record-kind.ts'
 import type { FollowUp, FollowUpHost } from '../../../protocols/replication/replica-host.ts'
 import type { ScheduleCalls } from '../../requests/schedule.ts'
 import type { CommitLog, LogPosition } from '../../runs/commit-log.ts'
@@ -55,12 +56,12 @@ export function followUpsOf(
   // Deliver at-most-once and exactly-once follow-ups only if Raft has confirmed this node as the range's owner. Any
   // other node could resend one that was delivered long ago (engine/runs/strict/receipts.ts).
   const records = all.filter(({ range, definition }) => ownsTask({ range, definition }))
-  const notices = records.filter(({ definition }) => isNotice(definition))
+  const notices = records.filter(({ definition }) => recordKind(definition) === 'notice')
   if (notices.length === 0) return records.map(record => followUpOf(record, store))
   const { range } = notices[0] as LiveRecord
   const waiting = new Set(Array.from(store.outboxOf(range), ({ id }) => id))
   return records
-    .filter(({ id, definition }) => !isNotice(definition) || !waiting.has(noticeTargetOf(id)))
+    .filter(({ id, definition }) => recordKind(definition) !== 'notice' || !waiting.has(noticeTargetOf(id)))
     .map(record => followUpOf(record, store))
 }
 

@@ -1,10 +1,10 @@
 /** Tests tasks against the filter of a search, from their encoded bytes to their current state. */
 
+import { isHidden } from '../../../model/task/record-kind.ts'
 import { isRunEnd } from '../../../model/task/states.ts'
 import { isExhaustedTombstone } from '../../../model/task/transitions.ts'
 import type { TaskView } from '../../../model/task/views.ts'
 import type { CallFields } from '../../../model/wire/calls.ts'
-import { isHidden } from '../../../model/wire/settings.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import { endedRunView, endedTaskView, runView, taskView } from '../../runs/views.ts'
 import type { EndedRun } from '../../store/history/ended-run.ts'

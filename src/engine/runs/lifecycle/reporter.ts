@@ -4,10 +4,9 @@
  */
 
 import { NEVER } from '../../../model/task/record.ts'
+import { isHidden, recordKind } from '../../../model/task/record-kind.ts'
 import { isRunEnd } from '../../../model/task/states.ts'
-import { isChunkTask } from '../../../model/task/steps/chunks.ts'
 import { expiryOf, isTaskFinished } from '../../../model/task/transitions.ts'
-import { isHidden } from '../../../model/wire/settings.ts'
 import type { PublishedChange } from '../../store/mesh-records.ts'
 import { AttemptLog } from '../attempt-log.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
@@ -47,7 +46,7 @@ export class RunReporter {
     const { events, options } = this.#lifecycle
     if (draft?.life === record.life) draft.kept = record.kept
     if (!record.gone) record.expiresAt = isTaskFinished(record) ? expiryOf(record, options.deadMs) : NEVER
-    if (isNew && !isChunkTask(record.definition)) this.taskCreated(record)
+    if (isNew && recordKind(record.definition) !== 'chunk') this.taskCreated(record)
     for (const { instant, state, steps } of change.runs) {
       const run = record.findRun(instant)
       if (run?.state !== state) continue

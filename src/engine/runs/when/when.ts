@@ -22,6 +22,7 @@ import { type Definition, readDefinitionRequest } from '../../../model/task/defi
 import { backfillTimeOf, outboxRequestNumber } from '../../../model/task/derived-ids.ts'
 import { isStrict } from '../../../model/task/policy.ts'
 import { NEVER } from '../../../model/task/record.ts'
+import { recordKind } from '../../../model/task/record-kind.ts'
 import { Jitter } from '../../../model/task/schedule/jitter.ts'
 import { zoneOf } from '../../../model/task/schedule/zone.ts'
 import type { RunEnd } from '../../../model/task/states.ts'
@@ -44,7 +45,6 @@ import {
   type DefinitionStamp,
   decodeMarker,
   encodeMarker,
-  isMarker,
   isPairable,
   type Marker,
   MarkerIndex,
@@ -112,7 +112,7 @@ export class TaskDependencies {
    */
   observe(record: LiveRecord): boolean {
     const { id, definition, outbox } = record
-    if (isMarker(definition)) {
+    if (recordKind(definition) === 'marker') {
       if (!outbox) this.#scheduleCheck(this.#markers.update(record))
       return true
     }
@@ -159,7 +159,7 @@ export class TaskDependencies {
   hasUndeliveredSubscription(id: string): boolean {
     const { store } = this.#parts
     for (const record of store.outboxOf(store.rangeOf(id))) {
-      const mark = isMarker(record.definition) ? decodeMarker(record) : undefined
+      const mark = recordKind(record.definition) === 'marker' ? decodeMarker(record) : undefined
       if (mark?.kind === 'waits' && mark.from === id) return true
     }
     return false

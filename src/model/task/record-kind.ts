@@ -1,0 +1,62 @@
+/**
+ * Tells users' tasks apart from the internal records that are stored and replicated as tasks. The kind is not stored. It
+ * follows from a reserved ID or handler name, so older releases can replicate kinds that they do not know.
+ */
+
+import { NOTICE_ID_SEPARATOR } from '../../lib/hash.ts'
+import { RESERVED_NAME_SUFFIX } from './compatibility-codec.ts'
+
+export type RecordKind =
+  | 'task'
+  /** A message from one task to another (notices.ts). */
+  | 'notice'
+  /** A part of a large step result (steps/chunks.ts). */
+  | 'chunk'
+  /** A subscription or a completion for a task with the `when` option (engine/runs/when/markers.ts). */
+  | 'marker'
+  /** Pending data of the strict commit protocol (staged.ts). It stays in memory until it is deleted. */
+  | 'staged'
+  /** Proof that a strict follow-up was created (staged.ts). */
+  | 'receipt'
+  /** A shared setting (model/wire/settings.ts), or a hidden record from a newer release. */
+  | 'setting'
+
+/** A user's handler name never contains a slash. It may equal the name of chunks, so a chunk also has a reserved ID. */
+export const RESERVED_HANDLERS = {
+  chunk: 'carillon.piece',
+  marker: `when${RESERVED_NAME_SUFFIX}`,
+  staged: `strict${RESERVED_NAME_SUFFIX}`,
+  receipt: `receipt${RESERVED_NAME_SUFFIX}`,
+} as const
+
+const NOTICE_NAME_START = '/'.charCodeAt(0)
+const HIDDEN_ID_START = '~'.charCodeAt(0)
+
+export function recordKind({ id, name }: { readonly id: string; readonly name: string }): RecordKind {
+  if (name.charCodeAt(0) === NOTICE_NAME_START) return 'notice'
+  if (!isHidden(id))
+    return name === RESERVED_HANDLERS.chunk && id.includes(NOTICE_ID_SEPARATOR) ? 'chunk' : 'task'
+  if (name === RESERVED_HANDLERS.staged) return 'staged'
+  if (name === RESERVED_HANDLERS.receipt) return 'receipt'
+  return name === RESERVED_HANDLERS.marker ? 'marker' : 'setting'
+}
+
+/** True for the IDs of markers, staged records, receipts and settings. Users cannot choose such an ID. */
+export function isHidden(id: string): boolean {
+  return id.charCodeAt(0) === HIDDEN_ID_START
+}
+
+/** True for the records in which `when` and the strict commit protocol store their state. They never open a run. */
+export function isProtocolState(kind: RecordKind): boolean {
+  switch (kind) {
+    case 'marker':
+    case 'staged':
+    case 'receipt':
+      return true
+    case 'task':
+    case 'notice':
+    case 'chunk':
+    case 'setting':
+      return false
+  }
+}
