@@ -65,6 +65,9 @@ interface IncomingRequest {
 }
 
 const STEPS_BYTES_MAX = 4 * 1024 * 1024
+/** The product of these two constants is a safe integer. */
+const REQUEST_NUMBERS_PER_BOOT = 2 ** 40
+const BOOTS_UNTIL_NUMBERS_REPEAT = 2 ** 12
 
 /** The leader field has no presence flag. It is present if the message has bytes left. */
 const PRESENT_IF_BYTES_REMAIN: Layout<boolean> = {
@@ -93,7 +96,7 @@ export class EpochService {
   readonly #options: EpochServiceOptions
   readonly #earliestTimer: EarliestTimer
   readonly #retirements = new Retirements()
-  #lastRequestNumber = 0
+  #lastRequestNumber: number | undefined
   /** This member's unanswered requests, by request number. */
   readonly #pending = new Map<number, PendingRequest>()
   /** Requests that this member serves as the leader, by log index and by read number. */
@@ -134,6 +137,8 @@ export class EpochService {
   /** Calls `done` with one result per step once the steps are committed. There is no timeout. */
   ask(steps: readonly EpochStep[], done: (answers: readonly EpochResult[]) => void): void {
     if (this.#isStopped) return
+    // The leader may still answer a request of this member's previous process, so each boot uses its own numbers.
+    this.#lastRequestNumber ??= ((this.#boot ?? 0) % BOOTS_UNTIL_NUMBERS_REPEAT) * REQUEST_NUMBERS_PER_BOOT
     const number = ++this.#lastRequestNumber
     const pending = { steps, done, sentAt: 0 }
     this.#pending.set(number, pending)
@@ -145,13 +150,18 @@ export class EpochService {
    * be lost, so repeat the call while `group.awaitsHandover` is true.
    */
   retire(retirement: Retirement): void {
-    const { self, stores } = this.#parts
-    const boot = stores().find(({ store }) => store === self)?.boot
+    const { self } = this.#parts
+    const boot = this.#boot
     if (boot === undefined || this.#isStopped) return
     const message = { kind: 'retiring', boot, isLeaving: retirement === 'leaving' } as const
     this.#broadcast(message)
     this.group.wake()
     this.#receive(self, message)
+  }
+
+  get #boot(): number | undefined {
+    const { self, stores } = this.#parts
+    return stores().find(({ store }) => store === self)?.boot
   }
 
   #members(): readonly GroupMember[] {
