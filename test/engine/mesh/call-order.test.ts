@@ -53,3 +53,23 @@ test('calls after a rejected change are rejected until the sender has seen that 
   expect(await ask(each, 'pause', 1)).toContain('"paused":true')
   expect(await ask(each, 'task', 1)).toContain('"state":"paused"')
 })
+
+test('malformed data in a call from another node is rejected without stopping the engine', async () => {
+  bed = new MeshFixture(3)
+  await bed.found()
+  const link = linkTo(bed.ownerOf('t'))
+  const codes: string[] = []
+  for (const request of [
+    { method: 'remote-steps', id: 't', life: 0, strict: false, steps: 'AA==' },
+    { method: 'run-notes', notes: [], runs: [null] },
+  ])
+    link.call(request, {
+      answered: () => undefined,
+      lost: () => undefined,
+      refused: ({ code }) => codes.push(code),
+    })
+  link.flush()
+  await bed.advance(1000)
+  expect(codes).toEqual(['INVALID', 'INVALID'])
+  expect(bed.failures).toEqual([])
+})

@@ -6,7 +6,7 @@
  */
 
 import { CarillonError, isCarillonError } from '../../../errors.ts'
-import { ByteReader } from '../../../lib/bytes.ts'
+import { ByteReader, tryDecode } from '../../../lib/bytes.ts'
 import { Definition } from '../../../model/task/definition.ts'
 import { cleanUpIdOf } from '../../../model/task/derived-ids.ts'
 import { parseRunId, runIdOf } from '../../../model/task/ids.ts'
@@ -103,7 +103,8 @@ export class RemoteSteps {
     const { id, life, strict } = request
     const { taskId = id, instant = 0 } = parseRunId(id) ?? {}
     const cleanUpId = cleanUpIdOf(taskId, id)
-    const message = decodeSteps(Buffer.from(request.steps, 'base64'))
+    const message = tryDecode(() => decodeSteps(Buffer.from(request.steps, 'base64')))
+    if (message === undefined) throw new CarillonError('INVALID', `The steps of run ${id} are malformed.`)
     const definition = parseCleanUpDefinition(request, cleanUpId)
     const wasCancelled = definition !== undefined && (await this.#wasCancelled(taskId, life, instant))
     await store.loadForEngine([taskId, cleanUpId])
@@ -167,9 +168,9 @@ export class RemoteSteps {
 function parseCleanUpDefinition({ id, cleanUp }: Request, cleanUpId: string): Uint8Array | undefined {
   if (cleanUp === undefined) return undefined
   const bytes = new Uint8Array(Buffer.from(cleanUp, 'base64'))
-  const definition = new Definition(new ByteReader(bytes), bytes.length)
-  if (definition.id === cleanUpId && definition.extras?.cleansUp !== undefined) return bytes
-  throw new CarillonError('INVALID', `Task "${definition.id}" is not the clean-up of run ${id}.`)
+  const definition = tryDecode(() => new Definition(new ByteReader(bytes), bytes.length))
+  if (definition?.id === cleanUpId && definition.extras?.cleansUp !== undefined) return bytes
+  throw new CarillonError('INVALID', `The clean-up task of run ${id} is malformed or belongs to another run.`)
 }
 
 function base64Of(bytes: Uint8Array): string {

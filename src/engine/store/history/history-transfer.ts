@@ -242,7 +242,7 @@ export function decodeHistoryPage(response: unknown): DecodedHistoryPage {
     throw new CorruptBytes('a copied page of run history has a missing or invalid field')
   const notes: StoreOp[] = []
   const found = (runs as unknown[]).map(each => {
-    const [kind, place, value, note] = each as unknown[]
+    const [kind, place, value, note] = Array.isArray(each) ? (each as unknown[]) : []
     if (!Number.isSafeInteger(kind) || [place, value, note].some(part => typeof part !== 'string'))
       throw new CorruptBytes('a copied run has an invalid retention class, position, value or attempt log')
     const run = {
