@@ -36,6 +36,12 @@ const ACTORS_MAX = 100_000
 export type CommitWatermarks = ReadonlyMap<string, number>
 
 /**
+ * In a commit, this value deletes an actor's mark, because the commit's other marks imply it. Versions before 0.5.0
+ * ignore the value and keep the mark, which is redundant but still true.
+ */
+export const IMPLIED_MARK = 0
+
+/**
  * Actor table of the value being encoded or decoded. The value refers to actors by index, and index 0 means no actor.
  */
 const actorIndexByName = new Map<string, number>()
@@ -112,7 +118,10 @@ export class Epochs {
     if (kind === 'acquire') return this.#acquire(step, at)
     const ok = at !== undefined && at.epoch === step.epoch
     if (ok && kind === 'commit')
-      for (const [actor, n] of step.marks) if (n > (at.marks.get(actor) ?? 0)) at.marks.set(actor, n)
+      for (const [actor, n] of step.marks) {
+        if (n === IMPLIED_MARK) at.marks.delete(actor)
+        else if (n > (at.marks.get(actor) ?? 0)) at.marks.set(actor, n)
+      }
     return { range, ok, epoch: at?.epoch ?? 0, marks: NO_WATERMARKS }
   }
 

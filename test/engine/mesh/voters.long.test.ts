@@ -1,7 +1,9 @@
 /** Strict tasks and limits keep working while a mesh is resized, replaced and restarted. */
 
 import { afterEach, expect, test, vi } from 'vitest'
+import { DEFAULT_OPTIONS } from '../../../src/engine/config.ts'
 import { EpochService } from '../../../src/protocols/consensus/epoch-service.ts'
+import { RaftStorage } from '../../../src/protocols/consensus/group-disk.ts'
 import type { FixtureNode, MeshFixtureOptions } from './fixture.ts'
 import { VoterFixture } from './voter-fixture.ts'
 
@@ -173,4 +175,25 @@ test('a former voter does not keep the group awake', async () => {
   using receive = vi.spyOn(EpochService.prototype, 'receive')
   await bed.advance(120_000)
   expect(receive.mock.calls.length).toBeLessThanOrEqual(8)
+})
+
+test('new voters catch up after the Raft log has been compacted', async () => {
+  bed = new VoterFixture(1)
+  const { tasks } = DEFAULT_OPTIONS.mesh
+  const first = bed.nodes[0] as FixtureNode
+  using compact = vi.spyOn(RaftStorage.prototype, 'compact')
+  await bed.done(first.start({}))
+  await bed.settled()
+  const task = {
+    id: 'edited',
+    name: 'work',
+    after: '1d',
+    guarantee: 'exactly-once',
+  } as const
+  for (let i = 0; i < tasks.epochs.logMax + 10; i++)
+    await bed.done(first.api.schedule({ ...task, payload: i }))
+  expect(compact).toHaveBeenCalled()
+  await bed.join()
+  await bed.drainTogether(first)
+  await bed.expectStrictTasksRun()
 })

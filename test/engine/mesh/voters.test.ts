@@ -1,6 +1,7 @@
 /** The Raft voters follow the mesh's members. voters.long.test.ts has the longer sequences. */
 
-import { afterEach, expect, test } from 'vitest'
+import { afterEach, expect, test, vi } from 'vitest'
+import { Proposals } from '../../../src/engine/mesh/ranges/proposals.ts'
 import type { FixtureNode } from './fixture.ts'
 import { VoterFixture } from './voter-fixture.ts'
 
@@ -43,4 +44,21 @@ test('limits and settings work after most nodes have stopped', async () => {
   expect(await bed.nodesThatRunLimitedTasks()).not.toEqual([])
   await bed.advance(60_000)
   expect((bed.up[0] as FixtureNode).engine.mesh?.inSmallerPart()).toBeUndefined()
+})
+
+test('commit marks do not accumulate over restarts', async () => {
+  await found(3)
+  await bed.call(node => node.schedule({ id: 'tick', name: 'work', every: '1s', guarantee: 'exactly-once' }))
+  using begin = vi.spyOn(Proposals.prototype, 'begin')
+  for (let i = 0; i < 6; i++) {
+    const owner = bed.ownerOf('tick')
+    await owner.stop()
+    await bed.restart(owner)
+    await bed.advance(4000)
+  }
+  // A tenure has two actors. Its first commit cannot delete the two marks of the previous tenure yet.
+  expect(Math.max(...begin.mock.calls.map(([, , marks]) => marks.size))).toBeLessThanOrEqual(4)
+  const ticks = bed.entered.filter(({ task }) => task === 'tick').map(({ scheduledAt }) => scheduledAt)
+  expect(ticks.length).toBeGreaterThan(20)
+  expect(new Set(ticks).size).toBe(ticks.length)
 })

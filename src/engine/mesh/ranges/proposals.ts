@@ -14,7 +14,7 @@
 import { EarliestTimer } from '../../../lib/earliest-timer.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { EpochHolder, EpochLifecycle } from '../../../protocols/consensus/epoch-holder.ts'
-import type { CommitWatermarks } from '../../../protocols/consensus/epochs.ts'
+import { type CommitWatermarks, IMPLIED_MARK } from '../../../protocols/consensus/epochs.ts'
 import type { Replication } from '../../../protocols/replication/replication.ts'
 import { VersionVector } from '../../../protocols/replication/version-vector.ts'
 import type { CommitLog } from '../../runs/commit-log.ts'
@@ -55,6 +55,8 @@ interface OpenTenure {
   committedBelow: number
   /** The causal dependencies that the published changes have already listed. */
   declaredCauses: VersionVector
+  /** The actors of earlier tenures that still have a commit mark in Raft. */
+  earlierActors: readonly string[]
   /** When the range counts as stalled unless a proposal is published, monotonic ms. */
   stallsAt: number
   isStalled: boolean
@@ -110,6 +112,7 @@ export class Proposals implements EpochLifecycle {
       intents: new Map(),
       committedBelow: 0,
       declaredCauses: VersionVector.EMPTY,
+      earlierActors: [...marks.keys()],
       stallsAt: Number.POSITIVE_INFINITY,
       isStalled: false,
     })
@@ -213,27 +216,37 @@ export class Proposals implements EpochLifecycle {
     ;(this.#actorByRange.get(range) as { nextN: number }).nextN = drafts.nextN
     const parts = this.#intents.write(range, epoch, changesIn(drafts, proposal), this.#parts.clock.now())
     tenure.intents.set(proposal, parts)
-    this.#commit(tenure, proposal, parts.at(-1) as LiveRecord)
+    // The tenure's first published change depends on all earlier commits, and every later intent depends on that change.
+    // The mark of such an intent therefore replaces the earlier marks, which would otherwise grow with every restart.
+    const impliedActors = tenure.declaredCauses === VersionVector.EMPTY ? [] : tenure.earlierActors
+    this.#commit(tenure, proposal, parts.at(-1) as LiveRecord, impliedActors)
   }
 
   /**
    * Waits until the proposal's write-ahead record (`intent`) is replicated, and then commits it through Raft. In the
    * other order, one lost disk could leave the next owner waiting for a committed record that no longer exists.
    */
-  #commit(tenure: OpenTenure, proposal: Proposal, intent: LiveRecord): void {
+  #commit(
+    tenure: OpenTenure,
+    proposal: Proposal,
+    intent: LiveRecord,
+    impliedActors: readonly string[],
+  ): void {
     const { commits, store, strict } = this.#parts
     const { drafts } = tenure
     const { range, epoch, writer } = drafts
     commits.committed(commits.position(intent), error => {
       if (!drafts.isOpen) return
-      if (error !== undefined) return this.#commit(tenure, proposal, intent)
+      if (error !== undefined) return this.#commit(tenure, proposal, intent, impliedActors)
       const below = proposal.n + proposal.count
-      const marks = new Map([
+      const marks = new Map<string, number>([
+        ...impliedActors.map(name => [name, IMPLIED_MARK] as const),
         [store.actors.nameOf(intent.actor), intent.definedN],
         [store.actors.nameOf(writer.actor), below - 1],
       ])
       const committed = (): void => {
         tenure.committedBelow = Math.max(tenure.committedBelow, below)
+        if (impliedActors.length > 0) tenure.earlierActors = []
         this.#tenuresToPublish.add(tenure)
       }
       proposal.isSubmitted = true
