@@ -221,6 +221,9 @@ export class Gossip {
     const members = this.#context.members()
     for (const store of message.marks) members.remove(store)
     for (const record of message.records) members.merge(record)
+    // A full state has only the recent markers, so the peer may not learn of these removals otherwise.
+    const marks = message.records.map(({ store }) => store).filter(store => members.roster.isRemoved(store))
+    if (marks.length > 0) this.send(peer.node, { type: 'state', want: false, records: [], marks })
     if (message.marks.includes(self.store)) this.leaveConfirmedBy.add(peer.node)
     if (message.want && now >= peer.nextStateAt) {
       peer.nextStateAt = now + timings.pushPullMs / 4

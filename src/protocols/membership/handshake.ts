@@ -134,9 +134,12 @@ export class Handshake {
       // Too many non-members are connected. The peer repeats its hello until one of them is admitted or disconnects.
       if (strangers >= this.#context.options.limits.strangersMax) return
     }
+    const hasJustJoined = known && peer.hello?.admitted === false && hello.admitted
     peers.recordHello(peer, hello, envelope.meshId)
     if (mesh !== undefined && envelope.meshId === mesh.meshId) {
       if (hello.admitted) this.#onMemberHello(peer, hello, now)
+      // A welcome has no removal markers, and a new member ignores states until its admission is synced.
+      if (hasJustJoined && this.#members.roster.removedCount > 0) this.#context.sendState(peer, false, now)
     } else if (
       mesh === undefined &&
       envelope.meshId === undefined &&
@@ -179,7 +182,7 @@ export class Handshake {
       }
       this.#members.merge({ ...record, state: 'live' })
       if (!this.#members.roster.has(store)) {
-        const line = `cannot admit ${peer.node}: the mesh already has the maximum of ${this.#members.roster.size} members`
+        const line = `cannot admit ${peer.node}: the mesh already has the maximum of ${this.#members.roster.size} members. Remove dead members with \`carillon forget\``
         return this.reject(peer.node, record, 'NOT_ADMITTED', line)
       }
     } else {

@@ -17,8 +17,8 @@ interface MembershipLimits {
    */
   readonly membersMax: number
   /**
-   * The maximum number of tombstones for removed members. Beyond it, the oldest is dropped, and its member could
-   * reappear after a long partition. Default: 10,000.
+   * The number of recent removal markers in a full state. An older marker is sent only to a peer that still lists the
+   * removed member. A higher value can fill the liveness channel's send window. Default: 2,048.
    */
   readonly marksMax: number
   /**
@@ -97,7 +97,7 @@ export const DEFAULT_MEMBERSHIP_OPTIONS: MembershipOptions = {
   goneAfterMs: 60_000,
   limits: {
     membersMax: 1024,
-    marksMax: 10_000,
+    marksMax: 2048,
     newsMax: 4096,
     piggybackBytes: 512,
     chunkBytes: 16 * 1024,

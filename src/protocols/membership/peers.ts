@@ -10,7 +10,7 @@ import type { MemberRecord, StoreId } from './view.ts'
 
 /** How long an address of another mesh is not dialled. */
 const OTHER_MESH_BACKOFF_MS = 600_000
-/** Maximum tracked addresses of other meshes, and maximum tracked disconnection times. */
+/** Maximum tracked addresses of other meshes. */
 const TRACKED_PEERS_MAX = 4096
 
 export interface ConnectedPeer {
@@ -97,8 +97,7 @@ export class Peers {
     this.#byNode.delete(node)
     this.#handshaking.delete(peer)
     // Skip clients. They use new IDs all the time, send no hello and are never dialed.
-    if (peer.hello !== undefined && this.#disconnectedAtByNode.size < TRACKED_PEERS_MAX)
-      this.#disconnectedAtByNode.set(node, now)
+    if (peer.hello !== undefined) this.#disconnectedAtByNode.set(node, now)
     const store = peer.hello?.record.store
     if (store !== undefined && this.#byStore.get(store) === peer) this.#byStore.delete(store)
     return store
@@ -130,10 +129,13 @@ export class Peers {
   dial(wanted: DialTargets, now: number): void {
     const addresses = new Set<string>()
     for (const seed of wanted.seeds) addresses.add(seed)
+    const removedNodes = new Set(this.#disconnectedAtByNode.keys())
     for (const member of wanted.members) {
+      removedNodes.delete(member.node)
       if (!this.#shouldDial(member, wanted, now)) continue
       for (const address of member.addresses) addresses.add(address)
     }
+    for (const node of removedNodes) this.#disconnectedAtByNode.delete(node)
     for (const own of wanted.own) addresses.delete(own)
     for (const [foreign, until] of this.#otherMeshAddresses) {
       if (now < until) addresses.delete(foreign)

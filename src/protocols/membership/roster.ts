@@ -21,10 +21,7 @@ import {
 interface RosterLimits {
   /** Maximum number of members. Records of further members are rejected. */
   readonly membersMax: number
-  /**
-   * The maximum number of tombstones for removed members. Beyond it, the oldest is dropped, and a peer with a stale
-   * member list could bring that member back.
-   */
+  /** The number of removal markers that `marks` returns. The roster itself keeps every marker. */
   readonly marksMax: number
 }
 
@@ -66,8 +63,13 @@ export class Roster {
     return this.#records.values()
   }
 
-  get marks(): IterableIterator<StoreId> {
-    return this.#removalMarkers.values()
+  /** The most recent removal markers, oldest first. */
+  get marks(): readonly StoreId[] {
+    return [...this.#removalMarkers].slice(-this.#limits.marksMax)
+  }
+
+  get removedCount(): number {
+    return this.#removalMarkers.size
   }
 
   /** Merges a record. Returns false if nothing changed, and otherwise the previous record. */
@@ -86,12 +88,6 @@ export class Roster {
   /** Adds a removal marker. Returns false if the member was already removed. */
   remove(store: StoreId): boolean {
     if (this.#removalMarkers.has(store)) return false
-    if (this.#removalMarkers.size >= this.#limits.marksMax) {
-      for (const oldest of this.#removalMarkers) {
-        this.#removalMarkers.delete(oldest)
-        break
-      }
-    }
     this.#removalMarkers.add(store)
     const record = this.#records.get(store)
     if (record !== undefined) {

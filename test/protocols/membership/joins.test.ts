@@ -118,12 +118,13 @@ test('a later record does not restore a removed member', () => {
   expect(roster.liveCount).toBe(1)
 })
 
-test('a full roster rejects new members and evicts the oldest removal marker', () => {
+test('a full roster rejects new members and keeps the markers that it no longer lists', () => {
   const roster = new Roster({ membersMax: 2, marksMax: 2 })
   for (let i = 1; i <= 3; i++) roster.merge(recordOf(i))
   expect(roster.size).toBe(2)
   for (let i = 10; i < 13; i++) roster.remove(storeId(i))
   expect([...roster.marks]).toEqual([storeId(11), storeId(12)])
+  expect(roster.isRemoved(storeId(10))).toBe(true)
 })
 
 test("the view ID depends on the view's content but not on member order", () => {

@@ -45,3 +45,11 @@ test('haveAllRejected is true only if every address rejected the client and no n
   gateways.connected('a', 'one')
   expect(gateways.haveAllRejected).toBe(false)
 })
+
+test('discovered addresses are capped, and each list replaces the previous list', () => {
+  make(['seed'])
+  gateways.setDiscovered(Array.from({ length: 1500 }, (_, i) => `old-${i}`))
+  expect(gateways.text).toMatch(/^seed .* and 991 more$/)
+  gateways.setDiscovered(['new'])
+  expect(gateways.text).toBe('seed (no answer yet), new (no answer yet)')
+})
