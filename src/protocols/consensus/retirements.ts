@@ -8,11 +8,13 @@ import type { GroupMember, Retirement } from './voter-selection.ts'
 export class Retirements {
   readonly #byMember = new Map<string, { readonly boot: number; readonly retirement: Retirement }>()
 
-  /** Returns false if the announcement is already known. */
+  /** Returns false if the announcement changes nothing. A member that stops during its drain is still `leaving`. */
   record(store: string, boot: number, retirement: Retirement): boolean {
     const known = this.#byMember.get(store)
+    if (known?.boot === boot && (known.retirement === retirement || known.retirement === 'leaving'))
+      return false
     this.#byMember.set(store, { boot, retirement })
-    return known?.boot !== boot || known.retirement !== retirement
+    return true
   }
 
   /** Drops the announcements of members that have restarted or left the roster. */

@@ -54,6 +54,7 @@ export function targetVoters(state: GroupState): readonly string[] {
     member => isAvailable(member) && member.store !== leader,
     member => !voters.includes(member.store),
     member => !learners.includes(member.store),
+    member => !member.isLive,
     member => member.isGone,
   ]
   const better = (a: GroupMember, b: GroupMember): GroupMember => {
@@ -69,9 +70,9 @@ function groupSize(state: GroupState, staying: readonly GroupMember[], available
   const present = staying.filter(({ isGone }) => !isGone)
   // If most voters stop within a short time, the whole mesh is probably stopping. The group then keeps its size, so
   // that any majority of the voters can restart it.
-  const presentVoterCount = present.filter(({ store }) => state.voters.includes(store)).length
+  const hasAllVoters = state.voters.every(id => present.some(({ store }) => store === id))
   const canHave = (size: number): boolean =>
-    staying.length >= size && (2 * availableCount > size || presentVoterCount >= size)
+    staying.length >= size && (2 * availableCount > size || (hasAllVoters && state.voters.length >= size))
   if (state.replicas >= 5 && present.length > 3 && canHave(5)) return 5
   return canHave(3) ? 3 : 1
 }
