@@ -95,7 +95,7 @@ const SINGLE_NODE_MUTANTS: readonly Mutant[] = [
 
 const WORKFLOW_MUTANTS: readonly Mutant[] = [
   patchMutant(
-    'step-given-early',
+    'step-result-before-write',
     'a handler receives a step result before the result is written',
     StepRecorder.prototype,
     'onStepMessage',
@@ -114,7 +114,7 @@ const WORKFLOW_MUTANTS: readonly Mutant[] = [
     'task-crash',
   ),
   patchMutant(
-    'child-end-untold',
+    'parent-not-notified',
     'a parent is not notified when its child task ends',
     StepRecorder.prototype,
     'noticesOf',
@@ -130,7 +130,7 @@ const WORKFLOW_MUTANTS: readonly Mutant[] = [
     'task-calm',
   ),
   patchMutant(
-    'failed-child-anew',
+    'failed-child-restarted',
     'retrying a parent restarts its failed child from scratch instead of resuming it',
     ChildTasks.prototype,
     'executeRetryRequest',
@@ -194,7 +194,7 @@ const MULTI_NODE_MUTANTS: readonly Mutant[] = [
     'task-crash',
   ),
   patchMutant(
-    'attempts-of-the-dead-left',
+    'lost-attempt-not-restarted',
     'an attempt on a dead node is not restarted',
     Takeover.prototype,
     'restartLost',

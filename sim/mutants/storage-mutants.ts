@@ -61,7 +61,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     'disk',
   ),
   storageMutant(
-    'spill-forgets',
+    'flush-omits-record',
     'an index flush occasionally omits a record',
     (store, { random }) =>
       (ops, options) => {

@@ -77,7 +77,7 @@ export const TIMING_MUTANTS: readonly Mutant[] = [
     'timing-calm',
   ),
   patchMutant(
-    'completion-told-later',
+    'dependents-notified-late',
     'dependent tasks are notified after a completion is written, instead of in the same write',
     RunWriter.prototype,
     'writeWithFollowUps',

@@ -28,7 +28,7 @@ describe('a single-node mutant is detected within a few seeds', () => {
     ['skip-in-memory', /^skip: .* though it was skipped/],
     ['backfill-forgotten', /^backfill: .* after /],
     ['completion-reused', /^when: .* as run \d, after/],
-    ['completion-told-later', /^when: .* has not run/],
+    ['dependents-notified-late', /^when: .* has not run/],
     ['periods-mixed', /^per: .* before its dependencies/],
     ['late-period-dropped', /^per: .* has not run/],
   ])('%s', async (name, by) => {
@@ -52,9 +52,9 @@ describe('a workload with many steps, sagas and repeated calls', () => {
 
   test.each([
     ['message-taken-twice', /^steps: .* (received|executed again|instead of)/],
-    ['child-end-untold', /^steps: .* has not ended/],
+    ['parent-not-notified', /^steps: .* has not ended/],
     ['late-step-dropped', /^sagas: .* has not compensated/],
-    ['failed-child-anew', /^sagas: .* has executed item \d again/],
+    ['failed-child-restarted', /^sagas: .* has executed item \d again/],
     ['requests-forgotten', /^(requests|cancel|duplicates|durability): /],
   ])('exposes %s', async (name, by) => {
     const { faults } = await runPlan(plan, { ...run, mutant: findMeshMutant(name) })
