@@ -107,15 +107,13 @@ test('schedule() stores every option, and a backup, an export and an edited expo
   // An edit makes the import read the exported options instead of the stored record. Debounce and throttle apply
   // to a single call, so only the due time that they produced remains.
   const edited = exported.replace(/"precision":"\w+"/g, '"precision":"high"')
-  expect
-    .soft(await load('schedule', '--force', '--file', fileOf(edited)))
-    .toEqual(
-      original.map(task => ({
-        ...task,
-        keyTtlMs: task.policy.throttleMs === undefined ? task.keyTtlMs : undefined,
-        policy: { ...task.policy, precision: 'high', debounce: undefined, throttleMs: undefined },
-      })),
-    )
+  expect.soft(await load('schedule', '--force', '--file', fileOf(edited))).toEqual(
+    original.map(task => ({
+      ...task,
+      keyTtlMs: task.policy.throttleMs === undefined ? task.keyTtlMs : undefined,
+      policy: { ...task.policy, precision: 'high', debounce: undefined, throttleMs: undefined },
+    })),
+  )
 })
 
 async function nodeWithCalendars(): Promise<Fixture> {
