@@ -52,7 +52,7 @@ export async function retryRun(
     throw invalid('from', from, 'the name of a step')
   for (const [field, flag] of Object.entries({ ignoreStepChanges, asItIs, dryRun }))
     if (flag !== undefined && typeof flag !== 'boolean') throw invalid(field, flag, 'true or false')
-  if (dryRun === true) return retryPlanOf(await runToRetry(client, id, call), from)
+  if (dryRun === true) return retryPlanOf(client, id, from, call)
   // The wire format still uses `asItIs`, the old name of `ignoreStepChanges`, so that older nodes understand it.
   const ignores = ignoresStepChanges({ ignoreStepChanges, asItIs })
   const steps = from !== undefined || ignores === true ? { from, asItIs: ignores } : undefined

@@ -130,7 +130,7 @@ test('a failed cleanup becomes a dead task whose retry only runs the remaining c
     did.push('travel')
   })
   await mesh.node.cancel('a')
-  await mesh.advance('1m')
+  await mesh.advance('2d')
   const [dead] = await Array.fromAsync(mesh.node.tasks({ state: 'dead' }))
   expect((await mesh.node.runs(dead?.id as string))[0]?.error?.message).toContain('the hotel is closed')
   isBroken = false

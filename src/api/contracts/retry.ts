@@ -22,14 +22,33 @@ export async function runToRetry(
 }
 
 /** Computes which steps a retry would reuse. Must match the engine's logic in model/task/steps/retry.ts. */
-export function retryPlanOf({ id, steps = [] }: RunView, from: string | undefined): RetryPlan {
+export async function retryPlanOf(
+  node: Pick<CommonCalls, 'runs' | 'task'>,
+  taskOrRun: string,
+  from: string | undefined,
+  call: CallOptions,
+): Promise<RetryPlan> {
+  const { id, steps = [], rollbackTask } = await runToRetry(node, taskOrRun, call)
   const own = steps.filter(({ kind }) => kind !== 'undo')
   const ended = own.filter(({ endedAt }) => endedAt !== null).map(({ name }) => name)
-  const isUndone = own.length < steps.length
+  const isUndone =
+    own.length < steps.length ||
+    (rollbackTask !== undefined && (await hasRollbackBegun(node, rollbackTask, call)))
   if (isUndone && from !== undefined) throw stepsCompensatedError(id)
   const at = isUndone ? 0 : from === undefined ? ended.length : ended.indexOf(from)
   if (at < 0) throw stepNotFoundError(id, from ?? '', ended)
   return { run: id, kept: ended.slice(0, at), again: ended.slice(at) }
+}
+
+async function hasRollbackBegun(
+  node: Pick<CommonCalls, 'runs' | 'task'>,
+  id: string,
+  { signal }: CallOptions,
+): Promise<boolean> {
+  if ((await node.task(id, { signal })) === null) return true
+  const [run] = await node.runs(id, { limit: 1, signal })
+  if (run === undefined || run.state === 'running' || run.state === 'cancelled') return true
+  return run.steps?.some(({ kind }) => kind === 'undo') === true
 }
 
 /** Returns the task's new payload. Throws if the task's payload cannot be changed. */

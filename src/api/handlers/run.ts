@@ -75,7 +75,7 @@ export interface WorkflowServices {
   sendSteps(run: HandlerRun, bytes: Uint8Array): void
   child(run: HandlerRun, task: TaskOptions, id: string, child: string, again?: FailedChild): Uint8Array
   suspend(run: HandlerRun): void
-  failed(run: HandlerRun, error: string): void
+  failed(run: HandlerRun, error: string, isRetryable: boolean): void
   /**
    * Returns whether the run must stop before its next step and continue in another process, as during a shutdown.
    * `isRequested` is true if the node that owns the task has asked for that.
@@ -555,7 +555,7 @@ class RunStepsHost implements StepsHost {
     this.#host.steps.suspend(this.#run)
   }
 
-  failed(error: string): void {
-    this.#host.steps.failed(this.#run, error)
+  failed(error: string, isRetryable: boolean): void {
+    this.#host.steps.failed(this.#run, error, isRetryable)
   }
 }

@@ -1,5 +1,6 @@
 /**
  * Runs a workflow's compensations in reverse order after a permanent failure or a cancellation, and records each one.
+ * A compensation that cannot succeed now stays pending, and a cleanup task retries it (engine/runs/steps/clean-ups.ts).
  */
 
 import { AsyncResource } from 'node:async_hooks'
@@ -11,7 +12,8 @@ import {
   STEP_ENTRY_DEFAULTS,
   type StepEntry,
 } from '../../model/task/steps/entries.ts'
-import { NOTE, noteEntry } from '../../model/task/steps/notes.ts'
+import { NOTE, noteEntry, noteOf } from '../../model/task/steps/notes.ts'
+import { UNDO_TRIES_MAX } from '../../model/task/steps/rollback.ts'
 import type { WireError } from '../../model/wire/frame.ts'
 import { errorText } from '../../model/wire/worker-protocol.ts'
 import { isRetryable } from '../handlers/run-errors.ts'
@@ -42,7 +44,6 @@ interface CompensationsParts {
   readonly cleanUp: CancellationCleanup | undefined
 }
 
-const COMPENSATION_ATTEMPTS_MAX = 3
 const RETRY_MS = 1000
 const MISSING_UNDO_MESSAGE =
   'the handler did not call this step when the workflow resumed, so its undo function is unknown'
@@ -96,13 +97,18 @@ export class Compensations {
     if (cleanUp === undefined && !hasAny) {
       log.append(noteEntry(steps, NOTE.notUndone, true))
       log.flush()
-    } else {
+    } else if (cleanUp === undefined) {
       const body = encodeStepError({
         name: 'CarillonError',
         code: 'STEPS_CHANGED',
         message: MISSING_UNDO_MESSAGE,
       })
       for (const { key } of unregistered) await this.#commit({ kind: 'undo', key }, 'failed', body)
+    }
+    if (this.#completed.length > 0 && noteOf(steps, NOTE.notUndone) === true) {
+      // From here on, a manual retry must not rely on the results of the steps.
+      log.append(noteEntry(steps, NOTE.notUndone, undefined))
+      await attempt.commit()
     }
     const problems = unregistered.map(
       ({ key }) => `step "${key}" could not be undone: ${MISSING_UNDO_MESSAGE}`,
@@ -119,7 +125,13 @@ export class Compensations {
     if (attempt.hasEnded) return
     attempt.end()
     const { message, ...rest } = JSON.parse(error) as WireError
-    host.failed(errorText({ ...rest, message: [message, ...problems].join('; ') }))
+    const isPending = [...unregistered, ...this.#completed].some(
+      ({ key }) => steps.get('undo', key) === undefined,
+    )
+    host.failed(
+      errorText({ ...rest, message: [message, ...problems].join('; ') }),
+      cleanUp !== undefined && isPending,
+    )
   }
 
   /** Runs one compensation with retries. Returns the error message if it fails. */
@@ -127,7 +139,7 @@ export class Compensations {
     { key, undo, result }: CompletedStep,
     canSuspend: boolean,
   ): Promise<string | undefined> {
-    const { host, attempt, calls } = this.#parts
+    const { host, attempt, calls, cleanUp } = this.#parts
     for (let tries = 1; !attempt.hasEnded; tries++) {
       const entry = { kind: 'undo', key, tries } as const
       try {
@@ -144,12 +156,14 @@ export class Compensations {
           tries--
           continue
         }
-        if (tries < COMPENSATION_ATTEMPTS_MAX && isRetryable(error)) {
+        if (tries < UNDO_TRIES_MAX && isRetryable(error)) {
           await sleep(host, RETRY_MS * tries)
           continue
         }
         const wire = stepError(error)
-        await this.#commit(entry, 'failed', encodeStepError(wire))
+        // A recorded failure is final, so a cleanup leaves a retryable failure to its next attempt.
+        if (cleanUp === undefined || !isRetryable(error))
+          await this.#commit(entry, 'failed', encodeStepError(wire))
         return wire.message
       }
     }

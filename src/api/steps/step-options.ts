@@ -91,7 +91,8 @@ export interface StepOptions<T> extends DeployOptions {
   readonly timeout?: string | number | undefined
   /**
    * A compensation function that reverses the step if the run later fails permanently or is cancelled. The
-   * function receives the step's result. Compensations execute in reverse order, with up to 3 attempts each.
+   * function receives the step's result. Compensations execute in reverse order. A compensation that fails
+   * three times is retried in the background for about a day.
    */
   readonly undo?: ((result: T, context: StepContext) => unknown) | undefined
   /**
@@ -281,8 +282,8 @@ export interface StepsHost {
   cancel(reason: Error): void
   /** Suspends the run and frees its worker slot. */
   suspend(): void
-  /** Fails the run permanently after compensation has finished. */
-  failed(error: string): void
+  /** Ends the attempt after its compensations. `isRetryable` is true if a cleanup task has compensations left. */
+  failed(error: string, isRetryable: boolean): void
 }
 
 export interface StepsAttempt {

@@ -148,7 +148,7 @@ export class Worker implements LinkUser, ExecutorHost {
         sendSteps: ({ message }, bytes) => this.#sendSteps(message.handle, bytes),
         child: (...child) => tasks.child(...child),
         suspend: run => this.ended(run, 'waiting', undefined, true),
-        failed: (run, error) => this.ended(run, 'fatal', error, true),
+        failed: (run, error, isRetryable) => this.ended(run, isRetryable ? 'failed' : 'fatal', error, true),
         // During a shutdown, workflow runs move to another process between steps. At-most-once runs stay, because
         // resuming would repeat their code outside of steps. Broadcast runs stay because they target this process.
         handsOver: (run, isRequested) =>

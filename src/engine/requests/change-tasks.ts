@@ -226,21 +226,24 @@ function retry(parts: CommandParts, id: string, record: LiveRecord, options: Ste
       `Cannot retry run ${runId}, because it is ${run.state} and has not failed.`,
     )
   checkRequestedTransition(runId, run.state, 'queued')
-  const change = planStepRetry(run, runId, options)
+  const { cleanUps } = parts.lifecycle.steps
+  const change = planStepRetry(run, runId, options, cleanUps.canRevokeRollback(run))
   // Clean up the child tasks and result chunks of the steps that will run again.
   const notices =
     options.from !== undefined || (run.steps?.isCompensating === true && !isCleanUp(run.steps))
       ? parts.lifecycle.steps.restartNoticesOf(run)
       : []
-  change()
-  // If the run failed because it repeatedly crashed its process, the task was paused automatically. The retry resumes
-  // it.
-  const wasPaused = record.paused && isPoison(run)
-  const update = isBlocked ? recheckHeldRun(run, parts.now()) : retryManually(record, run)
-  parts.store.removeResult(record)
-  if (wasPaused) resume(parts, record)
   const answer = { id: record.id, run: runId }
-  parts.lifecycle.writer.writeWithFollowUps(run, notices, () => journal(parts, record, update, answer))
+  cleanUps.withRollbackRevoked(run, () => {
+    change()
+    // If the run failed because it repeatedly crashed its process, the task was paused automatically. The retry resumes
+    // it.
+    const wasPaused = record.paused && isPoison(run)
+    const update = isBlocked ? recheckHeldRun(run, parts.now()) : retryManually(record, run)
+    parts.store.removeResult(record)
+    if (wasPaused) resume(parts, record)
+    parts.lifecycle.writer.writeWithFollowUps(run, notices, () => journal(parts, record, update, answer))
+  })
   parts.lifecycle.settle(record)
   return answer
 }

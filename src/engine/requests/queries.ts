@@ -223,12 +223,8 @@ export class Queries {
     for (const view of ended) {
       if (seen.has(view.id)) continue
       seen.add(view.id)
-      const { steps } = kept.find(each => each.id === view.id && each.state === view.state) ?? {}
-      runs.push(
-        view.steps === undefined
-          ? this.#withSteps(steps === undefined ? view : { ...view, steps }, record)
-          : view,
-      )
+      const recent = kept.find(each => each.id === view.id && each.state === view.state)
+      runs.push(view.steps === undefined ? this.#withSteps(withStepsOf(view, recent), record) : view)
     }
     runs.sort(
       (a, b) => Number(isRunEnd(a.state)) - Number(isRunEnd(b.state)) || b.scheduledAt - a.scheduledAt,
@@ -242,8 +238,8 @@ export class Queries {
   #withSteps(view: RunView, record: LiveRecord | undefined): RunView {
     const run = record?.runs.find(each => each.steps !== undefined && each.instant === view.scheduledAt)
     if (record === undefined || run === undefined) return view
-    const { id, steps } = this.#view(record, run)
-    return id === view.id && steps !== undefined ? { ...view, steps } : view
+    const retained = this.#view(record, run)
+    return retained.id === view.id ? withStepsOf(view, retained) : view
   }
 
   /** Returns the result of a task or run, or undefined if it has not finished. Throws NOT_FOUND or NO_RESULT. */
@@ -328,6 +324,14 @@ export class Queries {
   #view(record: LiveRecord, run: LiveRun): RunView {
     return openRunView(record, run, this.#store.node)
   }
+}
+
+/** Copies the fields that the run history does not store from another view of the same run. */
+function withStepsOf(view: RunView, other: RunView | undefined): RunView {
+  const { steps, rollbackTask } = other ?? {}
+  return steps === undefined
+    ? view
+    : { ...view, steps, ...(rollbackTask === undefined ? {} : { rollbackTask }) }
 }
 
 /**

@@ -474,6 +474,7 @@ export class StepRecorder {
       ...this.#children.cancelNoticesOf(run),
       ...this.#children.endNoticesOf(record, run, state, body),
       ...cleanUp,
+      ...(state === 'failed' ? this.cleanUps.handOverRollback(run) : []),
       ...this.#chunks.sweepOf(run, sweepAt),
     ]
   }

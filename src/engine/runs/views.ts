@@ -24,6 +24,7 @@ import {
   describeReplayMismatch,
   droppedStepNoteKey,
   mismatchBeingRechecked,
+  NOTE,
   noteOf,
   type ReplayMismatch,
   replayMismatchOf,
@@ -164,6 +165,7 @@ export function historyRunView(
 function viewOf(task: string, name: string, id: string, run: Run, meta: string | undefined): RunView {
   const state = isPostponed(run) ? 'queued' : run.state
   const ended = isRunEnd(state)
+  const rollbackTask = noteOf<string>(run.steps, NOTE.rollback)
   const hold = replayMismatchOf(run) ?? mismatchBeingRechecked(run)
   const backfillOf = backfillSourceOf(task)
   const body = run.body.length === 0 ? undefined : parseStoredJson(run.body)
@@ -185,6 +187,7 @@ function viewOf(task: string, name: string, id: string, run: Run, meta: string |
       ? {}
       : { steps: stepViews(run.steps, ended, hold) }),
     ...(hold === undefined ? {} : { held: holdView(hold) }),
+    ...(rollbackTask === undefined ? {} : { rollbackTask }),
     ...(body === undefined
       ? {}
       : run.state === 'completed'

@@ -81,6 +81,7 @@ export const RUN = Type.Object({
   latenessMs: Type.Optional(Type.Number('delay between the scheduled time and the start, ms')),
   wakeAt: Type.Optional(orNull(timestampSchema('when the waiting run resumes automatically'))),
   held: Type.Optional(REPLAY_MISMATCH_SCHEMA),
+  rollbackTask: Type.Optional(Type.String('the task that continues the rollback of the failed workflow')),
   steps: Type.Optional(Type.Array(STEP, "the workflow's finished and pending steps")),
 } satisfies Fields<views.RunView>)
 

@@ -54,6 +54,16 @@ export function cleanUpIdOf(task: string, runId: string): string {
   return findIdInSlot(hashSlotOfId(task), n => `${followUpIdPrefix(runId)}/clean-up.${n}`)
 }
 
+/** Returns the id of the cleanup task that finishes the rollback of a failed run. Each manual retry can need its own. */
+export function rollbackIdOf(task: string, runId: string, retryRound: number): string {
+  return findIdInSlot(hashSlotOfId(task), n => `${followUpIdPrefix(runId)}/clean-up.${retryRound}-${n}`)
+}
+
+/** Returns the prefix that the ids of all cleanup tasks of one run share. */
+export function cleanUpIdPrefix(cleanUpId: string): string {
+  return cleanUpId.slice(0, cleanUpId.lastIndexOf('.') + 1)
+}
+
 /** Returns the id of a task that requests the retry of a failed child. The id hashes to that child's range. */
 export function retryIdOf(id: string, failed: string): string {
   return findIdInSlot(hashSlotOfId(failed), n => `${id}.${n}`)

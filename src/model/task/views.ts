@@ -213,6 +213,8 @@ export interface RunView {
    * recorded earlier.
    */
   readonly held?: HoldView
+  /** If the workflow failed before it could undo all its steps, the id of the task that continues the rollback. */
+  readonly rollbackTask?: string
   // The remaining fields are set for running and finished runs, if their values are known.
   /**
    * The id of the node that executed the latest attempt, as listed by the `carillon peers` command. On a

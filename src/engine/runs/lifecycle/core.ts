@@ -38,6 +38,7 @@ interface WorkflowSteps {
   readonly cleanUps: {
     beforeCancel(run: LiveRun, reason: AbortReason, attempt: 'here' | 'elsewhere' | undefined): void
     attemptEnded(run: LiveRun): void
+    withRollbackRevoked(run: LiveRun, retry: () => void): void
   }
   onStepMessage(run: LiveRun, bytes: Uint8Array, isLate: boolean): void
   saveProgress(run: LiveRun): void

@@ -192,7 +192,8 @@ export class ChildTasks {
   retryForParentStep(run: LiveRun, key: string | undefined): void {
     run.steps ??= new Steps()
     run.steps.add(noteEntry(run.steps, NOTE.retriedAs, key))
-    if (run.state === 'failed') this.#restart(run)
+    if (run.state === 'failed')
+      this.#lifecycle.steps.cleanUps.withRollbackRevoked(run, () => this.#restart(run))
     else this.#lifecycle.writer.writeIncomingEntries(run)
   }
 

@@ -7,11 +7,16 @@
  * Invariant: a cleanup does not start while the cancelled attempt is still executing a step on this node, and it
  * includes that step. Otherwise, a payment that completed just after the cancellation would not be refunded. Tested by
  * test/testing/steps-cancelled.test.ts.
+ *
+ * A run that fails without finishing its rollback gets a cleanup task too, which retries the rollback with backoff.
+ *
+ * Invariant: a completed step belongs either to the failed run or to its cleanup task. Otherwise, a manual retry could
+ * ship an order whose payment the cleanup refunds. Tested by test/testing/steps-rollback.test.ts.
  */
 
 import { ByteReader, ByteWriter, utf8Of } from '../../../lib/bytes.ts'
 import { definitionIdOf, writeDefinition } from '../../../model/task/definition.ts'
-import { callerIdOfRun, cleanUpIdOf } from '../../../model/task/derived-ids.ts'
+import { callerIdOfRun, cleanUpIdOf, rollbackIdOf } from '../../../model/task/derived-ids.ts'
 import { runIdOf } from '../../../model/task/ids.ts'
 import { policyText } from '../../../model/task/policy.ts'
 import { withTenant } from '../../../model/task/policy-text.ts'
@@ -22,10 +27,13 @@ import {
   STEP_ENTRY_DEFAULTS,
   type StepEntry,
 } from '../../../model/task/steps/entries.ts'
-import { NOTE, noteEntry } from '../../../model/task/steps/notes.ts'
+import { NOTE, noteEntry, noteOf } from '../../../model/task/steps/notes.ts'
+import { wasCompensated } from '../../../model/task/steps/retry.ts'
+import { CLEANUP_RETRY, hasPendingRollback, isRetryableUndo } from '../../../model/task/steps/rollback.ts'
 import { Steps } from '../../../model/task/steps.ts'
 import { openRun } from '../../../model/task/transitions.ts'
 import { ABORT_TEXT, type AbortReason } from '../../../model/wire/worker-protocol.ts'
+import { isPoison } from '../crash-marks.ts'
 import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import { type LiveRecord, LiveRun } from '../live-run.ts'
@@ -51,8 +59,8 @@ export class CleanUps {
   readonly #parts: RunContext
   readonly #chunks: ResultChunks
   readonly #cancelled = new WeakMap<LiveRun, CancelledRun>()
-  /** The runs whose cancellation is being written, by cleanup task ID. */
-  readonly #pending = new Map<string, { readonly cancelled: CancelledRun; readonly steps: Steps }>()
+  /** The runs whose end is being written, by cleanup task ID. `cancelled` is absent for a failed run. */
+  readonly #pending = new Map<string, { readonly cancelled?: CancelledRun; readonly steps: Steps }>()
   /** Steps that another node has reported for an open run (remote-steps.ts). */
   readonly #stepsReportedByPeers = new WeakMap<LiveRun, Steps>()
   /** The cleanups whose cancelled attempt is still running on this node. */
@@ -83,6 +91,49 @@ export class CleanUps {
     const definition = cleanUpDefinition(run, this.#parts.now())
     this.#pending.set(definitionIdOf(new ByteReader(definition)), { cancelled, steps })
     return [definition]
+  }
+
+  /** Returns the definition of the task that finishes a failed run's rollback, or an empty array if nothing is pending. */
+  handOverRollback(run: LiveRun): Uint8Array[] {
+    const { steps, record, retryRound } = run
+    if (steps === undefined || !mayNeedCleanUp(run) || isPoison(run) || !hasPendingRollback(steps)) return []
+    const id = rollbackIdOf(record.id, this.#lifecycle.runId(run), retryRound)
+    this.#pending.set(id, { steps: stepsOf(steps.generation, [...steps.values()]) })
+    steps.add(noteEntry(steps, NOTE.notUndone, undefined))
+    steps.add(noteEntry(steps, NOTE.rollback, id))
+    return [cleanUpDefinition(run, this.#parts.now(), id)]
+  }
+
+  /**
+   * Calls `retry`, which retries a failed run. If the run's cleanup task is in memory and has called no `undo` function,
+   * the same commit cancels that task, and the run keeps its steps. Otherwise, the run starts over.
+   */
+  withRollbackRevoked(run: LiveRun, retry: () => void): void {
+    const { steps } = run
+    const cleanUp = this.#revocableRollbackOf(run)
+    if (steps === undefined || cleanUp === undefined) return retry()
+    this.#parts.commitLog().atomically(run.record, () => {
+      this.#lifecycle.cancellation.cancelTask(cleanUp, this.#parts.hlc())
+      steps.add(noteEntry(steps, NOTE.notUndone, true))
+      steps.add(noteEntry(steps, NOTE.rollback, undefined))
+      retry()
+    })
+  }
+
+  canRevokeRollback(run: LiveRun): boolean {
+    return this.#revocableRollbackOf(run) !== undefined
+  }
+
+  #revocableRollbackOf({ steps }: LiveRun): LiveRecord | undefined {
+    const { store } = this.#parts
+    const id = noteOf<string>(steps, NOTE.rollback)
+    const stored = id === undefined ? undefined : store.inMemory(id)
+    const record = stored && store.workingCopyOf(stored)
+    const cleanUp = record?.runs.at(-1)
+    // A running attempt may be about to call an `undo` function.
+    if (record?.gone !== false || cleanUp?.steps === undefined || cleanUp.state === 'running')
+      return undefined
+    return wasCompensated(cleanUp.steps) ? undefined : record
   }
 
   /** Creates the clean-up of a run that was cancelled while its first step was executing at another node. */
@@ -118,22 +169,31 @@ export class CleanUps {
   begin(record: LiveRecord): void {
     const { cancelled, steps: original } = this.#pending.get(record.id) ?? {}
     this.#pending.delete(record.id)
-    if (cancelled === undefined || original === undefined) return this.#lifecycle.expiry.drop(record)
+    if (original === undefined) return this.#lifecycle.expiry.drop(record)
     const now = this.#parts.now()
     const steps = new Steps()
     steps.generation = original.generation
     for (const entry of original.values())
-      if (entry.state !== 'open' && entry.kind !== 'message' && entry.kind !== 'failure') steps.add(entry)
-    const body = jsonBody({ name: 'CarillonError', code: 'ABORTED', message: ABORT_TEXT[cancelled.reason] })
+      if (
+        entry.state !== 'open' &&
+        entry.kind !== 'message' &&
+        entry.kind !== 'failure' &&
+        !isRetryableUndo(entry)
+      )
+        steps.add(entry)
+    const body =
+      cancelled === undefined
+        ? (original.get('failure', '') as StepEntry).body
+        : jsonBody({ name: 'CarillonError', code: 'ABORTED', message: ABORT_TEXT[cancelled.reason] })
     steps.add({ ...STEP_ENTRY_DEFAULTS, kind: 'failure', key: '', state: 'done', at: now, body })
-    steps.add(noteEntry(steps, NOTE.cleanUp, true))
+    steps.add(noteEntry(steps, NOTE.cleanUp, cancelled === undefined ? 'late' : true))
     if (original.open().some(({ kind }) => CALL_KINDS.includes(kind)))
       steps.add(noteEntry(steps, NOTE.waited, true))
     const run = new LiveRun(record, record.nextAt, false)
     openRun(record, run, NEVER)
-    const retryAt = cancelled.attempt === undefined ? now : now + CLEANUP_WAIT_MS
+    const retryAt = now + startDelayMs(cancelled)
     Object.assign(run, { steps, state: 'waiting', startedAt: now, retryAt })
-    if (cancelled.attempt === 'here') {
+    if (cancelled?.attempt === 'here') {
       cancelled.cleanUp = run
       record.pins++
       this.#awaitingAttempt.add(run)
@@ -200,18 +260,24 @@ export class CleanUps {
   }
 }
 
+/** The rollback of a failed run has just been tried. The cleanup of a cancelled run waits for the cancelled attempt. */
+function startDelayMs(cancelled: CancelledRun | undefined): number {
+  if (cancelled === undefined) return CLEANUP_RETRY.baseMs
+  return cancelled.attempt === undefined ? 0 : CLEANUP_WAIT_MS
+}
+
 export function mayNeedCleanUp({ record }: LiveRun): boolean {
   const { policy, extras } = record.definition
   return policy.guarantee !== 'at-most-once' && extras?.cleansUp === undefined
 }
 
-export function cleanUpDefinition(run: LiveRun, at: number): Uint8Array {
+export function cleanUpDefinition(run: LiveRun, at: number, rollbackId?: string): Uint8Array {
   const { id: task, life, firstLife, definition } = run.record
   const { instant } = run
   const runId = runIdOf(task, life, firstLife, instant)
-  const id = cleanUpIdOf(task, runId)
+  const id = rollbackId ?? cleanUpIdOf(task, runId)
   const { guarantee, priority, label } = definition.policy
-  const policy = policyText({ guarantee, priority, label })
+  const policy = policyText({ guarantee, priority, label, retry: CLEANUP_RETRY })
   const now = Math.floor(at)
   const out = new ByteWriter(512)
   const input = {
@@ -222,7 +288,7 @@ export function cleanUpDefinition(run: LiveRun, at: number): Uint8Array {
     payload: definition.hasPayload ? utf8Of(definition.payload) : undefined,
     extras: { cleansUp: { task, life, firstLife, instant } },
   } as const
-  writeDefinition(out, input, callerIdOfRun(`${runId} clean-up`), 1)
+  writeDefinition(out, input, callerIdOfRun(`${rollbackId ?? runId} clean-up`), 1)
   return out.take()
 }
 

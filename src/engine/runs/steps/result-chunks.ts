@@ -2,14 +2,14 @@
  * Writes, reads and deletes the chunks of large step results (model/task/steps/chunks.ts) on the task's owner.
  *
  * Invariant: a chunk is written before the entry that references it, so every replica with the entry has the chunk. A
- * chunk is deleted only when a sweep finds that neither the run nor its cleanup references it. A sweep is a notice that
+ * chunk is deleted only when a sweep finds that neither the run nor its cleanups reference it. A sweep is a notice that
  * is committed with the run's end or restart, so a crash cannot leak chunks. Tested by
  * test/testing/steps-capacity.long.test.ts.
  */
 
 import { utf8Of } from '../../../lib/bytes.ts'
 import type { ParentRun } from '../../../model/task/definition.ts'
-import { cleanUpIdOf } from '../../../model/task/derived-ids.ts'
+import { cleanUpIdOf, cleanUpIdPrefix } from '../../../model/task/derived-ids.ts'
 import { runIdOf } from '../../../model/task/ids.ts'
 import { encodeChunkDeletionNotice } from '../../../model/task/notices.ts'
 import { isStrict } from '../../../model/task/policy.ts'
@@ -111,19 +111,21 @@ export class ResultChunks {
     const { store, ownership } = this.#parts
     const { range } = notice
     const head = chunkIdPrefix(owner)
+    const users = [...new Set([owner.task, owner.child, ...(await this.#cleanUpIdsOf(owner, range))])]
     for (let [after, limit] = [head, PAGE_MIN]; ; limit = Math.min(PAGE_MAX, 2 * limit)) {
       const { records, end } = await store.page({ range, id: after }, limit, range)
       const ids = records.map(({ id }) => id).filter(id => id.startsWith(head))
-      const [task, cleanUp, ...chunks] = await store.loadForEngine([owner.task, owner.child, ...ids])
+      const loaded = await store.loadForEngine([...users, ...ids])
       const subject =
-        [owner.task, owner.child]
-          .map(id => store.changeTargetOf(id))
-          .find(({ definition }) => isStrict(definition.policy)) ?? notice
+        users.map(id => store.changeTargetOf(id)).find(({ definition }) => isStrict(definition.policy)) ??
+        notice
       if (notice.gone || !ownership().ownsTask(subject)) return
       const referenced = new Set(
-        [task, cleanUp].flatMap(each => (each?.gone === false ? each.runs.flatMap(referencedChunkIds) : [])),
+        loaded
+          .slice(0, users.length)
+          .flatMap(each => (each?.gone === false ? each.runs.flatMap(referencedChunkIds) : [])),
       )
-      for (const chunk of chunks) {
+      for (const chunk of loaded.slice(users.length)) {
         if (chunk === undefined || chunk.gone) continue
         if (referenced.has(chunk.id)) store.release(chunk)
         else this.#parts.commitLog().atomically(subject, () => this.#drop(chunk))
@@ -132,6 +134,18 @@ export class ResultChunks {
         return this.#parts.commitLog().atomically(subject, () => this.#drop(notice))
       after = end.id
     }
+  }
+
+  /** Lists the run's cleanup tasks. A run that was retried manually can have several. */
+  async #cleanUpIdsOf({ child }: ParentRun, range: number): Promise<string[]> {
+    const prefix = cleanUpIdPrefix(child)
+    const ids: string[] = []
+    for (let after: string | undefined = prefix; after?.startsWith(prefix) === true; ) {
+      const { records, end } = await this.#parts.store.page({ range, id: after }, PAGE_MIN, range)
+      ids.push(...records.map(({ id }) => id).filter(id => id.startsWith(prefix)))
+      after = end?.id as string | undefined
+    }
+    return ids
   }
 }
 

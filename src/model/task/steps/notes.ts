@@ -43,8 +43,11 @@ export const NOTE = {
   lost: '/lost',
   /**
    * The run failed permanently, but the handler reached none of the steps to compensate, so their results remain valid.
+   * The note moves to the cleanup task that takes over the rollback.
    */
   notUndone: '/not-undone',
+  /** In a failed run, the ID of the cleanup task that has taken over the rollback. */
+  rollback: '/rollback',
   /**
    * Marks a cleanup run, which replays a cancelled workflow to execute its compensations. With the value `late`, the
    * handler's abort signal fires only when the replay reaches the point of cancellation. That value is set if an

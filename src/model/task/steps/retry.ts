@@ -37,11 +37,15 @@ export interface StepRetryOptions {
   readonly asItIs?: boolean | undefined
 }
 
-/** Validates the retry options and returns a function that applies them, so that a rejected retry changes nothing. */
+/**
+ * Validates the retry options and returns a function that applies them, so that a rejected retry changes nothing.
+ * `revokesRollback` is true if the retry cancels the run's pending rollback.
+ */
 export function planStepRetry(
   { steps }: Run,
   id: string,
   { payload, from, asItIs }: StepRetryOptions,
+  revokesRollback = false,
 ): () => void {
   if (
     payload === undefined &&
@@ -61,6 +65,7 @@ export function planStepRetry(
       'TOO_MANY',
       `Cannot retry run ${id} with this payload, because the run already stores ${exceeded}. Use a smaller payload.`,
     )
+  if (from !== undefined && !revokesRollback && wasCompensated(steps)) throw stepsCompensatedError(id)
   const first = from === undefined ? undefined : findRetryStart(steps, id, from)
   return () => {
     if (first !== undefined) rewindTo(steps, first)
@@ -73,7 +78,7 @@ export function planStepRetry(
 export function prepareStepsForRetry(steps: Steps): void {
   const restartWith = (shouldRetain: (entry: StepEntry) => boolean): void =>
     steps.restart(steps.generation + 1, [...steps.values()].filter(shouldRetain))
-  // A cleanup belongs to a cancelled run, so only its failed compensations are retried.
+  // A cleanup belongs to a run that has ended, so only its failed compensations are retried.
   if (isCleanUp(steps)) return restartWith(({ kind, state }) => kind !== 'undo' || state === 'done')
   // Start over, but keep the run's payload, which a user may have corrected.
   if (wasCompensated(steps))
@@ -89,7 +94,8 @@ export function prepareStepsForRetry(steps: Steps): void {
     )
 }
 
-function wasCompensated(steps: Steps): boolean {
+/** True if an `undo` function may have been called, so that the results of the steps are no longer valid. */
+export function wasCompensated(steps: Steps): boolean {
   // The `notUndone` note says that no compensation ran, but it can be stale. If the attempt that wrote it was lost, a
   // later attempt may have run compensations, so the entries are checked too.
   const isTried = (): boolean => [...steps.values()].some(({ kind }) => kind === 'undo')
@@ -106,7 +112,6 @@ export function recheckHeldRun<R extends Run>(run: R, now: number): Update<R> {
 }
 
 function findRetryStart(steps: Steps, id: string, name: string): StepEntry {
-  if (wasCompensated(steps)) throw stepsCompensatedError(id)
   const ended = [...steps.values()].filter(isSettledCall).sort((a, b) => a.order - b.order)
   const first = ended.find(entry => stepDisplayName(entry) === name)
   if (first !== undefined) return first
