@@ -13,6 +13,7 @@ import { ForwardedRuns } from '../dispatch/forwarded-runs.ts'
 import { OwnerCheck } from '../dispatch/owner-check.ts'
 import { CallPermits } from '../limits/call-permits.ts'
 import { Limits } from '../limits/limits.ts'
+import { UsageStore } from '../limits/usage-store.ts'
 import type { InternalCalls } from '../mesh/peers/internal-calls.ts'
 import { CalendarCache } from '../requests/calendars.ts'
 import { Freeze, RUN_IDS_LISTED_MAX } from '../requests/freeze.ts'
@@ -205,6 +206,8 @@ export class Execution implements LifecycleHost {
     return new Limits({
       ...context,
       mesh: () => this.#engine.mesh?.forLimits,
+      usageStore: this.#engine.ports.store.durable ? new UsageStore(context) : undefined,
+      boot: () => context.store.identity.meta.boot,
       ready: (handler, tenant) => this.dispatcher.unthrottle(handler, tenant === '' ? undefined : tenant),
       watchOverrides: listener => this.#engine.requests.settings.watch('limits', listener),
       isUncounted: handler => this.dispatcher.reconciler.mayHaveUntrackedAttempts(handler),

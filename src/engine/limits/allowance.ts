@@ -173,6 +173,17 @@ export class LimitAllowance {
     this.needsReport = true
   }
 
+  /** Withdraws the demand and returns the unused tokens, because this node starts no more runs. */
+  close(): void {
+    if (this.#rateTokensWanted > 0) this.needsReport = true
+    this.waiters.clear()
+    this.blockedOn = undefined
+    this.#permitsWanted = 0
+    this.#rateTokensWanted = 0
+    if (this.#rateTokens > 0) this.#returnTokens()
+    if (this.#unreportedStarts.length > 0) this.needsReport = true
+  }
+
   #returnTokens(): void {
     this.#rateTokensToReturn += this.#rateTokens
     this.#rateTokens = 0

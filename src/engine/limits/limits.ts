@@ -28,8 +28,10 @@ import { blockedReason, type LimitsState, limitViews } from './limit-views.ts'
 import { OutgoingPermitMessages } from './outgoing-messages.ts'
 import { Pauses } from './pauses.ts'
 import { Permit, type PermitHost, type PermitPart } from './permit.ts'
-import { limitKeyToString, PermitCoordinator } from './permit-coordinator.ts'
+import { limitKeyToString, PermitCoordinator, UNRECORDED_PERIOD_MS_MAX } from './permit-coordinator.ts'
 import { Reservations } from './reservations.ts'
+import { UsageLog } from './usage-log.ts'
+import type { UsageStore } from './usage-store.ts'
 
 interface LimitsParts {
   readonly clock: Pick<Clock, 'now' | 'monotonic' | 'setTimer'>
@@ -41,6 +43,10 @@ interface LimitsParts {
   readonly isUncounted?: (handler: string) => boolean
   /** Subscribes to the rates that are set at run time. Called when the first limit is declared. */
   readonly watchOverrides?: (listener: (entries: ReadonlyMap<string, SettingEntry>) => void) => void
+  /** Undefined if the node's storage does not survive a restart. */
+  readonly usageStore?: UsageStore | undefined
+  /** Returns how often this member has started. */
+  readonly boot?: () => number
   readonly requestTurnEnd: () => void
 }
 
@@ -63,7 +69,7 @@ const IDLE_INTERVAL_MS = 10_000
 
 export class Limits {
   readonly #parts: LimitsParts
-  readonly #incarnation: number
+  readonly #createdAt: number
   readonly table = new LimitTable()
   readonly pauses: Pauses
   #overrides: 'unwatched' | 'loading' | 'loaded' = 'unwatched'
@@ -86,10 +92,7 @@ export class Limits {
   readonly #coordinator: PermitCoordinator
   readonly #claims = new CoordinatorClaims()
   readonly #peers: LimitPeers
-  /** The incarnation in each node's latest message. */
-  readonly #incarnations = new Map<string, number>()
-  /** Peers that have just started and still need a copy of the recent rate-limit usage. */
-  readonly #newlyStartedPeers = new Set<string>()
+  readonly #usage: UsageLog
   #lastAdmitted: { readonly who: string; readonly tenant: string; readonly parts: readonly PermitPart[] } = {
     who: '',
     tenant: '',
@@ -105,7 +108,7 @@ export class Limits {
 
   constructor(parts: LimitsParts) {
     this.#parts = parts
-    this.#incarnation = this.#now
+    this.#createdAt = parts.clock.now()
     this.#peers = new LimitPeers({ mesh: parts.mesh, now: () => this.#now, skippedMs: () => this.#skippedMs })
     this.pauses = new Pauses({
       clock: parts.clock,
@@ -123,7 +126,16 @@ export class Limits {
         parts.requestTurnEnd()
       },
     })
+    this.#usage = new UsageLog({
+      now: () => this.#now,
+      epochNow: () => parts.clock.now(),
+      mesh: parts.mesh,
+      store: parts.usageStore,
+      learned: copy => this.#coordinator.mergeStarts(copy),
+      requestTurnEnd: parts.requestTurnEnd,
+    })
     this.#coordinator = new PermitCoordinator({
+      usage: this.#usage,
       now: () => this.#now,
       isOnlyNode: () => (parts.mesh()?.nodes().length ?? 1) < 2,
       ownedSince: key => this.#peers.ownedSinceOf(key),
@@ -155,6 +167,8 @@ export class Limits {
 
   #applyChanges(names: readonly string[]): void {
     if (names.length === 0) return
+    // Load the stored usage even if no run is due, because a node that joins the mesh needs a copy.
+    if (names.some(name => hasRecordedRate(this.table.limits.get(name)))) this.#usage.load()
     for (const allowance of this.#allowances.values()) {
       const { key } = allowance
       if (!names.includes(key.handler)) continue
@@ -394,14 +408,17 @@ export class Limits {
   flush(): void {
     if (this.#isStopped) return
     this.pauses.flush()
-    if (this.#allowances.size === 0 && this.#coordinator.isIdle && this.#newlyStartedPeers.size === 0) return
+    if (this.#allowances.size > 0 || !this.#coordinator.isIdle) this.#exchangePermits()
+    else this.#nextMaintenanceAt = Number.POSITIVE_INFINITY
+    this.#usage.flush()
+    this.#setTimer()
+  }
+
+  #exchangePermits(): void {
     const now = this.#now
     if (now >= this.#nextMaintenanceAt) this.#runMaintenance(now)
     for (const allowance of this.#contended) this.#serveFirstWaiter(allowance, now)
     const messages = new OutgoingPermitMessages(this.#peers.self, this.#incarnation)
-    for (const node of this.#newlyStartedPeers)
-      messages.to(node).copies = this.#coordinator.allRateSnapshots()
-    this.#newlyStartedPeers.clear()
     for (const allowance of this.#allowancesToReport) {
       const coordinator = this.#peers.coordinatorOf(allowance.key)
       if (coordinator === undefined) {
@@ -416,44 +433,22 @@ export class Limits {
     for (const { node, grant } of this.#coordinator.flush())
       if (node === this.#peers.self) this.#onGrant(node, grant)
       else messages.grant(node, grant)
-    const hasUnsharedStarts = this.#coordinator.hasUnsharedStarts && this.#peers.livePeers.length > 0
-    if (
-      (this.#coordinator.isActive || hasUnsharedStarts) &&
-      now >= this.#heartbeatSentAt + HEARTBEAT_INTERVAL_MS
-    ) {
+    if (this.#coordinator.isActive && now >= this.#heartbeatSentAt + HEARTBEAT_INTERVAL_MS) {
       // Send a heartbeat to all nodes, because granting requires recent responses from a majority.
       this.#heartbeatSentAt = now
-      const copies = hasUnsharedStarts ? this.#coordinator.takeRateSnapshots() : []
-      for (const { node } of this.#peers.livePeers) {
-        const message = messages.to(node)
-        if (copies.length > 0) message.copies = [...(message.copies ?? []), ...copies]
-      }
+      for (const { node } of this.#peers.livePeers) messages.to(node)
       messages.keeps = this.#peers.ownedRanges
       this.#peers.delayGrantsForRivals(this.#claims.record(this.#peers.self, messages.keeps, now))
     }
     for (const request of messages.all) this.#send(request.node, request.message)
     if (this.#allowancesToReport.size > 0) this.#parts.requestTurnEnd()
-    if (this.#coordinator.isActive || hasUnsharedStarts)
-      this.#scheduleMaintenance(now + HEARTBEAT_INTERVAL_MS)
-    this.#setTimer()
+    if (this.#coordinator.isActive) this.#scheduleMaintenance(now + HEARTBEAT_INTERVAL_MS)
   }
 
   /** Handles a `permits` message from another node. */
-  receive({
-    from,
-    asks,
-    grants,
-    keeps = [],
-    copies = [],
-    life,
-    pauses = [],
-  }: PermitsRequest): PermitsResponse {
+  receive({ from, asks, grants, keeps = [], copies = [], pauses = [] }: PermitsRequest): PermitsResponse {
     this.pauses.receive(pauses)
-    if (copies.length > 0) this.#coordinator.mergeStarts(copies)
-    if (life !== undefined && this.#incarnations.get(from) !== life) {
-      this.#incarnations.set(from, life)
-      if (this.#coordinator.allRateSnapshots().length > 0) this.#newlyStartedPeers.add(from)
-    }
+    if (copies.length > 0) this.#usage.receive(copies)
     this.#peers.delayGrantsForRivals(keeps.map(range => [range, 0]))
     for (const ask of asks) this.#coordinator.receiveRequest(from, ask)
     for (const grant of grants) this.#onGrant(from, grant)
@@ -473,6 +468,21 @@ export class Limits {
     for (const allowance of this.#allowances.values())
       if (this.#peers.coordinatorOf(allowance.key) !== allowance.coordinator)
         this.#allowancesToReport.add(allowance)
+  }
+
+  /**
+   * Returns the unused rate tokens at shutdown, so that the next coordinator does not count them as used. Call this until
+   * it returns true.
+   */
+  returnTokens(): boolean {
+    for (const allowance of this.#allowances.values()) {
+      if (allowance.bound.rate === undefined) continue
+      allowance.close()
+      if (allowance.needsReport) this.#allowancesToReport.add(allowance)
+    }
+    const isDone = this.#allowancesToReport.size === 0 && !this.#coordinator.hasUnrecordedUsage
+    if (!isDone) this.#parts.requestTurnEnd()
+    return isDone
   }
 
   stop(): void {
@@ -538,6 +548,11 @@ export class Limits {
   }
 
   // --- this node's permits
+
+  /** Identifies this process in the stored usage, so it must differ from the node's earlier processes. */
+  get #incarnation(): number {
+    return this.#createdAt + (this.#parts.boot?.() ?? 0)
+  }
 
   get #now(): number {
     return this.#parts.clock.monotonic() + this.#skippedMs
@@ -663,7 +678,7 @@ export class Limits {
   }
 
   #setTimer(): void {
-    const at = Math.min(this.#nextMaintenanceAt, this.#coordinator.nextAt)
+    const at = Math.min(this.#nextMaintenanceAt, this.#coordinator.nextAt, this.#usage.nextAt)
     if (at === this.#timerAt || this.#isStopped) return
     this.#timer?.cancel()
     this.#timer = undefined
@@ -679,6 +694,10 @@ export class Limits {
 
 function needsPermits(bound: LimitValues | undefined): bound is LimitValues {
   return bound !== undefined && (bound.concurrency !== undefined || bound.rate !== undefined)
+}
+
+function hasRecordedRate(limit: HandlerLimit | undefined): boolean {
+  return [limit?.all, limit?.tenant].some(bound => (bound?.rate?.periodMs ?? 0) > UNRECORDED_PERIOD_MS_MAX)
 }
 
 function queueFullError(what: string): CarillonError {

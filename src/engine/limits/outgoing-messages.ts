@@ -1,13 +1,11 @@
 /** Batches the `permits` messages of one turn. */
 
-import type { PermitGrant, PermitsRequest, QuotaRequest, SharedStarts } from '../../model/wire/limits.ts'
+import type { PermitGrant, PermitsRequest, QuotaRequest } from '../../model/wire/limits.ts'
 
 /** The requests and grants for one node in one turn. */
 interface PermitMessage {
   readonly asks: QuotaRequest[]
   readonly grants: PermitGrant[]
-  /** Snapshots of recent rate-limit usage, shared in case the coordinator fails. */
-  copies?: readonly SharedStarts[]
 }
 
 /** Collects a turn's outgoing messages by node. */

@@ -11,8 +11,8 @@
  *
  * A mesh of two is exempt. During a partition, each node grants the full limit.
  *
- * A rate's period can outlast a node or the coordinator. The coordinator therefore shares the recent starts with all
- * nodes, and its successor continues from that copy.
+ * A rate's period can outlast a node or the coordinator. The coordinator therefore records the usage on all nodes
+ * before it grants tokens (usage-log.ts), and its successor continues from that snapshot.
  */
 
 import type { LimitKey, QuotaRequest, SharedStarts } from '../../model/wire/limits.ts'
@@ -25,13 +25,20 @@ import { type AddressedGrant, PermitPool } from './permit-pool.ts'
 export const LEASE_MS = 2000
 export const MAJORITY_WINDOW_MS = 1000
 
-/** The interval at which expired snapshots of rate-limit usage are removed. */
-const SWEEP_MS = 10_000
+/** The usage of a rate with a period up to this long is not recorded, because it expires during a failover. */
+export const UNRECORDED_PERIOD_MS_MAX = LEASE_MS + MAJORITY_WINDOW_MS
 /** The polling interval while a handler may have running attempts without permits. */
 const UNTRACKED_ATTEMPTS_POLL_MS = 100
 
 interface CoordinatorParts {
   readonly now: () => number
+  /** The snapshots of rate-limit usage. usage-log.ts documents the members. */
+  readonly usage: {
+    readonly isLoading: boolean
+    load(): void
+    get(key: string): SharedStarts | undefined
+    record(copies: readonly SharedStarts[]): () => boolean
+  }
   /**
    * Returns since when this node has been the only owner of the limit's range (monotonic ms), or undefined if it is not
    * the owner.
@@ -56,12 +63,8 @@ export class PermitCoordinator {
   readonly #pools = new Map<string, PermitPool>()
   /** The pools that the next `flush` must rebalance. */
   readonly #dirtyPools = new Set<PermitPool>()
-  /**
-   * Snapshots of recent rate-limit usage that coordinators have shared, by limit key. If this node becomes the
-   * coordinator, it continues counting from them.
-   */
-  readonly #rateSnapshots = new Map<string, { readonly copy: SharedStarts; readonly at: number }>()
-  #sweptAt = Number.NEGATIVE_INFINITY
+  /** The pools whose snapshots are being recorded. Changes in the meantime are batched for the next snapshots. */
+  #recording: { readonly pools: readonly PermitPool[]; readonly isDone: () => boolean } | undefined
   /** The pools with starts that have not been shared with the other nodes. */
   readonly #poolsWithUnsharedStarts = new Set<PermitPool>()
   #lastGrantNumber = 0
@@ -73,14 +76,16 @@ export class PermitCoordinator {
   }
 
   get isIdle(): boolean {
-    return this.#pools.size === 0
+    return this.#pools.size === 0 && !this.hasUnrecordedUsage
   }
 
   /** True while any node holds or requests permits. */
   isActive = false
 
   get nextAt(): number {
-    return this.#nextRebalanceAt
+    return this.#pools.size === 0 || this.#parts.usage.isLoading
+      ? Number.POSITIVE_INFINITY
+      : this.#nextRebalanceAt
   }
 
   receiveRequest(node: string, request: QuotaRequest): void {
@@ -91,13 +96,14 @@ export class PermitCoordinator {
       pool = new PermitPool(
         { handler, ...(tenant === undefined ? {} : { tenant }) },
         () => ++this.#lastGrantNumber,
+        UNRECORDED_PERIOD_MS_MAX,
       )
       this.#pools.set(text, pool)
-      const known = this.#rateSnapshots.get(text)
-      const now = this.#parts.now()
-      if (known !== undefined) pool.mergeStarts(ageRateSnapshot(known.copy, now - known.at), now)
+      const known = this.#parts.usage.get(text)
+      if (known !== undefined) pool.mergeStarts(known, this.#parts.now())
     }
     pool.receiveRequest(node, request, this.#parts.now())
+    if (pool.isRecorded) this.#parts.usage.load()
     // A restarted node must not reuse the permits of attempts that are still running in a separate worker.
     if (this.#parts.isUncounted(request.handler)) pool.capQuota(node, request.held)
     this.#queueUnsharedStarts(pool)
@@ -118,58 +124,23 @@ export class PermitCoordinator {
   #removePool(pool: PermitPool): void {
     this.#pools.delete(limitKeyToString(pool.key))
     this.#dirtyPools.delete(pool)
-    this.#poolsWithUnsharedStarts.delete(pool)
   }
 
-  get hasUnsharedStarts(): boolean {
-    return this.#poolsWithUnsharedStarts.size > 0
+  get hasUnrecordedUsage(): boolean {
+    return this.#poolsWithUnsharedStarts.size > 0 || this.#recording !== undefined
   }
 
-  /** Returns a snapshot of the recent handler starts for each rate limit that was used since the last call. */
-  takeRateSnapshots(): SharedStarts[] {
-    const now = this.#parts.now()
-    const copies = [...this.#poolsWithUnsharedStarts].flatMap(pool => pool.copy(now) ?? [])
-    this.#poolsWithUnsharedStarts.clear()
-    this.mergeStarts(copies)
-    return copies
-  }
-
-  /**
-   * Marks the pool's rate-limit usage to be copied to the other nodes, in case this coordinator fails. Limits with a
-   * short period are skipped, because their usage expires before a failover completes.
-   */
+  /** The pool stays queued even if it is removed, because nodes report each start only once. */
   #queueUnsharedStarts(pool: PermitPool): void {
-    if (pool.hasUnsharedStarts && pool.periodMs > LEASE_MS + MAJORITY_WINDOW_MS)
-      this.#poolsWithUnsharedStarts.add(pool)
+    if (pool.hasUnsharedStarts && pool.isRecorded) this.#poolsWithUnsharedStarts.add(pool)
   }
 
-  /** Returns all known snapshots of rate-limit usage, to be sent to a peer that has just started. */
-  allRateSnapshots(): SharedStarts[] {
-    const now = this.#parts.now()
-    this.#expireRateSnapshots(now)
-    return Array.from(this.#rateSnapshots.values(), ({ copy, at }) => ageRateSnapshot(copy, now - at))
-  }
-
-  mergeStarts(copies: readonly SharedStarts[]): void {
-    const now = this.#parts.now()
-    if (now >= this.#sweptAt + SWEEP_MS) this.#expireRateSnapshots(now)
-    for (const copy of copies) {
-      const text = limitKeyToString(copy)
-      this.#pools.get(text)?.mergeStarts(copy, now)
-      const known = this.#rateSnapshots.get(text)
-      const before = known === undefined ? [] : ageRateSnapshot(known.copy, now - known.at).starts
-      // Keep the higher count, because a new coordinator may know less about a dead process.
-      const starts = new Map(before)
-      for (const [process, ages] of copy.starts)
-        if (countOf(ages) >= countOf(starts.get(process) ?? [])) starts.set(process, ages)
-      this.#rateSnapshots.set(text, { copy: { ...copy, starts: [...starts] }, at: now })
-    }
-  }
-
-  #expireRateSnapshots(now: number): void {
-    this.#sweptAt = now
-    for (const [text, { copy, at }] of this.#rateSnapshots)
-      if (now >= at + copy.periodMs) this.#rateSnapshots.delete(text)
+  /** Adds the usage that an earlier process or another coordinator has counted. */
+  mergeStarts(copy: SharedStarts): void {
+    const pool = this.#pools.get(limitKeyToString(copy))
+    if (pool === undefined) return
+    pool.mergeStarts(copy, this.#parts.now())
+    this.#dirtyPools.add(pool)
   }
 
   /** Marks a node as restarted, so that its permits expire with their lease. */
@@ -191,6 +162,32 @@ export class PermitCoordinator {
 
   /** Rebalances the changed pools, and returns the grants to send. */
   flush(): AddressedGrant[] {
+    const { usage, now } = this.#parts
+    if (usage.isLoading) return []
+    const grants: AddressedGrant[] = []
+    // A standalone node without a disk records immediately.
+    do {
+      this.#finishRecording()
+      for (const grant of this.#rebalance()) grants.push(grant)
+      if (this.#recording !== undefined || this.#poolsWithUnsharedStarts.size === 0) break
+      const pools = [...this.#poolsWithUnsharedStarts]
+      this.#poolsWithUnsharedStarts.clear()
+      this.#recording = { pools, isDone: usage.record(pools.map(pool => pool.copy(now()))) }
+    } while (this.#recording.isDone())
+    return grants
+  }
+
+  #finishRecording(): void {
+    if (this.#recording?.isDone() !== true) return
+    for (const pool of this.#recording.pools) {
+      if (this.#pools.get(limitKeyToString(pool.key)) !== pool) continue
+      pool.confirmCopy()
+      this.#dirtyPools.add(pool)
+    }
+    this.#recording = undefined
+  }
+
+  #rebalance(): AddressedGrant[] {
     const now = this.#parts.now()
     if (now >= this.#nextRebalanceAt) this.markAllDirty()
     if (this.#dirtyPools.size === 0) return []
@@ -212,10 +209,8 @@ export class PermitCoordinator {
       // Without ownership and a majority, leases are not renewed. During a takeover pause, existing leases are renewed.
       for (const { node, grant } of pool.takeGrants(rejection ?? pauseReason))
         grants.push({ node, grant: rejection === undefined ? grant : { ...grant, at: -LEASE_MS } })
-      if (pool.isIdle(now)) this.#removePool(pool)
-      // This node does not own the limit, so drop the pool. Unlike `#removePool`, leave its rate-limit usage queued for
-      // sharing: this node may be about to become the owner, and peers report each start only once.
-      else if (!isOwn) this.#pools.delete(limitKeyToString(pool.key))
+      this.#queueUnsharedStarts(pool)
+      if (pool.isIdle(now) || !isOwn) this.#removePool(pool)
     }
     this.#dirtyPools.clear()
     return grants
@@ -233,20 +228,4 @@ export class PermitCoordinator {
     this.#nextRebalanceAt = Math.min(this.#nextRebalanceAt, openAt)
     return "the previous limit coordinator's slots may still be in use"
   }
-}
-
-/**
- * Returns a snapshot of rate-limit usage advanced by `agoMs`, without the handler starts that have left the rate
- * window.
- */
-function ageRateSnapshot(copy: SharedStarts, agoMs: number): SharedStarts {
-  const starts = copy.starts.map(([process, ages]) => {
-    const aged = ages.map(([age, count]) => [age + agoMs, count] as const)
-    return [process, aged.filter(([age]) => age < copy.periodMs)] as const
-  })
-  return { ...copy, starts: starts.filter(([, ages]) => ages.length > 0) }
-}
-
-function countOf(ages: ReadonlyArray<readonly [number, number]>): number {
-  return ages.reduce((sum, [, count]) => sum + count, 0)
 }

@@ -31,6 +31,9 @@ interface PermitHolder {
   unit?: number | undefined
   /** The rate-limit tokens to include in the node's next grant. Each token lets one run start. */
   starts: number
+  /** The tokens that wait for a snapshot to count them (usage-log.ts), and those whose snapshot is being recorded. */
+  unrecorded: number
+  recording: number
   /**
    * The number of unused rate-limit tokens that the node last reported. Older releases do not report it, so their
    * tokens count as used as soon as they are granted.
@@ -72,7 +75,11 @@ export class PermitPool {
   readonly #holders = new Map<string, PermitHolder>()
   /** The starts within the last period, by process. */
   readonly #windows = new Map<string, RateWindow>()
-  /** True if starts were added since the last call of `copy`. */
+  /** The tokens that earlier coordinators granted, by process. They count as used until that process reports. */
+  readonly #inheritedTokens = new Map<string, RateWindow>()
+  readonly #reportedProcesses = new Set<string>()
+  readonly #unrecordedPeriodMsMax: number
+  /** True if the starts or the granted tokens have changed since the last call of `copy`. */
   hasUnsharedStarts = false
   /** The strictest limit that any holder has reported. */
   #strictestLimit: LimitValues = {}
@@ -85,8 +92,12 @@ export class PermitPool {
   #pacing: { readonly from: number; nextAt: number; count: number } | undefined
   #lastTokenTurn = 0
 
-  /** `nextNumber` supplies grant numbers. They are never reused, even after a holder is removed. */
-  constructor(key: LimitKey, nextNumber: () => number) {
+  /**
+   * `nextNumber` supplies grant numbers. They are never reused, even after a holder is removed. If the rate's period
+   * exceeds `unrecordedPeriodMsMax`, tokens are granted only after `copy` and `confirmCopy`.
+   */
+  constructor(key: LimitKey, nextNumber: () => number, unrecordedPeriodMsMax = Number.POSITIVE_INFINITY) {
+    this.#unrecordedPeriodMsMax = unrecordedPeriodMsMax
     this.key = key
     this.#nextGrantNumber = nextNumber
   }
@@ -102,11 +113,12 @@ export class PermitPool {
     const rate = this.#rate
     if (rate === undefined) return 0
     let begun = 0
-    for (const [process, window] of this.#windows) {
-      const count = window.count(now, rate)
-      if (count === 0) this.#windows.delete(process)
-      begun += count
-    }
+    for (const windows of [this.#windows, this.#inheritedTokens])
+      for (const [process, window] of windows) {
+        const count = window.count(now, rate)
+        if (count === 0) windows.delete(process)
+        begun += count
+      }
     return begun
   }
 
@@ -119,9 +131,9 @@ export class PermitPool {
     return window
   }
 
-  /** The period of the rate limit, or 0 if there is none. */
-  get periodMs(): number {
-    return this.#rate?.periodMs ?? 0
+  /** True if the rate's usage must outlast this coordinator. */
+  get isRecorded(): boolean {
+    return (this.#rate?.periodMs ?? 0) > this.#unrecordedPeriodMsMax
   }
 
   get hasHolders(): boolean {
@@ -137,6 +149,7 @@ export class PermitPool {
   receiveRequest(node: string, request: QuotaRequest, now: number): void {
     const known = this.#holders.get(node)
     if (known !== undefined && known.incarnation !== request.life) this.#countUnusedTokensAsUsed(known, now)
+    const unusedBefore = known === undefined ? 0 : unusedRateTokensOf(known)
     const holder: PermitHolder = known ?? {
       ...{
         node,
@@ -149,6 +162,8 @@ export class PermitPool {
       },
       ...{
         starts: 0,
+        unrecorded: 0,
+        recording: 0,
         pending: request.pending,
         incarnation: request.life,
         lastRequestAt: now,
@@ -169,7 +184,9 @@ export class PermitPool {
     holder.permitsWanted = Math.max(0, request.wants - inFlight)
     holder.startsWanted = Math.max(
       0,
-      request.starts - holder.unacknowledged.reduce((sum, { starts }) => sum + starts, 0),
+      request.starts -
+        unsentTokensOf(holder) -
+        holder.unacknowledged.reduce((sum, { starts }) => sum + starts, 0),
     )
     holder.unit = request.unit
     holder.pending = request.pending
@@ -182,6 +199,11 @@ export class PermitPool {
     this.#updateStrictestLimit()
     const rate = request.bound.rate ?? this.#rate
     if (rate !== undefined) this.#recordStarts(node, request, rate, now)
+    if (!this.isRecorded) return
+    const process = processOf(holder)
+    this.#reportedProcesses.add(process)
+    if (this.#inheritedTokens.delete(process) || unusedRateTokensOf(holder) !== unusedBefore)
+      this.hasUnsharedStarts = true
   }
 
   /** Lowers the node's quota to at most `quota`. */
@@ -206,17 +228,40 @@ export class PermitPool {
     this.hasUnsharedStarts = true
   }
 
-  /** Returns the recent starts for sharing with other nodes, or undefined if there are none. */
-  copy(now: number): SharedStarts | undefined {
-    const rate = this.#rate
+  /** Returns a snapshot of the recent starts, and of the tokens that may become starts without another grant. */
+  copy(now: number): SharedStarts {
     this.hasUnsharedStarts = false
-    if (rate === undefined || this.#countRecentStarts(now) === 0) return undefined
-    const starts = Array.from(this.#windows, ([process, window]) => [process, window.ages(now)] as const)
-    return { ...this.key, periodMs: rate.periodMs, starts }
+    this.#countRecentStarts(now)
+    const agesOf = ([process, window]: [string, RateWindow]) => [process, window.ages(now)] as const
+    const granted = Array.from(this.#inheritedTokens, agesOf)
+    // This snapshot supersedes all others, so only the current holders can appear in a later merge.
+    this.#reportedProcesses.clear()
+    for (const holder of this.#holders.values()) {
+      this.#reportedProcesses.add(processOf(holder))
+      holder.recording += holder.unrecorded
+      holder.unrecorded = 0
+      const unused = unusedRateTokensOf(holder)
+      if (unused > 0) granted.push([processOf(holder), [[0, unused]]])
+    }
+    return {
+      ...this.key,
+      periodMs: this.#rate?.periodMs ?? 0,
+      starts: Array.from(this.#windows, agesOf),
+      granted,
+    }
+  }
+
+  /** Releases the tokens that the last snapshot counted, because that snapshot has been recorded. */
+  confirmCopy(): void {
+    for (const holder of this.#holders.values()) {
+      holder.needsGrant ||= holder.recording > 0
+      holder.starts += holder.recording
+      holder.recording = 0
+    }
   }
 
   /** Merges the starts that another coordinator counted. For each process, the higher count wins. */
-  mergeStarts({ starts, periodMs }: SharedStarts, now: number): void {
+  mergeStarts({ starts, granted = [], periodMs }: SharedStarts, now: number): void {
     const rate = { max: 0, periodMs }
     this.#rate ??= rate
     for (const [process, ages] of starts) {
@@ -225,17 +270,35 @@ export class PermitPool {
       this.#windows.delete(process)
       this.#windowOf(process).addReported(now, ages, rate)
     }
+    this.#inheritedTokens.clear()
+    for (const [process, ages] of granted) {
+      if (this.#reportedProcesses.has(process)) continue
+      const window = new RateWindow()
+      window.addReported(now, ages, rate)
+      this.#inheritedTokens.set(process, window)
+    }
   }
 
   /** Counts a lost process's unused starts as used, because their handlers may have just started. */
   #countUnusedTokensAsUsed(holder: PermitHolder, now: number): void {
-    const { node, incarnation: life = 0 } = holder
+    this.#withdrawUnsentTokens(holder)
     if (this.#rate !== undefined && unusedRateTokensOf(holder) > 0) {
-      this.#windowOf(`${node}/${life}`).add(now, unusedRateTokensOf(holder), this.#rate)
+      this.#windowOf(processOf(holder)).add(now, unusedRateTokensOf(holder), this.#rate)
       this.hasUnsharedStarts = true
     }
-    holder.starts = 0
     holder.unacknowledged = holder.unacknowledged.map(each => ({ ...each, starts: 0 }))
+  }
+
+  #withdrawUnsentTokens(holder: PermitHolder): void {
+    const count = unsentTokensOf(holder)
+    if (count === 0) return
+    Object.assign(holder, {
+      starts: 0,
+      unrecorded: 0,
+      recording: 0,
+      startsWanted: holder.startsWanted + count,
+    })
+    this.hasUnsharedStarts = true
   }
 
   /** Marks a node as restarted, so that its permits expire with their lease. */
@@ -280,6 +343,8 @@ export class PermitPool {
     const { taken } = this
     for (const holder of this.#holders.values()) {
       if (!holder.needsGrant) continue
+      // The coordinator may have lost the right to grant while the tokens were being recorded.
+      if (why !== undefined) this.#withdrawUnsentTokens(holder)
       const { node, quota, starts, at } = holder
       holder.needsGrant = false
       const n = this.#nextGrantNumber()
@@ -290,7 +355,12 @@ export class PermitPool {
         grant: { ...this.key, n, quota, starts, at, taken, ...(why === undefined ? {} : { why }) },
       })
       if (
-        holder.granted + quota + holder.permitsWanted + holder.startsWanted + unusedRateTokensOf(holder) ===
+        holder.granted +
+          quota +
+          holder.permitsWanted +
+          holder.startsWanted +
+          unsentTokensOf(holder) +
+          unusedRateTokensOf(holder) ===
         0
       )
         this.#holders.delete(node)
@@ -397,7 +467,8 @@ export class PermitPool {
         pacing.count += given
       }
       holder.startsWanted -= given
-      holder.starts += given
+      holder[this.isRecorded ? 'unrecorded' : 'starts'] += given
+      this.hasUnsharedStarts = true
       served.push({ holder, given })
       holder.needsGrant = true
       free -= given
@@ -411,14 +482,26 @@ export class PermitPool {
       return Math.max(pacing.nextAt, now + Math.min(intervalMs, PACING_SLACK_MS))
     // The whole rate limit is tied up in granted but unused tokens, so waiting frees nothing and no timer is needed.
     // The holders report when they use or return the tokens.
-    if (this.#windows.size === 0) return undefined
-    return Math.max(now + 1, Math.min(...[...this.#windows.values()].map(window => window.nextFreeAt(rate))))
+    const windows = [...this.#windows.values(), ...this.#inheritedTokens.values()]
+    if (windows.length === 0) return undefined
+    return Math.max(now + 1, Math.min(...windows.map(window => window.nextFreeAt(rate))))
   }
 }
 
 /** Returns the number of starts that were granted to a node and are not known to be used. */
-function unusedRateTokensOf({ pending, starts, unacknowledged: unseen }: PermitHolder): number {
-  return pending === undefined ? 0 : unseen.reduce((sum, each) => sum + each.starts, pending + starts)
+function unusedRateTokensOf(holder: PermitHolder): number {
+  const { pending, unacknowledged: unseen } = holder
+  return pending === undefined
+    ? 0
+    : unseen.reduce((sum, each) => sum + each.starts, pending + unsentTokensOf(holder))
+}
+
+function unsentTokensOf({ starts, unrecorded, recording }: PermitHolder): number {
+  return starts + unrecorded + recording
+}
+
+function processOf({ node, incarnation = 0 }: PermitHolder): string {
+  return `${node}/${incarnation}`
 }
 
 /** Returns the waiting holder with the smallest quota. The least recently served holder wins a tie. */

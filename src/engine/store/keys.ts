@@ -7,6 +7,7 @@
  * - `ms`: the clients that may be running attempts.
  * - `mf`: the latest freeze of the mesh.
  * - `mi`: recent event loop blocks and out-of-memory crashes (adapters/watchdog/incident-store.ts).
+ * - `ml<hash>`: the recent usage of a rate limit (engine/limits/usage-store.ts).
  * - `mo`: an upper bound on the due times of accepted `inOrder` tasks.
  * - `mu`: present if the audit log has been used. The value is the time up to which the log was truncated.
  * - `mv`: present once the range states cover the store's early standalone boots (early-boots.ts).
@@ -42,6 +43,7 @@ export const SHUTDOWN_MARKER_KEY = Uint8Array.of(0x6d, 0x65)
 export const REGISTRATIONS_KEY = Uint8Array.of(0x6d, 0x73)
 export const FREEZE_KEY = Uint8Array.of(0x6d, 0x66)
 export const INCIDENTS_KEY = Uint8Array.of(0x6d, 0x69)
+export const RATE_USAGE_KEYS = { gte: Uint8Array.of(0x6d, 0x6c), lt: Uint8Array.of(0x6d, 0x6d) } as const
 export const ORDER_HORIZON_KEY = Uint8Array.of(0x6d, 0x6f)
 export const AUDIT_MARKER_KEY = Uint8Array.of(0x6d, 0x75)
 export const EARLY_BOOTS_COVERED_KEY = Uint8Array.of(0x6d, 0x76)

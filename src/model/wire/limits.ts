@@ -68,8 +68,16 @@ export interface PermitGrant extends LimitKey {
  */
 export interface SharedStarts extends LimitKey {
   readonly periodMs: number
-  readonly starts: ReadonlyArray<readonly [process: string, ages: ReadonlyArray<readonly [number, number]>]>
+  readonly starts: StartsByProcess
+  /** The tokens that each process was granted and may have used since. Older versions omit and ignore them. */
+  readonly granted?: StartsByProcess | undefined
+  /** Of two snapshots, the one with the higher version has the current `granted`. */
+  readonly version?: number | undefined
 }
+
+export type StartsByProcess = ReadonlyArray<
+  readonly [process: string, ages: ReadonlyArray<readonly [number, number]>]
+>
 
 /** The pause of a limit or handler (engine/limits/pauses.ts). */
 export interface SharedPause {
@@ -109,7 +117,7 @@ export interface PermitsRequest {
   readonly copies?: readonly SharedStarts[] | undefined
   /** Older versions ignore this. */
   readonly pauses?: readonly SharedPause[] | undefined
-  /** The sender's incarnation. When it changes, the receiver sends its copies of the recent starts. */
+  /** The sender's incarnation. When it changes, a receiver on an older version sends its copies of the recent starts. */
   readonly life?: number | undefined
 }
 
@@ -177,8 +185,10 @@ export function areSharedStarts(value: unknown): value is PermitsRequest['copies
     return (
       isLimitKey(copy) &&
       isCount(copy.periodMs) &&
-      Array.isArray(copy.starts) &&
-      copy.starts.every(isOfProcess)
+      Number.isFinite(copy.version ?? 0) &&
+      [copy.starts, copy.granted === undefined ? [] : copy.granted].every(
+        list => Array.isArray(list) && list.every(isOfProcess),
+      )
     )
   }
   return (

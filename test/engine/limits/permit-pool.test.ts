@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { PermitCoordinator } from '../../../src/engine/limits/permit-coordinator.ts'
 import { PermitPool } from '../../../src/engine/limits/permit-pool.ts'
-import type { QuotaRequest } from '../../../src/model/wire/limits.ts'
+import type { QuotaRequest, SharedStarts } from '../../../src/model/wire/limits.ts'
 
 const LEASE_MS = 2000
 
@@ -27,29 +27,45 @@ test('the permits of a restarted node are released when their lease expires', ()
 /** Creates a coordinator that has recorded one start under a limit of ten per hour. */
 function keeperWithStart(isAlone: boolean) {
   const time = { now: 0 }
+  const recorded: SharedStarts[] = []
+  const disk = { isSynced: true }
+  const record = (copies: readonly SharedStarts[]) => {
+    recorded.push(...copies)
+    return () => disk.isSynced
+  }
   const keeper = new PermitCoordinator({
+    usage: { isLoading: false, load: () => undefined, get: () => undefined, record },
     ...{ now: () => time.now, ownedSince: () => undefined, isOnlyNode: () => isAlone },
-    ...{ noMajorityReason: () => undefined, isLive: () => false, isUncounted: () => false },
+    ...{ noMajorityReason: () => undefined, isLive: node => node === 'live', isUncounted: () => false },
   })
   const bound = { rate: { max: 10, periodMs: 3_600_000 } }
   keeper.receiveRequest('a', { ...ask(0, 0, 0), bound, pending: 0, life: 1, recent: [[0, 1]] })
   keeper.flush()
-  return { keeper, time }
+  return { keeper, time, recorded, disk, bound }
 }
 
 test('a node that is about to become coordinator retains the starts reported to it', () => {
-  const { keeper } = keeperWithStart(false)
-  expect(keeper.takeRateSnapshots()).toMatchObject([
-    { handler: 'work', starts: [[expect.anything(), [[0, 1]]]] },
-  ])
+  const { recorded } = keeperWithStart(false)
+  expect(recorded).toMatchObject([{ handler: 'work', starts: [[expect.anything(), [[0, 1]]]] }])
 })
 
 test('a standalone coordinator discards a limit after its period', () => {
   const { keeper, time } = keeperWithStart(true)
-  expect(keeper.hasUnsharedStarts).toBe(true)
+  expect(keeper.isIdle).toBe(false)
   time.now = 2 * 3_600_000
   keeper.sweep()
-  expect([keeper.isIdle, keeper.hasUnsharedStarts]).toEqual([true, false])
+  expect([keeper.isIdle, keeper.hasUnrecordedUsage]).toEqual([true, false])
+})
+
+test('tokens of a long rate are granted only after a snapshot with them is recorded', () => {
+  const { keeper, recorded, disk, bound } = keeperWithStart(true)
+  const granted = (): number => keeper.flush().reduce((sum, { grant }) => sum + grant.starts, 0)
+  disk.isSynced = false
+  keeper.receiveRequest('live', { ...ask(0, 0, 0), bound, pending: 0, life: 2, starts: 20 })
+  expect([granted(), granted()]).toEqual([0, 0])
+  expect(recorded.at(-1)?.granted).toEqual([['live/2', [[0, 9]]]])
+  disk.isSynced = true
+  expect([granted(), granted()]).toEqual([9, 0])
 })
 
 test('a node that has stopped gets no share of the rate', () => {

@@ -1,0 +1,188 @@
+/**
+ * Keeps a snapshot of each long rate window on every node, in memory and on disk. A new coordinator continues counting
+ * from its snapshot.
+ *
+ * Invariant: a rate token is used only after a snapshot that counts it is on the coordinator's disk, and has reached
+ * half of the other live nodes. Otherwise, a crash just after a burst would allow the same burst again. Tested by
+ * test/testing/limit-restarts.test.ts.
+ */
+
+import type { SharedStarts, StartsByProcess } from '../../model/wire/limits.ts'
+import type { LimitsMesh } from './limit-peers.ts'
+import { limitKeyToString } from './permit-coordinator.ts'
+import type { UsageStore } from './usage-store.ts'
+
+interface UsageLogParts {
+  /** Returns the monotonic time of the limits. */
+  readonly now: () => number
+  readonly epochNow: () => number
+  readonly mesh: () => LimitsMesh | undefined
+  /** Undefined if the node's storage does not survive a restart. */
+  readonly store: UsageStore | undefined
+  /** Called with the merged snapshot after usage has arrived from the disk or from another node. */
+  readonly learned: (copy: SharedStarts) => void
+  readonly requestTurnEnd: () => void
+}
+
+/** The interval at which expired snapshots are removed. */
+const SWEEP_MS = 10_000
+/** How long a peer that has missed a snapshot waits for all snapshots to be sent again. */
+const RESEND_MS = 300
+const SNAPSHOTS_PER_MESSAGE_MAX = 200
+
+export class UsageLog {
+  readonly #parts: UsageLogParts
+  /** The snapshots by limit key. The ages in `copy` are relative to `at`. */
+  readonly #snapshots = new Map<string, { readonly copy: SharedStarts; readonly at: number }>()
+  /** The start ID of each live peer that has been sent all snapshots. */
+  readonly #updatedPeers = new Map<string, string | undefined>()
+  #checkedNodes: ReturnType<LimitsMesh['nodes']> | undefined
+  #state: 'unread' | 'loading' | 'loaded'
+  #sweptAt = Number.NEGATIVE_INFINITY
+  /** When `flush` must be called again, in monotonic ms. */
+  nextAt = Number.POSITIVE_INFINITY
+
+  constructor(parts: UsageLogParts) {
+    this.#parts = parts
+    this.#state = parts.store === undefined ? 'loaded' : 'unread'
+  }
+
+  get isLoading(): boolean {
+    return this.#state === 'loading'
+  }
+
+  /** Reads the stored snapshots, unless that has already begun. */
+  load(): void {
+    if (this.#state !== 'unread') return
+    this.#state = 'loading'
+    const { store, learned, requestTurnEnd } = this.#parts
+    store?.load(
+      (stored, agoMs) => {
+        const copy = aged(stored, agoMs)
+        const key = limitKeyToString(copy)
+        if (this.#snapshots.has(key) || isEmpty(copy)) this.#merge(copy)
+        else this.#snapshots.set(key, { copy, at: this.#parts.now() })
+        learned(this.get(key) ?? copy)
+      },
+      () => {
+        this.#state = 'loaded'
+        requestTurnEnd()
+      },
+    )
+  }
+
+  get(key: string): SharedStarts | undefined {
+    const known = this.#snapshots.get(key)
+    return known && aged(known.copy, this.#parts.now() - known.at)
+  }
+
+  /** Adds the snapshots that another node has sent. */
+  receive(copies: readonly SharedStarts[]): void {
+    this.load()
+    for (const copy of copies) this.#parts.learned(this.#merge(copy))
+  }
+
+  /** Stores and sends this coordinator's snapshots. Returns a function that checks whether they would survive its crash. */
+  record(copies: readonly SharedStarts[]): () => boolean {
+    const versioned = copies.map(copy => {
+      const known = this.#snapshots.get(limitKeyToString(copy))?.copy.version ?? 0
+      return this.#merge({ ...copy, version: Math.max(known + 1, Math.floor(this.#parts.epochNow())) })
+    })
+    const isSynced = this.#parts.store?.trackChanges()
+    const peers = this.#livePeers
+    let [confirmed, settled] = [0, 0]
+    for (const { node } of peers)
+      this.#send(node, versioned, isConfirmed => {
+        confirmed += Number(isConfirmed)
+        settled++
+      })
+    // A coordinator whose messages keep failing loses its majority, which stops its grants.
+    return () => isSynced?.() !== false && (2 * confirmed >= peers.length || settled === peers.length)
+  }
+
+  /** Writes the changes, and sends all snapshots to the peers that have joined, restarted or missed a message. */
+  flush(): void {
+    if (this.#state !== 'loaded') return
+    const now = this.#parts.now()
+    if (now >= this.#sweptAt + SWEEP_MS) this.#sweep(now)
+    this.#parts.store?.flush()
+    const nodes = this.#parts.mesh()?.nodes()
+    if (nodes === this.#checkedNodes && now < this.nextAt) return
+    this.#checkedNodes = nodes
+    this.nextAt = Number.POSITIVE_INFINITY
+    const before = new Map(this.#updatedPeers)
+    this.#updatedPeers.clear()
+    for (const { node, start } of this.#livePeers) {
+      this.#updatedPeers.set(node, start)
+      if (!before.has(node) || before.get(node) !== start)
+        this.#send(
+          node,
+          Array.from(this.#snapshots.values(), ({ copy, at }) => aged(copy, now - at)),
+        )
+    }
+  }
+
+  get #livePeers(): ReturnType<LimitsMesh['nodes']> {
+    const mesh = this.#parts.mesh()
+    return mesh?.nodes().filter(({ node, isLive }) => isLive && node !== mesh.self) ?? []
+  }
+
+  /** Sends one message at a time, so that the snapshots of many tenants cannot fill the link. */
+  #send(node: string, all: readonly SharedStarts[], done?: (isConfirmed: boolean) => void, index = 0): void {
+    const mesh = this.#parts.mesh()
+    if (mesh === undefined || index >= all.length) return done?.(true)
+    const copies = all.slice(index, index + SNAPSHOTS_PER_MESSAGE_MAX)
+    mesh.send(node, { method: 'permits', from: mesh.self, asks: [], grants: [], copies }, response => {
+      this.#parts.requestTurnEnd()
+      if (response !== undefined) return this.#send(node, all, done, index + copies.length)
+      this.#updatedPeers.delete(node)
+      this.nextAt = Math.min(this.nextAt, this.#parts.now() + RESEND_MS)
+      done?.(false)
+    })
+  }
+
+  #merge(copy: SharedStarts): SharedStarts {
+    const key = limitKeyToString(copy)
+    const known = this.get(key)
+    // Keep the higher count, because a new coordinator may know less about a dead process.
+    const starts = new Map(known?.starts)
+    for (const [process, ages] of copy.starts)
+      if (countOf(ages) >= countOf(starts.get(process) ?? [])) starts.set(process, ages)
+    // Granted tokens can be returned, so only the latest snapshot knows them.
+    const latest = known !== undefined && (known.version ?? 0) > (copy.version ?? 0) ? known : copy
+    const merged = { ...latest, starts: [...starts] }
+    if (isEmpty(merged)) this.#snapshots.delete(key)
+    else this.#snapshots.set(key, { copy: merged, at: this.#parts.now() })
+    this.#parts.store?.set(key, isEmpty(merged) ? undefined : merged)
+    return merged
+  }
+
+  #sweep(now: number): void {
+    this.#sweptAt = now
+    for (const [key, { copy, at }] of this.#snapshots) {
+      if (now < at + copy.periodMs) continue
+      this.#snapshots.delete(key)
+      this.#parts.store?.set(key, undefined)
+    }
+  }
+}
+
+/** Returns the snapshot as it is `agoMs` later, without the starts that have left the rate window. */
+function aged(copy: SharedStarts, agoMs: number): SharedStarts {
+  const advance = (list: StartsByProcess = []): StartsByProcess =>
+    list.flatMap(([process, ages]) => {
+      const recent = ages
+        .map(([age, count]) => [age + agoMs, count] as const)
+        .filter(([age]) => age < copy.periodMs)
+      return recent.length === 0 ? [] : [[process, recent] as const]
+    })
+  return { ...copy, starts: advance(copy.starts), granted: advance(copy.granted) }
+}
+
+function isEmpty({ starts, granted = [] }: SharedStarts): boolean {
+  return starts.length + granted.length === 0
+}
+
+function countOf(ages: ReadonlyArray<readonly [number, number]>): number {
+  return ages.reduce((sum, [, count]) => sum + count, 0)
+}
