@@ -434,20 +434,25 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     const passed = this.#waitForQueuedCalls?.(graceMs)
     if (passed !== undefined) await passed
     const closed = new CarillonError('CLOSED', `The ${this.#kind.what} was closed.`)
-    this.settings.stop()
-    this.feed.stop()
-    this.#readinessGate.stop(closed)
     await this.closeExtensions(false)
     const ended = new Promise<void>(resolve => this.#thread.once('exit', () => resolve()))
     // Return prefetched runs first, so that an at-most-once run that never started is not recorded as lost.
     this.#worker.drain()
     if (!this.#kind.isStandalone) this.#worker.handOverSteps()
+    // Running handlers may still wait for readiness or read events.
+    void this.#worker.idle().then(() => {
+      this.#readinessGate.stop(closed)
+      // A closing client waits for its pending calls, which include long polls.
+      if (this.#kind.what === 'client') this.#stopPolling(closed)
+    })
     const audited = this.#auditBuffer.close()
     if (audited !== undefined) await audited
     try {
       await this.#engineCalls.call({ method: 'close', graceMs })
     } catch (error) {
       if (!(error instanceof CarillonError) || error.code !== 'ENGINE_STOPPED') throw error
+    } finally {
+      this.#stopPolling(closed)
     }
     await this.closeExtensions()
     this.#engineCalls.stop(closed)
@@ -457,11 +462,15 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     this.#closedResolvers.resolve()
   }
 
-  #onThreadDied(error: CarillonError): void {
-    if (this.#closing !== undefined) return
+  #stopPolling(error: CarillonError): void {
     this.settings.stop()
     this.feed.stop()
     this.#readinessGate.stop(error)
+  }
+
+  #onThreadDied(error: CarillonError): void {
+    if (this.#closing !== undefined) return
+    this.#stopPolling(error)
     this.#engineCalls.stop(error)
     void this.#auditBuffer.close()
     this.#link.close()

@@ -171,9 +171,11 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
   protected override async closeExtensions(isLast = true): Promise<void> {
     this.members.stop()
     this.workers.drain()
-    // Keep the server open while HTTP workers have runs, because the engine waits for their outcomes.
-    if (!isLast && this.workers.hasActiveLeases) return
-    this.closeDashboard()
+    // The application's server may be waiting for a dashboard's event streams to end. HTTP workers with runs still need
+    // a mounted API to report their outcomes.
+    if (isLast || !this.workers.hasActiveLeases) this.closeDashboard()
+    // The node's own server stays open during the grace period, because running commands and remote handlers call it.
+    if (!isLast) return
     this.#httpClosed ??= this.#http?.server.close()
     this.#http = undefined
     await this.#httpClosed

@@ -160,7 +160,7 @@ export class Engine {
     await this.#mesh.start()
   }
 
-  /** Rejects new work, gives running attempts `graceMs` to finish, aborts the rest, syncs and closes. Safe to call twice. */
+  /** Starts no more runs, gives running attempts `graceMs` to finish, aborts the rest, syncs and closes. Safe to call twice. */
   stop(graceMs: number): Promise<void> {
     return this.shutdown.stop(graceMs)
   }
@@ -306,14 +306,14 @@ export class Engine {
     return this.writeRefusal?.code === 'STORE_UNREACHABLE'
   }
 
-  /** Why the engine rejects writes, if it does. A leaving engine is not ready, but accepts writes because it still owns its tasks. */
+  /** Why the engine rejects writes, if it does. A leaving engine is not ready, but accepts writes because its running handlers need them. */
   get writeRefusal(): CarillonError | undefined {
     return this.state === 'leaving' ? this.storage.space.rejection : this.#notReadyError
   }
 
   get #notReadyError(): CarillonError | undefined {
     if (this.state === 'running') return this.storage.space.rejection
-    return new CarillonError('CLOSED', 'The node is shutting down and accepts no new tasks.')
+    return new CarillonError('CLOSED', 'The node is shutting down.')
   }
 
   /** The counts cover this node only. */

@@ -19,10 +19,19 @@ const JOINT_SHUTDOWN_WINDOW_MS = 500
 const JOURNAL_FLUSH_TIMEOUT_MS = 3000
 /** How long other nodes have to report the attempts that they keep for this engine's successor, ms. */
 const DETACH_TIMEOUT_MS = 1000
+/** How long a stopping node tries to return its unused rate tokens, ms. */
+const TOKEN_RETURN_TIMEOUT_MS = 500
 /** How long replicas have to acknowledge this node's last writes, ms. */
 const REPLICATION_TIMEOUT_MS = 5000
+/** How often an idle stopping node asks whether other stopping nodes still need it, ms. */
+const PEER_POLL_MS = 100
+/** How long a stopping node waits for the calls that are still pending when its last handler ends, ms. */
+const LAST_CALLS_TIMEOUT_MS = 1000
 
-/** A `leaving` engine still owns its tasks, but sends no runs to its local workers. */
+/**
+ * A `leaving` engine is in its grace period. It sends no runs to its local workers, but answers every call, because
+ * running handlers make calls too. A `closing` engine rejects writes.
+ */
 export type EngineState = 'new' | 'running' | 'leaving' | 'closing' | 'stopped'
 
 interface ShutdownHost extends EngineBase {
@@ -110,16 +119,18 @@ export class Shutdown {
     const { dispatcher } = execution
     const from = clock.monotonic()
     const until = from + graceMs
-    const asked = mesh?.forwarder.callsWithDeadline ?? []
-    const isAnswered = (): boolean => asked.every(({ pendingParts }) => pendingParts === 0)
-    if (mesh?.hasFailoverNode === true) await this.#leaveToSuccessor(until, isAnswered)
-    this.#engine.state = 'closing'
+    const isAnswered = this.#trackPendingCalls()
+    const hasSuccessor = mesh?.hasFailoverNode === true
+    this.#engine.state = 'leaving'
+    if (hasSuccessor) await this.#leaveToSuccessor(until, isAnswered)
     this.pauseDispatch()
     // Other nodes take over immediately. Running attempts still finish here.
     const voteHandover = mesh?.ranges.handOverVote('stopping', HANDOVER_TIMEOUT_MS)
     await mesh?.ranges.handOver(HANDOVER_TIMEOUT_MS)
     execution.recordTimers.stop()
     await this.#waitUntil(() => this.#awaitedAttempts(from) === 0 && isAnswered(), until)
+    if (!hasSuccessor) await this.#serveLastCalls(until)
+    this.#engine.state = 'closing'
     dispatcher.interrupt()
     const isAnyLeft = dispatcher.runningAtClients() > 0
     if (isAnyLeft) execution.takeover.prepareShutdown()
@@ -128,6 +139,7 @@ export class Shutdown {
     await sleep(clock, 0)
     if (storage.store.writesBlockedBy !== undefined) return
     if (execution.registrationsWritten !== undefined) await execution.registrationsWritten
+    await this.#waitUntil(() => execution.limits.returnTokens(), clock.monotonic() + TOKEN_RETURN_TIMEOUT_MS)
     await storage.store.journal.drain()
     // Wait until the last outcomes are replicated. Otherwise, the next owner would repeat those runs.
     await mesh?.ranges.awaitReplication(REPLICATION_TIMEOUT_MS)
@@ -141,7 +153,6 @@ export class Shutdown {
   async #leaveToSuccessor(until: number, isAnswered: () => boolean): Promise<void> {
     const { clock, ports, turns, execution } = this.#engine
     const { dispatcher, forwardedRuns } = execution
-    this.#engine.state = 'leaving'
     const from = clock.monotonic()
     dispatcher.stopLocalDispatch()
     this.#handOverSteps()
@@ -152,6 +163,7 @@ export class Shutdown {
     )
     if (ports.isStandIn !== true)
       await sleep(clock, Math.max(0, Math.min(until, from + JOINT_SHUTDOWN_WINDOW_MS) - clock.monotonic()))
+    await this.#serveLastCalls(until)
     await this.#flushJournal(until)
     dispatcher.pause()
     execution.recovery.pause()
@@ -159,6 +171,37 @@ export class Shutdown {
     dispatcher.detachRemoteRuns()
     turns.requestTurnEnd()
     await this.#waitUntil(() => this.#awaitedAttempts(from) === 0, clock.monotonic() + DETACH_TIMEOUT_MS)
+  }
+
+  /** Returns a function that checks whether the calls that are now being forwarded have their responses. */
+  #trackPendingCalls(): () => boolean {
+    const calls = this.#engine.mesh?.forwarder.callsWithDeadline ?? []
+    return () => calls.every(({ pendingParts }) => pendingParts === 0)
+  }
+
+  /** Waits for the calls that this node's handlers did not await, and for the handlers of nodes that need this node. */
+  async #serveLastCalls(until: number): Promise<void> {
+    const { clock } = this.#engine
+    await this.#waitUntil(
+      this.#trackPendingCalls(),
+      Math.min(until, clock.monotonic() + LAST_CALLS_TIMEOUT_MS),
+    )
+    while (clock.monotonic() < until && (await this.#isNeededByStoppingPeers()))
+      await sleep(clock, PEER_POLL_MS)
+  }
+
+  /**
+   * When nodes stop together, the idle nodes must outlast the handlers of the busy nodes. Otherwise, the calls of those
+   * handlers would find no write quorum, or no owner of an unreplicated range.
+   */
+  async #isNeededByStoppingPeers(): Promise<boolean> {
+    const { mesh, ports, storage } = this.#engine
+    if (mesh === undefined || ports.isStandIn === true || storage.store.writesBlockedBy !== undefined)
+      return false
+    const peers = (await mesh.others.statuses()).filter(({ isStandIn }) => isStandIn !== true)
+    const stayingCount = peers.filter(({ takesWork }) => takesWork).length
+    const areEnoughStaying = mesh.hasFailoverNode ? stayingCount > 0 : 2 * stayingCount > peers.length + 1
+    return !areEnoughStaying && peers.some(({ takesWork, runs }) => !takesWork && runs.running > 0)
   }
 
   /**

@@ -174,8 +174,8 @@ function localNotReady(
   parts: CallsParts,
   { waitMs }: { readonly waitMs: number },
 ): CallResponses['ready'] | undefined {
-  const rejection = waitMs === 0 ? parts.refusal() : undefined
-  return rejection && { ready: false, missing: rejection.message, isShutOut: false }
+  const rejection = waitMs === 0 ? parts.status().refusal : undefined
+  return rejection === undefined ? undefined : { ready: false, missing: rejection, isShutOut: false }
 }
 
 function delegateToMesh<R extends MeshRequest>(

@@ -184,6 +184,24 @@ describe('an HTTP worker', () => {
   })
 })
 
+test('a closing node is not ready, but serves HTTP calls while a handler runs', async () => {
+  const other = await ApiFixture.open({ log: false })
+  const [started, mayEnd] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  other.node.handle('slow', () => {
+    started.resolve()
+    return mayEnd.promise
+  })
+  await other.node.schedule({ name: 'slow' })
+  await started.promise
+  const closed = other.node.close()
+  await eventually(async () => (await other.request('GET', '/v1/ready')).status === 503, 'the failing probe')
+  expect((await other.request('POST', '/v1/tasks', { name: 'receipt' })).body).toMatchObject({
+    status: 'created',
+  })
+  mayEnd.resolve()
+  await closed
+})
+
 test('a closing node accepts results from HTTP workers but dispatches no new runs', async () => {
   const other = await ApiFixture.open({ log: false })
   const ask = (path: string, body: object): Promise<Answer> =>
