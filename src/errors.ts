@@ -24,8 +24,9 @@ export type ErrorCode =
   | 'CONFLICT'
   /**
    * The call reached the engine more than a minute after it was made, or its `requestId` was first used more than a minute
-   * ago. A blocked thread or a clock change can cause this. Check whether an earlier call took effect, then call again
-   * with a new `requestId`.
+   * ago. A blocked thread or a clock change can cause this. The code also rejects a late retry of a call with an unknown
+   * outcome, if the node cannot rule out a duplicate. Check whether an earlier call took effect, then call again. If you
+   * passed a `requestId`, use a new one.
    */
   | 'TOO_OLD'
   /**
@@ -144,7 +145,7 @@ export type ErrorCode =
   /**
    * The outcome of the call is unknown. Too few replicas confirmed the write within 5 seconds, or the task's owner did not
    * respond within 10 seconds. Repeat the call with the same `key`. The same `id` also prevents a duplicate,
-   * if the same node or client repeats the call within 40 seconds of the first call.
+   * if the same node or client repeats the call within 15 minutes.
    */
   | 'NOT_DURABLE'
   /**

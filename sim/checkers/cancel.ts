@@ -3,7 +3,6 @@
  * acknowledged pause. Both rules hold across restarts.
  */
 
-import type { Op } from '../history.ts'
 import type { Checker } from './checker.ts'
 import { formatTime, IN_FLIGHT_MS, manualRuns, mayBeManuallyTriggered, mayBeRedriven } from './task-log.ts'
 
@@ -20,9 +19,6 @@ export const cancelChecker: Checker = {
           (op.method !== 'cancel' && op.method !== 'pause')
         )
           continue
-        // A resume that had no effect is not journaled. If it is retried after a crash, it can undo a later pause.
-        const isRepeated = ({ method, sendCount }: Op): boolean => method === 'resume' && sendCount > 1
-        if (op.method === 'pause' && taskLog.ops.slice(0, i).some(isRepeated)) continue
         const from = op.ackAt + IN_FLIGHT_MS
         const ending = op.method === 'cancel' ? ['schedule'] : ['schedule', 'resume', 'cancel']
         const to =

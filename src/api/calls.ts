@@ -6,12 +6,13 @@
  * arrived, so that the engine can discard those IDs.
  */
 
-import { CarillonError, withCallerStack } from '../errors.ts'
+import { CarillonError, isCarillonError, withCallerStack } from '../errors.ts'
 import { type ByteReader, ByteWriter, hexOf } from '../lib/bytes.ts'
 import { rangeOf } from '../lib/hash.ts'
 import { IdGenerator } from '../lib/id-generator.ts'
 import { encodeCall } from '../model/task/compatibility-codec.ts'
 import { CALLER_BYTES, type DefinitionInput, writeDefinition } from '../model/task/definition.ts'
+import { hashText } from '../model/task/derived-ids.ts'
 import { isInHashSlot, parseRunId } from '../model/task/ids.ts'
 import {
   CALLS,
@@ -148,7 +149,10 @@ export class EngineCalls implements LinkUser {
     const rejection = this.#errorIfCannotSend(inputs.length, signal)
     if (rejection !== undefined) return Promise.reject(rejection)
     this.#unacknowledgedTaskCount += inputs.length
-    const promise = inputs.length === 1 ? this.#enqueueChunk(inputs) : this.#enqueueInChunks(inputs)
+    const sent = inputs.length === 1 ? this.#enqueueChunk(inputs) : this.#enqueueInChunks(inputs)
+    const promise = this.#retryDeduplicator.expectsRetries
+      ? this.#renewExpiredRetries(inputs, sent, signal)
+      : sent
     if (this.#batch.count >= EARLY_FLUSH_TASK_COUNT) this.#link.flush()
     else this.#link.flushSoon()
     if (signal === undefined) return promise
@@ -156,6 +160,27 @@ export class EngineCalls implements LinkUser {
     return abortable(promise, signal, () => {
       for (const id of userIds) this.#retryDeduplicator.recordAborted(id)
     })
+  }
+
+  /** Sends the retries that the engine has rejected as too old again, as new requests. */
+  async #renewExpiredRetries(
+    inputs: readonly DefinitionInput[],
+    sent: Promise<ScheduleOutcomes>,
+    signal: AbortSignal | undefined,
+  ): Promise<ScheduleOutcomes> {
+    const first = await sent
+    const answers = [...(first.answers ?? [])]
+    const expired = [...inputs.entries()].filter(
+      ([i, { id }]) => isCarillonError(answers[i], 'TOO_OLD') && this.#retryDeduplicator.needsRenewal(id),
+    )
+    if (expired.length === 0) return first
+    const second = await this.schedule(
+      expired.map(([, input]) => input),
+      signal,
+    )
+    for (const [at, [i]] of expired.entries()) answers[i] = second.answers?.[at] ?? 'created'
+    // A response in which every task was rejected reports no replicas.
+    return { answers, copies: Math.min(first.copies || second.copies, second.copies || first.copies) }
   }
 
   /** Splits a large list into several messages, so that the first are sent while the rest are being encoded. */
@@ -272,7 +297,7 @@ export class EngineCalls implements LinkUser {
     if (method === 'cancel') this.#retryDeduplicator.forget(parseRunId(id)?.taskId ?? id)
     const now = this.#now()
     const fingerprint =
-      isAutoKey && CALLS[method].adds === true ? JSON.stringify([method, id, fields]) : undefined
+      isAutoKey && CALLS[method].adds === true ? hashText(JSON.stringify([method, id, fields])) : undefined
     const known =
       fingerprint === undefined ? undefined : this.#retryDeduplicator.findUnresolvedWrite(fingerprint, now)
     const stamp: ChangeRequest = known ?? {

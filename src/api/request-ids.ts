@@ -3,17 +3,19 @@
  * resends the identical request, which any node that already executed it recognizes. Without this, a node that missed
  * the first request would create a second task with a different run ID and idempotency key.
  *
- * Engines remember requests for one minute. A later retry is a new request, but keeps the original due time so that the
- * run ID stays the same.
+ * Engines remember requests for one minute. They recognize a later retry by the task that it created, and otherwise
+ * reject it with TOO_OLD. The retry is then sent as a new request with the original due time, so that the run ID stays
+ * the same. If that could start a strict task twice, the caller receives the rejection instead.
  */
 
 import { createHash } from 'node:crypto'
 import { type CarillonError, isCarillonError } from '../errors.ts'
-import { CALLER_BYTES, type DefinitionInput } from '../model/task/definition.ts'
+import { CALLER_BYTES, type DefinitionInput, policyOfInput } from '../model/task/definition.ts'
 import { hashText } from '../model/task/derived-ids.ts'
 import { findIdInSlot, hashSlotOfId } from '../model/task/ids.ts'
 import { isSameExplicitMeta } from '../model/task/meta.ts'
 import { invalid } from '../model/task/options/invalid-input.ts'
+import { isStrict } from '../model/task/policy.ts'
 import type { ChangeRequest } from '../model/wire/calls.ts'
 import { checkedCallOptions } from './call-options.ts'
 import type { ChangeOptions } from './types.ts'
@@ -25,21 +27,32 @@ interface PreparedRequest {
   readonly n: number | undefined
   /** The time from the first call until the task is due, or NaN for a recurring task. */
   readonly delayMs: number
+  /** When the user made the latest call, in epoch ms. */
+  readonly calledAt: number
 }
 
 interface SentRequest extends PreparedRequest {
+  /** Once the outcome is unknown, a long payload is replaced with its hash. */
+  input: DefinitionInput
   readonly n: number
   /** True if a NOT_DURABLE error indicated that a replica has written the request. */
   isWritten: boolean
   /** True while the caller is still waiting for the response. */
   isAwaited: boolean
+  /** True if the engine has rejected the request as too old, and a new request may replace it. */
+  needsRenewal?: boolean
 }
 
-/** How long a retry reuses the original request ID. This is the engine's one-minute window minus time for delivery. */
-const REQUEST_ID_REUSE_MS = 40_000
-/** How long a repeated call is treated as a retry and keeps the original due time. */
+/** How long engines remember a request. */
+const ENGINE_WINDOW_MS = 60_000
+/** How long after a call with an unknown outcome an identical call is treated as its retry. */
 const RETRY_WINDOW_MS = 15 * 60_000
-const UNKNOWN_OUTCOMES_MAX = 10_000
+/** As many calls as can be in flight, so that one outage cannot overflow the table with them. */
+const UNKNOWN_OUTCOMES_MAX = 200_000
+/** The interval between searches for expired requests, which visit every entry. */
+const SWEEP_MS = 5000
+/** A longer payload is remembered by its hash. */
+const REMEMBERED_PAYLOAD_LENGTH_MAX = 40
 
 const UNKNOWN_OUTCOME_CODES: ReadonlySet<string> = new Set([
   'NOT_DURABLE',
@@ -56,31 +69,56 @@ export class RetryDeduplicator {
   readonly #unknownOutcomeRequests = new Map<string, SentRequest>()
   /** Other non-idempotent writes with an unknown outcome, keyed by their method and arguments. */
   readonly #unresolvedWrites = new Map<string, ChangeRequest>()
+  readonly #entriesMax: number
+  /** A lower bound on the request numbers that engines must still remember. */
+  #lowestUnresolved = Number.POSITIVE_INFINITY
+  #sweptAt = Number.NEGATIVE_INFINITY
+
+  constructor(entriesMax = UNKNOWN_OUTCOMES_MAX) {
+    this.#entriesMax = entriesMax
+  }
+
+  get expectsRetries(): boolean {
+    return this.#unknownOutcomeRequests.size > 0
+  }
+
+  /** True if the task's latest call must be sent again as a new request. */
+  needsRenewal(id: string): boolean {
+    return this.#unknownOutcomeRequests.get(id)?.needsRenewal === true
+  }
 
   /** Returns the request to send, which is the earlier request if this call retries it. */
   prepare(input: DefinitionInput): PreparedRequest {
-    const { schedule, madeAt } = input
-    const delayMs = schedule.kind === 'at' ? schedule.at - madeAt : Number.NaN
+    const { schedule, madeAt: calledAt } = input
+    const delayMs = schedule.kind === 'at' ? schedule.at - calledAt : Number.NaN
     const before = this.#unknownOutcomeRequests.get(input.id)
     if (
       before === undefined ||
-      madeAt - before.input.madeAt > RETRY_WINDOW_MS ||
+      calledAt - before.calledAt > RETRY_WINDOW_MS ||
       !isSameSchedule(before, input, delayMs)
     )
-      return { input, n: undefined, delayMs }
-    if (madeAt - before.input.madeAt <= REQUEST_ID_REUSE_MS && isSameDefinition(before.input, input))
-      return before
-    return { input: { ...input, schedule: before.input.schedule }, n: undefined, delayMs: before.delayMs }
+      return { input, n: undefined, delayMs, calledAt }
+    const isExpired =
+      before.needsRenewal === true ||
+      (calledAt - before.input.madeAt > ENGINE_WINDOW_MS && isRepeatable(input))
+    if (!isExpired && isSameDefinition(before.input, withPayloadDigest(input)))
+      return { ...before, input: { ...before.input, payload: input.payload }, calledAt }
+    return {
+      input: { ...input, schedule: before.input.schedule },
+      n: undefined,
+      delayMs: before.delayMs,
+      calledAt,
+    }
   }
 
-  recordSent({ input, delayMs }: PreparedRequest, n: number): void {
+  recordSent({ input, delayMs, calledAt }: PreparedRequest, n: number): void {
     const before = this.#unknownOutcomeRequests.get(input.id)
     const isRetry = before?.n === n
-    const entry = { input, n, delayMs, isWritten: isRetry && before.isWritten, isAwaited: true }
+    const entry = { input, n, delayMs, calledAt, isWritten: isRetry && before.isWritten, isAwaited: true }
     this.#lastRequestByTaskId.set(input.id, entry)
     // A retry stays in the map of requests with an unknown outcome until it gets a response. Otherwise, engines could
     // discard the request ID that deduplicates it.
-    if (isRetry) this.#unknownOutcomeRequests.set(input.id, entry)
+    if (isRetry) this.#markUnresolved(entry)
     else this.#unknownOutcomeRequests.delete(input.id)
   }
 
@@ -97,7 +135,9 @@ export class RetryDeduplicator {
     const entry = this.#lastRequestByTaskId.get(id)
     if (entry?.n !== n) return false
     const { isWritten } = entry
-    if (isOutcomeUnknown(answer, this.#unknownOutcomeRequests.has(id))) {
+    const isRetry = this.#unknownOutcomeRequests.has(id)
+    if (isRetry && isCarillonError(answer, 'TOO_OLD') && mayRenew(entry)) entry.needsRenewal = true
+    else if (isOutcomeUnknown(answer, isRetry)) {
       entry.isWritten ||= answer.code === 'NOT_DURABLE'
       this.#markUnresolved(entry)
     } else if (entry.isAwaited || isCarillonError(answer)) this.forget(id)
@@ -113,7 +153,7 @@ export class RetryDeduplicator {
   /** Returns the request ID of a recent identical write whose outcome is unknown. */
   findUnresolvedWrite(fingerprint: string, now: number): ChangeRequest | undefined {
     const stamp = this.#unresolvedWrites.get(fingerprint)
-    return stamp !== undefined && now - stamp.madeAt <= REQUEST_ID_REUSE_MS ? stamp : undefined
+    return stamp !== undefined && now - stamp.madeAt <= RETRY_WINDOW_MS ? stamp : undefined
   }
 
   recordWriteOutcome(fingerprint: string, stamp: ChangeRequest, error?: unknown): void {
@@ -121,49 +161,73 @@ export class RetryDeduplicator {
     this.#unresolvedWrites.delete(fingerprint)
     if (!isOutcomeUnknown(error, isRetry)) return
     this.#unresolvedWrites.set(fingerprint, stamp)
-    evictOldest(this.#unresolvedWrites)
+    this.#lowestUnresolved = Math.min(this.#lowestUnresolved, stamp.n)
+    evictOldest(this.#unresolvedWrites, this.#entriesMax)
   }
 
   /** Returns the lowest request number that this caller may resend. Engines may discard lower numbers. */
   acknowledgedBelow(caller: string, now: number): number {
+    if (Math.abs(now - this.#sweptAt) < SWEEP_MS) return this.#lowestUnresolved
+    this.#sweptAt = now
     let least = Number.POSITIVE_INFINITY
-    for (const { input, n } of this.#unknownOutcomeRequests.values()) {
-      const age = now - input.madeAt
-      if (age <= REQUEST_ID_REUSE_MS) least = Math.min(least, n)
-      else if (age > RETRY_WINDOW_MS) this.forget(input.id)
+    for (const { input, n, calledAt } of this.#unknownOutcomeRequests.values()) {
+      if (now - input.madeAt <= ENGINE_WINDOW_MS) least = Math.min(least, n)
+      else if (now - calledAt > RETRY_WINDOW_MS) this.forget(input.id)
     }
     for (const [fingerprint, { caller: by, n, madeAt }] of this.#unresolvedWrites) {
-      if (now - madeAt > REQUEST_ID_REUSE_MS) this.#unresolvedWrites.delete(fingerprint)
-      else if (by === caller) least = Math.min(least, n)
+      if (now - madeAt > RETRY_WINDOW_MS) this.#unresolvedWrites.delete(fingerprint)
+      else if (by === caller && now - madeAt <= ENGINE_WINDOW_MS) least = Math.min(least, n)
     }
+    this.#lowestUnresolved = least
     return least
   }
 
   #markUnresolved(entry: SentRequest): void {
+    entry.input = withPayloadDigest(entry.input)
     this.#unknownOutcomeRequests.set(entry.input.id, entry)
-    for (const id of evictOldest(this.#unknownOutcomeRequests)) this.#lastRequestByTaskId.delete(id)
+    this.#lowestUnresolved = Math.min(this.#lowestUnresolved, entry.n)
+    for (const id of evictOldest(this.#unknownOutcomeRequests, this.#entriesMax))
+      this.#lastRequestByTaskId.delete(id)
   }
 }
 
 /**
- * Returns whether an error leaves it unknown if the write took effect. For a retry, this includes NOT_OWNER: no node
- * accepted the retry, but the original call may have succeeded.
+ * Returns whether an error leaves it unknown if the write took effect. For a retry, this includes NOT_OWNER and TOO_MANY:
+ * no node accepted the retry, but the original call may have succeeded.
  */
 function isOutcomeUnknown(answer: unknown, isRetry: boolean): answer is CarillonError {
-  return (
-    isCarillonError(answer) &&
-    (UNKNOWN_OUTCOME_CODES.has(answer.code) || (isRetry && answer.code === 'NOT_OWNER'))
-  )
+  if (!isCarillonError(answer)) return false
+  const { code } = answer
+  return UNKNOWN_OUTCOME_CODES.has(code) || (isRetry && (code === 'NOT_OWNER' || code === 'TOO_MANY'))
 }
 
-/** Drops the oldest entries beyond the limit, and returns their ids. */
-function evictOldest(map: Map<string, unknown>): string[] {
-  const dropped: string[] = []
-  for (const id of map.keys()) {
-    if (map.size <= UNKNOWN_OUTCOMES_MAX) break
-    map.delete(id)
-    dropped.push(id)
-  }
+/** True for the calls that applications repeat on purpose: recurring, debounced and throttled tasks. */
+function isRepeatable(input: DefinitionInput): boolean {
+  const { debounce, throttleMs } = policyOfInput(input)
+  return input.schedule.kind !== 'at' || debounce !== undefined || throttleMs !== undefined
+}
+
+/** Returns false if the first call may have created a strict task that has run and has since been deleted. */
+function mayRenew({ input, calledAt }: SentRequest): boolean {
+  const { schedule, keyTtlMs, madeAt } = input
+  if (schedule.kind !== 'at' || isRepeatable(input) || !isStrict(policyOfInput(input))) return true
+  return Math.max(schedule.at, madeAt + keyTtlMs) > calledAt + ENGINE_WINDOW_MS
+}
+
+function withPayloadDigest(input: DefinitionInput): DefinitionInput {
+  const { payload = '' } = input
+  return payload.length > REMEMBERED_PAYLOAD_LENGTH_MAX ? { ...input, payload: hashText(payload) } : input
+}
+
+/** Drops the oldest tenth of a map that exceeds the limit, and returns the dropped keys. */
+function evictOldest(map: Map<string, unknown>, sizeMax: number): string[] {
+  if (map.size <= sizeMax) return []
+  const dropped = [...map.keys()].slice(0, Math.ceil(sizeMax / 10))
+  for (const id of dropped) map.delete(id)
+  process.emitWarning(
+    `More than ${sizeMax} calls have an unknown outcome, so the oldest ${dropped.length} were forgotten. Repeating those calls can run their tasks twice, unless the tasks have a key.`,
+    'CarillonWarning',
+  )
   return dropped
 }
 

@@ -218,7 +218,7 @@ export interface Node<H = NoHandlers> extends CommonCalls {
    * @throws `CONFLICT` if the existing task with this id cannot be changed as requested.
    * @throws `QUEUE_FULL`, `TOO_MANY` or `STORE_FULL` if there is no capacity for the task.
    * @throws `NOT_DURABLE` if the write was not confirmed in time. Repeat the call with the same `key`, or
-   * with the same `id` within 40 seconds of the first call.
+   * with the same `id` within 15 minutes.
    * @throws `CLOSED` or `ENGINE_STOPPED` if the node is no longer running.
    * @example
    * ```ts
@@ -482,8 +482,8 @@ export interface Node<H = NoHandlers> extends CommonCalls {
    */
   readonly closed: Promise<void>
   /**
-   * Shuts the node down gracefully. The node stops accepting tasks and starting runs, waits up to `graceMs`
-   * for running handlers, and then aborts the remaining handlers. Calling `close()` twice is safe.
+   * Shuts the node down gracefully. The node stops starting runs, waits up to `graceMs` for running handlers,
+   * and then aborts the remaining handlers. It answers calls while it waits. Calling `close()` twice is safe.
    *
    * An aborted run starts again on another node or after a restart, unless its task is at-most-once.
    * @example

@@ -108,19 +108,20 @@ export class Transport {
     if (requestId !== undefined && !REQUEST_ID_PATTERN.test(requestId))
       throw invalid('requestId', requestId, '1 to 255 printable ASCII characters')
     const until = Date.now() + (isOnce ? 0 : (this.#options.repeatMs ?? 0))
+    const failUnresolved = (error: unknown): never => {
+      if (autoKey !== undefined) this.#unresolvedWrites.set(fingerprint, autoKey)
+      throw error
+    }
     for (let tries = 1; ; tries++) {
       const at = this.#urlIndex
-      const answer = await this.#sendOnce<T>(method, path, request, requestId)
+      const answer = await this.#sendOnce<T>(method, path, request, requestId).catch(failUnresolved)
       if ('body' in answer) return answer.body
       const rounds = tries / this.#urls.length
       const pauseMs = Number.isInteger(rounds) ? backoffMs(RETRY_BACKOFF, rounds - 1, Math.random()) : 0
       if (!answer.isTransient) throw answer.error
       this.#failOver(at)
-      if (Date.now() + pauseMs >= until) {
-        if (autoKey !== undefined) this.#unresolvedWrites.set(fingerprint, autoKey)
-        throw answer.error
-      }
-      if (pauseMs > 0) await pause(pauseMs, signal)
+      if (Date.now() + pauseMs >= until) failUnresolved(answer.error)
+      if (pauseMs > 0) await pause(pauseMs, signal).catch(failUnresolved)
     }
   }
 

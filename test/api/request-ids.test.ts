@@ -1,6 +1,6 @@
 /** A call that is retried after a lost response reuses the original request ID, or at least the original due time. */
 
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { RetryDeduplicator } from '../../src/api/request-ids.ts'
 import { CarillonError } from '../../src/errors.ts'
 import type { DefinitionInput } from '../../src/model/task/definition.ts'
@@ -10,7 +10,7 @@ const REFUSED = new CarillonError('INVALID', 'no')
 
 /** Simulates a caller that numbers its requests. Times are in seconds. */
 class Calls {
-  readonly repeats = new RetryDeduplicator()
+  readonly repeats = new RetryDeduplicator(20)
   #n = 0
 
   call(at: number, more: Partial<DefinitionInput> & { delay?: number } = {}): { n: number; due: number } {
@@ -36,20 +36,31 @@ class Calls {
   }
 }
 
-test('a retry reuses the request ID at first, later only the due time, and finally neither', () => {
+test('a retry reuses the request ID until 15 minutes after the previous try', () => {
   const calls = new Calls()
-  for (const [at, wanted] of [
-    [0, { n: 0, due: 0 }],
-    [5, { n: 0, due: 0 }],
-    [39, { n: 0, due: 0 }],
-    [50, { n: 1, due: 0 }],
-    [60, { n: 1, due: 0 }],
-    [600, { n: 2, due: 0 }],
-    [1600, { n: 3, due: 1600 }],
-  ] as const) {
-    expect(calls.call(at)).toEqual(wanted)
-    calls.repeats.recordResponse('a', wanted.n, UNKNOWN)
+  for (const at of [0, 5, 50, 600, 1400]) {
+    expect(calls.call(at, { payload: `"${'x'.repeat(100)}"` })).toEqual({ n: 0, due: 0 })
+    calls.repeats.recordResponse('a', 0, UNKNOWN)
   }
+  expect(calls.call(2400)).toEqual({ n: 1, due: 2400 })
+})
+
+test.each([{ policyText: '{"throttleMs":1000}' }, { policyText: '{"debounce":{"ms":1000}}' }])(
+  'a late call with $policyText is a new request',
+  task => {
+    const calls = new Calls()
+    calls.repeats.recordResponse('a', calls.call(0, task).n, UNKNOWN)
+    expect(calls.call(70, task).n).toBe(1)
+  },
+)
+
+test('beyond the limit, the oldest calls are forgotten with a warning', () => {
+  using warn = vi.spyOn(process, 'emitWarning').mockReturnValue()
+  const calls = new Calls()
+  for (let i = 0; i <= 20; i++)
+    calls.repeats.recordResponse(`t${i}`, calls.call(0, { id: `t${i}` }).n, UNKNOWN)
+  expect(warn.mock.calls).toEqual([[expect.stringContaining('oldest 2 were forgotten'), 'CarillonWarning']])
+  expect(['t1', 't2', 't20'].map(id => calls.call(1, { id }).n)).toEqual([21, 2, 20])
 })
 
 test('a call is a new request after a success, a rejection or a cancel', () => {
@@ -86,22 +97,22 @@ test('a changed definition is a new request for an ID, but a retry for a key', (
   expect(next({ ifAbsent: true })).toBe(60)
 })
 
-test('requests stay unacknowledged only while they can be retried', () => {
+test('requests stay unacknowledged only while engines remember them', () => {
   const calls = new Calls()
   calls.repeats.recordResponse('a', calls.call(0).n, UNKNOWN)
   calls.repeats.recordResponse('b', calls.call(10, { id: 'b' }).n, UNKNOWN)
   calls.repeats.recordWriteOutcome('c', { caller: 'me', n: 7, madeAt: 20_000 }, UNKNOWN)
   // This request belongs to another caller, so its number does not count.
   calls.repeats.recordWriteOutcome('d', { caller: 'you', n: 0, madeAt: 20_000 }, UNKNOWN)
-  expect([30, 45, 55, 65].map(at => calls.repeats.acknowledgedBelow('me', at * 1000))).toEqual([
+  expect([50, 65, 75, 85].map(at => calls.repeats.acknowledgedBelow('me', at * 1000))).toEqual([
     0,
     1,
     7,
     Number.POSITIVE_INFINITY,
   ])
   // The request also stays unacknowledged while its retry is in flight.
-  expect(calls.call(46, { id: 'b' }).n).toBe(1)
-  expect(calls.repeats.acknowledgedBelow('me', 46_000)).toBe(1)
+  expect(calls.call(66, { id: 'b' }).n).toBe(1)
+  expect(calls.repeats.acknowledgedBelow('me', 66_000)).toBe(1)
 })
 
 test('a command with an unknown outcome is retried with the same request ID', () => {

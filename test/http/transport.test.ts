@@ -36,6 +36,22 @@ test('concurrent failures advance the transport by only one node', async () => {
   expect(asked).toEqual([A, A, A, B, B, B])
 })
 
+test('the retry of an aborted write reuses its idempotency key', async () => {
+  const keys: Array<string | null> = []
+  const timeout = new AbortController()
+  const fetch: typeof globalThis.fetch = async (_, init) => {
+    if (keys.push(new Headers(init?.headers).get('idempotency-key')) > 1) return Response.json({})
+    timeout.abort()
+    throw timeout.signal.reason
+  }
+  const transport = new Transport({ url: A, timeoutMs: 1000, fetch })
+  const write = (signal?: AbortSignal) => transport.request('POST', '/v1/tasks', { body: '{}', signal })
+  await expect(write(timeout.signal)).rejects.toMatchObject({ code: 'ABORTED' })
+  await write()
+  await write()
+  expect(keys.map(key => key === keys[0])).toEqual([true, true, false])
+})
+
 test('the transport keeps its current node when the URL list changes', async () => {
   const gone = new Set<string>([A])
   const { transport } = transportOf([A, B], gone)

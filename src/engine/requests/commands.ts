@@ -8,7 +8,7 @@ import { waitUntil } from '../../lib/try-again.ts'
 import type { RequestDedupEntry } from '../../model/task/change.ts'
 import { parseRunId, runIdOf } from '../../model/task/ids.ts'
 import { isStrict } from '../../model/task/policy.ts'
-import { mismatchBeingRechecked } from '../../model/task/steps/notes.ts'
+import { mismatchBeingRechecked, NOTE, noteOf } from '../../model/task/steps/notes.ts'
 import { type CallRequest, callDefinitionOf, type MeshCalls } from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Events } from '../events/events.ts'
@@ -186,29 +186,30 @@ export class Commands {
   #finish(
     responder: Responder,
     call: number,
-    { method, caller, n, madeAt }: CallRequest<Command>,
+    { method, id, caller, n, madeAt }: CallRequest<Command>,
     record: LiveRecord | undefined,
     answer: object,
     position: LogPosition,
   ): void {
+    const request = { caller, n, answer: JSON.stringify(answer) }
+    if (record === undefined)
+      this.#parts.store.unjournaledRequests.add(toTaskId(id), request, this.#parts.now())
     // Store the response for deduplication. Skip that for an at-most-once or exactly-once task whose record is gone,
     // because the removal may not be committed yet.
-    if (position.strict.size === 0 || record?.gone === false)
-      this.#recordRequest(record, { caller, n, answer: JSON.stringify(answer) }, madeAt)
+    if (position.strict.size === 0 || record?.gone === false) this.#recordRequest(record, request, madeAt)
     if (record !== undefined) position.addAll(record.range, record.dots)
     this.#respondAfterCommit(responder, call, answer, position, method)
   }
 
   /**
-   * Records the request for deduplication. A mesh must also journal commands that changed nothing. Otherwise, a no-op
-   * resume that is repeated on another node could undo a later pause.
+   * Records the request for deduplication. A command that changed nothing is journaled too. Otherwise, a no-op resume
+   * that is repeated after a crash or on another node could undo a later pause.
    */
   #recordRequest(record: LiveRecord | undefined, request: RequestDedupEntry, madeAt: number): void {
-    const { store, ownership, now } = this.#parts
+    const { store, now } = this.#parts
     const { caller, n, answer } = request
-    if (!ownership().isShared || record === undefined || record.gone)
-      return store.requests.add(caller, n, n, now(), answer)
-    if (store.requests.find(caller, n, madeAt, now()) === undefined) store.updated(record, { request })
+    if (record === undefined || record.gone) store.requests.add(caller, n, n, now(), answer)
+    else if (store.requests.find(caller, n, madeAt, now()) === undefined) store.updated(record, { request })
   }
 
   /**
@@ -274,6 +275,9 @@ export class Commands {
         await waitUntil(clock, isIdle, { ...BLOCKED_REPLAY_WAIT, forMs: until - clock.monotonic() })
         if (ownership().ownsTask(record)) await reviveFailedRun(store, this.#history, record, id)
       } while (!isIdle() && clock.monotonic() < until)
+      // The retry may have to cancel the run's pending rollback.
+      const rollbacks = record.runs.flatMap(({ steps }) => noteOf<string>(steps, NOTE.rollback) ?? [])
+      if (rollbacks.length > 0) await store.load(rollbacks)
       return await this.#load(record.id)
     } finally {
       record.pins--

@@ -98,11 +98,11 @@ export class ScheduleCalls {
     if (refusal !== undefined) return this.#rejectBatch(definitions, caller, round, refusal)
     const isUnknown = ({ isGenerated, id }: Definition): boolean =>
       !isGenerated && store.peek(id) === undefined
-    if (!definitions.some(isUnknown)) return this.#scheduleAll(definitions, caller, at, round)
+    if (!definitions.some(isUnknown)) return this.#scheduleAll(definitions, caller, mark, at, round)
     // Include the records that are in memory. They could be evicted during the read and would then look new.
     const ids = definitions.filter(({ isGenerated }) => !isGenerated).map(({ id }) => id)
     return store.load(ids).then(
-      () => this.#scheduleAll(definitions, caller, at, round),
+      () => this.#scheduleAll(definitions, caller, mark, at, round),
       (error: unknown) => {
         if (isCarillonError(error, 'STORE_UNREACHABLE'))
           return this.#rejectBatch(definitions, caller, round, error)
@@ -131,6 +131,7 @@ export class ScheduleCalls {
   #scheduleAll(
     definitions: readonly Definition[],
     caller: string,
+    mark: number,
     at: number,
     round: RetryRound,
   ): ScheduledBatch {
@@ -154,6 +155,8 @@ export class ScheduleCalls {
       // A mesh records each request with its change. A standalone node records consecutive requests with equal results
       // as one interval.
       if (isShared || result instanceof CarillonError) continue
+      // Only a call with a `requestId`, whose mark is always 0, can be repeated after a standalone node has crashed.
+      if (result !== undefined && mark === 0) this.#journalStandaloneResponse(definition, result)
       if (n === to + 1 && result === answer) to = n
       else {
         if (from >= 0) requests.add(caller, from, to, at, answer)
@@ -199,6 +202,7 @@ export class ScheduleCalls {
       if (known.dot !== undefined) position.addAll(known.dot.range, [known.dot])
       return known.answer === EXISTS || known.answer === REPLACED ? known.answer : undefined
     } catch (error) {
+      if (isCarillonError(error, 'TOO_OLD') && this.#hasTaskOf(definition, position)) return EXISTS
       if (isCarillonError(error)) return error
       if (error instanceof CorruptBytes) {
         return new CarillonError(
@@ -208,6 +212,19 @@ export class ScheduleCalls {
       }
       throw error
     }
+  }
+
+  /** Recognizes a retry whose request ID has expired by the one-off task that the first call created or replaced. */
+  #hasTaskOf(definition: Definition, position: LogPosition): boolean {
+    const { store } = this.#parts
+    const { id, at, madeAt } = definition
+    if (definition.isGenerated || definition.recurring) return false
+    const record = store.inMemory(id)
+    if (record !== undefined) position.addAll(record.range, record.dots)
+    if (store.lastGenerationOf(id) === Math.floor(madeAt)) return true
+    if (record !== undefined) return sameDefinition(record.definition, definition)
+    const last = store.history.find(id)
+    return last !== undefined && ('run' in last ? last.run : last).instant === at
   }
 
   /**
@@ -430,6 +447,12 @@ export class ScheduleCalls {
     if (ownership().isShared && !record.gone) store.updated(record, { request: { caller, n, answer } })
   }
 
+  #journalStandaloneResponse({ id, caller, requestNumber: n }: Definition, answer: string): void {
+    const { store } = this.#parts
+    const record = store.inMemory(id)
+    if (record?.gone === false) store.updated(record, { request: { caller, n, answer } })
+  }
+
   /** Recreates a finished task. Its earlier runs still count towards `max`. */
   #recreate(before: LiveRecord, definition: Definition, position: LogPosition): typeof EXISTS | undefined {
     const fired = carriedOccurrenceCount(before, definition)
@@ -456,6 +479,9 @@ export class ScheduleCalls {
     // Do this only after the creation has succeeded. A rejected request must not erase the previous result or
     // generation.
     if (previousGeneration !== undefined) store.removeResult(record)
+    if (!definition.isGenerated)
+      for (const request of store.unjournaledRequests.take(record.id, now()))
+        store.updated(record, { request })
     if (before !== undefined) lifecycle.disarm(before)
     lifecycle.reporter.taskCreated(record)
     lifecycle.settle(record)

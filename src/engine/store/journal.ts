@@ -603,6 +603,6 @@ const NO_BODY = new Uint8Array(0)
 /** The error for a call whose change is buffered while the store is blocked. */
 export function notYetWrittenError(failure: CarillonError): CarillonError {
   const advice =
-    'The change is buffered in memory and will be written when storage recovers, unless the node stops first. Retry with the same key, or with the same id within 40 seconds of the first call.'
+    'The change is buffered in memory and will be written when storage recovers, unless the node stops first. Retry with the same key, or with the same id within 15 minutes.'
   return new CarillonError(failure.code, `${withFullStop(failure.message)} ${advice}`, { cause: failure })
 }

@@ -109,11 +109,9 @@ export class RequestLog implements Requests {
     const known = this.#callers.get(caller)
     // Skip the scan for new requests. A bulk call with varying responses can leave many spans.
     if (known === undefined || n > known.highest) return undefined
-    for (const span of known.spans) {
-      if (n >= span.from && n <= span.to)
-        return span.answer === undefined ? CREATED_RESPONSE : { answer: span.answer }
-    }
-    return undefined
+    // Search from the end, because a replayed replacement first appears as a creation and then with its response.
+    const span = known.spans.findLast(({ from, to }) => n >= from && n <= to)
+    return span && (span.answer === undefined ? CREATED_RESPONSE : { answer: span.answer })
   }
 
   add(caller: string, from: number, to: number, now: number, answer?: string): void {

@@ -58,6 +58,7 @@ import { RequestLog, type Requests } from './request-log.ts'
 import { MeshRestartData, type RestartData, StandaloneRestartData } from './restart-data.ts'
 import { ApiReadTimeouts, RetryingStore, type SharedStore } from './retrying-store.ts'
 import { Snapshots } from './snapshots.ts'
+import { UnjournaledRequests } from './unjournaled-requests.ts'
 
 export interface TaskStoreOptions {
   readonly ranges: number
@@ -136,6 +137,7 @@ export class TaskStore<R extends Run> {
   readonly options: TaskStoreOptions
   readonly history: RecentResults
   readonly requests: Requests
+  readonly unjournaledRequests: UnjournaledRequests
   readonly #ports: Ports
   readonly #host: TaskStoreHost<R>
   readonly #unflushed = new UnflushedRecords<R>()
@@ -173,6 +175,7 @@ export class TaskStore<R extends Run> {
       this.requests = requests
       this.#restartData = new StandaloneRestartData(requests)
     }
+    this.unjournaledRequests = new UnjournaledRequests(options.requestWindowMs)
     this.#apiReads = new ApiReadTimeouts(ports.clock, options.journal.fullPatienceMs)
     this.#retryingStore = new RetryingStore(ports.store, ports.clock, options.fullRetryMs, why => {
       // The journal does not exist yet during the first reads at startup.
@@ -623,7 +626,11 @@ export class TaskStore<R extends Run> {
       run.actor = record.dotActor
       run.n = record.dotN
     }
-    this.#mesh?.updated(record, update)
+    if (this.#mesh !== undefined) this.#mesh.updated(record, update)
+    else if (update.request !== undefined) {
+      const { caller, n, answer } = update.request
+      this.requests.add(caller, n, n, this.#ports.clock.now(), answer)
+    }
   }
 
   #journalEnd(record: TaskRecord<R>, update: Update<R>): void {

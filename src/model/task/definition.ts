@@ -424,6 +424,11 @@ function readCallerId(source: Uint8Array, at: number): string {
 const policyCache = new Map<string, Policy>()
 const scheduleCache = new Map<string, Schedule>()
 
+/** Returns the policy of a task that has not been encoded yet. */
+export function policyOfInput({ policyText }: DefinitionInput): Policy {
+  return policyText === '' ? DEFAULT_POLICY : { ...DEFAULT_POLICY, ...parseObject(policyText) }
+}
+
 function policyOf(written: string): Policy {
   const known = policyCache.get(written)
   if (known !== undefined) return known

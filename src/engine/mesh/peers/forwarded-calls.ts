@@ -177,7 +177,7 @@ export function timeoutError(
   if (unresponsiveNode !== undefined && call.isChange) {
     return new CarillonError(
       'NOT_DURABLE',
-      `Node ${unresponsiveNode}, which is responsible for ${what}, did not respond within ${afterMs} ms. The call may or may not have taken effect. Retry with the same key, or with the same id within 40 seconds of the first call.`,
+      `Node ${unresponsiveNode}, which is responsible for ${what}, did not respond within ${afterMs} ms. The call may or may not have taken effect. Retry with the same key, or with the same id within 15 minutes.`,
     )
   }
   if (unresponsiveNode !== undefined) {

@@ -216,10 +216,12 @@ export class RecentResults {
   }
 
   /** The last run of an ended task, or its key if only the index has it. */
-  find(taskId: string): EndedRun | { readonly stored: Uint8Array; readonly life: number } | undefined {
+  find(
+    taskId: string,
+  ): EndedRun | { readonly stored: Uint8Array; readonly life: number; readonly instant: number } | undefined {
     const entry = this.#byTask.get(taskId)
     if (entry === undefined) return undefined
-    return runOfEntry(entry) ?? { stored: keyOf(entry), life: entry.life }
+    return runOfEntry(entry) ?? { stored: keyOf(entry), life: entry.life, instant: entry.instant }
   }
 
   /**
