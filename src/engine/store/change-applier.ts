@@ -19,6 +19,7 @@ import type { VersionVector } from '../../protocols/replication/version-vector.t
 import type { RecentResults } from './history/recent-results.ts'
 import type { Memtable, UnflushedRecords } from './memtable.ts'
 import { decodeFromReplica, encodeForReplica } from './record-codec.ts'
+import { restoreDots } from './record-dots.ts'
 import type { RequestChangeId, Requests } from './request-log.ts'
 import { SupersededGenerations } from './superseded.ts'
 
@@ -193,6 +194,7 @@ export class ChangeApplier<R extends Run> {
     const { definition } = other
     const creationDot = other.dots.find(({ actor }) => actor === other.actor)
     const base = memory.find(range, id)
+    if (base !== undefined) restoreDots(base, other, seen)
     // Record the request now. The request log arrives only with the copy's last chunk, and a retry would look new until
     // then.
     if (creationDot !== undefined) {

@@ -15,6 +15,7 @@
 import { type CarillonError, isTransientStoreError, storeFailed } from '../../errors.ts'
 import { ByteWriter } from '../../lib/bytes.ts'
 import { NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
+import type { Dot } from '../../model/task/versions.ts'
 import type { KeyRange, StoreOp } from '../../ports/store.ts'
 import type { RecentResults } from './history/recent-results.ts'
 import type { IndexedIdBounds, NextDueBounds } from './index-bounds.ts'
@@ -23,6 +24,7 @@ import { dueKey, journalKey, keysOfRange, META_KEY, taskKey } from './keys.ts'
 import type { Memtable, Tombstone, UnflushedRecords } from './memtable.ts'
 import { encodeMeta, type StoreMeta } from './meta.ts'
 import { encodeSnapshot } from './record-codec.ts'
+import { trimDots } from './record-dots.ts'
 import type { RetryingStore } from './retrying-store.ts'
 
 const CHUNK_RECORDS = 500
@@ -46,6 +48,8 @@ interface IndexFlusherParts<R extends Run> {
   actorOps(): StoreOp[]
   /** Returns the writes that persist the version vectors and the request log before the segment is deleted. */
   segmentOps(segment: JournalSegment): StoreOp[]
+  /** Returns true if a completed flush covers the change, so that replay never applies it. */
+  isFlushed(range: number, dot: Dot): boolean
   /** Called after a record was written to the index. The record may have changed since it was encoded. */
   onFlushed(record: TaskRecord<R>): void
   failed(error: CarillonError): void
@@ -219,6 +223,7 @@ export class IndexFlusher<R extends Run> {
     const { range, id } = record
     this.#parts.newest.raiseBound(range, id)
     const indexedDue = this.#indexedDueOf(record)
+    trimDots(record, this.#parts.isFlushed)
     const value = encodeSnapshot(this.#out, record)
     const due = this.#parts.memory.dueOf(record)
     ops.push({ type: 'put', key: taskKey(range, id), value })

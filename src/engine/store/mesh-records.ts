@@ -43,6 +43,7 @@ import type { Memtable, UnflushedRecords } from './memtable.ts'
 import { decodeCopiedRequests, type MeshRequestLog, recordCopiedRequests } from './mesh-request-log.ts'
 import type { Identity } from './meta.ts'
 import { canonicalRecordString, decodeFromReplica, encodeForReplica, headOf } from './record-codec.ts'
+import { restoreDots } from './record-dots.ts'
 import { RecordRetention, type RecordRetentionHost, type RecordRetentionOptions } from './record-retention.ts'
 import { type PageCallback, type RecordPage, ReplicaReads } from './replica-reads.ts'
 
@@ -399,9 +400,16 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     const record = decodeFromReplica<R>(bytes, range, this.#makeRun, this.#actors)
     const known = this.#parts.memory.find(range, record.id)
     if (known !== undefined && this.#applier.winsIdConflict(known, record, copy?.sender)) return
+    if (known !== undefined) restoreDots(known, record, copy?.receiver)
+    const hasRestoredDots = known !== undefined && restoreDots(record, known, copy?.sender)
     if (!record.dots.every(({ actor, n }) => known?.includes(actor, n)))
       this.drafts.onRemoteChange(range, record.id)
-    journal.append(JOURNAL_ENTRY_KIND.record, range, bytes)
+    // Replay does not know the sender's version vector, so the journal needs the restored dots.
+    journal.append(
+      JOURNAL_ENTRY_KIND.record,
+      range,
+      hasRestoredDots ? encodeForReplica(record, this.#actors) : bytes,
+    )
     const applied = this.#markUnflushed(this.#applier.record(record, copy?.receiver), journal.segment)
     host.applied?.({ ...applied, copy })
   }

@@ -33,6 +33,7 @@ import {
   writeVersion,
 } from '../../model/task/versions.ts'
 import type { RecordHead } from '../../protocols/replication/replica-host.ts'
+import { mayBeTrimmed } from './record-dots.ts'
 
 const FORMAT = 1
 const FIRST_GENERATION = 1
@@ -294,12 +295,15 @@ function cloneWith<T extends object>(original: T, overrides: { readonly [field i
 export function headOf(record: TaskRecord): RecordHead {
   const { id, dots, actor, definedN: n } = record
   const definedBy = n === 0 ? undefined : { actor, n }
-  return { id, dots, definedBy, ended: hasEnded(record) }
+  const versions = mayBeTrimmed(record)
+    ? `${record.life} ${record.rev} ${record.hlc} ${record.pausedVersion?.rev} ${record.paused}`
+    : undefined
+  return { id, dots, versions, definedBy, ended: hasEnded(record) }
 }
 
 /**
  * Returns a string that is identical for equal records, regardless of the order of their changes. `prunes` ignores
- * finished runs and old versions, which replicas prune at different times.
+ * finished runs, old versions and the dots of a long-lived record, which replicas prune at different times.
  */
 export function canonicalRecordString(record: TaskRecord, actors: Actors, prunes = false): string {
   const makeRun = (_: TaskRecord, instant: number, manual: boolean): Run => new Run(instant, manual)
@@ -307,6 +311,7 @@ export function canonicalRecordString(record: TaskRecord, actors: Actors, prunes
   if (prunes) {
     copy.runs = copy.runs.filter(run => copy.isOpen(run))
     copy.closedBefore = []
+    if (mayBeTrimmed(copy)) copy.dots = []
   }
   copy.dots = [...copy.dots].sort((a, b) => actors.compare(a.actor, b.actor))
   copy.closedBefore = [...copy.closedBefore].sort(

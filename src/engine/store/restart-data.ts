@@ -4,7 +4,7 @@
  */
 
 import type { Run } from '../../model/task/record.ts'
-import type { Actors } from '../../model/task/versions.ts'
+import type { Actors, Dot } from '../../model/task/versions.ts'
 import type { Store, StoreOp } from '../../ports/store.ts'
 import type { RangeState } from '../../protocols/replication/replica-host.ts'
 import { ChangeApplier } from './change-applier.ts'
@@ -39,6 +39,8 @@ export interface RestartData {
   snapshots(read: () => Iterable<readonly [number, RangeState]>): (() => StateChanges) | undefined
   /** Returns the writes for the last batch of a segment's flush. */
   segmentOps(segment: JournalSegment, now: number): StoreOp[]
+  /** Returns true if the change is older than the journal. Only a flush that follows `segmentOps` may rely on this. */
+  isFlushed(range: number, dot: Dot): boolean
 }
 
 export class StandaloneRestartData implements RestartData {
@@ -47,6 +49,7 @@ export class StandaloneRestartData implements RestartData {
   readonly #requests: RequestLog
   #vector: IndexVector = new Map()
   #actor = -1
+  #oldestActorInJournal = 0
 
   constructor(requests: RequestLog) {
     this.#requests = requests
@@ -61,7 +64,12 @@ export class StandaloneRestartData implements RestartData {
     const reader = new StandaloneBlobReader(input, this.#vector)
     const replayed = await replay(input, reader)
     for (const [actor, seen] of reader.seen) this.#vector.set(actor, seen)
+    this.#oldestActorInJournal = Math.min(this.#actor, ...reader.seen.keys())
     return replayed
+  }
+
+  isFlushed(_range: number, { actor }: Dot): boolean {
+    return actor < this.#oldestActorInJournal
   }
 
   snapshots(): undefined {
@@ -85,6 +93,8 @@ export class MeshRestartData implements RestartData {
   #actors!: Actors
   /** The states as the index and the journal had them at startup. */
   #replayedStates: ReadonlyMap<number, RangeState> = new Map()
+  /** The states as of the last flush. */
+  #flushedStates = new Map<number, RangeState>()
   #opsForFirstFlush: StoreOp[] = []
 
   constructor(requests: MeshRequestLog) {
@@ -101,6 +111,7 @@ export class MeshRestartData implements RestartData {
       const vector = decodeVector(await store.get(INDEX_VECTOR_KEY), identity.meta.ranges)
       stored = await convertToMesh(store, vector, identity.meta, actors)
     }
+    this.#flushedStates = stored
     const states = new RangeStates(stored)
     const fold = new ChangeApplier<R>({
       memory,
@@ -126,8 +137,14 @@ export class MeshRestartData implements RestartData {
 
   segmentOps(segment: JournalSegment, now: number): StoreOp[] {
     this.#requests.sweep(now)
+    for (const range of segment.states?.deleted ?? []) this.#flushedStates.delete(range)
+    for (const [range, state] of segment.states?.changed ?? []) this.#flushedStates.set(range, state)
     const states = segment.states === undefined ? [] : stateOps(segment.states, this.#actors)
     return [...states, ...this.#opsForFirstFlush.splice(0), ...this.#requests.takeOps(segment.lastSeq, now)]
+  }
+
+  isFlushed(range: number, { actor, n }: Dot): boolean {
+    return (this.#flushedStates.get(range)?.vector.contiguousOf(actor) ?? 0) >= n
   }
 
   async #readRequests(store: Store, now: number): Promise<void> {

@@ -320,6 +320,7 @@ export class TaskStore<R extends Run> {
       isSegmentApplied: segment => this.#mesh?.isSegmentApplied(segment) ?? true,
       actorOps: () => this.#actorOps(),
       segmentOps: segment => this.#restartData.segmentOps(segment, this.#ports.clock.now()),
+      isFlushed: (range, dot) => this.#restartData.isFlushed(range, dot),
       onFlushed: record => this.#onFlushed(record),
       failed: error => this.#host.failed(error),
       done: () => this.#host.requestTurnEnd(),
