@@ -39,6 +39,7 @@ const NAMES = [
   'membership',
   'mesh',
   'scale',
+  'restarts',
   'failover',
   'strict',
   'idle-mesh',

@@ -116,6 +116,12 @@ export class MeshNode {
   }
 }
 
+function nodesAt(addresses: readonly string[], dir: string, entry?: string): MeshNode[] {
+  return addresses.map(
+    (address, i) => new MeshNode(join(dir, String(i)), address, addresses.toSpliced(i, 1), entry),
+  )
+}
+
 export class BenchMesh {
   readonly #dir = freshDir()
   readonly nodes: readonly MeshNode[]
@@ -145,10 +151,20 @@ export class BenchMesh {
     const addresses = await Promise.all(
       Array.from({ length: size }, async () => `127.0.0.1:${await freePort()}`),
     )
-    const others = (address: string): string[] => addresses.filter(each => each !== address)
-    const mesh = new BenchMesh(dir =>
-      addresses.map((address, i) => new MeshNode(join(dir, String(i)), address, others(address), entry)),
-    )
+    const mesh = new BenchMesh(dir => nodesAt(addresses, dir, entry))
+    await Promise.all(mesh.nodes.map(node => node.start()))
+    await mesh.settled()
+    return mesh
+  }
+
+  /** Starts a node at each address, after `fill` has created its data directory. */
+  static async withData(
+    addresses: readonly string[],
+    entry: string,
+    fill: (dataDir: string, i: number) => Promise<void>,
+  ): Promise<BenchMesh> {
+    const mesh = new BenchMesh(dir => nodesAt(addresses, dir, entry))
+    for (const i of addresses.keys()) await fill(join(mesh.#dir, String(i)), i)
     await Promise.all(mesh.nodes.map(node => node.start()))
     await mesh.settled()
     return mesh

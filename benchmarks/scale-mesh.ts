@@ -1,5 +1,5 @@
 /**
- * The simulated mesh for the scale benchmark. Each node runs the real engine with default options and an application
+ * The simulated mesh for the scale and restarts benchmarks. Each node runs the real engine with default options and an application
  * thread, in virtual time.
  */
 
@@ -39,14 +39,18 @@ export class ScaleMesh {
   readonly random = new SeededRandom(1)
   readonly nodes: readonly ScaleNode[]
 
-  private constructor(size: number) {
+  private constructor(size: number, nameOf: (i: number) => string) {
     const network = new SimulatedSwitch({ clock: this.clock, random: this.random.fork('switch') })
-    this.nodes = Array.from({ length: size }, (_, i) => new ScaleNode(this, network.host(`node-${i}`)))
+    this.nodes = Array.from({ length: size }, (_, i) => new ScaleNode(this, network.host(nameOf(i))))
   }
 
   /** Bootstraps `copies` independent meshes of `size` nodes each. */
-  static async founded(size: number, copies: number): Promise<ScaleMesh> {
-    const mesh = new ScaleMesh(size * copies)
+  static async founded(
+    size: number,
+    copies: number,
+    nameOf = (i: number): string => `node-${i}`,
+  ): Promise<ScaleMesh> {
+    const mesh = new ScaleMesh(size * copies, nameOf)
     const addresses = mesh.nodes.map(({ host }) => host.address)
     const joinOf = (i: number): string[] => addresses.slice(i - (i % size)).slice(0, size)
     await mesh.finish(Promise.all(mesh.nodes.map((node, i) => node.start(joinOf(i)))))
@@ -76,11 +80,16 @@ export class ScaleNode {
   readonly #mesh: ScaleMesh
   readonly #counts = { runs: 0, writes: 0, writtenBytes: 0 }
   #engine: Engine | undefined
+  #process: SimulatedProcess | undefined
+  #starts = 0
+  readonly disk: SimulatedDisk
   api!: Node
 
   constructor(mesh: ScaleMesh, host: SimulatedHost) {
     this.#mesh = mesh
     this.host = host
+    const ports = { clock: mesh.clock, random: mesh.random.fork(host.name) }
+    this.disk = new SimulatedDisk(ports, { latencyMs: call => (call === 'sync' ? SYNC_MS : CALL_MS) })
   }
 
   get owned(): number {
@@ -98,12 +107,12 @@ export class ScaleNode {
 
   async start(join: readonly string[]): Promise<void> {
     const { host } = this
-    const random = this.#mesh.random.fork(host.name)
+    const random = this.#mesh.random.fork(`${host.name} ${this.#starts++}`)
     const ports = { clock: this.#mesh.clock, random }
     const process = new SimulatedProcess(ports.clock, new Unhashed(ports.clock, {}))
     const { clock } = process
-    const disk = new SimulatedDisk(ports, { latencyMs: call => (call === 'sync' ? SYNC_MS : CALL_MS) })
-    const store = new ProcessStore(new SimulatedStore(disk), process)
+    this.#process = process
+    const store = new ProcessStore(new SimulatedStore(this.disk), process)
     const write = store.write.bind(store)
     store.write = (ops, options) => {
       this.#wrote(ops)
@@ -124,6 +133,11 @@ export class ScaleNode {
       { worker: host.name, profile: 'balanced', concurrency: 2000, handlers },
       { isAlone: false },
     ) as unknown as Node
+  }
+
+  async stop(): Promise<void> {
+    await this.#engine?.stop(0)
+    this.#process?.die(false)
   }
 
   #wrote(ops: readonly StoreOp[]): void {

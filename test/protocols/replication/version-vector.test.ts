@@ -105,3 +105,22 @@ test('adding a single change does not cover the missing changes before it', () =
     runs(500),
   )
 })
+
+test('a vector is rebuilt from its changes since any other vector', () => {
+  fc.assert(
+    fc.property(vector, vector, (a, b) => {
+      expect([...a.withEntries(b.changedSince(a)).dots()]).toEqual([...b.dots()])
+    }),
+    runs(500),
+  )
+})
+
+test('a hash that is derived from another vector equals the hash that is computed directly', () => {
+  fc.assert(
+    fc.property(vector, vector, (a, b) => {
+      a.hash(String)
+      expect(b.hash(String, a)).toBe(VersionVector.from(b.dots(), b.holes).hash(String))
+    }),
+    runs(500),
+  )
+})
