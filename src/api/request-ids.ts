@@ -16,6 +16,7 @@ import { findIdInSlot, hashSlotOfId } from '../model/task/ids.ts'
 import { isSameExplicitMeta } from '../model/task/meta.ts'
 import { invalid } from '../model/task/options/invalid-input.ts'
 import { isStrict } from '../model/task/policy.ts'
+import { decodePolicy } from '../model/task/policy-text.ts'
 import type { ChangeRequest } from '../model/wire/calls.ts'
 import { checkedCallOptions } from './call-options.ts'
 import type { ChangeOptions } from './types.ts'
@@ -294,7 +295,7 @@ export function withDeterministicIds(
     const parts = [requestId, input.name, i]
     const first = deriveTaskId(parts)
     // An `inOrder` task must stay in the same range as the other tasks of its FIFO queue.
-    const isInOrder = input.policyText.includes('"inOrder":true')
+    const isInOrder = decodePolicy(input.policyText).policy.inOrder === true
     const id = isInOrder
       ? findIdInSlot(hashSlotOfId(input.id), n => (n === 0 ? first : deriveTaskId([...parts, n])))
       : first

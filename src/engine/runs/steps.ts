@@ -9,8 +9,8 @@
 
 import { CarillonError } from '../../errors.ts'
 import { parseRunId, runIdOf } from '../../model/task/ids.ts'
-import { isNotice } from '../../model/task/notices.ts'
 import { NEVER } from '../../model/task/record.ts'
+import { recordKind } from '../../model/task/record-kind.ts'
 import { isRunEnd, type RunEnd } from '../../model/task/states.ts'
 import { RECORD_BYTES_MAX } from '../../model/task/steps/chunks.ts'
 import { progressNote, storeAttemptStart } from '../../model/task/steps/continuation.ts'
@@ -42,6 +42,7 @@ import { HeldRuns } from './steps/held-runs.ts'
 import { NoticeProcessor } from './steps/notices.ts'
 import { RemoteSteps } from './steps/remote-steps.ts'
 import { ResultChunks } from './steps/result-chunks.ts'
+import { errorCodeOf } from './views.ts'
 
 /** The delay before retrying a failed read or an unfinished commit wait. */
 const RETRY_DELAY_MS = 500
@@ -97,7 +98,7 @@ export class StepRecorder {
    */
   tryHandleRecord(record: LiveRecord): boolean {
     const { definition } = record
-    if (isNotice(definition)) return this.#notices.take(record)
+    if (recordKind(definition) === 'notice') return this.#notices.take(record)
     const { extras } = definition
     if (extras === undefined || record.fired > 0 || record.runs.length > 0) return false
     if (extras.again !== undefined) return this.#notices.take(record)
@@ -339,7 +340,7 @@ export class StepRecorder {
       return false
     // Do not compensate after a crash or an incompatible deploy. The completed steps are valid, and the run can resume
     // after a fix.
-    if (isPoison(run) || Buffer.from(error).includes('"code":"STEPS_CHANGED"')) return false
+    if (isPoison(run) || errorCodeOf(error) === 'STEPS_CHANGED') return false
     if (![...steps.values()].some(({ kind, state, undo }) => kind === 'step' && state === 'done' && undo))
       return false
     steps.add({

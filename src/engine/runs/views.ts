@@ -251,6 +251,11 @@ function finiteOrNull(instant: number): number | null {
   return Number.isFinite(instant) ? instant : null
 }
 
+/** Returns the `code` field of a stored error. */
+export function errorCodeOf(body: Uint8Array): unknown {
+  return (parseStoredJson(body) as { readonly code?: unknown } | null)?.code
+}
+
 /** Parses stored JSON. Corrupt JSON yields an `Unreadable` placeholder instead of an exception. */
 function parseStoredJson(bytes: Uint8Array): unknown {
   const text = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString()

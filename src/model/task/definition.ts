@@ -18,28 +18,20 @@ import {
   encodeRecurring,
   isExtendedScheduleText,
 } from './compatibility-codec.ts'
+import { intern, parseObject } from './definition-json.ts'
 import { PAYLOAD_BYTES_MAX } from './json-value.ts'
 import { DEFAULT_POLICY, type Policy } from './policy.ts'
 import {
-  ambientMaskIn,
-  keyIn,
+  decodeEmbeddedFields,
+  decodePolicy,
+  type EmbeddedFields,
+  encodePolicy,
   metaIn,
   type Origin,
-  originIn,
   queueNameOf,
-  tenantIn,
   traceIn,
-  withKey,
-  withMeta,
-  withOrigin,
-  withoutKey,
-  withoutMeta,
-  withoutOrigin,
-  withoutTenant,
-  withoutTrace,
-  withTrace,
 } from './policy-text.ts'
-import type { Schedule } from './schedule/schedule.ts'
+import type { EverySchedule, Schedule } from './schedule/schedule.ts'
 
 const FORMAT = 1
 const FORMAT_WITH_EXTRAS = 2
@@ -56,7 +48,7 @@ export const CALLER_BYTES = 8
 /** Maximum size of an encoded definition: the largest payload plus room for the other fields. */
 export const DEFINITION_BYTES_MAX = PAYLOAD_BYTES_MAX + 16 * 1024
 
-export interface DefinitionInput {
+export interface DefinitionInput extends EmbeddedFields {
   readonly id: string
   /** True if the library generated the id. Such an id is unique, so the engine need not look for an existing task. */
   readonly isGenerated: boolean
@@ -73,16 +65,6 @@ export interface DefinitionInput {
   /** The payload as JSON, or undefined if the task has no payload. */
   readonly payload: string | undefined
   readonly extras?: DefinitionExtras | undefined
-  /** The deduplication key, which is stored only for display. */
-  readonly key?: string | undefined
-  /** The task's meta as JSON (meta.ts). */
-  readonly meta?: string | undefined
-  /** Marks the keys of `meta` that came from the caller's context (meta.ts). */
-  readonly ambientMask?: string | undefined
-  /** The trace context of the call (policy-text.ts). */
-  readonly trace?: string | undefined
-  /** Set for recurring tasks that were created through the CLI or the HTTP API. */
-  readonly origin?: Origin | undefined
 }
 
 /** Rarely used fields that link a task to a workflow run. */
@@ -120,11 +102,8 @@ export function writeDefinition(
   n: number,
 ): void {
   const recurring = input.schedule.kind !== 'at'
-  const { extras, trace, origin, meta, key } = input
-  const keyedText = key === undefined ? input.policyText : withKey(input.policyText, key, meta)
-  const baseText = meta === undefined ? keyedText : withMeta(keyedText, meta, input.ambientMask)
-  const ownText = origin === undefined ? baseText : withOrigin(baseText, origin)
-  const policyText = trace === undefined ? ownText : withTrace(ownText, trace)
+  const { extras } = input
+  const policyText = encodePolicy(input.policyText, input)
   out.u8(extras === undefined ? FORMAT : FORMAT_WITH_EXTRAS)
   out.u8(
     (input.isGenerated ? GENERATED_ID_FLAG : 0) |
@@ -211,14 +190,11 @@ export class Definition {
       this.name = decodeHandlerName(lastHandlerName)
     }
     const storedText = (this.flags & HAS_POLICY_FLAG) === 0 ? '' : reader.utf8(JSON_BYTES_MAX)
-    const meta = storedText === '' ? undefined : metaIn(storedText)
-    this.metaLength = meta?.length ?? 0
-    const policyText = meta === undefined ? storedText : withoutMeta(storedText, meta)
-    const tenant = policyText === '' ? undefined : tenantIn(policyText)
+    const { policy, tenant, metaLength } = decodePolicy(storedText)
+    this.metaLength = metaLength
     if (tenant !== undefined && tenant !== lastTenant) lastTenant = tenant
     this.tenant = tenant === undefined ? undefined : lastTenant
-    if (policyText === '') this.policy = DEFAULT_POLICY
-    else this.policy = policyOf(tenant === undefined ? policyText : withoutTenant(policyText, tenant))
+    this.policy = policy
     this.keyTtlMs = (this.flags & HAS_KEY_FLAG) === 0 ? 0 : reader.varuint()
     this.extras =
       (this.flags & HAS_EXTRAS_FLAG) === 0
@@ -270,9 +246,17 @@ export class Definition {
     return this.recurring ? scheduleOf(this.scheduleText) : { kind: 'at', at: this.at }
   }
 
+  /** The tasks that this task depends on, if it has the `when` option. */
+  get when(): EverySchedule['when'] {
+    // This is read for every run, so it avoids parsing schedules that cannot have the field.
+    if (!this.recurring || !this.scheduleText.includes('"when":')) return undefined
+    const { schedule } = this
+    return schedule.kind === 'every' ? schedule.when : undefined
+  }
+
   /** True if the task uses `when.per`. Its runs are scheduled in the past, and can open in any order. */
   get runsByPeriod(): boolean {
-    return this.recurring && this.scheduleText.includes('"per":')
+    return this.when?.per !== undefined
   }
 
   /** The name of the queue from which workers receive the task's runs: `handler` or `handler@label`. */
@@ -292,18 +276,16 @@ export class Definition {
 
   /** The deduplication key, decoded on demand. Earlier releases did not store it. */
   get key(): string | undefined {
-    if (!this.id.startsWith('key-')) return undefined
-    const { meta } = this
-    return keyIn(meta === undefined ? this.#policyText() : withoutMeta(this.#policyText(), meta))
+    return this.id.startsWith('key-') ? decodeEmbeddedFields(this.#policyText()).key : undefined
   }
 
   get ambientMask(): string | undefined {
-    return ambientMaskIn(this.#policyText())
+    return this.metaLength === 0 ? undefined : decodeEmbeddedFields(this.#policyText()).ambientMask
   }
 
   /** How the task was created, decoded on demand. Undefined means by application code, or unknown. */
   get origin(): Origin | undefined {
-    return this.recurring ? originIn(withoutTrace(this.#policyText())) : undefined
+    return this.recurring ? decodeEmbeddedFields(this.#policyText()).origin : undefined
   }
 
   /** Returns the stored policy JSON, including the tenant, meta, origin and trace context. */
@@ -406,7 +388,6 @@ export function readDefinitionRequest(reader: ByteReader): DefinitionRequest {
 
 /** Maximum size of the schedule, policy or extras JSON. */
 export const JSON_BYTES_MAX = 8 * 1024
-const CACHE_ENTRIES_MAX = 4096
 
 /** The most recently decoded caller id, cached because consecutive definitions usually come from the same caller. */
 let lastCaller = { bytes: new Uint8Array(CALLER_BYTES), text: '0'.repeat(2 * CALLER_BYTES) }
@@ -421,7 +402,6 @@ function readCallerId(source: Uint8Array, at: number): string {
   return lastCaller.text
 }
 
-const policyCache = new Map<string, Policy>()
 const scheduleCache = new Map<string, Schedule>()
 
 /** Returns the policy of a task that has not been encoded yet. */
@@ -429,40 +409,8 @@ export function policyOfInput({ policyText }: DefinitionInput): Policy {
   return policyText === '' ? DEFAULT_POLICY : { ...DEFAULT_POLICY, ...parseObject(policyText) }
 }
 
-function policyOf(written: string): Policy {
-  const known = policyCache.get(written)
-  if (known !== undefined) return known
-  const text = withoutKey(withoutOrigin(withoutTrace(written)))
-  if (text === '{}') return DEFAULT_POLICY
-  return intern(policyCache, text, () =>
-    Object.freeze({ ...DEFAULT_POLICY, ...(parseObject(text) as Partial<Policy>) }),
-  )
-}
-
 function scheduleOf(text: string): Schedule {
   return intern(scheduleCache, text, () => Object.freeze(parseObject(decodeScheduleText(text))) as Schedule)
-}
-
-function intern<T>(cache: Map<string, T>, text: string, make: () => T): T {
-  const known = cache.get(text)
-  if (known !== undefined) return known
-  const made = make()
-  if (cache.size >= CACHE_ENTRIES_MAX) cache.clear()
-  cache.set(text, made)
-  return made
-}
-
-function parseObject(text: string): object {
-  let value: unknown
-  try {
-    value = JSON.parse(text)
-  } catch {
-    // The SyntaxError is not attached, because it quotes the text, which may contain user data.
-    throw new CorruptBytes(`a field of a task definition (${text.length} characters) is not valid JSON`)
-  }
-  if (typeof value !== 'object' || value === null)
-    throw new CorruptBytes(`a field of a task definition (${text.length} characters) is not a JSON object`)
-  return value
 }
 
 /** Identifies the failure of a child that its parent retries. */

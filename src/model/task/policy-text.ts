@@ -5,6 +5,76 @@
  */
 
 import { hash64Hex } from '../../lib/hash.ts'
+import { intern, parseObject } from './definition-json.ts'
+import { DEFAULT_POLICY, type Policy } from './policy.ts'
+
+/** The fields that are appended to the policy JSON when a definition is encoded. */
+export interface EmbeddedFields {
+  /** The deduplication key, which is stored only for display. */
+  readonly key?: string | undefined
+  /** The task's meta as JSON (meta.ts). */
+  readonly meta?: string | undefined
+  /** Marks the keys of `meta` that came from the caller's context (meta.ts). */
+  readonly ambientMask?: string | undefined
+  /** Set for recurring tasks that were created through the CLI or the HTTP API. */
+  readonly origin?: Origin | undefined
+  /** The trace context of the call that scheduled the task. */
+  readonly trace?: string | undefined
+}
+
+/** The part of the stored JSON that the engine needs for every task. */
+interface DecodedPolicy {
+  readonly policy: Policy
+  readonly tenant: string | undefined
+  readonly metaLength: number
+}
+
+const NO_POLICY: DecodedPolicy = { policy: DEFAULT_POLICY, tenant: undefined, metaLength: 0 }
+const policyCache = new Map<string, Policy>()
+
+/** Appends the fields in their stored order. `policyText` already contains the tenant, if there is one. */
+export function encodePolicy(
+  policyText: string,
+  { key, meta, ambientMask, origin, trace }: EmbeddedFields,
+): string {
+  let text = policyText
+  if (key !== undefined) text = withKey(text, key, meta)
+  if (meta !== undefined) text = withMeta(text, meta, ambientMask)
+  if (origin !== undefined) text = withOrigin(text, origin)
+  return trace === undefined ? text : withTrace(text, trace)
+}
+
+/** Decodes stored policy JSON. Each distinct policy is parsed once. Throws CorruptBytes. */
+export function decodePolicy(stored: string): DecodedPolicy {
+  if (stored === '') return NO_POLICY
+  const meta = metaIn(stored)
+  const text = meta === undefined ? stored : withoutMeta(stored, meta)
+  const tenant = tenantIn(text)
+  const policy = policyOf(tenant === undefined ? text : withoutTenant(text, tenant))
+  return { policy, tenant, metaLength: meta?.length ?? 0 }
+}
+
+/** Decodes the fields that `encodePolicy` appended. Dispatch needs only `metaIn` and `traceIn`, which cost less. */
+export function decodeEmbeddedFields(stored: string): EmbeddedFields {
+  const meta = metaIn(stored)
+  return {
+    key: keyIn(meta === undefined ? stored : withoutMeta(stored, meta)),
+    meta,
+    ambientMask: meta === undefined ? undefined : ambientMaskIn(stored),
+    origin: originIn(withoutTrace(stored)),
+    trace: traceIn(stored),
+  }
+}
+
+function policyOf(written: string): Policy {
+  const known = policyCache.get(written)
+  if (known !== undefined) return known
+  const text = withoutKey(withoutOrigin(withoutTrace(written)))
+  if (text === '{}') return DEFAULT_POLICY
+  return intern(policyCache, text, () =>
+    Object.freeze({ ...DEFAULT_POLICY, ...(parseObject(text) as Partial<Policy>) }),
+  )
+}
 
 // --- Tenant. This field comes first in the JSON, so that it can be found without parsing.
 
@@ -23,14 +93,14 @@ export function withTenant(policyText: string, tenant: string): string {
 }
 
 /** Returns the tenant in the policy JSON, or undefined if there is none. */
-export function tenantIn(text: string): string | undefined {
+function tenantIn(text: string): string | undefined {
   if (!text.startsWith(TENANT_PREFIX)) return undefined
   const end = text.indexOf('"', TENANT_PREFIX.length)
   return end < 0 ? undefined : text.slice(TENANT_PREFIX.length, end)
 }
 
 /** Removes the tenant field from policy JSON that is known to start with this tenant. */
-export function withoutTenant(text: string, tenant: string): string {
+function withoutTenant(text: string, tenant: string): string {
   const rest = text.slice(TENANT_PREFIX.length + tenant.length + 1)
   return `{${rest.startsWith(',') ? rest.slice(1) : rest}`
 }
@@ -44,13 +114,13 @@ const META_ENTRY = `${JSON_STRING}:${JSON_STRING}`
 const AMBIENT_FIELD = /^,"ambient":"([01]+)"/
 const META_FIELD = new RegExp(`[{,]${META_PREFIX}(\\{${META_ENTRY}(?:,${META_ENTRY})*\\})`)
 
-export function withMeta(policyText: string, meta: string, ambientMask?: string): string {
+function withMeta(policyText: string, meta: string, ambientMask?: string): string {
   const ambient = ambientMask === undefined ? '' : `,"ambient":"${ambientMask}"`
   return `${openForAppend(policyText)}${META_PREFIX}${meta}${ambient}}`
 }
 
 /** Returns the mask that follows the meta and marks the keys from the caller's context, if there are any. */
-export function ambientMaskIn(text: string): string | undefined {
+function ambientMaskIn(text: string): string | undefined {
   const meta = META_FIELD.exec(text)
   return meta === null ? undefined : AMBIENT_FIELD.exec(text.slice(meta.index + meta[0].length))?.[1]
 }
@@ -61,7 +131,7 @@ export function metaIn(text: string): string | undefined {
 }
 
 /** Removes the meta and its mask from policy JSON that is known to contain this meta. */
-export function withoutMeta(text: string, meta: string): string {
+function withoutMeta(text: string, meta: string): string {
   const at = text.indexOf(META_PREFIX + meta)
   const rest = text.slice(at + META_PREFIX.length + meta.length).replace(AMBIENT_FIELD, '')
   return at === 1 ? `{${rest.replace(/^,/, '')}` : text.slice(0, at - 1) + rest
@@ -74,13 +144,13 @@ const KEY_FIELD = new RegExp(`[{,]${KEY_PREFIX}(${JSON_STRING})`)
 /** The key is omitted if the policy and the meta leave no room. A character takes up to 3 of their 7,500 bytes. */
 const TEXT_WITH_KEY_LENGTH_MAX = 2500
 
-export function withKey(policyText: string, key: string, meta = ''): string {
+function withKey(policyText: string, key: string, meta = ''): string {
   const text = `${openForAppend(policyText)}${KEY_PREFIX}${JSON.stringify(key)}}`
   return text.length + meta.length > TEXT_WITH_KEY_LENGTH_MAX ? policyText : text
 }
 
 /** The meta must already have been removed from the JSON, because it may have a field of the same name. */
-export function keyIn(text: string): string | undefined {
+function keyIn(text: string): string | undefined {
   const json = KEY_FIELD.exec(text)?.[1]
   return json === undefined ? undefined : (JSON.parse(json) as string)
 }
@@ -91,7 +161,7 @@ export function keyCandidatesIn(text: string): string[] {
 }
 
 /** The meta must already have been removed from the JSON. */
-export function withoutKey(text: string): string {
+function withoutKey(text: string): string {
   const field = KEY_FIELD.exec(text)
   if (field === null) return text
   const rest = text.slice(field.index + field[0].length)
@@ -109,16 +179,16 @@ export type Origin = (typeof ORIGINS)[number]
 
 const ORIGIN_SUFFIX = new RegExp(`[{,]"origin":"(${ORIGINS.join('|')})"}$`)
 
-export function withOrigin(policyText: string, origin: Origin): string {
+function withOrigin(policyText: string, origin: Origin): string {
   return `${openForAppend(policyText)}"origin":"${origin}"}`
 }
 
 /** Returns the origin, if any. The trace context must already have been removed from the JSON. */
-export function originIn(text: string): Origin | undefined {
+function originIn(text: string): Origin | undefined {
   return text.endsWith('"}') ? (ORIGIN_SUFFIX.exec(text)?.[1] as Origin | undefined) : undefined
 }
 
-export function withoutOrigin(text: string): string {
+function withoutOrigin(text: string): string {
   return originIn(text) === undefined
     ? text
     : text.replace(ORIGIN_SUFFIX, tail => (tail.startsWith('{') ? '{}' : '}'))
@@ -132,7 +202,7 @@ const TRACEPARENT_LENGTH = '00-'.length + 32 + '-'.length + 16 + '-'.length + 2
 const TRACE_SUFFIX_LENGTH = TRACE_PREFIX.length + TRACEPARENT_LENGTH + '"}'.length
 const TRACEPARENT_PATTERN = /^00-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$/
 
-export function withTrace(policyText: string, trace: string): string {
+function withTrace(policyText: string, trace: string): string {
   return `${openForAppend(policyText)}${TRACE_PREFIX}${trace}"}`
 }
 
@@ -143,7 +213,7 @@ export function traceIn(text: string): string | undefined {
   return TRACEPARENT_PATTERN.test(trace) ? trace : undefined
 }
 
-export function withoutTrace(text: string): string {
+function withoutTrace(text: string): string {
   if (traceIn(text) === undefined) return text
   return `${text.slice(0, -TRACE_SUFFIX_LENGTH).replace(/,$/, '')}}`
 }

@@ -6,7 +6,7 @@ import { Definition, type DefinitionInput, writeDefinition } from '../../../src/
 import { parseMeta } from '../../../src/model/task/meta.ts'
 import type { TaskOptions } from '../../../src/model/task/options/options.ts'
 import { defineTask } from '../../../src/model/task/options/validate.ts'
-import { metaIn, withoutMeta } from '../../../src/model/task/policy-text.ts'
+import { decodePolicy, metaIn } from '../../../src/model/task/policy-text.ts'
 
 const TRACE = `00-${'a'.repeat(32)}-${'b'.repeat(16)}-01`
 const unit = fc.constantFrom(
@@ -62,7 +62,7 @@ test('a damaged policy never yields meta that is invalid JSON', () => {
 
 test('meta is found in the middle of a policy that an older node has rewritten', () => {
   const policy = '{"priority":1,"meta":{"a":"}"},"inOrder":true}'
-  expect(withoutMeta(policy, metaIn(policy) ?? '')).toBe('{"priority":1,"inOrder":true}')
+  expect(decodePolicy(policy).policy).toBe(decodePolicy('{"priority":1,"inOrder":true}').policy)
 })
 
 test('the size limit counts bytes, and shrinks next to very large tags', () => {

@@ -2,10 +2,10 @@ import { expect, test } from 'vitest'
 import { ByteReader } from '../../../src/lib/bytes.ts'
 import { Definition, type DefinitionInput } from '../../../src/model/task/definition.ts'
 import {
+  decodeEmbeddedFields,
+  decodePolicy,
+  encodePolicy,
   ORIGINS,
-  originIn,
-  withOrigin,
-  withoutOrigin,
   withTenant,
 } from '../../../src/model/task/policy-text.ts'
 import { definitionBytes, EVERY_SECOND, PLAIN } from '../../support/tasks.ts'
@@ -26,12 +26,13 @@ const read = (input: DefinitionInput): Definition => {
 
 test.each(POLICIES)('an origin can be added to and removed from the policy %j', text => {
   for (const origin of ORIGINS) {
-    const whole = withOrigin(text, origin)
+    const whole = encodePolicy(text, { origin })
     // Earlier releases ignore the extra policy field.
     expect(JSON.parse(whole)).toEqual({ ...JSON.parse(text || '{}'), origin })
-    expect([originIn(whole), withoutOrigin(whole)]).toEqual([origin, text || '{}'])
+    expect(decodeEmbeddedFields(whole).origin).toBe(origin)
+    expect(decodePolicy(whole)).toEqual(decodePolicy(text))
   }
-  expect([originIn(text), withoutOrigin(text)]).toEqual([undefined, text])
+  expect(decodeEmbeddedFields(text).origin).toBeUndefined()
 })
 
 test('a definition with an origin, tenant and trace still shares its policy object', () => {

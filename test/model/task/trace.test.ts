@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { ByteReader } from '../../../src/lib/bytes.ts'
 import { Definition, type DefinitionInput } from '../../../src/model/task/definition.ts'
 import { DEFAULT_POLICY } from '../../../src/model/task/policy.ts'
-import { traceIn, withoutTrace, withTrace } from '../../../src/model/task/policy-text.ts'
+import { decodePolicy, encodePolicy, traceIn } from '../../../src/model/task/policy-text.ts'
 import { definitionBytes, EVERY_SECOND, PLAIN } from '../../support/tasks.ts'
 
 const TRACE = `00-${'a1'.repeat(16)}-${'b2'.repeat(8)}-01`
@@ -14,12 +14,12 @@ const read = (input: DefinitionInput): Definition => {
 }
 
 test.each(POLICIES)('a trace context can be added to and removed from the policy %j', text => {
-  const traced = withTrace(text, TRACE)
+  const traced = encodePolicy(text, { trace: TRACE })
   // Earlier releases ignore the extra policy field.
   expect(JSON.parse(traced)).toEqual({ ...JSON.parse(text || '{}'), trace: TRACE })
   expect(traceIn(traced)).toBe(TRACE)
-  expect(withoutTrace(traced)).toBe(text || '{}')
-  expect([traceIn(text), withoutTrace(text)]).toEqual([undefined, text])
+  expect(decodePolicy(traced)).toEqual(decodePolicy(text))
+  expect(traceIn(text)).toBeUndefined()
 })
 
 test('a definition with a trace context still shares its policy object', () => {
