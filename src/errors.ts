@@ -297,9 +297,17 @@ export function storeFailed(what: string, cause: unknown): CarillonError {
 
 export class InvariantError extends Error {
   override readonly name = 'InvariantError'
+
+  /** `violation` states what went wrong, with the offending values. It must not contain payloads or secrets. */
+  constructor(violation: string) {
+    super(`Internal error (a bug in Carillon): ${violation}`)
+  }
 }
 
-/** Throws an {@link InvariantError} unless `condition` holds. `why` describes the invariant. */
-export function invariant(condition: unknown, why: string): asserts condition {
-  if (!condition) throw new InvariantError(`invariant broken: ${why}`)
+/**
+ * Throws an {@link InvariantError} unless `condition` holds. If the message includes values, use `if` and `throw`
+ * instead, so that the string is built only on failure.
+ */
+export function invariant(condition: unknown, violation: string): asserts condition {
+  if (!condition) throw new InvariantError(violation)
 }

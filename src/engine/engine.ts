@@ -122,7 +122,7 @@ export class Engine {
   async #joinMesh(started: OpenedStore): Promise<void> {
     const { random, network, Mesh } = this.ports
     if (network === undefined) return
-    invariant(Mesh !== undefined, 'a network comes without the code of a mesh')
+    invariant(Mesh !== undefined, 'the engine was given a network but no Mesh class')
     const { clock, events, execution, requests } = this
     const { lifecycle, recordCache, takeover, running } = execution
     this.#mesh = new Mesh({ clock, random, network, events }, this.options.mesh, {

@@ -17,7 +17,7 @@
  * index, and deletes the segment (index-flush.ts).
  */
 
-import { CarillonError, invariant, storeFailed } from '../../errors.ts'
+import { CarillonError, InvariantError, invariant, storeFailed } from '../../errors.ts'
 import { ByteWriter } from '../../lib/bytes.ts'
 import { EarliestTimer } from '../../lib/earliest-timer.ts'
 import { withFullStop } from '../../lib/full-stop.ts'
@@ -239,7 +239,10 @@ export class Journal {
 
   /** Starts a local change. The caller writes its body to the returned writer, and then calls `end`. */
   begin(range: number): ByteWriter {
-    invariant(this.#openEntryOffset < 0, 'one change is written at a time')
+    if (this.#openEntryOffset >= 0)
+      throw new InvariantError(
+        `a journal entry for range ${range} was started before the previous entry was finished`,
+      )
     const n = (this.#lastChangeNumbers[range] as number) + 1
     this.#lastChangeNumbers[range] = n
     this.#openEntryOffset = beginEntry(this.#out, JOURNAL_ENTRY_KIND.change, range, n)
@@ -255,7 +258,10 @@ export class Journal {
       | typeof JOURNAL_ENTRY_KIND.remoteChange
       | typeof JOURNAL_ENTRY_KIND.remoteBatch = JOURNAL_ENTRY_KIND.remoteChange,
   ): ByteWriter {
-    invariant(this.#openEntryOffset < 0, 'one change is written at a time')
+    if (this.#openEntryOffset >= 0)
+      throw new InvariantError(
+        `a journal entry for range ${range} was started before the previous entry was finished`,
+      )
     this.#openEntryOffset = beginEntry(this.#out, kind, range, n)
     this.#out.bytes(startId)
     return this.#out
@@ -263,7 +269,10 @@ export class Journal {
 
   /** Starts an entry that is not a change. */
   beginNonChangeEntry(kind: number, range: number): ByteWriter {
-    invariant(this.#openEntryOffset < 0, 'one change is written at a time')
+    if (this.#openEntryOffset >= 0)
+      throw new InvariantError(
+        `a journal entry for range ${range} was started before the previous entry was finished`,
+      )
     this.#openEntryOffset = beginEntry(this.#out, kind, range, 0)
     return this.#out
   }
@@ -285,7 +294,7 @@ export class Journal {
   }
 
   endEntry(): void {
-    invariant(this.#openEntryOffset >= 0, 'what is ended was begun')
+    invariant(this.#openEntryOffset >= 0, 'endEntry() was called without an open journal entry')
     endEntry(this.#out, this.#openEntryOffset)
     this.#openEntryOffset = -1
     this.#uncommittedCount++
@@ -383,7 +392,10 @@ export class Journal {
   }
 
   #seal(): SealedBlob {
-    invariant(this.#openEntryOffset < 0, 'no commit in the middle of a change')
+    if (this.#openEntryOffset >= 0)
+      throw new InvariantError(
+        `the journal was committed with an unfinished entry at offset ${this.#openEntryOffset}`,
+      )
     if (this.#beforeCommit !== undefined) for (const write of this.#beforeCommit) write()
     this.#beforeCommit = undefined
     const seq = this.#seq++
@@ -442,7 +454,7 @@ export class Journal {
   /** Removes the oldest segment after it was flushed. `firstSeq` is the new start of the journal. */
   dropOldest(): { segment: JournalSegment; firstSeq: number } {
     const segment = this.#closedSegments.shift()
-    invariant(segment !== undefined, 'there is a segment to drop')
+    invariant(segment !== undefined, 'the journal has no closed segment to delete')
     return { segment, firstSeq: segment.lastSeq + 1 }
   }
 

@@ -64,6 +64,7 @@ import {
 import type { QueueLoad } from './queue-load.ts'
 import type { PeerMethod } from './responses.ts'
 import { type EntryChange, isEntryName, SETTING_NAMES, type SettingName } from './settings.ts'
+import { typeText } from './shapes.ts'
 
 /** The length of a base64 bitmap of 65,536 ranges. */
 const RANGE_BITMAP_LENGTH_MAX = 10_924
@@ -751,13 +752,18 @@ const REQUEST_ID_FIELDS: Record<keyof ChangeRequest, TypeGuard> = {
 
 /** Validates the field types of a received request. Throws CorruptBytes. */
 export function validateRequest(value: unknown): CallRequest {
-  if (!isObject<Record<string, unknown>>(value)) throw new CorruptBytes('a call that is no object')
+  if (!isObject<Record<string, unknown>>(value))
+    throw new CorruptBytes(`a request is ${typeText(value)} (expected an object)`)
   const request = decodeCall(value)
   const { method } = request
-  if (!isString(method)) throw new CorruptBytes('a call without a method')
+  if (!isString(method))
+    throw new CorruptBytes(`the method of a request is ${typeText(method)} (expected a string)`)
   const { kind, fields } = callDefinitionOf(method) ?? {}
   for (const [field, is] of Object.entries({ ...fields, ...(kind === 'change' && REQUEST_ID_FIELDS) }))
-    if (!is(request[field])) throw new CorruptBytes(`a call ${method} whose ${field} can not be used`)
+    if (!is(request[field]))
+      throw new CorruptBytes(
+        `the field "${field}" of a "${method}" request is invalid (it is ${typeText(request[field])})`,
+      )
   return request as CallRequest
 }
 
@@ -770,7 +776,10 @@ export function encodeRangeSet(ranges: Iterable<number>): string {
 
 /** Decodes a base64 bitmap of ranges. Throws CorruptBytes. */
 export function decodeRangeSet(text: unknown): Set<number> {
-  if (!isRangeBitmap(text)) throw new CorruptBytes('ranges that can not be read')
+  if (!isRangeBitmap(text))
+    throw new CorruptBytes(
+      `a set of ranges is not a base64 bitmap of at most ${RANGE_BITMAP_LENGTH_MAX} characters`,
+    )
   const ranges = new Set<number>()
   for (const [i, bits] of Buffer.from(text, 'base64').entries())
     for (let bit = 0; bit < 8; bit++) if ((bits & (1 << bit)) !== 0) ranges.add(i * 8 + bit)

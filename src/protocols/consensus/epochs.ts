@@ -49,7 +49,7 @@ let actorNames: readonly string[] = []
 
 const range = upTo(RANGES_MAX - 1)
 const actor = mapped(
-  checked(varuint, n => n < actorNames.length, 'an actor without a name'),
+  checked(varuint, n => n < actorNames.length, 'an actor index is outside the actor table'),
   n => actorNames[n] as string,
   name => {
     if (!actorIndexByName.has(name)) actorIndexByName.set(name, actorIndexByName.size)

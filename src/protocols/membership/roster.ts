@@ -7,7 +7,7 @@
  * Invariant: the roster does not depend on the order or repetition of records and markers.
  */
 
-import { invariant } from '../../errors.ts'
+import { InvariantError } from '../../errors.ts'
 import {
   type MemberRecord,
   newerRecordOf,
@@ -95,7 +95,10 @@ export class Roster {
       this.#hasher.remove(record)
       this.#forgetNode(record)
       if (record.state === 'live') this.#liveCount--
-      invariant(this.#liveCount >= 0, 'no more live members leave than there were')
+      if (this.#liveCount < 0)
+        throw new InvariantError(
+          `the count of live members is ${this.#liveCount} after removing member ${record.store}`,
+        )
     }
     return true
   }

@@ -46,10 +46,14 @@ export function checkBatch({ count, bytes }: ChangeBatch): void {
   let changes = 0
   for (; reader.remaining > 0; changes++) {
     const length = reader.varuint()
-    if (length > CHANGE_BYTES_MAX) throw new CorruptBytes(`a change of ${length} bytes`)
+    if (length > CHANGE_BYTES_MAX)
+      throw new CorruptBytes(`a change has ${length} bytes (the limit is ${CHANGE_BYTES_MAX})`)
     reader.skip(length)
   }
-  if (changes !== count || count === 0) throw new CorruptBytes(`${count} changes that are ${changes}`)
+  if (changes !== count || count === 0)
+    throw new CorruptBytes(
+      `a batch declares ${count} changes and contains ${changes} (expected equal, positive counts)`,
+    )
 }
 
 /** Iterates over the batch's changes without copying them. */

@@ -116,18 +116,23 @@ export class FrameReader {
     const reader = new ByteReader(frame)
     if (reader.u8() !== MAGIC_C || reader.u8() !== MAGIC_R) throw new CorruptBytes('not a replication frame')
     const version = reader.u8()
-    if (version !== VERSION) throw new CorruptBytes(`frame version ${version}, known is ${VERSION}`)
+    if (version !== VERSION)
+      throw new CorruptBytes(`unsupported replication frame version ${version} (expected ${VERSION})`)
     const kind = reader.u8()
     const mesh = reader.bytes(MESH_ID_BYTES)
-    if (!this.#meshId.equals(mesh)) throw new CorruptBytes(`a frame of mesh ${hexOf(mesh)}`)
+    if (!this.#meshId.equals(mesh))
+      throw new CorruptBytes(`a replication frame belongs to another mesh (${hexOf(mesh)})`)
     if (kind === PARTIAL_MESSAGE_FRAME) return this.#readPart(reader)
-    if (kind !== WHOLE_MESSAGES_FRAME) throw new CorruptBytes(`unknown kind ${kind} of a frame`)
-    if (this.#partsTotal > 0) throw new CorruptBytes('a frame in the midst of a message')
+    if (kind !== WHOLE_MESSAGES_FRAME) throw new CorruptBytes(`unknown replication frame kind ${kind}`)
+    if (this.#partsTotal > 0)
+      throw new CorruptBytes(`a new frame interrupted a fragmented message of ${this.#partsTotal} bytes`)
     const messages: ReplicationMessage[] = []
     while (reader.remaining > 0) {
       const length = reader.u32le()
       if (length > reader.remaining)
-        throw new CorruptBytes(`message of ${length} bytes, ${reader.remaining} left`)
+        throw new CorruptBytes(
+          `a replication message declares ${length} bytes, but only ${reader.remaining} remain`,
+        )
       const end = reader.position + length
       messages.push(readMessage(new ByteReader(frame, reader.position, end), this.#names))
       reader.position = end
@@ -140,7 +145,9 @@ export class FrameReader {
     const isNext = at === this.#partsBytes && (at === 0 || total === this.#partsTotal)
     const { remaining } = reader
     if (!isNext || total > MESSAGE_BYTES_MAX || remaining === 0 || at + remaining > total)
-      throw new CorruptBytes(`part of ${remaining} bytes at ${at} of ${total}`)
+      throw new CorruptBytes(
+        `a message fragment is out of order or out of bounds (${remaining} bytes at offset ${at} of ${total})`,
+      )
     this.#parts.push(reader.bytes(remaining).slice())
     this.#partsBytes += remaining
     this.#partsTotal = total

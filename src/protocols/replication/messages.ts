@@ -113,7 +113,7 @@ const layoutOf = memoizeByActorTable((vector, names) =>
         extras: lenBytes(COPIED_REQUEST_LOG_BYTES_MAX),
       }),
       chunk => chunk.upTo === undefined || chunk.upTo >= chunk.after,
-      'a chunk that ends before it begins',
+      'the last task ID of a range copy chunk sorts before its first ID',
     ),
     /**
      * Aborts a copy, because the sender has deleted the range or does not know the copy. The receiver must discard

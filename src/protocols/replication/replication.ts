@@ -4,7 +4,7 @@
  * their responses. It also delivers follow-ups to other ranges (follow-up-delivery.ts).
  */
 
-import { invariant } from '../../errors.ts'
+import { InvariantError, invariant } from '../../errors.ts'
 import { wholeSecondWithin } from '../../lib/earliest-timer.ts'
 import { LastLookupCachingMap } from '../../lib/fast-maps.ts'
 import type { Dot } from '../../model/task/versions.ts'
@@ -79,7 +79,7 @@ export class Replication {
       resumedAt: () => this.#resumedAt,
       isLeaving: () => this.#isLeaving || this.#hasClockSkew,
       view: () => {
-        invariant(this.#view !== undefined, 'a view comes before everything else')
+        invariant(this.#view !== undefined, 'replication was used before the first membership view arrived')
         return this.#view
       },
       nextNumber: () => ++this.#lastExchangeNumber,
@@ -216,7 +216,8 @@ export class Replication {
   /** Returns the replica to which the host reports its journaled changes. */
   writerOf(range: number): RangeReplica {
     const replica = this.#replicas.get(range)
-    if (replica === undefined) invariant(false, `range ${range} is held here`)
+    if (replica === undefined)
+      throw new InvariantError(`range ${range} was changed on a member that has no replica of it`)
     return replica
   }
 

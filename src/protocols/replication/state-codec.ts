@@ -67,7 +67,7 @@ export function readDots(reader: ByteReader, names: ActorNames): readonly Dot[] 
 export function readDot(reader: ByteReader, names: ActorNames): Dot {
   const actor = names.learning.read(reader)
   const n = reader.varuint()
-  if (n === 0) throw new CorruptBytes('a dot without a number')
+  if (n === 0) throw new CorruptBytes('a change ID has the number 0 (change numbers start at 1)')
   return { actor, n }
 }
 
@@ -124,7 +124,8 @@ function readMemberIds(reader: ByteReader): readonly string[] {
   const stores = Array.from({ length: count }, (_, i) =>
     hexOf(bytes.subarray(i * MEMBER_ID_BYTES, (i + 1) * MEMBER_ID_BYTES)),
   )
-  if (new Set(stores).size < count) throw new CorruptBytes('a store is in a list twice')
+  if (new Set(stores).size < count)
+    throw new CorruptBytes(`a replica set lists a member twice (${stores.join(', ')})`)
   if (INTERNED_LISTS.size === INTERNED_LISTS_MAX) INTERNED_LISTS.clear()
   INTERNED_LISTS.set(key, stores)
   return stores
@@ -141,7 +142,7 @@ const quorum = mapped(
 const formerReplicaSetLayout = checked(
   struct({ members: stores, quorum, formerAt: f64, retiredAt: f64 }),
   ({ formerAt, retiredAt }) => Number.isFinite(formerAt) && !Number.isNaN(retiredAt),
-  'a list without its time',
+  'a former replica set has an invalid timestamp',
 )
 export const lists = mapped(
   list(formerReplicaSetLayout, ANY_COUNT),

@@ -230,8 +230,8 @@ test('a frame with the wrong mesh, version or fragment order is rejected', () =>
   expect(() => new FrameReader(MESH, actors).read(newer)).toThrow('version')
   const reader = new FrameReader(MESH, actors)
   expect(reader.read(first)).toEqual([])
-  expect(() => reader.read(third)).toThrow('part of')
-  expect(() => reader.read(first)).toThrow('part of')
+  expect(() => reader.read(third)).toThrow('fragment is out of order')
+  expect(() => reader.read(first)).toThrow('fragment is out of order')
   expect(reader.read(second)).toEqual([])
 })
 

@@ -12,7 +12,7 @@
  * are applied. It waits longer for a connected member that may still be the owner.
  */
 
-import { invariant } from '../../../errors.ts'
+import { InvariantError } from '../../../errors.ts'
 import { canRetireSet, hasAllAcknowledged, QuorumRound } from './quorum-round.ts'
 import type { Replica, ReplicaParts } from './replica.ts'
 
@@ -112,7 +112,10 @@ export class Activation {
     const replica = this.#replica
     const { self, host, options, startedAt } = replica.parts
     const { round, range } = replica
-    invariant(round !== undefined, 'who activates has asked')
+    if (round === undefined)
+      throw new InvariantError(
+        `this member is taking over range ${range} without having queried the other replicas`,
+      )
     const isCaughtUp = this.isConfirmed(round)
     // Never take over an unreplicated range unconfirmed. Only one store has its data, and that store will return.
     if (!isCaughtUp && replica.parts.view().isKeptOnce === true) return
@@ -123,7 +126,10 @@ export class Activation {
     // Wait for the copy to complete. Its remainder may show that a task from an earlier chunk has finished.
     if (!replica.ready && replica.activeCopies.isReceivingRange) return
     if (!replica.remoteChanges.hasAllRecords() || !host.mayBegin()) return
-    invariant(replica.list.includes(self), 'who acts for a range is in its list')
+    if (!replica.list.includes(self))
+      throw new InvariantError(
+        `member ${self} is taking over range ${range}, but the replicas are ${replica.list.join(', ')}`,
+      )
     replica.role = 'owner'
     replica.unsure = !isCaughtUp
     if (!replica.ready) replica.becomeReady(now)

@@ -16,7 +16,7 @@
  * - A5 A member becomes the owner only through activation or a handover.
  */
 
-import { invariant } from '../../../errors.ts'
+import { InvariantError } from '../../../errors.ts'
 import type { Dot } from '../../../model/task/versions.ts'
 import { type AckCallback, type AckLevel, Acknowledgements, ackViewOf } from '../acknowledgements.ts'
 import { FormerReplicaSets, LivePeers, sameMembers } from '../former-replica-sets.ts'
@@ -315,7 +315,8 @@ export class RangeReplica implements Replica {
    * Any that arrived only in a copied record become dependencies, because receivers need them too.
    */
   wrote(bytes: Uint8Array, dots: readonly Dot[]): void {
-    invariant(this.role !== 'deleting', 'nothing is written to a range that is let go')
+    if (this.role === 'deleting')
+      throw new InvariantError(`range ${this.range} was changed while its replica was being deleted`)
     const { actor, nextN: n } = this
     for (let i = 0; i < dots.length; i++) {
       const dot = dots[i] as Dot
