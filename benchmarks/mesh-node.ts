@@ -43,7 +43,7 @@ const node = await createNode({
     tick: (run: Run<unknown>) => note(run),
     long: async (run: Run<unknown>) => {
       note(run)
-      // Only the first attempt is long, because a run that is killed twice fails as poison.
+      // Only the first attempt is long, because a run that is killed twice waits in quarantine.
       if (run.attempt === 1) await sleep(60_000)
     },
   },

@@ -5,6 +5,7 @@
  */
 
 import { DEFAULT_OPTIONS, type EngineOptions } from '../src/engine/config.ts'
+import { QUARANTINE_WAIT_MS_MAX } from '../src/engine/runs/quarantine.ts'
 import { hash32 } from '../src/lib/hash.ts'
 import { isHiddenAsEnded } from '../src/model/task/pending.ts'
 import type { TaskView } from '../src/model/task/views.ts'
@@ -191,12 +192,21 @@ class StandaloneWorld implements World {
     for (const client of this.#clients) this.#node.connect(client)
     this.#history.healedAt = this.#clock.monotonic()
     await this.#clock.runUntil(() => this.#node.hasDiedUnexpectedly, RECOVERY_PHASE_MS)
+    await this.#drainQuarantine()
     const open = (): number => this.#clients.reduce((sum, client) => sum + client.openCount, 0)
     await this.#runUntilOrThrow('every request has an answer', () => open() === 0, DRAIN_TIMEOUT_MS)
     await this.#clock.runUntil(() => this.#node.hasDiedUnexpectedly, 10_000)
     if (this.#node.hasDiedUnexpectedly) return
     this.#history.endedAt = this.#clock.monotonic()
     this.#trace.note('healed')
+  }
+
+  /** Runs that were lost twice may wait longer than the recovery phase, and then need a recovery phase of their own. */
+  async #drainQuarantine(): Promise<void> {
+    const isEmpty = (): boolean => this.#node.engine?.execution.recovery.quarantine.isEmpty !== false
+    if (isEmpty()) return
+    await this.#runUntilOrThrow('the quarantine is empty', isEmpty, QUARANTINE_WAIT_MS_MAX)
+    await this.#clock.runUntil(() => this.#node.hasDiedUnexpectedly, RECOVERY_PHASE_MS)
   }
 
   async #recordFinalTasksAndStatus(): Promise<void> {

@@ -272,6 +272,7 @@ export class Driver {
     const isStandalone = nodes.length === 1
     const quietMs = now - this.#lastActivityAt
     if ((!isStandalone && quietMs < IDLE_AFTER_MS) || workTimers.isPending) return undefined
+    if (nodes.some(node => node.hasCrashSuspects)) return undefined
     const due = nodes.reduce((first, node) => Math.min(first, node.nextDueAt), userTimers.nextAt)
     const end = Math.floor(Math.min(due - IDLE_SKIP_MARGIN_MS, this.#exactWallTime + LOOKAHEAD_MS / 4))
     if (end - this.#exactWallTime < IDLE_SKIP_MS_MIN) return undefined

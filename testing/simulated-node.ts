@@ -110,6 +110,11 @@ export class SimulatedNode {
       : Number.POSITIVE_INFINITY
   }
 
+  /** True while crash recovery waits for timers, which do not advance when idle time is skipped. */
+  get hasCrashSuspects(): boolean {
+    return this.isUp && this.#engine?.execution.recovery.hasSuspects === true
+  }
+
   /**
    * How long the node must be without writes and events to count as idle. Infinity while a state change is pending,
    * such as an unreachable member that will be declared gone.

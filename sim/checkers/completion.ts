@@ -22,11 +22,6 @@ export const RECOVERY_MS = 3000
 const OVERLOAD_QUEUED_RUNS = 10
 /** A run may be discarded if its task is replaced or cancelled within this time after the run became due. */
 export const DISCARD_WINDOW_MS = 40_000
-/**
- * After a crash, the runs that were due start one at a time, to isolate a run that kills the process. All of them start
- * within this time (docs/guides/dead-letters.md).
- */
-const QUARANTINE_MS = 63_000
 
 export const completionChecker: Checker = {
   name: 'completion',
@@ -94,11 +89,6 @@ export function exemptionFor(
   if (policy.misfire.kind === 'skip' && history.hadEngineOrWorkerLoss(seenAt, history.endedAt))
     return 'lost, and missed'
   if (max >= policy.retry.max && attempts.length > 0) return 'out of attempts'
-  // Attempts that were lost before they reached a handler also count towards `retry.max`.
-  const from = attempts.at(-1)?.startedAt ?? due
-  const lost = history.countEngineOrWorkerLosses(from, from + DISCARD_WINDOW_MS)
-  if (lost > 0 && policy.retry.max > 1 && max + lost >= policy.retry.max)
-    return 'out of attempts, the last of which no handler saw'
   if (taskLog.ends.some(end => end.state === 'failed' && attempts[0]?.runId === end.runId)) return 'failed'
   if (mayBeRedriven(taskLog, due, history.endedAt)) return 'driven by hand'
   if (history.backlogAtEnd(version.spec.name) > OVERLOAD_QUEUED_RUNS)
@@ -164,12 +154,6 @@ function checkOneShot(
   const resumed =
     pause === undefined ? handled : Math.max(handled, history.faultFreeFrom(pause.to, RECOVERY_MS))
   if (resumed > history.endedAt - END_MARGIN_MS || resumed + DISCARD_WINDOW_MS > endsAt) return
-  // After a crash, due runs start one at a time. The task may have been replaced before its turn.
-  const hasCrashed = history.boots.some(
-    ({ startedAt }, i) =>
-      i > 0 && startedAt >= due && startedAt <= handled && history.boots[i - 1]?.how !== 'stopped',
-  )
-  if (hasCrashed && endsAt < handled + QUARANTINE_MS) return
   const attempts = runsOfOccurrence(taskLog, schedule.at).flat()
   // If the replaced schedule had already reached a later time, the run is moved just past that time. Match it by
   // payload.

@@ -77,11 +77,14 @@ export function runsOf(taskLog: TaskLog): Map<string, Attempt[]> {
 }
 
 /**
- * Returns the earliest time at which a run may have failed as poison, which pauses a recurring task, or Infinity. That
- * requires two engine exits while the run was due, an interrupted handler, and no later attempt.
+ * Returns the earliest time at which a second run may have failed as poison, which pauses a recurring task, or Infinity.
+ * Each run needs an interrupted handler, two process losses that are a minute apart, and no later attempt.
  */
 export function poisonedAt(history: History, taskLog: TaskLog): number {
-  const ends = history.boots.flatMap(({ endedAt }) => endedAt ?? [])
+  const ends = [
+    ...history.boots.flatMap(({ endedAt }) => endedAt ?? []),
+    ...history.workersLost.map(({ at }) => at),
+  ].sort((a, b) => a - b)
   const found = [...runsOf(taskLog).values()].flatMap(attempts => {
     if (attempts.some(({ end }) => end === 'completed')) return []
     const lost = attempts.find(({ end }) => end === 'killed' || end === 'orphaned')
@@ -91,9 +94,12 @@ export function poisonedAt(history: History, taskLog: TaskLog): number {
       lost.receivedAt,
       history.whenWallClockReached(lost.instant, taskLog.ops[0]?.sentAt ?? lost.receivedAt),
     )
-    return ends.filter(at => at >= dueAt).find((at, i) => i > 0 && at >= latestAt) ?? []
+    return (
+      ends.filter(at => at >= dueAt).find((at, _, [first = at]) => at >= first + 60_000 && at >= latestAt) ??
+      []
+    )
   })
-  return Math.min(...found)
+  return found.sort((a, b) => a - b)[1] ?? Number.POSITIVE_INFINITY
 }
 
 /** Returns the IDs of the manually triggered runs that were reported to a caller. */

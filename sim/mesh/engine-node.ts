@@ -148,6 +148,10 @@ export class EngineNode implements MeshNode, TaskNode {
     return this.#engine?.mesh?.membership
   }
 
+  get hasQuarantinedRuns(): boolean {
+    return this.isUp && this.#engine?.execution.recovery.quarantine.isEmpty === false
+  }
+
   get held(): ResourceUsage {
     return { timers: this.#process?.clock.pending ?? 0, connections: [...(this.#network?.ends ?? [])].length }
   }

@@ -4,13 +4,13 @@
  */
 
 import { OwnerCheck } from '../../src/engine/dispatch/owner-check.ts'
-import { Limits } from '../../src/engine/limits/limits.ts'
 import { QuorumContact } from '../../src/engine/mesh/ranges/quorum-contact.ts'
-import { CrashSuspectTracker } from '../../src/engine/runs/crash-recovery.ts'
+import { updateCrashMark } from '../../src/engine/runs/crash-marks.ts'
+import { Recovery } from '../../src/engine/runs/crash-recovery.ts'
 import { HeldOutcomes } from '../../src/engine/runs/held-outcomes.ts'
+import type { LiveRun } from '../../src/engine/runs/live-run.ts'
 import { Takeover } from '../../src/engine/runs/takeover.ts'
 import { IndexReader } from '../../src/engine/store/index-reader.ts'
-import { Journal } from '../../src/engine/store/journal.ts'
 import { RangeStates } from '../../src/engine/store/range-states.ts'
 import { MonotonicClock } from '../../src/lib/monotonic-clock.ts'
 import { Activation } from '../../src/protocols/replication/range/activation.ts'
@@ -165,27 +165,18 @@ export const REGRESSION_MUTANTS: readonly Mutant[] = [
     'strict-lone',
   ),
   patchMutant(
-    'blamed-before-permit',
-    'a run with a cost function is blamed for a crash before it has requested its permit',
-    Limits.prototype,
-    'hasCostFunction',
-    () => () => false,
-    'flow-crash',
-  ),
-  patchMutant(
-    'mark-written-before-start',
-    'the local write of a crash mark can fail before the handler is invoked',
-    Journal.prototype,
-    'pauseWrites',
-    () => () => {},
-    'flow-crash',
-  ),
-  patchMutant(
     'blamed-for-downtime',
-    'a restarted node counts its crash against runs that became due while it was down',
-    CrashSuspectTracker.prototype,
-    'recordCrashDetection',
-    () => () => {},
+    'a run that was only due during a crash is blamed for the next crash',
+    Recovery.prototype,
+    'enter',
+    original =>
+      function (this: unknown, given, done, isRemote) {
+        const run = given as LiveRun
+        Object.defineProperty((this as Recovery).possibleStarts, 'isStable', { value: true })
+        updateCrashMark(run, { stage: 'quarantined' })
+        run.precaution = 'alone'
+        original.call(this, run, done, isRemote)
+      },
     'flow-crash',
   ),
 ]

@@ -3,6 +3,7 @@
  * the checkers need from each node.
  */
 
+import { QUARANTINE_WAIT_MS_MAX } from '../../src/engine/runs/quarantine.ts'
 import { SimulatedProcess } from '../process.ts'
 import type { Trace } from '../trace.ts'
 import type { VirtualClock } from '../virtual-clock.ts'
@@ -28,7 +29,7 @@ const CATCH_UP_MS_MAX = 15_000
 const CLEANUP_MS_MAX = 45_000
 /** Maximum number of runs for which `explain` is called at the end. */
 const EXPLAINED_RUNS_MAX = 40
-/** All runs that are quarantined after a crash start within this time (src/engine/runs/quarantine.ts). */
+/** Time limit for the queues to drain, once no run is quarantined. */
 const BACKLOG_DRAIN_MS_MAX = 63_000
 /** Time allowed for the last due tasks to run. */
 const FINAL_RUNS_MS = 32_000
@@ -93,6 +94,8 @@ export class WindDown {
       history.recordMax('convergence max, ms', Math.ceil(tookMs))
     }
     tasks.gauges.push(...(await this.#sampleNodes()))
+    const isQuarantineEmpty = (): boolean => !this.#parts.nodes.some(node => node.hasQuarantinedRuns)
+    await this.#parts.until('an empty quarantine', isQuarantineEmpty, QUARANTINE_WAIT_MS_MAX)
     await this.#drainBacklog(tasks.gauges)
     await clock.runUntil(() => history.faults.length > 0, FINAL_RUNS_MS)
     tasks.gauges.push(...(await this.#sampleNodes()))

@@ -128,7 +128,6 @@ export class Engine {
     this.#mesh = new Mesh({ clock, random, network, events }, this.options.mesh, {
       ...this.#context,
       takeover,
-      possibleStarts: execution.recovery.possibleStarts,
       strictParts: {
         ...this.#context,
         lifecycle,

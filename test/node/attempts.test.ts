@@ -129,28 +129,31 @@ describe('a failed attempt', () => {
       cut()
       await own.clock.advanceBy(5000)
       attach()
-      await own.clock.advanceBy(5000)
+      await own.clock.advanceBy(65_000)
       expect([ms, (await own.done(own.node.runs('a')))[0]?.state]).toEqual([ms, 'completed'])
       await own.stop()
     }
   })
 
-  describe('that was lost with its process is retried separately from other lost attempts', () => {
+  describe('that was lost twice is retried separately from other lost attempts', () => {
     const LOST = ['a', 'b', 'c']
 
-    /** Crashes a node one second into three 10 s runs. The handler's concurrency is 3. */
+    /** Crashes a node twice during three 10 s runs, and waits until the first run is isolated. The handler's concurrency is 3. */
     async function lost(): Promise<NodeFixture> {
       const own = new NodeFixture({}, { concurrency: 3 })
       own.handle('work', run => (run.payload === undefined ? own.sleep(10_000) : undefined))
       await own.start()
       await own.done(own.node.schedule(LOST.map(id => ({ id, name: 'work' }))))
-      await own.clock.advanceBy(1000)
-      own.crash()
-      await own.start()
+      for (let i = 0; i < 2; i++) {
+        await own.clock.advanceBy(1000)
+        own.crash()
+        await own.start()
+      }
+      await own.clock.runUntil(() => own.entered.length > 6, 65_000)
       return own
     }
 
-    test('and a standalone node syncs its start together with its crash mark', async () => {
+    test('but after one loss, all starts share a sync', async () => {
       const syncCounts: number[] = []
       bed.handle('work', run => (run.attempt === 1 ? bed.sleep(10_000) : syncCounts.push(bed.disk.syncCount)))
       await bed.done(bed.node.schedule(LOST.map(id => ({ id, name: 'work' }))))
@@ -158,8 +161,7 @@ describe('a failed attempt', () => {
       bed.crash()
       await bed.start()
       await bed.clock.advanceBy(100)
-      // One sync ends a run, and one starts the next.
-      expect(syncCounts.map(count => count - (syncCounts[0] as number))).toEqual([0, 2, 4])
+      expect(syncCounts.map(count => count - (syncCounts[0] as number))).toEqual([0, 0, 0])
     })
 
     test('and does not take slots from new runs', async () => {
@@ -167,9 +169,9 @@ describe('a failed attempt', () => {
       await own.clock.advanceBy(10)
       const task = await own.done(own.node.schedule({ id: 'new', name: 'work', payload: 1 }))
       await own.done(task.result(), 20)
-      expect(own.entered.slice(3).map(each => each.task)).toEqual(['a', 'new'])
+      expect(own.entered.slice(6).map(each => each.task)).toEqual(['a', 'new'])
       await own.clock.advanceBy(20_000)
-      expect(own.entered.slice(3).map(each => each.task)).toEqual(['a', 'new', 'b', 'c'])
+      expect(own.entered.slice(6).map(each => each.task)).toEqual(['a', 'new', 'b', 'c'])
       await own.stop()
     })
 
@@ -187,17 +189,18 @@ describe('a failed attempt', () => {
   })
 
   test.each([3, 10, false] as const)(
-    'that crashes its process twice fails as poison, despite retry: %s',
+    'that crashes its process three times fails as poison, despite retry: %s',
     async retry => {
       bed.handle('kills', () => bed.sleep(60_000))
       await bed.done(bed.node.schedule({ id: 'a', name: 'kills', retry }))
       for (let i = 0; i < 4; i++) {
+        await bed.clock.runUntil(() => bed.entered.length > i, 65_000)
         await bed.clock.advanceBy(100)
         bed.crash()
         await bed.start()
       }
       await bed.clock.advanceBy(1000)
-      expect(bed.entered.map(each => each.attempt)).toEqual([1, 2])
+      expect(bed.entered.map(each => each.attempt)).toEqual([1, 2, 3])
       const [run] = await bed.done(bed.node.runs('a'))
       expect(run).toMatchObject({ state: 'failed', error: { name: 'SetAside', code: 'ATTEMPT_LOST' } })
     },

@@ -86,9 +86,7 @@ describe.each(['thread', 'process'] as const)('a handler in a %s', run => {
     const beside = node.schedule({ name: 'obedient', payload: { do: 'answer', ms: 100 } })
     const deadly = await ran({ do: what })
     expect([deadly.state, deadly.error?.code]).toEqual(['failed', 'ATTEMPT_LOST'])
-    // Normally two attempts. A slow crash adds more, because other runs can start on the worker meanwhile.
-    expect(deadly.attempt).toBeGreaterThanOrEqual(2)
-    expect(deadly.attempt).toBeLessThanOrEqual(5)
+    expect(deadly.attempt).toBe(3)
     expect(deadly.error?.message).toContain(why)
     const lines = (await node.logs(deadly.task)).map(({ line }) => line)
     expect(lines).toEqual(Array(deadly.attempt).fill(what))

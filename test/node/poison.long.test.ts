@@ -13,6 +13,7 @@ const PROGRAM = join(import.meta.dirname, '../support/deadly-program.ts')
 
 let directory: string
 let nodes: NodeProcess[]
+let start: (i: number) => NodeProcess
 let client: Client | undefined
 
 /** The handlers wait until this file exists. */
@@ -34,9 +35,9 @@ beforeEach(async () => {
   directory = await mkdtemp(join(tmpdir(), 'carillon-deadly-'))
   const join_ = [`local:${await freePort()}`]
   const mesh = { secret: SECRET }
-  nodes = ['a', 'b', 'c'].map(
-    name => new NodeProcess({ dataDir: join(directory, name), join: join_, mesh, network: 'local' }, PROGRAM),
-  )
+  start = i =>
+    new NodeProcess({ dataDir: join(directory, `${i}`), join: join_, mesh, network: 'local' }, PROGRAM)
+  nodes = [0, 1, 2].map(start)
   await eventually(() => nodes.every(({ said }) => said.live === 3), 'three live nodes', 120_000)
   client = await createClient({ join: nodes.map(({ said }) => said.address as string), mesh })
 })
@@ -47,31 +48,28 @@ afterEach(async () => {
   await rm(directory, { recursive: true, force: true, maxRetries: 10 })
 })
 
-test.each(['exits', 'is-killed'])(
-  'a run whose process %s fails as poison after two crashes, and the third node completes the other runs',
-  async name => {
-    const all = client as Client
-    const ids = Array.from({ length: 9 }, (_, i) => `beside-${i}`)
-    await retryTimeouts(() =>
-      all.schedule(
-        [...ids.map(id => ({ id, name: 'slow' })), { id: 'deadly', name }].map(task => ({
-          ...task,
-          payload: gate(),
-        })),
-      ),
-    )
-    // No process dies until the replicas have confirmed all tasks.
-    await writeFile(gate(), '')
-    const stateOf = async (id: string): Promise<string | undefined> =>
-      (await retryTimeouts(() => all.runs(id)))[0]?.state
-    await eventually(async () => (await stateOf('deadly')) === 'failed', 'it was set aside', 120_000)
-    for (const id of ids)
-      await eventually(async () => (await stateOf(id)) === 'completed', `${id} completed`, 120_000)
-    expect((await retryTimeouts(() => all.task('deadly')))?.state).toBe('dead')
-    // Peers can detect a dying process before it has exited.
-    const alive = (): NodeProcess[] =>
-      nodes.filter(({ child }) => child.exitCode === null && child.signalCode === null)
-    await eventually(() => alive().length < 2, 'both have ended')
-    expect(alive()).toHaveLength(1)
-  },
-)
+test('a run that kills its process fails as poison after three crashes, and the other runs complete', async () => {
+  const all = client as Client
+  const ids = Array.from({ length: 9 }, (_, i) => `beside-${i}`)
+  await retryTimeouts(() =>
+    all.schedule(
+      [...ids.map(id => ({ id, name: 'slow' })), { id: 'deadly', name: 'is-killed' }].map(task => ({
+        ...task,
+        payload: gate(),
+      })),
+    ),
+  )
+  // No process dies until the replicas have confirmed all tasks.
+  await writeFile(gate(), '')
+  const crashed = (): NodeProcess[] => nodes.filter(({ child }) => child.signalCode !== null)
+  await eventually(() => crashed().length === 2, 'two crashes', 60_000)
+  nodes = nodes.map((node, i) => (crashed().includes(node) ? start(i) : node))
+  await eventually(() => crashed().length === 1, 'the crash in isolation', 150_000)
+  const stateOf = async (id: string): Promise<string | undefined> =>
+    (await retryTimeouts(() => all.runs(id)))[0]?.state
+  await eventually(async () => (await stateOf('deadly')) === 'failed', 'it was set aside', 120_000)
+  for (const id of ids)
+    await eventually(async () => (await stateOf(id)) === 'completed', `${id} completed`, 120_000)
+  expect((await retryTimeouts(() => all.task('deadly')))?.state).toBe('dead')
+  expect(crashed()).toHaveLength(1)
+}, 300_000)

@@ -183,7 +183,7 @@ interface Found {
  * - `S kind runId made process`: the handler started.
  * - `E kind runId`: the handler returned.
  * - `R kind id made`: the task still exists at the end.
- * - `D runId`: the run failed as poison after two kills.
+ * - `D runId`: the run failed as poison after repeated kills.
  * - `X ...`: a payload was corrupt.
  * - `H process instant`: from this time, the process could not reach the database until it had lost its slot.
  */
@@ -231,7 +231,7 @@ export function judge(text: string): Found {
     failures.push(`only ${acknowledged.size} tasks were acknowledged: this proves nothing`)
   if (lostOnce > 0)
     console.log(`  ${lostOnce} at-most-once tasks were claimed and never entered, as that guarantee permits`)
-  if (setAside > 0) console.log(`  ${setAside} runs were set aside after two kills, and driven again`)
+  if (setAside > 0) console.log(`  ${setAside} runs were set aside after repeated kills, and driven again`)
   const duplicates = [...left.values()].filter(times => times > 1).length
   return { failures, acknowledged: acknowledged.size, completed: left.size, duplicates, corrupt }
 }

@@ -1,5 +1,5 @@
 /**
- * Retries the runs that failed as poison because two kills interrupted them, so that the soak tests can require every
+ * Retries the runs that failed as poison because repeated kills interrupted them, so that the soak tests can require every
  * run to complete.
  */
 

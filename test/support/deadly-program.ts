@@ -1,4 +1,4 @@
-/** A node process like node-program.ts, with handlers that kill the process and a slow handler. */
+/** A node process like node-program.ts, with a handler that kills the process and a slow handler. */
 
 import { existsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -15,7 +15,6 @@ async function afterGate({ payload }: Run<string>, delayMs: number): Promise<voi
 const node = await createNode({
   ...JSON.parse(process.argv[2] as string),
   handlers: {
-    exits: (run: Run<string>) => afterGate(run, 500).then(() => process.exit(1)),
     'is-killed': (run: Run<string>) => afterGate(run, 500).then(() => process.kill(process.pid, 'SIGKILL')),
     slow: (run: Run<string>) => afterGate(run, 1500).then(() => process.pid),
   },

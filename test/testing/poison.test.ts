@@ -1,120 +1,137 @@
 /** A poison handler, which kills its process, must not take down the whole mesh or fail other runs. */
 
-import { expect, test } from 'vitest'
-import type { Node } from '../../src/api/types.ts'
-import type { RunView } from '../../src/model/task/views.ts'
+import { describe, expect, test } from 'vitest'
 import type { TestMesh } from '../../testing/index.ts'
+import { deadlyMesh, lastRunOf, POISON } from './deadly-mesh.ts'
 import { meshOf } from './meshes.ts'
 
-class World {
-  mesh!: TestMesh
-  /** Nodes that `deadly` has killed, in order. */
-  readonly killed: number[] = []
+const IDS = ['a', 'b', 'c', 'd', 'e', 'f']
 
-  /** `deadly` kills its process when it has run for `afterMs`. */
-  static async of(nodes: number, afterMs: number): Promise<World> {
-    const world = new World()
-    world.mesh = await meshOf({
-      nodes,
-      handlers: {
-        deadly: (): Promise<void> => world.#kill(afterMs),
-        slow: (): Promise<void> => world.mesh.sleep('5s'),
-        quick: () => undefined,
-      },
-    })
-    // Call each node once while the mesh is healthy.
-    for (const node of world.mesh.nodes) await node.task('deadly')
-    return world
-  }
-
-  async #kill(afterMs: number): Promise<void> {
-    const { mesh, killed } = this
-    const here = mesh.ran({ handler: 'deadly', outcome: 'running' }).at(-1)?.node as number
-    if (afterMs > 0) await mesh.sleep(afterMs)
-    killed.push(here)
-    mesh.crash(here)
-    await mesh.sleep('1h')
-  }
-
-  /** Restarts the killed nodes and deploys a fixed handler to all nodes. */
-  async mend(): Promise<void> {
-    for (const node of this.killed) await this.mesh.restart(node)
-    for (const node of this.mesh.nodes) node.handle('deadly', () => 'mended')
-    await this.mesh.advance('10s')
-  }
-
-  get survivor(): Node {
-    return this.mesh.nodes.find((_, i) => !this.killed.includes(i)) as Node
-  }
-
-  async lastRunOf(id: string): Promise<RunView | undefined> {
-    return (await this.survivor.runs(id))[0]
-  }
+async function crashAfter(mesh: TestMesh, uptime: string): Promise<void> {
+  await mesh.advance(uptime)
+  mesh.crash(0)
+  await mesh.restart(0)
 }
 
-const BESIDE = ['a', 'b', 'c', 'd', 'e', 'f']
+async function meshWithJobs(duration: string): Promise<TestMesh> {
+  const mesh: TestMesh = await meshOf({ handlers: { job: () => mesh.sleep(duration) } })
+  await mesh.node.schedule(IDS.map(id => ({ id, name: 'job', retry: 2 })))
+  return mesh
+}
 
-test.each([0, 3, 50, 1000, 4000])(
-  'a run that kills its node after %i ms fails as poison after two nodes, and the other runs complete',
-  async afterMs => {
-    const world = await World.of(3, afterMs)
-    const { mesh } = world
-    await mesh.node.schedule([
-      ...BESIDE.map(id => ({ id, name: 'slow', after: '10s', retry: 2 })),
-      { id: 'deadly', name: 'deadly', after: '10s' },
-      ...BESIDE.map(id => ({ id: `${id}2`, name: 'quick', after: '10s' })),
-    ])
-    await mesh.advance('1m')
-    expect(new Set(world.killed).size).toBe(2)
-    expect(await world.lastRunOf('deadly')).toMatchObject({ state: 'failed', error: { name: 'SetAside' } })
-    expect((await world.survivor.task('deadly'))?.state).toBe('dead')
-    for (const id of BESIDE) {
-      expect([id, (await world.lastRunOf(id))?.state]).toEqual([id, 'completed'])
-      expect([id, (await world.lastRunOf(`${id}2`))?.state]).toEqual([id, 'completed'])
+describe('healthy runs', () => {
+  test('restart together after each of eight crashes that are an hour apart', async () => {
+    const mesh = await meshWithJobs('1d')
+    for (let i = 0; i < 8; i++) {
+      await crashAfter(mesh, '1h')
+      await mesh.advance('100ms')
+      expect(mesh.ran({ outcome: 'running' })).toHaveLength(IDS.length)
     }
-  },
-)
+    expect(Object.keys((await lastRunOf(mesh, 'a'))?.error ?? {})).toEqual(['name', 'message', 'code'])
+  })
 
-test('a poison run completes when retried after a fix', async () => {
-  const world = await World.of(3, 0)
-  await world.mesh.node.schedule({ id: 'deadly', name: 'deadly', after: '1s' })
-  await world.mesh.advance('30s')
-  await world.mend()
-  await world.mesh.node.retry('deadly')
-  await world.mesh.advance('10s')
-  expect(await world.lastRunOf('deadly')).toMatchObject({ state: 'completed', result: 'mended' })
+  test('outlast a crash loop, and are tried again within ten minutes', async () => {
+    const mesh = await meshWithJobs('55s')
+    for (let i = 0; i < 15; i++) await crashAfter(mesh, '50s')
+    expect(mesh.ran({ task: 'a' })).toHaveLength(3)
+    for (let i = 0; i < 110; i++) await crashAfter(mesh, '50s')
+    await mesh.advance('12m')
+    expect(mesh.ran({ outcome: 'completed' })).toHaveLength(IDS.length)
+  })
+
+  test.each(['at-least-once', 'exactly-once'] as const)(
+    'keep their retries when %s attempts are lost',
+    async guarantee => {
+      const job = async (): Promise<void> => {
+        await mesh.sleep('5m')
+        throw new Error('failed')
+      }
+      const mesh: TestMesh = await meshOf({ handlers: { job } })
+      await mesh.node.schedule({ name: 'job', retry: 3, guarantee })
+      for (const uptime of ['2m', '7m', '2m']) await crashAfter(mesh, uptime)
+      await mesh.advance('1h')
+      expect(mesh.runs.map(({ outcome }) => outcome)).toEqual([
+        'lost',
+        'failed',
+        'lost',
+        'lost',
+        'failed',
+        'failed',
+      ])
+    },
+  )
 })
 
-test('a recurring poison task is paused so that it cannot kill another node', async () => {
-  const world = await World.of(3, 0)
-  await world.mesh.node.schedule({ id: 'deadly', name: 'deadly', every: '10s' })
-  await world.mesh.advance('1m')
-  expect(world.killed).toHaveLength(2)
-  expect((await world.survivor.task('deadly'))?.state).toBe('paused')
-  await world.mend()
-  await world.mesh.node.retry('deadly')
-  await world.mesh.advance('30s')
-  expect((await world.mesh.node.task('deadly'))?.state).toBe('scheduled')
-  const runs = await world.mesh.node.runs('deadly')
-  expect(new Set(runs.map(({ state }) => state))).toEqual(new Set(['completed']))
-  expect(runs.length).toBeGreaterThan(2)
+describe('a run that kills its node', () => {
+  test.each([0, 50, 4000, 45_000])(
+    'after %i ms fails after three crashes, and the other runs complete',
+    async afterMs => {
+      const { mesh, crashes, supervise } = await deadlyMesh(1, afterMs)
+      await mesh.node.schedule([
+        ...IDS.map(id => ({ id, name: 'slow', after: '1s', retry: false })),
+        { id: 'deadly', name: 'deadly', after: '1s', retry: 100 },
+      ])
+      await supervise(600_000)
+      expect(crashes).toHaveLength(3)
+      expect(await lastRunOf(mesh, 'deadly')).toMatchObject(POISON)
+      for (const id of IDS) expect(await lastRunOf(mesh, id)).toMatchObject({ state: 'completed' })
+    },
+  )
+
+  test('fails after three crashes even if each restart takes an hour', async () => {
+    const { mesh, crashes, supervise } = await deadlyMesh(1, 0)
+    await mesh.node.schedule({ name: 'deadly', after: '1s' })
+    await supervise(6 * 3_600_000, '1h')
+    expect(crashes).toHaveLength(3)
+  })
+
+  test('as soon as it wakes from a sleep fails as poison', async () => {
+    const { mesh, supervise } = await deadlyMesh(1, 0)
+    await mesh.node.schedule({ id: 'deadly', name: 'deadly', payload: 'sleeps' })
+    await supervise(600_000)
+    expect(await lastRunOf(mesh, 'deadly')).toMatchObject(POISON)
+  })
+
+  test('too slowly for quarantine fails after ten crashes', async () => {
+    const { mesh, crashes, supervise } = await deadlyMesh(1, 300_000)
+    await mesh.node.schedule({ id: 'deadly', name: 'deadly', retry: false })
+    await supervise(2 * 3_600_000)
+    expect(crashes).toHaveLength(10)
+    expect(await lastRunOf(mesh, 'deadly')).toMatchObject({ state: 'failed', error: { name: 'AttemptLost' } })
+  })
+
+  test('is stopped even if there are too many such runs to isolate in ten minutes', async () => {
+    const { mesh, supervise } = await deadlyMesh(1, 50)
+    const ids = Array.from({ length: 25 }, (_, i) => `deadly-${i}`)
+    await mesh.node.schedule(ids.map((id, i) => ({ id, name: 'deadly', after: 1000 + i * 30_000 })))
+    await supervise(3_600_000)
+    for (const id of ids) expect(await lastRunOf(mesh, id)).toMatchObject(POISON)
+  })
 })
 
-test.each([0, 50, 1000])(
-  'a run that kills a standalone node after %i ms lets the other runs complete on the third start',
-  async afterMs => {
-    const world = await World.of(1, afterMs)
-    const { mesh, killed } = world
-    await mesh.node.schedule([
-      ...BESIDE.map(id => ({ id, name: 'slow', after: '10s', retry: false })),
-      { id: 'deadly', name: 'deadly', after: '10s', retry: false },
-    ])
-    for (let start = 1; start <= 4; start++) {
-      await mesh.advance('2m')
-      if (killed.length === start) await mesh.restart(0)
-    }
-    expect(killed).toHaveLength(2)
-    for (const id of BESIDE) expect([id, (await mesh.node.runs(id))[0]?.state]).toEqual([id, 'completed'])
-    expect((await mesh.node.task('deadly'))?.state).toBe('dead')
-  },
-)
+describe('a recurring task', () => {
+  test.each(['skip', 'allow', 'queue-one', 'cancel-old'] as const)(
+    'with overlap %s pauses after two poison runs, and a retry resumes it',
+    async overlap => {
+      const { mesh, crashes, supervise } = await deadlyMesh(1, 0)
+      await mesh.node.schedule({ id: 'deadly', name: 'deadly', every: '10s', overlap })
+      await supervise(900_000)
+      expect(crashes).toHaveLength(5)
+      expect((await mesh.node.task('deadly'))?.state).toBe('paused')
+      mesh.node.handle('deadly', () => 'fixed')
+      await mesh.node.retry('deadly')
+      await mesh.advance('35s')
+      expect(await mesh.node.result(mesh.runs[4]?.id as string)).toMatchObject({ result: 'fixed' })
+      expect((await mesh.node.task('deadly'))?.state).toBe('scheduled')
+      expect(mesh.ran({ outcome: 'completed' }).length).toBeGreaterThan(3)
+    },
+  )
+
+  test('does not pause if a run completes between its poison runs', async () => {
+    const { mesh, crashes, supervise } = await deadlyMesh(1, 0)
+    await mesh.node.schedule({ id: 'deadly', name: 'deadly', cron: '10 * * * *', payload: 'in even hours' })
+    await supervise(6 * 3_600_000)
+    expect(crashes).toHaveLength(9)
+    expect(mesh.ran({ outcome: 'completed' })).toHaveLength(3)
+  })
+})

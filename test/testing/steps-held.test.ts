@@ -402,6 +402,7 @@ test('only repeated crashes in the same step fail a run as poison, without compe
   await mesh.advance('100ms')
   expect((await mesh.node.runs('a'))[0]?.state).toBe('running')
   await crashAfter('1s')
+  await mesh.until(() => mesh.ran({ outcome: 'running' }).length > 0)
   await crashAfter('100ms')
   await mesh.advance('1m')
   expect([(await mesh.node.runs('a'))[0]?.error?.name, did]).toEqual(['SetAside', ['charge']])

@@ -13,13 +13,7 @@ import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
 import { formatSeconds, type MeshChecker } from './checker.ts'
 import { FORWARDING_MS_MAX, ownersOf, replicationDeadline } from './duplicate-causes.ts'
-import {
-  hadAnyFault,
-  hadPartition,
-  mayHaveSplitBrain,
-  wasNodeRunning,
-  wasOverloaded,
-} from './fault-queries.ts'
+import { hadAnyFault, mayHaveSplitBrain, wasNodeRunning, wasOverloaded } from './fault-queries.ts'
 import { isLostManualRun, mayBeLostWithDisk } from './manual-runs.ts'
 import { clockCaughtUpAt } from './own-clock.ts'
 import { findUnjustifiedPoisonRuns, isPoison } from './poison.ts'
@@ -32,16 +26,12 @@ import {
   hasFinished,
   hasPoisonRun,
   poisonRuns,
-  timeoutAt,
   unknownRunsOf,
 } from './task-log.ts'
 import { COLLISION_SHIFT_MS, SETTLE_MS } from './timeliness.ts'
 
 /** Tasks that become due within this time of the simulation's end may still be retrying. */
 export const END_MARGIN_MS = 30_000
-
-/** Maximum number of consecutive attempts that may be lost with their workers before they reach a handler. */
-const UNSEEN_ATTEMPTS_MAX = 2
 
 export const durabilityChecker: MeshChecker = {
   name: 'durability',
@@ -89,7 +79,7 @@ function findLostOneOffTask(
   const due = Math.max(tasks.toMonotonic(instant), finalState.ackAt, finalState.resumedAt ?? 0)
   const { op } = finalState
   const attempts = taskLog.attempts.filter(each => each.version === op)
-  if (mayHaveFinished(history, attempts)) return undefined
+  if (hasFinished(attempts)) return undefined
   const isThisRun = (runId: string): boolean =>
     attempts.some(each => each.runId === runId) ||
     Math.abs((parseRunId(runId)?.instant ?? 0) - instant) <= COLLISION_SHIFT_MS
@@ -117,28 +107,6 @@ function findLostOneOffTask(
   )
     return undefined
   return `${taskLog.id} was acknowledged at ${formatSeconds(finalState.ackAt)} and due at ${formatSeconds(due)}, but was not executed`
-}
-
-/**
- * Whether the run has finished, possibly through attempts that no handler saw. Each lost worker may have used up one
- * such attempt. The run history must then list the run as failed.
- */
-export function mayHaveFinished(history: MeshHistory, attempts: readonly Attempt[]): boolean {
-  if (hasFinished(attempts)) return true
-  const last = attempts.toSorted((a, b) => a.attempt - b.attempt).at(-1)
-  const policy = last?.version?.spec?.policy
-  if (last?.endedAt === undefined || policy === undefined) return false
-  if (!history.tasks?.pastRuns?.some(({ id, state }) => id === last.runId && state === 'failed')) return false
-  // The next attempt can start when this one times out, even if its handler is still running.
-  const since = Math.min(last.endedAt, timeoutAt(last))
-  const until = last.endedAt + END_MARGIN_MS
-  const losses = [...history.ends, ...(history.tasks?.workerLosses ?? [])]
-  // The loss that ended the last known attempt cannot also account for another attempt.
-  const lost = losses.filter(({ at }) => at > since && at <= until).length
-  return (
-    last.attempt + Math.min(lost, UNSEEN_ATTEMPTS_MAX) + (hadPartition(history, since, until) ? 1 : 0) >=
-    policy.retry.max
-  )
 }
 
 /**
@@ -179,7 +147,7 @@ function findLostTrigger(history: MeshHistory, tasks: TaskHistory, taskLog: Mesh
     const run = String(op.answer?.run)
     const due = Math.max(op.ackAt, clockCaughtUpAt(history), lastAttemptEndedAt(tasks, runs.get(run) ?? []))
     if (changed || due > history.endedAt - END_MARGIN_MS) continue
-    if (mayHaveFinished(history, runs.get(run) ?? []) || isPoison(history, run)) continue
+    if (hasFinished(runs.get(run) ?? []) || isPoison(history, run)) continue
     if (unknownRunsOf(tasks, taskLog).includes(run)) continue
     return `${run} was triggered manually and acknowledged at ${formatSeconds(op.ackAt)}, but was not executed`
   }
@@ -229,7 +197,7 @@ function findLostFollowUp(
     .at(-1)
   if (last === undefined || !parentAttempts.includes(last)) return undefined
   if (
-    mayHaveFinished(history, taskLog.attempts) ||
+    hasFinished(taskLog.attempts) ||
     hasPoisonRun(history, taskLog) ||
     unknownRunsOf(tasks, taskLog).length > 0
   )

@@ -12,11 +12,8 @@ const TIMERS_MAX = 25
 /** Allowed growth of the timer count over half a minute. Leaking one timer every three seconds exceeds it. */
 const TIMER_GROWTH_MAX = 10
 const RUNNING_ATTEMPTS_MAX = 100
-/**
- * Maximum number of queued runs on an idle node. After a crash, the interrupted runs and up to 100 possibly started
- * runs stay queued for up to a minute (src/engine/runs/crash-recovery.ts).
- */
-const QUEUED_RUNS_MAX = RUNNING_ATTEMPTS_MAX + 100
+/** Maximum number of queued runs on an idle node. Runs that were interrupted twice may be waiting in quarantine. */
+const QUEUED_RUNS_MAX = RUNNING_ATTEMPTS_MAX
 /** Time that a node may take to notice free disk space. It polls once per second. */
 const SPACE_DETECTION_MS = 1500
 

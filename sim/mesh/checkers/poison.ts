@@ -1,6 +1,7 @@
 /**
  * Checks runs that failed as poison, meaning that they are suspected of crashing their process. That is allowed only if
- * the handler was invoked, and two nodes died or became unreachable while the run was unfinished.
+ * the handler was invoked, the run was interrupted twice, and a process died at least a minute later. A partition can
+ * explain the first two interruptions, but not the last.
  */
 
 import type { RunView } from '../../../src/model/task/views.ts'
@@ -11,6 +12,9 @@ import { TIMED_HANDLER } from '../timing/timing-history.ts'
 import { FORWARDING_MS_MAX } from './duplicate-causes.ts'
 import { mayHaveSplitBrain } from './fault-queries.ts'
 import { poisonRuns } from './task-log.ts'
+
+/** A run is isolated only after this long without a crash. The value allows for clock drift. */
+const STABLE_MS = 55_000
 
 export function isPoison(history: MeshHistory, runId: string): boolean {
   return poisonRuns(history).some(({ id }) => id === runId)
@@ -27,17 +31,28 @@ export function* findUnjustifiedPoisonRuns(history: MeshHistory, tasks: TaskHist
       continue
     }
     const since = Math.min(tasks.toMonotonic(run.scheduledAt), ...starts) - FORWARDING_MS_MAX
-    const crashes = history.ends.filter(
-      ({ at, node, isOrderly }) => isOrderly !== true && crashDetectedAt(history, node, at) >= since,
-    ).length
+    const crashes = [
+      ...history.ends.filter(
+        ({ at, node, isOrderly }) => isOrderly !== true && crashDetectedAt(history, node, at) >= since,
+      ),
+      ...tasks.workerLosses.filter(({ at }) => at >= since),
+    ]
+      .map(({ at }) => at)
+      .sort((a, b) => a - b)
     const wasUnreachable =
       mayHaveSplitBrain(history, since, history.endedAt) ||
       history.injectedFaults.some(({ fault, to }) => fault === 'busy-machine' && to >= since)
-    if (crashes < 2 && !wasUnreachable) yield `${run.id} failed as poison after ${crashes} crashes`
+    // The task's previous poison run counts as the first crash.
+    const isSecond = poisonRuns(history).some(
+      each => each.task === run.task && each.scheduledAt < run.scheduledAt,
+    )
+    const quarantinedAt = wasUnreachable ? since : (crashes[isSecond ? 0 : 1] ?? Number.POSITIVE_INFINITY)
+    if (!crashes.some(at => at >= Math.max(quarantinedAt + STABLE_MS, ...starts.slice(0, 1))))
+      yield `${run.id} failed as poison after ${crashes.length} crashes, none of them in isolation`
   }
 }
 
-/** When a node first saw that the crashed process had ended. Runs that became due before then count as possibly started (docs/reference/edge-cases.md). */
+/** When a node first saw that the crashed process had ended. Runs that became due before then count as possibly started. */
 function crashDetectedAt({ starts, views }: MeshHistory, node: number, crashedAt: number): number {
   // A restarted node's first view comes from its disk. If that view lists an earlier process of the crashed node as live,
   // the restarted node has not detected the crash.

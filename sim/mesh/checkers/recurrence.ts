@@ -14,7 +14,7 @@ import type { TaskHistory } from '../tasks/task-history.ts'
 import { Calendars } from './calendars.ts'
 import { formatSeconds, type MeshChecker } from './checker.ts'
 import { explainSplitBrain } from './duplicate-causes.ts'
-import { END_MARGIN_MS, mayHaveFinished } from './durability.ts'
+import { END_MARGIN_MS } from './durability.ts'
 import { hadAnyFault } from './fault-queries.ts'
 import { mayBeManualRun, wallClockUpperBound } from './manual-runs.ts'
 import {
@@ -22,6 +22,8 @@ import {
   finalStateOf,
   formatTimeline,
   guaranteeOf,
+  hasFinished,
+  pausedByPoisonAt,
   poisonRuns,
   unknownRunsOf,
 } from './task-log.ts'
@@ -101,15 +103,15 @@ function findMissedOccurrence(
   const all = calendars.instants
   const ran = new Set<number>()
   for (const attempts of runsOf(taskLog).values())
-    if (mayHaveFinished(history, attempts)) ran.add((attempts[0] as Attempt).instant)
+    if (hasFinished(attempts)) ran.add((attempts[0] as Attempt).instant)
   // An at-most-once run that was claimed and ended as `unknown` counts as executed.
   for (const { instant } of unknownRunsOf(tasks, taskLog).flatMap(id => parseRunId(id) ?? []))
     ran.add(instant)
   // A clock that jumps forwards adds to the period that must be caught up.
   const awayMs = OUTAGE_MS_MAX + Math.max(0, ...tasks.skews.map(({ ms }) => ms))
-  // A poison run pauses its task. Occurrences that were still open then may wait too.
-  const poison = poisonRuns(history).filter(({ task }) => task === taskLog.id)
-  const pausedFrom = Math.min(...poison.map(({ scheduledAt }) => scheduledAt - END_MARGIN_MS))
+  // A second poison run pauses its task. Occurrences that were still open then may wait too.
+  for (const { task, scheduledAt } of poisonRuns(history)) if (task === taskLog.id) ran.add(scheduledAt)
+  const pausedFrom = pausedByPoisonAt(history, taskLog.id) - END_MARGIN_MS
   const reached = previousSchedulePosition(history, tasks, taskLog, op, ackAt)
   for (const [at, instant] of all.slice(0, schedule.max).entries()) {
     const due = tasks.toMonotonic(instant)

@@ -185,7 +185,7 @@ function checkOutcome(
   }
   const { state, error, result } = run
   const isFailing = script.actions.at(-1)?.do === 'fail'
-  // The script may fail on purpose, and a run may fail as poison after two crashes.
+  // The script may fail on purpose, and a run may fail as poison after three crashes.
   if (state === 'failed' && (isFailing || error?.name === 'SetAside')) return undefined
   if (state !== 'completed' || isFailing) return `is ${state}: ${JSON.stringify(error)}`
   // Messages that went to different sides of a partition have no order, and an at-least-once run may end on one side.

@@ -93,19 +93,31 @@ export function hasCompleted(attempt: Attempt): boolean {
   return attempt.end === 'completed'
 }
 
+/** Lost attempts have their own limit (docs/guides/retries.md). */
+const LOST_ATTEMPTS_MAX = 10
+
 /** Whether the run has completed, failed permanently or exhausted its attempts. */
 export function hasFinished(attempts: readonly Attempt[]): boolean {
   return attempts.some(each => {
-    const max = (each.version?.spec ?? each.story.parent?.spec)?.policy.retry.max ?? 1
+    const policy = (each.version?.spec ?? each.story.parent?.spec)?.policy
+    const isCounted =
+      each.end === 'failed' || each.abortReason === 'timeout' || policy?.guarantee === 'at-most-once'
+    const max = Math.max(policy?.retry.max ?? 1, isCounted ? 1 : LOST_ATTEMPTS_MAX)
     return hasCompleted(each) || each.end === 'fatal' || (isFailedOrLost(each) && each.attempt >= max)
   })
 }
 
 /**
- * Whether a run of the task failed as poison after two crashes. The task is then paused until a user retries that run.
+ * Whether a run of the task failed as poison.
  */
 export function hasPoisonRun(history: MeshHistory, { id }: Pick<MeshTaskLog, 'id'>): boolean {
   return poisonRuns(history).some(({ task }) => task === id)
+}
+
+/** Returns the scheduled time of the task's second poison run, which may have paused the task, or Infinity. */
+export function pausedByPoisonAt(history: MeshHistory, id: string): number {
+  const times = poisonRuns(history).flatMap(({ task, scheduledAt }) => (task === id ? scheduledAt : []))
+  return times.sort((a, b) => a - b)[1] ?? Number.POSITIVE_INFINITY
 }
 
 export function poisonRuns({ tasks }: MeshHistory): NonNullable<TaskHistory['pastRuns']> {

@@ -8,7 +8,7 @@ import { formatSeconds, type MeshChecker } from '../checkers/checker.ts'
 import { explainSplitBrain, ownersOf, replicationDeadline } from '../checkers/duplicate-causes.ts'
 import { explainRestart } from '../checkers/fault-queries.ts'
 import { clockCaughtUpAt } from '../checkers/own-clock.ts'
-import { hasPoisonRun, poisonRuns } from '../checkers/task-log.ts'
+import { pausedByPoisonAt, poisonRuns } from '../checkers/task-log.ts'
 import { RANGES } from '../engine-node.ts'
 import type { MeshHistory } from '../history.ts'
 import type { DependencyPair, DependentTask, TimedInvocation, TimingHistory } from './timing-history.ts'
@@ -45,7 +45,7 @@ export const freezeChecker: MeshChecker = {
 
 /**
  * An occurrence never starts after its skip was acknowledged, even after a failover or deploy. The task keeps running,
- * unless one of its runs failed as poison.
+ * unless two of its runs failed as poison.
  *
  * Exception for at-least-once tasks: a partitioned node may not have received the skip yet.
  */
@@ -64,7 +64,7 @@ export const skipChecker: MeshChecker = {
         if (reason === undefined)
           fail(`${describeInvocation(entry)}, though it was skipped at ${formatSeconds(answeredAt)}`)
       }
-      if (isOverdue(history, entries.at(-1)?.at ?? 0) && !hasPoisonRun(history, { id: task }))
+      if (isOverdue(history, entries.at(-1)?.at ?? 0) && !Number.isFinite(pausedByPoisonAt(history, task)))
         fail(`${task} did not resume after its skipped occurrences`, 'liveness')
     }
   },

@@ -15,6 +15,7 @@ import { CallPermits } from '../limits/call-permits.ts'
 import { Limits } from '../limits/limits.ts'
 import { UsageStore } from '../limits/usage-store.ts'
 import type { InternalCalls } from '../mesh/peers/internal-calls.ts'
+import { recoveryPeers } from '../mesh/peers/recovery-peers.ts'
 import { CalendarCache } from '../requests/calendars.ts'
 import { Freeze, RUN_IDS_LISTED_MAX } from '../requests/freeze.ts'
 import type { ResultCalls } from '../requests/results.ts'
@@ -195,9 +196,7 @@ export class Execution implements LifecycleHost {
     return new Recovery({
       ...context,
       lifecycle: this.lifecycle,
-      recordCache: this.recordCache,
-      hasLivePeer: range => (this.#engine.mesh?.ranges.replica(range)?.others.length ?? 0) > 0,
-      waitsForPermit: handler => this.limits.hasCostFunction(handler),
+      peers: () => this.#engine.mesh && recoveryPeers(this.#engine.mesh),
       ownedBy: store => this.#engine.mesh?.ranges.replication?.ownedBy(store) ?? [],
     })
   }

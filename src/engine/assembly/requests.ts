@@ -106,6 +106,7 @@ export class Requests {
       addresses: () => engine.mesh?.addresses() ?? [],
       rearm: record => recordCache.rearm(record),
       before: record => recordCache.orderedTasks.blockedBy(record),
+      quarantine: engine.execution.recovery.quarantine,
       callPermits: engine.execution.callPermits,
       pauses: limits.pauses,
       queues: engine.execution,

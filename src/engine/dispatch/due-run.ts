@@ -94,9 +94,9 @@ export interface DispatcherHost<R extends DueRun> {
   timedOut(run: R): void
   /**
    * Called when the worker disconnects, or when a remote engine reports that its worker did. `death` is the cause, if
-   * known.
+   * known. `disconnectedNode` is the node whose connection closed, if the loss was not reported.
    */
-  lost(run: R, death?: string): void
+  lost(run: R, death?: string, disconnectedNode?: string): void
   /** Called when the attempt is aborted because this node is shutting down. */
   interrupted(run: R): void
   /** Returns the label that identifies the run in `lateEnd()`. */

@@ -156,7 +156,7 @@ export class InFlightAttempts<R extends DueRun> {
     }
     attempt.endedLabel = ''
     this.untrack(attempt)
-    if (mayHaveBegun) host.lost(run, death)
+    if (mayHaveBegun) host.lost(run, death, run.by?.node)
     else host.outcome(run, outcomeWithoutResult(handle, 'unstarted'))
   }
 

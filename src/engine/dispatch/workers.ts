@@ -28,9 +28,15 @@ export class Workers<R extends DueRun> {
   /** The round-robin positions in the two lists. */
   #nextLocal = 0
   #nextRemote = 0
+  #unreachableNodes: ReadonlySet<string> = new Set()
 
   constructor(inFlightBytesMax: number) {
     this.#inFlightBytesMax = inFlightBytesMax
+  }
+
+  /** The connection of an unreachable node can stay open for seconds. A run that was sent there would be lost. */
+  setUnreachable(nodes: readonly string[]): void {
+    this.#unreachableNodes = new Set(nodes)
   }
 
   *[Symbol.iterator](): IterableIterator<WorkerConnection<R>> {
@@ -192,6 +198,7 @@ export class Workers<R extends DueRun> {
       const worker = workers[at] as WorkerConnection<R>
       const credit = worker.credits.get(name)
       if (credit === undefined || credit.usage.used >= credit.window || worker.freeCapacity <= 0) continue
+      if (worker.isRemote && this.#unreachableNodes.has(worker.node)) continue
       if (worker.inFlightBytes < this.#inFlightBytesMax) return at
     }
     return undefined

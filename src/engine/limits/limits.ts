@@ -263,11 +263,6 @@ export class Limits {
     return this.admitClaims(handler, claims, tenant, waiting)
   }
 
-  /** Whether every worker of the handler requests a permit before it starts a run. */
-  hasCostFunction(handler: string): boolean {
-    return this.#lookaheadOf(handler) !== undefined
-  }
-
   /** Returns undefined unless all workers of the handler take the rate tokens themselves. */
   #lookaheadOf(handler: string): number | undefined {
     const uses = this.table.usesOf(handler)

@@ -24,7 +24,6 @@ import type { CallServices } from '../requests/call-services.ts'
 import type { Freeze } from '../requests/freeze.ts'
 import type { RequestRouter } from '../requests/request-router.ts'
 import type { ScheduleCalls } from '../requests/schedule.ts'
-import type { CrashSuspectTracker } from '../runs/crash-recovery.ts'
 import type { LiveRun } from '../runs/live-run.ts'
 import { StrictRuns, type StrictRunsParts } from '../runs/strict/strict-runs.ts'
 import type { Takeover } from '../runs/takeover.ts'
@@ -81,7 +80,6 @@ interface MeshPorts {
 /** The parts of the engine that the mesh depends on. */
 interface MeshHost extends DepartureHost {
   readonly takeover: Takeover
-  readonly possibleStarts: Pick<CrashSuspectTracker, 'recordCrashDetection'>
   readonly strictParts: StrictRunsParts
   readonly scheduleCalls: ScheduleCalls
   readonly requestRouter: RequestRouter
@@ -264,11 +262,7 @@ export class Mesh implements MeshCalls {
         members: () => this.nodes,
         wasSet: () => this.ranges.replication?.revalidateOwnership(),
         statusChanged: wrongByMs => this.#onClockStatusChanged(wrongByMs),
-        crash: store.identity.wasUncleanShutdown
-          ? { store: meta.store, crashedBoot: meta.boot - 1 }
-          : undefined,
-        answered: (node, { group, name, freeze, capabilities, outageAgeMs }) => {
-          if (typeof outageAgeMs === 'number') host.possibleStarts.recordCrashDetection(outageAgeMs)
+        answered: (node, { group, name, freeze, capabilities }) => {
           this.names.learn(node, name)
           this.ranges.learnVoters(node, group)
           this.capabilities.announced(node, capabilities)
@@ -367,7 +361,7 @@ export class Mesh implements MeshCalls {
     }
     const { placement } = this
     store.history.runHistory?.owners.recordOwners(view.ranges, range => placement.owner(range)?.node)
-    takeover.viewChanged()
+    takeover.viewChanged(view)
     this.ranges.viewChanged(view, placement, quorum, isFounder)
     this.links.viewChanged(view)
     this.forwarder.viewChanged()

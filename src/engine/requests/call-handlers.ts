@@ -36,6 +36,7 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
     task: ({ id }) => services.details.task(id),
     runs: ({ id, limit }) => services.details.runs(id, limit),
     logs: async ({ id }) => ({ logs: await services.details.logs(id) }),
+    quarantine: ({ isRemote }) => ({ hasConflict: parts.quarantine.conflictsWith(isRemote) }),
     known: ({ id }) => services.details.known(id),
     forecast: async ({ id }) => ({ forecast: await services.forecaster.forecast(id) }),
     'queue-load': ({ handlers }) => services.forecaster.ownLoad(handlers),
@@ -132,17 +133,13 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
     older: () => ({ nodes: [] }),
     drain: request => delegateToMesh(parts, request),
     recover: request => delegateToMesh(parts, request),
-    clock: ({ store, crashedBoot }) => ({
+    clock: () => ({
       now: parts.wallNow(),
       isConfirmed: parts.mesh()?.isClockConfirmed === true,
       group: parts.mesh()?.voters ?? null,
       capabilities: CAPABILITIES,
       name: parts.mesh()?.name,
       ...parts.freeze.word,
-      outageAgeMs:
-        store === undefined || crashedBoot === undefined
-          ? undefined
-          : parts.mesh()?.membership.outageAgeMs(store, crashedBoot),
     }),
   }
 }

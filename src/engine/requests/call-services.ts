@@ -56,6 +56,7 @@ export interface CallsParts extends CommandsParts {
   readonly watch: EventFeed['poll']
   /** Handles another node's message about rate and concurrency limits. */
   readonly permits: (request: PermitsRequest) => PermitsResponse
+  readonly quarantine: { conflictsWith(isRemote: boolean): boolean }
   readonly callPermits: CallPermits
   readonly pauses: Pauses
   readonly queues: QueueParts

@@ -5,7 +5,6 @@
  */
 
 import { CarillonError } from '../../errors.ts'
-import { isAutomatic } from '../../model/task/automatic-pause.ts'
 import type { Update } from '../../model/task/change.ts'
 import { parseRunId } from '../../model/task/ids.ts'
 import { elapsedOccurrences } from '../../model/task/misfire.ts'
@@ -129,8 +128,7 @@ function pause(parts: CommandParts, record: LiveRecord): object {
   // An already paused task normally needs no write. If this node may have missed a resume on another node, write the
   // pause again so that its newer timestamp wins.
   const mayBeResumed = !isStrict(record.definition.policy) && parts.ownership.mayLackChanges(record.range)
-  // An automatic pause can end by itself, so the user's pause must replace it.
-  if (record.paused && !mayBeResumed && !isAutomatic(record.pausedVersion)) return answer
+  if (record.paused && !mayBeResumed) return answer
   if (
     !record.paused &&
     record.nextAt === NEVER &&

@@ -391,7 +391,7 @@ export class AttemptHistory {
   }
 }
 
-/** Whether an attempt counts towards the retry limit. An attempt that a shutdown interrupted does not. */
+/** Whether an attempt has its own attempt number. An attempt that a shutdown interrupted does not. */
 export function isCounted({ end }: AttemptView): boolean {
   return end !== 'returned'
 }

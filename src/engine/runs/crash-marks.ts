@@ -1,83 +1,92 @@
 /**
- * Detects poison runs, which crash the process that executes them. A run's latest error records that its process died,
- * and an at-least-once run also stores a `CRASH_MARK`.
+ * The stored evidence that a run crashes its process, and the rule that updates the evidence after a lost attempt.
  *
- * Such a run is retried in quarantine (quarantine.ts), and is marked just before it goes to its worker. If the process
- * dies again, the run was the only suspect and fails as poison. A crash does not count if the attempt completed a
- * workflow step first.
+ *   cleared --lost--> suspect --lost--> quarantined --starts alone--> isolated --process dies--> poison
+ *
+ * An attempt that survives long enough returns the run to `cleared` (crash-recovery.ts). The crash mark is a field of
+ * the run's latest error, so any result or error from the handler erases it. Older versions ignore the field.
  */
 
 import { truncateMiddle } from '../../lib/text.ts'
-import { CRASH_MARK } from '../../model/task/compatibility-codec.ts'
+import { POISON_FENCE } from '../../model/task/compatibility-codec.ts'
+import { NO_BYTES, type Run } from '../../model/task/record.ts'
 import { LOOP_NOTE_PREFIX } from '../../model/task/steps/notes.ts'
 import type { WireError } from '../../model/wire/frame.ts'
-import { errorText } from '../../model/wire/worker-protocol.ts'
-import type { LiveRun } from './live-run.ts'
 
-/** A run may lose this many attempts to crashes, even if its retry policy allows fewer attempts. */
-export const LOST_ATTEMPTS_MAX = 5
-
-const ATTEMPT_LOST_CODE = 'ATTEMPT_LOST'
-const QUARANTINE_ERROR_NAME = 'BegunAlone'
-
-const QUARANTINED_BODY = encodeErrorBody({
-  name: QUARANTINE_ERROR_NAME,
-  message:
-    'A process crashed and may have been executing this run. The affected runs were restarted one at a time to find the cause.',
-  code: ATTEMPT_LOST_CODE,
-})
+/** How long a restarted attempt stays a suspect, and how long a node must be free of crashes before it isolates a run. */
+export const SUSPICION_MS = 60_000
 
 /**
- * Sets or clears the flag that the run is executing in isolation after a crash. If the process crashes again while the
- * flag is set, this run is blamed.
+ * - `cleared`: the next loss counts as a first crash.
+ * - `suspect`: the run restarts together with other runs. The next loss quarantines it.
+ * - `quarantined`: the run waits for isolation. If it has started without isolation, a loss is not counted.
+ * - `isolated`: the run is the only suspect that is executing, so it is blamed if its process dies.
  */
-export function setCrashMark(run: LiveRun, isQuarantined: boolean): void {
-  if (run.isFenced) return
-  run.fence = isQuarantined ? CRASH_MARK.isolated : CRASH_MARK.none
-  if (isQuarantined) run.body = QUARANTINED_BODY
+export type CrashStage = 'cleared' | 'suspect' | 'quarantined' | 'isolated'
+
+export interface CrashMark {
+  readonly stage: CrashStage
+  /** The number of attempts lost since the handler last returned, threw or completed a step. */
+  readonly losses: number
+  /** How many of these attempts ended with the death of a dedicated thread or process. */
+  readonly workerDeaths: number
+  /** How long an isolated attempt must survive. */
+  readonly isolationMs?: number
+  /** When the run began to wait in quarantine, in epoch ms. */
+  readonly waitingSince?: number
+  /** Set if an isolated attempt was lost. The run is poison if this process has died. */
+  readonly lostIn?: LostProcess | undefined
 }
 
-/** Encodes the error for an attempt whose outcome is unknown. */
-export function lostError(why: string): Uint8Array {
-  return encodeErrorBody({
-    name: 'AttemptLost',
-    message: truncateMiddle(why, CAUSE_BYTES_MAX),
-    code: ATTEMPT_LOST_CODE,
-  })
+/** The start ID of a mesh member that may only be unreachable, or `true` for a process that counts as dead. */
+export type LostProcess = string | true
+
+export interface AttemptLoss {
+  /** The cause, for users. */
+  readonly why: string
+  /** The process that had the attempt, if it is known. */
+  readonly process: LostProcess | undefined
+  /** True if a dedicated thread or process died. Such a worker executes one run at a time. */
+  readonly hasWorkerDied?: boolean
 }
 
-export const WORKER_DISCONNECTED_TEXT = 'the worker disconnected while this attempt was running'
+export type MarkedError = WireError & { readonly crashMark?: CrashMark }
 
-/** Returns true if the latest attempt was lost to a disconnect, which is no evidence of a crash. */
-export function wasDisconnected({ body }: LiveRun): boolean {
-  return Buffer.compare(body, lostError(WORKER_DISCONNECTED_TEXT)) === 0
+const NO_CRASHES: CrashMark = { stage: 'cleared', losses: 0, workerDeaths: 0 }
+const WORKER_DEATHS_MAX = 3
+
+/** Returns the crash mark of a run whose attempt was just lost. Only at-least-once runs can become suspects. */
+export function markAfterLoss(run: Run & { isFenced: boolean }, loss: AttemptLoss, now: number): CrashMark {
+  const { stage, ...before } = madeProgress(run) ? NO_CRASHES : crashMarkOf(run)
+  const losses = before.losses + (stage === 'quarantined' ? 0 : 1)
+  const workerDeaths = before.workerDeaths + (loss.hasWorkerDied === true ? 1 : 0)
+  if (run.isFenced) return { stage: 'cleared', losses, workerDeaths }
+  // A dedicated worker already isolates its run, so the run needs no quarantine.
+  if (loss.hasWorkerDied === true)
+    return { stage: 'cleared', losses, workerDeaths, lostIn: workerDeaths >= WORKER_DEATHS_MAX || undefined }
+  if (stage === 'cleared') return { stage: 'suspect', losses, workerDeaths }
+  return {
+    stage: 'quarantined',
+    losses,
+    workerDeaths,
+    isolationMs: Math.max(before.isolationMs ?? 0, isolationMsAfter(now - run.startedAt)),
+    lostIn: stage === 'isolated' ? loss.process : undefined,
+  }
 }
 
-/** Returns true if the next crash would be blamed on the run. */
-export function hasCrashMark({ isFenced, fence }: LiveRun): boolean {
-  return !isFenced && fence === CRASH_MARK.isolated
+/** A poison run tends to crash after about the same time in each attempt. `ranMs` includes any downtime. */
+export function isolationMsAfter(ranMs: number): number {
+  return Math.min(SUSPICION_MS, Math.ceil(ISOLATION_MS_MIN + Math.max(0, ranMs) * ISOLATION_FACTOR))
 }
 
-/** Returns true if the outcome of the run's latest attempt is unknown. */
-export function wasLost({ body }: LiveRun): boolean {
-  return body.length > 0 && lostErrorName(body) !== undefined
-}
-
-/**
- * Whether the run's latest attempt was lost while it ran in isolation after an earlier crash. An attempt that was
- * merely requeued does not count. It still has the placeholder error written at its start.
- */
-export function wasLostInQuarantine(run: LiveRun): boolean {
-  if (!hasCrashMark(run) || run.body.length === 0) return false
-  const name = lostErrorName(run.body)
-  return name !== undefined && name !== QUARANTINE_ERROR_NAME
-}
+const ISOLATION_MS_MIN = 1000
+const ISOLATION_FACTOR = 1.5
 
 /**
  * Returns true if the latest attempt completed a step, which shows that the run does not always crash at the same
  * point.
  */
-export function madeProgress({ steps, startedAt }: LiveRun): boolean {
+export function madeProgress({ steps, startedAt }: Run): boolean {
   for (const { kind, key, state, at } of steps?.values() ?? [])
     if (
       state === 'done' &&
@@ -90,51 +99,74 @@ export function madeProgress({ steps, startedAt }: LiveRun): boolean {
   return false
 }
 
-/** Marks the run as poison, so that it is not retried, and returns its error. */
-export function markAsPoison(run: LiveRun, id: string): Uint8Array {
-  run.fence = CRASH_MARK.poison
-  const { message: why } = JSON.parse(Buffer.from(run.body).toString()) as WireError
-  const message = `Two workers crashed while executing this run, so it is not retried automatically. Fix the handler, then call retry("${id}"). Last crash: ${truncateMiddle(why, POISON_CAUSE_BYTES_MAX)}`
-  return encodeErrorBody({ name: 'SetAside', message, code: ATTEMPT_LOST_CODE })
+// --- Storage
+
+const ATTEMPT_LOST_CODE = 'ATTEMPT_LOST'
+const LOST_ERROR_PREFIX = Buffer.from('{"name":"AttemptLost",')
+/** The cause of a crash is truncated, because it can contain arbitrary output from user code. */
+const CAUSE_BYTES_MAX = 800
+const POISON_CAUSE_BYTES_MAX = 300
+
+export function crashMarkOf(run: Run): CrashMark {
+  return lostErrorOf(run)?.crashMark ?? NO_CRASHES
 }
 
-export function isPoison({ isFenced, fence }: LiveRun): boolean {
-  return !isFenced && fence === CRASH_MARK.poison
+/** Changes the run's crash mark. The caller journals the run. */
+export function updateCrashMark(run: Run, change: Partial<CrashMark>): void {
+  const error = lostErrorOf(run)
+  const mark = { ...(error?.crashMark ?? NO_CRASHES), ...change }
+  if (mark.stage !== 'cleared' || mark.losses > 0)
+    run.body = lostError(error?.message ?? 'a process crashed while this run was due', mark)
+  else if (error !== undefined) run.body = NO_BYTES
 }
 
-/**
- * Returns how long to isolate a run whose process crashed after `ranMs`. A poison run tends to crash after about the
- * same time in each attempt. Long runs get a short fixed period, because other quarantined runs would wait too long.
- */
-export function quarantineMs(ranMs: number): number {
-  return ranMs > LONG_RUN_MS
-    ? LONG_RUN_QUARANTINE_MS
-    : QUARANTINE_MS_MIN + Math.max(0, ranMs) * QUARANTINE_FACTOR
+/** Ends the suspicion against a run whose attempt has survived. The run keeps its count of lost attempts. */
+export function clearSuspicion(run: Run): void {
+  updateCrashMark(run, { stage: 'cleared', lostIn: undefined })
 }
 
-const QUARANTINE_MS_MIN = 250
-const QUARANTINE_FACTOR = 1.5
-const LONG_RUN_MS = 20_000
-const LONG_RUN_QUARANTINE_MS = 3000
-
-function encodeErrorBody(error: WireError): Uint8Array {
-  return Buffer.from(errorText(error))
+export function eraseCrashMark(run: Run): void {
+  updateCrashMark(run, NO_CRASHES)
 }
 
-/** Returns the name of an ATTEMPT_LOST error, or undefined if the body is a result or any other error. */
-function lostErrorName(body: Uint8Array): string | undefined {
-  const text = Buffer.from(body.buffer, body.byteOffset, body.length)
+/** Returns true if the run has been lost twice in quick succession, and no attempt has survived since. */
+export function isQuarantined(run: Run): boolean {
+  const { stage } = crashMarkOf(run)
+  return stage === 'quarantined' || stage === 'isolated'
+}
+
+/** Encodes the error for an attempt whose outcome is unknown. */
+export function lostError(why: string, crashMark?: CrashMark): Uint8Array {
+  const message = truncateMiddle(why, CAUSE_BYTES_MAX)
+  return Buffer.from(JSON.stringify({ name: 'AttemptLost', message, code: ATTEMPT_LOST_CODE, crashMark }))
+}
+
+/** Returns the error that users see. A run that was only due during a crash has no error. */
+export function withoutCrashMark(stored: MarkedError | undefined): WireError | undefined {
+  if (stored?.crashMark === undefined) return stored
+  const { crashMark, ...error } = stored
+  return crashMark.losses === 0 ? undefined : error
+}
+
+/** Marks the run as poison, so that its steps are not compensated, and returns its error. */
+export function markAsPoison(run: Run, id: string): Uint8Array {
+  run.fence = POISON_FENCE
+  const why = truncateMiddle(lostErrorOf(run)?.message ?? '', POISON_CAUSE_BYTES_MAX)
+  const message = `The process that executed this run crashed repeatedly, even when the run was isolated, so the run is not retried automatically. Fix the handler, then call retry("${id}"). Last crash: ${why}`
+  return Buffer.from(JSON.stringify({ name: 'SetAside', message, code: ATTEMPT_LOST_CODE }))
+}
+
+export function isPoison({ isFenced, fence }: Run & { isFenced: boolean }): boolean {
+  return !isFenced && fence === POISON_FENCE
+}
+
+function lostErrorOf({ body }: Run): MarkedError | undefined {
   // Avoid parsing the results and errors of handlers, which may be large.
-  if (body.length > LOST_ERROR_BYTES_MAX || !text.includes(`"${ATTEMPT_LOST_CODE}"`)) return undefined
+  const { length } = LOST_ERROR_PREFIX
+  if (body.length < length || LOST_ERROR_PREFIX.compare(body, 0, length) !== 0) return undefined
   try {
-    const { name, code } = JSON.parse(text.toString()) as Partial<WireError>
-    return code === ATTEMPT_LOST_CODE ? name : undefined
+    return JSON.parse(Buffer.from(body).toString()) as MarkedError
   } catch {
     return undefined
   }
 }
-
-const LOST_ERROR_BYTES_MAX = 1024
-/** The cause of a crash is truncated, because it can contain arbitrary output from user code. */
-const CAUSE_BYTES_MAX = 800
-const POISON_CAUSE_BYTES_MAX = 300

@@ -1,195 +1,132 @@
 /**
- * Crash recovery for runs that may have been executing when a process died. A handler that crashes its process must not
- * crash one node after another, and the innocent runs beside it must still complete. Suspect runs therefore commit
- * their start before the handler is invoked, and start one at a time (quarantine.ts). A run whose process crashes again
- * fails as poison.
+ * Restarts the at-least-once runs that a crash may have interrupted. A handler that crashes its process must be
+ * stopped, but most crashes are not caused by any run. crash-marks.ts has the stages through which a run passes.
  *
- * In a mesh, a quarantined attempt starts in two steps. Its start is committed first, which can be slow, and a crash
- * during that wait says nothing about the handler. The mark that blames the run for the next crash is written
- * afterwards, immediately before the run goes to its worker. A run whose cost is a function cannot start without a
- * permit from this engine, so its mark is written only when that permit is granted.
+ * This gate commits a suspect's start together with its stage, and clears the suspicion if the attempt survives.
  *
- * Every run is checked before it is offered, but only suspects wait at this gate. The gate also obtains the claim of a
- * strict suspect.
+ * Invariants, tested by test/testing/poison.test.ts and test/engine/mesh/false-poison.long.test.ts:
+ * - A run fails as poison only if its process died while the run was the only suspect executing there.
+ * - A member that is only unreachable has not died. A verdict needs its restart, its removal or a witness of its crash.
  */
 
-import { automaticHlc } from '../../model/task/automatic-pause.ts'
 import { handlerOf } from '../../model/task/policy-text.ts'
-import { BEFORE_ALL_TIMES, NEVER, NO_BYTES } from '../../model/task/record.ts'
-import type { RunState } from '../../model/task/states.ts'
-import { setPaused, startAttempt } from '../../model/task/transitions.ts'
-import { type OutcomeMessage, outcomeWithoutResult } from '../../model/wire/worker-protocol.ts'
-import { DETACHED_RETENTION_MS } from '../dispatch/detached-runs.ts'
+import { startAttempt } from '../../model/task/transitions.ts'
+import { outcomeWithoutResult } from '../../model/wire/worker-protocol.ts'
+import type { Timer } from '../../ports/clock.ts'
 import type { GateDecision, RunGate } from '../dispatch/due-run.ts'
-import type { RecordedEvent } from '../events/event-types.ts'
-import type { EventReader } from '../events/events.ts'
 import { CommitWait } from './commit-log.ts'
 import type { EngineContext } from './context.ts'
 import {
-  hasCrashMark,
+  type CrashStage,
+  crashMarkOf,
+  isQuarantined,
+  type LostProcess,
   markAsPoison,
-  quarantineMs,
-  setCrashMark,
-  wasDisconnected,
-  wasLost,
-  wasLostInQuarantine,
+  SUSPICION_MS,
+  updateCrashMark,
 } from './crash-marks.ts'
+import { CrashSuspectTracker } from './crash-tracker.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
+import { followsPoisonRun, isHeldByCrashes } from './poison-schedules.ts'
 import { Quarantine } from './quarantine.ts'
-import type { RecordCache } from './record-cache.ts'
 
 export interface RecoveryParts extends EngineContext {
   readonly lifecycle: Lifecycle
-  /** Returns true if another live node receives the range's changes. */
-  readonly hasLivePeer: (range: number) => boolean
-  /** Returns true if the handler's workers request a permit from the engine before they start a run. */
-  readonly waitsForPermit: (handler: string) => boolean
   /** Returns the ranges that a member owns. During a `member` event, the result still reflects the previous view. */
   readonly ownedBy: (store: string) => readonly number[]
-  readonly recordCache: RecordCache
+  /** Undefined on a standalone node. */
+  readonly peers: () => RecoveryPeers | undefined
 }
 
-/**
- * The maximum number of runs that queue for one-at-a-time execution only because they were due during a crash. Further
- * runs start without isolation. A higher value delays more tasks after a crash. A lower value may miss the run that
- * caused it.
- */
-const UNCONFIRMED_SUSPECTS_MAX = 100
+export interface RecoveryPeers {
+  /** Returns the start ID of the node's process, or undefined if the node is not a member. */
+  startIdOf(node: string): string | undefined
+  /** Returns true if the process is known to have ended. */
+  hasEnded(startId: string): boolean
+  /** Resolves to true if `Quarantine.conflictsWith` is true on another node. */
+  hasQuarantineConflict(isRemote: boolean): Promise<boolean>
+}
 
-/**
- * From this attempt number on, the mark that blames the run for a crash is committed before the handler starts. Earlier
- * attempts only send the mark, so a handler that crashes immediately could escape blame.
- */
-const COMMIT_CRASH_MARK_FROM_ATTEMPT = 4
+/** A suspect's attempt that has yet to survive. */
+interface WatchedAttempt {
+  stage: CrashStage
+  /** How long the attempt must survive. */
+  readonly ms: number
+  /** Undefined while the attempt waits for a commit or for rate tokens. */
+  timer?: Timer | undefined
+}
 
-/**
- * The number of event loop iterations to wait before starting a suspect run, so that its crash mark reaches the network
- * first.
- */
-const NETWORK_FLUSH_TICKS = 3
-/** The longest time for which the local write of a crash mark waits for the worker to invoke the handler. */
-const CRASH_MARK_WRITE_DELAY_MS = 10
+/** How long a worker has to report the handler's start. A handler that blocks its thread never reports it. */
+const HANDLER_START_TIMEOUT_MS = 3000
 
 export class Recovery implements RunGate<LiveRun> {
   readonly possibleStarts: CrashSuspectTracker
+  readonly quarantine: Quarantine
   readonly #parts: RecoveryParts
-  readonly #quarantine: Quarantine
   readonly #commitWait: CommitWait
-  /** The longest that each run may have been running when its process died. */
-  readonly #runtimeBeforeCrashMs = new WeakMap<LiveRun, number>()
-  /** Runs whose lost attempt does not count against them, for example because only a connection failed. */
-  readonly #runsExemptFromBlame = new WeakSet<LiveRun>()
-  /**
-   * Suspect runs that go to a worker on another machine. They can be blamed for a crash only once the worker reports
-   * their start, because they may never arrive.
-   */
-  readonly #runsToBlameOnceStarted = new WeakSet<LiveRun>()
-  /** The run that is blamed if the process dies now. */
-  #suspect: LiveRun | undefined
-  /** The suspect that has no crash mark yet, because its worker still has to request a permit. */
-  #runToBlameAfterPermit: LiveRun | undefined
-  #isClosing = false
+  readonly #watched = new Map<LiveRun, WatchedAttempt>()
 
   constructor(parts: RecoveryParts) {
     this.#parts = parts
     this.possibleStarts = new CrashSuspectTracker(parts.now, () => parts.clock.monotonic(), parts.ownedBy)
     parts.events.subscribe(this.possibleStarts)
     this.#commitWait = new CommitWait(parts)
-    this.#quarantine = new Quarantine({
-      clock: parts.clock,
-      claim: (run, done) => this.#claim(run, done),
+    this.quarantine = new Quarantine({
+      ...parts,
+      isStable: () => this.possibleStarts.isStable,
+      askPeers: (isRemote, done) => this.#askPeers(isRemote, done),
+      mayStart: run => this.#mayStart(run),
+      claim: (run, isIsolated, done) => this.#claim(run, isIsolated, done),
       committed: (record, done) => this.#commitWait.afterCommit(record, done),
-      cleared: run => this.#clear(run),
-      requestTurnEnd: parts.requestTurnEnd,
+      withdrawBlame: () => this.#withdrawBlame(),
     })
+  }
+
+  /** True while a run waits in quarantine, or a restarted attempt has yet to survive. */
+  get hasSuspects(): boolean {
+    return this.#watched.size > 0 || !this.quarantine.isEmpty
   }
 
   /** Chooses the run's crash precaution before the run is offered. Returns false if the run must not start. */
   prepare(run: LiveRun): boolean {
-    // Fast path: almost no run has been involved in a crash.
-    if (run.body.length === 0 && run.fence === 0 && run.precaution === 'none' && this.possibleStarts.isEmpty)
-      return true
-    if (wasLostInQuarantine(run)) {
+    run.precaution = 'none'
+    if (run.isFenced) return true
+    // A manually retried poison run still has POISON_FENCE.
+    run.fence = 0
+    if (this.#hasCrashedInIsolation(run)) {
       // Deferred, because the caller is still changing the record.
       this.#parts.clock.defer(() => this.#failAsPoison(run))
       return false
     }
-    if (wasLost(run)) {
-      run.precaution = 'alone'
-      if (run.startedAt > 0) this.#runtimeBeforeCrashMs.set(run, this.#parts.now() - run.startedAt)
-    } else if (this.possibleStarts.mayHaveBegun(run, this.#parts.lifecycle.when.earliestStartOf(run)))
-      run.precaution = 'alone'
-    else {
-      run.precaution = 'none'
-      setCrashMark(run, false)
-    }
-    return true
+    if (isQuarantined(run) || followsPoisonRun(run)) run.precaution = 'alone'
+    else if (crashMarkOf(run).stage === 'suspect' || this.#mayHaveBegun(run)) run.precaution = 'written'
+    return !isHeldByCrashes(run)
   }
 
   appliesTo(run: LiveRun): boolean {
-    return run.precaution !== 'none'
+    return !run.isFenced && (run.precaution !== 'none' || isHeldByCrashes(run))
   }
 
   enter(run: LiveRun, done: (mayStart: GateDecision) => void, isRemote = false): void {
-    if (isRemote) this.#runsToBlameOnceStarted.add(run)
-    else this.#runsToBlameOnceStarted.delete(run)
-    if (run.precaution === 'alone' && this.#quarantine.waiting >= UNCONFIRMED_SUSPECTS_MAX && !wasLost(run)) {
-      run.precaution = 'written'
-      // The quarantine may have just dispatched this run, and must then dispatch another.
-      this.#quarantine.release(run)
-    }
-    if (run.precaution === 'alone')
-      this.#quarantine.enter(run, quarantineMs(this.#runtimeBeforeCrashMs.get(run) ?? 0), done)
-    else this.#claim(run, done)
-  }
-
-  /**
-   * Records that the attempt was lost for a reason other than a crash. The run is still retried in isolation, but will
-   * not be blamed if that attempt is lost too.
-   */
-  excuseLoss(run: LiveRun): void {
-    setCrashMark(run, false)
-    this.#runsExemptFromBlame.add(run)
-  }
-
-  /**
-   * Exempts the suspect from blame while it waits in its worker for rate tokens. The returned function sets the crash
-   * mark, and calls back when the handler may be invoked. Returns undefined for any other run.
-   */
-  suspendBlame(handler: string, handle: number): ((start: () => void) => void) | undefined {
-    const run = [this.#runToBlameAfterPermit, this.#suspect].find(each => each?.handle === handle)
-    if (run === undefined || handlerOf(run.name) !== handler) return undefined
-    // The run already has the mark if only some of its handler's workers declare a cost function.
-    if (run !== this.#runToBlameAfterPermit) {
-      const isSuperseded = this.#parts.lifecycle.writer.isAttemptSuperseded(run)
-      if (isSuperseded || !hasCrashMark(run) || !this.#mayWrite(run)) return undefined
-      setCrashMark(run, false)
+    if (!this.#mayStart(run)) return done(false)
+    if (run.precaution !== 'alone') return this.#claim(run, false, done)
+    // The wait is stored, because a node in a crash loop would otherwise never reach the deadline.
+    if (isQuarantined(run) && crashMarkOf(run).waitingSince === undefined) {
+      updateCrashMark(run, { waitingSince: Math.floor(this.#parts.now()) })
+      // The higher count makes this state win the merge against the queued state that another node wrote.
+      run.returned++
       this.#write(run)
     }
-    return start => {
-      // The attempt or its isolation period may have ended during the wait.
-      if (run.handle !== handle || run.precaution !== 'alone' || !this.#mayBlame(run)) return start()
-      this.#markThenStart(run, start)
-    }
+    this.quarantine.enter(run, crashMarkOf(run).waitingSince ?? run.instant, isRemote, done)
   }
 
-  onHandlerStarted(run: LiveRun): void {
-    this.#quarantine.onHandlerStarted(run)
-    if (run === this.#suspect) this.#parts.store.journal.resumeWrites()
-    if (!this.#runsToBlameOnceStarted.delete(run) || run.isFenced || !this.#mayBlame(run)) return
-    this.#markAsCrashSuspect(run)
-    this.#write(run)
-  }
-
-  /** Releases the run from quarantine. The end of its attempt is journaled by the end of the turn. */
   leave(run: LiveRun): void {
-    if (this.#suspect === run) {
-      this.#suspect = undefined
-      this.#parts.store.journal.resumeWrites()
-    }
-    if (this.#runToBlameAfterPermit === run) this.#runToBlameAfterPermit = undefined
-    this.#quarantine.release(run)
+    if (run.precaution === 'none') return
+    this.#watched.get(run)?.timer?.cancel()
+    this.#watched.delete(run)
+    this.quarantine.release(run)
+    if (run.precaution === 'alone' && run.record.runs.length > 1) this.#adoptLater(run.record)
   }
 
   /**
@@ -197,287 +134,201 @@ export class Recovery implements RunGate<LiveRun> {
    * retry scheduled by that node would otherwise never start.
    */
   onRejected({ record }: LiveRun): void {
-    // Deferred, because the gate may still journal a change to the run.
-    this.#parts.clock.defer(() => {
-      if (!record.gone) this.#parts.lifecycle.adopt(record)
-    })
+    this.#adoptLater(record)
+  }
+
+  onHandlerStarted(run: LiveRun): void {
+    const attempt = this.#watched.get(run)
+    if (attempt?.timer !== undefined) this.#clearAfter(run, attempt, attempt.ms)
+  }
+
+  onProcessLost(): void {
+    this.possibleStarts.restartStablePeriod()
+  }
+
+  /** Identifies the process that journaled the run's latest attempt. */
+  processThatStarted({ actor }: LiveRun): LostProcess | undefined {
+    const { peers, store } = this.#parts
+    if (peers() === undefined) return true
+    return actor < 0 ? undefined : store.identity.startIds.nameOf(actor)
+  }
+
+  /** Identifies the process behind a closed connection. A client counts as dead, because no member monitors it. */
+  processAt(node: string | undefined): LostProcess {
+    return (node === undefined ? undefined : this.#parts.peers()?.startIdOf(node)) ?? true
+  }
+
+  /**
+   * Exempts a suspect from blame while it waits in its worker for rate tokens. The returned function restores the crash
+   * mark, and calls back when the handler may be invoked. Returns undefined for any other run.
+   */
+  suspendBlame(handler: string, handle: number): ((start: () => void) => void) | undefined {
+    for (const [run, attempt] of this.#watched) {
+      if (run.handle !== handle || handlerOf(run.name) !== handler) continue
+      attempt.timer?.cancel()
+      attempt.timer = undefined
+      this.#writeStage(run, attempt.stage === 'suspect' ? 'cleared' : 'quarantined')
+      return start => {
+        if (this.#watched.get(run) !== attempt) return start()
+        this.#writeStage(run, attempt.stage)
+        this.#startAfterCommit(run, start)
+      }
+    }
+    return undefined
   }
 
   /** Called at shutdown. No further quarantined run starts, and no run is blamed for the exit. */
   pause(): void {
-    this.#isClosing = true
-    this.#parts.store.journal.resumeWrites()
-    this.#quarantine.pause()
-    const run = this.#suspect
-    if (run?.state !== 'running' || !this.#mayWrite(run)) return
-    setCrashMark(run, false)
-    this.#write(run)
+    this.quarantine.pause()
+    this.#withdrawBlame()
   }
 
   stop(): void {
-    this.#quarantine.stop()
+    this.quarantine.stop()
     this.#commitWait.stop()
+    for (const { timer } of this.#watched.values()) timer?.cancel()
   }
 
-  #claim(run: LiveRun, done: (mayStart: boolean) => void): void {
-    const { lifecycle } = this.#parts
-    const { record, handle } = run
-    const isWanted = (state: RunState): boolean => run.handle === handle && run.state === state
-    // Another node may have started the run or taken ownership in the meantime.
-    if (!isWanted('queued') || record.gone || !this.#owns(record)) return done(false)
-    if (run.isFenced) return lifecycle.claimGate.enter(run, done)
-    const respond = (): void => {
-      done(isWanted('running'))
-      // The run was withdrawn before its handler was invoked, so the journaled start must be reverted.
-      const isUnused = run.state === 'running' && run.place === 'idle' && !record.gone
-      if (isUnused) lifecycle.attempts.outcome(run, outcomeWithoutResult(0, 'unstarted'))
-    }
-    const counts =
-      run.precaution === 'alone' &&
-      !this.#runsExemptFromBlame.delete(run) &&
-      !wasDisconnected(run) &&
-      (wasLost(run) || !this.possibleStarts.wasDueAfterCrash(run, lifecycle.when.earliestStartOf(run)))
-    if (!counts) this.#runsToBlameOnceStarted.delete(run)
-    const isLocalSuspect = counts && !this.#runsToBlameOnceStarted.has(run)
-    const waitsForPermit = isLocalSuspect && this.#parts.waitsForPermit(handlerOf(run.name))
-    if (waitsForPermit) this.#runToBlameAfterPermit = run
-    const isSuspect = isLocalSuspect && !waitsForPermit
-    startAttempt(run, this.#parts.now())
-    run.journaledAttempts = run.attempt
-    // On a standalone node, write the crash mark together with the start. Writing it afterwards would only add a second
-    // disk sync.
-    const isMarkCommitted = isSuspect && !this.#parts.ownership().isShared
-    if (isMarkCommitted) this.#markAsCrashSuspect(run)
-    else setCrashMark(run, false)
-    this.#write(run)
-    this.#commitWait.afterCommit(record, () => {
-      const mayMark = isWanted('running') && this.#mayBlame(run)
-      if (!isSuspect || isMarkCommitted || !mayMark) return respond()
-      this.#markThenStart(run, respond)
-    })
-  }
+  // --- Starting a suspect
 
-  #markThenStart(run: LiveRun, start: () => void): void {
-    this.#markAsCrashSuspect(run)
-    this.#write(run)
-    if (run.roundAttempts >= COMMIT_CRASH_MARK_FROM_ATTEMPT) this.#commitWait.afterCommit(run.record, start)
-    else this.#afterCrashMarkSent(run.record, start)
-  }
-
-  #mayBlame(run: LiveRun): boolean {
-    const { record } = run
+  #mayHaveBegun(run: LiveRun): boolean {
+    const { possibleStarts } = this
     return (
-      !record.gone &&
-      this.#owns(record) &&
-      !this.#isClosing &&
-      !this.#parts.lifecycle.writer.isAttemptSuperseded(run)
+      !possibleStarts.isEmpty &&
+      possibleStarts.mayHaveBegun(run, this.#parts.lifecycle.when.earliestStartOf(run))
     )
   }
 
-  #markAsCrashSuspect(run: LiveRun): void {
-    this.#suspect = run
-    setCrashMark(run, true)
+  /** Another node may have started the run or taken ownership since the run was offered. */
+  #mayStart(run: LiveRun): boolean {
+    return (
+      run.state === 'queued' &&
+      this.#owns(run.record) &&
+      !isHeldByCrashes(run) &&
+      !this.#hasCrashedInIsolation(run)
+    )
   }
 
-  /**
-   * Calls back once the mark that blames the run would survive a crash: after it is sent to a peer, or else synced to
-   * disk. Waiting longer would raise the chance that an unrelated crash is blamed on the run.
-   */
-  #afterCrashMarkSent(record: LiveRecord, done: () => void): void {
-    const { clock, hasLivePeer, requestTurnEnd, store } = this.#parts
-    const deferred = (left: number): void => (left === 0 ? done() : clock.defer(() => deferred(left - 1)))
-    requestTurnEnd()
-    if (!hasLivePeer(record.range)) return store.afterSync(done)
-    // A failure of the mark's own write would stop the engine before the handler starts, and the peer would blame the run.
-    store.journal.pauseWrites(CRASH_MARK_WRITE_DELAY_MS)
-    deferred(NETWORK_FLUSH_TICKS)
+  #askPeers(isRemote: boolean, done: (hasConflict: boolean) => void): void {
+    const { clock, failed, peers, requestTurnEnd } = this.#parts
+    const response = peers()?.hasQuarantineConflict(isRemote)
+    if (response === undefined) return done(false)
+    const respond = (hasConflict: boolean): void => {
+      done(hasConflict)
+      requestTurnEnd()
+    }
+    // The engine's clock runs no callback after the engine has stopped.
+    response.then(hasConflict => clock.defer(() => respond(hasConflict)), failed)
   }
 
-  #owns(record: LiveRecord): boolean {
-    return this.#parts.ownership().ownsTask(record)
+  #claim(run: LiveRun, isIsolated: boolean, done: (mayStart: boolean) => void): void {
+    const { lifecycle, now } = this.#parts
+    const { record, handle } = run
+    if (!this.#mayStart(run)) return done(false)
+    const stage = this.#stageAtStart(run, isIsolated)
+    const { isolationMs = SUSPICION_MS } = crashMarkOf(run)
+    if (stage !== 'cleared')
+      this.#watched.set(run, { stage, ms: stage === 'isolated' ? isolationMs : SUSPICION_MS })
+    startAttempt(run, now())
+    run.journaledAttempts = run.attempt
+    updateCrashMark(run, { stage, lostIn: undefined })
+    this.#write(run)
+    this.#startAfterCommit(run, () => {
+      const mayStart = run.handle === handle && run.state === 'running'
+      if (mayStart) lifecycle.events.started(run)
+      done(mayStart)
+      // The run was withdrawn before its handler was invoked, so the journaled start must be reverted.
+      const isUnused = run.state === 'running' && run.place === 'idle' && !record.gone
+      if (isUnused) lifecycle.attempts.outcome(run, outcomeWithoutResult(0, 'unstarted'))
+    })
   }
 
-  /** Clears the suspicion from a run whose handler did not crash the process. The caller journals the run. */
-  clearSuspicion(run: LiveRun): void {
-    run.precaution = 'none'
-    run.body = NO_BYTES
-    setCrashMark(run, false)
+  #stageAtStart(run: LiveRun, isIsolated: boolean): CrashStage {
+    if (isQuarantined(run)) return isIsolated ? 'isolated' : 'quarantined'
+    // A backlog from before a crash can take hours. Its runs are suspects only while the crash is recent.
+    const wasOnlyDue = run.precaution === 'written' && crashMarkOf(run).stage === 'cleared'
+    return wasOnlyDue && this.possibleStarts.isStable ? 'cleared' : 'suspect'
   }
 
-  #clear(run: LiveRun): void {
-    // Leave the crash mark alone if another node's concurrent attempt has superseded this one, because the mark belongs
-    // to that attempt.
-    if (this.#parts.lifecycle.writer.isAttemptSuperseded(run)) return
-    this.clearSuspicion(run)
-    if (this.#mayWrite(run)) this.#write(run)
+  #startAfterCommit(run: LiveRun, start: () => void): void {
+    const attempt = this.#watched.get(run)
+    if (attempt !== undefined && run !== this.quarantine.isolatedRun) {
+      // This attempt may cause the next crash, so no other run can be blamed for that crash.
+      this.#withdrawBlame()
+      if (crashMarkOf(run).losses > 0) this.possibleStarts.restartStablePeriod()
+    }
+    this.#commitWait.afterCommit(run.record, () => {
+      if (attempt !== undefined && this.#watched.get(run) === attempt)
+        this.#clearAfter(run, attempt, HANDLER_START_TIMEOUT_MS + attempt.ms)
+      start()
+    })
   }
 
-  /**
-   * Whether this node may journal the run's state. The owner may. So may a former owner that is still running an
-   * at-least-once attempt of the run.
-   */
-  #mayWrite({ record, place, isFenced }: LiveRun): boolean {
-    return !record.gone && (this.#owns(record) || (place === 'sent' && !isFenced))
+  // --- Verdicts
+
+  #clearAfter(run: LiveRun, attempt: WatchedAttempt, ms: number): void {
+    attempt.timer?.cancel()
+    attempt.timer = this.#parts.clock.setTimer(ms, () => {
+      this.#writeStage(run, 'cleared')
+      this.leave(run)
+    })
   }
 
-  #write(run: LiveRun): void {
-    const { store } = this.#parts
-    store.updated(run.record, { times: true, runs: [run] })
-    store.journal.syncNext()
+  #withdrawBlame(): void {
+    const run = this.quarantine.isolatedRun
+    const attempt = run && this.#watched.get(run)
+    if (run === undefined || attempt?.stage !== 'isolated') return
+    attempt.stage = 'quarantined'
+    this.#writeStage(run, attempt.stage)
   }
 
-  /**
-   * Fails a run that has crashed two processes. A recurring task is also paused, because its next run would crash
-   * another.
-   */
+  #hasCrashedInIsolation(run: LiveRun): boolean {
+    const { lostIn } = crashMarkOf(run)
+    return lostIn !== undefined && (lostIn === true || this.#parts.peers()?.hasEnded(lostIn) === true)
+  }
+
   #failAsPoison(run: LiveRun): void {
-    const { hlc, lifecycle, now, recordCache, store } = this.#parts
+    const { lifecycle, now } = this.#parts
     const { record } = run
     const isOpen = run.state === 'queued' && run.place === 'idle' && record.isOpen(run)
-    if (!isOpen || record.gone || !this.#owns(record)) return
+    if (!isOpen || !this.#owns(record) || !this.#hasCrashedInIsolation(run)) return
     run.state = 'running'
-    const outcome: OutcomeMessage = {
+    lifecycle.attempts.outcome(run, {
       ...outcomeWithoutResult(0, 'lost'),
       kind: 'fatal',
       startedAt: run.startedAt,
       endedAt: now(),
       body: markAsPoison(run, lifecycle.runId(run)),
-    }
-    lifecycle.attempts.outcome(run, outcome)
-    if (record.gone || record.paused || record.nextAt === NEVER) return
-    store.updated(record, setPaused(record, true, record.next, automaticHlc(hlc()), store.actorOf(record)))
-    recordCache.rearm(record)
-  }
-}
-
-// --- Possible starts. An attempt's start is journaled a few ms late, so a run that crashes its process immediately
-// leaves no trace. The next owner therefore treats every run that was due before the crash as a suspect.
-//
-// A restarted node does not know when it crashed, so it suspects every run that was due before the restart. Its peers
-// report when they detected the crash. Invariant: a crash does not count against a run that became due after that time.
-// The run is still isolated, because a peer may have mistaken a partition for the crash. Tested by
-// test/engine/mesh/false-poison.test.ts.
-
-/** A range acquired within this time after a member became unreachable may have belonged to that member. */
-const CRASH_TAKEOVER_WINDOW_MS = 60_000
-
-/** The wall clock counts as set back once it has lost this much against the monotonic clock. */
-const CLOCK_SET_BACK_MS_MIN = 1000
-
-export class CrashSuspectTracker implements EventReader {
-  readonly #now: () => number
-  readonly #monotonic: () => number
-  /** When this node restarted after a crash, in monotonic ms. */
-  #crashRestartMonotonic = Number.NEGATIVE_INFINITY
-  /** When a peer first saw that this node's previous process was unreachable, in monotonic ms. */
-  #crashDetectedMonotonic = Number.POSITIVE_INFINITY
-  /** When each range's owner became unreachable, in monotonic ms. */
-  readonly #ownerLostMonotonic = new Map<number, number>()
-  /** After an unclean shutdown of this node, runs in any range that were due up to this time may have started. */
-  #crashRestartAt = BEFORE_ALL_TIMES
-  /** When each range was acquired, for ranges that may have come from a crashed node. */
-  readonly #acquiredAfterCrashAt = new Map<number, number>()
-  readonly #live = new Set<string>()
-  #lastMemberLostAt = BEFORE_ALL_TIMES
-  readonly #ownedBy: RecoveryParts['ownedBy']
-  /**
-   * When each range's owner became unreachable. A node that shuts down hands its ranges over first, so it leaves no
-   * entry.
-   */
-  readonly #ownerLostAt = new Map<number, number>()
-
-  /** `now` returns epoch ms. */
-  constructor(now: () => number, monotonic: () => number, ownedBy: RecoveryParts['ownedBy']) {
-    this.#ownedBy = ownedBy
-    this.#now = now
-    this.#monotonic = monotonic
+    })
+    this.#adoptLater(record)
   }
 
-  /** Records that the previous process did not shut down cleanly. `now` is the start time of this process. */
-  recordUncleanShutdown(now: number): void {
-    this.#crashRestartAt = now
-    this.#crashRestartMonotonic = this.#monotonic()
+  // --- Journal
+
+  /** A former owner may still write the attempt that it executes, unless another node's attempt has superseded it. */
+  #writeStage(run: LiveRun, stage: CrashStage): void {
+    const { record, state, place } = run
+    if (state !== 'running' || record.gone || (place !== 'sent' && !this.#owns(record))) return
+    if (this.#parts.lifecycle.writer.isAttemptSuperseded(run)) return
+    updateCrashMark(run, { stage })
+    this.#write(run)
   }
 
-  /** Records that a peer saw this node's previous process become unreachable `ageMs` ago. */
-  recordCrashDetection(ageMs: number): void {
-    this.#crashDetectedMonotonic = Math.min(this.#crashDetectedMonotonic, this.#monotonic() - ageMs)
+  #write(run: LiveRun): void {
+    const { store, requestTurnEnd } = this.#parts
+    store.updated(run.record, { times: true, runs: [run] })
+    store.journal.syncNext()
+    requestTurnEnd()
   }
 
-  read(event: RecordedEvent): void {
-    if (event.type !== 'member') return
-    if (event.state === 'live') this.#live.add(event.store)
-    else if (this.#live.delete(event.store)) {
-      this.#lastMemberLostAt = this.#now()
-      for (const range of this.#ownedBy(event.store)) {
-        this.#ownerLostAt.set(range, this.#lastMemberLostAt)
-        this.#ownerLostMonotonic.set(range, this.#monotonic())
-      }
-    }
+  /** Offers the task's waiting runs. Deferred, because the caller may still journal a change. */
+  #adoptLater(record: LiveRecord): void {
+    this.#parts.clock.defer(() => {
+      if (!record.gone) this.#parts.lifecycle.adopt(record)
+    })
   }
 
-  /** Called when this node acquires a range. */
-  acquired(range: number): void {
-    const now = this.#now()
-    if (now - this.#lastMemberLostAt < CRASH_TAKEOVER_WINDOW_MS) this.#acquiredAfterCrashAt.set(range, now)
+  #owns(record: LiveRecord): boolean {
+    return !record.gone && this.#parts.ownership().ownsTask(record)
   }
-
-  /** True if this node has taken nothing over from a crashed process. */
-  get isEmpty(): boolean {
-    return this.#crashRestartAt === BEFORE_ALL_TIMES && this.#acquiredAfterCrashAt.size === 0
-  }
-
-  /**
-   * Returns true if the run was due when its range was taken over after a crash, and a client may still retain the
-   * attempt.
-   */
-  isRecent(run: LiveRun): boolean {
-    const until = Math.max(
-      this.#crashRestartAt,
-      this.#acquiredAfterCrashAt.get(run.record.range) ?? BEFORE_ALL_TIMES,
-    )
-    return run.instant <= until && this.#now() - until < DETACHED_RETENTION_MS
-  }
-
-  /**
-   * Returns true if the run was due before the crash was detected. A run that became due during the takeover cannot
-   * have caused the crash.
-   */
-  mayHaveBegun(run: LiveRun, dueAt: number = run.instant): boolean {
-    // The start of a strict run is committed before its handler is invoked, so every such start leaves a trace.
-    if (run.isFenced) return false
-    const until = Math.max(this.#crashRestartAt, this.#previousOwnerLostAt(run.record.range))
-    const { policy } = run.record.definition
-    // Quiet hours also increase `returned`, for a run that has never started.
-    if (until === BEFORE_ALL_TIMES || (run.returned > 0 && policy.calendars === undefined)) return false
-    const from = earliestAttemptAt(run, dueAt)
-    return from <= until && from <= this.#crashTimeByCurrentClock(run.record.range) + CLOCK_SET_BACK_MS_MIN
-  }
-
-  /** Returns true if the run is a suspect only because it became due between this node's crash and its restart. */
-  wasDueAfterCrash(run: LiveRun, dueAt: number = run.instant): boolean {
-    const detectedAt = this.#now() - (this.#monotonic() - this.#crashDetectedMonotonic)
-    return earliestAttemptAt(run, dueAt) > Math.max(detectedAt, this.#previousOwnerLostAt(run.record.range))
-  }
-
-  /** Returns when the range's previous owner became unreachable, or BEFORE_ALL_TIMES if no owner did. */
-  #previousOwnerLostAt(range: number): number {
-    const acquiredAt = this.#acquiredAfterCrashAt.get(range) ?? BEFORE_ALL_TIMES
-    return Math.min(acquiredAt, this.#ownerLostAt.get(range) ?? BEFORE_ALL_TIMES)
-  }
-
-  /**
-   * Returns when the range's latest crash was detected, in epoch ms. If a fast clock has since been corrected, the recorded
-   * time lies in the future, and would make every run a suspect until then.
-   */
-  #crashTimeByCurrentClock(range: number): number {
-    const lostAt = this.#ownerLostMonotonic.get(range) ?? Number.NEGATIVE_INFINITY
-    return this.#now() - (this.#monotonic() - Math.max(this.#crashRestartMonotonic, lostAt))
-  }
-}
-
-/** Returns the earliest time at which the run's next attempt could have started, in epoch ms. */
-function earliestAttemptAt({ record, retryAt }: LiveRun, dueAt: number): number {
-  const { policy, madeAt } = record.definition
-  return Math.max(policy.backfill === undefined ? dueAt : madeAt, retryAt)
 }

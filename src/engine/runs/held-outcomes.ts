@@ -39,10 +39,6 @@ export class HeldOutcomes {
     return this.#held.size > 0 && this.#held.has(run)
   }
 
-  kindOf(run: LiveRun): OutcomeMessage['kind'] | undefined {
-    return this.#held.get(run)?.outcome.kind
-  }
-
   /** Returns true if any run in the range has a held outcome. */
   hasInRange(range: number): boolean {
     for (const { record } of this.#held.keys()) if (record.range === range) return true

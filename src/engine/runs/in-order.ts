@@ -25,6 +25,7 @@ import { CLOCK_SKEW_TOLERANCE_MS, type Clock } from '../../ports/clock.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { DueLoader } from '../timers/due-loader.ts'
+import { crashMarkOf } from './crash-marks.ts'
 import { isCreatedEarly, type LiveRecord, type LiveRun } from './live-run.ts'
 import { isImmediate, type OrderHorizon } from './order-horizon.ts'
 
@@ -357,7 +358,11 @@ function openRunOf(record: LiveRecord): LiveRun | undefined {
 function sortTimeOf(record: LiveRecord): number {
   const run = openRunOf(record)
   // A task that has already started stays first, even if an older task was resumed or retried manually since.
-  if (run !== undefined && (run.roundAttempts > 0 || (run.steps?.attemptStartedAt ?? 0) > 0)) return 0
+  if (
+    run !== undefined &&
+    (run.roundAttempts > 0 || crashMarkOf(run).losses > 0 || (run.steps?.attemptStartedAt ?? 0) > 0)
+  )
+    return 0
   if (record.definition.policy.backfill !== undefined) return record.definition.at
   // A manually triggered run has its own scheduled time.
   return Math.max(run?.instant ?? record.nextAt, record.hlc / 1000)

@@ -43,13 +43,7 @@ import { createOccurrences, Features, isInternalRecord } from './lifecycle/featu
 import type { RunHooks } from './lifecycle/hooks.ts'
 import type { RunContext } from './lifecycle/host.ts'
 import { MissedRuns } from './lifecycle/missed-runs.ts'
-import {
-  countForBreaker,
-  retryAfterFailure,
-  retryAfterTimeout,
-  retryLostAttempt,
-  retryOrFail,
-} from './lifecycle/retries.ts'
+import { countForBreaker, retryAfterFailure, retryAfterTimeout, retryOrFail } from './lifecycle/retries.ts'
 import { RunWriter } from './lifecycle/run-writer.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 import { isBlockedByOverlap, type Occurrences } from './occurrences.ts'
@@ -132,7 +126,7 @@ export class Lifecycle implements FeatureLifecycle {
       if (record.gone) return
       if (run.place !== 'idle' || run.state !== 'running' || !record.isOpen(run)) continue
       if (this.attempts.heldOutcomes.has(run) || host.takeover.mayRunElsewhere(run)) continue
-      retryLostAttempt(this, run, 'the node stopped while this attempt was running')
+      this.attempts.lostWithNode(run, 'the node stopped while this attempt was running')
     }
     this.settle(record)
   }

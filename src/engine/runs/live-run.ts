@@ -3,6 +3,7 @@
 import { NEVER, Run, type TaskRecord } from '../../model/task/record.ts'
 import type { DueRun } from '../dispatch/due-run.ts'
 import type { UnfinishedRunNotes } from '../store/history/attempt-notes.ts'
+import { clearSuspicion, crashMarkOf } from './crash-marks.ts'
 
 export type LiveRecord = TaskRecord<LiveRun>
 
@@ -104,6 +105,9 @@ export class LiveRun extends Run implements DueRun {
  * using up a retry.
  */
 export function continueRunning(run: LiveRun): void {
+  // An attempt that was only presumed lost counts towards the retry limit again.
+  if (run.roundAttempts === 0 && run.earlierAttempts > 0 && crashMarkOf(run).losses > 0) run.earlierAttempts--
+  clearSuspicion(run)
   run.state = 'running'
   // Count one more start. Normally it goes into `returned`, which uses no retry. If the other node reverted the only
   // attempt, restore that attempt, because a running run must have at least one.

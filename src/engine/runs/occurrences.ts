@@ -18,6 +18,7 @@ import {
   openRun,
 } from '../../model/task/transitions.ts'
 import { CLOCK_SKEW_TOLERANCE_MS } from '../../ports/clock.ts'
+import { isQuarantined } from './crash-marks.ts'
 import { isCreatedEarly, type LiveRecord, LiveRun } from './live-run.ts'
 import type { TaskCalendarRules } from './schedule-exceptions.ts'
 
@@ -235,6 +236,8 @@ export class Occurrences {
     const isSkipped =
       policy.overlap === 'skip' ||
       (policy.overlap === 'queue-one' && waiting) ||
+      // Cancelling a quarantined run would discard the evidence that the task crashes its process.
+      (policy.overlap === 'cancel-old' && open.some(isQuarantined)) ||
       open.length >= this.#openRunsMax
     if (isSkipped) end(run, 'skipped', now(), whySkipped(policy, open))
     else if (policy.overlap === 'cancel-old') for (const old of open) cancelRun(old, 'overlap')
@@ -290,6 +293,8 @@ function whySkipped({ overlap }: Policy, open: readonly LiveRun[]): string {
   const due = new Date(first.instant).toISOString()
   const before = `the run scheduled for ${due} ${STATE_TEXT[first.state] ?? 'had not finished'}`
   if (overlap === 'skip' || overlap === 'queue-one') return `${before}, and overlap is "${overlap}"`
+  if (overlap === 'cancel-old' && open.some(isQuarantined))
+    return 'an earlier run was quarantined after repeated crashes'
   return `${open.length} runs of the task had not finished, the oldest scheduled for ${due}`
 }
 
@@ -300,6 +305,6 @@ const STATE_TEXT: Readonly<Partial<Record<LiveRun['state'], string>>> = {
   retrying: 'was waiting for a retry',
 }
 
-function isUserRequested({ manual, retryRound }: LiveRun): boolean {
+export function isUserRequested({ manual, retryRound }: LiveRun): boolean {
   return manual || retryRound > 0
 }

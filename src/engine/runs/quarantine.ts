@@ -1,28 +1,33 @@
 /**
- * Isolates runs that may have crashed their process, so that one poison run cannot take down every node of a mesh.
- * Quarantined runs start one at a time, and each start is committed before the handler is invoked. The next run starts
- * when the current one ends or has survived long enough. If the process crashes again, the next owner knows which run
- * to fail as poison (crash-marks.ts).
+ * Decides when the runs that were lost twice may start. They wait until the node has been free of crashes for a minute,
+ * so that an unrelated crash loop is not blamed on them. They then start one at a time, with handlers served
+ * round-robin. A run that has waited too long starts without isolation. Waiting runs use no worker capacity.
  *
- * Waiting runs use no worker capacity. Handlers are served round-robin, so that a handler with many suspects does not
- * delay the others.
- *
- * Invariant: a process executes at most one run that is marked as quarantined. Tested by
- * test/engine/runs/quarantine.test.ts.
+ * Invariant: a process executes at most one isolated run, even if it works for several owners. An owner takes its own
+ * slot before it asks its peers, so at least one of two competing owners sees the other. Tested by
+ * test/engine/runs/quarantine.test.ts and test/engine/mesh/false-poison.long.test.ts.
  */
 
 import type { Clock, Timer } from '../../ports/clock.ts'
+import type { Random } from '../../ports/random.ts'
 import type { GateDecision } from '../dispatch/due-run.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 
 interface QuarantineParts {
-  readonly clock: Pick<Clock, 'monotonic' | 'setTimer' | 'defer'>
-  /** Journals the run's start and calls back once it is committed. Passes false if the run cannot start. */
-  readonly claim: (run: LiveRun, done: (mayStart: boolean) => void) => void
+  readonly clock: Pick<Clock, 'now' | 'setTimer' | 'defer'>
+  readonly random: Pick<Random, 'float'>
+  /** Returns true if the node has been free of crashes for long enough. */
+  readonly isStable: () => boolean
+  /** Reports whether `conflictsWith` is true on any other node. */
+  readonly askPeers: (isRemote: boolean, done: (hasConflict: boolean) => void) => void
+  /** Returns false if the run has changed while it waited, and must not start. */
+  readonly mayStart: (run: LiveRun) => boolean
+  /** Journals the run's start, and calls back once it is committed. Passes false if the run cannot start. */
+  readonly claim: (run: LiveRun, isIsolated: boolean, done: (mayStart: boolean) => void) => void
   /** Calls back once the latest change of the record is committed. */
   readonly committed: (record: LiveRecord, done: () => void) => void
-  /** Journals that the run is no longer a suspect. */
-  readonly cleared: (run: LiveRun) => void
+  /** Journals that the isolated run is not to be blamed for a crash. */
+  readonly withdrawBlame: () => void
   /** Schedules a dispatch of the runs that were released. */
   readonly requestTurnEnd: () => void
 }
@@ -31,114 +36,159 @@ interface WaitingRun {
   readonly run: LiveRun
   /** The run's handle when it began to wait. A different handle means that the run has been withdrawn. */
   readonly handle: number
+  /** When the run starts even without isolation, in epoch ms. */
+  readonly deadlineAt: number
   readonly done: (mayStart: GateDecision) => void
 }
 
-interface QuarantinedRun extends Pick<WaitingRun, 'run' | 'done'> {
-  readonly ms: number
-  /** True once the attempt has ended or has survived its isolation period. */
+interface IsolatedRun extends WaitingRun {
+  /** True if the worker is in another process, which other owners may also use. */
+  readonly isRemote: boolean
+  readonly wasOverdue: boolean
+  /** True once the attempt has ended or has survived. */
   isOver: boolean
-  /** When the run's share of TOTAL_QUARANTINE_MS expires, in monotonic ms. */
-  until: number
 }
 
+export const QUARANTINE_WAIT_MS_MAX = 600_000
 /**
- * The total isolation time, divided among the waiting runs. A higher value catches slow crashes even when many runs are
- * suspects.
+ * Deadlines are rounded down to a multiple of this time. Otherwise, poison runs with different deadlines could crash a
+ * node every minute, and none of them would ever be isolated.
  */
-const TOTAL_QUARANTINE_MS = 60_000
-
-/**
- * How long a worker has to invoke the handler before the isolation period starts anyway. This keeps a hung worker from
- * blocking other runs.
- */
-const HANDLER_START_TIMEOUT_MS = 3000
+const DEADLINE_STEP_MS = QUARANTINE_WAIT_MS_MAX / 2
+/** The mean interval between checks of the waiting runs. It is randomized, so that competing owners do not collide again. */
+const CHECK_INTERVAL_MS = 1000
 
 export class Quarantine {
   readonly #parts: QuarantineParts
   #waiting: WaitingRun[] = []
-  /** The run that is currently isolated or about to start. */
-  #current: QuarantinedRun | undefined
+  /** The run that is isolated or about to start. */
+  #current: IsolatedRun | undefined
   #startCount = 0
   /** The value of `#startCount` at each handler's latest start. */
   readonly #lastStartByHandler = new Map<string, number>()
-  #isPaused = false
-  #isStopped = false
+  #isClosed = false
   #timer: Timer | undefined
-  /** The deadline by which all waiting runs should have started, in monotonic ms. */
-  #startAllByDeadline = 0
 
   constructor(parts: QuarantineParts) {
     this.#parts = parts
   }
 
-  get waiting(): number {
-    return this.#waiting.length
+  get isEmpty(): boolean {
+    return this.#waiting.length === 0 && this.#current === undefined
   }
 
-  /**
-   * Called when a worker is available for the run. `done` receives whether the run starts or waits. `ms` is the
-   * isolation period.
-   */
-  enter(run: LiveRun, ms: number, done: (mayStart: GateDecision) => void): void {
-    if (this.#isPaused) return done(false)
-    if (this.#current === undefined) {
-      if (this.#waiting.length === 0)
-        this.#startAllByDeadline = this.#parts.clock.monotonic() + TOTAL_QUARANTINE_MS
-      return this.#begin({ run, ms, done, isOver: false, until: this.#startAllByDeadline })
-    }
-    this.#waiting.push({ run, handle: run.handle, done })
-    done('later')
+  get isolatedRun(): LiveRun | undefined {
+    return this.#current?.run
   }
 
-  /** Starts the isolation period, because the worker has invoked the handler. */
-  onHandlerStarted(run: LiveRun): void {
-    const current = this.#current
-    if (current?.run === run) this.#endIsolationAfter(current, current.ms)
+  /** Returns true if a run that another node wants to isolate could share a process with a suspect of this node. */
+  conflictsWith(isRemote: boolean): boolean {
+    return isRemote ? !this.#isFree : this.#current?.isRemote === true
+  }
+
+  /** Called when a worker is available for the run. `done` receives whether the run starts or waits. */
+  enter(run: LiveRun, waitingSince: number, isRemote: boolean, done: (mayStart: GateDecision) => void): void {
+    const deadlineAt =
+      Math.floor((waitingSince + QUARANTINE_WAIT_MS_MAX) / DEADLINE_STEP_MS) * DEADLINE_STEP_MS
+    const entry = { run, handle: run.handle, deadlineAt, done }
+    if (this.#isFree) this.#isolate({ ...entry, isRemote, wasOverdue: this.#isOverdue(entry), isOver: false })
+    else this.#waitUntilDeadline(entry)
+    this.#scheduleCheck()
   }
 
   /** Frees the quarantine for the next run once this run's latest change is committed. */
   release(run: LiveRun): void {
     const current = this.#current
-    // The run may have been released from the waiting list without starting.
-    if (current === undefined) return this.#admitNext()
-    if (current.run !== run || current.isOver) return
+    if (current?.run !== run || current.isOver) return
     current.isOver = true
-    this.#timer?.cancel()
-    this.#parts.clock.defer(() => this.#parts.committed(run.record, () => this.#free()))
+    this.#parts.clock.defer(() =>
+      this.#parts.committed(run.record, () => {
+        this.#current = undefined
+        this.#admitNext(new Set())
+      }),
+    )
   }
 
   /** Rejects the waiting runs and admits no more. */
   pause(): void {
-    this.#isPaused = true
+    this.stop()
     for (const { done } of this.#waiting.splice(0)) done(false)
   }
 
   stop(): void {
-    this.#isStopped = true
+    this.#isClosed = true
     this.#timer?.cancel()
   }
 
-  #admitNext(): void {
-    if (this.#waiting.length > 0) this.#tryNextQueue(new Set())
+  get #isFree(): boolean {
+    return this.#current === undefined && !this.#isClosed && this.#parts.isStable()
+  }
+
+  #isOverdue({ deadlineAt }: WaitingRun): boolean {
+    const leftMs = deadlineAt - this.#parts.clock.now()
+    // A distant deadline means that the clock was set back.
+    return leftMs <= 0 || leftMs > QUARANTINE_WAIT_MS_MAX + DEADLINE_STEP_MS
+  }
+
+  #isolate(current: IsolatedRun): void {
+    const { askPeers, claim, isStable } = this.#parts
+    const { run, isRemote, done } = current
+    this.#current = current
+    askPeers(isRemote, hasConflict => {
+      if (current.isOver) return done(false)
+      if (hasConflict || this.#isClosed || !isStable()) {
+        this.#current = undefined
+        return this.#waitUntilDeadline(current)
+      }
+      this.#lastStartByHandler.set(run.name, ++this.#startCount)
+      claim(run, true, done)
+    })
+  }
+
+  #waitUntilDeadline(entry: WaitingRun): void {
+    if (this.#isClosed) return entry.done(false)
+    if (this.#isOverdue(entry)) return this.#parts.claim(entry.run, false, entry.done)
+    this.#waiting.push(entry)
+    entry.done('later')
+  }
+
+  #scheduleCheck(): void {
+    if (this.#timer !== undefined || this.#isClosed) return
+    if (this.isEmpty) return this.#lastStartByHandler.clear()
+    const { clock, random } = this.#parts
+    this.#timer = clock.setTimer(CHECK_INTERVAL_MS * (0.5 + random.float()), () => {
+      this.#timer = undefined
+      this.#check()
+      this.#scheduleCheck()
+    })
+  }
+
+  #check(): void {
+    const { mayStart, requestTurnEnd, withdrawBlame } = this.#parts
+    const current = this.#current
+    // The other suspects of the same crash start now, also those of other owners.
+    if (current !== undefined && !current.wasOverdue && this.#isOverdue(current)) withdrawBlame()
+    for (const entry of this.#waiting.splice(0)) {
+      if (entry.run.handle !== entry.handle || !mayStart(entry.run)) entry.done(false)
+      else if (this.#isOverdue(entry)) entry.done(true)
+      else this.#waiting.push(entry)
+    }
+    this.#admitNext(new Set())
+    requestTurnEnd()
   }
 
   /**
    * Dispatches the first waiting run of the least recently served handler. That handler may lack a free worker, or the
    * run's tenant may be at its limit. Another handler or tenant is then tried in the next event loop iteration.
    */
-  #tryNextQueue(triedQueues: Set<string>): void {
-    const withdrawn = this.#waiting.filter(({ run, handle }) => run.handle !== handle)
-    const next = this.#nextWaitingRun(triedQueues)
-    this.#waiting = this.#waiting.filter(each => each !== next && each.run.handle === each.handle)
-    for (const { done } of withdrawn) done(false)
-    this.#parts.requestTurnEnd()
+  #admitNext(triedQueues: Set<string>): void {
+    const next = this.#isFree ? this.#nextWaitingRun(triedQueues) : undefined
     if (next === undefined) return
+    this.#waiting = this.#waiting.filter(each => each !== next)
     triedQueues.add(queueKeyOf(next.run))
+    this.#parts.requestTurnEnd()
     next.done(true)
-    this.#parts.clock.defer(() => {
-      if (this.#current === undefined && !this.#isStopped) this.#tryNextQueue(triedQueues)
-    })
+    this.#parts.clock.defer(() => this.#admitNext(triedQueues))
   }
 
   #nextWaitingRun(triedQueues: ReadonlySet<string>): WaitingRun | undefined {
@@ -150,36 +200,6 @@ export class Quarantine {
       if (next === undefined || lastStartOf(each) < lastStartOf(next)) next = each
     }
     return next
-  }
-
-  #begin(current: QuarantinedRun): void {
-    this.#current = current
-    this.#lastStartByHandler.set(current.run.name, ++this.#startCount)
-    this.#parts.claim(current.run, mayStart => {
-      current.done(mayStart)
-      if (current.isOver || this.#isStopped) return
-      if (!mayStart) return this.#free()
-      const { clock } = this.#parts
-      const now = clock.monotonic()
-      current.until = now + Math.max(0, this.#startAllByDeadline - now) / (this.#waiting.length + 1)
-      this.#endIsolationAfter(current, HANDLER_START_TIMEOUT_MS + current.ms)
-    })
-  }
-
-  #endIsolationAfter(current: QuarantinedRun, ms: number): void {
-    if (current.isOver || this.#isStopped) return
-    const { clock, cleared } = this.#parts
-    this.#timer?.cancel()
-    this.#timer = clock.setTimer(Math.max(0, Math.min(ms, current.until - clock.monotonic())), () => {
-      cleared(current.run)
-      this.release(current.run)
-    })
-  }
-
-  #free(): void {
-    this.#current = undefined
-    if (this.#waiting.length === 0) this.#lastStartByHandler.clear()
-    this.#admitNext()
   }
 }
 

@@ -15,13 +15,7 @@ import { isRunEnd, type RunEnd } from '../../model/task/states.ts'
 import { RECORD_BYTES_MAX } from '../../model/task/steps/chunks.ts'
 import { progressNote, storeAttemptStart } from '../../model/task/steps/continuation.ts'
 import { STEP_ENTRY_DEFAULTS, type StepEntry } from '../../model/task/steps/entries.ts'
-import {
-  NOTE,
-  noteEntry,
-  noteOf,
-  type ReplayMismatch,
-  replayMismatchOf,
-} from '../../model/task/steps/notes.ts'
+import { NOTE, noteOf, type ReplayMismatch, replayMismatchOf } from '../../model/task/steps/notes.ts'
 import { receiptOf } from '../../model/task/steps/receipts.ts'
 import { Steps } from '../../model/task/steps.ts'
 import { requeue, suspend, wakeRun } from '../../model/task/transitions.ts'
@@ -317,17 +311,6 @@ export class StepRecorder {
     // The resumed start must be journaled, even though the attempt keeps its number.
     run.journaledAttempts = run.attempt
     return true
-  }
-
-  /**
-   * Called when an attempt is lost. Counts the attempts in this retry round since the last lost attempt that completed
-   * a step.
-   */
-  attemptsWithoutProgress(run: LiveRun): number {
-    const { steps, attempt, roundAttempts } = run
-    if (steps === undefined) return roundAttempts
-    if (madeProgress(run)) steps.add(noteEntry(steps, NOTE.lost, attempt))
-    return Math.min(roundAttempts, attempt - (noteOf<number>(steps, NOTE.lost) ?? 0))
   }
 
   /**

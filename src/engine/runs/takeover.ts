@@ -5,8 +5,7 @@
  *   be running is watched until it ends or that node is gone.
  * - When a range is released, queued runs are withdrawn and unwritten starts are journaled for the next owner. Running
  *   attempts continue, and this node writes their outcomes (docs/internals/replication.md, rules 4 and 15).
- * - When a remote change arrives, local attempts of runs that ended elsewhere are aborted. An attempt continues if its
- *   run failed only because the attempt was presumed lost (surviving-attempts.ts).
+ * - When a remote change arrives, local attempts of runs that ended elsewhere are aborted.
  * - Attempts that the previous engine detached during a graceful shutdown resume here once their nodes report them
  *   (docs/internals/failover.md, K5 to K7). Attempts on clients also resume after a crash, even if their start was
  *   never journaled (engine/dispatch/attempt-reconciler.ts).
@@ -17,21 +16,23 @@ import { isRunEnd } from '../../model/task/states.ts'
 import { returnUnstarted } from '../../model/task/transitions.ts'
 import { fenceText, START_PREFIX_BYTES } from '../../model/task/versions.ts'
 import { attemptName } from '../../model/wire/worker-protocol.ts'
+import type { MemberView } from '../../protocols/membership/view.ts'
 import { ATTEMPT_REPORT_TIMEOUT_MS, type AttemptReconciler } from '../dispatch/attempt-reconciler.ts'
 import type { Dispatcher, RunDispatcher } from '../dispatch/dispatcher.ts'
 import type { DueRun } from '../dispatch/due-run.ts'
+import type { Workers } from '../dispatch/workers.ts'
 import type { ApplyResult } from '../store/change-applier.ts'
 import type { EngineContext } from './context.ts'
-import type { CrashSuspectTracker } from './crash-recovery.ts'
+import type { CrashSuspectTracker } from './crash-tracker.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import { continueRunning, type LiveRecord, type LiveRun } from './live-run.ts'
 import { nextAttemptAt, type RecordCache } from './record-cache.ts'
 import type { AttemptHandover } from './strict/attempt-handover.ts'
-import { SurvivingAttempts } from './surviving-attempts.ts'
 
 export interface TakeoverParts extends EngineContext {
   readonly lifecycle: Lifecycle
-  readonly dispatcher: RunDispatcher<LiveRun> & Pick<Dispatcher<LiveRun>, 'resume'>
+  readonly dispatcher: RunDispatcher<LiveRun> &
+    Pick<Dispatcher<LiveRun>, 'resume'> & { readonly workers: Pick<Workers<DueRun>, 'setUnreachable'> }
   readonly reconciler: Pick<AttemptReconciler<DueRun>, 'isEmpty' | 'take' | 'awaits' | 'requery'>
   /** Returns the runs that this node has dispatched to workers. */
   readonly running: () => LiveRun[]
@@ -49,7 +50,6 @@ const NO_RANGES: readonly number[] = []
 
 export class Takeover {
   readonly #parts: TakeoverParts
-  readonly #survivingAttempts: SurvivingAttempts
   /**
    * The records that other nodes changed in this turn. The value is true if the owner must journal the schedule
    * position.
@@ -67,7 +67,6 @@ export class Takeover {
 
   constructor(parts: TakeoverParts) {
     this.#parts = parts
-    this.#survivingAttempts = new SurvivingAttempts(parts)
   }
 
   /** The number of attempts that may be running elsewhere and are being watched. */
@@ -89,8 +88,13 @@ export class Takeover {
     this.#parts.lifecycle.writer.writeRunning(this.#parts.running())
   }
 
-  /** Queries the clients again after a membership change, because they may hold a failed engine's attempts. */
-  viewChanged(): void {
+  /** Stops using unreachable members' workers, and queries the clients again, because they may hold a failed engine's attempts. */
+  viewChanged({ stores }: MemberView): void {
+    // A node that has replaced its data is listed twice.
+    const live = new Set(stores.flatMap(({ node, state }) => (state === 'live' ? node : [])))
+    this.#parts.dispatcher.workers.setUnreachable(
+      stores.flatMap(({ node, state }) => (state === 'away' && !live.has(node) ? node : [])),
+    )
     this.#parts.reconciler.requery()
   }
 
@@ -179,7 +183,6 @@ export class Takeover {
       this.#overdueRecordByRange.delete(range)
       possibleStarts.acquired(range)
     }
-    this.#survivingAttempts.endTurn()
     lifecycle.attempts.heldOutcomes.releaseResolved()
     for (const run of this.#continuedAttempts.splice(0))
       if (run.place === 'sent' && !run.isFenced && !run.record.gone) lifecycle.writer.writeRun(run)
@@ -201,13 +204,12 @@ export class Takeover {
   }
 
   /** Called after a change or a copied record from another node has been merged. */
-  applied({ record, before, ended, forgotten, hasUnwrittenTimes, pausedBefore }: ApplyResult<LiveRun>): void {
+  applied({ record, before, ended, forgotten, hasUnwrittenTimes }: ApplyResult<LiveRun>): void {
     const { endedElsewhere, lifecycle } = this.#parts
     if (before !== undefined && before !== record) this.recordDropped(before)
     if (record === undefined) return
     const { range } = record
     this.#parts.handover()?.changed(record)
-    this.#survivingAttempts.merged(record, ended, pausedBefore)
     for (const run of record.runs) {
       if (run.isFenced) this.#parts.ownership().noticeFence(range, run.fence)
       if (run.place === 'idle') continue

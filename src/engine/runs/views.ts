@@ -36,6 +36,7 @@ import type { RunNotes } from '../store/history/attempt-notes.ts'
 import type { EndedRun } from '../store/history/ended-run.ts'
 import type { HistoryRun } from '../store/history/history-format.ts'
 import { taskStateOf } from '../store/history/recent-results.ts'
+import { type MarkedError, withoutCrashMark } from './crash-marks.ts'
 import { isPostponed, type LiveRecord, type LiveRun } from './live-run.ts'
 import { progressFields } from './progress-rate.ts'
 
@@ -168,7 +169,8 @@ function viewOf(task: string, name: string, id: string, run: Run, meta: string |
   const rollbackTask = noteOf<string>(run.steps, NOTE.rollback)
   const hold = replayMismatchOf(run) ?? mismatchBeingRechecked(run)
   const backfillOf = backfillSourceOf(task)
-  const body = run.body.length === 0 ? undefined : parseStoredJson(run.body)
+  const stored = run.body.length === 0 ? undefined : parseStoredJson(run.body)
+  const body = ended ? stored : withoutCrashMark(stored as MarkedError | undefined)
   return {
     id,
     task,

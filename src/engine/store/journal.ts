@@ -142,8 +142,6 @@ export class Journal {
   #lazyChangeCount = 0
   #lazyUntil = 0
   readonly #lazyCommitTimer: EarliestTimer
-  /** While this is set, no write starts before this time, in monotonic ms. */
-  #pausedUntil: number | undefined
   #seq: number
   #syncedSeq: number
   #segment: JournalSegment
@@ -362,25 +360,12 @@ export class Journal {
     this.#lazyUntil = Number.NEGATIVE_INFINITY
   }
 
-  /** Starts no write for `ms`, or until `resumeWrites` is called. Changes appended meanwhile are still sent to peers. */
-  pauseWrites(ms: number): void {
-    this.#pausedUntil = this.#clock.monotonic() + ms
-  }
-
-  resumeWrites(): void {
-    this.#pausedUntil = undefined
-  }
-
   /** Starts a commit if there are changes and no commit is in flight. */
   flush(): void {
     if (this.#fatalError !== undefined) return
     const { blobBytesMax = Number.POSITIVE_INFINITY } = this.#options
     if (this.#uncommittedCount > 0 && this.#out.position >= blobBytesMax) this.#queuedBlobs.push(this.#seal())
     if (this.#isWriting) return
-    if (this.#pausedUntil !== undefined) {
-      if (this.#clock.monotonic() < this.#pausedUntil) return this.#lazyCommitTimer.fireBy(this.#pausedUntil)
-      this.resumeWrites()
-    }
     const queued = this.#queuedBlobs.shift()
     if (queued !== undefined) return this.#write(queued)
     if (this.isLazy) return this.#lazyCommitTimer.fireBy(this.#lazyUntil)

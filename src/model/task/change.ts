@@ -74,7 +74,7 @@ const STATE_MASK = 15
 const HAS_STEPS = 15
 /** Follows HAS_STEPS instead of the real state when the change carries only the run's new steps. */
 const STEPS_ONLY = 255
-const RETRIED_MANUALLY_FLAG = 16
+const RETRY_COUNTS_FLAG = 16
 const REQUEUED_FLAG = 32
 const OTHER_VERSION_FLAG = 64
 const MANUAL_RUN_FLAG = 128
@@ -419,10 +419,11 @@ export function writeRunState(out: ByteWriter, run: Run, actors?: ActorCodec, wi
   const version = actors === undefined ? undefined : run.version
   const { steps } = run
   const state = RUN_STATES.indexOf(run.state)
+  const hasRetryCounts = run.retryRound > 0 || run.earlierAttempts > 0
   out.u8(
     (steps === undefined ? state : HAS_STEPS) |
       (run.manual ? MANUAL_RUN_FLAG : 0) |
-      (run.retryRound > 0 ? RETRIED_MANUALLY_FLAG : 0) |
+      (hasRetryCounts ? RETRY_COUNTS_FLAG : 0) |
       (run.returned > 0 ? REQUEUED_FLAG : 0) |
       (version === undefined ? 0 : OTHER_VERSION_FLAG),
   )
@@ -433,7 +434,7 @@ export function writeRunState(out: ByteWriter, run: Run, actors?: ActorCodec, wi
   out.f64(run.startedAt)
   out.f64(run.state === 'retrying' || run.state === 'waiting' ? run.retryAt : run.endedAt)
   out.lenBytes(run.body)
-  if (run.retryRound > 0) {
+  if (hasRetryCounts) {
     out.varuint(run.retryRound)
     out.varuint(run.earlierAttempts)
   }
@@ -473,7 +474,7 @@ function readRunState<R extends Run>(
   if (bodyLength > BODY_BYTES_MAX)
     throw new CorruptBytes(`length ${bodyLength} exceeds the limit of ${BODY_BYTES_MAX}`)
   if (bodyLength > 0) run.body = reader.bytes(bodyLength)
-  if ((bits & RETRIED_MANUALLY_FLAG) !== 0) {
+  if ((bits & RETRY_COUNTS_FLAG) !== 0) {
     run.retryRound = reader.varuint()
     run.earlierAttempts = reader.varuint()
   }

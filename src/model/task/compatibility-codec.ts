@@ -40,10 +40,10 @@ export function decodeHandlerName(name: string): string {
   return name.endsWith(RESERVED_NAME_SUFFIX) ? name.slice(0, -RESERVED_NAME_SUFFIX.length) : name
 }
 
-// --- Crash marks record that a run is suspected of crashing its worker (engine/runs/crash-marks.ts). The mark is
-// stored in the run's `fence` field, which at-least-once runs do not otherwise use.
+// --- A run that failed as poison has this value in its `fence` field, which at-least-once runs do not otherwise use.
+// Version 0.4.0 and earlier also store 1 there for a suspect. That value is ignored.
 
-export const CRASH_MARK = { none: 0, isolated: 1, poison: 2 } as const
+export const POISON_FENCE = 2
 
 // --- The `retry` call has three names on the wire. Version 0.3.0 ignores the call's options under the name `retry`.
 

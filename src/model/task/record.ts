@@ -43,7 +43,7 @@ export class Run {
   attempt = 0
   /** How many times the run has been retried manually after a permanent failure. */
   retryRound = 0
-  /** The number of attempts made before the current retry round. */
+  /** The number of attempts that were lost, or were made before the current retry round. */
   earlierAttempts = 0
   /**
    * The number of recorded starts that do not count toward the retry limit. A start does not count if the worker handed
@@ -77,7 +77,7 @@ export class Run {
     this.fence = 0
   }
 
-  /** Attempts of the current retry round. */
+  /** The attempts that count toward the retry limit. */
   get roundAttempts(): number {
     return this.attempt - this.earlierAttempts
   }

@@ -63,9 +63,16 @@ export function startAttempt(run: Run, at: number): void {
   run.startedAt = run.steps?.attemptStartedAt || at
 }
 
-/** Queues the run again, because its retry is due or its attempt was lost. */
+/** Queues the run again, for example because its retry is due. */
 export function requeue(run: Run): void {
   setRunState(run, 'queued')
+}
+
+/** Requeues a run whose attempt was lost. The attempt keeps its number, but does not count toward the retry limit. */
+export function requeueLost(run: Run, error: Uint8Array): void {
+  setRunState(run, 'queued')
+  run.earlierAttempts = Math.min(run.attempt, run.earlierAttempts + 1)
+  run.body = error
 }
 
 /** Requeues a run that a worker returned without starting it. The attempt does not count toward the retry limit. */

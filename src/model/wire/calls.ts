@@ -395,8 +395,7 @@ export const CALLS = {
    * Returns the node's wall clock in epoch ms and its display name. `group` is null until the node belongs to a mesh.
    */
   clock: defineNodeCall(
-    // A caller that has restarted after a crash names its member ID and the boot that crashed.
-    { store: optional(isString), crashedBoot: optional(isNumber) },
+    {},
     answer<{
       now: number
       /** True if a majority of the measured clocks agree with this node's clock. Older versions omit it. */
@@ -406,10 +405,10 @@ export const CALLS = {
       capabilities?: readonly string[]
       name?: string | undefined
       freeze?: FreezeState | 'unheard'
-      /** How many ms ago this node saw `crashedBoot` become unreachable. Omitted if it did not, and by older versions. */
-      outageAgeMs?: number | undefined
     }>(),
   ),
+  /** Asks whether the caller must wait before it isolates a run. `isRemote` is true if the run's worker is in another process. */
+  quarantine: defineNodeCall({ isRemote: isBoolean }, answer<{ hasConflict: boolean }>()),
   /** Sends the caller's freeze state, and returns the receiver's state after merging. */
   'freeze-state': defineNodeCall({ state: optional(isFreezeState) }, answer<NodeFreeze>()),
   /** Returns what this node knows about a task. The task's owner sends this call. */
@@ -901,7 +900,6 @@ export interface PeerCalls {
 /** Handles the calls that need a mesh. */
 export interface MeshCalls {
   readonly isClockConfirmed: boolean
-  readonly membership: { outageAgeMs(store: string, boot: number): number | undefined }
   readonly capabilities: { lacks(node: string, capability: Capability): boolean }
   /** The Raft voters known to this node, or undefined if it has not joined a mesh. */
   readonly voters: KnownVoters | undefined

@@ -25,6 +25,8 @@ export const CAPABILITIES = [
   'content-check',
   // The node reads delta-encoded version vectors.
   'vector-deltas',
+  // The node reports whether it is isolating a run that is suspected of a crash.
+  'quarantine',
 ] as const
 
 export type Capability = (typeof CAPABILITIES)[number]

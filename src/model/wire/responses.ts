@@ -214,6 +214,7 @@ export const RESPONSES = {
     handedOut: number,
     runs: STRINGS,
   }),
+  quarantine: object({ hasConflict: boolean }),
   'queue-load': object({
     node: string,
     lanes: list(object({ ...QUEUE_FIELDS, priority: number, count: integer })),
@@ -245,4 +246,5 @@ export const REQUIRED_CAPABILITIES: { readonly [M in PeerMethod]?: Capability } 
   'audit-offer': 'audit-log',
   'audit-copy': 'audit-log',
   'queue-load': 'queue-load',
+  quarantine: 'quarantine',
 }

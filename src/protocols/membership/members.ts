@@ -18,7 +18,7 @@ import { GossipQueue } from './gossip-queue.ts'
 import { COUNTER_MAX, encodeGossipUpdate, type GossipUpdate } from './member-codec.ts'
 import { UPDATES_PER_FRAME_MAX } from './messages.ts'
 import type { MembershipOptions, MembershipSelf } from './options.ts'
-import type { MembershipDisk, Outage, StoredMember } from './persistence.ts'
+import type { MembershipDisk, StoredMember } from './persistence.ts'
 import { checkRollback, type StartClaim, type StartHistory, withJournalSeq } from './rollback-check.ts'
 import { Roster } from './roster.ts'
 import { crashWitnessesWanted, delayUntilGoneMs, type Timings, transmissionsMax } from './timings.ts'
@@ -28,8 +28,6 @@ interface MembersActions
   extends Pick<DetectorActions, 'helpers' | 'ping' | 'pingThrough' | 'nack' | 'ackIndirectly'> {
   /** Returns the monotonic time in ms. */
   now(): number
-  /** Returns the time in epoch ms. */
-  wallNow(): number
   /** The view may have changed. */
   changed(): void
   /** Called when a gossip update is queued. */
@@ -65,8 +63,8 @@ export class Members {
   readonly #unsavedMembers = new Set<StoreId>()
   /** The time at which this node first saw each member as `away`. */
   readonly #awaySince = new Map<StoreId, number>()
-  /** Each member's latest outage. It remains after the member restarts, so that the member can ask for it. */
-  readonly #outages = new Map<StoreId, Outage>()
+  /** The unreachable members whose crash had a witness. */
+  readonly #crashed = new Set<StoreId>()
   #ownRecord: MemberRecord
   #changedAt: number
 
@@ -118,11 +116,10 @@ export class Members {
 
   /** Restores the persisted members without gossiping them. */
   load(members: ReadonlyMap<StoreId, StoredMember>, now: number): void {
-    for (const [store, { record, memory, removed, outage }] of members) {
+    for (const [store, { record, memory, removed }] of members) {
       if (removed) this.roster.remove(store)
       if (memory !== undefined) this.#startHistories.set(store, memory)
       if (record === undefined || removed) continue
-      if (outage !== undefined) this.#outages.set(store, outage)
       // If this node previously ran under another member ID, mark that member as unreachable (`away`). Peers may not
       // know its last boot, and would mistake a live record for a restart.
       const isFormer = record.node === this.#ownRecord.node && store !== this.#ownRecord.store
@@ -167,7 +164,9 @@ export class Members {
     if (before !== undefined && after.boot > before.boot) this.crash.forget(after.store)
     if (after.state !== 'away') this.#awaySince.delete(after.store)
     else if (before?.state !== 'away') this.#awaySince.set(after.store, this.#actions.now())
-    this.#trackOutage(after)
+    if (after.state === 'live' || after.boot !== before?.boot) this.#crashed.delete(after.store)
+    else if (this.crash.witnesses(after.store, after.boot, this.#actions.now()) > 0)
+      this.#crashed.add(after.store)
     this.#updates.delete(crashKey(after.store, this.#deps.self.store))
     if (before === undefined || after.boot > before.boot) {
       this.#save(after.store)
@@ -180,16 +179,8 @@ export class Members {
     return true
   }
 
-  #trackOutage({ store, boot, state }: MemberRecord): void {
-    const isKnown = this.#outages.get(store)?.boot === boot
-    if (state === 'live' && isKnown) this.#outages.delete(store)
-    else if (state !== 'live' && !isKnown) this.#outages.set(store, { boot, at: this.#actions.wallNow() })
-  }
-
-  /** Returns how many ms ago this node saw that boot of the member become unreachable, or undefined if it did not. */
-  outageAgeMs(store: StoreId, boot: number): number | undefined {
-    const outage = this.#outages.get(store)
-    return outage?.boot === boot ? this.#actions.wallNow() - outage.at : undefined
+  hasCrashed(store: StoreId): boolean {
+    return this.#crashed.has(store)
   }
 
   /**
@@ -205,7 +196,7 @@ export class Members {
     this.crash.forget(store)
     this.#startHistories.delete(store)
     this.#awaySince.delete(store)
-    this.#outages.delete(store)
+    this.#crashed.delete(store)
     this.#unsavedMembers.delete(store)
     this.#updates.delete(recordKey(store))
     this.#deps.disk.putMember(store, { record: undefined, memory: undefined, removed: true })
@@ -365,7 +356,7 @@ export class Members {
     } else if (record.state === 'live') {
       if (this.crash.vote(store, update.boot, update.voter, now)) this.#announceCrash(record, now)
       else this.#markAwayIfCrashConfirmed(record, now)
-    }
+    } else this.#crashed.add(store)
   }
 
   /** Announces this node's crash vote immediately, because a second witness is usually required. */
@@ -396,8 +387,8 @@ export class Members {
     const now = this.roster.get(record.store)
     if (now === undefined || now.state !== 'live') return
     if (now.boot !== record.boot || now.incarnation !== record.incarnation) return
-    this.crash.forget(record.store)
     this.merge({ ...now, state: 'away' })
+    this.crash.forget(record.store)
   }
 
   #gossipOwnSuspicion(record: MemberRecord): void {
@@ -472,7 +463,6 @@ export class Members {
       record: this.roster.get(store),
       memory: this.#startHistories.get(store),
       removed: false,
-      outage: this.#outages.get(store),
     })
   }
 

@@ -233,9 +233,9 @@ export class Membership {
     return this.#members?.roster.isRemoved(store) === true
   }
 
-  /** Returns how many ms ago this node saw that boot of the member become unreachable, or undefined if it did not. */
-  outageAgeMs(store: StoreId, boot: number): number | undefined {
-    return this.#members?.outageAgeMs(store, boot)
+  /** Returns true if the member is unreachable and a node has witnessed its crash. Silence alone is not enough. */
+  hasCrashed(store: StoreId): boolean {
+    return this.#members?.hasCrashed(store) === true
   }
 
   /** Exchanges full states with a member whose messages show a different view. */
@@ -339,7 +339,6 @@ export class Membership {
     const gossip = this.#gossip
     return new Members(deps, own, {
       now: () => this.#now(),
-      wallNow: () => this.#ports.clock.now(),
       changed: () => this.#onViewChanged(),
       updateQueued: () => this.#ticker.reschedule(),
       suspected: store => this.#hostNotifier.later(host => host.suspected(store)),

@@ -4,7 +4,7 @@
  *   vm              the mesh's bootstrap decision
  *   vf              the Paxos acceptor state: promise, accepted value and known new members
  *   vs              this member's latest starts: (store, boot, start ID)
- *   vr<store>       a member's record, known starts and latest outage, or its removal marker
+ *   vr<store>       a member's record and known starts, or its removal marker
  *
  * Each value is checksummed JSON. Writes are batched while another write is in flight (group commit). A message that
  * depends on a write is sent from the commit's callback. A failed write stops the membership protocol.
@@ -25,13 +25,6 @@ export interface StartupRecord {
   readonly startId: string
 }
 
-/** When this node saw one boot of a member become unreachable. */
-export interface Outage {
-  readonly boot: number
-  /** In epoch ms. */
-  readonly at: number
-}
-
 /**
  * The persisted state of one member. `memory` holds its last known startup, and is missing if the member is known only
  * from gossip. `record` is missing if the member only asked to join.
@@ -40,8 +33,6 @@ export interface StoredMember {
   readonly record: MemberRecord | undefined
   readonly memory: StartHistory | undefined
   readonly removed: boolean
-  /** Older versions neither write nor read this field. */
-  readonly outage?: Outage | undefined
 }
 
 interface StoredMembership {
@@ -208,8 +199,8 @@ function memberKey(store: StoreId): Uint8Array {
 }
 
 function parseStoredMember(json: unknown): StoredMember {
-  const { record, memory, removed, outage } = objectOf(json) as Partial<StoredMember>
-  return { record, memory, removed: removed === true, outage }
+  const { record, memory, removed } = objectOf(json) as Partial<StoredMember>
+  return { record, memory, removed: removed === true }
 }
 
 function objectOf(json: unknown): Record<string, unknown> {

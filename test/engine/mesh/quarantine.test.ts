@@ -1,10 +1,8 @@
-/** Tests which runs are quarantined after a node crash, and how the convergence checker treats them. */
+/** Tests which runs are suspects after a node crash. */
 
 import { expect, test } from 'vitest'
-import { findUnconvergedRanges } from '../../../sim/mesh/checkers/convergence.ts'
-import type { Inspection } from '../../../sim/mesh/tasks/task-history.ts'
-import { CrashSuspectTracker } from '../../../src/engine/runs/crash-recovery.ts'
-import { BEGAN_AT, type FixtureNode, MeshFixture, RANGES } from './fixture.ts'
+import { CrashSuspectTracker } from '../../../src/engine/runs/crash-tracker.ts'
+import { BEGAN_AT, type FixtureNode, MeshFixture } from './fixture.ts'
 
 /**
  * Bootstraps the mesh and schedules those of `length` IDs that node 0 owns. That node loses power one second before
@@ -21,39 +19,19 @@ async function dueAtTheDead(bed: MeshFixture, length: number): Promise<string[]>
   return ids
 }
 
-test('replicas differ only in tasks that the owner reports as waiting in quarantine', async () => {
+test('replicas agree while runs wait in quarantine', async () => {
   const bed = new MeshFixture(3)
-  bed.handle('work', (_, node) => node.sleep(1000))
-  const ids = await dueAtTheDead(bed, 200)
-  await bed.advance(2000)
-  await bed.settled()
-
-  const waited = new Set<string>()
-  let apart = new Map<number, string>()
-  for (let look = 0; look < 50; look++) {
-    await bed.advance(600)
-    const [before, inspections] = [apart, await inspect(bed)]
-    apart = findUnconvergedRanges(inspections)
-    // A change may be in transit during one check, so only a repeated difference counts.
-    expect([...apart].filter(([range, why]) => before.get(range) === why)).toEqual([])
-    for (const { waiting } of inspections) for (const id of waiting) waited.add(id)
-  }
-  expect(waited.size).toBeGreaterThan(0)
-  expect(new Set(bed.entered.map(({ task }) => task))).toEqual(new Set(ids))
-  expect((await inspect(bed)).flatMap(({ waiting }) => [...waiting])).toEqual([])
+  bed.handle('work', (_, node) => node.sleep(30_000))
+  await dueAtTheDead(bed, 40)
+  await bed.clock.runUntil(() => bed.entered.length > 0, 30_000)
+  await bed.restart(bed.nodes[0]!)
+  await bed.advance(3000)
+  bed.nodes[1]!.crash()
+  await bed.restart(bed.nodes[1]!)
+  await bed.advance(10_000)
+  expect(bed.up.some(({ engine }) => !engine.execution.recovery.quarantine.isEmpty)).toBe(true)
   await bed.expectConverged()
 })
-
-async function inspect(bed: MeshFixture): Promise<Inspection[]> {
-  const looks = bed.up.flatMap(({ number, engine }) =>
-    Array.from({ length: RANGES }, async (_, range) => ({
-      ...(await engine.mesh!.ranges.inspect(range)),
-      node: number,
-      range,
-    })),
-  )
-  return bed.done(Promise.all(looks))
-}
 
 test('a run may have started on a dead node only if it was due before the failure was detected', () => {
   let now = 1000
@@ -78,7 +56,7 @@ test('a run may have started on a dead node only if it was due before the failur
   expect([999, 1000, 1001, 1060].map(mayHaveBegun)).toEqual([true, true, false, false])
 })
 
-test('a quarantined run that reaches a sleep wakes on time', async () => {
+test('a suspect that reaches a sleep wakes on time', async () => {
   const bed = new MeshFixture(3)
   const lateMs = new Map<string, number>()
   const until = BEGAN_AT + 60_000
@@ -120,3 +98,15 @@ test.each(['restart', 'takeover'])(
     ])
   },
 )
+
+test('an interrupted run is not sent to the unreachable node again', async () => {
+  const bed = new MeshFixture(3)
+  await bed.found()
+  const owner = bed.ownerOf('a')
+  owner.api.handle('work', () => owner.sleep(120_000))
+  await bed.done(owner.api.schedule({ id: 'a', name: 'work' }))
+  await bed.advance(1000)
+  owner.crash({ powerCut: true })
+  await bed.advance(30_000)
+  expect(await bed.call(node => node.runs('a'))).toMatchObject([{ state: 'queued', attempt: 1 }])
+})

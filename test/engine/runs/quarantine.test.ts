@@ -1,15 +1,8 @@
-/** Runs that were active during a crash restart one at a time, so that another crash identifies the cause. */
+/** Runs that were lost twice restart one at a time, so that another crash identifies the cause. */
 
 import { beforeEach, describe, expect, test } from 'vitest'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
-import {
-  isPoison,
-  markAsPoison,
-  quarantineMs,
-  setCrashMark,
-  wasLost,
-  wasLostInQuarantine,
-} from '../../../src/engine/runs/crash-marks.ts'
+import { crashMarkOf, isolationMsAfter, lostError } from '../../../src/engine/runs/crash-marks.ts'
 import type { LiveRun } from '../../../src/engine/runs/live-run.ts'
 import { Quarantine } from '../../../src/engine/runs/quarantine.ts'
 
@@ -17,17 +10,25 @@ describe('Quarantine', () => {
   let clock: VirtualClock
   let quarantine: Quarantine
   let events: string[]
+  let isStable: boolean
+  let hasConflict: boolean
   /** The simulated commit latency. */
   const KEPT_MS = 2
 
   beforeEach(() => {
     clock = new VirtualClock()
     events = []
+    isStable = true
+    hasConflict = false
     quarantine = new Quarantine({
       clock,
-      claim: (run, done) => void clock.setTimer(KEPT_MS, () => done(run.state !== 'cancelled')),
+      random: { float: () => 0.5 },
+      isStable: () => isStable,
+      askPeers: (_, done) => done(hasConflict),
+      mayStart: run => run.state === 'queued',
+      claim: (_run, _isIsolated, done) => void clock.setTimer(KEPT_MS, () => done(true)),
       committed: (_, done) => void clock.setTimer(KEPT_MS, done),
-      cleared: run => events.push(`${nameOf(run)} cleared`),
+      withdrawBlame: () => events.push('blame withdrawn'),
       requestTurnEnd: () => {},
     })
   })
@@ -41,11 +42,11 @@ describe('Quarantine', () => {
   }
 
   /** Submits a run as the dispatcher does. A run that had to wait is submitted again if `isServed` returns true. */
-  function enter(of: LiveRun, ms = 1000, isServed = (): boolean => true): LiveRun {
+  function enter(of: LiveRun, isServed = (): boolean => true, since = clock.now()): LiveRun {
     let isLater = false
-    quarantine.enter(of, ms, go => {
+    quarantine.enter(of, since, false, go => {
       if (go === 'later') isLater = true
-      else if (go && isLater) isServed() && enter(of, ms, isServed)
+      else if (go && isLater) isServed() && enter(of, isServed, since)
       else events.push(`${nameOf(of)} ${go ? 'begins' : 'does not'}`)
     })
     return of
@@ -62,26 +63,22 @@ describe('Quarantine', () => {
     expect(events).toEqual(['a begins', 'b begins'])
   })
 
-  test('clears a run that survives its quarantine period', async () => {
-    const [a] = ['a', 'b'].map(name => enter(run(name)))
-    // The handler starts late, and the period counts only from its start.
-    await clock.advanceBy(2000)
-    quarantine.onHandlerStarted(a as LiveRun)
-    await clock.advanceBy(999)
+  test('waits until the node is stable and no peer has a conflict', async () => {
+    isStable = false
+    enter(run('a'))
+    await clock.advanceBy(5000)
+    isStable = true
+    hasConflict = true
+    await clock.advanceBy(5000)
+    expect(events).toEqual([])
+    hasConflict = false
+    await clock.advanceBy(1100)
     expect(events).toEqual(['a begins'])
-    await clock.advanceBy(KEPT_MS * 2 + 2)
-    expect(events).toEqual(['a begins', 'a cleared', 'b begins'])
-  })
-
-  test('waits at most three seconds for a handler to start', async () => {
-    for (const name of ['a', 'b']) enter(run(name))
-    await clock.advanceBy(3000 + 1000 + KEPT_MS * 3 + 1)
-    expect(events).toEqual(['a begins', 'a cleared', 'b begins'])
   })
 
   test('skips a run whose worker has no capacity', async () => {
     const a = enter(run('a'))
-    enter(run('b', 'busy'), 1000, () => false)
+    enter(run('b', 'busy'), () => false)
     for (const name of ['c', 'd']) enter(run(name))
     quarantine.release(a)
     await clock.advanceBy(100)
@@ -90,7 +87,7 @@ describe('Quarantine', () => {
 
   test('skips a run whose tenant is at its limit', async () => {
     const a = enter(run('a'))
-    enter(Object.assign(run('b'), { tenant: 'throttled' }), 1000, () => false)
+    enter(Object.assign(run('b'), { tenant: 'throttled' }), () => false)
     enter(run('c'))
     quarantine.release(a)
     await clock.advanceBy(100)
@@ -99,7 +96,10 @@ describe('Quarantine', () => {
 
   test('serves handlers round-robin', async () => {
     for (const id of ['a1', 'a2', 'a3', 'b1', 'b2', 'c1']) enter(run(id, id[0]))
-    await clock.advanceBy(60_000)
+    while (quarantine.isolatedRun !== undefined) {
+      quarantine.release(quarantine.isolatedRun)
+      await clock.advanceBy(10)
+    }
     const starts = events.filter(each => each.endsWith('begins')).map(each => each.slice(0, 2))
     expect(starts).toEqual(['a1', 'b1', 'c1', 'a2', 'b2', 'a3'])
   })
@@ -109,15 +109,26 @@ describe('Quarantine', () => {
     b.handle = 0
     ;(c as { state: string }).state = 'cancelled'
     enter(run('d'))
+    await clock.advanceBy(1100)
     quarantine.release(a)
     await clock.advanceBy(100)
     expect(events).toEqual(['a begins', 'b does not', 'c does not', 'd begins'])
   })
 
-  test('starts 3,000 runs within 80 seconds', async () => {
-    for (let i = 0; i < 3000; i++) enter(run(`${i}`), 20_000)
-    await clock.advanceBy(80_000)
+  test('starts 3,000 runs within ten minutes, and then blames none of them', async () => {
+    for (let i = 0; i < 3000; i++) enter(run(`${i}`))
+    await clock.advanceBy(299_000)
+    expect(events).toEqual(['0 begins'])
+    await clock.advanceBy(303_000)
+    expect(events[1]).toBe('blame withdrawn')
     expect(events.filter(each => each.endsWith('begins'))).toHaveLength(3000)
+  })
+
+  test('does not wait for a deadline from before the clock was set back', async () => {
+    isStable = false
+    enter(run('a'), () => true, clock.now() + 3_600_000)
+    await clock.advanceBy(10)
+    expect(events).toEqual(['a begins'])
   })
 
   test('starts no more runs after pause', async () => {
@@ -125,37 +136,31 @@ describe('Quarantine', () => {
     quarantine.pause()
     enter(run('c'))
     await clock.advanceBy(5000)
-    expect(events).toEqual(['b does not', 'c does not', 'a begins', 'a cleared'])
+    expect(events).toEqual(['b does not', 'c does not', 'a begins'])
   })
 })
 
 test.each([
-  [0, 250],
-  [1000, 1750],
-  [20_000, 30_250],
-  [20_001, 3000],
-  [-5, 250],
-])('a run that crashed after %i ms is quarantined for %i ms', (ranMs, ms) => {
-  expect(quarantineMs(ranMs)).toBe(ms)
+  [0, 1000],
+  [20_000, 31_000],
+  [3_600_000, 60_000],
+  [-5, 1000],
+])('a run that crashed after %i ms is isolated for %i ms', (ranMs, ms) => {
+  expect(isolationMsAfter(ranMs)).toBe(ms)
 })
 
-test('only an AttemptLost error marks an attempt as lost', () => {
-  const run = (body: string, fence = 0): LiveRun =>
-    ({ isFenced: false, fence, body: Buffer.from(body) }) as unknown as LiveRun
-  const lost = '{"name":"AttemptLost","message":"","code":"ATTEMPT_LOST"}'
-  expect([wasLost(run(lost)), wasLostInQuarantine(run(lost)), wasLostInQuarantine(run(lost, 1))]).toEqual([
-    true,
-    false,
-    true,
-  ])
-  // A run that is only marked for quarantine has not been lost in it.
-  const alone = run(lost)
-  setCrashMark(alone, true)
-  expect([wasLost(alone), wasLostInQuarantine(alone)]).toEqual([true, false])
-  const aside = run(lost, 1)
-  aside.body = markAsPoison(aside, 'a@1')
-  expect([isPoison(aside), wasLost(aside), wasLostInQuarantine(aside)]).toEqual([true, true, false])
-  const others = ['', '"ATTEMPT_LOST"', '{"name":"BegunAlone"}', '{"code":"ATTEMPT_LOST"', '[]', 'null']
-  for (const text of others)
-    expect([text, wasLost(run(text, 1)), wasLostInQuarantine(run(text, 1))]).toEqual([text, false, false])
+test('only a complete AttemptLost error has a crash mark', () => {
+  const markOf = (body: Uint8Array) => crashMarkOf({ body } as LiveRun)
+  const mark = { stage: 'isolated', losses: 2, workerDeaths: 0 } as const
+  const body = lostError('"\n'.repeat(5000), mark)
+  expect(markOf(body)).toEqual(mark)
+  for (let length = 0; length < body.length; length++)
+    expect(markOf(body.subarray(0, length)).stage).toBe('cleared')
+  const others = [
+    { name: 'AttemptLost', code: 'ATTEMPT_LOST' },
+    { name: 'BegunAlone' },
+    { crashMark: mark },
+    null,
+  ]
+  for (const other of others) expect(markOf(Buffer.from(JSON.stringify(other))).stage).toBe('cleared')
 })

@@ -184,7 +184,7 @@ describe('past-runs', () => {
 })
 
 describe('durability', () => {
-  test('a poison run must be listed, must have been invoked, and needs two crashes', () => {
+  test('a poison run must be listed, must have been invoked, and needs a third crash in isolation', () => {
     const op = oneShot('a', 1000, 20_000)
     for (const node of [0, 1]) history.ends.push({ at: 21_000, node })
     expect(judged(durabilityChecker)).toEqual([expect.stringContaining('was not executed')])
@@ -193,13 +193,17 @@ describe('durability', () => {
     ]
     expect(judged(durabilityChecker)).toEqual([expect.stringContaining('never invoked')])
     ran(op, 20_001, { end: 'killed' })
+    expect(judged(durabilityChecker)).toEqual([expect.stringContaining('after 2 crashes')])
+    history.ends[2] = { at: 50_000, node: 2 }
+    expect(judged(durabilityChecker)).toEqual([expect.stringContaining('none of them in isolation')])
+    history.ends[2] = { at: 82_000, node: 2 }
     expect(judged(durabilityChecker)).toEqual([])
     history.ends[1] = { at: 21_000, node: 1, isOrderly: true }
-    expect(judged(durabilityChecker)).toEqual([expect.stringContaining('after 1 crashes')])
+    expect(judged(durabilityChecker)).toEqual([expect.stringContaining('after 2 crashes')])
     // An earlier crash counts only if it was noticed after the run became due.
     history.ends[1] = { at: 14_000, node: 1 }
     history.views[0] = { at: 15_000, node: 0, view: { stores: [] } as never }
-    expect(judged(durabilityChecker)).toEqual([expect.stringContaining('after 1 crashes')])
+    expect(judged(durabilityChecker)).toEqual([expect.stringContaining('after 2 crashes')])
     history.views[0] = { at: 20_000, node: 0, view: { stores: [] } as never }
     expect(judged(durabilityChecker)).toEqual([])
   })
@@ -211,16 +215,6 @@ describe('durability', () => {
     expect(judged(durabilityChecker)).toEqual([expect.stringContaining('due at 20.000 s')])
     listed('a@20000', 'unknown')
     expect(judged(durabilityChecker)).toEqual([expect.stringContaining('a@5000')])
-  })
-
-  test('a triggered run may lose its last attempt with its worker', () => {
-    const op = oneShot('a', 1000, 900_000)
-    call(tasks.taskLog('a'), 'trigger', 5000, { answer: { run: 'a@5000' } })
-    ran(op, 9000, { instant: 5000, end: 'failed', attempt: DEFAULT_POLICY.retry.max - 1 })
-    listed('a@5000', 'failed')
-    expect(judged(durabilityChecker)).toHaveLength(1)
-    tasks.workerLosses.push({ at: 12_000, node: 0 })
-    expect(judged(durabilityChecker)).toEqual([])
   })
 
   test('rejects an acknowledged task that never started', () => {
@@ -241,11 +235,13 @@ describe('durability', () => {
     expect(judged(durabilityChecker)).toEqual([])
   })
 
-  test('losing the worker during the last attempt finishes the run', () => {
+  test('only the tenth lost attempt finishes a run', () => {
     const op = oneShot('a', 1000, 20_000)
     ran(op, 20_001, { end: 'orphaned', attempt: DEFAULT_POLICY.retry.max - 1 })
     expect(judged(durabilityChecker)).toHaveLength(1)
     ran(op, 22_000, { end: 'orphaned', attempt: DEFAULT_POLICY.retry.max })
+    expect(judged(durabilityChecker)).toHaveLength(1)
+    ran(op, 23_000, { end: 'orphaned', attempt: 10 })
     expect(judged(durabilityChecker)).toEqual([])
   })
 
@@ -414,32 +410,6 @@ describe('durability', () => {
       'a@30001 was triggered manually and acknowledged at 30.005 s, but was not executed',
     ])
     ran(op, 30_010, { instant: 30_001 })
-    expect(judged(durabilityChecker)).toEqual([])
-  })
-
-  test('the last attempt may be lost in transit to a partitioned worker', () => {
-    const policy = { ...DEFAULT_POLICY, retry: { ...DEFAULT_POLICY.retry, max: 3 } }
-    const op = oneShot('a', 1000, 20_000, { spec: spec({ kind: 'at', at: 20_000 }, { policy }) })
-    ran(op, 20_001, { end: 'failed' })
-    strike('bridge', 21_000, 25_000, [0], [1])
-    expect(judged(durabilityChecker)).toHaveLength(1)
-    ran(op, 21_001, { end: 'failed', attempt: 2 })
-    expect(judged(durabilityChecker)).toHaveLength(1)
-    listed('a@20000', 'failed')
-    expect(judged(durabilityChecker)).toEqual([])
-    history.injectedFaults.splice(0)
-    expect(judged(durabilityChecker)).toHaveLength(1)
-  })
-
-  test('each lost worker may consume an attempt that never started', () => {
-    listed('a@20000', 'failed')
-    const policy = { ...DEFAULT_POLICY, retry: { ...DEFAULT_POLICY.retry, max: 3 }, timeoutMs: 1000 }
-    const op = oneShot('a', 1000, 20_000, { spec: spec({ kind: 'at', at: 20_000 }, { policy }) })
-    // The handler kept running after its timeout.
-    ran(op, 20_001, { end: 'orphaned', endedAt: 23_000 })
-    history.ends.push({ at: 22_000, node: 0 })
-    expect(judged(durabilityChecker)).toHaveLength(1)
-    tasks.workerLosses.push({ at: 24_000, node: 1 })
     expect(judged(durabilityChecker)).toEqual([])
   })
 
@@ -1132,15 +1102,6 @@ describe('recurrence', () => {
     listed('a@150000', 'unknown')
     expect(judged(recurrenceChecker)).toHaveLength(1)
     listed('a@100000', 'unknown')
-    expect(judged(recurrenceChecker)).toEqual([])
-  })
-
-  test('the last attempt may have been lost with its worker before its start was seen', () => {
-    listed('a@100000', 'failed')
-    const op = neverCaughtUp(100)
-    ran(op, 180_000, { instant: 100_000, end: 'failed', attempt: DEFAULT_POLICY.retry.max - 1 })
-    expect(judged(recurrenceChecker)).toHaveLength(1)
-    tasks.workerLosses.push({ at: 180_500, node: 0 })
     expect(judged(recurrenceChecker)).toEqual([])
   })
 

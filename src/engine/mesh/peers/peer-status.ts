@@ -11,8 +11,6 @@ import type { PeerLink } from './links.ts'
 
 interface PeerStatusParts extends ClockSkewsParts {
   readonly links: () => Iterable<PeerLink>
-  /** The boot of this member that crashed, if the previous process did not shut down cleanly. */
-  readonly crash?: { readonly store: string; readonly crashedBoot: number } | undefined
   readonly answered: (node: string, status: CallResponses['clock']) => void
   /** Whether this node still needs information that only a peer's status carries. */
   readonly isMissing: () => boolean
@@ -82,7 +80,7 @@ export class PeerStatus {
     if (link.isFull) return
     const { node } = link
     const sentAt = this.clockSkews.beginMeasurement(node)
-    askOnLink(link, { method: 'clock', ...this.#parts.crash }, status => {
+    askOnLink(link, { method: 'clock' }, status => {
       if (status === undefined) return this.clockSkews.cancelMeasurement(node)
       this.#parts.answered(node, status)
       this.clockSkews.endMeasurement(node, sentAt, status.now, status.isConfirmed === true)

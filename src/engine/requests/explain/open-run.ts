@@ -6,6 +6,7 @@ import { runIdOf } from '../../../model/task/ids.ts'
 import { describeReplayMismatch, replayMismatchOf } from '../../../model/task/steps/notes.ts'
 import { isPostponed, type LiveRun } from '../../runs/live-run.ts'
 import { isBlockedByOverlap } from '../../runs/occurrences.ts'
+import { isHeldByCrashes } from '../../runs/poison-schedules.ts'
 import { calendarsOfRun, quietHoursReason } from '../../runs/quiet-hours.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 import {
@@ -77,11 +78,11 @@ export function explainOpenRun(
       'overlap',
       `The previous run has not finished, and the overlap policy is "${run.record.definition.policy.overlap}".`,
     )
-  if (run.precaution !== 'none')
+  if (run.precaution === 'alone' || isHeldByCrashes(run))
     return createFinding(
       'waiting',
       'quarantine',
-      'This run may have been in flight when a process crashed. Such runs restart one at a time, to find out which run caused the crash.',
+      'Repeated crashes interrupted a run of this task. After a minute without a crash, such runs restart one at a time, to find out which run caused the crashes.',
     )
   const limit = waitsFor(run.record.definition.name, run.tenant)
   if (limit !== undefined) return createFinding('waiting', 'limit', `The run is due and ${limit}.`)

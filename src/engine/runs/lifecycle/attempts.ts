@@ -11,7 +11,6 @@ import { encodeRecordedSteps } from '../../../model/wire/steps.ts'
 import { type OutcomeMessage, writeRun } from '../../../model/wire/worker-protocol.ts'
 import type { OwnRunsHost } from '../../dispatch/due-run.ts'
 import type { AttemptLog } from '../attempt-log.ts'
-import { hasCrashMark, WORKER_DISCONNECTED_TEXT } from '../crash-marks.ts'
 import { HeldOutcomes } from '../held-outcomes.ts'
 import { continueRunning, type LiveRun } from '../live-run.ts'
 import { setProgress } from '../progress-rate.ts'
@@ -73,7 +72,7 @@ export class Attempts implements OwnRunsHost<LiveRun> {
       firstLife: (former ?? record).firstLife,
       scheduledAt: (former ?? run).instant,
       attempt: run.attempt,
-      wantsStarted: isTimed || definition.policy.timeoutMs > 0 || run.precaution === 'alone',
+      wantsStarted: isTimed || definition.policy.timeoutMs > 0 || run.precaution !== 'none',
       fence: run.isFenced
         ? fenceText(run.dispatchedFence, this.#context.store.identity.meta.boot)
         : undefined,
@@ -92,8 +91,8 @@ export class Attempts implements OwnRunsHost<LiveRun> {
   }
 
   started(run: LiveRun, at: number): void {
-    // A quarantined run keeps its journaled start time, which is compared with its steps to detect progress.
-    if (run.precaution === 'alone') this.#context.host.recovery.onHandlerStarted(run)
+    // A crash suspect keeps its journaled start time, which is compared with its steps to detect progress.
+    if (run.precaution !== 'none') this.#context.host.recovery.onHandlerStarted(run)
     else run.startedAt = run.steps?.attemptStartedAt || at
   }
 
@@ -127,21 +126,26 @@ export class Attempts implements OwnRunsHost<LiveRun> {
     retryAfterTimeout(this.#lifecycle, run)
   }
 
-  lost(run: LiveRun, death?: string): void {
+  lost(run: LiveRun, death?: string, disconnectedNode?: string): void {
     const { host } = this.#context
     if (run.record.tenure !== undefined && host.diverts(run, { kind: 'lost', death })) return
-    const wasMarked = hasCrashMark(run)
-    if (death === undefined) host.recovery.excuseLoss(run)
-    retryLostAttempt(this.#lifecycle, run, death ?? WORKER_DISCONNECTED_TEXT, death !== undefined)
-    // Persist the cleared crash flag. Otherwise, this node's next crash would be blamed on a run that was only waiting.
-    if (wasMarked && !hasCrashMark(run) && run.state === 'queued') this.#lifecycle.writer.writeRun(run)
+    retryLostAttempt(this.#lifecycle, run, {
+      why: death ?? 'the worker disconnected while this attempt was running',
+      process: host.recovery.processAt(disconnectedNode),
+      hasWorkerDied: death !== undefined,
+    })
     if (!run.record.gone) this.#lifecycle.settle(run.record)
   }
 
   /** Retries an attempt that was started by a node that is now gone. */
-  lostWithNode(run: LiveRun): void {
-    const why = 'the node that was running this attempt stopped or became unreachable'
-    retryLostAttempt(this.#lifecycle, run, why)
+  lostWithNode(
+    run: LiveRun,
+    why = 'the node that was running this attempt stopped or became unreachable',
+  ): void {
+    retryLostAttempt(this.#lifecycle, run, {
+      why,
+      process: this.#context.host.recovery.processThatStarted(run),
+    })
   }
 
   /** A graceful shutdown aborted the attempt, which then does not count. An at-most-once run ends as `unknown`. */

@@ -22,9 +22,8 @@ export class ClaimGate implements RunGate<LiveRun> {
     this.#lifecycle = lifecycle
   }
 
-  /** A run under crash suspicion bypasses this gate, because crash recovery calls `enter` itself. */
   appliesTo(run: LiveRun): boolean {
-    return run.isFenced && run.precaution === 'none'
+    return run.isFenced
   }
 
   enter(run: LiveRun, done: (mayStart: boolean) => void): void {

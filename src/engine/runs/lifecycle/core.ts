@@ -42,7 +42,6 @@ interface WorkflowSteps {
   }
   onStepMessage(run: LiveRun, bytes: Uint8Array, isLate: boolean): void
   saveProgress(run: LiveRun): void
-  attemptsWithoutProgress(run: LiveRun): number
   startCompensation(run: LiveRun, error: Uint8Array): boolean
   sweepsOf(record: LiveRecord): Uint8Array[]
 }

@@ -9,8 +9,10 @@ import { NEVER, NO_BYTES } from '../../../model/task/record.ts'
 import { isReceipt, isStaged } from '../../../model/task/staged.ts'
 import type { RunEnd } from '../../../model/task/states.ts'
 import type { AttemptNote } from '../../store/history/attempt-notes.ts'
+import { eraseCrashMark } from '../crash-marks.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import { Occurrences } from '../occurrences.ts'
+import { countPoisonRuns } from '../poison-schedules.ts'
 import { QuietHours } from '../quiet-hours.ts'
 import { TaskCalendarRules } from '../schedule-exceptions.ts'
 import { StepRecorder } from '../steps.ts'
@@ -77,7 +79,7 @@ export class Features implements RunHooks {
   }
 
   attemptSuspended(run: LiveRun): void {
-    if (run.precaution === 'alone') this.#context.host.recovery.clearSuspicion(run)
+    eraseCrashMark(run)
     this.steps.suspendRun(run)
   }
 
@@ -94,6 +96,7 @@ export class Features implements RunHooks {
 
   runEnded(run: LiveRun, isLast: boolean): void {
     this.reporter.runEnded(run, isLast)
+    if (!isLast) countPoisonRuns(this.#context, run)
   }
 
   taskReplacing(record: LiveRecord): void {

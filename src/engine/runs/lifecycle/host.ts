@@ -6,6 +6,7 @@ import type { CallRequest, CallResponses } from '../../../model/wire/calls.ts'
 import type { RunDispatcher } from '../../dispatch/dispatcher.ts'
 import type { Limits } from '../../limits/limits.ts'
 import type { EngineContext } from '../context.ts'
+import type { LostProcess } from '../crash-marks.ts'
 import type { OrderedTasks } from '../in-order.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import type { NodeCalendars } from '../schedule-exceptions.ts'
@@ -66,15 +67,12 @@ interface OtherNodesRuns {
 interface CrashRecovery {
   /** Decides whether the run needs quarantine. False if the run must not start. */
   prepare(run: LiveRun): boolean
-  /** The handler of a quarantined run was invoked. */
+  /** The handler of a suspect was invoked. */
   onHandlerStarted(run: LiveRun): void
-  /**
-   * Stops treating the run as a possible cause of a crash, because its handler has suspended normally. The caller
-   * journals the run.
-   */
-  clearSuspicion(run: LiveRun): void
-  /** The attempt was lost for a reason that does not count against the run. */
-  excuseLoss(run: LiveRun): void
+  /** An attempt was lost together with its node or client. */
+  onProcessLost(): void
+  processThatStarted(run: LiveRun): LostProcess | undefined
+  processAt(node: string | undefined): LostProcess
 }
 
 /** Creates the tasks that a run schedules (requests/schedule.ts). */

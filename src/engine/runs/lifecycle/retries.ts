@@ -4,15 +4,22 @@
  */
 
 import { handlerOf } from '../../../model/task/policy-text.ts'
-import { NEVER } from '../../../model/task/record.ts'
 import { mayRetry, retryDelayMs } from '../../../model/task/retry.ts'
-import { requeue, retryLater, returnUnstarted } from '../../../model/task/transitions.ts'
+import { requeueLost, retryLater, returnUnstarted } from '../../../model/task/transitions.ts'
 import type { WireError } from '../../../model/wire/frame.ts'
 import { splitRetryHint } from '../../../model/wire/retry-hint.ts'
 import { errorMessageOf } from '../attempt-log.ts'
-import { LOST_ATTEMPTS_MAX, lostError } from '../crash-marks.ts'
+import { type AttemptLoss, crashMarkOf, eraseCrashMark, lostError, markAfterLoss } from '../crash-marks.ts'
 import type { LiveRun } from '../live-run.ts'
 import type { LifecycleCore } from './core.ts'
+
+/**
+ * An at-least-once run fails after this many consecutive lost attempts, or after `retry.max` if that is higher. This
+ * stops a handler that crashes its process too slowly to be quarantined.
+ */
+const LOST_ATTEMPTS_MAX = 10
+/** The same limit for an exactly-once run. Only the deaths of dedicated workers count. */
+const STRICT_WORKER_DEATHS_MAX = 5
 
 /** Schedules the next attempt with backoff. Fails the run if the error is fatal or no attempts are left. */
 export function retryOrFail(
@@ -69,35 +76,27 @@ export function retryAfterTimeout(lifecycle: LifecycleCore, run: LiveRun): void 
 
 /**
  * Requeues a run without backoff when the outcome of its attempt is unknown, if the guarantee allows that. The caller
- * settles the record. `hasWorkerDied`: the worker died during the attempt, but this node survived.
+ * settles the record.
  */
-export function retryLostAttempt(
-  lifecycle: LifecycleCore,
-  run: LiveRun,
-  why: string,
-  hasWorkerDied = false,
-): void {
+export function retryLostAttempt(lifecycle: LifecycleCore, run: LiveRun, loss: AttemptLoss): void {
   const { now, ownership, host } = lifecycle.context
   const { record } = run
   const { guarantee, retry } = record.definition.policy
-  const error = lostError(why)
+  const { why, hasWorkerDied = false } = loss
   if (hasWorkerDied) countForBreaker(lifecycle, run, true)
-  if (guarantee === 'at-most-once') return lifecycle.end(run, 'unknown', now(), error)
-  // A crash is rarely the run's own fault, so it must not exhaust a small attempt limit.
-  const max = retry.max > 1 || hasWorkerDied ? Math.max(retry.max, LOST_ATTEMPTS_MAX) : NEVER
+  if (guarantee === 'at-most-once') return lifecycle.end(run, 'unknown', now(), lostError(why))
+  if (!hasWorkerDied) host.recovery.onProcessLost()
   run.steps?.endAttempt()
-  const lost = lifecycle.steps.attemptsWithoutProgress(run)
-  if (lost === 0) host.recovery.excuseLoss(run)
-  // A run that compensates its steps gets extra attempts for the compensation.
-  const isTooOften = lost >= (run.steps?.isCompensating === true ? max + LOST_ATTEMPTS_MAX : max)
-  if (isTooOften && (guarantee === 'at-least-once' || hasWorkerDied))
-    return failPermanently(lifecycle, run, now(), error)
+  const mark = markAfterLoss(run, loss, now())
+  const isTooOften = run.isFenced
+    ? mark.workerDeaths >= Math.max(retry.max, STRICT_WORKER_DEATHS_MAX)
+    : mark.losses >= Math.max(retry.max, LOST_ATTEMPTS_MAX)
+  if (isTooOften) return failPermanently(lifecycle, run, now(), lostError(why))
   lifecycle.hooks.attemptEnded(run, 'lost', now(), why)
-  requeue(run)
-  run.body = error
-  // Journal the loss if it needs a Raft commit or another node owns the task. The owner must learn of the loss to
-  // restart the run.
-  if (record.tenure !== undefined || !ownership().ownsTask(record)) lifecycle.writer.writeRunAndTimes(run)
+  requeueLost(run, lostError(why, mark))
+  // Journal the loss if it needs a Raft commit, if the run will wait, or if another node must restart the run.
+  if (record.tenure !== undefined || mark.stage === 'quarantined' || !ownership().ownsTask(record))
+    lifecycle.writer.writeRunAndTimes(run)
 }
 
 /** Requeues the run without using up an attempt. A strict run is then claimed again with a greater fence. */
@@ -106,12 +105,15 @@ export function requeueUnstarted(lifecycle: LifecycleCore, run: LiveRun): void {
   const isWritten = run.journaledAttempts >= run.attempt
   if (isWritten) lifecycle.steps.saveProgress(run)
   returnUnstarted(run, isWritten)
+  if (crashMarkOf(run).losses === 0) eraseCrashMark(run)
   if (isWritten) lifecycle.writer.writeRunAndTimes(run)
   lifecycle.settle(run.record)
 }
 
 /** Ends the run as failed. If it has workflow steps to compensate, it is first requeued to run the compensation. */
 function failPermanently(lifecycle: LifecycleCore, run: LiveRun, at: number, error: Uint8Array): void {
+  // The compensation has its own count of lost attempts.
+  eraseCrashMark(run)
   if (lifecycle.steps.startCompensation(run, error)) lifecycle.settle(run.record)
   else lifecycle.end(run, 'failed', at, error)
 }

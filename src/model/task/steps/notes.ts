@@ -37,9 +37,7 @@ export const NOTE = {
    * not record this.
    */
   received: '/received',
-  /**
-   * The latest attempt that made progress before its process died. Only later attempts count toward the crash limit.
-   */
+  /** Written only by version 0.4.0 and earlier, to count lost attempts. */
   lost: '/lost',
   /**
    * The run failed permanently, but the handler reached none of the steps to compensate, so their results remain valid.

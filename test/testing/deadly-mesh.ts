@@ -1,0 +1,60 @@
+/** A test mesh whose handler `deadly` crashes the node that executes it. */
+
+import type { Run } from '../../src/index.ts'
+import type { RunView } from '../../src/model/task/views.ts'
+import type { TestMesh } from '../../testing/index.ts'
+import { meshOf } from './meshes.ts'
+
+export const POISON = { state: 'failed', error: { name: 'SetAside' } }
+
+interface DeadlyMesh {
+  readonly mesh: TestMesh
+  /** For each crash, the number of nodes that were down afterwards. */
+  readonly crashes: readonly number[]
+  /** Advances the time by `ms`, and restarts the crashed nodes after `downtime`. */
+  supervise(ms: number, downtime?: string): Promise<void>
+}
+
+/** Only the node `deadlyAt` has handlers, if it is given. */
+export async function deadlyMesh(nodes: number, afterMs: number, deadlyAt?: number): Promise<DeadlyMesh> {
+  const crashes: number[] = []
+  const down = new Set<number>()
+  const deadly = async (run: Run): Promise<void> => {
+    if (run.payload === 'in even hours' && new Date(run.scheduledAt).getUTCHours() % 2 === 1) return
+    if (run.payload === 'sleeps') await run.sleep('2m')
+    const here = mesh.ran({ handler: 'deadly', outcome: 'running' }).at(-1)?.node as number
+    if (afterMs > 0) await mesh.sleep(afterMs)
+    if (!down.has(here)) {
+      crashes.push(down.add(here).size)
+      mesh.crash(here)
+    }
+    await mesh.sleep('1h')
+  }
+  const handlers = { deadly, slow: (): Promise<void> => mesh.sleep('5s') }
+  const mesh: TestMesh = await meshOf({ nodes, handlers: deadlyAt === undefined ? handlers : {} })
+  const register = (): void => {
+    if (deadlyAt === undefined) return
+    for (const [name, handler] of Object.entries(handlers)) mesh.nodes[deadlyAt]?.handle(name, handler)
+  }
+  register()
+  const supervise = async (ms: number, downtime = '5s'): Promise<void> => {
+    let isOver = false
+    void mesh.sleep(ms).then(() => {
+      isOver = true
+    })
+    while (!isOver) {
+      await mesh.until(() => isOver || down.size > 0)
+      await mesh.advance(downtime)
+      for (const node of [...down]) {
+        down.delete(node)
+        await mesh.restart(node)
+        register()
+      }
+    }
+  }
+  return { mesh, crashes, supervise }
+}
+
+export async function lastRunOf(mesh: TestMesh, id: string): Promise<RunView | undefined> {
+  return (await mesh.node.runs(id))[0]
+}
