@@ -15,6 +15,8 @@ import { ScaleMesh, type ScaleNode } from './scale-mesh.ts'
 
 const ROOT = join(import.meta.dirname, '..')
 const YOUNG_RESTARTS = 20
+/** At this interval, 2,000 restarts take almost a year. */
+const RESTART_INTERVAL_MS = 4 * 3_600_000
 const SCHEDULES = 20
 /** Between two restarts, every schedule is triggered, and this many one-off tasks run. A tenth of them is strict. */
 const TASKS_PER_RESTART = 200
@@ -34,6 +36,7 @@ export const restarts: Benchmark = {
     const dataByAge = new Map<number, StoredEntries[]>()
     for (let age = 1; age <= total; age++) {
       const node = mesh.nodes[age % mesh.nodes.length] as ScaleNode
+      mesh.clock.jump(RESTART_INTERVAL_MS)
       await mesh.finish(node.stop().then(() => node.start(addresses)))
       await mesh.clock.advanceBy(1000)
       await mesh.finish(runTasks(node))

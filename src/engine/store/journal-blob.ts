@@ -44,6 +44,12 @@ export const JOURNAL_ENTRY_KIND = {
   remoteBatch: 14,
 } as const
 
+/**
+ * A `dropped` entry with this generation drops only the record's finished runs. Versions before 0.5.0 ignore the entry,
+ * because no record has such a generation.
+ */
+export const FINISHED_RUNS_ONLY = Number.NEGATIVE_INFINITY
+
 export const STORE_ID_BYTES = 16
 
 /**

@@ -11,7 +11,7 @@ import type { ChangeApplier } from './change-applier.ts'
 import type { DeferredChanges } from './deferred-changes.ts'
 import type { Drafts } from './drafts.ts'
 import type { Journal } from './journal.ts'
-import { JOURNAL_ENTRY_KIND } from './journal-blob.ts'
+import { FINISHED_RUNS_ONLY, JOURNAL_ENTRY_KIND } from './journal-blob.ts'
 import type { Memtable } from './memtable.ts'
 
 export interface RecordRetentionOptions {
@@ -54,6 +54,11 @@ const SWEEP_INTERVAL_FRACTION = 1 / 1000
  * This keeps a retried creation from reviving the task. The extra half allows time to detect a partition.
  */
 const CANCEL_RETENTION_WINDOWS = 1.5
+/**
+ * Pruning is journaled if it removes this many runs and old versions. Replay would otherwise bring them back, and they
+ * would accumulate over restarts. The usual pruning of a single run costs no write.
+ */
+const JOURNALED_PRUNING_MIN = 4
 const NONE = Number.NEGATIVE_INFINITY
 
 export class RecordRetention<R extends Run> {
@@ -86,12 +91,22 @@ export class RecordRetention<R extends Run> {
   }
 
   drop(record: TaskRecord<R>): void {
+    this.#journalDrop(record, record.life)
+    this.#parts.applier.drop(record, this.#parts.journal.segment)
+  }
+
+  #prune(record: TaskRecord<R>): void {
+    const before = record.runs.length + record.closedBefore.length
+    record.prune()
+    if (before - record.runs.length >= JOURNALED_PRUNING_MIN) this.#journalDrop(record, FINISHED_RUNS_ONLY)
+  }
+
+  #journalDrop({ range, id }: TaskRecord<R>, life: number): void {
     const { journal } = this.#parts
-    const out = journal.beginNonChangeEntry(JOURNAL_ENTRY_KIND.dropped, record.range)
-    out.ascii(record.id)
-    out.f64(record.life)
+    const out = journal.beginNonChangeEntry(JOURNAL_ENTRY_KIND.dropped, range)
+    out.ascii(id)
+    out.f64(life)
     journal.endEntry()
-    this.#parts.applier.drop(record, journal.segment)
   }
 
   /** Drops the finished records and prunes the active records whose changes all replicas have. */
@@ -126,7 +141,7 @@ export class RecordRetention<R extends Run> {
       const draft = drafts?.records.get(record.id)
       if (!isKnownToAll(record) || (draft !== undefined && drafts?.isPending(draft) === true)) continue
       draft?.prune()
-      record.prune()
+      this.#prune(record)
       records.toPrune.delete(record)
       release(record)
     }

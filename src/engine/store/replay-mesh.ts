@@ -19,7 +19,7 @@ import { decodeState } from '../../protocols/replication/state-codec.ts'
 import { type ChangeApplier, recordRequests } from './change-applier.ts'
 import { clearRange } from './index-flush.ts'
 import { REPLAYED_SEGMENT } from './journal.ts'
-import { type Blob, type BlobEntry, JOURNAL_ENTRY_KIND } from './journal-blob.ts'
+import { type Blob, type BlobEntry, FINISHED_RUNS_ONLY, JOURNAL_ENTRY_KIND } from './journal-blob.ts'
 import { type CopiedRequests, decodeCopiedRequests, recordCopiedRequests } from './mesh-request-log.ts'
 import type { RangeStates } from './range-states.ts'
 import { decodeFromReplica } from './record-codec.ts'
@@ -164,6 +164,7 @@ export class MeshBlobReader<R extends Run> implements BlobReader {
         this.states.deleted(range)
         return
       case 'dropped': {
+        if (step.life === FINISHED_RUNS_ONLY) return this.#prune(range, step.id)
         this.states.dropped(range, step.life)
         this.missingRecords.delete(keyOf(range, step.id))
         const record = memory.find(range, step.id)
@@ -200,6 +201,13 @@ export class MeshBlobReader<R extends Run> implements BlobReader {
     if (record?.outbox === false) this.#applier.restoreDisplaced(range, change)
     if (record !== undefined || change.dropped) this.missingRecords.delete(key)
     else if (base === undefined && isOwn) this.missingRecords.add(key)
+  }
+
+  #prune(range: number, id: string): void {
+    const record = this.#input.memory.find(range, id)
+    // If the index is ahead of the replay, the record has runs that other replicas may not know yet.
+    if (record?.gone === false && this.states.all.get(range)?.vector.coversAll(record.dots) === true)
+      record.prune()
   }
 
   #recordRequestsOnly(change: Change, dot: { range: number; actor: number; n: number }): void {

@@ -15,7 +15,7 @@
  *   only increases within a version. If `next <= lastAt`, the following occurrence is unknown until the current run
  *   ends (`from: 'completion'`).
  * - `dots` is a version vector with each actor's last applied sequence number. Replay uses it to skip changes that the
- *   record already includes.
+ *   record already includes. A flush removes old entries (engine/store/record-dots.ts).
  *
  * Fields that may hold large numbers are initialized in the constructor. With a field initializer, V8 would box the
  * value in every object, and the first large value would deoptimize all code compiled for the class.

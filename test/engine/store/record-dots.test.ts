@@ -54,6 +54,19 @@ test.each([false, true])('a recurring task does not grow with restarts (mesh: %s
   expect((await load(bed)).dots).toHaveLength(RECENT_DOTS + 1)
 })
 
+test('finished runs do not accumulate in a mesh that flushes only at startup', async () => {
+  const bed = await opened(true)
+  bed.options.journal = { ...bed.options.journal, segmentChangesMax: 1000 }
+  const driver = new TaskDriver(bed)
+  await boot(bed, driver, 'create')
+  for (let i = 0; i < 30; i++) {
+    await boot(bed, driver, 'trigger', 'start', 'complete')
+    bed.tasks.mesh.stable(0, vectorOf(bed))
+  }
+  await boot(bed, driver)
+  expect((await load(bed)).runs.length).toBeLessThan(4)
+})
+
 test.each(['sends', 'receives'])(
   'a stale replica that %s a copy does not reopen a finished run',
   async direction => {
