@@ -14,7 +14,7 @@
 
 import { type FileHandle, open, readdir, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { CarillonError } from '../../errors.ts'
+import { CarillonError, InvariantError } from '../../errors.ts'
 import type { KeyRange, StoreCursor } from '../../ports/store.ts'
 import { storeError, syncDirectory } from '../system/atomic-files.ts'
 import { syncFileData } from '../system/sync-file.ts'
@@ -119,12 +119,17 @@ export class ValueLog {
 
   /** Appends and syncs the value, and returns its pointer. After a failure, close the active file and open the log again. */
   async append(key: Uint8Array, value: Uint8Array): Promise<Uint8Array> {
+    if (!this.covers(key))
+      throw new InvariantError(
+        `a value was appended to the value log under the key prefix ${key[0]}, whose pointers are never resolved`,
+      )
     if (this.#active !== undefined && this.#active.file.bytes >= FILE_BYTES) await this.closeActiveFile()
     const { file, handle } = this.#active ?? (await this.#startFile())
     const offset = file.bytes
     for (let at = 0; at < value.length; )
       at += (await handle.write(value, at, value.length - at, offset + at)).bytesWritten
     await syncFileData(handle.fd)
+    this.#assertUnchanged(file, offset)
     file.bytes += value.length
     file.keys.push(new Uint8Array(key))
     return encodePointer({ file: file.number, offset, length: value.length })
@@ -220,15 +225,27 @@ export class ValueLog {
   /** Deletes the files without pointers. `sync` must make all earlier writes to LevelDB durable. */
   async deleteUnusedFiles(source: PointerSource, sync: () => Promise<void>): Promise<void> {
     if (this.#readers.size > 0) return
-    const unused: LogFile[] = []
-    for (const file of this.#files.values())
-      if ((await pointersTo(file, source)).length === 0) unused.push(file)
+    const unused: Array<{ readonly file: LogFile; readonly bytes: number }> = []
+    for (const file of this.#files.values()) {
+      const { bytes } = file
+      if ((await pointersTo(file, source)).length === 0) unused.push({ file, bytes })
+    }
     if (unused.length > 0) await sync()
-    for (const file of unused) {
+    for (const { file, bytes } of unused) {
+      this.#assertUnchanged(file, bytes)
       if (file === this.#active?.file) await this.closeActiveFile()
       await rm(this.#pathOf(file.number), { force: true })
       this.#files.delete(file.number)
     }
+  }
+
+  /** Detects an append or a deletion outside the write queue, which would leave a pointer to the wrong bytes. */
+  #assertUnchanged(file: LogFile, bytes: number): void {
+    const actual = this.#files.get(file.number)?.bytes
+    if (actual !== bytes)
+      throw new InvariantError(
+        `${this.#pathOf(file.number)} was changed by two operations concurrently (expected ${bytes} bytes, found ${actual ?? 'no file'})`,
+      )
   }
 
   async closeActiveFile(): Promise<void> {

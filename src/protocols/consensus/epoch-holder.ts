@@ -10,7 +10,7 @@
  * its open proposals were committed.
  */
 
-import { CarillonError } from '../../errors.ts'
+import { CarillonError, InvariantError } from '../../errors.ts'
 import { EarliestTimer } from '../../lib/earliest-timer.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { EpochService } from './epoch-service.ts'
@@ -259,6 +259,10 @@ export class EpochHolder {
   #openCaughtUpRanges(): void {
     for (const range of this.#rangesCatchingUp) {
       const known = this.#ranges.get(range) as StrictRange
+      if (known.state !== 'lacking')
+        throw new InvariantError(
+          `epoch ${known.epoch} of range ${range} was about to be used without a new grant from Raft (its state is "${known.state}")`,
+        )
       if (!this.#parts.tenures.begin(range, known.epoch, known.needs)) continue
       this.#rangesCatchingUp.delete(range)
       known.state = 'held'
@@ -273,7 +277,7 @@ export class EpochHolder {
   #sendAcquireRequests(): void {
     if (this.#rangesNeedingEpoch.size === 0) return
     if (this.waitsForVoters) return this.#parts.askForVoters()
-    const { clock, holder, service } = this.#parts
+    const { clock, holder } = this.#parts
     const now = clock.monotonic()
     const steps: EpochStep[] = []
     for (const range of this.#rangesNeedingEpoch) {
@@ -288,11 +292,18 @@ export class EpochHolder {
       steps.push(known.asked)
     }
     if (steps.length === 0) return
-    service.ask(steps, answers => {
+    this.#ask(steps, answers => {
       if (!this.isInUse) this.#requestAllEpochs()
       this.isInUse = true
       for (const [i, answer] of answers.entries()) this.#onAcquireResult(steps[i] as EpochStep, answer)
       this.#parts.requestTurnEnd()
+    })
+  }
+
+  #ask(steps: readonly EpochStep[], done: (results: readonly EpochResult[]) => void): void {
+    this.#parts.service.ask(steps, results => {
+      for (const [i, result] of results.entries()) assertResultOf(steps[i] as EpochStep, result)
+      done(results)
     })
   }
 
@@ -318,7 +329,7 @@ export class EpochHolder {
     const steps = latest.map(
       ({ range, epoch, marks }): EpochStep => ({ kind: 'commit', range, epoch, marks }),
     )
-    this.#parts.service.ask(steps, answers => {
+    this.#ask(steps, answers => {
       this.#commitsInFlight--
       for (const [i, answer] of answers.entries()) {
         const { range, epoch, committed } = latest[i] as CommitRequest
@@ -339,7 +350,7 @@ export class EpochHolder {
     const epochs = new Map(checks.map(({ range }) => [range, (this.#ranges.get(range) as StrictRange).epoch]))
     this.#isChecking = true
     const steps = Array.from(epochs, ([range, epoch]): EpochStep => ({ kind: 'look', range, epoch }))
-    this.#parts.service.ask(steps, answers => {
+    this.#ask(steps, answers => {
       this.#isChecking = false
       const holds = (range: number): boolean => this.#holdsEpoch(range, epochs.get(range) as number)
       for (const { ok, range, epoch } of answers) if (!ok && holds(range)) this.#onEpochLost(range, epoch)
@@ -375,4 +386,16 @@ export class EpochHolder {
     }
     this.#parts.requestTurnEnd()
   }
+}
+
+/**
+ * A granted epoch directly follows the last known one, and Raft confirms a commit or a check only under its own epoch. A
+ * rejection may report a lower epoch, because a Raft group that was recovered after losing its voters may have lost entries.
+ */
+function assertResultOf(step: EpochStep, { range, ok, epoch }: EpochResult): void {
+  const expected = step.kind === 'acquire' ? step.after + 1 : step.epoch
+  if (range !== step.range || (ok && epoch !== expected))
+    throw new InvariantError(
+      `Raft answered the "${step.kind}" request for epoch ${expected} of range ${step.range} with epoch ${epoch} of range ${range}`,
+    )
 }

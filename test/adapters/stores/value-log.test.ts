@@ -176,6 +176,28 @@ test('a file stays until the deletion of its pointers is synced', async () => {
   expect(readdirSync(path)).toHaveLength(1)
 })
 
+test('concurrent appends fail instead of returning two pointers to the same bytes', async () => {
+  const { log } = await logWithOneValue()
+  onTestFinished(() => log.closeActiveFile())
+  const append = seq => log.append(journalKey(seq), Buffer.alloc(10))
+  await append(2)
+  await expect(Promise.all([append(3), append(4)])).rejects.toThrow('expected 10 bytes, found 20')
+})
+
+test('a file that has received a value since its pointers were checked is not deleted', async () => {
+  const { path, log } = await logWithOneValue()
+  onTestFinished(() => log.closeActiveFile())
+  const append = () => log.append(journalKey(2), Buffer.alloc(10))
+  await append()
+  await expect(log.deleteUnusedFiles({ getMany: async () => [] }, append)).rejects.toThrow('concurrently')
+  expect(readdirSync(path)).toEqual(['000002.vlog'])
+})
+
+test('a key outside the range of the log is rejected', async () => {
+  const { log } = await logWithOneValue()
+  await expect(log.append(Buffer.from('r'), Buffer.alloc(10))).rejects.toThrow('never resolved')
+})
+
 test('a corrupt pointer never yields more bytes than its file has', async () => {
   const { log, pointer } = await logWithOneValue()
   await fc.assert(

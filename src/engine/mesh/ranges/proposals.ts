@@ -11,6 +11,7 @@
  * never used in that range again.
  */
 
+import { InvariantError } from '../../../errors.ts'
 import { EarliestTimer } from '../../../lib/earliest-timer.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { EpochHolder, EpochLifecycle } from '../../../protocols/consensus/epoch-holder.ts'
@@ -104,6 +105,11 @@ export class Proposals implements EpochLifecycle {
 
   begin(range: number, epoch: number, marks: CommitWatermarks): boolean {
     const { store, replication, host } = this.#parts
+    const open = this.#tenures.get(range)
+    if (open !== undefined)
+      throw new InvariantError(
+        `epoch ${epoch} of range ${range} began before epoch ${open.drafts.epoch} had ended`,
+      )
     const replica = replication.writerOf(range)
     if (!host.hasStarted || !this.#intents.catchUp(replica, marks)) return false
     const actor = this.#actorFor(range, replica.applied)
@@ -136,13 +142,22 @@ export class Proposals implements EpochLifecycle {
 
   end(range: number): void {
     const { store, host } = this.#parts
-    const tenure = this.#tenures.get(range) as OpenTenure
+    const tenure = this.#tenureOf(range)
     this.#tenures.delete(range)
     store.mesh.drafts.close(tenure.drafts)
     // Delete the proposals that were never submitted to Raft, because they can no longer commit.
     for (const [{ isSubmitted }, parts] of tenure.intents)
       if (!isSubmitted) tenure.drafts.after(() => this.#dropUnsubmittedProposal(range, parts))
     host.tenureEnded(range)
+  }
+
+  #tenureOf(range: number): OpenTenure {
+    const tenure = this.#tenures.get(range)
+    if (tenure === undefined)
+      throw new InvariantError(
+        `the proposals of range ${range} were used while this node does not hold its epoch`,
+      )
+    return tenure
   }
 
   #dropUnsubmittedProposal(range: number, parts: readonly LiveRecord[]): void {
@@ -180,7 +195,7 @@ export class Proposals implements EpochLifecycle {
     if (rangesWithWork.size === 0) return
     const all = [...rangesWithWork]
     rangesWithWork.clear()
-    for (const { range, isOpen } of all) if (isOpen) this.#propose(this.#tenures.get(range) as OpenTenure)
+    for (const { range, isOpen } of all) if (isOpen) this.#propose(this.#tenureOf(range))
   }
 
   stop(): void {
@@ -213,7 +228,12 @@ export class Proposals implements EpochLifecycle {
     if (last === undefined) this.#resetStallTimer(tenure)
     drafts.current = new Proposal(drafts.nextN)
     sealed.push(proposal)
-    ;(this.#actorByRange.get(range) as { nextN: number }).nextN = drafts.nextN
+    const numbering = this.#actorByRange.get(range)
+    if (numbering?.nextN !== proposal.n)
+      throw new InvariantError(
+        `a proposal in epoch ${epoch} of range ${range} starts at change ${proposal.n}, but the next unused number is ${numbering?.nextN}`,
+      )
+    numbering.nextN = drafts.nextN
     const parts = this.#intents.write(range, epoch, changesIn(drafts, proposal), this.#parts.clock.now())
     tenure.intents.set(proposal, parts)
     // The tenure's first published change depends on all earlier commits, and every later intent depends on that change.
@@ -268,7 +288,8 @@ export class Proposals implements EpochLifecycle {
     }
     const replica = replication.writerOf(range)
     while (drafts.isOpen && drafts.firstPendingChange < committedBelow) {
-      const proposal = sealed[0] as Proposal
+      const proposal = sealed[0] ?? drafts.current
+      assertCommitted(tenure, proposal)
       const changes = changesIn(drafts, proposal)
       // If the changes are already applied, a later owner must have applied them. This node's ownership is then
       // outdated and must be renewed.
@@ -315,6 +336,13 @@ export class Proposals implements EpochLifecycle {
       }
     }
   }
+}
+
+function assertCommitted({ drafts, committedBelow }: OpenTenure, { n, count, isSubmitted }: Proposal): void {
+  if (!isSubmitted || n + count > committedBelow)
+    throw new InvariantError(
+      `changes ${n} to ${n + count - 1} in epoch ${drafts.epoch} of range ${drafts.range} were about to be applied without a Raft commit (submitted: ${isSubmitted}, last committed change: ${committedBelow - 1})`,
+    )
 }
 
 function changesIn({ writer }: RangeDrafts<LiveRun>, { n, count, out }: Proposal): ProposedChanges {
