@@ -241,6 +241,7 @@ export class Mesh implements MeshCalls {
       replicas: (range: number) => this.#replicas.nodesOf(range),
       away: (range: number) => this.#replicas.unreachableText(range, this.names),
       link: (node: string) => this.links.get(node),
+      capabilities: this.capabilities,
     }
     this.links = new PeerLinks(
       {
@@ -282,13 +283,12 @@ export class Mesh implements MeshCalls {
         ...peers,
         router,
         rejection,
-        capabilities: this.capabilities,
         forgetHere: asker => services.results.forget(asker),
       },
       requests,
     )
     this.taskListing = new MeshTaskListing({ ...peers, here: request => services.tasks(request) }, requests)
-    this.search = new MeshSearch({ ...peers, capabilities: this.capabilities, here: services }, requests)
+    this.search = new MeshSearch({ ...peers, here: services }, requests)
     this.historyListing = new HistoryListing({
       ...peers,
       all: new RangeFanOut(peers, requests),

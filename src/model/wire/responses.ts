@@ -90,6 +90,7 @@ const MESH_STATUS = object({
     belowReplicas: number,
     belowQuorum: number,
     copying: number,
+    mismatched: optional(number),
   }),
   strict: optional(nullable(object({ missed: STRINGS }))),
   refusals: list(object({ code: string, line: string })),

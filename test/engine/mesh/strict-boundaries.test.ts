@@ -52,7 +52,16 @@ test.each([
     mark: 0,
     madeAt: bed.clock.now(),
   }
-  const restoring = bed.ownerOf('t').engine.requests.internalCalls.ask({ method: 'restore', ...request })
+  const restoring = new Promise(resolve => {
+    const respond = (_: number, outcome: unknown) => resolve(outcome)
+    bed
+      .ownerOf('t')
+      .engine.requests.router.internalCall(
+        { answer: respond, answerText: (_, json) => resolve(JSON.parse(json)), refuse: respond },
+        1,
+        { method: 'restore', ...request },
+      )
+  })
   expect(await bed.done(restoring)).toMatchObject({ status: 'known' })
   expect(await bed.done(bed.api.task('t'))).toMatchObject({ state: 'dead' })
 })

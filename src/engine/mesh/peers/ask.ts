@@ -13,7 +13,7 @@ import type { PeerLink } from './links.ts'
 export interface Peers {
   readonly clock: Clock
   readonly link: (node: string) => PeerLink | undefined
-  readonly capabilities?: Pick<PeerCapabilities, 'lacks'>
+  readonly capabilities: Pick<PeerCapabilities, 'lacks'>
 }
 
 /**
@@ -41,7 +41,7 @@ export async function askWithSize<M extends PeerMethod>(
 ): Promise<{ readonly response: CallResponses[M]; readonly size: number }> {
   const method: M = request.method
   const capability = REQUIRED_CAPABILITIES[method]
-  if (capability !== undefined && capabilities?.lacks(node, capability))
+  if (capability !== undefined && capabilities.lacks(node, capability))
     throw new CarillonError(
       'CONFLICT',
       `The Carillon version of node ${node} does not support the "${method}" call. Upgrade all nodes first.`,

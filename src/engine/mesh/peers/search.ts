@@ -87,7 +87,7 @@ export class MeshSearch {
   /** Throws CONFLICT if the node that would be asked first cannot search. */
   #requireSupport(nodes: readonly string[]): readonly string[] {
     const [first] = nodes
-    if (first === undefined || !this.#parts.capabilities?.lacks(first, 'search')) return nodes
+    if (first === undefined || !this.#parts.capabilities.lacks(first, 'search')) return nodes
     throw new CarillonError(
       'CONFLICT',
       `Cannot search by contents while node ${shortNode(first)} runs an older Carillon version. Upgrade all nodes first.`,
