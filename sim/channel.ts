@@ -59,7 +59,7 @@ export class ChannelEnd implements WorkerChannel {
   }
 
   start(events: WorkerChannelEvents): void {
-    invariant(this.#events === undefined, 'a channel is started once')
+    invariant(this.#events === undefined, 'the channel was started twice')
     this.#events = events
     for (const each of this.#earlyEvents.splice(0)) this.#clock.defer(each)
   }

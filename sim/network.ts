@@ -69,7 +69,7 @@ export class SimulatedNetwork implements Network, DiallerOwner {
     for (const channel of ['liveness', 'replication', 'bulk', 'calls'] as const) {
       invariant(
         this.creditBytes[channel] >= 2 * this.frameBytesMax[channel],
-        `the credit of ${channel} is at least two frames`,
+        `the credit of ${channel} is less than two frames`,
       )
     }
     host.attach(this)
@@ -97,7 +97,7 @@ export class SimulatedNetwork implements Network, DiallerOwner {
   }
 
   start(events: NetworkEvents): Promise<void> {
-    invariant(this.#state === 'new', 'a network is started once')
+    invariant(this.#state === 'new', 'the network was started twice')
     this.#events = events
     return this.#defer(() => {
       if (this.#state === 'new') this.#state = 'up'
@@ -105,7 +105,7 @@ export class SimulatedNetwork implements Network, DiallerOwner {
   }
 
   connect(address: string): void {
-    invariant(this.#state !== 'new', 'a network is started before it dials')
+    invariant(this.#state !== 'new', 'connect() was called before the network was started')
     if (this.#state === 'up' && !this.#diallers.has(address)) {
       this.#diallers.set(address, new Dialler(this, address))
     }
@@ -131,7 +131,10 @@ export class SimulatedNetwork implements Network, DiallerOwner {
 
   send(peer: string, channel: NetworkChannel, frame: Uint8Array): boolean {
     const max = this.frameBytesMax[channel]
-    invariant(frame.length >= 1 && frame.length <= max, `a frame of ${channel} has 1 to ${max} bytes`)
+    invariant(
+      frame.length >= 1 && frame.length <= max,
+      `a frame on the ${channel} channel must have 1 to ${max} bytes`,
+    )
     return this.#sockets.get(peer)?.send(channel, frame) ?? false
   }
 

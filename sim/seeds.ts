@@ -81,7 +81,7 @@ function jobsOf(seeds: readonly number[], runsTwice: (seed: number) => boolean):
 
 async function nextSeedResult(results: AsyncGenerator<SeedResult>): Promise<SeedResult> {
   const { value } = await results.next()
-  invariant(value !== undefined, 'each job has its result')
+  invariant(value !== undefined, 'a job ended without a result')
   return value
 }
 

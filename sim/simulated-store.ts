@@ -231,7 +231,7 @@ export class SimulatedStore implements Store {
 
   async open(): Promise<void> {
     if (this.#state === 'dead') return neverSettles()
-    invariant(this.#state === 'closed', 'a simulated store is opened once')
+    invariant(this.#state === 'closed', 'the simulated store was opened twice')
     this.#disk.attach(this)
     await this.#simulateLatency('open', 0)
     if (this.#disk.isFull) {

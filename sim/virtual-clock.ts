@@ -63,7 +63,7 @@ export class VirtualClock implements Clock {
   }
 
   setTimer(delayMs: number, callback: () => void): Timer {
-    invariant(!Number.isNaN(delayMs), 'the delay of a timer is a number')
+    invariant(!Number.isNaN(delayMs), 'a timer was set with a delay of NaN')
     let delay = Math.min(Math.max(delayMs, 0), delayMsMax)
     const jitter = this.#options.jitter
     if (jitter !== undefined && delay > 0) {
@@ -146,7 +146,7 @@ export class VirtualClock implements Clock {
    * Runs events while `more` returns true, draining promise continuations after each. Returns true if any event ran.
    */
   async #runEventsWhile(more: (stepped: number) => boolean): Promise<boolean> {
-    invariant(!this.#isRunningEvents, 'a virtual clock has one driver at a time')
+    invariant(!this.#isRunningEvents, 'a virtual clock must have one driver at a time')
     this.#isRunningEvents = true
     try {
       let stepped = 0

@@ -300,7 +300,7 @@ export class InvariantError extends Error {
 
   /** `violation` states what went wrong, with the offending values. It must not contain payloads or secrets. */
   constructor(violation: string) {
-    super(`Internal error (a bug in Carillon): ${violation}`)
+    super(`invariant violated (a bug in Carillon): ${violation}`)
   }
 }
 

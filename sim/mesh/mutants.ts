@@ -52,7 +52,7 @@ interface MeshMutant extends Mutant {
 /** Reuses a standalone mutant with a mesh mix, optionally under another name. */
 function fromStandalone(name: string, mix: string, as = name): Mutant {
   const mutant = [...STORAGE_MUTANTS, ...ENGINE_MUTANTS].find(each => each.name === name)
-  invariant(mutant !== undefined, `the mutant ${name} exists`)
+  invariant(mutant !== undefined, `the mutant ${name} does not exist`)
   return { ...mutant, name: as, mix }
 }
 

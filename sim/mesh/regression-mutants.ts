@@ -74,7 +74,7 @@ export const REGRESSION_MUTANTS: readonly Mutant[] = [
     'task-rush',
   ),
   patchMutant(
-    'acts-with-half',
+    'activates-before-applying',
     'a new owner activates before it has applied all received changes to its records',
     RemoteChanges.prototype,
     'hasAllRecords',

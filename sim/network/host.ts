@@ -120,7 +120,7 @@ export class SimulatedHost {
 
   /** Attaches the network of a newly started process, and powers the host on. */
   attach(network: HostedNetwork): void {
-    invariant(this.#network?.isUp !== true, `one process at a time is on the network of ${this.name}`)
+    invariant(this.#network?.isUp !== true, `two processes use the network of host ${this.name}`)
     this.#network = network
     this.powerOn()
   }

@@ -58,7 +58,7 @@ export class SimulatedSwitch implements Switch {
   /** Connects a new host. */
   host(name: string): SimulatedHost {
     const host = new SimulatedHost(this, name)
-    invariant(!this.#hosts.has(host.address), `no two hosts have the name ${name}`)
+    invariant(!this.#hosts.has(host.address), `two hosts have the name ${name}`)
     this.#hosts.set(host.address, host)
     return host
   }

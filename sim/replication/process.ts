@@ -287,7 +287,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
 
   #drop(range: number, id: string): void {
     const record = this.made.get(range, id)
-    invariant(record !== undefined, 'what is dropped is there')
+    invariant(record !== undefined, 'a record that is not in memory was dropped')
     if (this.world.flaws.forgetsLives !== true) this.replication.replica(range)?.dropped(record.life)
     this.made.drop(range, id)
     this.#journal({ kind: 'drop', range, id, life: record.life })

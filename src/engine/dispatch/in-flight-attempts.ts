@@ -4,7 +4,7 @@
  * A timeout counts from the start of the handler. An attempt that waits in a busy worker has not started, so it cannot time out.
  */
 
-import { invariant } from '../../errors.ts'
+import { InvariantError } from '../../errors.ts'
 import type { AttemptReattachment } from '../../model/wire/attempt-reconciliation.ts'
 import {
   type AbortReason,
@@ -61,7 +61,8 @@ export class InFlightAttempts<R extends DueRun> {
   /** The current attempt of a sent run. */
   of(run: R): Attempt<R> {
     const attempt = this.#parts.workers.holderOf(run.handle)?.attempts.get(run.handle)
-    invariant(attempt !== undefined, 'a sent run is with a worker')
+    if (attempt === undefined)
+      throw new InvariantError(`no worker has the dispatched run ${run.handle} of handler "${run.name}"`)
     return attempt
   }
 
@@ -111,7 +112,10 @@ export class InFlightAttempts<R extends DueRun> {
   }
 
   abort(run: R, reason: AbortReason): boolean {
-    invariant(run.place === 'sent', 'only a sent run is aborted')
+    if (run.place !== 'sent')
+      throw new InvariantError(
+        `a run of handler "${run.name}" was aborted while its dispatch state was "${run.place}" (expected "sent")`,
+      )
     const attempt = this.of(run)
     const holder = attempt.credit.worker
     const isWithWorker = holder.abort(attempt, this.#parts.hostOf(run).label(run), reason)

@@ -17,10 +17,11 @@
  * (engine/store/drafts.ts), and their effects wait until the change is published.
  */
 
-import { invariant } from '../../errors.ts'
+import { InvariantError } from '../../errors.ts'
 import type { RequestDedupEntry } from '../../model/task/change.ts'
 import { runIdOf } from '../../model/task/ids.ts'
 import { NEVER, NO_BYTES } from '../../model/task/record.ts'
+import { isProtocolState, recordKind } from '../../model/task/record-kind.ts'
 import type { RunEnd } from '../../model/task/states.ts'
 import {
   advanceAfterRun,
@@ -39,7 +40,7 @@ import { ClaimGate } from './lifecycle/claims.ts'
 import type { LifecycleOptions } from './lifecycle/core.ts'
 import { Expiry } from './lifecycle/expiry.ts'
 import type { FeatureLifecycle } from './lifecycle/feature-lifecycle.ts'
-import { createOccurrences, Features, isInternalRecord } from './lifecycle/features.ts'
+import { createOccurrences, Features } from './lifecycle/features.ts'
 import type { RunHooks } from './lifecycle/hooks.ts'
 import type { RunContext } from './lifecycle/host.ts'
 import { MissedRuns } from './lifecycle/missed-runs.ts'
@@ -138,7 +139,7 @@ export class Lifecycle implements FeatureLifecycle {
     const now = this.context.now()
     // A follow-up in the outbox starts only after delivery to its own range.
     if (record.gone || record.outbox) return
-    if (isInternalRecord(record)) return host.recordCache.rearm(record)
+    if (isProtocolState(recordKind(record.definition))) return host.recordCache.rearm(record)
     if (!ownership().ownsTask(record)) return host.takeover.notOwned(record)
     if (this.hooks.tryHandleRecord(record, now)) return
     if (isTaskFinished(record)) return this.expiry.dropWhenExpired(record, now)
@@ -208,8 +209,14 @@ export class Lifecycle implements FeatureLifecycle {
   /** Starts an ordinary at-least-once attempt, whose start does not have to be committed first. */
   startAttempt(run: LiveRun): void {
     const { record } = run
-    invariant(this.context.ownership().ownsTask(record), 'a run is started by the owner of its range only')
-    invariant(record.isOpen(run), 'what has ended is not started again')
+    if (!this.context.ownership().ownsTask(record))
+      throw new InvariantError(
+        `a run of task "${record.id}" was started on a node that does not own range ${record.range}`,
+      )
+    if (!record.isOpen(run))
+      throw new InvariantError(
+        `the finished run of task "${record.id}" scheduled for ${run.instant} was started again (its state is ${run.state})`,
+      )
     startAttempt(run, this.context.now())
     this.#lazyStarts.add(run)
     this.events.started(run)

@@ -4,7 +4,7 @@
  * finished record is dropped, and replica-reads.ts loads records for replication.
  */
 
-import { invariant, isTransientStoreError, storeFailed } from '../../errors.ts'
+import { InvariantError, isTransientStoreError, storeFailed } from '../../errors.ts'
 import { ByteReader, CopyBuffers, tryDecode } from '../../lib/bytes.ts'
 import {
   type Change,
@@ -17,7 +17,7 @@ import {
 import { requestNumberOf } from '../../model/task/derived-ids.ts'
 import { mergeRun } from '../../model/task/merge.ts'
 import { Run, type TaskRecord } from '../../model/task/record.ts'
-import { isStaged } from '../../model/task/staged.ts'
+import { recordKind } from '../../model/task/record-kind.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import type { Actors } from '../../model/task/versions.ts'
 import type { Clock } from '../../ports/clock.ts'
@@ -283,7 +283,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     this.updated(record, update)
     // Drop a temporary record of the strict commit protocol immediately, because no late change can revive it. Other
     // records stay until all replicas know that they finished.
-    if (isStaged(record.definition)) this.#retention.drop(record)
+    if (recordKind(record.definition) === 'staged') this.#retention.drop(record)
     else memory.put(record)
   }
 
@@ -593,7 +593,10 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   drop(range: number, id: string): void {
     const { memory, host } = this.#parts
     const record = memory.find(range, id)
-    invariant(record !== undefined, 'what is dropped is there')
+    if (record === undefined)
+      throw new InvariantError(
+        `task "${id}" of range ${range} cannot be dropped, because its record is not in memory`,
+      )
     const wasLive = !record.gone
     if (wasLive) this.drafts.onRemoteChange(range, id)
     this.#retention.drop(record)

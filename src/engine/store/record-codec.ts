@@ -148,7 +148,7 @@ export function decodeSnapshot<R extends Run>(
   const sum = reader.u32le()
   if (sum !== crc32(bytes.subarray(5))) throw new CorruptBytes('the record does not match its checksum')
   const flags = reader.varuint()
-  if (flags >= FLAGS_END) throw new CorruptBytes(`unknown flags ${flags} of a record`)
+  if (flags >= FLAGS_END) throw new CorruptBytes(`a task record has the unknown flags ${flags}`)
   const life = reader.f64()
   const rev = reader.varuint()
   const hlc = reader.f64()
@@ -207,7 +207,8 @@ function lastChangeOf(dots: readonly Dot[], actor: number): number {
 
 function readDots(reader: ByteReader, actors: ActorCodec): Dot[] {
   const count = reader.varuint()
-  if (count > DOTS_MAX) throw new CorruptBytes(`${count} dots`)
+  if (count > DOTS_MAX)
+    throw new CorruptBytes(`a task record lists ${count} change IDs (the limit is ${DOTS_MAX})`)
   const dots: Dot[] = []
   for (let i = 0; i < count; i++) dots.push({ actor: actors.read(reader), n: reader.varuint() })
   return dots
@@ -220,7 +221,10 @@ function readDot(reader: ByteReader, run: Run, actors: ActorCodec): void {
 
 function readClosedWatermarks(reader: ByteReader, actors: ActorCodec): ClosedWatermark[] {
   const count = reader.varuint()
-  if (count > CLOSED_WATERMARKS_MAX) throw new CorruptBytes(`${count} closed versions`)
+  if (count > CLOSED_WATERMARKS_MAX)
+    throw new CorruptBytes(
+      `a task record lists ${count} earlier schedule versions (the limit is ${CLOSED_WATERMARKS_MAX})`,
+    )
   const list: ClosedWatermark[] = []
   for (let i = 0; i < count; i++) {
     const version = readVersion(reader, actors)
@@ -233,7 +237,8 @@ function readClosedWatermarks(reader: ByteReader, actors: ActorCodec): ClosedWat
 
 function readRetainedTimes(reader: ByteReader): number[] {
   const count = reader.varuint()
-  if (count > RETAINED_RUNS_MAX) throw new CorruptBytes(`${count} kept runs`)
+  if (count > RETAINED_RUNS_MAX)
+    throw new CorruptBytes(`a task record lists ${count} retained runs (the limit is ${RETAINED_RUNS_MAX})`)
   const kept: number[] = []
   for (let i = 0; i < count; i++) kept.push(reader.f64())
   return kept

@@ -12,7 +12,7 @@
  * User queries must not see uncommitted changes, so they use `stored`, `loadStored` and `visible`.
  */
 
-import { type CarillonError, invariant } from '../../errors.ts'
+import { type CarillonError, InvariantError, invariant } from '../../errors.ts'
 import { compactBytes } from '../../lib/bytes.ts'
 import { idTimePrefix } from '../../lib/id-generator.ts'
 import { type Update, writeCreated, writeEnded, writeUpdate } from '../../model/task/change.ts'
@@ -609,7 +609,7 @@ export class TaskStore<R extends Run> {
    * record is removed.
    */
   updated(record: TaskRecord<R>, update: Update<R>): void {
-    invariant(!record.gone, 'an ended record does not change')
+    if (record.gone) throw new InvariantError(`task "${record.id}" was changed after it had ended`)
     const drafts = this.#mesh?.drafts.for(record)
     // Propose changes to strict tasks, and removals that are part of a strict transaction. Other changes are journaled
     // directly, even within such a transaction.
@@ -717,7 +717,7 @@ export class TaskStore<R extends Run> {
   }
 
   get mesh(): MeshRecords<R> {
-    invariant(this.#mesh !== undefined, 'the store is one of a mesh')
+    invariant(this.#mesh !== undefined, 'a replication method was called on a standalone store')
     return this.#mesh
   }
 

@@ -34,7 +34,7 @@
  * Follow-up tasks are separate changes in the same journal blob, which makes them atomic with the completion.
  */
 
-import { invariant } from '../../errors.ts'
+import { InvariantError } from '../../errors.ts'
 import { type ByteReader, type ByteWriter, CorruptBytes, hexOf } from '../../lib/bytes.ts'
 import {
   CALLER_BYTES,
@@ -176,7 +176,8 @@ function writeRunUpdate(out: ByteWriter, run: Run, actors: ActorCodec): void {
 }
 
 function writeSteps(out: ByteWriter, { instant, manual, steps }: Run): void {
-  invariant(steps !== undefined, 'a run with news has steps')
+  if (steps === undefined)
+    throw new InvariantError(`the run scheduled for ${instant} has no workflow steps to write`)
   out.u8(HAS_STEPS | (manual ? MANUAL_RUN_FLAG : 0))
   out.u8(STEPS_ONLY)
   out.f64(instant)
@@ -195,7 +196,8 @@ function versionFlags(record: TaskRecord, writer: ChangeWriter): number {
 }
 
 function writeRecordVersion(out: ByteWriter, record: TaskRecord, writer: ChangeWriter): void {
-  invariant(record.timesVersion === undefined, 'nobody acts on a task whose definition has yet to come')
+  if (record.timesVersion !== undefined)
+    throw new InvariantError(`task "${record.id}" was changed before its latest definition arrived`)
   const flags = versionFlags(record, writer)
   if (flags === 0) return
   out.varuint(record.rev)
@@ -205,7 +207,8 @@ function writeRecordVersion(out: ByteWriter, record: TaskRecord, writer: ChangeW
 
 function writePauseOrCancel(out: ByteWriter, record: TaskRecord, register: 'paused' | 'cancelled'): void {
   const version = register === 'paused' ? record.pausedVersion : record.cancelVersion
-  invariant(version !== undefined, 'what is written was set before')
+  if (version === undefined)
+    throw new InvariantError(`the ${register} flag of task "${record.id}" was written without a version`)
   const what: PauseOrCancelValue = register === 'paused' && !record.paused ? 'resumed' : register
   out.u8(PAUSE_OR_CANCEL_VALUES.indexOf(what))
   out.varuint(version.rev)
@@ -262,7 +265,7 @@ export function readChange(reader: ByteReader, actors: ActorCodec, known?: Defin
   let firstLife = false
   if ((flags & HAS_DEFINITION_FLAG) !== 0) {
     if ((flags & (HAS_VERSION_FLAG | FOREIGN_ACTOR_FLAG)) !== 0)
-      throw new CorruptBytes('a definition with two versions')
+      throw new CorruptBytes(`a change has both a definition and a separate version (flags ${flags})`)
     life = reader.f64()
     firstLife = reader.u8() === 1
     version = { rev: reader.varuint(), hlc: readHlc(reader), actor: CHANGE_AUTHOR }
@@ -278,7 +281,8 @@ export function readChange(reader: ByteReader, actors: ActorCodec, known?: Defin
     const rev = reader.varuint()
     const hlc = readHlc(reader)
     version = { rev, hlc, actor: (flags & FOREIGN_ACTOR_FLAG) === 0 ? CHANGE_AUTHOR : actors.read(reader) }
-  } else if ((flags & FOREIGN_ACTOR_FLAG) !== 0) throw new CorruptBytes(`unknown flags ${flags} of a change`)
+  } else if ((flags & FOREIGN_ACTOR_FLAG) !== 0)
+    throw new CorruptBytes(`a change has the unknown flags ${flags}`)
   const register = (flags & HAS_PAUSE_OR_CANCEL_FLAG) === 0 ? undefined : readPauseOrCancel(reader)
   const times = (flags & HAS_TIMES_FLAG) === 0 ? undefined : readTimes(reader)
   const news: Run[] = []
@@ -289,7 +293,7 @@ export function readChange(reader: ByteReader, actors: ActorCodec, known?: Defin
     const caller = hexOf(reader.bytes(CALLER_BYTES))
     request = { caller, n: reader.varuint(), answer: reader.utf8(RESPONSE_BYTES_MAX) }
   }
-  if (reader.remaining > 0) throw new CorruptBytes(`${reader.remaining} bytes follow a change`)
+  if (reader.remaining > 0) throw new CorruptBytes(`${reader.remaining} unexpected bytes follow a change`)
   const dropped = (flags & TASK_ENDED_FLAG) !== 0
   return {
     id,
@@ -385,14 +389,16 @@ export function readCreation(reader: ByteReader): {
 /** Reads a definition of `length` bytes. */
 export function readDefinition(reader: ByteReader, length: number): Definition {
   if (length > DEFINITION_BYTES_MAX || length > reader.remaining)
-    throw new CorruptBytes(`definition of ${length} bytes`)
+    throw new CorruptBytes(
+      `a task definition declares ${length} bytes (${reader.remaining} remain, and the limit is ${DEFINITION_BYTES_MAX})`,
+    )
   return new Definition(reader, reader.position + length)
 }
 
 function readPauseOrCancel(reader: ByteReader): NonNullable<Change['register']> {
   const code = reader.u8()
   const what = PAUSE_OR_CANCEL_VALUES[code]
-  if (what === undefined) throw new CorruptBytes(`unknown register ${code}`)
+  if (what === undefined) throw new CorruptBytes(`a change has the unknown pause or cancel code ${code}`)
   return { what, rev: reader.varuint(), hlc: readHlc(reader) }
 }
 

@@ -11,7 +11,7 @@ import { callerIdOfRun, hashText } from './derived-ids.ts'
 import type { Skip } from './schedule/schedule.ts'
 
 /**
- * The reserved handler names of notices. User-defined names cannot contain a slash.
+ * The reserved handler names of notices. recordKind() recognizes them by their leading slash.
  *
  * - `child`: a child task has ended.
  * - `cancel`: the parent no longer waits for the task.
@@ -26,7 +26,6 @@ const NOTICE_NAMES = {
   inherit: '/inherit',
   inquiry: '/inquiry',
 } as const
-const SLASH_CHAR_CODE = 47
 
 export interface ChildNotice {
   readonly parent: ParentRun
@@ -138,10 +137,6 @@ export function encodeRetryInquiry(
 /** Returns a child outcome for a nonexistent run of the task. */
 function emptyNoticeTo(task: string): ChildNotice {
   return { parent: { task, life: -1, instant: -1, child: '' }, ok: false }
-}
-
-export function isNotice({ name }: Pick<Definition, 'name'>): boolean {
-  return name.charCodeAt(0) === SLASH_CHAR_CODE
 }
 
 export function isCancelNotice({ name }: Pick<Definition, 'name'>): boolean {

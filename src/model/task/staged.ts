@@ -12,9 +12,9 @@
 
 import { ByteReader, ByteWriter } from '../../lib/bytes.ts'
 import { NOTICE_ID_SEPARATOR, rangeOf } from '../../lib/hash.ts'
-import { RESERVED_NAME_SUFFIX } from './compatibility-codec.ts'
 import { Definition, writeDefinition } from './definition.ts'
 import type { TaskRecord } from './record.ts'
+import { RESERVED_HANDLERS } from './record-kind.ts'
 
 export type StagedKind = 'intent' | 'report' | 'follow-up' | 'receipt'
 
@@ -29,9 +29,6 @@ export interface StagedItem<T extends Pick<TaskRecord, 'definition'>> {
   readonly isComplete: boolean
 }
 
-/** These handler names cannot collide with user-defined names, which never contain a slash. */
-const STAGED_HANDLER_NAME = `strict${RESERVED_NAME_SUFFIX}`
-const RECEIPT_HANDLER_NAME = `receipt${RESERVED_NAME_SUFFIX}`
 const ID_PREFIX = '~strict-protocol'
 const PART_BYTES_MAX = 256 * 1024
 /**
@@ -42,20 +39,8 @@ const DUE_AFTER_MS = 120_000
 
 const idPrefixCache = new Map<string, string>()
 
-/**
- * Returns true for a hidden task that carries pending commit protocol data: proposed changes, an attempt's report, or a
- * follow-up task. Such records stay in memory until they are deleted.
- */
-export function isStaged({ name }: Pick<Definition, 'name'>): boolean {
-  return name === STAGED_HANDLER_NAME
-}
-
 export function isStagedId(id: string): boolean {
   return id.startsWith(ID_PREFIX)
-}
-
-export function isReceipt({ name }: Pick<Definition, 'name'>): boolean {
-  return name === RECEIPT_HANDLER_NAME
 }
 
 /**
@@ -98,7 +83,7 @@ export function stagedDefinitions({ prefix, kind, key, bytes, now, caller, n }: 
     const payload = bytes.subarray(part * PART_BYTES_MAX, (part + 1) * PART_BYTES_MAX)
     const input = {
       id: stagedId(prefix, kind, key, part, parts),
-      name: kind === 'receipt' ? RECEIPT_HANDLER_NAME : STAGED_HANDLER_NAME,
+      name: kind === 'receipt' ? RESERVED_HANDLERS.receipt : RESERVED_HANDLERS.staged,
       isGenerated: false,
       ifAbsent: true,
       keyTtlMs: 0,

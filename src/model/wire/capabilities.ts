@@ -34,7 +34,7 @@ export type Capability = (typeof CAPABILITIES)[number]
 /** Returns true if a node without the capability `task-conditions` would ignore some of the task's options. */
 export function usesTaskConditions(definition: Definition): boolean {
   if (!definition.recurring) return definition.policy.calendars !== undefined
-  return definition.runsByPeriod || definition.scheduleText.includes('"any":')
+  return definition.runsByPeriod || definition.when?.any !== undefined
 }
 
 export function taskConditionsError({ recurring }: Definition): CarillonError {

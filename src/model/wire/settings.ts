@@ -69,11 +69,6 @@ export function settingId(name: SettingName): string {
   return ID_PREFIX + name
 }
 
-/** True for the ids of hidden tasks. */
-export function isHidden(id: string): boolean {
-  return id.charCodeAt(0) === ID_PREFIX.charCodeAt(0)
-}
-
 export function settingNameOf(id: string): SettingName | undefined {
   return SETTING_NAMES.find(name => settingId(name) === id)
 }

@@ -10,7 +10,7 @@
  *   boot of this member, or another start of this boot, means that its data was rolled back.
  */
 
-import { invariant } from '../../errors.ts'
+import { InvariantError } from '../../errors.ts'
 import type { Random } from '../../ports/random.ts'
 import { CrashEvidence } from './crash-evidence.ts'
 import { Detector, type DetectorActions } from './detector.ts'
@@ -134,7 +134,8 @@ export class Members {
   addSelf(): void {
     this.roster.merge(this.#ownRecord)
     const merged = this.roster.get(this.#ownRecord.store)
-    invariant(merged !== undefined, 'there is room for ourselves in the roster')
+    if (merged === undefined)
+      throw new InvariantError(`the roster rejected this node's own record (member ${this.#ownRecord.store})`)
     this.#save(merged.store)
     this.#queueUpdate(merged, true)
     this.#viewChanged()

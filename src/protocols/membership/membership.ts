@@ -7,7 +7,7 @@
  * docs/internals/membership.md.
  */
 
-import { CarillonError, invariant } from '../../errors.ts'
+import { CarillonError, InvariantError, invariant } from '../../errors.ts'
 import { waitUntil } from '../../lib/try-again.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { NetworkEvents } from '../../ports/network.ts'
@@ -68,7 +68,10 @@ export class Membership {
     host: MembershipHost,
   ) {
     checkOptions(options)
-    invariant(self.node === ports.network.self, 'membership speaks for the node that the network proves')
+    if (self.node !== ports.network.self)
+      throw new InvariantError(
+        `membership uses the node ID ${self.node}, but the network uses ${ports.network.self}`,
+      )
     this.#ports = ports
     this.#options = options
     this.#self = self
@@ -102,7 +105,8 @@ export class Membership {
 
   /** Loads the persisted state, syncs a record of this start, and starts the protocol. */
   async start(): Promise<void> {
-    invariant(this.#state === 'new', 'membership is started once')
+    if (this.#state !== 'new')
+      throw new InvariantError(`membership was started twice (its state is ${this.#state})`)
     const stored = await this.#disk.load()
     const starts = appendStart(stored.starts, this.#self)
     const now = this.#now()
@@ -519,7 +523,7 @@ export class Membership {
   }
 
   #loadedMembers(): Members {
-    invariant(this.#members !== undefined, 'members are there once the disk is read')
+    invariant(this.#members !== undefined, 'the member list was used before it was loaded from storage')
     return this.#members
   }
 

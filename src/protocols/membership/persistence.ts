@@ -204,6 +204,7 @@ function parseStoredMember(json: unknown): StoredMember {
 }
 
 function objectOf(json: unknown): Record<string, unknown> {
-  if (typeof json !== 'object' || json === null) throw new CorruptBytes('it is not an object')
+  if (typeof json !== 'object' || json === null)
+    throw new CorruptBytes('the stored membership state is not a JSON object')
   return json as Record<string, unknown>
 }

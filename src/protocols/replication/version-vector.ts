@@ -12,7 +12,7 @@
  * itself was forgotten. Comparisons ignore `life`.
  */
 
-import { invariant } from '../../errors.ts'
+import { InvariantError } from '../../errors.ts'
 import { hash32 } from '../../lib/hash.ts'
 import type { Dot } from '../../model/task/versions.ts'
 
@@ -158,12 +158,12 @@ export class VersionVector {
   advance(actor: number, n: number, last = n): VersionVector {
     const i = this.#indexOf(actor)
     if (i < 0) {
-      invariant(n === 1, `the first change of actor ${actor} must have number 1, but has number ${n}`)
+      if (n !== 1)
+        throw new InvariantError(`the first change of actor ${actor} must have number 1, but has number ${n}`)
       return this.withEntries([{ actor, n: last }])
     }
     if (n !== (this.ns[i] as number) + 1)
-      invariant(
-        false,
+      throw new InvariantError(
         `changes must be applied in sequence, but change ${n} of actor ${actor} follows change ${this.ns[i]}`,
       )
     const ns = this.ns.slice()

@@ -222,7 +222,7 @@ test('decoding only the header of a change gives the same task ID', () => {
 describe('readChange', () => {
   test.each([
     ['the actor of no version', 128, /unknown flags/],
-    ['a definition with another version', 255, /two versions/],
+    ['a definition with another version', 255, /a separate version/],
   ])('%s is corrupt', (_, flags, why) => {
     const bytes = written(out => update0(out, recordOf(), {}))
     bytes[0] = flags
@@ -234,7 +234,7 @@ describe('readChange', () => {
     record.setPaused(true, 1, 0)
     const bytes = written(out => update0(out, record, { register: 'paused' }))
     bytes[14] = 3
-    expect(() => read(bytes)).toThrow(/unknown register/)
+    expect(() => read(bytes)).toThrow(/unknown pause or cancel code/)
   })
 
   test('an unknown actor is corrupt', () => {
@@ -248,7 +248,7 @@ describe('readChange', () => {
       writeEnded(out, recordOf(), runOf(2000, { state: 'completed', attempt: 1 }), WRITER)
       out.u8(0)
     })
-    expect(() => read(bytes)).toThrow(/1 bytes follow/)
+    expect(() => read(bytes)).toThrow(/1 unexpected bytes follow/)
   })
 
   test.each([

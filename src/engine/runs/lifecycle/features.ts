@@ -6,7 +6,6 @@
  */
 
 import { NEVER, NO_BYTES } from '../../../model/task/record.ts'
-import { isReceipt, isStaged } from '../../../model/task/staged.ts'
 import type { RunEnd } from '../../../model/task/states.ts'
 import type { AttemptNote } from '../../store/history/attempt-notes.ts'
 import { eraseCrashMark } from '../crash-marks.ts'
@@ -16,7 +15,6 @@ import { countPoisonRuns } from '../poison-schedules.ts'
 import { QuietHours } from '../quiet-hours.ts'
 import { TaskCalendarRules } from '../schedule-exceptions.ts'
 import { StepRecorder } from '../steps.ts'
-import { isMarker } from '../when/markers.ts'
 import { TaskDependencies } from '../when/when.ts'
 import type { FeatureLifecycle } from './feature-lifecycle.ts'
 import type { RunHooks } from './hooks.ts'
@@ -114,11 +112,6 @@ export class Features implements RunHooks {
     const marks = this.when.unsubscribeMarkers(record)
     return [...marks, ...runs.flatMap(run => this.steps.noticesOf(run, 'cancelled', NO_BYTES))]
   }
-}
-
-/** True for the records in which `when` and the strict commit protocol store their state. These records never run. */
-export function isInternalRecord({ definition }: LiveRecord): boolean {
-  return isMarker(definition) || isStaged(definition) || isReceipt(definition)
 }
 
 /** Connects the misfire and overlap policies to the lifecycle. */

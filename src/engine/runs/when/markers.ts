@@ -9,16 +9,13 @@
  */
 
 import { ByteWriter, utf8Of } from '../../../lib/bytes.ts'
-import { RESERVED_NAME_SUFFIX } from '../../../model/task/compatibility-codec.ts'
-import { type Definition, writeDefinition } from '../../../model/task/definition.ts'
+import { writeDefinition } from '../../../model/task/definition.ts'
 import { callerIdOfRun, hashText } from '../../../model/task/derived-ids.ts'
 import { findIdInSlot, hashSlotOfId } from '../../../model/task/ids.ts'
+import { RESERVED_HANDLERS } from '../../../model/task/record-kind.ts'
 import type { Completion } from '../../../model/task/when-periods.ts'
 import { LOAD_FIRST_DUE_TIME } from '../../timers/due-loader.ts'
 import type { LiveRecord } from '../live-run.ts'
-
-/** This name cannot collide with a user's handler, because handler names contain no slash. */
-const MARKER_HANDLER = `when${RESERVED_NAME_SUFFIX}`
 
 /** The version of the dependent task's definition. A greater stamp wins. */
 export type DefinitionStamp = readonly [life: number, rev: number, hlc: number]
@@ -50,10 +47,6 @@ export interface StoredMarker extends Marker {
   readonly record: LiveRecord
 }
 
-export function isMarker({ name }: Pick<Definition, 'name'>): boolean {
-  return name === MARKER_HANDLER
-}
-
 /** Returns true for a completion, or for the list of periods that have run. */
 export function isPairable({ kind, periods }: Marker): boolean {
   return kind === 'completed' || periods !== undefined
@@ -80,7 +73,13 @@ export function encodeMarker(mark: Marker, eventKey: string, now: number): Uint8
   const out = new ByteWriter(512)
   const input = {
     id: findIdInSlot(hashSlotOfId(mark.to), n => `~when/${name}.${n}`),
-    ...{ isGenerated: false, ifAbsent: true, keyTtlMs: 0, name: MARKER_HANDLER, madeAt: Math.floor(now) },
+    ...{
+      isGenerated: false,
+      ifAbsent: true,
+      keyTtlMs: 0,
+      name: RESERVED_HANDLERS.marker,
+      madeAt: Math.floor(now),
+    },
     schedule: { kind: 'at', at: LOAD_FIRST_DUE_TIME },
     ...{ policyText: '', payload: JSON.stringify(mark) },
   } as const

@@ -13,6 +13,7 @@ import { ByteReader, ByteWriter } from '../../../lib/bytes.ts'
 import { hash64, NOTICE_ID_SEPARATOR } from '../../../lib/hash.ts'
 import { Definition, writeDefinition } from '../definition.ts'
 import { callerIdOfRun } from '../derived-ids.ts'
+import { RESERVED_HANDLERS } from '../record-kind.ts'
 import { STEP_BYTES_MAX, type StepEntry } from './entries.ts'
 
 /** Identifies the run that a set of chunks belongs to. */
@@ -21,7 +22,6 @@ export interface ChunkOwner {
   readonly instant: number
 }
 
-export const CHUNK_TASK_NAME = 'carillon.piece'
 /** The due time of every chunk: the end of the year 9999, which is the latest time that an export writes as a date. */
 const CHUNK_DUE_AT = 253_402_300_799_999
 /** The chunk size, chosen so that a chunk fits into a task payload as a base64 JSON string. */
@@ -55,16 +55,12 @@ export function bytesOfBody(entry: Pick<StepEntry, 'body'>): number {
   return Math.min(STEP_BYTES_MAX, Number(parseChunkReference(entry)[1]) >>> 0)
 }
 
-export function isChunkTask({ id, name }: Pick<Definition, 'id' | 'name'>): boolean {
-  return name === CHUNK_TASK_NAME && id.includes(NOTICE_ID_SEPARATOR)
-}
-
 export function chunkDefinition(id: string, payload: string, now: number): Definition {
   const out = new ByteWriter(payload.length + 512)
   const input = {
     ...{
       id,
-      name: CHUNK_TASK_NAME,
+      name: RESERVED_HANDLERS.chunk,
       isGenerated: false,
       ifAbsent: true,
       keyTtlMs: 0,
