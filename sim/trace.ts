@@ -115,6 +115,13 @@ export class Trace {
   }
 }
 
+/** A trace for simulations whose hash is never compared. It skips the contents of frames and writes. */
+export class UnhashedTrace extends Trace {
+  override markBytes(kind: number, bytes: Uint8Array): void {
+    this.mark(kind, bytes.length)
+  }
+}
+
 export const TRACE_EVENT_KIND = {
   note: 1,
   timer: 2,

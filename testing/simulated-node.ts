@@ -10,7 +10,7 @@ import { SimulatedNetwork } from '../sim/network.ts'
 import { ProcessStore, SimulatedProcess } from '../sim/process.ts'
 import type { SeededRandom } from '../sim/seeded-random.ts'
 import { SimulatedDisk, SimulatedStore } from '../sim/simulated-store.ts'
-import { Trace } from '../sim/trace.ts'
+import { UnhashedTrace } from '../sim/trace.ts'
 import type { VirtualClock } from '../sim/virtual-clock.ts'
 import type { BaseClientOptions } from '../src/api/base-client.ts'
 import type { Handlers, Node } from '../src/api/types.ts'
@@ -152,7 +152,7 @@ export class SimulatedNode {
   async start(expect: number | undefined): Promise<Node> {
     const { clock, random, host, workTimers, userTimers } = this.#ports
     this.#incarnationCount++
-    const process = new SimulatedProcess(clock, new Trace(clock, {}))
+    const process = new SimulatedProcess(clock, new UnhashedTrace(clock, {}))
     this.#process = process
     const processRandom = random.fork(`life ${this.#incarnationCount}`)
     const store = this.#observeWrites(new ProcessStore(new SimulatedStore(this.#disk), process))
