@@ -64,6 +64,20 @@ export const GROUPS: readonly Group[] = [
     sources: ['python/**', 'examples/workers/**', 'src/http/**'],
   },
   {
+    name: 'sql-integrations',
+    tests: ['test/integrations/{guard,outbox}/{idle,servers}.*'],
+    sources: ['src/integrations/{guard,outbox}/**'],
+  },
+  {
+    name: 'workflow-deploys',
+    tests: ['test/testing/steps-deploys.*'],
+    sources: [
+      'src/{api,engine,model}/**/steps/**',
+      'src/{engine,model}/**/*step{s,-*}.ts',
+      'src/adapters/system/call-stack.ts',
+    ],
+  },
+  {
     name: 'calendars',
     tests: ['test/model/task/schedule/**'],
     sources: ['src/model/task/schedule/**'],

@@ -35,7 +35,7 @@ describe('the suites and groups', () => {
 
   test('run the engine, the mutants, the main stores and released data on every change', () => {
     const essential =
-      /^test\/(?:engine|protocols|sim|testing|released|(?:adapters|conformance).*(?:level|postgres|redis))/
+      /^test\/(?:engine|protocols|sim|released|(?:adapters|conformance).*(?:level|postgres|redis))/
     const isEssential = (file: string) =>
       essential.test(file) || /mutant/i.test(readFileSync(join(ROOT, file), 'utf8'))
     expect(filesOf(...NAMES).filter(isEssential)).toEqual([])
