@@ -84,6 +84,7 @@ export function stepsOf(parts: readonly string[]): Step[] {
   ]
   const background = [
     ...only('quick', simulation('sim:mesh', '--mesh --seed 1 --seeds 12 --minutes 0.15')),
+    ...only('quick', simulation('sim:lifecycle', '--mix lifecycle --seed 2 --seeds 2')),
     // A background test may get almost no CPU time, so only the step has a timeout.
     ...testFiles('cpu-bound', '--maxWorkers=2', '--testTimeout=0', '--hookTimeout=0'),
     ...only(
@@ -95,6 +96,7 @@ export function stepsOf(parts: readonly string[]): Step[] {
       script('docs', 'scripts/docs.mjs check'),
       simulation('sim:node', '--seed 1 --seeds 160 --minutes 0.3'),
       simulation('sim:more-meshes', '--mesh --seed 13 --seeds 128 --minutes 0.15'),
+      simulation('sim:more-lifecycles', '--mix lifecycle --seed 4 --seeds 24'),
       simulation('sim:strict', '--mesh --mix strict-storm --seed 32 --seeds 40 --minutes 0.15'),
       simulation('sim:flow', '--mesh --mix flow-storm --seed 1 --seeds 20 --minutes 0.2'),
       simulation('sim:timing', '--mesh --mix timing-storm --seed 1 --seeds 10 --minutes 1 --nodes 4'),
