@@ -237,6 +237,7 @@ export class Alerts {
     if (this.#outage === 'unknown') this.#outage = outageOf(seen, await others()) ?? 'unknown'
     if (!seen.status.takesWork) this.#lastNotReadyAt = clock.now()
     const isCutOff = clock.now() - this.#lastNotReadyAt < INCIDENT_STALE_MS
+    const evaluated = rules.snapshot(seen)
     const enqueued = [...this.#alerts].map(([name, { value }]) => {
       const alert = { ...DEFAULT_ALERT, ...(value as Alert) }
       const incidents = rules.incidents(alert, seen)
@@ -247,7 +248,7 @@ export class Alerts {
     // If a queue could not be written, keep the incidents for the next check.
     if ((await Promise.all(enqueued)).includes(false)) return
     if (typeof this.#outage === 'object') this.#outage = 'none'
-    rules.acknowledge(seen, isCutOff)
+    rules.acknowledge(seen, isCutOff, evaluated)
   }
 
   /** Attaches the rules. If the set of alerts has changed, also loads recent failures for the new alerts. */

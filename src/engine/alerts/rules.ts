@@ -63,6 +63,14 @@ interface RunProblem {
   seenAt: number
 }
 
+interface CollectedEvents {
+  /** The number of failed runs by subject. */
+  readonly failureCounts: ReadonlyMap<string, number>
+  readonly blockedTasks: readonly string[]
+  /** Each handler's start-delay histogram. */
+  readonly startDelays: ReadonlyMap<string, Float64Array>
+}
+
 /** Late runs are not reported for this long after startup, because the `outage` incident covers them. */
 const STARTUP_GRACE_MS = 120_000
 /** Missing replicas are reported only after this time, so that a restart does not fire an alert. */
@@ -183,11 +191,26 @@ export class AlertRules implements FailureReader {
     return wanted
   }
 
-  /** Resets the collected incidents after a check. With `keepLate`, late runs carry over to the next check. */
-  acknowledge({ status, totals, now }: NodeObservation, keepLate = false): void {
-    this.#failed.clear()
-    if (!keepLate) this.#blockedByDependency.clear()
-    if (!keepLate) for (const { name, lag } of totals) this.#previousStartDelays.set(name, lag.counts.slice())
+  /** Captures the events collected so far, so that `acknowledge` keeps the events that arrive later. */
+  snapshot({ totals }: NodeObservation): CollectedEvents {
+    return {
+      failureCounts: new Map(Array.from(this.#failed, ([subject, { count }]) => [subject, count])),
+      blockedTasks: [...this.#blockedByDependency.keys()],
+      startDelays: new Map(Array.from(totals, ({ name, lag }) => [name, lag.counts.slice()])),
+    }
+  }
+
+  /** Forgets the events that a check has evaluated. With `keepLate`, late runs carry over to the next check. */
+  acknowledge(observed: NodeObservation, keepLate = false, evaluated = this.snapshot(observed)): void {
+    const { status, now } = observed
+    for (const [subject, problem] of this.#failed) {
+      problem.count -= evaluated.failureCounts.get(subject) ?? 0
+      if (problem.count === 0) this.#failed.delete(subject)
+    }
+    if (!keepLate) {
+      for (const task of evaluated.blockedTasks) this.#blockedByDependency.delete(task)
+      for (const [name, counts] of evaluated.startDelays) this.#previousStartDelays.set(name, counts)
+    }
     for (const [name, { seenAt }] of this.#overdue)
       if (now - seenAt > OVERDUE_EXPIRY_MS) this.#overdue.delete(name)
     const { dead } = status.tasks

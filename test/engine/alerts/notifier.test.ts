@@ -32,3 +32,21 @@ test.each<[Partial<AlertOptions>, string[]]>([
     expect(delivered.sort()).toEqual(expected)
   },
 )
+
+test('a run that fails while a check is writing the queue is reported by the next check', async () => {
+  const fixture = new NodeFixture()
+  fixture.handle('mail', () => Promise.reject(new Error('down')))
+  await fixture.start()
+  onTestFinished(() => fixture.stop())
+  const delivered: string[] = []
+  watchAlerts(fixture.engine, {
+    clock: fixture.clock,
+    deliver: async (_, { text }) => void delivered.push(text),
+    log: line => delivered.push(line),
+  })
+  // Setting the alert starts a check.
+  await fixture.done(fixture.node.alerts.set('ops', { command: 'true' }))
+  await fixture.done(fixture.node.schedule({ name: 'mail', retry: false }))
+  await fixture.until(60_000)
+  expect(delivered).toEqual(['mail failed permanently after 1 attempt: down'])
+})
