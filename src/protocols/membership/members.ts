@@ -116,7 +116,8 @@ export class Members {
 
   /** Restores the persisted members without gossiping them. */
   load(members: ReadonlyMap<StoreId, StoredMember>, now: number): void {
-    for (const [store, { record, memory, removed }] of members) {
+    const byRemoval = [...members].sort(([, a], [, b]) => (a.removalNumber ?? 0) - (b.removalNumber ?? 0))
+    for (const [store, { record, memory, removed }] of byRemoval) {
       if (removed) this.roster.remove(store)
       if (memory !== undefined) this.#startHistories.set(store, memory)
       if (record === undefined || removed) continue
@@ -200,7 +201,12 @@ export class Members {
     this.#crashed.delete(store)
     this.#unsavedMembers.delete(store)
     this.#updates.delete(recordKey(store))
-    this.#deps.disk.putMember(store, { record: undefined, memory: undefined, removed: true })
+    this.#deps.disk.putMember(store, {
+      record: undefined,
+      memory: undefined,
+      removed: true,
+      removalNumber: this.roster.removedCount,
+    })
     this.#deps.disk.commit(() => {
       this.#updates.put(recordKey(store), encodeGossipUpdate({ kind: 'removed', store }))
       then?.()

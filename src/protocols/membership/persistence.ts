@@ -33,6 +33,8 @@ export interface StoredMember {
   readonly record: MemberRecord | undefined
   readonly memory: StartHistory | undefined
   readonly removed: boolean
+  /** Orders the removal markers by age. Versions before 0.5.0 neither write nor read this field. */
+  readonly removalNumber?: number | undefined
 }
 
 interface StoredMembership {
@@ -199,8 +201,8 @@ function memberKey(store: StoreId): Uint8Array {
 }
 
 function parseStoredMember(json: unknown): StoredMember {
-  const { record, memory, removed } = objectOf(json) as Partial<StoredMember>
-  return { record, memory, removed: removed === true }
+  const { record, memory, removalNumber, removed } = objectOf(json) as Partial<StoredMember>
+  return { record, memory, removalNumber, removed: removed === true }
 }
 
 function objectOf(json: unknown): Record<string, unknown> {
