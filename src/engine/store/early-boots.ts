@@ -31,13 +31,12 @@ export async function coverEarlyBoots(
   let isDone = true
   for (const [range, lastChanges] of await readLastChanges(store, earlyBoots)) {
     const state = states.get(range)
-    const uncovered = [...lastChanges]
-      .map(([actor, n]) => ({ actor, n }))
-      .filter(({ actor }) => state?.vector.of(actor) === 0)
-    if (state === undefined || uncovered.length === 0) continue
+    const early = VersionVector.from([...lastChanges].map(([actor, n]) => ({ actor, n })))
+    // An existing entry can be incomplete, because an owner covers single changes that callers await (orphans.ts).
+    if (state === undefined || state.vector.contains(early)) continue
     // If the vector of an incomplete copy covered these changes, peers would drop the records that the copy lacks.
     if (state.ready || state.list.length === 0)
-      states.set(range, { ...state, vector: state.vector.join(VersionVector.from(uncovered)) })
+      states.set(range, { ...state, vector: state.vector.join(early) })
     else isDone = false
   }
   return isDone ? [{ type: 'put', key: EARLY_BOOTS_COVERED_KEY, value: new Uint8Array(0) }] : []

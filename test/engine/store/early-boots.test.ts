@@ -8,8 +8,7 @@ import { TaskDriver } from './task-driver.ts'
 
 const IDS = Array.from({ length: STORED_BOOT_VECTORS_MAX + 6 }, (_, boot) => `t${boot}`)
 
-async function oldStandaloneStore(isInDatabase = false) {
-  const bed = new StoreFixture({ isInDatabase })
+async function oldStandaloneStore(bed = new StoreFixture()) {
   for (const id of IDS) {
     await bed.open()
     new TaskDriver(bed).carryOut('create', id, false, 0)
@@ -20,18 +19,24 @@ async function oldStandaloneStore(isInDatabase = false) {
 }
 
 /** Converts the store as version 0.4.0 did, which leaves the early boots uncovered. */
-async function convertWithoutScan(bed, ready) {
+async function convertWithoutScan(bed, ready, amend = vector => vector) {
   await bed.overwrite(EARLY_BOOTS_COVERED_KEY, new Uint8Array(0))
   await bed.open({ replicated: true })
   expect(await uncoveredTasks(bed)).toContain('t0')
   for (const [range, state] of bed.started.states)
-    bed.tasks.mesh.saveState(range, { ...state, list: [bed.tasks.identity.meta.store], quorum: 1, ready })
+    bed.tasks.mesh.saveState(range, {
+      ...state,
+      vector: amend(state.vector),
+      list: [bed.tasks.identity.meta.store],
+      quorum: 1,
+      ready,
+    })
   await bed.close()
   await bed.overwrite(EARLY_BOOTS_COVERED_KEY, undefined)
 }
 
-async function uncoveredTasks(bed) {
-  const records = await bed.run(bed.tasks.load(IDS))
+async function uncoveredTasks(bed, ids = IDS) {
+  const records = await bed.run(bed.tasks.load(ids))
   return records
     .filter(({ range, dots }) => !bed.started.states.get(range)?.vector.coversAll(dots))
     .map(({ id }) => id)
@@ -40,7 +45,7 @@ async function uncoveredTasks(bed) {
 test.each([false, true])(
   'the conversion covers all boots and survives crashes (database: %s)',
   async inDatabase => {
-    const bed = await oldStandaloneStore(inDatabase)
+    const bed = await oldStandaloneStore(new StoreFixture({ isInDatabase: inDatabase }))
     await bed.open({ replicated: true })
     bed.crash({ powerCut: true })
     for (let boot = 0; boot < 2; boot++) {
@@ -58,6 +63,20 @@ test('a store that an earlier version has converted is repaired', async () => {
   await convertWithoutScan(bed, true)
   await bed.open({ replicated: true })
   expect(await uncoveredTasks(bed)).toEqual([])
+})
+
+test('an early boot is repaired although one of its changes is already covered', async () => {
+  const ids = ['before', 'awaited', 'after']
+  const bed = new StoreFixture({ ranges: 1 })
+  await bed.open()
+  const driver = new TaskDriver(bed)
+  for (const id of ids) driver.carryOut('create', id, false, 0)
+  await bed.close()
+  await oldStandaloneStore(bed)
+  // An owner covers a single change when a caller schedules the existing task again.
+  await convertWithoutScan(bed, true, vector => vector.withSingleChange(0, 2))
+  await bed.open({ replicated: true })
+  expect(await uncoveredTasks(bed, ids)).toEqual([])
 })
 
 test('an incomplete replica claims no further changes, and is scanned again later', async () => {
