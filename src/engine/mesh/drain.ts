@@ -8,8 +8,8 @@
  *   data.
  * - `leaving`: The member waits until it is no longer a Raft voter, and is then removed from the roster.
  *
- * With one replica per range, no member can take over before the third step. Tasks then pause while they are copied,
- * and the new owners fetch the run history before the node leaves.
+ * If all replicas of a range are draining, no member can take over before the third step. Its tasks then pause until they
+ * are copied. With one replica per range, the new owners also fetch the run history before the node leaves.
  *
  * By default, the steps have no time limit. An `away` replica blocks the drain until it returns or becomes `gone`. If
  * the process exits during a drain, it remains a member and gets its ranges back after a restart.
@@ -35,7 +35,10 @@ const HAND_OVER_MS = 3000
 interface DrainParts {
   readonly clock: Clock
   readonly audit: Pick<AuditLog, 'handOver'>
-  readonly ranges: Pick<Ranges, 'handOver' | 'handOverVote' | 'status' | 'storedRangeCount'>
+  readonly ranges: Pick<
+    Ranges,
+    'handOver' | 'handOverVote' | 'hasRangesToHandOver' | 'status' | 'storedRangeCount'
+  >
   readonly membership: Pick<Membership, 'withdraw' | 'leave' | 'isAdmitted'>
   /** Whether each range has only one replica. */
   readonly isKeptOnce: () => boolean
@@ -71,13 +74,13 @@ export class Drain {
   async run(limitMs = Number.POSITIVE_INFINITY): Promise<void> {
     const { ranges, membership, running, renew, isKeptOnce, storedRanges, copies } = this.#parts
     const unreplicatedRanges = isKeptOnce() ? storedRanges() : []
-    // The vote usually moves during the first steps. A leader of an older version moves it only after the withdrawal.
-    await ranges.handOverVote('leaving', 0)
-    if (!isKeptOnce())
-      await this.#waitUntil(async () => {
-        await ranges.handOver(Math.min(limitMs, HAND_OVER_MS))
-        return ranges.status().acting === 0
-      }, limitMs)
+    await this.#waitUntil(async () => {
+      // Only announce the drain here, because a leader of an older version moves the vote after the withdrawal.
+      await ranges.handOverVote('leaving', 0)
+      if (isKeptOnce()) return true
+      await ranges.handOver(Math.min(limitMs, HAND_OVER_MS))
+      return !ranges.hasRangesToHandOver
+    }, limitMs)
     this.#step = 'runs'
     await this.#waitUntil(() => running() === 0, limitMs)
     this.#step = 'copies'

@@ -164,6 +164,11 @@ export class EpochService {
     return stores().find(({ store }) => store === self)?.boot
   }
 
+  /** The members that have announced a drain. */
+  get leavingMembers(): readonly string[] {
+    return this.#members().flatMap(({ store, retirement }) => (retirement === 'leaving' ? store : []))
+  }
+
   #members(): readonly GroupMember[] {
     return this.#retirements.apply(this.#parts.stores())
   }

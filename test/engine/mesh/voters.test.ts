@@ -62,3 +62,19 @@ test('commit marks do not accumulate over restarts', async () => {
   expect(ticks.length).toBeGreaterThan(20)
   expect(new Set(ticks).size).toBe(ticks.length)
 })
+
+test('all replicas of a range can drain together', async () => {
+  bed = new VoterFixture(3, { replicas: 2 })
+  await bed.found()
+  const guarantees = ['at-least-once', 'exactly-once', 'at-most-once'] as const
+  const tasks = Array.from({ length: 60 }, (_, i) => ({
+    name: 'work',
+    after: 1000,
+    guarantee: guarantees[i % 3],
+  }))
+  await bed.call(node => node.schedule(tasks as never))
+  await bed.drainTogether(...bed.nodes.slice(1))
+  await bed.advance(1000)
+  expect(bed.entered).toHaveLength(60)
+  expect(Math.max(...bed.entered.map(({ at, scheduledAt }) => at - scheduledAt))).toBeLessThan(3000)
+})

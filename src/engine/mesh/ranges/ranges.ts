@@ -507,6 +507,14 @@ export class Ranges {
     return this.#sum(({ hasData }) => (hasData ? 1 : 0))
   }
 
+  /** Whether this draining member owns a range that has a replica which is not draining. */
+  get hasRangesToHandOver(): boolean {
+    const leaving = this.#epochs?.leavingMembers ?? []
+    const canMove = ({ range, list }: RangeReplica): boolean =>
+      this.owners.owns(range) && list.some(store => !leaving.includes(store))
+    return [...(this.#replication?.replicas() ?? [])].some(canMove)
+  }
+
   /** The number of incoming and outgoing range copies in progress. */
   get copying(): number {
     return this.#sum(({ activeCopies }) => activeCopies.inFlight)
