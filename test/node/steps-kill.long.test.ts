@@ -35,7 +35,8 @@ test('random kills never repeat a step whose result was delivered, and every run
     await once(node.child, 'exit')
     node = await started(0)
   }
-  await expect.poll(() => node.said, { timeout: 60_000, interval: 100 }).toEqual({ open: 0 })
+  // Runs that two kills interrupted first wait a minute in quarantine.
+  await expect.poll(() => node.said, { timeout: 240_000, interval: 100 }).toEqual({ open: 0 })
   const given = new Map<string, string>()
   const ended = new Set<string>()
   let repeated = 0
@@ -54,4 +55,4 @@ test('random kills never repeat a step whose result was delivered, and every run
   expect(given.size).toBe(5 * TASKS)
   // The handlers were replayed and received the same results.
   expect(repeated).toBeGreaterThan(TASKS)
-})
+}, 400_000)

@@ -38,7 +38,8 @@ interface Holder {
 
 const CHILD = fileURLToPath(new URL('./crash-child.ts', import.meta.url))
 const READY_MS = 60_000
-const DRAIN_MS = 120_000
+/** Includes the minute for which a run waits in quarantine after two kills. */
+const DRAIN_MS = 180_000
 const KILLED = 'the node'
 const STALLED = 'a node that stood still'
 

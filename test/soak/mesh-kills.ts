@@ -36,7 +36,8 @@ const NODES = 3
 /** Every nth kill also deletes the node's data. */
 const WIPED_EVERY = 3
 const SETTLED_MS = 240_000
-const DRAIN_MS = 60_000
+/** Includes the minute for which a run waits in quarantine after two kills. */
+const DRAIN_MS = 120_000
 /** An interrupted run that restarts later than this is reported as slow. */
 const SLOW_MS = 2000
 
