@@ -83,7 +83,9 @@ export class Quarantine {
 
   /** Returns true if a run that another node wants to isolate could share a process with a suspect of this node. */
   conflictsWith(isRemote: boolean): boolean {
-    return isRemote ? !this.#isFree : this.#current?.isRemote === true
+    return isRemote
+      ? this.#current !== undefined || !this.#parts.isStable()
+      : this.#current?.isRemote === true
   }
 
   /** Called when a worker is available for the run. `done` receives whether the run starts or waits. */

@@ -131,6 +131,11 @@ describe('Quarantine', () => {
     expect(events).toEqual(['a begins'])
   })
 
+  test('of a drained node does not keep other nodes from isolating runs', () => {
+    quarantine.pause()
+    expect(quarantine.conflictsWith(true)).toBe(false)
+  })
+
   test('starts no more runs after pause', async () => {
     for (const name of ['a', 'b']) enter(run(name))
     quarantine.pause()
