@@ -57,14 +57,19 @@ function checkBackoff(
     return
   const { retry } = spec.policy
   if (retry.jitter || retry.kind === 'immediate' || before.boot !== attempt.boot) return
-  if (attempt.attempt !== before.attempt + 1 || before.attempt % retry.max === 0) return
+  if (attempt.attempt !== before.attempt + 1) return
   if (
     before.story.ops.some(op => op.method === 'retry') ||
     before.story.ops.some(op => op.method === 'schedule' && (op.ackAt ?? 0) > before.startedAt) || // The policy may have changed.
     history.hadFault(before.startedAt, attempt.startedAt)
   )
     return
-  const step = retry.kind === 'fixed' ? retry.baseMs : retry.baseMs * 2 ** ((before.attempt - 1) % retry.max)
+  // Lost attempts do not increase the backoff. Each process loss can have cost the run one attempt.
+  const dueAt = history.whenWallClockReached(before.instant, before.story.ops[0]?.sentAt ?? 0)
+  const firstAt = before.story.attempts.find(({ runId }) => runId === before.runId)?.receivedAt ?? dueAt
+  const lost = history.countEngineOrWorkerLosses(Math.min(dueAt, firstAt), before.startedAt)
+  const step =
+    retry.kind === 'fixed' ? retry.baseMs : retry.baseMs * 2 ** Math.max(0, before.attempt - 1 - lost)
   const waited = attempt.startedAt - before.endedAt
   const least = Math.min(step, retry.maxDelayMs)
   // The retry time is stored as wall-clock time in whole milliseconds, so allow for rounding.

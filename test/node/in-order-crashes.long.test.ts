@@ -6,7 +6,7 @@
 import { expect, test } from 'vitest'
 import { SeededRandom } from '../../sim/seeded-random.ts'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
-import { BEGAN_AT, listed, NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
+import { listed, NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
 
 const SEEDS = 25
 const STEPS = 60
@@ -79,9 +79,7 @@ async function play(seed: number): Promise<Judge> {
     else await bed.clock.advanceBy(below(200))
   }
   await bed.clock.advanceBy(120_000)
-  // These runs failed as poison after two crashes.
-  for (const { task, endedAt } of await bed.done(listed(bed.node.runs({ state: 'failed' }))))
-    judge.ends.set(task, Math.floor(endedAt ?? 0) - BEGAN_AT)
+  expect(await bed.done(listed(bed.node.runs({ state: 'failed' })))).toEqual([])
   expect((await bed.done(bed.node.status())).runs).toMatchObject({ queued: 0, running: 0 })
   await bed.stop()
   return judge
