@@ -89,7 +89,8 @@ test('both sides of a partition run a task, and duplicates stop after recovery',
   const during = mesh.runs.filter(({ at }) => at > BEGAN + 120 * SECOND)
   expect(new Set(during.map(({ node }) => node)).size).toBe(2)
   heal()
-  await mesh.advance('2m')
+  // Start and end the count between two occurrences.
+  await mesh.advance('2m 1s')
   const from = mesh.runs.length
   await mesh.advance('5m')
   expect(mesh.runs.slice(from)).toHaveLength(5)
