@@ -10,6 +10,7 @@
  * lease expires here before it expires at the coordinator.
  */
 
+import { InvariantError } from '../../errors.ts'
 import type { LimitValues, Rate } from '../../model/task/limits.ts'
 import type { LimitKey, PermitGrant, QuotaRequest } from '../../model/wire/limits.ts'
 import type { RateUsage } from '../../model/wire/queue-load.ts'
@@ -202,7 +203,7 @@ export class LimitAllowance {
   /** Counts a handler's start towards the rate. */
   begin(now: number, cost: number): void {
     const rate = this.#rate
-    this.#dispatched -= cost
+    this.#settleTokens(cost)
     if (rate === undefined) return
     this.#recentStarts.add(now, cost, rate)
     if (cost > 0) this.#startCount++
@@ -223,13 +224,23 @@ export class LimitAllowance {
 
   /** Puts back the rate-limit tokens of a dispatched run whose handler was never called. */
   returnStart(now: number, cost: number): void {
-    this.#dispatched -= cost
+    this.#settleTokens(cost)
     this.#rateTokens = Math.max(0, this.#rateTokens) + cost
     this.#rateTokensExpireAt = Math.max(this.#rateTokensExpireAt, now + RATE_TOKEN_EXPIRY_MS)
   }
 
+  #settleTokens(cost: number): void {
+    if (cost > this.#dispatched)
+      throw new InvariantError(
+        `${cost} rate tokens of limit "${this.key.handler}" were used or returned, but only ${this.#dispatched} had been taken`,
+      )
+    this.#dispatched -= cost
+  }
+
   /** Releases the permit of a run that has ended. */
   release(now: number): void {
+    if (this.#permitsInUse <= 0)
+      throw new InvariantError(`a permit of limit "${this.key.handler}" was released while none was in use`)
     if (this.#permitsInUse >= this.#quota) this.#quotaNeededAt = now
     this.#permitsInUse--
     // The freed permit is above this node's quota. Report the release, so that the coordinator can give the permit to

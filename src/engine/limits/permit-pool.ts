@@ -12,6 +12,7 @@
  * time slices.
  */
 
+import { InvariantError } from '../../errors.ts'
 import { type LimitValues, type Rate, stricterLimitValues } from '../../model/task/limits.ts'
 import type { LimitKey, PermitGrant, QuotaRequest, SharedStarts } from '../../model/wire/limits.ts'
 import { RateWindow } from './rate-window.ts'
@@ -332,7 +333,13 @@ export class PermitPool {
     if (resumeAt !== undefined && resumeAt !== this.#pacing?.from)
       this.#pacing = { from: resumeAt, nextAt: resumeAt, count: 0 }
     const { concurrency, rate } = this.#strictestLimit
+    const takenBefore = this.taken
     const turn = concurrency === undefined ? undefined : this.#balancePermits(now, concurrency)
+    // Nodes may already hold too many permits, after the limit was lowered or the coordinator changed.
+    if (concurrency !== undefined && this.taken > Math.max(concurrency, takenBefore))
+      throw new InvariantError(
+        `limit "${this.key.handler}" granted ${this.taken} permits, but its concurrency is ${concurrency}`,
+      )
     const start = rate === undefined ? undefined : this.#distributeRateTokens(now, isLive)
     return turn === undefined || start === undefined ? (turn ?? start) : Math.min(turn, start)
   }
@@ -347,6 +354,10 @@ export class PermitPool {
       if (why !== undefined) this.#withdrawUnsentTokens(holder)
       const { node, quota, starts, at } = holder
       holder.needsGrant = false
+      if (quota < 0 || quota > holder.granted || starts < 0)
+        throw new InvariantError(
+          `limit "${this.key.handler}" was about to grant node ${node} ${quota} permits and ${starts} rate tokens, with ${holder.granted} permits counted for that node`,
+        )
       const n = this.#nextGrantNumber()
       holder.unacknowledged.push({ n, quota, starts })
       holder.starts = 0
@@ -431,7 +442,9 @@ export class PermitPool {
       const largest = largestHolder(holders, shareOf)
       const difference = shareOf(largest) - shareOf(next)
       if (difference < 1) return undefined
-      if (difference === 1 && (isReturning || now < largest.servedAt + TIME_SLICE_MS))
+      // A node cannot pass on a permit that this loop has only just recalled for it.
+      const isAwaitingPermit = shareOf(largest) > largest.quota
+      if (difference === 1 && (isReturning || isAwaitingPermit || now < largest.servedAt + TIME_SLICE_MS))
         return Math.max(largest.servedAt + TIME_SLICE_MS, now + 1)
       shares.set(largest, shareOf(largest) - 1)
       shares.set(next, shareOf(next) + 1)
@@ -471,6 +484,10 @@ export class PermitPool {
       this.hasUnsharedStarts = true
       served.push({ holder, given })
       holder.needsGrant = true
+      if (given > free)
+        throw new InvariantError(
+          `limit "${this.key.handler}" granted ${given} rate tokens, but only ${free} of ${rate.max} were free`,
+        )
       free -= given
       if (holder.pending === undefined) this.#windowOf(`${holder.node}/0`).add(now, given, rate)
     }

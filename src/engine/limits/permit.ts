@@ -1,5 +1,6 @@
 /** The share of one or more limits that a run or a call holds. */
 
+import { InvariantError } from '../../errors.ts'
 import type { Timer } from '../../ports/clock.ts'
 import type { LimitAllowance, PermitSize } from './allowance.ts'
 
@@ -27,6 +28,7 @@ export class Permit {
   /** The parts whose rate tokens have not been counted yet. */
   #uncounted: readonly PermitPart[]
   #marginTimer: Timer | undefined
+  #isReleased = false
 
   /** With `hasMargin`, the start is counted after a short delay (arrival-margin.ts). */
   constructor(host: PermitHost, parts: readonly PermitPart[], hasMargin: boolean) {
@@ -56,6 +58,11 @@ export class Permit {
 
   /** Releases the permit. Pass `hasBegun: false` only if the handler certainly never started. */
   release(hasBegun = true): void {
+    if (this.#isReleased)
+      throw new InvariantError(
+        `a permit was released twice (limits: ${this.#parts.map(({ allowance }) => allowance.key.handler).join(', ')})`,
+      )
+    this.#isReleased = true
     const host = this.#host
     this.#notifyStart()
     this.#marginTimer?.cancel()
