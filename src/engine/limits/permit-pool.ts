@@ -15,7 +15,7 @@
 import { InvariantError } from '../../errors.ts'
 import { type LimitValues, type Rate, stricterLimitValues } from '../../model/task/limits.ts'
 import type { LimitKey, PermitGrant, QuotaRequest, SharedStarts } from '../../model/wire/limits.ts'
-import { RateWindow } from './rate-window.ts'
+import { mergeAges, RateWindow } from './rate-window.ts'
 
 interface PermitHolder {
   readonly node: string
@@ -78,6 +78,7 @@ export class PermitPool {
   readonly #windows = new Map<string, RateWindow>()
   /** The tokens that earlier coordinators granted, by process. They count as used until that process reports. */
   readonly #inheritedTokens = new Map<string, RateWindow>()
+  /** The processes whose tokens this pool knows better than the recorded snapshot does. */
   readonly #reportedProcesses = new Set<string>()
   readonly #unrecordedPeriodMsMax: number
   /** True if the starts or the granted tokens have changed since the last call of `copy`. */
@@ -233,22 +234,20 @@ export class PermitPool {
   copy(now: number): SharedStarts {
     this.hasUnsharedStarts = false
     this.#countRecentStarts(now)
-    const agesOf = ([process, window]: [string, RateWindow]) => [process, window.ages(now)] as const
-    const granted = Array.from(this.#inheritedTokens, agesOf)
-    // This snapshot supersedes all others, so only the current holders can appear in a later merge.
+    const unused = new Map(Array.from(this.#reportedProcesses, process => [process, 0]))
     this.#reportedProcesses.clear()
     for (const holder of this.#holders.values()) {
       this.#reportedProcesses.add(processOf(holder))
       holder.recording += holder.unrecorded
       holder.unrecorded = 0
-      const unused = unusedRateTokensOf(holder)
-      if (unused > 0) granted.push([processOf(holder), [[0, unused]]])
+      unused.set(processOf(holder), unusedRateTokensOf(holder))
     }
     return {
       ...this.key,
       periodMs: this.#rate?.periodMs ?? 0,
-      starts: Array.from(this.#windows, agesOf),
-      granted,
+      starts: Array.from(this.#windows, ([process, window]) => [process, window.ages(now)] as const),
+      // The usage log assigns the versions.
+      granted: Array.from(unused, ([process, count]) => ({ process, count, ageMs: 0, version: 0 })),
     }
   }
 
@@ -266,16 +265,15 @@ export class PermitPool {
     const rate = { max: 0, periodMs }
     this.#rate ??= rate
     for (const [process, ages] of starts) {
-      const known = this.#windows.get(process)?.count(now, rate) ?? 0
-      if (known >= ages.reduce((sum, [, count]) => sum + count, 0)) continue
+      const known = this.#windows.get(process)?.ages(now) ?? []
       this.#windows.delete(process)
-      this.#windowOf(process).addReported(now, ages, rate)
+      this.#windowOf(process).addReported(now, mergeAges(known, ages), rate)
     }
     this.#inheritedTokens.clear()
-    for (const [process, ages] of granted) {
-      if (this.#reportedProcesses.has(process)) continue
+    for (const { process, count, ageMs } of granted) {
+      if (count === 0 || this.#reportedProcesses.has(process)) continue
       const window = new RateWindow()
-      window.addReported(now, ages, rate)
+      window.add(now - ageMs, count, rate)
       this.#inheritedTokens.set(process, window)
     }
   }

@@ -17,6 +17,30 @@ interface Entry {
  */
 const ENTRIES_PER_PERIOD = 50
 
+type Ages = ReadonlyArray<readonly [ageMs: number, count: number]>
+
+/**
+ * Merges two reports of one process's starts, oldest first. At every later time, the result counts as many starts as the
+ * higher report. Comparing the totals would lose a new start whenever an old start has just expired.
+ */
+export function mergeAges(a: Ages, b: Ages): Ages {
+  const totals = [a, b].flatMap(ages => {
+    let total = 0
+    return ages.toReversed().map(([age, count]) => {
+      total += count
+      return { age, total }
+    })
+  })
+  const merged: Array<[number, number]> = []
+  let counted = 0
+  for (const { age, total } of totals.sort((x, y) => x.age - y.age)) {
+    if (total <= counted) continue
+    merged.push([age, total - counted])
+    counted = total
+  }
+  return merged.reverse()
+}
+
 export class RateWindow {
   #entries: Entry[] = []
   #count = 0

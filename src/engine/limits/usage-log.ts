@@ -7,9 +7,10 @@
  * test/testing/limit-restarts.test.ts.
  */
 
-import type { SharedStarts, StartsByProcess } from '../../model/wire/limits.ts'
+import type { SharedStarts } from '../../model/wire/limits.ts'
 import type { LimitsMesh } from './limit-peers.ts'
-import { limitKeyToString } from './permit-coordinator.ts'
+import { LEASE_MS, limitKeyToString } from './permit-coordinator.ts'
+import { mergeAges } from './rate-window.ts'
 import type { UsageStore } from './usage-store.ts'
 
 interface UsageLogParts {
@@ -28,6 +29,8 @@ interface UsageLogParts {
 const SWEEP_MS = 10_000
 /** How long a peer that has missed a snapshot waits for all snapshots to be sent again. */
 const RESEND_MS = 300
+/** When a node is lost, its peers exchange the snapshots of this period. It must exceed the time to detect a failure. */
+const RECENT_MS = 30_000
 const SNAPSHOTS_PER_MESSAGE_MAX = 200
 
 export class UsageLog {
@@ -35,7 +38,9 @@ export class UsageLog {
   /** The snapshots by limit key. The ages in `copy` are relative to `at`. */
   readonly #snapshots = new Map<string, { readonly copy: SharedStarts; readonly at: number }>()
   /** The start ID of each live peer that has been sent all snapshots. */
-  readonly #updatedPeers = new Map<string, string | undefined>()
+  #updatedPeers = new Map<string, string | undefined>()
+  /** The start ID of each peer that was live at the last check. */
+  #knownPeers = new Map<string, string | undefined>()
   #checkedNodes: ReturnType<LimitsMesh['nodes']> | undefined
   #state: 'unread' | 'loading' | 'loaded'
   #sweptAt = Number.NEGATIVE_INFINITY
@@ -84,15 +89,20 @@ export class UsageLog {
 
   /** Stores and sends this coordinator's snapshots. Returns a function that checks whether they would survive its crash. */
   record(copies: readonly SharedStarts[]): () => boolean {
-    const versioned = copies.map(copy => {
-      const known = this.#snapshots.get(limitKeyToString(copy))?.copy.version ?? 0
-      return this.#merge({ ...copy, version: Math.max(known + 1, Math.floor(this.#parts.epochNow())) })
-    })
+    for (const copy of copies) {
+      const known = this.#snapshots.get(limitKeyToString(copy))?.copy.granted ?? []
+      const version = known.reduce(
+        (max, each) => Math.max(max, each.version + 1),
+        Math.floor(this.#parts.epochNow()),
+      )
+      // A process uses its tokens some time after the grant, so they are dated at the end of a lease.
+      this.#merge({ ...copy, granted: copy.granted?.map(each => ({ ...each, version, ageMs: -LEASE_MS })) })
+    }
     const isSynced = this.#parts.store?.trackChanges()
     const peers = this.#livePeers
     let [confirmed, settled] = [0, 0]
     for (const { node } of peers)
-      this.#send(node, versioned, isConfirmed => {
+      this.#send(node, copies.map(limitKeyToString), isConfirmed => {
         confirmed += Number(isConfirmed)
         settled++
       })
@@ -110,16 +120,26 @@ export class UsageLog {
     if (nodes === this.#checkedNodes && now < this.nextAt) return
     this.#checkedNodes = nodes
     this.nextAt = Number.POSITIVE_INFINITY
-    const before = new Map(this.#updatedPeers)
-    this.#updatedPeers.clear()
-    for (const { node, start } of this.#livePeers) {
-      this.#updatedPeers.set(node, start)
+    const before = this.#updatedPeers
+    const peers = new Map(this.#livePeers.map(({ node, start }) => [node, start]))
+    this.#updatedPeers = new Map(peers)
+    // A crashed coordinator's last snapshots may have reached this node, but not the next coordinator.
+    const hasLostPeer = [...this.#knownPeers].some(
+      ([node, start]) => !peers.has(node) || peers.get(node) !== start,
+    )
+    this.#knownPeers = peers
+    for (const [node, start] of peers) {
       if (!before.has(node) || before.get(node) !== start)
-        this.#send(
-          node,
-          Array.from(this.#snapshots.values(), ({ copy, at }) => aged(copy, now - at)),
-        )
+        this.#sendChangedSince(node, Number.NEGATIVE_INFINITY)
+      else if (hasLostPeer) this.#sendChangedSince(node, now - RECENT_MS)
     }
+  }
+
+  #sendChangedSince(node: string, since: number): void {
+    this.#send(
+      node,
+      [...this.#snapshots].flatMap(([key, { at }]) => (at >= since ? [key] : [])),
+    )
   }
 
   get #livePeers(): ReturnType<LimitsMesh['nodes']> {
@@ -128,13 +148,14 @@ export class UsageLog {
   }
 
   /** Sends one message at a time, so that the snapshots of many tenants cannot fill the link. */
-  #send(node: string, all: readonly SharedStarts[], done?: (isConfirmed: boolean) => void, index = 0): void {
+  #send(node: string, keys: readonly string[], done?: (isConfirmed: boolean) => void, index = 0): void {
     const mesh = this.#parts.mesh()
-    if (mesh === undefined || index >= all.length) return done?.(true)
-    const copies = all.slice(index, index + SNAPSHOTS_PER_MESSAGE_MAX)
+    if (mesh === undefined || index >= keys.length) return done?.(true)
+    const next = index + SNAPSHOTS_PER_MESSAGE_MAX
+    const copies = keys.slice(index, next).flatMap(key => this.get(key) ?? [])
     mesh.send(node, { method: 'permits', from: mesh.self, asks: [], grants: [], copies }, response => {
       this.#parts.requestTurnEnd()
-      if (response !== undefined) return this.#send(node, all, done, index + copies.length)
+      if (response !== undefined) return this.#send(node, keys, done, next)
       this.#updatedPeers.delete(node)
       this.nextAt = Math.min(this.nextAt, this.#parts.now() + RESEND_MS)
       done?.(false)
@@ -146,11 +167,13 @@ export class UsageLog {
     const known = this.get(key)
     // Keep the higher count, because a new coordinator may know less about a dead process.
     const starts = new Map(known?.starts)
-    for (const [process, ages] of copy.starts)
-      if (countOf(ages) >= countOf(starts.get(process) ?? [])) starts.set(process, ages)
-    // Granted tokens can be returned, so only the latest snapshot knows them.
-    const latest = known !== undefined && (known.version ?? 0) > (copy.version ?? 0) ? known : copy
-    const merged = { ...latest, starts: [...starts] }
+    for (const [process, ages] of copy.starts) starts.set(process, mergeAges(starts.get(process) ?? [], ages))
+    // Granted tokens can be returned, so their latest count wins instead.
+    const granted = new Map(known?.granted?.map(each => [each.process, each]))
+    for (const each of copy.granted ?? [])
+      if (each.version > (granted.get(each.process)?.version ?? Number.NEGATIVE_INFINITY))
+        granted.set(each.process, each)
+    const merged = { ...copy, starts: [...starts], granted: [...granted.values()] }
     if (isEmpty(merged)) this.#snapshots.delete(key)
     else this.#snapshots.set(key, { copy: merged, at: this.#parts.now() })
     this.#parts.store?.set(key, isEmpty(merged) ? undefined : merged)
@@ -160,7 +183,7 @@ export class UsageLog {
   #sweep(now: number): void {
     this.#sweptAt = now
     for (const [key, { copy, at }] of this.#snapshots) {
-      if (now < at + copy.periodMs) continue
+      if (now < at + copy.periodMs + LEASE_MS) continue
       this.#snapshots.delete(key)
       this.#parts.store?.set(key, undefined)
     }
@@ -169,20 +192,18 @@ export class UsageLog {
 
 /** Returns the snapshot as it is `agoMs` later, without the starts that have left the rate window. */
 function aged(copy: SharedStarts, agoMs: number): SharedStarts {
-  const advance = (list: StartsByProcess = []): StartsByProcess =>
-    list.flatMap(([process, ages]) => {
-      const recent = ages
-        .map(([age, count]) => [age + agoMs, count] as const)
-        .filter(([age]) => age < copy.periodMs)
-      return recent.length === 0 ? [] : [[process, recent] as const]
-    })
-  return { ...copy, starts: advance(copy.starts), granted: advance(copy.granted) }
+  const starts = copy.starts.flatMap(([process, ages]) => {
+    const recent = ages
+      .map(([age, count]) => [age + agoMs, count] as const)
+      .filter(([age]) => age < copy.periodMs)
+    return recent.length === 0 ? [] : [[process, recent] as const]
+  })
+  const granted = copy.granted
+    ?.map(each => ({ ...each, ageMs: each.ageMs + agoMs }))
+    .filter(({ ageMs }) => ageMs < copy.periodMs)
+  return { ...copy, starts, granted }
 }
 
 function isEmpty({ starts, granted = [] }: SharedStarts): boolean {
   return starts.length + granted.length === 0
-}
-
-function countOf(ages: ReadonlyArray<readonly [number, number]>): number {
-  return ages.reduce((sum, [, count]) => sum + count, 0)
 }

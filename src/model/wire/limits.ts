@@ -68,16 +68,18 @@ export interface PermitGrant extends LimitKey {
  */
 export interface SharedStarts extends LimitKey {
   readonly periodMs: number
-  readonly starts: StartsByProcess
-  /** The tokens that each process was granted and may have used since. Older versions omit and ignore them. */
-  readonly granted?: StartsByProcess | undefined
-  /** Of two snapshots, the one with the higher version has the current `granted`. */
-  readonly version?: number | undefined
+  readonly starts: ReadonlyArray<readonly [process: string, ages: ReadonlyArray<readonly [number, number]>]>
+  /** Older versions omit and ignore this. */
+  readonly granted?: readonly GrantedTokens[] | undefined
 }
 
-export type StartsByProcess = ReadonlyArray<
-  readonly [process: string, ages: ReadonlyArray<readonly [number, number]>]
->
+/** The rate tokens that a process held `ageMs` ago, and may have used since. For each process, the highest version wins. */
+export interface GrantedTokens {
+  readonly process: string
+  readonly count: number
+  readonly ageMs: number
+  readonly version: number
+}
 
 /** The pause of a limit or handler (engine/limits/pauses.ts). */
 export interface SharedPause {
@@ -185,15 +187,19 @@ export function areSharedStarts(value: unknown): value is PermitsRequest['copies
     return (
       isLimitKey(copy) &&
       isCount(copy.periodMs) &&
-      Number.isFinite(copy.version ?? 0) &&
-      [copy.starts, copy.granted === undefined ? [] : copy.granted].every(
-        list => Array.isArray(list) && list.every(isOfProcess),
-      )
+      Array.isArray(copy.starts) &&
+      copy.starts.every(isOfProcess) &&
+      (copy.granted === undefined || (Array.isArray(copy.granted) && copy.granted.every(areGrantedTokens)))
     )
   }
   return (
     value === undefined || (Array.isArray(value) && value.length <= LIST_LENGTH_MAX && value.every(isCopy))
   )
+}
+
+function areGrantedTokens(value: unknown): boolean {
+  const { process, count, ageMs, version } = (value ?? {}) as Partial<GrantedTokens>
+  return typeof process === 'string' && [count, ageMs, version].every(Number.isFinite)
 }
 
 function isQuotaRequest(value: unknown): boolean {

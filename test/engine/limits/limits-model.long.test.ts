@@ -134,6 +134,33 @@ test.each([0, 1, 2])('starts on node %i still count against the rate after it cr
   }
 })
 
+test('a long rate holds through crashes and coordinator changes at any moment', () => {
+  const rate = { max: 40, periodMs: 60_000 }
+  // The last seeds lose or delay a snapshot during a change of coordinator.
+  for (const seed of [...Array(40).keys(), 121, 202, 374, 468, 698]) {
+    const limit = { all: { rate } }
+    const world = new LimitWorld({
+      seed: `${seed}`,
+      nodes: seed % 2 === 0 ? 3 : 5,
+      limit,
+      tenants: [''],
+      runMs: [1, 50],
+    })
+    for (let round = 0; round < 12; round++) {
+      world.clock.advance(world.between(4000, 9000))
+      for (const node of world.nodes) world.add(node, '', world.between(0, 8))
+      world.clock.advance(world.between(0, 400))
+      const victim = world.nodes[world.between(0, world.nodes.length)]
+      if (victim === undefined) world.move()
+      else world.crash(victim)
+      world.clock.advance(world.between(100, 9000))
+      if (victim !== undefined) world.restart(victim)
+    }
+    expect(mostWithin(rate.periodMs, world.starts), `seed ${seed}`).toBeLessThanOrEqual(rate.max)
+    expect(world.starts.length, `seed ${seed}`).toBeGreaterThan(rate.max)
+  }
+})
+
 function isBusy({ waiting, running }: LimitWorld['nodes'][number]): boolean {
   return running.size > 0 || [...waiting.values()].some(count => count > 0)
 }

@@ -63,7 +63,7 @@ test('tokens of a long rate are granted only after a snapshot with them is recor
   disk.isSynced = false
   keeper.receiveRequest('live', { ...ask(0, 0, 0), bound, pending: 0, life: 2, starts: 20 })
   expect([granted(), granted()]).toEqual([0, 0])
-  expect(recorded.at(-1)?.granted).toEqual([['live/2', [[0, 9]]]])
+  expect(recorded.at(-1)?.granted).toMatchObject([{ process: 'live/2', count: 9 }])
   disk.isSynced = true
   expect([granted(), granted()]).toEqual([9, 0])
 })

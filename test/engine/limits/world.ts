@@ -191,7 +191,11 @@ export class LimitWorld {
       rangeOf: text => text.length % RANGES,
       ownerOf: range => this.#owners.get(node.part)?.[range],
       nodes: () =>
-        this.nodes.map(({ name, isUp, part }) => ({ node: name, isLive: isUp && part === node.part })),
+        this.nodes.map(({ name, isUp, part, life }) => ({
+          node: name,
+          start: `${life}`,
+          isLive: isUp && part === node.part,
+        })),
       missingMajority: reachable =>
         missingMajority(
           { nodes: this.nodes.map(({ name }) => name), voterSets: [], hasOlderMember: false },
@@ -205,6 +209,7 @@ export class LimitWorld {
     const limits = new Limits({
       clock: this.clock,
       mesh: () => mesh,
+      boot: () => life + 1,
       ready: () => this.#requestTurnEnd(node),
       requestTurnEnd: () => this.#requestTurnEnd(node),
     })
