@@ -33,7 +33,8 @@ describe.each([1, 3])('with %i nodes', nodes => {
       await abandon(options => mesh.node.schedule(tasks, options))
       await mesh.advance(delay)
       expect(mesh.runs).toHaveLength(6)
-      await mesh.node.schedule(tasks)
+      const statuses = (await mesh.node.schedule(tasks)).map(({ status }) => status)
+      expect(statuses).toEqual(tasks.map(({ id }) => (id.startsWith('new') ? 'created' : 'replaced')))
       await mesh.advance('5s')
       expect(mesh.runs).toHaveLength(6)
     },

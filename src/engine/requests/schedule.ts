@@ -202,7 +202,7 @@ export class ScheduleCalls {
       if (known.dot !== undefined) position.addAll(known.dot.range, [known.dot])
       return known.answer === EXISTS || known.answer === REPLACED ? known.answer : undefined
     } catch (error) {
-      if (isCarillonError(error, 'TOO_OLD') && this.#hasTaskOf(definition, position)) return EXISTS
+      if (isCarillonError(error, 'TOO_OLD')) return this.#resultOfLateRetry(definition, position, error)
       if (isCarillonError(error)) return error
       if (error instanceof CorruptBytes) {
         return new CarillonError(
@@ -214,17 +214,33 @@ export class ScheduleCalls {
     }
   }
 
-  /** Recognizes a retry whose request ID has expired by the one-off task that the first call created or replaced. */
-  #hasTaskOf(definition: Definition, position: LogPosition): boolean {
+  /**
+   * Reconstructs the result of a request whose ID has expired, from the one-off task that the request created or replaced.
+   * Returns `tooOld` if there is no such task.
+   */
+  #resultOfLateRetry(
+    definition: Definition,
+    position: LogPosition,
+    tooOld: CarillonError,
+  ): ScheduleResult | undefined {
     const { store } = this.#parts
-    const { id, at, madeAt } = definition
-    if (definition.isGenerated || definition.recurring) return false
+    const { id, at, caller, requestNumber } = definition
+    if (definition.isGenerated || definition.recurring) return tooOld
+    const madeAt = Math.floor(definition.madeAt)
     const record = store.inMemory(id)
-    if (record !== undefined) position.addAll(record.range, record.dots)
-    if (store.lastGenerationOf(id) === Math.floor(madeAt)) return true
-    if (record !== undefined) return sameDefinition(record.definition, definition)
+    if (record !== undefined) {
+      position.addAll(record.range, record.dots)
+      const current = record.definition
+      if (current.caller === caller && current.requestNumber === requestNumber)
+        return record.rev === 1 ? undefined : REPLACED
+      // A generation is numbered by the time of its creation, so a later call has replaced the request's task.
+      if (record.life === madeAt && record.rev > 1) return undefined
+      return sameDefinition(current, definition) ? EXISTS : tooOld
+    }
+    if (store.lastGenerationOf(id) === madeAt) return undefined
     const last = store.history.find(id)
-    return last !== undefined && ('run' in last ? last.run : last).instant === at
+    if (last === undefined || ('run' in last ? last.run : last).instant !== at) return tooOld
+    return last.life > madeAt ? undefined : REPLACED
   }
 
   /**
