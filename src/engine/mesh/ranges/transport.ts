@@ -46,6 +46,8 @@ class ChannelQueue {
 interface PeerQueues {
   readonly replication: ChannelQueue
   readonly bulk: ChannelQueue
+  /** True once the peer has sent a frame. A peer that has not joined the mesh discards frames without decoding them. */
+  hasJoined: boolean
 }
 
 export class Transport {
@@ -105,7 +107,7 @@ export class Transport {
       this.dropped++
       return
     }
-    queue.writer.add(message, this.#supports(node, 'vector-deltas'))
+    queue.writer.add(message, peer.hasJoined && this.#supports(node, 'vector-deltas'))
     this.#queuesToFlush.set(queue, node)
   }
 
@@ -130,6 +132,7 @@ export class Transport {
     const store = this.#host.markAlive(node)
     const peer = this.#peer(node)
     if (peer === undefined) return
+    peer.hasJoined = true
     // The messages of an unknown member are ignored. They are still decoded, because later frames depend on them.
     if (store === undefined) return void tryDecode(() => peer[channel].reader.read(frame))
     let messages: ReplicationMessage[]
@@ -162,7 +165,7 @@ export class Transport {
     const { frameBytesMax } = this.#network
     const queue = (channel: ReplicationChannel): ChannelQueue =>
       new ChannelQueue(channel, mesh, this.#names, frameBytesMax[channel])
-    const peer = { replication: queue('replication'), bulk: queue('bulk') }
+    const peer = { replication: queue('replication'), bulk: queue('bulk'), hasJoined: false }
     this.#peers.set(node, peer)
     return peer
   }

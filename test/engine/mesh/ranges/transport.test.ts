@@ -47,7 +47,7 @@ class NarrowNetwork implements Network {
 }
 
 function bed(network = new NarrowNetwork()) {
-  const actors = new Actors([ACTOR])
+  const actors = new Actors([ACTOR, ...Array.from({ length: 20 }, (_, i) => new Uint8Array(8).fill(100 + i))])
   const received: ReplicationMessage[] = []
   const host: TransportHost = {
     meshId: () => MESH,
@@ -89,6 +89,31 @@ describe('the replication transport', () => {
       there.transport.frame('n1', plane as 'replication' | 'bulk', frame)
     expect(there.received).toHaveLength(6)
     expect(there.received[0]).toMatchObject(HAVE as unknown as Record<string, unknown>)
+  })
+
+  test('sends deltas only to a peer that has joined, and that announced them on this connection', () => {
+    const [here, there] = [bed(), bed()]
+    const vector = VersionVector.from(Array.from({ length: 20 }, (_, actor) => ({ actor, n: 1 })))
+    const sendsDeltas = () => {
+      for (let i = 0; i < 2; i++) {
+        here.transport.send(STORES.n2, { ...HAVE, vector })
+        here.transport.flush()
+      }
+      return here.network.sent.at(-1).frame.length < 100
+    }
+    there.transport.connected('n1')
+    there.transport.send(STORES.n1, HAVE)
+    there.transport.flush()
+    const receiveFrame = () => here.transport.frame('n2', 'replication', there.network.sent[0].frame)
+    here.transport.connected('n2')
+    here.transport.announced('n2', ['vector-deltas'])
+    expect(sendsDeltas()).toBe(false)
+    receiveFrame()
+    expect(sendsDeltas()).toBe(true)
+    here.transport.disconnected('n2')
+    here.transport.connected('n2')
+    receiveFrame()
+    expect(sendsDeltas()).toBe(false)
   })
 
   test('keeps the parts of a long message in order until there is credit', () => {
