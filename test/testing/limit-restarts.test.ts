@@ -37,6 +37,20 @@ test.each([0, 1, 2])('losing node %i during a burst allows no second burst', asy
   expect(mesh.runs.length).toBeLessThanOrEqual(RATE)
 })
 
+test('a crash just after a start wastes little of a daily rate', async () => {
+  const mesh = await meshOf()
+  const options = { concurrency: 1, limit: { rate: '100/d' } } as const
+  await mesh.node.schedule(Array.from({ length: 200 }, () => ({ name: 'call' })))
+  mesh.node.handle('call', () => mesh.sleep('1s'), options)
+  await mesh.until(() => mesh.runs.length > 0)
+  mesh.crash(0)
+  await mesh.restart(0)
+  mesh.node.handle('call', () => 'done', options)
+  await mesh.advance('10s')
+  expect(mesh.runs.length).toBeGreaterThanOrEqual(95)
+  expect(mesh.runs.length).toBeLessThanOrEqual(100)
+})
+
 test('graceful restarts waste no tokens, and the window ends on time', async () => {
   const mesh = await meshOf()
   await mesh.node.schedule(Array.from({ length: 3 * RATE }, () => ({ name: 'call' })))

@@ -30,6 +30,12 @@ const RATE_TOKEN_EXPIRY_MS = 100
  * evenly.
  */
 const PERMITS_PER_REQUEST_MAX = 64
+/**
+ * After a crash, a node's unused tokens count as used for a whole period. If the period is longer than
+ * `LONG_PERIOD_MS`, one request therefore asks for at most this share of the rate.
+ */
+const RATE_SHARE_PER_REQUEST_MAX = 0.05
+const LONG_PERIOD_MS = 60_000
 /** If the rate's period is shorter than this, each start is reported immediately. */
 const SHORT_PERIOD_MS = 1000
 /** An unsatisfied request is repeated after this time. */
@@ -166,7 +172,7 @@ export class LimitAllowance {
       const unit = this.firstWaiter(now)?.cost || 1
       // Return tokens that are too few to use. Otherwise several nodes could each hold a part of what one needs.
       if (this.#hasRemainder && this.#rateTokens > 0 && this.#rateTokens < unit) this.#returnTokens()
-      const wanted = Math.min(demand, PERMITS_PER_REQUEST_MAX * unit)
+      const wanted = Math.min(demand, startsPerRequest(this.#rate, unit) * unit)
       if (this.#rateTokensWanted >= wanted && this.#unit === unit) return
       this.#rateTokensWanted = wanted
       this.#unit = unit
@@ -348,4 +354,10 @@ export class LimitAllowance {
   get #permitsHeld(): number {
     return this.bound.concurrency === undefined ? 0 : Math.max(this.#permitsInUse, this.#quota)
   }
+}
+
+/** Returns how many starts of the given cost one request may ask for. */
+function startsPerRequest(rate: Rate | undefined, cost: number): number {
+  if (rate === undefined || rate.periodMs <= LONG_PERIOD_MS) return PERMITS_PER_REQUEST_MAX
+  return Math.min(PERMITS_PER_REQUEST_MAX, Math.ceil((rate.max * RATE_SHARE_PER_REQUEST_MAX) / cost))
 }

@@ -124,13 +124,7 @@ test.each([
 ])('starts that %s still count while the only worker is disconnected', (_, ms) => {
   const { clock, limits, start } = nodeWith()
   const limit = { all: { rate: { max: 5, periodMs: 3_600_000 } } }
-  const startAll = () => {
-    start()
-    clock.advance(1)
-    let count = 0
-    for (; count < 5 && start(); count++) limits.take().release()
-    return count
-  }
+  const startAll = () => startUpTo(5, { clock, limits }, start)
   limits.setLimit('work', limit)
   expect(startAll()).toBe(5)
   if (ms > 0) clock.advance(ms)
@@ -143,6 +137,20 @@ test.each([
   clock.advance(11_000)
   expect(startAll()).toBe(5)
 })
+
+/** Starts runs until the coordinator grants no more tokens, and returns how many started. */
+function startUpTo(
+  most: number,
+  { clock, limits }: Pick<ReturnType<typeof nodeWith>, 'clock' | 'limits'>,
+  admit: () => boolean,
+): number {
+  for (let count = 0; count < most; count++) {
+    if (!admit()) clock.advance(1)
+    if (!admit()) return count
+    limits.take().release()
+  }
+  return most
+}
 
 /** Creates a rate-limited one-node mesh. `hearAnew` makes its coordinator collect the state again. */
 function ratedNode(max: number) {
@@ -160,13 +168,8 @@ function ratedNode(max: number) {
     return limits.admit('work', '', waiting) === 'yes'
   }
   /** Starts up to `most` of the `waiting` runs and returns how many started. */
-  const run = (most: number, waiting = most): number => {
-    admit(waiting)
-    clock.advance(1)
-    let count = 0
-    for (; count < most && admit(waiting); count++) limits.take().release()
-    return count
-  }
+  const run = (most: number, waiting = most): number =>
+    startUpTo(most, { clock, limits }, () => admit(waiting))
   const restartWorker = (): void => {
     limits.setLimit('work', undefined)
     clock.advance(60_000)
