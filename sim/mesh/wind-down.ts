@@ -93,6 +93,8 @@ export class WindDown {
       tasks.convergedAt = clock.monotonic()
       history.recordMax('convergence max, ms', Math.ceil(tookMs))
     }
+    // A node is not idle just after a restart, because it executes the runs of its downtime together.
+    await clock.advanceTo((history.starts.at(-1)?.at ?? 0) + CATCH_UP_MS_MAX)
     tasks.gauges.push(...(await this.#sampleNodes()))
     const isQuarantineEmpty = (): boolean => !this.#parts.nodes.some(node => node.hasQuarantinedRuns)
     await this.#parts.until('an empty quarantine', isQuarantineEmpty, QUARANTINE_WAIT_MS_MAX)
