@@ -8,8 +8,9 @@
  *   data.
  * - `leaving`: The member waits until it is no longer a Raft voter, and is then removed from the roster.
  *
- * If all replicas of a range are draining, no member can take over before the third step. Its tasks then pause until they
- * are copied. With one replica per range, the new owners also fetch the run history before the node leaves.
+ * If all replicas of a range are draining, they pass the first step one at a time, so that the range always has an owner.
+ * With one replica per range, no member can take over before the third step. Tasks then pause while they are copied,
+ * and the new owners fetch the run history before the node leaves.
  *
  * By default, the steps have no time limit. An `away` replica blocks the drain until it returns or becomes `gone`. If
  * the process exits during a drain, it remains a member and gets its ranges back after a restart.
@@ -37,7 +38,7 @@ interface DrainParts {
   readonly audit: Pick<AuditLog, 'handOver'>
   readonly ranges: Pick<
     Ranges,
-    'handOver' | 'handOverVote' | 'hasRangesToHandOver' | 'status' | 'storedRangeCount'
+    'handOver' | 'handOverVote' | 'hasRangesToHandOver' | 'awaitsOtherDrain' | 'status' | 'storedRangeCount'
   >
   readonly membership: Pick<Membership, 'withdraw' | 'leave' | 'isAdmitted'>
   /** Whether each range has only one replica. */
@@ -79,7 +80,7 @@ export class Drain {
       await ranges.handOverVote('leaving', 0)
       if (isKeptOnce()) return true
       await ranges.handOver(Math.min(limitMs, HAND_OVER_MS))
-      return !ranges.hasRangesToHandOver
+      return !ranges.hasRangesToHandOver && !ranges.awaitsOtherDrain
     }, limitMs)
     this.#step = 'runs'
     await this.#waitUntil(() => running() === 0, limitMs)

@@ -63,6 +63,33 @@ test('commit marks do not accumulate over restarts', async () => {
   expect(new Set(ticks).size).toBe(ticks.length)
 })
 
+test('replicas that drain together withdraw in turn, so that a live replica always has the data', async () => {
+  bed = new VoterFixture(5, { replicas: 2 })
+  await bed.found()
+  await bed.call(node =>
+    node.schedule(Array.from({ length: 100 }, (_, i) => ({ id: `t${i}`, name: 'work', after: '1d' }))),
+  )
+  const copiesStartAt = bed.now + 3000
+  for (const { transport } of bed.nodes.map(node => node.engine.mesh.ranges)) {
+    const send = transport.send.bind(transport)
+    transport.send = (to, message) =>
+      (message.type !== 'copy-chunk' || bed.now > copiesStartAt) && send(to, message)
+  }
+  const [staying, , ...leaving] = bed.nodes
+  const { membership, ranges } = staying.engine.mesh
+  const { replication } = ranges
+  const nodeByStore = new Map(bed.nodes.map(node => [node.store, node]))
+  const hasData = (store, range) => nodeByStore.get(store).engine.mesh.ranges.replica(range)?.hasData
+  const rangesWithoutData = new Set()
+  for (const node of leaving) void node.api.drain()
+  await bed.clock.runUntil(() => {
+    for (let range = 0; range < membership.view.ranges; range++)
+      if (!replication.view.list(range).some(store => hasData(store, range))) rangesWithoutData.add(range)
+    return membership.view.stores.length === 2
+  }, 30_000)
+  expect([membership.view.stores.length, ...rangesWithoutData]).toEqual([2])
+})
+
 test('all replicas of a range can drain together', async () => {
   bed = new VoterFixture(3, { replicas: 2 })
   await bed.found()

@@ -515,6 +515,22 @@ export class Ranges {
     return [...(this.#replication?.replicas() ?? [])].some(canMove)
   }
 
+  /**
+   * Whether this draining member must let another member finish its drain first. If all replicas of a range withdrew
+   * together, the range would have no owner until it was copied. Such members leave in the order of their IDs.
+   */
+  get awaitsOtherDrain(): boolean {
+    const self = this.#parts.store.identity.meta.store
+    const leaving = this.#epochs?.leavingMembers ?? []
+    const needsLeavingMembers = (replica: RangeReplica): boolean =>
+      replica.list.includes(self) &&
+      replica.list.every(store => leaving.includes(store) || !replica.isReadyAt(store))
+    return (
+      leaving.some(store => store < self && this.transport.isConnected(store)) &&
+      [...(this.#replication?.replicas() ?? [])].some(needsLeavingMembers)
+    )
+  }
+
   /** The number of incoming and outgoing range copies in progress. */
   get copying(): number {
     return this.#sum(({ activeCopies }) => activeCopies.inFlight)
