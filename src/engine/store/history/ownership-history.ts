@@ -50,12 +50,12 @@ export class OwnershipHistory {
   #latestHash = ''
   #day = 0
   #snapshotsToday = 0
-  #renewedAt: number
+  /** The first sweep also expires snapshots, because a process may never live for a whole day. */
+  #renewedAt = Number.NEGATIVE_INFINITY
 
   constructor(store: Pick<RetryingStore, 'cursor' | 'clear'>, now: () => number) {
     this.#store = store
     this.#now = now
-    this.#renewedAt = now()
   }
 
   /**
@@ -145,11 +145,11 @@ export class OwnershipHistory {
   /** Deletes snapshots older than `before`. Call this periodically. */
   async expireBefore(before: number): Promise<void> {
     const now = this.#now()
-    if (now - this.#renewedAt < DAY_MS) return
-    this.#renewedAt = now
     const latest = this.#recentSnapshots.at(-1)
+    if (latest === undefined || now - this.#renewedAt < DAY_MS) return
+    this.#renewedAt = now
     // Write the latest snapshot again, so that unchanged owners do not expire.
-    if (latest !== undefined && latest.at < now - DAY_MS) this.#add({ ...latest, at: now })
+    if (latest.at < now - DAY_MS) this.#add({ ...latest, at: now })
     await this.#store.clear({ gte: keyOf(before), lt: Uint8Array.of(HISTORY_PREFIX, OWNERS_PREFIX + 1) })
   }
 }

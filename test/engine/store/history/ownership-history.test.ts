@@ -87,3 +87,13 @@ test('ownership changes are capped per day, omitted ones are unknown, and curren
   expect(disk.entries.size).toBeLessThan(5)
   expect(await open().ownerAt(0, now)).toBe('last')
 })
+
+test('snapshots expire on a node that restarts more than once a day', async () => {
+  for (let boot = 0; boot < 100; boot++, now += DAY / 2) {
+    const owners = open()
+    owners.recordOwners(1, () => `n${boot}`)
+    disk.write(owners.takeOps())
+    await owners.expireBefore(now - 5 * DAY)
+  }
+  expect(disk.entries.size).toBeLessThan(15)
+})
