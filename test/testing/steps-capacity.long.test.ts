@@ -198,7 +198,8 @@ test.each([1, 3])('the chunks that a cleanup needs outlive the cancelled task (%
   await mesh.advance('1m')
   const pieces = await piecesOf(mesh)
   await mesh.node.cancel((await mesh.node.runs(task.id))[0]?.id as string)
-  await mesh.advance('2h')
+  // The clean-up task is retried for about a day before it becomes a dead letter.
+  await mesh.advance('2d')
   isBroken = false
   for await (const { id } of mesh.node.tasks({ state: 'dead' })) await mesh.node.retry(id)
   await mesh.advance('1m')

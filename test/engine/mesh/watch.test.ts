@@ -98,6 +98,11 @@ async function finishRunsInPartition(duringPartition?: () => void): Promise<void
   expect(bed.entered).toHaveLength(30)
   bed.switch.heal()
   await bed.settled()
+  // Each link reconnects after its own backoff.
+  await bed.clock.runUntil(
+    () => others.every(({ store }) => first.engine.mesh?.ranges.transport.isConnected(store)),
+    10_000,
+  )
   await bed.advance(6000)
 }
 
