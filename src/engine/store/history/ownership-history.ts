@@ -50,12 +50,12 @@ export class OwnershipHistory {
   #latestHash = ''
   #day = 0
   #snapshotsToday = 0
-  /** The first sweep also expires snapshots, because a process may never live for a whole day. */
-  #renewedAt = Number.NEGATIVE_INFINITY
+  #renewedAt: number
 
   constructor(store: Pick<RetryingStore, 'cursor' | 'clear'>, now: () => number) {
     this.#store = store
     this.#now = now
+    this.#renewedAt = now()
   }
 
   /**
@@ -63,8 +63,10 @@ export class OwnershipHistory {
    * stored.
    */
   open(seen: Uint8Array | undefined): void {
-    if (seen !== undefined)
-      this.#unobservedSince = parseChecksummedJson(seen, 'the timestamp of the ownership history', Number)
+    if (seen === undefined) return
+    this.#unobservedSince = parseChecksummedJson(seen, 'the timestamp of the ownership history', Number)
+    // Expiry is due on the next calendar day, because a process may never live for a whole day.
+    this.#renewedAt = Math.floor(this.#unobservedSince / DAY_MS) * DAY_MS
   }
 
   /** Records the owners after a view change, unless they are the same as before. */
@@ -146,10 +148,10 @@ export class OwnershipHistory {
   async expireBefore(before: number): Promise<void> {
     const now = this.#now()
     const latest = this.#recentSnapshots.at(-1)
-    if (latest === undefined || now - this.#renewedAt < DAY_MS) return
+    if (now - this.#renewedAt < DAY_MS) return
     this.#renewedAt = now
     // Write the latest snapshot again, so that unchanged owners do not expire.
-    if (latest.at < now - DAY_MS) this.#add({ ...latest, at: now })
+    if (latest !== undefined && latest.at < now - DAY_MS) this.#add({ ...latest, at: now })
     await this.#store.clear({ gte: keyOf(before), lt: Uint8Array.of(HISTORY_PREFIX, OWNERS_PREFIX + 1) })
   }
 }
