@@ -41,6 +41,10 @@ export async function bundleScript(): Promise<OutputChunk> {
   })
   const { output } = await bundle.generate({ format: 'esm', minify: true, codeSplitting: false })
   await bundle.close()
+  if (/\bBuffer\.prototype\b/.test(output[0].code))
+    throw new Error(
+      'The dashboard imports a module that needs Buffer, so the page would stay blank in a browser.',
+    )
   return output[0]
 }
 

@@ -7,12 +7,10 @@
  * peer, so the reader checks every length and throws CorruptBytes.
  */
 
+import { CorruptBytes } from './corrupt-bytes.ts'
 import { GENERATED_ID_LENGTH } from './id-generator.ts'
 
-/** Thrown when bytes cannot be decoded. */
-export class CorruptBytes extends Error {
-  override readonly name = 'CorruptBytes'
-}
+export { CorruptBytes }
 
 /** The result of `read`, or undefined if the bytes are corrupt. */
 export function tryDecode<T>(read: () => T): T | undefined {

@@ -1,6 +1,6 @@
 /** Parses and caches the JSON fields of task definitions, so that tasks with equal fields share one object. */
 
-import { CorruptBytes } from '../../lib/bytes.ts'
+import { CorruptBytes } from '../../lib/corrupt-bytes.ts'
 
 const CACHE_ENTRIES_MAX = 4096
 
