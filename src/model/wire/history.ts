@@ -46,7 +46,7 @@ export interface CopiedRuns {
     readonly [hour: number, range: number, counts: Readonly<Record<string, readonly number[]>>]
   >
   /**
-   * The last successes of recurring tasks (engine/store/history/last-successes.ts). Only the first page has them, and
+   * The last successes of recurring tasks (engine/store/history/last-successes.ts). They precede the runs, and
    * older nodes omit them.
    */
   readonly successes?: readonly unknown[]

@@ -31,13 +31,18 @@ import {
   type UnflushedRun,
 } from './history-format.ts'
 import type { HistoryReader } from './history-reader.ts'
-import { type CopiedSuccess, parseSuccess } from './last-successes.ts'
+import { type CopiedSuccess, parseSuccess, SUCCESSES_PER_PAGE } from './last-successes.ts'
 import { parseCounts } from './run-counts.ts'
 import type { RunHistoryStore } from './run-history.ts'
 
 const PAGE_SIZE = 500
 /** A safety margin: runs that ended this long before the store went offline may be missing too. */
 const FETCH_OVERLAP_MS = 600_000
+/**
+ * The last successes are sent before the runs. A cursor among them is the position of a run with this end time, which
+ * sorts before every real run. Older versions can therefore compare the cursor and pass it on.
+ */
+const SUCCESS_CURSOR_TIME = Number.MAX_SAFE_INTEGER
 
 export class HistoryTransfer {
   readonly #history: RunHistoryStore
@@ -163,7 +168,19 @@ export class HistoryTransfer {
     since: number,
     after: Uint8Array | undefined,
   ): Promise<HistoryTransferPage> {
+    const hours: Array<CopiedRuns['counts'][number]> = []
     const { nodesByStartId, counts } = this.#history
+    if (after === undefined)
+      for await (const { hour, range, counts: all } of counts.between(hourOf(since), Number.MAX_SAFE_INTEGER))
+        if (ranges.has(range)) hours.push([hour, range, Object.fromEntries(all)])
+    const position = after && decodePosition(after)
+    const isBeforeRuns = position === undefined || position.endedAt === SUCCESS_CURSOR_TIME
+    const successes = isBeforeRuns ? await this.#history.successes.exportPage(ranges, position) : []
+    if (successes.length === SUCCESSES_PER_PAGE) {
+      const [range, id] = successes.at(-1) as CopiedSuccess
+      const next = encodePosition({ endedAt: SUCCESS_CURSOR_TIME, range, instant: 0, id })
+      return { runs: [], starts: {}, counts: hours, successes, after: next }
+    }
     const page = await this.#reader.page({
       ...{ since, until: Number.MAX_VALUE, state: undefined, ranges, after, limit: PAGE_SIZE },
       fits: () => true,
@@ -184,11 +201,6 @@ export class HistoryTransfer {
       const node = nodesByStartId.nodeOf(run.start)
       if (node !== undefined) named[hexOf(run.start)] = node
     }
-    const hours: Array<CopiedRuns['counts'][number]> = []
-    if (after === undefined)
-      for await (const { hour, range, counts: all } of counts.between(hourOf(since), Number.MAX_SAFE_INTEGER))
-        if (ranges.has(range)) hours.push([hour, range, Object.fromEntries(all)])
-    const successes = after === undefined ? await this.#history.successes.exportRanges(ranges) : []
     return { runs, starts: named, counts: hours, successes, after: page.after }
   }
 

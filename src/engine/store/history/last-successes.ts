@@ -40,10 +40,8 @@ interface Entry extends SuccessKey {
 const HISTORY_PREFIX = 0x68
 const LAST_SUCCESS_PREFIX = 0x6c
 const DURATIONS_MAX = 9
-/**
- * The maximum number of entries sent to another replica. It learns about the remaining tasks when they next succeed.
- */
-const EXPORTED_ENTRIES_MAX = 30_000
+/** The number of entries in a full page of a transfer or a backup. */
+export const SUCCESSES_PER_PAGE = 5000
 const PAGE_SIZE = 1000
 
 export class LastSuccesses {
@@ -150,34 +148,45 @@ export class LastSuccesses {
     return values.map(value => value && tryDecode(() => decodeSuccess(value)))
   }
 
-  /** Returns the entries of these ranges, for another replica. */
-  async exportRanges(ranges: ReadonlySet<number>): Promise<CopiedSuccess[]> {
-    const found = new Map<string, CopiedSuccess>()
+  /** Returns the next entries of these ranges in key order. Only the last page has fewer than `SUCCESSES_PER_PAGE`. */
+  async exportPage(ranges: ReadonlySet<number>, after: SuccessKey | undefined): Promise<CopiedSuccess[]> {
+    const isWanted = (key: SuccessKey): boolean =>
+      ranges.has(key.range) && (after === undefined || compareKeys(key, after) > 0)
+    // A flush during the read could move an entry to a key that the cursor has already passed.
+    const unflushed = new Map([...this.#unflushed].filter(([, entry]) => isWanted(entry)))
+    const found = new Map<string, SuccessKey & { readonly success: Success }>()
     const cursor = this.#store.cursor({
-      gte: Uint8Array.of(HISTORY_PREFIX, LAST_SUCCESS_PREFIX),
+      gte: keyOf(after ?? { range: 0, id: '' }),
       lt: Uint8Array.of(HISTORY_PREFIX, LAST_SUCCESS_PREFIX + 1),
     })
     try {
-      while (found.size < EXPORTED_ENTRIES_MAX) {
+      while (found.size < SUCCESSES_PER_PAGE) {
         const page = await cursor.next(PAGE_SIZE)
         if (page.length === 0) break
         for (const [key, value] of page) {
           const place = decodeKey(key)
-          if (!ranges.has(place.range)) continue
+          const pending = unflushed.get(mapKeyOf(place))
+          const isDeleted = pending !== undefined && pending.success === undefined
+          if (isDeleted || !isWanted(place)) continue
           const success = tryDecode(() => decodeSuccess(value))
-          if (success !== undefined) found.set(mapKeyOf(place), [place.range, place.id, success])
+          if (success !== undefined) found.set(mapKeyOf(place), { ...place, success })
         }
       }
     } finally {
       await cursor.close()
     }
-    for (const [name, { range, id, success }] of this.#unflushed) {
-      if (!ranges.has(range)) continue
-      if (success === undefined) found.delete(name)
-      else found.set(name, [range, id, mergeSuccesses(found.get(name)?.[2], success)])
-    }
-    return [...found.values()].slice(0, EXPORTED_ENTRIES_MAX)
+    for (const [name, { range, id, success }] of unflushed)
+      if (success !== undefined)
+        found.set(name, { range, id, success: mergeSuccesses(found.get(name)?.success, success) })
+    return [...found.values()]
+      .sort(compareKeys)
+      .slice(0, SUCCESSES_PER_PAGE)
+      .map(({ range, id, success }) => [range, id, success])
   }
+}
+
+function compareKeys(a: SuccessKey, b: SuccessKey): number {
+  return a.range - b.range || Number(a.id > b.id) - Number(a.id < b.id)
 }
 
 /**

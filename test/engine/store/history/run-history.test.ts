@@ -72,6 +72,30 @@ describe('run history', () => {
     return ids
   }
 
+  test('a transfer includes every last success once, followed by the runs', async () => {
+    await open()
+    end('finished')
+    const { successes } = bed.tasks.history.runHistory
+    const success = { life: 1, startedAt: 1, endedAt: 2, took: [1] }
+    const keys = Array.from({ length: 31_000 }, (_, i) => ({ range: i % 2, id: `task-${i}` }))
+    for (const key of keys.slice(0, 24_000)) successes.merge(key, success)
+    await bed.run(successes.load())
+    const { ops, stored } = successes.takeOps()
+    await bed.run(bed.tasks.shared.write(ops, { sync: true }))
+    stored()
+    for (const key of keys.slice(23_000)) successes.merge(key, success)
+    for (const key of keys.splice(0, 100)) successes.forget(key)
+    successes.merge({ range: 999, id: 'in-another-range' }, success)
+
+    const ranges = new Set([0, 1, bed.tasks.rangeOf('finished')])
+    const pages = []
+    do pages.push(await bed.run(bed.tasks.historyTransfer.page(ranges, 0, pages.at(-1)?.after)))
+    while (pages.at(-1).after !== undefined)
+    const ids = pages.flatMap(page => page.successes.map(([, id]) => id))
+    expect(ids.sort()).toEqual(keys.map(({ id }) => id).sort())
+    expect(pages.flatMap(page => page.runs)).toHaveLength(1)
+  })
+
   async function completed(): Promise<number> {
     let count = 0
     const all = bed.tasks.history.runHistory?.counts.between(0, 1e9)
