@@ -203,25 +203,33 @@ export class Driver {
   /** The simulation loop. Returns true if `isDone` was satisfied by time `at`. */
   async #run(at: number, isDone: () => boolean): Promise<boolean> {
     const { clock, log } = this.#parts
+    let lastEventAt = 0
     for (;;) {
       const hasEventNow = (): boolean => (clock.nextAt ?? Number.POSITIVE_INFINITY) <= clock.monotonic()
       const isBlocked = (): boolean => log.hasUnreportedOutcomes || log.blockingRun !== undefined
       let checks = 0
-      const met = await clock.runUntilAt(() => {
-        const isAfterEvent = checks++ > 0
-        if (this.#failure !== undefined || isDone()) return true
-        // First process all events at the current time, such as frames, responses and dispatched runs.
-        if (hasEventNow()) {
-          if (this.#idleUntil !== undefined) this.recordActivity()
-          return false
-        }
-        if (isBlocked()) return true
-        if (isAfterEvent) this.#idleUntil ??= this.#endOfIdleTime()
-        return this.#idleUntil !== undefined
-      }, at - clock.wallOffset)
+      const met = await clock.runUntilAt(
+        () => {
+          const isAfterEvent = checks++ > 0
+          if (this.#failure !== undefined || isDone()) return true
+          // First process all events at the current time, such as frames, responses and dispatched runs.
+          if (hasEventNow()) {
+            if (this.#idleUntil !== undefined) this.recordActivity()
+            return false
+          }
+          if (isBlocked()) return true
+          if (isAfterEvent) this.#idleUntil ??= this.#endOfIdleTime()
+          return this.#idleUntil !== undefined
+        },
+        Math.max(at - clock.wallOffset, lastEventAt),
+      )
       if (this.#failure !== undefined) throw this.#failure.error
       if (met && isDone()) return true
-      if (!isBlocked() && !(met && this.#skipTowards(at))) return isDone()
+      if (!isBlocked() && !(met && this.#skipTowards(at))) {
+        // Engines read whole milliseconds, so the timer of a run that is due at `at` can fire a fraction later.
+        lastEventAt = clock.nextAt ?? Number.POSITIVE_INFINITY
+        if (met || Math.floor(lastEventAt + clock.wallOffset) > at) return isDone()
+      }
       await this.#waitForHandlers()
       log.report()
     }

@@ -89,8 +89,7 @@ test('both sides of a partition run a task, and duplicates stop after recovery',
   const during = mesh.runs.filter(({ at }) => at > BEGAN + 120 * SECOND)
   expect(new Set(during.map(({ node }) => node)).size).toBe(2)
   heal()
-  // Start and end the count between two occurrences.
-  await mesh.advance('2m 1s')
+  await mesh.advance('2m')
   const from = mesh.runs.length
   await mesh.advance('5m')
   expect(mesh.runs.slice(from)).toHaveLength(5)
