@@ -6,6 +6,7 @@ import { gunzipSync, gzipSync } from 'node:zlib'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { buildPage } from '../../scripts/dashboard.ts'
 import { dashboardResponse } from '../../src/http/dashboard.ts'
+import { renderedText } from '../dashboard/minimal-browser.ts'
 import { ApiFixture } from './api-fixture.ts'
 
 const PACKED_BYTES_MAX = 150 * 1024
@@ -27,6 +28,13 @@ test('the dashboard is one small self-contained file', async () => {
   expect(html.match(/<style/g)).toHaveLength(1)
   expect(html).not.toMatch(/<(?:script|img|iframe)[^>]* src=|@import|<link[^>]*stylesheet/)
   expect(/<style>.*<\/style>/s.exec(html)?.[0]).not.toContain('url(')
+})
+
+test('the dashboard renders its sign-in form without Node.js globals', async () => {
+  const html = readFileSync(file, 'utf8')
+  expect(await renderedText(html)).toContain('Token or access key')
+  const broken = html.replace('<script type="module">', '$&Buffer.alloc(0);')
+  await expect(renderedText(broken)).rejects.toThrow('Buffer is not defined')
 })
 
 test('the dashboard is served gzipped, cacheable and with a strict CSP', async () => {
