@@ -6,6 +6,7 @@
  * Exception: a task's record may differ while its run waits for a permit or is quarantined after a crash.
  */
 
+import { RECENT_DOTS } from '../../../src/engine/store/record-dots.ts'
 import type { Inspection } from '../tasks/task-history.ts'
 import type { MeshChecker } from './checker.ts'
 
@@ -81,6 +82,28 @@ function describeDivergence(
     if (differing.length === 0) continue
     const id = differing[0] as string
     return `n${first.node} and n${other.node} differ in ${differing.length} records, for example ${id}:\n      ${first.records.get(id) ?? 'not there'}\n      ${other.records.get(id) ?? 'not there'}`
+  }
+  for (const id of first.dots.keys()) {
+    const missing = waiting.has(id) || later.has(id) ? undefined : describeMissingDot(id, listed)
+    if (missing !== undefined) return missing
+  }
+  return undefined
+}
+
+/**
+ * Compares the dots of a long-lived record. A replica may lack a dot only if the replica can have trimmed it: the
+ * version vector covers the dot, and the actor is not among the record's latest writers.
+ */
+function describeMissingDot(id: string, replicas: readonly Inspection[]): string | undefined {
+  const all = replicas.flatMap(({ dots }) => [...(dots.get(id) ?? [])])
+  for (const { node, dots, vector } of replicas) {
+    const own = new Map(dots.get(id))
+    const recent = [...own.keys()].slice(-RECENT_DOTS)
+    for (const [actor, n] of all) {
+      const mayBeTrimmed = !recent.includes(actor) && (vector.get(actor) ?? 0) >= n
+      if ((own.get(actor) ?? 0) < n && !mayBeTrimmed)
+        return `the record ${id} on n${node} lacks change ${n} of actor ${actor}`
+    }
   }
   return undefined
 }

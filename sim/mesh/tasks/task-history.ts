@@ -5,7 +5,7 @@
  * Times named `at` are on the monotonic clock. Times with `wall` in their names are epoch milliseconds.
  */
 
-import type { RangeInspection } from '../../../src/engine/mesh/ranges/ranges.ts'
+import type { RangeInspection } from '../../../src/engine/mesh/ranges/range-inspection.ts'
 import type { Explanation, RunView } from '../../../src/model/task/views.ts'
 import { getOrCreateTaskLog } from '../../history.ts'
 import type { AuditHistory } from '../audit/audit-history.ts'

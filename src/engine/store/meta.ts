@@ -63,6 +63,8 @@ export interface Identity {
   readonly registrations: readonly StoredRegistration[]
   /** The value of AUDIT_MARKER_KEY at startup. */
   readonly auditMarker?: Uint8Array | undefined
+  /** The value of RETAINED_RANGES_KEY at startup, unless a repair has deleted it. */
+  readonly retainedRanges?: Uint8Array | undefined
 }
 
 /** The persisted registration of a client that runs handlers (engine/dispatch/attempt-reconciler.ts). */
@@ -70,6 +72,9 @@ export interface StoredRegistration {
   readonly worker: string
   readonly handlers: readonly string[]
 }
+
+/** The key `mc` lists the ranges whose new replicas have lost tasks (engine/mesh/ranges/retained-ranges.ts). */
+export const RETAINED_RANGES_KEY = Uint8Array.of(0x6d, 0x63)
 
 interface IdentityOptions {
   readonly ranges: number
@@ -102,10 +107,11 @@ export async function registerBoot(
     journalFrom: known?.journalFrom ?? 1,
     mesh: (known === undefined && replicated) || known?.mesh === true ? true : undefined,
   }
-  const [end, registrations, auditMarker] = await store.getMany([
+  const [end, registrations, auditMarker, retainedRanges] = await store.getMany([
     SHUTDOWN_MARKER_KEY,
     REGISTRATIONS_KEY,
     AUDIT_MARKER_KEY,
+    RETAINED_RANGES_KEY,
   ])
   // Older versions do not update the marker, so it counts only if it names the previous boot.
   const wasUncleanShutdown =
@@ -119,6 +125,7 @@ export async function registerBoot(
     [
       { type: 'put', key: META_KEY, value: encodeMeta(meta) },
       { type: 'del', key: RENEW_STORE_ID_KEY },
+      ...(options.renew && retainedRanges ? [{ type: 'del', key: RETAINED_RANGES_KEY } as const] : []),
       { type: 'put', key: SHUTDOWN_MARKER_KEY, value: Buffer.from(runningMarker(meta.boot)) },
       { type: 'put', key: actorKey(actor.index), value: Buffer.from(name) },
     ],
@@ -133,6 +140,7 @@ export async function registerBoot(
     wasUncleanShutdown,
     registrations: readRegistrations(registrations),
     auditMarker,
+    retainedRanges: options.renew ? undefined : retainedRanges,
   }
 }
 

@@ -100,7 +100,7 @@ test('tasks that end on the new owner are no mismatch, and do not return', async
   expect(await taskCount(receiver)).toBe(IDS.length - 5)
 })
 
-test('later changes do not hide a loss that was found', async () => {
+test('neither later changes nor a restart hide a loss that was found', async () => {
   const { sender, receiver } = await pair(3)
   const { records } = receiver.engine.mesh.ranges.replica(0).parts.host
   records.load(0, IDS.slice(-2), () => {
@@ -111,6 +111,14 @@ test('later changes do not hide a loss that was found', async () => {
   for (const change of ['pause', 'resume', 'pause', 'resume']) await mesh.done(receiver.api[change](IDS[1]))
   await mesh.advance(70_000)
   expect([mismatched(sender), await taskCount(sender)]).toEqual([1, IDS.length])
+
+  sender.crash()
+  await mesh.restart(sender)
+  await mesh.advance(10_000)
+  expect(mismatched(sender)).toBe(1)
+  await mesh.done(sender.api.drain())
+  await mesh.advance(70_000)
+  expect([mismatched(sender), sender.engine.mesh.ranges.storedRangeCount]).toEqual([1, 1])
 })
 
 test('a replica of an older version receives no query, and its version vector must cover every record', async () => {

@@ -162,7 +162,17 @@ function justStarted(node: number, busy: number): void {
 }
 
 function looked(node: number, range: number, changes: Partial<Inspection> = {}): Inspection {
-  return { node, range, owns: node === 0, isListed: true, records: new Map(), waiting: new Set(), ...changes }
+  return {
+    node,
+    range,
+    owns: node === 0,
+    isListed: true,
+    records: new Map(),
+    dots: new Map(),
+    vector: new Map(),
+    waiting: new Set(),
+    ...changes,
+  }
 }
 
 describe('past-runs', () => {
@@ -1262,6 +1272,17 @@ describe('convergence', () => {
     expect(why(...good.slice(0, 2), looked(2, 3))).toMatch(/n0 and n2 differ in 1 records, for example a/)
     expect(why(...good.slice(0, 2), looked(2, 3, { records: new Map([['a', 'other']]) }))).toMatch(/differ/)
     expect(why(...good, looked(4, 3, { isListed: false }))).toBeUndefined()
+  })
+
+  test('a long-lived record may lack only old dots that the version vector covers', () => {
+    const all = [...'abcdefghij'].map(actor => [actor, 5])
+    const replica = (node, dots, vector) =>
+      looked(node, 3, { dots: new Map([['task', new Map(dots)]]), vector: new Map(vector) })
+    const compare = (dots, vector) =>
+      findUnconvergedRanges([replica(0, all, all), replica(1, dots, vector)]).get(3)
+    expect(compare(all.slice(2), all)).toBeUndefined()
+    expect(compare(all.slice(2), all.slice(1))).toMatch('n1 lacks change 5 of actor a')
+    expect(compare(all.with(-1, ['j', 4]), all)).toMatch('n1 lacks change 5 of actor j')
   })
 
   test('replicas of a task may differ while it waits for a permit', () => {

@@ -40,6 +40,8 @@ import { IncarnationTracker, Owners } from './owners.ts'
 import type { Placement } from './placement/placement.ts'
 import { Proposals } from './proposals.ts'
 import { QuorumContact } from './quorum-contact.ts'
+import { inspectRange, type RangeInspection } from './range-inspection.ts'
+import { openRetainedRanges } from './retained-ranges.ts'
 import { Transport } from './transport.ts'
 
 export interface RangesOptions extends CommitOptions {
@@ -207,6 +209,7 @@ export class Ranges {
         (position, done) => commits.committed(position, done),
         ownsTask,
       ),
+      retainedRanges: openRetainedRanges(store.shared, store.identity, failed),
       acquire: range => owners.acquire(range),
       release: range => {
         // Journal the in-memory state of the runs while this node still owns the range.
@@ -559,8 +562,7 @@ export class Ranges {
   }
 
   inspect(range: number): Promise<RangeInspection> {
-    const list = this.#replication?.replica(range)?.list ?? []
-    return inspectRange(this.#parts.store, range, this.owners.owns(range), list)
+    return inspectRange(this.#parts.store, range, this.owners.owns(range), this.#replication?.replica(range))
   }
 }
 
@@ -629,52 +631,4 @@ function replicationView(
     live: () => live,
     goneSince: store => gone.of(store),
   }
-}
-
-// --- Inspecting a replica, for the simulator's checkers
-
-export interface RangeInspection {
-  readonly owns: boolean
-  readonly isListed: boolean
-  /** The active records by ID, in a canonical form that can be compared between replicas. */
-  readonly records: ReadonlyMap<string, string>
-  /**
-   * Tasks with a run that is queued after a lost attempt or in quarantine. The owner does not journal this state until
-   * the run starts.
-   */
-  readonly waiting: ReadonlySet<string>
-}
-
-const INSPECTION_PAGE_SIZE = 500
-
-/** `list` is the range's replica set. */
-async function inspectRange(
-  store: TaskStore<LiveRun>,
-  range: number,
-  owns: boolean,
-  list: readonly string[],
-): Promise<RangeInspection> {
-  const records = new Map<string, string>()
-  const waiting = new Set<string>()
-  for (let after: string | undefined, more = true; more; ) {
-    const { heads, isLast } = await store.mesh.pageOf(range, after, INSPECTION_PAGE_SIZE)
-    for (const { id, ended } of heads) {
-      after = id
-      const record = ended ? undefined : store.stored(range, id)
-      // Finished runs are left out, because each replica prunes them at a different time.
-      if (record === undefined) continue
-      records.set(id, store.mesh.canonical(record, true))
-      if (owns && record.runs.some(isRequeued)) waiting.add(id)
-    }
-    more = !isLast
-  }
-  return { owns, isListed: list.includes(store.identity.meta.store), records, waiting }
-}
-
-/**
- * Whether the run is queued again after a lost attempt, or is waiting to run in isolation after a crash. The second
- * case can have no attempts, if the run was merely due when its node died.
- */
-function isRequeued({ state, attempt, precaution }: LiveRun): boolean {
-  return state === 'queued' && (attempt > 0 || precaution === 'alone')
 }

@@ -34,7 +34,7 @@ interface Differences {
   laterChanges: number
 }
 
-/** One pass over the records. It is valid only for its round and its version vector. */
+/** One scan of the records. It is valid only for its round and its version vector. */
 interface Pass {
   readonly round: QuorumRound
   readonly vector: VersionVector
@@ -65,13 +65,17 @@ export class ContentCheck {
 
   /** True while this member keeps the range because a replica has different contents. */
   get isMismatched(): boolean {
-    return this.#failures >= FAILURES_UNTIL_MISMATCH
+    return this.#failures >= FAILURES_UNTIL_MISMATCH || this.#isRetained
+  }
+
+  get #isRetained(): boolean {
+    return this.#replica.parts.host.retainedRanges.has(this.#replica.range)
   }
 
   /** Advances the check. Returns true once every replica has confirmed the contents in this round. */
   confirm(round: QuorumRound, now: number): boolean {
     const { applied: vector, list } = this.#replica
-    if (now < this.#retryAt) return false
+    if (now < this.#retryAt || this.#isRetained) return false
     let pass = this.#pass
     if (pass?.round !== round || !pass.vector.equals(vector)) {
       const differences = new Map(
@@ -168,12 +172,12 @@ export class ContentCheck {
     this.#retryAt = host.clock.monotonic() + Math.min(RETRY_MS_MAX, options.resendMs * 2 ** this.#failures)
     if (!this.isMismatched) return
     for (const [store, found] of differing) this.#repair(store, found)
-    // This member has the last copy of some tasks, but cannot tell them from finished tasks. Checking stops, because
+    // This member has the last copy of some tasks, but cannot distinguish them from finished tasks. Checking stops, because
     // further changes would eventually hide the loss.
     if (
       [...pass.differences.values()].every(each => each.laterChanges > 0 && each.missing > each.laterChanges)
     )
-      this.#retryAt = Number.POSITIVE_INFINITY
+      host.retainedRanges.add(this.#replica.range)
   }
 
   /** At equal version vectors, a comparison also restores lost records. Otherwise, a copy delivers the unknown ones. */
