@@ -1,5 +1,5 @@
 /**
- * Selects the groups that CI runs. CI is not told which commits are new, so `.ci/base` records a commit that has
+ * Selects the groups that CI runs. CI does not know which commits are new, so `.ci/base` records a commit that has
  * passed. An outdated or unusable base can only select more groups than necessary.
  */
 

@@ -20,7 +20,7 @@ export interface Machine {
   readonly host: SimulatedHost
   readonly disk: SimulatedDisk
   process?: NodeProcess
-  /** Set while the node is ready and has not been told to stop. */
+  /** Set while the node is ready and is not stopping. */
   api?: LocalNode | undefined
 }
 

@@ -67,7 +67,7 @@ test('a run that kills its process fails as poison after three crashes, and the 
   await eventually(() => crashed().length === 1, 'the crash in isolation', 150_000)
   const stateOf = async (id: string): Promise<string | undefined> =>
     (await retryTimeouts(() => all.runs(id)))[0]?.state
-  await eventually(async () => (await stateOf('deadly')) === 'failed', 'it was set aside', 120_000)
+  await eventually(async () => (await stateOf('deadly')) === 'failed', 'the run failed as poison', 120_000)
   for (const id of ids)
     await eventually(async () => (await stateOf(id)) === 'completed', `${id} completed`, 120_000)
   expect((await retryTimeouts(() => all.task('deadly')))?.state).toBe('dead')

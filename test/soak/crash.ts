@@ -232,7 +232,7 @@ export function judge(text: string): Found {
     failures.push(`only ${acknowledged.size} tasks were acknowledged: this proves nothing`)
   if (lostOnce > 0)
     console.log(`  ${lostOnce} at-most-once tasks were claimed and never entered, as that guarantee permits`)
-  if (setAside > 0) console.log(`  ${setAside} runs were set aside after repeated kills, and driven again`)
+  if (setAside > 0) console.log(`  ${setAside} runs failed as poison after repeated kills, and were retried`)
   const duplicates = [...left.values()].filter(times => times > 1).length
   return { failures, acknowledged: acknowledged.size, completed: left.size, duplicates, corrupt }
 }

@@ -197,7 +197,7 @@ export class Group {
     return this.voters.includes(this.#parts.self)
   }
 
-  /** True if so many voters have been removed from the mesh that only `recover` can restore a quorum. */
+  /** True if too few voters remain in the mesh for a quorum. Only `recover` can then restore the group. */
   get needsRecovery(): boolean {
     const known = this.known
     const { voters } = known.proposed ?? known

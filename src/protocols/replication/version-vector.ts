@@ -6,7 +6,7 @@
  * Vectors are immutable, so an idle range can share one object for its applied, synced and confirmed state.
  *
  * A vector has an entry for every process that has ever written to its range, which can be thousands. Operations
- * therefore make one pass over the sorted entries, and results share the `actors` array where possible.
+ * therefore scan the sorted entries once, and results share the `actors` array where possible.
  *
  * `life` is the highest generation of any dropped record. A recreated task ID starts above it, even though the ID
  * itself was forgotten. Comparisons ignore `life`.

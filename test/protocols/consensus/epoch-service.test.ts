@@ -9,12 +9,12 @@ import { EpochWorld, idOf, marksOf, startOf } from './world.ts'
 
 /** Sends a request and returns the response, or undefined after `ms`. */
 async function asked(world: EpochWorld, id: string, steps: Parameters<EpochWorld['ask']>[1], ms = 10_000) {
-  let told: readonly EpochResult[] | undefined
+  let responses: readonly EpochResult[] | undefined
   world.ask(id, steps, answers => {
-    told = answers
+    responses = answers
   })
-  await world.clock.runUntil(() => told !== undefined, ms)
-  return told
+  await world.clock.runUntil(() => responses !== undefined, ms)
+  return responses
 }
 
 test.each([1, 2, 3, 5])(
@@ -84,10 +84,10 @@ test.each([1, 2, 3, 4, 5, 6, 7, 8])(
     await world.clock.advanceBy(20)
     world.crash(leader)
     const from = world.clock.monotonic()
-    const told = await asked(world, other, [
+    const responses = await asked(world, other, [
       { kind: 'acquire', range: 1, after: 1, holder: startOf(other, 1) },
     ])
-    expect(told).toMatchObject([{ ok: true, epoch: 2 }])
+    expect(responses).toMatchObject([{ ok: true, epoch: 2 }])
     expect(world.clock.monotonic() - from).toBeLessThan(1000)
   },
 )
@@ -120,10 +120,10 @@ test('a new member replaces a gone voter, so the group survives another crash', 
   expect(world.of(idOf(3)).service?.group.isVoter).toBe(true)
   const second = [0, 1, 2].map(idOf).find(id => id !== world.leader && id !== lost) as string
   world.crash(second)
-  const told = await asked(world, idOf(3), [
+  const responses = await asked(world, idOf(3), [
     { kind: 'acquire', range: 1, after: 1, holder: startOf(idOf(3), 1) },
   ])
-  expect(told).toMatchObject([{ ok: true, epoch: 2 }])
+  expect(responses).toMatchObject([{ ok: true, epoch: 2 }])
 })
 
 test('without a majority, requests get no response until the group is reset', async () => {
@@ -264,11 +264,11 @@ test('under random faults, each epoch has one holder, which knows all earlier co
       if (service === undefined) world.boot(id).catch(() => undefined)
     await world.clock.advanceBy(10_000)
     for (const { id, boot } of world.up) {
-      const told = await asked(world, id, [
+      const responses = await asked(world, id, [
         { kind: 'acquire', range: 0, after: 0, holder: startOf(id, boot) },
       ])
-      expect(told, `seed ${seed}`).toBeDefined()
-      const after = told?.[0]?.epoch as number
+      expect(responses, `seed ${seed}`).toBeDefined()
+      const after = responses?.[0]?.epoch as number
       await asked(world, id, [{ kind: 'acquire', range: 0, after, holder: startOf(id, boot) }])
     }
     answered += world.answered

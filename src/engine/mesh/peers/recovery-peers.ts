@@ -1,4 +1,4 @@
-/** Answers the questions that crash recovery has about other members (engine/runs/crash-recovery.ts). */
+/** Provides the state of other members to crash recovery (engine/runs/crash-recovery.ts). */
 
 import { START_PREFIX_BYTES } from '../../../model/task/versions.ts'
 import type { MeshCalls } from '../../../model/wire/calls.ts'
