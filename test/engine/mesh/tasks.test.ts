@@ -1,7 +1,7 @@
 /** Tests task replication, ownership and failover with complete engines. */
 
 import { afterEach, describe, expect, test } from 'vitest'
-import type { RangeInspection } from '../../../src/engine/mesh/ranges/ranges.ts'
+import type { RangeInspection } from '../../../src/engine/mesh/ranges/range-inspection.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
 import { BEGAN_AT, type FixtureNode, MeshFixture, RANGES } from './fixture.ts'
 
