@@ -6,7 +6,8 @@ import { dist, ENTRIES, placeOf, root, tsc, writeToDist } from './layout.ts'
 
 /**
  * Writes the declarations that are reachable from an entry point. tsc first emits `src`, `testing` and the required
- * parts of `sim` as sibling folders.
+ * parts of `sim` as sibling folders. An ES module can import CommonJS declarations, so only the entry points are written
+ * in both formats.
  */
 export async function writeDeclarations(): Promise<void> {
   const made = join(dist, 'types')
@@ -16,7 +17,8 @@ export async function writeDeclarations(): Promise<void> {
   })
   const [status, signal] = await once(compiler, 'exit')
   if (status !== 0) throw new Error(`tsc ended with ${signal ?? `exit code ${status}`}; no dist was made.`)
-  const wanted = ENTRIES.map(name => `${name}.d.ts`)
+  const entries = ENTRIES.map(name => `${name}.d.ts`)
+  const wanted = [...entries]
   const seen = new Set(wanted)
   for (const name of wanted) {
     const text = readFileSync(join(made, name), 'utf8')
@@ -30,12 +32,12 @@ export async function writeDeclarations(): Promise<void> {
     const esm = /^src[\\/]/.test(name)
       ? text
       : text.replace(/((?:from |import\(|import )['"](?:\.\.\/)+)src\//g, '$1')
-    writeToDist(placeOf(name), esm)
     // Lines that start with an asterisk are doc comments, whose examples must not change.
     const commonJs = esm.replace(/^(?!\s*\/?\*).+/gm, line =>
       line.replace(/((?:from |import\(|import )['"]\.[^'"]+)\.[jt]s(?=['"])/g, '$1.cjs'),
     )
     writeToDist(placeOf(name).replace(/\.ts$/, '.cts'), commonJs)
+    if (entries.includes(name)) writeToDist(placeOf(name), commonJs)
   }
   rmSync(made, { recursive: true })
 }

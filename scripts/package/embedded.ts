@@ -34,7 +34,13 @@ export async function writeEmbedded(dashboardFile: Promise<string>): Promise<Out
       if (log.code !== 'UNRESOLVED_IMPORT' || !log.id?.includes('node_modules')) failOnWarning(level, log)
     },
   })
-  const { output } = await bundle.generate({ format: 'cjs', strict: true, comments: false })
+  // Function and class names stay, because stack traces show them.
+  const minify = {
+    compress: false,
+    mangle: { toplevel: false, keepNames: true },
+    codegen: { removeWhitespace: false },
+  }
+  const { output } = await bundle.generate({ format: 'cjs', strict: true, comments: false, minify })
   await bundle.close()
   const chunks = output.filter(file => file.type === 'chunk')
   // The two higher quality levels are much slower.
