@@ -18,6 +18,21 @@ const WITH_REAL_NODES = new Set([
   'test/engine/mesh/client/rolling-restart.long.test.ts',
   'test/engine/requests/queries.long.test.ts',
 ])
+/**
+ * Real-time files that run one at a time, because they take so much CPU time from other files that calls there miss
+ * their deadlines.
+ */
+const EXCLUSIVE_FILES: readonly string[] = [
+  // These files start many nodes at once in concurrent tests.
+  'cli/process',
+  'node/database-mesh',
+  'node/failover',
+  // These files start busy detached processes. Linux gives each such process as much CPU time as a whole step (step.ts).
+  'cli/deploy/deploy',
+  'http/worker-programs',
+  'integrations/frameworks/examples',
+  'start/start',
+].map(name => `test/${name}.long.test.ts`)
 
 const TEST_FILES = globSync('{test,examples}/**/*.test.ts', { cwd: ROOT, exclude: ['**/node_modules'] })
   .map(file => file.replaceAll(sep, '/'))
@@ -79,6 +94,7 @@ export function stepsOf(parts: readonly string[]): Step[] {
       crash('crash:etcd', '--kills 5 --store etcd', ['etcd']),
       crash('crash:etcd-cluster', '--kills 6 --store etcd --servers 3', ['etcd']),
     ),
+    ...testFiles('exclusive', '--maxWorkers=1'),
     // This step leaves the least CPU time idle. It comes last, when most background work is done.
     ...testFiles('real-time'),
   ]
@@ -127,6 +143,7 @@ function placeOf(file: string): { part: string; step: string } {
   if (!file.endsWith('.long.test.ts')) return { part: 'quick', step: 'unit' }
   const part = GROUPS.find(({ tests }) => matchesAny(file, tests))?.name ?? 'core'
   if (file.startsWith('test/pack/')) return { part, step: 'pack' }
+  if (EXCLUSIVE_FILES.includes(file)) return { part, step: 'exclusive' }
   return { part, step: CPU_BOUND.test(file) && !WITH_REAL_NODES.has(file) ? 'cpu-bound' : 'real-time' }
 }
 
