@@ -59,6 +59,8 @@ export class Gossip {
   #nextStateExchangeAt = 0
   /** The last time at which a peer reported the same view as this member. */
   #lastViewMatchAt = 0
+  /** Called with the removal markers of each received state. The markers confirm that the sender knows of the removals. */
+  readonly markerListeners = new Set<(node: string, marks: readonly StoreId[]) => void>()
   /** Nodes that have confirmed this member's removal marker. */
   readonly leaveConfirmedBy = new Set<string>()
 
@@ -225,6 +227,7 @@ export class Gossip {
     const marks = message.records.map(({ store }) => store).filter(store => members.roster.isRemoved(store))
     if (marks.length > 0) this.send(peer.node, { type: 'state', want: false, records: [], marks })
     if (message.marks.includes(self.store)) this.leaveConfirmedBy.add(peer.node)
+    for (const listener of this.markerListeners) listener(peer.node, message.marks)
     if (message.want && now >= peer.nextStateAt) {
       peer.nextStateAt = now + timings.pushPullMs / 4
       this.sendState(peer, false, now)

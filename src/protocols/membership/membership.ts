@@ -8,8 +8,6 @@
  */
 
 import { CarillonError, InvariantError, invariant } from '../../errors.ts'
-import { waitUntil } from '../../lib/try-again.ts'
-import type { Clock } from '../../ports/clock.ts'
 import type { NetworkEvents } from '../../ports/network.ts'
 import type { BootstrapDecision, BootstrapState } from './bootstrap-paxos.ts'
 import { Bootstrapper, MeshSearch, SoloBootstrapper, soloBootstrapDecision } from './bootstrapper.ts'
@@ -29,6 +27,7 @@ import {
 } from './options.ts'
 import { Peers } from './peers.ts'
 import { appendStart, MembershipDisk } from './persistence.ts'
+import { forgetStore, leaveMesh, type RemovalContext } from './removal.ts'
 import { MAINTENANCE_INTERVALS, quorumOf, scaleByHealth, TIMINGS, Ticker, type Timings } from './timings.ts'
 import type { MemberRecord, MemberView, StoreId } from './view.ts'
 
@@ -157,19 +156,23 @@ export class Membership {
   async leave(): Promise<void> {
     this.#assertMember()
     this.#leaving = true
-    await leaveMesh(this.#self.store, {
+    await leaveMesh(this.#self.store, this.#removalContext())
+  }
+
+  /** Permanently removes a member that is not live. Waits briefly for the live peers to confirm the removal. */
+  async forget(store: StoreId): Promise<void> {
+    this.#assertMember()
+    return forgetStore(store, this.#removalContext())
+  }
+
+  #removalContext(): RemovalContext {
+    return {
       clock: this.#ports.clock,
       members: this.#loadedMembers(),
       gossip: this.#gossip,
       retryMs: this.#timings.helloMs,
       isRunning: () => this.#state === 'running',
-    })
-  }
-
-  /** Permanently removes a member that is not live. Resolves when the removal marker is synced locally. */
-  async forget(store: StoreId): Promise<void> {
-    this.#assertMember()
-    return forgetStore(store, this.#loadedMembers())
+    }
   }
 
   get view(): MemberView {
@@ -530,57 +533,6 @@ export class Membership {
   #now(): number {
     return this.#ports.clock.monotonic()
   }
-}
-
-// --- Permanent removal of a member, by itself (leave) or by an operator (forget). The removal marker is synced before
-// it is sent. A leaving member also waits until a peer has the marker, because its own disk is about to disappear.
-
-/** How long `leave` waits for a peer to confirm the removal marker. */
-const LEAVE_MS_MAX = 5000
-/** Number of peers that are sent the removal marker in each attempt. */
-const LEAVE_FANOUT = 3
-
-interface DepartureContext {
-  readonly clock: Clock
-  readonly members: Members
-  readonly gossip: Gossip
-  readonly retryMs: number
-  isRunning(): boolean
-}
-
-/**
- * Resolves when a peer confirms the removal marker. Also resolves if no member is connected or `LEAVE_MS_MAX` passes,
- * in which case the marker may exist only locally.
- */
-async function leaveMesh(self: StoreId, context: DepartureContext): Promise<void> {
-  const { clock, members, gossip } = context
-  await new Promise<void>(resolve => {
-    members.remove(self, resolve)
-  })
-  const announceOrFinish = (): boolean => {
-    const peers =
-      context.isRunning() && gossip.leaveConfirmedBy.size === 0 ? gossip.samplePeers(LEAVE_FANOUT) : []
-    for (const { node } of peers) gossip.send(node, { type: 'state', want: true, records: [], marks: [self] })
-    return peers.length === 0
-  }
-  await waitUntil(clock, announceOrFinish, { pauseMs: context.retryMs, forMs: LEAVE_MS_MAX })
-}
-
-/** Resolves when the removal marker is synced locally. Gossip then spreads it. */
-async function forgetStore(store: StoreId, members: Members): Promise<void> {
-  if (members.roster.isRemoved(store)) return
-  const record = members.roster.get(store)
-  if (record === undefined)
-    throw new CarillonError('NOT_FOUND', `No node in the mesh has a data store with the id ${store}.`)
-  if (record.state === 'live') {
-    throw new CarillonError(
-      'CONFLICT',
-      `Cannot forget node ${record.node}, because it is live. Use \`carillon drain\` to remove a live node.`,
-    )
-  }
-  await new Promise<void>(resolve => {
-    members.remove(store, resolve)
-  })
 }
 
 function removedReason(store: StoreId): string {

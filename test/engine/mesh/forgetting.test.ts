@@ -165,3 +165,24 @@ test('forgetAfter must be at least one minute', () => {
   expect(settings('10m')?.forgetAfterMs).toBe(600_000)
   expect(() => settings(600)).toThrow(/mesh\.forgetAfter.*at least 1 minute/)
 })
+
+test('all live members know of a removal when forget() resolves, so any of them may stop next', async () => {
+  const mesh = await found(4, {})
+  const [caller, dead] = mesh.nodes as [FixtureNode, FixtureNode]
+  await dead.stop()
+  await mesh.advance(10_000)
+  const forgotten = caller.api.forget(dead.host.name).then(() => rosters(mesh))
+  expect(await mesh.done(forgotten, 500)).toEqual([3, 3, 3])
+})
+
+test('forget() resolves although a live member does not respond', async () => {
+  const mesh = await found(4, {})
+  const [caller, dead, suspended] = mesh.nodes as [FixtureNode, FixtureNode, FixtureNode]
+  await dead.stop()
+  await mesh.advance(10_000)
+  suspended.pause(true)
+  await mesh.done(caller.api.forget(dead.host.name), 1500)
+  suspended.pause(false)
+  await mesh.advance(2000)
+  expect(rosters(mesh)).toEqual([3, 3, 3])
+})
