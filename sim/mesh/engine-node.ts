@@ -399,7 +399,7 @@ export class EngineNode implements MeshNode, TaskNode {
    * unnecessary, or if another node has newer data.
    */
   async recover(): Promise<boolean> {
-    const missed = await this.#engine?.mesh?.ranges.recover().catch(() => undefined)
+    const missed = await this.#engine?.mesh?.ranges.voters.recover().catch(() => undefined)
     return missed !== undefined
   }
 

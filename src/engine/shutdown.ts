@@ -125,7 +125,8 @@ export class Shutdown {
     if (hasSuccessor) await this.#leaveToSuccessor(until, isAnswered)
     this.pauseDispatch()
     // Other nodes take over immediately. Running attempts still finish here.
-    const voteHandover = mesh?.ranges.handOverVote('stopping', HANDOVER_TIMEOUT_MS)
+    mesh?.departure.drain?.shutdownBegan()
+    const voteHandover = mesh?.ranges.voters.handOver('stopping', HANDOVER_TIMEOUT_MS)
     await mesh?.ranges.handOver(HANDOVER_TIMEOUT_MS)
     execution.recordTimers.stop()
     await this.#waitUntil(() => this.#awaitedAttempts(from) === 0 && isAnswered(), until)

@@ -70,7 +70,6 @@ export class Departure {
         'Cannot drain: no other live node can take over the tasks. Start another node first.',
       )
     this.#drain = this.#makeDrain()
-    this.#host.pause()
     this.#drain.run().then(
       () =>
         this.#parts.clock.setTimer(LINGER_MS, () => {
@@ -112,9 +111,11 @@ export class Departure {
   #makeDrain(): Drain {
     const { clock, ranges, membership, replicas, audit } = this.#parts
     const renew = (): Promise<void> => renewStoreIdAtNextStart(this.#host.store.shared)
-    const { running, store } = this.#host
+    const { running, pause, requestTurnEnd, store } = this.#host
     return new Drain({
-      ...{ clock, ranges, membership, running, renew, audit, copies: store.historyTransfer },
+      ...{ clock, ranges, membership, running, pause, renew, audit, copies: store.historyTransfer },
+      requestTurnEnd,
+      self: store.identity.meta.store,
       isKeptOnce: () => replicas.placement.replicaCount === 1,
       // No member copies an unused range or fetches its history, so the drain must not wait for it.
       storedRanges: () =>

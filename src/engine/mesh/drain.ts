@@ -3,12 +3,15 @@
  * sequence:
  *
  * - `ranges`: The next replicas take ownership of the node's ranges.
- * - `runs`: The node's running attempts finish.
+ * - `runs`: The node stops starting runs, and its running attempts finish.
  * - `copies`: The node withdraws from all replica sets. It retains each range until all new replicas have confirmed the
  *   data.
  * - `leaving`: The member waits until it is no longer a Raft voter, and is then removed from the roster.
  *
- * If all replicas of a range are draining, they pass the first step one at a time, so that the range always has an owner.
+ * A node starts runs for as long as it owns a range, because the range's schedules would otherwise miss occurrences. If
+ * all ready replicas of a range are draining, they pass the first step in the order of their member IDs. The members
+ * that wait remain eligible as the range's owner.
+ *
  * With one replica per range, no member can take over before the third step. Tasks then pause while they are copied,
  * and the new owners fetch the run history before the node leaves.
  *
@@ -23,6 +26,7 @@ import type { DrainView } from '../../model/task/views.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Membership } from '../../protocols/membership/membership.ts'
 import type { ViewMember } from '../../protocols/membership/view.ts'
+import type { RangeReplica } from '../../protocols/replication/range/range-replica.ts'
 import type { AuditLog } from '../requests/audit-log.ts'
 import type { HistoryTransfer } from '../store/history/history-transfer.ts'
 import type { Ranges } from './ranges/ranges.ts'
@@ -30,16 +34,13 @@ import type { Ranges } from './ranges/ranges.ts'
 /** The longest wait between two pages while a new owner fetches the history of an unreplicated range. */
 const HISTORY_PAGE_TIMEOUT_MS = 60_000
 const POLL_INTERVAL_MS = 50
-/** The timeout of one handover round. Ranges that no member accepted are offered again in the next round. */
-const HAND_OVER_MS = 3000
 
 interface DrainParts {
   readonly clock: Clock
+  /** This member's ID. */
+  readonly self: string
   readonly audit: Pick<AuditLog, 'handOver'>
-  readonly ranges: Pick<
-    Ranges,
-    'handOver' | 'handOverVote' | 'hasRangesToHandOver' | 'awaitsOtherDrain' | 'status' | 'storedRangeCount'
-  >
+  readonly ranges: Pick<Ranges, 'replication' | 'voters' | 'status' | 'storedRangeCount'>
   readonly membership: Pick<Membership, 'withdraw' | 'leave' | 'isAdmitted'>
   /** Whether each range has only one replica. */
   readonly isKeptOnce: () => boolean
@@ -47,6 +48,9 @@ interface DrainParts {
   readonly storedRanges: () => readonly number[]
   /** The progress of history transfers, or undefined if run history is disabled. */
   readonly copies: Pick<HistoryTransfer, 'servedRanges' | 'pagesServed'> | undefined
+  /** Stops the engine from starting runs. */
+  readonly pause: () => void
+  readonly requestTurnEnd: () => void
   /** Returns the number of attempts running on this node. */
   readonly running: () => number
   /** Gives the data directory a new member identity at its next start. */
@@ -56,6 +60,7 @@ interface DrainParts {
 export class Drain {
   readonly #parts: DrainParts
   #step: DrainView['step'] = 'ranges'
+  #isShuttingDown = false
 
   constructor(parts: DrainParts) {
     this.#parts = parts
@@ -73,15 +78,14 @@ export class Drain {
 
   /** Resolves when the member has left. A step that exceeds `limitMs` is left unfinished. */
   async run(limitMs = Number.POSITIVE_INFINITY): Promise<void> {
-    const { ranges, membership, running, renew, isKeptOnce, storedRanges, copies } = this.#parts
+    const { ranges, membership, running, pause, renew, isKeptOnce, storedRanges, copies } = this.#parts
     const unreplicatedRanges = isKeptOnce() ? storedRanges() : []
-    await this.#waitUntil(async () => {
+    await this.#waitUntil(() => {
       // Only announce the drain here, because a leader of an older version moves the vote after the withdrawal.
-      await ranges.handOverVote('leaving', 0)
-      if (isKeptOnce()) return true
-      await ranges.handOver(Math.min(limitMs, HAND_OVER_MS))
-      return !ranges.hasRangesToHandOver && !ranges.awaitsOtherDrain
+      ranges.voters.announce('leaving')
+      return isKeptOnce() || this.#handOverRanges()
     }, limitMs)
+    pause()
     this.#step = 'runs'
     await this.#waitUntil(() => running() === 0, limitMs)
     this.#step = 'copies'
@@ -94,10 +98,35 @@ export class Drain {
     const auditHandover = this.#parts.audit.handOver()
     if (auditHandover !== undefined) await this.#waitFor(auditHandover, limitMs)
     this.#step = 'leaving'
-    await ranges.handOverVote('leaving', limitMs)
+    await ranges.voters.handOver('leaving', limitMs)
     if (membership.isAdmitted) await membership.leave()
     await renew()
     this.#step = 'left'
+  }
+
+  /** A node that is shutting down starts no runs, so it must not own ranges in place of other draining nodes. */
+  shutdownBegan(): void {
+    this.#isShuttingDown = true
+  }
+
+  /** Offers the owned ranges to other replicas. Returns true once no range needs this member as its owner. */
+  #handOverRanges(): boolean {
+    const { self, ranges, requestTurnEnd } = this.#parts
+    const { replication, voters } = ranges
+    if (replication === undefined) return true
+    const leaving = voters.leavingMembers
+    const leavesLater = leaving.some(store => store < self)
+    const canStayOwner = (replica: RangeReplica, store: string): boolean =>
+      !leaving.includes(store) && replica.isReadyAt(store)
+    const needsThisMember = (replica: RangeReplica): boolean =>
+      leavesLater &&
+      replica.list.includes(self) &&
+      !replica.others.some(store => canStayOwner(replica, store))
+    replication.handOver(replica => !this.#isShuttingDown && needsThisMember(replica))
+    requestTurnEnd()
+    const awaitsSuccessor = ({ role, list }: RangeReplica): boolean =>
+      (role === 'owner' || role === 'activating') && list.length > 1
+    return ![...replication.replicas()].some(replica => awaitsSuccessor(replica) || needsThisMember(replica))
   }
 
   async #awaitHistoryTransfer(
@@ -120,7 +149,7 @@ export class Drain {
     return this.#waitUntil(() => isDone, forMs)
   }
 
-  #waitUntil(isDone: () => boolean | Promise<boolean>, forMs: number): Promise<void> {
+  #waitUntil(isDone: () => boolean, forMs: number): Promise<void> {
     return waitUntil(this.#parts.clock, isDone, { pauseMs: POLL_INTERVAL_MS, forMs })
   }
 }

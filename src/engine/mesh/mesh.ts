@@ -265,13 +265,13 @@ export class Mesh implements MeshCalls {
         statusChanged: wrongByMs => this.#onClockStatusChanged(wrongByMs),
         answered: (node, { group, name, freeze, capabilities }) => {
           this.names.learn(node, name)
-          this.ranges.learnVoters(node, group)
+          this.ranges.voters.learn(node, group)
           this.capabilities.announced(node, capabilities)
           this.ranges.transport.announced(node, capabilities)
           host.freeze.receiveState(freeze)
           host.services.audit.peerResponded(node, this.links.get(node))
         },
-        isMissing: () => host.freeze.awaitsMeshState || this.ranges.waitsForVoters,
+        isMissing: () => host.freeze.awaitsMeshState || this.ranges.voters.needsUpdates,
       },
       requests,
     )
@@ -415,7 +415,7 @@ export class Mesh implements MeshCalls {
       case 'drain':
         return { drain: this.departure.beginDrain() }
       case 'recover':
-        return { missed: await this.ranges.recover() }
+        return { missed: await this.ranges.voters.recover() }
       case 'ready':
         return this.#readiness.waitUntilReady(Math.min(request.waitMs, READY_WAIT_MS_MAX))
       case 'ring': {
@@ -427,7 +427,7 @@ export class Mesh implements MeshCalls {
   }
 
   get voters(): KnownVoters | undefined {
-    return this.ranges.voters
+    return this.ranges.voters.known
   }
 
   get isClockConfirmed(): boolean {
@@ -467,7 +467,7 @@ export class Mesh implements MeshCalls {
   #missingMajority(reachable: readonly string[]): string | undefined {
     const nodes = [...new Set(this.membership.view.stores.map(({ node }) => node))]
     const hasOlderMember = this.hasMemberWithout('voter-majority')
-    return missingMajority({ nodes, voterSets: this.ranges.voterNodeSets, hasOlderMember }, reachable)
+    return missingMajority({ nodes, voterSets: this.ranges.voters.nodeSets, hasOlderMember }, reachable)
   }
 
   /**

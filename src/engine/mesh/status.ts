@@ -68,7 +68,7 @@ export function meshView(ring: RingParts, parts: MeshParts): MeshView {
       suspect: suspects.has(each.store),
       skewMs: each.store === self ? 0 : (skewOf(each.node) ?? null),
     })),
-    strict: ranges.strictView(),
+    strict: ranges.voters.status(),
     ...(view.isKeptOnce === true ? { isKeptOnce: true } : {}),
     draining,
     refusals,

@@ -231,17 +231,22 @@ export class Replication {
 
   /**
    * Hands over all owned ranges and stops taking over others. Returns true while handovers are in progress. Call it
-   * repeatedly until it returns false.
+   * repeatedly until it returns false. This member keeps or accepts the ranges for which `staysEligible` returns true.
    */
-  handOver(): boolean {
+  handOver(staysEligible: (replica: RangeReplica) => boolean = () => false): boolean {
     const now = this.#host.clock.monotonic()
+    const unwanted: RangeReplica[] = []
+    for (const replica of this.#replicas.values()) {
+      const stays = !this.#hasClockSkew && staysEligible(replica)
+      replica.stayEligible(stays, now)
+      if (!stays) unwanted.push(replica)
+    }
     if (!this.#isLeaving) {
       this.#isLeaving = true
-      for (const replica of this.#replicas.values())
-        if (replica.role === 'replica') replica.digestExchange.sendDigests()
+      for (const replica of unwanted) if (replica.role === 'replica') replica.digestExchange.sendDigests()
     }
     let open = false
-    for (const replica of this.#replicas.values()) {
+    for (const replica of unwanted) {
       if (replica.role !== 'owner') continue
       if (replica.handover.isSealed || replica.handover.begin(now)) open = true
     }

@@ -11,12 +11,14 @@ export class VoterFixture extends MeshFixture {
 
   /** The voters, as the first running node knows them. */
   get voters(): FixtureNode[] {
-    const names = this.up[0]?.engine.mesh?.ranges.voterNodeSets[0] ?? []
+    const names = this.up[0]?.engine.mesh?.ranges.voters.nodeSets[0] ?? []
     return this.nodes.filter(({ host }) => names.includes(host.name))
   }
 
   get leader(): FixtureNode {
-    const leader = this.up.find(({ engine, host }) => engine.mesh?.ranges.strictView()?.leader === host.name)
+    const leader = this.up.find(
+      ({ engine, host }) => engine.mesh?.ranges.voters.status()?.leader === host.name,
+    )
     expect(leader, 'the Raft leader').toBeDefined()
     return leader as FixtureNode
   }

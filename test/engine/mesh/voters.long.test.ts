@@ -197,3 +197,29 @@ test('new voters catch up after the Raft log has been compacted', async () => {
   await bed.drainTogether(first)
   await bed.expectStrictTasksRun()
 })
+
+test.each([0, 500])(
+  'schedules miss no occurrence while most nodes drain, %i ms apart, and wait for long runs',
+  async apartMs => {
+    bed = new VoterFixture(7)
+    bed.handle('long', (_, node) => node.sleep(15_000))
+    await bed.found()
+    const ids = Array.from({ length: 48 }, (_, i) => `t${i}`)
+    await bed.call(node =>
+      node.schedule(ids.map(id => ({ id, name: 'work', every: '4s', guarantee: 'exactly-once' }) as const)),
+    )
+    await bed.call(node => node.schedule(ids.map(() => ({ name: 'long' }))))
+    await bed.advance(4000)
+    const from = bed.now
+    // The member that has to leave first starts its drain last.
+    const leaving = bed.nodes.slice(2).sort((a, b) => (a.store < b.store ? 1 : -1))
+    for (const { api } of leaving) {
+      await bed.done(api.drain())
+      await bed.advance(apartMs)
+    }
+    await bed.drainTogether(...leaving)
+    await bed.advance(from + 44_000 - bed.now)
+    const runs = bed.entered.filter(({ scheduledAt }) => scheduledAt >= from && scheduledAt < from + 40_000)
+    expect(ids.map(id => runs.filter(({ task }) => task === id).length)).toEqual(ids.map(() => 10))
+  },
+)

@@ -1,24 +1,18 @@
 /**
  * Connects replication to this node's store, network, membership views and timers once the node has joined a mesh. It
- * also hands ranges over at shutdown. `owners.ts` tracks ownership, and `commits.ts` tracks commits.
+ * also hands ranges over at shutdown. `owners.ts` tracks ownership, `commits.ts` tracks commits, and `voters.ts` tracks
+ * the Raft voters.
  */
 
-import { CarillonError } from '../../../errors.ts'
 import { EarliestTimer, wholeSecondWithin } from '../../../lib/earliest-timer.ts'
 import { waitUntil } from '../../../lib/try-again.ts'
-import type { StrictView } from '../../../model/task/views.ts'
-import type { KnownVoters } from '../../../model/wire/calls.ts'
 import type { Capability } from '../../../model/wire/capabilities.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { Network } from '../../../ports/network.ts'
 import type { Random } from '../../../ports/random.ts'
 import { EpochHolder } from '../../../protocols/consensus/epoch-holder.ts'
 import { EpochService, type EpochServiceOptions } from '../../../protocols/consensus/epoch-service.ts'
-import {
-  firstVotersOf,
-  type GroupMember,
-  type Retirement,
-} from '../../../protocols/consensus/voter-selection.ts'
+import { firstVotersOf } from '../../../protocols/consensus/voter-selection.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
 import { defaultAckLevel } from '../../../protocols/replication/acknowledgements.ts'
 import { CatchUp } from '../../../protocols/replication/catch-up.ts'
@@ -43,6 +37,7 @@ import { QuorumContact } from './quorum-contact.ts'
 import { inspectRange, type RangeInspection } from './range-inspection.ts'
 import { openRetainedRanges } from './retained-ranges.ts'
 import { Transport } from './transport.ts'
+import { Voters } from './voters.ts'
 
 export interface RangesOptions extends CommitOptions {
   readonly replication: ReplicationOptions
@@ -89,6 +84,7 @@ export class Ranges {
   readonly owners: Owners
   readonly contact: QuorumContact
   readonly transport: Transport
+  readonly voters: Voters
   readonly #options: RangesOptions
   readonly #parts: RangesParts
   readonly #started: OpenedStore
@@ -103,11 +99,6 @@ export class Ranges {
   #view: MemberView | undefined
   /** The node of each member, cached because every message needs this lookup. */
   #nodes: ReadonlyMap<string, string> = new Map()
-  /**
-   * The nodes known to support Raft. Only they are sent Raft messages, because version 0.1.0 would disconnect before it
-   * could be told that it is unsupported.
-   */
-  readonly #raftNodes = new Set<string>()
   readonly #earliestTimer: EarliestTimer
   #sweepAt = 0
   #isStopped = false
@@ -152,10 +143,20 @@ export class Ranges {
         return id !== undefined && this.#nodes.has(id) ? id : undefined
       },
       received: (from, message) => {
-        if (message.type === 'group') this.#onRaftMessage(from, message.bytes)
+        if (message.type === 'group') this.voters.receive(from, message.bytes)
         else this.#replication?.receive(from, message)
       },
     })
+    this.voters = new Voters(
+      {
+        ...{ clock, nodeOf, requestTurnEnd, self: network.self, transport: this.transport },
+        epochs: () => this.#epochs,
+        strict: () => this.#strict,
+        askForVoters: parts.askForVoters,
+        isStopped: () => this.#isStopped,
+      },
+      { askAgainMs: options.epochs.askAgainMs, pollMs: options.replication.tickMs / 4 },
+    )
     this.#earliestTimer = new EarliestTimer(clock, () => this.#tick())
   }
 
@@ -174,10 +175,8 @@ export class Ranges {
   viewChanged(view: MemberView, placement: Placement, quorum: number, isFounder: boolean): void {
     const { clock, requestTurnEnd } = this.#parts
     this.#view = view
-    const formerNodes = this.#nodes.values()
     this.#nodes = new Map(view.stores.map(({ store, node }) => [store, node]))
-    const nodes = new Set(this.#nodes.values())
-    for (const node of formerNodes) if (!nodes.has(node)) this.#raftNodes.delete(node)
+    this.voters.viewChanged(view)
     this.#incarnations.update(view)
     this.#goneSince.update(view, clock.now())
     this.owners.viewChanged()
@@ -234,14 +233,10 @@ export class Ranges {
     const epochs = new EpochService(
       {
         ...{ clock, random, failed, store: store.shared, self: store.identity.meta.store },
-        stores: () => this.#raftCandidates(),
+        stores: () => this.voters.candidates(),
         copies: () => this.#view?.replicas ?? 0,
         firstVoters: () => firstVotersOf(founders()),
-        send: (to, bytes) => {
-          if (!this.#raftNodes.has(this.#nodeOf(to))) return
-          this.transport.send(to, { type: 'group', range: 0, bytes })
-          requestTurnEnd()
-        },
+        send: (to, bytes) => this.voters.send(to, bytes),
       },
       this.#options.epochs,
     )
@@ -274,7 +269,7 @@ export class Ranges {
       tenures: proposals,
       rangeCount: store.identity.meta.ranges,
       owns: range => owners.owns(range),
-      missed: () => this.#missingVoters(),
+      missed: () => this.voters.missing(),
       seesAll: () => this.#view?.stores.every(({ state }) => state === 'live') === true,
       askForVoters: this.#parts.askForVoters,
       requestTurnEnd,
@@ -297,113 +292,6 @@ export class Ranges {
 
   get proposals(): Proposals | undefined {
     return this.#proposals
-  }
-
-  get voters(): KnownVoters | undefined {
-    return this.#epochs?.group.known
-  }
-
-  get waitsForVoters(): boolean {
-    return this.#strict?.waitsForVoters === true || this.#epochs?.group.awaitsHandover === true
-  }
-
-  /** The nodes of the current voters, and of any proposed voters. Empty if the group can never have a quorum again. */
-  get voterNodeSets(): ReadonlyArray<readonly string[]> {
-    const group = this.#epochs?.group
-    if (group === undefined || group.needsRecovery) return []
-    const { voters, proposed } = group.known
-    const sets = proposed === undefined ? [voters] : [voters, proposed.voters]
-    return sets.map(stores => stores.map(id => this.#nodeOf(id)))
-  }
-
-  /** Gives this member's Raft vote to another member. Stops waiting for the result after `limitMs`. */
-  handOverVote(retirement: Retirement, limitMs: number): Promise<void> {
-    const { clock, askForVoters } = this.#parts
-    // In a shared database, another process continues as the same member, and the vote stays with that member.
-    if (retirement === 'stopping' && this.#view?.isKeptOnce === true) return Promise.resolve()
-    let repeatAt = Number.NEGATIVE_INFINITY
-    return this.#waitUntil(limitMs, () => {
-      if (this.#isStopped) return true
-      if (clock.monotonic() >= repeatAt) {
-        repeatAt = clock.monotonic() + this.#options.epochs.askAgainMs
-        this.#epochs?.retire(retirement)
-        askForVoters()
-      }
-      return this.#epochs?.group.awaitsHandover !== true
-    })
-  }
-
-  /** Records the Raft voters that a node reported. `known` is undefined if the node's version has no Raft. */
-  learnVoters(node: string, known: KnownVoters | null | undefined): void {
-    if (known) this.#epochs?.group.learn(known)
-    this.#setSupportsRaft(node, known !== undefined)
-  }
-
-  #setSupportsRaft(node: string, isIn: boolean): void {
-    if (isIn === this.#raftNodes.has(node)) return
-    if (isIn) this.#raftNodes.add(node)
-    else this.#raftNodes.delete(node)
-    this.#epochs?.viewChanged()
-    this.#parts.requestTurnEnd()
-  }
-
-  #onRaftMessage(from: string, bytes: Uint8Array): void {
-    this.#setSupportsRaft(this.#nodeOf(from), true)
-    this.#epochs?.receive(from, bytes)
-  }
-
-  #raftCandidates(): readonly GroupMember[] {
-    const self = this.#parts.network.self
-    return (this.#view?.stores ?? []).map(({ store, node, state, boot, zone }) => ({
-      store,
-      boot,
-      zone,
-      isLive: state === 'live' && (node === self || this.#raftNodes.has(node)),
-      isGone: state === 'gone',
-      isConnected: node === self || this.transport.isConnected(store),
-    }))
-  }
-
-  /** Returns the unreachable voters if the Raft group has lost its quorum. */
-  #missingVoters(): readonly string[] {
-    return this.#epochs?.group.missingQuorum?.away.map(id => this.#nodeOf(id)) ?? []
-  }
-
-  #nodeOf(id: string): string {
-    return this.#nodes.get(id) ?? id
-  }
-
-  /** Returns the Raft status, or null if the mesh is not known to have used strict tasks. */
-  strictView(): StrictView | null {
-    const group = this.#epochs?.group
-    if (group === undefined || (!group.isUsed && this.#strict?.isInUse !== true)) return null
-    const leader = this.#epochs?.leader
-    return {
-      voters: group.voters.map(id => this.#nodeOf(id)),
-      leader: leader === undefined ? null : this.#nodeOf(leader),
-      missed: this.#missingVoters(),
-    }
-  }
-
-  /** Recreates the Raft group on this member after a loss of quorum. Returns the unreachable former voters. */
-  async recover(): Promise<readonly string[]> {
-    const group = this.#epochs?.group
-    const { away = [], left = [] } = group?.missingQuorum ?? {}
-    if (group === undefined || away.length === 0)
-      throw new CarillonError(
-        'CONFLICT',
-        'No recovery is needed: the nodes that coordinate at-most-once and exactly-once tasks are reachable.',
-      )
-    const others = left.map(id => this.#nodeOf(id))
-    if (others.length > 0 && !others.includes(this.#parts.network.self))
-      throw new CarillonError(
-        'CONFLICT',
-        `Run the recovery on ${others.join(' or ')}, which has newer data about at-most-once and exactly-once tasks.`,
-      )
-    const missed = away.map(id => this.#nodeOf(id))
-    await group.recover()
-    this.#parts.requestTurnEnd()
-    return missed
   }
 
   frame(node: string, channel: 'replication' | 'bulk', frame: Uint8Array): void {
@@ -508,30 +396,6 @@ export class Ranges {
   /** The number of ranges for which this member stores data. */
   get storedRangeCount(): number {
     return this.#sum(({ hasData }) => (hasData ? 1 : 0))
-  }
-
-  /** Whether this draining member owns a range that has a replica which is not draining. */
-  get hasRangesToHandOver(): boolean {
-    const leaving = this.#epochs?.leavingMembers ?? []
-    const canMove = ({ range, list }: RangeReplica): boolean =>
-      this.owners.owns(range) && list.some(store => !leaving.includes(store))
-    return [...(this.#replication?.replicas() ?? [])].some(canMove)
-  }
-
-  /**
-   * Whether this draining member must let another member finish its drain first. If all replicas of a range withdrew
-   * together, the range would have no owner until it was copied. Such members leave in the order of their IDs.
-   */
-  get awaitsOtherDrain(): boolean {
-    const self = this.#parts.store.identity.meta.store
-    const leaving = this.#epochs?.leavingMembers ?? []
-    const needsLeavingMembers = (replica: RangeReplica): boolean =>
-      replica.list.includes(self) &&
-      replica.list.every(store => leaving.includes(store) || !replica.isReadyAt(store))
-    return (
-      leaving.some(store => store < self && this.transport.isConnected(store)) &&
-      [...(this.#replication?.replicas() ?? [])].some(needsLeavingMembers)
-    )
   }
 
   /** The number of incoming and outgoing range copies in progress. */

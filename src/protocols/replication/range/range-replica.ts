@@ -73,6 +73,8 @@ export class RangeReplica implements Replica {
   readonly contentCheck = new ContentCheck(this)
   round: QuorumRound | undefined
   handedOver = false
+  /** True if this member may own the range although it is leaving. */
+  #staysEligible = false
   /** True if this member is a temporary owner, because the owner named by the view denies ownership. */
   isTemporaryOwner = false
   /** The range's current replicas, in order of preference for ownership. */
@@ -246,8 +248,18 @@ export class RangeReplica implements Replica {
   }
 
   get isReady(): boolean {
-    const isLeaving = this.handedOver || (this.role !== 'owner' && this.parts.isLeaving())
-    return this.ready && !isLeaving
+    const declines = this.role !== 'owner' && this.parts.isLeaving() && !this.#staysEligible
+    return this.ready && !this.handedOver && !declines
+  }
+
+  /** Sets whether this leaving member may still own the range, and tells the other replicas about a change. */
+  stayEligible(staysEligible: boolean, now: number): void {
+    const wasReady = this.isReady
+    this.#staysEligible = staysEligible
+    if (staysEligible) this.handedOver = false
+    if (this.isReady === wasReady) return
+    this.digestExchange.sendDigests()
+    this.updateRole(now)
   }
 
   #stepDown(): void {
