@@ -11,6 +11,8 @@ interface DeadlyMesh {
   readonly mesh: TestMesh
   /** For each crash, the number of nodes that were down afterwards. */
   readonly crashes: readonly number[]
+  /** The handlers whose step was compensated. */
+  readonly undone: readonly string[]
   /** Advances the time by `ms`, and restarts the crashed nodes after `downtime`. */
   supervise(ms: number, downtime?: string): Promise<void>
 }
@@ -19,7 +21,17 @@ interface DeadlyMesh {
 export async function deadlyMesh(nodes: number, afterMs: number, deadlyAt?: number): Promise<DeadlyMesh> {
   const crashes: number[] = []
   const down = new Set<number>()
+  const undone: string[] = []
+  const reserve = (run: Run, handler: string): Promise<unknown> =>
+    run.step('reserve', () => 1, { undo: () => void undone.push(handler) })
+  const saga = async (run: Run): Promise<void> => {
+    await reserve(run, 'saga')
+    await run.all([
+      { name: 'deadly', payload: 'reserves', guarantee: run.payload as 'at-least-once' | 'exactly-once' },
+    ])
+  }
   const deadly = async (run: Run): Promise<void> => {
+    if (run.payload === 'reserves') await reserve(run, 'deadly')
     if (run.payload === 'in even hours' && new Date(run.scheduledAt).getUTCHours() % 2 === 1) return
     if (run.payload === 'sleeps') await run.sleep('2m')
     const here = mesh.ran({ handler: 'deadly', outcome: 'running' }).at(-1)?.node as number
@@ -30,7 +42,7 @@ export async function deadlyMesh(nodes: number, afterMs: number, deadlyAt?: numb
     }
     await mesh.sleep('1h')
   }
-  const handlers = { deadly, slow: (): Promise<void> => mesh.sleep('5s') }
+  const handlers = { deadly, saga, slow: (): Promise<void> => mesh.sleep('5s') }
   const mesh: TestMesh = await meshOf({ nodes, handlers: deadlyAt === undefined ? handlers : {} })
   const register = (): void => {
     if (deadlyAt === undefined) return
@@ -52,7 +64,7 @@ export async function deadlyMesh(nodes: number, afterMs: number, deadlyAt?: numb
       }
     }
   }
-  return { mesh, crashes, supervise }
+  return { mesh, crashes, undone, supervise }
 }
 
 export async function lastRunOf(mesh: TestMesh, id: string): Promise<RunView | undefined> {

@@ -6,6 +6,7 @@ import { deadlyMesh, lastRunOf, POISON } from './deadly-mesh.ts'
 import { meshOf } from './meshes.ts'
 
 const IDS = ['a', 'b', 'c', 'd', 'e', 'f']
+const GUARANTEES = ['at-least-once', 'exactly-once'] as const
 
 async function crashAfter(mesh: TestMesh, uptime: string): Promise<void> {
   await mesh.advance(uptime)
@@ -13,15 +14,15 @@ async function crashAfter(mesh: TestMesh, uptime: string): Promise<void> {
   await mesh.restart(0)
 }
 
-async function meshWithJobs(duration: string): Promise<TestMesh> {
+async function meshWithJobs(duration: string, guarantee: (typeof GUARANTEES)[number]): Promise<TestMesh> {
   const mesh: TestMesh = await meshOf({ handlers: { job: () => mesh.sleep(duration) } })
-  await mesh.node.schedule(IDS.map(id => ({ id, name: 'job', retry: 2 })))
+  await mesh.node.schedule(IDS.map(id => ({ id, name: 'job', retry: 2, guarantee })))
   return mesh
 }
 
-describe('healthy runs', () => {
+describe.each(GUARANTEES)('healthy %s runs', guarantee => {
   test('restart together after each of eight crashes that are an hour apart', async () => {
-    const mesh = await meshWithJobs('1d')
+    const mesh = await meshWithJobs('1d', guarantee)
     for (let i = 0; i < 8; i++) {
       await crashAfter(mesh, '1h')
       await mesh.advance('100ms')
@@ -31,7 +32,7 @@ describe('healthy runs', () => {
   })
 
   test('outlast a crash loop, and are tried again within ten minutes', async () => {
-    const mesh = await meshWithJobs('55s')
+    const mesh = await meshWithJobs('55s', guarantee)
     for (let i = 0; i < 15; i++) await crashAfter(mesh, '50s')
     expect(mesh.ran({ task: 'a' })).toHaveLength(3)
     for (let i = 0; i < 110; i++) await crashAfter(mesh, '50s')
@@ -39,37 +40,34 @@ describe('healthy runs', () => {
     expect(mesh.ran({ outcome: 'completed' })).toHaveLength(IDS.length)
   })
 
-  test.each(['at-least-once', 'exactly-once'] as const)(
-    'keep their retries when %s attempts are lost',
-    async guarantee => {
-      const job = async (): Promise<void> => {
-        await mesh.sleep('5m')
-        throw new Error('failed')
-      }
-      const mesh: TestMesh = await meshOf({ handlers: { job } })
-      await mesh.node.schedule({ name: 'job', retry: 3, guarantee })
-      for (const uptime of ['2m', '7m', '2m']) await crashAfter(mesh, uptime)
-      await mesh.advance('1h')
-      expect(mesh.runs.map(({ outcome }) => outcome)).toEqual([
-        'lost',
-        'failed',
-        'lost',
-        'lost',
-        'failed',
-        'failed',
-      ])
-    },
-  )
+  test('keep their retries when attempts are lost', async () => {
+    const job = async (): Promise<void> => {
+      await mesh.sleep('5m')
+      throw new Error('failed')
+    }
+    const mesh: TestMesh = await meshOf({ handlers: { job } })
+    await mesh.node.schedule({ name: 'job', retry: 3, guarantee })
+    for (const uptime of ['2m', '7m', '2m']) await crashAfter(mesh, uptime)
+    await mesh.advance('1h')
+    expect(mesh.runs.map(({ outcome }) => outcome)).toEqual([
+      'lost',
+      'failed',
+      'lost',
+      'lost',
+      'failed',
+      'failed',
+    ])
+  })
 })
 
-describe('a run that kills its node', () => {
+describe.each(GUARANTEES)('an %s run that kills its node', guarantee => {
   test.each([0, 50, 4000, 45_000])(
     'after %i ms fails after three crashes, and the other runs complete',
     async afterMs => {
       const { mesh, crashes, supervise } = await deadlyMesh(1, afterMs)
       await mesh.node.schedule([
-        ...IDS.map(id => ({ id, name: 'slow', after: '1s', retry: false })),
-        { id: 'deadly', name: 'deadly', after: '1s', retry: 100 },
+        ...IDS.map(id => ({ id, name: 'slow', guarantee, after: '1s', retry: false })),
+        { id: 'deadly', name: 'deadly', guarantee, after: '1s', retry: 100 },
       ])
       await supervise(600_000)
       expect(crashes).toHaveLength(3)
@@ -80,21 +78,29 @@ describe('a run that kills its node', () => {
 
   test('fails after three crashes even if each restart takes an hour', async () => {
     const { mesh, crashes, supervise } = await deadlyMesh(1, 0)
-    await mesh.node.schedule({ name: 'deadly', after: '1s' })
+    await mesh.node.schedule({ name: 'deadly', guarantee, after: '1s' })
     await supervise(6 * 3_600_000, '1h')
     expect(crashes).toHaveLength(3)
   })
 
   test('as soon as it wakes from a sleep fails as poison', async () => {
     const { mesh, supervise } = await deadlyMesh(1, 0)
-    await mesh.node.schedule({ id: 'deadly', name: 'deadly', payload: 'sleeps' })
+    await mesh.node.schedule({ id: 'deadly', name: 'deadly', guarantee, payload: 'sleeps' })
     await supervise(600_000)
     expect(await lastRunOf(mesh, 'deadly')).toMatchObject(POISON)
   })
 
+  test('is not rolled back, unlike a parent that fails with the same error', async () => {
+    const { mesh, supervise, undone } = await deadlyMesh(1, 0)
+    await mesh.node.schedule({ id: 'parent', name: 'saga', payload: guarantee, guarantee })
+    await supervise(600_000)
+    expect(await lastRunOf(mesh, 'parent')).toMatchObject({ state: 'failed' })
+    expect(undone).toEqual(['saga'])
+  })
+
   test('too slowly for quarantine fails after ten crashes', async () => {
     const { mesh, crashes, supervise } = await deadlyMesh(1, 300_000)
-    await mesh.node.schedule({ id: 'deadly', name: 'deadly', retry: false })
+    await mesh.node.schedule({ id: 'deadly', name: 'deadly', guarantee, retry: false })
     await supervise(2 * 3_600_000)
     expect(crashes).toHaveLength(10)
     expect(await lastRunOf(mesh, 'deadly')).toMatchObject({ state: 'failed', error: { name: 'AttemptLost' } })
@@ -103,18 +109,20 @@ describe('a run that kills its node', () => {
   test('is stopped even if there are too many such runs to isolate in ten minutes', async () => {
     const { mesh, supervise } = await deadlyMesh(1, 50)
     const ids = Array.from({ length: 25 }, (_, i) => `deadly-${i}`)
-    await mesh.node.schedule(ids.map((id, i) => ({ id, name: 'deadly', after: 1000 + i * 30_000 })))
+    await mesh.node.schedule(
+      ids.map((id, i) => ({ id, name: 'deadly', guarantee, after: 1000 + i * 30_000 })),
+    )
     await supervise(3_600_000)
     for (const id of ids) expect(await lastRunOf(mesh, id)).toMatchObject(POISON)
   })
 })
 
-describe('a recurring task', () => {
+describe.each(GUARANTEES)('a recurring %s task', guarantee => {
   test.each(['skip', 'allow', 'queue-one', 'cancel-old'] as const)(
     'with overlap %s pauses after two poison runs, and a retry resumes it',
     async overlap => {
       const { mesh, crashes, supervise } = await deadlyMesh(1, 0)
-      await mesh.node.schedule({ id: 'deadly', name: 'deadly', every: '10s', overlap })
+      await mesh.node.schedule({ id: 'deadly', name: 'deadly', guarantee, every: '10s', overlap })
       await supervise(900_000)
       expect(crashes).toHaveLength(5)
       expect((await mesh.node.task('deadly'))?.state).toBe('paused')
@@ -129,7 +137,13 @@ describe('a recurring task', () => {
 
   test('does not pause if a run completes between its poison runs', async () => {
     const { mesh, crashes, supervise } = await deadlyMesh(1, 0)
-    await mesh.node.schedule({ id: 'deadly', name: 'deadly', cron: '10 * * * *', payload: 'in even hours' })
+    await mesh.node.schedule({
+      id: 'deadly',
+      name: 'deadly',
+      guarantee,
+      cron: '10 * * * *',
+      payload: 'in even hours',
+    })
     await supervise(6 * 3_600_000)
     expect(crashes).toHaveLength(9)
     expect(mesh.ran({ outcome: 'completed' })).toHaveLength(3)

@@ -55,15 +55,17 @@ export type MarkedError = WireError & { readonly crashMark?: CrashMark }
 const NO_CRASHES: CrashMark = { stage: 'cleared', losses: 0, workerDeaths: 0 }
 const WORKER_DEATHS_MAX = 3
 
-/** Returns the crash mark of a run whose attempt was just lost. Only at-least-once runs can become suspects. */
+/** Returns the crash mark of a run whose attempt was just lost. */
 export function markAfterLoss(run: Run & { isFenced: boolean }, loss: AttemptLoss, now: number): CrashMark {
   const { stage, ...before } = madeProgress(run) ? NO_CRASHES : crashMarkOf(run)
   const losses = before.losses + (stage === 'quarantined' ? 0 : 1)
   const workerDeaths = before.workerDeaths + (loss.hasWorkerDied === true ? 1 : 0)
-  if (run.isFenced) return { stage: 'cleared', losses, workerDeaths }
   // A dedicated worker already isolates its run, so the run needs no quarantine.
-  if (loss.hasWorkerDied === true)
-    return { stage: 'cleared', losses, workerDeaths, lostIn: workerDeaths >= WORKER_DEATHS_MAX || undefined }
+  if (loss.hasWorkerDied === true) {
+    // An exactly-once run has its own limit (lifecycle/retries.ts).
+    const isAtLimit = !run.isFenced && workerDeaths >= WORKER_DEATHS_MAX
+    return { stage: 'cleared', losses, workerDeaths, lostIn: isAtLimit || undefined }
+  }
   if (stage === 'cleared') return { stage: 'suspect', losses, workerDeaths }
   return {
     stage: 'quarantined',
@@ -103,6 +105,8 @@ export function madeProgress({ steps, startedAt }: Run): boolean {
 
 const ATTEMPT_LOST_CODE = 'ATTEMPT_LOST'
 const LOST_ERROR_PREFIX = Buffer.from('{"name":"AttemptLost",')
+/** A handler's error has its message before its code, so a workflow that rethrows a child's error does not match. */
+const POISON_ERROR_PREFIX = Buffer.from(`{"name":"SetAside","code":"${ATTEMPT_LOST_CODE}",`)
 /** The cause of a crash is truncated, because it can contain arbitrary output from user code. */
 const CAUSE_BYTES_MAX = 800
 const POISON_CAUSE_BYTES_MAX = 300
@@ -149,21 +153,31 @@ export function withoutCrashMark(stored: MarkedError | undefined): WireError | u
 }
 
 /** Marks the run as poison, so that its steps are not compensated, and returns its error. */
-export function markAsPoison(run: Run, id: string): Uint8Array {
-  run.fence = POISON_FENCE
+export function markAsPoison(run: Run & { isFenced: boolean }, id: string): Uint8Array {
+  if (!run.isFenced) run.fence = POISON_FENCE
   const why = truncateMiddle(lostErrorOf(run)?.message ?? '', POISON_CAUSE_BYTES_MAX)
   const message = `The process that executed this run crashed repeatedly, even when the run was isolated, so the run is not retried automatically. Fix the handler, then call retry("${id}"). Last crash: ${why}`
-  return Buffer.from(JSON.stringify({ name: 'SetAside', message, code: ATTEMPT_LOST_CODE }))
+  return Buffer.from(JSON.stringify({ name: 'SetAside', code: ATTEMPT_LOST_CODE, message }))
 }
 
-export function isPoison({ isFenced, fence }: Run & { isFenced: boolean }): boolean {
-  return !isFenced && fence === POISON_FENCE
+/**
+ * Returns true if the run has failed as poison, or is about to fail as poison with `error`. An exactly-once run is
+ * recognized by its error, because its `fence` holds a fencing token.
+ */
+export function isPoison(
+  run: Run & { isFenced: boolean },
+  error: Uint8Array = run.state === 'failed' ? run.body : NO_BYTES,
+): boolean {
+  return run.isFenced ? startsWith(error, POISON_ERROR_PREFIX) : run.fence === POISON_FENCE
+}
+
+function startsWith(bytes: Uint8Array, prefix: Buffer): boolean {
+  return bytes.length >= prefix.length && prefix.compare(bytes, 0, prefix.length) === 0
 }
 
 function lostErrorOf({ body }: Run): MarkedError | undefined {
   // Avoid parsing the results and errors of handlers, which may be large.
-  const { length } = LOST_ERROR_PREFIX
-  if (body.length < length || LOST_ERROR_PREFIX.compare(body, 0, length) !== 0) return undefined
+  if (!startsWith(body, LOST_ERROR_PREFIX)) return undefined
   try {
     return JSON.parse(Buffer.from(body).toString()) as MarkedError
   } catch {

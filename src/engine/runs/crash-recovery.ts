@@ -1,5 +1,5 @@
 /**
- * Restarts the at-least-once runs that a crash may have interrupted. A handler that crashes its process must be
+ * Restarts the runs that a crash may have interrupted. A handler that crashes its process must be
  * stopped, but most crashes are not caused by any run. crash-marks.ts has the stages through which a run passes.
  *
  * This gate commits a suspect's start together with its stage, and clears the suspicion if the attempt survives.
@@ -59,6 +59,8 @@ interface WatchedAttempt {
 
 /** How long a worker has to report the handler's start. A handler that blocks its thread never reports it. */
 const HANDLER_START_TIMEOUT_MS = 3000
+/** The tolerated difference between two clocks. Earlier crashes precede an isolated attempt by `SUSPICION_MS`. */
+const CLOCK_SKEW_MS_MAX = SUSPICION_MS / 2
 
 export class Recovery implements RunGate<LiveRun> {
   readonly possibleStarts: CrashSuspectTracker
@@ -91,9 +93,8 @@ export class Recovery implements RunGate<LiveRun> {
   /** Chooses the run's crash precaution before the run is offered. Returns false if the run must not start. */
   prepare(run: LiveRun): boolean {
     run.precaution = 'none'
-    if (run.isFenced) return true
     // A manually retried poison run still has POISON_FENCE.
-    run.fence = 0
+    if (!run.isFenced) run.fence = 0
     if (this.#hasCrashedInIsolation(run)) {
       // Deferred, because the caller is still changing the record.
       this.#parts.clock.defer(() => this.#failAsPoison(run))
@@ -105,7 +106,7 @@ export class Recovery implements RunGate<LiveRun> {
   }
 
   appliesTo(run: LiveRun): boolean {
-    return !run.isFenced && (run.precaution !== 'none' || isHeldByCrashes(run))
+    return run.precaution !== 'none' || isHeldByCrashes(run)
   }
 
   enter(run: LiveRun, done: (mayStart: GateDecision) => void, isRemote = false): void {
@@ -146,10 +147,13 @@ export class Recovery implements RunGate<LiveRun> {
     this.possibleStarts.restartStablePeriod()
   }
 
-  /** Identifies the process that journaled the run's latest attempt. */
-  processThatStarted({ actor }: LiveRun): LostProcess | undefined {
+  /** Identifies the process that journaled the run's latest attempt, if the run can be blamed for its death. */
+  processThatStarted({ actor, isFenced, record, startedAt }: LiveRun): LostProcess | undefined {
     const { peers, store } = this.#parts
     if (peers() === undefined) return true
+    // A former owner cannot journal that a strict attempt has survived, so the stored stage may be outdated.
+    if (isFenced && !this.possibleStarts.wasOwnerLostSince(record.range, startedAt - CLOCK_SKEW_MS_MAX))
+      return undefined
     return actor < 0 ? undefined : store.identity.startIds.nameOf(actor)
   }
 
@@ -229,9 +233,16 @@ export class Recovery implements RunGate<LiveRun> {
     const { isolationMs = SUSPICION_MS } = crashMarkOf(run)
     if (stage !== 'cleared')
       this.#watched.set(run, { stage, ms: stage === 'isolated' ? isolationMs : SUSPICION_MS })
+    updateCrashMark(run, { stage, lostIn: undefined })
+    if (run.isFenced) {
+      const onCommitted = this.#prepareStart(run)
+      return lifecycle.claimGate.enter(run, mayStart => {
+        onCommitted()
+        done(mayStart)
+      })
+    }
     startAttempt(run, now())
     run.journaledAttempts = run.attempt
-    updateCrashMark(run, { stage, lostIn: undefined })
     this.#write(run)
     this.#startAfterCommit(run, () => {
       const mayStart = run.handle === handle && run.state === 'running'
@@ -251,17 +262,25 @@ export class Recovery implements RunGate<LiveRun> {
   }
 
   #startAfterCommit(run: LiveRun, start: () => void): void {
+    const onCommitted = this.#prepareStart(run)
+    this.#commitWait.afterCommit(run.record, () => {
+      onCommitted()
+      start()
+    })
+  }
+
+  /** Returns a function that begins the time for which the attempt must survive. */
+  #prepareStart(run: LiveRun): () => void {
     const attempt = this.#watched.get(run)
     if (attempt !== undefined && run !== this.quarantine.isolatedRun) {
       // This attempt may cause the next crash, so no other run can be blamed for that crash.
       this.#withdrawBlame()
       if (crashMarkOf(run).losses > 0) this.possibleStarts.restartStablePeriod()
     }
-    this.#commitWait.afterCommit(run.record, () => {
+    return () => {
       if (attempt !== undefined && this.#watched.get(run) === attempt)
         this.#clearAfter(run, attempt, HANDLER_START_TIMEOUT_MS + attempt.ms)
-      start()
-    })
+    }
   }
 
   // --- Verdicts
@@ -293,6 +312,7 @@ export class Recovery implements RunGate<LiveRun> {
     const isOpen = run.state === 'queued' && run.place === 'idle' && record.isOpen(run)
     if (!isOpen || !this.#owns(record) || !this.#hasCrashedInIsolation(run)) return
     run.state = 'running'
+    run.dispatchedFence = run.fence
     lifecycle.attempts.outcome(run, {
       ...outcomeWithoutResult(0, 'lost'),
       kind: 'fatal',
@@ -305,10 +325,14 @@ export class Recovery implements RunGate<LiveRun> {
 
   // --- Journal
 
-  /** A former owner may still write the attempt that it executes, unless another node's attempt has superseded it. */
+  /**
+   * A former owner may still write the at-least-once attempt that it executes, unless another node's attempt has
+   * superseded it.
+   */
   #writeStage(run: LiveRun, stage: CrashStage): void {
     const { record, state, place } = run
-    if (state !== 'running' || record.gone || (place !== 'sent' && !this.#owns(record))) return
+    const mayWrite = (place === 'sent' && !run.isFenced) || this.#owns(record)
+    if (state !== 'running' || record.gone || !mayWrite) return
     if (this.#parts.lifecycle.writer.isAttemptSuperseded(run)) return
     updateCrashMark(run, { stage })
     this.#write(run)
@@ -329,6 +353,6 @@ export class Recovery implements RunGate<LiveRun> {
   }
 
   #owns(record: LiveRecord): boolean {
-    return !record.gone && this.#parts.ownership().ownsTask(record)
+    return !record.gone && record.tenure?.isOpen !== false && this.#parts.ownership().ownsTask(record)
   }
 }

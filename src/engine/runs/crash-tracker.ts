@@ -115,6 +115,11 @@ export class CrashSuspectTracker implements EventReader {
     return from <= until && from <= this.#crashTimeByCurrentClock(run.record.range) + CLOCK_SET_BACK_MS_MIN
   }
 
+  /** Returns true if an owner of the range may have crashed at or after `at`, in epoch ms. */
+  wasOwnerLostSince(range: number, at: number): boolean {
+    return Math.max(this.#crashRestartAt, this.#ownerLostAt.get(range) ?? BEFORE_ALL_TIMES) >= at
+  }
+
   /** Returns when the range's previous owner became unreachable, or BEFORE_ALL_TIMES if no owner did. */
   #previousOwnerLostAt(range: number): number {
     const acquiredAt = this.#acquiredAfterCrashAt.get(range) ?? BEFORE_ALL_TIMES

@@ -323,7 +323,7 @@ export class StepRecorder {
       return false
     // Do not compensate after a crash or an incompatible deploy. The completed steps are valid, and the run can resume
     // after a fix.
-    if (isPoison(run) || errorCodeOf(error) === 'STEPS_CHANGED') return false
+    if (isPoison(run, error) || errorCodeOf(error) === 'STEPS_CHANGED') return false
     if (![...steps.values()].some(({ kind, state, undo }) => kind === 'step' && state === 'done' && undo))
       return false
     steps.add({
@@ -458,7 +458,7 @@ export class StepRecorder {
       ...this.#children.cancelNoticesOf(run),
       ...this.#children.endNoticesOf(record, run, state, body),
       ...cleanUp,
-      ...(state === 'failed' ? this.cleanUps.handOverRollback(run) : []),
+      ...(state === 'failed' && !isPoison(run, body) ? this.cleanUps.handOverRollback(run) : []),
       ...this.#chunks.sweepOf(run, sweepAt),
     ]
   }

@@ -1,6 +1,7 @@
 /** Process exits that a handler cannot have caused do not fail its run as poison. */
 
-import { describe, expect, test } from 'vitest'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
+import { Recovery } from '../../../src/engine/runs/crash-recovery.ts'
 import { type FixtureNode, MeshFixture } from './fixture.ts'
 
 test.each(['at-least-once', 'at-most-once', 'exactly-once'] as const)(
@@ -23,11 +24,13 @@ test.each(['at-least-once', 'at-most-once', 'exactly-once'] as const)(
 )
 
 /** Crashes the owner of a 20 s run twice, and returns once the third attempt has started in isolation. */
-async function withIsolatedRun(): Promise<{ bed: MeshFixture; owner: FixtureNode }> {
-  const bed = new MeshFixture(5, { replicas: 5, routed: true })
+async function withIsolatedRun(
+  guarantee: 'at-least-once' | 'exactly-once',
+): Promise<{ bed: MeshFixture; owner: FixtureNode }> {
+  const bed = new MeshFixture(guarantee === 'exactly-once' ? 7 : 5, { replicas: 5, routed: true })
   bed.handle('work', (_, node) => node.sleep(20_000))
   await bed.found()
-  await bed.call(node => node.schedule({ id: 'a', name: 'work' }))
+  await bed.call(node => node.schedule({ id: 'a', name: 'work', guarantee }))
   for (let i = 0; i < 2; i++) {
     await bed.advance(3000)
     bed.ownerOf('a').crash()
@@ -40,16 +43,16 @@ async function withIsolatedRun(): Promise<{ bed: MeshFixture; owner: FixtureNode
 const runsOf = (bed: MeshFixture) => bed.call(node => node.runs('a'))
 const POISON = [{ state: 'failed', error: { name: 'SetAside' } }]
 
-describe('an isolated run', () => {
+describe.each(['at-least-once', 'exactly-once'] as const)('an isolated %s run', guarantee => {
   test('fails when a peer witnesses the crash of its node', async () => {
-    const { bed, owner } = await withIsolatedRun()
+    const { bed, owner } = await withIsolatedRun(guarantee)
     owner.crash()
     await bed.advance(5000)
     expect(await runsOf(bed)).toMatchObject(POISON)
   })
 
   test('whose node falls silent fails only when that node restarts', async () => {
-    const { bed, owner } = await withIsolatedRun()
+    const { bed, owner } = await withIsolatedRun(guarantee)
     owner.crash({ powerCut: true })
     await bed.advance(25_000)
     expect(await runsOf(bed)).toMatchObject([{ state: 'queued' }])
@@ -63,7 +66,7 @@ describe('an isolated run', () => {
     ['partition', 15_000],
     ['partition', 100_000],
   ])('completes despite a %s of %i ms', async (fault, ms) => {
-    const { bed, owner } = await withIsolatedRun()
+    const { bed, owner } = await withIsolatedRun(guarantee)
     if (fault === 'suspension') owner.pause(true)
     else bed.isolate(owner)
     await bed.advance(ms)
@@ -78,7 +81,7 @@ describe('an isolated run', () => {
   })
 
   test('is not blamed if its node is killed during a graceful shutdown', async () => {
-    const { bed, owner } = await withIsolatedRun()
+    const { bed, owner } = await withIsolatedRun(guarantee)
     void owner.engine.stop(30_000)
     await bed.advance(1000)
     owner.crash()
@@ -87,7 +90,7 @@ describe('an isolated run', () => {
   })
 
   test('restarts immediately if its node crashes after the isolation period', async () => {
-    const { bed, owner } = await withIsolatedRun()
+    const { bed, owner } = await withIsolatedRun(guarantee)
     await bed.advance(15_000)
     owner.crash()
     await bed.advance(25_000)
@@ -143,7 +146,7 @@ test('a run that kills a worker process of several owners is the only run that f
 })
 
 describe('a run whose cost is a function', () => {
-  test('is not blamed for crashes while it waits for rate tokens', async () => {
+  async function runsAfterTwoCrashes() {
     const bed = new MeshFixture(5, { replicas: 5 })
     await bed.found()
     const invoked: string[] = []
@@ -159,7 +162,17 @@ describe('a run whose cost is a function', () => {
     bed.ownerOf('a').crash()
     expect(invoked).toEqual(['first'])
     await bed.advance(40_000)
-    expect(await runsOf(bed)).toMatchObject([{ state: 'completed' }])
+    return runsOf(bed)
+  }
+
+  test('is not blamed for crashes while it waits for rate tokens', async () => {
+    expect(await runsAfterTwoCrashes()).toMatchObject([{ state: 'completed' }])
+  })
+
+  test('is quarantined with the mutant blamed-before-permit', async () => {
+    const mutant = vi.spyOn(Recovery.prototype, 'suspendBlame').mockReturnValue(undefined)
+    onTestFinished(() => mutant.mockRestore())
+    expect(await runsAfterTwoCrashes()).toMatchObject([{ state: 'queued' }])
   })
 
   test('fails as poison after three crashes, although each attempt waits for rate tokens', async () => {

@@ -23,7 +23,8 @@ export class ClaimGate implements RunGate<LiveRun> {
   }
 
   appliesTo(run: LiveRun): boolean {
-    return run.isFenced
+    // Crash recovery calls `enter` itself for a suspect.
+    return run.isFenced && run.precaution === 'none'
   }
 
   enter(run: LiveRun, done: (mayStart: boolean) => void): void {

@@ -14,11 +14,11 @@ import type { LiveRun } from '../live-run.ts'
 import type { LifecycleCore } from './core.ts'
 
 /**
- * An at-least-once run fails after this many consecutive lost attempts, or after `retry.max` if that is higher. This
+ * A run fails after this many consecutive lost attempts, or after `retry.max` if that is higher. This
  * stops a handler that crashes its process too slowly to be quarantined.
  */
 const LOST_ATTEMPTS_MAX = 10
-/** The same limit for an exactly-once run. Only the deaths of dedicated workers count. */
+/** The same limit for the deaths of an exactly-once run's dedicated workers. */
 const STRICT_WORKER_DEATHS_MAX = 5
 
 /** Schedules the next attempt with backoff. Fails the run if the error is fatal or no attempts are left. */
@@ -88,9 +88,9 @@ export function retryLostAttempt(lifecycle: LifecycleCore, run: LiveRun, loss: A
   if (!hasWorkerDied) host.recovery.onProcessLost()
   run.steps?.endAttempt()
   const mark = markAfterLoss(run, loss, now())
-  const isTooOften = run.isFenced
-    ? mark.workerDeaths >= Math.max(retry.max, STRICT_WORKER_DEATHS_MAX)
-    : mark.losses >= Math.max(retry.max, LOST_ATTEMPTS_MAX)
+  const isTooOften =
+    mark.losses >= Math.max(retry.max, LOST_ATTEMPTS_MAX) ||
+    (run.isFenced && mark.workerDeaths >= Math.max(retry.max, STRICT_WORKER_DEATHS_MAX))
   if (isTooOften) return failPermanently(lifecycle, run, now(), lostError(why))
   lifecycle.hooks.attemptEnded(run, 'lost', now(), why)
   requeueLost(run, lostError(why, mark))

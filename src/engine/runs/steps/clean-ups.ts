@@ -33,7 +33,6 @@ import { CLEANUP_RETRY, hasPendingRollback, isRetryableUndo } from '../../../mod
 import { Steps } from '../../../model/task/steps.ts'
 import { openRun } from '../../../model/task/transitions.ts'
 import { ABORT_TEXT, type AbortReason } from '../../../model/wire/worker-protocol.ts'
-import { isPoison } from '../crash-marks.ts'
 import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import { type LiveRecord, LiveRun } from '../live-run.ts'
@@ -96,7 +95,7 @@ export class CleanUps {
   /** Returns the definition of the task that finishes a failed run's rollback, or an empty array if nothing is pending. */
   handOverRollback(run: LiveRun): Uint8Array[] {
     const { steps, record, retryRound } = run
-    if (steps === undefined || !mayNeedCleanUp(run) || isPoison(run) || !hasPendingRollback(steps)) return []
+    if (steps === undefined || !mayNeedCleanUp(run) || !hasPendingRollback(steps)) return []
     const id = rollbackIdOf(record.id, this.#lifecycle.runId(run), retryRound)
     this.#pending.set(id, { steps: stepsOf(steps.generation, [...steps.values()]) })
     steps.add(noteEntry(steps, NOTE.notUndone, undefined))
