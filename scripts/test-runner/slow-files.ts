@@ -106,6 +106,7 @@ export const SLOW_FILES: readonly string[] = [
   'testing/loops',
   'testing/mesh',
   'testing/node-test',
+  'testing/poison',
   'testing/steps',
   'testing/steps-cancelled',
   'testing/steps-changed',
