@@ -424,7 +424,7 @@ export class Worker implements LinkUser, ExecutorHost {
       // then knows that the handler exists, even while none of those workers is alive.
       handlers: this.#queues.map(({ name, handler: { registration, prefetch, isReleased } }) => ({
         name,
-        window: isReleased ? 0 : prefetch.window,
+        window: isReleased || this.#draining ? 0 : prefetch.window,
         limit: this.#limits.get(registration.name),
         ...(registration.name === LIMITS_WITHOUT_HANDLER && { gone: true }),
         ...(registration.version > 1 ? { version: registration.version } : {}),
@@ -441,6 +441,8 @@ export class Worker implements LinkUser, ExecutorHost {
 
   #enqueue(message: RunMessage): void {
     const handler = this.#queues[message.handler]?.handler
+    // The engine may not know of the shutdown yet. Without a capacity of 0, it would resend the returned run in a loop.
+    if (this.#draining) this.announce()
     if (handler === undefined || handler.isReleased || handler.pendingPauses > 0 || this.#draining)
       this.#returnUnstarted(message.handle)
     else {

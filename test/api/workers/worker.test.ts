@@ -466,6 +466,16 @@ describe('shutdown', () => {
     expect(kinds().at(-1)).toEqual([1, 'completed'])
   })
 
+  test('a draining worker withdraws its capacity, so that the engine does not resend a returned run', async () => {
+    add('a', () => 1)
+    await settled()
+    worker.drain()
+    runs(1)
+    await settled()
+    expect(engine.heard.map(({ type }) => type)).toEqual(['hello', 'hello', 'outcome'])
+    expect(engine.of('hello').at(-1)?.hello.handlers).toEqual([{ name: 'a', window: 0 }])
+  })
+
   test('a run for an unannounced handler is returned to the engine', async () => {
     add('a', () => 1)
     engine.runs([{ handle: 4, handler: 1 }])
