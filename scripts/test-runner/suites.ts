@@ -23,7 +23,7 @@ const WITH_REAL_NODES = new Set([
  * their deadlines.
  */
 const EXCLUSIVE_FILES: readonly string[] = [
-  // These files start many nodes at once in concurrent tests.
+  // These files start many nodes in concurrent tests.
   'cli/process',
   'node/database-mesh',
   'node/failover',

@@ -39,7 +39,7 @@ export class Voters {
   #view: MemberView | undefined
   /**
    * The nodes known to support Raft. Only they are sent Raft messages, because version 0.1.0 would disconnect before it
-   * could be told that it is unsupported.
+   * could be notified that it is unsupported.
    */
   readonly #raftNodes = new Set<string>()
   /** When each retirement may be announced again, in monotonic ms. */
