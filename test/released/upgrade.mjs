@@ -140,6 +140,8 @@ async function unpackReleased() {
 /** A node in a process of its own. */
 class Member {
   #child
+  /** Resolves with the signal or the exit code. */
+  #ended
   #waiting = new Map()
   #last = 0
 
@@ -159,15 +161,18 @@ class Member {
       env: { ...process.env, UPGRADE_NODE: JSON.stringify(options) },
       stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
     })
+    this.#ended = new Promise(resolve => this.#child.once('exit', (code, signal) => resolve(signal ?? code)))
     this.up = new Promise((resolve, reject) => {
       this.#child.on('message', ({ up, id, value, error }) => {
         if (up) return resolve(this)
+        // The last responses of a process can arrive after its exit has rejected the calls.
+        if (!this.#waiting.has(id)) return
         const { answer, refuse } = this.#waiting.get(id)
         this.#waiting.delete(id)
         if (error === undefined) answer(value)
         else refuse(Object.assign(new Error(error.message), { code: error.code }))
       })
-      this.#child.once('exit', code => {
+      this.#ended.then(code => {
         reject(new Error(`node ${n} (${this.version}) ended with ${code} at its start`))
         for (const { refuse } of this.#waiting.values())
           refuse(Object.assign(new Error('its process has ended'), { code: 'GONE' }))
@@ -180,29 +185,30 @@ class Member {
   call(method, ...args) {
     const id = this.#last++
     return new Promise((answer, refuse) => {
-      if (!this.#child.connected) return refuse(Object.assign(new Error('it is not there'), { code: 'GONE' }))
       this.#waiting.set(id, { answer, refuse })
-      this.#child.send({ id, method, args })
+      // A dead process counts as connected until the event loop sees its exit. A write in that interval fails with EPIPE.
+      this.#child.send({ id, method, args }, error => {
+        if (error === null) return
+        this.#waiting.delete(id)
+        refuse(Object.assign(new Error(`node ${this.n} is unreachable: ${error.message}`), { code: 'GONE' }))
+      })
     })
   }
 
   async close() {
-    const ended = once(this.#child, 'exit')
     this.#child.send({ method: 'close' })
-    const [code, signal] = await ended
-    same(signal ?? code, 0, `how node ${this.n} ended`)
+    same(await this.#ended, 0, `how node ${this.n} ended`)
   }
 
   async kill() {
-    const ended = once(this.#child, 'exit')
     this.#child.kill('SIGKILL')
-    await ended
+    same(await this.#ended, 'SIGKILL', `how node ${this.n} ended`)
   }
 }
 
 const members = addresses.map((_, n) => new Member(n, released))
 process.on('exit', () => {
-  for (const member of members) member.kill()
+  for (const member of members) member.kill().catch(() => undefined)
 })
 
 const isWhole = async member => {
