@@ -98,6 +98,8 @@ export interface BaseClientOptions {
   readonly capture?: 'console' | undefined
   /** Undefined if the watchdog is disabled. */
   readonly watchdog?: WatchdogSettings | undefined
+  /** The `maxMemory` option, in bytes. */
+  readonly maxMemory?: number | undefined
   readonly handlers: Handlers
   readonly middleware?: readonly Middleware[] | undefined
   readonly meta?: (() => MetaOptions | undefined) | undefined
@@ -160,7 +162,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       { link, random: parts.random, now },
       {
         outstandingMax: PENDING_CALLS_MAX,
-        outstandingBytesMax: memoryBudget().unacknowledgedBytesMax,
+        outstandingBytesMax: memoryBudget(options.maxMemory).unacknowledgedBytesMax,
         keepsListsLocal: options.keepsListsLocal,
       },
       event => this.#onEvent(event),

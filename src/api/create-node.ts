@@ -36,6 +36,7 @@ import {
   monitorEventLoopDelay,
   monitorSettings,
   parseListen,
+  parseMaxMemory,
   parseRetention,
   storeUrl,
   urlOfSlot,
@@ -92,6 +93,7 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
   const log = createLogger(options)
   const mesh = meshSettings(options)
   const watchdog = watchdogSettings(options)
+  const maxMemory = parseMaxMemory(options)
   startThreadPool()
   const canTrace = tracingLoaded()
   const { nodeName = instanceName() } = options
@@ -103,6 +105,7 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
     keys: encryptionKeys(options),
     durability: options.durability ?? 'sync',
     repair: options.repair ?? false,
+    maxMemory,
     past: parseRetention(options),
     mesh,
     monitor,
@@ -125,6 +128,7 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
       labels: options.labels,
       limits: checkedLimits(options.limits),
       watchdog,
+      maxMemory,
       capture: options.capture,
       middleware: options.middleware,
       meta: options.meta,

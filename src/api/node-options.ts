@@ -6,6 +6,7 @@ import type { MonitorSettings } from '../adapters/monitoring/monitor.ts'
 import { dialableAddresses, type Endpoint } from '../adapters/network/addresses.ts'
 import { DATABASE_KINDS, databaseKindOf } from '../adapters/stores/databases/kinds.ts'
 import { portOfSlot } from '../adapters/stores/slots.ts'
+import { BUDGET_BYTES_MIN } from '../adapters/system/memory-budget.ts'
 import type { WatchdogSettings } from '../adapters/watchdog/probe.ts'
 import { RUN_HISTORY_DEFAULTS, type RunHistoryOptions } from '../engine/store/history/options.ts'
 import { CarillonError } from '../errors.ts'
@@ -155,6 +156,22 @@ export function parseRetention({
     ...(bytes === undefined ? {} : { bytesMax: bytes }),
     ...(payloadBytes === undefined ? {} : { payloadBytesMax: payloadBytes }),
   }
+}
+
+/** Returns the `maxMemory` option in bytes, or undefined if it is not set. Throws INVALID. */
+export function parseMaxMemory({ maxMemory }: { readonly maxMemory?: unknown }): number | undefined {
+  if (maxMemory === undefined) return undefined
+  const bytes = typeof maxMemory === 'string' ? parseSize(maxMemory) : maxMemory
+  if (typeof bytes === 'number' && bytes >= BUDGET_BYTES_MIN) return bytes
+  const expected = `at least ${BUDGET_BYTES_MIN / 2 ** 20} MiB, as a number of bytes or a size like '256MiB' or '1GB'`
+  throw invalid('maxMemory', maxMemory, expected)
+}
+
+/** Returns NaN if the text is not a size. */
+function parseSize(text: string): number {
+  const [, count, prefix, binary] = /^(\d+(?:\.\d+)?) ?(?:([kmg])(i)?)?b?$/.exec(text.toLowerCase()) ?? []
+  const power = prefix === undefined ? 0 : 'kmg'.indexOf(prefix) + 1
+  return Number(count) * (binary === undefined ? 1000 : 1024) ** power
 }
 
 /** Parses the `monitor` option. Returns undefined if the option is not set. Throws INVALID. */

@@ -137,6 +137,13 @@ export interface CreateNodeOptions<H> {
       }
     | undefined
   /**
+   * The memory budget for the node's tasks and buffers, as a number of bytes or a size like `'256MiB'`. Tasks
+   * that do not fit wait in storage. The budget excludes Node.js itself and your handlers. It must be at least
+   * 32 MiB, and is capped at half of the container's or machine's memory.
+   * @default 128 MiB, or a quarter of the container's memory limit if that is less
+   */
+  readonly maxMemory?: number | string | undefined
+  /**
    * Lets the node start with a damaged data directory by skipping the corrupt parts. The node loses the data
    * in those parts. Use this option once, after a `STORE_CORRUPT` error.
    * @default false
@@ -509,6 +516,8 @@ export const NODE_SCHEMA = object(
     durability: oneOf(['sync', 'interval']),
     // Validated in node-options.ts, whose errors do not reveal the keys.
     encryption: Type.Unknown(),
+    // Validated in node-options.ts.
+    maxMemory: Type.Unknown(),
     repair: FLAG,
     signals: FLAG,
     http: Type.Union(

@@ -151,11 +151,6 @@ export function abortError(signal: AbortSignal): CarillonError {
 }
 
 /**
- * The size limit of the thread's young generation, which is reached only under load. It must hold the in-flight tasks
- * many times over. Otherwise, V8 promotes them, which costs a third of the CPU time.
- */
-const YOUNG_GENERATION_MB = 96
-/**
  * The young generation size for nodes that communicate through their database. The database limits their throughput
  * anyway, and the smaller heap saves 16 MB.
  */
@@ -168,6 +163,7 @@ function newThread(
   withPreloads: boolean,
 ): Thread {
   const { mesh } = workerData
+  const maxMemory = 'maxMemory' in workerData ? workerData.maxMemory : undefined
   const isByDatabase = mesh !== undefined && 'listen' in mesh && mesh.listen === DATABASE
   return createThread(program, {
     workerData: { ...workerData, flags: processFlags() },
@@ -176,7 +172,7 @@ function newThread(
     resourceLimits: {
       maxYoungGenerationSizeMb: isByDatabase
         ? SMALL_YOUNG_GENERATION_MB
-        : YOUNG_GENERATION_MB * memoryBudget().share,
+        : memoryBudget(maxMemory).youngGenerationMb,
     },
     ...threadFlags(withPreloads),
   })

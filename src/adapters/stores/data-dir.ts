@@ -37,6 +37,8 @@ interface DataDirOptions {
   readonly waitMs?: number
   /** If true, a missing or truncated journal file is not an error. */
   readonly repair?: boolean | undefined
+  /** The size of LevelDB's write buffer, and of its block cache. */
+  readonly bufferBytes?: number | undefined
   /** A slot stays in format 1, because an earlier release reads FORMAT of occupied slots while it looks for a free one. */
   readonly isSlot?: boolean
 }
@@ -242,7 +244,10 @@ function isLocked(error: unknown): error is CarillonError {
   return isCarillonError(error, 'STORE_LOCKED')
 }
 
-async function openLocked(path: string, { repair, isSlot }: DataDirOptions): Promise<LockedStore> {
+async function openLocked(
+  path: string,
+  { repair, isSlot, bufferBytes }: DataDirOptions,
+): Promise<LockedStore> {
   const lock = lockFormatFile(path)
   try {
     const database = join(path, 'db')
@@ -251,6 +256,7 @@ async function openLocked(path: string, { repair, isSlot }: DataDirOptions): Pro
       throw new CarillonError('STORE_LOCKED', `This process has already opened the database in ${database}.`)
     }
     const store = new LevelStore(database, {
+      bufferBytes,
       valueLog: {
         keys: keysWithPrefix('j'),
         valueBytesMin: isSlot === true ? Number.POSITIVE_INFINITY : LARGE_COMMIT_BYTES,

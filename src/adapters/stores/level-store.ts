@@ -53,6 +53,8 @@ export interface LevelStoreOptions {
    * MB. LevelDB writes deleted blobs to the table regardless of this size.
    */
   readonly writeBufferSize?: number
+  /** The size of the block cache, and the upper limit for the default of `writeBufferSize`. Defaults to 8 MiB. */
+  readonly bufferBytes?: number | undefined
   /** Whether to compress tables with Snappy, which reduces writes and speeds up loading. Defaults to true. */
   readonly compression?: boolean
   /** The free space that `reopen` requires. Defaults to about twice writeBufferSize. */
@@ -145,7 +147,9 @@ export class LevelStore implements Store {
     await this.#assertNoOrphanedFiles()
     const { freeBytes, totalBytes } = await this.#spaceOf(dirname(this.#path))
     const scale = Math.min(1, totalBytes / SMALL_DISK_BYTES)
-    this.#writeBufferSize = this.#options.writeBufferSize ?? Math.max(scale * WRITE_BUFFER_SIZE, MIB / 4)
+    const { writeBufferSize, bufferBytes = CACHE_SIZE } = this.#options
+    this.#writeBufferSize =
+      writeBufferSize ?? Math.min(bufferBytes, Math.max(scale * WRITE_BUFFER_SIZE, MIB / 4))
     if (freeBytes < (await this.#bytesNeededToOpen())) await this.#ballast.release()
     const { ClassicLevel } = await import('classic-level').catch(explainMissingBinary)
     const level = new ClassicLevel<Uint8Array, Uint8Array>(this.#path, {
@@ -153,7 +157,7 @@ export class LevelStore implements Store {
       valueEncoding: 'view',
       writeBufferSize: this.#writeBufferSize,
       maxFileSize: Math.max(scale * MAX_FILE_SIZE, MIB),
-      cacheSize: CACHE_SIZE,
+      cacheSize: bufferBytes,
       blockSize: BLOCK_SIZE,
       maxOpenFiles: MAX_OPEN_FILES,
       compression: this.#options.compression ?? true,

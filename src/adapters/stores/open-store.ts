@@ -6,6 +6,7 @@ import { missingKeysError } from '../../engine/store/meta.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Store } from '../../ports/store.ts'
 import { DATABASE } from '../network/addresses.ts'
+import { memoryBudget } from '../system/memory-budget.ts'
 import type { EngineThreadData, LogLine } from '../threads/thread-data.ts'
 import { openDataDir, openSlot } from './data-dir.ts'
 import type { DatabaseStore } from './databases/database-store.ts'
@@ -36,9 +37,10 @@ export interface OpenDatabase extends OpenStore {
 export async function openStore(data: EngineThreadData, clock: Clock): Promise<OpenStore | OpenDatabase> {
   const { dataDir, store: url, slots, keys, repair } = data
   if (url !== undefined) return applyEncryption(await openDatabase(url, data), keys)
+  const options = { clock, repair, bufferBytes: memoryBudget(data.maxMemory).levelBufferBytes }
   if (dataDir !== undefined && slots !== undefined)
-    return applyEncryption(await openSlot(dataDir, slots, { clock, repair }), keys)
-  if (dataDir !== undefined) return applyEncryption(await openDataDir(dataDir, { clock, repair }), keys)
+    return applyEncryption(await openSlot(dataDir, slots, options), keys)
+  if (dataDir !== undefined) return applyEncryption(await openDataDir(dataDir, options), keys)
   const store = new MemoryStore()
   await store.open()
   return { store, close: () => store.close() }

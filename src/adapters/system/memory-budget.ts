@@ -1,53 +1,63 @@
-/** Sizes the engine's buffers and queues from the memory that the process may use. */
+/**
+ * Divides a node's memory budget (`maxMemory`) among its buffers and queues. The shares add up to more than the budget,
+ * because a task in memory counts towards several of them, and no workload fills them all.
+ */
 
-import { totalmem } from 'node:os'
+import { memoryLimitBytes } from './memory-limit.ts'
 
 const KIB = 1024
 const MIB = 1024 * KIB
 
-/** Buffers have their full size from this memory limit on. */
-const AMPLE_BYTES = 1024 * MIB
-/** The sizes stop shrinking at this fraction of their full value. */
-const SHARE_MIN = 1 / 4
-const PAYLOAD_UNIT_BYTES_MAX = 4 * KIB
+export const BUDGET_BYTES_MIN = 32 * MIB
+/** The default does not grow with the machine, because the node shares its process with the application. */
+const DEFAULT_BUDGET_BYTES_MAX = 128 * MIB
 /** The approximate size of a busy process without any payloads. */
 const BASE_BYTES = 256 * MIB
-const UNACKNOWLEDGED_BYTES_MIN = 32 * MIB
-const SMALL_COMMIT_BYTES = 512 * KIB
-const LARGE_COMMIT_BYTES = 3 * MIB
 
 export interface MemoryBudget {
-  /** The factor, from 1/4 to 1, for buffer sizes that were chosen for a process with ample memory. */
-  readonly share: number
-  /** A task counts towards the engine's queue limits once for each started unit of its payload. */
+  /** The whole budget. */
+  readonly bytes: number
+  /** The number of tasks in memory. A task counts once for each started `payloadUnitBytes` of its payload. */
+  readonly loadedMax: number
   readonly payloadUnitBytes: number
+  /** The payloads that one worker has received and not finished. */
+  readonly inFlightBytesMax: number
+  /** The size of a journal segment. */
+  readonly segmentBytesMax: number
   /**
    * The size at which a journal commit to a data directory is closed. The journal's buffers and LevelDB's threads retain
    * the memory of their largest commits. Smaller commits need more syncs.
    */
   readonly localCommitBytesMax: number
-  /**
-   * The total size of the tasks that `schedule()` has sent and the engine has not acknowledged. The frames and the
-   * journal's buffers need about three times this size.
-   */
+  /** The size of LevelDB's write buffer, and of its block cache. Each thread of the libuv pool retains about one buffer. */
+  readonly levelBufferBytes: number
+  /** The memory of the `schedule()` calls that the engine has not acknowledged. */
   readonly unacknowledgedBytesMax: number
   /** The total size of the changes that a mesh member retains for replicas that have fallen behind. */
   readonly replicationLogBytesMax: number
+  /**
+   * The size limit of the engine thread's young generation, which is reached only under load. It should hold the in-flight
+   * tasks many times over. Otherwise, V8 promotes them, which costs up to a third of the CPU time.
+   */
+  readonly youngGenerationMb: number
 }
 
-/** Returns the memory limit of the container, or else the memory of the machine. */
-export function memoryLimitBytes(): number {
-  return Math.min(totalmem(), process.constrainedMemory?.() || totalmem())
-}
-
-/** The unit is 1 KiB per GiB of memory, so the payloads of 250,000 preloaded tasks fill a quarter of the memory. */
-export function memoryBudget(limitBytes: number = memoryLimitBytes()): MemoryBudget {
-  const scale = Math.max(SHARE_MIN, limitBytes / AMPLE_BYTES)
+export function memoryBudget(maxMemory?: number, limitBytes: number = memoryLimitBytes()): MemoryBudget {
+  const wanted = maxMemory ?? Math.min(DEFAULT_BUDGET_BYTES_MAX, limitBytes / 4)
+  const bytes = Math.floor(Math.max(BUDGET_BYTES_MIN, Math.min(wanted, limitBytes / 2)))
+  const share = (divisor: number, max = bytes): number => Math.min(max, Math.floor(bytes / divisor))
+  // The application decides how many calls it makes concurrently. Without `maxMemory`, they fail only if the process is at risk.
+  const spareBytes = maxMemory === undefined ? Math.floor((limitBytes - BASE_BYTES) / 4) : 0
   return {
-    share: Math.min(1, scale),
-    payloadUnitBytes: Math.min(PAYLOAD_UNIT_BYTES_MAX, Math.floor(scale * KIB)),
-    localCommitBytesMax: scale <= 1 ? SMALL_COMMIT_BYTES : LARGE_COMMIT_BYTES,
-    unacknowledgedBytesMax: Math.max(UNACKNOWLEDGED_BYTES_MIN, Math.floor((limitBytes - BASE_BYTES) / 4)),
-    replicationLogBytesMax: Math.floor((scale * AMPLE_BYTES) / 8),
+    bytes,
+    loadedMax: share(KIB),
+    payloadUnitBytes: 256,
+    inFlightBytesMax: share(8, 32 * MIB),
+    segmentBytesMax: share(16, 16 * MIB),
+    localCommitBytesMax: share(128, 3 * MIB),
+    levelBufferBytes: share(32, 8 * MIB),
+    unacknowledgedBytesMax: Math.max(share(2), spareBytes),
+    replicationLogBytesMax: share(2),
+    youngGenerationMb: bytes < DEFAULT_BUDGET_BYTES_MAX ? 12 : bytes < 2 * DEFAULT_BUDGET_BYTES_MAX ? 48 : 96,
   }
 }

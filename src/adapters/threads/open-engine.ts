@@ -3,6 +3,7 @@
 import { DEFAULT_OPTIONS, type EngineOptions } from '../../engine/config.ts'
 import { Engine } from '../../engine/engine.ts'
 import { RUN_HISTORY_DEFAULTS } from '../../engine/store/history/options.ts'
+import { WAITING_RUNS_MAX } from '../../model/task/limits.ts'
 import { MESH_KEY } from '../../protocols/membership/persistence.ts'
 import { DATABASE, endpointText, parseAddress } from '../network/addresses.ts'
 import { DatabaseCredentials, FileCredentials } from '../network/credentials.ts'
@@ -46,7 +47,10 @@ export interface OpenedEngine {
 }
 
 export async function openEngine(
-  data: Pick<EngineThreadData, 'nodeName' | 'store' | 'mesh' | 'durability' | 'repair' | 'past'>,
+  data: Pick<
+    EngineThreadData,
+    'nodeName' | 'store' | 'mesh' | 'durability' | 'repair' | 'past' | 'maxMemory'
+  >,
   open: OpenStore,
   clock: SystemClock,
   isFailover?: true,
@@ -133,16 +137,18 @@ function addressOfSlot(field: string, address: string | undefined, slot: number)
 }
 
 function buildEngineOptions(
-  data: Pick<EngineThreadData, 'store' | 'mesh' | 'durability' | 'repair' | 'past'>,
+  data: Pick<EngineThreadData, 'store' | 'mesh' | 'durability' | 'repair' | 'past' | 'maxMemory'>,
   { shared }: OpenStore,
   network: OpenedNetwork | undefined,
   diskBytes: number,
 ): Partial<EngineOptions> {
-  const { store, mesh, dispatcher } = DEFAULT_OPTIONS
-  const { share, payloadUnitBytes, localCommitBytesMax, replicationLogBytesMax } = memoryBudget()
+  const { store, mesh, dispatcher, dueLoader } = DEFAULT_OPTIONS
+  const budget = memoryBudget(data.maxMemory)
+  const { loadedMax, payloadUnitBytes, inFlightBytesMax, localCommitBytesMax, replicationLogBytesMax } =
+    budget
   const { replicas, zone, weight, profile, ownership, forgetAfterMs } = data.mesh ?? mesh
   // Keep segments small on small disks, because an index flush temporarily doubles a segment's space.
-  const segmentBytesMax = Math.min(store.journal.segmentBytesMax * share, diskBytes / 64)
+  const segmentBytesMax = Math.min(budget.segmentBytesMax, diskBytes / 64)
   const lazyMs = data.store === undefined ? store.journal.lazyMs : DATABASE_LAZY_COMMIT_MS
   // Commits to a database are not limited, because each one costs a round trip.
   const blobBytesMax = data.store === undefined ? localCommitBytesMax : undefined
@@ -156,14 +162,14 @@ function buildEngineOptions(
   const logBytesMax = Math.min(log.bytesMax, replicationLogBytesMax / ranges)
   const again =
     isAdoptable && replicas === 1 ? { ...requests.again, maxMs: UNREPLICATED_RETRY_MS_MAX } : requests.again
-  const remote = data.store && {
-    database: databaseName(data.store),
-    dueLoader: { ...DEFAULT_OPTIONS.dueLoader, rangesAtOnce: RANGE_LOAD_CONCURRENCY },
-  }
+  // One handler may fill half of the queue, and its `waiting` limit counts only the runs there.
+  const queueMax = Math.max(2 * WAITING_RUNS_MAX, Math.floor(loadedMax * 0.4))
   return {
-    ...remote,
+    database: data.store && databaseName(data.store),
+    dueLoader: { ...dueLoader, loadedMax, ...(data.store && { rangesAtOnce: RANGE_LOAD_CONCURRENCY }) },
+    dispatcher: { ...dispatcher, queueMax, inFlightBytesMax },
+    backlogMax: Math.floor(loadedMax * 0.2),
     payloadUnitBytes,
-    dispatcher: { ...dispatcher, inFlightBytesMax: dispatcher.inFlightBytesMax * share },
     mesh: {
       ...mesh,
       join,

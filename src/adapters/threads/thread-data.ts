@@ -19,6 +19,8 @@ export interface EngineThreadData {
   readonly keys?: readonly string[] | undefined
   readonly durability: 'sync' | 'interval'
   readonly repair: boolean
+  /** The `maxMemory` option, in bytes. */
+  readonly maxMemory?: number | undefined
   /** Overrides for the run history's retention. */
   readonly past: Partial<RunHistoryOptions>
   /** Undefined for a standalone node. */

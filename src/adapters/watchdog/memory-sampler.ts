@@ -1,7 +1,7 @@
 /** Measures the application thread's heap and the process's resident memory, each with its limit. */
 
 import { INCIDENT_RUNS_MAX } from '../../model/task/process-incident.ts'
-import { memoryLimitBytes } from '../system/memory-budget.ts'
+import { memoryLimitBytes } from '../system/memory-limit.ts'
 import { activeRuns, type TrackedRun } from './current-run.ts'
 import type { Culprit, MemorySample } from './messages.ts'
 

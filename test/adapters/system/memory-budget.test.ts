@@ -1,42 +1,44 @@
-import { totalmem } from 'node:os'
-import { afterEach, expect, test, vi } from 'vitest'
+import { expect, test } from 'vitest'
 import { memoryBudget } from '../../../src/adapters/system/memory-budget.ts'
+import { parseMaxMemory } from '../../../src/api/node-options.ts'
 
 const MIB = 1024 * 1024
 
-afterEach(() => void vi.restoreAllMocks())
+test.each([
+  [64, 32],
+  [256, 64],
+  [512, 128],
+  [65_536, 128],
+])('a process with %i MiB has a default budget of %i MiB', (limit, budget) => {
+  expect(memoryBudget(undefined, limit * MIB).bytes).toBe(budget * MIB)
+})
+
+test('maxMemory sets the budget, up to half of the memory limit', () => {
+  expect(memoryBudget(1024 * MIB, 4096 * MIB).bytes).toBe(1024 * MIB)
+  expect(memoryBudget(1024 * MIB, 512 * MIB).bytes).toBe(256 * MIB)
+})
+
+test('pending calls may use spare memory, unless maxMemory is set', () => {
+  expect(memoryBudget(undefined, 512 * MIB).unacknowledgedBytesMax).toBe(64 * MIB)
+  expect(memoryBudget(undefined, 2048 * MIB).unacknowledgedBytesMax).toBe(448 * MIB)
+  expect(memoryBudget(128 * MIB, 2048 * MIB).unacknowledgedBytesMax).toBe(64 * MIB)
+})
 
 test.each([
-  [64, 0.25, 256],
-  [512, 0.5, 512],
-  [1024, 1, 1024],
-  [2048, 1, 2048],
-  [65_536, 1, 4096],
-])(
-  'a limit of %i MiB gives buffers a share of %d and a payload unit of %i bytes',
-  (mib, share, payloadUnitBytes) => {
-    expect(memoryBudget(mib * MIB)).toMatchObject({ share, payloadUnitBytes })
+  [64 * MIB, 64 * MIB],
+  ['67108864', 64 * MIB],
+  ['64MiB', 64 * MIB],
+  ['64Mi', 64 * MIB],
+  ['64 mb', 64e6],
+  ['1.5GiB', 1536 * MIB],
+  ['2G', 2e9],
+])('maxMemory %j means %i bytes', (maxMemory, bytes) => {
+  expect(parseMaxMemory({ maxMemory })).toBe(bytes)
+})
+
+test.each([256, '256', '31MiB', '', 'much', '-1GB', '50%', Number.NaN])(
+  'maxMemory %j is rejected',
+  maxMemory => {
+    expect(() => parseMaxMemory({ maxMemory })).toThrow(/^maxMemory is .*at least 32 MiB/)
   },
 )
-
-test("the budget follows the container's memory limit", () => {
-  vi.spyOn(process, 'constrainedMemory').mockReturnValue(512 * MIB)
-  expect(memoryBudget()).toMatchObject({ share: 0.5, payloadUnitBytes: 512 })
-})
-
-test.each([0, 2 ** 64])("a container limit of %d means that the machine's memory applies", limit => {
-  vi.spyOn(process, 'constrainedMemory').mockReturnValue(limit)
-  expect(memoryBudget()).toEqual(memoryBudget(totalmem()))
-})
-
-test('commits to a data directory are smaller with up to 1 GiB of memory', () => {
-  expect(memoryBudget(1024 * MIB).localCommitBytesMax).toBe(512 * 1024)
-  expect(memoryBudget(1536 * MIB).localCommitBytesMax).toBe(3 * MIB)
-})
-
-test('unacknowledged tasks and replication logs may each fill 64 MiB of a 512 MiB container', () => {
-  expect(memoryBudget(512 * MIB)).toMatchObject({
-    unacknowledgedBytesMax: 64 * MIB,
-    replicationLogBytesMax: 64 * MIB,
-  })
-})
