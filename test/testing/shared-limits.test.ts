@@ -193,3 +193,35 @@ test('an occasional slow request does not exceed the rate at the server', async 
   expect(partner.times).toHaveLength(100)
   expect(partner.peak()).toBe(20)
 })
+
+test.each([1, 3])(
+  'runs with a cost function on %i nodes wait in the queue, and pay only once',
+  async nodes => {
+    const mesh = await meshOf({ nodes })
+    await mesh.node.schedule(tasks('sms', 20, { payload: 2, startWithin: '25s' }))
+    mesh.node.handle('sms', () => 0, { limit: { rate: '6/15s', cost: n => n } })
+    await mesh.advance('10s')
+    expect((await mesh.node.status()).runs.running).toBe(0)
+    await mesh.advance('30s')
+    expect(mesh.runs).toHaveLength(6)
+  },
+)
+
+test('a queued run pays for its latest payload', async () => {
+  const mesh = await meshOf()
+  mesh.node.handle('sms', () => 0, { limit: { rate: '5/h', cost: n => n } })
+  await mesh.node.schedule({ name: 'sms', payload: 2 })
+  for (const payload of [5, 3]) {
+    await mesh.node.schedule({ name: 'sms', key: 'a', debounce: '1s', payload })
+    await mesh.advance('5s')
+  }
+  expect(mesh.runs.map(run => run.payload)).toEqual([2, 3])
+})
+
+test('more runs than one round of cost queries are all counted', async () => {
+  const mesh = await meshOf()
+  mesh.node.handle('sms', () => 0, { limit: { rate: '2200/m', cost: n => n } })
+  await mesh.node.schedule(tasks('sms', 1200, { payload: 2 }))
+  await mesh.advance('10s')
+  expect(mesh.runs).toHaveLength(1100)
+})

@@ -147,6 +147,7 @@ export class HandlerRegistry {
     worker.backoffs.set(name, localBackoff(backoff))
     worker.limit(LIMITS_WITHOUT_HANDLER, this.limits.withoutHandler)
     this.#hasCostFunctions ||= this.limits.hasCostFunction(name)
+    if (this.#hasCostFunctions) worker.costsOf = this.#costsOf
   }
 
   #registerInline(

@@ -1,11 +1,13 @@
 /**
- * Delays the runs of a handler whose `cost` is a function. The engine cannot call that function, so it sends a few runs
- * ahead without rate tokens. Each run takes its tokens here, before the attempt and its timeout start.
+ * Ensures that a run whose `cost` is a function has its rate tokens. Normally, the run's owner has taken them
+ * (engine/dispatch/run-costs.ts). A run arrives without tokens if the function failed, or if a node on its way runs
+ * version 0.4.0. Such a run fails or takes its tokens here, before the attempt and its timeout start.
  */
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import type { CallPermit } from '../../lib/retry-permit.ts'
 import type { CostAnswer, CostQuery, LimitCosts } from '../../model/wire/limits.ts'
+import { parseCosts } from '../../model/wire/run-costs.ts'
 import { type AbortReason, errorText } from '../../model/wire/worker-protocol.ts'
 import type { EngineCalls } from '../calls.ts'
 import type { Executor, ExecutorHost, HandlerRun } from '../handlers/run.ts'
@@ -30,7 +32,14 @@ export class CostGate implements Executor {
     this.#costsOf = costsOf
   }
 
-  async start(run: HandlerRun, host: ExecutorHost): Promise<void> {
+  start(run: HandlerRun, host: ExecutorHost): void {
+    const { paidCosts } = run.message
+    if (paidCosts === undefined) return void this.#takeTokens(run, host)
+    this.#permits.costs.set(run, parseCosts(paidCosts) ?? [])
+    this.#execute(run, host)
+  }
+
+  async #takeTokens(run: HandlerRun, host: ExecutorHost): Promise<void> {
     const wait = new AbortController()
     this.#waiting.set(run, wait)
     let permit: CallPermit | undefined
@@ -47,6 +56,10 @@ export class CostGate implements Executor {
     this.#held.set(run, permit)
     run.onEnd = () => permit?.release()
     if (wait.signal.aborted) return host.ended(run, 'unstarted', undefined, true)
+    this.#execute(run, host)
+  }
+
+  #execute(run: HandlerRun, host: ExecutorHost): void {
     // A batch executor reports all its runs to one host, so the host must look the permit up.
     this.#executor.start(run, {
       started: each => {

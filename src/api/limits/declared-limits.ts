@@ -15,7 +15,7 @@ import type { LimitCosts } from '../../model/wire/limits.ts'
 import { getHandlerMetadata } from '../handlers/define-handler.ts'
 import { getHandlerPlacement } from '../handlers/handler-at.ts'
 
-/** How many runs of a handler and tenant an owner sends ahead if the cost is a function. */
+/** How many runs of a handler and tenant an owner sends ahead if it cannot learn their costs (cost-gate.ts). */
 const LOOKAHEAD_RUNS = 4
 
 export class DeclaredLimits {

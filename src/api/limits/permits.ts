@@ -43,7 +43,8 @@ const activeCall = new AsyncLocalStorage<{
 
 export class Permits {
   readonly #parts: PermitsParts
-  readonly #costs = new WeakMap<LimitedRun, LimitCosts>()
+  /** The computed costs of each run, which its retried requests also pay. */
+  readonly costs = new WeakMap<LimitedRun, LimitCosts>()
   readonly #runsWithUsedPermit = new WeakSet<LimitedRun>()
   readonly #handOver = new AbortController()
   /** The limit of each RateLimitError that has passed through `withLimit()`. */
@@ -97,7 +98,7 @@ export class Permits {
     costs: LimitCosts,
     signal: AbortSignal,
   ): Promise<CallPermit | undefined> {
-    this.#costs.set(run, costs)
+    this.costs.set(run, costs)
     return this.#take({ ...this.#requestOf(run, undefined), hasSlot: true, startsRun: handle }, signal)
   }
 
@@ -138,7 +139,7 @@ export class Permits {
 
   #requestOf(run: LimitedRun, limit: CallLimit | undefined): PermitRequest {
     const costs: LimitCosts | undefined =
-      limit === undefined ? this.#costs.get(run) : [[limit.name, limit.cost]]
+      limit === undefined ? this.costs.get(run) : [[limit.name, limit.cost]]
     return { name: limit?.name, handler: run.name, tenant: limit?.tenant ?? run.tenant, costs }
   }
 

@@ -126,8 +126,8 @@ async function runWorkerHost(
     start: (run, host) => executor.start(run, monitored(host)),
     abort: (run, reason) => executor.abort(run, reason),
   }
-  const gated =
-    spec.hasCostFunction === true ? new CostGate(measured, permits, remoteCosts(engineCalls)) : measured
+  if (spec.hasCostFunction === true) worker.costsOf = remoteCosts(engineCalls)
+  const gated = worker.costsOf === undefined ? measured : new CostGate(measured, permits, worker.costsOf)
   const { backoff, circuitBreaker } = getHandlerMetadata(handle)?.options ?? {}
   worker.backoffs.set(
     name,

@@ -10,14 +10,16 @@
  */
 
 import { inEmptyContext } from '../../adapters/system/async-context.ts'
-import { type ByteReader, ByteWriter } from '../../lib/bytes.ts'
+import { type ByteReader, ByteWriter, utf8Of } from '../../lib/bytes.ts'
 import { Deque } from '../../lib/deque.ts'
 import { HandleMap } from '../../lib/fast-maps.ts'
 import { type HandlerLimit, LIMITS_WITHOUT_HANDLER } from '../../model/task/limits.ts'
 import { processLabel, queueNameOf } from '../../model/task/policy-text.ts'
 import { STEP_BYTES_MAX } from '../../model/task/steps/entries.ts'
 import { MESSAGE } from '../../model/wire/frame.ts'
+import type { LimitCosts } from '../../model/wire/limits.ts'
 import { RunAnnotations } from '../../model/wire/run-annotations.ts'
+import { type RunCostQuery, readCostQuery, writeCostAnswer } from '../../model/wire/run-costs.ts'
 import { STEPS_MESSAGE_BYTES_MAX } from '../../model/wire/steps.ts'
 import {
   ABORT_REASONS,
@@ -112,6 +114,8 @@ export class Worker implements LinkUser, ExecutorHost {
   #isHandingOverWorkflows = false
   /** Receives warnings about handlers. They also appear in the log of the run. */
   onWarning: ((line: string) => void) | undefined
+  /** Evaluates a handler's `cost` functions. Undefined while no handler has one. */
+  costsOf: ((handler: string, payload: string) => Promise<LimitCosts>) | undefined
   #window: number
   #sliceStartedAt = Number.NEGATIVE_INFINITY
   #isYielding = false
@@ -308,8 +312,16 @@ export class Worker implements LinkUser, ExecutorHost {
       const run = this.#runs.get(reader.varuint())
       const bytes = reader.lenBytes(STEPS_MESSAGE_BYTES_MAX)
       if (run?.hasSteps === true) run.steps.receiveUpdate(bytes)
-    } else return this.#annotations.read(type, reader)
+    } else if (type === MESSAGE.costQuery) void this.#answerCostQuery(...readCostQuery(reader))
+    else return this.#annotations.read(type, reader)
     return true
+  }
+
+  /** If a function fails, the run arrives without rate tokens, and the cost gate reports the error. */
+  async #answerCostQuery(id: number, { handler, payload }: RunCostQuery): Promise<void> {
+    const costs = await this.costsOf?.(handler, utf8Of(payload)).catch(() => null)
+    writeCostAnswer(this.#messages, id, costs ?? null)
+    this.#link.flushSoon()
   }
 
   flush(out: ByteWriter): void {
@@ -435,6 +447,7 @@ export class Worker implements LinkUser, ExecutorHost {
       ...(this.#spans.isEnabled ? { traces: true } : {}),
       tenants: true,
       meta: true,
+      ...(this.costsOf !== undefined && { costs: true }),
       handsOver: true,
     }
   }

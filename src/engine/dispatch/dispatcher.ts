@@ -18,12 +18,13 @@ import {
   outcomeWithoutResult,
 } from '../../model/wire/worker-protocol.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { Limits } from '../limits/limits.ts'
+import type { Admission, Limits } from '../limits/limits.ts'
 import { AttemptReconciler, type ReportedAttempt } from './attempt-reconciler.ts'
 import { AttemptRecovery, type RecoveryHost } from './attempt-recovery.ts'
 import type { DispatcherHost, DueRun, GateDecision, OwnRunsHost, RunGate } from './due-run.ts'
 import { HandlerQueues } from './handler-queues.ts'
 import { InFlightAttempts } from './in-flight-attempts.ts'
+import { RunCosts } from './run-costs.ts'
 import type { RunQueue } from './run-queue.ts'
 import {
   type Attempt,
@@ -43,6 +44,8 @@ export interface DispatcherOptions {
   readonly inFlightBytesMax: number
 }
 
+type DispatchLimits = Pick<Limits, 'setLimit' | 'has' | 'needsCosts' | 'admit' | 'take' | 'takeRunning'>
+
 interface DispatcherParts<R extends DueRun> {
   readonly own: OwnRunsHost<R>
   readonly forwarded: DispatcherHost<R>
@@ -50,7 +53,7 @@ interface DispatcherParts<R extends DueRun> {
   /** The gates for runs that other engines own. */
   readonly forwardedGates: ReadonlyArray<RunGate<R>>
   /** The rate and concurrency limits of handlers. A throttled run stays in the queue. */
-  readonly limits?: Pick<Limits, 'setLimit' | 'has' | 'admit' | 'take' | 'takeRunning'> | undefined
+  readonly limits?: DispatchLimits | undefined
   readonly weigh?: PayloadWeigher | undefined
   /** Callbacks for attempts that outlive their engine or their connection. */
   readonly recoveryHost?: RecoveryHost<R> | undefined
@@ -74,6 +77,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   readonly #queues: HandlerQueues<R>
   readonly #attempts: InFlightAttempts<R>
   readonly #recovery: AttemptRecovery<R>
+  readonly #costs: RunCosts
   readonly workers: Workers<R>
   readonly reconciler: AttemptReconciler<R>
   #localWorkersVersion = 0
@@ -98,6 +102,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
       onRegistrationsChanged: registrations => parts.recoveryHost?.onRegistrationsChanged(registrations),
     })
     const { workers, reconciler } = this
+    this.#costs = new RunCosts(workers)
     this.#queues = new HandlerQueues(options.queueMax, parts.weigh ?? EQUAL_WEIGHTS, workers, parts.own)
     this.#attempts = new InFlightAttempts(ports.clock, {
       workers,
@@ -153,6 +158,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     run.handle = this.#attempts.newHandle()
     this.#loadVersion++
     this.#queues.add(run, run === this.#attempts.returned)
+    if (this.#needsCosts(run)) this.#costs.add(run)
   }
 
   /** Removes a run that has not been sent yet. Returns false if the run is neither queued nor at a gate. */
@@ -164,6 +170,11 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     if (queue === undefined) return true
     this.#loadVersion++
     this.#queues.withdraw(run, queue)
+    if (this.#needsCosts(run)) {
+      this.#costs.remove(run)
+      // The tenant's next run may be cheaper.
+      this.unthrottle(handlerOf(run.name), run.tenant)
+    }
     return true
   }
 
@@ -210,6 +221,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     this.#recovery.flush()
     this.reconciler.flush()
     if (!this.#paused && !this.#isFrozen) this.#queues.serve(this.#dispatchFrom)
+    this.#costs.flush()
   }
 
   /** Stops dispatching to local workers. Other engines still receive runs. */
@@ -376,6 +388,11 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     this.#hostOf(run).write(run, out, handle, handler, this.#attempts.needsStartReport(handle))
   }
 
+  paidCostsOf(run: R): string | undefined {
+    const costs = this.#attempts.permitOf(run.handle)?.computedCosts
+    return costs === undefined ? run.paidCosts : JSON.stringify(costs)
+  }
+
   progress(run: R, json: string): void {
     this.#hostOf(run).progress(run, json)
   }
@@ -389,6 +406,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   }
 
   handlerChanged(name: string): void {
+    this.#costs.invalidate(name)
     this.#parts.handlerChanged?.(name)
   }
 
@@ -450,7 +468,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     const handler = handlerOf(name)
     const admit =
       limits?.has(handler) === true
-        ? (tenant: string) => limits.admit(handler, tenant, queue.ownWaiting)
+        ? (tenant: string, next: DueRun) => this.#admit(limits, queue, tenant, next)
         : undefined
     for (let count = 0; count < turn; count++) {
       if (queue.waiting === 0) return count
@@ -466,6 +484,19 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
       this.#send((isNewer && this.workers.creditOfVersion(name, version)) || credit, run)
     }
     return turn
+  }
+
+  #needsCosts(run: DueRun): boolean {
+    return !run.isForwarded && this.#parts.limits?.needsCosts(run.name) === true
+  }
+
+  #admit(limits: DispatchLimits, queue: RunQueue<R>, tenant: string, next: DueRun): Admission {
+    const handler = handlerOf(queue.name)
+    if (!this.#needsCosts(next)) return limits.admit(handler, tenant, queue.ownWaiting)
+    // The runs were queued before the current cost function was declared.
+    if (!this.#costs.has(next)) for (const run of queue.ownRuns().flat()) this.#costs.add(run)
+    const costs = this.#costs.of(next)
+    return costs === undefined ? 'all' : limits.admit(handler, tenant, queue.ownWaiting, costs ?? undefined)
   }
 
   #send(credit: HandlerCredit<R>, run: R): void {

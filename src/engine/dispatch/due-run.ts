@@ -26,6 +26,10 @@ export interface DueRun {
   readonly trace?: string | undefined
   /** The task's meta as JSON. */
   readonly meta?: string | undefined
+  /** Holds the payload that the handler will receive. The holder changes when the payload does. */
+  readonly input?: { readonly payload: Uint8Array | undefined }
+  /** For a forwarded run, the computed costs that its owner has paid, as JSON. */
+  readonly paidCosts?: string | undefined
   /**
    * True if the run came from another engine. Such a run goes only to local workers, so it is never forwarded twice.
    */

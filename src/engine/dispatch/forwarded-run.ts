@@ -108,6 +108,10 @@ export class ForwardedRun implements DueRun {
     return this.#message.meta
   }
 
+  get paidCosts(): string | undefined {
+    return this.#message.paidCosts
+  }
+
   get priority(): number {
     return this.#message.priority
   }

@@ -17,6 +17,7 @@
 import { InvariantError } from '../../errors.ts'
 import type { ByteWriter } from '../../lib/bytes.ts'
 import type { AttemptQuery, AttemptReattachment } from '../../model/wire/attempt-reconciliation.ts'
+import type { RunCostAnswer, RunCostQuery } from '../../model/wire/run-costs.ts'
 import {
   type AbortReason,
   type OutcomeMessage,
@@ -59,6 +60,7 @@ export type LocalDispatcher = RunDispatcher<ForwardedRun> &
       | 'localRegistrations'
       | 'sessionOf'
       | 'holderOf'
+      | 'askCosts'
     >
   }
 
@@ -184,6 +186,10 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
 
   relayQuery(query: AttemptQuery): void {
     this.#parts.dispatcher().workers.sessionOf(query.worker)?.queryAttempts(query)
+  }
+
+  relayCostQuery(query: RunCostQuery, answer: (costs: RunCostAnswer) => void): void {
+    this.#parts.dispatcher().workers.askCosts(query, 'local', answer)
   }
 
   /** Relays a client's list of attempts to the engine that requested it. */

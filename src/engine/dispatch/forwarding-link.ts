@@ -14,7 +14,7 @@
 
 import { InvariantError } from '../../errors.ts'
 import { type ByteReader, ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
-import type { HandlerLimit } from '../../model/task/limits.ts'
+import { type HandlerLimit, hasComputedCost } from '../../model/task/limits.ts'
 import { STEP_BYTES_MAX } from '../../model/task/steps/entries.ts'
 import {
   type AttemptQuery,
@@ -26,6 +26,12 @@ import {
 } from '../../model/wire/attempt-reconciliation.ts'
 import { ITEMS_PER_MESSAGE_MAX, MESSAGE } from '../../model/wire/frame.ts'
 import { RunAnnotations } from '../../model/wire/run-annotations.ts'
+import {
+  type RunCostAnswer,
+  type RunCostQuery,
+  readCostQuery,
+  writeCostAnswer,
+} from '../../model/wire/run-costs.ts'
 import { extractStepUpdate, STEPS_MESSAGE_BYTES_MAX } from '../../model/wire/steps.ts'
 import {
   ABORT_REASONS,
@@ -83,6 +89,8 @@ export interface ForwardingLinkHost {
   isAtClient(run: ForwardedRun): boolean
   /** Relays the peer's attempt query to a local client. */
   relayQuery(query: AttemptQuery): void
+  /** Relays the peer's cost query to a local worker. */
+  relayCostQuery(query: RunCostQuery, answer: (costs: RunCostAnswer) => void): void
   /** Dequeues or aborts a run that its owner no longer needs. */
   withdrawRun(run: ForwardedRun, reason: AbortReason): void
   /** Relays a workflow step update from the run's owner to its handler. */
@@ -105,6 +113,8 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
   readonly #host: ForwardingLinkHost
   readonly #onOutputReady: (() => void) | undefined
   #open = false
+  /** Identifies the current connection, to which the peer's query numbers belong. */
+  #closeCount = 0
   #ping: Ping | undefined
   /** The callbacks that share this turn's ping. */
   #pingCallbacks: Array<() => void> | undefined
@@ -166,6 +176,7 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
       this.#resumes.set(...readResume(reader))
     } else if (type === MESSAGE.rollCall)
       this.#host.relayQuery({ ...readAttemptQuery(reader), asker: this.node })
+    else if (type === MESSAGE.costQuery) this.#relayCostQuery(...readCostQuery(reader))
     else if (type === MESSAGE.abort) {
       const handle = reader.varuint()
       const run = this.#forwardedRuns.get(handle)
@@ -199,6 +210,7 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
   closed(): void {
     if (!this.#open) return
     this.#open = false
+    this.#closeCount++
     this.#pingCallbacks = undefined
     const forwardedRuns = [...this.#forwardedRuns.values()]
     this.#forwardedRuns.clear()
@@ -268,6 +280,7 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
       traces: true,
       tenants: true,
       meta: true,
+      costs: [...limits.values()].some(hasComputedCost) || undefined,
       ...(seats.length > 0 && { seats }),
     } as const
     const text = JSON.stringify({ worker, window, handlers, running: [], ...wants } satisfies Hello)
@@ -287,6 +300,15 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     this.#flushOutcomes()
     writeReconciliation(this.#outgoing, { ...query, asker: '' }, attempts)
     this.#host.requestTurnEnd()
+  }
+
+  #relayCostQuery(id: number, query: RunCostQuery): void {
+    const closeCount = this.#closeCount
+    this.#host.relayCostQuery(query, costs => {
+      if (!this.#open || closeCount !== this.#closeCount) return
+      writeCostAnswer(this.#outgoing, id, costs)
+      this.#host.requestTurnEnd()
+    })
   }
 
   #ensureHandler(name: string): AnnouncedHandler {

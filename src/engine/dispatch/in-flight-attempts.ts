@@ -70,6 +70,10 @@ export class InFlightAttempts<R extends DueRun> {
     this.#permits.set(handle, permit)
   }
 
+  permitOf(handle: number): Permit | undefined {
+    return this.#permits.get(handle)
+  }
+
   /** Whether the worker must report when the handler starts, so that a rate limit can count the start. */
   needsStartReport(handle: number): boolean {
     return this.#permits.size > 0 && this.#permits.get(handle)?.awaitsStart === true

@@ -13,7 +13,8 @@ import { Heap } from '../../lib/heap.ts'
 import type { Admission } from '../limits/limits.ts'
 import type { DueRun } from './due-run.ts'
 
-export type AdmissionCheck = (tenant: string) => Admission
+/** Decides whether the tenant's `next` run may start. */
+export type AdmissionCheck = (tenant: string, next: DueRun) => Admission
 
 /** Counts the stale entries of withdrawn runs. All tenant queues of one handler share the counter. */
 export interface StaleEntryCounter {
@@ -65,6 +66,11 @@ class TenantQueue<R extends DueRun> {
       this.#staleEntries.count--
     }
     return undefined
+  }
+
+  /** Returns the next run. Call this only after `head()` has returned a handle. */
+  peek(): R {
+    return this.#runs.peek() as R
   }
 
   /** Removes the next run. Call this only after `head()` has returned a handle. */
@@ -138,7 +144,7 @@ export class TenantQueues<R extends DueRun> {
     // Fast path: most handlers have no tenants, so there is nothing to rotate.
     if (admit === undefined && this.#queues.size === 1) return this.#lastUsedQueue?.take()
     for (let queue = this.#next(); queue !== undefined; queue = this.#next()) {
-      const admission = admit === undefined ? 'yes' : admit(queue.tenant)
+      const admission = admit === undefined ? 'yes' : admit(queue.tenant, queue.peek())
       if (admission === 'all') return undefined
       const isFirst = queue === this.#queueToServeFirst
       this.#queueToServeFirst = undefined

@@ -12,7 +12,7 @@
 
 import { type ByteReader, ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
 import { HandleMap, LastLookupCachingMap } from '../../lib/fast-maps.ts'
-import { type HandlerLimit, isHandlerLimit } from '../../model/task/limits.ts'
+import { type HandlerLimit, hasComputedCost, isHandlerLimit } from '../../model/task/limits.ts'
 import { handlerOf } from '../../model/task/policy-text.ts'
 import {
   type AttemptQuery,
@@ -26,6 +26,12 @@ import {
 } from '../../model/wire/attempt-reconciliation.ts'
 import { ITEMS_PER_MESSAGE_MAX, isCount, MESSAGE } from '../../model/wire/frame.ts'
 import { writeAnnotation } from '../../model/wire/run-annotations.ts'
+import {
+  type RunCostAnswer,
+  type RunCostQuery,
+  readCostAnswer,
+  writeCostQuery,
+} from '../../model/wire/run-costs.ts'
 import { STEPS_MESSAGE_BYTES_MAX } from '../../model/wire/steps.ts'
 import {
   ABORT_REASONS,
@@ -121,6 +127,8 @@ export interface ConnectionHost<R extends DueRun>
   extends Pick<DispatcherHost<R>, 'progress' | 'log' | 'onStepMessage'> {
   /** Appends the run's protocol message to `out`. */
   write(run: R, out: ByteWriter, handle: number, handler: number): void
+  /** Returns the run's computed costs as JSON, if their rate tokens have been taken. */
+  paidCostsOf(run: R): string | undefined
   /** Called when the number of runs that the worker holds has changed. */
   onLoadChanged(): void
   /** Called when the worker's handlers or windows have changed. */
@@ -148,6 +156,10 @@ export class WorkerConnection<R extends DueRun> {
   #wantsTraces = false
   #wantsTenants = false
   #wantsMeta = false
+  #supportsCosts = false
+  /** The callbacks of the unanswered cost queries, by query number. */
+  readonly #costQueries = new Map<number, (costs: RunCostAnswer) => void>()
+  #lastCostQuery = 0
   #open = true
   /** The number of runs that have reserved capacity while they wait for a gate. */
   #reservedSlots = 0
@@ -258,6 +270,7 @@ export class WorkerConnection<R extends DueRun> {
     if (type === MESSAGE.outcomes) this.#readOutcomes(reader)
     else if (type === MESSAGE.started) this.#readStarted(reader)
     else if (type === MESSAGE.carrier) this.#readAssignedWorker(reader)
+    else if (type === MESSAGE.costAnswer) this.#endCostQuery(...readCostAnswer(reader))
     else if (type === MESSAGE.kept) this.#host.onAttemptList(this, ...readAttemptReport(reader))
     else if (type === MESSAGE.progress || type === MESSAGE.log) {
       const attempt = this.#attempts.get(reader.varuint())
@@ -354,6 +367,22 @@ export class WorkerConnection<R extends DueRun> {
     writeReconciliation(this.#updates, query)
   }
 
+  computesCosts(handler: string): boolean {
+    return this.#open && this.#supportsCosts && hasComputedCost(this.#credits.get(handler)?.limit)
+  }
+
+  /** Calls `answer` once. The answer is null if the connection closes first. */
+  askCosts(query: RunCostQuery, answer: (costs: RunCostAnswer) => void): void {
+    this.#costQueries.set(++this.#lastCostQuery, answer)
+    writeCostQuery(this.#updates, this.#lastCostQuery, query)
+  }
+
+  #endCostQuery(id: number, costs: RunCostAnswer): void {
+    const answer = this.#costQueries.get(id)
+    this.#costQueries.delete(id)
+    answer?.(costs)
+  }
+
   /** Sends a workflow step update to the attempt's handler. */
   sendStepUpdate(handle: number, bytes: Uint8Array): void {
     this.#updates.u8(MESSAGE.news)
@@ -393,6 +422,7 @@ export class WorkerConnection<R extends DueRun> {
     this.#open = false
     this.#window = 0
     this.#wantsEvents = false
+    for (const id of this.#costQueries.keys()) this.#endCostQuery(id, null)
     this.#host.closed(this, death)
   }
 
@@ -422,6 +452,7 @@ export class WorkerConnection<R extends DueRun> {
       if (endedLabel !== undefined) continue
       if (this.#wantsTenants) writeAnnotation(out, MESSAGE.tenant, handle, run.reportedTenant)
       if (this.#wantsMeta) writeAnnotation(out, MESSAGE.meta, handle, run.meta)
+      if (this.#supportsCosts) writeAnnotation(out, MESSAGE.paidCosts, handle, this.#host.paidCostsOf(run))
     }
   }
 
@@ -499,6 +530,7 @@ export class WorkerConnection<R extends DueRun> {
     this.#wantsTraces = hello.traces === true
     this.#wantsTenants = hello.tenants === true
     this.#wantsMeta = hello.meta === true
+    this.#supportsCosts = hello.costs === true
     this.#reportsStarts = hello.tellsStarts === true
     this.#supportsStepHandover = hello.handsOver === true
     this.#graceMs = hello.graceMs

@@ -7,6 +7,7 @@ import { type HandlerLimit, strictestLimit } from '../../model/task/limits.ts'
 import { handlerOf, processLabelIn } from '../../model/task/policy-text.ts'
 import type { ProcessView } from '../../model/task/views.ts'
 import type { ClientRegistration } from '../../model/wire/attempt-reconciliation.ts'
+import type { RunCostAnswer, RunCostQuery } from '../../model/wire/run-costs.ts'
 import type { DueRun } from './due-run.ts'
 import type { HandlerCredit, WorkerConnection } from './worker-connection.ts'
 
@@ -180,6 +181,14 @@ export class Workers<R extends DueRun> {
         if (all !== undefined) limits.set(name, all)
       }
     return limits
+  }
+
+  /** Asks a worker to evaluate a handler's `cost` functions. If that worker disconnects, asks another worker. */
+  askCosts(query: RunCostQuery, among: 'local' | 'all', answer: (costs: RunCostAnswer) => void): void {
+    const able = (among === 'all' ? [...this] : this.#local).filter(each => each.computesCosts(query.handler))
+    const worker = able.find(({ node }) => !this.#unreachableNodes.has(node)) ?? able[0]
+    if (worker === undefined) return answer(null)
+    worker.askCosts(query, costs => (worker.isOpen ? answer(costs) : this.askCosts(query, among, answer)))
   }
 
   #listOf({ isRemote }: WorkerConnection<R>): Array<WorkerConnection<R>> {

@@ -15,8 +15,15 @@ import {
   type LimitValues,
   type RateOverride,
 } from '../../model/task/limits.ts'
+import { handlerOf } from '../../model/task/policy-text.ts'
 import type { LimitView } from '../../model/task/views.ts'
-import type { LimitKey, PermitGrant, PermitsRequest, PermitsResponse } from '../../model/wire/limits.ts'
+import type {
+  LimitCosts,
+  LimitKey,
+  PermitGrant,
+  PermitsRequest,
+  PermitsResponse,
+} from '../../model/wire/limits.ts'
 import type { RateUsage } from '../../model/wire/queue-load.ts'
 import type { SettingEntry } from '../../model/wire/settings.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
@@ -93,7 +100,12 @@ export class Limits {
   readonly #claims = new CoordinatorClaims()
   readonly #peers: LimitPeers
   readonly #usage: UsageLog
-  #lastAdmitted: { readonly who: string; readonly tenant: string; readonly parts: readonly PermitPart[] } = {
+  #lastAdmitted: {
+    readonly who: string
+    readonly tenant: string
+    readonly parts: readonly PermitPart[]
+    costs?: LimitCosts | undefined
+  } = {
     who: '',
     tenant: '',
     parts: [],
@@ -245,25 +257,34 @@ export class Limits {
 
   /**
    * Checks whether a run may start. `waiting` is the number of queued runs. After `yes`, the caller must call `take`
-   * and dispatch the run.
+   * and dispatch the run. `costs` are the results of the handler's `cost` functions, if they are known.
    */
-  admit(handler: string, tenant: string, waiting: number): Admission {
+  admit(handler: string, tenant: string, waiting: number, costs?: LimitCosts): Admission {
     if (this.isPaused(handler)) return 'all'
-    const lookahead = this.#lookaheadOf(handler)
+    const lookahead = costs === undefined ? this.#lookaheadOf(handler) : undefined
     if (
       lookahead !== undefined &&
       (this.#sentAhead.get(limitKeyToString({ handler, tenant })) ?? 0) >= lookahead
     )
       return 'tenant'
-    const claims = this.table
-      .usesOf(handler)
-      .map(({ name, cost = 1 }) => ({ name, cost: lookahead === undefined ? cost : 0, hasSlot: true }))
+    const claims = this.table.usesOf(handler).map(({ name, cost = 1 }) => ({
+      name,
+      cost: lookahead === undefined ? (costs?.find(([of]) => of === name)?.[1] ?? cost) : 0,
+      hasSlot: true,
+    }))
     if (this.pauses.isTripped(handler))
       claims.unshift({ name: PROBE_PREFIX + handler, cost: 0, hasSlot: true })
-    return this.admitClaims(handler, claims, tenant, waiting)
+    const admission = this.admitClaims(handler, claims, tenant, waiting)
+    if (admission === 'yes') this.#lastAdmitted.costs = costs
+    return admission
   }
 
-  /** Returns undefined unless all workers of the handler take the rate tokens themselves. */
+  /** Whether the costs of the runs in this queue are computed by a function. */
+  needsCosts(queue: string): boolean {
+    return this.table.declared.size > 0 && this.#lookaheadOf(handlerOf(queue)) !== undefined
+  }
+
+  /** Returns undefined unless all workers of the handler have a `cost` function. */
   #lookaheadOf(handler: string): number | undefined {
     const uses = this.table.usesOf(handler)
     return uses.every(({ lookahead }) => lookahead !== undefined) ? uses[0]?.lookahead : undefined
@@ -350,11 +371,12 @@ export class Limits {
 
   /** The permit of the run or call that was admitted last. */
   take(): Permit {
-    const { who: handler, tenant, parts: missing } = this.#lastAdmitted
+    const { who: handler, tenant, parts: missing, costs } = this.#lastAdmitted
     const parts = [...this.#reservations.remove(handler, tenant), ...missing]
     for (const { allowance } of parts) allowance.waiters.delete(handler)
     const permit = new Permit(this.#permitHost, parts, parts.some(this.#isShared))
-    if (this.#lookaheadOf(handler) === undefined) return permit
+    permit.computedCosts = costs
+    if (costs !== undefined || this.#lookaheadOf(handler) === undefined) return permit
     const key = limitKeyToString({ handler, tenant })
     const add = (change: number): void => {
       const count = (this.#sentAhead.get(key) ?? 0) + change

@@ -1,6 +1,7 @@
 /** The share of one or more limits that a run or a call holds. */
 
 import { InvariantError } from '../../errors.ts'
+import type { LimitCosts } from '../../model/wire/limits.ts'
 import type { Timer } from '../../ports/clock.ts'
 import type { LimitAllowance, PermitSize } from './allowance.ts'
 
@@ -21,6 +22,8 @@ export interface PermitHost {
 export class Permit {
   /** Called once, when the handler starts or the permit is released. */
   onStart: (() => void) | undefined
+  /** The results of the run's `cost` functions, if this permit covers them. */
+  computedCosts: LimitCosts | undefined
   readonly #host: PermitHost
   #parts: readonly PermitPart[]
   readonly #hasMargin: boolean

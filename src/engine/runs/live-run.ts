@@ -69,6 +69,10 @@ export class LiveRun extends Run implements DueRun {
     return end - payloadStart + metaLength + (this.steps?.recordBytes ?? 0)
   }
 
+  get input(): NonNullable<DueRun['input']> {
+    return this.steps?.payload === undefined ? this.record.definition : this.steps
+  }
+
   get handlerVersion(): number {
     return this.steps?.version ?? 0
   }

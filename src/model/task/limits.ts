@@ -72,7 +72,10 @@ export interface LimitUse extends Omit<HandlerLimit, 'uses' | 'breaker'> {
   readonly cost?: number | undefined
   /** The `cost` function. It exists only in the thread that declared the limit. */
   readonly costOf?: ((payload: unknown) => unknown) | undefined
-  /** If set, the worker takes the rate tokens, and an owner sends at most this many runs per tenant ahead. */
+  /**
+   * Set if the handler has a `cost` function. An owner sends at most this many runs per tenant whose costs it could not
+   * learn. The worker takes the rate tokens of those runs.
+   */
   readonly lookahead?: number | undefined
 }
 
@@ -219,6 +222,11 @@ export function limitOfUses(uses: readonly LimitUse[]): HandlerLimit {
     ({ name, cost, costOf, lookahead }) => (name ?? cost ?? costOf ?? lookahead) === undefined,
   )
   return isPlain ? strictestValues(uses) : { ...strictestValues(uses), uses: mergeUses(uses) }
+}
+
+/** Whether the worker that declares this limit has a `cost` function for it. */
+export function hasComputedCost(limit: HandlerLimit | undefined): boolean {
+  return limit?.uses?.some(({ lookahead }) => lookahead !== undefined) === true
 }
 
 /** Returns a handler's limits with their effective names, sorted by name. */

@@ -38,6 +38,8 @@ export const MESSAGE = {
   carrier: 10,
   /** The response to `rollCall`: the query's fields, then utf8 JSON of the client's attempts (attempt-reconciliation.ts). */
   kept: 11,
+  /** The response to `costQuery`: varuint query number, utf8 JSON of the costs, or null (run-costs.ts). */
+  costAnswer: 12,
   // engine -> client
   /**
    * The response to `schedule`: varuint call, varuint count, varuint lowest replica count. Then u8 0 if all tasks were
@@ -80,6 +82,10 @@ export const MESSAGE = {
   left: 43,
   /** The meta of a run in the next `runs` message, if the hello requested it: varuint attempt handle, utf8 JSON. */
   meta: 50,
+  /** Asks for the costs of a queued run, if the hello offered them: varuint query number, utf8 handler, lenBytes payload. */
+  costQuery: 51,
+  /** The rate tokens that the owner has taken for a run in the next `runs` message: varuint attempt handle, utf8 JSON. */
+  paidCosts: 52,
 } as const
 
 /** The maximum size of the JSON in a request, a response or an event. */

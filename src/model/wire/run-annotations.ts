@@ -1,4 +1,4 @@
-/** Collects the `tenant` and `meta` messages that precede a `runs` message, and attaches them to their runs. */
+/** Collects the `tenant`, `meta` and `paidCosts` messages that precede a `runs` message, and attaches them to their runs. */
 
 import { type ByteReader, type ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
 import { JSON_BYTES_MAX } from '../task/definition.ts'
@@ -7,15 +7,15 @@ import { ITEMS_PER_MESSAGE_MAX, MESSAGE } from './frame.ts'
 import type { RunMessage } from './worker-protocol.ts'
 
 export class RunAnnotations {
-  readonly #byHandle = new Map<number, Pick<RunMessage, 'tenant' | 'meta'>>()
+  readonly #byHandle = new Map<number, Pick<RunMessage, 'tenant' | 'meta' | 'paidCosts'>>()
 
   get size(): number {
     return this.#byHandle.size
   }
 
-  /** Reads a `tenant` or `meta` message. Returns false for any other type. */
+  /** Reads an annotation. Returns false for any other type. */
   read(type: number, reader: ByteReader): boolean {
-    if (type !== MESSAGE.tenant && type !== MESSAGE.meta) return false
+    if (type !== MESSAGE.tenant && type !== MESSAGE.meta && type !== MESSAGE.paidCosts) return false
     if (this.size > ITEMS_PER_MESSAGE_MAX)
       throw new CorruptBytes(
         `more than ${ITEMS_PER_MESSAGE_MAX} tenant or meta values arrived before their runs`,
@@ -25,6 +25,7 @@ export class RunAnnotations {
     this.#byHandle.set(handle, {
       tenant: type === MESSAGE.tenant ? reader.utf8(TENANT_BYTES_MAX) : known?.tenant,
       meta: type === MESSAGE.meta ? reader.utf8(JSON_BYTES_MAX) : known?.meta,
+      paidCosts: type === MESSAGE.paidCosts ? reader.utf8(JSON_BYTES_MAX) : known?.paidCosts,
     })
     return true
   }
@@ -34,7 +35,7 @@ export class RunAnnotations {
     const found = this.size === 0 ? undefined : this.#byHandle.get(message.handle)
     if (found === undefined) return message
     this.#byHandle.delete(message.handle)
-    return { ...message, tenant: found.tenant, meta: found.meta }
+    return { ...message, tenant: found.tenant, meta: found.meta, paidCosts: found.paidCosts }
   }
 
   clear(): void {
@@ -42,7 +43,7 @@ export class RunAnnotations {
   }
 }
 
-/** Writes a `tenant` or `meta` message, unless the run has no such value. */
+/** Writes an annotation, unless the run has no such value. */
 export function writeAnnotation(
   out: ByteWriter,
   type: number,

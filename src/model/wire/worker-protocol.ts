@@ -42,6 +42,8 @@ export interface Hello {
   readonly tenants?: true | undefined
   /** Requests the meta of each run. */
   readonly meta?: true | undefined
+  /** The worker answers `costQuery` messages, and reads `paidCosts` messages. */
+  readonly costs?: true | undefined
   /**
    * The worker wants to be notified when the node closes, so that it can hand workflows over between two steps. The
    * notification is an `abort` message for SHUTDOWN_HANDLE.
@@ -115,6 +117,8 @@ export interface RunMessage {
   readonly tenant?: string | undefined
   /** The task's meta as JSON, which arrives in a separate message before the run. */
   readonly meta?: string | undefined
+  /** The computed costs as JSON, if the owner has taken their rate tokens. They also arrive before the run. */
+  readonly paidCosts?: string | undefined
   /**
    * The frame that holds the JSON payload in bytes [payloadStart, payloadEnd). The span is empty if there is no
    * payload.

@@ -1,6 +1,7 @@
 /** Process exits that a handler cannot have caused do not fail its run as poison. */
 
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
+import { RunCosts } from '../../../src/engine/dispatch/run-costs.ts'
 import { Recovery } from '../../../src/engine/runs/crash-recovery.ts'
 import { type FixtureNode, MeshFixture } from './fixture.ts'
 
@@ -169,20 +170,41 @@ describe('a run whose cost is a function', () => {
     expect(await runsAfterTwoCrashes()).toMatchObject([{ state: 'completed' }])
   })
 
+  /** Makes runs wait for their tokens in the worker, as they do with a worker of version 0.4.0. */
+  function hideCosts(): void {
+    const spy = vi.spyOn(RunCosts.prototype, 'of').mockReturnValue(null)
+    onTestFinished(() => spy.mockRestore())
+  }
+
+  test('is not blamed for crashes while it waits in its worker', async () => {
+    hideCosts()
+    expect(await runsAfterTwoCrashes()).toMatchObject([{ state: 'completed' }])
+  })
+
   test('is quarantined with the mutant blamed-before-permit', async () => {
+    hideCosts()
     const mutant = vi.spyOn(Recovery.prototype, 'suspendBlame').mockReturnValue(undefined)
     onTestFinished(() => mutant.mockRestore())
     expect(await runsAfterTwoCrashes()).toMatchObject([{ state: 'queued' }])
   })
 
-  test('fails as poison after three crashes, although each attempt waits for rate tokens', async () => {
-    const bed = new MeshFixture(5, { replicas: 5 })
-    await bed.found()
-    for (const node of bed.up)
-      node.api.handle('work', () => node.crash(), { limit: { rate: '2/80s', cost: () => 2 } })
-    await bed.call(node => node.schedule({ id: 'a', name: 'work', after: 4000 }))
-    await bed.advance(260_000)
-    expect(bed.up).toHaveLength(2)
-    expect(await runsOf(bed)).toMatchObject(POISON)
-  })
+  // The first crash leaves no stored start. After a long wait in the queue, a run that was only due is not a suspect.
+  test.each([
+    { crashes: 3, place: 'its worker', cost: () => 2 },
+    { crashes: 4, place: 'the queue', cost: () => 2 },
+    { crashes: 4, place: 'the queue with a fixed cost', cost: 2 },
+  ])(
+    'fails as poison after $crashes crashes if each attempt waits in $place',
+    async ({ crashes, place, cost }) => {
+      if (place === 'its worker') hideCosts()
+      const bed = new MeshFixture(crashes + 2, { replicas: crashes + 2 })
+      await bed.found()
+      for (const node of bed.up)
+        node.api.handle('work', () => node.crash(), { limit: { rate: '2/80s', cost } })
+      await bed.call(node => node.schedule({ id: 'a', name: 'work', after: 4000 }))
+      await bed.advance(crashes * 80_000 + 20_000)
+      expect(bed.up).toHaveLength(2)
+      expect(await runsOf(bed)).toMatchObject(POISON)
+    },
+  )
 })

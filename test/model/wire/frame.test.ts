@@ -29,6 +29,7 @@ describe('wire enum values', () => {
       ...{ schedule: 1, call: 2, hello: 3, started: 4, outcomes: 5, progress: 6, log: 7, round: 8, steps: 9 },
       carrier: 10,
       kept: 11,
+      costAnswer: 12,
       ...{
         scheduled: 32,
         answer: 33,
@@ -43,6 +44,8 @@ describe('wire enum values', () => {
         resume: 42,
         left: 43,
         meta: 50,
+        costQuery: 51,
+        paidCosts: 52,
       },
     })
     expect(SCHEDULE_STATUS).toEqual(['created', 'replaced', 'exists', 'error'])

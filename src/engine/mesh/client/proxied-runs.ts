@@ -20,6 +20,12 @@ import {
 import { ITEMS_PER_MESSAGE_MAX, JSON_BYTES_MAX, MESSAGE } from '../../../model/wire/frame.ts'
 import { splitRetryHint } from '../../../model/wire/retry-hint.ts'
 import { RunAnnotations, writeAnnotation } from '../../../model/wire/run-annotations.ts'
+import {
+  readCostAnswer,
+  readCostQuery,
+  writeCostAnswer,
+  writeCostQuery,
+} from '../../../model/wire/run-costs.ts'
 import { areCleanUpSteps, extractStepUpdate, STEPS_MESSAGE_BYTES_MAX } from '../../../model/wire/steps.ts'
 import {
   ABORT_REASONS,
@@ -110,6 +116,8 @@ export class ProxiedRuns {
   /** Trace contexts for the next `runs` message, by gateway handle. */
   readonly #traces = new Map<number, string>()
   readonly #annotations = new RunAnnotations()
+  /** The gateway's number for each unanswered cost query, by local number. */
+  readonly #costQueries = new Map<number, number>()
   readonly #resumes = new Map<number, AttemptReattachment>()
   /**
    * Whether the gateway reconciles attempts. Older versions do not, and their attempts are retried as soon as the
@@ -151,7 +159,11 @@ export class ProxiedRuns {
     else if (type === MESSAGE.resume) this.#resumes.set(...readResume(reader))
     else if (type === MESSAGE.rollCall)
       writeReconciliation(toGateway, readAttemptQuery(reader), JSON.stringify(this.#reportAttempts()))
-    else if (type === MESSAGE.left) {
+    else if (type === MESSAGE.costQuery) {
+      const [id, query] = readCostQuery(reader)
+      this.#costQueries.set(this.#nextNumber, id)
+      writeCostQuery(this.#toWorker, this.#nextNumber++, query)
+    } else if (type === MESSAGE.left) {
       const attempt = this.#attemptsByRemoteHandle.get(reader.varuint())
       if (attempt !== undefined) this.#detach(attempt)
     } else if (type === MESSAGE.news) {
@@ -203,6 +215,7 @@ export class ProxiedRuns {
       if (trace !== undefined) writeHead(toWorker, MESSAGE.trace, number).ascii(trace)
       writeAnnotation(toWorker, MESSAGE.tenant, number, message.tenant)
       writeAnnotation(toWorker, MESSAGE.meta, number, message.meta)
+      writeAnnotation(toWorker, MESSAGE.paidCosts, number, message.paidCosts)
     }
     if (runs !== toWorker && begun > 0) writeHead(toWorker, MESSAGE.runs, begun).bytes(runs.view())
   }
@@ -269,6 +282,13 @@ export class ProxiedRuns {
   fromWorker(type: number, reader: ByteReader, toGateway: ByteWriter): boolean {
     if (type === MESSAGE.outcomes) {
       this.#relayOutcomes(reader, toGateway)
+      return true
+    }
+    if (type === MESSAGE.costAnswer) {
+      const [number, costs] = readCostAnswer(reader)
+      const id = this.#costQueries.get(number)
+      this.#costQueries.delete(number)
+      if (id !== undefined) writeCostAnswer(toGateway, id, costs)
       return true
     }
     if (!REPORT_MESSAGE_TYPES.includes(type)) return false
@@ -338,6 +358,7 @@ export class ProxiedRuns {
     this.#gatewayReconciles = false
     this.#traces.clear()
     this.#resumes.clear()
+    this.#costQueries.clear()
     this.#annotations.clear()
   }
 
