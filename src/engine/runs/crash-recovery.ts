@@ -9,6 +9,7 @@
  * - A member that is only unreachable has not died. A verdict needs its restart, its removal or a witness of its crash.
  */
 
+import { wasLatestRunPoison } from '../../model/task/automatic-pause.ts'
 import { handlerOf } from '../../model/task/policy-text.ts'
 import { startAttempt } from '../../model/task/transitions.ts'
 import { outcomeWithoutResult } from '../../model/wire/worker-protocol.ts'
@@ -77,6 +78,7 @@ export class Recovery implements RunGate<LiveRun> {
     this.quarantine = new Quarantine({
       ...parts,
       isStable: () => this.possibleStarts.isStable,
+      isLikelyPoison: ({ record }) => wasLatestRunPoison(record),
       askPeers: (isRemote, done) => this.#askPeers(isRemote, done),
       mayStart: run => this.#mayStart(run),
       claim: (run, isIsolated, done) => this.#claim(run, isIsolated, done),

@@ -18,6 +18,8 @@ interface QuarantineParts {
   readonly random: Pick<Random, 'float'>
   /** Returns true if the node has been free of crashes for long enough. */
   readonly isStable: () => boolean
+  /** Returns true if the previous run of the same task was poison. */
+  readonly isLikelyPoison: (run: LiveRun) => boolean
   /** Reports whether `conflictsWith` is true on any other node. */
   readonly askPeers: (isRemote: boolean, done: (hasConflict: boolean) => void) => void
   /** Returns false if the run has changed while it waited, and must not start. */
@@ -55,6 +57,8 @@ export const QUARANTINE_WAIT_MS_MAX = 600_000
  * node every minute, and none of them would ever be isolated.
  */
 const DEADLINE_STEP_MS = QUARANTINE_WAIT_MS_MAX / 2
+/** This long before its deadline, a likely poison run stops yielding to other runs, so that it can still be isolated. */
+const YIELD_MARGIN_MS = DEADLINE_STEP_MS / 2
 /** The mean interval between checks of the waiting runs. It is randomized, so that competing owners do not collide again. */
 const CHECK_INTERVAL_MS = 1000
 
@@ -194,12 +198,17 @@ export class Quarantine {
   }
 
   #nextWaitingRun(triedQueues: ReadonlySet<string>): WaitingRun | undefined {
-    const lastStartOf = ({ run }: WaitingRun): number => this.#lastStartByHandler.get(run.name) ?? 0
+    const { clock, isLikelyPoison } = this.#parts
+    // A likely poison run goes last, because each of its crashes delays all waiting runs by another minute.
+    const rankOf = ({ run, deadlineAt }: WaitingRun): number =>
+      isLikelyPoison(run) && deadlineAt - clock.now() > YIELD_MARGIN_MS
+        ? Number.POSITIVE_INFINITY
+        : (this.#lastStartByHandler.get(run.name) ?? 0)
     let next: WaitingRun | undefined
     for (const each of this.#waiting) {
       if (each.run.handle !== each.handle || (triedQueues.size > 0 && triedQueues.has(queueKeyOf(each.run))))
         continue
-      if (next === undefined || lastStartOf(each) < lastStartOf(next)) next = each
+      if (next === undefined || rankOf(each) < rankOf(next)) next = each
     }
     return next
   }

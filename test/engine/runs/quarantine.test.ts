@@ -4,7 +4,7 @@ import { beforeEach, describe, expect, test } from 'vitest'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
 import { crashMarkOf, isolationMsAfter, lostError } from '../../../src/engine/runs/crash-marks.ts'
 import type { LiveRun } from '../../../src/engine/runs/live-run.ts'
-import { Quarantine } from '../../../src/engine/runs/quarantine.ts'
+import { QUARANTINE_WAIT_MS_MAX, Quarantine } from '../../../src/engine/runs/quarantine.ts'
 
 describe('Quarantine', () => {
   let clock: VirtualClock
@@ -24,6 +24,7 @@ describe('Quarantine', () => {
       clock,
       random: { float: () => 0.5 },
       isStable: () => isStable,
+      isLikelyPoison: ({ name }) => name === 'deadly',
       askPeers: (_, done) => done(hasConflict),
       mayStart: run => run.state === 'queued',
       claim: (_run, _isIsolated, done) => void clock.setTimer(KEPT_MS, () => done(true)),
@@ -61,6 +62,19 @@ describe('Quarantine', () => {
     expect(events).toEqual(['a begins'])
     await clock.advanceBy(2)
     expect(events).toEqual(['a begins', 'b begins'])
+  })
+
+  test.each([
+    ['yields to other runs', 0, 'healthy'],
+    ['stops yielding shortly before its deadline', 500_000, 'deadly'],
+  ])('a likely poison run %s', async (_, waitMs, first) => {
+    await clock.advanceBy(QUARANTINE_WAIT_MS_MAX - (clock.now() % QUARANTINE_WAIT_MS_MAX))
+    isStable = false
+    for (const name of ['deadly', 'healthy']) enter(run(name, name))
+    await clock.advanceBy(waitMs)
+    isStable = true
+    await clock.advanceBy(1100)
+    expect(events).toEqual([`${first} begins`])
   })
 
   test('waits until the node is stable and no peer has a conflict', async () => {
