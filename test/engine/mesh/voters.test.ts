@@ -2,7 +2,8 @@
 
 import { afterEach, expect, test, vi } from 'vitest'
 import { Proposals } from '../../../src/engine/mesh/ranges/proposals.ts'
-import type { FixtureNode } from './fixture.ts'
+import { rangeOf } from '../../../src/lib/hash.ts'
+import { type FixtureNode, RANGES } from './fixture.ts'
 import { VoterFixture } from './voter-fixture.ts'
 
 let bed: VoterFixture
@@ -104,4 +105,28 @@ test('all replicas of a range can drain together', async () => {
   await bed.advance(1000)
   expect(bed.entered).toHaveLength(60)
   expect(Math.max(...bed.entered.map(({ at, scheduledAt }) => at - scheduledAt))).toBeLessThan(3000)
+})
+
+test('a drain that waits for an earlier draining node continues if that node is killed', async () => {
+  bed = new VoterFixture(4, { replicas: 2 })
+  await bed.found()
+  const tasks = Array.from({ length: 60 }, (_, i) => ({ id: `t${i}`, name: 'work', after: '100s' }))
+  await bed.call(node => node.schedule(tasks))
+  const { list } = bed.ownerOf('t0').engine.mesh.ranges.replica(rangeOf('t0', RANGES))
+  const [earlier, later] = list.toSorted().map(store => bed.nodes.find(node => node.store === store))
+  // A run that never ends keeps the earlier node from withdrawing.
+  earlier.api.handle('endless', () => new Promise(() => undefined))
+  await bed.call(node => node.schedule({ name: 'endless' }))
+  await bed.advance(2000)
+  for (const node of [earlier, later]) {
+    await bed.done(node.api.drain())
+    await bed.advance(5000)
+  }
+  expect([earlier, later].map(node => node.engine.status.mesh.draining.step)).toEqual(['runs', 'ranges'])
+  earlier.crash()
+  await bed.done(later.api.closed, 85_000)
+  await later.stop()
+  await bed.clock.runUntil(() => bed.entered.length >= tasks.length, 100_000)
+  expect(bed.entered.map(({ task }) => task).sort()).toEqual(tasks.map(({ id }) => id).sort())
+  await bed.expectStrictTasksRun()
 })
