@@ -1,6 +1,7 @@
 /** A call that is repeated after a delay, an outage or a crash takes effect once. */
 
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
+import { ScheduleCalls } from '../../src/engine/requests/schedule.ts'
 import type { TestMesh } from '../../testing/index.ts'
 import { meshOf } from './meshes.ts'
 
@@ -13,6 +14,20 @@ async function abandon(call: (options: { signal: AbortSignal }) => Promise<unkno
   const outcome = call({ signal: timeout.signal }).catch(error => error.code)
   timeout.abort()
   expect(await outcome).toBe('ABORTED')
+}
+
+/** Makes a `schedule()` call that has no effect, and whose caller sees only ABORTED. */
+async function lose(mesh: TestMesh, call: Parameters<typeof abandon>[0]): Promise<void> {
+  const { schedule } = ScheduleCalls.prototype
+  using _ = vi.spyOn(ScheduleCalls.prototype, 'schedule').mockImplementation(function (
+    this: ScheduleCalls,
+    _definitions,
+    ...rest
+  ) {
+    return schedule.call(this, [], ...rest)
+  })
+  await abandon(call)
+  await mesh.advance('1s')
 }
 
 async function crashAndRestart(mesh: TestMesh): Promise<void> {
@@ -39,6 +54,34 @@ describe.each([1, 3])('with %i nodes', nodes => {
       expect(mesh.runs).toHaveLength(6)
     },
   )
+
+  test.each([
+    ['completed', 'second'],
+    ['failed', 'first'],
+  ])('a late call is not mistaken for a %s task with the same ID and time', async (outcome, payload) => {
+    const payloads: unknown[] = []
+    const mesh = await meshOf({ nodes })
+    mesh.node.handle('pay', run => {
+      if (payloads.push(run.payload) === 1 && outcome === 'failed') throw new Error('declined')
+    })
+    const task = { id: 'a', name: 'pay', at: mesh.now, retry: false } as const
+    await mesh.node.schedule({ ...task, payload: 'first' })
+    await mesh.advance('1s')
+    await lose(mesh, options => mesh.node.schedule({ ...task, payload }, options))
+    await mesh.advance('2m')
+    expect((await mesh.node.schedule({ ...task, payload })).status).toBe('created')
+    await mesh.advance('1s')
+    expect(payloads).toEqual(['first', payload])
+  })
+
+  test('a late exactly-once call that resembles an earlier task is rejected', async () => {
+    const mesh = await meshOf({ nodes, handlers })
+    const task = { id: 'a', name: 'pay', at: mesh.now, guarantee: 'exactly-once' } as const
+    await mesh.node.schedule({ ...task, payload: 'first' })
+    await lose(mesh, options => mesh.node.schedule(task, options))
+    await mesh.advance('2m')
+    await expect(mesh.node.schedule(task)).rejects.toMatchObject({ code: 'TOO_OLD' })
+  })
 
   test('a cancel of a finished task that is repeated after a crash spares the next task', async () => {
     const mesh = await meshOf({ nodes, handlers })

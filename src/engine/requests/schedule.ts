@@ -28,6 +28,7 @@ import { isPostponed, type LiveRecord, type LiveRun } from '../runs/live-run.ts'
 import type { OwnedTask } from '../runs/ownership.ts'
 import { isSameIgnoringSkips, replaceTask, withExistingJitter } from '../runs/replace-definition.ts'
 import { receiptIdOf, writeReceipt } from '../runs/strict/receipts.ts'
+import type { DefiningCall } from '../store/history/recent-results.ts'
 import type { KnownRequest } from '../store/request-log.ts'
 import { writeStagedItem } from '../store/staged-records.ts'
 import { checkNewSchedule, hasCalendars } from './calendars.ts'
@@ -216,7 +217,7 @@ export class ScheduleCalls {
 
   /**
    * Reconstructs the result of a request whose ID has expired, from the one-off task that the request created or replaced.
-   * Returns `tooOld` if there is no such task.
+   * Returns `tooOld` if there is no such task. An equal due time proves nothing, because an earlier task may have had it too.
    */
   #resultOfLateRetry(
     definition: Definition,
@@ -224,23 +225,23 @@ export class ScheduleCalls {
     tooOld: CarillonError,
   ): ScheduleResult | undefined {
     const { store } = this.#parts
-    const { id, at, caller, requestNumber } = definition
+    const { id, caller, requestNumber } = definition
     if (definition.isGenerated || definition.recurring) return tooOld
     const madeAt = Math.floor(definition.madeAt)
     const record = store.inMemory(id)
-    if (record !== undefined) {
-      position.addAll(record.range, record.dots)
-      const current = record.definition
-      if (current.caller === caller && current.requestNumber === requestNumber)
-        return record.rev === 1 ? undefined : REPLACED
-      // A generation is numbered by the time of its creation, so a later call has replaced the request's task.
-      if (record.life === madeAt && record.rev > 1) return undefined
-      return sameDefinition(current, definition) ? EXISTS : tooOld
+    const generation = store.lastGenerationOf(id)
+    if (generation === undefined) return tooOld
+    if (record !== undefined) position.addAll(record.range, record.dots)
+    const lastCall = record?.definition ?? store.history.definingCallOf(id)
+    if (lastCall?.caller === caller && lastCall.requestNumber === requestNumber) {
+      const wasCreated = record === undefined ? generation >= madeAt : record.rev === 1
+      return wasCreated ? undefined : REPLACED
     }
-    if (store.lastGenerationOf(id) === madeAt) return undefined
-    const last = store.history.find(id)
-    if (last === undefined || ('run' in last ? last.run : last).instant !== at) return tooOld
-    return last.life > madeAt ? undefined : REPLACED
+    // A generation is numbered by the time of its creation, so a later call has cancelled or replaced the request's task.
+    if (generation === madeAt && (lastCall === undefined || isLaterCall(lastCall, definition)))
+      return undefined
+    if (record === undefined || !sameDefinition(record.definition, definition)) return tooOld
+    return definition.ifAbsent || record.nextAt !== NEVER || record.hasOpenRun ? EXISTS : tooOld
   }
 
   /**
@@ -614,6 +615,10 @@ const REPLACED = 'replaced'
 
 /** An empty result list means that all tasks were created. */
 const ALL_CREATED: ScheduleResults = Object.freeze([])
+
+function isLaterCall(a: DefiningCall, b: DefiningCall): boolean {
+  return a.caller === b.caller ? a.requestNumber > b.requestNumber : a.madeAt > b.madeAt
+}
 
 /** Makes an immediate FIFO task due by the owner's clock, because the caller's clock may be ahead. */
 function clampToOwnerClock(definition: Definition, now: number): Definition {

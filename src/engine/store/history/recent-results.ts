@@ -49,6 +49,9 @@ export interface FinishedGeneration {
   readonly endedAt: number
 }
 
+/** Identifies the call that wrote a definition. */
+export type DefiningCall = Pick<Definition, 'caller' | 'requestNumber' | 'madeAt'>
+
 /** A finished task. Its run stays in memory only until it is flushed to the index. */
 class EndedTaskEntry {
   readonly taskId: string
@@ -57,6 +60,7 @@ class EndedTaskEntry {
   readonly life: number
   readonly firstLife: boolean
   readonly hasGeneratedId: boolean
+  readonly definingCall: DefiningCall | undefined
   readonly instant: number
   readonly endedAt: number
   readonly state: RunState
@@ -83,6 +87,7 @@ class EndedTaskEntry {
     this.life = ended.life
     this.firstLife = ended.firstLife
     this.hasGeneratedId = ended.task?.definition.isGenerated === true
+    this.definingCall = ended.task && copyDefiningCall(ended.task.definition)
     this.instant = run.instant
     this.endedAt = run.endedAt
     this.state = run.state
@@ -107,6 +112,12 @@ class EndedTaskEntry {
 }
 
 const NO_INSTANTS: number[] = []
+
+function copyDefiningCall(definition: Definition): DefiningCall | undefined {
+  if (definition.isGenerated) return undefined
+  const { caller, requestNumber, madeAt } = definition
+  return { caller, requestNumber, madeAt }
+}
 
 function isDead(state: RunState): boolean {
   return state === 'failed' || state === 'unknown'
@@ -213,6 +224,11 @@ export class RecentResults {
   addEarlierRun(record: TaskRecord, run: Run): void {
     this.runHistory?.add(record, run)
     this.#retainEarlierRun(record, endedRunOf(record, run))
+  }
+
+  /** The call that last defined a finished task. It is not retained for a generated ID. */
+  definingCallOf(taskId: string): DefiningCall | undefined {
+    return this.#byTask.get(taskId)?.definingCall
   }
 
   /** The last run of an ended task, or its key if only the index has it. */
