@@ -91,7 +91,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
     const host: ReplicaHost = {
       ...{ clock: this, records: this, transport: this, runs: this, followUps: this },
       mayBegin: () => true,
-      retainedRanges: new Set(),
+      retainedRanges: Object.assign(new Set<number>(), { archive: () => undefined }),
       acquire: (range, unsure) => this.acquire(range, unsure),
       release: range => this.release(range),
       exchangeViews: store => world.exchangeViews(this.store, store),

@@ -5,6 +5,8 @@
  * - `mr`: present if the next startup must take a new store ID.
  * - `me`: whether the latest boot shut down cleanly.
  * - `ms`: the clients that may be running attempts.
+ * - `mc`: the ranges whose other replicas have lost tasks (engine/mesh/ranges/retained-ranges.ts).
+ * - `mc/<id>/<digest>`: an archived record of such a range.
  * - `mf`: the latest freeze of the mesh.
  * - `mi`: recent event loop blocks and out-of-memory crashes (adapters/watchdog/incident-store.ts).
  * - `ml<hash>`: the recent usage of a rate limit (engine/limits/usage-store.ts).

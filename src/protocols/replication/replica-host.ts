@@ -148,7 +148,12 @@ export interface ReplicaHost {
   }
   readonly followUps: FollowUpHost
   /** The ranges that this member must not delete, because the replicas have lost tasks. The set survives restarts. */
-  readonly retainedRanges: { has(range: number): boolean; add(range: number): void }
+  readonly retainedRanges: {
+    has(range: number): boolean
+    add(range: number): void
+    /** Stores an encoded record outside its range. The write precedes all later changes to the records. */
+    archive(name: string, record: Uint8Array): void
+  }
   /**
    * Returns true if this node may take ownership of ranges. Its clock must have been compared with any other members'
    * clocks, because a wrong clock would start runs early. No live member may be denying it access, because such a

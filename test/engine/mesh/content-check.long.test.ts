@@ -7,6 +7,7 @@ import { Transport } from '../../../src/engine/mesh/ranges/transport.ts'
 import { MeshRecords } from '../../../src/engine/store/mesh-records.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
 import { DEFAULT_ALERT } from '../../../src/model/task/alert.ts'
+import type { Store } from '../../../src/ports/store.ts'
 import { CHECKED_RECORDS_MAX } from '../../../src/protocols/replication/messages.ts'
 import { VersionVector } from '../../../src/protocols/replication/version-vector.ts'
 import { MeshFixture, RANGES } from './fixture.ts'
@@ -18,6 +19,7 @@ const IDS = Array.from({ length: 20_000 }, (_, i) => `t${i}`)
   .sort()
 
 let mesh: MeshFixture
+let latestStore: Store
 
 afterEach(async () => {
   vi.restoreAllMocks()
@@ -26,7 +28,17 @@ afterEach(async () => {
 
 /** Stores the tasks on one of two nodes, or on both. */
 async function pair(replicas = 1) {
-  mesh = new MeshFixture(2, { replicas, isAdoptable: replicas === 1, routed: true, segmentChangesMax: 100 })
+  const through = (store: Store): Store => {
+    latestStore = store
+    return store
+  }
+  mesh = new MeshFixture(2, {
+    through,
+    replicas,
+    isAdoptable: replicas === 1,
+    routed: true,
+    segmentChangesMax: 100,
+  })
   mesh.handle('work')
   await mesh.found()
   await mesh.call(node => node.schedule(IDS.map(id => ({ id, name: 'work', after: '300d' }))))
@@ -45,6 +57,15 @@ function loseInCopies(ids) {
 
 const taskCount = async node => (await mesh.done(node.engine.mesh.ranges.inspect(0))).records.size
 const mismatched = node => node.engine.status.mesh.ranges.mismatched
+
+/** Reads the archive of the node that started last. */
+async function archivedIds(node) {
+  const cursor = latestStore.cursor({ gte: Buffer.from('mc/'), lt: Buffer.from('mc0') })
+  const entries = await mesh.done(cursor.next(IDS.length))
+  await mesh.done(cursor.close())
+  const { records } = node.engine.mesh.ranges.replica(0).parts.host
+  return entries.map(([, bytes]) => records.headOf(0, bytes).id)
+}
 
 async function expectDrained(node) {
   await mesh.done(node.api.closed, 120_000)
@@ -116,6 +137,9 @@ test('neither later changes nor a restart hide a loss that was found', async () 
   await mesh.restart(sender)
   await mesh.advance(10_000)
   expect(mismatched(sender)).toBe(1)
+  // The node is a replica again, and has copied the range from the node that lost the tasks.
+  expect(await archivedIds(sender)).toEqual(IDS.slice(-2))
+  expect(await taskCount(sender)).toBe(await taskCount(receiver))
   await mesh.done(sender.api.drain())
   await mesh.advance(70_000)
   expect([mismatched(sender), sender.engine.mesh.ranges.storedRangeCount]).toEqual([1, 1])

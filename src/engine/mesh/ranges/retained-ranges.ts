@@ -1,6 +1,6 @@
 /**
  * Stores the ranges that this member must not delete, because their new replicas have lost tasks
- * (protocols/replication/range/content-check.ts). A start with `repair` clears the list.
+ * (protocols/replication/range/content-check.ts). A start with `repair` clears the list, but not the archived records.
  */
 
 import { parseChecksummedJson, toChecksummedJson } from '../../../lib/checksum.ts'
@@ -21,6 +21,10 @@ export function openRetainedRanges(
     add(range) {
       const value = toChecksummedJson([...ranges.add(range)])
       store.write([{ type: 'put', key: RETAINED_RANGES_KEY, value }], { sync: true }).catch(failed)
+    },
+    archive(name, value) {
+      const key = Buffer.concat([RETAINED_RANGES_KEY, Buffer.from(`/${name}`)])
+      store.write([{ type: 'put', key, value }], { sync: true }).catch(failed)
     },
   }
 }

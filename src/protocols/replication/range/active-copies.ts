@@ -128,6 +128,7 @@ export class ActiveCopies {
       store: host.records,
       applied: () => replica.applied,
       isAborted: () => !this.isCurrent(copy),
+      beforeDrop: head => replica.contentCheck.archiveIfRetained(head),
       adopted: ({ dots }) => {
         replica.orphans.adopted(dots)
         replica.hasRecords = true

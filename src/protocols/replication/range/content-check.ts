@@ -89,6 +89,18 @@ export class ContentCheck {
     return pass.isConfirmed
   }
 
+  /**
+   * Archives a record that a copy is about to drop from a retained range, because the sender may have lost it. The record
+   * cannot stay active, because its task may instead have finished or been cancelled.
+   */
+  archiveIfRetained(head: RecordHead): void {
+    if (head.ended || !this.#isRetained) return
+    const { records, retainedRanges } = this.#replica.parts.host
+    const record = records.encodeRecord(this.#replica.range, head.id)
+    // The digest keeps a later task with the same ID from overwriting this one.
+    if (record !== undefined) retainedRanges.archive(`${head.id}/${this.#digestOf(head)}`, record)
+  }
+
   reset(): void {
     this.#pass = undefined
     this.#failures = 0

@@ -122,6 +122,7 @@ export interface ChunkTarget {
   applied(): VersionVector
   isAborted(): boolean
   adopted(head: RecordHead): void
+  beforeDrop(head: RecordHead): void
 }
 
 export class CopyReceiver {
@@ -189,7 +190,7 @@ export class CopyReceiver {
             done('over')
             return false
           }
-          const isComplete = this.#dropFinished(message, page, copiedIds, store) || isLast
+          const isComplete = this.#dropFinished(message, page, copiedIds, target) || isLast
           if (isComplete && upTo === undefined) store.adoptExtras(range, message.extras)
           if (isComplete) done('taken')
           return !isComplete
@@ -236,7 +237,7 @@ export class CopyReceiver {
     { range, upTo, vector }: CopyChunk,
     page: readonly RecordHead[],
     copiedIds: ReadonlySet<string>,
-    store: ReplicaRecords,
+    target: ChunkTarget,
   ): boolean {
     for (const head of page) {
       const { id, ended } = head
@@ -244,7 +245,9 @@ export class CopyReceiver {
       if (copiedIds.has(id) || (this.buckets.length > 0 && !this.buckets.includes(bucketOf(id)))) continue
       // Keep the active record. At equal version vectors, its absence means that the sender has lost it.
       if (this.isRepair && !ended) continue
-      if (this.hasEndedAt(vector, head)) store.drop(range, id)
+      if (!this.hasEndedAt(vector, head)) continue
+      target.beforeDrop(head)
+      target.store.drop(range, id)
     }
     return false
   }

@@ -8,7 +8,7 @@ import type { BatchWriter, ChangeBatch } from '../change-batch.ts'
 import type { FormerReplicaSets } from '../former-replica-sets.ts'
 import type { BucketHashes, CopyChunk, Digest, ReplicaStateMessage } from '../messages.ts'
 import type { ReplicationOptions } from '../options.ts'
-import type { ReplicaHost, ReplicationView } from '../replica-host.ts'
+import type { RecordHead, ReplicaHost, ReplicationView } from '../replica-host.ts'
 import type { VersionVector } from '../version-vector.ts'
 import type { ChangeLog } from './change-log.ts'
 import type { PeerProgress } from './peer-progress.ts'
@@ -92,6 +92,7 @@ export interface Replica {
     ownershipReleased(): void
     apply(batch: ChangeBatch, defers: boolean): void
   }
+  readonly contentCheck: { archiveIfRetained(head: RecordHead): void }
   readonly orphans: { adopted(dots: readonly Dot[]): void }
   readonly handover: {
     readonly isSealed: boolean
