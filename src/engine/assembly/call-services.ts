@@ -31,7 +31,7 @@ export function createCallServices(options: CallsOptions, parts: CallsParts): Ca
   const { exceptions } = lifecycle
   const history = new HistoryQueries(store)
   const attemptHistory = new AttemptHistory({ ...parts, history })
-  const queries = new Queries(store, history, exceptions)
+  const queries = new Queries(store, history, exceptions, parts.clock)
   const durations = new RunDurations(store, events.totals)
   const incidents = new ProcessIncidents(wallNow)
   const hangingRuns = new HangingRunFinder({

@@ -9,6 +9,7 @@ import { isRunEnd } from '../../model/task/states.ts'
 import { isExhaustedTombstone } from '../../model/task/transitions.ts'
 import type { RunView, TaskView } from '../../model/task/views.ts'
 import { type CallResponses, encodeRangeSet, type TaskFilter } from '../../model/wire/calls.ts'
+import type { Clock } from '../../ports/clock.ts'
 import type { RecordedEvent } from '../events/event-types.ts'
 import type { EventReader } from '../events/events.ts'
 import type { LogPosition } from '../runs/commit-log.ts'
@@ -28,6 +29,8 @@ export const RUNS_MAX = 1000
  * The maximum number of tasks scanned for one response to another node. A longer scan would exceed the call's timeout.
  */
 const SCANNED_TASKS_MAX = 50_000
+/** The same limit in time. Even an empty range costs a read, which is slow on a busy node. */
+const SCAN_MS_MAX = 2000
 /**
  * A soft limit on the payloads and errors in one response. Even with one more task, the response stays far below the
  * message limit.
@@ -40,8 +43,15 @@ export class Queries {
   readonly #store: TaskStore<LiveRun>
   readonly #history: HistoryQueries
   readonly #exceptions: TaskCalendarRules
+  readonly #clock: Pick<Clock, 'monotonic'>
 
-  constructor(store: TaskStore<LiveRun>, history: HistoryQueries, exceptions: TaskCalendarRules) {
+  constructor(
+    store: TaskStore<LiveRun>,
+    history: HistoryQueries,
+    exceptions: TaskCalendarRules,
+    clock: Pick<Clock, 'monotonic'>,
+  ) {
+    this.#clock = clock
     this.#exceptions = exceptions
     this.#store = store
     this.#history = history
@@ -111,6 +121,7 @@ export class Queries {
     const matches = taskPredicate(filter)
     let bytes = 0
     let scanned = 0
+    const scanEndsAt = this.#clock.monotonic() + SCAN_MS_MAX
     for (const range of [...covered].sort((a, b) => a - b)) {
       const here: ListedTask[] = []
       let at: RecordKey | undefined = from?.range === range ? from : undefined
@@ -133,7 +144,8 @@ export class Queries {
           break
         }
         if (listed !== undefined) for (const record of page.records) this.#store.release(record)
-        stop ??= scanned >= SCANNED_TASKS_MAX ? (end ?? { range, id: LAST_ID }) : undefined
+        if (scanned >= SCANNED_TASKS_MAX || this.#clock.monotonic() >= scanEndsAt)
+          stop ??= end ?? { range, id: LAST_ID }
         if (stop !== undefined) {
           tasks.push(...here)
           const ranges = encodeRangeSet([...covered].filter(owns))
