@@ -80,6 +80,8 @@ export const DEFAULT_OPTIONS: EngineOptions = {
     requestWindowMs: 60_000,
     fullRetryMs: 1000,
     segmentsWaitingMax: 2,
+    segmentMemoryMax: 32 * 1024 * 1024,
+    replayBytesMax: 64 * 1024 * 1024,
     repair: false,
     isInDatabase: false,
     replicated: false,

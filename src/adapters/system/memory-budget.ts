@@ -24,6 +24,10 @@ export interface MemoryBudget {
   readonly inFlightBytesMax: number
   /** The size of a journal segment. */
   readonly segmentBytesMax: number
+  /** The records that wait for the flush of one segment. Up to four segments can wait. */
+  readonly segmentMemoryMax: number
+  /** The records in memory during replay. */
+  readonly replayBytesMax: number
   /**
    * The size at which a journal commit to a data directory is closed. The journal's buffers and LevelDB's threads retain
    * the memory of their largest commits. Smaller commits need more syncs.
@@ -54,6 +58,8 @@ export function memoryBudget(maxMemory?: number, limitBytes: number = memoryLimi
     payloadUnitBytes: 256,
     inFlightBytesMax: share(8, 32 * MIB),
     segmentBytesMax: share(16, 16 * MIB),
+    segmentMemoryMax: share(12),
+    replayBytesMax: share(6),
     localCommitBytesMax: share(128, 3 * MIB),
     levelBufferBytes: share(32, 8 * MIB),
     unacknowledgedBytesMax: Math.max(share(2), spareBytes),

@@ -193,6 +193,8 @@ function buildEngineOptions(
         repair: data.repair,
         isInDatabase: data.store !== undefined,
         journal,
+        segmentMemoryMax: budget.segmentMemoryMax,
+        replayBytesMax: budget.replayBytesMax,
       },
       past: { ...RUN_HISTORY_DEFAULTS, ...data.past },
     },

@@ -17,11 +17,12 @@ import type { Actors } from '../../model/task/versions.ts'
 import type { CopyVectors } from '../../protocols/replication/replica-host.ts'
 import type { VersionVector } from '../../protocols/replication/version-vector.ts'
 import type { RecentResults } from './history/recent-results.ts'
-import type { Memtable, UnflushedRecords } from './memtable.ts'
+import type { Memtable } from './memtable.ts'
 import { decodeFromReplica, encodeForReplica } from './record-codec.ts'
 import { restoreDots } from './record-dots.ts'
 import type { RequestChangeId, Requests } from './request-log.ts'
 import { SupersededGenerations } from './superseded.ts'
+import type { UnflushedRecords } from './unflushed-records.ts'
 
 /**
  * The maximum number of finished runs that a record retains until all replicas have them. A higher limit recognizes

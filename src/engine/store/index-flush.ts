@@ -21,11 +21,12 @@ import type { RecentResults } from './history/recent-results.ts'
 import type { IndexedIdBounds, NextDueBounds } from './index-bounds.ts'
 import type { Journal, JournalSegment } from './journal.ts'
 import { dueKey, journalKey, keysOfRange, META_KEY, taskKey } from './keys.ts'
-import type { Memtable, Tombstone, UnflushedRecords } from './memtable.ts'
+import type { Memtable, Tombstone } from './memtable.ts'
 import { encodeMeta, type StoreMeta } from './meta.ts'
 import { encodeSnapshot } from './record-codec.ts'
 import { trimDots } from './record-dots.ts'
 import type { RetryingStore } from './retrying-store.ts'
+import type { UnflushedRecords } from './unflushed-records.ts'
 
 const CHUNK_RECORDS = 500
 const CHUNK_BYTES = 1024 * 1024
@@ -62,6 +63,7 @@ export class IndexFlusher<R extends Run> {
   readonly #out = new ByteWriter(4096)
   #flushInFlight: Promise<void> | undefined
   #stopped = false
+  #isReplaying = false
   #recordsBeingWritten: Set<TaskRecord<R>> = new Set()
   /** The chunk or the last batch that is being written. */
   #batchInFlight: Promise<unknown> | undefined
@@ -112,6 +114,15 @@ export class IndexFlusher<R extends Run> {
         this.#batchInFlight = undefined
         this.#parts.done()
       })
+  }
+
+  /** Writes records during replay, so that they can leave memory (replay-records.ts). */
+  async writeReplayed(records: readonly TaskRecord<R>[]): Promise<void> {
+    // The previous process may have ended before it synced its last blobs.
+    if (this.count === 0) await this.#parts.store.write([], true)
+    this.#isReplaying = true
+    for (let at = 0; at < records.length; ) at = await this.#writeChunk(records, at)
+    this.#isReplaying = false
   }
 
   #nextSegment(): JournalSegment | undefined {
@@ -185,6 +196,7 @@ export class IndexFlusher<R extends Run> {
 
   /** Waits for the journal to sync. Unlike API calls, a flush does not time out on a full disk. */
   async #drainJournal(): Promise<void> {
+    if (this.#isReplaying) return
     for (;;) {
       try {
         return await this.#parts.journal.drain()

@@ -148,6 +148,7 @@ export class Journal {
   #closedSegments: JournalSegment[] = []
   /** The segments up to this number are closed and flushed as soon as possible. */
   #urgentSegment = Number.NEGATIVE_INFINITY
+  #fullSegment = 0
   #nextCommitCallbacks: AfterSync[] = []
   #inFlightCallbacks: AfterSync[] = []
   #beforeCommit: Set<() => void> | undefined
@@ -423,6 +424,11 @@ export class Journal {
     if (this.#segment.changes >= idleChangesMin) this.#rotate()
   }
 
+  /** Closes the current segment with its next commit, because its records use too much memory. */
+  markFull(): void {
+    this.#fullSegment = this.#segment.number
+  }
+
   /**
    * Closes the current segment and makes it due for flushing. Returns a function that reports whether all changes so
    * far have reached the index.
@@ -443,8 +449,11 @@ export class Journal {
     return { segment, firstSeq: segment.lastSeq + 1 }
   }
 
-  /** Registers the replayed blobs as the oldest closed segment. */
+  /** Registers the replayed blobs as the oldest closed segment, and continues after them. Call this before any write. */
   addReplayedSegment(segment: ReplayedSegment): void {
+    this.#seq = segment.lastSeq + 1
+    this.#syncedSeq = segment.lastSeq
+    this.#segment = newSegment(this.#segment.number, this.#seq)
     const vector = new Float64Array(this.#lastChangeNumbers.length)
     this.#closedSegments.unshift({
       ...segment,
@@ -472,7 +481,8 @@ export class Journal {
     this.#lazyChangeCount = 0
     const { segmentBytesMax, segmentChangesMax } = this.#options
     const isFull = segment.bytes >= segmentBytesMax || segment.changes >= segmentChangesMax
-    if (isFull || segment.number <= this.#urgentSegment) this.#rotate()
+    if (isFull || segment.number === this.#fullSegment || segment.number <= this.#urgentSegment)
+      this.#rotate()
   }
 
   #rotate(): void {

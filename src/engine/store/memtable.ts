@@ -9,7 +9,6 @@
  * A standalone store has only live records and tombstones, and does not group them by range.
  */
 
-import { InvariantError } from '../../errors.ts'
 import { ChurnMap, LastLookupCachingMap, LazyIndex } from '../../lib/fast-maps.ts'
 import { rangeOf } from '../../lib/hash.ts'
 import { hasEnded } from '../../model/task/merge.ts'
@@ -49,11 +48,9 @@ class EndedRecordEntry<R extends Run> implements EndedEntry<R> {
   slot = -1
 
   constructor(record: TaskRecord<R>, isRead: boolean) {
-    const { start, end } = record.definition
     this.record = record
     this.endAt = endTimeOf(record)
-    this.bytes = RECORD_OVERHEAD_BYTES + end - start
-    for (const run of record.runs) this.bytes += RUN_OVERHEAD_BYTES + run.body.length
+    this.bytes = memoryOf(record)
     this.isRead = isRead
   }
 }
@@ -73,6 +70,8 @@ export class Memtable<R extends Run> {
   /** The finished records, in the order in which they finished on this replica. */
   readonly #ended = new SlotList<EndedEntry<R>>()
   #outboxCount = 0
+  #newestTombstoneSegment = 0
+  #newestTombstoneBytes = 0
   /** Caches the last hashed ID, which is often requested several times in a row. The empty string hashes to range 0. */
   #hashedId = ''
   #hashedRange = 0
@@ -118,6 +117,15 @@ export class Memtable<R extends Run> {
     return this.#ranges
   }
 
+  /** Returns all live, outbox and ended records. */
+  records(): TaskRecord<R>[] {
+    const others = [...this.#ranges.values()].flatMap(({ outbox, ended }) => [
+      ...outbox.values(),
+      ...ended.values(),
+    ])
+    return [...this.live.values(), ...others]
+  }
+
   /** The ended record of an id, in the id's own range. */
   findEndedRecord(id: string): TaskRecord<R> | undefined {
     return this.#ended.size === 0 ? undefined : this.#ranges.get(this.rangeOf(id))?.ended.find(id)
@@ -135,6 +143,14 @@ export class Memtable<R extends Run> {
   addTombstone(record: TaskRecord<R>): void {
     const { id, range, life, outbox, indexedDue, segment } = record
     this.tombstones.set(this.keyOf(record), { id, range, life, outbox, indexedDue, segment, gone: true })
+    this.#newestTombstoneBytes =
+      this.tombstoneBytesOf(segment) + TOMBSTONE_BYTES + memoryOf(record) * DROPPED_RECORD_SHARE
+    this.#newestTombstoneSegment = segment
+  }
+
+  /** Returns how much the tombstones count towards the memory of the current segment. */
+  tombstoneBytesOf(currentSegment: number): number {
+    return currentSegment === this.#newestTombstoneSegment ? this.#newestTombstoneBytes : 0
   }
 
   tombstoneOf(range: number, id: string): Tombstone | undefined {
@@ -313,8 +329,19 @@ class EndedList<R extends Run> extends SlotList<TaskRecord<R>> {
 const EMPTY_SLOTS_MAX = 256
 
 /** The approximate memory overhead of a record and of a run, excluding their encoded data. */
-const RECORD_OVERHEAD_BYTES = 400
+export const RECORD_OVERHEAD_BYTES = 400
 const RUN_OVERHEAD_BYTES = 200
+/** The memory of a tombstone, including the deletions that its flush writes in one batch. */
+const TOMBSTONE_BYTES = 600
+/** A dropped record uses no memory, but replay reads it again. Counting this share of its size bounds the startup time. */
+const DROPPED_RECORD_SHARE = 1 / 8
+
+/** Estimates the memory of a record, in bytes. */
+export function memoryOf({ definition, runs }: TaskRecord): number {
+  let bytes = RECORD_OVERHEAD_BYTES + definition.end - definition.start
+  for (const { body, steps } of runs) bytes += RUN_OVERHEAD_BYTES + body.length + (steps?.recordBytes ?? 0)
+  return bytes
+}
 
 /**
  * Returns the map key of an outbox record. It cannot collide with a task ID, because IDs contain no control characters.
@@ -330,46 +357,4 @@ function endTimeOf(record: TaskRecord): number {
   let at = Math.max(record.life, Math.floor(stamp))
   for (const run of record.runs) if (run.endedAt > at) at = run.endedAt
   return Math.min(at, NEVER)
-}
-
-// --- Tracks the records whose latest state is only in the journal. They are grouped by the oldest segment that changed
-// them, because that segment's flush must write them. Each group is an intrusive doubly linked list, so removal is O(1)
-// and creates no garbage.
-
-export class UnflushedRecords<R extends Run> {
-  readonly #listHeadBySegment = new Map<number, TaskRecord<R>>()
-
-  /** Adds the record to this segment's list, unless it is already listed for the same or an older segment. */
-  add(record: TaskRecord<R>, segment: number): void {
-    if (record.segment !== 0 && record.segment <= segment) return
-    this.remove(record)
-    const head = this.#listHeadBySegment.get(segment)
-    record.segment = segment
-    record.unflushedNext = head
-    if (head !== undefined) head.unflushedPrev = record
-    this.#listHeadBySegment.set(segment, record)
-  }
-
-  remove(record: TaskRecord<R>): void {
-    if (record.segment === 0) return
-    const { unflushedPrev, unflushedNext } = record
-    if (unflushedPrev !== undefined) unflushedPrev.unflushedNext = unflushedNext
-    else if (unflushedNext !== undefined) this.#listHeadBySegment.set(record.segment, unflushedNext)
-    else this.#listHeadBySegment.delete(record.segment)
-    if (unflushedNext !== undefined) unflushedNext.unflushedPrev = unflushedPrev
-    record.segment = 0
-    record.unflushedPrev = undefined
-    record.unflushedNext = undefined
-  }
-
-  /** The records of the oldest segment. */
-  recordsOfSegment(segment: number): TaskRecord<R>[] {
-    for (const other of this.#listHeadBySegment.keys())
-      if (other < segment)
-        throw new InvariantError(`journal segment ${segment} was flushed before the older segment ${other}`)
-    const records: TaskRecord<R>[] = []
-    for (let at = this.#listHeadBySegment.get(segment); at !== undefined; at = at.unflushedNext)
-      records.push(at)
-    return records
-  }
 }

@@ -39,13 +39,14 @@ import type { IndexReader } from './index-reader.ts'
 import type { Journal } from './journal.ts'
 import { JOURNAL_ENTRY_KIND } from './journal-blob.ts'
 import type { MeshChanges } from './local-changes.ts'
-import type { Memtable, UnflushedRecords } from './memtable.ts'
+import type { Memtable } from './memtable.ts'
 import { decodeCopiedRequests, type MeshRequestLog, recordCopiedRequests } from './mesh-request-log.ts'
 import type { Identity } from './meta.ts'
 import { canonicalRecordString, decodeFromReplica, encodeForReplica, headOf } from './record-codec.ts'
 import { restoreDots } from './record-dots.ts'
 import { RecordRetention, type RecordRetentionHost, type RecordRetentionOptions } from './record-retention.ts'
 import { type PageCallback, type RecordPage, ReplicaReads } from './replica-reads.ts'
+import type { UnflushedRecords } from './unflushed-records.ts'
 
 interface MeshRecordsOptions extends RecordRetentionOptions {
   readonly history: RecentResultsOptions

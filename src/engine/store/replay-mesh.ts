@@ -23,7 +23,8 @@ import { type Blob, type BlobEntry, FINISHED_RUNS_ONLY, JOURNAL_ENTRY_KIND } fro
 import { type CopiedRequests, decodeCopiedRequests, recordCopiedRequests } from './mesh-request-log.ts'
 import type { RangeStates } from './range-states.ts'
 import { decodeFromReplica } from './record-codec.ts'
-import { BaseRecordLoader, type BlobReader, type BlobWithActor, type ReplayInput } from './replay.ts'
+import type { BlobReader, BlobWithActor, ReplayInput } from './replay.ts'
+import { type RecordUse, ReplayRecords } from './replay-records.ts'
 import { restoreResults } from './replay-standalone.ts'
 
 type ReplayStep<R extends Run> = { readonly range: number } & (
@@ -46,7 +47,7 @@ type ReplayStep<R extends Run> = { readonly range: number } & (
 export class MeshBlobReader<R extends Run> implements BlobReader {
   readonly #input: ReplayInput<R>
   readonly #applier: ChangeApplier<R>
-  readonly #baseRecordLoader: BaseRecordLoader<R>
+  readonly #records: ReplayRecords<R, ReplayStep<R>>
   readonly states: RangeStates
   /** The decoded entries of the next blobs, by sequence number. */
   #prefetched = new Map<number, ReadonlyArray<ReplayStep<R>>>()
@@ -57,19 +58,17 @@ export class MeshBlobReader<R extends Run> implements BlobReader {
     this.#input = input
     this.#applier = parts.fold
     this.states = parts.states
-    this.#baseRecordLoader = new BaseRecordLoader(input)
+    this.#records = new ReplayRecords<R, ReplayStep<R>>(input, recordUseOf)
   }
 
-  async prefetch(written: readonly BlobWithActor[]): Promise<void> {
+  async prefetch(written: readonly BlobWithActor[], bytes: number): Promise<void> {
     this.#prefetched = new Map(
       written.flatMap(({ blob, actor }) => {
         const steps = tryDecode(() => this.#decodeSteps(blob, actor))
         return steps === undefined ? [] : [[blob.seq, steps] as const]
       }),
     )
-    const all = [...this.#prefetched.values()].flat()
-    const deletion = all.findIndex(({ kind }) => kind === 'records deleted')
-    await this.#baseRecordLoader.load((deletion < 0 ? all : all.slice(0, deletion)).flatMap(recordKeysOf))
+    await this.#records.expect([...this.#prefetched.values()].flat(), bytes)
   }
 
   #decodeSteps(blob: Blob, actor: number): ReadonlyArray<ReplayStep<R>> {
@@ -78,16 +77,10 @@ export class MeshBlobReader<R extends Run> implements BlobReader {
 
   async apply(blob: Blob, actor: number, hasGap: boolean): Promise<number> {
     const steps = this.#prefetched.get(blob.seq) ?? this.#decodeSteps(blob, actor)
-    let from = 0
-    while (from < steps.length) {
-      // Split the blob at each range deletion. The records of later entries must be loaded after the deletion.
-      const at = steps.findIndex((step, i) => i >= from && step.kind === 'records deleted')
-      const end = at < 0 ? steps.length : at
-      const part = steps.slice(from, end)
-      await this.#baseRecordLoader.load(part.flatMap(recordKeysOf))
-      for (const step of part) this.#applyStep(step, hasGap)
-      if (at >= 0) await this.#deleteRecords((steps[at] as ReplayStep<R>).range)
-      from = end + 1
+    for (const step of steps) {
+      if (this.#records.needsLoad(step)) await this.#records.load(step)
+      if (step.kind === 'records deleted') await this.#deleteRecords(step.range)
+      else this.#applyStep(step, hasGap)
     }
     return steps.length
   }
@@ -226,11 +219,12 @@ function keyOf(range: number, id: string): string {
   return `${range} ${id}`
 }
 
-function recordKeysOf<R extends Run>(step: ReplayStep<R>): Array<{ range: number; id: string }> {
+function recordUseOf<R extends Run>(step: ReplayStep<R>): RecordUse | undefined {
   const { range } = step
-  if (step.kind === 'change') return [{ range, id: step.change.id }]
-  if (step.kind === 'record') return [{ range, id: step.record.id }]
-  return step.kind === 'dropped' ? [{ range, id: step.id }] : []
+  if (step.kind === 'change')
+    return { range, id: step.change.id, isDefined: step.change.definition !== undefined }
+  if (step.kind === 'record') return { range, id: step.record.id, isDefined: true }
+  return step.kind === 'dropped' ? { range, id: step.id, isDefined: false } : undefined
 }
 
 function remainingBytes(body: ByteReader): Uint8Array {

@@ -10,9 +10,11 @@ import type { Run, TaskRecord } from '../../model/task/record.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import { recordRequests, retainFinishedRuns } from './change-applier.ts'
 import type { RecentResults } from './history/recent-results.ts'
+import { REPLAYED_SEGMENT } from './journal.ts'
 import { type Blob, JOURNAL_ENTRY_KIND } from './journal-blob.ts'
 import { type IndexVector, meshStoreError } from './meta.ts'
-import { BaseRecordLoader, type BlobReader, type BlobWithActor, type ReplayInput } from './replay.ts'
+import type { BlobReader, BlobWithActor, ReplayInput } from './replay.ts'
+import { type RecordUse, ReplayRecords } from './replay-records.ts'
 
 interface ReplayedChange {
   readonly change: Change
@@ -24,7 +26,7 @@ export class StandaloneBlobReader<R extends Run> implements BlobReader {
   readonly #input: ReplayInput<R>
   /** The changes that the index includes, by actor. */
   readonly #vector: IndexVector
-  readonly #baseRecordLoader: BaseRecordLoader<R>
+  readonly #records: ReplayRecords<R, ReplayedChange>
   /** The changes covered by the replay so far, by actor. */
   readonly seen: IndexVector = new Map()
   /** The decoded changes of the next blobs, by sequence number. */
@@ -35,27 +37,25 @@ export class StandaloneBlobReader<R extends Run> implements BlobReader {
   constructor(input: ReplayInput<R>, vector: IndexVector) {
     this.#input = input
     this.#vector = vector
-    this.#baseRecordLoader = new BaseRecordLoader(input)
+    this.#records = new ReplayRecords<R, ReplayedChange>(input, recordUseOf)
   }
 
-  async prefetch(written: readonly BlobWithActor[]): Promise<void> {
+  async prefetch(written: readonly BlobWithActor[], bytes: number): Promise<void> {
     this.#prefetched = new Map(
       written.flatMap(({ blob }) => {
         const changes = tryDecode(() => this.#decodeChanges(blob))
         return changes === undefined ? [] : [[blob.seq, changes] as const]
       }),
     )
-    await this.#load([...this.#prefetched.values()].flat())
-  }
-
-  #load(changes: readonly ReplayedChange[]): Promise<void> {
-    return this.#baseRecordLoader.load(changes.map(({ change, range }) => ({ range, id: change.id })))
+    await this.#records.expect([...this.#prefetched.values()].flat(), bytes)
   }
 
   async apply(blob: Blob, actor: number): Promise<number> {
     const changes = this.#prefetched.get(blob.seq) ?? this.#decodeChanges(blob)
-    await this.#load(changes)
-    for (const step of changes) this.#applyChange(step, actor)
+    for (const step of changes) {
+      if (this.#records.needsLoad(step)) await this.#records.load(step)
+      this.#applyChange(step, actor)
+    }
     return changes.length
   }
 
@@ -134,8 +134,14 @@ export class StandaloneBlobReader<R extends Run> implements BlobReader {
     history.keepEarlierRuns(record)
     if (record.definition.recurring) history.runHistory?.successes.forget(record)
     memory.live.delete(record.id)
-    if (!Number.isNaN(record.indexedDue)) memory.tombstones.set(record.id, record)
+    if (Number.isNaN(record.indexedDue)) return
+    record.segment = REPLAYED_SEGMENT
+    memory.addTombstone(record)
   }
+}
+
+function recordUseOf({ range, change }: ReplayedChange): RecordUse {
+  return { range, id: change.id, isDefined: change.definition !== undefined }
 }
 
 /**

@@ -19,12 +19,10 @@ import type { Lack } from '../../model/task/lost-changes.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
 import type { Store } from '../../ports/store.ts'
 import type { RecentResults } from './history/recent-results.ts'
-import { IndexedIdBounds } from './index-bounds.ts'
 import { type Blob, openBlob } from './journal-blob.ts'
-import { corruptBlobKey, journalKey, keysWithPrefix, META_KEY, numberFromKey, taskKey } from './keys.ts'
+import { corruptBlobKey, journalKey, keysWithPrefix, META_KEY, numberFromKey } from './keys.ts'
 import type { Memtable } from './memtable.ts'
 import { actorName, type Identity, readJournalStart } from './meta.ts'
-import { decodeSnapshot } from './record-codec.ts'
 import type { Requests } from './request-log.ts'
 
 export interface ReplayInput<R extends Run> {
@@ -39,6 +37,9 @@ export interface ReplayInput<R extends Run> {
   /** True if the journal has gaps that must not fail the startup. */
   readonly toleratesGaps: boolean
   readonly isInDatabase: boolean
+  /** The memory that the replayed records may use (replay-records.ts). */
+  readonly bytesMax: number
+  readonly writeToIndex: (records: readonly TaskRecord<R>[]) => Promise<void>
   /** The time of this startup, in epoch ms. */
   readonly now: number
 }
@@ -62,8 +63,8 @@ export interface BlobWithActor {
 
 /** Applies journal blobs during replay. */
 export interface BlobReader {
-  /** Loads the records that the next blobs need, in one index read. */
-  prefetch(written: readonly BlobWithActor[]): Promise<void>
+  /** Decodes the next blobs, which have `bytes` in total, so that they can share index reads. */
+  prefetch(written: readonly BlobWithActor[], bytes: number): Promise<void>
   /**
    * Decodes the whole blob, applies it, and returns the number of entries. Throws CorruptBytes before applying
    * anything. `hasGap` means that an earlier blob was skipped.
@@ -102,71 +103,6 @@ export async function replay<R extends Run>(
   return new Replay(input, reader).run()
 }
 
-/**
- * With at least this many records to look up in a database, replay first reads each range's highest stored ID. That
- * avoids most lookups, because most tasks in the journal are too new to be in the index.
- */
-const ID_BOUNDS_THRESHOLD = 500
-
-/** Loads from the index the records that replayed changes apply to. */
-export class BaseRecordLoader<R extends Run> {
-  readonly #input: ReplayInput<R>
-  /** Keys that the index does not have. */
-  readonly #absentKeys = new Set<string>()
-  /**
-   * The highest generated ID in each range of the index. It stays valid, because replay adds no record to the index.
-   */
-  #idBounds: IndexedIdBounds | undefined
-
-  constructor(input: ReplayInput<R>) {
-    this.#input = input
-  }
-
-  /** Loads the records that exist in the index into memory. */
-  async load(places: ReadonlyArray<{ readonly range: number; readonly id: string }>): Promise<void> {
-    const { store, memory, identity, isInDatabase } = this.#input
-    if (isInDatabase && this.#idBounds === undefined && places.length >= ID_BOUNDS_THRESHOLD) {
-      this.#idBounds = new IndexedIdBounds()
-      await this.#idBounds.readExactBounds(store, identity.meta.ranges)
-    }
-    const wanted = new Map<string, { readonly range: number; readonly id: string }>()
-    for (const { range, id } of places) {
-      if (this.#idBounds?.isNewerThanIndex(range, id) === true) continue
-      // Tasks created in this journal are looked up too, because an interrupted flush may have written them.
-      if (memory.find(range, id) !== undefined || memory.tombstoneOf(range, id) !== undefined) continue
-      const key = `${range} ${id}`
-      if (!this.#absentKeys.has(key)) wanted.set(key, { range, id })
-    }
-    if (wanted.size === 0) return
-    const values = await store.getMany([...wanted.values()].map(({ range, id }) => taskKey(range, id)))
-    for (const [i, [key, { range, id }]] of [...wanted].entries()) {
-      const value = values[i]
-      const record = value === undefined ? undefined : this.#decode(id, range, value)
-      if (record === undefined) this.#absentKeys.add(key)
-      else memory.put(record, true)
-    }
-  }
-
-  /** Decodes an index record. It never throws CorruptBytes, which the caller would attribute to the journal blob. */
-  #decode(id: string, range: number, value: Uint8Array): TaskRecord<R> | undefined {
-    const { makeRun, memory, repair, isInDatabase } = this.#input
-    try {
-      const record = decodeSnapshot<R>(value, range, makeRun)
-      record.outbox = memory.isOutbox(range, id)
-      record.indexedDue = memory.dueOf(record)
-      return record
-    } catch (cause) {
-      if (!(cause instanceof CorruptBytes)) throw cause
-      if (repair) return undefined
-      throw new CarillonError(
-        'STORE_CORRUPT',
-        `The stored data of task "${id}" is corrupt (${cause.message}). ${recoveryAdvice(isInDatabase)}`,
-        { cause },
-      )
-    }
-  }
-}
-
 class Replay<R extends Run> {
   readonly #input: ReplayInput<R>
   readonly #reader: BlobReader
@@ -194,6 +130,7 @@ class Replay<R extends Run> {
         if (page.length === 0) break
         await this.#reader.prefetch(
           page.flatMap(([key, bytes]) => tryDecode(() => this.#open(numberFromKey(key), bytes)) ?? []),
+          page.reduce((sum, [, { length }]) => sum + length, 0),
         )
         for (const [key, bytes] of page) {
           if (broken !== undefined)
@@ -310,7 +247,7 @@ function hasValidChecksum(bytes: Uint8Array): boolean {
   }
 }
 
-function recoveryAdvice(isInDatabase: boolean): string {
+export function recoveryAdvice(isInDatabase: boolean): string {
   const what = isInDatabase
     ? 'the schema carillon, or the keys that begin with {carillon:, from a database backup'
     : 'the data directory from a backup'

@@ -11,7 +11,6 @@ import { ChangeApplier } from './change-applier.ts'
 import { coverEarlyBoots } from './early-boots.ts'
 import { type JournalSegment, REPLAYED_SEGMENT } from './journal.ts'
 import { INDEX_VECTOR_KEY, keysWithPrefix, numberFromKey, REQUESTS_KEY } from './keys.ts'
-import type { UnflushedRecords } from './memtable.ts'
 import type { MeshRequestLog } from './mesh-request-log.ts'
 import { decodeVector, encodeVector, type IndexVector } from './meta.ts'
 import {
@@ -28,6 +27,7 @@ import { type ReplayInput, type ReplayResult, replay } from './replay.ts'
 import { MeshBlobReader } from './replay-mesh.ts'
 import { StandaloneBlobReader } from './replay-standalone.ts'
 import type { RequestLog } from './request-log.ts'
+import type { UnflushedRecords } from './unflushed-records.ts'
 
 export interface RestartData {
   replay<R extends Run>(input: ReplayInput<R>, unflushed: UnflushedRecords<R>): Promise<ReplayResult>
@@ -131,8 +131,12 @@ export class MeshRestartData implements RestartData {
   }
 
   snapshots(read: () => Iterable<readonly [number, RangeState]>): () => StateChanges {
-    const snapshots = new StateSnapshots(this.#replayedStates, read)
-    return () => snapshots.take()
+    let snapshots: StateSnapshots | undefined
+    return () => {
+      // The journal is created before the states are replayed.
+      snapshots ??= new StateSnapshots(this.#replayedStates, read)
+      return snapshots.take()
+    }
   }
 
   segmentOps(segment: JournalSegment, now: number): StoreOp[] {

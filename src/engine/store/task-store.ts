@@ -48,7 +48,7 @@ import {
 import type { JournalOptions } from './journal.ts'
 import { type AfterSync, Journal, REPLAYED_SEGMENT } from './journal.ts'
 import { type ChangeSink, type LocalChanges, MeshChanges, StandaloneChanges } from './local-changes.ts'
-import { Memtable, type Tombstone, UnflushedRecords } from './memtable.ts'
+import { Memtable, type Tombstone } from './memtable.ts'
 import type { MeshRecordsHost } from './mesh-records.ts'
 import { MeshRecords } from './mesh-records.ts'
 import { MeshRequestLog } from './mesh-request-log.ts'
@@ -58,6 +58,7 @@ import { RequestLog, type Requests } from './request-log.ts'
 import { MeshRestartData, type RestartData, StandaloneRestartData } from './restart-data.ts'
 import { ApiReadTimeouts, RetryingStore, type SharedStore } from './retrying-store.ts'
 import { Snapshots } from './snapshots.ts'
+import { UnflushedRecords } from './unflushed-records.ts'
 import { UnjournaledRequests } from './unjournaled-requests.ts'
 
 export interface TaskStoreOptions {
@@ -75,6 +76,10 @@ export interface TaskStoreOptions {
    * memory.
    */
   readonly segmentsWaitingMax: number
+  /** A segment is closed when the records that wait for its flush use this much memory. */
+  readonly segmentMemoryMax: number
+  /** The memory for records during replay. With less, a large replay writes to the index more often. */
+  readonly replayBytesMax: number
   /** If true, startup skips corrupt journal blobs and takes a new store ID. */
   readonly repair: boolean
   /** True if the backend is a database server, which may have lost journal blobs. */
@@ -221,22 +226,24 @@ export class TaskStore<R extends Run> {
     await history.runHistory?.open(identity.actor.startId, this.#host.node ?? identity.meta.store)
     if (history.runHistory !== undefined) history.runHistory.nodesByStartId.actors = identity.startIds
     await this.#reader.loadRecentResults()
-    const now = clock.now()
-    const input = {
-      ...{ store, identity, memory, requests, history, makeRun, now },
-      ...{ repair, toleratesGaps: toleratesGaps, isInDatabase },
-    }
-    const replayed = await this.#restartData.replay(input, this.#unflushed)
     this.#journal = new Journal({ store: this.#retryingStore, clock }, this.options.journal, this.#host, {
       actor: identity.actor,
-      seq: replayed.nextSeq,
+      seq: identity.meta.journalFrom,
       ranges: identity.meta.ranges,
       states: this.#restartData.snapshots(() => this.#host.rangeStates?.() ?? []),
     })
+    this.#prepareFlushes(identity)
+    const now = clock.now()
+    const input = {
+      ...{ store, identity, memory, requests, history, makeRun, now },
+      ...{ repair, toleratesGaps, isInDatabase, bytesMax: this.options.replayBytesMax },
+      writeToIndex: (records: readonly TaskRecord<R>[]) => this.#flusher.writeReplayed(records),
+    }
+    const replayed = await this.#restartData.replay(input, this.#unflushed)
     // In a database, a write for each copied range would delay the next commit by as many round trips.
     if (isInDatabase && this.historyTransfer !== undefined)
       this.historyTransfer.saveBeforeCommit = save => this.#journal.beforeCommit(save)
-    this.#markReplayedUnflushed()
+    for (const record of memory.records()) this.#unflushed.add(record, REPLAYED_SEGMENT)
     if (replayed.nextSeq > replayed.firstSeq) {
       const states = this.#restartData.adoptedStates
       this.#journal.addReplayedSegment({ ...replayed, lastSeq: replayed.nextSeq - 1, states })
@@ -272,20 +279,6 @@ export class TaskStore<R extends Run> {
     }
   }
 
-  /** Marks all replayed records as unflushed. */
-  #markReplayedUnflushed(): void {
-    const { live, tombstones } = this.#memory
-    for (const record of live.values()) this.#unflushed.add(record, REPLAYED_SEGMENT)
-    for (const [, records] of this.#memory.ranges()) {
-      for (const record of [...records.outbox.values(), ...records.ended.values()])
-        this.#unflushed.add(record, REPLAYED_SEGMENT)
-    }
-    for (const record of tombstones.values()) {
-      record.gone = true
-      record.segment = REPLAYED_SEGMENT
-    }
-  }
-
   /** Creates the components that writes need. */
   #prepareWrites(identity: Identity): void {
     const journal = this.#journal
@@ -300,6 +293,11 @@ export class TaskStore<R extends Run> {
         release: record => this.release(record),
       })
     } else this.#changes = new StandaloneChanges(journal, identity)
+  }
+
+  #prepareFlushes(identity: Identity): void {
+    const journal = this.#journal
+    const memory = this.#memory
     this.#snapshots = new Snapshots<R>({
       index: this.#retryingStore,
       memory,
@@ -313,7 +311,7 @@ export class TaskStore<R extends Run> {
       unflushed: this.#unflushed,
       memory,
       history: this.history,
-      meta: this.#mesh === undefined ? identity.meta : { ...identity.meta, mesh: true },
+      meta: memory.replicated ? { ...identity.meta, mesh: true } : identity.meta,
       clearing: this.#rangeDeletions,
       newest: this.#idBounds,
       nextDue: this.nextDue,
@@ -325,6 +323,10 @@ export class TaskStore<R extends Run> {
       failed: error => this.#host.failed(error),
       done: () => this.#host.requestTurnEnd(),
     })
+  }
+
+  get #hasReplayed(): boolean {
+    return this.#changes !== undefined
   }
 
   get identity(): Identity {
@@ -361,6 +363,17 @@ export class TaskStore<R extends Run> {
   /** True while flushing lags behind the journal. Calls that create tasks must wait then. */
   get isBehind(): boolean {
     return this.#journal.segmentsWaiting > this.options.segmentsWaitingMax
+  }
+
+  /** True if the unflushed records exceed their memory although callers are waiting. All other work must wait too. */
+  get isOverloaded(): boolean {
+    const { segmentsWaitingMax, segmentMemoryMax } = this.options
+    return this.isBehind && this.#unflushed.bytes > (segmentsWaitingMax + 1) * segmentMemoryMax
+  }
+
+  /** While the store is overloaded, resolves after the current flush. Wait for this before loading more tasks to run. */
+  memoryFreed(): Promise<void> | undefined {
+    return this.isOverloaded ? this.#flusher.idle() : undefined
   }
 
   rangeOf(id: string, known?: number): number {
@@ -513,7 +526,7 @@ export class TaskStore<R extends Run> {
 
   /** Loads the records for a page of due-time index keys into memory. */
   loadDue(keys: readonly Uint8Array[]): Promise<DueEntry<R>[]> {
-    return this.#reader.loadDue(keys)
+    return this.memoryFreed()?.then(() => this.#reader.loadDue(keys)) ?? this.#reader.loadDue(keys)
   }
 
   /**
@@ -678,8 +691,14 @@ export class TaskStore<R extends Run> {
 
   /** Called at the end of a turn. Commits the new changes, and starts an index flush if one is due. */
   flush(): void {
+    if (this.#segmentMemory >= this.options.segmentMemoryMax) this.#journal.markFull()
     this.#journal.flush()
     this.#flusher.start()
+  }
+
+  get #segmentMemory(): number {
+    const { segment } = this.#journal
+    return this.#unflushed.bytesOf(segment) + this.#memory.tombstoneBytesOf(segment)
   }
 
   /** Stops retrying blocked writes, in preparation for shutdown. */
@@ -689,7 +708,7 @@ export class TaskStore<R extends Run> {
 
   /** Syncs pending changes and closes the store. */
   async stop(): Promise<void> {
-    if (this.#journal !== undefined) {
+    if (this.#hasReplayed) {
       if (this.#retryingStore.writesBlockedBy === undefined)
         await this.#journal.drain().catch(() => undefined)
       if (this.#retryingStore.writesBlockedBy === undefined)
@@ -747,6 +766,7 @@ export class TaskStore<R extends Run> {
 
   /** A record that stays in memory must not keep the payloads of the other tasks in its frame alive. */
   #onFlushed(record: TaskRecord<R>): void {
+    if (!this.#hasReplayed) return
     if (!record.gone) this.release(record)
     if (this.#memory.find(record.range, record.id) !== record) return
     record.definition.releaseFrame()

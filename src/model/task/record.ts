@@ -139,12 +139,14 @@ export class TaskRecord<R extends Run = Run> {
 
   // The remaining fields are local bookkeeping. They are neither stored nor replicated.
 
-  /** The oldest journal segment with a change that is not yet flushed to the index, or 0 (engine/store/memtable.ts). */
+  /** The oldest journal segment with a change that is not yet flushed to the index, or 0 (engine/store/unflushed-records.ts). */
   segment = 0
   /** The journal segment in which this process created the task, or 0 if the record was loaded or replicated. */
   createdSegment = 0
   unflushedPrev: TaskRecord<R> | undefined = undefined
   unflushedNext: TaskRecord<R> | undefined = undefined
+  /** The memory with which the record counts towards its segment, or 0 if the record is not unflushed. */
+  unflushedBytes = 0
   /** In a mesh, the record's index in its range's list of live or ended records (engine/store/memtable.ts). */
   slot = -1
   /** Set while the record is in the memtable's list of ended records. */

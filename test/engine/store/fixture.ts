@@ -37,6 +37,8 @@ export const OPTIONS: TaskStoreOptions = {
   requestWindowMs: 1e9,
   fullRetryMs: 1000,
   segmentsWaitingMax: 2,
+  segmentMemoryMax: 32 * 1024 * 1024,
+  replayBytesMax: 64 * 1024 * 1024,
   repair: false,
   isInDatabase: false,
   replicated: false,

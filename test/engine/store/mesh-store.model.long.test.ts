@@ -97,34 +97,37 @@ async function carryOut(world: MeshWorld, one: Command): Promise<void> {
 }
 
 describe('a replicated store that crashes', () => {
-  test('recovers a prefix of any operation sequence, including everything synced', async () => {
-    const seen = noCounts()
-    await fc.assert(
-      fc.asyncProperty(
-        fc.array(command, { minLength: 40, maxLength: 200 }),
-        fc.nat(),
-        async (commands, seed) => {
-          const options = { ranges: RANGES, replicated: true, endedKeepMs: 1e9, requestWindowMs: 1e14 }
-          const bed = new StoreFixture({ ...OPTIONS, ...options }, seed)
-          await bed.open()
-          const world = new MeshWorld(bed)
-          await world.openPeer()
-          world.begin()
-          for (const one of commands) await carryOut(world, one)
-          await bed.settle()
-          await world.check()
-          bed.crash()
-          await bed.open()
-          await world.restarted()
-          await world.checkSettled()
-          await world.check()
-          expect(bed.failures).toEqual([])
-          for (const key of Object.keys(seen) as Array<keyof typeof seen>) seen[key] += world.counts[key]
-        },
-      ),
-      { seed: 20_251_128, numRuns: 500 },
-    )
-    // Check that every situation was exercised.
-    expect(Math.min(...Object.values(seen))).toBeGreaterThan(50)
-  })
+  test.each([OPTIONS.replayBytesMax, 0])(
+    'recovers a prefix of any operation sequence, including everything synced, with %i bytes for replay',
+    async replayBytesMax => {
+      const seen = noCounts()
+      await fc.assert(
+        fc.asyncProperty(
+          fc.array(command, { minLength: 40, maxLength: 200 }),
+          fc.nat(),
+          async (commands, seed) => {
+            const options = { ranges: RANGES, replicated: true, endedKeepMs: 1e9, requestWindowMs: 1e14 }
+            const bed = new StoreFixture({ ...OPTIONS, ...options, replayBytesMax }, seed)
+            await bed.open()
+            const world = new MeshWorld(bed)
+            await world.openPeer()
+            world.begin()
+            for (const one of commands) await carryOut(world, one)
+            await bed.settle()
+            await world.check()
+            bed.crash()
+            await bed.open()
+            await world.restarted()
+            await world.checkSettled()
+            await world.check()
+            expect(bed.failures).toEqual([])
+            for (const key of Object.keys(seen) as Array<keyof typeof seen>) seen[key] += world.counts[key]
+          },
+        ),
+        { seed: 20_251_128, numRuns: 500 },
+      )
+      // Check that every situation was exercised.
+      expect(Math.min(...Object.values(seen))).toBeGreaterThan(50)
+    },
+  )
 })

@@ -8,7 +8,7 @@ import { describe, expect, test } from 'vitest'
 import { SimulatedNode } from '../../../sim/node.ts'
 import type { TaskRecord } from '../../../src/model/task/record.ts'
 import { StoreChecker } from './checker.ts'
-import { StoreFixture } from './fixture.ts'
+import { OPTIONS, StoreFixture } from './fixture.ts'
 
 const IDS = ['a', 'b', 'c', 'd', 'e', 'f']
 
@@ -116,29 +116,32 @@ function act(bed: StoreFixture, judge: StoreChecker, type: string, record: TaskR
 }
 
 describe('a task store that crashes', () => {
-  test('recovers a prefix of any operation sequence, including everything acknowledged', async () => {
-    const seen = { cut: 0, lost: 0, spilled: 0, restarts: 0, ended: 0 }
-    await fc.assert(
-      fc.asyncProperty(
-        fc.array(command, { minLength: 20, maxLength: 90 }),
-        fc.nat(),
-        async (commands, seed) => {
-          const bed = new StoreFixture({}, seed)
-          await bed.open()
-          const judge = new StoreChecker(bed, IDS)
-          for (const one of commands) await carryOut(bed, judge, one)
-          await bed.settle()
-          await judge.check()
-          bed.crash()
-          await bed.open()
-          await judge.restarted()
-          expect(bed.failures).toEqual([])
-          for (const key of Object.keys(seen) as Array<keyof typeof seen>) seen[key] += judge.counts[key]
-        },
-      ),
-      { seed: 20_251_124, numRuns: 1000 },
-    )
-    // Check that every situation was exercised.
-    expect(Math.min(...Object.values(seen))).toBeGreaterThan(10)
-  })
+  test.each([OPTIONS.replayBytesMax, 0])(
+    'recovers a prefix of any operation sequence, including everything acknowledged, with %i bytes for replay',
+    async replayBytesMax => {
+      const seen = { cut: 0, lost: 0, spilled: 0, restarts: 0, ended: 0 }
+      await fc.assert(
+        fc.asyncProperty(
+          fc.array(command, { minLength: 20, maxLength: 90 }),
+          fc.nat(),
+          async (commands, seed) => {
+            const bed = new StoreFixture({ replayBytesMax }, seed)
+            await bed.open()
+            const judge = new StoreChecker(bed, IDS)
+            for (const one of commands) await carryOut(bed, judge, one)
+            await bed.settle()
+            await judge.check()
+            bed.crash()
+            await bed.open()
+            await judge.restarted()
+            expect(bed.failures).toEqual([])
+            for (const key of Object.keys(seen) as Array<keyof typeof seen>) seen[key] += judge.counts[key]
+          },
+        ),
+        { seed: 20_251_124, numRuns: 1000 },
+      )
+      // Check that every situation was exercised.
+      expect(Math.min(...Object.values(seen))).toBeGreaterThan(10)
+    },
+  )
 })

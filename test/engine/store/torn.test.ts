@@ -104,6 +104,7 @@ describe('a corrupt journal', () => {
     const input = {
       ...{ store, identity, memory, requests, history, makeRun: make, repair, now: 0 },
       ...{ toleratesGaps: false, isInDatabase: false },
+      ...{ bytesMax: Number.POSITIVE_INFINITY, writeToIndex: async () => undefined },
     }
     return { ...(await replay(input, new StandaloneBlobReader(input, new Map()))), records: memory.live }
   }

@@ -1,0 +1,102 @@
+/** Small changes to large records must not fill the memory, either at runtime or during replay. */
+
+import { describe, expect, test } from 'vitest'
+import { type Run, TaskRecord } from '../../../src/model/task/record.ts'
+import { Crashed, definition, OPTIONS, StoreFixture } from './fixture.ts'
+
+const PAYLOAD_BYTES = 10_000
+const IDS = Array.from({ length: 40 }, (_, n) => `t${n}`)
+const FIVE_RECORDS = 5 * PAYLOAD_BYTES
+
+/** Opens a store whose index has all tasks, and whose journal is empty. */
+async function withBacklog(replicated: boolean): Promise<StoreFixture> {
+  const bed = new StoreFixture({ replicated, journal: { ...OPTIONS.journal, segmentChangesMax: 1000 } })
+  await bed.open({ replicated: false })
+  const payload = JSON.stringify('x'.repeat(PAYLOAD_BYTES))
+  for (const [n, id] of IDS.entries())
+    bed.tasks.created(new TaskRecord<Run>(id, bed.tasks.rangeOf(id), 1, true, definition(id, { n, payload })))
+  bed.tasks.journal.closeSegment()
+  await bed.settle()
+  await bed.close()
+  return bed
+}
+
+async function change(bed: StoreFixture, ids: readonly string[], dropped = false): Promise<void> {
+  bed.holds = () => true
+  for (const record of (await bed.run(bed.tasks.load(ids))) as TaskRecord[]) {
+    record.fired = 7
+    bed.tasks.updated(record, { times: true, dropped })
+  }
+  bed.holds = () => false
+  await bed.settle()
+}
+
+/** Leaves a journal that changes every task in one commit, and then drops every second task. */
+async function withLargeJournal(replicated: boolean): Promise<StoreFixture> {
+  const bed = await withBacklog(replicated)
+  await bed.open()
+  await change(bed, IDS)
+  await change(
+    bed,
+    IDS.filter((_, n) => n % 2 === 0),
+    true,
+  )
+  bed.crash()
+  return bed
+}
+
+async function expectRecovered(bed: StoreFixture): Promise<void> {
+  await bed.settle()
+  const records = await bed.run(bed.tasks.load(IDS))
+  expect(records.map(record => record?.fired)).toEqual(IDS.map((_, n) => (n % 2 === 0 ? undefined : 7)))
+  expect(bed.failures).toEqual([])
+}
+
+describe.each([false, true])('a store with replicated: %s', replicated => {
+  test('flushes a segment whose records reach the memory limit', async () => {
+    const bed = await withBacklog(replicated)
+    await bed.open({ segmentMemoryMax: FIVE_RECORDS })
+    for (const id of IDS) {
+      await change(bed, [id])
+      expect(bed.tasks.size).toBeLessThanOrEqual(5)
+    }
+  })
+
+  test('replays a journal whose records exceed the memory limit', async () => {
+    const bed = await withLargeJournal(replicated)
+    const sizes: number[] = []
+    bed.onWrite = (_, __, ops) => {
+      if (ops.some(op => op.type === 'put' && op.value.length > PAYLOAD_BYTES)) sizes.push(bed.tasks.size)
+    }
+    await bed.open({ replayBytesMax: FIVE_RECORDS })
+    expect(Math.max(...sizes, bed.tasks.size)).toBeLessThanOrEqual(5)
+    await expectRecovered(bed)
+  })
+
+  test.each([false, true])(
+    'loses nothing if that replay crashes at any write (power cut: %s)',
+    async powerCut => {
+      let crashes = 0
+      for (; ; crashes++) {
+        const bed = await withLargeJournal(replicated)
+        let writes = 0
+        bed.onWrite = () => {
+          if (writes++ === crashes) queueMicrotask(() => bed.crash({ powerCut }))
+        }
+        const outcome = await bed.open({ replayBytesMax: FIVE_RECORDS }).catch((error: unknown) => error)
+        if (!(outcome instanceof Error)) break
+        expect(outcome).toBeInstanceOf(Crashed)
+        await bed.open({ replayBytesMax: FIVE_RECORDS })
+        await expectRecovered(bed)
+      }
+      expect(crashes).toBeGreaterThan(8)
+    },
+  )
+})
+
+test('the journal does not grow with the number of large tasks that were dropped', async () => {
+  const bed = await withBacklog(false)
+  await bed.open({ segmentMemoryMax: PAYLOAD_BYTES })
+  for (const id of IDS) await change(bed, [id], true)
+  expect((await bed.dump('j')).length).toBeLessThan(8)
+})
