@@ -107,6 +107,7 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
     repair: options.repair ?? false,
     maxMemory,
     past: parseRetention(options),
+    deadMax: typeof options.keep === 'object' ? options.keep.deadLetters : undefined,
     mesh,
     monitor,
     commands: options.commands,

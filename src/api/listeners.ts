@@ -19,6 +19,7 @@ export const NODE_EVENTS: Readonly<Record<keyof NodeEvents, true>> = {
   drained: true,
   refused: true,
   'store-full': true,
+  'dead-letters-discarded': true,
   started: true,
   stopped: true,
 }

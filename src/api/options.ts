@@ -289,6 +289,12 @@ export interface KeepRunsOptions {
    * @default 1024
    */
   readonly payloadBytes?: number | undefined
+  /**
+   * The maximum number of permanently failed tasks on this node, for all handlers together. Beyond it, the oldest are
+   * discarded, and a log line and an alert report how many.
+   * @default No limit. Each dead letter stays for 30 days.
+   */
+  readonly deadLetters?: number | undefined
 }
 
 /** Settings for a mesh, which is a cluster of nodes that share and replicate tasks. */
@@ -462,6 +468,7 @@ const RETENTION_FIELD_SCHEMAS = {
   runs: integer(0, 1_000_000),
   bytes: integer(1_000_000, 1_000_000_000_000),
   payloadBytes: integer(0, 4096),
+  deadLetters: integer(0, 1_000_000_000),
 } satisfies Fields<KeepRunsOptions>
 
 const MESH_FIELD_SCHEMAS = {
@@ -510,7 +517,7 @@ export const NODE_SCHEMA = object(
     }),
     keep: Type.Union(
       [DURATION, object(RETENTION_FIELD_SCHEMAS, 'an object')],
-      "a duration like '14d', or { age, failures, runs, bytes, payloadBytes }",
+      "a duration like '14d', or { age, failures, runs, bytes, payloadBytes, deadLetters }",
     ),
     ...WORKER_OPTIONS,
     durability: oneOf(['sync', 'interval']),

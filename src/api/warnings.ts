@@ -3,6 +3,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { hashedSuffixStart, haveSameCaller } from '../lib/id-generator.ts'
 import { nodeNamer, printable } from '../lib/text.ts'
+import { discardedText } from '../model/task/discarded.ts'
 import { heldAdvice } from '../model/task/held.ts'
 import { MissingReplicaMonitor } from '../model/task/missing-replicas.ts'
 import type { StatusView, TaskView } from '../model/task/views.ts'
@@ -57,6 +58,7 @@ export class Warnings {
       log(
         `Run ${truncateForLog(event.run)} of ${truncateForLog(event.name)} is blocked ${printable(event.text)}. To continue, ${heldAdvice(truncateForLog(event.run))}.`,
       )
+    else if (event.type === 'dead-letters-discarded') log(`${discardedText(event)}.`)
     else if (event.type === 'member') this.#scheduleReplicaCheck()
     else if (event.type === 'store-full')
       log(

@@ -72,7 +72,9 @@ export const DEFAULT_OPTIONS: EngineOptions = {
     history: {
       completedMax: 1000,
       completedMs: 3_600_000,
-      deadMax: 10_000,
+      completedTotalMax: 50_000,
+      deadResultsMax: 10_000,
+      deadMax: Number.POSITIVE_INFINITY,
       deadMs: 30 * 86_400_000,
       perTaskMax: 20,
     },

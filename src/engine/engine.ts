@@ -96,7 +96,7 @@ export class Engine {
   /** Replays the store, joins the mesh, and starts the timers. */
   async start(): Promise<void> {
     const { store, space } = this.storage
-    const { freeze, recordCache, recovery, takeover, dispatcher, lifecycle, clockRewind } = this.execution
+    const { freeze, recordCache, recovery, takeover, dispatcher, clockRewind } = this.execution
     const from = this.clock.monotonic()
     this.#startedAt = this.clock.now()
     const started = await store.start()
@@ -109,7 +109,6 @@ export class Engine {
     // Nothing may be journaled before this point, because peers compare the journal's position at boot.
     await this.#joinMesh(started)
     this.state = 'running'
-    for (const taskId of started.evictedDead) lifecycle.expiry.evictDead(taskId)
     await space.check()
     await recordCache.start()
     clockRewind.check()
@@ -342,7 +341,7 @@ export class Engine {
       tasks: {
         inMemory: store.size - this.requests.services.settings.inMemory - lifecycle.when.marks,
         armed: recordTimers.armed,
-        dead: store.history.deadCount,
+        dead: store.deadLetters.count,
       },
       runs: { queued: queued + recordCache.waiting, running },
       counters: { ...counters, commits: store.journal.commits, late: lateness.countAtLeast(LATE_MS) },

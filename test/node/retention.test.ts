@@ -133,6 +133,7 @@ describe('retention', () => {
       await bed.done(bed.node.schedule({ id, name: 'fails', retry: false }))
       await bed.clock.advanceBy(20)
     }
+    await bed.clock.advanceBy(12_000)
     const dead = await bed.done(listed(bed.node.tasks({ state: 'dead' })))
     expect(dead.map(each => each.id)).toEqual(['b', 'c'])
     await expect(bed.done(bed.node.retry('a'))).rejects.toMatchObject({ code: 'NOT_FOUND' })
@@ -148,7 +149,7 @@ describe('retention', () => {
     }
     bed.crash()
     await bed.start()
-    await bed.clock.advanceBy(50)
+    await bed.clock.advanceBy(12_000)
     const dead = await bed.done(listed(bed.node.tasks({ state: 'dead' })))
     expect(dead.map(each => each.id)).toEqual(['c', 'd'])
     expect(await bed.done(bed.node.task('b'))).toBeNull()

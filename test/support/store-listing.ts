@@ -35,7 +35,6 @@ export async function listStore(dir: string): Promise<StoreListing> {
     makeRun: (_, instant, manual) => new Run(instant, manual),
     holds: () => true,
     evicted: () => undefined,
-    evictedDead: () => undefined,
     full: () => undefined,
     failed,
     requestTurnEnd: () => undefined,

@@ -34,7 +34,6 @@ async function replay(store: Store, clock: SystemClock, replicated: boolean): Pr
       makeRun: (_, instant, manual) => new Run(instant, manual),
       holds: () => true,
       evicted: () => undefined,
-      evictedDead: () => undefined,
       full: () => undefined,
       failed: () => undefined,
       requestTurnEnd: () => undefined,
@@ -44,7 +43,7 @@ async function replay(store: Store, clock: SystemClock, replicated: boolean): Pr
   tasks.journal.stop()
 }
 
-/** Wraps a store to discard writes. This is safe because startup never reads back its own writes. */
+/** Wraps a store to discard writes. This is safe because replay never reads back the writes of startup. */
 function withoutWrites(store: Store): Store {
   const nothing = (): Promise<void> => Promise.resolve()
   return {

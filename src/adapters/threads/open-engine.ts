@@ -49,7 +49,7 @@ export interface OpenedEngine {
 export async function openEngine(
   data: Pick<
     EngineThreadData,
-    'nodeName' | 'store' | 'mesh' | 'durability' | 'repair' | 'past' | 'maxMemory'
+    'nodeName' | 'store' | 'mesh' | 'durability' | 'repair' | 'past' | 'deadMax' | 'maxMemory'
   >,
   open: OpenStore,
   clock: SystemClock,
@@ -137,7 +137,7 @@ function addressOfSlot(field: string, address: string | undefined, slot: number)
 }
 
 function buildEngineOptions(
-  data: Pick<EngineThreadData, 'store' | 'mesh' | 'durability' | 'repair' | 'past' | 'maxMemory'>,
+  data: Pick<EngineThreadData, 'store' | 'mesh' | 'durability' | 'repair' | 'past' | 'deadMax' | 'maxMemory'>,
   { shared }: OpenStore,
   network: OpenedNetwork | undefined,
   diskBytes: number,
@@ -196,6 +196,7 @@ function buildEngineOptions(
         segmentMemoryMax: budget.segmentMemoryMax,
         replayBytesMax: budget.replayBytesMax,
       },
+      history: { ...store.history, deadMax: data.deadMax ?? store.history.deadMax },
       past: { ...RUN_HISTORY_DEFAULTS, ...data.past },
     },
   }

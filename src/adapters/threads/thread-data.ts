@@ -23,6 +23,8 @@ export interface EngineThreadData {
   readonly maxMemory?: number | undefined
   /** Overrides for the run history's retention. */
   readonly past: Partial<RunHistoryOptions>
+  /** The value of `keep.deadLetters`. */
+  readonly deadMax?: number | undefined
   /** Undefined for a standalone node. */
   readonly mesh: MeshSettings | undefined
   /** Undefined if the monitoring server is disabled. */

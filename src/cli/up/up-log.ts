@@ -20,6 +20,7 @@ const LEVELS: Readonly<Partial<Record<string, Level>>> = {
   missed: 'warn',
   'no-worker': 'warn',
   'late-end': 'warn',
+  'dead-letters-discarded': 'warn',
   'clock-jump': 'warn',
   refused: 'warn',
   'port-taken': 'warn',

@@ -3,6 +3,7 @@
 import { TOKEN_CALLER_NAME } from '../../api/contracts/access.ts'
 import { redact, redactField } from '../../lib/redact.ts'
 import { nodeText, printable } from '../../lib/text.ts'
+import { discardedText } from '../../model/task/discarded.ts'
 import type { RunView } from '../../model/task/views.ts'
 import type { EngineEvent } from '../../model/wire/calls.ts'
 import { pluralize } from '../arguments.ts'
@@ -138,6 +139,8 @@ export class UpReport {
         return event.by === TOKEN_CALLER_NAME || this.#options.quiet
           ? undefined
           : `${event.by} called ${event.call}${event.id === null ? '' : ` ${printable(event.id)}`}`
+      case 'dead-letters-discarded':
+        return discardedText(event)
       case 'drained':
         return 'this node has left the mesh'
       case 'refused':

@@ -31,6 +31,7 @@ const REPORTED_EVENTS = [
   'late-end',
   'clock-jump',
   'store-full',
+  'dead-letters-discarded',
   'member',
   'changed',
   'drained',

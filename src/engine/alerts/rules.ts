@@ -5,8 +5,9 @@
  * therefore give it the same key.
  */
 
-import { shortNode } from '../../lib/text.ts'
+import { iso, shortNode } from '../../lib/text.ts'
 import { type Alert, type AlertKind, alertCovers } from '../../model/task/alert.ts'
+import { discardedText } from '../../model/task/discarded.ts'
 import { hangingKeyOf, hangingReason, hangingTitle } from '../../model/task/hanging.ts'
 import { heldAdvice, heldTitle } from '../../model/task/held.ts'
 import { MissingReplicaMonitor, mismatchedRangesText } from '../../model/task/missing-replicas.ts'
@@ -88,6 +89,8 @@ const STALLED_ALERT_DELAY_MS = 60_000
 const MISMATCH_DELAY_MS = 30_000
 /** `dead` incidents are suppressed for this long after a failure, if the alert also reports `failed`. */
 const DEAD_SUPPRESSION_MS = 600_000
+/** How long a discard is still reported after the alert's repeat interval has passed. */
+const DISCARD_REPORT_MS = 600_000
 
 export class AlertRules implements FailureReader {
   readonly #now: () => number
@@ -100,6 +103,8 @@ export class AlertRules implements FailureReader {
   readonly #previousStartDelays = new Map<string, Float64Array>()
   #deadTaskCountBaseline: number | undefined
   #hasReportedDead = false
+  /** The total of discarded dead tasks, with the times of the first and the latest discard. */
+  #discarded: { count: number; limit: number; since: number; at: number } | undefined
   readonly #replicaMonitor = new MissingReplicaMonitor()
   /** Since when this node has been rejecting new tasks. */
   #rejectingSince: number | undefined
@@ -140,6 +145,12 @@ export class AlertRules implements FailureReader {
         task,
         text,
       })
+  }
+
+  deadLettersDiscarded(count: number, limit: number): void {
+    const at = this.#now()
+    const { count: before = 0, since = at } = this.#discarded ?? {}
+    this.#discarded = { count: before + count, limit, since, at }
   }
 
   #problemOf(problems: Map<string, RunProblem>, task: ProblemTask): RunProblem | undefined {
@@ -188,7 +199,9 @@ export class AlertRules implements FailureReader {
     ]
     const wanted = found.filter(({ kind, handler }) => alertCovers(alert, kind, handler))
     if (wanted.some(({ kind }) => kind === 'dead')) this.#hasReportedDead = true
-    return wanted
+    return alertCovers(alert, 'dead', undefined)
+      ? [...wanted, ...this.#discardIncidents(alert, observed)]
+      : wanted
   }
 
   /** Captures the events collected so far, so that `acknowledge` keeps the events that arrive later. */
@@ -282,6 +295,15 @@ export class AlertRules implements FailureReader {
     if (more < dead) return []
     const text = `${more} more tasks have failed permanently (${tasks.dead} dead tasks in total). List them with \`carillon ls --state dead\``
     return [{ kind: 'dead', subject: '', label: '', text }]
+  }
+
+  /** The incident outlasts the alert's repeat interval, so that discards during that interval are reported too. */
+  #discardIncidents({ againMs }: Alert, { node, now, nameOf = shortNode }: NodeObservation): Incident[] {
+    if (this.#discarded === undefined || now - this.#discarded.at > againMs + DISCARD_REPORT_MS) return []
+    const { count, limit, since, at } = this.#discarded
+    const label = nameOf(node)
+    const text = `${label}: since ${iso(since)}, ${discardedText({ count, limit })}`
+    return [{ kind: 'dead', subject: `${node}/discarded`, label, text, since, at }]
   }
 
   #missingReplicas({ status, now, nameOf = shortNode }: NodeObservation): Incident[] {

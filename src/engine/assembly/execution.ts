@@ -23,6 +23,7 @@ import type { Settings } from '../requests/settings.ts'
 import { ClockRewind } from '../runs/clock-rewind.ts'
 import type { EngineContext } from '../runs/context.ts'
 import { Recovery } from '../runs/crash-recovery.ts'
+import { DeadLetterLimit } from '../runs/dead-letter-limit.ts'
 import type { FollowUpScheduler, LifecycleHost } from '../runs/lifecycle/host.ts'
 import { Lifecycle } from '../runs/lifecycle.ts'
 import type { LiveRun } from '../runs/live-run.ts'
@@ -35,6 +36,7 @@ import { RecordTimers } from '../timers/record-timers.ts'
 import type { EngineBase } from './base.ts'
 
 interface ExecutionHost extends EngineBase {
+  readonly state: string
   readonly storage: { housekeep(now: number): void }
   /**
    * The request-handling components. They are created after `Execution`, so do not use them before the engine starts.
@@ -52,6 +54,7 @@ export class Execution implements LifecycleHost {
   readonly calendars: CalendarCache
   readonly lifecycle: Lifecycle
   readonly recordTimers: RecordTimers<LiveRun>
+  readonly deadLetterLimit: DeadLetterLimit
   readonly recordCache: RecordCache
   readonly recovery: Recovery
   readonly limits: Limits
@@ -81,6 +84,11 @@ export class Execution implements LifecycleHost {
     const lifecycle = new Lifecycle(options.lifecycle, { ...context, host: this })
     this.lifecycle = lifecycle
     this.recordTimers = this.#createTimers(context)
+    this.deadLetterLimit = new DeadLetterLimit({
+      ...context,
+      isRunning: () => engine.state === 'running',
+      drop: record => this.lifecycle.expiry.drop(record),
+    })
     this.recordCache = this.#createRecordCache(context)
     this.recovery = this.#createRecovery(context)
     this.limits = this.#createLimits(context)

@@ -48,6 +48,8 @@ export class Storage {
     if (now >= this.#housekeepingAt && now - this.#housekeepingAt < this.#engine.options.housekeepingMs)
       return
     this.#housekeepingAt = now
+    this.store.deadLetters.forgetEvicted()
+    this.#engine.execution.deadLetterLimit.enforce()
     this.store.history.sweep(now)
     this.store.history.runHistory?.sweep(now)
     // A sweep that a shutdown interrupts is repeated after the restart.
@@ -72,7 +74,6 @@ function storeHost(engine: StorageHost, space: DiskSpaceMonitor): TaskStoreHost<
     // Eviction
     holds: record => engine.execution.recordCache.mustStayInMemory(record),
     evicted: record => engine.execution.recordCache.evicted(record),
-    evictedDead: taskId => engine.execution.lifecycle.expiry.evictDead(taskId),
 
     // Replication
     applied: applied => {

@@ -54,6 +54,7 @@ const RUN_EVENT_TYPES: ReadonlySet<RecordedEvent['type']> = new Set([
   'held',
   'late-end',
   'missed',
+  'dead-letters-discarded',
 ])
 
 /** Whether the event concerns a task's runs rather than the node. */

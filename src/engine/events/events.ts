@@ -32,6 +32,8 @@ export interface FailureReader {
   overdue(task: ProblemTask, dueAt: number): void
   /** Called when a task with `when` cannot run because its dependency failed permanently. */
   blockedByDependency(task: string, handler: string, by: string, error: string): void
+  /** Called when `keep.deadLetters` has discarded dead tasks. */
+  deadLettersDiscarded(count: number, limit: number): void
 }
 
 export class Events {

@@ -39,6 +39,15 @@ const RESPONSE_BYTES_MAX = 4 * 1024 * 1024
 /** The number of tasks loaded at a time from a list of IDs. */
 const LOAD_BATCH_SIZE = 100
 
+type IdPages = AsyncIterable<ReadonlyArray<{ readonly id: string }>> | Iterable<readonly RecordKey[]>
+/** Returns the IDs that follow `after`, in order. Without `range`, it covers all ranges. */
+type IdSource = (range: number | undefined, after: string | undefined) => IdPages
+
+interface RecordPage {
+  readonly records: LiveRecord[]
+  readonly end: RecordKey | undefined
+}
+
 export class Queries {
   readonly #store: TaskStore<LiveRun>
   readonly #history: HistoryQueries
@@ -82,7 +91,7 @@ export class Queries {
     let bytes = 0
     let at = after === undefined ? undefined : parseTaskCursor(after)
     const listed = this.#idsInState(filter.state)
-    if (listed !== undefined) return this.#pageFromIds(listed, filter, at, max)
+    if (listed !== undefined) return this.#pageFromIds(listed(undefined, at?.id), filter, max)
     const ended = new EndedTasks(this.#store, filter)
     for (;;) {
       const page = await this.#store.page(at, PAGE_SIZE_MAX)
@@ -114,8 +123,7 @@ export class Queries {
     const from = after === undefined ? undefined : parseTaskCursor(after)
     const covered = new Set([...requested].filter(range => range >= (from?.range ?? 0) && owns(range)))
     const max = Math.min(Math.max(1, limit), PAGE_SIZE_MAX)
-    const ids = this.#idsInState(filter.state)
-    const listed = ids === undefined ? undefined : this.#byRange(ids)
+    const listed = this.#idsInState(filter.state)
     const ended = new EndedTasks(this.#store, filter)
     const tasks: ListedTask[] = []
     const matches = taskPredicate(filter)
@@ -125,11 +133,9 @@ export class Queries {
     for (const range of [...covered].sort((a, b) => a - b)) {
       const here: ListedTask[] = []
       let at: RecordKey | undefined = from?.range === range ? from : undefined
-      for (;;) {
-        const page: { records: LiveRecord[]; end: RecordKey | undefined } =
-          listed === undefined
-            ? await this.#store.page(at, PAGE_SIZE_MAX, range)
-            : await this.#loadPageOfIds(listed.get(range) ?? [], at)
+      const pages =
+        listed === undefined ? this.#scanPages(range, () => at) : this.#loadPages(listed(range, at?.id))
+      for await (const page of pages) {
         const { found, end } = await ended.join(page.records, { after: at, end: page.end, range })
         if (!owns(range)) break
         scanned += found.length
@@ -170,41 +176,34 @@ export class Queries {
       : addLastRuns(tasks)
   }
 
-  /** Returns the IDs of the tasks in a rare state, which avoids a full scan. Returns undefined for other states. */
-  #idsInState(state: TaskFilter['state']): ReadonlySet<string> | undefined {
-    if (state === 'dead') return new Set(this.#store.history.dead())
+  /** Returns a source of the IDs in a state that needs no full scan, or undefined for other states. */
+  #idsInState(state: TaskFilter['state']): IdSource | undefined {
+    if (state === 'dead') return (range, after) => this.#store.deadLetterPages(range, after)
     if (state !== 'running') return undefined
-    const ids = new Set<string>()
     // Running tasks are always in memory.
-    for (const { id, runs } of this.#store.records()) if (runs.some(isRunning)) ids.add(id)
-    return ids
+    const running: RecordKey[] = []
+    for (const { range, id, runs } of this.#store.records())
+      if (runs.some(isRunning)) running.push({ range, id })
+    running.sort((a, b) => (a.id < b.id ? -1 : 1))
+    return (range, after = '') => [
+      running.filter(task => task.range === (range ?? task.range) && task.id > after),
+    ]
   }
 
-  #byRange(ids: ReadonlySet<string>): Map<number, string[]> {
-    const byRange = new Map<number, string[]>()
-    for (const id of ids) {
-      const range = this.#store.rangeOf(id)
-      const known = byRange.get(range)
-      if (known === undefined) byRange.set(range, [id])
-      else known.push(id)
+  /** Yields the page after the caller's current position, until the caller stops. */
+  async *#scanPages(range: number, position: () => RecordKey | undefined): AsyncGenerator<RecordPage> {
+    for (;;) yield await this.#store.page(position(), PAGE_SIZE_MAX, range)
+  }
+
+  async *#loadPages(pages: IdPages): AsyncGenerator<RecordPage> {
+    for await (const page of pages) {
+      for (let from = 0; from < page.length; from += LOAD_BATCH_SIZE) {
+        const ids = page.slice(from, from + LOAD_BATCH_SIZE).map(({ id }) => id)
+        const records = (await this.#store.loadStored(ids)).filter(record => record !== undefined)
+        const id = ids.at(-1) as string
+        yield { records, end: { range: this.#store.rangeOf(id), id } }
+      }
     }
-    for (const ids of byRange.values()) ids.sort()
-    return byRange
-  }
-
-  async #loadPageOfIds(
-    ids: readonly string[],
-    after: RecordKey | undefined,
-  ): Promise<{ records: LiveRecord[]; end: RecordKey | undefined }> {
-    const rest = after === undefined ? ids : ids.filter(id => id > after.id)
-    const page = rest.slice(0, LOAD_BATCH_SIZE)
-    const records = (await this.#store.loadStored(page)).filter(record => record !== undefined)
-    const last = page.at(-1)
-    const end =
-      rest.length > page.length && last !== undefined
-        ? { range: this.#store.rangeOf(last), id: last }
-        : undefined
-    return { records, end }
   }
 
   /**
@@ -300,20 +299,13 @@ export class Queries {
     return run !== undefined && isRunEnd(run.state) ? this.#view(record, run) : undefined
   }
 
-  async #pageFromIds(
-    listed: ReadonlySet<string>,
-    filter: TaskFilter,
-    after: { id: string } | undefined,
-    limit: number,
-  ): Promise<CallResponses['tasks']> {
-    const ids = [...listed].filter(id => after === undefined || id > after.id).sort()
+  async #pageFromIds(listed: IdPages, filter: TaskFilter, limit: number): Promise<CallResponses['tasks']> {
     const tasks: ListedTask[] = []
     const matches = taskPredicate(filter)
     let bytes = 0
     let last: LiveRecord | undefined
-    for (let from = 0; from < ids.length; from += LOAD_BATCH_SIZE) {
-      for (const record of await this.#store.loadStored(ids.slice(from, from + LOAD_BATCH_SIZE))) {
-        if (record === undefined) continue
+    for await (const { records } of this.#loadPages(listed)) {
+      for (const record of records) {
         const view = listedView(this.#store, record, filter.whole === true)
         const isFull = tasks.length >= limit || bytes >= RESPONSE_BYTES_MAX
         if (!isFull && matches(view)) {

@@ -266,6 +266,7 @@ export class ChangeApplier<R extends Run> {
     }
     for (const [key, record] of memory.tombstones) if (record.range === range) memory.tombstones.delete(key)
     history.removeRange(range)
+    memory.observer?.rangeDeleted(range)
     return live
   }
 

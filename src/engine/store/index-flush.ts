@@ -17,6 +17,7 @@ import { ByteWriter } from '../../lib/bytes.ts'
 import { NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
 import type { Dot } from '../../model/task/versions.ts'
 import type { KeyRange, StoreOp } from '../../ports/store.ts'
+import type { DeadLetters } from './dead-letters/dead-letters.ts'
 import type { RecentResults } from './history/recent-results.ts'
 import type { IndexedIdBounds, NextDueBounds } from './index-bounds.ts'
 import type { Journal, JournalSegment } from './journal.ts'
@@ -39,6 +40,7 @@ interface IndexFlusherParts<R extends Run> {
   readonly unflushed: UnflushedRecords<R>
   readonly memory: Memtable<R>
   readonly history: RecentResults
+  readonly deadLetters: DeadLetters<R>
   readonly meta: StoreMeta
   readonly clearing: PendingRangeDeletions
   readonly newest: IndexedIdBounds
@@ -101,9 +103,9 @@ export class IndexFlusher<R extends Run> {
 
   /** Starts a flush if one is due and none is running. */
   start(): void {
-    const { clearing } = this.#parts
+    const { clearing, history } = this.#parts
     if (this.#flushInFlight !== undefined || this.#stopped) return
-    if (!clearing.isDue && this.#nextSegment() === undefined) return
+    if (!clearing.isDue && !history.needsFlush && this.#nextSegment() === undefined) return
     this.#flushInFlight = this.#run()
       .catch((error: unknown) => {
         if (this.#stopped && isTransientStoreError(error)) return
@@ -144,6 +146,7 @@ export class IndexFlusher<R extends Run> {
   /** Flushes a single segment, so that callers of `idle` can run between segments. */
   async #run(): Promise<void> {
     const { unflushed } = this.#parts
+    if (this.#parts.history.needsFlush && !this.#parts.clearing.isDue) await this.#writeHistoryEarly()
     await this.#clearDeletedRanges()
     const segment = this.#nextSegment()
     if (segment === undefined || this.#stopped) return
@@ -194,6 +197,15 @@ export class IndexFlusher<R extends Run> {
     stored()
   }
 
+  /** Frees the memory of finished runs. The size of a segment does not bound it, because an outcome omits the payload. */
+  async #writeHistoryEarly(): Promise<void> {
+    const { store, history } = this.#parts
+    const { ops, stored } = history.takeOps(this.#out, 0)
+    await this.#writeRunHistory()
+    await store.write(ops, false)
+    stored()
+  }
+
   /** Waits for the journal to sync. Unlike API calls, a flush does not time out on a full disk. */
   async #drainJournal(): Promise<void> {
     if (this.#isReplaying) return
@@ -208,7 +220,7 @@ export class IndexFlusher<R extends Run> {
 
   /** Writes a chunk of the records, and returns where the next begins. */
   async #writeChunk(records: readonly TaskRecord<R>[], from: number): Promise<number> {
-    const { store, unflushed, memory, actorOps, onFlushed } = this.#parts
+    const { store, unflushed, memory, deadLetters, actorOps, onFlushed } = this.#parts
     const ops: StoreOp[] = []
     const chunk: TaskRecord<R>[] = []
     let bytes = 0
@@ -222,8 +234,9 @@ export class IndexFlusher<R extends Run> {
     }
     if (chunk.length === 0) return at
     this.#recordsBeingWritten = new Set(chunk)
+    const deadChanges = deadLetters.changesOf(chunk)
     await this.#drainJournal()
-    await store.write([...actorOps(), ...ops], false)
+    await deadLetters.write(deadChanges, deadOps => store.write([...actorOps(), ...ops, ...deadOps], false))
     this.#onBatchWritten(chunk)
     this.#recordsBeingWritten = new Set()
     for (const record of chunk) onFlushed(record)
@@ -269,7 +282,7 @@ export class IndexFlusher<R extends Run> {
    * journal.
    */
   async #writeLastBatch(segment: JournalSegment): Promise<void> {
-    const { store, journal, memory, history, meta } = this.#parts
+    const { store, journal, memory, history, deadLetters, meta } = this.#parts
     const { tombstones } = memory
     const ops: StoreOp[] = []
     const ended: Tombstone[] = []
@@ -290,8 +303,11 @@ export class IndexFlusher<R extends Run> {
     const journalFrom = segment.lastSeq + 1
     ops.push(...this.#parts.segmentOps(segment))
     ops.push({ type: 'put', key: META_KEY, value: encodeMeta({ ...meta, journalFrom }) })
+    const deadChanges = deadLetters.changesOf([], ended)
     await this.#drainJournal()
-    await store.write([...this.#parts.actorOps(), ...ops], true)
+    await deadLetters.write(deadChanges, deadOps =>
+      store.write([...this.#parts.actorOps(), ...ops, ...deadOps], true),
+    )
     this.#onBatchWritten()
     results.stored()
     past?.stored()
@@ -310,7 +326,7 @@ const NO_VALUE = new Uint8Array(0)
 // deletion is synced to the journal, and before any newer record is flushed. Clearing it again after a crash is safe:
 // segments are flushed in order, so all newer records are still in the journal.
 
-const RANGE_KEY_PREFIXES = ['t', 'd', 'e', 'r'] as const
+const RANGE_KEY_PREFIXES = ['t', 'd', 'e', 'f', 'r'] as const
 
 interface Clearable {
   clear(range: KeyRange): Promise<void>
@@ -353,7 +369,7 @@ export class PendingRangeDeletions {
   }
 }
 
-/** Deletes a range's tasks, due times and recent results from the index. */
+/** Deletes a range's tasks, due times, dead letters and recent results from the index. */
 export async function clearRange(store: Clearable, range: number): Promise<void> {
   for (const letter of RANGE_KEY_PREFIXES) await store.clear(keysOfRange(letter, range))
 }

@@ -26,6 +26,7 @@ import {
   taskKey,
 } from './keys.ts'
 import type { Memtable } from './memtable.ts'
+import { pagesOf } from './pages.ts'
 import { decodeSnapshot, headOf } from './record-codec.ts'
 import type { RetryingStore } from './retrying-store.ts'
 
@@ -125,7 +126,7 @@ export class IndexReader<R extends Run> {
   /** Returns a task's retained finished runs, newest first. */
   async endedRuns(id: string, record: TaskRecord<R> | undefined, limit: number): Promise<EndedRun[]> {
     const { history, memory } = this.#parts
-    const { runs, keys } = history.retainedRunsOf(memory.rangeOf(id), id, record?.kept ?? [])
+    const { runs, keys } = history.retainedRunsOf(memory.rangeOf(id), id, record)
     runs.push(...(await this.#readEndedRuns(keys)))
     return runs.sort((a, b) => b.run.instant - a.run.instant).slice(0, limit)
   }
@@ -304,21 +305,10 @@ export class IndexReader<R extends Run> {
 
   /** Loads the recent results from the index at startup. */
   async loadRecentResults(): Promise<void> {
-    const runs: EndedRun[] = []
-    const cursor = this.#parts.store.cursor(keysWithPrefix('r'))
-    try {
-      for (;;) {
-        const page = await cursor.next(1000)
-        if (page.length === 0) break
-        for (const [key, value] of page) {
-          const ended = this.#decodeEnded(key, value)
-          if (ended !== undefined) runs.push(ended)
-        }
-      }
-    } finally {
-      await cursor.close()
-    }
-    this.#parts.history.adopt(runs)
+    const { store, history } = this.#parts
+    for await (const page of pagesOf(store, keysWithPrefix('r')))
+      history.adopt(page.flatMap(([key, value]) => this.#decodeEnded(key, value) ?? []))
+    history.finishAdopting()
   }
 
   #needsIndexRead(range: number, id: string): boolean {

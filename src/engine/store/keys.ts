@@ -3,6 +3,7 @@
  *
  * - `m`: the store ID, the boot number and the start of the journal.
  * - `mr`: present if the next startup must take a new store ID.
+ * - `md`: the number of entries in each partition of the dead letter index.
  * - `me`: whether the latest boot shut down cleanly.
  * - `ms`: the clients that may be running attempts.
  * - `mc`: the ranges whose other replicas have lost tasks (engine/mesh/ranges/retained-ranges.ts).
@@ -23,6 +24,7 @@
  * - `d/<range>/<due>/<id>`: the due-time index. Entries are hints, and the record is authoritative.
  * - `e/<range>/<id>/<instant>`: a task's finished runs, except the last.
  * - `r/<range>/<id>/<instant>`: the last run and the details of a finished task.
+ * - `f/<partition>/<id>`: the dead letter index (dead-letters/entry.ts).
  * - `x/<seq>`: a corrupt journal blob that a repair skipped.
  * - `h...`: the run history (history/history-format.ts).
  * - `u...`: the audit log (audit-store.ts).
@@ -37,10 +39,12 @@ export const TASK_PREFIX = 0x74
 const DUE_PREFIX = 0x64
 const JOURNAL_PREFIX = 0x6a
 const EARLIER_RUN_PREFIX = 0x65
+const DEAD_LETTER_PREFIX = 0x66
 const LAST_RUN_PREFIX = 0x72
 
 export const META_KEY = Uint8Array.of(0x6d)
 export const RENEW_STORE_ID_KEY = Uint8Array.of(0x6d, 0x72)
+export const DEAD_LETTER_COUNTS_KEY = Uint8Array.of(0x6d, 0x64)
 export const SHUTDOWN_MARKER_KEY = Uint8Array.of(0x6d, 0x65)
 export const REGISTRATIONS_KEY = Uint8Array.of(0x6d, 0x73)
 export const FREEZE_KEY = Uint8Array.of(0x6d, 0x66)
@@ -72,7 +76,7 @@ export function rangeStateKeys(): { gte: Uint8Array; lt: Uint8Array } {
 
 /** The key range of one hash range under a prefix letter. */
 export function keysOfRange(
-  letter: 't' | 'd' | 'e' | 'r',
+  letter: 't' | 'd' | 'e' | 'f' | 'r',
   range: number,
 ): { gte: Uint8Array; lt: Uint8Array } {
   const code = letter.charCodeAt(0)
@@ -89,7 +93,7 @@ export function actorKey(index: number): Uint8Array {
 }
 
 /** All keys that begin with this letter. */
-export function keysWithPrefix(letter: 'a' | 'c' | 'd' | 'e' | 'j' | 'q' | 'r' | 't' | 'x'): {
+export function keysWithPrefix(letter: 'a' | 'c' | 'd' | 'e' | 'f' | 'j' | 'q' | 'r' | 't' | 'x'): {
   gte: Uint8Array
   lt: Uint8Array
 } {
@@ -106,6 +110,10 @@ export function numberFromKey(key: Uint8Array): number {
 
 export function taskKey(range: number, id: string): Uint8Array {
   return keyWithTaskId(TASK_PREFIX, range, 3, id)
+}
+
+export function deadLetterKey(partition: number, id: string): Uint8Array {
+  return keyWithTaskId(DEAD_LETTER_PREFIX, partition, 3, id)
 }
 
 export function taskIdOf(key: Uint8Array): string {

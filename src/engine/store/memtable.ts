@@ -76,6 +76,8 @@ export class Memtable<R extends Run> {
   #hashedId = ''
   #hashedRange = 0
   endedBytes = 0
+  /** Is notified of each record that is read from the index, and of each deleted range. */
+  observer: { loaded(record: TaskRecord<R>): void; rangeDeleted(range: number): void } | undefined
 
   constructor(options: MemtableOptions) {
     this.options = options
@@ -169,6 +171,7 @@ export class Memtable<R extends Run> {
    * means that the record was just read from the index.
    */
   put(record: TaskRecord<R>, matchesIndex = false): void {
+    if (matchesIndex) this.observer?.loaded(record)
     if (!this.options.replicated) {
       this.live.set(record.id, record)
       return

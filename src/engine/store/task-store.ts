@@ -27,6 +27,8 @@ import type { Clock } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
 import type { Store, StoreCursor, StoreOp } from '../../ports/store.ts'
 import type { RangeState } from '../../protocols/replication/replica-host.ts'
+import { DeadLetters } from './dead-letters/dead-letters.ts'
+import type { DeadLetter } from './dead-letters/entry.ts'
 import type { ChangeTarget } from './drafts.ts'
 import type { EndedRun } from './history/ended-run.ts'
 import { FinishedGenerations } from './history/finished-generations.ts'
@@ -64,7 +66,10 @@ import { UnjournaledRequests } from './unjournaled-requests.ts'
 export interface TaskStoreOptions {
   readonly ranges: number
   readonly journal: JournalOptions
-  readonly history: RecentResultsOptions
+  readonly history: RecentResultsOptions & {
+    /** The most dead tasks that the store retains, or Infinity (engine/runs/dead-letter-limit.ts). */
+    readonly deadMax: number
+  }
   /** The run history's limits. Undefined disables the run history. */
   readonly past?: RunHistoryOptions | undefined
   /** How long a requestId is remembered, ms. */
@@ -100,8 +105,6 @@ export interface TaskStoreHost<R extends Run> extends MeshRecordsHost<R> {
   readonly node?: string | undefined
   /** True while the record must stay in memory though the index has it. */
   holds(record: TaskRecord<R>): boolean
-  /** Called when a dead task exceeds its retention limit. */
-  evictedDead(taskId: string): void
   /** Called with the error when writes become blocked, and with undefined when they resume. */
   full(why: CarillonError | undefined): void
   /** In a mesh: the present state of every saved range. Called when a journal segment is closed. */
@@ -120,10 +123,6 @@ export interface OpenedStore {
   readonly states: ReadonlyMap<number, RangeState>
   /** In a mesh, the ranges that have records, whether or not they have a saved state. */
   readonly withRecords: ReadonlySet<number>
-  /**
-   * The IDs of dead tasks that exceeded their retention limit during replay. A mesh member drops them after startup.
-   */
-  readonly evictedDead: readonly string[]
 }
 
 interface Ports {
@@ -152,8 +151,6 @@ export class TaskStore<R extends Run> {
   readonly historyTransfer: HistoryTransfer | undefined
   readonly #rangeDeletions = new PendingRangeDeletions()
   readonly #restartData: RestartData
-  /** The dead tasks that were evicted during replay. Undefined after startup. */
-  #evictedDuringReplay: string[] | undefined = []
   readonly #idBounds = new IndexedIdBounds()
   readonly nextDue = new NextDueBounds()
   #memory!: Memtable<R>
@@ -163,6 +160,7 @@ export class TaskStore<R extends Run> {
   #mesh: MeshRecords<R> | undefined
   #reader!: IndexReader<R>
   #flusher!: IndexFlusher<R>
+  #deadLetters!: DeadLetters<R>
   #snapshots!: Snapshots<R>
   /** The number of entries of the actor table that are on disk. */
   #actorsStored = 0
@@ -189,7 +187,7 @@ export class TaskStore<R extends Run> {
       host.full(why)
     })
     const past = options.past && new RunHistoryStore(options.past, ports.clock, this.#retryingStore)
-    this.history = new RecentResults(options.history, taskId => this.#onDeadTaskEvicted(taskId), past)
+    this.history = new RecentResults(options.history, past)
     this.#historyReader = past && new HistoryReader(past, this.#retryingStore)
     const generations = new FinishedGenerations(this.history, ports.clock, options.history.completedMs)
     this.historyTransfer =
@@ -226,6 +224,9 @@ export class TaskStore<R extends Run> {
     await history.runHistory?.open(identity.actor.startId, this.#host.node ?? identity.meta.store)
     if (history.runHistory !== undefined) history.runHistory.nodesByStartId.actors = identity.startIds
     await this.#reader.loadRecentResults()
+    this.#deadLetters = new DeadLetters(this.#retryingStore, memory, identity.meta.boot)
+    memory.observer = this.#deadLetters
+    await this.#deadLetters.open(history.hasDeadResults)
     this.#journal = new Journal({ store: this.#retryingStore, clock }, this.options.journal, this.#host, {
       actor: identity.actor,
       seq: identity.meta.journalFrom,
@@ -265,8 +266,6 @@ export class TaskStore<R extends Run> {
     for (const [range] of memory.ranges()) withRecords.add(range)
     // A range without tasks can still have run history.
     if (replicated) await this.historyTransfer?.open([...withRecords, ...this.#restartData.states.keys()])
-    const evictedDead = this.#evictedDuringReplay ?? []
-    this.#evictedDuringReplay = undefined
     const { changes: replayedChanges, cut, lack } = replayed
     return {
       replayedChanges,
@@ -275,7 +274,6 @@ export class TaskStore<R extends Run> {
       fresh: identity.fresh,
       states: this.#restartData.states,
       withRecords,
-      evictedDead,
     }
   }
 
@@ -312,6 +310,7 @@ export class TaskStore<R extends Run> {
       memory,
       history: this.history,
       meta: memory.replicated ? { ...identity.meta, mesh: true } : identity.meta,
+      deadLetters: this.#deadLetters,
       clearing: this.#rangeDeletions,
       newest: this.#idBounds,
       nextDue: this.nextDue,
@@ -336,6 +335,10 @@ export class TaskStore<R extends Run> {
   /** This node's name in the run history, or undefined if the history is disabled. */
   get node(): string | undefined {
     return this.history.runHistory?.nodesByStartId.node
+  }
+
+  get deadLetters(): DeadLetters<R> {
+    return this.#deadLetters
   }
 
   get snapshots(): Snapshots<R> {
@@ -574,6 +577,21 @@ export class TaskStore<R extends Run> {
     return this.#apiReads.withTimeout(() => this.#reader.page(after, limit, range))
   }
 
+  /** Like `deadLetters.pages`, with the timeout for API calls. */
+  async *deadLetterPages(range?: number, after?: string): AsyncGenerator<readonly DeadLetter[]> {
+    const pages = this.#deadLetters.pages(range, after)
+    try {
+      for (;;) {
+        const { done, value } = await this.#apiReads.withTimeout(() => pages.next())
+        if (done === true) return
+        yield value
+      }
+    } finally {
+      // After a timeout, the read is still pending, and closing would wait for it.
+      pages.return(undefined).catch(() => undefined)
+    }
+  }
+
   /** Scans up to `limit` records that follow `after` in its range. The records in memory may be newer. */
   indexPage(after: RecordKey, limit: number, filter: IndexFilter): Promise<IndexPage<R>> {
     return this.#apiReads.withTimeout(() => this.#reader.indexPage(after, limit, filter))
@@ -791,15 +809,6 @@ export class TaskStore<R extends Run> {
   #finishChange(record: TaskRecord<R>): void {
     this.#changes.end(record)
     this.#unflushed.add(record, this.#journal.segment)
-  }
-
-  /**
-   * Notifies the engine that a dead task has exceeded its retention limit. During replay, the ID is queued instead,
-   * because nothing can be journaled yet.
-   */
-  #onDeadTaskEvicted(taskId: string): void {
-    if (this.#evictedDuringReplay === undefined) this.#host.evictedDead(taskId)
-    else this.#evictedDuringReplay.push(taskId)
   }
 }
 

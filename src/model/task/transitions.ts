@@ -9,6 +9,7 @@
 
 import type { Update } from './change.ts'
 import type { Definition } from './definition.ts'
+import { hasEnded } from './merge.ts'
 import { NEVER, NO_BYTES, type Run, type TaskRecord } from './record.ts'
 import type { Schedule } from './schedule/schedule.ts'
 import { assertTransition, isRunEnd, type RunEnd, type RunState } from './states.ts'
@@ -18,6 +19,13 @@ import { prepareStepsForRetry } from './steps/retry.ts'
 /** Returns true if the task has no open run and no future occurrence. */
 export function isTaskFinished(record: TaskRecord): boolean {
   return record.nextAt === NEVER && !record.hasOpenRun && !(record.paused && record.next !== NEVER)
+}
+
+/** Returns the last run of a task that has failed permanently, or undefined for any other task. */
+export function deadRunOf<R extends Run>(record: TaskRecord<R>): R | undefined {
+  const last = record.runs.at(-1)
+  if (last === undefined || (last.state !== 'failed' && last.state !== 'unknown')) return undefined
+  return record.nextAt !== NEVER || record.hasOpenRun || record.gone || hasEnded(record) ? undefined : last
 }
 
 // --- occurrences

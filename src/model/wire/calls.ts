@@ -635,6 +635,14 @@ export type EngineEvent =
       /** The database's error message, if the node uses a database. */
       readonly why?: string | undefined
     }
+  /** The node discarded its oldest permanently failed tasks, because their number exceeded `keep.deadLetters`. */
+  | {
+      readonly type: 'dead-letters-discarded'
+      /** The number of tasks that were discarded since the previous event. */
+      readonly count: number
+      /** The value of `keep.deadLetters`. */
+      readonly limit: number
+    }
   /** The node's scheduling engine started. `startMs` is the startup time in milliseconds. */
   | {
       readonly type: 'started'

@@ -54,6 +54,21 @@ function look(fields?: object, alert: object = {}): Incident[] {
 
 const task = (id: string, handler: string, recurring = false) => ({ id, handler, recurring })
 
+test('discarded dead letters are reported with their total, even while runs keep failing', () => {
+  rules.deadLettersDiscarded(40, 100)
+  rules.failed(task('a', 'sync'), 1, 'down')
+  expect(look()).toMatchObject([
+    { kind: 'failed' },
+    { kind: 'dead', text: expect.stringContaining(' 40 dead') },
+  ])
+  rules.deadLettersDiscarded(2, 100)
+  now += DEFAULT_ALERT.againMs
+  expect(look()).toMatchObject([{ text: expect.stringContaining('42 dead letters were discarded') }])
+  expect(look({}, { on: ['failed'] })).toEqual([])
+  now += DEFAULT_ALERT.againMs
+  expect(look()).toEqual([])
+})
+
 test('a blocked event loop is sent once, to the alerts that cover its handler', () => {
   const block = {
     kind: 'blocked',

@@ -33,7 +33,15 @@ export const OPTIONS: TaskStoreOptions = {
     idleChangesMin: 1,
     restMs: 0,
   },
-  history: { completedMax: 1000, completedMs: 1e9, deadMax: 1000, deadMs: 1e9, perTaskMax: 3 },
+  history: {
+    completedMax: 1000,
+    completedMs: 1e9,
+    completedTotalMax: 1e6,
+    deadResultsMax: 1000,
+    deadMax: 1000,
+    deadMs: 1e9,
+    perTaskMax: 3,
+  },
   requestWindowMs: 1e9,
   fullRetryMs: 1000,
   segmentsWaitingMax: 2,
@@ -97,7 +105,6 @@ export class StoreFixture {
   evicted: string[] = []
   /** The result of applying the latest remote change or copied record. */
   applied: ApplyResult<Run> | undefined
-  evictedDead: string[] = []
   /** Unreadable deferred changes, as range and sequence number. */
   readonly spoiled: string[] = []
   holds: (record: TaskRecord) => boolean = () => false
@@ -123,7 +130,6 @@ export class StoreFixture {
     this.failures = []
     this.fullness = []
     this.evicted = []
-    this.evictedDead = []
     this.store = new SimulatedStore(disk)
     const store = watched(this.store, (...call) => {
       if (life === this.#life) this.onWrite(...call)
@@ -136,7 +142,6 @@ export class StoreFixture {
         makeRun: (_, instant, manual) => new Run(instant, manual),
         holds: record => this.holds(record),
         evicted: record => void this.evicted.push(record.id),
-        evictedDead: id => void this.evictedDead.push(id),
         full: why => void (life === this.#life && this.fullness.push(why !== undefined)),
         failed: error => void (life === this.#life && this.failures.push(error)),
         requestTurnEnd: () =>
@@ -154,7 +159,6 @@ export class StoreFixture {
     this.tasks = tasks
     await this.run(this.store.open())
     this.started = await this.run(tasks.start())
-    this.evictedDead.push(...this.started.evictedDead)
     if ((options.replicated ?? this.options.replicated) === true) this.#attach(tasks)
     return this.started
   }

@@ -100,7 +100,7 @@ describe('a corrupt journal', () => {
         await store.write([{ type: 'put', key: journalKey(at + 1), value }], { sync: true })
     const memory = new Memtable<Run>({ ranges: 2, replicated: false, endedKeepMs: 1 })
     const requests = new RequestLog(1e9)
-    const history = new RecentResults(OPTIONS.history, () => undefined)
+    const history = new RecentResults(OPTIONS.history)
     const input = {
       ...{ store, identity, memory, requests, history, makeRun: make, repair, now: 0 },
       ...{ toleratesGaps: false, isInDatabase: false },

@@ -1,12 +1,7 @@
 /** Deletes the record of a finished task when its retention period ends. */
 
 import { NEVER } from '../../../model/task/record.ts'
-import {
-  expiryOf,
-  extendRetention,
-  hasReachedMaxOccurrences,
-  isTaskFinished,
-} from '../../../model/task/transitions.ts'
+import { expiryOf, extendRetention } from '../../../model/task/transitions.ts'
 import type { LiveRecord } from '../live-run.ts'
 import type { LifecycleCore } from './core.ts'
 
@@ -47,20 +42,5 @@ export class Expiry {
     if (sweeps.length === 0) write()
     else writer.writeWithFollowUps({ record }, sweeps, write)
     context.host.recordCache.rearm(record)
-  }
-
-  /** Drops a dead task early because the list of dead tasks is full. Only the task's owner does so. */
-  evictDead(taskId: string): void {
-    const { store, ownership, requestTurnEnd, failed } = this.#lifecycle.context
-    store
-      .loadForEngine([taskId])
-      .then(([record]) => {
-        const isDead =
-          record !== undefined && !record.gone && ownership().ownsTask(record) && isTaskFinished(record)
-        if (isDead && !hasReachedMaxOccurrences(record) && record.definition.policy.backfill === undefined)
-          this.drop(record)
-        requestTurnEnd()
-      })
-      .catch(failed)
   }
 }

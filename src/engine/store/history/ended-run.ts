@@ -54,8 +54,8 @@ const EARLIER_RUNS_MAX = 100_000
 export const RETAINED_PAYLOAD_BYTES_MAX = 4096
 
 /** Copies the retained part of a definition, because the original may be a view of a much larger buffer. */
-export function retainedDefinition(definition: Definition): Definition {
-  const bytes = new Uint8Array(retainedBytes(definition))
+export function retainedDefinition(definition: Definition, hasPayload = true): Definition {
+  const bytes = hasPayload ? new Uint8Array(retainedBytes(definition)) : withoutPayload(definition)
   return new Definition(new ByteReader(bytes), bytes.length)
 }
 

@@ -2,10 +2,12 @@
  * Retains recent results, so that `result()`, `runs()` and lists of finished tasks work after a task's record is
  * deleted.
  *
- * Each handler keeps its newest finished tasks with their last runs, limited by count and age. Dead tasks have a
- * separate limit, so that successes cannot evict failures. Each task also keeps a few earlier runs. The task's record
- * lists them, and after its deletion they last as long as the last run. The next flush moves runs from memory to the
- * index, under r/ and e/, and only their keys stay in memory.
+ * Each handler keeps its newest finished tasks with their last runs, limited by count and age. Each task also keeps a
+ * few earlier runs. The task's record lists them, and after its deletion they last as long as the last run. The next
+ * flush moves runs from memory to the index, under r/ and e/, and only their keys stay in memory.
+ *
+ * A dead task keeps its record, so evicting its entry loses nothing. The newest dead tasks still have entries, for
+ * synchronous lookups of their generations, and because earlier releases list dead tasks from those entries.
  *
  * Reusing a task ID discards everything that is retained about the previous task.
  *
@@ -19,6 +21,7 @@ import { ChurnMap, LastLookupCachingMap } from '../../../lib/fast-maps.ts'
 import type { Definition } from '../../../model/task/definition.ts'
 import type { Run, TaskRecord } from '../../../model/task/record.ts'
 import type { RunState, TaskState } from '../../../model/task/states.ts'
+import { deadRunOf } from '../../../model/task/transitions.ts'
 import type { StoreOp } from '../../../ports/store.ts'
 import { endedRunKey } from '../keys.ts'
 import {
@@ -35,8 +38,10 @@ export interface RecentResultsOptions {
   /** The number of finished tasks retained per handler. */
   readonly completedMax: number
   readonly completedMs: number
-  /** The number of dead tasks retained per handler. Evicting an entry also drops the task's record. */
-  readonly deadMax: number
+  /** The number of finished tasks retained for all handlers together. The busiest handlers lose theirs first. */
+  readonly completedTotalMax: number
+  /** The number of dead tasks that have an entry, for all handlers together. */
+  readonly deadResultsMax: number
   readonly deadMs: number
   /** The number of finished runs retained per task, in addition to its last run. */
   readonly perTaskMax: number
@@ -91,7 +96,8 @@ class EndedTaskEntry {
     this.instant = run.instant
     this.endedAt = run.endedAt
     this.state = run.state
-    this.task = task
+    // The record of a dead task has the payload.
+    this.task = task && this.dead ? { ...task, definition: retainedDefinition(task.definition, false) } : task
     this.earlier = earlier === undefined || earlier.length === 0 ? NO_INSTANTS : [...earlier]
     this.run = isInIndex ? undefined : run
     this.isInIndex = isInIndex
@@ -101,12 +107,21 @@ class EndedTaskEntry {
     return isDead(this.state)
   }
 
+  /** The approximate memory that a flush of this entry frees. */
+  get unflushedBytes(): number {
+    const { run, task } = this
+    if (run === undefined) return 0
+    return (
+      UNFLUSHED_OVERHEAD_BYTES + run.body.length + (task ? task.definition.end - task.definition.start : 0)
+    )
+  }
+
   /** Copies the retained data. The engine's run references its record, and through it the payload and its whole frame. */
   releaseRecord(): void {
     const { task, run } = this
     if (this.#isRecordReleased || task === undefined || run === undefined) return
     this.#isRecordReleased = true
-    this.task = { ...task, definition: retainedDefinition(task.definition) }
+    if (!this.dead) this.task = { ...task, definition: retainedDefinition(task.definition) }
     this.run = retainedRun(run)
   }
 }
@@ -146,7 +161,7 @@ interface RetainedRuns {
 export class RecentResults {
   readonly #options: RecentResultsOptions
   readonly #resultsByHandler = new LastLookupCachingMap<string, HandlerResults>()
-  readonly #deadResultsByHandler = new Map<string, HandlerResults>()
+  readonly #deadResults: HandlerResults = { dead: true, entries: new Deque(), gone: 0 }
   readonly #entries = new ChurnMap<string, EndedTaskEntry>()
   /** For each handler, the newest completed tasks, whose entries have not been built yet. */
   readonly #deferredEntries = new LastLookupCachingMap<
@@ -159,19 +174,16 @@ export class RecentResults {
   #keysToDelete: Uint8Array[] = []
   /** An upper bound on the large payloads that the entries still reference. */
   #largePayloadBytes = 0
-  readonly #onDeadTaskEvicted: (taskId: string) => void
+  /** The memory of the unflushed entries when their records were last released. */
+  #unflushedBytes = 0
+  /** The entries that startup has read so far, in key order. */
+  #adopted: EndedTaskEntry[] = []
   readonly runHistory: RunHistoryStore | undefined
   /** The number of added runs that the run history also stored. */
   historyRunCount = 0
 
-  /** `evictedDead` is called when a dead task exceeds the count or age limit. */
-  constructor(
-    options: RecentResultsOptions,
-    evictedDead: (taskId: string) => void,
-    runHistory?: RunHistoryStore,
-  ) {
+  constructor(options: RecentResultsOptions, runHistory?: RunHistoryStore) {
     this.#options = options
-    this.#onDeadTaskEvicted = evictedDead
     this.runHistory = runHistory
   }
 
@@ -240,18 +252,21 @@ export class RecentResults {
     return runOfEntry(entry) ?? { stored: keyOf(entry), life: entry.life, instant: entry.instant }
   }
 
-  /**
-   * Returns all retained runs of a task. `kept` holds the occurrence times that the task's record lists, if it has a
-   * record.
-   */
-  retainedRunsOf(range: number, taskId: string, kept: readonly number[]): RetainedRuns {
+  /** Returns all retained runs of a task. Pass the task's record if it has one. */
+  retainedRunsOf(range: number, taskId: string, record: TaskRecord | undefined): RetainedRuns {
+    const kept = record?.kept ?? NO_INSTANTS
     const runs = [...this.unflushedRunsOf(taskId)]
     const unflushed = new Set(runs.map(({ run }) => run.instant))
     const keys: Uint8Array[] = []
     const entry = this.#byTask.get(taskId)
     for (const instant of new Set([...kept, ...(entry?.earlier ?? NO_INSTANTS)]))
       if (!unflushed.has(instant)) keys.push(endedRunKey(true, range, taskId, instant))
-    if (entry === undefined) return { runs, keys }
+    if (entry === undefined) {
+      const dead = record && deadRunOf(record)
+      if (record !== undefined && dead !== undefined && !kept.includes(dead.instant))
+        runs.push(toLastRun(record, retainedRun(dead)))
+      return { runs, keys }
+    }
     const ended = runOfEntry(entry)
     if (ended === undefined) keys.push(keyOf(entry))
     else runs.push(ended)
@@ -290,23 +305,20 @@ export class RecentResults {
     record.kept = []
   }
 
-  /** Ids of dead tasks, oldest first. */
-  *dead(): Generator<string> {
-    for (const ring of this.#deadResultsByHandler.values())
-      for (const entry of ring.entries) if (!entry.gone) yield entry.taskId
+  get hasDeadResults(): boolean {
+    return sizeOf(this.#deadResults) > 0
   }
 
-  get deadCount(): number {
-    let count = 0
-    for (const _ of this.dead()) count++
-    return count
+  /** True if the recent results or the run history use too much memory to wait for the flush of a segment. */
+  get needsFlush(): boolean {
+    return this.#unflushedBytes + (this.runHistory?.unflushedBytes ?? 0) > UNFLUSHED_BYTES_MAX
   }
 
   /** Evicts expired entries, and releases the records of finished tasks. Call this every second. */
   sweep(now: number): void {
     const waitMs = Math.min(DEFER_ENTRY_MS, this.#options.completedMs)
     this.#buildDeferredEntries(({ endedAt }) => endedAt <= now && now - endedAt < waitMs)
-    for (const ring of [...this.#resultsByHandler.values(), ...this.#deadResultsByHandler.values()]) {
+    for (const ring of [...this.#resultsByHandler.values(), this.#deadResults]) {
       const before = now - (ring.dead ? this.#options.deadMs : this.#options.completedMs)
       for (;;) {
         const entry = ring.entries.peek()
@@ -314,7 +326,29 @@ export class RecentResults {
         this.#evict(ring)
       }
     }
-    for (const entry of this.#unflushedEntries) entry.releaseRecord()
+    for (const [name, ring] of this.#resultsByHandler)
+      if (ring.entries.length === 0) this.#resultsByHandler.delete(name)
+    this.#enforceTotalLimit()
+    this.#releaseRecords()
+  }
+
+  /** Divides `completedTotalMax` equally. A handler that needs less than its share leaves the rest to the others. */
+  #enforceTotalLimit(): void {
+    let left = this.#options.completedTotalMax
+    if (this.#entries.size <= left) return
+    const rings = [...this.#resultsByHandler.values()].sort((a, b) => sizeOf(a) - sizeOf(b))
+    for (const [i, ring] of rings.entries()) {
+      while (sizeOf(ring) > left / (rings.length - i)) this.#evict(ring)
+      left -= sizeOf(ring)
+    }
+  }
+
+  #releaseRecords(): void {
+    this.#unflushedBytes = 0
+    for (const entry of this.#unflushedEntries) {
+      entry.releaseRecord()
+      this.#unflushedBytes += entry.unflushedBytes
+    }
   }
 
   /** Releases the large payloads of finished tasks once they exceed LARGE_PAYLOADS_BYTES_MAX in total. */
@@ -324,7 +358,7 @@ export class RecentResults {
     if (this.#largePayloadBytes <= LARGE_PAYLOADS_BYTES_MAX) return
     this.#largePayloadBytes = end - payloadStart
     this.#buildDeferredEntries()
-    for (const entry of this.#unflushedEntries) entry.releaseRecord()
+    this.#releaseRecords()
   }
 
   /**
@@ -346,6 +380,7 @@ export class RecentResults {
     this.#keysToDelete = []
     const entries = this.#unflushedEntries.filter(entry => !entry.gone && entry.run !== undefined)
     this.#unflushedEntries = []
+    this.#unflushedBytes = 0
     for (const entry of entries) {
       ops.push(toPutOp(out, runOfEntry(entry) as EndedRun))
       entry.isInIndex = true
@@ -370,14 +405,18 @@ export class RecentResults {
     return { ops, stored }
   }
 
-  /** Adds the entries that were read from the index at startup. */
+  /** Adds a page of the runs that startup reads from the index. Only their keys stay in memory. */
   adopt(runs: readonly EndedRun[]): void {
-    this.#buildDeferredEntries()
-    const sorted = runs.toSorted((a, b) => a.run.endedAt - b.run.endedAt)
-    for (const ended of sorted) {
-      this.#push(ended, true)
+    for (const ended of runs) {
+      this.#adopted.push(new EndedTaskEntry(ended, true))
       if (this.runHistory?.isNew === true) this.runHistory.addEnded(ended)
     }
+  }
+
+  /** Call this after the last page. */
+  finishAdopting(): void {
+    for (const entry of this.#adopted.sort((a, b) => a.endedAt - b.endedAt)) this.#push(entry)
+    this.#adopted = []
   }
 
   /** Adds a task's last run to the recent results and the run history. */
@@ -393,18 +432,18 @@ export class RecentResults {
   }
 
   #addEntry(ended: EndedRun): void {
-    const entry = this.#push(ended, false)
+    const entry = new EndedTaskEntry(ended, false)
+    this.#push(entry)
     this.#unflushedEntries.push(entry)
     // Remove evicted entries from the list of pending writes. A busy handler can evict all its entries many times
     // between two flushes.
-    if (this.#unflushedEntries.length > 4 * (this.#options.completedMax + 1000)) {
+    if (this.#unflushedEntries.length > 2 * this.#entries.size + 4000) {
       this.#unflushedEntries = this.#unflushedEntries.filter(each => !each.gone)
     }
   }
 
-  #push(ended: EndedRun, isInIndex: boolean): EndedTaskEntry {
-    const entry = new EndedTaskEntry(ended, isInIndex)
-    const before = this.#entries.get(ended.taskId)
+  #push(entry: EndedTaskEntry): void {
+    const before = this.#entries.get(entry.taskId)
     if (before !== undefined) {
       // The same generation is being added again, so keep its earlier runs.
       if (before.life === entry.life && before.earlier.length > 0) {
@@ -414,20 +453,19 @@ export class RecentResults {
       this.#drop(before)
     }
     const { dead } = entry
-    const ring = this.#resultsOfHandler(ended.name, dead)
+    const ring = this.#resultsOfHandler(entry.name, dead)
     ring.entries.push(entry)
-    this.#entries.set(ended.taskId, entry)
-    while (ring.entries.length - ring.gone > (dead ? this.#options.deadMax : this.#options.completedMax))
+    this.#entries.set(entry.taskId, entry)
+    while (sizeOf(ring) > (dead ? this.#options.deadResultsMax : this.#options.completedMax))
       this.#evict(ring)
-    return entry
   }
 
   #resultsOfHandler(name: string, dead: boolean): HandlerResults {
-    const rings = dead ? this.#deadResultsByHandler : this.#resultsByHandler
-    let ring = rings.get(name)
+    if (dead) return this.#deadResults
+    let ring = this.#resultsByHandler.get(name)
     if (ring === undefined) {
       ring = { dead, entries: new Deque<EndedTaskEntry>(), gone: 0 }
-      rings.set(name, ring)
+      this.#resultsByHandler.set(name, ring)
     }
     return ring
   }
@@ -441,7 +479,6 @@ export class RecentResults {
     }
     entry.gone = true
     this.#forget(entry)
-    if (entry.dead) this.#onDeadTaskEvicted(entry.taskId)
   }
 
   /** Removes an entry lazily. It stays in the queue until it reaches the front or the queue is compacted. */
@@ -516,8 +553,15 @@ export class RecentResults {
  */
 const DEFER_ENTRY_MS = 2000
 const LARGE_PAYLOADS_BYTES_MAX = 8 * 1024 * 1024
+/** A lower limit would rewrite the results of one busy handler with 4 KiB payloads every second. */
+const UNFLUSHED_BYTES_MAX = 8 * 1024 * 1024
+const UNFLUSHED_OVERHEAD_BYTES = 800
 /** A queue is compacted only if it has more removed entries than this. */
 const REMOVED_ENTRIES_MAX = 16
+
+function sizeOf({ entries, gone }: HandlerResults): number {
+  return entries.length - gone
+}
 
 function compactQueue(ring: HandlerResults): void {
   const entries = new Deque<EndedTaskEntry>()

@@ -61,6 +61,7 @@ interface HistoryMeta {
   readonly hasSuccesses?: boolean
 }
 
+const UNFLUSHED_OVERHEAD_BYTES = 500
 const NOTES_WRITE_DELAY_MS = 1000
 /** The maximum number of unjournaled runs in one write. */
 const RUNS_PER_WRITE = 500
@@ -79,6 +80,8 @@ export class RunHistoryStore {
   readonly successes: LastSuccesses
   readonly #retention: Retention
   #unflushed: UnflushedRun[] = []
+  /** The approximate memory of the runs that were added since the last flush began. */
+  unflushedBytes = 0
   /** Incremented whenever `unflushed` changes. */
   version = 0
   #countedSeq = 0
@@ -203,6 +206,7 @@ export class RunHistoryStore {
     const entry = { taskId, name, range, life, firstLife, recurring, run, task, payload, isResultOmitted }
     const value = encodeHistoryRun({ ended: entry, start: this.nodesByStartId.of(run.actor) })
     this.#unflushed.push({ kind, place, value, runsMax: ended.task?.definition.policy.keep?.runs })
+    this.unflushedBytes += UNFLUSHED_OVERHEAD_BYTES + value.length
     this.version++
   }
 
@@ -236,6 +240,7 @@ export class RunHistoryStore {
    */
   takeOps(seq: number): { ops: StoreOp[]; stored: () => void } {
     const taken = [...this.#unflushed]
+    this.unflushedBytes = 0
     const ops: StoreOp[] = []
     for (const run of taken) this.#put(run, ops)
     const successes = this.successes.takeOps()

@@ -6,16 +6,19 @@ import {
 import { RecentResults } from '../../../../src/engine/store/history/recent-results.ts'
 import { CorruptBytes } from '../../../../src/lib/bytes.ts'
 
-const OPTIONS = { completedMax: 10, completedMs: 1000, deadMax: 10, deadMs: 1000, perTaskMax: 1 }
+const OPTIONS = {
+  completedMax: 10,
+  completedMs: 1000,
+  completedTotalMax: 10,
+  deadResultsMax: 10,
+  deadMs: 1000,
+  perTaskMax: 1,
+}
 const ENTRY = { range: 1, id: 'a', life: 7, endedAt: 0 }
 
 test('the latest generation is retained and passed on until it expires', () => {
   let now = 1000
-  const generations = new FinishedGenerations(
-    new RecentResults(OPTIONS, () => undefined),
-    { now: () => now },
-    1000,
-  )
+  const generations = new FinishedGenerations(new RecentResults(OPTIONS), { now: () => now }, 1000)
   generations.merge([
     ENTRY,
     { ...ENTRY, life: 6 },

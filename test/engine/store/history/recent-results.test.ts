@@ -13,22 +13,21 @@ import { definition } from '../fixture.ts'
 const OPTIONS: RecentResultsOptions = {
   completedMax: 3,
   completedMs: 1000,
-  deadMax: 2,
+  completedTotalMax: 5,
+  deadResultsMax: 2,
   deadMs: 5000,
   perTaskMax: 2,
 }
 
 describe('recent results', () => {
   let history: RecentResults
-  let evictedDead: string[]
   /** The simulated index contents, by key. */
   let index: Map<string, Uint8Array>
   const out = new ByteWriter()
 
   beforeEach(() => {
-    evictedDead = []
     index = new Map()
-    history = new RecentResults(OPTIONS, id => evictedDead.push(id))
+    history = new RecentResults(OPTIONS)
   })
 
   function record(id: string, recurring = false, name = 'mail'): TaskRecord {
@@ -52,10 +51,11 @@ describe('recent results', () => {
   }
 
   function restart(): void {
-    history = new RecentResults(OPTIONS, id => evictedDead.push(id))
+    history = new RecentResults(OPTIONS)
     const r = Buffer.from(keysWithPrefix('r').gte).toString('latin1')
     const entries = [...index].filter(([key]) => key.startsWith(r))
     history.adopt(entries.map(([, value]) => decodeEndedRun(value, 1)))
+    history.finishAdopting()
   }
 
   function kept(): string[] {
@@ -68,7 +68,7 @@ describe('recent results', () => {
     expect(kept()).toEqual(['a', 'c', 'd', 'e'])
     end(record('f', false, 'other'), 9)
     expect(kept()).toEqual(['a', 'c', 'd', 'e', 'f'])
-    expect([...history.dead()]).toEqual(['a'])
+    expect(history.hasDeadResults).toBe(true)
   })
 
   function endGenerated(id: string, instant: number): void {
@@ -100,17 +100,22 @@ describe('recent results', () => {
   test('clears the dead state of a task with a generated ID that later completes', () => {
     end(record('a'), 0, 'failed')
     for (const [at, id] of ['a', 'b', 'c', 'd'].entries()) endGenerated(id, at + 1)
-    expect([kept(), [...history.dead()]]).toEqual([['b', 'c', 'd'], []])
+    expect([kept(), history.hasDeadResults]).toEqual([['b', 'c', 'd'], false])
   })
 
-  test('reports dead tasks that are evicted by count or age', () => {
-    for (const [at, id] of ['a', 'b', 'c'].entries()) end(record(id), at, 'failed')
-    expect(evictedDead).toEqual(['a'])
+  test('evicts the entries of dead tasks by count and age, across handlers', () => {
+    for (const [at, id] of ['a', 'b', 'c'].entries()) end(record(id, false, id), at, 'failed')
     history.sweep(5001)
-    expect(evictedDead).toEqual(['a'])
+    expect(kept()).toEqual(['b', 'c'])
     history.sweep(5002)
-    expect(evictedDead).toEqual(['a', 'b'])
-    expect(history.deadCount).toBe(1)
+    expect(kept()).toEqual(['c'])
+  })
+
+  test('evicts from the busiest handlers when all handlers together exceed the limit', () => {
+    for (const [name, ids] of Object.entries({ rare: 'a', mail: 'bcd', sync: 'efg' }))
+      for (const id of ids) end(record(id, false, name), 1)
+    history.sweep(2)
+    expect(kept()).toEqual(['a', 'c', 'd', 'f', 'g'])
   })
 
   test('removes expired results from memory and the index', () => {
