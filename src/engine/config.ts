@@ -33,8 +33,8 @@ export interface EngineOptions {
   /** Used only if the node has a network. */
   readonly mesh: MeshOptions
   /**
-   * Maximum due records that wait in memory for queue capacity. A higher value uses more memory but reads the index
-   * less often.
+   * Sizes the backlog's memory: the weight of the runs that it reads ahead, the number of its lanes, and a quarter of
+   * its entries in memory. A higher value uses more memory but reads the store less often.
    */
   readonly backlogMax: number
   /**

@@ -265,7 +265,7 @@ export class Engine {
     const { freeze, limits, clockRewind, recordTimers, recordCache } = this.execution
     const { until = Number.POSITIVE_INFINITY } = freeze.view ?? {}
     const waitEndsAt = this.clock.now() + Math.min(limits.waitMs, clockRewind.waitMs)
-    const dueAt = Math.min(recordTimers.nextDueAt, waitEndsAt, until, recordCache.orderedTasks.nextWakeAt)
+    const dueAt = Math.min(recordTimers.nextDueAt, waitEndsAt, until, recordCache.nextWakeAt)
     return dueAt - this.clock.correctionMs
   }
 

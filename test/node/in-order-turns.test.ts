@@ -41,8 +41,10 @@ test('triggering a paused inOrder task does not block the queue', async () => {
 
 test('the first task in the queue is skipped if it is paused while waiting for capacity', async () => {
   const dispatcher = { ...DEFAULT_OPTIONS.dispatcher, queueMax: 3 }
-  const bed = await started({ ...SHORT_SEGMENTS, dispatcher }, { concurrency: 1 })
-  await bed.done(bed.node.schedule(Array.from({ length: 8 }, () => ({ name: 'sync', payload: 100 }))))
+  const bed = await started({ ...SHORT_SEGMENTS, dispatcher, backlogMax: 2 }, { concurrency: 1 })
+  await bed.done(
+    bed.node.schedule(Array.from({ length: 8 }, () => ({ ...TASK, inOrder: false, payload: 100 }))),
+  )
   const [first, second] = await bed.done(bed.node.schedule([TASK, TASK]))
   await bed.clock.advanceBy(20)
   await bed.done(bed.node.pause(first?.id ?? ''))

@@ -34,8 +34,8 @@ function expectEachRanOnce(bed: NodeFixture, count: number): void {
 
 test.each([
   ['small', 'x', TASKS],
-  // The queue and the backlog each take 20. The first one starts, and a task from the backlog takes its place.
-  ['large', LARGE, 40],
+  // The queue takes 20, and the backlog keeps 10.
+  ['large', LARGE, 30],
 ])(
   'a busy handler keeps only as many %s tasks in memory as fit, and runs all',
   async (_, payload, expected) => {
@@ -59,8 +59,8 @@ test('preloaded tasks leave memory again if their queue is full when they become
   await bed.start()
   await scheduleAll(bed, { payload: LARGE, after: '5m' })
   await bed.until(305_000)
-  // The queue and the backlog each take 20, and one task is running.
-  expect(await tasksInMemory(bed)).toBeLessThanOrEqual(41)
+  // The queue takes 20, the backlog keeps 10, and one task is running.
+  expect(await tasksInMemory(bed)).toBeLessThanOrEqual(31)
   release()
   await bed.clock.advanceBy(5000)
   expectEachRanOnce(bed, TASKS)

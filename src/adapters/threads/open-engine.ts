@@ -3,7 +3,6 @@
 import { DEFAULT_OPTIONS, type EngineOptions } from '../../engine/config.ts'
 import { Engine } from '../../engine/engine.ts'
 import { RUN_HISTORY_DEFAULTS } from '../../engine/store/history/options.ts'
-import { WAITING_RUNS_MAX } from '../../model/task/limits.ts'
 import { MESH_KEY } from '../../protocols/membership/persistence.ts'
 import { DATABASE, endpointText, parseAddress } from '../network/addresses.ts'
 import { DatabaseCredentials, FileCredentials } from '../network/credentials.ts'
@@ -162,13 +161,12 @@ function buildEngineOptions(
   const logBytesMax = Math.min(log.bytesMax, replicationLogBytesMax / ranges)
   const again =
     isAdoptable && replicas === 1 ? { ...requests.again, maxMs: UNREPLICATED_RETRY_MS_MAX } : requests.again
-  // One handler may fill half of the queue, and its `waiting` limit counts only the runs there.
-  const queueMax = Math.max(2 * WAITING_RUNS_MAX, Math.floor(loadedMax * 0.4))
+  const queueMax = Math.floor(loadedMax * 0.3)
   return {
     database: data.store && databaseName(data.store),
     dueLoader: { ...dueLoader, loadedMax, ...(data.store && { rangesAtOnce: RANGE_LOAD_CONCURRENCY }) },
     dispatcher: { ...dispatcher, queueMax, inFlightBytesMax },
-    backlogMax: Math.floor(loadedMax * 0.2),
+    backlogMax: Math.floor(loadedMax * 0.25),
     payloadUnitBytes,
     mesh: {
       ...mesh,

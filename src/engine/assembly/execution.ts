@@ -5,7 +5,6 @@
 
 import { isTransientStoreError } from '../../errors.ts'
 import type { PayloadWeigher } from '../../model/task/payload-weight.ts'
-import { handlerOf } from '../../model/task/policy-text.ts'
 import type { CallRequest, CallResponses } from '../../model/wire/calls.ts'
 import { Dispatcher } from '../dispatch/dispatcher.ts'
 import type { ForwardedRun } from '../dispatch/forwarded-run.ts'
@@ -68,13 +67,8 @@ export class Execution implements LifecycleHost {
   /** The latest write of the client registrations. Shutdown waits for it. */
   registrationsWritten: Promise<unknown> | undefined
   readonly #engine: ExecutionHost
-  /** A `waiting` limit counts the runs in memory. The tasks of such a handler weigh 1, so that they all fit there. */
-  readonly #weigh: PayloadWeigher = (queue, payloadBytes) => {
-    const unit = this.#engine.options.payloadUnitBytes
-    return payloadBytes <= unit || this.limits.capsQueue(handlerOf(queue))
-      ? 1
-      : Math.ceil(payloadBytes / unit)
-  }
+  readonly #weigh: PayloadWeigher = payloadBytes =>
+    Math.ceil(payloadBytes / this.#engine.options.payloadUnitBytes) || 1
 
   constructor(engine: ExecutionHost, context: EngineContext) {
     this.#engine = engine
@@ -185,9 +179,9 @@ export class Execution implements LifecycleHost {
   }
 
   #createRecordCache(context: EngineContext): RecordCache {
-    const { dueLoader, backlogMax, dispatcher, mesh } = this.#engine.options
+    const { dueLoader, backlogMax, mesh } = this.#engine.options
     const { overdueMs } = mesh.tasks.replication
-    const options = { dueLoader, backlogMax, overdueMs, queueMax: dispatcher.queueMax }
+    const options = { dueLoader, backlogMax, overdueMs }
     return new RecordCache(options, {
       ...context,
       lifecycle: this.lifecycle,

@@ -73,6 +73,7 @@ function storeHost(engine: StorageHost, space: DiskSpaceMonitor): TaskStoreHost<
 
     // Eviction
     holds: record => engine.execution.recordCache.mustStayInMemory(record),
+    loaded: record => engine.execution.recordCache.loaded(record),
     evicted: record => engine.execution.recordCache.evicted(record),
 
     // Replication

@@ -21,7 +21,7 @@ import type { Clock } from '../../ports/clock.ts'
 import type { Admission, Limits } from '../limits/limits.ts'
 import { AttemptReconciler, type ReportedAttempt } from './attempt-reconciler.ts'
 import { AttemptRecovery, type RecoveryHost } from './attempt-recovery.ts'
-import type { DispatcherHost, DueRun, GateDecision, OwnRunsHost, RunGate } from './due-run.ts'
+import type { DispatcherHost, DueRun, GateDecision, OwnRunsHost, QueueTail, RunGate } from './due-run.ts'
 import { HandlerQueues } from './handler-queues.ts'
 import { InFlightAttempts } from './in-flight-attempts.ts'
 import { RunCosts } from './run-costs.ts'
@@ -69,7 +69,18 @@ interface DispatcherParts<R extends DueRun> {
 /** The subset of dispatcher methods needed to queue, withdraw and abort runs. */
 export type RunDispatcher<R extends DueRun> = Pick<
   Dispatcher<R>,
-  'roomFor' | 'hasWorker' | 'hold' | 'release' | 'offer' | 'withdraw' | 'abort' | 'sendStepUpdate'
+  | 'roomFor'
+  | 'readAheadRoomFor'
+  | 'isServing'
+  | 'attachTail'
+  | 'detachTail'
+  | 'hasWorker'
+  | 'hold'
+  | 'release'
+  | 'offer'
+  | 'withdraw'
+  | 'abort'
+  | 'sendStepUpdate'
 >
 
 export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
@@ -131,6 +142,25 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return this.#isFrozen ? 0 : this.#queues.roomFor(name, tenant)
   }
 
+  /** How much weight of a handler may be offered from its tails, which may exceed the capacity by `extra`. */
+  readAheadRoomFor(name: string, extra: number): number {
+    return this.#queues.readAheadRoomFor(name, extra)
+  }
+
+  /** True if the handler has a worker, and dispatching is neither frozen nor paused. */
+  isServing(name: string): boolean {
+    return !this.#isFrozen && !this.#paused && this.workers.hasHandler(name)
+  }
+
+  /** Makes the tail's tasks take part in the start order. The caller must count them with `hold`. */
+  attachTail(tail: QueueTail): void {
+    this.#queues.attachTail(tail)
+  }
+
+  detachTail(tail: QueueTail): void {
+    this.#queues.detachTail(tail)
+  }
+
   /** True if a worker runs this handler, here or at another node. */
   hasWorker(name: string): boolean {
     return this.workers.hasHandler(name)
@@ -140,13 +170,13 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
    * Counts a due run that is waiting outside the dispatcher's queue. The count appears in the warning about a handler
    * that has no worker.
    */
-  hold(name: string): void {
-    this.#queues.hold(name)
+  hold(name: string, count = 1): void {
+    this.#queues.hold(name, count)
   }
 
   /** Stops counting a run that `hold` counted, because the run is about to be queued or is no longer needed. */
-  release(name: string): void {
-    this.#queues.release(name)
+  release(name: string, count = 1): void {
+    this.#queues.release(name, count)
   }
 
   /** Queues a run. The next `flush()` that finds a worker with capacity dispatches it. */
@@ -468,12 +498,12 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     const handler = handlerOf(name)
     const admit =
       limits?.has(handler) === true
-        ? (tenant: string, next: DueRun) => this.#admit(limits, queue, tenant, next)
+        ? (tenant: string, next: DueRun | undefined) => this.#admit(limits, queue, tenant, next)
         : undefined
     for (let count = 0; count < turn; count++) {
-      if (queue.waiting === 0) return count
+      if (!queue.hasRuns) return count
       const local = this.#isLeaving ? undefined : this.workers.localCredit(name)
-      const credit = local ?? (queue.ownWaiting > 0 ? this.workers.remoteCredit(name) : undefined)
+      const credit = local ?? (queue.ownStartable > 0 ? this.workers.remoteCredit(name) : undefined)
       if (credit === undefined) return count
       const run = local === undefined ? queue.shiftOwn(admit) : queue.shift(admit)
       if (run === undefined) return count
@@ -490,13 +520,15 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return !run.isForwarded && this.#parts.limits?.needsCosts(run.name) === true
   }
 
-  #admit(limits: DispatchLimits, queue: RunQueue<R>, tenant: string, next: DueRun): Admission {
+  #admit(limits: DispatchLimits, queue: RunQueue<R>, tenant: string, next: DueRun | undefined): Admission {
     const handler = handlerOf(queue.name)
-    if (!this.#needsCosts(next)) return limits.admit(handler, tenant, queue.ownWaiting)
+    if (!limits.needsCosts(queue.name)) return limits.admit(handler, tenant, queue.ownStartable)
+    // The cost depends on the payload, so the task must be loaded first. It is then checked again.
+    if (next === undefined) return 'yes'
     // The runs were queued before the current cost function was declared.
     if (!this.#costs.has(next)) for (const run of queue.ownRuns().flat()) this.#costs.add(run)
     const costs = this.#costs.of(next)
-    return costs === undefined ? 'all' : limits.admit(handler, tenant, queue.ownWaiting, costs ?? undefined)
+    return costs === undefined ? 'all' : limits.admit(handler, tenant, queue.ownStartable, costs ?? undefined)
   }
 
   #send(credit: HandlerCredit<R>, run: R): void {

@@ -14,6 +14,8 @@ export interface DueRun {
   readonly priority: number
   /** The tenant used for round-robin queueing, if any. */
   readonly tenant: string | undefined
+  /** Since when the run has been due, in epoch microseconds. A run without this time counts as older than all others. */
+  readonly waitingSince?: number
   readonly attempt: number
   /** The timeout in ms, counted from the start of the handler. Zero means no timeout. */
   readonly timeoutMs: number
@@ -59,6 +61,19 @@ export interface WorkerName {
   readonly node: string
   /** The worker's process name, or '' if the worker is another engine that has its own workers. */
   readonly worker: string
+}
+
+/** The tasks of one handler, priority and tenant that wait behind the queued runs (engine/runs/backlog.ts). */
+export interface QueueTail {
+  readonly name: string
+  readonly priority: number
+  /** An empty string stands for the tasks without a tenant. */
+  readonly tenant: string
+  readonly size: number
+  /** Reports the number of queued runs ahead of the tail. */
+  headResized(queued: number): void
+  /** Requests the tail's first task, which is the next to start. The task must be offered later, not during this call. */
+  demand(): void
 }
 
 /** The queued runs of one handler. Implemented in run-queue.ts. */

@@ -8,7 +8,7 @@ import { Deque } from '../../lib/deque.ts'
 import { LastLookupCachingMap } from '../../lib/fast-maps.ts'
 import type { PayloadWeigher } from '../../model/task/payload-weight.ts'
 import { handlerOf } from '../../model/task/policy-text.ts'
-import type { DueRun, HandlerQueue, OwnRunsHost } from './due-run.ts'
+import type { DueRun, HandlerQueue, OwnRunsHost, QueueTail } from './due-run.ts'
 import { RunQueue } from './run-queue.ts'
 import type { Workers } from './workers.ts'
 
@@ -50,19 +50,33 @@ export class HandlerQueues<R extends DueRun> {
     return Math.max(0, isShared ? free - queue.weightOf(tenant) : free)
   }
 
-  hold(name: string): void {
+  /** Like `roomFor` with `extra` capacity. An empty queue always has room for one run. */
+  readAheadRoomFor(name: string, extra: number): number {
+    const weight = this.#queues.get(name)?.weight ?? 0
+    return Math.max(weight === 0 ? 1 : 0, this.#queueMax + extra - this.#queuedWeight - weight)
+  }
+
+  attachTail(tail: QueueTail): void {
+    this.#queueOf(tail.name).attachTail(tail)
+  }
+
+  detachTail(tail: QueueTail): void {
+    this.#queueOf(tail.name).detachTail(tail)
+  }
+
+  hold(name: string, count: number): void {
     const queue = this.#queueOf(name)
-    queue.held++
+    queue.held += count
     if (!queue.reportedNoWorker) this.#joinRotation(queue)
   }
 
-  release(name: string): void {
+  release(name: string, count: number): void {
     const queue = this.#queues.get(name)
-    if (queue === undefined || queue.held <= 0)
+    if (queue === undefined || queue.held < count)
       throw new InvariantError(
         `a run of handler "${name}" was released, but the count of held runs is ${queue?.held}`,
       )
-    queue.held--
+    queue.held -= count
     if (queue.reportedNoWorker) this.#deleteIfEmpty(queue.name)
   }
 
@@ -71,7 +85,7 @@ export class HandlerQueues<R extends DueRun> {
     const queue = this.#queueOf(run.name)
     run.place = 'queued'
     run.queue = queue
-    run.queuedWeight = this.#weigh(queue.name, run.payloadBytes)
+    run.queuedWeight = this.#weigh(run.payloadBytes)
     this.#queuedCount++
     this.#queuedWeight += run.queuedWeight
     if (!queue.reportedNoWorker) this.#joinRotation(queue)
@@ -109,7 +123,7 @@ export class HandlerQueues<R extends DueRun> {
       const queue = this.#rotation.shift() as RunQueue<R>
       const count = dispatch(queue, turn)
       if (count > 0) idle = 0
-      if (queue.waiting > 0 && (count > 0 || this.#workers.hasHandler(queue.name))) {
+      if (queue.hasRuns && (count > 0 || this.#workers.hasHandler(queue.name))) {
         this.#rotation.push(queue)
         if (count === 0) idle++
       } else this.#leaveRotation(queue)
@@ -148,7 +162,7 @@ export class HandlerQueues<R extends DueRun> {
       waiting +=
         tenant === undefined
           ? queue.ownWaiting + queue.held
-          : queue.waitingOf(tenant === '' ? undefined : tenant)
+          : queue.waitingOf(tenant === '' ? undefined : tenant) + queue.tailSizeOf(tenant)
     }
     return waiting
   }

@@ -10,7 +10,7 @@
  * Forwarded and own runs alternate, so that local work does not starve other engines.
  */
 
-import type { DueRun, HandlerQueue } from './due-run.ts'
+import type { DueRun, HandlerQueue, QueueTail } from './due-run.ts'
 import { type AdmissionCheck, type StaleEntryCounter, TenantQueues } from './tenant-queues.ts'
 
 /** The queue is compacted when stale entries outnumber live entries by more than this. */
@@ -33,6 +33,7 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
   readonly #staleEntries: StaleEntryCounter = { count: 0 }
   #waiting = 0
   #forwardedWaiting = 0
+  #tailCount = 0
   /** The number of queued runs per tenant, excluding runs without a tenant. */
   readonly #countByTenant = new Map<string, number>()
   #withTenantCount = 0
@@ -57,6 +58,16 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
     return this.#waiting
   }
 
+  /** True if there is a queued run, or a tail from which a run can be demanded. */
+  get hasRuns(): boolean {
+    return this.#waiting + this.#tailCount > 0
+  }
+
+  /** The number of this engine's runs that could start next. Each tail counts as one run. */
+  get ownStartable(): number {
+    return this.ownWaiting + this.#tailCount
+  }
+
   /** The number of runs that need a worker, whether queued or held outside the queue. */
   get due(): number {
     return this.#waiting + this.held
@@ -77,6 +88,21 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
     return tenant === undefined
       ? this.#waiting - this.#withTenantCount
       : (this.#countByTenant.get(tenant) ?? 0)
+  }
+
+  /** Counts the tasks in the tenant's tails. */
+  tailSizeOf(tenant: string): number {
+    return this.#priorities.reduce((sum, { own }) => sum + own.tailSizeOf(tenant), 0)
+  }
+
+  attachTail(tail: QueueTail): void {
+    this.#tailCount++
+    this.#priorityOf(tail.priority).own.attachTail(tail)
+  }
+
+  detachTail(tail: QueueTail): void {
+    this.#tailCount--
+    this.#priorityOf(tail.priority).own.detachTail(tail)
   }
 
   /** The total weight of the queued runs. */
@@ -123,6 +149,8 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
       const run = this.#lastRunWasForwarded
         ? (own.take(admit) ?? forwarded.take())
         : (forwarded.take() ?? own.take(admit))
+      // Without limits, a level that still has runs is waiting for a tail.
+      if (run === undefined && admit === undefined && own.head() !== undefined) break
       if (run === undefined) continue
       this.#countDispatch(levels)
       return this.#recordDequeued(run)
@@ -143,7 +171,7 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
         this.#countDispatch(levels)
         return this.#recordDequeued(run)
       }
-      // A limit blocks all tenants. Asking for a lower priority would only request permits that stay idle.
+      // A limit blocks all tenants, or the next task is being loaded. A lower priority must not take its place.
       if (own.head() !== undefined) break
     }
     return undefined
@@ -153,7 +181,7 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
   withdraw(run: R): void {
     this.#decrementCounts(run)
     this.#staleEntries.count++
-    if (this.#waiting === 0) {
+    if (!this.hasRuns) {
       this.#priorities = []
       this.#staleEntries.count = 0
     } else if (this.#staleEntries.count > this.#waiting + EXCESS_STALE_ENTRIES_MAX) this.#clearWithdrawn()

@@ -6,20 +6,25 @@
  * A tenant that has reached its limit leaves the rotation, and costs nothing until `unthrottle` is called. The tenant
  * keeps its turn, because in a mesh it is also throttled while its permit is on the way from another node. Otherwise,
  * network timing would decide the order of service.
+ *
+ * A tenant whose next task is still in its tail also keeps its turn. The other tenants wait until that task is loaded.
  */
 
 import { Deque } from '../../lib/deque.ts'
 import { Heap } from '../../lib/heap.ts'
 import type { Admission } from '../limits/limits.ts'
-import type { DueRun } from './due-run.ts'
+import type { DueRun, QueueTail } from './due-run.ts'
 
-/** Decides whether the tenant's `next` run may start. */
-export type AdmissionCheck = (tenant: string, next: DueRun) => Admission
+/** Decides whether the tenant's `next` run may start. It is undefined if the task is still in the tenant's tail. */
+export type AdmissionCheck = (tenant: string, next: DueRun | undefined) => Admission
 
 /** Counts the stale entries of withdrawn runs. All tenant queues of one handler share the counter. */
 export interface StaleEntryCounter {
   count: number
 }
+
+/** The age of a task in a tail is unknown. The task counts as the oldest, so that it is loaded and compared. */
+const IN_TAIL = -1
 
 /** One tenant's FIFO queue. Each entry stores the run's handle, and is stale once the run's handle has changed. */
 class TenantQueue<R extends DueRun> {
@@ -31,15 +36,21 @@ class TenantQueue<R extends DueRun> {
   isThrottled = false
   /** Orders the queues that were throttled at their turn. The lowest has waited longest, and 0 means no missed turn. */
   missedTurn = 0
+  tail: QueueTail | undefined = undefined
 
   constructor(tenant: string, withdrawn: StaleEntryCounter) {
     this.tenant = tenant
     this.#staleEntries = withdrawn
   }
 
+  get length(): number {
+    return this.#runs.length
+  }
+
   push(run: R): void {
     this.#runs.push(run)
     this.#handles.push(run.handle)
+    this.tail?.headResized(this.length)
   }
 
   unshift(run: R): void {
@@ -47,16 +58,15 @@ class TenantQueue<R extends DueRun> {
     this.#handles.unshift(run.handle)
   }
 
-  /** Returns the handle of the next run, or undefined if the queue is empty. */
+  /** Returns a number that is lower the longer the next run has waited, or undefined if the queue is empty. */
   head(): number | undefined {
     for (let run = this.#runs.peek(); run !== undefined; run = this.#runs.peek()) {
       const handle = this.#handles.peek()
-      if (run.handle === handle) return handle
-      this.#runs.shift()
-      this.#handles.shift()
+      if (run.handle === handle) return run.waitingSince ?? handle
+      this.shift()
       this.#staleEntries.count--
     }
-    return undefined
+    return this.tail === undefined ? undefined : IN_TAIL
   }
 
   /** Removes and returns the next run, or returns undefined if the queue is empty. */
@@ -68,14 +78,15 @@ class TenantQueue<R extends DueRun> {
     return undefined
   }
 
-  /** Returns the next run. Call this only after `head()` has returned a handle. */
-  peek(): R {
-    return this.#runs.peek() as R
+  /** Returns the first entry. After `head()`, that entry is not stale. */
+  peek(): R | undefined {
+    return this.#runs.peek()
   }
 
-  /** Removes the next run. Call this only after `head()` has returned a handle. */
+  /** Removes the first entry. After `head()`, that entry is not stale. */
   shift(): R {
     this.#handles.shift()
+    this.tail?.headResized(this.length - 1)
     return this.#runs.shift() as R
   }
 
@@ -95,6 +106,7 @@ class TenantQueue<R extends DueRun> {
         this.#handles.push(handle)
       } else this.#staleEntries.count--
     }
+    this.tail?.headResized(this.length)
   }
 }
 
@@ -126,6 +138,22 @@ export class TenantQueues<R extends DueRun> {
     if (!queue.isThrottled) this.#queueToServeFirst = queue
   }
 
+  attachTail(tail: QueueTail): void {
+    const queue = this.#queueOf(tail.tenant)
+    queue.tail = tail
+    tail.headResized(queue.length)
+  }
+
+  detachTail({ tenant }: QueueTail): void {
+    const queue = this.#queueOf(tenant)
+    queue.tail = undefined
+    if (queue.isThrottled && queue.head() === undefined) this.#delete(queue)
+  }
+
+  tailSizeOf(tenant: string): number {
+    return this.#queues.get(tenant)?.tail?.size ?? 0
+  }
+
   /** Resumes serving a throttled tenant. */
   unthrottle(tenant: string): void {
     const queue = this.#queues.get(tenant)
@@ -134,7 +162,7 @@ export class TenantQueues<R extends DueRun> {
     this.#resumed.push(queue)
   }
 
-  /** Returns the handle of the next run, or undefined if no run can be dispatched. */
+  /** Returns a number that is lower the longer the next run has waited, or undefined if no run can be dispatched. */
   head(): number | undefined {
     return this.#next()?.head()
   }
@@ -142,10 +170,12 @@ export class TenantQueues<R extends DueRun> {
   /** Removes and returns the next run that `admit` allows. */
   take(admit?: AdmissionCheck): R | undefined {
     // Fast path: most handlers have no tenants, so there is nothing to rotate.
-    if (admit === undefined && this.#queues.size === 1) return this.#lastUsedQueue?.take()
+    if (admit === undefined && this.#queues.size === 1 && this.#lastUsedQueue?.tail === undefined)
+      return this.#lastUsedQueue?.take()
     for (let queue = this.#next(); queue !== undefined; queue = this.#next()) {
       const admission = admit === undefined ? 'yes' : admit(queue.tenant, queue.peek())
       if (admission === 'all') return undefined
+      if (admission === 'yes' && queue.length === 0) return void queue.tail?.demand()
       const isFirst = queue === this.#queueToServeFirst
       this.#queueToServeFirst = undefined
       if (!isFirst) this.#leaveFront()

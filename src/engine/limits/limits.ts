@@ -205,12 +205,6 @@ export class Limits {
     )
   }
 
-  /** Whether the handler has a `waiting` limit. */
-  capsQueue(handler: string): boolean {
-    const limit = this.table.declared.get(handler)
-    return (limit?.all?.waiting ?? limit?.tenant?.waiting) !== undefined
-  }
-
   /** Returns the names of a handler's limits, or the handler's own name if it has none. */
   namesOf(handler: string): string[] {
     const names = this.table.usesOf(handler).map(({ name }) => name)

@@ -1,202 +1,163 @@
 /**
- * Holds due records whose queue is full or whose handler has no worker. A bounded number stay in memory. The rest can
- * be evicted once they are indexed, and are reloaded later (engine/timers/due-loader.ts). A worker that is down for a
- * day therefore costs disk space instead of memory, and delays no other handler.
+ * The due tasks that wait behind the dispatcher's queues. Each has an entry in a lane (backlog-lanes.ts), so its record
+ * can leave memory. A task that finds room in the dispatcher and no lane ahead of it never gets an entry.
  *
- * Each handler and tenant has its own queue. A queue may grow only to the size of the remaining capacity, so it cannot
- * take all of it. A handler's queues are served round-robin.
+ * Invariants, tested by test/node/backlog-order.test.ts:
+ * - A due task of an owned range is in memory, has an entry, or has yet to be read by the due loader.
+ * - A task has at most one entry, and a change to the task removes it. The lanes therefore count the waiting tasks.
+ *
+ * The due-time index remains the durable copy. A restarted node or a new owner rebuilds the lanes from it.
  */
 
-import { EQUAL_WEIGHTS, type PayloadWeigher, weightOf } from '../../model/task/payload-weight.ts'
-import type { RunDispatcher } from '../dispatch/dispatcher.ts'
-import type { LiveRecord, LiveRun } from './live-run.ts'
+import { ChurnMap } from '../../lib/fast-maps.ts'
+import { type PayloadWeigher, weightOf } from '../../model/task/payload-weight.ts'
+import type { DueSummary } from '../store/due-summary.ts'
+import type { ByteString } from '../store/sorted-lists.ts'
+import { type Lane, type LaneKey, Lanes } from './backlog-lanes.ts'
+import { BacklogReader, type BacklogReaderParts } from './backlog-reader.ts'
+import type { LiveRecord } from './live-run.ts'
+import { queueEntry, weightOfEntry } from './queue-entry.ts'
 
-/** Returns the dispatcher's remaining queue capacity for a handler, or for one of its tenants. */
-type QueueCapacityLookup = (name: string, tenant?: string) => number
-
-/** The waiting records of one handler and tenant. */
-interface BacklogQueue {
-  readonly name: string
-  readonly tenant: string | undefined
-  readonly records: Set<LiveRecord>
-  /** The total weight of the records (payload-weight.ts). */
-  weight: number
+interface BacklogParts extends Omit<BacklogReaderParts, 'admit' | 'laneCount'> {
+  readonly weigh: PayloadWeigher
+  /** Returns true if the due loader has read the range up to this due time. */
+  readonly isRead: (range: number, due: number) => boolean
+  readonly adopt: (record: LiveRecord) => void
 }
 
-/** The queues by handler and then by tenant, in round-robin order. */
-type QueuesByHandler = Map<string, Map<string | undefined, BacklogQueue>>
+/** Locates the entry of a task whose record is in memory. */
+interface Place {
+  readonly lane: Lane
+  readonly entry: ByteString
+  /** False if the record was only read from the index. The lane then has either this entry or none. */
+  readonly wasAdded: boolean
+}
 
-/** Serving a handler stops after this many consecutive tenants have no capacity. */
-const FULL_TENANTS_MAX = 64
+/** The share of `backlogMax` for the records that stay in memory while they wait. */
+const RESIDENT_SHARE = 1 / 4
 
 export class Backlog {
-  readonly #inMemoryWeightMax: number
-  readonly #weigh: PayloadWeigher
-  readonly #dispatcher: () => Pick<RunDispatcher<LiveRun>, 'hold' | 'release'>
-  readonly #inMemoryQueues: QueuesByHandler = new Map()
-  /** Overflow records, which stay in memory only until they are indexed. */
-  readonly #evictable: QueuesByHandler = new Map()
-  /** The queue that holds each record. It cannot be derived, because the task's handler or tenant may have changed. */
-  readonly #locations = new Map<
-    LiveRecord,
-    { readonly waiting: QueuesByHandler; readonly line: BacklogQueue; readonly weight: number }
-  >()
-  #inMemoryWeight = 0
-  /** The handlers that have evicted due records. */
-  #evictedHandlers = new Set<string>()
-  /** The handlers that have had due records evicted since the latest reload began. */
-  #evictedSinceReload = new Set<string>()
+  readonly #residentWeightMax: number
+  readonly #parts: BacklogParts
+  readonly #lanes: Lanes
+  readonly #reader: BacklogReader
+  readonly #places = new ChurnMap<string, Place>()
+  #residentWeight = 0
+  /** The task whose turn has come, while it passes through the lifecycle. */
+  #admitted: string | undefined
 
-  /** `heldMax` is the maximum weight of the records that stay in memory. */
-  constructor(
-    heldMax: number,
-    dispatcher: () => Pick<RunDispatcher<LiveRun>, 'hold' | 'release'>,
-    weigh: PayloadWeigher = EQUAL_WEIGHTS,
-  ) {
-    this.#inMemoryWeightMax = heldMax
-    this.#weigh = weigh
-    this.#dispatcher = dispatcher
+  constructor(backlogMax: number, parts: BacklogParts) {
+    this.#residentWeightMax = backlogMax * RESIDENT_SHARE
+    this.#parts = parts
+    const reader = new BacklogReader(backlogMax, {
+      ...parts,
+      laneCount: () => this.#lanes.count,
+      admit: record => {
+        this.#admitted = record.id
+        parts.adopt(record)
+        this.#admitted = undefined
+      },
+    })
+    this.#reader = reader
+    this.#lanes = new Lanes(backlogMax, {
+      dispatcher: parts.dispatcher,
+      shortened: lane => reader.shortened(lane),
+      demanded: lane => reader.demanded(lane),
+      removed: lane => reader.removed(lane),
+    })
   }
 
-  /** The number of waiting records, including those that await eviction. */
   get size(): number {
-    return this.#locations.size
+    return this.#lanes.taskCount
+  }
+
+  /** True if any record in memory may have an entry. */
+  get hasRecords(): boolean {
+    return this.#places.size > 0
+  }
+
+  isTurnOf({ id }: LiveRecord): boolean {
+    return this.#admitted === id
+  }
+
+  /** Returns the lane in which tasks with this handler, priority and tenant are waiting, if any. */
+  laneOf(key: LaneKey): Lane | undefined {
+    return this.#lanes.count === 0 ? undefined : this.#lanes.find(key)
+  }
+
+  lanesOf(queue: string): Iterable<Lane> {
+    return this.#lanes.of(queue)
+  }
+
+  /** Counts the tasks that are ahead of this task in the lane. */
+  async countAhead(lane: Lane, record: LiveRecord): Promise<number> {
+    return lane.loading + (await this.#parts.lists.countBelow(lane.list, this.#entryOf(record)))
   }
 
   add(record: LiveRecord): void {
-    const { queue: name, tenant } = record.definition
-    const place = this.#locations.get(record)
-    if (place?.waiting === this.#inMemoryQueues && place.line.name === name && place.line.tenant === tenant)
-      return
     this.remove(record)
-    const free = this.#inMemoryWeightMax - this.#inMemoryWeight
-    const waiting =
-      (this.#inMemoryQueues.get(name)?.get(tenant)?.weight ?? 0) < free
-        ? this.#inMemoryQueues
-        : this.#evictable
-    const weight = weightOf(record.definition, this.#weigh)
-    if (waiting === this.#inMemoryQueues) this.#inMemoryWeight += weight
-    const line = ensureQueue(waiting, name, tenant)
-    line.records.add(record)
-    line.weight += weight
-    this.#locations.set(record, { waiting, line, weight })
-    this.#dispatcher().hold(name)
+    const { definition } = record
+    const entry = this.#entryOf(record)
+    const lane = this.#lanes.find(definition) ?? this.#lanes.create(definition, weightOfEntry(entry))
+    this.#places.set(record.id, { lane, entry, wasAdded: true })
+    this.#residentWeight += weightOfEntry(entry)
+    // `remove` has deleted any earlier entry.
+    this.#parts.lists.add(lane.list, entry, true)
+  }
+
+  /** Adds a task whose record is only in the index. */
+  addStored(id: string, due: number, summary: DueSummary): void {
+    const weight = this.#parts.weigh(summary.payloadBytes)
+    const lane = this.#lanes.find(summary) ?? this.#lanes.create(summary, weight)
+    this.#parts.lists.add(lane.list, queueEntry(due, summary.hlc, weight, id))
   }
 
   remove(record: LiveRecord): void {
-    const place = this.#locations.size === 0 ? undefined : this.#locations.get(record)
+    const place = this.#places.size === 0 || record.outbox ? undefined : this.#places.get(record.id)
+    // The entry may belong to a newer task with the same ID.
+    if (place === undefined || (record.gone && this.#parts.store.inMemory(record.id) !== undefined)) return
+    this.evicted(record)
+    this.#parts.lists.delete(place.lane.list, place.entry)
+  }
+
+  /** Called when a record has been read from the index. After a change, the record no longer leads to its entry. */
+  loaded(record: LiveRecord): void {
+    const lane = this.laneOf(record.definition)
+    if (lane === undefined) return
+    this.evicted(record)
+    this.#places.set(record.id, { lane, entry: this.#entryOf(record), wasAdded: false })
+  }
+
+  /** Called when a record has left memory. Its entry remains. */
+  evicted({ id }: LiveRecord): void {
+    const place = this.#places.size === 0 ? undefined : this.#places.get(id)
     if (place === undefined) return
-    this.#locations.delete(record)
-    const { waiting, line, weight } = place
-    const { name, tenant, records } = line
-    this.#dispatcher().release(name)
-    if (waiting === this.#inMemoryQueues) this.#inMemoryWeight -= weight
-    line.weight -= weight
-    records.delete(record)
-    if (records.size > 0) return
-    const queues = waiting.get(name)
-    queues?.delete(tenant)
-    if (queues?.size === 0) waiting.delete(name)
+    this.#places.delete(id)
+    if (place.wasAdded) this.#residentWeight -= weightOfEntry(place.entry)
   }
 
   isEvictable(record: LiveRecord): boolean {
-    return this.#locations.get(record)?.waiting === this.#evictable
+    const place = this.#places.size === 0 ? undefined : this.#places.get(record.id)
+    if (place === undefined) return false
+    if (place.wasAdded) return this.#residentWeight > this.#residentWeightMax
+    // The due loader expects the records that it has yet to adopt to stay in memory.
+    return this.#parts.isRead(record.range, record.dueAt) && place.entry === this.#entryOf(record)
   }
 
-  /**
-   * Removes the records that the dispatcher now has capacity for, and passes them to `each`. Tenants are served
-   * round-robin.
-   */
-  take(room: QueueCapacityLookup, each: (record: LiveRecord) => void): void {
-    for (const waiting of [this.#inMemoryQueues, this.#evictable])
-      for (const name of [...waiting.keys()]) this.#takeForHandler(waiting, name, room, each)
+  refill(): void {
+    this.#reader.refill()
   }
 
-  #takeForHandler(
-    waiting: QueuesByHandler,
-    name: string,
-    room: QueueCapacityLookup,
-    each: (record: LiveRecord) => void,
-  ): void {
-    // Bound the loop, because `each` may immediately add a record back.
-    let remaining = this.#locations.size
-    for (let full = 0; remaining > 0 && full < FULL_TENANTS_MAX; ) {
-      const queues = waiting.get(name)
-      const line: BacklogQueue | undefined = queues?.values().next().value
-      if (queues === undefined || line === undefined) return
-      const { tenant, records } = line
-      if (queues.size > 1) {
-        queues.delete(tenant)
-        queues.set(tenant, line)
-      }
-      if (room(name, tenant) === 0) {
-        full++
-        if (queues.size === 1) return
-        continue
-      }
-      full = 0
-      remaining--
-      const record = records.values().next().value as LiveRecord
-      this.remove(record)
-      each(record)
-    }
+  /** Queues the first tasks of every lane. Called once the tasks that were due at startup have been sorted. */
+  start(): void {
+    for (const lane of this.#lanes.start()) this.#reader.admitLoaded(lane)
   }
 
-  /** Handles the eviction of a record. Returns true if the record is due and must be reloaded. */
-  onEvicted(record: LiveRecord): boolean {
-    const wasEvictable = this.isEvictable(record)
-    if (wasEvictable) {
-      this.#evictedHandlers.add(record.definition.queue)
-      this.#evictedSinceReload.add(record.definition.queue)
-    }
-    this.remove(record)
-    return wasEvictable
+  stop(): Promise<void> {
+    return this.#reader.stop()
   }
 
-  /** Yields the waiting records of a queue that are in memory, grouped by tenant. */
-  *recordsOf(name: string): Iterable<ReadonlySet<LiveRecord>> {
-    for (const waiting of [this.#inMemoryQueues, this.#evictable])
-      for (const { records } of waiting.get(name)?.values() ?? []) yield records
+  #entryOf({ dueAt, hlc, definition, id }: LiveRecord): ByteString {
+    return queueEntry(dueAt, hlc, weightOf(definition, this.#parts.weigh), id)
   }
-
-  hasEvictedOf(name: string): boolean {
-    return this.#evictedHandlers.has(name)
-  }
-
-  get hasEvicted(): boolean {
-    return this.#evictedHandlers.size > 0
-  }
-
-  /** Returns true if a handler with evicted records has capacity for `least` runs and no records waiting in memory. */
-  shouldReload(room: QueueCapacityLookup, least: number): boolean {
-    for (const name of this.#evictedHandlers)
-      if (!this.#inMemoryQueues.has(name) && room(name) >= least) return true
-    return false
-  }
-
-  /**
-   * Starts a reload of the evicted records. Call the returned function afterwards, with true if all of them were
-   * reloaded.
-   */
-  beginReload(): (whole: boolean) => void {
-    const evicted = new Set<string>()
-    this.#evictedSinceReload = evicted
-    return whole => {
-      if (whole) this.#evictedHandlers = evicted
-    }
-  }
-}
-
-function ensureQueue(waiting: QueuesByHandler, name: string, tenant: string | undefined): BacklogQueue {
-  let queues = waiting.get(name)
-  if (queues === undefined) {
-    queues = new Map()
-    waiting.set(name, queues)
-  }
-  let line = queues.get(tenant)
-  if (line === undefined) {
-    line = { name, tenant, records: new Set(), weight: 0 }
-    queues.set(tenant, line)
-  }
-  return line
 }

@@ -201,6 +201,7 @@ export class Recovery implements RunGate<LiveRun> {
     const { possibleStarts } = this
     return (
       !possibleStarts.isEmpty &&
+      !possibleStarts.isStable &&
       possibleStarts.mayHaveBegun(run, this.#parts.lifecycle.when.earliestStartOf(run))
     )
   }

@@ -12,8 +12,8 @@
  *
  * The backfills of a task also form a sequence. They are ordered by occurrence, and several can be active concurrently.
  *
- * For a task that is waiting or in a long sleep, only the ID must stay in memory. The record may be evicted and
- * reloaded.
+ * The record of a task that is waiting or in a long sleep may be evicted. If many tasks wait, an evicted task's position
+ * moves to the sequence's tail, which is a sorted list that can extend into the store.
  */
 
 import { EarliestTimer } from '../../lib/earliest-timer.ts'
@@ -23,14 +23,17 @@ import { DEFAULT_POLICY } from '../../model/task/policy.ts'
 import { NEVER, TaskRecord } from '../../model/task/record.ts'
 import { CLOCK_SKEW_TOLERANCE_MS, type Clock } from '../../ports/clock.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
+import { type ByteString, SortedList, type SortedLists } from '../store/sorted-lists.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { DueLoader } from '../timers/due-loader.ts'
 import { crashMarkOf } from './crash-marks.ts'
 import { isCreatedEarly, type LiveRecord, type LiveRun } from './live-run.ts'
 import { isImmediate, type OrderHorizon } from './order-horizon.ts'
+import { idOfEntry, queueEntry, stampOfEntry, timeOfEntry } from './queue-entry.ts'
 
 interface OrderedTasksParts {
   readonly horizon: OrderHorizon
+  readonly lists: SortedLists
   readonly store: Pick<TaskStore<LiveRun>, 'peek' | 'rangeOf' | 'loadForEngine' | 'release'>
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
   /** Returns the current time in epoch ms. */
@@ -66,7 +69,9 @@ interface FifoSequence {
   readonly active: string[]
   readonly waiting: Map<string, SequenceEntry>
   /** The waiting tasks in execution order. May contain stale entries that are no longer in `waiting`. */
-  readonly order: Heap<SequenceEntry>
+  order: Heap<SequenceEntry>
+  /** Further waiting tasks. Their records are not in memory, and they all have this queue and width. */
+  tail?: Pick<SequenceEntry, 'queue' | 'width'> & { readonly list: SortedList; latestDueAt: number }
   /** The IDs of delayed tasks that have become due. */
   readonly reached: Set<string>
 }
@@ -80,6 +85,7 @@ interface EvictedSleepingTask {
 }
 
 export class OrderedTasks {
+  readonly #inMemoryMax: number
   readonly #parts: OrderedTasksParts
   /** The sequences, keyed by handler and tenant. */
   readonly #sequences = new Map<string, FifoSequence>()
@@ -90,7 +96,9 @@ export class OrderedTasks {
   readonly #earliestTimer: EarliestTimer
   #waiting = 0
 
-  constructor(parts: OrderedTasksParts) {
+  /** Tails are used while more than `inMemoryMax` tasks wait. */
+  constructor(inMemoryMax: number, parts: OrderedTasksParts) {
+    this.#inMemoryMax = inMemoryMax
     this.#parts = parts
     this.#earliestTimer = new EarliestTimer(parts.clock, () => this.#wakeSleepers())
   }
@@ -104,25 +112,64 @@ export class OrderedTasks {
     return this.#waiting
   }
 
-  /** Lists the sequences that have waiting tasks in the wanted queues. The task IDs are in execution order. */
+  /** Lists the sequences that have waiting tasks in the wanted queues. */
   waitingSequences(
     isWanted: (queue: string) => boolean,
-  ): Array<{ key: string; queue: string; active: readonly string[]; waiting: string[] }> {
-    return [...this.#sequences.values()].flatMap(({ key, active, waiting }) => {
-      const [first] = waiting.values()
-      if (first === undefined || !isWanted(first.queue)) return []
-      return {
-        key,
-        queue: first.queue,
-        active,
-        waiting: [...waiting.values()].sort(compare).map(({ id }) => id),
-      }
+  ): Array<{ key: string; queue: string; active: readonly string[]; count: number }> {
+    return [...this.#sequences.values()].flatMap(sequence => {
+      const { key, active, waiting, tail } = sequence
+      const queue = (waiting.values().next().value ?? tail)?.queue
+      const count = waitingCountOf(sequence)
+      return queue === undefined || count === 0 || !isWanted(queue) ? [] : { key, queue, active, count }
     })
+  }
+
+  /** Counts the waiting tasks that are ahead of this task. Returns undefined if the task is not waiting. */
+  async countAhead(record: LiveRecord): Promise<number | undefined> {
+    const sequence = this.#sequences.get(sequenceKeyOf(record.definition))
+    if (sequence === undefined || sequence.active.includes(record.id)) return undefined
+    const { waiting, tail } = sequence
+    const own = waiting.get(record.id) ?? (tail && sequenceEntryOf(record))
+    if (own === undefined) return undefined
+    const inMemory = [...waiting.values()].reduce((sum, each) => sum + Number(compare(each, own) < 0), 0)
+    return inMemory + (tail === undefined ? 0 : await this.#parts.lists.countBelow(tail.list, encode(own)))
   }
 
   /** Counts the waiting tasks of one handler and tenant. */
   waitingOf(name: string, tenant: string): number {
-    return this.#sequences.get(sequenceKeyOf({ name, tenant, policy: DEFAULT_POLICY }))?.waiting.size ?? 0
+    const sequence = this.#sequences.get(sequenceKeyOf({ name, tenant, policy: DEFAULT_POLICY }))
+    return sequence === undefined ? 0 : waitingCountOf(sequence)
+  }
+
+  /** Moves the position of a waiting task to the tail, after its record has left memory. */
+  evicted(record: LiveRecord): void {
+    if (this.#waiting <= this.#inMemoryMax) return
+    const sequence = this.#sequences.get(sequenceKeyOf(record.definition))
+    const entry = sequence?.waiting.get(record.id)
+    if (sequence === undefined || entry === undefined || waitingCountOf(sequence) === 1) return
+    const { queue, width } = entry
+    sequence.tail ??= { queue, width, latestDueAt: 0, list: new SortedList(by => this.#count(queue, by)) }
+    const { tail, waiting } = sequence
+    // `loaded` can find only an entry that follows from the record.
+    const encoded = encode(entry)
+    if (tail.queue !== queue || tail.width !== width || encoded !== encode(sequenceEntryOf(record))) return
+    this.#parts.lists.add(tail.list, encoded, true)
+    this.#dequeue(sequence, record.id)
+    if (sequence.reached.delete(record.id) && record.nextAt !== NEVER && !isImmediate(record.definition))
+      tail.latestDueAt = Math.max(tail.latestDueAt, record.nextAt)
+    if (sequence.order.length > 2 * waiting.size) sequence.order = new Heap([...waiting.values()], compare)
+  }
+
+  /** Takes the position of a waiting task out of the tail, so that changes to its record can update it. */
+  loaded(record: LiveRecord): void {
+    const sequence = this.#sequences.get(sequenceKeyOf(record.definition))
+    if (sequence?.tail === undefined || sequence.active.includes(record.id)) return
+    const entry = sequenceEntryOf(record)
+    // After the clock is set back, a task in the tail can appear to be due later.
+    const reachedAt = Math.max(this.#parts.now(), sequence.tail.latestDueAt)
+    if (sequence.waiting.has(record.id) || !isDue(record, this.dueCheckTimeFor(record, reachedAt))) return
+    this.#parts.lists.delete(sequence.tail.list, encode(entry))
+    this.#restore(sequence, entry)
   }
 
   /**
@@ -206,6 +253,7 @@ export class OrderedTasks {
   released(range: number): void {
     for (const sequence of this.#sequencesByRange.get(range) ?? []) {
       for (const id of [...sequence.waiting.keys()]) this.#dequeue(sequence, id)
+      if (sequence.tail !== undefined) this.#parts.lists.discard(sequence.tail.list)
       this.#sequences.delete(sequence.key)
       this.#sequencesToAdvance.delete(sequence)
     }
@@ -221,6 +269,10 @@ export class OrderedTasks {
     // An activated task may end immediately, which adds its sequence back to the set during this loop.
     for (const sequence of this.#sequencesToAdvance) {
       this.#sequencesToAdvance.delete(sequence)
+      if (!this.#restoreFirstOfTail(sequence)) {
+        notRead.add(sequence)
+        continue
+      }
       const first = firstWaitingEntry(sequence)
       if (first === undefined && sequence.active.length === 0) this.#forget(sequence)
       if (first === undefined || sequence.active.length >= first.width) continue
@@ -240,6 +292,39 @@ export class OrderedTasks {
     }
     this.#sequencesToAdvance = notRead
     if (toRead.size > 0) this.#loadAndAdopt(toRead).catch(this.#parts.failed)
+  }
+
+  /** Ensures that the sequence's first waiting task is not in the tail. Returns false while the tail is being read. */
+  #restoreFirstOfTail(sequence: FifoSequence): boolean {
+    if (sequence.tail === undefined) return true
+    const { lists } = this.#parts
+    const { list, queue, width } = sequence.tail
+    lists.readHead(list)
+    const head = list.at(0)
+    if (head === undefined) return list.size === 0
+    const entry = { id: idOfEntry(head), at: timeOfEntry(head), stamp: stampOfEntry(head), queue, width }
+    const first = firstWaitingEntry(sequence)
+    if (first !== undefined && compare(first, entry) < 0) return true
+    this.#restore(sequence, entry)
+    lists.shift(list, 1)
+    return true
+  }
+
+  #restore(sequence: FifoSequence, entry: SequenceEntry): void {
+    sequence.reached.add(entry.id)
+    if (!sequence.waiting.has(entry.id)) this.#addWaiting(sequence, entry)
+  }
+
+  #addWaiting(sequence: FifoSequence, entry: SequenceEntry): void {
+    sequence.waiting.set(entry.id, entry)
+    sequence.order.push(entry)
+    this.#count(entry.queue, 1)
+  }
+
+  #count(queue: string, by: number): void {
+    this.#waiting += by
+    if (by > 0) this.#parts.dispatcher().hold(queue, by)
+    else this.#parts.dispatcher().release(queue, -by)
   }
 
   async #loadAndAdopt(wanted: ReadonlyMap<string, FifoSequence>): Promise<void> {
@@ -303,11 +388,11 @@ export class OrderedTasks {
 
   #enqueue(sequence: FifoSequence, record: LiveRecord, now: number): void {
     const { horizon } = this.#parts
-    const { id, hlc, definition, range, nextAt } = record
+    const { id, definition, range, nextAt } = record
     const width = concurrencyOf(record)
     if (sequence.active.length < width) this.#sequencesToAdvance.add(sequence)
     if (sequence.waiting.has(id)) return
-    const entry = { id, at: sortTimeOf(record), stamp: hlc, queue: definition.queue, width }
+    const entry = { ...sequenceEntryOf(record) }
     if (nextAt <= now && !isImmediate(definition)) {
       sequence.reached.add(id)
       // After the clock is set back, timestamps lie in the future. A delayed task with such a timestamp goes to the end
@@ -318,10 +403,7 @@ export class OrderedTasks {
       }
       horizon.raiseMaxTimestamp(range, Math.round(entry.at * 1000))
     }
-    sequence.waiting.set(id, entry)
-    sequence.order.push(entry)
-    this.#waiting++
-    this.#parts.dispatcher().hold(entry.queue)
+    this.#addWaiting(sequence, entry)
   }
 
   #remove(sequence: FifoSequence, id: string): void {
@@ -338,8 +420,7 @@ export class OrderedTasks {
     const entry = sequence.waiting.get(id)
     if (entry === undefined) return
     sequence.waiting.delete(id)
-    this.#waiting--
-    this.#parts.dispatcher().release(entry.queue)
+    this.#count(entry.queue, -1)
   }
 }
 
@@ -353,6 +434,19 @@ export function isDue(record: LiveRecord, now: number): boolean {
 
 function openRunOf(record: LiveRecord): LiveRun | undefined {
   return record.runs.find(run => record.isOpen(run) && !isCreatedEarly(run))
+}
+
+function sequenceEntryOf(record: LiveRecord): SequenceEntry {
+  const { id, hlc, definition } = record
+  return { id, at: sortTimeOf(record), stamp: hlc, queue: definition.queue, width: concurrencyOf(record) }
+}
+
+function encode({ at, stamp, id }: SequenceEntry): ByteString {
+  return queueEntry(at, stamp, 1, id)
+}
+
+function waitingCountOf({ waiting, tail }: FifoSequence): number {
+  return waiting.size + (tail?.list.size ?? 0)
 }
 
 function sortTimeOf(record: LiveRecord): number {
@@ -372,7 +466,7 @@ function concurrencyOf({ definition }: LiveRecord): number {
   return definition.policy.backfill?.concurrency ?? 1
 }
 
-function sequenceKeyOf({
+export function sequenceKeyOf({
   name,
   tenant = '',
   policy,

@@ -139,6 +139,7 @@ export class Lifecycle implements FeatureLifecycle {
     const now = this.context.now()
     // A follow-up in the outbox starts only after delivery to its own range.
     if (record.gone || record.outbox) return
+    host.recordCache.backlog.remove(record)
     if (isProtocolState(recordKind(record.definition))) return host.recordCache.rearm(record)
     if (!ownership().ownsTask(record)) return host.takeover.notOwned(record)
     if (this.hooks.tryHandleRecord(record, now)) return
@@ -170,8 +171,7 @@ export class Lifecycle implements FeatureLifecycle {
   }
 
   #canCreateRun(record: LiveRecord, now: number): boolean {
-    const { queue, tenant } = record.definition
-    return this.dispatcher.roomFor(queue, tenant) > 0 && this.occurrences.mayOpen(record, now)
+    return this.occurrences.mayOpen(record, now) && this.context.host.recordCache.mayQueue(record, now)
   }
 
   // --- 2. A run waits for a worker

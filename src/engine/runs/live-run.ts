@@ -64,6 +64,10 @@ export class LiveRun extends Run implements DueRun {
     return this.record.definition.tenant
   }
 
+  get waitingSince(): number {
+    return Math.max(this.record.hlc, this.instant * 1000)
+  }
+
   get payloadBytes(): number {
     const { end, payloadStart, metaLength } = this.record.definition
     return end - payloadStart + metaLength + (this.steps?.recordBytes ?? 0)

@@ -1,28 +1,32 @@
 /**
  * Decides which task records stay in memory, and sets their timers. A due record that cannot be queued waits in the
- * backlog, or is evicted and reloaded later. Records that are due beyond the due loader's lookahead exist only on disk.
+ * backlog, and can then be evicted. Records that are due beyond the due loader's lookahead exist only on disk.
  */
 
+import { readSortableF64 } from '../../lib/bytes.ts'
+import { hash64Hex } from '../../lib/hash.ts'
 import { type PayloadWeigher, weightOf } from '../../model/task/payload-weight.ts'
 import { NEVER } from '../../model/task/record.ts'
 import { recordKind } from '../../model/task/record-kind.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
-import { DueLoader, type DueLoaderOptions } from '../timers/due-loader.ts'
+import { decodeDueSummary } from '../store/due-summary.ts'
+import { rangeOfKey, taskIdOfDueKey } from '../store/keys.ts'
+import { SortedLists } from '../store/sorted-lists.ts'
+import { DUE_TIME_OFFSET, DueLoader, type DueLoaderOptions } from '../timers/due-loader.ts'
 import type { RecordTimers } from '../timers/record-timers.ts'
 import { Backlog } from './backlog.ts'
 import type { EngineContext } from './context.ts'
 import { isDue, OrderedTasks } from './in-order.ts'
 import type { Lifecycle } from './lifecycle.ts'
-import { isPostponed, type LiveRecord, type LiveRun, startDeadlineOf } from './live-run.ts'
+import { isPostponed, type LiveRecord, type LiveRun } from './live-run.ts'
 import { isImmediate, OrderHorizon } from './order-horizon.ts'
+import { idOfEntry } from './queue-entry.ts'
+import { earliestStartDeadline, StartDeadlines } from './start-deadlines.ts'
 
 interface RecordCacheOptions {
   readonly dueLoader: DueLoaderOptions
-  /** Maximum due records that wait in memory for queue capacity. */
   readonly backlogMax: number
-  /** The dispatcher's queue capacity. */
-  readonly queueMax: number
   /** How late another owner's task must be before this node treats it as overdue. */
   readonly overdueMs: number
 }
@@ -42,13 +46,22 @@ interface RecordCacheParts extends EngineContext {
 const REPLICA_EVICTION_SHARE = 1 / 2
 /** An active `inOrder` task may be evicted if it will not resume within this time. */
 const LONG_SLEEP_MS = 60_000
-/** Evicted due records are reloaded when this fraction of the queue is free. */
-const RELOAD_FREE_SHARE = 1 / 8
+/** The number of queue entries in memory for each unit of `backlogMax`. An entry needs about 70 bytes. */
+const ENTRIES_PER_UNIT = 4
+/** The queue entries of earlier processes are deleted after this time, unless a new backlog needs the space sooner. */
+const LEFTOVER_DELAY_MS = 600_000
 
 export class RecordCache {
   readonly #parts: RecordCacheParts
   readonly #dueLoader: DueLoader<LiveRun>
-  readonly #backlog: Backlog
+  readonly #lists: SortedLists
+  readonly backlog: Backlog
+  readonly #startDeadlines: StartDeadlines
+  /** The ranges that this node has owned, but no longer owns. */
+  readonly #releasedRanges = new Set<number>()
+  #hasObsoleteEntries = false
+  /** In monotonic ms. */
+  readonly #deleteLeftoversAt: number
   readonly orderedTasks: OrderedTasks
   readonly #horizon: OrderHorizon
   /** With more records than this in memory, due records that other nodes own are evicted. */
@@ -58,25 +71,32 @@ export class RecordCache {
   readonly #overdueMs: number
   /** True once the records that were due at startup are loaded. */
   hasStarted = false
-  /** Reports no capacity for a handler without a worker, so that its records stay in the backlog. */
-  readonly #roomFor = (name: string, tenant?: string): number => {
-    const { dispatcher } = this.#parts.lifecycle
-    return dispatcher.hasWorker(name) ? dispatcher.roomFor(name, tenant) : 0
-  }
 
   constructor(options: RecordCacheOptions, parts: RecordCacheParts) {
     this.#parts = parts
     const { store, clock, lifecycle, failed, requestTurnEnd } = parts
     const dispatcher = (): RunDispatcher<LiveRun> => lifecycle.dispatcher
-    this.#backlog = new Backlog(options.backlogMax, dispatcher, parts.weigh)
+    const now = (): number => parts.recordTimers.wall.now()
+    const isRead = (range: number, due: number): boolean => this.#dueLoader.isRead(range, due)
+    const lists = new SortedLists(options.backlogMax * ENTRIES_PER_UNIT, {
+      ...{ store: store.shared, requestTurnEnd, failed },
+      processId: () => hash64Hex(store.identity.actor.startId).slice(0, 10),
+      isObsolete: entry => this.#releasedRanges.has(store.rangeOf(idOfEntry(entry))),
+    })
+    const shared = { lists, store, dispatcher, isRead, now, requestTurnEnd, failed }
+    const adoptNow = (record: LiveRecord): void => lifecycle.adopt(record)
+    this.#lists = lists
+    this.#deleteLeftoversAt = clock.monotonic() + LEFTOVER_DELAY_MS
+    this.backlog = new Backlog(options.backlogMax, { ...shared, weigh: parts.weigh, adopt: adoptNow })
+    this.#startDeadlines = new StartDeadlines({ ...shared, adopt: adoptNow })
     this.#overdueMs = options.overdueMs
     this.#dueLoader = new DueLoader<LiveRun>({ store, clock }, options.dueLoader, {
-      loaded: record => lifecycle.adopt(record),
+      loaded: adoptNow,
       residentCount: () => lifecycle.when.marks,
       extraWeight: () => parts.recordTimers.extraWeight,
       weightOf: record => weightOf(record.definition, parts.weigh),
-      shouldReload: () => this.#backlog.shouldReload(this.#roomFor, options.queueMax * RELOAD_FREE_SHARE),
-      beginReload: () => this.#backlog.beginReload(),
+      tryQueue: (key, value) => this.#tryQueueStored(key, value),
+      backpressure: () => lists.backpressure(),
     })
     const adopt = (record: LiveRecord): void => {
       // Delay a FIFO task until the range's pending Raft commits finish, because its predecessor's end may be among
@@ -93,19 +113,18 @@ export class RecordCache {
       }, true)
     }
     this.#replicaEvictionSize = options.dueLoader.loadedMax * REPLICA_EVICTION_SHARE
-    const now = (): number => parts.recordTimers.wall.now()
     this.#horizon = new OrderHorizon({ store, now, adopt, requestTurnEnd, failed }, options.dueLoader)
-    this.orderedTasks = new OrderedTasks({
-      ...{ store, clock, dispatcher, adopt, requestTurnEnd, failed },
-      now,
+    this.orderedTasks = new OrderedTasks(options.backlogMax, {
+      ...shared,
+      clock,
+      adopt,
       horizon: this.#horizon,
-      isRead: (range, due) => this.#dueLoader.isRead(range, due),
     })
   }
 
   /** The number of due records that wait for queue capacity, a worker or their predecessors. */
   get waiting(): number {
-    return this.#backlog.size + this.orderedTasks.waiting
+    return this.backlog.size + this.orderedTasks.waiting
   }
 
   /** True if due records that other nodes own must be evicted. */
@@ -113,8 +132,9 @@ export class RecordCache {
     return this.#parts.store.size + this.#parts.recordTimers.extraWeight > this.#replicaEvictionSize
   }
 
-  get backlog(): Pick<Backlog, 'recordsOf' | 'hasEvictedOf'> {
-    return this.#backlog
+  /** When an evicted task must next be loaded, in epoch ms. */
+  get nextWakeAt(): number {
+    return Math.min(this.orderedTasks.nextWakeAt, this.#startDeadlines.nextAt)
   }
 
   /** Must be called before any record is released, because `mustStayInMemory` needs the due loader's ranges. */
@@ -130,12 +150,17 @@ export class RecordCache {
     await this.#dueLoader.advance(this.#parts.clock.now())
     await this.#horizon.start(this.#parts.store.identity.meta.ranges)
     this.hasStarted = true
+    this.backlog.start()
     this.#parts.lifecycle.attempts.heldOutcomes.releaseResolved()
   }
 
   async stop(): Promise<void> {
     this.orderedTasks.stop()
-    await Promise.all([this.#dueLoader.stop(), this.#horizon.stop()])
+    await Promise.all(
+      [this.#dueLoader, this.#horizon, this.backlog, this.#startDeadlines, this.#lists].map(part =>
+        part.stop(),
+      ),
+    )
   }
 
   /**
@@ -152,8 +177,8 @@ export class RecordCache {
     this.#parts.events.deadlines.observe(record)
     if (this.#parts.lifecycle.when.observe(record)) return
     // A run that waits for queue capacity must stay in the backlog, because no timer would wake it.
-    if (this.#backlog.size > 0 && !(hasRunAwaitingQueue(record) && ownership().ownsTask(record)))
-      this.#backlog.remove(record)
+    if (this.backlog.hasRecords && !(hasRunAwaitingQueue(record) && ownership().ownsTask(record)))
+      this.backlog.remove(record)
     if (record.definition.policy.inOrder === true) {
       this.#horizon.observe(record)
       if (!isDue(record, this.orderedTasks.dueCheckTimeFor(record, recordTimers.wall.now())))
@@ -171,10 +196,9 @@ export class RecordCache {
     else recordTimers.arm(record, due)
   }
 
-  /** Clears the timer and backlog entry of a record that another object has replaced. */
+  /** Clears the timer of a record that another object has replaced. */
   disarm(record: LiveRecord): void {
     this.#parts.recordTimers.disarm(record)
-    this.#backlog.remove(record)
   }
 
   /**
@@ -200,15 +224,31 @@ export class RecordCache {
   evictIfBlocked(record: LiveRecord): void {
     const isEvictable = this.#isWaitingForPredecessor(record)
       ? this.#isCrowded || weightOf(record.definition, this.#parts.weigh) > 1
-      : this.#backlog.size > 0 && this.#backlog.isEvictable(record)
-    // A timer here is a `startWithin` deadline, which does not fire for an evicted record.
-    if (isEvictable && (record.timer < 0 || this.#isCrowded)) this.#parts.store.release(record)
+      : this.backlog.isEvictable(record)
+    if (isEvictable) this.#parts.store.release(record)
+  }
+
+  /** Returns false if the task's due runs must wait in the backlog. `dueBy` is in epoch ms. */
+  mayQueue(record: LiveRecord, dueBy: number): boolean {
+    const { dispatcher } = this.#parts.lifecycle
+    const { definition } = record
+    const { queue, tenant, recurring } = definition
+    // Startup finds tasks range by range. The backlog sorts them.
+    if (!this.hasStarted && !recurring && record.runs.every(run => run.attempt === 0 && run.place === 'idle'))
+      return false
+    // Without a worker, the lane also holds the schedules that already have their one open run.
+    const isBehindLane =
+      this.backlog.laneOf(definition) !== undefined && (!recurring || dispatcher.hasWorker(queue))
+    if (!isBehindLane && dispatcher.roomFor(queue, tenant) > 0) return true
+    if (this.backlog.isTurnOf(record)) return true
+    // A task whose runs are all queued or running needs no room.
+    return nextAttemptAt(record) > dueBy && !hasRunAwaitingQueue(record)
   }
 
   /** Moves a due record to the backlog, because its queue is full or no worker has its handler. */
   defer(record: LiveRecord): void {
     this.#armStartDeadline(record)
-    this.#backlog.add(record)
+    this.backlog.add(record)
   }
 
   /**
@@ -220,11 +260,19 @@ export class RecordCache {
     return false
   }
 
+  /** Called when this node stops owning the range. */
+  released(range: number): void {
+    this.orderedTasks.released(range)
+    this.#releasedRanges.add(range)
+    this.#hasObsoleteEntries = true
+  }
+
   /** Called after the records of newly owned ranges were adopted. Makes room, and reloads the evicted due records. */
   acquired(ranges: readonly number[]): void {
     const { store } = this.#parts
     let isBehind = false
     for (const range of ranges) {
+      this.#releasedRanges.delete(range)
       if (this.#isCrowded)
         for (const record of store.rangeRecords(range)) this.evictIfBlocked(store.workingCopyOf(record))
       this.#horizon.acquired(range)
@@ -255,7 +303,7 @@ export class RecordCache {
       if (!isRunEnd(run.state) && run.state !== 'waiting' && !isPostponed(run)) isOpen = true
     }
     if (this.#isActiveBeyondLookahead(record)) return true
-    if (this.#backlog.isEvictable(record) || this.#isWaitingForPredecessor(record)) return false
+    if (this.backlog.isEvictable(record) || this.#isWaitingForPredecessor(record)) return false
     if (!isOpen && (!this.#dueLoader.covers(record.range, record.dueAt, record.id) || this.#isAsleep(record)))
       return false
     return !this.#isCrowded || !(this.#isDueElsewhere(record) || this.#tryPostpone(record))
@@ -295,37 +343,57 @@ export class RecordCache {
     return record.dueAt <= recordTimers.wall.now() && !ownership().ownsTask(record)
   }
 
-  /** Called after the record has been evicted from memory. */
-  evicted(record: LiveRecord): void {
-    this.#parts.recordTimers.disarm(record)
-    const { range, indexedDue } = record
-    if (this.#dueLoader.covers(range, indexedDue, record.id))
-      this.#earliestEvictedDue.set(range, Math.min(indexedDue, this.#earliestEvictedDue.get(range) ?? NEVER))
-    if (this.#isAsleep(record)) this.orderedTasks.scheduleReload(record, nextAttemptAt(record))
-    if (this.#backlog.onEvicted(record))
-      this.#dueLoader.markForReload(record.range, record.indexedDue, record.id)
+  /** Called when a record has been read from the index. */
+  loaded(record: LiveRecord): void {
+    this.backlog.loaded(record)
+    if (record.definition.policy.inOrder === true) this.orderedTasks.loaded(record)
   }
 
-  /** Moves backlog records to the dispatcher's queues, as far as capacity allows. */
+  /** Called after the record has been evicted from memory. */
+  evicted(record: LiveRecord): void {
+    // The timer of a waiting task is its `startWithin` deadline.
+    if (record.timer >= 0 && record.dueAt <= this.#parts.recordTimers.wall.now())
+      if (this.#parts.ownership().owns(record.range))
+        this.#startDeadlines.add(record, weightOf(record.definition, this.#parts.weigh))
+    this.#parts.recordTimers.disarm(record)
+    const { range, indexedDue } = record
+    if (this.#dueLoader.covers(range, indexedDue, record.id)) this.#notePassed(range, indexedDue)
+    if (this.#isAsleep(record)) this.orderedTasks.scheduleReload(record, nextAttemptAt(record))
+    this.backlog.evicted(record)
+    if (record.definition.policy.inOrder === true) this.orderedTasks.evicted(record)
+  }
+
+  #notePassed(range: number, due: number): void {
+    if (due < (this.#earliestEvictedDue.get(range) ?? NEVER)) this.#earliestEvictedDue.set(range, due)
+  }
+
+  /** Has the same effect as loading and evicting a task that only waits. Returns false if the record is needed. */
+  #tryQueueStored(key: Uint8Array, value: Uint8Array): boolean {
+    const { store, ownership, recordTimers } = this.#parts
+    const summary = decodeDueSummary(value, store.identity.meta)
+    if (summary === undefined) return false
+    const [range, due, id] = [rangeOfKey(key), readSortableF64(key, DUE_TIME_OFFSET), taskIdOfDueKey(key)]
+    if (due > recordTimers.wall.now() || store.peek(id) !== undefined) return false
+    this.#notePassed(range, due)
+    if (ownership().owns(range)) this.backlog.addStored(id, due, summary)
+    return true
+  }
+
+  /** Moves waiting tasks to the dispatcher's queues. Called at the end of each turn. */
   drainBacklog(): void {
+    if (this.#hasObsoleteEntries) this.#lists.deleteObsolete()
+    this.#hasObsoleteEntries = false
     this.orderedTasks.next()
-    if (this.#backlog.size > 0)
-      this.#backlog.take(this.#roomFor, record => this.#parts.lifecycle.settle(record))
-    if (this.#backlog.hasEvicted) this.advance(this.#parts.recordTimers.wall.now())
+    this.backlog.refill()
+    this.#startDeadlines.check()
+    this.#lists.flush()
   }
 
   advance(now: number): void {
-    const { requestTurnEnd, failed } = this.#parts
+    const { clock, requestTurnEnd, failed } = this.#parts
+    if (clock.monotonic() >= this.#deleteLeftoversAt) this.#lists.deleteLeftovers()
     this.#dueLoader.advance(now)?.then(requestTurnEnd, failed)
   }
-}
-
-/** Returns the earliest `startWithin` deadline among the task's next occurrence and its unstarted runs. */
-function earliestStartDeadline(record: LiveRecord): number {
-  const { startWithinMs } = record.definition.policy
-  if (startWithinMs === undefined) return NEVER
-  const next = record.paused || record.nextAt === NEVER ? NEVER : record.nextAt + startWithinMs
-  return Math.min(next, ...record.runs.map(startDeadlineOf))
 }
 
 function hasRunAwaitingQueue(record: LiveRecord): boolean {

@@ -167,7 +167,7 @@ export class Takeover {
 
   /** Resets the timers of a released range, so that they fire if the next owner lets a record become overdue. */
   released(range: number): void {
-    this.#parts.recordCache.orderedTasks.released(range)
+    this.#parts.recordCache.released(range)
     for (const record of [...this.#parts.store.rangeRecords(range)]) this.#parts.recordCache.rearm(record)
     this.#parts.requestTurnEnd()
   }

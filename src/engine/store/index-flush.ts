@@ -18,6 +18,7 @@ import { NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
 import type { Dot } from '../../model/task/versions.ts'
 import type { KeyRange, StoreOp } from '../../ports/store.ts'
 import type { DeadLetters } from './dead-letters/dead-letters.ts'
+import { encodeDueSummary } from './due-summary.ts'
 import type { RecentResults } from './history/recent-results.ts'
 import type { IndexedIdBounds, NextDueBounds } from './index-bounds.ts'
 import type { Journal, JournalSegment } from './journal.ts'
@@ -252,12 +253,12 @@ export class IndexFlusher<R extends Run> {
     const value = encodeSnapshot(this.#out, record)
     const due = this.#parts.memory.dueOf(record)
     ops.push({ type: 'put', key: taskKey(range, id), value })
-    if (due !== indexedDue) {
-      if (Number.isFinite(indexedDue)) ops.push({ type: 'del', key: dueKey(range, indexedDue, id) })
-      if (due !== NEVER) {
-        this.#parts.nextDue.lowerBound(range, due)
-        ops.push({ type: 'put', key: dueKey(range, due, id), value: NO_VALUE })
-      }
+    if (due !== indexedDue && Number.isFinite(indexedDue))
+      ops.push({ type: 'del', key: dueKey(range, indexedDue, id) })
+    if (due !== NEVER) {
+      if (due !== indexedDue) this.#parts.nextDue.lowerBound(range, due)
+      const summary = encodeDueSummary(this.#out, record, this.#parts.meta)
+      ops.push({ type: 'put', key: dueKey(range, due, id), value: summary })
     }
     record.indexedDue = due
     return value.length + 64
@@ -319,8 +320,6 @@ export class IndexFlusher<R extends Run> {
     await store.clear({ gte: journalKey(segment.firstSeq), lt: journalKey(journalFrom) })
   }
 }
-
-const NO_VALUE = new Uint8Array(0)
 
 // --- Tracks deleted ranges, whose index entries must be ignored until they are cleared. A range is cleared after its
 // deletion is synced to the journal, and before any newer record is flushed. Clearing it again after a crash is safe:

@@ -51,6 +51,7 @@ interface ReaderParts<R extends Run> {
   readonly newest: IndexedIdBounds
   readonly flusher: () => IndexFlusher<R>
   readonly makeRun: (record: TaskRecord<R>, instant: number, manual: boolean) => R
+  readonly loaded: (record: TaskRecord<R>) => void
   readonly release: (record: TaskRecord<R>) => void
   /** If true, corrupt finished runs are skipped. */
   readonly repair: boolean
@@ -108,7 +109,7 @@ export class IndexReader<R extends Run> {
   /** Opens a cursor on a range's due-time index. The cursor may or may not see concurrent writes. */
   dueCursor(range: number, from: Uint8Array): StoreCursor {
     if (this.#parts.clearing.has(range)) return EMPTY_CURSOR
-    return this.#parts.store.cursor({ gte: from, lt: firstDueKey(range, NEVER), values: false })
+    return this.#parts.store.cursor({ gte: from, lt: firstDueKey(range, NEVER) })
   }
 
   /** Loads the records for a page of due-time index keys into memory. */
@@ -375,7 +376,9 @@ export class IndexReader<R extends Run> {
   }
 
   #addToMemory({ range, id }: RecordKey, value: Uint8Array): void {
-    this.#parts.memory.put(this.#decode(id, range, value), true)
+    const record = this.#decode(id, range, value)
+    this.#parts.memory.put(record, true)
+    if (!record.gone && !record.outbox) this.#parts.loaded(record)
   }
 
   #decode(id: string, range: number, value: Uint8Array): TaskRecord<R> {

@@ -25,6 +25,7 @@
  * - `e/<range>/<id>/<instant>`: a task's finished runs, except the last.
  * - `r/<range>/<id>/<instant>`: the last run and the details of a finished task.
  * - `f/<partition>/<id>`: the dead letter index (dead-letters/entry.ts).
+ * - `w/<process>/<list>/<entry>`: a waiting task's temporary queue entry (sorted-lists.ts).
  * - `x/<seq>`: a corrupt journal blob that a repair skipped.
  * - `h...`: the run history (history/history-format.ts).
  * - `u...`: the audit log (audit-store.ts).
@@ -93,7 +94,7 @@ export function actorKey(index: number): Uint8Array {
 }
 
 /** All keys that begin with this letter. */
-export function keysWithPrefix(letter: 'a' | 'c' | 'd' | 'e' | 'f' | 'j' | 'q' | 'r' | 't' | 'x'): {
+export function keysWithPrefix(letter: 'a' | 'c' | 'd' | 'e' | 'f' | 'j' | 'q' | 'r' | 't' | 'w' | 'x'): {
   gte: Uint8Array
   lt: Uint8Array
 } {

@@ -42,6 +42,11 @@ export interface StoreMeta {
    * Set once the store has joined a mesh. It cannot be opened standalone then, because other members rely on its data.
    */
   readonly mesh?: true | undefined
+  /**
+   * The first boot whose due summaries are valid (due-summary.ts). Versions before 0.5.0 change records without updating
+   * their summaries, and drop this field.
+   */
+  readonly summariesFrom?: number | undefined
 }
 
 /** The metadata and the actors of an open store. */
@@ -106,6 +111,7 @@ export async function registerBoot(
     ranges: known?.ranges ?? options.ranges,
     journalFrom: known?.journalFrom ?? 1,
     mesh: (known === undefined && replicated) || known?.mesh === true ? true : undefined,
+    summariesFrom: known?.summariesFrom ?? (known?.boot ?? 0) + 1,
   }
   const [end, registrations, auditMarker, retainedRanges] = await store.getMany([
     SHUTDOWN_MARKER_KEY,

@@ -105,6 +105,8 @@ export interface TaskStoreHost<R extends Run> extends MeshRecordsHost<R> {
   readonly node?: string | undefined
   /** True while the record must stay in memory though the index has it. */
   holds(record: TaskRecord<R>): boolean
+  /** Called when a live record has been read from the index into memory. */
+  loaded?(record: TaskRecord<R>): void
   /** Called with the error when writes become blocked, and with undefined when they resume. */
   full(why: CarillonError | undefined): void
   /** In a mesh: the present state of every saved range. Called when a journal segment is closed. */
@@ -218,6 +220,7 @@ export class TaskStore<R extends Run> {
       newest: this.#idBounds,
       flusher: () => this.#flusher,
       makeRun,
+      loaded: record => this.#host.loaded?.(record),
       release: record => this.release(record),
       repair,
     })

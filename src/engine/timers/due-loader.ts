@@ -1,15 +1,12 @@
 /**
  * Loads tasks from the due-time index shortly before they are due. Tasks for later stay on disk and use no memory.
  *
- * Invariant (trace 22): each range has a position, and every index entry up to it is in memory or marked for reloading.
+ * Invariant (trace 22): each range has a position, and every index entry up to it is in memory or in the backlog.
  * The position advances in three steps:
  *
  * 1. Raise it in memory, so that earlier records stay in memory when they are flushed.
  * 2. Wait for the flush batch in flight.
  * 3. Open a cursor and load the entries in between. If memory runs out, lower the position to the last entry read.
- *
- * A due record is evicted if the run queue is full. The range's reload mark is at or before the first such entry. Once
- * the queue has room, the entries between the mark and the position are read again.
  *
  * When memory is full, the loader switches to a short lookahead, and has a reserve for the tasks within it. Tasks that
  * are due later therefore cannot crowd out the next ones. Those later tasks may be evicted, which rewinds the position.
@@ -60,10 +57,10 @@ interface DueLoaderHost<R extends Run> {
   /** Returns how much the weight of the records with a timer exceeds their number (payload-weight.ts). */
   extraWeight?(): number
   weightOf?(record: TaskRecord<R>): number
-  /** Whether the run queue has room for evicted due records. */
-  shouldReload(): boolean
-  /** Called before the evicted records are reloaded. The returned function receives true if the reload was complete. */
-  beginReload(): (isComplete: boolean) => void
+  /** Returns true if the index entry alone was enough to put the task in the backlog. */
+  tryQueue?(key: Uint8Array, value: Uint8Array): boolean
+  /** Returns a promise if the scan must wait before it reads another page. */
+  backpressure?(): Promise<void> | undefined
 }
 
 interface Position {
@@ -101,8 +98,6 @@ export class DueLoader<R extends Run> {
   readonly #options: DueLoaderOptions
   readonly #host: DueLoaderHost<R>
   #positions: Position[] = []
-  /** The position from which each range must be reloaded. */
-  readonly #reloadMarks = new Map<number, Position>()
   #scanInFlight: Promise<void> | undefined
   /** The ranges whose position has been raised, but whose entries are still loading. */
   readonly #rangesBeingRead = new Set<number>()
@@ -115,7 +110,7 @@ export class DueLoader<R extends Run> {
   #isShortScan = false
   #stopped = false
   #nextRange = 0
-  /** Every task due before this time is in memory, marked for reloading or covered by a pending rewind. */
+  /** Every task due before this time is in memory, in the backlog or covered by a pending rewind. */
   loadedUntil = BEFORE_ALL_TIMES
 
   constructor(
@@ -164,17 +159,7 @@ export class DueLoader<R extends Run> {
     return true
   }
 
-  /** Marks a due record that was evicted because the run queue is full. It is reloaded when there is room. */
-  markForReload(range: number, due: number, id: string): void {
-    // A reload starts just after the saved position. Drop the ID's last character so that the position sorts before
-    // this entry.
-    this.#lowerReloadMark(range, { due, id: id.slice(0, -1) })
-  }
-
-  /**
-   * Starts loading ahead or reloading, if that is needed and no scan is running. The caller must handle errors from the
-   * returned promise.
-   */
+  /** Starts a scan if one is needed and none is running. The caller must handle errors from the returned promise. */
   advance(now: number): Promise<void> | undefined {
     if (this.#scanInFlight !== undefined || this.#stopped) return undefined
     const { loadedMax } = this.#options
@@ -188,16 +173,11 @@ export class DueLoader<R extends Run> {
       if ((this.#positions[range] as Position).due >= due) this.#positions[range] = { due, id: '' }
     }
     this.#rewindTimeByRange.clear()
-    let work: Promise<void> | undefined
-    if (
-      this.#isWaitingForRoom
-        ? this.#freeRecordCapacity > loadedMax * RESUME_FREE_FRACTION
-        : this.loadedUntil < now + aheadMs / 2
-    )
-      work = this.#advanceAll(now + aheadMs)
-    else if (this.#reloadMarks.size > 0 && this.#freeRecordCapacity > 0 && this.#host.shouldReload())
-      work = this.#reload()
-    this.#scanInFlight = work?.finally(() => {
+    const isNeeded = this.#isWaitingForRoom
+      ? this.#freeRecordCapacity > loadedMax * RESUME_FREE_FRACTION
+      : this.loadedUntil < now + aheadMs / 2
+    if (!isNeeded) return undefined
+    this.#scanInFlight = this.#advanceAll(now + aheadMs).finally(() => {
       this.#scanInFlight = undefined
     })
     return this.#scanInFlight
@@ -217,11 +197,6 @@ export class DueLoader<R extends Run> {
     if (this.#isShortScan) return Math.ceil(loadedMax * (1 + RESERVE_FRACTION)) - this.#weight
     // A long scan must stop at the first eviction. Otherwise it would load and evict every remaining entry.
     return this.#isFull ? 0 : loadedMax - this.#weight
-  }
-
-  #lowerReloadMark(range: number, position: Position): void {
-    const mark = this.#reloadMarks.get(range)
-    if (mark === undefined || isBefore(position, mark)) this.#reloadMarks.set(range, position)
   }
 
   /** Advances all ranges to `target` round-robin, so that one range's backlog does not delay the others. */
@@ -273,7 +248,7 @@ export class DueLoader<R extends Run> {
     this.#rangesBeingRead.add(range)
     let reached: ScanResult = { position: from, next: BEFORE_ALL_TIMES }
     try {
-      reached = await this.#read(range, from, target, pages, () => this.#freeRecordCapacity > 0)
+      reached = await this.#read(range, from, target, pages)
     } finally {
       this.#rangesBeingRead.delete(range)
       this.#positions[range] = reached.position
@@ -282,42 +257,8 @@ export class DueLoader<R extends Run> {
     return reached.position.due >= target
   }
 
-  /** Reloads the evicted due records range by range, while there is room. */
-  async #reload(): Promise<void> {
-    const done = this.#host.beginReload()
-    let isComplete = false
-    const shouldContinue = (): boolean =>
-      !this.#stopped && this.#freeRecordCapacity > 0 && this.#host.shouldReload()
-    try {
-      for (const range of [...this.#reloadMarks.keys()]) {
-        if (!shouldContinue()) return
-        // Read the reload position only now, because it may have moved back while other ranges were loading.
-        const mark = this.#reloadMarks.get(range) as Position
-        const target = exclusiveDueBound(this.#positions[range] as Position)
-        // Clear the reload position before the read, so that a record evicted during the read can set a new one.
-        this.#reloadMarks.delete(range)
-        let reached = mark
-        try {
-          reached = (await this.#read(range, mark, target, Number.POSITIVE_INFINITY, shouldContinue)).position
-        } finally {
-          if (reached.due < target) this.#lowerReloadMark(range, reached)
-        }
-        if (reached.due < target) return
-      }
-      isComplete = true
-    } finally {
-      done(isComplete)
-    }
-  }
-
-  /** Loads the entries after `from` and before `target`, as long as `shouldContinue` returns true. */
-  async #read(
-    range: number,
-    from: Position,
-    target: number,
-    pages: number,
-    shouldContinue: () => boolean,
-  ): Promise<ScanResult> {
+  /** Loads the entries after `from` and before `target`, as long as memory is free. */
+  async #read(range: number, from: Position, target: number, pages: number): Promise<ScanResult> {
     await this.#store.flushBatchWritten()
     const cursor = this.#store.dueCursor(range, keyAfter(range, from))
     let position = from
@@ -328,13 +269,19 @@ export class DueLoader<R extends Run> {
         const entries = await cursor.next(max)
         const keys = entries.map(([key]) => key)
         const later = keys.findIndex(key => readSortableF64(key, DUE_TIME_OFFSET) >= target)
+        // The first page is always loaded, because a replica needs a record to notice that the range is overdue.
+        const toLoad = (later < 0 ? entries : entries.slice(0, later))
+          .filter(([key, value]) => page === 0 || this.#host.tryQueue?.(key, value) !== true)
+          .map(([key]) => key)
         let heaviest = 1
-        for (const { record } of await this.#store.loadDue(later < 0 ? keys : keys.slice(0, later))) {
+        for (const { record } of await this.#store.loadDue(toLoad)) {
           if (record === undefined) continue
           heaviest = Math.max(heaviest, this.#host.weightOf?.(record) ?? 1)
           this.#host.loaded(record)
           this.#store.release(record)
         }
+        const pressure = this.#host.backpressure?.()
+        if (pressure !== undefined) await pressure
         if (later >= 0 || keys.length < max) {
           const next = later < 0 ? NEVER : readSortableF64(keys[later] as Uint8Array, DUE_TIME_OFFSET)
           return { position: { due: target, id: '' }, next }
@@ -343,7 +290,7 @@ export class DueLoader<R extends Run> {
         pageMax = Math.ceil(this.#options.pageMax / heaviest)
         const key = keys.at(-1) as Uint8Array
         position = { due: readSortableF64(key, DUE_TIME_OFFSET), id: taskIdOfDueKey(key) }
-        if (!shouldContinue() && position.due > LOAD_FIRST_DUE_TIME) break
+        if (this.#freeRecordCapacity <= 0 && position.due > LOAD_FIRST_DUE_TIME) break
         await new Promise<void>(resolve => this.#clock.defer(resolve))
       }
       return { position, next: BEFORE_ALL_TIMES }
@@ -351,14 +298,6 @@ export class DueLoader<R extends Run> {
       await cursor.close()
     }
   }
-}
-
-/**
- * Returns an exclusive time bound that covers the position. Later entries with the same due time are read too, and then
- * released.
- */
-function exclusiveDueBound({ due, id }: Position): number {
-  return id === '' ? due : due + Math.max(Math.abs(due) * Number.EPSILON, Number.MIN_VALUE)
 }
 
 function isBefore(a: Position, b: Position): boolean {

@@ -92,8 +92,8 @@ export const CONCURRENCY_MAX = 100_000
 const RATE_MAX = 1_000_000
 const PERIOD_MS_MIN = 100
 const PERIOD_MS_MAX = 31 * 86_400_000
-/** Maximum for the `waiting` limit. Waiting runs are counted in memory, and a longer queue would not fit there. */
-export const WAITING_RUNS_MAX = 25_000
+/** Maximum for the `waiting` limit. Nodes of version 0.4.0 reject a worker that declares more. */
+const WAITING_RUNS_MAX = 25_000
 const LIMIT_OPTION_NAMES = ['concurrency', 'rate', 'waiting', 'per', 'name', 'cost']
 const LIMIT_FORMAT_HINT =
   "an object { concurrency, rate, waiting, per, name, cost }, like { concurrency: 5 } or { rate: '100/m', per: 'tenant' }"

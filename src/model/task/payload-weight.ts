@@ -5,11 +5,11 @@
 
 import type { Definition } from './definition.ts'
 
-/** Returns the weight of a task in a handler's queue. The weight is at least 1. */
-export type PayloadWeigher = (queue: string, payloadBytes: number) => number
+/** Returns the weight of a task. The weight is at least 1. */
+export type PayloadWeigher = (payloadBytes: number) => number
 
 export const EQUAL_WEIGHTS: PayloadWeigher = () => 1
 
-export function weightOf({ queue, end, payloadStart }: Definition, weigh: PayloadWeigher): number {
-  return weigh(queue, end - payloadStart)
+export function weightOf({ end, payloadStart }: Definition, weigh: PayloadWeigher): number {
+  return weigh(end - payloadStart)
 }

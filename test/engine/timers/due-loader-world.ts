@@ -23,6 +23,7 @@ interface Held {
   fired: boolean
   /** Whether the record may be evicted because it is due and the queue is full. */
   leaving: boolean
+  /** Whether the task was evicted while it was due. The backlog, not the loader, brings such a task back. */
   passedOver: boolean
 }
 
@@ -47,8 +48,6 @@ export class World implements DueLoaderStore<Run> {
       { aheadMs: AHEAD_MS, loadedMax, pageMax, rangesAtOnce },
       {
         loaded: record => this.#settle(this.#of(record)),
-        shouldReload: () => this.room > 0,
-        beginReload: () => () => undefined,
       },
     )
     this.dueLoader.start(RANGES)
@@ -102,7 +101,6 @@ export class World implements DueLoaderStore<Run> {
     if (!each.leaving) return
     each.leaving = false
     each.passedOver = true
-    this.dueLoader.markForReload(range, indexedDue, id)
   }
 
   // Test operations
@@ -161,7 +159,7 @@ export class World implements DueLoaderStore<Run> {
 
   /** Fires due tasks while the queue has room, then advances the loader. */
   wake(): void {
-    for (const each of this.held.values()) if (each.inMemory) this.#settle(each)
+    for (const each of this.held.values()) if (each.inMemory || each.passedOver) this.#settle(each)
     for (const each of this.held.values())
       if (each.leaving && !this.#writing.has(each)) this.release(each.record)
     if (this.running === undefined) this.#postponed.clear()

@@ -5,11 +5,6 @@
 
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
-import { VirtualClock } from '../../../sim/virtual-clock.ts'
-import { NextDueBounds } from '../../../src/engine/store/index-bounds.ts'
-import { dueKey } from '../../../src/engine/store/keys.ts'
-import { DueLoader } from '../../../src/engine/timers/due-loader.ts'
-import type { Run } from '../../../src/model/task/record.ts'
 import { runs } from '../../support/tasks.ts'
 import { AHEAD_MS, RANGES, World } from './due-loader-world.ts'
 
@@ -175,90 +170,6 @@ describe('the due loader', () => {
     await made.clock.advanceBy(20)
     expect(made.dueLoader.covers(0, 50, 't0')).toBe(true)
     expect(made.dueLoader.covers(0, Number.NaN, 't0')).toBe(false)
-  })
-
-  test('rereads evicted tasks that are due exactly at its position', async () => {
-    const made = new World(16, 4, 0, [1])
-    for (let i = 0; i < 10; i++) made.set(`t${i}`, 0, 300)
-    made.spill()
-    await made.clock.advanceBy(210)
-    // Fill the rest of the memory with unflushed tasks.
-    for (let i = 0; i < 12; i++) made.set(`u${i}`, 1, 100_000)
-    made.wake()
-    await made.clock.advanceBy(100)
-    expect(made.dueLoader.covers(0, 300, 't3')).toBe(true)
-    expect(made.dueLoader.covers(0, 300, 't4')).toBe(false)
-    // Also fill the reserve, so that the position stays where it is.
-    for (let i = 12; i < 19; i++) made.set(`u${i}`, 1, 100_000)
-    made.wake()
-    expect(made.held.get('t3')).toMatchObject({ inMemory: false, passedOver: true })
-    await made.clock.advanceBy(20)
-    made.room = 10
-    for (let i = 0; i < 5; i++) {
-      made.wake()
-      await made.clock.advanceBy(20)
-    }
-    const fired = [...made.held].filter(([, each]) => each.fired).map(([id]) => id)
-    expect(fired).toEqual(expect.arrayContaining(['t0', 't1', 't2', 't3']))
-    expect(made.dueLoader.covers(0, 300, 't4')).toBe(false)
-  })
-
-  test('reloads evicted tasks one at a time as queue slots become free', async () => {
-    const made = new World(20, 1, 0, [1])
-    for (let i = 0; i < 4; i++) made.set(`t${i}`, 0, 20 + i)
-    made.spill()
-    for (let i = 0; i < 10; i++) {
-      made.wake()
-      await made.clock.advanceBy(10)
-    }
-    expect(made.size).toBe(0)
-    for (let count = 1; count <= 4; count++) {
-      made.room = 1
-      // One of two wake-ups may look ahead instead.
-      for (let i = 0; i < 2; i++) {
-        made.wake()
-        await made.clock.advanceBy(10)
-      }
-      expect([...made.held.values()].filter(each => each.fired)).toHaveLength(count)
-    }
-  })
-
-  test('rereads a task that is evicted while another range is being reread', async () => {
-    const asked: Array<{ range: number; from: Uint8Array }> = []
-    let isAgain = false
-    const dueLoader: DueLoader<Run> = new DueLoader(
-      {
-        clock: new VirtualClock({ wallMs: 0 }),
-        store: {
-          size: 0,
-          nextDue: new NextDueBounds(),
-          flushBatchWritten: () => Promise.resolve(),
-          dueCursor: (range, from) => {
-            asked.push({ range, from })
-            return {
-              next: () => {
-                if (isAgain && asked.length === 1) dueLoader.markForReload(1, 10, 'early')
-                return Promise.resolve([])
-              },
-              close: () => Promise.resolve(),
-            }
-          },
-          loadDue: () => Promise.resolve([]),
-          release: () => undefined,
-        },
-      },
-      { aheadMs: 100, loadedMax: 10, pageMax: 5 },
-      { loaded: () => undefined, shouldReload: () => true, beginReload: () => () => undefined },
-    )
-    dueLoader.start(2)
-    await dueLoader.advance(0)
-    dueLoader.markForReload(0, 20, 'a')
-    dueLoader.markForReload(1, 30, 'b')
-    asked.length = 0
-    isAgain = true
-    await dueLoader.advance(1)
-    expect(asked.map(({ range }) => range)).toEqual([0, 1])
-    expect(Buffer.compare(asked[1]?.from as Uint8Array, dueKey(1, 10, 'early'))).toBeLessThanOrEqual(0)
   })
 
   test('covers only due times before its position', async () => {

@@ -29,7 +29,7 @@ interface ForecasterParts {
   readonly now: () => number
 }
 
-type QueueLookup = (record: LiveRecord, run: LiveRun | undefined) => Partial<RunForecast>
+type QueueLookup = (record: LiveRecord, run: LiveRun | undefined) => Promise<Partial<RunForecast>>
 /** The simulated queues by handler. Estimates that share this cache need only one simulation per handler. */
 export type QueueCache = Map<string, QueueLookup>
 
@@ -161,10 +161,8 @@ export class Forecaster {
     const loads = [{ ...load, durations }, ...others].sort((a, b) => (a.node < b.node ? -1 : 1))
     const model = new QueueModel(loads, limits, (freeze.view?.until ?? now) - now)
     const isPartial = others.length < peers.length || loads.some(each => each.isPartial)
-    return ({ id, definition: { queue } }, run) => {
-      // A run that waits on disk is behind all runs in memory.
-      const last = load.isPartial ? load.lanes.findLast(lane => lane.queue === queue) : undefined
-      const place = (run && placeOf(run)) ?? placeOf(id) ?? (last && { lane: last, index: last.count })
+    return async (record, run) => {
+      const place = await placeOf(record, run)
       if (place === undefined) return {}
       const { position, waitMs } = model.estimate(place)
       return { position, startsAt: timeOrNull(now + waitMs), isPartial }

@@ -5,7 +5,8 @@ import type { QueueLane, QueueLoad } from '../../../model/wire/queue-load.ts'
 import type { Dispatcher } from '../../dispatch/dispatcher.ts'
 import type { ForwardedRun } from '../../dispatch/forwarded-run.ts'
 import type { Limits } from '../../limits/limits.ts'
-import type { LiveRun } from '../../runs/live-run.ts'
+import { sequenceKeyOf } from '../../runs/in-order.ts'
+import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import type { RecordCache } from '../../runs/record-cache.ts'
 
 export interface QueueParts {
@@ -23,11 +24,8 @@ export interface LanePlace {
 
 interface LocalQueues {
   readonly load: Omit<QueueLoad, 'durations'>
-  readonly placeOf: (member: Member) => LanePlace | undefined
+  readonly placeOf: (record: LiveRecord, run: LiveRun | undefined) => Promise<LanePlace | undefined>
 }
-
-/** A run, or its task's ID if the run has not reached the dispatcher. */
-type Member = LiveRun | string
 
 /** Copies whole lists where possible, because visiting each run of a long queue would block the engine's thread. */
 export function localQueues(
@@ -40,17 +38,21 @@ export function localQueues(
   const queues = [...dispatcher.waitingRuns().keys()].filter(isWanted)
   const queued = queues.flatMap(queue => dispatcher.queuedRuns(queue)) as LiveRun[][]
   const started = running().filter(({ name }) => isWanted(name))
-  const lanes = new Map<string, { lane: QueueLane & { count: number }; members: readonly Member[] }>()
-  const add = (members: readonly Member[], of: Omit<QueueLane, 'count'>): void => {
+  const lanes = new Map<string, { lane: QueueLane & { count: number }; runs: readonly LiveRun[] }>()
+  /** `count` includes the tasks that have not reached the dispatcher. */
+  const add = (runs: readonly LiveRun[], of: Omit<QueueLane, 'count'>, count = runs.length): void => {
     const { queue, priority, tenant, sequence } = of
-    const key = sequence?.key ?? `${queue} ${priority} ${tenant}`
+    const key = sequence?.key ?? laneKey(queue, of)
     const known = lanes.get(key)
-    if (known === undefined)
-      lanes.set(key, { lane: { queue, priority, tenant, sequence, count: members.length }, members })
+    if (known === undefined) lanes.set(key, { lane: { queue, priority, tenant, sequence, count }, runs })
     else {
-      known.members = known.members.concat(members)
-      known.lane.count += members.length
+      known.runs = known.runs.concat(runs)
+      known.lane.count += count
     }
+  }
+  const behindRuns = (key: string, ahead: number): LanePlace | undefined => {
+    const known = lanes.get(key)
+    return known && { lane: known.lane, index: Math.min(known.lane.count, known.runs.length + ahead) }
   }
 
   const sequenceOf = new Map<string, QueueLane['sequence']>()
@@ -74,27 +76,28 @@ export function localQueues(
       sequences.length === 0 ? [runs] : Map.groupBy(runs, run => sequenceOf.get(run.record.id)).values()
     for (const group of groups) if (group[0] !== undefined) add(group, laneOf(group[0]))
   }
-  for (const { key, queue, active: ids, waiting } of sequences) {
+  for (const { key, queue, active: ids, count } of sequences) {
     const [first] = ids.flatMap(id => active.get(id) ?? [])
     const lane = first ? laneOf(first) : { queue, priority: 0, tenant: '', sequence: { key, width: 0 } }
-    add(waiting, lane)
+    add([], lane, count)
   }
   for (const queue of queues)
-    for (const records of recordCache.backlog.recordsOf(queue))
-      for (const [priority, group] of Map.groupBy(records, record => record.definition.policy.priority))
-        add(
-          group.map(({ id }) => id),
-          { queue, priority, tenant: group[0]?.definition.tenant ?? '' },
-        )
+    for (const { priority, tenant, size } of recordCache.backlog.lanesOf(queue))
+      add([], { queue, priority, tenant }, size)
 
   const all = [...lanes.values()]
   return {
-    placeOf: member => {
-      for (const { lane, members } of all) {
-        const index = members.indexOf(member)
+    placeOf: async (record, run) => {
+      const { backlog, orderedTasks } = recordCache
+      const { definition } = record
+      for (const { lane, runs } of all) {
+        const index = run === undefined ? -1 : runs.indexOf(run)
         if (index >= 0) return { lane, index }
       }
-      return undefined
+      const ahead = definition.policy.inOrder === true ? await orderedTasks.countAhead(record) : undefined
+      if (ahead !== undefined) return behindRuns(sequenceKeyOf(definition), ahead)
+      const lane = backlog.laneOf(definition)
+      return lane && behindRuns(laneKey(lane.name, lane), await backlog.countAhead(lane, record))
     },
     load: {
       node,
@@ -108,7 +111,11 @@ export function localQueues(
         .filter(([queue]) => isWanted(queue))
         .map(([queue, { window }]) => [queue, window]),
       rates: limits.rateUsage(handlers.flatMap(handler => limits.namesOf(handler))),
-      isPartial: queues.some(queue => recordCache.backlog.hasEvictedOf(queue)),
+      isPartial: queues.some(queue => [...recordCache.backlog.lanesOf(queue)].some(lane => lane.isShared)),
     },
   }
+}
+
+function laneKey(queue: string, { priority, tenant }: Pick<QueueLane, 'priority' | 'tenant'>): string {
+  return `${queue} ${priority} ${tenant}`
 }

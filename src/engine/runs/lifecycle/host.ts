@@ -42,6 +42,8 @@ export interface LifecycleHost {
 
 /** Decides when the lifecycle next processes each record (record-cache.ts). */
 interface RecordScheduler {
+  readonly backlog: { remove(record: LiveRecord): void }
+  mayQueue(record: LiveRecord, dueBy: number): boolean
   /** True once the records that were due at startup are loaded. */
   readonly hasStarted: boolean
   readonly orderedTasks: OrderedTasks

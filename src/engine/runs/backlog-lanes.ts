@@ -1,0 +1,159 @@
+/**
+ * The lanes of the backlog. A lane lists the waiting tasks of one handler, priority and tenant in due order. It is the
+ * tail of that tenant's queue in the dispatcher.
+ *
+ * Each lane needs memory, so their number is limited. Further tenants are hashed to shared lanes (stochastic fair
+ * queueing). A tenant gets no lane of its own while its shared lane has tasks, so its tasks stay in order.
+ */
+
+import { hash32 } from '../../lib/hash.ts'
+import type { RunDispatcher } from '../dispatch/dispatcher.ts'
+import type { QueueTail } from '../dispatch/due-run.ts'
+import { SortedList } from '../store/sorted-lists.ts'
+import type { LiveRun } from './live-run.ts'
+
+/** The fields of a task's definition that select its lane. */
+export interface LaneKey {
+  readonly queue: string
+  readonly tenant: string | undefined
+  readonly policy: { readonly priority: number }
+}
+
+interface LaneHost {
+  dispatcher(): RunDispatcher<LiveRun>
+  /** Called when the lane is new, or when one of its runs has left the dispatcher's queue. */
+  shortened(lane: Lane): void
+  demanded(lane: Lane): void
+  removed(lane: Lane): void
+}
+
+/** The lanes of one handler and priority, by tenant. A number identifies a shared lane. */
+type Level = Map<string | number, Lane>
+
+const SHARED_LANES = 256
+/** Each handler and priority may have this many lanes even if other handlers have used up the limit. */
+const GUARANTEED_LANES = 64
+
+export class Lane implements QueueTail {
+  readonly name: string
+  readonly priority: number
+  readonly key: string | number
+  readonly list: SortedList
+  readonly #lanes: Lanes
+  /** The number of the lane's runs in the dispatcher's queue. */
+  queued = 0
+  /** The number of tasks that have left the list, and whose records are being read. */
+  loading = 0
+  /** The weight of the task that left the list last. It estimates the weight of the queued runs. */
+  lastWeight = 1
+  isListedForRefill = false
+
+  constructor(lanes: Lanes, name: string, priority: number, key: string | number) {
+    this.#lanes = lanes
+    this.name = name
+    this.priority = priority
+    this.key = key
+    this.list = new SortedList(by => lanes.resized(this, by))
+  }
+
+  get isShared(): boolean {
+    return typeof this.key === 'number'
+  }
+
+  get tenant(): string {
+    return typeof this.key === 'number' ? '' : this.key
+  }
+
+  get size(): number {
+    return this.list.size + this.loading
+  }
+
+  addLoading(by: number): void {
+    this.loading += by
+    this.#lanes.resized(this, by)
+  }
+
+  headResized(queued: number): void {
+    const isShorter = queued < this.queued
+    this.queued = queued
+    if (isShorter) this.#lanes.host.shortened(this)
+  }
+
+  demand(): void {
+    this.#lanes.host.demanded(this)
+  }
+}
+
+export class Lanes {
+  readonly host: LaneHost
+  readonly #max: number
+  /** The levels by queue name and priority. */
+  readonly #levels = new Map<string, Map<number, Level>>()
+  count = 0
+  taskCount = 0
+  #hasStarted = false
+
+  constructor(max: number, host: LaneHost) {
+    this.#max = max
+    this.host = host
+  }
+
+  find({ queue, policy, tenant = '' }: LaneKey): Lane | undefined {
+    const level = this.#levels.get(queue)?.get(policy.priority)
+    return level && (level.get(tenant) ?? level.get(sharedKeyOf(tenant)))
+  }
+
+  /** The caller must add a task of this weight to the new lane. A lane is removed with its last task. */
+  create({ queue, policy: { priority }, tenant = '' }: LaneKey, weight: number): Lane {
+    const levels = this.#levels.get(queue) ?? new Map<number, Level>()
+    const level: Level = levels.get(priority) ?? new Map()
+    const hasRoom = this.count < this.#max || level.size < GUARANTEED_LANES
+    const lane = new Lane(this, queue, priority, hasRoom ? tenant : sharedKeyOf(tenant))
+    this.#levels.set(queue, levels.set(priority, level.set(lane.key, lane)))
+    this.count++
+    lane.lastWeight = weight
+    if (this.#hasStarted) this.#attach(lane)
+    return lane
+  }
+
+  *of(queue: string): Iterable<Lane> {
+    for (const level of this.#levels.get(queue)?.values() ?? []) yield* level.values()
+  }
+
+  /** Gives the lanes that startup has found their turns, oldest first. Returns them in that order. */
+  start(): Lane[] {
+    const lanes = [...this.#levels.keys()].flatMap(queue => [...this.of(queue)])
+    lanes.sort((a, b) => (a.list.lowerBound < b.list.lowerBound ? -1 : 1))
+    this.#hasStarted = true
+    for (const lane of lanes) this.#attach(lane)
+    return lanes
+  }
+
+  resized(lane: Lane, by: number): void {
+    const dispatcher = this.host.dispatcher()
+    this.taskCount += by
+    if (by > 0) return dispatcher.hold(lane.name, by)
+    if (lane.size === 0) this.#remove(lane)
+    dispatcher.release(lane.name, -by)
+  }
+
+  #attach(lane: Lane): void {
+    if (!lane.isShared) this.host.dispatcher().attachTail(lane)
+    this.host.shortened(lane)
+  }
+
+  #remove(lane: Lane): void {
+    const levels = this.#levels.get(lane.name) as Map<number, Level>
+    const level = levels.get(lane.priority) as Level
+    level.delete(lane.key)
+    if (level.size === 0) levels.delete(lane.priority)
+    if (levels.size === 0) this.#levels.delete(lane.name)
+    this.count--
+    if (this.#hasStarted && !lane.isShared) this.host.dispatcher().detachTail(lane)
+    this.host.removed(lane)
+  }
+}
+
+function sharedKeyOf(tenant: string): number {
+  return hash32(tenant) % SHARED_LANES
+}

@@ -1,0 +1,185 @@
+/**
+ * Moves tasks from the lanes of the backlog to the dispatcher.
+ *
+ * The dispatcher alone decides the start order. If the next task is still in a lane, the dispatcher waits and demands
+ * it. A demand is met however full the queues are, because that task starts at once. Reading ahead only avoids such
+ * waits, so no limit in this file can stall a lane or change the order.
+ */
+
+import type { RunDispatcher } from '../dispatch/dispatcher.ts'
+import type { SortedLists } from '../store/sorted-lists.ts'
+import type { TaskStore } from '../store/task-store.ts'
+import type { Lane } from './backlog-lanes.ts'
+import type { LiveRecord, LiveRun } from './live-run.ts'
+import { idOfEntry, weightOfEntry } from './queue-entry.ts'
+
+export interface BacklogReaderParts {
+  readonly lists: SortedLists
+  readonly store: Pick<TaskStore<LiveRun>, 'inMemory' | 'loadForEngine' | 'release' | 'isOverloaded'>
+  readonly dispatcher: () => RunDispatcher<LiveRun>
+  readonly laneCount: () => number
+  /** Queues the due runs of a task whose turn has come. */
+  readonly admit: (record: LiveRecord) => void
+  readonly requestTurnEnd: () => void
+  readonly failed: (error: unknown) => void
+}
+
+/** The tasks that have left their lanes' lists, and whose records must be read. */
+interface Batch {
+  readonly lanes: Array<readonly [lane: Lane, ids: readonly string[]]>
+  weight: number
+}
+
+/** The weight of the records that are read together. */
+const BATCH_WEIGHT_MAX = 2048
+/** Reading ahead skips at most this many lanes of a handler whose next entries are still in the store. */
+const UNREAD_LANES_MAX = 128
+
+export class BacklogReader {
+  readonly #readAheadMax: number
+  readonly #parts: BacklogReaderParts
+  /** For each queue name, the lanes that have few runs left in the dispatcher, in the order of their turns. */
+  readonly #toRefill = new Map<string, Set<Lane>>()
+  readonly #demanded = new Set<Lane>()
+  #read: Promise<void> | undefined
+  #isStopped = false
+
+  /** `readAheadMax` is the weight by which the runs from lanes may exceed the dispatcher's capacity. */
+  constructor(readAheadMax: number, parts: BacklogReaderParts) {
+    this.#readAheadMax = readAheadMax
+    this.#parts = parts
+  }
+
+  /** The weight that each lane keeps in the dispatcher. */
+  get #window(): number {
+    return Math.min(2 * BATCH_WEIGHT_MAX, this.#readAheadMax / 2 / this.#parts.laneCount())
+  }
+
+  shortened(lane: Lane): void {
+    if (lane.isListedForRefill || lane.queued * lane.lastWeight > this.#window / 2) return
+    lane.isListedForRefill = true
+    this.#toRefill.set(lane.name, (this.#toRefill.get(lane.name) ?? new Set<Lane>()).add(lane))
+  }
+
+  demanded(lane: Lane): void {
+    if (lane.loading > 0 || this.#demanded.has(lane)) return
+    this.#demanded.add(lane)
+    this.#parts.requestTurnEnd()
+  }
+
+  removed(lane: Lane): void {
+    this.#unlist(lane)
+    // The dispatcher may be waiting for this lane.
+    this.#parts.requestTurnEnd()
+  }
+
+  /** Called at the end of each turn, before the dispatcher serves its queues. */
+  refill(): void {
+    if (this.#toRefill.size + this.#demanded.size === 0 || this.#read !== undefined || this.#isStopped) return
+    const { store, dispatcher, requestTurnEnd, failed } = this.#parts
+    const batch: Batch = { lanes: [], weight: 0 }
+    for (const lane of [...this.#demanded])
+      if (dispatcher().isServing(lane.name)) this.#take(lane, this.#roomFor(lane), batch)
+    // Records that were changed by their runs stay in memory until the index has caught up.
+    if (!store.isOverloaded)
+      for (const [name, lanes] of [...this.#toRefill])
+        if (dispatcher().isServing(name)) this.#readAhead(lanes, batch)
+    if (batch.lanes.length === 0) return
+    this.#read = this.#load(batch).then(
+      () => {
+        this.#read = undefined
+        requestTurnEnd()
+      },
+      (error: unknown) => void (this.#isStopped || failed(error)),
+    )
+  }
+
+  /** Queues the lane's first tasks as far as they are in memory and fit, even if their handler has no worker. */
+  admitLoaded(lane: Lane): void {
+    const { lists, store, dispatcher } = this.#parts
+    let room = dispatcher().roomFor(lane.name, lane.tenant || undefined) / 3
+    let count = 0
+    for (let entry = lane.list.at(0); entry !== undefined && room > 0; entry = lane.list.at(++count)) {
+      if (store.inMemory(idOfEntry(entry)) === undefined) break
+      room -= weightOfEntry(entry)
+    }
+    if (count === 0) return
+    lane.addLoading(count)
+    this.#admit(lane, lists.shift(lane.list, count).map(idOfEntry))
+  }
+
+  async stop(): Promise<void> {
+    this.#isStopped = true
+    await this.#read
+  }
+
+  #unlist(lane: Lane): void {
+    this.#demanded.delete(lane)
+    if (!lane.isListedForRefill) return
+    lane.isListedForRefill = false
+    const lanes = this.#toRefill.get(lane.name) as Set<Lane>
+    lanes.delete(lane)
+    if (lanes.size === 0) this.#toRefill.delete(lane.name)
+  }
+
+  #roomFor({ name }: Lane): number {
+    const { store, dispatcher } = this.#parts
+    return store.isOverloaded ? 0 : dispatcher().readAheadRoomFor(name, this.#readAheadMax)
+  }
+
+  #readAhead(lanes: ReadonlySet<Lane>, batch: Batch): void {
+    const weightMax = batch.weight + BATCH_WEIGHT_MAX
+    let unread = 0
+    let remaining = lanes.size
+    for (const lane of lanes) {
+      // A lane is listed again if its tasks ended without a run.
+      if (remaining-- === 0 || unread >= UNREAD_LANES_MAX || batch.weight >= weightMax) return
+      const room = this.#roomFor(lane) - batch.weight
+      if (room <= 0) return
+      if (lane.loading === 0 && !this.#take(lane, room, batch)) unread++
+    }
+  }
+
+  /** Takes at least one task from the lane. Returns false if the lane's next entry is still in the store. */
+  #take(lane: Lane, room: number, batch: Batch): boolean {
+    const { lists, store } = this.#parts
+    const wanted = Math.min(room, BATCH_WEIGHT_MAX, this.#window - lane.queued * lane.lastWeight)
+    let count = 0
+    let weight = 0
+    for (let entry = lane.list.at(0); entry !== undefined; entry = lane.list.at(count)) {
+      lane.lastWeight = weightOfEntry(entry)
+      weight += lane.lastWeight
+      count++
+      if (weight >= wanted) break
+    }
+    if (count > 0) {
+      this.#unlist(lane)
+      lane.addLoading(count)
+      const ids = lists.shift(lane.list, count).map(idOfEntry)
+      if (ids.every(id => store.inMemory(id) !== undefined)) this.#admit(lane, ids)
+      else {
+        batch.lanes.push([lane, ids])
+        batch.weight += weight
+      }
+    }
+    lists.readHead(lane.list)
+    return count > 0
+  }
+
+  async #load({ lanes }: Batch): Promise<void> {
+    await this.#parts.store.loadForEngine(lanes.flatMap(([, ids]) => ids))
+    if (!this.#isStopped) for (const [lane, ids] of lanes) this.#admit(lane, ids)
+  }
+
+  #admit(lane: Lane, ids: readonly string[]): void {
+    const { store, admit } = this.#parts
+    for (const id of ids) {
+      const record = store.inMemory(id)
+      if (record === undefined) continue
+      admit(record)
+      store.release(record)
+    }
+    lane.addLoading(-ids.length)
+    if (lane.size > 0) this.shortened(lane)
+  }
+}

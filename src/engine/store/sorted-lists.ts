@@ -1,0 +1,361 @@
+/**
+ * Sorted sets of byte strings that share a fixed amount of memory. When they exceed it, their tails move to the store,
+ * under w/. Lists that fit in memory cause no I/O.
+ *
+ * The stored entries are temporary. They are never synced, and only the process that wrote them reads them, so a crash
+ * cannot corrupt a list. A sweep deletes the entries of earlier processes.
+ *
+ * Invariants, tested by test/engine/store/sorted-lists.test.ts:
+ * - No stored entry of a list is below its `storedFrom`. An entry in memory is the first only if it is below that bound.
+ * - One loop performs all I/O, so a read never overlaps a write.
+ */
+
+import { InvariantError } from '../../errors.ts'
+import type { StoreOp } from '../../ports/store.ts'
+import { keysWithPrefix } from './keys.ts'
+import type { SharedStore } from './retrying-store.ts'
+
+/** A string with one character for each byte. It needs a third of the memory of a Uint8Array, and sorts the same. */
+export type ByteString = string
+
+interface SortedListsParts {
+  readonly store: SharedStore
+  /** Returns a short ASCII ID that no other process uses. */
+  readonly processId: () => string
+  /** Selects the entries that `deleteObsolete` deletes. */
+  readonly isObsolete: (entry: ByteString) => boolean
+  readonly requestTurnEnd: () => void
+  readonly failed: (error: unknown) => void
+}
+
+const BATCH_MAX = 2048
+/** An insertion that moves more entries than this is slower than a write to the store. */
+const MOVED_ENTRIES_MAX = 4 * BATCH_MAX
+const CONCURRENT_READS_MAX = 64
+/** The hexadecimal digits of a list's number in its keys. */
+const NUMBER_DIGITS = 10
+const NO_VALUE = new Uint8Array(0)
+
+export class SortedList {
+  /** Called with the change whenever `size` changes. */
+  readonly resized: (by: number) => void
+  // Only SortedLists modifies the following fields.
+  inMemory: ByteString[] = []
+  storedCount = 0
+  /** The inclusive bounds of the stored entries. They are meaningless while none is stored. */
+  storedFrom: ByteString = ''
+  storedTo: ByteString = ''
+  keyPrefix: ByteString = ''
+
+  constructor(resized: (by: number) => void) {
+    this.resized = resized
+  }
+
+  /** A stored entry is counted until its deletion has reached the store. */
+  get size(): number {
+    return this.inMemory.length + this.storedCount
+  }
+
+  /** No entry is below this value. */
+  get lowerBound(): ByteString {
+    return this.at(0) ?? this.storedFrom
+  }
+
+  /** Returns the entry at this position, or undefined if it does not exist or the store must be read first. */
+  at(index: number): ByteString | undefined {
+    const entry = this.inMemory[index]
+    return entry !== undefined && (this.storedCount === 0 || entry < this.storedFrom) ? entry : undefined
+  }
+
+  /** Counts the entries in memory that are below `entry`. */
+  rankOf(entry: ByteString): number {
+    const { inMemory } = this
+    let low = 0
+    let high = inMemory.length
+    if (high > 0 && (inMemory[high - 1] as ByteString) < entry) return high
+    while (low < high) {
+      const middle = (low + high) >>> 1
+      if ((inMemory[middle] as ByteString) < entry) low = middle + 1
+      else high = middle
+    }
+    return low
+  }
+}
+
+export class SortedLists {
+  readonly #inMemoryMax: number
+  readonly #parts: SortedListsParts
+  readonly #nonEmpty = new Set<SortedList>()
+  /** The lists that have stored entries. */
+  readonly #byKeyPrefix = new Map<ByteString, SortedList>()
+  /** The keys to delete, which may not exist. */
+  readonly #deletions = new Map<ByteString, SortedList>()
+  readonly #toRead = new Set<SortedList>()
+  #sweep: { from: Uint8Array } | undefined
+  #hasSwept = false
+  #needsSpill = false
+  #inMemoryCount = 0
+  #lastNumber = 0
+  #keyPrefixLength = 0
+  #round: Promise<void> | undefined
+  #isStopped = false
+
+  /** `inMemoryMax` is the number of entries that all lists together keep in memory. */
+  constructor(inMemoryMax: number, parts: SortedListsParts) {
+    this.#inMemoryMax = inMemoryMax
+    this.#parts = parts
+  }
+
+  /** Adds the entry unless the list has it. `isNew` promises that the list does not, which saves a read. */
+  add(list: SortedList, entry: ByteString, isNew = false): void {
+    const at = list.rankOf(entry)
+    if (list.inMemory[at] === entry) return
+    if (!isNew) this.#deleteStored(list, entry)
+    if (at === list.inMemory.length) list.inMemory.push(entry)
+    else list.inMemory.splice(at, 0, entry)
+    if (list.inMemory.length - at > MOVED_ENTRIES_MAX) this.#needsSpill = true
+    this.#inMemoryCount++
+    if (list.size === 1) this.#nonEmpty.add(list)
+    list.resized(1)
+  }
+
+  /** Deletes the entry if the list has it. */
+  delete(list: SortedList, entry: ByteString): void {
+    const at = list.rankOf(entry)
+    if (list.inMemory[at] !== entry) return this.#deleteStored(list, entry)
+    list.inMemory.splice(at, 1)
+    this.#removed(list, 1, 0)
+  }
+
+  /** Removes the first `count` entries. `at` must have returned each of them. */
+  shift(list: SortedList, count: number): ByteString[] {
+    const entries = list.inMemory.splice(0, count)
+    this.#removed(list, entries.length, 0)
+    return entries
+  }
+
+  /** Requests the next page if the list's first entry is in the store. The turn ends when the page has arrived. */
+  readHead(list: SortedList): void {
+    if (list.storedCount > 0 && list.at(0) === undefined) this.#toRead.add(list)
+  }
+
+  /** Counts the entries below `entry`, including the stored ones. */
+  async countBelow(list: SortedList, entry: ByteString): Promise<number> {
+    let count = list.rankOf(entry)
+    if (list.storedCount === 0 || entry > list.storedTo) return count + list.storedCount
+    const key = list.keyPrefix + entry
+    let from = list.keyPrefix + list.storedFrom
+    // The latest spill may not have reached the store yet.
+    await this.#round
+    while (from < key) {
+      const keys = await this.#readKeys(bytesOf(from), bytesOf(key), BATCH_MAX)
+      count += keys.length
+      from = keys.length === 0 ? key : `${keys.at(-1)}\0`
+    }
+    return count
+  }
+
+  /** Empties a list that will not be used again. */
+  discard(list: SortedList): void {
+    if (list.storedCount > 0) this.#startSweep()
+    this.#removed(list, list.inMemory.splice(0).length, list.storedCount)
+  }
+
+  /** Deletes the obsolete entries of all lists. The stored ones are deleted in the background. */
+  deleteObsolete(): void {
+    for (const list of this.#nonEmpty) {
+      const before = list.inMemory.length
+      list.inMemory = list.inMemory.filter(entry => !this.#parts.isObsolete(entry))
+      this.#removed(list, before - list.inMemory.length, 0)
+    }
+    if (this.#byKeyPrefix.size > 0) this.#startSweep()
+  }
+
+  /** Deletes the entries of earlier processes in the background. Further calls do nothing. */
+  deleteLeftovers(): void {
+    if (!this.#hasSwept) this.#startSweep()
+  }
+
+  /** Returns a promise if a caller that adds entries in bulk must wait for the store. */
+  backpressure(): Promise<void> | undefined {
+    this.flush()
+    const isBehind = this.#isFull || this.#deletions.size > BATCH_MAX
+    return isBehind ? this.#round?.then(() => this.backpressure()) : undefined
+  }
+
+  /** Starts the pending I/O. Called at the end of each turn. */
+  flush(): void {
+    if (this.#round !== undefined || this.#isStopped) return
+    if (this.#deletions.size + this.#toRead.size === 0 && this.#sweep === undefined && !this.#isFull) return
+    this.#round = this.#runRound()
+      .catch((error: unknown) => {
+        if (!this.#isStopped) this.#parts.failed(error)
+        this.#isStopped = true
+      })
+      .then(() => {
+        this.#round = undefined
+        this.#parts.requestTurnEnd()
+      })
+  }
+
+  async stop(): Promise<void> {
+    this.#isStopped = true
+    await this.#round
+  }
+
+  /** Each list may hold its first entries even beyond the limit, so that a spill cannot undo a read. */
+  get #isFull(): boolean {
+    return this.#needsSpill || this.#inMemoryCount > Math.max(this.#inMemoryMax, 2 * this.#nonEmpty.size)
+  }
+
+  #startSweep(): void {
+    this.#hasSwept = true
+    this.#sweep = { from: keysWithPrefix('w').gte }
+  }
+
+  #deleteStored(list: SortedList, entry: ByteString): void {
+    if (list.storedCount > 0 && entry >= list.storedFrom && entry <= list.storedTo)
+      this.#deletions.set(list.keyPrefix + entry, list)
+  }
+
+  #removed(list: SortedList, fromMemory: number, fromStore: number): void {
+    if (fromMemory + fromStore === 0) return
+    this.#inMemoryCount -= fromMemory
+    this.#countStored(list, -fromStore)
+    if (list.size === 0) this.#nonEmpty.delete(list)
+    list.resized(-fromMemory - fromStore)
+  }
+
+  #countStored(list: SortedList, by: number): void {
+    list.storedCount += by
+    if (by < 0 && list.storedCount === 0) this.#byKeyPrefix.delete(list.keyPrefix)
+  }
+
+  async #runRound(): Promise<void> {
+    if (this.#deletions.size > 0) await this.#applyDeletions()
+    if (this.#isFull) await this.#spill()
+    if (this.#toRead.size > 0 && !this.#isStopped) await this.#readHeads()
+    if (this.#sweep !== undefined && !this.#isStopped) await this.#sweepPage(this.#sweep)
+  }
+
+  async #applyDeletions(): Promise<void> {
+    const batch = firstOf(this.#deletions, BATCH_MAX)
+    const values = await this.#parts.store.getMany(batch.map(([key]) => bytesOf(key)))
+    const found = batch.filter((_, i) => values[i] !== undefined)
+    for (const [key] of batch) this.#deletions.delete(key)
+    for (const [, list] of found) if (list.storedCount > 0) this.#removed(list, 0, 1)
+    await this.#deleteKeys(found.map(([key]) => key))
+  }
+
+  /** The number of entries that each list may keep in memory after a spill or a read. */
+  get #share(): number {
+    return Math.min(BATCH_MAX, Math.floor((this.#inMemoryMax * 3) / 4 / this.#nonEmpty.size) || 1)
+  }
+
+  async #spill(): Promise<void> {
+    this.#needsSpill = false
+    this.deleteLeftovers()
+    const share = this.#share
+    const keys: ByteString[] = []
+    for (const list of this.#nonEmpty) {
+      // Entries behind the stored ones are not needed soon.
+      const keep = list.storedCount === 0 ? share : Math.min(share, list.rankOf(list.storedFrom))
+      if (list.inMemory.length > keep) this.#moveTail(list, keep, keys)
+    }
+    for (let at = 0; at < keys.length && !this.#isStopped; at += BATCH_MAX) {
+      const batch = keys.slice(at, at + BATCH_MAX)
+      await this.#write(batch.map(key => ({ type: 'put', key: bytesOf(key), value: NO_VALUE })))
+    }
+  }
+
+  #moveTail(list: SortedList, keep: number, keys: ByteString[]): void {
+    const tail = list.inMemory.slice(keep)
+    list.inMemory = list.inMemory.slice(0, keep)
+    if (list.storedCount === 0) {
+      const number = (++this.#lastNumber).toString(16).padStart(NUMBER_DIGITS, '0')
+      list.keyPrefix = `w${this.#parts.processId()}${number}`
+      list.storedFrom = tail[0] as ByteString
+      list.storedTo = list.storedFrom
+      this.#keyPrefixLength = list.keyPrefix.length
+      this.#byKeyPrefix.set(list.keyPrefix, list)
+    }
+    for (const entry of tail) {
+      const key = list.keyPrefix + entry
+      // The pending deletion concerns an earlier copy, and would delete this one.
+      if (this.#deletions.size > 0 && this.#deletions.has(key)) {
+        list.inMemory.push(entry)
+        continue
+      }
+      keys.push(key)
+      if (entry < list.storedFrom) list.storedFrom = entry
+      if (entry > list.storedTo) list.storedTo = entry
+      list.storedCount++
+      this.#inMemoryCount--
+    }
+  }
+
+  async #readHeads(): Promise<void> {
+    const lists = firstOf(this.#toRead, CONCURRENT_READS_MAX)
+    const pages = await Promise.all(lists.map(list => this.#readPage(list)))
+    this.#parts.requestTurnEnd()
+    await this.#deleteKeys(pages.flat())
+  }
+
+  /** Moves the list's first stored entries into memory, and returns their keys. */
+  async #readPage(list: SortedList): Promise<ByteString[]> {
+    const { keyPrefix, storedFrom, storedTo, storedCount } = list
+    const max = Math.min(storedCount, this.#share)
+    const [from, to] = [bytesOf(keyPrefix + storedFrom), bytesOf(`${keyPrefix}${storedTo}\0`)]
+    const keys = max === 0 ? [] : await this.#readKeys(from, to, max)
+    this.#toRead.delete(list)
+    if (list.storedCount === 0) return keys
+    const last = keys.at(-1)
+    if (last === undefined)
+      throw new InvariantError(`the store returned none of the ${storedCount} entries of a queue`)
+    const entries = keys.filter(key => !this.#deletions.delete(key)).map(key => key.slice(keyPrefix.length))
+    list.inMemory = entries.concat(list.inMemory).sort()
+    list.storedFrom = `${last.slice(keyPrefix.length)}\0`
+    this.#inMemoryCount += entries.length
+    this.#countStored(list, -entries.length)
+    this.#removed(list, 0, keys.length - entries.length)
+    return keys
+  }
+
+  async #sweepPage(sweep: { from: Uint8Array }): Promise<void> {
+    const keys = await this.#readKeys(sweep.from, keysWithPrefix('w').lt, BATCH_MAX)
+    if (keys.length > 0) sweep.from = bytesOf(`${keys.at(-1)}\0`)
+    else if (this.#sweep === sweep) this.#sweep = undefined
+    const obsolete = keys.filter(key => {
+      const list = this.#byKeyPrefix.get(key.slice(0, this.#keyPrefixLength))
+      if (list === undefined) return true
+      if (!this.#parts.isObsolete(key.slice(this.#keyPrefixLength))) return false
+      this.#removed(list, 0, 1)
+      return true
+    })
+    await this.#deleteKeys(obsolete)
+  }
+
+  async #readKeys(gte: Uint8Array, lt: Uint8Array, max: number): Promise<ByteString[]> {
+    const cursor = this.#parts.store.cursor({ gte, lt, values: false })
+    const entries = await cursor.next(max).finally(() => cursor.close())
+    return entries.map(([key]) => Buffer.from(key.buffer, key.byteOffset, key.length).toString('latin1'))
+  }
+
+  #deleteKeys(keys: readonly ByteString[]): Promise<void> {
+    return this.#write(keys.map(key => ({ type: 'del', key: bytesOf(key) })))
+  }
+
+  async #write(ops: readonly StoreOp[]): Promise<void> {
+    if (ops.length > 0 && !this.#isStopped) await this.#parts.store.write(ops, { sync: false })
+  }
+}
+
+function bytesOf(text: ByteString): Uint8Array {
+  return Buffer.from(text, 'latin1')
+}
+
+function firstOf<T>(items: Iterable<T>, max: number): T[] {
+  const first: T[] = []
+  for (const item of items) if (first.push(item) === max) break
+  return first
+}

@@ -1,0 +1,110 @@
+/** Compares sorted lists with plain sets, while their operations overlap the reads and writes of a slow disk. */
+
+import { expect, test } from 'vitest'
+import { below, pickOf, SeededRandom } from '../../../sim/seeded-random.ts'
+import { SimulatedDisk, SimulatedStore } from '../../../sim/simulated-store.ts'
+import { VirtualClock } from '../../../sim/virtual-clock.ts'
+import { keysWithPrefix } from '../../../src/engine/store/keys.ts'
+import { SortedList, SortedLists } from '../../../src/engine/store/sorted-lists.ts'
+import { settledWithin } from '../../support/settled.ts'
+
+const IN_MEMORY_MAX = 12
+
+async function setUp(seed: string) {
+  const clock = new VirtualClock({ wallMs: 0 })
+  const random = new SeededRandom(seed)
+  const store = new SimulatedStore(new SimulatedDisk({ clock, random }, { latencyMs: () => random.float() }))
+  const done = <T>(promise: Promise<T>) => settledWithin(clock, promise, 1000)
+  await done(store.open())
+  const errors: unknown[] = []
+  const open = (processId: string) => {
+    const lists: SortedLists = new SortedLists(IN_MEMORY_MAX, {
+      store,
+      processId: () => processId,
+      isObsolete: entry => entry.endsWith('!'),
+      requestTurnEnd: () => queueMicrotask(() => lists.flush()),
+      failed: error => errors.push(error),
+    })
+    return lists
+  }
+  const run = async (lists: SortedLists, ms = 100) => {
+    lists.flush()
+    await clock.advanceBy(ms)
+    expect(errors).toEqual([])
+  }
+  const storedKeys = async () => (await done(store.cursor(keysWithPrefix('w')).next(100_000))).length
+  return { random, open, run, done, storedKeys }
+}
+
+function modelledList() {
+  const made = {
+    model: new Set<string>(),
+    reported: 0,
+    list: new SortedList(by => {
+      made.reported += by
+    }),
+  }
+  return made
+}
+
+test.each([1, 2, 3, 4, 5, 6, 7, 8])(
+  'lists return and count the same entries as sets (seed %i)',
+  async seed => {
+    const { random, open, run, done, storedKeys } = await setUp(`${seed}`)
+    const lists = open('a')
+    const all = [modelledList(), modelledList(), modelledList()]
+    const shift = ({ list, model }: (typeof all)[number]) => {
+      if (list.at(0) === undefined) return lists.readHead(list)
+      const [first] = lists.shift(list, 1)
+      expect(first).toBe([...model].sort()[0])
+      model.delete(first)
+    }
+    for (let step = 0; step < 2000; step++) {
+      const each = pickOf(random, all)
+      const entry = String.fromCharCode(below(random, 52) * 5)
+      const choice = below(random, 100)
+      if (choice < 45) {
+        lists.add(each.list, entry, !each.model.has(entry))
+        each.model.add(entry)
+      } else if (choice < 60) {
+        lists.delete(each.list, entry)
+        each.model.delete(entry)
+      } else if (choice < 80) shift(each)
+      else if (choice < 99) await run(lists, random.float())
+      else {
+        lists.discard(each.list)
+        expect(each.reported).toBe(0)
+        all[all.indexOf(each)] = modelledList()
+      }
+    }
+    await run(lists)
+    expect(all.flatMap(({ list }) => list.inMemory).length).toBeLessThanOrEqual(IN_MEMORY_MAX)
+    for (const each of all) {
+      expect([each.list.size, each.reported]).toEqual([each.model.size, each.model.size])
+      expect(await done(lists.countBelow(each.list, 'x'))).toBe([...each.model].filter(e => e < 'x').length)
+      for (let i = 0; i < 110; i++) {
+        shift(each)
+        await run(lists, 10)
+      }
+      expect(each.model.size).toBe(0)
+    }
+    expect(await storedKeys()).toBe(0)
+  },
+)
+
+test('a sweep of several pages deletes obsolete entries and those of an earlier process', async () => {
+  const { open, run, storedKeys } = await setUp('sweep')
+  const lists = open('a')
+  const { list } = modelledList()
+  for (let i = 0; i < 6000; i++) lists.add(list, `${i}${i % 2 === 0 ? '!' : ''}`, true)
+  await run(lists)
+  lists.deleteObsolete()
+  await run(lists)
+  expect(list.size).toBe(3000)
+  expect(await storedKeys()).toBe(3000 - list.inMemory.length)
+
+  const restarted = open('b')
+  restarted.deleteLeftovers()
+  await run(restarted)
+  expect(await storedKeys()).toBe(0)
+})

@@ -1,0 +1,198 @@
+/** A backlog keeps its order and its counts, however little of it fits in memory. */
+
+import { expect, test } from 'vitest'
+import { below, pickOf, SeededRandom } from '../../sim/seeded-random.ts'
+import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
+import { LOW_PRIORITY_INTERVAL } from '../../src/engine/dispatch/run-queue.ts'
+import { NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
+
+const TINY = {
+  ...SHORT_SEGMENTS,
+  dispatcher: { ...DEFAULT_OPTIONS.dispatcher, queueMax: 8 },
+  backlogMax: 8,
+  dueLoader: { ...DEFAULT_OPTIONS.dueLoader, loadedMax: 40, pageMax: 10 },
+}
+
+interface Task {
+  payload: number
+  priority: number
+  tenant: string
+}
+
+/** The documented order, for tasks that are all waiting when the worker starts. The payload is the arrival number. */
+function modelOrder(tasks: Task[]): number[] {
+  let levels = [...Map.groupBy(tasks, task => task.priority)]
+    .sort(([a], [b]) => b - a)
+    .map(([, ofPriority]) => [...Map.groupBy(ofPriority, task => task.tenant).values()])
+  const order: number[] = []
+  while (levels.length > 0) {
+    const [oldestLower] = levels.slice(1).sort((a, b) => a[0][0].payload - b[0][0].payload)
+    const level = ((order.length + 1) % LOW_PRIORITY_INTERVAL === 0 && oldestLower) || levels[0]
+    const [first, ...rest] = level.shift() as Task[]
+    order.push(first.payload)
+    if (rest.length > 0) level.push(rest)
+    levels = levels.filter(each => each.length > 0)
+  }
+  return order
+}
+
+const times = <T>(length: number, make: (i: number) => T): T[] => Array.from({ length }, (_, i) => make(i))
+
+async function started(): Promise<NodeFixture> {
+  const bed = new NodeFixture(TINY, { concurrency: 1 })
+  await bed.start()
+  return bed
+}
+
+async function fill(bed: NodeFixture, tasks: object[]): Promise<string[]> {
+  const ids: string[] = []
+  for (let at = 0; at < tasks.length; at += 20) {
+    const batch = tasks.slice(at, at + 20).map(task => ({ name: 'work', ...task }))
+    ids.push(...(await bed.done(bed.node.schedule(batch))).map(({ id }) => id))
+  }
+  await bed.clock.advanceBy(2000)
+  return ids
+}
+
+async function expectWaiting(bed: NodeFixture, count: number): Promise<void> {
+  await bed.clock.advanceBy(100)
+  const { runs, tasks } = await bed.done(bed.node.status())
+  expect(runs.queued).toBe(count)
+  expect(tasks.inMemory).toBeLessThanOrEqual(25)
+}
+
+async function drain(bed: NodeFixture): Promise<number[]> {
+  const order: number[] = []
+  bed.handle('work', run => void order.push(run.payload as number))
+  await bed.clock.advanceBy(10_000)
+  await expectWaiting(bed, 0)
+  await bed.stop()
+  return order
+}
+
+test.each(times(12, i => i))('the start order equals that of an in-memory model (seed %i)', async seed => {
+  const random = new SeededRandom(`order ${seed}`)
+  const bed = await started()
+  const tenants = pickOf(random, [1, 3, 40])
+  const tasks = times(300, payload => ({
+    payload,
+    priority: pickOf(random, [-5, 0, 0, 0, 100]),
+    tenant: `t${below(random, 1 + below(random, tenants))}`,
+  }))
+  const ids = await fill(bed, tasks)
+  // A tenant's first task fixes its place in the rotation, so only later tasks are cancelled.
+  const isLater = (task: Task) =>
+    tasks.find(t => t.tenant === task.tenant && t.priority === task.priority) !== task
+  const cancelled = tasks.filter(task => isLater(task) && below(random, 10) === 0)
+  for (const { payload } of cancelled) await bed.done(bed.node.cancel(ids[payload]))
+  for (let i = 0; i < 40; i++) await bed.done(bed.node.task(pickOf(random, ids)))
+  if (seed % 3 === 1) await bed.away(1000)
+  if (seed % 3 === 2) {
+    bed.crash()
+    await bed.start()
+  }
+  const left = tasks.filter(task => !cancelled.includes(task))
+  await expectWaiting(bed, left.length)
+  expect(await drain(bed)).toEqual(modelOrder(left))
+})
+
+test('tenants beyond the limit on lanes keep their own order, and an urgent task overtakes them', async () => {
+  const bed = await started()
+  await fill(bed, [
+    ...times(1200, payload => ({ payload, tenant: `t${payload % 400}` })),
+    { payload: -1, priority: 1 },
+  ])
+  await expectWaiting(bed, 1201)
+  const [first, ...order] = await drain(bed)
+  expect(first).toBe(-1)
+  expect(order).toHaveLength(1200)
+  for (const [tenant, own] of Map.groupBy(order, payload => payload % 400))
+    expect(own).toEqual([tenant, tenant + 400, tenant + 800])
+})
+
+test('a replacement moves a stored task to its new priority', async () => {
+  const bed = await started()
+  await fill(
+    bed,
+    times(200, payload => ({ id: `task-${payload}`, payload })),
+  )
+  await fill(bed, [{ id: 'task-150', payload: 150, priority: 9 }])
+  await expectWaiting(bed, 200)
+  expect(await drain(bed)).toEqual([150, ...times(200, i => i).filter(i => i !== 150)])
+})
+
+test('throttled tenants and handlers do not delay another tenant', async () => {
+  const bed = await started()
+  const quick: unknown[] = []
+  for (const name of ['a', 'b', 'c', 'd', 'e']) {
+    bed.node.handle(name, () => undefined, { limit: { rate: '1/h' } })
+    await fill(
+      bed,
+      times(40, () => ({ name })),
+    )
+  }
+  await fill(
+    bed,
+    times(200, payload => ({ payload, tenant: payload < 100 ? `slow${payload % 10}` : 'quick' })),
+  )
+  bed.node.handle('work', run => (run.tenant === 'quick' ? quick.push(run.payload) : bed.sleep(60_000)), {
+    concurrency: 50,
+    limit: { concurrency: 1, per: 'tenant' },
+  })
+  await bed.clock.advanceBy(3000)
+  expect(quick).toEqual(times(100, i => 100 + i))
+  await bed.stop()
+})
+
+test('a waiting limit counts the stored tasks of a tenant', async () => {
+  const bed = await started()
+  bed.node.handle('work', () => bed.sleep(60_000), { limit: { concurrency: 1, waiting: 100, per: 'tenant' } })
+  await fill(bed, [{ tenant: 'a' }])
+  await fill(
+    bed,
+    times(100, () => ({ tenant: 'a' })),
+  )
+  await expect(fill(bed, [{ tenant: 'a' }])).rejects.toThrow(/100/)
+  await fill(bed, [{ tenant: 'b' }])
+  await bed.stop()
+})
+
+test.each([false, true])('stored tasks miss their start deadline on time (inOrder: %s)', async inOrder => {
+  const bed = await started()
+  await fill(
+    bed,
+    times(200, i => ({ payload: i, tenant: 'a', inOrder, ...(i % 2 === 1 && { startWithin: '1m' }) })),
+  )
+  await bed.until(59_000)
+  await expectWaiting(bed, 200)
+  await bed.until(63_000)
+  await expectWaiting(bed, 100)
+  expect(await drain(bed)).toEqual(times(100, i => 2 * i))
+})
+
+test.each([false, true])('a long FIFO queue keeps its order and its count (restart: %s)', async restarts => {
+  const bed = await started()
+  const ids = await fill(
+    bed,
+    times(300, i => ({ payload: i, tenant: `t${i % 2}`, inOrder: true })),
+  )
+  if (restarts) await bed.away(1000)
+  await bed.done(bed.node.cancel(ids[200]))
+  await bed.done(bed.node.task(ids[202]))
+  await expectWaiting(bed, 299)
+  const order = await drain(bed)
+  expect(order.filter(i => i % 2 === 0)).toEqual(times(150, i => 2 * i).filter(i => i !== 200))
+  expect(order.filter(i => i % 2 === 1)).toEqual(times(150, i => 2 * i + 1))
+})
+
+test.each([false, true])('a forecast knows the position of a stored task (inOrder: %s)', async inOrder => {
+  const bed = await started()
+  const ids = await fill(
+    bed,
+    times(200, () => ({ tenant: 'a', inOrder })),
+  )
+  const forecastOf = (i: number) => bed.done(bed.node.forecast(ids[i]))
+  const { position } = await forecastOf(1)
+  expect(await forecastOf(151)).toMatchObject({ position: position + 150, isPartial: false })
+  await bed.stop()
+})
