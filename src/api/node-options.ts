@@ -57,7 +57,7 @@ export function checkedLimits(
   const entries = new Map(
     Object.entries(limits ?? {}).map(([name, limit]) => {
       const field = `limits["${name}"]`
-      return [checkName(name, field), parseHandlerLimit(limit, field)]
+      return [checkName(name, field), parseHandlerLimit(limit, field, name)]
     }),
   )
   // Resolve the handlers' limit names and costs now, before the engine thread starts.

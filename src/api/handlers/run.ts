@@ -67,7 +67,7 @@ export interface RunHost {
   readonly steps: WorkflowServices
   readonly permits?: Permits | undefined
   /** Pauses the named limit, or else the limits of the run's handler. */
-  backOff?(run: HandlerRun, forMs: number, limit: string | undefined): void
+  backOff?(run: HandlerRun, forMs: number, limit: CallLimit | undefined): void
 }
 
 /** The additional services that the worker provides to workflow runs. */
@@ -317,7 +317,7 @@ export class HandlerRun implements Run {
 
   [BACK_OFF](retryAfterMs: number | undefined): void {
     const forMs = boundedPauseMs(Math.min(retryAfterMs ?? DEFAULT_PAUSE_MS, RETRY_AFTER_MS_MAX))
-    this.#host.backOff?.(this, forMs, this.#currentLimit?.name)
+    this.#host.backOff?.(this, forMs, this.#currentLimit)
     for (const scope of [this, this.#steps?.current ?? this])
       rateLimitedUntil.set(scope, this.#host.now() + forMs)
   }
@@ -326,7 +326,7 @@ export class HandlerRun implements Run {
   backOffAfter(error: unknown, limit?: CallLimit): number | undefined {
     const forMs = requestedPauseMs(error)
     if (forMs === undefined) return undefined
-    this.#host.backOff?.(this, forMs, this.#host.permits?.pausedLimits.get(Object(error)) ?? limit?.name)
+    this.#host.backOff?.(this, forMs, this.#host.permits?.pausedLimits.get(Object(error)) ?? limit)
     return this.message.isOnce === true ? undefined : forMs
   }
 

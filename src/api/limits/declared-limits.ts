@@ -64,7 +64,7 @@ export class DeclaredLimits {
   }
 
   #parse(handler: string, given: unknown): HandlerLimit | undefined {
-    return given === undefined ? this.#entries.get(handler) : parseHandlerLimit(given)
+    return given === undefined ? this.#entries.get(handler) : parseHandlerLimit(given, 'limit', handler)
   }
 
   /** Records a handler's `limit` option, and returns the limit to send to the engine. Throws INVALID. */

@@ -48,7 +48,7 @@ export class Permits {
   readonly #runsWithUsedPermit = new WeakSet<LimitedRun>()
   readonly #handOver = new AbortController()
   /** The limit of each RateLimitError that has passed through `withLimit()`. */
-  readonly pausedLimits = new WeakMap<object, string>()
+  readonly pausedLimits = new WeakMap<object, CallLimit>()
   #lastId = 0
 
   constructor(parts: PermitsParts) {
@@ -76,8 +76,8 @@ export class Permits {
     } catch (error) {
       const forMs = requestedPauseMs(error)
       if (forMs !== undefined) {
-        this.pausedLimits.set(Object(error), name)
-        void this.backOff({ name, forMs })
+        this.pausedLimits.set(Object(error), call.limit)
+        void this.backOff({ name, forMs, tenant: call.limit.tenant })
       }
       throw error
     } finally {

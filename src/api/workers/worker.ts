@@ -45,6 +45,7 @@ import {
   type WorkflowServices,
 } from '../handlers/run.ts'
 import { RunSpans, tracing } from '../handlers/tracing.ts'
+import type { CallLimit } from '../limits/permits.ts'
 import { Prefetch } from './prefetch.ts'
 
 interface HandlerState {
@@ -399,8 +400,9 @@ export class Worker implements LinkUser, ExecutorHost {
   }
 
   /** Pauses limits, and returns the prefetched runs that could otherwise start during the pause. */
-  async #backOff(run: HandlerRun, forMs: number, limit: string | undefined): Promise<void> {
-    const confirmed = this.#host.permits?.backOff({ forMs, name: limit, handler: run.name })
+  async #backOff(run: HandlerRun, forMs: number, limit: CallLimit | undefined): Promise<void> {
+    const tenant = limit?.tenant ?? run.tenant ?? ''
+    const confirmed = this.#host.permits?.backOff({ forMs, name: limit?.name, handler: run.name, tenant })
     const affected = this.#handlers.filter(
       ({ registration: { name } }) => name === run.name || this.#limits.has(name),
     )

@@ -28,7 +28,7 @@ import { TaskDetails } from '../requests/task-details.ts'
 
 export function createCallServices(options: CallsOptions, parts: CallsParts): CallServices {
   const { store, lifecycle, events, wallNow } = parts
-  const { exceptions } = lifecycle
+  const { exceptions, startRules } = lifecycle
   const history = new HistoryQueries(store)
   const attemptHistory = new AttemptHistory({ ...parts, history })
   const queries = new Queries(store, history, exceptions, parts.clock)
@@ -48,6 +48,7 @@ export function createCallServices(options: CallsOptions, parts: CallsParts): Ca
     ...parts,
     history,
     exceptions,
+    startRules,
     noted: attemptHistory,
     isServed: name => lifecycle.dispatcher.hasWorker(name),
     waitReasons: (id, schedule) => waitReasons(id, schedule, lifecycle.when, parts.otherTasks),
@@ -79,7 +80,7 @@ export function createCallServices(options: CallsOptions, parts: CallsParts): Ca
       load: async id => (await store.loadStored([toTaskId(id)]))[0],
       known: id => details.known(id),
     }),
-    forecaster: new Forecaster({ ...parts, durations, explainer, exceptions }),
+    forecaster: new Forecaster({ ...parts, durations, explainer, exceptions, startRules }),
     costQueries: new CostQueries(),
     taskSearches: new TaskSearches(parts, queries),
     searchRuns: request => searchRuns(parts, history, request),

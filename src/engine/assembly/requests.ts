@@ -111,7 +111,6 @@ export class Requests {
       pauses: limits.pauses,
       queues: engine.execution,
       permits: request => limits.receive(request),
-      waitsFor: (handler, tenant) => limits.blockedReason(handler, tenant),
       otherTasks: {
         clock: context.clock,
         task: async id => (await this.internalCalls.ask<'task'>({ method: 'task', id })).task,

@@ -119,7 +119,7 @@ export class CallPermits {
     const { limits } = this.#parts
     const { name, handler, tenant = '' } = call.request
     if (name !== undefined && !this.#isKnown(name, queue)) return false
-    if (name === undefined && handler !== undefined && limits.isPaused(handler)) return false
+    if (name === undefined && handler !== undefined && limits.isPaused(handler, tenant)) return false
     if (limits.admitClaims(key, this.#claimsOf(call.request), tenant, queue.calls.size) !== 'yes')
       return false
     call.permit = limits.take()

@@ -1,12 +1,15 @@
 /**
  * Combines the declarations of all workers into one limit per name, and applies the rates that were set at run time. A
  * limit without a name has the name of its handler.
+ *
+ * A coordinator counts one rate per name. Each further rate therefore becomes a limit with a name such as `mail:1s`.
  */
 
 import {
   type HandlerLimit,
   LIMITS_WITHOUT_HANDLER,
   type LimitUse,
+  periodText,
   type RateOverride,
   strictestValues,
   usesOf,
@@ -17,6 +20,8 @@ export interface NamedLimit extends HandlerLimit {
   /** True if a declaration gives the name explicitly. */
   readonly isShared: boolean
   readonly override: RateOverride | undefined
+  /** The limit whose `otherRates` this limit enforces. */
+  readonly partOf?: string
 }
 
 export class LimitTable {
@@ -25,6 +30,8 @@ export class LimitTable {
   /** The effective limits by name. */
   readonly limits = new Map<string, NamedLimit>()
   readonly #uses = new Map<string, ReadonlyArray<LimitUse & { readonly name: string }>>()
+  /** The names of the limits that enforce each limit's further rates. */
+  readonly #partsOf = new Map<string, readonly string[]>()
   #overrides: ReadonlyMap<string, RateOverride> = new Map()
 
   /** Sets or clears a handler's declaration. Returns the names of the affected limits. */
@@ -61,28 +68,65 @@ export class LimitTable {
     return this.#uses.get(handler) ?? []
   }
 
+  /** Repeats each item for the further rates of its limit. */
+  withOtherRates<Item extends { readonly name: string }>(items: readonly Item[]): readonly Item[] {
+    if (this.#partsOf.size === 0) return items
+    return items.flatMap(item => [
+      item,
+      ...(this.#partsOf.get(item.name) ?? []).map(name => ({ ...item, name })),
+    ])
+  }
+
+  /**
+   * Whether the limits describe a quota that each tenant has separately. Beside an overall rate, a concurrency limit per
+   * tenant only divides one quota.
+   */
+  isPerTenant(names: readonly string[]): boolean {
+    const { all, tenant } = strictestValues(names.flatMap(name => this.limits.get(name) ?? []))
+    return tenant?.rate !== undefined || (tenant?.concurrency !== undefined && all?.rate === undefined)
+  }
+
   #update(names: readonly string[]): readonly string[] {
-    for (const name of new Set(names)) {
-      const users = [...this.#uses].flatMap(([handler, uses]) =>
-        uses.filter(use => use.name === name).map(use => ({ ...use, handler })),
-      )
-      const declared = strictestValues(users)
-      const override = this.#overrides.get(name)
-      // An override replaces the overall rate, unless the limit's only rate is per tenant.
-      const scope = declared.all?.rate === undefined && declared.tenant?.rate !== undefined ? 'tenant' : 'all'
-      const handlers = users.map(({ handler }) => handler).sort()
-      if (users.length === 0) this.limits.delete(name)
-      else
-        this.limits.set(name, {
-          ...declared,
-          ...(override && { [scope]: { ...declared[scope], rate: override.rate } }),
-          handlers: handlers.filter(handler => handler !== LIMITS_WITHOUT_HANDLER),
-          isShared: handlers.some(handler =>
-            this.declared.get(handler)?.uses?.some(use => use.name === name),
-          ),
-          override,
-        })
+    const wholes = new Set(names.map(name => this.limits.get(name)?.partOf ?? name))
+    return [...wholes].flatMap(name => {
+      const before = [name, ...(this.#partsOf.get(name) ?? [])]
+      for (const each of before) this.limits.delete(each)
+      this.#partsOf.delete(name)
+      this.#combine(name)
+      return [...before, ...(this.#partsOf.get(name) ?? [])]
+    })
+  }
+
+  #combine(name: string): void {
+    const users = [...this.#uses].flatMap(([handler, uses]) =>
+      uses.filter(use => use.name === name).map(use => ({ ...use, handler })),
+    )
+    if (users.length === 0) return
+    const declared = strictestValues(users)
+    const handlers = users.map(({ handler }) => handler).sort()
+    const common = {
+      handlers: handlers.filter(handler => handler !== LIMITS_WITHOUT_HANDLER),
+      isShared: handlers.some(handler => this.declared.get(handler)?.uses?.some(use => use.name === name)),
     }
-    return names
+    this.#set(name, { ...declared, ...common })
+    const parts = new Map<string, HandlerLimit>()
+    for (const scope of ['all', 'tenant'] as const)
+      for (const rate of declared[scope]?.otherRates ?? []) {
+        const part = `${name}:${periodText(rate)}`
+        parts.set(part, { ...parts.get(part), [scope]: { rate } })
+      }
+    for (const [part, limit] of parts) this.#set(part, { ...limit, ...common, partOf: name })
+    if (parts.size > 0) this.#partsOf.set(name, [...parts.keys()])
+  }
+
+  #set(name: string, declared: Omit<NamedLimit, 'override'>): void {
+    const override = this.#overrides.get(name)
+    // An override replaces the overall rate, unless the limit's only rate is per tenant.
+    const scope = declared.all?.rate === undefined && declared.tenant?.rate !== undefined ? 'tenant' : 'all'
+    this.limits.set(name, {
+      ...declared,
+      ...(override && { [scope]: { ...declared[scope], rate: override.rate } }),
+      override,
+    })
   }
 }

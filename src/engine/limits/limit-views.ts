@@ -5,6 +5,7 @@ import type { LimitView } from '../../model/task/views.ts'
 import type { LimitKey } from '../../model/wire/limits.ts'
 import type { LimitAllowance } from './allowance.ts'
 import type { LimitTable } from './limit-table.ts'
+import type { PauseTimes } from './pause-times.ts'
 import { BREAKER_REASON, type Pauses } from './pauses.ts'
 import { limitKeyToString } from './permit-coordinator.ts'
 import type { Reservations } from './reservations.ts'
@@ -14,18 +15,17 @@ export interface LimitsState {
   readonly pauses: Pauses
   readonly allowances: ReadonlyMap<string, LimitAllowance>
   readonly reservations: Reservations
-  /** The limits and handlers that have been paused. The reason is undefined if the pause has ended. */
-  readonly pauseReasons: ReadonlyMap<string, string | undefined>
+  readonly pauseTimes: PauseTimes
 }
 
 export function blockedReason(
-  { table, pauses, allowances, pauseReasons }: LimitsState,
+  { table, pauses, allowances, pauseTimes }: LimitsState,
   handler: string,
   tenant: string | undefined,
 ): string | undefined {
-  const names = table.usesOf(handler).map(({ name }) => name)
-  const paused = [handler, ...names].find(name => pauseReasons.get(name) !== undefined)
-  if (paused !== undefined) return `is waiting because ${pauseReasons.get(paused)}`
+  const names = table.withOtherRates(table.usesOf(handler)).map(({ name }) => name)
+  const paused = [handler, ...names].map(name => pauseTimes.reasonOf(name, tenant ?? '')).find(Boolean)
+  if (paused !== undefined) return `is waiting because ${paused}`
   if (pauses.isTripped(handler)) return `is waiting because ${BREAKER_REASON}`
   const keys = names.flatMap((name): LimitKey[] => [
     { handler: name, tenant: tenant ?? '' },
@@ -46,19 +46,21 @@ export function blockedReason(
 }
 
 export function limitViews(
-  { table, pauses, allowances, reservations, pauseReasons }: LimitsState,
+  { table, pauses, allowances, reservations, pauseTimes }: LimitsState,
   waitingOf: (handler: string, tenant?: string) => number,
   callsOf: (name: string) => number,
 ): LimitView[] {
   const views: LimitView[] = []
   for (const [name, limit] of [...table.limits].sort(([a], [b]) => (a < b ? -1 : 1))) {
     const { all, tenant, handlers, isShared, override } = limit
-    const paused = pauseReasons.get(name)
+    const paused = pauseTimes.reasonOf(name)
+    const pausedTenants = pauseTimes.tenantsOf(name)
     const queued = (of?: string): number => handlers.reduce((sum, each) => sum + waitingOf(each, of), 0)
     const own = [...allowances.values()].filter(({ key }) => key.handler === name)
     const view = (bound: LimitValues, isPerTenant: boolean): LimitView => {
       const held = own.filter(({ key }) => (key.tenant !== undefined) === isPerTenant)
-      const waiting = held.filter(({ blockedOn: lacking }) => lacking !== undefined)
+      const blocked = held.filter(({ blockedOn }) => blockedOn !== undefined).map(({ key }) => key.tenant)
+      const waiting = isPerTenant ? [...new Set([...blocked, ...pausedTenants])] : blocked
       return {
         name,
         ...(isPerTenant ? { per: 'tenant' } : {}),
@@ -71,16 +73,16 @@ export function limitViews(
           reservations.slots.filter(({ allowance }) => held.includes(allowance)).length,
         waiting:
           (bound === (all ?? tenant) ? callsOf(name) : 0) +
-          (paused === undefined ? waiting.reduce((sum, { key }) => sum + queued(key.tenant), 0) : queued()),
+          (paused === undefined ? waiting.reduce((sum, of) => sum + queued(of), 0) : queued()),
       }
     }
     if (all !== undefined) views.push(view(all, false))
     if (tenant !== undefined) views.push(view(tenant, true))
   }
   // A paused handler is listed even if it has no limit of its own.
-  for (const name of pauseReasons.keys()) {
+  for (const name of new Set([...pauseTimes.names, ...pauses.tripped])) {
     const circuitOpen = pauses.isTripped(name)
-    const paused = circuitOpen ? BREAKER_REASON : pauseReasons.get(name)
+    const paused = circuitOpen ? BREAKER_REASON : pauseTimes.reasonOf(name)
     if (paused === undefined) continue
     if (!table.limits.has(name)) views.push({ name, paused, running: 0, waiting: waitingOf(name) })
     for (const [at, view] of views.entries())

@@ -33,6 +33,7 @@ import { LimitPeers, type LimitsMesh } from './limit-peers.ts'
 import { LimitTable } from './limit-table.ts'
 import { blockedReason, type LimitsState, limitViews } from './limit-views.ts'
 import { OutgoingPermitMessages } from './outgoing-messages.ts'
+import { PauseTimes, parsePauseKey } from './pause-times.ts'
 import { Pauses } from './pauses.ts'
 import { Permit, type PermitHost, type PermitPart } from './permit.ts'
 import { limitKeyToString, PermitCoordinator, UNRECORDED_PERIOD_MS_MAX } from './permit-coordinator.ts'
@@ -80,8 +81,7 @@ export class Limits {
   readonly table = new LimitTable()
   readonly pauses: Pauses
   #overrides: 'unwatched' | 'loading' | 'loaded' = 'unwatched'
-  /** The latest pause of each limit or handler. `until` is in monotonic ms. */
-  readonly #pauses = new Map<string, { readonly until: number; readonly why: string }>()
+  readonly #pauseTimes: PauseTimes
   /** The allowances for which several handlers or queues of calls compete. */
   readonly #contended = new Set<LimitAllowance>()
   /** The number of dispatched runs that have yet to take their rate tokens in a worker, by handler and tenant. */
@@ -112,7 +112,6 @@ export class Limits {
   }
   #heartbeatSentAt = Number.NEGATIVE_INFINITY
   #timer: Timer | undefined
-  #resumeTimer: Timer | undefined
   #timerAt = Number.POSITIVE_INFINITY
   #nextMaintenanceAt = Number.POSITIVE_INFINITY
   #skippedMs = 0
@@ -122,10 +121,21 @@ export class Limits {
     this.#parts = parts
     this.#createdAt = parts.clock.now()
     this.#peers = new LimitPeers({ mesh: parts.mesh, now: () => this.#now, skippedMs: () => this.#skippedMs })
+    this.#pauseTimes = new PauseTimes({
+      clock: parts.clock,
+      now: () => this.#now,
+      ended: (name, tenant) => {
+        if (tenant !== undefined)
+          for (const handler of [name, ...this.#handlersOf(name)]) parts.ready(handler, tenant)
+        parts.requestTurnEnd()
+      },
+    })
     this.pauses = new Pauses({
       clock: parts.clock,
       now: () => this.#now,
       namesOf: handler => this.namesOf(handler),
+      isPerTenant: names => this.table.isPerTenant(names),
+      pausedNames: this.#pauseTimes.names,
       apply: (name, forMs, why) => this.pause(name, forMs, why),
       peers: () =>
         parts
@@ -153,7 +163,7 @@ export class Limits {
       ownedSince: key => this.#peers.ownedSinceOf(key),
       noMajorityReason: () => this.#peers.noMajorityReason(),
       isUncounted: name => this.#handlersOf(name).some(handler => parts.isUncounted?.(handler)),
-      resumeAt: name => this.#pauses.get(name)?.until,
+      resumeAt: key => this.#resumeAt(key),
       isLive: node => this.#peers.isLive(node),
     })
   }
@@ -200,8 +210,11 @@ export class Limits {
 
   has(handler: string): boolean {
     const { declared } = this.table
+    const { names } = this.#pauseTimes
     return (
-      (declared.size > 0 && declared.has(handler)) || this.isPaused(handler) || this.pauses.isTripped(handler)
+      (declared.size > 0 && declared.has(handler)) ||
+      (names.size > 0 && names.has(handler)) ||
+      this.pauses.isTripped(handler)
     )
   }
 
@@ -219,34 +232,23 @@ export class Limits {
    * Pauses a limit or a handler on this node, replacing any earlier pause. If this node is the limit's coordinator, it
    * grants the rate evenly afterwards. `why` completes the phrase "is waiting because".
    */
-  pause(name: string, forMs: number, why: string): void {
-    this.#pauses.set(name, { until: this.#now + forMs, why })
-    this.#coordinator.markAllDirty()
-    this.#wakeAfterPauses()
-  }
-
-  #wakeAfterPauses(): void {
-    this.#resumeTimer?.cancel()
+  pause(key: string, forMs: number, why: string): void {
+    this.#pauseTimes.set(key, forMs, why)
+    if (parsePauseKey(key)[1] === undefined) this.#coordinator.markAllDirty()
     this.#parts.requestTurnEnd()
-    const at = this.#nextResumeAt
-    if (at === Number.POSITIVE_INFINITY || this.#isStopped) return
-    this.#resumeTimer = this.#parts.clock.setTimer(Math.max(1, at - this.#now), () => this.#wakeAfterPauses())
   }
 
-  isPaused(name: string): boolean {
-    return this.#pauses.size > 0 && this.#pauseReason(name) !== undefined
+  /** Whether the limit or handler is paused for all tenants, or for `tenant`. */
+  isPaused(name: string, tenant?: string): boolean {
+    return this.#pauseTimes.reasonOf(name, tenant) !== undefined
   }
 
-  #pauseReason(name: string): string | undefined {
-    const pause = this.#pauses.get(name)
-    return pause !== undefined && pause.until > this.#now ? pause.why : undefined
-  }
-
-  /** The end of the first current pause, or Infinity. */
-  get #nextResumeAt(): number {
-    let at = Number.POSITIVE_INFINITY
-    for (const { until } of this.#pauses.values()) if (until > this.#now) at = Math.min(at, until)
-    return at
+  /** Returns the time from which a rate is paced. Of several rates, the slowest is not paced, because it can be a daily quota. */
+  #resumeAt({ handler: name, tenant }: LimitKey): number | undefined {
+    const limit = this.table.limits.get(name)
+    if (limit?.[tenant === undefined ? 'all' : 'tenant']?.otherRates !== undefined) return undefined
+    const at = this.#pauseTimes.endOf(limit?.partOf ?? name, tenant)
+    return Number.isFinite(at) ? at : undefined
   }
 
   /**
@@ -255,6 +257,7 @@ export class Limits {
    */
   admit(handler: string, tenant: string, waiting: number, costs?: LimitCosts): Admission {
     if (this.isPaused(handler)) return 'all'
+    if (this.isPaused(handler, tenant)) return 'tenant'
     const lookahead = costs === undefined ? this.#lookaheadOf(handler) : undefined
     if (
       lookahead !== undefined &&
@@ -289,6 +292,7 @@ export class Limits {
     // A standalone node could exceed a lowered rate just after a restart. A mesh pauses for longer than loading takes.
     if (this.#overrides === 'loading' && this.#parts.mesh() === undefined) return 'all'
     if (claims.some(({ name }) => this.isPaused(name))) return 'all'
+    if (claims.some(({ name }) => this.isPaused(name, tenant))) return 'tenant'
     this.#expireOverrides()
     const now = this.#now
     const parts = this.#partsOf(claims, tenant)
@@ -336,7 +340,7 @@ export class Limits {
     const parts: PermitPart[] = []
     // Always acquire in the same order. Otherwise two nodes could deadlock.
     for (const scope of ['tenant', 'all'] as const)
-      for (const { name: handler, cost, hasSlot } of claims) {
+      for (const { name: handler, cost, hasSlot } of this.table.withOtherRates(claims)) {
         const isProbe = handler.startsWith(PROBE_PREFIX)
         const bound = (isProbe ? PROBE_LIMIT : this.table.limits.get(handler))?.[scope]
         if (!needsPermits(bound)) continue
@@ -410,7 +414,7 @@ export class Limits {
   /** Advances the limits' clock by `ms` when a test fast-forwards time, so that rate-limit windows expire. */
   timeSkipped(ms: number): void {
     this.#skippedMs += ms
-    if (this.#pauses.size > 0) this.#wakeAfterPauses()
+    this.#pauseTimes.update()
     this.#timerAt = Number.NaN
     this.#setTimer()
   }
@@ -500,7 +504,7 @@ export class Limits {
     this.#isStopped = true
     this.pauses.stop()
     this.#permitTimers.stop()
-    this.#resumeTimer?.cancel()
+    this.#pauseTimes.stop()
     this.#timer?.cancel()
   }
 
@@ -512,7 +516,7 @@ export class Limits {
     const permitAt = isWaiting
       ? Math.min(this.#nextMaintenanceAt, this.#coordinator.nextAt)
       : Number.POSITIVE_INFINITY
-    return Math.min(permitAt, this.#nextResumeAt) - this.#now
+    return Math.min(permitAt, this.#pauseTimes.nextEndAt) - this.#now
   }
 
   /** Returns a human-readable reason why a limit blocks the handler or tenant, or undefined if none does. */
@@ -532,19 +536,30 @@ export class Limits {
   /** Returns this node's recent use of the named rate limits. */
   rateUsage(names: readonly string[]): RateUsage[] {
     return [...this.#allowances.values()]
-      .filter(({ key, bound }) => bound.rate !== undefined && names.includes(key.handler))
+      .filter(
+        ({ key, bound }) =>
+          bound.rate !== undefined &&
+          names.includes(this.table.limits.get(key.handler)?.partOf ?? key.handler),
+      )
       .map(allowance => allowance.rateUsage(this.#now))
   }
 
   /** Returns how long the handler stays paused, or Infinity while its circuit breaker is open. */
   pausedForMs(handler: string): number {
     if (this.pauses.isTripped(handler)) return Number.POSITIVE_INFINITY
-    const now = this.#now
+    return Math.max(0, this.#pauseEndMs(handler, undefined))
+  }
+
+  /** Returns the time until the latest pause of the tenant's runs ends. It is negative after that, and -Infinity without a pause. */
+  pauseEndMs(handler: string, tenant = ''): number {
+    return this.#pauseEndMs(handler, tenant)
+  }
+
+  #pauseEndMs(handler: string, tenant: string | undefined): number {
+    if (this.#pauseTimes.isUnused) return Number.NEGATIVE_INFINITY
     return (
-      Math.max(
-        now,
-        ...[handler, ...this.namesOf(handler)].map(name => this.#pauses.get(name)?.until ?? now),
-      ) - now
+      Math.max(...[handler, ...this.namesOf(handler)].map(name => this.#pauseTimes.endOf(name, tenant))) -
+      this.#now
     )
   }
 
@@ -554,7 +569,7 @@ export class Limits {
       pauses: this.pauses,
       allowances: this.#allowances,
       reservations: this.#reservations,
-      pauseReasons: new Map([...this.#pauses.keys()].map(name => [name, this.#pauseReason(name)])),
+      pauseTimes: this.#pauseTimes,
     }
   }
 

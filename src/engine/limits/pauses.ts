@@ -11,6 +11,7 @@
 
 import { boundedPauseMs, type SharedPause } from '../../model/wire/limits.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
+import { parsePauseKey, pauseKey, TENANT_PAUSES_MAX } from './pause-times.ts'
 
 type Nodes = ReadonlyArray<{ readonly node: string; readonly isLive: boolean; readonly start?: string }>
 
@@ -20,6 +21,10 @@ interface PausesParts {
   readonly now: () => number
   /** Returns the names of a handler's limits, or its own name if it has none. */
   readonly namesOf: (handler: string) => readonly string[]
+  /** Whether these limits describe a quota that each tenant has separately. */
+  readonly isPerTenant: (names: readonly string[]) => boolean
+  /** The limits and handlers with a current pause, for any tenant. */
+  readonly pausedNames: ReadonlySet<string>
   /** Applies a pause on this node. */
   readonly apply: (name: string, forMs: number, why: string) => void
   readonly peers: () => Nodes
@@ -38,6 +43,8 @@ const PROBE_DELAY_MS = 5000
 const PROBE_DELAY_MS_MAX = 60_000
 /** How often a node checks for peers that lack a current pause. */
 const RESEND_INTERVAL_MS = 100
+/** How long a register outlasts its pause, so that a delayed copy cannot start the pause again. */
+const RETENTION_MS = 60_000
 
 export const BREAKER_REASON =
   'the circuit breaker is open after repeated failures, and allows one probe at a time'
@@ -52,17 +59,29 @@ export class Pauses {
   /** The start ID of each peer that has been sent the current registers. */
   readonly #informed = new Map<string, string>()
   #hasChanged = false
+  /** The tenants' pauses of this turn. They are sent on their own, because there can be thousands of registers. */
+  #newTenantPauses: SharedPause[] = []
+  #prunedAt = Number.NEGATIVE_INFINITY
   #timer: Timer | undefined
 
   constructor(parts: PausesParts) {
     this.#parts = parts
   }
 
-  /** Pauses the limit `name`, or else the limits of `handler`. Never shortens a pause. */
-  backOff(requestedMs: number, name: string | undefined, handler = ''): void {
+  /** Pauses the limit `name`, or else the limits of `handler`. If they apply per tenant, pauses only `tenant`. */
+  backOff(requestedMs: number, name: string | undefined, handler = '', tenant?: string): void {
+    const names = name === undefined ? this.#parts.namesOf(handler) : [name]
+    this.#extend(names, this.#parts.isPerTenant(names) ? tenant : undefined, requestedMs)
+  }
+
+  /** Never shortens a pause. */
+  #extend(names: readonly string[], tenant: string | undefined, requestedMs: number): void {
     const forMs = boundedPauseMs(requestedMs)
     const version = this.#parts.clock.now() + forMs
-    for (const each of name === undefined ? this.#parts.namesOf(handler) : [name]) {
+    this.#prune()
+    for (const name of names) {
+      const key = pauseKey(name, tenant)
+      const each = this.#rateLimits.size < TENANT_PAUSES_MAX || this.#rateLimits.has(key) ? key : name
       const known = this.#rateLimits.get(each)
       if (forMs > this.#leftMs(known))
         this.#set({ name: each, leftMs: forMs, version: Math.max(version, (known?.version ?? 0) + 1) })
@@ -70,9 +89,21 @@ export class Pauses {
   }
 
   /** Keeps a rate-limited run from restarting immediately, if no pause of its handler's limits has arrived. */
-  holdBack(handler: string, forMs: number): void {
-    if (this.#parts.namesOf(handler).every(name => this.#leftMs(this.#rateLimits.get(name)) === 0))
-      this.backOff(forMs, handler)
+  holdBack(handler: string, tenant: string, forMs: number): void {
+    const { namesOf, isPerTenant, pausedNames } = this.#parts
+    const isPaused = (key: string): boolean => this.#leftMs(this.#rateLimits.get(key)) > 0
+    const names = namesOf(handler)
+    if (names.some(name => isPaused(name) || isPaused(pauseKey(name, tenant)))) return
+    // The error may have come from a `withLimit()` call with another limit.
+    const isOnlyTenant = isPerTenant(names) || [...pausedNames].some(name => isPaused(pauseKey(name, tenant)))
+    this.#extend([handler], isOnlyTenant ? tenant : undefined, forMs)
+  }
+
+  #prune(): void {
+    const before = this.#parts.now() - RETENTION_MS
+    if (this.#prunedAt > before) return
+    this.#prunedAt = this.#parts.now()
+    for (const [key, { until }] of this.#rateLimits) if (until < before) this.#rateLimits.delete(key)
   }
 
   declareBreaker(handler: string, hasBreaker: boolean): void {
@@ -85,6 +116,10 @@ export class Pauses {
     return (
       this.#breakers.size > 0 && this.#outcomes.has(handler) && (this.#breakers.get(handler)?.trips ?? 0) > 0
     )
+  }
+
+  get tripped(): string[] {
+    return [...this.#breakers.keys()].filter(handler => this.isTripped(handler))
   }
 
   get hasBreakers(): boolean {
@@ -122,6 +157,12 @@ export class Pauses {
 
   /** Sends changed registers to the peers. Call this at the end of a turn. */
   flush(): void {
+    if (this.#newTenantPauses.length > 0) {
+      const pauses = this.#newTenantPauses.splice(0)
+      for (const node of this.#informed.keys())
+        this.#parts.send(node, pauses, () => this.#informed.delete(node))
+      this.#hasChanged ||= this.#timer === undefined
+    }
     if (!this.#hasChanged) return
     this.#hasChanged = false
     this.#informed.clear()
@@ -148,7 +189,8 @@ export class Pauses {
   #set({ leftMs, ...pause }: SharedPause): void {
     const { name, trips } = pause
     this.#registersOf(pause).set(name, { ...pause, until: this.#parts.now() + leftMs })
-    this.#hasChanged = true
+    if (parsePauseKey(name)[1] === undefined) this.#hasChanged = true
+    else this.#newTenantPauses.push({ ...pause, leftMs })
     if (trips !== undefined) this.#outcomes.get(name)?.splice(0)
     // When a breaker closes, an empty pause of the handler's limits makes the backlog start evenly.
     for (const each of trips === 0 ? [name, ...this.#parts.namesOf(name)] : [name]) this.#apply(each)
@@ -159,30 +201,34 @@ export class Pauses {
     const limitedMs = this.#leftMs(this.#rateLimits.get(name))
     const openMs = this.#leftMs(this.#breakers.get(name))
     const end = new Date(clock.now() + limitedMs).toISOString().slice(0, 19).replace('T', ' ')
+    const [limit, tenant] = parsePauseKey(name)
+    const scope = tenant ? ` for tenant "${tenant}"` : ''
     if (openMs > limitedMs) apply(name, openMs, BREAKER_REASON)
-    else apply(name, limitedMs, `"${name}" is paused until ${end} UTC after a rate limit error`)
+    else apply(name, limitedMs, `"${limit}" is paused${scope} until ${end} UTC after a rate limit error`)
   }
 
   #informPeers(): void {
     const { clock, peers, send } = this.#parts
     this.#timer?.cancel()
     this.#timer = undefined
-    const pauses = [...this.#rateLimits.values(), ...this.#breakers.values()]
-      .map(each => ({
-        name: each.name,
-        version: each.version,
-        trips: each.trips,
-        leftMs: this.#leftMs(each),
-      }))
-      .filter(({ leftMs, trips }) => leftMs > 0 || trips !== undefined)
+    this.#prune()
+    const pauses = (): SharedPause[] =>
+      [...this.#rateLimits.values(), ...this.#breakers.values()]
+        .map(each => ({
+          name: each.name,
+          version: each.version,
+          trips: each.trips,
+          leftMs: this.#leftMs(each),
+        }))
+        .filter(({ leftMs, trips }) => leftMs > 0 || trips !== undefined)
     for (const { node, isLive, start = '' } of peers()) {
       if (!isLive) this.#informed.delete(node)
       else if (this.#informed.get(node) !== start) {
         this.#informed.set(node, start)
-        send(node, pauses, () => this.#informed.delete(node))
+        send(node, pauses(), () => this.#informed.delete(node))
       }
     }
-    if (pauses.some(({ name, leftMs }) => leftMs > 0 || this.isTripped(name)))
+    if (this.#parts.pausedNames.size > 0 || this.tripped.length > 0)
       this.#timer = clock.setTimer(RESEND_INTERVAL_MS, () => this.#informPeers())
   }
 }

@@ -51,7 +51,7 @@ interface CoordinatorParts {
   readonly isLive: (node: string) => boolean
   readonly isUncounted: (name: string) => boolean
   /** Returns the end of the limit's latest pause, in monotonic ms. */
-  readonly resumeAt?: (name: string) => number | undefined
+  readonly resumeAt?: (key: LimitKey) => number | undefined
 }
 
 export function limitKeyToString({ handler, tenant }: LimitKey): string {
@@ -203,8 +203,7 @@ export class PermitCoordinator {
       if (rejection === undefined && pauseReason === undefined)
         this.#nextRebalanceAt = Math.min(
           this.#nextRebalanceAt,
-          pool.balance(now, this.#parts.resumeAt?.(pool.key.handler), this.#parts.isLive) ??
-            Number.POSITIVE_INFINITY,
+          pool.balance(now, this.#parts.resumeAt?.(pool.key), this.#parts.isLive) ?? Number.POSITIVE_INFINITY,
         )
       // Without ownership and a majority, leases are not renewed. During a takeover pause, existing leases are renewed.
       for (const { node, grant } of pool.takeGrants(rejection ?? pauseReason))

@@ -106,8 +106,8 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
       parts.callPermits.end(caller, permit, state)
       return {}
     },
-    'back-off': ({ forMs, name, handler }) => {
-      parts.pauses.backOff(forMs, name, handler)
+    'back-off': ({ forMs, name, handler, tenant }) => {
+      parts.pauses.backOff(forMs, name, handler, tenant)
       return {}
     },
     cost: ({ handler, payload, attempt }) => services.costQueries.ask(handler, payload, attempt),

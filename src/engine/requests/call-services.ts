@@ -60,8 +60,6 @@ export interface CallsParts extends CommandsParts {
   readonly callPermits: CallPermits
   readonly pauses: Pauses
   readonly queues: QueueParts
-  /** Describes the limit that blocks runs of this handler and tenant, if there is one. */
-  readonly waitsFor: (handler: string, tenant: string | undefined) => string | undefined
   /** Returns the ID of the task that is ahead of an `inOrder` task in its queue. */
   readonly before: (record: LiveRecord) => string | undefined
   readonly close: (graceMs: number) => Promise<void>

@@ -20,11 +20,12 @@ import { carriedOccurrenceCount, maxOccurrencesOf } from '../../model/task/trans
 import { taskConditionsError, usesTaskConditions } from '../../model/wire/capabilities.ts'
 import type { ScheduleStatus } from '../../model/wire/frame.ts'
 import { FOLLOW_UPS_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
+import { isCoalesced, withDebounce } from '../runs/coalescing.ts'
 import type { LogPosition } from '../runs/commit-log.ts'
 import { notCommittedError } from '../runs/commit-log.ts'
 import type { EngineContext } from '../runs/context.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
-import { isPostponed, type LiveRecord, type LiveRun } from '../runs/live-run.ts'
+import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { OwnedTask } from '../runs/ownership.ts'
 import { isSameIgnoringSkips, replaceTask, withExistingJitter } from '../runs/replace-definition.ts'
 import { receiptIdOf, writeReceipt } from '../runs/strict/receipts.ts'
@@ -633,7 +634,7 @@ function clampToOwnerClock(definition: Definition, now: number): Definition {
 function isWorkflowInProgress(record: LiveRecord, definition: Definition): boolean {
   const before = record.definition
   if (before.recurring || definition.recurring || record.nextAt !== NEVER) return false
-  if (definition.at > definition.madeAt || before.at > before.madeAt) return false
+  if (isCoalesced(definition) || definition.at > definition.madeAt || before.at > before.madeAt) return false
   return (
     record.runs.some(run => run.steps !== undefined && record.isOpen(run)) &&
     before.name === definition.name &&
@@ -660,34 +661,4 @@ function sameDefinition(a: Definition, b: Definition): boolean {
 /** Equal policies are usually the same object, so compare by identity first. */
 function samePolicy(a: Policy, b: Policy): boolean {
   return a === b || JSON.stringify(a) === JSON.stringify(b)
-}
-
-// --- Debounce and throttle
-//
-// Calls with the same key or ID are coalesced into one run with the latest payload. The owner picks the run time,
-// because only it sees all calls.
-//
-// - A queued run takes the new payload but is not postponed. Otherwise, a steady stream of calls could starve it while
-//   workers are busy.
-// - A running run continues, and the next run follows it.
-
-/** Adjusts the definition's run time for debounce or throttle, based on the existing record. */
-function withDebounce(record: LiveRecord | undefined, definition: Definition): Definition {
-  const { debounce, throttleMs } = definition.policy
-  if (record === undefined || (debounce === undefined && throttleMs === undefined)) return definition
-  const before = record.definition
-  if (before.recurring) return definition
-  const isDue = record.runs.some(
-    run => (run.state === 'queued' || isPostponed(run)) && !run.manual && record.isOpen(run),
-  )
-  if (isDue) return withTimes(definition, before.at, definition.madeAt)
-  const isAhead = record.nextAt !== NEVER
-  if (throttleMs !== undefined) {
-    const at = isAhead ? before.at : Math.max(definition.at, record.lastAt + throttleMs)
-    return withTimes(definition, at, definition.madeAt)
-  }
-  // The pending definition's `madeAt` is the time of the first coalesced call, from which `maxMs` is measured.
-  if (!isAhead || debounce?.maxMs === undefined) return definition
-  const at = Math.max(definition.madeAt, Math.min(definition.at, before.madeAt + debounce.maxMs))
-  return withTimes(definition, at, before.madeAt)
 }

@@ -33,8 +33,10 @@ import {
 import { wireError } from '../../model/wire/frame.ts'
 import { type AbortReason, errorText, type OutcomeMessage } from '../../model/wire/worker-protocol.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
+import { isCoalesced } from './coalescing.ts'
 import { DeferredStartWriter } from './lazy-starts.ts'
 import { Attempts } from './lifecycle/attempts.ts'
+import { countOutcomeForBreaker } from './lifecycle/breaker-counts.ts'
 import { Cancellation } from './lifecycle/cancellation.ts'
 import { ClaimGate } from './lifecycle/claims.ts'
 import type { LifecycleOptions } from './lifecycle/core.ts'
@@ -44,10 +46,10 @@ import { createOccurrences, Features } from './lifecycle/features.ts'
 import type { RunHooks } from './lifecycle/hooks.ts'
 import type { RunContext } from './lifecycle/host.ts'
 import { MissedRuns } from './lifecycle/missed-runs.ts'
-import { countForBreaker, retryAfterFailure, retryAfterTimeout, retryOrFail } from './lifecycle/retries.ts'
+import { retryAfterFailure, retryAfterTimeout, retryOrFail } from './lifecycle/retries.ts'
 import { RunWriter } from './lifecycle/run-writer.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
-import { isBlockedByOverlap, type Occurrences } from './occurrences.ts'
+import type { Occurrences } from './occurrences.ts'
 import { RunEvents } from './run-events.ts'
 import { isCleanedUp } from './steps/clean-ups.ts'
 
@@ -71,6 +73,7 @@ export class Lifecycle implements FeatureLifecycle {
   readonly steps: Features['steps']
   readonly when: Features['when']
   readonly quietHours: Features['quietHours']
+  readonly startRules: Features['startRules']
 
   constructor(options: LifecycleOptions, context: RunContext) {
     this.options = options
@@ -84,6 +87,7 @@ export class Lifecycle implements FeatureLifecycle {
     this.steps = features.steps
     this.when = features.when
     this.quietHours = features.quietHours
+    this.startRules = features.startRules
     this.attempts = new Attempts(this, this.reporter.attemptLog)
     this.missedRuns = new MissedRuns(this, this.reporter.attemptLog)
     this.occurrences = createOccurrences(this)
@@ -149,7 +153,7 @@ export class Lifecycle implements FeatureLifecycle {
     // An occurrence past its deadline opens even if it could not run, so that it ends as missed.
     const isPastDeadline =
       startWithinMs !== undefined && !record.paused && record.nextAt + startWithinMs <= now
-    this.missedRuns.endPastDeadline(record, now)
+    this.startRules.endExpired(record, now)
     if (record.gone) return
     const dueBy = this.hooks.dueBy(record, now, isPastDeadline)
     if (dueBy === undefined) return
@@ -158,7 +162,7 @@ export class Lifecycle implements FeatureLifecycle {
 
     if (!record.paused && record.nextAt <= dueBy) {
       this.occurrences.openDueRuns(record, dueBy)
-      if (isPastDeadline) this.missedRuns.endPastDeadline(record, now)
+      if (isPastDeadline || record.runs.length > 1) this.startRules.endExpired(record, now)
       if (record.gone) return
       if (isTaskFinished(record)) return this.expiry.dropWhenExpired(record, now)
     }
@@ -195,7 +199,7 @@ export class Lifecycle implements FeatureLifecycle {
 
   #queueIfAllowed(run: LiveRun): void {
     const isOwned = this.context.ownership().ownsTask(run.record)
-    if (isOwned && !isBlockedByOverlap(run) && this.hooks.mayStart(run)) this.dispatcher.offer(run)
+    if (isOwned && this.hooks.mayStart(run)) this.dispatcher.offer(run)
   }
 
   /** Removes the run from its queue, or aborts it at its worker. */
@@ -229,13 +233,13 @@ export class Lifecycle implements FeatureLifecycle {
     if (!wasResumed) run.startedAt = outcome.startedAt
     if (!run.strict) this.#lazyStarts.ended(run)
     this.events.recordTiming(run, outcome, wasResumed)
+    countOutcomeForBreaker(this, run, kind)
     if (kind === 'waiting') {
       this.hooks.attemptSuspended(run)
       return this.settle(run.record)
     }
     const body = outcome.body.length === 0 ? NO_BYTES : outcome.body.slice()
     if (kind === 'failed') return retryAfterFailure(this, run, endedAt, body)
-    countForBreaker(this, run, kind !== 'completed')
     const rejection =
       followUps.length === 0 ? undefined : this.context.host.followUps.followUpRefusal(followUps)
     if (rejection !== undefined)
@@ -297,7 +301,7 @@ export class Lifecycle implements FeatureLifecycle {
     this.hooks.runEnded(run, isLast)
     if (!record.gone) store.closed(record)
     host.recordCache.rearm(record)
-    if (isLast || record.definition.policy.overlap === 'allow') return
+    if (isLast || (record.definition.policy.overlap === 'allow' && !isCoalesced(record.definition))) return
     const waiting = record.runs.find(each => each.state === 'queued' && each.place === 'idle')
     if (waiting !== undefined) this.#queueIfAllowed(waiting)
   }

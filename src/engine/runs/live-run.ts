@@ -135,10 +135,14 @@ export function isPostponed(run: Run): boolean {
   return run.state === 'retrying' && run.attempt === 0 && run.body.length === 0
 }
 
+/** Returns true if the run is queued and its handler has never been called. */
+export function awaitsFirstAttempt(run: LiveRun): boolean {
+  const isFresh = run.attempt === 0 && run.startedAt === 0 && run.steps === undefined
+  return isFresh && run.state === 'queued' && run.place !== 'sent'
+}
+
 /** Returns the `startWithin` deadline of a run that awaits its first attempt, or NEVER if no deadline applies. */
 export function startDeadlineOf(run: LiveRun): number {
   const { startWithinMs } = run.record.definition.policy
-  const isFresh = run.attempt === 0 && run.startedAt === 0 && run.steps === undefined
-  const waits = isFresh && run.state === 'queued' && run.place !== 'sent'
-  return startWithinMs === undefined || !waits ? NEVER : run.instant + startWithinMs
+  return startWithinMs === undefined || !awaitsFirstAttempt(run) ? NEVER : run.instant + startWithinMs
 }

@@ -17,6 +17,7 @@ import {
   openPrecreatedRun,
   openRun,
 } from '../../model/task/transitions.ts'
+import { isDependencySchedule } from '../../model/task/when.ts'
 import { CLOCK_SKEW_TOLERANCE_MS } from '../../ports/clock.ts'
 import { isQuarantined } from './crash-marks.ts'
 import { isCreatedEarly, type LiveRecord, LiveRun } from './live-run.ts'
@@ -269,7 +270,26 @@ function earlyRun({ runs }: LiveRecord, instant: number): LiveRun | undefined {
   return runs.find(each => each.instant === instant && isCreatedEarly(each))
 }
 
-// --- Overlap policy for queued runs
+// --- Misfire and overlap policies for queued runs
+
+/** Returns true if the misfire policy drops an unstarted run after downtime that lasted until `until`. */
+export function isDroppedByMisfire(run: LiveRun, until: number): boolean {
+  const { record, instant } = run
+  if (until <= instant || isUserRequested(run)) return false
+  const { policy, schedule } = record.definition
+  // These runs are expected to start long after their scheduled time.
+  if ((policy.backfill ?? policy.calendars) !== undefined || isDependencySchedule(schedule)) return false
+  const later = record.runs.filter(
+    each =>
+      each.instant > instant &&
+      each.instant <= until &&
+      !each.manual &&
+      !isCreatedEarly(each) &&
+      record.isOpen(each),
+  )
+  if (!isMissed(instant, later[0]?.instant ?? NEVER, until, policy)) return false
+  return later.length >= { skip: 0, once: 1, all: policy.misfire.max }[policy.misfire.kind]
+}
 
 /** Returns true if another run of the task must end before this one starts. */
 export function isBlockedByOverlap(run: LiveRun): boolean {
@@ -280,7 +300,9 @@ export function isBlockedByOverlap(run: LiveRun): boolean {
   // started under an earlier ownership term.
   const isActive = ({ place, isFenced, state }: LiveRun): boolean =>
     place !== 'idle' || (isFenced && state === 'running')
-  const others = runs.filter(other => other !== run && isActive(other))
+  // Several runs can be queued under an earlier policy. The first one to leave the queue starts.
+  const isBehind = ({ place }: LiveRun): boolean => run.place === 'queued' && place === 'queued'
+  const others = runs.filter(other => other !== run && isActive(other) && !isBehind(other))
   if (overlap === 'queue-one') return others.length > 0
   // Overlapping runs can remain from a definition with another policy. Manual runs and retries neither wait nor block
   // others.

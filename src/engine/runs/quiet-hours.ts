@@ -1,6 +1,6 @@
 /**
  * Applies `only` and `except` to one-off tasks. No attempt is dispatched at a time that the task's calendars exclude, or
- * while one of them is unavailable. The check happens when a run is queued, and again when it leaves the queue.
+ * while one of them is unavailable. start-rules/ decides when the check happens.
  *
  * A postponed run is stored like a pending retry, and `retryAt` is the time of its next check. The run therefore keeps its
  * ID and its FIFO position, survives a failover, and does not look overdue to other replicas.
@@ -11,7 +11,6 @@ import type { TaskCalendars } from '../../model/task/policy.ts'
 import { NEVER } from '../../model/task/record.ts'
 import { postponeRun, requeue } from '../../model/task/transitions.ts'
 import type { Reason, RunView } from '../../model/task/views.ts'
-import type { GateDecision, RunGate } from '../dispatch/due-run.ts'
 import type { FeatureLifecycle } from './lifecycle/feature-lifecycle.ts'
 import { isPostponed, type LiveRecord, type LiveRun, startDeadlineOf } from './live-run.ts'
 import type { TaskCalendarRules } from './schedule-exceptions.ts'
@@ -23,7 +22,7 @@ const UNAVAILABLE_RECHECK_MS = 30_000
 /** Maximum tasks that react immediately to a changed calendar. Other tasks notice the change at their next check. */
 const WATCHED_TASKS_MAX = 10_000
 
-export class QuietHours implements RunGate<LiveRun> {
+export class QuietHours {
   readonly #lifecycle: FeatureLifecycle
   /** The time of the next check, by task ID, for the runs that this node postponed most recently. */
   readonly #watched = new Map<string, number>()
@@ -34,34 +33,24 @@ export class QuietHours implements RunGate<LiveRun> {
   }
 
   /** Returns true if the run must not start now. */
-  appliesTo(run: LiveRun): boolean {
+  blocks(run: LiveRun): boolean {
     if (calendarsOfRun(run) === undefined) return false
     const now = Math.floor(this.#lifecycle.context.now())
     return this.#opensAt(run, now) !== now
   }
 
-  /** Rejects the run. The lifecycle then tries to queue the run again, which postpones it. */
-  enter(_run: LiveRun, answer: (decision: GateDecision) => void): void {
-    answer(false)
-  }
-
-  leave(): void {}
-
-  /** Postpones a queued run if it must not start now. Returns true in that case. */
-  tryPostpone(run: LiveRun): boolean {
+  /** Postpones a queued run that must not start now. */
+  postpone(run: LiveRun): void {
     const calendars = calendarsOfRun(run)
-    if (calendars === undefined) return false
     const { context, writer, exceptions } = this.#lifecycle
     const { record } = run
     const now = Math.floor(context.now())
     const opensAt = this.#opensAt(run, now)
-    if (opensAt === now) return false
-    const missing = exceptions.missingIn(calendars)
+    const missing = calendars && exceptions.missingIn(calendars)
     if (missing !== undefined) exceptions.calendars.missing(missing, record.id)
     const checkAt = Math.min(opensAt ?? now + UNAVAILABLE_RECHECK_MS, now + RECHECK_MS, startDeadlineOf(run))
     writer.journal(record, postponeRun(run, checkAt))
     this.#watch(record.id, checkAt)
-    return true
   }
 
   /** Requeues the task's postponed runs whose check is due, or that may start sooner than expected. */

@@ -22,6 +22,7 @@ import { carriedOccurrenceCount, maxOccurrencesOf, replaceDefinition } from '../
 import { dependencyIdsOf } from '../../model/task/when.ts'
 import { outcomeWithoutResult } from '../../model/wire/worker-protocol.ts'
 import type { TaskStore } from '../store/task-store.ts'
+import { isCoalesced, isResuming } from './coalescing.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import { isCreatedEarly, type LiveRecord, LiveRun } from './live-run.ts'
 import { isFromCompletion, lastProcessedAt } from './schedule-exceptions.ts'
@@ -51,7 +52,9 @@ export function replaceTask(parts: ReplaceParts, record: LiveRecord, given: Defi
   // Journal unwritten runs first. The new version marks their occurrences as reached, so a crash would otherwise lose
   // them.
   if (
-    record.runs.some(run => run.n === 0 && record.isOpen(run) && !(isMoved && isCancelledByReschedule(run)))
+    record.runs.some(
+      run => run.n === 0 && record.isOpen(run) && !(isMoved && isCancelledByReschedule(run, definition)),
+    )
   )
     store.updated(record, { times: true })
   const fired = continues && !definition.recurring ? record.fired : carriedOccurrenceCount(record, definition)
@@ -77,7 +80,7 @@ export function replaceTask(parts: ReplaceParts, record: LiveRecord, given: Defi
     const isTooEarly =
       isCreatedEarly(run) &&
       run.instant !== (definition.hasExtendedSchedule ? lifecycle.exceptions.earlyRunAt(record) : record.next)
-    if ((isMoved && isCancelledByReschedule(run)) || isTooEarly)
+    if ((isMoved && isCancelledByReschedule(run, definition)) || isTooEarly)
       lifecycle.cancellation.cancelRun(run, 'replaced')
     else if (!isSameQueue) withdrawFromQueue(lifecycle, run)
   }
@@ -202,7 +205,10 @@ function isSameWork(a: Definition, b: Definition): boolean {
 }
 
 /** Returns true if moving a one-off task cancels this run, which belongs to the old time. */
-function isCancelledByReschedule(run: LiveRun): boolean {
+function isCancelledByReschedule(run: LiveRun, definition: Definition): boolean {
+  // Debounce and throttle interrupt nothing, not even an attempt that a former owner is executing.
+  if (isCoalesced(definition) && (isResuming(run) || (run.state === 'running' && run.place === 'idle')))
+    return false
   // An at-most-once or exactly-once run may be executing even if this node did not dispatch it, because it was started
   // under an earlier ownership term.
   const isWithWorker = run.place === 'sent' || (run.isFenced && run.place === 'idle')

@@ -49,7 +49,10 @@ export interface Rate {
 
 export interface LimitValues {
   readonly concurrency?: number | undefined
+  /** The rate with the lowest long-term average. */
   readonly rate?: Rate | undefined
+  /** Further rates that `rate` does not imply. Older versions ignore them. */
+  readonly otherRates?: readonly Rate[] | undefined
   readonly waiting?: number | undefined
 }
 
@@ -90,6 +93,8 @@ export const LIMITS_WITHOUT_HANDLER = '~limits'
 
 export const CONCURRENCY_MAX = 100_000
 const RATE_MAX = 1_000_000
+/** Leaves room for a suffix within the 200 characters of a name. */
+const DERIVED_NAME_PREFIX_MAX = 195
 const PERIOD_MS_MIN = 100
 const PERIOD_MS_MAX = 31 * 86_400_000
 /** Maximum for the `waiting` limit. Nodes of version 0.4.0 reject a worker that declares more. */
@@ -99,12 +104,25 @@ const LIMIT_FORMAT_HINT =
   "an object { concurrency, rate, waiting, per, name, cost }, like { concurrency: 5 } or { rate: '100/m', per: 'tenant' }"
 const RATE_FORMAT_HINT = "a rate such as '100/m', '5/s' or '1000/12h', with a period from 100 ms to 31 days"
 
-/** Parses the `limit` option, which is one limit or an array of limits. Throws INVALID. */
-export function parseHandlerLimit(given: unknown, field = 'limit'): HandlerLimit {
+/** Parses the `limit` option of `handler`, which is one limit or an array of limits. Throws INVALID. */
+export function parseHandlerLimit(given: unknown, field = 'limit', handler = ''): HandlerLimit {
   const list = Array.isArray(given) ? (given as readonly unknown[]) : [given]
   const limits = list.map((each, i) => parseLimit(each, Array.isArray(given) ? `${field}[${i}]` : field))
   if (limits.length === 0) throw invalid(field, given, LIMIT_FORMAT_HINT)
-  return limitOfUses(limits)
+  return limitOfUses(
+    limits.map((use, i) => {
+      const isSeparate = limits.slice(0, i).some(earlier => countsOtherUnits(earlier, use))
+      return isSeparate ? { ...use, name: `${handler.slice(0, DERIVED_NAME_PREFIX_MAX)}:${i + 1}` } : use
+    }),
+  )
+}
+
+/** Whether two unnamed rates have different costs, as for requests and tokens. One limit has only one cost. */
+function countsOtherUnits(a: LimitUse, b: LimitUse): boolean {
+  const areRates = ((a.all?.rate && b.all?.rate) ?? (a.tenant?.rate && b.tenant?.rate)) !== undefined
+  return (
+    areRates && (a.name ?? b.name) === undefined && (a.costOf ?? a.cost ?? 1) !== (b.costOf ?? b.cost ?? 1)
+  )
 }
 
 function parseLimit(given: unknown, field: string): LimitUse {
@@ -163,7 +181,7 @@ function isCost(cost: unknown): cost is number {
 
 /** Returns the cost if it fits into one period of the limit. Throws INVALID otherwise. */
 export function checkCost(cost: unknown, name: string, { all, tenant }: HandlerLimit, field: string): number {
-  const rates = [all?.rate ?? [], tenant?.rate ?? []].flat()
+  const rates = [all, tenant].flatMap(ratesOf)
   const reject = (why: string): never => {
     throw new CarillonError('INVALID', why, { field })
   }
@@ -192,8 +210,14 @@ export function unknownLimitError(field: string, name: string, known: Iterable<s
 /** Parses a rate such as '100/m'. Throws INVALID. */
 export function parseRate(text: unknown, field: string): Rate {
   const [, digits, period = ''] =
-    /^\s*(\d{1,7})\s*(?:\/|\bper\b)\s*(\S.*)$/.exec(typeof text === 'string' ? text : '') ?? []
+    /^\s*(\d+)\s*(?:\/|\bper\b)\s*(\S.*)$/.exec(typeof text === 'string' ? text : '') ?? []
   const max = Number(digits)
+  if (max > RATE_MAX)
+    throw invalid(
+      field,
+      text,
+      `at most ${RATE_MAX} per period. Use a shorter period, or count the rate and the cost in thousands`,
+    )
   if (digits === undefined || !isCount(max, RATE_MAX)) throw invalid(field, text, RATE_FORMAT_HINT)
   let periodMs: number
   try {
@@ -271,20 +295,25 @@ export function stricterLimitValues(
     Math.min(a[field] ?? Number.POSITIVE_INFINITY, b[field] ?? Number.POSITIVE_INFINITY)
   const concurrency = least('concurrency')
   const waiting = least('waiting')
-  const rate = stricterRate(a.rate, b.rate)
+  const [rate, ...otherRates] = bindingRates([a, b].flatMap(ratesOf))
   return {
     ...(concurrency === Number.POSITIVE_INFINITY ? {} : { concurrency }),
     ...(rate === undefined ? {} : { rate }),
+    ...(otherRates.length === 0 ? {} : { otherRates }),
     ...(waiting === Number.POSITIVE_INFINITY ? {} : { waiting }),
   }
 }
 
-/** Returns the rate with the lower long-term average. On a tie, returns the rate that allows the smaller burst. */
-function stricterRate(a: Rate | undefined, b: Rate | undefined): Rate | undefined {
-  if (a === undefined || b === undefined) return a ?? b
-  const difference = a.max * b.periodMs - b.max * a.periodMs
-  if (difference !== 0) return difference < 0 ? a : b
-  return a.max <= b.max ? a : b
+function ratesOf(values: LimitValues | undefined): Rate[] {
+  return values?.rate === undefined ? [] : [values.rate, ...(values.otherRates ?? [])]
+}
+
+/** Sorts rates by their long-term average and then by their burst, and removes those that an earlier rate implies. */
+function bindingRates(rates: readonly Rate[]): Rate[] {
+  const implies = (a: Rate, b: Rate): boolean => a.max * Math.ceil(b.periodMs / a.periodMs) <= b.max
+  return rates
+    .toSorted((a, b) => a.max * b.periodMs - b.max * a.periodMs || a.max - b.max)
+    .filter((rate, i, sorted) => !sorted.slice(0, i).some(earlier => implies(earlier, rate)))
 }
 
 /** Validates a limit that was received from another thread or process. */
@@ -308,10 +337,13 @@ export function isRateOverride(value: unknown): value is RateOverride {
 
 export function isLimitValues(value: unknown): value is LimitValues {
   if (typeof value !== 'object' || value === null) return false
-  const { concurrency, rate, waiting } = value as LimitValues
+  const { concurrency, rate, waiting, otherRates = [] } = value as LimitValues
   if (waiting !== undefined && !isCount(waiting, WAITING_RUNS_MAX)) return false
   if (concurrency !== undefined && !isCount(concurrency, CONCURRENCY_MAX)) return false
-  if (rate === undefined) return true
+  return (rate === undefined || isRate(rate)) && Array.isArray(otherRates) && otherRates.every(isRate)
+}
+
+function isRate(rate: Rate | null): boolean {
   return (
     typeof rate === 'object' &&
     rate !== null &&
@@ -329,8 +361,12 @@ const UNITS = [
 ] as const
 
 /** Formats a rate in the syntax of the `rate` option, such as '100/m'. */
-export function rateText({ max, periodMs }: Rate): string {
+export function rateText(rate: Rate): string {
+  return `${rate.max}/${periodText(rate).replace(/^1(?=\D)/, '')}`
+}
+
+/** Formats the period of a rate, such as '1m'. */
+export function periodText({ periodMs }: Rate): string {
   const [ms, unit] = UNITS.find(([ms]) => periodMs % ms === 0) ?? [1, 'ms']
-  const count = periodMs / ms
-  return `${max}/${count === 1 ? '' : count}${unit}`
+  return `${periodMs / ms}${unit}`
 }

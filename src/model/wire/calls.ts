@@ -332,7 +332,7 @@ export const CALLS = {
   'report-incident': defineNodeCall({ incident: isProcessIncident }, answer<EmptyResponse>()),
   /** Pauses the limit `name` in the whole mesh, or else the limits of `handler`. */
   'back-off': defineNodeCall(
-    { forMs: isCount, name: optional(isString), handler: optional(isString) },
+    { forMs: isCount, name: optional(isString), handler: optional(isString), tenant: optional(isString) },
     answer<EmptyResponse>(),
   ),
   /** A handler thread or process asks for costs or a backoff delay. The application thread answers in `next-cost`. */

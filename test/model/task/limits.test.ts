@@ -60,7 +60,7 @@ test('combining limits takes the strictest value of each field', () => {
     { concurrency: 9, per: 'tenant' },
   ].map(each => parseHandlerLimit(each))
   expect(strictestLimit(limits)).toEqual({
-    all: { concurrency: 3, rate: { max: 100, periodMs: 60_000 } },
+    all: { concurrency: 3, rate: { max: 100, periodMs: 60_000 }, otherRates: [{ max: 2, periodMs: 1000 }] },
     tenant: { concurrency: 9 },
   })
   expect(strictestLimit([])).toBeUndefined()

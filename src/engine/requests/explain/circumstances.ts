@@ -14,7 +14,8 @@ import { formatMissingStepNames } from '../../../model/task/steps/notes.ts'
 import type { Reason, RunView, StatusView } from '../../../model/task/views.ts'
 import type { FreezeCalls } from '../../../model/wire/calls.ts'
 import { CLOCK_SKEW_TOLERANCE_MS } from '../../../ports/clock.ts'
-import { type Finding, type OccurrenceFacts, pausedText } from './finding.ts'
+import { pausedText } from '../../runs/task-pauses.ts'
+import type { Finding, OccurrenceFacts } from './finding.ts'
 
 /** A daylight saving transition is mentioned if it is at most this far from the occurrence. */
 const DST_MENTION_WINDOW_MS = 12 * 3_600_000

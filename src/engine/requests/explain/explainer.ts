@@ -20,6 +20,8 @@ import type { Events } from '../../events/events.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import { quietHoursReason } from '../../runs/quiet-hours.ts'
 import type { TaskCalendarRules } from '../../runs/schedule-exceptions.ts'
+import type { StartRules } from '../../runs/start-rules/start-rules.ts'
+import { pausedText } from '../../runs/task-pauses.ts'
 import { runView, stateOf } from '../../runs/views.ts'
 import { RECORDED_ATTEMPTS_MAX } from '../../store/history/attempt-notes.ts'
 import type { HistoryRun } from '../../store/history/history-format.ts'
@@ -30,7 +32,7 @@ import { notFound } from '../queries.ts'
 import { additionalReasons, removedStepsReason, withFreeze } from './circumstances.ts'
 import { explainEndedRun, requeuedReason, withError } from './ended-run.ts'
 import { exceptionReasons } from './exceptions.ts'
-import { createFinding, type OccurrenceFacts, pausedText } from './finding.ts'
+import { createFinding, type OccurrenceFacts } from './finding.ts'
 import { explainFutureOccurrence, explainPastOccurrence } from './occurrence.ts'
 import { explainOpenRun } from './open-run.ts'
 
@@ -43,8 +45,7 @@ interface ExplainerParts {
   readonly status: () => StatusView
   readonly exceptions: TaskCalendarRules
   readonly isServed: (name: string) => boolean
-  /** Describes the limit that blocks runs of this handler and tenant, if there is one. */
-  readonly waitsFor: (name: string, tenant: string | undefined) => string | undefined
+  readonly startRules: StartRules
   readonly before: (record: LiveRecord) => string | undefined
   readonly freeze: Pick<FreezeCalls, 'view' | 'latest' | 'waitsForWord'>
   readonly hanging: () => Promise<readonly HangingRun[]>

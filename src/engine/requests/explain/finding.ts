@@ -1,6 +1,6 @@
 /** The input and the result of each part of an explanation, and the phrases that the parts share. */
 
-import { iso, type NodeNamer } from '../../../lib/text.ts'
+import type { NodeNamer } from '../../../lib/text.ts'
 import type { Definition } from '../../../model/task/definition.ts'
 import type { Reason, Verdict } from '../../../model/task/views.ts'
 import type { LiveRecord } from '../../runs/live-run.ts'
@@ -37,15 +37,4 @@ export function attemptLocationText(
 ): string {
   if (node === '' || /^[0-9a-f]{32}$/.test(node)) return worker || 'a worker'
   return `node ${nameOf(node, worker)}${worker === '' ? '' : ` (${worker})`}`
-}
-
-/** Returns when the task was last paused or resumed, in epoch ms. Version timestamps are in microseconds. */
-export function pauseChangedAt(record: LiveRecord | undefined): number | undefined {
-  const hlc = record?.pausedVersion?.hlc
-  return hlc === undefined ? undefined : Math.floor(hlc) / 1000
-}
-
-export function pausedText(record: LiveRecord): string {
-  const at = pauseChangedAt(record)
-  return at === undefined ? 'The task is paused' : `The task has been paused since ${iso(at)}`
 }

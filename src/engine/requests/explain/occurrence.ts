@@ -8,10 +8,11 @@ import { type Recurrence, recurrenceOf } from '../../../model/task/schedule/recu
 import type { RecurringSchedule } from '../../../model/task/schedule/schedule.ts'
 import type { Reason } from '../../../model/task/views.ts'
 import { describeDependencies, isDependencySchedule } from '../../../model/task/when.ts'
+import { pauseChangedAt, pausedText } from '../../runs/task-pauses.ts'
 import { stateOf } from '../../runs/views.ts'
 import { explainSkipped, skippedFrom } from './ended-run.ts'
 import { excludedReason, missingCalendarReason } from './exceptions.ts'
-import { createFinding, type Finding, type OccurrenceFacts, pauseChangedAt, pausedText } from './finding.ts'
+import { createFinding, type Finding, type OccurrenceFacts } from './finding.ts'
 
 export function explainFutureOccurrence(facts: OccurrenceFacts): Finding {
   const { at, definition, record } = facts

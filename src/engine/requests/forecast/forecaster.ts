@@ -10,6 +10,7 @@ import type { FreezeCalls, MeshCalls } from '../../../model/wire/calls.ts'
 import type { QueueLoad } from '../../../model/wire/queue-load.ts'
 import { isCreatedEarly, type LiveRecord, type LiveRun } from '../../runs/live-run.ts'
 import type { TaskCalendarRules } from '../../runs/schedule-exceptions.ts'
+import type { StartRules } from '../../runs/start-rules/start-rules.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 import { hasCalendars } from '../calendars.ts'
 import { toTaskId } from '../change-tasks.ts'
@@ -24,6 +25,7 @@ interface ForecasterParts {
   readonly durations: RunDurations
   readonly explainer: Explainer
   readonly exceptions: TaskCalendarRules
+  readonly startRules: StartRules
   readonly freeze: Pick<FreezeCalls, 'view'>
   readonly mesh: () => MeshCalls | undefined
   readonly now: () => number
@@ -123,27 +125,27 @@ export class Forecaster {
     scheduledAt: number,
     cache: QueueCache,
   ): Promise<Partial<RunForecast>> {
-    const { exceptions, freeze } = this.#parts
-    const { name, policy } = record.definition
+    const { startRules, queues, freeze } = this.#parts
+    const { name } = record.definition
     const now = Math.floor(this.#parts.now())
     if (run?.state === 'running') return { state: 'running', startsAt: Math.round(run.startedAt) }
     if (run?.state === 'waiting' || (record.paused && run === undefined)) return {}
     const dueAt = Math.ceil(Math.max(now, run?.state === 'retrying' ? run.retryAt : scheduledAt))
-    const allowedAt =
-      policy.calendars === undefined || run?.manual
-        ? dueAt
-        : (exceptions.opensAt(policy.calendars, dueAt) ?? NEVER)
-    if (allowedAt > now)
+    const start = { record, run, scheduledAt }
+    if (dueAt > now || run?.state === 'retrying')
       return {
         state: scheduledAt > now ? 'scheduled' : 'waiting',
-        startsAt: timeOrNull(Math.max(allowedAt, freeze.view?.until ?? 0)),
+        startsAt: timeOrNull(startRules.allowedAt(start, dueAt)),
       }
     const lookup = cache.get(name) ?? (await this.#simulate(name))
     cache.set(name, lookup)
     // The run may have started while the other nodes were being queried.
-    return run?.place === 'sent'
-      ? { state: 'running', startsAt: Math.round(run.startedAt) }
-      : lookup(record, run)
+    if (run?.place === 'sent') return { state: 'running', startsAt: Math.round(run.startedAt) }
+    const queued = lookup(record, run)
+    // The model knows only the freezes and pauses that stop a whole queue.
+    const movesAt = Math.ceil(Math.max(now + queues.limits.pausedForMs(name), freeze.view?.until ?? 0))
+    const waitMs = movesAt === NEVER ? NEVER : Math.max(0, (queued.startsAt ?? NEVER) - movesAt)
+    return { ...queued, startsAt: timeOrNull(startRules.startAfter(start, movesAt, waitMs)) }
   }
 
   async #simulate(handler: string): Promise<QueueLookup> {

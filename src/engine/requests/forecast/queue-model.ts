@@ -251,7 +251,7 @@ export class QueueModel {
     const { table } = this.#limits
     const claims: Claim[] = []
     for (const scope of ['all', 'tenant'] as const)
-      for (const { name, cost = 1, lookahead } of table.usesOf(handlerOf(queue))) {
+      for (const { name, cost = 1, lookahead } of table.withOtherRates(table.usesOf(handlerOf(queue)))) {
         const { concurrency, rate } = table.limits.get(name)?.[scope] ?? {}
         const of = scope === 'all' ? undefined : tenant
         if (concurrency !== undefined)

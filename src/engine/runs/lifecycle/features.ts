@@ -14,6 +14,8 @@ import { Occurrences } from '../occurrences.ts'
 import { countPoisonRuns } from '../poison-schedules.ts'
 import { QuietHours } from '../quiet-hours.ts'
 import { TaskCalendarRules } from '../schedule-exceptions.ts'
+import { createStartRules } from '../start-rules/rules.ts'
+import { StartRules } from '../start-rules/start-rules.ts'
 import { StepRecorder } from '../steps.ts'
 import { TaskDependencies } from '../when/when.ts'
 import type { FeatureLifecycle } from './feature-lifecycle.ts'
@@ -27,6 +29,7 @@ export class Features implements RunHooks {
   readonly when: TaskDependencies
   readonly exceptions: TaskCalendarRules
   readonly quietHours: QuietHours
+  readonly startRules: StartRules
   readonly #context: RunContext
 
   constructor(lifecycle: FeatureLifecycle) {
@@ -36,6 +39,7 @@ export class Features implements RunHooks {
     this.steps = new StepRecorder(lifecycle, context, options.deadMs)
     this.when = new TaskDependencies(lifecycle, context)
     this.quietHours = new QuietHours(lifecycle)
+    this.startRules = new StartRules(lifecycle, createStartRules(lifecycle, this.quietHours))
     this.exceptions = createExceptions(lifecycle, this.steps)
   }
 
@@ -69,7 +73,7 @@ export class Features implements RunHooks {
 
   mayStart(run: LiveRun): boolean {
     const { takeover, recovery } = this.#context.host
-    return !takeover.mayHaveBegun(run) && !this.quietHours.tryPostpone(run) && recovery.prepare(run)
+    return !takeover.mayHaveBegun(run) && !this.startRules.tryHold(run) && recovery.prepare(run)
   }
 
   attemptEnded(run: LiveRun, end: AttemptNote['end'], at: number, error?: string): void {

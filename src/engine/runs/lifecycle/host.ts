@@ -21,11 +21,11 @@ export interface RunContext extends EngineContext {
  * constructors must not read the other members.
  */
 export interface LifecycleHost {
-  /** `latest` is the most recent freeze, even if it has ended. */
-  readonly freeze: { readonly latest: FreezeView | undefined }
+  /** `latest` is the most recent freeze, even if it has ended. `view` is the current freeze. */
+  readonly freeze: { readonly latest: FreezeView | undefined; readonly view: FreezeView | undefined }
   readonly calendars: NodeCalendars
   readonly dispatcher: RunDispatcher<LiveRun>
-  readonly limits: Pick<Limits, 'blockedReason' | 'pauses'>
+  readonly limits: Pick<Limits, 'blockedReason' | 'pauseEndMs' | 'pauses'>
   readonly recordCache: RecordScheduler
   readonly takeover: OtherNodesRuns
   readonly recovery: CrashRecovery

@@ -1,16 +1,14 @@
 /** Records the runs and occurrences that never start, because they were missed or skipped. */
 
-import { wasDelayedByFreeze, wasFrozenText } from '../../../model/task/freeze.ts'
-import { formatExactDuration } from '../../../model/task/schedule/duration.ts'
 import type { RunEnd } from '../../../model/task/states.ts'
 import { endRun, isTaskFinished } from '../../../model/task/transitions.ts'
 import { type AttemptLog, notRunError } from '../attempt-log.ts'
 import { onceCommitted } from '../commit-log.ts'
-import { type LiveRecord, LiveRun, startDeadlineOf } from '../live-run.ts'
-import { isBlockedByOverlap, type MissedOccurrences } from '../occurrences.ts'
+import { type LiveRecord, LiveRun } from '../live-run.ts'
+import type { MissedOccurrences } from '../occurrences.ts'
 import type { LifecycleCore } from './core.ts'
 
-const PAUSED_REASON = 'the task was paused'
+export const PAUSED_REASON = 'the task was paused'
 
 export class MissedRuns {
   readonly #lifecycle: LifecycleCore
@@ -24,31 +22,6 @@ export class MissedRuns {
   endUnstarted(run: LiveRun, state: RunEnd, at: number, why: string, code?: string): void {
     this.#lifecycle.withdrawRun(run, 'overlap')
     this.#lifecycle.end(run, state, at, notRunError(state, why, undefined, code))
-  }
-
-  /** Ends the runs that have not started by their `startWithin` deadline. */
-  endPastDeadline(record: LiveRecord, now: number): void {
-    const { startWithinMs } = record.definition.policy
-    if (startWithinMs === undefined) return
-    for (const run of [...record.runs]) {
-      if (record.gone || startDeadlineOf(run) > now) continue
-      const why = `the run had to start within ${formatExactDuration(startWithinMs)}, but ${this.#whyDelayed(run)}`
-      this.endUnstarted(run, 'missed', now, why)
-    }
-  }
-
-  #whyDelayed(run: LiveRun): string {
-    const { host, now } = this.#lifecycle.context
-    const { record, name } = run
-    const limit = host.limits.blockedReason(record.definition.name, run.tenant)
-    const freeze = host.freeze.latest
-    if (record.paused) return PAUSED_REASON
-    if (wasDelayedByFreeze(freeze, run.instant, now())) return wasFrozenText(freeze)
-    if (record.definition.policy.calendars !== undefined && run.returned > 0)
-      return 'the calendars of the task postponed it'
-    if (!host.dispatcher.hasWorker(name)) return `no process with a handler "${name}" was up`
-    if (isBlockedByOverlap(run)) return 'the previous run had not finished'
-    return limit?.replace(/^is waiting/, 'it was waiting') ?? `no worker of handler "${name}" was free`
   }
 
   recordMisfires(record: LiveRecord, missed: MissedOccurrences): void {

@@ -11,6 +11,7 @@ import { splitRetryHint } from '../../../model/wire/retry-hint.ts'
 import { errorMessageOf } from '../attempt-log.ts'
 import { type AttemptLoss, crashMarkOf, eraseCrashMark, lostError, markAfterLoss } from '../crash-marks.ts'
 import type { LiveRun } from '../live-run.ts'
+import { countForBreaker } from './breaker-counts.ts'
 import type { LifecycleCore } from './core.ts'
 
 /**
@@ -52,19 +53,12 @@ export function retryAfterFailure(
 ): void {
   const { error, delayMs, pauseMs } = splitRetryHint(body)
   if (pauseMs === undefined || run.record.definition.policy.guarantee === 'at-most-once') {
-    countForBreaker(lifecycle, run, true)
+    if (pauseMs === undefined) countForBreaker(lifecycle, run, true)
     return retryOrFail(lifecycle, run, at, error, false, delayMs)
   }
-  lifecycle.context.host.limits.pauses.holdBack(handlerOf(run.name), pauseMs)
+  lifecycle.context.host.limits.pauses.holdBack(handlerOf(run.name), run.tenant ?? '', pauseMs)
   run.steps?.endAttempt()
   requeueUnstarted(lifecycle, run)
-}
-
-/** Reports an attempt to its handler's circuit breaker. The clean-up of a cancelled run does not count. */
-export function countForBreaker(lifecycle: LifecycleCore, run: LiveRun, hasFailed: boolean): void {
-  const { pauses } = lifecycle.context.host.limits
-  if (pauses.hasBreakers && run.record.definition.extras?.cleansUp === undefined)
-    pauses.recordAttempt(handlerOf(run.name), hasFailed)
 }
 
 export function retryAfterTimeout(lifecycle: LifecycleCore, run: LiveRun): void {

@@ -1,0 +1,37 @@
+/** Decides which attempts tell a circuit breaker that the handler's service is healthy, or that it is failing. */
+
+import { handlerOf } from '../../../model/task/policy-text.ts'
+import { mayRetry } from '../../../model/task/retry.ts'
+import { NOTE, noteOf } from '../../../model/task/steps/notes.ts'
+import type { OutcomeKind } from '../../../model/wire/worker-protocol.ts'
+import type { LiveRun } from '../live-run.ts'
+import type { LifecycleCore } from './core.ts'
+
+/** Reports an attempt to its handler's circuit breaker. The clean-up of a cancelled run does not count. */
+export function countForBreaker(lifecycle: LifecycleCore, run: LiveRun, hasFailed: boolean): void {
+  const { pauses } = lifecycle.context.host.limits
+  if (pauses.hasBreakers && run.record.definition.extras?.cleansUp === undefined)
+    pauses.recordAttempt(handlerOf(run.name), hasFailed)
+}
+
+/** Counts an outcome other than a retryable error, which retries.ts counts. */
+export function countOutcomeForBreaker(lifecycle: LifecycleCore, run: LiveRun, kind: OutcomeKind): void {
+  if (!lifecycle.context.host.limits.pauses.hasBreakers) return
+  const hasFailed = hasServiceFailed(run, kind)
+  if (hasFailed !== undefined) countForBreaker(lifecycle, run, hasFailed)
+}
+
+/** Returns undefined if the outcome says nothing about the service, as after an error in the task's own data. */
+function hasServiceFailed({ steps, roundAttempts, record }: LiveRun, kind: OutcomeKind): boolean | undefined {
+  if (kind === 'completed') return false
+  if (steps === undefined || kind === 'failed') return undefined
+  // A rollback reports every error as fatal. Before the last attempt, only a non-retryable error starts a rollback.
+  if (kind === 'fatal')
+    return (steps.isCompensating && !mayRetry(roundAttempts, record.definition.policy)) || undefined
+  const unfinished = steps.open().filter(entry => entry.kind === 'step')
+  // The run waits for the retry of a step. `ms` counts the tries that met a rate limit.
+  if (unfinished.some(({ tries, ms }) => tries > ms)) return true
+  const isInterrupted =
+    unfinished.length > 0 || steps.isCompensating || noteOf(steps, NOTE.hold) !== undefined
+  return isInterrupted ? undefined : false
+}

@@ -1,0 +1,165 @@
+/**
+ * The ordered list of rules that decide whether a due run may start. The first rule that applies is the reported reason.
+ *
+ * A rule without `expires` or `blocks` is enforced where it reserves something. The dispatcher stops whole queues for
+ * freezes, workers and limits, and crash recovery assigns the quarantine.
+ */
+
+import { wasDelayedByFreeze, wasFrozenText } from '../../../model/task/freeze.ts'
+import { NEVER } from '../../../model/task/record.ts'
+import { formatExactDuration } from '../../../model/task/schedule/duration.ts'
+import { waitsForEarlierCall } from '../coalescing.ts'
+import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
+import type { RunContext } from '../lifecycle/host.ts'
+import { PAUSED_REASON } from '../lifecycle/missed-runs.ts'
+import { awaitsFirstAttempt, isPostponed, type LiveRun, startDeadlineOf } from '../live-run.ts'
+import { isBlockedByOverlap, isDroppedByMisfire } from '../occurrences.ts'
+import { isHeldByCrashes } from '../poison-schedules.ts'
+import { calendarsOfRun, type QuietHours, quietHoursReason } from '../quiet-hours.ts'
+import { pausedText } from '../task-pauses.ts'
+import type { StartRule } from './rule.ts'
+
+export function createStartRules(lifecycle: FeatureLifecycle, quietHours: QuietHours): readonly StartRule[] {
+  const { context } = lifecycle
+  return [
+    START_WITHIN,
+    misfire(context),
+    PAUSED_TASK,
+    freeze(context),
+    calendars(lifecycle, quietHours),
+    missingWorker(context),
+    OVERLAP,
+    EARLIER_CALL,
+    QUARANTINE,
+    limits(context),
+  ]
+}
+
+const START_WITHIN: StartRule = {
+  expires(run, now, cause) {
+    const { startWithinMs } = run.record.definition.policy
+    if (startWithinMs === undefined || startDeadlineOf(run) > now) return undefined
+    return `the run had to start within ${formatExactDuration(startWithinMs)}, but ${cause(run)}`
+  },
+  allowsAt({ record, run, scheduledAt }, at) {
+    const { startWithinMs = NEVER } = record.definition.policy
+    const hasDeadline = run === undefined || awaitsFirstAttempt(run) || isPostponed(run)
+    return hasDeadline && at > scheduledAt + startWithinMs ? NEVER : at
+  },
+}
+
+/** A freeze or a paused handler counts as downtime, also for the runs that are already queued. */
+function misfire({ host, now }: RunContext): StartRule {
+  const downtimeEnd = ({ record, tenant }: LiveRun): number =>
+    Math.max(host.freeze.latest?.until ?? 0, now() + host.limits.pauseEndMs(record.definition.name, tenant))
+  const isDropped = (run: LiveRun, at: number): boolean => {
+    const { recurring, policy } = run.record.definition
+    if (!recurring && policy.misfire.kind !== 'skip') return false
+    return awaitsFirstAttempt(run) && isDroppedByMisfire(run, Math.min(at, downtimeEnd(run)))
+  }
+  return {
+    expires(run, at) {
+      if (!isDropped(run, at)) return undefined
+      const { latest } = host.freeze
+      const cause = wasDelayedByFreeze(latest, run.instant, at)
+        ? wasFrozenText(latest)
+        : `a rate limit error or the circuit breaker had paused handler "${run.name}"`
+      return `${cause}, and misfire is "${run.record.definition.policy.misfire.kind}"`
+    },
+    allowsAt: ({ run }, at) => (run !== undefined && isDropped(run, at) ? NEVER : at),
+  }
+}
+
+const PAUSED_TASK: StartRule = {
+  reason: ({ record }) =>
+    record.paused
+      ? { code: 'paused', text: `${pausedText(record)}. The run waits until the task is resumed.` }
+      : undefined,
+  cause: ({ record }) => (record.paused ? PAUSED_REASON : undefined),
+}
+
+/** This rule has no `reason`, because `explain` adds a freeze to every other reason. */
+function freeze({ host }: RunContext): StartRule {
+  return {
+    cause({ instant }, now) {
+      const { latest } = host.freeze
+      return wasDelayedByFreeze(latest, instant, now) ? wasFrozenText(latest) : undefined
+    },
+    allowsAt: (_, at) => Math.max(at, host.freeze.view?.until ?? 0),
+  }
+}
+
+function calendars(lifecycle: FeatureLifecycle, quietHours: QuietHours): StartRule {
+  return {
+    blocks: run => quietHours.blocks(run),
+    postpone: run => quietHours.postpone(run),
+    reason(run, now) {
+      const names = calendarsOfRun(run)
+      return names && quietHoursReason(lifecycle.exceptions, names, Math.floor(now))
+    },
+    cause: ({ record, returned }) =>
+      record.definition.policy.calendars !== undefined && returned > 0
+        ? 'the calendars of the task postponed it'
+        : undefined,
+    allowsAt({ record, run }, at) {
+      const names = run === undefined ? record.definition.policy.calendars : calendarsOfRun(run)
+      return names === undefined ? at : (lifecycle.exceptions.opensAt(names, at) ?? NEVER)
+    },
+  }
+}
+
+function missingWorker({ host }: RunContext): StartRule {
+  return {
+    reason: ({ name }) =>
+      host.dispatcher.hasWorker(name)
+        ? undefined
+        : { code: 'no-worker', text: `No process has a handler "${name}".` },
+    cause: ({ name }) =>
+      host.dispatcher.hasWorker(name) ? undefined : `no process with a handler "${name}" was up`,
+  }
+}
+
+const OVERLAP = afterPreviousRun(
+  isBlockedByOverlap,
+  ({ record }) => `the overlap policy is "${record.definition.policy.overlap}"`,
+)
+
+const EARLIER_CALL = afterPreviousRun(
+  waitsForEarlierCall,
+  () => 'debounced and throttled runs do not overlap',
+)
+
+function afterPreviousRun(blocks: (run: LiveRun) => boolean, why: (run: LiveRun) => string): StartRule {
+  return {
+    blocks,
+    reason: run =>
+      blocks(run)
+        ? { code: 'overlap', text: `The previous run has not finished, and ${why(run)}.` }
+        : undefined,
+    cause: run => (blocks(run) ? 'the previous run had not finished' : undefined),
+  }
+}
+
+const QUARANTINE: StartRule = {
+  reason: run =>
+    run.precaution === 'alone' || isHeldByCrashes(run)
+      ? {
+          code: 'quarantine',
+          text: 'Repeated crashes interrupted a run of this task. After a minute without a crash, such runs restart one at a time, to find out which run caused the crashes.',
+        }
+      : undefined,
+}
+
+function limits({ host, now }: RunContext): StartRule {
+  const blockedReason = ({ record, tenant }: LiveRun): string | undefined =>
+    host.limits.blockedReason(record.definition.name, tenant)
+  return {
+    reason(run) {
+      const limit = blockedReason(run)
+      return limit === undefined ? undefined : { code: 'limit', text: `The run is due and ${limit}.` }
+    },
+    cause: run => blockedReason(run)?.replace(/^is waiting/, 'it was waiting'),
+    allowsAt: ({ record: { definition } }, at) =>
+      Math.max(at, Math.floor(now() + host.limits.pauseEndMs(definition.name, definition.tenant))),
+  }
+}
