@@ -141,7 +141,7 @@ export class Forecaster {
     cache.set(name, lookup)
     // The run may have started while the other nodes were being queried.
     if (run?.place === 'sent') return { state: 'running', startsAt: Math.round(run.startedAt) }
-    const queued = lookup(record, run)
+    const queued = await lookup(record, run)
     // The model knows only the freezes and pauses that stop a whole queue.
     const movesAt = Math.ceil(Math.max(now + queues.limits.pausedForMs(name), freeze.view?.until ?? 0))
     const waitMs = movesAt === NEVER ? NEVER : Math.max(0, (queued.startsAt ?? NEVER) - movesAt)
