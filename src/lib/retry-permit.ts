@@ -34,10 +34,3 @@ export function reportTooManyRequests(context: object, retryAfterMs: number | un
   const target: { [BACK_OFF]?(retryAfterMs: number | undefined): void } = context
   target[BACK_OFF]?.(retryAfterMs)
 }
-
-/** Converts a `Retry-After` header, which is seconds or a date, to ms. Returns undefined if it is missing or malformed. */
-export function parseRetryAfter(header: string | null | undefined, now: number): number | undefined {
-  const text = header?.trim() ?? ''
-  const ms = /^\d+(?:\.\d+)?$/.test(text) ? Math.ceil(Number(text) * 1000) : Date.parse(text) - now
-  return Number.isNaN(ms) ? undefined : Math.max(0, ms)
-}

@@ -152,7 +152,7 @@ test('retryAfter accepts durations and header values', () => {
   expect(values.map(retryAfter => new RateLimitError({ retryAfter }).retryAfterMs)).toEqual([
     120_000, 250, 30_000, 1000, 0, 0, 0, 1500, 1000, 1000,
   ])
-  expect(() => new RateLimitError({ retryAfter: 'soon' })).toThrow('retryAfter')
+  expect(new RateLimitError({ retryAfter: 'soon' }).retryAfterMs).toBe(1000)
 })
 
 test.each([1, 3])(

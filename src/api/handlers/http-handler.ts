@@ -13,16 +13,12 @@ import { createHmac } from 'node:crypto'
 import type * as http from 'node:http'
 import { NATIVE_TIME, setTimer, wallNow } from '../../adapters/system/native-time.ts'
 import { CarillonError } from '../../errors.ts'
-import {
-  parseRetryAfter,
-  RETRY_AFTER_MS_MAX,
-  reportTooManyRequests,
-  retryPermitOf,
-} from '../../lib/retry-permit.ts'
+import { RETRY_AFTER_MS_MAX, reportTooManyRequests, retryPermitOf } from '../../lib/retry-permit.ts'
 import { sleep } from '../../lib/try-again.ts'
 import { boundedPauseMs } from '../../model/wire/limits.ts'
 import { RESULT_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
 import { RateLimitError } from '../limits/rate-limit-error.ts'
+import { parseRetryAfter } from '../limits/retry-after.ts'
 import type { AnyHandler } from './inline-executor.ts'
 import type { HandlerRun } from './run.ts'
 import { isRetryable, OutcomeUnknownError } from './run-errors.ts'

@@ -1,19 +1,19 @@
 /** The error with which a handler, a step or a call reports the rate limit of an external service. */
 
-import { wallNow } from '../../adapters/system/native-time.ts'
 import { shareIdentity } from '../../class-identity.ts'
 import { isDate } from '../../lib/is-date.ts'
-import { DEFAULT_PAUSE_MS, parseRetryAfter } from '../../lib/retry-permit.ts'
+import { DEFAULT_PAUSE_MS } from '../../lib/retry-permit.ts'
 import type { Duration } from '../../model/task/options/options.ts'
-import { parseDuration } from '../../model/task/schedule/duration.ts'
 import { boundedPauseMs } from '../../model/wire/limits.ts'
 import { checkedCallOptions } from '../call-options.ts'
+import { parseRetryAfter, toDelayMs } from './retry-after.ts'
 
 /** Options for {@link RateLimitError}. */
 export interface RateLimitErrorOptions {
   /**
    * How long to pause: a duration such as `'30s'`, a number of milliseconds, a `Date`, or the string from a
-   * `Retry-After` header. A pause lasts at least 100 ms and at most 31 days.
+   * `Retry-After` header. A Unix time is recognised by its size. A malformed value gets the default pause.
+   * A pause lasts at least 100 ms and at most 31 days.
    * @default '1s'
    */
   readonly retryAfter?: Duration | Date | null | undefined
@@ -43,7 +43,7 @@ export class RateLimitError extends Error {
 
   constructor(options?: RateLimitErrorOptions) {
     const { retryAfter, message, cause } = checkedCallOptions(options, ['retryAfter', 'message', 'cause'])
-    const ms = millisecondsOf(retryAfter ?? DEFAULT_PAUSE_MS)
+    const ms = millisecondsOf(retryAfter) ?? DEFAULT_PAUSE_MS
     super(message ?? `A rate limit was reached. Retry after ${ms} ms.`, cause === undefined ? {} : { cause })
     this.retryAfterMs = ms
     Object.defineProperty(this, BRAND, { value: ms })
@@ -51,13 +51,13 @@ export class RateLimitError extends Error {
 }
 shareIdentity(RateLimitError, 'RateLimitError')
 
-function millisecondsOf(retryAfter: Duration | Date): number {
-  const value = isDate(retryAfter) ? retryAfter.getTime() - wallNow() : retryAfter
-  if (typeof value === 'number' && Number.isFinite(value)) return Math.max(0, Math.ceil(value))
-  // Parsing a missing header must not turn the pause into a failure.
-  if (value === '' || Number.isNaN(value)) return DEFAULT_PAUSE_MS
-  const isHeader = typeof value === 'string' && /^\d+(?:\.\d+)?$| GMT$/.test(value)
-  return (isHeader ? parseRetryAfter(value, wallNow()) : undefined) ?? parseDuration(value, 'retryAfter')
+/** Returns undefined for a malformed value, because a service's header must not turn the pause into a failure. */
+function millisecondsOf(retryAfter: RateLimitErrorOptions['retryAfter']): number | undefined {
+  // A test that fakes `Date` also derives its reset times from that clock.
+  const now = Date.now()
+  const value = isDate(retryAfter) ? retryAfter.getTime() - now : retryAfter
+  if (typeof value !== 'number') return parseRetryAfter(String(value ?? ''), now)
+  return Number.isFinite(value) ? toDelayMs(value, now) : undefined
 }
 
 /** Returns the pause that a RateLimitError requests, or undefined for any other value. Never throws. */

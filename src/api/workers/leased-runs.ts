@@ -148,9 +148,8 @@ export class LeasedRuns implements WorkerCalls {
       return this.#finishedLeases.has(lease) ? undefined : leaseLost(lease, 'the lease expired')
     for (const line of log) leased.run.log('%s', line)
     const { abortReason } = leased
-    let rejection: CarillonError | undefined
     if (returned) this.#finishLease(lease, 'unstarted')
-    else if (error !== undefined) rejection = this.#failAttempt(leased, error)
+    else if (error !== undefined) this.#failAttempt(leased, error)
     else {
       try {
         this.#finishLease(lease, 'completed', result === undefined ? undefined : serializeResult(result))
@@ -163,25 +162,18 @@ export class LeasedRuns implements WorkerCalls {
     this.#finishedLeases.add(lease)
     if (this.#finishedLeases.size > FINISHED_LEASES_MAX)
       this.#finishedLeases.delete(this.#finishedLeases.values().next().value as string)
-    return rejection
+    return undefined
   }
 
-  /** Fails the attempt, and starts the pause that `retryAfter` requests. Returns an error if that field is malformed. */
-  #failAttempt({ lease, run }: LeasedRun, error: NonNullable<RunEnd['error']>): CarillonError | undefined {
+  /** Fails the attempt, and starts the pause that `retryAfter` requests. */
+  #failAttempt({ lease, run }: LeasedRun, error: NonNullable<RunEnd['error']>): void {
     const { retryable = true, retryAfter, ...rest } = typeof error === 'string' ? { message: error } : error
-    let pauseMs: number | undefined
-    let rejection: CarillonError | undefined
-    try {
-      if (retryAfter !== undefined) pauseMs = run.backOffAfter(new RateLimitError({ retryAfter }))
-    } catch (cause) {
-      if (!isCarillonError(cause)) throw cause
-      rejection = cause
-    }
+    const pauseMs =
+      retryAfter === undefined ? undefined : run.backOffAfter(new RateLimitError({ retryAfter }))
     const name = rest.name ?? (retryAfter === undefined ? 'Error' : 'RateLimitError')
     const hint = retryable && pauseMs !== undefined && { pauseMs }
     const text = errorText({ ...hint, ...rest, name } satisfies WireError)
     this.#finishLease(lease, retryable ? 'failed' : 'fatal', text)
-    return rejection
   }
 
   #finishLease(lease: string, ...[kind, body]: Parameters<LeasedRun['end']>): void {

@@ -7,7 +7,8 @@
  */
 
 import { REAL_TIME } from '../../adapters/system/real-time.ts'
-import { parseRetryAfter, reportTooManyRequests, retryPermitOf } from '../../lib/retry-permit.ts'
+import { parseRetryAfter } from '../../api/limits/retry-after.ts'
+import { reportTooManyRequests, retryPermitOf } from '../../lib/retry-permit.ts'
 import { backoffMs, sleep } from '../../lib/try-again.ts'
 import { hashText } from '../../model/task/derived-ids.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
