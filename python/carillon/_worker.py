@@ -14,7 +14,6 @@ import json
 import logging
 import math
 import os
-import signal
 import socket
 import threading
 import time
@@ -27,6 +26,7 @@ from typing import Any, TypeVar
 from ._client import Client
 from ._errors import CarillonError, NonRetryableError, RateLimitError, TransientError
 from ._run import Run
+from ._signals import handle_signals, restore_signals
 from ._transport import to_json
 
 # Shutdown waits for the pending fetch, because closing its connection could lose an at-most-once run in transit.
@@ -120,8 +120,9 @@ class Worker:
             raise CarillonError("CLOSED", "A worker can run only once. Create another Worker.")
         self._transport = (self._client or Client())._transport
         self._has_started = True
-        signals = (signal.SIGTERM, signal.SIGINT) if threading.current_thread() is threading.main_thread() else ()
-        previous = {number: signal.signal(number, lambda *_: self.stop()) for number in signals}
+        is_main_thread = threading.current_thread() is threading.main_thread()
+        if is_main_thread:
+            handle_signals(self.stop)
         executors = [self._start_thread(self._execute_runs) for _ in range(self._concurrency)]
         try:
             self._start_thread(self._report)
@@ -129,8 +130,8 @@ class Worker:
         finally:
             self.stop()
             self._has_ended = True
-            for number, handler in previous.items():
-                signal.signal(number, signal.SIG_DFL if handler is None else handler)
+            if is_main_thread:
+                restore_signals()
             for lease in self._current_leases():
                 lease.abandon("closing")
             for _ in executors:

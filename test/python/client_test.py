@@ -1,5 +1,6 @@
 """Tests the Python client. client.long.test.ts supplies the node and runs each test in its own process."""
 
+import multiprocessing
 import os
 import signal
 import socket
@@ -150,9 +151,17 @@ class ClientTest(unittest.TestCase):
 
         self.start(handler)
         self.fails("RUN_FAILED.*slow down", self.schedule(0, guarantee="at-most-once").result)
-        with self.assertLogs("carillon") as logs:
-            self.fails("RUN_FAILED.*slow down", self.schedule("soon", retry=False).result)
-            self.until(lambda: "retryAfter is 'soon'" in "".join(logs.output))
+
+    def test_pauses_although_retry_after_is_malformed(self):
+        headers = ["soon"]
+
+        def handler(run):
+            if headers:
+                raise RateLimitError(retry_after=headers.pop())
+            return run.attempt
+
+        self.start(handler)
+        self.assertEqual(self.schedule(retry=False).result(), 1)
 
     def test_heartbeats_carry_progress_logs_and_cancellation(self):
         reasons = Queue()
@@ -191,6 +200,20 @@ class ClientTest(unittest.TestCase):
         self.assertEqual(signal.getsignal(signal.SIGTERM), signal.SIG_DFL)
         self.start(lambda run: "second")
         self.assertEqual(sorted(task.result() for task in tasks), ["first", "second"])
+
+    def test_a_forked_process_can_be_terminated(self):
+        def handler(run):
+            child = multiprocessing.get_context("fork").Process(target=time.sleep, args=[HANG_SECONDS])
+            child.start()
+            child.terminate()
+            child.join()
+            worker.stop()
+            return child.exitcode
+
+        task = self.schedule()
+        worker = Worker({self.name: handler})
+        worker.run()
+        self.assertEqual(task.result(), -signal.SIGTERM)
 
     def test_a_stuck_handler_does_not_block_shutdown(self):
         runs = []
