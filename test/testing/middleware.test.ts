@@ -198,3 +198,13 @@ test.each(['failure', 'cancellation'])(
     ])
   },
 )
+
+test('a compensated failure stays final if middleware replaces it with a rate limit error', async () => {
+  const mesh = await meshOf()
+  const seen: boolean[] = []
+  mesh.node.use((run, next) => next().finally(() => seen.push(run.isLastAttempt)))
+  mesh.node.use((_, next) => next().catch(() => Promise.reject(new RateLimitError())))
+  mesh.node.handle('job', run => run.step('a', () => 1, { undo: () => 1 }).then(fail))
+  await mesh.node.schedule({ id: 'a', name: 'job', retry: false })
+  expect([(await mesh.until(mesh.node.result('a'))).state, seen]).toEqual(['failed', [true]])
+})

@@ -176,8 +176,7 @@ function endFailedAttempt(
 /** Starts or resumes compensation if the workflow's failure is final. Returns false if no compensation runs. */
 export function startsCompensation(run: HandlerRun, error: unknown): boolean {
   // A rate limit can interrupt a replay before it has registered the compensations. The next replay executes them.
-  if (!run.isLastAttempt) return run.steps.hasBegunCompensation
-  return run.steps.undo(errorText(serializeThrown(error)))
+  return run.isLastAttempt && run.steps.undo(errorText(serializeThrown(error)))
 }
 
 /**

@@ -193,7 +193,8 @@ export class HandlerRun implements Run {
 
   get isLastAttempt(): boolean {
     const retry = this.failure?.retry
-    if (retry === false) return true
+    // Middleware can replace the error after the compensation, but cannot change the outcome.
+    if (retry === false || this.#steps?.hasBegunCompensation === true) return true
     if (retry?.pauseMs !== undefined) return false
     return this.message.isLast === true || (this.hasSteps && this.steps.isCompensating)
   }
