@@ -216,7 +216,7 @@ async function setFormat(path: string, digit: number): Promise<void> {
     // A higher format is always written again, because an earlier process may have crashed before its sync.
     if (digit === format && text[position] === String(digit)) return
     await file.write(Buffer.from(String(digit)), 0, 1, position)
-    await syncFileData(file.fd)
+    await syncFileData(file)
   } finally {
     await file.close()
   }

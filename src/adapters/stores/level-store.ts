@@ -454,7 +454,7 @@ export class LevelStore implements Store {
       try {
         // Windows can sync a file only through a writable handle.
         const file = await openFile(join(this.#path, log), process.platform === 'win32' ? 'r+' : 'r')
-        await syncFileData(file.fd).finally(() => file.close())
+        await syncFileData(file).finally(() => file.close())
       } catch (error) {
         // A missing log needs no sync, because LevelDB deletes a log only after syncing its contents to a table.
         if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error

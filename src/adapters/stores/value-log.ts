@@ -128,7 +128,7 @@ export class ValueLog {
     const offset = file.bytes
     for (let at = 0; at < value.length; )
       at += (await handle.write(value, at, value.length - at, offset + at)).bytesWritten
-    await syncFileData(handle.fd)
+    await syncFileData(handle)
     this.#assertUnchanged(file, offset)
     file.bytes += value.length
     file.keys.push(new Uint8Array(key))

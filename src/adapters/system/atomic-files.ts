@@ -46,7 +46,7 @@ async function write(
 export async function syncDirectory(path: string): Promise<void> {
   if (process.platform === 'win32') return
   const directory = await open(path, 'r')
-  await syncFile(directory.fd).finally(() => directory.close())
+  await syncFile(directory).finally(() => directory.close())
 }
 
 /** Returns the file's text, or undefined if the file does not exist. */

@@ -145,7 +145,7 @@ async function writeAtomically<T>(
       if (buffered.length >= CHUNK_BYTES) await flush()
     })
     await flush()
-    await syncFile(file.fd).catch(failed)
+    await syncFile(file).catch(failed)
     await file.close().catch(failed)
     await rename(partial, path).catch(failed)
     await syncDirectory(dirname(path)).catch(failed)

@@ -122,7 +122,7 @@ async function checkFsyncLatency(path: string): Promise<Finding> {
       for (let i = 0; i < FSYNC_SAMPLES; i++) {
         const from = performance.now()
         await handle.write('x')
-        await syncFileData(handle.fd)
+        await syncFileData(handle)
         times.push(performance.now() - from)
       }
     } finally {
