@@ -78,6 +78,8 @@ export class SimulatedNode {
   #reportEngineDeath: ((error: CarillonError) => void) | undefined
   #engine: Engine | undefined
   #skewMs = 0
+  /** Set once `node.close()` has finished. Resolves when the process ends, which is slightly later. */
+  exiting: Promise<unknown> | undefined
 
   constructor(number: number, ports: NodePorts, settings: NodeSettings, events: NodeEvents) {
     this.number = number
@@ -152,6 +154,7 @@ export class SimulatedNode {
   async start(expect: number | undefined): Promise<Node> {
     const { clock, random, host, workTimers, userTimers } = this.#ports
     this.#incarnationCount++
+    this.exiting = undefined
     const process = new SimulatedProcess(clock, new UnhashedTrace(clock, {}))
     this.#process = process
     const processRandom = random.fork(`life ${this.#incarnationCount}`)
@@ -167,7 +170,7 @@ export class SimulatedNode {
     // Skipping idle time causes `clock-jump` events, so they do not count as activity.
     engine.events.subscribe({ read: ({ type }) => type === 'clock-jump' || this.#events.onActivity() })
     this.#engine = engine
-    engine.stopped.then(
+    const exited = engine.stopped.then(
       () => this.#onEngineStopped(process, undefined),
       (error: unknown) => this.#onEngineStopped(process, error),
     )
@@ -176,7 +179,14 @@ export class SimulatedNode {
     const userClock = this.#withClockSkew(process.clock, (ms, callback) =>
       userTimers.set(process.clock, ms, callback),
     )
-    return this.#createApiNode(engine, process, processRandom, userClock)
+    const node = this.#createApiNode(engine, process, processRandom, userClock)
+    node.closed.then(
+      () => {
+        if (!process.isDead) this.exiting = exited
+      },
+      () => undefined,
+    )
+    return node
   }
 
   kill(powerCut: boolean): void {

@@ -282,6 +282,7 @@ export class SimulatedTestMesh implements TestMesh {
     checkOptionNames('options', options, ['wipe'])
     const { wipe = false } = options
     const node = this.#nodeAt(number, 'node')
+    if (node.isUp && node.exiting !== undefined) await this.#driver.call(node.exiting)
     if (node.isUp)
       throw new CarillonError(
         'CONFLICT',
