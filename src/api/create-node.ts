@@ -238,7 +238,7 @@ function tlsOf(http: CreateNodeOptions<Handlers>['http']): TlsFiles | undefined 
 }
 
 /** Returns the function that logs warnings, or undefined if logging is disabled. */
-function createLogger({ log }: CreateNodeOptions<Handlers>): Log | undefined {
+export function createLogger({ log }: CreateNodeOptions<Handlers>): Log | undefined {
   if (log === false) return undefined
   if (log === undefined) return line => void process.stderr.write(`carillon: ${redact(line)}\n`)
   if (typeof log !== 'function') throw invalid('log', log, 'false, or a function that receives each log line')

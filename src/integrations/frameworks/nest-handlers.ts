@@ -32,6 +32,8 @@ interface MetadataApi {
 const METHODS = Symbol.for('carillon.nest.methods')
 const methodsOf = (target: object): readonly HandlerMethod[] => Reflect.get(target, METHODS) ?? []
 const injectedInstances = new WeakSet<object>()
+/** The prototypes of the classes whose dependencies Nest has resolved, but of which no instance was initialized. */
+const awaitedPrototypes = new Set<object>()
 let startingApplication: HandlerProviders | undefined
 
 /**
@@ -70,7 +72,11 @@ function reportInstances(prototype: { onModuleInit?(): unknown }): void {
   // This is the metadata of `@Optional() @Inject()`. A unit test can therefore omit CarillonModule.
   appendMetadata(prototype.constructor, 'self:properties_metadata', {
     key: HANDLER_PROVIDERS,
-    type: HANDLER_PROVIDERS,
+    // Nest creates no request-scoped provider at startup, so this read is the only sign of such a provider.
+    get type() {
+      awaitedPrototypes.add(prototype)
+      return HANDLER_PROVIDERS
+    },
   })
   appendMetadata(prototype.constructor, 'optional:properties_metadata', HANDLER_PROVIDERS)
   Object.defineProperty(prototype, HANDLER_PROVIDERS, {
@@ -81,6 +87,7 @@ function reportInstances(prototype: { onModuleInit?(): unknown }): void {
   })
   const { onModuleInit } = prototype
   prototype.onModuleInit = function () {
+    awaitedPrototypes.delete(prototype)
     if (!injectedInstances.has(this)) startingApplication?.add(this)
     return onModuleInit?.call(this)
   }
@@ -115,9 +122,11 @@ export class HandlerProviders {
   }
 
   /** Registers all decorated methods. Throws INVALID, and registers none, if two methods use the same name. */
-  register(node: Node): void {
+  register(node: Node, warn?: (line: string) => void): void {
     this.#isRegistered = true
     if (startingApplication === this) startingApplication = undefined
+    const awaited = [...awaitedPrototypes]
+    awaitedPrototypes.clear()
     // Nest chooses the order of providers, but a limit must be declared before a handler refers to it.
     const methods = [...this.#uniqueMethods()].sort((a, b) => referenceShare(a) - referenceShare(b))
     for (const { instance, name, key, options } of methods) {
@@ -126,6 +135,12 @@ export class HandlerProviders {
       handler.toString = () => String(Reflect.get(instance, key))
       node.handle(name, handler, options)
     }
+    for (const prototype of awaited)
+      for (const method of methodsOf(prototype))
+        if (!methods.some(({ name }) => name === method.name))
+          warn?.(
+            `@Handler('${method.name}') on ${labelOf({ ...method, instance: prototype })} receives no runs, because Nest did not create its provider at startup. The provider is transient or request-scoped, or has a request-scoped dependency. Move the method to a singleton, and get such dependencies with ModuleRef.resolve().`,
+          )
   }
 
   #uniqueMethods(): Iterable<BoundMethod> {

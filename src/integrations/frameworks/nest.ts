@@ -1,7 +1,7 @@
 /** `carillon/nest`: a global NestJS module that provides a node. This module does not import NestJS. */
 
 import '../../check-node.ts'
-import { createNode } from '../../api/create-node.ts'
+import { createLogger, createNode } from '../../api/create-node.ts'
 import type { CreateNodeOptions } from '../../api/options.ts'
 import type { Handlers, Node, NoHandlers } from '../../api/types.ts'
 import { shareIdentity } from '../../class-identity.ts'
@@ -89,7 +89,13 @@ export class CarillonModule {
    */
   static forRootAsync(options: CarillonModuleAsyncOptions): CarillonDynamicModule {
     const { imports = [], inject = [], useFactory } = options
-    const start = async (...injected: unknown[]) => createNode(await useFactory(...injected))
+    const loggers = new WeakMap<object, ReturnType<typeof createLogger>>()
+    const start = async (...injected: unknown[]) => {
+      const nodeOptions = await useFactory(...injected)
+      const node = await createNode(nodeOptions)
+      loggers.set(node, createLogger({ ...nodeOptions }))
+      return node
+    }
     // Nest closes its HTTP server between these two hooks, so in-flight requests can still schedule tasks.
     const hooksOf = (node: Node) => ({
       beforeApplicationShutdown: () => node.closeDashboard(),
@@ -98,7 +104,7 @@ export class CarillonModule {
     const startupOf = (node: Node, providers: HandlerProviders) => ({
       async onApplicationBootstrap() {
         try {
-          providers.register(node)
+          providers.register(node, loggers.get(node))
         } catch (error) {
           await node.close({ graceMs: 0 })
           throw error

@@ -34,12 +34,17 @@ const [Plain, Factory, Value] = ['plain', 'factory', 'value'].map(name => provid
 // A provider also starts without CarillonModule, as in a unit test.
 await (await start({ providers: [Plain] })).close()
 
+const warnings = []
+const log = line => warnings.push(line)
+const Dependent = providerOf('dependent')
+Reflect.defineMetadata('design:paramtypes', ['request'], Dependent)
 const config = { module: class Config {}, providers: [Plain], exports: [Plain] }
 const app = await start({
-  imports: [CarillonModule.forRootAsync({ imports: [config], inject: [Plain], useFactory: () => ({}) })],
+  imports: [CarillonModule.forRootAsync({ imports: [config], inject: [Plain], useFactory: () => ({ log }) })],
   controllers: [providerOf('controller')],
   providers: [
     Plain,
+    Dependent,
     class Subclass extends providerOf('inherited') {},
     providerOf('batch', { batch: 1 }),
     { provide: 'factory', useFactory: () => new Factory() },
@@ -47,6 +52,13 @@ const app = await start({
     { provide: 'request', useClass: providerOf('request'), scope: 2 },
   ],
 })
+assert.deepEqual(
+  warnings
+    .join()
+    .match(/(?<=@Handler\(')\w+/g)
+    .sort(),
+  ['dependent', 'request'],
+)
 const resultOf = async name => (await app.get(Carillon).schedule({ name })).result()
 for (const name of ['plain', 'controller', 'inherited', 'factory', 'value'])
   assert.equal(await resultOf(name), `sent by ${name}`)
