@@ -253,7 +253,9 @@ interface LocalPattern {
 
 export function localPatternOf(schedule: CronSchedule): LocalPattern {
   return schedule.isRrule
-    ? ruleSetOf(schedule.pattern, schedule.tz, schedule.start)
+    ? ruleSetOf(schedule, (rule, after) =>
+        nextOccurrenceInZone(rule, zoneOf(schedule.tz), schedule.dst, after),
+      )
     : parseCron(schedule.pattern)
 }
 
@@ -261,19 +263,13 @@ function localTimeStepper(schedule: CronSchedule, zones: ZoneLookup): NextOccurr
   const { tz, dst } = schedule
   const pattern = localPatternOf(schedule)
   const zone = zones(tz)
-  const shift = dst.gap === 'auto' ? !pattern.everyHour : dst.gap === 'shift'
-  const overlap = dst.overlap !== 'auto' ? dst.overlap : pattern.everyHour ? 'both' : 'first'
-  const steps: NextOccurrence = after => nextOccurrenceInZone(pattern, zone, shift, overlap, after)
+  const steps: NextOccurrence = after => nextOccurrenceInZone(pattern, zone, dst, after)
   return pattern instanceof RuleSet ? after => pattern.next(after, steps) : steps
 }
 
-function nextOccurrenceInZone(
-  pattern: LocalPattern,
-  zone: ZoneRules,
-  shift: boolean,
-  overlap: 'first' | 'second' | 'both',
-  after: number,
-): number {
+function nextOccurrenceInZone(pattern: LocalPattern, zone: ZoneRules, dst: DstPolicy, after: number): number {
+  const shift = dst.gap === 'auto' ? !pattern.everyHour : dst.gap === 'shift'
+  const overlap = dst.overlap !== 'auto' ? dst.overlap : pattern.everyHour ? 'both' : 'first'
   let at = Math.max(Math.floor(after) + 1, INSTANT_MIN)
   const last = Math.min(at + SEARCH_MS_MAX, INSTANT_MAX)
   while (at <= last) {

@@ -11,7 +11,7 @@ import type { CronSchedule } from '../schedule.ts'
 import { DAY_MS, localToInstant, zoneOf } from '../zone.ts'
 import { type IcsDateTime, parseIcsDateTime, parseRule, type Rule, ruleError } from './rule.ts'
 import { splitProperties } from './rule-text.ts'
-import { RuleStepper, SLOT_SECONDS } from './stepper.ts'
+import { COUNT_HORIZON_MS, RuleStepper, SLOT_SECONDS } from './stepper.ts'
 
 /** Maximum length of a rule, which must fit into a definition together with calendar names and skips. */
 export const RRULE_LENGTH_MAX = 4000
@@ -123,12 +123,15 @@ function isEveryHour({ FREQ, INTERVAL, BYHOUR, BYMINUTE }: Rule): boolean {
 
 const ruleSetCache = new Map<string, RuleSet>()
 
-/** Parses a stored rule and caches the result. `start` is the task's `start` option in epoch ms. */
-export function ruleSetOf(text: string, tz: string, start: number | undefined): RuleSet {
-  const key = `${tz} ${start} ${text}`
+/** Returns the first timestamp after `after` at which a pattern fires in the schedule's zone, or Infinity. */
+type ZonedSearch = (pattern: Pick<RuleSet, 'everyHour' | 'nextLocal'>, after: number) => number
+
+/** Parses a stored rule and caches the result. */
+export function ruleSetOf({ pattern: text, tz, start, dst }: CronSchedule, search: ZonedSearch): RuleSet {
+  const key = `${tz} ${start} ${dst.gap} ${dst.overlap} ${text}`
   let set = ruleSetCache.get(key)
   if (set === undefined) {
-    set = new RuleSet(parseRuleSet(text), tz, start)
+    set = new RuleSet(parseRuleSet(text), tz, start, search)
     if (ruleSetCache.size >= CACHED_RULE_SETS_MAX) ruleSetCache.clear()
     ruleSetCache.set(key, set)
   }
@@ -146,7 +149,12 @@ export class RuleSet {
   /** The EXDATE values, as local times, local days and timestamps. */
   readonly #excludedDates = { times: new Set<number>(), days: new Set<number>(), instants: new Set<number>() }
 
-  constructor({ rule, start, added, excluded }: ParsedRuleSet, tz: string, taskStart: number | undefined) {
+  constructor(
+    { rule, start, added, excluded }: ParsedRuleSet,
+    tz: string,
+    taskStart: number | undefined,
+    search: ZonedSearch,
+  ) {
     const instantOf = (stamp: IcsDateTime): number => localToInstant(stamp.local, stamp.tz ?? tz)
     const localOf = (at: number): number => at + zoneOf(tz).segmentAt(at).offset
     const isInTaskZone = (stamp: IcsDateTime): boolean => (stamp.tz ?? tz) === tz
@@ -156,9 +164,19 @@ export class RuleSet {
     this.#from = first - DAY_MS
     const UNTIL = rule?.UNTIL
     this.everyHour = rule !== undefined && isEveryHour(rule)
-    this.#stepper = rule && new RuleStepper(rule, first)
+    this.#stepper = rule && new RuleStepper({ ...rule, COUNT: undefined }, first)
     if (UNTIL !== undefined)
       this.#until = UNTIL.isDate ? localToInstant(UNTIL.local + DAY_MS, tz) - 1 : instantOf(UNTIL)
+    if (rule?.COUNT !== undefined) {
+      // Daylight saving skips or repeats local times, so COUNT counts timestamps. It is applied before EXDATE.
+      let last = given === undefined && taskStart !== undefined ? taskStart - 1 : this.#from
+      for (let n = 0; n < rule.COUNT && last < first + COUNT_HORIZON_MS; n++) {
+        const next = search(this, last)
+        if (next === NO_OCCURRENCE) break
+        last = next
+      }
+      this.#until = Math.min(this.#until, last)
+    }
     for (const stamp of excluded) {
       if (stamp.isDate) this.#excludedDates.days.add(stamp.local / DAY_MS)
       else this.#excludedDates.instants.add(instantOf(stamp))

@@ -32,7 +32,7 @@ type ListName = keyof typeof LIST_RANGES
 export interface Rule extends Readonly<Partial<Record<ListName, readonly number[]>>> {
   readonly FREQ: Frequency
   readonly INTERVAL: number
-  readonly COUNT?: number
+  readonly COUNT?: number | undefined
   readonly UNTIL?: IcsDateTime
   /** The first day of a week; 0 is Sunday. */
   readonly WKST: number

@@ -17,7 +17,7 @@ const SECONDS_PER_DAY = 86_400
 /** The search limit. Every date falls on every weekday within 40 years. */
 const SEARCH_DAYS = 60 * 366
 /** A rule that has not reached its COUNT after this long is treated as ended. */
-const COUNT_HORIZON_MS = 200 * 366 * DAY_MS
+export const COUNT_HORIZON_MS = 200 * 366 * DAY_MS
 export const SLOT_SECONDS: Readonly<Partial<Record<Frequency, number>>> = {
   SECONDLY: 1,
   MINUTELY: 60,

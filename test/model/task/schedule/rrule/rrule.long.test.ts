@@ -52,9 +52,27 @@ function theirs(start: string, rule: string, more = '', most = 100_000): number[
   return set.all((date, i) => date.getTime() < end && i < most).map(date => date.getTime())
 }
 
+/** The `rrule` package counts local times, but COUNT counts timestamps. A daylight saving gap can merge or reorder times. */
+function instantsOf(start: string, rule: string, tz: string, locals: readonly number[]): number[] {
+  const sorted = (times: readonly number[]) =>
+    [...new Set(times.map(local => instantOf(local, tz)))].sort((a, b) => a - b)
+  const [text, count] = /;COUNT=(\d+)/.exec(rule) ?? []
+  if (text === undefined) return sorted(locals)
+  const own = theirs(start, rule)
+  const excluded = sorted(own.filter(local => !locals.includes(local)))
+  const first = sorted(theirs(start, rule.replace(text, `;COUNT=${2 * Number(count)}`))).slice(
+    0,
+    Number(count),
+  )
+  return [
+    ...first.filter(at => !excluded.includes(at)),
+    ...sorted(locals.filter(local => !own.includes(local))),
+  ]
+}
+
 function compare(start: string, rule: string, tz: string, locals: readonly number[], more = ''): void {
   const until = /UNTIL=(\w+)/.exec(rule)?.[1]
-  const all = [...new Set(locals.map(local => instantOf(local, tz)))].sort((a, b) => a - b)
+  const all = instantsOf(start, rule, tz, locals)
   const wanted = all.filter(at => until === undefined || at <= timeOf(until))
   const text = `DTSTART;TZID=${tz}:${start}\nRRULE:${rule}${more.replaceAll('Z', '')}`
   const recurrence = recurrenceOf(scheduleOf({ rrule: text, dst: { gap: 'shift', overlap: 'first' } }, 0), '')

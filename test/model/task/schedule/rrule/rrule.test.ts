@@ -205,3 +205,13 @@ test.each([
     expect(Math.max(...deviations)).toBe(1)
   }
 })
+
+test.each(['20301006T010000', '20300407T010000'])('COUNT holds across the clock change after %s', start => {
+  for (const rule of ['HOURLY', 'MINUTELY;INTERVAL=30', 'DAILY;BYHOUR=2', 'DAILY;BYHOUR=2,3'])
+    for (const dst of [{}, { gap: 'skip', overlap: 'both' }, { gap: 'shift', overlap: 'second' }] as const) {
+      const rrule = `DTSTART;TZID=Australia/Sydney:${start} RRULE:FREQ=${rule}`
+      expect(occurrences({ rrule: `${rrule};COUNT=5`, dst }, { from: FROM, count: 9 })).toEqual(
+        occurrences({ rrule, dst }, { from: FROM, count: 5 }),
+      )
+    }
+})
