@@ -13,6 +13,7 @@ import { alertTaskOf } from '../requests/results.ts'
 import type { LiveRecord } from '../runs/live-run.ts'
 import { DeadlineScan, type DeadlineScanParts } from './deadline-scan.ts'
 import type { Incident } from './rules.ts'
+import { StalledDependencies } from './stalled-dependencies.ts'
 
 interface DeadlineParts extends DeadlineScanParts {
   readonly forecaster: Forecaster
@@ -109,7 +110,18 @@ export class DeadlineMonitor {
     }
     const needsOne = isDependencySchedule(schedule) && schedule.when.any !== undefined
     const decisive = pending.sort((a, b) => a.endsAt - b.endsAt).at(needsOne ? 0 : -1)
-    if (decisive === undefined) return
+    if (decisive === undefined) {
+      const stalled = task && (await new StalledDependencies(calls, now()).find(task))
+      // The dependency can still be scheduled or triggered, so only a deadline that has passed is reported.
+      if (stalled)
+        this.#compare(
+          definition,
+          deadlineOf(definition, stalled.dueAt),
+          0,
+          `is waiting for ${stalled.id}, which has no pending run`,
+        )
+      return
+    }
     const { startedAt = 0, endedAt = 0 } = task?.lastSuccess ?? {}
     this.#compare(
       definition,

@@ -90,6 +90,43 @@ describe('a standalone node', () => {
     expect(sent).toEqual([expect.stringMatching(/^report is expected to miss .* waiting for extract/)])
   })
 
+  describe.each([undefined, 'day'] as const)('with per: %s', per => {
+    const scheduleReport = (rates: Partial<TaskOptions>) =>
+      schedule(
+        { id: 'report', name: 'job', payload: 1, when: { all: ['orders', 'load'], per }, doneBy: '00:02' },
+        { id: 'load', name: 'job', payload: 1, when: { all: ['rates'] } },
+        { id: 'orders', name: 'job', payload: 1, after: '30s' },
+        { id: 'rates', name: 'job', payload: 1, ...rates },
+      )
+
+    test.each(['cancel', 'pause', 'skip'] as const)(
+      'alerts at the deadline after %s() of a dependency',
+      async call => {
+        await scheduleReport({ cron: '1 0 * * *' })
+        await bed.done<unknown>(bed.node[call]('rates'))
+        await bed.until(1.9 * MINUTE)
+        expect(sent).toEqual([])
+        await bed.until(3 * MINUTE)
+        expect(sent).toEqual([expect.stringMatching(/^report missed .* waiting for rates/)])
+      },
+    )
+
+    test('alerts if a dependency does not exist', async () => {
+      await scheduleReport({ id: 'misspelt' })
+      await bed.until(3 * MINUTE)
+      expect(sent).toEqual([expect.stringContaining('waiting for rates')])
+    })
+
+    test.each([{ cron: '1 0 * * *' }, { after: '1m' }, { cron: '1 0 20 * *' }])(
+      'stays silent for a dependency with %j',
+      async rates => {
+        await scheduleReport(rates)
+        await bed.until(3 * MINUTE)
+        expect(sent).toEqual([])
+      },
+    )
+  })
+
   test('finds a suspended workflow on disk after a restart', async () => {
     await schedule({ id: 'order', name: 'approval', doneBy: '00:05' })
     await bed.until(MINUTE)
