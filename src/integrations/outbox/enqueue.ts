@@ -1,6 +1,7 @@
 /** Writes one or more tasks as a single outbox row in the user's transaction. */
 
 import { randomBytes } from 'node:crypto'
+import type { DefinitionInput } from '../../model/task/definition.ts'
 import { idOfKey } from '../../model/task/derived-ids.ts'
 import type { AnyTaskOptions, CommandOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
@@ -86,25 +87,19 @@ function enqueueNow(
         options.id,
         'this option to be omitted, because the outbox derives the id from the key. Use key to deduplicate the task',
       )
-    const isCoalesced = (options?.debounce ?? options?.throttle) !== undefined
-    if (isCoalesced && options.key === undefined)
+    if (isCoalesced(options) && options.key === undefined)
       throw invalid(
         isList ? `${at}.key` : 'key',
         undefined,
         'a key that identifies which calls debounce or throttle merges into one run',
       )
-    const { after: _, ...rest } = { ...options, key: options?.key ?? `outbox ${row} ${i}` }
-    const { id, schedule, payload } = defineTask(
-      typeof options === 'object' && options !== null ? { ...options, key: rest.key } : options,
-      DEFAULTS,
-      at,
-    )
-    ids.push({ id })
-    // Store the due time, so that a slow relay does not add to the delay. Debounce and throttle set that time themselves.
-    const instant = schedule.kind === 'at' && !isCoalesced ? { at: schedule.at } : {}
-    // The node derives a shell command's payload, and rejects a task that has both.
-    const hasPayload = payload !== undefined && options.payload !== undefined
-    return { ...rest, ...instant, payload: hasPayload ? JSON.parse(payload) : undefined }
+    // Validate the options as given, because the generated key would hide some errors. `keyTtl` applies to that key.
+    const key = options?.key ?? `outbox ${row} ${i}`
+    const definition = defineTask(options?.keyTtl === undefined ? options : { ...options, key }, DEFAULTS, at)
+    const task = toStoredTask({ ...options, key }, definition)
+    // The relay must accept the task in the form that it reads.
+    ids.push({ id: defineTask({ ...task, payload: undefined }, DEFAULTS, at).id })
+    return task
   })
   const text = JSON.stringify(stored)
   if (text.length > ROW_CHARS_MAX)
@@ -115,12 +110,38 @@ function enqueueNow(
   return Promise.resolve(written).then(() => result)
 }
 
+function isCoalesced(options: AnyTaskOptions | undefined): boolean {
+  return (options?.debounce ?? options?.throttle) !== undefined
+}
+
+/** Converts a task to JSON values. The due time is stored, so that a slow relay does not add to the delay. */
+function toStoredTask(options: AnyTaskOptions, { schedule, payload }: DefinitionInput): AnyTaskOptions {
+  const { after, payload: given, ...rest } = options
+  // The time of a clock that runs ahead would delay an ordered task, and let its successors overtake it.
+  const isQueued =
+    rest.inOrder === true && (after ?? rest.at ?? rest.startWithin ?? rest.doneBy) === undefined
+  const hasDueTime = schedule.kind === 'at' && !isCoalesced(options) && !isQueued
+  return {
+    ...JSON.parse(JSON.stringify(rest)),
+    ...(hasDueTime && rest.at === undefined && { at: schedule.at }),
+    // The node derives a shell command's payload, and rejects a task that has both.
+    payload: payload === undefined || given === undefined ? undefined : JSON.parse(payload),
+  }
+}
+
 function insert(transaction: Transaction, row: string, tasks: string): unknown {
   const db = typeof transaction === 'function' ? transaction : toPromiseApi(transaction)
   return run(db, ...statement`insert into carillon_outbox (id, tasks) values (${row}, ${tasks})`)
 }
 
-/** Row IDs sort by creation time, so older rows are relayed first. */
+let latestRowAt = 0
+let rowSequence = 0
+
+/** Rows are relayed in the order of their IDs. The IDs of one process increase, even if the clock is set back. */
 function rowId(): string {
-  return `${Date.now().toString(36).padStart(9, '0')}-${randomBytes(12).toString('hex')}`
+  const now = Date.now()
+  rowSequence = now > latestRowAt ? 0 : rowSequence + 1
+  latestRowAt = Math.max(latestRowAt, now)
+  const sequence = rowSequence.toString(16).padStart(8, '0')
+  return `${latestRowAt.toString(36).padStart(9, '0')}-${sequence}${randomBytes(8).toString('hex')}`
 }

@@ -3,7 +3,7 @@
  *
  * On a database server, the rows stay locked until their tasks are acknowledged. Relays skip locked rows, so any number
  * of them can run. If a relay crashes, its locks are released and another relay takes the rows. Each task's key
- * prevents duplicates.
+ * prevents duplicates. A row whose order matters waits while another relay has locked an earlier row.
  */
 
 import { inEmptyContext } from '../../adapters/system/async-context.ts'
@@ -84,7 +84,7 @@ const IDLE_AFTER_MS = 500
 /** Checks that the table exists, without needing more permissions than the relay already has. */
 const TABLE_EXISTS_SQL = 'select id, tasks, refused from carillon_outbox where 1 = 0'
 const HAS_PENDING_ROWS_SQL = 'exists (select 1 from carillon_outbox where refused is null)'
-const SELECT_PENDING_ROWS_SQL = `select id, tasks from carillon_outbox where refused is null order by id limit ${ROWS_PER_BATCH_MAX}`
+const OLDEST_ROWS_SQL = `from carillon_outbox where refused is null order by id limit ${ROWS_PER_BATCH_MAX}`
 
 /**
  * The object through which the outbox relay schedules tasks: the result of `createNode()`, `createClient()`
@@ -247,7 +247,7 @@ class Relay implements OutboxRelay {
       }
     }
     for (const { i, error } of await this.#trySchedule(tasks)) {
-      if (!PERMANENT_ERROR_CODES.has((error as { code?: string }).code ?? '')) throw error
+      if (!isPermanent(error)) throw error
       rejected.set(rowIds[i] as string, (error as Error).message)
     }
     for (const [id, why] of rejected)
@@ -270,11 +270,30 @@ class Relay implements OutboxRelay {
       const results = (error as { results?: readonly unknown[] }).results
       if (results !== undefined)
         return results.flatMap((result, i) => (isCarillonError(result) ? [{ i, error: result }] : []))
-      if (tasks.length === 1 || !isCarillonError(error, 'INVALID')) return [{ i: 0, error }]
-      const each = await Promise.all(tasks.map(task => this.#trySchedule([task])))
-      return each.flatMap((found, i) => found.map(({ error }) => ({ i, error })))
+      if (!isPermanent(error)) throw error
+      if (tasks.length === 1) return [{ i: 0, error }]
+      const failures: Array<{ i: number; error: unknown }> = []
+      // Concurrent HTTP requests could arrive out of order.
+      for (const [i, task] of tasks.entries())
+        for (const failure of await this.#trySchedule([task])) {
+          if (!isPermanent(failure.error)) throw failure.error
+          failures.push({ ...failure, i })
+        }
+      return failures
     }
   }
+}
+
+function isPermanent(error: unknown): boolean {
+  return PERMANENT_ERROR_CODES.has((error as { code?: string }).code ?? '')
+}
+
+/** With `debounce` and `throttle`, the order decides which call's payload is used. */
+function isOrderSensitive(row: Row): boolean {
+  if (typeof row.tasks === 'string' && !/"(?:inOrder|debounce|throttle)"/.test(row.tasks)) return false
+  return tasksOf(row, ignore).some(
+    task => task?.inOrder === true || (task?.debounce ?? task?.throttle) !== undefined,
+  )
 }
 
 function tasksOf({ tasks }: Row, reject: (why: string) => void): TaskOptions[] {
@@ -342,7 +361,7 @@ class ServerOutboxTable implements OutboxTable {
       if (isMySql(connection)) await connection.query('set transaction isolation level read committed')
       await connection.query('begin')
       try {
-        const rows = await rowsOf(connection.query(`${SELECT_PENDING_ROWS_SQL} for update skip locked`))
+        const rows = await this.#lockRows(connection)
         if (rows.length > 0) await this.#deleteOrMarkRows(connection, await relay(rows))
         await connection.query('commit')
         return rows.length
@@ -351,6 +370,14 @@ class ServerOutboxTable implements OutboxTable {
         throw error
       }
     })
+  }
+
+  /** Locks a batch, and returns the rows that can be relayed without overtaking a row that they must follow. */
+  async #lockRows(connection: Connection): Promise<readonly Row[]> {
+    const rows = await rowsOf(connection.query(`select id, tasks ${OLDEST_ROWS_SQL} for update skip locked`))
+    if (!rows.some(isOrderSensitive)) return rows
+    const oldest = await rowsOf(connection.query(`select id ${OLDEST_ROWS_SQL}`))
+    return rows.filter((row, i) => String(row.id) === String(oldest[i]?.id) || !isOrderSensitive(row))
   }
 
   async #deleteOrMarkRows(connection: Connection, { done, rejected }: BatchOutcome): Promise<void> {
@@ -413,7 +440,7 @@ class SqliteOutboxTable implements OutboxTable {
   async processBatch(relay: (rows: readonly Row[]) => Promise<BatchOutcome>): Promise<number> {
     // Inside the application's transaction, this connection would see uncommitted rows.
     if (isWithinTransaction(this.#db)) return 0
-    this.#selectPending ??= this.#db.prepare(SELECT_PENDING_ROWS_SQL)
+    this.#selectPending ??= this.#db.prepare(`select id, tasks ${OLDEST_ROWS_SQL}`)
     const rows = this.#selectPending.all() as Row[]
     if (rows.length === 0) return 0
     const { done, rejected } = await relay(rows)

@@ -74,6 +74,21 @@ describe.runIf(hasPostgres)('PostgreSQL', () => {
     expect([...ran].sort((a, b) => Number(a) - Number(b))).toEqual(all)
   })
 
+  test('an ordered task does not overtake a row that another relay has locked', async () => {
+    ran.length = 0
+    await Promise.all(relays.splice(0).map(relay => relay.close()))
+    for (const payload of [1, 2]) await enqueue(pool, { name: 'mail', tenant: 'a', inOrder: true, payload })
+    await enqueue(pool, { name: 'mail', payload: 'unordered' })
+    const other = await pool.connect()
+    await other.query('begin; select id from carillon_outbox order by id limit 1 for update')
+    for (let i = 0; i < 2; i++) relays.push(await relayOutbox(node, pool, { log }))
+    await until(() => ran.includes('unordered'))
+    await other.query('rollback')
+    other.release()
+    await until(() => ran.length === 3)
+    expect(ran).toEqual(['unordered', 1, 2])
+  })
+
   test('enqueue works with Drizzle and Knex through a SQL tag function', async () => {
     ran.length = 0
     await drizzle(pool).transaction(async tx => {

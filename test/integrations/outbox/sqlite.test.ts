@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { createHttpClient } from '../../../src/http/index.ts'
-import { createNode, type Node, type Run } from '../../../src/index.ts'
+import { CarillonError, createNode, type Node, type Run, type TaskOptions } from '../../../src/index.ts'
 import { enqueue, relayOutbox } from '../../../src/integrations/outbox/index.ts'
 
 let folder: string
@@ -179,4 +179,41 @@ test('relayOutbox works with an HTTP client', async () => {
 test('relayOutbox rejects a target without schedule()', async () => {
   for (const wrong of [undefined, {}, file])
     await expect(relayOutbox(wrong as never, file)).rejects.toMatchObject({ code: 'INVALID', field: 'node' })
+})
+
+test('ordered tasks run in the order of their calls, across several batches', async () => {
+  await relayOutbox(node, file, { log })
+  const all = Array.from({ length: 450 }, (_, i) => i)
+  app.exec('begin')
+  for (const payload of all) await enqueue(app, { name: 'mail', tenant: 'a', inOrder: true, payload })
+  app.exec('commit')
+  await expect.poll(() => ran.length).toBe(all.length)
+  expect(ran).toEqual(all)
+})
+
+test('a debounced task gets the payload of the last call in its transaction', async () => {
+  await relayOutbox(node, file, { log })
+  const calls = Array.from({ length: 30 }, (_, payload) =>
+    enqueue(app, { name: 'mail', key: 'a', debounce: '1h', payload }),
+  )
+  await expect.poll(left).toEqual([])
+  expect(await node.task((await calls[0]!).id)).toMatchObject({ payload: 29 })
+})
+
+test('a conflict that rejects a whole batch loses none of the other rows', async () => {
+  const schedule = (tasks: readonly TaskOptions[]) =>
+    tasks.some(({ payload }) => payload === 2)
+      ? Promise.reject(new CarillonError('CONFLICT', 'Upgrade first.'))
+      : node.schedule(tasks)
+  await relayOutbox({ schedule, closed: node.closed }, file, { log })
+  await Promise.all([1, 2, 3].map(payload => enqueue(app, { name: 'mail', payload })))
+  await expect.poll(left).toMatchObject([{ refused: 'Upgrade first.' }])
+  await expect.poll(() => ran.toSorted()).toEqual([1, 3])
+})
+
+test('enqueue accepts and rejects the same times as schedule', async () => {
+  await relayOutbox(node, file, { log })
+  expect(() => enqueue(app, { name: 'mail', cron: '@daily', end: new Date(2020, 0) })).toThrow('occurrence')
+  await enqueue(app, { name: 'mail', at: '1970-01-24T00:00:00Z' })
+  await expect.poll(left).toEqual([])
 })
