@@ -49,6 +49,13 @@ test.each([
     expect((await api.request('GET', `/v1/search/${kind}?${query}`)).body.error?.code).toBe('INVALID')
 })
 
+test('a number with 19 digits is searched without rounding', async () => {
+  const ids = ['1234567890123456789', '1234567890123456800']
+  await api.node.schedule(ids.map(id => ({ id, name: 'talk', payload: { chat: id }, after: '1d' })))
+  const { body } = await api.request('GET', `/v1/search/tasks?where={"payload.chat":${ids[0]}}`)
+  expect(body.tasks).toMatchObject([{ id: ids[0] }])
+})
+
 test('a condition is never ignored', async () => {
   for (const node of [api.node, client]) {
     const tasks = node.tasks({ where: { ...where, 'payload.order': undefined as never } })

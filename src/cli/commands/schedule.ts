@@ -425,7 +425,7 @@ function batchSize(sizes: readonly number[], from: number): number {
  */
 function splitJsonObjects(text: string): Array<{ readonly lines: string[]; readonly number: number }> {
   const found: Array<{ lines: string[]; number: number }> = []
-  for (const [i, line] of text.split('\n').entries()) {
+  for (const [i, line] of text.split(/\r\n?|\n/).entries()) {
     if (line.trim() === '') continue
     const open = /^[\s"}\]]/.test(line) ? found.at(-1) : undefined
     if (open === undefined) found.push({ lines: [line], number: i + 1 })

@@ -1,5 +1,6 @@
 /** The routes that search tasks and runs by their contents. */
 
+import { isExactNumber } from '../../lib/json.ts'
 import { Type } from '../../lib/json-schema.ts'
 import { SEARCH_TEXT_LENGTH_MAX } from '../../model/task/options/content-filter.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
@@ -73,8 +74,17 @@ export const SEARCH_ROUTES = [
 
 function parseWhere(json: string | undefined): ContentFilter['where'] {
   try {
-    return json === undefined ? undefined : JSON.parse(json)
+    return json === undefined ? undefined : JSON.parse(json, keepDigits)
   } catch {
     throw invalid('where', json, WHERE_HINT)
   }
+}
+
+/** Values are compared as strings, so a number that parsing would round is searched as it was written. */
+function keepDigits(
+  _key: string,
+  value: unknown,
+  { source = '' }: { readonly source?: string } = {},
+): unknown {
+  return typeof value === 'number' && !isExactNumber(source) ? source : value
 }

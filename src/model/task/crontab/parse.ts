@@ -234,7 +234,7 @@ class CrontabReader {
       else this.#setVariable(line, text, variable.name, variable.value)
     } catch (error) {
       if (!(error instanceof RejectedLine)) throw error
-      this.reject(line, text, error.message)
+      this.reject(line, text, error.message + unusualSpaceHint(text))
     }
   }
 
@@ -423,6 +423,14 @@ class CrontabReader {
   }
 }
 
+/** Returns an error message suffix that locates a character which looks like a space but separates no fields, or ''. */
+function unusualSpaceHint(text: string): string {
+  const at = text.search(/(?! )[\p{Zs}\u200b\u2060\ufeff]/u)
+  if (at < 0) return ''
+  const code = text.charCodeAt(at).toString(16).toUpperCase().padStart(4, '0')
+  return `. Column ${at + 1} has a no-break space or a similar character (U+${code}). Replace it with a plain space`
+}
+
 /** Returns an error message suffix that translates another scheduler's syntax to crontab syntax, or ''. */
 function translationHint(fields: readonly string[]): string {
   const text = fields.join(' ')
@@ -444,7 +452,7 @@ function timeFields(text: string): { fields: readonly string[]; rest: string } {
     throw new RejectedLine(`has ${taken.length} of the 5 time fields, and no command`)
   }
   if (taken.some(field => /[^\x20-\x7e]/.test(field))) {
-    throw new RejectedLine('has an invalid character in its time fields, such as a pasted no-break space')
+    throw new RejectedLine('has an invalid character in its time fields')
   }
   return { fields: taken, rest }
 }

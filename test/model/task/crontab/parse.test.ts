@@ -250,6 +250,8 @@ describe('invalid crontab input', () => {
     ['user', '*/5 * * * * * ls', /no field for seconds, years/],
     ['user', '５ * * * * ls', /invalid character in its time/],
     ['user', '* * * * *', /no command after the time/],
+    ['user', '0\u00a03\u00a0*\u00a0*\u00a0*\u00a0backup', /Column 2 has a no-break space/],
+    ['system', '0 3 * * * root\u202fbackup', /no-break space.*U\+202F/],
     ['user', '* * *', /3 of the 5 time fields/],
     ['user', '* * * * * %x', /no command/],
     ['user', '* * * * * a\0b', /NUL/],
