@@ -158,11 +158,12 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     const { clock } = parts
     const now = (): number => clock.now()
     const link = new EngineLink(parts.channel)
+    const { unacknowledgedBytesMax } = memoryBudget(options.maxMemory)
     const engineCalls = new EngineCalls(
       { link, random: parts.random, now },
       {
         outstandingMax: PENDING_CALLS_MAX,
-        outstandingBytesMax: memoryBudget(options.maxMemory).unacknowledgedBytesMax,
+        outstandingBytesMax: unacknowledgedBytesMax,
         keepsListsLocal: options.keepsListsLocal,
       },
       event => this.#onEvent(event),
@@ -170,6 +171,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     const readyWait = new ReadinessGate(waitMs => engineCalls.call({ method: 'ready', waitMs }), {
       isOpen: kind.isStandalone,
       queuedMax: PENDING_CALLS_MAX,
+      queuedBytesMax: unacknowledgedBytesMax,
     })
     const order = new TaskCallSequencer()
     const sender = new CallSender(engineCalls, readyWait, order)

@@ -40,7 +40,7 @@ import { RetryDeduplicator } from './request-ids.ts'
 interface CallerOptions {
   /** Maximum number of unacknowledged tasks. Beyond this limit, `schedule()` rejects with TOO_MANY. */
   readonly outstandingMax: number
-  /** Once the unacknowledged tasks have this many bytes, `schedule()` rejects with TOO_MANY. Undefined means no limit. */
+  /** Once the unacknowledged tasks use this much memory, `schedule()` rejects with TOO_MANY. Undefined means no limit. */
   readonly outstandingBytesMax?: number
   /** If true, long lists of tasks get IDs in ranges that this node owns. */
   readonly keepsListsLocal?: boolean | undefined
@@ -69,7 +69,7 @@ interface Batch {
   /** True if the batch uses a `requestId` from the user instead of this caller's request numbers. */
   hasUserRequestId: boolean
   count: number
-  /** The size of the encoded tasks. It is set when the batch is sealed. */
+  /** The memory of the tasks and their calls. It is set when the batch is sealed. */
   bytes: number
   readonly waiting: ScheduleWaiter[]
   /** The tasks with a user-supplied ID. They are tracked because the user may repeat the call. */
@@ -90,6 +90,15 @@ const BATCH_BYTES_MAX = 512 * 1024
  * causes more wake-ups and disk syncs.
  */
 const EARLY_FLUSH_TASK_COUNT = 500
+
+/** The memory of a pending call's promises, and of a pending task's objects in both threads. */
+const CALL_OVERHEAD_BYTES = 1000
+const TASK_OVERHEAD_BYTES = 600
+
+/** Estimates the memory of `schedule()` calls that wait for their responses. */
+export function pendingMemoryOf(calls: number, tasks: number, encodedBytes: number): number {
+  return calls * CALL_OVERHEAD_BYTES + tasks * TASK_OVERHEAD_BYTES + encodedBytes
+}
 
 export class EngineCalls implements LinkUser {
   readonly #link: EngineLink
@@ -113,6 +122,7 @@ export class EngineCalls implements LinkUser {
   readonly #retryDeduplicator = new RetryDeduplicator()
   #unacknowledgedTaskCount = 0
   #unacknowledgedBytes = 0
+  #overloadError: CarillonError | undefined
   #stopError: CarillonError | undefined
 
   constructor(
@@ -142,6 +152,20 @@ export class EngineCalls implements LinkUser {
   /** Notifies the ID generator that the next `length` IDs belong to one list of tasks. */
   beginList(length: number): void {
     this.#ids.beginList(length, this.#options.keepsListsLocal)
+  }
+
+  /**
+   * The error for further `schedule()` calls while the pending calls fill their memory. The calls of a burst share one
+   * error, because their stack traces would need more memory than their tasks.
+   */
+  get overloadError(): CarillonError | undefined {
+    const { outstandingBytesMax = Number.POSITIVE_INFINITY } = this.#options
+    if (this.#unacknowledgedBytes < outstandingBytesMax || this.#stopError !== undefined) return undefined
+    this.#overloadError ??= new CarillonError(
+      'TOO_MANY',
+      `Cannot schedule more tasks: ${this.#unacknowledgedBytes} bytes of tasks are waiting for acknowledgement, and the limit is ${outstandingBytesMax}. Await earlier schedule() calls first.`,
+    )
+    return this.#overloadError
   }
 
   /** Schedules the tasks in order. Resolves with their outcomes once the engine acknowledges them. */
@@ -401,7 +425,7 @@ export class EngineCalls implements LinkUser {
     if (batch.count === 0) return
     const call = ++this.#lastCallId
     this.#batches.set(call, batch)
-    batch.bytes = this.#batchDefinitions.position
+    batch.bytes = pendingMemoryOf(batch.waiting.length, batch.count, this.#batchDefinitions.position)
     this.#unacknowledgedBytes += batch.bytes
     out.u8(MESSAGE.schedule)
     out.varuint(call)
@@ -436,6 +460,7 @@ export class EngineCalls implements LinkUser {
     this.#batches.delete(call)
     this.#unacknowledgedTaskCount -= count
     this.#unacknowledgedBytes -= batch.bytes
+    this.#overloadError = undefined
     const answers = this.#markRepeatedTasks(batch, results)
     const all = { answers, copies }
     let at = 0
@@ -490,14 +515,7 @@ export class EngineCalls implements LinkUser {
         `Cannot schedule more tasks: ${this.#unacknowledgedTaskCount} tasks are waiting for acknowledgement, and the limit is ${this.#options.outstandingMax}. Await earlier schedule() calls first.`,
       )
     }
-    const { outstandingBytesMax = Number.POSITIVE_INFINITY } = this.#options
-    if (count > 0 && this.#unacknowledgedBytes >= outstandingBytesMax) {
-      return new CarillonError(
-        'TOO_MANY',
-        `Cannot schedule more tasks: ${this.#unacknowledgedBytes} bytes of tasks are waiting for acknowledgement, and the limit is ${outstandingBytesMax}. Await earlier schedule() calls first.`,
-      )
-    }
-    return undefined
+    return count > 0 ? this.overloadError : undefined
   }
 }
 

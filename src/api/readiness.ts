@@ -21,6 +21,8 @@ interface ReadinessGateOptions {
   readonly isOpen: boolean
   /** Maximum number of queued tasks and calls. */
   readonly queuedMax: number
+  /** Once the queued tasks use this much memory, further tasks are rejected. Undefined means no limit. */
+  readonly queuedBytesMax?: number
 }
 
 /** Long-polls the engine, which responds when the mesh is ready or after `waitMs`. */
@@ -40,6 +42,8 @@ export class ReadinessGate {
   readonly #options: ReadinessGateOptions
   readonly #queue = new Set<QueuedCall>()
   #queuedItemCount = 0
+  #queuedBytes = 0
+  #overloadError: CarillonError | undefined
   #isOpen: boolean
   #isWatching = false
   /** The in-flight readiness query, shared by all waiting calls. */
@@ -57,20 +61,32 @@ export class ReadinessGate {
     return this.#isOpen
   }
 
+  /** The error that further `schedule()` calls share while the queued tasks fill their memory. */
+  get overloadError(): CarillonError | undefined {
+    const { queuedBytesMax = Number.POSITIVE_INFINITY } = this.#options
+    if (this.#queuedBytes < queuedBytesMax) return undefined
+    this.#overloadError ??= this.#queueFullError(`${this.#queuedBytes} bytes`, queuedBytesMax)
+    return this.#overloadError
+  }
+
   /** Starts polling for readiness, even if no call is queued yet. Call this once. */
   start(): void {
     void this.#pollUntilReady()
   }
 
-  /** Calls `act` now if the gate is open, and otherwise queues it. `count` is the number of tasks in the call. */
-  runWhenReady<T>(act: () => Promise<T>, count: number, signal: AbortSignal | undefined): Promise<T> {
+  /** Calls `act` now if the gate is open, and otherwise queues it. The call has `count` tasks that use `bytes` of memory. */
+  runWhenReady<T>(act: () => Promise<T>, count: number, signal: AbortSignal | undefined, bytes = 0): Promise<T> {
     // After a stop or an abort, `act` rejects with the appropriate error itself.
     if (this.#isOpen || this.#stopError !== undefined || signal?.aborted === true) return act()
-    if (this.#queuedItemCount + count > this.#options.queuedMax) return Promise.reject(this.#queueFullError())
+    const { queuedMax } = this.#options
+    if (this.#queuedItemCount + count > queuedMax) return Promise.reject(this.#queueFullError(`${this.#queuedItemCount}`, queuedMax))
+    if (bytes > 0 && this.overloadError !== undefined) return Promise.reject(this.overloadError)
     return new Promise<T>((resolve, reject) => {
       const dequeue = (): void => {
         this.#queue.delete(queued)
         this.#queuedItemCount -= count
+ this.#queuedBytes -= bytes
+ this.#overloadError = undefined
         signal?.removeEventListener('abort', abort)
       }
       const queued: QueuedCall = {
@@ -89,6 +105,7 @@ export class ReadinessGate {
       signal?.addEventListener('abort', abort, { once: true })
       this.#queue.add(queued)
       this.#queuedItemCount += count
+ this.#queuedBytes += bytes
       void this.#pollUntilReady()
     })
   }
@@ -184,10 +201,10 @@ export class ReadinessGate {
     this.#isOpen = true
   }
 
-  #queueFullError(): CarillonError {
+  #queueFullError(queued: string, limit: number): CarillonError {
     return new CarillonError(
       'TOO_MANY',
-      `Too many requests are queued until the mesh is ready (${this.#queuedItemCount} queued, limit ${this.#options.queuedMax}). Await ready() first. The mesh is not ready: ${this.notReadyReason}`,
+      `Too many requests are queued until the mesh is ready (${queued} queued, limit ${limit}). Await ready() first. The mesh is not ready: ${this.notReadyReason}`,
     )
   }
 }

@@ -20,7 +20,7 @@ import { hasPendingRuns, type StatusView, type TaskView } from '../model/task/vi
 import type { Clock } from '../ports/clock.ts'
 import { type Change, isCoalesced, taskChange } from './audit-changes.ts'
 import { checkedCallOptions } from './call-options.ts'
-import type { EngineCalls, ScheduleOutcome, ScheduleOutcomes } from './calls.ts'
+import { type EngineCalls, pendingMemoryOf, type ScheduleOutcome, type ScheduleOutcomes } from './calls.ts'
 import type { ScheduledBody } from './contracts/common-calls.ts'
 import type { HandlerRegistry } from './handlers/handler-registry.ts'
 import { runOutcomeError } from './handlers/run-errors.ts'
@@ -84,6 +84,9 @@ export class Scheduling {
     tasks: AnyTaskOptions | CommandOptions | readonly (AnyTaskOptions | CommandOptions)[],
     options: ScheduleOptions | undefined,
   ): Promise<unknown> {
+    // Reject before encoding the tasks. A burst would keep the definitions of all its calls in memory.
+    const overloadError = this.#parts.engineCalls.overloadError ?? this.#parts.readinessGate.overloadError
+    if (overloadError !== undefined) return Promise.reject(overloadError)
     try {
       // Users of other libraries may call schedule('mail', data). Do not validate the second argument in that case, so
       // that the error points to the real mistake in the first argument.
@@ -274,10 +277,12 @@ export class Scheduling {
       const madeAt = this.#parts.defaults.now()
       return inputs.map(input => withTimestamp(input, madeAt))
     }
+    const payloadLength = inputs.reduce((sum, { payload = '' }) => sum + payload.length, 0)
     return this.#parts.readinessGate.runWhenReady(
       () => this.#sendToEngine(fresh(), call),
       inputs.length,
       call.signal,
+      pendingMemoryOf(1, inputs.length, payloadLength),
     )
   }
 
