@@ -227,6 +227,10 @@ export class Process implements ReplicaRecords, FollowUpHost {
    * Whether a received change may be journaled now and applied later. The limit is low, so that simulations cover both
    * cases.
    */
+  isOverloaded(): boolean {
+    return false
+  }
+
   mayDefer(): boolean {
     return this.#deferredChangesByRange.size < DEFERRED_RANGES_MAX
   }

@@ -75,18 +75,24 @@ export class ReadinessGate {
   }
 
   /** Calls `act` now if the gate is open, and otherwise queues it. The call has `count` tasks that use `bytes` of memory. */
-  runWhenReady<T>(act: () => Promise<T>, count: number, signal: AbortSignal | undefined, bytes = 0): Promise<T> {
+  runWhenReady<T>(
+    act: () => Promise<T>,
+    count: number,
+    signal: AbortSignal | undefined,
+    bytes = 0,
+  ): Promise<T> {
     // After a stop or an abort, `act` rejects with the appropriate error itself.
     if (this.#isOpen || this.#stopError !== undefined || signal?.aborted === true) return act()
     const { queuedMax } = this.#options
-    if (this.#queuedItemCount + count > queuedMax) return Promise.reject(this.#queueFullError(`${this.#queuedItemCount}`, queuedMax))
+    if (this.#queuedItemCount + count > queuedMax)
+      return Promise.reject(this.#queueFullError(`${this.#queuedItemCount}`, queuedMax))
     if (bytes > 0 && this.overloadError !== undefined) return Promise.reject(this.overloadError)
     return new Promise<T>((resolve, reject) => {
       const dequeue = (): void => {
         this.#queue.delete(queued)
         this.#queuedItemCount -= count
- this.#queuedBytes -= bytes
- this.#overloadError = undefined
+        this.#queuedBytes -= bytes
+        this.#overloadError = undefined
         signal?.removeEventListener('abort', abort)
       }
       const queued: QueuedCall = {
@@ -105,7 +111,7 @@ export class ReadinessGate {
       signal?.addEventListener('abort', abort, { once: true })
       this.#queue.add(queued)
       this.#queuedItemCount += count
- this.#queuedBytes += bytes
+      this.#queuedBytes += bytes
       void this.#pollUntilReady()
     })
   }

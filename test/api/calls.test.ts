@@ -137,6 +137,14 @@ describe('schedule', () => {
     await engineCalls.schedule([input('more')])
   })
 
+  test('small calls count with their overhead, and those beyond the memory limit share one error', async () => {
+    const errors: unknown[] = []
+    for (let i = 0; i < 8000; i++) engineCalls.schedule([input(`t${i}`)]).catch(error => errors.push(error))
+    await settled()
+    expect([...new Set(errors)]).toMatchObject([{ code: 'TOO_MANY' }])
+    expect(engine.of('schedule').flatMap(each => each.definitions)).toHaveLength(8000 - errors.length)
+  })
+
   test('the acknowledgement mark is the lowest pending request number', async () => {
     const one = engineCalls.schedule([input('a'), input('b')])
     await settled()

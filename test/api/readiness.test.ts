@@ -138,3 +138,14 @@ test('calls are not queued if the mesh became ready before the first call', asyn
   expect(bed.sent).toEqual([1])
   expect(bed.waitMs).toEqual([0, 500])
 })
+
+test('the call queue is bounded in bytes', async () => {
+  const ready = Promise.withResolvers<Answer>()
+  const gate = new ReadinessGate(() => ready.promise, { isOpen: false, queuedMax: 100, queuedBytesMax: 10 })
+  const call = (): Promise<string> => gate.runWhenReady(async () => 'sent', 1, undefined, 6)
+  const queued = [call(), call()]
+  await expect(call()).rejects.toMatchObject({ code: 'TOO_MANY' })
+  ready.resolve(NOW)
+  expect(await Promise.all(queued)).toEqual(['sent', 'sent'])
+  expect(gate.overloadError).toBeUndefined()
+})

@@ -111,3 +111,33 @@ test.each([1, 3])('all results survive a crash of all %i mesh nodes between inde
   expect(bed.entered).toHaveLength(ids.length)
   await bed.stop()
 })
+
+test('a new task does not keep the payloads of the duplicates in its list', async () => {
+  const bed = new NodeFixture()
+  await bed.start()
+  const known = ['a', 'b'].map(key => ({ name: 'work', key, payload: 'x'.repeat(MIB / 8) }))
+  await bed.done(bed.node.schedule(known))
+  const liveBytes = watchFrames()
+  for (let i = 0; i < 10; i++)
+    await bed.done(bed.node.schedule([...known, { name: 'work', key: `new-${i}` }]))
+  expect(await liveBytes()).toBeLessThan(MIB / 2)
+  await bed.stop()
+})
+
+test('the part of a list that exceeds the memory for unflushed tasks is rejected, and can be sent again', async () => {
+  const store = { ...DEFAULT_OPTIONS.store, segmentMemoryMax: MIB / 4, unflushedBytesMax: MIB }
+  const bed = new NodeFixture({ store })
+  await bed.start()
+  const list = Array.from({ length: 12 }, () => ({ name: 'work', payload: 'x'.repeat(MIB / 8) }))
+  const { code, results } = await bed.done(bed.node.schedule(list).catch(error => error))
+  expect(code).toBe('TOO_MANY')
+  const rejected = list.filter((_, i) => results[i] !== 'created')
+  expect(rejected).toHaveLength(4)
+  await bed.clock.advanceBy(3000)
+  await bed.done(bed.node.schedule(rejected))
+  let runs = 0
+  bed.node.handle('work', () => void runs++)
+  await bed.clock.advanceBy(3000)
+  expect(runs).toBe(list.length)
+  await bed.stop()
+})

@@ -37,8 +37,16 @@ export interface MemoryBudget {
   readonly levelBufferBytes: number
   /** The memory of the `schedule()` calls that the engine has not acknowledged. */
   readonly unacknowledgedBytesMax: number
+  /** The unflushed records from all callers, beyond which the engine rejects new tasks. */
+  readonly unflushedBytesMax: number
   /** The total size of the changes that a mesh member retains for replicas that have fallen behind. */
   readonly replicationLogBytesMax: number
+  /** The finished records that a mesh member retains for those replicas. */
+  readonly endedBytesMax: number
+  /** The requests that a mesh member remembers for busy callers. */
+  readonly requestLogBytesMax: number
+  /** The number of ranges that a mesh member copies from one other member concurrently. */
+  readonly copyConcurrency: number
   /**
    * The size limit of the engine thread's young generation, which is reached only under load. It should hold the in-flight
    * tasks many times over. Otherwise, V8 promotes them, which costs up to a third of the CPU time.
@@ -52,6 +60,7 @@ export function memoryBudget(maxMemory?: number, limitBytes: number = memoryLimi
   const share = (divisor: number, max = bytes): number => Math.min(max, Math.floor(bytes / divisor))
   // The application decides how many calls it makes concurrently. Without `maxMemory`, they fail only if the process is at risk.
   const spareBytes = maxMemory === undefined ? Math.floor((limitBytes - BASE_BYTES) / 4) : 0
+  const unacknowledgedBytesMax = Math.max(share(2), spareBytes)
   return {
     bytes,
     loadedMax: share(KIB),
@@ -62,8 +71,12 @@ export function memoryBudget(maxMemory?: number, limitBytes: number = memoryLimi
     replayBytesMax: share(6),
     localCommitBytesMax: share(128, 3 * MIB),
     levelBufferBytes: share(32, 8 * MIB),
-    unacknowledgedBytesMax: Math.max(share(2), spareBytes),
+    unacknowledgedBytesMax,
+    unflushedBytesMax: unacknowledgedBytesMax + share(2),
     replicationLogBytesMax: share(2),
+    endedBytesMax: share(2, 64 * MIB),
+    requestLogBytesMax: share(4),
+    copyConcurrency: share(8 * MIB),
     youngGenerationMb: bytes < DEFAULT_BUDGET_BYTES_MAX ? 12 : bytes < 2 * DEFAULT_BUDGET_BYTES_MAX ? 48 : 96,
   }
 }

@@ -157,8 +157,13 @@ function buildEngineOptions(
   const probeRestMs = data.mesh?.listen === DATABASE ? PROBE_PAUSE_MS : undefined
   const { requests, tasks } = mesh
   const ranges = ownership === 'single' ? 1 : store.ranges
-  const { log } = tasks.replication
+  const { log, copy } = tasks.replication
   const logBytesMax = Math.min(log.bytesMax, replicationLogBytesMax / ranges)
+  const replication = {
+    ...tasks.replication,
+    log: { ...log, bytesMax: logBytesMax },
+    copy: { ...copy, concurrency: budget.copyConcurrency },
+  }
   const again =
     isAdoptable && replicas === 1 ? { ...requests.again, maxMs: UNREPLICATED_RETRY_MS_MAX } : requests.again
   const queueMax = Math.floor(loadedMax * 0.3)
@@ -182,7 +187,7 @@ function buildEngineOptions(
       isAdoptable,
       probeRestMs,
       requests: { ...requests, again },
-      tasks: { ...tasks, replication: { ...tasks.replication, log: { ...log, bytesMax: logBytesMax } } },
+      tasks: { ...tasks, replication },
     },
     store: {
       ...store,
@@ -193,6 +198,9 @@ function buildEngineOptions(
         journal,
         segmentMemoryMax: budget.segmentMemoryMax,
         replayBytesMax: budget.replayBytesMax,
+        unflushedBytesMax: budget.unflushedBytesMax,
+        endedBytesMax: budget.endedBytesMax,
+        requestLogBytesMax: budget.requestLogBytesMax,
       },
       history: { ...store.history, deadMax: data.deadMax ?? store.history.deadMax },
       past: { ...RUN_HISTORY_DEFAULTS, ...data.past },

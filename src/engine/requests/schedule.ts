@@ -96,7 +96,7 @@ export class ScheduleCalls {
     const { caller } = first
     const at = now()
     store.requests.raiseMark(caller, mark, at)
-    const refusal = this.#parts.refusal()
+    const refusal = this.#parts.refusal() ?? store.memoryRefusal
     if (refusal !== undefined) return this.#rejectBatch(definitions, caller, round, refusal)
     const isUnknown = ({ isGenerated, id }: Definition): boolean =>
       !isGenerated && store.peek(id) === undefined
@@ -168,6 +168,9 @@ export class ScheduleCalls {
       }
     }
     if (from >= 0) requests.add(caller, from, to, at, answer)
+    // A few new tasks among many duplicates would keep whole frames alive, which no journal segment accounts for.
+    if (results !== undefined && 2 * results.filter(isStored).length < results.length)
+      for (const [i, definition] of definitions.entries()) if (isStored(results[i])) definition.releaseFrame()
     return { results: results ?? ALL_CREATED, position }
   }
 
@@ -661,4 +664,8 @@ function sameDefinition(a: Definition, b: Definition): boolean {
 /** Equal policies are usually the same object, so compare by identity first. */
 function samePolicy(a: Policy, b: Policy): boolean {
   return a === b || JSON.stringify(a) === JSON.stringify(b)
+}
+
+function isStored(result: ScheduleResult | undefined): boolean {
+  return result === undefined || result === REPLACED
 }

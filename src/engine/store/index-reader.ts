@@ -248,7 +248,8 @@ export class IndexReader<R extends Run> {
     // All records on this page were dropped, but the next page may have more.
     if (ids.length === 0 && end !== undefined) return this.pageOf(range, end, limit)
     const page = ids.slice(0, limit)
-    this.#pinForTurn(page.map(id => ({ range, id })))
+    // Unpinning evicts a record, so include the records that were read but do not fit on the page.
+    this.#pinForTurn((read.entries.length > 0 ? ids : page).map(id => ({ range, id })))
     const heads = page.map(id => headOf(memory.find(range, id) as TaskRecord<R>))
     return { heads, isLast: end === undefined && ids.length <= limit }
   }

@@ -50,6 +50,7 @@ import type { UnflushedRecords } from './unflushed-records.ts'
 
 interface MeshRecordsOptions extends RecordRetentionOptions {
   readonly history: RecentResultsOptions
+  readonly segmentMemoryMax: number
 }
 
 /** Callbacks through which the store notifies the engine of replicated changes. */
@@ -96,6 +97,7 @@ interface MeshRecordsParts<R extends Run> {
   readonly reader: IndexReader<R>
   readonly clock: Clock
   readonly host: MeshRecordsHost<R>
+  readonly isOverloaded: () => boolean
   /** Evicts a record from memory unless it is still in use. */
   readonly release: (record: TaskRecord<R>) => void
 }
@@ -119,8 +121,6 @@ const APPLY_BATCH_CHANGES = 64
  * are retained.
  */
 const HISTORY_DECODE_INTERVAL_MS = 1000
-/** Beyond this size no more changes are deferred, and waiting ones are applied. */
-const DEFERRED_BYTES_MAX = 64 * 1024 * 1024
 const ALL = Number.POSITIVE_INFINITY
 const NONE = Number.NEGATIVE_INFINITY
 
@@ -136,6 +136,8 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
    */
   readonly #definitionBuffers = new CopyBuffers(4 * 1024)
   readonly #deferred = new DeferredChanges()
+  /** Beyond this size no more changes are deferred, and waiting ones are applied. */
+  readonly #deferredBytesMax: number
   readonly #finishedRuns: FinishedRuns
   /** For each range, the pending read of the records that its next deferred changes need. */
   readonly #pendingLoadByRange = new Map<number, Promise<void>>()
@@ -145,6 +147,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
 
   constructor(options: MeshRecordsOptions, parts: MeshRecordsParts<R>) {
     this.#parts = parts
+    this.#deferredBytesMax = 2 * options.segmentMemoryMax
     const { memory, unflushed, history, requests, identity, host } = parts
     this.#actors = identity.startIds
     this.#makeRun = host.makeRun.bind(host)
@@ -441,8 +444,12 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     return this.#deferred.bytes === 0
   }
 
+  isOverloaded(): boolean {
+    return this.#parts.isOverloaded()
+  }
+
   mayDefer(): boolean {
-    return this.#deferred.bytes <= DEFERRED_BYTES_MAX
+    return this.#deferred.bytes <= this.#deferredBytesMax
   }
 
   defer(range: number, { actor, n, count, bytes }: ChangeBatch): void {

@@ -81,8 +81,14 @@ const WATERMARK_BYTES_MIN = CALLER_BYTES + 1
 const REQUESTS_BYTES_MAX =
   COPIED_REQUEST_LOG_BYTES_MAX - COPIED_WATERMARKS_MAX * (CALLER_BYTES + 10) - 2 * RESPONSE_BYTES_MAX
 
+/** The approximate memory of a span or of a single request. */
+const ENTRY_BYTES = 128
+/** A caller keeps at least this many spans and single requests, even if the log exceeds its memory limit. */
+export const CALLER_ENTRIES_MIN = 1000
+
 export class MeshRequestLog implements Requests {
   readonly #windowMs: number
+  readonly #entriesMax: number
   readonly #callers = new LastLookupCachingMap<string, MeshClientSession>()
   /** The requests recorded since the last flush. */
   #unflushedRequests: RememberedRequest[] = []
@@ -101,7 +107,8 @@ export class MeshRequestLog implements Requests {
 
   isLost: (dot: RequestChangeId) => boolean = () => false
 
-  constructor(windowMs: number) {
+  constructor(windowMs: number, bytesMax = Number.POSITIVE_INFINITY) {
+    this.#entriesMax = bytesMax / ENTRY_BYTES
     this.#windowMs = windowMs
   }
 
@@ -208,9 +215,36 @@ export class MeshRequestLog implements Requests {
     this.#dirtyCallers.add(caller)
   }
 
+  /**
+   * Discards the oldest requests of the busiest callers. Only an owner learns which responses have arrived, so a replica
+   * would keep a whole window of a bulk import. Raising the watermark makes a retry of a discarded request fail with
+   * TOO_OLD, also after a restart or a range copy.
+   */
+  #enforceMemoryLimit(): void {
+    const sizeOf = ({ spans, entries }: MeshClientSession): number => spans.size + entries.size
+    const busy = [...this.#callers.values()].filter(caller => sizeOf(caller) > CALLER_ENTRIES_MIN)
+    if (busy.reduce((sum, caller) => sum + sizeOf(caller), 0) <= this.#entriesMax) return
+    // Leave room, so that not every flush has to sort the requests.
+    const keptCount = Math.max(CALLER_ENTRIES_MIN, Math.floor((0.75 * this.#entriesMax) / busy.length))
+    for (const caller of busy.filter(each => sizeOf(each) > keptCount)) {
+      const { spans, entries } = caller
+      const numbers = Float64Array.from([...entries.keys(), ...Array.from(spans, ({ from }) => from)]).sort()
+      const oldestKept = numbers.at(-keptCount) as number
+      caller.mark = Math.max(caller.mark, oldestKept)
+      spans.dropBelow(oldestKept)
+      for (const n of entries.keys()) if (n < oldestKept) entries.delete(n)
+      this.#dirtyCallers.add(caller)
+    }
+  }
+
   sweep(now: number): void {
+    this.#enforceMemoryLimit()
     if (now - this.#sweptAt < this.#windowMs / 4 && now >= this.#sweptAt) return
     this.#sweptAt = now
+    this.#dropExpired(now)
+  }
+
+  #dropExpired(now: number): void {
     const before = now - this.#windowMs
     const hasTooManyCallers = this.#callers.size > CALLERS_MAX
     for (const [name, caller] of this.#callers) {
@@ -266,6 +300,9 @@ export class MeshRequestLog implements Requests {
       }
     }
     this.#storedBatches.push({ seq, newestAt })
+    // The stored values cover many request windows, and need not fit in memory together.
+    if (newestAt < now - this.#windowMs && this.#callers.size > CALLERS_MAX) this.#dropExpired(now)
+    this.#enforceMemoryLimit()
     // Everything read is on disk already.
     this.#unflushedRequests = []
     this.#unstoredSpans = []
@@ -510,6 +547,10 @@ interface RequestSpan {
 class RequestSpans {
   /** Sorted by request number. */
   #spans: RequestSpan[] = []
+
+  get size(): number {
+    return this.#spans.length
+  }
 
   get isEmpty(): boolean {
     return this.#spans.length === 0

@@ -12,7 +12,7 @@
  * User queries must not see uncommitted changes, so they use `stored`, `loadStored` and `visible`.
  */
 
-import { type CarillonError, InvariantError, invariant } from '../../errors.ts'
+import { CarillonError, InvariantError, invariant } from '../../errors.ts'
 import { compactBytes } from '../../lib/bytes.ts'
 import { idTimePrefix } from '../../lib/id-generator.ts'
 import { type Update, writeCreated, writeEnded, writeUpdate } from '../../model/task/change.ts'
@@ -74,6 +74,8 @@ export interface TaskStoreOptions {
   readonly past?: RunHistoryOptions | undefined
   /** How long a requestId is remembered, ms. */
   readonly requestWindowMs: number
+  /** The memory for the requests of busy callers on a mesh member. Undefined means no limit. */
+  readonly requestLogBytesMax?: number
   /** The interval between write retries while the disk is full. */
   readonly fullRetryMs: number
   /**
@@ -83,6 +85,8 @@ export interface TaskStoreOptions {
   readonly segmentsWaitingMax: number
   /** A segment is closed when the records that wait for its flush use this much memory. */
   readonly segmentMemoryMax: number
+  /** New tasks are rejected while the unflushed records use this much memory. Undefined means no limit. */
+  readonly unflushedBytesMax?: number
   /** The memory for records during replay. With less, a large replay writes to the index more often. */
   readonly replayBytesMax: number
   /** If true, startup skips corrupt journal blobs and takes a new store ID. */
@@ -172,7 +176,7 @@ export class TaskStore<R extends Run> {
     this.options = options
     this.#host = host
     if (options.replicated) {
-      const requests = new MeshRequestLog(options.requestWindowMs)
+      const requests = new MeshRequestLog(options.requestWindowMs, options.requestLogBytesMax)
       this.requests = requests
       this.#restartData = new MeshRestartData(requests)
     } else {
@@ -291,6 +295,7 @@ export class TaskStore<R extends Run> {
         ...{ journal, memory, identity, changes, requests: this.requests },
         ...{ history: this.history, unflushed: this.#unflushed, clearing: this.#rangeDeletions },
         ...{ reader: this.#reader, host: this.#host, clock: this.#ports.clock },
+        isOverloaded: () => this.isOverloaded,
         release: record => this.release(record),
       })
     } else this.#changes = new StandaloneChanges(journal, identity)
@@ -375,6 +380,16 @@ export class TaskStore<R extends Run> {
   get isOverloaded(): boolean {
     const { segmentsWaitingMax, segmentMemoryMax } = this.options
     return this.isBehind && this.#unflushed.bytes > (segmentsWaitingMax + 1) * segmentMemoryMax
+  }
+
+  /** The error for new tasks if delayed responses have not slowed the callers down, as with many clients or one huge list. */
+  get memoryRefusal(): CarillonError | undefined {
+    const { unflushedBytesMax = Number.POSITIVE_INFINITY } = this.options
+    if (this.#unflushed.bytes < unflushedBytesMax) return undefined
+    return new CarillonError(
+      'TOO_MANY',
+      `Cannot schedule more tasks: the node has ${this.#unflushed.bytes} bytes of tasks waiting to be indexed, and the limit is ${unflushedBytesMax}. Retry later with fewer tasks at a time, or raise maxMemory.`,
+    )
   }
 
   /** While the store is overloaded, resolves after the current flush. Wait for this before loading more tasks to run. */

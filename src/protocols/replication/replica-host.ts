@@ -88,6 +88,8 @@ export interface ReplicaRecords {
    * read. Use this only for ranges that this member does not own.
    */
   defer(range: number, batch: ChangeBatch): void
+  /** True while the store has no memory for more changes or copied records, until its index has caught up. */
+  isOverloaded(): boolean
   /** False if deferred changes take too much memory. */
   mayDefer(): boolean
   /** Returns true if the range has deferred changes. `load` applies them, even with an empty ID list. */

@@ -13,6 +13,7 @@ import { BatchWriter } from './change-batch.ts'
 import { FollowUpDelivery } from './follow-up-delivery.ts'
 import type { ReplicationMessage } from './messages.ts'
 import type { ReplicationOptions } from './options.ts'
+import { CopySlots } from './range/copy-slots.ts'
 import { RangeReplica } from './range/range-replica.ts'
 import type { Replica, ReplicaParts } from './range/replica.ts'
 import type { FollowUp, RangeState, ReplicaHost, ReplicationView } from './replica-host.ts'
@@ -74,6 +75,7 @@ export class Replication {
       options,
       durable: start.durable,
       batches: new BatchWriter(),
+      copySlots: new CopySlots(options.copy.concurrency),
       startedAt: host.clock.monotonic(),
       awakeMs: () => Math.min(host.clock.monotonic(), this.#nextTickAt + LATE_TICK_MS) - this.#totalPauseMs,
       resumedAt: () => this.#resumedAt,
@@ -177,6 +179,8 @@ export class Replication {
     if (!(range < this.#initialState.ranges)) return
     if (message.type === 'relay' || message.type === 'relayed') return this.#followUpDelivery.receive(message)
     if (message.type === 'sync-summary') return this.#syncSummaries.receive(from, message)
+    // A quorum need not include this member, so nothing else slows the sender down. The sender retransmits the changes.
+    if (message.type === 'append' && this.#host.records.isOverloaded()) return
     let replica = this.#replicas.get(range)
     if (replica === undefined) {
       // Create the replica on demand. Changes and copies are accepted from any member, and queries need a response even

@@ -100,3 +100,14 @@ test('the journal does not grow with the number of large tasks that were dropped
   for (const id of IDS) await change(bed, [id], true)
   expect((await bed.dump('j')).length).toBeLessThan(8)
 })
+
+test('a page for a range copy leaves no records in memory that it has read but not returned', async () => {
+  const bed = await withBacklog(true)
+  await bed.open()
+  // These unflushed tasks sort first, and fill the page.
+  for (const id of 'abcdefgh')
+    bed.tasks.created(new TaskRecord<Run>(id, bed.tasks.rangeOf(id), 1, true, definition(id)))
+  await bed.run(bed.tasks.mesh.pageOf(bed.tasks.rangeOf('a'), undefined, 2))
+  await bed.settle()
+  expect(bed.tasks.size).toBe(8)
+})

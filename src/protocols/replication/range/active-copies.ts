@@ -66,23 +66,37 @@ export class ActiveCopies {
         this.#onChunkRequest(from, message, now)
         break
       case 'copy-end':
-        if (this.#incomingCopy?.from === from && this.#incomingCopy.copy === message.copy)
-          this.#incomingCopy = undefined
+        if (this.#incomingCopy?.from === from && this.#incomingCopy.copy === message.copy) this.#endIncoming()
         break
     }
   }
 
   begin(from: string, buckets: readonly number[], now: number): void {
     const { parts, range } = this.#replica
-    this.#incomingCopy = new CopyReceiver(parts.nextNumber(), range, from, buckets, now)
-    this.#requestChunk(now)
+    this.#endIncoming()
+    const copy = new CopyReceiver(parts.nextNumber(), range, from, buckets, now)
+    this.#incomingCopy = copy
+    let hasWaited = false
+    parts.copySlots.acquire(copy, () => {
+      this.#requestChunk(parts.host.clock.monotonic())
+      if (hasWaited) parts.wake(this.#replica)
+    })
+    hasWaited = true
+  }
+
+  #endIncoming(): void {
+    const copy = this.#incomingCopy
+    this.#incomingCopy = undefined
+    if (copy !== undefined) this.#replica.parts.copySlots.release(copy)
   }
 
   #requestChunk(now: number): void {
     const copy = this.#incomingCopy
     if (copy === undefined) return
     copy.requestedAt = now
-    this.#replica.parts.host.transport.send(copy.from, copy.want)
+    const { records, transport } = this.#replica.parts.host
+    // While this store is overloaded, `tick` repeats the request later.
+    if (!records.isOverloaded()) transport.send(copy.from, copy.want)
   }
 
   #onChunkRequest(from: string, message: CopyRequest, now: number): void {
@@ -122,6 +136,7 @@ export class ActiveCopies {
     const { host } = replica.parts
     if (copy === undefined || !copy.accepts(from, message)) return done()
     copy.lastProgressAt = now
+    replica.parts.copySlots.progressed(from, now)
     copy.syncing = true
     copy.vector = message.vector
     const target: ChunkTarget = {
@@ -136,7 +151,7 @@ export class ActiveCopies {
       },
     }
     copy.applyChunk(message, target, outcome => {
-      if (outcome === 'bad' && this.isCurrent(copy)) this.#incomingCopy = undefined
+      if (outcome === 'bad' && this.isCurrent(copy)) this.#endIncoming()
       if (outcome === 'taken') {
         replica.updateRole(host.clock.monotonic())
         replica.afterSync.push(() => this.#onChunkSynced(copy, message))
@@ -154,7 +169,7 @@ export class ActiveCopies {
     copy.syncing = false
     copy.chunk++
     if (message.upTo !== undefined) return this.#requestChunk(now)
-    this.#incomingCopy = undefined
+    this.#endIncoming()
     // A repair copies only some buckets, so its version vector must not be merged.
     if (copy.buckets.length > 0) return
     this.#replica.mergeCopiedVector(message.vector, now)
@@ -193,7 +208,7 @@ export class ActiveCopies {
     const { retryMs, patienceMs } = parts.options.copy
     const copy = this.#incomingCopy
     if (copy !== undefined) {
-      if (now - copy.lastProgressAt >= patienceMs) this.#incomingCopy = undefined
+      if (now - copy.lastProgressAt >= patienceMs) this.#endIncoming()
       else if (!copy.syncing && now - copy.requestedAt >= retryMs) this.#requestChunk(now)
     }
     for (const [store, sender] of this.#sendersByMember)
@@ -246,6 +261,6 @@ export class ActiveCopies {
     for (const [store, { copy }] of this.#sendersByMember)
       parts.host.transport.send(store, { type: 'copy-end', range, copy })
     this.#sendersByMember.clear()
-    this.#incomingCopy = undefined
+    this.#endIncoming()
   }
 }

@@ -20,6 +20,8 @@ import type { RecordHead, ReplicaRecords } from '../replica-host.ts'
 import type { VersionVector } from '../version-vector.ts'
 
 export interface CopyOptions {
+  /** The number of ranges that are copied from one member concurrently. Undefined means no limit. */
+  readonly concurrency?: number
   readonly chunkRecordsMax: number
   /** A chunk ends with the record that reaches this size, so it can exceed the size by one record. */
   readonly chunkBytesMax: number
@@ -136,7 +138,8 @@ export class CopyReceiver {
   vector: VersionVector | undefined
   /** True while a chunk is being applied or synced, before the next one is requested. */
   syncing = false
-  requestedAt = Number.NEGATIVE_INFINITY
+  /** Infinity while the copy waits for a slot (copy-slots.ts). */
+  requestedAt = Number.POSITIVE_INFINITY
   lastProgressAt: number
 
   constructor(copy: number, range: number, from: string, buckets: readonly number[], now: number) {

@@ -11,6 +11,7 @@ import type { ReplicationOptions } from '../options.ts'
 import type { RecordHead, ReplicaHost, ReplicationView } from '../replica-host.ts'
 import type { VersionVector } from '../version-vector.ts'
 import type { ChangeLog } from './change-log.ts'
+import type { CopySlots } from './copy-slots.ts'
 import type { PeerProgress } from './peer-progress.ts'
 import type { QuorumRound } from './quorum-round.ts'
 
@@ -24,6 +25,7 @@ export interface ReplicaParts {
   /** True if this member has persistent storage. */
   readonly durable: boolean
   readonly batches: BatchWriter
+  readonly copySlots: CopySlots
   /** The process's start time in monotonic ms. */
   readonly startedAt: number
   /**
