@@ -324,23 +324,28 @@ export class IndexReader<R extends Run> {
   async #loadAndPin(recordKeys: readonly RecordKey[]): Promise<void> {
     const { memory } = this.#parts
     const here: TaskRecord<R>[] = []
-    for (const { range, id } of recordKeys) {
-      const record = memory.find(range, id)
-      if (record !== undefined) here.push(record)
+    // A read skips the records that are in memory, so they must stay there until it ends.
+    const pinSkipped = (): void => {
+      for (const { range, id } of recordKeys) {
+        const record = memory.find(range, id)
+        if (record === undefined) continue
+        record.pins++
+        here.push(record)
+      }
     }
-    for (const record of here) record.pins++
     try {
-      await this.#loadMissing(recordKeys)
+      await this.#loadMissing(recordKeys, pinSkipped)
     } finally {
       this.#pinForTurn(recordKeys)
       for (const record of here) record.pins--
     }
   }
 
-  async #loadMissing(recordKeys: readonly RecordKey[]): Promise<void> {
+  async #loadMissing(recordKeys: readonly RecordKey[], beforeRead?: () => void): Promise<void> {
     const { store } = this.#parts
     const flusher = this.#parts.flusher()
     for (;;) {
+      beforeRead?.()
       const flushCount = flusher.count
       const missing = recordKeys.filter(({ range, id }) => this.#needsIndexRead(range, id))
       if (missing.length === 0) return

@@ -92,3 +92,34 @@ test.each([0, 2])('replay finds all indexed records after a crash %i chunks into
   // If replay had missed an index entry, the record's old due key would remain.
   expect(await bed.dump('d')).toHaveLength((await bed.dump('t')).length)
 })
+
+test('a repeated read returns a record that another caller loaded and released meanwhile', async () => {
+  create(0, SEGMENT)
+  await bed.settle()
+  const { store, tasks } = bed
+  const getMany = store.getMany.bind(store)
+  const holdNextRead = () => {
+    const answered = Promise.withResolvers<void>()
+    store.getMany = keys => {
+      store.getMany = getMany
+      return getMany(keys).then(values => answered.promise.then(() => values))
+    }
+    return answered.resolve
+  }
+  const answerFirst = holdNextRead()
+  const slow = tasks.load([idOf(7), idOf(8)])
+  // The flush of a requested record makes the store repeat the read.
+  await replace(7)
+  create(SEGMENT, SEGMENT)
+  await bed.settle()
+  const other = await bed.run(
+    tasks.load([idOf(8)]).then(([record]) => Object.assign(record, { pins: record.pins + 1 })),
+  )
+  const answerSecond = holdNextRead()
+  answerFirst()
+  await bed.clock.advanceBy(100)
+  other.pins--
+  tasks.release(other)
+  answerSecond()
+  expect((await bed.run(slow)).map(record => record?.id)).toEqual([idOf(7), idOf(8)])
+})
