@@ -5,7 +5,7 @@
  * Layout: u32 crc32 of what follows, varuint boot, f64 hlc, varuint payload bytes, f64 priority, queue name, tenant.
  */
 
-import { ByteReader, type ByteWriter } from '../../lib/bytes.ts'
+import { ByteReader, type ByteWriter, tryDecode } from '../../lib/bytes.ts'
 import { crc32 } from '../../lib/checksum.ts'
 import { NO_BYTES, type TaskRecord } from '../../model/task/record.ts'
 import { recordKind } from '../../model/task/record-kind.ts'
@@ -44,8 +44,11 @@ export function encodeDueSummary(out: ByteWriter, record: TaskRecord, { boot }: 
 export function decodeDueSummary(value: Uint8Array, { summariesFrom }: StoreMeta): DueSummary | undefined {
   if (value.length <= CHECKSUM_BYTES || summariesFrom === undefined) return undefined
   const reader = new ByteReader(value)
-  if (reader.u32le() !== crc32(value.subarray(CHECKSUM_BYTES)) || reader.varuint() < summariesFrom)
-    return undefined
+  if (reader.u32le() !== crc32(value.subarray(CHECKSUM_BYTES))) return undefined
+  return tryDecode(() => (reader.varuint() < summariesFrom ? undefined : readFields(reader)))
+}
+
+function readFields(reader: ByteReader): DueSummary {
   return {
     hlc: reader.f64(),
     payloadBytes: reader.varuint(),
