@@ -142,6 +142,11 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return this.#isFrozen ? 0 : this.#queues.roomFor(name, tenant)
   }
 
+  /** How many more runs of a handler may be accepted from other engines. */
+  forwardedRoomFor(name: string): number {
+    return this.#isFrozen ? 0 : this.#queues.forwardedRoomFor(name)
+  }
+
   /** How much weight of a handler may be offered from its tails, which may exceed the capacity by `extra`. */
   readAheadRoomFor(name: string, extra: number): number {
     return this.#queues.readAheadRoomFor(name, extra)

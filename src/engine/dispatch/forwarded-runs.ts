@@ -48,7 +48,7 @@ export interface ForwardedRunsOptions {
 export type LocalDispatcher = RunDispatcher<ForwardedRun> &
   Pick<
     Dispatcher<ForwardedRun>,
-    'localVersion' | 'loadVersion' | 'waiting' | 'resume' | 'leaveWithClient'
+    'localVersion' | 'loadVersion' | 'waiting' | 'forwardedRoomFor' | 'resume' | 'leaveWithClient'
   > & {
     readonly workers: Pick<
       Workers<DueRun>,
@@ -159,7 +159,11 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
 
   onRunReceived(run: ForwardedRun): void {
     const dispatcher = this.#parts.dispatcher()
-    if (!this.isClosing && dispatcher.workers.hasLocalHandler(run.name) && dispatcher.roomFor(run.name) > 0) {
+    if (
+      !this.isClosing &&
+      dispatcher.workers.hasLocalHandler(run.name) &&
+      dispatcher.forwardedRoomFor(run.name) > 0
+    ) {
       this.#scheduleQueueCheck()
       return dispatcher.offer(run)
     }
@@ -349,7 +353,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
       const windows = new Map<string, number>()
       for (const [name, load] of loads) {
         const waiting = dispatcher.waiting(name)
-        const queueRoom = dispatcher.roomFor(name)
+        const queueRoom = dispatcher.forwardedRoomFor(name)
         const held = link.inFlightCountOf(name)
         const lacksWorker = !dispatcher.workers.hasHandlerOn(link.node, name)
         const share = lacksWorker ? capacitySharePerPeer(load.window, workerlessPeers.get(name) ?? 0) : 0

@@ -14,6 +14,8 @@ import type { Workers } from './workers.ts'
 
 /** Maximum runs of one handler that are dispatched before the next handler's turn. */
 const BATCH_MAX = 64
+/** The fraction of the capacity that a handler's forwarded runs may use even if the queues are full. */
+const FORWARDED_RESERVE_FRACTION = 1 / 256
 
 export class HandlerQueues<R extends DueRun> {
   readonly #queueMax: number
@@ -48,6 +50,12 @@ export class HandlerQueues<R extends DueRun> {
     const free = this.#queueMax - this.#queuedWeight - (queue?.weight ?? 0)
     const isShared = queue !== undefined && (tenant !== undefined || queue.hasTenants)
     return Math.max(0, isShared ? free - queue.weightOf(tenant) : free)
+  }
+
+  /** Like `roomFor`, for other engines' runs. They have no lane, and this engine's backlog can keep the queues full. */
+  forwardedRoomFor(name: string): number {
+    const reserve = Math.ceil(this.#queueMax * FORWARDED_RESERVE_FRACTION) || 1
+    return Math.max(this.roomFor(name), reserve - (this.#queues.get(name)?.forwardedWeight ?? 0))
   }
 
   /** Like `roomFor` with `extra` capacity. An empty queue always has room for one run. */

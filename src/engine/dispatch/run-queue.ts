@@ -38,6 +38,7 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
   readonly #countByTenant = new Map<string, number>()
   #withTenantCount = 0
   #weight = 0
+  #forwardedWeight = 0
   /** For each tenant with large payloads, how much the weight of its queued runs exceeds their number. */
   readonly #extraWeightByTenant = new Map<string, number>()
   /** The number of runs dispatched ahead of lower priorities since a lower priority was last served. */
@@ -110,6 +111,10 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
     return this.#weight
   }
 
+  get forwardedWeight(): number {
+    return this.#forwardedWeight
+  }
+
   /** Returns the weight of the tenant's queued runs. An undefined `tenant` means the runs without a tenant. */
   weightOf(tenant: string | undefined): number {
     return this.waitingOf(tenant) + (this.#extraWeightByTenant.get(tenant ?? NO_TENANT) ?? 0)
@@ -145,15 +150,20 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
   shift(admit?: AdmissionCheck): R | undefined {
     if (this.#forwardedWaiting === 0) return this.shiftOwn(admit)
     const levels = this.#levelsToServe(true)
+    let isOwnBlocked = false
     for (const { own, forwarded } of levels) {
+      const startable = isOwnBlocked ? undefined : own
       const run = this.#lastRunWasForwarded
-        ? (own.take(admit) ?? forwarded.take())
-        : (forwarded.take() ?? own.take(admit))
-      // Without limits, a level that still has runs is waiting for a tail.
-      if (run === undefined && admit === undefined && own.head() !== undefined) break
-      if (run === undefined) continue
-      this.#countDispatch(levels)
-      return this.#recordDequeued(run)
+        ? (startable?.take(admit) ?? forwarded.take())
+        : (forwarded.take() ?? startable?.take(admit))
+      if (run !== undefined) {
+        this.#countDispatch(levels)
+        return this.#recordDequeued(run)
+      }
+      if (own.head() === undefined) continue
+      // The level waits for a tail or a permit. Forwarded runs may hold that permit, so only they can go ahead.
+      if (admit === undefined) break
+      isOwnBlocked = true
     }
     return undefined
   }
@@ -242,8 +252,9 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
     else this.#countByTenant.delete(queuedTenant)
   }
 
-  #countWeight({ queuedWeight, queuedTenant = NO_TENANT }: R, sign: 1 | -1): void {
+  #countWeight({ queuedWeight, queuedTenant = NO_TENANT, isForwarded }: R, sign: 1 | -1): void {
     this.#weight += sign * queuedWeight
+    if (isForwarded) this.#forwardedWeight += sign * queuedWeight
     if (queuedWeight === 1) return
     const extra = (this.#extraWeightByTenant.get(queuedTenant) ?? 0) + sign * (queuedWeight - 1)
     if (extra > 0) this.#extraWeightByTenant.set(queuedTenant, extra)

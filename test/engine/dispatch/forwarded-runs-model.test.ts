@@ -284,7 +284,9 @@ function checkWindows({ helper, connection, windows }: ForwardingWorld): void {
     const announced = windows[name]
     // A closing engine announces a window of zero.
     if (announced !== 0)
-      expect(announced).toBe(forwardedWindow({ ...load, queueRoom: helper.dispatcher.roomFor(name) }, 6))
+      expect(announced).toBe(
+        forwardedWindow({ ...load, queueRoom: helper.dispatcher.forwardedRoomFor(name) }, 6),
+      )
   }
 }
 

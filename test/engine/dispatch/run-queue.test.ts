@@ -1,4 +1,4 @@
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { LOW_PRIORITY_INTERVAL, RunQueue } from '../../../src/engine/dispatch/run-queue.ts'
 import { TestRun } from './fixture.ts'
 
@@ -169,4 +169,15 @@ test('throttled tenants keep their turns, in whichever order they are resumed', 
   queue.unthrottle('x')
   expect(queue.ownRuns().map(([run]) => run?.tenant)).toEqual([...'xyz'])
   expect(Array.from({ length: 5 }, () => queue.shift(() => 'yes')?.tenant)).toEqual([...'xyzxy'])
+})
+
+test('a lower priority does not overtake a task in a tail while a limit applies and forwarded runs wait', () => {
+  const queue = new RunQueue<TestRun>('a')
+  const tail = { name: 'a', priority: 5, tenant: '', size: 1, headResized: vi.fn(), demand: vi.fn() }
+  queue.attachTail(tail)
+  queued(queue, 1)
+  const forwarded = queued(queue, 2, 0, true)
+  // A forwarded run already has its permit, so it must not wait for a run that may need one.
+  expect([queue.shift(() => 'yes'), queue.shift(() => 'yes')]).toEqual([forwarded, undefined])
+  expect(tail.demand).toHaveBeenCalled()
 })
