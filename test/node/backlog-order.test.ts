@@ -196,3 +196,54 @@ test.each([false, true])('a forecast knows the position of a stored task (inOrde
   expect(await forecastOf(151)).toMatchObject({ position: position + 150, isPartial: false })
   await bed.stop()
 })
+
+test('tasks that are evicted after the clock was set back miss their start deadline on time', async () => {
+  const bed = await started()
+  const tasks = times(100, () => ({ name: 'work', tenant: 'a', inOrder: true, startWithin: '1m' }))
+  await bed.done(bed.node.schedule([{ name: 'work', tenant: 'a', inOrder: true }, ...tasks]))
+  bed.clock.jump(-20_000)
+  await bed.away(1000)
+  await bed.until(63_000)
+  await expectWaiting(bed, 1)
+  await bed.stop()
+})
+
+test.each([false, true])('a backlog keeps its order while the disk is full (restart: %s)', async restarts => {
+  const bed = await started()
+  await fill(
+    bed,
+    times(200, payload => ({ payload })),
+  )
+  const order = new Set<unknown>()
+  bed.disk.full(true)
+  bed.handle('work', run => void order.add(run.payload))
+  await bed.clock.advanceBy(10_000)
+  if (restarts) await bed.stop({ graceMs: 10_000 })
+  bed.disk.full(false)
+  if (restarts) await bed.start()
+  await bed.clock.advanceBy(10_000)
+  await expectWaiting(bed, 0)
+  expect([...order]).toEqual(times(200, i => i))
+  await bed.stop()
+})
+
+test('a task that arrives again while its stored entry remains is counted once', async () => {
+  const bed = await started()
+  const ids = await fill(
+    bed,
+    times(200, payload => ({ payload })),
+  )
+  const { storage, execution } = bed.engine
+  // In a mesh, a range can be deleted and copied back before the sweep has reached its entries.
+  await bed.done(
+    storage.store.load([ids[100]]).then(([record]) => {
+      execution.recordCache.backlog.evicted(record)
+      execution.lifecycle.adopt(record)
+    }),
+  )
+  await fill(
+    bed,
+    times(100, i => ({ payload: 200 + i })),
+  )
+  expect(await drain(bed)).toEqual(times(300, i => i))
+})

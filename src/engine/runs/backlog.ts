@@ -101,8 +101,8 @@ export class Backlog {
     const lane = this.#lanes.find(definition) ?? this.#lanes.create(definition, weightOfEntry(entry))
     this.#places.set(record.id, { lane, entry, wasAdded: true })
     this.#residentWeight += weightOfEntry(entry)
-    // `remove` has deleted any earlier entry.
-    this.#parts.lists.add(lane.list, entry, true)
+    // The lane may still have this entry, if the task's range was deleted and then copied here again.
+    this.#parts.lists.add(lane.list, entry)
   }
 
   /** Adds a task whose record is only in the index. */

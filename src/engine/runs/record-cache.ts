@@ -207,6 +207,7 @@ export class RecordCache {
    */
   discarded(draft: LiveRecord): void {
     this.disarm(draft)
+    this.backlog.remove(draft)
     if (draft.definition.policy.inOrder === true) this.orderedTasks.released(draft.range)
   }
 
@@ -303,7 +304,7 @@ export class RecordCache {
       if (!isRunEnd(run.state) && run.state !== 'waiting' && !isPostponed(run)) isOpen = true
     }
     if (this.#isActiveBeyondLookahead(record)) return true
-    if (this.backlog.isEvictable(record) || this.#isWaitingForPredecessor(record)) return false
+    if (this.#isEvictableWhileDue(record)) return false
     if (!isOpen && (!this.#dueLoader.covers(record.range, record.dueAt, record.id) || this.#isAsleep(record)))
       return false
     return !this.#isCrowded || !(this.#isDueElsewhere(record) || this.#tryPostpone(record))
@@ -325,6 +326,11 @@ export class RecordCache {
   #isActiveBeyondLookahead(record: LiveRecord): boolean {
     if (record.definition.policy.inOrder !== true || !this.orderedTasks.isActive(record)) return false
     return !this.#dueLoader.covers(record.range, record.dueAt, record.id)
+  }
+
+  /** Returns true if a lane or a FIFO sequence holds the task's place, and loads the task at its turn. */
+  #isEvictableWhileDue(record: LiveRecord): boolean {
+    return this.backlog.isEvictable(record) || this.#isWaitingForPredecessor(record)
   }
 
   #isWaitingForPredecessor(record: LiveRecord): boolean {
@@ -351,14 +357,16 @@ export class RecordCache {
 
   /** Called after the record has been evicted from memory. */
   evicted(record: LiveRecord): void {
-    // The timer of a waiting task is its `startWithin` deadline.
-    if (record.timer >= 0 && record.dueAt <= this.#parts.recordTimers.wall.now())
-      if (this.#parts.ownership().owns(record.range))
-        this.#startDeadlines.add(record, weightOf(record.definition, this.#parts.weigh))
+    // The timer of a waiting task is its `startWithin` deadline. Only the task's owner can enforce the deadline, so
+    // any other node would load and evict the task in a loop.
+    if (record.timer >= 0 && this.#isEvictableWhileDue(record) && this.#parts.ownership().ownsTask(record))
+      this.#startDeadlines.add(record, weightOf(record.definition, this.#parts.weigh))
     this.#parts.recordTimers.disarm(record)
     const { range, indexedDue } = record
     if (this.#dueLoader.covers(range, indexedDue, record.id)) this.#notePassed(range, indexedDue)
     if (this.#isAsleep(record)) this.orderedTasks.scheduleReload(record, nextAttemptAt(record))
+    // A dropped task no longer waits, so it must not leave an entry behind.
+    if (record.gone) return this.backlog.remove(record)
     this.backlog.evicted(record)
     if (record.definition.policy.inOrder === true) this.orderedTasks.evicted(record)
   }

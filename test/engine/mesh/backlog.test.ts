@@ -1,8 +1,10 @@
 /** A backlog that does not fit in memory moves between the nodes together with its ranges. */
 
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { DEFAULT_OPTIONS } from '../../../src/engine/config.ts'
-import { StrictFixture } from './strict-fixture.ts'
+import { rangeOf } from '../../../src/lib/hash.ts'
+import { RANGES } from './fixture.ts'
+import { EXACTLY_ONCE, idsOf, StrictFixture } from './strict-fixture.ts'
 
 const OPTIONS = {
   segmentChangesMax: 2,
@@ -25,7 +27,7 @@ test.each([
     const bed = await StrictFixture.start({}, OPTIONS)
     const expectWaiting = async (count: number) => {
       await bed.advance(20_000)
-      expect(bed.up.reduce((sum, { engine }) => sum + engine.status.runs.queued, 0)).toBe(count)
+      expect(queuedIn(bed)).toBe(count)
       for (const { engine } of bed.up) expect(engine.status.tasks.inMemory).toBeLessThan(150)
     }
     for (let at = 0; at < TASKS; at += 50) {
@@ -51,5 +53,68 @@ test.each([
     const all = Array.from({ length: TASKS }, (_, i) => i)
     const compare = (a: number, b: number) => (inOrder ? (a % 10) - (b % 10) : a - b)
     expect(started.sort(compare)).toEqual(all.sort(compare))
+  },
+)
+
+const queuedIn = (bed: StrictFixture): number =>
+  bed.up.reduce((sum, { engine }) => sum + engine.status.runs.queued, 0)
+
+test("a node whose queues are full of its own backlogs accepts other nodes' runs of an idle handler", async () => {
+  const bed = await StrictFixture.start({}, OPTIONS)
+  const { api } = bed.nodes[0]
+  for (const name of idsOf('slow', 8)) {
+    api.handle(name, () => undefined, { limit: { rate: '1/h' } })
+    await bed.done(api.schedule(Array.from({ length: 30 }, (_, i) => ({ name, tenant: `t${i}` }))))
+  }
+  await bed.advance(2000)
+  let started = 0
+  api.handle('idle', () => void started++)
+  await bed.done(api.schedule(Array.from({ length: 30 }, () => ({ name: 'idle' }))))
+  await bed.advance(5000)
+  expect(started).toBe(30)
+})
+
+test('an owner without a majority does not keep loading strict tasks whose start deadline has passed', async () => {
+  const bed = await StrictFixture.start({}, OPTIONS)
+  const task = { name: 'work', tenant: 'a', inOrder: true, startWithin: '30s', ...EXACTLY_ONCE }
+  const [{ id }] = await bed.done(bed.api.schedule(Array.from({ length: 10 }, () => task)))
+  await bed.advance(2000)
+  const isolated = bed.ownerOf(id)
+  bed.isolate(isolated)
+  bed.renewEpoch(id)
+  await bed.advance(27_000)
+  const load = vi.spyOn(isolated.engine.storage.store, 'loadForEngine')
+  await bed.advance(3000)
+  expect(load.mock.calls.length).toBeLessThan(10)
+  await bed.heal()
+  expect(queuedIn(bed)).toBe(0)
+})
+
+test('strict tasks whose creation was not committed leave the backlog', async () => {
+  const bed = await StrictFixture.start({}, OPTIONS)
+  const owner = bed.ownerOf('first')
+  const ids = idsOf('task', 600).filter(id => rangeOf(id, RANGES) === rangeOf('first', RANGES))
+  await bed.done(owner.api.schedule({ id: 'first', name: 'work', ...EXACTLY_ONCE }))
+  bed.slowLinks()
+  const scheduled = owner.api.schedule(ids.map(id => ({ id, name: 'work', ...EXACTLY_ONCE })))
+  scheduled.catch(() => undefined)
+  await bed.until(() => queuedIn(bed) > ids.length)
+  bed.isolate(owner)
+  bed.renewEpoch('first')
+  await bed.advance(1000)
+  expect(owner.engine.status.runs.queued).toBe(0)
+})
+
+test.each([false, true])(
+  'a stored task that a range copy drops is no longer counted (inOrder: %s)',
+  async inOrder => {
+    const bed = await StrictFixture.start({}, OPTIONS)
+    const tasks = Array.from({ length: 100 }, () => ({ name: 'work', tenant: 'a', inOrder }))
+    const { id } = (await bed.done(bed.api.schedule(tasks)))[90]
+    await bed.advance(2000)
+    const { store } = bed.ownerOf(id).engine.storage
+    await bed.done(store.load([id]).then(() => store.mesh.drop(rangeOf(id, RANGES), id)))
+    await bed.advance(2000)
+    expect(queuedIn(bed)).toBe(99)
   },
 )
