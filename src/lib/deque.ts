@@ -2,7 +2,7 @@
  * A FIFO queue on a ring buffer, optionally bounded. It replaces Array.shift(), which moves every item of a long array.
  */
 
-const CAPACITY_MIN = 16
+const CAPACITY_MIN = 4
 
 export class Deque<T> implements Iterable<T> {
   /** Maximum number of items. */

@@ -88,6 +88,8 @@ const TEXT_KEY_ENCODING = {
   decode: (key: string): string => key,
 } as const
 const MIB = 1024 * 1024
+/** The average size of values up to which a batch is built by chained calls. */
+const CHAINED_OP_BYTES_MAX = 256
 const WRITE_BUFFER_SIZE = 8 * MIB
 /** Size of one table file. Larger files mean fewer files, but longer compactions and more mapped memory. */
 const MAX_FILE_SIZE = 4 * MIB
@@ -481,6 +483,8 @@ function apply(level: LevelDatabase, ops: readonly StoreOp[], sync: boolean): Pr
   if (ops.length === 1) {
     return first.type === 'put' ? level.put(first.key, first.value, { sync }) : level.del(first.key, { sync })
   }
+  // A chained batch is faster, but its native copy of the data is freed only by the garbage collector.
+  if (bytesOf(ops) > ops.length * CHAINED_OP_BYTES_MAX) return level.batch(ops as StoreOp[], { sync })
   const batch = level.batch()
   for (const op of ops) {
     if (op.type === 'put') batch.put(op.key, op.value)

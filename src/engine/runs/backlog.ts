@@ -43,6 +43,11 @@ export class Backlog {
   readonly #reader: BacklogReader
   readonly #places = new ChurnMap<string, Place>()
   #residentWeight = 0
+  /**
+   * The tasks that got an entry during startup, although the scan had not reached them. The scan can add any other task
+   * without looking for an earlier entry in the store. Undefined after startup.
+   */
+  #addedBeforeScan: Set<string> | undefined = new Set()
   /** The task whose turn has come, while it passes through the lifecycle. */
   #admitted: string | undefined
 
@@ -100,6 +105,7 @@ export class Backlog {
     const entry = this.#entryOf(record)
     const lane = this.#lanes.find(definition) ?? this.#lanes.create(definition, weightOfEntry(entry))
     this.#places.set(record.id, { lane, entry, wasAdded: true })
+    this.#addedBeforeScan?.add(record.id)
     this.#residentWeight += weightOfEntry(entry)
     // The lane may still have this entry, if the task's range was deleted and then copied here again.
     this.#parts.lists.add(lane.list, entry)
@@ -109,7 +115,21 @@ export class Backlog {
   addStored(id: string, due: number, summary: DueSummary): void {
     const weight = this.#parts.weigh(summary.payloadBytes)
     const lane = this.#lanes.find(summary) ?? this.#lanes.create(summary, weight)
-    this.#parts.lists.add(lane.list, queueEntry(due, summary.hlc, weight, id))
+    this.#parts.lists.add(
+      lane.list,
+      queueEntry(due, summary.hlc, weight, id),
+      this.#addedBeforeScan?.has(id) === false,
+    )
+  }
+
+  /** Called when the due loader has adopted the task. */
+  scanned({ id }: LiveRecord): void {
+    this.#addedBeforeScan?.delete(id)
+  }
+
+  /** Called when a scan begins that may pass the same tasks as the scan at startup. */
+  rescanning(): void {
+    this.#addedBeforeScan = undefined
   }
 
   remove(record: LiveRecord): void {
@@ -150,6 +170,7 @@ export class Backlog {
 
   /** Queues the first tasks of every lane. Called once the tasks that were due at startup have been sorted. */
   start(): void {
+    this.#addedBeforeScan = undefined
     for (const lane of this.#lanes.start()) this.#reader.admitLoaded(lane)
   }
 

@@ -91,7 +91,10 @@ export class RecordCache {
     this.#startDeadlines = new StartDeadlines({ ...shared, adopt: adoptNow })
     this.#overdueMs = options.overdueMs
     this.#dueLoader = new DueLoader<LiveRun>({ store, clock }, options.dueLoader, {
-      loaded: adoptNow,
+      loaded: record => {
+        lifecycle.adopt(record)
+        this.backlog.scanned(record)
+      },
       residentCount: () => lifecycle.when.marks,
       extraWeight: () => parts.recordTimers.extraWeight,
       weightOf: record => weightOf(record.definition, parts.weigh),
@@ -400,7 +403,10 @@ export class RecordCache {
   advance(now: number): void {
     const { clock, requestTurnEnd, failed } = this.#parts
     if (clock.monotonic() >= this.#deleteLeftoversAt) this.#lists.deleteLeftovers()
-    this.#dueLoader.advance(now)?.then(requestTurnEnd, failed)
+    const scan = this.#dueLoader.advance(now)
+    if (scan === undefined) return
+    this.backlog.rescanning()
+    scan.then(requestTurnEnd, failed)
   }
 }
 

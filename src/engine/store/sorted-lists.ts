@@ -338,7 +338,7 @@ export class SortedLists {
   async #readKeys(gte: Uint8Array, lt: Uint8Array, max: number): Promise<ByteString[]> {
     const cursor = this.#parts.store.cursor({ gte, lt, values: false })
     const entries = await cursor.next(max).finally(() => cursor.close())
-    return entries.map(([key]) => Buffer.from(key.buffer, key.byteOffset, key.length).toString('latin1'))
+    return entries.map(([key]) => Reflect.apply(String.fromCharCode, null, key))
   }
 
   #deleteKeys(keys: readonly ByteString[]): Promise<void> {

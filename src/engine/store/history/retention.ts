@@ -5,6 +5,7 @@
  */
 
 import { LastLookupCachingMap } from '../../../lib/fast-maps.ts'
+import { hash32 } from '../../../lib/hash.ts'
 import type { Policy } from '../../../model/task/policy.ts'
 import type { Run } from '../../../model/task/record.ts'
 import { START_PREFIX_BYTES } from '../../../model/task/versions.ts'
@@ -46,6 +47,8 @@ const SAMPLING_QUOTAS_MAX = 10_000
  * fraction of it.
  */
 const TENANT_QUOTA_FRACTION = 1 / 20
+/** A handler's tenants are hashed to this many quotas, so that their number costs no memory. */
+const TENANT_QUOTAS_MAX = 1024
 /** Beyond this number of classes, retention times are rounded up, because a query needs one cursor per class. */
 const RETENTION_CLASSES_MAX = 24
 
@@ -112,9 +115,11 @@ export class Retention {
     return classOf(2 ** Math.ceil(Math.log2(keepMs / HOUR_MS)) * HOUR_MS, failure)
   }
 
-  /** Each tenant has its own quota, so that a busy tenant cannot crowd out the others. */
+  /** Each tenant has a quota, so that a busy tenant cannot crowd out the others. All tenants also share a total quota. */
   #takeTenantQuota(name: string, at: number, tenant: string | undefined): boolean {
-    return tenant !== undefined && this.#takeQuota(`${name}\0${tenant}`, at, TENANT_QUOTA_FRACTION)
+    if (tenant === undefined) return false
+    const key = `${name}\0${hash32(tenant) % TENANT_QUOTAS_MAX}`
+    return this.#takeQuota(key, at, TENANT_QUOTA_FRACTION) && this.#takeQuota(`${name}\0`, at)
   }
 
   #takeQuota(name: string, at: number, share = 1): boolean {
