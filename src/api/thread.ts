@@ -21,7 +21,7 @@ import type { EngineThreadData, LogLine } from '../adapters/threads/thread-data.
 import type { WorkerSpec } from '../adapters/workers/started-worker.ts'
 import type {
   AttachRequest,
-  FlushLogsRequest,
+  ExitRequest,
   PoolRequest,
   PoolResponse,
 } from '../adapters/workers/worker-pools.ts'
@@ -233,14 +233,15 @@ export class HandlerWorkers {
   }
 
   /**
-   * Saves run logs when the process exits. `flush` sends pending messages and returns whether there are logs to save.
-   * Returns a function that removes the hook.
+   * Saves run logs and pauses the engine when the process exits. `flush` sends pending messages and returns whether
+   * there are logs to save. Returns a function that removes the hook.
    */
   saveAtExit(flush: () => boolean): () => void {
     const onExit = (): void => {
-      if (!flush()) return
+      const hasLogs = flush()
+      if (this.#thread.threadId === -1) return
       const saved = new Int32Array(new SharedArrayBuffer(4))
-      this.#thread.postMessage({ saved } satisfies FlushLogsRequest)
+      this.#thread.postMessage({ saved, hasLogs } satisfies ExitRequest)
       Atomics.wait(saved, 0, 0, EXIT_LOG_FLUSH_TIMEOUT_MS)
     }
     if (exitHooks.size === 0) process.on('exit', runExitHooks)

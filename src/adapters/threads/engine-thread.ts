@@ -29,7 +29,7 @@ import type { WatchdogRequest } from '../watchdog/messages.ts'
 import { Watchdog } from '../watchdog/watchdog.ts'
 import {
   type AttachRequest,
-  type FlushLogsRequest,
+  type ExitRequest,
   type PoolRequest,
   WorkerPools,
 } from '../workers/worker-pools.ts'
@@ -131,8 +131,8 @@ async function run(data: EngineThreadData): Promise<void> {
   })
   const incidents = new IncidentStore(engine)
   const incidentsLoaded = incidents.open()
-  parentPort?.on('message', (request: PoolRequest | AttachRequest | FlushLogsRequest | WatchdogRequest) => {
-    if ('saved' in request) void flushRunLogs(engine, request.saved)
+  parentPort?.on('message', (request: PoolRequest | AttachRequest | ExitRequest | WatchdogRequest) => {
+    if ('saved' in request) void prepareExit(engine, request)
     else if ('attach' in request) attach(new MessagePortChannel(request.attach))
     else if ('watchdog' in request) void incidentsLoaded.then(() => new Watchdog(request, incidents).start())
     else pools.request(request)
@@ -149,16 +149,21 @@ async function run(data: EngineThreadData): Promise<void> {
   await endThread(open.close())
 }
 
-/**
- * Persists buffered run logs before the process exits. The application thread blocks on `saved` until this finishes.
- */
-async function flushRunLogs(engine: Engine, saved: Int32Array): Promise<void> {
-  // Let the application thread's last log lines arrive first, because they use a different port.
-  await nextTurn()
-  await nextTurn()
-  await engine.saveAttemptLogs().catch(() => undefined)
+/** Node.js ends the thread well within this time. The engine continues afterwards if the exit did not happen. */
+const EXIT_PAUSE_MS = 1000
+
+/** Persists buffered run logs, and pauses the thread. The application thread blocks on `saved` until then. */
+async function prepareExit(engine: Engine, { saved, hasLogs }: ExitRequest): Promise<void> {
+  if (hasLogs) {
+    // Let the application thread's last log lines arrive first, because they use a different port.
+    await nextTurn()
+    await nextTurn()
+    await engine.saveAttemptLogs().catch(() => undefined)
+  }
   Atomics.store(saved, 0, 1)
   Atomics.notify(saved, 0)
+  // The process can crash if the thread is ended inside a call to LevelDB's binding.
+  Atomics.wait(saved, 0, 1, EXIT_PAUSE_MS)
 }
 
 /** Only mesh nodes with a database need this code. */

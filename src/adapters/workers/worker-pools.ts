@@ -25,9 +25,10 @@ export interface AttachRequest {
   readonly attach: MessagePort
 }
 
-/** A request to persist run logs before the process exits. The application thread blocks until `saved` is set to 1. */
-export interface FlushLogsRequest {
+/** Announces that the process is exiting. The application thread blocks until `saved` is set to 1. */
+export interface ExitRequest {
   readonly saved: Int32Array
+  readonly hasLogs: boolean
 }
 
 export interface PoolResponse {
