@@ -58,10 +58,10 @@ export class HandlerQueues<R extends DueRun> {
     return Math.max(this.roomFor(name), reserve - (this.#queues.get(name)?.forwardedWeight ?? 0))
   }
 
-  /** Like `roomFor` with `extra` capacity. An empty queue always has room for one run. */
+  /** A handler may read ahead a third of the free capacity, including `extra`. An empty queue always has room for one run. */
   readAheadRoomFor(name: string, extra: number): number {
     const weight = this.#queues.get(name)?.weight ?? 0
-    return Math.max(weight === 0 ? 1 : 0, this.#queueMax + extra - this.#queuedWeight - weight)
+    return Math.max(weight === 0 ? 1 : 0, this.#queueMax + extra - this.#queuedWeight - 2 * weight)
   }
 
   attachTail(tail: QueueTail): void {

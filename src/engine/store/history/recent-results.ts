@@ -554,7 +554,7 @@ export class RecentResults {
 const DEFER_ENTRY_MS = 2000
 const LARGE_PAYLOADS_BYTES_MAX = 8 * 1024 * 1024
 /** A lower limit would rewrite the results of one busy handler with 4 KiB payloads every second. */
-const UNFLUSHED_BYTES_MAX = 8 * 1024 * 1024
+const UNFLUSHED_BYTES_MAX = 3 * 1024 * 1024
 const UNFLUSHED_OVERHEAD_BYTES = 800
 /** A queue is compacted only if it has more removed entries than this. */
 const REMOVED_ENTRIES_MAX = 16
