@@ -33,6 +33,6 @@ export interface QueueLoad {
   readonly windows: ReadonlyArray<readonly [queue: string, runs: number]>
   readonly durations: ReadonlyArray<readonly [handler: string, ms: readonly number[]]>
   readonly rates: readonly RateUsage[]
-  /** True if more due runs wait on disk. */
+  /** True if some due runs are missing from their tenants' lanes. */
   readonly isPartial: boolean
 }
