@@ -278,8 +278,8 @@ export interface KeepRunsOptions {
    */
   readonly runs?: number | undefined
   /**
-   * The maximum size of the run history on this node, in bytes. At the limit, the oldest runs are deleted
-   * first, and failures are deleted last.
+   * The maximum size of the run history on this node, in bytes, including logs. At the limit, the oldest logs and
+   * runs are deleted first, and failures are deleted last.
    * @default 128 MiB
    */
   readonly bytes?: number | undefined

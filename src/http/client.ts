@@ -274,8 +274,8 @@ export class HttpClient implements CommonCalls {
       .run
   }
 
-  failures({ signal, since, name, tag }: FailureFilter & CallOptions = {}): Promise<Failures> {
-    return this.#call('GET /v1/failures', { query: { since, name, tag }, signal })
+  failures({ signal, since, name, tag, after }: FailureFilter & CallOptions = {}): Promise<Failures> {
+    return this.#call('GET /v1/failures', { query: { since, name, tag, after }, signal })
   }
 
   /** Retries all failed tasks that match the filter. Yields the progress after each page. */

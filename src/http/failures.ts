@@ -1,7 +1,9 @@
 /**
- * Groups permanently failed runs by error, because thousands of failures usually have only a few causes. The runs come
- * from the run history, including those of recurring tasks. A run is no longer listed once it has been retried
- * manually. Errors are grouped by handler, name, code and message, ignoring numbers and IDs.
+ * Groups permanently failed runs by error, because thousands of failures usually have only a few causes. Dead tasks
+ * are read directly, because the run history has a size limit. The other runs, such as those of recurring tasks, come
+ * from the history. A run is no longer listed once it has been retried manually.
+ *
+ * Errors are grouped by handler, name, code and message, ignoring numbers and IDs.
  */
 
 import type { CallOptions, RetryChange } from '../api/contracts/common-calls.ts'
@@ -10,6 +12,7 @@ import { isCarillonError } from '../errors.ts'
 import { inParallel } from '../lib/in-parallel.ts'
 import { type Fields, type ObjectOf, type Static, Type } from '../lib/json-schema.ts'
 import { hashText } from '../model/task/derived-ids.ts'
+import { readPastInstant } from '../model/task/schedule/instant.ts'
 import type { RunView, TaskView } from '../model/task/views.ts'
 import { errorPattern } from './contract.ts'
 import { collectRejections, type NodeCalls } from './route.ts'
@@ -24,11 +27,13 @@ import {
 } from './schemas/shared.ts'
 
 type Calls = Pick<NodeCalls, 'taskPage' | 'end' | 'task' | 'runs' | 'retry'>
+type Reads = Omit<Calls, 'retry'>
 
 export const FAILURE_FILTER = {
   since: text(40, 'a timestamp or a duration before now, such as 24h: only runs that failed since then'),
   name: HANDLER_FILTER_PARAM,
   tag: TAG_FILTER_PARAM,
+  after: text(500, 'the cursor from the previous response'),
 }
 export type FailureFilter = ObjectOf<typeof FAILURE_FILTER>
 
@@ -53,6 +58,7 @@ type FailureGroup = Static<typeof FAILURE_GROUP_SCHEMA>
 export const FAILURES_SCHEMA = Type.Object({
   failures: Type.Array(FAILURE_GROUP_SCHEMA),
   isWhole: Type.Boolean('false if the scan stopped at its limit of 100,000 runs'),
+  after: Type.Optional(Type.String('if the scan stopped, the cursor that counts the remaining runs')),
 })
 export type Failures = Static<typeof FAILURES_SCHEMA>
 
@@ -92,38 +98,103 @@ const MESSAGE_LENGTH_MAX = 300
 /** Runs with an unknown outcome also count as failures. */
 const FAILED_STATES = ['failed', 'unknown'] as const
 
+/** Counts one part of the failures. The parts do not overlap, so their counts can be added. */
 export async function groupFailures(
-  node: Pick<Calls, 'runs'>,
-  filter: FailureFilter,
+  node: Reads,
+  { after: from, since, ...filter }: FailureFilter,
   { signal }: CallOptions = {},
+  scannedMax = SCANNED_RUNS_MAX,
 ): Promise<Failures> {
-  const groups = new Map<string, { -readonly [Field in keyof FailureGroup]: FailureGroup[Field] }>()
-  let scanned = 0
-  for (const state of FAILED_STATES) {
-    for await (const run of node.runs({ ...filter, state, retried: false, signal })) {
-      if (++scanned > SCANNED_RUNS_MAX) return { failures: sorted(groups.values()), isWhole: false }
-      const { id, name, error } = failureGroupOf(run)
+  const sinceAt = since === undefined ? 0 : readPastInstant(since, 'since', { now: Date.now() })
+  const groups = new Map<string, FailureGroup>()
+  /** The runs of the dead tasks that this request has read. */
+  const deadRuns = new Set<string>()
+  let after: string | null | undefined = from
+  for (let scanned = 0; after !== null; ) {
+    if (scanned >= scannedMax) return { failures: sorted(groups.values()), isWhole: false, after }
+    const position = historyPositionOf(after)
+    const page: FailedPage =
+      position === undefined
+        ? await deadTasksPage(node, filter, after, { signal })
+        : await historyPage(node, { ...filter, since }, position, { signal })
+    let runs = page.runs.filter(({ id }) => !deadRuns.has(id))
+    scanned += runs.length
+    if (position === undefined) for (const { id } of runs) deadRuns.add(id)
+    else if (from !== undefined) runs = await withoutDeadRuns(node, runs, { signal })
+    for (const run of runs) {
       const at = run.endedAt ?? run.scheduledAt
-      const known = groups.get(id)
-      if (known === undefined) {
-        groups.set(id, {
-          ...{ id, name, error, count: 1, firstAt: at, lastAt: at, tasks: [run.task] },
-          message: truncatedMessage(run),
-        })
-        continue
-      }
-      known.count++
-      // Keep the message of the latest failure. The first run seen is not always the latest, because the two states are
-      // scanned separately.
-      if (at > known.lastAt) known.message = truncatedMessage(run)
-      known.firstAt = Math.min(known.firstAt, at)
-      known.lastAt = Math.max(known.lastAt, at)
-      // The history is scanned newest first, so this collects the most recent tasks.
-      if (known.tasks.length < SAMPLE_TASKS_PER_GROUP && !known.tasks.includes(run.task))
-        known.tasks = [...known.tasks, run.task]
+      if (at < sinceAt) continue
+      addGroup(groups, {
+        ...failureGroupOf(run),
+        count: 1,
+        firstAt: at,
+        lastAt: at,
+        tasks: [run.task],
+        message: truncatedMessage(run),
+      })
     }
+    after = page.after
   }
   return { failures: sorted(groups.values()), isWhole: true }
+}
+
+/** Requests all parts of the failures, and adds them up. An older node returns only the first part. */
+export async function allFailures(readPart: (after?: string) => Promise<Failures>): Promise<Failures> {
+  const groups = new Map<string, FailureGroup>()
+  for (let part = await readPart(); ; part = await readPart(part.after)) {
+    for (const group of part.failures) addGroup(groups, group)
+    if (part.after === undefined) return { failures: sorted(groups.values()), isWhole: part.isWhole }
+  }
+}
+
+function addGroup(groups: Map<string, FailureGroup>, added: FailureGroup): void {
+  const known = groups.get(added.id)
+  if (known === undefined) return void groups.set(added.id, added)
+  const [newer, older] = added.lastAt > known.lastAt ? [added, known] : [known, added]
+  groups.set(added.id, {
+    ...newer,
+    count: newer.count + older.count,
+    firstAt: Math.min(newer.firstAt, older.firstAt),
+    tasks: [...new Set([...newer.tasks, ...older.tasks])].slice(0, SAMPLE_TASKS_PER_GROUP),
+  })
+}
+
+/** Removes the last runs of dead tasks, which an earlier request has counted. */
+async function withoutDeadRuns(
+  node: Reads,
+  runs: readonly RunView[],
+  options: CallOptions,
+): Promise<RunView[]> {
+  const others: RunView[] = []
+  await inParallel(runs, async run => {
+    const task = await node.task(run.task, options)
+    const [last] = task?.state === 'dead' ? await lastFailures(node, [task], options) : []
+    if (last?.id !== run.id) others.push(run)
+  })
+  return others
+}
+
+interface HistoryPosition {
+  readonly state: (typeof FAILED_STATES)[number]
+  readonly cursor: string
+}
+
+/** Parses a cursor. Returns undefined if it points into the list of dead tasks, which comes first. */
+function historyPositionOf(after = ''): HistoryPosition | undefined {
+  const state = FAILED_STATES.find(each => after.startsWith(`${each}:`))
+  return state && { state, cursor: after.slice(state.length + 1) }
+}
+
+async function historyPage(
+  node: Reads,
+  filter: Omit<FailureFilter, 'after'>,
+  { state, cursor }: HistoryPosition,
+  { signal }: CallOptions,
+): Promise<FailedPage> {
+  const query = { ...filter, state, retried: false, limit: PAGE_SIZE, signal }
+  const page = await node.runs(cursor === '' ? query : { ...query, cursor }).page()
+  const next = state === 'failed' ? 'unknown:' : null
+  return { runs: page.runs, after: page.cursor === null ? next : `${state}:${page.cursor}` }
 }
 
 /** Sorts the groups by frequency, highest first. */
@@ -141,19 +212,13 @@ export async function retryFailures(
   change: RetryChange = {},
   options: CallOptions = {},
 ): Promise<Retried> {
-  const position = /^(failed|unknown):(.*)$/s.exec(after ?? '')
+  const position = historyPositionOf(after)
   const page =
     ignoresStepChanges(change) === true
       ? await mismatchedRunsPage(node, filter, after, options)
-      : position === null
+      : position === undefined
         ? await deadTasksPage(node, filter, after, options)
-        : await failedRecurringTasksPage(
-            node,
-            filter,
-            position[1] as (typeof FAILED_STATES)[number],
-            position[2] as string,
-            options,
-          )
+        : await failedRecurringTasksPage(node, filter, position, options)
   const selected = page.runs.filter(run => failure === undefined || failureGroupOf(run).id === failure)
   const refused = await collectRejections(
     selected.map(({ id, task, held }) => (held === undefined ? task : id)),
@@ -164,7 +229,6 @@ export async function retryFailures(
 }
 
 interface FailedPage {
-  /** The run to retry for each task. */
   readonly runs: readonly RunView[]
   readonly after: string | null
 }
@@ -172,7 +236,7 @@ interface FailedPage {
 /** Returns a page of runs that are blocked by a replay mismatch, or that failed because of one. */
 async function mismatchedRunsPage(
   node: Calls,
-  filter: Omit<FailureFilter, 'since'>,
+  filter: Pick<FailureFilter, 'name' | 'tag'>,
   after: string | undefined,
   options: CallOptions,
 ): Promise<FailedPage> {
@@ -190,8 +254,8 @@ async function mismatchedRunsPage(
 }
 
 async function deadTasksPage(
-  node: Calls,
-  filter: Omit<FailureFilter, 'since'>,
+  node: Reads,
+  filter: Pick<FailureFilter, 'name' | 'tag'>,
   after: string | undefined,
   options: CallOptions,
 ): Promise<FailedPage> {
@@ -200,7 +264,7 @@ async function deadTasksPage(
 }
 
 async function lastFailures(
-  node: Calls,
+  node: Reads,
   tasks: readonly TaskView[],
   options: CallOptions,
 ): Promise<RunView[]> {
@@ -218,13 +282,11 @@ async function lastFailures(
 
 async function failedRecurringTasksPage(
   node: Calls,
-  filter: Omit<FailureFilter, 'since'>,
-  state: (typeof FAILED_STATES)[number],
-  cursor: string,
+  filter: Pick<FailureFilter, 'name' | 'tag'>,
+  position: HistoryPosition,
   { signal }: CallOptions,
 ): Promise<FailedPage> {
-  const query = { ...filter, state, retried: false, limit: PAGE_SIZE, signal }
-  const page = await node.runs(cursor === '' ? query : { ...query, cursor }).page()
+  const page = await historyPage(node, filter, position, { signal })
   const latest = [...new Map(page.runs.toReversed().map(run => [run.task, run])).values()]
   const runs: RunView[] = []
   await inParallel(latest, async run => {
@@ -234,8 +296,7 @@ async function failedRecurringTasksPage(
     const [last] = await node.runs(run.task, { limit: 1, signal })
     if (last?.id === run.id && isFailed(last)) runs.push(run)
   })
-  const next = state === 'failed' ? 'unknown:' : null
-  return { runs, after: page.cursor === null ? next : `${state}:${page.cursor}` }
+  return { runs, after: page.after }
 }
 
 function isFailed({ state }: RunView): boolean {

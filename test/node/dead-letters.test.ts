@@ -89,6 +89,24 @@ test('the list and the count match a model through retries, cancellations, flush
   }
 })
 
+test('dead letters that replay evicts from memory are counted, keep their history, and expire', async () => {
+  bed = new NodeFixture({ store: { ...DEFAULT_OPTIONS.store, ranges: 4, replayBytesMax: 2000 } })
+  bed.handle('sync', () => Promise.reject(new Error('down')))
+  await bed.start()
+  const ids = idsOf('t', 40)
+  for (const id of ids) await fail([id])
+  bed.crash()
+  await bed.start()
+  expect(bed.engine.storage.store.history.runHistory?.unflushed.length).toBeLessThan(10)
+  expect(await bed.done(listed(bed.node.runs({ state: 'failed' })))).toHaveLength(40)
+  await expectDead(ids)
+  bed.engine.storage.store.journal.closeSegment()
+  await flush()
+  await bed.away(30 * 86_400_000)
+  await flush()
+  await expectDead([])
+})
+
 test('the index is built from the data of an earlier release', async () => {
   await start({ deadResultsMax: 1000 })
   const ids = idsOf('t', 120)

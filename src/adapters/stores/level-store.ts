@@ -40,6 +40,7 @@ import { storeError } from '../system/atomic-files.ts'
 import { syncFileData } from '../system/sync-file.ts'
 import { Ballast } from './ballast.ts'
 import { type FileLock, replaceProcessLock } from './file-lock.ts'
+import { SpaceReclaimer } from './space-reclaimer.ts'
 import { PAGE_BYTES, ValueLog, type ValueLogOptions } from './value-log.ts'
 
 /**
@@ -80,6 +81,8 @@ const emptyKey = new Uint8Array(0)
 const noValue = new Uint8Array(0)
 const firstKey = Uint8Array.of(0)
 const lastKey = Uint8Array.of(255)
+/** No real key ends with these bytes. */
+const UNUSED_KEY_SUFFIX = Buffer.from('\0\xff compaction bound', 'latin1')
 /** Returns keys as strings. Unlike 'utf8', this encoding passes binary range bounds to LevelDB unchanged. */
 const TEXT_KEY_ENCODING = {
   name: 'text-key',
@@ -111,6 +114,8 @@ const LOW_SPACE_BYTES = 256 * MIB
 const LOW_SPACE_FRACTION = 0.65
 /** Stores above this size are not compacted for space, because a full compaction would take too long. */
 const COMPACTABLE_STORE_BYTES_MAX = 512 * MIB
+/** The compaction of a slice needs room for the files that it rewrites. */
+const SLICE_FREE_BYTES_MIN = 64 * MIB
 /** After a compaction, the next one waits for this multiple of its duration. */
 const COMPACTION_PAUSE_FACTOR = 10
 
@@ -123,6 +128,14 @@ export class LevelStore implements Store {
   #writeBufferSize = WRITE_BUFFER_SIZE
   readonly #ballast: Ballast
   readonly #valueLog: ValueLog | undefined
+  readonly reclaimer = new SpaceReclaimer(
+    {
+      sizeOf: ({ gte, lt }) => this.#requireOpen().approximateSize(gte, lt),
+      cursor: range => this.#cursorOn(this.#requireOpen(), range),
+      compact: range => this.#compactSlice(range),
+    },
+    performance.now(),
+  )
   /** The free disk space as of the latest check. */
   #freeBytes = 0
   #largestWriteBytes = 0
@@ -199,15 +212,20 @@ export class LevelStore implements Store {
     // Avoid the value log on a nearly full disk, because `close` needs room to copy it into LevelDB.
     const log = sync && ops.length === 1 && this.#freeBytes >= LOW_SPACE_BYTES ? this.#valueLog : undefined
     if (op?.type === 'put' && log?.accepts(op.key, op.value) === true)
-      return this.#enqueue(sync, async level =>
-        level.put(op.key, await log.append(op.key, op.value), { sync }),
-      )
-    return this.#enqueue(sync, level => apply(level, ops, sync))
+      return this.#enqueue(sync, async level => {
+        await level.put(op.key, await log.append(op.key, op.value), { sync })
+        this.reclaimer.written(ops)
+      })
+    return this.#enqueue(sync, async level => {
+      await apply(level, ops, sync)
+      this.reclaimer.written(ops)
+    })
   }
 
   clear(range: KeyRange): Promise<void> {
     return this.#enqueue(false, async level => {
       await level.clear({ gte: range.gte, lt: range.lt })
+      this.reclaimer.cleared(range)
       if (this.#valueLog?.overlaps(range) === true) await this.#deleteUnusedFiles(level)
     })
   }
@@ -336,14 +354,29 @@ export class LevelStore implements Store {
     return (await this.#logSizes()).reduce((sum, size) => sum + size, tables + (this.#valueLog?.bytes ?? 0))
   }
 
-  /** Returns the disk space. Call this periodically, because it also starts a compaction when space is low. */
+  /** Returns the disk space. Call this periodically, because it also reclaims the space of deleted values. */
   async space(): Promise<Space> {
     const space = await this.#spaceOf(this.#path)
     const { freeBytes, totalBytes } = space
     await this.#onSpaceChecked(space)
     const isLow = freeBytes < Math.min(LOW_SPACE_BYTES, totalBytes * LOW_SPACE_FRACTION)
-    if (isLow && this.#needsCompaction && performance.now() >= this.#nextCompactionAt) this.#reclaimSpace()
+    if (isLow && this.#needsCompaction && performance.now() >= this.#nextCompactionAt) this.#compactAll()
+    // A disk error also fails the next write, which reports it.
+    if (freeBytes >= SLICE_FREE_BYTES_MIN) this.reclaimer.reclaim(performance.now()).catch(() => undefined)
+    if (this.#valueLog?.hasPostponedDeletion === true)
+      this.#enqueue(false, level => this.#deleteUnusedFiles(level)).catch(() => undefined)
     return space
+  }
+
+  /** Writes continue during the compaction, unless the disk could fill up meanwhile (see `#compactAll`). */
+  async #compactSlice({ gte, lt }: KeyRange): Promise<void> {
+    // LevelDB rewrites a file in its deepest level only if a newer file overlaps it. Two deletions create that file.
+    const bounds = [gte, lt].map(
+      (key): StoreOp => ({ type: 'del', key: Buffer.concat([key, UNUSED_KEY_SUFFIX]) }),
+    )
+    await this.#enqueue(false, level => apply(level, bounds, false))
+    if (this.#freeBytes >= SMALL_DISK_BYTES) await this.#requireOpen().compactRange(gte, lt)
+    else await this.#enqueue(false, level => level.compactRange(gte, lt))
   }
 
   async #onSpaceChecked({ freeBytes }: Space): Promise<void> {
@@ -354,10 +387,10 @@ export class LevelStore implements Store {
   }
 
   /**
-   * Compacts the store to reclaim deleted data, which LevelDB may never do under a light load. The compaction runs in
+   * Compacts the whole store, because a nearly full disk needs even small amounts of space back. The compaction runs in
    * the write queue, because LevelDB 1.20 crashes the process if a concurrent write finds the disk full.
    */
-  #reclaimSpace(): void {
+  #compactAll(): void {
     if (this.#level === undefined || this.#failure !== undefined) return
     this.#nextCompactionAt = Number.POSITIVE_INFINITY
     const compaction = this.#enqueue(false, async level => {

@@ -69,6 +69,8 @@ export class ValueLog {
   #active: { readonly file: LogFile; readonly handle: FileHandle } | undefined
   #lastFileNumber = 0
   #isMarkedInUse = false
+  /** True if a reader has prevented the latest attempt to delete unused files. */
+  hasPostponedDeletion = false
 
   constructor(directory: string, options: ValueLogOptions) {
     this.#directory = directory
@@ -224,7 +226,8 @@ export class ValueLog {
 
   /** Deletes the files without pointers. `sync` must make all earlier writes to LevelDB durable. */
   async deleteUnusedFiles(source: PointerSource, sync: () => Promise<void>): Promise<void> {
-    if (this.#readers.size > 0) return
+    this.hasPostponedDeletion = this.#readers.size > 0
+    if (this.hasPostponedDeletion) return
     const unused: Array<{ readonly file: LogFile; readonly bytes: number }> = []
     for (const file of this.#files.values()) {
       const { bytes } = file

@@ -3,7 +3,7 @@
  * permanently failed runs by error.
  */
 
-import type { FailureFilter } from '../../http/failures.ts'
+import { allFailures, type FailureFilter } from '../../http/failures.ts'
 import { printable } from '../../lib/text.ts'
 import type { RunsFilter } from '../../model/task/options/run-filter.ts'
 import { type ContentFilter, isContentSearch } from '../../model/task/search.ts'
@@ -293,9 +293,8 @@ export async function failures(context: CommandContext): Promise<number> {
     new Date(parseTimeArg(text, flag, past)).toISOString(),
   )
   const node = await findNode(context)
-  const found = await node.failures(
-    omitUndefined({ since, ...context.flags.texts<FailureFilter>('--name', '--tag') }),
-  )
+  const filter = { since, ...context.flags.texts<FailureFilter>('--name', '--tag') }
+  const found = await allFailures(after => node.failures(omitUndefined({ ...filter, after })))
   if (context.json) {
     await context.printJson(found)
     return EXIT.done

@@ -58,6 +58,7 @@ export class Storage {
         .sweep()
         .catch((error: unknown) => isCarillonError(error, 'CLOSED') || this.#engine.failed(error))
     this.store.journal.closeIdle()
+    this.store.flushDeletions()
     this.space.check().catch((error: unknown) => this.#engine.failed(error))
   }
 }

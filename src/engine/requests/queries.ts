@@ -458,11 +458,17 @@ interface LogLine {
   readonly line: string
 }
 
+/** The limit on all buffered lines together, in characters. */
+const RECENT_LOG_CHARS_MAX = 1024 * 1024
+/** The memory of a line's object and run ID, expressed in characters. */
+const LOG_LINE_OVERHEAD = 100
+
 export class RecentLogs implements EventReader {
   readonly #tasksMax: number
   readonly #linesMax: number
   /** Ordered from least to most recently written. */
   readonly #byTask = new Map<string, LogLine[]>()
+  #chars = 0
 
   constructor(tasksMax: number, linesMax: number) {
     this.#tasksMax = tasksMax
@@ -475,11 +481,18 @@ export class RecentLogs implements EventReader {
     const lines = this.#byTask.get(task) ?? []
     this.#byTask.delete(task)
     lines.push({ run, at, line })
-    if (lines.length > this.#linesMax) lines.shift()
+    this.#chars += LOG_LINE_OVERHEAD + line.length
+    if (lines.length > this.#linesMax) this.#subtract(lines.splice(0, 1))
     this.#byTask.set(task, lines)
-    if (this.#byTask.size <= this.#tasksMax) return
-    const [oldest] = this.#byTask.keys()
-    if (oldest !== undefined) this.#byTask.delete(oldest)
+    while (this.#byTask.size > this.#tasksMax || this.#chars > RECENT_LOG_CHARS_MAX) {
+      const [oldest, evicted] = this.#byTask.entries().next().value as [string, LogLine[]]
+      this.#byTask.delete(oldest)
+      this.#subtract(evicted)
+    }
+  }
+
+  #subtract(lines: readonly LogLine[]): void {
+    for (const { line } of lines) this.#chars -= LOG_LINE_OVERHEAD + line.length
   }
 
   /** Returns the lines of a task or of one run, oldest first. */

@@ -22,6 +22,7 @@ import { isStrict } from '../../model/task/policy.ts'
 import type { ProposalOutcome, Run, TaskRecord } from '../../model/task/record.ts'
 import { stagedItems } from '../../model/task/staged.ts'
 import { isRunEnd } from '../../model/task/states.ts'
+import { expiryOf, isTaskFinished } from '../../model/task/transitions.ts'
 import type { Actors } from '../../model/task/versions.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
@@ -139,6 +140,8 @@ interface Ports {
 
 /** Startup needs hundreds of database reads. Concurrent reads share a round trip. */
 const STARTUP_READ_CONCURRENCY = 256
+/** This corresponds to about 800 small tasks, or 4 MiB of large ones. */
+const EARLY_FLUSH_TOMBSTONE_BYTES = 512 * 1024
 const STRICT_DEFINITION = { policy: { guarantee: 'exactly-once' } } as const
 const AT_LEAST_ONCE_DEFINITION = { policy: { guarantee: 'at-least-once' } } as const
 const NO_RECORDS: ReadonlySet<never> = new Set()
@@ -170,6 +173,8 @@ export class TaskStore<R extends Run> {
   #snapshots!: Snapshots<R>
   /** The number of entries of the actor table that are on disk. */
   #actorsStored = 0
+  /** The latest segment that reached EARLY_FLUSH_TOMBSTONE_BYTES, and when it did. */
+  #deletionsSeen = { segment: 0, at: 0 }
 
   constructor(ports: Ports, options: TaskStoreOptions, host: TaskStoreHost<R>) {
     this.#ports = ports
@@ -228,7 +233,11 @@ export class TaskStore<R extends Run> {
       release: record => this.release(record),
       repair,
     })
-    await history.runHistory?.open(identity.actor.startId, this.#host.node ?? identity.meta.store)
+    await history.runHistory?.open(
+      identity.actor.startId,
+      this.#host.node ?? identity.meta.store,
+      identity.fresh,
+    )
     if (history.runHistory !== undefined) history.runHistory.nodesByStartId.actors = identity.startIds
     await this.#reader.loadRecentResults()
     this.#deadLetters = new DeadLetters(this.#retryingStore, memory, identity.meta.boot)
@@ -245,7 +254,7 @@ export class TaskStore<R extends Run> {
     const input = {
       ...{ store, identity, memory, requests, history, makeRun, now },
       ...{ repair, toleratesGaps, isInDatabase, bytesMax: this.options.replayBytesMax },
-      writeToIndex: (records: readonly TaskRecord<R>[]) => this.#flusher.writeReplayed(records),
+      writeToIndex: (records: readonly TaskRecord<R>[]) => this.#writeReplayed(records),
     }
     const replayed = await this.#restartData.replay(input, this.#unflushed)
     // In a database, a write for each copied range would delay the next commit by as many round trips.
@@ -282,6 +291,15 @@ export class TaskStore<R extends Run> {
       states: this.#restartData.states,
       withRecords,
     }
+  }
+
+  /** The engine never adopts a record that replay evicts, so a finished task gets its expiry here. */
+  async #writeReplayed(records: readonly TaskRecord<R>[]): Promise<void> {
+    for (const record of records)
+      if (!record.gone && isTaskFinished(record))
+        record.expiresAt = expiryOf(record, this.options.history.deadMs)
+    await this.#flusher.writeReplayed(records)
+    await this.history.runHistory?.writeReplayed()
   }
 
   /** Creates the components that writes need. */
@@ -730,6 +748,18 @@ export class TaskStore<R extends Run> {
     if (this.#segmentMemory >= this.options.segmentMemoryMax) this.#journal.markFull()
     this.#journal.flush()
     this.#flusher.start()
+  }
+
+  /**
+   * Closes a segment that has dropped many stored tasks, because only its flush deletes them. Under light traffic, the
+   * segment would neither fill up nor become idle. Call this every second.
+   */
+  flushDeletions(): void {
+    const now = this.#ports.clock.monotonic()
+    const { segment } = this.#journal
+    if (this.#memory.tombstoneBytesOf(segment) < EARLY_FLUSH_TOMBSTONE_BYTES) return
+    if (this.#deletionsSeen.segment !== segment) this.#deletionsSeen = { segment, at: now }
+    else if (now - this.#deletionsSeen.at >= this.options.journal.idleMs) this.#journal.closeSegment()
   }
 
   get #segmentMemory(): number {

@@ -14,6 +14,7 @@
  * - `h w`: copied ranges whose history has not been fetched yet (history-transfer.ts).
  * - `h g`: the generations of finished tasks in copied ranges (finished-generations.ts).
  * - `h m`: the size of each class, and the last journal blob that was counted.
+ * - `h m n`: the size of the attempt notes (history-size.ts).
  *
  * A run's value is: u8 format, 4 bytes `<start>` of the process that wrote the outcome, and lenBytes of a finished run
  * (ended-run.ts), which has its own checksum.
@@ -279,6 +280,8 @@ export function startIdKey(start: Uint8Array): Uint8Array {
 }
 
 export const HISTORY_META_KEY = Uint8Array.of(HISTORY_PREFIX, META_PREFIX)
+export const NOTES_SIZE_KEY = Uint8Array.of(HISTORY_PREFIX, META_PREFIX, NOTES_PREFIX)
+export const NOTES_KEYS = notesKeysBefore(Number.POSITIVE_INFINITY)
 export const FINISHED_GENERATIONS_KEY = Uint8Array.of(HISTORY_PREFIX, 0x67)
 export const UNFETCHED_RANGES_KEY = Uint8Array.of(HISTORY_PREFIX, 0x77)
 

@@ -1,9 +1,11 @@
 /**
  * Enforces the age and size limits of the run history. Runs are grouped into classes by retention time, with separate
  * classes for failures. If the history is too large, the oldest runs of the largest class are deleted, failures last.
- * The successes of a busy handler are sampled.
+ * Attempt notes count too, and are deleted first while they take more than half of the limit. Notes need their own
+ * rule, because unfinished and unsampled runs have notes as well. The successes of a busy handler are sampled.
  */
 
+import { tryDecode } from '../../../lib/bytes.ts'
 import { LastLookupCachingMap } from '../../../lib/fast-maps.ts'
 import { hash32 } from '../../../lib/hash.ts'
 import type { Policy } from '../../../model/task/policy.ts'
@@ -12,7 +14,9 @@ import { START_PREFIX_BYTES } from '../../../model/task/versions.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { StoreOp } from '../../../ports/store.ts'
 import { taskKey } from '../keys.ts'
+import { pagesOf, type StoreEntry } from '../pages.ts'
 import type { RetryingStore } from '../retrying-store.ts'
+import { decodeNotes } from './attempt-notes.ts'
 import {
   classOf,
   decodeHistoryRun,
@@ -26,12 +30,14 @@ import {
   historyTaskKey,
   isFailure,
   isFailureClass,
+  NOTES_KEYS,
   notesKey,
   notesKeysBefore,
   positionOfTaskKey,
   retentionMsOf,
   type UnflushedRun,
 } from './history-format.ts'
+import { type HistorySize, sizeOf } from './history-size.ts'
 import type { LastSuccesses } from './last-successes.ts'
 import type { RunHistoryOptions } from './options.ts'
 import type { OwnershipHistory } from './ownership-history.ts'
@@ -40,6 +46,11 @@ import type { RunCounts } from './run-counts.ts'
 const HOUR_MS = 3_600_000
 const MINUTE_MS = 60_000
 const SWEEP_INTERVAL_MS = 60_000
+/** A history that exceeds its size limit by this factor is swept at the shorter interval. */
+const OVERSIZE_FACTOR = 1.5
+const OVERSIZE_SWEEP_INTERVAL_MS = 2000
+const NOTES_SHARE_MAX = 1 / 2
+const NOTES_PER_READ = 100
 const SWEEP_PAGE_SIZE = 1000
 const SAMPLING_QUOTAS_MAX = 10_000
 /**
@@ -62,6 +73,7 @@ interface SamplingQuota {
 interface RetentionParts {
   readonly clock: Clock
   readonly store: RetryingStore
+  readonly size: HistorySize
   readonly counts: RunCounts
   readonly owners: OwnershipHistory
   readonly successes: LastSuccesses
@@ -77,7 +89,7 @@ export class Retention {
   readonly #clock: Clock
   readonly #store: RetryingStore
   /** The size of each retention class on disk, in bytes. */
-  readonly classes = new Map<number, number>()
+  readonly classes: Map<number, number>
   readonly #quotas = new LastLookupCachingMap<string, SamplingQuota>()
   /** False if an older version wrote the store, so last successes must still be extracted from the run history. */
   hasSuccesses = true
@@ -90,6 +102,7 @@ export class Retention {
     this.#parts = parts
     this.#clock = parts.clock
     this.#store = parts.store
+    this.classes = parts.size.classes
   }
 
   /** Returns the retention class of a finished run, or undefined if the run is only counted. */
@@ -148,19 +161,11 @@ export class Retention {
     return quota.minuteCount++ < minuteMax
   }
 
-  /** Adds a written run to the size of its class. */
-  added(kind: number, place: Uint8Array, value: Uint8Array): void {
-    this.#adjustClassSize(kind, sizeOf(place, value))
-  }
-
-  #adjustClassSize(kind: number, bytes: number): void {
-    this.classes.set(kind, Math.max(0, (this.classes.get(kind) ?? 0) + bytes))
-  }
-
   /** Deletes runs that exceed the age or size limit. Call this every second. */
   sweep(now: number): void {
-    if (this.#sweeping || this.#stopped || (now >= this.#sweptAt && now - this.#sweptAt < SWEEP_INTERVAL_MS))
-      return
+    const isOversize = this.#parts.size.total > OVERSIZE_FACTOR * this.#options.bytesMax
+    const intervalMs = isOversize ? OVERSIZE_SWEEP_INTERVAL_MS : SWEEP_INTERVAL_MS
+    if (this.#sweeping || this.#stopped || (now >= this.#sweptAt && now - this.#sweptAt < intervalMs)) return
     this.#sweeping = true
     this.#sweep(now)
       .then(isDone => {
@@ -213,14 +218,7 @@ export class Retention {
     let isDone = true
     for (const kind of this.classes.keys())
       if (!(await this.#deleteExpired(kind, now - retentionMsOf(kind)))) isDone = false
-    const total = [...this.classes.values()].reduce((sum, bytes) => sum + bytes, 0)
-    if (total > this.#options.bytesMax) {
-      const [fullest] = [...this.classes]
-        .filter(([, bytes]) => bytes > 0)
-        .sort(([a, ofA], [b, ofB]) => Number(isFailureClass(a)) - Number(isFailureClass(b)) || ofB - ofA)
-      if (fullest !== undefined) await this.#freeBytes(fullest[0], total - this.#options.bytesMax)
-      isDone = false
-    }
+    await this.#enforceSizeLimit()
     const { failedMs } = this.#options
     await this.#store.clear(this.#parts.counts.expireBefore(now - failedMs))
     const longest = Math.max(failedMs, ...[...this.classes.keys(), ...freshKinds].map(retentionMsOf))
@@ -242,36 +240,80 @@ export class Retention {
     }
   }
 
-  /** Deletes the oldest runs of a class until `bytes` are freed or the class is empty. */
-  async #freeBytes(kind: number, bytes: number): Promise<void> {
-    const cursor = this.#store.store.cursor({ ...historyKeysOlderThan(kind), reverse: true })
-    try {
-      for (let left = bytes; left > 0 && !this.#stopped; ) {
-        const page = await cursor.next(SWEEP_PAGE_SIZE)
-        // The class has no runs left, so its recorded size was too high. Reset the size.
-        if (page.length === 0) return void this.classes.set(kind, 0)
-        left -= await this.#delete(kind, page)
+  async #enforceSizeLimit(): Promise<void> {
+    const { size } = this.#parts
+    const { bytesMax } = this.#options
+    if (size.needsMeasuring(bytesMax)) {
+      await size.measure(this.#store)
+      await this.#store.write(size.counted([]), false)
+    }
+    const excessNotes = (): number =>
+      Math.min(size.total - bytesMax, size.notesBytes - bytesMax * NOTES_SHARE_MAX)
+    await this.#freeNotes(excessNotes(), isOfCompletedRun)
+    await this.#freeNotes(excessNotes(), () => true)
+    const fullestFirst = [...this.classes].sort(
+      ([a, ofA], [b, ofB]) => Number(isFailureClass(a)) - Number(isFailureClass(b)) || ofB - ofA,
+    )
+    // Notes that were written during this sweep must not displace runs.
+    let left = size.total - bytesMax - Math.max(0, excessNotes())
+    for (const [kind] of fullestFirst) if (left > 0) left = await this.#freeRuns(kind, left)
+  }
+
+  /** Deletes the oldest matching notes until `bytes` are freed. */
+  async #freeNotes(bytes: number, matches: (notes: StoreEntry) => boolean): Promise<void> {
+    const { size } = this.#parts
+    let left = bytes
+    if (left <= 0) return
+    for await (const page of pagesOf(this.#store, NOTES_KEYS)) {
+      const ops: StoreOp[] = []
+      for (const notes of page) {
+        if (left <= 0 || !matches(notes)) continue
+        ops.push({ type: 'del', key: notes[0] })
+        size.addNotes(-sizeOf(notes))
+        left -= sizeOf(notes)
       }
-    } finally {
-      await cursor.close()
+      if (ops.length > 0) await this.#store.write(size.counted(ops), false)
+      if (left <= 0 || this.#stopped) return
     }
   }
 
+  /** Deletes the oldest runs of a class until `bytes` are freed. Returns the bytes that remain to be freed. */
+  async #freeRuns(kind: number, bytes: number): Promise<number> {
+    let left = bytes
+    for await (const page of pagesOf(this.#store.store, { ...historyKeysOlderThan(kind), reverse: true })) {
+      left -= await this.#delete(kind, page, left)
+      if (left <= 0 || this.#stopped) return 0
+    }
+    return left
+  }
+
+  /** Deletes runs with their notes, and stops once `bytesMax` are freed. Returns the freed bytes. */
   async #delete(
     kind: number,
-    page: ReadonlyArray<readonly [key: Uint8Array, value: Uint8Array]>,
+    runs: readonly StoreEntry[],
+    bytesMax = Number.POSITIVE_INFINITY,
   ): Promise<number> {
+    const { size, metaOp } = this.#parts
     const ops: StoreOp[] = []
-    let bytes = 0
-    for (const [key, value] of page) {
-      const place = decodePosition(key, HISTORY_KEY_PREFIX_BYTES)
-      ops.push({ type: 'del', key }, { type: 'del', key: historyTaskKey(place) })
-      ops.push({ type: 'del', key: notesKey(place, value.subarray(1, 1 + START_PREFIX_BYTES)) })
-      bytes += sizeOf(key.subarray(HISTORY_KEY_PREFIX_BYTES), value)
+    let [runBytes, notesBytes] = [0, 0]
+    for (let at = 0; at < runs.length && runBytes + notesBytes < bytesMax; at += NOTES_PER_READ) {
+      const batch = runs.slice(at, at + NOTES_PER_READ).map(run => {
+        const place = decodePosition(run[0], HISTORY_KEY_PREFIX_BYTES)
+        return { run, place, notesAt: notesKey(place, run[1].subarray(1, 1 + START_PREFIX_BYTES)) }
+      })
+      const values = await this.#store.getMany(batch.map(({ notesAt }) => notesAt))
+      for (const [i, { run, place, notesAt }] of batch.entries()) {
+        if (runBytes + notesBytes >= bytesMax) break
+        for (const key of [run[0], historyTaskKey(place), notesAt]) ops.push({ type: 'del', key })
+        const notes = values[i]
+        runBytes += sizeOf(run)
+        if (notes !== undefined) notesBytes += sizeOf([notesAt, notes])
+      }
     }
-    this.#adjustClassSize(kind, -bytes)
-    await this.#store.write([...ops, this.#parts.metaOp()], false)
-    return bytes
+    size.addRuns(kind, -runBytes)
+    size.addNotes(-notesBytes)
+    await this.#store.write(size.counted([...ops, metaOp()]), false)
+    return runBytes + notesBytes
   }
 
   /** Enforces `keep.runs` for the tasks of these runs. */
@@ -315,7 +357,6 @@ export class Retention {
   }
 }
 
-/** The approximate stored size of a run, including both of its keys. */
-function sizeOf(place: Uint8Array, value: Uint8Array): number {
-  return value.length + 2 * place.length + 16
+function isOfCompletedRun([, value]: StoreEntry): boolean {
+  return tryDecode(() => decodeNotes(value))?.attempts.at(-1)?.end === 'completed'
 }

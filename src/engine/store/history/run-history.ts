@@ -26,9 +26,11 @@ import {
   historyKey,
   historyPositionOf,
   historyTaskKey,
+  NOTES_SIZE_KEY,
   notesKey,
   type UnflushedRun,
 } from './history-format.ts'
+import { HistorySize, sizeOf } from './history-size.ts'
 import { LastSuccesses } from './last-successes.ts'
 import type { RunHistoryOptions } from './options.ts'
 import { LAST_OBSERVED_KEY, NodesByStartId, OwnershipHistory } from './ownership-history.ts'
@@ -50,6 +52,8 @@ export interface UnflushedRangeRun {
 interface PendingNotes {
   readonly place: Omit<HistoryPosition, 'endedAt'>
   readonly notes: () => RunNotes
+  /** True once a write has taken these notes. They stay readable until that write ends. */
+  isTaken: boolean
 }
 
 interface HistoryMeta {
@@ -69,6 +73,9 @@ const RUNS_PER_WRITE = 500
 const NOTES_PER_WRITE = 64
 /** If this many notes are waiting to be written, an unfinished run's notes are written only when the run ends. */
 const OPEN_NOTES_MAX = 1000
+/** Notes that use this much memory are written immediately, in one batch. Small batches would fall behind. */
+const PENDING_NOTES_BYTES_MAX = 2 * 1024 * 1024
+const NOTES_OVERHEAD_BYTES = 1000
 
 export class RunHistoryStore {
   readonly #clock: Clock
@@ -78,6 +85,7 @@ export class RunHistoryStore {
   readonly nodesByStartId: NodesByStartId
   readonly owners: OwnershipHistory
   readonly successes: LastSuccesses
+  readonly #size = new HistorySize()
   readonly #retention: Retention
   #unflushed: UnflushedRun[] = []
   /** The approximate memory of the runs that were added since the last flush began. */
@@ -92,6 +100,8 @@ export class RunHistoryStore {
   readonly #pendingNotes = new Map<string, PendingNotes>()
   /** Unflushed runs that must survive a restart, although no journal entry restores them. */
   #unjournaled = new Set<UnflushedRun>()
+  /** The approximate memory of the final notes that were queued since a write last began. */
+  #pendingNotesBytes = 0
   #notesTimer: { cancel(): void } | undefined
   /** Called with local notes and runs that must be sent to the other replicas. */
   onNotesWritten: (notes: readonly WrittenNotes[], runs: readonly UnflushedRangeRun[]) => void = () =>
@@ -114,17 +124,23 @@ export class RunHistoryStore {
     const { counts, owners, successes } = this
     this.#retention = new Retention(options, {
       ...{ clock, store, counts, owners, successes },
+      size: this.#size,
       filterUnflushed: isRetained => this.#filterUnflushed(isRetained),
       metaOp: () => this.#metaOp(),
     })
   }
 
   /** Loads the history's metadata. Call this before the journal is replayed. */
-  async open(ownStart: Uint8Array, node: string): Promise<void> {
+  async open(ownStart: Uint8Array, node: string, isFreshStore: boolean): Promise<void> {
     await this.nodesByStartId.open(ownStart, node)
     // Store this boot's node name now. The next boot may replay its runs before any flush has happened.
     await this.#store.write(this.nodesByStartId.takeOps(), false)
-    const [value, seen] = await this.#store.getMany([HISTORY_META_KEY, LAST_OBSERVED_KEY])
+    const [value, seen, notesSize] = await this.#store.getMany([
+      HISTORY_META_KEY,
+      LAST_OBSERVED_KEY,
+      NOTES_SIZE_KEY,
+    ])
+    this.#size.open(notesSize, isFreshStore)
     this.owners.open(seen)
     this.isNew = value === undefined
     if (value === undefined) return
@@ -247,7 +263,7 @@ export class RunHistoryStore {
     ops.push(...successes.ops)
     ops.push(...this.counts.takeOps(), ...this.nodesByStartId.takeOps(), ...this.owners.takeOps())
     this.#countedSeq = seq
-    ops.push(this.#metaOp())
+    ops.push(...this.#size.counted([this.#metaOp()]))
     const stored = (): void => {
       successes.stored()
       const written = new Set(taken)
@@ -259,13 +275,14 @@ export class RunHistoryStore {
   }
 
   #put({ kind, place, value }: Pick<UnflushedRun, 'kind' | 'place' | 'value'>, ops: StoreOp[]): void {
-    ops.push({ type: 'put', key: historyKey(kind, place), value })
+    const key = historyKey(kind, place)
+    ops.push({ type: 'put', key, value })
     ops.push({
       type: 'put',
       key: historyTaskKey(decodePosition(place)),
       value: Uint8Array.of(kind >> 8, kind & 255),
     })
-    this.#retention.added(kind, place, value)
+    this.#size.addRuns(kind, sizeOf([key, value]))
   }
 
   #metaOp(): StoreOp {
@@ -283,8 +300,14 @@ export class RunHistoryStore {
   queueNotes(place: Omit<HistoryPosition, 'endedAt'>, notes: () => RunNotes, isLast: boolean): void {
     // Skipping is safe, because a run's final notes include all earlier ones.
     if (!isLast && this.#pendingNotes.size >= OPEN_NOTES_MAX) return
-    this.#pendingNotes.set(runKeyOf(place), { place, notes })
-    this.#writeSoon()
+    this.#pendingNotes.set(runKeyOf(place), { place, notes, isTaken: false })
+    if (isLast)
+      this.#pendingNotesBytes += notes().lines.reduce(
+        (sum, { line }) => sum + line.length,
+        NOTES_OVERHEAD_BYTES,
+      )
+    if (this.#pendingNotesBytes < PENDING_NOTES_BYTES_MAX) return this.#writeSoon()
+    this.writeNotes().catch(() => undefined)
   }
 
   #writeSoon(): void {
@@ -300,6 +323,7 @@ export class RunHistoryStore {
    */
   async writeNotes(batchSize = Number.POSITIVE_INFINITY): Promise<void> {
     const names = [...this.#pendingNotes.keys()]
+    this.#pendingNotesBytes = 0
     for (let at = 0; at < names.length; at += batchSize)
       await this.#writeNotesBatch(names.slice(at, at + batchSize), at + batchSize >= names.length)
     if (this.#unjournaled.size > 0) await this.#writeUnjournaled()
@@ -308,6 +332,16 @@ export class RunHistoryStore {
   async #writeUnjournaled(): Promise<void> {
     const taken = this.#unjournaled
     this.#unjournaled = new Set()
+    await this.#writeRuns(taken)
+  }
+
+  /** Frees the memory of the runs that replay has restored so far. Their hourly counts wait for the next flush. */
+  writeReplayed(): Promise<void> {
+    this.unflushedBytes = 0
+    return this.#writeRuns(new Set(this.#unflushed))
+  }
+
+  async #writeRuns(taken: ReadonlySet<UnflushedRun>): Promise<void> {
     const runs = this.#unflushed.filter(run => taken.has(run))
     for (let at = 0; at < runs.length; at += RUNS_PER_WRITE)
       await this.adopt(runs.slice(at, at + RUNS_PER_WRITE), [], true)
@@ -318,39 +352,30 @@ export class RunHistoryStore {
    * Writes the current notes of these runs. The last batch is synced, because no later write is guaranteed to follow.
    */
   async #writeNotesBatch(names: readonly string[], isLast: boolean): Promise<void> {
-    const taken = names.map(name => this.#pendingNotes.get(name))
-    const written: WrittenNotes[] = []
-    for (const { place, notes } of taken.filter(unflushed => unflushed !== undefined)) {
-      const key = notesKey(place, this.nodesByStartId.own)
-      written.push({
-        range: place.range,
-        key,
-        value: encodeNotes(await this.#withEarlierAttempts(key, notes())),
-      })
-    }
+    const taken = names.flatMap(name => this.#pendingNotes.get(name) ?? []).filter(({ isTaken }) => !isTaken)
+    if (taken.length === 0 && !isLast) return
+    const written = await this.#encodeNotes(taken)
+    for (const pending of taken) pending.isTaken = true
     this.onNotesWritten(written, [])
     const extraOps = [...this.nodesByStartId.takeOps(), ...this.owners.takeOps()]
-    await this.#store.write([...written.map(toPutOp), ...extraOps], isLast)
-    for (const [i, name] of names.entries())
-      if (this.#pendingNotes.get(name) === taken[i]) this.#pendingNotes.delete(name)
+    await this.#store.write(this.#size.counted([...written.map(toPutOp), ...extraOps]), isLast)
+    for (const pending of taken) {
+      const name = runKeyOf(pending.place)
+      if (this.#pendingNotes.get(name) === pending) this.#pendingNotes.delete(name)
+    }
   }
 
-  /**
-   * Prepends the stored notes. If a run was evicted between attempts, its in-memory notes lack the earlier attempts.
-   */
-  async #withEarlierAttempts(key: Uint8Array, notes: RunNotes): Promise<RunNotes> {
-    const first = notes.attempts[0]?.attempt ?? 1
-    if (first <= 1) return notes
-    const [value] = await this.#store.getMany([key])
-    const before = value && tryDecode(() => decodeNotes(value))
-    if (before === undefined) return notes
-    const earlier = before.attempts.filter(({ attempt, end }) => attempt < first && end !== 'open')
-    const firstLine = notes.lines[0]?.at ?? Number.POSITIVE_INFINITY
-    return {
-      ...notes,
-      attempts: [...earlier, ...notes.attempts].slice(-RECORDED_ATTEMPTS_MAX),
-      lines: [...before.lines.filter(({ at }) => at < firstLine), ...notes.lines],
-    }
+  /** If a run was evicted between attempts, its in-memory notes lack the earlier attempts, which are read here. */
+  async #encodeNotes(pending: readonly PendingNotes[]): Promise<WrittenNotes[]> {
+    const all = pending.map(({ place, notes }) => ({
+      range: place.range,
+      key: notesKey(place, this.nodesByStartId.own),
+      notes: notes(),
+    }))
+    const partial = all.filter(({ notes }) => (notes.attempts[0]?.attempt ?? 1) > 1)
+    const values = partial.length === 0 ? [] : await this.#store.getMany(partial.map(({ key }) => key))
+    for (const [i, each] of partial.entries()) each.notes = withEarlierAttempts(each.notes, values[i])
+    return all.map(({ range, key, notes }) => ({ range, key, value: encodeNotes(notes) }))
   }
 
   /** Returns this process's notes for the run, if they have not been written yet. */
@@ -360,7 +385,7 @@ export class RunHistoryStore {
 
   /** Stores notes received from a range's owner. */
   async adoptNotes(notes: readonly WrittenNotes[]): Promise<void> {
-    await this.#store.write(notes.map(toPutOp), false)
+    await this.#store.write(this.#size.counted(notes.map(toPutOp)), false)
   }
 
   /** Stores runs from another replica. `extraOps` are written in the same batch. */
@@ -373,7 +398,7 @@ export class RunHistoryStore {
     const known = await this.#store.getMany(keys)
     const ops: StoreOp[] = [...extraOps]
     for (const [i, run] of runs.entries()) if (known[i] === undefined) this.#put(run, ops)
-    if (ops.length > 0) await this.#store.write([...ops, this.#metaOp()], sync)
+    if (ops.length > 0) await this.#store.write(this.#size.counted([...ops, this.#metaOp()]), sync)
     if (known.includes(undefined)) this.onRunsImported()
   }
 
@@ -391,6 +416,19 @@ const NO_INSTANTS: readonly number[] = Object.freeze([])
 function wasReplacedDuring({ rev, hlc }: TaskRecord, { startedAt }: Run): boolean {
   // Hybrid logical clock values are in microseconds.
   return rev > 1 && startedAt > 0 && Math.floor(hlc / 1000) > startedAt
+}
+
+function withEarlierAttempts(notes: RunNotes, stored: Uint8Array | undefined): RunNotes {
+  const before = stored && tryDecode(() => decodeNotes(stored))
+  if (before === undefined) return notes
+  const first = notes.attempts[0]?.attempt ?? 1
+  const earlier = before.attempts.filter(({ attempt, end }) => attempt < first && end !== 'open')
+  const firstLine = notes.lines[0]?.at ?? Number.POSITIVE_INFINITY
+  return {
+    ...notes,
+    attempts: [...earlier, ...notes.attempts].slice(-RECORDED_ATTEMPTS_MAX),
+    lines: [...before.lines.filter(({ at }) => at < firstLine), ...notes.lines],
+  }
 }
 
 function runKeyOf({ range, instant, id }: Omit<HistoryPosition, 'endedAt'>): string {

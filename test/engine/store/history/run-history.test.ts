@@ -107,11 +107,15 @@ describe('run history', () => {
     await open()
     const { runHistory: past } = bed.tasks.history
     const note = (id: string, text: string) =>
-      past.queueNotes({ range: 0, instant: 1, id }, () => ({ attempts: [], lines: [{ at: 1, text }] }), true)
+      past.queueNotes(
+        { range: 0, instant: 1, id },
+        () => ({ attempts: [], lines: [{ at: 1, line: text }] }),
+        true,
+      )
     const slices = []
     past.onNotesWritten = notes => {
       if (slices.length === 0) for (const id of ['t0', 't199']) note(id, 'newer')
-      slices.push(notes.map(({ value }) => parseChecksummedJson(value, 'notes', read => read.lines[0].text)))
+      slices.push(notes.map(({ value }) => parseChecksummedJson(value, 'notes', read => read.lines[0].line)))
     }
     for (let i = 0; i < 200; i++) note(`t${i}`, 'first')
     await bed.run(past.writeNotes(64))
