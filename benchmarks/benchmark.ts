@@ -28,8 +28,10 @@ export interface BenchmarkOptions {
   readonly encrypted?: boolean | undefined
   /** Comma-separated names of the backends that the `stores` benchmark measures. */
   readonly stores?: string | undefined
-  /** Comma-separated names of the libraries and workloads that the `usual` benchmark measures. */
+  /** Comma-separated names of the libraries and workloads that the `usual` and `backlog` benchmarks measure. */
   readonly only?: string | undefined
+  /** The memory limit in the `backlog` benchmark, in MiB. */
+  readonly cap?: string | undefined
   /** The network delay to the database in the `usual` benchmark, in milliseconds. */
   readonly delay?: string | undefined
 }

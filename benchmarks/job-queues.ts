@@ -21,6 +21,9 @@ interface JobQueue {
   readonly share?: number
 }
 
+/** Stores a backlog through `insert`, before the queue's worker starts. */
+type Fill = (insert: (payloads: object[]) => Promise<unknown>) => Promise<void>
+
 export const JOB_QUEUES: readonly JobQueue[] = [
   { name: 'graphile-worker', store: 'postgres', open: graphileWorker },
   { name: 'pg-boss', store: 'postgres', open: pgBoss },
@@ -34,7 +37,11 @@ export const JOB_QUEUES: readonly JobQueue[] = [
 ]
 
 /** Uses the settings of graphile-worker's own benchmark: https://worker.graphile.org/docs/performance */
-export async function graphileWorker(connectionString: string, ran: () => void): Promise<Scheduler> {
+export async function graphileWorker(
+  connectionString: string,
+  ran: () => void,
+  fill?: Fill,
+): Promise<Scheduler> {
   const preset = {
     worker: {
       connectionString,
@@ -48,6 +55,7 @@ export async function graphileWorker(connectionString: string, ran: () => void):
   }
   const jobs = await makeWorkerUtils({ preset })
   await jobs.migrate()
+  await fill?.(payloads => jobs.addJobs(payloads.map(payload => ({ identifier: 'work', payload }))))
   const worker = await run({ preset, noHandleSignals: true, taskList: { work: async () => ran() } })
   const database = await connected(connectionString)
   const job = { identifier: 'work', payload: PAYLOAD }
@@ -68,11 +76,17 @@ export async function graphileWorker(connectionString: string, ran: () => void):
  * Fetches batches without pausing while they are full (https://pgboss.io/api/workers). `notify` would lower latency,
  * but is off because PostgreSQL serializes commits that notify. With it, 64 callers get a third of the throughput.
  */
-export async function pgBoss(connectionString: string, ran: () => void): Promise<Scheduler> {
+export async function pgBoss(connectionString: string, ran: () => void, fill?: Fill): Promise<Scheduler> {
   const boss = new PgBoss({ connectionString, max: 25 })
   boss.on('error', error => console.error(error))
   await boss.start()
   await boss.createQueue('work', { partition: true })
+  await fill?.(payloads =>
+    boss.insert(
+      'work',
+      payloads.map(data => ({ data })),
+    ),
+  )
   const options = {
     batchSize: 1000,
     localConcurrency: 2,
