@@ -2,6 +2,7 @@
  * A step gives the same value on first execution and on replay. A step whose result cannot be stored is not repeated.
  */
 
+import { inspect } from 'node:util'
 import { expect, test } from 'vitest'
 import type { Run } from '../../src/api/handlers/run.ts'
 import { isCarillonError } from '../../src/errors.ts'
@@ -97,4 +98,61 @@ test.each<[string, unknown]>([
   expect(await mesh.node.runs('work')).toMatchObject([
     { state: 'failed', attempt: 1, error: { code: 'INVALID', message: expect.stringContaining('result') } },
   ])
+})
+
+class CardDeclined extends Error {}
+const errorWith = (fields: object) => Object.assign(new CardDeclined('declined'), fields)
+const request = { url: '/pay', headers: { 'x-partner': 'SECRET' }, _header: 'Authorization: SECRET', circle }
+
+test.each<[string, unknown, object]>([
+  ['its class name', errorWith({ code: 11000 }), { name: 'CardDeclined', code: 11000 }],
+  [
+    'a response with a cycle and a large body',
+    errorWith({ config: request, response: { data: 'x'.repeat(99_000), status: 404, request } }),
+    { config: { url: '/pay' }, response: { status: 404 } },
+  ],
+  [
+    'a fetch response',
+    errorWith({
+      response: new Response('', { status: 429 }),
+      headers: new Headers({ 'retry-after': '5', cookie: 'SECRET' }),
+    }),
+    { response: { status: 429 }, headers: { 'retry-after': '5' } },
+  ],
+  ['the fields of a plain object', { status: 402, code: 7, request }, { status: 402, code: 7 }],
+  ['a plain cause', new Error('failed', { cause: { status: 500, request } }), { cause: { status: 500 } }],
+  [
+    'inner errors, and reports the omitted ones',
+    new AggregateError(Array.from({ length: 60 }, (_, code) => errorWith({ code }))),
+    {
+      errors: [
+        ...Array.from({ length: 50 }, (_, code) => ({ code })),
+        { message: expect.stringContaining('not stored') },
+      ],
+    },
+  ],
+])('a step error keeps %s, without request headers', async (_, thrown, expected) => {
+  for (const error of await seenBy(run =>
+    run.step('pay', () => Promise.reject(thrown)).catch(error => error),
+  )) {
+    expect(error).toMatchObject(expected)
+    expect(inspect(error, { depth: null })).not.toContain('SECRET')
+  }
+})
+
+test.each([false, true])('a run can be found by the details of its error (in a step: %s)', async isInStep => {
+  const inner = Array.from({ length: 12 }, (_, i) => errorWith({ code: `ECONN${i}` }))
+  const fail = () =>
+    Promise.reject(errorWith({ code: 11000, response: { status: 409 }, cause: new AggregateError(inner) }))
+  const mesh = await meshOf({ handlers: { save: (run: Run) => (isInStep ? run.step('a', fail) : fail()) } })
+  const task = await mesh.node.schedule({ name: 'save', retry: false })
+  await expect(mesh.until(task.result())).rejects.toMatchObject({ cause: { code: 11000, status: 409 } })
+  const where = {
+    'error.name': 'CardDeclined',
+    'error.code': 11000,
+    'error.status': 409,
+    'error.causes.code': 'ECONN1',
+  }
+  for (const filter of [{ where }, { text: 'econn2' }, { text: 'not stored' }])
+    expect(await Array.fromAsync(mesh.node.runs(filter))).toHaveLength(1)
 })

@@ -5,6 +5,7 @@ import type { Duration } from '../../model/task/options/options.ts'
 import { parseDuration } from '../../model/task/schedule/duration.ts'
 import type { CostAnswer, CostQuery } from '../../model/wire/limits.ts'
 import { encodeStepError, stepError } from '../steps/step-values.ts'
+import { isError } from './error-properties.ts'
 import { serializeThrown } from './run-errors.ts'
 
 /**
@@ -32,11 +33,6 @@ export function localBackoff(backoff: Backoff | undefined): DelayOf | undefined 
     const ms = typeof delay === 'number' && delay >= 0 ? delay : parseDuration(delay, 'The result of backoff')
     return Math.min(Math.ceil(ms), DELAY_MS_MAX)
   }
-}
-
-/** Also recognizes errors from another realm, such as the errors of Node.js in a Jest test. */
-function isError(value: unknown): value is Error {
-  return value instanceof Error || Object.prototype.toString.call(value) === '[object Error]'
 }
 
 /** Evaluates the option for a handler thread or process, by asking the application thread that has the function. */

@@ -2,8 +2,10 @@
 
 import { shareIdentity } from '../../class-identity.ts'
 import { CarillonError } from '../../errors.ts'
+import { truncateMiddle } from '../../lib/text.ts'
 import type { RunView } from '../../model/task/views.ts'
 import type { WireError } from '../../model/wire/frame.ts'
+import { copyValue, isError, propertyOf } from './error-properties.ts'
 
 /**
  * Throw this error from a handler to fail the run permanently, without further retries. Any error with the
@@ -47,17 +49,25 @@ export function isRetryable(error: unknown): boolean {
 
 const CAUSE_DEPTH_MAX = 4
 const CODE_LENGTH_MAX = 100
+const CAUSES_MAX = 10
+const CAUSE_MESSAGE_BYTES_MAX = 300
+const VISITED_ERRORS_MAX = 1000
+const BUILT_IN_ERRORS = [TypeError, RangeError, SyntaxError, ReferenceError, URIError, EvalError]
+
+type ErrorSummary = NonNullable<WireError['causes']>[number]
 
 /** Converts any thrown value to its stored form. Never throws. */
 export function serializeThrown(error: unknown): WireError {
   try {
-    if (!(error instanceof Error)) return { name: 'Error', message: textOf(error) }
-    const { code, stdout, stderr } = error as { code?: unknown; stdout?: unknown; stderr?: unknown }
+    const code = propertyOf(error, 'code')
+    const summary = { ...summaryOf(error), ...(Number.isFinite(code) && { numericCode: code as number }) }
+    if (!isError(error)) return summary
+    const { stdout, stderr } = error as { stdout?: unknown; stderr?: unknown }
+    const causes = causesOf(error)
     return {
-      name: String(error.name),
-      message: String(error.message),
+      ...summary,
       stack: stackOf(error),
-      ...(typeof code === 'string' ? { code: code.slice(0, CODE_LENGTH_MAX) } : {}),
+      ...(causes.length > 0 && { causes }),
       ...(typeof stdout === 'string' && stdout !== '' ? { stdout } : {}),
       ...(typeof stderr === 'string' && stderr !== '' ? { stderr } : {}),
     }
@@ -66,12 +76,65 @@ export function serializeThrown(error: unknown): WireError {
   }
 }
 
+function summaryOf(error: unknown): ErrorSummary {
+  const code = propertyOf(error, 'code')
+  const status = [error, propertyOf(error, 'response'), propertyOf(error, '$metadata')]
+    .flatMap(each => ['status', 'statusCode', 'httpStatusCode'].map(name => propertyOf(each, name)))
+    .find(Number.isInteger)
+  return {
+    name: isError(error) ? nameOf(error) : 'Error',
+    message: isError(error) ? String(error.message) : textOf(error),
+    ...((typeof code === 'string' || Number.isFinite(code)) && {
+      code: String(code).slice(0, CODE_LENGTH_MAX),
+    }),
+    ...(typeof status === 'number' && { status }),
+  }
+}
+
+/** A subclass that sets no name inherits the name 'Error', so its class name is used instead. */
+function nameOf(error: Error): string {
+  return String(error.name === 'Error' ? error.constructor?.name || 'Error' : error.name)
+}
+
+/** Returns the members of an AggregateError, or of any error whose `errors` property contains errors. */
+export function aggregatedErrorsOf(error: unknown): readonly unknown[] | undefined {
+  const errors = propertyOf(error, 'errors')
+  return Array.isArray(errors) && (error instanceof AggregateError || errors.some(isError))
+    ? errors
+    : undefined
+}
+
+/** Lists the distinct inner errors, outermost first. */
+function causesOf(error: Error): ErrorSummary[] {
+  const visited = new Set<unknown>([error])
+  const causes = new Map<string, ErrorSummary>()
+  for (const outer of visited)
+    for (const inner of [propertyOf(outer, 'cause'), ...(aggregatedErrorsOf(outer) ?? [])]) {
+      if (inner === undefined || inner === null || visited.has(inner)) continue
+      const { name, message, ...rest } = summaryOf(inner)
+      const cause = {
+        name: name.slice(0, CODE_LENGTH_MAX),
+        message: truncateMiddle(message, CAUSE_MESSAGE_BYTES_MAX),
+        ...rest,
+      }
+      causes.set(JSON.stringify(cause), cause)
+      if (causes.size > CAUSES_MAX || visited.add(inner).size > VISITED_ERRORS_MAX)
+        return [...[...causes.values()].slice(0, CAUSES_MAX), OMITTED_ERRORS]
+    }
+  return [...causes.values()]
+}
+
+export const OMITTED_ERRORS: ErrorSummary = {
+  name: 'Error',
+  message: 'Further inner errors were not stored.',
+}
+
 function stackOf(error: Error): string {
   let text = String(error.stack ?? error)
   let cause = error.cause
   for (let i = 0; i < CAUSE_DEPTH_MAX && cause !== undefined && cause !== null; i++) {
-    text += `\ncaused by: ${cause instanceof Error ? String(cause.stack ?? cause) : textOf(cause)}`
-    cause = cause instanceof Error ? cause.cause : undefined
+    text += `\ncaused by: ${isError(cause) ? String(cause.stack ?? cause) : textOf(cause)}`
+    cause = isError(cause) ? cause.cause : undefined
   }
   return text
 }
@@ -79,7 +142,7 @@ function stackOf(error: Error): string {
 function textOf(value: unknown): string {
   if (typeof value === 'object' && value !== null) {
     try {
-      return JSON.stringify(value) ?? String(value)
+      return JSON.stringify(copyValue(value)) ?? String(value)
     } catch {
       return Object.prototype.toString.call(value)
     }
@@ -107,12 +170,19 @@ export function runOutcomeError(run: RunView): CarillonError {
   )
 }
 
-/** Rebuilds a handler's error from its stored form, including the name, message, stack and any command output. */
+/** Rebuilds a handler's error from its stored form. The inner errors become its `errors`, or else a chain of causes. */
 export function rebuildHandlerError(error: WireError): Error {
-  const rebuilt = new Error(error.message)
-  rebuilt.name = error.name
-  if (error.stack !== undefined) rebuilt.stack = error.stack
-  const { code, stdout, stderr } = error
-  const more = Object.entries({ code, stdout, stderr }).filter(([, value]) => value !== undefined)
-  return Object.assign(rebuilt, Object.fromEntries(more))
+  const { name, message, stack, numericCode, code, status, stdout, stderr } = error
+  // A polling worker can send any value.
+  const causes = Array.isArray(error.causes) ? error.causes.slice(0, CAUSES_MAX + 1).filter(Boolean) : []
+  const [cause, ...deeper] = causes
+  const ErrorClass = BUILT_IN_ERRORS.find(each => each.name === name) ?? Error
+  const rebuilt =
+    name === 'AggregateError'
+      ? new AggregateError(causes.map(rebuildHandlerError), message)
+      : new ErrorClass(message, cause && { cause: rebuildHandlerError({ ...cause, causes: deeper }) })
+  rebuilt.name = name
+  if (stack !== undefined) rebuilt.stack = stack
+  const more = Object.entries({ code: numericCode ?? code, status, stdout, stderr })
+  return Object.assign(rebuilt, Object.fromEntries(more.filter(([, value]) => value !== undefined)))
 }

@@ -1,10 +1,18 @@
 /** Serializes and deserializes the results and errors of workflow steps. */
 
 import { CarillonError, type ErrorCode } from '../../errors.ts'
+import { isObject } from '../../lib/json.ts'
 import { NO_BODY, parseEntryBody, STEP_BYTES_MAX, type StepEntry } from '../../model/task/steps/entries.ts'
 import type { WireError } from '../../model/wire/frame.ts'
 import { errorText } from '../../model/wire/worker-protocol.ts'
-import { isRetryable, rebuildHandlerError, serializeThrown } from '../handlers/run-errors.ts'
+import { copyProperties, copyValue, isError, shrinkJson } from '../handlers/error-properties.ts'
+import {
+  aggregatedErrorsOf,
+  isRetryable,
+  OMITTED_ERRORS,
+  rebuildHandlerError,
+  serializeThrown,
+} from '../handlers/run-errors.ts'
 
 /** Throws a non-retryable INVALID error if the result cannot be stored, because repeating the step would not help. */
 export function encodeStepResult(value: unknown): Uint8Array {
@@ -39,18 +47,26 @@ function unstorableResultError(why: string, cause?: unknown): CarillonError {
 interface StepError extends WireError {
   /** The error's other JSON-serializable properties. */
   readonly fields?: Readonly<Record<string, unknown>> | undefined
-  readonly cause?: StepError | { readonly value: unknown } | undefined
+  readonly cause?: InnerError | undefined
+  /** The members of an AggregateError. */
+  readonly errors?: readonly InnerError[] | undefined
 }
 
-/** Maximum JSON length of the fields and causes that are stored with an error. */
+type InnerError = StepError | { readonly value: unknown }
+
+/** Maximum JSON length of an error's fields, of its cause, and of its aggregated errors. */
 const ERROR_DETAILS_MAX = 16 * 1024
 const CAUSE_DEPTH_MAX = 4
+const AGGREGATED_ERRORS_MAX = 50
 
-export function encodeStepError({ fields, cause, ...error }: StepError): Uint8Array {
+export function encodeStepError({ fields, cause, errors, ...error }: StepError): Uint8Array {
   const text = errorText(error)
-  const more = [{ fields, cause }, { cause }, { fields }].map(each => JSON.stringify(each))
-  const fits = more.find(each => each.length <= ERROR_DETAILS_MAX) ?? '{}'
-  return Buffer.from(fits === '{}' ? text : `${text.slice(0, -1)},${fits.slice(1)}`)
+  const more = JSON.stringify({
+    fields: shrinkJson(fields, ERROR_DETAILS_MAX),
+    cause: shrinkJson(cause, ERROR_DETAILS_MAX),
+    errors: errors?.map(each => shrinkJson(each, ERROR_DETAILS_MAX / errors.length)),
+  })
+  return Buffer.from(more === '{}' ? text : `${text.slice(0, -1)},${more.slice(1)}`)
 }
 
 export function decodeStepError(body: Uint8Array): Error {
@@ -62,16 +78,19 @@ const ABANDONED_ERROR: WireError = {
   message: 'The step or child task was abandoned before it finished.',
 }
 
-function rebuildError({ fields, cause, ...wire }: StepError): Error {
+function rebuildError({ fields, cause, errors, ...wire }: StepError): Error {
   const { name, code, message, retryable } = wire
   const isOurs = name === 'CarillonError' && code !== undefined
   const error = isOurs ? new CarillonError(code as ErrorCode, message, wire) : rebuildHandlerError(wire)
   if (isOurs && wire.stack !== undefined) error.stack = wire.stack
-  if (cause !== undefined) {
-    const value = 'value' in cause ? cause.value : rebuildError(cause as StepError)
-    Object.defineProperty(error, 'cause', { value, configurable: true, writable: true })
-  }
+  const inner = { cause: cause && rebuildInnerError(cause), errors: errors?.map(rebuildInnerError) }
+  for (const [key, value] of Object.entries(inner))
+    if (value !== undefined) Object.defineProperty(error, key, { value, configurable: true, writable: true })
   return Object.assign(error, fields, retryable === false ? { retryable } : {})
+}
+
+function rebuildInnerError(inner: InnerError): unknown {
+  return 'name' in inner ? rebuildError(inner) : inner.value
 }
 
 /** Returns an entry's stored result, or throws its stored error. */
@@ -81,35 +100,39 @@ export function resultOf<T>({ state, body }: StepEntry): T {
 }
 
 /** Converts any thrown value to its stored form. Never throws. */
-export function stepError(error: unknown, depth = 0): StepError {
-  const wire = serializeThrown(error)
-  const more: { fields?: StepError['fields']; cause?: StepError['cause'] } = {}
+export function stepError(error: unknown, outer: readonly unknown[] = []): StepError {
+  // The complete inner errors replace their summaries.
+  const { causes: _, ...wire } = serializeThrown(error)
+  const stored: StepError = isRetryable(error) ? wire : { ...wire, retryable: false }
   try {
-    if (error instanceof Error) {
-      const fields = extraErrorFields(error, wire)
-      if (Object.keys(fields).length > 0) more.fields = fields
-      const { cause } = error
-      if (cause instanceof Error && depth < CAUSE_DEPTH_MAX) more.cause = stepError(cause, depth + 1)
-      else if (cause !== undefined && isJson(cause)) more.cause = { value: cause }
-    }
+    return isObject(error) ? { ...stored, ...detailsOf(error, wire, [...outer, error]) } : stored
   } catch {
     // A getter on the user's error threw. Store the error without the extra properties.
+    return stored
   }
-  return { ...wire, ...more, ...(isRetryable(error) ? {} : { retryable: false }) }
 }
 
-function extraErrorFields(error: Error, wire: WireError): Record<string, unknown> {
-  const known = new Set(['retryable', 'cause', ...Object.keys(wire)])
-  return Object.fromEntries(
-    Object.entries(error).filter(([name, value]) => !known.has(name) && isJson(value)),
+/** `path` lists the error and the errors that contain it. */
+function detailsOf(
+  error: Record<string, unknown>,
+  wire: WireError,
+  path: readonly unknown[],
+): Pick<StepError, 'fields' | 'cause' | 'errors'> {
+  const toInner = (inner: unknown): InnerError =>
+    isError(inner) && path.length <= CAUSE_DEPTH_MAX && !path.includes(inner)
+      ? stepError(inner, path)
+      : { value: copyValue(inner) }
+  const aggregated = aggregatedErrorsOf(error)
+  const errors = aggregated && Array.from(aggregated.slice(0, AGGREGATED_ERRORS_MAX), toInner)
+  if (aggregated?.length !== errors?.length) errors?.push(OMITTED_ERRORS)
+  const known = ['retryable', 'cause', 'message', 'stack', ...(errors === undefined ? [] : ['errors'])]
+  const fields = Object.entries(copyProperties(error)).filter(
+    ([name, value]) => !known.includes(name) && value !== Reflect.get(wire, name),
   )
-}
-
-function isJson(value: unknown): boolean {
-  try {
-    return JSON.stringify(value) !== undefined
-  } catch {
-    return false
+  return {
+    fields: fields.length === 0 ? undefined : Object.fromEntries(fields),
+    cause: error.cause === undefined ? undefined : toInner(error.cause),
+    errors,
   }
 }
 

@@ -68,6 +68,18 @@ export const RUN = Type.Object({
       name: Type.String(),
       message: Type.String(),
       code: Type.Optional(Type.String()),
+      numericCode: Type.Optional(Type.Number('the code, if it is a number')),
+      status: Type.Optional(Type.Number('the status of the error or of its HTTP response')),
+      causes: Type.Optional(
+        Type.Array(
+          Type.Object({
+            name: Type.String(),
+            message: Type.String(),
+            code: Type.Optional(Type.String()),
+            status: Type.Optional(Type.Number()),
+          }),
+        ),
+      ),
       stack: Type.Optional(Type.String()),
       stdout: Type.Optional(Type.String('standard output of the failed command')),
       stderr: Type.Optional(Type.String('standard error of the failed command')),

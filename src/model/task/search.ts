@@ -6,7 +6,8 @@ import type { RunView, TaskView } from './views.ts'
 export interface ContentFilter {
   /**
    * Fields and the values that they must equal. A field is `payload`, `result`, a dotted path into one of them,
-   * `meta.KEY`, `error.message`, `error.name` or `error.code`. Values are compared as strings, so `5` equals `'5'`. An
+   * `meta.KEY`, `error.message`, `error.name`, `error.code` or `error.status`. For inner errors, use
+   * `error.causes.code` and so on. Values are compared as strings, so `5` equals `'5'`. An
    * array matches if any of its items matches.
    * @example
    * node.tasks({ where: { 'payload.customer': 'cust-5' } })

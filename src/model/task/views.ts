@@ -188,6 +188,23 @@ export interface RunView {
     readonly message: string
     /** The error's `code` property, if it has one. */
     readonly code?: string | undefined
+    /** The error's `code`, if it is a number. `code` then has the same value as a string. */
+    readonly numericCode?: number | undefined
+    /** The numeric `status` or `statusCode` of the error or of its `response`. */
+    readonly status?: number | undefined
+    /** The first 10 distinct inner errors, from `cause` and from the `errors` of an `AggregateError`. */
+    readonly causes?:
+      | ReadonlyArray<{
+          /** The name of the error class. */
+          readonly name: string
+          /** The error message, shortened to 300 bytes. */
+          readonly message: string
+          /** The error's `code`, as a string. */
+          readonly code?: string | undefined
+          /** The numeric status of the error or of its `response`. */
+          readonly status?: number | undefined
+        }>
+      | undefined
     /** The stack trace, if one was recorded. */
     readonly stack?: string | undefined
     /** The standard output of a failed command. */

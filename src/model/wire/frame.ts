@@ -106,6 +106,12 @@ export interface WireError {
   readonly message: string
   /** The error code, if the error has one. */
   readonly code?: string | undefined
+  /** The error's `code`, if it is a number. `code` then has the same value as a string. */
+  readonly numericCode?: number | undefined
+  /** The numeric `status` or `statusCode` of the error or of its `response`. */
+  readonly status?: number | undefined
+  /** The first 10 distinct inner errors, from `cause` and from the `errors` of an `AggregateError`. */
+  readonly causes?: ReadonlyArray<Pick<WireError, 'name' | 'message' | 'code' | 'status'>> | undefined
   /** The stack trace. */
   readonly stack?: string | undefined
   /** For `INVALID` errors, the path of the rejected option, such as `retry.max`. */

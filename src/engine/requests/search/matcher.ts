@@ -79,9 +79,13 @@ export class ContentMatcher {
     return (
       this.#text === undefined ||
       hasKey ||
-      containsText([task, key, payload, meta, result, error?.message], this.#text)
+      containsText([task, key, payload, meta, result, ...errorTexts(error)], this.#text)
     )
   }
+}
+
+function errorTexts(error: Contents['error']): unknown[] {
+  return [error, error?.causes].flat().flatMap(each => [each?.message, each?.code])
 }
 
 function isDigit(byte = 0): boolean {

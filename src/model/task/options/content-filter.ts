@@ -6,7 +6,8 @@ import { invalid } from './invalid-input.ts'
 
 export const SEARCH_TEXT_LENGTH_MAX = 512
 const CONDITIONS_MAX = 10
-const FIELD_PATTERN = /^(?:(?:payload|result)(?:\.[^.]+)*|meta\..+|error\.(?:message|name|code))$/s
+const FIELD_PATTERN =
+  /^(?:(?:payload|result)(?:\.[^.]+)*|meta\..+|error\.(?:causes\.)?(?:message|name|code|status))$/s
 
 /** Throws INVALID. An undefined value is an error, because ignoring the condition would select unrelated tasks. */
 export function checkContentFilter({ where, text }: ContentFilter): void {
