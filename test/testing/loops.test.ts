@@ -350,3 +350,77 @@ test('a retry from the loop repeats the steps of its items', async () => {
   await finish()
   expect(seen).toEqual([3, 3].flatMap(range))
 })
+
+test.each(['at-least-once', 'exactly-once'])(
+  'progress renews the attempts of an %s saga, even in its last attempt',
+  async guarantee => {
+    const failures = new Map<unknown, number>()
+    const walk: Walk = async (run, visit) => {
+      await run.step('lock', () => 1, { undo: () => visit('unlock') })
+      await plain(run, async row => {
+        await run.sleep(row === 12 ? '5s' : 0)
+        failures.set(row, (failures.get(row) ?? 0) + 1)
+        if (row === 25 || (Number(row) % 6 === 0 && failures.get(row)! < 3)) throw new Error('offline')
+        await visit(row)
+      })
+    }
+    const { seen, finish } = await start(walk, { guarantee, retry: 3 })
+    expect(await finish()).toMatchObject({ state: 'failed', attempt: 13 })
+    expect([seen, failures.get(25)]).toEqual([[...range(25), 'unlock'], 3])
+  },
+)
+
+test('a page that starts again in every attempt does not renew the attempts', async () => {
+  const { finish } = await start(async run => {
+    for await (const { n } of run.each('rows', () => ({
+      items: range(4).map(n => ({ n, at: run.attempt })),
+    })))
+      if (n === 2) throw new Error('bad row')
+  })
+  expect(await finish()).toMatchObject({ state: 'failed', attempt: 5 })
+})
+
+test.each([
+  ['', '5s', 'completed'],
+  ['0', 0, 'completed'],
+  ['start', '5s', 'failed'],
+  [2, 0, 'failed'],
+  [2, '5s', 'failed'],
+])('a last cursor of %j, with sleeps of %s, does not repeat the loop', async (last, pause, state) => {
+  const { seen, finish } = await start(async (run, visit) => {
+    const page = (cursor: unknown) => {
+      const from = Number(cursor) || 0
+      return { items: [from, from + 1], cursor: from < 4 ? from + 2 : last }
+    }
+    for await (const row of run.each('rows', page)) await run.sleep(pause).then(() => visit(row))
+  })
+  expect(await finish()).toMatchObject({ state, attempt: 1 })
+  // A resumed loop finds this cycle only at its landmark.
+  expect(seen).toEqual(last === 2 && pause !== 0 ? [...range(6), 2, 3] : range(6))
+})
+
+test('a loop that deletes its rows can use the cursor 0 for every page', async () => {
+  const rows = range(7)
+  const { finish } = await start(async run => {
+    for await (const row of run.each('rows', () => ({
+      items: rows.slice(0, 3),
+      cursor: rows.length > 3 ? 0 : null,
+    })))
+      if (row > 0) rows.splice(1, 1)
+  })
+  expect([(await finish())?.state, rows]).toEqual(['completed', [0]])
+})
+
+test.each([
+  [{ nextCursor: 2 }, 'failed', 'nextCursor'],
+  [{ meta: { has_more: true } }, 'failed', 'meta.has_more'],
+  [{ scroll: 'a' }, 'completed', 'scroll'],
+  [{ cursor: undefined, NextToken: 'a' }, 'completed', 'NextToken'],
+])('a page with %j does not end the loop silently', async (fields, state, field) => {
+  const { mesh, finish } = await start(async (run, visit) => {
+    for await (const row of run.each('rows', () => ({ items: [1], ...fields }))) await visit(row)
+  })
+  const run = await finish()
+  expect(run?.state).toBe(state)
+  expect(run?.error?.message ?? JSON.stringify(await mesh.node.logs('a'))).toContain(field)
+})

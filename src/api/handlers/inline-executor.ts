@@ -102,7 +102,7 @@ function completeWorkflow(run: HandlerRun, host: ExecutorHost, result: unknown):
     }
     // The handler returned without calling some recorded steps, so its code has changed. Block the run until the code
     // is fixed. On the last attempt, fail the run instead, as earlier releases did.
-    if (run.message.isLast !== true) return steps.holdAtEnd(forgotten)
+    if (run.message.isLast !== true || steps.hasRenewedAttempts) return steps.holdAtEnd(forgotten)
     const names = forgotten.map(entry => `"${stepDisplayName(entry)}"`).join(', ')
     const why = `The handler returned without calling ${names}, which this run completed earlier. Restore the missing steps and retry the run, or retry with ignoreStepChanges.`
     const error = new CarillonError('STEPS_CHANGED', why)

@@ -6,6 +6,7 @@
 import { format } from 'node:util'
 import { CarillonError } from '../../errors.ts'
 import { utf8Of } from '../../lib/bytes.ts'
+import { EFFECT_SCOPE } from '../../lib/effect-scope.ts'
 import {
   BACK_OFF,
   type CallPermit,
@@ -196,7 +197,8 @@ export class HandlerRun implements Run {
     // Middleware can replace the error after the compensation, but cannot change the outcome.
     if (retry === false || this.#steps?.hasBegunCompensation === true) return true
     if (retry?.pauseMs !== undefined) return false
-    return this.message.isLast === true || (this.hasSteps && this.steps.isCompensating)
+    if (!this.hasSteps) return this.message.isLast === true
+    return this.steps.isCompensating || (this.message.isLast === true && !this.steps.hasRenewedAttempts)
   }
 
   get isSuspended(): boolean {
@@ -310,6 +312,10 @@ export class HandlerRun implements Run {
   /** The limit of the enclosing `withLimit()` call or step. */
   get #currentLimit(): CallLimit | undefined {
     return this.#host.permits?.currentLimit ?? this.#steps?.current?.limit
+  }
+
+  [EFFECT_SCOPE](name: string | undefined, isRead: boolean): string {
+    return this.#steps?.effectKeySuffix(name, isRead) ?? ''
   }
 
   [RETRY_PERMIT](signal: AbortSignal): Promise<CallPermit | undefined> | undefined {
@@ -484,6 +490,10 @@ class RunStepsHost implements StepsHost {
 
   get attempt(): number {
     return this.#run.attempt
+  }
+
+  get startedAsLast(): boolean {
+    return this.#run.message.isLast === true
   }
 
   handsOver(isRequested: boolean): boolean {

@@ -15,7 +15,8 @@ export interface EachPage<Item, Cursor = unknown> {
 /** Options for `run.each()`. */
 export interface EachOptions<Item> {
   /**
-   * Identifies an item, so that a resumed loop finds its position in a page that has changed.
+   * Identifies an item, so that a resumed loop finds its position in a page that has changed. `once()` and
+   * `fetchOnce()` derive their idempotency keys from this value.
    * @default the item's `id` or `_id`, or else the whole item as JSON
    */
   readonly key?: ((item: Item) => unknown) | undefined
@@ -41,11 +42,14 @@ export class LoopPage<Item> {
   readonly items: readonly Item[]
   /** The next page's cursor as JSON, or undefined on the last page. */
   readonly cursor: string | undefined
+  /** Identifies the page's first item. */
+  readonly start: string
   /** Identifies the page's length and its last item. */
   readonly end: string
   readonly #key: (item: Item) => unknown
   /** The checksum of each prefix of the page. Most pages finish without a bookmark and never need these. */
   #prefixSums: number[] | undefined
+  #identities: string[] | undefined
 
   constructor(loop: string, page: EachPage<Item>, key: (item: Item) => unknown = defaultKey) {
     if (!Array.isArray(page?.items))
@@ -53,6 +57,7 @@ export class LoopPage<Item> {
     // The body may remove finished items from the original array.
     this.items = [...page.items]
     this.#key = key
+    this.start = String(this.#hashAt(0))
     this.end = `${this.items.length} ${this.#hashAt(this.items.length - 1)}`
     if (page.cursor === undefined || page.cursor === null) return
     this.cursor = toJson(page.cursor) ?? 'null'
@@ -61,6 +66,26 @@ export class LoopPage<Item> {
         loop,
         `cannot store the cursor. Return a JSON value of at most ${CURSOR_BYTES_MAX} bytes.`,
       )
+  }
+
+  /** Identifies an item for its side effects. Equal items are numbered. `number` is the number of this page. */
+  identify(index: number, number: number): { item: unknown; identity: string; isStable: boolean } {
+    if (this.#identities === undefined) {
+      const counts = new Map<string, number>()
+      this.#identities = Array.from(this.items.keys(), at => {
+        const text = this.#keyTextAt(at)
+        counts.set(text, (counts.get(text) ?? 0) + 1)
+        return `${counts.get(text)} ${text}`
+      })
+    }
+    const item = this.items[index]
+    const hasId = this.#key !== defaultKey || !Object.is(defaultKey(item), item)
+    // An ID stays valid if its row moves to another page. A plain value, such as an amount, can occur in many pages.
+    return {
+      item,
+      identity: `${hasId ? '' : number} ${this.#identities[index]}`,
+      isStable: hasId || Object(item) !== item,
+    }
   }
 
   bookmark(index: number): Bookmark {
@@ -116,12 +141,15 @@ export class LoopPage<Item> {
   }
 
   #hashAt(index: number): number {
+    return Number.parseInt(hash64Hex(this.#keyTextAt(index)).slice(0, 12), 16)
+  }
+
+  #keyTextAt(index: number): string {
     const item = this.items[index]
     const key = item === undefined ? undefined : this.#key(item)
     const json = toJson(key, (_, value) => (typeof value === 'bigint' ? String(value) : value))
     // JSON cannot distinguish maps or circular objects.
-    const text = json === undefined || json === '{}' ? inspect(key) : json
-    return Number.parseInt(hash64Hex(text).slice(0, 12), 16)
+    return json === undefined || json === '{}' ? inspect(key) : json
   }
 }
 

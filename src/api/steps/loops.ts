@@ -10,8 +10,10 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { jsonBody, type StepEntry } from '../../model/task/steps/entries.ts'
 import { loopScopeOf, originalKeyOf } from '../../model/task/steps/keys.ts'
-import { LOOP_NOTE_PREFIX, noteEntry, noteOf } from '../../model/task/steps/notes.ts'
+import { LOOP_NOTE_PREFIX, NOTE, noteEntry, noteOf } from '../../model/task/steps/notes.ts'
 import type { WorkflowAttempt } from './attempt.ts'
+import { CursorCheck, type SeenPages } from './loop-cursors.ts'
+import type { LoopPosition } from './loop-effects.ts'
 import { type Bookmark, type EachOptions, type EachPage, LoopPage, loopError } from './loop-pages.ts'
 import type { StepHistory } from './replayed-steps.ts'
 import type { StepLog } from './step-log.ts'
@@ -37,6 +39,11 @@ interface Checkpoint {
   hasExited?: true
   /** How many follow-ups of the current item were created after an early exit. */
   scheduled?: number | undefined
+  seen?: SeenPages | undefined
+  /** Set if a changed page makes the loop start this part again. Repeated work does not renew the run's attempts. */
+  repeats?: 'page' | 'item' | undefined
+  /** The first page whose items have their own idempotency keys. Version 0.4.0 did not store this field. */
+  keyedFrom?: number
 }
 
 export interface LoopCall<Item, Cursor> extends EachOptions<Item> {
@@ -57,6 +64,8 @@ interface Loop {
   /** When the loop last advanced, in epoch ms. */
   advancedAt: number
   locate?: (() => Bookmark) | undefined
+  /** Identifies the current item. Undefined while a page is being fetched. */
+  identify?: (() => Pick<LoopPosition, 'item' | 'identity' | 'isStable'>) | undefined
 }
 
 /** One execution of the loop's body or of its page function. */
@@ -87,6 +96,7 @@ export class Loops {
   /** The items that ended their loop early and whose follow-ups have not been created yet. */
   readonly #exits = new Map<Loop, LoopScope>()
   #isStopped = false
+  #hasRenewedAttempts = false
   #reportedProgress: string | undefined
 
   constructor(parts: LoopsParts) {
@@ -102,6 +112,24 @@ export class Loops {
     // A parallel branch that starts right after a loop inherits the first item's context. Detach that branch.
     if (scope !== stored) activeScope.enterWith(scope)
     return scope
+  }
+
+  /** Returns the caller's position in each enclosing loop, innermost first. */
+  currentPositions(): LoopPosition[] {
+    const positions: LoopPosition[] = []
+    for (let scope = this.currentScope(); scope?.loop !== undefined; scope = scope.parent) {
+      const { name, noteKey, checkpoint, identify } = scope.loop
+      const { pages, keyedFrom = 0 } = checkpoint
+      const { identity, ...item } = identify?.() ?? { identity: `page ${pages}`, isStable: true }
+      positions.push({
+        ...item,
+        loop: name,
+        scope: scope.key,
+        identity: `${noteKey} ${identity}`,
+        isLegacy: pages < keyedFrom,
+      })
+    }
+    return positions
   }
 
   /** Returns the stored name of a call in a scope. The call may suspend the run, so the position is saved first. */
@@ -153,19 +181,14 @@ export class Loops {
     await call.block(step)
     history.markResumed()
     const startedAt = host.now()
-    let previous: LoopPage<Item> | undefined
+    const cursors = new CursorCheck<Item>(call.name, checkpoint, text => host.warn(text))
     await this.#commit(loop)
     while (!checkpoint.isFinished) {
       await this.#pauseIfNeeded(loop)
-      const page = await this.#fetch(loop, call, parent)
-      if (previous !== undefined && page.cursor === previous.cursor && page.end === previous.end)
-        throw loopError(
-          call.name,
-          'received the same page and cursor twice. Return the cursor of the next page, and no cursor after the last page.',
-        )
-      previous = page
+      const page = await this.#fetch(loop, call, parent, cursors)
       let index = this.#resumeIndex(loop, page)
       loop.locate = () => page.bookmark(index)
+      loop.identify = () => page.identify(index, checkpoint.pages)
       let savedAt = host.now()
       let followUps: Uint8Array[] | undefined
       while (index < page.items.length) {
@@ -190,7 +213,8 @@ export class Loops {
         checkpoint.serial++
         followUps = scope.followUps?.slice(checkpoint.scheduled)
         checkpoint.scheduled = undefined
-        loop.advancedAt = host.now()
+        if (checkpoint.repeats === 'item') checkpoint.repeats = undefined
+        this.#advance(loop, parent)
         this.flushExits(scope.key)
         if (index === page.items.length) break
         if (followUps !== undefined || loop.advancedAt - savedAt >= CHECKPOINT_INTERVAL_MS) {
@@ -198,8 +222,9 @@ export class Loops {
           savedAt = host.now()
         }
       }
-      loop.locate = checkpoint.bookmark = undefined
-      loop.advancedAt = host.now()
+      loop.locate = loop.identify = checkpoint.bookmark = checkpoint.repeats = undefined
+      this.#advance(loop, parent)
+      cursors.recordFinished(page)
       checkpoint.pages++
       checkpoint.cursor = page.cursor
       if (page.cursor === undefined) checkpoint.isFinished = true
@@ -212,6 +237,20 @@ export class Loops {
     log.settle({ ...step, tries: 1, ms }, 'done', jsonBody({ done: checkpoint.done }))
     await this.#commit(loop)
     await call.onFinished(step)
+  }
+
+  /** Records that an item or a page has finished. The first progress of an attempt renews the run's attempts. */
+  #advance(loop: Loop, parent: LoopScope | undefined): void {
+    const { host, log } = this.#parts
+    loop.advancedAt = host.now()
+    if (this.#hasRenewedAttempts || loop.checkpoint.repeats !== undefined) return
+    for (let outer = parent; outer !== undefined; outer = outer.parent)
+      if (outer.loop?.checkpoint.repeats !== undefined) return
+    // The worker and the task's owner must agree on whether a failure is final.
+    if (host.startedAsLast === true && log.steps.get('begin', NOTE.renewable) === undefined) return
+    this.#hasRenewedAttempts = true
+    if (host.attempt > 1 && noteOf(log.steps, NOTE.advanced) !== host.attempt)
+      log.append(noteEntry(log.steps, NOTE.advanced, host.attempt))
   }
 
   #load(ownName: string, step: StepEntry, parent: LoopScope | undefined): Loop {
@@ -228,7 +267,9 @@ export class Loops {
     }
     const scope = parent?.key ?? ''
     const stored = noteOf<Checkpoint>(steps, noteKey)
-    const checkpoint = stored?.scope === scope ? stored : { scope, pages: 0, done: 0, serial: 0 }
+    const checkpoint =
+      stored?.scope === scope ? stored : { scope, pages: 0, done: 0, serial: 0, keyedFrom: 0 }
+    checkpoint.keyedFrom ??= checkpoint.pages + 1
     return { step, name, noteKey, checkpoint, advancedAt: steps.get('begin', noteKey)?.at ?? 0 }
   }
 
@@ -236,6 +277,7 @@ export class Loops {
     loop: Loop,
     call: LoopCall<Item, Cursor>,
     parent: LoopScope | undefined,
+    cursors: CursorCheck<Item>,
   ): Promise<LoopPage<Item>> {
     const { cursor, pages } = loop.checkpoint
     const scope = this.#enter(loop, { owner: this, parent, key: '' }, `page ${pages}`)
@@ -246,7 +288,11 @@ export class Loops {
           call.name,
           'cannot schedule follow-ups in its page function. Call run.schedule() in the loop body.',
         )
-      return new LoopPage(call.name, page, call.key)
+      const fetched = new LoopPage(call.name, page, call.key)
+      // A page with a bookmark was checked when the loop first fetched it.
+      if (loop.checkpoint.bookmark !== undefined) return fetched
+      if (fetched.cursor === undefined) cursors.checkLastPage(page)
+      return cursors.accepts(fetched) ? fetched : new LoopPage<Item>(call.name, { items: [] })
     } finally {
       scope.loop = undefined
       this.#release(loop)
@@ -257,6 +303,7 @@ export class Loops {
     if (checkpoint.bookmark === undefined) return 0
     const found = page.find(checkpoint.bookmark)
     if (found?.isSameItem !== true) {
+      checkpoint.repeats = found === undefined ? 'page' : (checkpoint.repeats ?? 'item')
       checkpoint.serial++
       checkpoint.scheduled = undefined
     }

@@ -38,6 +38,7 @@ import { ChildWaits } from './child-waits.ts'
 import { ChunkFetcher } from './chunk-fetcher.ts'
 import { CancellationCleanup } from './clean-up.ts'
 import { Compensations } from './compensations.ts'
+import { LoopEffects } from './loop-effects.ts'
 import { type EachOptions, loopError } from './loop-pages.ts'
 import { type LoopCall, type LoopScope, Loops } from './loops.ts'
 import { createHoldReason, ReplayGuard } from './replay-guard.ts'
@@ -89,6 +90,7 @@ export class RunSteps {
   readonly #callSite: CallSite
   #lazyWaitMatcher: WaitIdentity | undefined
   #loops: Loops | undefined
+  #lazyEffects: LoopEffects | undefined
   #lazyChildren: ChildWaits | undefined
   #lazyCompensations: Compensations | undefined
 
@@ -134,6 +136,12 @@ export class RunSteps {
   /** True if this invocation has started to execute compensations. */
   get hasBegunCompensation(): boolean {
     return this.#lazyCompensations?.hasBegun === true
+  }
+
+  /** True if a loop has advanced in what began as the last attempt, so that a failure is retried after all. */
+  get hasRenewedAttempts(): boolean {
+    const { steps } = this.#log
+    return noteOf(steps, NOTE.renewable) === true && noteOf(steps, NOTE.advanced) === this.#host.attempt
   }
 
   /** The version of the handler that began the run. */
@@ -184,6 +192,14 @@ export class RunSteps {
   /** Returns the loop item that the caller is processing, if any. */
   loopScope(): LoopScope | undefined {
     return this.#loops?.currentScope()
+  }
+
+  /** Returns the part of a side effect's idempotency key that identifies the current loop item. */
+  effectKeySuffix(name: string | undefined, isRead: boolean): string {
+    const positions = this.#loops?.currentPositions() ?? []
+    if (positions.length === 0) return ''
+    this.#lazyEffects ??= new LoopEffects(this.#host, this.#log)
+    return this.#lazyEffects.keySuffix(positions, name, isRead)
   }
 
   /** Rejects a call that a replay must reach, because a replay skips the finished items of a loop. */

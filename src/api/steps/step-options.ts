@@ -237,6 +237,8 @@ function parseBooleanOption(value: unknown, field: string): boolean {
 
 /** The services that the workflow code needs from the run and its worker. */
 export interface StepsHost {
+  /** True if no retries were left when the attempt started. */
+  readonly startedAsLast?: boolean
   readonly id: string
   readonly signal: AbortSignal
   readonly attempt: number

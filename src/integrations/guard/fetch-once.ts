@@ -8,6 +8,7 @@
 
 import { REAL_TIME } from '../../adapters/system/real-time.ts'
 import { parseRetryAfter } from '../../api/limits/retry-after.ts'
+import { scopedKeyOf } from '../../lib/effect-scope.ts'
 import { reportTooManyRequests, retryPermitOf } from '../../lib/retry-permit.ts'
 import { backoffMs, sleep } from '../../lib/try-again.ts'
 import { hashText } from '../../model/task/derived-ids.ts'
@@ -64,6 +65,8 @@ const IN_FLIGHT_STATUS = 409
 /** These error codes mean that no connection was made, so the request was not sent. */
 const CONNECT_ERROR_CODES =
   /^(?:ECONNREFUSED|ENOTFOUND|EAI_AGAIN|EHOSTUNREACH|ENETUNREACH|UND_ERR_CONNECT_TIMEOUT)$/
+/** A loop uses a key for each item, so only an attempt's latest requests are remembered. */
+const REMEMBERED_REQUESTS_MAX = 10_000
 const RETRY_BACKOFF = { firstMs: 200, maxMs: 10_000 }
 
 /** Each attempt's request hashes by idempotency key, to detect different requests that share a key. */
@@ -97,7 +100,7 @@ export async function fetchOnce(
   const until = Date.now() + parseDuration(repeatFor, 'repeatFor')
   const signal = init.signal ? AbortSignal.any([run.signal, init.signal]) : run.signal
   signal.throwIfAborted()
-  const request = await prepareRequest(run, effectKey(run.idempotencyKey, name), new Request(url, init))
+  const request = await prepareRequest(run, name, new Request(url, init))
   const isRepeatable = keyed || IDEMPOTENT_METHODS.has(request.method)
   for (let tries = 1; ; tries++) {
     const permit = tries === 1 ? undefined : await retryPermitOf(run, signal)
@@ -130,7 +133,7 @@ export async function fetchOnce(
  */
 async function prepareRequest(
   run: SendingRun,
-  key: string,
+  name: string | undefined,
   request: Request,
 ): Promise<{
   readonly method: string
@@ -138,8 +141,13 @@ async function prepareRequest(
   readonly body: Uint8Array<ArrayBuffer> | null
 }> {
   const { method, headers } = request
+  // The key is computed before the first await, while the caller's loop item is still current.
+  if (!headers.has('idempotency-key'))
+    headers.set(
+      'idempotency-key',
+      effectKey(scopedKeyOf(run, name, method === 'GET' || method === 'HEAD'), name),
+    )
   const body = request.body === null ? null : new Uint8Array(await request.arrayBuffer())
-  if (!headers.has('idempotency-key')) headers.set('idempotency-key', key)
   if (run.fence !== undefined && !headers.has('fencing-token')) headers.set('fencing-token', encodeFence(run))
   const known = sentRequests.get(run) ?? new Map<string, string>()
   sentRequests.set(run, known)
@@ -152,6 +160,7 @@ async function prepareRequest(
       'a distinct name for each request of a run, because a different request already used this idempotency key',
     )
   known.set(given, fingerprint)
+  if (known.size > REMEMBERED_REQUESTS_MAX) known.delete(known.keys().next().value as string)
   return { method, headers, body }
 }
 

@@ -7,6 +7,7 @@
  */
 
 import type { CarillonError } from '../../errors.ts'
+import { scopedKeyOf } from '../../lib/effect-scope.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
 import {
   extractRows,
@@ -56,12 +57,8 @@ export function once(transaction: SyncDatabase, run: KeyedRun, name?: string): b
  * ```
  */
 export function once(transaction: Transaction, run: KeyedRun, name?: string): Promise<boolean>
-export function once(
-  transaction: Transaction,
-  { idempotencyKey }: KeyedRun,
-  name?: string,
-): boolean | Promise<boolean> {
-  const id = effectKey(idempotencyKey, name)
+export function once(transaction: Transaction, run: KeyedRun, name?: string): boolean | Promise<boolean> {
+  const id = effectKey(scopedKeyOf(run, name), name)
   const now = new Date().toISOString()
   return runGuardQuery(transaction, {
     upsert: statement`insert into carillon_once (id, seen_at) values (${id}, ${now}) on conflict (id) do update set tries = carillon_once.tries + 1, seen_at = excluded.seen_at returning tries`,

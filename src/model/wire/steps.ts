@@ -142,13 +142,14 @@ export function areCleanUpSteps(recordedSteps: Uint8Array): boolean {
 }
 
 /** Encodes a run's steps for its handler. A consumed message is included in the wait that received it. */
-export function encodeRecordedSteps(steps: Steps, now: number): Uint8Array {
+export function encodeRecordedSteps(steps: Steps, now: number, isRenewable = false): Uint8Array {
   scratch.reset()
   scratch.f64(now)
   scratch.varuint(steps.generation)
   const entries = Array.from(steps.values(), entry => steps.resolved(entry)).filter(
     ({ kind, state }) => kind !== 'message' || state === 'open',
   )
+  if (isRenewable) entries.push(noteEntry(steps, NOTE.renewable, true))
   writeEntries(scratch, entries, entries.length)
   return takeEncodedBytes()
 }

@@ -64,6 +64,7 @@ export class Attempts implements OwnRunsHost<LiveRun> {
     // A cleanup task compensates a cancelled run, so give the handler that run's identity instead of the task's own.
     const former = definition.extras?.cleansUp
     if (isTimed) this.#lifecycle.events.markRateLimited(run)
+    const isLast = !mayRetry(run.roundAttempts, definition.policy)
     const message = {
       handle,
       handler,
@@ -77,8 +78,10 @@ export class Attempts implements OwnRunsHost<LiveRun> {
         ? fenceText(run.dispatchedFence, this.#context.store.identity.meta.boot)
         : undefined,
       priority: run.priority,
-      steps: stored.steps && encodeRecordedSteps(stored.steps, this.#context.now()),
-      isLast: !mayRetry(run.roundAttempts, definition.policy),
+      steps:
+        stored.steps &&
+        encodeRecordedSteps(stored.steps, this.#context.now(), isLast && mayRetry(1, definition.policy)),
+      isLast,
       wantsCarrier: run.by !== undefined && run.by.node !== '',
       isOnce: definition.policy.guarantee === 'at-most-once',
     }

@@ -5,6 +5,7 @@
 
 import { handlerOf } from '../../../model/task/policy-text.ts'
 import { mayRetry, retryDelayMs } from '../../../model/task/retry.ts'
+import { NOTE, noteOf } from '../../../model/task/steps/notes.ts'
 import { requeueLost, retryLater, returnUnstarted } from '../../../model/task/transitions.ts'
 import type { WireError } from '../../../model/wire/frame.ts'
 import { splitRetryHint } from '../../../model/wire/retry-hint.ts'
@@ -35,6 +36,7 @@ export function retryOrFail(
   const { record } = run
   const { policy } = record.definition
   run.steps?.endAttempt()
+  renewAttempts(run)
   if (isFatal || !mayRetry(run.roundAttempts, policy)) return failPermanently(lifecycle, run, at, error)
   lifecycle.hooks.attemptEnded(run, 'failed', at, errorMessageOf(error))
   const retryAt = now() + (delayMs ?? retryDelayMs(policy.retry, run.roundAttempts - 1, () => random.float()))
@@ -42,6 +44,12 @@ export function retryOrFail(
   if (record.tenure === undefined) lifecycle.events.retried(run, () => lifecycle.runId(run), retryAt)
   host.recordCache.rearm(record)
   if (retryAt <= now()) lifecycle.settle(record)
+}
+
+/** An attempt in which a loop advanced counts as the first attempt, both for the retry limit and for the backoff. */
+function renewAttempts(run: LiveRun): void {
+  if (run.steps?.isCompensating === false && noteOf(run.steps, NOTE.advanced) === run.attempt)
+    run.earlierAttempts = Math.max(run.earlierAttempts, run.attempt - 1)
 }
 
 /** Handles a retryable error of a handler, following the worker's retry hint. */
@@ -81,6 +89,7 @@ export function retryLostAttempt(lifecycle: LifecycleCore, run: LiveRun, loss: A
   if (guarantee === 'at-most-once') return lifecycle.end(run, 'unknown', now(), lostError(why))
   if (!hasWorkerDied) host.recovery.onProcessLost()
   run.steps?.endAttempt()
+  renewAttempts(run)
   const mark = markAfterLoss(run, loss, now())
   const isTooOften =
     mark.losses >= Math.max(retry.max, LOST_ATTEMPTS_MAX) ||

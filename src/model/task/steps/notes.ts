@@ -61,6 +61,12 @@ export const NOTE = {
   progress: '/progress',
   /** In a retried child task, the key under which the retrying attempt of the parent tracks this child. */
   retriedAs: '/retried-as',
+  /** The number of the latest attempt in which a `run.each()` loop advanced. That attempt renews the run's retries. */
+  advanced: '/advanced',
+  /** Sent to a worker with a last attempt and never stored: the task allows retries, so progress can renew them. */
+  renewable: '/renewable',
+  /** The loop items that have used a name in `once()` or `fetchOnce()` (api/steps/loop-effects.ts). */
+  effects: '/effects',
   /** Sent to a worker and never stored: a node that this attempt depends on is closing. */
   handOver: '/hand-over',
 } as const
