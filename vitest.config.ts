@@ -31,7 +31,15 @@ export default defineConfig({
     pool: 'forks',
     // Node.js loads the code under test itself, as in production. Vite would turn each use of an import into
     // a getter call, which slows the simulator down. As a result, `vi.mock` cannot replace that code's imports.
-    server: { deps: { external: [new RegExp(`^${rootPattern}/(?:src|sim|testing)/`)] } },
+    // Carillon reads the helper functions of a workflow from their file, so two test files must not be transformed either.
+    server: {
+      deps: {
+        external: [
+          new RegExp(`^${rootPattern}/(?:src|sim|testing)/`),
+          /\/test\/testing\/steps-(?:sleeps|wrapped)\./,
+        ],
+      },
+    },
     // Files share a process so that modules load only once. Each test must restore any global state.
     isolate: false,
     sequence: { sequencer: SlowestFirstSequencer },

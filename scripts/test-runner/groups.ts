@@ -74,7 +74,7 @@ export const GROUPS: readonly Group[] = [
     sources: [
       'src/{api,engine,model}/**/steps/**',
       'src/{engine,model}/**/*step{s,-*}.ts',
-      'src/adapters/system/call-stack.ts',
+      'src/adapters/system/{call-stack,function-sources}.ts',
     ],
   },
   {

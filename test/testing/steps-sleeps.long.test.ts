@@ -134,7 +134,7 @@ describe('a deploy during a sleep', () => {
 
   test.each<[string, Work]>([
     ['names the sleep', run => run.sleep('9h', { name: 'trial', was: 'sleep' })],
-    ['shortens the sleep', run => run.sleep('1h')],
+    ['shortens the sleep and declares that', run => run.sleep('1h', { was: 'sleep' })],
     ['switches to sleepUntil', run => run.sleepUntil(run.scheduledAt + 8 * HOUR)],
   ])('keeps the stored end if it %s', async (_, sleep) => {
     const { deploy, outcome } = await started(plain, '1m')
@@ -171,6 +171,28 @@ describe('a deploy during a sleep', () => {
       }
     },
   )
+
+  test.each<[string, Work]>([
+    ['a string', run => run.sleep('6h')],
+    ['a number', run => run.sleep(6 * HOUR)],
+    ['a variable', run => run.sleep(config.delay)],
+    ['a time', run => run.sleepUntil(run.scheduledAt + HOUR)],
+  ])('holds the run if it splits the sleep, and the first part is %s', async (_, first) => {
+    const { deploy, outcome } = await started(run => run.sleep('8h'), '1m')
+    const ok = await deploy(run =>
+      first(run)
+        .then(() => step(run, 'remind'))
+        .then(() => run.sleep('2h')),
+    )
+    expect([ok, await outcome()]).toEqual([false, expect.stringMatching(DOUBT)])
+  })
+
+  test('keeps a computed duration if only the surrounding code changes', async () => {
+    let hours = 8
+    const { deploy, outcome } = await started(run => run.sleep(`${hours--}h`), '1m')
+    const ok = await deploy(run => run.sleep(`${hours--}h`).then(() => step(run, 'new')))
+    expect([ok, await outcome()]).toEqual([true, 8])
+  })
 
   test('may insert a step before a sleep that has finished', async () => {
     const rest: Work = async run => {

@@ -9,7 +9,7 @@ import {
 import { stepKeyOf } from '../../model/task/steps/keys.ts'
 import { CallNumbers } from './call-numbers.ts'
 import type { CallOrder } from './call-order.ts'
-import { functionSourcesOnStack, isConstantSleep, sleepExpression } from './handler-source.ts'
+import { functionSourcesOnStack, readSleepSource, type SleepSource } from './handler-source.ts'
 import type { StepLog } from './step-log.ts'
 import type { StepsHost } from './step-options.ts'
 
@@ -64,12 +64,8 @@ export class CallSite {
     return () => [this.#host.source, ...functionSourcesOnStack(stack, this.#firstCallStack)]
   }
 
-  isConstantSleep(): boolean {
-    return isConstantSleep(this.stack)
-  }
-
-  sleepExpression(): string {
-    return sleepExpression(this.stack)
+  sleepSource(): SleepSource {
+    return readSleepSource(this.stack, this.#host.source)
   }
 
   /**

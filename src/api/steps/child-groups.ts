@@ -7,7 +7,8 @@
  * their identities. Older versions did not write that entry, so their children are matched by position.
  */
 
-import { callersOf, captureStack } from '../../adapters/system/call-stack.ts'
+import { captureStack } from '../../adapters/system/call-stack.ts'
+import { callersOf, callSiteId } from '../../adapters/system/function-sources.ts'
 import { CarillonError } from '../../errors.ts'
 import { childIdPrefix, hashText, retryIdOf } from '../../model/task/derived-ids.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
@@ -53,8 +54,11 @@ interface GroupMembers {
   readonly at?: readonly number[]
   /** The fingerprint of the handler and payload that started the group. */
   readonly by: string
-  /** The hash of the function that called `run.all()`, if the registered handler only wraps that function. */
-  readonly caller?: string | undefined
+  /**
+   * Hashes of the function that called `run.all()`, if the registered handler only wraps that function. The `caller`
+   * field of version 0.4.0 is not comparable with them.
+   */
+  readonly callerHashes?: readonly string[] | undefined
   /** The original key of each retried child, by child number. */
   readonly again?: Readonly<Record<number, string>>
 }
@@ -108,7 +112,7 @@ export class ChildGroups {
   readonly #failedChildren = new Map<string, { readonly key: string; readonly round: number }>()
   readonly #matchedChildKeys = new Set<string>()
   /** The hash of the function that started each group, by group key. */
-  readonly #callerHashByGroup = new Map<string, string | undefined>()
+  readonly #callerHashByGroup = new Map<string, readonly string[] | undefined>()
   /** How many times each child identity has been requested. */
   readonly #requestCountByIdentity = new Map<string, number>()
 
@@ -132,7 +136,7 @@ export class ChildGroups {
     const ofSameCaller = (child: ChildRef | undefined): ChildRef | undefined =>
       child === undefined ||
       caller === undefined ||
-      (this.#callerHashByGroup.get(child.all) ?? caller) === caller
+      (this.#callerHashByGroup.get(child.all) ?? caller).some(hash => caller.includes(hash))
         ? child
         : undefined
     const children = found.map(
@@ -157,14 +161,19 @@ export class ChildGroups {
 
   /**
    * Hashes the function that calls `run.all()`. If the handler is only a wrapper, its own source would not reveal a
-   * code change.
+   * code change. The function is unchanged if either its script or its own source is unchanged.
    */
-  #hashCallingFunction(): string | undefined {
+  #hashCallingFunction(): string[] | undefined {
     if (startsChildren(this.#host.source)) return undefined
-    const caller = callersOf(captureStack()).find(
-      ({ source, call }) => /^all\b/.test(call) && startsChildren(source),
+    const stack = captureStack()
+    // The call passes through several methods named `all`, and through one more in a test mesh.
+    const isOwn = stack.map(frame =>
+      /(?:^|\.)all$/.test(frame.getFunctionName() ?? frame.getMethodName() ?? ''),
     )
-    return caller && hashText(caller.source).slice(0, 12)
+    const frame = stack.find((_, i) => isOwn[i - 1] === true && !isOwn[i])
+    const site = frame && callSiteId(frame)
+    if (frame === undefined || site === undefined) return undefined
+    return [site, ...callersOf([frame]).map(({ source }) => source)].map(text => hashText(text).slice(0, 12))
   }
 
   /**
@@ -222,7 +231,7 @@ export class ChildGroups {
       of: at.map(i => ids[i] as string),
       ...(at.length < tasks.length ? { at } : {}),
       by: this.#host.fingerprint,
-      caller,
+      callerHashes: caller,
       ...(notes.length > 0 ? { again: firstKeys } : {}),
     }
     let n = 0
@@ -354,8 +363,8 @@ export class ChildGroups {
     for (const entry of [...this.#steps.values()]) {
       const members = entry.kind === 'all' ? this.#membersOf(entry.key) : undefined
       if (members === undefined) continue
-      const { of, at, by, again, caller } = members
-      this.#callerHashByGroup.set(entry.key, caller)
+      const { of, at, by, again, callerHashes } = members
+      this.#callerHashByGroup.set(entry.key, callerHashes)
       for (const [i, id] of of.entries()) {
         const child = { all: entry.key, n: i + 1 }
         if (!this.#isReusable(child)) {
@@ -411,7 +420,7 @@ interface MatchedChildren {
   /** The groups that contain the matched children. */
   readonly groups: readonly StepEntry[]
   readonly newCount: number
-  readonly caller: string | undefined
+  readonly caller: readonly string[] | undefined
   /** The children to wait for if all of them already exist. Undefined if some must be started first. */
   readonly requested: RequestedChildren | undefined
 }

@@ -3,7 +3,8 @@
  * call may block a run unnecessarily, but never allows a step to start.
  */
 
-import { type CallStack, callersOf } from '../../adapters/system/call-stack.ts'
+import type { CallStack } from '../../adapters/system/call-stack.ts'
+import { callersOf } from '../../adapters/system/function-sources.ts'
 import { hashText } from '../../model/task/derived-ids.ts'
 import type { StepKind } from '../../model/task/steps/entries.ts'
 
@@ -104,16 +105,29 @@ export function functionSourcesOnStack(stack: CallStack, first: CallStack): stri
   return [...new Set([...current, ...enclosing])]
 }
 
-export function isConstantSleep(stack: CallStack): boolean {
-  return callersOf(stack).some(({ call }) => CONSTANT_SLEEP.test(call))
+/** What the source shows about one call of `sleep` or `sleepUntil`. */
+export interface SleepSource {
+  readonly isConstant: boolean
+  /** A hash of the first argument's text. Empty if the source is unavailable. */
+  readonly expression: string
+  /** A hash of the handler and of the function that contains the call. */
+  readonly code: string
 }
 
-/** A hash of the expression that the handler passes to `sleep` or `sleepUntil`. Empty if the source is unavailable. */
-export function sleepExpression(stack: CallStack): string {
-  const text = callersOf(stack)
-    .flatMap(({ call }) => SLEEP_ARGUMENT.exec(call)?.[0] ?? [])
-    .at(-1)
-  return text === undefined ? '' : hashText(text.replace(/[\s'"]/g, '')).slice(0, 6)
+export function readSleepSource(stack: CallStack, handler: string): SleepSource {
+  // The run's own methods forward the call to `steps`.
+  const { call = '', source = '' } =
+    callersOf(stack).findLast(
+      ({ call, source }) => SLEEP_ARGUMENT.test(call) && !source.endsWith(`.steps.${call}`),
+    ) ?? {}
+  const text = SLEEP_ARGUMENT.exec(call)?.[0]
+  // Version 0.4.0 hashed the argument after its types had been removed.
+  const isComparable = text !== undefined && !/\b(?:as|satisfies)\b|[\w)\]][!<]/.test(text)
+  return {
+    isConstant: CONSTANT_SLEEP.test(call),
+    expression: isComparable ? hashText(text.replace(/[\s'"]/g, '')).slice(0, 6) : '',
+    code: hashText(handler + source).slice(0, 6),
+  }
 }
 
 export function startsChildren(source: string): boolean {

@@ -64,7 +64,7 @@ export interface CheckReport {
   readonly goOn: number
   /**
    * The unfinished workflow runs that the new handler code would block or fail, or that could not be checked,
-   * grouped by cause.
+   * grouped by cause. A finding with the verdict `'goes-on'` is a warning.
    */
   readonly findings: ReadonlyArray<
     Omit<CheckedRun, 'run'> & {
@@ -251,6 +251,10 @@ function setReplayTimeout(clock: ReplayCheckClock, onTimeout: () => void): Timer
 type RunVerdict = Pick<CheckedRun, 'verdict' | 'text'>
 
 const VERDICT_CONTINUES: RunVerdict = { verdict: 'goes-on', text: '' }
+const VERDICT_KEEPS_SLEEP: RunVerdict = {
+  verdict: 'goes-on',
+  text: "at an unnamed sleep (the stored wake-up time applies, although the handler now requests another time. If the sleep was split or replaced, use run.version. Otherwise, pass { was: 'sleep' })",
+}
 
 /**
  * Predicts the outcome after the replay has stopped. An unreplayed step that is missing from the source would block the
@@ -260,7 +264,8 @@ function predictVerdict(run: HandlerRun): RunVerdict {
   const { at, isNew, left, doubtful } = run.steps.prediction
   if (doubtful !== undefined)
     return { verdict: 'held', text: describeReplayMismatch(ambiguousHoldReason(doubtful)) }
-  if (left.length === 0 || at === '') return VERDICT_CONTINUES
+  if (left.length === 0 || at === '')
+    return run.steps.overriddenSleep === undefined ? VERDICT_CONTINUES : VERDICT_KEEPS_SLEEP
   const names = formatMissingStepNames(createHoldReason('end', at, left))
   if (!isNew) return { verdict: 'held', text: `after '${at}' (the handler no longer calls ${names})` }
   return {
@@ -280,6 +285,7 @@ function verdictForError(json: string): RunVerdict {
 }
 
 const VERDICT_LABELS = {
+  'goes-on': 'with a warning',
   held: 'would be blocked',
   fails: 'would fail',
   unknown: 'could not be checked',
@@ -292,7 +298,8 @@ export class CheckTally {
 
   add({ run, name, verdict, text: own }: CheckedRun): void {
     this.#runs++
-    if (verdict === 'goes-on') return void this.#continuingCount++
+    if (verdict === 'goes-on') this.#continuingCount++
+    if (verdict === 'goes-on' && own === '') return
     const isKnown = this.#findings.size < FINDINGS_MAX || this.#findings.has(`${verdict} ${name} ${own}`)
     const text = isKnown ? own : `elsewhere in ${name}`
     const finding = this.#findings.get(`${verdict} ${name} ${text}`) ?? {
@@ -310,10 +317,7 @@ export class CheckTally {
     const [runs, goOn] = [this.#runs, this.#continuingCount]
     const findings = [...this.#findings.values()].sort((a, b) => b.count - a.count)
     // The summary omits handler names, so identical findings from different handlers are merged.
-    const alike = Map.groupBy(
-      findings,
-      ({ verdict, text }) => `${VERDICT_LABELS[verdict as keyof typeof VERDICT_LABELS]} ${text}`,
-    )
+    const alike = Map.groupBy(findings, ({ verdict, text }) => `${VERDICT_LABELS[verdict]} ${text}`)
     const parts = [...alike].map(
       ([words, each]) => `${each.reduce((sum, { count }) => sum + count, 0)} ${words}`,
     )
@@ -322,7 +326,7 @@ export class CheckTally {
       runs === 0
         ? 'No unfinished runs have stored steps.'
         : `${runs} unfinished ${runs === 1 ? 'run' : 'runs'}: ${all}`
-    const ok = findings.every(({ verdict }) => verdict === 'unknown')
+    const ok = findings.every(({ verdict }) => verdict === 'unknown' || verdict === 'goes-on')
     return { ok, runs, goOn, findings, text: printable(text) }
   }
 }

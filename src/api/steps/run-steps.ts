@@ -173,6 +173,11 @@ export class RunSteps {
     return predictReplay(this.#stopPoint, this.#log.steps, this.#history, this.#waitMatcher)
   }
 
+  /** In a replay check, a stored sleep that keeps its wake-up time although the handler requests another time. */
+  get overriddenSleep(): StepEntry | undefined {
+    return this.#lazyWaitMatcher?.overriddenSleep
+  }
+
   /** The step whose function is the current async context, if any. */
   get current(): ActiveStep | undefined {
     return this.#calls.current
@@ -714,8 +719,7 @@ export class RunSteps {
     this.#lazyWaitMatcher ??= new WaitIdentity({
       ...this.#parts,
       order: this.#callOrder,
-      isConstant: () => this.#callSite.isConstantSleep(),
-      expression: () => this.#callSite.sleepExpression(),
+      sleepSource: () => this.#callSite.sleepSource(),
     })
     return this.#lazyWaitMatcher
   }

@@ -8,7 +8,23 @@ import { type Duration, parseDuration } from '../../model/task/schedule/duration
 import { type Instant, readInstant } from '../../model/task/schedule/instant.ts'
 import { checkedCallOptions } from '../call-options.ts'
 import { checkStepName, parseDeployHints, type SleepOptions, type WaitOptions } from './step-options.ts'
-import type { WaitCall } from './wait-identity.ts'
+
+export interface WaitCall {
+  readonly kind: 'sleep' | 'wait'
+  readonly name: string
+  readonly label: string
+  /** The call's previous names, from its `was` option. */
+  readonly was: readonly string[]
+  /** The call has the option `name`. */
+  readonly isNamed: boolean
+  /** How the handler specified the end: a duration as a string or a number, a time, or not at all. */
+  readonly form: 'string' | 'number' | 'time' | 'none'
+  /**
+   * The duration in milliseconds, or the end time in epoch ms. 0 for a wait without a timeout. Undefined if the
+   * argument is invalid.
+   */
+  readonly length: number | undefined
+}
 
 export interface ParsedWait extends WaitCall {
   readonly added: boolean

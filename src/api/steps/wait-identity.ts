@@ -18,26 +18,11 @@ import {
   skippedCallNoteKey,
 } from '../../model/task/steps/notes.ts'
 import type { CallOrder, DeliveredResult, TrackedCall } from './call-order.ts'
+import { FunctionSource, type SleepSource } from './handler-source.ts'
 import type { StepHistory, StepLookup } from './replayed-steps.ts'
 import type { StepLog } from './step-log.ts'
 import type { StepsHost } from './step-options.ts'
-
-export interface WaitCall {
-  readonly kind: 'sleep' | 'wait'
-  readonly name: string
-  readonly label: string
-  /** The call's previous names, from its `was` option. */
-  readonly was: readonly string[]
-  /** The call has the option `name`. */
-  readonly isNamed: boolean
-  /** How the handler specified the end: a duration as a string or a number, a time, or not at all. */
-  readonly form: 'string' | 'number' | 'time' | 'none'
-  /**
-   * The duration in milliseconds, or the end time in epoch ms. 0 for a wait without a timeout. Undefined if the
-   * argument is invalid.
-   */
-  readonly length: number | undefined
-}
+import { sleepCall, type WaitCall } from './wait-calls.ts'
 
 export type WaitMatch = 'same' | 'removed' | 'doubtful'
 
@@ -48,18 +33,23 @@ export type WaitMatch = 'same' | 'removed' | 'doubtful'
  * - `certainty` says how reliable the predecessor is. It is 0 if this call followed I/O or a timer outside of steps, 1
  *   if only earlier calls did, and 2 if none did.
  * - `expression` is a hash of the argument's source text.
+ * - `code` is a hash of the surrounding code. Version 0.4.0 did not store it.
  */
-type WaitEvidence = readonly [length: number, predecessor: string, certainty: number, expression?: string]
+type WaitEvidence = readonly [
+  length: number,
+  predecessor: string,
+  certainty: number,
+  expression?: string,
+  code?: string,
+]
 
 interface WaitIdentityParts {
-  readonly host: Pick<StepsHost, 'now' | 'scheduledAt'>
+  readonly host: Pick<StepsHost, 'now' | 'scheduledAt' | 'source' | 'isReplayCheck'>
   readonly log: StepLog
   readonly history: StepHistory
   readonly order: CallOrder
-  /** The source shows that the duration of the current sleep is a constant. Slow. */
-  isConstant(): boolean
-  /** Returns a hash of the source text of the current sleep's argument. The first call for each function is slow. */
-  expression(): string
+  /** Reads the source of the current sleep. The first call from each place reads a file. */
+  sleepSource(): SleepSource
 }
 
 /**
@@ -78,6 +68,8 @@ const FAILED_PREFIX = '!'
 
 export class WaitIdentity {
   readonly #parts: WaitIdentityParts
+  /** Set by a replay check if an unnamed sleep keeps its wake-up time although the handler requests another time. */
+  overriddenSleep: StepEntry | undefined
   #matchedWaitCount = 0
   /**
    * The order in which the handler received each result in this invocation, by call ID. The empty ID stands for the
@@ -150,7 +142,7 @@ export class WaitIdentity {
     if (this.#matchedWaitCount >= VERIFIED_WAITS_MAX || call.was.length > 0) return 'same'
     const origin = this.#storedEvidenceOf(entry)
     if (origin === undefined) return this.#verifyLegacyEntry(call, entry)
-    const { order, isConstant } = this.#parts
+    const { order } = this.#parts
     const [, predecessor, certainty] = origin
     const isOpen = entry.state === 'open'
     const isDeterministic = order.isDeterministic && certainty === 2
@@ -160,7 +152,10 @@ export class WaitIdentity {
     const isLater = this.#isPastResult(predecessor)
     const isBypassed = isLater && this.#bypassedWaits.has(entryId(entry))
     if (call.isNamed) return isBypassed && differs && isDeterministic ? 'doubtful' : 'same'
-    if (differs && ((isDeterministic && (call.form !== 'number' || isBypassed)) || isConstant())) {
+    if (
+      differs &&
+      ((isDeterministic && (call.form !== 'number' || isBypassed)) || this.#isConstant(call, entry))
+    ) {
       // The entry belongs to a `catch` block whose error did not recur.
       const wasInCatch =
         predecessor.startsWith(FAILED_PREFIX) && this.#resultPositions.has(predecessor.slice(1))
@@ -175,10 +170,10 @@ export class WaitIdentity {
   }
 
   #verifyLegacyEntry(call: WaitCall, entry: StepEntry): WaitMatch {
-    const { order, isConstant } = this.#parts
+    const { order } = this.#parts
     if (call.isNamed) return 'same'
     const successor = this.#bypassedWaits.get(entryId(entry))
-    if (call.kind === 'sleep' && this.#hasDifferentDuration(call, entry) && isConstant()) {
+    if (call.kind === 'sleep' && this.#hasDifferentDuration(call, entry) && this.#isConstant(call, entry)) {
       const isOpen = entry.state === 'open'
       const followsNewCall = order.last !== undefined && order.last.call.known === undefined
       if (successor !== undefined || (isOpen && followsNewCall)) return 'removed'
@@ -195,14 +190,17 @@ export class WaitIdentity {
    * call's stored entry. Returns that entry, if any.
    */
   findEntryTakenByInsertedCall(call: WaitCall): StepEntry | undefined {
-    const { order, isConstant } = this.#parts
+    const { order } = this.#parts
     const { entry, taker } = this.#inexactMatches.get(seriesId(call)) ?? {}
     const origin = entry && this.#storedEvidenceOf(entry)
     if (entry === undefined || origin === undefined || call.was.length > 0) return undefined
     const isAtItsPlace = !this.#hasDifferentPredecessor(origin[1]) && this.#isPastResult(callId(entry))
     if (isAtItsPlace && order.isDeterministic && origin[2] === 2) return entry
     const isAdjacent = resultId(order.last) === callId(entry)
-    return isAdjacent && call.length === origin[0] && taker?.[0] !== origin[0] && isConstant()
+    return isAdjacent &&
+      call.length === origin[0] &&
+      taker?.[0] !== origin[0] &&
+      this.#isConstant(call, entry)
       ? entry
       : undefined
   }
@@ -210,13 +208,18 @@ export class WaitIdentity {
   /** Matches the call to this entry. For a new entry, stores the evidence that later replays verify. */
   accept(call: WaitCall, { key, known }: StepLookup): void {
     const { log, order } = this.#parts
+    if (this.#parts.host.isReplayCheck && known !== undefined && this.#isOverridden(call, known))
+      this.overriddenSleep = known
     if (this.#matchedWaitCount++ >= VERIFIED_WAITS_MAX) return this.#inexactMatches.clear()
     this.#inexactMatches.delete(seriesId(call))
+    const source =
+      known === undefined && call.kind === 'sleep' && !call.isNamed ? this.#parts.sleepSource() : undefined
     const own: WaitEvidence = [
       call.length ?? 0,
       resultId(order.last),
       Number(order.followsResultDirectly) + Number(order.isDeterministic),
-      known === undefined && call.kind === 'sleep' && !call.isNamed ? this.#parts.expression() : '',
+      source?.expression ?? '',
+      source?.code ?? '',
     ]
     if (known === undefined)
       return log.append(noteEntry(log.steps, callOriginNoteKey({ kind: call.kind, key }), own))
@@ -289,32 +292,66 @@ export class WaitIdentity {
 
   /**
    * Returns whether the stored entry may belong to an adjacent sleep. If a deploy removes the first of two consecutive
-   * sleeps, the second one finds the entry of the first.
+   * sleeps, the second one finds the entry of the first. If a deploy splits a sleep, the first part finds the whole sleep.
    */
-  #mayBelongToAdjacentSleep({ kind, name, form, length = 0 }: WaitCall, entry: StepEntry): boolean {
+  #mayBelongToAdjacentSleep(call: WaitCall, entry: StepEntry): boolean {
+    const { kind, name, form, length = 0 } = call
     if (kind !== 'sleep') return false
-    const { order, isConstant } = this.#parts
+    const { order } = this.#parts
     if (entry.state === 'open') {
+      const isEdited =
+        this.#hasCodeChanged(entry) &&
+        (this.#isConstant(call, entry) || this.#hasArgumentSourceChanged(entry))
+      if (isEdited && !hasSameEnd(call, entry)) return true
       const [storedLength = 0, , certainty] = this.#storedEvidenceOf(entry) ?? []
       // Infer which method created the entry. `sleepUntil` stores an epoch timestamp, and `sleep` stores a duration,
       // which is much smaller.
       const wasDuration = storedLength < entry.at / 2
       const endsLater = !wasDuration || length > storedLength
       if (form !== 'time')
-        return (length > storedLength && isConstant()) || (endsLater && this.#hasArgumentSourceChanged(entry))
+        return (
+          (length > storedLength && this.#isConstant(call, entry)) ||
+          (endsLater && this.#hasArgumentSourceChanged(entry))
+        )
       if (length > entry.at + DEADLINE_TOLERANCE_MS && this.#hasArgumentSourceChanged(entry)) return true
       return (
         wasDuration && length > entry.at + DEADLINE_TOLERANCE_MS && order.isDeterministic && certainty === 2
       )
     }
     const next = this.#storedEvidenceOf({ kind, key: stepKeyOf(kind, name, parseStepKey(entry.key)[1] + 1) })
-    return next?.[0] === length && (form === 'time' || isConstant() || this.#hasArgumentSourceChanged(entry))
+    return (
+      next?.[0] === length &&
+      (form === 'time' || this.#isConstant(call, entry) || this.#hasArgumentSourceChanged(entry))
+    )
+  }
+
+  #isOverridden(call: WaitCall, entry: StepEntry): boolean {
+    if (call.kind !== 'sleep' || call.isNamed || call.was.length > 0 || entry.state !== 'open') return false
+    if (!this.#hasDifferentDuration(call, entry) || hasSameEnd(call, entry)) return false
+    // Unchanged code can compute another duration in every replay.
+    const { isConstant, expression, code } = this.#parts.sleepSource()
+    return isConstant || expression === '' || code !== this.#storedEvidenceOf(entry)?.[4]
+  }
+
+  /** If the calling function cannot be read, a duration counts as constant if a changed handler has it as a literal. */
+  #isConstant({ kind, form, length }: WaitCall, entry: StepEntry): boolean {
+    const { isConstant, expression } = this.#parts.sleepSource()
+    if (expression !== '' || kind !== 'sleep' || form !== 'string' || !this.#hasCodeChanged(entry))
+      return isConstant
+    return new FunctionSource(this.#parts.host.source).unnamedSleeps.some(
+      text => sleepCall(text).length === length,
+    )
+  }
+
+  #hasCodeChanged(entry: StepEntry): boolean {
+    const stored = this.#storedEvidenceOf(entry)?.[4] ?? ''
+    return stored !== '' && stored !== this.#parts.sleepSource().code
   }
 
   /** The current sleep has a different argument in the source than the sleep that created the entry. */
   #hasArgumentSourceChanged(entry: StepEntry): boolean {
     const stored = this.#storedEvidenceOf(entry)?.[3] ?? ''
-    return stored !== '' && ![stored, ''].includes(this.#parts.expression())
+    return stored !== '' && ![stored, ''].includes(this.#parts.sleepSource().expression)
   }
 
   #hasDifferentPredecessor(predecessor: string): boolean {
@@ -343,6 +380,11 @@ export class WaitIdentity {
 function isStoredInCodeOrder({ kind, key, known }: TrackedCall): boolean {
   if (known === undefined) return false
   return known.state !== 'open' || kind === 'all' || (known.tries === 0 && originalKeyOf(key) === key)
+}
+
+/** Returns true for a `sleepUntil()` with the entry's wake-up time. */
+function hasSameEnd({ form, length = 0 }: WaitCall, entry: StepEntry): boolean {
+  return form === 'time' && Math.abs(length - entry.at) <= DEADLINE_TOLERANCE_MS
 }
 
 function entryId({ kind, key }: { readonly kind: StepKind; readonly key: string }): string {

@@ -63,17 +63,11 @@ function forkReplayProcess(path: string, isGuarded: boolean, isApp: boolean): Ch
   const permission = process.allowedNodeEnvironmentFlags.has('--permission')
     ? '--permission'
     : '--experimental-permission'
-  // Allow the child process to use Node's inspector, which the check needs to read the source of a handler that is
-  // wrapped in another function.
-  const inspector = ['--allow-inspector'].filter(flag => process.allowedNodeEnvironmentFlags.has(flag))
   return fork(
     new URL(`../check-host${extname(import.meta.url)}`, import.meta.url),
     [path, isGuarded ? 'guarded' : '', isApp ? 'app' : ''],
     {
-      execArgv: [
-        ...inheritableNodeFlags(),
-        ...(isGuarded ? [permission, '--allow-fs-read=*', ...inspector] : []),
-      ],
+      execArgv: [...inheritableNodeFlags(), ...(isGuarded ? [permission, '--allow-fs-read=*'] : [])],
       stdio: ['ignore', 'ignore', 'ignore', 'ipc'],
     },
   )
