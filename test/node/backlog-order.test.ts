@@ -247,3 +247,39 @@ test('a task that arrives again while its stored entry remains is counted once',
   )
   expect(await drain(bed)).toEqual(times(300, i => i))
 })
+
+test.each([false, true])(
+  'FIFO tenants beyond the limit on sequences keep their order (restart: %s)',
+  async restarts => {
+    const bed = await started()
+    const taskOf = (payload: number) => ({
+      name: 'work',
+      payload,
+      tenant: `t${payload % 200}`,
+      inOrder: true,
+    })
+    const ids = await fill(bed, times(600, taskOf))
+    if (restarts) await bed.away(1000)
+    await bed.done(bed.node.cancel(ids[390]))
+    await bed.done(bed.node.task(ids[391]))
+    await expectWaiting(bed, 599)
+    expect(
+      bed.engine.execution.recordCache.orderedTasks.waitingSequences(() => true).length,
+    ).toBeLessThanOrEqual(64)
+    const order: number[] = []
+    // Half of the tenants are blocked by a long run. The others get a new task while older ones still have no sequence.
+    bed.node.handle<number>(
+      'work',
+      async ({ payload }) => {
+        if (payload < 100) return bed.sleep(3_600_000)
+        order.push(payload)
+        if (payload < 200) await bed.node.schedule(taskOf(payload + 600))
+      },
+      { concurrency: 110 },
+    )
+    await bed.clock.advanceBy(10_000)
+    const expected = times(100, i => times(4, round => 100 + i + 200 * round)).flat()
+    expect(order.sort((a, b) => (a % 200) - (b % 200))).toEqual(expected.filter(i => i !== 390))
+    await bed.stop()
+  },
+)

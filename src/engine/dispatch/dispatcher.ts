@@ -72,6 +72,7 @@ export type RunDispatcher<R extends DueRun> = Pick<
   | 'roomFor'
   | 'readAheadRoomFor'
   | 'isServing'
+  | 'waiting'
   | 'attachTail'
   | 'detachTail'
   | 'hasWorker'

@@ -23,13 +23,26 @@ import { DEFAULT_POLICY } from '../../model/task/policy.ts'
 import { NEVER, TaskRecord } from '../../model/task/record.ts'
 import { CLOCK_SKEW_TOLERANCE_MS, type Clock } from '../../ports/clock.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
-import { type ByteString, SortedList, type SortedLists } from '../store/sorted-lists.ts'
+import { SortedList, type SortedLists } from '../store/sorted-lists.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { DueLoader } from '../timers/due-loader.ts'
-import { crashMarkOf } from './crash-marks.ts'
-import { isCreatedEarly, type LiveRecord, type LiveRun } from './live-run.ts'
+import {
+  compare,
+  concurrencyOf,
+  encode,
+  type FifoSequence,
+  firstWaitingEntry,
+  isDue,
+  type SequenceEntry,
+  sequenceEntryOf,
+  sequenceKeyOf,
+  sortTimeOf,
+  waitingCountOf,
+} from './fifo-sequence.ts'
+import type { LiveRecord, LiveRun } from './live-run.ts'
 import { isImmediate, type OrderHorizon } from './order-horizon.ts'
-import { idOfEntry, queueEntry, stampOfEntry, timeOfEntry } from './queue-entry.ts'
+import { idOfEntry, stampOfEntry, timeOfEntry } from './queue-entry.ts'
+import { mayPrecede, UnsequencedTasks } from './unsequenced-tasks.ts'
 
 interface OrderedTasksParts {
   readonly horizon: OrderHorizon
@@ -39,41 +52,12 @@ interface OrderedTasksParts {
   /** Returns the current time in epoch ms. */
   readonly now: () => number
   readonly isRead: DueLoader<LiveRun>['isRead']
-  readonly dispatcher: () => Pick<RunDispatcher<LiveRun>, 'hold' | 'release'>
+  readonly dispatcher: () => Pick<RunDispatcher<LiveRun>, 'hold' | 'release' | 'isServing' | 'waiting'>
   /** Passes a newly active record to the run lifecycle. */
   readonly adopt: (record: LiveRecord) => void
   /** Schedules a flush after records have been loaded. */
   readonly requestTurnEnd: () => void
   readonly failed: (error: unknown) => void
-}
-
-/** A task's position in its sequence. */
-interface SequenceEntry {
-  readonly id: string
-  /**
-   * When the task became due or was accepted, whichever is later, in epoch ms. Zero if the task has already started.
-   */
-  readonly at: number
-  /** The definition's timestamp. Among tasks with the same due time, the one accepted first runs first. */
-  readonly stamp: number
-  /** The name of the task's dispatcher queue. */
-  readonly queue: string
-  /** The task can start when fewer than this many tasks of its sequence are active. */
-  readonly width: number
-}
-
-interface FifoSequence {
-  readonly key: string
-  readonly range: number
-  /** The IDs of the active tasks. */
-  readonly active: string[]
-  readonly waiting: Map<string, SequenceEntry>
-  /** The waiting tasks in execution order. May contain stale entries that are no longer in `waiting`. */
-  order: Heap<SequenceEntry>
-  /** Further waiting tasks. Their records are not in memory, and they all have this queue and width. */
-  tail?: Pick<SequenceEntry, 'queue' | 'width'> & { readonly list: SortedList; latestDueAt: number }
-  /** The IDs of delayed tasks that have become due. */
-  readonly reached: Set<string>
 }
 
 /** An active task that was evicted from memory while it sleeps. */
@@ -94,6 +78,7 @@ export class OrderedTasks {
   #sequencesToAdvance = new Set<FifoSequence>()
   readonly #sleepers = new Heap<EvictedSleepingTask>([], (a, b) => a.at - b.at)
   readonly #earliestTimer: EarliestTimer
+  readonly unsequenced: UnsequencedTasks
   #waiting = 0
 
   /** Tails are used while more than `inMemoryMax` tasks wait. */
@@ -101,10 +86,27 @@ export class OrderedTasks {
     this.#inMemoryMax = inMemoryMax
     this.#parts = parts
     this.#earliestTimer = new EarliestTimer(parts.clock, () => this.#wakeSleepers())
+    this.unsequenced = new UnsequencedTasks({
+      ...parts,
+      freeSequences: () => Math.max(SEQUENCES_MIN, inMemoryMax / 2) - this.#sequences.size,
+      isComplete: (range, at) => this.#isComplete(range, at),
+      count: (queue, by) => this.#count(queue, by),
+      admit: record => {
+        // The task may have been replaced during the read.
+        if (record.definition.policy.inOrder !== true) return
+        this.#sequenceOf(record)
+        this.admits(record, parts.now())
+      },
+      advanced: range => {
+        for (const sequence of this.#sequencesByRange.get(range) ?? [])
+          if (sequence.active.length === 0) this.#sequencesToAdvance.add(sequence)
+      },
+    })
   }
 
   stop(): void {
     this.#earliestTimer.stop()
+    this.unsequenced.stop()
   }
 
   /** The number of tasks that are waiting for predecessors. */
@@ -143,6 +145,7 @@ export class OrderedTasks {
 
   /** Moves the position of a waiting task to the tail, after its record has left memory. */
   evicted(record: LiveRecord): void {
+    this.unsequenced.evicted(record)
     if (this.#waiting <= this.#inMemoryMax) return
     const sequence = this.#sequences.get(sequenceKeyOf(record.definition))
     const entry = sequence?.waiting.get(record.id)
@@ -163,7 +166,10 @@ export class OrderedTasks {
   /** Takes the position of a waiting task out of the tail, so that changes to its record can update it. */
   loaded(record: LiveRecord): void {
     const sequence = this.#sequences.get(sequenceKeyOf(record.definition))
-    if (sequence?.tail === undefined || sequence.active.includes(record.id)) return
+    if (sequence?.active.includes(record.id) === true) return
+    if (canBeUnsequenced(record)) this.unsequenced.loaded(record, () => encode(sequenceEntryOf(record)))
+    if (sequence?.tail === undefined) return
+    this.unsequenced.remove(record)
     const entry = sequenceEntryOf(record)
     // After the clock is set back, a task in the tail can appear to be due later.
     const reachedAt = Math.max(this.#parts.now(), sequence.tail.latestDueAt)
@@ -198,6 +204,9 @@ export class OrderedTasks {
       this.remove(record)
       return true
     }
+    this.unsequenced.remove(record)
+    const needsSequence = canBeUnsequenced(record) && !this.#sequences.has(sequenceKeyOf(record.definition))
+    if (needsSequence && this.unsequenced.tryAdd(record, () => encode(sequenceEntryOf(record)))) return false
     const sequence = this.#sequenceOf(record)
     if (sequence.active.includes(record.id)) return true
     const isRunning = record.runs.some(run => run.state === 'running' && record.isOpen(run))
@@ -212,7 +221,10 @@ export class OrderedTasks {
 
   /** Returns true if the task is waiting for predecessors, in which case its record may be evicted. */
   isWaiting(record: LiveRecord): boolean {
-    return this.#sequences.get(sequenceKeyOf(record.definition))?.waiting.has(record.id) === true
+    return (
+      this.#sequences.get(sequenceKeyOf(record.definition))?.waiting.has(record.id) === true ||
+      this.unsequenced.has(record)
+    )
   }
 
   isActive(record: LiveRecord): boolean {
@@ -228,6 +240,7 @@ export class OrderedTasks {
 
   /** Removes a task from its sequence, because it has ended, is no longer due, or is changing its handler or tenant. */
   remove(record: LiveRecord): void {
+    this.unsequenced.remove(record)
     const sequence = this.#sequences.get(sequenceKeyOf(record.definition))
     if (sequence !== undefined) this.#remove(sequence, record.id)
   }
@@ -251,6 +264,7 @@ export class OrderedTasks {
 
   /** Discards the sequences of a range that this node no longer owns. */
   released(range: number): void {
+    this.unsequenced.released(range)
     for (const sequence of this.#sequencesByRange.get(range) ?? []) {
       for (const id of [...sequence.waiting.keys()]) this.#dequeue(sequence, id)
       if (sequence.tail !== undefined) this.#parts.lists.discard(sequence.tail.list)
@@ -262,8 +276,19 @@ export class OrderedTasks {
 
   /** Activates the next task of each sequence that has capacity. Called at the end of each turn. */
   next(): void {
-    if (this.#sequencesToAdvance.size === 0) return
-    const { store, isRead, adopt, horizon } = this.#parts
+    if (this.#sequencesToAdvance.size > 0) this.#activate()
+    this.unsequenced.next()
+  }
+
+  /** Returns true if the range's tasks up to this time have been read from the index. */
+  #isComplete(range: number, at: number): boolean {
+    const { isRead, horizon } = this.#parts
+    // Require no more than the loader looks ahead, because the clock may have been set back since the task became due.
+    return isRead(range, Math.min(at, horizon.reach)) && horizon.isScanned(range)
+  }
+
+  #activate(): void {
+    const { store, adopt } = this.#parts
     const toRead = new Map<string, FifoSequence>()
     const notRead = new Set<FifoSequence>()
     // An activated task may end immediately, which adds its sequence back to the set during this loop.
@@ -276,9 +301,8 @@ export class OrderedTasks {
       const first = firstWaitingEntry(sequence)
       if (first === undefined && sequence.active.length === 0) this.#forget(sequence)
       if (first === undefined || sequence.active.length >= first.width) continue
-      // Wait until all earlier tasks have been loaded from the index. Require no more than the loader currently looks
-      // ahead, because the clock may have been set back since the task became due.
-      if (!isRead(sequence.range, Math.min(first.at, horizon.reach)) || !horizon.isScanned(sequence.range)) {
+      if (sequence.unsequenced !== undefined && mayPrecede(sequence.unsequenced, encode(first))) continue
+      if (!this.#isComplete(sequence.range, first.at)) {
         notRead.add(sequence)
         continue
       }
@@ -366,12 +390,22 @@ export class OrderedTasks {
     if (awake.size > 0) this.#loadAndAdopt(awake).catch(this.#parts.failed)
   }
 
-  #sequenceOf({ range, definition }: LiveRecord): FifoSequence {
+  #sequenceOf(record: LiveRecord): FifoSequence {
+    const { range, definition } = record
     const key = sequenceKeyOf(definition)
     const known = this.#sequences.get(key)
     if (known !== undefined) return known
     const order = new Heap<SequenceEntry>([], compare)
-    const sequence: FifoSequence = { key, range, active: [], waiting: new Map(), order, reached: new Set() }
+    const unsequenced = definition.policy.backfill === undefined ? this.unsequenced.listOf(record) : undefined
+    const sequence: FifoSequence = {
+      key,
+      range,
+      unsequenced,
+      active: [],
+      waiting: new Map(),
+      order,
+      reached: new Set(),
+    }
     this.#sequences.set(key, sequence)
     const ofRange = this.#sequencesByRange.get(range)
     if (ofRange === undefined) this.#sequencesByRange.set(range, new Set([sequence]))
@@ -424,64 +458,19 @@ export class OrderedTasks {
   }
 }
 
+/** The limit on sequences is never lower than this. */
+const SEQUENCES_MIN = 64
 /** Caps the wake-up timer, because the clock may be changed or the machine suspended. */
 const WAKE_MS_MAX = 60_000
 
-/** Returns true if the task belongs in its sequence, as either a waiting or an active task. */
-export function isDue(record: LiveRecord, now: number): boolean {
-  return !record.gone && (openRunOf(record) !== undefined || (!record.paused && record.nextAt <= now))
-}
-
-function openRunOf(record: LiveRecord): LiveRun | undefined {
-  return record.runs.find(run => record.isOpen(run) && !isCreatedEarly(run))
-}
-
-function sequenceEntryOf(record: LiveRecord): SequenceEntry {
-  const { id, hlc, definition } = record
-  return { id, at: sortTimeOf(record), stamp: hlc, queue: definition.queue, width: concurrencyOf(record) }
-}
-
-function encode({ at, stamp, id }: SequenceEntry): ByteString {
-  return queueEntry(at, stamp, 1, id)
-}
-
-function waitingCountOf({ waiting, tail }: FifoSequence): number {
-  return waiting.size + (tail?.list.size ?? 0)
-}
-
-function sortTimeOf(record: LiveRecord): number {
-  const run = openRunOf(record)
-  // A task that has already started stays first, even if an older task was resumed or retried manually since.
+/** Returns true for a task that has not started, and that stays due even if the clock is set back. */
+function canBeUnsequenced(record: LiveRecord): boolean {
+  const { definition } = record
   if (
-    run !== undefined &&
-    (run.roundAttempts > 0 || crashMarkOf(run).losses > 0 || (run.steps?.attemptStartedAt ?? 0) > 0)
+    !isImmediate(definition) ||
+    definition.policy.backfill !== undefined ||
+    definition.queue !== definition.name
   )
-    return 0
-  if (record.definition.policy.backfill !== undefined) return record.definition.at
-  // A manually triggered run has its own scheduled time.
-  return Math.max(run?.instant ?? record.nextAt, record.hlc / 1000)
-}
-
-function concurrencyOf({ definition }: LiveRecord): number {
-  return definition.policy.backfill?.concurrency ?? 1
-}
-
-export function sequenceKeyOf({
-  name,
-  tenant = '',
-  policy,
-}: Pick<Definition, 'name' | 'tenant' | 'policy'>): string {
-  return policy.backfill === undefined ? `${name}\0${tenant}` : policy.backfill.of
-}
-
-function firstWaitingEntry({ waiting, order }: FifoSequence): SequenceEntry | undefined {
-  for (let first = order.peek(); first !== undefined; first = order.peek()) {
-    if (waiting.get(first.id) === first) return first
-    order.pop()
-  }
-  return undefined
-}
-
-function compare(a: SequenceEntry, b: SequenceEntry): number {
-  return a.at - b.at || a.stamp - b.stamp || (a.id < b.id ? -1 : 1)
+    return false
+  return isDue(record, definition.at) && sortTimeOf(record) > 0
 }

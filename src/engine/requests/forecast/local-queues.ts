@@ -5,7 +5,7 @@ import type { QueueLane, QueueLoad } from '../../../model/wire/queue-load.ts'
 import type { Dispatcher } from '../../dispatch/dispatcher.ts'
 import type { ForwardedRun } from '../../dispatch/forwarded-run.ts'
 import type { Limits } from '../../limits/limits.ts'
-import { sequenceKeyOf } from '../../runs/in-order.ts'
+import { sequenceKeyOf } from '../../runs/fifo-sequence.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import type { RecordCache } from '../../runs/record-cache.ts'
 
@@ -111,7 +111,11 @@ export function localQueues(
         .filter(([queue]) => isWanted(queue))
         .map(([queue, { window }]) => [queue, window]),
       rates: limits.rateUsage(handlers.flatMap(handler => limits.namesOf(handler))),
-      isPartial: queues.some(queue => [...recordCache.backlog.lanesOf(queue)].some(lane => lane.isShared)),
+      isPartial: queues.some(
+        queue =>
+          recordCache.orderedTasks.unsequenced.hasTasksOf(queue) ||
+          [...recordCache.backlog.lanesOf(queue)].some(lane => lane.isShared),
+      ),
     },
   }
 }
