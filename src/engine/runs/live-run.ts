@@ -17,6 +17,8 @@ export class LiveRun extends Run implements DueRun {
   hasEnteredGate = false
   /** The number of attempts in the journal. It lags behind `attempt` until the delayed start is written. */
   journaledAttempts = 0
+  /** True if an attempt was lost, and the run has not been journaled since. */
+  hasUnwrittenLoss = false
   /** The fencing token of the most recently dispatched attempt. */
   dispatchedFence: number
   /** The value of `startCount` when the latest attempt was dispatched. */

@@ -304,6 +304,8 @@ export class RecordCache {
     let isOpen = false
     for (const run of record.runs) {
       if (run.place !== 'idle') return true
+      // The index still shows the attempt as running here, so the range's next owner would wait for it forever.
+      if (run.hasUnwrittenLoss && run.state === 'queued') return true
       // A suspended or postponed run can wait for days, so it does not keep its record in memory.
       if (!isRunEnd(run.state) && run.state !== 'waiting' && !isPostponed(run)) isOpen = true
     }

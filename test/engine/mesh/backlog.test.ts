@@ -118,3 +118,25 @@ test.each([false, true])(
     expect(queuedIn(bed)).toBe(99)
   },
 )
+
+test('an attempt that was lost during a backlog is retried after its range has moved', async () => {
+  const bed = await StrictFixture.start({}, OPTIONS)
+  const [first, , returning] = bed.nodes
+  const ids = idsOf('task', 300).filter(id => bed.ownerOf(id) === returning)
+  returning.crash()
+  await bed.advance(20_000)
+  const disconnect = first.addWorker('doomed', { work: () => new Promise(() => undefined) })
+  await bed.done(bed.api.schedule(ids.map(id => ({ id, name: 'work' }))))
+  await bed.advance(2000)
+  disconnect()
+  await bed.advance(2000)
+  for (const { store } of bed.up.map(({ engine }) => engine.storage))
+    for (const record of [...store.records()]) store.release(record)
+  await bed.restart(returning)
+  await bed.settled()
+  await bed.advance(20_000)
+  const started = new Set<string>()
+  first.api.handle('work', run => void started.add(run.taskId))
+  await bed.advance(20_000)
+  expect(started.size).toBe(ids.length)
+})

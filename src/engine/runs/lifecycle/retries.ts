@@ -100,6 +100,7 @@ export function retryLostAttempt(lifecycle: LifecycleCore, run: LiveRun, loss: A
   // Journal the loss if it needs a Raft commit, if the run will wait, or if another node must restart the run.
   if (record.tenure !== undefined || mark.stage === 'quarantined' || !ownership().ownsTask(record))
     lifecycle.writer.writeRunAndTimes(run)
+  else run.hasUnwrittenLoss = true
 }
 
 /** Requeues the run without using up an attempt. A strict run is then claimed again with a greater fence. */

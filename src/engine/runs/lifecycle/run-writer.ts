@@ -13,7 +13,10 @@ export class RunWriter {
   }
 
   journal(record: LiveRecord, update: Update<LiveRun>, request?: RequestDedupEntry): void {
-    for (const run of update.runs ?? []) run.journaledAttempts = run.attempt
+    for (const run of update.runs ?? []) {
+      run.journaledAttempts = run.attempt
+      run.hasUnwrittenLoss = false
+    }
     this.context.store.updated(record, request === undefined ? update : { ...update, request })
   }
 
