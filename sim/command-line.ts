@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { parseArgs } from 'node:util'
 import { LIFECYCLE_MIX } from './lifecycle/plan.ts'
-import { ANY_MIX, MESH_MIXES } from './mesh/mixes.ts'
+import { ANY_MIX, BACKLOG_MIX, MESH_MIXES } from './mesh/mixes.ts'
 import { MESH_MUTANTS } from './mesh/mutants.ts'
 import { meshMutantNames } from './mesh/regression-mutants.ts'
 import { readScenario, type Scenario } from './mesh/scenario.ts'
@@ -21,7 +21,8 @@ export const USAGE = `npm run sim -- [options]
   --mix NAME            fault mix: ${Object.keys(MIXES).join(', ')} (default all);
                         ${LIFECYCLE_MIX}: months of restarts, deploys and scaling, starting from one node;
                         with --mesh: ${Object.keys(MESH_MIXES).join(', ')}
-                        (default ${ANY_MIX}: each seed picks a mix)
+                        (default ${ANY_MIX}: each seed picks a mix);
+                        ${BACKLOG_MIX}: each seed picks a mesh mix with tasks, and tiny queues and journal segments
   --mesh                simulates a mesh instead of a standalone node; each seed picks the size (3 to 20 nodes),
                         the number of replicas, the network latency and the workload
   --nodes COUNT         simulates a mesh with this many nodes: 1, or at least 3
@@ -94,15 +95,15 @@ export function readOptions(args: string[]): Options {
     },
   })
   const isMesh = values.mesh || values.nodes !== undefined || values.scenario !== undefined
-  const mixes = isMesh ? [ANY_MIX, ...Object.keys(MESH_MIXES)] : [...Object.keys(MIXES), LIFECYCLE_MIX]
+  const meshMixes = [ANY_MIX, ...Object.keys(MESH_MIXES), BACKLOG_MIX]
+  const mixes = isMesh ? meshMixes : [...Object.keys(MIXES), LIFECYCLE_MIX]
   const mix = values.mix ?? (isMesh ? ANY_MIX : 'all')
   for (const option of ['mesh', 'nodes', 'minutes', 'html'] as const) {
     if (mix === LIFECYCLE_MIX && values[option] !== undefined && values[option] !== false)
       throw new Error(`--${option} is not allowed with --mix ${mix}`)
   }
   if (!mixes.includes(mix)) {
-    if (!isMesh && (mix === ANY_MIX || Object.hasOwn(MESH_MIXES, mix)))
-      throw new Error(`--mix ${mix} requires --mesh`)
+    if (!isMesh && meshMixes.includes(mix)) throw new Error(`--mix ${mix} requires --mesh`)
     throw new Error(
       `--mix is "${mix}"; expected one of these ${isMesh ? 'mesh ' : ''}mixes: ${mixes.join(', ')}`,
     )

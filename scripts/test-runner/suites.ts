@@ -115,6 +115,7 @@ export function stepsOf(parts: readonly string[]): Step[] {
       simulation('sim:more-lifecycles', '--mix lifecycle --seed 4 --seeds 24'),
       simulation('sim:strict', '--mesh --mix strict-storm --seed 32 --seeds 40 --minutes 0.15'),
       simulation('sim:flow', '--mesh --mix flow-storm --seed 1 --seeds 20 --minutes 0.2'),
+      simulation('sim:backlog', '--mesh --mix backlog --seed 1 --seeds 8 --minutes 0.15'),
       simulation('sim:timing', '--mesh --mix timing-storm --seed 1 --seeds 10 --minutes 1 --nodes 4'),
       simulation('sim:periods', '--mesh --mix period-storm --seed 1 --seeds 3 --minutes 1 --nodes 3'),
       simulation('sim:one-member', '--mesh --mix timing-crash --seed 1 --seeds 40 --minutes 1 --nodes 1'),

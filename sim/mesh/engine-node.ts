@@ -3,7 +3,6 @@
  * engine's events in the history.
  */
 
-import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
 import { Engine } from '../../src/engine/engine.ts'
 import type { RecordedEvent } from '../../src/engine/events/event-types.ts'
 import { Mesh, type MeshOptions } from '../../src/engine/mesh/mesh.ts'
@@ -27,6 +26,7 @@ import type { SeededRandom } from '../seeded-random.ts'
 import { diskLatency, SimulatedDisk, SimulatedStore } from '../simulated-store.ts'
 import type { Trace } from '../trace.ts'
 import type { VirtualClock } from '../virtual-clock.ts'
+import { type Capacities, engineOptionsWith } from './capacities.ts'
 import { type CollectionSizes, measureCollections } from './collections.ts'
 import type { ResourceUsage } from './gauges.ts'
 import type { MeshHistory } from './history.ts'
@@ -45,6 +45,7 @@ interface NodePorts {
   readonly storeHook?: StoreHook | undefined
   /** Whether to subscribe to run events, which the checkers of strict tasks need. */
   readonly hasStrict: boolean
+  readonly capacities: Capacities | undefined
 }
 
 interface NodeEvents {
@@ -186,6 +187,7 @@ export class EngineNode implements MeshNode, TaskNode {
       secret: secretForWireVersion(this.wire),
     })
     this.#network = network
+    const options = engineOptionsWith(this.#ports.capacities)
     const engine = new Engine(
       {
         clock: nodeClock(process.clock, this.#ports.clock, () => this.#skewMs),
@@ -196,8 +198,9 @@ export class EngineNode implements MeshNode, TaskNode {
         zones: tz => outdatedZone(tz, () => this.oldRule),
       },
       {
-        store: { ...DEFAULT_OPTIONS.store, ranges: RANGES, repair, past: FULL_HISTORY },
-        mesh: { ...DEFAULT_OPTIONS.mesh, ...this.#options(this.#diskCount === 1) },
+        ...options,
+        store: { ...options.store, ranges: RANGES, repair, past: FULL_HISTORY },
+        mesh: { ...options.mesh, ...this.#options(this.#diskCount === 1) },
       },
     )
     engine.events.subscribe({ read: event => this.#recordEvent(event), wantsRuns: this.#ports.hasStrict })

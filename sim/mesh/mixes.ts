@@ -5,6 +5,8 @@ import { MESH_FAULTS, TASK_FAULTS } from './faults/index.ts'
 
 /** Lets each seed pick its own mix (see {@link drawMix}). */
 export const ANY_MIX = 'any'
+/** Lets each seed pick a mix with tasks, and run it with tiny capacities (capacities.ts). */
+export const BACKLOG_MIX = 'backlog'
 
 export interface Mix {
   readonly faults: readonly string[]
@@ -183,6 +185,11 @@ export const MESH_MIXES: Readonly<Record<string, Mix>> = {
   ...PERIOD_MIXES,
   'task-audit': AUDIT_MIX,
   'strict-audit': { ...AUDIT_MIX, hasStrict: true },
+}
+
+export function drawBacklogMix(seed: number): string {
+  const names = Object.keys(MESH_MIXES).filter(name => MESH_MIXES[name]?.hasTasks === true)
+  return pickOf(new SeededRandom(`mesh backlog mix ${seed}`), names)
 }
 
 /**

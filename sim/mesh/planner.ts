@@ -11,15 +11,16 @@ import type { Random } from '../../src/ports/random.ts'
 import { quorumOf, type TimingProfile } from '../../src/protocols/membership/timings.ts'
 import { LAN, type LinkConditions, WAN } from '../network/link.ts'
 import { below, SeededRandom } from '../seeded-random.ts'
+import { type Capacities, drawCapacities } from './capacities.ts'
 import { type MeshFault, type PlannedFault, randomPermutation } from './faults/fault.ts'
 import { getMeshFault } from './faults/index.ts'
-import { ANY_MIX, drawMix, MESH_MIXES, type Mix } from './mixes.ts'
+import { ANY_MIX, BACKLOG_MIX, drawBacklogMix, drawMix, MESH_MIXES, type Mix } from './mixes.ts'
 import { DST_TRANSITIONS, type DstTransition } from './tasks/dst-schedules.ts'
 import type { TaskPlan } from './tasks/task-workload.ts'
 
 interface PlanOptions {
   readonly seed: number
-  /** The name of a mix, or {@link ANY_MIX} to let the seed choose. */
+  /** The name of a mix, or {@link ANY_MIX} or {@link BACKLOG_MIX} to let the seed choose. */
   readonly mix: string
   /** Virtual minutes with faults. */
   readonly minutes: number
@@ -66,6 +67,8 @@ export interface MeshPlan {
   readonly isRush?: boolean
   /** The initial wall-clock time, if the date matters. */
   readonly wallMs?: number | undefined
+  /** Replaces the engines' default capacities. */
+  readonly capacities?: Capacities
 }
 
 /** Maximum number of nodes that join later. */
@@ -125,6 +128,12 @@ const WORKFLOW_SEED_FRACTION = 0.5
 const REPLICA_COUNT_CHOICES = [2, 3, 3, 3, 5]
 
 export function planMesh(options: PlanOptions): MeshPlan {
+  if (options.mix === BACKLOG_MIX) {
+    // In a large mesh, no node owns enough tasks for a backlog.
+    const nodes = options.nodes ?? 3 + (options.seed % 2)
+    const plan = planMesh({ ...options, nodes, mix: drawBacklogMix(options.seed) })
+    return { ...plan, capacities: drawCapacities(options.seed) }
+  }
   const name = options.mix === ANY_MIX ? drawMix(options.seed, options.nodes) : options.mix
   const mix = MESH_MIXES[name]
   if (mix === undefined) throw new Error(`there is no mix ${name}`)

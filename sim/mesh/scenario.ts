@@ -8,6 +8,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { type Schema, Type } from '../../src/lib/json-schema.ts'
 import { createValidator } from '../../src/model/task/options/schema.ts'
 import type { TimingProfile } from '../../src/protocols/membership/timings.ts'
+import type { Capacities } from './capacities.ts'
 import type { PlannedFault } from './faults/fault.ts'
 import { MESH_FAULTS, TASK_FAULTS } from './faults/index.ts'
 import { LINK_CONDITIONS_BY_PROFILE, type MeshPlan, type NodePlan, SPARE_NODE_PLAN } from './planner.ts'
@@ -40,6 +41,8 @@ export interface Scenario {
   readonly leftDead?: readonly number[] | undefined
   /** The initial wall-clock time in epoch ms, if the date matters. */
   readonly wallMs?: number | undefined
+  /** Replaces the engines' default capacities. */
+  readonly capacities?: Capacities | undefined
   /** The faults to inject. */
   readonly strikes: readonly PlannedFault[]
   readonly tasks?: ScenarioTasks | undefined
@@ -169,6 +172,7 @@ export function planOf(scenario: Scenario): MeshPlan {
     chunkBytes: scenario.chunkBytes,
     leftDead: scenario.leftDead ?? [],
     wallMs: scenario.wallMs,
+    ...(scenario.capacities === undefined ? {} : { capacities: scenario.capacities }),
     tasks: tasks === undefined ? undefined : { ...DEFAULT_TASK_PLAN, ...tasks },
   }
 }
@@ -188,6 +192,7 @@ export function scenarioOf(
     chunkBytes,
     leftDead,
     wallMs,
+    capacities,
     strikes,
     tasks,
   } = plan
@@ -211,6 +216,7 @@ export function scenarioOf(
     ...(chunkBytes === undefined ? {} : { chunkBytes }),
     ...(leftDead.length === 0 ? {} : { leftDead }),
     ...(wallMs === undefined ? {} : { wallMs }),
+    ...(capacities === undefined ? {} : { capacities }),
     strikes,
     ...(tasks === undefined ? {} : { tasks }),
   }
@@ -403,6 +409,15 @@ const SCENARIO_SCHEMA = objectSchema(
     chunkBytes: integerSchema(300, 1_000_000),
     leftDead: nodeNumbersSchema(),
     wallMs: timestampSchema(),
+    capacities: objectSchema(
+      {
+        queueMax: integerSchema(0, 1_000_000),
+        backlogMax: integerSchema(0, 1_000_000),
+        segmentChangesMax: integerSchema(1, 1_000_000),
+      },
+      {},
+      'an object { queueMax, backlogMax, segmentChangesMax }',
+    ),
     tasks: objectSchema(
       {},
       {

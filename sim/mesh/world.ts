@@ -85,7 +85,16 @@ export class MeshWorld {
       (host, number) =>
         new EngineNode(
           number,
-          { clock, trace, history, host, random: random.fork(`node ${number}`), storeHook, hasStrict },
+          {
+            clock,
+            trace,
+            history,
+            host,
+            random: random.fork(`node ${number}`),
+            storeHook,
+            hasStrict,
+            capacities: plan.capacities,
+          },
           isFirstStore => this.#optionsOf(plan.nodes[number] as NodePlan, number, addresses, isFirstStore),
           {
             changed: (node, isNew) => this.#nodeChanged(node, isNew),

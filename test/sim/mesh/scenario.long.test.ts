@@ -4,7 +4,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
-import { ANY_MIX, MESH_MIXES } from '../../../sim/mesh/mixes.ts'
+import { ANY_MIX, BACKLOG_MIX, MESH_MIXES } from '../../../sim/mesh/mixes.ts'
 import { type MeshPlan, planMesh } from '../../../sim/mesh/planner.ts'
 import { runMesh, runPlan } from '../../../sim/mesh/run.ts'
 import {
@@ -34,7 +34,7 @@ function through(plan: MeshPlan, seed: number, minutes: number): MeshPlan {
 }
 
 describe('a saved and reloaded plan', () => {
-  test.each([...Object.keys(MESH_MIXES), ANY_MIX])('is unchanged: mix %s', mix => {
+  test.each([...Object.keys(MESH_MIXES), ANY_MIX, BACKLOG_MIX])('is unchanged: mix %s', mix => {
     for (let seed = 0; seed < 3; seed++) {
       const plan = planMesh({ seed, mix, minutes: 2 })
       const faults = [...new Set(plan.strikes.map(({ fault }) => fault))]
