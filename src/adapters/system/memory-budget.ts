@@ -61,6 +61,8 @@ export function memoryBudget(maxMemory?: number, limitBytes: number = memoryLimi
   // The application decides how many calls it makes concurrently. Without `maxMemory`, they fail only if the process is at risk.
   const spareBytes = maxMemory === undefined ? Math.floor((limitBytes - BASE_BYTES) / 4) : 0
   const unacknowledgedBytesMax = Math.max(share(2), spareBytes)
+  // In a small container, Node.js and the network stack already take half of the memory.
+  const isSmall = bytes < DEFAULT_BUDGET_BYTES_MAX
   return {
     bytes,
     loadedMax: share(KIB),
@@ -73,10 +75,10 @@ export function memoryBudget(maxMemory?: number, limitBytes: number = memoryLimi
     levelBufferBytes: share(32, 8 * MIB),
     unacknowledgedBytesMax,
     unflushedBytesMax: unacknowledgedBytesMax + share(2),
-    replicationLogBytesMax: share(2),
-    endedBytesMax: share(2, 64 * MIB),
+    replicationLogBytesMax: share(isSmall ? 4 : 2),
+    endedBytesMax: share(isSmall ? 8 : 2, 64 * MIB),
     requestLogBytesMax: share(4),
-    copyConcurrency: share(8 * MIB),
-    youngGenerationMb: bytes < DEFAULT_BUDGET_BYTES_MAX ? 12 : bytes < 2 * DEFAULT_BUDGET_BYTES_MAX ? 48 : 96,
+    copyConcurrency: share(2 * MIB),
+    youngGenerationMb: isSmall ? 12 : bytes < 2 * DEFAULT_BUDGET_BYTES_MAX ? 48 : 96,
   }
 }

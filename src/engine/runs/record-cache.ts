@@ -313,6 +313,9 @@ export class RecordCache {
     if (this.#isEvictableWhileDue(record)) return false
     if (!isOpen && (!this.#dueLoader.covers(record.range, record.dueAt, record.id) || this.#isAsleep(record)))
       return false
+    // Replication has read this record of another owner's backlog. Without a timer, its payload counts towards no limit.
+    if (record.timer < 0 && this.#earliestEvictedDue.has(record.range) && this.#isDueElsewhere(record))
+      return false
     return !this.#isCrowded || !(this.#isDueElsewhere(record) || this.#tryPostpone(record))
   }
 

@@ -229,7 +229,7 @@ export class IndexReader<R extends Run> {
     let read: TaskEntries = { entries: [], isLast: true }
     for (let flushCount = -1; flushCount !== flusher.count && !newest.emptyRanges.has(range); ) {
       flushCount = flusher.count
-      read = await readEntries(store, gte, all.lt, limit)
+      read = await readEntries(store, gte, all.lt, limit, REPLICATION_PAGE_BYTES_MAX)
     }
     const isRead = !clearing.has(range)
     const lastKey = read.entries.at(-1)?.[0]
@@ -448,6 +448,8 @@ export interface IndexPage<R extends Run> {
 
 /** The size limit of a page. A larger limit means fewer reads but more memory. */
 const PAGE_BYTES_MAX = 4 * 1024 * 1024
+/** Replication reads the pages of many ranges concurrently. */
+const REPLICATION_PAGE_BYTES_MAX = 512 * 1024
 
 /** Reads up to `limit` tasks with keys from `gte` (inclusive) to `lt` (exclusive). */
 export async function readEntries(
@@ -455,12 +457,13 @@ export async function readEntries(
   gte: Uint8Array,
   lt: Uint8Array,
   limit: number,
+  bytesMax: number = PAGE_BYTES_MAX,
 ): Promise<TaskEntries> {
   const entries: Array<[Uint8Array, Uint8Array]> = []
   let bytes = 0
   const cursor = store.cursor({ gte, lt })
   try {
-    while (entries.length < limit && bytes < PAGE_BYTES_MAX) {
+    while (entries.length < limit && bytes < bytesMax) {
       const more = await cursor.next(limit - entries.length)
       if (more.length === 0) return { entries, isLast: true }
       for (const entry of more) {

@@ -2,14 +2,19 @@
 
 import { expect, test, vi } from 'vitest'
 import type { Process } from '../../../sim/replication/process.ts'
+import { CopySlots } from '../../../src/protocols/replication/range/copy-slots.ts'
+import { CopyReceiver } from '../../../src/protocols/replication/range/range-copy.ts'
 import { ReplicationFixture } from './fixture.ts'
 
 const COPY = { chunkRecordsMax: 1, chunkBytesMax: 4096, retryMs: 200, patienceMs: 2000, concurrency: 2 }
 const IDS = Array.from({ length: 80 }, (_, i) => `t${i}`)
 
 /** Restarts a member that has missed more changes of every range than the logs retain. */
-function withStaleMember(): { bed: ReplicationFixture; stale: string } {
-  const bed = new ReplicationFixture({ ranges: 8 }, { copy: COPY, log: { changesMax: 2, bytesMax: 65_536 } })
+function withStaleMember(concurrency = COPY.concurrency): { bed: ReplicationFixture; stale: string } {
+  const bed = new ReplicationFixture(
+    { ranges: 8 },
+    { copy: { ...COPY, concurrency }, log: { changesMax: 2, bytesMax: 65_536 } },
+  )
   const [first, , stale] = bed.list() as [string, string, string]
   bed.crash(stale)
   bed.pass(1500)
@@ -28,8 +33,11 @@ test('a member copies a limited number of ranges from each sender, and the other
   for (let ms = 0; ms < 5000; ms++) {
     bed.pass(1)
     const replicas = [...(bed.site(stale).process?.replication.replicas() ?? [])]
-    const copies = replicas.flatMap(({ activeCopies }) => activeCopies.incoming ?? [])
-    const active = copies.filter(({ requestedAt }) => Number.isFinite(requestedAt))
+    // The member takes over the ranges for which it is the first choice, and those copies do not wait.
+    const copies = replicas
+      .filter(({ list }) => list[0] !== stale)
+      .flatMap(({ activeCopies }) => activeCopies.incoming ?? [])
+    const active = copies.filter(({ isWaiting }) => !isWaiting)
     for (const { length } of Map.groupBy(active, ({ from }) => from).values())
       mostActive = Math.max(mostActive, length)
     mostWaiting = Math.max(mostWaiting, copies.length - active.length)
@@ -37,6 +45,28 @@ test('a member copies a limited number of ranges from each sender, and the other
   expect(mostActive).toBe(COPY.concurrency)
   expect(mostWaiting).toBeGreaterThan(0)
   for (const id of IDS) expect(bed.holders(id)).toContain(stale)
+})
+
+test('a takeover copies its range although no slot is free', () => {
+  const { bed, stale } = withStaleMember(0)
+  bed.pass(1500)
+  const owned = IDS.filter(id => bed.list(bed.world.rangeOf(id))[0] === stale)
+  expect(owned).not.toEqual([])
+  expect(IDS.filter(id => bed.holders(id).includes(stale))).toEqual(owned)
+})
+
+test("the sender's other chunks postpone a repeated request, but not until the copy times out", () => {
+  const slots = new CopySlots(2)
+  const copy = new CopyReceiver(1, 0, 'sender', [], 0)
+  slots.acquire(copy, () => {
+    copy.requestedAt = 0
+  })
+  slots.progressed('other', 100)
+  expect(slots.retryTimeOf(copy, COPY)).toBe(200)
+  slots.progressed('sender', 150)
+  expect(slots.retryTimeOf(copy, COPY)).toBe(350)
+  slots.progressed('sender', 1900)
+  expect(slots.retryTimeOf(copy, COPY)).toBe(1200)
 })
 
 test('an overloaded member postpones its copies', () => {

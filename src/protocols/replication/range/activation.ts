@@ -35,6 +35,8 @@ export class Activation {
   get queryIntervalMs(): number {
     const { role, parts, round, ready } = this.#replica
     const { askMs, resendMs, unsureAfterMs, digestIdleMs } = parts.options
+    // Hundreds of ranges can wait for their copies, and frequent queries would slow down the active copies.
+    if (this.#replica.activeCopies.incoming?.isWaiting === true) return digestIdleMs
     // A caught-up replica queries only to learn which members stored the range earlier. It can poll slowly, because the
     // member that finds out also sends that information unasked.
     if (role === 'replica' && ready) return hasOtherView(round) ? resendMs : digestIdleMs

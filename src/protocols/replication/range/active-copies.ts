@@ -134,9 +134,9 @@ export class ActiveCopies {
     const copy = this.#incomingCopy
     const replica = this.#replica
     const { host } = replica.parts
+    replica.parts.copySlots.progressed(from, now)
     if (copy === undefined || !copy.accepts(from, message)) return done()
     copy.lastProgressAt = now
-    replica.parts.copySlots.progressed(from, now)
     copy.syncing = true
     copy.vector = message.vector
     const target: ChunkTarget = {
@@ -204,12 +204,15 @@ export class ActiveCopies {
   }
 
   tick(now: number): void {
-    const { parts } = this.#replica
-    const { retryMs, patienceMs } = parts.options.copy
+    const { parts, role, ready } = this.#replica
+    const { patienceMs } = parts.options.copy
     const copy = this.#incomingCopy
     if (copy !== undefined) {
       if (now - copy.lastProgressAt >= patienceMs) this.#endIncoming()
-      else if (!copy.syncing && now - copy.requestedAt >= retryMs) this.#requestChunk(now)
+      // A takeover waits only briefly for missing changes, and would then repeat finished runs.
+      else if (copy.isWaiting && role === 'activating' && ready) parts.copySlots.expedite(copy)
+      else if (!copy.syncing && now >= parts.copySlots.retryTimeOf(copy, parts.options.copy))
+        this.#requestChunk(now)
     }
     for (const [store, sender] of this.#sendersByMember)
       if (now - sender.usedAt >= patienceMs) this.#sendersByMember.delete(store)
@@ -218,13 +221,18 @@ export class ActiveCopies {
 
   /** The time at which `tick` should next be called. */
   get nextAt(): number {
-    const { retryMs, patienceMs } = this.#replica.parts.options.copy
+    const { options, copySlots } = this.#replica.parts
+    const { patienceMs } = options.copy
     let next = Number.isNaN(this.#nextComparisonAt) ? Number.NEGATIVE_INFINITY : this.#nextComparisonAt
     if (this.#extraComparisonAt < next) next = this.#extraComparisonAt
     for (const { usedAt } of this.#sendersByMember.values()) next = Math.min(next, usedAt + patienceMs)
     const copy = this.#incomingCopy
     if (copy === undefined) return next
-    return Math.min(next, copy.lastProgressAt + patienceMs, copy.syncing ? next : copy.requestedAt + retryMs)
+    return Math.min(
+      next,
+      copy.lastProgressAt + patienceMs,
+      copy.syncing ? next : copySlots.retryTimeOf(copy, options.copy),
+    )
   }
 
   #tickComparison(now: number): void {

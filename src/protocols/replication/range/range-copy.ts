@@ -158,6 +158,10 @@ export class CopyReceiver {
     return this.buckets.length > 0
   }
 
+  get isWaiting(): boolean {
+    return this.requestedAt === Number.POSITIVE_INFINITY
+  }
+
   get want(): CopyRequest {
     const { range, copy, chunk, buckets } = this
     return { type: 'copy-want', range, copy, chunk, buckets }

@@ -102,7 +102,7 @@ export interface Replica {
   }
   readonly activeCopies: {
     /** The copy or repair that is being received, if any. */
-    readonly incoming: object | undefined
+    readonly incoming: { readonly isWaiting: boolean } | undefined
     readonly isReceivingRange: boolean
     covers(dot: Dot): boolean
     chunk(from: string, message: CopyChunk, now: number, done: () => void): void
