@@ -347,7 +347,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   }
 
   setLimit(name: string, options: SetLimitOptions): Promise<LimitChange> {
-    return setLimit(this, this.#defaults.now, name, options)
+    return setLimit(this, this.#permits, this.#defaults.now, name, options)
   }
 
   async ready(options?: CallOptions): Promise<void> {

@@ -82,6 +82,16 @@ describe('a client of three nodes', () => {
     expect(ran.toSorted()).toEqual(idsOf('client').toSorted())
   })
 
+  test('computes the costs of runs that stay queued on their nodes', async () => {
+    const client = await open({ join: addressesOf(mesh.nodes) })
+    let calls = 0
+    client.handle('priced', () => calls++, { limit: { rate: '10/h', cost: () => 2 } })
+    await schedule(client, 'priced', 'priced')
+    const state = async () => [calls, (await client.status()).limits?.find(({ name }) => name === 'priced')]
+    await expect.poll(state, { timeout: 60_000 }).toMatchObject([5, { running: 0, waiting: COUNT - 5 }])
+    for (const id of idsOf('priced')) await client.cancel(id)
+  })
+
   test('fails over to another node when its gateway stops, and receives events', async () => {
     const [first, ...rest] = mesh.nodes
     const there = (): string => 'client'

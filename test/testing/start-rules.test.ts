@@ -166,3 +166,53 @@ describe.each([{ debounce: '1s' }, { throttle: '1s' }])('with %j', options => {
     expect(events).toEqual(['read old', 'write old', `read ${latest}`, `write ${latest}`])
   })
 })
+
+test('a prefetched run that returns to the queue keeps its start deadline', async () => {
+  const mesh = await meshOf()
+  mesh.node.handle('work', limitedOnce('1m', 50), { concurrency: 1 })
+  await mesh.node.schedule(tasks(100, { startWithin: '10s' }))
+  await mesh.advance('2m')
+  expect(mesh.runs.filter(run => run.lateMs > 10_000).map(run => run.id)).toEqual([mesh.runs[49]?.id])
+})
+
+test('an interval from completion can be paused while it runs', async () => {
+  const mesh = await meshOf()
+  mesh.node.handle('work', () => mesh.sleep('5s'))
+  await mesh.node.schedule({ id: 'a', name: 'work', every: '10s', from: 'completion' })
+  await mesh.until(() => mesh.runs.length > 0)
+  await mesh.node.pause('a')
+  await mesh.advance('1m')
+  expect(mesh.runs).toHaveLength(1)
+  await mesh.node.resume('a')
+  await mesh.advance('11s')
+  expect(mesh.runs).toHaveLength(2)
+})
+
+test.each([undefined, { rate: '50/s', per: 'tenant' } as const])(
+  'resetting the limit %j ends its pause on all nodes',
+  async limit => {
+    const mesh = await meshOf({ nodes: 3, handlers: { work: defineHandler({ limit }, limitedOnce('1h')) } })
+    for (const count of [1, 9]) {
+      await mesh.node.schedule(tasks(count, { tenant: 'acme' }))
+      await mesh.advance('4s')
+    }
+    expect(mesh.runs).toHaveLength(1)
+    await mesh.node.setLimit('work', { rate: null })
+    await mesh.advance('2s')
+    expect(mesh.ran({ outcome: 'completed' })).toHaveLength(10)
+  },
+)
+
+test.each([1, 2])('tenants with a concurrency limit share %i busy workers equally', async concurrency => {
+  const mesh = await meshOf()
+  mesh.node.handle('work', () => mesh.sleep('2s'), { concurrency, limit: { concurrency: 1, per: 'tenant' } })
+  await mesh.node.schedule([...'abcde'].flatMap(tenant => tasks(10, { tenant, payload: tenant })))
+  await mesh.until(() => mesh.runs.length >= 15)
+  expect(
+    mesh.runs
+      .slice(0, 15)
+      .map(run => run.payload)
+      .sort()
+      .join(''),
+  ).toBe('aaabbbcccdddeee')
+})

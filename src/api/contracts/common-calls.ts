@@ -391,7 +391,7 @@ export interface BackfillOptions extends CallOptions {
 
 /** Options for `setLimit()`. */
 export interface SetLimitOptions extends CallOptions {
-  /** The new rate, such as `'50/s'`, or `null` to restore the declared rate. */
+  /** The new rate, such as `'50/s'`, or `null` to restore the declared rate and end a pause after a 429. */
   readonly rate: string | null
   /**
    * How long the new rate applies, at least 1 s.

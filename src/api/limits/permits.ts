@@ -91,6 +91,13 @@ export class Permits {
     await this.#parts.engineCalls.call({ method: 'back-off', ...request }).catch(() => undefined)
   }
 
+  /** Ends the pauses of a limit in the whole mesh. Does nothing on a node of version 0.4.0. */
+  async endPause(name: string, signal: AbortSignal | undefined): Promise<void> {
+    await this.#parts.engineCalls.call({ method: 'end-pause', name }, signal).catch((error: unknown) => {
+      if (!isCarillonError(error, 'INVALID') || error.field !== 'method') throw error
+    })
+  }
+
   /** Takes the permit that starts a run whose cost is a function. */
   forRun(
     run: LimitedRun,

@@ -7,9 +7,11 @@ import { parseDuration } from '../../model/task/schedule/duration.ts'
 import { checkedCallOptions } from '../call-options.ts'
 import type { CommonCalls, LimitChange, SetLimitOptions } from '../contracts/common-calls.ts'
 import type { SharedSettings } from '../settings.ts'
+import type { Permits } from './permits.ts'
 
 export async function setLimit(
   client: Pick<CommonCalls, 'status'> & { readonly settings: SharedSettings },
+  permits: Pick<Permits, 'endPause'>,
   now: () => number,
   name: string,
   options: SetLimitOptions,
@@ -25,5 +27,6 @@ export async function setLimit(
   if (!names.includes(name) && !(rate === null && hasOverride)) throw unknownLimitError('name', name, names)
   const until = forMs === undefined ? null : now() + forMs
   await client.settings.update<RateOverride>('limits', name, () => rate && { rate, until }, { signal })
+  if (rate === null) await permits.endPause(name, signal)
   return { name, rate: rate && rateText(rate), until }
 }

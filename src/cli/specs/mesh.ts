@@ -16,7 +16,7 @@ survives restarts and deploys.`,
     ],
     options: [
       { flags: '--for <duration>', text: 'restore the declared rate after this long' },
-      { flags: '--reset', text: 'restore the declared rate now' },
+      { flags: '--reset', text: 'restore the declared rate, and end a pause after a 429' },
       ...CONNECTION_OPTIONS,
     ],
     examples: ['carillon limit', 'carillon limit partner 50/s --for 2h', 'carillon limit partner --reset'],

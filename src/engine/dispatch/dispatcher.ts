@@ -504,7 +504,8 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     const handler = handlerOf(name)
     const admit =
       limits?.has(handler) === true
-        ? (tenant: string, next: DueRun | undefined) => this.#admit(limits, queue, tenant, next)
+        ? (tenant: string, next: DueRun | undefined, missedTurn: number) =>
+            this.#admit(limits, queue, tenant, next, missedTurn)
         : undefined
     for (let count = 0; count < turn; count++) {
       if (!queue.hasRuns) return count
@@ -526,15 +527,24 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return !run.isForwarded && this.#parts.limits?.needsCosts(run.name) === true
   }
 
-  #admit(limits: DispatchLimits, queue: RunQueue<R>, tenant: string, next: DueRun | undefined): Admission {
+  #admit(
+    limits: DispatchLimits,
+    queue: RunQueue<R>,
+    tenant: string,
+    next: DueRun | undefined,
+    missedTurn: number,
+  ): Admission {
     const handler = handlerOf(queue.name)
-    if (!limits.needsCosts(queue.name)) return limits.admit(handler, tenant, queue.ownStartable)
+    if (!limits.needsCosts(queue.name))
+      return limits.admit(handler, tenant, queue.ownStartable, undefined, missedTurn)
     // The cost depends on the payload, so the task must be loaded first. It is then checked again.
     if (next === undefined) return 'yes'
     // The runs were queued before the current cost function was declared.
     if (!this.#costs.has(next)) for (const run of queue.ownRuns().flat()) this.#costs.add(run)
     const costs = this.#costs.of(next)
-    return costs === undefined ? 'all' : limits.admit(handler, tenant, queue.ownStartable, costs ?? undefined)
+    return costs === undefined
+      ? 'all'
+      : limits.admit(handler, tenant, queue.ownStartable, costs ?? undefined, missedTurn)
   }
 
   #send(credit: HandlerCredit<R>, run: R): void {

@@ -16,7 +16,7 @@ import type { Admission } from '../limits/limits.ts'
 import type { DueRun, QueueTail } from './due-run.ts'
 
 /** Decides whether the tenant's `next` run may start. It is undefined if the task is still in the tenant's tail. */
-export type AdmissionCheck = (tenant: string, next: DueRun | undefined) => Admission
+export type AdmissionCheck = (tenant: string, next: DueRun | undefined, missedTurn: number) => Admission
 
 /** Counts the stale entries of withdrawn runs. All tenant queues of one handler share the counter. */
 export interface StaleEntryCounter {
@@ -173,7 +173,7 @@ export class TenantQueues<R extends DueRun> {
     if (admit === undefined && this.#queues.size === 1 && this.#lastUsedQueue?.tail === undefined)
       return this.#lastUsedQueue?.take()
     for (let queue = this.#next(); queue !== undefined; queue = this.#next()) {
-      const admission = admit === undefined ? 'yes' : admit(queue.tenant, queue.peek())
+      const admission = admit === undefined ? 'yes' : admit(queue.tenant, queue.peek(), queue.missedTurn)
       if (admission === 'all') return undefined
       if (admission === 'yes' && queue.length === 0) return void queue.tail?.demand()
       const isFirst = queue === this.#queueToServeFirst

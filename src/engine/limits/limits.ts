@@ -29,6 +29,7 @@ import type { SettingEntry } from '../../model/wire/settings.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import { type BlockingLimitKind, LimitAllowance, type PermitSize } from './allowance.ts'
 import { CoordinatorClaims } from './coordinator-claims.ts'
+import { KeptTurns } from './kept-turns.ts'
 import { LimitPeers, type LimitsMesh } from './limit-peers.ts'
 import { LimitTable } from './limit-table.ts'
 import { blockedReason, type LimitsState, limitViews } from './limit-views.ts'
@@ -94,6 +95,7 @@ export class Limits {
     changed: allowance => this.#onAllowanceChanged(allowance),
   }
   readonly #reservations = new Reservations(this.#permitHost)
+  readonly #keptTurns = new KeptTurns()
   readonly #allowances = new Map<string, LimitAllowance>()
   readonly #allowancesToReport = new Set<LimitAllowance>()
   readonly #coordinator: PermitCoordinator
@@ -254,8 +256,9 @@ export class Limits {
   /**
    * Checks whether a run may start. `waiting` is the number of queued runs. After `yes`, the caller must call `take`
    * and dispatch the run. `costs` are the results of the handler's `cost` functions, if they are known.
+   * `missedTurn` is the tenant's place among the tenants that a limit has blocked at their turn, or 0.
    */
-  admit(handler: string, tenant: string, waiting: number, costs?: LimitCosts): Admission {
+  admit(handler: string, tenant: string, waiting: number, costs?: LimitCosts, missedTurn = 0): Admission {
     if (this.isPaused(handler)) return 'all'
     if (this.isPaused(handler, tenant)) return 'tenant'
     const lookahead = costs === undefined ? this.#lookaheadOf(handler) : undefined
@@ -272,8 +275,13 @@ export class Limits {
     if (this.pauses.isTripped(handler))
       claims.unshift({ name: PROBE_PREFIX + handler, cost: 0, hasSlot: true })
     const admission = this.admitClaims(handler, claims, tenant, waiting)
-    if (admission === 'yes') this.#lastAdmitted.costs = costs
-    return admission
+    if (admission === 'tenant' && missedTurn > 0)
+      for (const { allowance } of this.#partsOf(claims, tenant))
+        if (allowance.key.tenant !== undefined && allowance.blockedOn !== undefined && allowance.needsReport)
+          this.#keptTurns.keep(handler, allowance, missedTurn, this.#now)
+    if (admission !== 'yes') return admission
+    this.#lastAdmitted.costs = costs
+    return this.#keptTurns.tryTake(handler, missedTurn, this.#now) ? 'yes' : 'all'
   }
 
   /** Whether the costs of the runs in this queue are computed by a function. */
@@ -605,6 +613,7 @@ export class Limits {
     }
     // Ignore a grant from a former coordinator.
     if (allowance?.coordinator !== node) return
+    this.#keptTurns.answered(allowance)
     allowance.applyGrant(grant, this.#now, node !== this.#peers.self)
     this.#onAllowanceChanged(allowance)
   }

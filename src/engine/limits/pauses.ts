@@ -99,11 +99,24 @@ export class Pauses {
     this.#extend([handler], isOnlyTenant ? tenant : undefined, forMs)
   }
 
+  /** Ends the pauses of a limit or handler, for all tenants. A circuit breaker stays open. */
+  end(name: string): void {
+    for (const [key, pause] of this.#rateLimits)
+      if (parsePauseKey(key)[0] === name && this.#leftMs(pause) > 0)
+        this.#set({ name: key, leftMs: 0, version: pause.version + 1 })
+  }
+
+  /** For a pause that is over, whether it was ended early, so that other nodes may still apply it. A version is the planned end. */
+  #isRevoked({ version }: Pick<Pause, 'version'>): boolean {
+    return version > this.#parts.clock.now()
+  }
+
   #prune(): void {
     const before = this.#parts.now() - RETENTION_MS
     if (this.#prunedAt > before) return
     this.#prunedAt = this.#parts.now()
-    for (const [key, { until }] of this.#rateLimits) if (until < before) this.#rateLimits.delete(key)
+    for (const [key, pause] of this.#rateLimits)
+      if (pause.until < before && !this.#isRevoked(pause)) this.#rateLimits.delete(key)
   }
 
   declareBreaker(handler: string, hasBreaker: boolean): void {
@@ -150,8 +163,9 @@ export class Pauses {
       const known = this.#registersOf(pause).get(pause.name)
       const order = pause.version - (known?.version ?? 0) || (pause.trips ?? 0) - (known?.trips ?? 0)
       if (order > 0) this.#set(pause)
-      // The sender has missed a change of the breaker.
-      else if (order < 0 && pause.trips !== undefined) this.#hasChanged = true
+      // The sender has missed a change of the breaker, or the early end of a pause.
+      else if (order < 0 && (pause.trips !== undefined || (pause.leftMs > 0 && this.#leftMs(known) === 0)))
+        this.#hasChanged = true
     }
   }
 
@@ -220,7 +234,7 @@ export class Pauses {
           trips: each.trips,
           leftMs: this.#leftMs(each),
         }))
-        .filter(({ leftMs, trips }) => leftMs > 0 || trips !== undefined)
+        .filter(pause => pause.leftMs > 0 || pause.trips !== undefined || this.#isRevoked(pause))
     for (const { node, isLive, start = '' } of peers()) {
       if (!isLive) this.#informed.delete(node)
       else if (this.#informed.get(node) !== start) {

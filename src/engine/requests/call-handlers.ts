@@ -110,6 +110,10 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
       parts.pauses.backOff(forMs, name, handler, tenant)
       return {}
     },
+    'end-pause': ({ name }) => {
+      parts.pauses.end(name)
+      return {}
+    },
     cost: ({ handler, payload, attempt }) => services.costQueries.ask(handler, payload, attempt),
     'next-cost': ({ answer }) => services.costQueries.next(answer),
 

@@ -129,9 +129,11 @@ function pause(parts: CommandParts, record: LiveRecord): object {
   // pause again so that its newer timestamp wins.
   const mayBeResumed = !isStrict(record.definition.policy) && parts.ownership.mayLackChanges(record.range)
   if (record.paused && !mayBeResumed) return answer
+  // An interval from completion has a next occurrence, although its time is unknown while a run is open.
+  const next = record.definition.recurring && record.hasOpenRun ? record.next : record.nextAt
   if (
     !record.paused &&
-    record.nextAt === NEVER &&
+    next === NEVER &&
     !record.runs.some(run => run.state === 'waiting' || isPostponed(run))
   ) {
     throw new CarillonError(

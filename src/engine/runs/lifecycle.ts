@@ -199,7 +199,9 @@ export class Lifecycle implements FeatureLifecycle {
 
   #queueIfAllowed(run: LiveRun): void {
     const isOwned = this.context.ownership().ownsTask(run.record)
-    if (isOwned && this.hooks.mayStart(run)) this.dispatcher.offer(run)
+    if (!isOwned || !this.hooks.mayStart(run)) return
+    this.attempts.queued(run)
+    this.dispatcher.offer(run)
   }
 
   /** Removes the run from its queue, or aborts it at its worker. */

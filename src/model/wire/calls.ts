@@ -335,6 +335,8 @@ export const CALLS = {
     { forMs: isCount, name: optional(isString), handler: optional(isString), tenant: optional(isString) },
     answer<EmptyResponse>(),
   ),
+  /** Ends the pauses that rate limit errors have caused for a limit or handler. */
+  'end-pause': defineNodeCall({ name: isString }, answer<EmptyResponse>()),
   /** A handler thread or process asks for costs or a backoff delay. The application thread answers in `next-cost`. */
   cost: defineNodeCall(
     { handler: isString, payload: isString, attempt: optional(isCount) },

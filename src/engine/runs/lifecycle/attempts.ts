@@ -12,7 +12,7 @@ import { type OutcomeMessage, writeRun } from '../../../model/wire/worker-protoc
 import type { OwnRunsHost } from '../../dispatch/due-run.ts'
 import type { AttemptLog } from '../attempt-log.ts'
 import { HeldOutcomes } from '../held-outcomes.ts'
-import { continueRunning, type LiveRun } from '../live-run.ts'
+import { awaitsFirstAttempt, continueRunning, type LiveRun } from '../live-run.ts'
 import { setProgress } from '../progress-rate.ts'
 import type { LifecycleCore } from './core.ts'
 import type { RunContext } from './host.ts'
@@ -23,6 +23,8 @@ export class Attempts implements OwnRunsHost<LiveRun> {
   readonly #lifecycle: LifecycleCore
   readonly #context: RunContext
   readonly #attemptLog: AttemptLog
+  /** The runs with `startWithin` whose handler has never been called. Their deadline still applies if a worker returns them. */
+  readonly #uncalled = new WeakSet<LiveRun>()
 
   constructor(lifecycle: LifecycleCore, attemptLog: AttemptLog) {
     this.#lifecycle = lifecycle
@@ -35,6 +37,12 @@ export class Attempts implements OwnRunsHost<LiveRun> {
       isInDoubt: range => !host.recordCache.hasStarted || ownership().isInDoubt(range),
       onReleased: (run, attempt, outcome) => this.#applyHeldOutcome(run, attempt, outcome),
     })
+  }
+
+  queued(run: LiveRun): void {
+    if (run.record.definition.policy.startWithinMs === undefined) return
+    if (awaitsFirstAttempt(run)) this.#uncalled.add(run)
+    else this.#uncalled.delete(run)
   }
 
   starting(run: LiveRun): void {
@@ -73,7 +81,11 @@ export class Attempts implements OwnRunsHost<LiveRun> {
       firstLife: (former ?? record).firstLife,
       scheduledAt: (former ?? run).instant,
       attempt: run.attempt,
-      wantsStarted: isTimed || definition.policy.timeoutMs > 0 || run.precaution !== 'none',
+      wantsStarted:
+        isTimed ||
+        definition.policy.timeoutMs > 0 ||
+        definition.policy.startWithinMs !== undefined ||
+        run.precaution !== 'none',
       fence: run.isFenced
         ? fenceText(run.dispatchedFence, this.#context.store.identity.meta.boot)
         : undefined,
@@ -94,6 +106,7 @@ export class Attempts implements OwnRunsHost<LiveRun> {
   }
 
   started(run: LiveRun, at: number): void {
+    this.#uncalled.delete(run)
     // A crash suspect keeps its journaled start time, which is compared with its steps to detect progress.
     if (run.precaution !== 'none') this.#context.host.recovery.onHandlerStarted(run)
     else run.startedAt = run.steps?.attemptStartedAt || at
@@ -102,7 +115,10 @@ export class Attempts implements OwnRunsHost<LiveRun> {
   outcome(run: LiveRun, outcome: OutcomeMessage): void {
     if (run.record.tenure !== undefined && this.#context.host.diverts(run, { kind: 'outcome', outcome }))
       return
-    if (outcome.kind === 'unstarted') return requeueUnstarted(this.#lifecycle, run)
+    if (outcome.kind === 'unstarted') {
+      if (this.#uncalled.has(run)) run.startedAt = 0
+      return requeueUnstarted(this.#lifecycle, run)
+    }
     if (!this.heldOutcomes.hold(run, outcome)) this.#lifecycle.applyOutcome(run, outcome)
   }
 
