@@ -1,8 +1,8 @@
 import { afterEach, expect, test } from 'vitest'
 import { SeededRandom } from '../../sim/seeded-random.ts'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
-import { DEAD_LETTER_COUNTS_KEY, deadLetterKey, taskKey } from '../../src/engine/store/keys.ts'
-import { toChecksummedJson } from '../../src/lib/checksum.ts'
+import { COUNTS_HEADER_KEY, deadLetterKey, META_KEY, taskKey } from '../../src/engine/store/keys.ts'
+import { encodeMeta, readJournalStart } from '../../src/engine/store/meta.ts'
 import type { StoreOp } from '../../src/ports/store.ts'
 import { listed, NodeFixture } from './fixture.ts'
 
@@ -32,6 +32,15 @@ const idsOf = (prefix: string, count: number): string[] =>
 const flush = (): Promise<unknown> => bed.clock.advanceBy(15_000)
 const write = (ops: StoreOp[]): Promise<void> =>
   bed.done(bed.engine.storage.store.shared.write(ops, { sync: true }))
+
+/** An earlier release drops `summariesFrom` from the metadata. */
+async function restartAfterEarlierRelease(): Promise<void> {
+  const { shared, identity } = bed.engine.storage.store
+  const journalFrom = readJournalStart((await bed.done(shared.getMany([META_KEY])))[0] as Uint8Array)
+  const value = encodeMeta({ ...identity.meta, journalFrom, summariesFrom: undefined })
+  await write([{ type: 'put', key: META_KEY, value }])
+  await bed.away(1)
+}
 
 async function fail(ids: readonly string[]): Promise<void> {
   await bed.done(bed.node.schedule(ids.map(id => ({ id, name: 'sync', retry: false }))))
@@ -112,10 +121,8 @@ test('the index is built from the data of an earlier release', async () => {
   const ids = idsOf('t', 120)
   await fail(ids)
   await flush()
-  await write(
-    [DEAD_LETTER_COUNTS_KEY, ...ids.map(id => deadLetterKey(0, id))].map(key => ({ type: 'del', key })),
-  )
-  await bed.away(1)
+  await write([COUNTS_HEADER_KEY, ...ids.map(id => deadLetterKey(0, id))].map(key => ({ type: 'del', key })))
+  await restartAfterEarlierRelease()
   await expectDead(ids)
 })
 
@@ -127,13 +134,8 @@ test('the index is corrected after an earlier release has deleted one dead task 
   await write([
     { type: 'del', key: taskKey(bed.engine.storage.store.rangeOf('a'), 'a') },
     { type: 'del', key: deadLetterKey(0, 'new') },
-    {
-      type: 'put',
-      key: DEAD_LETTER_COUNTS_KEY,
-      value: toChecksummedJson({ boot: 0, replicated: false, counts: [[0, 3]] }),
-    },
   ])
-  await bed.away(1)
+  await restartAfterEarlierRelease()
   await expectDead(['b', 'c', 'new'])
 })
 

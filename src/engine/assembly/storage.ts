@@ -48,7 +48,6 @@ export class Storage {
     if (now >= this.#housekeepingAt && now - this.#housekeepingAt < this.#engine.options.housekeepingMs)
       return
     this.#housekeepingAt = now
-    this.store.deadLetters.forgetEvicted()
     this.#engine.execution.deadLetterLimit.enforce()
     this.store.history.sweep(now)
     this.store.history.runHistory?.sweep(now)

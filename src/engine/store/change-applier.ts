@@ -17,7 +17,7 @@ import type { Actors } from '../../model/task/versions.ts'
 import type { CopyVectors } from '../../protocols/replication/replica-host.ts'
 import type { VersionVector } from '../../protocols/replication/version-vector.ts'
 import type { RecentResults } from './history/recent-results.ts'
-import type { Memtable } from './memtable.ts'
+import { inheritIndexState, type Memtable } from './memtable.ts'
 import { decodeFromReplica, encodeForReplica } from './record-codec.ts'
 import { restoreDots } from './record-dots.ts'
 import type { RequestChangeId, Requests } from './request-log.ts'
@@ -279,7 +279,7 @@ export class ChangeApplier<R extends Run> {
     const { memory, unflushed } = this.#parts
     if (base !== undefined && base !== record) {
       // Keep any tombstone. Otherwise crash recovery could build on a dropped record of the same generation.
-      record.indexedDue = base.indexedDue
+      inheritIndexState(record, base)
       memory.remove(base)
       unflushed.remove(base)
       base.gone = true

@@ -3,7 +3,7 @@
  *
  * - Segments are flushed oldest first.
  * - A record is written only after its changes are synced, so the index is never ahead of the journal.
- * - A record's t/ key, its d/ key and the deletion of its old d/ key are in one batch.
+ * - A record's t/ key, its d/ key, the deletion of its old d/ key and the task counts are in one batch.
  * - The last batch contains the version vector and is synced. The store port guarantees that this syncs earlier batches
  *   too.
  * - The blobs are deleted last.
@@ -17,13 +17,13 @@ import { ByteWriter } from '../../lib/bytes.ts'
 import { NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
 import type { Dot } from '../../model/task/versions.ts'
 import type { KeyRange, StoreOp } from '../../ports/store.ts'
-import type { DeadLetters } from './dead-letters/dead-letters.ts'
+import type { TaskCounts } from './counts/task-counts.ts'
 import { encodeDueSummary } from './due-summary.ts'
 import type { RecentResults } from './history/recent-results.ts'
 import type { IndexedIdBounds, NextDueBounds } from './index-bounds.ts'
 import type { Journal, JournalSegment } from './journal.ts'
 import { dueKey, journalKey, keysOfRange, META_KEY, taskKey } from './keys.ts'
-import type { Memtable, Tombstone } from './memtable.ts'
+import { inheritIndexState, type Memtable, type Tombstone } from './memtable.ts'
 import { encodeMeta, type StoreMeta } from './meta.ts'
 import { encodeSnapshot } from './record-codec.ts'
 import { trimDots } from './record-dots.ts'
@@ -41,7 +41,7 @@ interface IndexFlusherParts<R extends Run> {
   readonly unflushed: UnflushedRecords<R>
   readonly memory: Memtable<R>
   readonly history: RecentResults
-  readonly deadLetters: DeadLetters<R>
+  readonly counts: TaskCounts<R>
   readonly meta: StoreMeta
   readonly clearing: PendingRangeDeletions
   readonly newest: IndexedIdBounds
@@ -221,7 +221,7 @@ export class IndexFlusher<R extends Run> {
 
   /** Writes a chunk of the records, and returns where the next begins. */
   async #writeChunk(records: readonly TaskRecord<R>[], from: number): Promise<number> {
-    const { store, unflushed, memory, deadLetters, actorOps, onFlushed } = this.#parts
+    const { store, unflushed, memory, counts, actorOps, onFlushed } = this.#parts
     const ops: StoreOp[] = []
     const chunk: TaskRecord<R>[] = []
     let bytes = 0
@@ -235,9 +235,9 @@ export class IndexFlusher<R extends Run> {
     }
     if (chunk.length === 0) return at
     this.#recordsBeingWritten = new Set(chunk)
-    const deadChanges = deadLetters.changesOf(chunk)
+    counts.finishBatch(ops)
     await this.#drainJournal()
-    await deadLetters.write(deadChanges, deadOps => store.write([...actorOps(), ...ops, ...deadOps], false))
+    await store.write([...actorOps(), ...ops], false)
     this.#onBatchWritten(chunk)
     this.#recordsBeingWritten = new Set()
     for (const record of chunk) onFlushed(record)
@@ -248,7 +248,8 @@ export class IndexFlusher<R extends Run> {
   #addRecordOps(record: TaskRecord<R>, ops: StoreOp[]): number {
     const { range, id } = record
     this.#parts.newest.raiseBound(range, id)
-    const indexedDue = this.#indexedDueOf(record)
+    this.#takeOverTombstone(record)
+    const { indexedDue } = record
     trimDots(record, this.#parts.isFlushed)
     const value = encodeSnapshot(this.#out, record)
     const due = this.#parts.memory.dueOf(record)
@@ -261,21 +262,19 @@ export class IndexFlusher<R extends Run> {
       ops.push({ type: 'put', key: dueKey(range, due, id), value: summary })
     }
     record.indexedDue = due
+    this.#parts.counts.put(record, ops)
     return value.length + 64
   }
 
-  /**
-   * Returns the due time under which the ID is indexed. In a mesh, a dropped record can return, and then takes over its
-   * tombstone's keys.
-   */
-  #indexedDueOf(record: TaskRecord<R>): number {
+  /** In a mesh, a dropped record can return, and then takes over its tombstone's keys. */
+  #takeOverTombstone(record: TaskRecord<R>): void {
     const { memory } = this.#parts
-    if (!memory.replicated) return record.indexedDue
+    if (!memory.replicated) return
     const key = memory.keyOf(record)
     const tombstone = memory.tombstones.get(key)
-    if (tombstone === undefined) return record.indexedDue
+    if (tombstone === undefined) return
     memory.tombstones.delete(key)
-    return tombstone.indexedDue
+    inheritIndexState(record, tombstone)
   }
 
   /**
@@ -283,7 +282,7 @@ export class IndexFlusher<R extends Run> {
    * journal.
    */
   async #writeLastBatch(segment: JournalSegment): Promise<void> {
-    const { store, journal, memory, history, deadLetters, meta } = this.#parts
+    const { store, journal, memory, history, counts, meta } = this.#parts
     const { tombstones } = memory
     const ops: StoreOp[] = []
     const ended: Tombstone[] = []
@@ -297,6 +296,7 @@ export class IndexFlusher<R extends Run> {
       }
       // Both keys are being deleted, so a new record with this ID must write them again.
       record.indexedDue = Number.NaN
+      counts.delete(record, ops)
     }
     const results = history.takeOps(this.#out, segment.number)
     const past = history.runHistory?.takeOps(journal.appendedSeq)
@@ -304,11 +304,9 @@ export class IndexFlusher<R extends Run> {
     const journalFrom = segment.lastSeq + 1
     ops.push(...this.#parts.segmentOps(segment))
     ops.push({ type: 'put', key: META_KEY, value: encodeMeta({ ...meta, journalFrom }) })
-    const deadChanges = deadLetters.changesOf([], ended)
+    counts.finishBatch(ops)
     await this.#drainJournal()
-    await deadLetters.write(deadChanges, deadOps =>
-      store.write([...this.#parts.actorOps(), ...ops, ...deadOps], true),
-    )
+    await store.write([...this.#parts.actorOps(), ...ops], true)
     this.#onBatchWritten()
     results.stored()
     past?.stored()

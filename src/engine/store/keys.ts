@@ -3,7 +3,7 @@
  *
  * - `m`: the store ID, the boot number and the start of the journal.
  * - `mr`: present if the next startup must take a new store ID.
- * - `md`: the number of entries in each partition of the dead letter index.
+ * - `md`: the header of the task counts (counts/stored-counts.ts).
  * - `me`: whether the latest boot shut down cleanly.
  * - `ms`: the clients that may be running attempts.
  * - `mc`: the ranges whose other replicas have lost tasks (engine/mesh/ranges/retained-ranges.ts).
@@ -15,6 +15,7 @@
  * - `mu`: present if the audit log has been used. The value is the time up to which the log was truncated.
  * - `mv`: present once the range states cover the store's early standalone boots (early-boots.ts).
  * - `a/<actor>`: the store, boot and start ID of an actor index.
+ * - `b/<row>`: the task counts of one handler.
  * - `c`: the index's version vector as of the last flush (standalone).
  * - `c/<range>`: a range's state as of the last flushed segment (mesh).
  * - `q`: the request log as of the last flush (standalone).
@@ -45,7 +46,7 @@ const LAST_RUN_PREFIX = 0x72
 
 export const META_KEY = Uint8Array.of(0x6d)
 export const RENEW_STORE_ID_KEY = Uint8Array.of(0x6d, 0x72)
-export const DEAD_LETTER_COUNTS_KEY = Uint8Array.of(0x6d, 0x64)
+export const COUNTS_HEADER_KEY = Uint8Array.of(0x6d, 0x64)
 export const SHUTDOWN_MARKER_KEY = Uint8Array.of(0x6d, 0x65)
 export const REGISTRATIONS_KEY = Uint8Array.of(0x6d, 0x73)
 export const FREEZE_KEY = Uint8Array.of(0x6d, 0x66)
@@ -93,8 +94,14 @@ export function actorKey(index: number): Uint8Array {
   return numberedKey(0x61, index)
 }
 
+export function countsRowKey(row: number): Uint8Array {
+  return numberedKey(0x62, row)
+}
+
 /** All keys that begin with this letter. */
-export function keysWithPrefix(letter: 'a' | 'c' | 'd' | 'e' | 'f' | 'j' | 'q' | 'r' | 't' | 'w' | 'x'): {
+export function keysWithPrefix(
+  letter: 'a' | 'b' | 'c' | 'd' | 'e' | 'f' | 'j' | 'q' | 'r' | 't' | 'w' | 'x',
+): {
   gte: Uint8Array
   lt: Uint8Array
 } {

@@ -24,8 +24,14 @@ import { recordKind } from '../../model/task/record-kind.ts'
 /** What remains of a dropped record until a flush deletes it from the index. */
 export type Tombstone = Pick<
   TaskRecord,
-  'id' | 'range' | 'life' | 'outbox' | 'indexedDue' | 'segment' | 'gone'
+  'id' | 'range' | 'life' | 'outbox' | 'indexedDue' | 'indexedGroup' | 'segment' | 'gone'
 >
+
+/** Call this when `record` takes the place of `previous`, so that its flush replaces what the index has for the ID. */
+export function inheritIndexState(record: Tombstone, previous: Tombstone): void {
+  record.indexedDue = previous.indexedDue
+  record.indexedGroup = previous.indexedGroup
+}
 
 /** The records of one range. */
 interface RangeRecords<R extends Run> {
@@ -103,6 +109,11 @@ export class Memtable<R extends Run> {
     return this.#hashedRange
   }
 
+  /** Returns the range's partition of the task counts and the dead letter index. A standalone store has only one. */
+  partitionOf(range: number): number {
+    return this.options.replicated ? range : 0
+  }
+
   isOutbox(range: number, id: string): boolean {
     return this.options.replicated && this.rangeOf(id) !== range
   }
@@ -143,8 +154,17 @@ export class Memtable<R extends Run> {
 
   /** The tombstone does not reference the record, so the payload is released long before the segment is flushed. */
   addTombstone(record: TaskRecord<R>): void {
-    const { id, range, life, outbox, indexedDue, segment } = record
-    this.tombstones.set(this.keyOf(record), { id, range, life, outbox, indexedDue, segment, gone: true })
+    const { id, range, life, outbox, indexedDue, indexedGroup, segment } = record
+    this.tombstones.set(this.keyOf(record), {
+      id,
+      range,
+      life,
+      outbox,
+      indexedDue,
+      indexedGroup,
+      segment,
+      gone: true,
+    })
     this.#newestTombstoneBytes =
       this.tombstoneBytesOf(segment) + TOMBSTONE_BYTES + memoryOf(record) * DROPPED_RECORD_SHARE
     this.#newestTombstoneSegment = segment

@@ -44,7 +44,7 @@ export interface StoreMeta {
   readonly mesh?: true | undefined
   /**
    * The first boot whose due summaries are valid (due-summary.ts). Versions before 0.5.0 change records without updating
-   * their summaries, and drop this field.
+   * their summaries or the task counts, and drop this field.
    */
   readonly summariesFrom?: number | undefined
 }

@@ -12,6 +12,7 @@ import { recordRequests, retainFinishedRuns } from './change-applier.ts'
 import type { RecentResults } from './history/recent-results.ts'
 import { REPLAYED_SEGMENT } from './journal.ts'
 import { type Blob, JOURNAL_ENTRY_KIND } from './journal-blob.ts'
+import { inheritIndexState } from './memtable.ts'
 import { type IndexVector, meshStoreError } from './meta.ts'
 import type { BlobReader, BlobWithActor, ReplayInput } from './replay.ts'
 import { type RecordUse, ReplayRecords } from './replay-records.ts'
@@ -113,14 +114,14 @@ export class StandaloneBlobReader<R extends Run> implements BlobReader {
     // Pruning is safe, because all changes are local and ordered. No late change can reopen a run.
     record.prune()
     if (change.definition !== undefined && record !== base) this.missingRecords.delete(record.id)
-    if (base !== undefined && record !== base) record.indexedDue = base.indexedDue
+    if (base !== undefined && record !== base) inheritIndexState(record, base)
     const tombstone = memory.tombstones.get(change.id)
     // The change that replaced the definition may be in a deleted segment, while the index still has the previous
     // version.
     if (merged.kind === 'record' && !change.dropped) {
       if (record.timesVersion === undefined) this.missingRecords.delete(record.id)
       else this.missingRecords.add(record.id)
-      if (tombstone !== undefined) record.indexedDue = tombstone.indexedDue
+      if (tombstone !== undefined) inheritIndexState(record, tombstone)
       memory.tombstones.delete(change.id)
       memory.live.set(change.id, record)
       return

@@ -28,6 +28,7 @@ import type { Clock } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
 import type { Store, StoreCursor, StoreOp } from '../../ports/store.ts'
 import type { RangeState } from '../../protocols/replication/replica-host.ts'
+import { type CountsByHandler, TaskCounts } from './counts/task-counts.ts'
 import { DeadLetters } from './dead-letters/dead-letters.ts'
 import type { DeadLetter } from './dead-letters/entry.ts'
 import type { ChangeTarget } from './drafts.ts'
@@ -51,7 +52,7 @@ import {
 import type { JournalOptions } from './journal.ts'
 import { type AfterSync, Journal, REPLAYED_SEGMENT } from './journal.ts'
 import { type ChangeSink, type LocalChanges, MeshChanges, StandaloneChanges } from './local-changes.ts'
-import { Memtable, type Tombstone } from './memtable.ts'
+import { inheritIndexState, Memtable, type Tombstone } from './memtable.ts'
 import type { MeshRecordsHost } from './mesh-records.ts'
 import { MeshRecords } from './mesh-records.ts'
 import { MeshRequestLog } from './mesh-request-log.ts'
@@ -169,6 +170,7 @@ export class TaskStore<R extends Run> {
   #mesh: MeshRecords<R> | undefined
   #reader!: IndexReader<R>
   #flusher!: IndexFlusher<R>
+  #counts!: TaskCounts<R>
   #deadLetters!: DeadLetters<R>
   #snapshots!: Snapshots<R>
   /** The number of entries of the actor table that are on disk. */
@@ -240,9 +242,10 @@ export class TaskStore<R extends Run> {
     )
     if (history.runHistory !== undefined) history.runHistory.nodesByStartId.actors = identity.startIds
     await this.#reader.loadRecentResults()
-    this.#deadLetters = new DeadLetters(this.#retryingStore, memory, identity.meta.boot)
-    memory.observer = this.#deadLetters
-    await this.#deadLetters.open(history.hasDeadResults)
+    this.#counts = new TaskCounts(memory, identity.meta)
+    this.#deadLetters = new DeadLetters(this.#retryingStore, memory, this.#counts)
+    memory.observer = this.#counts
+    await this.#counts.open(this.#retryingStore, repair || toleratesGaps)
     this.#journal = new Journal({ store: this.#retryingStore, clock }, this.options.journal, this.#host, {
       actor: identity.actor,
       seq: identity.meta.journalFrom,
@@ -336,7 +339,7 @@ export class TaskStore<R extends Run> {
       memory,
       history: this.history,
       meta: memory.replicated ? { ...identity.meta, mesh: true } : identity.meta,
-      deadLetters: this.#deadLetters,
+      counts: this.#counts,
       clearing: this.#rangeDeletions,
       newest: this.#idBounds,
       nextDue: this.nextDue,
@@ -613,6 +616,14 @@ export class TaskStore<R extends Run> {
     return this.#apiReads.withTimeout(() => this.#reader.page(after, limit, range))
   }
 
+  /**
+   * Counts users' tasks by handler and state, without reading the index. Only a mesh member may pass `ranges`. Drafts
+   * and deferred changes are not included.
+   */
+  countsByHandler(ranges?: ReadonlySet<number>): CountsByHandler {
+    return this.#counts.byHandler(ranges)
+  }
+
   /** Like `deadLetters.pages`, with the timeout for API calls. */
   async *deadLetterPages(range?: number, after?: string): AsyncGenerator<readonly DeadLetter[]> {
     const pages = this.#deadLetters.pages(range, after)
@@ -849,7 +860,7 @@ export class TaskStore<R extends Run> {
 
   /** Replaces the previous generation of an ID, whose record is still in memory or in the index. */
   #replaceGeneration(before: Tombstone, record: TaskRecord<R>): void {
-    record.indexedDue = before.indexedDue
+    inheritIndexState(record, before)
     this.#memory.tombstones.delete(before.id)
     before.gone = true
   }

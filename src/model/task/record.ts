@@ -22,7 +22,7 @@
  */
 
 import type { Definition } from './definition.ts'
-import { isRunEnd, type RunState } from './states.ts'
+import { type CountGroup, isRunEnd, type RunState } from './states.ts'
 import { isCleanUp } from './steps/notes.ts'
 import type { Steps } from './steps.ts'
 import { type Dot, SUPERSEDED_FIRST_VERSION, type Version } from './versions.ts'
@@ -153,6 +153,8 @@ export class TaskRecord<R extends Run = Run> {
   endedEntry: EndedEntry<R> | undefined = undefined
   /** The due time under which the index stores the record. NEVER means no due key, and NaN means not indexed. */
   indexedDue: number
+  /** The group in which the index counts its version of the record (engine/store/counts/task-counts.ts). */
+  indexedGroup: CountGroup | undefined = undefined
   /** The record's handle in the timing wheel, or -1 if no timer is armed (engine/timers/record-timers.ts). */
   timer: number
   /** How much the record's weight exceeded 1 when its timer was armed (payload-weight.ts). It is 0 without a timer. */

@@ -35,6 +35,17 @@ export type TaskState = (typeof TASK_STATES)[number]
 /** The final task states. Such a task is retained only to deduplicate its key or to allow a manual retry. */
 export const FINAL_TASK_STATES: readonly TaskState[] = ['completed', 'cancelled', 'missed', 'dead']
 
+/** The states by which the store counts tasks. The stored counts depend on this list and its order. */
+export const COUNTED_STATES = ['pending', 'retrying', 'sleeping', 'paused', 'dead'] as const
+/** A state that does not depend on the current time. A `pending` task is scheduled, queued or running. */
+export type CountedState = (typeof COUNTED_STATES)[number]
+
+/** The handler name and the state under which a task is counted. */
+export interface CountGroup {
+  readonly name: string
+  readonly state: CountedState
+}
+
 /** All values of {@link RunState}. */
 export const RUN_STATES = [
   'queued',

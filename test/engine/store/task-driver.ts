@@ -45,6 +45,8 @@ export class TaskDriver {
   #hlc = 0
   /** The next request number. */
   requests: number
+  /** The handler name of the next definitions. */
+  handler = 'mail'
   /** Runs that were started and not written yet. */
   readonly #started = new Set<Run>()
 
@@ -145,7 +147,14 @@ export class TaskDriver {
     const { tasks } = this.#bed
     const range = tasks.rangeOf(id)
     const isGenerated = id.startsWith('0made')
-    const made = definition(id, { recurring, isGenerated, n: this.requests++, madeAt: now, at: now + 500 })
+    const made = definition(id, {
+      name: this.handler,
+      recurring,
+      isGenerated,
+      n: this.requests++,
+      madeAt: now,
+      at: now + 500,
+    })
     if (record !== undefined && !isTaskFinished(record)) {
       let next = recurring ? Math.max(now, record.lastAt) + 1000 : made.at
       while (record.findRun(next) !== undefined || next === record.lastAt) next++

@@ -305,10 +305,6 @@ export class RecentResults {
     record.kept = []
   }
 
-  get hasDeadResults(): boolean {
-    return sizeOf(this.#deadResults) > 0
-  }
-
   /** True if the recent results or the run history use too much memory to wait for the flush of a segment. */
   get needsFlush(): boolean {
     return this.#unflushedBytes + (this.runHistory?.unflushedBytes ?? 0) > UNFLUSHED_BYTES_MAX

@@ -1,0 +1,143 @@
+/**
+ * Counts tasks by handler and state without reading them, and maintains the entries of the dead letter index.
+ *
+ * Invariant: the stored counts and entries match the records in the index, because one batch writes all three. Each
+ * record and tombstone in memory remembers the group of its stored version. A flush therefore needs no read, and a
+ * query can replace the stored version's count with the current one.
+ */
+
+import { tryDecode } from '../../../lib/bytes.ts'
+import { Run, type TaskRecord } from '../../../model/task/record.ts'
+import type { CountedState, CountGroup } from '../../../model/task/states.ts'
+import { deadRunOf } from '../../../model/task/transitions.ts'
+import type { StoreOp } from '../../../ports/store.ts'
+import { type DeadLetter, deadLetterOf, putDeadLetter } from '../dead-letters/entry.ts'
+import { deadLetterKey, keysWithPrefix, rangeOfKey } from '../keys.ts'
+import type { Memtable, Tombstone } from '../memtable.ts'
+import type { StoreMeta } from '../meta.ts'
+import { pagesOf } from '../pages.ts'
+import { decodeSnapshot } from '../record-codec.ts'
+import type { RetryingStore } from '../retrying-store.ts'
+import { groupOf, INTERNAL_DEAD_LETTERS } from './group.ts'
+import { INVALIDATE_COUNTS, StoredCounts } from './stored-counts.ts'
+
+export type CountsByHandler = Map<string, Record<CountedState, number>>
+
+export class TaskCounts<R extends Run> {
+  readonly #memory: Memtable<R>
+  /** Includes the batch in flight. A failed batch is either retried unchanged or stops the engine. */
+  readonly #stored: StoredCounts
+
+  constructor(memory: Memtable<R>, { summariesFrom }: StoreMeta) {
+    this.#memory = memory
+    this.#stored = new StoredCounts({ summariesFrom, replicated: memory.replicated })
+  }
+
+  /** Call this before the journal is replayed. `isDamaged` means that the store may have lost data. */
+  async open(store: RetryingStore, isDamaged: boolean): Promise<void> {
+    if (isDamaged || !(await this.#stored.load(store))) await this.#recount(store)
+  }
+
+  /** The counts are invalid from the first write to the last, so the next startup repeats an interrupted recount. */
+  async #recount(store: RetryingStore): Promise<void> {
+    await store.write([INVALIDATE_COUNTS], true)
+    await store.clear(keysWithPrefix('b'))
+    await store.clear(keysWithPrefix('f'))
+    const ops: StoreOp[] = []
+    for await (const page of pagesOf(store, keysWithPrefix('t'))) {
+      for (const [key, value] of page) {
+        const range = rangeOfKey(key)
+        const record = tryDecode(() => decodeSnapshot(value, range, (_, at, manual) => new Run(at, manual)))
+        // A corrupt record is reported when the engine loads its task.
+        if (record === undefined) continue
+        record.outbox = this.#memory.isOutbox(range, record.id)
+        this.put(record, ops)
+      }
+      if (ops.length > 0) await store.write(ops.splice(0), false)
+    }
+    this.#stored.takeOps(ops)
+    await store.write(ops, false)
+  }
+
+  // --- reading
+
+  byHandler(ranges?: ReadonlySet<number>): CountsByHandler {
+    const memory = this.#memory
+    const result: CountsByHandler = new Map()
+    const add = (range: number, group: CountGroup | undefined, amount: number): void => {
+      if (group === undefined || ranges?.has(range) === false) return
+      const counts = result.get(group.name) ?? { pending: 0, retrying: 0, sleeping: 0, paused: 0, dead: 0 }
+      counts[group.state] += amount
+      result.set(group.name, counts)
+    }
+    for (const entry of this.#stored.entries()) add(...entry)
+    for (const { range, indexedGroup } of this.#overlay()) add(range, indexedGroup, -1)
+    for (const record of memory.live.values()) add(record.range, groupOf(record), 1)
+    result.delete(INTERNAL_DEAD_LETTERS.name)
+    for (const [name, counts] of result) if (Object.values(counts).every(n => n === 0)) result.delete(name)
+    return result
+  }
+
+  /** The number of dead letters, including internal records. */
+  get dead(): number {
+    const memory = this.#memory
+    let count = 0
+    for (let partition = memory.partitionOf(memory.options.ranges - 1); partition >= 0; partition--)
+      count += this.storedDeadIn(partition)
+    if (count > 0) for (const { indexedGroup } of this.#overlay()) if (indexedGroup?.state === 'dead') count--
+    for (const record of memory.live.values()) if (deadRunOf(record) !== undefined) count++
+    return count
+  }
+
+  storedDeadIn(partition: number): number {
+    return this.#stored.total(partition, 'dead')
+  }
+
+  /** Yields everything in memory that can supersede a counted record of the index. */
+  *#overlay(): Generator<Tombstone> {
+    yield* this.#memory.live.values()
+    yield* this.#memory.tombstones.values()
+    for (const { record } of this.#memory.ended()) yield record
+  }
+
+  // --- notifications from the memtable
+
+  loaded(record: TaskRecord<R>): void {
+    record.indexedGroup = groupOf(record)
+  }
+
+  /** The next batch stores this. Until then, the deletion is in the journal, and replay repeats it. */
+  rangeDeleted(range: number): void {
+    this.#stored.clear(range)
+  }
+
+  // --- flushing (make all calls for a batch in the turn that encodes its records)
+
+  /** Counts a record that the batch `ops` writes. */
+  put(record: TaskRecord, ops: StoreOp[]): void {
+    const group = groupOf(record)
+    this.#move(record, group, ops)
+    if (group?.state === 'dead')
+      ops.push(putDeadLetter(this.#memory.partitionOf(record.range), deadLetterOf(record) as DeadLetter))
+  }
+
+  /** Stops counting a record that the batch `ops` deletes. */
+  delete(tombstone: Tombstone, ops: StoreOp[]): void {
+    this.#move(tombstone, undefined, ops)
+  }
+
+  finishBatch(ops: StoreOp[]): void {
+    if (this.#stored.hasChanges) this.#stored.takeOps(ops)
+  }
+
+  #move(record: Tombstone, to: CountGroup | undefined, ops: StoreOp[]): void {
+    const from = record.indexedGroup
+    if (from?.name === to?.name && from?.state === to?.state) return
+    const partition = this.#memory.partitionOf(record.range)
+    if (from !== undefined) this.#stored.add(partition, from, -1)
+    if (to !== undefined) this.#stored.add(partition, to, 1)
+    if (from?.state === 'dead' && to?.state !== 'dead')
+      ops.push({ type: 'del', key: deadLetterKey(partition, record.id) })
+    record.indexedGroup = to
+  }
+}
