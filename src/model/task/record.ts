@@ -231,6 +231,7 @@ export class TaskRecord<R extends Run = Run> {
     this.next = next
     this.fired = 0
     this.closed = BEFORE_ALL_TIMES
+    this.ended = false
   }
 
   #saveVersionWatermark(version: Version, closed: number): void {
