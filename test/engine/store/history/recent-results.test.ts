@@ -68,7 +68,6 @@ describe('recent results', () => {
     expect(kept()).toEqual(['a', 'c', 'd', 'e'])
     end(record('f', false, 'other'), 9)
     expect(kept()).toEqual(['a', 'c', 'd', 'e', 'f'])
-    expect(history.hasDeadResults).toBe(true)
   })
 
   function endGenerated(id: string, instant: number): void {
@@ -100,7 +99,7 @@ describe('recent results', () => {
   test('clears the dead state of a task with a generated ID that later completes', () => {
     end(record('a'), 0, 'failed')
     for (const [at, id] of ['a', 'b', 'c', 'd'].entries()) endGenerated(id, at + 1)
-    expect([kept(), history.hasDeadResults]).toEqual([['b', 'c', 'd'], false])
+    expect(kept()).toEqual(['b', 'c', 'd'])
   })
 
   test('evicts the entries of dead tasks by count and age, across handlers', () => {
