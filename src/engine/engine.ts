@@ -101,8 +101,8 @@ export class Engine {
     this.#startedAt = this.clock.now()
     const started = await store.start()
     this.#lack = started.lack
-    await freeze.start()
     recordCache.prepare(store.identity.meta.ranges)
+    await freeze.start()
     if (store.identity.wasUncleanShutdown) recovery.possibleStarts.recordUncleanShutdown(this.#startedAt)
     else if (this.options.mesh.isAdoptable === true) takeover.awaitDetachedAttempts()
     dispatcher.reconciler.expect(store.identity.registrations)

@@ -175,6 +175,7 @@ export class TaskStore<R extends Run> {
   #snapshots!: Snapshots<R>
   /** The number of entries of the actor table that are on disk. */
   #actorsStored = 0
+  #hasStarted = false
   /** The latest segment that reached EARLY_FLUSH_TOMBSTONE_BYTES, and when it did. */
   #deletionsSeen = { segment: 0, at: 0 }
 
@@ -285,6 +286,7 @@ export class TaskStore<R extends Run> {
     for (const [range] of memory.ranges()) withRecords.add(range)
     // A range without tasks can still have run history.
     if (replicated) await this.historyTransfer?.open([...withRecords, ...this.#restartData.states.keys()])
+    this.#hasStarted = true
     const { changes: replayedChanges, cut, lack } = replayed
     return {
       replayedChanges,
@@ -351,10 +353,6 @@ export class TaskStore<R extends Run> {
       failed: error => this.#host.failed(error),
       done: () => this.#host.requestTurnEnd(),
     })
-  }
-
-  get #hasReplayed(): boolean {
-    return this.#changes !== undefined
   }
 
   get identity(): Identity {
@@ -756,6 +754,8 @@ export class TaskStore<R extends Run> {
 
   /** Called at the end of a turn. Commits the new changes, and starts an index flush if one is due. */
   flush(): void {
+    // A timer can end a turn during replay. A flush would then evict records before the engine can decide on them.
+    if (!this.#hasStarted) return
     if (this.#segmentMemory >= this.options.segmentMemoryMax) this.#journal.markFull()
     this.#journal.flush()
     this.#flusher.start()
@@ -785,7 +785,7 @@ export class TaskStore<R extends Run> {
 
   /** Syncs pending changes and closes the store. */
   async stop(): Promise<void> {
-    if (this.#hasReplayed) {
+    if (this.#hasStarted) {
       if (this.#retryingStore.writesBlockedBy === undefined)
         await this.#journal.drain().catch(() => undefined)
       if (this.#retryingStore.writesBlockedBy === undefined)
@@ -843,7 +843,7 @@ export class TaskStore<R extends Run> {
 
   /** A record that stays in memory must not keep the payloads of the other tasks in its frame alive. */
   #onFlushed(record: TaskRecord<R>): void {
-    if (!this.#hasReplayed) return
+    if (!this.#hasStarted) return
     if (!record.gone) this.release(record)
     if (this.#memory.find(record.range, record.id) !== record) return
     record.definition.releaseFrame()

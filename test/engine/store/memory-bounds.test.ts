@@ -111,3 +111,22 @@ test('a page for a range copy leaves no records in memory that it has read but n
   await bed.settle()
   expect(bed.tasks.size).toBe(8)
 })
+
+test('a turn that ends during startup starts no flush', async () => {
+  const bed = await withLargeJournal(true)
+  let [isOpen, wasAsked] = [false, false]
+  bed.holds = () => {
+    wasAsked = true
+    return false
+  }
+  const endTurn = (): void => {
+    if (isOpen) return
+    bed.tasks.flush()
+    bed.clock.setTimer(0.01, endTurn)
+  }
+  bed.clock.setTimer(0.01, endTurn)
+  await bed.open({ replayBytesMax: FIVE_RECORDS })
+  isOpen = true
+  expect(wasAsked).toBe(false)
+  await expectRecovered(bed)
+})
