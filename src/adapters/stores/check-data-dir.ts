@@ -29,7 +29,7 @@ export async function checkDataDir(path: string): Promise<void> {
 async function replay(store: Store, clock: SystemClock, replicated: boolean): Promise<void> {
   const tasks = new TaskStore<Run>(
     { store: withoutWrites(store), clock, random: new SystemRandom() },
-    { ...DEFAULT_OPTIONS.store, past: undefined, replicated },
+    { ...DEFAULT_OPTIONS.store, past: undefined, replicated, replayBytesMax: Number.POSITIVE_INFINITY },
     {
       makeRun: (_, instant, manual) => new Run(instant, manual),
       holds: () => true,
@@ -43,7 +43,7 @@ async function replay(store: Store, clock: SystemClock, replicated: boolean): Pr
   tasks.journal.stop()
 }
 
-/** Wraps a store to discard writes. This is safe because replay never reads back the writes of startup. */
+/** Wraps a store to discard writes. This is safe because a replay without a memory limit never reads back its writes. */
 function withoutWrites(store: Store): Store {
   const nothing = (): Promise<void> => Promise.resolve()
   return {
