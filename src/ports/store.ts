@@ -28,6 +28,9 @@ export type StoreOp =
   | { readonly type: 'put'; readonly key: Uint8Array; readonly value: Uint8Array }
   | { readonly type: 'del'; readonly key: Uint8Array }
 
+/** The value of an entry whose key is all that matters. classic-level 3.0.0 leaks 32 bytes for each empty value. */
+export const PLACEHOLDER_VALUE: Uint8Array = Uint8Array.of(0)
+
 export interface KeyRange {
   readonly gte: Uint8Array
   readonly lt: Uint8Array

@@ -1,7 +1,8 @@
 /** A backlog keeps its order and its counts, however little of it fits in memory. */
 
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { below, pickOf, SeededRandom } from '../../sim/seeded-random.ts'
+import { SimulatedStore } from '../../sim/simulated-store.ts'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
 import { LOW_PRIORITY_INTERVAL } from '../../src/engine/dispatch/run-queue.ts'
 import { NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
@@ -283,3 +284,16 @@ test.each([false, true])(
     await bed.stop()
   },
 )
+
+test('waiting and delayed tasks write no empty values, which the LevelDB binding would leak', async () => {
+  const bed = await started()
+  using write = vi.spyOn(SimulatedStore.prototype, 'write')
+  await fill(
+    bed,
+    times(200, i => (i % 2 === 0 ? {} : { after: '1h' })),
+  )
+  const puts = write.mock.calls.flatMap(([ops]) => ops).filter(op => op.type === 'put')
+  expect(puts.map(({ key }) => String.fromCharCode(key[0]))).toEqual(expect.arrayContaining(['d', 'w']))
+  expect(puts.filter(({ value }) => value.length === 0)).toEqual([])
+  await bed.stop()
+})

@@ -1,14 +1,15 @@
 /**
  * The value of an entry in the due-time index. It says where a task belongs in the backlog, so that a restart or a
- * takeover need not read the record and its payload. The value is empty unless the task only waits for its first run.
+ * takeover need not read the record and its payload. Only a task that merely waits for its first run has a summary.
  *
  * Layout: u32 crc32 of what follows, varuint boot, f64 hlc, varuint payload bytes, f64 priority, queue name, tenant.
  */
 
 import { ByteReader, type ByteWriter, tryDecode } from '../../lib/bytes.ts'
 import { crc32 } from '../../lib/checksum.ts'
-import { NO_BYTES, type TaskRecord } from '../../model/task/record.ts'
+import type { TaskRecord } from '../../model/task/record.ts'
 import { recordKind } from '../../model/task/record-kind.ts'
+import { PLACEHOLDER_VALUE } from '../../ports/store.ts'
 import type { StoreMeta } from './meta.ts'
 
 export interface DueSummary {
@@ -24,7 +25,7 @@ const CHECKSUM_BYTES = 4
 const SUMMARY_BYTES_MAX = 128
 
 export function encodeDueSummary(out: ByteWriter, record: TaskRecord, { boot }: StoreMeta): Uint8Array {
-  if (!isOnlyWaiting(record)) return NO_BYTES
+  if (!isOnlyWaiting(record)) return PLACEHOLDER_VALUE
   const { end, payloadStart, policy, queue, tenant = '' } = record.definition
   out.reset()
   out.u32le(0)
@@ -34,13 +35,13 @@ export function encodeDueSummary(out: ByteWriter, record: TaskRecord, { boot }: 
   out.f64(policy.priority)
   out.utf8(queue)
   out.utf8(tenant)
-  if (out.position > SUMMARY_BYTES_MAX) return NO_BYTES
+  if (out.position > SUMMARY_BYTES_MAX) return PLACEHOLDER_VALUE
   out.patchU32(0, crc32(out.view(CHECKSUM_BYTES)))
   // A small Buffer comes from a pool, which is much cheaper than an array of its own.
   return Buffer.from(out.view())
 }
 
-/** Returns undefined if the value is empty, corrupt or possibly outdated. The record must be read then. */
+/** Returns undefined if the summary is absent, corrupt or possibly outdated. The record must be read then. */
 export function decodeDueSummary(value: Uint8Array, { summariesFrom }: StoreMeta): DueSummary | undefined {
   if (value.length <= CHECKSUM_BYTES || summariesFrom === undefined) return undefined
   const reader = new ByteReader(value)

@@ -11,7 +11,7 @@
  */
 
 import { InvariantError } from '../../errors.ts'
-import type { StoreOp } from '../../ports/store.ts'
+import { PLACEHOLDER_VALUE, type StoreOp } from '../../ports/store.ts'
 import { keysWithPrefix } from './keys.ts'
 import type { SharedStore } from './retrying-store.ts'
 
@@ -34,7 +34,6 @@ const MOVED_ENTRIES_MAX = 4 * BATCH_MAX
 const CONCURRENT_READS_MAX = 64
 /** The hexadecimal digits of a list's number in its keys. */
 const NUMBER_DIGITS = 10
-const NO_VALUE = new Uint8Array(0)
 
 export class SortedList {
   /** Called with the change whenever `size` changes. */
@@ -264,7 +263,7 @@ export class SortedLists {
     }
     for (let at = 0; at < keys.length && !this.#isStopped; at += BATCH_MAX) {
       const batch = keys.slice(at, at + BATCH_MAX)
-      await this.#write(batch.map(key => ({ type: 'put', key: bytesOf(key), value: NO_VALUE })))
+      await this.#write(batch.map(key => ({ type: 'put', key: bytesOf(key), value: PLACEHOLDER_VALUE })))
     }
   }
 
