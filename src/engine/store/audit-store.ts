@@ -19,7 +19,7 @@ import {
   type AuditQuery,
   type StoredAuditEntry,
 } from '../../model/wire/audit.ts'
-import type { StoreOp } from '../../ports/store.ts'
+import { PLACEHOLDER_VALUE, type StoreOp } from '../../ports/store.ts'
 import { AUDIT_MARKER_KEY } from './keys.ts'
 import type { Identity } from './meta.ts'
 import type { SharedStore } from './retrying-store.ts'
@@ -101,7 +101,7 @@ export class AuditStore {
     return this.#write(
       entries.flatMap(([position, entry]): StoreOp[] => [
         { type: 'put', key: entryKey(position), value: toChecksummedJson(entry) },
-        { type: 'put', key: indexKey(position), value: new Uint8Array(0) },
+        { type: 'put', key: indexKey(position), value: PLACEHOLDER_VALUE },
       ]),
     )
   }

@@ -11,6 +11,7 @@ import { ByteWriter } from '../../../src/lib/bytes.ts'
 import { crc32 } from '../../../src/lib/checksum.ts'
 import { withTenant } from '../../../src/model/task/policy-text.ts'
 import type { TaskRecord } from '../../../src/model/task/record.ts'
+import { PLACEHOLDER_VALUE } from '../../../src/ports/store.ts'
 import { badBytes, definitionOf, EVERY_SECOND, name, recordOf, runOf, runs } from '../../support/tasks.ts'
 
 const META: StoreMeta = { format: 2, store: '', boot: 300, ranges: 1, journalFrom: 1, summariesFrom: 1 }
@@ -81,7 +82,7 @@ test.each<[string, TaskRecord]>([
   ['has a start deadline', dueRecord({ policyText: '{"startWithinMs":1000}' })],
   ['has a long tenant', dueRecord({ policyText: withTenant('', 't'.repeat(200)) })],
 ])('a task that %s has no summary', (_, record) => {
-  expect(encode(record)).toHaveLength(0)
+  expect(encode(record)).toEqual(PLACEHOLDER_VALUE)
 })
 
 test('summaries survive restarts, but not a start of a version that does not maintain them', async () => {
