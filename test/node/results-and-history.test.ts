@@ -3,7 +3,7 @@
  * retains.
  */
 
-import { afterEach, expect, test } from 'vitest'
+import { afterEach, expect, test, vi } from 'vitest'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
 import { NOTES_SIZE_KEY } from '../../src/engine/store/history/history-format.ts'
 import type { RunHistoryOptions } from '../../src/engine/store/history/options.ts'
@@ -160,6 +160,7 @@ test('the runs and logs of many failures leave memory before their segment is fl
     throw Object.assign(new Error('no luck'), { stack: '' })
   })
   await bed.start()
+  const write = vi.spyOn(bed.engine.ports.store, 'write')
   const task = { name: 'fails', retry: false, payload: 'x'.repeat(1000) } as const
   const [first] = await bed.done(bed.node.schedule(Array.from({ length: 5500 }, () => task)))
   const { task: id, scheduledAt: instant } = await bed.done(bed.node.result(first?.id as string))
@@ -168,6 +169,10 @@ test('the runs and logs of many failures leave memory before their segment is fl
   expect(store.history.runHistory?.unflushed.length).toBeLessThan(1000)
   expect(store.history.runHistory?.pendingNotes({ range: store.rangeOf(id), id, instant })).toBeUndefined()
   expect(await bed.done(bed.node.logs(id))).toHaveLength(1)
+  const runsPerWrite = write.mock.calls.map(
+    ([ops]) => ops.filter(({ key }) => String.fromCharCode(...key).startsWith('hr')).length,
+  )
+  expect(Math.max(...runsPerWrite)).toBeLessThan(500)
 })
 
 test('finished tasks with large payloads are deleted from the index under light traffic', async () => {

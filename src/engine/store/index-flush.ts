@@ -32,6 +32,7 @@ import type { UnflushedRecords } from './unflushed-records.ts'
 
 const CHUNK_RECORDS = 500
 const CHUNK_BYTES = 1024 * 1024
+const HISTORY_SLICE_BYTES = 512 * 1024
 /** The number of recent chunks whose records are tracked. An index read that overlaps more chunks is repeated. */
 const TRACKED_CHUNKS_MAX = 8
 
@@ -192,9 +193,9 @@ export class IndexFlusher<R extends Run> {
     const { runHistory } = history
     if (runHistory === undefined) return this.#drainJournal()
     await runHistory.load()
-    const { ops, stored } = runHistory.takeOps(journal.appendedSeq)
+    const { runOps, ops, stored } = runHistory.takeOps(journal.appendedSeq)
     await this.#drainJournal()
-    await store.write(ops, true)
+    await store.write([...(await this.#writeLeadingSlices(runOps)), ...ops], true)
     stored()
   }
 
@@ -203,8 +204,28 @@ export class IndexFlusher<R extends Run> {
     const { store, history } = this.#parts
     const { ops, stored } = history.takeOps(this.#out, 0)
     await this.#writeRunHistory()
-    await store.write(ops, false)
+    await store.write(await this.#writeLeadingSlices(ops), false)
     stored()
+  }
+
+  /**
+   * Writes finished runs in slices, and returns the last slice for the caller's batch. They need not be atomic with that
+   * batch, because replay restores them. Each of LevelDB's threads would retain the memory of one large batch.
+   */
+  async #writeLeadingSlices(ops: readonly StoreOp[]): Promise<StoreOp[]> {
+    let slice: StoreOp[] = []
+    let bytes = 0
+    for (const op of ops) {
+      // A run of the history has two keys, which stay together.
+      if (bytes >= HISTORY_SLICE_BYTES && slice.length % 2 === 0) {
+        await this.#parts.store.write([...this.#parts.actorOps(), ...slice], false)
+        slice = []
+        bytes = 0
+      }
+      slice.push(op)
+      bytes += op.key.length + (op.type === 'put' ? op.value.length : 0)
+    }
+    return slice
   }
 
   /** Waits for the journal to sync. Unlike API calls, a flush does not time out on a full disk. */
@@ -300,13 +321,14 @@ export class IndexFlusher<R extends Run> {
     }
     const results = history.takeOps(this.#out, segment.number)
     const past = history.runHistory?.takeOps(journal.appendedSeq)
-    ops.push(...results.ops, ...(past?.ops ?? []))
+    ops.push(...(past?.ops ?? []))
     const journalFrom = segment.lastSeq + 1
     ops.push(...this.#parts.segmentOps(segment))
     ops.push({ type: 'put', key: META_KEY, value: encodeMeta({ ...meta, journalFrom }) })
     counts.finishBatch(ops)
     await this.#drainJournal()
-    await store.write([...this.#parts.actorOps(), ...ops], true)
+    const runOps = await this.#writeLeadingSlices([...(past?.runOps ?? []), ...results.ops])
+    await store.write([...this.#parts.actorOps(), ...runOps, ...ops], true)
     this.#onBatchWritten()
     results.stored()
     past?.stored()

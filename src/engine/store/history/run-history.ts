@@ -252,15 +252,15 @@ export class RunHistoryStore {
 
   /**
    * Returns the writes for the next synced batch of a flush. Call `load` first, and `stored` after the write. `seq` is
-   * the last journal blob with an applied change.
+   * the last journal blob with an applied change. `runOps` may be written before that batch.
    */
-  takeOps(seq: number): { ops: StoreOp[]; stored: () => void } {
+  takeOps(seq: number): { runOps: StoreOp[]; ops: StoreOp[]; stored: () => void } {
     const taken = [...this.#unflushed]
     this.unflushedBytes = 0
-    const ops: StoreOp[] = []
-    for (const run of taken) this.#put(run, ops)
+    const runOps: StoreOp[] = []
+    for (const run of taken) this.#put(run, runOps)
     const successes = this.successes.takeOps()
-    ops.push(...successes.ops)
+    const ops = [...successes.ops]
     ops.push(...this.counts.takeOps(), ...this.nodesByStartId.takeOps(), ...this.owners.takeOps())
     this.#countedSeq = seq
     ops.push(...this.#size.counted([this.#metaOp()]))
@@ -271,7 +271,7 @@ export class RunHistoryStore {
       this.version++
       this.#retention.enforceTaskLimits(taken)
     }
-    return { ops, stored }
+    return { runOps, ops, stored }
   }
 
   #put({ kind, place, value }: Pick<UnflushedRun, 'kind' | 'place' | 'value'>, ops: StoreOp[]): void {
