@@ -3,7 +3,6 @@
  * sockets and credentials. The copy omits those parts and retains the rest.
  */
 
-import { EventEmitter } from 'node:events'
 import { isObject } from '../../lib/json.ts'
 
 /** Handlers test these properties, which are often getters or not enumerable. */
@@ -66,7 +65,8 @@ class JsonCopier {
 
   properties(value: object, name: string): Record<string, unknown> {
     this.#ancestors.add(value)
-    const own = value instanceof EventEmitter ? STREAM_PROPERTIES : Object.keys(value)
+    // The HTTP client also runs in browsers, so this module cannot import EventEmitter.
+    const own = typeof propertyOf(value, 'emit') === 'function' ? STREAM_PROPERTIES : Object.keys(value)
     const entries = [...new Set([...own, ...STATUS_PROPERTIES])].map(key => {
       if (this.#ancestors.size === 1) this.#count = 0
       const property = propertyOf(value, key)
