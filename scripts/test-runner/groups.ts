@@ -78,6 +78,15 @@ export const GROUPS: readonly Group[] = [
     ],
   },
   {
+    name: 'combinations',
+    tests: ['test/testing/combinations.long.*'],
+    sources: [
+      'src/engine/{dispatch,limits,runs}/**',
+      'src/api/{handlers,limits}/**',
+      'src/model/task/options/**',
+    ],
+  },
+  {
     name: 'calendars',
     tests: ['test/model/task/schedule/**'],
     sources: ['src/model/task/schedule/**'],

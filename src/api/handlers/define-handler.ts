@@ -220,7 +220,7 @@ function unwrapSingleResult(results: unknown): unknown {
   return only
 }
 
-const OPTION_NAMES = [
+export const HANDLER_OPTION_NAMES = [
   'concurrency',
   'limit',
   'version',
@@ -234,7 +234,7 @@ const OPTION_NAMES = [
 
 /** Validates handler options. Throws INVALID. */
 export function handlerOptionsOf(options: HandlerOptions | undefined): HandlerOptions {
-  const checked = checkedCallOptions(options, OPTION_NAMES, hintForUnknownOption)
+  const checked = checkedCallOptions(options, HANDLER_OPTION_NAMES, hintForUnknownOption)
   checkCount('concurrency', checked.concurrency, CONCURRENCY_MAX)
   if (checked.limit !== undefined) parseHandlerLimit(checked.limit)
   checkCount('version', checked.version, VERSION_MAX)

@@ -99,7 +99,7 @@ const PERIOD_MS_MIN = 100
 const PERIOD_MS_MAX = 31 * 86_400_000
 /** Maximum for the `waiting` limit. Nodes of version 0.4.0 reject a worker that declares more. */
 const WAITING_RUNS_MAX = 25_000
-const LIMIT_OPTION_NAMES = ['concurrency', 'rate', 'waiting', 'per', 'name', 'cost']
+export const LIMIT_OPTION_NAMES = ['concurrency', 'rate', 'waiting', 'per', 'name', 'cost']
 const LIMIT_FORMAT_HINT =
   "an object { concurrency, rate, waiting, per, name, cost }, like { concurrency: 5 } or { rate: '100/m', per: 'tenant' }"
 const RATE_FORMAT_HINT = "a rate such as '100/m', '5/s' or '1000/12h', with a period from 100 ms to 31 days"
