@@ -60,7 +60,7 @@ export class ActiveCopies {
   receive(from: string, message: CopyOffer | CopyRequest | CopyEnd, now: number): void {
     switch (message.type) {
       case 'copy-offer':
-        if (this.#incomingCopy === undefined) this.begin(from, [], now)
+        if (this.#acceptsOffer(from, now)) this.begin(from, [], now)
         break
       case 'copy-want':
         this.#onChunkRequest(from, message, now)
@@ -69,6 +69,18 @@ export class ActiveCopies {
         if (this.#incomingCopy?.from === from && this.#incomingCopy.copy === message.copy) this.#endIncoming()
         break
     }
+  }
+
+  /**
+   * An offer replaces a copy whose sender has stopped, because the owner may need this member for its write quorum. A
+   * draining sender is not live either, so the copy must also have stalled.
+   */
+  #acceptsOffer(from: string, now: number): boolean {
+    const copy = this.#incomingCopy
+    if (copy === undefined) return true
+    const { parts } = this.#replica
+    const isStalled = !copy.syncing && now - copy.lastProgressAt >= parts.options.copy.retryMs
+    return isStalled && !parts.view().isLive(copy.from) && parts.view().isLive(from)
   }
 
   begin(from: string, buckets: readonly number[], now: number): void {
