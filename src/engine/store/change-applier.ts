@@ -112,7 +112,7 @@ export class ChangeApplier<R extends Run> {
     }
     const isDisplaced = base !== undefined && !isOutbox && strictCreationReplaces(change, base)
     if (isDisplaced) this.#displace(base, change.life)
-    else if (base !== undefined && change.life < base.life && !base.gone) {
+    else if (base !== undefined && change.life < base.life && needsSupersededChanges(base)) {
       const loser = this.#superseded.apply(change, base, options, now)
       return { ...NOTHING_APPLIED, ignored: loser && { loser, winner: base } }
     }
@@ -380,4 +380,9 @@ export function retainFinishedRuns(
     if (run.state === 'failed' || run.state === 'unknown') run.steps = now.steps
     if (isRunEnd(run.state)) history.add(record, run, isTaskFinished && run === change.runs.at(-1))
   }
+}
+
+/** A finished child counts too, because the parent of the superseded child still waits for an outcome. */
+function needsSupersededChanges({ gone, outbox, definition }: TaskRecord): boolean {
+  return !gone || (!outbox && definition.extras?.parent !== undefined)
 }

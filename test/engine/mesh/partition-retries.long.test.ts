@@ -396,10 +396,11 @@ test('a parent that is created again receives the results of the children that h
 
 describe.each([2, 4])('a parent that both sides of %i nodes create, and that one side completes', size => {
   test.each([
-    ['are still waiting', 0, 60_000],
-    ['start after the partition', 60_000, 0],
-  ])('also ends if the children of the other side %s', async (_, sleepMs, workMs) => {
-    await start(size, 2)
+    // The seed decides whether the sides exchange changes or copies.
+    ...[undefined, '1', '2', '3', '4'].map(seed => [`are still waiting (seed ${seed})`, 0, 60_000, seed]),
+    ['start after the partition', 60_000, 0, undefined],
+  ])('also ends if the children of the other side %s', async (_, sleepMs, workMs, seed) => {
+    await start(size, 2, { seed })
     for (const node of bed.nodes)
       node.addWorker('extra', {
         family: async run => {
