@@ -65,17 +65,26 @@ test('a name from the item keeps its key in the whole run', async () => {
   expect([state, keys()]).toEqual(['completed', [`${id}+mail-ann`, `${id}+mail-bob`]])
 })
 
-test.each<[string, unknown[], string?]>([
-  ['for several items', ['c', 'd'], 'credit'],
-  ['has no id', [{ balance: 1 }]],
-])('the run fails instead of using an unsafe key: %s', async (message, items, name) => {
-  const { finish } = await start(async (run, credit) => {
-    for await (const item of run.each('rows', () => ({ items }))) {
+test('a name that items share takes effect once, with a warning even after a resume', async () => {
+  const { mesh, credited, finish } = await start(async (run, credit) => {
+    for await (const item of run.each('rows', () => ({ items: ['Ann', 'ANN', 'Bob'] }))) {
       await run.sleep('5s')
-      credit(item, name)
+      credit(item, item.toLowerCase())
     }
   })
-  expect(await finish()).toMatchObject({ attempt: 1, error: { message: expect.stringContaining(message) } })
+  const { id, state } = await finish()
+  expect([state, credited]).toEqual(['completed', ['Ann', 'Bob']])
+  expect(JSON.stringify(await mesh.until(mesh.node.logs(id)))).toContain('for several items')
+})
+
+test('the run fails instead of deriving a key from an item without an id', async () => {
+  const { finish } = await start(async (run, credit) => {
+    for await (const item of run.each('rows', () => ({ items: [{ balance: 1 }] }))) credit(item)
+  })
+  expect(await finish()).toMatchObject({
+    attempt: 1,
+    error: { message: expect.stringContaining('has no id') },
+  })
 })
 
 test('the item at which version 0.4.0 stopped keeps the key of the run', async () => {
@@ -94,4 +103,14 @@ test('the item at which version 0.4.0 stopped keeps the key of the run', async (
     }
   })
   expect([(await finish()).id, credited]).toEqual([keys()[0], [1, 2, 3]])
+})
+
+test('a loop that counts down to page 0 processes that page, even if it starts like the first', async () => {
+  const seen: unknown[] = []
+  const pageOf = (n = 2) => ({ items: ['header', `row ${n}`], cursor: n === 0 ? undefined : n - 1 })
+  const { finish } = await start(async run => {
+    for await (const item of run.each('rows', pageOf)) seen.push(item)
+  })
+  await finish()
+  expect(seen.at(-1)).toBe('row 0')
 })

@@ -85,6 +85,8 @@ export class CursorCheck<Item> {
 
   /** The first page may have changed in the meantime, so one equal trait is enough. */
   #isFirstPage(page: LoopPage<Item>, cursor: string): boolean {
+    // The first page had a cursor. A loop that counts down to page 0 ends without one.
+    if (page.cursor === undefined) return false
     const { first = [] } = this.#position.seen ?? {}
     const matches = traitsOf(page).map((trait, i) => trait === first[i])
     // A loop that deletes its rows can use the same cursor for every page.

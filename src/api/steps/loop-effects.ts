@@ -18,7 +18,6 @@ export interface LoopPosition {
   readonly loop: string
   /** The prefix of the item's step names. */
   readonly scope: string
-  readonly item?: unknown
   /** Distinguishes the item from all other items of the run. */
   readonly identity: string
   /** False if the identity is the item's content, which may differ when the page is fetched again. */
@@ -33,7 +32,6 @@ type NameUse = readonly [name: string, scope: string, identity: string]
 /** Constant names appear in the first items, so only the first names are tracked. */
 const STORED_NAMES_MAX = 16
 const TRACKED_NAMES_MAX = 10_000
-const VALUE_DEPTH_MAX = 3
 
 export class LoopEffects {
   readonly #host: Pick<StepsHost, 'warn'>
@@ -49,19 +47,19 @@ export class LoopEffects {
     this.#uses = new Map(this.#storedUses.map(use => [use[0], use]))
   }
 
-  /** `positions` lists the enclosing loops, innermost first. Throws INVALID instead of reusing a key. */
+  /** `positions` lists the enclosing loops, innermost first. Throws INVALID if no key can be derived. */
   keySuffix(positions: readonly LoopPosition[], name: string | undefined, isRead: boolean): string {
     const { loop, scope, isLegacy } = positions[0] as LoopPosition
     const identity = hashText(JSON.stringify(positions.map(each => each.identity))).slice(0, 24)
     if (isRead) return name === undefined ? `/${identity}` : ''
     const use: NameUse = [shortHash(String(name ?? '')), shortHash(scope), identity]
     if (name !== undefined) {
-      // A name such as a customer's ID may be shared on purpose.
-      const isFromItem = positions.some(({ item }) => mentionsValue(String(name), item))
-      if (this.#claim(use, !isFromItem)) return ''
-      const problem = `uses the name '${name}' in once() or fetchOnce() for several items, so only the first item takes effect. Add the item's id to the name, or omit the name. If this is intended, pass { idempotencyKey: run.id, signal: run.signal } instead of the run.`
-      if (!isFromItem) throw loopError(loop, problem)
-      this.#warn(loop, problem)
+      // Items may share a name on purpose, for example to send one mail for each customer.
+      if (!this.#claim(use))
+        this.#warn(
+          loop,
+          `uses the name '${name}' in once() or fetchOnce() for several items, so only the first item takes effect. If this is not intended, add the item's id to the name, or omit the name.`,
+        )
       return ''
     }
     if (isLegacy && this.#claim(use, true)) {
@@ -80,11 +78,11 @@ export class LoopEffects {
   }
 
   /** Returns false if another item has used the name. An item that has only moved, or was only edited, is the same item. */
-  #claim(use: NameUse, mustStore: boolean): boolean {
+  #claim(use: NameUse, mustStore = false): boolean {
     const [name, scope, identity] = use
     const first = this.#uses.get(name)
     if (first !== undefined) return first[1] === scope || first[2] === identity
-    const isStored = mustStore && this.#storedUses.length < STORED_NAMES_MAX
+    const isStored = mustStore || this.#storedUses.length < STORED_NAMES_MAX
     if (isStored || this.#uses.size < TRACKED_NAMES_MAX) this.#uses.set(name, use)
     if (isStored) {
       this.#storedUses.push(use)
@@ -101,21 +99,4 @@ export class LoopEffects {
 
 function shortHash(text: string): string {
   return hashText(text).slice(0, 16)
-}
-
-/** Returns true if the name contains one of the item's values as a whole word or number. */
-function mentionsValue(name: string, value: unknown, depth = 0): boolean {
-  const isNested = typeof value === 'object' && value !== null
-  if (isNested)
-    return (
-      depth < VALUE_DEPTH_MAX &&
-      !ArrayBuffer.isView(value) &&
-      Object.values(value).some(each => mentionsValue(name, each, depth + 1))
-    )
-  const text = String(value)
-  return text !== '' && name.includes(text) && wordsOf(name).includes(wordsOf(text))
-}
-
-function wordsOf(text: string): string {
-  return ` ${text.match(/\p{L}+|\d+/gu)?.join(' ')} `
 }

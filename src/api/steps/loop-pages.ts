@@ -69,7 +69,7 @@ export class LoopPage<Item> {
   }
 
   /** Identifies an item for its side effects. Equal items are numbered. `number` is the number of this page. */
-  identify(index: number, number: number): { item: unknown; identity: string; isStable: boolean } {
+  identify(index: number, number: number): { identity: string; isStable: boolean } {
     if (this.#identities === undefined) {
       const counts = new Map<string, number>()
       this.#identities = Array.from(this.items.keys(), at => {
@@ -82,7 +82,6 @@ export class LoopPage<Item> {
     const hasId = this.#key !== defaultKey || !Object.is(defaultKey(item), item)
     // An ID stays valid if its row moves to another page. A plain value, such as an amount, can occur in many pages.
     return {
-      item,
       identity: `${hasId ? '' : number} ${this.#identities[index]}`,
       isStable: hasId || Object(item) !== item,
     }

@@ -65,7 +65,7 @@ interface Loop {
   advancedAt: number
   locate?: (() => Bookmark) | undefined
   /** Identifies the current item. Undefined while a page is being fetched. */
-  identify?: (() => Pick<LoopPosition, 'item' | 'identity' | 'isStable'>) | undefined
+  identify?: (() => Pick<LoopPosition, 'identity' | 'isStable'>) | undefined
 }
 
 /** One execution of the loop's body or of its page function. */
@@ -120,9 +120,9 @@ export class Loops {
     for (let scope = this.currentScope(); scope?.loop !== undefined; scope = scope.parent) {
       const { name, noteKey, checkpoint, identify } = scope.loop
       const { pages, keyedFrom = 0 } = checkpoint
-      const { identity, ...item } = identify?.() ?? { identity: `page ${pages}`, isStable: true }
+      const { identity, isStable } = identify?.() ?? { identity: `page ${pages}`, isStable: true }
       positions.push({
-        ...item,
+        isStable,
         loop: name,
         scope: scope.key,
         identity: `${noteKey} ${identity}`,
