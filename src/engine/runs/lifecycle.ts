@@ -148,6 +148,8 @@ export class Lifecycle implements FeatureLifecycle {
     if (!ownership().ownsTask(record)) return host.takeover.notOwned(record)
     if (this.hooks.tryHandleRecord(record, now)) return
     if (isTaskFinished(record)) return this.expiry.dropWhenExpired(record, now)
+    // A replayed or replicated retry reopens a finished task without clearing its expiry.
+    record.expiresAt = NEVER
 
     const { startWithinMs } = record.definition.policy
     // An occurrence past its deadline opens even if it could not run, so that it ends as missed.
