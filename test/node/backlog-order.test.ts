@@ -297,3 +297,16 @@ test('waiting and delayed tasks write no empty values, which the LevelDB binding
   expect(puts.filter(({ value }) => value.length === 0)).toEqual([])
   await bed.stop()
 })
+
+test('a FIFO task with a label does not wait for the tenants of another queue', async () => {
+  const bed = await started()
+  await fill(
+    bed,
+    times(200, i => ({ tenant: `t${i}`, inOrder: true })),
+  )
+  await fill(bed, [{ tenant: 'other', inOrder: true, label: 'gpu' }])
+  const { dispatcher, recordCache } = bed.engine.execution
+  expect(dispatcher.waitingRuns().get('work@gpu')).toBe(1)
+  expect(recordCache.orderedTasks.waitingOf('work', 'other')).toBe(0)
+  await bed.stop()
+})

@@ -301,7 +301,10 @@ export class OrderedTasks {
       const first = firstWaitingEntry(sequence)
       if (first === undefined && sequence.active.length === 0) this.#forget(sequence)
       if (first === undefined || sequence.active.length >= first.width) continue
-      if (sequence.unsequenced !== undefined && mayPrecede(sequence.unsequenced, encode(first))) continue
+      if (sequence.unsequenced !== undefined && mayPrecede(sequence.unsequenced, encode(first))) {
+        sequence.unsequenced.delaysOtherQueue ||= first.queue !== sequence.unsequenced.name
+        continue
+      }
       if (!this.#isComplete(sequence.range, first.at)) {
         notRead.add(sequence)
         continue

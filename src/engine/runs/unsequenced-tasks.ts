@@ -37,6 +37,8 @@ export interface UnsequencedList {
   readonly name: string
   readonly list: SortedList
   isLoading: boolean
+  /** True if the list delays a task with a label. That task has other workers, and must not wait for this queue. */
+  delaysOtherQueue: boolean
 }
 
 const BATCH_MAX = 64
@@ -112,7 +114,9 @@ export class UnsequencedTasks {
     const { lists, dispatcher, freeSequences, isComplete, failed } = this.#parts
     for (const [key, each] of this.#lists) {
       const { name, range, list } = each
-      if (!dispatcher().isServing(name) || (freeSequences() <= 0 && dispatcher().waiting(name) > 0)) continue
+      const isWanted =
+        dispatcher().isServing(name) && (freeSequences() > 0 || dispatcher().waiting(name) === 0)
+      if (!isWanted && !each.delaysOtherQueue) continue
       lists.readHead(list)
       const first = list.at(0)
       if (first === undefined ? list.size > 0 : !isComplete(range, timeOfEntry(first))) continue
@@ -124,7 +128,13 @@ export class UnsequencedTasks {
   }
 
   #createList({ range, definition: { name } }: LiveRecord): UnsequencedList {
-    const created = { range, name, list: new SortedList(by => this.#parts.count(name, by)), isLoading: false }
+    const created = {
+      range,
+      name,
+      list: new SortedList(by => this.#parts.count(name, by)),
+      isLoading: false,
+      delaysOtherQueue: false,
+    }
     this.#lists.set(`${range} ${name}`, created)
     return created
   }
@@ -138,6 +148,7 @@ export class UnsequencedTasks {
     const records = await store.loadForEngine(lists.shift(of.list, count).map(idOfEntry))
     this.#isLoading = false
     of.isLoading = false
+    of.delaysOtherQueue = false
     if (this.#isStopped) return
     requestTurnEnd()
     if (this.#lists.get(key) !== of) return
