@@ -1,8 +1,15 @@
 import { expect, onTestFinished, test } from 'vitest'
-import { createClient, createNode } from '../../src/index.ts'
+import { createClient, createNode, type Node } from '../../src/index.ts'
 import call from '../support/rate-limited-handler.ts'
 
 const FILE = new URL('../support/rate-limited-handler.ts', import.meta.url)
+
+/** The error at which `backoff` gave up is non-retryable, so the breaker has counted only nine of the ten that it needs. */
+async function failOnceMore(node: Node): Promise<void> {
+  expect((await node.status()).limits).toEqual([])
+  const task = await node.schedule({ name: 'call', retry: false })
+  await expect(task.result()).rejects.toThrow('down')
+}
 
 test.each(['thread', 'process'] as const)(
   'RateLimitError, backoff and circuitBreaker apply in a %s',
@@ -15,6 +22,7 @@ test.each(['thread', 'process'] as const)(
     const task = await node.schedule({ name: 'call', retry: { max: 20, base: '1h' } })
     await expect(task.result()).rejects.toThrow('after 10 attempts: down')
     expect(errors[0]).toMatchObject({ message: 'down', calls: 2 })
+    await failOnceMore(node)
     expect((await node.status()).limits).toMatchObject([{ name: 'call', circuitOpen: true }])
   },
 )
@@ -29,5 +37,6 @@ test("RateLimitError, backoff and circuitBreaker apply to a client's batch handl
   const task = await client.schedule({ name: 'call', retry: { max: 20, base: '1h' } })
   await expect(task.result()).rejects.toThrow('after 10 attempts: down')
   expect(errors).toHaveLength(10)
+  await failOnceMore(node)
   expect((await node.status()).limits).toMatchObject([{ name: 'call', circuitOpen: true }])
 })
