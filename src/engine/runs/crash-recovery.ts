@@ -60,6 +60,8 @@ interface WatchedAttempt {
 
 /** How long a worker has to report the handler's start. A handler that blocks its thread never reports it. */
 const HANDLER_START_TIMEOUT_MS = 3000
+/** An attempt that lasts this long leaves its start in the journal (lazy-starts.ts). */
+const UNJOURNALED_START_MS_MAX = 1000
 /** The tolerated difference between two clocks. Earlier crashes precede an isolated attempt by `SUSPICION_MS`. */
 const CLOCK_SKEW_MS_MAX = SUSPICION_MS / 2
 
@@ -233,9 +235,7 @@ export class Recovery implements RunGate<LiveRun> {
     const { record, handle } = run
     if (!this.#mayStart(run)) return done(false)
     const stage = this.#stageAtStart(run, isIsolated)
-    const { isolationMs = SUSPICION_MS } = crashMarkOf(run)
-    if (stage !== 'cleared')
-      this.#watched.set(run, { stage, ms: stage === 'isolated' ? isolationMs : SUSPICION_MS })
+    if (stage !== 'cleared') this.#watched.set(run, { stage, ms: survivalMsOf(run, stage) })
     updateCrashMark(run, { stage, lostIn: undefined })
     if (run.isFenced) {
       const onCommitted = this.#prepareStart(run)
@@ -260,8 +260,7 @@ export class Recovery implements RunGate<LiveRun> {
   #stageAtStart(run: LiveRun, isIsolated: boolean): CrashStage {
     if (isQuarantined(run)) return isIsolated ? 'isolated' : 'quarantined'
     // A backlog from before a crash can take hours. Its runs are suspects only while the crash is recent.
-    const wasOnlyDue = run.precaution === 'written' && crashMarkOf(run).stage === 'cleared'
-    return wasOnlyDue && this.possibleStarts.isStable ? 'cleared' : 'suspect'
+    return wasOnlyDue(run) && this.possibleStarts.isStable ? 'cleared' : 'suspect'
   }
 
   #startAfterCommit(run: LiveRun, start: () => void): void {
@@ -358,4 +357,16 @@ export class Recovery implements RunGate<LiveRun> {
   #owns(record: LiveRecord): boolean {
     return !record.gone && record.tenure?.isOpen !== false && this.#parts.ownership().ownsTask(record)
   }
+}
+
+/** Returns true if the run was due during a crash, but no start of it is known. */
+function wasOnlyDue(run: LiveRun): boolean {
+  return run.precaution === 'written' && crashMarkOf(run).stage === 'cleared'
+}
+
+/** Returns how long the run's next attempt must survive to end the suspicion. */
+function survivalMsOf(run: LiveRun, stage: CrashStage): number {
+  if (stage === 'isolated') return crashMarkOf(run).isolationMs ?? SUSPICION_MS
+  // Without a journaled start, the run can have caused the crash only in its first moments.
+  return wasOnlyDue(run) ? UNJOURNALED_START_MS_MAX : SUSPICION_MS
 }
