@@ -5,16 +5,16 @@ import { CrashSuspectTracker } from '../../../src/engine/runs/crash-tracker.ts'
 import { BEGAN_AT, type FixtureNode, MeshFixture } from './fixture.ts'
 
 /**
- * Bootstraps the mesh and schedules those of `length` IDs that node 0 owns. That node loses power one second before
- * they are due.
+ * Bootstraps the mesh and schedules those of `length` IDs that node 0 owns. They are due in two seconds, and that
+ * node loses power after `crashAfterMs`.
  */
-async function dueAtTheDead(bed: MeshFixture, length: number): Promise<string[]> {
+async function dueAtTheDead(bed: MeshFixture, length: number, crashAfterMs = 1000): Promise<string[]> {
   await bed.found()
   const dead = bed.nodes[0] as FixtureNode
   const ids = Array.from({ length }, (_, i) => `due-${i}`).filter(id => bed.ownerOf(id) === dead)
   const at = BEGAN_AT + bed.now + 2000
   for (const id of ids) await bed.done(dead.api.schedule({ name: 'work', id, at }))
-  await bed.advance(1000)
+  await bed.advance(crashAfterMs)
   dead.crash({ powerCut: true })
   return ids
 }
@@ -22,8 +22,8 @@ async function dueAtTheDead(bed: MeshFixture, length: number): Promise<string[]>
 test('replicas agree while runs wait in quarantine', async () => {
   const bed = new MeshFixture(3)
   bed.handle('work', (_, node) => node.sleep(30_000))
-  await dueAtTheDead(bed, 40)
-  await bed.clock.runUntil(() => bed.entered.length > 0, 30_000)
+  await dueAtTheDead(bed, 40, 3000)
+  await bed.clock.runUntil(() => bed.entered.some(({ attempt }) => attempt > 1), 30_000)
   await bed.restart(bed.nodes[0]!)
   await bed.advance(3000)
   bed.nodes[1]!.crash()
