@@ -16,8 +16,9 @@ import { basename, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { CarillonError, isCarillonError } from '../../../errors.ts'
 import { redact } from '../../../lib/redact.ts'
+import { isNamespace } from './namespace.ts'
 
-/** Formats a URL for messages, without its password or parameters: `postgres://user@host:port/database`. */
+/** Formats a URL for messages, without its password or any parameter but `namespace`. */
 export function databaseName(url: string): string {
   // The URL parser does not accept a list of hosts, so substitute a placeholder.
   const [, before, hosts, after] =
@@ -30,7 +31,9 @@ export function databaseName(url: string): string {
   const { protocol, username, pathname } = parsed
   const host = hosts ?? parsed.host
   const scheme = protocol === 'postgresql:' ? 'postgres:' : protocol
-  return `${scheme}//${username === '' ? '' : `${username}@`}${host}${redact(pathname)}`
+  const namespace = parsed.searchParams.get('namespace') ?? ''
+  const query = isNamespace(namespace) ? `?namespace=${namespace}` : ''
+  return `${scheme}//${username === '' ? '' : `${username}@`}${host}${redact(pathname)}${query}`
 }
 
 /**

@@ -9,6 +9,7 @@ import type { Client, ClientOptions, QueryOptions } from 'cassandra-driver'
 import { CarillonError } from '../../../../errors.ts'
 import { Deque } from '../../../../lib/deque.ts'
 import { DatabaseConfigError, DatabaseTimeoutError, installCommand } from '../database-server.ts'
+import { storageName } from '../namespace.ts'
 import type { CassandraUrl } from './url.ts'
 
 type Driver = typeof import('cassandra-driver')
@@ -41,6 +42,7 @@ export class Cluster {
   readonly name: string
   /** The number of times that a server has gone down. */
   hostDownCount = 0
+  readonly #tablePrefix: string
   readonly #driver: Driver
   readonly #client: Client
   readonly #options: QueryOptions
@@ -52,6 +54,7 @@ export class Cluster {
   private constructor(driver: Driver, url: CassandraUrl, options: ClientOptions) {
     const { consistencies } = driver.types
     this.name = url.name
+    this.#tablePrefix = `${storageName(url.namespace)}_`
     this.#driver = driver
     this.#client = new driver.Client(options)
     this.#client.on('hostDown', () => this.hostDownCount++)
@@ -82,6 +85,11 @@ export class Cluster {
     return [...new Set(this.#client.hosts.values().map(host => host.datacenter))].sort()
   }
 
+  /** Renames the `carillon_` tables in the text for the URL's namespace. `rows` and `write` do this themselves. */
+  inNamespace(text: string): string {
+    return text.replaceAll('carillon_', this.#tablePrefix)
+  }
+
   /** Records that a write has succeeded, which proves that the URL is valid. Later errors are treated as transient. */
   noteWriteSucceeded(): void {
     this.#hasWritten = true
@@ -96,7 +104,7 @@ export class Cluster {
     const options = { ...this.#options, prepare: true, fetchSize: 2 ** 31 - 1 }
     if (how === 'serial') options.consistency = options.serialConsistency as number
     if (how === 'everywhere') options.serialConsistency = this.#driver.types.consistencies.serial
-    return this.#allRows(query, params.map(parameterOf), options)
+    return this.#allRows(this.inNamespace(query), params.map(parameterOf), options)
   }
 
   /** Runs a conditional statement and returns whether its condition held. */
@@ -116,7 +124,10 @@ export class Cluster {
     const readTimeout = RESPONSE_TIMEOUT_MS + Math.round(bytes / MIN_THROUGHPUT_BYTES_PER_MS)
     const options: QueryOptions = { ...this.#options, prepare: true, logged: false, readTimeout }
     if (stamp !== undefined) options.timestamp = this.#driver.types.Long.fromString(String(stamp))
-    const batch = statements.map(({ query, params }) => ({ query, params: params.map(parameterOf) }))
+    const batch = statements.map(({ query, params }) => ({
+      query: this.inNamespace(query),
+      params: params.map(parameterOf),
+    }))
     await this.#execute(() => this.#client.batch(batch, options))
   }
 

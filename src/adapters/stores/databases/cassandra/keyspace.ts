@@ -141,7 +141,8 @@ async function createTables(cluster: Cluster, keyspace: string): Promise<void> {
     'select table_name from system_schema.tables where keyspace_name = ?',
     [keyspace],
   )
-  for (const [table, definition] of Object.entries(TABLES)) {
+  for (const [name, definition] of Object.entries(TABLES)) {
+    const table = cluster.inNamespace(name)
     if (existing.some(({ table_name }) => table_name === table)) continue
     // Use a deterministic table ID. Otherwise, concurrent creation assigns two IDs and the writes to one are lost.
     const id = createHash('sha256')

@@ -6,6 +6,7 @@
 import { readFileSync } from 'node:fs'
 import type { ConnectionOptions } from 'node:tls'
 import { CarillonError } from '../../../../errors.ts'
+import { splitNamespace } from '../namespace.ts'
 
 export interface CassandraUrl {
   /** The database name for error messages. */
@@ -15,6 +16,7 @@ export interface CassandraUrl {
   /** The port of servers that the URL does not list. */
   readonly port: number
   readonly keyspace: string
+  readonly namespace: string | undefined
   readonly credentials: { readonly username: string; readonly password: string } | undefined
   /** The local datacenter. It may be omitted if the cluster has only one. */
   readonly datacenter: string | undefined
@@ -27,10 +29,17 @@ const PORT = 9042
 const URL_PATTERN = /^cassandra:\/\/(?:([^:@/?#]*)(?::([^/?#]*))?@)?([^@/?#]+)\/(\w{1,48})(?:\?([^#@]*))?$/i
 const HOST_PATTERN = /^(?:[\w.-]+|\[[\da-f:.]+\])(?::(\d{1,5}))?$/i
 const TLS_OPTION_BY_PARAMETER = { sslrootcert: 'ca', sslcert: 'cert', sslkey: 'key' } as const
-const PARAMETERS = ['datacenter', 'consistency', 'sslmode', ...Object.keys(TLS_OPTION_BY_PARAMETER)]
+const PARAMETERS = [
+  'datacenter',
+  'consistency',
+  'sslmode',
+  ...Object.keys(TLS_OPTION_BY_PARAMETER),
+  'namespace',
+]
 
 /** Throws INVALID if the URL is malformed. */
-export function parseCassandraUrl(url: string): CassandraUrl {
+export function parseCassandraUrl(storeUrl: string): CassandraUrl {
+  const { url, namespace } = splitNamespace(storeUrl)
   const [, user, password = '', list = '', keyspace, query] = URL_PATTERN.exec(url) ?? []
   const hosts = list.split(',')
   const ports = hosts.map(host => Number(HOST_PATTERN.exec(host)?.[1] ?? PORT))
@@ -49,10 +58,11 @@ export function parseCassandraUrl(url: string): CassandraUrl {
         `the Cassandra URL has the unknown parameter '${name}'. Valid parameters: ${PARAMETERS.join(', ')}`,
       )
   return {
-    name: `cassandra://${user ? `${user}@` : ''}${list}/${keyspace}`,
+    name: `cassandra://${user ? `${user}@` : ''}${list}/${keyspace}${namespace === undefined ? '' : `?namespace=${namespace}`}`,
     hosts,
     port: ports[0] as number,
     keyspace,
+    namespace,
     credentials: user
       ? { username: decodeCredential(user), password: decodeCredential(password) }
       : undefined,

@@ -6,6 +6,7 @@
 import { readFileSync } from 'node:fs'
 import { CarillonError } from '../../../../errors.ts'
 import { databaseName } from '../database-server.ts'
+import { splitNamespace } from '../namespace.ts'
 
 export interface Tls {
   readonly ca?: Buffer
@@ -38,7 +39,8 @@ const TLS_OPTION_BY_PARAMETER = new Map([
 /**
  * Throws INVALID if the URL is malformed. An unparsable URL is never quoted, because any part could be the password.
  */
-export function parseEtcdUrl(url: string): Address {
+export function parseEtcdUrl(storeUrl: string): Address {
+  const { url, namespace } = splitNamespace(storeUrl)
   const [, secure, userInfo, hosts = '', path = '', query] =
     /^etcd(s)?:\/\/(?:([^/?#]*)@)?([^/?#@]*)(\/[^?#@]*)?(?:\?([^#@]*))?$/i.exec(url) ?? []
   const origins = hosts.split(',').map(host => {
@@ -49,8 +51,8 @@ export function parseEtcdUrl(url: string): Address {
       'expected an etcd URL such as etcd://user:password@one:2379,two:2379/prefix. In a password, encode / ? # as %2F %3F %23',
     )
   })
-  const name = databaseName(url)
-  const prefix = `${path.replace(/\/+$/, '') || PREFIX}/`
+  const name = databaseName(storeUrl)
+  const prefix = `${path.replace(/\/+$/, '') || PREFIX}/${namespace === undefined ? '' : `${namespace}/`}`
   if (!/^[\w./-]+$/.test(prefix) || prefix.length > PREFIX_LENGTH_MAX)
     throw invalid(
       `the key prefix of ${name} must consist of at most ${PREFIX_LENGTH_MAX} letters, digits or _ . / - characters`,
@@ -58,7 +60,7 @@ export function parseEtcdUrl(url: string): Address {
   const files = new URLSearchParams(query)
   if ([...files.keys()].some(parameter => !TLS_OPTION_BY_PARAMETER.has(parameter)))
     throw invalid(
-      `${name} has an unknown parameter. Valid parameters: ${[...TLS_OPTION_BY_PARAMETER.keys()].join(', ')}`,
+      `${name} has an unknown parameter. Valid parameters: ${[...TLS_OPTION_BY_PARAMETER.keys()].join(', ')}, namespace`,
     )
   if (files.size > 0 && secure === undefined)
     throw invalid(`${name} has TLS parameters but does not use TLS. Start the URL with etcds://`)

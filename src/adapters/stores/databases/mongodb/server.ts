@@ -15,10 +15,10 @@ import {
   installCommand,
   StallDetector,
 } from '../database-server.ts'
+import { splitNamespace, storageName } from '../namespace.ts'
 
 export type { ClientSession }
 
-const COLLECTION = 'carillon'
 /** The database to use if the URL does not name one. */
 const DATABASE = 'carillon'
 /**
@@ -75,14 +75,17 @@ export class Server {
   /** The database name for error messages, without secrets. */
   readonly name: string
   readonly #url: string
+  readonly #collectionName: string
   readonly #driver: Driver
   readonly #stallDetector: StallDetector<Server>
   #connection: Promise<MongoHandles> | undefined
   #hasWritten = false
   #isClosed = false
 
-  private constructor(url: string, driver: Driver) {
-    this.name = databaseName(url)
+  private constructor(storeUrl: string, driver: Driver) {
+    const { url, namespace } = splitNamespace(storeUrl)
+    this.name = databaseName(storeUrl)
+    this.#collectionName = storageName(namespace)
     this.#url = url
     this.#driver = driver
     this.#stallDetector = new StallDetector<Server>({
@@ -195,7 +198,7 @@ export class Server {
       readPreference: 'primary',
       readConcern: new this.#driver.ReadConcern('local'),
     })
-    return { client, db, collection: db.collection<StoredDocument>(COLLECTION) }
+    return { client, db, collection: db.collection<StoredDocument>(this.#collectionName) }
   }
 
   async #disconnect(): Promise<void> {

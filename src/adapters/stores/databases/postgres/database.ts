@@ -22,6 +22,7 @@ import {
   installCommand,
   StallDetector,
 } from '../database-server.ts'
+import { type NamespacedUrl, splitNamespace, storageName } from '../namespace.ts'
 import { Connection } from './connection.ts'
 import { enablePreparedStatements, isDirectSession, type Sql, statementFor } from './prepared-statements.ts'
 import { SessionLock } from './session-lock.ts'
@@ -63,6 +64,8 @@ interface RunningStatement {
 export class Database {
   /** The database name for error messages, without secrets. */
   readonly name: string
+  /** The schema of the URL's namespace. It replaces `carillon` wherever a statement says `carillon.<table>`. */
+  readonly schema: string
   readonly sessionLock = new SessionLock()
   readonly #writer: Connection<pg.Client>
   readonly #reader: Connection<pg.Client>
@@ -77,8 +80,13 @@ export class Database {
   #hasWritten = false
   #closed: Promise<void> | undefined
 
-  private constructor(url: string, { Client }: Pick<typeof pg, 'Client'>) {
-    this.name = databaseName(url)
+  private constructor(
+    name: string,
+    { url, namespace }: NamespacedUrl,
+    { Client }: Pick<typeof pg, 'Client'>,
+  ) {
+    this.name = name
+    this.schema = storageName(namespace)
     const newClient = (): pg.Client =>
       new Client({
         connectionString: url,
@@ -134,11 +142,12 @@ export class Database {
    * malformed.
    */
   static async of(url: string): Promise<Database> {
+    const target = splitNamespace(url)
     const driver = await postgresDriver('the store')
     try {
       // The constructor validates the URL and reads the certificate files that it names.
-      new driver.Client(url)
-      return new Database(url, driver)
+      new driver.Client(target.url)
+      return new Database(databaseName(url), target, driver)
     } catch (cause) {
       const why = cause instanceof Error ? cause.message : String(cause)
       throw new CarillonError('INVALID', `store: cannot use ${databaseName(url)}: ${redact(why)}`, {
@@ -212,7 +221,7 @@ export class Database {
   /** Runs a script of parameterless statements in one transaction. */
   async runScript(text: string): Promise<void> {
     try {
-      await this.#writer.use(client => client.query(text)).answer
+      await this.#writer.use(client => client.query(this.#inSchema(text))).answer
     } catch (error) {
       throw this.#errorOf(error)
     }
@@ -238,7 +247,8 @@ export class Database {
     const query_timeout = QUERY_TIMEOUT_MS + Math.ceil(bytes / MIN_THROUGHPUT_BYTES_PER_MS)
     const { answer, giveUp } = connection.use(client =>
       work(async (sql, values) => {
-        const { name, text } = statementFor(client, sql)
+        const { name, text: template } = statementFor(client, sql)
+        const text = this.#inSchema(template)
         session = { client, text, since: performance.now() }
         const config = { name, text, values: [...values], rowMode: 'array', query_timeout }
         return (await client.query(config as pg.QueryArrayConfig)).rows
@@ -306,6 +316,10 @@ export class Database {
       })
       onNotify()
     }
+  }
+
+  #inSchema(text: string): string {
+    return this.schema === 'carillon' ? text : text.replace(/\bcarillon\./g, `${this.schema}.`)
   }
 
   #errorOf(error: unknown): CarillonError {

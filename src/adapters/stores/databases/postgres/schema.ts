@@ -59,17 +59,19 @@ export async function prepareSchema(database: Database): Promise<void> {
   if (version > STEPS.length)
     throw new CarillonError(
       'STORE_FORMAT',
-      `The schema carillon in ${database.name} has version ${version}, but this Carillon version supports only up to ${STEPS.length}. Upgrade Carillon.`,
+      `The schema ${database.schema} in ${database.name} has version ${version}, but this Carillon version supports only up to ${STEPS.length}. Upgrade Carillon.`,
     )
   try {
     // Statements sent in one query run in one transaction.
-    await database.runScript(`select pg_advisory_xact_lock(${MIGRATION_LOCK_ID}); ${MIGRATION}`)
+    await database.runScript(
+      `select pg_advisory_xact_lock(${MIGRATION_LOCK_ID}); ${migrationSql(database.schema)}`,
+    )
   } catch (error) {
     const cause = (error as Error).cause as { code?: string } | undefined
     if (cause?.code !== '42501') throw error
     throw new CarillonError(
       'STORE_FAILED',
-      `${(error as Error).message}. Carillon creates its schema at the first start. Grant the role CREATE on the database, or run \`create schema carillon authorization ROLE\`.`,
+      `${(error as Error).message}. Carillon creates its schema at the first start. Grant the role CREATE on the database, or run \`create schema ${database.schema} authorization ROLE\`.`,
       { cause: error },
     )
   }
@@ -83,11 +85,11 @@ async function versionOf(database: Database): Promise<number> {
 }
 
 /** Applies the missing steps. It rereads the version under the lock, because another node may have migrated first. */
-const MIGRATION = `do $migration$
+const migrationSql = (schema: string): string => `do $migration$
   declare
     reached integer;
   begin
-    if to_regnamespace('carillon') is null then create schema carillon; end if;
+    if to_regnamespace('${schema}') is null then create schema ${schema}; end if;
     create table if not exists carillon.version (version integer not null);
     select coalesce(max(version), 0) into reached from carillon.version;
     ${STEPS.map((step, at) => `if reached <= ${at} then ${step} end if;`).join('\n')}

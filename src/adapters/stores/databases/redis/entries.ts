@@ -22,7 +22,7 @@ import {
 import type { SequencedWrite, Statement } from '../recent-writes.ts'
 import { CLEAR_RANGE_SCRIPT, READ_PAGE_SCRIPT, WRITE_BATCH_SCRIPT } from './scripts.ts'
 import { type Argument, Server } from './server.ts'
-import { holderKey, RedisSlots, valuesKey } from './slots.ts'
+import { RedisSlots } from './slots.ts'
 
 /** Maximum keys deleted per script, because a script blocks the server. */
 const KEYS_PER_CLEAR_MAX = 1000
@@ -63,7 +63,7 @@ class RedisEntries implements SlotEntries<WriteStatement> {
     const { slot } = context.lease
     this.#server = server
     this.#context = context
-    this.#keys = [`{carillon:${slot}}:keys`, valuesKey(slot), holderKey(slot)]
+    this.#keys = [server.key(slot, 'keys'), server.key(slot, 'values'), server.key(slot, 'holder')]
     this.base = base
     this.syncedMs = context.options.isLax ? DURABLE_AFTER_MS : undefined
   }
@@ -148,7 +148,7 @@ class RedisEntries implements SlotEntries<WriteStatement> {
 }
 
 async function readLastWriteId(server: Server, slot: number): Promise<string> {
-  return String((await server.command<Buffer | null>('HGET', [valuesKey(slot), ''])) ?? '')
+  return String((await server.command<Buffer | null>('HGET', [server.key(slot, 'values'), ''])) ?? '')
 }
 
 /** Returns a function that copies the operations' keys and values into one shared allocation. */

@@ -40,13 +40,13 @@ export class RedisMessages implements Mailbox {
 
   async send(messages: readonly OutgoingMessage[]): Promise<void> {
     const sent = messages.map(({ to, bytes }) =>
-      this.#server.run(SEND_SCRIPT, [streamOf(to)], [STREAM_TTL_MS, this.#mailboxName, bytes]),
+      this.#server.run(SEND_SCRIPT, [streamOf(this.#server, to)], [STREAM_TTL_MS, this.#mailboxName, bytes]),
     )
     await Promise.all(sent)
   }
 
   async receive(): Promise<readonly Message[]> {
-    this.#stream ??= this.#reader.add(streamOf(this.#mailboxName))
+    this.#stream ??= this.#reader.add(streamOf(this.#server, this.#mailboxName))
     const stream = this.#stream
     while (stream.messages.length === 0 && !stream.isClosed)
       await new Promise<void>((resolve, reject) => {
@@ -60,8 +60,8 @@ export class RedisMessages implements Mailbox {
   async clear(): Promise<void> {}
 
   async close(): Promise<void> {
-    this.#reader.remove(streamOf(this.#mailboxName))
-    await this.#server.command('DEL', [streamOf(this.#mailboxName)]).catch(() => undefined)
+    this.#reader.remove(streamOf(this.#server, this.#mailboxName))
+    await this.#server.command('DEL', [streamOf(this.#server, this.#mailboxName)]).catch(() => undefined)
   }
 }
 
@@ -136,7 +136,6 @@ class StreamReader {
   }
 }
 
-/** Returns a mailbox's key. The hash tag groups it with the other mesh keys. */
-function streamOf(box: string): string {
-  return `{carillon:mesh}:to:${box}`
+function streamOf(server: Server, box: string): string {
+  return server.key('mesh', `to:${box}`)
 }

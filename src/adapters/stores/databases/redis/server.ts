@@ -13,6 +13,7 @@ import { CarillonError, type ErrorCode } from '../../../../errors.ts'
 import { backoffMs, waitUntil } from '../../../../lib/try-again.ts'
 import { REAL_TIME } from '../../../system/real-time.ts'
 import { DatabaseConfigError, databaseName, installCommand, StallDetector } from '../database-server.ts'
+import { splitNamespace } from '../namespace.ts'
 
 export type Argument = Uint8Array | string | number
 
@@ -28,6 +29,7 @@ const RESP_BLOB_STRING_TYPE = 36
 export class Server {
   /** The database name for error messages, without secrets. */
   readonly name: string
+  readonly #keyPrefix: string
   /** Set only on the blocking connection, where it refers to the main connection. */
   readonly #mainConnection: Server | undefined
   #blockingConnection: Server | undefined
@@ -40,7 +42,8 @@ export class Server {
   #hasWritten = false
   #isClosed = false
 
-  private constructor(name: string, client: RedisClientType, main?: Server) {
+  private constructor(name: string, keyPrefix: string, client: RedisClientType, main?: Server) {
+    this.#keyPrefix = keyPrefix
     this.name = name
     this.#mainConnection = main
     this.#client = client
@@ -60,8 +63,9 @@ export class Server {
    * Rejects with UNSUPPORTED if `redis` is missing, INVALID if the URL is malformed, or STORE_UNREACHABLE if connecting
    * fails.
    */
-  static async connect(url: string): Promise<Server> {
-    const name = databaseName(url)
+  static async connect(storeUrl: string): Promise<Server> {
+    const name = databaseName(storeUrl)
+    const { url, namespace } = splitNamespace(storeUrl)
     const { createClient } = await redisDriver('the store')
     let client: RedisClientType
     try {
@@ -75,7 +79,7 @@ export class Server {
       const why = cause instanceof Error ? cause.message : String(cause)
       throw new CarillonError('INVALID', `store: cannot use ${name}: ${why}`, { field: 'store' })
     }
-    const server = new Server(name, client)
+    const server = new Server(name, namespace === undefined ? 'carillon' : `carillon:${namespace}`, client)
     const { promise, reject } = Promise.withResolvers<never>()
     client.once('error', reject)
     try {
@@ -85,6 +89,11 @@ export class Server {
       throw server.#translateError(error)
     }
     return server
+  }
+
+  /** Returns a key of a slot or of the mesh, in the URL's namespace. Keys with the same owner share a hash tag. */
+  key(owner: number | 'mesh', name: string): string {
+    return `{${this.#keyPrefix}:${owner}}:${name}`
   }
 
   /** Records that a write has succeeded, which proves that the URL is valid. Later errors are treated as transient. */
@@ -97,7 +106,7 @@ export class Server {
     if (this.#isClosed) return this
     if (this.#blockingConnection !== undefined) return this.#blockingConnection
     const client = this.#client.duplicate()
-    this.#blockingConnection = new Server(this.name, client, this)
+    this.#blockingConnection = new Server(this.name, this.#keyPrefix, client, this)
     client.connect().catch(() => undefined)
     return this.#blockingConnection
   }

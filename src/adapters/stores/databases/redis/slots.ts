@@ -31,8 +31,6 @@ import type { Server } from './server.ts'
 
 /** Number of slots read per round trip. */
 const SLOTS_PER_READ = 4
-const MESH_SECRET_KEY = '{carillon:mesh}:access'
-const BOOTSTRAP_WAITERS_KEY = '{carillon:mesh}:awaited'
 
 type SlotReply = [
   isHeld: 0 | 1,
@@ -75,7 +73,7 @@ export class RedisSlots implements DatabaseSlots {
   async take(slot: number, { token, holder, dead, asMesh }: SlotClaim): Promise<string | undefined> {
     const epoch = await this.#server.run<Buffer | null>(
       ACQUIRE_SLOT_SCRIPT,
-      [holderKey(slot)],
+      [this.#server.key(slot, 'holder')],
       [LEASE_MS, token, JSON.stringify(holder), dead, asMesh ? '[]' : ''],
     )
     return epoch === null ? undefined : String(epoch)
@@ -91,16 +89,20 @@ export class RedisSlots implements DatabaseSlots {
   }
 
   async release(slot: number, token: string): Promise<void> {
-    await this.#server.run(RELEASE_SLOT_SCRIPT, [holderKey(slot)], [token])
+    await this.#server.run(RELEASE_SLOT_SCRIPT, [this.#server.key(slot, 'holder')], [token])
   }
 
   async requestHandover({ slot, epoch, holder }: HeldSlot): Promise<void> {
     const updatedHolder = JSON.stringify({ ...holder, isAskedFor: true })
-    await this.#server.run(UPDATE_HOLDER, [holderKey(slot)], [epoch, updatedHolder])
+    await this.#server.run(UPDATE_HOLDER, [this.#server.key(slot, 'holder')], [epoch, updatedHolder])
   }
 
   async announce(slot: number, token: string, addresses: readonly string[]): Promise<void> {
-    await this.#server.run(PUBLISH_ADDRESSES_SCRIPT, [holderKey(slot)], [token, JSON.stringify(addresses)])
+    await this.#server.run(
+      PUBLISH_ADDRESSES_SCRIPT,
+      [this.#server.key(slot, 'holder')],
+      [token, JSON.stringify(addresses)],
+    )
   }
 
   async isBootstrapped(slots: 'all' | 'held'): Promise<boolean> {
@@ -109,15 +111,15 @@ export class RedisSlots implements DatabaseSlots {
   }
 
   async announceWaiting(): Promise<void> {
-    await this.#server.command('SET', [BOOTSTRAP_WAITERS_KEY, 1, 'PX', LEASE_MS])
+    await this.#server.command('SET', [this.#server.key('mesh', 'awaited'), 1, 'PX', LEASE_MS])
   }
 
   async hasWaitingNodes(): Promise<boolean> {
-    return (await this.#server.command('EXISTS', [BOOTSTRAP_WAITERS_KEY])) === 1
+    return (await this.#server.command('EXISTS', [this.#server.key('mesh', 'awaited')])) === 1
   }
 
   async access(): Promise<string | undefined> {
-    const access = await this.#server.command<Buffer | null>('GET', [MESH_SECRET_KEY])
+    const access = await this.#server.command<Buffer | null>('GET', [this.#server.key('mesh', 'access')])
     return access === null ? undefined : String(access)
   }
 
@@ -131,7 +133,7 @@ export class RedisSlots implements DatabaseSlots {
   }
 
   async saveAccess(access: string): Promise<void> {
-    await this.#server.command('SET', [MESH_SECRET_KEY, access, 'NX'])
+    await this.#server.command('SET', [this.#server.key('mesh', 'access'), access, 'NX'])
   }
 
   async messages(token: string): Promise<Mailbox> {
@@ -143,7 +145,7 @@ export class RedisSlots implements DatabaseSlots {
     token: string,
     how: 'raise' | '',
   ): Promise<{ epoch: string; mark: string } | undefined> {
-    const keys = [holderKey(slot), valuesKey(slot)]
+    const keys = [this.#server.key(slot, 'holder'), this.#server.key(slot, 'values')]
     const renewed = await this.#server.run<[Buffer, Buffer] | null>(RENEW_LEASE_SCRIPT, keys, [
       LEASE_MS,
       token,
@@ -164,7 +166,7 @@ export class RedisSlots implements DatabaseSlots {
         page.map(slot =>
           this.#server.run<SlotReply | null>(
             READ_SLOT,
-            [holderKey(slot), valuesKey(slot)],
+            [this.#server.key(slot, 'holder'), this.#server.key(slot, 'values')],
             [LEASE_MS, MESH_KEY, META_KEY],
           ),
         ),
@@ -192,13 +194,4 @@ function toHeldSlot(
     isOver: isHeld === 0,
     addresses: addresses.length === 0 ? undefined : (JSON.parse(String(addresses)) as readonly string[]),
   }
-}
-
-/** Returns the key of a slot's lease. The hash tag keeps all of the slot's keys on one cluster shard. */
-export function holderKey(slot: number): string {
-  return `{carillon:${slot}}:holder`
-}
-
-export function valuesKey(slot: number): string {
-  return `{carillon:${slot}}:values`
 }
