@@ -12,11 +12,13 @@ import {
   withdrawApi,
 } from '../adapters/system/api-files.ts'
 import { inEmptyContext } from '../adapters/system/async-context.ts'
+import { wallNow } from '../adapters/system/native-time.ts'
 import { instanceName, machineName, workerName } from '../adapters/system/process-identity.ts'
 import { SystemClock } from '../adapters/system/system-clock.ts'
 import { SystemRandom } from '../adapters/system/system-random.ts'
 import { startThreadPool, widenThreadPool } from '../adapters/threads/thread-pool.ts'
 import { redact } from '../lib/redact.ts'
+import type { FreezeView } from '../model/task/freeze.ts'
 import { invalid } from '../model/task/options/schema.ts'
 import { auditOwnCalls } from './audit-own-calls.ts'
 import type { TlsFiles } from './contracts/server.ts'
@@ -30,6 +32,7 @@ import {
   apiUrls,
   checkApiUrl,
   checkedLimits,
+  checkedStorePassword,
   checkHandlers,
   checkHooks,
   encryptionKeys,
@@ -38,6 +41,7 @@ import {
   parseListen,
   parseMaxMemory,
   parseRetention,
+  startupFreeze,
   storeUrl,
   urlOfSlot,
   watchdogSettings,
@@ -87,6 +91,7 @@ export async function createNode<const H extends Handlers = NoHandlers>(
 async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNode> {
   const builtInHandlers = commandHandler(options)
   const store = storeUrl(options)
+  const storePassword = checkedStorePassword(options)
   const address = parseListen(options.http, 'http')
   const givenUrl = checkApiUrl(options.http)
   const monitor = monitorSettings(options)
@@ -101,6 +106,8 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
     nodeName,
     dataDir: options.dataDir,
     store,
+    hasStorePassword: storePassword !== undefined,
+    startupFreeze: startupFreeze(options),
     slots: options.slots,
     keys: encryptionKeys(options),
     durability: options.durability ?? 'sync',
@@ -112,7 +119,7 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
     monitor,
     commands: options.commands,
   }
-  const started = await startThread('engine-thread', port => ({ port, ...data }), { log: log })
+  const started = await startThread('engine-thread', port => ({ port, ...data }), { log, storePassword })
   await canTrace
   const { profile = 'balanced' } = options
   const node = new LocalNode(
@@ -160,6 +167,8 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
         address === undefined ? undefined : startHttpApi(node, address, givenUrl, options, log),
       ),
     )
+  if (data.startupFreeze !== undefined && store !== undefined && mesh?.join.length === 0)
+    await spreadFreeze(node, data.startupFreeze)
   if (options.signals === true) closeOnSignals(node)
   return node
 }
@@ -177,6 +186,18 @@ function checkOptions(options: CreateNodeOptions<Handlers>): void {
 async function waitForHandlers(node: LocalNode): Promise<void> {
   try {
     await node.handlersReady
+  } catch (error) {
+    await node.close({ graceMs: 0 }).catch(() => undefined)
+    throw error
+  }
+}
+
+/** Freezes the instances that already run on the node's database. Closes the node if that fails. */
+async function spreadFreeze(node: LocalNode, { until, why }: FreezeView): Promise<void> {
+  try {
+    await node.ready()
+    const remainingMs = Math.floor(until - wallNow())
+    if (remainingMs > 0) await node.freeze({ for: remainingMs, why, wait: false })
   } catch (error) {
     await node.close({ graceMs: 0 }).catch(() => undefined)
     throw error

@@ -69,6 +69,7 @@ export function meshSettings(options: CreateNodeOptions<Handlers>): MeshSettings
     // address, because other nodes rely on those.
     movesPort: !hasExplicitPort(listen) && advertise === undefined,
     ...entry,
+    previousName: mesh.previousName,
     expect: mesh.expect,
     // One replica is enough on a shared database, because another node can take over a dead node's tasks there.
     replicas: mesh.replicas ?? (options.store !== undefined && join.length === 0 ? 1 : 3),

@@ -7,10 +7,13 @@ import { dialableAddresses, type Endpoint } from '../adapters/network/addresses.
 import { DATABASE_KINDS, databaseKindOf } from '../adapters/stores/databases/kinds.ts'
 import { portOfSlot } from '../adapters/stores/slots.ts'
 import { BUDGET_BYTES_MIN } from '../adapters/system/memory-budget.ts'
+import { wallNow } from '../adapters/system/native-time.ts'
+import type { StorePassword } from '../adapters/threads/store-password.ts'
 import type { WatchdogSettings } from '../adapters/watchdog/probe.ts'
 import { RUN_HISTORY_DEFAULTS, type RunHistoryOptions } from '../engine/store/history/options.ts'
 import { CarillonError } from '../errors.ts'
 import { redactUrl } from '../lib/redact.ts'
+import { FREEZE_MS_MAX, type FreezeView } from '../model/task/freeze.ts'
 import { type HandlerLimit, parseHandlerLimit } from '../model/task/limits.ts'
 import { invalid } from '../model/task/options/schema.ts'
 import { checkName } from '../model/task/options/validate.ts'
@@ -107,6 +110,30 @@ export function storeUrl(options: CreateNodeOptions<Handlers>): string | undefin
 
 function invalidStoreError(what: string): CarillonError {
   return new CarillonError('INVALID', `store is ${what}.`, { field: 'store' })
+}
+
+/** Validates the `storePassword` option. Throws INVALID, without revealing the value. */
+export function checkedStorePassword({
+  store,
+  storePassword,
+}: Pick<CreateNodeOptions<Handlers>, 'store' | 'storePassword'>): StorePassword | undefined {
+  if (storePassword === undefined || (typeof storePassword === 'function' && store !== undefined))
+    return storePassword
+  const message =
+    store === undefined
+      ? 'storePassword requires store. Set store to the URL of the database.'
+      : `storePassword is of type ${typeof storePassword}. Expected a function that returns the password.`
+  throw new CarillonError('INVALID', message, { field: 'storePassword' })
+}
+
+/** Converts the `startFrozen` option to a freeze that begins now. Throws INVALID. */
+export function startupFreeze({ startFrozen }: CreateNodeOptions<Handlers>): FreezeView | undefined {
+  if (startFrozen === undefined) return undefined
+  const ms = parseDuration(startFrozen, 'startFrozen')
+  if (ms < 1 || ms > FREEZE_MS_MAX)
+    throw invalid('startFrozen', startFrozen, "a duration of up to 30 days, like '1h'")
+  const since = Math.floor(wallNow())
+  return { since, until: since + Math.ceil(ms), why: 'a node was started frozen' }
 }
 
 const KEY_LENGTH_MIN = 32

@@ -38,6 +38,17 @@ export interface CreateNodeOptions<H> {
    */
   readonly store?: string | undefined
   /**
+   * Returns the password for the database in `store`, for IAM tokens and rotating passwords. Carillon calls
+   * the function when it opens a connection, at most once per second.
+   * @default The password in the `store` URL.
+   */
+  readonly storePassword?: (() => string | Promise<string>) | undefined
+  /**
+   * Starts the node in maintenance mode for this long, like `freeze()` but before any run can start. Use it
+   * to inspect a restored database. The freeze applies to the whole mesh, and `thaw()` ends it early.
+   */
+  readonly startFrozen?: Duration | undefined
+  /**
    * The number of processes, from 1 to 64, that may share the data directory or database. Use this option
    * with PM2 or `node:cluster`.
    *
@@ -300,10 +311,13 @@ export interface KeepRunsOptions {
 /** Settings for a mesh, which is a cluster of nodes that share and replicate tasks. */
 export interface MeshOptions {
   /**
-   * The name of the mesh. Nodes connect only to nodes with the same mesh name.
+   * The name of the mesh. Nodes connect only to nodes with the same mesh name. A database rejects a
+   * node whose mesh name differs from the stored name.
    * @default 'carillon'
    */
   readonly name?: string | undefined
+  /** Renames the mesh in a database. If the database has this mesh name, the node replaces it with `name`. */
+  readonly previousName?: string | undefined
   /**
    * The shared secret that authenticates nodes and clients: at least 16 characters and at most 256 bytes. To
    * rotate the secret, pass `[newSecret, oldSecret]`. An explicit `undefined` is rejected, to catch an unset
@@ -473,6 +487,7 @@ const RETENTION_FIELD_SCHEMAS = {
 
 const MESH_FIELD_SCHEMAS = {
   name: text(100, 'a name of 1 to 100 characters'),
+  previousName: text(100, 'a name of 1 to 100 characters'),
   secret: Type.Union(
     [Type.String(), Type.Array(Type.String(), { minItems: 1, maxItems: 2 })],
     'a string of at least 16 characters, or [newSecret, oldSecret] during a rotation',
@@ -510,6 +525,8 @@ export const NODE_SCHEMA = object(
     dataDir: Type.String({ minLength: 1, description: 'a path' }),
     // Validated in node-options.ts, whose errors do not reveal the password.
     store: Type.Unknown(),
+    storePassword: Type.Unknown(),
+    startFrozen: DURATION,
     slots: integer(1, 64),
     nodeName: Type.String({
       pattern: NODE_NAME.source,

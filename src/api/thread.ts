@@ -17,6 +17,11 @@ import type { ClientThreadData } from '../adapters/threads/client-thread.ts'
 import type { EngineThreadReady } from '../adapters/threads/engine-thread.ts'
 import { createThread, preloadFlags, processFlags, threadFlags } from '../adapters/threads/node-flags.ts'
 import { type Program, threadProgram } from '../adapters/threads/programs.ts'
+import {
+  type PasswordRequest,
+  passwordResponder,
+  type StorePassword,
+} from '../adapters/threads/store-password.ts'
 import type { EngineThreadData, LogLine } from '../adapters/threads/thread-data.ts'
 import type { WorkerSpec } from '../adapters/workers/started-worker.ts'
 import type {
@@ -53,6 +58,7 @@ interface StartedThread {
 }
 
 interface StartOptions {
+  readonly storePassword?: StorePassword | undefined
   readonly signal?: AbortSignal | undefined
   /** Receives the reason for a delayed startup, and later the thread's log lines. */
   readonly log?: ((line: string) => void) | undefined
@@ -69,12 +75,12 @@ const STARTUP_RETRY_DELAY_MS = 200
 export function startThread<File extends keyof ThreadData>(
   file: File,
   dataWith: (port: MessagePort) => ThreadData[File],
-  { signal, log }: StartOptions = {},
+  { signal, log, storePassword }: StartOptions = {},
 ): Promise<StartedThread> {
   let transientError: unknown
   const start = async (): Promise<StartedThread> => {
     const started = await startWithNeededPreloads(withPreloads =>
-      startOnce(file, dataWith, withPreloads, { signal, log }),
+      startOnce(file, dataWith, withPreloads, { signal, log, storePassword }),
     )
     if (!('error' in started)) return started
     const error = fromWireError(started.error)
@@ -109,17 +115,19 @@ async function startOnce<File extends keyof ThreadData>(
   file: File,
   dataWith: (port: MessagePort) => ThreadData[File],
   withPreloads: boolean,
-  { signal, log }: StartOptions,
+  { signal, log, storePassword }: StartOptions,
 ): Promise<StartedThread | StartupFailure> {
   const program = await threadProgram(file)
   if (signal?.aborted) throw abortError(signal)
   const { port1, port2 } = new MessageChannel()
   const thread = newThread(program, dataWith(port2), port2, withPreloads)
+  const sendPassword = storePassword && passwordResponder(storePassword, log)
   // Sanitize these messages, because they may contain user-supplied text that Node.js would print verbatim.
-  thread.on('message', (message: string | LogLine | object) => {
+  thread.on('message', (message: string | LogLine | PasswordRequest | object) => {
     if (typeof message === 'string') process.emitWarning(printable(message), 'CarillonWarning')
     // Under `node --watch` Node itself sends a message for each module that the thread loads.
     else if ('line' in message) log?.(printable(message.line))
+    else if ('passwordPort' in message) void sendPassword?.(message)
   })
   const started = waitForStartup(port1, thread)
   const died = new Promise<never>((_, reject) => {

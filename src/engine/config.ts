@@ -3,6 +3,7 @@
  * defaults.
  */
 
+import type { FreezeView } from '../model/task/freeze.ts'
 import type { ZoneLookup } from '../model/task/schedule/zone.ts'
 import type { Clock } from '../ports/clock.ts'
 import type { Network } from '../ports/network.ts'
@@ -50,6 +51,8 @@ export interface EngineOptions {
   readonly name?: string | undefined
   /** The name of the database that stores the tasks. Undefined if tasks are stored on disk or in memory. */
   readonly database?: string | undefined
+  /** A freeze that applies before the first run, unless the mesh was thawed after the freeze began. */
+  readonly startupFreeze?: FreezeView | undefined
   /** The interval between housekeeping checks, such as free space and history retention, in ms. */
   readonly housekeepingMs: number
 }

@@ -6,11 +6,14 @@ import type { Engine } from '../../engine/engine.ts'
 import { shortNode } from '../../lib/text.ts'
 import { entriesOf, readSetting, settingId } from '../../model/wire/settings.ts'
 import type { Clock } from '../../ports/clock.ts'
+import { muteCopiedAlerts } from './copied-alerts.ts'
 
 interface NodeAlertsOptions {
   readonly clock: Clock
   readonly deliver: AlertsParts['deliver']
   readonly log: (line: string) => void
+  /** When this copy of a database was first used. Undefined if the data is not a copy. */
+  readonly copiedAt?: number | undefined
   /** Returns the dashboard URL of a standalone node. */
   readonly ownUrl?: () => Promise<string | undefined>
 }
@@ -26,7 +29,10 @@ interface ApiAnnouncement {
 const REFRESH_INTERVAL_MS = 300_000
 
 /** Evaluates alerts for the node until its engine stops. */
-export function watchAlerts(engine: Engine, { clock, deliver, log, ownUrl }: NodeAlertsOptions): void {
+export function watchAlerts(
+  engine: Engine,
+  { clock, deliver, log, ownUrl, copiedAt }: NodeAlertsOptions,
+): void {
   const { events, mesh, status } = engine
   const { internalCalls, services, settings } = engine.requests
   const { calendars, freeze } = engine.execution
@@ -87,6 +93,7 @@ export function watchAlerts(engine: Engine, { clock, deliver, log, ownUrl }: Nod
       events.failureReader = rules
     },
     deliver,
+    ...(copiedAt !== undefined && muteCopiedAlerts({ ...sharedSettings, deliver }, copiedAt, log)),
     failed: log,
   })
   alerts.start()

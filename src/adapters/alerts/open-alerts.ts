@@ -7,6 +7,8 @@ interface AlertsOptions {
   /** The shell commands that alerts may run. */
   readonly commands: boolean | readonly string[] | undefined
   readonly log: (line: string) => void
+  /** When this copy of a database was first used. Undefined if the data is not a copy. */
+  readonly copiedAt: number | undefined
   /** The directory in which the node records the address of its HTTP API. */
   readonly dataDir?: string | undefined
 }
@@ -28,13 +30,14 @@ export function loadAlerts(): Promise<AlertModules> {
 export async function openAlerts(
   engine: Engine,
   clock: Clock,
-  { commands = false, log, dataDir }: AlertsOptions,
+  { commands = false, log, dataDir, copiedAt }: AlertsOptions,
 ): Promise<void> {
   const [{ watchAlerts }, { deliverAlert }, { findApi }] = await loadAlerts()
   watchAlerts(engine, {
     clock,
     deliver: (alert, message) => deliverAlert(alert, message, commands),
     log,
+    copiedAt,
     ownUrl: async () => (dataDir === undefined ? undefined : (await findApi(dataDir))?.url),
   })
 }

@@ -70,7 +70,7 @@ export async function startFailoverEngine(host: FailoverHost, target: FailoverTa
     await startWithStoreTimeout(opened.engine, data)
     await open.shared?.announce(opened.network?.network.addresses ?? [])
     await new IncidentStore(opened.engine).open()
-    await openAlerts(opened.engine, clock, { commands: data.commands, log })
+    await openAlerts(opened.engine, clock, { commands: data.commands, log, copiedAt: open.copiedAt })
   } catch (error) {
     opened?.engine.failed(error)
     await end()

@@ -23,6 +23,7 @@ export interface MeshKeys {
   readonly keys: readonly Uint8Array[]
 }
 
+export const DEFAULT_MESH_NAME = 'carillon'
 export const SECRET_LENGTH_MIN = 16
 /** Two secrets of this size must fit into one admission message. */
 export const SECRET_BYTES_MAX = 256

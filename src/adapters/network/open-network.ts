@@ -22,7 +22,7 @@ import {
 } from './addresses.ts'
 import { type Credentials, generateNodeKey } from './credentials.ts'
 import { readToken } from './join-token.ts'
-import { generateSecret, type MeshAccess } from './mesh-secret.ts'
+import { DEFAULT_MESH_NAME, generateSecret, type MeshAccess } from './mesh-secret.ts'
 
 /** How a node or a client joins the mesh. */
 export interface JoinSettings {
@@ -65,8 +65,6 @@ export interface OpenedNetwork {
    */
   readonly makeToken: (ttlMs: number | undefined) => string
 }
-
-const DEFAULT_MESH_NAME = 'carillon'
 
 /** The persistent storage available to the network. Clients and in-memory nodes have none. */
 export interface NetworkStorage {

@@ -7,13 +7,14 @@ import type { Clock } from '../../ports/clock.ts'
 import type { Store } from '../../ports/store.ts'
 import { DATABASE } from '../network/addresses.ts'
 import { memoryBudget } from '../system/memory-budget.ts'
+import { requestPassword } from '../threads/store-password.ts'
 import type { EngineThreadData, LogLine } from '../threads/thread-data.ts'
 import { openDataDir, openSlot } from './data-dir.ts'
 import type { DatabaseStore } from './databases/database-store.ts'
 import { databaseStore } from './databases/kinds.ts'
 import { PreloadedStore } from './databases/preloaded-store.ts'
-import { type SharedDatabase, SLOTS_MAX } from './databases/shared-database.ts'
-import { FAILOVER_RENEW_MS, type KnownSlot } from './databases/slots.ts'
+import type { SharedDatabase } from './databases/shared-database.ts'
+import { FAILOVER_RENEW_MS, type KnownSlot, SLOTS_MAX } from './databases/slots.ts'
 import { MemoryStore } from './memory-store.ts'
 
 export interface OpenStore {
@@ -21,6 +22,8 @@ export interface OpenStore {
   /** The data directory, or undefined for a database or in-memory store. */
   readonly path?: string
   readonly slot?: number
+  /** Set if the store is in a copy of a database (databases/mesh-record.ts). */
+  readonly copiedAt?: number | undefined
   readonly shared?: SharedDatabase
   close(): Promise<void>
 }
@@ -80,12 +83,12 @@ function tell(line: string): void {
   parentPort?.postMessage({ line } satisfies LogLine)
 }
 
-type DatabaseData = Pick<EngineThreadData, 'slots' | 'durability' | 'mesh'>
+type DatabaseData = Pick<EngineThreadData, 'slots' | 'durability' | 'mesh' | 'hasStorePassword'>
 
 /** Loads the database backend and opens a slot. */
 async function openDatabase(
   url: string,
-  { slots, durability, mesh }: DatabaseData,
+  { slots, durability, mesh, hasStorePassword }: DatabaseData,
 ): Promise<OpenStore | OpenDatabase> {
   const options = {
     slots: slots ?? (mesh === undefined ? 1 : SLOTS_MAX),
@@ -97,9 +100,13 @@ async function openDatabase(
   // Load the mesh code before acquiring a slot. Loading can block for seconds on a busy machine, which would delay
   // lease renewals and calls for the slot's tasks.
   if (mesh !== undefined) await loadMesh(mesh.listen)
-  const store = await databaseStore(url, { ...options, isLax: durability === 'interval' })
+  const settings = { mesh, password: hasStorePassword ? requestPassword : undefined }
+  const store = await databaseStore(url, { ...options, isLax: durability === 'interval' }, settings)
   await store.open()
-  const open = mesh === undefined ? { store, close: () => store.close() } : asMeshDatabase(store)
+  const open =
+    mesh === undefined
+      ? { store, copiedAt: store.copiedAt, close: () => store.close() }
+      : asMeshDatabase(store)
   return slots === undefined ? open : { ...open, slot: store.slot }
 }
 
@@ -108,6 +115,7 @@ function asMeshDatabase(database: DatabaseStore): OpenDatabase {
   return {
     store,
     shared: database.shared,
+    copiedAt: database.copiedAt,
     openBeside: async deadSlot => {
       const other = database.createSibling({ deadSlot, renewMs: FAILOVER_RENEW_MS })
       await other.open()

@@ -140,7 +140,7 @@ async function run(data: EngineThreadData): Promise<void> {
   const { slot } = open
   const dataDir =
     data.dataDir === undefined || slot === undefined ? data.dataDir : slotPath(data.dataDir, slot)
-  await openAlerts(engine, clock, { commands: data.commands, log: warn, dataDir })
+  await openAlerts(engine, clock, { commands: data.commands, log: warn, dataDir, copiedAt: open.copiedAt })
   if ('openBeside' in open) failover = await startFailover(data, engine, open, clock)
   // Ignore the error, because the engine has already reported it to its clients.
   await engine.stopped.catch(() => undefined)

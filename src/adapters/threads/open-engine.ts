@@ -48,7 +48,15 @@ export interface OpenedEngine {
 export async function openEngine(
   data: Pick<
     EngineThreadData,
-    'nodeName' | 'store' | 'mesh' | 'durability' | 'repair' | 'past' | 'deadMax' | 'maxMemory'
+    | 'nodeName'
+    | 'startupFreeze'
+    | 'store'
+    | 'mesh'
+    | 'durability'
+    | 'repair'
+    | 'past'
+    | 'deadMax'
+    | 'maxMemory'
   >,
   open: OpenStore,
   clock: SystemClock,
@@ -72,6 +80,7 @@ export async function openEngine(
     {
       ...buildEngineOptions(data, open, network, (await open.store.space()).totalBytes),
       name: isFailover ? undefined : data.nodeName,
+      startupFreeze: data.startupFreeze,
     },
   )
   return { engine, network }

@@ -2,6 +2,7 @@
 
 import type { MessagePort } from 'node:worker_threads'
 import type { RunHistoryOptions } from '../../engine/store/history/options.ts'
+import type { FreezeView } from '../../model/task/freeze.ts'
 import type { MonitorSettings } from '../monitoring/monitor.ts'
 import type { NetworkSettings } from '../network/open-network.ts'
 
@@ -13,6 +14,10 @@ export interface EngineThreadData {
   readonly dataDir: string | undefined
   /** The URL of a database. */
   readonly store: string | undefined
+  /** Whether the application thread answers password requests (store-password.ts). */
+  readonly hasStorePassword?: boolean | undefined
+  /** The freeze that the `startFrozen` option requests. */
+  readonly startupFreeze?: FreezeView | undefined
   /** The `slots` option: how many processes may share the data directory or database. */
   readonly slots: number | undefined
   /** The encryption keys, newest first. Undefined if the store is not encrypted. */
@@ -35,6 +40,7 @@ export interface EngineThreadData {
 
 /** The mesh options, with defaults applied. */
 export interface MeshSettings extends NetworkSettings {
+  readonly previousName?: string | undefined
   readonly replicas: number
   /** Defaults to the stored value, or else `spread`. */
   readonly ownership: 'spread' | 'single' | undefined

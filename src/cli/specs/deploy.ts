@@ -8,7 +8,17 @@ import { UP_COMMANDS } from './up.ts'
  * The `up` flags that a service does not accept. A service has its own data directory and runs indefinitely, and its
  * unit file must not contain passwords.
  */
-const NON_SERVICE_FLAGS = ['--data', '--store', '--memory', '--slots', '--repair', '--for', '--json']
+const NON_SERVICE_FLAGS = [
+  '--data',
+  '--store',
+  '--memory',
+  '--slots',
+  '--repair',
+  '--start-frozen',
+  '--previous-mesh',
+  '--for',
+  '--json',
+]
 
 export const DEPLOY_COMMANDS: readonly CommandSpec[] = [
   {

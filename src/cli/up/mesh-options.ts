@@ -17,6 +17,7 @@ const DEFAULT_LISTEN = '0.0.0.0'
 const MESH_ONLY_FLAGS = [
   '--advertise',
   '--mesh',
+  '--previous-mesh',
   '--expect',
   '--zone',
   '--ownership',

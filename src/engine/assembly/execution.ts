@@ -132,6 +132,7 @@ export class Execution implements LifecycleHost {
 
   #createFreeze({ store, failed, requestTurnEnd }: EngineContext): Freeze {
     return new Freeze({
+      startupFreeze: this.#engine.options.startupFreeze,
       clock: this.#engine.clock.uncorrected,
       failed,
       store: () => store.shared,

@@ -34,6 +34,7 @@ import type { SharedStore } from '../store/retrying-store.ts'
 type FreezeReport = CallResponses['freeze-state']
 
 interface FreezeParts {
+  readonly startupFreeze?: FreezeView | undefined
   readonly clock: Pick<Clock, 'now' | 'monotonic' | 'setTimer'>
   readonly store: () => SharedStore
   /** Returns undefined on a standalone node. */
@@ -79,7 +80,17 @@ export class Freeze implements FreezeCalls {
     const [bytes] = await this.#parts.store().getMany([FREEZE_KEY])
     const state: unknown = bytes && tryDecode(() => JSON.parse(utf8Of(verifyChecksum(bytes))))
     if (isFreezeState(state)) this.#state = state
+    this.#applyStartupFreeze()
     this.refresh()
+  }
+
+  /** The freeze is stamped with the start of the process, so a later engine of that process does not undo a thaw. */
+  #applyStartupFreeze(): void {
+    const { startupFreeze: wanted } = this.#parts
+    if (wanted === undefined) return
+    const { stamp = 0, until = 0, isThawed = false } = this.#state ?? {}
+    if (isThawed ? stamp >= wanted.since : until >= wanted.until) return
+    this.#persist({ ...wanted, stamp: Math.max(wanted.since, stamp + 1) })
   }
 
   /** The active freeze, or undefined if the mesh is not frozen. */
@@ -142,7 +153,10 @@ export class Freeze implements FreezeCalls {
     const state = isFreezeState(received) ? received : undefined
     const isNewer = this.#awaitsMeshState ? state !== this.#state : state && isLaterFreeze(state, this.#state)
     this.#awaitsMeshState = false
-    if (isNewer === true) this.#persist(state)
+    if (isNewer === true) {
+      this.#persist(state)
+      this.#applyStartupFreeze()
+    }
     this.refresh()
   }
 

@@ -13,6 +13,7 @@ import type { CursorOptions, KeyRange, Space, Store, StoreCursor, StoreOp } from
 import { retryOnLostConnection, SharedServer } from './database-server.ts'
 import { KeyFilter } from './key-filter.ts'
 import { type Lease, LeasedWrites } from './lease.ts'
+import { MeshRecord } from './mesh-record.ts'
 import { RecentWrites, type SequencedWrite, type Statement } from './recent-writes.ts'
 import { SharedDatabase } from './shared-database.ts'
 import { LEASE_OPTIONS, type LeaseOptions, takeSlot } from './slot-search.ts'
@@ -88,6 +89,7 @@ export interface SlotEntries<S extends Statement = Statement> {
 
 interface Parts {
   readonly database: Database
+  readonly copiedAt: number | undefined
   readonly lease: Lease
   readonly entries: SlotEntries
   readonly writes: LeasedWrites<Statement, StatementOutcome>
@@ -116,6 +118,11 @@ export class DatabaseStore implements Store {
     return this.#requireOpen().lease.slot
   }
 
+  /** When this copy of a database was first used, in epoch milliseconds. Undefined if the database is not a copy. */
+  get copiedAt(): number | undefined {
+    return this.#requireOpen().copiedAt
+  }
+
   /** The database state that all nodes of the mesh share. */
   get shared(): SharedDatabase {
     const { database, lease } = this.#requireOpen()
@@ -133,6 +140,7 @@ export class DatabaseStore implements Store {
     let lease: Lease | undefined
     try {
       await database.prepare?.(options)
+      const copiedAt = await new MeshRecord(database.slots).copiedAt()
       lease = await takeSlot(database.slots, options)
       const entries = await database.entries({ lease, options, read: read => this.#read(read) })
       const writes = new LeasedWrites<Statement, StatementOutcome>({
@@ -145,7 +153,7 @@ export class DatabaseStore implements Store {
         writeAll: steps => entries.executeAll(steps),
         tell: options.tell,
       })
-      this.#parts = { database, lease, entries, writes }
+      this.#parts = { database, copiedAt, lease, entries, writes }
     } catch (error) {
       await lease?.release()
       await this.#server.release()

@@ -3,13 +3,12 @@
 import { sleep } from '../../../lib/try-again.ts'
 import { DATABASE } from '../../network/addresses.ts'
 import type { MailboxInfo, MessageTable } from '../../network/database/messages.ts'
-import { type MeshAccess, parseMeshAccess } from '../../network/mesh-secret.ts'
+import type { MeshAccess } from '../../network/mesh-secret.ts'
 import { REAL_TIME } from '../../system/real-time.ts'
 import type { Lease, SlotsWatcher } from './lease.ts'
-import { type DatabaseSlots, type HeldSlot, hasHolderExited, type KnownSlot } from './slots.ts'
+import { MeshRecord } from './mesh-record.ts'
+import { type DatabaseSlots, type HeldSlot, hasHolderExited, type KnownSlot, SLOTS_MAX } from './slots.ts'
 
-/** An upper bound on the number of slots, larger than any supported mesh. */
-export const SLOTS_MAX = 1000
 const ADMISSION_POLL_MS = 25
 /**
  * How long a starting node waits for an existing member to admit it to the mesh. Startup then continues anyway. If the
@@ -85,22 +84,18 @@ export class SharedDatabase {
   }
 
   /** Returns the stored mesh name and secrets, if any. */
-  async access(): Promise<MeshAccess | undefined> {
-    const text = await this.#databaseSlots.access()
-    const hasSecrets = text !== undefined && (JSON.parse(text) as { secrets?: unknown }).secrets !== undefined
-    return hasSecrets ? parseMeshAccess(text) : undefined
+  access(): Promise<MeshAccess | undefined> {
+    return new MeshRecord(this.#databaseSlots).access()
   }
 
   /** Returns whether this database is a copy. If so, stored member addresses may belong to the original deployment. */
-  isCopy(): Promise<boolean> {
-    return this.#databaseSlots.isCopy()
+  async isCopy(): Promise<boolean> {
+    return (await new MeshRecord(this.#databaseSlots).copiedAt()) !== undefined
   }
 
   /** Stores the mesh secrets unless some already exist, and resolves to the stored value. */
-  async keep(access: MeshAccess): Promise<MeshAccess> {
-    const { name: mesh, secrets } = access
-    await this.#databaseSlots.saveAccess(JSON.stringify({ mesh, secrets }))
-    return (await this.access()) ?? access
+  keep(access: MeshAccess): Promise<MeshAccess> {
+    return new MeshRecord(this.#databaseSlots).keep(access)
   }
 
   /** Publishes this node's addresses until its store is closed. */

@@ -24,6 +24,9 @@ export const FAILOVER_RENEW_MS = 500
 /** A renewal counts as late after this time. */
 export const RENEWAL_LATE_MS = 1200
 
+/** An upper bound on the number of slots, larger than any supported mesh. */
+export const SLOTS_MAX = 1000
+
 export interface HeldSlot {
   readonly slot: number
   readonly epoch: string
@@ -104,11 +107,12 @@ export interface DatabaseSlots {
   /** Announces, for one lease period, that a node that could bootstrap is waiting for a mesh. */
   announceWaiting(): Promise<void>
   hasWaitingNodes(): Promise<boolean>
-  /** Returns the stored mesh secret as JSON. The first secret stored is never replaced. */
-  access(): Promise<string | undefined>
-  /** Returns whether the data was copied from another database, which may still be in use. */
-  isCopy(): Promise<boolean>
-  saveAccess(access: string): Promise<void>
+  /** Returns an identity that changes when a dump is restored, or undefined if the database has none. */
+  identity(): Promise<string | undefined>
+  /** Returns the text of the mesh record (mesh-record.ts). */
+  readMeshRecord(): Promise<string | undefined>
+  /** Replaces the mesh record if its text is still `before`, and returns whether it did. */
+  swapMeshRecord(before: string | undefined, next: string): Promise<boolean>
   /** Opens a holder's mailbox, which is named after its token. */
   messages(token: string): Promise<Mailbox>
 }
@@ -119,26 +123,4 @@ export interface DatabaseSlots {
  */
 export function hasHolderExited({ holder, silentMs }: HeldSlot): boolean {
   return hasProcessExited(silentMs < RENEWAL_LATE_MS ? { ...holder, start: undefined } : holder)
-}
-
-/** Returns whether an operator or a node has marked the stored mesh secret as copied (see postgres/slots.ts). */
-export function isMarkedAsCopy(access: string): boolean {
-  return (JSON.parse(access) as { readonly isCopy?: boolean }).isCopy === true
-}
-
-/** The copy detection fields that are stored with the mesh secret. */
-interface StoredAccess {
-  /** The database's identity. Records from older releases lack it. */
-  readonly home?: string
-  readonly isCopy?: boolean
-}
-
-/**
- * Updates a stored record with the database identity `home`, and marks it as a copy if the identity changed. Returns
- * undefined if no update is needed.
- */
-export function withDatabaseIdentity(text: string, home: string): string | undefined {
-  const stored = JSON.parse(text) as StoredAccess
-  if (stored.home === home) return undefined
-  return JSON.stringify({ ...stored, home, ...(stored.home === undefined ? {} : { isCopy: true }) })
 }

@@ -5,11 +5,12 @@
  * down or slow. A statement without a response may have been applied, or may still be applied later.
  */
 
-import type { Client, ClientOptions, QueryOptions } from 'cassandra-driver'
+import type { auth, Client, ClientOptions, QueryOptions } from 'cassandra-driver'
 import { CarillonError } from '../../../../errors.ts'
 import { Deque } from '../../../../lib/deque.ts'
 import { DatabaseConfigError, DatabaseTimeoutError, installCommand } from '../database-server.ts'
 import { storageName } from '../namespace.ts'
+import { missingUserError, type PasswordSource } from '../password.ts'
 import type { CassandraUrl } from './url.ts'
 
 type Driver = typeof import('cassandra-driver')
@@ -69,9 +70,12 @@ export class Cluster {
    * Connects to the servers in `datacenter`. Without a datacenter, waits for just one server, which is enough to
    * inspect the cluster. Rejects with UNSUPPORTED if the driver is not installed.
    */
-  static async connect(url: CassandraUrl, datacenter?: string): Promise<Cluster> {
+  static async connect(url: CassandraUrl, datacenter?: string, password?: PasswordSource): Promise<Cluster> {
     const driver = await cassandraDriver()
-    const cluster = new Cluster(driver, url, buildClientOptions(driver, url, datacenter))
+    const cluster = new Cluster(driver, url, {
+      ...buildClientOptions(driver, url, datacenter),
+      ...(password && { authProvider: authProvider(driver, url, password) }),
+    })
     try {
       await cluster.#execute(() => cluster.#client.connect())
     } catch (error) {
@@ -272,6 +276,28 @@ function buildClientOptions(
     },
     pooling: { warmup: !isDiscovery, heartBeatInterval: 5000 },
   }
+}
+
+/** Logs in with SASL PLAIN, and asks for the password on each connection. */
+function authProvider(
+  driver: Driver,
+  { credentials }: CassandraUrl,
+  password: PasswordSource,
+): auth.AuthProvider {
+  if (credentials === undefined) throw missingUserError()
+  const { username } = credentials
+  // The driver accepts only instances of its own provider classes.
+  const provider = new driver.auth.PlainTextAuthProvider(username, '')
+  provider.newAuthenticator = () => ({
+    initialResponse: done =>
+      void password().then(
+        text => done(null, Buffer.from(`\0${username}\0${text}`)),
+        error => done(error),
+      ),
+    evaluateChallenge: (_challenge, done) => done(),
+    onAuthenticationSuccess: () => undefined,
+  })
+  return provider
 }
 
 function parameterOf(value: CqlValue): unknown {

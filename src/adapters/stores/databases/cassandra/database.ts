@@ -6,6 +6,7 @@
 import { CopyBuffers, plainBytes } from '../../../../lib/bytes.ts'
 import type { CursorOptions, KeyRange, StoreOp } from '../../../../ports/store.ts'
 import type { ConnectDatabase, Entry, SlotContext, SlotEntries, StatementOutcome } from '../database-store.ts'
+import type { PasswordSource } from '../password.ts'
 import type { SequencedWrite, Statement } from '../recent-writes.ts'
 import type { RecordName, Records, VersionedRecord } from '../records/driver.ts'
 import { RecordSlots } from '../records/slots.ts'
@@ -27,9 +28,9 @@ const UNKNOWN_WRITE_MARK = '?'
 const DURABLE_AFTER_MS = 15_000
 const RECORD_KEY_CONDITION = 'kind = ? and id = ?'
 
-export function cassandraDatabase(url: string): ConnectDatabase {
+export function cassandraDatabase(url: string, password?: PasswordSource): ConnectDatabase {
   return async () => {
-    const keyspace = await openKeyspace(parseCassandraUrl(url))
+    const keyspace = await openKeyspace(parseCassandraUrl(url), password)
     const { cluster } = keyspace
     return {
       slots: new RecordSlots(new CassandraRecords(keyspace), {

@@ -9,6 +9,7 @@
 import { createHash } from 'node:crypto'
 import { DatabaseConfigError } from '../database-server.ts'
 import type { DatabaseStoreOptions } from '../database-store.ts'
+import type { PasswordSource } from '../password.ts'
 import { Cluster } from './cluster.ts'
 import type { CassandraUrl } from './url.ts'
 
@@ -35,8 +36,8 @@ export interface Keyspace {
   readonly syncs: ReadonlyMap<string, string | null>
 }
 
-export async function openKeyspace(url: CassandraUrl): Promise<Keyspace> {
-  const discovery = await Cluster.connect(url)
+export async function openKeyspace(url: CassandraUrl, password?: PasswordSource): Promise<Keyspace> {
+  const discovery = await Cluster.connect(url, undefined, password)
   let datacenter: string
   try {
     datacenter = datacenterOf(url, discovery.datacenters)
@@ -45,7 +46,7 @@ export async function openKeyspace(url: CassandraUrl): Promise<Keyspace> {
   } finally {
     await discovery.close()
   }
-  const cluster = await Cluster.connect(url, datacenter)
+  const cluster = await Cluster.connect(url, datacenter, password)
   try {
     // Check the server settings here, because this client is connected to every server and the discovery client was
     // not.

@@ -13,6 +13,7 @@ import { CarillonError, type ErrorCode } from '../../../../errors.ts'
 import { sleep } from '../../../../lib/try-again.ts'
 import { REAL_TIME } from '../../../system/real-time.ts'
 import { DatabaseConfigError, DatabaseTimeoutError, GrowingTimeout } from '../database-server.ts'
+import { missingUserError, type PasswordSource } from '../password.ts'
 import type { Address } from './address.ts'
 import { Connection, GRPC_PREFIX_BYTES, GrpcError, ResponseTimeout } from './connection.ts'
 import { encode, type Field, Message } from './protobuf.ts'
@@ -33,6 +34,7 @@ const STALE_TOKEN_ERROR_PATTERN =
 
 export class Cluster {
   readonly #address: Address
+  readonly #password: PasswordSource | undefined
   /** The index of the member that currently receives calls. */
   #currentMemberIndex = 0
   #connection: Connection | undefined
@@ -41,7 +43,9 @@ export class Cluster {
   #hasWritten = false
   #isClosed = false
 
-  constructor(address: Address) {
+  constructor(address: Address, password?: PasswordSource) {
+    if (password !== undefined && address.user === undefined) throw missingUserError()
+    this.#password = password
     this.#address = address
   }
 
@@ -142,7 +146,7 @@ export class Cluster {
     const request = encode(
       [
         [1, user.name],
-        [2, user.password],
+        [2, (await this.#password?.()) ?? user.password],
       ],
       GRPC_PREFIX_BYTES,
     )

@@ -9,6 +9,7 @@
 import { CarillonError } from '../../../../errors.ts'
 import type { CursorOptions, Space } from '../../../../ports/store.ts'
 import { keyAfter, UNLIMITED_SPACE } from '../database-store.ts'
+import type { PasswordSource } from '../password.ts'
 import type {
   Entry,
   EntryOp,
@@ -53,9 +54,9 @@ const decoder = new TextDecoder()
  * Rejects with INVALID for a malformed URL, STORE_UNREACHABLE if connecting fails, or STORE_FAILED for a missing
  * permission.
  */
-export async function connect(url: string): Promise<RecordDriver> {
+export async function connect(url: string, password?: PasswordSource): Promise<RecordDriver> {
   const address = parseEtcdUrl(url)
-  const driver = new EtcdDriver(address.name, address.prefix, new Cluster(address))
+  const driver = new EtcdDriver(address.name, address.prefix, new Cluster(address, password))
   try {
     await driver.leases()
   } catch (error) {

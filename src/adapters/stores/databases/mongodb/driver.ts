@@ -16,6 +16,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { CarillonError } from '../../../../errors.ts'
 import type { CursorOptions } from '../../../../ports/store.ts'
+import type { PasswordSource } from '../password.ts'
 import type {
   Entry,
   EntryOp,
@@ -51,8 +52,8 @@ const WRITE_CONFLICT = 112
 const DUPLICATE_KEY = 11_000
 
 /** Rejects with UNSUPPORTED if the server is not part of a replica set. */
-export async function connect(url: string): Promise<RecordDriver> {
-  const server = await Server.of(url)
+export async function connect(url: string, password?: PasswordSource): Promise<RecordDriver> {
+  const server = await Server.of(url, password)
   try {
     await server.run(async ({ db, collection }) => {
       const hello = await db.command({ hello: 1 })

@@ -16,6 +16,7 @@ import {
   StallDetector,
 } from '../database-server.ts'
 import { splitNamespace, storageName } from '../namespace.ts'
+import { missingUserError, type PasswordSource } from '../password.ts'
 
 export type { ClientSession }
 
@@ -75,6 +76,7 @@ export class Server {
   /** The database name for error messages, without secrets. */
   readonly name: string
   readonly #url: string
+  readonly #password: PasswordSource | undefined
   readonly #collectionName: string
   readonly #driver: Driver
   readonly #stallDetector: StallDetector<Server>
@@ -82,11 +84,12 @@ export class Server {
   #hasWritten = false
   #isClosed = false
 
-  private constructor(storeUrl: string, driver: Driver) {
+  private constructor(storeUrl: string, driver: Driver, password: PasswordSource | undefined) {
     const { url, namespace } = splitNamespace(storeUrl)
     this.name = databaseName(storeUrl)
     this.#collectionName = storageName(namespace)
     this.#url = url
+    this.#password = password
     this.#driver = driver
     this.#stallDetector = new StallDetector<Server>({
       name: this.name,
@@ -102,12 +105,12 @@ export class Server {
   }
 
   /** Rejects with UNSUPPORTED if `mongodb` is not installed. */
-  static async of(url: string): Promise<Server> {
+  static async of(url: string, password?: PasswordSource): Promise<Server> {
     const driver = await import('mongodb').catch((cause: unknown) => {
       const message = `MongoDB storage needs the package mongodb. Install it with: ${installCommand('mongodb')}`
       throw new CarillonError('UNSUPPORTED', message, { cause })
     })
-    return new Server(url, driver)
+    return new Server(url, driver, password)
   }
 
   /** Records that a write has succeeded, which proves that the URL is valid. Later errors are treated as transient. */
@@ -118,7 +121,8 @@ export class Server {
   /** Runs `work` with stall detection. `bytes` is the request size. Rejects with INVALID if the URL is malformed. */
   async run<T>(work: (connected: MongoHandles) => Promise<T>, bytes = 0): Promise<T> {
     let isConnected = false
-    const response = this.#connect().then(connected => {
+    const connection = this.#connect()
+    const response = connection.then(connected => {
       isConnected = true
       return work(connected)
     })
@@ -128,6 +132,9 @@ export class Server {
         bytes,
       })
     } catch (error) {
+      // A client keeps its password, so only a new client can log in after a rotation.
+      if (this.#password !== undefined && connection === this.#connection && AUTH_ERROR.test(String(error)))
+        void this.#disconnect()
       throw isCarillonError(error) ? error : serverError(error as Error, this.name, this.#hasWritten)
     }
   }
@@ -174,9 +181,10 @@ export class Server {
     )
     const poolSize = Number(given.get('maxpoolsize'))
     if (poolSize > 0 && poolSize < POOL_SIZE_MIN) options.maxPoolSize = POOL_SIZE_MIN
+    const url = this.#password === undefined ? this.#url : withPassword(this.#url, await this.#password())
     let client: MongoClient
     try {
-      client = new this.#driver.MongoClient(this.#url, { ...options, ...FORCED_CLIENT_OPTIONS })
+      client = new this.#driver.MongoClient(url, { ...options, ...FORCED_CLIENT_OPTIONS })
     } catch (error) {
       // Show only known messages, because other driver messages can quote the URL or part of the password.
       const { message } = error as Error
@@ -206,6 +214,12 @@ export class Server {
     this.#connection = undefined
     await connected?.then(({ client }) => client.close()).catch(() => undefined)
   }
+}
+
+function withPassword(url: string, password: string): string {
+  const [, before, after] = /^([^/]+\/\/[^:/?@]+)(?::[^/?@]*)?(@.*)$/.exec(url) ?? []
+  if (before === undefined) throw missingUserError()
+  return `${before}:${encodeURIComponent(password)}${after}`
 }
 
 /**

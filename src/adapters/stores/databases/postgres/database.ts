@@ -23,6 +23,7 @@ import {
   StallDetector,
 } from '../database-server.ts'
 import { type NamespacedUrl, splitNamespace, storageName } from '../namespace.ts'
+import type { PasswordSource } from '../password.ts'
 import { Connection } from './connection.ts'
 import { enablePreparedStatements, isDirectSession, type Sql, statementFor } from './prepared-statements.ts'
 import { SessionLock } from './session-lock.ts'
@@ -84,11 +85,12 @@ export class Database {
     name: string,
     { url, namespace }: NamespacedUrl,
     { Client }: Pick<typeof pg, 'Client'>,
+    password: PasswordSource | undefined,
   ) {
     this.name = name
     this.schema = storageName(namespace)
-    const newClient = (): pg.Client =>
-      new Client({
+    const newClient = (): pg.Client => {
+      const client = new Client({
         connectionString: url,
         fallback_application_name: 'carillon',
         connectionTimeoutMillis: CONNECT_MS,
@@ -96,6 +98,9 @@ export class Database {
         keepAlive: true,
         keepAliveInitialDelayMillis: KEEP_ALIVE_MS,
       })
+      // The constructor ignores its `password` option if it also gets a connection string.
+      return password === undefined ? client : Object.assign(client, { password })
+    }
     const prepare = async (client: pg.Client): Promise<void> => {
       await this.sessionLock.acquire(client)
       await enablePreparedStatements(client)
@@ -141,13 +146,13 @@ export class Database {
    * Creates the database without connecting. Rejects with UNSUPPORTED if `pg` is missing, or INVALID if the URL is
    * malformed.
    */
-  static async of(url: string): Promise<Database> {
+  static async of(url: string, password?: PasswordSource): Promise<Database> {
     const target = splitNamespace(url)
     const driver = await postgresDriver('the store')
     try {
       // The constructor validates the URL and reads the certificate files that it names.
       new driver.Client(target.url)
-      return new Database(databaseName(url), target, driver)
+      return new Database(databaseName(url), target, driver, password)
     } catch (cause) {
       const why = cause instanceof Error ? cause.message : String(cause)
       throw new CarillonError('INVALID', `store: cannot use ${databaseName(url)}: ${redact(why)}`, {

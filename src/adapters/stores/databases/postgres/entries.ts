@@ -20,6 +20,7 @@ import {
   type SlotEntries,
   type StatementOutcome,
 } from '../database-store.ts'
+import type { PasswordSource } from '../password.ts'
 import { ReadBatcher } from '../read-batcher.ts'
 import type { SequencedWrite, Statement } from '../recent-writes.ts'
 import { byteaArray, Database, type QueryParameters, type Row } from './database.ts'
@@ -104,9 +105,9 @@ interface KeysPage extends KeyRange {
  */
 const ENSURE_WRITE_ID_ROW_SQL = `${INSERT_ENTRIES_SQL} values ($1, ${LAST_WRITE_ID_KEY_SQL}, '') on conflict (place, key) do update set value = entries.value returning null, value`
 
-export function postgresDatabase(url: string): ConnectDatabase {
+export function postgresDatabase(url: string, password?: PasswordSource): ConnectDatabase {
   return async () => {
-    const database = await Database.of(url)
+    const database = await Database.of(url, password)
     return {
       slots: new PostgresSlots(database),
       prepare: () => prepareSchema(database),

@@ -5,7 +5,6 @@
  * in-flight writes and blocks the old holder's later writes.
  */
 
-import { setTimeout as sleep } from 'node:timers/promises'
 import { META_KEY } from '../../../../engine/store/keys.ts'
 import { readStoreIds } from '../../../../engine/store/meta.ts'
 import { plainBytes } from '../../../../lib/bytes.ts'
@@ -15,12 +14,10 @@ import type { SlotHolder } from '../../../system/process-identity.ts'
 import {
   type DatabaseSlots,
   type HeldSlot,
-  isMarkedAsCopy,
   type KnownSlot,
   LEASE_MS,
   type Renewal,
   type SlotClaim,
-  withDatabaseIdentity,
 } from '../slots.ts'
 import type { Database, Row } from './database.ts'
 import { PostgresMessages } from './messages.ts'
@@ -170,29 +167,15 @@ export class PostgresSlots implements DatabaseSlots {
     return row !== undefined
   }
 
-  async access(): Promise<string | undefined> {
-    const stored = await this.#readMeshSecret()
-    if (stored === undefined) return undefined
-    const updated = withDatabaseIdentity(stored, await databaseIdentity(this.#database))
-    if (updated === undefined) return stored
-    // Wait for the leases that were copied from the original database to expire.
-    if (isMarkedAsCopy(updated)) await sleep(LEASE_MS)
-    await this.#database.query('update carillon.mesh set access = $1::jsonb where access::text = $2', [
-      updated,
-      stored,
-    ])
-    return this.#readMeshSecret()
+  async identity(): Promise<string> {
+    const [[oids] = []] = await this.#database.query(
+      `select oid || '/' || 'carillon.places'::regclass::oid from pg_database where datname = current_database()`,
+      [],
+    )
+    return String(oids)
   }
 
-  async isCopy(): Promise<boolean> {
-    const stored = await this.access()
-    if (stored !== undefined) return isMarkedAsCopy(stored)
-    // No secret is stored if the nodes have a configured one, so record only the database's identity.
-    await this.saveAccess(JSON.stringify({ home: await databaseIdentity(this.#database) }))
-    return false
-  }
-
-  async #readMeshSecret(): Promise<string | undefined> {
+  async readMeshRecord(): Promise<string | undefined> {
     const [row] = await this.#database.query(
       'select access::text from carillon.mesh where access is not null',
       [],
@@ -200,13 +183,14 @@ export class PostgresSlots implements DatabaseSlots {
     return row && String(row[0])
   }
 
-  async saveAccess(access: string): Promise<void> {
-    await this.#database.query(
-      `insert into carillon.mesh (access) values ($1::jsonb)
+  async swapMeshRecord(before: string | undefined, next: string): Promise<boolean> {
+    const rows = await this.#database.query(
+      `insert into carillon.mesh (access) values ($2::jsonb)
        on conflict (is_one) do update set access = excluded.access
-       where mesh.access is null or mesh.access -> 'secrets' is null`,
-      [access],
+       where coalesce(mesh.access::text, '') = $1 returning 1`,
+      [before ?? '', next],
     )
+    return rows.length > 0
   }
 
   async messages(token: string): Promise<Mailbox> {
@@ -238,19 +222,4 @@ function toHeldSlot([slot, epoch, token, holder, until, silentMs, addresses, isO
     isOver: isOver === true,
     addresses: (addresses as readonly string[] | null) ?? undefined,
   }
-}
-
-// --- Copy detection. A restored dump contains the addresses and secret of the original nodes, but its own nodes must
-// not join them. Nodes of a copy therefore dial only the addresses that the copy lists as live (network/addresses.ts).
-//
-// A database that was migrated by a dump also counts as a copy, which is harmless. A file-level copy keeps the
-// original's identity and is not detected (docs/databases/postgresql.md).
-
-const DATABASE_IDENTITY_SQL = `(select oid::text from pg_database where datname = current_database())
-  || '/' || 'carillon.places'::regclass::oid`
-
-/** Returns an identity that changes when a dump is restored, but not when the server is upgraded. */
-async function databaseIdentity(database: Database): Promise<string> {
-  const [[oids] = []] = await database.query(`select ${DATABASE_IDENTITY_SQL}`, [])
-  return String(oids)
 }

@@ -8,7 +8,6 @@
  */
 
 import { randomUUID } from 'node:crypto'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { META_KEY } from '../../../../engine/store/keys.ts'
 import { readStoreIds } from '../../../../engine/store/meta.ts'
 import { utf8Of } from '../../../../lib/bytes.ts'
@@ -19,16 +18,14 @@ import { retryOnLostConnection } from '../database-server.ts'
 import {
   type DatabaseSlots,
   type HeldSlot,
-  isMarkedAsCopy,
   type KnownSlot,
   LEASE_MS,
   type Renewal,
   type SlotClaim,
-  withDatabaseIdentity,
 } from '../slots.ts'
 import type { RecordName, Records, VersionedRecord } from './driver.ts'
 
-const MESH_SECRET_RECORD: RecordName = { kind: 'mesh', id: 1 }
+const MESH_RECORD: RecordName = { kind: 'mesh', id: 1 }
 /** A record that nodes update repeatedly while they wait for the mesh to bootstrap. */
 const BOOTSTRAP_WAITERS_RECORD: RecordName = { kind: 'mesh', id: 2 }
 /**
@@ -168,37 +165,20 @@ export class RecordSlots implements DatabaseSlots {
     return performance.now() - this.#lastWaiterAnnouncement.changedAt < LEASE_MS
   }
 
-  async access(): Promise<string | undefined> {
-    const record = await this.#query(() => this.#driver.record(MESH_SECRET_RECORD))
-    if (record === undefined) return undefined
-    const stored = utf8Of(record.body)
-    const home = await this.#databaseIdentity()
-    const updated = home === undefined ? undefined : withDatabaseIdentity(stored, home)
-    if (updated === undefined) return stored
-    if (isMarkedAsCopy(updated)) {
-      // Wait for the leases that were copied from the original database to expire.
-      await this.#readLeases()
-      await sleep(LEASE_MS)
-    }
-    await this.#query(() => this.#driver.swap(MESH_SECRET_RECORD, record.version, recordOf(updated)))
-    return this.access()
+  identity(): Promise<string | undefined> {
+    return this.#query(async () => this.#driver.home?.())
   }
 
-  async isCopy(): Promise<boolean> {
-    const stored = await this.access()
-    if (stored !== undefined) return isMarkedAsCopy(stored)
-    // No secret is stored if the nodes have a configured one, so record only the database's identity.
-    await this.saveAccess(JSON.stringify({ home: await this.#databaseIdentity() }))
-    return false
+  async readMeshRecord(): Promise<string | undefined> {
+    const record = await this.#query(() => this.#driver.record(MESH_RECORD))
+    return record && utf8Of(record.body)
   }
 
-  saveAccess(access: string): Promise<void> {
+  swapMeshRecord(before: string | undefined, next: string): Promise<boolean> {
     return this.#query(async () => {
-      for (;;) {
-        const stored = await this.#driver.record(MESH_SECRET_RECORD)
-        if (stored !== undefined && 'secrets' in JSON.parse(utf8Of(stored.body))) return
-        if (await this.#driver.swap(MESH_SECRET_RECORD, stored?.version, recordOf(access))) return
-      }
+      const stored = await this.#driver.record(MESH_RECORD)
+      if ((stored && utf8Of(stored.body)) !== before) return false
+      return this.#driver.swap(MESH_RECORD, stored?.version, recordOf(next))
     })
   }
 
@@ -291,10 +271,6 @@ export class RecordSlots implements DatabaseSlots {
 
   #readSlotValue(slot: number, key: Uint8Array): Promise<Uint8Array | undefined> {
     return this.#query(() => this.#contents.value(slot, key))
-  }
-
-  #databaseIdentity(): Promise<string | undefined> {
-    return this.#query(async () => this.#driver.home?.())
   }
 
   #query<T>(query: () => Promise<T>): Promise<T> {

@@ -19,6 +19,7 @@ import {
   type StatementOutcome,
   UNLIMITED_SPACE,
 } from '../database-store.ts'
+import type { PasswordSource } from '../password.ts'
 import type { SequencedWrite, Statement } from '../recent-writes.ts'
 import { CLEAR_RANGE_SCRIPT, READ_PAGE_SCRIPT, WRITE_BATCH_SCRIPT } from './scripts.ts'
 import { type Argument, Server } from './server.ts'
@@ -37,9 +38,9 @@ interface WriteStatement extends Statement {
   readonly args: readonly Argument[]
 }
 
-export function redisDatabase(url: string): ConnectDatabase {
+export function redisDatabase(url: string, password?: PasswordSource): ConnectDatabase {
   return async () => {
-    const server = await Server.connect(url)
+    const server = await Server.connect(url, password)
     return {
       slots: new RedisSlots(server),
       prepare: ({ isLax }) => checkServer(server, isLax),

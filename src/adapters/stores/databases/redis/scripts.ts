@@ -110,3 +110,8 @@ export const PUBLISH_ADDRESSES_SCRIPT = `if redis.call('hget', KEYS[1], 'token')
 
 /** Releases a slot. KEYS: the holder's hash. ARGV: the token. */
 export const RELEASE_SLOT_SCRIPT = `if redis.call('hget', KEYS[1], 'token') == ARGV[1] then redis.call('hset', KEYS[1], 'token', '', 'addresses', '') end`
+
+/** Compares and sets a string. KEYS: the string. ARGV: the expected value, or '' for none, and the new value. */
+export const SWAP_SCRIPT = `if (redis.call('get', KEYS[1]) or '') ~= ARGV[1] then return 0 end
+redis.call('set', KEYS[1], ARGV[2])
+return 1`

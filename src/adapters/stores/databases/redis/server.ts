@@ -8,12 +8,13 @@
  * A process uses one connection for commands, one for blocking message reads and a temporary one for liveness probes.
  */
 
-import type { RedisClientType } from 'redis'
+import type { RedisClientOptions, RedisClientType } from 'redis'
 import { CarillonError, type ErrorCode } from '../../../../errors.ts'
 import { backoffMs, waitUntil } from '../../../../lib/try-again.ts'
 import { REAL_TIME } from '../../../system/real-time.ts'
 import { DatabaseConfigError, databaseName, installCommand, StallDetector } from '../database-server.ts'
 import { splitNamespace } from '../namespace.ts'
+import type { PasswordSource } from '../password.ts'
 
 export type Argument = Uint8Array | string | number
 
@@ -63,14 +64,14 @@ export class Server {
    * Rejects with UNSUPPORTED if `redis` is missing, INVALID if the URL is malformed, or STORE_UNREACHABLE if connecting
    * fails.
    */
-  static async connect(storeUrl: string): Promise<Server> {
+  static async connect(storeUrl: string, password?: PasswordSource): Promise<Server> {
     const name = databaseName(storeUrl)
     const { url, namespace } = splitNamespace(storeUrl)
     const { createClient } = await redisDriver('the store')
     let client: RedisClientType
     try {
       client = createClient({
-        url,
+        ...(password === undefined ? { url } : loginOptions(url, password)),
         name: 'carillon',
         disableOfflineQueue: true,
         socket: { connectTimeout: CONNECT_MS, reconnectStrategy: tries => backoffMs(RECONNECT, tries) },
@@ -242,6 +243,24 @@ export class Server {
     return new CarillonError('STORE_UNREACHABLE', `Storage error at ${this.name}: ${message}`, {
       cause: error,
     })
+  }
+}
+
+/** Moves the user name out of the URL, because credentials in the URL would override the provider. */
+function loginOptions(
+  url: string,
+  password: PasswordSource,
+): Pick<RedisClientOptions, 'url' | 'credentialsProvider'> {
+  const target = new URL(url)
+  const username = decodeURIComponent(target.username)
+  target.username = ''
+  target.password = ''
+  return {
+    url: target.href,
+    credentialsProvider: {
+      type: 'async-credentials-provider',
+      credentials: async () => ({ ...(username !== '' && { username }), password: await password() }),
+    },
   }
 }
 

@@ -12,7 +12,6 @@ import type { SlotHolder } from '../../../system/process-identity.ts'
 import {
   type DatabaseSlots,
   type HeldSlot,
-  isMarkedAsCopy,
   type KnownSlot,
   LEASE_MS,
   type Renewal,
@@ -25,6 +24,7 @@ import {
   READ_SLOT,
   RELEASE_SLOT_SCRIPT,
   RENEW_LEASE_SCRIPT,
+  SWAP_SCRIPT,
   UPDATE_HOLDER,
 } from './scripts.ts'
 import type { Server } from './server.ts'
@@ -118,22 +118,20 @@ export class RedisSlots implements DatabaseSlots {
     return (await this.#server.command('EXISTS', [this.#server.key('mesh', 'awaited')])) === 1
   }
 
-  async access(): Promise<string | undefined> {
+  async readMeshRecord(): Promise<string | undefined> {
     const access = await this.#server.command<Buffer | null>('GET', [this.#server.key('mesh', 'access')])
     return access === null ? undefined : String(access)
   }
 
-  /**
-   * Returns whether the data was copied from another Redis server. That cannot be detected, so the operator must flag a
-   * copy (see docs/databases/redis.md).
-   */
-  async isCopy(): Promise<boolean> {
-    const stored = await this.access()
-    return stored !== undefined && isMarkedAsCopy(stored)
+  async swapMeshRecord(before: string | undefined, next: string): Promise<boolean> {
+    return (
+      (await this.#server.run(SWAP_SCRIPT, [this.#server.key('mesh', 'access')], [before ?? '', next])) === 1
+    )
   }
 
-  async saveAccess(access: string): Promise<void> {
-    await this.#server.command('SET', [this.#server.key('mesh', 'access'), access, 'NX'])
+  /** Redis has no identity that survives a failover, so the operator must mark a copy (docs/databases/redis.md). */
+  async identity(): Promise<undefined> {
+    return undefined
   }
 
   async messages(token: string): Promise<Mailbox> {
