@@ -29,6 +29,7 @@ export const ENTRIES = [
 export const THREADS = [
   'src/adapters/threads/engine-thread',
   'src/adapters/threads/client-thread',
+  'src/adapters/threads/instance-thread',
   'src/api/workers/worker-host',
 ]
 /** The entry points of the command line. */

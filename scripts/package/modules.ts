@@ -28,7 +28,7 @@ import { crossRealmChecks, importAsRequire, optionalImports, ownPlaces } from '.
 const STARTS = {
   user: 'src/index.ts',
   engine: 'src/adapters/threads/engine-thread.ts',
-  client: 'src/adapters/threads/client-thread.ts',
+  client: 'src/adapters/threads/{client,instance}-thread.ts',
   worker: 'src/api/workers/worker-host.ts',
   http: 'src/http/index.ts',
   cli: 'src/{check-node,cli/{program,machine,http-node,commands/*}}.ts',

@@ -27,7 +27,7 @@ const sourceUrls: Plugin = {
 // Background steps are already running, and must not see an incomplete bundle.
 const partial = `${folder}.partial`
 await build({
-  input: ['engine', 'client'].map(name => join(ROOT, `src/adapters/threads/${name}-thread.ts`)),
+  input: ['engine', 'client', 'instance'].map(name => join(ROOT, `src/adapters/threads/${name}-thread.ts`)),
   platform: 'node',
   external: Object.keys({ ...dependencies, ...peerDependencies }).map(name => new RegExp(`^${name}(/|$)`)),
   plugins: [sourceUrls, cronFieldsOnly()],

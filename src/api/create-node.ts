@@ -119,7 +119,8 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
     monitor,
     commands: options.commands,
   }
-  const started = await startThread('engine-thread', port => ({ port, ...data }), { log, storePassword })
+  const program = mesh?.schedulers === undefined ? 'engine-thread' : 'instance-thread'
+  const started = await startThread(program, port => ({ port, ...data }), { log, storePassword })
   await canTrace
   const { profile = 'balanced' } = options
   const node = new LocalNode(

@@ -73,12 +73,33 @@ export function meshSettings(options: CreateNodeOptions<Handlers>): MeshSettings
     expect: mesh.expect,
     // One replica is enough on a shared database, because another node can take over a dead node's tasks there.
     replicas: mesh.replicas ?? (options.store !== undefined && join.length === 0 ? 1 : 3),
+    schedulers: schedulersOf(options),
     ownership: mesh.ownership,
     zone: mesh.zone ?? '',
     weight: mesh.weight ?? 1,
     forgetAfterMs: forgetAfterMsOf(mesh),
     profile: network,
   }
+}
+
+/** Returns undefined without a database, and Infinity if every node must hold a slot. */
+function schedulersOf({
+  store,
+  slots,
+  join = [],
+  mesh = {},
+}: CreateNodeOptions<Handlers>): number | undefined {
+  const { schedulers, replicas = 1 } = mesh
+  const hasStandbys = store !== undefined && slots === undefined && join.length === 0 && replicas === 1
+  if (schedulers !== undefined && !hasStandbys)
+    throw invalid(
+      'mesh.schedulers',
+      schedulers,
+      'this option only together with store, and without join, slots or more than one replica. In other meshes, every node is a scheduler',
+    )
+  if (store === undefined || (schedulers === undefined && process.env.CARILLON_STANDBYS !== '1'))
+    return undefined
+  return hasStandbys ? (schedulers ?? 1) : Number.POSITIVE_INFINITY
 }
 
 function forgetAfterMsOf({ forgetAfter }: MeshOptions): number | undefined {

@@ -338,6 +338,13 @@ export interface MeshOptions {
    */
   readonly replicas?: number | undefined
   /**
+   * How many of the instances that share a database act as schedulers, from 1 to 64. The other instances make calls,
+   * run handlers and stand by. Raise the value only if one scheduler limits your throughput. The option cannot be
+   * combined with `join`, `slots` or more than one replica, because every node is then a scheduler.
+   * @default 1
+   */
+  readonly schedulers?: number | undefined
+  /**
    * Which nodes own tasks. The owner of a task starts the task's runs when they are due.
    * - `'spread'`: each node owns a share of the tasks.
    * - `'single'`: one node owns all tasks, and the other nodes are standby replicas.
@@ -494,6 +501,7 @@ const MESH_FIELD_SCHEMAS = {
   ),
   expect: integer(1, 48),
   replicas: integer(1, 16),
+  schedulers: integer(1, 64),
   ownership: oneOf(['spread', 'single']),
   zone: Type.String({
     maxLength: 64,

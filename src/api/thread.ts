@@ -14,8 +14,8 @@ import { ignoreClockShift, isClockShifted, NATIVE_TIME } from '../adapters/syste
 import { assertNodeRuntime, assertPosix, runtimeName } from '../adapters/system/platform.ts'
 import { MessagePortChannel } from '../adapters/threads/channels.ts'
 import type { ClientThreadData } from '../adapters/threads/client-thread.ts'
-import type { EngineThreadReady } from '../adapters/threads/engine-thread.ts'
 import { createThread, preloadFlags, processFlags, threadFlags } from '../adapters/threads/node-flags.ts'
+import type { EngineThreadReady } from '../adapters/threads/parent-thread.ts'
 import { type Program, threadProgram } from '../adapters/threads/programs.ts'
 import {
   type PasswordRequest,
@@ -39,6 +39,7 @@ import type { WorkerChannel } from '../ports/worker-channel.ts'
 /** The `workerData` type for each thread entry file. */
 interface ThreadData {
   readonly 'engine-thread': EngineThreadData
+  readonly 'instance-thread': EngineThreadData
   readonly 'client-thread': ClientThreadData
 }
 
@@ -206,7 +207,7 @@ function waitForStartup(port: MessagePort, thread: Thread): Promise<EngineThread
 
 function threadDied(file: keyof ThreadData, cause: unknown): CarillonError {
   const why = cause instanceof Error ? cause.message : String(cause)
-  const what = file === 'engine-thread' ? 'engine' : 'client'
+  const what = file === 'client-thread' ? 'client' : 'engine'
   return new CarillonError('ENGINE_STOPPED', `The ${what} crashed: ${why}`, { cause })
 }
 

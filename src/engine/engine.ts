@@ -52,6 +52,8 @@ export class Engine {
   state: EngineState = 'new'
   /** Since when at least one node has been up continuously, according to the nodes that started earlier. */
   upSince = Number.POSITIVE_INFINITY
+  /** The number of journaled changes that startup has replayed. */
+  replayedChanges = 0
   readonly #context: EngineContext
   #mesh: Mesh | undefined
   #startedAt = 0
@@ -101,6 +103,7 @@ export class Engine {
     this.#startedAt = this.clock.now()
     const started = await store.start()
     this.#lack = started.lack
+    this.replayedChanges = started.replayedChanges
     recordCache.prepare(store.identity.meta.ranges)
     await freeze.start()
     if (store.identity.wasUncleanShutdown) recovery.possibleStarts.recordUncleanShutdown(this.#startedAt)

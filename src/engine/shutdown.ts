@@ -47,6 +47,8 @@ export class Shutdown {
   #resolve!: () => void
   #reject!: (error: CarillonError) => void
   #stopping: Promise<void> | undefined
+  /** True if a standby instance opens the store next. The clients keep their attempts for that instance. */
+  #hasStandby = false
 
   constructor(engine: ShutdownHost) {
     this.#engine = engine
@@ -65,6 +67,12 @@ export class Shutdown {
   stop(graceMs: number): Promise<void> {
     this.#stopping ??= this.#stop(graceMs)
     return this.#stopping
+  }
+
+  /** Stops without waiting for the attempts on clients. Call `flushJournal` first to shorten the standby's startup. */
+  stopForStandby(graceMs: number): Promise<void> {
+    this.#hasStandby = true
+    return this.stop(graceMs)
   }
 
   /** Resolves just before the engine stops, so that the client receives a response before its channel closes. */
@@ -165,7 +173,7 @@ export class Shutdown {
     if (ports.isStandIn !== true)
       await sleep(clock, Math.max(0, Math.min(until, from + JOINT_SHUTDOWN_WINDOW_MS) - clock.monotonic()))
     await this.#serveLastCalls(until)
-    await this.#flushJournal(until)
+    await this.flushJournal(until)
     dispatcher.pause()
     execution.recovery.pause()
     execution.takeover.prepareShutdown()
@@ -209,7 +217,7 @@ export class Shutdown {
    * Calls wait while the successor replays the journal, which can hold many thousands of changes. This engine can flush
    * those changes to the index while it still answers calls.
    */
-  async #flushJournal(until: number): Promise<void> {
+  async flushJournal(until: number): Promise<void> {
     const { clock, storage, turns } = this.#engine
     const now = clock.monotonic()
     if (now >= until) return
@@ -225,6 +233,7 @@ export class Shutdown {
   #awaitedAttempts(from: number): number {
     const { clock, ports, execution } = this.#engine
     const { dispatcher } = execution
+    if (this.#hasStandby) return dispatcher.counts().running - dispatcher.runningAtClients()
     const areOthersKnown = ports.isStandIn === true || clock.monotonic() >= from + JOINT_SHUTDOWN_WINDOW_MS
     return dispatcher.counts().running - (areOthersKnown ? dispatcher.runningAtClients(true) : 0)
   }

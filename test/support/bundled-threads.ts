@@ -14,7 +14,7 @@ const folder = process.env.TEST_THREAD_BUNDLE
 // Vitest evaluates this module again for each test file of a process.
 if (folder !== undefined && existsSync(folder) && threads.Worker.name !== 'BundledWorker') {
   const bundles = new Map(
-    ['engine-thread', 'client-thread'].map(name => [
+    ['engine-thread', 'client-thread', 'instance-thread'].map(name => [
       pathToFileURL(join(import.meta.dirname, `../../src/adapters/threads/${name}.ts`)).href,
       join(folder, `${name}.mjs`),
     ]),

@@ -20,6 +20,7 @@ import { type OpenedEngine, openEngine, startWithStoreTimeout } from '../threads
 import type { EngineThreadData, MeshSettings } from '../threads/thread-data.ts'
 import { IncidentStore } from '../watchdog/incident-store.ts'
 import type { FailoverTarget, SlotEngine } from './failover.ts'
+import { drainIfSurplus } from './surplus-slots.ts'
 
 /** Time for running attempts to finish before the slot is released. A longer time would delay the slot's new runs. */
 const SHUTDOWN_GRACE_MS = 1000
@@ -80,6 +81,7 @@ export async function startFailoverEngine(host: FailoverHost, target: FailoverTa
   const { lack } = engine.status
   if (lack !== undefined) log(dataLossText(lack))
   scheduleDrain(engine, clock, DRAIN_AFTER_MS + target.known.slot * DRAIN_STAGGER_MS)
+  drainIfSurplus(engine, open.shared, data.mesh?.schedulers ?? Number.POSITIVE_INFINITY)
   const ended = engine.stopped
     .then(
       () => true,

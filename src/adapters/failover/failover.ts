@@ -22,15 +22,10 @@ import { type NamedNode, nodeText } from '../../lib/text.ts'
 import type { MemberView, ViewMember } from '../../protocols/membership/view.ts'
 import { DATABASE } from '../network/addresses.ts'
 import type { SharedDatabase } from '../stores/databases/shared-database.ts'
-import {
-  type HeldSlot,
-  hasHolderExited,
-  type KnownSlot,
-  LEASE_MS,
-  RENEWAL_LATE_MS,
-} from '../stores/databases/slots.ts'
+import { type HeldSlot, hasHolderExited, type KnownSlot, RENEWAL_LATE_MS } from '../stores/databases/slots.ts'
 import { type SlotHolder, thisProcess } from '../system/process-identity.ts'
 import { DisconnectedHolders } from './disconnected-holders.ts'
+import { EpochRollbacks } from './epoch-rollbacks.ts'
 import { OverdueCalls, type SentCall } from './overdue-calls.ts'
 
 export interface FailoverTarget {
@@ -80,8 +75,6 @@ const DISCONNECTED_DELAY_PER_RANK_MS = 25
 const HANDOVER_GRACE_MS = 1000
 /** Delay before retrying a slot that failed to open or whose engine failed. */
 const RETRY_DELAY_MS = 2000
-/** Takeover delay after a database rollback. The real holder may first have to wait out the previous holder's lease. */
-const ROLLBACK_GRACE_MS = 2 * LEASE_MS
 
 export class Failover {
   readonly #parts: FailoverParts
@@ -91,8 +84,7 @@ export class Failover {
   readonly #abandonedSlots = new Map<number, { readonly epoch: string; readonly since: number }>()
   /** The earliest time of the next takeover attempt, by slot. */
   readonly #retryAt = new Map<number, number>()
-  /** The last observed epoch of each slot, and when it was first observed. */
-  readonly #epochs = new Map<number, { readonly epoch: bigint; readonly at: number }>()
+  readonly #rollbacks = new EpochRollbacks()
   /**
    * For each slot, the lease token from when its member was last seen live. A matching token shows that this node has
    * been in contact with the slot's current holder.
@@ -168,7 +160,7 @@ export class Failover {
     let pollMs = Number.POSITIVE_INFINITY
     for (const known of slots) {
       const { slot, held } = known
-      this.#detectEpochRollback(known, queriedAt)
+      this.#rollbacks.observe(known, queriedAt)
       const engine = this.#engines.get(slot)
       if (held?.holder.isAskedFor === true) void engine?.stop()
       const graceMs = this.#disconnectedHolders.graceLeftMs(known, queriedAt, connectedSince)
@@ -186,17 +178,6 @@ export class Failover {
     }
     this.#initialSlots ??= slots
     if (pollMs < Number.POSITIVE_INFINITY) this.#schedulePoll(pollMs)
-  }
-
-  #detectEpochRollback({ slot, epoch }: KnownSlot, queriedAt: number): void {
-    const now = performance.now()
-    const before = this.#epochs.get(slot)
-    if (before !== undefined && BigInt(epoch) < before.epoch) {
-      // Responses can arrive out of order, so a lower epoch from an earlier query is not a rollback.
-      if (queriedAt < before.at) return
-      this.#retryAt.set(slot, now + ROLLBACK_GRACE_MS)
-    }
-    if (before?.epoch !== BigInt(epoch)) this.#epochs.set(slot, { epoch: BigInt(epoch), at: now })
   }
 
   /** Returns the earliest time at which any node may take over the slot, or Infinity if the slot is still in use. */
@@ -221,7 +202,11 @@ export class Failover {
     const since =
       before?.epoch === epoch ? before.since : now + (this.#initialSlots === undefined ? STARTUP_DELAY_MS : 0)
     this.#abandonedSlots.set(slot, { epoch, since })
-    return Math.max(since + (isAwaited === true ? HANDOVER_GRACE_MS : 0), this.#retryAt.get(slot) ?? 0)
+    return Math.max(
+      since + (isAwaited === true ? HANDOVER_GRACE_MS : 0),
+      this.#retryAt.get(slot) ?? 0,
+      this.#rollbacks.reservedUntil(slot),
+    )
   }
 
   /** Starts one takeover at a time, because each takeover can change which node has the fewest slots. */

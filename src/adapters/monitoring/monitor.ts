@@ -50,7 +50,7 @@ interface SlotPath {
 
 /** Accessors for the monitored components. Each returns undefined until its component exists. */
 interface MonitoredParts {
-  readonly engine: () => Engine | undefined
+  readonly engine: () => Pick<Engine, 'notReadyReason' | 'metrics'> | undefined
   readonly store: () => Store | undefined
 }
 

@@ -110,6 +110,15 @@ async function openDatabase(
   return slots === undefined ? open : { ...open, slot: store.slot }
 }
 
+/** Opens an instance's slot. The store must not be open yet. */
+export async function openMeshDatabase(
+  store: DatabaseStore,
+  { keys, slots }: Pick<EngineThreadData, 'keys' | 'slots'>,
+): Promise<OpenDatabase> {
+  await store.open()
+  return applyEncryption({ ...asMeshDatabase(store), ...(slots !== undefined && { slot: store.slot }) }, keys)
+}
+
 function asMeshDatabase(database: DatabaseStore): OpenDatabase {
   const store = new PreloadedStore(database)
   return {

@@ -71,6 +71,8 @@ export interface SlotHolder {
   readonly start: string | undefined
   /** When the process acquired the slot, in ISO 8601 format. */
   readonly since: string
+  /** The ID under which other instances reach the process. Standalone nodes and versions before 0.5.0 have none. */
+  readonly instance?: string | undefined
   /** Set if a failover engine holds the slot on behalf of a stopped node (adapters/failover/failover.ts). */
   readonly isStandIn?: true | undefined
   /** Set if a starting instance has asked the failover engine to release the slot. */

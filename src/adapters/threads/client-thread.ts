@@ -15,7 +15,7 @@ import { SystemRandom } from '../system/system-random.ts'
 import type { WatchdogRequest } from '../watchdog/messages.ts'
 import { Watchdog } from '../watchdog/watchdog.ts'
 import { MessagePortChannel } from './channels.ts'
-import type { EngineThreadReady } from './engine-thread.ts'
+import type { EngineThreadReady } from './parent-thread.ts'
 
 /** The `workerData` of a client thread. */
 export interface ClientThreadData {

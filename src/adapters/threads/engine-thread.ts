@@ -7,55 +7,27 @@
  * event.
  */
 
-import { setImmediate as nextTurn } from 'node:timers/promises'
 import { parentPort, workerData } from 'node:worker_threads'
 import type { Engine } from '../../engine/engine.ts'
-import { CarillonError, isTransientStoreError } from '../../errors.ts'
+import { CarillonError } from '../../errors.ts'
 import { dataLossText } from '../../model/task/lost-changes.ts'
-import { type WireError, wireError } from '../../model/wire/frame.ts'
-import type { WorkerChannel } from '../../ports/worker-channel.ts'
 import { loadAlerts, openAlerts } from '../alerts/open-alerts.ts'
 import type { Failover } from '../failover/failover.ts'
 import type { OpenMonitor } from '../monitoring/monitor.ts'
 import { OTHERS_IN_DATABASE } from '../network/addresses.ts'
 import type { OpenedNetwork } from '../network/open-network.ts'
-import { DatabaseConfigError } from '../stores/databases/database-server.ts'
 import { type OpenDatabase, type OpenStore, openStore } from '../stores/open-store.ts'
 import { slotPath } from '../stores/slots.ts'
 import { isClockShifted } from '../system/native-time.ts'
 import { SystemClock } from '../system/system-clock.ts'
 import { IncidentStore } from '../watchdog/incident-store.ts'
-import type { WatchdogRequest } from '../watchdog/messages.ts'
 import { Watchdog } from '../watchdog/watchdog.ts'
-import {
-  type AttachRequest,
-  type ExitRequest,
-  type PoolRequest,
-  WorkerPools,
-} from '../workers/worker-pools.ts'
 import { MessagePortChannel } from './channels.ts'
 import { restoreProcessFlags } from './node-flags.ts'
-import { openEngine, STORE_WAIT_MS, startWithStoreTimeout } from './open-engine.ts'
+import { openEngine, startWithStoreTimeout } from './open-engine.ts'
+import { type EngineThreadReady, reportStartupFailure, serveRequests, warn } from './parent-thread.ts'
 import type { EngineThreadData, LogLine } from './thread-data.ts'
 import { watchThreadPool } from './thread-pool.ts'
-
-/** The thread's first message, which reports the result of startup. */
-export type EngineThreadReady =
-  | {
-      readonly ready: true
-      /** Whether a preloaded file has shifted this thread's clock. */
-      readonly isClockShifted: boolean
-      readonly slot?: number | undefined
-      /** The address on which the node listens for peers. */
-      readonly address?: string | undefined
-      readonly monitor?: OpenMonitor | undefined
-    }
-  | {
-      readonly ready: false
-      readonly error: WireError
-      /** Whether the error is transient, so that starting again may succeed. */
-      readonly mayPass?: boolean
-    }
 
 async function run(data: EngineThreadData): Promise<void> {
   const { port } = data
@@ -97,14 +69,7 @@ async function run(data: EngineThreadData): Promise<void> {
     await network?.network.stop().catch(() => undefined)
     const closed = open?.close() ?? Promise.resolve()
     await closed.catch(() => undefined)
-    const isQuick = performance.now() - began < STORE_WAIT_MS
-    const mayPass =
-      data.store !== undefined &&
-      isQuick &&
-      isTransientStoreError(error) &&
-      !(error instanceof DatabaseConfigError)
-    port.postMessage({ ready: false, error: wireError(error), mayPass } satisfies EngineThreadReady)
-    port.close()
+    reportStartupFailure(port, error, data.store === undefined ? undefined : began)
     return endThread(closed)
   }
   // Stop the engine instead of the thread. Ending the thread during a LevelDB write can crash the process.
@@ -118,24 +83,18 @@ async function run(data: EngineThreadData): Promise<void> {
     monitor,
   } satisfies EngineThreadReady)
   engine.attach(new MessagePortChannel(port))
-  const attach = (worker: WorkerChannel): void => engine.attach(worker, { onlyWorks: true })
-  const pools = new WorkerPools({
-    attach,
-    log: warn,
+  const incidents = new IncidentStore(engine)
+  const incidentsLoaded = incidents.open()
+  const pools = serveRequests({
+    attach: worker => engine.attach(worker, { onlyWorks: true }),
+    startWatchdog: request => void incidentsLoaded.then(() => new Watchdog(request, incidents).start()),
+    saveLogs: () => engine.saveAttemptLogs(),
   })
   // The engine kills its workers before it closes the store. The pools must not replace those workers meanwhile.
   engine.events.subscribe({
     read: ({ type }) => {
       if (type === 'stopped') void pools.stop()
     },
-  })
-  const incidents = new IncidentStore(engine)
-  const incidentsLoaded = incidents.open()
-  parentPort?.on('message', (request: PoolRequest | AttachRequest | ExitRequest | WatchdogRequest) => {
-    if ('saved' in request) void prepareExit(engine, request)
-    else if ('attach' in request) attach(new MessagePortChannel(request.attach))
-    else if ('watchdog' in request) void incidentsLoaded.then(() => new Watchdog(request, incidents).start())
-    else pools.request(request)
   })
   const { slot } = open
   const dataDir =
@@ -147,23 +106,6 @@ async function run(data: EngineThreadData): Promise<void> {
   await pools.stop()
   await failover?.stop()
   await endThread(open.close())
-}
-
-/** Node.js ends the thread well within this time. The engine continues afterwards if the exit did not happen. */
-const EXIT_PAUSE_MS = 1000
-
-/** Persists buffered run logs, and pauses the thread. The application thread blocks on `saved` until then. */
-async function prepareExit(engine: Engine, { saved, hasLogs }: ExitRequest): Promise<void> {
-  if (hasLogs) {
-    // Let the application thread's last log lines arrive first, because they use a different port.
-    await nextTurn()
-    await nextTurn()
-    await engine.saveAttemptLogs().catch(() => undefined)
-  }
-  Atomics.store(saved, 0, 1)
-  Atomics.notify(saved, 0)
-  // The process can crash if the thread is ended inside a call to LevelDB's binding.
-  Atomics.wait(saved, 0, 1, EXIT_PAUSE_MS)
 }
 
 /** Only mesh nodes with a database need this code. */
@@ -195,10 +137,6 @@ async function startFailover(
   if (engine.mesh !== undefined)
     engine.mesh.forwarder.onForwarded = (node, part) => failover.callForwarded(node, part)
   return failover
-}
-
-function warn(line: string): void {
-  parentPort?.postMessage(line)
 }
 
 /**

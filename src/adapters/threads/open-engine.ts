@@ -13,6 +13,7 @@ import { portOfSlot } from '../stores/slots.ts'
 import { memoryBudget } from '../system/memory-budget.ts'
 import type { SystemClock } from '../system/system-clock.ts'
 import { SystemRandom } from '../system/system-random.ts'
+import { STORE_WAIT_MS } from './parent-thread.ts'
 import type { EngineThreadData, MeshSettings } from './thread-data.ts'
 
 /** Number of ranges loaded concurrently from a database, to hide its round-trip latency. */
@@ -34,8 +35,6 @@ const DATABASE_LAZY_COMMIT_MS = 20
  */
 const UNREPLICATED_RETRY_MS_MAX = 40
 
-/** How long startup tolerates an unavailable database. A startup that takes longer than this to fail is not retried. */
-export const STORE_WAIT_MS = 5000
 const STORE_CHECK_INTERVAL_MS = 200
 
 export interface OpenedEngine {

@@ -11,10 +11,11 @@ export type Program = URL | { readonly script: string }
 const FILES = {
   'engine-thread': () => new URL('./engine-thread.ts', import.meta.url),
   'client-thread': () => new URL('./client-thread.ts', import.meta.url),
+  'instance-thread': () => new URL('./instance-thread.ts', import.meta.url),
   'worker-host': () => new URL('../../api/workers/worker-host.ts', import.meta.url),
 }
 
-export async function threadProgram(name: 'engine-thread' | 'client-thread'): Promise<Program> {
+export async function threadProgram(name: Exclude<keyof typeof FILES, 'worker-host'>): Promise<Program> {
   const file = FILES[name]()
   if (existsSync(file)) return file
   const embedded = await loadEmbeddedFiles().catch(() => undefined)

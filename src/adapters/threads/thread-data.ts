@@ -42,6 +42,8 @@ export interface EngineThreadData {
 export interface MeshSettings extends NetworkSettings {
   readonly previousName?: string | undefined
   readonly replicas: number
+  /** How many instances of a shared database hold a slot. It is Infinity if all of them do. */
+  readonly schedulers?: number | undefined
   /** Defaults to the stored value, or else `spread`. */
   readonly ownership: 'spread' | 'single' | undefined
   readonly zone: string

@@ -70,6 +70,11 @@ export class WorkerPools {
     )
   }
 
+  /** Starts no more workers, because the node is closing. */
+  stopReplacing(): void {
+    for (const pool of this.#pools) pool.stopReplacing()
+  }
+
   /** Kills all workers and resolves once they have exited. */
   async stop(): Promise<void> {
     this.#isStopped = true
@@ -133,6 +138,10 @@ class WorkerPool {
     await first.ready
     this.#supervise(first)
     for (let i = 1; i < count; i++) void this.#startWithRetry()
+  }
+
+  stopReplacing(): void {
+    this.#shutdown.abort()
   }
 
   /** Lets each worker finish its current run and exit. */

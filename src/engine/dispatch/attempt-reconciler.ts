@@ -254,10 +254,9 @@ export class AttemptReconciler<R extends DueRun> {
   }
 
   #saveRegistrations(): void {
-    const registrations = [...this.#clients.values()].map(({ registration: { worker, handlers } }) => ({
-      worker,
-      handlers,
-    }))
+    const registrations = [...this.#clients.values()].flatMap(
+      ({ registration: { worker, handlers, isHosted } }) => (isHosted === true ? [] : { worker, handlers }),
+    )
     const text = JSON.stringify(registrations)
     if (text === this.#storedRegistrationsJson || this.#hasEnded) return
     this.#storedRegistrationsJson = text

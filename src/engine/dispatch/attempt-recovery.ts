@@ -78,7 +78,8 @@ export class AttemptRecovery<R extends DueRun> {
   onClosed(connection: WorkerConnection<R>, death?: string): void {
     const { registrations, isRemote } = connection
     this.#parts.reconciler.requery(isRemote ? undefined : registrations)
-    if (registrations.length === 0 || this.#stopped) return this.#removeConnection(connection, death)
+    const mayReconnect = registrations.some(({ isHosted }) => isHosted !== true || !isRemote)
+    if (!mayReconnect || this.#stopped) return this.#removeConnection(connection, death)
     this.#disconnected.set(
       connection,
       this.#parts.clock.setTimer(ATTEMPT_REPORT_TIMEOUT_MS, () =>

@@ -210,7 +210,7 @@ export class WorkerConnection<R extends DueRun> {
 
   /** Returns the registration of the client that runs the attempt, if known. */
   registrationOf({ run }: Attempt<R>): ClientRegistration | undefined {
-    return this.#registrations.find(({ worker }) => worker === run.by?.worker)
+    return this.#registrations.find(({ worker }) => worker.split('#', 1)[0] === run.by?.worker)
   }
 
   /** How many more attempts the worker can accept. */

@@ -15,7 +15,7 @@ import {
 } from '../../model/wire/calls.ts'
 import type { OwnedRanges } from '../../model/wire/frame.ts'
 import type { CopiedRuns, RunFilter } from '../../model/wire/history.ts'
-import { isInternal, type RecordedEvent } from '../events/event-types.ts'
+import { concernsRuns, isInternal, type RecordedEvent } from '../events/event-types.ts'
 import type { EventReader } from '../events/events.ts'
 import type { CommitLog } from '../runs/commit-log.ts'
 import type { LiveRun } from '../runs/live-run.ts'
@@ -261,10 +261,15 @@ export class Subscribers implements EventReader {
     const isRunEvent = event.type === 'run' || event.type === 'retry'
     if (this.#earlyEvents !== undefined && this.#earlyEvents.length < EARLY_EVENTS_MAX && !isRunEvent)
       this.#earlyEvents.push(event)
+    let instance: Session | undefined
     for (const session of this.#sessions) {
-      const { connection } = session
-      if (!connection.isRemote && (!isRunEvent || connection.wantsEvents)) session.event(event)
+      const { connection, options } = session
+      if (connection.isRemote || (isRunEvent && !connection.wantsEvents)) continue
+      if (options.isInstance !== true || !concernsRuns(event)) session.event(event)
+      else if (instance === undefined || relevanceOf(event, session) > relevanceOf(event, instance))
+        instance = session
     }
+    instance?.event(event)
   }
 
   get wantsRuns(): boolean {
@@ -285,4 +290,11 @@ export class Subscribers implements EventReader {
     }
     this.#sessions.clear()
   }
+}
+
+/** An event about a run matters most to the process that executed the run, and then to a process with its handler. */
+function relevanceOf(event: EngineEvent, { connection }: Session): number {
+  const run = 'run' in event && typeof event.run === 'object' ? event.run : undefined
+  if (run?.worker === connection.worker) return 2
+  return connection.hasHandler(run?.name ?? ('name' in event ? (event.name ?? '') : '')) ? 1 : 0
 }

@@ -44,6 +44,8 @@ export interface SessionOptions {
   readonly direct?: boolean | undefined
   /** The client connects over the network. It receives no startup events and cannot close this node. */
   readonly remote?: boolean | undefined
+  /** The client is a node on the same database. Each event about runs goes to only one such client. */
+  readonly isInstance?: boolean | undefined
   /** The client only executes runs. It makes no calls and receives no events. */
   readonly onlyWorks?: boolean | undefined
 }
@@ -51,7 +53,14 @@ export interface SessionOptions {
 /** The worker protocol side of a session. */
 type SessionWorker = Pick<
   WorkerConnection<DueRun>,
-  'isRemote' | 'wantsEvents' | 'handleMessage' | 'takeOutgoing' | 'closed' | 'onStuck'
+  | 'isRemote'
+  | 'worker'
+  | 'hasHandler'
+  | 'wantsEvents'
+  | 'handleMessage'
+  | 'takeOutgoing'
+  | 'closed'
+  | 'onStuck'
 >
 
 export class Session {

@@ -12,7 +12,10 @@ import { isCount, JSON_BYTES_MAX, MESSAGE, parseJson } from './frame.ts'
  * gateway node forwards it to the other engines.
  */
 export interface ClientRegistration {
+  /** The process's worker name. A handler's own thread or process appends `#` and a number. */
   readonly worker: string
+  /** Set if the client shares a process with its gateway. A crash ends both, so no engine waits for such a client. */
+  readonly isHosted?: true | undefined
   /** The client's session counter. If two gateways register the client, the higher number is current. */
   readonly session: number
   /** The client's handler names, in the order by which run messages refer to them. */

@@ -110,6 +110,9 @@ function readNodeIdOrAddress(reader: ByteReader): string {
 
 // --- Mailboxes, which store these messages in the database
 
+/** The names of the instances' mailboxes begin with this prefix. Other mailboxes belong to engines, which hold a slot. */
+export const INSTANCE_MAILBOX_PREFIX = 'i-'
+
 export interface Message {
   /** The name of the sender's mailbox. */
   readonly from: string
@@ -133,7 +136,10 @@ export interface Mailbox {
   send(messages: readonly OutgoingMessage[]): Promise<void>
   /** Waits a limited time for messages and returns them. A later call deletes them. */
   receive(): Promise<readonly Message[]>
-  /** Deletes messages addressed to nodes that have stopped. */
+  /**
+   * Deletes messages addressed to nodes that have stopped. The database has no list of instances, so an instance's
+   * mailbox deletes the messages for instances that were already stored at its previous call.
+   */
   clear(): Promise<void>
   close(): Promise<void>
 }

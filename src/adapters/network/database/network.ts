@@ -42,6 +42,8 @@ interface DatabaseNetworkOptions {
   /** The id of this node. */
   readonly self: string
   readonly address: string
+  /** If true, peers need not be listed in the database. The network's user must then disconnect dead peers. */
+  readonly acceptsUnlisted?: boolean
   readonly frameBytesMax?: Readonly<Record<NetworkChannel, number>> | undefined
 }
 
@@ -78,6 +80,7 @@ export class DatabaseNetwork implements Network {
   readonly #table: MessageTable
   readonly #random: Random
   readonly #address: string
+  readonly #acceptsUnlisted: boolean
   #events: NetworkEvents | undefined
   readonly #dials = new Map<string, DialState>()
   /** Unanswered hellos, by mailbox name. */
@@ -98,12 +101,13 @@ export class DatabaseNetwork implements Network {
 
   constructor(
     { table, random }: { readonly table: MessageTable; readonly random: Random },
-    { self, address, frameBytesMax = FRAME_BYTES_MAX }: DatabaseNetworkOptions,
+    { self, address, acceptsUnlisted = false, frameBytesMax = FRAME_BYTES_MAX }: DatabaseNetworkOptions,
   ) {
     this.#table = table
     this.#random = random
     this.self = self
     this.#address = address
+    this.#acceptsUnlisted = acceptsUnlisted
     this.frameBytesMax = frameBytesMax
     this.topics = new DatabaseTopics({
       peers: () => this.#connectionsByNodeId.keys(),
@@ -214,7 +218,7 @@ export class DatabaseNetwork implements Network {
     let areGone = false
     for (const connection of [...this.#connectionsByMailbox.values()]) {
       // The listing may predate a connection that opened during the query.
-      if (connection.since >= this.#polledAt) continue
+      if (this.#acceptsUnlisted || connection.since >= this.#polledAt) continue
       const box = byName.get(connection.box)
       areGone ||= box === undefined
       if (box === undefined) this.#closeConnection(connection, 'reset')

@@ -11,18 +11,11 @@
 
 import { CarillonError, isCarillonError, isTransientStoreError } from '../../../errors.ts'
 import { hasProcessExited, holderText, thisProcess } from '../../system/process-identity.ts'
+import { DatabaseContact } from './database-contact.ts'
 import { DatabaseTimeoutError } from './database-server.ts'
 import type { RecentWrites, SequencedWrite, Statement } from './recent-writes.ts'
-import { type DatabaseSlots, type KnownSlot, RENEWAL_LATE_MS } from './slots.ts'
+import type { DatabaseSlots, KnownSlot } from './slots.ts'
 
-/** A longer gap between renewals indicates a database outage, which may have affected other nodes too. */
-const OUTAGE_GAP_MS = 2500
-/**
- * After startup or a database outage, other nodes get a grace period to reconnect before their expired leases count. It
- * is as long as the outage, clamped to these bounds.
- */
-const RECONNECT_GRACE_MS_MIN = 3000
-const RECONNECT_GRACE_MS_MAX = 15_000
 /**
  * After a lost connection, a renewal is tried immediately and then at this interval for a short time. Other nodes take
  * the slot of a holder that stays disconnected (adapters/failover/disconnected-holders.ts).
@@ -46,13 +39,9 @@ export class Lease {
   #addresses: readonly string[] | undefined
   #lostError: CarillonError | undefined
   #isReleased = false
-  #renewedAt = performance.now()
-  #connectedSince = this.#renewedAt
-  /**
-   * The end of the grace period after startup or a database outage. By then, every other live node should have renewed
-   * its lease.
-   */
-  #reconnectGraceEndsAt = this.#renewedAt + RECONNECT_GRACE_MS_MIN
+  readonly contact = new DatabaseContact()
+  /** The ID of the instance that holds the lease. */
+  readonly #instance: string | undefined
   /**
    * Called after each lease renewal. `mark` is the ID of the last write that the server has, if the renewal returned
    * it.
@@ -61,7 +50,15 @@ export class Lease {
   /** Callbacks that receive all slots after each renewal. */
   readonly watchers = new Set<SlotsWatcher>()
 
-  constructor(databaseSlots: DatabaseSlots, slot: number, token: string, epoch: string, renewMs: number) {
+  constructor(
+    databaseSlots: DatabaseSlots,
+    slot: number,
+    token: string,
+    epoch: string,
+    renewMs: number,
+    instance?: string,
+  ) {
+    this.#instance = instance
     this.#databaseSlots = databaseSlots
     this.slot = slot
     this.token = token
@@ -71,41 +68,15 @@ export class Lease {
       const queriedAt = performance.now()
       const renewal = await databaseSlots.renew(slot, token, this.watchers.size > 0)
       if (renewal === undefined && !(await this.#reacquire())) await this.markLost()
-      const now = performance.now()
-      const gapMs = now - this.#renewedAt
-      if (gapMs > OUTAGE_GAP_MS)
-        this.#reconnectGraceEndsAt =
-          now + Math.max(RECONNECT_GRACE_MS_MIN, Math.min(RECONNECT_GRACE_MS_MAX, gapMs))
-      this.#connectedSince = Math.min(this.connectedSince, now)
-      this.#renewedAt = now
+      this.contact.responded()
       // Do not await the callback, because restoring lost writes can take longer than the lease.
       void this.renewed(renewal?.mark)
       if (renewal?.slots !== undefined) for (const watcher of this.watchers) watcher(renewal.slots, queriedAt)
     })
   }
 
-  /**
-   * Whether the database has been reachable for long enough that an outage cannot explain another node's missed
-   * renewals.
-   */
-  get isSteady(): boolean {
-    const now = performance.now()
-    return now - this.#renewedAt <= OUTAGE_GAP_MS && now >= this.#reconnectGraceEndsAt
-  }
-
-  /**
-   * The monotonic time since which this node has kept its connection and renewed on time. Infinity during an
-   * interruption.
-   */
-  get connectedSince(): number {
-    const isLate = performance.now() - this.#renewedAt > RENEWAL_LATE_MS
-    return isLate ? Number.POSITIVE_INFINITY : this.#connectedSince
-  }
-
   #onConnectionLost(): void {
-    if (this.#connectedSince === Number.POSITIVE_INFINITY) return
-    this.#connectedSince = Number.POSITIVE_INFINITY
-    this.#renewal.hurry()
+    if (this.contact.connectionLost()) this.#renewal.hurry()
   }
 
   /** The fencing epoch that every write must include. */
@@ -145,7 +116,14 @@ export class Lease {
     if (this.#isReleased || (other !== undefined && other.since > this.#takenAt)) return false
     const dead = other !== undefined && hasProcessExited(other) ? (known?.epoch ?? '0') : '0'
     const asMesh = this.#addresses !== undefined
-    if ((await this.#databaseSlots.take(slot, { token, holder: thisProcess(), dead, asMesh })) !== undefined)
+    if (
+      (await this.#databaseSlots.take(slot, {
+        token,
+        holder: { ...thisProcess(), instance: this.#instance },
+        dead,
+        asMesh,
+      })) !== undefined
+    )
       return true
     throw new CarillonError(
       'STORE_UNREACHABLE',

@@ -49,12 +49,12 @@ export class SharedDatabase {
    * renewals.
    */
   get isSteady(): boolean {
-    return this.#lease.isSteady
+    return this.#lease.contact.isSteady
   }
 
   /** The monotonic time since which this node's database connection was uninterrupted. Infinity during an interruption. */
   get connectedSince(): number {
-    return this.#lease.connectedSince
+    return this.#lease.contact.connectedSince
   }
 
   /** Returns whether any slot belongs to a mesh. Until then, this node is the only slot holder. */

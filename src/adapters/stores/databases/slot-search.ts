@@ -46,6 +46,10 @@ export interface LeaseOptions {
   readonly renewMs: number
   /** Logs a warning, for example if bootstrap takes too long. */
   readonly tell: (line: string) => void
+  /** The ID under which other instances reach this process. */
+  readonly instance?: string | undefined
+  /** For a standby: acquire exactly this slot. */
+  readonly vacantSlot?: Pick<KnownSlot, 'slot' | 'epoch' | 'held'> | undefined
   /** For failover: acquire exactly this slot of a stopped node. */
   readonly deadSlot?: Pick<KnownSlot, 'slot' | 'epoch' | 'held'> | undefined
 }
@@ -61,9 +65,10 @@ export const LEASE_OPTIONS: LeaseOptions = {
 
 /** Takes the first free slot. Rejects with STORE_LOCKED if all are held. */
 export async function takeSlot(databaseSlots: DatabaseSlots, options: LeaseOptions): Promise<Lease> {
-  const { asMesh, mayFound, waitMs, renewMs, tell, deadSlot } = options
+  const { asMesh, mayFound, waitMs, renewMs, tell, deadSlot, vacantSlot, instance } = options
   const token = randomUUID()
-  if (deadSlot !== undefined) return takeDeadSlot(databaseSlots, deadSlot, { token, renewMs })
+  const chosen = deadSlot ?? vacantSlot
+  if (chosen !== undefined) return takeChosenSlot(databaseSlots, chosen, token, options)
   const from = performance.now()
   let awaitedAt = Number.NEGATIVE_INFINITY
   let hasWarned = false
@@ -89,8 +94,13 @@ export async function takeSlot(databaseSlots: DatabaseSlots, options: LeaseOptio
       const dead =
         isEnded || performance.now() - requestedAt >= HANDOVER_TIMEOUT_MS ? (other?.epoch ?? '0') : '0'
       if (other === undefined || dead !== '0') {
-        const epoch = await databaseSlots.take(slot, { token, holder: thisProcess(), dead, asMesh })
-        if (epoch !== undefined) return new Lease(databaseSlots, slot, token, epoch, renewMs)
+        const epoch = await databaseSlots.take(slot, {
+          token,
+          holder: { ...thisProcess(), instance },
+          dead,
+          asMesh,
+        })
+        if (epoch !== undefined) return new Lease(databaseSlots, slot, token, epoch, renewMs, instance)
         // Another holder won the race. If it is a failover engine, the next round requests the slot from it.
         lostRace = true
         if (handoverRequests.size > 0) break
@@ -121,10 +131,11 @@ export async function takeSlot(databaseSlots: DatabaseSlots, options: LeaseOptio
   }
 }
 
-async function takeDeadSlot(
+async function takeChosenSlot(
   databaseSlots: DatabaseSlots,
   { slot, epoch: dead, held }: Pick<KnownSlot, 'slot' | 'epoch' | 'held'>,
-  { token, renewMs }: { readonly token: string; readonly renewMs: number },
+  token: string,
+  { renewMs, instance, deadSlot }: LeaseOptions,
 ): Promise<Lease> {
   // Check again, because the holder may have renewed its lease in the meantime. A released slot needs no check, because
   // a new holder would have raised the epoch.
@@ -134,14 +145,14 @@ async function takeDeadSlot(
     ? undefined
     : await databaseSlots.take(slot, {
         ...{ token, dead, asMesh: true },
-        holder: { ...thisProcess(), isStandIn: true },
+        holder: { ...thisProcess(), instance, isStandIn: deadSlot && true },
       })
   if (epoch === undefined)
     throw new CarillonError(
       'STORE_LOCKED',
       `Slot ${slot} in ${databaseSlots.name} was taken by another node.`,
     )
-  return new Lease(databaseSlots, slot, token, epoch, renewMs)
+  return new Lease(databaseSlots, slot, token, epoch, renewMs, instance)
 }
 
 function allSlotsHeldError(

@@ -78,6 +78,11 @@ export class GatewaySession {
     this.writeCall(call, request)
   }
 
+  /** Cancels call 0. No such call exists, so this is the cheapest request that gets a response. */
+  ping(now: number | undefined, then?: () => void): void {
+    this.sendInternalCall({ method: 'forget', call: 0 }, now, then)
+  }
+
   writeCall(call: number, request: CallRequest): void {
     this.out.u8(MESSAGE.call)
     this.out.varuint(call)

@@ -10,6 +10,7 @@ export interface PendingRequest {
   readonly count: number
   /** True for calls that may wait indefinitely, such as a wait for a run's result. */
   readonly hasNoDeadline: boolean
+  readonly isLongPoll?: boolean
   readonly bytes: Uint8Array
   /** When the request was made, in monotonic ms. */
   readonly since: number
@@ -39,8 +40,10 @@ export class PendingRequests implements Iterable<PendingRequest> {
     return this.#bytes
   }
 
-  get countWithDeadline(): number {
-    return this.#withDeadline.size
+  /** Whether a closing client has a response to wait for. */
+  get hasAwaited(): boolean {
+    for (const { isLongPoll } of this.#withDeadline.values()) if (isLongPoll !== true) return true
+    return false
   }
 
   /** Returns false without adding the request if a limit is reached or the call number is in use. */

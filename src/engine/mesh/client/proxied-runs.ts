@@ -7,7 +7,7 @@
  * while after they are sent.
  */
 
-import { type ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
+import { ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
 import { Deque } from '../../../lib/deque.ts'
 import {
   type AttemptReattachment,
@@ -38,6 +38,8 @@ import {
   type RunMessage,
   readOutcome,
   readRun,
+  SHUTDOWN_HANDLE,
+  workerDeathOutcome,
 } from '../../../model/wire/worker-protocol.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import { AttemptReports, cloneOutcome } from '../../dispatch/attempt-reports.ts'
@@ -100,6 +102,12 @@ export class ClientAttempt implements AttemptFields {
 export class ProxiedRuns {
   readonly #clock: Pick<Clock, 'monotonic'>
   readonly #toWorker: ByteWriter
+  readonly #onAborted: ((attempt: ClientAttempt) => void) | undefined
+  /** The local numbers of the aborted attempts that still occupy the worker. */
+  readonly abortedNumbers = new Set<number>()
+  #outcomeSentAt = Number.NEGATIVE_INFINITY
+  /** True once the worker has exited. */
+  #hasWorkerEnded = false
   #nextNumber = 1
   /** Attempts whose outcome has not been sent to an engine, by local number. */
   readonly #openAttempts = new Map<number, ClientAttempt>()
@@ -127,7 +135,12 @@ export class ProxiedRuns {
   /** Whether the detached attempts have changed since the last `hello` message. */
   isHelloDue = false
 
-  constructor(clock: Pick<Clock, 'monotonic'>, toWorker: ByteWriter) {
+  constructor(
+    clock: Pick<Clock, 'monotonic'>,
+    toWorker: ByteWriter,
+    onAborted?: (attempt: ClientAttempt) => void,
+  ) {
+    this.#onAborted = onAborted
     this.#clock = clock
     this.#toWorker = toWorker
   }
@@ -206,6 +219,10 @@ export class ProxiedRuns {
       if (resume !== undefined) {
         this.#resumes.delete(handle)
         this.#resume(resume, message, toGateway)
+        continue
+      }
+      if (this.#hasWorkerEnded) {
+        writeSingleOutcome(toGateway, handle, outcomeWithoutResult(0, 'unstarted'))
         continue
       }
       const { number } = this.#trackNewAttempt(message)
@@ -315,6 +332,7 @@ export class ProxiedRuns {
     const sent: ClientAttempt[] = []
     for (let i = 0; i < count; i++) {
       const outcome = readOutcome(reader)
+      if (this.abortedNumbers.size > 0) this.abortedNumbers.delete(outcome.handle)
       const attempt = this.#openAttempts.get(outcome.handle)
       if (attempt === undefined) continue
       attempt.outcome = cloneOutcome(outcome)
@@ -329,12 +347,42 @@ export class ProxiedRuns {
     }
   }
 
+  /** Ends the attempts of a worker that has exited. If the worker reports its starts, the other attempts never began. */
+  workerEnded(
+    toGateway: ByteWriter,
+    { death, reportsStarts }: { readonly death: string | undefined; readonly reportsStarts: boolean },
+  ): void {
+    this.#hasWorkerEnded = true
+    const running = [...this.#openAttempts.values()].filter(({ outcome }) => outcome === undefined)
+    const outcomes = new ByteWriter()
+    outcomes.varuint(running.length)
+    for (const { number, reports } of running) {
+      const mayHaveBegun = !reportsStarts || (reports?.startedAt ?? 0) > 0
+      copyOutcome(
+        outcomes,
+        number,
+        mayHaveBegun ? workerDeathOutcome(0, death ?? '') : outcomeWithoutResult(0, 'unstarted'),
+      )
+    }
+    this.#relayOutcomes(new ByteReader(outcomes.take()), toGateway)
+  }
+
+  /** Tells the worker to start no further workflow steps. */
+  announceShutdown(): void {
+    writeHead(this.#toWorker, MESSAGE.abort, SHUTDOWN_HANDLE).u8(ABORT_REASONS.indexOf('elsewhere'))
+  }
+
+  hasSentOutcomeWithin(ms: number): boolean {
+    return this.#clock.monotonic() - this.#outcomeSentAt < ms
+  }
+
   #onOutcomeSent(attempt: ClientAttempt, now: number): void {
     this.#openAttempts.delete(attempt.number)
     attempt.remoteHandle = NO_REMOTE_HANDLE
     if (attempt.isAborted || !this.#gatewayReconciles) return
     const { body, followUps } = attempt.outcome as OutcomeMessage
     attempt.since = now
+    this.#outcomeSentAt = now
     attempt.bytes = body.length + (attempt.reports?.bytes ?? 0)
     for (const { length } of followUps) attempt.bytes += length
     this.#retainedOutcomes.push(attempt)
@@ -413,8 +461,10 @@ export class ProxiedRuns {
 
   #abort(attempt: ClientAttempt, reason: AbortReason): void {
     attempt.isAborted = true
-    if (attempt.outcome === undefined)
-      writeHead(this.#toWorker, MESSAGE.abort, attempt.number).u8(ABORT_REASONS.indexOf(reason))
+    if (attempt.outcome !== undefined) return
+    writeHead(this.#toWorker, MESSAGE.abort, attempt.number).u8(ABORT_REASONS.indexOf(reason))
+    this.abortedNumbers.add(attempt.number)
+    this.#onAborted?.(attempt)
   }
 }
 

@@ -67,6 +67,8 @@ export type AppMessage =
       readonly call: number
       readonly count: number
       readonly hasNoDeadline: boolean
+      readonly isLongPoll?: boolean
+      readonly decoded?: CallRequest
       readonly bytes: Uint8Array
     }
   | { readonly type: 'forget'; readonly call: number; readonly of: number }
@@ -99,6 +101,7 @@ export function readAppMessage(reader: ByteReader): AppMessage {
   if (request.method === 'forget') return { type: 'forget', call, of: request.call }
   if (request.method === 'close') return { type: 'close', call, graceMs: request.graceMs }
   const bytes = reader.source.slice(from, reader.position)
-  const hasNoDeadline = callDefinitionOf(request.method)?.waits === 'without limit'
-  return { type: 'ask', kind: 'call', call, count: 1, hasNoDeadline, bytes }
+  const waits = callDefinitionOf(request.method)?.waits
+  const [hasNoDeadline, isLongPoll] = [waits === 'without limit', waits === 'up to waitMs']
+  return { type: 'ask', kind: 'call', call, count: 1, hasNoDeadline, isLongPoll, decoded: request, bytes }
 }

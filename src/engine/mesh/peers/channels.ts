@@ -12,13 +12,18 @@ import { JSON_BYTES_MAX } from '../../../model/wire/frame.ts'
 import type { Network } from '../../../ports/network.ts'
 import type { WorkerChannel, WorkerChannelEvents } from '../../../ports/worker-channel.ts'
 
-/** The kind of peer that opened a session. Calls from a `node` were already forwarded and are never forwarded again. */
+/**
+ * The kind of peer that opened a session. Calls from a `node` were already forwarded and are never forwarded again. The
+ * last two kinds are the application thread and a handler's worker of a standby (engine/instance).
+ */
 export type SessionKind = (typeof SESSION_KINDS)[number]
-const SESSION_KINDS = ['node', 'client'] as const
+const SESSION_KINDS = ['node', 'client', 'instance', 'worker'] as const
 
 interface PeerChannelsHost {
   /** Called when a peer opens a session. The host must start the channel immediately. */
   opened(node: string, kind: SessionKind, channel: WorkerChannel): void
+  /** Overrides the limit on incoming sessions per peer. */
+  readonly sessionsMax?: number
 }
 
 /** The maximum number of incoming sessions per peer. */
@@ -119,8 +124,9 @@ export class PeerChannels {
       )
     let incomingCount = 0
     for (const key of peer.channels.keys()) if (key >= 0) incomingCount++
-    if (incomingCount >= SESSIONS_MAX)
-      throw new CorruptBytes(`the peer opened more than ${SESSIONS_MAX} sessions`)
+    const { sessionsMax = SESSIONS_MAX } = this.#host
+    if (incomingCount >= sessionsMax)
+      throw new CorruptBytes(`the peer opened more than ${sessionsMax} sessions`)
     this.#host.opened(peer.node, kind, this.#createChannel(peer, number, true))
   }
 

@@ -8,7 +8,12 @@
  */
 
 import { plainBytes } from '../../../../lib/bytes.ts'
-import type { Mailbox, Message, OutgoingMessage } from '../../../network/database/messages.ts'
+import {
+  INSTANCE_MAILBOX_PREFIX,
+  type Mailbox,
+  type Message,
+  type OutgoingMessage,
+} from '../../../network/database/messages.ts'
 import { PollBackoff } from '../poll-backoff.ts'
 import { byteaArray, type Database } from './database.ts'
 import { InlineDecoder, InlineEncoder, type InlineMessage } from './inline-messages.ts'
@@ -25,6 +30,7 @@ const FALLBACK_POLL_MS = 5000
 const NOTIFY_TEST_INTERVAL_MS_MIN = 100
 const NOTIFY_TEST_INTERVAL_MS_MAX = 60_000
 
+const IS_FOR_INSTANCE_SQL = `receiver like '${INSTANCE_MAILBOX_PREFIX}%'`
 /** Row IDs ascend in the order of the arrays, and the server delivers notifications in the order of the calls. */
 const SEND_SQL = prepared(
   `with put as (insert into carillon.messages (receiver, sender, body)
@@ -58,6 +64,8 @@ export class PostgresMessages implements Mailbox {
   /** Whether the table may hold unread messages that are not in `#inlineMessages`. */
   #mustRead = true
   #isClosed = false
+  /** The highest message ID at the previous `clear()`. */
+  #clearUpTo = '0'
 
   constructor(database: Database, box: string) {
     this.#database = database
@@ -95,11 +103,21 @@ export class PostgresMessages implements Mailbox {
   }
 
   async clear(): Promise<void> {
+    if (this.#mailboxName.startsWith(INSTANCE_MAILBOX_PREFIX)) return this.#clearUnread()
     await this.#database.query(
-      `delete from carillon.messages m where not exists
+      `delete from carillon.messages m where not ${IS_FOR_INSTANCE_SQL} and not exists
          (select from carillon.places where token = m.receiver)`,
       [],
     )
+  }
+
+  async #clearUnread(): Promise<void> {
+    const [[highest] = []] = await this.#database.query(
+      `with gone as (delete from carillon.messages where ${IS_FOR_INSTANCE_SQL} and id <= $1)
+       select coalesce(max(id), 0)::text from carillon.messages`,
+      [this.#clearUpTo],
+    )
+    this.#clearUpTo = String(highest)
   }
 
   async close(): Promise<void> {

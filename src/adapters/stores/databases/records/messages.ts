@@ -9,13 +9,20 @@
  */
 
 import { ByteReader, ByteWriter, fromLatin1, toLatin1, tryDecode } from '../../../../lib/bytes.ts'
-import type { Mailbox, Message, OutgoingMessage } from '../../../network/database/messages.ts'
+import {
+  INSTANCE_MAILBOX_PREFIX,
+  type Mailbox,
+  type Message,
+  type OutgoingMessage,
+} from '../../../network/database/messages.ts'
 import { PollBackoff } from '../poll-backoff.ts'
 import type { EntryOp, RecordDriver } from './driver.ts'
 import { listKeys, splitIntoCalls, splitIntoChunks } from './entry-ops.ts'
 import type { MailboxSlots } from './slots.ts'
 
 const AREA = 'messages'
+/** No node holds this slot. It stores the messages for instances. */
+const INSTANCE_SLOT = 0
 /** Maximum chunks per read. */
 const CHUNKS_PER_READ_MAX = 200
 
@@ -32,6 +39,7 @@ export class RecordMessages implements Mailbox {
   readonly #poll = new PollBackoff()
   #mayHaveUnread = true
   #isClosed = false
+  #keysAtLastClear: ReadonlySet<string> = new Set()
 
   private constructor(
     driver: RecordDriver,
@@ -43,8 +51,7 @@ export class RecordMessages implements Mailbox {
     this.#mailboxName = box
     this.#listMailboxes = listMailboxes
     this.#slotsByMailbox = boxes
-    // A holder that has lost its slot reads slot 0, which never receives messages.
-    this.#slot = boxes.get(box) ?? 0
+    this.#slot = boxes.get(box) ?? INSTANCE_SLOT
   }
 
   static async open(
@@ -59,11 +66,11 @@ export class RecordMessages implements Mailbox {
   }
 
   async send(messages: readonly OutgoingMessage[]): Promise<void> {
-    if (messages.some(({ to }) => !this.#slotsByMailbox.has(to)))
+    if (messages.some(({ to }) => this.#slotOf(to) === undefined))
       this.#slotsByMailbox = await this.#listMailboxes()
     const batch = zeroPad(++this.#batchCount)
     const sent = [...Map.groupBy(messages, ({ to }) => to)].map(async ([to, some]) => {
-      const slot = this.#slotsByMailbox.get(to)
+      const slot = this.#slotOf(to)
       if (slot === undefined) return
       const out = new ByteWriter()
       for (const { bytes } of some) out.lenBytes(bytes)
@@ -80,6 +87,10 @@ export class RecordMessages implements Mailbox {
     // Poll quickly, because a response is likely to follow.
     this.#poll.reset()
     this.#poll.wake()
+  }
+
+  #slotOf(box: string): number | undefined {
+    return box.startsWith(INSTANCE_MAILBOX_PREFIX) ? INSTANCE_SLOT : this.#slotsByMailbox.get(box)
   }
 
   async receive(): Promise<readonly Message[]> {
@@ -111,6 +122,11 @@ export class RecordMessages implements Mailbox {
   async clear(): Promise<void> {
     const keys = await listKeys(this.#driver, this.#slot, AREA)
     if (keys.length === 0) return
+    if (this.#slot === INSTANCE_SLOT) {
+      const unread = keys.filter(key => this.#keysAtLastClear.has(toLatin1(key)))
+      this.#keysAtLastClear = new Set(keys.map(key => toLatin1(key)))
+      return this.#delete(unread)
+    }
     // List the mailboxes after the keys, so that a new mailbox's messages are never deleted.
     const boxes = await this.#listMailboxes()
     await this.#delete(keys.filter(key => !boxes.has(toLatin1(key).split(' ')[0] as string)))

@@ -1,0 +1,31 @@
+/** Drains the members beyond `mesh.schedulers`, one at a time and beginning with the highest slot. */
+
+import type { Engine } from '../../engine/engine.ts'
+import type { SharedDatabase } from '../stores/databases/shared-database.ts'
+
+/** The delay after the last older instance was seen. A deploy that is still running or is rolled back then moves no tasks. */
+const SETTLE_MS = 60_000
+/** A drain delays the member's due tasks until its running attempts end, so it waits this long for an idle moment. */
+const IDLE_WAIT_MS = 20 * 60_000
+
+export function drainIfSurplus(
+  engine: Engine,
+  shared: Pick<SharedDatabase, 'slot' | 'watchSlots'>,
+  schedulers: number,
+): void {
+  if (shared.slot <= schedulers) return
+  let settledAt = performance.now() + SETTLE_MS
+  shared.watchSlots((slots, now) => {
+    if (slots.some(({ held }) => held?.isOver === false && held.holder.instance === undefined))
+      settledAt = now + SETTLE_MS
+    const { mesh } = engine
+    if (mesh === undefined || engine.state !== 'running' || engine.isLeaving || now < settledAt) return
+    const { stores, isKeptOnce } = mesh.membership.view
+    if (isKeptOnce !== true || stores.length <= schedulers || stores.some(({ state }) => state !== 'live'))
+      return
+    const highest = slots.findLast(({ store }) => stores.some(member => member.store === store))
+    const isIdle = engine.execution.dispatcher.counts().running === 0
+    if (highest?.slot === shared.slot && (isIdle || now >= settledAt + IDLE_WAIT_MS))
+      mesh.departure.beginDrain()
+  })
+}

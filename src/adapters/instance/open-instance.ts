@@ -1,0 +1,86 @@
+/** Connects to a shared database and assembles an instance from the real adapters. */
+
+import { randomUUID } from 'node:crypto'
+import { Instance } from '../../engine/instance/instance.ts'
+import { DATABASE } from '../network/addresses.ts'
+import { INSTANCE_MAILBOX_PREFIX } from '../network/database/messages.ts'
+import { SharedServer } from '../stores/databases/database-server.ts'
+import type { DatabaseStoreOptions } from '../stores/databases/database-store.ts'
+import { databaseConnector } from '../stores/databases/kinds.ts'
+import { LEASE_OPTIONS } from '../stores/databases/slot-search.ts'
+import { FAILOVER_RENEW_MS, SLOTS_MAX } from '../stores/databases/slots.ts'
+import { instanceName } from '../system/process-identity.ts'
+import { SystemClock } from '../system/system-clock.ts'
+import { SystemRandom } from '../system/system-random.ts'
+import { log, warn } from '../threads/parent-thread.ts'
+import { requestPassword } from '../threads/store-password.ts'
+import type { EngineThreadData, MeshSettings } from '../threads/thread-data.ts'
+import { createInstanceNetwork } from './instance-network.ts'
+import { Launcher } from './launcher.ts'
+import { SlotWatcher } from './slot-watcher.ts'
+import type { SchedulerHost } from './start-scheduler.ts'
+
+/** A client has `mesh.schedulers` 0. */
+export interface InstanceData extends EngineThreadData {
+  readonly store: string
+  readonly mesh: MeshSettings & { readonly schedulers: number }
+}
+
+export interface OpenedInstance {
+  /** The instance, which has not been started yet. */
+  readonly instance: Instance
+  /** Undefined for a client. */
+  readonly launcher: Launcher | undefined
+  /** Disconnects from the database. Call this after the instance has stopped. */
+  close(): Promise<void>
+}
+
+export async function openInstance(
+  data: InstanceData,
+  opened: SchedulerHost['opened'],
+): Promise<OpenedInstance> {
+  const { store, mesh, hasStorePassword, nodeName = instanceName() } = data
+  const { schedulers } = mesh
+  const self = INSTANCE_MAILBOX_PREFIX + randomUUID()
+  const server = new SharedServer(
+    await databaseConnector(store, { mesh, password: hasStorePassword ? requestPassword : undefined }),
+  )
+  const database = await server.use()
+  const watcher = new SlotWatcher(database.slots, { self, schedulers, usesTcp: mesh.listen !== DATABASE })
+  const close = (): Promise<void> => {
+    watcher.stop()
+    return server.release()
+  }
+  try {
+    const storeOptions = storeOptionsOf(data, self)
+    await database.prepare?.(storeOptions)
+    const [mailbox] = await Promise.all([database.slots.messages(self), watcher.read()])
+    const clock = new SystemClock()
+    const launcher =
+      schedulers === 0
+        ? undefined
+        : new Launcher({ data, clock, server, storeOptions, databaseSlots: database.slots, watcher, opened })
+    const network = createInstanceNetwork(self, mailbox, watcher)
+    const ports = { clock, random: new SystemRandom(), network, slots: watcher, launcher, log }
+    return { instance: new Instance(ports, nodeName), launcher, close }
+  } catch (error) {
+    await close().catch(() => undefined)
+    throw error
+  }
+}
+
+function storeOptionsOf(
+  { slots = SLOTS_MAX, mesh, durability }: InstanceData,
+  instance: string,
+): DatabaseStoreOptions {
+  return {
+    ...LEASE_OPTIONS,
+    ...(mesh.replicas === 1 && { renewMs: FAILOVER_RENEW_MS }),
+    slots,
+    instance,
+    asMesh: true,
+    mayFound: mesh.join.length === 0 || mesh.expect !== undefined,
+    tell: warn,
+    isLax: durability === 'interval',
+  }
+}

@@ -1,0 +1,227 @@
+/** Reads the database's slots for an instance. It finds the schedulers, and decides which slot a standby may acquire. */
+
+import type { SlotDirectory, SlotSurvey, SurveyPace } from '../../engine/instance/ports.ts'
+import type { CarillonError } from '../../errors.ts'
+import { DisconnectedHolders } from '../failover/disconnected-holders.ts'
+import { EpochRollbacks } from '../failover/epoch-rollbacks.ts'
+import { DATABASE } from '../network/addresses.ts'
+import { DatabaseContact } from '../stores/databases/database-contact.ts'
+import {
+  type DatabaseSlots,
+  type HeldSlot,
+  hasHolderExited,
+  type KnownSlot,
+} from '../stores/databases/slots.ts'
+
+interface SlotWatcherOptions {
+  /** This instance's ID. */
+  readonly self: string
+  /** The `mesh.schedulers` option. It is Infinity if every node needs a slot, and 0 for a client. */
+  readonly schedulers: number
+  readonly usesTcp: boolean
+}
+
+/** A slot that a standby may acquire. `any` means the first free slot, without a limit. */
+export type Vacancy = Pick<KnownSlot, 'slot' | 'epoch' | 'held'> | 'any'
+
+/** A scheduler gets the slots with each lease renewal, so the normal interval exceeds the renewal interval. */
+const POLL_MS: Readonly<Record<SurveyPace, number>> = { urgent: 100, successor: 400, normal: 1100 }
+/** A longer wait for a scheduler is not a handover, so fast polling ends. */
+const URGENT_MS_MAX = 5000
+/** Calls wait through a shorter database outage. */
+const OUTAGE_MS = 4000
+/** A holder with open sessions may only be throttled. Its successor would be just as slow, and would have to start first. */
+const CONNECTED_HOLDER_PATIENCE_MS = 8000
+const REPLACED_MAX = 100
+
+export class SlotWatcher implements SlotDirectory {
+  vacancy: Vacancy | undefined
+  /** The IDs of the other instances that hold a slot. */
+  holders: readonly string[] = []
+  /** Whether this instance has loaded the engine's code, so that it can take a slot from a failover engine quickly. */
+  isPrepared = false
+  readonly #database: Pick<DatabaseSlots, 'all' | 'requestHandover' | 'watchConnection'>
+  readonly #options: SlotWatcherOptions
+  readonly #contact = new DatabaseContact()
+  readonly #disconnectedHolders = new DisconnectedHolders()
+  readonly #rollbacks = new EpochRollbacks()
+  readonly #watchers = new Set<(survey: SlotSurvey) => void>()
+  /** The instance that last held each slot. */
+  readonly #lastHolders = new Map<number, string>()
+  #replaced: readonly string[] = []
+  #initialSlots: readonly KnownSlot[] | undefined
+  #slotCount = 0
+  #schedulers: number
+  #hasHadScheduler = false
+  #outage: CarillonError | undefined
+  #pace: SurveyPace = 'urgent'
+  #paceSince = performance.now()
+  #queriedAt = Number.NEGATIVE_INFINITY
+  #timer: NodeJS.Timeout | undefined
+  #isPolling = false
+  #isStopped = false
+
+  constructor(
+    database: Pick<DatabaseSlots, 'all' | 'requestHandover' | 'watchConnection'>,
+    options: SlotWatcherOptions,
+  ) {
+    this.#database = database
+    this.#options = options
+    this.#schedulers = options.schedulers
+    database.watchConnection?.(() => this.#contact.connectionLost())
+  }
+
+  watch(onSurvey: (survey: SlotSurvey) => void): () => void {
+    this.#watchers.add(onSurvey)
+    onSurvey(this.#survey)
+    return () => void this.#watchers.delete(onSurvey)
+  }
+
+  setPace(pace: SurveyPace): void {
+    if (pace === this.#pace) return
+    this.#pace = pace
+    this.#paceSince = performance.now()
+    this.#schedulePoll()
+  }
+
+  refresh(): void {
+    this.#schedulePoll(0)
+  }
+
+  allowAnySlot(): void {
+    if (this.#schedulers === 0 || this.#schedulers === Number.POSITIVE_INFINITY) return
+    this.#schedulers = Number.POSITIVE_INFINITY
+    this.refresh()
+  }
+
+  stop(): void {
+    this.#isStopped = true
+    clearTimeout(this.#timer)
+  }
+
+  /** Rejects if the database is unreachable. */
+  async read(): Promise<void> {
+    const queriedAt = performance.now()
+    this.observe(await this.#database.all(), queriedAt)
+  }
+
+  /** Processes a listing that was requested at `queriedAt`, in monotonic ms. */
+  observe(listed: readonly KnownSlot[], queriedAt: number): void {
+    if (queriedAt < this.#queriedAt) return
+    this.#queriedAt = queriedAt
+    this.#contact.responded()
+    this.#outage = undefined
+    this.#initialSlots ??= listed
+    // The next unused slot is a candidate too. A rollback can remove slots from the listing.
+    this.#slotCount = Math.max(this.#slotCount, (listed.at(-1)?.slot ?? 0) + 1)
+    const slots = Array.from(
+      { length: this.#slotCount },
+      (_, at): KnownSlot =>
+        listed.find(({ slot }) => slot === at + 1) ?? {
+          slot: at + 1,
+          epoch: '0',
+          store: undefined,
+          held: undefined,
+        },
+    )
+    const free: KnownSlot[] = []
+    const live: HeldSlot[] = []
+    let pollMs = Number.POSITIVE_INFINITY
+    for (const known of slots) {
+      this.#rollbacks.observe(known, queriedAt)
+      const graceMs = this.#disconnectedHolders.graceLeftMs(known, queriedAt, this.#contact.connectedSince)
+      if (graceMs > 0) pollMs = Math.min(pollMs, Math.ceil(graceMs))
+      const isReserved = queriedAt < this.#rollbacks.reservedUntil(known.slot)
+      if (!isReserved) this.#noteHolder(known)
+      if (known.held !== undefined && graceMs > 0 && !this.#isAbandoned(known, known.held))
+        live.push(known.held)
+      else if (!isReserved) free.push(known)
+    }
+    const instances = live.flatMap(({ holder }) => (holder.isStandIn === true ? [] : (holder.instance ?? [])))
+    this.holders = instances.filter(id => id !== this.#options.self && !this.#replaced.includes(id))
+    this.vacancy = this.#findVacancy(free, live)
+    this.#hasHadScheduler ||=
+      instances.includes(this.#options.self) || (instances.length > 0 && this.vacancy === undefined)
+    if (this.#requestFromFailoverEngine(live)) pollMs = Math.min(pollMs, POLL_MS.urgent)
+    this.#schedulePoll(pollMs)
+    this.#report()
+  }
+
+  #noteHolder({ slot, held }: KnownSlot): void {
+    if (held === undefined) return
+    const before = this.#lastHolders.get(slot) ?? ''
+    const current = held.holder.isStandIn === true ? '' : (held.holder.instance ?? '')
+    this.#lastHolders.set(slot, current)
+    if (before !== current && before !== '')
+      this.#replaced = [...this.#replaced.slice(1 - REPLACED_MAX), before]
+    this.#replaced = this.#replaced.filter(id => id !== current)
+  }
+
+  #isAbandoned({ slot, isDisconnected }: KnownSlot, held: HeldSlot): boolean {
+    if (hasHolderExited(held)) return true
+    if (!held.isOver || (isDisconnected === false && held.silentMs < CONNECTED_HOLDER_PATIENCE_MS))
+      return false
+    const initial = this.#initialSlots?.find(each => each.slot === slot)?.held
+    return this.#contact.isSteady || (initial?.isOver === true && initial.until === held.until)
+  }
+
+  #findVacancy(free: readonly KnownSlot[], live: readonly HeldSlot[]): Vacancy | undefined {
+    if (this.#schedulers === 0) return undefined
+    if (this.#schedulers === Number.POSITIVE_INFINITY) return 'any'
+    // An older version expects every node to hold a slot. The search for a slot also rejects a wrong configuration.
+    const isForeign = ({ holder, addresses: [address] = [] }: HeldSlot): boolean =>
+      holder.instance === undefined || address?.startsWith(`${DATABASE}:`) === this.#options.usesTcp
+    if (live.some(isForeign) && (!this.#hasHadScheduler || this.holders.length === 0)) return 'any'
+    return free.find(({ slot, isAwaited }) => slot <= this.#schedulers || isAwaited === true)
+  }
+
+  /** A failover engine shares a process with another engine, so an idle standby relieves it. Returns true if it has asked. */
+  #requestFromFailoverEngine(live: readonly HeldSlot[]): boolean {
+    const held = live.find(({ holder }) => holder.isStandIn === true)
+    if (held === undefined || this.#pace !== 'successor' || !this.isPrepared || this.vacancy !== undefined)
+      return false
+    // The next listing repeats a failed request.
+    if (held.holder.isAskedFor !== true) this.#database.requestHandover(held).catch(() => undefined)
+    return true
+  }
+
+  get #survey(): SlotSurvey {
+    const outage = this.#outage
+    const hasVacancy = this.vacancy !== undefined && outage === undefined
+    return {
+      holders: this.holders,
+      replaced: this.#replaced,
+      hasVacancy,
+      isSteady: this.#contact.isSteady,
+      outage,
+    }
+  }
+
+  #report(): void {
+    for (const watcher of this.#watchers) watcher(this.#survey)
+  }
+
+  #schedulePoll(withinMs = Number.POSITIVE_INFINITY): void {
+    clearTimeout(this.#timer)
+    if (this.#isStopped) return
+    const hasCalmed = this.#pace === 'urgent' && performance.now() - this.#paceSince > URGENT_MS_MAX
+    this.#timer = setTimeout(
+      () => void this.#poll(),
+      Math.min(withinMs, POLL_MS[hasCalmed ? 'normal' : this.#pace]),
+    )
+  }
+
+  async #poll(): Promise<void> {
+    if (this.#isPolling) return this.#schedulePoll(POLL_MS.urgent)
+    this.#isPolling = true
+    const queriedAt = performance.now()
+    const listed = await this.#database.all().catch((error: CarillonError) => {
+      if (this.#contact.silentMs >= OUTAGE_MS) this.#outage = error
+      return undefined
+    })
+    this.#isPolling = false
+    this.#schedulePoll(listed === undefined ? POLL_MS.successor : undefined)
+    if (listed === undefined) this.#report()
+    else this.observe(listed, queriedAt)
+  }
+}

@@ -1,0 +1,439 @@
+/**
+ * One process on a shared database. Its application thread and its handlers' workers each reach an engine through a
+ * relay, so they do not notice whether that engine runs in this process. docs/internals/instances.md has the invariants.
+ */
+
+import { CarillonError } from '../../errors.ts'
+import { waitUntil } from '../../lib/try-again.ts'
+import type { CallRequest, CallResponses, EngineEvent } from '../../model/wire/calls.ts'
+import { wireError } from '../../model/wire/frame.ts'
+import type { InstanceState } from '../../model/wire/instances.ts'
+import { VERSION } from '../../package-version.ts'
+import type { Clock, Timer } from '../../ports/clock.ts'
+import type { Network } from '../../ports/network.ts'
+import type { Random } from '../../ports/random.ts'
+import type { WorkerChannel } from '../../ports/worker-channel.ts'
+import type { Engine } from '../engine.ts'
+import { CostQueries } from '../limits/cost-queries.ts'
+import { type Gateway, Relay, type RelayHost, type RelayOptions } from '../mesh/client/relay.ts'
+import type { SessionKind } from '../mesh/peers/channels.ts'
+import type { Metric } from '../metrics.ts'
+import type { SessionOptions } from '../requests/session.ts'
+import { Candidacy } from './candidacy.ts'
+import { localChannels } from './local-channel.ts'
+import { HEARTBEAT_MS, InstancePeers } from './peers.ts'
+import type { HostedScheduler, SchedulerLauncher, SlotDirectory, SlotSurvey } from './ports.ts'
+import { chooseSuccessor, type GracePeriod, handOver } from './succession.ts'
+
+export interface InstancePorts {
+  readonly clock: Clock
+  readonly random: Random
+  /** Connects the instances. The engines of a mesh have a network of their own. */
+  readonly network: Network
+  readonly slots: SlotDirectory
+  /** Undefined for a client. */
+  readonly launcher: SchedulerLauncher | undefined
+  readonly log: (line: string) => void
+}
+
+const RELAY_OPTIONS: RelayOptions = {
+  // A takeover can need the lease's expiry and an engine's startup on a throttled machine.
+  callDeadlineMs: 30_000,
+  // The application thread has lower limits.
+  unansweredMax: 1_000_000,
+  unansweredBytesMax: 200 * 1024 * 1024,
+  farewellMs: 3000,
+}
+const SESSION_OPTIONS: Readonly<Record<SessionKind, SessionOptions>> = {
+  instance: { isInstance: true },
+  worker: { onlyWorks: true },
+  client: { remote: true },
+  node: { remote: true },
+}
+/** How long a drained instance keeps responding, so that callers who wait for the drain see its end. */
+const DRAIN_LINGER_MS = 1000
+/** How long a closing instance waits for its workers' last messages, and for an engine that is starting. */
+const SETTLE_MS = 5000
+
+export class Instance {
+  /** Resolves when the instance has stopped for any reason. */
+  readonly stopped: Promise<void>
+  /** Resolves when the instance begins to close, or fails. */
+  readonly closing: Promise<void>
+  readonly peers: InstancePeers
+  readonly #ports: InstancePorts
+  readonly #name: string
+  readonly #startedAt: number
+  readonly #candidacy: Candidacy | undefined
+  readonly #appRelay: Relay
+  readonly #workerRelays = new Set<Relay>()
+  readonly #costQueries = new CostQueries()
+  readonly #started = Promise.withResolvers<void>()
+  readonly #closeBegan = Promise.withResolvers<void>()
+  readonly #ended = Promise.withResolvers<void>()
+  #survey: SlotSurvey = { holders: [], replaced: [], hasVacancy: false, isSteady: false, outage: undefined }
+  #workerCount = 0
+  #successor: string | undefined
+  #isSuccessor = false
+  #isStarting = true
+  #isHandingOver = false
+  #isDrainRequested = false
+  #isStopped = false
+  #grace: GracePeriod | undefined
+  #finishing: Promise<void> | undefined
+  #heartbeatTimer: Timer | undefined
+
+  constructor(ports: InstancePorts, name: string) {
+    this.#ports = ports
+    this.#name = name
+    this.#startedAt = ports.clock.now()
+    this.closing = this.#closeBegan.promise
+    this.stopped = this.#ended.promise
+    this.#started.promise.catch(() => undefined)
+    this.peers = new InstancePeers(ports, {
+      opened: (kind, channel) => this.#accept(kind, channel),
+      changed: () => this.#update(),
+      disconnected: ({ role }) => {
+        if (role !== 'client' && this.#appRelay.session === undefined) ports.slots.refresh()
+      },
+    })
+    this.#candidacy =
+      ports.launcher &&
+      new Candidacy(ports, ports.launcher, {
+        isStarting: () => this.#isStarting,
+        launched: scheduler => this.#onLaunched(scheduler),
+        changed: () => this.#update(),
+        failed: error => this.fail(error),
+        log: ports.log,
+      })
+    this.#appRelay = new Relay(ports.clock, RELAY_OPTIONS, {
+      ...this.#relayHost(ports.launcher === undefined ? 'client' : 'instance'),
+      connected: () => ports.clock.defer(() => this.#update()),
+      closing: graceMs => this.#beginClose(graceMs),
+      closed: () => this.#finishClose(),
+      stopped: () => this.#stop(),
+    })
+  }
+
+  /** A node's startup ends when it has reached a scheduler or has become one. A client does not wait. */
+  async start(): Promise<void> {
+    const { clock, network, slots } = this.#ports
+    const from = clock.monotonic()
+    this.peers.announce(this.state)
+    await network.start(this.peers.events)
+    slots.watch(survey => this.#onSurvey(survey))
+    this.#heartbeat()
+    if (this.#candidacy === undefined) return
+    await this.#started.promise
+    this.emit({
+      type: 'started',
+      replayed: this.engine?.replayedChanges ?? 0,
+      startMs: clock.monotonic() - from,
+      durable: true,
+    })
+  }
+
+  /** Connects the application thread. */
+  attach(channel: WorkerChannel): void {
+    this.#appRelay.attach(channel)
+  }
+
+  /** Connects a handler's thread or process, or an HTTP worker. */
+  attachWorker(channel: WorkerChannel): void {
+    const stopped = (): void => {
+      this.#workerRelays.delete(relay)
+      this.#appRelay.flush()
+    }
+    const relay = new Relay(
+      this.#ports.clock,
+      RELAY_OPTIONS,
+      { ...this.#relayHost('worker'), stopped },
+      `#${++this.#workerCount}`,
+    )
+    this.#workerRelays.add(relay)
+    relay.chooseGateway()
+    relay.attachWorker(channel)
+    if (this.#grace !== undefined) relay.close(0)
+  }
+
+  /** Sends an event to the application thread. */
+  emit(event: EngineEvent): void {
+    this.#appRelay.emit(event)
+  }
+
+  /** Stops the instance after a permanent failure. */
+  fail(error: CarillonError): void {
+    this.#started.reject(error)
+    this.emit({ type: 'stopped', error: wireError(error) })
+    this.#appRelay.stop()
+  }
+
+  /** The engine in this process, if one is running. */
+  get engine(): Engine | undefined {
+    const engine = this.#candidacy?.scheduler?.engine
+    return engine?.state === 'stopped' ? undefined : engine
+  }
+
+  get state(): InstanceState {
+    const { engine } = this
+    const idleRole = this.#candidacy === undefined ? 'client' : 'standby'
+    const membership = engine?.mesh?.membership
+    return {
+      name: this.#name,
+      version: VERSION,
+      startedAt: this.#startedAt,
+      role: this.#candidacy?.scheduler === undefined ? idleRole : this.#isServing ? 'scheduler' : 'leaving',
+      isClosing: this.#grace !== undefined,
+      isPrepared: this.#candidacy?.isPrepared === true,
+      successor: this.#successor,
+      hasReplicas: membership?.isAdmitted === true && membership.view.isKeptOnce !== true,
+    }
+  }
+
+  /** Why the readiness probe fails. A handover does not count, because calls only wait for it. */
+  get notReadyReason(): string | undefined {
+    if (this.#isStarting && this.#candidacy !== undefined) return 'the node is starting'
+    if (this.#grace !== undefined) return 'The node is shutting down.'
+    if (this.#isServing) return this.engine?.notReadyReason
+    return (
+      this.#survey.outage ?? (this.#appRelay.gateway === undefined ? this.#candidacy?.failure : undefined)
+    )?.message
+  }
+
+  metrics(): readonly Metric[] {
+    return this.engine?.metrics() ?? []
+  }
+
+  get #isServing(): boolean {
+    const { engine } = this
+    return engine !== undefined && !engine.isLeaving && !this.#isHandingOver
+  }
+
+  get #relays(): Relay[] {
+    return [this.#appRelay, ...this.#workerRelays]
+  }
+
+  // --- Roles
+
+  #onSurvey(survey: SlotSurvey): void {
+    this.#survey = survey
+    // A stalled engine may wake after its successor has started. Its runs must not be accepted.
+    for (const id of survey.replaced)
+      if (this.peers.states.get(id)?.role === 'scheduler') this.#ports.network.disconnect(id)
+    if (this.#isStarting && survey.outage !== undefined && this.#candidacy !== undefined)
+      return this.fail(survey.outage)
+    this.#update()
+  }
+
+  /** Brings the connections, the sessions and this instance's role in line with what it knows. */
+  #update(): void {
+    if (this.#isStopped) return
+    const { slots } = this.#ports
+    const states = [...this.peers.states.values()]
+    if (states.some(({ hasReplicas }) => hasReplicas === true)) slots.allowAnySlot()
+    this.#updateCandidacy(states)
+    this.peers.dial(this.#isServing || this.#finishing !== undefined ? [] : this.#survey.holders)
+    this.peers.announce(this.state)
+    for (const relay of this.#relays) this.#updateRelay(relay)
+    const isLaunching = this.#candidacy?.launching !== undefined
+    const isWaiting = this.#appRelay.session === undefined && !isLaunching && this.#finishing === undefined
+    slots.setPace(isWaiting ? 'urgent' : this.#isSuccessor ? 'successor' : 'normal')
+    if (
+      this.#isStarting &&
+      this.#appRelay.gateway !== undefined &&
+      !isLaunching &&
+      (this.#isServing || !this.#survey.hasVacancy)
+    ) {
+      this.#isStarting = false
+      this.#started.resolve()
+    }
+  }
+
+  #updateCandidacy(states: readonly InstanceState[]): void {
+    const candidacy = this.#candidacy
+    if (candidacy === undefined) return
+    const isClosing = this.#grace !== undefined
+    if (!this.#isHandingOver)
+      this.#successor =
+        this.engine && chooseSuccessor(this.peers.states, isClosing ? undefined : this.#successor)
+    // The choice outlives the scheduler that made it.
+    if (states.some(({ role }) => role === 'scheduler' || role === 'leaving'))
+      this.#isSuccessor = states.some(({ successor }) => successor === this.#ports.network.self)
+    if (this.#isSuccessor && !isClosing) candidacy.prepare()
+    // A closing instance starts an engine only to store the results of its last runs and calls.
+    const isWilling =
+      !this.#isDrainRequested &&
+      this.#finishing === undefined &&
+      (!isClosing || this.#appRelay.session === undefined)
+    candidacy.consider(
+      this.#survey.hasVacancy && isWilling,
+      this.#isStarting || (this.#isSuccessor && !isClosing),
+    )
+  }
+
+  #updateRelay(relay: Relay): void {
+    const node = relay.session?.node
+    const outage = this.#outage
+    if (outage !== undefined) relay.rejectPending(outage)
+    if (node === undefined) relay.chooseGateway()
+    else if (this.#hasBetterGateway(node)) relay.switchGateway()
+    relay.flush()
+  }
+
+  #hasBetterGateway(node: string): boolean {
+    const isHosted = node === this.#ports.network.self
+    if (this.#isServing) return !isHosted
+    const isLeaving = isHosted ? !this.#isDrainRequested : this.peers.states.get(node)?.role !== 'scheduler'
+    return isLeaving && this.peers.schedulers.length > 0
+  }
+
+  #onLaunched({ engine }: HostedScheduler): void {
+    this.#isSuccessor = false
+    if (this.#isStopped) return void engine.stop(0)
+    engine.events.subscribe({
+      read: ({ type }) => {
+        if (type === 'view' || type === 'stopped') this.#ports.clock.defer(() => this.#update())
+        else if (type === 'drained' && this.#isDrainRequested) this.emit({ type })
+        else if (type === 'drained') void engine.stop(0)
+      },
+    })
+  }
+
+  #heartbeat(): void {
+    if (this.#isStopped) return
+    const { clock } = this.#ports
+    if (this.#survey.outage === undefined) this.peers.heartbeat(this.#survey.isSteady)
+    for (const relay of this.#relays) relay.checkDetachedAttempts(clock.monotonic())
+    this.#heartbeatTimer = clock.setTimer(HEARTBEAT_MS, () => this.#heartbeat())
+    this.#update()
+  }
+
+  // --- Sessions
+
+  #relayHost(kind: SessionKind): Omit<RelayHost, 'stopped'> {
+    return {
+      open: () => this.#openGateway(kind),
+      greet: session => session.ping(undefined),
+      failed: node => this.peers.sessionFailed(node),
+      hasOther: node => this.#hasBetterGateway(node),
+      unavailableError: waitedMs => this.#unavailableError(waitedMs),
+      outage: () => this.#outage,
+      answer: request => (kind === 'client' ? undefined : this.#answer(request)),
+    }
+  }
+
+  #openGateway(kind: SessionKind): Gateway | undefined {
+    const { clock, random, network } = this.#ports
+    if (this.#isServing) {
+      const [channel, engineEnd] = localChannels(clock)
+      this.#accept(kind, engineEnd)
+      return { node: network.self, channel, isHosted: true }
+    }
+    const { schedulers } = this.peers
+    const node = schedulers[Math.floor(random.float() * schedulers.length)]
+    const channel = node === undefined ? undefined : this.peers.open(node, kind)
+    return channel && { node: node as string, channel }
+  }
+
+  #accept(kind: SessionKind, channel: WorkerChannel): void {
+    if (this.#isServing) this.engine?.attach(channel, SESSION_OPTIONS[kind])
+    else channel.close()
+  }
+
+  /** An engine in this process reports the outage itself, and answers what it can from memory. */
+  get #outage(): CarillonError | undefined {
+    return this.engine === undefined ? this.#survey.outage : undefined
+  }
+
+  #unavailableError(waitedMs: number): CarillonError {
+    const failure = this.#candidacy?.failure
+    const why =
+      failure === undefined
+        ? 'Check that a node is running on this database.'
+        : `This instance cannot become the scheduler: ${failure.message}`
+    return new CarillonError(
+      'NOT_CONNECTED',
+      `No scheduler responded for ${waitedMs} ms. Calls in flight may have taken effect. ${why}`,
+    )
+  }
+
+  /** Answers the calls that concern this process. */
+  #answer(request: CallRequest): Promise<object> | undefined {
+    if (request.method === 'cost')
+      return this.#costQueries.ask(request.handler, request.payload, request.attempt)
+    if (request.method === 'next-cost') return this.#costQueries.next(request.answer)
+    return request.method === 'drain' ? this.#drain() : undefined
+  }
+
+  /** A scheduler without a standby moves its tasks to other schedulers. Any other instance only has to close. */
+  async #drain(): Promise<CallResponses['drain']> {
+    const mesh = this.engine?.mesh
+    const drain =
+      mesh !== undefined && (mesh.isDraining || this.#successor === undefined)
+        ? mesh.departure.beginDrain()
+        : undefined
+    if (drain === undefined && !this.#isDrainRequested) this.#emitDrainedWhenIdle()
+    this.#isDrainRequested = true
+    const running = this.#runningCount
+    return { drain: drain ?? { step: running === 0 ? 'left' : 'runs', acting: 0, running, holding: 0 } }
+  }
+
+  get #runningCount(): number {
+    return this.#relays.reduce((sum, relay) => sum + relay.runningCount, 0)
+  }
+
+  #emitDrainedWhenIdle(): void {
+    for (const relay of this.#relays) relay.refuseRuns()
+    const wasIdle = this.#runningCount === 0
+    this.#ports.clock.setTimer(DRAIN_LINGER_MS, () => {
+      if (wasIdle && this.#runningCount === 0) this.emit({ type: 'drained' })
+      else if (!this.#isStopped) this.#emitDrainedWhenIdle()
+    })
+  }
+
+  // --- Shutdown
+
+  /** Returns a function that tells whether the handlers' workers have finished. They need the application thread until then. */
+  #beginClose(graceMs: number): () => boolean {
+    const { clock } = this.#ports
+    const from = clock.monotonic()
+    this.#closeBegan.resolve()
+    this.#grace = { from, until: from + graceMs }
+    for (const relay of this.#workerRelays) relay.close(graceMs)
+    clock.defer(() => this.#update())
+    return () => this.#workerRelays.size === 0
+  }
+
+  #finishClose(): Promise<void> {
+    this.#finishing ??= this.#releaseSlot().then(() => this.emit({ type: 'stopped', error: null }))
+    return this.#finishing
+  }
+
+  async #releaseSlot(): Promise<void> {
+    const { clock } = this.#ports
+    const isSettled = (): boolean => this.#workerRelays.size === 0 && this.#candidacy?.launching === undefined
+    await waitUntil(clock, isSettled, { pauseMs: 20, forMs: SETTLE_MS })
+    const scheduler = this.#candidacy?.scheduler
+    if (scheduler === undefined) return
+    const { states } = this.peers
+    const leave = (): void => {
+      this.#isHandingOver = true
+      this.#update()
+    }
+    await handOver(
+      { clock, scheduler, states, leave, successor: () => states.get(this.#successor ?? '') },
+      this.#grace as GracePeriod,
+    )
+  }
+
+  #stop(): void {
+    this.#isStopped = true
+    this.#closeBegan.resolve()
+    this.#heartbeatTimer?.cancel()
+    for (const relay of this.#workerRelays) relay.stop()
+    this.engine?.failed(new CarillonError('CLOSED', 'The node was closed.'))
+    void Promise.allSettled([this.#ports.network.stop(), this.#candidacy?.scheduler?.ended]).then(() =>
+      this.#ended.resolve(),
+    )
+  }
+}

@@ -1,0 +1,139 @@
+/**
+ * An instance's connections to other instances. Standbys and clients dial the schedulers. Each side sends its state
+ * when the state changes, and repeats it as a heartbeat. The heartbeat also reveals a message that the database has lost.
+ */
+
+import { decodeInstanceState, type InstanceState } from '../../model/wire/instances.ts'
+import type { Clock } from '../../ports/clock.ts'
+import type { Network, NetworkEvents } from '../../ports/network.ts'
+import type { WorkerChannel } from '../../ports/worker-channel.ts'
+import { PeerChannels, type SessionKind } from '../mesh/peers/channels.ts'
+
+interface InstancePeersHost {
+  opened(kind: SessionKind, channel: WorkerChannel): void
+  /** Called when a peer has sent a new state or has disconnected. */
+  changed(): void
+  disconnected(state: InstanceState): void
+}
+
+interface Peer {
+  /** The number of heartbeat intervals since the peer's last message. */
+  silentBeats: number
+  hasCurrentState: boolean
+}
+
+export const HEARTBEAT_MS = 2000
+/** Silence is counted in this process's own heartbeats, so a stall of this process does not count against its peers. */
+const SILENT_BEATS_MAX = 4
+/** A failed session with a peer is opened again after this time. */
+const REOPEN_MS = 200
+/** Each handler thread, handler process and HTTP worker of a standby has its own session. */
+const SESSIONS_MAX = 100_000
+
+export class InstancePeers {
+  /** The states of the connected instances, by ID. */
+  readonly states = new Map<string, InstanceState>()
+  readonly #clock: Clock
+  readonly #network: Network
+  readonly #host: InstancePeersHost
+  readonly #channels: PeerChannels
+  readonly #peers = new Map<string, Peer>()
+  readonly #failed = new Set<string>()
+  #dialled: readonly string[] = []
+  #ownState = ''
+
+  constructor(
+    { clock, network }: { readonly clock: Clock; readonly network: Network },
+    host: InstancePeersHost,
+  ) {
+    this.#clock = clock
+    this.#network = network
+    this.#host = host
+    this.#channels = new PeerChannels(network, {
+      opened: (_id, kind, channel) => host.opened(kind, channel),
+      sessionsMax: SESSIONS_MAX,
+    })
+  }
+
+  readonly events: NetworkEvents = {
+    connected: id => {
+      this.#peers.set(id, { silentBeats: 0, hasCurrentState: false })
+      this.#channels.connected(id)
+      this.#sendState()
+    },
+    disconnected: id => {
+      const state = this.states.get(id)
+      this.#peers.delete(id)
+      this.states.delete(id)
+      this.#channels.disconnected(id)
+      if (state !== undefined) this.#host.disconnected(state)
+      this.#host.changed()
+    },
+    dialFailed: () => undefined,
+    frame: (id, channel, frame) => {
+      const peer = this.#peers.get(id)
+      if (peer === undefined) return
+      peer.silentBeats = 0
+      if (channel === 'calls') return this.#channels.frame(id, frame)
+      const state = decodeInstanceState(frame)
+      if (state === undefined) return this.#network.disconnect(id)
+      if (JSON.stringify(state) === JSON.stringify(this.states.get(id))) return
+      this.states.set(id, state)
+      this.#host.changed()
+    },
+    drained: (id, channel) => (channel === 'calls' ? this.#channels.drained(id) : this.#sendState()),
+  }
+
+  /** The IDs of the instances that accept new sessions. */
+  get schedulers(): string[] {
+    return [...this.states].flatMap(([id, { role }]) =>
+      role === 'scheduler' && !this.#failed.has(id) ? id : [],
+    )
+  }
+
+  open(id: string, kind: SessionKind): WorkerChannel | undefined {
+    return this.#channels.open(id, kind)
+  }
+
+  sessionFailed(id: string): void {
+    if (this.#failed.has(id)) return
+    this.#failed.add(id)
+    this.#clock.setTimer(REOPEN_MS, () => {
+      this.#failed.delete(id)
+      this.#host.changed()
+    })
+  }
+
+  /** Sets the instances to dial. Existing connections stay open. */
+  dial(ids: readonly string[]): void {
+    for (const id of this.#dialled) if (!ids.includes(id)) this.#network.forget(id)
+    for (const id of ids) this.#network.connect(id)
+    this.#dialled = ids
+  }
+
+  announce(state: InstanceState): void {
+    const text = JSON.stringify(state)
+    if (text === this.#ownState) return
+    this.#ownState = text
+    this.#resendState()
+  }
+
+  /** Sends the heartbeat, and disconnects silent peers. A dialled peer holds a slot, so only its lease decides. */
+  heartbeat(countsSilence: boolean): void {
+    for (const [id, peer] of [...this.#peers]) {
+      peer.silentBeats = countsSilence && !this.#dialled.includes(id) ? peer.silentBeats + 1 : 0
+      if (peer.silentBeats > SILENT_BEATS_MAX) this.#network.disconnect(id)
+    }
+    this.#resendState()
+  }
+
+  #resendState(): void {
+    for (const peer of this.#peers.values()) peer.hasCurrentState = false
+    this.#sendState()
+  }
+
+  #sendState(): void {
+    for (const [id, peer] of this.#peers)
+      peer.hasCurrentState ||= this.#network.send(id, 'bulk', Buffer.from(this.#ownState))
+  }
+}

@@ -1,0 +1,590 @@
+/**
+ * Connects an application thread or a handler's worker to one engine at a time, called the gateway. The relay passes
+ * messages on unchanged and retains each request until the response arrives. After a failover, it resends the pending
+ * requests in order. This is safe because engines deduplicate changes by request ID. Every call gets exactly one response.
+ *
+ * Running attempts survive the loss of their gateway or owner (proxied-runs.ts). While an attempt is detached, the
+ * relay polls the task's owner to learn whether the run was cancelled or retried elsewhere.
+ */
+
+import { CarillonError } from '../../../errors.ts'
+import { ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
+import { runIdOf } from '../../../model/task/ids.ts'
+import { handlerOf } from '../../../model/task/policy-text.ts'
+import type { CallRequest, CallResponses, EngineEvent } from '../../../model/wire/calls.ts'
+import {
+  JSON_BYTES_MAX,
+  MESSAGE,
+  readOwnedRanges,
+  wireError,
+  writeOwnedRanges,
+} from '../../../model/wire/frame.ts'
+import { ABORT_REASONS, type Hello, SHUTDOWN_HANDLE } from '../../../model/wire/worker-protocol.ts'
+import type { Clock, Timer } from '../../../ports/clock.ts'
+import type { WorkerChannel } from '../../../ports/worker-channel.ts'
+import { type GatewayResponse, GatewaySession } from './gateway-session.ts'
+import { PendingRequests } from './pending-requests.ts'
+import { type ClientAttempt, ProxiedRuns } from './proxied-runs.ts'
+import { type AppMessage, AppOutbox, readAppMessage } from './user-channel.ts'
+
+export interface RelayOptions {
+  /** How long a call waits without a gateway, in ms. A higher value hides longer outages but delays errors. */
+  readonly callDeadlineMs: number
+  /** Limits on the number and size of pending requests. Further requests are rejected with TOO_MANY. */
+  readonly unansweredMax: number
+  readonly unansweredBytesMax: number
+  /** How long a closing client waits for the gateway to acknowledge its last messages, in ms. */
+  readonly farewellMs: number
+}
+
+/** A new session with an engine. */
+export interface Gateway {
+  readonly node: string
+  readonly channel: WorkerChannel
+  /** True if the engine runs in this process. */
+  readonly isHosted?: true
+}
+
+export interface RelayHost {
+  /** Opens a session with the next gateway, if one is available. */
+  open(): Gateway | undefined
+  /** Sends the session's first call, whose response proves that the gateway works. */
+  greet(session: GatewaySession): void
+  /** Called when a session has ended. `isBroken` means that the connection cannot be used again. */
+  failed(node: string, why: string, isBroken: boolean): void
+  /** Whether a different gateway is available. */
+  hasOther(node: string): boolean
+  /** Returns the error for calls that have waited too long for a gateway. */
+  unavailableError(waitedMs: number): CarillonError
+  /** Returns an error while it is known that no call can reach a gateway. */
+  outage?(): CarillonError | undefined
+  /** Returns undefined unless this process answers the call itself. */
+  answer?(request: CallRequest): Promise<object> | undefined
+  /** Called when a gateway has responded for the first time. */
+  connected?(): void
+  /** Called when the application closes the relay. The relay keeps working until the returned function returns true. */
+  closing?(graceMs: number): () => boolean
+  /** Called before the `close` call is answered. The answer waits for the returned promise. */
+  closed?(): Promise<void>
+  stopped(): void
+}
+
+/** The approximate frame size for resent requests. */
+const FRAME_BYTES = 1024 * 1024
+/** How long an attempt is detached before its owner is polled. Most attempts are resumed sooner. */
+const OWNER_QUERY_DELAY_MS = 1000
+/** The maximum number of concurrent queries about detached attempts. */
+const OWNER_QUERIES_MAX = 1000
+/** These errors mean that the gateway is stopping or has lost its store. The next gateway gets the call. */
+const GATEWAY_GONE_CODES: ReadonlySet<string> = new Set(['CLOSED', 'ENGINE_STOPPED', 'STORE_LOCKED'])
+/** An outcome that was sent this shortly before its session ended may not have been stored. */
+const OUTCOME_AT_RISK_MS = 2000
+/** How long a closing relay gives a new gateway to ask for those outcomes. */
+const RECONCILIATION_MS = 1000
+
+export class Relay {
+  readonly #clock: Clock
+  readonly #options: RelayOptions
+  readonly #host: RelayHost
+  /** Distinguishes the registrations of one process's workers. */
+  readonly #registrationSuffix: string
+  readonly #pendingRequests: PendingRequests
+  readonly #runs: ProxiedRuns
+  /** Detached attempts with an owner query in flight. */
+  readonly #queriedAttempts = new Set<ClientAttempt>()
+  #sessionCount = 0
+  #state: 'open' | 'closing' | 'farewell' | 'ended' | 'over' = 'open'
+  #appChannel: WorkerChannel | undefined
+  readonly #outbox = new AppOutbox()
+  #session: GatewaySession | undefined
+  /** Whether the gateway has signaled that it is shutting down. */
+  #isGatewayClosing = false
+  #hello: Hello | undefined
+  /** When a working gateway was last lost unexpectedly, in monotonic ms. */
+  #gatewayLostAt = Number.NEGATIVE_INFINITY
+  #isHosted = false
+  #acceptsRuns = true
+  /** Whether the relay asks for no more runs, because it is about to switch to another gateway. */
+  #isSwitching = false
+  #hasOutcomesAtRisk = false
+  #respondedAt = 0
+  #closeCall: number | undefined
+  #closeUntil = 0
+  #mayClose: () => boolean = () => true
+  #deadline: Timer | undefined
+  #closeTimer: Timer | undefined
+  #farewellTimer: Timer | undefined
+
+  constructor(clock: Clock, options: RelayOptions, host: RelayHost, registrationSuffix = '') {
+    this.#clock = clock
+    this.#options = options
+    this.#host = host
+    this.#registrationSuffix = registrationSuffix
+    this.#pendingRequests = new PendingRequests({
+      countMax: options.unansweredMax,
+      bytesMax: options.unansweredBytesMax,
+    })
+    this.#runs = new ProxiedRuns(clock, this.#outbox.out, attempt => this.#killIfStuck(attempt))
+  }
+
+  /** Connects the application thread. */
+  attach(channel: WorkerChannel): void {
+    this.#appChannel = channel
+    channel.start({ frame: bytes => this.#onAppFrame(bytes), closed: () => this.stop() })
+    this.flush()
+  }
+
+  /** Connects a handler's worker. If the worker dies, the relay outlives it until an engine has learned of that. */
+  attachWorker(channel: WorkerChannel): void {
+    this.#appChannel = channel
+    channel.start({ frame: bytes => this.#onAppFrame(bytes), closed: death => this.#onWorkerEnded(death) })
+    this.flush()
+  }
+
+  /** Sends an event to the application thread. */
+  emit(event: EngineEvent): void {
+    this.#outbox.event(event)
+    this.flush()
+  }
+
+  /** The number of attempts that are running or have an unsent outcome. */
+  get runningCount(): number {
+    return this.#runs.size
+  }
+
+  /** Asks for no further runs. */
+  refuseRuns(): void {
+    this.#acceptsRuns = false
+    this.#sendHello()
+    this.#session?.flush()
+  }
+
+  get session(): GatewaySession | undefined {
+    return this.#session
+  }
+
+  /** The current gateway, once it has responded. */
+  get gateway(): string | undefined {
+    return this.#session?.hasResponded === true ? this.#session.node : undefined
+  }
+
+  /** Stops immediately, without responding to pending calls. Safe to call twice. */
+  stop(): void {
+    if (this.#state === 'over') return
+    this.#state = 'over'
+    for (const timer of [this.#deadline, this.#closeTimer, this.#farewellTimer]) timer?.cancel()
+    const session = this.#session
+    this.#session = undefined
+    session?.close()
+    this.#appChannel?.close()
+    this.#host.stopped()
+  }
+
+  // --- the gateway
+
+  /** Opens a session, unless the relay has one. Call `flush` afterwards. */
+  chooseGateway(): void {
+    while (this.#session === undefined && !this.#isDone) {
+      const gateway = this.#host.open()
+      if (gateway === undefined) break
+      this.#openSession(gateway)
+    }
+    this.#armDeadline()
+  }
+
+  /** Leaves a working gateway. The runs that are in transit arrive first, so that no claimed run is lost. */
+  switchGateway(): void {
+    const session = this.#session
+    if (session === undefined || this.#isSwitching || this.#state !== 'open') return
+    this.#isSwitching = true
+    this.#sendHello()
+    session.ping(undefined, () => {
+      this.#isGatewayClosing = true
+    })
+  }
+
+  get #isDone(): boolean {
+    return this.#state === 'ended' || this.#state === 'over'
+  }
+
+  #openSession({ node, channel, isHosted }: Gateway): void {
+    const now = this.#clock.monotonic()
+    const session = new GatewaySession(node, channel, this.#sessionHost, now)
+    this.#session = session
+    this.#sessionCount++
+    this.#isGatewayClosing = false
+    this.#isSwitching = false
+    this.#isHosted = isHosted === true
+    this.#host.greet(session)
+    this.#sendHello()
+    for (const { bytes } of this.#pendingRequests) {
+      session.out.bytes(bytes)
+      if (session.out.position >= FRAME_BYTES) session.flush()
+      // The session closes if the resent messages overflow its buffer.
+      if (this.#session !== session) return
+    }
+  }
+
+  readonly #sessionHost = {
+    answered: (answer: GatewayResponse): void => this.#onResponse(answer),
+    proven: (): void => {
+      this.#respondedAt = this.#clock.monotonic()
+      if (this.#hasOutcomesAtRisk) this.#clock.setTimer(RECONCILIATION_MS + 1, () => this.flush())
+      this.#host.connected?.()
+      this.#armDeadline()
+    },
+    work: (session: GatewaySession, type: number, reader: ByteReader): void => {
+      const at = this.#outbox.out.position
+      try {
+        this.#onWorkerMessage(session, type, reader)
+      } catch (error) {
+        // A partly written message must not reach the application thread.
+        this.#outbox.out.truncate(at)
+        throw error
+      }
+    },
+    frameReceived: (session: GatewaySession): void => {
+      if (this.#isGatewayClosing && this.#session === session) this.failOver(session, 'the node is closing')
+      this.flush()
+    },
+    ended: (session: GatewaySession, isBroken: boolean): void => {
+      if (this.#session !== session) return
+      this.failOver(
+        session,
+        isBroken ? 'the node sent an invalid message' : 'the node ended the session',
+        isBroken,
+      )
+      this.flush()
+    },
+  }
+
+  /** Switches to another gateway. With `drop`, also closes the connection. */
+  failOver(session: GatewaySession, why: string, drop = false): void {
+    this.#hasOutcomesAtRisk =
+      this.#awaitsReconciliation || this.#runs.hasSentOutcomeWithin(OUTCOME_AT_RISK_MS)
+    this.#session = undefined
+    // A graceful gateway shutdown does not restart the call deadlines, because the next gateway takes over immediately.
+    if (session.hasResponded && !this.#isGatewayClosing) this.#gatewayLostAt = this.#clock.monotonic()
+    this.#runs.onSessionLost()
+    this.#queriedAttempts.clear()
+    this.#host.failed(session.node, why, drop)
+    session.close()
+    if (this.#state === 'farewell' && this.#hasOutcomesAtRisk && this.#clock.monotonic() < this.#closeUntil) {
+      this.#farewellTimer?.cancel()
+      this.#state = 'closing'
+    }
+    if (this.#state === 'farewell') this.#finishClose()
+    else this.chooseGateway()
+  }
+
+  /** Call this every few seconds. */
+  checkDetachedAttempts(now: number): void {
+    const session = this.#session?.hasResponded === true ? this.#session : undefined
+    this.#runs.expire(session?.openedAt ?? now)
+    if (session === undefined) return
+    for (const attempt of this.#runs.detached) {
+      if (this.#queriedAttempts.size >= OWNER_QUERIES_MAX || now - attempt.since < OWNER_QUERY_DELAY_MS)
+        return
+      // Ask the task's owner whether the attempt is still wanted. Skip workflow cleanup attempts, whose task ID the
+      // client does not know.
+      if (!attempt.isCleanUp && !this.#queriedAttempts.has(attempt)) this.#queryOwner(session, attempt)
+    }
+  }
+
+  #queryOwner(session: GatewaySession, detached: ClientAttempt): void {
+    const { taskId, life, firstLife, scheduledAt, attempt, fence } = detached
+    const id = runIdOf(taskId, life, firstLife, scheduledAt)
+    this.#queriedAttempts.add(detached)
+    session.sendInternalCall({ method: 'owned', id, attempt, fence }, undefined, answer => {
+      this.#queriedAttempts.delete(detached)
+      if ((answer as CallResponses['owned'] | undefined)?.owned !== false) return
+      session.sendInternalCall({ method: 'end', id }, undefined, end => {
+        const { state } = (end as CallResponses['end'] | undefined)?.run ?? {}
+        // The owner does not recognize the attempt, but the run has not ended. Abandon the attempt only if this happens
+        // twice, because a new owner may not have taken over the run yet.
+        if (state === undefined && !detached.wasDenied) detached.wasDenied = true
+        else this.#runs.abandon(detached, state === 'cancelled' ? 'cancelled' : 'elsewhere')
+      })
+    })
+  }
+
+  // --- from the gateway to the application thread
+
+  #onResponse({ call, kind, count, codes, bytes }: GatewayResponse): void {
+    const message = this.#pendingRequests.get(call)
+    // The call has already been settled.
+    if (message === undefined) return
+    if (message.kind !== kind || message.count !== count)
+      throw new CorruptBytes(`the response to call ${call} does not match the request`)
+    // The gateway did not execute the call, so keep it for the next gateway.
+    if (codes.some(code => GATEWAY_GONE_CODES.has(code))) {
+      this.#isGatewayClosing = true
+      return
+    }
+    this.#pendingRequests.settle(call)
+    this.#outbox.out.bytes(bytes)
+  }
+
+  #onWorkerMessage(session: GatewaySession, type: number, reader: ByteReader): void {
+    if (this.#runs.fromGateway(type, reader, session.out)) return
+    if (type === MESSAGE.abort) this.#onAbort(session, reader)
+    else if (type === MESSAGE.near) writeOwnedRanges(this.#outbox.out, readOwnedRanges(reader))
+    else if (type === MESSAGE.event) this.#onEvent(reader.utf8(JSON_BYTES_MAX))
+    else throw new CorruptBytes(`unknown message type ${type}`)
+  }
+
+  #onAbort(session: GatewaySession, reader: ByteReader): void {
+    const handle = reader.varuint()
+    const reason = ABORT_REASONS[reader.u8()]
+    if (reason === undefined)
+      throw new CorruptBytes(`unknown abort reason for the attempt with handle ${handle}`)
+    if (handle !== SHUTDOWN_HANDLE) this.#runs.aborted(handle, reason)
+    // If there is no other gateway, stay with the closing one, which still accepts outcomes.
+    else if (this.#host.hasOther(session.node)) this.#isGatewayClosing = true
+  }
+
+  #onEvent(text: string): void {
+    const { type } = JSON.parse(text) as EngineEvent
+    // Hide the gateway's lifecycle events, which the application would mistake for the client's own.
+    if (type === 'stopped') this.#isGatewayClosing = true
+    if (type === 'stopped' || type === 'started' || type === 'drained') return
+    this.#outbox.event(text)
+  }
+
+  // --- from the application thread to the gateway
+
+  #onAppFrame(bytes: Uint8Array): void {
+    if (this.#state === 'over') return
+    try {
+      const reader = new ByteReader(bytes)
+      while (reader.remaining > 0) this.#onAppMessage(reader)
+    } catch (error) {
+      if (!(error instanceof CorruptBytes) && !(error instanceof SyntaxError)) throw error
+      // This library wrote the frame, so corruption is a bug and later frames cannot be trusted.
+      this.#outbox.event({ type: 'stopped', error: wireError(error) })
+      this.flush()
+      this.stop()
+      return
+    }
+    this.flush()
+  }
+
+  #onAppMessage(reader: ByteReader): void {
+    const message = readAppMessage(reader)
+    if (message.type === 'ask') this.#sendRequest(message)
+    else if (message.type === 'forget') this.#cancelCall(message)
+    else if (message.type === 'close') this.#onCloseCall(message)
+    else if (message.type === 'hello') {
+      this.#hello = message.hello
+      this.#sendHello()
+    } else {
+      const out = this.#session?.out ?? new ByteWriter()
+      if (!this.#runs.fromWorker(message.report, reader, out))
+        throw new CorruptBytes(`unknown message type ${message.report}`)
+    }
+  }
+
+  #sendRequest(message: AppMessage & { readonly type: 'ask' }): void {
+    const { type: _, decoded, ...request } = message
+    const answer = decoded && this.#host.answer?.(decoded)
+    if (answer !== undefined)
+      return void answer
+        .then(
+          response => this.#outbox.answer(request.call, response),
+          (error: CarillonError) => this.#outbox.reject(request, error),
+        )
+        .then(() => this.flush())
+    const outage = request.hasNoDeadline ? undefined : this.#host.outage?.()
+    if (outage !== undefined) return this.#outbox.reject(request, outage)
+    if (this.#pendingRequests.add({ ...request, since: this.#clock.monotonic() })) {
+      this.#session?.out.bytes(request.bytes)
+      return
+    }
+    const { size, bytes } = this.#pendingRequests
+    const why = `Too many requests are waiting for a response (${size} requests, ${bytes} bytes). Await earlier calls first.`
+    this.#outbox.reject(request, new CarillonError('TOO_MANY', why))
+  }
+
+  /** Cancels a pending call. */
+  #cancelCall({ call, of }: AppMessage & { readonly type: 'forget' }): void {
+    this.#pendingRequests.settle(of)
+    this.#session?.sendInternalCall({ method: 'forget', call: of }, this.#clock.monotonic())
+    this.#outbox.answer(call, {})
+  }
+
+  #sendHello(): void {
+    const session = this.#session
+    const hello = this.#hello
+    if (session === undefined || hello === undefined) return
+    this.#runs.isHelloDue = false
+    const { worker, handlers } = hello
+    const names = handlers.map(({ name }) => name)
+    // Subtract the attempts left over from a lost gateway or owner from the advertised capacity. They still occupy the
+    // worker, but this gateway does not count them.
+    const detached = new Map<string, number>()
+    let detachedCount = 0
+    for (const { handler, outcome } of this.#runs.detached) {
+      if (outcome !== undefined) continue
+      const name = handlerOf(names[handler] ?? '')
+      detached.set(name, (detached.get(name) ?? 0) + 1)
+      detachedCount++
+    }
+    const freeWindow = (window: number, taken = 0): number =>
+      this.#state === 'open' && this.#acceptsRuns && !this.#isSwitching ? Math.max(0, window - taken) : 0
+    const isRegistered = names.length > 0 && (this.#state === 'open' || this.#state === 'closing')
+    const registration = {
+      worker: worker + this.#registrationSuffix,
+      isHosted: this.#isHosted || undefined,
+      session: this.#sessionCount,
+      handlers: names,
+      left: detachedCount > 0 ? [...detached.keys()] : undefined,
+    }
+    const known: Hello = {
+      ...hello,
+      window: freeWindow(hello.window, detachedCount),
+      handlers: handlers.map(each => ({
+        ...each,
+        window: freeWindow(each.window, detached.get(handlerOf(each.name))),
+      })),
+      running: this.#runs.remoteHandlesOf(hello.running),
+      // A `started` message can be lost on its way, so the engine must not rely on it.
+      tellsStarts: undefined,
+      graceMs: undefined,
+      seats: isRegistered ? [registration] : undefined,
+    }
+    session.out.u8(MESSAGE.hello)
+    session.out.utf8(JSON.stringify(known))
+  }
+
+  /** Sends the buffered messages to the gateway and the application thread. */
+  flush(): void {
+    if (this.#state === 'over') return
+    this.#closeIfDone()
+    if (this.#runs.isHelloDue) this.#sendHello()
+    this.#session?.flush()
+    this.#armDeadline()
+    if (this.#appChannel !== undefined) this.#outbox.flush(this.#appChannel)
+  }
+
+  // --- no gateway
+
+  /** Sets the timer that rejects pending calls while there is no gateway. */
+  #armDeadline(): void {
+    this.#deadline?.cancel()
+    this.#deadline = undefined
+    const oldest = this.#pendingRequests.oldestSince
+    if (oldest === undefined || this.gateway !== undefined || this.#isDone) return
+    const at = Math.max(oldest, this.#gatewayLostAt) + this.#options.callDeadlineMs
+    // Wait at least 1 ms, because rounding can make the timer due before the call has expired.
+    this.#deadline = this.#clock.setTimer(Math.max(1, at - this.#clock.monotonic()), () => this.#expire())
+  }
+
+  #expire(): void {
+    const { callDeadlineMs } = this.#options
+    const until = this.#clock.monotonic() - callDeadlineMs
+    if (this.#gatewayLostAt <= until) {
+      const expired = this.#pendingRequests.expire(until)
+      if (expired.length > 0) {
+        const error = this.#host.unavailableError(callDeadlineMs)
+        for (const message of expired) this.#outbox.reject(message, error)
+      }
+    }
+    this.flush()
+  }
+
+  /** Rejects the pending calls that have a deadline. */
+  rejectPending(error: CarillonError): void {
+    for (const message of this.#pendingRequests.expire(Number.POSITIVE_INFINITY))
+      this.#outbox.reject(message, error)
+  }
+
+  // --- a handler's worker
+
+  /** Only this process can kill the worker, so the relay enforces the worker's grace period instead of the engine. */
+  #killIfStuck(attempt: ClientAttempt): void {
+    const graceMs = this.#hello?.graceMs
+    if (graceMs === undefined) return
+    this.#clock.setTimer(graceMs, () => {
+      if (this.#runs.abortedNumbers.has(attempt.number)) this.#onWorkerEnded(undefined)
+    })
+  }
+
+  #onWorkerEnded(death: string | undefined): void {
+    const channel = this.#appChannel
+    if (channel === undefined || this.#isDone) return
+    this.#appChannel = undefined
+    channel.close()
+    for (const { call } of [...this.#pendingRequests]) this.#pendingRequests.settle(call)
+    this.#runs.workerEnded(this.#session?.out ?? new ByteWriter(), {
+      death,
+      reportsStarts: this.#hello?.tellsStarts === true,
+    })
+    this.close(this.#options.callDeadlineMs)
+  }
+
+  // --- shutdown
+
+  /** Stops accepting runs, waits up to `graceMs` for running attempts, and then performs the closing handshake. */
+  close(graceMs: number): void {
+    if (this.#hello?.handsOver === true) this.#runs.announceShutdown()
+    this.#beginClose(graceMs)
+    this.flush()
+  }
+
+  #onCloseCall({ call, graceMs }: AppMessage & { readonly type: 'close' }): void {
+    if (this.#state !== 'open') return this.#outbox.answer(call, {})
+    this.#closeCall = call
+    this.#mayClose = this.#host.closing?.(graceMs) ?? this.#mayClose
+    this.#beginClose(graceMs)
+  }
+
+  #beginClose(graceMs: number): void {
+    if (this.#state !== 'open') return
+    this.#state = 'closing'
+    this.#closeUntil = this.#clock.monotonic() + graceMs
+    this.#sendHello()
+    this.#closeTimer = this.#clock.setTimer(graceMs, () => {
+      this.#closeUntil = Number.NEGATIVE_INFINITY
+      this.#startClosingHandshake()
+      this.flush()
+    })
+  }
+
+  #closeIfDone(): void {
+    if (this.#state !== 'closing' || this.#runs.size > 0 || this.#awaitsReconciliation) return
+    if (!this.#pendingRequests.hasAwaited && this.#mayClose()) this.#startClosingHandshake()
+  }
+
+  /** Whether the next gateway may still need outcomes that the previous one did not store. */
+  get #awaitsReconciliation(): boolean {
+    if (this.gateway !== undefined && this.#clock.monotonic() - this.#respondedAt >= RECONCILIATION_MS)
+      this.#hasOutcomesAtRisk = false
+    return this.#hasOutcomesAtRisk
+  }
+
+  #startClosingHandshake(): void {
+    if (this.#state !== 'closing') return
+    this.#state = 'farewell'
+    const session = this.#session
+    // Return unfinished attempts, so that the gateway can dispatch them to other workers.
+    this.#runs.close(session?.out ?? new ByteWriter())
+    // This `hello` omits the client registration, so that no owner waits for this client.
+    this.#sendHello()
+    if (session === undefined || !session.hasResponded) return this.#finishClose()
+    this.#farewellTimer = this.#clock.setTimer(this.#options.farewellMs, () => this.#finishClose())
+    session.ping(this.#clock.monotonic(), () => this.#finishClose())
+  }
+
+  #finishClose(): void {
+    if (this.#state !== 'farewell') return
+    this.#state = 'ended'
+    const respond = (): void => {
+      if (this.#closeCall !== undefined) this.#outbox.answer(this.#closeCall, {})
+      this.flush()
+      // Let the response reach the application thread before its channel closes.
+      this.#clock.defer(() => this.stop())
+    }
+    if (this.#host.closed === undefined) respond()
+    else void this.#host.closed().then(respond)
+  }
+}

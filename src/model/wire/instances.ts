@@ -1,0 +1,43 @@
+/** The message in which the processes on a shared database describe themselves to each other (docs/internals/instances.md). */
+
+import { tryDecode, utf8Of } from '../../lib/bytes.ts'
+import { parseJson } from './frame.ts'
+import { boolean, number, object, oneOf, optional, type Shape, string } from './shapes.ts'
+
+export interface InstanceState {
+  readonly name: string
+  readonly version: string
+  /** When the process started, in epoch ms. */
+  readonly startedAt: number
+  /**
+   * - `scheduler`: runs an engine, which accepts sessions.
+   * - `leaving`: runs an engine that is about to stop.
+   * - `standby`: can start an engine.
+   * - `client`: never starts an engine.
+   */
+  readonly role: 'scheduler' | 'leaving' | 'standby' | 'client'
+  readonly isClosing: boolean
+  /** Whether the process has loaded the engine's code. */
+  readonly isPrepared: boolean
+  /** The ID of the standby that this scheduler has chosen to take over from it. */
+  readonly successor?: string | undefined
+  /** True if the scheduler's mesh has replicas. Every node must then store tasks. */
+  readonly hasReplicas?: boolean | undefined
+}
+
+const STATE: Shape<InstanceState> = object({
+  name: string,
+  version: string,
+  startedAt: number,
+  role: oneOf('scheduler', 'leaving', 'standby', 'client'),
+  isClosing: boolean,
+  isPrepared: boolean,
+  successor: optional(string),
+  hasReplicas: optional(boolean),
+})
+
+/** Returns undefined if the message is malformed. */
+export function decodeInstanceState(bytes: Uint8Array): InstanceState | undefined {
+  const value = tryDecode(() => parseJson(utf8Of(bytes)))
+  return STATE(value) === undefined ? (value as InstanceState) : undefined
+}
