@@ -311,3 +311,6 @@ export class InvariantError extends Error {
 export function invariant(condition: unknown, violation: string): asserts condition {
   if (!condition) throw new InvariantError(violation)
 }
+
+/** Why a closing node is not ready. */
+export const SHUTTING_DOWN_TEXT = 'The node is shutting down.'

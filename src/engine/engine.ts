@@ -6,7 +6,7 @@
  * the store and joins the mesh. The engine then works in turns (turn.ts) until it stops (shutdown.ts).
  */
 
-import { CarillonError, invariant } from '../errors.ts'
+import { CarillonError, invariant, SHUTTING_DOWN_TEXT } from '../errors.ts'
 import type { Lack } from '../model/task/lost-changes.ts'
 import type { StatusView } from '../model/task/views.ts'
 import { VERSION } from '../package-version.ts'
@@ -314,7 +314,7 @@ export class Engine {
 
   get #notReadyError(): CarillonError | undefined {
     if (this.state === 'running') return this.storage.space.rejection
-    return new CarillonError('CLOSED', 'The node is shutting down.')
+    return new CarillonError('CLOSED', SHUTTING_DOWN_TEXT)
   }
 
   /** The counts cover this node only. */

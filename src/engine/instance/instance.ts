@@ -3,7 +3,7 @@
  * relay, so they do not notice whether that engine runs in this process. docs/internals/instances.md has the invariants.
  */
 
-import { CarillonError } from '../../errors.ts'
+import { CarillonError, SHUTTING_DOWN_TEXT } from '../../errors.ts'
 import { waitUntil } from '../../lib/try-again.ts'
 import type { CallRequest, CallResponses, EngineEvent } from '../../model/wire/calls.ts'
 import { wireError } from '../../model/wire/frame.ts'
@@ -23,6 +23,7 @@ import { Candidacy } from './candidacy.ts'
 import { localChannels } from './local-channel.ts'
 import { HEARTBEAT_MS, InstancePeers } from './peers.ts'
 import type { HostedScheduler, SchedulerLauncher, SlotDirectory, SlotSurvey } from './ports.ts'
+import { Roster } from './roster.ts'
 import { chooseSuccessor, type GracePeriod, handOver } from './succession.ts'
 
 export interface InstancePorts {
@@ -65,6 +66,7 @@ export class Instance {
   readonly #name: string
   readonly #startedAt: number
   readonly #candidacy: Candidacy | undefined
+  readonly #roster: Roster
   readonly #appRelay: Relay
   readonly #workerRelays = new Set<Relay>()
   readonly #costQueries = new CostQueries()
@@ -97,6 +99,7 @@ export class Instance {
         if (role !== 'client' && this.#appRelay.session === undefined) ports.slots.refresh()
       },
     })
+    this.#roster = new Roster(ports.network.self, this.peers.states)
     this.#candidacy =
       ports.launcher &&
       new Candidacy(ports, ports.launcher, {
@@ -109,6 +112,7 @@ export class Instance {
     this.#appRelay = new Relay(ports.clock, RELAY_OPTIONS, {
       ...this.#relayHost(ports.launcher === undefined ? 'client' : 'instance'),
       connected: () => ports.clock.defer(() => this.#update()),
+      ...(ports.launcher && { ownStatus: status => this.#roster.ownStatus(status, this.state) }),
       closing: graceMs => this.#beginClose(graceMs),
       closed: () => this.#finishClose(),
       stopped: () => this.#stop(),
@@ -186,6 +190,7 @@ export class Instance {
       isClosing: this.#grace !== undefined,
       isPrepared: this.#candidacy?.isPrepared === true,
       successor: this.#successor,
+      notReadyReason: this.#isServing ? engine?.notReadyReason : undefined,
       hasReplicas: membership?.isAdmitted === true && membership.view.isKeptOnce !== true,
     }
   }
@@ -193,11 +198,14 @@ export class Instance {
   /** Why the readiness probe fails. A handover does not count, because calls only wait for it. */
   get notReadyReason(): string | undefined {
     if (this.#isStarting && this.#candidacy !== undefined) return 'the node is starting'
-    if (this.#grace !== undefined) return 'The node is shutting down.'
+    if (this.#grace !== undefined) return SHUTTING_DOWN_TEXT
     if (this.#isServing) return this.engine?.notReadyReason
-    return (
-      this.#survey.outage ?? (this.#appRelay.gateway === undefined ? this.#candidacy?.failure : undefined)
-    )?.message
+    const failure = this.#appRelay.gateway === undefined ? this.#candidacy?.failure : undefined
+    return (this.#survey.outage ?? failure)?.message ?? this.#gatewayNotReadyReason
+  }
+
+  get #gatewayNotReadyReason(): string | undefined {
+    return this.peers.states.get(this.#appRelay.gateway ?? '')?.notReadyReason
   }
 
   metrics(): readonly Metric[] {
@@ -235,6 +243,7 @@ export class Instance {
     this.peers.dial(this.#isServing || this.#finishing !== undefined ? [] : this.#survey.holders)
     this.peers.announce(this.state)
     for (const relay of this.#relays) this.#updateRelay(relay)
+    if (this.#isServing) this.#roster.reportChanges(this.engine as Engine)
     const isLaunching = this.#candidacy?.launching !== undefined
     const isWaiting = this.#appRelay.session === undefined && !isLaunching && this.#finishing === undefined
     slots.setPace(isWaiting ? 'urgent' : this.#isSuccessor ? 'successor' : 'normal')
@@ -290,6 +299,7 @@ export class Instance {
   #onLaunched({ engine }: HostedScheduler): void {
     this.#isSuccessor = false
     if (this.#isStopped) return void engine.stop(0)
+    this.#roster.attach(engine)
     engine.events.subscribe({
       read: ({ type }) => {
         if (type === 'view' || type === 'stopped') this.#ports.clock.defer(() => this.#update())
@@ -362,7 +372,16 @@ export class Instance {
     if (request.method === 'cost')
       return this.#costQueries.ask(request.handler, request.payload, request.attempt)
     if (request.method === 'next-cost') return this.#costQueries.next(request.answer)
+    if (request.method === 'ready' && request.waitMs === 0) return this.#checkHealth()
     return request.method === 'drain' ? this.#drain() : undefined
+  }
+
+  /** A standby's health check does not wait for a handover. Only a scheduler that has reported a problem is asked. */
+  #checkHealth(): Promise<CallResponses['ready']> | undefined {
+    const asksEngine = this.engine !== undefined || this.#gatewayNotReadyReason !== undefined
+    if (asksEngine && this.#grace === undefined) return undefined
+    const missing = this.notReadyReason ?? null
+    return Promise.resolve({ ready: missing === null, missing, isShutOut: false })
   }
 
   /** A scheduler without a standby moves its tasks to other schedulers. Any other instance only has to close. */

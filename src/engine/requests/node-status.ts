@@ -12,7 +12,15 @@ interface NodeStatusParts extends Pick<CommandsParts, 'lifecycle' | 'mesh'> {
   readonly incidents: ProcessIncidents
 }
 
+/** The instance that runs the engine (instance/roster.ts). */
+interface HostInstance {
+  readonly id: string
+  addStandbys(status: StatusView, schedulers: readonly StatusView[]): StatusView
+}
+
 export class NodeStatus {
+  /** Set only on a shared database. */
+  instance: HostInstance | undefined
   readonly #parts: NodeStatusParts
 
   constructor(parts: NodeStatusParts) {
@@ -26,6 +34,7 @@ export class NodeStatus {
     return {
       ...this.#parts.status(),
       ...(incidents.length > 0 && { incidents }),
+      ...(this.instance && { instance: this.instance.id }),
       hanging,
       held: this.#parts.lifecycle.steps.held.views(),
     }
@@ -34,7 +43,8 @@ export class NodeStatus {
   /** Merges the statuses of all reachable nodes, unless `isOwn` is true. */
   async read(isOwn: boolean): Promise<StatusView> {
     if (isOwn) return this.own()
-    const [own, others] = await Promise.all([this.own(), this.#parts.mesh()?.others.statuses()])
-    return mergedStatus(own, others ?? [])
+    const [own, others = []] = await Promise.all([this.own(), this.#parts.mesh()?.others.statuses()])
+    const merged = mergedStatus(own, others)
+    return this.instance?.addStandbys(merged, [own, ...others]) ?? merged
   }
 }

@@ -67,7 +67,7 @@ export class CrashSuspectTracker implements EventReader {
   }
 
   read(event: RecordedEvent): void {
-    if (event.type !== 'member') return
+    if (event.type !== 'member' || event.role === 'standby') return
     if (event.state === 'live') this.#live.add(event.store)
     else if (this.#live.delete(event.store)) {
       this.#lastMemberLostAt = this.#now()

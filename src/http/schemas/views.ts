@@ -290,7 +290,13 @@ const MEMBER_REPORT = {
   isStandIn: Type.Optional(Type.Boolean('true if another process has taken over for this failed node')),
 } satisfies Fields<views.StoreTold>
 
+const INSTANCE_FIELDS = {
+  role: Type.Optional(Type.Enum(['scheduler', 'standby'], 'the role on a shared database')),
+  instance: Type.Optional(Type.String('on a shared database, the id of the process in either role')),
+}
+
 const MEMBER_STATUS_SCHEMA = Type.Object({
+  ...INSTANCE_FIELDS,
   store: Type.String(),
   node: Type.String(),
   boot: Type.Integer(),
@@ -395,6 +401,7 @@ export const STATUS = Type.Object({
   upSince: Type.Optional(timestampSchema('since when at least one node has been running continuously')),
   now: timestampSchema("the node's current time"),
   durable: Type.Boolean('false if tasks are stored in memory only'),
+  ...INSTANCE_FIELDS,
   durability: Type.Enum(['sync', 'interval']),
   name: NODE_NAME,
   ready: Type.Boolean(

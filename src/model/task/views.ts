@@ -562,7 +562,7 @@ export interface MeshView {
    * tasks. Null until the first such task is scheduled.
    */
   readonly strict?: StrictView | null
-  /** The members of the mesh, with one entry per data store. */
+  /** The members of the mesh, with one entry per data store and one per standby. Clients are not members. */
   readonly stores: ReadonlyArray<{
     /** The unique id of the member's stored data: its data directory, or its part of a shared database. */
     readonly store: string
@@ -573,6 +573,13 @@ export interface MeshView {
      * members share it.
      */
     readonly name?: string
+    /**
+     * The member's role on a shared database. A `scheduler` decides when tasks run. A `standby` makes calls, runs
+     * handlers and can take over from a scheduler. A standby's `store` and `node` equal its `instance`.
+     */
+    readonly role?: 'scheduler' | 'standby'
+    /** On a shared database, the id of the member's process. It stays the same when the role changes. */
+    readonly instance?: string
     /** How many times the member has started. */
     readonly boot: number
     /** `live` if the member is reachable, `away` if it is unreachable, or `gone` after a long absence. */
@@ -662,6 +669,13 @@ export interface StatusView {
   readonly name?: string
   /** The unique id of the node's stored data: its data directory, or its part of a shared database. */
   readonly store: string
+  /**
+   * The node's role on a shared database. A `standby` stores no tasks, so it reports the handlers and the counts of
+   * the `scheduler` that it uses. A standby's `store` equals its `instance`.
+   */
+  readonly role?: 'scheduler' | 'standby'
+  /** On a shared database, the id of the node's process. It stays the same when the role changes. */
+  readonly instance?: string
   /** How many times the node has started with its current data directory or database. */
   readonly boot: number
   /** When the node started, in epoch milliseconds. */

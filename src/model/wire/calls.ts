@@ -591,6 +591,8 @@ export type EngineEvent =
       readonly name?: string
       /** The id of the member's data store. */
       readonly store: string
+      /** Present if the member is a standby on a shared database. A standby that stops is `removed`. */
+      readonly role?: 'standby'
       /** The member's new state. */
       readonly state: 'live' | 'away' | 'gone' | 'removed'
       /** The member's network addresses. */

@@ -21,6 +21,8 @@ export interface InstanceState {
   readonly isPrepared: boolean
   /** The ID of the standby that this scheduler has chosen to take over from it. */
   readonly successor?: string | undefined
+  /** Why the scheduler is not ready. */
+  readonly notReadyReason?: string | undefined
   /** True if the scheduler's mesh has replicas. Every node must then store tasks. */
   readonly hasReplicas?: boolean | undefined
 }
@@ -33,6 +35,7 @@ const STATE: Shape<InstanceState> = object({
   isClosing: boolean,
   isPrepared: boolean,
   successor: optional(string),
+  notReadyReason: optional(string),
   hasReplicas: optional(boolean),
 })
 

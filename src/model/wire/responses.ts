@@ -96,6 +96,8 @@ const MESH_STATUS = object({
   refusals: list(object({ code: string, line: string })),
 })
 const STATUS = object({
+  name: optional(string),
+  instance: optional(string),
   store: string,
   version: optional(string),
   startedAt: number,

@@ -11,6 +11,7 @@ export interface PendingRequest {
   /** True for calls that may wait indefinitely, such as a wait for a run's result. */
   readonly hasNoDeadline: boolean
   readonly isLongPoll?: boolean
+  readonly isStatus?: boolean
   readonly bytes: Uint8Array
   /** When the request was made, in monotonic ms. */
   readonly since: number

@@ -11,6 +11,7 @@ import { CarillonError } from '../../../errors.ts'
 import { ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
 import { runIdOf } from '../../../model/task/ids.ts'
 import { handlerOf } from '../../../model/task/policy-text.ts'
+import type { StatusView } from '../../../model/task/views.ts'
 import type { CallRequest, CallResponses, EngineEvent } from '../../../model/wire/calls.ts'
 import {
   JSON_BYTES_MAX,
@@ -25,7 +26,7 @@ import type { WorkerChannel } from '../../../ports/worker-channel.ts'
 import { type GatewayResponse, GatewaySession } from './gateway-session.ts'
 import { PendingRequests } from './pending-requests.ts'
 import { type ClientAttempt, ProxiedRuns } from './proxied-runs.ts'
-import { type AppMessage, AppOutbox, readAppMessage } from './user-channel.ts'
+import { type AppMessage, AppOutbox, readAppMessage, statusOf } from './user-channel.ts'
 
 export interface RelayOptions {
   /** How long a call waits without a gateway, in ms. A higher value hides longer outages but delays errors. */
@@ -60,6 +61,8 @@ export interface RelayHost {
   outage?(): CarillonError | undefined
   /** Returns undefined unless this process answers the call itself. */
   answer?(request: CallRequest): Promise<object> | undefined
+  /** Turns the gateway's status into the status of this process. */
+  ownStatus?(status: StatusView): StatusView
   /** Called when a gateway has responded for the first time. */
   connected?(): void
   /** Called when the application closes the relay. The relay keeps working until the returned function returns true. */
@@ -322,7 +325,9 @@ export class Relay {
       return
     }
     this.#pendingRequests.settle(call)
-    this.#outbox.out.bytes(bytes)
+    if (message.isStatus === true && codes.length === 0 && this.#host.ownStatus !== undefined)
+      this.#outbox.answer(call, { status: this.#host.ownStatus(statusOf(bytes)) })
+    else this.#outbox.out.bytes(bytes)
   }
 
   #onWorkerMessage(session: GatewaySession, type: number, reader: ByteReader): void {
@@ -396,7 +401,8 @@ export class Relay {
         .then(() => this.flush())
     const outage = request.hasNoDeadline ? undefined : this.#host.outage?.()
     if (outage !== undefined) return this.#outbox.reject(request, outage)
-    if (this.#pendingRequests.add({ ...request, since: this.#clock.monotonic() })) {
+    const isStatus = decoded?.method === 'status'
+    if (this.#pendingRequests.add({ ...request, isStatus, since: this.#clock.monotonic() })) {
       this.#session?.out.bytes(request.bytes)
       return
     }

@@ -1,9 +1,15 @@
 /** Encodes and decodes the messages between a client's proxy and the application thread. */
 
 import type { CarillonError } from '../../../errors.ts'
-import { type ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
+import { ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
 import { decodeCall } from '../../../model/task/compatibility-codec.ts'
-import { type CallRequest, callDefinitionOf, type EngineEvent } from '../../../model/wire/calls.ts'
+import type { StatusView } from '../../../model/task/views.ts'
+import {
+  type CallRequest,
+  type CallResponses,
+  callDefinitionOf,
+  type EngineEvent,
+} from '../../../model/wire/calls.ts'
 import {
   ITEMS_PER_MESSAGE_MAX,
   JSON_BYTES_MAX,
@@ -57,6 +63,16 @@ export class AppOutbox {
     this.out.reset()
     channel.send(frame)
   }
+}
+
+/** Decodes a successful response to a `status` call. */
+export function statusOf(message: Uint8Array): StatusView {
+  const reader = new ByteReader(message)
+  // Skip the message type, the call number and the success flag.
+  reader.u8()
+  reader.varuint()
+  reader.u8()
+  return (JSON.parse(reader.utf8(JSON_BYTES_MAX)) as CallResponses['status']).status
 }
 
 export type AppMessage =
