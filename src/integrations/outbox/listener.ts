@@ -15,12 +15,14 @@ import { printable } from '../../lib/text.ts'
 import { backoffMs } from '../../lib/try-again.ts'
 import type { Timer } from '../../ports/clock.ts'
 import type { Row } from './sql.ts'
+import { IS_PENDING_SQL } from './table.ts'
+import { LOCK_TIMEOUT_MS, TIMEOUT_MS, withTimeout } from './timed-pool.ts'
 
 interface PgClient {
   /** The backend's process ID, according to the server that accepted the connection. */
   readonly processID?: number
   connect(): Promise<unknown>
-  query(text: string): Promise<{ readonly rows: readonly Row[] }>
+  query(config: { text: string; query_timeout: number }): Promise<{ readonly rows: readonly Row[] }>
   end(): Promise<void>
   on(event: 'error' | 'notification', listener: () => void): unknown
   unref?(): void
@@ -52,7 +54,6 @@ interface Session {
 const LOCK_CLASS = 1667330668
 /** How often a waiting relay checks its connection, the lock, and the table for rows that bypassed the trigger. */
 const CHECK_MS = 2000
-const TIMEOUT_MS = 5000
 const RETRY = { firstMs: 1000, maxMs: 60_000 }
 /** SQLSTATE classes that a retry cannot fix: a missing privilege, function or feature. */
 const PERMANENT_STATES = /^(?:42501|42883|42601|0A)/
@@ -128,7 +129,7 @@ export class OutboxListener {
     // The timeout frees the lock of a frozen process.
     if (this.#holdsLock) await firstRow(session.client, idleTimeoutSql(this.#checkMs + 2 * TIMEOUT_MS))
     // If the table has been replaced and has a trigger, this fails. The listener then reconnects and finds the new table.
-    if (lock === 'no trigger') await withTimeout(this.#parts.pool.query(createTriggerSql(session)))
+    if (lock === 'no trigger') await firstRow(this.#parts.pool, createTriggerSql(session))
     if (lock === 'own' || lock === 'other relay') await this.#check(session)
     else this.#stopWaiting()
     this.#failures = 0
@@ -158,7 +159,7 @@ export class OutboxListener {
     // Other databases that speak this protocol fail here, before they get a trigger that would make inserts fail.
     await firstRow(
       client,
-      `listen ${channelOf(session)};
+      `listen ${channelOf(session)}; set lock_timeout = ${LOCK_TIMEOUT_MS}; set default_transaction_isolation = 'read committed';
       select pg_try_advisory_xact_lock_shared(${lockOf(session)}), pg_notify('carillon_outbox_unused', '')`,
     )
     if (this.#client !== client) throw new Error('The connection was closed.')
@@ -176,7 +177,7 @@ export class OutboxListener {
     const isLocked = this.#holdsLock ? 'true' : `not pg_try_advisory_xact_lock_shared(${lockOf(session)})`
     const { idle } = await firstRow(
       session.client,
-      `select ${isLocked} and not exists (select from ${session.schema}.carillon_outbox where refused is null) as idle`,
+      `select ${isLocked} and not exists (select from ${session.schema}.carillon_outbox where ${IS_PENDING_SQL}) as idle`,
     )
     if (idle !== true || this.#state === 'polling') return this.#stopWaiting()
     this.#state = 'waiting'
@@ -261,14 +262,8 @@ create trigger carillon_outbox_wake after insert or update on ${schema}.carillon
 }
 
 async function firstRow(db: Pick<PgClient, 'query'>, text: string): Promise<Row> {
-  return (await withTimeout(db.query(text))).rows?.[0] ?? {}
-}
-
-function withTimeout<T>(work: Promise<T>): Promise<T> {
-  return new Promise((resolve, reject) => {
-    const timer = setTimer(TIMEOUT_MS, () => reject(new Error('The database did not respond.')))
-    work.then(resolve, reject).finally(() => timer.cancel())
-  })
+  // The driver's own timeout makes a pool discard the connection.
+  return (await withTimeout(db.query({ text, query_timeout: TIMEOUT_MS }))).rows?.[0] ?? {}
 }
 
 function ignore(): void {}

@@ -1,36 +1,34 @@
 /**
  * The outbox relay schedules the tasks in committed outbox rows, and then deletes the rows.
  *
- * On a database server, the rows stay locked until their tasks are acknowledged. Relays skip locked rows, so any number
- * of them can run. If a relay crashes, its locks are released and another relay takes the rows. Each task's key
- * prevents duplicates. A row whose order matters waits while another relay has locked an earlier row.
+ * On a database server, the rows stay locked or claimed until their tasks are acknowledged. Relays skip those rows, so
+ * any number of them can run. If a relay crashes, another relay takes its rows. Each task's key prevents duplicates. A
+ * row whose order matters waits while another relay holds an earlier row.
  */
 
 import { inEmptyContext } from '../../adapters/system/async-context.ts'
-import { monotonicNow, NATIVE_TIME, setTimer } from '../../adapters/system/native-time.ts'
+import { monotonicNow, setTimer } from '../../adapters/system/native-time.ts'
 import type { Node } from '../../api/types.ts'
 import { isCarillonError } from '../../errors.ts'
 import { printable } from '../../lib/text.ts'
-import { backoffMs, sleep } from '../../lib/try-again.ts'
+import { backoffMs } from '../../lib/try-again.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import type { Timer } from '../../ports/clock.ts'
 import { isPgPool, OutboxListener } from './listener.ts'
+import { MySqlOutboxTable } from './mysql-table.ts'
+import { PostgresOutboxTable } from './postgres-table.ts'
 import {
-  escapeNonAscii,
   ignorePoolErrors,
-  isMySql,
   isPool,
   isSyncDatabase,
-  isWithinTransaction,
   type Pool,
   type Row,
   retryAtStart,
-  rowsOf,
   type SyncDatabase,
-  toPromiseApi,
-  withPlaceholders,
 } from './sql.ts'
+import { SqliteOutboxTable } from './sqlite-table.ts'
+import { type BatchOutcome, type OutboxTable, ROWS_PER_BATCH_MAX, tasksOf } from './table.ts'
 
 /** Options for {@link relayOutbox}. */
 export interface RelayOptions {
@@ -68,23 +66,11 @@ export interface OutboxRelay {
   close(): Promise<void>
 }
 
-interface Connection {
-  query(text: string, values?: unknown[]): unknown
-  release(error?: unknown): unknown
-  on?(event: 'error', listener: () => void): unknown
-  off?(event: 'error', listener: () => void): unknown
-}
-
 /** Errors that a retry cannot fix. */
 const PERMANENT_ERROR_CODES = new Set(['INVALID', 'CONFLICT', 'UNSUPPORTED'])
-const ROWS_PER_BATCH_MAX = 200
 const BACKOFF_MS_MAX = 5000
 /** The relay polls for this long after the last row, so that a busy application sends no notifications. */
 const IDLE_AFTER_MS = 500
-/** Checks that the table exists, without needing more permissions than the relay already has. */
-const TABLE_EXISTS_SQL = 'select id, tasks, refused from carillon_outbox where 1 = 0'
-const HAS_PENDING_ROWS_SQL = 'exists (select 1 from carillon_outbox where refused is null)'
-const OLDEST_ROWS_SQL = `from carillon_outbox where refused is null order by id limit ${ROWS_PER_BATCH_MAX}`
 
 /**
  * The object through which the outbox relay schedules tasks: the result of `createNode()`, `createClient()`
@@ -117,7 +103,7 @@ export async function relayOutbox(
   const { pollMs = 50, listen = true, log = line => process.stderr.write(`carillon: ${line}\n`) } = options
   if (!Number.isFinite(pollMs) || pollMs < 1) throw invalid('pollMs', pollMs, 'at least 1 millisecond')
   if (typeof listen !== 'boolean') throw invalid('listen', listen, 'true or false')
-  const rows = isSyncDatabase(db) ? new SqliteOutboxTable(db) : new ServerOutboxTable(db)
+  const rows = outboxTableOf(db)
   ignorePoolErrors(db)
   await retryAtStart(
     () => rows.prepare(),
@@ -136,27 +122,20 @@ export async function relayOutbox(
   return relay
 }
 
+function outboxTableOf(db: Pool | SyncDatabase): OutboxTable {
+  if (isSyncDatabase(db)) return new SqliteOutboxTable(db)
+  if (isPool(db)) return 'getConnection' in db ? new MySqlOutboxTable(db) : new PostgresOutboxTable(db)
+  throw invalid(
+    'db',
+    db,
+    'a pool of pg, mysql2 or mariadb, or a SQLite database. The relay opens its own transactions, so it cannot share a single connection',
+  )
+}
+
 interface RelaySettings {
   readonly pollMs: number
   readonly log: (line: string) => void
   readonly createListener: (wake: () => void) => OutboxListener | undefined
-}
-
-interface OutboxTable {
-  /** Creates the table if it does not exist. */
-  prepare(): Promise<void>
-  /** Returns false only if the table has no pending rows. This is cheaper than an empty batch. */
-  mayHaveRows(): Promise<boolean>
-  /**
-   * Passes the oldest rows to `relay` and returns their count. Relayed rows are deleted. Rejected rows are marked and
-   * skipped from then on.
-   */
-  processBatch(relay: (rows: readonly Row[]) => Promise<BatchOutcome>): Promise<number>
-}
-
-interface BatchOutcome {
-  readonly done: readonly string[]
-  readonly rejected: ReadonlyMap<string, string>
 }
 
 class Relay implements OutboxRelay {
@@ -286,173 +265,4 @@ class Relay implements OutboxRelay {
 
 function isPermanent(error: unknown): boolean {
   return PERMANENT_ERROR_CODES.has((error as { code?: string }).code ?? '')
-}
-
-/** With `debounce` and `throttle`, the order decides which call's payload is used. */
-function isOrderSensitive(row: Row): boolean {
-  if (typeof row.tasks === 'string' && !/"(?:inOrder|debounce|throttle)"/.test(row.tasks)) return false
-  return tasksOf(row, ignore).some(
-    task => task?.inOrder === true || (task?.debounce ?? task?.throttle) !== undefined,
-  )
-}
-
-function tasksOf({ tasks }: Row, reject: (why: string) => void): TaskOptions[] {
-  try {
-    const list: unknown = typeof tasks === 'string' ? JSON.parse(tasks) : tasks
-    if (Array.isArray(list)) return list as TaskOptions[]
-    reject('The tasks column is not a JSON array.')
-  } catch (error) {
-    reject(error instanceof Error ? error.message : String(error))
-  }
-  return []
-}
-
-/** The outbox table in PostgreSQL, MySQL or MariaDB. */
-class ServerOutboxTable implements OutboxTable {
-  readonly #pool: Pool
-
-  constructor(pool: Pool) {
-    if (!isPool(pool))
-      throw invalid(
-        'db',
-        pool,
-        'a pool of pg, mysql2 or mariadb, or a SQLite database. The relay opens its own transactions, so it cannot share a single connection',
-      )
-    this.#pool = pool
-  }
-
-  prepare(): Promise<void> {
-    return this.#withConnection(async connection => {
-      const probe = async (): Promise<void> => void (await connection.query(TABLE_EXISTS_SQL))
-      try {
-        await probe()
-      } catch (missing) {
-        if (!isMissingTable(missing)) throw missing
-        const [text, charset] = isMySql(connection) ? ['longtext', ' character set utf8mb4'] : ['text', '']
-        try {
-          await connection.query(
-            `create table carillon_outbox (id varchar(64) primary key, tasks ${text} not null, refused ${text})${charset}`,
-          )
-        } catch (error) {
-          // Another relay may have created the table first.
-          await probe().catch(() => {
-            throw error
-          })
-        }
-      }
-    })
-  }
-
-  mayHaveRows(): Promise<boolean> {
-    return this.#withConnection(async connection => {
-      const autocommit = isMySql(connection) ? '@@autocommit' : '1'
-      const [row] = await rowsOf(
-        connection.query(`select ${HAS_PENDING_ROWS_SQL} as pending, ${autocommit} as autocommit`),
-      )
-      // Without autocommit, the query has opened a transaction, whose snapshot would hide all later rows.
-      if (Number(row?.autocommit) !== 1) await connection.query('commit')
-      return Number(row?.pending) !== 0
-    })
-  }
-
-  processBatch(relay: (rows: readonly Row[]) => Promise<BatchOutcome>): Promise<number> {
-    return this.#withConnection(async connection => {
-      // MySQL's default isolation level takes gap locks, which would block inserts.
-      if (isMySql(connection)) await connection.query('set transaction isolation level read committed')
-      await connection.query('begin')
-      try {
-        const rows = await this.#lockRows(connection)
-        if (rows.length > 0) await this.#deleteOrMarkRows(connection, await relay(rows))
-        await connection.query('commit')
-        return rows.length
-      } catch (error) {
-        await Promise.resolve(connection.query('rollback')).catch(() => undefined)
-        throw error
-      }
-    })
-  }
-
-  /** Locks a batch, and returns the rows that can be relayed without overtaking a row that they must follow. */
-  async #lockRows(connection: Connection): Promise<readonly Row[]> {
-    const rows = await rowsOf(connection.query(`select id, tasks ${OLDEST_ROWS_SQL} for update skip locked`))
-    if (!rows.some(isOrderSensitive)) return rows
-    const oldest = await rowsOf(connection.query(`select id ${OLDEST_ROWS_SQL}`))
-    return rows.filter((row, i) => String(row.id) === String(oldest[i]?.id) || !isOrderSensitive(row))
-  }
-
-  async #deleteOrMarkRows(connection: Connection, { done, rejected }: BatchOutcome): Promise<void> {
-    const run = (parts: readonly string[], values: readonly string[]): unknown =>
-      connection.query(withPlaceholders(connection, parts), [...values])
-    if (done.length > 0)
-      await run(['delete from carillon_outbox where id in (', ...done.slice(1).map(() => ', '), ')'], done)
-    for (const [id, why] of rejected)
-      await run(['update carillon_outbox set refused = ', ' where id = ', ''], [escapeNonAscii(why), id])
-  }
-
-  async #withConnection<T>(use: (connection: Connection) => Promise<T>): Promise<T> {
-    const pool = toPromiseApi(this.#pool)
-    const connection = (await ('getConnection' in pool ? pool.getConnection() : pool.connect())) as Connection
-    let failure: unknown
-    // pg also emits an 'error' event for a lost connection, which would crash the process if unhandled.
-    connection.on?.('error', ignore)
-    try {
-      return await use(connection)
-    } catch (error) {
-      failure = error
-      throw error
-    } finally {
-      connection.off?.('error', ignore)
-      // Passing an error makes pg discard the connection. A Carillon error does not mean that the connection is broken.
-      await connection.release(isCarillonError(failure) || isMySql(connection) ? undefined : failure)
-    }
-  }
-}
-
-function ignore(): void {}
-
-/** Recognizes the "table does not exist" errors of PostgreSQL and MySQL. */
-function isMissingTable(error: unknown): boolean {
-  const { code, sqlState } = error as { code?: unknown; sqlState?: unknown }
-  return code === '42P01' || String(sqlState).endsWith('42S02')
-}
-
-/** The outbox table in SQLite. No lock is held while scheduling, because it would block all other writers. */
-class SqliteOutboxTable implements OutboxTable {
-  readonly #db: SyncDatabase
-  #selectPending: ReturnType<SyncDatabase['prepare']> | undefined
-
-  constructor(db: SyncDatabase) {
-    this.#db = db
-  }
-
-  async prepare(): Promise<void> {
-    this.#db
-      .prepare(
-        'create table if not exists carillon_outbox (id text primary key, tasks text not null, refused text)',
-      )
-      .run()
-  }
-
-  async mayHaveRows(): Promise<boolean> {
-    return true
-  }
-
-  async processBatch(relay: (rows: readonly Row[]) => Promise<BatchOutcome>): Promise<number> {
-    // Inside the application's transaction, this connection would see uncommitted rows.
-    if (isWithinTransaction(this.#db)) return 0
-    this.#selectPending ??= this.#db.prepare(`select id, tasks ${OLDEST_ROWS_SQL}`)
-    const rows = this.#selectPending.all() as Row[]
-    if (rows.length === 0) return 0
-    const { done, rejected } = await relay(rows)
-    await this.#waitForTransactionEnd()
-    for (const id of done) this.#db.prepare('delete from carillon_outbox where id = ?').run(id)
-    for (const [id, why] of rejected)
-      this.#db.prepare('update carillon_outbox set refused = ? where id = ?').run(why, id)
-    return rows.length
-  }
-
-  /** Waits for the application's transaction to end, because a rollback would restore the deleted rows. */
-  async #waitForTransactionEnd(): Promise<void> {
-    while (isWithinTransaction(this.#db)) await sleep(NATIVE_TIME, 1)
-  }
 }

@@ -1,0 +1,64 @@
+/** The outbox table in MySQL or MariaDB. A transaction locks the rows of a batch until their tasks are acknowledged. */
+
+import { escapeNonAscii, type Pool, rowsOf } from './sql.ts'
+import {
+  type BatchOutcome,
+  ensureTable,
+  HAS_PENDING_ROWS_SQL,
+  OLDEST_ROWS_SQL,
+  type OutboxTable,
+  type Query,
+  type RelayRows,
+  withoutOvertaking,
+} from './table.ts'
+import { TimedPool } from './timed-pool.ts'
+
+export class MySqlOutboxTable implements OutboxTable {
+  readonly #pool: TimedPool
+
+  constructor(pool: Pool) {
+    this.#pool = new TimedPool(pool)
+  }
+
+  prepare(): Promise<void> {
+    return this.#withConnection(query => ensureTable(query, 'longtext', 'character set utf8mb4'))
+  }
+
+  mayHaveRows(): Promise<boolean> {
+    return this.#withConnection(async query => {
+      const [row] = await query(`select ${HAS_PENDING_ROWS_SQL} as pending, @@autocommit as autocommit`)
+      // Without autocommit, the query has opened a transaction, whose snapshot would hide all later rows.
+      if (Number(row?.autocommit) !== 1) await query('commit')
+      return Number(row?.pending) !== 0
+    })
+  }
+
+  processBatch(relay: RelayRows): Promise<number> {
+    return this.#withConnection(async query => {
+      // The default isolation level takes gap locks, which would block inserts.
+      await query('set transaction isolation level read committed')
+      await query('begin')
+      try {
+        const locked = await query(`select id, tasks ${OLDEST_ROWS_SQL} for update skip locked`)
+        const rows = await withoutOvertaking(locked, query)
+        if (rows.length > 0) await deleteOrMarkRows(query, await relay(rows))
+        await query('commit')
+        return rows.length
+      } catch (error) {
+        await query('rollback').catch(() => undefined)
+        throw error
+      }
+    })
+  }
+
+  #withConnection<T>(work: (query: Query) => Promise<T>): Promise<T> {
+    return this.#pool.use(({ query }) => work((text, values) => rowsOf(query(text, values))))
+  }
+}
+
+async function deleteOrMarkRows(query: Query, { done, rejected }: BatchOutcome): Promise<void> {
+  if (done.length > 0)
+    await query(`delete from carillon_outbox where id in (${done.map(() => '?').join(', ')})`, done)
+  for (const [id, why] of rejected)
+    await query('update carillon_outbox set refused = ? where id = ?', [escapeNonAscii(why), id])
+}

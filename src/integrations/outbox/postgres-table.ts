@@ -1,0 +1,136 @@
+/**
+ * The outbox table in PostgreSQL.
+ *
+ * On a direct connection, a transaction locks the rows of a batch until their tasks are acknowledged. Behind a pooler,
+ * that transaction could occupy the server connection that the node needs to store the tasks. The relay then claims the
+ * rows for a limited time instead. The claim is stored in the `refused` column, because applications create the table
+ * in their own migrations.
+ */
+
+import { escapeNonAscii, type Pool, type Row, rowsOf } from './sql.ts'
+import {
+  type BatchOutcome,
+  CLAIM_PREFIX,
+  ensureTable,
+  HAS_PENDING_ROWS_SQL,
+  type OutboxTable,
+  type Query,
+  type RelayRows,
+  ROWS_PER_BATCH_MAX,
+  withoutOvertaking,
+} from './table.ts'
+import { LOCK_TIMEOUT_MS, type TimedConnection, TimedPool } from './timed-pool.ts'
+
+/**
+ * How long a dead or disconnected relay can keep its rows from the other relays. It exceeds the deadline of a
+ * `schedule()` call.
+ */
+const HOLD_MS = 20_000
+/** At a stricter isolation level, the relay would abort other relays' and the application's transactions. */
+const SETTINGS_SQL = `set transaction isolation level read committed; set local lock_timeout = ${LOCK_TIMEOUT_MS}`
+const LOCK_BATCH_SQL = `from carillon_outbox
+  where refused is null or (refused like '${CLAIM_PREFIX}%' and refused < ${claimSql(0)} collate "C")
+  order by id limit ${ROWS_PER_BATCH_MAX} for update skip locked`
+const CLAIM_BATCH_SQL = `with claimed as (update carillon_outbox set refused = ${claimSql(HOLD_MS)}
+    where id = any(array(select id ${LOCK_BATCH_SQL})) returning id, tasks, refused)
+  select * from claimed order by id`
+/** PostgreSQL 9.6 added the setting. */
+const IDLE_TIMEOUT_SQL = `select set_config('idle_in_transaction_session_timeout', '${HOLD_MS}', true)
+  where current_setting('server_version_num')::int >= 90600`
+
+export class PostgresOutboxTable implements OutboxTable {
+  readonly #pool: TimedPool
+  #isBehindPooler = false
+  /** Runs statements in one transaction and one round trip, which works in every mode of a pooler. */
+  readonly #query: Query = text =>
+    this.#pool.use(connection => lastRows(connection, `${SETTINGS_SQL}; ${text}`))
+
+  constructor(pool: Pool) {
+    this.#pool = new TimedPool(pool)
+  }
+
+  async prepare(): Promise<void> {
+    await ensureTable(this.#query, 'text')
+    // A pooler invents a process ID.
+    this.#isBehindPooler = await this.#pool.use(async connection => {
+      const [row] = await lastRows(connection, 'select pg_backend_pid() as pid')
+      return Number(row?.pid) !== connection.processID
+    })
+  }
+
+  async mayHaveRows(): Promise<boolean> {
+    const [row] = await this.#query(`select ${HAS_PENDING_ROWS_SQL} as pending`)
+    return Number(row?.pending) !== 0
+  }
+
+  processBatch(relay: RelayRows): Promise<number> {
+    return this.#isBehindPooler ? this.#processClaimedBatch(relay) : this.#processLockedBatch(relay)
+  }
+
+  async #processLockedBatch(relay: RelayRows): Promise<number> {
+    let outcome: BatchOutcome | undefined
+    try {
+      return await this.#pool.use(async connection => {
+        const query: Query = text => lastRows(connection, text)
+        try {
+          const locked = await query(
+            `begin; ${SETTINGS_SQL}; ${IDLE_TIMEOUT_SQL}; select id, tasks ${LOCK_BATCH_SQL}`,
+          )
+          const rows = await withoutOvertaking(locked, query)
+          if (rows.length > 0) outcome = await relay(rows)
+          await query(outcome === undefined ? 'commit' : `${outcomeSql(outcome)}; commit`)
+          return rows.length
+        } catch (error) {
+          await query('rollback').catch(() => undefined)
+          throw error
+        }
+      })
+    } catch (error) {
+      // A batch that takes longer than HOLD_MS loses its session, and must not be repeated forever.
+      if (outcome !== undefined) await this.#query(outcomeSql(outcome))
+      throw error
+    }
+  }
+
+  async #processClaimedBatch(relay: RelayRows): Promise<number> {
+    const claimed = await this.#query(CLAIM_BATCH_SQL)
+    if (claimed.length === 0) return 0
+    const releaseSql = `update carillon_outbox set refused = null
+      where id in (${claimed.map(({ id }) => literal(id)).join(', ')}) and refused = ${literal(claimed[0]?.refused)}`
+    try {
+      const rows = await withoutOvertaking(claimed, this.#query)
+      await this.#query(`${outcomeSql(await relay(rows))}; ${releaseSql}`)
+      return rows.length
+    } catch (error) {
+      // If this fails too, the claim expires.
+      await this.#query(releaseSql).catch(() => undefined)
+      throw error
+    }
+  }
+}
+
+/** Returns an expression for a claim that expires in `ms`. Claims sort by their expiry, on the server's clock. */
+function claimSql(ms: number): string {
+  return `('${CLAIM_PREFIX}' || to_char(now() at time zone 'UTC' + interval '${ms} ms', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"'))`
+}
+
+/** Deletes the relayed rows and marks the rejected rows. */
+function outcomeSql({ done, rejected }: BatchOutcome): string {
+  const statements = [...rejected].map(
+    ([id, why]) =>
+      `update carillon_outbox set refused = ${literal(escapeNonAscii(why))} where id = ${literal(id)}`,
+  )
+  if (done.length > 0)
+    statements.push(`delete from carillon_outbox where id in (${done.map(literal).join(', ')})`)
+  return statements.join('; ')
+}
+
+/** A query with several statements cannot have parameters. PostgreSQL cannot store the NUL character. */
+function literal(value: unknown): string {
+  return `E'${String(value).replaceAll('\0', '').replace(/['\\]/g, '$&$&')}'`
+}
+
+/** Returns the rows of the text's last statement. */
+async function lastRows(connection: TimedConnection, text: string): Promise<readonly Row[]> {
+  return rowsOf([await connection.query(text)].flat().at(-1))
+}
