@@ -220,7 +220,7 @@ describe.runIf(hasPostgres)('a store on PostgreSQL', () => {
     expect(
       statement(
         url,
-        `select encode(value, 'escape') from carillon.entries where key > '' order by place, key`,
+        `select encode(value, 'escape') from carillon.entries where place > 0 and key > '' order by place, key`,
       ),
     ).toBe('own\nother\nstill')
     await other.close()

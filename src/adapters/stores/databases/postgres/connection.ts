@@ -5,6 +5,8 @@
 
 /** Timeout for a graceful disconnect. */
 const DISCONNECT_TIMEOUT_MS = 1000
+/** The SQLSTATE of a lock timeout. It leaves the session usable, and shows that the server is alive. */
+const LOCK_NOT_AVAILABLE = '55P03'
 
 /** The lifecycle methods of a `pg` client. */
 interface DriverClient {
@@ -41,7 +43,7 @@ export class Connection<Client extends DriverClient> {
   }
 
   /**
-   * Queues an operation. An error discards the session, because a response may still be in flight. An operation that is
+   * Queues an operation. Most errors discard the session, because a response may still be in flight. An operation that is
    * abandoned while queued never starts.
    */
   use<T>(work: (client: Client) => Promise<T>): {
@@ -89,7 +91,8 @@ export class Connection<Client extends DriverClient> {
       this.lastResponseAt = performance.now()
       return answer
     } catch (error) {
-      this.drop()
+      if ((error as { code?: unknown }).code === LOCK_NOT_AVAILABLE) this.lastResponseAt = performance.now()
+      else this.drop()
       throw error
     } finally {
       this.#currentOperation = undefined

@@ -1,7 +1,7 @@
 /**
  * Connects to a PostgreSQL database through the optional `pg` package.
  *
- * No statement depends on session state, so all of them work through PgBouncer in transaction mode. LISTEN, the session
+ * No statement depends on session state or BEGIN, so all of them work through PgBouncer in any mode. LISTEN, the session
  * lock (session-lock.ts) and prepared statements (prepared-statements.ts) are only optimizations.
  *
  * A process uses three connections for all of its slots: one for writes, one for reads and one for control. The control
@@ -27,11 +27,11 @@ import type { PasswordSource } from '../password.ts'
 import { Connection } from './connection.ts'
 import { enablePreparedStatements, isDirectSession, type Sql, statementFor } from './prepared-statements.ts'
 import { SessionLock } from './session-lock.ts'
+import { configureTransactions, queryWithSettings } from './transaction-settings.ts'
 
 export type QueryParameters = ReadonlyArray<Uint8Array | string | number | readonly string[]>
 export type Row = readonly unknown[]
 type ChannelListener = (payload?: string) => void
-type Query = (sql: Sql, values: QueryParameters) => Promise<Row[]>
 
 /** The control connection is replaced if a probe gets no response within this time. */
 const CONTROL_TIMEOUT_MS = 1000
@@ -40,6 +40,9 @@ const CONNECT_MS = 10_000
 const KEEP_ALIVE_MS = 10_000
 /** The base query timeout, which exceeds the duration of any small statement on a healthy server. */
 const QUERY_TIMEOUT_MS = 20_000
+/** The server ends a wait for a lock before this process would abandon the statement (transaction-settings.ts). */
+const LOCK_TIMEOUT_MS = QUERY_TIMEOUT_MS / 2
+const CONTROL_LOCK_TIMEOUT_MS = CONTROL_TIMEOUT_MS / 2
 /** Assumed minimum throughput, which extends the timeout of large statements. */
 const MIN_THROUGHPUT_BYTES_PER_MS = 50
 /** Length of the query prefix to compare. pg_stat_activity truncates queries at 1,024 bytes. */
@@ -104,6 +107,7 @@ export class Database {
     const prepare = async (client: pg.Client): Promise<void> => {
       await this.sessionLock.acquire(client)
       await enablePreparedStatements(client)
+      await configureTransactions(client, LOCK_TIMEOUT_MS)
     }
     this.#writer = new Connection({ newClient, prepare })
     this.#reader = new Connection({ newClient, prepare })
@@ -112,6 +116,7 @@ export class Database {
       prepare: async client => {
         await this.sessionLock.controlSessionBegan(client)
         await enablePreparedStatements(client)
+        await configureTransactions(client, CONTROL_LOCK_TIMEOUT_MS)
         await this.#subscribeToChannels(client)
       },
       ended: () => {
@@ -183,29 +188,12 @@ export class Database {
 
   /** Runs a statement on the write connection. */
   write(sql: Sql, values: QueryParameters): Promise<Row[]> {
-    return this.#execute(this.#writer, bytesOf(values), query => query(sql, values))
-  }
-
-  /** Runs the statements in one transaction. Rolls back and returns false if any statement returns no rows. */
-  async writeAll(
-    statements: ReadonlyArray<{ readonly sql: Sql; readonly values: QueryParameters }>,
-  ): Promise<boolean> {
-    const bytes = statements.reduce((sum, { values }) => sum + bytesOf(values), 0)
-    return this.#execute(this.#writer, bytes, async query => {
-      await query('begin', [])
-      for (const { sql, values } of statements) {
-        if ((await query(sql, values)).length > 0) continue
-        await query('rollback', [])
-        return false
-      }
-      await query('commit', [])
-      return true
-    })
+    return this.#execute(this.#writer, sql, values)
   }
 
   /** Runs a statement on the read connection, concurrently with writes. */
   query(sql: Sql, values: QueryParameters): Promise<Row[]> {
-    return this.#execute(this.#reader, bytesOf(values), query => query(sql, values))
+    return this.#execute(this.#reader, sql, values)
   }
 
   /**
@@ -214,7 +202,7 @@ export class Database {
    */
   async control(sql: Sql, values: QueryParameters): Promise<Row[]> {
     try {
-      return await this.#execute(this.#controlConnection, bytesOf(values), query => query(sql, values))
+      return await this.#execute(this.#controlConnection, sql, values)
     } catch (error) {
       // Reconnecting can hit the server's connection limit. Fall back to the read connection, so that the lease
       // survives.
@@ -225,8 +213,9 @@ export class Database {
 
   /** Runs a script of parameterless statements in one transaction. */
   async runScript(text: string): Promise<void> {
+    const settings = `set transaction isolation level read committed; set local lock_timeout = ${LOCK_TIMEOUT_MS};`
     try {
-      await this.#writer.use(client => client.query(this.#inSchema(text))).answer
+      await this.#writer.use(client => client.query(`${settings} ${this.#inSchema(text)}`)).answer
     } catch (error) {
       throw this.#errorOf(error)
     }
@@ -239,26 +228,21 @@ export class Database {
     return this.#closed
   }
 
-  async #execute<T>(
-    connection: Connection<pg.Client>,
-    bytes: number,
-    work: (query: Query) => Promise<T>,
-  ): Promise<T> {
+  async #execute(connection: Connection<pg.Client>, sql: Sql, values: QueryParameters): Promise<Row[]> {
     if (this.#closed !== undefined)
       throw new CarillonError('CLOSED', `The connection to ${this.name} is closed.`)
     // Replace an idle connection that may have been dropped together with another one.
     if (!connection.isBusy && connection.lastResponseAt < this.#suspectedDropAt) connection.drop()
     let session: RunningStatement | undefined
+    const bytes = bytesOf(values)
     const query_timeout = QUERY_TIMEOUT_MS + Math.ceil(bytes / MIN_THROUGHPUT_BYTES_PER_MS)
-    const { answer, giveUp } = connection.use(client =>
-      work(async (sql, values) => {
-        const { name, text: template } = statementFor(client, sql)
-        const text = this.#inSchema(template)
-        session = { client, text, since: performance.now() }
-        const config = { name, text, values: [...values], rowMode: 'array', query_timeout }
-        return (await client.query(config as pg.QueryArrayConfig)).rows
-      }),
-    )
+    const { answer, giveUp } = connection.use(client => {
+      const { name, text: template } = statementFor(client, sql)
+      const text = this.#inSchema(template)
+      session = { client, text, since: performance.now() }
+      const config = { name, text, values: [...values], rowMode: 'array', query_timeout }
+      return queryWithSettings(client, config as pg.QueryArrayConfig)
+    })
     try {
       return await this.#stallDetector.track(answer, { connection: () => session, bytes })
     } catch (error) {

@@ -20,6 +20,7 @@ import {
   type SlotEntries,
   type StatementOutcome,
 } from '../database-store.ts'
+import type { Lease } from '../lease.ts'
 import type { PasswordSource } from '../password.ts'
 import { ReadBatcher } from '../read-batcher.ts'
 import type { SequencedWrite, Statement } from '../recent-writes.ts'
@@ -27,6 +28,7 @@ import { byteaArray, Database, type QueryParameters, type Row } from './database
 import { prepared, type Sql } from './prepared-statements.ts'
 import { prepareSchema } from './schema.ts'
 import { PostgresSlots } from './slots.ts'
+import { ADOPT_WRITE_ID_SQL, lastWriteIdSql, writeIdKey, writeIdRowSql } from './write-id.ts'
 
 /** Maximum values, or keys without values, per batched read. Larger batches would delay other reads. */
 const BATCH_VALUES_MAX = 2000
@@ -34,34 +36,29 @@ const BATCH_KEYS_MAX = 20_000
 /** Maximum keys deleted per statement. */
 const KEYS_PER_CLEAR_MAX = 10_000
 
-/** The row with the empty key stores the ID (mark) of the slot's last write. Real keys are never empty. */
-const EMPTY_KEY = new Uint8Array(0)
-const LAST_WRITE_ID_KEY_SQL = `''::bytea`
+const LAST_WRITE_ID_SQL = lastWriteIdSql('$1')
 
 const SYNCHRONOUS_COMMIT_SQL = `case current_setting('synchronous_commit') when 'off' then 'on' else current_setting('synchronous_commit') end`
 /**
- * Builds the CTE that guards every write. It returns a row only if the slot's lease epoch is $2 and the ID of its last
- * write is $3. The ID of the new write is $4 (see adapters/stores/databases/recent-writes.ts).
+ * Builds the CTEs that guard every write. `next` has a row only if the slot's lease epoch is $2 and the ID of its last
+ * write is $3. The ID of the new write is $4, and is stored under the key $5 (write-id.ts).
  */
-const fenceCte = (sync: boolean): string =>
+const updateWriteIdCte = (sync: boolean): string =>
   `with mine as materialized (
      select set_config('synchronous_commit', ${sync ? SYNCHRONOUS_COMMIT_SQL : `'off'`}, true)
-     from carillon.places where place = $1 and epoch = $2
-     and (select value from carillon.entries where place = $1 and key = ${LAST_WRITE_ID_KEY_SQL}) = $3 for key share)`
-const updateWriteIdCte = (sync: boolean): string =>
-  `${fenceCte(sync)},
-   next as (update carillon.entries set value = $4
-     where place = $1 and key = ${LAST_WRITE_ID_KEY_SQL} and exists (select from mine) returning 1)`
+     from carillon.places where place = $1 and epoch = $2 for key share),
+   next as (update carillon.entries set value = $4, key = $5
+     where ctid = ${writeIdRowSql('ctid', '$1')} and value = $3 and exists (select from mine) returning 1)`
 const INSERT_ENTRIES_SQL = `insert into carillon.entries (place, key, value)`
 const UPSERT_CLAUSE = 'on conflict (place, key) do update set value = excluded.value'
 
 /** The write statements, by operation and sync mode. Each returns a row only if it was applied. */
 const STATEMENTS = {
   nothing: bySyncMode(sync => prepared(`${updateWriteIdCte(sync)} select 1 from next`)),
-  // A single put is the most common write, so one INSERT stores both the entry and the ID of the write.
   put: bySyncMode(sync =>
-    prepared(`${fenceCte(sync)} ${INSERT_ENTRIES_SQL} select $1, key, value
-      from mine, (values (${LAST_WRITE_ID_KEY_SQL}, $4::bytea), ($5, $6)) as given (key, value) ${UPSERT_CLAUSE} returning 1`),
+    prepared(
+      `${updateWriteIdCte(sync)} ${INSERT_ENTRIES_SQL} select $1, $6, $7 from next ${UPSERT_CLAUSE} returning 1`,
+    ),
   ),
   // The subquery forces one index lookup per deleted key. A plan for `key = any(...)` that was cached while the table
   // was small would scan the whole slot.
@@ -69,15 +66,15 @@ const STATEMENTS = {
     prepared(`${updateWriteIdCte(sync)},
       gone as (delete from carillon.entries where exists (select from next) and ctid = any(array(
         select (select ctid from carillon.entries e where e.place = $1 and e.key = deleted.key)
-        from unnest($5::bytea[]) as deleted (key)))),
-      here as (${INSERT_ENTRIES_SQL} select $1, key, value from unnest($6::bytea[], $7::bytea[]) as given (key, value)
+        from unnest($6::bytea[]) as deleted (key)))),
+      here as (${INSERT_ENTRIES_SQL} select $1, key, value from unnest($7::bytea[], $8::bytea[]) as given (key, value)
         where exists (select from next) ${UPSERT_CLAUSE})
       select 1 from next`),
   ),
   clear: bySyncMode(
     sync => `${updateWriteIdCte(sync)},
       gone as (delete from carillon.entries where place = $1 and exists (select from next) and key in
-        (select key from carillon.entries where place = $1 and key >= $5 and key < $6 order by key limit ${KEYS_PER_CLEAR_MAX})
+        (select key from carillon.entries where place = $1 and key >= $6 and key < $7 order by key limit ${KEYS_PER_CLEAR_MAX})
         returning 1)
       select (select count(*) from gone) from next`,
   ),
@@ -85,7 +82,8 @@ const STATEMENTS = {
 
 /** The subquery forces one index lookup per key. A join could be planned as a scan of the whole slot. */
 const READ_VALUES_SQL = prepared(
-  `select null, (select value from carillon.entries e where e.place = $1 and e.key = wanted.key)
+  `select 0 as nr, ${LAST_WRITE_ID_SQL}
+   union all select nr, (select value from carillon.entries e where e.place = $1 and e.key = wanted.key)
    from unnest($2::bytea[]) with ordinality as wanted (key, nr) order by nr`,
 )
 
@@ -99,12 +97,6 @@ interface KeysPage extends KeyRange {
   readonly max: number
 }
 
-/**
- * Returns the ID of the slot's last write. Creates that row first if it is missing, as in a new slot or after a
- * rollback.
- */
-const ENSURE_WRITE_ID_ROW_SQL = `${INSERT_ENTRIES_SQL} values ($1, ${LAST_WRITE_ID_KEY_SQL}, '') on conflict (place, key) do update set value = entries.value returning null, value`
-
 export function postgresDatabase(url: string, password?: PasswordSource): ConnectDatabase {
   return async () => {
     const database = await Database.of(url, password)
@@ -112,7 +104,8 @@ export function postgresDatabase(url: string, password?: PasswordSource): Connec
       slots: new PostgresSlots(database),
       prepare: () => prepareSchema(database),
       entries: async context => {
-        const [row] = await database.write(ENSURE_WRITE_ID_ROW_SQL, [context.lease.slot])
+        const row = await adoptWriteId(database, context.lease)
+        if (row === undefined) throw await context.lease.markLost()
         return new PostgresEntries(database, context, lastWriteIdOf(row))
       },
       close: () => database.close(),
@@ -164,18 +157,20 @@ class PostgresEntries implements SlotEntries<WriteStatement> {
     return Number(row[0]) < KEYS_PER_CLEAR_MAX ? 'done' : 'more'
   }
 
-  executeAll(steps: readonly SequencedWrite<WriteStatement>[]): Promise<boolean> {
-    return this.#database.writeAll([
-      { sql: ENSURE_WRITE_ID_ROW_SQL, values: [this.#context.lease.slot] },
-      ...steps.map((step, i) => this.#buildQuery({ ...step, sync: i === steps.length - 1 })),
-    ])
+  /**
+   * Uses no transaction, because a pooler in statement mode forbids BEGIN. An interrupted replay leaves a consistent
+   * earlier state, from which the next replay continues.
+   */
+  async executeAll(steps: readonly SequencedWrite<WriteStatement>[]): Promise<boolean> {
+    // A rollback may have undone the adoption.
+    await adoptWriteId(this.#database, this.#context.lease)
+    for (const [i, step] of steps.entries())
+      if ((await this.execute({ ...step, sync: i === steps.length - 1 })) === undefined) return false
+    return true
   }
 
   async mark(): Promise<string> {
-    const [row] = await this.#database.query(
-      `select null, value from carillon.entries where place = $1 and key = ${LAST_WRITE_ID_KEY_SQL}`,
-      [this.#context.lease.slot],
-    )
+    const [row] = await this.#database.query(`select null, ${LAST_WRITE_ID_SQL}`, [this.#context.lease.slot])
     return lastWriteIdOf(row)
   }
 
@@ -197,7 +192,7 @@ class PostgresEntries implements SlotEntries<WriteStatement> {
   async #valuesOf(
     lists: ReadonlyArray<readonly Uint8Array[]>,
   ): Promise<Array<Array<Uint8Array | undefined>>> {
-    const rows = await this.#read(READ_VALUES_SQL, [byteaArray([EMPTY_KEY, ...lists.flat()])])
+    const rows = await this.#read(READ_VALUES_SQL, [byteaArray(lists.flat())])
     const values = rows.map(([, value]) => (value === null ? undefined : plainBytes(value as Buffer)))
     return lists.map(keys => values.splice(0, keys.length))
   }
@@ -212,7 +207,7 @@ class PostgresEntries implements SlotEntries<WriteStatement> {
 
   async #keysOf(pages: readonly KeysPage[], order: 'asc' | 'desc'): Promise<Row[][]> {
     const rows = await this.#read(
-      `select ${LAST_WRITE_ID_KEY_SQL} as key, (select value from carillon.entries where place = $1 and key = ${LAST_WRITE_ID_KEY_SQL}), 0 as nr
+      `select ''::bytea as key, ${LAST_WRITE_ID_SQL}, 0 as nr
        union all select key, null, nr::integer
        from unnest($2::bytea[], $3::bytea[], $4::integer[]) with ordinality as page (gte, lt, most, nr), lateral (
          select key from carillon.entries where place = $1 and key >= gte and key < lt order by key ${order} limit most) found
@@ -240,16 +235,27 @@ class PostgresEntries implements SlotEntries<WriteStatement> {
     })
   }
 
-  #buildQuery({ statement, before, mark, sync }: SequencedWrite<WriteStatement>): {
+  #buildQuery({ statement, number, before, mark, sync }: SequencedWrite<WriteStatement>): {
     sql: Sql
     values: QueryParameters
   } {
     const { slot, epoch } = this.#context.lease
     return {
       sql: STATEMENTS[statement.kind][`${sync}`],
-      values: [slot, epoch, Buffer.from(before), Buffer.from(mark), ...statement.values],
+      values: [
+        slot,
+        epoch,
+        Buffer.from(before),
+        Buffer.from(mark),
+        writeIdKey(epoch, number),
+        ...statement.values,
+      ],
     }
   }
+}
+
+async function adoptWriteId(database: Database, { slot, epoch }: Lease): Promise<Row | undefined> {
+  return (await database.write(ADOPT_WRITE_ID_SQL, [slot, epoch, writeIdKey(epoch, 0)]))[0]
 }
 
 function createWriteStatement(
@@ -276,7 +282,7 @@ function bySyncMode(sql: (sync: boolean) => Sql): { readonly true: Sql; readonly
 function pageStatement(reverse: boolean): string {
   const order = `key ${reverse ? 'desc' : 'asc'}`
   return `select key, value from (
-      select 0 as part, ${LAST_WRITE_ID_KEY_SQL} as key, (select value from carillon.entries where place = $1 and key = ${LAST_WRITE_ID_KEY_SQL}) as value
+      select 0 as part, ''::bytea as key, ${LAST_WRITE_ID_SQL} as value
       union all select 1, key, value from (
         select key, value, sum(octet_length(value)) over (order by ${order}) - octet_length(value) as before
         from (select key, value from carillon.entries where place = $1 and key >= $2 and key < $3 order by ${order} limit $4) page) sized

@@ -8,7 +8,7 @@
  *   holder's addresses, or is null if the holder does not use the database for discovery.
  * - `mesh` has a single row with the mesh secret. `awaited_until` signals that nodes are waiting for bootstrap.
  * - `messages` holds unread messages between nodes that cannot dial each other (messages.ts).
- * - `entries` holds each slot's keys and values in byte order.
+ * - `entries` holds each slot's keys and values in byte order, and the ID of its last write (write-id.ts).
  */
 
 import { CarillonError } from '../../../../errors.ts'
@@ -49,6 +49,19 @@ const STEPS: readonly string[] = [
    alter table carillon.messages alter column body set storage external;`,
 ]
 
+/** For each step, a table and column that the step adds. */
+const STEP_COLUMNS = [
+  ['places', 'place'],
+  ['mesh', 'access'],
+  ['mesh', 'awaited_until'],
+  ['messages', 'id'],
+] as const
+
+/** The version table is empty after a schema-only dump or a TRUNCATE. The existing columns then show the version. */
+const VERSION_SQL = `select coalesce(max(version), (select count(*) from pg_attribute where (attrelid, attname) in
+    (${STEP_COLUMNS.map(([table, column]) => `(to_regclass('carillon.${table}'), '${column}')`).join(', ')})))
+  from carillon.version`
+
 /** An arbitrary advisory lock ID that serializes migrations when nodes start concurrently. */
 const MIGRATION_LOCK_ID = 7_235_416_902
 
@@ -80,7 +93,7 @@ export async function prepareSchema(database: Database): Promise<void> {
 async function versionOf(database: Database): Promise<number> {
   const [[exists] = []] = await database.query(`select to_regclass('carillon.version') is not null`, [])
   if (exists !== true) return 0
-  const [[version] = []] = await database.query('select version from carillon.version', [])
+  const [[version] = []] = await database.query(VERSION_SQL, [])
   return Number(version)
 }
 
@@ -91,8 +104,11 @@ const migrationSql = (schema: string): string => `do $migration$
   begin
     if to_regnamespace('${schema}') is null then create schema ${schema}; end if;
     create table if not exists carillon.version (version integer not null);
-    select coalesce(max(version), 0) into reached from carillon.version;
+    reached := (${VERSION_SQL});
+    if reached >= ${STEPS.length} then return; end if;
     ${STEPS.map((step, at) => `if reached <= ${at} then ${step} end if;`).join('\n')}
+    -- A publication forbids deletes from a table without a replica identity.
+    alter table carillon.version replica identity full;
     delete from carillon.version;
     insert into carillon.version values (${STEPS.length});
   end

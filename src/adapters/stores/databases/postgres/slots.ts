@@ -22,6 +22,7 @@ import {
 import type { Database, Row } from './database.ts'
 import { PostgresMessages } from './messages.ts'
 import { isLockFreeSql } from './session-lock.ts'
+import { HAND_OVER_WRITE_ID_SQL, lastWriteIdSql } from './write-id.ts'
 
 const LEASE_INTERVAL_SQL = `interval '${LEASE_MS} ms'`
 const LEASE_EXPIRY_SQL = `clock_timestamp() + ${LEASE_INTERVAL_SQL}`
@@ -95,7 +96,7 @@ export class PostgresSlots implements DatabaseSlots {
            holder = holder || jsonb_build_object('sessionLock', $2::bigint)
          from ${SHORT_LOCK_TIMEOUT} locks, set_config('synchronous_commit', 'off', true) syncs
          where place = $3 and token = $4 returning 1)
-       select ${knownSlotColumns(key !== 0)}, (select value from carillon.entries where place = $3 and key = ''::bytea)
+       select ${knownSlotColumns(key !== 0)}, ${lastWriteIdSql('$3')}
        from carillon.places p where exists (select from renewed) ${withSlots ? '' : 'and place = $3'} order by place`,
       [META_KEY, key, slot, token],
     )
@@ -119,8 +120,9 @@ export class PostgresSlots implements DatabaseSlots {
 
   async release(slot: number, token: string): Promise<void> {
     await this.#database.write(
-      `update carillon.places set token = null, held_until = null, addresses = null
-       where place = $1 and token = $2`,
+      `with released as (update carillon.places set token = null, held_until = null, addresses = null
+         where place = $1 and token = $2 returning 1)
+       ${HAND_OVER_WRITE_ID_SQL}`,
       [slot, token],
     )
   }
