@@ -51,6 +51,8 @@ export interface Network {
   readonly frameBytesMax: Readonly<Record<NetworkChannel, number>>
   /** Publish/subscribe over the same connections. */
   readonly topics?: Topics | undefined
+  /** Only a network that runs through a database has this method. It returns the database's error during an outage. */
+  databaseOutage?(): Error | undefined
   start(events: NetworkEvents): Promise<void>
   /** Holds a connection to the address until `forget`. Safe to call twice. */
   connect(address: string): void

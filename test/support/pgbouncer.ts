@@ -1,6 +1,6 @@
 /**
- * Runs PgBouncer in transaction mode in front of a test server, so each statement may use a different pooled
- * connection.
+ * Runs PgBouncer in front of a test server. In the default transaction mode, each statement may use a different
+ * pooled connection.
  */
 
 import { spawn } from 'node:child_process'
@@ -24,7 +24,10 @@ export interface PgBouncer {
   stop(): Promise<void>
 }
 
-export async function startPgBouncer(serverPort: number): Promise<PgBouncer> {
+export async function startPgBouncer(
+  serverPort: number,
+  { mode = 'transaction', size = 2 } = {},
+): Promise<PgBouncer> {
   if (command === undefined) throw new Error('PgBouncer is not installed: apt-get install pgbouncer')
   const directory = mkdtempSync(join(tmpdir(), 'carillon-pgbouncer-'))
   // PgBouncer reads its files as another user.
@@ -43,8 +46,8 @@ listen_port = ${port}
 unix_socket_dir =
 auth_type = trust
 auth_file = ${users}
-pool_mode = transaction
-default_pool_size = 2
+pool_mode = ${mode}
+default_pool_size = ${size}
 `,
   )
   const user = serverUser()

@@ -283,6 +283,7 @@ export class Mesh implements MeshCalls {
         ...peers,
         router,
         rejection,
+        databaseOutage: network.databaseOutage?.bind(network),
         forgetHere: asker => services.results.forget(asker),
       },
       requests,

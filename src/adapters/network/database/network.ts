@@ -70,6 +70,8 @@ const BACKOFF_MS_MAX = 5000
 const HELLO_TIMEOUT_MS = 5000
 /** Retry delay after a transient database error. */
 const RETRY_MS = 200
+/** Calls to other nodes wait through a shorter database outage. */
+const OUTAGE_AFTER_MS = 4000
 /** How long `stop` waits for the final messages to be sent. */
 const STOP_TIMEOUT_MS = 1000
 
@@ -96,6 +98,7 @@ export class DatabaseNetwork implements Network {
   #outgoingMessages: OutgoingMessage[] = []
   #isFlushDue = false
   #sendInFlight: Promise<void> | undefined
+  #sendFailure: { readonly error: Error; readonly since: number } | undefined
   #receiveLoop: Promise<void> | undefined
   #stopped: Promise<void> | undefined
 
@@ -158,6 +161,13 @@ export class DatabaseNetwork implements Network {
     if (connection?.send(channel, frame) !== true) return false
     this.#flushSoon()
     return true
+  }
+
+  databaseOutage(): Error | undefined {
+    const failure = this.#sendFailure
+    return failure !== undefined && performance.now() - failure.since >= OUTAGE_AFTER_MS
+      ? failure.error
+      : undefined
   }
 
   stop(): Promise<void> {
@@ -420,7 +430,14 @@ export class DatabaseNetwork implements Network {
   /** Retries until the messages are sent or the network stops. Receivers drop duplicates by sequence number. */
   async #deliver(messages: readonly OutgoingMessage[]): Promise<void> {
     const tries = { pauseMs: RETRY_MS, isTransient: () => this.#stopped === undefined }
-    await tryAgain(REAL_TIME, () => this.#table.send(messages), tries).catch(() => undefined)
+    const since = performance.now()
+    const send = (): Promise<void> =>
+      this.#table.send(messages).catch((error: Error) => {
+        this.#sendFailure = { error, since }
+        throw error
+      })
+    await tryAgain(REAL_TIME, send, tries).catch(() => undefined)
+    this.#sendFailure = undefined
   }
 }
 

@@ -13,6 +13,8 @@ import { toTaskId } from '../../requests/change-tasks.ts'
 import type { Client } from '../../requests/request-router.ts'
 import type { ScheduleResult, ScheduleResults } from '../../requests/schedule.ts'
 
+const OUTAGE_CHECK_MS = 500
+
 /** A batch of tasks that one caller schedules. */
 export interface TaskBatch {
   readonly method: 'schedule'
@@ -218,16 +220,23 @@ export class CallLimits {
   /** The calls that have a deadline, earliest first. */
   readonly #calls = new Set<ForwardedCall>()
   readonly #earliestTimer: EarliestTimer
+  readonly #databaseOutage: (() => Error | undefined) | undefined
   #items = 0
   #bytes = 0
 
-  constructor(clock: Clock, options: CallLimitsOptions, expired: (calls: readonly ForwardedCall[]) => void) {
+  constructor(
+    clock: Clock,
+    options: CallLimitsOptions,
+    expired: (calls: readonly ForwardedCall[]) => void,
+    databaseOutage?: () => Error | undefined,
+  ) {
+    this.#databaseOutage = databaseOutage
     this.#clock = clock
     this.#options = options
     this.#earliestTimer = new EarliestTimer(clock, () => {
       const calls = this.#expired()
       if (calls.length > 0) expired(calls)
-      for (const { deadline } of this.#calls) return this.#earliestTimer.fireBy(deadline)
+      for (const { deadline } of this.#calls) return this.#checkBy(deadline)
     })
   }
 
@@ -235,6 +244,8 @@ export class CallLimits {
   add(call: ForwardedCall): CarillonError | undefined {
     const { callDeadlineMs, callsMax, bytesMax } = this.#options
     if (call.items > 0) return undefined
+    const outage = call.hasNoDeadline ? undefined : this.outageError()
+    if (outage !== undefined) return outage
     if (this.#items >= callsMax || this.#bytes >= bytesMax) return this.#tooManyCallsError()
     const { request } = call
     call.items = request.method === 'schedule' ? request.definitions.length : 1
@@ -245,7 +256,7 @@ export class CallLimits {
     if (call.hasNoDeadline) return undefined
     call.deadline = this.#clock.monotonic() + callDeadlineMs
     this.#calls.add(call)
-    this.#earliestTimer.fireBy(call.deadline)
+    this.#checkBy(call.deadline)
     return undefined
   }
 
@@ -261,7 +272,19 @@ export class CallLimits {
     this.#earliestTimer.stop()
   }
 
+  /** Returns an error while the database that carries the calls is down. All deadlines then end early. */
+  outageError(): CarillonError | undefined {
+    const cause = this.#databaseOutage?.()
+    return cause && new CarillonError('STORE_UNREACHABLE', cause.message, { cause })
+  }
+
+  #checkBy(deadline: number): void {
+    const checkAt = this.#databaseOutage === undefined ? deadline : this.#clock.monotonic() + OUTAGE_CHECK_MS
+    this.#earliestTimer.fireBy(Math.min(deadline, checkAt))
+  }
+
   #expired(): ForwardedCall[] {
+    if (this.#databaseOutage?.() !== undefined) return [...this.#calls]
     const now = this.#clock.monotonic()
     const expired: ForwardedCall[] = []
     for (const call of this.#calls) {

@@ -53,6 +53,8 @@ interface ForwarderParts extends OwnerLookupParts {
   readonly rejection: () => string | undefined
   /** Describes the range's unreachable replicas for an error message, if there are any. */
   readonly away?: ((range: number) => string | undefined) | undefined
+  /** Set if calls reach other nodes through a database (ports/network.ts). */
+  readonly databaseOutage?: (() => Error | undefined) | undefined
   /** Cancels a call that is waiting on this node. */
   readonly forgetHere: (responder: Responder) => void
 }
@@ -82,7 +84,7 @@ export class Forwarder {
     this.#parts = parts
     this.#options = options
     this.#owners = new OwnerRedirects(parts)
-    this.#limits = new CallLimits(parts.clock, options, calls => this.#expire(calls))
+    this.#limits = new CallLimits(parts.clock, options, calls => this.#expire(calls), parts.databaseOutage)
     this.#waiting = new WaitingCalls(parts.clock, options, {
       probe: (part, onResult) => this.#probeOwner(part, onResult),
       route: part => this.#route([part]),
@@ -340,6 +342,7 @@ export class Forwarder {
 
   #expire(calls: readonly ForwardedCall[]): void {
     const { callDeadlineMs } = this.#options
+    const outage = this.#limits.outageError()
     for (const call of calls) {
       // Share one error among parts with the same reason, because a batch can have thousands of parts.
       const errors = new Map<string | undefined, CarillonError>()
@@ -350,7 +353,7 @@ export class Forwarder {
         const reason = part.unresponsiveNode ?? why
         const error = errors.get(reason) ?? timeoutError(part, why, callDeadlineMs, this.#parts.rejection())
         errors.set(reason, error)
-        call.rejectPart(part, error)
+        call.rejectPart(part, outage ?? error)
       }
     }
     this.#end(calls)
