@@ -5,7 +5,7 @@
 
 import { type ChildProcess, execFile, execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { chownSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
+import { chownSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { delimiter, join } from 'node:path'
 import { createInterface } from 'node:readline'
@@ -126,6 +126,13 @@ export class PostgresServer {
   /** Stops the server immediately. The next start recovers from the write-ahead log. */
   async crash(): Promise<void> {
     await this.#end('SIGQUIT')
+  }
+
+  /** Makes the role log in with its password. All other roles are trusted. */
+  requirePassword(role: string): void {
+    const file = join(this.#directory, 'data', 'pg_hba.conf')
+    writeFileSync(file, `host all ${role} all md5\n${readFileSync(file, 'utf8')}`)
+    this.sql('select pg_reload_conf()')
   }
 
   promote(): void {

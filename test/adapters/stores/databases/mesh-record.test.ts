@@ -1,0 +1,53 @@
+import { expect, test } from 'vitest'
+import { MeshRecord } from '../../../../src/adapters/stores/databases/mesh-record.ts'
+
+const secrets = ['a'.repeat(32)]
+
+function recordOf(stored?: object): MeshRecord {
+  let text = stored && JSON.stringify(stored)
+  return new MeshRecord({
+    name: 'postgres://db/app',
+    held: async () => [],
+    identity: async () => 'here',
+    readMeshRecord: async () => text,
+    swapMeshRecord: async (before, next) => {
+      if (before !== text) return false
+      text = next
+      return true
+    },
+  })
+}
+
+test('one of two concurrent names wins, and only previousName replaces it', async () => {
+  const record = recordOf()
+  await record.checkName({ name: 'script', isClient: true })
+  const ends = await Promise.allSettled(['production', 'staging'].map(name => record.checkName({ name })))
+  expect(ends.map(({ status }) => status)).toEqual(['fulfilled', 'rejected'])
+  await record.checkName({ isClient: true })
+  for (const other of [{}, { name: 'shop', previousName: 'staging' }, { name: 'script', isClient: true }])
+    await expect(record.checkName(other)).rejects.toThrow('belongs to the mesh "production"')
+  await record.checkName({ name: 'shop', previousName: 'production' })
+  await expect(record.checkName({ name: 'production' })).rejects.toThrow('belongs to the mesh "shop"')
+})
+
+test.for([
+  ['a dump', { name: 'production', home: 'elsewhere', copiedAt: null }],
+  ['a dump of a copy', { name: 'production', home: 'elsewhere', isCopy: true, copiedAt: 1 }],
+  ['a marked snapshot', { name: 'production', home: 'here', isCopy: true, copiedAt: null }],
+  ['a dump of 0.4.0', { mesh: 'production', secrets, home: 'elsewhere' }],
+] as const)('%s is a new copy, and takes a new name once', async ([, stored]) => {
+  const from = Date.now()
+  const record = recordOf(stored)
+  await record.checkName({ name: 'staging' })
+  expect(await record.copiedAt()).toBeGreaterThanOrEqual(from)
+  await expect(record.checkName({ name: 'production' })).rejects.toMatchObject({ code: 'CONFLICT' })
+})
+
+test('records of 0.4.0 keep their nodes and alerts', async () => {
+  const named = recordOf({ mesh: 'shop', secrets, home: 'here' })
+  await expect(named.checkName({ name: 'staging' })).rejects.toMatchObject({ code: 'CONFLICT' })
+  await named.checkName({})
+  expect([await named.access(), await named.copiedAt()]).toEqual([{ name: 'shop', secrets }, undefined])
+  await recordOf({ mesh: 'carillon', secrets }).checkName({ name: 'added later' })
+  expect(await recordOf({ home: 'here', isCopy: true }).copiedAt()).toBe(0)
+})
