@@ -6,9 +6,10 @@
  * (alerts/copied-alerts.ts). A file-level copy keeps the original's identity, so the operator must mark it.
  */
 
-import { setTimeout as sleep } from 'node:timers/promises'
 import { CarillonError } from '../../../errors.ts'
+import { sleep } from '../../../lib/try-again.ts'
 import { DEFAULT_MESH_NAME, type MeshAccess, parseMeshAccess } from '../../network/mesh-secret.ts'
+import { REAL_TIME } from '../../system/real-time.ts'
 import { type DatabaseSlots, LEASE_MS, SLOTS_MAX } from './slots.ts'
 
 /** The mesh that a starting process expects to find in the database. */
@@ -85,7 +86,7 @@ export class MeshRecord {
       if ((stored.home ?? home) !== home || (current.isCopy === true && current.copiedAt === null)) {
         current = { ...current, isCopy: true, copiedAt: Date.now(), name: undefined }
         // Wait for the leases that were copied from the original database to expire.
-        if ((await storage.held(SLOTS_MAX)).some(({ isOver }) => !isOver)) await sleep(LEASE_MS)
+        if ((await storage.held(SLOTS_MAX)).some(({ isOver }) => !isOver)) await sleep(REAL_TIME, LEASE_MS)
       }
       const next = change(current)
       const nextText = JSON.stringify(next)
