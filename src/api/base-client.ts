@@ -110,6 +110,8 @@ export interface BaseClientOptions {
   readonly autoBootstraps?: boolean | undefined
   /** True if forwarding tasks is expensive, because nodes communicate through the database. */
   readonly keepsListsLocal?: boolean | undefined
+  /** True for `createClient({ store })`, which may run while no node does. */
+  readonly isDatabaseClient?: boolean | undefined
 }
 
 const WORKER_FLOW_CONTROL_WINDOW = 4000
@@ -169,7 +171,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       event => this.#onEvent(event),
     )
     const readyWait = new ReadinessGate(waitMs => engineCalls.call({ method: 'ready', waitMs }), {
-      isOpen: kind.isStandalone,
+      isOpen: kind.isStandalone || options.isDatabaseClient === true,
       queuedMax: PENDING_CALLS_MAX,
       queuedBytesMax: unacknowledgedBytesMax,
     })

@@ -11,10 +11,12 @@ import type { Client, Handlers, NoHandlers } from './types.ts'
 
 /**
  * Connects to a mesh (a cluster of nodes) as a client. A client can schedule tasks, query them and run
- * handlers, but stores no tasks and opens no port. Resolves when a node has accepted the connection.
+ * handlers, but stores no tasks and opens no port. With `join`, resolves when a node has accepted the connection.
+ * With `store`, resolves even if no node is running.
  * @throws `INVALID` if an option is invalid.
  * @throws `NOT_CONNECTED` if no node responds within `waitMs`, or `ABORTED` if `signal` aborts first.
  * @throws `SECRET_DIFFERS`, `OTHER_MESH`, `OTHER_VERSION` or `TOKEN_REFUSED` if the nodes reject the client.
+ * @throws `STORE_UNREACHABLE`, `STORE_ENCRYPTED` or `CONFLICT` if the database in `store` cannot be used.
  * @example
  * ```ts
  * const client = await createClient({

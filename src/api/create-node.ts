@@ -11,13 +11,11 @@ import {
   hasOtherToken,
   withdrawApi,
 } from '../adapters/system/api-files.ts'
-import { inEmptyContext } from '../adapters/system/async-context.ts'
 import { wallNow } from '../adapters/system/native-time.ts'
 import { instanceName, machineName, workerName } from '../adapters/system/process-identity.ts'
 import { SystemClock } from '../adapters/system/system-clock.ts'
 import { SystemRandom } from '../adapters/system/system-random.ts'
 import { startThreadPool, widenThreadPool } from '../adapters/threads/thread-pool.ts'
-import { redact } from '../lib/redact.ts'
 import type { FreezeView } from '../model/task/freeze.ts'
 import { invalid } from '../model/task/options/schema.ts'
 import { auditOwnCalls } from './audit-own-calls.ts'
@@ -35,6 +33,7 @@ import {
   checkedStorePassword,
   checkHandlers,
   checkHooks,
+  createLogger,
   encryptionKeys,
   monitorEventLoopDelay,
   monitorSettings,
@@ -257,14 +256,6 @@ function tlsOf(http: CreateNodeOptions<Handlers>['http']): TlsFiles | undefined 
     undefined,
     'the path of a PEM file, because http.cert and http.key must be set together',
   )
-}
-
-/** Returns the function that logs warnings, or undefined if logging is disabled. */
-export function createLogger({ log }: CreateNodeOptions<Handlers>): Log | undefined {
-  if (log === false) return undefined
-  if (log === undefined) return line => void process.stderr.write(`carillon: ${redact(line)}\n`)
-  if (typeof log !== 'function') throw invalid('log', log, 'false, or a function that receives each log line')
-  return line => inEmptyContext(() => log(redact(line)))
 }
 
 /** Returns true if the node starts child processes, which may leave orphaned processes behind. */

@@ -3,14 +3,16 @@
 import { workerName } from '../adapters/system/process-identity.ts'
 import { SystemClock } from '../adapters/system/system-clock.ts'
 import { SystemRandom } from '../adapters/system/system-random.ts'
+import { CarillonError } from '../errors.ts'
 import { invalid } from '../model/task/options/schema.ts'
 import { AlertCalls } from './alerts.ts'
 import { BaseClient, type BaseClientOptions, type BaseClientParts } from './base-client.ts'
 import { checkSignal } from './call-options.ts'
+import { startDatabaseClient } from './database-client.ts'
 import { withMeshSecret } from './environment.ts'
 import { CLIENT_EVENTS } from './listeners.ts'
 import { parseJoinSettings } from './mesh-options.ts'
-import { checkedLimits, checkHandlers, checkHooks, watchdogSettings } from './node-options.ts'
+import { checkedLimits, checkHandlers, checkHooks, createLogger, watchdogSettings } from './node-options.ts'
 import { type CreateClientOptions, checkClientShape } from './options.ts'
 import { abortError, startThread } from './thread.ts'
 import type { Handlers } from './types.ts'
@@ -32,10 +34,14 @@ export async function openClient<C extends LocalClient>(
   Class: new (parts: BaseClientParts, options: BaseClientOptions) => C,
 ): Promise<C> {
   checkOptions(options)
-  const { join, waitMs = CONNECT_TIMEOUT_MS, signal } = options
-  const entry = parseJoinSettings(join, withMeshSecret(options, process.env))
+  const { join, store, waitMs = CONNECT_TIMEOUT_MS } = options
+  // An explicit undefined is probably an unset variable, which the error for `store` explains.
+  const usesDatabase = store !== undefined || (join === undefined && Object.hasOwn(options, 'store'))
+  const log = createLogger(options)
   const watchdog = watchdogSettings(options)
-  const started = await startThread('client-thread', port => ({ port, mesh: entry, waitMs }), { signal })
+  const started = await (usesDatabase
+    ? startDatabaseClient(options, waitMs, log)
+    : startNetworkClient(options, waitMs))
   const client = new Class(
     { ...started, random: new SystemRandom(), clock: new SystemClock() },
     {
@@ -49,6 +55,7 @@ export async function openClient<C extends LocalClient>(
       middleware: options.middleware,
       meta: options.meta,
       handlers: options.handlers ?? {},
+      isDatabaseClient: usesDatabase,
     },
   )
   try {
@@ -60,14 +67,32 @@ export async function openClient<C extends LocalClient>(
   return client
 }
 
+function startNetworkClient(
+  options: CreateClientOptions<Handlers>,
+  waitMs: number,
+): ReturnType<typeof startThread> {
+  const { join, signal } = options
+  if (join === undefined)
+    throw invalid(
+      'join',
+      join,
+      'an array of node addresses, or an array with one join token. If the nodes share a database, set store instead',
+    )
+  for (const field of ['storePassword', 'encryption'] as const)
+    if (options[field] !== undefined)
+      throw new CarillonError('INVALID', `${field} requires store. A client with join does not need it.`, {
+        field,
+      })
+  const mesh = parseJoinSettings(join, withMeshSecret(options, process.env))
+  return startThread('client-thread', port => ({ port, mesh, waitMs }), { signal })
+}
+
 function checkOptions(options: CreateClientOptions<Handlers>): void {
   if (typeof options !== 'object' || options === null)
     throw invalid('options', options, 'an object of client options')
   checkClientShape(options)
   checkHooks(options)
-  const { join, handlers, signal } = options
-  if (join === undefined)
-    throw invalid('join', join, 'an array of node addresses, or an array with one join token')
+  const { handlers, signal } = options
   checkHandlers(handlers)
   checkedLimits(options.limits, options.handlers)
   if (signal !== undefined) checkSignal(signal)

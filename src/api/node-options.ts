@@ -6,13 +6,14 @@ import type { MonitorSettings } from '../adapters/monitoring/monitor.ts'
 import { dialableAddresses, type Endpoint } from '../adapters/network/addresses.ts'
 import { DATABASE_KINDS, databaseKindOf } from '../adapters/stores/databases/kinds.ts'
 import { portOfSlot } from '../adapters/stores/slots.ts'
+import { inEmptyContext } from '../adapters/system/async-context.ts'
 import { BUDGET_BYTES_MIN } from '../adapters/system/memory-budget.ts'
 import { wallNow } from '../adapters/system/native-time.ts'
 import type { StorePassword } from '../adapters/threads/store-password.ts'
 import type { WatchdogSettings } from '../adapters/watchdog/probe.ts'
 import { RUN_HISTORY_DEFAULTS, type RunHistoryOptions } from '../engine/store/history/options.ts'
 import { CarillonError } from '../errors.ts'
-import { redactUrl } from '../lib/redact.ts'
+import { redact, redactUrl } from '../lib/redact.ts'
 import { FREEZE_MS_MAX, type FreezeView } from '../model/task/freeze.ts'
 import { type HandlerLimit, parseHandlerLimit } from '../model/task/limits.ts'
 import { invalid } from '../model/task/options/schema.ts'
@@ -48,6 +49,16 @@ export function checkHooks({
   checkedMiddleware(middleware)
   if (meta !== undefined && typeof meta !== 'function')
     throw invalid('meta', meta, 'a function that returns an object of strings, like () => ({ requestId })')
+}
+
+/** Returns the function that logs warnings, or undefined if logging is disabled. */
+export function createLogger({
+  log,
+}: Pick<CreateNodeOptions<Handlers>, 'log'>): ((line: string) => void) | undefined {
+  if (log === false) return undefined
+  if (log === undefined) return line => void process.stderr.write(`carillon: ${redact(line)}\n`)
+  if (typeof log !== 'function') throw invalid('log', log, 'false, or a function that receives each log line')
+  return line => inEmptyContext(() => log(redact(line)))
 }
 
 /** Parses the `limits` option into a map by handler name. Throws INVALID. */

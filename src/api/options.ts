@@ -383,7 +383,27 @@ export interface CreateClientOptions<H> {
    * `'local'` to find nodes on this host, or `'mdns'` to find nodes on the LAN. Alternatively, pass one token
    * from `node.token()`. A token works only once, so a restarted client needs a new token.
    */
-  readonly join: readonly string[]
+  readonly join?: readonly string[] | undefined
+  /**
+   * The URL of the database that the nodes share, instead of `join`. The client reaches the nodes through the
+   * database, and needs no mesh secret. Install the database's driver, such as `pg`, yourself.
+   */
+  readonly store?: string | undefined
+  /**
+   * Returns the password for the database in `store`, for IAM tokens and rotating passwords.
+   * @default The password in the `store` URL.
+   */
+  readonly storePassword?: (() => string | Promise<string>) | undefined
+  /**
+   * The nodes' encryption keys, if the database in `store` is encrypted.
+   * @default The comma-separated keys in `CARILLON_ENCRYPTION_KEYS`, or else no encryption.
+   */
+  readonly encryption?: CreateNodeOptions<H>['encryption']
+  /**
+   * Receives warnings, such as that no node is running on the database. Pass `false` to disable warnings.
+   * @default Writes to stderr.
+   */
+  readonly log?: false | ((line: string) => void) | undefined
   /**
    * The name and secret of the mesh. The secret defaults to `CARILLON_SECRET`. Omit this option if `join` is
    * a single-use token from `node.token()`.
@@ -444,7 +464,8 @@ export interface CreateClientOptions<H> {
   readonly profile?: Profile | undefined
   /**
    * How long to wait for the first connection, in milliseconds. After this time, `createClient()` rejects
-   * with `NOT_CONNECTED`.
+   * with `NOT_CONNECTED`. With `store`, the client starts without a node, and each call that needs a node waits
+   * this long for one.
    * @default 10000
    */
   readonly waitMs?: number | undefined
@@ -584,6 +605,10 @@ const CLIENT_SCHEMA = object(
       maxItems: 100,
       description: 'an array of 1 to 100 node addresses, or an array with one join token',
     }),
+    store: Type.Unknown(),
+    storePassword: Type.Unknown(),
+    encryption: Type.Unknown(),
+    log: Type.Unknown(),
     mesh: object({ name: MESH_FIELD_SCHEMAS.name, secret: MESH_FIELD_SCHEMAS.secret }),
     ...WORKER_OPTIONS,
     waitMs: Type.Integer({ minimum: 1, maximum: 86_400_000, description: 'milliseconds from 1 to 86400000' }),

@@ -17,7 +17,7 @@ import { unsupportedVersionText } from '../model/wire/capabilities.ts'
 import type { Clock } from '../ports/clock.ts'
 
 interface ReadinessGateOptions {
-  /** True for a standalone node, which has no mesh to wait for. */
+  /** True for a standalone node, which has no mesh to wait for, and for a client whose calls must fail without a node. */
   readonly isOpen: boolean
   /** Maximum number of queued tasks and calls. */
   readonly queuedMax: number
@@ -189,7 +189,7 @@ export class ReadinessGate {
       response = await this.#query(waitMs)
     } catch (error) {
       // A client that is temporarily disconnected keeps waiting.
-      if (isCarillonError(error, 'NOT_CONNECTED'))
+      if (isCarillonError(error, 'NOT_CONNECTED') && !this.#options.isOpen)
         response = { ready: false, missing: error.message, isShutOut: false }
       else if (isCarillonError(error, 'INVALID') && error.field === 'method')
         throw new CarillonError('OTHER_VERSION', `${unsupportedVersionText('The connected node')}.`)

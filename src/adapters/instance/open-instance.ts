@@ -2,23 +2,27 @@
 
 import { randomUUID } from 'node:crypto'
 import { Instance } from '../../engine/instance/instance.ts'
+import type { CarillonError } from '../../errors.ts'
 import { DATABASE } from '../network/addresses.ts'
 import { INSTANCE_MAILBOX_PREFIX } from '../network/database/messages.ts'
 import { SharedServer } from '../stores/databases/database-server.ts'
 import type { DatabaseStoreOptions } from '../stores/databases/database-store.ts'
 import { databaseConnector } from '../stores/databases/kinds.ts'
 import { LEASE_OPTIONS } from '../stores/databases/slot-search.ts'
-import { FAILOVER_RENEW_MS, SLOTS_MAX } from '../stores/databases/slots.ts'
+import { FAILOVER_RENEW_MS, type KnownSlot, SLOTS_MAX } from '../stores/databases/slots.ts'
 import { instanceName } from '../system/process-identity.ts'
 import { SystemClock } from '../system/system-clock.ts'
 import { SystemRandom } from '../system/system-random.ts'
 import { log, warn } from '../threads/parent-thread.ts'
 import { requestPassword } from '../threads/store-password.ts'
 import type { EngineThreadData, MeshSettings } from '../threads/thread-data.ts'
+import { EncryptedMailbox } from './encrypted-mailbox.ts'
 import { createInstanceNetwork } from './instance-network.ts'
+import { Keyring } from './keyring.ts'
 import { Launcher } from './launcher.ts'
 import { SlotWatcher } from './slot-watcher.ts'
 import type { SchedulerHost } from './start-scheduler.ts'
+import { unusableNodesError } from './unusable-nodes.ts'
 
 /** A client has `mesh.schedulers` 0. */
 export interface InstanceData extends EngineThreadData {
@@ -39,11 +43,15 @@ export async function openInstance(
   data: InstanceData,
   opened: SchedulerHost['opened'],
 ): Promise<OpenedInstance> {
-  const { store, mesh, hasStorePassword, nodeName = instanceName() } = data
+  const { store, mesh, keys, waitMs, hasStorePassword, nodeName = instanceName() } = data
   const { schedulers } = mesh
+  const isClient = schedulers === 0
   const self = INSTANCE_MAILBOX_PREFIX + randomUUID()
   const server = new SharedServer(
-    await databaseConnector(store, { mesh, password: hasStorePassword ? requestPassword : undefined }),
+    await databaseConnector(store, {
+      mesh: { ...mesh, isClient },
+      password: hasStorePassword ? requestPassword : undefined,
+    }),
   )
   const database = await server.use()
   const watcher = new SlotWatcher(database.slots, { self, schedulers, usesTcp: mesh.listen !== DATABASE })
@@ -54,15 +62,33 @@ export async function openInstance(
   try {
     const storeOptions = storeOptionsOf(data, self)
     await database.prepare?.(storeOptions)
-    const [mailbox] = await Promise.all([database.slots.messages(self), watcher.read()])
+    const [plainMailbox] = await Promise.all([database.slots.messages(self), watcher.read()])
+    const keyring = new Keyring(keys)
+    const slots = (): readonly KnownSlot[] => watcher.listed
+    const incompatibility = (): CarillonError | undefined =>
+      (isClient ? unusableNodesError(database.slots.name, slots()) : undefined) ?? keyring.errorFor(slots())
+    // A node that needs a slot checks its keys when it opens that slot.
+    const error = Number.isFinite(schedulers) ? incompatibility() : undefined
+    if (error !== undefined) throw error
+    const mailbox =
+      keys === undefined
+        ? plainMailbox
+        : new EncryptedMailbox({ mailbox: plainMailbox, keyring, slots }, self)
     const clock = new SystemClock()
-    const launcher =
-      schedulers === 0
-        ? undefined
-        : new Launcher({ data, clock, server, storeOptions, databaseSlots: database.slots, watcher, opened })
+    const launcher = isClient
+      ? undefined
+      : new Launcher({ data, clock, server, storeOptions, databaseSlots: database.slots, watcher, opened })
     const network = createInstanceNetwork(self, mailbox, watcher)
-    const ports = { clock, random: new SystemRandom(), network, slots: watcher, launcher, log }
-    return { instance: new Instance(ports, nodeName), launcher, close }
+    const ports = {
+      clock,
+      random: new SystemRandom(),
+      network,
+      slots: watcher,
+      launcher,
+      incompatibility,
+      log,
+    }
+    return { instance: new Instance(ports, nodeName, waitMs), launcher, close }
   } catch (error) {
     await close().catch(() => undefined)
     throw error

@@ -36,6 +36,8 @@ const REPLACED_MAX = 100
 
 export class SlotWatcher implements SlotDirectory {
   vacancy: Vacancy | undefined
+  /** The latest listing. */
+  listed: readonly KnownSlot[] = []
   /** The IDs of the other instances that hold a slot. */
   holders: readonly string[] = []
   /** Whether this instance has loaded the engine's code, so that it can take a slot from a failover engine quickly. */
@@ -111,6 +113,7 @@ export class SlotWatcher implements SlotDirectory {
     this.#queriedAt = queriedAt
     this.#contact.responded()
     this.#outage = undefined
+    this.listed = listed
     this.#initialSlots ??= listed
     // The next unused slot is a candidate too. A rollback can remove slots from the listing.
     this.#slotCount = Math.max(this.#slotCount, (listed.at(-1)?.slot ?? 0) + 1)

@@ -16,6 +16,7 @@ import {
   type KeyObject,
   randomBytes,
 } from 'node:crypto'
+import { CarillonError } from '../../errors.ts'
 import { plainBytes } from '../../lib/bytes.ts'
 
 const ALGORITHM = 'aes-256-gcm'
@@ -97,4 +98,12 @@ export class Cipher {
     }
     return key
   }
+}
+
+/** The error for data whose key is not among the configured keys. */
+export function missingKeyError(what: string, id: string, ciphers: readonly Cipher[]): CarillonError {
+  return new CarillonError(
+    'STORE_ENCRYPTED',
+    `${what} encrypted with key ${id}, which is not among the configured keys (${ciphers.map(each => each.id).join(', ')}). Add it to \`encryption.keys\` (--encryption-keys, CARILLON_ENCRYPTION_KEYS). Nothing was changed.`,
+  )
 }

@@ -12,11 +12,10 @@
 
 import { META_KEY } from '../../engine/store/keys.ts'
 import { ENCRYPTED_FORMAT, readStoreIds } from '../../engine/store/meta.ts'
-import { CarillonError } from '../../errors.ts'
 import { hexOf } from '../../lib/bytes.ts'
 import { parseChecksummedJson, toChecksummedJson } from '../../lib/checksum.ts'
 import type { CursorOptions, KeyRange, Space, Store, StoreCursor, StoreOp } from '../../ports/store.ts'
-import { Cipher } from './cipher.ts'
+import { Cipher, missingKeyError } from './cipher.ts'
 import type { KnownSlot } from './databases/slots.ts'
 
 /** The value of META_KEY. */
@@ -73,13 +72,6 @@ function checkOtherSlotKeys(slots: readonly KnownSlot[], ciphers: readonly Ciphe
   const used = slots.flatMap(({ key }) => key ?? [])
   if (used.length > 0 && !ciphers.some(({ id }) => used.includes(id)))
     throw missingKeyError('The data of other nodes in this database is', used[0] as string, ciphers)
-}
-
-function missingKeyError(what: string, id: string, ciphers: readonly Cipher[]): CarillonError {
-  return new CarillonError(
-    'STORE_ENCRYPTED',
-    `${what} encrypted with key ${id}, which is not among the configured keys (${ciphers.map(each => each.id).join(', ')}). Add it to \`encryption.keys\` (--encryption-keys, CARILLON_ENCRYPTION_KEYS). Nothing was changed.`,
-  )
 }
 
 async function reencryptStore(

@@ -32,6 +32,8 @@ export interface EngineThreadData {
   readonly deadMax?: number | undefined
   /** Undefined for a standalone node. */
   readonly mesh: MeshSettings | undefined
+  /** How long the calls of a client wait for a scheduler. */
+  readonly waitMs?: number | undefined
   /** Undefined if the monitoring server is disabled. */
   readonly monitor?: MonitorSettings | undefined
   /** The shell commands that alerts may run. */

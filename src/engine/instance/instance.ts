@@ -34,6 +34,8 @@ export interface InstancePorts {
   readonly slots: SlotDirectory
   /** Undefined for a client. */
   readonly launcher: SchedulerLauncher | undefined
+  /** Returns an error if the database's nodes cannot serve this instance, for example because it lacks their key. */
+  readonly incompatibility?: () => CarillonError | undefined
   readonly log: (line: string) => void
 }
 
@@ -85,7 +87,7 @@ export class Instance {
   #finishing: Promise<void> | undefined
   #heartbeatTimer: Timer | undefined
 
-  constructor(ports: InstancePorts, name: string) {
+  constructor(ports: InstancePorts, name: string, callDeadlineMs = RELAY_OPTIONS.callDeadlineMs) {
     this.#ports = ports
     this.#name = name
     this.#startedAt = ports.clock.now()
@@ -109,7 +111,8 @@ export class Instance {
         failed: error => this.fail(error),
         log: ports.log,
       })
-    this.#appRelay = new Relay(ports.clock, RELAY_OPTIONS, {
+    const relayOptions = { ...RELAY_OPTIONS, callDeadlineMs }
+    this.#appRelay = new Relay(ports.clock, relayOptions, {
       ...this.#relayHost(ports.launcher === undefined ? 'client' : 'instance'),
       connected: () => ports.clock.defer(() => this.#update()),
       ...(ports.launcher && { ownStatus: status => this.#roster.ownStatus(status, this.state) }),
@@ -326,7 +329,7 @@ export class Instance {
       greet: session => session.ping(undefined),
       failed: node => this.peers.sessionFailed(node),
       hasOther: node => this.#hasBetterGateway(node),
-      unavailableError: waitedMs => this.#unavailableError(waitedMs),
+      unavailableError: waitedMs => this.#ports.incompatibility?.() ?? this.#unavailableError(waitedMs),
       outage: () => this.#outage,
       answer: request => (kind === 'client' ? undefined : this.#answer(request)),
     }

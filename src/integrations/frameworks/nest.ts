@@ -1,7 +1,8 @@
 /** `carillon/nest`: a global NestJS module that provides a node. This module does not import NestJS. */
 
 import '../../check-node.ts'
-import { createLogger, createNode } from '../../api/create-node.ts'
+import { createNode } from '../../api/create-node.ts'
+import { createLogger } from '../../api/node-options.ts'
 import type { CreateNodeOptions } from '../../api/options.ts'
 import type { Handlers, Node, NoHandlers } from '../../api/types.ts'
 import { shareIdentity } from '../../class-identity.ts'

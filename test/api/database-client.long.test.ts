@@ -1,0 +1,112 @@
+import { execFile } from 'node:child_process'
+import { promisify } from 'node:util'
+import pg from 'pg'
+import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest'
+import type { CreateClientOptions, CreateNodeOptions, Handlers, Run } from '../../src/index.ts'
+import { createClient, createNode } from '../../src/index.ts'
+import { hasPostgres, PostgresServer } from '../support/postgres-server.ts'
+
+const [OLD_KEY, NEW_KEY] = ['o'.repeat(32), 'n'.repeat(32)]
+const echo = (run: Run): unknown => run.payload
+const opened: Array<{ close(): Promise<void> }> = []
+let server: PostgresServer
+
+async function startNode(store: string, options: CreateNodeOptions<Handlers> = {}) {
+  const node = await createNode({
+    store,
+    listen: 'database',
+    log: false,
+    ...options,
+    mesh: { schedulers: 1, ...options.mesh },
+  })
+  opened.push(node)
+  return node
+}
+
+async function startClient(store: string, options: CreateClientOptions<Handlers> = {}) {
+  const client = await createClient({ store, log: false, ...options })
+  opened.push(client)
+  return client
+}
+
+async function query(store: string, text: string): Promise<unknown[]> {
+  const connection = new pg.Client(store)
+  await connection.connect()
+  return (await connection.query(text).finally(() => connection.end())).rows
+}
+
+describe.runIf(hasPostgres)('a client on a database', () => {
+  beforeAll(async () => {
+    server = await PostgresServer.start()
+  })
+  afterEach(() => Promise.all(opened.splice(0).map(each => each.close())))
+  afterAll(() => server.stop())
+
+  test('runs handlers, and lets its script exit', async () => {
+    const store = await server.database()
+    await startNode(store, { mesh: { name: 'shop' } })
+    const script = `import { createClient } from '${new URL('../../src/index.ts', import.meta.url)}'
+      const client = await createClient({ store: '${store}', handlers: { double: run => 2 * run.payload } })
+      console.log(await (await client.schedule({ name: 'double', payload: 21 })).result())
+      await client.close()
+      setTimeout(() => process.exit(1), 1000).unref()`
+    const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '-e', script])
+    expect(stdout).toContain('42')
+    await expect(startClient(store, { mesh: { name: 'blog' } })).rejects.toMatchObject({ field: 'mesh.name' })
+  })
+
+  test('rejects the calls that need a node while none is running', async () => {
+    const client = await startClient(await server.database(), { waitMs: 300 })
+    const calls = [
+      client.ready(),
+      client.status(),
+      client.cancel('a'),
+      client.broadcast({ name: 'a' }),
+      client.schedule({ name: 'a', key: 'k' }),
+    ]
+    const reason = { code: 'NOT_CONNECTED', message: expect.stringContaining('a node is running') }
+    expect(await Promise.allSettled(calls)).toMatchObject(calls.map(() => ({ reason })))
+  })
+
+  test('does not start beside a standalone node or nodes of an earlier release', async () => {
+    const store = await server.database()
+    opened.push(await createNode({ store }))
+    await expect(startClient(store)).rejects.toThrow(/a standalone node/)
+    await query(store, `update carillon.places set addresses = '["database:1"]'`)
+    await expect(startClient(store)).rejects.toMatchObject({ code: 'OTHER_VERSION' })
+  })
+
+  test('needs the encryption key, and keeps working while a deploy introduces and rotates the key', async () => {
+    const store = await server.database()
+    const withKeys = (...keys: string[]) => ({ encryption: { keys }, handlers: { echo } })
+    const roundTrip = async (client: Awaited<ReturnType<typeof startClient>>, key: string): Promise<void> =>
+      expect(await (await client.schedule({ name: 'echo', key, payload: 'top secret' })).result()).toBe(
+        'top secret',
+      )
+    const first = await startNode(store)
+    const keyless = await startClient(store, { waitMs: 60_000 })
+    const second = await startNode(store, withKeys(OLD_KEY))
+    await first.close()
+    await roundTrip(keyless, 'a')
+    await keyless.close()
+    for (const start of [startClient, startNode])
+      for (const options of [{}, withKeys(NEW_KEY)])
+        await expect(start(store, options)).rejects.toMatchObject({ code: 'STORE_ENCRYPTED' })
+
+    await query(
+      store,
+      `create table seen (body bytea);
+      create function keep() returns trigger language plpgsql as 'begin insert into seen values (new.body); return null; end';
+      create trigger keep after insert on carillon.messages for each row execute function keep()`,
+    )
+    const client = await startClient(store, { ...withKeys(OLD_KEY), waitMs: 60_000 })
+    await startNode(store, withKeys(NEW_KEY, OLD_KEY))
+    await roundTrip(client, 'b')
+    await second.close()
+    await roundTrip(client, 'c')
+    await roundTrip(await startClient(store, withKeys(NEW_KEY)), 'd')
+    expect(await query(store, `select bool_or(body like '%top secret%') as leaks from seen`)).toEqual([
+      { leaks: false },
+    ])
+  })
+})
