@@ -12,6 +12,13 @@ export class Launcher implements SchedulerLauncher {
   }
 
   async prepare(): Promise<void> {
+    await this.#load()
+    const { warmUp } = await import('./warm-up.ts')
+    // An engine also starts without the warm-up, only more slowly.
+    await warmUp(this.#host.clock).catch(() => undefined)
+  }
+
+  async #load(): Promise<void> {
     const { loadScheduler } = await import('./start-scheduler.ts')
     await loadScheduler(this.#host.data)
     this.#host.watcher.isPrepared = true
@@ -20,7 +27,7 @@ export class Launcher implements SchedulerLauncher {
   async launch(): Promise<RunningScheduler | undefined> {
     const { watcher } = this.#host
     // Loading can block for seconds on a busy machine, which would delay lease renewals.
-    if (!watcher.isPrepared) await this.prepare().then(() => watcher.read())
+    if (!watcher.isPrepared) await this.#load().then(() => watcher.read())
     const { startScheduler } = await import('./start-scheduler.ts')
     const { vacancy } = watcher
     const scheduler = vacancy && (await startScheduler(this.#host, vacancy))

@@ -22,6 +22,8 @@ import { type OpenedEngine, openEngine, startWithStoreTimeout } from '../threads
 import { log, warn } from '../threads/parent-thread.ts'
 import type { EngineThreadData } from '../threads/thread-data.ts'
 import { IncidentStore } from '../watchdog/incident-store.ts'
+import { mainThreadUsage } from '../watchdog/main-thread.ts'
+import { CheapRuns } from './cheap-runs.ts'
 import type { SlotWatcher, Vacancy } from './slot-watcher.ts'
 
 export interface SchedulerHost {
@@ -123,6 +125,11 @@ async function supervise(
 ): Promise<Omit<RunningScheduler, 'address' | 'slot'>> {
   const { data, clock, databaseSlots } = host
   const { shared, copiedAt } = open
+  const cheapRuns = new CheapRuns(
+    () => clock.monotonic(),
+    () => mainThreadUsage().cpuMs,
+  )
+  engine.execution.dispatcher.workers.shouldKeep = () => cheapRuns.shouldKeep()
   const incidents = new IncidentStore(engine)
   await incidents.open()
   await openAlerts(engine, clock, { commands: data.commands, log: warn, copiedAt })

@@ -447,6 +447,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   }
 
   onHello(connection: WorkerConnection<R>): void {
+    this.workers.identify(connection)
     if (!connection.isRemote) this.#localWorkersVersion++
     if (connection.registrations.length > 0 || !this.reconciler.isEmpty) this.reconciler.update(this.workers)
     if (this.#isClosing && connection.isClient) connection.announceShutdown()

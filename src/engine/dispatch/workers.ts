@@ -31,6 +31,10 @@ export class Workers<R extends DueRun> {
   #nextRemote = 0
   #unreachableNodes: ReadonlySet<string> = new Set()
 
+  /** The application thread in the engine's own process, which gets a run out of turn if `shouldKeep` says so. */
+  #hosted: WorkerConnection<R>[] = []
+  shouldKeep: (() => boolean) | undefined
+
   constructor(inFlightBytesMax: number) {
     this.#inFlightBytesMax = inFlightBytesMax
   }
@@ -47,6 +51,12 @@ export class Workers<R extends DueRun> {
 
   add(worker: WorkerConnection<R>): void {
     this.#listOf(worker).push(worker)
+  }
+
+  /** Call this after each hello. */
+  identify(worker: WorkerConnection<R>): void {
+    const [own] = worker.registrations
+    if (worker.isClient && own?.isHosted === true && own.worker === worker.worker) this.#hosted = [worker]
   }
 
   remove(worker: WorkerConnection<R>): void {
@@ -89,6 +99,12 @@ export class Workers<R extends DueRun> {
 
   /** Returns the credit of the next local worker that can accept a run of this handler. */
   localCredit(name: string): HandlerCredit<R> | undefined {
+    if (
+      this.shouldKeep !== undefined &&
+      this.#findAvailable(this.#hosted, 0, name) === 0 &&
+      this.shouldKeep()
+    )
+      return this.#hosted[0]?.credits.get(name)
     const at = this.#findAvailable(this.#local, this.#nextLocal, name)
     if (at === undefined) return undefined
     this.#nextLocal = at + 1

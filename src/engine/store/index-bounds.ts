@@ -16,6 +16,8 @@ const ABOVE_GENERATED_IDS = '1'
 const UNKNOWN_ID_BOUND = '\uffff'
 /** If a range has this many IDs with future timestamps, its bound is treated as unknown. */
 const FUTURE_IDS_MAX = 1000
+/** Most ranges have no such ID, and a database reads the small pages of all ranges in one statement. */
+const FIRST_PAGE_MAX = 16
 
 export class IndexedIdBounds {
   /** For each range, an upper bound on the generated task IDs on disk. A range without an entry has none. */
@@ -65,7 +67,7 @@ async function readIdBound(store: Store, range: number, nowId: string): Promise<
     let bound = nowId
     for (let count = 0; ; ) {
       // A page may be shorter than asked for: only an empty one is the last.
-      const page = await cursor.next(FUTURE_IDS_MAX)
+      const page = await cursor.next(count === 0 ? FIRST_PAGE_MAX : FUTURE_IDS_MAX)
       const last = page.at(-1)
       if (last === undefined) return bound
       bound = taskIdOf(last[0])

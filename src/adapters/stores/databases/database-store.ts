@@ -84,6 +84,8 @@ export interface SlotEntries<S extends Statement = Statement> {
    */
   fence?(): Promise<string>
   values(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>>
+  /** True if `page` returns fewer than `max` entries only at the end of the range, or after PAGE_BYTES. */
+  readonly fillsPages?: boolean
   page(range: Required<CursorOptions>, max: number): Promise<Entry[]>
 }
 
@@ -207,7 +209,8 @@ export class DatabaseStore implements Store {
             bytes += entry[0].length + entry[1].length
           }
           const last = reply.at(-1)?.[0]
-          if (last === undefined) rest = undefined
+          const isShort = page.length < max && bytes < PAGE_BYTES
+          if (last === undefined || (isShort && entries.fillsPages === true)) rest = undefined
           else rest = reverse ? { ...rest, lt: last.slice() } : { ...rest, gte: keyAfter(last) }
         }
         // The cursor moves only now, so a failed call can be repeated.

@@ -87,13 +87,18 @@ const READ_VALUES_SQL = prepared(
    from unnest($2::bytea[]) with ordinality as wanted (key, nr) order by nr`,
 )
 
+const PAGES_SQL = {
+  keys: { asc: pagesStatement(false, 'asc'), desc: pagesStatement(false, 'desc') },
+  entries: { asc: pagesStatement(true, 'asc'), desc: pagesStatement(true, 'desc') },
+}
+
 interface WriteStatement extends Statement {
   readonly kind: keyof typeof STATEMENTS
   /** The statement's parameters, copied from the caller's buffers. */
   readonly values: readonly Uint8Array[]
 }
 
-interface KeysPage extends KeyRange {
+interface PageQuery extends KeyRange {
   readonly max: number
 }
 
@@ -122,10 +127,8 @@ class PostgresEntries implements SlotEntries<WriteStatement> {
     sizeOf: keys => keys.length,
     sizeMax: BATCH_VALUES_MAX,
   })
-  readonly #keyBatchers = {
-    ascending: this.#createKeyBatcher('asc'),
-    descending: this.#createKeyBatcher('desc'),
-  }
+  readonly #pageBatchers = new Map<Sql, ReadBatcher<PageQuery, Row[]>>()
+  readonly fillsPages = true
 
   constructor(database: Database, context: SlotContext, base: string) {
     this.#database = database
@@ -179,10 +182,16 @@ class PostgresEntries implements SlotEntries<WriteStatement> {
   }
 
   async page({ gte, lt, reverse, values }: Required<CursorOptions>, max: number): Promise<Entry[]> {
-    const keys = reverse ? this.#keyBatchers.descending : this.#keyBatchers.ascending
-    const rows = await (values
-      ? this.#read(pageStatement(reverse), [gte, lt, max])
-      : keys.load({ gte, lt, max }))
+    const sql = PAGES_SQL[values ? 'entries' : 'keys'][reverse ? 'desc' : 'asc']
+    const batcher =
+      this.#pageBatchers.get(sql) ??
+      new ReadBatcher<PageQuery, Row[]>({
+        read: pages => this.#readPages(sql, pages),
+        sizeOf: page => page.max,
+        sizeMax: values ? BATCH_VALUES_MAX : BATCH_KEYS_MAX,
+      })
+    this.#pageBatchers.set(sql, batcher)
+    const rows = await batcher.load({ gte, lt, max })
     return rows.map(([key, value]) => [
       plainBytes(key as Buffer),
       values ? plainBytes(value as Buffer) : new Uint8Array(0),
@@ -197,27 +206,12 @@ class PostgresEntries implements SlotEntries<WriteStatement> {
     return lists.map(keys => values.splice(0, keys.length))
   }
 
-  #createKeyBatcher(order: 'asc' | 'desc'): ReadBatcher<KeysPage, Row[]> {
-    return new ReadBatcher({
-      read: pages => this.#keysOf(pages, order),
-      sizeOf: ({ max }) => max,
-      sizeMax: BATCH_KEYS_MAX,
-    })
-  }
-
-  async #keysOf(pages: readonly KeysPage[], order: 'asc' | 'desc'): Promise<Row[][]> {
-    const rows = await this.#read(
-      `select ''::bytea as key, ${LAST_WRITE_ID_SQL}, 0 as nr
-       union all select key, null, nr::integer
-       from unnest($2::bytea[], $3::bytea[], $4::integer[]) with ordinality as page (gte, lt, most, nr), lateral (
-         select key from carillon.entries where place = $1 and key >= gte and key < lt order by key ${order} limit most) found
-       order by nr, key ${order}`,
-      [
-        byteaArray(pages.map(({ gte }) => gte)),
-        byteaArray(pages.map(({ lt }) => lt)),
-        pages.map(({ max }) => String(max)),
-      ],
-    )
+  async #readPages(sql: Sql, pages: readonly PageQuery[]): Promise<Row[][]> {
+    const rows = await this.#read(sql, [
+      byteaArray(pages.map(({ gte }) => gte)),
+      byteaArray(pages.map(({ lt }) => lt)),
+      pages.map(({ max }) => String(max)),
+    ])
     const found = pages.map((): Row[] => [])
     for (const row of rows) found[Number(row[2]) - 1]?.push(row)
     return found
@@ -276,16 +270,19 @@ function bySyncMode(sql: (sync: boolean) => Sql): { readonly true: Sql; readonly
 }
 
 /**
- * Builds a query that returns the ID of the last write, followed by about PAGE_BYTES of entries. The first entry is
- * always included.
+ * Builds a query that returns the ID of the last write, followed by several pages. A page with values has about
+ * PAGE_BYTES, and always includes its first entry.
  */
-function pageStatement(reverse: boolean): string {
-  const order = `key ${reverse ? 'desc' : 'asc'}`
-  return `select key, value from (
-      select 0 as part, ''::bytea as key, ${LAST_WRITE_ID_SQL} as value
-      union all select 1, key, value from (
-        select key, value, sum(octet_length(value)) over (order by ${order}) - octet_length(value) as before
-        from (select key, value from carillon.entries where place = $1 and key >= $2 and key < $3 order by ${order} limit $4) page) sized
-      where before < ${PAGE_BYTES}) found
-    order by part, ${order}`
+function pagesStatement(hasValues: boolean, order: 'asc' | 'desc'): string {
+  const page = `select key, ${hasValues ? 'value' : 'null::bytea as value'} from carillon.entries
+    where place = $1 and key >= gte and key < lt order by key ${order} limit most`
+  const sizedPage = `select key, value from (
+      select key, value, sum(octet_length(value)) over (order by key ${order}) - octet_length(value) as before
+      from (${page}) unsized) sized
+    where before < ${PAGE_BYTES}`
+  return `select ''::bytea as key, ${LAST_WRITE_ID_SQL}, 0 as nr
+    union all select key, value, nr::integer
+    from unnest($2::bytea[], $3::bytea[], $4::integer[]) with ordinality as page (gte, lt, most, nr),
+      lateral (${hasValues ? sizedPage : page}) found
+    order by nr, key ${order}`
 }
