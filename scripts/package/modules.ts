@@ -110,10 +110,13 @@ function filesOfStarts(): CodeSplittingGroup[] {
   }
   const fileOf = (starts: readonly string[] = []): string => {
     const name = starts.join('-')
-    return starts.includes('http') ? 'http' : starts.length < 2 || PAIRS.includes(name) ? name : 'shared'
+    if (starts.includes('http')) return 'http'
+    if (starts.length < 2 || PAIRS.includes(name)) return name
+    // A client's thread needs only a small part of the shared code.
+    return starts.includes('client') ? 'base' : 'shared'
   }
   // A group also captures its modules' imports, so groups that more startup paths load need a higher priority.
-  return ['engine', 'user', ...PAIRS, 'shared', 'http'].map((file, i) => ({
+  return ['engine', 'user', ...PAIRS, 'shared', 'base', 'http'].map((file, i) => ({
     debugName: file,
     priority: i,
     name(id, graph) {
