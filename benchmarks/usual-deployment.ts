@@ -17,6 +17,9 @@ export interface Contender {
   readonly library: 'carillon' | 'pg-boss' | 'graphile-worker'
   /** Carillon's entry file. */
   readonly entry?: string
+  readonly schedulers?: number
+  /** If true, only the first instance is a node. */
+  readonly hasClients?: boolean
 }
 
 /** The load on each instance. */
@@ -31,6 +34,7 @@ export interface Measurement {
   /** CPU time of all instances per task. */
   readonly cpuMs: number
   readonly databaseCpuMs: number
+  readonly totalCpuMs: number
   readonly statements: number
   /** Transactions that wrote to the database, per task. */
   readonly commits: number
@@ -38,6 +42,8 @@ export interface Measurement {
   readonly p99Ms: number
   /** The peak of the largest instance. */
   readonly rssMb: number
+  /** The peak of the smallest instance. */
+  readonly leastRssMb: number
 }
 
 interface Report {
@@ -61,7 +67,12 @@ export class Deployment {
   /** Starts the instances one at a time, because the job queues cannot create their tables concurrently. */
   async start(contender: Contender, url: string): Promise<void> {
     for (let i = 1; i <= INSTANCES; i++) {
-      const settings = JSON.stringify({ ...contender, name: `web-${i}`, url })
+      const settings = JSON.stringify({
+        ...contender,
+        name: `web-${i}`,
+        url,
+        isClient: contender.hasClients && i > 1,
+      })
       const child = fork(join(import.meta.dirname, 'usual-instance.mjs'), [settings], { execArgv: [] })
       this.#instances.push(child)
       await reportOf(child)
@@ -78,15 +89,19 @@ export class Deployment {
     const database = this.#databaseCounters()
     const tasks = sum(after, 'created') - sum(before, 'created')
     const { p50Ms, p99Ms } = percentiles(loaded.flatMap(({ latencies }) => latencies))
+    const cpuMs = (sum(after, 'cpuUs') - sum(before, 'cpuUs')) / 1000 / tasks
+    const databaseCpuMs = (database.cpuMs - databaseBefore.cpuMs) / tasks
     return {
       perSec: (1000 * tasks) / (Math.max(...after.map(({ lastFinishedAt }) => lastFinishedAt)) - startedAt),
-      cpuMs: (sum(after, 'cpuUs') - sum(before, 'cpuUs')) / 1000 / tasks,
-      databaseCpuMs: (database.cpuMs - databaseBefore.cpuMs) / tasks,
+      cpuMs,
+      databaseCpuMs,
+      totalCpuMs: cpuMs + databaseCpuMs,
       statements: (database.statements - databaseBefore.statements) / tasks,
       commits: (database.commits - databaseBefore.commits) / tasks,
       p50Ms,
       p99Ms,
       rssMb: Math.max(...after.map(({ rssBytesMax }) => rssBytesMax)) / 1e6,
+      leastRssMb: Math.min(...after.map(({ rssBytesMax }) => rssBytesMax)) / 1e6,
     }
   }
 

@@ -6,7 +6,7 @@
 import { randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 
-const { name, library, entry, url } = JSON.parse(process.argv[2])
+const { name, library, entry, url, schedulers, isClient } = JSON.parse(process.argv[2])
 const PAYLOAD_BYTES = 1000
 const HANDLER_MS = 5
 /** Every library may run this many handlers at a time. */
@@ -23,13 +23,11 @@ async function work() {
 
 const LIBRARIES = {
   async carillon() {
-    const { createNode } = await import(entry)
-    const node = await createNode({
-      store: url,
-      listen: 'database',
-      concurrency: CONCURRENCY,
-      handlers: { work },
-    })
+    const { createClient, createNode } = await import(entry)
+    const options = { store: url, concurrency: CONCURRENCY, handlers: { work } }
+    const node = await (isClient
+      ? createClient(options)
+      : createNode({ ...options, listen: 'database', ...(schedulers && { mesh: { schedulers } }) }))
     return {
       schedule: (payload, key) => node.schedule({ name: 'work', payload, ...(key && { key }) }),
       scheduleMany: payloads => node.schedule(payloads.map(payload => ({ name: 'work', payload }))),

@@ -22,10 +22,13 @@ interface TimedWorkload {
 
 const WORKLOADS: Readonly<Record<string, TimedWorkload>> = {
   steady: { workload: { kind: 'steady', perSec: 300 / INSTANCES }, warmUpMs: 10_000, ms: 10_000 },
+  long: { workload: { kind: 'steady', perSec: 300 / INSTANCES }, warmUpMs: 270_000, ms: 30_000 },
   callers: { workload: { kind: 'callers', callers: 16, hasKey: false }, warmUpMs: 4000, ms: 4000 },
   keyed: { workload: { kind: 'callers', callers: 16, hasKey: true }, warmUpMs: 4000, ms: 4000 },
   batches: { workload: { kind: 'batches', size: 500 }, warmUpMs: 3000, ms: 3000 },
 }
+/** These workloads and libraries run only if `--only` names them. */
+const ON_REQUEST = ['long', 'three-schedulers', 'clients']
 const SERVER_SETTINGS = { max_connections: 200, shared_preload_libraries: 'pg_stat_statements' }
 
 let contenders: Record<string, Contender> | undefined
@@ -54,18 +57,21 @@ export const usual: Benchmark = {
 }
 
 function contendersOf({ against }: BenchmarkOptions): Record<string, Contender> {
+  const carillon: Contender = { library: 'carillon', entry: builtPackage() }
   return {
-    carillon: { library: 'carillon', entry: builtPackage() },
+    carillon,
+    'three-schedulers': { ...carillon, schedulers: INSTANCES },
+    clients: { ...carillon, hasClients: true },
     ...(against !== undefined && { earlier: { library: 'carillon', entry: packageAt(against) } }),
     'pg-boss': { library: 'pg-boss' },
     'graphile-worker': { library: 'graphile-worker' },
   }
 }
 
-/** Returns the entries that `only` names, or all entries if it names none of them. */
+/** Returns the entries that `only` names, or the default entries if it names none of them. */
 function select<T>(entries: Readonly<Record<string, T>>, only = ''): Array<[string, T]> {
   const named = Object.entries(entries).filter(([name]) => only.split(',').includes(name))
-  return named.length > 0 ? named : Object.entries(entries)
+  return named.length > 0 ? named : Object.entries(entries).filter(([name]) => !ON_REQUEST.includes(name))
 }
 
 /** Each library gets a new server, so that it does not pay for the checkpoints and vacuuming of another library. */
