@@ -146,7 +146,11 @@ export class ForwarderFixture {
   forgottenHere = 0
   rejection: string | undefined
 
-  constructor(ranges: number, options: Partial<ForwarderOptions> = {}) {
+  constructor(
+    ranges: number,
+    options: Partial<ForwarderOptions> = {},
+    databaseOutage?: () => Error | undefined,
+  ) {
     this.owners = new Array<string | undefined>(ranges).fill(undefined)
     this.forwarder = new Forwarder(
       {
@@ -171,6 +175,7 @@ export class ForwarderFixture {
         },
         capabilities: { supports: () => true },
         rejection: () => this.rejection,
+        databaseOutage,
         forgetHere: () => {
           this.forgottenHere++
         },

@@ -118,6 +118,21 @@ test('queued calls of a disconnected client are not sent', async () => {
   expect(bed.clock.pending).toBe(0)
 })
 
+test('a database outage fails pending and new calls early, but not waits for results', async () => {
+  let outage: Error | undefined
+  const bed = new ForwarderFixture(1, { callDeadlineMs: 10_000 }, () => outage)
+  const client = new StubClient()
+  bed.forwarder.call(client, 0, { method: 'task', id: '0-0-0-0' })
+  bed.forwarder.call(client, 1, { method: 'result', id: '0-0-1-0' })
+  await bed.clock.advanceBy(4000)
+  expect(client.answers.size).toBe(0)
+  outage = new Error('connect ECONNREFUSED')
+  await bed.clock.advanceBy(500)
+  bed.forwarder.call(client, 2, { method: 'task', id: '0-0-2-0' })
+  const failed = [[{ code: 'STORE_UNREACHABLE' }]]
+  expect([0, 1, 2].map(call => client.answers.get(call))).toMatchObject([failed, undefined, failed])
+})
+
 test('an accepted result wait survives a range move to a full link', async () => {
   const bed = new ForwarderFixture(1, { callsMax: 1 })
   const client = new StubClient()
