@@ -167,6 +167,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
         outstandingMax: PENDING_CALLS_MAX,
         outstandingBytesMax: unacknowledgedBytesMax,
         keepsListsLocal: options.keepsListsLocal,
+        separatesPlainTasks: options.isDatabaseClient,
       },
       event => this.#onEvent(event),
     )

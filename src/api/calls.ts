@@ -14,6 +14,7 @@ import { encodeCall } from '../model/task/compatibility-codec.ts'
 import { CALLER_BYTES, type DefinitionInput, writeDefinition } from '../model/task/definition.ts'
 import { hashText } from '../model/task/derived-ids.ts'
 import { isInHashSlot, parseRunId } from '../model/task/ids.ts'
+import { decodePolicy } from '../model/task/policy-text.ts'
 import {
   CALLS,
   type CallFields,
@@ -33,6 +34,7 @@ import {
   readScheduled,
   type ScheduleStatus,
 } from '../model/wire/frame.ts'
+import { isPlainTask } from '../model/wire/inbox-row.ts'
 import type { Random } from '../ports/random.ts'
 import type { EngineLink, LinkUser } from './engine-link.ts'
 import { RetryDeduplicator } from './request-ids.ts'
@@ -44,6 +46,8 @@ interface CallerOptions {
   readonly outstandingBytesMax?: number
   /** If true, long lists of tasks get IDs in ranges that this node owns. */
   readonly keepsListsLocal?: boolean | undefined
+  /** If true, calls that the inbox could store never share a batch with calls that need a node. */
+  readonly separatesPlainTasks?: boolean | undefined
 }
 
 /** The outcome of scheduling one task. */
@@ -120,6 +124,7 @@ export class EngineCalls implements LinkUser {
   /** Request numbers of in-flight writes other than `schedule()`. */
   readonly #pendingWrites = new Set<number>()
   readonly #retryDeduplicator = new RetryDeduplicator()
+  #isBatchPlain = true
   #unacknowledgedTaskCount = 0
   #unacknowledgedBytes = 0
   #overloadError: CarillonError | undefined
@@ -173,6 +178,10 @@ export class EngineCalls implements LinkUser {
     const rejection = this.#errorIfCannotSend(inputs.length, signal)
     if (rejection !== undefined) return Promise.reject(rejection)
     this.#unacknowledgedTaskCount += inputs.length
+    if (this.#options.separatesPlainTasks === true && inputs.every(isPlainInput) !== this.#isBatchPlain) {
+      this.#sealBatch()
+      this.#isBatchPlain = !this.#isBatchPlain
+    }
     const sent = inputs.length === 1 ? this.#enqueueChunk(inputs) : this.#enqueueInChunks(inputs)
     const promise = this.#retryDeduplicator.expectsRetries
       ? this.#renewExpiredRetries(inputs, sent, signal)
@@ -517,6 +526,14 @@ export class EngineCalls implements LinkUser {
     }
     return count > 0 ? this.overloadError : undefined
   }
+}
+
+function isPlainInput({ isGenerated, schedule, policyText }: DefinitionInput): boolean {
+  return isPlainTask({
+    isGenerated,
+    recurring: schedule.kind !== 'at',
+    policy: decodePolicy(policyText).policy,
+  })
 }
 
 function newBatch(firstN: number): Batch {

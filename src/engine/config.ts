@@ -6,6 +6,7 @@
 import type { FreezeView } from '../model/task/freeze.ts'
 import type { ZoneLookup } from '../model/task/schedule/zone.ts'
 import type { Clock } from '../ports/clock.ts'
+import type { Inbox } from '../ports/inbox.ts'
 import type { Network } from '../ports/network.ts'
 import type { Random } from '../ports/random.ts'
 import type { Store } from '../ports/store.ts'
@@ -158,6 +159,8 @@ export interface EnginePorts {
   readonly random: Random
   /** Opened by the caller; the engine closes it when it stops. */
   readonly store: Store
+  /** Set if the store is in a database. */
+  readonly inbox?: Inbox | undefined
   /** The engine starts and stops the network. Without a network, the node is standalone. */
   readonly network?: Network | undefined
   /**

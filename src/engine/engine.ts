@@ -115,6 +115,7 @@ export class Engine {
     await space.check()
     await recordCache.start()
     clockRewind.check()
+    void this.requests.inbox?.read()
     const startMs = this.clock.monotonic() - from
     const { durable } = this.ports.store
     this.events.record({ type: 'started', replayed: started.replayedChanges, startMs, durable })

@@ -68,6 +68,38 @@ describe.runIf(hasPostgres)('a client on a database', () => {
     expect(await Promise.allSettled(calls)).toMatchObject(calls.map(() => ({ reason })))
   })
 
+  test('stores encrypted tasks while no node is running, and a later node runs each once', async () => {
+    const store = await server.database()
+    const [lines, runs]: [string[], unknown[]] = [[], []]
+    const encryption = { keys: [OLD_KEY] }
+    const client = await startClient(store, { encryption, waitMs: 300, log: line => lines.push(line) })
+    const payloads = Array.from({ length: 2000 }, (_, i) => `top secret ${i}`)
+    const [later, strict] = await Promise.all([
+      client.schedule({ name: 'note', after: '1h' }),
+      client.schedule({ name: 'echo', payload: 7, guarantee: 'exactly-once' }),
+      expect(client.schedule({ name: 'note', id: 'own' })).rejects.toMatchObject({ code: 'NOT_CONNECTED' }),
+      client.schedule(payloads.map(payload => ({ name: 'note', payload }))),
+    ])
+    expect(lines).toEqual([expect.stringContaining('No node is running')])
+    await query(store, 'create table copy as select * from carillon.entries where place = 0')
+    expect(await query(store, `select from copy where value like '%top secret%'`)).toEqual([])
+
+    const options = { encryption, handlers: { echo, note: (run: Run) => void runs.push(run.payload) } }
+    const first = await startNode(store, options)
+    expect(await first.cancel(later.id)).toBeTruthy()
+    expect(await strict.result()).toBe(7)
+    await expect.poll(() => runs.length).toBe(payloads.length)
+    await first.close()
+    // The rows return, as if the scheduler had died before deleting them.
+    await query(store, 'insert into carillon.entries select * from copy')
+    const last = await client.schedule({ name: 'note', payload: 'last' })
+    const second = await startNode(store, options)
+    await last.result()
+    await expect.poll(() => query(store, 'select from carillon.entries where place = 0')).toEqual([])
+    expect(runs.sort()).toEqual([...payloads, 'last'].sort())
+    expect(await second.runs(strict.id)).toHaveLength(1)
+  })
+
   test('does not start beside a standalone node or nodes of an earlier release', async () => {
     const store = await server.database()
     opened.push(await createNode({ store }))

@@ -3,7 +3,7 @@
  * contract and exclusive slot ownership.
  */
 
-import { afterEach, describe, expect, test } from 'vitest'
+import { afterEach, describe, expect, onTestFinished, test } from 'vitest'
 import {
   type ConnectDatabase,
   DatabaseStore,
@@ -41,6 +41,22 @@ export function databaseConformance(
     },
     options,
   )
+
+  test(`${name} shares an ordered task inbox between processes`, async () => {
+    const { connect } = await made()
+    const [writer, reader] = [await connect(), new DatabaseStore(connect)]
+    onTestFinished(async () => void (await Promise.all([writer.close(), reader.close()])))
+    await reader.open()
+    const readAfter = async (after: string): Promise<string[]> => {
+      const [row] = await reader.inbox.page(after, 1)
+      return row === undefined ? [] : [`${row.id} ${row.bytes.length}`, ...(await readAfter(row.id))]
+    }
+    for (const id of ['0b', '0_', '09', '0b'])
+      await writer.inbox.insert({ id, bytes: new Uint8Array(id === '0_' ? 300 * 1024 : 1) })
+    expect(await readAfter('')).toEqual(['09 1', '0_ 307200', '0b 1'])
+    await reader.inbox.delete(['09', '0b', 'absent'])
+    expect(await readAfter('')).toEqual(['0_ 307200'])
+  })
 
   describe(`${name} slots`, () => {
     const stores: DatabaseStore[] = []

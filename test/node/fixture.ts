@@ -17,6 +17,7 @@ import type { Handler, Node } from '../../src/api/types.ts'
 import { DEFAULT_OPTIONS, type EngineOptions } from '../../src/engine/config.ts'
 import { Engine } from '../../src/engine/engine.ts'
 import type { EngineEvent } from '../../src/model/wire/calls.ts'
+import type { Inbox } from '../../src/ports/inbox.ts'
 import { settledWithin } from '../support/settled.ts'
 
 /** The initial time of the virtual clock, a Wednesday. */
@@ -60,6 +61,8 @@ export class NodeFixture {
   node!: Node
   engine!: Engine
   isUp = false
+  /** Set this before `start()`. */
+  inbox: Inbox | undefined
   readonly #random: SeededRandom
   readonly #options: Partial<EngineOptions>
   readonly #concurrency: number
@@ -119,7 +122,7 @@ export class NodeFixture {
     const store = new ProcessStore(new SimulatedStore(this.disk), this.#process)
     const { clock } = this.#process
     const random = new SeededRandom(this.#random.float().toString())
-    this.engine = new Engine({ clock, random, store }, this.#options)
+    this.engine = new Engine({ clock, random, store, inbox: this.inbox }, this.#options)
     await this.done(store.open().then(() => this.engine.start()))
     this.isUp = true
     this.node = this.attach(Object.fromEntries(this.#handlers)).node

@@ -100,15 +100,17 @@ export class MemoryDatabase {
 
   #apply(slot: number, parts: readonly EntryOp[]): void {
     const { limits } = this
+    const isInboxRow = parts.length === 1 && parts[0]?.area === 'inbox'
     assert(
-      parts.length <= limits.parts && parts.reduce((sum, part) => sum + bytesOf(part), 0) <= limits.bytes,
+      parts.length <= limits.parts &&
+        (isInboxRow || parts.reduce((sum, part) => sum + bytesOf(part), 0) <= limits.bytes),
     )
     const named = parts.flatMap(part => (part.type === 'clear' ? [] : `${part.area} ${toLatin1(part.key)}`))
     assert.equal(new Set(named).size, named.length)
     for (const part of parts) {
       const entries = this.area(slot, part.area)
       if (part.type === 'put') {
-        assert(part.value.length > 0 && part.value.length <= limits.valueBytes)
+        assert(part.value.length > 0 && (isInboxRow || part.value.length <= limits.valueBytes))
         entries.set(toLatin1(part.key), new Uint8Array(part.value))
       } else if (part.type === 'del') entries.delete(toLatin1(part.key))
       else {

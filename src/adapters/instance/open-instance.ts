@@ -16,6 +16,7 @@ import { SystemRandom } from '../system/system-random.ts'
 import { log, warn } from '../threads/parent-thread.ts'
 import { requestPassword } from '../threads/store-password.ts'
 import type { EngineThreadData, MeshSettings } from '../threads/thread-data.ts'
+import { encryptedInbox } from './encrypted-inbox.ts'
 import { EncryptedMailbox } from './encrypted-mailbox.ts'
 import { createInstanceNetwork } from './instance-network.ts'
 import { Keyring } from './keyring.ts'
@@ -79,12 +80,14 @@ export async function openInstance(
       ? undefined
       : new Launcher({ data, clock, server, storeOptions, databaseSlots: database.slots, watcher, opened })
     const network = createInstanceNetwork(self, mailbox, watcher)
+    const inbox = encryptedInbox(database.inbox, { keyring, slots, acceptsPlaintext: false })
     const ports = {
       clock,
       random: new SystemRandom(),
       network,
       slots: watcher,
       launcher,
+      inbox,
       incompatibility,
       log,
     }

@@ -2,8 +2,9 @@
 
 import { parentPort } from 'node:worker_threads'
 import { META_KEY } from '../../engine/store/keys.ts'
-import { missingKeysError } from '../../engine/store/meta.ts'
+import { missingKeysError, readStoreIds } from '../../engine/store/meta.ts'
 import type { Clock } from '../../ports/clock.ts'
+import type { InboxTable } from '../../ports/inbox.ts'
 import type { Store } from '../../ports/store.ts'
 import { DATABASE } from '../network/addresses.ts'
 import { memoryBudget } from '../system/memory-budget.ts'
@@ -25,6 +26,8 @@ export interface OpenStore {
   /** Set if the store is in a copy of a database (databases/mesh-record.ts). */
   readonly copiedAt?: number | undefined
   readonly shared?: SharedDatabase
+  /** Set for a database. */
+  readonly inbox?: InboxTable | undefined
   close(): Promise<void>
 }
 
@@ -68,15 +71,34 @@ async function applyEncryption<Open extends OpenStore | OpenDatabase>(
     }
     const slots = (await shared?.slots()) ?? []
     const { withEncryption } = await import('./encrypted-store.ts')
+    const inbox = open.inbox && (await encryptInbox(open.inbox, open.store, keys, slots))
     const store = await withEncryption(open.store, keys, { slots, tell })
-    if (!('openBeside' in open)) return { ...open, store }
+    if (!('openBeside' in open)) return { ...open, store, inbox }
     const openBeside = async (deadSlot: KnownSlot): Promise<OpenDatabase> =>
       applyEncryption(await open.openBeside(deadSlot), keys)
-    return { ...open, store, openBeside }
+    return { ...open, store, inbox, openBeside }
   } catch (error) {
     await open.close().catch(() => undefined)
     throw error
   }
+}
+
+/** Call this before the store is encrypted. */
+async function encryptInbox(
+  table: InboxTable,
+  store: Store,
+  keys: readonly string[],
+  slots: readonly KnownSlot[],
+): Promise<InboxTable> {
+  const [{ encryptedInbox }, { Keyring }, meta] = await Promise.all([
+    import('../instance/encrypted-inbox.ts'),
+    import('../instance/keyring.ts'),
+    store.get(META_KEY),
+  ])
+  const acceptsPlaintext = (meta === undefined ? slots : [readStoreIds(meta)]).every(
+    ({ key }) => key === undefined,
+  )
+  return encryptedInbox(table, { keyring: new Keyring(keys), slots: () => slots, acceptsPlaintext })
 }
 
 function tell(line: string): void {
@@ -105,7 +127,7 @@ async function openDatabase(
   await store.open()
   const open =
     mesh === undefined
-      ? { store, copiedAt: store.copiedAt, close: () => store.close() }
+      ? { store, inbox: store.inbox, copiedAt: store.copiedAt, close: () => store.close() }
       : asMeshDatabase(store)
   return slots === undefined ? open : { ...open, slot: store.slot }
 }
@@ -124,6 +146,7 @@ function asMeshDatabase(database: DatabaseStore): OpenDatabase {
   return {
     store,
     shared: database.shared,
+    inbox: database.inbox,
     copiedAt: database.copiedAt,
     openBeside: async deadSlot => {
       const other = database.createSibling({ deadSlot, renewMs: FAILOVER_RENEW_MS })

@@ -13,7 +13,7 @@ import { portOfSlot } from '../stores/slots.ts'
 import { memoryBudget } from '../system/memory-budget.ts'
 import type { SystemClock } from '../system/system-clock.ts'
 import { SystemRandom } from '../system/system-random.ts'
-import { STORE_WAIT_MS } from './parent-thread.ts'
+import { log, STORE_WAIT_MS } from './parent-thread.ts'
 import type { EngineThreadData, MeshSettings } from './thread-data.ts'
 
 /** Number of ranges loaded concurrently from a database, to hide its round-trip latency. */
@@ -70,6 +70,7 @@ export async function openEngine(
       clock,
       random: new SystemRandom(),
       store: open.store,
+      inbox: open.inbox && { table: open.inbox, log },
       network: network?.network,
       Mesh: network && (await import('../../engine/mesh/mesh.ts')).Mesh,
       makeToken: network?.makeToken,

@@ -8,6 +8,7 @@ import { InternalCalls } from '../mesh/peers/internal-calls.ts'
 import { TaskCallSequencer } from '../requests/call-order.ts'
 import type { CallServices, CallsParts } from '../requests/call-services.ts'
 import { Calls } from '../requests/calls.ts'
+import { InboxReader } from '../requests/inbox-reader.ts'
 import { RequestRouter, Subscribers } from '../requests/request-router.ts'
 import { ScheduleCalls } from '../requests/schedule.ts'
 import { Settings } from '../requests/settings.ts'
@@ -38,6 +39,7 @@ export class Requests {
   /** This node's cache of the shared settings. */
   readonly settings: Settings
   readonly meshEvents: MeshEvents
+  readonly inbox: InboxReader | undefined
   readonly #engine: RequestsHost
   readonly #order = new TaskCallSequencer()
 
@@ -46,6 +48,14 @@ export class Requests {
     const { clock, events, random } = context
     events.subscribe(this.subscribers)
     this.scheduleCalls = this.#createScheduleCalls(context)
+    const { inbox } = engine.ports
+    this.inbox =
+      inbox &&
+      new InboxReader({
+        ...context,
+        inbox,
+        schedule: (tasks, mark) => this.router.internalSchedule(tasks, mark),
+      })
     const parts = this.#callsParts(context)
     this.services = createCallServices(engine.options.calls, parts)
     this.calls = new Calls(parts, this.services)
@@ -64,6 +74,7 @@ export class Requests {
   }
 
   stop(): void {
+    this.inbox?.stop()
     this.settings.stop()
     this.services.backups.participant.stop()
     this.services.taskSearches.stop()
@@ -97,6 +108,7 @@ export class Requests {
       running,
       order: this.#order,
       refusal: () => engine.writeRefusal,
+      inbox: this.inbox,
       status: () => engine.status,
       auditStore: engine.storage.audit,
       close: graceMs => engine.shutdown.closeForClient(graceMs),

@@ -10,6 +10,7 @@ import { wireError } from '../../model/wire/frame.ts'
 import type { InstanceState } from '../../model/wire/instances.ts'
 import { VERSION } from '../../package-version.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
+import type { InboxTable } from '../../ports/inbox.ts'
 import type { Network } from '../../ports/network.ts'
 import type { Random } from '../../ports/random.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
@@ -20,6 +21,7 @@ import type { SessionKind } from '../mesh/peers/channels.ts'
 import type { Metric } from '../metrics.ts'
 import type { SessionOptions } from '../requests/session.ts'
 import { Candidacy } from './candidacy.ts'
+import { InboxWriter } from './inbox-writer.ts'
 import { localChannels } from './local-channel.ts'
 import { HEARTBEAT_MS, InstancePeers } from './peers.ts'
 import type { HostedScheduler, SchedulerLauncher, SlotDirectory, SlotSurvey } from './ports.ts'
@@ -34,6 +36,7 @@ export interface InstancePorts {
   readonly slots: SlotDirectory
   /** Undefined for a client. */
   readonly launcher: SchedulerLauncher | undefined
+  readonly inbox: InboxTable
   /** Returns an error if the database's nodes cannot serve this instance, for example because it lacks their key. */
   readonly incompatibility?: () => CarillonError | undefined
   readonly log: (line: string) => void
@@ -69,6 +72,7 @@ export class Instance {
   readonly #startedAt: number
   readonly #candidacy: Candidacy | undefined
   readonly #roster: Roster
+  readonly #inbox: InboxWriter
   readonly #appRelay: Relay
   readonly #workerRelays = new Set<Relay>()
   readonly #costQueries = new CostQueries()
@@ -111,9 +115,19 @@ export class Instance {
         failed: error => this.fail(error),
         log: ports.log,
       })
+    this.#inbox = new InboxWriter(
+      ports.clock,
+      { table: ports.inbox, log: ports.log },
+      {
+        session: () => this.#appRelay.session,
+        isAlone: () => ports.launcher === undefined && this.#survey.holders.length === 0,
+        isCompatible: () => ports.incompatibility?.() === undefined,
+      },
+    )
     const relayOptions = { ...RELAY_OPTIONS, callDeadlineMs }
     this.#appRelay = new Relay(ports.clock, relayOptions, {
       ...this.#relayHost(ports.launcher === undefined ? 'client' : 'instance'),
+      inbox: this.#inbox,
       connected: () => ports.clock.defer(() => this.#update()),
       ...(ports.launcher && { ownStatus: status => this.#roster.ownStatus(status, this.state) }),
       closing: graceMs => this.#beginClose(graceMs),
@@ -289,6 +303,8 @@ export class Instance {
     if (outage !== undefined) relay.rejectPending(outage)
     if (node === undefined) relay.chooseGateway()
     else if (this.#hasBetterGateway(node)) relay.switchGateway()
+    if (relay === this.#appRelay) this.#inbox.update()
+    relay.useInbox()
     relay.flush()
   }
 

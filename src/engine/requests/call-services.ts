@@ -21,6 +21,7 @@ import type { Forecaster } from './forecast/forecaster.ts'
 import type { QueueParts } from './forecast/local-queues.ts'
 import type { AttemptHistory, HistoryQueries } from './history.ts'
 import type { HistoryBackup } from './history-backup.ts'
+import type { InboxReader } from './inbox-reader.ts'
 import type { NodeStatus } from './node-status.ts'
 import type { ProcessIncidents } from './process-incidents.ts'
 import type { ResultCalls } from './results.ts'
@@ -39,6 +40,7 @@ export interface CallsOptions {
 
 export interface CallsParts extends CommandsParts {
   readonly order: TaskCallSequencer
+  readonly inbox: InboxReader | undefined
   readonly auditStore: AuditStore
   /** Reads the wall clock, instead of using the time cached for this turn. */
   readonly wallNow: () => number

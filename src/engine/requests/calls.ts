@@ -35,10 +35,16 @@ export class Calls {
       )
     if (method === 'result' || method === 'end')
       return this.#services.results.answer(responder, call, request.id, method === 'result', round)
-    if (isCommand(request))
-      return this.#parts.order.change([{ id: toTaskId(request.id) }], () =>
-        this.#services.commands.execute(responder, call, request, round),
+    if (isCommand(request)) {
+      const id = toTaskId(request.id)
+      const { inbox } = this.#parts
+      const execute = () => this.#services.commands.execute(responder, call, request, round)
+      return this.#parts.order.change(
+        [{ id }],
+        () =>
+          (method === 'cancel' ? inbox?.waitToCancel(id) : inbox?.waitFor(id))?.then(execute) ?? execute(),
       )
+    }
     if (isTaskRequest(request) && kind === 'question')
       return this.#queryTask(responder, call, request.id, round, () =>
         Promise.resolve(this.#invokeHandler(request, responder, round)),
@@ -75,7 +81,10 @@ export class Calls {
     // A query sees the caller's earlier changes, so it waits for their commit.
     const answered = await this.#parts.order.after(
       [{ id: toTaskId(id) }],
-      () => this.#parts.store.whenCommitDecided(toTaskId(id))?.then(handle) ?? handle(),
+      () =>
+        (this.#parts.store.whenCommitDecided(toTaskId(id)) ?? this.#parts.inbox?.waitFor(toTaskId(id)))?.then(
+          handle,
+        ) ?? handle(),
     )
     assertOwner(this.#parts, id, round)
     responder.answer(call, answered)

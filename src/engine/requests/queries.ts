@@ -1,7 +1,7 @@
 /** Read-only calls for tasks, runs, results and logs. Records that are read from the index are not cached. */
 
 import { CarillonError } from '../../errors.ts'
-import { hashedSuffixStart } from '../../lib/id-generator.ts'
+import { generatedAt, hashedSuffixStart } from '../../lib/id-generator.ts'
 import { parseRunId } from '../../model/task/ids.ts'
 import { isHiddenAsEnded, KEY_TTL_MS } from '../../model/task/pending.ts'
 import { isStrict } from '../../model/task/policy.ts'
@@ -437,7 +437,8 @@ export function taskPredicate({
   // earlier releases listed them.
   const isDone = (task: TaskView): boolean =>
     isHiddenAsEnded(task, { state, tag, key }) &&
-    (task.policy.backfill !== undefined || (task.keyTtlMs !== undefined && task.keyTtlMs <= KEY_TTL_MS))
+    (task.policy.backfill !== undefined ||
+      (task.keyTtlMs === undefined ? generatedAt(task.id) !== undefined : task.keyTtlMs <= KEY_TTL_MS))
   return task =>
     (whole === true || !isDone(task)) &&
     (state === undefined ||

@@ -126,6 +126,21 @@ export class RequestRouter implements SessionHost {
     else peers.forwarder.call(client, call, request)
   }
 
+  /** Routes tasks that the engine schedules itself. */
+  internalSchedule(definitions: readonly Definition[], mark: number): Promise<ScheduleResults> {
+    const { promise, resolve, reject } = Promise.withResolvers<ScheduleResults>()
+    const peers = this.#parts.peers()
+    const client: Client = {
+      scheduled: (_, results) => resolve(results),
+      refuse: (_, error) => reject(error),
+      answerText: () => undefined,
+    }
+    if (peers === undefined) this.scheduleHere(definitions, mark, { scheduled: resolve }, NO_RETRY_ROUND)
+    else peers.forwarder.schedule(client, 1, definitions, mark)
+    this.requestTurnEnd()
+    return promise.finally(() => peers?.forwarder.gone(client))
+  }
+
   closed(session: Session, death?: string): void {
     const { subscribers, calls, requestTurnEnd } = this.#parts
     subscribers.remove(session)

@@ -20,6 +20,7 @@ import { runView } from '../runs/views.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { NO_RETRY_ROUND, type RetryRound, type TaskCallSequencer } from './call-order.ts'
 import { toTaskId } from './change-tasks.ts'
+import type { InboxReader } from './inbox-reader.ts'
 import { notReplicatedYet, remoteResult } from './merge-responses.ts'
 import type { Queries } from './queries.ts'
 
@@ -33,6 +34,7 @@ interface ResultCallsParts extends LateEventsParts {
   readonly store: TaskStore<LiveRun>
   readonly lifecycle: Lifecycle
   readonly order: TaskCallSequencer
+  readonly inbox: InboxReader | undefined
   readonly ownership: () => Ownership
   readonly mesh: () => MeshCalls | undefined
   readonly now: () => number
@@ -179,7 +181,7 @@ export class ResultCalls {
     try {
       const run = await this.#parts.order.after(
         [{ id: toTaskId(id) }],
-        () => (proposed ?? decided())?.then(findEnd) ?? findEnd(),
+        () => (proposed ?? decided() ?? this.#parts.inbox?.waitFor(toTaskId(id)))?.then(findEnd) ?? findEnd(),
       )
       this.#parts.check(id, round)
       if (!wait && run === undefined) responder.answer(call, { run: null })

@@ -63,6 +63,8 @@ export class ScheduleCalls {
     mark: number,
     round: RetryRound,
   ): ScheduledBatch | Promise<ScheduledBatch> {
+    // An earlier call about such a task waits for this batch (inbox-reader.ts).
+    if (definitions[0]?.isFromInbox === true) return this.#schedule(definitions, mark, round)
     return this.#parts.order.change(definitions, () =>
       definitions.some(hasCalendars)
         ? this.#withCalendars(definitions, mark, round)
@@ -98,11 +100,11 @@ export class ScheduleCalls {
     store.requests.raiseMark(caller, mark, at)
     const refusal = this.#parts.refusal() ?? store.memoryRefusal
     if (refusal !== undefined) return this.#rejectBatch(definitions, caller, round, refusal)
-    const isUnknown = ({ isGenerated, id }: Definition): boolean =>
-      !isGenerated && store.peek(id) === undefined
+    const isUnknown = (definition: Definition): boolean =>
+      mayExist(definition) && store.peek(definition.id) === undefined
     if (!definitions.some(isUnknown)) return this.#scheduleAll(definitions, caller, mark, at, round)
     // Include the records that are in memory. They could be evicted during the read and would then look new.
-    const ids = definitions.filter(({ isGenerated }) => !isGenerated).map(({ id }) => id)
+    const ids = definitions.filter(mayExist).map(({ id }) => id)
     return store.load(ids).then(
       () => this.#scheduleAll(definitions, caller, mark, at, round),
       (error: unknown) => {
@@ -431,6 +433,11 @@ export class ScheduleCalls {
     position: LogPosition,
   ): ScheduleResult | undefined {
     const definition = withDebounce(known, given)
+    // The caller has already acknowledged a task from the inbox, so queue limits do not apply.
+    if (known === undefined && definition.isFromInbox)
+      return this.#parts.store.lastGenerationOf(definition.id) === undefined
+        ? this.#create(definition, position)
+        : undefined
     if (known === undefined) {
       const refusal = definition.at <= this.#parts.now() ? this.#parts.queueRefusal(definition) : undefined
       if (refusal !== undefined) throw refusal
@@ -619,6 +626,11 @@ const REPLACED = 'replaced'
 
 /** An empty result list means that all tasks were created. */
 const ALL_CREATED: ScheduleResults = Object.freeze([])
+
+/** An inbox row can be read twice, so even its generated IDs need a lookup. */
+function mayExist({ isGenerated, isFromInbox }: Definition): boolean {
+  return !isGenerated || isFromInbox
+}
 
 function isLaterCall(a: DefiningCall, b: DefiningCall): boolean {
   return a.caller === b.caller ? a.requestNumber > b.requestNumber : a.madeAt > b.madeAt

@@ -43,6 +43,8 @@ const HAS_KEY_FLAG = 8
 const CREATE_IF_ABSENT_FLAG = 16
 const HAS_PAYLOAD_FLAG = 32
 const HAS_EXTRAS_FLAG = 64
+/** Releases up to 0.4.0 ignore this flag. */
+const FROM_INBOX_FLAG = 128
 
 export const CALLER_BYTES = 8
 /** Maximum size of an encoded definition: the largest payload plus room for the other fields. */
@@ -225,6 +227,11 @@ export class Definition {
     return (this.flags & GENERATED_ID_FLAG) !== 0
   }
 
+  /** True if the task came through the database's inbox (docs/internals/inbox.md). */
+  get isFromInbox(): boolean {
+    return (this.flags & FROM_INBOX_FLAG) !== 0
+  }
+
   get recurring(): boolean {
     return (this.flags & RECURRING_FLAG) !== 0
   }
@@ -323,6 +330,27 @@ export function withTimes({ source, start, end }: Definition, at: number, madeAt
   return new Definition(new ByteReader(bytes), bytes.length)
 }
 
+/** Returns a copy of a task from the inbox as a new request, because the caller's request may be too old by now. */
+export function asInboxRequest(
+  { source, start, end, flags }: Definition,
+  caller: Uint8Array,
+  n: number,
+  madeAt: number,
+): Definition {
+  const reader = new ByteReader(source)
+  reader.position = start
+  const out = new ByteWriter(end - start + 16)
+  out.u8(reader.u8())
+  out.u8(flags | FROM_INBOX_FLAG)
+  out.f64(madeAt)
+  out.bytes(caller)
+  out.varuint(n)
+  reader.skip(1 + 8 + CALLER_BYTES)
+  reader.varuint()
+  out.slice(source, reader.position, end)
+  return new Definition(new ByteReader(out.view()), out.position)
+}
+
 /** Returns a copy of a recurring definition with a new schedule. */
 export function withSchedule({ source, start, end, name }: Definition, schedule: Schedule): Definition {
   const reader = new ByteReader(source)
@@ -362,7 +390,8 @@ export function readDefinitionHeader(reader: ByteReader): { readonly id: string;
   return {
     id: reader.ascii(),
     isPlain:
-      (flags & (GENERATED_ID_FLAG | RECURRING_FLAG | HAS_KEY_FLAG | CREATE_IF_ABSENT_FLAG)) ===
+      (flags &
+        (GENERATED_ID_FLAG | RECURRING_FLAG | HAS_KEY_FLAG | CREATE_IF_ABSENT_FLAG | FROM_INBOX_FLAG)) ===
       GENERATED_ID_FLAG,
   }
 }

@@ -264,17 +264,22 @@ function setRunState(run: Run, to: RunState): void {
  * scheduling it again does not reset its count.
  */
 const EXHAUSTED_RETENTION_MS = 366 * 86_400_000
+/** How long an ended task from the inbox keeps its ID reserved, in case its row is read again. */
+const INBOX_RETENTION_MS = 7 * 86_400_000
 
 /**
  * Returns when an ended task's record expires, or NEVER if it is not retained. `deadMs` is the retention of dead tasks.
  */
 export function expiryOf(record: TaskRecord, deadMs: number): number {
   const last = record.runs.at(-1)
-  if (last === undefined) return NEVER
+  const { isFromInbox, madeAt } = record.definition
+  const reservedUntil = isFromInbox ? Math.floor(madeAt) + INBOX_RETENTION_MS : undefined
+  if (last === undefined) return reservedUntil ?? NEVER
   const isDead = last.state === 'failed' || last.state === 'unknown'
   const { keyTtlMs, policy } = record.definition
   const retentionMs = isDead && policy.backfill === undefined ? deadMs : keyTtlMs
   const until = Math.max(
+    reservedUntil ?? 0,
     retentionMs > 0 ? last.endedAt + retentionMs : 0,
     hasReachedMaxOccurrences(record) ? lastScheduledAt(record) + EXHAUSTED_RETENTION_MS : 0,
   )

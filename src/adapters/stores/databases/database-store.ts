@@ -9,6 +9,7 @@
 
 import { TASK_PREFIX } from '../../../engine/store/keys.ts'
 import { CarillonError, isTransientStoreError } from '../../../errors.ts'
+import type { InboxTable } from '../../../ports/inbox.ts'
 import type { CursorOptions, KeyRange, Space, Store, StoreCursor, StoreOp } from '../../../ports/store.ts'
 import { retryOnLostConnection, SharedServer } from './database-server.ts'
 import { KeyFilter } from './key-filter.ts'
@@ -37,6 +38,7 @@ export interface DatabaseStoreOptions extends LeaseOptions {
 /** A database backend. All stores in a process share its connections. */
 export interface Database {
   readonly slots: DatabaseSlots
+  readonly inbox: InboxTable
   /** Creates tables and rejects unsafe server settings. Called before a slot is acquired. */
   prepare?(options: DatabaseStoreOptions): Promise<void>
   entries(holding: SlotContext): Promise<SlotEntries>
@@ -129,6 +131,10 @@ export class DatabaseStore implements Store {
   get shared(): SharedDatabase {
     const { database, lease } = this.#requireOpen()
     return new SharedDatabase(database.slots, lease)
+  }
+
+  get inbox(): InboxTable {
+    return this.#requireOpen().database.inbox
   }
 
   /** Creates an unopened store that shares this store's connections. */

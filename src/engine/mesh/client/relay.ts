@@ -24,7 +24,7 @@ import { ABORT_REASONS, type Hello, SHUTDOWN_HANDLE } from '../../../model/wire/
 import type { Clock, Timer } from '../../../ports/clock.ts'
 import type { WorkerChannel } from '../../../ports/worker-channel.ts'
 import { type GatewayResponse, GatewaySession } from './gateway-session.ts'
-import { PendingRequests } from './pending-requests.ts'
+import { type PendingRequest, PendingRequests } from './pending-requests.ts'
 import { type ClientAttempt, ProxiedRuns } from './proxied-runs.ts'
 import { type AppMessage, AppOutbox, readAppMessage, statusOf } from './user-channel.ts'
 
@@ -46,7 +46,16 @@ export interface Gateway {
   readonly isHosted?: true
 }
 
+/** Stores tasks without a gateway. */
+export interface RelayInbox {
+  /** Whether tasks should go to the inbox instead of waiting for a gateway. */
+  readonly isPreferred: boolean
+  /** Returns undefined if the `schedule` message needs a gateway. With `wasSent`, a gateway may have executed it. */
+  store(message: Uint8Array, wasSent: boolean): Promise<void> | undefined
+}
+
 export interface RelayHost {
+  readonly inbox?: RelayInbox | undefined
   /** Opens a session with the next gateway, if one is available. */
   open(): Gateway | undefined
   /** Sends the session's first call, whose response proves that the gateway works. */
@@ -95,6 +104,9 @@ export class Relay {
   readonly #runs: ProxiedRuns
   /** Detached attempts with an owner query in flight. */
   readonly #queriedAttempts = new Set<ClientAttempt>()
+  /** The pending `schedule` requests that neither a gateway nor the inbox has seen. */
+  readonly #unsentRequests = new Set<number>()
+  #inboxWriteCount = 0
   #sessionCount = 0
   #state: 'open' | 'closing' | 'farewell' | 'ended' | 'over' = 'open'
   #appChannel: WorkerChannel | undefined
@@ -215,6 +227,7 @@ export class Relay {
     const session = new GatewaySession(node, channel, this.#sessionHost, now)
     this.#session = session
     this.#sessionCount++
+    this.#unsentRequests.clear()
     this.#isGatewayClosing = false
     this.#isSwitching = false
     this.#isHosted = isHosted === true
@@ -401,9 +414,12 @@ export class Relay {
         .then(() => this.flush())
     const outage = request.hasNoDeadline ? undefined : this.#host.outage?.()
     if (outage !== undefined) return this.#outbox.reject(request, outage)
+    if (this.#host.inbox?.isPreferred === true && this.#storeInInbox(request, false)) return
     const isStatus = decoded?.method === 'status'
     if (this.#pendingRequests.add({ ...request, isStatus, since: this.#clock.monotonic() })) {
       this.#session?.out.bytes(request.bytes)
+      if (this.#session === undefined && this.#host.inbox !== undefined && request.kind === 'schedule')
+        this.#unsentRequests.add(request.call)
       return
     }
     const { size, bytes } = this.#pendingRequests
@@ -492,10 +508,39 @@ export class Relay {
       const expired = this.#pendingRequests.expire(until)
       if (expired.length > 0) {
         const error = this.#host.unavailableError(callDeadlineMs)
-        for (const message of expired) this.#outbox.reject(message, error)
+        for (const message of expired)
+          if (!this.#storeInInbox(message, !this.#unsentRequests.delete(message.call)))
+            this.#outbox.reject(message, error)
       }
     }
     this.flush()
+  }
+
+  /** Moves waiting tasks to the inbox, once it is preferred. */
+  useInbox(): void {
+    if (this.#host.inbox?.isPreferred !== true) return
+    for (const call of this.#unsentRequests) {
+      const request = this.#pendingRequests.get(call)
+      if (request !== undefined && this.#storeInInbox(request, false)) this.#pendingRequests.settle(call)
+    }
+    this.#unsentRequests.clear()
+  }
+
+  /** Returns true if the inbox has taken the request. No gateway may receive the request afterwards. */
+  #storeInInbox(request: Omit<PendingRequest, 'since'>, wasSent: boolean): boolean {
+    const stored = request.kind === 'schedule' ? this.#host.inbox?.store(request.bytes, wasSent) : undefined
+    if (stored === undefined) return false
+    this.#inboxWriteCount++
+    void stored
+      .then(
+        () => this.#outbox.created(request),
+        (error: CarillonError) => this.#outbox.reject(request, error),
+      )
+      .then(() => {
+        this.#inboxWriteCount--
+        this.flush()
+      })
+    return true
   }
 
   /** Rejects the pending calls that have a deadline. */
@@ -558,7 +603,8 @@ export class Relay {
 
   #closeIfDone(): void {
     if (this.#state !== 'closing' || this.#runs.size > 0 || this.#awaitsReconciliation) return
-    if (!this.#pendingRequests.hasAwaited && this.#mayClose()) this.#startClosingHandshake()
+    if (!this.#pendingRequests.hasAwaited && this.#inboxWriteCount === 0 && this.#mayClose())
+      this.#startClosingHandshake()
   }
 
   /** Whether the next gateway may still need outcomes that the previous one did not store. */

@@ -33,6 +33,15 @@ export class AppOutbox {
     this.out.utf8(JSON.stringify(answer))
   }
 
+  /** Reports that all tasks of a `schedule` call were created and stored once. */
+  created({ call, count }: Pick<PendingRequest, 'call' | 'count'>): void {
+    this.out.u8(MESSAGE.scheduled)
+    this.out.varuint(call)
+    this.out.varuint(count)
+    this.out.varuint(1)
+    this.out.u8(0)
+  }
+
   /** Writes an error response in the format that this kind of call expects. */
   reject({ call, kind, count }: Pick<PendingRequest, 'call' | 'kind' | 'count'>, error: CarillonError): void {
     const { out } = this

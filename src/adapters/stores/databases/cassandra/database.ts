@@ -12,6 +12,7 @@ import type { RecordName, Records, VersionedRecord } from '../records/driver.ts'
 import { RecordSlots } from '../records/slots.ts'
 import type { Cluster } from './cluster.ts'
 import { FencedEntries, type FencedRead, readMirroredValue } from './entries.ts'
+import { cassandraInbox } from './inbox.ts'
 import { checkCommitLogSync, type Keyspace, openKeyspace } from './keyspace.ts'
 import { CassandraMessages } from './messages.ts'
 import { CassandraPartitions } from './partitions.ts'
@@ -38,6 +39,7 @@ export function cassandraDatabase(url: string, password?: PasswordSource): Conne
         messages: async box => new CassandraMessages(cluster, box),
       }),
       prepare: async options => checkCommitLogSync(keyspace, options),
+      inbox: cassandraInbox(cluster),
       entries: holding => CassandraEntries.open(cluster, holding),
       close: () => cluster.close(),
     }

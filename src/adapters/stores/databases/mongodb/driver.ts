@@ -124,10 +124,11 @@ class MongoDriver implements RecordDriver {
   }
 
   async apply(slot: number, parts: readonly EntryOp[]): Promise<void> {
+    const writeConcern = parts[0]?.area === 'inbox' ? MAJORITY : PRIMARY_ONLY
     await this.#server.run(
       async connected => {
         for (const command of buildWriteCommands(connected, slot, parts, []))
-          await write(connected, { ...command, writeConcern: PRIMARY_ONLY })
+          await write(connected, { ...command, writeConcern })
       },
       parts.reduce((sum, part) => sum + bytesOf(part), 0),
     )

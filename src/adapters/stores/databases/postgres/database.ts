@@ -58,6 +58,9 @@ const LIST_SESSIONS_SQL = `select pid, state = 'active' and wait_event_type is d
  */
 const START_TOLERANCE_MS = 500
 
+/** The `synchronous_commit` value for a durable write. It keeps a stricter setting of the server. */
+export const SYNCHRONOUS_COMMIT_SQL = `case current_setting('synchronous_commit') when 'off' then 'on' else current_setting('synchronous_commit') end`
+
 /** An in-flight statement. */
 interface RunningStatement {
   readonly client: pg.Client

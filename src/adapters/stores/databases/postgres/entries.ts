@@ -24,7 +24,8 @@ import type { Lease } from '../lease.ts'
 import type { PasswordSource } from '../password.ts'
 import { ReadBatcher } from '../read-batcher.ts'
 import type { SequencedWrite, Statement } from '../recent-writes.ts'
-import { byteaArray, Database, type QueryParameters, type Row } from './database.ts'
+import { byteaArray, Database, type QueryParameters, type Row, SYNCHRONOUS_COMMIT_SQL } from './database.ts'
+import { postgresInbox } from './inbox.ts'
 import { prepared, type Sql } from './prepared-statements.ts'
 import { prepareSchema } from './schema.ts'
 import { PostgresSlots } from './slots.ts'
@@ -38,7 +39,6 @@ const KEYS_PER_CLEAR_MAX = 10_000
 
 const LAST_WRITE_ID_SQL = lastWriteIdSql('$1')
 
-const SYNCHRONOUS_COMMIT_SQL = `case current_setting('synchronous_commit') when 'off' then 'on' else current_setting('synchronous_commit') end`
 /**
  * Builds the CTEs that guard every write. `next` has a row only if the slot's lease epoch is $2 and the ID of its last
  * write is $3. The ID of the new write is $4, and is stored under the key $5 (write-id.ts).
@@ -108,6 +108,7 @@ export function postgresDatabase(url: string, password?: PasswordSource): Connec
     return {
       slots: new PostgresSlots(database),
       prepare: () => prepareSchema(database),
+      inbox: postgresInbox(database),
       entries: async context => {
         const row = await adoptWriteId(database, context.lease)
         if (row === undefined) throw await context.lease.markLost()

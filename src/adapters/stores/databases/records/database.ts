@@ -3,6 +3,7 @@
 import type { ConnectDatabase } from '../database-store.ts'
 import type { RecordDriver } from './driver.ts'
 import { inlineValue, RecordEntries } from './entries.ts'
+import { recordInbox } from './inbox.ts'
 import { RecordMessages } from './messages.ts'
 import { RecordSlots } from './slots.ts'
 
@@ -18,6 +19,7 @@ export function recordDatabase(connect: () => Promise<RecordDriver>): ConnectDat
         },
         messages: (box, boxes) => RecordMessages.open(driver, box, boxes),
       }),
+      inbox: recordInbox(driver),
       entries: holding => RecordEntries.open(driver, holding),
       space: ask && { full: 'no space left', ask },
       close: () => driver.close(),

@@ -63,8 +63,9 @@ export interface Records {
  * - `pieces` holds the chunks of large values.
  * - `intent` stages a batch that is too large for one call.
  * - `messages` holds messages for the slot's holder.
+ * - `inbox` holds the task inbox. Its values may exceed `valueBytes`, up to the size in ports/inbox.ts.
  */
-export type SlotArea = 'data' | 'pieces' | 'intent' | 'messages'
+export type SlotArea = 'data' | 'pieces' | 'intent' | 'messages' | 'inbox'
 
 /**
  * One operation on a slot's entries. Keys and values are never empty, but range bounds may be. The operations of one
@@ -99,7 +100,7 @@ export interface RecordDriver extends Records {
     next: VersionedRecord,
     parts?: readonly EntryOp[],
   ): Promise<boolean>
-  /** Applies operations to the `messages` area unconditionally. The call need not be atomic or durable. */
+  /** Applies operations to `messages` or `inbox` unconditionally. The call need not be atomic. Only `inbox` must be durable. */
   apply(slot: number, parts: readonly EntryOp[]): Promise<void>
   /** Returns the values in the order of `keys`, which may contain duplicates. */
   get(slot: number, area: SlotArea, keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>>

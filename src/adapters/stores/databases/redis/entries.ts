@@ -21,6 +21,7 @@ import {
 } from '../database-store.ts'
 import type { PasswordSource } from '../password.ts'
 import type { SequencedWrite, Statement } from '../recent-writes.ts'
+import { redisInbox } from './inbox.ts'
 import { CLEAR_RANGE_SCRIPT, READ_PAGE_SCRIPT, WRITE_BATCH_SCRIPT } from './scripts.ts'
 import { type Argument, Server } from './server.ts'
 import { RedisSlots } from './slots.ts'
@@ -44,6 +45,7 @@ export function redisDatabase(url: string, password?: PasswordSource): ConnectDa
     return {
       slots: new RedisSlots(server),
       prepare: ({ isLax }) => checkServer(server, isLax),
+      inbox: redisInbox(server),
       entries: async context =>
         new RedisEntries(server, context, await readLastWriteId(server, context.lease.slot)),
       space: { full: 'no memory left (maxmemory)', ask: () => spaceOf(server) },
