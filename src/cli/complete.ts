@@ -152,7 +152,7 @@ async function fetchCandidates(
   words: readonly string[],
 ): Promise<(readonly [string, string])[]> {
   // Joining a mesh takes too long for a completion.
-  if (words.some(word => /^--join(=|$)/.test(word))) return []
+  if (words.some(word => /^--(join|store)(=|$)/.test(word))) return []
   context.flags = parseConnectionFlags(words)
   const node = await findNode(context, { waits: false })
   const found: (readonly [string, string])[] = []

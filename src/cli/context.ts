@@ -7,7 +7,7 @@
 import { readFile } from 'node:fs/promises'
 import { styleText } from 'node:util'
 import { isCarillonError } from '../errors.ts'
-import { redact } from '../lib/redact.ts'
+import { redact, redactUrl } from '../lib/redact.ts'
 import { printable, textOfFile } from '../lib/text.ts'
 import { CliError, EXIT, usageError } from './arguments.ts'
 import { type Flag, Flags } from './flags.ts'
@@ -52,7 +52,7 @@ const CONNECTION_ERROR_CODES = new Set([
 const STDIN_BYTES_MAX = 256 * 1024 * 1024
 
 /** The flags that select the node to which a command connects. */
-const CONNECTION_FLAGS: readonly Flag[] = ['--data', '--url', '--token-file', '--join', '--mesh']
+const CONNECTION_FLAGS: readonly Flag[] = ['--data', '--url', '--token-file', '--join', '--store', '--mesh']
 
 export class CommandContext {
   /** The process's streams, environment variables and clock. */
@@ -102,12 +102,17 @@ export class CommandContext {
     const flagsOf = (flags: readonly Flag[]): string =>
       flags
         .flatMap(flag =>
-          [this.flags.given.get(flag) ?? []].flat().map(value => ` ${flag} ${shellQuote(String(value))}`),
+          [this.flags.given.get(flag) ?? []]
+            .flat()
+            .map(
+              value =>
+                ` ${flag} ${shellQuote(flag === '--store' ? redactUrl(String(value)) : String(value))}`,
+            ),
         )
         .join('')
     return advice.replace(/`(carillon (?!help )(\w+)(?![^`]*--(?:help|data))[^`]*)`/g, (_, command, name) => {
-      // `carillon up` starts a node instead of connecting to one, so only `--data` applies to it.
-      return `\`${command}${flagsOf(name === 'up' ? ['--data'] : CONNECTION_FLAGS)}\``
+      // `carillon up` starts a node instead of connecting to one, so only the storage flags apply to it.
+      return `\`${command}${flagsOf(name === 'up' ? ['--data', '--store'] : CONNECTION_FLAGS)}\``
     })
   }
 

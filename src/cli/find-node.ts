@@ -1,12 +1,13 @@
 /**
- * Finds the node to which a command connects. The order of precedence is `--join`, `--url`, CARILLON_URL, and then the
- * data directory, where a running node records its address and token.
+ * Finds the node to which a command connects. The order of precedence is `--store`, `--join`, `--url`, CARILLON_URL,
+ * the data directory, where a running node records its address and token, and then CARILLON_STORE.
  *
  * The token from a data directory is sent only to the recorded address, and only while the process that wrote it is
  * alive. A directory with slots may have several nodes. The first live one is used, unless the command acts on one
  * specific node, which the user must then select.
  */
 
+import { existsSync } from 'node:fs'
 import { readdir, readFile, stat } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
@@ -47,9 +48,11 @@ export async function findNode(
 ): Promise<RemoteNode> {
   const { flags } = context
   const { nodes, env } = context.world
+  const store = storeOf(context)
+  if (store !== undefined) return connectViaDatabase(context, store)
   const join = flags.list('--join')
   if (join !== undefined) return connectViaMesh(context, join)
-  if (flags.has('--mesh')) throw usageError('--mesh requires --join.')
+  if (flags.has('--mesh')) throw usageError('--mesh requires --join or --store.')
   const url = (flags.text('--url') ?? env.CARILLON_URL)?.trim() || undefined
   if (url !== undefined) {
     checkUrl(url, flags.has('--url') ? '--url' : 'CARILLON_URL')
@@ -60,6 +63,26 @@ export async function findNode(
   const api = await waitForApi(context, dataDir, isGiven, { whose, waits })
   const token = (await flags.read('--token-file', readToken)) ?? api.token
   return nodes.connect({ url: api.url, token, timeoutMs: TIMEOUT_MS })
+}
+
+const OTHER_TARGET_FLAGS = ['--join', '--url', '--token-file', '--data'] as const
+
+/** Returns the URL of the database through which the command connects, if it does. */
+export function storeOf({ flags, world: { env } }: CommandContext): string | undefined {
+  const other = OTHER_TARGET_FLAGS.find(flag => flags.has(flag))
+  if (flags.has('--store')) {
+    if (other !== undefined) throw usageError(`--store cannot be combined with ${other}.`)
+    return flags.text('--store')
+  }
+  if (other || env.CARILLON_URL?.trim() || env.CARILLON_DATA?.trim() || existsSync(DEFAULT_DATA_DIR))
+    return undefined
+  return env.CARILLON_STORE?.trim() || undefined
+}
+
+async function connectViaDatabase(context: CommandContext, store: string): Promise<RemoteNode> {
+  const node = await context.world.nodes.join({ store, mesh: { name: context.flags.text('--mesh') } })
+  context.addCleanup(async () => node.close?.())
+  return node
 }
 
 async function connectViaMesh(context: CommandContext, join: readonly string[]): Promise<RemoteNode> {

@@ -1,4 +1,4 @@
-/** Implements `RemoteNode` for `--join`, using an in-process mesh client instead of a node's HTTP API. */
+/** Implements `RemoteNode` for `--join` and `--store`, using an in-process mesh client instead of a node's HTTP API. */
 
 import { AccessKeys } from '../api/access-keys.ts'
 import type { RetryChange } from '../api/contracts/common-calls.ts'
@@ -15,7 +15,7 @@ import type { RunView } from '../model/task/views.ts'
 import { usageError } from './arguments.ts'
 import type { MeshJoinOptions, RemoteNode, RemoteScheduleResult } from './remote.ts'
 
-const WITHOUT_JOIN_HINT = "Run the command on that node's machine, without --join."
+const WITHOUT_JOIN_HINT = "Run the command on that node's machine, without --join or --store."
 
 export class MeshClient extends LocalClient implements RemoteNode {
   readonly keys = new AccessKeys(this.settings, Date.now)
@@ -30,7 +30,8 @@ export class MeshClient extends LocalClient implements RemoteNode {
    * Rejects with the same errors as `createClient()`. With a join token the secret is ignored, because it may be set in
    * the environment for other commands.
    */
-  static async join({ join, mesh: { secret, ...mesh } }: MeshJoinOptions): Promise<MeshClient> {
+  static async join({ join = [], store, mesh: { secret, ...mesh } }: MeshJoinOptions): Promise<MeshClient> {
+    if (store !== undefined) return (await openClient({ store, mesh }, MeshClient)).#audited
     const isToken = join.some(each => each.startsWith(TOKEN_PREFIX))
     if (secret === undefined && !isToken)
       throw usageError(

@@ -16,7 +16,7 @@ import { COMMAND_GROUPS } from './specs/groups.ts'
 
 const DEFAULT_HELP_WIDTH = 100
 const PROGRAM_DESCRIPTION =
-  'Schedule tasks, run crontabs and inspect their runs.\n\nCommands connect to a node using the first of these that is set: --join, --url,\nCARILLON_URL, or a local data directory (--data, CARILLON_DATA, ./carillon-data).'
+  'Schedule tasks, run crontabs and inspect their runs.\n\nCommands connect to a node using the first of these that is set: --store, --join,\n--url, CARILLON_URL, a local data directory (--data, CARILLON_DATA,\n./carillon-data), or CARILLON_STORE.'
 const HELP_TEXT = "Run `carillon help COMMAND` for a command's options, examples and aliases.\n"
 const EXIT_CODES_HELP =
   'Exit codes: 0 success, 1 rejected or failed, 2 invalid usage or input, 3 node unreachable.'

@@ -91,10 +91,11 @@ export interface Address {
   readonly timeoutMs: number
 }
 
-/** How to join a mesh. */
+/** How to reach a mesh: through `join` addresses, or through its database. */
 export interface MeshJoinOptions {
-  readonly join: readonly string[]
-  readonly mesh: { readonly name?: string; readonly secret?: string }
+  readonly join?: readonly string[]
+  readonly store?: string
+  readonly mesh: { readonly name?: string | undefined; readonly secret?: string }
 }
 
 /** Locates and connects to nodes. Tests substitute their own implementation. */

@@ -2,8 +2,11 @@ import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import pg from 'pg'
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest'
+import { SYSTEM_NODES } from '../../src/cli/machine.ts'
 import type { CreateClientOptions, CreateNodeOptions, Handlers, Run } from '../../src/index.ts'
 import { createClient, createNode } from '../../src/index.ts'
+import { CarillonModule, Handler } from '../../src/integrations/frameworks/nest.ts'
+import { carillon } from '../cli/fake-node.ts'
 import { hasPostgres, PostgresServer } from '../support/postgres-server.ts'
 
 const [OLD_KEY, NEW_KEY] = ['o'.repeat(32), 'n'.repeat(32)]
@@ -98,6 +101,34 @@ describe.runIf(hasPostgres)('a client on a database', () => {
     await expect.poll(() => query(store, 'select from carillon.entries where place = 0')).toEqual([])
     expect(runs.sort()).toEqual([...payloads, 'last'].sort())
     expect(await second.runs(strict.id)).toHaveLength(1)
+  })
+
+  test('serves commands and a NestJS application that only schedules', async () => {
+    const store = await server.database()
+    const options = { store, listen: 'database', handlers: { echo }, log: false, scheduleOnly: true } as const
+    const [start, shutdown, providers, startup] = CarillonModule.forRoot(options).providers
+    const client = await start.useFactory()
+    opened.push(client)
+    const decorated = providers.useFactory()
+    const prototype = { echo }
+    Handler('echo')(prototype, 'echo', { value: echo })
+    decorated.add(prototype)
+    await startup.useFactory(client, decorated).onApplicationBootstrap()
+    const { id } = await client.schedule({ name: 'echo' })
+    expect(
+      await carillon(['schedule', 'report', '--force', '--store', store], { nodes: SYSTEM_NODES }),
+    ).toMatchObject({
+      code: 0,
+      err: '',
+    })
+
+    const node = await startNode(store)
+    await node.task(id)
+    const { out } = await carillon(['ls'], { nodes: SYSTEM_NODES, env: { CARILLON_STORE: store } })
+    expect(out).toMatch(/echo.*report|report.*echo/s)
+    expect((await client.status()).handlers).toEqual([])
+    expect((await carillon(['ls', '--store', store, '--data', 'x'])).code).toBe(2)
+    shutdown.useFactory(client).beforeApplicationShutdown()
   })
 
   test('does not start beside a standalone node or nodes of an earlier release', async () => {

@@ -51,7 +51,7 @@ describe('with --join', () => {
 
 test('--mesh without --join is a usage error', async () => {
   const { code, err } = await carillon(['ls', '--mesh', 'night'])
-  expect([code, err]).toEqual([2, 'carillon: --mesh requires --join.\n'])
+  expect([code, err]).toEqual([2, 'carillon: --mesh requires --join or --store.\n'])
 })
 
 describe('a real mesh', () => {

@@ -42,21 +42,7 @@ export function databaseConformance(
     options,
   )
 
-  test(`${name} shares an ordered task inbox between processes`, async () => {
-    const { connect } = await made()
-    const [writer, reader] = [await connect(), new DatabaseStore(connect)]
-    onTestFinished(async () => void (await Promise.all([writer.close(), reader.close()])))
-    await reader.open()
-    const readAfter = async (after: string): Promise<string[]> => {
-      const [row] = await reader.inbox.page(after, 1)
-      return row === undefined ? [] : [`${row.id} ${row.bytes.length}`, ...(await readAfter(row.id))]
-    }
-    for (const id of ['0b', '0_', '09', '0b'])
-      await writer.inbox.insert({ id, bytes: new Uint8Array(id === '0_' ? 300 * 1024 : 1) })
-    expect(await readAfter('')).toEqual(['09 1', '0_ 307200', '0b 1'])
-    await reader.inbox.delete(['09', '0b', 'absent'])
-    expect(await readAfter('')).toEqual(['0_ 307200'])
-  })
+  inboxConformance(name, async () => (await made()).connect)
 
   describe(`${name} slots`, () => {
     const stores: DatabaseStore[] = []
@@ -119,6 +105,24 @@ export function databaseConformance(
       await first.announce(['10.0.0.1:7400'])
       expect([await first.addresses(), await second.addresses()]).toEqual([[], ['10.0.0.1:7400']])
     })
+  })
+}
+
+export function inboxConformance(name: string, make: () => Promise<ConnectDatabase>): void {
+  test(`${name} shares an ordered task inbox between processes`, async () => {
+    const connect = await make()
+    const [writer, reader] = [await connect(), new DatabaseStore(connect)]
+    onTestFinished(async () => void (await Promise.all([writer.close(), reader.close()])))
+    await reader.open()
+    const readAfter = async (after: string): Promise<string[]> => {
+      const [row] = await reader.inbox.page(after, 1)
+      return row === undefined ? [] : [`${row.id} ${row.bytes.length}`, ...(await readAfter(row.id))]
+    }
+    for (const id of ['0b', '0_', '09', '0b'])
+      await writer.inbox.insert({ id, bytes: new Uint8Array(id === '0_' ? 300 * 1024 : 1) })
+    expect(await readAfter('')).toEqual(['09 1', '0_ 307200', '0b 1'])
+    await reader.inbox.delete(['09', '0b', 'absent'])
+    expect(await readAfter('')).toEqual(['0_ 307200'])
   })
 }
 

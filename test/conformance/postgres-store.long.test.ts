@@ -4,6 +4,7 @@ import { DatabaseStore } from '../../src/adapters/stores/databases/database-stor
 import { postgresDatabase } from '../../src/adapters/stores/databases/postgres/entries.ts'
 import { hasPgBouncer, type PgBouncer, startPgBouncer } from '../support/pgbouncer.ts'
 import { hasPostgres, PostgresServer } from '../support/postgres-server.ts'
+import { inboxConformance } from './database.ts'
 import { storeConformance } from './store.ts'
 
 describe.runIf(hasPostgres)('on a server', () => {
@@ -49,6 +50,8 @@ describe.runIf(hasPostgres)('on a server', () => {
       dispose: () => client.end(),
     }
   }
+
+  inboxConformance('PostgreSQL', async () => postgresDatabase(await server.database()))
 
   storeConformance(
     'a store on PostgreSQL',

@@ -2,6 +2,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { DatabaseStore } from '../../src/adapters/stores/databases/database-store.ts'
 import { redisDatabase } from '../../src/adapters/stores/databases/redis/entries.ts'
 import { hasRedis, RedisServer } from '../support/redis-server.ts'
+import { inboxConformance } from './database.ts'
 import { storeConformance } from './store.ts'
 
 describe.runIf(hasRedis)('on a server', () => {
@@ -12,6 +13,8 @@ describe.runIf(hasRedis)('on a server', () => {
   })
 
   afterAll(() => server.stop())
+
+  inboxConformance('Redis', async () => redisDatabase(await server.database()))
 
   storeConformance(
     'a store on Redis',

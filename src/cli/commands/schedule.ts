@@ -5,6 +5,7 @@
  */
 
 import type { ScheduledBody } from '../../api/contracts/common-calls.ts'
+import { isCarillonError } from '../../errors.ts'
 import { nearest } from '../../lib/nearest.ts'
 import { printable } from '../../lib/text.ts'
 import type { AnyTaskOptions, RetryOptions } from '../../model/task/options/options.ts'
@@ -19,7 +20,7 @@ import { dependencyIdsOf, describeDependencies, isDependencySchedule } from '../
 import { CliError, EXIT, omitUndefined, parseDurationArg, parseJsonArg, usageError } from '../arguments.ts'
 import { reportLines } from '../calendar-report.ts'
 import type { CommandContext } from '../context.ts'
-import { findNode } from '../find-node.ts'
+import { findNode, storeOf } from '../find-node.ts'
 import { type Flag, type Flags, longFlag } from '../flags.ts'
 import { dependsOnZone, parseEndTimeArg, parseTimeArg } from '../instants.ts'
 import { ProgressBar, waitForEnd, waitTimeoutOf } from '../progress.ts'
@@ -76,6 +77,8 @@ export function warnIfQuartzDiffers(context: CommandContext, pattern: string | u
     )
 }
 
+const LOOKUP_MS = 2000
+
 async function printScheduledTask(
   context: CommandContext,
   node: RemoteNode,
@@ -83,7 +86,10 @@ async function printScheduledTask(
   { at, first }: TaskOptionsFromFlags,
 ): Promise<void> {
   if (context.json) return context.printJson(response)
-  const task = await node.task(response.id)
+  // The task is stored even if no node is running to describe it.
+  const task = await (storeOf(context) === undefined
+    ? node.task(response.id)
+    : node.task(response.id, { signal: AbortSignal.timeout(LOOKUP_MS) }).catch(() => null))
   const next = task?.nextAt ?? null
   const { now, zone } = context
   // Print a due time in the past, so that the user notices a mistyped date.
@@ -265,7 +271,14 @@ async function checkHandlers(
   node: RemoteNode,
   names: readonly string[],
 ): Promise<void> {
-  const status = await node.status()
+  const status = await node.status().catch((error: unknown) => {
+    if (!isCarillonError(error, 'NOT_CONNECTED') || storeOf(context) === undefined) throw error
+    throw new CliError(
+      EXIT.unreachable,
+      error.code,
+      'Nothing was scheduled, because no node responded to the check of the handler name. Start a node, or pass --force to store one-off tasks until a node starts.',
+    )
+  })
   const { handlers } = status
   const unknown = names.find(name => !handlers.includes(name))
   if (unknown === undefined) return warnIfFrozen(context, status)

@@ -10,7 +10,7 @@ import type { Schedule } from '../../model/task/schedule/schedule.ts'
 import type { TaskView } from '../../model/task/views.ts'
 import { CliError, EXIT } from '../arguments.ts'
 import { type CommandContext, toCliFailure } from '../context.ts'
-import { findNode } from '../find-node.ts'
+import { findNode, storeOf } from '../find-node.ts'
 import { ProgressBar } from '../progress.ts'
 import { type RemoteNode, type RemoteScheduleResult, scheduleInChunks } from '../remote.ts'
 import { tableLines } from '../table.ts'
@@ -171,9 +171,9 @@ export async function findOptionalNode(
     await node.status()
     return node
   } catch (error) {
-    const isNamed = context.flags.has('--url') || context.flags.has('--join')
+    const isNamed = context.flags.has('--url') || context.flags.has('--join') || context.flags.has('--store')
     const { code, message } = toCliFailure(error)
-    if (isNamed || code !== 'UNREACHABLE') throw error
+    if (isNamed || (code !== 'UNREACHABLE' && storeOf(context) === undefined)) throw error
     context.warn(
       `carillon: No node is reachable, so ${what} was not compared with existing tasks. ${message}`,
     )

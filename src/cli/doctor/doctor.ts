@@ -14,7 +14,9 @@ export async function doctor(context: CommandContext): Promise<number> {
   const [listen, monitor] = [flags.text('--listen'), flags.text('--monitor')]
   const findings: Finding[] = [...(await checkEnvironment(context)), ...checkSystemClock(context)]
   const isNamed =
-    flags.has('--join') || (flags.text('--url') ?? context.world.env.CARILLON_URL ?? '').trim() !== ''
+    flags.has('--join') ||
+    flags.has('--store') ||
+    (flags.text('--url') ?? context.world.env.CARILLON_URL ?? '').trim() !== ''
   let isRunning = isNamed
   if (!isNamed) {
     const directory = dataDirOf(context)

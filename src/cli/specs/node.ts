@@ -23,8 +23,8 @@ the node is stopped, the command verifies the data directory without changing
 any task. A node that starts during this check waits for it to finish.
 
 To test whether ports are free, pass the --http, --listen and --monitor values
-that you plan to give to \`carillon up\`. With --url or --join, the command
-queries that node and skips the data directory.
+that you plan to give to \`carillon up\`. With --url, --join or --store, the
+command queries that node and skips the data directory.
 
 The exit code is 1 if a check fails. Warnings do not affect the exit code.`,
     words: [],

@@ -49,7 +49,8 @@ export const CONNECTION_OPTIONS: readonly OptionSpec[] = [
     text: 'connect directly to the mesh: pass a join token, or set CARILLON_SECRET and pass HOST:PORT, local or mdns',
     many: true,
   },
-  { flags: '--mesh <name>', text: 'mesh name for --join (default: carillon)' },
+  { flags: '--store <url>', text: 'connect through the database that the nodes share (env: CARILLON_STORE)' },
+  { flags: '--mesh <name>', text: 'mesh name for --join (default: carillon) or --store' },
   {
     flags: '--url <url>',
     text: "URL of the node's HTTP API (env: CARILLON_URL, default: found through --data)",

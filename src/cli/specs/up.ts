@@ -131,6 +131,11 @@ code 130 or 143. A handler that blocks the event loop delays the shutdown.`,
         'mesh.previousName',
       ),
       nodeFlag('--expect <n>', 'number of nodes to wait for when bootstrapping a new mesh', 'mesh.expect'),
+      nodeFlag(
+        '--schedulers <n>',
+        'number of nodes on a shared database that act as schedulers (default: 1)',
+        'mesh.schedulers',
+      ),
       nodeFlag('--slots <n>', 'maximum number of nodes that share the data directory'),
       nodeFlag('--node-name <name>', 'display name of this node (default: the dyno, machine or host name)'),
       nodeFlag(

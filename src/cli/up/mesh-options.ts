@@ -19,6 +19,7 @@ const MESH_ONLY_FLAGS = [
   '--mesh',
   '--previous-mesh',
   '--expect',
+  '--schedulers',
   '--zone',
   '--ownership',
   '--forget-after',

@@ -121,12 +121,17 @@ export class HandlerProviders {
     this.#instances.add(instance)
   }
 
+  /** Leaves no state for the next application that starts in this process. */
+  endStartup(): void {
+    if (startingApplication === this) startingApplication = undefined
+    awaitedPrototypes.clear()
+  }
+
   /** Registers all decorated methods. Throws INVALID, and registers none, if two methods use the same name. */
   register(node: Node, warn?: (line: string) => void): void {
     this.#isRegistered = true
-    if (startingApplication === this) startingApplication = undefined
     const awaited = [...awaitedPrototypes]
-    awaitedPrototypes.clear()
+    this.endStartup()
     // Nest chooses the order of providers, but a limit must be declared before a handler refers to it.
     const methods = [...this.#uniqueMethods()].sort((a, b) => referenceShare(a) - referenceShare(b))
     for (const { instance, name, key, options } of methods) {

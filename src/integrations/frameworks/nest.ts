@@ -1,11 +1,13 @@
 /** `carillon/nest`: a global NestJS module that provides a node. This module does not import NestJS. */
 
 import '../../check-node.ts'
+import { createClient } from '../../api/create-client.ts'
 import { createNode } from '../../api/create-node.ts'
 import { createLogger } from '../../api/node-options.ts'
-import type { CreateNodeOptions } from '../../api/options.ts'
-import type { Handlers, Node, NoHandlers } from '../../api/types.ts'
+import { type CreateNodeOptions, checkNodeShape } from '../../api/options.ts'
+import type { Client, Handlers, Node, NoHandlers } from '../../api/types.ts'
 import { shareIdentity } from '../../class-identity.ts'
+import { invalid } from '../../model/task/options/schema.ts'
 import { HANDLER_PROVIDERS, HandlerProviders } from './nest-handlers.ts'
 
 export { Handler } from './nest-handlers.ts'
@@ -14,7 +16,14 @@ export { Handler } from './nest-handlers.ts'
  * The options of `createNode()`, except `signals`. Call `app.enableShutdownHooks()` to close the node on
  * SIGTERM.
  */
-export type CarillonModuleOptions = Omit<CreateNodeOptions<Handlers>, 'signals'>
+export type CarillonModuleOptions = Omit<CreateNodeOptions<Handlers>, 'signals'> & {
+  /**
+   * Provides a client instead of a node, and registers no handlers. Requires `store` or `join`. The options
+   * that apply only to nodes are ignored, and methods such as `dashboard()` are not available.
+   * @default false
+   */
+  readonly scheduleOnly?: boolean | undefined
+}
 
 // biome-ignore-start lint/suspicious/noExplicitAny: modules, tokens and providers have Nest's types, which are not named here
 /** Options for {@link CarillonModule.forRootAsync}. */
@@ -92,18 +101,21 @@ export class CarillonModule {
     const { imports = [], inject = [], useFactory } = options
     const loggers = new WeakMap<object, ReturnType<typeof createLogger>>()
     const start = async (...injected: unknown[]) => {
-      const nodeOptions = await useFactory(...injected)
+      const { scheduleOnly = false, ...nodeOptions } = (await useFactory(...injected)) ?? {}
+      if (typeof scheduleOnly !== 'boolean') throw invalid('scheduleOnly', scheduleOnly, 'true or false')
+      if (scheduleOnly) return startClient(nodeOptions)
       const node = await createNode(nodeOptions)
       loggers.set(node, createLogger({ ...nodeOptions }))
       return node
     }
     // Nest closes its HTTP server between these two hooks, so in-flight requests can still schedule tasks.
-    const hooksOf = (node: Node) => ({
-      beforeApplicationShutdown: () => node.closeDashboard(),
+    const hooksOf = (node: Client & Partial<Pick<Node, 'closeDashboard'>>) => ({
+      beforeApplicationShutdown: () => node.closeDashboard?.(),
       onApplicationShutdown: () => node.close(),
     })
     const startupOf = (node: Node, providers: HandlerProviders) => ({
       async onApplicationBootstrap() {
+        if (clients.has(node)) return providers.endStartup()
         try {
           providers.register(node, loggers.get(node))
         } catch (error) {
@@ -125,6 +137,38 @@ export class CarillonModule {
       exports: [Carillon, HANDLER_PROVIDERS],
     }
   }
+}
+
+/** The clients of the applications that only schedule. */
+const clients = new WeakSet<object>()
+
+async function startClient(options: CreateNodeOptions<Handlers>): Promise<Client> {
+  checkNodeShape(options)
+  const {
+    store,
+    storePassword,
+    encryption,
+    join = [],
+    mesh = {},
+    profile,
+    meta,
+    limits,
+    watchdog,
+    log,
+  } = options
+  if (store === undefined && join.length === 0)
+    throw invalid(
+      'scheduleOnly',
+      true,
+      'store or join to be set as well, so that the client can find the nodes',
+    )
+  const client = await createClient({
+    ...(store === undefined ? { join } : { store, storePassword, encryption }),
+    mesh: { name: mesh.name, ...('secret' in mesh && { secret: mesh.secret }) },
+    ...{ profile, meta, limits, watchdog, log },
+  })
+  clients.add(client)
+  return client
 }
 
 shareIdentity(Carillon, 'Carillon')
