@@ -48,7 +48,7 @@ export type ErrorCode =
   | 'ABORTED'
   /**
    * The scheduler's engine thread has stopped, and `node.closed` rejects too. Your process keeps running. Check
-   * `error.cause`, then create a new node.
+   * `error.cause`, then create a new node. Unless you do so or use `node.closed`, the process's exit code becomes 1.
    */
   | 'ENGINE_STOPPED'
   /**

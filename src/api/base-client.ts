@@ -127,7 +127,10 @@ interface ClientKind {
 }
 
 export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' | 'alerts' | 'on' | 'off'> {
-  readonly closed: Promise<void>
+  /** The promise behind `closed`, for library code. */
+  readonly ended: Promise<void>
+  /** Whether the application has read `closed`, and therefore handles a failure itself. */
+  isClosedObserved = false
   readonly #link: EngineLink
   readonly #engineCalls: EngineCalls
   readonly #readinessGate: ReadinessGate
@@ -185,10 +188,10 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     this.#sender = sender
     this.#kind = kind
     this.#thread = parts.thread
-    this.closed = new Promise<void>((resolve, reject) => {
+    this.ended = new Promise<void>((resolve, reject) => {
       this.#closedResolvers = { resolve, reject }
     })
-    this.closed.catch(() => undefined)
+    this.ended.catch(() => undefined)
     if (options.autoBootstraps === true)
       this.#waitForQueuedCalls = ms => this.#readinessGate.whenQueueEmpty(clock, ms)
     this.settings = new SharedSettings({
@@ -234,7 +237,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       this.#link.flush()
       return this.#worker.hasLogged
     })
-    if (removeExitHook !== undefined) this.closed.then(removeExitHook, removeExitHook)
+    if (removeExitHook !== undefined) this.ended.then(removeExitHook, removeExitHook)
     this.#handlers = new HandlerRegistry(
       { worker: this.#worker, handlerWorkers: parts.handlerWorkers, permits, engineCalls, clock },
       { ...options, ...kind },
@@ -271,6 +274,11 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     this.handlersReady?.catch(() => undefined)
     this.#readinessGate.start()
     parts.died.catch((error: CarillonError) => this.#onThreadDied(error))
+  }
+
+  get closed(): Promise<void> {
+    this.isClosedObserved = true
+    return this.ended
   }
 
   /** Returns the names in the `limits` option that match no handler in this process. */

@@ -21,6 +21,7 @@ import { invalid } from '../model/task/options/schema.ts'
 import { auditOwnCalls } from './audit-own-calls.ts'
 import type { TlsFiles } from './contracts/server.ts'
 import { unusedTokenWarning, withEnvironment } from './environment.ts'
+import { setExitCodeOnFailure } from './exit-code.ts'
 import { getHandlerPlacement } from './handlers/handler-at.ts'
 import { tracingLoaded } from './handlers/tracing.ts'
 import { loadHttp } from './load-http.ts'
@@ -147,7 +148,7 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
     { ...started, commands: options.commands },
   )
   auditOwnCalls(node)
-  if (monitor !== undefined) monitorEventLoopDelay(monitor, node.closed)
+  if (monitor !== undefined) monitorEventLoopDelay(monitor, node.ended)
   if (log !== undefined) {
     node.logWarningsTo(log)
     if (process.pid === 1 && spawnsProcesses(options))
@@ -169,6 +170,7 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
     )
   if (data.startupFreeze !== undefined && store !== undefined && mesh?.join.length === 0)
     await spreadFreeze(node, data.startupFreeze)
+  setExitCodeOnFailure(node, store ?? options.dataDir)
   if (options.signals === true) closeOnSignals(node)
   return node
 }

@@ -10,6 +10,7 @@ import { BaseClient, type BaseClientOptions, type BaseClientParts } from './base
 import { checkSignal } from './call-options.ts'
 import { startDatabaseClient } from './database-client.ts'
 import { withMeshSecret } from './environment.ts'
+import { setExitCodeOnFailure } from './exit-code.ts'
 import { CLIENT_EVENTS } from './listeners.ts'
 import { parseJoinSettings } from './mesh-options.ts'
 import { checkedLimits, checkHandlers, checkHooks, createLogger, watchdogSettings } from './node-options.ts'
@@ -64,6 +65,7 @@ export async function openClient<C extends LocalClient>(
     await client.close({ graceMs: 0 }).catch(() => undefined)
     throw error
   }
+  setExitCodeOnFailure(client, `client of ${store ?? join}`)
   return client
 }
 

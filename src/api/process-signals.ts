@@ -7,6 +7,7 @@
  */
 
 import { monotonicNow } from '../adapters/system/native-time.ts'
+import { whenClosed } from './when-closed.ts'
 
 const DUPLICATE_SIGNAL_MS = 100
 const SIGNALS = ['SIGINT', 'SIGTERM'] as const
@@ -54,6 +55,6 @@ export function closeOnSignals(
   const stop = (): void => {
     if (first === undefined) for (const signal of SIGNALS) process.off(signal, onSignal)
   }
-  node.closed.then(stop, stop)
+  whenClosed(node).then(stop, stop)
   return onSignal
 }

@@ -478,7 +478,7 @@ export interface Node<H = NoHandlers> extends CommonCalls {
   readonly address: string | undefined
   /**
    * Resolves when the node has closed. Rejects with `ENGINE_STOPPED` if the scheduler thread stopped
-   * unexpectedly.
+   * unexpectedly. If your code has not read this property, such a failure sets `process.exitCode` to 1.
    */
   readonly closed: Promise<void>
   /**
@@ -554,7 +554,7 @@ export interface Client<H = NoHandlers>
   off<Type extends keyof ClientEvents>(type: Type, listener: ClientEvents[Type]): this
   /**
    * Resolves when the client has closed. Rejects with `ENGINE_STOPPED` if the client's connection thread
-   * crashed.
+   * crashed. If your code has not read this property, such a failure sets `process.exitCode` to 1.
    */
   readonly closed: Promise<void>
   /**

@@ -2,7 +2,7 @@
  * The HTTP server for health checks and metrics. It runs in the engine thread on its own address, so it responds even
  * while the application thread is blocked.
  *
- *     /healthz   200 while the engine is alive. Needs no token.
+ *     /healthz   200 until the node has stopped, then 503. Needs no token.
  *     /readyz    200 if the node accepts work and has caught up, otherwise 503. The token reveals the reason.
  *     /metrics   Prometheus metrics. Needs the token unless authentication is disabled.
  *
@@ -51,6 +51,7 @@ interface SlotPath {
 /** Accessors for the monitored components. Each returns undefined until its component exists. */
 interface MonitoredParts {
   readonly engine: () => Pick<Engine, 'notReadyReason' | 'metrics'> | undefined
+  readonly hasStopped: () => boolean
   readonly store: () => Store | undefined
 }
 
@@ -61,7 +62,7 @@ interface MonitoredParts {
 export async function openMonitor(
   settings: MonitorSettings,
   { path, slot }: SlotPath,
-  { engine, store }: MonitoredParts,
+  { engine, store, hasStopped }: MonitoredParts,
 ): Promise<OpenMonitor> {
   const { host, userLoop } = settings
   const given =
@@ -71,6 +72,7 @@ export async function openMonitor(
   const loops = { engine: new LoopDelay().start(), user: new LoopDelay(userLoop) }
   const url = await startMonitor(
     {
+      hasStopped,
       missing: () => {
         const running = engine()
         return running === undefined ? 'the node is starting' : running.notReadyReason
@@ -141,6 +143,8 @@ interface MonitorOptions {
 }
 
 export interface MonitorHost {
+  /** Whether the node has stopped permanently. Its thread may still be releasing the storage. */
+  hasStopped?(): boolean
   /** Returns the reason why the node is not ready, or undefined if it is ready. */
   missing(): string | undefined
   metrics(): Promise<{ readonly type: string; readonly text: string }>
@@ -192,7 +196,8 @@ async function handleRequest(
     }
   if (method !== 'GET' && method !== 'HEAD')
     return { status: 405, text: `${method} is not allowed`, headers: { allow: 'GET, HEAD' } }
-  if (path === '/healthz') return { status: 200, text: 'ok' }
+  if (path === '/healthz')
+    return host.hasStopped?.() === true ? { status: 503, text: 'stopped' } : { status: 200, text: 'ok' }
   const given = bearerToken(headers.authorization)
   const isAuthorized =
     expectedDigest === undefined ||

@@ -48,7 +48,11 @@ async function run(data: EngineThreadData): Promise<void> {
       if (data.monitor !== undefined && monitor === undefined) {
         // Load the monitoring server only if it is configured.
         const { openMonitor } = await import('../monitoring/monitor.ts')
-        const observed = { engine: () => engine, store: () => open?.store }
+        const observed = {
+          engine: () => engine,
+          hasStopped: () => engine?.state === 'stopped',
+          store: () => open?.store,
+        }
         monitor = await openMonitor(data.monitor, open, observed)
       }
       ;({ engine, network } = await openEngine(data, open, clock))

@@ -30,6 +30,7 @@ async function run(data: InstanceData): Promise<void> {
     const { openMonitor } = await import('../monitoring/monitor.ts')
     monitor = await openMonitor(data.monitor, place, {
       engine: () => opened?.instance,
+      hasStopped: () => opened?.instance.isStopped === true,
       store: () => undefined,
     })
   }

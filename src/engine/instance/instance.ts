@@ -195,6 +195,10 @@ export class Instance {
     return engine?.state === 'stopped' ? undefined : engine
   }
 
+  get isStopped(): boolean {
+    return this.#isStopped
+  }
+
   get state(): InstanceState {
     const { engine } = this
     const idleRole = this.#candidacy === undefined ? 'client' : 'standby'

@@ -7,6 +7,7 @@
  */
 
 import type { Client, Node } from '../../api/types.ts'
+import { whenClosed } from '../../api/when-closed.ts'
 import { printable } from '../../lib/text.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
 import type { Duration } from '../../model/task/options/options.ts'
@@ -95,7 +96,7 @@ export async function guardTables(
     why => log(`guardTables() is waiting for the database: ${printable(why)}`),
   )
   const sweeper = new Sweeper(database, keepMs, log)
-  node.closed.then(
+  whenClosed(node).then(
     () => sweeper.close(),
     () => sweeper.close(),
   )

@@ -9,6 +9,7 @@
 import { inEmptyContext } from '../../adapters/system/async-context.ts'
 import { monotonicNow, setTimer } from '../../adapters/system/native-time.ts'
 import type { Node } from '../../api/types.ts'
+import { whenClosed } from '../../api/when-closed.ts'
 import { isCarillonError } from '../../errors.ts'
 import { printable } from '../../lib/text.ts'
 import { backoffMs } from '../../lib/try-again.ts'
@@ -115,7 +116,7 @@ export async function relayOutbox(
   const relay = inEmptyContext(
     () => new Relay(rows, tasks => node.schedule(tasks), { pollMs, log, createListener }),
   )
-  node.closed?.then(
+  whenClosed(node)?.then(
     () => relay.close(),
     () => relay.close(),
   )
