@@ -244,7 +244,7 @@ export class Database {
       const text = this.#inSchema(template)
       session = { client, text, since: performance.now() }
       const config = { name, text, values: [...values], rowMode: 'array', query_timeout }
-      return queryWithSettings(client, config as pg.QueryArrayConfig)
+      return queryWithSettings(client, config)
     })
     try {
       return await this.#stallDetector.track(answer, { connection: () => session, bytes })

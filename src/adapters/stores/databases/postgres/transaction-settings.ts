@@ -10,32 +10,49 @@
  * server runs a pipeline as one transaction, which needs neither BEGIN nor another round trip.
  */
 
-import type pg from 'pg'
 import { isDirectSession } from './prepared-statements.ts'
 
-const preludes = new WeakMap<pg.Client, readonly string[]>()
+/** The parts of a `pg` client that send statements and protocol messages. */
+interface Client {
+  readonly connection: {
+    readonly stream: { cork(): void; uncork(): void }
+    parse(statement: { name: string; text: string; types: [] }, more: boolean): void
+    bind(portal: object, more: boolean): void
+    describe(portal: { type: string }, more: boolean): void
+    execute(portal: object, more: boolean): void
+  }
+  query(
+    config: string | QueryConfig,
+  ): Promise<{ readonly rows: unknown[][]; readonly rowCount: number | null }>
+}
+
+interface QueryConfig {
+  readonly text: string
+  readonly queryMode?: 'extended'
+}
+
+const preludes = new WeakMap<Client, readonly string[]>()
 
 /** Call this in a new session, after `enablePreparedStatements`. */
-export async function configureTransactions(client: pg.Client, lockTimeoutMs: number): Promise<void> {
+export async function configureTransactions(client: Client, lockTimeoutMs: number): Promise<void> {
   if (isDirectSession(client)) {
     await client.query(
       `set lock_timeout = ${lockTimeoutMs}; set default_transaction_isolation = 'read committed'`,
     )
     return
   }
-  const { rows } = await client.query(`select current_setting('transaction_isolation') as level`)
+  const stricter = await client.query(
+    `select 1 where current_setting('transaction_isolation') <> 'read committed'`,
+  )
   // SET TRANSACTION and SET LOCAL would each log a warning, because the transaction has no BEGIN.
   preludes.set(client, [
-    ...(rows[0].level === 'read committed' ? [] : [`set transaction_isolation = 'read committed'`]),
+    ...(stricter.rowCount === 0 ? [] : [`set transaction_isolation = 'read committed'`]),
     `select set_config('lock_timeout', '${lockTimeoutMs}', true)`,
   ])
 }
 
 /** Runs a statement with the settings. The client must be idle. */
-export async function queryWithSettings(
-  client: pg.Client,
-  config: pg.QueryArrayConfig,
-): Promise<unknown[][]> {
+export async function queryWithSettings(client: Client, config: QueryConfig): Promise<unknown[][]> {
   const prelude = preludes.get(client)
   if (prelude === undefined) return (await client.query(config)).rows
   const { connection } = client
@@ -47,7 +64,7 @@ export async function queryWithSettings(
     connection.execute({}, true)
   }
   // The driver ends the pipeline, and returns one result for each of its statements.
-  const results = client.query({ ...config, queryMode: 'extended' } as pg.QueryArrayConfig)
+  const results = client.query({ ...config, queryMode: 'extended' })
   connection.stream.uncork()
   return [await results].flat().at(-1)?.rows ?? []
 }
