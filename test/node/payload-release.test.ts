@@ -141,3 +141,23 @@ test('the part of a list that exceeds the memory for unflushed tasks is rejected
   expect(runs).toBe(list.length)
   await bed.stop()
 })
+
+test('a full request log rejects only new request IDs, until the old ones have expired', async () => {
+  const bed = new NodeFixture({ store: { ...DEFAULT_OPTIONS.store, unflushedBytesMax: 20 * 1024 } })
+  bed.handle('work', () => undefined)
+  await bed.start()
+  const schedule = requestId =>
+    bed.done(
+      bed.node.schedule({ name: 'work' }, { requestId }).then(
+        ({ status }) => status,
+        ({ code }) => code,
+      ),
+    )
+  for (let i = 0; i < 19; i++) expect(await schedule(`call-${i}`)).toBe('created')
+  expect(await schedule('late')).toBe('TOO_MANY')
+  expect(await schedule('call-0')).toBe('created')
+  expect(await schedule(undefined)).toBe('created')
+  await bed.clock.advanceBy(601_000)
+  expect(await schedule('late')).toBe('created')
+  await bed.stop()
+})

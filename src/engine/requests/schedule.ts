@@ -98,7 +98,12 @@ export class ScheduleCalls {
     const { caller } = first
     const at = now()
     store.requests.raiseMark(caller, mark, at)
-    const refusal = this.#parts.refusal() ?? store.memoryRefusal
+    // The first call of a process has the mark 0 too. Its recurring tasks are exempt, so that the application can start.
+    const mayHaveRequestId = mark === 0 && !first.isGenerated && !first.recurring
+    const refusal =
+      this.#parts.refusal() ??
+      store.memoryRefusal ??
+      (mayHaveRequestId ? store.requestIdRefusal(at) : undefined)
     if (refusal !== undefined) return this.#rejectBatch(definitions, caller, round, refusal)
     const isUnknown = (definition: Definition): boolean =>
       mayExist(definition) && store.peek(definition.id) === undefined

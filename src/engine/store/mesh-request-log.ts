@@ -16,7 +16,9 @@ import { type Actors, START_ID_BYTES } from '../../model/task/versions.ts'
 import type { StoreOp } from '../../ports/store.ts'
 import { COPIED_REQUEST_LOG_BYTES_MAX } from '../../protocols/replication/messages.ts'
 import { REQUESTS_KEY, requestsKey } from './keys.ts'
+import { PackedRequests, type PackedSpan } from './packed-requests.ts'
 import {
+  CALLER_MEMORY_BYTES,
   CALLERS_MAX,
   IDLE_CALLER_RETENTION_WINDOWS,
   type KnownRequest,
@@ -90,6 +92,8 @@ export class MeshRequestLog implements Requests {
   readonly #windowMs: number
   readonly #entriesMax: number
   readonly #callers = new LastLookupCachingMap<string, MeshClientSession>()
+  /** A caller is either packed or in `#callers`. */
+  readonly #packed = new PackedRequests()
   /** The requests recorded since the last flush. */
   #unflushedRequests: RememberedRequest[] = []
   #unstoredSpans: Array<{ readonly caller: MeshClientSession; readonly span: RequestSpan }> = []
@@ -110,6 +114,10 @@ export class MeshRequestLog implements Requests {
   constructor(windowMs: number, bytesMax = Number.POSITIVE_INFINITY) {
     this.#entriesMax = bytesMax / ENTRY_BYTES
     this.#windowMs = windowMs
+  }
+
+  get callerBytes(): number {
+    return this.#callers.size * CALLER_MEMORY_BYTES + this.#packed.bytes
   }
 
   raiseMark(caller: string, mark: number, now: number): void {
@@ -155,7 +163,7 @@ export class MeshRequestLog implements Requests {
   }
 
   peek(caller: string, n: number): KnownRequest | undefined {
-    const known = this.#callers.get(caller)
+    const known = this.#callers.get(caller) ?? this.#unpack(caller)
     return entryOf(known, n) ?? findInSpans(known, n) ?? this.#standaloneLog?.log.peek(caller, n)
   }
 
@@ -238,7 +246,6 @@ export class MeshRequestLog implements Requests {
   }
 
   sweep(now: number): void {
-    this.#enforceMemoryLimit()
     if (now - this.#sweptAt < this.#windowMs / 4 && now >= this.#sweptAt) return
     this.#sweptAt = now
     this.#dropExpired(now)
@@ -246,7 +253,8 @@ export class MeshRequestLog implements Requests {
 
   #dropExpired(now: number): void {
     const before = now - this.#windowMs
-    const hasTooManyCallers = this.#callers.size > CALLERS_MAX
+    const hasTooManyCallers = this.#callers.size > CALLERS_MAX || !this.#packed.isEmpty
+    this.#packed.dropBefore(before)
     for (const [name, caller] of this.#callers) {
       for (const [n, { at }] of caller.entries) {
         if (at >= before) break
@@ -264,6 +272,26 @@ export class MeshRequestLog implements Requests {
       )
         this.#callers.delete(name)
     }
+  }
+
+  /** Packs the callers that have only created a few tasks, if there are too many callers. All requests must be stored. */
+  #packCallers(now: number): void {
+    if (this.#callers.size <= CALLERS_MAX) return
+    // A request from a clock that is far ahead would keep the other callers from expiring.
+    const packable = [...this.#callers.values()].filter(
+      caller => hasOnlyFewSpans(caller) && caller.seenAt <= now + this.#windowMs,
+    )
+    this.#packed.add(packable)
+    for (const { name } of packable) this.#callers.delete(name)
+  }
+
+  #unpack(name: string): MeshClientSession | undefined {
+    if (this.#packed.isEmpty) return undefined
+    const spans = this.#packed.take(name)
+    if (spans.length === 0) return undefined
+    const caller = this.#createSession(name, Math.max(...spans.map(({ at }) => at)))
+    for (const span of spans) caller.spans.adopt({ ...span, isClosed: true })
+    return caller
   }
 
   // --- persistence
@@ -307,6 +335,7 @@ export class MeshRequestLog implements Requests {
     this.#unflushedRequests = []
     this.#unstoredSpans = []
     this.#dirtyCallers.clear()
+    this.#packCallers(now)
   }
 
   /**
@@ -314,6 +343,7 @@ export class MeshRequestLog implements Requests {
    * blob `seq`.
    */
   takeOps(seq: number, now: number): StoreOp[] {
+    this.#enforceMemoryLimit()
     const ops: StoreOp[] = []
     const byCaller = new Map<
       MeshClientSession,
@@ -355,6 +385,7 @@ export class MeshRequestLog implements Requests {
       this.#standaloneLog = undefined
       ops.push({ type: 'del', key: REQUESTS_KEY })
     }
+    this.#packCallers(now)
     return ops
   }
 
@@ -366,12 +397,9 @@ export class MeshRequestLog implements Requests {
     for (const { name, entries, spans } of this.#callers.values()) {
       for (const { n, at, answer, dot } of entries.values())
         if (dot?.range === range) requests.push({ caller: name, n, count: 1, at, answer, dot })
-      for (const span of spans) {
-        const { from: n, to, at } = span
-        if (span.range === range)
-          requests.push({ caller: name, n, count: to - n + 1, at, answer: undefined, dot: dotOf(span, n) })
-      }
+      for (const span of spans) if (span.range === range) requests.push(copyOfSpan(name, span))
     }
+    for (const [name, span] of this.#packed.inRange(range)) requests.push(copyOfSpan(name, span))
     requests.sort((a, b) => b.at - a.at)
     const out = new ByteWriter()
     let count = 0
@@ -404,14 +432,25 @@ export class MeshRequestLog implements Requests {
   }
 
   #getOrCreateSession(name: string, now: number): MeshClientSession {
-    let known = this.#callers.get(name)
-    if (known === undefined) {
-      known = { name, mark: 0, forgotten: -1, seenAt: now, spans: new RequestSpans(), entries: new Map() }
-      this.#callers.set(name, known)
-    }
+    const known = this.#callers.get(name) ?? this.#unpack(name) ?? this.#createSession(name, now)
     if (now > known.seenAt) known.seenAt = now
     return known
   }
+
+  #createSession(name: string, seenAt: number): MeshClientSession {
+    const caller = { name, mark: 0, forgotten: -1, seenAt, spans: new RequestSpans(), entries: new Map() }
+    this.#callers.set(name, caller)
+    return caller
+  }
+}
+
+function hasOnlyFewSpans({ mark, forgotten, entries, spans }: MeshClientSession): boolean {
+  return mark === 0 && forgotten < 0 && entries.size === 0 && spans.size <= CALLER_ENTRIES_MIN
+}
+
+function copyOfSpan(caller: string, span: PackedSpan): CopiedRequest {
+  const { from: n, to, at } = span
+  return { caller, n, count: to - n + 1, at, answer: undefined, dot: dotOf(span, n) }
 }
 
 const NO_DOT: [number, number, number] = [0, 0, 0]
@@ -433,7 +472,7 @@ function findInSpans(caller: MeshClientSession | undefined, n: number): KnownReq
   return span && { answer: undefined, dot: dotOf(span, n) }
 }
 
-function dotOf({ from, range, actor, dotN }: RequestSpan, n: number): RequestChangeId {
+function dotOf({ from, range, actor, dotN }: PackedSpan, n: number): RequestChangeId {
   return { range, actor, n: dotN + n - from }
 }
 
@@ -531,15 +570,9 @@ export function recordCopiedRequests(
 // --- Request spans. Most requests only create a task. When they arrive together, both their request numbers and their
 // change numbers are consecutive, so one span represents them all.
 
-interface RequestSpan {
-  readonly from: number
+interface RequestSpan extends PackedSpan {
   to: number
-  /** The time of the span's latest request, in epoch ms. */
   at: number
-  readonly range: number
-  readonly actor: number
-  /** The number of the change that request `from` made. */
-  readonly dotN: number
   /** True once the span is stored or discarded. It must not grow after that. */
   isClosed: boolean
 }

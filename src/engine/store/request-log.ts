@@ -29,6 +29,8 @@ export interface KnownRequest {
 
 /** The interface of both the standalone request log and the mesh request log (mesh-request-log.ts). */
 export interface Requests {
+  /** The approximate memory of the remembered callers. */
+  readonly callerBytes: number
   /** Returns true if no reachable replica has this change, so its request may be executed again. Only set in a mesh. */
   isLost?: (dot: RequestChangeId) => boolean
   /** Records that the caller has received the responses to all requests below `mark`. */
@@ -77,6 +79,8 @@ interface ClientSession {
 export const IDLE_CALLER_RETENTION_WINDOWS = 10
 /** Beyond this number, callers expire together with their requests. Each user-supplied requestId counts as a caller. */
 export const CALLERS_MAX = 10_000
+/** The approximate memory of a caller with one request, including its encoding during a flush. */
+export const CALLER_MEMORY_BYTES = 1024
 
 const CREATED_RESPONSE: KnownRequest = { answer: undefined }
 
@@ -87,6 +91,10 @@ export class RequestLog implements Requests {
 
   constructor(windowMs: number) {
     this.#windowMs = windowMs
+  }
+
+  get callerBytes(): number {
+    return this.#callers.size * CALLER_MEMORY_BYTES
   }
 
   raiseMark(caller: string, mark: number, now: number): void {

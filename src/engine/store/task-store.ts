@@ -87,7 +87,7 @@ export interface TaskStoreOptions {
   readonly segmentsWaitingMax: number
   /** A segment is closed when the records that wait for its flush use this much memory. */
   readonly segmentMemoryMax: number
-  /** New tasks are rejected while the unflushed records use this much memory. Undefined means no limit. */
+  /** New tasks are rejected while the unflushed records, or the request IDs, use this much memory. Undefined means no limit. */
   readonly unflushedBytesMax?: number
   /** The memory for records during replay. With less, a large replay writes to the index more often. */
   readonly replayBytesMax: number
@@ -408,6 +408,18 @@ export class TaskStore<R extends Run> {
     return new CarillonError(
       'TOO_MANY',
       `Cannot schedule more tasks: the node has ${this.#unflushed.bytes} bytes of tasks waiting to be indexed, and the limit is ${unflushedBytesMax}. Retry later with fewer tasks at a time, or raise maxMemory.`,
+    )
+  }
+
+  /** The error for a call with a new `requestId`, if the request log is full. */
+  requestIdRefusal(now: number): CarillonError | undefined {
+    const { unflushedBytesMax: bytesMax = Number.POSITIVE_INFINITY, requestWindowMs } = this.options
+    // Otherwise, requests expire only during a flush, and rejected calls cause none.
+    if (this.requests.callerBytes >= bytesMax) this.requests.sweep(now)
+    if (this.requests.callerBytes < bytesMax) return undefined
+    return new CarillonError(
+      'TOO_MANY',
+      `Cannot accept another requestId or Idempotency-Key: the node remembers each one for ${requestWindowMs} ms, and they have reached the limit of ${bytesMax} bytes. Retry later, schedule several tasks in one call, or raise maxMemory.`,
     )
   }
 

@@ -1,5 +1,12 @@
 import { expect, test } from 'vitest'
-import { CALLER_ENTRIES_MIN, MeshRequestLog } from '../../../src/engine/store/mesh-request-log.ts'
+import {
+  CALLER_ENTRIES_MIN,
+  decodeCopiedRequests,
+  MeshRequestLog,
+  recordCopiedRequests,
+} from '../../../src/engine/store/mesh-request-log.ts'
+import { CALLERS_MAX } from '../../../src/engine/store/request-log.ts'
+import { StoreFixture } from './fixture.ts'
 
 const COUNT = 3 * CALLER_ENTRIES_MIN
 
@@ -22,3 +29,32 @@ test.each([undefined, 'exists'])(
     }
   },
 )
+
+test('many callers with few requests need little memory, and are remembered after a restart or a range copy', async () => {
+  const bed = new StoreFixture({ replicated: true })
+  await bed.open()
+  const { actors } = bed.tasks
+  const actor = bed.tasks.mesh.mintActor(0)
+  const hex = (word: number): string => (word >>> 0).toString(16).padStart(8, '0')
+  // Groups of callers share their first word.
+  const callers = Array.from({ length: CALLERS_MAX + 1 }, (_, i) => hex((i % 999) * 0x9e3779b1) + hex(~i))
+  const requests = callers.flatMap((caller, i) =>
+    [1, 2, 2 ** 32 + 1].map((n, k) => ({ caller, n, dot: { range: i % 2, actor, n: 3 * i + k + 1 } })),
+  )
+  const [log, restarted, copy, idle] = Array.from({ length: 4 }, () => new MeshRequestLog(60_000))
+  for (const { caller, n, dot } of requests) log.learn(caller, n, 1, undefined, dot)
+  for (const op of log.takeOps(1, 2))
+    if (op.type === 'put') for (const each of [restarted, idle]) each.loadStoredBatch(1, op.value, 2)
+  for (const each of [log, restarted]) expect(each.callerBytes).toBeLessThan(100 * callers.length)
+  log.learn(callers[0], 7, 2, 'exists', undefined)
+  for (const range of [0, 1])
+    recordCopiedRequests(copy, decodeCopiedRequests(range, log.encodeExtras(range, actors), actors), 2)
+  for (const each of [log, restarted, copy]) {
+    each.sweep(60_000)
+    const found = requests.map(({ caller, n }) => each.find(caller, n, 1, 60_000)?.dot)
+    expect(JSON.stringify(found)).toBe(JSON.stringify(requests.map(({ dot }) => dot)))
+    expect(each.find(callers[1], 3, 1, 60_000)).toBeUndefined()
+  }
+  idle.sweep(60_002)
+  expect(idle.callerBytes).toBe(0)
+})
