@@ -176,3 +176,16 @@ test('a limit on waiting runs is reached even if the payloads are large', async 
   await expect(bed.done(bed.node.schedule({ name: 'work' }))).rejects.toMatchObject({ code: 'QUEUE_FULL' })
   await bed.stop()
 })
+
+test('recurring tasks weigh more than their payloads, and those that do not fit still run', async () => {
+  const bed = new NodeFixture(OPTIONS)
+  bed.handle('work', () => undefined)
+  await bed.start()
+  const task = { name: 'work', every: '1h', anchor: bed.clock.now() + 25_000 }
+  await bed.done(bed.node.schedule(Array.from({ length: TASKS }, (_, i) => ({ ...task, id: `user-${i}` }))))
+  await bed.clock.advanceBy(3000)
+  expect(await tasksInMemory(bed)).toBeLessThanOrEqual(125)
+  await bed.clock.advanceBy(30_000)
+  expectEachRanOnce(bed, TASKS)
+  await bed.stop()
+})

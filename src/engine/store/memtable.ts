@@ -12,6 +12,7 @@
 import { ChurnMap, LastLookupCachingMap, LazyIndex } from '../../lib/fast-maps.ts'
 import { rangeOf } from '../../lib/hash.ts'
 import { hasEnded } from '../../model/task/merge.ts'
+import { RECURRING_OVERHEAD_BYTES } from '../../model/task/payload-weight.ts'
 import {
   BEFORE_ALL_TIMES,
   type EndedEntry,
@@ -362,6 +363,7 @@ const DROPPED_RECORD_SHARE = 1 / 8
 /** Estimates the memory of a record, in bytes. */
 export function memoryOf({ definition, runs }: TaskRecord): number {
   let bytes = RECORD_OVERHEAD_BYTES + definition.end - definition.start
+  if (definition.recurring) bytes += RECURRING_OVERHEAD_BYTES
   for (const { body, steps } of runs) bytes += RUN_OVERHEAD_BYTES + body.length + (steps?.recordBytes ?? 0)
   return bytes
 }

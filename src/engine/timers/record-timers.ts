@@ -7,7 +7,7 @@
  */
 
 import { wholeSecondWithin } from '../../lib/earliest-timer.ts'
-import { type PayloadWeigher, weightOf } from '../../model/task/payload-weight.ts'
+import { type PayloadWeigher, timerWeightOf } from '../../model/task/payload-weight.ts'
 import { PRECISION_MS, type Precision } from '../../model/task/policy.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
@@ -119,7 +119,7 @@ export class RecordTimers<R extends Run> {
     const handle = (this.#wheels[index] as TimingWheel<TaskRecord<R>>).add(at, record)
     record.timer = handle * WHEEL_INDEX_RADIX + index
     const { weigh } = this.#host
-    if (weigh !== undefined) this.#setExtraWeight(record, weightOf(record.definition, weigh) - 1)
+    if (weigh !== undefined) this.#setExtraWeight(record, timerWeightOf(record.definition, weigh) - 1)
     if (at < this.#wakeAt) this.#scheduleWake()
   }
 

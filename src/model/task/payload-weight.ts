@@ -13,3 +13,11 @@ export const EQUAL_WEIGHTS: PayloadWeigher = () => 1
 export function weightOf({ end, payloadStart }: Definition, weigh: PayloadWeigher): number {
   return weigh(end - payloadStart)
 }
+
+/** A recurring task also holds its parsed schedule and its recent runs. They count like a payload of this size. */
+export const RECURRING_OVERHEAD_BYTES = 768
+
+/** The weight of a task that waits in memory for its next due time. */
+export function timerWeightOf({ end, payloadStart, recurring }: Definition, weigh: PayloadWeigher): number {
+  return weigh(end - payloadStart + (recurring ? RECURRING_OVERHEAD_BYTES : 0))
+}
