@@ -78,7 +78,7 @@ export function memoryBudget(maxMemory?: number, limitBytes: number = memoryLimi
     replicationLogBytesMax: share(isSmall ? 4 : 2),
     endedBytesMax: share(isSmall ? 8 : 2, 64 * MIB),
     requestLogBytesMax: share(4),
-    copyConcurrency: share(2 * MIB),
+    copyConcurrency: share(isSmall ? 8 * MIB : 2 * MIB),
     youngGenerationMb: isSmall ? 12 : bytes < 2 * DEFAULT_BUDGET_BYTES_MAX ? 48 : 96,
   }
 }

@@ -27,7 +27,7 @@ import type { VersionVector } from '../../protocols/replication/version-vector.t
 import type { RecentResults } from './history/recent-results.ts'
 
 /** A batch of encoded changes that has not been applied yet. */
-interface DeferredBatch extends Pick<ChangeBatch, 'actor' | 'n' | 'count' | 'bytes'> {
+export interface DeferredBatch extends Pick<ChangeBatch, 'actor' | 'n' | 'count' | 'bytes'> {
   /** The journal segment that contains the batch. */
   readonly segment: number
   /** The arrival time, in monotonic ms. */

@@ -91,11 +91,18 @@ export class IndexFlusher<R extends Run> {
 
   /** Whether a flush may have written any of these records since `this.count` had the given value. */
   mayHaveChanged(count: number, places: ReadonlyArray<{ readonly id: string }>): boolean {
+    if (count === this.count) return false
+    const ids = new Set(places.map(({ id }) => id))
+    return this.mayHaveWritten(count, ({ id }) => ids.has(id))
+  }
+
+  /** Whether a flush may have written a matching record since `this.count` had the given value. */
+  mayHaveWritten(count: number, matches: (record: TaskRecord<R>) => boolean): boolean {
     const since = this.count - count
     if (since === 0) return false
-    if (since > this.#recentChunks.length) return true
-    const ids = new Set(places.map(({ id }) => id))
-    return this.#recentChunks.slice(-since).some(chunk => chunk.some(({ id }) => ids.has(id)))
+    return (
+      since > this.#recentChunks.length || this.#recentChunks.slice(-since).some(chunk => chunk.some(matches))
+    )
   }
 
   /** Resolves when the batch in flight is written, so that readers need not wait for a whole segment. */

@@ -102,7 +102,7 @@ export class IndexReader<R extends Run> {
 
   /** Loads records of a range, including finished and outbox records. Returns undefined if no read is needed. */
   loadIn(range: number, ids: readonly string[]): Promise<void> | undefined {
-    if (!ids.some(id => this.#needsIndexRead(range, id))) return undefined
+    if (!ids.some(id => this.needsIndexRead(range, id))) return undefined
     return this.#loadAndPin(ids.map(id => ({ range, id })))
   }
 
@@ -116,7 +116,7 @@ export class IndexReader<R extends Run> {
   async loadDue(keys: readonly Uint8Array[]): Promise<DueEntry<R>[]> {
     const { memory } = this.#parts
     const recordKeys = keys.map(key => ({ range: rangeOfKey(key), id: taskIdOfDueKey(key) }))
-    if (recordKeys.some(({ range, id }) => this.#needsIndexRead(range, id)))
+    if (recordKeys.some(({ range, id }) => this.needsIndexRead(range, id)))
       await this.#loadMissing(recordKeys)
     return recordKeys.map(({ range, id }) => {
       const record = memory.find(range, id)
@@ -227,16 +227,19 @@ export class IndexReader<R extends Run> {
     const gte = after === undefined ? all.gte : taskKey(range, `${after}\u0000`)
     const flusher = this.#parts.flusher()
     let read: TaskEntries = { entries: [], isLast: true }
-    for (let flushCount = -1; flushCount !== flusher.count && !newest.emptyRanges.has(range); ) {
-      flushCount = flusher.count
+    const mayBeOnPage = (record: RecordKey): boolean => record.range === range && record.id > (after ?? '')
+    // The receiver of a range copy flushes continuously, so only a flush of these records may repeat the read.
+    while (!newest.emptyRanges.has(range)) {
+      const flushCount = flusher.count
       read = await readEntries(store, gte, all.lt, limit, REPLICATION_PAGE_BYTES_MAX)
+      if (!flusher.mayHaveWritten(flushCount, mayBeOnPage)) break
     }
     const isRead = !clearing.has(range)
     const lastKey = read.entries.at(-1)?.[0]
     const end = read.isLast || !isRead || lastKey === undefined ? undefined : taskIdOf(lastKey)
     for (const [key, value] of isRead ? read.entries : []) {
       const id = taskIdOf(key)
-      if (this.#needsIndexRead(range, id)) this.#addToMemory({ range, id }, value)
+      if (this.needsIndexRead(range, id)) this.#addToMemory({ range, id }, value)
     }
     const records = memory.range(range)
     const ids: string[] = []
@@ -313,7 +316,7 @@ export class IndexReader<R extends Run> {
     history.finishAdopting()
   }
 
-  #needsIndexRead(range: number, id: string): boolean {
+  needsIndexRead(range: number, id: string): boolean {
     const { memory, clearing, newest } = this.#parts
     if (memory.find(range, id) !== undefined) return false
     if (memory.replicated && newest.isNewerThanIndex(range, id)) return false
@@ -347,7 +350,7 @@ export class IndexReader<R extends Run> {
     for (;;) {
       beforeRead?.()
       const flushCount = flusher.count
-      const missing = recordKeys.filter(({ range, id }) => this.#needsIndexRead(range, id))
+      const missing = recordKeys.filter(({ range, id }) => this.needsIndexRead(range, id))
       if (missing.length === 0) return
       const values = await store.getMany(missing.map(({ range, id }) => taskKey(range, id)))
       // A concurrent flush may have written a newer version of a record.
@@ -357,7 +360,7 @@ export class IndexReader<R extends Run> {
       }
       for (const [i, value] of values.entries()) {
         const recordKey = missing[i] as RecordKey
-        if (value !== undefined && this.#needsIndexRead(recordKey.range, recordKey.id))
+        if (value !== undefined && this.needsIndexRead(recordKey.range, recordKey.id))
           this.#addToMemory(recordKey, value)
       }
       return

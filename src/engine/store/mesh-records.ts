@@ -31,7 +31,13 @@ import type {
 import { encodeState } from '../../protocols/replication/state-codec.ts'
 import type { VersionVector } from '../../protocols/replication/version-vector.ts'
 import { type ApplyResult, ChangeApplier, ENDED_RUNS_MAX, recordRequests } from './change-applier.ts'
-import { DeferredChanges, type DeferredTask, FinishedRuns, taskIdsOf } from './deferred-changes.ts'
+import {
+  type DeferredBatch,
+  DeferredChanges,
+  type DeferredTask,
+  FinishedRuns,
+  taskIdsOf,
+} from './deferred-changes.ts'
 import { Drafts, type DraftsHost } from './drafts.ts'
 import type { RecentResults, RecentResultsOptions } from './history/recent-results.ts'
 import type { PendingRangeDeletions } from './index-flush.ts'
@@ -39,9 +45,10 @@ import type { IndexReader } from './index-reader.ts'
 import type { Journal } from './journal.ts'
 import { JOURNAL_ENTRY_KIND } from './journal-blob.ts'
 import type { MeshChanges } from './local-changes.ts'
-import type { Memtable } from './memtable.ts'
+import { type Memtable, memoryOf, RECORD_OVERHEAD_BYTES } from './memtable.ts'
 import { decodeCopiedRequests, type MeshRequestLog, recordCopiedRequests } from './mesh-request-log.ts'
 import type { Identity } from './meta.ts'
+import { ReadQuota } from './read-quota.ts'
 import { canonicalRecordString, decodeFromReplica, encodeForReplica, headOf } from './record-codec.ts'
 import { restoreDots } from './record-dots.ts'
 import { RecordRetention, type RecordRetentionHost, type RecordRetentionOptions } from './record-retention.ts'
@@ -141,13 +148,16 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   readonly #finishedRuns: FinishedRuns
   /** For each range, the pending read of the records that its next deferred changes need. */
   readonly #pendingLoadByRange = new Map<number, Promise<void>>()
+  readonly #readQuota: ReadQuota
   readonly #retention: RecordRetention<R>
   readonly #reads: ReplicaReads<R>
   #nextHistoryDecodeAt = NONE
+  #isStopped = false
 
   constructor(options: MeshRecordsOptions, parts: MeshRecordsParts<R>) {
     this.#parts = parts
     this.#deferredBytesMax = 2 * options.segmentMemoryMax
+    this.#readQuota = new ReadQuota(options.segmentMemoryMax)
     const { memory, unflushed, history, requests, identity, host } = parts
     this.#actors = identity.startIds
     this.#makeRun = host.makeRun.bind(host)
@@ -173,6 +183,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   }
 
   stop(): void {
+    this.#isStopped = true
     this.#reads.stop()
   }
 
@@ -503,23 +514,57 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     before = this.#parts.clock.monotonic(),
     segment = NONE,
   ): Promise<void> | undefined {
+    if (this.#isStopped) return undefined
     if (this.#finishedRuns.has(range)) this.#finishedRuns.addToHistory()
     const pending = this.#pendingLoadByRange.get(range)
     if (pending !== undefined) return pending.then(() => this.applyDeferred(range, before, segment))
     this.#skipStaged(range)
     const due = this.#deferred.of(range).filter(each => each.at <= before || each.segment <= segment)
     if (due.length === 0) return undefined
-    const ids = new Set(due.flatMap(taskIdsOf))
-    const loading = this.#parts.reader.loadIn(range, [...ids])
-    if (loading === undefined) {
+    const ids = this.#nextIdsToLoad(range, due)
+    if (ids === undefined) {
       this.#applyOldestBatches(range, due.length)
       return undefined
     }
-    const late = loading
-      .then(() => this.#applyLoaded(range, ids))
+    const late = this.#readQuota
+      .run(ids.size, () => this.#loadAndApply(range, ids))
       .finally(() => this.#pendingLoadByRange.delete(range))
     this.#pendingLoadByRange.set(range, late)
     return late.then(() => this.applyDeferred(range, before, segment))
+  }
+
+  /**
+   * Returns the tasks of the leading batches that fit in one read, or undefined if no batch needs a read. A batch is not
+   * split, because its writer had all of its records in memory too.
+   */
+  #nextIdsToLoad(range: number, batches: readonly DeferredBatch[]): Set<string> | undefined {
+    const ids = new Set<string>()
+    let needsRead = false
+    for (const batch of batches) {
+      for (const id of taskIdsOf(batch)) {
+        ids.add(id)
+        needsRead ||= this.#parts.reader.needsIndexRead(range, id)
+      }
+      if (needsRead && ids.size >= this.#readQuota.recordsMax) break
+    }
+    return needsRead ? ids : undefined
+  }
+
+  /** Returns the memory of the loaded records. */
+  async #loadAndApply(range: number, ids: ReadonlySet<string>): Promise<number> {
+    // The store may have closed while this read waited for the quota. Replay applies the changes.
+    if (this.#isStopped) return 0
+    const { reader, memory } = this.#parts
+    const loading = reader.loadIn(range, [...ids])
+    // Without a read, the records are not pinned, and could be evicted during an `await`.
+    if (loading !== undefined) await loading
+    let bytes = 0
+    for (const id of ids) {
+      const record = memory.find(range, id)
+      bytes += record === undefined ? RECORD_OVERHEAD_BYTES : memoryOf(record)
+    }
+    this.#applyLoaded(range, ids)
+    return bytes
   }
 
   #skipStaged(range: number): void {

@@ -1,8 +1,11 @@
 /** Small changes to large records must not fill the memory, either at runtime or during replay. */
 
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
+import { RetryingStore } from '../../../src/engine/store/retrying-store.ts'
 import { type Run, TaskRecord } from '../../../src/model/task/record.ts'
+import { singleChangeBatch } from '../../../src/protocols/replication/change-batch.ts'
 import { Crashed, definition, OPTIONS, StoreFixture } from './fixture.ts'
+import { save } from './mesh-states.ts'
 
 const PAYLOAD_BYTES = 10_000
 const IDS = Array.from({ length: 40 }, (_, n) => `t${n}`)
@@ -129,4 +132,37 @@ test('a turn that ends during startup starts no flush', async () => {
   isOpen = true
   expect(wasAsked).toBe(false)
   await expectRecovered(bed)
+})
+
+test('a replica reads the large records of its deferred changes a few at a time', async () => {
+  const [writer, replica] = [new StoreFixture({ replicated: true }, 'writer'), await withBacklog(true)]
+  await writer.open()
+  for (let range = 0; range < OPTIONS.ranges; range++) save(writer, range)
+  await replica.open({ segmentMemoryMax: FIVE_RECORDS })
+  for (const [n, id] of IDS.entries())
+    writer.tasks.created(new TaskRecord<Run>(id, writer.tasks.rangeOf(id), 1, true, definition(id, { n })))
+  const { mesh, actors } = replica.tasks
+  writer.wrote = (range, bytes, _dots, { actor, n }) =>
+    mesh.defer(
+      range,
+      singleChangeBatch({ actor: actors.learn(writer.tasks.actors.startIdOf(actor)), n }, [], bytes),
+    )
+  await change(writer, IDS)
+  let [reading, readingMax] = [0, 0]
+  const { getMany } = RetryingStore.prototype
+  const spy = vi.spyOn(RetryingStore.prototype, 'getMany').mockImplementation(function (
+    this: RetryingStore,
+    keys,
+  ) {
+    reading += keys.length
+    readingMax = Math.max(readingMax, reading)
+    return getMany.call(this, keys).finally(() => {
+      reading -= keys.length
+    })
+  })
+  await replica.run(Promise.all(IDS.map(id => mesh.applyDeferred(replica.tasks.rangeOf(id)))))
+  spy.mockRestore()
+  expect(mesh.hasNoDeferred).toBe(true)
+  expect(readingMax).toBeGreaterThan(1)
+  expect(readingMax).toBeLessThanOrEqual(5)
 })

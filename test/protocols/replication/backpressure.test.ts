@@ -2,8 +2,9 @@
 
 import { expect, test, vi } from 'vitest'
 import type { Process } from '../../../sim/replication/process.ts'
+import type { CopyChunk } from '../../../src/protocols/replication/messages.ts'
 import { CopySlots } from '../../../src/protocols/replication/range/copy-slots.ts'
-import { CopyReceiver } from '../../../src/protocols/replication/range/range-copy.ts'
+import { CopyReceiver, CopySender } from '../../../src/protocols/replication/range/range-copy.ts'
 import { ReplicationFixture } from './fixture.ts'
 
 const COPY = { chunkRecordsMax: 1, chunkBytesMax: 4096, retryMs: 200, patienceMs: 2000, concurrency: 2 }
@@ -45,6 +46,36 @@ test('a member copies a limited number of ranges from each sender, and the other
   expect(mostActive).toBe(COPY.concurrency)
   expect(mostWaiting).toBeGreaterThan(0)
   for (const id of IDS) expect(bed.holders(id)).toContain(stale)
+})
+
+test('an offer that was in flight when the copy ended starts no second copy', () => {
+  const { bed, stale } = withStaleMember()
+  const process = bed.site(stale).process as Process
+  const incoming = (): CopyReceiver | undefined => process.replication.replica(0)?.activeCopies.incoming
+  for (let ms = 0; ms < 5000 && incoming() === undefined; ms++) bed.pass(1)
+  const { from } = incoming() as CopyReceiver
+  for (let ms = 0; ms < 5000 && incoming() !== undefined; ms++) bed.pass(1)
+  process.receive(from, { type: 'copy-offer', range: 0 })
+  expect(incoming()).toBeUndefined()
+  bed.pass(COPY.patienceMs)
+  process.receive(from, { type: 'copy-offer', range: 0 })
+  expect(incoming()).toBeDefined()
+})
+
+test('a sender does not retain the final chunk, but can repeat it', () => {
+  const { bed, stale } = withStaleMember()
+  const replica = bed.site(bed.list().find(store => store !== stale)).process.replication.replica(0)
+  const sender = new CopySender(new CopyReceiver(1, 0, 'sender', [], 0).want, replica.applied, 0)
+  const chunks: CopyChunk[] = []
+  const request = (number: number): void => {
+    sender.chunk(number, replica.parts.host.records, COPY, 0, chunk => chunks.push(chunk))
+    bed.pass(100)
+  }
+  do request(chunks.length)
+  while (chunks.at(-1).upTo !== undefined)
+  request(chunks.length - 1)
+  expect(chunks.at(-1).records).toEqual(chunks.at(-2).records)
+  expect(chunks.at(-1)).not.toBe(chunks.at(-2))
 })
 
 test('a takeover copies its range although no slot is free', () => {

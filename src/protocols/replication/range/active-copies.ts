@@ -9,10 +9,15 @@ import { nextStaggeredTime } from './digests.ts'
 import { type ChunkTarget, CopyReceiver, CopySender, differingBuckets, hashBuckets } from './range-copy.ts'
 import type { Replica } from './replica.ts'
 
+/** How long a sender's offers are ignored after its copy, as a multiple of the time that the last chunk took. */
+const STALE_OFFER_ROUND_TRIPS = 3
+
 export class ActiveCopies {
   readonly #replica: Replica
   readonly #sendersByMember = new Map<string, CopySender>()
   #incomingCopy: CopyReceiver | undefined
+  /** The sender of the last completed copy repeats its offer until it has received this member's new version vector. */
+  #staleOffers: { readonly from: string; readonly until: number } | undefined
   /** Time of the next comparison of record hashes. */
   #nextComparisonAt = Number.NaN
   #isHashing = false
@@ -77,7 +82,7 @@ export class ActiveCopies {
    */
   #acceptsOffer(from: string, now: number): boolean {
     const copy = this.#incomingCopy
-    if (copy === undefined) return true
+    if (copy === undefined) return this.#staleOffers?.from !== from || now >= this.#staleOffers.until
     const { parts } = this.#replica
     const isStalled = !copy.syncing && now - copy.lastProgressAt >= parts.options.copy.retryMs
     return isStalled && !parts.view().isLive(copy.from) && parts.view().isLive(from)
@@ -177,6 +182,7 @@ export class ActiveCopies {
   #onChunkSynced(copy: CopyReceiver, message: CopyChunk): void {
     if (!this.isCurrent(copy)) return
     const now = this.#replica.parts.host.clock.monotonic()
+    const roundTripMs = now - copy.requestedAt
     copy.lastProgressAt = now
     copy.syncing = false
     copy.chunk++
@@ -185,7 +191,11 @@ export class ActiveCopies {
     // A repair copies only some buckets, so its version vector must not be merged.
     if (copy.buckets.length > 0) return
     this.#replica.mergeCopiedVector(message.vector, now)
-    this.#replica.outgoing.sendTail(copy.from, 'tell', 0)
+    const until =
+      now + Math.min(STALE_OFFER_ROUND_TRIPS * roundTripMs, this.#replica.parts.options.copy.patienceMs / 2)
+    this.#staleOffers = { from: copy.from, until }
+    // A report contains only synced changes. Without the copy's changes, it would cause another offer.
+    this.#replica.afterSync.push(() => this.#replica.outgoing.sendTail(copy.from, 'tell', 0))
   }
 
   compareHashes(from: string, message: BucketHashes, now: number): void {
@@ -281,6 +291,7 @@ export class ActiveCopies {
     for (const [store, { copy }] of this.#sendersByMember)
       parts.host.transport.send(store, { type: 'copy-end', range, copy })
     this.#sendersByMember.clear()
+    this.#staleOffers = undefined
     this.#endIncoming()
   }
 }

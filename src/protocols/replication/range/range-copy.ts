@@ -42,6 +42,9 @@ export class CopySender {
   readonly vector: VersionVector
   readonly #buckets: ReadonlySet<number>
   #lastChunk: CopyChunk | undefined
+  #nextNumber = 0
+  /** The next chunk begins after this ID. */
+  #after = ''
   #isReading = false
   usedAt: number
 
@@ -67,13 +70,19 @@ export class CopySender {
     this.usedAt = now
     const last = this.#lastChunk
     if (last !== undefined && number === last.chunk) return onChunk(last)
-    if (number !== (last?.chunk ?? -1) + 1 || (last !== undefined && last.upTo === undefined))
-      return onChunk(undefined)
+    if (number !== this.#nextNumber) return onChunk(undefined)
     if (this.#isReading) return
     this.#isReading = true
-    this.#buildChunk(number, last?.upTo ?? '', store, options, chunk => {
+    this.#buildChunk(number, this.#after, store, options, chunk => {
       this.#isReading = false
-      this.#lastChunk = chunk
+      // Nothing acknowledges the final chunk, and hundreds of copies can end before one sender times out. A repeated
+      // request therefore reads that chunk again.
+      if (chunk.upTo === undefined) this.#lastChunk = undefined
+      else {
+        this.#lastChunk = chunk
+        this.#nextNumber++
+        this.#after = chunk.upTo
+      }
       onChunk(chunk)
     })
   }
