@@ -1,4 +1,5 @@
 import { execFile } from 'node:child_process'
+import { once } from 'node:events'
 import { promisify } from 'node:util'
 import pg from 'pg'
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest'
@@ -101,6 +102,17 @@ describe.runIf(hasPostgres)('a client on a database', () => {
     await expect.poll(() => query(store, 'select from carillon.entries where place = 0')).toEqual([])
     expect(runs.sort()).toEqual([...payloads, 'last'].sort())
     expect(await second.runs(strict.id)).toHaveLength(1)
+  })
+
+  test('stores a task that it has sent to a killed scheduler', async () => {
+    const store = await server.database()
+    const [[thread], node] = await Promise.all([once(process, 'worker'), startNode(store)])
+    const { closed } = node
+    const client = await startClient(store, { waitMs: 3_600_000 })
+    await client.ready()
+    await Promise.allSettled([thread.terminate(), closed])
+    await client.schedule({ name: 'echo' })
+    expect(await query(store, 'select from carillon.entries where place = 0')).toHaveLength(1)
   })
 
   test('serves commands and a NestJS application that only schedules', async () => {

@@ -42,6 +42,7 @@ export class InboxWriter implements RelayInbox {
   /** The last stored task, until a scheduler has been asked about it. */
   #unannouncedId: string | undefined
   #disconnectedAt: number | undefined
+  #aloneSince: number | undefined
   #warnsFrom = Number.NEGATIVE_INFINITY
 
   constructor(clock: Clock, inbox: Inbox, host: InboxWriterHost) {
@@ -54,6 +55,10 @@ export class InboxWriter implements RelayInbox {
     if (this.#host.isAlone()) return true
     if (this.#disconnectedAt === undefined || this.#host.session() !== undefined) return false
     return this.#clock.monotonic() - this.#disconnectedAt >= SCHEDULER_WAIT_MS
+  }
+
+  get isOnlyOption(): boolean {
+    return this.#aloneSince !== undefined && this.#clock.monotonic() - this.#aloneSince >= SCHEDULER_WAIT_MS
   }
 
   store(message: Uint8Array, wasSent: boolean): Promise<void> | undefined {
@@ -75,6 +80,7 @@ export class InboxWriter implements RelayInbox {
     const session = this.#host.session()
     const now = this.#clock.monotonic()
     this.#disconnectedAt = session === undefined ? (this.#disconnectedAt ?? now) : undefined
+    this.#aloneSince = this.#host.isAlone() ? (this.#aloneSince ?? now) : undefined
     if (session === undefined || this.#host.isAlone()) return
     this.#warnsFrom = now + QUIET_MS
     if (this.#unannouncedId === undefined) return

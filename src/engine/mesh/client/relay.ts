@@ -50,6 +50,8 @@ export interface Gateway {
 export interface RelayInbox {
   /** Whether tasks should go to the inbox instead of waiting for a gateway. */
   readonly isPreferred: boolean
+  /** Whether no gateway is expected, so that even the tasks that were sent to one should stop waiting. */
+  readonly isOnlyOption: boolean
   /** Returns undefined if the `schedule` message needs a gateway. With `wasSent`, a gateway may have executed it. */
   store(message: Uint8Array, wasSent: boolean): Promise<void> | undefined
 }
@@ -518,12 +520,16 @@ export class Relay {
 
   /** Moves waiting tasks to the inbox, once it is preferred. */
   useInbox(): void {
-    if (this.#host.inbox?.isPreferred !== true) return
+    const { inbox } = this.#host
+    if (inbox?.isPreferred !== true) return
     for (const call of this.#unsentRequests) {
       const request = this.#pendingRequests.get(call)
       if (request !== undefined && this.#storeInInbox(request, false)) this.#pendingRequests.settle(call)
     }
     this.#unsentRequests.clear()
+    if (!inbox.isOnlyOption) return
+    for (const request of this.#pendingRequests)
+      if (this.#storeInInbox(request, true)) this.#pendingRequests.settle(request.call)
   }
 
   /** Returns true if the inbox has taken the request. No gateway may receive the request afterwards. */
