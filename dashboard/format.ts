@@ -2,7 +2,7 @@
 
 import cronstrue from 'cronstrue'
 import { formatDuration } from '../src/cli/texts.ts'
-import { type NamedNode, nodeNamer } from '../src/lib/text.ts'
+import { meshNamer, nodeNamer } from '../src/lib/text.ts'
 import { jitterText } from '../src/model/task/schedule/auto-jitter.ts'
 import { exceptionsText } from '../src/model/task/schedule/calendars/exceptions-text.ts'
 import { formatExactDuration } from '../src/model/task/schedule/duration.ts'
@@ -101,8 +101,8 @@ export const OVERLAP_LABELS = {
 /** Gives nodes the same display names as `carillon peers`, based on the latest mesh status. */
 let displayNameOfNode = nodeNamer()
 
-export function setNodeNames(nodes: readonly NamedNode[] | undefined): void {
-  displayNameOfNode = nodeNamer(nodes)
+export function setNodeNames(mesh: Parameters<typeof meshNamer>[0]): void {
+  displayNameOfNode = meshNamer(mesh)
 }
 
 /** Returns a node's display name. `worker` is the worker of an attempt on that node, if known. */

@@ -110,7 +110,7 @@ function Layout({ signOut }: { signOut: (why?: string) => void }): JSX.Element {
   const mesh = useMesh()
   const isMemberEvent = ({ type }: MeshEvent): boolean => type === 'member'
   const { value: status } = useLoaded('names', signal => mesh.calls.status({ signal }), 60_000, isMemberEvent)
-  setNodeNames(status?.mesh?.stores)
+  setNodeNames(status?.mesh)
   useAutoReload(place)
   useEffect(() => {
     document.title = `${place.id ?? current?.title}, Carillon`

@@ -4,6 +4,7 @@
  */
 
 import { FREEZE_UNKNOWN_CODE } from '../src/model/task/freeze.ts'
+import { UNREACHABLE_SCHEDULER_ADVICE } from '../src/model/task/instance-texts.ts'
 import type { MeshView, RingView, StatusView } from '../src/model/task/views.ts'
 import { formatDuration, MEMBER_STATE_LABELS, nodeText, numberText, pluralize, toSentence } from './format.ts'
 import type { Issue } from './issues.ts'
@@ -22,8 +23,7 @@ export function meshIssues({ mesh, now: nodeNow }: StatusView, ring: RingView | 
       ? []
       : [
           ...availabilityIssues(mesh),
-          ...takeoverIssues(mesh),
-          ...replicaIssues(mesh, ring),
+          ...(mesh.isKeptOnce === true ? schedulerIssues(mesh) : replicaIssues(mesh, ring)),
           ...clockIssues(mesh),
         ]
   const offMs = nodeNow - now
@@ -37,7 +37,7 @@ export function meshIssues({ mesh, now: nodeNow }: StatusView, ring: RingView | 
   return issues
 }
 
-function availabilityIssues({ ready, missing, ranges, refusals }: MeshView): Issue[] {
+function availabilityIssues({ ready, missing, ranges, refusals, isKeptOnce }: MeshView): Issue[] {
   const issues: Issue[] = []
   const see = { view: 'mesh' }
   if (ready === false)
@@ -48,7 +48,7 @@ function availabilityIssues({ ready, missing, ranges, refusals }: MeshView): Iss
       reason: `${toSentence(missing ?? 'Too few nodes are reachable')} Start any stopped nodes, and check the network between the nodes.`,
       see,
     })
-  else if (ranges.belowQuorum > 0)
+  else if (ranges.belowQuorum > 0 && isKeptOnce !== true)
     issues.push({
       key: 'quorum',
       isBad: true,
@@ -67,14 +67,14 @@ function availabilityIssues({ ready, missing, ranges, refusals }: MeshView): Iss
   return issues
 }
 
-function takeoverIssues({ stores }: MeshView): Issue[] {
+function schedulerIssues({ stores }: MeshView): Issue[] {
   return stores
-    .filter(({ told }) => told?.isStandIn === true)
+    .filter(({ state }) => state !== 'live')
     .map(({ node, store }) => ({
-      key: `taken over ${store}`,
+      key: `away ${store}`,
       isBad: false,
-      title: `The process of node ${nodeText(node)} has stopped`,
-      reason: 'Another process has taken over its tasks. Restart the stopped process to restore capacity.',
+      title: `The scheduler ${nodeText(node)} is unreachable`,
+      reason: UNREACHABLE_SCHEDULER_ADVICE,
       see: { view: 'mesh' },
     }))
 }

@@ -1,6 +1,7 @@
 /** The Mesh view: nodes, range ownership, replica transfers, clocks, versions and current issues. */
 
 import type { JSX } from 'preact'
+import { instancesOf } from '../src/model/task/instance-texts.ts'
 import type { MeshView, RingView, StatusView } from '../src/model/task/views.ts'
 import {
   formatDuration,
@@ -11,6 +12,7 @@ import {
   pluralize,
   relativeTimeText,
 } from './format.ts'
+import { InstancesTable } from './instances.tsx'
 import { IssueList } from './issue-card.tsx'
 import { useLoaded, useMesh } from './mesh.ts'
 import { meshIssues } from './mesh-issues.ts'
@@ -61,6 +63,8 @@ export function MeshPage(): JSX.Element {
       <IssueList needs={needs} isHere={view => view === 'mesh'} again={again} />
       {status.mesh === null || ring === null ? (
         <StandaloneNode status={status} now={now} />
+      ) : status.mesh.isKeptOnce === true ? (
+        <InstancesTable mesh={status.mesh} self={status.store} now={now} />
       ) : (
         <div class="card whole">
           <Ring ring={ring} />
@@ -75,17 +79,18 @@ export function MeshPage(): JSX.Element {
 function headline({ mesh }: StatusView, issueCount: number): string {
   if (mesh === null) return 'Standalone node'
   if (mesh.quorum === null) return 'This node is connecting to its mesh.'
-  const live = mesh.stores.filter(({ state }) => state === 'live').length
+  const members = instancesOf(mesh)
+  const noun = mesh.isKeptOnce === true ? 'instance' : 'node'
+  const live = members.filter(({ state }) => state === 'live').length
   const count =
-    live === mesh.stores.length
-      ? pluralize(live, 'node')
-      : `${live} of ${pluralize(mesh.stores.length, 'node')}`
+    live === members.length ? pluralize(live, noun) : `${live} of ${pluralize(members.length, noun)}`
   if (issueCount === 0) return `${count}, no issues.`
   return `${count} ${live === 1 ? 'is' : 'are'} live. ${issuesText(issueCount)}`
 }
 
-function replicationText({ ranges, quorum, stores }: MeshView, ring: RingView | null): string {
+function replicationText({ ranges, quorum, stores, isKeptOnce }: MeshView, ring: RingView | null): string {
   if (quorum === null) return 'This node starts no runs until it reaches the other nodes.'
+  if (isKeptOnce === true) return 'All tasks are stored in the database.'
   const copying = Math.max(ranges.copying, ...stores.map(({ told }) => told?.copying ?? 0))
   const replicas = Math.min(ring?.replicas ?? stores.length, stores.length)
   const { of, belowReplicas } = ranges
@@ -173,6 +178,9 @@ function skewText(ms: number): string {
   return Math.abs(ms) < 1 ? 'none' : `${formatDuration(Math.abs(ms))} ${ms > 0 ? 'ahead' : 'behind'}`
 }
 
+const ROLES_NOTE =
+  'Every instance runs handlers. A scheduler also decides when tasks start. If it stops, a standby takes over.'
+
 /** Shows background information about the mesh's configuration. */
 function ConfigurationNotes({ mesh }: { mesh: MeshView }): JSX.Element | null {
   const { quorum, stores, ranges } = mesh
@@ -180,11 +188,14 @@ function ConfigurationNotes({ mesh }: { mesh: MeshView }): JSX.Element | null {
   const versions = new Set(
     stores.flatMap(({ told }) => (told === undefined ? [] : [told.version ?? 'unknown'])),
   )
-  const notes = [
+  const replicationNotes = [
     `Tasks are divided into ${numberText(ranges.of)} hash ranges. One node, the owner, starts the tasks of each range. If it fails, a node that has a copy takes over.`,
     stores.length === 2
       ? 'With two nodes, a write is acknowledged after one node has stored it. Losing that node before the write is replicated loses the write. Add a third node to prevent this.'
       : `A write is acknowledged once ${pluralize(quorum, 'node')} ${quorum === 1 ? 'has' : 'have'} it on disk.`,
+  ]
+  const notes = [
+    ...(mesh.isKeptOnce === true ? [ROLES_NOTE] : replicationNotes),
     ...(versions.size > 1
       ? [
           `The nodes run different versions (${[...versions].sort().join(', ')}). New features become available once all nodes are upgraded.`,

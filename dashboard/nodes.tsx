@@ -3,6 +3,7 @@
 import type { JSX } from 'preact'
 import type { RingView, StatusView } from '../src/model/task/views.ts'
 import { MEMBER_STATE_LABELS, nodeText, pluralize } from './format.ts'
+import { InstanceList } from './instances.tsx'
 import { nodeColour, Ring } from './ring.tsx'
 import { hrefOf } from './route.ts'
 
@@ -10,6 +11,7 @@ const NODES_SHOWN = 8
 
 export function Nodes({ status, ring }: { status: StatusView; ring: RingView | null }): JSX.Element {
   const { mesh } = status
+  if (mesh?.isKeptOnce === true) return <InstanceList mesh={mesh} max={NODES_SHOWN} />
   const lacking = mesh?.ranges.belowReplicas ?? 0
   return (
     <section aria-labelledby="nodes">

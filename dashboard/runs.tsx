@@ -171,7 +171,9 @@ function NodeFilter({ place }: { place: Route }): JSX.Element | null {
     'nodes',
     async signal => {
       const { mesh, store } = await calls.status({ signal })
-      return mesh === null ? [store] : [...new Set(mesh.stores.map(each => each.node))]
+      return mesh === null
+        ? [store]
+        : [...new Set(mesh.stores.flatMap(each => (each.role === 'standby' ? [] : each.node)))]
     },
     300_000,
   )

@@ -31,7 +31,7 @@ export interface OwnApi {
   readonly machine: string
 }
 
-/** A member's entry in the setting, stored under its store ID. */
+/** A member's entry in the setting, stored under its instance ID on a shared database, and otherwise under its store ID. */
 interface AddressEntry {
   readonly urls: readonly string[]
   readonly machine: string
@@ -54,6 +54,13 @@ const READ_TIMEOUT_MS = 3000
 const ANNOUNCE_RETRY_MS = 2000
 /** How long the entry of a non-member is retained. Its dashboard may still be open, or it may have only just joined. */
 const DEPARTED_RETENTION_MS = 24 * 3_600_000
+/** Autoscaling adds an entry for each start, and a setting has a size limit. */
+const DEPARTED_MAX = 20
+
+interface KeyedMember extends Pick<MemberApi, 'node' | 'store' | 'state'> {
+  /** The name of the member's entry in the setting. */
+  readonly key: string
+}
 
 interface CachedMember extends MemberApi {
   readonly token: string
@@ -64,7 +71,9 @@ export class HttpAddresses implements MemberApis {
   readonly #stopped = new AbortController()
   readonly #reloader: SingleFlight
   #ownApi: OwnApi | undefined
-  #ownMemberId = ''
+  /** The latest status. A member without a role reads it only once, for its store ID. */
+  #status: StatusView | undefined
+  #isAnnounced = false
   #members: readonly CachedMember[] = []
   /** Allowed dashboard origins: the URLs of current and recently departed members. */
   #dashboardOrigins: readonly string[] = []
@@ -79,6 +88,7 @@ export class HttpAddresses implements MemberApis {
   /** Publishes this node's API address in the background, and retries until the mesh accepts the write. */
   announce(own: OwnApi): void {
     this.#ownApi = own
+    this.#isAnnounced = false
     void this.#announce(own)
   }
 
@@ -123,14 +133,14 @@ export class HttpAddresses implements MemberApis {
 
   /** Reloads the members' addresses. Keeps the cached addresses if the mesh does not respond. */
   async #reload(): Promise<void> {
-    const { settings, ring, status, isStandalone } = this.#parts
+    const { settings, isStandalone } = this.#parts
     const own = this.#ownApi
     if (own === undefined) return
     const signal = AbortSignal.any([this.#stopped.signal, AbortSignal.timeout(READ_TIMEOUT_MS)])
     try {
-      if (this.#ownMemberId === '') this.#ownMemberId = (await status({ signal })).store
+      const status = await this.#readStatus(signal)
       const self: CachedMember = {
-        ...{ node: this.#ownMemberId, store: this.#ownMemberId, state: 'live', self: true, urls: own.urls },
+        ...{ node: status.store, store: status.store, state: 'live', self: true, urls: own.urls },
         token: tokenHash(own.token),
       }
       if (this.#members.length === 0) {
@@ -138,13 +148,18 @@ export class HttpAddresses implements MemberApis {
         this.#dashboardOrigins = own.urls
       }
       if (!isStandalone) {
-        const [entries, { nodes }] = await Promise.all([settings.read(SETTING, { signal }), ring({ signal })])
-        const stores = nodes.flatMap(({ node, stores }) => stores.map(each => ({ ...each, node })))
+        const [entries, members] = await Promise.all([
+          settings.read(SETTING, { signal }),
+          this.#membersOf(status, signal),
+        ])
+        // Another node may have deleted the entry while this instance was disconnected.
+        if (this.#isAnnounced && status.role !== undefined && !entries.has(ownKeyOf(status)))
+          this.announce(own)
         const urlsOf = ({ urls, machine }: AddressEntry): readonly string[] =>
           urls.filter(url => machine === own.machine || !isLoopback(url))
-        this.#members = stores.flatMap((member): CachedMember[] => {
-          if (member.store === this.#ownMemberId) return [{ ...self, ...member }]
-          const announced = entries.get(member.store)?.value as AddressEntry | undefined
+        this.#members = members.flatMap(({ key, ...member }): CachedMember[] => {
+          if (member.store === status.store) return [{ ...self, ...member }]
+          const announced = entries.get(key)?.value as AddressEntry | undefined
           if (announced === undefined) return []
           return [{ ...member, self: false, urls: urlsOf(announced), token: announced.token }]
         })
@@ -162,6 +177,7 @@ export class HttpAddresses implements MemberApis {
     while (!this.#parts.isStandalone && !signal.aborted) {
       try {
         await this.#write(own)
+        this.#isAnnounced = true
         return void (await this.#reloader.refresh())
       } catch {
         // The mesh is unavailable, or runs an older version that does not support this setting.
@@ -171,28 +187,73 @@ export class HttpAddresses implements MemberApis {
   }
 
   async #write({ urls, machine, token, ownTokenOnly }: OwnApi): Promise<void> {
-    const { settings, ready, status, ring, now } = this.#parts
+    const { settings, ready, now } = this.#parts
     const { signal } = this.#stopped
     await ready({ signal })
-    const { store } = await status({ signal })
-    const at = Math.floor(now())
     const entries = await settings.read(SETTING, { signal })
-    const known = entries.get(store)?.value as AddressEntry | undefined
+    const status = await this.#readStatus(signal)
+    const at = Math.floor(now())
     const value: AddressEntry = { urls, machine, token: ownTokenOnly ? '' : tokenHash(token), at }
-    if (known === undefined || JSON.stringify({ ...known, at }) !== JSON.stringify(value))
-      await settings.update<AddressEntry>(SETTING, store, () => value, { signal })
-    const members = new Set(
-      (await ring({ signal })).nodes.flatMap(node => node.stores.map(each => each.store)),
+    try {
+      // Versions before 0.5.0 look for a scheduler under its store ID.
+      for (const key of new Set([ownKeyOf(status), status.store])) {
+        const known = entries.get(key)?.value as AddressEntry | undefined
+        if (known === undefined || JSON.stringify({ ...known, at }) !== JSON.stringify(value))
+          await settings.update<AddressEntry>(SETTING, key, () => value, { signal })
+      }
+    } finally {
+      // This also makes room if the setting was full.
+      await this.#expireDeparted(entries, await this.#membersOf(status, signal), at)
+    }
+  }
+
+  async #readStatus(signal: AbortSignal): Promise<StatusView> {
+    if (
+      this.#status === undefined ||
+      this.#status.role !== undefined ||
+      this.#status.mesh?.admitted === false
     )
-    for (const [name, { value: announced, version }] of entries) {
-      if (members.has(name)) continue
-      const { leftAt, ...entry } = announced as AddressEntry
-      if (leftAt !== undefined && leftAt >= at - DEPARTED_RETENTION_MS) continue
+      this.#status = await this.#parts.status({ signal })
+    return this.#status
+  }
+
+  /** The ring is cheaper to read than the status, but has no standbys. */
+  async #membersOf({ role, mesh }: StatusView, signal: AbortSignal): Promise<KeyedMember[]> {
+    if (role !== undefined && mesh !== null)
+      return mesh.stores.map(({ node, store, state, instance }) => ({
+        node,
+        store,
+        state,
+        key: instance ?? store,
+      }))
+    const { nodes } = await this.#parts.ring({ signal })
+    return nodes.flatMap(({ node, stores }) => stores.map(each => ({ ...each, node, key: each.store })))
+  }
+
+  async #expireDeparted(
+    entries: Awaited<ReturnType<SharedSettings['read']>>,
+    members: readonly KeyedMember[],
+    at: number,
+  ): Promise<void> {
+    const { settings } = this.#parts
+    const { signal } = this.#stopped
+    const current = new Set(members.flatMap(({ key, store }) => [key, store]))
+    const departed = [...entries]
+      .flatMap(([name, { value, version }]) =>
+        current.has(name) ? [] : { name, version, ...(value as AddressEntry) },
+      )
+      .sort((a, b) => (b.leftAt ?? at) - (a.leftAt ?? at))
+    for (const [place, { name, version, leftAt, ...entry }] of departed.entries()) {
+      if (leftAt !== undefined && leftAt >= at - DEPARTED_RETENTION_MS && place < DEPARTED_MAX) continue
       const changed = leftAt === undefined ? { ...entry, leftAt: at } : null
       // Ignore a conflict, because another node may have updated the entry first.
       await settings.change(SETTING, name, changed, version, { signal }).catch(() => undefined)
     }
   }
+}
+
+function ownKeyOf({ role, instance, store }: StatusView): string {
+  return (role && instance) ?? store
 }
 
 /** Compares two origins, treating all loopback host names as equal. */

@@ -59,7 +59,7 @@ export class Warnings {
         `Run ${truncateForLog(event.run)} of ${truncateForLog(event.name)} is blocked ${printable(event.text)}. To continue, ${heldAdvice(truncateForLog(event.run))}.`,
       )
     else if (event.type === 'dead-letters-discarded') log(`${discardedText(event)}.`)
-    else if (event.type === 'member') this.#scheduleReplicaCheck()
+    else if (event.type === 'member' && event.instance === undefined) this.#scheduleReplicaCheck()
     else if (event.type === 'store-full')
       log(
         event.full
@@ -142,7 +142,12 @@ export class Warnings {
     if (mesh === null || hasListener('member')) return
     const missing = this.#replicaMonitor.check(mesh, now)
     if (missing === undefined) {
-      if (this.#isUnderReplicated) log('All tasks are fully replicated again.')
+      if (this.#isUnderReplicated)
+        log(
+          mesh.isKeptOnce === true
+            ? 'All tasks have a scheduler again.'
+            : 'All tasks are fully replicated again.',
+        )
       this.#isUnderReplicated = false
       return
     }
@@ -151,7 +156,7 @@ export class Warnings {
     this.#isUnderReplicated = true
     const away = missing.away.map(
       ({ node, addresses }) =>
-        `${nodeNamer(mesh.stores)(node)}${addresses.length === 0 ? '' : ` at ${addresses[0]}`}`,
+        `${nodeNamer(mesh.stores)(node)}${addresses.length === 0 || mesh.isKeptOnce === true ? '' : ` at ${addresses[0]}`}`,
     )
     log(`${missing.text}.${away.length === 0 ? '' : ` Unreachable nodes: ${away.slice(0, 5).join(', ')}.`}`)
   }

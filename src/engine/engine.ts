@@ -20,7 +20,8 @@ import { Events } from './events/events.ts'
 import { GuardedClock } from './guarded-clock.ts'
 import type { Mesh } from './mesh/mesh.ts'
 import type { OwnershipChanges } from './mesh/ranges/owners.ts'
-import { collectMetrics, type Metric } from './metrics.ts'
+import { collectMetrics } from './metrics.ts'
+import type { Metric } from './node-metrics.ts'
 import { Session, type SessionOptions } from './requests/session.ts'
 import type { EngineContext } from './runs/context.ts'
 import { STANDALONE_OWNERSHIP } from './runs/ownership.ts'
@@ -373,6 +374,7 @@ export class Engine {
       totals: this.events.totals,
       waiting: this.execution.dispatcher.waitingRuns(),
       commitMs: this.storage.store.journal.commitMs,
+      instance: this.requests.services.status.instance,
     })
   }
 }

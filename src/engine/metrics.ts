@@ -7,19 +7,8 @@
 import type { Buckets } from '../lib/histogram.ts'
 import type { LimitView, MeshView, StatusView } from '../model/task/views.ts'
 import { labelOf, type RunTotals } from './events/events.ts'
-
-export interface Metric {
-  readonly name: string
-  readonly help: string
-  readonly type: 'counter' | 'gauge' | 'histogram'
-  readonly samples: readonly Sample[]
-}
-
-export interface Sample {
-  readonly labels: Readonly<Record<string, string>>
-  /** A number, or the buckets of a histogram in milliseconds. */
-  readonly value: number | Buckets
-}
+import { gauge, type Metric, meshReadyMetric, nodeMetrics, type Sample } from './node-metrics.ts'
+import type { HostInstance } from './requests/node-status.ts'
 
 interface MetricsParts {
   readonly status: StatusView
@@ -27,11 +16,12 @@ interface MetricsParts {
   /** Runs that are due and wait for a worker, by handler. */
   readonly waiting: ReadonlyMap<string, number>
   readonly commitMs: Buckets
+  readonly instance: HostInstance | undefined
 }
 
 const NO_LABELS = {}
 
-export function collectMetrics({ status, totals, waiting, commitMs }: MetricsParts): Metric[] {
+export function collectMetrics({ status, totals, waiting, commitMs, instance }: MetricsParts): Metric[] {
   const { counters, mesh } = status
   const handlers = [...totals]
   const byHandler = (value: (of: (typeof handlers)[number]) => number | Buckets): Sample[] =>
@@ -91,11 +81,6 @@ export function collectMetrics({ status, totals, waiting, commitMs }: MetricsPar
     counter('carillon_tasks_created_total', 'Tasks created on this node', counters.created),
     gauge('carillon_dead_tasks', 'Tasks whose last run failed permanently (dead letters)', status.tasks.dead),
     gauge(
-      'carillon_takes_work',
-      '1 if the node accepts new tasks, 0 if its storage is full or unreachable or the node is shutting down',
-      status.takesWork,
-    ),
-    gauge(
       'carillon_frozen',
       '1 while the mesh is frozen and starts no runs, otherwise 0. Use it to silence alerting rules during a freeze',
       status.freeze !== undefined,
@@ -121,21 +106,21 @@ export function collectMetrics({ status, totals, waiting, commitMs }: MetricsPar
       : [
           gauge('carillon_store_free_bytes', 'Free space available to the storage backend', status.freeBytes),
         ]),
-    gauge(
-      'carillon_start_time_seconds',
-      'Start time of the node, in seconds since the Unix epoch',
-      status.startedAt / 1000,
-    ),
-    ...(mesh === null ? [] : meshMetrics(mesh)),
+    ...nodeMetrics({
+      takesWork: status.takesWork,
+      startedAt: instance?.startedAt ?? status.startedAt,
+      isScheduler: true,
+    }),
+    ...(mesh === null ? [] : meshMetrics(mesh, instance?.standbys().length ?? 0)),
   ]
 }
 
-function meshMetrics({ ranges, stores, ready = true }: MeshView): Metric[] {
+function meshMetrics({ ranges, stores, ready = true }: MeshView, standbyCount: number): Metric[] {
   const skews = stores.map(({ skewMs }) => Math.abs(skewMs ?? 0))
-  const states = { live: 0, away: 0, gone: 0 }
+  const states = { live: standbyCount, away: 0, gone: 0 }
   for (const { state } of stores) states[state]++
   return [
-    gauge('carillon_mesh_ready', '1 if the mesh accepts tasks through this node, otherwise 0', ready),
+    meshReadyMetric(ready),
     {
       name: 'carillon_mesh_stores',
       help: 'Mesh members as seen by this node. The state label is live, away (unreachable) or gone (presumed lost)',
@@ -185,10 +170,6 @@ function waitingSamples(totals: RunTotals, waiting: ReadonlyMap<string, number>)
     sums.set(label, (sums.get(label) ?? 0) + count)
   }
   return [...sums].map(([handler, value]) => ({ labels: { handler }, value }))
-}
-
-function gauge(name: string, help: string, value: number | boolean): Metric {
-  return { name, help, type: 'gauge', samples: [{ labels: NO_LABELS, value: Number(value) }] }
 }
 
 function counter(name: string, help: string, value: number): Metric {

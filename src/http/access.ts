@@ -48,7 +48,9 @@ export function unauthorized(header: string | undefined, signIn: SignInKind): Ca
   const where =
     signIn === 'mounted'
       ? 'the token option of node.dashboard(), or CARILLON_TOKEN'
-      : "the node's http.token or CARILLON_TOKEN if set, and is otherwise in the file TOKEN in its data directory"
+      : signIn === 'given'
+        ? "the node's http.token option, or CARILLON_TOKEN"
+        : "the node's http.token or CARILLON_TOKEN if set, and is otherwise in the file TOKEN in its data directory"
   const what = bearerToken(header) === undefined ? 'The request has no token' : 'The token is not valid'
   return new CarillonError(
     'UNAUTHORIZED',

@@ -200,6 +200,14 @@ export function nodeNamer(nodes: readonly NamedNode[] = []): NodeNamer {
   }
 }
 
+/** On a shared database, an attempt's node is only its scheduler. The worker's name tells which instance ran it. */
+export function meshNamer(
+  mesh: { readonly stores: readonly NamedNode[]; readonly isKeptOnce?: true } | null | undefined,
+): NodeNamer {
+  const nameOf = nodeNamer(mesh?.stores)
+  return mesh?.isKeptOnce === true ? (node, worker) => worker?.split('/')[0] || nameOf(node) : nameOf
+}
+
 // --- Escaping of control and bidirectional characters, so that text from handlers and users cannot manipulate the
 // terminal.
 

@@ -76,7 +76,7 @@ test('stop() resolves pending waits and leaves no timer', async () => {
 test('readiness requires an owner for a majority of ranges', () => {
   const member = { isAdmitted: true, meshId: 'm', quorum: 1, view: { stores: [store('n0', 'live')] } }
   expect(made(member, range => range < 9).readiness.missing).toBeUndefined()
-  expect(made(member, range => range < 8).readiness.missing).toContain('8 of 16 hash ranges are unassigned')
+  expect(made(member, range => range < 8).readiness.missing).toContain('50% are unassigned')
 })
 
 test('calls wait up to 10 s for all ranges to have owners, but only at startup', async () => {
@@ -89,9 +89,9 @@ test('calls wait up to 10 s for all ranges to have owners, but only at startup',
       await clock.advanceBy(1)
       return (await answer).missing
     }
-    expect(await asked()).toContain('4 of 16 hash ranges are unassigned')
+    expect(await asked()).toContain('25% are unassigned')
     await clock.advanceBy(comesBack ? 5000 : 9990)
-    expect(await asked()).toContain('4 of 16 hash ranges are unassigned')
+    expect(await asked()).toContain('25% are unassigned')
     if (comesBack) served = 16
     else await clock.advanceBy(10)
     expect(await asked()).toBeNull()

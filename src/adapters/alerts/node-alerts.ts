@@ -118,9 +118,10 @@ class NodeNames {
   /** Reloads the announcements if the membership has changed or they are stale. */
   async refresh(): Promise<void> {
     const { mesh, now } = this.#engine.status
+    const view = [mesh?.view, ...this.#instances].join()
     if (
       mesh === null ||
-      (mesh.view === this.#membershipViewAtRefresh && now - this.#refreshedAt < REFRESH_INTERVAL_MS)
+      (view === this.#membershipViewAtRefresh && now - this.#refreshedAt < REFRESH_INTERVAL_MS)
     )
       return
     this.#refreshedAt = now
@@ -131,7 +132,7 @@ class NodeNames {
     this.#apiAnnouncements = new Map(
       [...entries].map(([store, { value }]) => [store, value as ApiAnnouncement]),
     )
-    this.#membershipViewAtRefresh = mesh.view
+    this.#membershipViewAtRefresh = view
   }
 
   of(node: string): string {
@@ -144,6 +145,7 @@ class NodeNames {
     const host =
       this.#apiAnnouncements.get(found.store)?.machine?.split(' ')[0] ??
       (node === this.#self ? name : undefined)
+    if (host !== undefined && this.#engine.status.mesh?.isKeptOnce === true) return host
     const [address = shortNode(node)] = found.addresses
     return host === undefined ? address : `${host} (${address})`
   }
@@ -151,8 +153,21 @@ class NodeNames {
   /** The dashboard URL of any live node. Every dashboard shows the whole mesh. */
   get url(): string | undefined {
     const stores = this.#engine.status.mesh?.stores ?? []
-    const live = stores.filter(({ state }) => state === 'live')
-    return live.flatMap(({ store }) => this.#apiAnnouncements.get(store)?.urls ?? [])[0]
+    const instances = this.#instances
+    // The entry under this scheduler's store ID may be its predecessor's.
+    const live = stores.filter(
+      ({ state, node }) => state === 'live' && (node !== this.#self || instances.length === 0),
+    )
+    return [...instances, ...live.map(({ store }) => store)].flatMap(
+      id => this.#apiAnnouncements.get(id)?.urls ?? [],
+    )[0]
+  }
+
+  /** The IDs of this instance and the standbys, on a shared database without replicas. */
+  get #instances(): readonly string[] {
+    const { instance } = this.#engine.requests.services.status
+    const isShared = instance !== undefined && this.#engine.mesh?.membership.view.isKeptOnce === true
+    return isShared ? [instance.id, ...instance.standbys()] : []
   }
 }
 

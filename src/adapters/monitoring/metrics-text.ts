@@ -1,7 +1,7 @@
 /** Formats metrics as Prometheus text with prom-client. This file is loaded on the first metrics request. */
 
 import { type MetricObject, Registry } from 'prom-client'
-import type { Metric, Sample } from '../../engine/metrics.ts'
+import type { Metric, Sample } from '../../engine/node-metrics.ts'
 import type { Buckets } from '../../lib/histogram.ts'
 
 export const CONTENT_TYPE: string = Registry.PROMETHEUS_CONTENT_TYPE

@@ -12,7 +12,7 @@
 import { timingSafeEqual } from 'node:crypto'
 import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import type { Engine } from '../../engine/engine.ts'
-import type { Metric } from '../../engine/metrics.ts'
+import type { Metric } from '../../engine/node-metrics.ts'
 import { CarillonError } from '../../errors.ts'
 import type { Store } from '../../ports/store.ts'
 import { portOfSlot } from '../stores/slots.ts'
@@ -86,7 +86,7 @@ export async function openMonitor(
         }
       },
     },
-    { host, port, token },
+    { host, port, token, hasTokenFile: path !== undefined },
   )
   return { url, token }
 }
@@ -140,6 +140,8 @@ interface MonitorOptions {
   readonly port: number
   /** The metrics token, or undefined if authentication is disabled. */
   readonly token: string | undefined
+  /** False if the node has no data directory. */
+  readonly hasTokenFile?: boolean
 }
 
 export interface MonitorHost {
@@ -172,7 +174,7 @@ export async function startMonitor(host: MonitorHost, options: MonitorOptions): 
       requireHostHeader: false,
     },
     (request, response) => {
-      handleRequest(host, expectedDigest, request).then(
+      handleRequest(host, expectedDigest, request, options).then(
         result => send(request, response, result),
         (error: unknown) => send(request, response, { status: 500, text: `Internal error: ${error}` }),
       )
@@ -187,6 +189,7 @@ async function handleRequest(
   host: MonitorHost,
   expectedDigest: Buffer | undefined,
   { method = '', url = '', headers }: IncomingMessage,
+  { hasTokenFile = true }: MonitorOptions,
 ): Promise<MonitorResponse> {
   const path = url.split('?', 1)[0]
   if (path !== '/healthz' && path !== '/readyz' && path !== '/metrics')
@@ -208,10 +211,13 @@ async function handleRequest(
     return { status: 503, text: isAuthorized ? `not ready: ${missing}` : 'not ready' }
   }
   if (!isAuthorized) {
+    const where = hasTokenFile
+      ? 'By default, the token is in the file METRICS_TOKEN in the data directory.'
+      : 'The monitor.token option sets the token.'
     const what = given === undefined ? 'The token is missing' : 'The token is invalid'
     return {
       status: 401,
-      text: `${what}. Send "Authorization: Bearer TOKEN". By default, the token is in the file METRICS_TOKEN in the data directory.`,
+      text: `${what}. Send "Authorization: Bearer TOKEN". ${where}`,
       headers: { 'www-authenticate': 'Bearer' },
     }
   }

@@ -2,7 +2,8 @@
 
 import { isCarillonError } from '../../errors.ts'
 import { nodeNamer, nodeText, printable, shortNode } from '../../lib/text.ts'
-import type { DrainView, RangeView, RingView } from '../../model/task/views.ts'
+import { instancesOf } from '../../model/task/instance-texts.ts'
+import type { DrainView, MeshView, RangeView, RingView } from '../../model/task/views.ts'
 import { CliError, EXIT, pluralize, usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
@@ -18,6 +19,7 @@ const PEER_COLUMNS = [
   { title: 'weight', right: true },
   { title: '' },
 ] as const
+const INSTANCE_COLUMNS = ['instance', 'role', 'state', 'version', 'up for', ''].map(title => ({ title }))
 
 /** `carillon peers`: lists the nodes of the mesh as the contacted node sees them. */
 export async function peers(context: CommandContext): Promise<number> {
@@ -33,9 +35,28 @@ export async function peers(context: CommandContext): Promise<number> {
     await context.printJson(mesh)
     return EXIT.done
   }
+  if (mesh.isKeptOnce === true) await printInstances(context, mesh, store)
+  else await printMembers(context, mesh, store)
+  for (const { code, line } of mesh.refusals) await context.print(context.paint('yellow', `${code}: ${line}`))
+  return EXIT.done
+}
+
+async function printInstances(context: CommandContext, mesh: MeshView, store: string): Promise<void> {
+  const rows = instancesOf(mesh).map(each => [
+    nodeText(each),
+    each.role ?? 'scheduler',
+    each.state === 'live' ? 'live' : 'unreachable',
+    each.told?.version ?? '',
+    each.told === undefined ? '' : formatDuration(context.now - each.told.startedAt),
+    each.store === store ? 'this instance' : '',
+  ])
+  for (const line of tableLines(INSTANCE_COLUMNS, rows, context.width)) await context.print(line)
+}
+
+async function printMembers(context: CommandContext, mesh: MeshView, store: string): Promise<void> {
   const rows = mesh.stores.map(each => [
     nodeText(each),
-    each.told?.isStandIn === true ? 'taken over' : each.suspect ? `${each.state}?` : each.state,
+    each.suspect ? `${each.state}?` : each.state,
     each.addresses.join(', '),
     each.zone,
     String(each.weight),
@@ -47,8 +68,6 @@ export async function peers(context: CommandContext): Promise<number> {
   await context.print(
     `\nThis node owns ${owned} of ${of} hash ranges${unconfirmed} and stores replicas of ${kept}.`,
   )
-  for (const { code, line } of mesh.refusals) await context.print(context.paint('yellow', `${code}: ${line}`))
-  return EXIT.done
 }
 
 const DRAIN_POLL_MS = 250
@@ -61,9 +80,10 @@ export async function drain(context: CommandContext): Promise<number> {
   const limitMs = context.flags.duration('--timeout') ?? Number.POSITIVE_INFINITY
   const node = await findNode(context, { whose: 'one' })
   const until = context.now + limitMs
+  const isShared = (await node.status()).mesh?.isKeptOnce === true
   let lastStatus: string | undefined
   for (let view = await node.drain(); ; view = await pollDrain(node, lastStatus)) {
-    const text = drainStatusText(view)
+    const text = isShared ? instanceDrainText(view) : drainStatusText(view)
     if (text !== lastStatus) await printDrainStatus(context, view, text)
     lastStatus = text
     if (view.step === 'left') return EXIT.done
@@ -94,6 +114,13 @@ async function pollDrain(node: RemoteNode, lastStatus: string | undefined): Prom
 async function printDrainStatus(context: CommandContext, view: DrainView, text: string): Promise<void> {
   if (context.json) await context.printJson(view)
   else await context.print(text)
+}
+
+function instanceDrainText(view: DrainView): string {
+  if (view.step === 'runs') return drainStatusText(view)
+  return view.step === 'left'
+    ? 'left the mesh: the other instances run all tasks'
+    : 'handing tasks over to the other instances'
 }
 
 function drainStatusText({ step, acting, running, holding }: DrainView): string {

@@ -1,6 +1,6 @@
 /** The commands that show the details of one task: `show`, `steps` and `runs ID`. */
 
-import { type NodeNamer, nodeNamer, printable } from '../../lib/text.ts'
+import { meshNamer, type NodeNamer, nodeNamer, printable } from '../../lib/text.ts'
 import { doneByText } from '../../model/task/done-by.ts'
 import type { LastRun, RunView, TaskView } from '../../model/task/views.ts'
 import { isDependencySchedule } from '../../model/task/when.ts'
@@ -259,5 +259,8 @@ function notFoundError(id: string): CliError {
  * standalone node.
  */
 export async function fetchNodeNamer(node: RemoteNode): Promise<NodeNamer> {
-  return nodeNamer((await node.ring().catch(() => undefined))?.nodes)
+  const ring = await node.ring().catch(() => undefined)
+  // A mesh without replicas may be on a shared database, whose instances only the status lists.
+  const status = ring?.replicas === 1 ? await node.status().catch(() => undefined) : undefined
+  return status === undefined ? nodeNamer(ring?.nodes) : meshNamer(status.mesh)
 }

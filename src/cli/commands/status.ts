@@ -4,6 +4,12 @@ import { nodeText, printable } from '../../lib/text.ts'
 import { frozenText, nodesText } from '../../model/task/freeze.ts'
 import { hangingAdvice, hangingReason, hangingTitle } from '../../model/task/hanging.ts'
 import { heldAdvice, heldTitle } from '../../model/task/held.ts'
+import {
+  instancesOf,
+  roleCountsText,
+  UNREACHABLE_SCHEDULER_ADVICE,
+  withSchedulerCounts,
+} from '../../model/task/instance-texts.ts'
 import { dataLossText } from '../../model/task/lost-changes.ts'
 import { MISMATCHED_RANGES_ADVICE, mismatchedRangesText } from '../../model/task/missing-replicas.ts'
 import { incidentAdvice, incidentText, recentIncidents } from '../../model/task/process-incident.ts'
@@ -54,15 +60,16 @@ export async function status(context: CommandContext): Promise<number> {
     await context.printJson(view)
     return EXIT.done
   }
-  const { tasks, runs, counters, latenessMs } = view
+  const { tasks, runs, counters, latenessMs } = withSchedulerCounts(view)
+  const isShared = view.mesh?.isKeptOnce === true
   const rows: StatusRow[] = [
     [
-      'node',
-      `up for ${formatDuration(view.now - view.startedAt)}, since ${wallClockText(view.startedAt, context.zone)}`,
+      isShared ? 'instance' : 'node',
+      `${view.role === undefined ? '' : `${view.name} (${view.role}), `}up for ${formatDuration(view.now - view.startedAt)}, since ${wallClockText(view.startedAt, context.zone)}`,
     ],
     [
       'storage',
-      `${view.store}, ${view.durable ? `durable (${view.durability})` : 'in memory only (tasks are lost when the process exits)'}${
+      `${isShared ? 'shared database' : view.store}, ${view.durable ? `durable (${view.durability})` : 'in memory only (tasks are lost when the process exits)'}${
         view.freeBytes === null ? '' : `, ${bytesText(view.freeBytes)} free`
       }`,
     ],
@@ -87,7 +94,8 @@ export async function status(context: CommandContext): Promise<number> {
       context.paint('yellow', `${printable(frozenText(view.freeze, clock))}: no new runs will start`),
     )
     await context.print(context.withConnectionFlags('  -> To end the freeze now, run `carillon thaw`.'))
-    if (except !== undefined) await context.print(context.paint('red', `not frozen: ${nodesText(except)}`))
+    if (except !== undefined)
+      await context.print(context.paint('red', `not frozen: ${nodesText(except, view.mesh?.stores)}`))
   }
   for (const each of view.hanging ?? []) {
     const text = `${hangingTitle(each, view.now, clock)}; ${hangingReason(each, view.now, clock)}`
@@ -134,6 +142,18 @@ function meshRows(mesh: MeshView): StatusRow[] {
     return count === 0 ? [] : [`${count} ${state}`]
   })
   if (quorum === null) return [['mesh', 'not joined yet']]
+  if (mesh.isKeptOnce === true)
+    return [
+      ['instances', roleCountsText(mesh)],
+      [
+        'scheduler',
+        instancesOf(mesh)
+          .filter(({ role }) => role !== 'standby')
+          .map(nodeText)
+          .join(', '),
+      ],
+      ['writes', 'acknowledged once stored in the database'],
+    ]
   const short =
     belowReplicas === 0
       ? `all ${of} ranges fully replicated`
@@ -148,11 +168,9 @@ function meshRows(mesh: MeshView): StatusRow[] {
     ['clocks', clockSkewText(mesh)],
     [
       'writes',
-      mesh.isKeptOnce === true
-        ? 'acknowledged once stored in the database'
-        : stores.length === TWO_MEMBERS
-          ? 'acknowledged once stored on 1 replica'
-          : `acknowledged once stored on ${pluralize(quorum, 'replica')}`,
+      stores.length === TWO_MEMBERS
+        ? 'acknowledged once stored on 1 replica'
+        : `acknowledged once stored on ${pluralize(quorum, 'replica')}`,
     ],
     ...(draining === null ? [] : [['leaving', `step: ${draining.step}`] as const]),
   ]
@@ -175,7 +193,13 @@ async function printMeshProblems(context: CommandContext, mesh: MeshView): Promi
       'red',
       `A copy is incomplete: ${mismatchedRangesText(ranges.mismatched)}. ${MISMATCHED_RANGES_ADVICE}`,
     )
-  if (quorum !== null && ranges.belowQuorum > 0)
+  if (mesh.isKeptOnce === true)
+    for (const each of stores.filter(({ state }) => state !== 'live'))
+      await printStyled(
+        'yellow',
+        `The scheduler ${nodeText(each)} is unreachable. ${UNREACHABLE_SCHEDULER_ADVICE}`,
+      )
+  else if (quorum !== null && ranges.belowQuorum > 0)
     await printStyled(
       'red',
       `${ranges.belowQuorum} hash ranges cannot accept writes, because too few of their replicas are reachable.`,
@@ -193,12 +217,6 @@ async function printMeshProblems(context: CommandContext, mesh: MeshView): Promi
       `The clock of node ${nodeText({ node, name })} is ${how} this node's clock. Each node starts tasks by its own clock, so synchronize them with NTP.`,
     )
   }
-  for (const { node, name, told } of stores)
-    if (told?.isStandIn === true)
-      await printStyled(
-        'yellow',
-        `The process of node ${nodeText({ node, name })} has stopped. Another node handles its tasks until a replacement starts.`,
-      )
   const gone = stores.filter(({ state }) => state === 'gone')
   for (const { store, node, name } of gone)
     await printStyled(

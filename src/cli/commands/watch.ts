@@ -2,6 +2,7 @@
 
 import { checkedFilter } from '../../api/contracts/event-filter.ts'
 import { type NodeNamer, nodeNamer, printable } from '../../lib/text.ts'
+import { roleChangeText } from '../../model/task/instance-texts.ts'
 import type { EventType, MeshEvent } from '../../model/wire/events.ts'
 import { EXIT } from '../arguments.ts'
 import type { CommandContext, Style } from '../context.ts'
@@ -93,6 +94,8 @@ function describeEvent(event: MeshEvent, { now, zone }: CommandContext, nameOf: 
         ? `${event.name} has a worker again`
         : `${event.name}: ${event.waiting} ${event.waiting === 1 ? 'run is waiting' : 'runs are waiting'} for a worker`
     case 'member':
+      if (event.role !== undefined)
+        return roleChangeText(event.memberName ?? nameOf(event.member), event.role, event.state)
       return `node ${nameOf(event.member)} is ${event.state}`
     case 'clock-jump':
       return `the clock of node ${nameOf(event.node)} jumped ${event.byMs < 0 ? 'back' : 'forward'} by ${formatDuration(event.byMs)}`

@@ -4,6 +4,11 @@ import { nodeText, printable } from '../../lib/text.ts'
 import { frozenText } from '../../model/task/freeze.ts'
 import { hangingAdvice, hangingReason, hangingTitle } from '../../model/task/hanging.ts'
 import { heldAdvice, heldTitle } from '../../model/task/held.ts'
+import {
+  roleCountsText,
+  UNREACHABLE_SCHEDULER_ADVICE,
+  withSchedulerCounts,
+} from '../../model/task/instance-texts.ts'
 import { dataLossText } from '../../model/task/lost-changes.ts'
 import { MISMATCHED_RANGES_ADVICE, mismatchedRangesText } from '../../model/task/missing-replicas.ts'
 import { incidentAdvice, incidentText, recentIncidents } from '../../model/task/process-incident.ts'
@@ -38,7 +43,7 @@ export function checkIncidents(status: StatusView, zone: string): Finding[] {
 }
 
 export function checkWorkload(status: StatusView): Finding[] {
-  const { runs, tasks, latenessMs, withoutWorker, takesWork, refusal, lack } = status
+  const { runs, tasks, latenessMs, withoutWorker, takesWork, refusal, lack } = withSchedulerCounts(status)
   const findings: Finding[] = []
   if (!takesWork)
     findings.push(
@@ -92,6 +97,7 @@ export function checkWorkload(status: StatusView): Finding[] {
 
 export function checkPeers(mesh: MeshView): Finding[] {
   const { stores, ranges, refusals, ready = true, missing } = mesh
+  const isShared = mesh.isKeptOnce === true
   const findings: Finding[] = []
   if (!ready)
     findings.push(
@@ -104,24 +110,21 @@ export function checkPeers(mesh: MeshView): Finding[] {
   const away = stores.filter(({ state }) => state !== 'live')
   for (const { node, name, store, state, addresses } of away)
     findings.push(
-      warning(
-        'peers',
-        `node ${nodeText({ node, name })}${addresses.length === 0 ? '' : `, at ${addresses[0]},`} is ${state}`,
-        `Restart the node. If it will not return, run \`carillon forget ${store.slice(0, 8)}\`.`,
-      ),
+      isShared
+        ? warning(
+            'peers',
+            `the scheduler ${nodeText({ node, name })} is unreachable`,
+            UNREACHABLE_SCHEDULER_ADVICE,
+          )
+        : warning(
+            'peers',
+            `node ${nodeText({ node, name })}${addresses.length === 0 ? '' : `, at ${addresses[0]},`} is ${state}`,
+            `Restart the node. If it will not return, run \`carillon forget ${store.slice(0, 8)}\`.`,
+          ),
     )
-  for (const { node, name, told } of stores)
-    if (told?.isStandIn === true)
-      findings.push(
-        warning(
-          'peers',
-          `the process of node ${nodeText({ node, name })} has stopped, and another node is handling its tasks`,
-          'Restart the node. The new process takes the tasks back.',
-        ),
-      )
   if (ranges.mismatched !== undefined)
     findings.push(failure('peers', mismatchedRangesText(ranges.mismatched), MISMATCHED_RANGES_ADVICE))
-  if (ready && ranges.belowReplicas > 0)
+  if (ready && !isShared && ranges.belowReplicas > 0)
     findings.push(
       warning(
         'peers',
@@ -134,8 +137,9 @@ export function checkPeers(mesh: MeshView): Finding[] {
   for (const { code, line } of refusals)
     findings.push(warning('peers', `${code}: ${printable(line)}`, `See ${code} in docs/reference/errors.md.`))
   if (findings.length > 0) return findings
+  if (isShared) return [ok('peers', `${roleCountsText(mesh)}, all live`)]
   const pair =
-    stores.length === TWO_MEMBERS && mesh.isKeptOnce !== true
+    stores.length === TWO_MEMBERS
       ? ' (add a third so that writes are still replicated while one is down)'
       : ''
   return [ok('peers', `${pluralize(stores.length, 'member')}, all live${pair}`)]

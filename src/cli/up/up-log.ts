@@ -76,7 +76,7 @@ function levelOf({ state }: RunView): Level {
 
 function levelOfEvent(event: EngineEvent): Level {
   if (event.type === 'store-full') return event.full ? 'error' : 'info'
-  if (event.type === 'member') return event.state === 'live' ? 'info' : 'warn'
+  if (event.type === 'member') return event.state === 'live' || event.role !== undefined ? 'info' : 'warn'
   return LEVELS[event.type] ?? 'info'
 }
 

@@ -4,6 +4,7 @@ import { TOKEN_CALLER_NAME } from '../../api/contracts/access.ts'
 import { redact, redactField } from '../../lib/redact.ts'
 import { nodeText, printable } from '../../lib/text.ts'
 import { discardedText } from '../../model/task/discarded.ts'
+import { roleChangeText } from '../../model/task/instance-texts.ts'
 import type { RunView } from '../../model/task/views.ts'
 import type { EngineEvent } from '../../model/wire/calls.ts'
 import { pluralize } from '../arguments.ts'
@@ -97,7 +98,8 @@ export class UpReport {
     // A run's line already starts with its scheduled time.
     if (type === 'run' || type === 'retry') return this.#printOrBuffer(`  ${text}`)
     const line = `  ${wallClockText(this.#context.now, this.#context.zone)}  ${text}`
-    const isRoutine = type === 'changed' || (event.type === 'member' && event.state === 'live')
+    const isRoutine =
+      type === 'changed' || (event.type === 'member' && (event.state === 'live' || event.role !== undefined))
     this.#printOrBuffer(isRoutine ? line : this.#context.paint('yellow', line))
   }
 
@@ -131,6 +133,8 @@ export class UpReport {
           ? `not accepting new tasks: ${printable(event.why ?? 'the disk is full, or too many files are open')}`
           : 'accepting new tasks again'
       case 'member': {
+        if (event.role !== undefined)
+          return this.#options.quiet ? undefined : roleChangeText(nodeText(event), event.role, event.state)
         if (this.#options.quiet && event.state === 'live') return undefined
         return `node ${nodeText(event)} is ${event.state}${event.addresses.length === 0 ? '' : `, at ${event.addresses.join(', ')}`}`
       }

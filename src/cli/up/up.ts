@@ -5,7 +5,9 @@
  */
 
 import { existsSync } from 'node:fs'
+import { DATABASE } from '../../adapters/network/addresses.ts'
 import { databaseName } from '../../adapters/stores/databases/database-server.ts'
+import { instanceName } from '../../adapters/system/process-identity.ts'
 import { REAL_TIME } from '../../adapters/system/real-time.ts'
 import { widenThreadPool } from '../../adapters/threads/thread-pool.ts'
 import type { Handlers, Node } from '../../api/types.ts'
@@ -109,9 +111,9 @@ async function run(context: CommandContext, settings: Settings): Promise<number>
   try {
     const startMs = Math.round(performance.now() - began)
     const url = node.http?.url
-    report.print(
-      `carillon: ${nodeText(node, settings.node.advertise)}, ${storageText(settings)}, started in ${startMs} ms. Ctrl-C ends it.`,
-    )
+    const { listen, advertise, nodeName = instanceName() } = settings.node
+    const who = listen === DATABASE ? `instance ${nodeName}` : nodeText(node, advertise)
+    report.print(`carillon: ${who}, ${storageText(settings)}, started in ${startMs} ms. Ctrl-C ends it.`)
     const moved = portFallbackNotice(node, settings.node)
     if (moved !== undefined) {
       report.print(`  ${moved}`)
@@ -298,7 +300,7 @@ async function reportStopping(node: Node, report: UpReport, graceMs: number, sig
   // Count the runs that were in flight when the signal arrived. The engine handles calls in order, so it answers this
   // call before it starts closing.
   const running = await node.status().then(
-    status => status.runs.running,
+    status => status.runningHere ?? status.runs.running,
     () => 0,
   )
   report.printJson('stopping', { signal, running, graceMs })

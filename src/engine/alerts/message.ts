@@ -84,7 +84,9 @@ export function resolvedText(kind: AlertKind, label: string, forMs: number): str
     case 'clock':
       return `${label} has the correct time again ${after}`
     case 'copies':
-      return `all tasks are fully replicated again ${after}`
+      return label === 'the schedulers'
+        ? `all tasks have a scheduler again ${after}`
+        : `all tasks are fully replicated again ${after}`
     case 'failed':
       return `${label} succeeded again`
     default:

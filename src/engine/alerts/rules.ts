@@ -314,7 +314,14 @@ export class AlertRules implements FailureReader {
       away.length === 0
         ? missing.text
         : `${away.slice(0, 5).join(', ')} ${away.length === 1 ? 'has' : 'have'} been unreachable for ${formatRoughDuration(missing.forMs)}, so ${missing.text}`
-    return [{ kind: 'copies', subject: '', label: 'all tasks', text }]
+    return [
+      {
+        kind: 'copies',
+        subject: '',
+        label: status.mesh?.isKeptOnce === true ? 'the schedulers' : 'all tasks',
+        text,
+      },
+    ]
   }
 }
 

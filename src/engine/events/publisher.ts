@@ -258,9 +258,12 @@ export class EventPublisher {
 
   read(event: RecordedEvent): void {
     if (event.type === 'member') {
-      const { node: member, store, state } = event
+      const { node: member, store, state, role, name } = event
       if (this.#membersBatch !== undefined)
-        this.#add(this.#membersBatch, this.#serialize({ type: 'member', member, store, state }))
+        this.#add(
+          this.#membersBatch,
+          this.#serialize({ type: 'member', member, store, state, role, memberName: role && name }),
+        )
     } else if (this.#otherEventsBatch !== undefined) {
       const outgoing = this.#toOutgoingEvent(event)
       if (outgoing !== undefined) this.#add(this.#otherEventsBatch, this.#serialize(outgoing))

@@ -18,11 +18,12 @@ import type { Engine } from '../engine.ts'
 import { CostQueries } from '../limits/cost-queries.ts'
 import { type Gateway, Relay, type RelayHost, type RelayOptions } from '../mesh/client/relay.ts'
 import type { SessionKind } from '../mesh/peers/channels.ts'
-import type { Metric } from '../metrics.ts'
+import { type Metric, standbyMetrics } from '../node-metrics.ts'
 import type { SessionOptions } from '../requests/session.ts'
 import { Candidacy } from './candidacy.ts'
 import { InboxWriter } from './inbox-writer.ts'
 import { localChannels } from './local-channel.ts'
+import { ownStatus } from './own-status.ts'
 import { HEARTBEAT_MS, InstancePeers } from './peers.ts'
 import type { HostedScheduler, SchedulerLauncher, SlotDirectory, SlotSurvey } from './ports.ts'
 import { Roster } from './roster.ts'
@@ -105,7 +106,7 @@ export class Instance {
         if (role !== 'client' && this.#appRelay.session === undefined) ports.slots.refresh()
       },
     })
-    this.#roster = new Roster(ports.network.self, this.peers.states)
+    this.#roster = new Roster(ports.clock, ports.network.self, this.peers.states)
     this.#candidacy =
       ports.launcher &&
       new Candidacy(ports, ports.launcher, {
@@ -129,7 +130,9 @@ export class Instance {
       ...this.#relayHost(ports.launcher === undefined ? 'client' : 'instance'),
       inbox: this.#inbox,
       connected: () => ports.clock.defer(() => this.#update()),
-      ...(ports.launcher && { ownStatus: status => this.#roster.ownStatus(status, this.state) }),
+      ...(ports.launcher && {
+        ownStatus: status => ownStatus(status, this.#roster.self, this.state, this.#runningCount),
+      }),
       closing: graceMs => this.#beginClose(graceMs),
       closed: () => this.#finishClose(),
       stopped: () => this.#stop(),
@@ -230,7 +233,7 @@ export class Instance {
   }
 
   metrics(): readonly Metric[] {
-    return this.engine?.metrics() ?? []
+    return this.engine?.metrics() ?? standbyMetrics(this.notReadyReason === undefined, this.#startedAt)
   }
 
   get #isServing(): boolean {
@@ -264,7 +267,7 @@ export class Instance {
     this.peers.dial(this.#isServing || this.#finishing !== undefined ? [] : this.#survey.holders)
     this.peers.announce(this.state)
     for (const relay of this.#relays) this.#updateRelay(relay)
-    if (this.#isServing) this.#roster.reportChanges(this.engine as Engine)
+    this.#roster.update(this.#isServing ? this.engine : undefined)
     const isLaunching = this.#candidacy?.launching !== undefined
     const isWaiting = this.#appRelay.session === undefined && !isLaunching && this.#finishing === undefined
     slots.setPace(isWaiting ? 'urgent' : this.#isSuccessor ? 'successor' : 'normal')
@@ -322,7 +325,7 @@ export class Instance {
   #onLaunched({ engine }: HostedScheduler): void {
     this.#isSuccessor = false
     if (this.#isStopped) return void engine.stop(0)
-    this.#roster.attach(engine)
+    this.#roster.attach(engine, this.#startedAt)
     engine.events.subscribe({
       read: ({ type }) => {
         if (type === 'view' || type === 'stopped') this.#ports.clock.defer(() => this.#update())
@@ -369,7 +372,8 @@ export class Instance {
   }
 
   #accept(kind: SessionKind, channel: WorkerChannel): void {
-    if (this.#isServing) this.engine?.attach(channel, SESSION_OPTIONS[kind])
+    if (this.#isServing)
+      this.engine?.attach(channel, { ...SESSION_OPTIONS[kind], names: this.engine.mesh?.names })
     else channel.close()
   }
 

@@ -3,67 +3,86 @@
  * Every standby connects to every scheduler, so one scheduler's connections are the complete list.
  */
 
-import { SHUTTING_DOWN_TEXT } from '../../errors.ts'
-import { distinctNames } from '../../lib/text.ts'
+import { shortNode } from '../../lib/text.ts'
+import { waitUntil } from '../../lib/try-again.ts'
 import type { MeshView, StatusView } from '../../model/task/views.ts'
 import type { InstanceState } from '../../model/wire/instances.ts'
+import type { Clock } from '../../ports/clock.ts'
 import type { Engine } from '../engine.ts'
 
 type Member = MeshView['stores'][number]
 
+/** How long a new scheduler gives the previous scheduler's instances to reconnect. */
+const RECONNECT_MS = 3000
+
 export class Roster {
-  readonly #self: string
+  /** This instance's public ID. */
+  readonly self: string
+  readonly #clock: Clock
   readonly #states: ReadonlyMap<string, InstanceState>
   /** The standbys that the engine has reported as live, by public ID. */
   #reported = new Map<string, InstanceState>()
+  /** The names of the connected schedulers, by public ID. */
+  #schedulers = new Map<string, string>()
+  /** The last scheduler that stopped while this instance stood by. */
+  #predecessor: { readonly instance: string; readonly name: string } | undefined
 
-  constructor(self: string, states: ReadonlyMap<string, InstanceState>) {
-    this.#self = publicIdOf(self)
+  constructor(clock: Clock, self: string, states: ReadonlyMap<string, InstanceState>) {
+    this.#clock = clock
+    this.self = publicIdOf(self)
     this.#states = states
   }
 
   /** Adds the standbys to the `status` responses of an engine that has started in this process. */
-  attach(engine: Engine): void {
+  attach(engine: Engine, startedAt: number): void {
+    const { reconciler } = engine.execution.dispatcher
+    const until = this.#clock.monotonic() + RECONNECT_MS
     this.#reported = new Map()
     engine.requests.services.status.instance = {
-      id: this.#self,
+      id: this.self,
+      startedAt,
+      standbys: () => [...this.#withRole('standby').keys()],
+      reconnected: () =>
+        waitUntil(this.#clock, () => !reconciler.awaitsReconnection, {
+          pauseMs: 20,
+          forMs: until - this.#clock.monotonic(),
+        }),
       addStandbys: (status, schedulers) => this.#addStandbys(status, schedulers),
     }
+    // An event reaches only the instances that have reconnected.
+    engine.clock.setTimer(RECONNECT_MS, () => this.#reportTakeover(engine))
   }
 
-  /** Records an event for each standby that has come or gone since the last call. */
-  reportChanges({ events }: Engine): void {
-    const [before, now] = [this.#reported, this.#standbys]
+  /** Call this when a peer has changed. A serving engine records an event for each standby that has come or gone. */
+  update(engine: Engine | undefined): void {
+    const schedulers = this.#withRole('scheduler')
+    for (const [instance, name] of this.#schedulers)
+      if (!schedulers.has(instance)) this.#predecessor = { instance, name }
+    this.#schedulers = new Map([...schedulers].map(([id, { name }]) => [id, name]))
+    if (engine === undefined) return
+    const [before, now] = [this.#reported, this.#withRole('standby')]
     this.#reported = now
-    const report = (id: string, name: string, state: 'live' | 'removed'): void =>
-      events.record({ type: 'member', node: id, store: id, name, state, addresses: [], role: 'standby' })
-    for (const [id, { name }] of before) if (!now.has(id)) report(id, name, 'removed')
-    for (const [id, { name }] of now) if (!before.has(id)) report(id, name, 'live')
+    for (const [id, { name }] of before) if (!now.has(id)) reportStandby(engine, id, name, 'removed')
+    for (const [id, { name }] of now) if (!before.has(id)) reportStandby(engine, id, name, 'live')
   }
 
-  /** Turns a scheduler's status into this instance's. The counts of tasks and runs remain the scheduler's. */
-  ownStatus(status: StatusView, { name, version, startedAt, isClosing }: InstanceState): StatusView {
-    const { refusal: reported, upSince = status.startedAt, ...rest } = status
-    // Calls only wait for a handover, so another instance's shutdown does not count.
-    const refusal = isClosing ? SHUTTING_DOWN_TEXT : reported === SHUTTING_DOWN_TEXT ? undefined : reported
-    const own: StatusView = {
-      ...rest,
-      ...{ name, version, startedAt, ready: refusal === undefined, takesWork: refusal === undefined },
-      ...(refusal !== undefined && { refusal }),
-      ...(upSince < startedAt && { upSince }),
-    }
-    const { mesh } = status
-    if (status.instance === this.#self || mesh === null) return own
-    return {
-      ...own,
-      ...{ role: 'standby', instance: this.#self, store: this.#self, boot: 1 },
-      mesh: { ...mesh, ranges: { ...mesh.ranges, owned: 0, unsure: 0, kept: 0, copying: 0 }, draining: null },
-    }
+  /** A takeover changes nothing in the engine's membership, because the new scheduler inherits the member's IDs. */
+  #reportTakeover(engine: Engine): void {
+    const predecessor = this.#predecessor
+    this.#predecessor = undefined
+    if (predecessor === undefined) return
+    const { mesh, store, name = '' } = engine.status
+    const { node, addresses = [] } = mesh?.stores.find(each => each.store === store) ?? {}
+    if (node === undefined) return
+    const member = { type: 'member', role: 'scheduler', node, store, addresses } as const
+    engine.events.record({ ...member, ...predecessor, state: 'removed' })
+    reportStandby(engine, this.self, name, 'removed')
+    engine.events.record({ ...member, instance: this.self, name, state: 'live' })
   }
 
-  get #standbys(): Map<string, InstanceState> {
-    const standbys = [...this.#states].filter(([, { role }]) => role === 'standby')
-    return new Map(standbys.map(([id, state]) => [publicIdOf(id), state]))
+  #withRole(role: InstanceState['role']): Map<string, InstanceState> {
+    const found = [...this.#states].filter(([, state]) => state.role === role)
+    return new Map(found.map(([id, state]) => [publicIdOf(id), state]))
   }
 
   #addStandbys(status: StatusView, schedulers: readonly StatusView[]): StatusView {
@@ -73,12 +92,15 @@ export class Roster {
       const { instance, name } = schedulers.find(({ store }) => store === member.store) ?? {}
       return { ...member, role: 'scheduler', ...(instance && { instance }), ...(name && { name }) }
     })
-    for (const [id, state] of [...this.#standbys].sort(([, a], [, b]) => a.startedAt - b.startedAt))
+    for (const [id, state] of [...this.#withRole('standby')].sort(
+      ([, a], [, b]) => a.startedAt - b.startedAt,
+    ))
       if (!schedulers.some(({ instance }) => instance === id)) members.push(standbyMember(id, state))
-    const names = distinctNames(new Map(members.flatMap(({ node, name }) => (name ? [[node, name]] : []))))
-    const stores = members.map(({ name: _, ...member }): Member => {
-      const name = names.get(member.node)
-      return name === undefined ? member : { ...member, name }
+    const byName = Map.groupBy(members, ({ name }) => name)
+    const stores = members.map((member): Member => {
+      const { name, instance = member.store } = member
+      const isDistinct = name === undefined || byName.get(name)?.length === 1
+      return isDistinct ? member : { ...member, name: `${name} (${shortNode(instance)})` }
     })
     return { ...status, role: 'scheduler', mesh: { ...mesh, stores } }
   }
@@ -87,6 +109,19 @@ export class Roster {
 /** Reduces a mailbox name, which is a prefix and a UUID, to the format of a store ID. */
 function publicIdOf(id: string): string {
   return id.replaceAll('-', '').slice(-32)
+}
+
+function reportStandby({ events }: Engine, id: string, name: string, state: 'live' | 'removed'): void {
+  events.record({
+    type: 'member',
+    role: 'standby',
+    node: id,
+    store: id,
+    instance: id,
+    name,
+    state,
+    addresses: [],
+  })
 }
 
 function standbyMember(id: string, { name, version, startedAt }: InstanceState): Member {

@@ -526,7 +526,7 @@ export class Mesh implements MeshCalls {
     const { behind } = this.ranges
     return behind === 0
       ? undefined
-      : `the node is still copying tasks from other nodes (hash ranges left: ${behind})`
+      : `the node is still copying tasks from other nodes (groups of tasks left: ${behind})`
   }
 
   status(): MeshView {
@@ -568,5 +568,5 @@ function memberEventsBetween(before: MemberView | undefined, view: MemberView): 
   }
   for (const { store, node, addresses } of known.values())
     events.push({ type: 'member', node, store, state: 'removed', addresses })
-  return events
+  return view.isKeptOnce === true ? events.map(event => ({ ...event, role: 'scheduler' })) : events
 }

@@ -37,6 +37,14 @@ export class NodeNames {
     return name === undefined ? of : { ...of, name }
   }
 
+  /** Replaces the IDs of the known nodes with their names. */
+  inText(text: string): string {
+    return text.replaceAll(
+      /(?<=\bnode )\w+/gi,
+      node => this.distinct.get(node) ?? this.#names.get(node) ?? node,
+    )
+  }
+
   /** Returns the node's name for use in messages, or its shortened ID if it has no name. */
   displayNameOf(node = this.#self): string {
     return nodeText(this.named({ node }))

@@ -235,7 +235,7 @@ function notJoinedText(
 }
 
 function unservedText(count: number, ranges: number): string {
-  return `the nodes are connected, but are still dividing up the tasks (${count} of ${ranges} hash ranges are unassigned)`
+  return `the nodes are connected, but are still dividing up the tasks (${Math.ceil((100 * count) / ranges)}% are unassigned)`
 }
 
 function isOrAre(count: number): string {

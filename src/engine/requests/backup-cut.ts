@@ -90,7 +90,7 @@ export class BackupCoordinator {
     const { ranges } = this.#parts.store.identity.meta
     const missing = ranges - new Set(covered).size
     if (missing > 0)
-      throw snapshotLostError(`some tasks are on unreachable nodes (${missing} of ${ranges} hash ranges)`)
+      throw snapshotLostError(`some tasks are on unreachable nodes (${missing} of ${ranges} groups of tasks)`)
     if (covered.length > ranges)
       throw snapshotLostError('two nodes both claim responsibility for the same tasks')
     return { id, snapshots }

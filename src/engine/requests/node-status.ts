@@ -13,8 +13,13 @@ interface NodeStatusParts extends Pick<CommandsParts, 'lifecycle' | 'mesh'> {
 }
 
 /** The instance that runs the engine (instance/roster.ts). */
-interface HostInstance {
+export interface HostInstance {
   readonly id: string
+  readonly startedAt: number
+  /** Returns the IDs of the connected standbys. */
+  standbys(): readonly string[]
+  /** Resolves when the previous scheduler's workers are back, or after a time limit. */
+  reconnected(): Promise<void>
   addStandbys(status: StatusView, schedulers: readonly StatusView[]): StatusView
 }
 
@@ -43,6 +48,8 @@ export class NodeStatus {
   /** Merges the statuses of all reachable nodes, unless `isOwn` is true. */
   async read(isOwn: boolean): Promise<StatusView> {
     if (isOwn) return this.own()
+    // broadcast() reaches only the processes that the status lists.
+    if (this.instance !== undefined) await this.instance.reconnected()
     const [own, others = []] = await Promise.all([this.own(), this.#parts.mesh()?.others.statuses()])
     const merged = mergedStatus(own, others)
     return this.instance?.addStandbys(merged, [own, ...others]) ?? merged

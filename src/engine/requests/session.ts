@@ -46,6 +46,8 @@ export interface SessionOptions {
   readonly remote?: boolean | undefined
   /** The client is a node on the same database. Each event about runs goes to only one such client. */
   readonly isInstance?: boolean | undefined
+  /** Replaces the node IDs in error messages. */
+  readonly names?: { inText(text: string): string } | undefined
   /** The client only executes runs. It makes no calls and receives no events. */
   readonly onlyWorks?: boolean | undefined
 }
@@ -117,7 +119,7 @@ export class Session {
       else {
         error = result
         out.u8(SCHEDULE_STATUS.indexOf('error'))
-        out.utf8(JSON.stringify(wireError(result)))
+        out.utf8(this.#errorJson(result))
       }
     }
     this.#host.requestTurnEnd()
@@ -140,7 +142,7 @@ export class Session {
     this.#out.u8(MESSAGE.answer)
     this.#out.varuint(call)
     this.#out.u8(0)
-    this.#out.utf8(JSON.stringify(wireError(error)))
+    this.#out.utf8(this.#errorJson(error))
     this.#host.requestTurnEnd()
   }
 
@@ -161,6 +163,11 @@ export class Session {
     this.flush()
     this.#open = false
     this.#channel.close()
+  }
+
+  #errorJson(error: unknown): string {
+    const wire = wireError(error)
+    return JSON.stringify({ ...wire, message: this.options.names?.inText(wire.message) ?? wire.message })
   }
 
   #onClosed(death?: string): void {

@@ -67,7 +67,8 @@ export class CrashSuspectTracker implements EventReader {
   }
 
   read(event: RecordedEvent): void {
-    if (event.type !== 'member' || event.role === 'standby') return
+    // An event with `instance` reports a change of role, in which no range changes its owner.
+    if (event.type !== 'member' || event.instance !== undefined) return
     if (event.state === 'live') this.#live.add(event.store)
     else if (this.#live.delete(event.store)) {
       this.#lastMemberLostAt = this.#now()

@@ -393,6 +393,21 @@ const DATA_LOSS_PERIOD = Type.Object(
   'the period, in epoch ms, for which the storage backend lost data (detected when the node started)',
 )
 
+const COUNTS = {
+  tasks: Type.Object({ inMemory: Type.Integer(), armed: Type.Integer(), dead: Type.Integer() }),
+  runs: Type.Object({ queued: Type.Integer(), running: Type.Integer() }),
+  counters: Type.Object({
+    created: Type.Integer(),
+    completed: Type.Integer(),
+    failed: Type.Integer(),
+    retried: Type.Integer(),
+    missed: Type.Integer(),
+    commits: Type.Integer(),
+    late: Type.Optional(Type.Integer('runs that began more than a minute late')),
+    missedMs: Type.Optional(Type.Number('the longest time by which a missed run was overdue, ms')),
+  } satisfies Fields<views.StatusView['counters']>),
+}
+
 export const STATUS = Type.Object({
   version: MEMBER_REPORT.version,
   store: Type.String(),
@@ -416,18 +431,13 @@ export const STATUS = Type.Object({
     ),
   ),
   isStandIn: MEMBER_REPORT.isStandIn,
-  tasks: Type.Object({ inMemory: Type.Integer(), armed: Type.Integer(), dead: Type.Integer() }),
-  runs: Type.Object({ queued: Type.Integer(), running: Type.Integer() }),
-  counters: Type.Object({
-    created: Type.Integer(),
-    completed: Type.Integer(),
-    failed: Type.Integer(),
-    retried: Type.Integer(),
-    missed: Type.Integer(),
-    commits: Type.Integer(),
-    late: Type.Optional(Type.Integer('runs that began more than a minute late')),
-    missedMs: Type.Optional(Type.Number('the longest time by which a missed run was overdue, ms')),
-  } satisfies Fields<views.StatusView['counters']>),
+  ...COUNTS,
+  schedulerCounts: Type.Optional(
+    Type.Object(COUNTS, 'on a standby, whose own counts are zero, the counts of its scheduler'),
+  ),
+  runningHere: Type.Optional(
+    Type.Integer("on a shared database, the runs that this instance's handlers are executing"),
+  ),
   latenessMs: Type.Object({ p50: Type.Number(), p99: Type.Number(), max: Type.Number() }),
   wakeUps: Type.Integer(),
   handlers: Type.Array(Type.String()),

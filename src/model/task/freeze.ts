@@ -3,7 +3,7 @@
  * dashboard share this file, so it must not use Node.js APIs.
  */
 
-import { shortNode } from '../../lib/text.ts'
+import { type NamedNode, nodeNamer } from '../../lib/text.ts'
 
 /** A freeze: a period in which no node of the mesh starts new runs. */
 export interface FreezeView {
@@ -112,6 +112,6 @@ export function wasFrozenText({ why }: FreezeView): string {
   return `the mesh was frozen${why === undefined ? '' : ` (${why})`}`
 }
 
-export function nodesText(nodes: readonly string[]): string {
-  return `${nodes.length === 1 ? 'node' : 'nodes'} ${nodes.map(node => shortNode(node)).join(', ')}`
+export function nodesText(nodes: readonly string[], members?: readonly NamedNode[]): string {
+  return `${nodes.length === 1 ? 'node' : 'nodes'} ${nodes.map(node => nodeNamer(members)(node)).join(', ')}`
 }

@@ -28,7 +28,7 @@ export class MissingReplicaMonitor {
       incarnations.map(start => [start, this.#unreachableSince.get(start) ?? now]),
     )
     const percent = Math.max(1, Math.round((100 * belowReplicas) / of))
-    const text = `${percent}% of all tasks have too few replicas`
+    const text = `${percent}% of all tasks ${mesh.isKeptOnce === true ? 'are waiting for a scheduler' : 'have too few replicas'}`
     return { text, away, forMs: now - Math.min(...this.#unreachableSince.values()) }
   }
 }

@@ -670,12 +670,16 @@ export interface StatusView {
   /** The unique id of the node's stored data: its data directory, or its part of a shared database. */
   readonly store: string
   /**
-   * The node's role on a shared database. A `standby` stores no tasks, so it reports the handlers and the counts of
-   * the `scheduler` that it uses. A standby's `store` equals its `instance`.
+   * The node's role on a shared database. Only a `scheduler` counts tasks and runs, so the `tasks`, `runs` and
+   * `counters` of a `standby` are zero. A standby's `store` equals its `instance`.
    */
   readonly role?: 'scheduler' | 'standby'
   /** On a shared database, the id of the node's process. It stays the same when the role changes. */
   readonly instance?: string
+  /** On a standby, the counts of the scheduler that it uses. */
+  readonly schedulerCounts?: Pick<StatusView, 'tasks' | 'runs' | 'counters'>
+  /** On a shared database, the number of runs that this instance's own handlers are executing. */
+  readonly runningHere?: number
   /** How many times the node has started with its current data directory or database. */
   readonly boot: number
   /** When the node started, in epoch milliseconds. */
@@ -762,7 +766,7 @@ export interface StatusView {
   }
   /** How many times the scheduler's timer has fired to check for due tasks since the node started. */
   readonly wakeUps: number
-  /** The names of the handlers that are registered with this node, sorted. */
+  /** The names of the handlers that are registered with this node, or with a standby's scheduler, sorted. */
   readonly handlers: readonly string[]
   /** The worker processes of the whole mesh. */
   readonly processes?: readonly ProcessView[]

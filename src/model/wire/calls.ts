@@ -591,8 +591,10 @@ export type EngineEvent =
       readonly name?: string
       /** The id of the member's data store. */
       readonly store: string
-      /** Present if the member is a standby on a shared database. A standby that stops is `removed`. */
-      readonly role?: 'standby'
+      /** The member's role on a shared database. An instance that stops or changes its role is `removed` in the old role. */
+      readonly role?: 'scheduler' | 'standby'
+      /** The id of the member's process. Present in events about standbys and about a takeover by a standby. */
+      readonly instance?: string
       /** The member's new state. */
       readonly state: 'live' | 'away' | 'gone' | 'removed'
       /** The member's network addresses. */

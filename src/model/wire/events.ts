@@ -175,6 +175,10 @@ export type MeshEvent = EventBase &
         readonly member: string
         /** The id of the member's data store. */
         readonly store: string
+        /** The member's role on a shared database. */
+        readonly role?: 'scheduler' | 'standby' | undefined
+        /** The member's `nodeName`. Present only together with `role`. */
+        readonly memberName?: string | undefined
         /** The member's new state. */
         readonly state: 'live' | 'away' | 'gone' | 'removed'
       }

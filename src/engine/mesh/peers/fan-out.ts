@@ -92,7 +92,7 @@ export class RangeFanOut {
       if (nodes.length === 0)
         throw new CarillonError(
           'NOT_OWNER',
-          `Some tasks are unavailable, because no reachable node stores them (hash range ${range}). Retry later.`,
+          `Some tasks are unavailable, because no reachable node stores them (group ${range}). Retry later.`,
         )
       for (const node of nodes) byNode.set(node, (byNode.get(node) ?? new Set<number>()).add(range))
     }
@@ -147,10 +147,10 @@ function unavailableRangesError(
   { ranges, subject = 'the run history' }: RangeFanOutParts,
   cause: CarillonError | undefined,
 ): CarillonError {
-  const why = cause === undefined ? 'No replica is connected.' : cause.message
+  const why = cause === undefined ? 'No node that stores them is connected.' : cause.message
   return new CarillonError(
     'NOT_OWNER',
-    `Cannot read part of ${subject} (${remaining.size} of ${ranges} hash ranges). Request this page again when the nodes that store it are reachable. Cause: ${why}`,
+    `Cannot read part of ${subject} (${remaining.size} of ${ranges} groups of tasks). Request this page again when the nodes that store it are reachable. Cause: ${why}`,
     { cause },
   )
 }

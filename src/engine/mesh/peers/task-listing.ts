@@ -196,7 +196,7 @@ function noOwnerError(range: number, away: string | undefined): CarillonError {
   const why = away === undefined ? '' : `, because ${away}`
   return new CarillonError(
     'NOT_OWNER',
-    `No node is currently responsible for a group of tasks (hash range ${range})${why}.`,
+    `No node is currently responsible for some tasks (group ${range})${why}.`,
   )
 }
 
@@ -210,7 +210,7 @@ function timeoutError(
   const why = cause?.message ?? `Node ${node} is not responsible for these tasks.`
   return new CarillonError(
     'NOT_OWNER',
-    `Could not list some tasks (hash range ${range} of ${ranges}) within ${Math.round(waitedMs)} ms. Request this page again when their node is reachable. Cause: ${why}`,
+    `Could not list some tasks (group ${range} of ${ranges}) within ${Math.round(waitedMs)} ms. Request this page again when their node is reachable. Cause: ${why}`,
     { cause },
   )
 }

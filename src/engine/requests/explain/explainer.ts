@@ -3,7 +3,7 @@
  * attempt notes here. The other files in this folder turn those facts into reasons.
  */
 
-import { iso, type NodeNamer, nodeNamer } from '../../../lib/text.ts'
+import { iso, meshNamer, type NodeNamer } from '../../../lib/text.ts'
 import type { Definition } from '../../../model/task/definition.ts'
 import { BACKFILLABLE_ID_LENGTH_MAX, backfillIdsOf } from '../../../model/task/derived-ids.ts'
 import { type HangingRun, hangingAdvice, hangingReason, hangingTitle } from '../../../model/task/hanging.ts'
@@ -277,7 +277,7 @@ export class Explainer {
   }
 
   get #namer(): NodeNamer {
-    return nodeNamer(this.#parts.status().mesh?.stores)
+    return meshNamer(this.#parts.status().mesh)
   }
 
   #takeoverReasons(ownerThen: string | undefined, ended: HistoryRun | undefined): Reason[] {

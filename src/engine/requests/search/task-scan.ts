@@ -38,7 +38,7 @@ const READS_PER_BATCH_MAX = 8
 export function assertOwner(ownership: Ownership, ranges: readonly number[]): void {
   const lost = ranges.find(range => ownership.rejection(range) !== undefined)
   if (lost !== undefined)
-    throw new CarillonError('NOT_OWNER', `Some tasks are moving to another node (hash range ${lost}).`)
+    throw new CarillonError('NOT_OWNER', `Some tasks are moving to another node (group ${lost}).`)
 }
 
 export class TaskScan {
