@@ -98,6 +98,8 @@ describe.skipIf(!hasPostgres)('one scheduler and two standbys', () => {
   let a: Instance
   let b: Instance
   let c: Instance
+  let successor: Instance
+  let standby: Instance
   let live: Instance[]
 
   beforeAll(async () => {
@@ -139,7 +141,7 @@ describe.skipIf(!hasPostgres)('one scheduler and two standbys', () => {
       const watched = node.watch({ name: 'who', types: ['run'] })
       const { task, result } = await ran(instance(), { name: 'who', label: name })
       expect(result).toBe(name)
-      for await (const event of watched) if (event.type === 'run' && event.run.task === task) break
+      for await (const event of watched) if (event.type === 'run' && event.task === task) break
       await expect
         .poll(() => live.filter(each => each.ended.includes(task)).map(each => each.name))
         .toEqual([name])
@@ -200,7 +202,6 @@ describe.skipIf(!hasPostgres)('one scheduler and two standbys', () => {
         ),
       )
       const all = outputs.join('\n')
-      console.log(all) // TEMP
       expect(all).not.toMatch(CLUSTER_TERMS)
       expect(all).not.toContain(peerId.slice(-8))
       expect(all).toContain(`${name} (${role})`)
@@ -256,9 +257,9 @@ describe.skipIf(!hasPostgres)('one scheduler and two standbys', () => {
     const watching = Array.fromAsync(watch, event => watched.push(event))
     await expect.poll(() => holding).toBe(3)
     const limited = await b.node.schedule({ name: 'limited' })
-    const { instance, startedAt } = await c.node.status()
+    const before = await Promise.all([b, c].map(({ node }) => node.status()))
 
-    const closed = a.node.close()
+    const closed = a.node.close({ graceMs: 60_000 })
     live = [b, c]
     let isOver = false
     const probing = live.map(async each => {
@@ -270,21 +271,20 @@ describe.skipIf(!hasPostgres)('one scheduler and two standbys', () => {
       }
     })
     await closed
-    const broadcast = await c.node.broadcast({ name: 'who' })
+    const broadcast = await Promise.all(live.map(({ node }) => node.broadcast({ name: 'who' })))
     isOver = true
     await Promise.all(probing)
-    expect.soft(broadcast).toHaveLength(2)
-    expect(await c.node.status()).toMatchObject({
-      role: 'scheduler',
-      instance,
-      startedAt,
-      runningHere: expect.any(Number),
-    })
-    expect(await membersOf(b)).toEqual(['b standby live', 'c scheduler live'])
+    expect(broadcast.map(tasks => tasks.length)).toEqual([2, 2])
+    const after = await Promise.all(live.map(({ node }) => node.status()))
+    expect(after).toMatchObject(before.map(({ instance, startedAt }) => ({ instance, startedAt })))
+    // On a busy machine, either standby can win the slot.
+    ;[successor, standby] = after[0]?.role === 'scheduler' ? [b, c] : [c, b]
+    const { name } = successor
+    expect(await membersOf(b)).toEqual([`${standby.name} standby live`, `${name} scheduler live`].sort())
     for (const { events } of live)
       await expect
         .poll(() => events.slice(-3))
-        .toEqual(['a scheduler removed', 'c standby removed', 'c scheduler live'])
+        .toEqual(['a scheduler removed', `${name} standby removed`, `${name} scheduler live`])
     expect
       .soft(await b.node.task(limited.id), 'the permit is still held')
       .toMatchObject({ open: [{ state: 'queued' }] })
@@ -296,11 +296,15 @@ describe.skipIf(!hasPostgres)('one scheduler and two standbys', () => {
       expect(run).toMatchObject({ state: 'completed', attempt: 1 })
     await Promise.all([permit, limited.result(), flow.result()])
     expect(holding).toBe(3)
-    await expect
-      .poll(() => watched.some(event => event.type === 'run' && event.run.task === flow.id))
-      .toBe(true)
+    await expect.poll(() => watched.some(event => event.type === 'run' && event.task === flow.id)).toBe(true)
     await watch.return?.()
     await watching
+    expect
+      .soft(
+        watched.map(({ type }) => type),
+        'a handover can drop events',
+      )
+      .toContain('gap')
     for (const name of ['isolated-b', 'isolated-c'])
       expect(await ran(b, { name, payload: { do: 'steps' } })).toMatchObject({ result: 3 })
     await expect
@@ -308,8 +312,8 @@ describe.skipIf(!hasPostgres)('one scheduler and two standbys', () => {
       .toContain('401')
   })
 
-  describe('on the new scheduler', () => testMethods('scheduler', () => c))
-  describe('on a standby after the handover', () => testMethods('standby', () => b))
+  describe('on the new scheduler', () => testMethods('scheduler', () => successor))
+  describe('on a standby after the handover', () => testMethods('standby', () => standby))
 
   test('an alert that a standby has set links to a live instance', async () => {
     const bodies: string[] = []
@@ -319,22 +323,26 @@ describe.skipIf(!hasPostgres)('one scheduler and two standbys', () => {
     }).listen(0, '127.0.0.1')
     onTestFinished(() => void hook.close())
     await once(hook, 'listening')
-    await b.node.alerts.set('ops', {
+    await standby.node.alerts.set('ops', {
       url: `http://127.0.0.1:${(hook.address() as AddressInfo).port}`,
       on: ['failed'],
     })
-    await b.node.alerts.test('ops')
+    await standby.node.alerts.test('ops')
     await ran(b, { name: 'isolated-b', payload: { do: 'throw', value: 'no paper' }, retry: false })
-    await expect.poll(() => bodies.find(body => body.includes('no paper'))).toContain(c.node.http?.url)
+    await expect
+      .poll(() => bodies.find(body => body.includes('no paper')))
+      .toContain(successor.node.http?.url)
     console.log(bodies) // TEMP
   })
 
   test('a drained scheduler hands over, and no instance has logged a problem', async () => {
-    expect(await cli(c, 'drain')).toContain('left the mesh: the other instances run all tasks')
-    await c.node.closed
-    expect(await ran(b, { name: 'who' })).toMatchObject({ result: 'b' })
-    await expect(b.node.drain()).rejects.toMatchObject({ code: 'CONFLICT' })
-    const lifecycles = [a, b, c].map(({ events }) => events.filter(event => !event.includes(' ')))
+    expect(await cli(successor, 'drain')).toContain('left the mesh: the other instances run all tasks')
+    await successor.node.closed
+    expect(await ran(standby, { name: 'who' })).toMatchObject({ result: standby.name })
+    await expect(standby.node.drain()).rejects.toMatchObject({ code: 'CONFLICT' })
+    const lifecycles = [a, standby, successor].map(({ events }) =>
+      events.filter(event => !event.includes(' ')),
+    )
     expect(lifecycles).toEqual([['started', 'stopped'], ['started'], ['started', 'drained', 'stopped']])
     expect([a, b, c].flatMap(({ log }) => log)).toEqual([])
   })

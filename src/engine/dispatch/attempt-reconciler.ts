@@ -88,11 +88,6 @@ export class AttemptReconciler<R extends DueRun> {
     return this.#clients.size + this.#reportedAttempts.size === 0
   }
 
-  /** True if a client of the previous engine has not reconnected. */
-  get awaitsReconnection(): boolean {
-    return [...this.#clients.values()].some(({ via }) => via === undefined)
-  }
-
   /** Waits for the clients that were registered with the previous engine. */
   expect(registrations: readonly StoredRegistration[]): void {
     const until = this.#parts.clock.monotonic() + RECONNECT_TIMEOUT_MS

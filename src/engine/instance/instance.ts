@@ -214,6 +214,8 @@ export class Instance {
       isClosing: this.#grace !== undefined,
       isPrepared: this.#candidacy?.isPrepared === true,
       successor: this.#successor,
+      gateway: this.#appRelay.gateway,
+      standbyCount: this.#roster.standbyCount,
       notReadyReason: this.#isServing ? engine?.notReadyReason : undefined,
       hasReplicas: membership?.isAdmitted === true && membership.view.isKeptOnce !== true,
     }

@@ -22,10 +22,10 @@ export class Roster {
   readonly #states: ReadonlyMap<string, InstanceState>
   /** The standbys that the engine has reported as live, by public ID. */
   #reported = new Map<string, InstanceState>()
-  /** The names of the connected schedulers, by public ID. */
-  #schedulers = new Map<string, string>()
+  /** The connected schedulers, by public ID. */
+  #schedulers = new Map<string, InstanceState>()
   /** The last scheduler that stopped while this instance stood by. */
-  #predecessor: { readonly instance: string; readonly name: string } | undefined
+  #predecessor: (InstanceState & { readonly instance: string }) | undefined
 
   constructor(clock: Clock, self: string, states: ReadonlyMap<string, InstanceState>) {
     this.#clock = clock
@@ -35,15 +35,16 @@ export class Roster {
 
   /** Adds the standbys to the `status` responses of an engine that has started in this process. */
   attach(engine: Engine, startedAt: number): void {
-    const { reconciler } = engine.execution.dispatcher
     const until = this.#clock.monotonic() + RECONNECT_MS
     this.#reported = new Map()
+    // The alerts must not mistake a takeover for a restart of the whole mesh.
+    engine.upSince = Math.min(engine.upSince, this.#predecessor?.startedAt ?? engine.upSince)
     engine.requests.services.status.instance = {
       id: this.self,
       startedAt,
       standbys: () => [...this.#withRole('standby').keys()],
       reconnected: () =>
-        waitUntil(this.#clock, () => !reconciler.awaitsReconnection, {
+        waitUntil(this.#clock, () => this.#haveStandbysReconnected, {
           pauseMs: 20,
           forMs: until - this.#clock.monotonic(),
         }),
@@ -56,14 +57,27 @@ export class Roster {
   /** Call this when a peer has changed. A serving engine records an event for each standby that has come or gone. */
   update(engine: Engine | undefined): void {
     const schedulers = this.#withRole('scheduler')
-    for (const [instance, name] of this.#schedulers)
-      if (!schedulers.has(instance)) this.#predecessor = { instance, name }
-    this.#schedulers = new Map([...schedulers].map(([id, { name }]) => [id, name]))
+    for (const [instance, state] of this.#schedulers)
+      if (!schedulers.has(instance)) this.#predecessor = { ...state, instance }
+    this.#schedulers = schedulers
     if (engine === undefined) return
     const [before, now] = [this.#reported, this.#withRole('standby')]
     this.#reported = now
     for (const [id, { name }] of before) if (!now.has(id)) reportStandby(engine, id, name, 'removed')
     for (const [id, { name }] of now) if (!before.has(id)) reportStandby(engine, id, name, 'live')
+  }
+
+  get standbyCount(): number {
+    return [...this.#states.values()].filter(({ role, isClosing }) => role === 'standby' && !isClosing).length
+  }
+
+  get #haveStandbysReconnected(): boolean {
+    const { instance, standbyCount = 0 } = this.#predecessor ?? {}
+    const back = [...this.#withRole('standby').values()].filter(
+      ({ gateway }) => gateway !== undefined && publicIdOf(gateway) !== instance,
+    )
+    // The predecessor counted this instance too.
+    return back.length + 1 >= standbyCount
   }
 
   /** A takeover changes nothing in the engine's membership, because the new scheduler inherits the member's IDs. */
@@ -75,7 +89,12 @@ export class Roster {
     const { node, addresses = [] } = mesh?.stores.find(each => each.store === store) ?? {}
     if (node === undefined) return
     const member = { type: 'member', role: 'scheduler', node, store, addresses } as const
-    engine.events.record({ ...member, ...predecessor, state: 'removed' })
+    engine.events.record({
+      ...member,
+      instance: predecessor.instance,
+      name: predecessor.name,
+      state: 'removed',
+    })
     reportStandby(engine, this.self, name, 'removed')
     engine.events.record({ ...member, instance: this.self, name, state: 'live' })
   }

@@ -18,7 +18,7 @@ export interface HostInstance {
   readonly startedAt: number
   /** Returns the IDs of the connected standbys. */
   standbys(): readonly string[]
-  /** Resolves when the previous scheduler's workers are back, or after a time limit. */
+  /** Resolves when the previous scheduler's standbys are back, or after a time limit. */
   reconnected(): Promise<void>
   addStandbys(status: StatusView, schedulers: readonly StatusView[]): StatusView
 }
@@ -39,7 +39,6 @@ export class NodeStatus {
     return {
       ...this.#parts.status(),
       ...(incidents.length > 0 && { incidents }),
-      ...(this.instance && { instance: this.instance.id }),
       hanging,
       held: this.#parts.lifecycle.steps.held.views(),
     }
@@ -47,11 +46,18 @@ export class NodeStatus {
 
   /** Merges the statuses of all reachable nodes, unless `isOwn` is true. */
   async read(isOwn: boolean): Promise<StatusView> {
-    if (isOwn) return this.own()
+    if (isOwn) return this.#ofInstance()
     // broadcast() reaches only the processes that the status lists.
     if (this.instance !== undefined) await this.instance.reconnected()
-    const [own, others = []] = await Promise.all([this.own(), this.#parts.mesh()?.others.statuses()])
+    const [own, others = []] = await Promise.all([this.#ofInstance(), this.#parts.mesh()?.others.statuses()])
     const merged = mergedStatus(own, others)
     return this.instance?.addStandbys(merged, [own, ...others]) ?? merged
+  }
+
+  /** An instance can be older than its engine. */
+  #ofInstance(): Promise<StatusView> {
+    if (this.instance === undefined) return this.own()
+    const { id, startedAt } = this.instance
+    return this.own().then(own => ({ ...own, instance: id, startedAt }))
   }
 }

@@ -21,6 +21,10 @@ export interface InstanceState {
   readonly isPrepared: boolean
   /** The ID of the standby that this scheduler has chosen to take over from it. */
   readonly successor?: string | undefined
+  /** The ID of the scheduler that has the session of this instance's application. */
+  readonly gateway?: string | undefined
+  /** The number of standbys that a scheduler's successor can expect. */
+  readonly standbyCount?: number | undefined
   /** Why the scheduler is not ready. */
   readonly notReadyReason?: string | undefined
   /** True if the scheduler's mesh has replicas. Every node must then store tasks. */
@@ -35,6 +39,8 @@ const STATE: Shape<InstanceState> = object({
   isClosing: boolean,
   isPrepared: boolean,
   successor: optional(string),
+  gateway: optional(string),
+  standbyCount: optional(number),
   notReadyReason: optional(string),
   hasReplicas: optional(boolean),
 })
