@@ -22,7 +22,7 @@ import type { WorkerClock } from './workers/worker.ts'
 
 interface EventFeedParts {
   readonly query: (request: CallRequest<'watch'>, signal: AbortSignal) => Promise<CallResponses['watch']>
-  readonly clock: Pick<WorkerClock, 'monotonic' | 'setTimer'>
+  readonly clock: Pick<WorkerClock, 'now' | 'monotonic' | 'setTimer'>
 }
 
 const LONG_POLL_MS = 5000
@@ -166,6 +166,8 @@ export class EventFeed {
         const response = await query(request, polling.signal)
         // A newer poll loop has replaced this one. It uses the same cursor, so this response can be dropped.
         if (this.#polling !== polling) return
+        if (this.#cursor !== undefined && engineOf(this.#cursor) !== engineOf(response.after))
+          this.#reportEngineChange()
         this.#cursor = response.after
         let eventCount = 0
         for (const text of response.batches) eventCount += this.#receiveBatch(text)
@@ -180,6 +182,12 @@ export class EventFeed {
       }
       if (pauseMs > 0) await sleep(clock, pauseMs)
     }
+  }
+
+  /** An engine publishes nothing before it has a subscriber, so its sequence numbers cannot reveal this gap. */
+  #reportEngineChange(): void {
+    const gap: MeshEvent = { type: 'gap', count: 0, at: this.#parts.clock.now(), node: '' }
+    for (const topic of this.#topics) this.#recentEvents.add(topic, [gap], JSON.stringify(gap).length)
   }
 
   /** Returns the number of events that the batch added to the buffer. */
@@ -217,6 +225,11 @@ export class EventFeed {
     const watchedMs = now - (this.#watchedSince.get(topic) ?? now)
     return Math.min(watchedMs, uptimeMs) > FIRST_BATCH_WITHIN_MS
   }
+}
+
+/** A cursor begins with an ID of the engine's start. */
+function engineOf(cursor: string): string | undefined {
+  return cursor.split('-')[0]
 }
 
 /** An event as delivered to a reader. */

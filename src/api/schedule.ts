@@ -132,7 +132,9 @@ export class Scheduling {
   /** Returns a status that includes a report from every live node, retrying while a node is too busy to respond. */
   async #statusFromAllNodes(signal: AbortSignal | undefined): Promise<StatusView> {
     for (let asked = 1; ; asked++) {
-      const status = await this.#parts.status({ signal })
+      let status = await this.#parts.status({ signal })
+      // The scheduler delays these responses, and stops waiting for its standbys after a time limit.
+      while (status.isReconnecting === true) status = await this.#parts.status({ signal })
       const silent = status.mesh?.stores.find(({ state, told }) => state === 'live' && told === undefined)
       if (silent === undefined) return status
       if (asked === STATUS_ATTEMPTS_MAX)

@@ -78,7 +78,7 @@ export function watchAlerts(
     others: async () => (await engine.mesh?.others.statuses()) ?? [],
     isLeaving: () => engine.isLeaving,
     upSince: at => {
-      engine.upSince = at
+      engine.upSince = Math.min(engine.upSince, at)
     },
     changed: look => settings.onNotification('alerts', look),
     reportFailuresSince: at => services.alertHistory.reportFailuresSince(at),

@@ -61,7 +61,7 @@ export async function openInstance(
     return server.release()
   }
   try {
-    const storeOptions = storeOptionsOf(data, self)
+    const storeOptions = { ...storeOptionsOf(data, self), name: nodeName }
     await database.prepare?.(storeOptions)
     const [plainMailbox] = await Promise.all([database.slots.messages(self), watcher.read()])
     const keyring = new Keyring(keys)

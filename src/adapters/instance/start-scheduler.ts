@@ -86,7 +86,7 @@ export async function startScheduler(
     }
     if (vacancy !== 'any' && vacancy.held !== undefined)
       log(
-        `The scheduler on ${vacancy.held.holder.host} stopped without a graceful shutdown. This instance has taken over.`,
+        `The scheduler on ${vacancy.held.holder.name ?? vacancy.held.holder.host} stopped without a graceful shutdown. This instance has taken over.`,
       )
     return {
       ...(await supervise(host, open, engine, release)),

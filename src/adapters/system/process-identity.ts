@@ -73,6 +73,8 @@ export interface SlotHolder {
   readonly since: string
   /** The ID under which other instances reach the process. Standalone nodes and versions before 0.5.0 have none. */
   readonly instance?: string | undefined
+  /** The instance's `nodeName`. */
+  readonly name?: string | undefined
   /** Set if a failover engine holds the slot on behalf of a stopped node (adapters/failover/failover.ts). */
   readonly isStandIn?: true | undefined
   /** Set if a starting instance has asked the failover engine to release the slot. */
@@ -90,8 +92,8 @@ export function hasProcessExited({ pid, machine, start }: SlotHolder): boolean {
   return machine === pidNamespace() && !isProcessAlive(pid, start)
 }
 
-export function holderText({ pid, host, since }: SlotHolder): string {
-  return `process ${pid} on host ${host}, since ${since}`
+export function holderText({ pid, host, since, name }: SlotHolder): string {
+  return `${name === undefined ? `process ${pid} on host ${host}` : `instance ${name}`}, since ${since}`
 }
 
 /** Identifies the PID namespace. The boot ID alone is not enough, because containers on one machine share it. */

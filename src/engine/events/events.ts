@@ -10,7 +10,8 @@ import type { RecordedEvent } from './event-types.ts'
 import type { EventPublisher } from './publisher.ts'
 
 export interface EventReader {
-  read(event: RecordedEvent): void
+  /** In an event about a run, `worker` names the process that executed the run. */
+  read(event: RecordedEvent, worker?: string): void
   /** Whether the reader currently wants `run` and `retry` events. This is checked at the end of each run. */
   readonly wantsRuns?: boolean
 }
@@ -58,8 +59,8 @@ export class Events {
     if ('wantsRuns' in reader) this.#runReaders.push(reader)
   }
 
-  record(event: RecordedEvent): void {
-    for (const reader of this.#readers) reader.read(event)
+  record(event: RecordedEvent, worker?: string): void {
+    for (const reader of this.#readers) reader.read(event, worker)
   }
 
   get wantsRuns(): boolean {

@@ -11,9 +11,13 @@ import type { Clock } from '../../ports/clock.ts'
 import type { Engine } from '../engine.ts'
 
 type Member = MeshView['stores'][number]
+type Predecessor = InstanceState & { readonly instance: string }
 
 /** How long a new scheduler gives the previous scheduler's instances to reconnect. */
-const RECONNECT_MS = 3000
+const RECONNECT_MS = 15_000
+/** How long one `status` call waits for them. */
+const STATUS_WAIT_MS = 1000
+const POLL_MS = 50
 
 export class Roster {
   /** This instance's public ID. */
@@ -25,7 +29,7 @@ export class Roster {
   /** The connected schedulers, by public ID. */
   #schedulers = new Map<string, InstanceState>()
   /** The last scheduler that stopped while this instance stood by. */
-  #predecessor: (InstanceState & { readonly instance: string }) | undefined
+  #predecessor: Predecessor | undefined
 
   constructor(clock: Clock, self: string, states: ReadonlyMap<string, InstanceState>) {
     this.#clock = clock
@@ -35,23 +39,31 @@ export class Roster {
 
   /** Adds the standbys to the `status` responses of an engine that has started in this process. */
   attach(engine: Engine, startedAt: number): void {
-    const until = this.#clock.monotonic() + RECONNECT_MS
+    const predecessor = this.#predecessor
+    let isReconnecting = predecessor !== undefined
+    this.#predecessor = undefined
     this.#reported = new Map()
-    // The alerts must not mistake a takeover for a restart of the whole mesh.
-    engine.upSince = Math.min(engine.upSince, this.#predecessor?.startedAt ?? engine.upSince)
     engine.requests.services.status.instance = {
       id: this.self,
       startedAt,
       standbys: () => [...this.#withRole('standby').keys()],
-      reconnected: () =>
-        waitUntil(this.#clock, () => this.#haveStandbysReconnected, {
-          pauseMs: 20,
-          forMs: until - this.#clock.monotonic(),
-        }),
+      reconnected: async () => {
+        await waitUntil(this.#clock, () => !isReconnecting, { pauseMs: POLL_MS, forMs: STATUS_WAIT_MS })
+        return !isReconnecting
+      },
       addStandbys: (status, schedulers) => this.#addStandbys(status, schedulers),
     }
-    // An event reaches only the instances that have reconnected.
-    engine.clock.setTimer(RECONNECT_MS, () => this.#reportTakeover(engine))
+    if (predecessor === undefined) return
+    // The alerts must not mistake a takeover for a restart of the whole mesh.
+    engine.upSince = Math.min(engine.upSince, predecessor.startedAt)
+    const until = this.#clock.monotonic() + RECONNECT_MS
+    const check = (): void => {
+      isReconnecting = !this.#haveStandbysReconnected(predecessor) && this.#clock.monotonic() < until
+      // An event reaches only the instances that have reconnected.
+      if (isReconnecting) engine.clock.setTimer(POLL_MS, check)
+      else this.#reportTakeover(engine, predecessor)
+    }
+    engine.clock.setTimer(POLL_MS, check)
   }
 
   /** Call this when a peer has changed. A serving engine records an event for each standby that has come or gone. */
@@ -71,8 +83,7 @@ export class Roster {
     return [...this.#states.values()].filter(({ role, isClosing }) => role === 'standby' && !isClosing).length
   }
 
-  get #haveStandbysReconnected(): boolean {
-    const { instance, standbyCount = 0 } = this.#predecessor ?? {}
+  #haveStandbysReconnected({ instance, standbyCount = 0 }: Predecessor): boolean {
     const back = [...this.#withRole('standby').values()].filter(
       ({ gateway }) => gateway !== undefined && publicIdOf(gateway) !== instance,
     )
@@ -81,10 +92,7 @@ export class Roster {
   }
 
   /** A takeover changes nothing in the engine's membership, because the new scheduler inherits the member's IDs. */
-  #reportTakeover(engine: Engine): void {
-    const predecessor = this.#predecessor
-    this.#predecessor = undefined
-    if (predecessor === undefined) return
+  #reportTakeover(engine: Engine, predecessor: Predecessor): void {
     const { mesh, store, name = '' } = engine.status
     const { node, addresses = [] } = mesh?.stores.find(each => each.store === store) ?? {}
     if (node === undefined) return

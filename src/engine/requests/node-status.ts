@@ -18,8 +18,8 @@ export interface HostInstance {
   readonly startedAt: number
   /** Returns the IDs of the connected standbys. */
   standbys(): readonly string[]
-  /** Resolves when the previous scheduler's standbys are back, or after a time limit. */
-  reconnected(): Promise<void>
+  /** Waits briefly for the previous scheduler's standbys. Resolves to false if some are still expected. */
+  reconnected(): Promise<boolean>
   addStandbys(status: StatusView, schedulers: readonly StatusView[]): StatusView
 }
 
@@ -47,10 +47,9 @@ export class NodeStatus {
   /** Merges the statuses of all reachable nodes, unless `isOwn` is true. */
   async read(isOwn: boolean): Promise<StatusView> {
     if (isOwn) return this.#ofInstance()
-    // broadcast() reaches only the processes that the status lists.
-    if (this.instance !== undefined) await this.instance.reconnected()
+    const isReconnecting = this.instance !== undefined && !(await this.instance.reconnected())
     const [own, others = []] = await Promise.all([this.#ofInstance(), this.#parts.mesh()?.others.statuses()])
-    const merged = mergedStatus(own, others)
+    const merged = mergedStatus(isReconnecting ? { ...own, isReconnecting } : own, others)
     return this.instance?.addStandbys(merged, [own, ...others]) ?? merged
   }
 

@@ -270,7 +270,7 @@ export class Subscribers implements EventReader {
   }
 
   /** Broadcasts an event. Run events go only to the clients that subscribed to them. */
-  read(event: RecordedEvent): void {
+  read(event: RecordedEvent, worker?: string): void {
     if (isInternal(event)) return
     if (event.type === 'stopped') return this.#close(event)
     const isRunEvent = event.type === 'run' || event.type === 'retry'
@@ -281,7 +281,10 @@ export class Subscribers implements EventReader {
       const { connection, options } = session
       if (connection.isRemote || (isRunEvent && !connection.wantsEvents)) continue
       if (options.isInstance !== true || !concernsRuns(event)) session.event(event)
-      else if (instance === undefined || relevanceOf(event, session) > relevanceOf(event, instance))
+      else if (
+        instance === undefined ||
+        relevanceOf(event, worker, session) > relevanceOf(event, worker, instance)
+      )
         instance = session
     }
     instance?.event(event)
@@ -308,8 +311,8 @@ export class Subscribers implements EventReader {
 }
 
 /** An event about a run matters most to the process that executed the run, and then to a process with its handler. */
-function relevanceOf(event: EngineEvent, { connection }: Session): number {
+function relevanceOf(event: EngineEvent, worker: string | undefined, { connection }: Session): number {
   const run = 'run' in event && typeof event.run === 'object' ? event.run : undefined
-  if (run?.worker === connection.worker) return 2
+  if (worker === connection.worker) return 2
   return connection.hasHandler(run?.name ?? ('name' in event ? (event.name ?? '') : '')) ? 1 : 0
 }

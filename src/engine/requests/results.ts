@@ -91,8 +91,8 @@ export class ResultCalls {
 
     const emitEvents = (): void => {
       notifyWatcher?.()
-      if (wantsRuns) events.record({ type: 'run', run: view })
-      if (failures > 0) events.record({ type: 'failing', run: view, count: failures })
+      if (wantsRuns) events.record({ type: 'run', run: view }, run.by?.worker)
+      if (failures > 0) events.record({ type: 'failing', run: view, count: failures }, run.by?.worker)
     }
     commitLog.committed(position, error => {
       // A storage failure stops the engine, which notifies all callers. After other errors, a retry returns the

@@ -75,7 +75,8 @@ export class RunEvents {
     counters.retried++
     totals.of(name).retried++
     if (watcher?.wants(name) === true) watcher.retried(record, run)
-    if (wantsRuns) this.#events.record({ type: 'retry', run: runView(record, run, runId()), nextAt })
+    if (wantsRuns)
+      this.#events.record({ type: 'retry', run: runView(record, run, runId()), nextAt }, run.by?.worker)
   }
 
   /** Counts a run's final state. */

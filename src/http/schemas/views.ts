@@ -435,6 +435,9 @@ export const STATUS = Type.Object({
   schedulerCounts: Type.Optional(
     Type.Object(COUNTS, 'on a standby, whose own counts are zero, the counts of its scheduler'),
   ),
+  isReconnecting: Type.Optional(
+    Type.Boolean('true shortly after a takeover, while standbys may be missing from the status'),
+  ),
   runningHere: Type.Optional(
     Type.Integer("on a shared database, the runs that this instance's handlers are executing"),
   ),

@@ -212,8 +212,8 @@ export type MeshEvent = EventBase &
 
 /**
  * Reports that the event stream dropped some events, which may or may not have matched your filter. The
- * event's `node` field is an empty string if the events were dropped because your code read the stream too
- * slowly. Look up the outcomes that you missed in the run history.
+ * event's `node` field is an empty string if your code read the stream too slowly, or if the stream moved to another
+ * node. Look up the outcomes that you missed in the run history.
  */
 interface EventGap {
   readonly type: 'gap'

@@ -283,7 +283,7 @@ describe.runIf(has('helm'))('the chart', () => {
     const ask = (...words: string[]) =>
       containers.exec(HOSTS[1], ['carillon', ...words, '--url', 'http://127.0.0.1:7410'], tokens)
     pods[0]?.child.kill('SIGKILL')
-    await expect.poll(() => ask('peers'), SLOWLY).toContain('taken over')
+    await expect.poll(async () => (await ask('peers')).match(/ live /g)?.length, SLOWLY).toBe(pods.length - 1)
     expect(await ask(...GREET)).toContain('hello, you')
   })
 

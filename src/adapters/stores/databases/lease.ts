@@ -10,7 +10,7 @@
  */
 
 import { CarillonError, isCarillonError, isTransientStoreError } from '../../../errors.ts'
-import { hasProcessExited, holderText, thisProcess } from '../../system/process-identity.ts'
+import { hasProcessExited, holderText, type SlotHolder, thisProcess } from '../../system/process-identity.ts'
 import { DatabaseContact } from './database-contact.ts'
 import { DatabaseTimeoutError } from './database-server.ts'
 import type { RecentWrites, SequencedWrite, Statement } from './recent-writes.ts'
@@ -40,8 +40,8 @@ export class Lease {
   #lostError: CarillonError | undefined
   #isReleased = false
   readonly contact = new DatabaseContact()
-  /** The ID of the instance that holds the lease. */
-  readonly #instance: string | undefined
+  /** The instance that holds the lease. */
+  readonly #instance: Pick<SlotHolder, 'instance' | 'name'>
   /**
    * Called after each lease renewal. `mark` is the ID of the last write that the server has, if the renewal returned
    * it.
@@ -56,7 +56,7 @@ export class Lease {
     token: string,
     epoch: string,
     renewMs: number,
-    instance?: string,
+    instance: Pick<SlotHolder, 'instance' | 'name'> = {},
   ) {
     this.#instance = instance
     this.#databaseSlots = databaseSlots
@@ -119,7 +119,7 @@ export class Lease {
     if (
       (await this.#databaseSlots.take(slot, {
         token,
-        holder: { ...thisProcess(), instance: this.#instance },
+        holder: { ...thisProcess(), ...this.#instance },
         dead,
         asMesh,
       })) !== undefined
@@ -162,7 +162,7 @@ export class Lease {
 }
 
 function slotText(slot: number, { name }: DatabaseSlots): string {
-  return slot === 1 ? `the database ${name}` : `slot ${slot} in ${name}`
+  return slot === 1 ? `the database ${name}` : `part ${slot} of the database ${name}`
 }
 
 /** Renews a lease periodically until stopped. */

@@ -48,6 +48,8 @@ export interface LeaseOptions {
   readonly tell: (line: string) => void
   /** The ID under which other instances reach this process. */
   readonly instance?: string | undefined
+  /** The instance's `nodeName`. */
+  readonly name?: string | undefined
   /** For a standby: acquire exactly this slot. */
   readonly vacantSlot?: Pick<KnownSlot, 'slot' | 'epoch' | 'held'> | undefined
   /** For failover: acquire exactly this slot of a stopped node. */
@@ -65,7 +67,7 @@ export const LEASE_OPTIONS: LeaseOptions = {
 
 /** Takes the first free slot. Rejects with STORE_LOCKED if all are held. */
 export async function takeSlot(databaseSlots: DatabaseSlots, options: LeaseOptions): Promise<Lease> {
-  const { asMesh, mayFound, waitMs, renewMs, tell, deadSlot, vacantSlot, instance } = options
+  const { asMesh, mayFound, waitMs, renewMs, tell, deadSlot, vacantSlot, instance, name } = options
   const token = randomUUID()
   const chosen = deadSlot ?? vacantSlot
   if (chosen !== undefined) return takeChosenSlot(databaseSlots, chosen, token, options)
@@ -96,11 +98,12 @@ export async function takeSlot(databaseSlots: DatabaseSlots, options: LeaseOptio
       if (other === undefined || dead !== '0') {
         const epoch = await databaseSlots.take(slot, {
           token,
-          holder: { ...thisProcess(), instance },
+          holder: { ...thisProcess(), instance, name },
           dead,
           asMesh,
         })
-        if (epoch !== undefined) return new Lease(databaseSlots, slot, token, epoch, renewMs, instance)
+        if (epoch !== undefined)
+          return new Lease(databaseSlots, slot, token, epoch, renewMs, { instance, name })
         // Another holder won the race. If it is a failover engine, the next round requests the slot from it.
         lostRace = true
         if (handoverRequests.size > 0) break
@@ -135,7 +138,7 @@ async function takeChosenSlot(
   databaseSlots: DatabaseSlots,
   { slot, epoch: dead, held }: Pick<KnownSlot, 'slot' | 'epoch' | 'held'>,
   token: string,
-  { renewMs, instance, deadSlot }: LeaseOptions,
+  { renewMs, instance, name, deadSlot }: LeaseOptions,
 ): Promise<Lease> {
   // Check again, because the holder may have renewed its lease in the meantime. A released slot needs no check, because
   // a new holder would have raised the epoch.
@@ -145,14 +148,14 @@ async function takeChosenSlot(
     ? undefined
     : await databaseSlots.take(slot, {
         ...{ token, dead, asMesh: true },
-        holder: { ...thisProcess(), instance, isStandIn: deadSlot && true },
+        holder: { ...thisProcess(), instance, name, isStandIn: deadSlot && true },
       })
   if (epoch === undefined)
     throw new CarillonError(
       'STORE_LOCKED',
       `Slot ${slot} in ${databaseSlots.name} was taken by another node.`,
     )
-  return new Lease(databaseSlots, slot, token, epoch, renewMs, instance)
+  return new Lease(databaseSlots, slot, token, epoch, renewMs, { instance, name })
 }
 
 function allSlotsHeldError(
