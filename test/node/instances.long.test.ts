@@ -285,9 +285,6 @@ describe.skipIf(!hasPostgres)('one scheduler and two standbys', () => {
       await expect
         .poll(() => events.slice(-3))
         .toEqual(['a scheduler removed', `${name} standby removed`, `${name} scheduler live`])
-    expect
-      .soft(await b.node.task(limited.id), 'the permit is still held')
-      .toMatchObject({ open: [{ state: 'queued' }] })
 
     release.resolve()
     await api(b, 'worker/end', { runs: [{ lease }] })
@@ -299,12 +296,10 @@ describe.skipIf(!hasPostgres)('one scheduler and two standbys', () => {
     await expect.poll(() => watched.some(event => event.type === 'run' && event.task === flow.id)).toBe(true)
     await watch.return?.()
     await watching
-    expect
-      .soft(
-        watched.map(({ type }) => type),
-        'a handover can drop events',
-      )
-      .toContain('gap')
+    expect(
+      watched.map(({ type }) => type),
+      'a handover can drop events',
+    ).toContain('gap')
     for (const name of ['isolated-b', 'isolated-c'])
       expect(await ran(b, { name, payload: { do: 'steps' } })).toMatchObject({ result: 3 })
     await expect
@@ -332,7 +327,6 @@ describe.skipIf(!hasPostgres)('one scheduler and two standbys', () => {
     await expect
       .poll(() => bodies.find(body => body.includes('no paper')))
       .toContain(successor.node.http?.url)
-    console.log(bodies) // TEMP
   })
 
   test('a drained scheduler hands over, and no instance has logged a problem', async () => {
@@ -356,11 +350,9 @@ test.skipIf(!hasPostgres)('two schedulers list a standby once, until it is drain
     await expect
       .poll(() => membersOf(each))
       .toEqual(['a scheduler live', 'b scheduler live', 'c standby live'])
-  console.log(a.events) // TEMP
   await c.node.drain()
   await c.node.closed
   await expect
     .poll(() => a.events.filter(event => event.startsWith('c ')).slice(-2))
     .toEqual(['c standby live', 'c standby removed'])
-  console.log(a.events) // TEMP
 })

@@ -94,8 +94,7 @@ function describeEvent(event: MeshEvent, { now, zone }: CommandContext, nameOf: 
         ? `${event.name} has a worker again`
         : `${event.name}: ${event.waiting} ${event.waiting === 1 ? 'run is waiting' : 'runs are waiting'} for a worker`
     case 'member':
-      if (event.role !== undefined)
-        return roleChangeText(event.memberName ?? nameOf(event.member), event.role, event.state)
+      if (event.role !== undefined) return roleChangeText(event.memberName, event.role, event.state)
       return `node ${nameOf(event.member)} is ${event.state}`
     case 'clock-jump':
       return `the clock of node ${nameOf(event.node)} jumped ${event.byMs < 0 ? 'back' : 'forward'} by ${formatDuration(event.byMs)}`

@@ -134,7 +134,7 @@ export class UpReport {
           : 'accepting new tasks again'
       case 'member': {
         if (event.role !== undefined)
-          return this.#options.quiet ? undefined : roleChangeText(nodeText(event), event.role, event.state)
+          return this.#options.quiet ? undefined : roleChangeText(event.name, event.role, event.state)
         if (this.#options.quiet && event.state === 'live') return undefined
         return `node ${nodeText(event)} is ${event.state}${event.addresses.length === 0 ? '' : `, at ${event.addresses.join(', ')}`}`
       }

@@ -340,7 +340,7 @@ export class Instance {
   #heartbeat(): void {
     if (this.#isStopped) return
     const { clock } = this.#ports
-    if (this.#survey.outage === undefined) this.peers.heartbeat(this.#survey.isSteady)
+    if (this.#survey.outage === undefined) this.peers.heartbeat(this.#survey.isSteady, this.#successor)
     for (const relay of this.#relays) relay.checkDetachedAttempts(clock.monotonic())
     this.#heartbeatTimer = clock.setTimer(HEARTBEAT_MS, () => this.#heartbeat())
     this.#update()

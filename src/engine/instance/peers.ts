@@ -25,6 +25,8 @@ interface Peer {
 export const HEARTBEAT_MS = 2000
 /** Silence is counted in this process's own heartbeats, so a stall of this process does not count against its peers. */
 const SILENT_BEATS_MAX = 4
+/** Loading the engine's code blocks a successor's thread, for seconds on a throttled machine. */
+const LOADING_BEATS_MAX = 15
 /** A failed session with a peer is opened again after this time. */
 const REOPEN_MS = 200
 /** Each handler thread, handler process and HTTP worker of a standby has its own session. */
@@ -119,10 +121,11 @@ export class InstancePeers {
   }
 
   /** Sends the heartbeat, and disconnects silent peers. A dialled peer holds a slot, so only its lease decides. */
-  heartbeat(countsSilence: boolean): void {
+  heartbeat(countsSilence: boolean, successor?: string): void {
     for (const [id, peer] of [...this.#peers]) {
       peer.silentBeats = countsSilence && !this.#dialled.includes(id) ? peer.silentBeats + 1 : 0
-      if (peer.silentBeats > SILENT_BEATS_MAX) this.#network.disconnect(id)
+      const isLoading = id === successor && this.states.get(id)?.isPrepared === false
+      if (peer.silentBeats > (isLoading ? LOADING_BEATS_MAX : SILENT_BEATS_MAX)) this.#network.disconnect(id)
     }
     this.#resendState()
   }

@@ -24,8 +24,12 @@ export function roleCountsText(mesh: MeshView): string {
   return [...byRole].map(([role, { length }]) => `${length} ${role}${length === 1 ? '' : 's'}`).join(', ')
 }
 
-export function roleChangeText(name: string, role: string, state: Member['state'] | 'removed'): string {
-  return `instance ${name} is ${state === 'live' ? '' : 'no longer '}a ${role}`
+export function roleChangeText(
+  name: string | undefined,
+  role: string,
+  state: Member['state'] | 'removed',
+): string {
+  return `${name === undefined ? 'an instance' : `instance ${name}`} is ${state === 'live' ? '' : 'no longer '}a ${role}`
 }
 
 /** A person who asks a standby wants the counts of its scheduler. */
