@@ -200,7 +200,9 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       clock,
     })
     this.calendars = new CalendarCalls({ settings: this.settings, tasks: filter => this.tasks(filter), now })
+    const hasHandovers = options.isDatabaseClient === true || options.autoBootstraps === true
     this.feed = new EventFeed({
+      hasHandovers,
       query: (request, signal) => this.#engineCalls.call(request, signal),
       clock,
     })
@@ -221,6 +223,8 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       this.childDefinitions,
     )
     this.#link.start(this.#engineCalls, this.#worker)
+    // A process without handlers needs a hello too, so that it can register the permits of withLimit().
+    if (hasHandovers) this.#worker.announce()
     if (options.watchdog !== undefined)
       startProbe(
         {

@@ -21,6 +21,8 @@ import {
 import type { WorkerClock } from './workers/worker.ts'
 
 interface EventFeedParts {
+  /** True on a shared database, where each deploy replaces the engines while runs continue. */
+  readonly hasHandovers?: boolean
   readonly query: (request: CallRequest<'watch'>, signal: AbortSignal) => Promise<CallResponses['watch']>
   readonly clock: Pick<WorkerClock, 'now' | 'monotonic' | 'setTimer'>
 }
@@ -48,6 +50,8 @@ export class EventFeed {
   /** Aborts the poll loop for the current topics. Undefined while there are no readers. */
   #polling: AbortController | undefined
   #isStopped = false
+  /** The nodes that have sent a batch, as `node topic`. A slot keeps its node ID across handovers. */
+  readonly #heardNodes = new Set<string>()
 
   constructor(parts: EventFeedParts) {
     this.#parts = parts
@@ -144,6 +148,8 @@ export class EventFeed {
     // Discard the sequence numbers of unwatched topics. Otherwise, subscribing again would report a false gap.
     for (const source of this.#nextSequence.keys())
       if (!wanted.has(source.slice(source.indexOf(' ') + 1))) this.#nextSequence.delete(source)
+    for (const key of this.#heardNodes)
+      if (!wanted.has(key.slice(key.indexOf(' ') + 1))) this.#heardNodes.delete(key)
     this.#stopPolling()
     // Start polling synchronously, so that the reader sees the events caused by the application's next call.
     if (!this.#isStopped && topics.length > 0) void this.#poll(topics)
@@ -208,12 +214,21 @@ export class EventFeed {
     if (this.#nextSequence.size >= TRACKED_EVENT_SOURCES_MAX) this.#nextSequence.clear()
     this.#nextSequence.set(source, first + events.length)
     const missing = expected === undefined ? 0 : first - expected
-    const hasGap = expected === undefined ? this.#isLateFirstBatch(batch) : missing > 0
+    const hasGap =
+      expected === undefined ? this.#followsHandover(batch) || this.#isLateFirstBatch(batch) : missing > 0
     const added: readonly MeshEvent[] = hasGap
       ? [{ type: 'gap', count: missing, at, node }, ...events]
       : events
     if (added.length > 0) this.#recentEvents.add(topic, added, text.length)
     return added.length
+  }
+
+  /** Records an engine's first batch. No sequence number reveals the last events of that engine's predecessor. */
+  #followsHandover({ node, topic }: EventBatch): boolean {
+    const key = `${node} ${topic}`
+    const wasHeard = this.#heardNodes.has(key)
+    if (this.#parts.hasHandovers === true) this.#heardNodes.add(key)
+    return wasHeard
   }
 
   /**

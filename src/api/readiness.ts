@@ -188,8 +188,11 @@ export class ReadinessGate {
     try {
       response = await this.#query(waitMs)
     } catch (error) {
-      // A client that is temporarily disconnected keeps waiting.
-      if (isCarillonError(error, 'NOT_CONNECTED') && !this.#options.isOpen)
+      // A client or standby that is temporarily disconnected keeps waiting.
+      if (
+        (isCarillonError(error, 'NOT_CONNECTED') || isCarillonError(error, 'STORE_UNREACHABLE')) &&
+        !this.#options.isOpen
+      )
         response = { ready: false, missing: error.message, isShutOut: false }
       else if (isCarillonError(error, 'INVALID') && error.field === 'method')
         throw new CarillonError('OTHER_VERSION', `${unsupportedVersionText('The connected node')}.`)

@@ -15,6 +15,7 @@ import { Execution } from './assembly/execution.ts'
 import { Requests } from './assembly/requests.ts'
 import { Storage } from './assembly/storage.ts'
 import { DEFAULT_OPTIONS, type EngineOptions, type EnginePorts } from './config.ts'
+import type { WorkerContact } from './dispatch/worker-connection.ts'
 import type { RecordedEvent } from './events/event-types.ts'
 import { Events } from './events/events.ts'
 import { GuardedClock } from './guarded-clock.ts'
@@ -35,6 +36,7 @@ const LATE_MS = 60_000
 interface AttachOptions extends SessionOptions {
   /** The peer's node ID, if the peer is another engine. */
   readonly engine?: string | undefined
+  readonly contact?: WorkerContact | undefined
 }
 
 export class Engine {
@@ -234,8 +236,9 @@ export class Engine {
    * Opens a session, in which a client makes calls and receives runs for its handlers. Another engine receives only the runs
    * for which no local worker has room, and its calls are never forwarded.
    */
-  attach(channel: WorkerChannel, { engine, ...options }: AttachOptions = {}): void {
+  attach(channel: WorkerChannel, { engine, contact, ...options }: AttachOptions = {}): void {
     const connection = this.execution.dispatcher.attach(engine)
+    connection.contact = contact
     const direct = engine !== undefined
     const session = new Session(channel, connection, this.requests.router, { direct, ...options })
     this.requests.subscribers.add(session)

@@ -143,7 +143,7 @@ export class Shutdown {
     dispatcher.interrupt()
     const isAnyLeft = dispatcher.runningAtClients() > 0
     if (isAnyLeft) execution.takeover.prepareShutdown()
-    dispatcher.reconciler.end(isAnyLeft)
+    dispatcher.reconciler.end(isAnyLeft || execution.callPermits.hasKeptPermits)
     turns.requestTurnEnd()
     await sleep(clock, 0)
     if (storage.store.writesBlockedBy !== undefined) return

@@ -21,6 +21,7 @@ import { EncryptedMailbox } from './encrypted-mailbox.ts'
 import { createInstanceNetwork } from './instance-network.ts'
 import { Keyring } from './keyring.ts'
 import { Launcher } from './launcher.ts'
+import { DatabaseProcessProbe } from './process-probe.ts'
 import { SlotWatcher } from './slot-watcher.ts'
 import type { SchedulerHost } from './start-scheduler.ts'
 import { unusableNodesError } from './unusable-nodes.ts'
@@ -81,11 +82,13 @@ export async function openInstance(
       : new Launcher({ data, clock, server, storeOptions, databaseSlots: database.slots, watcher, opened })
     const network = createInstanceNetwork(self, mailbox, watcher)
     const inbox = encryptedInbox(database.inbox, { keyring, slots, acceptsPlaintext: false })
+    const probe = new DatabaseProcessProbe(database.slots, () => watcher.refresh())
     const ports = {
       clock,
       random: new SystemRandom(),
       network,
       slots: watcher,
+      probe,
       launcher,
       inbox,
       incompatibility,

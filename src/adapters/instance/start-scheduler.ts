@@ -72,6 +72,7 @@ export async function startScheduler(
     await host.opened(open)
     opened = await openEngine(data, open, clock)
     const { engine, network } = opened
+    engine.execution.dispatcher.reconciler.expectsHosted = vacancy !== 'any' && vacancy.held === undefined
     await startWithStoreTimeout(engine, data)
     const { lack } = engine.status
     if (lack !== undefined) warn(dataLossText(lack))

@@ -200,6 +200,7 @@ export class Execution implements LifecycleHost {
       ...context,
       lifecycle: this.lifecycle,
       peers: () => this.#engine.mesh && recoveryPeers(this.#engine.mesh),
+      workerOf: run => this.dispatcher.workers.holderOf(run.handle),
       ownedBy: store => this.#engine.mesh?.ranges.replication?.ownedBy(store) ?? [],
     })
   }
@@ -212,6 +213,7 @@ export class Execution implements LifecycleHost {
       boot: () => context.store.identity.meta.boot,
       ready: (handler, tenant) => this.dispatcher.unthrottle(handler, tenant === '' ? undefined : tenant),
       watchOverrides: listener => this.#engine.requests.settings.watch('limits', listener),
+      hasUncountedCalls: limit => this.dispatcher.reconciler.mayHaveUntrackedPermits(limit),
       isUncounted: handler => this.dispatcher.reconciler.mayHaveUntrackedAttempts(handler),
     })
   }

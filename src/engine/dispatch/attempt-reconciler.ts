@@ -66,6 +66,8 @@ interface AttemptReconcilerParts {
 }
 
 export class AttemptReconciler<R extends DueRun> {
+  /** Set before startup if the previous engine released its slot. Its process may then still be running attempts. */
+  expectsHosted = false
   readonly #parts: AttemptReconcilerParts
   /** The registered clients by worker name. */
   readonly #clients = new Map<string, TrackedClient<R>>()
@@ -92,10 +94,10 @@ export class AttemptReconciler<R extends DueRun> {
   expect(registrations: readonly StoredRegistration[]): void {
     const until = this.#parts.clock.monotonic() + RECONNECT_TIMEOUT_MS
     this.#storedRegistrationsJson = JSON.stringify(registrations)
-    for (const { worker, handlers } of registrations) {
-      const seat = { worker, handlers, session: 0 }
-      this.#clients.set(worker, {
-        registration: seat,
+    for (const stored of registrations) {
+      if (stored.isHosted === true && !this.expectsHosted) continue
+      this.#clients.set(stored.worker, {
+        registration: { ...stored, session: 0 },
         via: undefined,
         queryNumber: 0,
         respondedAt: undefined,
@@ -103,6 +105,19 @@ export class AttemptReconciler<R extends DueRun> {
       })
     }
     if (registrations.length > 0) this.#scheduleExpiry()
+  }
+
+  /** The processes of the previous engine's clients that have not reconnected. */
+  get expectedProcesses(): string[] {
+    return [...this.#clients.values()].flatMap(({ via, registration }) =>
+      via === undefined ? (registration.process ?? []) : [],
+    )
+  }
+
+  stopExpecting(processes: readonly string[]): void {
+    for (const [worker, { via, registration }] of this.#clients)
+      if (via === undefined && processes.includes(registration.process ?? '')) this.#clients.delete(worker)
+    this.#saveRegistrations()
   }
 
   /** Rebuilds the client list after connections or their registrations have changed. */
@@ -223,6 +238,15 @@ export class AttemptReconciler<R extends DueRun> {
     return false
   }
 
+  /** True if a client has yet to claim the concurrency slots of its single calls. It does so before it reports its attempts. */
+  mayHaveUntrackedPermits(limit: string): boolean {
+    const now = this.#parts.clock.monotonic()
+    for (const { registration, respondedAt, until } of this.#clients.values())
+      if (registration.limits?.includes(limit) === true && respondedAt === undefined && now < until)
+        return true
+    return false
+  }
+
   /** True if a client may be running attempts of any handler that no engine is tracking. */
   get mayHaveAnyUntrackedAttempts(): boolean {
     return [...this.#clients.values()].some(
@@ -237,7 +261,15 @@ export class AttemptReconciler<R extends DueRun> {
    * not wait.
    */
   end(isAnyLeft: boolean): void {
-    if (!isAnyLeft && this.#storedRegistrationsJson !== '[]') this.#parts.onRegistrationsChanged([])
+    // A client that the previous engine left its attempts to may not have reached this engine yet.
+    const now = this.#parts.clock.monotonic()
+    const isAnyAwaited = [...this.#clients.values()].some(
+      ({ registration, respondedAt, until }) =>
+        registration.process !== undefined &&
+        (registration.left !== undefined || (respondedAt === undefined && now < until)),
+    )
+    if (!isAnyLeft && !isAnyAwaited && this.#storedRegistrationsJson !== '[]')
+      this.#parts.onRegistrationsChanged([])
     this.#hasEnded = true
   }
 
@@ -254,8 +286,14 @@ export class AttemptReconciler<R extends DueRun> {
   }
 
   #saveRegistrations(): void {
-    const registrations = [...this.#clients.values()].flatMap(
-      ({ registration: { worker, handlers, isHosted } }) => (isHosted === true ? [] : { worker, handlers }),
+    const registrations = [...this.#clients.values()].map(
+      ({ registration: { worker, handlers, isHosted, process, limits } }) => ({
+        worker,
+        handlers,
+        isHosted,
+        process,
+        limits,
+      }),
     )
     const text = JSON.stringify(registrations)
     if (text === this.#storedRegistrationsJson || this.#hasEnded) return

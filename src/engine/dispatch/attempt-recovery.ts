@@ -78,7 +78,9 @@ export class AttemptRecovery<R extends DueRun> {
   onClosed(connection: WorkerConnection<R>, death?: string): void {
     const { registrations, isRemote } = connection
     this.#parts.reconciler.requery(isRemote ? undefined : registrations)
-    const mayReconnect = registrations.some(({ isHosted }) => isHosted !== true || !isRemote)
+    const mayReconnect =
+      connection.contact?.state !== 'dead' &&
+      registrations.some(({ isHosted }) => isHosted !== true || !isRemote)
     if (!mayReconnect || this.#stopped) return this.#removeConnection(connection, death)
     this.#disconnected.set(
       connection,

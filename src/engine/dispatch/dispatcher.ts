@@ -607,9 +607,9 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     const { handle } = run
     this.#hostOf(run).starting(run)
     run.place = 'sent'
-    if (worker.isOpen && !(this.#isClosing && worker.isClient))
+    if (worker.isOpen && !(worker.wasClient && (this.#isClosing || !worker.acceptsRuns)))
       return this.#attempts.start(run, credit, payloadBytes)
-    // The worker disconnected or was redirected while a gate was deciding.
+    // The worker disconnected, began to leave or was redirected while a gate was deciding.
     worker.unreserve(credit, payloadBytes)
     this.#attempts.releasePermit(handle, false)
     this.#markIdle(run)

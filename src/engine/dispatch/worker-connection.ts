@@ -81,6 +81,13 @@ export interface CreditUsage {
   used: number
 }
 
+/** What is known about a worker's process, if its channel would stay open after a crash (engine/instance/worker-watch.ts). */
+export interface WorkerContact {
+  state: 'responsive' | 'late' | 'dead'
+  /** When the process last sent a message, in monotonic ms. */
+  heardAt: number
+}
+
 /** An attempt that a worker holds, or is about to get. */
 export class Attempt<R extends DueRun> {
   readonly run: R
@@ -147,6 +154,7 @@ export interface ConnectionHost<R extends DueRun>
 
 export class WorkerConnection<R extends DueRun> {
   readonly isRemote: boolean
+  contact: WorkerContact | undefined
   readonly #host: ConnectionHost<R>
   #name: WorkerName
   readonly #attempts = new HandleMap<Attempt<R>>()
@@ -171,6 +179,8 @@ export class WorkerConnection<R extends DueRun> {
   /** Buffered step updates and attempt reconciliation messages. */
   readonly #updates = new ByteWriter(1024)
   #registrations: readonly ClientRegistration[] = []
+  /** True if the worker is a client, even if it has withdrawn its registration. */
+  wasClient = false
   /** True if any run dispatched in this turn resumes an attempt on a client. */
   #hasResumes = false
   #unknownOutcomeCount = 0
@@ -215,7 +225,16 @@ export class WorkerConnection<R extends DueRun> {
 
   /** How many more attempts the worker can accept. */
   get freeCapacity(): number {
-    return this.#window - this.#attempts.size - this.#reservedSlots
+    return this.acceptsRuns ? this.#window - this.#attempts.size - this.#reservedSlots : 0
+  }
+
+  get acceptsRuns(): boolean {
+    return this.#window > 0 && this.contact?.state !== 'late'
+  }
+
+  /** Returns false if the worker may have died before the monotonic time `at`. */
+  wasAliveAt(at: number): boolean {
+    return this.#open && (this.contact?.heardAt ?? at) >= at
   }
 
   /** The peer's node ID if the worker is another engine, otherwise ''. */
@@ -535,6 +554,7 @@ export class WorkerConnection<R extends DueRun> {
     this.#supportsStepHandover = hello.handsOver === true
     this.#graceMs = hello.graceMs
     this.#registrations = hello.seats ?? []
+    this.wasClient ||= this.isClient
     this.#host.onHello(this)
     if (hello.left !== undefined) this.#host.onDetachedAttempts(this, new Set(hello.left))
   }

@@ -4,7 +4,7 @@
  */
 
 import { CarillonError, SHUTTING_DOWN_TEXT } from '../../errors.ts'
-import { waitUntil } from '../../lib/try-again.ts'
+import { sleep, waitUntil } from '../../lib/try-again.ts'
 import type { CallRequest, CallResponses, EngineEvent } from '../../model/wire/calls.ts'
 import { wireError } from '../../model/wire/frame.ts'
 import type { InstanceState } from '../../model/wire/instances.ts'
@@ -14,6 +14,7 @@ import type { InboxTable } from '../../ports/inbox.ts'
 import type { Network } from '../../ports/network.ts'
 import type { Random } from '../../ports/random.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
+import type { WorkerContact } from '../dispatch/worker-connection.ts'
 import type { Engine } from '../engine.ts'
 import { CostQueries } from '../limits/cost-queries.ts'
 import { type Gateway, Relay, type RelayHost, type RelayOptions } from '../mesh/client/relay.ts'
@@ -21,13 +22,15 @@ import type { SessionKind } from '../mesh/peers/channels.ts'
 import { type Metric, standbyMetrics } from '../node-metrics.ts'
 import type { SessionOptions } from '../requests/session.ts'
 import { Candidacy } from './candidacy.ts'
+import { InstanceDrain } from './drain.ts'
 import { InboxWriter } from './inbox-writer.ts'
 import { localChannels } from './local-channel.ts'
 import { ownStatus } from './own-status.ts'
 import { HEARTBEAT_MS, InstancePeers } from './peers.ts'
-import type { HostedScheduler, SchedulerLauncher, SlotDirectory, SlotSurvey } from './ports.ts'
+import type { HostedScheduler, ProcessProbe, SchedulerLauncher, SlotDirectory, SlotSurvey } from './ports.ts'
 import { Roster } from './roster.ts'
 import { chooseSuccessor, type GracePeriod, handOver } from './succession.ts'
+import { WorkerWatch } from './worker-watch.ts'
 
 export interface InstancePorts {
   readonly clock: Clock
@@ -35,6 +38,7 @@ export interface InstancePorts {
   /** Connects the instances. The engines of a mesh have a network of their own. */
   readonly network: Network
   readonly slots: SlotDirectory
+  readonly probe: ProcessProbe
   /** Undefined for a client. */
   readonly launcher: SchedulerLauncher | undefined
   readonly inbox: InboxTable
@@ -50,6 +54,8 @@ const RELAY_OPTIONS: RelayOptions = {
   unansweredMax: 1_000_000,
   unansweredBytesMax: 200 * 1024 * 1024,
   farewellMs: 3000,
+  resendMsMax: 60_000,
+  keepsPermits: true,
 }
 const SESSION_OPTIONS: Readonly<Record<SessionKind, SessionOptions>> = {
   instance: { isInstance: true },
@@ -57,8 +63,6 @@ const SESSION_OPTIONS: Readonly<Record<SessionKind, SessionOptions>> = {
   client: { remote: true },
   node: { remote: true },
 }
-/** How long a drained instance keeps responding, so that callers who wait for the drain see its end. */
-const DRAIN_LINGER_MS = 1000
 /** How long a closing instance waits for its workers' last messages, and for an engine that is starting. */
 const SETTLE_MS = 5000
 
@@ -74,6 +78,8 @@ export class Instance {
   readonly #candidacy: Candidacy | undefined
   readonly #roster: Roster
   readonly #inbox: InboxWriter
+  readonly #drain: InstanceDrain
+  readonly #workerWatch: WorkerWatch
   readonly #appRelay: Relay
   readonly #workerRelays = new Set<Relay>()
   readonly #costQueries = new CostQueries()
@@ -86,7 +92,6 @@ export class Instance {
   #isSuccessor = false
   #isStarting = true
   #isHandingOver = false
-  #isDrainRequested = false
   #isStopped = false
   #grace: GracePeriod | undefined
   #finishing: Promise<void> | undefined
@@ -100,13 +105,21 @@ export class Instance {
     this.stopped = this.#ended.promise
     this.#started.promise.catch(() => undefined)
     this.peers = new InstancePeers(ports, {
-      opened: (kind, channel) => this.#accept(kind, channel),
+      opened: (kind, channel, contact) => this.#accept(kind, channel, contact),
+      recovered: () => this.engine?.turns.requestTurnEnd(),
       changed: () => this.#update(),
       disconnected: ({ role }) => {
         if (role !== 'client' && this.#appRelay.session === undefined) ports.slots.refresh()
       },
     })
     this.#roster = new Roster(ports.clock, ports.network.self, this.peers.states)
+    this.#workerWatch = new WorkerWatch(ports, this.peers)
+    this.#drain = new InstanceDrain(ports.clock, {
+      engine: () => this.engine,
+      hasSuccessor: () => this.#successor !== undefined,
+      relays: () => (this.#isStopped ? [] : this.#relays),
+      drained: () => this.emit({ type: 'drained' }),
+    })
     this.#candidacy =
       ports.launcher &&
       new Candidacy(ports, ports.launcher, {
@@ -131,7 +144,7 @@ export class Instance {
       inbox: this.#inbox,
       connected: () => ports.clock.defer(() => this.#update()),
       ...(ports.launcher && {
-        ownStatus: status => ownStatus(status, this.#roster.self, this.state, this.#runningCount),
+        ownStatus: status => ownStatus(status, this.#roster.self, this.state, this.#drain.runningCount),
       }),
       closing: graceMs => this.#beginClose(graceMs),
       closed: () => this.#finishClose(),
@@ -175,6 +188,7 @@ export class Instance {
       `#${++this.#workerCount}`,
     )
     this.#workerRelays.add(relay)
+    if (this.#drain.isRequested) relay.refuseRuns()
     relay.chooseGateway()
     relay.attachWorker(channel)
     if (this.#grace !== undefined) relay.close(0)
@@ -252,8 +266,8 @@ export class Instance {
   #onSurvey(survey: SlotSurvey): void {
     this.#survey = survey
     // A stalled engine may wake after its successor has started. Its runs must not be accepted.
-    for (const id of survey.replaced)
-      if (this.peers.states.get(id)?.role === 'scheduler') this.#ports.network.disconnect(id)
+    for (const id of survey.replaced) this.peers.dropReplaced(id)
+    if (this.engine !== undefined) this.#workerWatch.check(this.engine, survey.isSteady)
     if (this.#isStarting && survey.outage !== undefined && this.#candidacy !== undefined)
       return this.fail(survey.outage)
     this.#update()
@@ -297,7 +311,7 @@ export class Instance {
     if (this.#isSuccessor && !isClosing) candidacy.prepare()
     // A closing instance starts an engine only to store the results of its last runs and calls.
     const isWilling =
-      !this.#isDrainRequested &&
+      !this.#drain.isRequested &&
       this.#finishing === undefined &&
       (!isClosing || this.#appRelay.session === undefined)
     candidacy.consider(
@@ -320,7 +334,7 @@ export class Instance {
   #hasBetterGateway(node: string): boolean {
     const isHosted = node === this.#ports.network.self
     if (this.#isServing) return !isHosted
-    const isLeaving = isHosted ? !this.#isDrainRequested : this.peers.states.get(node)?.role !== 'scheduler'
+    const isLeaving = isHosted ? !this.#drain.isRequested : this.peers.states.get(node)?.role !== 'scheduler'
     return isLeaving && this.peers.schedulers.length > 0
   }
 
@@ -328,10 +342,12 @@ export class Instance {
     this.#isSuccessor = false
     if (this.#isStopped) return void engine.stop(0)
     this.#roster.attach(engine, this.#startedAt)
+    engine.stopped.catch(() => this.#drain.engineEnded())
+    this.#workerWatch.check(engine, this.#survey.isSteady)
     engine.events.subscribe({
       read: ({ type }) => {
         if (type === 'view' || type === 'stopped') this.#ports.clock.defer(() => this.#update())
-        else if (type === 'drained' && this.#isDrainRequested) this.emit({ type })
+        else if (type === 'drained' && this.#drain.isRequested) this.emit({ type })
         else if (type === 'drained') void engine.stop(0)
       },
     })
@@ -351,6 +367,8 @@ export class Instance {
   #relayHost(kind: SessionKind): Omit<RelayHost, 'stopped'> {
     return {
       open: () => this.#openGateway(kind),
+      process: () => this.#ports.probe.self,
+      isHandingOver: node => this.peers.isHandingOver(node),
       greet: session => session.ping(undefined),
       failed: node => this.peers.sessionFailed(node),
       hasOther: node => this.#hasBetterGateway(node),
@@ -363,6 +381,7 @@ export class Instance {
   #openGateway(kind: SessionKind): Gateway | undefined {
     const { clock, random, network } = this.#ports
     if (this.#isServing) {
+      if (this.peers.hasJustFailed(network.self)) return undefined
       const [channel, engineEnd] = localChannels(clock)
       this.#accept(kind, engineEnd)
       return { node: network.self, channel, isHosted: true }
@@ -373,9 +392,14 @@ export class Instance {
     return channel && { node: node as string, channel }
   }
 
-  #accept(kind: SessionKind, channel: WorkerChannel): void {
+  #accept(kind: SessionKind, channel: WorkerChannel, contact?: WorkerContact): void {
     if (this.#isServing)
-      this.engine?.attach(channel, { ...SESSION_OPTIONS[kind], names: this.engine.mesh?.names })
+      this.engine?.attach(channel, {
+        ...SESSION_OPTIONS[kind],
+        names: this.engine.mesh?.names,
+        keepsPermits: true,
+        contact,
+      })
     else channel.close()
   }
 
@@ -402,7 +426,11 @@ export class Instance {
       return this.#costQueries.ask(request.handler, request.payload, request.attempt)
     if (request.method === 'next-cost') return this.#costQueries.next(request.answer)
     if (request.method === 'ready' && request.waitMs === 0) return this.#checkHealth()
-    return request.method === 'drain' ? this.#drain() : undefined
+    if (request.method === 'ready' && this.#outage !== undefined) {
+      const response = { ready: false, missing: this.#outage.message, isShutOut: false }
+      return sleep(this.#ports.clock, request.waitMs).then(() => response)
+    }
+    return request.method === 'drain' ? this.#drain.request() : undefined
   }
 
   /** A standby's health check does not wait for a handover. Only a scheduler that has reported a problem is asked. */
@@ -411,32 +439,6 @@ export class Instance {
     if (asksEngine && this.#grace === undefined) return undefined
     const missing = this.notReadyReason ?? null
     return Promise.resolve({ ready: missing === null, missing, isShutOut: false })
-  }
-
-  /** A scheduler without a standby moves its tasks to other schedulers. Any other instance only has to close. */
-  async #drain(): Promise<CallResponses['drain']> {
-    const mesh = this.engine?.mesh
-    const drain =
-      mesh !== undefined && (mesh.isDraining || this.#successor === undefined)
-        ? mesh.departure.beginDrain()
-        : undefined
-    if (drain === undefined && !this.#isDrainRequested) this.#emitDrainedWhenIdle()
-    this.#isDrainRequested = true
-    const running = this.#runningCount
-    return { drain: drain ?? { step: running === 0 ? 'left' : 'runs', acting: 0, running, holding: 0 } }
-  }
-
-  get #runningCount(): number {
-    return this.#relays.reduce((sum, relay) => sum + relay.runningCount, 0)
-  }
-
-  #emitDrainedWhenIdle(): void {
-    for (const relay of this.#relays) relay.refuseRuns()
-    const wasIdle = this.#runningCount === 0
-    this.#ports.clock.setTimer(DRAIN_LINGER_MS, () => {
-      if (wasIdle && this.#runningCount === 0) this.emit({ type: 'drained' })
-      else if (!this.#isStopped) this.#emitDrainedWhenIdle()
-    })
   }
 
   // --- Shutdown

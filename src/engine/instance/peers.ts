@@ -7,16 +7,19 @@ import { decodeInstanceState, type InstanceState } from '../../model/wire/instan
 import type { Clock } from '../../ports/clock.ts'
 import type { Network, NetworkEvents } from '../../ports/network.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
+import type { WorkerContact } from '../dispatch/worker-connection.ts'
 import { PeerChannels, type SessionKind } from '../mesh/peers/channels.ts'
 
 interface InstancePeersHost {
-  opened(kind: SessionKind, channel: WorkerChannel): void
+  opened(kind: SessionKind, channel: WorkerChannel, contact: WorkerContact | undefined): void
+  /** Called when a late peer has sent a message. */
+  recovered(): void
   /** Called when a peer has sent a new state or has disconnected. */
   changed(): void
   disconnected(state: InstanceState): void
 }
 
-interface Peer {
+interface Peer extends WorkerContact {
   /** The number of heartbeat intervals since the peer's last message. */
   silentBeats: number
   hasCurrentState: boolean
@@ -52,14 +55,19 @@ export class InstancePeers {
     this.#network = network
     this.#host = host
     this.#channels = new PeerChannels(network, {
-      opened: (_id, kind, channel) => host.opened(kind, channel),
+      opened: (id, kind, channel) => host.opened(kind, channel, this.#peers.get(id)),
       sessionsMax: SESSIONS_MAX,
     })
   }
 
   readonly events: NetworkEvents = {
     connected: id => {
-      this.#peers.set(id, { silentBeats: 0, hasCurrentState: false })
+      this.#peers.set(id, {
+        silentBeats: 0,
+        hasCurrentState: false,
+        state: 'responsive',
+        heardAt: this.#clock.monotonic(),
+      })
       this.#channels.connected(id)
       this.#sendState()
     },
@@ -76,6 +84,9 @@ export class InstancePeers {
       const peer = this.#peers.get(id)
       if (peer === undefined) return
       peer.silentBeats = 0
+      peer.heardAt = this.#clock.monotonic()
+      if (peer.state === 'late') this.#host.recovered()
+      peer.state = 'responsive'
       if (channel === 'calls') return this.#channels.frame(id, frame)
       const state = decodeInstanceState(frame)
       if (state === undefined) return this.#network.disconnect(id)
@@ -104,6 +115,27 @@ export class InstancePeers {
       this.#failed.delete(id)
       this.#host.changed()
     })
+  }
+
+  isHandingOver(id: string): boolean {
+    const { role, isClosing, successor } = this.states.get(id) ?? {}
+    return role === 'leaving' && isClosing === true && successor !== undefined
+  }
+
+  hasJustFailed(id: string): boolean {
+    return this.#failed.has(id)
+  }
+
+  declareDead(contact: WorkerContact): void {
+    contact.state = 'dead'
+    for (const [id, peer] of [...this.#peers]) if (peer === contact) this.#network.disconnect(id)
+  }
+
+  /** Disconnects a peer whose engine has lost its slot. A leaving engine may deliver its last messages, unless it has stalled. */
+  dropReplaced(id: string): void {
+    const role = this.states.get(id)?.role
+    const silentMs = this.#clock.monotonic() - (this.#peers.get(id)?.heardAt ?? 0)
+    if (role === 'scheduler' || (role === 'leaving' && silentMs > HEARTBEAT_MS)) this.#network.disconnect(id)
   }
 
   /** Sets the instances to dial. Existing connections stay open. */

@@ -30,6 +30,13 @@ export interface SlotDirectory {
   allowAnySlot(): void
 }
 
+export interface ProcessProbe {
+  /** Describes this process to the probes of other instances. */
+  readonly self: string
+  /** Returns the described processes that are known to have ended. Never rejects. `isSteady` is from the latest survey. */
+  findEnded(processes: readonly string[], isSteady: boolean): Promise<readonly string[]>
+}
+
 export interface SchedulerLauncher {
   /** Loads the engine's code. */
   prepare(): Promise<void>

@@ -1,6 +1,7 @@
 /**
  * Grants permits for single calls: limited steps, retries, `withLimit()` and runs whose cost is a function. The caller
- * reports when it begins and ends. If the caller disconnects, its permits are released and count as used.
+ * reports when it begins and ends. If the caller disconnects, its permits are released and count as used. An
+ * instance first gets time to claim them in a new session (mesh/client/held-permits.ts).
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -39,6 +40,8 @@ interface CallQueue {
 
 /** How long a call waits for another node to announce an unknown limit, as after a restart. */
 const ANNOUNCEMENT_WAIT_MS = 2000
+/** How long the permits of a disconnected instance stay occupied. */
+const RECLAIM_MS = 5000
 const CALLS_PER_CALLER_MAX = 100_000
 
 export class CallPermits {
@@ -83,7 +86,20 @@ export class CallPermits {
     call.resolve()
   }
 
+  /** True if the next engine must wait for callers to claim their permits. */
+  get hasKeptPermits(): boolean {
+    return [...this.#callers].some(([caller, calls]) => keepsPermits(caller) && calls.size > 0)
+  }
+
   disconnected(caller: object): void {
+    const calls = this.#callers.get(caller)
+    for (const [id, { permit }] of calls ?? []) if (permit === undefined) this.end(caller, id, 'ended')
+    if (keepsPermits(caller) && (calls?.size ?? 0) > 0)
+      this.#parts.clock.setTimer(RECLAIM_MS, () => this.#releaseAll(caller))
+    else this.#releaseAll(caller)
+  }
+
+  #releaseAll(caller: object): void {
     for (const id of this.#callers.get(caller)?.keys() ?? []) this.end(caller, id, 'ended')
     this.#callers.delete(caller)
   }
@@ -120,9 +136,14 @@ export class CallPermits {
     const { name, handler, tenant = '' } = call.request
     if (name !== undefined && !this.#isKnown(name, queue)) return false
     if (name === undefined && handler !== undefined && limits.isPaused(handler, tenant)) return false
-    if (limits.admitClaims(key, this.#claimsOf(call.request), tenant, queue.calls.size) !== 'yes')
-      return false
-    call.permit = limits.take()
+    const claims = this.#claimsOf(call.request)
+    if (call.request.isHeld === true)
+      call.permit = limits.takeOccupied(
+        claims.filter(({ hasSlot }) => hasSlot),
+        tenant,
+      )
+    else if (limits.admitClaims(key, claims, tenant, queue.calls.size) === 'yes') call.permit = limits.take()
+    else return false
     queue.calls.delete(call)
     if (call.beforeStart === undefined) call.resolve()
     else call.beforeStart(call.resolve)
@@ -174,8 +195,12 @@ export class CallPermits {
   }
 }
 
+function keepsPermits(caller: { readonly keepsPermits?: boolean }): boolean {
+  return caller.keepsPermits === true
+}
+
 /** A call that holds a concurrency slot must not queue behind calls that wait for a slot. */
 function queueKeyOf(request: CallRequest<'take-permit'>): string {
-  const { name = '', handler = '', tenant = '', hasSlot = false } = request
-  return `${name}/${handler}/${hasSlot}/${tenant}`
+  const { name = '', handler = '', tenant = '', hasSlot = false, isHeld = false } = request
+  return `${name}/${handler}/${isHeld ? 'held' : hasSlot}/${tenant}`
 }

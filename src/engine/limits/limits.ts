@@ -50,6 +50,8 @@ interface LimitsParts {
   readonly ready: (handler: string, tenant: string | undefined) => void
   /** Whether the handler may have running attempts for which no node holds a permit. */
   readonly isUncounted?: (handler: string) => boolean
+  /** Whether single calls may occupy concurrency slots for which no node holds a permit. */
+  readonly hasUncountedCalls?: (limit: string) => boolean
   /** Subscribes to the rates that are set at run time. Called when the first limit is declared. */
   readonly watchOverrides?: (listener: (entries: ReadonlyMap<string, SettingEntry>) => void) => void
   /** Undefined if the node's storage does not survive a restart. */
@@ -164,7 +166,9 @@ export class Limits {
       isOnlyNode: () => (parts.mesh()?.nodes().length ?? 1) < 2,
       ownedSince: key => this.#peers.ownedSinceOf(key),
       noMajorityReason: () => this.#peers.noMajorityReason(),
-      isUncounted: name => this.#handlersOf(name).some(handler => parts.isUncounted?.(handler)),
+      isUncounted: name =>
+        parts.hasUncountedCalls?.(name) === true ||
+        this.#handlersOf(name).some(handler => parts.isUncounted?.(handler)),
       resumeAt: key => this.#resumeAt(key),
       isLive: node => this.#peers.isLive(node),
     })
@@ -364,7 +368,12 @@ export class Limits {
    * counted its start.
    */
   takeRunning(handler: string, tenant: string): Permit {
-    const claims = this.table.usesOf(handler).map(({ name }) => ({ name, cost: 0, hasSlot: true }))
+    return this.takeOccupied(this.table.usesOf(handler), tenant)
+  }
+
+  /** Returns a permit for concurrency slots that are already occupied. */
+  takeOccupied(limits: ReadonlyArray<{ readonly name: string }>, tenant: string): Permit {
+    const claims = limits.map(({ name }) => ({ name, cost: 0, hasSlot: true }))
     const parts = this.#partsOf(claims, tenant)
     // Report to the coordinator now, because nothing else may trigger a report.
     for (const { allowance } of parts) {

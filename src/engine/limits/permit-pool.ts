@@ -182,7 +182,10 @@ export class PermitPool {
     const most = holder.unacknowledged.reduce((max, { quota }) => Math.max(max, quota), request.held)
     const inFlight = most - request.held
     holder.granted = most
-    if (holder.unacknowledged.length === 0) holder.quota = Math.min(holder.quota, request.held)
+    // A restarted node must not inherit its earlier quota if the permits' users have moved to another node.
+    const isExceeded = this.taken > (this.#strictestLimit.concurrency ?? Number.POSITIVE_INFINITY)
+    if (holder.unacknowledged.length === 0 || (request.seen === 0 && isExceeded))
+      holder.quota = Math.min(holder.quota, request.held)
     holder.permitsWanted = Math.max(0, request.wants - inFlight)
     holder.startsWanted = Math.max(
       0,

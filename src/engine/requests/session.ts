@@ -48,6 +48,8 @@ export interface SessionOptions {
   readonly isInstance?: boolean | undefined
   /** Replaces the node IDs in error messages. */
   readonly names?: { inText(text: string): string } | undefined
+  /** The client claims its permits again in its next session. */
+  readonly keepsPermits?: boolean | undefined
   /** The client only executes runs. It makes no calls and receives no events. */
   readonly onlyWorks?: boolean | undefined
 }
@@ -91,6 +93,10 @@ export class Session {
 
   start(): void {
     this.#channel.start({ frame: bytes => this.#onFrame(bytes), closed: death => this.#onClosed(death) })
+  }
+
+  get keepsPermits(): boolean {
+    return this.options.keepsPermits === true
   }
 
   get isOpen(): boolean {

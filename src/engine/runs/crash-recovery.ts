@@ -36,6 +36,7 @@ export interface RecoveryParts extends EngineContext {
   readonly lifecycle: Lifecycle
   /** Returns the ranges that a member owns. During a `member` event, the result still reflects the previous view. */
   readonly ownedBy: (store: string) => readonly number[]
+  readonly workerOf: (run: LiveRun) => { wasAliveAt(at: number): boolean } | undefined
   /** Undefined on a standalone node. */
   readonly peers: () => RecoveryPeers | undefined
 }
@@ -62,6 +63,7 @@ interface WatchedAttempt {
 const HANDLER_START_TIMEOUT_MS = 3000
 /** An attempt that lasts this long leaves its start in the journal (lazy-starts.ts). */
 const UNJOURNALED_START_MS_MAX = 1000
+const SURVIVAL_POLL_MS = 250
 /** The tolerated difference between two clocks. Earlier crashes precede an isolated attempt by `SUSPICION_MS`. */
 const CLOCK_SKEW_MS_MAX = SUSPICION_MS / 2
 
@@ -287,9 +289,17 @@ export class Recovery implements RunGate<LiveRun> {
 
   // --- Verdicts
 
-  #clearAfter(run: LiveRun, attempt: WatchedAttempt, ms: number): void {
+  #clearAfter(
+    run: LiveRun,
+    attempt: WatchedAttempt,
+    ms: number,
+    survivedAt = this.#parts.clock.monotonic() + ms,
+  ): void {
     attempt.timer?.cancel()
     attempt.timer = this.#parts.clock.setTimer(ms, () => {
+      // The crash of another process may be detected only after the attempt's time is over.
+      if (this.#parts.workerOf(run)?.wasAliveAt(survivedAt) === false)
+        return this.#clearAfter(run, attempt, SURVIVAL_POLL_MS, survivedAt)
       this.#writeStage(run, 'cleared')
       this.leave(run)
     })

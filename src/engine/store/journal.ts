@@ -299,6 +299,11 @@ export class Journal {
     this.#uncommittedCount++
   }
 
+  /** True if no further write can succeed, for example because a shutdown has abandoned a blocked write. */
+  get hasFailed(): boolean {
+    return this.#fatalError !== undefined
+  }
+
   /**
    * Calls back once everything appended so far is synced. If that is already the case, the callback runs in the next
    * turn.

@@ -199,7 +199,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
       if (error === undefined) {
         done()
         host.requestTurnEnd()
-      } else if (isTransientStoreError(error)) this.afterSync(done)
+      } else if (isTransientStoreError(error) && !journal.hasFailed) this.afterSync(done)
     })
   }
 

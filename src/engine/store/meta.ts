@@ -76,6 +76,9 @@ export interface Identity {
 export interface StoredRegistration {
   readonly worker: string
   readonly handlers: readonly string[]
+  readonly isHosted?: true | undefined
+  readonly process?: string | undefined
+  readonly limits?: readonly string[] | undefined
 }
 
 /** The key `mc` lists the ranges whose new replicas have lost tasks (engine/mesh/ranges/retained-ranges.ts). */

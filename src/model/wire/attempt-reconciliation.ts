@@ -14,8 +14,12 @@ import { isCount, JSON_BYTES_MAX, MESSAGE, parseJson } from './frame.ts'
 export interface ClientRegistration {
   /** The process's worker name. A handler's own thread or process appends `#` and a number. */
   readonly worker: string
-  /** Set if the client shares a process with its gateway. A crash ends both, so no engine waits for such a client. */
+  /** Set if the client shares a process with its gateway. A crash ends both, so no engine waits for such a client after a crash. */
   readonly isHosted?: true | undefined
+  /** Describes an instance's process, so that a scheduler can find out whether the process has ended. */
+  readonly process?: string | undefined
+  /** The limits of which the client may hold concurrency slots for single calls. */
+  readonly limits?: readonly string[] | undefined
   /** The client's session counter. If two gateways register the client, the higher number is current. */
   readonly session: number
   /** The client's handler names, in the order by which run messages refer to them. */
@@ -111,8 +115,8 @@ export function readResume(reader: ByteReader): [handle: number, AttemptReattach
 
 export function areRegistrations(registrations: unknown): registrations is readonly ClientRegistration[] {
   const isRegistration = (registration: Partial<ClientRegistration> | null): boolean => {
-    const { worker, session, handlers, left = [] } = registration ?? {}
-    return typeof worker === 'string' && isCount(session) && isStringArray(handlers) && isStringArray(left)
+    const { worker, session, handlers, left = [], limits = [], process = '' } = registration ?? {}
+    return isCount(session) && [[worker, process], handlers, left, limits].every(isStringArray)
   }
   return Array.isArray(registrations) && registrations.every(isRegistration)
 }

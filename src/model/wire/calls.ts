@@ -321,6 +321,8 @@ export const CALLS = {
       costs: optional(areCosts),
       hasSlot: optional(isBoolean),
       isPrepaid: optional(isBoolean),
+      /** True if the permit was granted in an earlier session. */
+      isHeld: optional(isBoolean),
       /** The handle of the run, if its handler is invoked only after this call. */
       startsRun: optional(isCount),
     },

@@ -95,6 +95,10 @@ export interface DatabaseSlots {
    * method only if it sets `isDisconnected`.
    */
   watchConnection?(onLost: () => void): () => void
+  /** Identifies this process's sessions. Undefined if the server cannot tell when they close. */
+  readonly sessionKey?: number | undefined
+  /** Returns the keys of other processes whose sessions are all closed. */
+  withoutSessions?(keys: readonly number[]): Promise<number[]>
   /** Raises the epoch and renews the lease. Returns the new epoch, or undefined if another node holds the slot. */
   raiseEpoch(slot: number, token: string): Promise<string | undefined>
   /** Releases a slot but retains the description of its last holder. */

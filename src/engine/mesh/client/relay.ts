@@ -24,6 +24,7 @@ import { ABORT_REASONS, type Hello, SHUTDOWN_HANDLE } from '../../../model/wire/
 import type { Clock, Timer } from '../../../ports/clock.ts'
 import type { WorkerChannel } from '../../../ports/worker-channel.ts'
 import { type GatewayResponse, GatewaySession } from './gateway-session.ts'
+import { HeldPermits } from './held-permits.ts'
 import { type PendingRequest, PendingRequests } from './pending-requests.ts'
 import { type ClientAttempt, ProxiedRuns } from './proxied-runs.ts'
 import { type AppMessage, AppOutbox, readAppMessage, statusOf } from './user-channel.ts'
@@ -36,6 +37,10 @@ export interface RelayOptions {
   readonly unansweredBytesMax: number
   /** How long a closing client waits for the gateway to acknowledge its last messages, in ms. */
   readonly farewellMs: number
+  /** An older call is rejected instead of resent, because the call itself may be what ends each session. */
+  readonly resendMsMax?: number
+  /** Whether permits outlive their session. Nodes of version 0.4.0 do not support that. */
+  readonly keepsPermits?: boolean
 }
 
 /** A new session with an engine. */
@@ -64,8 +69,12 @@ export interface RelayHost {
   greet(session: GatewaySession): void
   /** Called when a session has ended. `isBroken` means that the connection cannot be used again. */
   failed(node: string, why: string, isBroken: boolean): void
+  /** Describes this process in its registration. */
+  process?(): string
   /** Whether a different gateway is available. */
   hasOther(node: string): boolean
+  /** Whether the gateway is stopping for a successor. It then does not wait to store the outcomes that it receives. */
+  isHandingOver?(node: string): boolean
   /** Returns the error for calls that have waited too long for a gateway. */
   unavailableError(waitedMs: number): CarillonError
   /** Returns an error while it is known that no call can reach a gateway. */
@@ -104,6 +113,7 @@ export class Relay {
   readonly #registrationSuffix: string
   readonly #pendingRequests: PendingRequests
   readonly #runs: ProxiedRuns
+  readonly #permits = new HeldPermits()
   /** Detached attempts with an owner query in flight. */
   readonly #queriedAttempts = new Set<ClientAttempt>()
   /** The pending `schedule` requests that neither a gateway nor the inbox has seen. */
@@ -123,6 +133,8 @@ export class Relay {
   #acceptsRuns = true
   /** Whether the relay asks for no more runs, because it is about to switch to another gateway. */
   #isSwitching = false
+  /** The session that may still deliver runs that were dispatched before the relay began to close. */
+  #sessionWithRunsInTransit: GatewaySession | undefined
   #hasOutcomesAtRisk = false
   #respondedAt = 0
   #closeCall: number | undefined
@@ -235,6 +247,7 @@ export class Relay {
     this.#isHosted = isHosted === true
     this.#host.greet(session)
     this.#sendHello()
+    this.#permits.claimIn(session)
     for (const { bytes } of this.#pendingRequests) {
       session.out.bytes(bytes)
       if (session.out.position >= FRAME_BYTES) session.flush()
@@ -285,6 +298,8 @@ export class Relay {
     if (session.hasResponded && !this.#isGatewayClosing) this.#gatewayLostAt = this.#clock.monotonic()
     this.#runs.onSessionLost()
     this.#queriedAttempts.clear()
+    const { resendMsMax } = this.#options
+    if (resendMsMax !== undefined) this.#rejectOlderThan(Math.max(resendMsMax, this.#options.callDeadlineMs))
     this.#host.failed(session.node, why, drop)
     session.close()
     if (this.#state === 'farewell' && this.#hasOutcomesAtRisk && this.#clock.monotonic() < this.#closeUntil) {
@@ -340,6 +355,7 @@ export class Relay {
       return
     }
     this.#pendingRequests.settle(call)
+    if (message.hasNoDeadline) this.#permits.settled(call, codes[0])
     if (message.isStatus === true && codes.length === 0 && this.#host.ownStatus !== undefined)
       this.#outbox.answer(call, { status: this.#host.ownStatus(statusOf(bytes)) })
     else this.#outbox.out.bytes(bytes)
@@ -414,12 +430,21 @@ export class Relay {
           (error: CarillonError) => this.#outbox.reject(request, error),
         )
         .then(() => this.flush())
-    const outage = request.hasNoDeadline ? undefined : this.#host.outage?.()
+    if (decoded !== undefined) this.#trackPermit(request.call, decoded)
+    // A session can outlast an outage. A permit whose end was rejected would then stay occupied.
+    const outage =
+      request.hasNoDeadline || decoded?.method === 'end-permit' ? undefined : this.#host.outage?.()
     if (outage !== undefined) return this.#outbox.reject(request, outage)
     if (this.#host.inbox?.isPreferred === true && this.#storeInInbox(request, false)) return
     const isStatus = decoded?.method === 'status'
     if (this.#pendingRequests.add({ ...request, isStatus, since: this.#clock.monotonic() })) {
-      this.#session?.out.bytes(request.bytes)
+      // The gateway knows the run under its own handle.
+      if (decoded?.method === 'take-permit' && decoded.startsRun !== undefined)
+        this.#session?.writeCall(request.call, {
+          ...decoded,
+          startsRun: this.#runs.remoteHandlesOf([decoded.startsRun])[0],
+        })
+      else this.#session?.out.bytes(request.bytes)
       if (this.#session === undefined && this.#host.inbox !== undefined && request.kind === 'schedule')
         this.#unsentRequests.add(request.call)
       return
@@ -429,9 +454,17 @@ export class Relay {
     this.#outbox.reject(request, new CarillonError('TOO_MANY', why))
   }
 
+  #trackPermit(call: number, request: CallRequest): void {
+    if (this.#options.keepsPermits !== true) return
+    const { size } = this.#permits.limits
+    this.#permits.requested(call, request)
+    if (this.#permits.limits.size > size) this.#sendHello()
+  }
+
   /** Cancels a pending call. */
   #cancelCall({ call, of }: AppMessage & { readonly type: 'forget' }): void {
     this.#pendingRequests.settle(of)
+    this.#permits.settled(of, 'ABORTED')
     this.#session?.sendInternalCall({ method: 'forget', call: of }, this.#clock.monotonic())
     this.#outbox.answer(call, {})
   }
@@ -455,10 +488,14 @@ export class Relay {
     }
     const freeWindow = (window: number, taken = 0): number =>
       this.#state === 'open' && this.#acceptsRuns && !this.#isSwitching ? Math.max(0, window - taken) : 0
-    const isRegistered = names.length > 0 && (this.#state === 'open' || this.#state === 'closing')
+    const limits = this.#permits.limits.size > 0 ? [...this.#permits.limits] : undefined
+    const isRegistered =
+      (names.length > 0 || limits !== undefined) && (this.#state === 'open' || this.#state === 'closing')
     const registration = {
       worker: worker + this.#registrationSuffix,
       isHosted: this.#isHosted || undefined,
+      process: this.#host.process?.(),
+      limits,
       session: this.#sessionCount,
       handlers: names,
       left: detachedCount > 0 ? [...detached.keys()] : undefined,
@@ -505,17 +542,17 @@ export class Relay {
 
   #expire(): void {
     const { callDeadlineMs } = this.#options
-    const until = this.#clock.monotonic() - callDeadlineMs
-    if (this.#gatewayLostAt <= until) {
-      const expired = this.#pendingRequests.expire(until)
-      if (expired.length > 0) {
-        const error = this.#host.unavailableError(callDeadlineMs)
-        for (const message of expired)
-          if (!this.#storeInInbox(message, !this.#unsentRequests.delete(message.call)))
-            this.#outbox.reject(message, error)
-      }
-    }
+    if (this.#gatewayLostAt <= this.#clock.monotonic() - callDeadlineMs) this.#rejectOlderThan(callDeadlineMs)
     this.flush()
+  }
+
+  #rejectOlderThan(ms: number): void {
+    const expired = this.#pendingRequests.expire(this.#clock.monotonic() - ms)
+    if (expired.length === 0) return
+    const error = this.#host.unavailableError(ms)
+    for (const message of expired)
+      if (!this.#storeInInbox(message, !this.#unsentRequests.delete(message.call)))
+        this.#outbox.reject(message, error)
   }
 
   /** Moves waiting tasks to the inbox, once it is preferred. */
@@ -572,6 +609,7 @@ export class Relay {
     this.#appChannel = undefined
     channel.close()
     for (const { call } of [...this.#pendingRequests]) this.#pendingRequests.settle(call)
+    this.#permits.releaseIn(this.#session)
     this.#runs.workerEnded(this.#session?.out ?? new ByteWriter(), {
       death,
       reportsStarts: this.#hello?.tellsStarts === true,
@@ -600,6 +638,7 @@ export class Relay {
     this.#state = 'closing'
     this.#closeUntil = this.#clock.monotonic() + graceMs
     this.#sendHello()
+    this.#awaitRunsInTransit()
     this.#closeTimer = this.#clock.setTimer(graceMs, () => {
       this.#closeUntil = Number.NEGATIVE_INFINITY
       this.#startClosingHandshake()
@@ -607,7 +646,21 @@ export class Relay {
     })
   }
 
+  /** A run that arrived after the closing handshake would count as lost, although it never started. */
+  #awaitRunsInTransit(): void {
+    if ((this.#hello?.handlers.length ?? 0) === 0) return
+    const timer = this.#session && this.#clock.setTimer(this.#options.farewellMs, () => arrived())
+    const arrived = (): void => {
+      timer?.cancel()
+      this.#sessionWithRunsInTransit = undefined
+      this.#clock.defer(() => this.flush())
+    }
+    this.#sessionWithRunsInTransit = this.#session
+    this.#session?.ping(undefined, arrived)
+  }
+
   #closeIfDone(): void {
+    if (this.#session !== undefined && this.#session === this.#sessionWithRunsInTransit) return
     if (this.#state !== 'closing' || this.#runs.size > 0 || this.#awaitsReconciliation) return
     if (!this.#pendingRequests.hasAwaited && this.#inboxWriteCount === 0 && this.#mayClose())
       this.#startClosingHandshake()
@@ -626,11 +679,16 @@ export class Relay {
     const session = this.#session
     // Return unfinished attempts, so that the gateway can dispatch them to other workers.
     this.#runs.close(session?.out ?? new ByteWriter())
+    this.#permits.releaseIn(session)
     // This `hello` omits the client registration, so that no owner waits for this client.
     this.#sendHello()
     if (session === undefined || !session.hasResponded) return this.#finishClose()
     this.#farewellTimer = this.#clock.setTimer(this.#options.farewellMs, () => this.#finishClose())
-    session.ping(this.#clock.monotonic(), () => this.#finishClose())
+    session.ping(this.#clock.monotonic(), () => {
+      // The failover keeps the relay open if the successor may need its outcomes.
+      if (this.#host.isHandingOver?.(session.node) === true) this.#isGatewayClosing = true
+      else this.#finishClose()
+    })
   }
 
   #finishClose(): void {

@@ -110,6 +110,20 @@ export class PostgresSlots implements DatabaseSlots {
     return () => void lossWatchers.delete(onLost)
   }
 
+  get sessionKey(): number | undefined {
+    return this.#database.sessionLock.key
+  }
+
+  async withoutSessions(keys: readonly number[]): Promise<number[]> {
+    const own = this.sessionKey
+    if (own === undefined) return []
+    const rows = await this.#database.control(
+      `select key from unnest($1::bigint[]) key where ${isLockFreeSql('key')}`,
+      [`{${keys.filter(key => key !== own)}}`],
+    )
+    return rows.map(([key]) => Number(key))
+  }
+
   async raiseEpoch(slot: number, token: string): Promise<string | undefined> {
     const [row] = await this.#database.write(
       `update carillon.places set epoch = epoch + 1, held_until = ${LEASE_EXPIRY_SQL} where place = $1 and token = $2 returning epoch`,

@@ -1,0 +1,63 @@
+/** Answers the `drain` call. A scheduler without a standby moves its tasks to other schedulers. Any other instance only finishes its runs. */
+
+import type { CallResponses } from '../../model/wire/calls.ts'
+import type { Clock } from '../../ports/clock.ts'
+import type { Engine } from '../engine.ts'
+import type { Relay } from '../mesh/client/relay.ts'
+
+interface DrainHost {
+  engine(): Engine | undefined
+  hasSuccessor(): boolean
+  relays(): readonly Relay[]
+  drained(): void
+}
+
+/** How long a drained instance keeps responding, so that callers who wait for the drain see its end. */
+const LINGER_MS = 1000
+
+export class InstanceDrain {
+  readonly #clock: Clock
+  readonly #host: DrainHost
+  #stage: 'none' | 'tasks' | 'runs' = 'none'
+
+  constructor(clock: Clock, host: DrainHost) {
+    this.#clock = clock
+    this.#host = host
+  }
+
+  get isRequested(): boolean {
+    return this.#stage !== 'none'
+  }
+
+  /** Begins the drain, or reports its progress. */
+  async request(): Promise<CallResponses['drain']> {
+    const mesh = this.#host.engine()?.mesh
+    if (mesh !== undefined && this.#stage !== 'runs' && (mesh.isDraining || !this.#host.hasSuccessor())) {
+      const drain = mesh.departure.beginDrain()
+      this.#stage = 'tasks'
+      return { drain }
+    }
+    if (this.#stage !== 'runs') this.#finishRuns()
+    const running = this.runningCount
+    return { drain: { step: running === 0 ? 'left' : 'runs', acting: 0, running, holding: 0 } }
+  }
+
+  /** An engine that fails during its drain leaves its tasks to the slot's next holder. */
+  engineEnded(): void {
+    if (this.#stage === 'tasks') this.#finishRuns()
+  }
+
+  get runningCount(): number {
+    return this.#host.relays().reduce((sum, relay) => sum + relay.runningCount, 0)
+  }
+
+  #finishRuns(): void {
+    this.#stage = 'runs'
+    for (const relay of this.#host.relays()) relay.refuseRuns()
+    const wasIdle = this.runningCount === 0
+    this.#clock.setTimer(LINGER_MS, () => {
+      if (wasIdle && this.runningCount === 0) this.#host.drained()
+      else this.#finishRuns()
+    })
+  }
+}
