@@ -3,6 +3,7 @@
 import { existsSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { parseArgs } from 'node:util'
+import { INSTANCES_MIX } from './instances/plan.ts'
 import { LIFECYCLE_MIX } from './lifecycle/plan.ts'
 import { ANY_MIX, BACKLOG_MIX, MESH_MIXES } from './mesh/mixes.ts'
 import { MESH_MUTANTS } from './mesh/mutants.ts'
@@ -20,6 +21,7 @@ export const USAGE = `npm run sim -- [options]
   --minutes M           virtual minutes of fault injection per seed (default 3, or 2 with --mutants)
   --mix NAME            fault mix: ${Object.keys(MIXES).join(', ')} (default all);
                         ${LIFECYCLE_MIX}: months of restarts, deploys and scaling, starting from one node;
+                        ${INSTANCES_MIX}: deploys, scaling and faults on a shared database;
                         with --mesh: ${Object.keys(MESH_MIXES).join(', ')}
                         (default ${ANY_MIX}: each seed picks a mix);
                         ${BACKLOG_MIX}: each seed picks a mesh mix with tasks, and tiny queues and journal segments
@@ -96,10 +98,14 @@ export function readOptions(args: string[]): Options {
   })
   const isMesh = values.mesh || values.nodes !== undefined || values.scenario !== undefined
   const meshMixes = [ANY_MIX, ...Object.keys(MESH_MIXES), BACKLOG_MIX]
-  const mixes = isMesh ? meshMixes : [...Object.keys(MIXES), LIFECYCLE_MIX]
+  const mixes = isMesh ? meshMixes : [...Object.keys(MIXES), LIFECYCLE_MIX, INSTANCES_MIX]
   const mix = values.mix ?? (isMesh ? ANY_MIX : 'all')
   for (const option of ['mesh', 'nodes', 'minutes', 'html'] as const) {
-    if (mix === LIFECYCLE_MIX && values[option] !== undefined && values[option] !== false)
+    if (
+      (mix === LIFECYCLE_MIX || mix === INSTANCES_MIX) &&
+      values[option] !== undefined &&
+      values[option] !== false
+    )
       throw new Error(`--${option} is not allowed with --mix ${mix}`)
   }
   if (!mixes.includes(mix)) {

@@ -1,9 +1,11 @@
 /**
- * Creates the seed runner that the options select: standalone, mesh, lifecycle or scenario. Every child process builds
+ * Creates the seed runner that the options select: standalone, mesh, lifecycle, instances or scenario. Every child process builds
  * the same runner.
  */
 
 import type { Options } from './command-line.ts'
+import { INSTANCES_MIX } from './instances/plan.ts'
+import { runInstances } from './instances/world.ts'
 import { LIFECYCLE_MIX } from './lifecycle/plan.ts'
 import { runLifecycle } from './lifecycle/world.ts'
 import { planMesh } from './mesh/planner.ts'
@@ -11,12 +13,16 @@ import { findMeshMutant } from './mesh/regression-mutants.ts'
 import { runMesh, runPlan } from './mesh/run.ts'
 import { planOf } from './mesh/scenario.ts'
 import { MUTANTS } from './mutants/index.ts'
+import type { RunOptions } from './run.ts'
 import type { SeedResult, SeedRunner } from './seed-runner.ts'
 import { runSeed } from './world.ts'
 
 export function runnerOf(options: Options): SeedRunner {
   if (options.scenario !== undefined) return scenarioRunner(options, options.scenario)
-  if (options.mix === LIFECYCLE_MIX) return lifecycleRunner(options)
+  if (options.mix === LIFECYCLE_MIX)
+    return operationsRunner(options, runLifecycle, ['days', 'boots', 'attempts'])
+  if (options.mix === INSTANCES_MIX)
+    return operationsRunner(options, runInstances, ['slot moves', 'attempts'])
   return options.isMesh ? meshRunner(options) : nodeRunner(options)
 }
 
@@ -69,18 +75,22 @@ function meshRunner(options: Options): SeedRunner {
   }
 }
 
-function lifecycleRunner(options: Options): SeedRunner {
+/** Runs a simulation whose length follows from its operations. `counterNames` describe its work. */
+function operationsRunner(
+  options: Options,
+  run: (options: Omit<RunOptions, 'minutes'>) => Promise<SeedResult>,
+  counterNames: readonly string[],
+): SeedRunner {
   const { mix, mutant: name } = options
   const mutant = MUTANTS.find(each => each.name === name)
   const [option, title] = mutantLabels(name)
   return {
-    run: (seed, isRerun) => runLifecycle({ seed, mutant, ...outputOptionsFor(options, seed, isRerun) }),
+    run: (seed, isRerun) => run({ seed, mutant, ...outputOptionsFor(options, seed, isRerun) }),
     options: ` --mix ${mix}${option}`,
     title: `mix ${mix}${title}`,
     canShrink: false,
     mixOf: () => mix,
-    work: ({ counters: { days = 0, boots = 0, attempts = 0 } }) =>
-      `${days} days, ${boots} boots, ${attempts} attempts`,
+    work: ({ counters }) => counterNames.map(name => `${counters[name] ?? 0} ${name}`).join(', '),
   }
 }
 

@@ -1,0 +1,125 @@
+/** One process on the simulated database. It runs the real instance with its adapters, and the public API. */
+
+import { setMaxListeners } from 'node:events'
+import { type InstanceData, openInstance } from '../../src/adapters/instance/open-instance.ts'
+import type { BaseClient, BaseClientOptions, BaseClientParts } from '../../src/api/base-client.ts'
+import { LocalClient } from '../../src/api/local-client.ts'
+import { LocalNode } from '../../src/api/local-node.ts'
+import { meshSettings } from '../../src/api/mesh-options.ts'
+import type { Instance } from '../../src/engine/instance/instance.ts'
+import { sleep } from '../../src/lib/try-again.ts'
+import { channelPair } from '../channel.ts'
+import { pickOf } from '../seeded-random.ts'
+import { SCHEME } from './backend.ts'
+import { Connection, type DatabaseServer } from './database-server.ts'
+import type { InstancesPorts } from './history.ts'
+import { ProcessWithGlobals } from './virtual-globals.ts'
+
+/** How long a shutdown may exceed its grace period. Each statement to a silent database takes seconds to fail. */
+const CLOSE_OVERRUN_MS_MAX = 20_000
+
+export class InstanceProcess {
+  readonly name: string
+  readonly process: ProcessWithGlobals
+  readonly connection: Connection
+  /** Set once the process has started. */
+  api: BaseClient | undefined
+  instance: Instance | undefined
+  /** Ends the application's work outside of handlers, for which `close()` does not wait. */
+  readonly closing = new AbortController()
+  readonly #ports: InstancesPorts
+  readonly #exited: Promise<unknown>
+
+  constructor(ports: InstancesPorts, server: DatabaseServer, name: string) {
+    this.#ports = ports
+    this.name = name
+    this.process = new ProcessWithGlobals(ports.history.clock, ports.trace, ports.random.fork(name))
+    this.connection = new Connection(server, this.process, name)
+    this.#exited = new Promise(resolve => this.process.onDeath(resolve))
+  }
+
+  get isClosing(): boolean {
+    return this.closing.signal.aborted
+  }
+
+  get isUp(): boolean {
+    return this.api !== undefined && !this.isClosing && !this.process.isDead
+  }
+
+  get isScheduler(): boolean {
+    return this.instance?.engine !== undefined
+  }
+
+  /** A client has 0 schedulers. */
+  async start(
+    schedulers: number,
+    options: Pick<BaseClientOptions, 'handlers' | 'limits'>,
+  ): Promise<BaseClient> {
+    const { name, process } = this
+    const { clock, random } = process
+    setMaxListeners(0, this.closing.signal)
+    const { history, trace } = this.#ports
+    const store = `${SCHEME}://${name}`
+    const mesh = { ...meshSettings({ store, listen: 'database' }), schedulers }
+    const data = {
+      nodeName: name,
+      store,
+      mesh,
+      durability: 'sync',
+      repair: false,
+      past: {},
+      maxMemory: 2 ** 30,
+    }
+    const { instance, launcher } = await openInstance(data as InstanceData, async () => undefined)
+    if (launcher !== undefined) {
+      const prepare = launcher.prepare.bind(launcher)
+      const loadMs = pickOf(random, [10, 200, 1500])
+      launcher.prepare = () => sleep(clock, loadMs).then(prepare)
+    }
+    this.instance = instance
+    await instance.start()
+    trace.note(`${name} has started`)
+    const [theirs, channel] = channelPair({ clock: history.clock, random }, process, process)
+    instance.attach(theirs)
+    const once = (_event: 'exit', exited: () => void): void => void instance.stopped.then(exited)
+    const thread = { threadId: 1, once } as unknown as BaseClientParts['thread']
+    const parts = { channel, random, clock, thread, died: new Promise<never>(() => undefined) }
+    const all = {
+      ...options,
+      worker: name,
+      profile: 'balanced',
+      concurrency: 100,
+      autoBootstraps: true,
+    } as const
+    this.api =
+      schedulers === 0
+        ? new LocalClient(parts, { ...all, isDatabaseClient: true })
+        : new LocalNode(parts, all, { isAlone: false })
+    this.api.closed.catch((error: Error) => history.fail('survival', `${name} stopped: ${error.message}`))
+    return this.api
+  }
+
+  async close(graceMs: number): Promise<void> {
+    const { history, trace } = this.#ports
+    const shutdown = history.begin()
+    history.shutdowns.push(shutdown)
+    this.closing.abort()
+    trace.note(`${this.name} closes within ${graceMs} ms`)
+    const closed = this.process.run(async () => this.api?.close({ graceMs }))
+    await history.within(
+      graceMs + CLOSE_OVERRUN_MS_MAX,
+      `closing ${this.name}`,
+      Promise.race([closed, this.#exited]),
+    )
+    shutdown.until = history.now
+    this.exit()
+  }
+
+  exit(isPowerCut = false): void {
+    const { history, trace } = this.#ports
+    trace.note(`${this.name} exits`)
+    this.process.die(isPowerCut)
+    for (const each of [...history.invocations, ...history.calls])
+      if (each.instance === this.name) each.until = Math.min(each.until, history.now)
+  }
+}

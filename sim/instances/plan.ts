@@ -1,0 +1,58 @@
+/** Draws the deployment and the operations of an instance simulation from its seed. */
+
+import { below, pickOf, SeededRandom } from '../seeded-random.ts'
+import type { ServerOptions } from './database-server.ts'
+
+export const INSTANCES_MIX = 'instances'
+
+const ROUTINE_OPERATIONS = [
+  'deploy',
+  'scale',
+  'replace-scheduler',
+  'close-together',
+  'restart-all',
+  'drain',
+] as const
+const FAULTS = [
+  'kill-scheduler',
+  'kill-standby',
+  'kill-all',
+  'power-cut',
+  'stall-scheduler',
+  'stall-standby',
+  'cut-off',
+  'fail-engine',
+  'outage',
+  'silence',
+  'lose-writes',
+  'lose-messages',
+  'close-abruptly',
+  'close-in-outage',
+  'kill-in-handover',
+] as const
+
+export type Operation = (typeof ROUTINE_OPERATIONS | typeof FAULTS)[number] | 'poison'
+
+export interface InstancesPlan extends ServerOptions {
+  readonly schedulers: number
+  /** The number of nodes between operations. */
+  readonly nodes: number
+  readonly operations: readonly Operation[]
+}
+
+export function planInstances(seed: number): InstancesPlan {
+  const random = new SeededRandom(`instances plan ${seed}`)
+  const schedulers = pickOf(random, [1, 1, 1, 1, 2, 3])
+  const faultShare = pickOf(random, [0, 0.5, 0.8])
+  const operations = Array.from({ length: 4 }, () =>
+    pickOf<Operation>(random, random.float() < faultShare ? FAULTS : ROUTINE_OPERATIONS),
+  )
+  if (random.float() < 0.08) operations.push('poison')
+  return {
+    schedulers,
+    nodes: schedulers + below(random, 4),
+    latencyMs: pickOf(random, [0.5, 3, 15]),
+    seesSessions: random.float() < 0.6,
+    operations,
+  }
+}

@@ -1,0 +1,133 @@
+/** The instance simulation: nodes and a client on one shared database, under deploys, scaling and faults. */
+
+import { isCarillonError } from '../../src/errors.ts'
+import { isRunEnd } from '../../src/model/task/states.ts'
+import type { RunView } from '../../src/model/task/views.ts'
+import { HEARTBEAT_MS } from '../../src/model/wire/events.ts'
+import type { FailureKind } from '../failures.ts'
+import { type RunOptions, runWorld, type World } from '../run.ts'
+import type { SeedResult } from '../seed-runner.ts'
+import { SeededRandom } from '../seeded-random.ts'
+import { EVENTS_PER_YIELD, VirtualClock } from '../virtual-clock.ts'
+import { installBackend } from './backend.ts'
+import { checkCalls, checkLimits, checkTask } from './checkers.ts'
+import { Fleet } from './fleet.ts'
+import { InstancesHistory, type InstancesPorts, type ObservedTask } from './history.ts'
+import { Operator } from './operator.ts'
+import { type InstancesPlan, planInstances } from './plan.ts'
+import { Replacements } from './replacements.ts'
+import { installVirtualGlobals } from './virtual-globals.ts'
+
+/** A run that two faults have interrupted can wait ten minutes in quarantine. */
+const WIND_DOWN_MS_MAX = 11 * 60_000
+const SIMULATED_MS_MAX = 3_600_000
+const ATTEMPTS_MIN = 10
+const WARM_UP_PLAN: InstancesPlan = {
+  schedulers: 1,
+  nodes: 2,
+  latencyMs: 1,
+  seesSessions: true,
+  operations: [],
+}
+
+let isWarm = false
+
+export async function runInstances(
+  options: Omit<RunOptions, 'minutes'>,
+  plan: InstancesPlan = planInstances(options.seed),
+): Promise<SeedResult> {
+  // The adapters import modules on demand. A first import takes real time, which would make a seed unrepeatable.
+  for (let tries = 0; !isWarm && tries < 20; tries++)
+    isWarm = (await simulate({ seed: 0 }, WARM_UP_PLAN)).failures.every(({ kind }) => kind !== 'liveness')
+  const { schedulers, nodes, latencyMs, seesSessions, operations } = plan
+  const drawn = `${schedulers} of ${nodes} nodes schedule, ${latencyMs} ms${seesSessions ? '' : ', pooler'}, ${operations.join(', ')}`
+  return { ...(await simulate(options, plan)), drawn }
+}
+
+function simulate(options: Omit<RunOptions, 'minutes'>, plan: InstancesPlan): Promise<SeedResult> {
+  const random = new SeededRandom(`instances ${options.seed}`)
+  const history = new InstancesHistory(new VirtualClock({ loopEvery: EVENTS_PER_YIELD }))
+  return runWorld(
+    options,
+    history,
+    random.fork('mutant'),
+    trace => new InstancesWorld({ history, trace, random }, plan),
+  )
+}
+
+class InstancesWorld implements World {
+  readonly #ports: InstancesPorts
+  readonly #plan: InstancesPlan
+  readonly #fleet: Fleet
+
+  constructor(ports: InstancesPorts, plan: InstancesPlan) {
+    this.#ports = ports
+    this.#plan = plan
+    this.#fleet = new Fleet({ ...ports, random: ports.random.fork('fleet') }, plan)
+  }
+
+  async run(): Promise<void> {
+    const { history } = this.#ports
+    const replacements = new Replacements()
+    installVirtualGlobals(replacements)
+    installBackend(replacements, this.#fleet.server)
+    try {
+      let isDone = false
+      const work = this.#runPlan()
+      void Promise.allSettled([work]).then(() => {
+        isDone = true
+      })
+      if (!(await history.clock.runUntil(() => isDone || history.violations.length > 0, SIMULATED_MS_MAX)))
+        throw new Error('the plan did not end')
+      history.endedAt = history.now
+      if (isDone) await work
+    } finally {
+      replacements.restore()
+    }
+  }
+
+  runCheckers(fail: (checker: string, text: string, kind: FailureKind) => void): void {
+    for (const { checker, text, kind } of this.#ports.history.violations) fail(checker, text, kind)
+  }
+
+  tooLittleWork(): string | undefined {
+    const { counters, violations } = this.#ports.history
+    const { attempts = 0 } = counters
+    return violations.length === 0 && attempts < ATTEMPTS_MIN ? `${attempts} attempts` : undefined
+  }
+
+  async #runPlan(): Promise<void> {
+    const { history } = this.#ports
+    const fleet = this.#fleet
+    const operator = new Operator(this.#ports, fleet, this.#plan)
+    await fleet.start()
+    for (const operation of this.#plan.operations) await operator.perform(operation)
+    fleet.hasTraffic = false
+    await history.sleep(4000)
+    const deadline = history.now + WIND_DOWN_MS_MAX
+    await history.until(
+      () => history.now > deadline || history.calls.every(({ until }) => Number.isFinite(until)),
+    )
+    const runs = await Promise.all(history.tasks.map(task => this.#finalRunsOf(task, deadline)))
+    await history.sleep(HEARTBEAT_MS + 1000)
+    for (const task of history.tasks) checkTask(history, task, runs[task.number] ?? [])
+    checkCalls(history)
+    checkLimits(history)
+    const { slots, moveCount } = fleet.server
+    history.count('slot moves', moveCount)
+    if (slots.size > this.#plan.schedulers) history.fail('slots', `the database has ${slots.size} slots`)
+  }
+
+  async #finalRunsOf({ id }: ObservedTask, deadline: number): Promise<readonly RunView[]> {
+    const { history } = this.#ports
+    const { process, api } = this.#fleet.client
+    if (id === undefined || api === undefined) return []
+    for (; ; await history.sleep(3000)) {
+      const runs = await process
+        .run(() => api.runs(id))
+        .catch(error => (isCarillonError(error, 'NOT_FOUND') ? undefined : Promise.reject(error)))
+      if (runs === undefined || history.now > deadline || runs.some(({ state }) => isRunEnd(state)))
+        return runs ?? []
+    }
+  }
+}

@@ -1,0 +1,78 @@
+/** Runs the operations of the instance simulation, and proves with injected bugs that its checkers can fail. */
+
+import { expect, test } from 'vitest'
+import type { InstancesPlan, Operation } from '../../../sim/instances/plan.ts'
+import { runInstances } from '../../../sim/instances/world.ts'
+import type { Mutant } from '../../../sim/mutants/mutant.ts'
+import { patchMutant } from '../../../sim/mutants/patched.ts'
+import { DatabaseContact } from '../../../src/adapters/stores/databases/database-contact.ts'
+import { RecentWrites } from '../../../src/adapters/stores/databases/recent-writes.ts'
+import { AttemptReconciler } from '../../../src/engine/dispatch/attempt-reconciler.ts'
+import { Engine } from '../../../src/engine/engine.ts'
+import { HeldPermits } from '../../../src/engine/mesh/client/held-permits.ts'
+import { CarillonError } from '../../../src/errors.ts'
+
+const planOf = (operations: readonly Operation[], more?: Partial<InstancesPlan>): InstancesPlan => ({
+  ...{ schedulers: 1, nodes: 3, latencyMs: 3, seesSessions: true, operations },
+  ...more,
+})
+
+const returning = <T extends object>(target: T, method: keyof T & string, value?: unknown): Mutant =>
+  patchMutant(method, '', target, method, () => () => value)
+
+test.each([
+  planOf(['scale', 'deploy', 'restart-all']),
+  planOf(['stall-scheduler', 'lose-writes', 'outage', 'fail-engine', 'close-in-outage']),
+  planOf(['deploy'], { schedulers: 2 }),
+  planOf(['poison'], { seesSessions: false, nodes: 2 }),
+])('$schedulers schedulers keep the invariants during $operations', async plan => {
+  expect((await runInstances({ seed: 1 }, plan)).faults).toEqual([])
+})
+
+test('the runs of a killed standby restart within two seconds, and the seed is repeatable', async () => {
+  const plan = planOf(['kill-standby'], { nodes: 2 })
+  const { faults, counters, hash } = await runInstances({ seed: 1 }, plan)
+  expect(faults).toEqual([])
+  expect(counters['max ms until a lost attempt restarts']).toBeLessThan(2000)
+  expect((await runInstances({ seed: 1 }, plan)).hash).toBe(hash)
+})
+
+const eventsForAll = patchMutant('broadcast', '', Engine.prototype, 'attach', attach => {
+  return function (this: unknown, channel, options) {
+    return attach.call(this, channel, Object.assign({}, options, { isInstance: false }))
+  }
+})
+
+const permanentFailure = patchMutant('permanent', '', Engine.prototype, 'failed', failed => {
+  return function (this: unknown) {
+    return failed.call(this, new CarillonError('STORE_CORRUPT', 'an injected failure'))
+  }
+})
+
+const MUTANTS: ReadonlyArray<[checker: string, bug: string, Mutant, Operation]> = [
+  ['repeats', 'ignored attempt reports', returning(AttemptReconciler.prototype, 'take'), 'kill-scheduler'],
+  ['limits', 'forgotten permits', returning(HeldPermits.prototype, 'claimIn'), 'fail-engine'],
+  [
+    'durability',
+    'lost writes that are not restored',
+    returning(RecentWrites.prototype, 'missingAfter'),
+    'lose-writes',
+  ],
+  [
+    'slots',
+    'an outage that counts as silence',
+    returning(DatabaseContact.prototype, 'isSteady', true),
+    'silence',
+  ],
+  ['events', 'events that reach every node', eventsForAll, 'drain'],
+  ['survival', 'a node that ends with its engine', permanentFailure, 'fail-engine'],
+]
+
+test.each(MUTANTS)('the %s checker finds %s', async (checker, _bug, mutant, operation) => {
+  const found: string[] = []
+  for (let seed = 1; seed <= 10 && !found.includes(checker); seed++) {
+    const { failures } = await runInstances({ seed, mutant }, planOf([operation]))
+    found.push(...failures.map(each => each.checker))
+  }
+  expect(found).toContain(checker)
+})
