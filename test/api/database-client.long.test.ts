@@ -8,6 +8,8 @@ import type { CreateClientOptions, CreateNodeOptions, Handlers, Run } from '../.
 import { createClient, createNode } from '../../src/index.ts'
 import { CarillonModule, Handler } from '../../src/integrations/frameworks/nest.ts'
 import { carillon } from '../cli/fake-node.ts'
+import { allBlocksOf } from '../readme/blocks.ts'
+import { textOf } from '../readme/pages.ts'
 import { hasPostgres, PostgresServer } from '../support/postgres-server.ts'
 
 const [OLD_KEY, NEW_KEY] = ['o'.repeat(32), 'n'.repeat(32)]
@@ -57,6 +59,16 @@ describe.runIf(hasPostgres)('a client on a database', () => {
     const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '-e', script])
     expect(stdout).toContain('42')
     await expect(startClient(store, { mesh: { name: 'blog' } })).rejects.toMatchObject({ field: 'mesh.name' })
+  })
+
+  test("the manual's script stores its task and exits without a node", async () => {
+    const store = await server.database()
+    const [block] = allBlocksOf(textOf('docs/databases/clients.md'))
+    const script = block!.code.replace("'carillon'", `'${new URL('../../src/index.ts', import.meta.url)}'`)
+    await promisify(execFile)(process.execPath, ['--input-type=module', '-e', script], {
+      env: { ...process.env, DATABASE_URL: store },
+    })
+    expect(await query(store, 'select from carillon.entries where place = 0')).toHaveLength(1)
   })
 
   test('rejects the calls that need a node while none is running', async () => {

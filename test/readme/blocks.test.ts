@@ -24,7 +24,7 @@ const guides = WRITTEN_PAGES.filter(isGuide).flatMap(page =>
 const virtual = [...here, ...guides.filter(({ block }) => !NEEDS_PROCESS.test(block.code))]
 
 test('most programs in the docs are executed by this file', () => {
-  expect(blocks.length - here.length).toBe(1)
+  expect(blocks.length - here.length).toBe(2)
   expect(virtual.length).toBeGreaterThanOrEqual(50)
   expect(here.map(({ page }) => page)).toContain('README.md')
 })
