@@ -30,7 +30,12 @@ function note(run: Run<unknown>): void {
 const byTcp = { listen, join, mesh: { secret, expect: join.length + 1 }, network: 'local' as const }
 const node = await createNode({
   ...(place.includes('://')
-    ? { store: place, ...(listen === '' ? {} : { listen, mesh: { replicas: Number(join[0]) } }) }
+    ? {
+        store: place,
+        ...(listen === ''
+          ? {}
+          : { listen, mesh: join[0] === '1' ? { schedulers: 3 } : { replicas: Number(join[0]) } }),
+      }
     : { dataDir: place, ...(listen === '' ? {} : byTcp) }),
   concurrency: 2000,
   handlers: {

@@ -77,7 +77,7 @@ export class InstanceProcess {
       launcher.prepare = () => sleep(clock, loadMs).then(prepare)
     }
     this.instance = instance
-    await instance.start()
+    await (launcher?.start(instance) ?? instance.start())
     trace.note(`${name} has started`)
     const [theirs, channel] = channelPair({ clock: history.clock, random }, process, process)
     instance.attach(theirs)

@@ -97,8 +97,7 @@ function schedulersOf({
       schedulers,
       'this option only together with store, and without join, slots or more than one replica. In other meshes, every node is a scheduler',
     )
-  if (store === undefined || (schedulers === undefined && process.env.CARILLON_STANDBYS !== '1'))
-    return undefined
+  if (store === undefined) return undefined
   return hasStandbys ? (schedulers ?? 1) : Number.POSITIVE_INFINITY
 }
 

@@ -172,6 +172,8 @@ export interface EnginePorts {
   readonly isStandIn?: true | undefined
   /** Creates a join token that admits one node and expires after `ttlMs`. */
   readonly makeToken?: ((ttlMs: number | undefined) => string) | undefined
+  /** Returns the addresses at which this scheduler's standbys accept TCP clients. */
+  readonly standbyAddresses?: (() => readonly string[]) | undefined
   /** The time zone rules used to compute occurrences. Defaults to the rules built into Node.js. */
   readonly zones?: ZoneLookup | undefined
 }

@@ -46,6 +46,15 @@ test('the engine thread of a standalone node does not load mesh code', () => {
   expect(loaded.filter(each => meshOnly.includes(each))).toEqual([])
 })
 
+test('the thread of a standby or a database client does not load the engine, membership or libp2p', () => {
+  const isHeavy = (path: string): boolean =>
+    /^engine\/engine\.ts$|^engine\/mesh\/mesh\.ts$|^protocols\/membership\/|^level$|libp2p/.test(path)
+  const loaded = [...loadedBy('adapters/threads/instance-thread.ts')]
+  expect(loaded).toContain('engine/instance/instance.ts')
+  expect(loaded.filter(isHeavy)).toEqual([])
+  expect(loadedBy('adapters/instance/standby-listener.ts')).not.toContain('engine/engine.ts')
+})
+
 test('the application thread does not load the engine, the store or the network', () => {
   const loaded = loadedBy('index.ts')
   expect(loaded).toContain('model/task/options/schema.ts')

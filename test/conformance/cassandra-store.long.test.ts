@@ -175,15 +175,18 @@ describe.runIf(hasCassandra)('on a server that syncs each write', () => {
     expect(await new Promise(resolve => second.handle('work', run => resolve(run.payload)))).toBe(21)
   })
 
-  test.each(['127.0.0.1:0', 'database'])(
-    "nodes that start concurrently form one mesh and take over a killed node's tasks (listen: %s)",
-    async listen => {
+  test.each([
+    ['127.0.0.1:0', 3],
+    ['database', 2],
+  ])(
+    "nodes that start concurrently form one mesh and take over a killed node's tasks (listen: %s, schedulers: %i)",
+    async (listen, schedulers) => {
       const store = await server.database()
-      const others = [1, 2].map(() => new NodeProcess({ store, listen, log: false }))
+      const others = [1, 2].map(() => new NodeProcess({ store, listen, mesh: { schedulers }, log: false }))
       onTestFinished(() => {
         for (const other of others) other.kill()
       })
-      const node = await createNode({ store, listen, log: false })
+      const node = await createNode({ store, listen, mesh: { schedulers }, log: false })
       onTestFinished(() => node.close())
       await eventually(
         () => others.every(({ said }) => said.error !== undefined || said.live === 3),
@@ -193,7 +196,9 @@ describe.runIf(hasCassandra)('on a server that syncs each write', () => {
       expect(others.map(({ said }) => said.error)).toEqual([undefined, undefined])
       const tasks = Array.from({ length: 60 }, (_, at) => ({ id: `task-${at}`, name: 'work' }))
       await node.schedule(tasks)
-      others[0]?.kill()
+      const members = (await node.ring()).nodes.flatMap(({ stores }) => stores.map(each => each.store))
+      const scheduler = others.find(({ said }) => members.includes(said.store ?? '')) as NodeProcess
+      scheduler.kill()
       const ran = new Set<string>()
       node.handle('work', run => void ran.add(run.id))
       await eventually(() => ran.size === tasks.length, 'all have run', 120_000)

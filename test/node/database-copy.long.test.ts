@@ -26,7 +26,7 @@ test.runIf(hasPostgres).for([
     const start = async (store: string): Promise<Node> => {
       const node = await createNode({
         ...{ store, listen: '127.0.0.1:0', log: (line: string) => void said.push(line) },
-        ...(secret === undefined ? {} : { mesh: { secret } }),
+        mesh: { schedulers: 2, ...(secret !== undefined && { secret }) },
       })
       onTestFinished(() => node.close({ graceMs: 0 }))
       return node
@@ -66,7 +66,7 @@ test.runIf(hasPostgres)(
   async ({ onTestFinished }) => {
     const store = server.database()
     const start = async (): Promise<Node> => {
-      const node = await createNode({ store, listen: '127.0.0.1:0', log: false })
+      const node = await createNode({ store, listen: '127.0.0.1:0', mesh: { schedulers: 2 }, log: false })
       onTestFinished(() => node.close({ graceMs: 0 }))
       return node
     }

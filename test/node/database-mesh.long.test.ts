@@ -99,7 +99,7 @@ const test = plainTest.extend<{ start: Start }>({
     const leave = await enter()
     const running: NodeProcess[] = []
     await use((store, options) => {
-      const node = new NodeProcess({ store, listen: '127.0.0.1:0', ...options })
+      const node = new NodeProcess({ store, listen: '127.0.0.1:0', mesh: { schedulers: 3 }, ...options })
       running.push(node)
       return node
     })
@@ -146,12 +146,12 @@ describe.concurrent.each([
     'form one mesh when started concurrently, and keep it after a full restart',
     async ({ start }) => {
       const store = bed.database()
-      const nodes = Array.from({ length: 4 }, () => start(store))
+      const nodes = Array.from({ length: 4 }, () => start(store, { mesh: { schedulers: 4 } }))
       const mesh = await areOne(nodes)
       const stores = nodes.map(({ said }) => said.store).sort()
       expect(meshesIn(store)).toBe(1)
       for (const node of nodes) node.kill()
-      const again = nodes.map(() => start(store))
+      const again = nodes.map(() => start(store, { mesh: { schedulers: 4 } }))
       expect(await areOne(again)).toBe(mesh)
       expect(again.map(({ said }) => said.store).sort()).toEqual(stores)
     },
@@ -182,7 +182,7 @@ describe.concurrent.each([
     dead.kill()
     const next = start(store)
     await areOne([next, ...others])
-    expect(next.said.store).toBe(dead.said.store)
+    await eventually(() => next.said.store === dead.said.store, 'it has the member ID', 60_000)
   })
 
   test.runIf(isInstalled)(
@@ -258,7 +258,13 @@ describe.concurrent.each([
       const listen = 'database'
       const others = [start(store, { listen }), start(store, { listen })] as const
       const ran: unknown[] = []
-      const node = await createNode({ store, listen, log: false, handlers: { work: run => run.payload } })
+      const node = await createNode({
+        store,
+        listen,
+        mesh: { schedulers: 3 },
+        log: false,
+        handlers: { work: run => run.payload },
+      })
       onTestFinished(() => node.close())
       await eventually(async () => (await liveIn(node)) === 3, 'they are one mesh', 60_000)
       expect(meshesIn(store)).toBe(1)
@@ -292,7 +298,12 @@ describe.concurrent.each([
   test.runIf(isInstalled)(
     'respond to pending calls before closing, even if the mesh was not ready yet',
     async () => {
-      const options = { store: bed.database(), listen: 'database', log: false } as const
+      const options = {
+        store: bed.database(),
+        listen: 'database',
+        mesh: { schedulers: 2 },
+        log: false,
+      } as const
       const nodes = [await createNode(options), await createNode(options)]
       await Promise.all(nodes.map(node => node.ready()))
       await Promise.all(nodes.map(node => node.close()))
@@ -309,7 +320,12 @@ describe.concurrent.each([
   test.runIf(isInstalled)(
     "keep a long list of tasks on one node with listen: 'database', and still share its runs",
     async ({ expect, onTestFinished }) => {
-      const options = { store: bed.database(), listen: 'database', log: false } as const
+      const options = {
+        store: bed.database(),
+        listen: 'database',
+        mesh: { schedulers: 2 },
+        log: false,
+      } as const
       const nodes = [await createNode(options), await createNode(options)]
       const { promise: released, resolve: release } = Promise.withResolvers<void>()
       onTestFinished(async () => {

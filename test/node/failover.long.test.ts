@@ -12,7 +12,7 @@ import { NodeProcess } from '../support/node-process.ts'
 import { hasPostgres, PostgresServer } from '../support/postgres-server.ts'
 import { hasRedis, RedisServer } from '../support/redis-server.ts'
 
-const OPTIONS = { listen: '127.0.0.1:0', mesh: { replicas: 1 } }
+const OPTIONS = { listen: '127.0.0.1:0', mesh: { replicas: 1, schedulers: 3 } }
 const TASKS = 120
 
 describe.concurrent.each([
@@ -88,26 +88,33 @@ describe.concurrent.each([
         boot: 2,
       })
       const next = started(store, context)
-      await eventually(() => next.said.live === 3 || next.said.error !== undefined, 'it is back', 120_000)
+      await eventually(
+        () => (next.said.store === dead.said.store && next.said.live === 3) || next.said.error !== undefined,
+        'it is back',
+        120_000,
+      )
       expect(next.said).toMatchObject({ store: dead.said.store, live: 3 })
       await haveRun(await schedule('last', 0))
       expect(await members()).toHaveLength(3)
     },
   )
 
-  test.runIf(isInstalled)('stop a node whose slot was taken while it was suspended', async context => {
+  test.runIf(isInstalled)('let a node rejoin whose slot was taken while it was suspended', async context => {
     const store = server.database()
     const { others, members, schedule, haveRun } = await three(store, context)
     const asleep = others[1]
     const before = await schedule('before', 3000)
     asleep.child.kill('SIGSTOP')
-    const isTaken = async (): Promise<boolean> =>
-      (await members()).some(each => each.store === asleep.said.store && each.boot === 2)
-    await eventually(isTaken, 'another node has its place', 120_000)
+    const { store: member, address } = asleep.said
+    const hasBoot = async (boot: number): Promise<boolean> =>
+      (await members()).some(each => each.store === member && each.boot === boot)
+    await eventually(() => hasBoot(2), 'another node has its place', 120_000)
     await haveRun(before)
     asleep.child.kill('SIGCONT')
-    await eventually(() => asleep.said.error !== undefined, 'it is told that it has lost its place', 60_000)
-    expect(asleep.said.error?.message).toMatch(/taken by|later boot|but the mesh has seen 2/)
+    await eventually(() => hasBoot(3), 'it has its slot again', 120_000)
+    await expect
+      .poll(() => asleep.said, { timeout: 60_000 })
+      .toMatchObject({ store: member, address, live: 3 })
     await haveRun(await schedule('after', 0))
   })
 })

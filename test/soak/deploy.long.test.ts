@@ -11,9 +11,9 @@ const slowestMs = Number.POSITIVE_INFINITY
 const inTurn = { concurrent: false }
 
 describe.concurrent.each([
-  ['postgres', hasPostgres],
-  ['redis', hasRedis],
-] as const)('three instances over %s', (store, isInstalled) => {
+  ['postgres', hasPostgres, 'replica'],
+  ['redis', hasRedis, 'rolling'],
+] as const)('three instances over %s', (store, isInstalled, severalSchedulers) => {
   test.runIf(isInstalled).for([
     ['reject no calls during deploys, after kill -9, or when only one restarts', 'rolling'],
     ['recover after a database restart', 'restart'],
@@ -21,6 +21,14 @@ describe.concurrent.each([
   ] as const)('%s', inTurn, async ([, scenario]) => {
     expect(await runScenario(scenario, { store, slowestMs })).toEqual([])
   })
+
+  test.runIf(isInstalled)(
+    `pass the ${severalSchedulers} scenario with three schedulers`,
+    inTurn,
+    async () => {
+      expect(await runScenario(severalSchedulers, { store, slowestMs, schedulers: 3 })).toEqual([])
+    },
+  )
 
   if (store === 'postgres')
     test.runIf(isInstalled && hasPgBouncer)(

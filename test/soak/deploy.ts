@@ -19,7 +19,7 @@ import { RedisServer } from '../support/redis-server.ts'
 import { sourceAt } from '../support/source-at.ts'
 import { TcpProxy } from '../support/tcp-proxy.ts'
 
-export interface DeployOptions extends Pick<App, 'entry' | 'listen' | 'isOneMachine'> {
+export interface DeployOptions extends Pick<App, 'entry' | 'listen' | 'schedulers' | 'isOneMachine'> {
   readonly store: 'postgres' | 'redis'
   /**
    * Latency bound for calls. After `kill -9` on another machine, calls for the dead node's tasks may take one lease
@@ -32,6 +32,7 @@ export interface DeployOptions extends Pick<App, 'entry' | 'listen' | 'isOneMach
 }
 
 const CONNECTIONS_MAX = 3
+const DRAIN_MS_MAX = 300_000
 const IDLE_MS = 20_000
 /** A run that started within this time of a kill may repeat, because its completion may not have been written. */
 const UNWRITTEN_MS = 1000
@@ -62,7 +63,8 @@ class Scene {
 
   /** Starts three instances under load. */
   async begin({ isPooled = false, entry = this.options.entry } = {}): Promise<void> {
-    const { store, listen, isOneMachine } = this.options
+    const { store, listen, isOneMachine, earlier } = this.options
+    const schedulers = earlier !== undefined && entry === earlier ? undefined : this.options.schedulers
     const server = this.keep(
       await (store === 'redis' ? RedisServer.start() : PostgresServer.start({ fsync: true })),
     )
@@ -71,7 +73,7 @@ class Scene {
     this.#isPooled = isPooled
     this.url = url
     this.server = server
-    this.app = this.keep(new Instances({ library: 'carillon', url, entry, listen, isOneMachine }))
+    this.app = this.keep(new Instances({ library: 'carillon', url, entry, listen, schedulers, isOneMachine }))
     await this.app.startThree()
     await this.app.ask('load')
     await sleep(1000)
@@ -129,6 +131,17 @@ class Scene {
   noTakeover(what: string): void {
     const line = this.app.lines.find(each => each.includes('stopped without a graceful shutdown'))
     this.check(line === undefined, `${what}: a live node was taken for dead: ${line}`)
+  }
+
+  /** Waits until the mesh has one member per scheduler. */
+  async drained(): Promise<void> {
+    const { schedulers = 1 } = this.options
+    const memberCount = async (): Promise<number | undefined> =>
+      (await this.app.living[0]?.ask('members'))?.members
+    const until = Date.now() + DRAIN_MS_MAX
+    while ((await memberCount()) !== schedulers && Date.now() < until) await sleep(2000)
+    const count = await memberCount()
+    this.check(count === schedulers, `${count} members remain: ${this.app.lines.join('\n')}`)
   }
 
   async deploys(changes?: Partial<App>): Promise<void> {
@@ -289,22 +302,27 @@ const SCENARIOS = {
     })
     const restored = app.lines.filter(line => line.includes('has written them again'))
     scene.check(
-      restored.length >= 3,
-      `not each instance has written again what the replica lacks: ${app.lines.join('\n')}`,
+      restored.length >= (scene.options.schedulers ?? 1),
+      `not each scheduler has written again what the replica lacks: ${app.lines.join('\n')}`,
     )
   },
 
-  /** Upgrades, rolls back and upgrades again. The earlier version is not held to the latency and connection bounds. */
+  /** Upgrades and rolls back, before and after the surplus slots drain. The earlier version is not held to the latency and connection bounds. */
   async upgrade(scene: Scene) {
-    const { earlier, entry } = scene.options
+    const { earlier, entry, schedulers } = scene.options
     await scene.begin({ entry: earlier })
     const { app } = scene
-    const to = { entry: entry ?? join(ROOT, 'src/index.ts') }
+    const to = { entry: entry ?? join(ROOT, 'src/index.ts'), schedulers }
     await scene.calm('an upgrade in place', () => app.deploy('in place', to, 3000), NO_LIMITS)
     await scene.calm('an overlapping way back', () => app.deploy('overlapping', {}, 3000), NO_LIMITS)
     await scene.calm('an overlapping upgrade', () => app.deploy('overlapping', to, 3000), NO_LIMITS)
     await scene.nothingLost('after all three', () => true)
     scene.noTakeover('the upgrades')
+    const upgradedAt = Date.now()
+    await scene.calm('the drain of surplus slots', () => scene.drained(), NO_LIMITS)
+    await scene.nothingLost('after it', ({ at }) => at < upgradedAt)
+    await scene.calm('a way back after the drain', () => app.deploy('overlapping', {}, 3000), NO_LIMITS)
+    await scene.nothingLost('after it', () => true)
   },
 
   /**
@@ -316,7 +334,7 @@ const SCENARIOS = {
     await scene.begin({ entry })
     const { app } = scene
     await app.living[0]?.end('SIGTERM')
-    const old = await app.start({ entry: earlier })
+    const old = await app.start({ entry: earlier, schedulers: undefined })
     await scene.calm('both versions', () => old.ask('load').then(() => sleep(2000)), NO_LIMITS)
     await scene.outage('closed connections of the earlier version', async () => {
       old.proxy.isClosed = true
@@ -349,10 +367,10 @@ export async function runScenario(name: Scenario, options: DeployOptions): Promi
 }
 
 const ROOT = join(import.meta.dirname, '../..')
-/** The release that the upgrade scenario starts from. */
-const RELEASED = 'c2b3e37e'
+/** The earlier release in each scenario that needs one: 0.4.0, and 0.3.0, which holds no session lock. */
+const EARLIER_COMMITS: Partial<Record<Scenario, string>> = { upgrade: '50a354f3', mixed: 'c2b3e37e' }
 
-interface SoakOptions extends Pick<DeployOptions, 'store' | 'listen' | 'isOneMachine'> {
+interface SoakOptions extends Pick<DeployOptions, 'store' | 'listen' | 'schedulers' | 'isOneMachine'> {
   readonly scenario: string | undefined
   /** Number of busy-loop processes that compete for the CPU. */
   readonly busy: number
@@ -365,7 +383,6 @@ export async function deploy({ scenario, busy, ...options }: SoakOptions): Promi
   const names = all.filter(name => scenario === undefined || name === scenario)
   if (names.length === 0) return [`there is no scenario "${scenario}": there are ${all.join(', ')}`]
   const entry = builtPackage()
-  const earlier = names.includes('upgrade') || names.includes('mixed') ? sourceAt(RELEASED) : undefined
   const loops = Array.from({ length: busy }, () =>
     spawn('sh', ['-c', `while kill -0 ${process.pid}; do :; done 2>&-`]),
   )
@@ -373,6 +390,8 @@ export async function deploy({ scenario, busy, ...options }: SoakOptions): Promi
   try {
     for (const name of names) {
       console.log(name)
+      const commit = EARLIER_COMMITS[name]
+      const earlier = commit && sourceAt(commit)
       const say = (line: string): void => console.log(`  ${line}`)
       failures.push(
         ...(await runScenario(name, { ...options, entry, earlier, say, slowestMs: busy > 0 ? 5000 : 1000 })),

@@ -31,7 +31,7 @@ const USAGE = `npm run soak -- NAME [options]
               --store, as above: all keep their tasks there, each task once
   deploy      three instances of an app over one database: idle, deploys, kill -9, a server that restarts or fails over, an upgrade;
               --store postgres (default) or redis, --scenario NAME (default all), --busy N loops beside them,
-              --listen ADDRESS (default database), --one-machine: they see each other's processes end
+              --schedulers N (default 1), --listen ADDRESS (default database), --one-machine: they see each other's processes end
   mesh-partitions  real processes, each with a network of its own, cut into parts: --scenario NAME (default all)
   mesh-load   three real processes under an even load, whose memory and handles must not grow: --minutes M (default 30)
   shared-limits  three real processes share a rate limit through 429 responses, a rolling deploy and kill -9
@@ -63,6 +63,7 @@ if (name === 'crash') {
 } else if (name === 'deploy') {
   failures = await deploy({
     ...{ store: store === 'redis' ? store : 'postgres', scenario: values.scenario, listen: values.listen },
+    schedulers: number('schedulers', values.schedulers, 1, 1),
     ...{ busy: number('busy', values.busy, 0, 0), isOneMachine: values['one-machine'] },
   })
 } else if (name === 'mesh-partitions') {
@@ -103,6 +104,7 @@ function read() {
         servers: { type: 'string' },
         listen: { type: 'string' },
         busy: { type: 'string' },
+        schedulers: { type: 'string' },
         'one-machine': { type: 'boolean' },
       },
     })

@@ -27,7 +27,7 @@ async function work(run: Run<unknown>): Promise<void> {
 
 const node = await createNode({
   ...(isInDatabase
-    ? { store: data, listen, mesh: { replicas: 1 } }
+    ? { store: data, listen, mesh: { schedulers: SIZE } }
     : { dataDir: data, listen, join, mesh: { secret: 'what only the soak knows', expect: SIZE } }),
   network: 'local',
   handlers: { work },

@@ -8,7 +8,16 @@
 import { appendFileSync } from 'node:fs'
 import './bundled-threads.ts'
 
-const { name, library, entry, url, listen, file, pendingCallsMax = Infinity } = JSON.parse(process.argv[2])
+const {
+  name,
+  library,
+  entry,
+  url,
+  listen,
+  schedulers,
+  file,
+  pendingCallsMax = Infinity,
+} = JSON.parse(process.argv[2])
 const CALL_MS = 100
 const RUN_MS = 50
 
@@ -24,11 +33,17 @@ async function work({ task }) {
 const LIBRARIES = {
   async carillon() {
     const { createNode } = await import(entry)
-    const node = await createNode({ store: url, listen, handlers: { work: run => work(run.payload) } })
+    const node = await createNode({
+      store: url,
+      listen,
+      ...(schedulers && { mesh: { schedulers } }),
+      handlers: { work: run => work(run.payload) },
+    })
     node.closed.catch(() => process.exit(1))
     return {
       schedule: (task, isNamed) =>
         node.schedule({ ...(isNamed ? { id: task } : {}), name: 'work', payload: { task } }),
+      members: async () => (await node.ring()).nodes.length,
       close: () => node.close(),
     }
   },
@@ -100,7 +115,8 @@ process.on('message', async order => {
     timer = undefined
     await Promise.all(calls)
   }
-  process.send({ rssBytes: process.memoryUsage.rss() })
+  const members = order === 'members' ? await scheduler.members() : undefined
+  process.send({ rssBytes: process.memoryUsage.rss(), members })
 })
 process.once('SIGTERM', async () => {
   clearInterval(timer)

@@ -20,6 +20,8 @@ export interface App {
   /** Carillon's entry file. Defaults to the source. */
   readonly entry?: string | undefined
   readonly listen?: string | undefined
+  /** The `mesh.schedulers` option, which released versions lack. */
+  readonly schedulers?: number | undefined
   /** Whether the instances can detect each other's process exits. Defaults to false. */
   readonly isOneMachine?: boolean | undefined
   /** The load pauses while this many calls are pending, so that it cannot overwhelm a busy machine. Default: no limit. */
@@ -77,10 +79,12 @@ export class Instance {
   }
 
   /**
-   * Sends a command: `first` awaits two calls, `load` starts ten calls per second, and `rest` stops them. Without a
-   * command, waits for startup.
+   * Sends a command: `first` awaits two calls, `load` starts ten calls per second, and `rest` stops them. `members`
+   * counts the members that store tasks. Without a command, waits for startup.
    */
-  async ask(order?: 'first' | 'load' | 'rest'): Promise<{ readonly rssBytes: number }> {
+  async ask(
+    order?: 'first' | 'load' | 'rest' | 'members',
+  ): Promise<{ readonly rssBytes: number; readonly members?: number }> {
     if (order !== undefined) this.#child.send(order, () => undefined)
     const ended = this.#exited.then(() => Promise.reject(new Error(`instance ${this.name} has ended`)))
     const [answer] = await this.#unlessHung(
@@ -144,6 +148,7 @@ export class Instances {
       url,
       entry = SOURCE,
       listen = 'database',
+      schedulers,
       isOneMachine,
       pendingCallsMax,
     } = { ...this.#app, ...changes }
@@ -156,6 +161,7 @@ export class Instances {
       entry,
       url: own,
       listen,
+      schedulers,
       pendingCallsMax,
       file: this.#file,
     })

@@ -59,7 +59,7 @@ export async function startFailoverEngine(host: FailoverHost, target: FailoverTa
   }
   try {
     const mesh = failoverMeshSettings(data.mesh as MeshSettings, target.member)
-    opened = await openEngine({ ...data, mesh, repair: false }, open, clock, true)
+    opened = await openEngine({ ...data, mesh, repair: false }, open, clock, { isStandIn: true })
     opened.engine.events.subscribe({
       read: event => {
         if (concernsRuns(event)) host.engine.relayEvent(event)

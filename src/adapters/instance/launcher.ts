@@ -1,14 +1,57 @@
-/** Loads the engine's code on demand, and starts the engines of an instance. */
+/** Loads the engine's code on demand, and starts the engines of an instance. Between engines, it keeps the TCP port open. */
 
+import type { Instance } from '../../engine/instance/instance.ts'
 import type { SchedulerLauncher } from '../../engine/instance/ports.ts'
+import { databaseOwnershipError } from '../../engine/mesh/ownership-mode.ts'
+import { DATABASE } from '../network/addresses.ts'
 import type { RunningScheduler, SchedulerHost } from './start-scheduler.ts'
+import { TcpPort } from './tcp-port.ts'
 
 export class Launcher implements SchedulerLauncher {
   running: RunningScheduler | undefined
   readonly #host: SchedulerHost
+  #instance!: Instance
+  #mayListen = false
 
-  constructor(host: SchedulerHost) {
-    this.#host = host
+  constructor(host: Omit<SchedulerHost, 'port' | 'standbyAddresses'>) {
+    const { mesh, slots } = host.data
+    // With the `slots` option, the port belongs to the slot.
+    const port =
+      mesh === undefined || mesh.listen === DATABASE || slots !== undefined
+        ? undefined
+        : new TcpPort(mesh, async settings => {
+            const { openStandbyListener } = await import('./standby-listener.ts')
+            return openStandbyListener(settings, host.databaseSlots, this.#instance)
+          })
+    const standbyAddresses = (): string[] =>
+      [...this.#instance.peers.states.values()].flatMap(({ addresses = [] }) => addresses)
+    this.#host = { ...host, port, standbyAddresses }
+  }
+
+  /** The address on which this instance listens. */
+  get address(): string | undefined {
+    return this.running?.address ?? this.#host.port?.settings.listen
+  }
+
+  get addresses(): readonly string[] | undefined {
+    return this.#host.port?.addresses
+  }
+
+  /** Starts the instance. A standby also rejects the options that would otherwise fail only at a takeover. */
+  async start(instance: Instance): Promise<void> {
+    const { data, port } = this.#host
+    this.#instance = instance
+    await instance.start()
+    for (const { ownership } of instance.peers.states.values())
+      if (ownership !== undefined && ownership !== (data.mesh?.ownership ?? ownership))
+        throw databaseOwnershipError(ownership)
+    this.#mayListen = true
+    void instance.closing.then(() => {
+      this.#mayListen = false
+    })
+    const listener = await port?.listen()
+    instance.peers.announce(instance.state)
+    await listener?.checkSecret()
   }
 
   async prepare(): Promise<void> {
@@ -30,13 +73,20 @@ export class Launcher implements SchedulerLauncher {
     if (!watcher.isPrepared) await this.#load().then(() => watcher.read())
     const { startScheduler } = await import('./start-scheduler.ts')
     const { vacancy } = watcher
-    const scheduler = vacancy && (await startScheduler(this.#host, vacancy))
-    this.running = scheduler
-    if (scheduler === undefined) watcher.refresh()
-    void scheduler?.ended.then(() => {
-      this.running = undefined
-      watcher.refresh()
-    })
-    return scheduler
+    try {
+      this.running = vacancy && (await startScheduler(this.#host, vacancy))
+    } finally {
+      if (this.running === undefined) this.#standBy()
+    }
+    void this.running?.ended.then(() => this.#standBy())
+    return this.running
+  }
+
+  #standBy(): void {
+    const { watcher, port } = this.#host
+    this.running = undefined
+    watcher.refresh()
+    port?.reclaim()
+    if (this.#mayListen) port?.listenInBackground()
   }
 }

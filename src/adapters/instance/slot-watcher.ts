@@ -52,6 +52,7 @@ export class SlotWatcher implements SlotDirectory {
   readonly #lastHolders = new Map<number, string>()
   #replaced: readonly string[] = []
   #initialSlots: readonly KnownSlot[] | undefined
+  #preferred: Pick<KnownSlot, 'slot' | 'epoch'> | undefined
   #slotCount = 0
   #schedulers: number
   #hasHadScheduler = false
@@ -94,6 +95,12 @@ export class SlotWatcher implements SlotDirectory {
     if (this.#schedulers === 0 || this.#schedulers === Number.POSITIVE_INFINITY) return
     this.#schedulers = Number.POSITIVE_INFINITY
     this.refresh()
+  }
+
+  /** Offers this slot first, until an instance acquires it. Returns false if this instance cannot choose its slot. */
+  prefer(slot: Pick<KnownSlot, 'slot' | 'epoch'>): boolean {
+    this.#preferred = slot
+    return this.#schedulers !== Number.POSITIVE_INFINITY
   }
 
   stop(): void {
@@ -175,7 +182,10 @@ export class SlotWatcher implements SlotDirectory {
     const isForeign = ({ holder, addresses: [address] = [] }: HeldSlot): boolean =>
       holder.instance === undefined || address?.startsWith(`${DATABASE}:`) === this.#options.usesTcp
     if (live.some(isForeign) && (!this.#hasHadScheduler || this.holders.length === 0)) return 'any'
-    return free.find(({ slot, isAwaited }) => slot <= this.#schedulers || isAwaited === true)
+    const preferred = free.find(
+      ({ slot, epoch }) => slot === this.#preferred?.slot && epoch === this.#preferred.epoch,
+    )
+    return preferred ?? free.find(({ slot, isAwaited }) => slot <= this.#schedulers || isAwaited === true)
   }
 
   /** A failover engine shares a process with another engine, so an idle standby relieves it. Returns true if it has asked. */

@@ -24,7 +24,9 @@ import type { EngineThreadData } from '../threads/thread-data.ts'
 import { IncidentStore } from '../watchdog/incident-store.ts'
 import { mainThreadUsage } from '../watchdog/main-thread.ts'
 import { CheapRuns } from './cheap-runs.ts'
+import { waitForAdmission } from './slot-admission.ts'
 import type { SlotWatcher, Vacancy } from './slot-watcher.ts'
+import type { TcpPort } from './tcp-port.ts'
 
 export interface SchedulerHost {
   readonly data: EngineThreadData
@@ -33,6 +35,8 @@ export interface SchedulerHost {
   readonly storeOptions: DatabaseStoreOptions
   readonly databaseSlots: DatabaseSlots
   readonly watcher: SlotWatcher
+  readonly port: TcpPort | undefined
+  readonly standbyAddresses: () => readonly string[]
   /** Called when a slot has been acquired, before its engine starts. */
   readonly opened: (open: OpenDatabase) => Promise<void>
 }
@@ -57,7 +61,7 @@ export async function startScheduler(
   host: SchedulerHost,
   vacancy: Vacancy,
 ): Promise<RunningScheduler | undefined> {
-  const { data, clock, watcher } = host
+  const { data, clock, watcher, port, standbyAddresses } = host
   const open = await acquire(host, vacancy)
   if (open === undefined) return undefined
   const { shared } = open
@@ -70,17 +74,20 @@ export async function startScheduler(
   }
   try {
     await host.opened(open)
-    opened = await openEngine(data, open, clock)
+    await port?.release()
+    opened = await openEngine({ ...data, mesh: port?.settings ?? data.mesh }, open, clock, {
+      standbyAddresses,
+    })
     const { engine, network } = opened
     engine.execution.dispatcher.reconciler.expectsHosted = vacancy !== 'any' && vacancy.held === undefined
     await startWithStoreTimeout(engine, data)
+    if (network !== undefined) port?.bound(network)
     const { lack } = engine.status
     if (lack !== undefined) warn(dataLossText(lack))
     // The database network announces its own address.
     if (data.mesh?.listen !== DATABASE) await shared.announce(network?.network.addresses ?? [])
     const joins = network?.join.includes(OTHERS_IN_DATABASE) === true
-    if (joins && !(await shared.waitForAdmission(() => engine.mesh?.membership.isAdmitted === true))) {
-      // The slot is empty, and no live member remains to admit it to the mesh. A stopped member's slot must come first.
+    if (joins && !(await waitForAdmission(host, shared, () => engine.mesh?.membership.isAdmitted === true))) {
       await engine.stop(0)
       await release()
       return undefined

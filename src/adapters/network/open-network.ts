@@ -61,9 +61,9 @@ export interface OpenedNetwork {
   readonly expect: number | undefined
   /**
    * Issues a single-use join token that is valid for `ttlMs` (ten minutes by default). Throws CONFLICT if this node has
-   * no secret yet.
+   * no secret yet. The token also lists `standbyAddresses`, because a standby can inherit this node's key.
    */
-  readonly makeToken: (ttlMs: number | undefined) => string
+  readonly makeToken: (ttlMs: number | undefined, standbyAddresses?: readonly string[]) => string
 }
 
 /** The persistent storage available to the network. Clients and in-memory nodes have none. */
@@ -140,7 +140,11 @@ export async function openNetwork(
     network,
     listensAt: () => network.listensAt && endpointText(network.listensAt),
     ...entry,
-    makeToken: ttlMs => network.makeToken(ttlMs === undefined ? {} : { ttlMs }),
+    makeToken: (ttlMs, standbyAddresses = []) =>
+      network.makeToken({
+        addresses: [...network.addresses, ...standbyAddresses],
+        ...(ttlMs !== undefined && { ttlMs }),
+      }),
   }
 }
 

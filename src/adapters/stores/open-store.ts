@@ -1,21 +1,20 @@
 /** Opens an engine's store in a data directory, a database or memory. Adds encryption if keys are configured. */
 
-import { parentPort } from 'node:worker_threads'
 import { META_KEY } from '../../engine/store/keys.ts'
 import { missingKeysError, readStoreIds } from '../../engine/store/meta.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { InboxTable } from '../../ports/inbox.ts'
 import type { Store } from '../../ports/store.ts'
-import { DATABASE } from '../network/addresses.ts'
 import { memoryBudget } from '../system/memory-budget.ts'
+import { log, warn } from '../threads/parent-thread.ts'
 import { requestPassword } from '../threads/store-password.ts'
-import type { EngineThreadData, LogLine } from '../threads/thread-data.ts'
+import type { EngineThreadData } from '../threads/thread-data.ts'
 import { openDataDir, openSlot } from './data-dir.ts'
 import type { DatabaseStore } from './databases/database-store.ts'
 import { databaseStore } from './databases/kinds.ts'
 import { PreloadedStore } from './databases/preloaded-store.ts'
 import type { SharedDatabase } from './databases/shared-database.ts'
-import { FAILOVER_RENEW_MS, type KnownSlot, SLOTS_MAX } from './databases/slots.ts'
+import { FAILOVER_RENEW_MS, type KnownSlot } from './databases/slots.ts'
 import { MemoryStore } from './memory-store.ts'
 
 export interface OpenStore {
@@ -40,7 +39,7 @@ export interface OpenDatabase extends OpenStore {
   openBeside(deadSlot: KnownSlot): Promise<OpenDatabase>
 }
 
-export async function openStore(data: EngineThreadData, clock: Clock): Promise<OpenStore | OpenDatabase> {
+export async function openStore(data: EngineThreadData, clock: Clock): Promise<OpenStore> {
   const { dataDir, store: url, slots, keys, repair } = data
   if (url !== undefined) return applyEncryption(await openDatabase(url, data), keys)
   const options = { clock, repair, bufferBytes: memoryBudget(data.maxMemory).levelBufferBytes }
@@ -72,7 +71,7 @@ async function applyEncryption<Open extends OpenStore | OpenDatabase>(
     const slots = (await shared?.slots()) ?? []
     const { withEncryption } = await import('./encrypted-store.ts')
     const inbox = open.inbox && (await encryptInbox(open.inbox, open.store, keys, slots))
-    const store = await withEncryption(open.store, keys, { slots, tell })
+    const store = await withEncryption(open.store, keys, { slots, tell: log })
     if (!('openBeside' in open)) return { ...open, store, inbox }
     const openBeside = async (deadSlot: KnownSlot): Promise<OpenDatabase> =>
       applyEncryption(await open.openBeside(deadSlot), keys)
@@ -101,35 +100,15 @@ async function encryptInbox(
   return encryptedInbox(table, { keyring: new Keyring(keys), slots: () => slots, acceptsPlaintext })
 }
 
-function tell(line: string): void {
-  parentPort?.postMessage({ line } satisfies LogLine)
-}
-
-type DatabaseData = Pick<EngineThreadData, 'slots' | 'durability' | 'mesh' | 'hasStorePassword'>
-
-/** Loads the database backend and opens a slot. */
+/** Loads the database backend and opens a standalone node's slot. */
 async function openDatabase(
   url: string,
-  { slots, durability, mesh, hasStorePassword }: DatabaseData,
-): Promise<OpenStore | OpenDatabase> {
-  const options = {
-    slots: slots ?? (mesh === undefined ? 1 : SLOTS_MAX),
-    asMesh: mesh !== undefined,
-    mayFound: mesh !== undefined && (mesh.join.length === 0 || mesh.expect !== undefined),
-    tell: (line: string) => parentPort?.postMessage(line),
-    ...(mesh?.replicas === 1 ? { renewMs: FAILOVER_RENEW_MS } : {}),
-  }
-  // Load the mesh code before acquiring a slot. Loading can block for seconds on a busy machine, which would delay
-  // lease renewals and calls for the slot's tasks.
-  if (mesh !== undefined) await loadMesh(mesh.listen)
-  const settings = { mesh, password: hasStorePassword ? requestPassword : undefined }
-  const store = await databaseStore(url, { ...options, isLax: durability === 'interval' }, settings)
+  { durability, hasStorePassword }: EngineThreadData,
+): Promise<OpenStore> {
+  const password = hasStorePassword ? requestPassword : undefined
+  const store = await databaseStore(url, { tell: warn, isLax: durability === 'interval' }, { password })
   await store.open()
-  const open =
-    mesh === undefined
-      ? { store, inbox: store.inbox, copiedAt: store.copiedAt, close: () => store.close() }
-      : asMeshDatabase(store)
-  return slots === undefined ? open : { ...open, slot: store.slot }
+  return { store, inbox: store.inbox, copiedAt: store.copiedAt, close: () => store.close() }
 }
 
 /** Opens an instance's slot. The store must not be open yet. */
@@ -155,11 +134,4 @@ function asMeshDatabase(database: DatabaseStore): OpenDatabase {
     },
     close: () => store.close(),
   }
-}
-
-async function loadMesh(listen: unknown): Promise<void> {
-  await Promise.all([
-    listen === DATABASE ? import('../network/database/network.ts') : import('../network/libp2p-network.ts'),
-    import('../../engine/mesh/mesh.ts'),
-  ])
 }

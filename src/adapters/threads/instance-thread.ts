@@ -5,7 +5,7 @@
 
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
 import { workerData } from 'node:worker_threads'
-import { CarillonError } from '../../errors.ts'
+import { CarillonError, isCarillonError } from '../../errors.ts'
 import { type InstanceData, type OpenedInstance, openInstance } from '../instance/open-instance.ts'
 import type { OpenMonitor } from '../monitoring/monitor.ts'
 import { isClockShifted } from '../system/native-time.ts'
@@ -17,6 +17,8 @@ import { type EngineThreadReady, reportStartupFailure, serveRequests } from './p
 
 /** How long an exiting process gives its last log lines to reach a scheduler in another process. */
 const LOG_DELIVERY_MS = 100
+/** How long a failed startup waits for its connections to other instances to close. */
+const GOODBYE_MS_MAX = 500
 /** An unreachable database must not keep a stopped instance's process alive. */
 const DISCONNECT_MS_MAX = 5000
 
@@ -38,13 +40,17 @@ async function run(data: InstanceData): Promise<void> {
     opened = await openInstance(data, startMonitor)
     // With the `slots` option, the monitor's port depends on the slot.
     if (data.slots === undefined) await startMonitor({})
-    await opened.instance.start()
+    await (opened.launcher?.start(opened.instance) ?? opened.instance.start())
   } catch (error) {
+    // A scheduler must not choose this instance as its successor.
+    if (isCarillonError(error)) opened?.instance.fail(error)
+    await Promise.race([opened?.instance.stopped, sleep(GOODBYE_MS_MAX)])
     await disconnect(opened)
     reportStartupFailure(port, error, began)
     process.exit()
   }
-  const { slot, address = data.mesh.listen } = opened.launcher?.running ?? {}
+  const slot = opened.launcher?.running?.slot
+  const address = opened.launcher?.address ?? data.mesh.listen
   port.postMessage({ ready: true, isClockShifted, slot, address, monitor } satisfies EngineThreadReady)
   await serve(opened, new MessagePortChannel(port))
   await disconnect(opened)

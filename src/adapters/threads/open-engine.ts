@@ -1,6 +1,6 @@
 /** Creates the engine and network for an open store, using the system's clock and randomness. */
 
-import { DEFAULT_OPTIONS, type EngineOptions } from '../../engine/config.ts'
+import { DEFAULT_OPTIONS, type EngineOptions, type EnginePorts } from '../../engine/config.ts'
 import { Engine } from '../../engine/engine.ts'
 import { RUN_HISTORY_DEFAULTS } from '../../engine/store/history/options.ts'
 import { MESH_KEY } from '../../protocols/membership/persistence.ts'
@@ -59,7 +59,7 @@ export async function openEngine(
   >,
   open: OpenStore,
   clock: SystemClock,
-  isFailover?: true,
+  { isStandIn, standbyAddresses }: Pick<EnginePorts, 'isStandIn' | 'standbyAddresses'> = {},
 ): Promise<OpenedEngine> {
   const { mesh } = data
   let engine!: Engine
@@ -73,13 +73,14 @@ export async function openEngine(
       inbox: open.inbox && { table: open.inbox, log },
       network: network?.network,
       Mesh: network && (await import('../../engine/mesh/mesh.ts')).Mesh,
-      makeToken: network?.makeToken,
-      isStandIn: isFailover,
+      makeToken: network && (ttlMs => network.makeToken(ttlMs, standbyAddresses?.())),
+      isStandIn,
+      standbyAddresses,
     },
     // A failover engine keeps the name of the node that it replaces.
     {
       ...buildEngineOptions(data, open, network, (await open.store.space()).totalBytes),
-      name: isFailover ? undefined : data.nodeName,
+      name: isStandIn ? undefined : data.nodeName,
       startupFreeze: data.startupFreeze,
     },
   )

@@ -115,7 +115,7 @@ export class Requests {
       wallNow: () => engine.ports.clock.now(),
       token: ttlMs => engine.ports.makeToken?.(ttlMs),
       mesh: () => engine.mesh,
-      addresses: () => engine.mesh?.addresses() ?? [],
+      addresses: () => [...(engine.mesh?.addresses() ?? []), ...(engine.ports.standbyAddresses?.() ?? [])],
       rearm: record => recordCache.rearm(record),
       before: record => recordCache.orderedTasks.blockedBy(record),
       quarantine: engine.execution.recovery.quarantine,

@@ -18,11 +18,13 @@ import type { WorkerContact } from '../dispatch/worker-connection.ts'
 import type { Engine } from '../engine.ts'
 import { CostQueries } from '../limits/cost-queries.ts'
 import { type Gateway, Relay, type RelayHost, type RelayOptions } from '../mesh/client/relay.ts'
+import { ownershipModeOf } from '../mesh/ownership-mode.ts'
 import type { SessionKind } from '../mesh/peers/channels.ts'
 import { type Metric, standbyMetrics } from '../node-metrics.ts'
 import type { SessionOptions } from '../requests/session.ts'
 import { Candidacy } from './candidacy.ts'
 import { InstanceDrain } from './drain.ts'
+import { ForwardedSessions } from './forwarded-sessions.ts'
 import { InboxWriter } from './inbox-writer.ts'
 import { localChannels } from './local-channel.ts'
 import { ownStatus } from './own-status.ts'
@@ -72,6 +74,7 @@ export class Instance {
   /** Resolves when the instance begins to close, or fails. */
   readonly closing: Promise<void>
   readonly peers: InstancePeers
+  readonly forwardedSessions = new ForwardedSessions(() => this.#openGateway('client')?.channel)
   readonly #ports: InstancePorts
   readonly #name: string
   readonly #startedAt: number
@@ -226,6 +229,8 @@ export class Instance {
       startedAt: this.#startedAt,
       role: this.#candidacy?.scheduler === undefined ? idleRole : this.#isServing ? 'scheduler' : 'leaving',
       isClosing: this.#grace !== undefined,
+      addresses: this.#ports.launcher?.addresses,
+      ownership: membership?.isAdmitted === true ? ownershipModeOf(membership.view.ranges) : undefined,
       isPrepared: this.#candidacy?.isPrepared === true,
       successor: this.#successor,
       gateway: this.#appRelay.gateway,
@@ -284,6 +289,7 @@ export class Instance {
     this.peers.announce(this.state)
     for (const relay of this.#relays) this.#updateRelay(relay)
     this.#roster.update(this.#isServing ? this.engine : undefined)
+    this.forwardedSessions.connectWaiting()
     const isLaunching = this.#candidacy?.launching !== undefined
     const isWaiting = this.#appRelay.session === undefined && !isLaunching && this.#finishing === undefined
     slots.setPace(isWaiting ? 'urgent' : this.#isSuccessor ? 'successor' : 'normal')

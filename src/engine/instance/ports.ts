@@ -38,6 +38,8 @@ export interface ProcessProbe {
 }
 
 export interface SchedulerLauncher {
+  /** The addresses at which this process accepts TCP clients. */
+  readonly addresses?: readonly string[] | undefined
   /** Loads the engine's code. */
   prepare(): Promise<void>
   /** Acquires a vacant slot and starts its engine. Resolves to undefined if another instance was faster. */

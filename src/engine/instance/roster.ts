@@ -151,10 +151,10 @@ function reportStandby({ events }: Engine, id: string, name: string, state: 'liv
   })
 }
 
-function standbyMember(id: string, { name, version, startedAt }: InstanceState): Member {
+function standbyMember(id: string, { name, version, startedAt, addresses = [] }: InstanceState): Member {
   return {
     ...{ store: id, node: id, instance: id, name, role: 'standby', boot: 1, state: 'live', suspect: false },
-    ...{ zone: '', weight: 0, addresses: [], skewMs: null },
+    ...{ zone: '', weight: 0, addresses, skewMs: null },
     told: { version, startedAt, queued: 0, running: 0, copying: 0 },
   }
 }

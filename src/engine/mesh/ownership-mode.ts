@@ -14,6 +14,14 @@ export function ownershipMismatchError(ours: 'spread' | 'single'): CarillonError
   )
 }
 
+export function databaseOwnershipError(stored: 'spread' | 'single'): CarillonError {
+  return new CarillonError(
+    'STORE_FORMAT',
+    `The mesh in this database was created with mesh.ownership '${stored}', which cannot be changed. Omit the option, or use another database.`,
+    { field: 'mesh.ownership' },
+  )
+}
+
 export function rangeCountMismatchError(theirs: number, ours: number): CarillonError {
   if (ownershipModeOf(theirs) !== ownershipModeOf(ours))
     return new CarillonError(

@@ -2,7 +2,7 @@
 
 import { tryDecode, utf8Of } from '../../lib/bytes.ts'
 import { parseJson } from './frame.ts'
-import { boolean, number, object, oneOf, optional, type Shape, string } from './shapes.ts'
+import { boolean, list, number, object, oneOf, optional, type Shape, string } from './shapes.ts'
 
 export interface InstanceState {
   readonly name: string
@@ -17,6 +17,10 @@ export interface InstanceState {
    */
   readonly role: 'scheduler' | 'leaving' | 'standby' | 'client'
   readonly isClosing: boolean
+  /** The addresses at which the process accepts TCP clients. */
+  readonly addresses?: readonly string[] | undefined
+  /** The stored `mesh.ownership` of a scheduler. */
+  readonly ownership?: 'spread' | 'single' | undefined
   /** Whether the process has loaded the engine's code. */
   readonly isPrepared: boolean
   /** The ID of the standby that this scheduler has chosen to take over from it. */
@@ -37,6 +41,8 @@ const STATE: Shape<InstanceState> = object({
   startedAt: number,
   role: oneOf('scheduler', 'leaving', 'standby', 'client'),
   isClosing: boolean,
+  addresses: optional(list(string)),
+  ownership: optional(oneOf('spread', 'single')),
   isPrepared: boolean,
   successor: optional(string),
   gateway: optional(string),

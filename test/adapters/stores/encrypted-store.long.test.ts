@@ -44,7 +44,7 @@ async function tryDatabase(store: string, showsSecret: () => boolean): Promise<v
   const first = await start(options, [A])
   await expectWhole(first)
   expect(showsSecret()).toBe(false)
-  // Each would get an empty slot.
+  // Each would become a standby.
   await expect(start(options)).rejects.toMatchObject(REFUSED)
   await expect(start(options, [B])).rejects.toMatchObject(REFUSED)
   const second = await start(options, [B, A])

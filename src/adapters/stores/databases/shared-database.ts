@@ -1,20 +1,12 @@
 /** Discovery, the mesh secret and messaging for nodes that share a database. */
 
-import { sleep } from '../../../lib/try-again.ts'
 import { DATABASE } from '../../network/addresses.ts'
 import type { MailboxInfo, MessageTable } from '../../network/database/messages.ts'
 import type { MeshAccess } from '../../network/mesh-secret.ts'
-import { REAL_TIME } from '../../system/real-time.ts'
 import type { Lease, SlotsWatcher } from './lease.ts'
 import { MeshRecord } from './mesh-record.ts'
 import { type DatabaseSlots, type HeldSlot, hasHolderExited, type KnownSlot, SLOTS_MAX } from './slots.ts'
 
-const ADMISSION_POLL_MS = 25
-/**
- * How long a starting node waits for an existing member to admit it to the mesh. Startup then continues anyway. If the
- * last member dies later without admitting it, the next node to start takes over that member's slot.
- */
-const ADMISSION_TIMEOUT_MS = 10_000
 /** Minimum interval between queries for nodes that are waiting for bootstrap. */
 const WAITERS_REFRESH_MS = 1000
 
@@ -136,16 +128,6 @@ export class SharedDatabase {
   /** This node's address for messaging through the database. */
   get address(): string {
     return `${DATABASE}:${this.#lease.slot}`
-  }
-
-  /** Waits for admission, with a timeout. Returns false only if no live member remains that could admit this node. */
-  async waitForAdmission(isMember: () => boolean): Promise<boolean> {
-    const until = performance.now() + ADMISSION_TIMEOUT_MS
-    while (!isMember() && performance.now() < until) {
-      if (!(await this.#databaseSlots.isBootstrapped('held'))) return isMember()
-      await sleep(REAL_TIME, ADMISSION_POLL_MS)
-    }
-    return true
   }
 }
 

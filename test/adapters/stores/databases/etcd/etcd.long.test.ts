@@ -166,13 +166,17 @@ describe.runIf(hasEtcd)('over etcd', () => {
     expect(await idsIn(await nodeOver(url))).toEqual(['a', 'b', 'c', 'd'])
   })
 
-  test.for(['127.0.0.1:0', 'database'])(
-    'nodes that listen at %s form a mesh and take over from a dead node',
-    async listen => {
+  test.for([
+    ['127.0.0.1:0', 2],
+    ['database', 1],
+  ] as const)(
+    'nodes that listen at %s form a mesh and take over from a dead node (schedulers: %i)',
+    async ([listen, schedulers]) => {
       const store = (await started()).database()
-      const other = new NodeProcess({ store, listen })
+      const other = new NodeProcess({ store, listen, mesh: { schedulers } })
       onTestFinished(() => other.kill())
-      const node = await nodeOver(store, { listen })
+      await eventually(() => other.said.live === 1, 'the other node is a scheduler')
+      const node = await nodeOver(store, { listen, mesh: { schedulers } })
       await eventually(() => other.said.live === 2, 'they are one mesh')
       const ids = Array.from({ length: 100 }, (_, i) => `task-${i}`)
       for (const id of ids) await expect.poll(() => scheduled(node, id)).toBe('taken')
