@@ -27,6 +27,7 @@ const EXCLUSIVE_FILES: readonly string[] = [
   'cli/process',
   'node/database-mesh',
   'node/failover',
+  'node/instances',
   // These files start busy detached processes. Linux gives each such process as much CPU time as a whole step (step.ts).
   'cli/deploy/deploy',
   'http/worker-programs',

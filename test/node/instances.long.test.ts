@@ -286,6 +286,11 @@ describe.skipIf(!hasPostgres)('one scheduler and two standbys', () => {
         .poll(() => events.slice(-3))
         .toEqual(['a scheduler removed', `${name} standby removed`, `${name} scheduler live`])
 
+    // A new scheduler grants no permits in its first 3 seconds.
+    await sleep(5000)
+    expect(await b.node.runs(limited.id), 'withLimit() still holds the only permit').not.toMatchObject([
+      { state: 'completed' },
+    ])
     release.resolve()
     await api(b, 'worker/end', { runs: [{ lease }] })
     await b.node.send(flow.id, 'go', 2)

@@ -10,7 +10,7 @@ export function ownershipModeOf(ranges: number): 'spread' | 'single' {
 export function ownershipMismatchError(ours: 'spread' | 'single'): CarillonError {
   return new CarillonError(
     'STORE_FORMAT',
-    `This data directory was created with mesh.ownership '${ours}', which cannot be changed. Omit the option, or use an empty directory.`,
+    `The stored data was created with mesh.ownership '${ours}', which cannot be changed. Omit the option, or use an empty directory or database.`,
   )
 }
 

@@ -192,7 +192,7 @@ function runningMarker(boot: number): string {
 export function meshStoreError(): CarillonError {
   return new CarillonError(
     'MESH_STORE',
-    'This data directory belongs to a mesh. Start the node with `listen` or `join` (`carillon up --listen`), or use another directory.',
+    'The stored data belongs to a mesh. Start the node with `listen` or `join` (`carillon up --listen`), or use another directory or database.',
   )
 }
 

@@ -203,6 +203,6 @@ export class Commits implements CommitLog {
 function notDurableError(copies: number): CarillonError {
   return new CarillonError(
     'NOT_DURABLE',
-    `Too few replicas (${copies}) confirmed the write in time, so the change may be lost. Retry with the same key, or with the same id within 15 minutes.`,
+    `The write was not confirmed in time (stored copies: ${copies}), so the change may be lost. Retry with the same key, or with the same id within 15 minutes.`,
   )
 }
