@@ -170,7 +170,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
         outstandingMax: PENDING_CALLS_MAX,
         outstandingBytesMax: unacknowledgedBytesMax,
         keepsListsLocal: options.keepsListsLocal,
-        separatesPlainTasks: options.isDatabaseClient,
+        separatesPlainTasks: options.isDatabaseClient || options.autoBootstraps,
       },
       event => this.#onEvent(event),
     )

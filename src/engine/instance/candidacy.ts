@@ -38,6 +38,8 @@ export class Candidacy {
   /** Set while an engine is starting. */
   launching: Promise<void> | undefined
   isPrepared = false
+  /** True if the engine's code is missing, as after an upgrade that has replaced this process's files. */
+  cannotLoad = false
   /** Why this instance's latest engine failed. */
   failure: CarillonError | undefined
   readonly #clock: Clock
@@ -66,7 +68,13 @@ export class Candidacy {
         this.isPrepared = true
         this.#host.changed()
       },
-      error => this.#host.failed(asCarillonError(error)),
+      error => {
+        this.cannotLoad = true
+        this.#host.log(
+          `This instance cannot become a scheduler until it restarts: ${asCarillonError(error).message}`,
+        )
+        this.#host.changed()
+      },
     )
   }
 
@@ -107,7 +115,8 @@ export class Candidacy {
   }
 
   #onFailure(error: CarillonError): void {
-    if (this.#host.isStarting() || PERMANENT_CODES.includes(error.code)) return this.#host.failed(error)
+    if (this.#host.isStarting() || this.cannotLoad || PERMANENT_CODES.includes(error.code))
+      return this.#host.failed(error)
     this.#notBefore = this.#clock.monotonic() + backoffMs(RESTART_BACKOFF, this.#failureCount++)
     if (error.message !== this.failure?.message)
       this.#host.log(`This instance is no longer a scheduler, and rejoins automatically. ${error.message}`)

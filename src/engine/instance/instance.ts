@@ -231,6 +231,7 @@ export class Instance {
       isClosing: this.#grace !== undefined,
       addresses: this.#ports.launcher?.addresses,
       ownership: membership?.isAdmitted === true ? ownershipModeOf(membership.view.ranges) : undefined,
+      isIneligible: this.#drain.isRequested || this.#candidacy?.cannotLoad === true,
       isPrepared: this.#candidacy?.isPrepared === true,
       successor: this.#successor,
       gateway: this.#appRelay.gateway,
@@ -315,11 +316,11 @@ export class Instance {
     if (states.some(({ role }) => role === 'scheduler' || role === 'leaving'))
       this.#isSuccessor = states.some(({ successor }) => successor === this.#ports.network.self)
     if (this.#isSuccessor && !isClosing) candidacy.prepare()
-    // A closing instance starts an engine only to store the results of its last runs and calls.
-    const isWilling =
-      !this.#drain.isRequested &&
-      this.#finishing === undefined &&
-      (!isClosing || this.#appRelay.session === undefined)
+    // A closing or draining instance starts an engine only to store the results of its last runs and calls.
+    const isLeaving = isClosing || this.#drain.isRequested
+    const needsEngine =
+      this.#appRelay.session === undefined && (!this.#drain.isRequested || this.#drain.runningCount > 0)
+    const isWilling = this.#finishing === undefined && (!isLeaving || needsEngine)
     candidacy.consider(
       this.#survey.hasVacancy && isWilling,
       this.#isStarting || (this.#isSuccessor && !isClosing),
@@ -380,6 +381,7 @@ export class Instance {
       hasOther: node => this.#hasBetterGateway(node),
       unavailableError: waitedMs => this.#ports.incompatibility?.() ?? this.#unavailableError(waitedMs),
       outage: () => this.#outage,
+      relayCount: () => 1 + this.#workerRelays.size,
       answer: request => (kind === 'client' ? undefined : this.#answer(request)),
     }
   }
@@ -476,9 +478,12 @@ export class Instance {
       this.#isHandingOver = true
       this.#update()
     }
+    const grace = this.#grace as GracePeriod
+    // A drained node closes without a grace period, because its runs have ended. The handover still needs time.
+    const until = grace.until + (this.#drain.isRequested && this.#successor !== undefined ? SETTLE_MS : 0)
     await handOver(
       { clock, scheduler, states, leave, successor: () => states.get(this.#successor ?? '') },
-      this.#grace as GracePeriod,
+      { ...grace, until },
     )
   }
 

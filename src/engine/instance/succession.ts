@@ -19,7 +19,9 @@ export function chooseSuccessor(
   states: ReadonlyMap<string, InstanceState>,
   current: string | undefined,
 ): string | undefined {
-  const standbys = [...states].filter(([, { role, isClosing }]) => role === 'standby' && !isClosing)
+  const standbys = [...states].filter(
+    ([, { role, isClosing, isIneligible }]) => role === 'standby' && !isClosing && isIneligible !== true,
+  )
   if (standbys.some(([id]) => id === current)) return current
   standbys.sort(([, a], [, b]) => compareReleases(b.version, a.version) || b.startedAt - a.startedAt)
   return standbys[0]?.[0]

@@ -21,6 +21,8 @@ export interface InstanceState {
   readonly addresses?: readonly string[] | undefined
   /** The stored `mesh.ownership` of a scheduler. */
   readonly ownership?: 'spread' | 'single' | undefined
+  /** True if the standby is draining or cannot load the engine, so that it must not be chosen as a successor. */
+  readonly isIneligible?: boolean | undefined
   /** Whether the process has loaded the engine's code. */
   readonly isPrepared: boolean
   /** The ID of the standby that this scheduler has chosen to take over from it. */
@@ -43,6 +45,7 @@ const STATE: Shape<InstanceState> = object({
   isClosing: boolean,
   addresses: optional(list(string)),
   ownership: optional(oneOf('spread', 'single')),
+  isIneligible: optional(boolean),
   isPrepared: boolean,
   successor: optional(string),
   gateway: optional(string),

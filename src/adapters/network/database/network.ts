@@ -469,7 +469,7 @@ export async function openDatabaseNetwork(
     makeToken: () => {
       throw new CarillonError(
         'CONFLICT',
-        "Cannot create a join token on a node with listen: 'database'. To add a node, start it with the same `store` and listen: 'database'. Clients must use the HTTP API.",
+        "Cannot create a join token on a node with listen: 'database'. To add a node, start it with the same `store` and listen: 'database'. A client connects with createClient({ store }).",
       )
     },
   }

@@ -134,6 +134,8 @@ export class ProxiedRuns {
   #gatewayReconciles = false
   /** Whether the detached attempts have changed since the last `hello` message. */
   isHelloDue = false
+  /** This relay's fraction of the process's bytes for retained outcomes. */
+  retentionShare = 1
 
   constructor(
     clock: Pick<Clock, 'monotonic'>,
@@ -387,7 +389,10 @@ export class ProxiedRuns {
     for (const { length } of followUps) attempt.bytes += length
     this.#retainedOutcomes.push(attempt)
     this.#retainedBytes += attempt.bytes
-    while (this.#retainedOutcomes.length > RETAINED_OUTCOMES_MAX || this.#retainedBytes > RETAINED_BYTES_MAX)
+    while (
+      this.#retainedOutcomes.length > RETAINED_OUTCOMES_MAX ||
+      this.#retainedBytes > RETAINED_BYTES_MAX * this.retentionShare
+    )
       this.#evictOldestOutcome()
   }
 

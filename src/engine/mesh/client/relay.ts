@@ -89,6 +89,8 @@ export interface RelayHost {
   closing?(graceMs: number): () => boolean
   /** Called before the `close` call is answered. The answer waits for the returned promise. */
   closed?(): Promise<void>
+  /** The number of relays in this process, which share the memory for retained outcomes. */
+  relayCount?(): number
   stopped(): void
 }
 
@@ -137,6 +139,7 @@ export class Relay {
   #sessionWithRunsInTransit: GatewaySession | undefined
   #hasOutcomesAtRisk = false
   #respondedAt = 0
+  #outageSeenAt = Number.NEGATIVE_INFINITY
   #closeCall: number | undefined
   #closeUntil = 0
   #mayClose: () => boolean = () => true
@@ -313,7 +316,10 @@ export class Relay {
   /** Call this every few seconds. */
   checkDetachedAttempts(now: number): void {
     const session = this.#session?.hasResponded === true ? this.#session : undefined
-    this.#runs.expire(session?.openedAt ?? now)
+    // During an outage, a sent outcome only waits in the network's queue.
+    if (this.#host.outage?.() !== undefined) this.#outageSeenAt = now
+    this.#runs.expire(Math.max(session?.openedAt ?? now, this.#outageSeenAt))
+    this.#runs.retentionShare = 1 / (this.#host.relayCount?.() ?? 1)
     if (session === undefined) return
     for (const attempt of this.#runs.detached) {
       if (this.#queriedAttempts.size >= OWNER_QUERIES_MAX || now - attempt.since < OWNER_QUERY_DELAY_MS)
