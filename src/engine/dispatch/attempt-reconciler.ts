@@ -110,13 +110,14 @@ export class AttemptReconciler<R extends DueRun> {
   /** The processes of the previous engine's clients that have not reconnected. */
   get expectedProcesses(): string[] {
     return [...this.#clients.values()].flatMap(({ via, registration }) =>
-      via === undefined ? (registration.process ?? []) : [],
+      via === undefined ? (registration.processIdentity ?? []) : [],
     )
   }
 
   stopExpecting(processes: readonly string[]): void {
     for (const [worker, { via, registration }] of this.#clients)
-      if (via === undefined && processes.includes(registration.process ?? '')) this.#clients.delete(worker)
+      if (via === undefined && processes.includes(registration.processIdentity ?? ''))
+        this.#clients.delete(worker)
     this.#saveRegistrations()
   }
 
@@ -265,7 +266,7 @@ export class AttemptReconciler<R extends DueRun> {
     const now = this.#parts.clock.monotonic()
     const isAnyAwaited = [...this.#clients.values()].some(
       ({ registration, respondedAt, until }) =>
-        registration.process !== undefined &&
+        registration.processIdentity !== undefined &&
         (registration.left !== undefined || (respondedAt === undefined && now < until)),
     )
     if (!isAnyLeft && !isAnyAwaited && this.#storedRegistrationsJson !== '[]')
@@ -287,11 +288,11 @@ export class AttemptReconciler<R extends DueRun> {
 
   #saveRegistrations(): void {
     const registrations = [...this.#clients.values()].map(
-      ({ registration: { worker, handlers, isHosted, process, limits } }) => ({
+      ({ registration: { worker, handlers, isHosted, processIdentity, limits } }) => ({
         worker,
         handlers,
         isHosted,
-        process,
+        processIdentity,
         limits,
       }),
     )

@@ -374,7 +374,7 @@ export class Instance {
   #relayHost(kind: SessionKind): Omit<RelayHost, 'stopped'> {
     return {
       open: () => this.#openGateway(kind),
-      process: () => this.#ports.probe.self,
+      processIdentity: () => this.#ports.probe.self,
       isHandingOver: node => this.peers.isHandingOver(node),
       greet: session => session.ping(undefined),
       failed: node => this.peers.sessionFailed(node),

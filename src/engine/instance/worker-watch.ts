@@ -35,11 +35,11 @@ export class WorkerWatch {
     const { workers, reconciler } = engine.execution.dispatcher
     const suspects = new Set(reconciler.expectedProcesses)
     for (const { contact, attemptCount, registrations, isOpen } of workers) {
-      const process = registrations[0]?.process
-      if (contact === undefined || process === undefined || !isOpen) continue
+      const processIdentity = registrations[0]?.processIdentity
+      if (contact === undefined || processIdentity === undefined || !isOpen) continue
       const silentMs = now - contact.heardAt
       if (silentMs >= LATE_MS && contact.state === 'responsive') contact.state = 'late'
-      if (silentMs >= (attemptCount > 0 ? PROBE_AFTER_MS : LATE_MS)) suspects.add(process)
+      if (silentMs >= (attemptCount > 0 ? PROBE_AFTER_MS : LATE_MS)) suspects.add(processIdentity)
     }
     if (suspects.size === 0 || this.#isProbing) return
     this.#isProbing = true
@@ -55,7 +55,7 @@ export class WorkerWatch {
       if (
         contact !== undefined &&
         contact.heardAt < probedAt &&
-        ended.includes(registrations[0]?.process ?? '')
+        ended.includes(registrations[0]?.processIdentity ?? '')
       )
         this.#peers.declareDead(contact)
     reconciler.stopExpecting(ended)

@@ -17,7 +17,7 @@ export interface ClientRegistration {
   /** Set if the client shares a process with its gateway. A crash ends both, so no engine waits for such a client after a crash. */
   readonly isHosted?: true | undefined
   /** Describes an instance's process, so that a scheduler can find out whether the process has ended. */
-  readonly process?: string | undefined
+  readonly processIdentity?: string | undefined
   /** The limits of which the client may hold concurrency slots for single calls. */
   readonly limits?: readonly string[] | undefined
   /** The client's session counter. If two gateways register the client, the higher number is current. */
@@ -115,8 +115,8 @@ export function readResume(reader: ByteReader): [handle: number, AttemptReattach
 
 export function areRegistrations(registrations: unknown): registrations is readonly ClientRegistration[] {
   const isRegistration = (registration: Partial<ClientRegistration> | null): boolean => {
-    const { worker, session, handlers, left = [], limits = [], process = '' } = registration ?? {}
-    return isCount(session) && [[worker, process], handlers, left, limits].every(isStringArray)
+    const { worker, session, handlers, left = [], limits = [], processIdentity = '' } = registration ?? {}
+    return isCount(session) && [[worker, processIdentity], handlers, left, limits].every(isStringArray)
   }
   return Array.isArray(registrations) && registrations.every(isRegistration)
 }

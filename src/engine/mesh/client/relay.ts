@@ -70,7 +70,7 @@ export interface RelayHost {
   /** Called when a session has ended. `isBroken` means that the connection cannot be used again. */
   failed(node: string, why: string, isBroken: boolean): void
   /** Describes this process in its registration. */
-  process?(): string
+  processIdentity?(): string
   /** Whether a different gateway is available. */
   hasOther(node: string): boolean
   /** Whether the gateway is stopping for a successor. It then does not wait to store the outcomes that it receives. */
@@ -500,7 +500,7 @@ export class Relay {
     const registration = {
       worker: worker + this.#registrationSuffix,
       isHosted: this.#isHosted || undefined,
-      process: this.#host.process?.(),
+      processIdentity: this.#host.processIdentity?.(),
       limits,
       session: this.#sessionCount,
       handlers: names,
