@@ -48,6 +48,7 @@ const LOCAL: Readonly<Record<string, string>> = {
   on: 'listeners are code of a process',
   off: 'as on',
   close: 'a node is closed by its process; drain makes it leave',
+  closed: 'as close',
   dashboard: 'it is the routes, for the server of an app',
   closeDashboard: 'as dashboard',
   page: 'deprecated name of dashboard',

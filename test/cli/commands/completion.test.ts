@@ -55,7 +55,7 @@ describe('completion candidates', () => {
 
   test('include options that were not given yet', async () => {
     expect(await values('ls', '--s')).toEqual(['--state', '--store'])
-    expect(await values('ls', '--state', 'dead', '--s')).toEqual([])
+    expect(await values('ls', '--state', 'dead', '--s')).toEqual(['--store'])
     expect(await values('schedule', 'x', '--tag', 'a', '--ta')).toEqual(['--tag'])
     expect(await values('import', 'crontab', '--dr')).toEqual(['--dry-run'])
   })
