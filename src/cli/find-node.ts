@@ -11,7 +11,6 @@ import { existsSync } from 'node:fs'
 import { readdir, readFile, stat } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
-import { databaseKindOf } from '../adapters/stores/databases/kinds.ts'
 import { slotPath } from '../adapters/stores/slots.ts'
 import { redactUrl } from '../lib/redact.ts'
 import { textOfFile } from '../lib/text.ts'
@@ -81,6 +80,7 @@ export function storeOf({ flags, world: { env } }: CommandContext): string | und
 }
 
 async function connectViaDatabase(context: CommandContext, store: string): Promise<RemoteNode> {
+  const { databaseKindOf } = await import('../adapters/stores/databases/kinds.ts')
   if (databaseKindOf(store.trim()) === undefined)
     throw usageError(
       `${context.flags.has('--store') ? '--store' : 'CARILLON_STORE'} is not the URL of a supported database, like postgres://user@host/name. For a node's HTTP API, use --url.`,
