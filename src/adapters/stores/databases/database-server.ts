@@ -99,6 +99,8 @@ export class SharedServer<Server extends { close(): Promise<void> | void }> {
 
 /** Interval between checks of in-flight statements. */
 const CHECK_INTERVAL_MS = 500
+/** A longer time between two checks means that this thread was blocked, for example while it loaded the engine. */
+const BLOCKED_MS = 1500
 /** How long a statement may go unanswered before a test query (a probe) checks whether the server is alive. */
 const PROBE_AFTER_MS = 1000
 /** Minimum interval between probes. */
@@ -162,6 +164,9 @@ export class StallDetector<Connection> {
   readonly #lostConnectionTimeout = new GrowingTimeout(CONNECTION_LOST_MS)
   #timer: NodeJS.Timeout | undefined
   #isProbing = false
+  #checkedAt = 0
+  /** The longest time between two checks during the current probe. */
+  #longestGapMs = 0
 
   constructor(parts: StallDetectorParts<Connection>) {
     this.#parts = parts
@@ -198,6 +203,8 @@ export class StallDetector<Connection> {
     if (oldest === undefined) return
     this.#timer = setTimeout(() => this.#check(), CHECK_INTERVAL_MS)
     const now = performance.now()
+    this.#longestGapMs = Math.max(this.#longestGapMs, now - this.#checkedAt)
+    this.#checkedAt = now
     if (!this.#isProbing && now - oldest.since >= PROBE_AFTER_MS && now - this.#probedAt >= PROBE_INTERVAL_MS)
       void this.#probe()
   }
@@ -206,6 +213,7 @@ export class StallDetector<Connection> {
     this.#isProbing = true
     const probedAt = performance.now()
     this.#probedAt = probedAt
+    this.#longestGapMs = 0
     const late = [...this.#pendingStatements].filter(each => this.#isLate(each, probedAt))
     const connections = late.flatMap(each => each.connection() ?? [])
     try {
@@ -213,8 +221,10 @@ export class StallDetector<Connection> {
       this.#lastResponseAt = performance.now()
       this.#abandonLostStatements(late.filter(each => !working.has(each.connection() as Connection)))
     } catch (cause) {
+      // A blocked thread could not read the response, so the next check probes again.
+      const wasBlocked = Math.max(this.#longestGapMs, performance.now() - this.#checkedAt) >= BLOCKED_MS
       // The server is alive if any other statement got a response during the probe.
-      if (this.#lastResponseAt < probedAt) this.#abandonAllStatements(cause)
+      if (this.#lastResponseAt < probedAt && !wasBlocked) this.#abandonAllStatements(cause)
     } finally {
       this.#isProbing = false
     }
