@@ -1,6 +1,7 @@
 /**
  * Selects the groups that CI runs. CI does not know which commits are new, so `.ci/base` records a commit that has
- * passed. An outdated or unusable base can only select more groups than necessary.
+ * passed. Further lines name a group and a later commit at which that group has passed.
+ * An outdated or unusable base can only select more groups than necessary.
  */
 
 import { execFileSync } from 'node:child_process'
@@ -18,23 +19,31 @@ export function selectGroups(repository: string, env: NodeJS.ProcessEnv): Map<st
   if (env.TEST_GROUPS) return namedGroups(env.TEST_GROUPS)
   const git = (...args: string[]): string =>
     execFileSync('git', args, { cwd: repository, encoding: 'utf8', stdio: 'pipe' })
-  let changed: string[]
-  let head: string
-  try {
-    const base = env.TEST_BASE || readFileSync(join(repository, '.ci/base'), 'utf8').trim()
-    changed = [
-      git('diff', '--name-only', '--no-renames', '-z', `${base}^{commit}`, '--'),
+  const changedSince = (commit: string): string[] =>
+    [
+      git('diff', '--name-only', '--no-renames', '-z', `${commit}^{commit}`, '--'),
       git('ls-files', '--others', '--exclude-standard', '-z'),
     ].flatMap(output => output.split('\0').filter(Boolean))
+  let changedByGroup: string[][]
+  let head: string
+  try {
+    const [base = '', ...lines] = (env.TEST_BASE || readFileSync(join(repository, '.ci/base'), 'utf8'))
+      .trim()
+      .split(/\s*\n/)
+    const changed = changedSince(base)
+    changedByGroup = GROUPS.map(({ name }) => {
+      const ownBase = lines.find(line => line.startsWith(`${name} `))?.slice(name.length + 1)
+      return ownBase === undefined ? changed : changedSince(ownBase)
+    })
     head = git('rev-parse', 'HEAD')
   } catch {
     return new Map(GROUPS.map(({ name }) => [name, 'Git cannot compare the files with the base commit']))
   }
   const selected = new Map<string, string>()
-  for (const group of GROUPS) {
+  for (const [index, group] of GROUPS.entries()) {
     const patterns = [...SHARED_FILES, ...group.tests, ...group.sources]
     const testCode = testCodeOf(group)
-    const file = changed.find(file => testCode.has(file) || matchesAny(file, patterns))
+    const file = changedByGroup[index]?.find(file => testCode.has(file) || matchesAny(file, patterns))
     if (file !== undefined) selected.set(group.name, `${file} changed`)
   }
   const others = GROUPS.filter(({ name }) => !selected.has(name))

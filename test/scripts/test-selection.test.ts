@@ -112,6 +112,16 @@ describe('CI selects', () => {
     expect(selected('changed', { TEST_BASE: 'HEAD~' })).toEqual([])
   })
 
+  test('a group with its own base, only if it has changed since that base', () => {
+    const { git, commit, selected } = repository()
+    const base = git('rev-parse', 'HEAD')
+    commit('test/support/chromium.ts')
+    commit('.ci/base', `${base}browser ${git('rev-parse', 'HEAD')}`)
+    expect(selected('changed')).toEqual(['deployment'])
+    commit('dashboard/main.ts')
+    expect(selected('changed')).toEqual(['deployment', 'browser'])
+  })
+
   test('the group that a file was moved out of', () => {
     const { git, selected } = repository()
     git('mv', 'python/client.py', 'client.py')
