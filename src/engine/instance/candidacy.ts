@@ -7,7 +7,7 @@ import type { Random } from '../../ports/random.ts'
 import type { HostedScheduler, SchedulerLauncher } from './ports.ts'
 
 interface CandidacyHost {
-  /** True until the instance has reached a scheduler. Until then, every error fails the startup. */
+  /** True until the instance has reached a scheduler. Until then, a failed launch fails the startup. */
   isStarting(): boolean
   launched(scheduler: HostedScheduler): void
   changed(): void
@@ -18,6 +18,7 @@ interface CandidacyHost {
 /** The other standbys leave a vacant slot to the successor for one to two times this long. */
 const SUCCESSOR_LEAD_MS = 1000
 const RESTART_BACKOFF = { firstMs: 1000, maxMs: 30_000 }
+const STARTUP_RETRIES_MAX = 2
 /** An engine that has run this long resets the backoff. */
 const STABLE_MS = 60_000
 /** The pause after another instance has won a slot, in which a new survey arrives. */
@@ -91,7 +92,7 @@ export class Candidacy {
       .launch()
       .then(
         scheduler => this.#onLaunched(scheduler),
-        error => this.#onFailure(asCarillonError(error)),
+        error => this.#onFailure(asCarillonError(error), 'launch'),
       )
       .then(() => {
         this.launching = undefined
@@ -109,13 +110,18 @@ export class Candidacy {
     void scheduler.ended.then(error => {
       this.scheduler = undefined
       if (this.#clock.monotonic() - launchedAt >= STABLE_MS) this.#failureCount = 0
-      if (error !== undefined) this.#onFailure(error)
+      if (error !== undefined) this.#onFailure(error, 'engine')
       this.#host.changed()
     })
   }
 
-  #onFailure(error: CarillonError): void {
-    if (this.#host.isStarting() || this.cannotLoad || PERMANENT_CODES.includes(error.code))
+  #onFailure(error: CarillonError, of: 'launch' | 'engine'): void {
+    // A busy machine can cause a database timeout or a lost lease during startup.
+    const isTransient =
+      error.code === 'STORE_UNREACHABLE' || (of === 'engine' && error.code === 'STORE_LOCKED')
+    const failsStartup =
+      this.#host.isStarting() && (!isTransient || this.#failureCount >= STARTUP_RETRIES_MAX)
+    if (failsStartup || this.cannotLoad || PERMANENT_CODES.includes(error.code))
       return this.#host.failed(error)
     this.#notBefore = this.#clock.monotonic() + backoffMs(RESTART_BACKOFF, this.#failureCount++)
     if (error.message !== this.failure?.message)
