@@ -15,7 +15,8 @@ import { hasRedis, RedisServer } from '../support/redis-server.ts'
 const OPTIONS = { listen: '127.0.0.1:0', mesh: { replicas: 1, schedulers: 3 } }
 const TASKS = 120
 
-describe.concurrent.each([
+// The databases take turns, because the leases of 18 starting nodes can expire on two cores.
+describe.each([
   ['PostgreSQL', hasPostgres, PostgresServer],
   ['Redis', hasRedis, RedisServer],
   ['MongoDB', hasMongo, MongoServer],
@@ -70,7 +71,7 @@ describe.concurrent.each([
     return { node, others, members, schedule, haveRun, ran }
   }
 
-  test.runIf(isInstalled)(
+  test.concurrent.runIf(isInstalled)(
     'run the tasks of a killed node, and hand its slot to the next new node',
     async context => {
       const store = server.database()
@@ -99,22 +100,25 @@ describe.concurrent.each([
     },
   )
 
-  test.runIf(isInstalled)('let a node rejoin whose slot was taken while it was suspended', async context => {
-    const store = server.database()
-    const { others, members, schedule, haveRun } = await three(store, context)
-    const asleep = others[1]
-    const before = await schedule('before', 3000)
-    asleep.child.kill('SIGSTOP')
-    const { store: member, address } = asleep.said
-    const hasBoot = async (boot: number): Promise<boolean> =>
-      (await members()).some(each => each.store === member && each.boot === boot)
-    await eventually(() => hasBoot(2), 'another node has its place', 120_000)
-    await haveRun(before)
-    asleep.child.kill('SIGCONT')
-    await eventually(() => hasBoot(3), 'it has its slot again', 120_000)
-    await expect
-      .poll(() => asleep.said, { timeout: 60_000 })
-      .toMatchObject({ store: member, address, live: 3 })
-    await haveRun(await schedule('after', 0))
-  })
+  test.concurrent.runIf(isInstalled)(
+    'let a node rejoin whose slot was taken while it was suspended',
+    async context => {
+      const store = server.database()
+      const { others, members, schedule, haveRun } = await three(store, context)
+      const asleep = others[1]
+      const before = await schedule('before', 3000)
+      asleep.child.kill('SIGSTOP')
+      const { store: member, address } = asleep.said
+      const hasBoot = async (boot: number): Promise<boolean> =>
+        (await members()).some(each => each.store === member && each.boot === boot)
+      await eventually(() => hasBoot(2), 'another node has its place', 120_000)
+      await haveRun(before)
+      asleep.child.kill('SIGCONT')
+      await eventually(() => hasBoot(3), 'it has its slot again', 120_000)
+      await context.expect
+        .poll(() => asleep.said, { timeout: 60_000 })
+        .toMatchObject({ store: member, address, live: 3 })
+      await haveRun(await schedule('after', 0))
+    },
+  )
 })

@@ -164,8 +164,8 @@ describe.runIf(hasPostgres)('a store on PostgreSQL', () => {
       ...[valuesOf('d1', 'x', 'a2'), valuesOf('x'), valuesOf('d1')],
     ])
     expect(read).toEqual(['b1 b2', '', 'a1 a2 a3', 'h1', 'c3 c2', 'a3', 'd1 - a2', '-', 'd1'])
-    // One statement for each kind of read, and one that confirms the end of the short page.
-    expect(statements).toHaveBeenCalledTimes(4)
+    // One statement for each kind of read.
+    expect(statements).toHaveBeenCalledTimes(3)
     statements.mockRestore()
     await store.close()
   })
