@@ -2,7 +2,8 @@
 
 import { processMetrics } from '../../src/adapters/monitoring/monitor.ts'
 import { RunTotals } from '../../src/engine/events/events.ts'
-import { collectMetrics, type Metric } from '../../src/engine/metrics.ts'
+import { collectMetrics } from '../../src/engine/metrics.ts'
+import type { Metric } from '../../src/engine/node-metrics.ts'
 import type { StatusView } from '../../src/model/task/views.ts'
 import { code, page, sentence } from './markdown.ts'
 
@@ -23,6 +24,7 @@ export async function metricsPage(): Promise<string> {
       totals,
       waiting: new Map(),
       commitMs: lag,
+      instance: undefined,
     })
   const standalone = collect(null)
   const meshOnly = collect({ ranges: {}, stores: [] }).filter(
