@@ -122,7 +122,8 @@ export interface CommonCalls {
    */
   cancel(id: string, options?: ChangeOptions): Promise<boolean>
   /**
-   * Pauses a task. Runs in flight continue, but no scheduled run starts until you call `resume()`.
+   * Pauses a task. Runs in flight continue, but no scheduled run starts until you call `resume()`. A one-off
+   * task can also be paused while it is queued or waiting for a retry.
    * @example
    * await node.pause('nightly-report')
    */

@@ -122,7 +122,7 @@ function cancel(parts: CommandParts, id: string, record: LiveRecord | undefined)
   return cancelled
 }
 
-/** Stops new occurrences until the task is resumed. Queued and running runs continue. */
+/** Stops new occurrences and the pausable runs until the task is resumed. Running attempts continue. */
 function pause(parts: CommandParts, record: LiveRecord): object {
   const answer = { id: record.id, paused: true }
   // An already paused task normally needs no write. If this node may have missed a resume on another node, write the
@@ -134,15 +134,19 @@ function pause(parts: CommandParts, record: LiveRecord): object {
   if (
     !record.paused &&
     next === NEVER &&
-    !record.runs.some(run => run.state === 'waiting' || isPostponed(run))
+    !record.runs.some(run => run.state === 'waiting' || isPostponed(run) || record.isPausable(run))
   ) {
     throw new CarillonError(
       'CONFLICT',
-      `Cannot pause task "${record.id}": the task has no upcoming occurrence.`,
+      `Cannot pause task "${record.id}": the task has already ${record.hasOpenRun ? 'started. To stop it, cancel it' : 'finished'}.`,
     )
   }
   journal(parts, record, paused(parts, record, true, record.next), answer)
-  parts.rearm(record)
+  const queued = record.runs.filter(run => run.place !== 'idle' && record.isRunPaused(run))
+  for (const run of queued) parts.lifecycle.dispatcher.withdraw(run)
+  // A triggered run may have been waiting behind a withdrawn run.
+  if (queued.length > 0) parts.lifecycle.settle(record)
+  else parts.rearm(record)
   return answer
 }
 

@@ -45,7 +45,7 @@ export function isDue(record: LiveRecord, now: number): boolean {
 }
 
 function openRunOf(record: LiveRecord): LiveRun | undefined {
-  return record.runs.find(run => record.isOpen(run) && !isCreatedEarly(run))
+  return record.runs.find(run => record.isOpen(run) && !isCreatedEarly(run) && !record.isOutOfLine(run))
 }
 
 export function sequenceEntryOf(record: LiveRecord): SequenceEntry {

@@ -186,7 +186,7 @@ export class Lifecycle implements FeatureLifecycle {
   #queueDueRuns(record: LiveRecord, now: number): void {
     for (const run of record.runs) {
       if (run.place !== 'idle' || !record.isOpen(run)) continue
-      if (run.state === 'retrying' && run.retryAt <= now) requeue(run)
+      if (run.state === 'retrying' && record.resumeTimeOf(run) <= now) requeue(run)
       const isWaitOver =
         run.state === 'waiting' &&
         record.resumeTimeOf(run) <= now &&
@@ -306,7 +306,9 @@ export class Lifecycle implements FeatureLifecycle {
     if (!record.gone) store.closed(record)
     host.recordCache.rearm(record)
     if (isLast || (record.definition.policy.overlap === 'allow' && !isCoalesced(record.definition))) return
-    const waiting = record.runs.find(each => each.state === 'queued' && each.place === 'idle')
+    const waiting = record.runs.find(
+      each => each.state === 'queued' && each.place === 'idle' && !record.isRunPaused(each),
+    )
     if (waiting !== undefined) this.#queueIfAllowed(waiting)
   }
 }

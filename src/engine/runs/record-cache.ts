@@ -306,8 +306,9 @@ export class RecordCache {
       if (run.place !== 'idle') return true
       // The index still shows the attempt as running here, so the range's next owner would wait for it forever.
       if (run.hasUnwrittenLoss && run.state === 'queued') return true
-      // A suspended or postponed run can wait for days, so it does not keep its record in memory.
-      if (!isRunEnd(run.state) && run.state !== 'waiting' && !isPostponed(run)) isOpen = true
+      // A suspended, postponed or paused run can wait for days, so it does not keep its record in memory.
+      if (!isRunEnd(run.state) && run.state !== 'waiting' && !isPostponed(run) && !record.isRunPaused(run))
+        isOpen = true
     }
     if (this.#isActiveBeyondLookahead(record)) return true
     if (this.#isEvictableWhileDue(record)) return false
@@ -419,7 +420,9 @@ export class RecordCache {
 function hasRunAwaitingQueue(record: LiveRecord): boolean {
   return (
     !record.gone &&
-    record.runs.some(run => run.state === 'queued' && run.place === 'idle' && record.isOpen(run))
+    record.runs.some(
+      run => run.state === 'queued' && run.place === 'idle' && record.isOpen(run) && !record.isRunPaused(run),
+    )
   )
 }
 

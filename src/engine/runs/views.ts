@@ -30,6 +30,7 @@ import {
   replayMismatchOf,
 } from '../../model/task/steps/notes.ts'
 import type { Steps } from '../../model/task/steps.ts'
+import { isTaskFinished } from '../../model/task/transitions.ts'
 import type { HoldView, RunView, StepView, TaskView } from '../../model/task/views.ts'
 import { isDependencySchedule } from '../../model/task/when.ts'
 import type { RunNotes } from '../store/history/attempt-notes.ts'
@@ -42,7 +43,7 @@ import { progressFields } from './progress-rate.ts'
 
 export function stateOf(record: TaskRecord): TaskState {
   if (record.cancelled) return 'cancelled'
-  if (record.paused) return 'paused'
+  if (record.paused && !isTaskFinished(record)) return 'paused'
   if (record.nextAt !== NEVER) return 'scheduled'
   if (record.hasOpenRun) {
     const open = record.runs.filter(({ state }) => !isRunEnd(state))

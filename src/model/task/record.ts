@@ -397,10 +397,35 @@ export class TaskRecord<R extends Run = Run> {
       const isLater = run.state === 'retrying' || run.state === 'waiting'
       // An `inOrder` task keeps its original due time, because later tasks must not start before it ends.
       const usesScheduledTime = !isLater || this.definition.policy.inOrder === true
-      const at = usesScheduledTime ? run.instant : this.resumeTimeOf(run)
+      let at = usesScheduledTime ? run.instant : this.resumeTimeOf(run)
+      if (this.isOutOfLine(run)) {
+        const { startWithinMs = NEVER } = this.definition.policy
+        at = run.attempt === 0 ? run.instant + startWithinMs : NEVER
+      }
       if (at < due) due = at
     }
     return due
+  }
+
+  /**
+   * Returns true if a pause of the task would stop this queued or retrying run. Triggered runs continue, and so do the
+   * runs of a schedule that has further occurrences. A run that calendars have postponed stays postponed instead.
+   */
+  isPausable({ state, manual, attempt }: Run): boolean {
+    if (manual || !(state === 'queued' || (state === 'retrying' && attempt > 0))) return false
+    return !this.definition.recurring || (this.next === NEVER && attempt === 0)
+  }
+
+  isRunPaused(run: Run): boolean {
+    return this.paused && this.isPausable(run)
+  }
+
+  /** Returns true for a paused run that no other task waits for. An `inOrder` run that has begun keeps its turn. */
+  isOutOfLine(run: Run): boolean {
+    if (!this.isRunPaused(run)) return false
+    if (this.definition.policy.inOrder !== true) return true
+    const { roundAttempts, attempt, retryRound, steps } = run
+    return roundAttempts === 0 && (attempt === 0 || retryRound > 0) && (steps?.version ?? 0) === 0
   }
 
   /**
@@ -408,8 +433,9 @@ export class TaskRecord<R extends Run = Run> {
    * steps are checked as well as `retryAt`, because the awaited event may have arrived at a node that did not know
    * about the wait.
    */
-  resumeTimeOf({ state, retryAt, startedAt, steps }: Run): number {
-    if (state !== 'waiting') return retryAt
+  resumeTimeOf(run: Run): number {
+    const { state, retryAt, startedAt, steps } = run
+    if (state !== 'waiting') return this.isRunPaused(run) ? NEVER : retryAt
     if (this.paused) return NEVER
     if (steps === undefined) return retryAt
     if (steps.readyAt < NEVER || steps.version === 0 || isCleanUp(steps))

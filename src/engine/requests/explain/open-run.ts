@@ -29,7 +29,8 @@ export function explainOpenRun(
   }
   const isRetry = run.state === 'retrying' && !isPostponed(run)
   const reason = startRules.reasonOf(run, isRetry ? Math.max(now, run.retryAt) : now)
-  if (reason.code === 'calendar' && run.state !== 'waiting') return { verdict: 'waiting', reasons: [reason] }
+  if ((reason.code === 'calendar' && run.state !== 'waiting') || run.record.isRunPaused(run))
+    return { verdict: 'waiting', reasons: [reason] }
   if (isRetry)
     return createFinding(
       'waiting',

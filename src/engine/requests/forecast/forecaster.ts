@@ -129,7 +129,8 @@ export class Forecaster {
     const { name } = record.definition
     const now = Math.floor(this.#parts.now())
     if (run?.state === 'running') return { state: 'running', startsAt: Math.round(run.startedAt) }
-    if (run?.state === 'waiting' || (record.paused && run === undefined)) return {}
+    if (run?.state === 'waiting' || (record.paused && (run === undefined || record.isPausable(run))))
+      return {}
     const dueAt = Math.ceil(Math.max(now, run?.state === 'retrying' ? run.retryAt : scheduledAt))
     const start = { record, run, scheduledAt }
     if (dueAt > now || run?.state === 'retrying')

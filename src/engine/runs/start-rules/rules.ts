@@ -71,11 +71,13 @@ function misfire({ host, now }: RunContext): StartRule {
 }
 
 const PAUSED_TASK: StartRule = {
+  blocks: run => run.record.isRunPaused(run),
   reason: ({ record }) =>
     record.paused
       ? { code: 'paused', text: `${pausedText(record)}. The run waits until the task is resumed.` }
       : undefined,
   cause: ({ record }) => (record.paused ? PAUSED_REASON : undefined),
+  allowsAt: ({ record, run }, at) => (run !== undefined && record.isRunPaused(run) ? NEVER : at),
 }
 
 /** This rule has no `reason`, because `explain` adds a freeze to every other reason. */
