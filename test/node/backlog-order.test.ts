@@ -5,6 +5,7 @@ import { below, pickOf, SeededRandom } from '../../sim/seeded-random.ts'
 import { SimulatedStore } from '../../sim/simulated-store.ts'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
 import { LOW_PRIORITY_INTERVAL } from '../../src/engine/dispatch/run-queue.ts'
+import { TaskStore } from '../../src/engine/store/task-store.ts'
 import { NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
 
 const TINY = {
@@ -309,4 +310,26 @@ test('a FIFO task with a label does not wait for the tenants of another queue', 
   expect(dispatcher.waitingRuns().get('work@gpu')).toBe(1)
   expect(recordCache.orderedTasks.waitingOf('work', 'other')).toBe(0)
   await bed.stop()
+})
+
+test('a restart that scans all ranges concurrently reads few large payloads at a time', async () => {
+  const dueLoader = { ...DEFAULT_OPTIONS.dueLoader, rangesAtOnce: 16, readBytesMax: 100_000 }
+  const bed = new NodeFixture({ ...TINY, dueLoader }, { concurrency: 1 })
+  await bed.start()
+  await fill(
+    bed,
+    times(200, i => ({ payload: String(i).padEnd(10_000) })),
+  )
+  await bed.stop()
+  const { loadDue } = TaskStore.prototype
+  let [inFlight, most] = [0, 0]
+  using _ = vi.spyOn(TaskStore.prototype, 'loadDue').mockImplementation(function (keys) {
+    inFlight += keys.length
+    most = Math.max(most, inFlight)
+    return loadDue.call(this, keys).finally(() => (inFlight -= keys.length))
+  })
+  await bed.start()
+  expect(most).toBeGreaterThan(0)
+  expect(most).toBeLessThanOrEqual(32)
+  expect(new Set(await drain(bed)).size).toBe(200)
 })

@@ -10,6 +10,7 @@ import type { DatabaseStoreOptions } from '../stores/databases/database-store.ts
 import { databaseConnector } from '../stores/databases/kinds.ts'
 import { LEASE_OPTIONS } from '../stores/databases/slot-search.ts'
 import { FAILOVER_RENEW_MS, type KnownSlot, SLOTS_MAX } from '../stores/databases/slots.ts'
+import { memoryBudget } from '../system/memory-budget.ts'
 import { instanceName } from '../system/process-identity.ts'
 import { SystemClock } from '../system/system-clock.ts'
 import { SystemRandom } from '../system/system-random.ts'
@@ -102,7 +103,7 @@ export async function openInstance(
 }
 
 function storeOptionsOf(
-  { slots = SLOTS_MAX, mesh, durability }: InstanceData,
+  { slots = SLOTS_MAX, mesh, durability, maxMemory }: InstanceData,
   instance: string,
 ): DatabaseStoreOptions {
   return {
@@ -114,5 +115,6 @@ function storeOptionsOf(
     mayFound: mesh.join.length === 0 || mesh.expect !== undefined,
     tell: warn,
     isLax: durability === 'interval',
+    recentWritesBytesMax: memoryBudget(maxMemory).recentWritesBytesMax,
   }
 }

@@ -103,10 +103,15 @@ async function encryptInbox(
 /** Loads the database backend and opens a standalone node's slot. */
 async function openDatabase(
   url: string,
-  { durability, hasStorePassword }: EngineThreadData,
+  { durability, hasStorePassword, maxMemory }: EngineThreadData,
 ): Promise<OpenStore> {
   const password = hasStorePassword ? requestPassword : undefined
-  const store = await databaseStore(url, { tell: warn, isLax: durability === 'interval' }, { password })
+  const { recentWritesBytesMax } = memoryBudget(maxMemory)
+  const store = await databaseStore(
+    url,
+    { tell: warn, recentWritesBytesMax, isLax: durability === 'interval' },
+    { password },
+  )
   await store.open()
   return { store, inbox: store.inbox, copiedAt: store.copiedAt, close: () => store.close() }
 }

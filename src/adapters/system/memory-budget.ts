@@ -39,6 +39,10 @@ export interface MemoryBudget {
   readonly unacknowledgedBytesMax: number
   /** The unflushed records from all callers, beyond which the engine rejects new tasks. */
   readonly unflushedBytesMax: number
+  /** The overwritten records that a backup's snapshot retains, beyond which the backup fails. */
+  readonly snapshotBytesMax: number
+  /** The writes that a database store retains, in case a failover of the database loses them. */
+  readonly recentWritesBytesMax: number
   /** The total size of the changes that a mesh member retains for replicas that have fallen behind. */
   readonly replicationLogBytesMax: number
   /** The finished records that a mesh member retains for those replicas. */
@@ -54,7 +58,15 @@ export interface MemoryBudget {
   readonly youngGenerationMb: number
 }
 
-export function memoryBudget(maxMemory?: number, limitBytes: number = memoryLimitBytes()): MemoryBudget {
+let knownLimitBytes: number | undefined
+
+/** The limit is read once, because calls wait for an engine's startup during a handover. */
+function processLimitBytes(): number {
+  knownLimitBytes ??= memoryLimitBytes()
+  return knownLimitBytes
+}
+
+export function memoryBudget(maxMemory?: number, limitBytes: number = processLimitBytes()): MemoryBudget {
   const wanted = maxMemory ?? Math.min(DEFAULT_BUDGET_BYTES_MAX, limitBytes / 4)
   const bytes = Math.floor(Math.max(BUDGET_BYTES_MIN, Math.min(wanted, limitBytes / 2)))
   const share = (divisor: number, max = bytes): number => Math.min(max, Math.floor(bytes / divisor))
@@ -75,6 +87,8 @@ export function memoryBudget(maxMemory?: number, limitBytes: number = memoryLimi
     levelBufferBytes: share(32, 8 * MIB),
     unacknowledgedBytesMax,
     unflushedBytesMax: unacknowledgedBytesMax + share(2),
+    snapshotBytesMax: unacknowledgedBytesMax,
+    recentWritesBytesMax: share(isSmall ? 8 : 4, 32 * MIB),
     replicationLogBytesMax: share(isSmall ? 4 : 2),
     endedBytesMax: share(isSmall ? 8 : 2, 64 * MIB),
     requestLogBytesMax: share(4),

@@ -179,7 +179,11 @@ function buildEngineOptions(
   const queueMax = Math.floor(loadedMax * 0.3)
   return {
     database: data.store && databaseName(data.store),
-    dueLoader: { ...dueLoader, loadedMax, ...(data.store && { rangesAtOnce: RANGE_LOAD_CONCURRENCY }) },
+    dueLoader: {
+      ...dueLoader,
+      loadedMax,
+      ...(data.store && { rangesAtOnce: RANGE_LOAD_CONCURRENCY, readBytesMax: budget.segmentMemoryMax }),
+    },
     dispatcher: { ...dispatcher, queueMax, inFlightBytesMax },
     backlogMax: Math.floor(loadedMax * 0.25),
     payloadUnitBytes,
@@ -209,6 +213,7 @@ function buildEngineOptions(
         segmentMemoryMax: budget.segmentMemoryMax,
         replayBytesMax: budget.replayBytesMax,
         unflushedBytesMax: budget.unflushedBytesMax,
+        snapshotBytesMax: budget.snapshotBytesMax,
         endedBytesMax: budget.endedBytesMax,
         requestLogBytesMax: budget.requestLogBytesMax,
       },

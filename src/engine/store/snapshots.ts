@@ -24,6 +24,8 @@ interface SnapshotParts<R extends Run> {
   readonly clearing: PendingRangeDeletions
   readonly flusher: () => IndexFlusher<R>
   readonly makeRun: (record: TaskRecord<R>, instant: number, manual: boolean) => R
+  /** Lowers SAVED_BYTES_MAX to fit the memory budget. */
+  readonly savedBytesMax?: number | undefined
 }
 
 /** Encoded records by ID, which take precedence over the index. Null means that the record did not exist. */
@@ -145,7 +147,8 @@ export class Snapshot<R extends Run> {
       this.#overlays.get(rangeOfKey(key))?.set(taskIdOf(key), values[i] ?? null)
       this.#savedBytes += ENTRY_BYTES + (values[i]?.length ?? 0)
     }
-    if (this.#savedBytes > SAVED_BYTES_MAX) this.close('too many tasks changed while it was being read')
+    if (this.#savedBytes > Math.min(SAVED_BYTES_MAX, this.#parts.savedBytesMax ?? SAVED_BYTES_MAX))
+      this.close('too many tasks changed while it was being read')
   }
 
   rangeDeleted(range: number): void {

@@ -89,6 +89,8 @@ export interface TaskStoreOptions {
   readonly segmentMemoryMax: number
   /** New tasks are rejected while the unflushed records, or the request IDs, use this much memory. Undefined means no limit. */
   readonly unflushedBytesMax?: number
+  /** The overwritten records that a backup's snapshot may retain. */
+  readonly snapshotBytesMax?: number
   /** The memory for records during replay. With less, a large replay writes to the index more often. */
   readonly replayBytesMax: number
   /** If true, startup skips corrupt journal blobs and takes a new store ID. */
@@ -328,6 +330,7 @@ export class TaskStore<R extends Run> {
     const journal = this.#journal
     const memory = this.#memory
     this.#snapshots = new Snapshots<R>({
+      savedBytesMax: this.options.snapshotBytesMax,
       index: this.#retryingStore,
       memory,
       clearing: this.#rangeDeletions,

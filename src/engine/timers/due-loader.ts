@@ -19,6 +19,7 @@ import type { Clock } from '../../ports/clock.ts'
 import type { StoreCursor } from '../../ports/store.ts'
 import type { NextDueBounds } from '../store/index-bounds.ts'
 import { firstDueKey, taskIdOfDueKey } from '../store/keys.ts'
+import { ReadQuota } from '../store/read-quota.ts'
 
 export interface DueLoaderOptions {
   /** How far ahead tasks are loaded. A longer time uses more memory but fewer cursors. */
@@ -34,6 +35,8 @@ export interface DueLoaderOptions {
    * together, which saves round trips to a database.
    */
   readonly rangesAtOnce?: number
+  /** Limits the records that those concurrent reads hold. */
+  readonly readBytesMax?: number
 }
 
 /** The part of the task store that the due loader uses. */
@@ -80,6 +83,8 @@ export const LOAD_FIRST_DUE_TIME = -8_640_000_000_000_000
 /** The byte offset of the timestamp in a due-time key. */
 export const DUE_TIME_OFFSET = 3
 const PAGES_PER_ROUND = 8
+/** The approximate memory of a record without its payload. */
+const RECORD_OVERHEAD_BYTES = 512
 /** The first page is small, because most ranges have few entries that are due soon. */
 const FIRST_PAGE_MAX = 32
 /** A scan that hit the memory limit resumes when this fraction of `loadedMax` is free. */
@@ -97,6 +102,7 @@ export class DueLoader<R extends Run> {
   readonly #clock: Clock
   readonly #options: DueLoaderOptions
   readonly #host: DueLoaderHost<R>
+  readonly #readQuota: ReadQuota | undefined
   #positions: Position[] = []
   #scanInFlight: Promise<void> | undefined
   /** The ranges whose position has been raised, but whose entries are still loading. */
@@ -122,6 +128,7 @@ export class DueLoader<R extends Run> {
     this.#clock = ports.clock
     this.#options = options
     this.#host = host
+    this.#readQuota = options.readBytesMax === undefined ? undefined : new ReadQuota(options.readBytesMax)
   }
 
   start(ranges: number): void {
@@ -274,12 +281,19 @@ export class DueLoader<R extends Run> {
           .filter(([key, value]) => page === 0 || this.#host.tryQueue?.(key, value) !== true)
           .map(([key]) => key)
         let heaviest = 1
-        for (const { record } of await this.#store.loadDue(toLoad)) {
-          if (record === undefined) continue
-          heaviest = Math.max(heaviest, this.#host.weightOf?.(record) ?? 1)
-          this.#host.loaded(record)
-          this.#store.release(record)
+        const adopt = (loaded: ReadonlyArray<{ readonly record: TaskRecord<R> | undefined }>): number => {
+          let bytes = 0
+          for (const { record } of loaded) {
+            if (record === undefined) continue
+            bytes += RECORD_OVERHEAD_BYTES + record.definition.end - record.definition.payloadStart
+            heaviest = Math.max(heaviest, this.#host.weightOf?.(record) ?? 1)
+            this.#host.loaded(record)
+            this.#store.release(record)
+          }
+          return bytes
         }
+        if (this.#readQuota === undefined || toLoad.length === 0) adopt(await this.#store.loadDue(toLoad))
+        else await this.#readQuota.run(toLoad.length, () => this.#store.loadDue(toLoad).then(adopt))
         const pressure = this.#host.backpressure?.()
         if (pressure !== undefined) await pressure
         if (later >= 0 || keys.length < max) {

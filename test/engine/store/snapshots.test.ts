@@ -1,6 +1,7 @@
 /** Compares a snapshot with a copy of a plain map while random writes and index flushes continue. */
 
 import { expect, test } from 'vitest'
+import { taskKey } from '../../../src/engine/store/keys.ts'
 import { utf8Of } from '../../../src/lib/bytes.ts'
 import { NEVER } from '../../../src/model/task/record.ts'
 import { StoreChecker } from './checker.ts'
@@ -50,4 +51,16 @@ test.each([false, true])('a snapshot does not change while it is read (replicate
     await expect(bed.run(snapshot.get(0, 'task-0'))).rejects.toMatchObject({ code: 'NOT_OWNER' })
   }
   expect(tasks.size, 'some records are only in the index').toBeLessThan(model.size)
+})
+
+test('a snapshot fails once the overwritten records exceed its share of the memory budget', async () => {
+  const bed = new StoreFixture({ snapshotBytesMax: 2000 })
+  await bed.open()
+  const snapshot = bed.tasks.snapshots.take([0, 1])
+  const preserve = (count: number) =>
+    bed.run(snapshot.preserve(Array.from({ length: count }, (_, i) => taskKey(0, `task-${i}`))))
+  await preserve(10)
+  expect(await bed.run(snapshot.get(0, 'task-0'))).toBeUndefined()
+  await preserve(20)
+  await expect(bed.run(snapshot.get(0, 'task-0'))).rejects.toThrow('too many tasks changed')
 })

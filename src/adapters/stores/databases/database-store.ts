@@ -33,6 +33,7 @@ export type Entry = [key: Uint8Array, value: Uint8Array]
 export interface DatabaseStoreOptions extends LeaseOptions {
   /** Whether relaxed durability is allowed, so that a server crash may lose the most recent writes. */
   readonly isLax: boolean
+  readonly recentWritesBytesMax?: number
 }
 
 /** A database backend. All stores in a process share its connections. */
@@ -154,7 +155,7 @@ export class DatabaseStore implements Store {
       const writes = new LeasedWrites<Statement, StatementOutcome>({
         name: database.slots.name,
         lease,
-        recent: new RecentWrites(lease.token, entries.base, entries.syncedMs),
+        recent: new RecentWrites(lease.token, entries.base, entries.syncedMs, options.recentWritesBytesMax),
         mark: () => entries.mark(),
         fence: entries.fence?.bind(entries),
         write: step => entries.execute(step),

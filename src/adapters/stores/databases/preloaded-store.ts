@@ -12,7 +12,7 @@ import type { CursorOptions, KeyRange, Space, Store, StoreCursor, StoreOp } from
 type Entry = [key: Uint8Array, value: Uint8Array]
 
 /** The key prefixes (engine/store/keys.ts) of the small records that every startup reads. */
-const VALUE_PREFIXES = ['a', 'c', 'g', 'hb', 'hg', 'hm', 'hs', 'hw', 'm', 'n', 'q', 'v']
+const VALUE_PREFIXES = ['a', 'b', 'c', 'g', 'hb', 'hg', 'hm', 'hs', 'hw', 'm', 'n', 'q', 'v']
 /** The prefixes of the journal and the recent results. Their values can be large, so only their keys are preloaded. */
 const KEY_PREFIXES = ['j', 'r']
 /** A prefix with more keys is not preloaded. With a higher limit, PostgreSQL needs several statements to list the keys. */

@@ -26,7 +26,7 @@ export interface SequencedWrite<S extends Statement> {
   readonly at: number
 }
 
-/** The memory budget for retained writes. A failover to a replica that lags by more loses writes permanently. */
+/** The default limit for retained writes. A failover to a replica that lags by more loses writes permanently. */
 const RETAINED_BYTES_MAX = 32 * 1024 * 1024
 const RETENTION_MS = 60_000
 /** Approximate memory overhead per retained write. */
@@ -38,6 +38,7 @@ export class RecentWrites<S extends Statement> {
   readonly #initialWriteId: string
   /** Time after which the server has synced a write without being asked. */
   readonly #durableAfterMs: number
+  readonly #bytesMax: number
   /** Retained writes by sequence number. */
   readonly #writes = new Map<number, SequencedWrite<S>>()
   #lastSequence = 0
@@ -50,7 +51,13 @@ export class RecentWrites<S extends Statement> {
   /** The sequence number of the last write that the server has applied. */
   written = 0
 
-  constructor(holder: string, base: string, syncedMs = Number.POSITIVE_INFINITY) {
+  constructor(
+    holder: string,
+    base: string,
+    syncedMs = Number.POSITIVE_INFINITY,
+    bytesMax = RETAINED_BYTES_MAX,
+  ) {
+    this.#bytesMax = bytesMax
     this.#holderToken = holder
     this.#initialWriteId = base
     this.#lastWriteId = base
@@ -62,7 +69,7 @@ export class RecentWrites<S extends Statement> {
     this.#bytes += bytes
     this.#unsyncedBytes += bytes
     // Unsynced writes cannot be discarded, so force a sync to bound memory use.
-    const sync = statement.sync || this.#unsyncedBytes > RETAINED_BYTES_MAX / 2
+    const sync = statement.sync || this.#unsyncedBytes > this.#bytesMax / 2
     const number = ++this.#lastSequence
     const mark = `${this.#holderToken} ${number}`
     const step = { statement, number, mark, before: this.#lastWriteId, sync, at: performance.now() }
@@ -89,7 +96,7 @@ export class RecentWrites<S extends Statement> {
     for (const { number, statement, at } of this.#writes.values()) {
       const isSynced =
         number <= this.#lastSyncedSequence || (number <= this.written && now - at > this.#durableAfterMs)
-      if (!isSynced || (this.#bytes <= RETAINED_BYTES_MAX && now - at <= RETENTION_MS)) return
+      if (!isSynced || (this.#bytes <= this.#bytesMax && now - at <= RETENTION_MS)) return
       this.#bytes -= statement.bytes + WRITE_OVERHEAD_BYTES
       this.#writes.delete(number)
       this.#discardedThrough = number
