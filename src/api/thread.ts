@@ -159,11 +159,20 @@ export function abortError(signal: AbortSignal): CarillonError {
   return new CarillonError('ABORTED', 'Startup was cancelled by its AbortSignal.', { cause: signal.reason })
 }
 
-/**
- * The young generation size for nodes that communicate through their database. The database limits their throughput
- * anyway, and the smaller heap saves 16 MB.
- */
-const SMALL_YOUNG_GENERATION_MB = 3
+/** A client's thread only relays messages, so it has the smallest young generation. */
+const CLIENT_YOUNG_GENERATION_MB = 3
+/** The limit for nodes that communicate through their database, most of which are standbys. */
+const INSTANCE_YOUNG_GENERATION_MB = 24
+
+function youngGenerationMbOf(data: ThreadData[keyof ThreadData]): number {
+  const { mesh } = data
+  const { youngGenerationMb } = memoryBudget('maxMemory' in data ? data.maxMemory : undefined)
+  if (mesh === undefined || !('listen' in mesh) || mesh.listen !== DATABASE) return youngGenerationMb
+  return Math.min(
+    youngGenerationMb,
+    mesh.schedulers === 0 ? CLIENT_YOUNG_GENERATION_MB : INSTANCE_YOUNG_GENERATION_MB,
+  )
+}
 
 function newThread(
   program: Program,
@@ -171,18 +180,11 @@ function newThread(
   port: MessagePort,
   withPreloads: boolean,
 ): Thread {
-  const { mesh } = workerData
-  const maxMemory = 'maxMemory' in workerData ? workerData.maxMemory : undefined
-  const isByDatabase = mesh !== undefined && 'listen' in mesh && mesh.listen === DATABASE
   return createThread(program, {
     workerData: { ...workerData, flags: processFlags() },
     transferList: [port],
     name: 'carillon',
-    resourceLimits: {
-      maxYoungGenerationSizeMb: isByDatabase
-        ? SMALL_YOUNG_GENERATION_MB
-        : memoryBudget(maxMemory).youngGenerationMb,
-    },
+    resourceLimits: { maxYoungGenerationSizeMb: youngGenerationMbOf(workerData) },
     ...threadFlags(withPreloads),
   })
 }

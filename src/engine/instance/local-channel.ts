@@ -15,7 +15,8 @@ export function localChannels(clock: Pick<Clock, 'defer'>): readonly [WorkerChan
     start: events => {
       receivers[own] = events
     },
-    send: bytes => clock.defer(() => receivers[other]?.frame(bytes)),
+    // A deferred delivery would add two iterations of a busy event loop to every call and every run.
+    send: bytes => void Promise.resolve().then(() => receivers[other]?.frame(bytes)),
     close: () => {
       receivers[own] = undefined
       clock.defer(() => close(other))

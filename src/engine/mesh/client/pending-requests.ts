@@ -3,6 +3,8 @@
  * resent request.
  */
 
+import { ChurnMap } from '../../../lib/fast-maps.ts'
+
 export interface PendingRequest {
   readonly call: number
   readonly kind: 'schedule' | 'call'
@@ -24,9 +26,9 @@ interface PendingRequestLimits {
 
 export class PendingRequests implements Iterable<PendingRequest> {
   readonly #options: PendingRequestLimits
-  readonly #messages = new Map<number, PendingRequest>()
+  readonly #messages = new ChurnMap<number, PendingRequest>()
   /** The requests that have a deadline, oldest first. */
-  readonly #withDeadline = new Map<number, PendingRequest>()
+  readonly #withDeadline = new ChurnMap<number, PendingRequest>()
   #bytes = 0
 
   constructor(options: PendingRequestLimits) {

@@ -9,6 +9,7 @@
 
 import { ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
 import { Deque } from '../../../lib/deque.ts'
+import { ChurnMap } from '../../../lib/fast-maps.ts'
 import {
   type AttemptReattachment,
   type AttemptReportEntry,
@@ -110,8 +111,8 @@ export class ProxiedRuns {
   #hasWorkerEnded = false
   #nextNumber = 1
   /** Attempts whose outcome has not been sent to an engine, by local number. */
-  readonly #openAttempts = new Map<number, ClientAttempt>()
-  readonly #attemptsByRemoteHandle = new Map<number, ClientAttempt>()
+  readonly #openAttempts = new ChurnMap<number, ClientAttempt>()
+  readonly #attemptsByRemoteHandle = new ChurnMap<number, ClientAttempt>()
   readonly #detached = new Set<ClientAttempt>()
   readonly #retainedOutcomes = new Deque<ClientAttempt>()
   #retainedBytes = 0

@@ -426,37 +426,37 @@ export class Relay {
     }
   }
 
-  #sendRequest(message: AppMessage & { readonly type: 'ask' }): void {
-    const { type: _, decoded, ...request } = message
+  #sendRequest(request: AppMessage & { readonly type: 'ask' }): void {
+    const { call, kind, count, hasNoDeadline, isLongPoll = false, bytes, decoded } = request
     const answer = decoded && this.#host.answer?.(decoded)
     if (answer !== undefined)
       return void answer
         .then(
-          response => this.#outbox.answer(request.call, response),
+          response => this.#outbox.answer(call, response),
           (error: CarillonError) => this.#outbox.reject(request, error),
         )
         .then(() => this.flush())
-    if (decoded !== undefined) this.#trackPermit(request.call, decoded)
+    if (decoded !== undefined) this.#trackPermit(call, decoded)
     // A session can outlast an outage. A permit whose end was rejected would then stay occupied.
-    const outage =
-      request.hasNoDeadline || decoded?.method === 'end-permit' ? undefined : this.#host.outage?.()
+    const outage = hasNoDeadline || decoded?.method === 'end-permit' ? undefined : this.#host.outage?.()
     if (outage !== undefined) return this.#outbox.reject(request, outage)
     if (this.#host.inbox?.isPreferred === true && this.#storeInInbox(request, false)) return
     const isStatus = decoded?.method === 'status'
-    if (this.#pendingRequests.add({ ...request, isStatus, since: this.#clock.monotonic() })) {
+    const since = this.#clock.monotonic()
+    if (this.#pendingRequests.add({ call, kind, count, hasNoDeadline, isLongPoll, bytes, isStatus, since })) {
       // The gateway knows the run under its own handle.
       if (decoded?.method === 'take-permit' && decoded.startsRun !== undefined)
-        this.#session?.writeCall(request.call, {
+        this.#session?.writeCall(call, {
           ...decoded,
           startsRun: this.#runs.remoteHandlesOf([decoded.startsRun])[0],
         })
-      else this.#session?.out.bytes(request.bytes)
-      if (this.#session === undefined && this.#host.inbox !== undefined && request.kind === 'schedule')
-        this.#unsentRequests.add(request.call)
+      else this.#session?.out.bytes(bytes)
+      if (this.#session === undefined && this.#host.inbox !== undefined && kind === 'schedule')
+        this.#unsentRequests.add(call)
       return
     }
-    const { size, bytes } = this.#pendingRequests
-    const why = `Too many requests are waiting for a response (${size} requests, ${bytes} bytes). Await earlier calls first.`
+    const { size, bytes: pendingBytes } = this.#pendingRequests
+    const why = `Too many requests are waiting for a response (${size} requests, ${pendingBytes} bytes). Await earlier calls first.`
     this.#outbox.reject(request, new CarillonError('TOO_MANY', why))
   }
 
@@ -539,8 +539,9 @@ export class Relay {
   #armDeadline(): void {
     this.#deadline?.cancel()
     this.#deadline = undefined
+    if (this.gateway !== undefined || this.#isDone) return
     const oldest = this.#pendingRequests.oldestSince
-    if (oldest === undefined || this.gateway !== undefined || this.#isDone) return
+    if (oldest === undefined) return
     const at = Math.max(oldest, this.#gatewayLostAt) + this.#options.callDeadlineMs
     // Wait at least 1 ms, because rounding can make the timer due before the call has expired.
     this.#deadline = this.#clock.setTimer(Math.max(1, at - this.#clock.monotonic()), () => this.#expire())
