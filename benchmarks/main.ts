@@ -28,6 +28,7 @@ const NAMES = [
   'lateness',
   'pending',
   'backlog',
+  'queues',
   'search',
   'precision',
   'wheel',

@@ -4,6 +4,7 @@ import { existsSync, readdirSync } from 'node:fs'
 import { pathToFileURL } from 'node:url'
 import type { createNode as create, Run } from '../src/index.ts'
 import type { Guarantee } from '../src/model/task/policy.ts'
+import { totalCounts } from '../src/model/task/queues.ts'
 import { PAYLOAD, sleep } from './measure.ts'
 import type { Answer, Fire, Request } from './mesh-nodes.ts'
 
@@ -70,6 +71,18 @@ async function bulk(request: Request & { readonly do: 'bulk' }): Promise<void> {
   await Promise.all(Array.from({ length: DEPTH }, one))
 }
 
+/** Stores tasks that no worker runs. They have no payload and no ID, which makes them cheapest to store. */
+async function backlog(count: number): Promise<void> {
+  let left = count / BULK
+  const one = async (): Promise<void> => {
+    while (left-- > 0) {
+      const task = { name: `unserved-${left % 10}`, ...(left % 10 === 0 && { after: '1d' }) }
+      await node.schedule(Array(BULK).fill(task))
+    }
+  }
+  await Promise.all(Array.from({ length: DEPTH }, one))
+}
+
 async function callers(count: number, parallel: number, guarantee: Guarantee): Promise<number[]> {
   const times: number[] = []
   let left = count
@@ -113,6 +126,14 @@ async function answer(request: Request): Promise<Answer> {
     case 'bulk':
       await bulk(request)
       return {}
+    case 'backlog':
+      await backlog(request.count)
+      return {}
+    case 'queues': {
+      const from = performance.now()
+      const list = await node.queues()
+      return { times: [performance.now() - from], counts: { ...totalCounts(list), partial: list.partial } }
+    }
     case 'callers':
       return { times: await callers(request.count, request.parallel, request.guarantee ?? 'at-least-once') }
     case 'one-shots':

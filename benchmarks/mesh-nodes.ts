@@ -5,12 +5,14 @@ import { once } from 'node:events'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import type { Guarantee } from '../src/model/task/policy.ts'
+import type { QueueCounts } from '../src/model/task/queues.ts'
 import type { StatusView } from '../src/model/task/views.ts'
 import { freePort } from '../test/support/free-port.ts'
 import { freshDir, removeDir, sleep } from './measure.ts'
 
 export type Request =
-  | { readonly do: 'status' | 'late' | 'fires' | 'watch' | 'heard' | 'has-steps' | 'close' }
+  | { readonly do: 'status' | 'late' | 'fires' | 'watch' | 'heard' | 'has-steps' | 'queues' | 'close' }
+  | { readonly do: 'backlog'; readonly count: number }
   | {
       readonly do: 'bulk'
       readonly count: number
@@ -44,6 +46,7 @@ export interface Answer {
   /** Milliseconds. */
   readonly times?: readonly number[]
   readonly fires?: readonly Fire[]
+  readonly counts?: QueueCounts & { readonly partial: boolean }
   readonly hasSteps?: boolean
 }
 

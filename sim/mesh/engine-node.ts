@@ -17,6 +17,7 @@ import type { Membership } from '../../src/protocols/membership/membership.ts'
 import type { RejectionCode } from '../../src/protocols/membership/messages.ts'
 import type { MemberView, StoreId } from '../../src/protocols/membership/view.ts'
 import { ChannelEnd, channelPair } from '../channel.ts'
+import { findWrongCounts } from '../count-scan.ts'
 import { ConnectionEnd } from '../network/connection.ts'
 import type { SimulatedHost } from '../network/host.ts'
 import { SimulatedNetwork } from '../network.ts'
@@ -218,6 +219,7 @@ export class EngineNode implements MeshNode, TaskNode {
   #onStarted(process: SimulatedProcess): void {
     if (this.#process !== process || process.isDead) return
     this.#isReady = true
+    this.checkCounts()
     this.#events.ready(this)
   }
 
@@ -417,6 +419,14 @@ export class EngineNode implements MeshNode, TaskNode {
     }
   }
 
+  /** Compares the engine's task counts with a full scan, and records the differences. */
+  checkCounts(): void {
+    const { history } = this.#ports
+    if (history.tasks === undefined || !this.#isReady || this.#engine?.state !== 'running') return
+    for (const text of findWrongCounts(this.#engine, this.#disk) ?? [])
+      history.wrongCounts.push({ at: history.now, node: this.number, text })
+  }
+
   #recordEvent(event: RecordedEvent): void {
     const { clock, history, trace } = this.#ports
     const node = this.number
@@ -434,6 +444,7 @@ export class EngineNode implements MeshNode, TaskNode {
         const { id, stores } = event.view
         const states = stores.map(each => `${each.node}.${each.boot}${each.state[0]}`).join(' ')
         trace.note(`${this.name} sees ${id.slice(0, 6)}: ${states}`)
+        this.checkCounts()
         return this.#events.viewChanged(this, event.view)
       }
       case 'suspected':
@@ -467,6 +478,7 @@ export class EngineNode implements MeshNode, TaskNode {
   #terminateProcess(how: string, powerCut: boolean, { isOrderly = false, isTorn = false } = {}): void {
     if (!this.#isAlive) return
     const { trace, history } = this.#ports
+    this.checkCounts()
     trace.note(`${this.name} ${how}`)
     history.ends.push({ at: history.now, node: this.number, isOrderly })
     this.#process?.die(powerCut)

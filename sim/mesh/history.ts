@@ -86,6 +86,8 @@ export class MeshHistory extends SimulationHistory {
     /** True if the node acquired the range, and false if it released the range. */
     readonly acts: boolean
   }[] = []
+  /** The differences between a node's task counts and a full scan. */
+  readonly wrongCounts: { readonly at: number; readonly node: number; readonly text: string }[] = []
   readonly rejections: RejectionReport[] = []
   /** Every time that a node's failure detector suspected a member of being dead, or learned of such a suspicion. */
   readonly suspicions: { readonly at: number; readonly node: number; readonly about: StoreId }[] = []

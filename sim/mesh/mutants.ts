@@ -13,6 +13,8 @@ import { CleanUps } from '../../src/engine/runs/steps/clean-ups.ts'
 import { StepRecorder } from '../../src/engine/runs/steps.ts'
 import { Takeover } from '../../src/engine/runs/takeover.ts'
 import { ChangeApplier } from '../../src/engine/store/change-applier.ts'
+import { OverdueCounts } from '../../src/engine/store/counts/overdue-counts.ts'
+import { TaskCounts } from '../../src/engine/store/counts/task-counts.ts'
 import { RunHistoryStore } from '../../src/engine/store/history/run-history.ts'
 import { MeshRequestLog } from '../../src/engine/store/mesh-request-log.ts'
 import { invariant } from '../../src/errors.ts'
@@ -58,6 +60,22 @@ function fromStandalone(name: string, mix: string, as = name): Mutant {
 
 const SINGLE_NODE_MUTANTS: readonly Mutant[] = [
   fromStandalone('ack-before-sync', 'task-disks'),
+  patchMutant(
+    'deletion-uncounted',
+    'a task still counts after its record was deleted',
+    TaskCounts.prototype,
+    'delete',
+    () => () => undefined,
+    'backlog',
+  ),
+  patchMutant(
+    'overdue-counted-twice',
+    'a due task still counts as queued after it was loaded',
+    OverdueCounts.prototype,
+    'loaded',
+    () => () => undefined,
+    'backlog',
+  ),
   fromStandalone('no-sync', 'task-disks'),
   fromStandalone('early-clock', 'task-calm', 'early-fire'),
   fromStandalone('recurrence-from-now', 'task-calm'),

@@ -183,6 +183,7 @@ export class WindDown {
     const found: Inspection[] = []
     const open = new Set<{ readonly node: EngineNode; readonly life: number | undefined }>()
     for (const node of this.#parts.nodes.filter(each => each.isUp)) {
+      node.checkCounts()
       for (let range = 0; range < RANGES; range++) {
         const request = { node, life: node.life }
         open.add(request)

@@ -80,13 +80,14 @@ export class CallSender {
   }
 }
 
-/**
- * Explains the "unknown method" error that a 0.3.0 node returns for backup calls. A client cannot check the node's
- * capabilities in advance.
- */
-export function rethrowBackupError(error: unknown): never {
-  if (!isCarillonError(error, 'INVALID') || error.field !== 'method') throw error
-  const why =
-    'A node in the mesh runs a Carillon version that does not support consistent backups. Upgrade all nodes first.'
-  throw new CarillonError('CONFLICT', why, { cause: error })
+export const rethrowBackupError = rethrowUnsupported('consistent backups')
+export const rethrowQueuesError = rethrowUnsupported('queue counts')
+
+/** Explains the "unknown method" error of an older node. A client cannot check the node's capabilities in advance. */
+function rethrowUnsupported(feature: string): (error: unknown) => never {
+  return error => {
+    if (!isCarillonError(error, 'INVALID') || error.field !== 'method') throw error
+    const why = `A node in the mesh runs a Carillon version that does not support ${feature}. Upgrade all nodes first.`
+    throw new CarillonError('CONFLICT', why, { cause: error })
+  }
 }

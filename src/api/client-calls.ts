@@ -22,6 +22,7 @@ import {
   invalid,
 } from '../model/task/options/schema.ts'
 import { checkId } from '../model/task/options/validate.ts'
+import { type QueueList, toQueueList } from '../model/task/queues.ts'
 import type { RunForecast } from '../model/task/run-forecast.ts'
 import { parseDuration } from '../model/task/schedule/duration.ts'
 import { readInstant, readPastInstant } from '../model/task/schedule/instant.ts'
@@ -49,7 +50,7 @@ import type { CallFields, CallResponses, ForgottenStore, TaskFilter } from '../m
 import type { CopiedRuns, RunFilter } from '../model/wire/history.ts'
 import { auditQueryOf } from './audit-query.ts'
 import { checkedCallOptions, checkSignal } from './call-options.ts'
-import { type CallSender, rethrowBackupError } from './call-sender.ts'
+import { type CallSender, rethrowBackupError, rethrowQueuesError } from './call-sender.ts'
 import type { AuditFilter } from './contracts/audit.ts'
 import type {
   BackfillOptions,
@@ -279,6 +280,10 @@ export class ClientCalls {
     const { status } = await this.#sender.query('status', {}, options)
     // Derive `ready` from its older name `takesWork`, which is the only one that nodes before 0.4.0 send.
     return { ...status, ready: status.takesWork }
+  }
+
+  async queues(options?: CallOptions): Promise<QueueList> {
+    return toQueueList(await this.#sender.query('queues', {}, options).catch(rethrowQueuesError))
   }
 
   async token(options?: TokenOptions): Promise<string> {

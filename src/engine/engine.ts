@@ -8,6 +8,7 @@
 
 import { CarillonError, invariant, SHUTTING_DOWN_TEXT } from '../errors.ts'
 import type { Lack } from '../model/task/lost-changes.ts'
+import type { QueueFigures } from '../model/task/queues.ts'
 import type { StatusView } from '../model/task/views.ts'
 import { VERSION } from '../package-version.ts'
 import type { WorkerChannel } from '../ports/worker-channel.ts'
@@ -21,12 +22,13 @@ import { Events } from './events/events.ts'
 import { GuardedClock } from './guarded-clock.ts'
 import type { Mesh } from './mesh/mesh.ts'
 import type { OwnershipChanges } from './mesh/ranges/owners.ts'
-import { collectMetrics } from './metrics.ts'
+import { collectMetrics, taskMetrics } from './metrics.ts'
 import type { Metric } from './node-metrics.ts'
 import { Session, type SessionOptions } from './requests/session.ts'
 import type { EngineContext } from './runs/context.ts'
 import { STANDALONE_OWNERSHIP } from './runs/ownership.ts'
 import { type EngineState, Shutdown } from './shutdown.ts'
+import { StandIns } from './stand-ins.ts'
 import type { OpenedStore } from './store/task-store.ts'
 import { Turns } from './turn.ts'
 
@@ -43,6 +45,7 @@ export class Engine {
   readonly options: EngineOptions
   readonly ports: EnginePorts
   readonly events = new Events()
+  readonly standIns = new StandIns()
   readonly clock: GuardedClock
   readonly turns: Turns
   readonly storage: Storage
@@ -117,6 +120,7 @@ export class Engine {
     this.state = 'running'
     await space.check()
     await recordCache.start()
+    this.requests.services.queueCounter.sampleRates()
     clockRewind.check()
     void this.requests.inbox?.read()
     const startMs = this.clock.monotonic() - from
@@ -215,6 +219,7 @@ export class Engine {
   #ownershipChanged({ acquired, released, owned }: OwnershipChanges): void {
     const { execution, requests, mesh } = this
     mesh?.ranges.strict?.acquired(acquired)
+    this.events.queueRates.rangesMoved()
     execution.limits.ownershipChanged(acquired, released)
     if (acquired.length > 0) mesh?.forwarder.retryNow()
     execution.clockRewind.check()
@@ -372,12 +377,21 @@ export class Engine {
   /** Empty until the store has been replayed. */
   metrics(): readonly Metric[] {
     if (this.state === 'new') return []
+    const { status } = this
     return collectMetrics({
-      status: this.status,
-      totals: this.events.totals,
-      waiting: this.execution.dispatcher.waitingRuns(),
+      status,
+      tasks: this.standIns.addMetrics(this.taskMetrics(status)),
+      queues: [this, ...this.standIns.running].flatMap(engine => engine.queueFigures()),
       commitMs: this.storage.store.journal.commitMs,
       instance: this.requests.services.status.instance,
     })
+  }
+
+  taskMetrics(status: StatusView = this.status): readonly Metric[] {
+    return taskMetrics(status, this.events.totals, this.execution.dispatcher.waitingRuns())
+  }
+
+  queueFigures(): readonly QueueFigures[] {
+    return this.requests.services.queueCounter.owned().queues
   }
 }

@@ -43,6 +43,7 @@ import {
   type RunHistory,
   type RunsFilter,
 } from '../model/task/options/run-filter.ts'
+import { type QueueList, toQueueList } from '../model/task/queues.ts'
 import type { RunForecast } from '../model/task/run-forecast.ts'
 import type { OccurrenceSpec } from '../model/task/schedule/recurrence.ts'
 import {
@@ -359,6 +360,10 @@ export class HttpClient implements CommonCalls {
     const status = await this.#call('GET /v1/status', call)
     // Nodes before 0.4.0 send only `takesWork`.
     return { ...status, ready: status.takesWork }
+  }
+
+  async queues(call?: CallOptions): Promise<QueueList> {
+    return toQueueList(await this.#call('GET /v1/queues', call))
   }
 
   /** Lists the members of the mesh with the URLs of their HTTP APIs. */

@@ -11,6 +11,7 @@ import { BACKUP_ROUTES } from './routes/backups.ts'
 import { CALENDAR_ROUTES } from './routes/calendars.ts'
 import { MESH_ROUTES } from './routes/mesh.ts'
 import { ACCESS_ROUTES, ALERT_ROUTES, STATUS_ROUTES } from './routes/node.ts'
+import { QUEUES_ROUTE } from './routes/queues.ts'
 import { FAILURE_ROUTES, RUN_ROUTES } from './routes/runs.ts'
 import { SEARCH_ROUTES } from './routes/search.ts'
 import { PREVIEW_ROUTE, TASK_ROUTES } from './routes/tasks.ts'
@@ -24,6 +25,7 @@ const ALL_ROUTES = [
   ...BACKUP_ROUTES,
   PREVIEW_ROUTE,
   ...CALENDAR_ROUTES,
+  QUEUES_ROUTE,
   ...STATUS_ROUTES,
   ...MESH_ROUTES,
   ...FAILURE_ROUTES,

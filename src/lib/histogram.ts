@@ -88,6 +88,14 @@ export class Buckets {
     if (value > 0) this.#sum += value
   }
 
+  /** Returns a histogram with the samples of both. The bounds must be equal. */
+  plus(other: Buckets): Buckets {
+    const total = new Buckets(this.bounds)
+    total.counts.set(this.counts.map((count, at) => count + (other.counts[at] as number)))
+    total.#sum = this.#sum + other.#sum
+    return total
+  }
+
   get sum(): number {
     return this.#sum
   }

@@ -8,6 +8,7 @@ import { singleBootstrapChecker } from './bootstrap.ts'
 import { cancelChecker } from './cancel.ts'
 import type { MeshChecker } from './checker.ts'
 import { convergenceChecker } from './convergence.ts'
+import { countsChecker } from './counts.ts'
 import { duplicatesChecker } from './duplicates.ts'
 import { durabilityChecker } from './durability.ts'
 import { falseAlarmChecker } from './false-alarm.ts'
@@ -46,6 +47,7 @@ export const TASK_CHECKERS: readonly MeshChecker[] = [
   backfill,
   dependencyChecker,
   periodChecker,
+  countsChecker,
   resourceLeakChecker,
 ]
 

@@ -40,7 +40,7 @@ const DRAIN_RETRY_MS = 60_000
 interface FailoverHost {
   readonly data: EngineThreadData
   readonly open: OpenDatabase
-  readonly engine: Pick<Engine, 'relayEvent' | 'wantsRuns'>
+  readonly engine: Pick<Engine, 'relayEvent' | 'wantsRuns' | 'standIns'>
   readonly clock: SystemClock
   readonly log: (line: string) => void
 }
@@ -78,6 +78,7 @@ export async function startFailoverEngine(host: FailoverHost, target: FailoverTa
     throw error
   }
   const { engine } = opened
+  host.engine.standIns.add(engine)
   const { lack } = engine.status
   if (lack !== undefined) log(dataLossText(lack))
   scheduleDrain(engine, clock, DRAIN_AFTER_MS + target.known.slot * DRAIN_STAGGER_MS)

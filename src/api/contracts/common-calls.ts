@@ -7,6 +7,7 @@ import type { AlertOptions, AlertView } from '../../engine/alerts/options.ts'
 import type { FreezeProgress, FreezeView, Thawed } from '../../model/task/freeze.ts'
 import type { Duration, Instant } from '../../model/task/options/options.ts'
 import type { RunHistory, RunsFilter } from '../../model/task/options/run-filter.ts'
+import type { QueueList } from '../../model/task/queues.ts'
 import type { RunForecast } from '../../model/task/run-forecast.ts'
 import type { CalendarView } from '../../model/task/schedule/calendars/calendar.ts'
 import type { CalendarOptions } from '../../model/task/schedule/calendars/options.ts'
@@ -212,6 +213,13 @@ export interface CommonCalls {
    * const { ready, runs } = await node.status()
    */
   status(options?: CallOptions): Promise<StatusView>
+  /**
+   * Returns one row per handler for the whole cluster, with the number of tasks in each state, the age of the oldest
+   * queued task and the current rates. If a node is unreachable, the result has `partial: true`.
+   * @example
+   * for (const { name, queued, dead } of await node.queues()) console.log(name, queued, dead)
+   */
+  queues(options?: CallOptions): Promise<QueueList>
   /**
    * Resolves when the mesh is ready to accept tasks. A standalone node is ready immediately. Calling this method
    * is optional, because other calls also wait for the mesh to start, until their `signal` aborts.

@@ -13,11 +13,13 @@ import {
 import { dataLossText } from '../../model/task/lost-changes.ts'
 import { MISMATCHED_RANGES_ADVICE, mismatchedRangesText } from '../../model/task/missing-replicas.ts'
 import { incidentAdvice, incidentText, recentIncidents } from '../../model/task/process-incident.ts'
-import type { LimitView, MeshView } from '../../model/task/views.ts'
+import { QUEUE_STATES } from '../../model/task/queues.ts'
+import type { LimitView, MeshView, StatusView } from '../../model/task/views.ts'
 import { CLOCK_SKEW_TOLERANCE_MS } from '../../ports/clock.ts'
 import { EXIT, pluralize } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
+import { fetchQueueTotals, type QueueTotals } from '../queue-totals.ts'
 import { bytesText, formatDuration, timeText, wallClockText } from '../texts.ts'
 
 export function limitText(limit: LimitView, { now, zone }: CommandContext): string {
@@ -55,12 +57,12 @@ export function limitText(limit: LimitView, { now, zone }: CommandContext): stri
 
 export async function status(context: CommandContext): Promise<number> {
   const node = await findNode(context)
-  const view = await node.status()
+  const [view, totals] = await Promise.all([node.status(), fetchQueueTotals(node)])
   if (context.json) {
-    await context.printJson(view)
+    await context.printJson({ ...view, totals })
     return EXIT.done
   }
-  const { tasks, runs, counters, latenessMs } = withSchedulerCounts(view)
+  const { counters, latenessMs } = withSchedulerCounts(view)
   const isShared = view.mesh?.isKeptOnce === true
   const rows: StatusRow[] = [
     [
@@ -73,8 +75,7 @@ export async function status(context: CommandContext): Promise<number> {
         view.freeBytes === null ? '' : `, ${bytesText(view.freeBytes)} free`
       }`,
     ],
-    ['tasks', `${tasks.inMemory} in memory, ${tasks.armed} with an active timer, ${tasks.dead} dead`],
-    ['runs', `${runs.running} running, ${runs.queued} queued`],
+    ...taskRows(view, totals),
     [
       'since start',
       `${counters.completed} completed, ${counters.failed} failed, ${counters.retried} retried, ${counters.missed} missed`,
@@ -128,6 +129,21 @@ export async function status(context: CommandContext): Promise<number> {
 }
 
 type StatusRow = readonly [title: string, text: string]
+
+function taskRows(view: StatusView, totals: QueueTotals | undefined): StatusRow[] {
+  const { tasks, runs } = withSchedulerCounts(view)
+  const loaded = `${tasks.inMemory} in memory, ${tasks.armed} with an active timer`
+  if (totals === undefined)
+    return [
+      ['tasks', `${loaded}, ${tasks.dead} dead`],
+      ['runs', `${runs.running} running, ${runs.queued} queued`],
+    ]
+  const counts = QUEUE_STATES.map(state => `${totals[state]} ${state}`).join(', ')
+  return [
+    ['tasks', totals.partial ? `${counts} (partial: see \`carillon queues\`)` : counts],
+    ['loaded', loaded],
+  ]
+}
 
 /**
  * A two-member mesh acknowledges writes with one replica, so that the failure of one member does not block the other.

@@ -4,6 +4,7 @@ import { printable } from '../../lib/text.ts'
 import { EXIT } from '../arguments.ts'
 import { type CommandContext, type Style, toCliFailure } from '../context.ts'
 import { DEFAULT_HTTP_ADDRESS, dataDirOf, findNode, listSlotDirectories } from '../find-node.ts'
+import { fetchQueueTotals } from '../queue-totals.ts'
 import { checkDataDirectory } from './data-checks.ts'
 import { type Finding, failure, unknown } from './finding.ts'
 import { checkDisk, checkEnvironment, checkSystemClock, port } from './machine-checks.ts'
@@ -55,10 +56,11 @@ async function checkRunningNode(
   try {
     const node = await findNode(context)
     const status = await node.status()
+    const totals = await fetchQueueTotals(node)
     const ofMesh = status.mesh === null ? [] : checkPeers(status.mesh)
     return {
       first: [...checkStuckRuns(status, context.zone), ...checkIncidents(status, context.zone)],
-      rest: [...checkWorkload(status), ...checkClockSkew(status, context.now), ...ofMesh],
+      rest: [...checkWorkload(status, totals?.dead), ...checkClockSkew(status, context.now), ...ofMesh],
     }
   } catch (error) {
     const { code, message } = toCliFailure(error)

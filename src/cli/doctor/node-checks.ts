@@ -42,7 +42,7 @@ export function checkIncidents(status: StatusView, zone: string): Finding[] {
   )
 }
 
-export function checkWorkload(status: StatusView): Finding[] {
+export function checkWorkload(status: StatusView, deadInMesh?: number): Finding[] {
   const { runs, tasks, latenessMs, withoutWorker, takesWork, refusal, lack } = withSchedulerCounts(status)
   const findings: Finding[] = []
   if (!takesWork)
@@ -69,11 +69,12 @@ export function checkWorkload(status: StatusView): Finding[] {
         'Start a process with that handler, or cancel the tasks.',
       ),
     )
-  if (tasks.dead > 0)
+  const dead = deadInMesh ?? tasks.dead
+  if (dead > 0)
     findings.push(
       warning(
         'work',
-        `${pluralize(tasks.dead, 'task')} failed permanently`,
+        `${pluralize(dead, 'task')} failed permanently`,
         'List failed tasks with `carillon ls --state dead`, and retry one with `carillon retry ID`.',
       ),
     )

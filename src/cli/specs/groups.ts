@@ -17,7 +17,7 @@ export const COMMAND_GROUPS: readonly CommandGroup[] = [
     id: 'nodes',
     title: 'Set up and run a node',
     summary: 'Create a project, start a node and check its health.',
-    commands: commandsNamed('init', 'up', 'status', 'doctor', 'install-service', 'completion'),
+    commands: commandsNamed('init', 'up', 'status', 'queues', 'doctor', 'install-service', 'completion'),
   },
   {
     id: 'tasks',

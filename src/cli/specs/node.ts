@@ -16,6 +16,19 @@ export const NODE_COMMANDS: readonly CommandSpec[] = [
     load: async () => (await import('../commands/status.ts')).status,
   },
   {
+    name: 'queues',
+    summary: 'count the tasks of each handler by state',
+    details: `The counts cover the whole mesh. OLDEST is the age of the oldest queued task.
+IN/S and OUT/S are the runs that entered and left the queue per second during
+the last minute. DRAIN is the estimated time until no task is queued.
+
+If a node is unreachable, the command warns that the counts are partial.`,
+    words: [],
+    options: CONNECTION_OPTIONS,
+    examples: ['carillon queues', 'carillon queues --json'],
+    load: async () => (await import('../commands/queues.ts')).queues,
+  },
+  {
     name: 'doctor',
     summary: 'diagnose problems with a node and suggest fixes',
     details: `The command checks the machine, the data directory, the node and its mesh. If

@@ -19,6 +19,7 @@ import { HistoryBackup } from '../requests/history-backup.ts'
 import { NodeStatus } from '../requests/node-status.ts'
 import { ProcessIncidents } from '../requests/process-incidents.ts'
 import { Queries, RecentLogs } from '../requests/queries.ts'
+import { QueueCounter } from '../requests/queue-counter.ts'
 import { ResultCalls } from '../requests/results.ts'
 import { RunDurations } from '../requests/run-durations.ts'
 import { searchRuns } from '../requests/search/runs.ts'
@@ -70,6 +71,7 @@ export function createCallServices(options: CallsOptions, parts: CallsParts): Ca
     attemptHistory,
     commands: new Commands(parts, history),
     status: new NodeStatus({ ...parts, hangingRuns, incidents }),
+    queueCounter: new QueueCounter(parts),
     alertHistory: new AlertHistory(parts, queries),
     settings: new SettingRecords(parts),
     audit: new AuditLog(parts),

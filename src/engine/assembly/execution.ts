@@ -42,7 +42,7 @@ interface ExecutionHost extends EngineBase {
    */
   readonly requests: {
     readonly scheduleCalls: FollowUpScheduler
-    readonly services: { readonly results: ResultCalls }
+    readonly services: { readonly results: ResultCalls; readonly queueCounter: { sampleRates(): void } }
     readonly internalCalls: InternalCalls
     readonly settings: Settings
   }
@@ -171,6 +171,7 @@ export class Execution implements LifecycleHost {
         this.recordCache.drainBacklog()
         this.recordCache.advance(now)
         storage.housekeep(now)
+        this.#engine.requests.services.queueCounter.sampleRates()
       },
       clockJumped: byMs => {
         events.record({ type: 'clock-jump', byMs })

@@ -23,6 +23,7 @@ interface RequestsHost extends EngineBase {
   readonly execution: Execution
   readonly storage: { readonly audit: AuditStore }
   readonly status: StatusView
+  readonly standIns: CallsParts['standIns']
   readonly writeRefusal: CarillonError | undefined
   readonly shutdown: { closeForClient(graceMs: number): Promise<void> }
 }
@@ -110,6 +111,7 @@ export class Requests {
       refusal: () => engine.writeRefusal,
       inbox: this.inbox,
       status: () => engine.status,
+      standIns: engine.standIns,
       auditStore: engine.storage.audit,
       close: graceMs => engine.shutdown.closeForClient(graceMs),
       wallNow: () => engine.ports.clock.now(),

@@ -384,6 +384,11 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return this.#queues.ownWaiting(name, tenant)
   }
 
+  /** Returns `ownWaiting` for every handler that has waiting runs. */
+  ownWaitingByHandler(): ReadonlyMap<string, number> {
+    return this.#queues.ownWaitingByHandler()
+  }
+
   /** Counts a handler's queued runs. */
   waiting(name: string): number {
     return this.#queues.waiting(name)

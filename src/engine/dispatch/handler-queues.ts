@@ -163,6 +163,15 @@ export class HandlerQueues<R extends DueRun> {
     return new Map([...this.#queues.values()].map(({ name, due }) => [name, due]))
   }
 
+  ownWaitingByHandler(): Map<string, number> {
+    const lengths = new Map<string, number>()
+    for (const { name, ownWaiting, held } of this.#queues.values()) {
+      const handler = handlerOf(name)
+      if (ownWaiting + held > 0) lengths.set(handler, (lengths.get(handler) ?? 0) + ownWaiting + held)
+    }
+    return lengths
+  }
+
   ownWaiting(name: string, tenant?: string): number {
     let waiting = 0
     for (const queue of this.#queues.values()) {

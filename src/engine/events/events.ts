@@ -8,6 +8,7 @@ import type { RunEnd } from '../../model/task/states.ts'
 import { DeadlineTasks } from './deadline-tasks.ts'
 import type { RecordedEvent } from './event-types.ts'
 import type { EventPublisher } from './publisher.ts'
+import { QueueRates } from './queue-rates.ts'
 
 export interface EventReader {
   /** In an event about a run, `worker` names the process that executed the run. */
@@ -50,6 +51,7 @@ export class Events {
    */
   readonly lateness = new Histogram()
   readonly totals = new RunTotals()
+  readonly queueRates = new QueueRates()
   readonly deadlines = new DeadlineTasks()
   /** Set while any client in the mesh watches runs. Check `watcher.wants` before building an event. */
   watcher: EventPublisher | undefined

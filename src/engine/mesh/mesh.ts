@@ -46,6 +46,7 @@ import { createLimitsMesh, type LimitsMeshAdapter } from './peers/limits.ts'
 import { type LinkLimits, PeerLinks } from './peers/links.ts'
 import { reachableOwner } from './peers/owner-lookup.ts'
 import { PeerStatus, type PeerStatusOptions } from './peers/peer-status.ts'
+import { QueueListing } from './peers/queue-listing.ts'
 import { MeshSearch } from './peers/search.ts'
 import { MeshTaskListing } from './peers/task-listing.ts'
 import type { Placement } from './ranges/placement/placement.ts'
@@ -117,6 +118,7 @@ export class Mesh implements MeshCalls {
   readonly forwarder: Forwarder
   readonly taskListing: MeshTaskListing
   readonly historyListing: HistoryListing
+  readonly queueListing: QueueListing
   readonly search: MeshSearch
   readonly #historySync: HistorySync | undefined
   /** The mesh interface that rate and concurrency limits use. */
@@ -289,6 +291,13 @@ export class Mesh implements MeshCalls {
       requests,
     )
     this.taskListing = new MeshTaskListing({ ...peers, here: request => services.tasks(request) }, requests)
+    this.queueListing = new QueueListing({
+      ...peers,
+      nameOf: node => this.names.displayNameOf(node),
+      mayLackWrites: range => this.#replicas.mayLackWrites(range),
+      waitUntilReady: waitMs => this.#readiness.waitUntilReady(waitMs),
+      here: ranges => services.queueCounter.of(ranges),
+    })
     this.search = new MeshSearch({ ...peers, here: services }, requests)
     this.historyListing = new HistoryListing({
       ...peers,

@@ -15,6 +15,7 @@ import type { CallServices, CallsParts } from './call-services.ts'
 import type { Command } from './change-tasks.ts'
 import { withIncidents } from './explain/incidents.ts'
 import { handleHistorySync } from './history.ts'
+import { listQueues } from './queue-list.ts'
 import type { Responder } from './results.ts'
 
 /**
@@ -39,6 +40,8 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
     quarantine: ({ isRemote }) => ({ hasConflict: parts.quarantine.conflictsWith(isRemote) }),
     known: ({ id }) => services.details.known(id),
     forecast: async ({ id }) => ({ forecast: await services.forecaster.forecast(id) }),
+    queues: () => listQueues(parts, services.queueCounter),
+    'queue-counts': ({ ranges }) => services.queueCounter.of(decodeRangeSet(ranges)),
     'queue-load': ({ handlers }) => services.forecaster.ownLoad(handlers),
     explain: async ({ id, at, forecast = true }) => {
       const explanation = await services.forecaster.explain(id, at, forecast)

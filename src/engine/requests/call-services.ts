@@ -24,6 +24,7 @@ import type { HistoryBackup } from './history-backup.ts'
 import type { InboxReader } from './inbox-reader.ts'
 import type { NodeStatus } from './node-status.ts'
 import type { ProcessIncidents } from './process-incidents.ts'
+import type { QueueCounter } from './queue-counter.ts'
 import type { ResultCalls } from './results.ts'
 import type { TaskSearches } from './search/tasks.ts'
 import type { SettingRecords } from './setting-owner.ts'
@@ -45,6 +46,7 @@ export interface CallsParts extends CommandsParts {
   /** Reads the wall clock, instead of using the time cached for this turn. */
   readonly wallNow: () => number
   readonly status: () => StatusView
+  readonly standIns: { addCounts(own: StatusView): StatusView }
   /** Returns the runs of this node's tasks that workers are executing. */
   readonly running: () => readonly LiveRun[]
   /** Returns the addresses of all live members. */
@@ -73,6 +75,7 @@ export interface CallServices {
   readonly commands: Commands
   readonly details: TaskDetails
   readonly status: NodeStatus
+  readonly queueCounter: QueueCounter
   readonly incidents: ProcessIncidents
   readonly alertHistory: AlertHistory
   readonly audit: AuditLog

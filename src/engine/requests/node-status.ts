@@ -8,6 +8,7 @@ import type { ProcessIncidents } from './process-incidents.ts'
 
 interface NodeStatusParts extends Pick<CommandsParts, 'lifecycle' | 'mesh'> {
   readonly status: () => StatusView
+  readonly standIns: { addCounts(own: StatusView): StatusView }
   readonly hangingRuns: HangingRunFinder
   readonly incidents: ProcessIncidents
 }
@@ -50,7 +51,7 @@ export class NodeStatus {
     const isReconnecting = this.instance !== undefined && !(await this.instance.reconnected())
     const [own, others = []] = await Promise.all([this.#ofInstance(), this.#parts.mesh()?.others.statuses()])
     const merged = mergedStatus(isReconnecting ? { ...own, isReconnecting } : own, others)
-    return this.instance?.addStandbys(merged, [own, ...others]) ?? merged
+    return this.#parts.standIns.addCounts(this.instance?.addStandbys(merged, [own, ...others]) ?? merged)
   }
 
   /** An instance can be older than its engine. */

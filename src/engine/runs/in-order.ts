@@ -23,7 +23,7 @@ import { DEFAULT_POLICY } from '../../model/task/policy.ts'
 import { NEVER, TaskRecord } from '../../model/task/record.ts'
 import { CLOCK_SKEW_TOLERANCE_MS, type Clock } from '../../ports/clock.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
-import { SortedList, type SortedLists } from '../store/sorted-lists.ts'
+import { type ByteString, SortedList, type SortedLists } from '../store/sorted-lists.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { DueLoader } from '../timers/due-loader.ts'
 import {
@@ -124,6 +124,16 @@ export class OrderedTasks {
       const count = waitingCountOf(sequence)
       return queue === undefined || count === 0 || !isWanted(queue) ? [] : { key, queue, active, count }
     })
+  }
+
+  /** Yields lower bounds for the entries of all waiting tasks, each with its queue name. */
+  *heads(): Generator<readonly [queue: string, entry: ByteString]> {
+    for (const sequence of this.#sequences.values()) {
+      const [first, tail] = [firstWaitingEntry(sequence), sequence.tail]
+      if (first !== undefined) yield [first.queue, encode(first)]
+      if (tail !== undefined && tail.list.size > 0) yield [tail.queue, tail.list.lowerBound]
+    }
+    for (const { name, list } of this.unsequenced.lists) if (list.size > 0) yield [name, list.lowerBound]
   }
 
   /** Counts the waiting tasks that are ahead of this task. Returns undefined if the task is not waiting. */

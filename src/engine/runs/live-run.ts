@@ -5,6 +5,8 @@ import type { DueRun } from '../dispatch/due-run.ts'
 import type { UnfinishedRunNotes } from '../store/history/attempt-notes.ts'
 import { clearSuspicion, crashMarkOf } from './crash-marks.ts'
 
+export { isCreatedEarly, isPostponed } from '../../model/task/unstarted-runs.ts'
+
 export type LiveRecord = TaskRecord<LiveRun>
 
 export class LiveRun extends Run implements DueRun {
@@ -125,16 +127,6 @@ export function continueRunning(run: LiveRun): void {
   else run.returned++
   run.dispatchedStartCount = run.startCount
   run.dispatchedN = run.n
-}
-
-/** Returns true if the run was created before its scheduled time to hold a message, and has not started. */
-export function isCreatedEarly({ state, startedAt, manual }: LiveRun): boolean {
-  return state === 'waiting' && startedAt === 0 && !manual
-}
-
-/** Returns true if calendars have postponed the run's first attempt (quiet-hours.ts). Users see such a run as queued. */
-export function isPostponed(run: Run): boolean {
-  return run.state === 'retrying' && run.attempt === 0 && run.body.length === 0
 }
 
 /** Returns true if the run is queued and its handler has never been called. */

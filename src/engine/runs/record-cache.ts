@@ -101,6 +101,7 @@ export class RecordCache {
       weightOf: record => weightOf(record.definition, parts.weigh),
       tryQueue: (key, value) => this.#tryQueueStored(key, value),
       backpressure: () => lists.backpressure(),
+      rangeRead: range => store.counts.overdue.rangeRead(range),
     })
     const adopt = (record: LiveRecord): void => {
       // Delay a FIFO task until the range's pending Raft commits finish, because its predecessor's end may be among
@@ -131,6 +132,11 @@ export class RecordCache {
     return this.backlog.size + this.orderedTasks.waiting
   }
 
+  /** Every task that is due before this time has been read from the index. */
+  get loadedUntil(): number {
+    return this.#dueLoader.loadedUntil
+  }
+
   /** True if due records that other nodes own must be evicted. */
   get #isCrowded(): boolean {
     return this.#parts.store.size + this.#parts.recordTimers.extraWeight > this.#replicaEvictionSize
@@ -144,6 +150,7 @@ export class RecordCache {
   /** Must be called before any record is released, because `mustStayInMemory` needs the due loader's ranges. */
   prepare(ranges: number): void {
     this.#dueLoader.start(ranges)
+    this.#parts.store.counts.overdue.scan = this.#dueLoader
   }
 
   /** Sets the timers of the records replayed from the journal, and loads the indexed records that are due soon. */

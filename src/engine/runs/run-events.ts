@@ -45,7 +45,8 @@ export class RunEvents {
 
   /** Reports that an attempt has started or has resumed after a wait. */
   started(run: LiveRun): void {
-    const { watcher } = this.#events
+    const { watcher, queueRates } = this.#events
+    queueRates.started(run.record.definition.name)
     if (watcher?.wants(run.record.definition.name) !== true) return
     if ((run.steps?.attemptStartedAt ?? 0) === 0) watcher.started(run.record, run)
     // A run that is blocked by a replay mismatch is only being rechecked, so it emits no event.

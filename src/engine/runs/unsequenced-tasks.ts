@@ -56,6 +56,10 @@ export class UnsequencedTasks {
     this.#parts = parts
   }
 
+  get lists(): Iterable<UnsequencedList> {
+    return this.#lists.values()
+  }
+
   listOf({ range, definition }: LiveRecord): UnsequencedList | undefined {
     return this.#lists.size === 0 ? undefined : this.#lists.get(`${range} ${definition.name}`)
   }

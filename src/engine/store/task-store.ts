@@ -28,7 +28,7 @@ import type { Clock } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
 import type { Store, StoreCursor, StoreOp } from '../../ports/store.ts'
 import type { RangeState } from '../../protocols/replication/replica-host.ts'
-import { type CountsByHandler, TaskCounts } from './counts/task-counts.ts'
+import { TaskCounts } from './counts/task-counts.ts'
 import { DeadLetters } from './dead-letters/dead-letters.ts'
 import type { DeadLetter } from './dead-letters/entry.ts'
 import type { ChangeTarget } from './drafts.ts'
@@ -567,6 +567,7 @@ export class TaskStore<R extends Run> {
     if (memory.mustRetain(record) || (!record.gone && this.#host.holds(draft ?? record))) return
     if (Number.isNaN(record.indexedDue) || this.#flusher.isWriting(record)) return
     memory.remove(record)
+    this.#counts.overdue.evicted(record)
     if (!record.gone) this.#host.evicted(record)
     if (draft === undefined) return
     drafts?.records.delete(draft.id)
@@ -629,12 +630,8 @@ export class TaskStore<R extends Run> {
     return this.#apiReads.withTimeout(() => this.#reader.page(after, limit, range))
   }
 
-  /**
-   * Counts users' tasks by handler and state, without reading the index. Only a mesh member may pass `ranges`. Drafts
-   * and deferred changes are not included.
-   */
-  countsByHandler(ranges?: ReadonlySet<number>): CountsByHandler {
-    return this.#counts.byHandler(ranges)
+  get counts(): Pick<TaskCounts<R>, 'byHandler' | 'overdue'> {
+    return this.#counts
   }
 
   /** Like `deadLetters.pages`, with the timeout for API calls. */

@@ -64,6 +64,8 @@ interface DueLoaderHost<R extends Run> {
   tryQueue?(key: Uint8Array, value: Uint8Array): boolean
   /** Returns a promise if the scan must wait before it reads another page. */
   backpressure?(): Promise<void> | undefined
+  /** Called when a read of the range has ended, and its position is final. */
+  rangeRead?(range: number): void
 }
 
 interface Position {
@@ -140,6 +142,15 @@ export class DueLoader<R extends Run> {
     // NaN is the due time of a record that was never indexed.
     if (due === NEVER || Number.isNaN(due)) return false
     return !isBefore(this.#positions[range] as Position, { due, id })
+  }
+
+  /** Like `covers`, but false if a pending rewind will read the entry again. */
+  hasPassed(range: number, due: number, id: string): boolean {
+    return this.covers(range, due, id) && due < (this.#rewindTimeByRange.get(range) ?? NEVER)
+  }
+
+  isReading(range: number): boolean {
+    return this.#rangesBeingRead.has(range)
   }
 
   /** Whether all of the range's entries up to `due` have been loaded. */
@@ -260,6 +271,7 @@ export class DueLoader<R extends Run> {
       this.#rangesBeingRead.delete(range)
       this.#positions[range] = reached.position
       nextDue.lowerBound(range, reached.next)
+      this.#host.rangeRead?.(range)
     }
     return reached.position.due >= target
   }

@@ -36,14 +36,16 @@ export type TaskState = (typeof TASK_STATES)[number]
 export const FINAL_TASK_STATES: readonly TaskState[] = ['completed', 'cancelled', 'missed', 'dead']
 
 /** The states by which the store counts tasks. The stored counts depend on this list and its order. */
-export const COUNTED_STATES = ['pending', 'retrying', 'sleeping', 'paused', 'dead'] as const
-/** A state that does not depend on the current time. A `pending` task is scheduled, queued or running. */
+export const COUNTED_STATES = ['scheduled', 'queued', 'retrying', 'sleeping', 'paused', 'dead'] as const
+/** A state that does not depend on the current time. A running task is stored as `queued`. */
 export type CountedState = (typeof COUNTED_STATES)[number]
 
 /** The handler name and the state under which a task is counted. */
 export interface CountGroup {
   readonly name: string
   readonly state: CountedState
+  /** True if the task becomes queued at its time in the due-time index, without a change to its record. */
+  readonly isTimed?: boolean
 }
 
 /** All values of {@link RunState}. */

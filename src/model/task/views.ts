@@ -716,7 +716,7 @@ export interface StatusView {
    * status, until the node is replaced.
    */
   readonly isStandIn?: true
-  /** Counts of the tasks on this node. */
+  /** Counts of the tasks on this node. `queues()` counts the tasks of the whole cluster. */
   readonly tasks: {
     /** The number of tasks that are currently loaded in memory. */
     readonly inMemory: number

@@ -15,6 +15,7 @@ import {
   type Thawed,
 } from '../task/freeze.ts'
 import { isProcessIncident } from '../task/process-incident.ts'
+import type { CollectedQueues, NodeQueues, QueuesResponse } from '../task/queues.ts'
 import type { RunForecast } from '../task/run-forecast.ts'
 import type { ContentFilter, RunSearchPage, TaskSearchPage } from '../task/search.ts'
 import type {
@@ -350,6 +351,8 @@ export const CALLS = {
   }),
 
   // --- Calls about the receiving node and its mesh.
+  /** Returns the counts of every handler in the mesh. */
+  queues: defineNodeCall({}, answer<QueuesResponse>()),
   /** With `own`, the status of other nodes is omitted. */
   status: defineNodeCall({ own: optional(isBoolean) }, answer<{ status: StatusView }>()),
   /**
@@ -434,6 +437,8 @@ export const CALLS = {
     { notes: isList<EncodedNotes>, runs: isList<CopiedRuns['runs'][number]> },
     answer<EmptyResponse>(),
   ),
+  /** Counts the tasks of these ranges by handler and state. */
+  'queue-counts': defineNodeCall({ ranges: isRangeBitmap }, answer<NodeQueues>()),
   /** Returns this node's queued and running work for these handlers. */
   'queue-load': defineNodeCall({ handlers: areStrings }, answer<QueueLoad>()),
   /** Exchanges requests and grants for mesh-wide concurrency and rate limits. See PermitsRequest in limits.ts. */
@@ -926,6 +931,7 @@ export interface MeshCalls {
   answer(request: MeshRequest): Promise<CallResponses[MeshRequest['method']]>
   /** Delivers only the outbox entries with these ids until the returned function is called. */
   holdDeliveries(except: ReadonlySet<string>): (() => void) | undefined
+  readonly queueListing: { collect(): Promise<CollectedQueues> }
   readonly others: PeerCalls & {
     readonly self: string
     /** The live nodes other than this one. */

@@ -17,6 +17,8 @@ export const CAPABILITIES = [
   'task-conditions',
   // The node reports its queues for forecasts.
   'queue-load',
+  // The node counts the tasks of given ranges for `queues()`.
+  'queue-counts',
   // The node searches tasks and runs by their contents.
   'search',
   // The node requires a majority of the Raft voters, instead of the roster, for limits.

@@ -218,6 +218,24 @@ export const RESPONSES = {
     runs: STRINGS,
   }),
   quarantine: object({ hasConflict: boolean }),
+  'queue-counts': object({
+    queues: list(
+      object({
+        name: string,
+        scheduled: integer,
+        queued: integer,
+        running: integer,
+        retrying: integer,
+        sleeping: integer,
+        paused: integer,
+        dead: integer,
+        oldestQueuedMs: nullable(number),
+        inPerSecond: number,
+        outPerSecond: number,
+      }),
+    ),
+    isLoading: boolean,
+  }),
   'queue-load': object({
     node: string,
     lanes: list(object({ ...QUEUE_FIELDS, priority: number, count: integer })),
@@ -248,6 +266,7 @@ export const REQUIRED_CAPABILITIES: { readonly [M in PeerMethod]?: Capability } 
   'audit-read': 'audit-log',
   'audit-offer': 'audit-log',
   'audit-copy': 'audit-log',
+  'queue-counts': 'queue-counts',
   'queue-load': 'queue-load',
   quarantine: 'quarantine',
 }

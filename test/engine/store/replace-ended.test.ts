@@ -15,6 +15,6 @@ test('a task that ended on another member during a triggered run stays scheduled
   await world.act('trigger', 'b', false, 0)
   await world.stable(range)
   for (const verb of ['start', 'create', 'complete'] as const) await world.act(verb, 'b', false, 0)
-  expect(bed.tasks.countsByHandler().get('mail')?.pending).toBe(1)
+  expect(bed.tasks.counts.byHandler(Number.MAX_VALUE).get('mail')?.queued).toBe(1)
   await world.check()
 })

@@ -24,6 +24,8 @@ describe('a single-node mutant is detected within a few seeds', () => {
     ['early-fire', /^timeliness: .* before its scheduled time/],
     ['no-sync', /^durability: .* (was not executed|no member stores it)/],
     ['follow-ups-dropped', /^durability: .* is a follow-up of .* was not executed/],
+    ['deletion-uncounted', /^counts: .* but a full scan finds/],
+    ['overdue-counted-twice', /^counts: .* but a full scan finds/],
     ['freeze-forgotten', /^freeze: .* although the mesh was frozen/],
     ['skip-in-memory', /^skip: .* though it was skipped/],
     ['backfill-forgotten', /^backfill: .* after /],

@@ -1,10 +1,12 @@
-/** Decides under which handler and state a record is counted. The result depends only on fields that the index stores. */
+/** Decides under which handler and state a record is counted. */
 
 import { hasEnded } from '../../../model/task/merge.ts'
-import type { TaskRecord } from '../../../model/task/record.ts'
+import type { QueueState } from '../../../model/task/queues.ts'
+import { NEVER, type TaskRecord } from '../../../model/task/record.ts'
 import { recordKind } from '../../../model/task/record-kind.ts'
 import type { CountedState, CountGroup } from '../../../model/task/states.ts'
 import { deadRunOf, isTaskFinished } from '../../../model/task/transitions.ts'
+import { isCreatedEarly, isPostponed } from '../../../model/task/unstarted-runs.ts'
 
 /** An internal record, such as the clean-up of a cancelled workflow, is counted only as a dead letter without a handler. */
 export const INTERNAL_DEAD_LETTERS: CountGroup = { name: '', state: 'dead' }
@@ -12,25 +14,63 @@ export const INTERNAL_DEAD_LETTERS: CountGroup = { name: '', state: 'dead' }
 /** Consecutive records usually have the same group, and share the object. */
 let lastGroup: CountGroup = INTERNAL_DEAD_LETTERS
 
-/** Returns undefined if the record is not counted. */
+/** Returns undefined if the record is not counted. The result depends only on fields that the index stores. */
 export function groupOf(record: TaskRecord): CountGroup | undefined {
   const state = countedStateOf(record)
   if (state === undefined || record.outbox) return undefined
   if (recordKind(record.definition) !== 'task') return state === 'dead' ? INTERNAL_DEAD_LETTERS : undefined
   const { name } = record.definition
-  if (lastGroup.name !== name || lastGroup.state !== state) lastGroup = { name, state }
+  const isTimed = endsWithTime(state) && wakeTimeOf(record) === record.dueAt
+  if (lastGroup.name !== name || lastGroup.state !== state || lastGroup.isTimed !== isTimed)
+    lastGroup = { name, state, isTimed }
   return lastGroup
 }
 
+/** Returns the task's state in `queues()`, or undefined for an internal record and for a finished task that is not dead. */
+export function queueStateOf(record: TaskRecord, now: number): QueueState | undefined {
+  const state = countedStateOf(record)
+  if (state === undefined || record.outbox || recordKind(record.definition) !== 'task') return undefined
+  if (state !== 'queued') return endsWithTime(state) && wakeTimeOf(record) <= now ? 'queued' : state
+  for (const run of record.runs) if (run.state === 'running' && record.isOpen(run)) return 'running'
+  return state
+}
+
+/** Returns when a queued task became due. A task that was scheduled for the past has waited only since its creation. */
+export function queuedSince(record: TaskRecord): number {
+  let since = wakeTimeOf(record)
+  for (const run of record.runs)
+    if (run.state === 'queued' && record.isOpen(run))
+      since = Math.min(since, Math.max(run.instant, Math.min(run.retryAt, run.steps?.readyAt ?? NEVER)))
+  return Math.max(since, record.definition.madeAt)
+}
+
 function countedStateOf(record: TaskRecord): CountedState | undefined {
-  if (deadRunOf(record) !== undefined) return 'dead'
-  if (hasEnded(record) || isTaskFinished(record)) return undefined
+  if (hasEnded(record)) return undefined
+  if (record.nextAt === NEVER && !record.hasOpenRun) {
+    if (deadRunOf(record) !== undefined) return 'dead'
+    if (isTaskFinished(record)) return undefined
+  }
   if (record.paused) return 'paused'
-  let state: CountedState = 'pending'
+  let state: CountedState = 'scheduled'
   for (const run of record.runs) {
     if (!record.isOpen(run)) continue
-    if (run.state === 'retrying') return 'retrying'
-    if (run.state === 'waiting') state = 'sleeping'
+    if (run.state === 'queued' || run.state === 'running') return 'queued'
+    if (isPostponed(run) || isCreatedEarly(run)) continue
+    if (state !== 'retrying') state = run.state === 'retrying' ? 'retrying' : 'sleeping'
   }
-  return state
+  // Every task with a due summary must be `queued` here, because the due loader does not load such a task.
+  return !record.definition.recurring && record.nextAt <= record.definition.madeAt ? 'queued' : state
+}
+
+function endsWithTime(state: CountedState): boolean {
+  return state === 'scheduled' || state === 'retrying' || state === 'sleeping'
+}
+
+/** Returns the earliest time of the next occurrence, a retry or the end of a sleep. */
+function wakeTimeOf(record: TaskRecord): number {
+  let at = record.nextAt
+  for (const run of record.runs)
+    if ((run.state === 'retrying' || run.state === 'waiting') && record.isOpen(run))
+      at = Math.min(at, record.resumeTimeOf(run))
+  return at
 }

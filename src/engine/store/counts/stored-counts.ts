@@ -23,6 +23,8 @@ interface Validity {
 
 interface Header extends Validity {
   readonly rows: number
+  /** The number of counted states, on which the cell numbers depend. */
+  readonly states: number
 }
 
 interface Row {
@@ -57,6 +59,7 @@ export class StoredCounts {
     if (value === undefined) return summariesFrom === 1
     const header = decode<Header>(value)
     if (header?.replicated !== replicated || header.summariesFrom !== summariesFrom) return false
+    if (header.states !== COUNTED_STATES.length) return false
     const values =
       header.rows > PREFETCHED_ROWS
         ? await store.getMany(rowKeys(header.rows))
@@ -120,7 +123,11 @@ export class StoredCounts {
       this.#freeNumbers.push(number)
     }
     this.#changedRows.clear()
-    const header: Header = { ...this.#validity, rows: this.#rows.size + this.#freeNumbers.length }
+    const header: Header = {
+      ...this.#validity,
+      states: COUNTED_STATES.length,
+      rows: this.#rows.size + this.#freeNumbers.length,
+    }
     ops.push({ type: 'put', key: COUNTS_HEADER_KEY, value: toChecksummedJson(header) })
   }
 }

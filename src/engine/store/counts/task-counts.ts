@@ -7,8 +7,9 @@
  */
 
 import { tryDecode } from '../../../lib/bytes.ts'
-import { Run, type TaskRecord } from '../../../model/task/record.ts'
-import type { CountedState, CountGroup } from '../../../model/task/states.ts'
+import { NO_TASKS, QUEUE_STATES, type QueueState } from '../../../model/task/queues.ts'
+import { NEVER, Run, type TaskRecord } from '../../../model/task/record.ts'
+import type { CountGroup } from '../../../model/task/states.ts'
 import { deadRunOf } from '../../../model/task/transitions.ts'
 import type { StoreOp } from '../../../ports/store.ts'
 import { type DeadLetter, deadLetterOf, putDeadLetter } from '../dead-letters/entry.ts'
@@ -18,12 +19,19 @@ import type { StoreMeta } from '../meta.ts'
 import { pagesOf } from '../pages.ts'
 import { decodeSnapshot } from '../record-codec.ts'
 import type { RetryingStore } from '../retrying-store.ts'
-import { groupOf, INTERNAL_DEAD_LETTERS } from './group.ts'
+import { groupOf, INTERNAL_DEAD_LETTERS, queuedSince, queueStateOf } from './group.ts'
+import { OverdueCounts } from './overdue-counts.ts'
 import { INVALIDATE_COUNTS, StoredCounts } from './stored-counts.ts'
 
-export type CountsByHandler = Map<string, Record<CountedState, number>>
+interface HandlerCounts extends Record<QueueState, number> {
+  /** When the oldest queued task in memory became due, or NEVER. */
+  queuedSince: number
+}
+
+type CountsByHandler = Map<string, HandlerCounts>
 
 export class TaskCounts<R extends Run> {
+  readonly overdue = new OverdueCounts()
   readonly #memory: Memtable<R>
   /** Includes the batch in flight. A failed batch is either retried unchanged or stops the engine. */
   readonly #stored: StoredCounts
@@ -61,20 +69,44 @@ export class TaskCounts<R extends Run> {
 
   // --- reading
 
-  byHandler(ranges?: ReadonlySet<number>): CountsByHandler {
+  /** Only a mesh member may pass `ranges`. Drafts and deferred changes are not included. */
+  byHandler(now: number, ranges?: ReadonlySet<number>): CountsByHandler {
     const memory = this.#memory
     const result: CountsByHandler = new Map()
-    const add = (range: number, group: CountGroup | undefined, amount: number): void => {
-      if (group === undefined || ranges?.has(range) === false) return
-      const counts = result.get(group.name) ?? { pending: 0, retrying: 0, sleeping: 0, paused: 0, dead: 0 }
-      counts[group.state] += amount
-      result.set(group.name, counts)
+    const add = (name: string, state: QueueState, amount: number): HandlerCounts => {
+      let counts = result.get(name)
+      if (counts === undefined) {
+        counts = { ...NO_TASKS, queuedSince: NEVER }
+        result.set(name, counts)
+      }
+      counts[state] += amount
+      return counts
     }
-    for (const entry of this.#stored.entries()) add(...entry)
-    for (const { range, indexedGroup } of this.#overlay()) add(range, indexedGroup, -1)
-    for (const record of memory.live.values()) add(record.range, groupOf(record), 1)
+    const subtractStored = ({ indexedGroup, range }: Tombstone): void => {
+      if (indexedGroup !== undefined && ranges?.has(range) !== false)
+        add(indexedGroup.name, indexedGroup.state, -1)
+    }
+    const addCurrent = (record: TaskRecord): void => {
+      subtractStored(record)
+      const state = queueStateOf(record, now)
+      if (state === undefined) return
+      const counts = add(record.definition.name, state, 1)
+      if (state === 'queued') counts.queuedSince = Math.min(counts.queuedSince, queuedSince(record))
+    }
+    for (const [range, { name, state }, count] of this.#stored.entries())
+      if (ranges?.has(range) !== false) add(name, state, count)
+    for (const [range, { name, state }, count] of this.overdue.entries(now))
+      if (ranges?.has(range) !== false) add(name, state, -count).queued += count
+    for (const tombstone of memory.tombstones.values()) subtractStored(tombstone)
+    if (!memory.replicated) for (const record of memory.live.values()) addCurrent(record)
+    for (const [range, { live, ended }] of memory.ranges()) {
+      if (ranges?.has(range) === false) continue
+      for (const record of live.values()) addCurrent(record)
+      for (const record of ended.values()) subtractStored(record)
+    }
     result.delete(INTERNAL_DEAD_LETTERS.name)
-    for (const [name, counts] of result) if (Object.values(counts).every(n => n === 0)) result.delete(name)
+    for (const [name, counts] of result)
+      if (QUEUE_STATES.every(state => counts[state] === 0)) result.delete(name)
     return result
   }
 
@@ -104,11 +136,13 @@ export class TaskCounts<R extends Run> {
 
   loaded(record: TaskRecord<R>): void {
     record.indexedGroup = groupOf(record)
+    this.overdue.loaded(record)
   }
 
   /** The next batch stores this. Until then, the deletion is in the journal, and replay repeats it. */
   rangeDeleted(range: number): void {
     this.#stored.clear(range)
+    this.overdue.rangeDeleted(range)
   }
 
   // --- flushing (make all calls for a batch in the turn that encodes its records)
@@ -132,12 +166,12 @@ export class TaskCounts<R extends Run> {
 
   #move(record: Tombstone, to: CountGroup | undefined, ops: StoreOp[]): void {
     const from = record.indexedGroup
+    record.indexedGroup = to
     if (from?.name === to?.name && from?.state === to?.state) return
     const partition = this.#memory.partitionOf(record.range)
     if (from !== undefined) this.#stored.add(partition, from, -1)
     if (to !== undefined) this.#stored.add(partition, to, 1)
     if (from?.state === 'dead' && to?.state !== 'dead')
       ops.push({ type: 'del', key: deadLetterKey(partition, record.id) })
-    record.indexedGroup = to
   }
 }

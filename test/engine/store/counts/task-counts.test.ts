@@ -1,15 +1,16 @@
 import { expect, test } from 'vitest'
 import { groupOf } from '../../../../src/engine/store/counts/group.ts'
 import { INVALIDATE_COUNTS } from '../../../../src/engine/store/counts/stored-counts.ts'
-import type { CountsByHandler } from '../../../../src/engine/store/counts/task-counts.ts'
 import { countsRowKey, META_KEY, taskKey } from '../../../../src/engine/store/keys.ts'
 import { encodeMeta, readJournalStart } from '../../../../src/engine/store/meta.ts'
+import { NO_TASKS, type QueueCounts } from '../../../../src/model/task/queues.ts'
 import { listed, NodeFixture } from '../../../node/fixture.ts'
 import { Crashed, OPTIONS, StoreFixture } from '../fixture.ts'
 import { IDS, MeshWorld } from '../mesh-model.ts'
 import { TaskDriver, VERBS, type Verb } from '../task-driver.ts'
 
-const NONE = { pending: 0, retrying: 0, sleeping: 0, paused: 0, dead: 0 }
+type CountsByHandler = Map<string, QueueCounts>
+
 const FAIL: readonly Verb[] = ['create', 'reach', 'start', 'fail']
 const SCRIPTS: ReadonlyArray<readonly Verb[]> = [
   ...VERBS.map(verb => [verb]),
@@ -19,6 +20,20 @@ const SCRIPTS: ReadonlyArray<readonly Verb[]> = [
   ['cancel', 'create'],
 ]
 
+/** Counts running tasks as queued, as the index does. */
+function countsOf(
+  { counts }: Pick<StoreFixture['tasks'], 'counts'>,
+  now: number,
+  ranges?: Set<number>,
+): CountsByHandler {
+  return new Map(
+    [...counts.byHandler(now, ranges)].map(([name, { queuedSince: _, ...row }]) => [
+      name,
+      { ...row, queued: row.queued + row.running, running: 0 },
+    ]),
+  )
+}
+
 /** Compares the counts and the dead letters with a full scan, which loads no records into memory. */
 async function expectExact(bed: StoreFixture, where = '', range?: number): Promise<CountsByHandler> {
   const { tasks } = bed
@@ -27,11 +42,13 @@ async function expectExact(bed: StoreFixture, where = '', range?: number): Promi
   for (const record of (await bed.run(tasks.page(undefined, 10_000, range))).records) {
     const group = groupOf(record)
     if (group === undefined) continue
-    const counts = expected.get(group.name) ?? NONE
+    const counts = expected.get(group.name) ?? NO_TASKS
     expected.set(group.name, { ...counts, [group.state]: counts[group.state] + 1 })
     if (group.state === 'dead') dead.push(record.id)
   }
-  expect(tasks.countsByHandler(range === undefined ? undefined : new Set([range])), where).toEqual(expected)
+  expect(countsOf(tasks, -Infinity, range === undefined ? undefined : new Set([range])), where).toEqual(
+    expected,
+  )
   if (range === undefined) expect(tasks.deadLetters.count, where).toBe(dead.length)
   await bed.run(tasks.flushesIdle())
   const letters = (await bed.run(listed(tasks.deadLetters.pages(range)))).flat()
@@ -133,7 +150,7 @@ test.each([
     }
     expect(bed.failures).toEqual([])
   }
-  expect([...seenStates].sort()).toEqual(['dead', 'paused', 'pending', 'retrying'])
+  expect([...seenStates].sort()).toEqual(['dead', 'paused', 'queued', 'retrying', 'scheduled'])
 })
 
 test('a node counts each state in memory and in the index, and omits finished tasks', async () => {
@@ -155,13 +172,15 @@ test('a node counts each state in memory and in the index, and omits finished ta
   )
   await bed.done(bed.node.pause('paused'))
   await bed.clock.advanceBy(1000)
-  const expected = new Map([['job', { pending: 1, retrying: 1, sleeping: 1, paused: 1, dead: 1 }]])
-  expect(bed.engine.storage.store.countsByHandler()).toEqual(expected)
+  const expected = new Map([
+    ['job', { ...NO_TASKS, scheduled: 1, retrying: 1, sleeping: 1, paused: 1, dead: 1 }],
+  ])
+  expect(countsOf(bed.engine.storage.store, bed.now)).toEqual(expected)
   bed.engine.storage.store.journal.closeSegment()
   await bed.clock.advanceBy(15_000)
   await bed.away(1)
   expect(bed.engine.storage.store.size).toBe(0)
-  expect(bed.engine.storage.store.countsByHandler()).toEqual(expected)
+  expect(countsOf(bed.engine.storage.store, bed.now)).toEqual(expected)
   await bed.stop()
 })
 

@@ -1,0 +1,63 @@
+/**
+ * Compares an engine's task counts with a full scan of its disk and memory. The scan is synchronous and bypasses the
+ * store port, so it does not change the course of a simulation.
+ */
+
+import type { Engine } from '../src/engine/engine.ts'
+import { queueStateOf } from '../src/engine/store/counts/group.ts'
+import { rangeOfKey, taskIdOf } from '../src/engine/store/keys.ts'
+import { decodeSnapshot } from '../src/engine/store/record-codec.ts'
+import { fromLatin1, tryDecode } from '../src/lib/bytes.ts'
+import { QUEUE_STATES, type QueueState } from '../src/model/task/queues.ts'
+import { Run, type TaskRecord } from '../src/model/task/record.ts'
+import type { SimulatedDisk } from './simulated-store.ts'
+
+/** Returns one text for each wrong count, or undefined if a corrupt record prevents the scan. */
+export function findWrongCounts(engine: Engine, disk: SimulatedDisk): string[] | undefined {
+  const records = allRecords(engine, disk)
+  if (records === undefined) return undefined
+  const now = engine.clock.now()
+  // An engine that has not read its due tasks yet reports a partial result, in which they may not count as queued.
+  const isLoading = engine.execution.recordCache.loadedUntil < now
+  const cells = new Map<string, { counted: number; found: number }>()
+  const cellOf = (name: string, state: QueueState): { counted: number; found: number } => {
+    const key = `${isLoading && state !== 'dead' && state !== 'paused' ? 'active' : state} tasks of ${name}`
+    const cell = cells.get(key) ?? { counted: 0, found: 0 }
+    cells.set(key, cell)
+    return cell
+  }
+  for (const [name, counts] of engine.storage.store.counts.byHandler(now))
+    for (const state of QUEUE_STATES) cellOf(name, state).counted += counts[state]
+  for (const { record, isInMemory } of records) {
+    const state = queueStateOf(record, now)
+    // Only a replica evicts a running task, and the index does not distinguish it from a queued one.
+    const isRunningElsewhere =
+      state === 'running' && !isInMemory && engine.mesh?.ranges.owners.owns(record.range) === false
+    if (state !== undefined) cellOf(record.definition.name, isRunningElsewhere ? 'queued' : state).found++
+  }
+  return [...cells].flatMap(([key, { counted, found }]) =>
+    counted === found ? [] : `counts ${counted} ${key}, but a full scan finds ${found}`,
+  )
+}
+
+function allRecords(
+  engine: Engine,
+  disk: SimulatedDisk,
+): Array<{ record: TaskRecord; isInMemory: boolean }> | undefined {
+  const { store } = engine.storage
+  const records = [...store.records()].map((record: TaskRecord) => ({ record, isInMemory: true }))
+  const inMemory = new Set(records.map(({ record }) => record.id))
+  const snapshot = disk.snapshot()
+  const entries = snapshot.ascending('t', 'u', Number.POSITIVE_INFINITY)
+  snapshot.close()
+  for (const [text, value] of entries) {
+    const key = fromLatin1(text)
+    const [range, id] = [rangeOfKey(key), taskIdOf(key)]
+    // A record in another range is a follow-up in an outbox. `peek` knows the deletions that are not flushed yet.
+    if (range !== store.rangeOf(id) || inMemory.has(id) || store.peek(id) !== undefined) continue
+    const record = tryDecode(() => decodeSnapshot(value, range, (_, at, manual) => new Run(at, manual)))
+    if (record === undefined) return undefined
+    records.push({ record, isInMemory: false })
+  }
+  return records
+}

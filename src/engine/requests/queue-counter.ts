@@ -1,0 +1,92 @@
+/** Collects this node's figures for `queues()` and the metrics, without reading the store. */
+
+import { handlerOf } from '../../model/task/policy-text.ts'
+import { NO_TASKS, type NodeQueues, type QueueFigures } from '../../model/task/queues.ts'
+import { NEVER } from '../../model/task/record.ts'
+import type { EngineContext } from '../runs/context.ts'
+import { stampOfEntry, timeOfEntry } from '../runs/queue-entry.ts'
+import type { ByteString } from '../store/sorted-lists.ts'
+import type { QueueParts } from './forecast/local-queues.ts'
+
+interface QueueCounterParts extends Pick<EngineContext, 'store' | 'clock' | 'events' | 'ownership'> {
+  readonly queues: QueueParts
+}
+
+export class QueueCounter {
+  readonly #parts: QueueCounterParts
+
+  constructor(parts: QueueCounterParts) {
+    this.#parts = parts
+  }
+
+  /** Returns the figures of the ranges that this node owns. */
+  owned(): NodeQueues {
+    const { store, ownership } = this.#parts
+    if (!ownership().isShared) return this.#count(undefined)
+    const all = Array.from({ length: store.identity.meta.ranges }, (_, range) => range)
+    return this.#count(new Set(all.filter(range => ownership().owns(range))))
+  }
+
+  /** Answers a `queue-counts` call. A replica can count in place of an unreachable owner. */
+  async of(ranges: ReadonlySet<number>): Promise<NodeQueues> {
+    const { store, ownership } = this.#parts
+    if (!ownership().isShared) return this.owned()
+    await Promise.all([...ranges].map(range => store.mesh.applyDeferred(range)))
+    return this.#count(ranges)
+  }
+
+  /** Called at startup, and whenever the engine's timers wake. */
+  sampleRates(): void {
+    const { clock, events } = this.#parts
+    const now = clock.monotonic()
+    if (events.queueRates.isSampleDue(now)) events.queueRates.sample(now, this.#lengths())
+  }
+
+  get #isLoading(): boolean {
+    return this.#parts.queues.recordCache.loadedUntil < this.#parts.clock.now()
+  }
+
+  #lengths(): ReadonlyMap<string, number> | undefined {
+    return this.#isLoading ? undefined : this.#parts.queues.dispatcher.ownWaitingByHandler()
+  }
+
+  #count(ranges: ReadonlySet<number> | undefined): NodeQueues {
+    const { store, clock, events, ownership, queues } = this.#parts
+    const now = clock.now()
+    const countsByName = store.counts.byHandler(now, ranges)
+    const rates = events.queueRates.perSecond(clock.monotonic(), this.#lengths())
+    const backlogSince = this.#backlogSince()
+    const figuresOf = (name: string): QueueFigures => {
+      const { queuedSince, ...counts } = countsByName.get(name) ?? { ...NO_TASKS, queuedSince: NEVER }
+      const since = Math.min(queuedSince, backlogSince.get(name) ?? NEVER, now)
+      return {
+        name,
+        ...counts,
+        oldestQueuedMs: counts.queued === 0 ? null : Math.round(now - since),
+        inPerSecond: rates.get(name)?.arrived ?? 0,
+        outPerSecond: rates.get(name)?.left ?? 0,
+      }
+    }
+    const handlers = queues.dispatcher.workers.handlerNames().map(handlerOf)
+    return {
+      queues: [...new Set([...countsByName.keys(), ...rates.keys(), ...handlers])].map(figuresOf),
+      isLoading: this.#isLoading || [...(ranges ?? [])].some(range => !ownership().owns(range)),
+    }
+  }
+
+  /** Returns when each handler's first task in a lane or a FIFO sequence became due. Its record may not be in memory. */
+  #backlogSince(): Map<string, number> {
+    const { dispatcher, recordCache } = this.#parts.queues
+    const since = new Map<string, number>()
+    const observe = (queue: string, entry: ByteString): void => {
+      const name = handlerOf(queue)
+      const at = Math.max(timeOfEntry(entry), stampOfEntry(entry) / 1000)
+      if (at < (since.get(name) ?? NEVER)) since.set(name, at)
+    }
+    for (const queue of dispatcher.waitingRuns().keys())
+      for (const { list } of recordCache.backlog.lanesOf(queue))
+        if (list.size > 0) observe(queue, list.lowerBound)
+    for (const [queue, entry] of recordCache.orderedTasks.heads()) observe(queue, entry)
+    return since
+  }
+}

@@ -1,0 +1,189 @@
+/** `queues()` and its metrics on a standalone node. */
+
+import { expect, test } from 'vitest'
+import { findWrongCounts } from '../../sim/count-scan.ts'
+import { below, pickOf, SeededRandom } from '../../sim/seeded-random.ts'
+import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
+import { HANDLERS_MAX } from '../../src/engine/events/events.ts'
+import { NO_TASKS, QUEUE_STATES } from '../../src/model/task/queues.ts'
+import { NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
+
+const TINY = {
+  store: { ...SHORT_SEGMENTS.store, ranges: 2 },
+  dispatcher: { ...DEFAULT_OPTIONS.dispatcher, queueMax: 8 },
+  backlogMax: 8,
+  dueLoader: { ...DEFAULT_OPTIONS.dueLoader, loadedMax: 40, pageMax: 10 },
+}
+
+const times = <T>(length: number, make: (i: number) => T): T[] => Array.from({ length }, (_, i) => make(i))
+const rowOf = async (bed: NodeFixture, name = 'job') =>
+  (await bed.done(bed.node.queues())).find(row => row.name === name)!
+const samplesOf = (bed: NodeFixture, name: string) =>
+  bed.engine.metrics().find(each => each.name === name)!.samples
+
+test('each task counts in one state, and the metrics agree', async () => {
+  const bed = new NodeFixture()
+  bed.handle('idle')
+  await bed.start()
+  bed.node.handle('job', async run => {
+    if (run.payload === 'fail') throw new Error('down')
+    if (run.payload === 'sleep') await run.sleep('1d')
+    if (run.payload === 'hang') await new Promise(() => undefined)
+  })
+  await bed.done(
+    bed.node.schedule([
+      { name: 'job', after: '1d', id: 'later' },
+      { name: 'job', after: '1d', id: 'paused' },
+      { name: 'job', payload: 'fail', retry: false },
+      { name: 'job', payload: 'fail', retry: { base: '1h' } },
+      { name: 'job', payload: 'sleep' },
+      { name: 'job', payload: 'hang' },
+      { name: 'job', label: 'gpu' },
+      { name: 'job', key: 'completed' },
+    ]),
+  )
+  await bed.done(bed.node.schedule({ name: 'dependent', id: 'dependent', when: { completed: ['later'] } }))
+  await bed.done(bed.node.pause('paused'))
+  await bed.done(bed.node.send('later', 'early', 1))
+  await bed.clock.advanceBy(3000)
+  const list = await bed.done(bed.node.queues())
+  expect([list.partial, list.reasons]).toEqual([false, []])
+  expect(list).toMatchObject([
+    { name: 'dependent', ...NO_TASKS, scheduled: 1 },
+    { name: 'idle', ...NO_TASKS, oldestQueuedMs: null, drainMs: 0 },
+    { name: 'job', ...Object.fromEntries(QUEUE_STATES.map(state => [state, 1])), drainMs: null },
+  ])
+  expect(samplesOf(bed, 'carillon_queue_tasks').map(({ value }) => value)).toEqual(
+    list.flatMap(row => QUEUE_STATES.map(state => row[state])),
+  )
+})
+
+test.each([{}, { after: '5m' }, { inOrder: true }, { inOrder: true, after: '5m' }])(
+  'a backlog of %o has its count and age without being in memory, also after a crash',
+  async options => {
+    const bed = new NodeFixture(TINY)
+    await bed.start()
+    const dueAt = bed.now + ('after' in options ? 300_000 : 0)
+    await bed.done(bed.node.schedule(times(300, i => ({ name: 'job', tenant: `t${i % 3}`, ...options }))))
+    if ('after' in options) expect(await rowOf(bed)).toMatchObject({ ...NO_TASKS, scheduled: 300 })
+    await bed.until(dueAt + 60_000)
+    for (let boot = 0; boot < 2; boot++) {
+      expect(bed.engine.status.tasks.inMemory).toBeLessThan(60)
+      expect(await rowOf(bed)).toMatchObject({
+        ...NO_TASKS,
+        queued: 300,
+        partial: false,
+        oldestQueuedMs: expect.closeTo(bed.now - dueAt, -2),
+      })
+      bed.crash()
+      await bed.start()
+      await bed.clock.advanceBy(10_000)
+    }
+    expect((await rowOf(bed)).inPerSecond).toBe(0)
+  },
+)
+
+test.each([1, 2, 3, 4])(
+  'the counts equal a full scan while tasks enter and leave memory (seed %i)',
+  async seed => {
+    const random = new SeededRandom(`queues ${seed}`)
+    const bed = new NodeFixture(TINY, { concurrency: 2 })
+    bed.handle('job', async run => {
+      await bed.sleep(500)
+      if (run.payload === 1) throw new Error('down')
+      if (run.payload === 2) await run.sleep('70s')
+    })
+    await bed.start()
+    const id = () => `t${below(random, 400)}`
+    const task = () => ({
+      id: id(),
+      name: pickOf(random, ['job', 'job', 'unserved']),
+      payload: below(random, 3),
+      ...pickOf(random, [{}, { after: 1 + below(random, 90_000) }, { after: '2s' }, { every: '80s' }]),
+    })
+    const verbs = ['task', 'task', 'cancel', 'pause', 'resume', 'trigger', 'retry'] as const
+    for (let step = 0; step < 120; step++) {
+      for (let i = 0; i < 6; i++) {
+        bed.node.schedule(task()).catch(() => undefined)
+        bed.node[pickOf(random, verbs)](id()).catch(() => undefined)
+      }
+      await bed.clock.advanceBy(pickOf(random, [0.5, 3, 300, 8000]))
+      expect(findWrongCounts(bed.engine, bed.disk), `step ${step}`).toEqual([])
+      if (below(random, 40) > 0) continue
+      bed.crash()
+      await bed.start()
+    }
+  },
+)
+
+test.each(['sleep', 'message'])('the age of a workflow starts when its wait ends (%s)', async kind => {
+  const bed = new NodeFixture()
+  await bed.start()
+  bed.node.handle(
+    'job',
+    async run => {
+      if (run.payload === 'hang') await new Promise(() => undefined)
+      await (kind === 'sleep' ? run.sleep('100s') : run.waitFor('go'))
+    },
+    { limit: { concurrency: 1 } },
+  )
+  await bed.done(
+    bed.node.schedule([
+      { name: 'job', id: 'a' },
+      { name: 'job', payload: 'hang', after: '30s' },
+    ]),
+  )
+  await bed.clock.advanceBy(100_000)
+  if (kind === 'message') await bed.done(bed.node.send('a', 'go', 1))
+  await bed.clock.advanceBy(20_000)
+  expect(await rowOf(bed)).toMatchObject({ queued: 1, oldestQueuedMs: expect.closeTo(20_000, -3.5) })
+})
+
+test('the rates predict when the queue is empty', async () => {
+  const bed = new NodeFixture()
+  await bed.start()
+  bed.node.handle('job', () => bed.sleep(200), { limit: { concurrency: 1 } })
+  const produce = async (seconds: number) => {
+    for (let i = 0; i < seconds; i++) {
+      void bed.node.schedule(times(2, () => ({ name: 'job' })))
+      await bed.clock.advanceBy(1000)
+    }
+  }
+  await bed.done(bed.node.schedule(times(360, () => ({ name: 'job' }))))
+  await produce(70)
+  expect(await rowOf(bed)).toMatchObject({
+    inPerSecond: expect.closeTo(2, 0),
+    outPerSecond: expect.closeTo(5, 0),
+    drainMs: expect.closeTo(50_000, -4),
+  })
+  await produce(55)
+  expect(await rowOf(bed)).toMatchObject({ queued: 0, drainMs: 0 })
+  await bed.clock.advanceBy(70_000)
+  expect(await rowOf(bed)).toMatchObject({ inPerSecond: 0, outPerSecond: 0 })
+})
+
+test('handlers beyond the label limit have their own rows, and share one metric label', async () => {
+  const bed = new NodeFixture()
+  await bed.start()
+  await bed.done(bed.node.schedule(times(HANDLERS_MAX + 50, i => ({ name: `h${i}` }))))
+  expect(await bed.done(bed.node.queues())).toHaveLength(HANDLERS_MAX + 50)
+  const queued = samplesOf(bed, 'carillon_queue_tasks').filter(({ labels }) => labels.state === 'queued')
+  expect(queued.map(({ value }) => value)).toEqual([...times(HANDLERS_MAX, () => 1), 50])
+})
+
+test("a process reports its failover engines' tasks, and keeps their counters after they stop", async () => {
+  const [host, standIn] = [new NodeFixture(), new NodeFixture()]
+  for (const bed of [host, standIn]) {
+    bed.handle('job', () => Promise.reject(new Error('down')))
+    await bed.start()
+    await bed.done(bed.node.schedule(times(3, () => ({ name: 'job', retry: false as const }))))
+    await bed.clock.advanceBy(1000)
+  }
+  const values = () =>
+    ['carillon_dead_tasks', 'carillon_tasks_created_total'].map(name => samplesOf(host, name)[0].value)
+  host.engine.standIns.add(standIn.engine)
+  expect(values()).toEqual([6, 6])
+  expect((await host.done(host.node.status())).tasks.dead).toBe(6)
+  await standIn.stop()
+  expect(values()).toEqual([3, 6])
+})
