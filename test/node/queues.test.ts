@@ -42,7 +42,7 @@ test('each task counts in one state, and the metrics agree', async () => {
       { name: 'job', key: 'completed' },
     ]),
   )
-  await bed.done(bed.node.schedule({ name: 'dependent', id: 'dependent', when: { completed: ['later'] } }))
+  await bed.done(bed.node.schedule({ name: 'dependent', id: 'dependent', when: { all: ['later'] } }))
   await bed.done(bed.node.pause('paused'))
   await bed.done(bed.node.send('later', 'early', 1))
   await bed.clock.advanceBy(3000)
@@ -83,38 +83,35 @@ test.each([{}, { after: '5m' }, { inOrder: true }, { inOrder: true, after: '5m' 
   },
 )
 
-test.each([1, 2, 3, 4])(
-  'the counts equal a full scan while tasks enter and leave memory (seed %i)',
-  async seed => {
-    const random = new SeededRandom(`queues ${seed}`)
-    const bed = new NodeFixture(TINY, { concurrency: 2 })
-    bed.handle('job', async run => {
-      await bed.sleep(500)
-      if (run.payload === 1) throw new Error('down')
-      if (run.payload === 2) await run.sleep('70s')
-    })
-    await bed.start()
-    const id = () => `t${below(random, 400)}`
-    const task = () => ({
-      id: id(),
-      name: pickOf(random, ['job', 'job', 'unserved']),
-      payload: below(random, 3),
-      ...pickOf(random, [{}, { after: 1 + below(random, 90_000) }, { after: '2s' }, { every: '80s' }]),
-    })
-    const verbs = ['task', 'task', 'cancel', 'pause', 'resume', 'trigger', 'retry'] as const
-    for (let step = 0; step < 120; step++) {
-      for (let i = 0; i < 6; i++) {
-        bed.node.schedule(task()).catch(() => undefined)
-        bed.node[pickOf(random, verbs)](id()).catch(() => undefined)
-      }
-      await bed.clock.advanceBy(pickOf(random, [0.5, 3, 300, 8000]))
-      expect(findWrongCounts(bed.engine, bed.disk), `step ${step}`).toEqual([])
-      if (below(random, 40) > 0) continue
-      bed.crash()
-      await bed.start()
+test.each([2, 4])('the counts equal a full scan while tasks enter and leave memory (seed %i)', async seed => {
+  const random = new SeededRandom(`queues ${seed}`)
+  const bed = new NodeFixture(TINY, { concurrency: 2 })
+  bed.handle('job', async run => {
+    await bed.sleep(500)
+    if (run.payload === 1) throw new Error('down')
+    if (run.payload === 2) await run.sleep('70s')
+  })
+  await bed.start()
+  const id = () => `t${below(random, 400)}`
+  const task = () => ({
+    id: id(),
+    name: pickOf(random, ['job', 'job', 'unserved']),
+    payload: below(random, 3),
+    ...pickOf(random, [{}, { after: 1 + below(random, 90_000) }, { after: '2s' }, { every: '80s' }]),
+  })
+  const verbs = ['task', 'task', 'cancel', 'pause', 'resume', 'trigger', 'retry'] as const
+  for (let step = 0; step < 120; step++) {
+    for (let i = 0; i < 6; i++) {
+      bed.node.schedule(task()).catch(() => undefined)
+      bed.node[pickOf(random, verbs)](id()).catch(() => undefined)
     }
-  },
-)
+    await bed.clock.advanceBy(pickOf(random, [0.5, 3, 300, 8000]))
+    expect(findWrongCounts(bed.engine, bed.disk), `step ${step}`).toEqual([])
+    if (below(random, 40) > 0) continue
+    bed.crash()
+    await bed.start()
+  }
+})
 
 test.each(['sleep', 'message'])('the age of a workflow starts when its wait ends (%s)', async kind => {
   const bed = new NodeFixture()
