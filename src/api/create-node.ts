@@ -31,6 +31,7 @@ import {
   apiUrls,
   checkApiUrl,
   checkedLimits,
+  checkedSql,
   checkedStorePassword,
   checkHandlers,
   checkHooks,
@@ -92,6 +93,7 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
   const builtInHandlers = commandHandler(options)
   const store = storeUrl(options)
   const storePassword = checkedStorePassword(options)
+  const sql = checkedSql(options.sql, store)
   const address = parseListen(options.http, 'http')
   const givenUrl = checkApiUrl(options.http)
   const monitor = monitorSettings(options)
@@ -106,6 +108,7 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
     nodeName,
     dataDir: options.dataDir,
     store,
+    sql,
     hasStorePassword: storePassword !== undefined,
     startupFreeze: startupFreeze(options),
     slots: options.slots,

@@ -137,6 +137,14 @@ export function checkedStorePassword({
   throw new CarillonError('INVALID', message, { field: 'storePassword' })
 }
 
+/** Validates the `sql` option. `store` is the validated URL. Throws INVALID. */
+export function checkedSql(sql: boolean | undefined, store: string | undefined): boolean {
+  if (sql !== true) return false
+  if (store !== undefined && databaseKindOf(store)?.name === 'PostgreSQL') return true
+  const message = 'sql requires PostgreSQL. Set store to a postgres:// URL, or remove sql.'
+  throw new CarillonError('INVALID', message, { field: 'sql' })
+}
+
 /** Converts the `startFrozen` option to a freeze that begins now. Throws INVALID. */
 export function startupFreeze({ startFrozen }: CreateNodeOptions<Handlers>): FreezeView | undefined {
   if (startFrozen === undefined) return undefined

@@ -44,6 +44,12 @@ export interface CreateNodeOptions<H> {
    */
   readonly storePassword?: (() => string | Promise<string>) | undefined
   /**
+   * Maintains the read-only views `carillon.tasks` and `carillon.runs`, which you can join with your own
+   * tables. Requires a PostgreSQL `store`. Set this option on every node of the database.
+   * @default false
+   */
+  readonly sql?: boolean | undefined
+  /**
    * Starts the node in maintenance mode for this long, like `freeze()` but before any run can start. Use it
    * to inspect a restored database. The freeze applies to the whole mesh, and `thaw()` ends it early.
    */
@@ -555,6 +561,7 @@ export const NODE_SCHEMA = object(
     // Validated in node-options.ts, whose errors do not reveal the password.
     store: Type.Unknown(),
     storePassword: Type.Unknown(),
+    sql: FLAG,
     startFrozen: DURATION,
     slots: integer(1, 64),
     nodeName: Type.String({

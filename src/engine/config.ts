@@ -17,6 +17,7 @@ import type { ForwardedRunsOptions } from './dispatch/forwarded-runs.ts'
 import type { ClientOptions } from './mesh/client/proxy.ts'
 import type { Mesh, MeshOptions } from './mesh/mesh.ts'
 import type { CallsOptions } from './requests/call-services.ts'
+import type { EngineContext } from './runs/context.ts'
 import type { LifecycleOptions } from './runs/lifecycle/core.ts'
 import { RUN_HISTORY_DEFAULTS } from './store/history/options.ts'
 import type { TaskStoreOptions } from './store/task-store.ts'
@@ -154,6 +155,14 @@ export const DEFAULT_CLIENT_OPTIONS: ClientOptions = {
 
 // --- Engine ports
 
+/** Copies the engine's data elsewhere (sql/mirror.ts). */
+export interface Mirror {
+  /** Called with the ranges that the engine has acquired or released. */
+  ownershipChanged(ranges: Iterable<number>): void
+  /** Writes the last changes. Resolves after `timeoutMs` at the latest. */
+  stop(timeoutMs: number): Promise<void>
+}
+
 export interface EnginePorts {
   readonly clock: Clock
   readonly random: Random
@@ -161,6 +170,8 @@ export interface EnginePorts {
   readonly store: Store
   /** Set if the store is in a database. */
   readonly inbox?: Inbox | undefined
+  /** Set with the `sql` option. The mirror is injected so that other nodes never load its code. */
+  readonly startMirror?: ((context: EngineContext) => Mirror) | undefined
   /** The engine starts and stops the network. Without a network, the node is standalone. */
   readonly network?: Network | undefined
   /**

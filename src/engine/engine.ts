@@ -15,7 +15,7 @@ import type { WorkerChannel } from '../ports/worker-channel.ts'
 import { Execution } from './assembly/execution.ts'
 import { Requests } from './assembly/requests.ts'
 import { Storage } from './assembly/storage.ts'
-import { DEFAULT_OPTIONS, type EngineOptions, type EnginePorts } from './config.ts'
+import { DEFAULT_OPTIONS, type EngineOptions, type EnginePorts, type Mirror } from './config.ts'
 import type { WorkerContact } from './dispatch/worker-connection.ts'
 import type { RecordedEvent } from './events/event-types.ts'
 import { Events } from './events/events.ts'
@@ -60,6 +60,7 @@ export class Engine {
   upSince = Number.POSITIVE_INFINITY
   /** The number of journaled changes that startup has replayed. */
   replayedChanges = 0
+  mirror: Mirror | undefined
   readonly #context: EngineContext
   #mesh: Mesh | undefined
   #startedAt = 0
@@ -123,6 +124,7 @@ export class Engine {
     this.requests.services.queueCounter.sampleRates()
     clockRewind.check()
     void this.requests.inbox?.read()
+    this.mirror = this.ports.startMirror?.(this.#context)
     const startMs = this.clock.monotonic() - from
     const { durable } = this.ports.store
     this.events.record({ type: 'started', replayed: started.replayedChanges, startMs, durable })
@@ -221,6 +223,8 @@ export class Engine {
     mesh?.ranges.strict?.acquired(acquired)
     this.events.queueRates.rangesMoved()
     execution.limits.ownershipChanged(acquired, released)
+    // A stopping engine releases its ranges before its last attempts end, and may have no successor.
+    if (this.state === 'running') this.mirror?.ownershipChanged([...acquired, ...released])
     if (acquired.length > 0) mesh?.forwarder.retryNow()
     execution.clockRewind.check()
     if (released.size > 0) {

@@ -7,6 +7,7 @@ import type { EngineBase } from './assembly/base.ts'
 import type { Execution } from './assembly/execution.ts'
 import type { Requests } from './assembly/requests.ts'
 import type { Storage } from './assembly/storage.ts'
+import type { Mirror } from './config.ts'
 
 /** How long a stopping node waits for other nodes to take over its ranges and its Raft vote, ms. */
 const HANDOVER_TIMEOUT_MS = 3000
@@ -27,6 +28,9 @@ const REPLICATION_TIMEOUT_MS = 5000
 const PEER_POLL_MS = 100
 /** How long a stopping node waits for the calls that are still pending when its last handler ends, ms. */
 const LAST_CALLS_TIMEOUT_MS = 1000
+/** How long a stopping node updates the SQL views, ms. The time is short if calls are waiting for a successor. */
+const MIRROR_TIMEOUT_MS = 5000
+const MIRROR_HANDOVER_TIMEOUT_MS = 250
 
 /**
  * A `leaving` engine is in its grace period. It sends no runs to its local workers, but answers every call, because
@@ -39,6 +43,7 @@ interface ShutdownHost extends EngineBase {
   readonly storage: Storage
   readonly execution: Execution
   readonly requests: Requests
+  readonly mirror: Mirror | undefined
 }
 
 export class Shutdown {
@@ -153,6 +158,9 @@ export class Shutdown {
     // Wait until the last outcomes are replicated. Otherwise, the next owner would repeat those runs.
     await mesh?.ranges.awaitReplication(REPLICATION_TIMEOUT_MS)
     await voteHandover
+    const { mirror } = this.#engine
+    if (mirror !== undefined)
+      await mirror.stop(hasSuccessor || this.#hasStandby ? MIRROR_HANDOVER_TIMEOUT_MS : MIRROR_TIMEOUT_MS)
   }
 
   /**

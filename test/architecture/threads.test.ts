@@ -55,6 +55,12 @@ test('the thread of a standby or a database client does not load the engine, mem
   expect(loadedBy('adapters/instance/standby-listener.ts')).not.toContain('engine/engine.ts')
 })
 
+test('a node on PostgreSQL loads the code of the SQL views only on demand', () => {
+  const entries = ['threads/engine-thread', 'instance/start-scheduler', 'stores/databases/postgres/entries']
+  const loaded = entries.flatMap(entry => [...loadedBy(`adapters/${entry}.ts`)])
+  expect(loaded.filter(each => each.includes('/sql/'))).toEqual([])
+})
+
 test('the application thread does not load the engine, the store or the network', () => {
   const loaded = loadedBy('index.ts')
   expect(loaded).toContain('model/task/options/schema.ts')

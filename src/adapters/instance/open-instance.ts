@@ -53,6 +53,7 @@ export async function openInstance(
   const server = new SharedServer(
     await databaseConnector(store, {
       mesh: { ...mesh, isClient },
+      sql: data.sql,
       password: hasStorePassword ? requestPassword : undefined,
     }),
   )

@@ -10,7 +10,7 @@ import { log, warn } from '../threads/parent-thread.ts'
 import { requestPassword } from '../threads/store-password.ts'
 import type { EngineThreadData } from '../threads/thread-data.ts'
 import { openDataDir, openSlot } from './data-dir.ts'
-import type { DatabaseStore } from './databases/database-store.ts'
+import type { DatabaseStore, SlotSqlViews } from './databases/database-store.ts'
 import { databaseStore } from './databases/kinds.ts'
 import { PreloadedStore } from './databases/preloaded-store.ts'
 import type { SharedDatabase } from './databases/shared-database.ts'
@@ -27,6 +27,8 @@ export interface OpenStore {
   readonly shared?: SharedDatabase
   /** Set for a database. */
   readonly inbox?: InboxTable | undefined
+  /** Set for PostgreSQL. */
+  readonly sql?: SlotSqlViews | undefined
   close(): Promise<void>
 }
 
@@ -103,17 +105,17 @@ async function encryptInbox(
 /** Loads the database backend and opens a standalone node's slot. */
 async function openDatabase(
   url: string,
-  { durability, hasStorePassword, maxMemory }: EngineThreadData,
+  { durability, hasStorePassword, maxMemory, sql }: EngineThreadData,
 ): Promise<OpenStore> {
   const password = hasStorePassword ? requestPassword : undefined
   const { recentWritesBytesMax } = memoryBudget(maxMemory)
   const store = await databaseStore(
     url,
     { tell: warn, recentWritesBytesMax, isLax: durability === 'interval' },
-    { password },
+    { password, sql },
   )
   await store.open()
-  return { store, inbox: store.inbox, copiedAt: store.copiedAt, close: () => store.close() }
+  return { store, inbox: store.inbox, sql: store.sql, copiedAt: store.copiedAt, close: () => store.close() }
 }
 
 /** Opens an instance's slot. The store must not be open yet. */
@@ -131,6 +133,7 @@ function asMeshDatabase(database: DatabaseStore): OpenDatabase {
     store,
     shared: database.shared,
     inbox: database.inbox,
+    sql: database.sql,
     copiedAt: database.copiedAt,
     openBeside: async deadSlot => {
       const other = database.createSibling({ deadSlot, renewMs: FAILOVER_RENEW_MS })

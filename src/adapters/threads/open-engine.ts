@@ -56,12 +56,15 @@ export async function openEngine(
     | 'past'
     | 'deadMax'
     | 'maxMemory'
+    | 'sql'
+    | 'keys'
   >,
   open: OpenStore,
   clock: SystemClock,
   { isStandIn, standbyAddresses }: Pick<EnginePorts, 'isStandIn' | 'standbyAddresses'> = {},
 ): Promise<OpenedEngine> {
   const { mesh } = data
+  const startMirror = await prepareMirror(data, open)
   let engine!: Engine
   const onRejected: Engine['refused'] = (...rejection) => engine.refused(...rejection)
   const network = mesh === undefined ? undefined : await openMeshNetwork(mesh, open, onRejected)
@@ -71,6 +74,7 @@ export async function openEngine(
       random: new SystemRandom(),
       store: open.store,
       inbox: open.inbox && { table: open.inbox, log },
+      startMirror,
       network: network?.network,
       Mesh: network && (await import('../../engine/mesh/mesh.ts')).Mesh,
       makeToken: network && (ttlMs => network.makeToken(ttlMs, standbyAddresses?.())),
@@ -107,6 +111,20 @@ export async function startWithStoreTimeout(
   } finally {
     clearInterval(checkTimer)
   }
+}
+
+async function prepareMirror(
+  { sql, keys, maxMemory }: Pick<EngineThreadData, 'sql' | 'keys' | 'maxMemory'>,
+  open: OpenStore,
+): Promise<EnginePorts['startMirror']> {
+  if (open.sql === undefined) return undefined
+  if (sql !== true) {
+    await open.sql.erase(log)
+    return undefined
+  }
+  const [{ SqlMirror }, tables] = await Promise.all([import('../../engine/sql/mirror.ts'), open.sql.tables()])
+  const changedKeysMax = memoryBudget(maxMemory).loadedMax / 2
+  return context => new SqlMirror(context, { tables, isEncrypted: keys !== undefined, changedKeysMax, log })
 }
 
 async function openMeshNetwork(

@@ -16,6 +16,8 @@ export interface EngineThreadData {
   readonly store: string | undefined
   /** Whether the application thread answers password requests (store-password.ts). */
   readonly hasStorePassword?: boolean | undefined
+  /** Whether the engine maintains the SQL views. */
+  readonly sql?: boolean | undefined
   /** The freeze that the `startFrozen` option requests. */
   readonly startupFreeze?: FreezeView | undefined
   /** The `slots` option: how many processes may share the data directory or database. */

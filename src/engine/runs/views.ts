@@ -83,13 +83,17 @@ function keyField(key: string | undefined): Pick<TaskView, 'key'> {
   return key === undefined ? {} : { key }
 }
 
+function payloadOf(record: LiveRecord): unknown {
+  const payload = storedPayloadOf(record)
+  return payload && parseStoredJson(payload)
+}
+
 /** Returns the task's payload, or the replacement payload if a one-off task's run was given one. */
-function payloadOf({ definition, runs }: LiveRecord): unknown {
+export function storedPayloadOf({ definition, runs }: TaskRecord): Uint8Array | undefined {
   const last = runs.at(-1)
   // A run from an earlier definition stores that definition's payload, which is not the task's current one.
   const later = definition.recurring || last?.version !== undefined ? undefined : last?.steps?.payload
-  if (later !== undefined) return parseStoredJson(later)
-  return definition.hasPayload ? parseStoredJson(definition.payload) : undefined
+  return later ?? (definition.hasPayload ? definition.payload : undefined)
 }
 
 /** Returns the view of an unfinished run, including the node and worker that execute it. */
@@ -260,7 +264,7 @@ export function errorCodeOf(body: Uint8Array): unknown {
 }
 
 /** Parses stored JSON. Corrupt JSON yields an `Unreadable` placeholder instead of an exception. */
-function parseStoredJson(bytes: Uint8Array): unknown {
+export function parseStoredJson(bytes: Uint8Array): unknown {
   const text = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString()
   try {
     return JSON.parse(text)

@@ -249,6 +249,7 @@ export class ChangeApplier<R extends Run> {
     memory.remove(record)
     unflushed.remove(record)
     record.gone = true
+    memory.onChanged?.(record)
     if (Number.isNaN(record.indexedDue)) return
     record.segment = segment
     memory.addTombstone(record)

@@ -85,6 +85,8 @@ export class Memtable<R extends Run> {
   endedBytes = 0
   /** Is notified of each record that is read from the index, and of each deleted range. */
   observer: { loaded(record: TaskRecord<R>): void; rangeDeleted(range: number): void } | undefined
+  /** Called for each record that is changed or dropped. */
+  onChanged: ((record: TaskRecord<R>) => void) | undefined
 
   constructor(options: MemtableOptions) {
     this.options = options

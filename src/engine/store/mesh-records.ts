@@ -430,7 +430,9 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   }
 
   #markUnflushed(applied: ApplyResult<R>, segment: number): ApplyResult<R> {
-    if (applied.record !== undefined) this.#parts.unflushed.add(applied.record, segment)
+    if (applied.record === undefined) return applied
+    this.#parts.unflushed.add(applied.record, segment)
+    this.#parts.memory.onChanged?.(applied.record)
     return applied
   }
 

@@ -450,6 +450,11 @@ export class TaskStore<R extends Run> {
     return typeof record === 'object' ? this.workingCopyOf(record) : record
   }
 
+  /** Like `peek`, but ignores drafts. */
+  peekStored(id: string): TaskRecord<R> | 'absent' | undefined {
+    return this.#reader.peek(id)
+  }
+
   /** Returns the record if it is in memory. Otherwise, the record may still exist in the index. */
   inMemory(id: string): TaskRecord<R> | undefined {
     const record = this.#mesh?.drafts.find(id) ?? this.#memory.live.get(id)
@@ -656,6 +661,11 @@ export class TaskStore<R extends Run> {
 
   // --- writing
 
+  /** Sets the function that is called for each changed or dropped record, except drafts and deleted ranges. */
+  set onChanged(listener: (record: TaskRecord<R>) => void) {
+    this.#memory.onChanged = listener
+  }
+
   /** Returns the actor of the task's next change, which callers need to build a version. */
   actorOf(task: ChangeTarget): number {
     return this.#mesh?.drafts.for(task)?.writer.actor ?? this.#changes.actorOf(task.range)
@@ -742,6 +752,7 @@ export class TaskStore<R extends Run> {
     this.#unflushed.remove(record)
     this.#memory.live.delete(record.id)
     record.gone = true
+    this.#memory.onChanged?.(record)
     // If the task ended with a run, its earlier runs are retained along with that run (History.add).
     if (record.kept.length > 0 && runs.length === 0) this.history.removeEarlierRuns(record)
     if (record.definition.recurring) this.history.runHistory?.successes.forget(record)
@@ -880,6 +891,7 @@ export class TaskStore<R extends Run> {
   #finishChange(record: TaskRecord<R>): void {
     this.#changes.end(record)
     this.#unflushed.add(record, this.#journal.segment)
+    this.#memory.onChanged?.(record)
   }
 }
 

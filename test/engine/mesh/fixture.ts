@@ -58,6 +58,7 @@ export interface MeshFixtureOptions {
   readonly inMemory?: readonly number[]
   /** Wraps each engine's store, for example to inject faults. */
   readonly through?: (store: Store) => Store
+  readonly startMirror?: Engine['ports']['startMirror']
   /** Node names, by node index. */
   readonly names?: readonly string[]
 }
@@ -114,7 +115,14 @@ export class FixtureNode {
     const { endedKeepMs = DEFAULT_OPTIONS.store.endedKeepMs } = options
     const name = options.names?.[this.number]
     this.engine = new Engine(
-      { clock: process.clock, random, store: options.through?.(store) ?? store, network, Mesh },
+      {
+        clock: process.clock,
+        random,
+        store: options.through?.(store) ?? store,
+        network,
+        Mesh,
+        startMirror: options.startMirror,
+      },
       {
         ...options.engine,
         name,

@@ -10,6 +10,7 @@
 import { TASK_PREFIX } from '../../../engine/store/keys.ts'
 import { CarillonError, isTransientStoreError } from '../../../errors.ts'
 import type { InboxTable } from '../../../ports/inbox.ts'
+import type { SqlTables } from '../../../ports/sql-tables.ts'
 import type { CursorOptions, KeyRange, Space, Store, StoreCursor, StoreOp } from '../../../ports/store.ts'
 import { retryOnLostConnection, SharedServer } from './database-server.ts'
 import { KeyFilter } from './key-filter.ts'
@@ -40,12 +41,26 @@ export interface DatabaseStoreOptions extends LeaseOptions {
 export interface Database {
   readonly slots: DatabaseSlots
   readonly inbox: InboxTable
+  readonly sql?: SqlViews | undefined
   /** Creates tables and rejects unsafe server settings. Called before a slot is acquired. */
   prepare?(options: DatabaseStoreOptions): Promise<void>
   entries(holding: SlotContext): Promise<SlotEntries>
   /** Queries free space, if the server exposes it. `full` is the error phrase for a server with no space left. */
   readonly space?: { readonly full: string; ask(): Promise<Space> } | undefined
   close(): Promise<void> | void
+}
+
+/** The views of the `sql` option. Use them after `prepare`. */
+interface SqlViews {
+  create(): Promise<void>
+  tables(lease: Lease): Promise<SqlTables>
+  /** Starts deleting the rows that no engine maintains. */
+  erase(log: (line: string) => void): Promise<void>
+}
+
+/** The SQL views, as the holder of one slot uses them. */
+export interface SlotSqlViews extends Pick<SqlViews, 'erase'> {
+  tables(): Promise<SqlTables>
 }
 
 export type ConnectDatabase = () => Promise<Database>
@@ -136,6 +151,12 @@ export class DatabaseStore implements Store {
 
   get inbox(): InboxTable {
     return this.#requireOpen().database.inbox
+  }
+
+  get sql(): SlotSqlViews | undefined {
+    const { database, lease } = this.#requireOpen()
+    const { sql } = database
+    return sql && { tables: () => sql.tables(lease), erase: sql.erase }
   }
 
   /** Creates an unopened store that shares this store's connections. */

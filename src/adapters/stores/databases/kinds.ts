@@ -13,6 +13,8 @@ export interface ConnectSettings {
   readonly password?: PasswordSource | undefined
   /** If set, `prepare` rejects a database that belongs to another mesh. */
   readonly mesh?: ExpectedMesh | undefined
+  /** If true, `prepare` creates the SQL views. */
+  readonly sql?: boolean | undefined
 }
 
 interface DatabaseKind {
@@ -78,6 +80,7 @@ export async function databaseConnector(
         await database.prepare?.(options)
         if (uncheckedMesh !== undefined) await new MeshRecord(database.slots).checkName(uncheckedMesh)
         uncheckedMesh = undefined
+        if (settings.sql === true) await database.sql?.create()
       },
     }
   }

@@ -279,6 +279,7 @@ export function startIdKey(start: Uint8Array): Uint8Array {
   return Uint8Array.of(HISTORY_PREFIX, START_ID_PREFIX, ...start.subarray(0, START_PREFIX_BYTES))
 }
 
+export const HISTORY_RUN_KEYS = { gte: Uint8Array.of(HISTORY_PREFIX, RUN_PREFIX), lt: classEndKey(0xffff) }
 export const HISTORY_META_KEY = Uint8Array.of(HISTORY_PREFIX, META_PREFIX)
 export const NOTES_SIZE_KEY = Uint8Array.of(HISTORY_PREFIX, META_PREFIX, NOTES_PREFIX)
 export const NOTES_KEYS = notesKeysBefore(Number.POSITIVE_INFINITY)

@@ -81,6 +81,7 @@ interface RetentionParts {
   readonly filterUnflushed: (isRetained: (run: UnflushedRun) => boolean) => readonly UnflushedRun[]
   /** The operation that writes the sizes of the classes. */
   readonly metaOp: () => StoreOp
+  readonly onDeleted: (key: Uint8Array) => void
 }
 
 export class Retention {
@@ -295,6 +296,7 @@ export class Retention {
   ): Promise<number> {
     const { size, metaOp } = this.#parts
     const ops: StoreOp[] = []
+    const deleted: Uint8Array[] = []
     let [runBytes, notesBytes] = [0, 0]
     for (let at = 0; at < runs.length && runBytes + notesBytes < bytesMax; at += NOTES_PER_READ) {
       const batch = runs.slice(at, at + NOTES_PER_READ).map(run => {
@@ -305,6 +307,7 @@ export class Retention {
       for (const [i, { run, place, notesAt }] of batch.entries()) {
         if (runBytes + notesBytes >= bytesMax) break
         for (const key of [run[0], historyTaskKey(place), notesAt]) ops.push({ type: 'del', key })
+        deleted.push(run[0])
         const notes = values[i]
         runBytes += sizeOf(run)
         if (notes !== undefined) notesBytes += sizeOf([notesAt, notes])
@@ -313,6 +316,7 @@ export class Retention {
     size.addRuns(kind, -runBytes)
     size.addNotes(-notesBytes)
     await this.#store.write(size.counted([...ops, metaOp()]), false)
+    for (const key of deleted) this.#parts.onDeleted(key)
     return runBytes + notesBytes
   }
 

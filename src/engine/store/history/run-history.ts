@@ -106,6 +106,8 @@ export class RunHistoryStore {
   /** Called with local notes and runs that must be sent to the other replicas. */
   onNotesWritten: (notes: readonly WrittenNotes[], runs: readonly UnflushedRangeRun[]) => void = () =>
     undefined
+  /** Called with the key and size of each run that was added or deleted. */
+  onRunChanged: ((key: Uint8Array, bytes: number) => void) | undefined
   /** Called after `adopt` has stored new runs. */
   onRunsImported: () => void = () => undefined
   /** Called when other replicas have history for the range that this replica cannot derive from changes. */
@@ -127,6 +129,7 @@ export class RunHistoryStore {
       size: this.#size,
       filterUnflushed: isRetained => this.#filterUnflushed(isRetained),
       metaOp: () => this.#metaOp(),
+      onDeleted: key => this.onRunChanged?.(key, 0),
     })
   }
 
@@ -223,11 +226,15 @@ export class RunHistoryStore {
     const value = encodeHistoryRun({ ended: entry, start: this.nodesByStartId.of(run.actor) })
     this.#unflushed.push({ kind, place, value, runsMax: ended.task?.definition.policy.keep?.runs })
     this.unflushedBytes += UNFLUSHED_OVERHEAD_BYTES + value.length
+    this.onRunChanged?.(historyKey(kind, place), value.length)
     this.version++
   }
 
   #filterUnflushed(isRetained: (run: UnflushedRun) => boolean): readonly UnflushedRun[] {
     if (this.#unflushed.every(isRetained)) return this.#unflushed
+    if (this.onRunChanged !== undefined)
+      for (const run of this.#unflushed)
+        if (!isRetained(run)) this.onRunChanged(historyKey(run.kind, run.place), run.value.length)
     this.#unflushed = this.#unflushed.filter(isRetained)
     this.version++
     return this.#unflushed
@@ -399,6 +406,8 @@ export class RunHistoryStore {
     const ops: StoreOp[] = [...extraOps]
     for (const [i, run] of runs.entries()) if (known[i] === undefined) this.#put(run, ops)
     if (ops.length > 0) await this.#store.write(this.#size.counted([...ops, this.#metaOp()]), sync)
+    for (const [i, { value }] of runs.entries())
+      if (known[i] === undefined) this.onRunChanged?.(keys[i] as Uint8Array, value.length)
     if (known.includes(undefined)) this.onRunsImported()
   }
 

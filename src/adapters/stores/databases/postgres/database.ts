@@ -6,7 +6,8 @@
  *
  * A process uses three connections for all of its slots: one for writes, one for reads and one for control. The control
  * connection carries short, repeatable statements that never wait for the disk: leases, messages and liveness probes.
- * Heavy storage work therefore cannot make the node look dead.
+ * Heavy storage work therefore cannot make the node look dead. The `sql` option adds a background connection, so that
+ * a lock on its tables cannot delay the engine.
  *
  * A statement without a response may or may not have been applied. It is abandoned if the server is unresponsive or the
  * connection was dropped (adapters/stores/databases/database-server.ts), or after a timeout that grows with its size.
@@ -77,6 +78,7 @@ export class Database {
   readonly #writer: Connection<pg.Client>
   readonly #reader: Connection<pg.Client>
   readonly #controlConnection: Connection<pg.Client>
+  readonly #backgroundConnection: Connection<pg.Client>
   readonly #stallDetector: StallDetector<RunningStatement>
   readonly #controlTimeout = new GrowingTimeout(CONTROL_TIMEOUT_MS)
   readonly #channels = new Map<string, ChannelListener>()
@@ -114,6 +116,14 @@ export class Database {
     }
     this.#writer = new Connection({ newClient, prepare })
     this.#reader = new Connection({ newClient, prepare })
+    this.#backgroundConnection = new Connection({
+      newClient,
+      prepare: async client => {
+        await enablePreparedStatements(client)
+        // Behind a pooler, a waiting statement occupies a server connection that the engine may need.
+        await configureTransactions(client, CONTROL_LOCK_TIMEOUT_MS)
+      },
+    })
     this.#controlConnection = new Connection({
       newClient,
       prepare: async client => {
@@ -214,6 +224,15 @@ export class Database {
     }
   }
 
+  /** Runs a statement on the background connection, which opens at its first use. */
+  background(sql: Sql, values: QueryParameters): Promise<Row[]> {
+    return this.#execute(this.#backgroundConnection, sql, values)
+  }
+
+  closeIdleBackground(): void {
+    if (!this.#backgroundConnection.isBusy) this.#backgroundConnection.drop()
+  }
+
   /** Runs a script of parameterless statements in one transaction. */
   async runScript(text: string): Promise<void> {
     const settings = `set transaction isolation level read committed; set local lock_timeout = ${LOCK_TIMEOUT_MS};`
@@ -226,7 +245,7 @@ export class Database {
 
   /** Waits for in-flight statements and disconnects. Safe to call twice. */
   close(): Promise<void> {
-    const all = [this.#writer, this.#reader, this.#controlConnection]
+    const all = [this.#writer, this.#reader, this.#controlConnection, this.#backgroundConnection]
     this.#closed ??= Promise.all(all.map(each => each.close())).then(() => this.#stallDetector.stop())
     return this.#closed
   }

@@ -105,9 +105,21 @@ interface PageQuery extends KeyRange {
 export function postgresDatabase(url: string, password?: PasswordSource): ConnectDatabase {
   return async () => {
     const database = await Database.of(url, password)
+    let hasSqlViews = false
     return {
       slots: new PostgresSlots(database),
-      prepare: () => prepareSchema(database),
+      prepare: async () => {
+        ;({ hasSqlViews } = await prepareSchema(database))
+      },
+      sql: {
+        create: async () => {
+          if (!hasSqlViews) await (await import('./sql/schema.ts')).createSqlViews(database)
+        },
+        tables: async lease => new (await import('./sql/tables.ts')).PostgresSqlTables(database, lease),
+        erase: async log => {
+          if (hasSqlViews) await (await import('./sql/erase.ts')).eraseSqlRows(database, log)
+        },
+      },
       inbox: postgresInbox(database),
       entries: async context => {
         const row = await adoptWriteId(database, context.lease)

@@ -63,12 +63,20 @@ const VERSION_SQL = `select coalesce(max(version), (select count(*) from pg_attr
   from carillon.version`
 
 /** An arbitrary advisory lock ID that serializes migrations when nodes start concurrently. */
-const MIGRATION_LOCK_ID = 7_235_416_902
+export const MIGRATION_LOCK_ID = 7_235_416_902
 
 /** Rejects with STORE_FORMAT if the schema is from a newer release, or STORE_FAILED if the role lacks permission. */
-export async function prepareSchema(database: Database): Promise<void> {
-  const version = await versionOf(database)
-  if (version === STEPS.length) return
+export async function prepareSchema(database: Database): Promise<{ readonly hasSqlViews: boolean }> {
+  const [[hasVersion, hasSqlViews] = []] = await database.query(
+    `select to_regclass('carillon.version') is not null, to_regclass('carillon.sql_ranges') is not null`,
+    [],
+  )
+  const version = hasVersion === true ? await versionOf(database) : 0
+  if (version !== STEPS.length) await migrate(database, version)
+  return { hasSqlViews: hasSqlViews === true }
+}
+
+async function migrate(database: Database, version: number): Promise<void> {
   if (version > STEPS.length)
     throw new CarillonError(
       'STORE_FORMAT',
@@ -91,8 +99,6 @@ export async function prepareSchema(database: Database): Promise<void> {
 }
 
 async function versionOf(database: Database): Promise<number> {
-  const [[exists] = []] = await database.query(`select to_regclass('carillon.version') is not null`, [])
-  if (exists !== true) return 0
   const [[version] = []] = await database.query(VERSION_SQL, [])
   return Number(version)
 }

@@ -1,0 +1,138 @@
+/**
+ * Copies the tasks and runs of this engine's ranges to SQL tables, in the background. Its failures never stop the engine.
+ * docs/internals/sql-mirror.md has the invariants.
+ */
+
+import { sleep } from '../../lib/try-again.ts'
+import type { SqlTables } from '../../ports/sql-tables.ts'
+import type { Mirror } from '../config.ts'
+import type { EngineContext } from '../runs/context.ts'
+import { RunSource } from './run-source.ts'
+import { TableSync } from './table-sync.ts'
+import { TaskSource } from './task-source.ts'
+
+/** The pause between rounds. A longer pause saves the rows of more short-lived tasks, but makes the views older. */
+const PAUSE_MS = 500
+/** How long one round may scan each table. */
+const SCAN_MS = 500
+/** How often an idle mirror confirms its ranges, which also reveals a rollback of the database. */
+const CONFIRM_INTERVAL_MS = 5000
+const RETRY_MS = 2000
+
+export interface SqlMirrorOptions {
+  readonly tables: SqlTables
+  /** If true, the rows have no application data. */
+  readonly isEncrypted: boolean
+  /** The most changed keys that are remembered per table. Further changes cause a scan. */
+  readonly changedKeysMax: number
+  readonly log: (line: string) => void
+}
+
+export class SqlMirror implements Mirror {
+  readonly #context: EngineContext
+  readonly #options: SqlMirrorOptions
+  readonly #syncs: readonly TableSync[]
+  /** The ranges that this engine has claimed in the tables. */
+  readonly #held = new Set<number>()
+  readonly #stopping = new AbortController()
+  readonly #loop: Promise<void>
+  #confirmAt = 0
+  #isFailing = false
+
+  /** Starts the mirror. The store must have been replayed. */
+  constructor(context: EngineContext, options: SqlMirrorOptions) {
+    this.#context = context
+    this.#options = options
+    const { store } = context
+    const { runHistory } = store.history
+    this.#syncs = [new TaskSource(store), ...(runHistory ? [new RunSource(runHistory)] : [])].map(
+      source =>
+        new TableSync(source, {
+          ...options,
+          store: store.shared,
+          holds: range => this.#held.has(range),
+          write: async (rows, deleted) => {
+            await this.#committed()
+            this.#retain(await options.tables.write(source.table, rows, deleted))
+            this.#confirmAt = 0
+          },
+        }),
+    )
+    this.#loop = this.#run()
+  }
+
+  ownershipChanged(ranges: Iterable<number>): void {
+    for (const range of ranges) this.#held.delete(range)
+  }
+
+  async stop(timeoutMs: number): Promise<void> {
+    this.#stopping.abort()
+    const done = new AbortController()
+    void this.#loop.then(() => done.abort())
+    await sleep(this.#context.clock, timeoutMs, done.signal)
+  }
+
+  async #run(): Promise<void> {
+    const { signal } = this.#stopping
+    while (!signal.aborted) {
+      await this.#tryRound()
+      await sleep(this.#context.clock, this.#isFailing ? RETRY_MS : PAUSE_MS, signal)
+    }
+    if (!this.#isFailing) await this.#tryRound()
+  }
+
+  async #tryRound(): Promise<void> {
+    const { log } = this.#options
+    try {
+      await this.#round()
+      if (this.#isFailing) log('The SQL views are being updated again.')
+      this.#isFailing = false
+    } catch (error) {
+      if (!this.#isFailing && !this.#stopping.signal.aborted)
+        log(`The SQL views cannot be updated. Carillon keeps trying. ${(error as Error).message}`)
+      this.#isFailing = true
+    }
+  }
+
+  async #round(): Promise<void> {
+    const { clock } = this.#context
+    const from = clock.monotonic()
+    await this.#claimOwnedRanges()
+    for (const sync of this.#syncs) await sync.writeChanges()
+    for (const sync of this.#syncs) {
+      const until = clock.monotonic() + SCAN_MS
+      while (sync.needsScan && clock.monotonic() < until) await sync.scanBatch()
+    }
+    if (from < this.#confirmAt || this.#syncs.some(({ needsScan }) => needsScan)) return
+    this.#retain(await this.#options.tables.confirm([...this.#held], clock.monotonic() - from))
+    this.#confirmAt = from + CONFIRM_INTERVAL_MS
+  }
+
+  async #claimOwnedRanges(): Promise<void> {
+    const ownership = this.#context.ownership()
+    const count = this.#context.store.identity.meta.ranges
+    const ranges: number[] = []
+    for (let range = 0; range < count; range++)
+      if (ownership.owns(range) && !this.#held.has(range)) ranges.push(range)
+    if (ranges.length === 0) return
+    const held = await this.#options.tables.claim(ranges, count)
+    for (const range of ranges) if (ownership.owns(range)) this.#held.add(range)
+    this.#retain(held)
+    for (const sync of this.#syncs) sync.markStale(ranges.filter(range => this.#held.has(range)))
+    this.#confirmAt = 0
+  }
+
+  /** Forgets the ranges that another engine or a rollback has taken. The next round claims those that are still owned. */
+  #retain(ranges: readonly number[]): void {
+    const retained = new Set(ranges)
+    for (const range of this.#held) if (!retained.has(range)) this.#held.delete(range)
+  }
+
+  /** Waits for the journal, so that the tables show no change that a crash of this process would undo. */
+  #committed(): Promise<void> {
+    return new Promise((resolve, reject) => {
+      this.#context.store.afterSync(error => (error === undefined ? resolve() : reject(error)))
+      this.#context.requestTurnEnd()
+    })
+  }
+}
