@@ -18,6 +18,7 @@ export interface Contender {
   /** Carillon's entry file. */
   readonly entry?: string
   readonly schedulers?: number
+  readonly sql?: boolean
   /** If true, only the first instance is a node. */
   readonly hasClients?: boolean
 }

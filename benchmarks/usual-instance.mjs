@@ -6,7 +6,7 @@
 import { randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 
-const { name, library, entry, url, schedulers, isClient } = JSON.parse(process.argv[2])
+const { name, library, entry, url, schedulers, sql, isClient } = JSON.parse(process.argv[2])
 const PAYLOAD_BYTES = 1000
 const HANDLER_MS = 5
 /** Every library may run this many handlers at a time. */
@@ -27,7 +27,12 @@ const LIBRARIES = {
     const options = { store: url, concurrency: CONCURRENCY, handlers: { work } }
     const node = await (isClient
       ? createClient(options)
-      : createNode({ ...options, listen: 'database', ...(schedulers && { mesh: { schedulers } }) }))
+      : createNode({
+          ...options,
+          listen: 'database',
+          ...(sql && { sql }),
+          ...(schedulers && { mesh: { schedulers } }),
+        }))
     return {
       schedule: (payload, key) => node.schedule({ name: 'work', payload, ...(key && { key }) }),
       scheduleMany: payloads => node.schedule(payloads.map(payload => ({ name: 'work', payload }))),

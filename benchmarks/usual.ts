@@ -60,6 +60,7 @@ function contendersOf({ against }: BenchmarkOptions): Record<string, Contender> 
   const carillon: Contender = { library: 'carillon', entry: builtPackage() }
   return {
     carillon,
+    sql: { ...carillon, sql: true },
     'three-schedulers': { ...carillon, schedulers: INSTANCES },
     clients: { ...carillon, hasClients: true },
     ...(against !== undefined && { earlier: { library: 'carillon', entry: packageAt(against) } }),
@@ -108,11 +109,15 @@ function resultsOf(workload: string, measurements: ReadonlyMap<string, Measureme
     name: `${workload}: ${name}`,
     ...Object.fromEntries(figuresOf(measurement)),
   }))
-  const own = measurements.get('carillon')
-  for (const [name, other] of measurements) {
-    if (own === undefined || other === own) continue
+  const pairs = [
+    ...[...measurements.keys()].map(name => ['carillon', name] as const),
+    ['sql', 'pg-boss'] as const,
+  ]
+  for (const [ownName, name] of pairs) {
+    const [own, other] = [measurements.get(ownName), measurements.get(name)]
+    if (own === undefined || other === undefined || other === own) continue
     const ratios = figuresOf(own).map(([field, value]) => [field, value / other[field as keyof Measurement]])
-    results.push({ name: `${workload}: carillon / ${name}`, ...Object.fromEntries(ratios) })
+    results.push({ name: `${workload}: ${ownName} / ${name}`, ...Object.fromEntries(ratios) })
   }
   return results
 }
