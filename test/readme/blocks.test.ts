@@ -33,7 +33,7 @@ test('only the known excerpts of the guides are not executed', () => {
   const excerpts = WRITTEN_PAGES.filter(isGuide)
     .flatMap(page => allBlocksOf(textOf(page)))
     .filter(({ code }) => EXCERPT.test(code))
-  expect(excerpts).toHaveLength(7)
+  expect(excerpts).toHaveLength(8)
 })
 
 test.each(virtual)('the program at $page:$block.line behaves as documented', async ({ block }) => {
