@@ -1,6 +1,6 @@
 /** Groups failed runs by handler and error, using the same rule as `carillon failures`. */
 
-import { errorPattern } from '../src/http/contract.ts'
+import { errorPattern } from '../src/model/task/failure-groups.ts'
 import type { RunView } from '../src/model/task/views.ts'
 
 export interface ErrorGroup {

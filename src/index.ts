@@ -7,6 +7,9 @@ import './check-node.ts'
 export type { AuditFilter } from './api/contracts/audit.ts'
 export type {
   BackfillOptions,
+  Bulk,
+  BulkCountOptions,
+  BulkOptions,
   Calendars,
   ExplainOptions,
   FreezeOptions,
@@ -92,6 +95,7 @@ export type {
 } from './api/types.ts'
 export { CarillonError, type ErrorCode, isCarillonError } from './errors.ts'
 export { createHttpClient, type HttpClientOptions, type HttpNode } from './http/index.ts'
+export type { BulkAction, BulkFilter, BulkRejection, BulkState, BulkView } from './model/task/bulk.ts'
 export {
   type Crontab,
   type CrontabEntry,

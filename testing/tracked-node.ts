@@ -105,9 +105,19 @@ export function trackedNode(node: Node, tracker: CallTracker): Node {
     remove: (name, options) => tracker.call(calls.remove(name, options)),
   }
 
+  const bulk: Node['bulk'] = {
+    count: (...args) => tracker.call(node.bulk.count(...args)),
+    start: (...args) => tracker.call(node.bulk.start(...args)),
+    get: (...args) => tracker.call(node.bulk.get(...args)),
+    list: (...args) => tracker.call(node.bulk.list(...args)),
+    wait: (...args) => tracker.call(node.bulk.wait(...args)),
+    stop: (...args) => tracker.call(node.bulk.stop(...args)),
+  }
+
   const proxy: Node = new Proxy(node, {
     get(_, property) {
       if (property === 'calendars') return calendars
+      if (property === 'bulk') return bulk
       if (typeof property === 'string' && Object.hasOwn(overrides, property)) return overrides[property]
       const value: unknown = Reflect.get(node, property, node)
       if (typeof value !== 'function') return value

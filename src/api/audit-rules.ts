@@ -2,7 +2,7 @@
 
 import { type ErrorCode, isCarillonError } from '../errors.ts'
 import { isExported } from '../model/task/options/export.ts'
-import { type Change, change, isCoalesced, taskChange } from './audit-changes.ts'
+import { type Change, change, filterDetail, isCoalesced, retryDetail, taskChange } from './audit-changes.ts'
 import type { BaseClient } from './base-client.ts'
 import type { AccessKeyCalls } from './contracts/access.ts'
 import type { RetryRunOptions } from './contracts/common-calls.ts'
@@ -38,11 +38,8 @@ export const RULES: Rules<BaseClient & { readonly keys: AccessKeyCalls; readonly
   resume: ([id], resumed) => (resumed === false ? [] : taskChange('resume', id)),
   trigger: ([id], run) => taskChange('trigger', run ?? id),
   retry: ([id, options], run) => {
-    const { payload, merge, from, dryRun } = (options ?? {}) as RetryRunOptions & { dryRun?: boolean }
-    if (dryRun === true) return []
-    const isEdited = payload !== undefined || merge !== undefined
-    const details = [isEdited && 'with a new payload', from && `from step ${from}`]
-    return taskChange('retry', run ?? id, details.filter(Boolean).join(', '))
+    const { dryRun, ...retry } = (options ?? {}) as RetryRunOptions & { dryRun?: boolean }
+    return dryRun === true ? [] : taskChange('retry', run ?? id, retryDetail(retry))
   },
   skip: ([id, , options], skipped) =>
     taskChange('skip', id, `${options?.undo ? 'undone ' : ''}${periodText(skipped?.instants)}`.trim()),
@@ -61,6 +58,12 @@ export const RULES: Rules<BaseClient & { readonly keys: AccessKeyCalls; readonly
   forget: ([who]) => change('forget', who),
   recover: () => change('recover'),
   drain: () => change('drain'),
+  bulk: {
+    start: ([action, filter], started) =>
+      change('startBulk', started?.id, `${action} ${filterDetail(filter)}`),
+    stop: ([id], stopped) =>
+      stopped === undefined || stopped.state === 'stopping' ? change('stopBulk', id) : [],
+  },
   calendars: {
     set: ([name]) => change('setCalendar', name),
     remove: ([name], removed) => (removed === false ? [] : change('removeCalendar', name)),

@@ -6,6 +6,7 @@
 import type { Worker as Thread } from 'node:worker_threads'
 import { memoryBudget } from '../adapters/system/memory-budget.ts'
 import { startProbe, type WatchdogSettings } from '../adapters/watchdog/probe.ts'
+import { handlerNameOf } from '../engine/events/event-types.ts'
 import { TaskCallSequencer } from '../engine/requests/call-order.ts'
 import { CarillonError } from '../errors.ts'
 import { printable } from '../lib/text.ts'
@@ -18,6 +19,7 @@ import { invalid } from '../model/task/options/schema.ts'
 import { checkName, type TaskDefaults } from '../model/task/options/validate.ts'
 import type { Profile } from '../model/task/policy.ts'
 import { type Origin, TENANT_BYTES_MAX } from '../model/task/policy-text.ts'
+import { isBulkHandler } from '../model/task/record-kind.ts'
 import { type OccurrenceSpec, occurrences } from '../model/task/schedule/recurrence.ts'
 import type { TaskView } from '../model/task/views.ts'
 import { APP_PREFIX, type AuditPage } from '../model/wire/audit.ts'
@@ -26,6 +28,7 @@ import type { MeshEvent } from '../model/wire/events.ts'
 import type { Random } from '../ports/random.ts'
 import type { WorkerChannel } from '../ports/worker-channel.ts'
 import { AuditBuffer } from './audit-buffer.ts'
+import { BulkCalls } from './bulk/calls.ts'
 import { CalendarCalls } from './calendars.ts'
 import { checkedCallOptions, parseGraceMs } from './call-options.ts'
 import { CallSender } from './call-sender.ts'
@@ -141,6 +144,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   /** Mesh-wide settings, which store calendars, alerts, access keys and API addresses. */
   readonly settings: SharedSettings
   readonly calendars: CalendarCalls
+  readonly bulk: BulkCalls
   /** The mesh's event stream, shared by all readers in this thread. */
   readonly feed: EventFeed
   readonly #defaults: TaskDefaults
@@ -260,6 +264,10 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       }),
       task: (id, call) => this.task(id, call),
       status: call => this.status(call),
+    })
+    this.bulk = new BulkCalls({
+      ...{ client: this, sender, engineCalls, clock },
+      ...{ settings: this.settings, handlers: this.#handlers, worker: this.#worker },
     })
     this.#auditBuffer = new AuditBuffer({
       by: APP_PREFIX + worker,
@@ -498,6 +506,12 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   }
 
   #onEvent(event: EngineEvent): void {
+    if (isBulkHandler(handlerNameOf(event) ?? '')) {
+      // A node registers this handler on demand, so that bulk operations cost nothing until they are used.
+      if (event.type === 'no-worker' && this.#kind.what === 'node' && this.#closing === undefined)
+        this.bulk.serve()
+      return
+    }
     if (event.type === 'stopped' && event.error !== null && this.#closing === undefined) {
       this.#closedResolvers.reject(
         new CarillonError('ENGINE_STOPPED', `The scheduler engine stopped: ${event.error.message}`),

@@ -1,6 +1,7 @@
 /** The methods of nodes and clients that need no local state. Each validates its arguments and sends requests to the engine. */
 
 import { CarillonError } from '../errors.ts'
+import { isQueueFilter } from '../model/task/bulk.ts'
 import { idsOfKey } from '../model/task/derived-ids.ts'
 import type { FreezeProgress, FreezeView, Thawed } from '../model/task/freeze.ts'
 import { PAYLOAD_BYTES_MAX } from '../model/task/json-value.ts'
@@ -93,7 +94,7 @@ export class ClientCalls {
     checkFilterShape(filter)
     const { name, key, ...rest } = filter
     // The task ID is derived from the name and key, so a direct lookup replaces the scan.
-    if (name !== undefined && key !== undefined) {
+    if (name !== undefined && key !== undefined && !isQueueFilter(filter)) {
       const found = await Promise.all(idsOfKey(name, key, rest.tenant).map(id => this.task(id, { signal })))
       return {
         tasks: found.filter(task => task !== null && matchesFilter(task, rest)) as TaskView[],
@@ -146,6 +147,11 @@ export class ClientCalls {
       counts: async () => (await this.#sender.query('run-counts', { filter: query }, { signal })).counts,
     }
     return new PagedHistory(source, { limit, cursor })
+  }
+
+  /** Returns one page of the run history. Unlike `runs()`, this accepts the engine's own filters. */
+  historyPage(request: CallFields<'history'>, options?: CallOptions): Promise<CallResponses['history']> {
+    return this.#sender.query('history', request, options)
   }
 
   /** Validates the filter, and converts its times to epoch ms. Throws INVALID. */

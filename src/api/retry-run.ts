@@ -21,7 +21,7 @@ import type { HandlerRegistry } from './handlers/handler-registry.ts'
 import type { Scheduling } from './schedule.ts'
 import type { ChangeOptions } from './types.ts'
 
-interface RetryParts {
+export interface RetryParts {
   readonly client: Pick<ClientCalls, 'task' | 'runs'> & { readonly scheduleEach: Scheduling['each'] }
   readonly sender: CallSender
   readonly handlers: HandlerRegistry
@@ -48,16 +48,26 @@ export async function retryRun(
     options,
     RETRY_OPTIONS,
   )
-  if (from !== undefined && (typeof from !== 'string' || from === ''))
-    throw invalid('from', from, 'the name of a step')
-  for (const [field, flag] of Object.entries({ ignoreStepChanges, asItIs, dryRun }))
-    if (flag !== undefined && typeof flag !== 'boolean') throw invalid(field, flag, 'true or false')
+  checkRetryOptions({ from, ignoreStepChanges, asItIs, dryRun })
   if (dryRun === true) return retryPlanOf(client, id, from, call)
   // The wire format still uses `asItIs`, the old name of `ignoreStepChanges`, so that older nodes understand it.
   const ignores = ignoresStepChanges({ ignoreStepChanges, asItIs })
   const steps = from !== undefined || ignores === true ? { from, asItIs: ignores } : undefined
   if (changesPayload({ payload, merge })) return retryWithPayload(parts, id, { payload, merge }, steps, call)
   return (await sender.change('retry', { id, ...steps }, call)).run
+}
+
+/** Throws INVALID. */
+export function checkRetryOptions({
+  from,
+  ignoreStepChanges,
+  asItIs,
+  dryRun,
+}: RetryChange & { readonly dryRun?: boolean | undefined }): void {
+  if (from !== undefined && (typeof from !== 'string' || from === ''))
+    throw invalid('from', from, 'the name of a step')
+  for (const [field, flag] of Object.entries({ ignoreStepChanges, asItIs, dryRun }))
+    if (flag !== undefined && typeof flag !== 'boolean') throw invalid(field, flag, 'true or false')
 }
 
 /**

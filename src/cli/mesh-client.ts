@@ -1,7 +1,6 @@
 /** Implements `RemoteNode` for `--join` and `--store`, using an in-process mesh client instead of a node's HTTP API. */
 
 import { AccessKeys } from '../api/access-keys.ts'
-import type { RetryChange } from '../api/contracts/common-calls.ts'
 import { LocalClient, openClient } from '../api/local-client.ts'
 import { TOKEN_PREFIX } from '../api/mesh-options.ts'
 import { CarillonError } from '../errors.ts'
@@ -9,8 +8,8 @@ import { audited } from '../http/audited.ts'
 import { errorBody } from '../http/error-responses.ts'
 import * as failures from '../http/failures.ts'
 import { waitForResult } from '../http/routes/runs.ts'
+import type { Failures } from '../model/task/failure-groups.ts'
 import type { TaskOptions } from '../model/task/options/options.ts'
-import { paginate } from '../model/task/options/run-filter.ts'
 import type { RunView } from '../model/task/views.ts'
 import { usageError } from './arguments.ts'
 import type { MeshJoinOptions, RemoteNode, RemoteScheduleResult } from './remote.ts'
@@ -20,11 +19,15 @@ const WITHOUT_JOIN_HINT = "Run the command on that node's machine, without --joi
 export class MeshClient extends LocalClient implements RemoteNode {
   readonly keys = new AccessKeys(this.settings, Date.now)
   readonly #closing = new AbortController()
-  /** The mesh secret identifies nobody, so changes are recorded under the local user name. */
-  readonly #audited: MeshClient = audited(
-    this,
-    `join:${process.env.USER ?? process.env.USERNAME ?? 'unknown'}`,
-  )
+  readonly #audited: MeshClient
+
+  constructor(...args: ConstructorParameters<typeof LocalClient>) {
+    super(...args)
+    // The mesh secret identifies nobody, so changes are recorded under the local user name.
+    const caller = `join:${process.env.USER ?? process.env.USERNAME ?? 'unknown'}`
+    this.#audited = audited(this, caller)
+    this.bulk.caller = caller
+  }
 
   /**
    * Rejects with the same errors as `createClient()`. With a join token the secret is ignored, because it may be set in
@@ -57,12 +60,8 @@ export class MeshClient extends LocalClient implements RemoteNode {
     return answers.map(answer => (answer instanceof CarillonError ? errorBody(answer) : answer))
   }
 
-  failures(filter: failures.FailureFilter = {}): Promise<failures.Failures> {
+  failures(filter: failures.FailureFilter = {}): Promise<Failures> {
     return failures.groupFailures(this, filter)
-  }
-
-  retryFailures(filter?: failures.RetryFilter, change?: RetryChange): AsyncGenerator<failures.Retried> {
-    return paginate(after => failures.retryFailures(this.#audited, { ...filter, after }, change))
   }
 
   endWithin(id: string, waitMs: number): Promise<RunView | null> {

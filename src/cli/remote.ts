@@ -22,7 +22,6 @@ export interface RemoteNode
       | 'send'
       | 'endWithin'
       | 'failures'
-      | 'retryFailures'
       | 'recover'
       | 'drain'
       | 'openBackup'

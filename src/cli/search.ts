@@ -1,9 +1,11 @@
-/** The `--where` and `--text` flags of `carillon ls` and `carillon runs`. */
+/** The flags that select tasks or runs by their contents, queue state or failure group. */
 
+import type { BulkFilter } from '../model/task/bulk.ts'
 import type { RunsFilter } from '../model/task/options/run-filter.ts'
+import type { QueueState } from '../model/task/queues.ts'
 import { type ContentFilter, gapWarnings, mergeGaps, NO_GAPS, searchPages } from '../model/task/search.ts'
 import type { RunView } from '../model/task/views.ts'
-import { usageError } from './arguments.ts'
+import { omitUndefined, usageError } from './arguments.ts'
 import type { CommandContext } from './context.ts'
 import type { Flags } from './flags.ts'
 import type { RemoteNode } from './remote.ts'
@@ -25,6 +27,13 @@ export function contentFilterOf(flags: Flags): ContentFilter {
     ...flags.texts<ContentFilter>('--text'),
     ...(where.size > 0 && { where: Object.fromEntries(where) }),
   }
+}
+
+export function queueFilterOf(flags: Flags): Pick<BulkFilter, 'queueState' | 'failure'> {
+  return omitUndefined({
+    queueState: flags.text<QueueState>('--queue-state'),
+    failure: flags.text('--failure'),
+  })
 }
 
 /** Yields the matching runs. Warns on stderr if the searched history is incomplete. */

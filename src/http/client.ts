@@ -3,9 +3,11 @@
 import { REAL_TIME } from '../adapters/system/real-time.ts'
 import type { AccessKeyCalls, ApiCaller, MemberApi } from '../api/contracts/access.ts'
 import type { AuditFilter } from '../api/contracts/audit.ts'
+import { pollUntilEnded, sumOfPages } from '../api/contracts/bulk.ts'
 import type {
   Alerts,
   BackfillOptions,
+  Bulk,
   Calendars,
   CallOptions,
   ChangeOptions,
@@ -32,6 +34,8 @@ import { matchingRuns, matchingTasks, rethrowSearchError } from '../api/contract
 import { CarillonError, TRANSIENT_REMOTE_CODES } from '../errors.ts'
 import { isDate } from '../lib/is-date.ts'
 import type { Static } from '../lib/json-schema.ts'
+import { outdatedNodeError } from '../model/task/bulk.ts'
+import type { Failures } from '../model/task/failure-groups.ts'
 import type { FreezeProgress, FreezeView, Thawed } from '../model/task/freeze.ts'
 import { checkContentFilter } from '../model/task/options/content-filter.ts'
 import { checkStepName, invalid, serializeMessage } from '../model/task/options/invalid-input.ts'
@@ -59,7 +63,7 @@ import type { ForgottenStore } from '../model/wire/calls.ts'
 import type { MeshEvent } from '../model/wire/events.ts'
 import type { CopiedRuns } from '../model/wire/history.ts'
 import { TASKS_PER_REQUEST_MAX } from './contract.ts'
-import type { FailureFilter, Failures, Retried, RetryFilter } from './failures.ts'
+import type { FailureFilter } from './failures.ts'
 import type { BulkOperation } from './route.ts'
 import type { Api } from './routes.ts'
 import type { ErrorBody } from './schemas/shared.ts'
@@ -275,16 +279,30 @@ export class HttpClient implements CommonCalls {
       .run
   }
 
-  failures({ signal, since, name, tag, after }: FailureFilter & CallOptions = {}): Promise<Failures> {
-    return this.#call('GET /v1/failures', { query: { since, name, tag, after }, signal })
+  failures({ signal, since, name, tag, state, after }: FailureFilter & CallOptions = {}): Promise<Failures> {
+    return this.#call('GET /v1/failures', { query: { since, name, tag, state, after }, signal })
   }
 
-  /** Retries all failed tasks that match the filter. Yields the progress after each page. */
-  retryFailures({ failure, name, tag }: RetryFilter = {}, change: RetryChange = {}): AsyncGenerator<Retried> {
-    const body = retryBody(change)
-    return paginate(after =>
-      this.#call('POST /v1/failures/retry', { query: { failure, name, tag, after }, ...body }),
-    )
+  readonly bulk: Bulk = {
+    count: async (action, filter, { signal, ...options } = {}) => {
+      checkContentFilter(filter ?? {})
+      return sumOfPages(after =>
+        this.#call('POST /v1/bulk/count', {
+          body: JSON.stringify({ action, filter, ...options, after }),
+          signal,
+        }),
+      ).catch(rethrowBulkError)
+    },
+    start: async (action, filter, { signal, requestId, ...options } = {}) => {
+      // JSON would drop a condition with an undefined value, and the operation would then select more tasks.
+      checkContentFilter(filter ?? {})
+      const body = JSON.stringify({ action, filter, ...options })
+      return this.#call('POST /v1/bulk', { body, signal, requestId }).catch(rethrowBulkError)
+    },
+    get: (id, call) => this.#call('GET /v1/bulk/{id}', { ...call, id }),
+    list: async call => (await this.#call('GET /v1/bulk', call).catch(rethrowBulkError)).operations,
+    wait: (id, call) => pollUntilEnded(REAL_TIME, () => this.bulk.get(id, call), call?.signal),
+    stop: (id, call) => this.#call('POST /v1/bulk/{id}/stop', { ...call, id }),
   }
 
   /**
@@ -464,6 +482,12 @@ function searchParams({ where, text, limit }: Pick<RunsFilter, 'where' | 'text' 
 } {
   checkContentFilter({ where, text })
   return { where: JSON.stringify(where), limit: limit && Math.min(limit, SEARCH_PAGE_SIZE_MAX) }
+}
+
+/** Explains the error with which an older node rejects the unknown route. */
+function rethrowBulkError(error: unknown): never {
+  const isUnknownRoute = error instanceof CarillonError && error.code === 'NOT_FOUND'
+  throw isUnknownRoute ? outdatedNodeError('change tasks in bulk', error) : error
 }
 
 function timeToQueryParam(instant: RunsFilter['since']): string | undefined {

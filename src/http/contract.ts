@@ -30,14 +30,3 @@ export const RESTORE_HISTORY_ROLE: Role = 'admin'
  * - `app`: the application's own login.
  */
 export type SignInKind = 'file' | 'given' | 'mounted' | 'app'
-
-/**
- * Removes the variable parts of an error message: UUIDs, numbers and long IDs that contain digits. A handler's failures
- * are grouped by the resulting pattern.
- */
-export function errorPattern(message: string): string {
-  return message
-    .replace(/\b[0-9a-f]{8}-(?:[0-9a-f]{4}-){3}[0-9a-f]{12}\b/gi, '…')
-    .replace(/\b(?=[\w-]*\d)[\w-]{12,}\b/g, '…')
-    .replace(/\d+(?:[.,:-]\d+)*/g, '…')
-}

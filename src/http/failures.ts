@@ -11,10 +11,12 @@ import { ignoresStepChanges } from '../api/contracts/retry.ts'
 import { isCarillonError } from '../errors.ts'
 import { inParallel } from '../lib/in-parallel.ts'
 import { type Fields, type ObjectOf, type Static, Type } from '../lib/json-schema.ts'
-import { hashText } from '../model/task/derived-ids.ts'
+import { failureGroupOf, isFailed } from '../model/task/failed-run.ts'
+import { type FailureGroup, FailureGroups, type Failures } from '../model/task/failure-groups.ts'
 import { readPastInstant } from '../model/task/schedule/instant.ts'
 import type { RunView, TaskView } from '../model/task/views.ts'
-import { errorPattern } from './contract.ts'
+import { SCAN_CURSOR_LENGTH_MAX } from '../model/wire/bulk.ts'
+import type { RunFilter } from '../model/wire/history.ts'
 import { collectRejections, type NodeCalls } from './route.ts'
 import {
   CURSOR,
@@ -26,14 +28,15 @@ import {
   timestampSchema,
 } from './schemas/shared.ts'
 
-type Calls = Pick<NodeCalls, 'taskPage' | 'end' | 'task' | 'runs' | 'retry'>
+type Calls = Pick<NodeCalls, 'taskPage' | 'end' | 'task' | 'runs' | 'retry' | 'bulk' | 'historyPage'>
 type Reads = Omit<Calls, 'retry'>
 
 export const FAILURE_FILTER = {
   since: text(40, 'a timestamp or a duration before now, such as 24h: only runs that failed since then'),
   name: HANDLER_FILTER_PARAM,
   tag: TAG_FILTER_PARAM,
-  after: text(500, 'the cursor from the previous response'),
+  state: Type.Optional(Type.Enum(['dead'], 'dead, to count only dead tasks and skip the run history')),
+  after: text(SCAN_CURSOR_LENGTH_MAX, 'the cursor from the previous response'),
 }
 export type FailureFilter = ObjectOf<typeof FAILURE_FILTER>
 
@@ -53,14 +56,12 @@ const FAILURE_GROUP_SCHEMA = Type.Object({
   lastAt: timestampSchema('time of the latest failure'),
   tasks: Type.Array(Type.String(), 'ids of up to 5 affected tasks'),
 })
-type FailureGroup = Static<typeof FAILURE_GROUP_SCHEMA>
 
 export const FAILURES_SCHEMA = Type.Object({
   failures: Type.Array(FAILURE_GROUP_SCHEMA),
-  isWhole: Type.Boolean('false if the scan stopped at its limit of 100,000 runs'),
+  isWhole: Type.Boolean('false if the scan stopped at its limit of 100,000 runs or 10 seconds'),
   after: Type.Optional(Type.String('if the scan stopped, the cursor that counts the remaining runs')),
 })
-export type Failures = Static<typeof FAILURES_SCHEMA>
 
 export const RETRY_FILTER = {
   failure: text(40, 'the id of an error group from GET /v1/failures (default: all groups)'),
@@ -68,14 +69,14 @@ export const RETRY_FILTER = {
   tag: TAG_FILTER_PARAM,
   after: text(300, 'the cursor from the previous response'),
 }
-export type RetryFilter = ObjectOf<typeof RETRY_FILTER>
+type RetryFilter = ObjectOf<typeof RETRY_FILTER>
 
 export const RETRY_RESULT_SCHEMA = Type.Object({
   retried: Type.Integer(),
   refused: REJECTED_IDS,
   after: CURSOR,
 })
-export type Retried = Static<typeof RETRY_RESULT_SCHEMA>
+type Retried = Static<typeof RETRY_RESULT_SCHEMA>
 
 export const RETRY_BODY_SCHEMA = Type.Closed(
   {
@@ -93,85 +94,99 @@ export const RETRY_BODY_SCHEMA = Type.Closed(
 /** Maximum number of runs scanned per request, which bounds the response time. */
 const SCANNED_RUNS_MAX = 100_000
 const PAGE_SIZE = 500
-const SAMPLE_TASKS_PER_GROUP = 5
-const MESSAGE_LENGTH_MAX = 300
+/** Below the request timeout of the clients. */
+const SCAN_MS_MAX = 10_000
 /** Runs with an unknown outcome also count as failures. */
 const FAILED_STATES = ['failed', 'unknown'] as const
+const HISTORY_START = `${FAILED_STATES[0]}:`
 
-/** Counts one part of the failures. The parts do not overlap, so their counts can be added. */
+/** Counts one part of the failures. */
 export async function groupFailures(
   node: Reads,
-  { after: from, since, ...filter }: FailureFilter,
+  { after: from, since, state, name, tag }: FailureFilter,
   { signal }: CallOptions = {},
   scannedMax = SCANNED_RUNS_MAX,
 ): Promise<Failures> {
-  const sinceAt = since === undefined ? 0 : readPastInstant(since, 'since', { now: Date.now() })
-  const groups = new Map<string, FailureGroup>()
-  /** The runs of the dead tasks that this request has read. */
-  const deadRuns = new Set<string>()
+  const filter = {
+    name,
+    tag,
+    since: since === undefined ? undefined : readPastInstant(since, 'since', { now: Date.now() }),
+  }
+  const endsAt = performance.now() + SCAN_MS_MAX
+  const groups = new FailureGroups()
   let after: string | null | undefined = from
   for (let scanned = 0; after !== null; ) {
-    if (scanned >= scannedMax) return { failures: sorted(groups.values()), isWhole: false, after }
     const position = historyPositionOf(after)
-    const page: FailedPage =
+    if (position !== undefined && state === 'dead') break
+    if (scanned >= scannedMax || performance.now() >= endsAt)
+      return { failures: groups.sorted(), isWhole: false, after }
+    const page: GroupsPage =
       position === undefined
-        ? await deadTasksPage(node, filter, after, { signal })
-        : await historyPage(node, { ...filter, since }, position, { signal })
-    let runs = page.runs.filter(({ id }) => !deadRuns.has(id))
-    scanned += runs.length
-    if (position === undefined) for (const { id } of runs) deadRuns.add(id)
-    else if (from !== undefined) runs = await withoutDeadRuns(node, runs, { signal })
-    for (const run of runs) {
-      const at = run.endedAt ?? run.scheduledAt
-      if (at < sinceAt) continue
-      addGroup(groups, {
-        ...failureGroupOf(run),
-        count: 1,
-        firstAt: at,
-        lastAt: at,
-        tasks: [run.task],
-        message: truncatedMessage(run),
-      })
+        ? await deadLetterGroups(node, filter, after, { signal })
+        : await historyGroups(node, filter, position, { signal })
+    for (const group of page.failures) {
+      groups.add(group)
+      scanned += group.count
     }
     after = page.after
   }
-  return { failures: sorted(groups.values()), isWhole: true }
+  return { failures: groups.sorted(), isWhole: true }
 }
 
-/** Requests all parts of the failures, and adds them up. An older node returns only the first part. */
-export async function allFailures(readPart: (after?: string) => Promise<Failures>): Promise<Failures> {
-  const groups = new Map<string, FailureGroup>()
-  for (let part = await readPart(); ; part = await readPart(part.after)) {
-    for (const group of part.failures) addGroup(groups, group)
-    if (part.after === undefined) return { failures: sorted(groups.values()), isWhole: part.isWhole }
+type PageFilter = Pick<RunFilter, 'name' | 'tag' | 'since'>
+
+interface GroupsPage {
+  readonly failures: readonly FailureGroup[]
+  readonly after: string | null
+}
+
+/** The owners group their own dead letters. While a member is too old for that, this node reads each dead task. */
+async function deadLetterGroups(
+  node: Reads,
+  { since = 0, ...filter }: PageFilter,
+  after: string | undefined,
+  options: CallOptions,
+): Promise<GroupsPage> {
+  const isListCursor = /^\d/.test(after ?? '')
+  if (!isListCursor) {
+    try {
+      const selection = { action: 'retry', filter: { ...filter, queueState: 'dead' }, since } as const
+      const page = await node.bulk.scan({ selection, output: 'failures', after, limit: PAGE_SIZE }, options)
+      return { failures: page.failures, after: page.after ?? HISTORY_START }
+    } catch (error) {
+      if (!isCarillonError(error, 'CONFLICT') || after !== undefined) throw error
+    }
+  }
+  const page = await deadTasksPage(node, filter, after, options)
+  return {
+    failures: page.runs.map(failureGroupOf).filter(({ lastAt }) => lastAt >= since),
+    after: page.after,
   }
 }
 
-function addGroup(groups: Map<string, FailureGroup>, added: FailureGroup): void {
-  const known = groups.get(added.id)
-  if (known === undefined) return void groups.set(added.id, added)
-  const [newer, older] = added.lastAt > known.lastAt ? [added, known] : [known, added]
-  groups.set(added.id, {
-    ...newer,
-    count: newer.count + older.count,
-    firstAt: Math.min(newer.firstAt, older.firstAt),
-    tasks: [...new Set([...newer.tasks, ...older.tasks])].slice(0, SAMPLE_TASKS_PER_GROUP),
-  })
+async function historyGroups(
+  node: Reads,
+  filter: PageFilter,
+  position: HistoryPosition,
+  options: CallOptions,
+): Promise<GroupsPage> {
+  const { runs, after } = await historyPage(node, filter, position, options)
+  return { failures: (await withoutDeadRuns(node, runs, options)).map(failureGroupOf), after }
 }
 
-/** Removes the last runs of dead tasks, which an earlier request has counted. */
+/** Removes the last runs of dead tasks, which are already counted. Only older nodes return such runs. */
 async function withoutDeadRuns(
   node: Reads,
   runs: readonly RunView[],
   options: CallOptions,
 ): Promise<RunView[]> {
-  const others: RunView[] = []
-  await inParallel(runs, async run => {
-    const task = await node.task(run.task, options)
-    const [last] = task?.state === 'dead' ? await lastFailures(node, [task], options) : []
-    if (last?.id !== run.id) others.push(run)
+  const deadTasks: TaskView[] = []
+  await inParallel([...new Set(runs.map(({ task }) => task))], async id => {
+    const task = await node.task(id, options)
+    if (task?.state === 'dead') deadTasks.push(task)
   })
-  return others
+  const counted = new Set((await lastFailures(node, deadTasks, options)).map(({ id }) => id))
+  return runs.filter(({ id }) => !counted.has(id))
 }
 
 interface HistoryPosition {
@@ -187,19 +202,17 @@ function historyPositionOf(after = ''): HistoryPosition | undefined {
 
 async function historyPage(
   node: Reads,
-  filter: Omit<FailureFilter, 'after'>,
+  filter: PageFilter,
   { state, cursor }: HistoryPosition,
   { signal }: CallOptions,
 ): Promise<FailedPage> {
-  const query = { ...filter, state, retried: false, limit: PAGE_SIZE, signal }
-  const page = await node.runs(cursor === '' ? query : { ...query, cursor }).page()
+  const query = { ...filter, state, retried: false, omitsDeadLetters: true }
+  const page = await node.historyPage(
+    { filter: query, after: cursor || undefined, limit: PAGE_SIZE },
+    { signal },
+  )
   const next = state === 'failed' ? 'unknown:' : null
-  return { runs: page.runs, after: page.cursor === null ? next : `${state}:${page.cursor}` }
-}
-
-/** Sorts the groups by frequency, highest first. */
-function sorted(groups: Iterable<FailureGroup>): FailureGroup[] {
-  return [...groups].sort((a, b) => b.count - a.count || b.lastAt - a.lastAt)
+  return { runs: page.runs, after: page.after === null ? next : `${state}:${page.after}` }
 }
 
 /**
@@ -260,7 +273,7 @@ async function deadTasksPage(
   options: CallOptions,
 ): Promise<FailedPage> {
   const page = await node.taskPage({ ...filter, state: 'dead' }, { after, limit: PAGE_SIZE }, options)
-  return { runs: await lastFailures(node, page.tasks, options), after: page.after ?? `${FAILED_STATES[0]}:` }
+  return { runs: await lastFailures(node, page.tasks, options), after: page.after ?? HISTORY_START }
 }
 
 async function lastFailures(
@@ -297,27 +310,4 @@ async function failedRecurringTasksPage(
     if (last?.id === run.id && isFailed(last)) runs.push(run)
   })
   return { runs, after: page.after }
-}
-
-function isFailed({ state }: RunView): boolean {
-  return state === 'failed' || state === 'unknown'
-}
-
-const UNKNOWN_OUTCOME_ERROR: NonNullable<RunView['error']> = {
-  name: 'RunLost',
-  message: 'the outcome of the run is unknown',
-}
-
-function truncatedMessage({ error = UNKNOWN_OUTCOME_ERROR }: RunView): string {
-  return error.message.slice(0, MESSAGE_LENGTH_MAX)
-}
-
-function failureGroupOf({
-  name,
-  error = UNKNOWN_OUTCOME_ERROR,
-}: RunView): Pick<FailureGroup, 'id' | 'name' | 'error'> {
-  const message = errorPattern(error.message.slice(0, MESSAGE_LENGTH_MAX))
-  const id = hashText([name, error.name, error.code ?? '', message].join('\0')).slice(0, 12)
-  const { name: kind, code } = error
-  return { id, name, error: { name: kind, message, ...(code === undefined ? {} : { code }) } }
 }

@@ -29,7 +29,9 @@ function pathParameters({ path }: Route): object[] {
       ? undefined
       : path.startsWith('/v1/backups')
         ? 'the backup id from POST /v1/backups'
-        : 'a percent-encoded task id, or a run id if the operation accepts one'
+        : path.startsWith('/v1/bulk')
+          ? 'the operation id from POST /v1/bulk'
+          : 'a percent-encoded task id, or a run id if the operation accepts one'
   const schema = { type: 'string', minLength: 1, maxLength: 255 }
   return [{ name, in: 'path', required: true, ...(description && { description }), schema }]
 }

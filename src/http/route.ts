@@ -2,6 +2,7 @@
  * The `route()` helper, which declares a route's schemas, role and handler, and utilities for the routes in routes/.
  */
 
+import type { BulkCalls } from '../api/bulk/calls.ts'
 import type { AccessKeyCalls, ApiCaller, MemberApis, Role } from '../api/contracts/access.ts'
 import type { AuditFilter } from '../api/contracts/audit.ts'
 import type {
@@ -23,7 +24,7 @@ import type { OccurrenceSpec } from '../model/task/schedule/recurrence.ts'
 import type { DrainView, RunView } from '../model/task/views.ts'
 import type { AuditChange, AuditPage } from '../model/wire/audit.ts'
 import type { BackupPage, BackupReadRequest, BackupSnapshotSet, Inbox } from '../model/wire/backup.ts'
-import type { CallResponses, EngineEvent, TaskFilter } from '../model/wire/calls.ts'
+import type { CallFields, CallResponses, EngineEvent, TaskFilter } from '../model/wire/calls.ts'
 import type { CopiedRuns } from '../model/wire/history.ts'
 import type { EventSource } from './event-streams.ts'
 import type { RejectedIds } from './schemas/shared.ts'
@@ -31,6 +32,7 @@ import type { RejectedIds } from './schemas/shared.ts'
 /** The node methods that the HTTP API uses. */
 export interface NodeCalls extends CommonCalls {
   readonly feed: EventSource
+  readonly bulk: Omit<BulkCalls, 'serve' | 'caller'>
   readonly keys: AccessKeyCalls
   readonly members: MemberApis
   readonly alerts: Alerts
@@ -61,6 +63,7 @@ export interface NodeCalls extends CommonCalls {
     page: { readonly after: string | undefined; readonly limit: number },
     options?: CallOptions,
   ): Promise<CallResponses['tasks']>
+  historyPage(request: CallFields<'history'>, options?: CallOptions): Promise<CallResponses['history']>
   openBackup(options?: CallOptions): Promise<BackupSnapshotSet>
   readBackup(id: string, read: BackupReadRequest, options?: CallOptions): Promise<BackupPage>
   closeBackup(id: string, options?: CallOptions): Promise<void>
@@ -162,7 +165,7 @@ export function route<
   spec: RouteSpec<Query, Body, Documented, Result>,
 ): Route<At, ObjectOf<Query>, Result> {
   const [method, path] = at.split(' ') as [HttpMethod, string]
-  const isAboutTasks = /^\/v1\/(?:tasks|runs|search|failures|calendars|backups$)\b/.test(path)
+  const isAboutTasks = /^\/v1\/(?:tasks|runs|search|failures|bulk|calendars|backups$)\b/.test(path)
   const check =
     spec.body === undefined || spec.isCheckedByCall ? undefined : createValidator(spec.body, spec.advice)
   return {

@@ -8,6 +8,7 @@ import { type OpenApiDocument, openApiOf } from './openapi.ts'
 import { type Route, route } from './route.ts'
 import { AUDIT_ROUTE } from './routes/audit.ts'
 import { BACKUP_ROUTES } from './routes/backups.ts'
+import { BULK_ROUTES } from './routes/bulk.ts'
 import { CALENDAR_ROUTES } from './routes/calendars.ts'
 import { MESH_ROUTES } from './routes/mesh.ts'
 import { ACCESS_ROUTES, ALERT_ROUTES, STATUS_ROUTES } from './routes/node.ts'
@@ -29,6 +30,7 @@ const ALL_ROUTES = [
   ...STATUS_ROUTES,
   ...MESH_ROUTES,
   ...FAILURE_ROUTES,
+  ...BULK_ROUTES,
   ...ACCESS_ROUTES,
   AUDIT_ROUTE,
   ...ALERT_ROUTES,

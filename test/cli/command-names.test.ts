@@ -79,9 +79,6 @@ test('--state accepts displayed state names and common aliases', async () => {
   expect(await ids('failed')).toEqual(['ill', 'over'])
   expect(await ids('dead')).toEqual(['over'])
   expect(await ids('pending')).toEqual(['well', 'ill'])
-  // For an irreversible command, "failed" matches only dead tasks.
-  expect((await carillon(['cancel', '--all', '--state', 'failed'], { node })).out).toBe('cancelled 1 task\n')
-  expect(node.calls).toContain('cancel over')
   node.tasksById.set('open', {
     ...(node.tasksById.get('well') as never as object),
     id: 'open',

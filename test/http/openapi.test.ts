@@ -78,7 +78,15 @@ test('every node method has a route or a documented exemption', () => {
     'onRecurringWithoutId',
     'onHandlerWarning',
   ])
-  const ofRoutes = new Set(['scheduleEach', 'taskPage', 'end', 'missing', 'waitsFor', 'redrive'])
+  const ofRoutes = new Set([
+    'scheduleEach',
+    'taskPage',
+    'historyPage',
+    'end',
+    'missing',
+    'waitsFor',
+    'redrive',
+  ])
   const places = new Set(['http', 'slot', 'address'])
   const missing = methods.filter(
     name => ![inner, ofRoutes, places, calls].some(known => known.has(name)) && !Object.hasOwn(LOCAL, name),

@@ -35,6 +35,15 @@ describe('with low disk space', () => {
     expect(await bed.done(task.result())).toBe(1)
   })
 
+  test('tasks can still be cancelled in bulk', async () => {
+    await bed.done(bed.node.schedule({ name: 'quick', after: '1m' }))
+    bed.disk.totalBytes = 100 * GIB
+    bed.disk.freeBytes = 0
+    await bed.clock.advanceBy(2000)
+    const { id } = await bed.done(bed.node.bulk.start('cancel', {}))
+    expect(await bed.done(bed.node.bulk.wait(id))).toMatchObject({ state: 'completed', changed: 1 })
+  })
+
   test('tasks can still be cancelled and paused', async () => {
     await bed.done(
       bed.node.schedule([

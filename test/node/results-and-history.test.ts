@@ -9,7 +9,8 @@ import { NOTES_SIZE_KEY } from '../../src/engine/store/history/history-format.ts
 import type { RunHistoryOptions } from '../../src/engine/store/history/options.ts'
 import { keysWithPrefix } from '../../src/engine/store/keys.ts'
 import { pagesOf } from '../../src/engine/store/pages.ts'
-import { allFailures, groupFailures } from '../../src/http/failures.ts'
+import { groupFailures } from '../../src/http/failures.ts'
+import { allFailures } from '../../src/model/task/failure-groups.ts'
 import { listed, NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
 
 const DAY = 86_400_000

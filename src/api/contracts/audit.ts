@@ -14,7 +14,7 @@ export const AUDITED_CALLS = [
     'restoreHistory',
   ] as const),
   ...(['restoreInbox', 'addKey', 'revokeKey', 'setAlert', 'removeAlert', 'testAlert'] as const),
-  ...(['token', 'forget', 'recover', 'drain'] as const),
+  ...(['token', 'forget', 'recover', 'drain', 'startBulk', 'stopBulk'] as const),
 ]
 
 /** Selects entries of the audit log. An entry must match every field that is set. */

@@ -4,6 +4,7 @@
  */
 
 import type { AlertOptions, AlertView } from '../../engine/alerts/options.ts'
+import type { BulkAction, BulkFilter, BulkView } from '../../model/task/bulk.ts'
 import type { FreezeProgress, FreezeView, Thawed } from '../../model/task/freeze.ts'
 import type { Duration, Instant } from '../../model/task/options/options.ts'
 import type { RunHistory, RunsFilter } from '../../model/task/options/run-filter.ts'
@@ -147,6 +148,8 @@ export interface CommonCalls {
   skip(id: string, at?: Instant, options?: SkipOptions): Promise<Skipped>
   /** Manages the calendars, such as holiday lists, that tasks refer to in their `except` and `only` options. */
   readonly calendars: Calendars
+  /** Retries, cancels, pauses or resumes all tasks that match a filter. */
+  readonly bulk: Bulk
   /**
    * Runs a task now, in addition to its schedule. Returns the run id.
    * @example
@@ -468,7 +471,7 @@ export interface TokenOptions extends CallOptions {
 }
 
 /** Selects the tasks that `tasks()` returns. */
-export interface TasksFilter extends CallOptions, ContentFilter {
+export interface TasksFilter extends CallOptions, ContentFilter, Pick<BulkFilter, 'queueState' | 'failure'> {
   /** Only tasks in this state. */
   readonly state?: TaskState | undefined
   /** Only tasks with this handler name. */
@@ -533,4 +536,54 @@ export interface ScheduledBody {
   readonly status: 'created' | 'replaced' | 'exists'
   readonly copies: number
   readonly ended?: boolean | undefined
+}
+
+/** Options for `bulk.count()`. */
+export interface BulkCountOptions extends CallOptions, Pick<RetryChange, 'ignoreStepChanges'> {}
+
+/** Options for `bulk.start()`. The options that change a payload or a workflow apply only to a retry. */
+export interface BulkOptions extends ChangeOptions, Omit<RetryChange, 'asItIs'> {
+  /** The maximum number of tasks to change per period, such as `'100/s'`. By default, the rate is unlimited. */
+  readonly rate?: string | undefined
+}
+
+/** Retries, cancels, pauses or resumes all tasks that match a filter. Operations run on the nodes and survive restarts. */
+export interface Bulk {
+  /**
+   * Counts the tasks that an operation would select now, without changing them.
+   * @example
+   * const count = await node.bulk.count('cancel', { name: 'email', queueState: 'queued' })
+   */
+  count(action: BulkAction, filter: BulkFilter, options?: BulkCountOptions): Promise<number>
+  /**
+   * Starts an operation, and resolves once the operation is stored. The operation changes each matching task once. It
+   * ignores tasks that are created later. Rejects with `TOO_MANY` if 20 operations are in progress.
+   * @example
+   * const { id } = await node.bulk.start('retry', { name: 'email' }, { rate: '100/s' })
+   */
+  start(action: BulkAction, filter: BulkFilter, options?: BulkOptions): Promise<BulkView>
+  /**
+   * Returns an operation's progress. Rejects with `NOT_FOUND` if the operation is not in `list()`.
+   * @example
+   * const { changed, total } = await node.bulk.get('bulk-5d0c1b7e9a44f2c1')
+   */
+  get(id: string, options?: CallOptions): Promise<BulkView>
+  /**
+   * Lists the operations in progress and up to 50 finished operations, newest first.
+   * @example
+   * const operations = await node.bulk.list()
+   */
+  list(options?: CallOptions): Promise<readonly BulkView[]>
+  /**
+   * Waits until an operation has completed, stopped or failed. Aborting the wait does not stop the operation.
+   * @example
+   * const { state, changed } = await node.bulk.wait('bulk-5d0c1b7e9a44f2c1')
+   */
+  wait(id: string, options?: CallOptions): Promise<BulkView>
+  /**
+   * Makes an operation stop after its current batch. Earlier changes are not undone.
+   * @example
+   * await node.bulk.stop('bulk-5d0c1b7e9a44f2c1')
+   */
+  stop(id: string, options?: CallOptions): Promise<BulkView>
 }

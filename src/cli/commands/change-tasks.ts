@@ -1,16 +1,15 @@
 /** The commands that change tasks: cancel, pause, resume, trigger, retry, send. */
 
-import type { TasksFilter } from '../../api/contracts/common-calls.ts'
-import type { RetryFilter } from '../../http/failures.ts'
 import { printable } from '../../lib/text.ts'
+import type { BulkAction } from '../../model/task/bulk.ts'
 import { isPendingOneShot } from '../../model/task/pending.ts'
-import { FINAL_TASK_STATES } from '../../model/task/states.ts'
-import { CliError, EXIT, omitUndefined, parseJsonArg, pluralize, usageError } from '../arguments.ts'
+import { CliError, EXIT, omitUndefined, parseJsonArg, usageError } from '../arguments.ts'
 import { type CommandContext, toCliFailure } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import { waitForEnd, waitTimeoutOf } from '../progress.ts'
 import type { RemoteNode } from '../remote.ts'
 import { instantText } from '../texts.ts'
+import { BULK_FLAGS, changeMatching } from './bulk.ts'
 import { fetchFreezeState, warnIfFrozen } from './freeze.ts'
 import { toTaskId } from './show.ts'
 import { awaitedMessages } from './steps.ts'
@@ -57,11 +56,11 @@ interface Settled<T> {
 
 /** Calls `act` concurrently for different IDs and sequentially for a repeated ID. Yields the results in input order. */
 async function* mapConcurrently<T>(
-  ids: Iterable<string> | AsyncIterable<string>,
+  ids: readonly string[],
   act: (id: string) => Promise<T>,
 ): AsyncGenerator<Settled<T>> {
   const open = new Map<string, Promise<Settled<T>>>()
-  for await (const id of ids) {
+  for (const id of ids) {
     while (open.size >= CONCURRENT_REQUESTS_MAX || open.has(id)) yield await takeOldest(open)
     open.set(
       id,
@@ -81,104 +80,50 @@ async function takeOldest<T>(open: Map<string, Promise<Settled<T>>>): Promise<Se
   return known
 }
 
-interface TaskOperation {
-  readonly verb: string
-  /** The past tense of the verb, such as 'paused'. */
-  readonly did: string
-  readonly call: (node: RemoteNode, id: string) => Promise<unknown>
-  /** Changes a task that the user named by ID, and describes the result. */
-  readonly one: (node: RemoteNode, id: string) => Promise<ActionResult>
-}
-
 /** Changes the tasks with the given IDs or, with `--all`, every task that matches the filters. */
 async function change(
   context: CommandContext,
   ids: readonly string[],
-  { verb, did, call, one }: TaskOperation,
+  action: BulkAction,
+  changeOne: (node: RemoteNode, id: string) => Promise<ActionResult>,
 ): Promise<number> {
   const all = context.flags.has('--all')
-  const filter = context.flags.texts<TasksFilter>('--state', '--name', '--tag', '--tenant')
-  const [flag] = Object.keys(filter)
-  if (flag !== undefined && !all) throw usageError(`--${flag} requires --all.`)
-  if (ids.length > 0 === all) throw usageError(`${verb} needs either task IDs or --all, but not both.`)
+  const flag = [...BULK_FLAGS, '--dry-run' as const].find(each => context.flags.has(each))
+  if (flag !== undefined && !all) throw usageError(`${flag} requires --all.`)
+  if (ids.length > 0 === all) throw usageError(`${action} needs either task IDs or --all, but not both.`)
+  if (all) return changeMatching(context, action)
   const node = await findNode(context)
-  if (!all) return each(context, ids, id => one(node, id))
-  let [changed, refused] = [0, 0]
-  for await (const { id, done, error } of mapConcurrently(matchingTaskIds(node, filter), id =>
-    call(node, id),
-  )) {
-    if (error !== undefined) {
-      const fault = toCliFailure(error)
-      if (fault.exit === EXIT.unreachable) throw error
-      // The task finished after it was listed.
-      if (fault.code === 'NOT_FOUND') continue
-      refused++
-      context.warn(`carillon: Task ${id} was not ${did}: ${fault.message}`)
-    } else if (done !== false) changed++
-  }
-  if (context.json) await context.printJson({ [did]: changed, refused })
-  else
-    await context.print(
-      changed + refused === 0
-        ? `No matching tasks, so nothing was ${did}.`
-        : `${did} ${pluralize(changed, 'task')}${refused === 0 ? '' : `, ${refused} rejected`}`,
-    )
-  return refused === 0 ? EXIT.done : EXIT.failed
-}
-
-async function* matchingTaskIds(node: RemoteNode, filter: TasksFilter): AsyncGenerator<string> {
-  for await (const { id, state, tenant } of node.tasks(filter)) {
-    // Nodes of earlier versions ignore the tenant filter.
-    if (filter.tenant !== undefined && tenant !== filter.tenant) continue
-    // The `running` filter also lists recurring tasks with a run in flight. Compare the task's own state, because the
-    // change would affect the whole task.
-    if (filter.state === undefined ? !FINAL_TASK_STATES.includes(state) : state === filter.state) yield id
-  }
+  return each(context, ids, id => changeOne(node, id))
 }
 
 export function cancel(context: CommandContext, ids: readonly string[]): Promise<number> {
-  return change(context, ids, {
-    verb: 'cancel',
-    did: 'cancelled',
-    call: (node, id) => node.cancel(id),
-    one: async (node, id) => {
-      const ok = await node.cancel(id)
-      return {
-        ok,
-        text: ok ? `cancelled ${id}` : `${id} has already finished, so there is nothing to cancel.`,
-        data: { cancelled: ok },
-      }
-    },
+  return change(context, ids, 'cancel', async (node, id) => {
+    const ok = await node.cancel(id)
+    return {
+      ok,
+      text: ok ? `cancelled ${id}` : `${id} has already finished, so there is nothing to cancel.`,
+      data: { cancelled: ok },
+    }
   })
 }
 
 export function pause(context: CommandContext, ids: readonly string[]): Promise<number> {
-  return change(context, ids, {
-    verb: 'pause',
-    did: 'paused',
-    call: (node, id) => node.pause(id),
-    one: async (node, id) => {
-      await node.pause(id)
-      return { ok: true, text: `paused ${id} (resume it with \`carillon resume ${id}\`)` }
-    },
+  return change(context, ids, 'pause', async (node, id) => {
+    await node.pause(id)
+    return { ok: true, text: `paused ${id} (resume it with \`carillon resume ${id}\`)` }
   })
 }
 
 export function resume(context: CommandContext, ids: readonly string[]): Promise<number> {
-  return change(context, ids, {
-    verb: 'resume',
-    did: 'resumed',
-    call: (node, id) => node.resume(id),
-    one: async (node, id) => {
-      const ok = await node.resume(id)
-      if (!ok) return { ok, text: `${id} was not paused` }
-      const next = (await node.task(id))?.nextAt ?? null
-      return {
-        ok,
-        text: `resumed ${id}${next === null ? '' : `, next ${instantText(next, context.now, context.zone)}`}`,
-        data: { nextAt: next },
-      }
-    },
+  return change(context, ids, 'resume', async (node, id) => {
+    const ok = await node.resume(id)
+    if (!ok) return { ok, text: `${id} was not paused` }
+    const next = (await node.task(id))?.nextAt ?? null
+    return {
+      ok,
+      text: `resumed ${id}${next === null ? '' : `, next ${instantText(next, context.now, context.zone)}`}`,
+      data: { nextAt: next },
+    }
   })
 }
 
@@ -230,39 +175,19 @@ export async function retry(context: CommandContext, ids: readonly string[]): Pr
     payload: flags.json('--payload'),
     merge: flags.json('--merge'),
     from: flags.text('--from'),
-    asItIs: flags.has('--ignore-step-changes') || undefined,
+    ignoreStepChanges: flags.has('--ignore-step-changes') || undefined,
   })
   if (ids.length > 0) {
     if (flags.has('--name') || flags.has('--tag'))
       throw usageError('--name and --tag require --all or --failure.')
+    const flag = BULK_FLAGS.find(each => flags.has(each))
+    if (flag !== undefined) throw usageError(`${flag} requires --all or --failure.`)
     if (flags.has('--dry-run')) return printRetryPlans(context, ids)
     return runNow(context, ids, 'retrying', (node, id) => node.retry(id, change))
   }
-  for (const flag of ['--wait', '--dry-run'] as const)
-    if (flags.has(flag))
-      throw usageError(`${flag} requires task or run IDs. It cannot be combined with --all or --failure.`)
-  const node = await findNode(context)
-  let retried = 0
-  let refused = 0
-  for await (const page of node.retryFailures(
-    flags.texts<RetryFilter>('--failure', '--name', '--tag'),
-    change,
-  )) {
-    retried += page.retried
-    refused += page.refused.length
-    for (const { id, message } of page.refused)
-      context.warn(`carillon: Task ${id} was not retried: ${message}`)
-  }
-  if (context.json) await context.printJson({ retried, refused })
-  else if (retried + refused === 0 && flags.has('--ignore-step-changes'))
-    await context.print('No runs are blocked or have failed because their workflow steps changed.')
-  else
-    await context.print(
-      retried + refused === 0
-        ? 'No tasks were retried. Bulk retry ignores tasks that have since succeeded and recurring tasks that are still active. To retry a single run, use `carillon retry RUN`.'
-        : `retrying ${pluralize(retried, 'task')}${refused === 0 ? '' : `, ${refused} rejected`}`,
-    )
-  return refused === 0 ? EXIT.done : EXIT.failed
+  if (flags.has('--wait'))
+    throw usageError('--wait requires task or run IDs. It cannot be combined with --all or --failure.')
+  return changeMatching(context, 'retry', change)
 }
 
 async function printRetryPlans(context: CommandContext, ids: readonly string[]): Promise<number> {

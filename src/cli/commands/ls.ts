@@ -7,7 +7,7 @@ import { EXIT } from '../arguments.ts'
 import { type CommandContext, printJsonArray } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import { paintState } from '../progress.ts'
-import { contentFilterOf } from '../search.ts'
+import { contentFilterOf, queueFilterOf } from '../search.ts'
 import { type DisplayStateFilter, displayState, listTasksByDisplayState } from '../states.ts'
 import { tableLines } from '../table.ts'
 import { commandOfTask, formatDuration, instantText, relativeText, scheduleText } from '../texts.ts'
@@ -30,6 +30,7 @@ export async function ls(context: CommandContext): Promise<number> {
   const limit = context.flags.number('--limit', 1, 10_000_000) ?? Infinity
   const filter = {
     ...context.flags.texts<DisplayStateFilter>('--state', '--name', '--tag', '--tenant', '--key'),
+    ...queueFilterOf(context.flags),
     ...contentFilterOf(context.flags),
   }
   const node = await findNode(context)

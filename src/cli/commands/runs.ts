@@ -3,8 +3,9 @@
  * permanently failed runs by error.
  */
 
-import { allFailures, type FailureFilter } from '../../http/failures.ts'
+import type { FailureFilter } from '../../http/failures.ts'
 import { printable } from '../../lib/text.ts'
+import { allFailures } from '../../model/task/failure-groups.ts'
 import type { RunsFilter } from '../../model/task/options/run-filter.ts'
 import { type ContentFilter, isContentSearch } from '../../model/task/search.ts'
 import { isRunEnd, type RunState } from '../../model/task/states.ts'

@@ -1,5 +1,6 @@
 /** The list of all CLI commands, including their help text. See command.ts for the format. */
 
+import { BULK_COMMANDS } from './bulk.ts'
 import { CALENDAR_COMMANDS } from './calendars.ts'
 import type { CommandSpec } from './command.ts'
 import { DEPLOY_COMMANDS } from './deploy.ts'
@@ -18,6 +19,7 @@ export const COMMANDS: readonly CommandSpec[] = [
   ...SCHEDULES_COMMANDS,
   ...CALENDAR_COMMANDS,
   ...RUN_COMMANDS,
+  ...BULK_COMMANDS,
   ...NODE_COMMANDS,
   ...MESH_COMMANDS,
   ...DEPLOY_COMMANDS,
@@ -26,6 +28,7 @@ export const COMMANDS: readonly CommandSpec[] = [
 const GROUP_DESCRIPTIONS: Readonly<Record<string, string>> = {
   import: 'import from another scheduler',
   calendar: 'manage holidays and office hours',
+  bulk: 'follow and stop bulk operations',
   keys: 'manage access keys to the HTTP API',
   alert: 'manage alert notifications',
 }

@@ -1,7 +1,8 @@
 /** Specs of the commands that inspect and retry runs. */
 
 import { EVENT_TYPES } from '../../model/wire/events.ts'
-import { RUN_STATE_OPTION } from '../states.ts'
+import { RUN_STATE_OPTION, TASK_STATE_OPTION } from '../states.ts'
+import { BULK_START_OPTIONS } from './bulk.ts'
 import type { CommandSpec } from './command.ts'
 import {
   CONNECTION_OPTIONS,
@@ -214,7 +215,10 @@ and load it with \`carillon schedule --file\`.`,
         flags: '--ignore-step-changes',
         text: 'continue a workflow, ignoring stored steps that the handler no longer calls',
       }),
-      { flags: '--dry-run', text: 'show which steps would be reused or repeated, without retrying' },
+      {
+        flags: '--dry-run',
+        text: 'show which steps would be reused or repeated, or count the matching tasks, without retrying',
+      },
       { flags: '--failure <id>', text: 'retry all tasks in this error group from `carillon failures`' },
       {
         flags: '--all',
@@ -226,6 +230,9 @@ and load it with \`carillon schedule --file\`.`,
         completion: 'handler',
       },
       { flags: '--tag <tag>', text: 'limit --all or --failure to tasks with this tag' },
+      { flags: '--tenant <name>', text: 'limit --all or --failure to tasks for this tenant' },
+      TASK_STATE_OPTION,
+      ...BULK_START_OPTIONS,
       ...WAIT_OPTIONS,
       ...CONNECTION_OPTIONS,
     ],

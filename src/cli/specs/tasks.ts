@@ -3,6 +3,7 @@
 import { PERIODS } from '../../model/task/schedule/period.ts'
 import type { OptionSpec } from '../flags.ts'
 import { DISPLAY_STATE_OPTION, TASK_STATE_OPTION } from '../states.ts'
+import { BULK_START_OPTIONS, FAILURE_OPTION, QUEUE_STATE_OPTION } from './bulk.ts'
 import type { CommandSpec } from './command.ts'
 import {
   CONNECTION_OPTIONS,
@@ -48,6 +49,9 @@ const BULK_OPTIONS: readonly OptionSpec[] = [
   { flags: '--all', text: 'select all tasks that match the filters below' },
   TASK_STATE_OPTION,
   ...FILTER_OPTIONS,
+  FAILURE_OPTION,
+  ...BULK_START_OPTIONS,
+  { flags: '--dry-run', text: 'count the matching tasks without changing them' },
 ]
 
 export const TASK_COMMANDS: readonly CommandSpec[] = [
@@ -192,6 +196,8 @@ preserved. Check the result with \`carillon preview\`.`,
     options: [
       DISPLAY_STATE_OPTION,
       ...FILTER_OPTIONS,
+      QUEUE_STATE_OPTION,
+      FAILURE_OPTION,
       { flags: '--key <key>', text: 'only the task with this idempotency key' },
       ...SEARCH_OPTIONS,
       LIMIT_OPTION,

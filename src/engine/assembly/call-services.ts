@@ -1,11 +1,13 @@
 /** Builds the services that answer calls. */
 
+import { isBulkHandler } from '../../model/task/record-kind.ts'
 import { decodeRangeSet } from '../../model/wire/calls.ts'
 import { CostQueries } from '../limits/cost-queries.ts'
 import { AlertHistory } from '../requests/alert-history.ts'
 import { AttemptCalls } from '../requests/attempt-calls.ts'
 import { AuditLog } from '../requests/audit-log.ts'
 import { BackupCoordinator } from '../requests/backup-cut.ts'
+import { BulkScan } from '../requests/bulk/scan.ts'
 import type { CallServices, CallsOptions, CallsParts } from '../requests/call-services.ts'
 import { assertOwner } from '../requests/calls.ts'
 import { toTaskId } from '../requests/change-tasks.ts'
@@ -37,6 +39,7 @@ export function createCallServices(options: CallsOptions, parts: CallsParts): Ca
   const incidents = new ProcessIncidents(wallNow)
   const hangingRuns = new HangingRunFinder({
     ...parts,
+    running: () => parts.running().filter(({ name }) => !isBulkHandler(name)),
     durations,
     now: wallNow,
     recurrence: record =>
@@ -85,6 +88,7 @@ export function createCallServices(options: CallsOptions, parts: CallsParts): Ca
     forecaster: new Forecaster({ ...parts, durations, explainer, exceptions, startRules }),
     costQueries: new CostQueries(),
     taskSearches: new TaskSearches(parts, queries),
+    scanTasks: async request => new BulkScan({ ...parts, queries }, request).read(),
     searchRuns: request => searchRuns(parts, history, request),
     tasks: ({ filter, after, limit, ranges }) => {
       if (ranges === undefined) return queries.tasks(filter, after, limit)

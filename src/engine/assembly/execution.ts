@@ -5,6 +5,7 @@
 
 import { isTransientStoreError } from '../../errors.ts'
 import type { PayloadWeigher } from '../../model/task/payload-weight.ts'
+import { isBulkHandler } from '../../model/task/record-kind.ts'
 import type { CallRequest, CallResponses } from '../../model/wire/calls.ts'
 import { Dispatcher } from '../dispatch/dispatcher.ts'
 import type { ForwardedRun } from '../dispatch/forwarded-run.ts'
@@ -143,11 +144,18 @@ export class Execution implements LifecycleHost {
       },
       work: () => {
         const { dispatcher } = this
-        const own = this.running()
+        // A freeze does not wait for bulk operations.
+        const own = this.running().filter(({ name }) => !isBulkHandler(name))
+        const localBulkRuns = dispatcher
+          .runningRuns()
+          .filter(
+            ({ name, handle }) =>
+              isBulkHandler(name) && dispatcher.workers.holderOf(handle)?.isRemote === false,
+          )
         return {
           // Report at least one running attempt while a client may still be running attempts from a failed engine.
           atWorkers: Math.max(
-            dispatcher.localAttemptCount,
+            dispatcher.localAttemptCount - localBulkRuns.length,
             Number(dispatcher.reconciler.mayHaveAnyUntrackedAttempts),
           ),
           handedOut: dispatcher.counts().running - (dispatcher.runningRuns().length - own.length),

@@ -10,6 +10,7 @@ import { InvariantError } from '../../errors.ts'
 import type { ByteWriter } from '../../lib/bytes.ts'
 import { EQUAL_WEIGHTS, type PayloadWeigher } from '../../model/task/payload-weight.ts'
 import { handlerOf } from '../../model/task/policy-text.ts'
+import { isBulkHandler, RESERVED_HANDLERS } from '../../model/task/record-kind.ts'
 import type { AttemptQuery } from '../../model/wire/attempt-reconciliation.ts'
 import { encodeHandOverRequest } from '../../model/wire/steps.ts'
 import {
@@ -140,12 +141,14 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
 
   /** How many more runs of a handler, or of one of its tenants, may be offered. */
   roomFor(name: string, tenant?: string): number {
+    // A bulk operation must not wait behind the backlog that it is meant to cancel.
+    if (isBulkHandler(name)) return 1
     return this.#isFrozen ? 0 : this.#queues.roomFor(name, tenant)
   }
 
   /** How many more runs of a handler may be accepted from other engines. */
   forwardedRoomFor(name: string): number {
-    return this.#isFrozen ? 0 : this.#queues.forwardedRoomFor(name)
+    return this.#isFrozenFor(name) ? 0 : this.#queues.forwardedRoomFor(name)
   }
 
   /** How much weight of a handler may be offered from its tails, which may exceed the capacity by `extra`. */
@@ -155,7 +158,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
 
   /** True if the handler has a worker, and dispatching is neither frozen nor paused. */
   isServing(name: string): boolean {
-    return !this.#isFrozen && !this.#paused && this.workers.hasHandler(name)
+    return !this.#isFrozenFor(name) && !this.#paused && this.workers.hasHandler(name)
   }
 
   /** Makes the tail's tasks take part in the start order. The caller must count them with `hold`. */
@@ -256,7 +259,9 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   flush(): void {
     this.#recovery.flush()
     this.reconciler.flush()
-    if (!this.#paused && !this.#isFrozen) this.#queues.serve(this.#dispatchFrom)
+    const mayServe =
+      !this.#isFrozen || this.ownWaiting(RESERVED_HANDLERS.bulk) + this.waiting(RESERVED_HANDLERS.bulk) > 0
+    if (!this.#paused && mayServe) this.#queues.serve(this.#dispatchFrom)
     this.#costs.flush()
   }
 
@@ -316,6 +321,10 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   freeze(isFrozen: boolean): void {
     this.#isFrozen = isFrozen
     this.#loadVersion++
+  }
+
+  #isFrozenFor(name: string): boolean {
+    return this.#isFrozen && !isBulkHandler(name)
   }
 
   /** Aborts the running attempts at shutdown, except those on clients. */
@@ -506,6 +515,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   /** Dispatches at most `turn` runs of the queue, and returns how many. */
   readonly #dispatchFrom = (queue: RunQueue<R>, turn: number): number => {
     const { name } = queue
+    if (this.#isFrozenFor(name)) return 0
     const { limits } = this.#parts
     const handler = handlerOf(name)
     const admit =

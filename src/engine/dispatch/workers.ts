@@ -5,6 +5,7 @@
 
 import { type HandlerLimit, strictestLimit } from '../../model/task/limits.ts'
 import { handlerOf, processLabelIn } from '../../model/task/policy-text.ts'
+import { isBulkHandler } from '../../model/task/record-kind.ts'
 import type { ProcessView } from '../../model/task/views.ts'
 import type { ClientRegistration } from '../../model/wire/attempt-reconciliation.ts'
 import type { RunCostAnswer, RunCostQuery } from '../../model/wire/run-costs.ts'
@@ -139,7 +140,8 @@ export class Workers<R extends DueRun> {
     const names = new Set<string>()
     for (const worker of this)
       for (const name of worker.credits.keys())
-        if (processLabelIn(name) === undefined && worker.hasHandler(name)) names.add(name)
+        if (processLabelIn(name) === undefined && worker.hasHandler(name) && !isBulkHandler(handlerOf(name)))
+          names.add(name)
     return [...names].sort()
   }
 

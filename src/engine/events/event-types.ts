@@ -61,3 +61,8 @@ const RUN_EVENT_TYPES: ReadonlySet<RecordedEvent['type']> = new Set([
 export function concernsRuns({ type }: RecordedEvent): boolean {
   return RUN_EVENT_TYPES.has(type)
 }
+
+export function handlerNameOf(event: EngineEvent): string | undefined {
+  if ('run' in event && typeof event.run === 'object') return event.run.name
+  return 'name' in event ? event.name : undefined
+}

@@ -11,6 +11,7 @@ import { utf8Of } from '../../lib/bytes.ts'
 import { runIdOf } from '../../model/task/ids.ts'
 import { metaField } from '../../model/task/meta.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
+import { isBulkHandler } from '../../model/task/record-kind.ts'
 import {
   durationOf,
   isVisibleStep,
@@ -163,6 +164,7 @@ export class EventPublisher {
    * dropped.
    */
   wants(name: string): boolean {
+    if (isBulkHandler(name)) return false
     const all = this.#allRunsBatch
     const handlerBatch = this.#handlerBatches.size === 0 ? undefined : this.#handlerBatches.get(name)
     if ((all !== undefined && hasRoom(all)) || (handlerBatch !== undefined && hasRoom(handlerBatch)))
@@ -286,6 +288,7 @@ export class EventPublisher {
         return { type, full, freeBytes }
       }
       case 'no-worker':
+        return isBulkHandler(event.name) ? undefined : event
       case 'clock-jump':
       case 'refused':
         return event

@@ -35,6 +35,7 @@ import { missingMajority } from './majority.ts'
 import { routeNetworkEvents } from './network-events.ts'
 import { NodeNames } from './node-names.ts'
 import { ownershipMismatchError, ownershipModeOf, rangeCountMismatchError } from './ownership-mode.ts'
+import { MeshBulkScan } from './peers/bulk-scan.ts'
 import { PeerCapabilities } from './peers/capabilities.ts'
 import { PeerChannels, type SessionKind } from './peers/channels.ts'
 import { type ClockSkews, WRONG_CLOCK, wrongClockMessage } from './peers/clock-skew.ts'
@@ -120,6 +121,7 @@ export class Mesh implements MeshCalls {
   readonly historyListing: HistoryListing
   readonly queueListing: QueueListing
   readonly search: MeshSearch
+  readonly bulkScan: MeshBulkScan
   readonly #historySync: HistorySync | undefined
   /** The mesh interface that rate and concurrency limits use. */
   readonly forLimits: LimitsMeshAdapter
@@ -299,6 +301,8 @@ export class Mesh implements MeshCalls {
       here: ranges => services.queueCounter.of(ranges),
     })
     this.search = new MeshSearch({ ...peers, here: services }, requests)
+    const hasOutdatedNode = (): boolean => this.hasMemberWithout('bulk')
+    this.bulkScan = new MeshBulkScan({ ...peers, here: services, hasOutdatedNode }, requests)
     this.historyListing = new HistoryListing({
       ...peers,
       all: new RangeFanOut(peers, requests),

@@ -50,6 +50,7 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
     },
     tasks: request => services.tasks(request),
     'search-tasks': request => services.taskSearches.page(request),
+    'scan-tasks': request => services.scanTasks(request),
     backfill: (request, _, round) =>
       parts.order.change([{ id: request.id }], () => backfill(parts, request, round)),
     forget: ({ call }, responder) => {

@@ -88,6 +88,7 @@ export interface CallServices {
   readonly forecaster: Forecaster
   readonly costQueries: CostQueries
   readonly taskSearches: TaskSearches
+  readonly scanTasks: (request: CallRequest<'scan-tasks'>) => Promise<CallResponses['scan-tasks']>
   readonly searchRuns: (request: CallRequest<'search-runs'>) => Promise<CallResponses['search-runs']>
   /** Returns a page of the tasks stored on this node. */
   readonly tasks: (request: TasksRequest) => Promise<CallResponses['tasks']>

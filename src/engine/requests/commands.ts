@@ -18,6 +18,7 @@ import type { Lifecycle } from '../runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { Ownership } from '../runs/ownership.ts'
 import type { TaskStore } from '../store/task-store.ts'
+import { meetsPrecondition } from './bulk/precondition.ts'
 import { hasCalendars } from './calendars.ts'
 import type { RetryRound } from './call-order.ts'
 import { applyCommand, type Command, toTaskId } from './change-tasks.ts'
@@ -160,6 +161,12 @@ export class Commands {
     }
     const refusal = (isFirm ? undefined : this.#parts.refusal()) ?? ownership.quorumRejection()
     if (refusal !== undefined) throw round.checkChange(range, refusal)
+    if (!meetsPrecondition(request, record, now())) {
+      // An earlier try of this change may be the cause, so wait until that try is committed.
+      position.addAll(range, (record ?? store.stored(range, taskId))?.dots ?? [])
+      if (record !== undefined) store.release(record)
+      return this.#respondAfterCommit(responder, call, { id, skipped: true }, position, method)
+    }
     const isUnknown = record === undefined && !hasEnded && store.lastGenerationOf(taskId) === undefined
     if (isUnknown && method === 'cancel') throw notFound(id)
     const parts = { lifecycle, ownership, now, hlc, rearm, store, request: { caller, n } }
@@ -170,6 +177,8 @@ export class Commands {
       }
       this.#finish(responder, call, request, record, applyCommand(parts, request, record), position)
     } catch (error) {
+      // A bulk operation can be rejected for more tasks than fit into memory.
+      if (record !== undefined && 'ifUnchanged' in request) store.release(record)
       // For an at-most-once or exactly-once task, the error may rest on uncommitted state. Send it only after that
       // state has committed and Raft has confirmed that this node is still the owner.
       if (position.strict.size === 0 || !isCarillonError(error)) throw error

@@ -3,6 +3,7 @@
 import { CarillonError } from '../../errors.ts'
 import { CorruptBytes, fromBase64, tryDecode } from '../../lib/bytes.ts'
 import { idsOfKey } from '../../model/task/derived-ids.ts'
+import { deadRunOf } from '../../model/task/transitions.ts'
 import type { AttemptView, RunCount, RunLine, RunView } from '../../model/task/views.ts'
 import {
   type CallRequest,
@@ -35,6 +36,7 @@ import type { RunHistoryStore, WrittenNotes } from '../store/history/run-history
 import type { TaskStore } from '../store/task-store.ts'
 
 const PAGE_SIZE_MAX = 1000
+const RECORDS_PER_LOAD = 100
 const HOUR_MS = 3_600_000
 /** The largest timestamp that a Date supports, in epoch ms. */
 const TIMESTAMP_MAX = 8.64e15
@@ -73,14 +75,31 @@ export class HistoryQueries {
         fits: search?.fits ?? runPredicate(filter),
         budget: search?.budget,
       })
-      const retriedFlags = filter.retried === undefined ? [] : await wereRetried(this.#store, past, page.runs)
-      const wanted = page.runs.filter((_, i) => retriedFlags[i] === filter.retried)
+      const found = filter.omitsDeadLetters === true ? await this.#withoutDeadLetters(page.runs) : page.runs
+      const retriedFlags = filter.retried === undefined ? [] : await wereRetried(this.#store, past, found)
+      const wanted = found.filter((_, i) => retriedFlags[i] === filter.retried)
       const views = await this.#views(past, wanted, search)
       const runs =
         filter.node === undefined ? views : views.filter(run => ranOnNode(run, filter.node as string))
       return { runs, after: page.after === undefined ? null : cursorText(page.after) }
     }
     return this.#store.readHistory(read, { runs: [], after: null })
+  }
+
+  async #withoutDeadLetters(runs: readonly HistoryRun[]): Promise<HistoryRun[]> {
+    const deadRuns = new Set<string>()
+    const ids = [...new Set(runs.map(({ ended }) => ended.taskId))]
+    for (let from = 0; from < ids.length; from += RECORDS_PER_LOAD) {
+      for (const record of await this.#store.loadStored(ids.slice(from, from + RECORDS_PER_LOAD))) {
+        if (record === undefined) continue
+        const run = deadRunOf(record)
+        if (run !== undefined) deadRuns.add(`${record.id} ${record.life} ${run.instant}`)
+        this.#store.release(record)
+      }
+    }
+    return runs.filter(
+      ({ ended: { taskId, life, run } }) => !deadRuns.has(`${taskId} ${life} ${run.instant}`),
+    )
   }
 
   async #views(past: HistoryReader, runs: readonly HistoryRun[], search?: HistorySearch): Promise<RunView[]> {

@@ -2,9 +2,11 @@
 
 import { CarillonError } from '../../errors.ts'
 import { generatedAt, hashedSuffixStart } from '../../lib/id-generator.ts'
+import { isQueueFilter } from '../../model/task/bulk.ts'
 import { parseRunId } from '../../model/task/ids.ts'
 import { isHiddenAsEnded, KEY_TTL_MS } from '../../model/task/pending.ts'
 import { isStrict } from '../../model/task/policy.ts'
+import { isBulkHandler } from '../../model/task/record-kind.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import { isExhaustedTombstone } from '../../model/task/transitions.ts'
 import type { RunView, TaskView } from '../../model/task/views.ts'
@@ -21,7 +23,14 @@ import type { RecordKey } from '../store/index-reader.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { hasCalendars } from './calendars.ts'
 import { type HistoryQueries, keyPredicate } from './history.ts'
-import { EndedTasks, estimateResponseBytes, type ListedTask, listedView, withLastRuns } from './task-lists.ts'
+import {
+  EndedTasks,
+  estimateResponseBytes,
+  type ListedTask,
+  listedView,
+  matchesRecord,
+  withLastRuns,
+} from './task-lists.ts'
 
 const PAGE_SIZE_MAX = 1000
 export const RUNS_MAX = 1000
@@ -52,13 +61,13 @@ export class Queries {
   readonly #store: TaskStore<LiveRun>
   readonly #history: HistoryQueries
   readonly #exceptions: TaskCalendarRules
-  readonly #clock: Pick<Clock, 'monotonic'>
+  readonly #clock: Pick<Clock, 'monotonic' | 'now'>
 
   constructor(
     store: TaskStore<LiveRun>,
     history: HistoryQueries,
     exceptions: TaskCalendarRules,
-    clock: Pick<Clock, 'monotonic'>,
+    clock: Pick<Clock, 'monotonic' | 'now'>,
   ) {
     this.#clock = clock
     this.#exceptions = exceptions
@@ -90,13 +99,15 @@ export class Queries {
     const matches = taskPredicate(filter)
     let bytes = 0
     let at = after === undefined ? undefined : parseTaskCursor(after)
-    const listed = this.#idsInState(filter.state)
+    const listed = this.#idsInState(filter)
     if (listed !== undefined) return this.#pageFromIds(listed(undefined, at?.id), filter, max)
     const ended = new EndedTasks(this.#store, filter)
+    const scanEndsAt = this.#clock.monotonic() + SCAN_MS_MAX
     for (;;) {
       const page = await this.#store.page(at, PAGE_SIZE_MAX)
       const { found, end } = await ended.join(page.records, { after: at, end: page.end, range: undefined })
       for (const each of found) {
+        if (each.times !== undefined && !this.#matchesRecord(each.times, filter)) continue
         const view = each.view()
         if (!matches(view)) continue
         tasks.push({ view, kept: [...each.kept], life: each.life, times: each.times })
@@ -105,6 +116,8 @@ export class Queries {
           return { tasks: await this.withLastRuns(tasks), after: cursorOf(each) }
       }
       if (end === undefined) return { tasks: await this.withLastRuns(tasks), after: null }
+      if (isQueueFilter(filter) && this.#clock.monotonic() >= scanEndsAt)
+        return { tasks: await this.withLastRuns(tasks), after: cursorOf(end) }
       at = end
     }
   }
@@ -123,7 +136,7 @@ export class Queries {
     const from = after === undefined ? undefined : parseTaskCursor(after)
     const covered = new Set([...requested].filter(range => range >= (from?.range ?? 0) && owns(range)))
     const max = Math.min(Math.max(1, limit), PAGE_SIZE_MAX)
-    const listed = this.#idsInState(filter.state)
+    const listed = this.#idsInState(filter)
     const ended = new EndedTasks(this.#store, filter)
     const tasks: ListedTask[] = []
     const matches = taskPredicate(filter)
@@ -141,6 +154,7 @@ export class Queries {
         scanned += found.length
         let stop: RecordKey | undefined
         for (const each of found) {
+          if (each.times !== undefined && !this.#matchesRecord(each.times, filter)) continue
           const view = each.view()
           if (!matches(view)) continue
           here.push({ view, kept: [...each.kept], life: each.life, times: each.times })
@@ -176,10 +190,15 @@ export class Queries {
       : addLastRuns(tasks)
   }
 
+  #matchesRecord(record: LiveRecord, filter: TaskFilter): boolean {
+    return matchesRecord(this.#store.visible(record), filter, this.#clock.now())
+  }
+
   /** Returns a source of the IDs in a state that needs no full scan, or undefined for other states. */
-  #idsInState(state: TaskFilter['state']): IdSource | undefined {
-    if (state === 'dead') return (range, after) => this.#store.deadLetterPages(range, after)
-    if (state !== 'running') return undefined
+  #idsInState({ state, queueState, failure }: TaskFilter): IdSource | undefined {
+    if (state === 'dead' || queueState === 'dead' || failure !== undefined)
+      return (range, after) => this.#store.deadLetterPages(range, after)
+    if (state !== 'running' && queueState !== 'running') return undefined
     // Running tasks are always in memory.
     const running: RecordKey[] = []
     for (const { range, id, runs } of this.#store.records())
@@ -306,9 +325,10 @@ export class Queries {
     let last: LiveRecord | undefined
     for await (const { records } of this.#loadPages(listed)) {
       for (const record of records) {
-        const view = listedView(this.#store, record, filter.whole === true)
         const isFull = tasks.length >= limit || bytes >= RESPONSE_BYTES_MAX
-        if (!isFull && matches(view)) {
+        const isCandidate = !isFull && this.#matchesRecord(record, filter)
+        const view = isCandidate ? listedView(this.#store, record, filter.whole === true) : undefined
+        if (view !== undefined && matches(view)) {
           tasks.push({ view, kept: [...record.kept], life: record.life, times: record })
           bytes += estimateResponseBytes(record, filter.whole === true)
           last = record
@@ -440,6 +460,7 @@ export function taskPredicate({
     (task.policy.backfill !== undefined ||
       (task.keyTtlMs === undefined ? generatedAt(task.id) !== undefined : task.keyTtlMs <= KEY_TTL_MS))
   return task =>
+    !isBulkHandler(task.name) &&
     (whole === true || !isDone(task)) &&
     (state === undefined ||
       task.state === state ||

@@ -4,6 +4,7 @@
  */
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
+import { isQueueFilter, outdatedNodeError } from '../../model/task/bulk.ts'
 import type { Definition } from '../../model/task/definition.ts'
 import {
   type CallRequest,
@@ -15,7 +16,7 @@ import {
 } from '../../model/wire/calls.ts'
 import type { OwnedRanges } from '../../model/wire/frame.ts'
 import type { CopiedRuns, RunFilter } from '../../model/wire/history.ts'
-import { concernsRuns, isInternal, type RecordedEvent } from '../events/event-types.ts'
+import { concernsRuns, handlerNameOf, isInternal, type RecordedEvent } from '../events/event-types.ts'
 import type { EventReader } from '../events/events.ts'
 import type { CommitLog } from '../runs/commit-log.ts'
 import type { LiveRun } from '../runs/live-run.ts'
@@ -49,6 +50,8 @@ interface Peers {
     tasks(request: CallRequest<'search-tasks'>): Promise<object>
     runs(request: CallRequest<'search-runs'>): Promise<object>
   }
+  readonly bulkScan: { page(request: CallRequest<'scan-tasks'>): Promise<object> }
+  hasMemberWithout(capability: 'bulk'): boolean
   readonly historyListing: {
     page(filter: RunFilter, after: string | undefined, limit: number): Promise<object>
     counts(filter: RunFilter): Promise<readonly object[]>
@@ -217,11 +220,13 @@ export class RequestRouter implements SessionHost {
 }
 
 /** Starts a mesh-wide listing. Returns undefined for other calls, and for listings of specific local ranges. */
-function startMeshListing(
-  { taskListing, historyListing, search }: Peers,
-  request: CallRequest,
-): Promise<object> | undefined {
+function startMeshListing(peers: Peers, request: CallRequest): Promise<object> | undefined {
+  const { taskListing, historyListing, search, bulkScan } = peers
   if ('ranges' in request && request.ranges !== undefined) return undefined
+  const isTaskList = request.method === 'tasks' || request.method === 'search-tasks'
+  if (isTaskList && isQueueFilter(request.filter) && peers.hasMemberWithout('bulk'))
+    return Promise.reject(outdatedNodeError('list tasks by queue state or failure group'))
+  if (request.method === 'scan-tasks') return bulkScan.page(request)
   if (request.method === 'tasks') return taskListing.page(request.filter, request.after, request.limit)
   if (request.method === 'history') return historyListing.page(request.filter, request.after, request.limit)
   if (request.method === 'search-tasks') return search.tasks(request)
@@ -312,7 +317,6 @@ export class Subscribers implements EventReader {
 
 /** An event about a run matters most to the process that executed the run, and then to a process with its handler. */
 function relevanceOf(event: EngineEvent, worker: string | undefined, { connection }: Session): number {
-  const run = 'run' in event && typeof event.run === 'object' ? event.run : undefined
   if (worker === connection.worker) return 2
-  return connection.hasHandler(run?.name ?? ('name' in event ? (event.name ?? '') : '')) ? 1 : 0
+  return connection.hasHandler(handlerNameOf(event) ?? '') ? 1 : 0
 }

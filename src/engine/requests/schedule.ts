@@ -12,6 +12,7 @@ import { outcomeInquiriesFor } from '../../model/task/notices.ts'
 import type { Policy } from '../../model/task/policy.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import { NEVER, TaskRecord } from '../../model/task/record.ts'
+import { isBulkHandler } from '../../model/task/record-kind.ts'
 import { hasScheduleEnded } from '../../model/task/schedule/recurrence.ts'
 import type { Recurring } from '../../model/task/schedule/schedule.ts'
 import { toSortableKeyPart } from '../../model/task/staged.ts'
@@ -104,7 +105,9 @@ export class ScheduleCalls {
       this.#parts.refusal() ??
       store.memoryRefusal ??
       (mayHaveRequestId ? store.requestIdRefusal(at) : undefined)
-    if (refusal !== undefined) return this.#rejectBatch(definitions, caller, round, refusal)
+    // A bulk cancellation is a way to free disk space.
+    const isExempt = refusal?.code === 'STORE_FULL' && definitions.every(({ name }) => isBulkHandler(name))
+    if (refusal !== undefined && !isExempt) return this.#rejectBatch(definitions, caller, round, refusal)
     const isUnknown = (definition: Definition): boolean =>
       mayExist(definition) && store.peek(definition.id) === undefined
     if (!definitions.some(isUnknown)) return this.#scheduleAll(definitions, caller, mark, at, round)

@@ -91,7 +91,9 @@ export class SettingRecords {
       (isElsewhere && record === undefined ? notReplicatedYet(id) : undefined) ??
       mesh()?.inSmallerPart() ??
       this.#parts.refusal()
-    const refused = round.checkChange(range, refusal)
+    // A bulk cancellation is a way to free disk space.
+    const isExempt = refusal?.code === 'STORE_FULL' && name === 'bulk-operations'
+    const refused = round.checkChange(range, isExempt ? undefined : refusal)
     if (refused !== undefined) throw refused
     const by = `${caller}-${n}`
     const version = change === undefined || change.value === null ? null : by

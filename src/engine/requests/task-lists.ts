@@ -3,15 +3,18 @@
  * (store/history). They are merged with the records in one order, so a cursor works for both.
  */
 
+import { isQueueFilter } from '../../model/task/bulk.ts'
+import { failureGroupOf } from '../../model/task/failed-run.ts'
 import type { Run } from '../../model/task/record.ts'
 import { recordKind } from '../../model/task/record-kind.ts'
 import { CONSECUTIVE_FAILURES_MAX, type RunEnd } from '../../model/task/states.ts'
-import { isExhaustedTombstone } from '../../model/task/transitions.ts'
+import { deadRunOf, isExhaustedTombstone } from '../../model/task/transitions.ts'
 import type { LastRun, TaskView } from '../../model/task/views.ts'
 import type { TaskFilter } from '../../model/wire/calls.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import { referencedChunkIds } from '../runs/steps/result-chunks.ts'
-import { endedTaskView, taskView } from '../runs/views.ts'
+import { endedTaskView, openRunView, taskView } from '../runs/views.ts'
+import { queueStateOf } from '../store/counts/group.ts'
 import type { RecordKey } from '../store/index-reader.ts'
 import { encodeExport } from '../store/record-codec.ts'
 import type { TaskStore } from '../store/task-store.ts'
@@ -46,12 +49,14 @@ export class EndedTasks {
   /** Whether to include records that only prevent a finished task from being recreated. Backups need them. */
   readonly #includesTombstones: boolean
 
-  constructor(store: TaskStore<LiveRun>, { state, whole }: Pick<TaskFilter, 'state' | 'whole'>) {
+  constructor(store: TaskStore<LiveRun>, filter: TaskFilter) {
+    const { state, whole } = filter
     this.#store = store
     this.#isExport = whole === true
     this.#includesTombstones = this.#isExport && state === undefined
     const isEnd = state === 'completed' || state === 'cancelled' || state === 'missed'
-    this.#finishedKeys = isEnd ? [...store.history.finishedTasksIn(state)].sort(compareKeys) : []
+    this.#finishedKeys =
+      isEnd && !isQueueFilter(filter) ? [...store.history.finishedTasksIn(state)].sort(compareKeys) : []
   }
 
   /** Merges a page of records with the finished tasks between `after` and `end`, optionally within one range. */
@@ -103,6 +108,19 @@ export class EndedTasks {
 
 export function isListed({ definition }: LiveRecord): boolean {
   return recordKind(definition) === 'task'
+}
+
+/** Applies `queueState` and `failure`, which need the record. Checking `name` here saves building most views. */
+export function matchesRecord(
+  record: LiveRecord,
+  { name, queueState, failure }: TaskFilter,
+  now: number,
+): boolean {
+  if (name !== undefined && record.definition.name !== name) return false
+  if (queueState !== undefined && queueStateOf(record, now) !== queueState) return false
+  if (failure === undefined) return true
+  const run = deadRunOf(record)
+  return run !== undefined && failureGroupOf(openRunView(record, run, undefined)).id === failure
 }
 
 export function compareKeys(a: RecordKey, b: RecordKey): number {

@@ -186,7 +186,7 @@ export const FAILURE_ROUTES = [
     role: 'operator',
     summary: 'Retry permanently failed tasks',
     description:
-      'Each request retries one page of tasks. Repeat the request with the `after` value of the response until that value is null. The body is the same as for retrying a single task. With `ignoreStepChanges`, only workflows whose recorded steps no longer match their handler are retried.',
+      'Prefer `POST /v1/bulk`, which continues without the caller. Each request retries one page of tasks. Repeat the request with the `after` value of the response until that value is null. The body is the same as for retrying a single task. With `ignoreStepChanges`, only workflows whose recorded steps no longer match their handler are retried.',
     query: failures.RETRY_FILTER,
     body: failures.RETRY_BODY_SCHEMA,
     isBodyOptional: true,

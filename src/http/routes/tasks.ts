@@ -8,6 +8,7 @@ import { isExported } from '../../model/task/options/export.ts'
 import { optionHint } from '../../model/task/options/hints.ts'
 import { TASK_SCHEMA, type TaskOptions } from '../../model/task/options/options.ts'
 import { BACKFILL_SCHEMA, invalid } from '../../model/task/options/schema.ts'
+import { QUEUE_STATES } from '../../model/task/queues.ts'
 import type { OccurrenceSpec } from '../../model/task/schedule/recurrence.ts'
 import { TASK_STATES } from '../../model/task/states.ts'
 import { IDS_PER_REQUEST_MAX, IMPORT_ROLE, TASKS_PER_REQUEST_MAX } from '../contract.ts'
@@ -38,6 +39,8 @@ export const TASK_FILTER_PARAMS = {
   tag: TAG_FILTER_PARAM,
   tenant: text(200, 'a tenant'),
   key: text(512, 'an idempotency key'),
+  queueState: Type.Optional(Type.Enum(QUEUE_STATES, `one of ${QUEUE_STATES.join(', ')}`)),
+  failure: text(40, 'the id of an error group from GET /v1/failures'),
 }
 
 export const TASK_ROUTES = [

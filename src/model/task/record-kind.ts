@@ -18,12 +18,15 @@ export type RecordKind =
   | 'staged'
   /** Proof that a strict follow-up was created (staged.ts). */
   | 'receipt'
+  /** The durable loop of a bulk operation (api/bulk/loop.ts). */
+  | 'bulk'
   /** A shared setting (model/wire/settings.ts), or a hidden record from a newer release. */
   | 'setting'
 
 /** A user's handler name never contains a slash. It may equal the name of chunks, so a chunk also has a reserved ID. */
 export const RESERVED_HANDLERS = {
   chunk: 'carillon.piece',
+  bulk: 'carillon/bulk',
   marker: `when${RESERVED_NAME_SUFFIX}`,
   staged: `strict${RESERVED_NAME_SUFFIX}`,
   receipt: `receipt${RESERVED_NAME_SUFFIX}`,
@@ -34,11 +37,17 @@ const HIDDEN_ID_START = '~'.charCodeAt(0)
 
 export function recordKind({ id, name }: { readonly id: string; readonly name: string }): RecordKind {
   if (name.charCodeAt(0) === NOTICE_NAME_START) return 'notice'
+  if (isBulkHandler(name)) return 'bulk'
   if (!isHidden(id))
     return name === RESERVED_HANDLERS.chunk && id.includes(NOTICE_ID_SEPARATOR) ? 'chunk' : 'task'
   if (name === RESERVED_HANDLERS.staged) return 'staged'
   if (name === RESERVED_HANDLERS.receipt) return 'receipt'
   return name === RESERVED_HANDLERS.marker ? 'marker' : 'setting'
+}
+
+/** Runs of this handler are hidden from events and the history, and continue during a freeze. */
+export function isBulkHandler(name: string): boolean {
+  return name === RESERVED_HANDLERS.bulk
 }
 
 /** True for the IDs of markers, staged records, receipts and settings. Users cannot choose such an ID. */
@@ -56,6 +65,7 @@ export function isProtocolState(kind: RecordKind): boolean {
     case 'task':
     case 'notice':
     case 'chunk':
+    case 'bulk':
     case 'setting':
       return false
   }

@@ -6,6 +6,7 @@
 
 import type { CarillonError } from '../../errors.ts'
 import { CorruptBytes } from '../../lib/bytes.ts'
+import type { BulkFilter } from '../task/bulk.ts'
 import { decodeCall } from '../task/compatibility-codec.ts'
 import {
   type FreezeProgress,
@@ -46,6 +47,7 @@ import {
   type Inbox,
   type NodeSnapshot,
 } from './backup.ts'
+import { type Precondition, SCAN_OUTPUTS, type ScanOutput, type ScanPage, type Selection } from './bulk.ts'
 import type { Capability } from './capabilities.ts'
 import { WATCHED_TOPICS_MAX } from './events.ts'
 import type { WireError } from './frame.ts'
@@ -90,6 +92,10 @@ const areOutboxIds = check<readonly string[]>(
 const areStrings = check<readonly string[]>(value => isList(value) && value.every(isString))
 const isSettingName = check<SettingName>(value => SETTING_NAMES.includes(value as SettingName))
 const isBackupStep = check<BackupStep>(value => BACKUP_STEPS.includes(value as BackupStep))
+const isScanOutput = check<ScanOutput>(value => SCAN_OUTPUTS.includes(value as ScanOutput))
+const isSelection = check<Selection>(
+  value => isObject<Selection>(value) && isObject(value.filter) && value.cutoff !== null,
+)
 const isEntryChange = check<EntryChange>(value => {
   const { entry, value: json, version } = (value ?? {}) as Partial<EntryChange>
   return isEntryName(entry) && json !== undefined && (version === null || isString(version))
@@ -103,6 +109,8 @@ const optional = <T>(is: TypeGuard<T>): TypeGuard<T | undefined> =>
   check(value => value === undefined || is(value))
 
 const TASK_ID_FIELD = { id: isString }
+/** If the precondition does not hold, nothing changes, and the response has `skipped` instead of the call's own fields. */
+const PRECONDITION_FIELD = { ifUnchanged: optional(isObject<Precondition>) }
 /**
  * Paging fields. `after` is the previous page's cursor. Nodes use `ranges` to limit a query to some of a peer's ranges.
  */
@@ -111,9 +119,9 @@ const PAGINATION_FIELDS = { after: optional(isString), limit: isNumber, ranges: 
 export const CALLS = {
   // --- Changes to one task. `copies` is the number of replicas that have the change. `firm` means that no replica can
   // still start the task.
-  cancel: change({}, answer<ChangeResponse & { cancelled: boolean; firm: boolean }>()),
-  pause: change({}, answer<ChangeResponse & { paused: boolean; firm: boolean }>()),
-  resume: change({}, answer<ChangeResponse & { resumed: boolean }>()),
+  cancel: change(PRECONDITION_FIELD, answer<ChangeResponse & { cancelled: boolean; firm: boolean }>()),
+  pause: change(PRECONDITION_FIELD, answer<ChangeResponse & { paused: boolean; firm: boolean }>()),
+  resume: change(PRECONDITION_FIELD, answer<ChangeResponse & { resumed: boolean }>()),
   trigger: change({}, answer<ChangeResponse & { run: string }>(), { adds: true }),
   /**
    * `at` is a timestamp, or a date or time string in `tz` or the task's time zone. It defaults to the next occurrence,
@@ -129,7 +137,12 @@ export const CALLS = {
    * `from` names the first step to repeat, and `asItIs` ignores stored steps that the handler no longer calls.
    */
   retry: change(
-    { payload: optional(isString), from: optional(isString), asItIs: optional(isBoolean) },
+    {
+      payload: optional(isString),
+      from: optional(isString),
+      asItIs: optional(isBoolean),
+      ...PRECONDITION_FIELD,
+    },
     answer<ChangeResponse & { run: string }>(),
     { adds: true },
   ),
@@ -241,6 +254,11 @@ export const CALLS = {
   'search-runs': defineListCall(
     { filter: isObject<RunFilter & ContentFilter>, ...PAGINATION_FIELDS },
     answer<RunSearchPage>(),
+  ),
+  /** Counts, lists or groups the tasks of a bulk operation for a limited time (engine/requests/bulk). */
+  'scan-tasks': defineListCall(
+    { selection: isSelection, output: isScanOutput, ...PAGINATION_FIELDS },
+    answer<ScanPage>(),
   ),
   /** Counts finished runs by handler and hour. Only the filter's `since`, `until` and `name` apply. */
   'run-counts': defineListCall(
@@ -455,7 +473,7 @@ export const CALLS = {
   ),
 }
 
-type ChangeResponse = { id: string; copies: number }
+type ChangeResponse = { id: string; copies: number; skipped?: true }
 type EmptyResponse = Record<string, never>
 
 export type Method = keyof typeof CALLS
@@ -484,7 +502,7 @@ export interface ChangeRequest {
   readonly madeAt: number
 }
 
-export interface TaskFilter {
+export interface TaskFilter extends Pick<BulkFilter, 'queueState' | 'failure'> {
   readonly state?: TaskView['state'] | undefined
   readonly name?: string | undefined
   readonly tag?: string | undefined

@@ -21,6 +21,8 @@ export const CAPABILITIES = [
   'queue-counts',
   // The node searches tasks and runs by their contents.
   'search',
+  // The node scans tasks for bulk operations, checks `ifUnchanged`, and lists tasks by queue state and failure group.
+  'bulk',
   // The node requires a majority of the Raft voters, instead of the roster, for limits.
   'voter-majority',
   // The node confirms the contents of a range before another member deletes its copy.

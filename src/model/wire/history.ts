@@ -20,6 +20,8 @@ export interface RunFilter {
   readonly node?: string | undefined
   /** Whether the run was later retried manually. Older nodes ignore this filter. */
   readonly retried?: boolean | undefined
+  /** Omits the last runs of dead tasks, which can leave a page empty. Older nodes ignore this filter. */
+  readonly omitsDeadLetters?: boolean | undefined
 }
 
 /** What one node knows about a run in addition to the task record. */

@@ -165,6 +165,13 @@ export const RESPONSES = {
     sampled: STRINGS,
     omitted: STRINGS,
   }),
+  'scan-tasks': object({
+    count: integer,
+    targets: list(list(anything)),
+    failures: list(ANY_OBJECT),
+    now: object({ hlc: number, at: number }),
+    after: CURSOR,
+  }),
   'run-counts': object({ counts: list(RUN_COUNT) }),
   known: object({ task: nullable(TASK), runs: list(RUN) }),
   noted: object({ attempts: list(ATTEMPT), ownerThen: nullable(string) }),
@@ -261,6 +268,7 @@ export type PeerMethod = keyof typeof RESPONSES
 export const REQUIRED_CAPABILITIES: { readonly [M in PeerMethod]?: Capability } = {
   'search-tasks': 'search',
   'search-runs': 'search',
+  'scan-tasks': 'bulk',
   'backup-step': 'backup-snapshot',
   'backup-read': 'backup-snapshot',
   'audit-read': 'audit-log',

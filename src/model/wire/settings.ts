@@ -18,6 +18,7 @@ export const SETTING_NAMES = [
   'access-keys',
   'alerts',
   'alerts-told',
+  'bulk-operations',
   'calendars',
   'features',
   'http-addresses',

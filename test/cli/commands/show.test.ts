@@ -314,30 +314,6 @@ describe('commands that change tasks', () => {
     expect(cancelled.code).toBe(1)
   })
 
-  test('--all selects unfinished tasks that match the filters', async () => {
-    const tasks = Array.from({ length: 100 }, (_, i) => ({ id: `t${i}`, name: i < 70 ? 'report' : 'mail' }))
-    const node = await nodeWith(...tasks)
-    const { pause } = node
-    node.pause = id =>
-      id === 't71' ? Promise.reject(new CarillonError('NOT_OWNER', 'busy')) : pause.call(node, id)
-    node.tasksById.set('t0', { ...(node.tasksById.get('t0') as TaskView), state: 'dead' })
-    const paused = await carillon(['pause', '--all', '--name', 'mail'], { node })
-    expect(paused).toMatchObject({
-      out: 'paused 29 tasks, 1 rejected\n',
-      err: 'carillon: Task t71 was not paused: busy\n',
-      code: 1,
-    })
-    const resumed = await carillon(['resume', '--all', '--state', 'paused', '--json'], { node })
-    expect(resumed).toMatchObject({ out: '{"resumed":29,"refused":0}\n', code: 0 })
-    expect((await carillon(['cancel', '--all', '--name', 'report'], { node })).out).toBe(
-      'cancelled 69 tasks\n',
-    )
-    expect([...node.tasksById.keys()]).toEqual(['t0', ...tasks.slice(70).map(({ id }) => id)])
-    expect((await carillon(['cancel', '--all', '--name', 'none'], { node })).out).toBe(
-      'No matching tasks, so nothing was cancelled.\n',
-    )
-  })
-
   test.each([
     [[], /cancel needs either task IDs or --all/],
     [['a', '--all'], /cancel needs either task IDs or --all/],

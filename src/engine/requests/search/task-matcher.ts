@@ -1,5 +1,6 @@
 /** Tests tasks against the filter of a search, from their encoded bytes to their current state. */
 
+import { isQueueFilter } from '../../../model/task/bulk.ts'
 import { isHidden } from '../../../model/task/record-kind.ts'
 import { isRunEnd } from '../../../model/task/states.ts'
 import { isExhaustedTombstone } from '../../../model/task/transitions.ts'
@@ -12,7 +13,7 @@ import type { IndexFilter } from '../../store/index-reader.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 import { keyPredicate } from '../history.ts'
 import { taskPredicate } from '../queries.ts'
-import { estimateResponseBytes, isListed, type ListedTask } from '../task-lists.ts'
+import { estimateResponseBytes, isListed, type ListedTask, matchesRecord } from '../task-lists.ts'
 import { ContentMatcher } from './matcher.ts'
 
 interface LoadedTask {
@@ -27,12 +28,14 @@ export const LOAD_BATCH_SIZE = 100
 export class TaskMatcher {
   readonly filter: CallFields<'search-tasks'>['filter']
   readonly #store: TaskStore<LiveRun>
+  readonly #now: () => number
   readonly #matcher: ContentMatcher
   readonly #hasKey: ReturnType<typeof keyPredicate> | undefined
   readonly #passesFilter: (task: TaskView, hasKey: boolean) => boolean
 
   /** Throws INVALID. */
-  constructor(store: TaskStore<LiveRun>, filter: TaskMatcher['filter']) {
+  constructor(store: TaskStore<LiveRun>, filter: TaskMatcher['filter'], now: () => number) {
+    this.#now = now
     this.filter = filter
     this.#store = store
     this.#matcher = new ContentMatcher(filter)
@@ -72,7 +75,7 @@ export class TaskMatcher {
   }
 
   #matchEnded(ended: EndedRun | undefined): LoadedTask | undefined {
-    if (ended === undefined || this.filter.state === undefined) return undefined
+    if (ended === undefined || this.filter.state === undefined || isQueueFilter(this.filter)) return undefined
     const view = endedTaskView(ended)
     const hasKey = this.#hasKey?.(view) === true
     if (!this.#passesFilter(view, hasKey)) return undefined
@@ -93,7 +96,7 @@ export class TaskMatcher {
       hasKey ||
       matcher.mayMatch(definition.source, definition.start, definition.end) ||
       record.runs.some(({ body, steps }) => matcher.mayMatch(body) || steps?.payload !== undefined)
-    if (!mayMatch) return undefined
+    if (!mayMatch || !matchesRecord(record, this.filter, this.#now())) return undefined
     const view = taskView(record, store.node)
     if (!this.#passesFilter(view, hasKey)) return undefined
     const contents = { task: view.id, key: view.key, payload: view.payload, meta: view.meta }

@@ -72,7 +72,7 @@ export class TaskSearches {
   async page(request: CallFields<'search-tasks'>): Promise<TaskSearchPage | PartialTaskPage> {
     const { clock, store, ownership } = this.#parts
     const budget = new SearchBudget(clock)
-    const matcher = new TaskMatcher(store, request.filter)
+    const matcher = new TaskMatcher(store, request.filter, () => clock.now())
     const { search, after } = parseSearchCursor(request.after ?? this.firstCursor())
     const count = store.identity.meta.ranges
     const ranges = [

@@ -10,6 +10,7 @@
 import { tryDecode } from '../../../lib/bytes.ts'
 import { parseChecksummedJson, toChecksummedJson } from '../../../lib/checksum.ts'
 import type { Run, TaskRecord } from '../../../model/task/record.ts'
+import { isBulkHandler } from '../../../model/task/record-kind.ts'
 import type { RunEnd } from '../../../model/task/states.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { StoreOp } from '../../../ports/store.ts'
@@ -174,6 +175,7 @@ export class RunHistoryStore {
   add(record: TaskRecord, run: Run, isCopy = false): boolean {
     const { definition, range } = record
     const { name, policy, recurring } = definition
+    if (isBulkHandler(name)) return false
     if (recurring && run.state === 'completed' && !record.gone) this.successes.add(record, run)
     if (this.#isCounting && !isCopy) this.counts.add(range, name, run.state as RunEnd, run.endedAt)
     const kind = this.#retention.classOf(name, policy, run, definition.tenant)

@@ -22,6 +22,7 @@ import {
   TENANT_LENGTH_MAX,
   TENANT_PATTERN,
 } from '../policy-text.ts'
+import { QUEUE_STATES } from '../queues.ts'
 import { RUN_ENDS, TASK_STATES } from '../states.ts'
 import { invalid, unknownOptionsError } from './invalid-input.ts'
 
@@ -70,18 +71,22 @@ export const KEY = text(512, 'a string of 1 to 512 characters')
 
 /** content-filter.ts validates these fields. */
 const CONTENT_FILTER = { where: Type.Unknown(), text: Type.Unknown() }
-const TASK_FILTER = {
+const BULK_FILTER = {
   state: oneOf(TASK_STATES),
   name: NAME,
   tag: TAG,
   tenant: TENANT,
-  key: KEY,
+  queueState: oneOf(QUEUE_STATES),
+  failure: text(40, 'the id of a failure group'),
   ...CONTENT_FILTER,
 }
+const TASK_FILTER = { ...BULK_FILTER, key: KEY }
 const PAGING = {
   limit: integer(1, 1_000_000_000),
   cursor: text(600, 'the cursor returned with the previous page'),
 }
+
+export const checkBulkFilterShape = createValidator(object(BULK_FILTER))
 
 export const checkTaskSearchShape = createValidator(object({ ...TASK_FILTER, ...PAGING }))
 

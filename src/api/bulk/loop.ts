@@ -1,0 +1,227 @@
+/**
+ * Executes a bulk operation as a durable loop (docs/internals/bulk.md).
+ *
+ * Invariant: a task is changed only after a committed checkpoint lists it with its version. An attempt that repeats the
+ * checkpoint sends the same preconditions, so it changes no task twice. Tested by test/testing/bulk.test.ts.
+ */
+
+import { isCarillonError, TRANSIENT_REMOTE_CODES } from '../../errors.ts'
+import { sleep } from '../../lib/try-again.ts'
+import type { BulkRejection, BulkView } from '../../model/task/bulk.ts'
+import { parseRunId } from '../../model/task/ids.ts'
+import { parseRate } from '../../model/task/limits.ts'
+import type { ScanOutput, ScanPage, Target } from '../../model/wire/bulk.ts'
+import { retryDetail, taskChange } from '../audit-changes.ts'
+import { changesPayload } from '../contracts/retry.ts'
+import type { Run } from '../handlers/handler-types.ts'
+import type { WorkerClock } from '../workers/worker.ts'
+import { type BulkPlan, type ChangeParts, changeTarget } from './change-target.ts'
+import type { OperationList } from './operation-list.ts'
+
+interface LoopParts extends ChangeParts {
+  readonly clock: WorkerClock
+  readonly operations: OperationList
+}
+
+type Progress = Pick<BulkView, 'total' | 'changed' | 'skipped' | 'rejected' | 'rejections'>
+
+/** The loop's cursor, which holds the operation's whole state. */
+interface Checkpoint {
+  /** The attempt that wrote this checkpoint. */
+  readonly attempt: number
+  readonly progress: Progress
+  /** The number of matches so far, while `progress.total` is null. */
+  readonly counted: number
+  /** The scan's cursor, or null once all targets have been selected. */
+  readonly after?: string | null | undefined
+  readonly targets: readonly Target[]
+  /** The remaining pause before the next batch. A duration is unaffected by the clock of the next node. */
+  readonly waitMs: number
+}
+
+/** This many targets fit into the 64 KiB of a loop's cursor. */
+const BATCH_SIZE_MAX = 500
+/** A slow operation selects several batches ahead, because each scan reads hundreds of tasks. */
+const TARGETS_PER_SCAN_MIN = 50
+/** Each of these retries holds a payload in memory. */
+const PAYLOAD_BATCH_SIZE_MAX = 50
+/** A longer pause is split, so that a stop or a shutdown takes effect within this time. */
+const PAUSE_MS_MAX = 1000
+const REPORT_INTERVAL_MS = 500
+const REJECTIONS_MAX = 10
+const MESSAGE_LENGTH_MAX = 300
+const TEMPORARY_CODES: ReadonlySet<string> = new Set([
+  ...TRANSIENT_REMOTE_CODES,
+  'NOT_CONNECTED',
+  'TOO_OLD',
+  'STORE_LOCKED',
+  'STORE_FAILED',
+])
+
+export class BulkLoop {
+  readonly #parts: LoopParts
+  readonly #run: Run<BulkPlan>
+  readonly #plan: BulkPlan
+  /** Zero if the rate is unlimited. */
+  readonly #msPerTask: number
+  readonly #batchSize: number
+  #reportedAt = Number.NEGATIVE_INFINITY
+
+  constructor(parts: LoopParts, run: Run<BulkPlan>) {
+    this.#parts = parts
+    this.#run = run
+    this.#plan = run.payload
+    const { operation, change } = this.#plan
+    const rate = operation.rate === null ? undefined : parseRate(operation.rate, 'rate')
+    this.#msPerTask = rate === undefined ? 0 : rate.periodMs / rate.max
+    this.#batchSize = Math.min(
+      changesPayload(change) ? PAYLOAD_BATCH_SIZE_MAX : BATCH_SIZE_MAX,
+      rate === undefined ? BATCH_SIZE_MAX : Math.ceil(rate.max * Math.min(1, PAUSE_MS_MAX / rate.periodMs)),
+    )
+  }
+
+  async run(): Promise<void> {
+    const progress = { total: null, changed: 0, skipped: 0, rejected: 0, rejections: [] }
+    const first: Checkpoint = { attempt: this.#run.attempt, progress, counted: 0, targets: [], waitMs: 0 }
+    const pages = this.#run.each('tasks', async (checkpoint: Checkpoint | undefined) => ({
+      items: [],
+      cursor: await this.#advanceOrFail(checkpoint ?? first),
+    }))
+    // The page function does the work, because only its result can carry the counts into the next checkpoint.
+    for await (const _ of pages);
+  }
+
+  /** Returns undefined once the operation has ended. After a temporary error, the task's retry policy repeats the page. */
+  async #advanceOrFail(checkpoint: Checkpoint): Promise<Checkpoint | undefined> {
+    try {
+      const next = await this.#advance(checkpoint)
+      return next && { ...next, attempt: this.#run.attempt }
+    } catch (cause) {
+      const report = { ...checkpoint.progress, error: (cause as Error).message.slice(0, MESSAGE_LENGTH_MAX) }
+      if (!isTemporary(cause)) return this.#end('failed', report)
+      await this.#report(report)
+      throw cause
+    }
+  }
+
+  async #advance(checkpoint: Checkpoint): Promise<Checkpoint | undefined> {
+    const { clock, operations } = this.#parts
+    const { signal } = this.#run
+    const { progress, targets, waitMs, after } = checkpoint
+    if (targets.length === 0 && after === null) return this.#end('completed', finalProgressOf(progress))
+    if (progress.total !== null && clock.monotonic() - this.#reportedAt >= REPORT_INTERVAL_MS)
+      await this.#report(progress)
+    const pauseMs = targets.length === 0 ? 0 : Math.min(waitMs, PAUSE_MS_MAX)
+    if (pauseMs > 0) await sleep(clock, pauseMs, signal)
+    const { state } = (await operations.find(this.#plan.operation.id, { signal })) ?? this.#plan.operation
+    if (state !== 'running') return this.#end('stopped', progress)
+    if (progress.total === null) return this.#count(checkpoint)
+    if (targets.length > 0 && waitMs > pauseMs) return { ...checkpoint, waitMs: waitMs - pauseMs }
+    const startedAt = clock.monotonic()
+    const next = await this.#select(targets.length === 0 ? checkpoint : await this.#changeBatch(checkpoint))
+    return { ...next, waitMs: Math.max(0, next.waitMs - (clock.monotonic() - startedAt)) }
+  }
+
+  async #count(checkpoint: Checkpoint): Promise<Checkpoint> {
+    const { count, after } = await this.#scan('count', checkpoint)
+    const counted = checkpoint.counted + count
+    if (after !== null) return { ...checkpoint, counted, after }
+    const progress = { ...checkpoint.progress, total: counted }
+    return { ...checkpoint, progress, after: counted === 0 ? null : undefined }
+  }
+
+  async #select(checkpoint: Checkpoint): Promise<Checkpoint> {
+    if (checkpoint.targets.length > 0 || checkpoint.after === null) return checkpoint
+    const { targets, after } = await this.#scan('targets', checkpoint)
+    return { ...checkpoint, targets, after }
+  }
+
+  #scan(output: ScanOutput, { after }: Checkpoint): Promise<ScanPage> {
+    const { operation, change, cutoff } = this.#plan
+    const { action, filter } = operation
+    const selection = { action, filter, cutoff, ignoreStepChanges: change.ignoreStepChanges }
+    const limit = Math.max(TARGETS_PER_SCAN_MIN, this.#batchSize)
+    const request = { selection, output, limit, after: after ?? undefined }
+    return this.#parts.sender.query('scan-tasks', request, { signal: this.#run.signal })
+  }
+
+  async #changeBatch(checkpoint: Checkpoint): Promise<Checkpoint> {
+    const { progress, targets, attempt } = checkpoint
+    const batch = targets.slice(0, this.#batchSize)
+    const results = await Promise.allSettled(
+      batch.map(target => changeTarget(this.#parts, this.#plan, target)),
+    )
+    // An interrupted attempt has not stored which of these tasks it changed.
+    const isRepeated = attempt !== this.#run.attempt
+    const changedIds: string[] = []
+    const rejections: BulkRejection[] = []
+    for (const [i, result] of results.entries()) {
+      const [id] = batch[i] as Target
+      if (result.status === 'rejected') rejections.push(rejectionOf(id, result.reason))
+      else if (result.value || isRepeated) changedIds.push(id)
+    }
+    await this.#audit(changedIds, isRepeated)
+    return {
+      ...checkpoint,
+      targets: targets.slice(batch.length),
+      waitMs: batch.length * this.#msPerTask,
+      progress: {
+        total: progress.total,
+        changed: progress.changed + changedIds.length,
+        skipped: progress.skipped + batch.length - changedIds.length - rejections.length,
+        rejected: progress.rejected + rejections.length,
+        rejections: [...progress.rejections, ...rejections].slice(0, REJECTIONS_MAX),
+      },
+    }
+  }
+
+  async #audit(ids: readonly string[], isRepeated: boolean): Promise<void> {
+    const { operation, change, by } = this.#plan
+    if (by === undefined) return
+    const { client } = this.#parts
+    const entries = ids
+      .flatMap(id => taskChange(operation.action, id, retryDetail(change)))
+      .map(entry => ({ ...entry, by, ...(isRepeated && { unconfirmed: true as const }) }))
+    await client
+      .recordChanges(entries)
+      .catch(({ message }: Error) =>
+        client.warn(
+          `The audit log may lack ${ids.length} changes of the operation ${operation.id}. ${message}`,
+        ),
+      )
+  }
+
+  async #end(state: BulkView['state'], fields: Partial<BulkView>): Promise<undefined> {
+    await this.#report({ ...fields, state, endedAt: this.#parts.clock.now() })
+  }
+
+  async #report(fields: Partial<BulkView>): Promise<void> {
+    const { clock, operations } = this.#parts
+    const { signal } = this.#run
+    this.#reportedAt = clock.monotonic()
+    await operations.update(this.#plan.operation, ({ error: _, ...stored }) => ({ ...stored, ...fields }), {
+      signal,
+    })
+  }
+}
+
+/** Tasks can enter or leave the filter after the count. */
+function finalProgressOf(progress: Progress): Progress {
+  const { changed, skipped, rejected } = progress
+  const total = Math.max(progress.total ?? 0, changed + skipped + rejected)
+  return { ...progress, total, skipped: total - changed - rejected }
+}
+
+/** Rethrows an error that is not specific to the task. */
+function rejectionOf(id: string, error: unknown): BulkRejection {
+  if (!isCarillonError(error) || isTemporary(error)) throw error
+  return {
+    id: parseRunId(id)?.taskId ?? id,
+    code: error.code,
+    message: error.message.slice(0, MESSAGE_LENGTH_MAX),
+  }
+}
+
+function isTemporary(error: unknown): boolean {
+  return isCarillonError(error) && TEMPORARY_CODES.has(error.code)
+}

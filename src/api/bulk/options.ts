@@ -1,0 +1,51 @@
+/** Validates the arguments of `bulk.count()` and `bulk.start()`. Each function throws INVALID. */
+
+import { CarillonError } from '../../errors.ts'
+import { BULK_ACTIONS, type BulkAction, type BulkFilter } from '../../model/task/bulk.ts'
+import { parseRate } from '../../model/task/limits.ts'
+import { checkContentFilter } from '../../model/task/options/content-filter.ts'
+import { checkBulkFilterShape, invalid } from '../../model/task/options/schema.ts'
+import type { Selection } from '../../model/wire/bulk.ts'
+import { checkedCallOptions } from '../call-options.ts'
+import type { BulkOptions, RetryChange } from '../contracts/common-calls.ts'
+import { checkRequestId } from '../request-ids.ts'
+import { checkRetryOptions } from '../retry-run.ts'
+
+const OPTIONS = ['rate', 'payload', 'merge', 'from', 'ignoreStepChanges', 'signal', 'requestId'] as const
+/** The filters of all listed operations must fit into one shared setting. */
+const FILTER_BYTES_MAX = 4096
+const RATE_LENGTH_MAX = 60
+
+export function checkedBulkOptions(options: BulkOptions | undefined): BulkOptions {
+  const checked = checkedCallOptions(options, OPTIONS)
+  const { rate, requestId, payload, merge } = checked
+  if (requestId !== undefined) checkRequestId(requestId)
+  if (rate !== undefined) {
+    parseRate(rate, 'rate')
+    if (rate.length > RATE_LENGTH_MAX) throw invalid('rate', rate, "a rate such as '100/s'")
+  }
+  if (payload !== undefined && merge !== undefined)
+    throw new CarillonError('INVALID', 'payload and merge cannot be combined. Pass only one of them.', {
+      field: 'merge',
+    })
+  return withoutUndefined(checked)
+}
+
+export function checkedSelection(action: BulkAction, filter: BulkFilter, change: RetryChange): Selection {
+  if (!BULK_ACTIONS.includes(action)) throw invalid('action', action, `one of ${BULK_ACTIONS.join(', ')}`)
+  checkBulkFilterShape(filter, 'filter')
+  checkContentFilter(filter)
+  if (Buffer.byteLength(JSON.stringify(filter)) > FILTER_BYTES_MAX)
+    throw invalid('filter', filter, `at most ${FILTER_BYTES_MAX} bytes as JSON`)
+  checkRetryOptions(change)
+  const [field] = Object.keys(withoutUndefined(change))
+  if (action !== 'retry' && field !== undefined)
+    throw new CarillonError('INVALID', `${field} applies only to a retry. Omit it to ${action} tasks.`, {
+      field,
+    })
+  return { action, filter: withoutUndefined(filter), ignoreStepChanges: change.ignoreStepChanges }
+}
+
+export function withoutUndefined<T extends object>(fields: T): T {
+  return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined)) as T
+}

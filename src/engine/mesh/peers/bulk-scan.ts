@@ -1,0 +1,55 @@
+/** Scans the tasks of the whole mesh for a bulk operation. The owners scan their ranges in parallel. */
+
+import { isCarillonError } from '../../../errors.ts'
+import { outdatedNodeError } from '../../../model/task/bulk.ts'
+import type { ScanPage } from '../../../model/wire/bulk.ts'
+import { type CallRequest, encodeRangeSet } from '../../../model/wire/calls.ts'
+import { formatScanCursor, parseScanCursor } from '../../requests/bulk/scan-cursor.ts'
+import type { CallServices } from '../../requests/call-services.ts'
+import { RangeFanOut, type RangeFanOutOptions, type RangeFanOutParts } from './fan-out.ts'
+import { type OwnerLookupParts, reachableOwner } from './owner-lookup.ts'
+
+interface MeshBulkScanParts extends RangeFanOutParts, OwnerLookupParts {
+  readonly here: Pick<CallServices, 'scanTasks'>
+  readonly hasOutdatedNode: () => boolean
+}
+
+export class MeshBulkScan {
+  readonly #parts: MeshBulkScanParts
+  readonly #owners: RangeFanOut
+
+  constructor(parts: MeshBulkScanParts, options: RangeFanOutOptions) {
+    this.#parts = parts
+    const owner = (range: number): readonly string[] =>
+      [reachableOwner(parts, range)].filter(node => node !== undefined)
+    this.#owners = new RangeFanOut({ ...parts, replicas: owner, subject: 'the task list' }, options)
+  }
+
+  async page(request: CallRequest<'scan-tasks'>): Promise<ScanPage> {
+    const { here, hasOutdatedNode, ranges: rangeCount } = this.#parts
+    // An older member could take over a range at any time, and would ignore the preconditions of changes.
+    if (hasOutdatedNode()) throw outdatedNodeError('change tasks in bulk')
+    const pages = await this.#owners.query<'scan-tasks'>({
+      request: ranges => ({ ...request, ranges }),
+      here: ranges =>
+        here.scanTasks({ ...request, ranges: encodeRangeSet(ranges) }).catch((error: unknown) => {
+          if (isCarillonError(error, 'NOT_OWNER')) return error
+          throw error
+        }),
+    })
+    const positions = pages.flatMap(({ after }) => (after === null ? [] : parseScanCursor(after)))
+    const finishedRanges = new Set(positions.flatMap(each => [...each.finishedRanges]))
+    const lastIds = positions.flatMap(each => each.lastIds)
+    const isLast = positions.length === 0 || finishedRanges.size >= rangeCount
+    return {
+      count: pages.reduce((sum, { count }) => sum + count, 0),
+      targets: pages.flatMap(({ targets }) => targets),
+      failures: pages.flatMap(({ failures }) => failures),
+      now: {
+        hlc: Math.max(...pages.map(({ now }) => now.hlc)),
+        at: Math.max(...pages.map(({ now }) => now.at)),
+      },
+      after: isLast ? null : formatScanCursor({ finishedRanges, lastIds }),
+    }
+  }
+}

@@ -1,0 +1,142 @@
+/** Decides whether a bulk operation applies to a task. The count before an operation and the operation itself share this code. */
+
+import { isCarillonError } from '../../../errors.ts'
+import { failureGroupOf, isFailed } from '../../../model/task/failed-run.ts'
+import { recordKind } from '../../../model/task/record-kind.ts'
+import { isContentSearch } from '../../../model/task/search.ts'
+import { FINAL_TASK_STATES } from '../../../model/task/states.ts'
+import { deadRunOf } from '../../../model/task/transitions.ts'
+import type { RunView } from '../../../model/task/views.ts'
+import type { Selection, Target } from '../../../model/wire/bulk.ts'
+import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
+import { openRunView, stateOf } from '../../runs/views.ts'
+import type { TaskStore } from '../../store/task-store.ts'
+import type { Queries } from '../queries.ts'
+import { TaskMatcher } from '../search/task-matcher.ts'
+import { isListed } from '../task-lists.ts'
+import { isInState, pauseRevisionOf } from './precondition.ts'
+
+export interface SelectorParts {
+  readonly store: TaskStore<LiveRun>
+  readonly queries: Pick<Queries, 'runs'>
+  readonly now: () => number
+}
+
+export interface Match {
+  readonly target: Target
+  /** The failed or blocked run, if the task was selected because of a run. */
+  readonly run?: RunView
+}
+
+/** A timestamp that is further in the future comes from a clock that has since been corrected. */
+const CLOCK_SKEW_MS_MAX = 60_000
+const NO_MATCHES: readonly Match[] = []
+
+export class Selector {
+  /** True if only dead tasks can match. */
+  readonly needsOnlyDeadLetters: boolean
+  readonly #parts: SelectorParts
+  readonly #selection: Selection
+  readonly #contents: TaskMatcher | undefined
+
+  /** Throws INVALID. */
+  constructor(parts: SelectorParts, selection: Selection) {
+    const { filter, action } = selection
+    const { state, queueState, failure, where, text } = filter
+    this.#parts = parts
+    this.#selection = selection
+    this.#contents = isContentSearch(filter)
+      ? new TaskMatcher(parts.store, { where, text }, parts.now)
+      : undefined
+    this.needsOnlyDeadLetters =
+      state === 'dead' || queueState === 'dead' || (failure !== undefined && action !== 'retry')
+  }
+
+  /** A task has several matches only if several of its runs are blocked. */
+  match(stored: LiveRecord): readonly Match[] | Promise<readonly Match[]> {
+    const { action, ignoreStepChanges } = this.#selection
+    const record = this.#parts.store.visible(stored)
+    if (!this.#passesFilter(record) || (action === 'resume' && !record.paused)) return NO_MATCHES
+    const dead = deadRunOf(record)
+    if (dead !== undefined && (action === 'retry' || this.needsOnlyDeadLetters))
+      return this.#matchFailure(record, openRunView(record, dead, undefined))
+    if (this.needsOnlyDeadLetters || FINAL_TASK_STATES.includes(stateOf(record))) return NO_MATCHES
+    if (action !== 'retry') return [{ target: taskTargetOf(record) }]
+    if (ignoreStepChanges === true) return this.#matchBlockedRuns(record)
+    return record.definition.recurring && !record.hasOpenRun ? this.#matchLatestRun(record) : NO_MATCHES
+  }
+
+  #passesFilter(record: LiveRecord): boolean {
+    const { filter, action } = this.#selection
+    const { name, tenant, tag } = filter
+    const { definition, pausedVersion } = record
+    const setsPause = action === 'pause' || action === 'resume'
+    return (
+      (name === undefined || definition.name === name) &&
+      (tenant === undefined || definition.tenant === tenant) &&
+      (tag === undefined || definition.policy.tags.includes(tag)) &&
+      (isListed(record) || isFailedCleanUp(record)) &&
+      isInState(record, filter, this.#parts.now()) &&
+      !this.#isNewChange(record.hlc) &&
+      !(setsPause && this.#isNewChange(pausedVersion?.hlc ?? 0)) &&
+      (this.#contents === undefined || this.#contents.matchRecord(record) !== undefined)
+    )
+  }
+
+  #matchFailure(record: LiveRecord, run: RunView): readonly Match[] {
+    const { action, ignoreStepChanges, cutoff, since = 0 } = this.#selection
+    const at = run.endedAt ?? run.scheduledAt
+    if (at < since || (cutoff !== undefined && at > cutoff.at && this.#isPlausible(at))) return NO_MATCHES
+    if (ignoreStepChanges === true && run.error?.code !== 'STEPS_CHANGED') return NO_MATCHES
+    if (!this.#isInGroup(run)) return NO_MATCHES
+    return [{ run, target: action === 'retry' ? runTargetOf(record, run) : taskTargetOf(record) }]
+  }
+
+  #matchBlockedRuns(record: LiveRecord): readonly Match[] {
+    return record.runs
+      .filter(run => run.steps !== undefined && record.isOpen(run))
+      .map(run => openRunView(record, run, undefined))
+      .filter(run => run.held !== undefined && this.#isInGroup(run))
+      .map(run => ({ run, target: runTargetOf(record, run) }))
+  }
+
+  /** The finished runs of a recurring task leave its record, so this reads the history. */
+  async #matchLatestRun(record: LiveRecord): Promise<readonly Match[]> {
+    try {
+      const [run] = (await this.#parts.queries.runs(record.id, 1)).runs
+      return run !== undefined && isFailed(run) ? this.#matchFailure(record, run) : NO_MATCHES
+    } catch (error) {
+      if (isCarillonError(error, 'NOT_FOUND')) return NO_MATCHES
+      throw error
+    }
+  }
+
+  #isInGroup(run: RunView): boolean {
+    const { failure } = this.#selection.filter
+    return failure === undefined || failureGroupOf(run).id === failure
+  }
+
+  #isNewChange(hlc: number): boolean {
+    const { cutoff } = this.#selection
+    if (cutoff === undefined || hlc <= cutoff.hlc) return false
+    // A hybrid logical clock stays ahead after the wall clock is set back.
+    return this.#isPlausible(hlc / 1000) || (hlc - cutoff.hlc) / 1000 < CLOCK_SKEW_MS_MAX
+  }
+
+  #isPlausible(at: number): boolean {
+    return at <= this.#parts.now() + CLOCK_SKEW_MS_MAX
+  }
+}
+
+/** The clean-up of a cancelled workflow is internal, but needs a manual retry once it is a dead letter. */
+function isFailedCleanUp(record: LiveRecord): boolean {
+  return recordKind(record.definition) === 'notice' && deadRunOf(record) !== undefined
+}
+
+function taskTargetOf(record: LiveRecord): Target {
+  return [record.id, record.definition.madeAt, pauseRevisionOf(record)]
+}
+
+function runTargetOf({ definition }: LiveRecord, { id, attempt }: RunView): Target {
+  return [id, definition.madeAt, attempt]
+}

@@ -1,0 +1,83 @@
+/** The public types of bulk operations, which apply one action to every task that matches a filter. */
+
+import { CarillonError } from '../../errors.ts'
+import type { QueueState } from './queues.ts'
+import type { ContentFilter } from './search.ts'
+import type { TaskState } from './states.ts'
+
+export const BULK_ACTIONS = ['retry', 'cancel', 'pause', 'resume'] as const
+/** What a bulk operation does with each matching task. */
+export type BulkAction = (typeof BULK_ACTIONS)[number]
+
+export const BULK_STATES = ['running', 'stopping', 'completed', 'stopped', 'failed'] as const
+/** The state of a bulk operation. A `stopping` operation is finishing its current batch. */
+export type BulkState = (typeof BULK_STATES)[number]
+
+/** Selects the tasks of a bulk operation. A task must match every field that is set. */
+export interface BulkFilter extends ContentFilter {
+  /** Only tasks with this handler name. */
+  readonly name?: string | undefined
+  /** Only tasks that `queues()` counts under this state. */
+  readonly queueState?: QueueState | undefined
+  /** Only tasks whose `state` has this value. Here, `scheduled` includes queued and retrying tasks. */
+  readonly state?: TaskState | undefined
+  /** Only tasks of this tenant. */
+  readonly tenant?: string | undefined
+  /** Only tasks with this tag. */
+  readonly tag?: string | undefined
+  /** Only tasks in this failure group. `carillon failures` lists the ids of the groups. */
+  readonly failure?: string | undefined
+}
+
+/** A task that a bulk operation could not change. */
+export interface BulkRejection {
+  /** The task id. */
+  readonly id: string
+  /** The error code, such as `CONFLICT`. */
+  readonly code: string
+  /** The error message. */
+  readonly message: string
+}
+
+/** A bulk operation and its progress. */
+export interface BulkView {
+  /** Identifies the operation in `bulk.get()`, `bulk.wait()` and `bulk.stop()`. */
+  readonly id: string
+  /** What the operation does with each task. */
+  readonly action: BulkAction
+  /** The filter that selects the tasks. */
+  readonly filter: BulkFilter
+  /** The maximum rate, such as `'100/s'`, or null if the rate is unlimited. */
+  readonly rate: string | null
+  /** Whether the operation is in progress, or how it ended. */
+  readonly state: BulkState
+  /** The number of matching tasks, or null while the operation is counting them. */
+  readonly total: number | null
+  /** The number of tasks that were retried, cancelled, paused or resumed. */
+  readonly changed: number
+  /** The number of tasks that had finished or changed when their turn came. */
+  readonly skipped: number
+  /** The number of tasks that do not allow the action, such as a retry of an at-most-once task. */
+  readonly rejected: number
+  /** The first 10 rejected tasks. */
+  readonly rejections: readonly BulkRejection[]
+  /** When the operation started, in epoch milliseconds. */
+  readonly startedAt: number
+  /** When the operation ended, in epoch milliseconds, or null while it is in progress. */
+  readonly endedAt: number | null
+  /** Why the operation has failed, or which temporary problem is delaying it. */
+  readonly error?: string
+}
+
+/** True if the filter has a field that a task's view cannot answer, and that version 0.4.0 ignores. */
+export function isQueueFilter({ queueState, failure }: BulkFilter): boolean {
+  return queueState !== undefined || failure !== undefined
+}
+
+export function outdatedNodeError(operation: string, cause?: unknown): CarillonError {
+  return new CarillonError(
+    'CONFLICT',
+    `Cannot ${operation} while a node runs Carillon 0.4.0 or earlier. Upgrade all nodes first.`,
+    { cause },
+  )
+}
