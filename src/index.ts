@@ -14,6 +14,10 @@ export type {
   ExplainOptions,
   FreezeOptions,
   LimitChange,
+  PauseQueueOptions,
+  QueuePaused,
+  QueueResumed,
+  ResumeQueueOptions,
   RetryPlan,
   RetryRunOptions,
   SetLimitOptions,
@@ -103,11 +107,13 @@ export {
   parseCrontab,
 } from './model/task/crontab/parse.ts'
 export type { FreezeProgress, FreezeView, Thawed } from './model/task/freeze.ts'
+export type { HandlerDefaults } from './model/task/handler-defaults.ts'
 export type { Meta, MetaOptions } from './model/task/meta.ts'
 export type { AnyTaskOptions } from './model/task/options/options.ts'
 export type { RunHistory, RunsFilter } from './model/task/options/run-filter.ts'
 export type { Guarantee, Overlap, Policy, Precision, Profile } from './model/task/policy.ts'
 export type { ProcessIncident } from './model/task/process-incident.ts'
+export type { QueuePause } from './model/task/queue-controls.ts'
 export type { QueueCounts, QueueList, QueueState, QueueView } from './model/task/queues.ts'
 export type { RunForecast } from './model/task/run-forecast.ts'
 export type { CalendarView } from './model/task/schedule/calendars/calendar.ts'

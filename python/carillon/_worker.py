@@ -87,6 +87,7 @@ class Worker:
                 message = f"{option} is {value!r}. Expected a number from {low} to {high}."
                 raise CarillonError("INVALID", message, option)
         self._handlers = dict(handlers or {})
+        self._defaults: dict[str, dict[str, Any]] = {}
         self._client = client
         self._concurrency = concurrency
         self._capacity = concurrency + prefetch
@@ -102,11 +103,18 @@ class Worker:
         self._has_ended = False
         self._failure: Exception | None = None
 
-    def handler(self, name: str) -> Callable[[Handler], Handler]:
-        """Returns a decorator that registers a handler. Use "name@label" for tasks with a label."""
+    def handler(
+        self, name: str, *, retry: int | dict[str, Any] | None = None, timeout: str | None = None
+    ) -> Callable[[Handler], Handler]:
+        """Returns a decorator that registers a handler. Use "name@label" for tasks with a label.
+
+        `retry` and `timeout` (a duration such as "30s") apply to tasks that lack these options.
+        """
+        defaults = {key: value for key, value in (("retry", retry), ("timeout", timeout)) if value is not None}
 
         def register(function: Handler) -> Handler:
             self._handlers[name] = function
+            self._defaults[name] = defaults
             return function
 
         return register
@@ -203,6 +211,8 @@ class Worker:
                     self._leases_changed.wait(TICK_SECONDS)
                     continue
             body = {**request, "handlers": list(self._handlers), "limit": limit}
+            if defaults := [{"handler": key, **each} for key, each in list(self._defaults.items()) if each]:
+                body["defaults"] = defaults
             try:
                 runs = self._transport.request("POST", "/v1/worker/fetch", body, wait=FETCH_WAIT_SECONDS)["runs"]
             except TransientError as error:

@@ -5,7 +5,7 @@ import { isExported } from '../model/task/options/export.ts'
 import { type Change, change, filterDetail, isCoalesced, retryDetail, taskChange } from './audit-changes.ts'
 import type { BaseClient } from './base-client.ts'
 import type { AccessKeyCalls } from './contracts/access.ts'
-import type { RetryRunOptions } from './contracts/common-calls.ts'
+import type { PauseQueueOptions, RetryRunOptions } from './contracts/common-calls.ts'
 import type { Alerts } from './types.ts'
 
 export type Rule = (args: unknown[], result: unknown) => readonly Change[]
@@ -53,6 +53,9 @@ export const RULES: Rules<BaseClient & { readonly keys: AccessKeyCalls; readonly
   freeze: ([{ why }]) => change('freeze', null, why),
   thaw: () => change('thaw'),
   setLimit: ([name, { signal: _, ...limit }]) => change('setLimit', name, JSON.stringify(limit)),
+  pauseQueue: ([name, options]) => change('pauseQueue', name, scopeText(options)),
+  resumeQueue: ([name, options], result) =>
+    result?.resumed === false ? [] : change('resumeQueue', name, scopeText(options)),
   restoreHistory: () => change('restoreHistory'),
   token: () => change('token'),
   forget: ([who]) => change('forget', who),
@@ -112,6 +115,11 @@ function isUnconfirmed(error: unknown): boolean {
 
 function asUnconfirmed(made: Change): Change {
   return { ...made, unconfirmed: true }
+}
+
+function scopeText(options: PauseQueueOptions | undefined): string | undefined {
+  const text = JSON.stringify({ tenant: options?.tenant, for: options?.for })
+  return text === '{}' ? undefined : text
 }
 
 function periodText(instants: readonly number[] = []): string {

@@ -37,6 +37,10 @@ import { ClientCalls } from './client-calls.ts'
 import type { AuditFilter } from './contracts/audit.ts'
 import type {
   LimitChange,
+  PauseQueueOptions,
+  QueuePaused,
+  QueueResumed,
+  ResumeQueueOptions,
   RetryPlan,
   RetryRunOptions,
   ScheduledBody,
@@ -53,6 +57,7 @@ import type { Middleware } from './handlers/handler-types.ts'
 import type { AnyHandler } from './handlers/inline-executor.ts'
 import type { ContainerOptions, HandlerAtOptions } from './handlers/placement-options.ts'
 import { Permits } from './limits/permits.ts'
+import { pauseQueue, resumeQueue } from './limits/queue-controls.ts'
 import { setLimit } from './limits/set-limit.ts'
 import { Listeners } from './listeners.ts'
 import { ReadinessGate } from './readiness.ts'
@@ -370,7 +375,16 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   }
 
   setLimit(name: string, options: SetLimitOptions): Promise<LimitChange> {
-    return setLimit(this, this.#permits, this.#defaults.now, name, options)
+    const parts = { client: this, sender: this.#sender, permits: this.#permits, now: this.#defaults.now }
+    return setLimit(parts, name, options)
+  }
+
+  pauseQueue(name: string, options?: PauseQueueOptions): Promise<QueuePaused> {
+    return pauseQueue(this.#sender, name, options)
+  }
+
+  resumeQueue(name: string, options?: ResumeQueueOptions): Promise<QueueResumed> {
+    return resumeQueue(this.#sender, name, options)
   }
 
   async ready(options?: CallOptions): Promise<void> {

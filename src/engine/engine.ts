@@ -105,14 +105,14 @@ export class Engine {
   /** Replays the store, joins the mesh, and starts the timers. */
   async start(): Promise<void> {
     const { store, space } = this.storage
-    const { freeze, recordCache, recovery, takeover, dispatcher, clockRewind } = this.execution
+    const { recordCache, recovery, takeover, dispatcher, clockRewind } = this.execution
     const from = this.clock.monotonic()
     this.#startedAt = this.clock.now()
     const started = await store.start()
     this.#lack = started.lack
     this.replayedChanges = started.replayedChanges
     recordCache.prepare(store.identity.meta.ranges)
-    await freeze.start()
+    await this.execution.loadPauses()
     if (store.identity.wasUncleanShutdown) recovery.possibleStarts.recordUncleanShutdown(this.#startedAt)
     else if (this.options.mesh.isAdoptable === true) takeover.awaitDetachedAttempts()
     dispatcher.reconciler.expect(store.identity.registrations)
@@ -154,6 +154,7 @@ export class Engine {
       services: requests.services,
       forwardedRuns: execution.forwardedRuns,
       freeze: execution.freeze,
+      queueControls: execution.queueControls,
       name: this.options.name,
       started,
       durable: this.ports.store.durable,
@@ -283,7 +284,7 @@ export class Engine {
     const { until = Number.POSITIVE_INFINITY } = freeze.view ?? {}
     const waitEndsAt = this.clock.now() + Math.min(limits.waitMs, clockRewind.waitMs)
     const dueAt = Math.min(recordTimers.nextDueAt, waitEndsAt, until, recordCache.nextWakeAt)
-    return dueAt - this.clock.correctionMs
+    return Math.min(dueAt, this.execution.queueControls.nextExpiryAt) - this.clock.correctionMs
   }
 
   /**
@@ -354,6 +355,7 @@ export class Engine {
       takesWork: refusal === undefined,
       ...(refusal === undefined ? {} : { refusal }),
       ...(freeze === undefined ? {} : { freeze }),
+      ...(limits.queuePauses.isEmpty ? {} : { pausedQueues: limits.queuePauses.all }),
       ...(this.ports.isStandIn === true ? { isStandIn: true } : {}),
       tasks: {
         inMemory: store.size - this.requests.services.settings.inMemory - lifecycle.when.marks,

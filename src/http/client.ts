@@ -15,7 +15,11 @@ import type {
   ExplainOptions,
   FreezeOptions,
   LimitChange,
+  PauseQueueOptions,
+  QueuePaused,
+  QueueResumed,
   RecoverOptions,
+  ResumeQueueOptions,
   RetryChange,
   RetryPlan,
   RetryRunOptions,
@@ -363,6 +367,14 @@ export class HttpClient implements CommonCalls {
 
   thaw(call?: CallOptions): Promise<Thawed> {
     return this.#call('POST /v1/thaw', call)
+  }
+
+  pauseQueue(id: string, { signal, ...scope }: PauseQueueOptions = {}): Promise<QueuePaused> {
+    return this.#call('POST /v1/queues/{name}/pause', { id, body: JSON.stringify(scope), signal })
+  }
+
+  resumeQueue(id: string, { signal, ...scope }: ResumeQueueOptions = {}): Promise<QueueResumed> {
+    return this.#call('POST /v1/queues/{name}/resume', { id, body: JSON.stringify(scope), signal })
   }
 
   setLimit(id: string, { signal, ...change }: SetLimitOptions): Promise<LimitChange> {

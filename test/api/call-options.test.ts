@@ -61,7 +61,7 @@ describe('handler options', () => {
   test.each<[unknown, RegExp]>([
     [
       3,
-      /^options is 3\. Expected an object \{ concurrency, limit, version, capture, payload, batch, broadcast, backoff, circuitBreaker \}/,
+      /^options is 3\. Expected an object \{ concurrency, limit, version, capture, payload, batch, broadcast, backoff, circuitBreaker, retry, timeout \}/,
     ],
     [{ concurrency: '3' }, /^concurrency is "3"\. Expected a whole number from 1 to 100000/],
     [{ concurrency: 0 }, /^concurrency is 0/],
@@ -69,8 +69,11 @@ describe('handler options', () => {
     [{ concurrency: Number.POSITIVE_INFINITY }, /^concurrency is Infinity/],
     [{ Concurrency: 3 }, /^Concurrency is not a known option. Did you mean concurrency\?/],
     [{ teamSize: 3 }, /^teamSize is not a known option: write concurrency/],
-    [{ attempts: 3 }, /^attempts is not a known option: it is a task option/],
-    [{ retry: 3 }, /^retry is not a known option: it is a task option/],
+    [{ attempts: 3 }, /^attempts is not a known option: write retry/],
+    [{ retry: 0 }, /^retry is 0/],
+    [{ retry: { tries: 2 } }, /^retry.tries is not a known option/],
+    [{ timeout: 0 }, /^timeout is 0/],
+    [{ priority: 3 }, /^priority is not a known option: it is a task option/],
   ])('reject %o', (options, message) => {
     expect(refusal(() => handlerOptionsOf(options as object))).toMatch(message)
   })

@@ -4,6 +4,7 @@
  */
 
 import { CarillonError } from '../../errors.ts'
+import type { HandlerDefaults } from '../../model/task/handler-defaults.ts'
 import type { Profile } from '../../model/task/policy.ts'
 import { fromWireError, type WireError } from '../../model/wire/frame.ts'
 import type { WorkerChannel, WorkerChannelEvents } from '../../ports/worker-channel.ts'
@@ -16,6 +17,8 @@ export interface WorkerSpec {
   /** The application thread has a `backoff` function for the handler. */
   readonly hasBackoff?: boolean | undefined
   readonly hasBreaker?: boolean | undefined
+  /** These values override the options in the handler's file. */
+  readonly defaults?: HandlerDefaults | undefined
   readonly run: 'thread' | 'process'
   /** The handler's name. */
   readonly name: string

@@ -9,6 +9,8 @@ export const AUDITED_CALLS = [
     'freeze',
     'thaw',
     'setLimit',
+    'pauseQueue',
+    'resumeQueue',
     'setCalendar',
     'removeCalendar',
     'restoreHistory',

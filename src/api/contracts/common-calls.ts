@@ -8,6 +8,7 @@ import type { BulkAction, BulkFilter, BulkView } from '../../model/task/bulk.ts'
 import type { FreezeProgress, FreezeView, Thawed } from '../../model/task/freeze.ts'
 import type { Duration, Instant } from '../../model/task/options/options.ts'
 import type { RunHistory, RunsFilter } from '../../model/task/options/run-filter.ts'
+import type { QueuePause } from '../../model/task/queue-controls.ts'
 import type { QueueList } from '../../model/task/queues.ts'
 import type { RunForecast } from '../../model/task/run-forecast.ts'
 import type { CalendarView } from '../../model/task/schedule/calendars/calendar.ts'
@@ -204,10 +205,25 @@ export interface CommonCalls {
    */
   thaw(options?: CallOptions): Promise<Thawed>
   /**
-   * Changes the rate of a limit on all nodes. `name` is the name of a shared limit, or of a handler that has a
-   * limit. The change survives restarts. Rejects with `INVALID` if no running process declares the limit.
+   * Stops all nodes from starting runs of the handler `name`, or of one of its tenants. New tasks are still accepted,
+   * and runs that a worker already has continue. The pause survives restarts.
+   * @example
+   * await node.pauseQueue('mail', { tenant: 'acme', for: '1h' })
+   */
+  pauseQueue(name: string, options?: PauseQueueOptions): Promise<QueuePaused>
+  /**
+   * Ends the pause that `pauseQueue()` started with the same `name` and `tenant`. Also ends a pause after a rate limit
+   * error. Without `tenant`, also closes the handler's circuit breaker.
+   * @example
+   * await node.resumeQueue('mail', { tenant: 'acme' })
+   */
+  resumeQueue(name: string, options?: ResumeQueueOptions): Promise<QueueResumed>
+  /**
+   * Changes a rate or a concurrency on all nodes. `name` is the name of a shared limit or of a handler. The change
+   * survives restarts. Any handler accepts a `concurrency`, but a `rate` requires a limit that a running process declares.
    * @example
    * await node.setLimit('partner', { rate: '50/s', for: '2h' })
+   * await node.setLimit('mail', { concurrency: 2, tenant: 'acme' })
    */
   setLimit(name: string, options: SetLimitOptions): Promise<LimitChange>
   /**
@@ -401,12 +417,46 @@ export interface BackfillOptions extends CallOptions {
   readonly dryRun?: boolean | undefined
 }
 
-/** Options for `setLimit()`. */
+/** Options for `resumeQueue()`. */
+export interface ResumeQueueOptions extends CallOptions {
+  /**
+   * Affects only the tasks of this tenant.
+   * @default The whole handler.
+   */
+  readonly tenant?: string | undefined
+}
+
+/** Options for `pauseQueue()`. */
+export interface PauseQueueOptions extends ResumeQueueOptions {
+  /**
+   * How long the pause lasts, from 1 s to 366 days.
+   * @default Until `resumeQueue()`.
+   */
+  readonly for?: Duration | undefined
+}
+
+/** The result of `pauseQueue()`. */
+export interface QueuePaused extends QueuePause {
+  /** The nodes that did not confirm the change. They apply the change when they reconnect. */
+  readonly unconfirmed: readonly string[]
+}
+
+/** The result of `resumeQueue()`. */
+export interface QueueResumed extends Pick<QueuePaused, 'name' | 'tenant' | 'unconfirmed'> {
+  /** False if there was no pause to end. */
+  readonly resumed: boolean
+}
+
+/** Options for `setLimit()`. Pass `rate`, `concurrency` or both. An omitted value stays as it is. */
 export interface SetLimitOptions extends CallOptions {
   /** The new rate, such as `'50/s'`, or `null` to restore the declared rate and end a pause after a 429. */
-  readonly rate: string | null
+  readonly rate?: string | null | undefined
+  /** The new maximum number of concurrent runs across all nodes, or `null` to restore the declared value. */
+  readonly concurrency?: number | null | undefined
+  /** Changes the `concurrency` of this tenant only. */
+  readonly tenant?: string | undefined
   /**
-   * How long the new rate applies, at least 1 s.
+   * How long the change applies, at least 1 s.
    * @default Until the next change.
    */
   readonly for?: Duration | undefined
@@ -416,8 +466,14 @@ export interface SetLimitOptions extends CallOptions {
 export interface LimitChange {
   /** The limit's name. */
   readonly name: string
-  /** The new rate, or `null` if the declared rate applies again. */
+  /** The new rate, or `null` if the call set no rate. */
   readonly rate: string | null
+  /** The new concurrency, or `null` if the declared value applies again. Absent if the call did not change it. */
+  readonly concurrency?: number | null
+  /** The tenant whose concurrency was changed. */
+  readonly tenant?: string
+  /** The nodes that did not confirm the new concurrency. Absent if there are none. */
+  readonly unconfirmed?: readonly string[]
   /** When the change expires, in epoch ms, or `null` if it does not expire. */
   readonly until: number | null
 }

@@ -1,6 +1,7 @@
 /** Schemas of the requests and responses of HTTP workers. */
 
 import { type Schema, type Static, Type } from '../../lib/json-schema.ts'
+import { TASK_SCHEMA, type TaskOptions } from '../../model/task/options/options.ts'
 import { STORED_META } from '../../model/task/options/schema.ts'
 import { RUNS_MAX, WAIT_MS_MAX } from './constants.ts'
 
@@ -26,6 +27,22 @@ export const FETCH_BODY = Type.Object(
       minItems: 1,
       maxItems: 100,
     }),
+    defaults: Type.Optional(
+      Type.Array(
+        Type.Closed(
+          {
+            handler: Type.String('a name from `handlers`'),
+            retry: Type.Optional(TASK_SCHEMA.properties.retry as Schema<TaskOptions['retry']>),
+            timeout: Type.Optional(DURATION('the time limit for each attempt')),
+          },
+          'an object { handler, retry, timeout }',
+        ),
+        {
+          description: 'an array of up to 100 defaults for tasks without their own retry or timeout',
+          maxItems: 100,
+        },
+      ),
+    ),
     limit: Type.Optional(
       Type.Integer({
         description: `a whole number from 1 to ${RUNS_MAX}: the maximum number of runs to return (default: 1)`,

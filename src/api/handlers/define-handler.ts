@@ -5,6 +5,7 @@
 
 import { type LimitOptions, parseHandlerLimit } from '../../model/task/limits.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
+import { type Duration, parseHandlerDefaults, type RetryOptions } from '../../model/task/options/options.ts'
 import { checkedCallOptions, isTaskOption } from '../call-options.ts'
 import type { Backoff } from './backoff.ts'
 import { type BatchConfig, type BatchOptions, checkBatch, createBatchConfig } from './batches.ts'
@@ -37,6 +38,17 @@ export interface HandlerOptions {
    * @default No limit.
    */
   readonly limit?: string | LimitOptions | readonly LimitOptions[] | undefined
+  /**
+   * The retry policy for tasks without a `retry` option. A number sets the total number of attempts, and `false`
+   * disables retries.
+   * @default 5 attempts, with exponential backoff from 1 s to 1 h.
+   */
+  readonly retry?: RetryOptions | number | boolean | undefined
+  /**
+   * The time limit for each attempt of a task without a `timeout` option, from 1 ms to 24 days.
+   * @default No timeout.
+   */
+  readonly timeout?: Duration | undefined
   /**
    * Chooses the delay after the handler throws, such as `attempt => attempt * 1000`. Return `false` to fail the
    * run permanently. The task's `retry` option still sets the maximum number of attempts.
@@ -230,6 +242,8 @@ export const HANDLER_OPTION_NAMES = [
   'broadcast',
   'backoff',
   'circuitBreaker',
+  'retry',
+  'timeout',
 ] as const
 
 /** Validates handler options. Throws INVALID. */
@@ -237,6 +251,7 @@ export function handlerOptionsOf(options: HandlerOptions | undefined): HandlerOp
   const checked = checkedCallOptions(options, HANDLER_OPTION_NAMES, hintForUnknownOption)
   checkCount('concurrency', checked.concurrency, CONCURRENCY_MAX)
   if (checked.limit !== undefined) parseHandlerLimit(checked.limit)
+  parseHandlerDefaults(checked)
   checkCount('version', checked.version, VERSION_MAX)
   if (checked.capture !== undefined && checked.capture !== 'console')
     throw invalid('capture', checked.capture, "'console'")
@@ -253,7 +268,7 @@ export function handlerOptionsOf(options: HandlerOptions | undefined): HandlerOp
     throw invalid(
       'backoff',
       checked.backoff,
-      'a function like attempt => attempt * 1000. For a standard backoff, pass `retry` to schedule()',
+      'a function like attempt => attempt * 1000. For a standard backoff, use `retry`',
     )
   if (checked.circuitBreaker !== undefined && typeof checked.circuitBreaker !== 'boolean')
     throw invalid('circuitBreaker', checked.circuitBreaker, 'true or false')
@@ -274,20 +289,14 @@ const CONCURRENCY_ALIASES = [
   'parallel',
   'locklimit',
 ]
-const TASK_OPTION_ALIASES = [
-  'attempts',
-  'retries',
-  'retrylimit',
-  'locklifetime',
-  'lockduration',
-  'cron',
-  'every',
-]
+const RETRY_ALIASES = ['attempts', 'retries', 'retrylimit']
+const TASK_OPTION_ALIASES = ['locklifetime', 'lockduration', 'cron', 'every']
 
 function hintForUnknownOption(name: string): string | undefined {
   const plain = name.toLowerCase()
   if (CONCURRENCY_ALIASES.includes(plain)) return 'write concurrency'
   if (plain === 'limiter' || plain === 'ratelimit') return "write limit, like limit: { rate: '100/m' }"
+  if (RETRY_ALIASES.includes(plain)) return 'write retry'
   if (plain === 'batchsize') return 'write batch'
   if (plain.startsWith('polling')) return 'remove it, because Carillon does not poll for tasks'
   return isTaskOption(name) || TASK_OPTION_ALIASES.includes(plain)

@@ -6,6 +6,7 @@
 import { CarillonError } from '../../errors.ts'
 import type { DefinitionInput } from '../../model/task/definition.ts'
 import { type HandlerLimit, LIMITS_WITHOUT_HANDLER } from '../../model/task/limits.ts'
+import { parseHandlerDefaults } from '../../model/task/options/options.ts'
 import type { Profile } from '../../model/task/policy.ts'
 import type { CostAnswer, CostQuery } from '../../model/wire/limits.ts'
 import type { Clock } from '../../ports/clock.ts'
@@ -140,10 +141,12 @@ export class HandlerRegistry {
   }
 
   /** Declares the handler's limit and failure options through this thread's worker, even if the handler executes elsewhere. */
-  #declareLimit(name: string, { limit, backoff, circuitBreaker }: HandlerOptions, batchSize?: number): void {
+  #declareLimit(name: string, options: HandlerOptions, batchSize?: number): void {
+    const { limit, backoff, circuitBreaker } = options
     const { worker } = this.#parts
     const declared = this.limits.declare(name, limit, batchSize)
     worker.limit(name, circuitBreaker === true ? { ...declared, breaker: true } : declared)
+    worker.defaults.set(name, parseHandlerDefaults(options))
     worker.backoffs.set(name, localBackoff(backoff))
     worker.limit(LIMITS_WITHOUT_HANDLER, this.limits.withoutHandler)
     this.#hasCostFunctions ||= this.limits.hasCostFunction(name)
@@ -215,6 +218,7 @@ export class HandlerRegistry {
     await handlerWorkers.start({
       ...place,
       ...(hasCostFunction && { hasCostFunction }),
+      defaults: parseHandlerDefaults(options),
       ...(hasBackoff && { hasBackoff }),
       ...(options.circuitBreaker === true && { hasBreaker: true }),
       ...{

@@ -174,6 +174,8 @@ const COMMON_OPTIONS = [
   'broadcast',
   'backoff',
   'circuitBreaker',
+  'retry',
+  'timeout',
 ] as const
 const FILE_OPTIONS = [...COMMON_OPTIONS, 'grace', 'memoryMb'] as const
 const FILE_RUN_MODES: ReadonlyArray<ParsedFileOptions['run']> = ['inline', 'thread', 'process']
@@ -217,7 +219,7 @@ function checkedGrace(grace: string | number | undefined): number {
   return graceMs
 }
 
-const HTTP_OPTIONS = [...COMMON_OPTIONS, 'secret', 'headers', 'timeout'] as const
+const HTTP_OPTIONS = [...COMMON_OPTIONS, 'secret', 'headers'] as const
 const DEFAULT_TIMEOUT = '1m'
 const TIMEOUT_MS_MAX = 2_147_483_647
 

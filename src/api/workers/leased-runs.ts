@@ -7,6 +7,7 @@
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import { NAME_PATTERN } from '../../model/task/ids.ts'
+import { parseHandlerDefaults } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import { checkName } from '../../model/task/options/validate.ts'
 import { isQueueName } from '../../model/task/policy-text.ts'
@@ -80,6 +81,9 @@ export class LeasedRuns implements WorkerCalls {
     const { worker: name, handlers, limit = 1 } = options
     for (const [i, handler] of handlers.entries())
       if (!isQueueName(handler, part => NAME_PATTERN.test(part))) checkName(handler, `handlers[${i}]`)
+    const defaults = new Map(options.defaults?.map(each => [each.handler, parseHandlerDefaults(each)]))
+    for (const handler of defaults.keys())
+      if (!handlers.includes(handler)) throw invalid('defaults', handler, 'only the names in `handlers`')
     const waitMs = parseBoundedDuration(options.wait ?? DEFAULT_WAIT, 'wait', 0, WAIT_MS_MAX)
     const leaseMs = parseBoundedDuration(options.lease ?? DEFAULT_LEASE, 'lease', LEASE_MS_MIN, LEASE_MS_MAX)
     if (this.#isClosing)
@@ -88,7 +92,7 @@ export class LeasedRuns implements WorkerCalls {
     const timeout = new AbortController()
     const timer = this.#parts.clock.setTimer(waitMs, () => timeout.abort())
     const leasedRuns = await worker.fetch(
-      { handlers, limit, leaseMs },
+      { handlers, defaults, limit, leaseMs },
       AbortSignal.any([signal, timeout.signal]),
     )
     timer.cancel()

@@ -3,6 +3,7 @@
  * pending fetch requests, so the engine sends runs only while a request is waiting.
  */
 
+import type { HandlerDefaults } from '../../model/task/handler-defaults.ts'
 import { metaField } from '../../model/task/meta.ts'
 import type { AbortReason, OutcomeKind } from '../../model/wire/worker-protocol.ts'
 import type { Random } from '../../ports/random.ts'
@@ -27,6 +28,7 @@ export interface LeasedRun {
 
 interface Fetch {
   readonly handlers: readonly string[]
+  readonly defaults: ReadonlyMap<string, HandlerDefaults | undefined>
   readonly limit: number
   readonly leaseMs: number
 }
@@ -108,8 +110,10 @@ export class PullWorker {
       }
       this.#pendingFetches.add(waiting)
       signal.addEventListener('abort', drain, { once: true })
-      for (const name of fetch.handlers)
+      for (const name of fetch.handlers) {
+        this.#worker.defaults.set(name, fetch.defaults.get(name))
         if (!this.#capacities.has(name)) this.#worker.add(name, this.#executor, 0)
+      }
       this.#adjustWindows(new Set(fetch.handlers), fetch.limit)
     })
   }

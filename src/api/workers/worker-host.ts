@@ -19,6 +19,7 @@ import {
 import type { ThreadWorkerData } from '../../adapters/workers/worker-launch.ts'
 import { CarillonError } from '../../errors.ts'
 import { idOfKey } from '../../model/task/derived-ids.ts'
+import { parseHandlerDefaults } from '../../model/task/options/options.ts'
 import { wireError } from '../../model/wire/frame.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
 import { EngineCalls } from '../calls.ts'
@@ -128,7 +129,9 @@ async function runWorkerHost(
   }
   if (spec.hasCostFunction === true) worker.costsOf = remoteCosts(engineCalls)
   const gated = worker.costsOf === undefined ? measured : new CostGate(measured, permits, worker.costsOf)
-  const { backoff, circuitBreaker } = getHandlerMetadata(handle)?.options ?? {}
+  const { backoff, circuitBreaker, retry, timeout } = getHandlerMetadata(handle)?.options ?? {}
+  const ofFile = parseHandlerDefaults({ retry, timeout })
+  worker.defaults.set(name, ofFile === undefined ? spec.defaults : { ...ofFile, ...spec.defaults })
   worker.backoffs.set(
     name,
     spec.hasBackoff === true

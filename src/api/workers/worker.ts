@@ -13,6 +13,7 @@ import { inEmptyContext } from '../../adapters/system/async-context.ts'
 import { type ByteReader, ByteWriter, utf8Of } from '../../lib/bytes.ts'
 import { Deque } from '../../lib/deque.ts'
 import { HandleMap } from '../../lib/fast-maps.ts'
+import type { HandlerDefaults } from '../../model/task/handler-defaults.ts'
 import { type HandlerLimit, LIMITS_WITHOUT_HANDLER } from '../../model/task/limits.ts'
 import { processLabel, queueNameOf } from '../../model/task/policy-text.ts'
 import { STEP_BYTES_MAX } from '../../model/task/steps/entries.ts'
@@ -102,6 +103,8 @@ export class Worker implements LinkUser, ExecutorHost {
   readonly #limits = new Map<string, HandlerLimit>()
   /** The `backoff` option for the next registration of each handler. */
   readonly backoffs = new Map<string, DelayOf | undefined>()
+  /** The default `retry` and `timeout` of each handler, which are sent in the next hello message. */
+  readonly defaults = new Map<string, HandlerDefaults | undefined>()
   readonly #annotations = new RunAnnotations()
   /** The runs that have been passed to executors, by run handle. */
   readonly #runs = new HandleMap<HandlerRun>()
@@ -440,6 +443,7 @@ export class Worker implements LinkUser, ExecutorHost {
         name,
         window: isReleased || this.#draining ? 0 : prefetch.window,
         limit: this.#limits.get(registration.name),
+        defaults: this.defaults.get(registration.name),
         ...(registration.name === LIMITS_WITHOUT_HANDLER && { gone: true }),
         ...(registration.version > 1 ? { version: registration.version } : {}),
         ...(registration.number > 1 ? { number: registration.number } : {}),

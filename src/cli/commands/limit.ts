@@ -1,33 +1,54 @@
 /** `carillon limit`. */
 
-import { unknownLimitError } from '../../model/task/limits.ts'
+import type { SetLimitOptions } from '../../api/contracts/common-calls.ts'
+import { printable } from '../../lib/text.ts'
+import { CONCURRENCY_MAX, unknownLimitError } from '../../model/task/limits.ts'
+import type { StatusView } from '../../model/task/views.ts'
 import { EXIT, usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import { timeText } from '../texts.ts'
+import { warnOfUnconfirmed } from './pause-queue.ts'
 import { limitText } from './status.ts'
 
 export async function limit(context: CommandContext, [name, rate]: readonly string[]): Promise<number> {
   const { flags, now, zone } = context
   const isReset = flags.has('--reset')
   const forMs = flags.duration('--for')
-  if (isReset ? name === undefined || rate !== undefined : forMs !== undefined && rate === undefined)
+  const concurrency = flags.number('--concurrency', 1, CONCURRENCY_MAX)
+  const tenant = flags.text('--tenant')
+  const hasValue = (rate ?? concurrency) !== undefined
+  if (!isReset && !hasValue && (forMs ?? tenant) === undefined) return list(context, name)
+  if (name === undefined || isReset === hasValue)
     throw usageError(
-      'Give a limit name, and either a rate or --reset. Example: carillon limit partner 50/s --for 2h',
+      'Give a limit name, and either a rate, --concurrency or --reset. Example: carillon limit partner 50/s --for 2h',
     )
-  if (name === undefined || (rate === undefined && !isReset)) return list(context, name)
-  const change = await (await findNode(context)).setLimit(name, { rate: rate ?? null, for: forMs })
+  const node = await findNode(context)
+  const values = isReset ? resetOf(name, tenant, await node.status()) : { rate, concurrency }
+  const change = await node.setLimit(name, { ...values, tenant, for: forMs })
   if (context.json) await context.printJson(change)
-  const until =
-    change.until === null ? `you run \`carillon limit ${name} --reset\`` : timeText(change.until, now, zone)
+  const subject = `Limit ${name}${tenant === undefined ? '' : ` for tenant ${printable(tenant)}`}`
+  const reset = tenant === undefined ? `you run \`carillon limit ${name} --reset\`` : 'you reset it'
+  const until = change.until === null ? reset : timeText(change.until, now, zone)
+  const bounds = [change.rate ?? [], concurrency === undefined ? [] : `${concurrency} at a time`].flat()
   await context.printUnlessJson(
     context.withConnectionFlags(
       isReset
-        ? `Limit ${name} has its declared rate again.`
-        : `Limit ${name} is ${change.rate} until ${until}.`,
+        ? `${subject} has its declared ${Object.keys(values).join(' and ')} again.`
+        : `${subject} is ${bounds.join(' and ')} until ${until}.`,
     ),
   )
+  warnOfUnconfirmed(context, change.unconfirmed)
   return EXIT.done
+}
+
+/** Resets the concurrency only if it was changed, because a node of version 0.4.0 rejects that option. */
+function resetOf(name: string, tenant: string | undefined, { limits = [] }: StatusView): SetLimitOptions {
+  if (tenant !== undefined) return { concurrency: null }
+  const isChanged = limits.some(
+    each => each.name === name && each.tenant === undefined && each.concurrencyChangedUntil !== undefined,
+  )
+  return isChanged ? { rate: null, concurrency: null } : { rate: null }
 }
 
 async function list(context: CommandContext, name: string | undefined): Promise<number> {

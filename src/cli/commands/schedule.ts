@@ -29,6 +29,7 @@ import { requireImportRole } from '../require-role.ts'
 import { CONNECTION_OPTIONS } from '../specs/options.ts'
 import { instantText } from '../texts.ts'
 import { warnIfFrozen } from './freeze.ts'
+import { pauseText } from './pause-queue.ts'
 
 const BATCH_TASKS_MAX = 500
 const BATCH_CHARS_MAX = 2_000_000
@@ -281,6 +282,9 @@ async function checkHandlers(
   })
   const { handlers } = status
   const unknown = names.find(name => !handlers.includes(name))
+  for (const pause of status.pausedQueues ?? [])
+    if (pause.tenant === null && names.includes(pause.name))
+      context.warn(`carillon: ${pauseText(context, pause)}`)
   if (unknown === undefined) return warnIfFrozen(context, status)
   if (unknown === 'command') {
     throw new CliError(

@@ -110,7 +110,8 @@ function selectRunsForSteps(id: string, task: TaskView | null, runs: readonly Ru
 
 function taskLines(context: CommandContext, task: TaskView): string[] {
   const { now, zone } = context
-  const { policy, schedule } = task
+  const { schedule } = task
+  const policy = { ...task.policy, ...task.handlerDefaults }
   const { retry, misfire } = policy
   const retryText =
     retry.max === 1

@@ -21,6 +21,7 @@ import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import { fetchQueueTotals, type QueueTotals } from '../queue-totals.ts'
 import { bytesText, formatDuration, timeText, wallClockText } from '../texts.ts'
+import { pauseText } from './pause-queue.ts'
 
 export function limitText(limit: LimitView, { now, zone }: CommandContext): string {
   const {
@@ -42,12 +43,16 @@ export function limitText(limit: LimitView, { now, zone }: CommandContext): stri
   ]
     .flat()
     .join(', ')
-  const of = per === 'tenant' ? ' per tenant' : ''
+  const scope = limit.tenant === undefined ? ' per tenant' : ` for tenant ${limit.tenant}`
+  const of = per === 'tenant' ? scope : ''
+  const changeText = (what: string, until: number | null | undefined): string[] =>
+    until === undefined
+      ? []
+      : [`${what} changed until ${until === null ? 'reset' : timeText(until, now, zone)}`]
   const notes = [
     handlers.length === 0 ? [] : `used by ${handlers.join(', ')}`,
-    changedUntil === undefined
-      ? []
-      : `rate changed until ${changedUntil === null ? 'reset' : timeText(changedUntil, now, zone)}`,
+    changeText('rate', changedUntil),
+    changeText('concurrency', limit.concurrencyChangedUntil),
     paused ?? [],
   ].flat()
   return printable(
@@ -98,6 +103,8 @@ export async function status(context: CommandContext): Promise<number> {
     if (except !== undefined)
       await context.print(context.paint('red', `not frozen: ${nodesText(except, view.mesh?.stores)}`))
   }
+  for (const pause of view.pausedQueues ?? [])
+    await context.print(context.paint('yellow', pauseText(context, pause)))
   for (const each of view.hanging ?? []) {
     const text = `${hangingTitle(each, view.now, clock)}; ${hangingReason(each, view.now, clock)}`
     await context.print(context.paint('red', printable(text)))

@@ -53,6 +53,8 @@ export const COMMAND_GROUPS: readonly CommandGroup[] = [
       'token',
       'keys',
       'limit',
+      'pause-queue',
+      'resume-queue',
       'freeze',
       'thaw',
       'drain',

@@ -7,20 +7,52 @@ export const MESH_COMMANDS: readonly CommandSpec[] = [
   {
     name: 'limit',
     also: ['limits'],
-    summary: 'show the limits, or change a rate on all nodes',
-    details: `A changed rate replaces the rate that the application declares. The change
-survives restarts and deploys.`,
+    summary: 'show the limits, or change a rate or a concurrency',
+    details: `A change replaces the value that the application declares, on all nodes. The
+change survives restarts and deploys. Any handler accepts --concurrency, but
+a rate requires a declared limit.`,
     words: [
-      { name: 'name', text: 'name of a shared limit, or of a handler with a limit', optional: true },
+      { name: 'name', text: 'name of a shared limit or of a handler', optional: true },
       { name: 'rate', text: 'new rate, such as 50/s or 1000/h', optional: true },
     ],
     options: [
-      { flags: '--for <duration>', text: 'restore the declared rate after this long' },
-      { flags: '--reset', text: 'restore the declared rate, and end a pause after a 429' },
+      { flags: '--concurrency <n>', text: 'maximum number of concurrent runs across all nodes' },
+      { flags: '--tenant <tenant>', text: 'change or reset the concurrency of this tenant only' },
+      { flags: '--for <duration>', text: 'restore the declared values after this long' },
+      { flags: '--reset', text: 'restore the declared values, and end a pause after a 429' },
       ...CONNECTION_OPTIONS,
     ],
-    examples: ['carillon limit', 'carillon limit partner 50/s --for 2h', 'carillon limit partner --reset'],
+    examples: [
+      'carillon limit',
+      'carillon limit partner 50/s --for 2h',
+      'carillon limit mail --concurrency 2 --tenant acme',
+      'carillon limit partner --reset',
+    ],
     load: async () => (await import('../commands/limit.ts')).limit,
+  },
+  {
+    name: 'pause-queue',
+    summary: 'stop starting the runs of one handler or tenant',
+    details: `New tasks are accepted but do not start. Runs that a worker already has
+continue. The pause applies on all nodes and survives restarts.`,
+    words: [{ name: 'name', text: 'handler name' }],
+    options: [
+      { flags: '--tenant <tenant>', text: 'pause only the tasks of this tenant' },
+      { flags: '--for <duration>', text: 'resume automatically after this long' },
+      ...CONNECTION_OPTIONS,
+    ],
+    examples: ['carillon pause-queue mail', 'carillon pause-queue mail --tenant acme --for 1h'],
+    load: async () => (await import('../commands/pause-queue.ts')).pauseQueue,
+  },
+  {
+    name: 'resume-queue',
+    summary: 'resume a paused handler or tenant',
+    details: `The command also ends a pause after a 429. Without --tenant, it closes the
+circuit breaker too. A tenant that you paused separately stays paused.`,
+    words: [{ name: 'name', text: 'handler name' }],
+    options: [{ flags: '--tenant <tenant>', text: 'end the pause of this tenant' }, ...CONNECTION_OPTIONS],
+    examples: ['carillon resume-queue mail', 'carillon resume-queue mail --tenant acme'],
+    load: async () => (await import('../commands/pause-queue.ts')).resumeQueue,
   },
   {
     name: 'freeze',

@@ -280,6 +280,7 @@ export class AlertRules implements FailureReader {
     // In a mesh, other replicas report overdue tasks. A single node must detect missing workers itself.
     if ((status.mesh?.stores.length ?? 1) > 1) return incidents
     for (const { name, waiting } of status.withoutWorker) {
+      if (status.pausedQueues?.some(pause => pause.name === name && pause.tenant === null)) continue
       const since = this.#withoutWorkerSince.get(name)
       if (since === undefined || now - since < neverRanMs) continue
       const runs = waiting === 1 ? '1 run has' : `${waiting} runs have`

@@ -54,6 +54,7 @@ export function createCallServices(options: CallsOptions, parts: CallsParts): Ca
     exceptions,
     startRules,
     noted: attemptHistory,
+    queuePauses: parts.queues.limits.queuePauses,
     isServed: name => lifecycle.dispatcher.hasWorker(name),
     waitReasons: (id, schedule) => waitReasons(id, schedule, lifecycle.when, parts.otherTasks),
     hanging: () => hangingRuns.find(),

@@ -18,6 +18,7 @@ import type { InternalCalls } from '../mesh/peers/internal-calls.ts'
 import { recoveryPeers } from '../mesh/peers/recovery-peers.ts'
 import { CalendarCache } from '../requests/calendars.ts'
 import { Freeze, RUN_IDS_LISTED_MAX } from '../requests/freeze.ts'
+import { QueueControls } from '../requests/queue-controls.ts'
 import type { ResultCalls } from '../requests/results.ts'
 import type { Settings } from '../requests/settings.ts'
 import { ClockRewind } from '../runs/clock-rewind.ts'
@@ -27,10 +28,12 @@ import { DeadLetterLimit } from '../runs/dead-letter-limit.ts'
 import type { FollowUpScheduler, LifecycleHost } from '../runs/lifecycle/host.ts'
 import { Lifecycle } from '../runs/lifecycle.ts'
 import type { LiveRun } from '../runs/live-run.ts'
+import { moveToBacklog } from '../runs/paused-queues.ts'
 import { PartitionReconciler } from '../runs/reconciliation.ts'
 import { RecordCache } from '../runs/record-cache.ts'
 import type { AttemptEvent } from '../runs/strict/report.ts'
 import { Takeover } from '../runs/takeover.ts'
+import { FREEZE_KEY, QUEUE_CONTROLS_KEY } from '../store/keys.ts'
 import { writeRegistrations } from '../store/meta.ts'
 import { RecordTimers } from '../timers/record-timers.ts'
 import type { EngineBase } from './base.ts'
@@ -51,6 +54,7 @@ interface ExecutionHost extends EngineBase {
 
 export class Execution implements LifecycleHost {
   readonly freeze: Freeze
+  readonly queueControls: QueueControls
   readonly calendars: CalendarCache
   readonly lifecycle: Lifecycle
   readonly recordTimers: RecordTimers<LiveRun>
@@ -96,6 +100,7 @@ export class Execution implements LifecycleHost {
     })
     this.forwardedRuns = this.#createForwardedRuns(context)
     this.dispatcher = this.#createDispatcher(context)
+    this.queueControls = this.#createQueueControls(context)
     this.takeover = this.#createTakeover(context)
     this.clockRewind = new ClockRewind({ ...context, lifecycle })
     const { requestWindowMs } = options.store
@@ -122,7 +127,18 @@ export class Execution implements LifecycleHost {
   /** The running attempts of this engine's own tasks. */
   readonly running = (): LiveRun[] => this.dispatcher.runningRuns().filter(run => !run.isForwarded)
 
+  /** Applies the stored freeze and queue controls. Call this before any run can start. */
+  async loadPauses(): Promise<void> {
+    const [freeze, controls] = await this.lifecycle.context.store.shared.getMany([
+      FREEZE_KEY,
+      QUEUE_CONTROLS_KEY,
+    ])
+    this.freeze.start(freeze)
+    this.queueControls.start(controls)
+  }
+
   stop(): void {
+    this.queueControls.stop()
     this.recordTimers.stop()
     this.lifecycle.stop()
     this.dispatcher.stop()
@@ -165,6 +181,24 @@ export class Execution implements LifecycleHost {
     })
   }
 
+  #createQueueControls({ clock, store, failed, requestTurnEnd }: EngineContext): QueueControls {
+    const { limits, dispatcher } = this
+    return new QueueControls({
+      clock,
+      failed,
+      store: () => store.shared,
+      mesh: () => this.#engine.mesh,
+      endAutomaticPauses: (handler, tenant) => limits.pauses.resume(handler, tenant),
+      apply: (controls, now) => {
+        const { begun, ended } = limits.queuePauses.update(controls, now)
+        for (const pause of begun) moveToBacklog(this, pause)
+        for (const { name, tenant } of ended) dispatcher.unthrottle(name, tenant ?? undefined)
+        if (limits.overrideConcurrency(controls, now)) dispatcher.countRunningAttempts()
+        if (this.#engine.state !== 'new') requestTurnEnd()
+      },
+    })
+  }
+
   #createTimers({ clock, events }: EngineContext): RecordTimers<LiveRun> {
     const { options, turns, storage } = this.#engine
     return new RecordTimers<LiveRun>({ clock }, options.timers, {
@@ -176,6 +210,7 @@ export class Execution implements LifecycleHost {
       },
       onWakeEnd: now => {
         this.freeze.refresh()
+        this.queueControls.refresh(now)
         this.recordCache.drainBacklog()
         this.recordCache.advance(now)
         storage.housekeep(now)

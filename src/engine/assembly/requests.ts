@@ -123,6 +123,7 @@ export class Requests {
       quarantine: engine.execution.recovery.quarantine,
       callPermits: engine.execution.callPermits,
       pauses: limits.pauses,
+      queueControls: engine.execution.queueControls,
       queues: engine.execution,
       permits: request => limits.receive(request),
       otherTasks: {

@@ -9,7 +9,7 @@
 import { InvariantError } from '../../errors.ts'
 import type { ByteWriter } from '../../lib/bytes.ts'
 import { EQUAL_WEIGHTS, type PayloadWeigher } from '../../model/task/payload-weight.ts'
-import { handlerOf } from '../../model/task/policy-text.ts'
+import { handlerOf, processLabelIn } from '../../model/task/policy-text.ts'
 import { isBulkHandler, RESERVED_HANDLERS } from '../../model/task/record-kind.ts'
 import type { AttemptQuery } from '../../model/wire/attempt-reconciliation.ts'
 import { encodeHandOverRequest } from '../../model/wire/steps.ts'
@@ -22,6 +22,7 @@ import type { Clock } from '../../ports/clock.ts'
 import type { Admission, Limits } from '../limits/limits.ts'
 import { AttemptReconciler, type ReportedAttempt } from './attempt-reconciler.ts'
 import { AttemptRecovery, type RecoveryHost } from './attempt-recovery.ts'
+import { DefaultPolicies } from './default-policies.ts'
 import type { DispatcherHost, DueRun, GateDecision, OwnRunsHost, QueueTail, RunGate } from './due-run.ts'
 import { HandlerQueues } from './handler-queues.ts'
 import { InFlightAttempts } from './in-flight-attempts.ts'
@@ -45,7 +46,10 @@ export interface DispatcherOptions {
   readonly inFlightBytesMax: number
 }
 
-type DispatchLimits = Pick<Limits, 'setLimit' | 'has' | 'needsCosts' | 'admit' | 'take' | 'takeRunning'>
+type DispatchLimits = Pick<
+  Limits,
+  'setLimit' | 'has' | 'needsCosts' | 'admit' | 'take' | 'takeRunning' | 'queuePauses'
+>
 
 interface DispatcherParts<R extends DueRun> {
   readonly own: OwnRunsHost<R>
@@ -73,6 +77,8 @@ export type RunDispatcher<R extends DueRun> = Pick<
   | 'roomFor'
   | 'readAheadRoomFor'
   | 'isServing'
+  | 'defaults'
+  | 'isTenantPaused'
   | 'waiting'
   | 'attachTail'
   | 'detachTail'
@@ -92,6 +98,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   readonly #recovery: AttemptRecovery<R>
   readonly #costs: RunCosts
   readonly workers: Workers<R>
+  readonly defaults = new DefaultPolicies()
   readonly reconciler: AttemptReconciler<R>
   #localWorkersVersion = 0
   #loadVersion = 0
@@ -143,7 +150,18 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   roomFor(name: string, tenant?: string): number {
     // A bulk operation must not wait behind the backlog that it is meant to cancel.
     if (isBulkHandler(name)) return 1
-    return this.#isFrozen ? 0 : this.#queues.roomFor(name, tenant)
+    const isStopped = this.#isFrozen || this.#hasPause(name, null) || this.isTenantPaused(name, tenant)
+    return isStopped ? 0 : this.#queues.roomFor(name, tenant)
+  }
+
+  /** True if `pauseQueue()` has paused this particular tenant. */
+  isTenantPaused(name: string, tenant: string | undefined): boolean {
+    return tenant !== undefined && this.#hasPause(name, tenant)
+  }
+
+  #hasPause(name: string, tenant: string | null): boolean {
+    const pauses = this.#parts.limits?.queuePauses
+    return pauses?.isEmpty === false && pauses.exactly(handlerOf(name), tenant) !== undefined
   }
 
   /** How many more runs of a handler may be accepted from other engines. */
@@ -158,7 +176,12 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
 
   /** True if the handler has a worker, and dispatching is neither frozen nor paused. */
   isServing(name: string): boolean {
-    return !this.#isFrozenFor(name) && !this.#paused && this.workers.hasHandler(name)
+    return (
+      !this.#isFrozenFor(name) &&
+      !this.#paused &&
+      !this.#hasPause(name, null) &&
+      this.workers.hasHandler(name)
+    )
   }
 
   /** Makes the tail's tasks take part in the start order. The caller must count them with `hold`. */
@@ -419,6 +442,18 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return true
   }
 
+  /** Makes the running attempts count towards the concurrency limits that were set after they started. */
+  countRunningAttempts(): void {
+    const { limits } = this.#parts
+    for (const { name, handle, tenant = '', isForwarded } of this.runningRuns()) {
+      if (isForwarded || limits?.has(handlerOf(name)) !== true) continue
+      this.#attempts.holdPermit(
+        handle,
+        limits.takeRunning(handlerOf(name), tenant, this.#attempts.permitOf(handle)),
+      )
+    }
+  }
+
   /** Stops tracking a forwarded run whose owner has disconnected. The client keeps running the attempt. */
   leaveWithClient(run: R): void {
     const attempt = this.#attempts.of(run)
@@ -436,6 +471,10 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
 
   write(run: R, out: ByteWriter, handle: number, handler: number): void {
     this.#hostOf(run).write(run, out, handle, handler, this.#attempts.needsStartReport(handle))
+  }
+
+  timeoutOf(run: R): number {
+    return run.timeoutMs || (this.#hostOf(run).defaultTimeoutOf?.(run) ?? 0)
   }
 
   paidCostsOf(run: R): string | undefined {
@@ -466,6 +505,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     if (connection.registrations.length > 0 || !this.reconciler.isEmpty) this.reconciler.update(this.workers)
     if (this.#isClosing && connection.isClient) connection.announceShutdown()
     for (const name of connection.credits.keys()) {
+      this.#declareDefaults(name)
       this.#declareLimit(name)
       if (connection.hasHandler(name)) this.#queues.workerAdded(name)
       else this.#queues.workerRemoved(name)
@@ -497,6 +537,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     if (!connection.isRemote) this.#localWorkersVersion++
     if (!this.reconciler.isEmpty) this.reconciler.update(this.workers)
     for (const name of connection.credits.keys()) {
+      this.#declareDefaults(name)
       this.#declareLimit(name)
       this.#queues.workerRemoved(name)
     }
@@ -510,6 +551,13 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
    */
   #declareLimit(name: string): void {
     if (handlerOf(name) === name) this.#parts.limits?.setLimit(name, this.workers.limitOf(name))
+  }
+
+  /** The defaults outlast a handler's last worker, because they also decide about that worker's lost attempts. */
+  #declareDefaults(name: string): void {
+    if (this.workers.hasHandler(name)) this.defaults.declare(name, this.workers.defaultsOf(name))
+    // The queue of one process never gets another worker.
+    else if (processLabelIn(name) !== undefined) this.defaults.declare(name, undefined)
   }
 
   /** Dispatches at most `turn` runs of the queue, and returns how many. */

@@ -102,6 +102,8 @@ export interface DispatcherHost<R extends DueRun> {
   starting(run: R): void
   /** Appends the run's protocol message to `out`. With `isTimed`, the worker must report when the handler starts. */
   write(run: R, out: ByteWriter, handle: number, handler: number, isTimed: boolean): void
+  /** Returns the timeout for a run that has none of its own, or 0. */
+  defaultTimeoutOf?(run: R): number
   /** Called when the handler has been invoked. */
   started(run: R, at: number): void
   /**

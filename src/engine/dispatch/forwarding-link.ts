@@ -258,7 +258,7 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     windows: ReadonlyMap<string, number>,
     room: number,
     limits: ReadonlyMap<string, HandlerLimit> = NO_LIMITS,
-    loads?: ReadonlyMap<string, Pick<HelloHandler, 'version' | 'number'>>,
+    loads?: ReadonlyMap<string, Pick<HelloHandler, 'version' | 'number' | 'defaults'>>,
     seats: readonly ClientRegistration[] = [],
   ): void {
     for (const name of [...windows.keys(), ...limits.keys()]) this.#ensureHandler(name)
@@ -267,9 +267,10 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
       const window = windows.get(name)
       sum += window ?? 0
       const limit = limits.get(name)
-      const { version = 1, number = 1 } = loads?.get(name) ?? {}
+      const { version = 1, number = 1, defaults } = loads?.get(name) ?? {}
       const stated = {
         ...(limit === undefined ? {} : { limit }),
+        ...(defaults === undefined ? {} : { defaults }),
         ...(version + number > 2 ? { version, number } : {}),
       }
       return window === undefined ? { name, window: 0, gone: true, ...stated } : { name, window, ...stated }

@@ -12,6 +12,7 @@
 
 import { type ByteReader, ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
 import { HandleMap, LastLookupCachingMap } from '../../lib/fast-maps.ts'
+import { type HandlerDefaults, isHandlerDefaults } from '../../model/task/handler-defaults.ts'
 import { type HandlerLimit, hasComputedCost, isHandlerLimit } from '../../model/task/limits.ts'
 import { handlerOf } from '../../model/task/policy-text.ts'
 import {
@@ -71,6 +72,7 @@ export interface HandlerCredit<R extends DueRun> {
   /** True if the worker has unregistered the handler. */
   isGone: boolean
   limit: HandlerLimit | undefined
+  defaults: HandlerDefaults | undefined
   /** The handler's version. `number` counts how often the worker has registered a handler with this name. */
   version: number
   number: number
@@ -119,12 +121,18 @@ export class Attempt<R extends DueRun> {
    */
   isCancelled = false
 
-  constructor(run: R, credit: HandlerCredit<R>, payloadBytes: number, messageOffset: number) {
+  constructor(
+    run: R,
+    credit: HandlerCredit<R>,
+    payloadBytes: number,
+    messageOffset: number,
+    timeoutMs: number,
+  ) {
     this.run = run
     this.handle = run.handle
     this.credit = credit
     this.number = run.attempt
-    this.timeoutMs = run.timeoutMs
+    this.timeoutMs = timeoutMs
     this.payloadBytes = payloadBytes
     this.messageOffset = messageOffset
   }
@@ -134,6 +142,8 @@ export interface ConnectionHost<R extends DueRun>
   extends Pick<DispatcherHost<R>, 'progress' | 'log' | 'onStepMessage'> {
   /** Appends the run's protocol message to `out`. */
   write(run: R, out: ByteWriter, handle: number, handler: number): void
+  /** Returns the timeout of the run's next attempt in ms, or 0. */
+  timeoutOf(run: R): number
   /** Returns the run's computed costs as JSON, if their rate tokens have been taken. */
   paidCostsOf(run: R): string | undefined
   /** Called when the number of runs that the worker holds has changed. */
@@ -326,7 +336,7 @@ export class WorkerConnection<R extends DueRun> {
 
   /** Queues the attempt to be sent at the end of this turn. Credit must already be reserved. */
   start(run: R, credit: HandlerCredit<R>, payloadBytes: number): Attempt<R> {
-    const attempt = new Attempt(run, credit, payloadBytes, this.#messages.position)
+    const attempt = new Attempt(run, credit, payloadBytes, this.#messages.position, this.#host.timeoutOf(run))
     run.by = this.#name
     this.#host.write(run, this.#messages, attempt.handle, credit.handler)
     this.#reservedSlots--
@@ -521,12 +531,13 @@ export class WorkerConnection<R extends DueRun> {
   #onHello(hello: Hello): void {
     if (!this.#open) return
     for (const [handler, each] of hello.handlers.entries()) {
-      const { name, window, gone: isGone = false, limit, version = 1, number = 1 } = each
+      const { name, window, gone: isGone = false, limit, defaults, version = 1, number = 1 } = each
       const known = this.#credits.get(name)
       const declared = {
         window: isGone ? 0 : Math.min(window, ATTEMPTS_PER_WORKER_MAX),
         isGone,
         limit,
+        defaults,
         version,
         number,
       }
@@ -638,6 +649,7 @@ function parseHello(text: string): Hello {
 
 function isHandler(handler: Partial<HelloHandler> | null): boolean {
   const { name, window, gone, limit, version = 1, number = 1 } = handler ?? {}
+  if (handler?.defaults !== undefined && !isHandlerDefaults(handler.defaults)) return false
   if ((limit !== undefined && !isHandlerLimit(limit)) || !isCount(version) || !isCount(number)) return false
   return typeof name === 'string' && isCount(window) && (gone === undefined || typeof gone === 'boolean')
 }

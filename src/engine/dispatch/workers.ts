@@ -3,6 +3,7 @@
  * worker is another engine, and is used only if no local worker has capacity.
  */
 
+import { type HandlerDefaults, mergeDefaults } from '../../model/task/handler-defaults.ts'
 import { type HandlerLimit, strictestLimit } from '../../model/task/limits.ts'
 import { handlerOf, processLabelIn } from '../../model/task/policy-text.ts'
 import { isBulkHandler } from '../../model/task/record-kind.ts'
@@ -21,6 +22,7 @@ export interface LocalLoad {
   /** The highest `version` and `number` on any local worker. See `HandlerCredit`. */
   version: number
   number: number
+  defaults?: HandlerDefaults | undefined
 }
 
 export class Workers<R extends DueRun> {
@@ -173,9 +175,10 @@ export class Workers<R extends DueRun> {
     for (const worker of this.#local) {
       for (const [name, credit] of worker.credits) {
         if (!worker.hasHandler(name)) continue
-        const load = loads.get(name) ?? { window: 0, used: 0, version: 1, number: 1 }
+        const load: LocalLoad = loads.get(name) ?? { window: 0, used: 0, version: 1, number: 1 }
         load.version = Math.max(load.version, credit.version)
         load.number = Math.max(load.number, credit.number)
+        if (credit.defaults !== undefined) load.defaults = mergeDefaults(load.defaults, credit.defaults)
         load.window += credit.window
         // A worker can exceed its window after lowering it. The excess must not count against other workers.
         load.used += Math.min(credit.usage.used, credit.window)
@@ -183,6 +186,14 @@ export class Workers<R extends DueRun> {
       }
     }
     return loads
+  }
+
+  /** Combines the default `retry` and `timeout` of the workers that have the handler. */
+  defaultsOf(name: string): HandlerDefaults | undefined {
+    let defaults: HandlerDefaults | undefined
+    for (const worker of this)
+      if (worker.hasHandler(name)) defaults = mergeDefaults(defaults, worker.credits.get(name)?.defaults)
+    return defaults
   }
 
   /** Returns the strictest limit that any worker declares for the handler. */

@@ -52,32 +52,41 @@ export function limitViews(
 ): LimitView[] {
   const views: LimitView[] = []
   for (const [name, limit] of [...table.limits].sort(([a], [b]) => (a < b ? -1 : 1))) {
-    const { all, tenant, handlers, isShared, override } = limit
+    const { all, tenant, handlers, isShared, override, concurrencyChange, tenants, isUndeclared } = limit
     const paused = pauseTimes.reasonOf(name)
     const pausedTenants = pauseTimes.tenantsOf(name)
     const queued = (of?: string): number => handlers.reduce((sum, each) => sum + waitingOf(each, of), 0)
     const own = [...allowances.values()].filter(({ key }) => key.handler === name)
-    const view = (bound: LimitValues, isPerTenant: boolean): LimitView => {
-      const held = own.filter(({ key }) => (key.tenant !== undefined) === isPerTenant)
+    const view = (bound: LimitValues, isPerTenant: boolean, only?: string): LimitView => {
+      const covers = (of: string): boolean => (only === undefined ? tenants?.has(of) !== true : of === only)
+      const held = own.filter(({ key }) =>
+        key.tenant === undefined ? !isPerTenant : isPerTenant && covers(key.tenant),
+      )
       const blocked = held.filter(({ blockedOn }) => blockedOn !== undefined).map(({ key }) => key.tenant)
-      const waiting = isPerTenant ? [...new Set([...blocked, ...pausedTenants])] : blocked
+      const waiting = isPerTenant ? [...new Set([...blocked, ...pausedTenants.filter(covers)])] : blocked
       return {
         name,
         ...(isPerTenant ? { per: 'tenant' } : {}),
         ...viewOf(bound),
         ...(isShared && { handlers }),
         ...(override !== undefined && override.rate === bound.rate && { changedUntil: override.until }),
+        ...(concurrencyChange?.scope === (isPerTenant ? 'tenant' : 'all') && {
+          concurrencyChangedUntil: concurrencyChange.until,
+        }),
+        ...(isUndeclared && { undeclared: true }),
         ...(paused !== undefined && { paused }),
         running:
           held.reduce((sum, { used }) => sum + used, 0) -
           reservations.slots.filter(({ allowance }) => held.includes(allowance)).length,
         waiting:
           (bound === (all ?? tenant) ? callsOf(name) : 0) +
-          (paused === undefined ? waiting.reduce((sum, of) => sum + queued(of), 0) : queued()),
+          (paused === undefined ? waiting.reduce((sum, of) => sum + queued(of), 0) : queued(only)),
       }
     }
     if (all !== undefined) views.push(view(all, false))
     if (tenant !== undefined) views.push(view(tenant, true))
+    for (const [only, { bound, until }] of tenants ?? [])
+      views.push({ ...view(bound, true, only), tenant: only, concurrencyChangedUntil: until })
   }
   // A paused handler is listed even if it has no limit of its own.
   for (const name of new Set([...pauseTimes.names, ...pauses.tripped])) {

@@ -16,6 +16,7 @@ import {
   type RateOverride,
 } from '../../model/task/limits.ts'
 import { handlerOf } from '../../model/task/policy-text.ts'
+import { isActive, type QueueControl } from '../../model/task/queue-controls.ts'
 import type { LimitView } from '../../model/task/views.ts'
 import type {
   LimitCosts,
@@ -38,6 +39,7 @@ import { PauseTimes, parsePauseKey } from './pause-times.ts'
 import { Pauses } from './pauses.ts'
 import { Permit, type PermitHost, type PermitPart } from './permit.ts'
 import { limitKeyToString, PermitCoordinator, UNRECORDED_PERIOD_MS_MAX } from './permit-coordinator.ts'
+import { QueuePauses } from './queue-pauses.ts'
 import { Reservations } from './reservations.ts'
 import { UsageLog } from './usage-log.ts'
 import type { UsageStore } from './usage-store.ts'
@@ -83,6 +85,7 @@ export class Limits {
   readonly #createdAt: number
   readonly table = new LimitTable()
   readonly pauses: Pauses
+  readonly queuePauses = new QueuePauses()
   #overrides: 'unwatched' | 'loading' | 'loaded' = 'unwatched'
   readonly #pauseTimes: PauseTimes
   /** The allowances for which several handlers or queues of calls compete. */
@@ -193,6 +196,15 @@ export class Limits {
     })
   }
 
+  /** Applies the concurrency changes among the controls. Returns true if any limit has changed. */
+  overrideConcurrency(controls: readonly QueueControl[], now: number): boolean {
+    const names = this.table.overrideConcurrency(
+      controls.filter(each => each.kind === 'concurrency' && isActive(each, now)),
+    )
+    this.#applyChanges(names)
+    return names.length > 0
+  }
+
   #applyChanges(names: readonly string[]): void {
     if (names.length === 0) return
     // Load the stored usage even if no run is due, because a node that joins the mesh needs a copy.
@@ -200,8 +212,7 @@ export class Limits {
     for (const allowance of this.#allowances.values()) {
       const { key } = allowance
       if (!names.includes(key.handler)) continue
-      const limit = this.table.limits.get(key.handler)
-      allowance.bound = (key.tenant === undefined ? limit?.all : limit?.tenant) ?? {}
+      allowance.bound = this.table.boundOf(key.handler, key.tenant) ?? {}
       allowance.needsReport = true
       this.#onAllowanceChanged(allowance)
       // The waiters' costs and limits may have changed, so each must ask again.
@@ -215,10 +226,10 @@ export class Limits {
   }
 
   has(handler: string): boolean {
-    const { declared } = this.table
     const { names } = this.#pauseTimes
     return (
-      (declared.size > 0 && declared.has(handler)) ||
+      this.table.has(handler) ||
+      this.queuePauses.has(handler) ||
       (names.size > 0 && names.has(handler)) ||
       this.pauses.isTripped(handler)
     )
@@ -263,6 +274,8 @@ export class Limits {
    * `missedTurn` is the tenant's place among the tenants that a limit has blocked at their turn, or 0.
    */
   admit(handler: string, tenant: string, waiting: number, costs?: LimitCosts, missedTurn = 0): Admission {
+    const pause = this.queuePauses.covering(handler, tenant)
+    if (pause !== undefined) return pause.tenant === null ? 'all' : 'tenant'
     if (this.isPaused(handler)) return 'all'
     if (this.isPaused(handler, tenant)) return 'tenant'
     const lookahead = costs === undefined ? this.#lookaheadOf(handler) : undefined
@@ -354,7 +367,9 @@ export class Limits {
     for (const scope of ['tenant', 'all'] as const)
       for (const { name: handler, cost, hasSlot } of this.table.withOtherRates(claims)) {
         const isProbe = handler.startsWith(PROBE_PREFIX)
-        const bound = (isProbe ? PROBE_LIMIT : this.table.limits.get(handler))?.[scope]
+        const bound = isProbe
+          ? PROBE_LIMIT[scope]
+          : this.table.boundOf(handler, scope === 'all' ? undefined : tenant)
         if (!needsPermits(bound)) continue
         const allowance = this.#allowanceOf(scope === 'all' ? { handler } : { handler, tenant }, bound)
         // If the rate has been lowered below the cost, the run uses a whole period instead of waiting forever.
@@ -365,14 +380,14 @@ export class Limits {
 
   /**
    * Returns a permit for an attempt that is already running, even if that exceeds the limit. A previous engine has
-   * counted its start.
+   * counted its start. If the attempt has the permit `held`, that permit is extended to the current limits.
    */
-  takeRunning(handler: string, tenant: string): Permit {
-    return this.takeOccupied(this.table.usesOf(handler), tenant)
+  takeRunning(handler: string, tenant: string, held?: Permit): Permit {
+    return this.takeOccupied(this.table.usesOf(handler), tenant, held)
   }
 
   /** Returns a permit for concurrency slots that are already occupied. */
-  takeOccupied(limits: ReadonlyArray<{ readonly name: string }>, tenant: string): Permit {
+  takeOccupied(limits: ReadonlyArray<{ readonly name: string }>, tenant: string, held?: Permit): Permit {
     const claims = limits.map(({ name }) => ({ name, cost: 0, hasSlot: true }))
     const parts = this.#partsOf(claims, tenant)
     // Report to the coordinator now, because nothing else may trigger a report.
@@ -381,7 +396,8 @@ export class Limits {
       this.#allowancesToReport.add(allowance)
     }
     this.#scheduleMaintenance(this.#now + HEARTBEAT_INTERVAL_MS)
-    return new Permit(this.#permitHost, parts, false)
+    held?.occupy(parts)
+    return held ?? new Permit(this.#permitHost, parts, false)
   }
 
   /** The permit of the run or call that was admitted last. */
@@ -564,7 +580,8 @@ export class Limits {
   /** Returns how long the handler stays paused, or Infinity while its circuit breaker is open. */
   pausedForMs(handler: string): number {
     if (this.pauses.isTripped(handler)) return Number.POSITIVE_INFINITY
-    return Math.max(0, this.#pauseEndMs(handler, undefined))
+    const queuePauseMs = this.queuePauses.endOf(handler, undefined) - this.#parts.clock.now()
+    return Math.max(0, queuePauseMs, this.#pauseEndMs(handler, undefined))
   }
 
   /** Returns the time until the latest pause of the tenant's runs ends. It is negative after that, and -Infinity without a pause. */

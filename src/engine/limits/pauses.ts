@@ -99,11 +99,23 @@ export class Pauses {
     this.#extend([handler], isOnlyTenant ? tenant : undefined, forMs)
   }
 
-  /** Ends the pauses of a limit or handler, for all tenants. A circuit breaker stays open. */
-  end(name: string): void {
-    for (const [key, pause] of this.#rateLimits)
-      if (parsePauseKey(key)[0] === name && this.#leftMs(pause) > 0)
-        this.#set({ name: key, leftMs: 0, version: pause.version + 1 })
+  /** Ends the pauses of a limit or handler, by default for all tenants. A circuit breaker stays open. Returns false if there were none. */
+  end(name: string, tenant?: string): boolean {
+    const current = [...this.#rateLimits.values()].filter(pause => {
+      const [of, ofTenant] = parsePauseKey(pause.name)
+      return of === name && (tenant === undefined || ofTenant === tenant) && this.#leftMs(pause) > 0
+    })
+    for (const pause of current) this.#set({ name: pause.name, leftMs: 0, version: pause.version + 1 })
+    return current.length > 0
+  }
+
+  /** Ends the pauses of a handler and its limits. Without `tenant`, also closes its breaker. Returns false if nothing changed. */
+  resume(handler: string, tenant: string | undefined): boolean {
+    const ended = [handler, ...this.#parts.namesOf(handler)].filter(name => this.end(name, tenant))
+    const { trips = 0, version = 0 } = this.#breakers.get(handler) ?? {}
+    if (tenant !== undefined || trips === 0) return ended.length > 0
+    this.#set({ name: handler, version: Math.max(this.#parts.clock.now(), version + 1), leftMs: 0, trips: 0 })
+    return true
   }
 
   /** For a pause that is over, whether it was ended early, so that other nodes may still apply it. A version is the planned end. */

@@ -78,6 +78,13 @@ export class Permit {
     }
   }
 
+  /** Takes those of the concurrency slots that the permit does not hold yet. */
+  occupy(slots: readonly PermitPart[]): void {
+    const missing = slots.filter(slot => !this.#parts.some(({ allowance }) => allowance === slot.allowance))
+    for (const slot of missing) slot.allowance.take(slot)
+    this.#parts = [...this.#parts, ...missing]
+  }
+
   /** Allows the next probe of a circuit breaker. During an outage, an aborted handler may never return. */
   endProbe(): void {
     const probe = this.#parts.find(({ isProbe }) => isProbe)

@@ -22,6 +22,7 @@ import type { RecordedEvent } from '../events/event-types.ts'
 import type { Events } from '../events/events.ts'
 import type { CallServices } from '../requests/call-services.ts'
 import type { Freeze } from '../requests/freeze.ts'
+import type { QueueControls } from '../requests/queue-controls.ts'
 import type { RequestRouter } from '../requests/request-router.ts'
 import type { ScheduleCalls } from '../requests/schedule.ts'
 import type { LiveRun } from '../runs/live-run.ts'
@@ -89,6 +90,7 @@ interface MeshHost extends DepartureHost {
   readonly forwardedRuns: ForwardedRuns
   /** The node's display name. */
   readonly name: string | undefined
+  readonly queueControls: Pick<QueueControls, 'joined' | 'merge'>
   readonly freeze: Pick<Freeze, 'joined' | 'receiveState' | 'awaitsMeshState' | 'waitsForWord'>
   /** The state in which the store was found at startup. */
   readonly started: OpenedStore
@@ -267,11 +269,13 @@ export class Mesh implements MeshCalls {
         members: () => this.nodes,
         wasSet: () => this.ranges.replication?.revalidateOwnership(),
         statusChanged: wrongByMs => this.#onClockStatusChanged(wrongByMs),
-        answered: (node, { group, name, freeze, capabilities }) => {
+        answered: (node, { group, name, freeze, capabilities, queueControls = [] }) => {
           this.names.learn(node, name)
           this.ranges.voters.learn(node, group)
           this.capabilities.announced(node, capabilities)
           this.ranges.transport.announced(node, capabilities)
+          // The freeze state lets a new member start runs, so the pauses must come first.
+          host.queueControls.merge(queueControls)
           host.freeze.receiveState(freeze)
           host.services.audit.peerResponded(node, this.links.get(node))
         },
@@ -368,7 +372,10 @@ export class Mesh implements MeshCalls {
     const { quorum, isFounder } = this.membership
     if (this.#awaitsAdmission && this.membership.isAdmitted) {
       this.#awaitsAdmission = false
-      if (!isFounder) freeze.joined()
+      if (!isFounder) {
+        freeze.joined()
+        this.#host.queueControls.joined()
+      }
       // Ask the peers again whether the mesh is frozen. That state travels in the responses to clock queries, and
       // responses from before this node joined may have lacked it.
       this.#peerStatus.pollWhileMissing()

@@ -104,6 +104,8 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
     'freeze-state': ({ state }) => parts.freeze.exchange(state),
 
     // Limits
+    'control-queue': ({ change }) => parts.queueControls.change(change),
+    'queue-controls': ({ controls }) => parts.queueControls.exchange(controls),
     permits: request => parts.permits(request),
     'take-permit': (request, caller) => parts.callPermits.take(caller, request).then(() => ({})),
     'end-permit': ({ permit, state }, caller) => {
@@ -148,8 +150,17 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
       capabilities: CAPABILITIES,
       name: parts.mesh()?.name,
       ...parts.freeze.word,
+      ...announcedControls(parts),
     }),
   }
+}
+
+/** A node that is still joining announces no queue controls, because they may come from its time outside the mesh. */
+function announcedControls({
+  freeze,
+  queueControls: { all },
+}: CallsParts): Pick<CallResponses['clock'], 'queueControls'> {
+  return all.length === 0 || freeze.word.freeze === 'unheard' ? {} : { queueControls: all }
 }
 
 function syncHistory<R extends CallRequest<'past-runs' | 'run-notes'>>(

@@ -24,6 +24,7 @@ import type { HistoryBackup } from './history-backup.ts'
 import type { InboxReader } from './inbox-reader.ts'
 import type { NodeStatus } from './node-status.ts'
 import type { ProcessIncidents } from './process-incidents.ts'
+import type { QueueControls } from './queue-controls.ts'
 import type { QueueCounter } from './queue-counter.ts'
 import type { ResultCalls } from './results.ts'
 import type { TaskSearches } from './search/tasks.ts'
@@ -63,6 +64,7 @@ export interface CallsParts extends CommandsParts {
   readonly quarantine: { conflictsWith(isRemote: boolean): boolean }
   readonly callPermits: CallPermits
   readonly pauses: Pauses
+  readonly queueControls: QueueControls
   readonly queues: QueueParts
   /** Returns the ID of the task that is ahead of an `inOrder` task in its queue. */
   readonly before: (record: LiveRecord) => string | undefined

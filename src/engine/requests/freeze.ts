@@ -75,9 +75,8 @@ export class Freeze implements FreezeCalls {
     this.#parts = parts
   }
 
-  /** Loads the stored state. A corrupt state is ignored, because the other nodes will send theirs. */
-  async start(): Promise<void> {
-    const [bytes] = await this.#parts.store().getMany([FREEZE_KEY])
+  /** Applies the stored state. A corrupt state is ignored, because the other nodes will send theirs. */
+  start(bytes: Uint8Array | undefined): void {
     const state: unknown = bytes && tryDecode(() => JSON.parse(utf8Of(verifyChecksum(bytes))))
     if (isFreezeState(state)) this.#state = state
     this.#applyStartupFreeze()

@@ -134,7 +134,7 @@ function mergeWithoutWorker(all: readonly StatusView[]): StatusView['withoutWork
 function mergeLimits(all: readonly StatusView[]): LimitView[] {
   const limits = new Map<string, LimitView>()
   for (const each of all.flatMap(status => status.limits ?? [])) {
-    const key = `${each.name} ${each.per ?? ''}`
+    const key = `${each.name} ${each.per ?? ''} ${each.tenant ?? ''}`
     const { running = 0, waiting = 0 } = limits.get(key) ?? {}
     limits.set(key, { ...each, running: running + each.running, waiting: waiting + each.waiting })
   }

@@ -661,7 +661,7 @@ function isWorkflowInProgress(record: LiveRecord, definition: Definition): boole
   return (
     record.runs.some(run => run.steps !== undefined && record.isOpen(run)) &&
     before.name === definition.name &&
-    samePolicy(before.policy, definition.policy) &&
+    samePolicy(before, definition) &&
     Buffer.compare(before.payload, definition.payload) === 0
   )
 }
@@ -676,14 +676,17 @@ function isAdoptedByApp(before: Definition, definition: Definition): boolean {
  * no-op.
  */
 function sameDefinition(a: Definition, b: Definition): boolean {
-  if (a.name !== b.name || !isSameIgnoringSkips(a, b) || !samePolicy(a.policy, b.policy)) return false
+  if (a.name !== b.name || !isSameIgnoringSkips(a, b) || !samePolicy(a, b)) return false
   if (!Object.is(a.at, b.at) || a.keyTtlMs !== b.keyTtlMs || a.tenant !== b.tenant) return false
   return Buffer.compare(a.payload, b.payload) === 0 && isSameExplicitMeta(a, b)
 }
 
 /** Equal policies are usually the same object, so compare by identity first. */
-function samePolicy(a: Policy, b: Policy): boolean {
-  return a === b || JSON.stringify(a) === JSON.stringify(b)
+function samePolicy({ policy: a }: Definition, { policy: b, recurring, at, madeAt }: Definition): boolean {
+  if (a === b) return true
+  // Version 0.4.0 did not store `ownRetry`. That difference must not replace a task that may have started.
+  const ignored: Partial<Policy> = !recurring && at <= madeAt ? { ownRetry: undefined } : {}
+  return JSON.stringify({ ...a, ...ignored }) === JSON.stringify({ ...b, ...ignored })
 }
 
 function isStored(result: ScheduleResult | undefined): boolean {

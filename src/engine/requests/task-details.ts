@@ -1,7 +1,10 @@
 /** Answers queries about one task: its state, its runs and its log lines. */
 
 import { isCarillonError } from '../../errors.ts'
+import { applicableDefaults } from '../../model/task/handler-defaults.ts'
 import { parseRunId } from '../../model/task/ids.ts'
+import { queueNameOf } from '../../model/task/policy-text.ts'
+import type { TaskView } from '../../model/task/views.ts'
 import { isDependencySchedule } from '../../model/task/when.ts'
 import type { CallResponses, KnownTask, MeshCalls } from '../../model/wire/calls.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
@@ -32,12 +35,20 @@ export class TaskDetails {
   }
 
   async task(id: string): Promise<CallResponses['task']> {
-    const { task } = await this.#parts.queries.task(id)
+    const { task: stored } = await this.#parts.queries.task(id)
+    const task = stored && this.#withHandlerDefaults(stored)
     if (task === null || !isDependencySchedule(task.schedule)) return { task }
     const { when } = this.#parts.lifecycle
     const isWaiting = task.occurrences < (task.schedule.max ?? Number.POSITIVE_INFINITY)
     const waitsFor = isWaiting ? when.waitsFor(id, task.schedule) : []
     return { task: { ...task, waitsFor, ...(when.hasUndeliveredSubscription(id) && { isUntold: true }) } }
+  }
+
+  #withHandlerDefaults(task: TaskView): TaskView {
+    const declared = this.#parts.lifecycle.dispatcher.defaults.of(queueNameOf(task.name, task.policy.label))
+    return declared === undefined
+      ? task
+      : { ...task, handlerDefaults: applicableDefaults(task.policy, declared) }
   }
 
   /** Returns the local replica's state of a task, for a query from the task's owner. */

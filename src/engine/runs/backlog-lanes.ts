@@ -4,6 +4,7 @@
  *
  * Each lane needs memory, so their number is limited. Further tenants are hashed to shared lanes (stochastic fair
  * queueing). A tenant gets no lane of its own while its shared lane has tasks, so its tasks stay in order.
+ * A paused tenant always gets its own lane, because its tasks would block a shared lane.
  */
 
 import { hash32 } from '../../lib/hash.ts'
@@ -100,6 +101,7 @@ export class Lanes {
 
   find({ queue, policy, tenant = '' }: LaneKey): Lane | undefined {
     const level = this.#levels.get(queue)?.get(policy.priority)
+    if (this.host.dispatcher().isTenantPaused(queue, tenant)) return level?.get(tenant)
     return level && (level.get(tenant) ?? level.get(sharedKeyOf(tenant)))
   }
 
@@ -107,7 +109,10 @@ export class Lanes {
   create({ queue, policy: { priority }, tenant = '' }: LaneKey, weight: number): Lane {
     const levels = this.#levels.get(queue) ?? new Map<number, Level>()
     const level: Level = levels.get(priority) ?? new Map()
-    const hasRoom = this.count < this.#max || level.size < GUARANTEED_LANES
+    const hasRoom =
+      this.count < this.#max ||
+      level.size < GUARANTEED_LANES ||
+      this.host.dispatcher().isTenantPaused(queue, tenant)
     const lane = new Lane(this, queue, priority, hasRoom ? tenant : sharedKeyOf(tenant))
     this.#levels.set(queue, levels.set(priority, level.set(lane.key, lane)))
     this.count++

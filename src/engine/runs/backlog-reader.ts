@@ -136,7 +136,9 @@ export class BacklogReader {
       if (remaining-- === 0 || unread >= UNREAD_LANES_MAX || batch.weight >= weightMax) return
       const room = this.#roomFor(lane) - batch.weight
       if (room <= 0) return
-      if (lane.loading === 0 && !this.#take(lane, room, batch)) unread++
+      // After the pause, the dispatcher demands the lane's first task, which lists the lane again.
+      if (this.#parts.dispatcher().isTenantPaused(lane.name, lane.tenant)) this.#unlist(lane)
+      else if (lane.loading === 0 && !this.#take(lane, room, batch)) unread++
     }
   }
 

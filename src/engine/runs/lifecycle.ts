@@ -79,7 +79,11 @@ export class Lifecycle implements FeatureLifecycle {
     this.options = options
     this.context = context
     this.writer = new RunWriter(context)
-    this.events = new RunEvents(context.events, () => context.host.freeze.latest)
+    this.events = new RunEvents(
+      context.events,
+      () => context.host.freeze.latest,
+      ({ definition }) => context.host.limits.queuePauses.endOf(definition.name, definition.tenant),
+    )
     const features = new Features(this)
     this.hooks = features
     this.reporter = features.reporter

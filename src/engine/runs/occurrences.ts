@@ -22,6 +22,7 @@ import { CLOCK_SKEW_TOLERANCE_MS } from '../../ports/clock.ts'
 import { isQuarantined } from './crash-marks.ts'
 import { isCreatedEarly, type LiveRecord, LiveRun } from './live-run.ts'
 import type { TaskCalendarRules } from './schedule-exceptions.ts'
+import { QUEUE_PAUSED_CAUSE } from './task-pauses.ts'
 
 interface OccurrenceParts {
   /** Returns the current time in fractional epoch ms. */
@@ -30,6 +31,8 @@ interface OccurrenceParts {
   readonly zones: ZoneLookup | undefined
   /** Returns the most recent freeze, even if it has ended. */
   readonly freeze: () => FreezeView | undefined
+  /** Returns when the latest pause of the queue ended or will end. */
+  readonly queuePauseEnd: (name: string, tenant: string | undefined) => number
   readonly exceptions: TaskCalendarRules
   /** Returns true if any worker has this handler. */
   readonly hasWorker: (name: string) => boolean
@@ -204,9 +207,9 @@ export class Occurrences {
     const wasInTime =
       waitingSince !== undefined && waitingSince >= next && !isMissed(next, following, waitingSince, policy)
     const freeze = this.#parts.freeze()
-    const otherwise = wasDelayedByFreeze(freeze, next, this.#parts.now())
-      ? wasFrozenText(freeze)
-      : 'no node could run it in time'
+    const wasPaused = this.#parts.queuePauseEnd(definition.name, definition.tenant) > next
+    const downtime = wasPaused ? QUEUE_PAUSED_CAUSE : 'no node could run it in time'
+    const otherwise = wasDelayedByFreeze(freeze, next, this.#parts.now()) ? wasFrozenText(freeze) : downtime
     const cause = wasInTime ? `no process with a handler "${queue}" was up` : otherwise
     return `${cause}, and misfire is "${policy.misfire.kind}"`
   }

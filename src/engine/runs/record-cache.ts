@@ -252,7 +252,7 @@ export class RecordCache {
     const isBehindLane =
       this.backlog.laneOf(definition) !== undefined && (!recurring || dispatcher.hasWorker(queue))
     if (!isBehindLane && dispatcher.roomFor(queue, tenant) > 0) return true
-    if (this.backlog.isTurnOf(record)) return true
+    if (this.backlog.isTurnOf(record) && !dispatcher.isTenantPaused(queue, tenant)) return true
     // A task whose runs are all queued or running needs no room.
     return nextAttemptAt(record) > dueBy && !hasRunAwaitingQueue(record)
   }

@@ -20,13 +20,23 @@ const FINAL_OUTCOMES: readonly OutcomeMessage['kind'][] = ['completed', 'failed'
 export class RunEvents {
   readonly #events: Events
   readonly #freeze: () => FreezeView | undefined
+  readonly #queuePauseEnd: (record: LiveRecord) => number
   /** Rate-limited runs. They are excluded from the lateness statistics, because their delay is intentional. */
   readonly #rateLimited = new WeakSet<LiveRun>()
 
-  /** `freeze` returns the most recent freeze. Frozen time counts as neither lateness nor an outage. */
-  constructor(events: Events, freeze: () => FreezeView | undefined) {
+  /** `freeze` returns the most recent freeze. Frozen or paused time counts as neither lateness nor an outage. */
+  constructor(
+    events: Events,
+    freeze: () => FreezeView | undefined,
+    queuePauseEnd: (record: LiveRecord) => number,
+  ) {
     this.#events = events
     this.#freeze = freeze
+    this.#queuePauseEnd = queuePauseEnd
+  }
+
+  #effectiveDueTime(record: LiveRecord, dueAt: number, at: number): number {
+    return Math.max(effectiveDueTime(this.#freeze(), dueAt, at), Math.min(at, this.#queuePauseEnd(record)))
   }
 
   /** Reports occurrences that passed without a run. */
@@ -34,7 +44,7 @@ export class RunEvents {
     const { counters, totals } = this.#events
     const { name } = record.definition
     counters.missed += count
-    counters.missedMs = Math.max(counters.missedMs, now - effectiveDueTime(this.#freeze(), from, now))
+    counters.missedMs = Math.max(counters.missedMs, now - this.#effectiveDueTime(record, from, now))
     totals.of(name).missed += count
     this.#events.record({ type: 'missed', task: record.id, name, count, from, to, why })
   }
@@ -61,7 +71,7 @@ export class RunEvents {
     handler.recordDuration(Math.max(0, endedAt - startedAt), kind === 'completed' || kind === 'waiting')
     if (run.attempt !== 1 || run.manual || wasResumed || policy.backfill !== undefined) return
     if (isDelayedByDesign(run)) return
-    const instant = effectiveDueTime(this.#freeze(), run.instant, startedAt)
+    const instant = this.#effectiveDueTime(run.record, run.instant, startedAt)
     handler.lag.record(Math.max(0, startedAt - instant))
     // A task can be scheduled for a time in the past, so lateness counts from its creation at the earliest.
     const dueAt = Math.max(instant, madeAt)

@@ -268,7 +268,7 @@ export class StepRecorder {
   suspendRun(run: LiveRun): void {
     run.steps ??= new Steps()
     const now = this.#parts.now()
-    const { timeoutMs } = run.record.definition.policy
+    const { timeoutMs } = this.#lifecycle.dispatcher.defaults.policyOf(run.record.definition)
     const hold = noteOf<ReplayMismatch>(run.steps, NOTE.hold)
     const endsAt = timeoutMs > 0 && hold === undefined ? run.startedAt + timeoutMs : NEVER
     const wakeAt = Math.min(run.steps.wakeAt(now), endsAt)
@@ -297,7 +297,7 @@ export class StepRecorder {
 
   /** Resumes a suspended run within the same attempt. Returns false if the attempt has timed out. */
   wake(run: LiveRun, now: number): boolean {
-    const { timeoutMs } = run.record.definition.policy
+    const { timeoutMs } = this.#lifecycle.dispatcher.defaults.policyOf(run.record.definition)
     const { steps } = run
     // Time spent blocked by a replay mismatch does not count toward the timeout.
     const startedAt = timeoutMs > 0 && replayMismatchOf(run) !== undefined ? now : run.startedAt

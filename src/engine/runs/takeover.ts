@@ -324,12 +324,11 @@ export class Takeover {
     if (nextAttemptAt(record) > now()) return recordCache.rearm(record)
     this.#overdueRecordByRange.set(record.range, record)
     const { id, definition } = record
+    const { queuePauses } = this.#parts.lifecycle.context.host.limits
+    const dueAt = Math.max(nextAttemptAt(record), queuePauses.endOf(definition.name, definition.tenant))
     // Report the overdue task to the alerts. Exclude backfills, whose scheduled times are always in the past.
-    if (definition.policy.backfill === undefined)
-      events.failureReader?.overdue(
-        { id, handler: definition.name, recurring: definition.recurring },
-        nextAttemptAt(record),
-      )
+    if (definition.policy.backfill === undefined && dueAt <= now())
+      events.failureReader?.overdue({ id, handler: definition.name, recurring: definition.recurring }, dueAt)
     recordCache.scheduleOverdueCheck(record)
   }
 

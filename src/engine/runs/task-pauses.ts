@@ -9,6 +9,8 @@ export function pauseChangedAt(record: LiveRecord | undefined): number | undefin
   return hlc === undefined ? undefined : Math.floor(hlc) / 1000
 }
 
+export const QUEUE_PAUSED_CAUSE = 'its queue was paused'
+
 export function pausedText(record: LiveRecord): string {
   const at = pauseChangedAt(record)
   return at === undefined ? 'The task is paused' : `The task has been paused since ${iso(at)}`

@@ -12,6 +12,7 @@
  * - `mi`: recent event loop blocks and out-of-memory crashes (adapters/watchdog/incident-store.ts).
  * - `ml<hash>`: the recent usage of a rate limit (engine/limits/usage-store.ts).
  * - `mo`: an upper bound on the due times of accepted `inOrder` tasks.
+ * - `mp`: the queue pauses and concurrency changes (engine/requests/queue-controls.ts).
  * - `mu`: present if the audit log has been used. The value is the time up to which the log was truncated.
  * - `mv`: present once the range states cover the store's early standalone boots (early-boots.ts).
  * - `a/<actor>`: the store, boot and start ID of an actor index.
@@ -50,6 +51,7 @@ export const COUNTS_HEADER_KEY = Uint8Array.of(0x6d, 0x64)
 export const SHUTDOWN_MARKER_KEY = Uint8Array.of(0x6d, 0x65)
 export const REGISTRATIONS_KEY = Uint8Array.of(0x6d, 0x73)
 export const FREEZE_KEY = Uint8Array.of(0x6d, 0x66)
+export const QUEUE_CONTROLS_KEY = Uint8Array.of(0x6d, 0x70)
 export const INCIDENTS_KEY = Uint8Array.of(0x6d, 0x69)
 export const RATE_USAGE_KEYS = { gte: Uint8Array.of(0x6d, 0x6c), lt: Uint8Array.of(0x6d, 0x6d) } as const
 export const ORDER_HORIZON_KEY = Uint8Array.of(0x6d, 0x6f)

@@ -1,10 +1,10 @@
-/** The routes for freezing the mesh, changing its limits and managing its members. */
+/** The routes for freezing the mesh, pausing its queues, changing its limits and managing its members. */
 
 import { Type } from '../../lib/json-schema.ts'
-import { DURATION } from '../../model/task/options/schema.ts'
+import { DURATION, TENANT } from '../../model/task/options/schema.ts'
 import { route } from '../route.ts'
 import { MEMBER, orNull, text, timestampSchema } from '../schemas/shared.ts'
-import { DRAIN_PROGRESS_SCHEMA, FREEZE, RING } from '../schemas/views.ts'
+import { DRAIN_PROGRESS_SCHEMA, FREEZE, QUEUE_PAUSE, RING } from '../schemas/views.ts'
 
 const UNCONFIRMED_NODES_SCHEMA = Type.Array(Type.String(), 'nodes that have not confirmed the change')
 
@@ -44,18 +44,56 @@ export const MESH_ROUTES = [
     }),
     handle: (node, { signal }) => node.thaw({ signal }),
   }),
+  route('POST /v1/queues/{name}/pause', 'pauseQueue', {
+    role: 'operator',
+    summary: 'Pause a queue',
+    description:
+      'Stops all nodes from starting runs of one handler, or of one of its tenants, for example `{"tenant":"acme","for":"1h"}`. `GET /v1/status` lists the pauses.',
+    body: Type.Closed(
+      { tenant: Type.Optional(TENANT), for: Type.Optional(DURATION) },
+      'an object { tenant, for }',
+    ),
+    isBodyOptional: true,
+    answer: Type.Object({ ...QUEUE_PAUSE.properties, unconfirmed: UNCONFIRMED_NODES_SCHEMA }),
+    handle: (node, { id, body, signal }) => node.pauseQueue(id, { ...body, signal }),
+  }),
+  route('POST /v1/queues/{name}/resume', 'resumeQueue', {
+    role: 'operator',
+    summary: 'Resume a queue',
+    description:
+      'Ends the pause with the same name and tenant, and any pause after a rate limit error. Without a tenant, also closes the circuit breaker.',
+    body: Type.Closed({ tenant: Type.Optional(TENANT) }, 'an object { tenant }'),
+    isBodyOptional: true,
+    answer: Type.Object({
+      name: QUEUE_PAUSE.properties.name,
+      tenant: QUEUE_PAUSE.properties.tenant,
+      resumed: Type.Boolean('false if there was no pause to end'),
+      unconfirmed: UNCONFIRMED_NODES_SCHEMA,
+    }),
+    handle: (node, { id, body, signal }) => node.resumeQueue(id, { ...body, signal }),
+  }),
   route('POST /v1/limits/{name}', 'setLimit', {
     role: 'operator',
-    summary: 'Change the rate of a limit',
+    summary: 'Change a rate or a concurrency',
     description:
-      'Applies to all nodes, for example `{"rate":"50/s","for":"2h"}`. A `rate` of null restores the declared rate. `GET /v1/status` lists the limits.',
+      'Applies to all nodes, for example `{"rate":"50/s","for":"2h"}` or `{"concurrency":2,"tenant":"acme"}`. A value of null restores the declared value. `GET /v1/status` lists the limits.',
     body: Type.Closed(
-      { rate: orNull(Type.String("a rate such as '50/s'")), for: Type.Optional(DURATION) },
-      'an object { rate, for }',
+      {
+        rate: Type.Optional(orNull(Type.String("a rate such as '50/s'"))),
+        concurrency: Type.Optional(
+          orNull(Type.Integer('the maximum number of concurrent runs across all nodes')),
+        ),
+        tenant: Type.Optional(TENANT),
+        for: Type.Optional(DURATION),
+      },
+      'an object { rate, concurrency, tenant, for }',
     ),
     answer: Type.Object({
       name: Type.String(),
       rate: orNull(Type.String()),
+      concurrency: Type.Optional(orNull(Type.Integer())),
+      tenant: Type.Optional(Type.String()),
+      unconfirmed: Type.Optional(UNCONFIRMED_NODES_SCHEMA),
       until: orNull(timestampSchema('expiry of the change')),
     }),
     handle: (node, { id, body, signal }) => node.setLimit(id, { ...body, signal }),

@@ -6,10 +6,12 @@
 
 import { type Fields, Type } from '../../lib/json-schema.ts'
 import type { FreezeView } from '../../model/task/freeze.ts'
+import type { HandlerDefaults } from '../../model/task/handler-defaults.ts'
 import type { HangingRun } from '../../model/task/hanging.ts'
 import { STORED_META } from '../../model/task/options/schema.ts'
 import { ORIGINS } from '../../model/task/policy-text.ts'
 import type { ProcessIncident } from '../../model/task/process-incident.ts'
+import type { QueuePause } from '../../model/task/queue-controls.ts'
 import type { RunForecast } from '../../model/task/run-forecast.ts'
 import { RUN_ENDS, RUN_STATES, TASK_STATES } from '../../model/task/states.ts'
 import type * as views from '../../model/task/views.ts'
@@ -125,6 +127,11 @@ export const TASK = Type.Object({
   state: Type.Enum(TASK_STATES),
   schedule: Type.Object({ kind: Type.Enum(['at', 'every', 'cron']) }, { additionalProperties: true }),
   policy: POLICY,
+  handlerDefaults: Type.Optional(
+    Type.Any<HandlerDefaults>(
+      "the handler's `retry` and `timeoutMs`, where they replace those in `policy` (omitted in lists)",
+    ),
+  ),
   tenant: Type.Optional(Type.String('the tenant that the task belongs to')),
   meta: STORED_META,
   payload: Type.Optional(Type.Unknown()),
@@ -372,6 +379,11 @@ const HANDLER_LIMIT_SCHEMA = Type.Object({
   name: HANDLER_NAME_SCHEMA,
   handlers: Type.Optional(Type.Array(Type.String(), 'the handlers that share a named limit')),
   changedUntil: Type.Optional(orNull(timestampSchema('expiry of a rate that was set at run time'))),
+  concurrencyChangedUntil: Type.Optional(
+    orNull(timestampSchema('expiry of a concurrency that was set at run time')),
+  ),
+  tenant: Type.Optional(Type.String('the tenant whose concurrency was set at run time')),
+  undeclared: Type.Optional(Type.Boolean('true if no running process declares the limit')),
   paused: Type.Optional(Type.String('the reason why the limit is paused')),
   circuitOpen: Type.Optional(Type.Boolean("whether the handler's circuit breaker is open")),
   per: Type.Optional(Type.Enum(['tenant'])),
@@ -381,6 +393,13 @@ const HANDLER_LIMIT_SCHEMA = Type.Object({
   running: Type.Integer('number of runs in flight under this limit'),
   waiting: Type.Integer('number of runs waiting because of this limit'),
 } satisfies Fields<views.LimitView>)
+
+export const QUEUE_PAUSE = Type.Object({
+  name: HANDLER_NAME_SCHEMA,
+  tenant: orNull(Type.String('the tenant, or null for the whole handler')),
+  since: timestampSchema('when the pause began'),
+  until: orNull(timestampSchema('when the pause expires')),
+} satisfies Fields<QueuePause>)
 
 export const FREEZE = Type.Object({
   since: timestampSchema('when the freeze started'),
@@ -424,6 +443,7 @@ export const STATUS = Type.Object({
   ),
   takesWork: Type.Boolean('deprecated alias of ready'),
   refusal: Type.Optional(Type.String('the reason why the node rejects new tasks')),
+  pausedQueues: Type.Optional(Type.Array(QUEUE_PAUSE, 'the paused handlers and tenants')),
   freeze: Type.Optional(
     Type.Object(
       { ...FREEZE.properties, except: Type.Optional(Type.Array(Type.String(), 'nodes that are not frozen')) },

@@ -49,6 +49,8 @@ export interface Policy {
   readonly priority: number
   /** How failed attempts are retried. */
   readonly retry: RetryPolicy
+  /** True if the task has a `retry` option that equals the built-in default. The option overrides the handler's default. */
+  readonly ownRetry?: true | undefined
   /** The time limit for each attempt, in milliseconds, or 0 for no limit. */
   readonly timeoutMs: number
   /** How the task catches up on missed occurrences. */

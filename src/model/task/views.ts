@@ -4,12 +4,14 @@
  */
 
 import type { FreezeView } from './freeze.ts'
+import type { HandlerDefaults } from './handler-defaults.ts'
 import type { HangingRun } from './hanging.ts'
 import type { Lack } from './lost-changes.ts'
 import type { Meta } from './meta.ts'
 import type { Policy } from './policy.ts'
 import type { Origin } from './policy-text.ts'
 import type { ProcessIncident } from './process-incident.ts'
+import type { QueuePause } from './queue-controls.ts'
 import type { Schedule } from './schedule/schedule.ts'
 import type { RunEnd, RunState, TaskState } from './states.ts'
 import { isDependencySchedule } from './when.ts'
@@ -26,6 +28,8 @@ export interface TaskView {
   readonly schedule: Schedule
   /** The execution options, with defaults applied. */
   readonly policy: Policy
+  /** The handler's `retry` and `timeout`, where they replace the values in `policy`. Only `task()` reports them. */
+  readonly handlerDefaults?: HandlerDefaults
   /** The tenant that the task belongs to, if any. */
   readonly tenant?: string | undefined
   /** The context that was stored with the task, if any. */
@@ -629,6 +633,12 @@ export interface LimitView {
   readonly handlers?: readonly string[]
   /** Present if `setLimit()` has changed the rate: when the change expires in epoch ms, or null for never. */
   readonly changedUntil?: number | null
+  /** Present if `setLimit()` has changed the concurrency: when the change expires in epoch ms, or null for never. */
+  readonly concurrencyChangedUntil?: number | null
+  /** Present if the entry describes one tenant, whose concurrency `setLimit()` has changed. */
+  readonly tenant?: string
+  /** True if no running process declares the limit, so that it exists only because of `setLimit()`. */
+  readonly undeclared?: boolean
   /** The reason why the limit is paused, if it is. */
   readonly paused?: string
   /** Present while the circuit breaker of the handler with this name is open or probing. */
@@ -706,6 +716,8 @@ export interface StatusView {
   readonly takesWork: boolean
   /** The reason why the node is not accepting new tasks. */
   readonly refusal?: string
+  /** The handlers and tenants that `pauseQueue()` has paused. Absent if there are none. */
+  readonly pausedQueues?: readonly QueuePause[]
   /** Present while a `freeze()` call stops the nodes from starting runs. */
   readonly freeze?: FreezeView & {
     /** The nodes that may still start runs, although `freeze()` was called to pause the whole cluster. */

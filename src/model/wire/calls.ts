@@ -16,6 +16,7 @@ import {
   type Thawed,
 } from '../task/freeze.ts'
 import { isProcessIncident } from '../task/process-incident.ts'
+import { areQueueControls, isControlChange, type QueueControl } from '../task/queue-controls.ts'
 import type { CollectedQueues, NodeQueues, QueuesResponse } from '../task/queues.ts'
 import type { RunForecast } from '../task/run-forecast.ts'
 import type { ContentFilter, RunSearchPage, TaskSearchPage } from '../task/search.ts'
@@ -399,6 +400,11 @@ export const CALLS = {
    * Permanently removes unreachable members from the roster. `who` is a store ID or a node ID, and may be abbreviated.
    */
   'forget-stores': defineNodeCall({ who: isString }, answer<{ forgotten: readonly ForgottenStore[] }>()),
+  /** Pauses or resumes a queue on all nodes, or changes its concurrency. */
+  'control-queue': defineNodeCall(
+    { change: isControlChange },
+    answer<{ control: QueueControl; wasActive: boolean; unconfirmed: readonly string[] }>(),
+  ),
   /** Stops all nodes from starting runs for `forMs`. */
   freeze: defineNodeCall({ forMs: isNumber, why: optional(isString) }, answer<{ freeze: FreezeView }>()),
   thaw: defineNodeCall({}, answer<Thawed>()),
@@ -430,12 +436,18 @@ export const CALLS = {
       capabilities?: readonly string[]
       name?: string | undefined
       freeze?: FreezeState | 'unheard'
+      queueControls?: readonly QueueControl[]
     }>(),
   ),
   /** Asks whether the caller must wait before it isolates a run. `isRemote` is true if the run's worker is in another process. */
   quarantine: defineNodeCall({ isRemote: isBoolean }, answer<{ hasConflict: boolean }>()),
   /** Sends the caller's freeze state, and returns the receiver's state after merging. */
   'freeze-state': defineNodeCall({ state: optional(isFreezeState) }, answer<NodeFreeze>()),
+  /** Sends queue controls, and returns the receiver's controls that supersede them. */
+  'queue-controls': defineNodeCall(
+    { controls: areQueueControls },
+    answer<{ isStored: boolean; later: readonly QueueControl[] }>(),
+  ),
   /** Returns what this node knows about a task. The task's owner sends this call. */
   known: defineNodeCall(TASK_ID_FIELD, answer<KnownTask>()),
   /**

@@ -31,6 +31,8 @@ export const CAPABILITIES = [
   'vector-deltas',
   // The node reports whether it is isolating a run that is suspected of a crash.
   'quarantine',
+  // The node applies queue pauses and run-time concurrency limits.
+  'queue-controls',
 ] as const
 
 export type Capability = (typeof CAPABILITIES)[number]
@@ -46,6 +48,13 @@ export function taskConditionsError({ recurring }: Definition): CarillonError {
   return new CarillonError(
     'CONFLICT',
     `Cannot use ${feature} while a node runs Carillon 0.3.0. Upgrade all nodes first.`,
+  )
+}
+
+export function queueControlsError(): CarillonError {
+  return new CarillonError(
+    'CONFLICT',
+    'Cannot pause a queue or change its concurrency while a node runs Carillon 0.4.0 or earlier. Upgrade all nodes first, or stop all runs with `carillon freeze`.',
   )
 }
 

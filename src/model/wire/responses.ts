@@ -8,6 +8,7 @@
 
 import { type FreezeState, isFreezeState } from '../task/freeze.ts'
 import { isProcessIncident } from '../task/process-incident.ts'
+import { areQueueControls, type QueueControl } from '../task/queue-controls.ts'
 import { isAuditPosition, isStoredAuditEntry } from './audit.ts'
 import type { Capability } from './capabilities.ts'
 import {
@@ -120,6 +121,7 @@ const VOTERS = object({
   term: optional(number),
   proposed: optional(object({ index: number, term: number, voters: STRINGS })),
 })
+const QUEUE_CONTROLS = matching<readonly QueueControl[]>('a list of queue controls', areQueueControls)
 const QUEUE_FIELDS = {
   queue: string,
   tenant: string,
@@ -214,7 +216,9 @@ export const RESPONSES = {
         value => value === 'unheard' || isFreezeState(value),
       ),
     ),
+    queueControls: optional(QUEUE_CONTROLS),
   }),
+  'queue-controls': object({ isStored: boolean, later: QUEUE_CONTROLS }),
   'freeze-state': object({
     state: optional(matching<FreezeState>('a freeze state', isFreezeState)),
     isKept: boolean,

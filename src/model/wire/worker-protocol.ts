@@ -10,6 +10,7 @@
 import { type ByteReader, type ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
 import { jsonByteLength, truncateMiddle } from '../../lib/text.ts'
 import { DEFINITION_BYTES_MAX } from '../task/definition.ts'
+import type { HandlerDefaults } from '../task/handler-defaults.ts'
 import { PAYLOAD_BYTES_MAX } from '../task/json-value.ts'
 import type { HandlerLimit } from '../task/limits.ts'
 import { STEPS_RECORD_BYTES_MAX } from '../task/steps/entries.ts'
@@ -66,6 +67,8 @@ export interface HelloHandler {
   readonly gone?: boolean | undefined
   /** The mesh-wide limit that applies while this worker is connected. Older versions ignore this. */
   readonly limit?: HandlerLimit | undefined
+  /** The default `retry` and `timeout` of the handler's tasks. Older versions ignore this. */
+  readonly defaults?: HandlerDefaults | undefined
   /**
    * The handler's `version`. `number` counts the worker's registrations of this name, and defaults to 1. Older versions
    * ignore both.

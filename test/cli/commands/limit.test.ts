@@ -30,3 +30,25 @@ test('limit, status and explain show a pause', async () => {
       .poll(async () => (await cli(...args)).out.replace(/\s+/g, ' '))
       .toMatch(/"sync" is paused until .* after a rate limit error/)
 })
+
+test('a queue is paused, limited and resumed, and the audit log has each change', async () => {
+  const { node, cli } = await realNode({})
+  node.handle('mail', () => 0, { retry: 7, timeout: '30s' })
+  const paused = 'The queue "mail" is paused for tenant "acme" until'
+  expect((await cli('pause-queue', 'mail', '--tenant', 'acme', '--for', '1h')).out).toContain(paused)
+  const task = await node.schedule({ name: 'mail', tenant: 'acme' })
+  for (const args of [['status'], ['explain', task.id], ['resume-queue', 'mail']])
+    expect((await cli(...args)).out.replace(/\s+/g, ' ')).toContain(paused)
+  expect((await cli('show', task.id)).out).toContain('7 attempts')
+  expect((await cli('limit', 'mail', '--concurrency', '2')).out).toContain('mail is 2 at a time')
+  await cli('limit', 'mail', '--concurrency', '1', '--tenant', 'acme')
+  await cli('limit', 'mail', '--reset')
+  expect((await cli('limit')).out).toMatch(/^mail: 1 at a time for tenant acme .*changed until reset\n$/)
+  expect((await cli('resume-queue', 'mail', '--tenant', 'acme')).out).toContain('Resumed')
+  await task.result()
+  expect((await cli('pause-queue', 'mial')).err).toContain('Check the name')
+  const { entries } = await node.audit()
+  expect(entries.map(({ call }) => call).join(' ')).toBe(
+    'pauseQueue resumeQueue setLimit setLimit setLimit pauseQueue',
+  )
+})

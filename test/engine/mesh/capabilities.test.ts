@@ -55,6 +55,8 @@ test('a member of version 0.3.0 is accepted, and has no capabilities', async () 
     code: 'CONFLICT',
     message: expect.stringContaining('node n2 does not support consistent backups'),
   })
+  await expect(bed.done(api.pauseQueue('work'))).rejects.toThrow('Upgrade all nodes first')
+  expect(await bed.done(api.resumeQueue('work'))).toMatchObject({ resumed: false, unconfirmed: [] })
 })
 
 test.each(['before', 'after'])(

@@ -7,6 +7,7 @@ import {
   wasDelayedByFreeze,
   wasFrozenText,
 } from '../../../model/task/freeze.ts'
+import { queuePauseText, resumeAdvice } from '../../../model/task/queue-controls.ts'
 import { formatExactDuration } from '../../../model/task/schedule/duration.ts'
 import type { Schedule } from '../../../model/task/schedule/schedule.ts'
 import { zoneOf } from '../../../model/task/schedule/zone.ts'
@@ -14,6 +15,7 @@ import { formatMissingStepNames } from '../../../model/task/steps/notes.ts'
 import type { Reason, RunView, StatusView } from '../../../model/task/views.ts'
 import type { FreezeCalls } from '../../../model/wire/calls.ts'
 import { CLOCK_SKEW_TOLERANCE_MS } from '../../../ports/clock.ts'
+import type { QueuePauses } from '../../limits/queue-pauses.ts'
 import { pausedText } from '../../runs/task-pauses.ts'
 import type { Finding, OccurrenceFacts } from './finding.ts'
 
@@ -48,6 +50,27 @@ export function withFreeze(
   if (!isLate || !wasDelayedByFreeze(latest, at, run?.startedAt ?? 0)) return reasons
   const text = `The run started late: ${wasFrozenText(latest)} from ${iso(latest.since)} until ${iso(latest.until)}.`
   return [...without('late'), { code: 'frozen', text }]
+}
+
+/** Like `withFreeze`, for a pause of the task's queue. */
+export function withQueuePause(
+  pauses: QueuePauses,
+  finding: Finding,
+  { at, definition: { name, tenant } }: OccurrenceFacts,
+  run: RunView | null,
+): Finding {
+  const { verdict, reasons } = finding
+  const without = (...codes: string[]): Reason[] => reasons.filter(({ code }) => !codes.includes(code))
+  const pause = pauses.covering(name, tenant)
+  const endsAt = pauses.endOf(name, tenant)
+  if (at >= endsAt) return finding
+  if (pause !== undefined && (verdict === 'waiting' || verdict === 'will-run')) {
+    const text = `The ${queuePauseText(pause, iso)}. ${resumeAdvice(pause)}`
+    return { verdict, reasons: [{ code: 'paused', text }, ...without('busy', 'not-reached')] }
+  }
+  if (!reasons.some(({ code }) => code === 'late') || (run?.startedAt ?? 0) < endsAt) return finding
+  const text = `The run started late: its queue was paused until ${iso(endsAt)}.`
+  return { verdict, reasons: [...without('late'), { code: 'paused', text }] }
 }
 
 export function additionalReasons(

@@ -17,6 +17,7 @@ import { type DependencySchedule, dependencyIdsOf, isDependencySchedule } from '
 import type { FreezeCalls } from '../../../model/wire/calls.ts'
 import type { RecordedEvent } from '../../events/event-types.ts'
 import type { Events } from '../../events/events.ts'
+import type { QueuePauses } from '../../limits/queue-pauses.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import { quietHoursReason } from '../../runs/quiet-hours.ts'
 import type { TaskCalendarRules } from '../../runs/schedule-exceptions.ts'
@@ -29,7 +30,7 @@ import type { TaskStore } from '../../store/task-store.ts'
 import { hasCalendars } from '../calendars.ts'
 import { type AttemptHistory, type HistoryQueries, isCounted } from '../history.ts'
 import { notFound } from '../queries.ts'
-import { additionalReasons, removedStepsReason, withFreeze } from './circumstances.ts'
+import { additionalReasons, removedStepsReason, withFreeze, withQueuePause } from './circumstances.ts'
 import { explainEndedRun, requeuedReason, withError } from './ended-run.ts'
 import { exceptionReasons } from './exceptions.ts'
 import { createFinding, type OccurrenceFacts } from './finding.ts'
@@ -48,6 +49,7 @@ interface ExplainerParts {
   readonly startRules: StartRules
   readonly before: (record: LiveRecord) => string | undefined
   readonly freeze: Pick<FreezeCalls, 'view' | 'latest' | 'waitsForWord'>
+  readonly queuePauses: QueuePauses
   readonly hanging: () => Promise<readonly HangingRun[]>
   /** Explains which dependencies a `when` task is waiting for. */
   readonly waitReasons: (id: string, schedule: DependencySchedule) => Promise<readonly Reason[]>
@@ -109,9 +111,11 @@ export class Explainer {
         : record?.definition.policy.calendars !== undefined
           ? exceptions.nextStartAt(record.definition.policy.calendars, record.nextAt, record.runs)
           : (record?.nextAt ?? NEVER)
-    // During a freeze, explain the blocked occurrence by default.
-    const { freeze } = this.#parts
-    const isHeld = (freeze.view !== undefined || freeze.waitsForWord) && record?.hasOpenRun === false
+    // During a freeze or a queue pause, explain the blocked occurrence by default.
+    const { freeze, queuePauses } = this.#parts
+    const isQueuePaused = queuePauses.covering(definition.name, definition.tenant) !== undefined
+    const isHeld =
+      (freeze.view !== undefined || freeze.waitsForWord || isQueuePaused) && record?.hasOpenRun === false
     const heldAt = !isHeld
       ? NEVER
       : record.definition.hasExtendedSchedule && !record.paused
@@ -181,7 +185,7 @@ export class Explainer {
         ...(finding.verdict === 'running' || finding.reasons.some(({ code }) => code === 'overlap')
           ? await this.#hangingReasons(taskId, at)
           : []),
-        ...withFreeze(freeze, finding, facts, view),
+        ...withFreeze(freeze, withQueuePause(queuePauses, finding, facts, view), facts, view),
         ...(await this.#backfillReasons(facts)),
         ...exceptionReasons(facts, finding),
         ...(quiet ? [quiet] : []),

@@ -76,7 +76,7 @@ export interface QueueEstimate {
   readonly waitMs: number
 }
 
-type ModelLimits = Pick<Limits, 'table' | 'pausedForMs'>
+type ModelLimits = Pick<Limits, 'table' | 'pausedForMs' | 'queuePauses'>
 
 export class QueueModel {
   readonly #loads: readonly QueueLoad[]
@@ -116,7 +116,7 @@ export class QueueModel {
     const { lane, index } = place
     const started = this.#startCounts.get(handlerOf(lane.queue)) ?? 0
     const position = started + this.#unstartedBefore(place) + 1
-    if (this.#startsLeft > 0 || started === 0 || lane.sequence?.width === 0)
+    if (this.#startsLeft > 0 || started === 0 || lane.sequence?.width === 0 || this.#isTenantPaused(lane))
       return { position, waitMs: Number.POSITIVE_INFINITY }
     const { meanMs = 0, resumesAt = 0 } = this.#timings.get(lane.queue) ?? {}
     let waitMs = resumesAt + (Math.max(meanMs, this.#time - resumesAt) * position) / started
@@ -137,10 +137,15 @@ export class QueueModel {
     for (const { lanes } of this.#loads)
       lanes.forEach((lane, turn) => {
         if (lane.queue !== own.queue || lane.priority < own.priority) return
+        if (lane !== own && this.#isTenantPaused(lane)) return
         const left = lane.count - (this.#simulated.get(lane)?.starts.length ?? 0)
         before += lane.priority > own.priority ? left : Math.min(left, rounds + Number(turn < ownTurn))
       })
     return before
+  }
+
+  #isTenantPaused({ queue, tenant }: QueueLane): boolean {
+    return this.#limits.queuePauses.exactly(handlerOf(queue), tenant) !== undefined
   }
 
   #addRateUsage(): void {
@@ -199,7 +204,7 @@ export class QueueModel {
       }
       // Lanes are served round-robin, so the simulation ends before it reaches any further lanes.
       for (const given of lanes.filter(({ queue }) => queue === name).slice(0, STARTS_MAX))
-        this.#addLane(source, given)
+        if (!this.#isTenantPaused(given)) this.#addLane(source, given)
     }
     const running = this.#loads
       .flatMap(load => load.running.map(each => ({ ...each, owner: load.node })))
@@ -252,8 +257,8 @@ export class QueueModel {
     const claims: Claim[] = []
     for (const scope of ['all', 'tenant'] as const)
       for (const { name, cost = 1, lookahead } of table.withOtherRates(table.usesOf(handlerOf(queue)))) {
-        const { concurrency, rate } = table.limits.get(name)?.[scope] ?? {}
         const of = scope === 'all' ? undefined : tenant
+        const { concurrency, rate } = table.boundOf(name, of) ?? {}
         if (concurrency !== undefined)
           claims.push({ pool: this.#pool(concurrency, 'permits', name, of), amount: 1, scope, node })
         if (rate === undefined) continue

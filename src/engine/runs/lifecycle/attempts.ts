@@ -72,7 +72,8 @@ export class Attempts implements OwnRunsHost<LiveRun> {
     // A cleanup task compensates a cancelled run, so give the handler that run's identity instead of the task's own.
     const former = definition.extras?.cleansUp
     if (isTimed) this.#lifecycle.events.markRateLimited(run)
-    const isLast = !mayRetry(run.roundAttempts, definition.policy)
+    const policy = this.#context.host.dispatcher.defaults.policyOf(definition)
+    const isLast = !mayRetry(run.roundAttempts, policy)
     const message = {
       handle,
       handler,
@@ -83,7 +84,7 @@ export class Attempts implements OwnRunsHost<LiveRun> {
       attempt: run.attempt,
       wantsStarted:
         isTimed ||
-        definition.policy.timeoutMs > 0 ||
+        policy.timeoutMs > 0 ||
         definition.policy.startWithinMs !== undefined ||
         run.precaution !== 'none',
       fence: run.isFenced
@@ -91,13 +92,16 @@ export class Attempts implements OwnRunsHost<LiveRun> {
         : undefined,
       priority: run.priority,
       steps:
-        stored.steps &&
-        encodeRecordedSteps(stored.steps, this.#context.now(), isLast && mayRetry(1, definition.policy)),
+        stored.steps && encodeRecordedSteps(stored.steps, this.#context.now(), isLast && mayRetry(1, policy)),
       isLast,
       wantsCarrier: run.by !== undefined && run.by.node !== '',
       isOnce: definition.policy.guarantee === 'at-most-once',
     }
     writeRun(out, message, definition.source, definition.payloadStart, definition.end)
+  }
+
+  defaultTimeoutOf({ record }: LiveRun): number {
+    return this.#context.host.dispatcher.defaults.policyOf(record.definition).timeoutMs
   }
 
   #committedState(run: LiveRun): LiveRun {

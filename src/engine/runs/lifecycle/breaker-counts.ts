@@ -1,5 +1,6 @@
 /** Decides which attempts tell a circuit breaker that the handler's service is healthy, or that it is failing. */
 
+import type { Policy } from '../../../model/task/policy.ts'
 import { handlerOf } from '../../../model/task/policy-text.ts'
 import { mayRetry } from '../../../model/task/retry.ts'
 import { NOTE, noteOf } from '../../../model/task/steps/notes.ts'
@@ -17,17 +18,21 @@ export function countForBreaker(lifecycle: LifecycleCore, run: LiveRun, hasFaile
 /** Counts an outcome other than a retryable error, which retries.ts counts. */
 export function countOutcomeForBreaker(lifecycle: LifecycleCore, run: LiveRun, kind: OutcomeKind): void {
   if (!lifecycle.context.host.limits.pauses.hasBreakers) return
-  const hasFailed = hasServiceFailed(run, kind)
+  const policy = lifecycle.context.host.dispatcher.defaults.policyOf(run.record.definition)
+  const hasFailed = hasServiceFailed(run, kind, policy)
   if (hasFailed !== undefined) countForBreaker(lifecycle, run, hasFailed)
 }
 
 /** Returns undefined if the outcome says nothing about the service, as after an error in the task's own data. */
-function hasServiceFailed({ steps, roundAttempts, record }: LiveRun, kind: OutcomeKind): boolean | undefined {
+function hasServiceFailed(
+  { steps, roundAttempts }: LiveRun,
+  kind: OutcomeKind,
+  policy: Policy,
+): boolean | undefined {
   if (kind === 'completed') return false
   if (steps === undefined || kind === 'failed') return undefined
   // A rollback reports every error as fatal. Before the last attempt, only a non-retryable error starts a rollback.
-  if (kind === 'fatal')
-    return (steps.isCompensating && !mayRetry(roundAttempts, record.definition.policy)) || undefined
+  if (kind === 'fatal') return (steps.isCompensating && !mayRetry(roundAttempts, policy)) || undefined
   const unfinished = steps.open().filter(entry => entry.kind === 'step')
   // The run waits for the retry of a step. `ms` counts the tries that met a rate limit.
   if (unfinished.some(({ tries, ms }) => tries > ms)) return true

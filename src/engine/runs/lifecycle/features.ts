@@ -125,6 +125,7 @@ export function createOccurrences(lifecycle: FeatureLifecycle): Occurrences {
     ...context,
     exceptions,
     freeze: () => context.host.freeze.latest,
+    queuePauseEnd: (name, tenant) => context.host.limits.queuePauses.endOf(name, tenant),
     hasWorker: name => lifecycle.dispatcher.hasWorker(name),
     missed: (record, missed) => missedRuns.recordMisfires(record, missed),
     passed: record => context.store.updated(record, { times: true }),

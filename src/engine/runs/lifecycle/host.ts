@@ -25,7 +25,7 @@ export interface LifecycleHost {
   readonly freeze: { readonly latest: FreezeView | undefined; readonly view: FreezeView | undefined }
   readonly calendars: NodeCalendars
   readonly dispatcher: RunDispatcher<LiveRun>
-  readonly limits: Pick<Limits, 'blockedReason' | 'pauseEndMs' | 'pauses'>
+  readonly limits: Pick<Limits, 'blockedReason' | 'pauseEndMs' | 'pauses' | 'queuePauses'>
   readonly recordCache: RecordScheduler
   readonly takeover: OtherNodesRuns
   readonly recovery: CrashRecovery

@@ -34,7 +34,7 @@ export function retryOrFail(
 ): void {
   const { now, random, host } = lifecycle.context
   const { record } = run
-  const { policy } = record.definition
+  const policy = host.dispatcher.defaults.policyOf(record.definition)
   run.steps?.endAttempt()
   renewAttempts(run)
   if (isFatal || !mayRetry(run.roundAttempts, policy)) return failPermanently(lifecycle, run, at, error)
@@ -71,7 +71,8 @@ export function retryAfterFailure(
 
 export function retryAfterTimeout(lifecycle: LifecycleCore, run: LiveRun): void {
   countForBreaker(lifecycle, run, true)
-  const message = `the handler did not end within ${run.record.definition.policy.timeoutMs} ms`
+  const { timeoutMs } = lifecycle.context.host.dispatcher.defaults.policyOf(run.record.definition)
+  const message = `the handler did not end within ${timeoutMs} ms`
   const error: WireError = { name: 'TimeoutError', message, code: 'TIMEOUT' }
   retryOrFail(lifecycle, run, lifecycle.context.now(), Buffer.from(JSON.stringify(error)), false)
 }
@@ -83,7 +84,7 @@ export function retryAfterTimeout(lifecycle: LifecycleCore, run: LiveRun): void 
 export function retryLostAttempt(lifecycle: LifecycleCore, run: LiveRun, loss: AttemptLoss): void {
   const { now, ownership, host } = lifecycle.context
   const { record } = run
-  const { guarantee, retry } = record.definition.policy
+  const { guarantee, retry } = host.dispatcher.defaults.policyOf(record.definition)
   const { why, hasWorkerDied = false } = loss
   if (hasWorkerDied) countForBreaker(lifecycle, run, true)
   if (guarantee === 'at-most-once') return lifecycle.end(run, 'unknown', now(), lostError(why))

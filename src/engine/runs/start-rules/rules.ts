@@ -16,7 +16,7 @@ import { awaitsFirstAttempt, isPostponed, type LiveRun, startDeadlineOf } from '
 import { isBlockedByOverlap, isDroppedByMisfire } from '../occurrences.ts'
 import { isHeldByCrashes } from '../poison-schedules.ts'
 import { calendarsOfRun, type QuietHours, quietHoursReason } from '../quiet-hours.ts'
-import { pausedText } from '../task-pauses.ts'
+import { pausedText, QUEUE_PAUSED_CAUSE } from '../task-pauses.ts'
 import type { StartRule } from './rule.ts'
 
 export function createStartRules(lifecycle: FeatureLifecycle, quietHours: QuietHours): readonly StartRule[] {
@@ -26,6 +26,7 @@ export function createStartRules(lifecycle: FeatureLifecycle, quietHours: QuietH
     misfire(context),
     PAUSED_TASK,
     freeze(context),
+    pausedQueue(context),
     calendars(lifecycle, quietHours),
     missingWorker(context),
     OVERLAP,
@@ -51,7 +52,11 @@ const START_WITHIN: StartRule = {
 /** A freeze or a paused handler counts as downtime, also for the runs that are already queued. */
 function misfire({ host, now }: RunContext): StartRule {
   const downtimeEnd = ({ record, tenant }: LiveRun): number =>
-    Math.max(host.freeze.latest?.until ?? 0, now() + host.limits.pauseEndMs(record.definition.name, tenant))
+    Math.max(
+      host.freeze.latest?.until ?? 0,
+      host.limits.queuePauses.endOf(record.definition.name, tenant),
+      now() + host.limits.pauseEndMs(record.definition.name, tenant),
+    )
   const isDropped = (run: LiveRun, at: number): boolean => {
     const { recurring, policy } = run.record.definition
     if (!recurring && policy.misfire.kind !== 'skip') return false
@@ -61,9 +66,10 @@ function misfire({ host, now }: RunContext): StartRule {
     expires(run, at) {
       if (!isDropped(run, at)) return undefined
       const { latest } = host.freeze
-      const cause = wasDelayedByFreeze(latest, run.instant, at)
-        ? wasFrozenText(latest)
+      const pause = wasQueuePaused(host, run)
+        ? QUEUE_PAUSED_CAUSE
         : `a rate limit error or the circuit breaker had paused handler "${run.name}"`
+      const cause = wasDelayedByFreeze(latest, run.instant, at) ? wasFrozenText(latest) : pause
       return `${cause}, and misfire is "${run.record.definition.policy.misfire.kind}"`
     },
     allowsAt: ({ run }, at) => (run !== undefined && isDropped(run, at) ? NEVER : at),
@@ -89,6 +95,19 @@ function freeze({ host }: RunContext): StartRule {
     },
     allowsAt: (_, at) => Math.max(at, host.freeze.view?.until ?? 0),
   }
+}
+
+/** This rule has no `reason` either, because `explain` also reports the pause for tasks that have no run yet. */
+function pausedQueue({ host }: RunContext): StartRule {
+  return {
+    cause: run => (wasQueuePaused(host, run) ? QUEUE_PAUSED_CAUSE : undefined),
+    allowsAt: ({ record: { definition } }, at) =>
+      Math.max(at, host.limits.queuePauses.endOf(definition.name, definition.tenant)),
+  }
+}
+
+function wasQueuePaused({ limits }: RunContext['host'], { record, tenant, instant }: LiveRun): boolean {
+  return limits.queuePauses.endOf(record.definition.name, tenant) > instant
 }
 
 function calendars(lifecycle: FeatureLifecycle, quietHours: QuietHours): StartRule {

@@ -101,6 +101,7 @@ function policyOptions(policy: Policy, schedule: TaskView['schedule']): Partial<
   const { overlap, ...others } = optionsOf(POLICY_OPTIONS, policy, DEFAULT_POLICY)
   return {
     ...{ guarantee, precision, ...others },
+    ...(policy.ownRetry === true && { retry: DEFAULT_POLICY.retry.max }),
     // An at-most-once task accepts only `retry: false`.
     ...(others.retry !== undefined && guarantee === 'at-most-once' && { retry: false }),
     ...(overlap !== undefined && schedule.kind !== 'at' && { overlap }),

@@ -6,6 +6,7 @@
 
 import { type Fields, Type } from '../../../lib/json-schema.ts'
 import { DONE_BY_HINT, parseDoneBy } from '../done-by.ts'
+import type { HandlerDefaults } from '../handler-defaults.ts'
 import { META_FORMAT_HINT, type MetaOptions } from '../meta.ts'
 import {
   DEFAULT_POLICY,
@@ -294,13 +295,13 @@ export interface TaskOptions<
   /**
    * The retry policy. A number sets the total number of attempts, and `false` disables retries. At-most-once tasks
    * are never retried.
-   * @default 5 attempts, with exponential backoff from 1 s to 1 h
+   * @default The handler's `retry`, or else 5 attempts with exponential backoff from 1 s to 1 h
    */
   readonly retry?: RetryOptions | number | boolean | undefined
   /**
    * The time limit for each attempt, measured from the start of the handler, from 1 ms to 24 days. At the limit,
    * `run.signal` is aborted and the attempt fails.
-   * @default no timeout
+   * @default The handler's `timeout`, or else no timeout
    */
   readonly timeout?: Duration | undefined
   /**
@@ -494,7 +495,7 @@ export const TASK_SCHEMA = object(
 
 export const checkTaskShape = createValidator(TASK_SCHEMA, optionHint)
 
-/** Validates the step options that tasks also have. */
+/** Validates the options that steps and handlers share with tasks. */
 export const checkStepShape = createValidator(
   object({ retry: TASK_SCHEMA.properties.retry, timeout: DURATION }, 'an object { retry, timeout, undo }'),
 )
@@ -538,10 +539,10 @@ export const RECURRING_OPTIONS: OptionMappings<Omit<Recurring, 'autoJitter'>> = 
 
 /**
  * Options stored in the policy. `debounce` and `throttle` apply per call and are not exported. `backfill` is internal.
- * `calendars` combines several options.
+ * `calendars` combines several options, and `ownRetry` follows from `retry`.
  */
 export const POLICY_OPTIONS: OptionMappings<
-  Omit<Policy, 'debounce' | 'throttleMs' | 'backfill' | 'calendars'>
+  Omit<Policy, 'debounce' | 'throttleMs' | 'backfill' | 'calendars' | 'ownRetry'>
 > = {
   guarantee: { option: 'guarantee' },
   precision: { option: 'precision' },
@@ -570,7 +571,7 @@ export const POLICY_OPTIONS: OptionMappings<
     keep: parseMisfire,
     export: ({ kind, max, afterMs }) => ({ kind, max, after: afterMs }),
   },
-  timeoutMs: { option: 'timeout', keep: durationParser(2_147_483_647, 'a duration from 1 ms to 24 days') },
+  timeoutMs: { option: 'timeout', keep: parseTimeout },
   keep: {
     option: 'keep',
     keep: parseRetention,
@@ -595,6 +596,23 @@ export function durationParser(maxMs: number, allowed: string): (value: Duration
     const ms = parseDuration(value, field)
     if (ms >= 1 && ms <= maxMs) return ms
     throw invalid(field, value, allowed)
+  }
+}
+
+function parseTimeout(timeout: Duration, field: string): number {
+  return durationParser(2_147_483_647, 'a duration from 1 ms to 24 days')(timeout, field)
+}
+
+/** Parses a handler's `retry` and `timeout` options. Returns undefined if it has neither. Throws INVALID. */
+export function parseHandlerDefaults({
+  retry,
+  timeout,
+}: Pick<TaskOptions, 'retry' | 'timeout'>): HandlerDefaults | undefined {
+  if (retry === undefined && timeout === undefined) return undefined
+  checkStepShape({ retry, timeout })
+  return {
+    ...(retry !== undefined && { retry: parseRetry(retry, 'retry') }),
+    ...(timeout !== undefined && { timeoutMs: parseTimeout(timeout, 'timeout') }),
   }
 }
 

@@ -535,7 +535,17 @@ function policyOf(
   }
   // `doneBy` stores the time zone itself if the schedule does not.
   const context = { tz: 'tz' in schedule ? undefined : task.tz }
-  const policy = storeOptions({ ...profile, guarantee }, POLICY_OPTION_ENTRIES, task, prefix, context)
+  const given: Partial<Policy> = storeOptions(
+    { ...profile, guarantee },
+    POLICY_OPTION_ENTRIES,
+    task,
+    prefix,
+    context,
+  )
+  // The stored policy omits default values, so it needs a mark to override the handler's default.
+  const isMarked =
+    task.retry !== undefined && JSON.stringify(given.retry) === JSON.stringify(DEFAULT_POLICY.retry)
+  const policy: Partial<Policy> = isMarked ? { ...given, ownRetry: true } : given
   if (schedule.kind === 'at' && task.overlap !== undefined)
     throw invalid(
       `${prefix}overlap`,

@@ -1,0 +1,37 @@
+/** Applies the default `retry` and `timeout` that workers have announced to the policies of tasks. */
+
+import type { Definition } from '../../model/task/definition.ts'
+import { applicableDefaults, type HandlerDefaults } from '../../model/task/handler-defaults.ts'
+import type { Policy } from '../../model/task/policy.ts'
+
+interface QueueDefaults {
+  readonly defaults: HandlerDefaults
+  /** The effective policy for each stored policy. Tasks with equal options share one policy object. */
+  readonly policies: WeakMap<Policy, Policy>
+}
+
+export class DefaultPolicies {
+  readonly #byQueue = new Map<string, QueueDefaults>()
+
+  of(queue: string): HandlerDefaults | undefined {
+    return this.#byQueue.get(queue)?.defaults
+  }
+
+  declare(queue: string, defaults: HandlerDefaults | undefined): void {
+    if (defaults === undefined) this.#byQueue.delete(queue)
+    else this.#byQueue.set(queue, { defaults, policies: new WeakMap() })
+  }
+
+  policyOf(definition: Definition): Policy {
+    const { policy } = definition
+    const declared = this.#byQueue.size === 0 ? undefined : this.#byQueue.get(definition.queue)
+    // The clean-up of a cancelled workflow has fixed options.
+    if (declared === undefined || definition.extras?.cleansUp !== undefined) return policy
+    let effective = declared.policies.get(policy)
+    if (effective === undefined) {
+      effective = { ...policy, ...applicableDefaults(policy, declared.defaults) }
+      declared.policies.set(policy, effective)
+    }
+    return effective
+  }
+}

@@ -1,0 +1,226 @@
+/**
+ * Stores and spreads the queue controls (model/task/queue-controls.ts). They travel like a freeze, and for the same
+ * reason: a starting node must know them before its first run, even if no other node is reachable. Each node stores all
+ * controls. A change is broadcast, and clock responses carry the controls to nodes that join or return.
+ */
+
+import { CarillonError, isTransientStoreError } from '../../errors.ts'
+import { tryDecode, utf8Of } from '../../lib/bytes.ts'
+import { toChecksummedJson, verifyChecksum } from '../../lib/checksum.ts'
+import {
+  areQueueControls,
+  CONTROLS_MAX,
+  type ControlChange,
+  controlKey,
+  isActive,
+  isLaterControl,
+  type QueueControl,
+} from '../../model/task/queue-controls.ts'
+import type { CallResponses, MeshCalls } from '../../model/wire/calls.ts'
+import { queueControlsError } from '../../model/wire/capabilities.ts'
+import type { Clock, Timer } from '../../ports/clock.ts'
+import { QUEUE_CONTROLS_KEY } from '../store/keys.ts'
+import type { SharedStore } from '../store/retrying-store.ts'
+
+interface QueueControlsParts {
+  readonly clock: Pick<Clock, 'now' | 'setTimer'>
+  readonly store: () => Pick<SharedStore, 'write'>
+  /** Returns undefined on a standalone node. */
+  readonly mesh: () => Pick<MeshCalls, 'nodes' | 'others' | 'capabilities'> | undefined
+  /** Called with all controls after one has changed or expired. */
+  readonly apply: (controls: readonly QueueControl[], now: number) => void
+  /** Ends the pauses that rate limit errors or a circuit breaker have caused. Returns false if there were none. */
+  readonly endAutomaticPauses: (handler: string, tenant: string | undefined) => boolean
+  readonly failed: (error: unknown) => void
+}
+
+const PEER_TIMEOUT_MS = 2000
+const RESEND_INTERVAL_MS = 1000
+/** Resending bridges the minute until the next clock response. */
+const RESENDS_MAX = 60
+
+export class QueueControls {
+  readonly #parts: QueueControlsParts
+  readonly #controls = new Map<string, QueueControl>()
+  /** When the next active control expires, in epoch ms. */
+  nextExpiryAt = Number.POSITIVE_INFINITY
+  /** Resolves with false if the write failed. */
+  #lastWrite = Promise.resolve(true)
+  #isWriteQueued = false
+  #resendTimer: Timer | undefined
+  #isStopped = false
+
+  constructor(parts: QueueControlsParts) {
+    this.#parts = parts
+  }
+
+  /** Applies the stored controls. A corrupt value is ignored, because the other nodes will send theirs. */
+  start(bytes: Uint8Array | undefined): void {
+    const stored: unknown = bytes && tryDecode(() => JSON.parse(utf8Of(verifyChecksum(bytes))))
+    if (!areQueueControls(stored)) return
+    for (const each of stored) this.#controls.set(controlKey(each), each)
+    this.#apply()
+  }
+
+  stop(): void {
+    this.#isStopped = true
+    this.#resendTimer?.cancel()
+  }
+
+  /** All controls and tombstones, in the same order on every node. */
+  get all(): QueueControl[] {
+    return [...this.#controls].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, control]) => control)
+  }
+
+  /** Ends the expired controls. Call this after each clock reading. */
+  refresh(now: number): void {
+    if (now >= this.nextExpiryAt) this.#apply()
+  }
+
+  /** Forgets the tombstones from this node's time outside the mesh, which must not end the mesh's pauses. */
+  joined(): void {
+    if (this.#controls.size === 0) return
+    this.#prune(0)
+    this.#persist()
+  }
+
+  merge(controls: readonly QueueControl[]): void {
+    const later = controls.filter(each => isLaterControl(each, this.#controls.get(controlKey(each))))
+    if (later.length === 0 || this.#isStopped) return
+    for (const each of later) this.#controls.set(controlKey(each), each)
+    this.#prune(CONTROLS_MAX)
+    this.#apply()
+    this.#persist()
+  }
+
+  /** Merges a peer's controls. Responds after the sync, with the controls that supersede them. */
+  async exchange(controls: readonly QueueControl[]): Promise<CallResponses['queue-controls']> {
+    this.merge(controls)
+    const isStored = await this.#lastWrite
+    if (!isStored) this.#persist()
+    return { isStored, later: controls.flatMap(each => this.#successorOf(each) ?? []) }
+  }
+
+  /** Resolves when every reachable node has applied and stored the change. */
+  async change(change: ControlChange): Promise<CallResponses['control-queue']> {
+    const { clock, endAutomaticPauses } = this.#parts
+    const { kind, name, tenant, isEnded } = change
+    let wasActive = isActive(this.#controls.get(controlKey(change)), clock.now())
+    this.#check(change, wasActive)
+    if (kind === 'pause' && isEnded && endAutomaticPauses(name, tenant ?? undefined)) wasActive = true
+    const first = await this.#publish(change)
+    // A peer may know an earlier change that has a higher stamp, because its author's clock was ahead.
+    const result = this.#successorOf(first.control) === undefined ? first : await this.#publish(change)
+    return { ...result, wasActive }
+  }
+
+  #check({ isEnded }: ControlChange, wasActive: boolean): void {
+    const mesh = this.#parts.mesh()
+    if (mesh?.nodes.length === 0)
+      throw new CarillonError(
+        'NOT_OWNER',
+        'This node has not joined a mesh yet. Try again, or use another node.',
+      )
+    if (isEnded) return
+    if (mesh?.nodes.some(node => mesh.capabilities.lacks(node, 'queue-controls'))) throw queueControlsError()
+    const now = this.#parts.clock.now()
+    if (!wasActive && [...this.#controls.values()].filter(each => isActive(each, now)).length >= CONTROLS_MAX)
+      throw new CarillonError(
+        'CONFLICT',
+        `The mesh already has ${CONTROLS_MAX} queue pauses and concurrency changes, the maximum. Resume or reset some of them first.`,
+      )
+  }
+
+  async #publish({
+    forMs,
+    ...change
+  }: ControlChange): Promise<{ control: QueueControl; unconfirmed: string[] }> {
+    const now = Math.floor(this.#parts.clock.now())
+    const before = this.#controls.get(controlKey(change))
+    const expiresAt = forMs === undefined ? null : now + forMs
+    const endedAt = before === undefined ? 0 : Math.min(before.until ?? now, now)
+    const control: QueueControl = {
+      ...change,
+      stamp: Math.max(now, (before?.stamp ?? 0) + 1),
+      since: before !== undefined && isActive(before, now) ? before.since : now,
+      until: change.isEnded ? endedAt : expiresAt,
+    }
+    this.merge([control])
+    const peers = this.#peers
+    const [isStored, confirmed] = await Promise.all([this.#lastWrite, this.#send(peers, [control])])
+    if (this.#parts.mesh() !== undefined) this.#resend(new Set(), RESENDS_MAX)
+    if (isStored) return { control, unconfirmed: peers.filter(node => !confirmed.includes(node)) }
+    throw new CarillonError(
+      'NOT_DURABLE',
+      `The change to queue "${change.name}" has taken effect, but this node could not store it. Repeat the call when the storage is available.`,
+    )
+  }
+
+  get #peers(): string[] {
+    const mesh = this.#parts.mesh()
+    return [...new Set(mesh?.nodes)].filter(
+      node => node !== mesh?.others.self && !mesh?.capabilities.lacks(node, 'queue-controls'),
+    )
+  }
+
+  /** Returns the nodes that have stored the controls. */
+  async #send(nodes: readonly string[], controls: readonly QueueControl[]): Promise<string[]> {
+    const sent = await this.#parts
+      .mesh()
+      ?.others.askAll(nodes, { method: 'queue-controls', controls }, PEER_TIMEOUT_MS)
+    const responses = [...(sent?.responses ?? [])]
+    for (const [, { later }] of responses) this.merge(later)
+    return responses.flatMap(([node, { isStored }]) => (isStored ? node : []))
+  }
+
+  /** Reaches the nodes that missed a broadcast, or that joined while it was in flight. */
+  #resend(informed: Set<string>, triesLeft: number): void {
+    this.#resendTimer?.cancel()
+    if (this.#isStopped || triesLeft === 0) return
+    const missing = (): string[] => this.#peers.filter(node => !informed.has(node))
+    const send = async (): Promise<void> => {
+      for (const node of await this.#send(missing(), this.all)) informed.add(node)
+      if (this.#resendTimer === timer && missing().length > 0) this.#resend(informed, triesLeft - 1)
+    }
+    const timer = this.#parts.clock.setTimer(RESEND_INTERVAL_MS, () => void send().catch(this.#parts.failed))
+    this.#resendTimer = timer
+  }
+
+  #successorOf(control: QueueControl): QueueControl | undefined {
+    const known = this.#controls.get(controlKey(control))
+    return known !== undefined && isLaterControl(known, control) ? known : undefined
+  }
+
+  /** Retains the `max` most recent tombstones. */
+  #prune(max: number): void {
+    if (this.#controls.size <= max) return
+    const now = this.#parts.clock.now()
+    const ended = this.all.filter(each => !isActive(each, now)).sort((a, b) => b.stamp - a.stamp)
+    for (const each of ended.slice(max)) this.#controls.delete(controlKey(each))
+  }
+
+  #apply(): void {
+    const { all } = this
+    const now = this.#parts.clock.now()
+    this.nextExpiryAt = Math.min(...all.flatMap(each => (isActive(each, now) ? (each.until ?? []) : [])))
+    this.#parts.apply(all, now)
+  }
+
+  /** Concurrent changes share one write. */
+  #persist(): void {
+    if (this.#isWriteQueued) return
+    this.#isWriteQueued = true
+    this.#lastWrite = this.#lastWrite.then(async () => {
+      this.#isWriteQueued = false
+      if (this.#isStopped) return false
+      try {
+        const value = toChecksummedJson(this.all)
+        await this.#parts.store().write([{ type: 'put', key: QUEUE_CONTROLS_KEY, value }], { sync: true })
+        return true
+      } catch (error) {
+        if (!isTransientStoreError(error)) this.#parts.failed(error)
+        return false
+      }
+    })
+  }
+}

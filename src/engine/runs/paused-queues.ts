@@ -1,0 +1,31 @@
+/**
+ * Moves the queued runs of a paused handler or tenant to the backlog. They would otherwise occupy the dispatcher's
+ * capacity, which the other handlers and tenants need. The work is bounded by that capacity, at any backlog.
+ */
+
+import { handlerOf } from '../../model/task/policy-text.ts'
+import type { QueuePause } from '../../model/task/queue-controls.ts'
+import type { Dispatcher } from '../dispatch/dispatcher.ts'
+import type { ForwardedRun } from '../dispatch/forwarded-run.ts'
+import type { Lifecycle } from './lifecycle.ts'
+import type { LiveRun } from './live-run.ts'
+
+export function moveToBacklog(
+  {
+    dispatcher,
+    lifecycle,
+  }: { readonly dispatcher: Dispatcher<LiveRun | ForwardedRun>; readonly lifecycle: Lifecycle },
+  { name, tenant }: QueuePause,
+): void {
+  const queues = [...dispatcher.waitingRuns().keys()].filter(queue => handlerOf(queue) === name)
+  for (const run of queues.flatMap(queue => dispatcher.queuedRuns(queue).flat())) {
+    if (run.isForwarded || (tenant !== null && run.tenant !== tenant)) continue
+    const { record } = run
+    // Schedules and resuming workflows stay in the queue, because part of their state exists only in memory.
+    if (record.definition.recurring || run.steps !== undefined) continue
+    if (!lifecycle.context.ownership().ownsTask(record) || !dispatcher.withdraw(run)) continue
+    // The stored run is still `retrying`, so the stored record would not lead to its entry in the backlog.
+    if (run.attempt > 0 || run.returned > 0) lifecycle.writer.writeRunAndTimes(run)
+    lifecycle.settle(record)
+  }
+}

@@ -1,0 +1,44 @@
+/** A handler's default `retry` and `timeout`. Workers announce them, and a task's owner applies them to each attempt. */
+
+import { DEFAULT_POLICY, type Policy } from './policy.ts'
+import type { RetryPolicy } from './retry.ts'
+
+/** The execution options that a handler declares for tasks without their own. */
+export interface HandlerDefaults {
+  /** How failed attempts are retried. */
+  readonly retry?: RetryPolicy
+  /** The time limit for each attempt, in milliseconds. */
+  readonly timeoutMs?: number
+}
+
+/** Returns the defaults that the task does not override. `policy` must come from `decodePolicy`, which shares an omitted `retry`. */
+export function applicableDefaults(policy: Policy, { retry, timeoutMs }: HandlerDefaults): HandlerDefaults {
+  const hasOwnRetry = policy.ownRetry === true || policy.retry !== DEFAULT_POLICY.retry
+  return {
+    ...(retry !== undefined && !hasOwnRetry && policy.guarantee !== 'at-most-once' && { retry }),
+    ...(timeoutMs !== undefined && policy.timeoutMs === 0 && { timeoutMs }),
+  }
+}
+
+/** Combines the declarations of two workers. The most attempts and the longest timeout win, so a deploy fails no run early. */
+export function mergeDefaults(
+  a: HandlerDefaults | undefined,
+  b: HandlerDefaults | undefined,
+): HandlerDefaults | undefined {
+  if (a === undefined || b === undefined) return a ?? b
+  const [retry] = [a.retry ?? [], b.retry ?? []]
+    .flat()
+    .sort((x, y) => y.max - x.max || (JSON.stringify(x) < JSON.stringify(y) ? -1 : 1))
+  const timeoutMs = Math.max(a.timeoutMs ?? 0, b.timeoutMs ?? 0)
+  return { ...(retry !== undefined && { retry }), ...(timeoutMs > 0 && { timeoutMs }) }
+}
+
+/** Validates defaults that were received from another thread or process. */
+export function isHandlerDefaults(value: unknown): value is HandlerDefaults {
+  if (typeof value !== 'object' || value === null) return false
+  const { retry = DEFAULT_POLICY.retry, timeoutMs = 0 } = value as HandlerDefaults
+  if (typeof retry?.kind !== 'string') return false
+  return [timeoutMs, retry.max, retry.baseMs, retry.maxDelayMs].every(
+    each => Number.isFinite(each) && each >= 0,
+  )
+}

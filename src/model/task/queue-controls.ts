@@ -1,0 +1,84 @@
+/**
+ * A queue control is an operator's change to one handler or tenant: a pause, or a concurrency limit. Each control is a
+ * last-writer-wins register. An ended control remains as a tombstone, so that a returning node cannot revive it.
+ */
+
+import { CONCURRENCY_MAX } from './limits.ts'
+
+/** A pause that `pauseQueue()` started. */
+export interface QueuePause {
+  /** The handler name. */
+  readonly name: string
+  /** The paused tenant, or `null` if all of the handler's tasks are paused. */
+  readonly tenant: string | null
+  /** When the pause began, in epoch ms. */
+  readonly since: number
+  /** When the pause expires, in epoch ms, or `null` if it lasts until `resumeQueue()`. */
+  readonly until: number | null
+}
+
+export interface ControlTarget extends Pick<QueuePause, 'name' | 'tenant'> {
+  readonly kind: 'pause' | 'concurrency'
+}
+
+export interface ControlChange extends ControlTarget {
+  readonly concurrency?: number | undefined
+  readonly forMs?: number | undefined
+  /** Set by a resume or a reset. The control is then over even on a node whose clock is behind. */
+  readonly isEnded?: true | undefined
+}
+
+export interface QueueControl extends QueuePause, Omit<ControlChange, 'forMs'> {
+  /** Higher than the stamp of every earlier change to this target that the author knew. */
+  readonly stamp: number
+}
+
+/** The maximum number of active controls. The same number of tombstones is retained. */
+export const CONTROLS_MAX = 1000
+export const CONTROL_MS_MAX = 366 * 86_400_000
+
+export function controlKey({ kind, name, tenant }: ControlTarget): string {
+  return `${kind}/${name}/${tenant ?? ''}`
+}
+
+export function isActive(control: QueueControl | undefined, now: number): boolean {
+  return control !== undefined && control.isEnded !== true && (control.until === null || now < control.until)
+}
+
+export function isLaterControl(a: QueueControl, b: QueueControl | undefined): boolean {
+  return (
+    b === undefined || a.stamp > b.stamp || (a.stamp === b.stamp && JSON.stringify(a) > JSON.stringify(b))
+  )
+}
+
+export function pauseOf({ name, tenant, since, until }: QueuePause): QueuePause {
+  return { name, tenant, since, until }
+}
+
+export function isControlChange(value: unknown): value is ControlChange {
+  const { kind, name, tenant, concurrency = 0, forMs = 1, isEnded } = (value ?? {}) as Partial<ControlChange>
+  if (typeof name !== 'string' || (tenant !== null && typeof tenant !== 'string')) return false
+  if (!Number.isFinite(forMs) || forMs <= 0 || forMs > CONTROL_MS_MAX) return false
+  const isLimit = Number.isInteger(concurrency) && concurrency >= 1 && concurrency <= CONCURRENCY_MAX
+  return kind === 'pause' || (kind === 'concurrency' && (isEnded === true || isLimit))
+}
+
+export function areQueueControls(value: unknown): value is readonly QueueControl[] {
+  const hasTimes = ({ stamp, since, until }: QueueControl): boolean =>
+    [stamp, since, until === null ? 0 : until].every(Number.isFinite)
+  return Array.isArray(value) && value.every(each => isControlChange(each) && hasTimes(each as QueueControl))
+}
+
+/** Returns a clause such as `queue "mail" is paused for tenant "acme" until 12:00`. */
+export function queuePauseText(
+  { name, tenant, until }: QueuePause,
+  timeText: (at: number) => string,
+): string {
+  const scope = tenant === null ? '' : ` for tenant "${tenant}"`
+  return `queue "${name}" is paused${scope}${until === null ? '' : ` until ${timeText(until)}`}`
+}
+
+export function resumeAdvice({ name, tenant }: QueuePause): string {
+  const flag = tenant === null ? '' : ` --tenant '${tenant.replaceAll("'", "'\\''")}'`
+  return `To resume the queue, run \`carillon resume-queue ${name}${flag}\`.`
+}
