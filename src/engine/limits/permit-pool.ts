@@ -184,7 +184,9 @@ export class PermitPool {
     holder.granted = most
     // A restarted node must not inherit its earlier quota if the permits' users have moved to another node.
     const isExceeded = this.taken > (this.#strictestLimit.concurrency ?? Number.POSITIVE_INFINITY)
-    if (holder.unacknowledged.length === 0 || (request.seen === 0 && isExceeded))
+    // A node whose limit was removed reports every quota as unneeded. Granting the quota again would never end.
+    const isUnlimited = request.bound.concurrency === undefined
+    if (holder.unacknowledged.length === 0 || isUnlimited || (request.seen === 0 && isExceeded))
       holder.quota = Math.min(holder.quota, request.held)
     holder.permitsWanted = Math.max(0, request.wants - inFlight)
     holder.startsWanted = Math.max(
