@@ -59,6 +59,24 @@ describe.runIf(hasPostgres)('instances on PostgreSQL', { timeout: 240_000 }, () 
     await expect(connect({ join: [token] })).rejects.toMatchObject({ code: 'TOKEN_REFUSED' })
   })
 
+  test("keep a standby's queue pause and handler defaults through a handover", async () => {
+    const store = server.database()
+    const scheduler = await start(store)
+    const standby = await start(store)
+    standby.handle('mail', () => Promise.reject(new Error('down')), { retry: { kind: 'immediate', max: 2 } })
+    await standby.pauseQueue('mail', { tenant: 'a' })
+    const paused = await standby.schedule({ name: 'mail', tenant: 'a' })
+    await scheduler.close()
+    const other = await standby.schedule({ name: 'mail', tenant: 'b' })
+    await expect(other.result()).rejects.toThrow('after 2 attempts')
+    expect(await standby.task(paused.id)).toMatchObject({ state: 'scheduled' })
+    expect(await standby.resumeQueue('mail', { tenant: 'a' })).toMatchObject({
+      resumed: true,
+      unconfirmed: [],
+    })
+    await expect(paused.result()).rejects.toThrow('after 2 attempts')
+  })
+
   test('fail at startup with an occupied port, another secret or another ownership mode', async () => {
     const store = server.database()
     const { address = '' } = await start(store, TCP)

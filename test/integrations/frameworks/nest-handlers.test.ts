@@ -14,3 +14,14 @@ test('a decorated method may refer to a limit that a later method declares', asy
   await (await node.schedule({ name: 'user' })).result()
   expect((await node.status()).limits).toMatchObject([{ name: 'partner', handlers: ['owner', 'user'] }])
 })
+
+test('a decorated method declares a default retry and timeout', async () => {
+  const mesh = await meshOf()
+  const provider = { work: () => mesh.sleep('5s') }
+  Handler('work', { retry: 2, timeout: '1s' })(provider, 'work', { value: provider.work })
+  const providers = new HandlerProviders()
+  providers.add(provider)
+  providers.register(mesh.node)
+  const task = await mesh.node.schedule({ name: 'work' })
+  await expect(mesh.until(task.result())).rejects.toThrow('after 2 attempts')
+})
