@@ -3,6 +3,7 @@
 import { handlerOf } from '../../model/task/policy-text.ts'
 import { NO_TASKS, type NodeQueues, type QueueFigures } from '../../model/task/queues.ts'
 import { NEVER } from '../../model/task/record.ts'
+import { isBulkHandler } from '../../model/task/record-kind.ts'
 import type { EngineContext } from '../runs/context.ts'
 import { stampOfEntry, timeOfEntry } from '../runs/queue-entry.ts'
 import type { ByteString } from '../store/sorted-lists.ts'
@@ -69,7 +70,9 @@ export class QueueCounter {
     }
     const handlers = queues.dispatcher.workers.handlerNames().map(handlerOf)
     return {
-      queues: [...new Set([...countsByName.keys(), ...rates.keys(), ...handlers])].map(figuresOf),
+      queues: [...new Set([...countsByName.keys(), ...rates.keys(), ...handlers])]
+        .filter(name => !isBulkHandler(name))
+        .map(figuresOf),
       isLoading: this.#isLoading || [...(ranges ?? [])].some(range => !ownership().owns(range)),
     }
   }
