@@ -80,6 +80,17 @@ describe('pauseQueue', () => {
     await bed.stop()
   })
 
+  test('reaches a restarting node before it runs the tasks of which it has the only replica', async () => {
+    const mesh = await meshOf({ nodes: 3, replicas: 1, handlers })
+    await mesh.node.schedule(tasks(20, { after: '3s' }))
+    mesh.crash(2)
+    await mesh.node.pauseQueue('work')
+    await mesh.advance('5s')
+    await mesh.restart(2)
+    await mesh.advance('5s')
+    expect(mesh.runs).toHaveLength(0)
+  })
+
   test('reaches nodes that return or join, and a returning node does not revive it', async () => {
     const mesh = await meshOf({ nodes: 3, handlers })
     await mesh.node.schedule([
