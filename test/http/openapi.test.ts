@@ -136,7 +136,10 @@ test('responses to generated requests match the OpenAPI description', async () =
     }),
     { numRuns: 300, seed: 9 },
   )
-  // The set of routes that get a valid random request changes with each new route.
+  // The set of routes that get a valid random request changes with each new route, so this route gets its own requests.
+  const schedules = requests.filter(({ operation }) => operation.operationId === 'schedule')
+  for (let seed = 0; seed < 500 && !seen.has('schedule'); seed++)
+    await Promise.all(fc.sample(schedules, { numRuns: 1, seed }).map(check))
   expect(seen).toContain('schedule')
   expect(seen.size).toBeGreaterThan(ROUTES.length / 2)
   expect((await bed.request('GET', '/v1/status')).status).toBe(200)
