@@ -4,7 +4,7 @@
  */
 
 import type { Engine } from '../src/engine/engine.ts'
-import { queueStateOf } from '../src/engine/store/counts/group.ts'
+import { groupOf, INTERNAL_DEAD_LETTERS, queueStateOf } from '../src/engine/store/counts/group.ts'
 import { rangeOfKey, taskIdOf } from '../src/engine/store/keys.ts'
 import { decodeSnapshot } from '../src/engine/store/record-codec.ts'
 import { fromLatin1, tryDecode } from '../src/lib/bytes.ts'
@@ -28,12 +28,13 @@ export function findWrongCounts(engine: Engine, disk: SimulatedDisk): string[] |
   }
   for (const [name, counts] of engine.storage.store.counts.byHandler(now))
     for (const state of QUEUE_STATES) cellOf(name, state).counted += counts[state]
+  const atWorkers = new Set(engine.execution.running().map(({ record }) => record.id))
   for (const { record, isInMemory } of records) {
     const state = queueStateOf(record, now)
-    // Only a replica evicts a running task, and the index does not distinguish it from a queued one.
-    const isRunningElsewhere =
-      state === 'running' && !isInMemory && engine.mesh?.ranges.owners.owns(record.range) === false
-    if (state !== undefined) cellOf(record.definition.name, isRunningElsewhere ? 'queued' : state).found++
+    // The index can show an attempt that this engine does not have, because requeueing a run writes nothing.
+    const isWaiting = state === 'running' && !isInMemory && !atWorkers.has(record.id)
+    if (state !== undefined) cellOf(record.definition.name, isWaiting ? 'queued' : state).found++
+    else if (groupOf(record) === INTERNAL_DEAD_LETTERS) cellOf(INTERNAL_DEAD_LETTERS.name, 'dead').found++
   }
   return [...cells].flatMap(([key, { counted, found }]) =>
     counted === found ? [] : `counts ${counted} ${key}, but a full scan finds ${found}`,

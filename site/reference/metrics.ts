@@ -4,14 +4,15 @@ import { processMetrics } from '../../src/adapters/monitoring/monitor.ts'
 import { RunTotals } from '../../src/engine/events/events.ts'
 import { collectMetrics, taskMetrics } from '../../src/engine/metrics.ts'
 import type { Metric } from '../../src/engine/node-metrics.ts'
-import { NO_TASKS } from '../../src/model/task/queues.ts'
+import { QueueMetrics } from '../../src/engine/queue-metrics.ts'
+import { NO_FIGURES } from '../../src/model/task/queues.ts'
 import type { StatusView } from '../../src/model/task/views.ts'
 import { code, page, sentence } from './markdown.ts'
 
 const INTRODUCTION = `A node started with the \`monitor\` option serves these metrics at \`/metrics\`. See [Monitoring](../operations/monitoring.md) for the setup.
 
 Each node reports only the tasks that it owns, so a sum over all nodes counts each run once. Counters reset when the node restarts.
-The first 100 handlers that run get their own \`handler\` label. In the \`carillon_queue_\` metrics, the first 100 handlers by name do. Further handlers share the label \`other\`.`
+The first 100 handlers that run get their own \`handler\` label. In the \`carillon_queue_\` metrics, the first 100 handlers that have tasks do. Further handlers share the label \`other\`.`
 
 /** Only the structure matters, because the page shows no values. */
 const STATUS = { counters: {}, runs: {}, tasks: {}, limits: [{ name: 'sample' }], freeBytes: 0 }
@@ -23,7 +24,9 @@ export async function metricsPage(): Promise<string> {
     collectMetrics({
       status: { ...STATUS, mesh } as unknown as StatusView,
       tasks: taskMetrics(STATUS as unknown as StatusView, totals, new Map()),
-      queues: [{ name: 'sample', ...NO_TASKS, oldestQueuedMs: null, inPerSecond: 0, outPerSecond: 0 }],
+      queues: new QueueMetrics().collect([
+        { queues: [{ name: 'sample', ...NO_FIGURES }], internalDead: 0, isLoading: false },
+      ]),
       commitMs: lag,
       instance: undefined,
     })

@@ -8,7 +8,7 @@
 
 import { CarillonError, invariant, SHUTTING_DOWN_TEXT } from '../errors.ts'
 import type { Lack } from '../model/task/lost-changes.ts'
-import type { QueueFigures } from '../model/task/queues.ts'
+import type { NodeQueues } from '../model/task/queues.ts'
 import type { StatusView } from '../model/task/views.ts'
 import { VERSION } from '../package-version.ts'
 import type { WorkerChannel } from '../ports/worker-channel.ts'
@@ -24,6 +24,7 @@ import type { Mesh } from './mesh/mesh.ts'
 import type { OwnershipChanges } from './mesh/ranges/owners.ts'
 import { collectMetrics, taskMetrics } from './metrics.ts'
 import type { Metric } from './node-metrics.ts'
+import { QueueMetrics } from './queue-metrics.ts'
 import { Session, type SessionOptions } from './requests/session.ts'
 import type { EngineContext } from './runs/context.ts'
 import { STANDALONE_OWNERSHIP } from './runs/ownership.ts'
@@ -62,6 +63,7 @@ export class Engine {
   replayedChanges = 0
   mirror: Mirror | undefined
   readonly #context: EngineContext
+  readonly #queueMetrics = new QueueMetrics()
   #mesh: Mesh | undefined
   #startedAt = 0
   #lack: Lack | undefined
@@ -387,7 +389,9 @@ export class Engine {
     return collectMetrics({
       status,
       tasks: this.standIns.addMetrics(this.taskMetrics(status)),
-      queues: [this, ...this.standIns.running].flatMap(engine => engine.queueFigures()),
+      queues: this.#queueMetrics.collect(
+        [this, ...this.standIns.running].map(engine => engine.queueFigures()),
+      ),
       commitMs: this.storage.store.journal.commitMs,
       instance: this.requests.services.status.instance,
     })
@@ -397,7 +401,7 @@ export class Engine {
     return taskMetrics(status, this.events.totals, this.execution.dispatcher.waitingRuns())
   }
 
-  queueFigures(): readonly QueueFigures[] {
-    return this.requests.services.queueCounter.owned().queues
+  queueFigures(): NodeQueues {
+    return this.requests.services.queueCounter.owned()
   }
 }

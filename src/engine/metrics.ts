@@ -5,9 +5,8 @@
  */
 
 import type { Buckets } from '../lib/histogram.ts'
-import { mergeFigures, QUEUE_STATES, type QueueFigures, totalCounts } from '../model/task/queues.ts'
 import type { LimitView, MeshView, StatusView } from '../model/task/views.ts'
-import { HANDLERS_MAX, labelOf, OTHER_HANDLERS_LABEL, type RunTotals } from './events/events.ts'
+import { labelOf, type RunTotals } from './events/events.ts'
 import { gauge, type Metric, meshReadyMetric, nodeMetrics, type Sample } from './node-metrics.ts'
 import type { HostInstance } from './requests/node-status.ts'
 
@@ -15,7 +14,7 @@ interface MetricsParts {
   readonly status: StatusView
   /** The sum of `taskMetrics` over the engines of this process. */
   readonly tasks: readonly Metric[]
-  readonly queues: readonly QueueFigures[]
+  readonly queues: readonly Metric[]
   readonly commitMs: Buckets
   readonly instance: HostInstance | undefined
 }
@@ -83,7 +82,6 @@ export function taskMetrics(
       type: 'gauge',
       samples: waitingSamples(totals, waiting),
     },
-    gauge('carillon_running_runs', 'Attempts currently running', status.runs.running),
     counter('carillon_tasks_created_total', 'Tasks created on this node', counters.created),
   ]
 }
@@ -92,7 +90,8 @@ export function collectMetrics({ status, tasks, queues, commitMs, instance }: Me
   const { mesh } = status
   return [
     ...tasks,
-    ...queueMetrics(queues),
+    gauge('carillon_running_runs', 'Attempts currently running', status.runs.running),
+    ...queues,
     gauge(
       'carillon_frozen',
       '1 while the mesh is frozen and starts no runs, otherwise 0. Use it to silence alerting rules during a freeze',
@@ -125,48 +124,6 @@ export function collectMetrics({ status, tasks, queues, commitMs, instance }: Me
       isScheduler: true,
     }),
     ...(mesh === null ? [] : meshMetrics(mesh, instance?.standbys().length ?? 0)),
-  ]
-}
-
-function queueMetrics(figures: readonly QueueFigures[]): Metric[] {
-  const queues = mergeFigures(
-    mergeFigures(figures).map((row, i) => (i < HANDLERS_MAX ? row : { ...row, name: OTHER_HANDLERS_LABEL })),
-  )
-  const byHandler = (name: string, help: string, value: (row: QueueFigures) => number): Metric => ({
-    name,
-    help,
-    type: 'gauge',
-    samples: queues.map(row => ({ labels: { handler: row.name }, value: value(row) })),
-  })
-  return [
-    {
-      name: 'carillon_queue_tasks',
-      help: 'Tasks that this node schedules. The state label is scheduled, queued, running, retrying, sleeping, paused or dead',
-      type: 'gauge',
-      samples: queues.flatMap(row =>
-        QUEUE_STATES.map(state => ({ labels: { handler: row.name, state }, value: row[state] })),
-      ),
-    },
-    byHandler(
-      'carillon_queue_oldest_seconds',
-      'Time for which the oldest queued task has been due, or 0 if no task is queued',
-      row => (row.oldestQueuedMs ?? 0) / 1000,
-    ),
-    byHandler(
-      'carillon_queue_in_rate',
-      'Runs that became due per second during the last minute',
-      row => row.inPerSecond,
-    ),
-    byHandler(
-      'carillon_queue_out_rate',
-      'Runs that left the queue per second during the last minute',
-      row => row.outPerSecond,
-    ),
-    gauge(
-      'carillon_dead_tasks',
-      'Tasks that this node schedules whose last run failed permanently (dead letters)',
-      totalCounts(queues).dead,
-    ),
   ]
 }
 

@@ -4,7 +4,7 @@
  */
 
 import type { Buckets } from '../lib/histogram.ts'
-import type { QueueFigures } from '../model/task/queues.ts'
+import type { NodeQueues } from '../model/task/queues.ts'
 import type { StatusView } from '../model/task/views.ts'
 import type { Metric, Sample } from './node-metrics.ts'
 
@@ -12,7 +12,7 @@ interface StandIn {
   readonly status: StatusView
   readonly stopped: Promise<void>
   taskMetrics(): readonly Metric[]
-  queueFigures(): readonly QueueFigures[]
+  queueFigures(): NodeQueues
 }
 
 export class StandIns {
@@ -38,12 +38,12 @@ export class StandIns {
     ])
   }
 
+  /** Running attempts are not added, because the engine whose worker has an attempt already counts it. */
   addCounts(own: StatusView): StatusView {
     const [tasks, runs] = [{ ...own.tasks }, { ...own.runs }]
     for (const { status } of this.running) {
       tasks.dead += status.tasks.dead
       runs.queued += status.runs.queued
-      runs.running += status.runs.running
     }
     return { ...own, tasks, runs }
   }

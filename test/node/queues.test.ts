@@ -3,6 +3,7 @@
 import { expect, test } from 'vitest'
 import { findWrongCounts } from '../../sim/count-scan.ts'
 import { below, pickOf, SeededRandom } from '../../sim/seeded-random.ts'
+import { RateLimitError } from '../../src/api/limits/rate-limit-error.ts'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
 import { HANDLERS_MAX } from '../../src/engine/events/events.ts'
 import { NO_TASKS, QUEUE_STATES } from '../../src/model/task/queues.ts'
@@ -136,6 +137,41 @@ test.each(['sleep', 'message'])('the age of a workflow starts when its wait ends
   expect(await rowOf(bed)).toMatchObject({ queued: 1, oldestQueuedMs: expect.closeTo(20_000, -3.5) })
 })
 
+test('inOrder tasks count as queued when their sleep ends, even if they leave memory', async () => {
+  const bed = new NodeFixture(TINY)
+  bed.handle('job', run => run.sleep('100s'))
+  await bed.start()
+  await bed.done(bed.node.schedule(times(50, i => ({ name: 'job', inOrder: true, tenant: `t${i}` }))))
+  await bed.clock.advanceBy(20_000)
+  expect(await rowOf(bed)).toMatchObject({ ...NO_TASKS, sleeping: 50 })
+  await bed.done(bed.node.pauseQueue('job'))
+  await bed.clock.advanceBy(100_000)
+  expect(bed.engine.status.tasks.inMemory).toBeLessThan(25)
+  expect(await rowOf(bed)).toMatchObject({ ...NO_TASKS, queued: 50 })
+  await bed.done(bed.node.resumeQueue('job'))
+  await bed.clock.advanceBy(5000)
+  expect(await rowOf(bed)).toMatchObject(NO_TASKS)
+})
+
+test('a row shows pauses and the current concurrency', async () => {
+  const bed = new NodeFixture()
+  await bed.start()
+  bed.node.handle('job', () => Promise.reject(new RateLimitError({ retryAfter: '1h' })), {
+    limit: { concurrency: 4 },
+  })
+  await bed.clock.advanceBy(100)
+  expect(await rowOf(bed)).toMatchObject({ pauses: [], concurrency: 4, blockedReason: null })
+  await bed.done(bed.node.setLimit('job', { concurrency: 2 }))
+  await bed.done(bed.node.pauseQueue('job', { tenant: 'acme' }))
+  await bed.done(bed.node.schedule({ name: 'job' }))
+  await bed.clock.advanceBy(2000)
+  expect(await rowOf(bed)).toMatchObject({
+    pauses: [{ tenant: 'acme', until: null }],
+    concurrency: 2,
+    blockedReason: expect.stringContaining('rate limit error'),
+  })
+})
+
 test('the rates predict when the queue is empty', async () => {
   const bed = new NodeFixture()
   await bed.start()
@@ -166,6 +202,10 @@ test('handlers beyond the label limit have their own rows, and share one metric 
   expect(await bed.done(bed.node.queues())).toHaveLength(HANDLERS_MAX + 50)
   const queued = samplesOf(bed, 'carillon_queue_tasks').filter(({ labels }) => labels.state === 'queued')
   expect(queued.map(({ value }) => value)).toEqual([...times(HANDLERS_MAX, () => 1), 50])
+  await bed.done(bed.node.schedule({ name: 'a' }))
+  expect(samplesOf(bed, 'carillon_queue_in_rate').map(({ labels }) => labels.handler)).toEqual(
+    queued.map(({ labels }) => labels.handler),
+  )
 })
 
 test("a process reports its failover engines' tasks, and keeps their counters after they stop", async () => {

@@ -7,14 +7,17 @@ import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import { tableLines, widthOf } from '../table.ts'
 import { formatDuration } from '../texts.ts'
+import { pauseText } from './pause-queue.ts'
 
 const COUNT_TITLES = QUEUE_STATES.map(state => state.toUpperCase())
-const FLOW_TITLES = ['OLDEST', 'IN/S', 'OUT/S', 'DRAIN']
+const FLOW_TITLES = ['OLDEST', 'IN/S', 'OUT/S', 'DRAIN', 'LIMIT']
 
 export async function queues(context: CommandContext): Promise<number> {
   const list = await (await findNode(context)).queues()
   if (context.json) for (const row of list) await context.printJson(row)
-  else for (const line of queueLines(context, list)) await context.print(line)
+  else
+    for (const line of [...queueLines(context, list), ...list.flatMap(row => notesOf(context, row))])
+      await context.print(line)
   if (list.partial) context.warn(`carillon: The counts are partial. ${printable(list.reasons.join(' '))}`)
   return EXIT.done
 }
@@ -34,16 +37,24 @@ function queueLines(context: CommandContext, list: readonly QueueView[]): string
   return [...table(COUNT_TITLES, countCells), '', ...table(FLOW_TITLES, flowCells)]
 }
 
+function notesOf(context: CommandContext, { name, pauses, blockedReason }: QueueView): string[] {
+  const notes = pauses.map(pause => pauseText(context, pause))
+  if (blockedReason !== null)
+    notes.push(printable(`The queue "${name}" is waiting because ${blockedReason}.`))
+  return notes.map(note => context.paint('yellow', note))
+}
+
 function countCells(row: QueueView): string[] {
   return QUEUE_STATES.map(state => String(row[state]))
 }
 
-function flowCells({ oldestQueuedMs, inPerSecond, outPerSecond, drainMs }: QueueView): string[] {
+function flowCells({ oldestQueuedMs, inPerSecond, outPerSecond, drainMs, concurrency }: QueueView): string[] {
   return [
     oldestQueuedMs === null ? '-' : formatDuration(oldestQueuedMs),
     rateText(inPerSecond),
     rateText(outPerSecond),
     drainMs === null ? 'not shrinking' : drainMs === 0 ? '-' : formatDuration(drainMs),
+    String(concurrency ?? '-'),
   ]
 }
 

@@ -42,7 +42,7 @@ export function checkIncidents(status: StatusView, zone: string): Finding[] {
   )
 }
 
-export function checkWorkload(status: StatusView, deadInMesh?: number): Finding[] {
+export function checkWorkload(status: StatusView, deadInMesh = 0): Finding[] {
   const { runs, tasks, latenessMs, withoutWorker, takesWork, refusal, lack } = withSchedulerCounts(status)
   const findings: Finding[] = []
   if (!takesWork)
@@ -69,7 +69,8 @@ export function checkWorkload(status: StatusView, deadInMesh?: number): Finding[
         'Start a process with that handler, or cancel the tasks.',
       ),
     )
-  const dead = deadInMesh ?? tasks.dead
+  // Only the node's own count includes the failed clean-ups of workflows.
+  const dead = Math.max(deadInMesh, tasks.dead)
   if (dead > 0)
     findings.push(
       warning(

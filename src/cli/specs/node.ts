@@ -20,7 +20,8 @@ export const NODE_COMMANDS: readonly CommandSpec[] = [
     summary: 'count the tasks of each handler by state',
     details: `The counts cover the whole mesh. OLDEST is the age of the oldest queued task.
 IN/S and OUT/S are the runs that entered and left the queue per second during
-the last minute. DRAIN is the estimated time until no task is queued.
+the last minute. DRAIN is the estimated time until no task is queued. LIMIT is
+the concurrency limit. Paused queues are listed below the table.
 
 If a node is unreachable, the command warns that the counts are partial.`,
     words: [],

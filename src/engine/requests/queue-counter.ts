@@ -6,6 +6,7 @@ import { NEVER } from '../../model/task/record.ts'
 import { isBulkHandler } from '../../model/task/record-kind.ts'
 import type { EngineContext } from '../runs/context.ts'
 import { stampOfEntry, timeOfEntry } from '../runs/queue-entry.ts'
+import { INTERNAL_DEAD_LETTERS } from '../store/counts/group.ts'
 import type { ByteString } from '../store/sorted-lists.ts'
 import type { QueueParts } from './forecast/local-queues.ts'
 
@@ -71,8 +72,9 @@ export class QueueCounter {
     const handlers = queues.dispatcher.workers.handlerNames().map(handlerOf)
     return {
       queues: [...new Set([...countsByName.keys(), ...rates.keys(), ...handlers])]
-        .filter(name => !isBulkHandler(name))
+        .filter(name => name !== INTERNAL_DEAD_LETTERS.name && !isBulkHandler(name))
         .map(figuresOf),
+      internalDead: countsByName.get(INTERNAL_DEAD_LETTERS.name)?.dead ?? 0,
       isLoading: this.#isLoading || [...(ranges ?? [])].some(range => !ownership().owns(range)),
     }
   }

@@ -4,6 +4,7 @@ import { type Fields, Type } from '../../lib/json-schema.ts'
 import { type QueueView, toQueuesResponse } from '../../model/task/queues.ts'
 import { route } from '../route.ts'
 import { HANDLER_NAME_SCHEMA, orNull } from '../schemas/shared.ts'
+import { QUEUE_PAUSE } from '../schemas/views.ts'
 
 const PARTIAL = Type.Boolean(
   'true if the figures may be incomplete, for example because a node is unreachable',
@@ -24,6 +25,9 @@ const QUEUE = Type.Object({
   drainMs: orNull(
     Type.Number('the estimated time until no task is queued, or null if the queue is not shrinking'),
   ),
+  pauses: Type.Array(QUEUE_PAUSE),
+  concurrency: orNull(Type.Integer("the handler's mesh-wide concurrency limit")),
+  blockedReason: orNull(Type.String('why a rate limit error or the circuit breaker has stopped the handler')),
   partial: PARTIAL,
 } satisfies Fields<QueueView>)
 

@@ -1,5 +1,7 @@
 /** The result of `queues()`. A queue is the set of one handler's unfinished and dead tasks. */
 
+import type { QueuePause } from './queue-controls.ts'
+
 /** All values of {@link QueueState}. */
 export const QUEUE_STATES = [
   'scheduled',
@@ -47,6 +49,12 @@ export interface QueueFigures extends QueueCounts {
 export interface QueueView extends QueueFigures {
   /** The estimated time until no task is queued, in milliseconds. `null` if the queue is not shrinking. */
   readonly drainMs: number | null
+  /** The `pauseQueue()` calls that are in force, for the whole handler or for single tenants. */
+  readonly pauses: readonly QueuePause[]
+  /** The handler's cluster-wide concurrency limit, including a change by `setLimit()`. `null` if it has none. */
+  readonly concurrency: number | null
+  /** A human-readable reason if a rate limit error or the circuit breaker has stopped the handler, or else `null`. */
+  readonly blockedReason: string | null
   /** True if the figures may be incomplete, for example because a node is unreachable. */
   readonly partial: boolean
 }
@@ -67,6 +75,8 @@ export interface QueuesResponse extends Pick<QueueList, 'partial' | 'reasons'> {
 /** One node's figures for some ranges. The rates cover all ranges that the node owns. */
 export interface NodeQueues {
   readonly queues: readonly QueueFigures[]
+  /** The dead letters that belong to no handler, such as the clean-ups of cancelled workflows. */
+  readonly internalDead: number
   /** True if the node does not own all of the ranges, or has not read their due tasks yet. */
   readonly isLoading: boolean
 }
@@ -85,6 +95,13 @@ export const NO_TASKS: QueueCounts = {
   sleeping: 0,
   paused: 0,
   dead: 0,
+}
+
+export const NO_FIGURES: Omit<QueueFigures, 'name'> = {
+  ...NO_TASKS,
+  oldestQueuedMs: null,
+  inPerSecond: 0,
+  outPerSecond: 0,
 }
 
 /** The extra properties are not enumerable, so the list equals a plain array and works with `console.table`. */

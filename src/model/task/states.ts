@@ -46,6 +46,8 @@ export interface CountGroup {
   readonly state: CountedState
   /** True if the task becomes queued at its time in the due-time index, without a change to its record. */
   readonly isTimed?: boolean
+  /** When the task becomes queued, if the due-time index has another time. That applies to a started `inOrder` task. */
+  readonly wakeAt?: number
 }
 
 /** All values of {@link RunState}. */

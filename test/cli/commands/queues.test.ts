@@ -13,4 +13,6 @@ test('queues and status show the same counts', async () => {
     partial: false,
   })
   expect((await cli('status')).out).toMatch(/^tasks +1 scheduled, 2 queued, 0 running, .* 0 dead$/m)
+  await node.pauseQueue('mail')
+  expect((await cli('queues')).out).toContain('The queue "mail" is paused.')
 })

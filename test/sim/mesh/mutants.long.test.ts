@@ -24,8 +24,6 @@ describe('a single-node mutant is detected within a few seeds', () => {
     ['early-fire', /^timeliness: .* before its scheduled time/],
     ['no-sync', /^durability: .* (was not executed|no member stores it)/],
     ['follow-ups-dropped', /^durability: .* is a follow-up of .* was not executed/],
-    ['deletion-uncounted', /^counts: .* but a full scan finds/],
-    ['overdue-counted-twice', /^counts: .* but a full scan finds/],
     ['freeze-forgotten', /^freeze: .* although the mesh was frozen/],
     ['skip-in-memory', /^skip: .* though it was skipped/],
     ['backfill-forgotten', /^backfill: .* after /],
@@ -76,6 +74,24 @@ describe('a workload with a shared limit', () => {
   test.each(['limit-not-shared', 'cost-ignored', 'step-retry-uncounted'])('exposes %s', async name => {
     const { faults } = await runPlan(plan, { ...run, mutant: findMeshMutant(name) })
     expect(faults).toContainEqual(expect.stringMatching(/^flow: .* of the shared limit/))
+  })
+})
+
+describe('a workload with a backlog', () => {
+  const run = { seed: 1, minutes: 0.25 }
+  const capacities = { queueMax: 0, backlogMax: 0, segmentChangesMax: 2 }
+  const plan = {
+    ...planOf({ ...run, about: 'one node without faults', nodes: 1, strikes: [], tasks: { gapMs: 300 } }),
+    capacities,
+  }
+
+  test('passes without a mutant', async () => {
+    expect((await runPlan(plan, run)).faults).toEqual([])
+  })
+
+  test.each(['deletion-uncounted', 'overdue-counted-twice'])('exposes %s', async name => {
+    const { faults } = await runPlan(plan, { ...run, mutant: findMeshMutant(name) })
+    expect(faults).toContainEqual(expect.stringMatching(/^counts: .* but a full scan finds/))
   })
 })
 

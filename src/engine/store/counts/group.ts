@@ -20,7 +20,8 @@ export function groupOf(record: TaskRecord): CountGroup | undefined {
   if (state === undefined || record.outbox) return undefined
   if (recordKind(record.definition) !== 'task') return state === 'dead' ? INTERNAL_DEAD_LETTERS : undefined
   const { name } = record.definition
-  const isTimed = endsWithTime(state) && wakeTimeOf(record) === record.dueAt
+  const isTimed = endsWithTime(state)
+  if (isTimed && wakeTimeOf(record) !== record.dueAt) return { name, state, wakeAt: wakeTimeOf(record) }
   if (lastGroup.name !== name || lastGroup.state !== state || lastGroup.isTimed !== isTimed)
     lastGroup = { name, state, isTimed }
   return lastGroup

@@ -28,6 +28,8 @@ interface RangeCounts {
   readonly cells: Map<string, { readonly group: CountGroup; count: number }>
   /** The evictions beyond the boundary during the current read of the range, by task ID. */
   readonly undecided: Map<string, Eviction>
+  /** The evicted tasks with a `wakeAt`, by ID. Their number is limited by the FIFO sequences, which are in memory too. */
+  readonly sleepers: Map<string, CountGroup>
 }
 
 export class OverdueCounts {
@@ -36,25 +38,26 @@ export class OverdueCounts {
   readonly #ranges = new Map<number, RangeCounts>();
 
   *entries(now: number): Generator<readonly [range: number, group: CountGroup, count: number]> {
-    for (const [range, { cells, undecided }] of this.#ranges) {
+    for (const [range, { cells, undecided, sleepers }] of this.#ranges) {
       for (const { group, count } of cells.values()) yield [range, group, count]
+      for (const group of sleepers.values()) if ((group.wakeAt as number) <= now) yield [range, group, 1]
       for (const { group, indexedDue } of undecided.values()) if (indexedDue <= now) yield [range, group, 1]
     }
   }
 
   evicted(record: Tombstone): void {
     const { id, range, indexedDue, indexedGroup: group } = record
+    if (group?.wakeAt !== undefined) this.#countsOf(range).sleepers.set(id, group)
     if (group?.isTimed !== true) return
-    let counts = this.#ranges.get(range)
-    if (counts !== undefined && isCounted(counts, record)) return add(counts, group, 1)
+    const counts = this.#countsOf(range)
+    if (isCounted(counts, record)) return add(counts, group, 1)
     if (this.scan?.hasPassed(range, indexedDue, id) !== true) return
-    counts ??= { boundary: undefined, cells: new Map(), undecided: new Map() }
-    this.#ranges.set(range, counts)
     if (this.scan.isReading(range)) counts.undecided.set(id, { id, indexedDue, group })
     else include(counts, { id, indexedDue, group })
   }
 
   loaded(record: Tombstone): void {
+    if (record.indexedGroup?.wakeAt !== undefined) this.#ranges.get(record.range)?.sleepers.delete(record.id)
     if (record.indexedGroup?.isTimed !== true) return
     const counts = this.#ranges.get(record.range)
     if (counts === undefined) return
@@ -73,6 +76,15 @@ export class OverdueCounts {
 
   rangeDeleted(range: number): void {
     this.#ranges.delete(range)
+  }
+
+  #countsOf(range: number): RangeCounts {
+    let counts = this.#ranges.get(range)
+    if (counts === undefined) {
+      counts = { boundary: undefined, cells: new Map(), undecided: new Map(), sleepers: new Map() }
+      this.#ranges.set(range, counts)
+    }
+    return counts
   }
 }
 

@@ -69,7 +69,7 @@ export class TaskCounts<R extends Run> {
 
   // --- reading
 
-  /** Only a mesh member may pass `ranges`. Drafts and deferred changes are not included. */
+  /** Only a mesh member may pass `ranges`. The result includes INTERNAL_DEAD_LETTERS, but no drafts or deferred changes. */
   byHandler(now: number, ranges?: ReadonlySet<number>): CountsByHandler {
     const memory = this.#memory
     const result: CountsByHandler = new Map()
@@ -89,7 +89,10 @@ export class TaskCounts<R extends Run> {
     const addCurrent = (record: TaskRecord): void => {
       subtractStored(record)
       const state = queueStateOf(record, now)
-      if (state === undefined) return
+      if (state === undefined) {
+        if (groupOf(record) === INTERNAL_DEAD_LETTERS) add(INTERNAL_DEAD_LETTERS.name, 'dead', 1)
+        return
+      }
       const counts = add(record.definition.name, state, 1)
       if (state === 'queued') counts.queuedSince = Math.min(counts.queuedSince, queuedSince(record))
     }
@@ -104,7 +107,6 @@ export class TaskCounts<R extends Run> {
       for (const record of live.values()) addCurrent(record)
       for (const record of ended.values()) subtractStored(record)
     }
-    result.delete(INTERNAL_DEAD_LETTERS.name)
     for (const [name, counts] of result)
       if (QUEUE_STATES.every(state => counts[state] === 0)) result.delete(name)
     return result
