@@ -175,7 +175,7 @@ export async function retry(context: CommandContext, ids: readonly string[]): Pr
     payload: flags.json('--payload'),
     merge: flags.json('--merge'),
     from: flags.text('--from'),
-    ignoreStepChanges: flags.has('--ignore-step-changes') || undefined,
+    asItIs: flags.has('--ignore-step-changes') || undefined,
   })
   if (ids.length > 0) {
     if (flags.has('--name') || flags.has('--tag'))
@@ -187,7 +187,8 @@ export async function retry(context: CommandContext, ids: readonly string[]): Pr
   }
   if (flags.has('--wait'))
     throw usageError('--wait requires task or run IDs. It cannot be combined with --all or --failure.')
-  return changeMatching(context, 'retry', change)
+  const { asItIs, ...others } = change
+  return changeMatching(context, 'retry', { ...others, ignoreStepChanges: asItIs === true })
 }
 
 async function printRetryPlans(context: CommandContext, ids: readonly string[]): Promise<number> {
