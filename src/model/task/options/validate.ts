@@ -542,9 +542,11 @@ function policyOf(
     prefix,
     context,
   )
+  const retryValues: unknown[] = typeof task.retry === 'object' ? Object.values(task.retry) : [task.retry]
   // The stored policy omits default values, so it needs a mark to override the handler's default.
   const isMarked =
-    task.retry !== undefined && JSON.stringify(given.retry) === JSON.stringify(DEFAULT_POLICY.retry)
+    retryValues.some(value => value !== undefined) &&
+    JSON.stringify(given.retry) === JSON.stringify(DEFAULT_POLICY.retry)
   const policy: Partial<Policy> = isMarked ? { ...given, ownRetry: true } : given
   if (schedule.kind === 'at' && task.overlap !== undefined)
     throw invalid(
