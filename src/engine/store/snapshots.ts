@@ -31,7 +31,7 @@ interface SnapshotParts<R extends Run> {
 /** Encoded records by ID, which take precedence over the index. Null means that the record did not exist. */
 type Overlay = Map<string, Uint8Array | null>
 
-/** A snapshot is abandoned once it has saved this many bytes of overwritten values. */
+/** A snapshot is abandoned once it holds this many bytes of overwritten values. */
 const SAVED_BYTES_MAX = 512 * 1024 * 1024
 /** Approximate memory of an overlay entry without its value, bytes. */
 const ENTRY_BYTES = 150
@@ -77,7 +77,7 @@ export class Snapshot<R extends Run> {
   readonly #overlays = new Map<number, Overlay>()
   /** A batch that was already in flight only writes state from before the snapshot. Reads wait for that batch. */
   readonly #batchWritten: Promise<void>
-  #savedBytes = 0
+  readonly #savedBytesByRange = new Map<number, number>()
   #whyUnreadable = 'that part has already been read'
 
   constructor(parts: SnapshotParts<R>, ranges: readonly number[], closed: () => void) {
@@ -144,11 +144,17 @@ export class Snapshot<R extends Run> {
     if (unsaved.length === 0) return
     const values = await this.#parts.index.getMany(unsaved)
     for (const [i, key] of unsaved.entries()) {
-      this.#overlays.get(rangeOfKey(key))?.set(taskIdOf(key), values[i] ?? null)
-      this.#savedBytes += ENTRY_BYTES + (values[i]?.length ?? 0)
+      const range = rangeOfKey(key)
+      this.#overlays.get(range)?.set(taskIdOf(key), values[i] ?? null)
+      const bytes = ENTRY_BYTES + (values[i]?.length ?? 0)
+      this.#savedBytesByRange.set(range, (this.#savedBytesByRange.get(range) ?? 0) + bytes)
     }
-    if (this.#savedBytes > Math.min(SAVED_BYTES_MAX, this.#parts.savedBytesMax ?? SAVED_BYTES_MAX))
-      this.close('too many tasks changed while it was being read')
+    let savedBytes = 0
+    for (const range of this.#overlays.keys()) savedBytes += this.#savedBytesByRange.get(range) ?? 0
+    if (savedBytes > Math.min(SAVED_BYTES_MAX, this.#parts.savedBytesMax ?? SAVED_BYTES_MAX))
+      this.close(
+        'too many tasks changed while it was being read (freeze the mesh first, or give the node more memory)',
+      )
   }
 
   rangeDeleted(range: number): void {

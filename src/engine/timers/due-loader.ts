@@ -19,6 +19,7 @@ import type { Clock } from '../../ports/clock.ts'
 import type { StoreCursor } from '../../ports/store.ts'
 import type { NextDueBounds } from '../store/index-bounds.ts'
 import { firstDueKey, taskIdOfDueKey } from '../store/keys.ts'
+import { memoryOf } from '../store/memtable.ts'
 import { ReadQuota } from '../store/read-quota.ts'
 
 export interface DueLoaderOptions {
@@ -85,8 +86,6 @@ export const LOAD_FIRST_DUE_TIME = -8_640_000_000_000_000
 /** The byte offset of the timestamp in a due-time key. */
 export const DUE_TIME_OFFSET = 3
 const PAGES_PER_ROUND = 8
-/** The approximate memory of a record without its payload. */
-const RECORD_OVERHEAD_BYTES = 512
 /** The first page is small, because most ranges have few entries that are due soon. */
 const FIRST_PAGE_MAX = 32
 /** A scan that hit the memory limit resumes when this fraction of `loadedMax` is free. */
@@ -297,7 +296,7 @@ export class DueLoader<R extends Run> {
           let bytes = 0
           for (const { record } of loaded) {
             if (record === undefined) continue
-            bytes += RECORD_OVERHEAD_BYTES + record.definition.end - record.definition.payloadStart
+            bytes += memoryOf(record)
             heaviest = Math.max(heaviest, this.#host.weightOf?.(record) ?? 1)
             this.#host.loaded(record)
             this.#store.release(record)

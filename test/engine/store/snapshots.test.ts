@@ -57,10 +57,12 @@ test('a snapshot fails once the overwritten records exceed its share of the memo
   const bed = new StoreFixture({ snapshotBytesMax: 2000 })
   await bed.open()
   const snapshot = bed.tasks.snapshots.take([0, 1])
-  const preserve = (count: number) =>
-    bed.run(snapshot.preserve(Array.from({ length: count }, (_, i) => taskKey(0, `task-${i}`))))
-  await preserve(10)
-  expect(await bed.run(snapshot.get(0, 'task-0'))).toBeUndefined()
-  await preserve(20)
-  await expect(bed.run(snapshot.get(0, 'task-0'))).rejects.toThrow('too many tasks changed')
+  const preserve = (range: number, count: number) =>
+    bed.run(snapshot.preserve(Array.from({ length: count }, (_, i) => taskKey(range, `task-${i}`))))
+  await preserve(0, 10)
+  snapshot.releaseRangesBelow(1)
+  await preserve(1, 10)
+  expect(await bed.run(snapshot.get(1, 'task-0'))).toBeUndefined()
+  await preserve(1, 20)
+  await expect(bed.run(snapshot.get(1, 'task-0'))).rejects.toThrow('too many tasks changed')
 })
