@@ -155,12 +155,12 @@ export const DEFAULT_CLIENT_OPTIONS: ClientOptions = {
 
 // --- Engine ports
 
-/** Copies the engine's data elsewhere (sql/mirror.ts). */
+/** Copies the engine's data elsewhere (sql/mirror.ts), or deletes such a copy (sql/eraser.ts). */
 export interface Mirror {
   /** Called with the ranges that the engine has acquired or released. */
   ownershipChanged(ranges: Iterable<number>): void
-  /** Writes the last changes. Resolves after `timeoutMs` at the latest. */
-  stop(timeoutMs: number): Promise<void>
+  /** Writes the last changes, but leaves longer work to a successor. Resolves after `timeoutMs` at the latest. */
+  stop(timeoutMs: number, hasSuccessor: boolean): Promise<void>
 }
 
 export interface EnginePorts {
@@ -170,7 +170,7 @@ export interface EnginePorts {
   readonly store: Store
   /** Set if the store is in a database. */
   readonly inbox?: Inbox | undefined
-  /** Set with the `sql` option. The mirror is injected so that other nodes never load its code. */
+  /** Set if the database has SQL views. The mirror is injected so that other nodes never load its code. */
   readonly startMirror?: ((context: EngineContext) => Mirror) | undefined
   /** The engine starts and stops the network. Without a network, the node is standalone. */
   readonly network?: Network | undefined

@@ -159,8 +159,9 @@ export class Shutdown {
     await mesh?.ranges.awaitReplication(REPLICATION_TIMEOUT_MS)
     await voteHandover
     const { mirror } = this.#engine
+    const isHandover = hasSuccessor || this.#hasStandby
     if (mirror !== undefined)
-      await mirror.stop(hasSuccessor || this.#hasStandby ? MIRROR_HANDOVER_TIMEOUT_MS : MIRROR_TIMEOUT_MS)
+      await mirror.stop(isHandover ? MIRROR_HANDOVER_TIMEOUT_MS : MIRROR_TIMEOUT_MS, isHandover)
   }
 
   /**

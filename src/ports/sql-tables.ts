@@ -32,6 +32,22 @@ export interface SqlTables {
   ): Promise<readonly number[]>
   /** Records that the rows of `ranges` have all changes older than `lagMs`, and gives up all other ranges. */
   confirm(ranges: readonly number[], lagMs: number): Promise<readonly number[]>
-  /** Returns the first `max` rows whose keys are not less than `from`, in order. */
-  digests(table: SqlTableName, from: string, max: number): Promise<Array<[key: string, digest: string]>>
+  /** Removes the application data from one batch of rows, starting at `from`. `last` is undefined after the last row. */
+  clearDocuments(table: SqlTableName, from: string): Promise<ClearedBatch>
+  /** Returns the first `max` rows with keys from `from` up to but excluding `to`, in order. */
+  digests(
+    table: SqlTableName,
+    from: string,
+    to: string,
+    max: number,
+  ): Promise<Array<[key: string, digest: string]>>
 }
+
+export interface ClearedBatch {
+  readonly held: readonly number[]
+  /** The last key of the batch. */
+  readonly last: string | undefined
+}
+
+/** Deletes one batch of the rows of these ranges and of ranges without a live writer. Returns true if rows may remain. */
+export type EraseSqlRows = (ownedRanges: readonly number[]) => Promise<boolean>

@@ -119,8 +119,10 @@ async function prepareMirror(
 ): Promise<EnginePorts['startMirror']> {
   if (open.sql === undefined) return undefined
   if (sql !== true) {
-    await open.sql.erase(log)
-    return undefined
+    const erase = await open.sql.eraser()
+    if (erase === undefined) return undefined
+    const { SqlEraser } = await import('../../engine/sql/eraser.ts')
+    return context => new SqlEraser(context, erase, log)
   }
   const [{ SqlMirror }, tables] = await Promise.all([import('../../engine/sql/mirror.ts'), open.sql.tables()])
   const changedKeysMax = memoryBudget(maxMemory).loadedMax / 2

@@ -3,6 +3,7 @@
  * docs/internals/sql-mirror.md has the invariants.
  */
 
+import { CarillonError } from '../../errors.ts'
 import { sleep } from '../../lib/try-again.ts'
 import type { SqlTables } from '../../ports/sql-tables.ts'
 import type { Mirror } from '../config.ts'
@@ -38,6 +39,8 @@ export class SqlMirror implements Mirror {
   readonly #loop: Promise<void>
   #confirmAt = 0
   #isFailing = false
+  #hasSuccessor = false
+  #isStopped = false
 
   /** Starts the mirror. The store must have been replayed. */
   constructor(context: EngineContext, options: SqlMirrorOptions) {
@@ -51,9 +54,15 @@ export class SqlMirror implements Mirror {
           ...options,
           store: store.shared,
           holds: range => this.#held.has(range),
+          digests: (...page) => this.#tables().digests(...page),
+          clearDocuments: async from => {
+            const { held, last } = await this.#tables().clearDocuments(source.table, from)
+            this.#retain(held)
+            return last
+          },
           write: async (rows, deleted) => {
             await this.#committed()
-            this.#retain(await options.tables.write(source.table, rows, deleted))
+            this.#retain(await this.#tables().write(source.table, rows, deleted))
             this.#confirmAt = 0
           },
         }),
@@ -65,26 +74,49 @@ export class SqlMirror implements Mirror {
     for (const range of ranges) this.#held.delete(range)
   }
 
-  async stop(timeoutMs: number): Promise<void> {
+  async stop(timeoutMs: number, hasSuccessor: boolean): Promise<void> {
+    this.#hasSuccessor = hasSuccessor
     this.#stopping.abort()
     const done = new AbortController()
     void this.#loop.then(() => done.abort())
     await sleep(this.#context.clock, timeoutMs, done.signal)
+    this.#isStopped = true
+    if (!hasSuccessor && (this.#isFailing || !done.signal.aborted))
+      this.#options.log(
+        'The node stopped before the SQL views were up to date. The next scheduler updates them.',
+      )
+  }
+
+  get #needsScan(): boolean {
+    return this.#syncs.some(({ needsScan }) => needsScan)
+  }
+
+  /** Throws after `stop()` has resolved, which ends the round in progress. */
+  #tables(): SqlTables {
+    if (this.#isStopped) throw new CarillonError('CLOSED', 'The SQL mirror has stopped.')
+    return this.#options.tables
   }
 
   async #run(): Promise<void> {
     const { signal } = this.#stopping
     while (!signal.aborted) {
-      await this.#tryRound()
-      await sleep(this.#context.clock, this.#isFailing ? RETRY_MS : PAUSE_MS, signal)
+      await this.#tryRound(() => !signal.aborted)
+      if (this.#isFailing) await sleep(this.#context.clock, RETRY_MS, signal)
+      else if (!this.#syncs.some(({ isClearing }) => isClearing))
+        await sleep(this.#context.clock, PAUSE_MS, signal)
     }
-    if (!this.#isFailing) await this.#tryRound()
+    // A successor scans its ranges anyway.
+    const mayScan = (): boolean => !this.#hasSuccessor && !this.#isStopped
+    while (!this.#isStopped) {
+      await this.#tryRound(mayScan)
+      if (this.#isFailing || !this.#needsScan || !mayScan()) return
+    }
   }
 
-  async #tryRound(): Promise<void> {
+  async #tryRound(mayScan: () => boolean): Promise<void> {
     const { log } = this.#options
     try {
-      await this.#round()
+      await this.#round(mayScan)
       if (this.#isFailing) log('The SQL views are being updated again.')
       this.#isFailing = false
     } catch (error) {
@@ -94,17 +126,17 @@ export class SqlMirror implements Mirror {
     }
   }
 
-  async #round(): Promise<void> {
+  async #round(mayScan: () => boolean): Promise<void> {
     const { clock } = this.#context
     const from = clock.monotonic()
     await this.#claimOwnedRanges()
     for (const sync of this.#syncs) await sync.writeChanges()
     for (const sync of this.#syncs) {
       const until = clock.monotonic() + SCAN_MS
-      while (sync.needsScan && clock.monotonic() < until) await sync.scanBatch()
+      while (sync.needsScan && mayScan() && clock.monotonic() < until) await sync.scanBatch()
     }
-    if (from < this.#confirmAt || this.#syncs.some(({ needsScan }) => needsScan)) return
-    this.#retain(await this.#options.tables.confirm([...this.#held], clock.monotonic() - from))
+    if (from < this.#confirmAt || this.#needsScan) return
+    this.#retain(await this.#tables().confirm([...this.#held], clock.monotonic() - from))
     this.#confirmAt = from + CONFIRM_INTERVAL_MS
   }
 
@@ -115,10 +147,10 @@ export class SqlMirror implements Mirror {
     for (let range = 0; range < count; range++)
       if (ownership.owns(range) && !this.#held.has(range)) ranges.push(range)
     if (ranges.length === 0) return
-    const held = await this.#options.tables.claim(ranges, count)
+    const held = await this.#tables().claim(ranges, count)
     for (const range of ranges) if (ownership.owns(range)) this.#held.add(range)
     this.#retain(held)
-    for (const sync of this.#syncs) sync.markStale(ranges.filter(range => this.#held.has(range)))
+    for (const sync of this.#syncs) sync.claimed(ranges.filter(range => this.#held.has(range)))
     this.#confirmAt = 0
   }
 

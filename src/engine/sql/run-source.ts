@@ -32,6 +32,11 @@ export class RunSource implements RowSource {
     return decodePosition(fromLatin1(key), HISTORY_KEY_PREFIX_BYTES).range
   }
 
+  /** The history is not ordered by range. */
+  seek(from: string, ranges: readonly number[]): string | undefined {
+    return ranges.length === 0 ? undefined : from
+  }
+
   watch(onChanged: (key: string, bytes: number) => void): void {
     this.#history.onRunChanged = (key, bytes) => onChanged(toLatin1(key), bytes)
   }

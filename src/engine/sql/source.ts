@@ -12,6 +12,8 @@ export interface RowSource {
   readonly table: SqlTableName
   readonly keys: KeyRange
   rangeOf(key: string): number
+  /** Returns the first key at or after `from` that can belong to one of these ranges, or undefined if there is none. */
+  seek(from: string, ranges: readonly number[]): string | undefined
   /** Reports each change of an entry, once reads can see that change. */
   watch(onChanged: (key: string, bytes: number) => void): void
   /** Returns the keys that have changed without a report. */

@@ -15,7 +15,9 @@ const BATCH_BYTES_MAX = 1024 * 1024
 
 interface SyncParts {
   readonly store: SharedStore
-  readonly tables: Pick<SqlTables, 'digests'>
+  readonly digests: SqlTables['digests']
+  /** Returns the last key of the batch, or undefined after the last row. */
+  readonly clearDocuments: (from: string) => Promise<string | undefined>
   readonly isEncrypted: boolean
   readonly changedKeysMax: number
   readonly holds: (range: number) => boolean
@@ -37,6 +39,8 @@ export class TableSync {
   /** The ranges for the next scan. */
   #staleRanges = new Set<number>()
   #scan: Scan | undefined
+  /** With encryption, the first key whose row may still have application data. */
+  #clearFrom: string | undefined
 
   constructor(source: RowSource, parts: SyncParts) {
     this.#source = source
@@ -48,7 +52,13 @@ export class TableSync {
     return this.#scan !== undefined || this.#staleRanges.size > 0
   }
 
-  markStale(ranges: readonly number[]): void {
+  get isClearing(): boolean {
+    return this.#clearFrom !== undefined
+  }
+
+  /** Schedules the scan that follows a claim. */
+  claimed(ranges: readonly number[]): void {
+    if (this.#parts.isEncrypted && ranges.length > 0) this.#clearFrom = ''
     for (const range of ranges) this.#staleRanges.add(range)
   }
 
@@ -64,22 +74,34 @@ export class TableSync {
 
   /** Continues the scan by one batch. */
   async scanBatch(): Promise<void> {
+    if (this.#clearFrom !== undefined) {
+      const last = await this.#parts.clearDocuments(this.#clearFrom)
+      this.#clearFrom = last === undefined ? undefined : `${last}\0`
+      return
+    }
     this.#scan ??= this.#beginScan()
     const scan = this.#scan
     if (scan.unflushed.size > 0) return this.#sync(takeBatch(scan.unflushed))
-    const { store, tables } = this.#parts
+    const { store, digests, holds } = this.#parts
     const { table, keys } = this.#source
-    const rows = await tables.digests(table, scan.from, BATCH_ROWS_MAX)
+    const from = this.#source.seek(scan.from, [...scan.ranges].filter(holds))
+    if (from === undefined) {
+      this.#scan = undefined
+      return
+    }
     const { entries, isLast } = await readEntries(
       store,
-      fromLatin1(scan.from),
+      fromLatin1(from),
       keys.lt,
       BATCH_ROWS_MAX,
       BATCH_BYTES_MAX,
     )
     // Only the sizes are used. A flush during the read may have evicted a newer version of an entry.
     const stored = entries.map(([key, value]): SizedKey => [toLatin1(key), value.length])
-    const [end] = [rows[BATCH_ROWS_MAX - 1]?.[0], isLast ? undefined : stored.at(-1)?.[0]].sort()
+    const pageEnd = isLast ? undefined : stored.at(-1)?.[0]
+    const to = pageEnd === undefined ? toLatin1(keys.lt) : `${pageEnd}\0`
+    const rows = await digests(table, from, to, BATCH_ROWS_MAX)
+    const end = rows[BATCH_ROWS_MAX - 1]?.[0] ?? pageEnd
     const sizes = new Map([...rows.map(([key]): SizedKey => [key, 0]), ...stored])
     const batch = [...sizes].filter(
       ([key]) => (end === undefined || key <= end) && scan.ranges.has(this.#source.rangeOf(key)),

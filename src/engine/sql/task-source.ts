@@ -27,6 +27,11 @@ export class TaskSource implements RowSource {
     return (key.charCodeAt(1) << 8) | key.charCodeAt(2)
   }
 
+  seek(from: string, ranges: readonly number[]): string | undefined {
+    const prefixes = ranges.map(range => keyOf({ range, id: '' })).sort()
+    return prefixes.includes(from.slice(0, ID_START)) ? from : prefixes.find(prefix => prefix > from)
+  }
+
   watch(onChanged: (key: string, bytes: number) => void): void {
     this.#store.onChanged = record => onChanged(keyOf(record), record.gone ? 0 : memoryOf(record))
   }
@@ -64,6 +69,6 @@ export class TaskSource implements RowSource {
 }
 
 /** Equals `taskKey()` as text. */
-function keyOf({ range, id }: TaskRecord): string {
+function keyOf({ range, id }: Pick<TaskRecord, 'range' | 'id'>): string {
   return String.fromCharCode(TASK_PREFIX, range >> 8, range & 255) + id
 }

@@ -1,6 +1,7 @@
 /** The SQL mirror in a mesh, on virtual time. The rules are in docs/internals/sql-mirror.md. */
 
 import { expect, test } from 'vitest'
+import { SqlEraser } from '../../../src/engine/sql/eraser.ts'
 import { SqlMirror } from '../../../src/engine/sql/mirror.ts'
 import { queueStateOf } from '../../../src/engine/store/counts/group.ts'
 import type { Run } from '../../../src/index.ts'
@@ -16,6 +17,9 @@ class FakeDatabase {
   readonly writers = new Map<number, Clock>()
   readonly lines: string[] = []
   isDown = false
+  latencyMs = 20
+  statements = 0
+  digestsRead = 0
   rowsWritten = 0
   batchBytesMax = 0
 
@@ -23,7 +27,8 @@ class FakeDatabase {
   connect(clock: Clock): SqlTables {
     const holds = (range: number): boolean => this.writers.get(range) === clock
     const change = async (apply?: () => void): Promise<number[]> => {
-      await sleep(clock, 20)
+      this.statements++
+      await sleep(clock, this.latencyMs)
       if (this.isDown) throw new Error('The database is down.')
       apply?.()
       return [...this.writers.keys()].filter(holds)
@@ -39,16 +44,28 @@ class FakeDatabase {
           const bytes = rows.reduce((sum, { documents }) => sum + (documents.payload?.length ?? 0), 0)
           this.batchBytesMax = Math.max(this.batchBytesMax, bytes)
         }),
-      digests: async (table, from, max) => {
+      clearDocuments: async (table, from) => {
+        const keys = [...this[table].keys()]
+          .filter(key => key >= from)
+          .sort()
+          .slice(0, 5000)
+        const held = await change(() => {
+          for (const row of keys.flatMap(key => this[table].get(key) ?? []))
+            if (holds(row.range)) this[table].set(row.key, { ...row, digest: '', documents: {} })
+        })
+        return { held, last: keys[4999] }
+      },
+      digests: async (table, from, to, max) => {
         await change()
-        const keys = [...this[table].keys()].filter(key => key >= from).sort()
+        const keys = [...this[table].keys()].filter(key => key >= from && key < to).sort()
+        this.digestsRead += Math.min(max, keys.length)
         return keys.slice(0, max).map(key => [key, this[table].get(key)?.digest ?? ''])
       },
     }
   }
 }
 
-async function start(changedKeysMax: number, segmentChangesMax = 50) {
+async function start(changedKeysMax: number, segmentChangesMax = 50, isEncrypted = false) {
   const database = new FakeDatabase()
   const log = (line: string): void => void database.lines.push(line)
   const bed = await StrictFixture.start(
@@ -58,7 +75,7 @@ async function start(changedKeysMax: number, segmentChangesMax = 50) {
       startMirror: context =>
         new SqlMirror(context, {
           tables: database.connect(context.clock),
-          isEncrypted: false,
+          isEncrypted,
           changedKeysMax,
           log,
         }),
@@ -152,4 +169,96 @@ test('runs leave the table when retention deletes them', async () => {
   await bed.done(bed.api.schedule({ id: 'tick', name: 'work', every: '2s', max: 6, keep: { runs: 2 } }))
   await expectMirrored(20_000)
   expect(database.runs.size).toBe(2)
+})
+
+/** Returns while one node scans a range with 12,000 leftover rows, which takes 24 statements. */
+async function startLongScan(latencyMs: number, isEncrypted = false) {
+  const { bed, database } = await start(1000, 1, isEncrypted)
+  await bed.advance(2000)
+  const owner = bed.ownerOf('last')
+  const range = owner.engine.storage.store.rangeOf('last')
+  const mirror = owner.engine.mirror!
+  for (const node of bed.othersThan(owner)) await bed.done(node.engine.mirror!.stop(250, true))
+  for (let i = 0; i < 12_000; i++) {
+    const key = `t${String.fromCharCode(0, range)}${i}`
+    database.tasks.set(key, {
+      key,
+      range,
+      digest: 'old',
+      fields: {},
+      documents: { payload: Buffer.from('1') },
+    })
+  }
+  database.latencyMs = latencyMs
+  mirror.ownershipChanged([range])
+  await bed.until(() => database.tasks.size < 12_000)
+  return { bed, database, owner, mirror }
+}
+
+test.each([false, true])('a stopping node finishes its scan (after a failed round: %s)', async isDown => {
+  const { bed, database, owner } = await startLongScan(100)
+  database.isDown = isDown
+  if (isDown) await bed.until(() => database.lines.length > 0)
+  database.isDown = false
+  await bed.done(owner.engine.stop(0), 20_000)
+  expect(database.tasks.size).toBe(0)
+})
+
+test('a mirror that misses its deadline logs a message and starts no further statement', async () => {
+  const { bed, database, mirror } = await startLongScan(400)
+  await bed.done(mirror.stop(1000, false))
+  database.statements = 0
+  await bed.advance(5000)
+  expect(database.statements).toBe(0)
+  expect(database.lines).toEqual([expect.stringContaining('stopped before the SQL views were up to date')])
+})
+
+test('a handover leaves the scan and writes the last changes', async () => {
+  const { bed, database, mirror } = await startLongScan(40)
+  await bed.done(bed.api.schedule({ id: 'last', name: 'work', after: '1d' }))
+  const from = bed.now
+  expect(await bed.done(mirror.stop(250, true).then(() => bed.now - from))).toBeLessThan(200)
+  expect([...database.tasks.values()].some(({ fields }) => fields.id === 'last')).toBe(true)
+})
+
+test('with encryption, all documents are cleared before the scan', async () => {
+  const { database } = await startLongScan(100, true)
+  expect(database.tasks.size).toBeGreaterThan(10_000)
+  expect([...database.tasks.values()].some(({ documents }) => documents.payload)).toBe(false)
+})
+
+test('a scan of one range skips the tasks of earlier ranges', async () => {
+  const { bed, database, expectMirrored } = await start(1000, 1)
+  await bed.done(bed.api.schedule(Array(100).fill({ name: 'work', after: '1d' })))
+  await bed.advance(3000)
+  for (const { key, range } of database.tasks.values()) if (range === RANGES - 1) database.tasks.delete(key)
+  database.writers.delete(RANGES - 1)
+  database.digestsRead = 0
+  await expectMirrored(8000)
+  expect(database.digestsRead).toBe(0)
+})
+
+test('without the option, a node erases the ranges that it acquires, and retries after a failure', async () => {
+  const erased = new Set<number>()
+  const lines: string[] = []
+  let isDown = true
+  const erase = async (ranges: readonly number[]): Promise<boolean> => {
+    if (isDown) throw new Error('The database is down.')
+    const next = ranges.find(range => !erased.has(range))
+    if (next !== undefined) erased.add(next)
+    return next !== undefined
+  }
+  const bed = await StrictFixture.start(
+    {},
+    { startMirror: context => new SqlEraser(context, erase, line => lines.push(line)) },
+  )
+  await bed.advance(11_000)
+  isDown = false
+  await bed.advance(11_000)
+  expect([erased.size, lines.length]).toEqual([RANGES, 3])
+
+  erased.clear()
+  bed.actingFor(0)[0]!.crash()
+  await bed.advance(20_000)
+  expect(erased).toContain(0)
 })

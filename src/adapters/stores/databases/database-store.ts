@@ -10,7 +10,7 @@
 import { TASK_PREFIX } from '../../../engine/store/keys.ts'
 import { CarillonError, isTransientStoreError } from '../../../errors.ts'
 import type { InboxTable } from '../../../ports/inbox.ts'
-import type { SqlTables } from '../../../ports/sql-tables.ts'
+import type { EraseSqlRows, SqlTables } from '../../../ports/sql-tables.ts'
 import type { CursorOptions, KeyRange, Space, Store, StoreCursor, StoreOp } from '../../../ports/store.ts'
 import { retryOnLostConnection, SharedServer } from './database-server.ts'
 import { KeyFilter } from './key-filter.ts'
@@ -54,12 +54,12 @@ export interface Database {
 interface SqlViews {
   create(): Promise<void>
   tables(lease: Lease): Promise<SqlTables>
-  /** Starts deleting the rows that no engine maintains. */
-  erase(log: (line: string) => void): Promise<void>
+  /** Returns undefined if `prepare` found no views. */
+  eraser(): Promise<EraseSqlRows | undefined>
 }
 
 /** The SQL views, as the holder of one slot uses them. */
-export interface SlotSqlViews extends Pick<SqlViews, 'erase'> {
+export interface SlotSqlViews extends Pick<SqlViews, 'eraser'> {
   tables(): Promise<SqlTables>
 }
 
@@ -156,7 +156,7 @@ export class DatabaseStore implements Store {
   get sql(): SlotSqlViews | undefined {
     const { database, lease } = this.#requireOpen()
     const { sql } = database
-    return sql && { tables: () => sql.tables(lease), erase: sql.erase }
+    return sql && { tables: () => sql.tables(lease), eraser: sql.eraser }
   }
 
   /** Creates an unopened store that shares this store's connections. */

@@ -31,6 +31,7 @@ export class Connection<Client extends DriverClient> {
   #queueTail: Promise<unknown> = Promise.resolve()
   /** The operation in progress. */
   #currentOperation: Operation | undefined
+  #isAbandoned = false
   /** When the last response arrived, in monotonic milliseconds. */
   lastResponseAt = Number.NEGATIVE_INFINITY
 
@@ -71,6 +72,12 @@ export class Connection<Client extends DriverClient> {
     client.connection.stream.destroy()
   }
 
+  /** Fails the current operation and all later operations. */
+  abandon(): void {
+    this.#isAbandoned = true
+    if (this.isBusy) this.drop()
+  }
+
   /** Waits for queued operations and then disconnects. */
   async close(): Promise<void> {
     await this.#queueTail
@@ -80,7 +87,8 @@ export class Connection<Client extends DriverClient> {
   }
 
   async #execute<T>(operation: Operation, work: (client: Client) => Promise<T>): Promise<T> {
-    if (operation.isGivenUp) throw new Error('the query was abandoned while waiting for a connection')
+    if (operation.isGivenUp || this.#isAbandoned)
+      throw new Error('the query was abandoned while waiting for a connection')
     this.#currentOperation = operation
     try {
       const answer = await new Promise<T>((resolve, reject) => {

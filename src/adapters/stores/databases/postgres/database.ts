@@ -243,8 +243,9 @@ export class Database {
     }
   }
 
-  /** Waits for in-flight statements and disconnects. Safe to call twice. */
+  /** Waits for in-flight statements, except background statements, and disconnects. Safe to call twice. */
   close(): Promise<void> {
+    this.#backgroundConnection.abandon()
     const all = [this.#writer, this.#reader, this.#controlConnection, this.#backgroundConnection]
     this.#closed ??= Promise.all(all.map(each => each.close())).then(() => this.#stallDetector.stop())
     return this.#closed

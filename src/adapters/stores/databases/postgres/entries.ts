@@ -116,8 +116,10 @@ export function postgresDatabase(url: string, password?: PasswordSource): Connec
           if (!hasSqlViews) await (await import('./sql/schema.ts')).createSqlViews(database)
         },
         tables: async lease => new (await import('./sql/tables.ts')).PostgresSqlTables(database, lease),
-        erase: async log => {
-          if (hasSqlViews) await (await import('./sql/erase.ts')).eraseSqlRows(database, log)
+        eraser: async () => {
+          if (!hasSqlViews) return undefined
+          const { eraseSqlRows } = await import('./sql/erase.ts')
+          return ranges => eraseSqlRows(database, ranges)
         },
       },
       inbox: postgresInbox(database),

@@ -5,6 +5,8 @@ import { once } from 'node:events'
 import pg from 'pg'
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
 import { databaseStore } from '../../../../../src/adapters/stores/databases/kinds.ts'
+import { Database } from '../../../../../src/adapters/stores/databases/postgres/database.ts'
+import { eraseSqlRows } from '../../../../../src/adapters/stores/databases/postgres/sql/erase.ts'
 import { type CreateNodeOptions, createNode, type Run } from '../../../../../src/index.ts'
 import { relayOutbox } from '../../../../../src/integrations/outbox/index.ts'
 import type { SqlRow } from '../../../../../src/ports/sql-tables.ts'
@@ -205,12 +207,50 @@ describe.runIf(hasPostgres && hasPgBouncer)('SQL views', { timeout: 240_000 }, (
     expect(await query(url, COUNTS)).toEqual(['40 30'])
   })
 
+  test('clear and erase only the intended ranges, in batches', async () => {
+    const url = server.database()
+    const store = await databaseStore(url, {}, { sql: true })
+    await store.open()
+    onTestFinished(() => store.close())
+    const database = await Database.of(url)
+    onTestFinished(() => database.close())
+    const tables = await store.sql!.tables()
+    await tables.claim([0, 1], 3)
+    await query(
+      url,
+      `insert into carillon.sql_tasks (entry, range, digest, payload)
+      select int4send(i), i % 3, 'd', '1' from generate_series(1, 9000) i`,
+    )
+    const { last } = await tables.clearDocuments('tasks', '')
+    expect(await tables.clearDocuments('tasks', `${last}\0`)).toEqual({ held: [0, 1], last: undefined })
+    const byRange =
+      'select range, count(payload), max(length(digest)) from carillon.sql_tasks group by 1 order by 1'
+    expect(await query(url, byRange)).toEqual(['0 0 0', '1 0 0', '2 3000 1'])
+
+    for (const hasMore of [true, false]) expect(await eraseSqlRows(database, [1])).toBe(hasMore)
+    expect(await query(url, byRange)).toEqual(['0 0 0'])
+    expect(await tables.write('tasks', [], [])).toEqual([0])
+    await query(url, documented('drop table'))
+    expect(await eraseSqlRows(database, [1])).toBe(false)
+  })
+
+  test('closing the database abandons background statements', async () => {
+    const url = server.database()
+    const database = await Database.of(url)
+    const outcomes = Promise.allSettled([1, 2].map(() => database.background('select pg_sleep(15)', [])))
+    await eventually(url, `select count(*) from pg_stat_activity where wait_event = 'PgSleep'`, '1')
+    await database.close()
+    expect(await outcomes).toMatchObject([{ status: 'rejected' }, { status: 'rejected' }])
+  })
+
   test('store a rejected value as null, and fence outdated statements', async () => {
     const url = databaseIn('latin1')
     const store = await databaseStore(url, {}, { sql: true })
     await store.open()
     onTestFinished(() => store.close())
     const tables = await store.sql!.tables()
+    const database = await Database.of(url)
+    onTestFinished(() => database.close())
     const rowOf = (payload: string | Buffer, i: number): SqlRow => ({
       ...{ key: `t${i}`, range: i % 2, digest: '' },
       fields: { id: String(i) },
@@ -220,7 +260,7 @@ describe.runIf(hasPostgres && hasPgBouncer)('SQL views', { timeout: 240_000 }, (
     const rows = ['"é"', '"😀"', '1e999999', deep, '{', Buffer.of(0, 255)].map(rowOf)
     await tables.claim([0, 1], 2)
     await tables.write('tasks', rows, [])
-    await store.sql!.erase(expect.unreachable)
+    expect(await eraseSqlRows(database, [])).toBe(false)
     expect(await query(url, 'select count(*), count(payload) from carillon.tasks')).toEqual(['6 1'])
 
     await query(url, `update carillon.sql_ranges set writer = 'another' where range = 1`)

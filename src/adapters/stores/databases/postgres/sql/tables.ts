@@ -1,13 +1,20 @@
 /** Writes the tables behind the SQL views. Each call is one statement (docs/internals/sql-mirror.md#fencing). */
 
 import { fromLatin1, toLatin1 } from '../../../../../lib/bytes.ts'
-import type { SqlRow, SqlRowKey, SqlTableName, SqlTables } from '../../../../../ports/sql-tables.ts'
+import type {
+  ClearedBatch,
+  SqlRow,
+  SqlRowKey,
+  SqlTableName,
+  SqlTables,
+} from '../../../../../ports/sql-tables.ts'
 import type { Lease } from '../../lease.ts'
-import { byteaArray, type Database, type QueryParameters } from '../database.ts'
+import { byteaArray, type Database, type QueryParameters, type Row } from '../database.ts'
 import { withoutRejectedEscapes } from './jsonb.ts'
 import { COLUMNS, columnNamesOf } from './schema.ts'
 
 const NO_DOCUMENT = new Uint8Array(0)
+const CLEAR_ROWS_MAX = 5000
 
 /**
  * Builds the CTEs that guard every change. $1 is the slot, $2 the lease token, $3 the number of the last acknowledged
@@ -75,21 +82,48 @@ export class PostgresSqlTables implements SqlTables {
     ])
   }
 
-  async digests(table: SqlTableName, from: string, max: number): Promise<Array<[string, string]>> {
+  async clearDocuments(table: SqlTableName, from: string): Promise<ClearedBatch> {
+    const [held = [], last] = await this.#guarded(clearSql(table), [fromLatin1(from)])
+    return { held: held as number[], last: last instanceof Uint8Array ? toLatin1(last) : undefined }
+  }
+
+  async digests(
+    table: SqlTableName,
+    from: string,
+    to: string,
+    max: number,
+  ): Promise<Array<[string, string]>> {
     const rows = await this.#database.background(
-      `select entry, digest from carillon.sql_${table} where entry >= $1 order by entry limit $2`,
-      [fromLatin1(from), max],
+      `select entry, digest from carillon.sql_${table} where entry >= $1 and entry < $2 order by entry limit $3`,
+      [fromLatin1(from), fromLatin1(to), max],
     )
     return rows.map(([entry, digest]) => [toLatin1(entry as Buffer), digest as string])
   }
 
   async #change(sql: string, values: QueryParameters): Promise<readonly number[]> {
+    const [held = []] = await this.#guarded(sql, values)
+    return held as number[]
+  }
+
+  /** Returns the statement's row, which is empty if the guard rejected the statement. */
+  async #guarded(sql: string, values: QueryParameters): Promise<Row> {
     const { slot, token } = this.#lease
     const seq = ++this.#sentSeq
     const [row] = await this.#database.background(sql, [slot, token, this.#acknowledgedSeq, seq, ...values])
     this.#acknowledgedSeq = row === undefined ? 0 : seq
-    return (row?.[0] as number[] | undefined) ?? []
+    return row ?? []
   }
+}
+
+/** $5 is the first key. The digest is cleared too, because it is derived from the documents. */
+function clearSql(table: SqlTableName): string {
+  const documents = Object.keys(COLUMNS[table].documents)
+  return `${guardSql('w.synced_at')}, ${HELD_SQL},
+    batch as materialized (select ctid as address, entry, num_nonnulls(${documents}) > 0 as has_documents
+      from carillon.sql_${table} where entry >= $5 order by entry limit ${CLEAR_ROWS_MAX}),
+    cleared as (update carillon.sql_${table} set digest = '', ${documents.map(name => `${name} = null`)}
+      where ctid = any(array(select address from batch where has_documents)) and range = any(array(select range from held)))
+    select array(select range from held), (select entry from batch order by entry offset ${CLEAR_ROWS_MAX - 1}) from turn`
 }
 
 /** $5 has the deleted keys, $6 the keys of the rows and $7 their fields. Each further parameter is a document column. */
