@@ -1,6 +1,7 @@
 /** Implements `RemoteNode` for `--join` and `--store`, using an in-process mesh client instead of a node's HTTP API. */
 
 import { AccessKeys } from '../api/access-keys.ts'
+import type { RetryChange } from '../api/contracts/common-calls.ts'
 import { LocalClient, openClient } from '../api/local-client.ts'
 import { TOKEN_PREFIX } from '../api/mesh-options.ts'
 import { CarillonError } from '../errors.ts'
@@ -10,6 +11,7 @@ import * as failures from '../http/failures.ts'
 import { waitForResult } from '../http/routes/runs.ts'
 import type { Failures } from '../model/task/failure-groups.ts'
 import type { TaskOptions } from '../model/task/options/options.ts'
+import { paginate } from '../model/task/options/run-filter.ts'
 import type { RunView } from '../model/task/views.ts'
 import { usageError } from './arguments.ts'
 import type { MeshJoinOptions, RemoteNode, RemoteScheduleResult } from './remote.ts'
@@ -62,6 +64,10 @@ export class MeshClient extends LocalClient implements RemoteNode {
 
   failures(filter: failures.FailureFilter = {}): Promise<Failures> {
     return failures.groupFailures(this, filter)
+  }
+
+  retryFailures(filter?: failures.RetryFilter, change?: RetryChange): AsyncGenerator<failures.Retried> {
+    return paginate(after => failures.retryFailures(this.#audited, { ...filter, after }, change))
   }
 
   endWithin(id: string, waitMs: number): Promise<RunView | null> {

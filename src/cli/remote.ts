@@ -22,6 +22,7 @@ export interface RemoteNode
       | 'send'
       | 'endWithin'
       | 'failures'
+      | 'retryFailures'
       | 'recover'
       | 'drain'
       | 'openBackup'

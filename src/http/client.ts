@@ -67,7 +67,7 @@ import type { ForgottenStore } from '../model/wire/calls.ts'
 import type { MeshEvent } from '../model/wire/events.ts'
 import type { CopiedRuns } from '../model/wire/history.ts'
 import { TASKS_PER_REQUEST_MAX } from './contract.ts'
-import type { FailureFilter } from './failures.ts'
+import type { FailureFilter, Retried, RetryFilter } from './failures.ts'
 import type { BulkOperation } from './route.ts'
 import type { Api } from './routes.ts'
 import type { ErrorBody } from './schemas/shared.ts'
@@ -285,6 +285,14 @@ export class HttpClient implements CommonCalls {
 
   failures({ signal, since, name, tag, state, after }: FailureFilter & CallOptions = {}): Promise<Failures> {
     return this.#call('GET /v1/failures', { query: { since, name, tag, state, after }, signal })
+  }
+
+  /** Retries all failed tasks that match the filter. Yields the progress after each page. */
+  retryFailures({ failure, name, tag }: RetryFilter = {}, change: RetryChange = {}): AsyncGenerator<Retried> {
+    const body = retryBody(change)
+    return paginate(after =>
+      this.#call('POST /v1/failures/retry', { query: { failure, name, tag, after }, ...body }),
+    )
   }
 
   readonly bulk: Bulk = {

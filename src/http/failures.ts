@@ -12,7 +12,7 @@ import { isCarillonError } from '../errors.ts'
 import { inParallel } from '../lib/in-parallel.ts'
 import { type Fields, type ObjectOf, type Static, Type } from '../lib/json-schema.ts'
 import { failureGroupOf, isFailed } from '../model/task/failed-run.ts'
-import { type FailureGroup, FailureGroups, type Failures } from '../model/task/failure-groups.ts'
+import { type FailureGroup, FailureGroups, type Failures, FIRST_PART } from '../model/task/failure-groups.ts'
 import { readPastInstant } from '../model/task/schedule/instant.ts'
 import type { RunView, TaskView } from '../model/task/views.ts'
 import { SCAN_CURSOR_LENGTH_MAX } from '../model/wire/bulk.ts'
@@ -36,7 +36,10 @@ export const FAILURE_FILTER = {
   name: HANDLER_FILTER_PARAM,
   tag: TAG_FILTER_PARAM,
   state: Type.Optional(Type.Enum(['dead'], 'dead, to count only dead tasks and skip the run history')),
-  after: text(SCAN_CURSOR_LENGTH_MAX, 'the cursor from the previous response'),
+  after: text(
+    SCAN_CURSOR_LENGTH_MAX,
+    `the word ${FIRST_PART} for the first part, and then the cursor from the previous response`,
+  ),
 }
 export type FailureFilter = ObjectOf<typeof FAILURE_FILTER>
 
@@ -59,7 +62,7 @@ const FAILURE_GROUP_SCHEMA = Type.Object({
 
 export const FAILURES_SCHEMA = Type.Object({
   failures: Type.Array(FAILURE_GROUP_SCHEMA),
-  isWhole: Type.Boolean('false if the scan stopped at its limit of 100,000 runs or 10 seconds'),
+  isWhole: Type.Boolean('false if the scan stopped at its limit'),
   after: Type.Optional(Type.String('if the scan stopped, the cursor that counts the remaining runs')),
 })
 
@@ -69,14 +72,14 @@ export const RETRY_FILTER = {
   tag: TAG_FILTER_PARAM,
   after: text(300, 'the cursor from the previous response'),
 }
-type RetryFilter = ObjectOf<typeof RETRY_FILTER>
+export type RetryFilter = ObjectOf<typeof RETRY_FILTER>
 
 export const RETRY_RESULT_SCHEMA = Type.Object({
   retried: Type.Integer(),
   refused: REJECTED_IDS,
   after: CURSOR,
 })
-type Retried = Static<typeof RETRY_RESULT_SCHEMA>
+export type Retried = Static<typeof RETRY_RESULT_SCHEMA>
 
 export const RETRY_BODY_SCHEMA = Type.Closed(
   {
@@ -100,11 +103,11 @@ const SCAN_MS_MAX = 10_000
 const FAILED_STATES = ['failed', 'unknown'] as const
 const HISTORY_START = `${FAILED_STATES[0]}:`
 
-/** Counts one part of the failures. */
+/** Counts one part of the failures. A caller without a cursor reads no further parts, so it always gets the run history. */
 export async function groupFailures(
   node: Reads,
-  { after: from, since, state, name, tag }: FailureFilter,
-  { signal }: CallOptions = {},
+  { after, since, state, name, tag }: FailureFilter,
+  options: CallOptions = {},
   scannedMax = SCANNED_RUNS_MAX,
 ): Promise<Failures> {
   const filter = {
@@ -112,9 +115,38 @@ export async function groupFailures(
     tag,
     since: since === undefined ? undefined : readPastInstant(since, 'since', { now: Date.now() }),
   }
+  const part = await countPart(node, { ...filter, state, after }, options, scannedMax)
+  if (part.isWhole || after !== undefined || state === 'dead') return part
+  const history = await countHistory(node, filter, options)
+  // The two scans overlap, so each group takes its higher count.
+  const ascending = [...part.failures, ...history.failures].sort((a, b) => a.count - b.count)
+  const groups = new FailureGroups()
+  for (const group of new Map(ascending.map(each => [each.id, each])).values()) groups.add(group)
+  return { failures: groups.sorted(), isWhole: history.isWhole }
+}
+
+/** Counts the newest failed runs in the history, including those of dead tasks. */
+async function countHistory(node: Reads, filter: PageFilter, { signal }: CallOptions): Promise<Failures> {
+  const groups = new FailureGroups()
+  let scanned = 0
+  for (const state of FAILED_STATES) {
+    for await (const run of node.runs({ ...filter, state, retried: false, signal })) {
+      if (++scanned > SCANNED_RUNS_MAX) return { failures: groups.sorted(), isWhole: false }
+      groups.add(failureGroupOf(run))
+    }
+  }
+  return { failures: groups.sorted(), isWhole: true }
+}
+
+async function countPart(
+  node: Reads,
+  { after: from, state, ...filter }: PageFilter & Pick<FailureFilter, 'after' | 'state'>,
+  { signal }: CallOptions,
+  scannedMax: number,
+): Promise<Failures> {
   const endsAt = performance.now() + SCAN_MS_MAX
   const groups = new FailureGroups()
-  let after: string | null | undefined = from
+  let after: string | null | undefined = from === FIRST_PART ? undefined : from
   for (let scanned = 0; after !== null; ) {
     const position = historyPositionOf(after)
     if (position !== undefined && state === 'dead') break

@@ -9,6 +9,7 @@ import type { Address, MeshJoinOptions, RemoteNode, RemoteScheduleResult } from 
 import { type AlertView, alertView, parseAlertOptions } from '../../src/engine/alerts/options.ts'
 import { CarillonError } from '../../src/errors.ts'
 import { errorBody } from '../../src/http/error-responses.ts'
+import type { Retried } from '../../src/http/failures.ts'
 import { idOfKey } from '../../src/model/task/derived-ids.ts'
 import type { Failures } from '../../src/model/task/failure-groups.ts'
 import type { TaskOptions } from '../../src/model/task/options/options.ts'
@@ -212,6 +213,10 @@ export class FakeNode implements RemoteNode {
     const error = { name: 'Error', message: 'no luck' }
     const failure = { id: 'f00', name: 'report', error, count: 3, firstAt: NOW, lastAt: NOW, tasks: ['a'] }
     return { failures: [failure], isWhole: true }
+  }
+
+  async *retryFailures(): AsyncGenerator<Retried> {
+    yield { retried: 3, refused: [], after: null }
   }
 
   async send(id: string, name: string, value: unknown): Promise<string> {

@@ -3,6 +3,7 @@ import { afterEach, expect, test, vi } from 'vitest'
 import { CallSender } from '../../src/api/call-sender.ts'
 import { PeerCapabilities } from '../../src/engine/mesh/peers/capabilities.ts'
 import { formatScanCursor, parseScanCursor } from '../../src/engine/requests/bulk/scan-cursor.ts'
+import { Subscribers } from '../../src/engine/requests/request-router.ts'
 import { SearchBudget } from '../../src/engine/requests/search/budget.ts'
 import { CarillonError } from '../../src/errors.ts'
 import { groupFailures } from '../../src/http/failures.ts'
@@ -261,8 +262,8 @@ test('operations and rejections are limited in number', async () => {
   let id = ''
   for (let i = 0; i < 20; i++) id = (await bulk.start('retry', {}, { rate: '1/h' })).id
   await expect(bulk.start('retry', {})).rejects.toMatchObject({ code: 'TOO_MANY' })
-  await mesh.node.cancel(id)
-  expect(await bulk.get(id)).toMatchObject({ state: 'stopped' })
+  await bulk.stop(id)
+  expect(await bulk.wait(id)).toMatchObject({ state: 'stopped' })
   expect(await apply(mesh, 'resume', {})).toMatchObject({ state: 'completed' })
 })
 
@@ -308,4 +309,90 @@ test('any text is either a scan cursor that round-trips, or INVALID', () => {
       }
     }),
   )
+})
+
+test('cancelling the queued tasks deletes no schedule', async () => {
+  const mesh = await meshWith(1, many(2, 'a', { name: 'idle' }), many(1, 'b', { name: 'idle', every: '1s' }))
+  expect(await listed(mesh.node.tasks({ queueState: 'queued' }))).toHaveLength(3)
+  expect(await apply(mesh, 'cancel', { queueState: 'queued' })).toMatchObject({ total: 2, changed: 2 })
+  expect(await listed(mesh.node.tasks())).toMatchObject([{ id: 'b0' }])
+})
+
+test('a pause rejects queued inOrder tasks', async () => {
+  const fifo = { id: undefined, name: 'idle', tenant: 'acme', inOrder: true }
+  const mesh = await meshWith(1, many(3, 'a', fifo), many(1, 'b', { ...fifo, after: '1h' }))
+  expect(await apply(mesh, 'pause', {})).toMatchObject({ changed: 1, rejected: 3 })
+})
+
+test('an operation waits while an older member is present', async () => {
+  const mesh = await meshWith(3, many(4, 'a'))
+  const { id } = await mesh.node.bulk.start('retry', {}, { rate: '1/s' })
+  await mesh.until(() => mesh.runs.length === 5)
+  vi.spyOn(PeerCapabilities.prototype, 'lacks').mockImplementation((_, capability) => capability === 'bulk')
+  await mesh.advance('5s')
+  expect(mesh.runs).toHaveLength(5)
+  vi.restoreAllMocks()
+  expect(await mesh.node.bulk.wait(id)).toMatchObject({ state: 'completed', changed: 4 })
+})
+
+test('a stop after an interrupted batch leaves no change unaudited', async () => {
+  const mesh = await meshWith(1, many(3, 'a', { after: '1h' }))
+  Object.assign((mesh.node.valueOf() as { bulk: Bulk }).bulk, { caller: 'ann' })
+  const lost = loseResponses(1, () => Promise.reject(new CarillonError('NOT_DURABLE', 'lost')))
+  const { id } = await mesh.node.bulk.start('cancel', {})
+  await mesh.until(() => lost.applied === 1)
+  await mesh.node.bulk.stop(id)
+  expect(await mesh.node.bulk.wait(id)).toMatchObject({
+    state: 'stopped',
+    error: expect.stringContaining('up to 3'),
+  })
+  const { entries } = await mesh.node.audit({ by: 'ann', call: 'cancel' })
+  expect(new Set(entries.map(each => each.id)).size).toBe(3)
+  expect(entries.filter(each => !each.unconfirmed)).toHaveLength(2)
+})
+
+test('a flood of events at startup does not displace the request for the bulk handler', () => {
+  const subscribers = new Subscribers()
+  const request = { type: 'no-worker', name: 'carillon/bulk', waiting: 1 } as const
+  for (let i = 0; i < 1100; i++) subscribers.read({ ...request, name: `h${i}` })
+  subscribers.read(request)
+  const event = vi.fn()
+  subscribers.add({ options: {}, event } as never)
+  expect(event).toHaveBeenLastCalledWith(request)
+})
+
+test('task calls cannot change an operation', async () => {
+  const { node } = await meshWith(1, many(3, 'a'))
+  const { id } = await node.bulk.start('retry', {}, { rate: '1/s' })
+  for (const call of ['cancel', 'pause', 'trigger'] as const)
+    await expect(node[call](id)).rejects.toMatchObject({ code: 'CONFLICT' })
+  await expect(node.schedule({ id, name: 'fail' })).rejects.toMatchObject({ code: 'CONFLICT' })
+  expect(await node.bulk.wait(id)).toMatchObject({ state: 'completed', changed: 3 })
+})
+
+test.each(['retry', 'trigger'] as const)(
+  'a cancellation skips a task that fails again after a %s',
+  async call => {
+    const mesh = await meshWith(1, many(2, 'a'))
+    const failure = (await groupsOf(mesh))[0]?.id
+    const { id } = await mesh.node.bulk.start('cancel', { failure }, { rate: '12/m' })
+    await mesh.advance('2s')
+    await mesh.node[call]('a1')
+    expect(await mesh.node.bulk.wait(id)).toMatchObject({ changed: 1, skipped: 1 })
+  },
+)
+
+test('without a cursor, dead letters do not displace the failures in the history', async () => {
+  const mesh = await meshWith(1, many(3, 'a'), many(1, 'b', { every: '1d' }))
+  await mesh.node.trigger('b0')
+  await mesh.advance('2s')
+  const found = await mesh.until(groupFailures(mesh.node.valueOf() as never, {}, {}, 1))
+  expect(found).toMatchObject({ failures: [{ count: 3 }, { count: 1 }], isWhole: true })
+})
+
+test('failures are read without a cursor from a node that rejects cursors', async () => {
+  const whole = { failures: [], isWhole: true }
+  const read = async (after?: string) =>
+    after === undefined ? whole : Promise.reject(new CarillonError('INVALID', 'after'))
+  expect(await allFailures(read)).toEqual(whole)
 })

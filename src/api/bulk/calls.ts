@@ -169,7 +169,7 @@ export class BulkCalls implements Bulk {
     if (answer instanceof Error) throw answer
   }
 
-  /** The loop cannot report its end if its task was cancelled by ID, or has failed permanently. */
+  /** The loop cannot report its end if its task has failed permanently, or an older node has cancelled it. */
   async #endIfAbandoned(operation: BulkView, call: CallOptions): Promise<BulkView> {
     if (operation.endedAt !== null) return operation
     const { client, clock } = this.#parts

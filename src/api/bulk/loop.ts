@@ -5,9 +5,9 @@
  * checkpoint sends the same preconditions, so it changes no task twice. Tested by test/testing/bulk.test.ts.
  */
 
-import { isCarillonError, TRANSIENT_REMOTE_CODES } from '../../errors.ts'
+import { type CarillonError, isCarillonError, TRANSIENT_REMOTE_CODES } from '../../errors.ts'
 import { sleep } from '../../lib/try-again.ts'
-import type { BulkRejection, BulkView } from '../../model/task/bulk.ts'
+import { type BulkRejection, type BulkView, isOutdatedNodeError } from '../../model/task/bulk.ts'
 import { parseRunId } from '../../model/task/ids.ts'
 import { parseRate } from '../../model/task/limits.ts'
 import type { ScanOutput, ScanPage, Target } from '../../model/wire/bulk.ts'
@@ -114,12 +114,22 @@ export class BulkLoop {
     const pauseMs = targets.length === 0 ? 0 : Math.min(waitMs, PAUSE_MS_MAX)
     if (pauseMs > 0) await sleep(clock, pauseMs, signal)
     const { state } = (await operations.find(this.#plan.operation.id, { signal })) ?? this.#plan.operation
-    if (state !== 'running') return this.#end('stopped', progress)
+    if (state !== 'running') return this.#stop(checkpoint)
     if (progress.total === null) return this.#count(checkpoint)
     if (targets.length > 0 && waitMs > pauseMs) return { ...checkpoint, waitMs: waitMs - pauseMs }
     const startedAt = clock.monotonic()
     const next = await this.#select(targets.length === 0 ? checkpoint : await this.#changeBatch(checkpoint))
     return { ...next, waitMs: Math.max(0, next.waitMs - (clock.monotonic() - startedAt)) }
+  }
+
+  /** An interrupted attempt may have applied any part of the batch that was due. */
+  async #stop({ attempt, progress, targets, waitMs }: Checkpoint): Promise<undefined> {
+    if (attempt === this.#run.attempt || targets.length === 0 || waitMs > PAUSE_MS_MAX)
+      return this.#end('stopped', progress)
+    const ids = targets.slice(0, this.#batchSize).map(([id]) => id)
+    await this.#audit(ids, true)
+    const error = `The last batch was interrupted, so the number of changed tasks may be up to ${ids.length} higher.`
+    return this.#end('stopped', { ...progress, error })
   }
 
   async #count(checkpoint: Checkpoint): Promise<Checkpoint> {
@@ -148,9 +158,22 @@ export class BulkLoop {
   async #changeBatch(checkpoint: Checkpoint): Promise<Checkpoint> {
     const { progress, targets, attempt } = checkpoint
     const batch = targets.slice(0, this.#batchSize)
+    // This scan rejects if an older member has joined, which would ignore the preconditions.
+    await this.#scan('clock', checkpoint)
     const results = await Promise.allSettled(
       batch.map(target => changeTarget(this.#parts, this.#plan, target)),
     )
+    const interruption = results
+      .filter(each => each.status === 'rejected')
+      .find(({ reason }) => !isCarillonError(reason) || isTemporary(reason))
+    if (interruption !== undefined) {
+      const applied = batch.filter((_, i) => results[i]?.status === 'fulfilled' && results[i].value)
+      await this.#audit(
+        applied.map(([id]) => id),
+        false,
+      )
+      throw interruption.reason
+    }
     // An interrupted attempt has not stored which of these tasks it changed.
     const isRepeated = attempt !== this.#run.attempt
     const changedIds: string[] = []
@@ -175,13 +198,13 @@ export class BulkLoop {
     }
   }
 
-  async #audit(ids: readonly string[], isRepeated: boolean): Promise<void> {
+  async #audit(ids: readonly string[], isUnconfirmed: boolean): Promise<void> {
     const { operation, change, by } = this.#plan
-    if (by === undefined) return
+    if (by === undefined || ids.length === 0) return
     const { client } = this.#parts
     const entries = ids
       .flatMap(id => taskChange(operation.action, id, retryDetail(change)))
-      .map(entry => ({ ...entry, by, ...(isRepeated && { unconfirmed: true as const }) }))
+      .map(entry => ({ ...entry, by, ...(isUnconfirmed && { unconfirmed: true as const }) }))
     await client
       .recordChanges(entries)
       .catch(({ message }: Error) =>
@@ -212,9 +235,7 @@ function finalProgressOf(progress: Progress): Progress {
   return { ...progress, total, skipped: total - changed - rejected }
 }
 
-/** Rethrows an error that is not specific to the task. */
-function rejectionOf(id: string, error: unknown): BulkRejection {
-  if (!isCarillonError(error) || isTemporary(error)) throw error
+function rejectionOf(id: string, error: CarillonError): BulkRejection {
   return {
     id: parseRunId(id)?.taskId ?? id,
     code: error.code,
@@ -223,5 +244,5 @@ function rejectionOf(id: string, error: unknown): BulkRejection {
 }
 
 function isTemporary(error: unknown): boolean {
-  return isCarillonError(error) && TEMPORARY_CODES.has(error.code)
+  return isOutdatedNodeError(error) || (isCarillonError(error) && TEMPORARY_CODES.has(error.code))
 }

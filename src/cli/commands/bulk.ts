@@ -4,8 +4,14 @@ import { REAL_TIME } from '../../adapters/system/real-time.ts'
 import { pollUntilEnded } from '../../api/contracts/bulk.ts'
 import type { BulkOptions } from '../../api/contracts/common-calls.ts'
 import { printable } from '../../lib/text.ts'
-import type { BulkAction, BulkFilter, BulkView } from '../../model/task/bulk.ts'
+import {
+  type BulkAction,
+  type BulkFilter,
+  type BulkView,
+  isOutdatedNodeError,
+} from '../../model/task/bulk.ts'
 import { EXIT, omitUndefined, pluralize } from '../arguments.ts'
+import { changeFromClient, fallbackFlagsOf } from '../bulk-fallback.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import type { RemoteNode } from '../remote.ts'
@@ -45,11 +51,21 @@ export async function changeMatching(
     const count = await node.bulk.count(action, filter, { ignoreStepChanges: change.ignoreStepChanges })
     return print(context, { count }, `would ${action} ${pluralize(count, 'task')}`)
   }
-  const started = await node.bulk.start(
-    action,
-    filter,
-    omitUndefined({ ...change, rate: flags.text('--rate') }),
-  )
+  const started = await node.bulk
+    .start(action, filter, omitUndefined({ ...change, rate: flags.text('--rate') }))
+    .catch((error: unknown) => {
+      const hasFallback = BULK_FLAGS.every(flag => !flags.has(flag) || fallbackFlagsOf(action).includes(flag))
+      if (hasFallback && isOutdatedNodeError(error)) return undefined
+      throw error
+    })
+  if (started === undefined) {
+    let rejected = 0
+    const changed = await changeFromClient(node, { action, filter, change }, (id, message) => {
+      rejected++
+      context.warn(rejectionText(action, id, message))
+    })
+    return printCounts(context, { action, state: 'completed', changed, rejected })
+  }
   const { id } = started
   if (flags.has('--detach'))
     return print(context, started, `started ${id} (follow it with \`carillon bulk wait ${id}\`)`)
@@ -117,13 +133,24 @@ function progressText({ action, total, changed, skipped, rejected, error }: Bulk
 }
 
 async function printResult(context: CommandContext, operation: BulkView): Promise<number> {
-  const { action, state, changed, rejected, rejections } = operation
-  const did = PAST_TENSE[action]
-  for (const { id, message } of rejections) context.warn(`carillon: Task ${id} was not ${did}: ${message}`)
+  const { action, state, rejected, rejections } = operation
+  for (const { id, message } of rejections) context.warn(rejectionText(action, id, message))
   if (rejected > rejections.length)
     context.warn(`carillon: Only the first ${rejections.length} of ${rejected} rejected tasks are listed.`)
   if (state !== 'completed')
     context.warn(`carillon: ${operation.id} has ${state}: ${progressText(operation)}`)
+  return printCounts(context, operation)
+}
+
+function rejectionText(action: BulkAction, id: string, message: string): string {
+  return `carillon: Task ${id} was not ${PAST_TENSE[action]}: ${message}`
+}
+
+async function printCounts(
+  context: CommandContext,
+  { action, state, changed, rejected }: Pick<BulkView, 'action' | 'state' | 'changed' | 'rejected'>,
+): Promise<number> {
+  const did = PAST_TENSE[action]
   if (context.json) await context.printJson({ [did]: changed, refused: rejected })
   else if (changed + rejected === 0 && state === 'completed')
     await context.print(noMatchText(context, action))

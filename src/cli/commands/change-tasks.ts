@@ -6,6 +6,7 @@ import { isPendingOneShot } from '../../model/task/pending.ts'
 import { CliError, EXIT, omitUndefined, parseJsonArg, usageError } from '../arguments.ts'
 import { type CommandContext, toCliFailure } from '../context.ts'
 import { findNode } from '../find-node.ts'
+import { mapConcurrently } from '../map-concurrently.ts'
 import { waitForEnd, waitTimeoutOf } from '../progress.ts'
 import type { RemoteNode } from '../remote.ts'
 import { instantText } from '../texts.ts'
@@ -13,9 +14,6 @@ import { BULK_FLAGS, changeMatching } from './bulk.ts'
 import { fetchFreezeState, warnIfFrozen } from './freeze.ts'
 import { toTaskId } from './show.ts'
 import { awaitedMessages } from './steps.ts'
-
-/** The maximum number of requests in flight. */
-const CONCURRENT_REQUESTS_MAX = 32
 
 interface ActionResult {
   readonly text: string
@@ -46,38 +44,6 @@ async function each(
     exit = Math.max(exit, done.ok ? EXIT.done : EXIT.failed, done.exit ?? EXIT.done)
   }
   return exit
-}
-
-interface Settled<T> {
-  readonly id: string
-  readonly done?: T
-  readonly error?: unknown
-}
-
-/** Calls `act` concurrently for different IDs and sequentially for a repeated ID. Yields the results in input order. */
-async function* mapConcurrently<T>(
-  ids: readonly string[],
-  act: (id: string) => Promise<T>,
-): AsyncGenerator<Settled<T>> {
-  const open = new Map<string, Promise<Settled<T>>>()
-  for (const id of ids) {
-    while (open.size >= CONCURRENT_REQUESTS_MAX || open.has(id)) yield await takeOldest(open)
-    open.set(
-      id,
-      act(id).then(
-        done => ({ id, done }),
-        error => ({ id, error }),
-      ),
-    )
-  }
-  while (open.size > 0) yield await takeOldest(open)
-}
-
-async function takeOldest<T>(open: Map<string, Promise<Settled<T>>>): Promise<Settled<T>> {
-  const [id, answer] = open.entries().next().value as [string, Promise<Settled<T>>]
-  const known = await answer
-  open.delete(id)
-  return known
 }
 
 /** Changes the tasks with the given IDs or, with `--all`, every task that matches the filters. */

@@ -19,6 +19,7 @@ import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { Ownership } from '../runs/ownership.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { meetsPrecondition } from './bulk/precondition.ts'
+import { checkBulkRules } from './bulk/rejections.ts'
 import { hasCalendars } from './calendars.ts'
 import type { RetryRound } from './call-order.ts'
 import { applyCommand, type Command, toTaskId } from './change-tasks.ts'
@@ -171,6 +172,7 @@ export class Commands {
     if (isUnknown && method === 'cancel') throw notFound(id)
     const parts = { lifecycle, ownership, now, hlc, rearm, store, request: { caller, n } }
     try {
+      if (record !== undefined) checkBulkRules(request, record, now())
       if (request.method === 'restore') {
         const restored = restore({ ...parts, events: this.#parts.events }, request, record)
         return this.#finish(responder, call, request, restored.record, restored.answer, position)

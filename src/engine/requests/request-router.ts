@@ -6,6 +6,7 @@
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import { isQueueFilter, outdatedNodeError } from '../../model/task/bulk.ts'
 import type { Definition } from '../../model/task/definition.ts'
+import { isBulkHandler } from '../../model/task/record-kind.ts'
 import {
   type CallRequest,
   callDefinitionOf,
@@ -279,8 +280,11 @@ export class Subscribers implements EventReader {
     if (isInternal(event)) return
     if (event.type === 'stopped') return this.#close(event)
     const isRunEvent = event.type === 'run' || event.type === 'retry'
-    if (this.#earlyEvents !== undefined && this.#earlyEvents.length < EARLY_EVENTS_MAX && !isRunEvent)
-      this.#earlyEvents.push(event)
+    if (this.#earlyEvents !== undefined && !isRunEvent) {
+      // This event is sent once, and bulk operations do not continue without it.
+      const isRequired = event.type === 'no-worker' && isBulkHandler(event.name)
+      if (isRequired || this.#earlyEvents.length < EARLY_EVENTS_MAX) this.#earlyEvents.push(event)
+    }
     let instance: Session | undefined
     for (const session of this.#sessions) {
       const { connection, options } = session

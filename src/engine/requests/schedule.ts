@@ -33,6 +33,7 @@ import { receiptIdOf, writeReceipt } from '../runs/strict/receipts.ts'
 import type { DefiningCall } from '../store/history/recent-results.ts'
 import type { KnownRequest } from '../store/request-log.ts'
 import { writeStagedItem } from '../store/staged-records.ts'
+import { operationIdError } from './bulk/rejections.ts'
 import { checkNewSchedule, hasCalendars } from './calendars.ts'
 import type { RetryRound, TaskCallSequencer } from './call-order.ts'
 
@@ -414,6 +415,8 @@ export class ScheduleCalls {
 
   #define(given: Definition, position: LogPosition): ScheduleResult | undefined {
     const record = this.#parts.store.inMemory(given.id)
+    if (record !== undefined && isBulkHandler(record.definition.name) && !given.ifAbsent)
+      throw operationIdError(given.id)
     if (
       usesTaskConditions(given) &&
       !(record && (given.ifAbsent || sameDefinition(record.definition, given)))

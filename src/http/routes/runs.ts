@@ -178,6 +178,8 @@ export const FAILURE_ROUTES = [
   route('GET /v1/failures', 'failures', {
     role: 'viewer',
     summary: 'List permanent failures, grouped by error',
+    description:
+      'For exact counts, pass `after=start`, follow the cursors, and add up the parts. A part ends after about 100,000 runs or 10 seconds. Without `after` and `state`, the response covers the first part and up to 100,000 runs from the run history. `isWhole` then refers only to the history.',
     query: failures.FAILURE_FILTER,
     answer: failures.FAILURES_SCHEMA,
     handle: (node, { query, signal }) => failures.groupFailures(node, query, { signal }),

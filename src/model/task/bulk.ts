@@ -1,6 +1,6 @@
 /** The public types of bulk operations, which apply one action to every task that matches a filter. */
 
-import { CarillonError } from '../../errors.ts'
+import { CarillonError, isCarillonError } from '../../errors.ts'
 import type { QueueState } from './queues.ts'
 import type { ContentFilter } from './search.ts'
 import type { TaskState } from './states.ts'
@@ -65,7 +65,7 @@ export interface BulkView {
   readonly startedAt: number
   /** When the operation ended, in epoch milliseconds, or null while it is in progress. */
   readonly endedAt: number | null
-  /** Why the operation has failed, or which temporary problem is delaying it. */
+  /** Why the operation has failed, which temporary problem is delaying it, or why `changed` may be too low. */
   readonly error?: string
 }
 
@@ -74,10 +74,17 @@ export function isQueueFilter({ queueState, failure }: BulkFilter): boolean {
   return queueState !== undefined || failure !== undefined
 }
 
+const OUTDATED_NODE_TEXT = 'while a node runs Carillon 0.4.0 or earlier'
+
+/** Also recognizes the error after it has crossed the network. */
+export function isOutdatedNodeError(error: unknown): boolean {
+  return isCarillonError(error, 'CONFLICT') && error.message.includes(OUTDATED_NODE_TEXT)
+}
+
 export function outdatedNodeError(operation: string, cause?: unknown): CarillonError {
   return new CarillonError(
     'CONFLICT',
-    `Cannot ${operation} while a node runs Carillon 0.4.0 or earlier. Upgrade all nodes first.`,
+    `Cannot ${operation} ${OUTDATED_NODE_TEXT}. Upgrade all nodes first.`,
     { cause },
   )
 }

@@ -1,5 +1,7 @@
 /** Adds up failed runs by error, because thousands of failures usually have only a few causes. Browsers load this file too. */
 
+import { isCarillonError } from '../../errors.ts'
+
 /** The runs of one handler that failed with the same error. */
 export interface FailureGroup {
   readonly id: string
@@ -22,6 +24,8 @@ export interface Failures {
   readonly after?: string | undefined
 }
 
+/** The cursor of the first part. */
+export const FIRST_PART = 'start'
 const SAMPLE_TASKS_PER_GROUP = 5
 
 export class FailureGroups {
@@ -49,10 +53,14 @@ export class FailureGroups {
   }
 }
 
-/** Requests all parts of the failures, and adds them up. An older node returns only the first part. */
+/** Requests all parts of the failures, and adds them up. An older node rejects cursors, and returns one part. */
 export async function allFailures(readPart: (after?: string) => Promise<Failures>): Promise<Failures> {
   const groups = new FailureGroups()
-  for (let part = await readPart(); ; part = await readPart(part.after)) {
+  const first = await readPart(FIRST_PART).catch((error: unknown) => {
+    if (isCarillonError(error, 'INVALID')) return readPart()
+    throw error
+  })
+  for (let part = first; ; part = await readPart(part.after)) {
     for (const group of part.failures) groups.add(group)
     if (part.after === undefined) return { failures: groups.sorted(), isWhole: part.isWhole }
   }

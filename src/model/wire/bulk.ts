@@ -26,8 +26,9 @@ export const SCAN_OUTPUTS = ['clock', 'count', 'targets', 'failures'] as const
 export type ScanOutput = (typeof SCAN_OUTPUTS)[number]
 
 /**
- * A selected task. For a retry, `id` is the run's ID and `revision` is its number of attempts. For other actions,
- * `revision` counts the task's pauses and resumes. `createdAt` changes when the task is replaced.
+ * A selected task. For a retry, `id` is the run's ID and `revision` is its number of attempts. For the cancellation
+ * of a dead task, `revision` identifies the failure. Otherwise, `revision` counts the task's pauses and resumes.
+ * `createdAt` changes when the task is replaced.
  */
 export type Target = readonly [id: string, createdAt: number, revision: number]
 

@@ -1,5 +1,7 @@
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
+import { CarillonError } from '../../../src/errors.ts'
 import { HttpClient } from '../../../src/http/client.ts'
+import { outdatedNodeError } from '../../../src/model/task/bulk.ts'
 import { listed } from '../../node/fixture.ts'
 import { realNode } from './real-node.ts'
 
@@ -62,4 +64,26 @@ test('an operation can be listed and stopped, with roles and audit entries', asy
   expect(await out('bulk', 'stop', id)).toBe(`${id} has stopped: paused 1 of 30\n`)
   expect(await cli('bulk', 'wait', id)).toMatchObject({ out: 'paused 1 task\n', code: 1 })
   expect((await node.audit({ call: 'stopBulk' })).entries).toMatchObject([{ by: 'token', id }])
+})
+
+test.each([
+  ['a current node', undefined],
+  ['an older node', new CarillonError('NOT_FOUND', 'Unknown route.')],
+  ['a mixed mesh', outdatedNodeError('change tasks in bulk')],
+])('the flags of 0.4.0 print the same JSON with %s', async (_, error) => {
+  const { node, cli, out } = await nodeWithTasks()
+  const json = async (...argv: string[]) => JSON.parse(await out(...argv, '--json'))
+  if (error !== undefined) {
+    vi.spyOn(node.bulk, 'start').mockRejectedValue(error)
+    expect((await cli('cancel', '--all', '--queue-state', 'queued')).err).toContain('Upgrade all nodes')
+    expect((await cli('retry', '--all', '--tenant', 'acme')).err).toContain('Upgrade all nodes')
+  }
+  await node.pause('ill')
+  expect(await json('resume', '--all')).toEqual({ resumed: 1, refused: 0 })
+  await node.pause('ill')
+  expect(await json('pause', '--all')).toEqual({ paused: 31, refused: 0 })
+  expect(await json('pause', '--all', '--state', 'dead')).toEqual({ paused: 0, refused: 1 })
+  expect(await json('cancel', '--all', '--name', 'mail')).toEqual({ cancelled: 30, refused: 0 })
+  const [{ id }] = (await json('failures')).failures
+  expect(await json('retry', '--failure', id, '--payload', '1')).toEqual({ retried: 1, refused: 1 })
 })

@@ -23,7 +23,10 @@ export function meetsPrecondition(
   if (record === undefined || record.cancelled || record.definition.madeAt !== ifUnchanged.createdAt)
     return false
   if (!isInState(record, ifUnchanged, now)) return false
-  if (method === 'cancel') return true
+  if (method === 'cancel') {
+    const wasDead = ifUnchanged.state === 'dead' || ifUnchanged.queueState === 'dead'
+    return !wasDead || failureRevisionOf(record) === ifUnchanged.revision
+  }
   if (method !== 'retry') return pauseRevisionOf(record) === ifUnchanged.revision
   const run = record.findRun(parseRunId(id)?.instant ?? Number.NaN)
   if (run === undefined) return false
@@ -40,4 +43,10 @@ export function isInState(record: LiveRecord, { state, queueState }: BulkFilter,
 
 export function pauseRevisionOf({ pausedVersion }: LiveRecord): number {
   return pausedVersion?.rev ?? 0
+}
+
+/** Grows when a dead task fails again: a retry adds attempts, and a trigger adds a later run. */
+export function failureRevisionOf(record: LiveRecord): number {
+  const run = deadRunOf(record)
+  return run === undefined ? 0 : run.instant + run.attempt
 }

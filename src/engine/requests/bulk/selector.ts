@@ -2,6 +2,7 @@
 
 import { isCarillonError } from '../../../errors.ts'
 import { failureGroupOf, isFailed } from '../../../model/task/failed-run.ts'
+import type { QueueState } from '../../../model/task/queues.ts'
 import { recordKind } from '../../../model/task/record-kind.ts'
 import { isContentSearch } from '../../../model/task/search.ts'
 import { FINAL_TASK_STATES } from '../../../model/task/states.ts'
@@ -14,7 +15,7 @@ import type { TaskStore } from '../../store/task-store.ts'
 import type { Queries } from '../queries.ts'
 import { TaskMatcher } from '../search/task-matcher.ts'
 import { isListed } from '../task-lists.ts'
-import { isInState, pauseRevisionOf } from './precondition.ts'
+import { failureRevisionOf, isInState, pauseRevisionOf } from './precondition.ts'
 
 export interface SelectorParts {
   readonly store: TaskStore<LiveRun>
@@ -30,6 +31,8 @@ export interface Match {
 
 /** A timestamp that is further in the future comes from a clock that has since been corrected. */
 const CLOCK_SKEW_MS_MAX = 60_000
+/** A recurring task has these states because of one run, so they must not select the whole schedule for cancellation. */
+const RUN_QUEUE_STATES: readonly (QueueState | undefined)[] = ['queued', 'running', 'retrying', 'sleeping']
 const NO_MATCHES: readonly Match[] = []
 
 export class Selector {
@@ -70,6 +73,8 @@ export class Selector {
     const { filter, action } = this.#selection
     const { name, tenant, tag } = filter
     const { definition, pausedVersion } = record
+    if (action === 'cancel' && definition.recurring && RUN_QUEUE_STATES.includes(filter.queueState))
+      return false
     const setsPause = action === 'pause' || action === 'resume'
     return (
       (name === undefined || definition.name === name) &&
@@ -89,6 +94,7 @@ export class Selector {
     if (at < since || (cutoff !== undefined && at > cutoff.at && this.#isPlausible(at))) return NO_MATCHES
     if (ignoreStepChanges === true && run.error?.code !== 'STEPS_CHANGED') return NO_MATCHES
     if (!this.#isInGroup(run)) return NO_MATCHES
+    if (action === 'cancel') return [{ run, target: taskTargetOf(record, failureRevisionOf(record)) }]
     return [{ run, target: action === 'retry' ? runTargetOf(record, run) : taskTargetOf(record) }]
   }
 
@@ -133,8 +139,8 @@ function isFailedCleanUp(record: LiveRecord): boolean {
   return recordKind(record.definition) === 'notice' && deadRunOf(record) !== undefined
 }
 
-function taskTargetOf(record: LiveRecord): Target {
-  return [record.id, record.definition.madeAt, pauseRevisionOf(record)]
+function taskTargetOf(record: LiveRecord, revision = pauseRevisionOf(record)): Target {
+  return [record.id, record.definition.madeAt, revision]
 }
 
 function runTargetOf({ definition }: LiveRecord, { id, attempt }: RunView): Target {
