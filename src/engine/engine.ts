@@ -114,7 +114,7 @@ export class Engine {
     this.#lack = started.lack
     this.replayedChanges = started.replayedChanges
     recordCache.prepare(store.identity.meta.ranges)
-    await this.execution.loadPauses()
+    await this.execution.loadDispatchState()
     if (store.identity.wasUncleanShutdown) recovery.possibleStarts.recordUncleanShutdown(this.#startedAt)
     else if (this.options.mesh.isAdoptable === true) takeover.awaitDetachedAttempts()
     dispatcher.reconciler.expect(store.identity.registrations)

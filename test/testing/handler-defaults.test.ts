@@ -2,9 +2,11 @@
 
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import type { Run, TaskView } from '../../src/index.ts'
+import { STORED_DEFAULTS_MAX, StoredDefaults } from '../../src/engine/dispatch/stored-defaults.ts'
+import { defineHandler, type Run, type TaskView } from '../../src/index.ts'
 import { isHandlerDefaults } from '../../src/model/task/handler-defaults.ts'
 import { toExportedTask } from '../../src/model/task/options/export.ts'
+import type { TestMesh } from '../../testing/index.ts'
 import { meshOf } from './meshes.ts'
 
 function fail(): never {
@@ -62,6 +64,52 @@ test('a workflow times out in its sleep, and is compensated after the last attem
   expect(undone).toBe(0)
   await mesh.advance('1m')
   expect([undone, (await mesh.node.task(id))?.state]).toEqual([1, 'dead'])
+})
+
+test('a workflow that passed its default timeout during downtime fails at startup', async () => {
+  const work = defineHandler({ retry: false, timeout: '1m' }, (run: Run) => run.sleep('30s'))
+  const mesh = await meshOf({ handlers: { work } })
+  const { id } = await mesh.node.schedule({ name: 'work' })
+  await mesh.advance('5s')
+  mesh.crash(0)
+  await mesh.advance('2m')
+  await mesh.restart(0)
+  await mesh.advance('1s')
+  expect((await mesh.node.task(id))?.state).toBe('dead')
+})
+
+test('a default retry raises the limit for lost attempts at startup', async () => {
+  const work = defineHandler({ retry: 20 }, (): Promise<void> => mesh.sleep('1d'))
+  const mesh: TestMesh = await meshOf({ handlers: { work } })
+  await mesh.node.schedule({ name: 'work' })
+  for (let i = 0; i < 11; i++) {
+    await mesh.advance('3m')
+    mesh.crash(0)
+    await mesh.restart(0)
+  }
+  await mesh.advance('3m')
+  expect(mesh.runs).toHaveLength(12)
+})
+
+test('adding or removing a retry option that equals the built-in default replaces a schedule', async () => {
+  const { node } = await meshOf()
+  const outcomes: string[] = []
+  for (const options of [{}, { retry: 5 }, { retry: 5 }, {}])
+    outcomes.push((await node.schedule({ id: 'x', name: 'work', cron: '@daily', ...options })).status)
+  expect(outcomes).toEqual(['created', 'replaced', 'exists', 'replaced'])
+})
+
+test('the stored defaults are limited in number, and omit removed defaults', async () => {
+  const { promise: written, resolve } = Promise.withResolvers<Uint8Array | undefined>()
+  const stored = new StoredDefaults(
+    () => ({ write: async ([op]) => resolve(op.type === 'put' ? op.value : undefined) }),
+    fail,
+  )
+  expect(stored.start(new Uint8Array(20).fill(1)).size).toBe(0)
+  for (let i = 0; i <= STORED_DEFAULTS_MAX; i++) stored.set(`h${i}`, { timeoutMs: 1 })
+  stored.set('h1', undefined)
+  const names = [...new StoredDefaults(fail, fail).start(await written).keys()]
+  expect([names[0], names.length]).toEqual(['h2', STORED_DEFAULTS_MAX - 1])
 })
 
 test('malformed defaults are rejected without an exception', () => {

@@ -35,7 +35,8 @@ export function watchAlerts(
 ): void {
   const { events, mesh, status } = engine
   const { internalCalls, services, settings } = engine.requests
-  const { calendars, freeze } = engine.execution
+  const { calendars, dispatcher, freeze } = engine.execution
+  const { orderedTasks } = engine.execution.recordCache
   const node = mesh === undefined ? status.store : ownNodeId(engine)
   const names = new NodeNames(engine, node)
   const sharedSettings: Pick<AlertsParts, 'read' | 'change'> = {
@@ -72,6 +73,8 @@ export function watchAlerts(
         awaited: calendars.awaited,
         deadlines: deadlines.incidents,
         isCutOff: engine.isDatabaseUnreachable,
+        waitingOf: (handler, tenant) =>
+          dispatcher.ownWaiting(handler, tenant) + orderedTasks.waitingOf(handler, tenant),
         frozenUntil: freeze.latest?.until,
       }
     },

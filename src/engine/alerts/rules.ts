@@ -11,6 +11,7 @@ import { discardedText } from '../../model/task/discarded.ts'
 import { hangingKeyOf, hangingReason, hangingTitle } from '../../model/task/hanging.ts'
 import { heldAdvice, heldTitle } from '../../model/task/held.ts'
 import { MissingReplicaMonitor, mismatchedRangesText } from '../../model/task/missing-replicas.ts'
+import { handlerOf } from '../../model/task/policy-text.ts'
 import { incidentSubject, recentIncidents } from '../../model/task/process-incident.ts'
 import { type CalendarView, calendarExpiryWarning } from '../../model/task/schedule/calendars/calendar.ts'
 import { formatRoughDuration } from '../../model/task/schedule/duration.ts'
@@ -45,6 +46,8 @@ export interface NodeObservation {
   readonly isCutOff?: boolean
   /** When the latest freeze ended or will end. No run is expected to start before then. */
   readonly frozenUntil?: number | undefined
+  /** Counts the due runs of a handler's tenant. */
+  readonly waitingOf?: (handler: string, tenant: string) => number
   readonly calendars?: readonly CalendarView[]
   /** The runs that miss their `doneBy` deadline. */
   readonly deadlines?: readonly Incident[]
@@ -232,7 +235,7 @@ export class AlertRules implements FailureReader {
       ? dead
       : Math.min(this.#deadTaskCountBaseline ?? dead, dead)
     this.#hasReportedDead = false
-    const unserved = new Set(status.withoutWorker.map(({ name }) => name))
+    const unserved = new Set(unpausedWithoutWorker(observed).map(({ name }) => name))
     for (const name of this.#withoutWorkerSince.keys())
       if (!unserved.has(name)) this.#withoutWorkerSince.delete(name)
     for (const name of unserved)
@@ -269,7 +272,8 @@ export class AlertRules implements FailureReader {
     return incidents
   }
 
-  #neverRanIncidents({ neverRanMs }: Alert, { status, now, frozenUntil = 0 }: NodeObservation): Incident[] {
+  #neverRanIncidents({ neverRanMs }: Alert, observed: NodeObservation): Incident[] {
+    const { status, now, frozenUntil = 0 } = observed
     if (now - frozenUntil < neverRanMs) return []
     const incidents: Incident[] = []
     for (const [subject, { handler, label, dueAt }] of this.#overdue) {
@@ -279,8 +283,7 @@ export class AlertRules implements FailureReader {
     }
     // In a mesh, other replicas report overdue tasks. A single node must detect missing workers itself.
     if ((status.mesh?.stores.length ?? 1) > 1) return incidents
-    for (const { name, waiting } of status.withoutWorker) {
-      if (status.pausedQueues?.some(pause => pause.name === name && pause.tenant === null)) continue
+    for (const { name, waiting } of unpausedWithoutWorker(observed)) {
       const since = this.#withoutWorkerSince.get(name)
       if (since === undefined || now - since < neverRanMs) continue
       const runs = waiting === 1 ? '1 run has' : `${waiting} runs have`
@@ -529,4 +532,15 @@ export function outageOf(
 
 function sumOf(all: readonly StatusView[], of: (status: StatusView) => number): number {
   return all.reduce((sum, status) => sum + of(status), 0)
+}
+
+/** Returns the queues that lack a worker, with the number of due runs that no queue pause holds. */
+function unpausedWithoutWorker({ status, waitingOf }: NodeObservation): StatusView['withoutWorker'] {
+  return status.withoutWorker.flatMap(queue => {
+    let { waiting } = queue
+    for (const { name, tenant } of status.pausedQueues ?? [])
+      if (name === handlerOf(queue.name))
+        waiting -= tenant === null ? waiting : (waitingOf?.(name, tenant) ?? 0)
+    return waiting > 0 ? { ...queue, waiting } : []
+  })
 }

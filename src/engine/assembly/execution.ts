@@ -11,6 +11,7 @@ import { Dispatcher } from '../dispatch/dispatcher.ts'
 import type { ForwardedRun } from '../dispatch/forwarded-run.ts'
 import { ForwardedRuns } from '../dispatch/forwarded-runs.ts'
 import { OwnerCheck } from '../dispatch/owner-check.ts'
+import { StoredDefaults } from '../dispatch/stored-defaults.ts'
 import { CallPermits } from '../limits/call-permits.ts'
 import { Limits } from '../limits/limits.ts'
 import { UsageStore } from '../limits/usage-store.ts'
@@ -33,7 +34,7 @@ import { PartitionReconciler } from '../runs/reconciliation.ts'
 import { RecordCache } from '../runs/record-cache.ts'
 import type { AttemptEvent } from '../runs/strict/report.ts'
 import { Takeover } from '../runs/takeover.ts'
-import { FREEZE_KEY, QUEUE_CONTROLS_KEY } from '../store/keys.ts'
+import { FREEZE_KEY, HANDLER_DEFAULTS_KEY, QUEUE_CONTROLS_KEY } from '../store/keys.ts'
 import { writeRegistrations } from '../store/meta.ts'
 import { RecordTimers } from '../timers/record-timers.ts'
 import type { EngineBase } from './base.ts'
@@ -72,6 +73,7 @@ export class Execution implements LifecycleHost {
   /** The latest write of the client registrations. Shutdown waits for it. */
   registrationsWritten: Promise<unknown> | undefined
   readonly #engine: ExecutionHost
+  readonly #storedDefaults: StoredDefaults
   readonly #weigh: PayloadWeigher = payloadBytes =>
     Math.ceil(payloadBytes / this.#engine.options.payloadUnitBytes) || 1
 
@@ -99,6 +101,7 @@ export class Execution implements LifecycleHost {
       suspendBlame: (handler, handle) => this.recovery.suspendBlame(handler, handle),
     })
     this.forwardedRuns = this.#createForwardedRuns(context)
+    this.#storedDefaults = new StoredDefaults(() => context.store.shared, context.failed)
     this.dispatcher = this.#createDispatcher(context)
     this.queueControls = this.#createQueueControls(context)
     this.takeover = this.#createTakeover(context)
@@ -127,18 +130,22 @@ export class Execution implements LifecycleHost {
   /** The running attempts of this engine's own tasks. */
   readonly running = (): LiveRun[] => this.dispatcher.runningRuns().filter(run => !run.isForwarded)
 
-  /** Applies the stored freeze and queue controls. Call this before any run can start. */
-  async loadPauses(): Promise<void> {
-    const [freeze, controls] = await this.lifecycle.context.store.shared.getMany([
+  /** Applies the stored freeze, queue controls and handler defaults. Call this before any run can start. */
+  async loadDispatchState(): Promise<void> {
+    const [freeze, controls, defaults] = await this.lifecycle.context.store.shared.getMany([
       FREEZE_KEY,
       QUEUE_CONTROLS_KEY,
+      HANDLER_DEFAULTS_KEY,
     ])
     this.freeze.start(freeze)
     this.queueControls.start(controls)
+    for (const [queue, each] of this.#storedDefaults.start(defaults))
+      this.dispatcher.defaults.declare(queue, each)
   }
 
   stop(): void {
     this.queueControls.stop()
+    this.#storedDefaults.stop()
     this.recordTimers.stop()
     this.lifecycle.stop()
     this.dispatcher.stop()
@@ -192,6 +199,7 @@ export class Execution implements LifecycleHost {
       apply: (controls, now) => {
         const { begun, ended } = limits.queuePauses.update(controls, now)
         for (const pause of begun) moveToBacklog(this, pause)
+        if (begun.length + ended.length > 0) this.forwardedRuns.pausesChanged()
         for (const { name, tenant } of ended) dispatcher.unthrottle(name, tenant ?? undefined)
         if (limits.overrideConcurrency(controls, now)) dispatcher.countRunningAttempts()
         if (this.#engine.state !== 'new') requestTurnEnd()
@@ -294,6 +302,7 @@ export class Execution implements LifecycleHost {
           )
         },
       },
+      defaultsChanged: name => this.#storedDefaults.set(name, this.dispatcher.defaults.of(name)),
       handlerChanged: name => lifecycle.steps.held.handlerChanged(name),
       onRejected: (run: LiveRun) => recovery.onRejected(run),
     })

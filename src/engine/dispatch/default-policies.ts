@@ -17,9 +17,12 @@ export class DefaultPolicies {
     return this.#byQueue.get(queue)?.defaults
   }
 
-  declare(queue: string, defaults: HandlerDefaults | undefined): void {
+  /** Returns true if the queue's defaults have changed. */
+  declare(queue: string, defaults: HandlerDefaults | undefined): boolean {
+    if (JSON.stringify(defaults) === JSON.stringify(this.of(queue))) return false
     if (defaults === undefined) this.#byQueue.delete(queue)
     else this.#byQueue.set(queue, { defaults, policies: new WeakMap() })
+    return true
   }
 
   policyOf(definition: Definition): Policy {

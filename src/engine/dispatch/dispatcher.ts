@@ -64,6 +64,8 @@ interface DispatcherParts<R extends DueRun> {
   readonly recoveryHost?: RecoveryHost<R> | undefined
   /** Called when a worker registers or replaces the named handler. */
   handlerChanged?(name: string): void
+  /** Called when the workers declare different defaults for the named handler. */
+  defaultsChanged?(name: string): void
   /**
    * Called when a pre-dispatch check (`RunGate`) rejects the run. The run is idle again, and the dispatcher will not
    * retry it.
@@ -159,6 +161,15 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return tenant !== undefined && this.#hasPause(name, tenant)
   }
 
+  /** True if `pauseQueue()` has paused the run's handler or tenant. */
+  isRunPaused(run: DueRun): boolean {
+    const pauses = this.#parts.limits?.queuePauses
+    return (
+      pauses?.isEmpty === false &&
+      pauses.covering(handlerOf(run.name), run.tenant ?? run.reportedTenant) !== undefined
+    )
+  }
+
   #hasPause(name: string, tenant: string | null): boolean {
     const pauses = this.#parts.limits?.queuePauses
     return pauses?.isEmpty === false && pauses.exactly(handlerOf(name), tenant) !== undefined
@@ -166,7 +177,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
 
   /** How many more runs of a handler may be accepted from other engines. */
   forwardedRoomFor(name: string): number {
-    return this.#isFrozenFor(name) ? 0 : this.#queues.forwardedRoomFor(name)
+    return this.#isFrozenFor(name) || this.#hasPause(name, null) ? 0 : this.#queues.forwardedRoomFor(name)
   }
 
   /** How much weight of a handler may be offered from its tails, which may exceed the capacity by `extra`. */
@@ -555,9 +566,11 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
 
   /** The defaults outlast a handler's last worker, because they also decide about that worker's lost attempts. */
   #declareDefaults(name: string): void {
-    if (this.workers.hasHandler(name)) this.defaults.declare(name, this.workers.defaultsOf(name))
-    // The queue of one process never gets another worker.
-    else if (processLabelIn(name) !== undefined) this.defaults.declare(name, undefined)
+    const hasWorker = this.workers.hasHandler(name)
+    // The queue of one process never gets another worker, so its defaults are removed.
+    if (!hasWorker && processLabelIn(name) === undefined) return
+    if (this.defaults.declare(name, hasWorker ? this.workers.defaultsOf(name) : undefined))
+      this.#parts.defaultsChanged?.(name)
   }
 
   /** Dispatches at most `turn` runs of the queue, and returns how many. */
@@ -599,7 +612,8 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     missedTurn: number,
   ): Admission {
     const handler = handlerOf(queue.name)
-    if (!limits.needsCosts(queue.name))
+    // A paused tenant needs no cost. Waiting for its next task would block the other tenants.
+    if (!limits.needsCosts(queue.name) || limits.queuePauses.covering(handler, tenant) !== undefined)
       return limits.admit(handler, tenant, queue.ownStartable, undefined, missedTurn)
     // The cost depends on the payload, so the task must be loaded first. It is then checked again.
     if (next === undefined) return 'yes'
@@ -670,9 +684,10 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     const { handle } = run
     this.#hostOf(run).starting(run)
     run.place = 'sent'
-    if (worker.isOpen && !(worker.wasClient && (this.#isClosing || !worker.acceptsRuns)))
+    const isAvailable = worker.isOpen && !(worker.wasClient && (this.#isClosing || !worker.acceptsRuns))
+    if (isAvailable && !(run.hasEnteredGate && this.isRunPaused(run)))
       return this.#attempts.start(run, credit, payloadBytes)
-    // The worker disconnected, began to leave or was redirected while a gate was deciding.
+    // While a gate was deciding, the queue was paused, or the worker disconnected, began to leave or was redirected.
     worker.unreserve(credit, payloadBytes)
     this.#attempts.releasePermit(handle, false)
     this.#markIdle(run)

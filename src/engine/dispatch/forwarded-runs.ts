@@ -48,7 +48,13 @@ export interface ForwardedRunsOptions {
 export type LocalDispatcher = RunDispatcher<ForwardedRun> &
   Pick<
     Dispatcher<ForwardedRun>,
-    'localVersion' | 'loadVersion' | 'waiting' | 'forwardedRoomFor' | 'resume' | 'leaveWithClient'
+    | 'localVersion'
+    | 'loadVersion'
+    | 'waiting'
+    | 'forwardedRoomFor'
+    | 'isRunPaused'
+    | 'resume'
+    | 'leaveWithClient'
   > & {
     readonly workers: Pick<
       Workers<DueRun>,
@@ -77,6 +83,11 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   readonly #options: ForwardedRunsOptions
   readonly #parts: ForwardedRunsParts
   readonly #links = new Set<ForwardingLink>()
+  /**
+   * The runs of paused tenants, which are returned at the next queue check. Windows do not distinguish tenants, so an
+   * owner that has missed the pause sends a returned run again immediately.
+   */
+  readonly #pausedRuns = new Set<ForwardedRun>()
   /** Runs whose owning engine has shut down, retained for that engine's successor. */
   readonly detached: DetachedRuns
   readonly clock: ForwardedRunsParts['clock']
@@ -115,7 +126,15 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     this.isClosing = true
     this.#mustAnnounceNow = true
     for (const run of this.#allRuns().filter(isWaiting)) this.#returnRun(run)
+    this.#returnPausedRuns()
     this.#parts.requestTurnEnd()
+  }
+
+  /** Returns the waiting runs of paused queues to their owners. The end of the turn announces the new windows. */
+  pausesChanged(): void {
+    const dispatcher = this.#parts.dispatcher()
+    this.#mustAnnounceNow = true
+    for (const run of this.#allRuns()) if (isWaiting(run) && dispatcher.isRunPaused(run)) this.#returnRun(run)
   }
 
   stop(): void {
@@ -165,6 +184,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
       dispatcher.forwardedRoomFor(run.name) > 0
     ) {
       this.#scheduleQueueCheck()
+      if (dispatcher.isRunPaused(run)) return void this.#pausedRuns.add(run)
       return dispatcher.offer(run)
     }
     // This node cannot accept the run. Send its current capacity along with the rejection, or the owner would
@@ -205,7 +225,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     const dispatcher = this.#parts.dispatcher()
     if (isWaiting(run)) this.#returnRun(run)
     // An aborted run keeps using credit, both here and at its owner, until the worker reports the outcome.
-    else if (run.place === 'sent' && !dispatcher.abort(run, reason))
+    else if (this.#pausedRuns.delete(run) || (run.place === 'sent' && !dispatcher.abort(run, reason)))
       run.origin?.reportOutcome(run, outcomeWithoutResult(0, 'unstarted'))
   }
 
@@ -279,6 +299,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   #scheduleQueueCheck(): void {
     this.#queueCheckTimer ??= this.#parts.clock.setTimer(this.#options.announceMs, () => {
       this.#queueCheckTimer = undefined
+      this.#returnPausedRuns()
       let isAnyLeft = false
       for (const run of this.#queuedRuns()) {
         if (run.hasWaited) this.#returnRun(run)
@@ -287,6 +308,10 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
       }
       if (isAnyLeft) this.#scheduleQueueCheck()
     })
+  }
+
+  #returnPausedRuns(): void {
+    for (const run of this.#pausedRuns) this.withdrawRun(run, 'elsewhere')
   }
 
   #queuedRuns(): ForwardedRun[] {

@@ -3,19 +3,13 @@
  * running handlers nor other handlers that share a limit.
  */
 
-import {
-  controlKey,
-  isActive,
-  pauseOf,
-  type QueueControl,
-  type QueuePause,
-} from '../../model/task/queue-controls.ts'
+import { isActive, pauseOf, type QueueControl, type QueuePause } from '../../model/task/queue-controls.ts'
 
 export class QueuePauses {
   /** The active pauses by handler and tenant. */
   readonly #active = new Map<string, Map<string | null, QueuePause>>()
   /** The end of each active or past pause. The misfire policy and the lateness of runs depend on it. */
-  readonly #ends = new Map<string, number>()
+  readonly #ends = new Map<string, Map<string | null, number>>()
 
   get all(): QueuePause[] {
     return [...this.#active.values()].flatMap(byTenant => [...byTenant.values()])
@@ -34,7 +28,8 @@ export class QueuePauses {
     const begun = active.filter(isMissing)
     this.#active.clear()
     this.#ends.clear()
-    for (const each of pauses) this.#ends.set(controlKey(each), each.until ?? Number.POSITIVE_INFINITY)
+    for (const { name, tenant, until } of pauses)
+      this.#ends.set(name, (this.#ends.get(name) ?? new Map()).set(tenant, until ?? Number.POSITIVE_INFINITY))
     for (const each of active)
       this.#active.set(each.name, (this.#active.get(each.name) ?? new Map()).set(each.tenant, each))
     return { begun, ended: before.filter(isMissing) }
@@ -56,11 +51,11 @@ export class QueuePauses {
 
   /** Returns the end of the latest pause that covers the tenant, in epoch ms, or -Infinity. */
   endOf(name: string, tenant: string | undefined): number {
-    if (this.#ends.size === 0) return Number.NEGATIVE_INFINITY
-    return Math.max(this.#ownEnd(name, null), this.#ownEnd(name, tenant ?? null))
-  }
-
-  #ownEnd(name: string, tenant: string | null): number {
-    return this.#ends.get(controlKey({ kind: 'pause', name, tenant })) ?? Number.NEGATIVE_INFINITY
+    const ends = this.#ends.size === 0 ? undefined : this.#ends.get(name)
+    if (ends === undefined) return Number.NEGATIVE_INFINITY
+    return Math.max(
+      ends.get(null) ?? Number.NEGATIVE_INFINITY,
+      ends.get(tenant ?? null) ?? Number.NEGATIVE_INFINITY,
+    )
   }
 }

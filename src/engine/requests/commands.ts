@@ -170,7 +170,16 @@ export class Commands {
     }
     const isUnknown = record === undefined && !hasEnded && store.lastGenerationOf(taskId) === undefined
     if (isUnknown && method === 'cancel') throw notFound(id)
-    const parts = { lifecycle, ownership, now, hlc, rearm, store, request: { caller, n } }
+    const parts = {
+      lifecycle,
+      ownership,
+      now,
+      hlc,
+      rearm,
+      store,
+      mesh: this.#parts.mesh,
+      request: { caller, n },
+    }
     try {
       if (record !== undefined) checkBulkRules(request, record, now())
       if (request.method === 'restore') {

@@ -35,6 +35,9 @@ interface QueueControlsParts {
 }
 
 const PEER_TIMEOUT_MS = 2000
+/** A peer must respond within PEER_TIMEOUT_MS, even if its store is unavailable. */
+const PEER_SYNC_TIMEOUT_MS = 1500
+const OWN_SYNC_TIMEOUT_MS = 5000
 const RESEND_INTERVAL_MS = 1000
 /** Resending bridges the minute until the next clock response. */
 const RESENDS_MAX = 60
@@ -96,7 +99,7 @@ export class QueueControls {
   /** Merges a peer's controls. Responds after the sync, with the controls that supersede them. */
   async exchange(controls: readonly QueueControl[]): Promise<CallResponses['queue-controls']> {
     this.merge(controls)
-    const isStored = await this.#lastWrite
+    const isStored = await this.#awaitSync(PEER_SYNC_TIMEOUT_MS)
     if (!isStored) this.#persist()
     return { isStored, later: controls.flatMap(each => this.#successorOf(each) ?? []) }
   }
@@ -146,9 +149,12 @@ export class QueueControls {
       until: change.isEnded ? endedAt : expiresAt,
     }
     this.merge([control])
-    const peers = this.#peers
-    const [isStored, confirmed] = await Promise.all([this.#lastWrite, this.#send(peers, [control])])
     if (this.#parts.mesh() !== undefined) this.#resend(new Set(), RESENDS_MAX)
+    const peers = this.#peers
+    const [isStored, confirmed] = await Promise.all([
+      this.#awaitSync(OWN_SYNC_TIMEOUT_MS),
+      this.#send(peers, [control]),
+    ])
     if (isStored) return { control, unconfirmed: peers.filter(node => !confirmed.includes(node)) }
     throw new CarillonError(
       'NOT_DURABLE',
@@ -204,6 +210,13 @@ export class QueueControls {
     const now = this.#parts.clock.now()
     this.nextExpiryAt = Math.min(...all.flatMap(each => (isActive(each, now) ? (each.until ?? []) : [])))
     this.#parts.apply(all, now)
+  }
+
+  /** Resolves with false if the last write fails or is late. The store keeps retrying a write during an outage. */
+  #awaitSync(timeoutMs: number): Promise<boolean> {
+    const { promise: late, resolve } = Promise.withResolvers<false>()
+    const timer = this.#parts.clock.setTimer(timeoutMs, () => resolve(false))
+    return Promise.race([this.#lastWrite, late]).finally(() => timer.cancel())
   }
 
   /** Concurrent changes share one write. */

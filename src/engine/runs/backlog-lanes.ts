@@ -105,6 +105,11 @@ export class Lanes {
     return level && (level.get(tenant) ?? level.get(sharedKeyOf(tenant)))
   }
 
+  /** Returns the tenant's shared lane. During and after a pause, the tenant can also have a lane of its own. */
+  findShared({ queue, policy, tenant = '' }: LaneKey): Lane | undefined {
+    return this.#levels.get(queue)?.get(policy.priority)?.get(sharedKeyOf(tenant))
+  }
+
   /** The caller must add a task of this weight to the new lane. A lane is removed with its last task. */
   create({ queue, policy: { priority }, tenant = '' }: LaneKey, weight: number): Lane {
     const levels = this.#levels.get(queue) ?? new Map<number, Level>()

@@ -28,6 +28,8 @@ interface BacklogParts extends Omit<BacklogReaderParts, 'admit' | 'laneCount'> {
 /** Locates the entry of a task whose record is in memory. */
 interface Place {
   readonly lane: Lane
+  /** A shared lane that may have the entry instead, if the task is older than a pause of its tenant. */
+  readonly otherLane?: Lane | undefined
   readonly entry: ByteString
   /** False if the record was only read from the index. The lane then has either this entry or none. */
   readonly wasAdded: boolean
@@ -138,14 +140,18 @@ export class Backlog {
     if (place === undefined || (record.gone && this.#parts.store.inMemory(record.id) !== undefined)) return
     this.evicted(record)
     this.#parts.lists.delete(place.lane.list, place.entry)
+    if (place.otherLane !== undefined) this.#parts.lists.delete(place.otherLane.list, place.entry)
   }
 
   /** Called when a record has been read from the index. After a change, the record no longer leads to its entry. */
   loaded(record: LiveRecord): void {
-    const lane = this.laneOf(record.definition)
+    if (this.#lanes.count === 0) return
+    const shared = this.#lanes.findShared(record.definition)
+    const lane = this.laneOf(record.definition) ?? shared
     if (lane === undefined) return
     this.evicted(record)
-    this.#places.set(record.id, { lane, entry: this.#entryOf(record), wasAdded: false })
+    const otherLane = shared === lane ? undefined : shared
+    this.#places.set(record.id, { lane, otherLane, entry: this.#entryOf(record), wasAdded: false })
   }
 
   /** Called when a record has left memory. Its entry remains. */

@@ -59,6 +59,24 @@ test('a member of version 0.3.0 is accepted, and has no capabilities', async () 
   expect(await bed.done(api.resumeQueue('work'))).toMatchObject({ resumed: false, unconfirmed: [] })
 })
 
+test('a queued task cannot be paused while an older member could run it', async () => {
+  const { api } = await meshWith('0.3.0')
+  await bed.done(
+    api.schedule([
+      { id: 'due', name: 'idle' },
+      { id: 'later', name: 'idle', after: '1h' },
+    ]),
+  )
+  await bed.advance(1000)
+  // The older member runs the current code, so it must also see an older peer.
+  vi.spyOn(bed.nodes[1].engine.mesh!.capabilities, 'lacks').mockReturnValue(true)
+  await expect(bed.done(api.pause('due'))).rejects.toMatchObject({
+    code: 'CONFLICT',
+    message: expect.stringContaining('Upgrade all nodes first'),
+  })
+  await bed.done(api.pause('later'))
+})
+
 test.each(['before', 'after'])(
   'options that 0.3.0 would ignore are rejected %s its version is known, without affecting other tasks',
   async moment => {
