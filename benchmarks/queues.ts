@@ -24,6 +24,7 @@ export const queues: Benchmark = {
       say(`${n} tasks are stored`)
       await sleep(SETTLE_MS)
       await mesh.settled()
+      const before = await mesh.use()
       const times: number[] = []
       while (times.length < CALLS)
         for (const node of mesh.nodes) {
@@ -37,7 +38,9 @@ export const queues: Benchmark = {
           times.push(...(answer.times ?? []))
           await sleep(50)
         }
-      return [{ name: 'queues()', n, firstMs: times[0], ...percentiles(times) }]
+      // This includes the background work of the three nodes.
+      const cpuMsPerCall = ((await mesh.use()).cpuUs - before.cpuUs) / 1000 / times.length
+      return [{ name: 'queues()', n, cpuMsPerCall, firstMs: times[0], ...percentiles(times) }]
     } finally {
       await mesh.stop()
     }
