@@ -17,8 +17,9 @@ export function findWrongCounts(engine: Engine, disk: SimulatedDisk): string[] |
   const records = allRecords(engine, disk)
   if (records === undefined) return undefined
   const now = engine.clock.now()
-  // An engine that has not read its due tasks yet reports a partial result, in which they may not count as queued.
-  const isLoading = engine.execution.recordCache.loadedUntil < now
+  // An engine reports a partial result while it does not know which tasks are due (docs/operations/queues.md).
+  const isLoading =
+    engine.execution.recordCache.loadedUntil < now || engine.storage.store.counts.overdue.isAheadOf(now)
   const cells = new Map<string, { counted: number; found: number }>()
   const cellOf = (name: string, state: QueueState): { counted: number; found: number } => {
     const key = `${isLoading && state !== 'dead' && state !== 'paused' ? 'active' : state} tasks of ${name}`

@@ -75,7 +75,10 @@ export class QueueCounter {
         .filter(name => name !== INTERNAL_DEAD_LETTERS.name && !isBulkHandler(name))
         .map(figuresOf),
       internalDead: countsByName.get(INTERNAL_DEAD_LETTERS.name)?.dead ?? 0,
-      isLoading: this.#isLoading || [...(ranges ?? [])].some(range => !ownership().owns(range)),
+      isLoading:
+        this.#isLoading ||
+        store.counts.overdue.isAheadOf(now) ||
+        [...(ranges ?? [])].some(range => !ownership().owns(range)),
     }
   }
 

@@ -77,7 +77,7 @@ export interface NodeQueues {
   readonly queues: readonly QueueFigures[]
   /** The dead letters that belong to no handler, such as the clean-ups of cancelled workflows. */
   readonly internalDead: number
-  /** True if the node does not own all of the ranges, or has not read their due tasks yet. */
+  /** True if the node does not own all of the ranges, or does not know exactly which of their tasks are due. */
   readonly isLoading: boolean
 }
 

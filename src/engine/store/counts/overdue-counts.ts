@@ -45,6 +45,13 @@ export class OverdueCounts {
     }
   }
 
+  /** Returns true if the clock was set back, so that a counted task may no longer be due. */
+  isAheadOf(now: number): boolean {
+    return [...this.#ranges.values()].some(
+      ({ cells, boundary }) => cells.size > 0 && (boundary?.indexedDue ?? now) > now,
+    )
+  }
+
   evicted(record: Tombstone): void {
     const { id, range, indexedDue, indexedGroup: group } = record
     if (group?.wakeAt !== undefined) this.#countsOf(range).sleepers.set(id, group)
