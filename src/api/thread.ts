@@ -161,17 +161,13 @@ export function abortError(signal: AbortSignal): CarillonError {
 
 /** A client's thread only relays messages, so it has the smallest young generation. */
 const CLIENT_YOUNG_GENERATION_MB = 3
-/** The limit for nodes that communicate through their database, most of which are standbys. */
-const INSTANCE_YOUNG_GENERATION_MB = 24
 
 function youngGenerationMbOf(data: ThreadData[keyof ThreadData]): number {
   const { mesh } = data
   const { youngGenerationMb } = memoryBudget('maxMemory' in data ? data.maxMemory : undefined)
   if (mesh === undefined || !('listen' in mesh) || mesh.listen !== DATABASE) return youngGenerationMb
-  return Math.min(
-    youngGenerationMb,
-    mesh.schedulers === 0 ? CLIENT_YOUNG_GENERATION_MB : INSTANCE_YOUNG_GENERATION_MB,
-  )
+  // The database limits the throughput of these nodes, and most of them are standbys.
+  return mesh.schedulers === 0 ? CLIENT_YOUNG_GENERATION_MB : youngGenerationMb / 2
 }
 
 function newThread(

@@ -19,6 +19,8 @@ export interface MemoryBudget {
   readonly bytes: number
   /** The number of tasks in memory. A task counts once for each started `payloadUnitBytes` of its payload. */
   readonly loadedMax: number
+  /** The same limit for a mesh member, which also needs memory for its network and for replication. */
+  readonly meshLoadedMax: number
   readonly payloadUnitBytes: number
   /** The payloads that one worker has received and not finished. */
   readonly inFlightBytesMax: number
@@ -78,6 +80,7 @@ export function memoryBudget(maxMemory?: number, limitBytes: number = processLim
   return {
     bytes,
     loadedMax: share(KIB),
+    meshLoadedMax: share(isSmall ? 2 * KIB : KIB),
     payloadUnitBytes: 256,
     inFlightBytesMax: share(8, 32 * MIB),
     segmentBytesMax: share(16, 16 * MIB),

@@ -173,8 +173,8 @@ function buildEngineOptions(
 ): Partial<EngineOptions> {
   const { store, mesh, dispatcher, dueLoader } = DEFAULT_OPTIONS
   const budget = memoryBudget(data.maxMemory)
-  const { loadedMax, payloadUnitBytes, inFlightBytesMax, localCommitBytesMax, replicationLogBytesMax } =
-    budget
+  const loadedMax = data.mesh === undefined ? budget.loadedMax : budget.meshLoadedMax
+  const { payloadUnitBytes, inFlightBytesMax, localCommitBytesMax, replicationLogBytesMax } = budget
   const { replicas, zone, weight, profile, ownership, forgetAfterMs } = data.mesh ?? mesh
   // Keep segments small on small disks, because an index flush temporarily doubles a segment's space.
   const segmentBytesMax = Math.min(budget.segmentBytesMax, diskBytes / 64)
