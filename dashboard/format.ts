@@ -137,3 +137,14 @@ export function shortJson(value: unknown, lengthMax = 200): string {
   const text = typeof value === 'string' ? value : (JSON.stringify(value) ?? '')
   return text.length > lengthMax ? `${text.slice(0, lengthMax - 1)}…` : text
 }
+
+/** Returns the error message of a run or step, or else its result. */
+export function resultText({
+  error,
+  result,
+}: {
+  readonly error?: { readonly message: string } | undefined
+  readonly result?: unknown
+}): string {
+  return error?.message ?? (result == null ? '' : shortJson(result, 120))
+}

@@ -85,10 +85,10 @@ export function RunDetails({
             </CallButton>
           </p>
         )}
-        {steps.length > 0 && (
+        {(steps.length > 0 || run.children !== undefined) && (
           <>
             <h3>Steps</h3>
-            <Steps steps={steps} now={now} />
+            <Steps run={run} now={now} />
           </>
         )}
         {logs.length > 0 && (

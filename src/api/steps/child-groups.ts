@@ -10,12 +10,13 @@
 import { captureStack } from '../../adapters/system/call-stack.ts'
 import { callersOf, callSiteId } from '../../adapters/system/function-sources.ts'
 import { CarillonError } from '../../errors.ts'
-import { childIdPrefix, hashText, retryIdOf } from '../../model/task/derived-ids.ts'
+import { childGroupIdPrefix, hashText, retryIdOf } from '../../model/task/derived-ids.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import {
   type AwaitedChildren,
   awaitedChildrenOf,
+  type GroupMembers,
   isAbandonedEntry,
   jsonBody,
   NO_BODY,
@@ -42,25 +43,6 @@ import { decodeStepError } from './step-values.ts'
 interface ChildRef {
   readonly all: string
   readonly n: number
-}
-
-/**
- * The stored list of the child tasks that one `run.all()` call started. `of` contains a hash of each child's
- * definition.
- */
-interface GroupMembers {
-  readonly of: readonly string[]
-  /** Each child's 0-based position in the `run.all()` list. Omitted if the group contains the whole list. */
-  readonly at?: readonly number[]
-  /** The fingerprint of the handler and payload that started the group. */
-  readonly by: string
-  /**
-   * Hashes of the function that called `run.all()`, if the registered handler only wraps that function. The `caller`
-   * field of version 0.4.0 is not comparable with them.
-   */
-  readonly callerHashes?: readonly string[] | undefined
-  /** The original key of each retried child, by child number. */
-  readonly again?: Readonly<Record<number, string>>
 }
 
 interface ChildrenPlan {
@@ -251,7 +233,7 @@ export class ChildGroups {
   }
 
   #childIdPrefixOf(all: string): string {
-    return `${childIdPrefix(this.#host.id, this.#steps.generation)}${groupIdSegment(all)}.`
+    return childGroupIdPrefix(this.#host.id, this.#steps.generation, all)
   }
 
   /** Returns true if the `run.all()` call can settle. */
@@ -464,12 +446,6 @@ function fallbackMatchKey(call: string, at: number, id: string): string {
 
 function positionKey(call: string, at: number, id: string): string {
   return `${call}/${at} ${id.slice(0, HANDLER_HASH_LENGTH)}`
-}
-
-/** Returns the segment that identifies the group in its children's task IDs. */
-function groupIdSegment(all: string): string {
-  const [isPlain, number = '1'] = /^all(?:#(\d+))?$/.exec(all) ?? []
-  return isPlain === undefined ? hashText(all).slice(0, 12) : number
 }
 
 function textOf(value: unknown): string {

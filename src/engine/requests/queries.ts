@@ -352,10 +352,15 @@ export class Queries {
 
 /** Copies the fields that the run history does not store from another view of the same run. */
 function withStepsOf(view: RunView, other: RunView | undefined): RunView {
-  const { steps, rollbackTask } = other ?? {}
+  const { steps, children, rollbackTask } = other ?? {}
   return steps === undefined
     ? view
-    : { ...view, steps, ...(rollbackTask === undefined ? {} : { rollbackTask }) }
+    : {
+        ...view,
+        steps,
+        ...(children && { children }),
+        ...(rollbackTask === undefined ? {} : { rollbackTask }),
+      }
 }
 
 /**

@@ -13,7 +13,7 @@ import type { LastRun, TaskView } from '../../model/task/views.ts'
 import type { TaskFilter } from '../../model/wire/calls.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import { referencedChunkIds } from '../runs/steps/result-chunks.ts'
-import { endedTaskView, openRunView, taskView } from '../runs/views.ts'
+import { endedTaskView, errorMessageField, openRunView, taskView } from '../runs/views.ts'
 import { queueStateOf } from '../store/counts/group.ts'
 import type { RecordKey } from '../store/index-reader.ts'
 import { encodeExport } from '../store/record-codec.ts'
@@ -240,5 +240,5 @@ function lastRunOf(runs: readonly Run[]): LastRun {
   const completed = runs.findIndex(({ state }) => state === 'completed')
   const since = completed < 0 ? runs : runs.slice(0, completed)
   const failures = since.filter(({ state }) => state === 'failed' || state === 'unknown').length
-  return { state: last.state as RunEnd, endedAt: last.endedAt, failures }
+  return { state: last.state as RunEnd, endedAt: last.endedAt, failures, ...errorMessageField(last) }
 }

@@ -3,6 +3,7 @@
  * and results only here.
  */
 
+import { childGroupIdPrefix } from '../../model/task/derived-ids.ts'
 import { backfillSourceOf, runIdOf } from '../../model/task/ids.ts'
 import { metaField } from '../../model/task/meta.ts'
 import { DEFAULT_POLICY } from '../../model/task/policy.ts'
@@ -16,6 +17,7 @@ import {
   isAbandonedEntry,
   isVisibleStep,
   type StepEntry,
+  startedChildCount,
   totalChildCount,
   visibleStateOf,
 } from '../../model/task/steps/entries.ts'
@@ -59,10 +61,11 @@ export function stateOf(record: TaskRecord): TaskState {
 export function taskView(record: LiveRecord, self: string | undefined): TaskView {
   const { definition } = record
   const schedule = definition.schedule
+  const state = stateOf(record)
   return {
     id: record.id,
     name: definition.name,
-    state: stateOf(record),
+    state,
     schedule,
     policy: definition.policy,
     ...(definition.tenant === undefined ? {} : { tenant: definition.tenant }),
@@ -76,7 +79,18 @@ export function taskView(record: LiveRecord, self: string | undefined): TaskView
     occurrences: record.fired,
     open: record.runs.filter(run => !isRunEnd(run.state)).map(run => openRunView(record, run, self)),
     ...(definition.origin === undefined ? {} : { origin: definition.origin }),
+    ...(state === 'dead' ? errorMessageField(record.runs.at(-1)) : {}),
   }
+}
+
+const ERROR_MESSAGE_LENGTH_MAX = 300
+
+/** Returns the error message of a failed run, shortened so that it adds little to a page of tasks. */
+export function errorMessageField(run: Run | undefined): Pick<TaskView, 'errorMessage'> {
+  if ((run?.state !== 'failed' && run?.state !== 'unknown') || run.body.length === 0) return {}
+  const message = (parseStoredJson(run.body) as { readonly message?: unknown } | null)?.message
+  if (typeof message !== 'string') return {}
+  return { errorMessage: message.slice(0, ERROR_MESSAGE_LENGTH_MAX).toWellFormed() }
 }
 
 function keyField(key: string | undefined): Pick<TaskView, 'key'> {
@@ -192,7 +206,7 @@ function viewOf(task: string, name: string, id: string, run: Run, meta: string |
     ...(run.state === 'waiting' ? { wakeAt: finiteOrNull(run.retryAt) } : {}),
     ...(run.steps === undefined || run.steps.isOnlyRetryNote
       ? {}
-      : { steps: stepViews(run.steps, ended, hold) }),
+      : { steps: stepViews(run.steps, ended, hold), ...childrenField(id, run.steps) }),
     ...(hold === undefined ? {} : { held: holdView(hold) }),
     ...(rollbackTask === undefined ? {} : { rollbackTask }),
     ...(body === undefined
@@ -240,6 +254,21 @@ function stepView(entry: StepEntry, steps: Steps, hasEnded: boolean): StepView {
         ? { result: value }
         : { error: value as StepView['error'] & object }),
   }
+}
+
+/** Includes the groups of failed attempts, because a later attempt reuses their children. */
+function childrenField(runId: string, steps: Steps): Pick<RunView, 'children'> {
+  const children = []
+  for (const entry of steps.values()) {
+    const members = entry.kind === 'all' ? steps.get('begin', entry.key) : undefined
+    const count = members === undefined ? 0 : startedChildCount(members)
+    if (count === 0) continue
+    const idPrefix = childGroupIdPrefix(runId, steps.generation, entry.key)
+    children.push({ step: stepDisplayName(entry), idPrefix, count })
+  }
+  return children.length === 0
+    ? {}
+    : { children: children.sort((a, b) => (a.idPrefix < b.idPrefix ? -1 : 1)) }
 }
 
 const CHILDREN_SHOWN_MAX = 10

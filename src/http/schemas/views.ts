@@ -97,6 +97,16 @@ export const RUN = Type.Object({
   held: Type.Optional(REPLAY_MISMATCH_SCHEMA),
   rollbackTask: Type.Optional(Type.String('the task that continues the rollback of the failed workflow')),
   steps: Type.Optional(Type.Array(STEP, "the workflow's finished and pending steps")),
+  children: Type.Optional(
+    Type.Array(
+      Type.Object({
+        step: Type.String('the name of the step that started the children'),
+        idPrefix: Type.String("a child's id is this prefix followed by a number from 1 to `count`"),
+        count: Type.Integer(),
+      }),
+      'the child tasks that the workflow has started',
+    ),
+  ),
 } satisfies Fields<views.RunView>)
 
 const POLICY = Type.Object(
@@ -119,6 +129,9 @@ const LAST_RUN = {
   state: Type.Enum(RUN_ENDS),
   endedAt: timestampSchema('end time'),
   failures: Type.Integer('failed runs since the last success, capped at 20'),
+  errorMessage: Type.Optional(
+    Type.String('the first 300 characters of the error message, if the run failed'),
+  ),
 } satisfies Fields<views.LastRun>
 
 export const TASK = Type.Object({
@@ -156,6 +169,7 @@ export const TASK = Type.Object({
     ),
   ),
   origin: Type.Optional(Type.Enum(ORIGINS, 'how the recurring task was created, if not by application code')),
+  errorMessage: Type.Optional(Type.String('the first 300 characters of the error message of a dead task')),
   lastRun: Type.Optional(Type.Object(LAST_RUN, 'the latest finished run of a recurring task')),
   lastSuccess: Type.Optional(
     Type.Object(

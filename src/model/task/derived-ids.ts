@@ -49,6 +49,12 @@ export function childIdPrefix(runId: string, generation: number): string {
   return `${followUpIdPrefix(runId)}/c${generation}.`
 }
 
+/** Returns the id prefix of the children that one `run.all()` call started. `all` is the key of the call's entry. */
+export function childGroupIdPrefix(runId: string, generation: number, all: string): string {
+  const [isPlain, number = '1'] = /^all(?:#(\d+))?$/.exec(all) ?? []
+  return `${childIdPrefix(runId, generation)}${isPlain === undefined ? hashText(all).slice(0, 12) : number}.`
+}
+
 /** Returns the id of the cleanup task for a cancelled run. The id hashes to the same range as `task`. */
 export function cleanUpIdOf(task: string, runId: string): string {
   return findIdInSlot(hashSlotOfId(task), n => `${followUpIdPrefix(runId)}/clean-up.${n}`)

@@ -24,6 +24,7 @@ import {
   STEPS_MAX,
   type StepEntry,
   type StepKind,
+  startedChildCount,
   TOTAL_STEP_KEY_LENGTH_MAX,
   writeEntries,
 } from './steps/entries.ts'
@@ -453,7 +454,10 @@ export class Steps {
       if (entry.kind === 'message' || entry.kind === 'child') continue
       if (entry.kind === 'begin' && entry.key.startsWith(CALL_NOTE_PREFIX)) continue
       const isSmall = entry.body.length <= SUMMARY_BODY_BYTES_MAX
-      summary.add(isSmall ? entry : { ...entry, body: summarizeBody(entry) })
+      if (isSmall) summary.add(entry)
+      else if (entry.kind === 'begin' && this.get('all', entry.key) !== undefined)
+        summary.add({ ...entry, ms: startedChildCount(entry), body: NO_BODY })
+      else summary.add({ ...entry, body: summarizeBody(entry) })
     }
     return summary
   }

@@ -68,6 +68,8 @@ export interface TaskView {
    * application code created the task or the origin is unknown.
    */
   readonly origin?: Origin
+  /** The error message of a dead task, shortened to 300 characters. `runs()` returns the complete error. */
+  readonly errorMessage?: string
   /** The latest finished run of a recurring task. Absent if no such run is retained. */
   readonly lastRun?: LastRun
   /**
@@ -154,6 +156,8 @@ export interface LastRun {
   readonly endedAt: number
   /** The number of failed runs since the last successful run, including this run. Capped at 20. */
   readonly failures: number
+  /** If the run failed, its error message, shortened to 300 characters. */
+  readonly errorMessage?: string
 }
 
 /** A snapshot of a run: one execution of a task, including its retries. */
@@ -229,6 +233,15 @@ export interface RunView {
   readonly wakeAt?: number | null
   /** The finished and pending workflow steps. Absent if the run has no steps. */
   readonly steps?: readonly StepView[]
+  /** The child tasks that the run has started, with one entry per `run.all()` call. Absent if there are none. */
+  readonly children?: ReadonlyArray<{
+    /** The name of the `run.all()` call, as in `steps`. */
+    readonly step: string
+    /** A child's task id is this prefix followed by a number from 1 to `count`. A retried child keeps its first id. */
+    readonly idPrefix: string
+    /** The number of child tasks. */
+    readonly count: number
+  }>
   /**
    * Set while the run is blocked because the handler's code no longer matches the workflow steps that the run
    * recorded earlier.

@@ -64,7 +64,8 @@ export interface StepEntry {
   /**
    * A number whose meaning depends on the entry. For a finished step, it is the duration in ms. For an unfinished step,
    * it is the number of earlier tries that no longer count. For a wait or message, it is the hash that links the wait
-   * to the message that it consumed (receipts.ts).
+   * to the message that it consumed (receipts.ts). For a list of children that a run's summary has dropped, it is the
+   * number of children.
    */
   readonly ms: number
   readonly tries: number
@@ -132,6 +133,32 @@ export function awaitedChildrenOf({ body }: StepEntry): AwaitedChildren {
 /** Returns the total number of children, including any that the wait does not need to finish. */
 export function totalChildCount({ count, size = count }: AwaitedChildren): number {
   return size
+}
+
+/**
+ * The stored list of the child tasks that one `run.all()` call started. `of` contains a hash of each child's
+ * definition.
+ */
+export interface GroupMembers {
+  readonly of: readonly string[]
+  /** Each child's 0-based position in the `run.all()` list. Omitted if the group contains the whole list. */
+  readonly at?: readonly number[]
+  /** The fingerprint of the handler and payload that started the group. */
+  readonly by: string
+  /**
+   * Hashes of the function that called `run.all()`, if the registered handler only wraps that function. The `caller`
+   * field of version 0.4.0 is not comparable with them.
+   */
+  readonly callerHashes?: readonly string[] | undefined
+  /** The original key of each retried child, by child number. */
+  readonly again?: Readonly<Record<number, string>>
+}
+
+/** Returns the size of a group of children, given its `begin` entry, or 0 if the group only retries earlier children. */
+export function startedChildCount({ body, ms }: StepEntry): number {
+  if (body.length === 0) return ms
+  const { of, again = {} } = parseEntryBody(body) as GroupMembers
+  return Object.keys(again).length === of.length ? 0 : of.length
 }
 
 // --- Encoding.
