@@ -1,9 +1,10 @@
 /** Modal dialogs based on the native `<dialog>`, which traps focus and closes on Escape. */
 
 import type { ComponentChildren, JSX } from 'preact'
-import { useEffect, useRef } from 'preact/hooks'
+import { useEffect, useRef, useState } from 'preact/hooks'
 import type { Role } from '../src/api/contracts/access.ts'
-import { CallButton } from './parts.tsx'
+import { errorOf } from './mesh.ts'
+import { CallButton, useNotify } from './parts.tsx'
 
 export function Dialog({
   title,
@@ -62,6 +63,67 @@ export function ConfirmDialog({
           Close
         </button>
       </div>
+    </Dialog>
+  )
+}
+
+/** The trimmed values of a form's fields, by name. An empty field is undefined. */
+export type FormFields = Readonly<Record<string, string | undefined>>
+
+interface FormProps extends Pick<ConfirmProps, 'title' | 'action' | 'closed' | 'children'> {
+  /** Makes the API call, and returns the notification to show. */
+  submit: (fields: FormFields) => Promise<string>
+  then?: () => void
+  isDisabled?: boolean
+}
+
+/** Asks for the arguments of an API call. If the call fails, the dialog stays open and shows the error. */
+export function FormDialog({
+  title,
+  action,
+  submit,
+  then,
+  isDisabled = false,
+  closed,
+  children,
+}: FormProps): JSX.Element {
+  const notify = useNotify()
+  const [problem, setProblem] = useState('')
+  const [isBusy, setBusy] = useState(false)
+  const submitted = async (event: SubmitEvent): Promise<void> => {
+    event.preventDefault()
+    if (isBusy || isDisabled) return
+    const fields = [...new FormData(event.currentTarget as HTMLFormElement)]
+    setBusy(true)
+    try {
+      notify(
+        await submit(
+          Object.fromEntries(fields.map(([name, value]) => [name, String(value).trim() || undefined])),
+        ),
+      )
+      closed()
+      then?.()
+    } catch (error) {
+      setProblem(errorOf(error).message)
+    }
+    setBusy(false)
+  }
+  return (
+    <Dialog title={title} closed={closed}>
+      <form class="fields" onSubmit={event => void submitted(event)}>
+        {children}
+        <p class="bad" role="alert">
+          {problem}
+        </p>
+        <div class="acts">
+          <button type="submit" class="main" aria-busy={isBusy} disabled={isDisabled}>
+            {action}
+          </button>
+          <button type="button" onClick={closed}>
+            Close
+          </button>
+        </div>
+      </form>
     </Dialog>
   )
 }

@@ -11,7 +11,7 @@ import { parsePayload } from './draft.ts'
 import { pluralize } from './format.ts'
 import { errorOf, LOAD_ONCE, useLoaded, useMesh } from './mesh.ts'
 import { useNotify } from './parts.tsx'
-import { redrive, redriveSummary } from './redrive.ts'
+import { parsePayloadPatch, redrive, redriveSummary } from './redrive.ts'
 
 export function EditPayloadDialog({
   runs,
@@ -42,10 +42,7 @@ export function EditPayloadDialog({
     if (isBusy) return
     setBusy(true)
     try {
-      const given = parsePayload(written)
-      const isPatch = typeof given === 'object' && given !== null && !Array.isArray(given)
-      if (!isOne && !isPatch)
-        throw new Error('Enter a JSON object with the fields to change, such as {"retries": 3}.')
+      const given = isOne ? parsePayload(written) : parsePayloadPatch(written)
       const outcome = await redrive(calls, runs, payload => (isOne ? given : applyMergePatch(payload, given)))
       driven([...outcome.started, ...outcome.well])
       if (outcome.refused > 0) throw new Error(redriveSummary(outcome))

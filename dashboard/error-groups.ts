@@ -1,24 +1,108 @@
-/** Groups failed runs by handler and error, using the same rule as `carillon failures`. */
+/** Loads the failure groups that the server counts, and some runs of a group for the user to choose from. */
 
-import { errorPattern } from '../src/model/task/failure-groups.ts'
+import { useEffect, useRef } from 'preact/hooks'
+import { isCarillonError } from '../src/errors.ts'
+import {
+  allFailures,
+  errorPattern,
+  type FailureGroup,
+  type Failures,
+} from '../src/model/task/failure-groups.ts'
 import type { RunView } from '../src/model/task/views.ts'
+import { type LoadState, type Mesh, useLoaded, useMesh } from './mesh.ts'
+import { useQueues } from './shared-data.ts'
+import { countInQueues } from './task-filter.ts'
 
-export interface ErrorGroup {
-  readonly key: string
-  /** Newest first. */
-  readonly runs: readonly [RunView, ...RunView[]]
+const RUNS_LOADED_MAX = 1000
+const MESSAGE_LENGTH_MAX = 300
+/** The groups are also reloaded this often, because a retry of a recurring task changes no count. */
+const RELOAD_MS = 600_000
+const PAUSE_PER_SCAN_TIME = 4
+
+export interface FailureScope {
+  readonly since?: string | undefined
+  readonly name?: string | undefined
+  readonly tag?: string | undefined
+  readonly state?: 'dead' | undefined
 }
 
-/** Returns the groups, largest first. A run that failed repeatedly counts once, under its latest error. */
-export function errorGroups(failed: readonly RunView[]): ErrorGroup[] {
-  const seen = new Set<string>()
-  const latest = failed.filter(({ id }) => !seen.has(id) && seen.add(id))
-  return [
-    ...Map.groupBy(
-      latest,
-      ({ name, error }) => `${name} ${error?.name} ${errorPattern(error?.message ?? '')}`,
+/** Grouping reads every failure. The groups are therefore reloaded only after a change, with long pauses between scans. */
+export function useFailures(scope: FailureScope): LoadState<Failures> {
+  const mesh = useMesh()
+  const queues = useQueues().value
+  const dead = queues && countInQueues(queues, { name: scope.name, queueState: 'dead' })
+  const scan = useRef({ isStale: false, allowedAt: 0, dead }).current
+  const load = (signal: AbortSignal): Promise<Failures> => {
+    const startedAt = Date.now()
+    Object.assign(scan, { isStale: false, allowedAt: Number.POSITIVE_INFINITY })
+    return allFailures(after => mesh.calls.failures({ ...scope, after, signal })).finally(() => {
+      if (!signal.aborted) scan.allowedAt = Date.now() + PAUSE_PER_SCAN_TIME * (Date.now() - startedAt)
+    })
+  }
+  const failures = useLoaded(`failures ${JSON.stringify(scope)}`, load, RELOAD_MS)
+  useEffect(() => {
+    scan.isStale ||= scan.dead !== undefined && scan.dead !== dead
+    scan.dead = dead
+  }, [dead])
+  useEffect(() => {
+    const unsubscribe = mesh.listen(events => {
+      scan.isStale ||= events.some(event => event.type === 'run' && event.state === 'failed')
+    })
+    const timer = setInterval(() => {
+      if (scan.isStale && Date.now() >= scan.allowedAt && document.visibilityState === 'visible')
+        failures.again()
+    }, 2000)
+    return () => {
+      unsubscribe()
+      clearInterval(timer)
+    }
+  }, [mesh])
+  return failures
+}
+
+/** Returns the group's latest runs. The group's sample tasks are included, because the history may be full of other errors. */
+export async function loadGroupRuns(
+  mesh: Mesh,
+  group: FailureGroup,
+  tag?: string,
+  signal?: AbortSignal,
+): Promise<RunView[]> {
+  const filter = {
+    name: group.name,
+    tag,
+    since: String(Math.floor(group.firstAt)),
+    until: String(Math.ceil(group.lastAt) + 1),
+    retried: 'false',
+  }
+  const lists = await Promise.all([
+    ...['failed', 'unknown'].map(
+      async state => (await mesh.runsWithPayloads({ ...filter, state }, RUNS_LOADED_MAX, signal)).items,
     ),
-  ]
-    .map(([key, runs]) => ({ key, runs: runs as [RunView, ...RunView[]] }))
-    .sort((a, b) => b.runs.length - a.runs.length)
+    ...group.tasks.map(id =>
+      mesh.calls.runs(id, { limit: 1, signal }).catch((error: unknown) => {
+        if (isCarillonError(error, 'NOT_FOUND')) return []
+        throw error
+      }),
+    ),
+  ])
+  return runsOfGroup(group, lists.flat())
+}
+
+/** Returns the runs that belong to the group, newest first. A run that failed repeatedly counts under its latest error. */
+export function runsOfGroup(
+  { error: wanted }: Pick<FailureGroup, 'error'>,
+  runs: readonly RunView[],
+): RunView[] {
+  const seen = new Set<string>()
+  return runs
+    .toSorted((a, b) => (b.endedAt ?? 0) - (a.endedAt ?? 0))
+    .filter(({ id }) => !seen.has(id) && seen.add(id))
+    .filter(({ state }) => state === 'failed' || state === 'unknown')
+    .filter(({ error }) =>
+      error === undefined
+        ? wanted.name === 'RunLost'
+        : error.name === wanted.name &&
+          error.code === wanted.code &&
+          errorPattern(error.message.slice(0, MESSAGE_LENGTH_MAX)) === wanted.message,
+    )
 }

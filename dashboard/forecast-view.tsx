@@ -20,7 +20,7 @@ import { Dialog } from './dialog.tsx'
 import { currentOptions } from './draft.ts'
 import { clockText, formatDuration, formatExactDuration, numberText, pluralize } from './format.ts'
 import { OutcomeIcon } from './marks.tsx'
-import { errorOf, type Mesh, useDisconnectedSince, useMesh, useReportOutage } from './mesh.ts'
+import { errorOf, type Mesh, useDisconnectedSince, useMesh } from './mesh.ts'
 import { isDefinedInCode } from './origin.tsx'
 import { ErrorBanner, useNotify } from './parts.tsx'
 import { useHasRole } from './role.tsx'
@@ -62,7 +62,6 @@ export function ForecastPage(): JSX.Element {
       ended.abort()
     }
   }, [mesh, version])
-  useReportOutage(own?.error)
   useDisconnectedSince()
   const known = mesh.cachedIfOffline<ForecastProgress>('forecast')
   const reading = own?.isWhole === true || known === undefined ? own : { ...known.value, error: own?.error }

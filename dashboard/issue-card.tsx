@@ -2,8 +2,8 @@
 
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
+import { BulkButton } from './bulk-dialog.tsx'
 import { ConfirmDialog } from './dialog.tsx'
-import { pluralize } from './format.ts'
 import type { Issue } from './issues.ts'
 import { OutcomeIcon } from './marks.tsx'
 import { useMesh } from './mesh.ts'
@@ -41,10 +41,7 @@ function IssueCard({
   again: () => void
 }): JSX.Element {
   const mesh = useMesh()
-  const { title, reason, dead = [], see, isBad, forget, end, isFreeze } = need
-  const retry = async (): Promise<void> => {
-    for (const id of dead) await mesh.calls.retry(id)
-  }
+  const { title, reason, retry, retryAll, pause, see, isBad, forget, end, isFreeze } = need
   return (
     <li class="need">
       <OutcomeIcon outcome={isBad ? 'failed' : 'late'} word={isBad ? 'error:' : 'warning:'} />
@@ -68,15 +65,25 @@ function IssueCard({
             End freeze
           </CallButton>
         )}
-        {dead.length > 0 && (
+        {pause !== undefined && (
           <CallButton
             needs="operator"
-            call={retry}
-            done={`${pluralize(dead.length, 'run')} retried`}
+            call={() => mesh.calls.resumeQueue(pause.name, { tenant: pause.tenant ?? undefined })}
+            done={`Queue ${pause.name} resumed`}
             then={again}
           >
+            Resume
+          </CallButton>
+        )}
+        {retry !== undefined && (
+          <CallButton needs="operator" call={() => mesh.calls.retry(retry)} done="Run retried" then={again}>
             Retry
           </CallButton>
+        )}
+        {retryAll !== undefined && (
+          <BulkButton action="retry" filter={retryAll}>
+            Retry all
+          </BulkButton>
         )}
         {forget !== undefined && isHere('mesh') && (
           <ForgetNodeButton store={forget} title={title} again={again} />

@@ -1,5 +1,6 @@
 /** Derives the issues that need an operator's attention, each with its cause and remedy. */
 
+import type { BulkFilter } from '../src/model/task/bulk.ts'
 import { frozenText, nodesText } from '../src/model/task/freeze.ts'
 import { hangingKeyOf, hangingReason, hangingTitle } from '../src/model/task/hanging.ts'
 import { heldTitle } from '../src/model/task/held.ts'
@@ -10,14 +11,17 @@ import {
   incidentText,
   recentIncidents,
 } from '../src/model/task/process-incident.ts'
+import type { QueuePause } from '../src/model/task/queue-controls.ts'
+import type { QueueView } from '../src/model/task/queues.ts'
 import { CONSECUTIVE_FAILURES_MAX } from '../src/model/task/states.ts'
 import type { LastRun, RingView, RunView, StatusView, TaskView } from '../src/model/task/views.ts'
-import { dateText, pluralize, shortJson, toSentence } from './format.ts'
-import { labelOf } from './labels.ts'
+import { dateText, pluralize, toSentence } from './format.ts'
+import { titleOf } from './labels.ts'
 import { meshIssues } from './mesh-issues.ts'
 
 /** This many consecutive failures turn a warning into an error. */
 const FAILURES_FOR_ERROR = 3
+const UNKNOWN_ERROR_TEXT = 'All attempts have failed.'
 
 export interface Issue {
   readonly key: string
@@ -25,8 +29,12 @@ export interface Issue {
   readonly isBad: boolean
   readonly title: string
   readonly reason: string
-  /** The IDs of tasks to offer for retry, because they are dead or their latest run failed. */
-  readonly dead?: readonly string[]
+  /** The ID of a task to offer for retry, because it is dead or its latest run failed. */
+  readonly retry?: string
+  /** The tasks to offer for a retry on the server. */
+  readonly retryAll?: BulkFilter
+  /** The pause that the user can end. */
+  readonly pause?: QueuePause
   /** The ID of a hanging run to offer for cancellation. */
   readonly end?: string
   /** The target of the "Details" link. */
@@ -42,15 +50,14 @@ export interface Issue {
 }
 
 export interface IssueInputs {
-  readonly status: StatusView
+  /** Undefined while the status is loading. */
+  readonly status: StatusView | undefined
   readonly ring: RingView | null
-  readonly dead: readonly TaskView[]
-  /** True if more dead tasks exist than `dead` lists. */
-  readonly hasMoreDead: boolean
+  readonly queues: ReadonlyArray<Pick<QueueView, 'name' | 'dead'>>
+  /** One dead task each from some of the queues. */
+  readonly deadSamples: readonly TaskView[]
   /** Recurring tasks whose latest run failed. */
   readonly failing: readonly TaskView[]
-  /** The latest error by task ID, for a sample of the tasks. */
-  readonly errors: ReadonlyMap<string, RunView['error']>
   /** The browser's clock. */
   readonly now: number
   /** The browser's time when the status was requested. Defaults to `now`. */
@@ -101,16 +108,22 @@ export function failureCountText(failures: number): string {
 export function findIssues({
   status,
   ring,
-  dead,
-  hasMoreDead,
-  errors,
+  queues,
+  deadSamples,
   failing,
   now,
   askedAt = now,
 }: IssueInputs): Issue[] {
+  const failures = [...deadIssues(queues, deadSamples), ...failingIssues(failing, now)]
+  if (status === undefined) return failures
+  return [...statusIssues(status, now), ...failures, ...meshIssues(status, ring, askedAt)]
+}
+
+function statusIssues(status: StatusView, now: number): Issue[] {
   const { withoutWorker, takesWork, refusal } = status
   const issues = [
     ...freezeIssues(status, now),
+    ...pauseIssues(status, now),
     ...hangingIssues(status, now),
     ...replayMismatchIssues(status),
     ...processIssues(status, now),
@@ -131,44 +144,66 @@ export function findIssues({
         'No process has registered this handler. Start a process that has the handler, or cancel the tasks.',
       see: { view: 'tasks', query: { name } },
     })
-  for (const [name, tasks] of Map.groupBy(dead, task => task.name)) {
-    const error = firstKnownError(tasks, errors)
-    const count = `${pluralize(tasks.length, 'task')}${hasMoreDead ? ' or more' : ''}`
-    issues.push({
-      key: `dead ${name}`,
-      isBad: true,
-      title:
-        tasks.length === 1
-          ? `${labelOf(tasks[0] as TaskView)} failed permanently`
-          : `${name} failed permanently: ${count}`,
-      reason: error === undefined ? 'All attempts have failed.' : shortJson(error.message, 300),
-      dead: tasks.map(({ id }) => id),
-      see:
-        tasks.length === 1
-          ? { view: 'tasks', id: tasks[0]?.id as string }
-          : { view: 'tasks', query: { state: 'dead', name } },
+  return issues
+}
+
+function deadIssues(queues: IssueInputs['queues'], samples: readonly TaskView[]): Issue[] {
+  return queues
+    .filter(({ dead }) => dead > 0)
+    .map(({ name, dead }) => {
+      const sample = samples.find(task => task.name === name)
+      const issue = { key: `dead ${name}`, isBad: true, reason: sample?.errorMessage ?? UNKNOWN_ERROR_TEXT }
+      if (dead === 1 && sample !== undefined)
+        return {
+          ...issue,
+          title: `${titleOf(sample)} failed permanently`,
+          retry: sample.id,
+          see: { view: 'tasks', id: sample.id },
+        }
+      return {
+        ...issue,
+        title: `${name} failed permanently: ${pluralize(dead, 'task')}`,
+        ...(sample?.errorMessage !== undefined && { reason: `For example: ${sample.errorMessage}` }),
+        retryAll: { name, queueState: 'dead' },
+        see: { view: 'tasks', query: { name, state: 'dead' } },
+      }
     })
-  }
-  for (const [name, tasks] of Map.groupBy(failing, task => task.name)) {
-    const error = firstKnownError(tasks, errors)
+}
+
+function failingIssues(failing: readonly TaskView[], now: number): Issue[] {
+  return [...Map.groupBy(failing, task => task.name)].map(([name, tasks]) => {
     const [first] = tasks as [TaskView]
     const { failures = 1, endedAt = now } = first.lastRun ?? {}
     const last = `at ${dateText(endedAt, now)}`
-    issues.push({
+    return {
       key: `failing ${name}`,
       isBad: tasks.some(({ lastRun }) => (lastRun?.failures ?? 0) >= FAILURES_FOR_ERROR),
       title:
         tasks.length > 1
           ? `The latest runs of ${pluralize(tasks.length, 'task')} failed (handler ${name})`
           : failures > 1
-            ? `${labelOf(first)} failed ${failureCountText(failures)} in a row, most recently ${last}`
-            : `The last run of ${labelOf(first)} failed ${last}`,
-      reason: error === undefined ? 'All attempts have failed.' : shortJson(error.message, 300),
-      dead: tasks.map(({ id }) => id),
+            ? `${titleOf(first)} failed ${failureCountText(failures)} in a row, most recently ${last}`
+            : `The last run of ${titleOf(first)} failed ${last}`,
+      reason: tasks.map(({ lastRun }) => lastRun?.errorMessage).find(Boolean) ?? UNKNOWN_ERROR_TEXT,
+      // The dashboard may not have loaded all failing tasks, so the server finds them.
+      ...(tasks.length === 1 ? { retry: first.id } : { retryAll: { name, state: 'scheduled' } }),
       see: tasks.length === 1 ? { view: 'tasks', id: first.id } : { view: 'tasks', query: { name } },
-    })
-  }
-  return [...issues, ...meshIssues(status, ring, askedAt)]
+    }
+  })
+}
+
+function pauseIssues({ pausedQueues = [] }: StatusView, now: number): Issue[] {
+  return pausedQueues.map(pause => {
+    const { name, tenant, since, until } = pause
+    return {
+      key: `paused ${name} ${tenant ?? ''}`,
+      isBad: false,
+      title: `The queue ${name} is paused${tenant === null ? '' : ` for tenant ${tenant}`}`,
+      reason: `The pause began at ${dateText(since, now)} and lasts until ${until === null ? 'you resume the queue' : dateText(until, now)}.`,
+      pause,
+      see: { view: 'tasks', query: { name, state: 'queued', tenant: tenant ?? '' } },
+    }
+  })
 }
 
 function freezeIssues({ freeze }: StatusView, now: number): Issue[] {
@@ -220,9 +255,4 @@ function replayMismatchIssues({ held = [] }: StatusView): Issue[] {
       'The handler no longer matches the recorded steps. No step was repeated or undone. Deploy a compatible handler, or open the run and choose "Ignore step changes".',
     see: { view: 'tasks', id: each.task },
   }))
-}
-
-/** Returns the first known error. The tasks of one handler usually fail for the same reason. */
-function firstKnownError(tasks: readonly TaskView[], errors: IssueInputs['errors']): RunView['error'] {
-  return tasks.map(({ id }) => errors.get(id)).find(error => error !== undefined)
 }

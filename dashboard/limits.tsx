@@ -11,8 +11,11 @@ export function Limits({ limits, now }: { limits: readonly LimitView[]; now: num
       <h2 id="limits">Limits</h2>
       <dl class="card facts">
         {limits.map(limit => (
-          <Fragment key={`${limit.name}/${limit.per}`}>
-            <dt>{limit.name}</dt>
+          <Fragment key={`${limit.name}/${limit.per}/${limit.tenant}`}>
+            <dt>
+              {limit.name}
+              {limit.tenant !== undefined && `, tenant ${limit.tenant}`}
+            </dt>
             <dd>
               {boundsText(limit)}
               {notesOf(limit, now).map(note => (
@@ -28,19 +31,22 @@ export function Limits({ limits, now }: { limits: readonly LimitView[]; now: num
   )
 }
 
-function boundsText({ rate, concurrency, waitingMax, per }: LimitView): string {
+function boundsText({ rate, concurrency, waitingMax, per, tenant }: LimitView): string {
   const bounds = [rate, concurrency && `${concurrency} at a time`, waitingMax && `queue of ${waitingMax}`]
-  return (bounds.filter(Boolean).join(', ') || 'paused') + (per === 'tenant' ? ' per tenant' : '')
+  return (
+    (bounds.filter(Boolean).join(', ') || 'paused') +
+    (per === 'tenant' && tenant === undefined ? ' per tenant' : '')
+  )
 }
 
 function notesOf(
-  { running, waiting, handlers = [], changedUntil, paused }: LimitView,
+  { running, waiting, handlers = [], changedUntil, concurrencyChangedUntil, paused }: LimitView,
   now: number,
 ): string[] {
   const notes = [`${numberText(running)} running, ${numberText(waiting)} throttled`]
   if (handlers.length > 0) notes.push(`used by ${handlers.join(', ')}`)
-  if (changedUntil === null) notes.push('rate changed until reset')
-  else if (changedUntil !== undefined)
-    notes.push(`rate change expires ${relativeTimeText(changedUntil, now)}`)
+  for (const [bound, until] of Object.entries({ rate: changedUntil, concurrency: concurrencyChangedUntil }))
+    if (until === null) notes.push(`${bound} changed until reset`)
+    else if (until !== undefined) notes.push(`${bound} change expires ${relativeTimeText(until, now)}`)
   return paused === undefined ? notes : [...notes, paused]
 }

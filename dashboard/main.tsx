@@ -8,7 +8,16 @@ import { useAutoReload } from './auto-reload.ts'
 import { BellLogo } from './bell.tsx'
 import { ForecastPage } from './forecast-view.tsx'
 import { BROWSER_ZONE, nodeText, setNodeNames, timeWithSecondsText } from './format.ts'
-import { errorOf, Mesh, MeshContext, useDisconnectedSince, useLoaded, useMesh } from './mesh.ts'
+import {
+  CONNECTION_KEY,
+  errorOf,
+  isConnectivityError,
+  Mesh,
+  MeshContext,
+  useDisconnectedSince,
+  useLoaded,
+  useMesh,
+} from './mesh.ts'
 import { MeshPage } from './mesh-view.tsx'
 import { Overview } from './overview.tsx'
 import { NotificationProvider } from './parts.tsx'
@@ -38,7 +47,13 @@ const VIEWS: readonly {
       place.id === undefined ? (
         <Tasks place={place} />
       ) : (
-        <Task key={place.id} id={place.id} chosen={place.query.run} at={place.query.at} />
+        <Task
+          key={place.id}
+          id={place.id}
+          chosen={place.query.run}
+          at={place.query.at}
+          ended={place.query.ended}
+        />
       ),
   },
   {
@@ -177,7 +192,9 @@ function onSearchShortcut(event: KeyboardEvent): void {
 function ConnectionStatus({ signOut }: { signOut: (why: string) => void }): JSX.Element {
   const mesh = useMesh()
   const silentSince = useDisconnectedSince()
-  const { error } = useLoaded('connection', signal => mesh.calls.caller({ signal }), 5000)
+  const { error } = useLoaded(CONNECTION_KEY, signal => mesh.calls.caller({ signal }), 3000)
+  const isSilent = error !== undefined && isConnectivityError(error)
+  useEffect(() => mesh.setDisconnected(isSilent), [mesh, isSilent])
   // The key includes the URL, so the node's name is reloaded within seconds of a failover.
   const { value: status } = useLoaded(`node ${mesh.url}`, signal => mesh.calls.status({ signal }), 60_000)
   const isUnauthorized = error?.code === 'UNAUTHORIZED'

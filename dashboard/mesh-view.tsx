@@ -14,36 +14,14 @@ import {
 } from './format.ts'
 import { InstancesTable } from './instances.tsx'
 import { IssueList } from './issue-card.tsx'
-import { useLoaded, useMesh } from './mesh.ts'
 import { meshIssues } from './mesh-issues.ts'
 import { ErrorBanner, useNow } from './parts.tsx'
 import { nodeColour, Ring } from './ring.tsx'
-
-interface MeshData {
-  readonly status: StatusView
-  readonly ring: RingView | null
-  readonly at: number
-}
+import { useMeshStatus } from './shared-data.ts'
 
 export function MeshPage(): JSX.Element {
-  const mesh = useMesh()
   const now = useNow()
-  const {
-    value: own,
-    error,
-    again,
-  } = useLoaded<MeshData>(
-    'mesh',
-    async signal => {
-      const status = await mesh.calls.status({ signal })
-      const ring = status.mesh === null ? null : await mesh.calls.ring(undefined, { signal })
-      return { status, ring, at: Date.now() }
-    },
-    5000,
-    ({ type }) => type === 'member' || type === 'refused' || type === 'gap',
-  )
-  // While disconnected, fall back to the overview's cached data, which has the same fields.
-  const value = own ?? mesh.cachedIfOffline<MeshData>('overview')?.value
+  const { value, error, again } = useMeshStatus()
   if (value === undefined)
     return (
       <main>

@@ -9,7 +9,8 @@ import { CarillonError, isCarillonError, TRANSIENT_REMOTE_CODES } from '../src/e
 import { HttpClient } from '../src/http/client.ts'
 import { Transport } from '../src/http/transport.ts'
 import { isHiddenAsEnded } from '../src/model/task/pending.ts'
-import type { TaskSearchPage } from '../src/model/task/search.ts'
+import type { QueueState } from '../src/model/task/queues.ts'
+import type { FoundRun, TaskSearchPage } from '../src/model/task/search.ts'
 import type { TaskState } from '../src/model/task/states.ts'
 import type { RunCount, RunView, TaskView } from '../src/model/task/views.ts'
 import type { MeshEvent } from '../src/model/wire/events.ts'
@@ -24,6 +25,10 @@ const HIDDEN_TAB_GRACE_MS = 10_000
 
 export interface TasksFilter {
   readonly state?: TaskState | undefined
+  readonly queueState?: QueueState | undefined
+  readonly tenant?: string | undefined
+  /** The ID of a failure group. */
+  readonly failure?: string | undefined
   readonly name?: string | undefined
   readonly tag?: string | undefined
   /** The idempotency key. */
@@ -37,7 +42,9 @@ export interface Page<T> {
 }
 
 /** The number of recent responses that are cached for display while disconnected. */
-const CACHE_ENTRIES_MAX = 30
+const CACHE_ENTRIES_MAX = 60
+/** The `useLoaded` key of the request that checks the connection. */
+export const CONNECTION_KEY = 'connection'
 /** The delay before a failed load is retried. */
 const RETRY_DELAY_MS = 3000
 /** The API URLs of the other nodes. They are stored at module level so that they survive a new sign-in. */
@@ -55,13 +62,8 @@ export class Mesh {
   readonly #eventListeners = new Set<(events: readonly MeshEvent[]) => void>()
   readonly #stopController = new AbortController()
   readonly #cache = new Map<string, Cached<unknown>>()
-  /**
-   * Holds one placeholder object for each view whose requests get no response. The dashboard counts as disconnected
-   * while the set is not empty.
-   */
-  readonly #disconnectedViews = new Set<object>()
   #lastResponseAt = Date.now()
-  /** The time of the last response before the current outage. Undefined while all views get responses. */
+  /** The time of the last response before the current outage. Undefined while connected. */
   disconnectedSince: number | undefined
   readonly #connectionListeners = new Set<() => void>()
   #isFailoverDisabled = false
@@ -127,6 +129,27 @@ export class Mesh {
     return { items: page.runs, after: page.after }
   }
 
+  /** Like the first page of `history()`, but with payloads. Only a search returns them, which an older node cannot do. */
+  async runsWithPayloads(
+    filter: Readonly<Record<string, string | undefined>>,
+    limit: number,
+    signal?: AbortSignal,
+  ): Promise<Page<FoundRun>> {
+    try {
+      const items: FoundRun[] = []
+      let cursor: string | undefined
+      do {
+        const page = await this.calls.searchRuns({ ...filter, limit: limit - items.length, cursor, signal })
+        items.push(...page.runs)
+        cursor = page.cursor ?? undefined
+      } while (cursor !== undefined && items.length < limit)
+      return { items, after: cursor ?? null }
+    } catch (error) {
+      if (!isCarillonError(error, 'CONFLICT')) throw error
+      return this.history(filter, limit, undefined, signal)
+    }
+  }
+
   /** Fetches run counts per handler and hour. They include runs whose details were not retained. */
   async counts(period: Readonly<Record<string, string>>, signal: AbortSignal): Promise<readonly RunCount[]> {
     const request = { query: period, signal }
@@ -140,7 +163,7 @@ export class Mesh {
 
   cache<T>(key: string, value: T): Cached<T> {
     const known = { value, at: Date.now() }
-    this.#lastResponseAt = known.at
+    if (key === CONNECTION_KEY) this.#lastResponseAt = known.at
     this.#cache.delete(key)
     this.#cache.set(key, known)
     for (const old of this.#cache.keys()) {
@@ -150,24 +173,13 @@ export class Mesh {
     return known
   }
 
-  /** Records that a view gets no response, until the returned function is called. */
-  markDisconnected(): () => void {
-    const who = {}
-    this.#disconnectedViews.add(who)
-    this.#updateConnectionState()
-    return () => {
-      this.#disconnectedViews.delete(who)
-      this.#updateConnectionState()
-    }
-  }
-
   onConnectionChange(listener: () => void): () => void {
     this.#connectionListeners.add(listener)
     return () => this.#connectionListeners.delete(listener)
   }
 
-  #updateConnectionState(): void {
-    const isSilent = this.#disconnectedViews.size > 0
+  /** Only the connection check calls this. A timeout of any other request concerns only the section that sent it. */
+  setDisconnected(isSilent: boolean): void {
     if (isSilent === (this.disconnectedSince !== undefined)) return
     this.disconnectedSince = isSilent ? this.#lastResponseAt : undefined
     for (const listener of this.#connectionListeners) listener()
@@ -292,13 +304,6 @@ export function useDisconnectedSince(): number | undefined {
   return since
 }
 
-/** Shows the "no response" banner for as long as `error` is a connectivity error. */
-export function useReportOutage(error: unknown): void {
-  const mesh = useMesh()
-  const isSilent = error !== undefined && isConnectivityError(error)
-  useEffect(() => (isSilent ? mesh.markDisconnected() : undefined), [mesh, isSilent])
-}
-
 /** Returns true for transient errors in which the node or its mesh did not respond. */
 export function isConnectivityError(error: unknown): boolean {
   return TRANSIENT_REMOTE_CODES.has(errorOf(error).code)
@@ -349,9 +354,12 @@ export function useLoaded<T>(
     let isLoading = false
     let isReloadQueued = false
     let requestedAt = 0
+    /** A slow request is followed by an equally long pause, so that events cannot keep a struggling node busy. */
+    let restsUntil = 0
     const next = (ms: number): void => {
       clearTimeout(timer)
-      if (document.visibilityState === 'visible') timer = setTimeout(refresh, ms)
+      if (document.visibilityState === 'visible')
+        timer = setTimeout(refresh, Math.max(ms, restsUntil - Date.now()))
     }
     const refresh = async (): Promise<void> => {
       if (isLoading) {
@@ -363,6 +371,7 @@ export function useLoaded<T>(
       let pauseMs = everyMs
       try {
         const value = await latest.current.load(ended.signal)
+        restsUntil = Date.now() + Math.min(Date.now() - requestedAt, everyMs)
         if (!ended.signal.aborted) setAnswer({ key, known: mesh.cache(key, value) })
       } catch (error) {
         pauseMs = Math.min(everyMs, RETRY_DELAY_MS)
@@ -393,7 +402,6 @@ export function useLoaded<T>(
     }
   }, [mesh, key, everyMs])
   const { known, error } = answer.key === key ? answer : {}
-  useReportOutage(error)
   useDisconnectedSince()
   const shown = known ?? (everyMs === LOAD_ONCE ? undefined : mesh.cachedIfOffline<T>(key))
   return { value: shown?.value, at: shown?.at, error, again: () => again.current() }

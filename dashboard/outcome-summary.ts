@@ -2,7 +2,6 @@
 
 import { RUN_ENDS } from '../src/model/task/states.ts'
 import type { RunCount } from '../src/model/task/views.ts'
-import type { ErrorGroup } from './error-groups.ts'
 import { numberText, pluralize } from './format.ts'
 
 /**
@@ -11,14 +10,14 @@ import { numberText, pluralize } from './format.ts'
  */
 export function outcomeSummary(
   counts: readonly RunCount[],
-  groups: readonly ErrorGroup[],
+  groups: ReadonlyArray<{ readonly count: number }>,
   isComplete: boolean,
 ): string {
   const sum = (ends: readonly (keyof RunCount)[]): number =>
     counts.reduce((all, each) => all + ends.reduce((own, end) => own + Number(each[end]), 0), 0)
   const [all, failed, missed] = [sum(RUN_ENDS), sum(['failed', 'unknown']), sum(['missed'])]
   if (all === 0) return 'nothing ran.'
-  const unresolved = isComplete ? groups.reduce((runs, group) => runs + group.runs.length, 0) : failed
+  const unresolved = isComplete ? groups.reduce((runs, group) => runs + group.count, 0) : failed
   const retried = Math.max(0, failed - unresolved)
   const reasons = groups.length < 2 ? '' : ` with ${numberText(groups.length)} different errors`
   const parts = [

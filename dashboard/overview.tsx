@@ -1,140 +1,79 @@
-/** The Overview view: a health summary, current issues, the timeline, charts and the nodes. */
+/** The Overview view: a health summary, the queues, current issues, the timeline, charts and the nodes. */
 
 import type { JSX } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
-import type { RingView, RunView, StatusView, TaskView } from '../src/model/task/views.ts'
-import type { MeshEvent } from '../src/model/wire/events.ts'
+import { RUN_ENDS } from '../src/model/task/states.ts'
+import type { RunView, TaskView } from '../src/model/task/views.ts'
+import { BulkOperations } from './bulk-operations.tsx'
 import { Chart } from './chart.tsx'
-import { clockText, formatDuration, issuesText, numberText, pluralize, relativeTimeText } from './format.ts'
+import { clockText, formatDuration, numberText, pluralize, relativeTimeText } from './format.ts'
 import { IssueList } from './issue-card.tsx'
-import { failingTasks, findIssues, findRecentlyFailed, type Issue } from './issues.ts'
-import { labelOf } from './labels.ts'
+import { titleOf } from './labels.ts'
 import { Limits } from './limits.tsx'
 import { type Page, useLoaded, useMesh } from './mesh.ts'
 import { Nodes } from './nodes.tsx'
-import { ErrorBanner, useNow } from './parts.tsx'
+import { useOverviewData } from './overview-data.ts'
+import { ErrorBanner, Loading, useNow } from './parts.tsx'
+import { periodOf } from './periods.ts'
+import { Queues } from './queues.tsx'
 import { type LastHourStats, RECENT_WINDOW_MS, RecentRuns } from './recent-runs.ts'
 import { useHasRole } from './role.tsx'
 import { hrefOf } from './route.ts'
 import { Timeline } from './timeline.tsx'
 import { nextOccurrences, timelineRows } from './timeline-rows.ts'
 
-const TASKS_LOADED_MAX = 1000
-const DEAD_TASKS_LOADED_MAX = 200
 const ROWS_SHOWN = 10
-const ERRORS_LOADED_MAX = 5
+const HISTORY_PAGE_SIZE = 1000
 /** The maximum number of run history pages to load. The charts start at the oldest loaded run. */
 const HISTORY_PAGES = 5
 const RELOAD_THROTTLE_MS = 20_000
 
-interface OverviewData {
-  /** The browser's time when the data was requested. */
-  readonly at: number
-  readonly status: StatusView
-  readonly tasks: Page<TaskView>
-  readonly dead: Page<TaskView>
-  readonly failing: readonly TaskView[]
-  readonly errors: ReadonlyMap<string, Error | undefined>
-  readonly ring: RingView | null
-}
-
-const affectsOverview = ({ type }: MeshEvent): boolean =>
-  type === 'scheduled' || type === 'failing' || type === 'no-worker' || type === 'member' || type === 'gap'
-
 export function Overview(): JSX.Element {
-  const mesh = useMesh()
   const now = useNow()
-  const {
-    value,
-    at: knownAt,
-    error,
-    again,
-  } = useLoaded<OverviewData>(
-    'overview',
-    async signal => {
-      const at = Date.now()
-      const [status, tasks, dead] = await Promise.all([
-        mesh.calls.status({ signal }),
-        mesh.tasks({}, TASKS_LOADED_MAX, undefined, signal),
-        mesh.tasks({ state: 'dead' }, DEAD_TASKS_LOADED_MAX, undefined, signal),
-      ])
-      const ring = status.mesh === null ? null : await mesh.calls.ring(undefined, { signal })
-      const others =
-        tasks.after === null
-          ? []
-          : await findRecentlyFailed(
-              {
-                history: (filter, limit) => mesh.history(filter, limit, undefined, signal),
-                task: id => mesh.calls.task(id, { signal }),
-              },
-              tasks.items,
-            )
-      const failing = failingTasks([...tasks.items, ...others])
-      const ids = [dead.items, failing].flatMap(oneTaskIdPerHandler)
-      const errors = await Promise.all(
-        ids.map(async id => {
-          const runs = await mesh.calls.runs(id, { limit: 5, signal })
-          return [id, runs.find(run => run.error !== undefined)?.error as Error | undefined] as const
-        }),
-      )
-      return { at, status, tasks, dead, failing, ring, errors: new Map(errors) }
-    },
-    10_000,
-    affectsOverview,
-  )
+  const { queues, meshStatus, tasks, issues, headline, again } = useOverviewData(now)
+  const { status, ring = null } = meshStatus.value ?? {}
+  const listed = tasks.value?.items ?? []
   const recent = useRecentRuns()
-  if (value === undefined) {
-    return (
-      <main>
-        <h1>{error === undefined ? 'Loading…' : 'Cannot load the mesh status.'}</h1>
-        <ErrorBanner error={error} again={again} />
-      </main>
-    )
-  }
-  const { at, status, tasks, dead, failing, ring, errors } = value
-  const needs = findIssues({
-    status,
-    ring,
-    dead: dead.items,
-    hasMoreDead: dead.after !== null,
-    errors,
-    failing,
-    askedAt: at,
-    now,
-  })
   const span = { from: now - RECENT_WINDOW_MS, to: now + RECENT_WINDOW_MS }
-  const lines = timelineRows(tasks.items, recent.all(), span)
+  const lines = timelineRows(listed, recent.all(), span)
   const minutes = recent.minutes(now)
   const total = recent.total(now)
   const since =
     recent.from > now - RECENT_WINDOW_MS + 60_000 ? `since ${clockText(recent.from)}` : 'last hour'
+  const isComplete = total.isWhole && since === 'last hour'
   const busiest = Math.max(0, ...minutes.map(({ ended }) => ended ?? 0))
-  const isEmpty = tasks.items.length === 0 && total.ended === 0
-  const open = tasks.items.flatMap(task => task.open)
+  const isEmpty = tasks.value?.after === null && listed.length === 0 && total.ended === 0
   return (
     <main class="overview">
       <header class="top">
-        <h1>{headline(value, needs, failing.length, isEmpty)}</h1>
+        <h1>{headline}</h1>
         <p class="soft">
-          <Summary tasks={tasks} total={total} since={since} now={now} />
+          {isComplete ? lastHourText(total) : <CountedRuns now={now} />} <NextTask tasks={listed} now={now} />
         </p>
       </header>
-      <ErrorBanner error={error} at={knownAt} again={again} />
-      <IssueList needs={needs} again={again} />
+      <ErrorBanner {...meshStatus} />
+      {(queues.value?.length !== 0 || queues.value.partial) && (
+        <Queues queues={queues} status={status} changed={again} />
+      )}
+      <IssueList needs={issues} again={again} />
+      <BulkOperations now={now} ended={again} />
       <div class="wide">
         {isEmpty && <GettingStarted />}
         {!isEmpty && (
           <section aria-labelledby="around">
             <h2 id="around">Timeline</h2>
+            <ErrorBanner {...tasks} />
             <div class="card">
-              {lines.length === 0 ? (
+              {lines.length === 0 && tasks.value === undefined ? (
+                <Loading error={tasks.error} />
+              ) : lines.length === 0 ? (
                 <p class="soft">No runs in the last hour, and none scheduled in the next hour.</p>
               ) : (
                 <Timeline lines={lines.slice(0, ROWS_SHOWN)} span={span} now={now} />
               )}
               {lines.length > ROWS_SHOWN && (
                 <p class="more">
-                  <a href={hrefOf('tasks')}>{numberText(lines.length - ROWS_SHOWN)} more in the task list</a>
+                  <a href={hrefOf('tasks')}>Show all tasks</a>
                 </p>
               )}
             </div>
@@ -144,7 +83,10 @@ export function Overview(): JSX.Element {
         <div class="two" hidden={isEmpty}>
           <section class="card" aria-labelledby="rate">
             <h2 id="rate">
-              Runs per minute <span>{since}</span>
+              Runs per minute{' '}
+              <span>
+                {isComplete ? since : `a sample ${since === 'last hour' ? 'of the last hour' : since}`}
+              </span>
             </h2>
             <p class="big">
               {numberText(minutes.at(-2)?.ended ?? minutes.at(-1)?.ended ?? 0)}{' '}
@@ -194,46 +136,12 @@ export function Overview(): JSX.Element {
         </div>
       </div>
       <aside>
-        <section aria-labelledby="states">
-          <h2 id="states">Current state</h2>
-          <dl class="card facts">
-            <dt>
-              <a href={hrefOf('tasks', undefined, { state: 'running' })}>running</a>
-            </dt>
-            <dd>{numberText(open.filter(({ state }) => state === 'running').length)}</dd>
-            <dt>waiting</dt>
-            <dd>{numberText(open.filter(({ state }) => state !== 'running').length)}</dd>
-            <dt>
-              <a href={hrefOf('tasks', undefined, { state: 'paused' })}>paused</a>
-            </dt>
-            <dd>{numberText(tasks.items.filter(({ state }) => state === 'paused').length)}</dd>
-            <dt>
-              <a href={hrefOf('tasks', undefined, { state: 'dead' })}>failed (dead)</a>
-            </dt>
-            <dd>
-              {numberText(dead.items.length)}
-              {dead.after !== null && '+'}
-            </dd>
-          </dl>
-          {tasks.after !== null && (
-            <p class="soft small">Based on the first {numberText(TASKS_LOADED_MAX)} tasks</p>
-          )}
-        </section>
-        <Limits limits={status.limits ?? []} now={now} />
-        <Nodes status={status} ring={ring} />
-        <UpcomingTasks tasks={tasks.items} now={now} />
+        <Limits limits={status?.limits ?? []} now={now} />
+        {status === undefined ? <Loading error={meshStatus.error} /> : <Nodes status={status} ring={ring} />}
+        <UpcomingTasks tasks={listed} now={now} />
       </aside>
     </main>
   )
-}
-
-/**
- * Picks one failed task ID per handler, so that its error can be fetched. The tasks of one handler usually fail for the
- * same reason.
- */
-function oneTaskIdPerHandler(failed: readonly TaskView[]): string[] {
-  const groups = [...Map.groupBy(failed, ({ name }) => name).values()]
-  return groups.slice(0, ERRORS_LOADED_MAX).flatMap(([first]) => first?.id ?? [])
 }
 
 /** Loads the last hour's runs and keeps them current from the event stream. */
@@ -256,7 +164,7 @@ function useRecentRuns(): RecentRuns {
       for (let page = 0; page < HISTORY_PAGES && (page === 0 || after !== null); page++) {
         const next: Page<RunView> = await mesh.history(
           { since: '1h' },
-          TASKS_LOADED_MAX,
+          HISTORY_PAGE_SIZE,
           after ?? undefined,
           ended.signal,
         )
@@ -296,57 +204,40 @@ function useRecentRuns(): RecentRuns {
   return known?.value ?? recent.current
 }
 
-function headline(
-  { tasks, dead, status }: OverviewData,
-  needs: readonly Issue[],
-  failing: number,
-  isEmpty: boolean,
-): string {
-  if (status.freeze !== undefined) return 'The mesh is frozen. No new runs start.'
-  if (isEmpty)
-    return needs.length === 0
-      ? 'Nothing is scheduled yet.'
-      : `Nothing is scheduled yet. ${issuesText(needs.length)}`
-  const stuck = new Set([...dead.items.map(({ id }) => id), ...stuckTasks(tasks.items, status)])
-  const healthy = tasks.items.filter(({ id }) => !stuck.has(id)).length - failing
-  const count = `${tasks.after === null ? '' : 'More than '}${pluralize(healthy, 'task')}`
-  if (needs.length === 0) return `${count}, no issues.`
-  return `${count} ${healthy === 1 ? 'is' : 'are'} healthy. ${issuesText(needs.length)}`
+function lastHourText(total: LastHourStats): string {
+  if (total.ended === 0) return 'No runs finished in the last hour.'
+  return `${pluralize(total.ended, 'run')} in the last hour${punctualityText(total)}.`
 }
 
-function stuckTasks(tasks: readonly TaskView[], { withoutWorker, hanging = [] }: StatusView): string[] {
-  const names = new Set(withoutWorker.map(({ name }) => name))
-  const hang = new Set(hanging.map(({ task }) => task))
-  return tasks
-    .filter(({ id, name, open }) => hang.has(id) || (open.length > 0 && names.has(name)))
-    .map(({ id }) => id)
-}
-
-function Summary({
-  tasks,
-  total,
-  since,
-  now,
-}: {
-  tasks: Page<TaskView>
-  total: LastHourStats
-  since: string
-  now: number
-}): JSX.Element {
-  const next = tasks.items
-    .filter(({ nextAt, state }) => nextAt !== null && nextAt > now && state !== 'paused')
-    .sort((a, b) => (a.nextAt ?? 0) - (b.nextAt ?? 0))[0]
+/** The server's count of recent runs, for a mesh that finishes more runs than the dashboard can follow. */
+function CountedRuns({ now }: { now: number }): JSX.Element | null {
+  const mesh = useMesh()
+  const { since } = periodOf('hour', now)
+  const { value } = useLoaded(
+    `run counts ${since}`,
+    signal => mesh.counts({ since: String(since) }, signal),
+    10_000,
+    ({ type }) => type === 'run',
+  )
+  if (value === undefined) return null
+  const count = value.flatMap(hour => RUN_ENDS.map(end => hour[end])).reduce((sum, each) => sum + each, 0)
   return (
     <>
-      {total.ended === 0 ? `No runs finished ${since === 'last hour' ? 'in the last hour' : since}. ` : null}
-      {total.ended > 0 &&
-        `${total.isWhole ? '' : 'At least '}${pluralize(total.ended, 'run')} ${since === 'last hour' ? 'in the last hour' : since}${punctualityText(total)}. `}
-      {next !== undefined && (
-        <>
-          Next: <a href={hrefOf('tasks', next.id)}>{labelOf(next)}</a>{' '}
-          {relativeTimeText(next.nextAt as number, now)}.
-        </>
-      )}
+      <a href={hrefOf('runs', undefined, { when: 'hour' })}>{pluralize(count, 'run')}</a> since{' '}
+      {clockText(since)}.
+    </>
+  )
+}
+
+function NextTask({ tasks, now }: { tasks: readonly TaskView[]; now: number }): JSX.Element | null {
+  const next = tasks
+    .filter(({ nextAt, state }) => nextAt !== null && nextAt > now && state !== 'paused')
+    .sort((a, b) => (a.nextAt ?? 0) - (b.nextAt ?? 0))[0]
+  if (next === undefined) return null
+  return (
+    <>
+      Next: <a href={hrefOf('tasks', next.id)}>{titleOf(next)}</a>{' '}
+      {relativeTimeText(next.nextAt as number, now)}.
     </>
   )
 }
@@ -364,7 +255,7 @@ function UpcomingTasks({ tasks, now }: { tasks: readonly TaskView[]; now: number
     .flatMap(task =>
       nextOccurrences(task, Number.POSITIVE_INFINITY, 1).map(at => ({
         id: task.id,
-        label: labelOf(task),
+        label: titleOf(task),
         at,
       })),
     )

@@ -56,14 +56,15 @@ export function ErrorBanner({
   at?: number | undefined
   again: () => void
 }): JSX.Element | null {
+  const isDisconnected = useDisconnectedSince() !== undefined
   // If stale data is displayed, the layout's banner already reports the outage.
-  if (error === undefined || (at !== undefined && error.code === 'UNREACHABLE')) return null
+  if (error === undefined || (isDisconnected && at !== undefined && error.code === 'UNREACHABLE')) return null
   return (
     <div class="trouble" role="alert">
       <p>
         <b>
           {error.code === 'UNREACHABLE'
-            ? 'The node is not responding.'
+            ? 'The node did not answer this request.'
             : isConnectivityError(error)
               ? 'The mesh is not responding.'
               : 'The request failed.'}

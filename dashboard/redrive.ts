@@ -5,9 +5,10 @@
 
 import { CarillonError, type ErrorCode } from '../src/errors.ts'
 import type { HttpClient } from '../src/http/client.ts'
+import { isObject } from '../src/lib/json.ts'
 import type { RunView, TaskView } from '../src/model/task/views.ts'
 import { callEach } from './bulk.ts'
-import { currentOptions, MANUAL_TAG } from './draft.ts'
+import { currentOptions, MANUAL_TAG, parsePayload } from './draft.ts'
 import { numberText, pluralize } from './format.ts'
 import { errorOf } from './mesh.ts'
 
@@ -63,6 +64,13 @@ export function redriveSummary({ started, well, refused, why }: RedriveResult): 
     ...(refused === 0 ? [] : [`${numberText(refused)} could not be retried: ${why}`]),
   ]
   return parts.join(', ')
+}
+
+/** Parses the fields to change in several payloads. Throws unless the text is a JSON object. */
+export function parsePayloadPatch(text: string): object {
+  const patch = parsePayload(text)
+  if (isObject(patch)) return patch
+  throw new Error('Enter a JSON object with the fields to change, such as {"retries": 3}.')
 }
 
 async function retryWithEdit(calls: RedriveApi, run: RunView, edit: PayloadEdit): Promise<void> {

@@ -28,7 +28,7 @@ export function describeRun(run: RunView, task: TaskView | null, now: number): s
     return `The run started ${formatDuration(lateMs)} late${where}`
   }
   const lasted = startedAt === null || endedAt === null ? '' : ` after ${formatDuration(endedAt - startedAt)}`
-  const max = task?.policy.retry.max
+  const max = (task?.handlerDefaults?.retry ?? task?.policy.retry)?.max
   switch (state) {
     case 'completed':
       return `${call}${began()} and completed${lasted}.${attempt > 1 ? ` ${pluralize(attempt - 1, 'earlier attempt')} failed.` : ''}`

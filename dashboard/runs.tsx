@@ -1,19 +1,22 @@
 /** The Runs view: the finished runs of all tasks in a period, with failures grouped by error. */
 
 import type { JSX } from 'preact'
-import { useMemo, useState } from 'preact/hooks'
+import { useState } from 'preact/hooks'
 import { shortNode } from '../src/lib/text.ts'
+import type { FoundRun } from '../src/model/task/search.ts'
 import { RUN_ENDS } from '../src/model/task/states.ts'
 import type { RunCount, RunView } from '../src/model/task/views.ts'
+import type { MeshEvent } from '../src/model/wire/events.ts'
+import { BulkOperations } from './bulk-operations.tsx'
 import { Chart } from './chart.tsx'
 import { type Column, TableHead } from './columns.tsx'
-import { ErrorCard } from './error-card.tsx'
-import { errorGroups } from './error-groups.ts'
+import { FailureGroups } from './error-card.tsx'
+import { useFailures } from './error-groups.ts'
 import { Filters, SearchBox, setFilter, useSearchText } from './filters.tsx'
-import { clockText, dateText, formatDuration, nodeText, numberText, shortJson } from './format.ts'
-import { isCrontabTask, labelOf } from './labels.ts'
+import { clockText, dateText, formatDuration, nodeText, numberText, resultText } from './format.ts'
+import { isCrontabTask, labelOf, labelOfRun, payloadBeside } from './labels.ts'
 import { OutcomeIcon } from './marks.tsx'
-import { type Page, useLoaded, useMesh } from './mesh.ts'
+import { useLoaded, useMesh } from './mesh.ts'
 import { outcomeSummary } from './outcome-summary.ts'
 import { latenessOf, outcomeOf } from './outcomes.ts'
 import { ErrorBanner, Loading, useNow } from './parts.tsx'
@@ -22,7 +25,6 @@ import { hrefOf, type Route } from './route.ts'
 import { RunSearch } from './run-search.tsx'
 
 const PAGE_SIZE = 50
-const FAILURES_LOADED_MAX = 1000
 const COMMAND_TASKS_LOADED_MAX = 1000
 const HOUR_MS = 3_600_000
 
@@ -36,50 +38,31 @@ export function Runs({ place }: { place: Route }): JSX.Element {
   const q = useSearchText(place)
   const [pages, setPages] = useState({ key, count: 1 })
   const count = pages.key === key ? pages.count : 1
-  const { value, at, error, again } = useLoaded(
+  const { since, until } = periodOf(when, now)
+  const period = { since: String(since), ...(until !== undefined && { until: String(until) }) }
+  const listed = useLoaded(
     `runs ${key} ${count}`,
-    async signal => {
-      const { since, until } = periodOf(when, Date.now())
-      const period = { since: String(since), ...(until !== undefined && { until: String(until) }) }
-      const endedAs = (end: string): Promise<Page<RunView>> =>
-        mesh.history({ ...period, state: end, retried: 'false' }, FAILURES_LOADED_MAX, undefined, signal)
-      const [listed, failures, lost, counts] = await Promise.all([
-        mesh.history({ ...period, ...Object.fromEntries(own) }, PAGE_SIZE * count, undefined, signal),
-        endedAs('failed'),
-        endedAs('unknown'),
-        mesh.counts(period, signal),
-      ])
-      // A run has only its task's ID, so fetch the tasks to label crontab runs with their commands.
-      const isNamed = !listed.items.some(run => isCrontabTask(run.task))
-      const commands = isNamed
-        ? []
-        : (await mesh.tasks({ name: 'command' }, COMMAND_TASKS_LOADED_MAX, undefined, signal)).items
-      const labels = new Map(commands.map(task => [task.id, labelOf(task)]))
-      const isWhole = failures.after === null && lost.after === null
-      // Sort again, because runs can finish during the query and because two lists are merged.
-      const items = listed.items.toSorted(newestFirst)
-      const failed = [...failures.items, ...lost.items].sort(newestFirst)
-      return { listed: { ...listed, items }, failures: failed, isWhole, counts, labels, since, until }
-    },
+    signal => mesh.runsWithPayloads({ ...period, ...Object.fromEntries(own) }, PAGE_SIZE * count, signal),
     15_000,
-    event => event.type === 'failing' || event.type === 'gap',
+    affectsRuns,
   )
-  // The failures that the user has just retried. They are hidden without waiting for the next reload.
-  const [driven, setDriven] = useState<ReadonlySet<string>>(new Set())
-  const groups = useMemo(
-    () => errorGroups((value?.failures ?? []).filter(run => !driven.has(outcomeKey(run)))),
-    [value, driven],
-  )
-  const markRetried = (runs: readonly RunView[]): void => {
-    setDriven(before => new Set([...before, ...runs.map(outcomeKey)]))
-    again()
+  const counts = useLoaded(`counts ${when}`, signal => mesh.counts(period, signal), 15_000, affectsRuns)
+  const scope = { since: period.since }
+  const failures = useFailures(scope)
+  // Sort again, because runs can finish during the query.
+  const runs = listed.value?.items.toSorted(newestFirst) ?? []
+  const labels = useCommandLabels(runs)
+  // The groups extend to now, so they do not describe a period that has ended.
+  const unresolved = until === undefined ? failures.value : undefined
+  const again = (): void => {
+    for (const part of [listed, counts, failures]) part.again()
   }
   return (
     <main class="history">
       <h1>
-        {value === undefined
+        {counts.value === undefined
           ? 'Runs'
-          : `${PERIODS.find(({ id }) => id === when)?.words ?? `Since ${clockText(value.since)}`}, ${outcomeSummary(value.counts, groups, value.isWhole)}`}
+          : `${PERIODS.find(({ id }) => id === when)?.words ?? `Since ${clockText(since)}`}, ${outcomeSummary(counts.value, unresolved?.failures ?? [], unresolved?.isWhole === true)}`}
       </h1>
       <nav aria-label="Period">
         {PERIODS.map(({ id, title }) => (
@@ -92,28 +75,12 @@ export function Runs({ place }: { place: Route }): JSX.Element {
           </a>
         ))}
       </nav>
-      <ErrorBanner error={error} at={at} again={again} />
-      {value === undefined && <Loading error={error} />}
-      {value !== undefined && value.counts.length > 0 && (
-        <HourlyChart counts={value.counts} since={value.since} until={value.until ?? now} />
+      <ErrorBanner {...counts} />
+      {counts.value !== undefined && counts.value.length > 0 && (
+        <HourlyChart counts={counts.value} since={since} until={until ?? now} />
       )}
-      {groups.length > 0 && (
-        <section aria-labelledby="errors">
-          <h2 id="errors">
-            Failed runs{' '}
-            <span>
-              {value?.isWhole === true
-                ? 'grouped by error'
-                : `latest ${numberText(FAILURES_LOADED_MAX)}, grouped by error`}
-            </span>
-          </h2>
-          <ul class="errors">
-            {groups.map(group => (
-              <ErrorCard key={group.key} group={group} now={now} driven={markRetried} />
-            ))}
-          </ul>
-        </section>
-      )}
+      <BulkOperations now={now} ended={again} />
+      <FailureGroups failures={{ ...failures, again }} scope={scope} now={now} />
       <section aria-labelledby="all">
         <h2 id="all">All runs</h2>
         <Filters place={place} title="Outcome" states={RUN_ENDS} behind={<NodeFilter place={place} />}>
@@ -132,18 +99,18 @@ export function Runs({ place }: { place: Route }): JSX.Element {
             key={`${key} ${q}`}
             filter={{ ...periodOf(when, now), ...Object.fromEntries(own), text: q }}
             now={now}
-            table={runs => <Table runs={runs} labels={value?.labels ?? new Map()} now={now} />}
+            table={found => <Table runs={found} labels={labels} now={now} />}
           />
         )}
-        {q === '' && value?.listed.items.length === 0 && (
+        {q === '' && <ErrorBanner {...listed} />}
+        {q === '' && listed.value === undefined && <Loading error={listed.error} />}
+        {q === '' && listed.value?.items.length === 0 && (
           <p class="soft nothing">
-            {value.counts.length === 0 ? 'No runs finished in this period.' : 'No runs match the filters.'}
+            {own.length === 0 ? 'No runs finished in this period.' : 'No runs match the filters.'}
           </p>
         )}
-        {q === '' && value !== undefined && value.listed.items.length > 0 && (
-          <Table runs={value.listed.items} labels={value.labels} now={now} />
-        )}
-        {q === '' && value?.listed.after != null && PAGE_SIZE * count < 1000 && (
+        {q === '' && runs.length > 0 && <Table runs={runs} labels={labels} now={now} />}
+        {q === '' && listed.value?.after != null && PAGE_SIZE * count < 1000 && (
           <p class="more">
             <button type="button" onClick={() => setPages({ key, count: count + 1 })}>
               Show more
@@ -153,6 +120,23 @@ export function Runs({ place }: { place: Route }): JSX.Element {
       </section>
     </main>
   )
+}
+
+const affectsRuns = ({ type }: MeshEvent): boolean => type === 'failing' || type === 'gap'
+
+/** Fetches the commands of crontab tasks by task ID, if the history has not retained the payloads of their runs. */
+function useCommandLabels(runs: readonly FoundRun[]): ReadonlyMap<string, string> {
+  const mesh = useMesh()
+  const isNeeded = runs.some(({ task, payload }) => isCrontabTask(task) && payload === undefined)
+  const { value = [] } = useLoaded(
+    `commands ${isNeeded}`,
+    async signal =>
+      isNeeded
+        ? (await mesh.tasks({ name: 'command' }, COMMAND_TASKS_LOADED_MAX, undefined, signal)).items
+        : [],
+    60_000,
+  )
+  return new Map(value.map(task => [task.id, labelOf(task)]))
 }
 
 function newestFirst(a: RunView, b: RunView): number {
@@ -246,7 +230,7 @@ function Table({
   now,
 }: {
   runs: readonly RunView[]
-  /** Display labels by task ID. A task without an entry is shown by its ID. */
+  /** Display labels by task ID. */
   labels: ReadonlyMap<string, string>
   now: number
 }): JSX.Element {
@@ -255,24 +239,24 @@ function Table({
       <TableHead columns={COLUMNS} />
       <tbody>
         {runs.map(run => (
-          <Row key={outcomeKey(run)} run={run} label={labels.get(run.task) ?? run.task} now={now} />
+          <Row key={outcomeKey(run)} run={run} label={labels.get(run.task) ?? labelOfRun(run)} now={now} />
         ))}
       </tbody>
     </table>
   )
 }
 
-function Row({ run, label, now }: { run: RunView; label: string; now: number }): JSX.Element {
-  const { id, task, name, node, state, error, result, scheduledAt, startedAt, endedAt } = run
+function Row({ run, label, now }: { run: FoundRun; label: string; now: number }): JSX.Element {
+  const { id, task, name, node, state, error, payload, scheduledAt, startedAt, endedAt } = run
   const outcome = outcomeOf(run)
-  const resultText = error?.message ?? (result == null ? '' : shortJson(result, 120))
   return (
     <tr>
       <td class="ended soft">{dateText(endedAt ?? scheduledAt, now)}</td>
       <td class="id">
         <a href={hrefOf('tasks', task, { run: id })} title={id}>
           {label}
-        </a>
+        </a>{' '}
+        <span class="soft">{payloadBeside(label, payload)}</span>
       </td>
       <td class="state">
         <OutcomeIcon
@@ -285,8 +269,8 @@ function Row({ run, label, now }: { run: RunView; label: string; now: number }):
       <td class="node soft" title={node}>
         {node === undefined ? '' : nodeText(node, run.worker)}
       </td>
-      <td class={error === undefined ? 'result soft' : 'result'} title={resultText}>
-        {resultText}
+      <td class={error === undefined ? 'result soft' : 'result'} title={resultText(run)}>
+        {resultText(run)}
       </td>
       <td class="end soft">
         {startedAt === null || endedAt === null ? '' : formatDuration(endedAt - startedAt)}

@@ -4,14 +4,15 @@
  */
 
 import { isCarillonError } from '../src/errors.ts'
+import type { QueueState } from '../src/model/task/queues.ts'
 import type { Schedule } from '../src/model/task/schedule/schedule.ts'
 import type { TaskSearchPage } from '../src/model/task/search.ts'
-import type { TaskState } from '../src/model/task/states.ts'
+import { TASK_STATES, type TaskState } from '../src/model/task/states.ts'
 import type { TaskView } from '../src/model/task/views.ts'
 import { isFailing } from './issues.ts'
-import { labelOf } from './labels.ts'
-import type { Mesh, TasksFilter } from './mesh.ts'
-import { outcomeOf } from './outcomes.ts'
+import { labelOf, payloadBeside } from './labels.ts'
+import type { Mesh, Page, TasksFilter } from './mesh.ts'
+import { queueStateOfView } from './task-filter.ts'
 
 export interface TaskRow {
   readonly id: string
@@ -21,8 +22,11 @@ export interface TaskRow {
   readonly schedule: Schedule
   readonly nextAt: number | null
   readonly lastAt: number | null
-  /** The status of the newest unfinished run. */
-  readonly open: ReturnType<typeof outcomeOf> | null
+  readonly queueState: QueueState | undefined
+  /** The shortened payload, or '' if the label shows it. */
+  readonly payload: string
+  /** The latest error message, or ''. */
+  readonly error: string
   /** The number of consecutive failed runs, up to and including the latest run. */
   readonly failures: number
 }
@@ -79,10 +83,13 @@ export class TaskList {
   /** Updates a task's row. Removes the row if `task` is null or no longer matches the state filter. */
   put(id: string, task: TaskView | null): void {
     const at = this.rows.findIndex(row => row.id === id)
-    if (at < 0) return
-    const { state } = this.#filter
-    if (task === null || (state !== undefined && task.state !== state)) this.rows = this.rows.toSpliced(at, 1)
-    else this.rows = this.rows.with(at, rowOf(task))
+    // A late update of a stopped list would make the view show that list again.
+    if (at < 0 || this.#stopController.signal.aborted) return
+    const row = task === null ? undefined : rowOf(task)
+    const { state = row?.state, queueState = row?.queueState } = this.#filter
+    if (row === undefined || row.state !== state || row.queueState !== queueState)
+      this.rows = this.rows.toSpliced(at, 1)
+    else this.rows = this.rows.with(at, row)
     this.#sortIfSmall()
     this.#onChange()
   }
@@ -108,16 +115,32 @@ export class TaskList {
         this.isSearchLimited = true
       }
     }
-    const { items, after } = await this.#mesh.tasks(this.#filter, limit, cursor, signal)
+    const { items, after } = await this.#list(this.#filter, limit, cursor, signal)
     const tasks = this.isSearchLimited ? await this.#matchLocally(items, signal) : items
     return { tasks, cursor: after, scanned: items.length, progress: 0 }
+  }
+
+  /** A node of version 0.4.0 cannot filter by `queueState`, so the browser then applies that filter. */
+  async #list(
+    filter: TasksFilter,
+    ...rest: [number, string | undefined, AbortSignal]
+  ): Promise<Page<TaskView>> {
+    const { queueState, ...others } = filter
+    try {
+      return await this.#mesh.tasks(filter, ...rest)
+    } catch (error) {
+      if (!isCarillonError(error, 'CONFLICT') || queueState === undefined) throw error
+    }
+    const state = TASK_STATES.find(each => each === queueState)
+    const { items, after } = await this.#mesh.tasks({ ...others, state }, ...rest)
+    return { items: items.filter(task => queueStateOfView(task, Date.now()) === queueState), after }
   }
 
   /** Filters a page by ID and label. The first page also gets the tasks whose key equals the search text. */
   async #matchLocally(page: readonly TaskView[], signal: AbortSignal): Promise<TaskView[]> {
     const keyed =
       this.#nextPageCursor === undefined
-        ? (await this.#mesh.tasks({ ...this.#filter, key: this.search }, PAGE_SIZE, undefined, signal)).items
+        ? (await this.#list({ ...this.#filter, key: this.search }, PAGE_SIZE, undefined, signal)).items
         : []
     for (const { id } of keyed) this.#idsFoundByKey.add(id)
     const part = this.search.toLowerCase()
@@ -152,8 +175,19 @@ function byNextRun(a: TaskRow, b: TaskRow): number {
 
 function rowOf(task: TaskView): TaskRow {
   const { id, name, state, schedule, nextAt, lastAt, open, lastRun } = task
-  const newest = open.at(-1)
   const failures = isFailing(lastRun) ? (lastRun?.failures ?? 0) : 0
-  const outcome = newest === undefined ? null : outcomeOf(newest)
-  return { id, label: labelOf(task), name, state, schedule, nextAt, lastAt, open: outcome, failures }
+  const label = labelOf(task)
+  const error = task.errorMessage ?? open.at(-1)?.error?.message ?? lastRun?.errorMessage ?? ''
+  const texts = { label, payload: payloadBeside(label, task.payload), error }
+  return {
+    id,
+    name,
+    state,
+    queueState: queueStateOfView(task, Date.now()),
+    schedule,
+    nextAt,
+    lastAt,
+    failures,
+    ...texts,
+  }
 }

@@ -1,14 +1,15 @@
 /** The view of a single task: its recent runs, upcoming occurrences, settings and actions. */
 
 import type { JSX } from 'preact'
-import { useEffect, useState } from 'preact/hooks'
+import { useEffect, useMemo, useState } from 'preact/hooks'
 import { doneByText } from '../src/model/task/done-by.ts'
 import { isPendingOneShot } from '../src/model/task/pending.ts'
 import type { RunView, TaskView } from '../src/model/task/views.ts'
 import { awaitedIds, isDependencySchedule } from '../src/model/task/when.ts'
+import type { MeshEvent } from '../src/model/wire/events.ts'
 import { BackfillDialog, mayBackfill } from './backfill.tsx'
 import { refreshCalendars } from './calendars.ts'
-import { ConfirmDialog, Dialog } from './dialog.tsx'
+import { ConfirmDialog, FormDialog, type FormFields } from './dialog.tsx'
 import { parsePayload } from './draft.ts'
 import {
   dateText,
@@ -22,9 +23,9 @@ import {
 } from './format.ts'
 import { failureCountText, isFailing } from './issues.ts'
 import { titleOf } from './labels.ts'
-import { errorOf, useLoaded, useMesh } from './mesh.ts'
+import { type LoadState, useLoaded, useMesh } from './mesh.ts'
 import { isDefinedInCode } from './origin.tsx'
-import { CallButton, ErrorBanner, Loading, useNotify, useNow } from './parts.tsx'
+import { CallButton, ErrorBanner, Loading, useNow } from './parts.tsx'
 import { useHasRole } from './role.tsx'
 import { hrefOf } from './route.ts'
 import { awaitedMessage } from './run-descriptions.ts'
@@ -40,37 +41,20 @@ const RUNS_LOADED_MAX = 100
 const UPCOMING_SHOWN = 6
 const PROGRESS_REFRESH_MS = 2000
 
-/** `chosen` is the ID of the selected run. `at` selects a time instead, which need not have a run. */
+/** `chosen` is the ID of the selected run, or `ended` is its end time. `at` selects a time instead, which need not have a run. */
 export function Task({
   id,
   chosen,
   at,
+  ended,
 }: {
   id: string
   chosen: string | undefined
   at: string | undefined
+  ended: string | undefined
 }): JSX.Element {
-  const mesh = useMesh()
   const now = useNow()
-  const {
-    value,
-    at: knownAt,
-    error,
-    again,
-  } = useLoaded(
-    `task ${id}`,
-    async signal => {
-      const [task, runs] = await Promise.all([
-        mesh.calls.task(id, { signal }),
-        mesh.calls.runs(id, { limit: RUNS_LOADED_MAX, signal }),
-      ])
-      await refreshCalendars(mesh.calls, [task])
-      // The API lists unfinished runs first, even if they are older than finished ones.
-      return { task, runs: runs.toSorted((a, b) => b.scheduledAt - a.scheduledAt) }
-    },
-    10_000,
-    event => event.type === 'gap' || ('task' in event && event.task === id),
-  )
+  const { value, at: knownAt, error, again, hasHistory } = useTaskWithRuns(id)
   const title = titleOf(value?.task ?? { id, name: value?.runs[0]?.name ?? id, payload: undefined })
   useEffect(() => {
     document.title = `${title}, Carillon`
@@ -97,7 +81,7 @@ export function Task({
   const chosenAt = at === undefined || !Number.isFinite(Number(at)) ? undefined : Number(at)
   const run =
     chosenAt === undefined
-      ? (runs.find(each => each.id === chosen) ?? runs[0])
+      ? (runs.find(each => each.id === chosen || each.endedAt === Number(ended)) ?? runs[0])
       : runs.find(({ scheduledAt }) => scheduledAt === chosenAt)
   const activeRun = task?.open.find(open => open.id === run?.id) ?? task?.open[0]
   const next = task === null ? [] : nextOccurrences(task, Number.POSITIVE_INFINITY, UPCOMING_SHOWN)
@@ -119,7 +103,8 @@ export function Task({
         {task !== null && (
           <RunForecastCard key={id} task={id} run={run?.state === 'queued' ? run.id : undefined} now={now} />
         )}
-        {runs.length === 0 && (
+        {!hasHistory && <Loading error={error} />}
+        {hasHistory && runs.length === 0 && (
           <section class="card">
             <p class="soft">
               {task === null ? 'No runs of this task are retained.' : 'This task has not run yet.'}
@@ -147,6 +132,51 @@ export function Task({
       )}
     </main>
   )
+}
+
+interface TaskWithRuns {
+  readonly task: TaskView | null
+  /** Newest first. Until the history has loaded, these are only the unfinished runs. */
+  readonly runs: readonly RunView[]
+}
+
+/** Loads a task and its run history separately, so that a slow history does not hide the task and its actions. */
+function useTaskWithRuns(id: string): LoadState<TaskWithRuns> & { readonly hasHistory: boolean } {
+  const { calls } = useMesh()
+  const isRelevant = (event: MeshEvent): boolean =>
+    event.type === 'gap' || ('task' in event && event.task === id)
+  const task = useLoaded(
+    `task ${id}`,
+    async signal => {
+      const found = await calls.task(id, { signal })
+      await refreshCalendars(calls, [found])
+      return found
+    },
+    10_000,
+    isRelevant,
+  )
+  const history = useLoaded(
+    `runs of ${id}`,
+    signal => calls.runs(id, { limit: RUNS_LOADED_MAX, signal }),
+    10_000,
+    isRelevant,
+  )
+  const value = useMemo(() => {
+    // The API lists unfinished runs first, even if they are older than finished ones.
+    const runs = (history.value ?? task.value?.open)?.toSorted((a, b) => b.scheduledAt - a.scheduledAt)
+    return task.value === undefined || runs === undefined ? undefined : { task: task.value, runs }
+  }, [task.value, history.value])
+  const again = (): void => {
+    task.again()
+    history.again()
+  }
+  return {
+    value,
+    at: task.at,
+    error: task.error ?? history.error,
+    again,
+    hasHistory: history.value !== undefined,
+  }
 }
 
 function TaskNotFound({ id }: { id: string }): JSX.Element {
@@ -299,52 +329,21 @@ function MessageDialog({
   again: () => void
 }): JSX.Element {
   const { calls } = useMesh()
-  const notify = useNotify()
-  const [problem, setProblem] = useState('')
-  const submit = async (event: SubmitEvent): Promise<void> => {
-    event.preventDefault()
-    const form = new FormData(event.currentTarget as HTMLFormElement)
-    const text = String(form.get('value')).trim()
-    let value: unknown
-    try {
-      value = parsePayload(text, 'The value')
-    } catch (error) {
-      setProblem(errorOf(error).message)
-      return
-    }
-    try {
-      await calls.send(id, String(form.get('name')), value)
-      notify('Message sent')
-      close()
-      again()
-    } catch (error) {
-      setProblem(errorOf(error).message)
-    }
+  const send = async (fields: FormFields): Promise<string> => {
+    await calls.send(id, fields.name ?? '', parsePayload(fields.value ?? '', 'The value'))
+    return 'Message sent'
   }
   return (
-    <Dialog title={`Send a message to ${id}`} closed={close}>
-      <form class="fields" onSubmit={event => void submit(event)}>
-        <label>
-          Name
-          <input name="name" value={name} required maxLength={200} />
-        </label>
-        <label>
-          Value (JSON)
-          <textarea name="value" rows={3} placeholder="true" />
-        </label>
-        <p class="bad" role="alert">
-          {problem}
-        </p>
-        <div class="acts">
-          <button type="submit" class="main">
-            Send
-          </button>
-          <button type="button" onClick={close}>
-            Close
-          </button>
-        </div>
-      </form>
-    </Dialog>
+    <FormDialog title={`Send a message to ${id}`} action="Send" submit={send} then={again} closed={close}>
+      <label>
+        Name
+        <input name="name" defaultValue={name} required maxLength={200} />
+      </label>
+      <label>
+        Value (JSON)
+        <textarea name="value" rows={3} placeholder="true" />
+      </label>
+    </FormDialog>
   )
 }
 
@@ -429,7 +428,10 @@ function Dependencies({ task, all }: { task: TaskView; all: readonly string[] })
 
 function Settings({ task, now }: { task: TaskView; now: number }): JSX.Element {
   const { policy, schedule, name, payload, createdAt } = task
-  const { retry, timeoutMs, guarantee, misfire, overlap, tags, precision } = policy
+  const { retry, timeoutMs, guarantee, misfire, overlap, tags, precision } = {
+    ...policy,
+    ...task.handlerDefaults,
+  }
   const retries = retry.max <= 1 ? 'none' : `${retry.max - 1}, initial delay ${formatDuration(retry.baseMs)}`
   return (
     <section aria-labelledby="settings">

@@ -2,33 +2,41 @@
 
 import type { JSX, RefObject } from 'preact'
 import { useEffect, useReducer, useRef, useState } from 'preact/hooks'
-import type { BulkOperation } from '../src/http/route.ts'
-import { isPendingOneShot } from '../src/model/task/pending.ts'
-import { TASK_STATES, type TaskState } from '../src/model/task/states.ts'
+import type { BulkFilter } from '../src/model/task/bulk.ts'
+import { QUEUE_STATES, type QueueState } from '../src/model/task/queues.ts'
+import type { TaskState } from '../src/model/task/states.ts'
 import type { MeshEvent } from '../src/model/wire/events.ts'
 import { callEach } from './bulk.ts'
+import { BulkOperations } from './bulk-operations.tsx'
 import { type Column, TableHead } from './columns.tsx'
-import { Dialog } from './dialog.tsx'
-import { Filters, SearchBox, useSearchText } from './filters.tsx'
+import { FailureGroups } from './error-card.tsx'
+import { useFailures } from './error-groups.ts'
+import { Filters, SearchBox, setFilter, useSearchText } from './filters.tsx'
 import { numberText, pluralize, relativeTimeText, scheduleText } from './format.ts'
 import { failureCountText } from './issues.ts'
 import { OutcomeIcon } from './marks.tsx'
-import { errorOf, type Mesh, useDisconnectedSince, useLoaded, useMesh, useReportOutage } from './mesh.ts'
+import { errorOf, LOAD_ONCE, type Mesh, useDisconnectedSince, useLoaded, useMesh } from './mesh.ts'
 import type { Outcome } from './outcomes.ts'
-import { ErrorBanner, Loading, useNotify, useNow } from './parts.tsx'
+import { ErrorBanner, Loading, useNow } from './parts.tsx'
 import { useHasRole } from './role.tsx'
 import { hrefOf, type Route } from './route.ts'
+import { useQueues } from './shared-data.ts'
+import { FilterActions, SelectionActions } from './task-actions.tsx'
+import { countInQueues, isCountedByQueues, omitsDeadTasks, taskFilterOf } from './task-filter.ts'
 import { TaskList, type TaskRow } from './task-list.ts'
 
 const ROW_PX = 41
 /** The row height on small screens. */
-const TALL_ROW_PX = 80
+const TALL_ROW_PX = 96
 /** The number of rows rendered outside the viewport, so that fast scrolling shows no gap. */
 const OVERSCAN_ROWS = 12
 const REFRESH_THROTTLE_MS = 1000
 const RETRY_DELAY_MS = 3000
 
-const OUTCOME_BY_TASK_STATE: Readonly<Record<TaskState, Outcome>> = {
+const OUTCOME_BY_TASK_STATE: Readonly<Record<TaskState | QueueState, Outcome>> = {
+  queued: 'waiting',
+  retrying: 'retrying',
+  sleeping: 'waiting',
   scheduled: 'next',
   running: 'running',
   waiting: 'waiting',
@@ -42,6 +50,7 @@ const OUTCOME_BY_TASK_STATE: Readonly<Record<TaskState, Outcome>> = {
 const COLUMNS: readonly Column[] = [
   { title: 'Task', class: 'id' },
   { title: 'State', class: 'state' },
+  { title: 'Error', class: 'result' },
   { title: 'Handler', class: 'handler' },
   { title: 'Schedule', class: 'schedule' },
   { title: 'Next run', class: 'end' },
@@ -51,13 +60,15 @@ export function Tasks({ place }: { place: Route }): JSX.Element {
   const mesh = useMesh()
   const now = useNow()
   const mayWork = useHasRole('worker')
-  const { state = '', name = '', tag = '' } = place.query
+  const filter = taskFilterOf(place.query)
+  const { name, tag, tenant, failure } = filter
   const q = useSearchText(place)
-  const key = JSON.stringify([state, name, tag, q])
+  const matching = { ...filter, text: q || undefined }
+  const key = JSON.stringify(matching)
   const [, redraw] = useReducer<number, void>(count => count + 1, 0)
   const [version, setVersion] = useState(0)
   const [error, setError] = useState<unknown>()
-  useReportOutage(error)
+  const reload = (): void => setVersion(count => count + 1)
   useDisconnectedSince()
   const [picked, setPicked] = useState<ReadonlySet<string>>(new Set())
   const list = useRef<TaskList | undefined>(undefined)
@@ -70,17 +81,12 @@ export function Tasks({ place }: { place: Route }): JSX.Element {
     list.current = known.value
   const [table, [first, behind], rowPx] = useVisibleRows(list.current?.rows.length ?? 0)
   useEffect(() => {
-    const filter = {
-      state: (TASK_STATES as readonly string[]).includes(state) ? (state as TaskState) : undefined,
-      name: name || undefined,
-      tag: tag || undefined,
-    }
     let timer: ReturnType<typeof setTimeout> | undefined
     const own = new TaskList(mesh, filter, q, () => {
       setError(own.error)
       clearTimeout(timer)
       if (own.error === undefined) mesh.cache(`tasks ${key}`, own)
-      else timer = setTimeout(() => setVersion(count => count + 1), RETRY_DELAY_MS)
+      else timer = setTimeout(reload, RETRY_DELAY_MS)
       // Replace the previous list only after the new one has loaded, to avoid flicker.
       list.current = own
       redraw()
@@ -93,7 +99,7 @@ export function Tasks({ place }: { place: Route }): JSX.Element {
   }, [mesh, key, version])
   useEffect(() => setPicked(new Set()), [key])
   useEffect(() => void list.current?.fill(behind + 100), [behind])
-  useLiveUpdates(mesh, list, first, behind, () => setVersion(count => count + 1))
+  useLiveUpdates(mesh, list, first, behind, reload)
 
   const { value: status } = useLoaded(
     'handlers',
@@ -114,11 +120,27 @@ export function Tasks({ place }: { place: Route }): JSX.Element {
     await own?.fill(Number.POSITIVE_INFINITY)
     setPicked(new Set(own?.rows.map(({ id }) => id)))
   }
-  const isFiltered = `${state}${name}${tag}${q}` !== ''
+  const isFiltered = Object.values(matching).some(value => value !== undefined)
+  const hasErrors = rows.some(row => row.error !== '')
+  const noun = isFiltered ? 'matching task' : 'task'
   return (
-    <main>
+    <main class="task-list">
       <header class="split">
-        <h1>{list.current === undefined ? 'Tasks' : headline(rows.length, isWhole, isFiltered)}</h1>
+        <h1>
+          {isWhole ? (
+            rows.length === 0 && !isFiltered ? (
+              'Nothing is scheduled yet.'
+            ) : (
+              pluralize(rows.length, noun)
+            )
+          ) : list.current !== undefined && isCountedByQueues(matching) ? (
+            <QueueCount filter={matching} noun={noun} />
+          ) : rows.length > 0 && filter.state === undefined ? (
+            <ScannedCount key={version} filter={matching} />
+          ) : (
+            'Tasks'
+          )}
+        </h1>
         {mayWork && (
           <a class="button main" href={hrefOf('schedule')}>
             New task
@@ -128,13 +150,27 @@ export function Tasks({ place }: { place: Route }): JSX.Element {
       <Filters
         place={place}
         title="State"
-        states={['scheduled', 'running', 'waiting', 'paused', 'dead']}
+        states={QUEUE_STATES}
         behind={
-          isFiltered && (
-            <a class="button" href={hrefOf('tasks')}>
-              Show all
-            </a>
-          )
+          <>
+            <label>
+              Tenant
+              <input
+                value={tenant ?? ''}
+                onInput={event => setFilter(place, 'tenant', event.currentTarget.value.trim())}
+              />
+            </label>
+            {failure !== undefined && (
+              <a class="button" href={hrefOf('tasks', undefined, { ...place.query, failure: undefined })}>
+                Include other errors
+              </a>
+            )}
+            {isFiltered && (
+              <a class="button" href={hrefOf('tasks')}>
+                Show all
+              </a>
+            )}
+          </>
         }
       >
         <SearchBox place={place} label="Search by ID, key or contents" />
@@ -145,16 +181,20 @@ export function Tasks({ place }: { place: Route }): JSX.Element {
           <a href={hrefOf('runs', undefined, { q, name, tag })}>Search finished runs</a>
         </p>
       )}
-      <ErrorBanner
-        error={error === undefined ? undefined : errorOf(error)}
-        at={known?.at}
-        again={() => setVersion(version + 1)}
-      />
-      <BulkActions
+      <ErrorBanner error={error === undefined ? undefined : errorOf(error)} at={known?.at} again={reload} />
+      <BulkOperations now={now} ended={reload} />
+      {filter.queueState === 'dead' && (tenant ?? failure ?? matching.text) === undefined && (
+        <DeadTaskGroups {...{ name, tag, now }} />
+      )}
+      {isFiltered && picked.size === 0 && !(isWhole && rows.length === 0) && (
+        <FilterActions filter={matching} />
+      )}
+      <SelectionActions
+        filter={matching}
         rows={rows}
         picked={picked}
         done={() => setPicked(new Set())}
-        again={() => setVersion(version + 1)}
+        again={reload}
       />
       {list.current === undefined && <Loading error={error === undefined ? undefined : errorOf(error)} />}
       {rows.length === 0 && list.current !== undefined && error === undefined && (
@@ -172,7 +212,7 @@ export function Tasks({ place }: { place: Route }): JSX.Element {
         aria-rowcount={isWhole ? rows.length + 1 : -1}
         hidden={rows.length === 0}
       >
-        <TableHead columns={COLUMNS}>
+        <TableHead columns={COLUMNS.filter(({ title }) => hasErrors || title !== 'Error')}>
           <th class="pick">
             <input
               type="checkbox"
@@ -192,6 +232,7 @@ export function Tasks({ place }: { place: Route }): JSX.Element {
               now={now}
               isServed={!lacking.has(row.name)}
               isPicked={picked.has(row.id)}
+              hasErrorColumn={hasErrors}
               pick={pick}
             />
           ))}
@@ -202,9 +243,37 @@ export function Tasks({ place }: { place: Route }): JSX.Element {
   )
 }
 
-function headline(count: number, isWhole: boolean, isFiltered: boolean): string {
-  if (count === 0 && isWhole && !isFiltered) return 'Nothing is scheduled yet.'
-  return `${isWhole ? '' : 'At least '}${pluralize(count, isFiltered ? 'matching task' : 'task')}`
+/** The length of a list that has not loaded completely. */
+function QueueCount({ filter, noun }: { filter: BulkFilter; noun: string }): string {
+  const { value } = useQueues()
+  if (value === undefined) return 'Tasks'
+  return `${pluralize(countInQueues(value, filter), noun)}${value.partial ? ' (partial count)' : ''}`
+}
+
+/** Uses the counts of bulk operations. A pause selects every unfinished task, and a cancellation can select dead tasks. */
+function ScannedCount({ filter }: { filter: BulkFilter }): string {
+  const { bulk } = useMesh().calls
+  const count = async (signal: AbortSignal): Promise<number> => {
+    const dead = omitsDeadTasks(filter)
+      ? await bulk.count('cancel', { ...filter, queueState: 'dead' }, { signal })
+      : 0
+    return (
+      dead +
+      (await bulk.count(
+        filter.queueState === 'dead' || filter.failure !== undefined ? 'cancel' : 'pause',
+        filter,
+        { signal },
+      ))
+    )
+  }
+  const { value } = useLoaded(`count ${JSON.stringify(filter)}`, count, LOAD_ONCE)
+  return value === undefined ? 'Matching tasks' : pluralize(value, 'matching task')
+}
+
+function DeadTaskGroups({ name, tag, now }: Pick<BulkFilter, 'name' | 'tag'> & { now: number }): JSX.Element {
+  const scope = { name, tag, state: 'dead' } as const
+  const failures = useFailures(scope)
+  return <FailureGroups failures={failures} scope={scope} now={now} />
 }
 
 function Row({
@@ -213,6 +282,7 @@ function Row({
   now,
   isServed,
   isPicked,
+  hasErrorColumn,
   pick,
 }: {
   row: TaskRow
@@ -221,9 +291,10 @@ function Row({
   /** False if no process has registered the task's handler. */
   isServed: boolean
   isPicked: boolean
+  hasErrorColumn: boolean
   pick: (id: string) => void
 }): JSX.Element {
-  const { id, label, name, state, schedule, nextAt } = row
+  const { id, label, payload, error, name, state, schedule, nextAt } = row
   return (
     <tr aria-rowindex={index} class={isPicked ? 'picked' : ''}>
       <td class="pick">
@@ -232,11 +303,19 @@ function Row({
       <td class="id">
         <a href={hrefOf('tasks', id)} title={id}>
           {label}
-        </a>
+        </a>{' '}
+        <span class="soft" title={payload}>
+          {payload}
+        </span>
       </td>
       <td class="state">
         <TaskStateIcon row={row} isServed={isServed} />
       </td>
+      {hasErrorColumn && (
+        <td class="result" title={error}>
+          {error}
+        </td>
+      )}
       <td class="handler soft">{name}</td>
       <td class="schedule soft" title={scheduleText(schedule, now)}>
         {scheduleText(schedule, now)}
@@ -261,13 +340,13 @@ const isWorkerEvent = ({ type }: MeshEvent): boolean => type === 'no-worker'
  * a task that fails every night is still `scheduled`.
  */
 function TaskStateIcon({
-  row: { state, open, failures },
+  row: { state, queueState, failures },
   isServed,
 }: {
   row: TaskRow
   isServed: boolean
 }): JSX.Element {
-  if (!isServed && open === 'waiting') return <OutcomeIcon outcome="missed" word="no handler" isNamed />
+  if (!isServed && queueState === 'queued') return <OutcomeIcon outcome="missed" word="no handler" isNamed />
   if (failures > 0 && state !== 'paused' && state !== 'dead')
     return (
       <OutcomeIcon
@@ -276,10 +355,8 @@ function TaskStateIcon({
         isNamed
       />
     )
-  const isOpen = state === 'scheduled' && open !== null
-  const outcome = isOpen || state === 'running' ? (open ?? 'running') : OUTCOME_BY_TASK_STATE[state]
-  if (isOpen || state === 'running') return <OutcomeIcon outcome={outcome} isNamed />
-  return <OutcomeIcon outcome={outcome} word={state} isNamed />
+  const word = queueState ?? state
+  return <OutcomeIcon outcome={OUTCOME_BY_TASK_STATE[word]} word={word} isNamed />
 }
 
 function SpacerRow({ rows, rowPx }: { rows: number; rowPx: number }): JSX.Element | null {
@@ -362,112 +439,4 @@ function useLiveUpdates(
       clearTimeout(timer)
     }
   }, [mesh])
-}
-
-interface BulkAction {
-  readonly needs: 'worker' | 'operator'
-  readonly word: string
-  readonly done: string
-  readonly call: BulkOperation
-}
-
-const BULK_ACTIONS: readonly BulkAction[] = [
-  { needs: 'worker', word: 'Run now', done: 'started', call: 'trigger' },
-  { needs: 'operator', word: 'Pause', done: 'paused', call: 'pause' },
-  { needs: 'operator', word: 'Resume', done: 'resumed', call: 'resume' },
-  { needs: 'operator', word: 'Retry', done: 'retried', call: 'retry' },
-  { needs: 'worker', word: 'Cancel', done: 'cancelled', call: 'cancel' },
-]
-
-function BulkActions({
-  rows,
-  picked,
-  done,
-  again,
-}: {
-  rows: readonly TaskRow[]
-  picked: ReadonlySet<string>
-  done: () => void
-  again: () => void
-}): JSX.Element | null {
-  const { calls } = useMesh()
-  const notify = useNotify()
-  const isOperator = useHasRole('operator')
-  const [processed, setProcessed] = useState<number | undefined>()
-  const [confirming, setConfirming] = useState<BulkAction | undefined>()
-  if (picked.size === 0) return null
-  const secondRuns = ({ call }: BulkAction): number =>
-    call === 'trigger' ? rows.filter(row => picked.has(row.id) && isPendingOneShot(row)).length : 0
-  const execute = async (action: BulkAction): Promise<void> => {
-    setConfirming(undefined)
-    setProcessed(0)
-    let [count, refused] = [0, 0]
-    let why: string | undefined
-    try {
-      for await (const changed of calls.each(action.call, [...picked])) {
-        count += changed.done
-        refused += changed.refused.length
-        why ??= changed.refused[0]?.message
-        setProcessed(count + refused)
-      }
-    } catch (error) {
-      refused = picked.size - count
-      why = errorOf(error).message
-    }
-    setProcessed(undefined)
-    const text = `${pluralize(count, 'task')} ${action.done}`
-    notify(refused === 0 ? text : `${text}, ${numberText(refused)} failed: ${why}`, refused > 0)
-    if (refused === 0) done()
-    again()
-  }
-  return (
-    <div class="bulk" role="toolbar" aria-label="Actions for the selected tasks">
-      <b>
-        {processed === undefined
-          ? `${numberText(picked.size)} selected`
-          : `${numberText(processed)} of ${numberText(picked.size)}`}
-      </b>
-      {BULK_ACTIONS.filter(({ needs }) => isOperator || needs === 'worker').map(action => (
-        <button
-          key={action.word}
-          type="button"
-          aria-busy={processed !== undefined}
-          onClick={() => {
-            if (processed !== undefined) return
-            // Ask for confirmation if the action is irreversible or affects many tasks.
-            if (action.word === 'Cancel' || picked.size > 20 || secondRuns(action) > 0) setConfirming(action)
-            else void execute(action)
-          }}
-        >
-          {action.word}
-        </button>
-      ))}
-      {confirming !== undefined && (
-        <Dialog
-          title={`${confirming.word}: ${pluralize(picked.size, 'task')}?`}
-          closed={() => setConfirming(undefined)}
-        >
-          <p>
-            {[...picked].slice(0, 5).join(', ')}
-            {picked.size > 5 && ` and ${numberText(picked.size - 5)} more`}
-          </p>
-          {confirming.word === 'Cancel' && <p>These tasks will not run again. You cannot undo this.</p>}
-          {secondRuns(confirming) > 0 && (
-            <p>
-              {pluralize(secondRuns(confirming), 'one-off task')} will run twice: the new run does not replace
-              the pending run.
-            </p>
-          )}
-          <div class="acts">
-            <button type="button" class="main" onClick={() => void execute(confirming)}>
-              {confirming.word === 'Cancel' ? 'Cancel the tasks' : confirming.word}
-            </button>
-            <button type="button" onClick={() => setConfirming(undefined)}>
-              Close
-            </button>
-          </div>
-        </Dialog>
-      )}
-    </div>
-  )
 }

@@ -7,7 +7,7 @@
 import type { TaskView } from '../src/model/task/views.ts'
 import { isDependencySchedule } from '../src/model/task/when.ts'
 import { effectiveRecurrence } from './calendars.ts'
-import { labelOf } from './labels.ts'
+import { titleOf } from './labels.ts'
 import { type DisplayedRun, OUTCOMES, type Outcome, outcomeOf, worstOf } from './outcomes.ts'
 import type { Span } from './span.ts'
 
@@ -74,7 +74,7 @@ export function timelineRows(
     const key = hasOwnRow ? `task ${id}` : `handler ${name}`
     let line = lines.get(key)
     if (line === undefined) {
-      line = { task: hasOwnRow ? id : undefined, name: hasOwnRow ? labelOf(task) : name, runs: [], next: [] }
+      line = { task: hasOwnRow ? id : undefined, name: hasOwnRow ? titleOf(task) : name, runs: [], next: [] }
       lines.set(key, line)
     }
     return line

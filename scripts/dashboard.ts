@@ -17,6 +17,7 @@ const STYLES = [
   'sign',
   'lines',
   'overview',
+  'queues',
   'tasks',
   'task',
   'form',

@@ -75,6 +75,8 @@ export function stepsOf(parts: readonly string[]): Step[] {
       script('browser:changes', 'test/dashboard/changes.ts', ['chromium']),
       script('browser:forecast', 'test/dashboard/forecast.ts', ['chromium']),
       script('browser:outage', 'test/dashboard/outage.ts', ['chromium']),
+      script('browser:queues', 'test/dashboard/queues.ts', ['chromium']),
+      script('browser:incident', 'test/dashboard/incident.ts', ['chromium']),
       script('browser:task-page', 'test/dashboard/task-page.ts', ['chromium']),
       script('browser:scenes', 'test/dashboard/scenes.ts', ['chromium']),
     ),

@@ -191,12 +191,13 @@ async function driving(page: Chromium, node: Node<Handlers>): Promise<void> {
   const ids = ['mail-1', 'mail-2', 'mail-3']
   await node.schedule(ids.map(id => ({ id, name: 'mail', payload: { to: 'ann', id } })))
   await page.evaluate(`location.hash = '#/runs?when=hour'`)
-  await holds(page, `text('.errors').includes('mail: 3 runs of 3 tasks')`)
+  await holds(page, `text('.errors').includes('mail: 3 runs')`)
 
   // Retry the runs, then edit the payload of a single run.
   await click(page, '.errors', 'Retry all')
-  await holds(page, `text('.said').includes('3 runs retried')`)
-  await holds(page, `text('.errors').includes('mail: 3 runs of 3 tasks')`)
+  await click(page, 'dialog', 'Retry 3 tasks')
+  await holds(page, `text('.operations').includes('3 of 3 tasks retried')`)
+  await holds(page, `text('.errors').includes('mail: 3 runs')`)
   await page.evaluate(`document.querySelector('.errors details').open = true`)
   await page.until(`document.querySelectorAll('.picks input').length === 3`)
   const chosen = await page.evaluate(`{
@@ -204,11 +205,11 @@ async function driving(page: Chromium, node: Node<Handlers>): Promise<void> {
     document.querySelector('.picks li span').textContent
   }`)
   await click(page, '.errors', 'Edit and retry')
-  await holds(page, `document.querySelector('dialog textarea').value.includes('"to": "ann"')`)
+  await holds(page, `document.querySelector('dialog textarea')?.value.includes('"to": "ann"')`)
   await expectAccessible(page, 'a payload that is edited')
   await write(page, 'dialog textarea', '{"to": "carl"}')
   await click(page, 'dialog', 'Retry')
-  await holds(page, `text('.errors').includes('mail: 2 runs of 2 tasks')`)
+  await holds(page, `text('.errors').includes('mail: 2 runs')`)
   const stateOf = async (): Promise<string | undefined> =>
     (await node.runs(String(chosen), { limit: 1 }))[0]?.state
   await eventually(async () => (await stateOf()) === 'completed', 'the edited run completes')
@@ -216,7 +217,7 @@ async function driving(page: Chromium, node: Node<Handlers>): Promise<void> {
   // Edit the remaining runs together. Each keeps its other payload fields.
   await click(page, '.errors', 'Edit and retry')
   await write(page, 'dialog textarea', '{"to": "carl"}')
-  await click(page, 'dialog', 'Retry 2 runs')
+  await click(page, 'dialog', 'Retry 2 tasks')
   await holds(page, `document.querySelector('.errors') === null`)
   // Retried runs are distinguished from failures that still need attention.
   await holds(page, `text('h1').includes('failed and were retried')`)

@@ -2,11 +2,13 @@
 
 import { expect, test } from 'vitest'
 import { callEach } from '../../dashboard/bulk.ts'
-import { errorGroups } from '../../dashboard/error-groups.ts'
+import { runsOfGroup } from '../../dashboard/error-groups.ts'
 import { relativeTimeText, scheduleInWords } from '../../dashboard/format.ts'
 import { failingTasks, findIssues, findRecentlyFailed } from '../../dashboard/issues.ts'
+import { labelOf } from '../../dashboard/labels.ts'
 import { outcomeSummary } from '../../dashboard/outcome-summary.ts'
 import { type DisplayedRun, latenessOf, outcomeOf } from '../../dashboard/outcomes.ts'
+import { headlineOf } from '../../dashboard/overview-data.ts'
 import { periodOf } from '../../dashboard/periods.ts'
 import { RecentRuns } from '../../dashboard/recent-runs.ts'
 import { hrefOf, parseRoute } from '../../dashboard/route.ts'
@@ -15,6 +17,7 @@ import { TaskList } from '../../dashboard/task-list.ts'
 import { nextOccurrences, segmentsOf, timelineRows } from '../../dashboard/timeline-rows.ts'
 import { CarillonError } from '../../src/errors.ts'
 import { DEFAULT_POLICY } from '../../src/model/task/policy.ts'
+import { NO_TASKS, type QueueView, toQueueList } from '../../src/model/task/queues.ts'
 import { nextClockChange } from '../../src/model/task/schedule/clock-changes.ts'
 import type { Explanation, RunCount, RunView, StatusView, TaskView } from '../../src/model/task/views.ts'
 import type { MeshEvent } from '../../src/model/wire/events.ts'
@@ -200,15 +203,12 @@ test('each issue lists its reason and its retryable tasks', () => {
     takesWork: true,
     withoutWorker: [{ name: 'thumbnail', waiting: 1 }],
   } as unknown as StatusView
-  const dead = [
-    taskOf('m-1', { name: 'mail', state: 'dead' }),
-    taskOf('m-2', { name: 'mail', state: 'dead' }),
-  ]
-  const errors = new Map([['m-1', { name: 'Error', message: '550 no such user' }]])
-  const needs = findIssues({ status, ring: null, dead, hasMoreDead: false, errors, failing: [], now: NOW })
+  const deadSamples = [taskOf('m-1', { name: 'mail', state: 'dead', errorMessage: '550 no such user' })]
+  const all = { ring: null, queues: [{ name: 'mail', dead: 5000 }], deadSamples, failing: [], now: NOW }
+  const needs = findIssues({ status, ...all })
   expect(needs.map(({ title }) => title)).toEqual([
     'No worker for thumbnail: 1 run waiting',
-    'mail failed permanently: 2 tasks',
+    'mail failed permanently: 5,000 tasks',
   ])
   const hang = {
     run: 'backup@1',
@@ -219,21 +219,22 @@ test('each issue lists its reason and its retryable tasks', () => {
     count: 1,
   }
   const hanging = [{ ...hang, startedAt: NOW - 600_000, usualMs: 40_000, behind: 10 }]
-  const all = { ring: null, dead, hasMoreDead: false, errors, failing: [], now: NOW }
   const [first] = findIssues({ status: { ...status, hanging }, ...all })
   expect(first).toMatchObject({ isBad: true, end: 'backup@1', see: { id: 'backup' } })
   expect(first?.title).toMatch(/^backup has not run since \d\d:\d\d/)
   expect(first?.reason).toMatch(
     /^The current run started 10 min ago \(a run usually takes 40 s\); 10 later occurrences have been blocked/,
   )
-  expect(needs[1]).toMatchObject({ reason: '550 no such user', dead: ['m-1', 'm-2'] })
+  expect(needs[1]).toMatchObject({
+    reason: 'For example: 550 no such user',
+    retryAll: { name: 'mail', queueState: 'dead' },
+  })
   expect(
     findIssues({
       ring: null,
       status: { ...status, withoutWorker: [] },
-      dead: [],
-      hasMoreDead: false,
-      errors,
+      queues: [{ name: 'mail', dead: 0 }],
+      deadSamples,
       failing: [],
       now: NOW,
     }),
@@ -242,7 +243,10 @@ test('each issue lists its reason and its retryable tasks', () => {
 
 test('failing recurring tasks are grouped by handler and escalate with repeated failures', () => {
   const failed = (id: string, failures: number, more: Partial<TaskView> = {}) =>
-    taskOf(id, { lastRun: { state: 'failed', endedAt: NOW, failures }, ...more })
+    taskOf(id, {
+      lastRun: { state: 'failed', endedAt: NOW, failures, ...(id === 'b' && { errorMessage: 'refused' }) },
+      ...more,
+    })
   const well = taskOf('well', { lastRun: { state: 'completed', endedAt: NOW, failures: 0 } })
   const tasks = [taskOf('new'), well, failed('a', 1), failed('b', 7, { name: 'report' })]
   const held = failed('held', 4, { state: 'paused' })
@@ -250,8 +254,7 @@ test('failing recurring tasks are grouped by handler and escalate with repeated 
   const needs = (failing: readonly TaskView[]) =>
     findIssues({
       status: { mesh: null, now: NOW, takesWork: true, withoutWorker: [] } as unknown as StatusView,
-      ...{ ring: null, dead: [], hasMoreDead: false, failing, now: NOW },
-      errors: new Map([['b', { name: 'Error', message: 'refused' }]]),
+      ...{ ring: null, queues: [], deadSamples: [], failing, now: NOW },
     }).map(({ title, isBad, reason }) => [title.replace(/ at .*/, ''), isBad, reason])
   expect(needs(failingTasks(tasks))).toEqual([
     ['The last run of a failed', false, 'All attempts have failed.'],
@@ -320,6 +323,9 @@ test('a short task list stays sorted by next run as tasks update', async () => {
   await list.fill(10)
   list.put('t-1', taskOf('t-1', { nextAt: NOW + 150_000 }))
   expect(list.rows.map(({ id }) => id)).toEqual(['t-2', 't-1', 't-3'])
+  list.stop()
+  list.put('t-1', null)
+  expect(list.rows).toHaveLength(3)
 })
 
 test('a crontab task is labelled by its command', async () => {
@@ -351,20 +357,18 @@ test('relative times omit an insignificant second unit', () => {
   ).toEqual(['now', 'in 5s', 'in 1m 5s', 'in 45m', '3h ago', 'in 2d'])
 })
 
-test('errors that differ only in numbers are grouped, largest group first', () => {
+test('errors that differ only in numbers belong to one group', () => {
   const failed = (task: string, message: string) =>
     runOf(task, NOW, { state: 'failed', error: { name: 'Error', message } })
   const runs = [failed('a', 'no row 17'), failed('b', 'refused'), failed('c', 'no row 18')]
-  expect(errorGroups(runs).map(group => group.runs.map(({ task }) => task))).toEqual([['a', 'c'], ['b']])
+  const group = { error: { name: 'Error', message: 'no row …' } }
+  expect(runsOfGroup(group, runs).map(({ task }) => task)).toEqual(['a', 'c'])
 })
 
 test('the summary separates retried runs from unresolved failures', () => {
   const ends = { completed: 90, failed: 5, cancelled: 0, missed: 0, skipped: 0, unknown: 1 }
   const counts = [{ hour: NOW, name: 'work', ...ends }] as RunCount[]
-  const group = (key: string, count: number) => ({
-    key,
-    runs: Array.from({ length: count }, (_, i) => runOf(`${key}-${i}`, NOW)) as [RunView],
-  })
+  const group = (key: string, count: number) => ({ key, count })
   const told = (groups: ReturnType<typeof group>[], isWhole = true) => outcomeSummary(counts, groups, isWhole)
   expect(told([group('a', 4), group('b', 2)])).toBe('96 runs finished. 6 failed with 2 different errors.')
   expect(told([group('a', 2)])).toBe('96 runs finished. 2 failed, 4 more were retried.')
@@ -424,4 +428,38 @@ test('failing tasks outside the loaded set are found through their runs and fetc
     [taskOf('seen')],
   )
   expect([read, failingTasks(found).map(({ id }) => id)]).toEqual([['far', 'gone'], ['far']])
+})
+
+test('the headline has exact counts, and reports no issues only after every check', () => {
+  const queuesOf = (counts: Partial<QueueView>, partial = false) =>
+    toQueueList({ queues: [{ ...NO_TASKS, ...counts } as QueueView], partial, reasons: [] })
+  expect(headlineOf(queuesOf({ dead: 5000, queued: 7 }), undefined, 1, true)).toBe(
+    '5,007 tasks, 5,000 dead. 1 issue needs attention.',
+  )
+  expect(headlineOf(queuesOf({ queued: 7 }), undefined, 0, true)).toBe('7 tasks, no issues.')
+  expect(headlineOf(queuesOf({ queued: 7 }), undefined, 0, false)).toBe('7 tasks.')
+  expect(headlineOf(queuesOf({}, true), undefined, 0, true)).toBe('0 tasks (partial count).')
+})
+
+test('a key or a payload replaces a generated ID', () => {
+  const id = `key-${'a'.repeat(40)}`
+  expect(labelOf({ id, key: 'cust-5', payload: 1 })).toBe('cust-5')
+  expect(labelOf({ id, payload: 0 })).toBe('0')
+  expect(labelOf({ id, payload: { text: 'x'.repeat(9999) } })).toHaveLength(120)
+  expect(labelOf({ id, payload: undefined })).toBe(id)
+  expect(labelOf({ id: 'nightly', payload: 1 })).toBe('nightly')
+})
+
+test('the task list filters by queue state while a node is too old to do so', async () => {
+  const open = [runOf('a', NOW, { state: 'queued' })]
+  const items = [taskOf('a', { open }), taskOf('b', { nextAt: null })]
+  const tasks = async ({ queueState }: { readonly queueState?: string }) => {
+    if (queueState !== undefined) throw new CarillonError('CONFLICT', 'Upgrade all nodes first.')
+    return { items, after: null }
+  }
+  const list = new TaskList({ tasks }, { queueState: 'queued' }, '', () => undefined)
+  await list.fill(10)
+  expect(list.rows.map(({ id }) => id)).toEqual(['a'])
+  list.put('a', taskOf('a', { open: [runOf('a', NOW, { state: 'running' })] }))
+  expect(list.rows).toEqual([])
 })

@@ -1,7 +1,7 @@
 /** Tests retrying failed runs with the same or a new payload. */
 
 import { expect, test } from 'vitest'
-import { errorGroups } from '../../dashboard/error-groups.ts'
+import { runsOfGroup } from '../../dashboard/error-groups.ts'
 import { redrive, redriveSummary } from '../../dashboard/redrive.ts'
 import { applyMergePatch } from '../../src/lib/json.ts'
 import { DEFAULT_POLICY } from '../../src/model/task/policy.ts'
@@ -91,5 +91,6 @@ test('a new payload retries a one-shot task and schedules a one-shot copy of a r
 })
 
 test('a run that failed twice is listed once', () => {
-  expect(errorGroups([failedRun('a', NOW + 9), failedRun('b'), failedRun('a')])[0]?.runs).toHaveLength(2)
+  const group = { error: { name: 'Error', message: 'refused' } }
+  expect(runsOfGroup(group, [failedRun('a', NOW + 9), failedRun('b'), failedRun('a')])).toHaveLength(2)
 })

@@ -5,6 +5,7 @@
 
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { buildPage } from '../../scripts/dashboard.ts'
 import { createHttpClient } from '../../src/http/index.ts'
 import { createNode, type Run } from '../../src/index.ts'
@@ -27,9 +28,47 @@ async function exportRows(run: Run): Promise<void> {
   await finished.promise
 }
 
+async function order(run: Run): Promise<void> {
+  await run.step('charge', () => sleep(300))
+  await run.sleep('1s', { name: 'cool-off' })
+  await run.all(
+    Array.from({ length: 12 }, (_, payload) => ({ name: 'pack', payload })),
+    { name: 'parcels' },
+  )
+  await run.waitFor('shipped')
+}
+
+function pack({ payload }: Run<number>): Promise<void> {
+  return sleep(50 * payload)
+}
+
+async function workflowAxis(): Promise<void> {
+  await node.schedule({ id: 'order-1', name: 'order' })
+  await page.evaluate(`location.hash = '#/tasks/order-1'`)
+  await holds(
+    page,
+    `/charge.*sleep cool-off.*child tasks parcels.*pack 10 completed.*wait for shipped/.test(text('.steps'))`,
+  )
+  const starts = (await page.evaluate(
+    `[...document.querySelectorAll('.workflow > .steps > li')].map(row => parseFloat(row.querySelector('.lane i').style.left))`,
+  )) as number[]
+  assert.ok(
+    starts.every((start, i) => start > (starts[i - 1] ?? -1)),
+    `the bars start at ${starts}`,
+  )
+  if (process.argv[2] !== undefined) writeFileSync(process.argv[2], await page.picture(1200))
+  await expectAccessible(page, 'a workflow with children')
+  await click(page, '.children', 'Next children')
+  await holds(page, `document.querySelectorAll('.children .lane .busy').length === 2`)
+}
+
 assert.ok(chromiumPath, 'Chromium is not installed')
 await buildPage()
-const node = await createNode({ http: '127.0.0.1:0', handlers: { export: exportRows }, log: false })
+const node = await createNode({
+  http: '127.0.0.1:0',
+  handlers: { export: exportRows, order, pack },
+  log: false,
+})
 const page = await Chromium.open(chromiumPath)
 try {
   const { url, token } = node.http as { url: string; token: string }
@@ -58,7 +97,6 @@ try {
   await holds(page, `text('.audit').includes('Message sent by token ${MARKUP}')`)
 
   await expectAccessible(page, 'a task with progress')
-  if (process.argv[2] !== undefined) writeFileSync(process.argv[2], await page.picture(1200))
 
   await page.evaluate(`document.querySelector('.steps summary').click()`)
   await click(page, '.steps', 'Show earlier steps')
@@ -77,6 +115,7 @@ try {
     await page.evaluate(`document.querySelector('form.fields').requestSubmit()`)
     await holds(page, `text('[aria-labelledby=settings]').includes('done by${deadline} Asia/Tokyo')`)
   }
+  await workflowAxis()
   assert.deepEqual(page.complaints, [])
 } finally {
   await page.close()

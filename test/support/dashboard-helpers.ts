@@ -58,3 +58,14 @@ export async function write(page: Chromium, field: string, text: string): Promis
     field.dispatchEvent(new Event(field.tagName === 'SELECT' ? 'change' : 'input', { bubbles: true }))
   }`)
 }
+
+/** Clicks the first link that matches the selector. */
+export async function follow(page: Chromium, link: string): Promise<void> {
+  await page.until(`document.querySelector(${JSON.stringify(link)}) !== null`)
+  await page.evaluate(`document.querySelector(${JSON.stringify(link)}).click()`)
+}
+
+/** Returns the selector of a count in the table of queues. */
+export function queueCount(name: string, state: string): string {
+  return `.queues a[href="#/tasks?name=${name}&state=${state}"]`
+}
