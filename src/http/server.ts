@@ -59,6 +59,7 @@ const STATUS_BY_ERROR_CODE: Readonly<Partial<Record<ErrorCode, number>>> = {
   NOT_DURABLE: 503,
   ENGINE_STOPPED: 503,
   ABORTED: 503,
+  UNREACHABLE: 503,
   STORE_UNREACHABLE: 503,
   STORE_FULL: 507,
 }
