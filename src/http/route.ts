@@ -2,9 +2,9 @@
  * The `route()` helper, which declares a route's schemas, role and handler, and utilities for the routes in routes/.
  */
 
-import type { BulkCalls } from '../api/bulk/calls.ts'
 import type { AccessKeyCalls, ApiCaller, MemberApis, Role } from '../api/contracts/access.ts'
 import type { AuditFilter } from '../api/contracts/audit.ts'
+import type { NodeBulk } from '../api/contracts/bulk.ts'
 import type {
   Alerts,
   CallOptions,
@@ -32,7 +32,7 @@ import type { RejectedIds } from './schemas/shared.ts'
 /** The node methods that the HTTP API uses. */
 export interface NodeCalls extends CommonCalls {
   readonly feed: EventSource
-  readonly bulk: Omit<BulkCalls, 'serve' | 'caller'>
+  readonly bulk: NodeBulk
   readonly keys: AccessKeyCalls
   readonly members: MemberApis
   readonly alerts: Alerts

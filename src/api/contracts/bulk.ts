@@ -2,9 +2,25 @@
 
 import { isTransientError } from '../../errors.ts'
 import { backoffMs, sleep } from '../../lib/try-again.ts'
-import type { BulkView } from '../../model/task/bulk.ts'
+import type { BulkAction, BulkFilter, BulkView } from '../../model/task/bulk.ts'
 import { paginate } from '../../model/task/options/run-filter.ts'
+import type { ScanPage } from '../../model/wire/bulk.ts'
+import type { CallFields } from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'
+import type { Bulk, BulkCountOptions, BulkOptions, CallOptions } from './common-calls.ts'
+
+/** A node's `bulk`, with the paged calls that the HTTP routes use. */
+export interface NodeBulk extends Bulk {
+  countPage(
+    action: BulkAction,
+    filter: BulkFilter,
+    after: string | undefined,
+    options?: BulkCountOptions,
+  ): Promise<CountPage>
+  /** `by` names the caller in the audit log. */
+  start(action: BulkAction, filter: BulkFilter, options?: BulkOptions, by?: string): Promise<BulkView>
+  scan(request: CallFields<'scan-tasks'>, call: CallOptions): Promise<ScanPage>
+}
 
 export interface CountPage {
   readonly count: number
