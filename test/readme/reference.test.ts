@@ -69,6 +69,7 @@ test('each metric has a section', () => {
   const source =
     textOf('src/engine/metrics.ts') +
     textOf('src/engine/node-metrics.ts') +
+    textOf('src/engine/queue-metrics.ts') +
     textOf('src/adapters/monitoring/monitor.ts')
   expect(headings(reference('metrics.md')).sort()).toEqual(
     matches(source, /'((?:carillon|process)_\w+)'/g).sort(),
