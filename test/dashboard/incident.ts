@@ -25,13 +25,13 @@ const { values: flags } = parseArgs({
 const TOKEN = 'a-token-that-only-this-test-knows'
 const PROGRAM = join(import.meta.dirname, 'incident-program.ts')
 const WAIT_MS_MAX = 300_000
-const TASKS_PER_REQUEST = 5000
+const TASKS_PER_REQUEST = 1000
 const FAILURES = Number(flags.failures ?? 50_000)
-/** Of every ten tasks, seven have the same error in another handler, and one has another error in the same handler. */
+/** Of every ten tasks, two have the same error in another handler, and three have another error in the same handler. */
 const TASKS = Array.from({ length: FAILURES }, (_, order) => ({
   id: `order-${order}`,
-  name: order % 10 < 7 ? 'receipt' : 'invoice',
-  payload: { order, card: order % 10 === 9 ? 'expired' : 'valid' },
+  name: order % 10 < 2 ? 'receipt' : 'invoice',
+  payload: { order, card: order % 10 >= 7 ? 'expired' : 'valid' },
   retry: false,
 }))
 const INVOICES = TASKS.filter(({ name }) => name === 'invoice')
@@ -83,10 +83,11 @@ async function scheduleTasks(calls: HttpClient): Promise<void> {
     for (let from = 0; from < pending.length; from += TASKS_PER_REQUEST) {
       const tasks = pending.slice(from, from + TASKS_PER_REQUEST)
       const answers = await calls.scheduleEach(tasks)
+      const rejected = answers.find(answer => 'error' in answer)
+      if (rejected !== undefined) console.log(JSON.stringify(rejected))
       unconfirmed.push(...tasks.filter((_, i) => 'error' in (answers[i] as object)))
     }
     pending = unconfirmed
-    if (pending.length > 0) console.log(`${pending.length} writes were not confirmed`)
     return pending.length === 0
   })
 }
