@@ -47,7 +47,7 @@ const values = async (...words: string[]) =>
 describe('completion candidates', () => {
   test('include commands', async () => {
     expect(await values('')).toEqual(expect.arrayContaining(['up', 'schedule', 'import', 'completion']))
-    expect(await values('re')).toEqual(['resume', 'retry', 'restore', 'recover'])
+    expect(await values('re')).toEqual(['resume', 'retry', 'restore', 'resume-queue', 'recover'])
     expect(await values('import', '')).toEqual(SOURCES)
     expect(await values('nonsense', '')).toEqual([])
     expect(await values('--v')).toEqual(['--version'])

@@ -26,6 +26,7 @@ function slowCalls(): { calls: Calls; services: CallServices; read: () => Promis
     store,
     order,
     lifecycle: {},
+    queues: { limits: {} },
     events: new Events(),
     ownership: () => ownership,
     commitLog: () => ({ position: () => new LogPosition() }),
