@@ -16,6 +16,7 @@ import type { ReplicationOptions } from './options.ts'
 import { CopySlots } from './range/copy-slots.ts'
 import { RangeReplica } from './range/range-replica.ts'
 import type { Replica, ReplicaParts } from './range/replica.ts'
+import { ResendBudget } from './range/resend-budget.ts'
 import type { FollowUp, RangeState, ReplicaHost, ReplicationView } from './replica-host.ts'
 import { SyncSummaries } from './sync-summary.ts'
 import { TickSchedule } from './tick-schedule.ts'
@@ -75,6 +76,7 @@ export class Replication {
       options,
       durable: start.durable,
       batches: new BatchWriter(),
+      resendBudget: new ResendBudget(),
       copySlots: new CopySlots(options.copy.concurrency),
       startedAt: host.clock.monotonic(),
       awakeMs: () => Math.min(host.clock.monotonic(), this.#nextTickAt + LATE_TICK_MS) - this.#totalPauseMs,

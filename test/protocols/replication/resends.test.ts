@@ -12,6 +12,7 @@ import { ChangeLog } from '../../../src/protocols/replication/range/change-log.t
 import { OutgoingMessages } from '../../../src/protocols/replication/range/outgoing.ts'
 import { PeerProgress } from '../../../src/protocols/replication/range/peer-progress.ts'
 import type { Replica } from '../../../src/protocols/replication/range/replica.ts'
+import { ResendBudget } from '../../../src/protocols/replication/range/resend-budget.ts'
 import { VersionVector } from '../../../src/protocols/replication/version-vector.ts'
 
 const [OWN, OTHER] = [0, 1]
@@ -37,7 +38,7 @@ class Sender {
   readonly #outgoing: OutgoingMessages
   applied = VersionVector.EMPTY
 
-  constructor(send: (message: ReplicationMessage) => void) {
+  constructor(send: (message: ReplicationMessage) => void, resendBudget = new ResendBudget()) {
     const site = this
     const replica = {
       range: 0,
@@ -52,6 +53,7 @@ class Sender {
         return site.applied
       },
       parts: {
+        resendBudget,
         options: REPLICATION_DEFAULTS,
         host: { transport: { send: (_: string, message: ReplicationMessage) => send(message) } },
       },
@@ -60,11 +62,15 @@ class Sender {
     this.peer.confirmed = VersionVector.EMPTY
   }
 
-  change(actor: number, n: number, now: number): void {
+  change(actor: number, n: number, now: number, bytes = 8): void {
     this.applied = this.applied.advance(actor, n)
-    this.#log.write({ actor, n }, [], new Uint8Array(8))
+    this.#log.write({ actor, n }, [], new Uint8Array(bytes))
     this.#log.seal()
     this.#outgoing.sendChanges('b', now)
+  }
+
+  confirmAll(now: number): void {
+    this.#outgoing.onConfirmation('b', this.applied, now)
   }
 
   tick(now: number): void {
@@ -138,4 +144,34 @@ test('lost changes arrive in time despite concurrent writes and confirmations', 
   )
   expect(isBusy).toBeGreaterThan(50)
   expect(worst).toBeGreaterThan(100)
+})
+
+/** Returns the bytes that 100 ranges retransmit within four seconds, after each has sent 30 KB without a confirmation. */
+function retransmittedBytes(confirmsRetransmissions: boolean): number {
+  const budget = new ResendBudget()
+  let [now, bytes] = [0, 0]
+  const received: Sender[] = []
+  const senders = Array.from({ length: 100 }, () => {
+    const sender = new Sender(message => {
+      if (now === 0 || message.type !== 'append') return
+      bytes += 30_000
+      received.push(sender)
+    }, budget)
+    sender.change(OWN, 1, now, 30_000)
+    return sender
+  })
+  for (; now <= 4000; now += TICK_MS) {
+    if (confirmsRetransmissions) for (const sender of received.splice(0)) sender.confirmAll(now)
+    for (const sender of senders) sender.tick(now)
+  }
+  return bytes
+}
+
+test('a slow peer receives few duplicates, although all ranges time out', () => {
+  expect(retransmittedBytes(false)).toBeGreaterThan(0)
+  expect(retransmittedBytes(false)).toBeLessThan(450_000)
+})
+
+test('a peer that has lost the changes of all ranges soon receives each of them again', () => {
+  expect(retransmittedBytes(true)).toBe(3_000_000)
 })

@@ -125,6 +125,9 @@ export class IncomingMessages implements InboxHandler {
     const isSameView = viewId === this.#parts.view().id
     const peer = this.#replica.peer(from)
     peer.durable = durable
+    // A numbered message belongs to a takeover or a catch-up, which does not wait for the budget.
+    const maySend = number > 0 || this.#parts.resendBudget.allows(from, now)
+    if (!maySend && now >= peer.resendAt) peer.resendAt = now + this.#parts.options.resendMs
     peer.onReport(vector, now)
     if (!isSameView) this.#parts.host.exchangeViews(from)
     this.#recordPeerState(from, ready, active, now)
@@ -139,7 +142,7 @@ export class IncomingMessages implements InboxHandler {
     if (this.#replica.role === 'none') this.#replica.updateRole(now)
     // Send no changes to a member outside the replica set, because it would only have to delete them.
     const isListed = this.#replica.list.includes(from)
-    if (isListed) this.#replica.outgoing.sendChanges(from, now)
+    if (isListed && maySend) this.#replica.outgoing.sendChanges(from, now, number === 0)
     if (message.kind === 'ask')
       this.#replica.afterSync.push(() => this.#replica.outgoing.answer(from, number))
     else if (message.kind === 'tell' && !this.#replica.applied.contains(vector))

@@ -1,6 +1,7 @@
 /** Sends and retransmits a range's changes, confirmations and `tail` state messages. */
 
 import type { ReplicaStateMessage } from '../messages.ts'
+import type { VersionVector } from '../version-vector.ts'
 import type { Replica, ReplicaParts } from './replica.ts'
 
 /** After this many retransmissions of the same changes, a range copy is offered instead. */
@@ -32,7 +33,7 @@ export class OutgoingMessages {
   }
 
   /** Sends the changes that a member lacks, or offers a range copy if the log no longer has them. */
-  sendChanges(to: string, now: number): void {
+  sendChanges(to: string, now: number, isResend = false): void {
     const { host, options } = this.#parts
     const peer = this.#replica.peer(to)
     if (peer.confirmed !== undefined && peer.sent.contains(this.#replica.applied)) return
@@ -43,8 +44,22 @@ export class OutgoingMessages {
       return host.transport.send(to, { type: 'copy-offer', range: this.#replica.range })
     }
     if (batches.length === 0) return
+    if (isResend) {
+      peer.lastResend = { at: now, bytes: batches.reduce((sum, { bytes }) => sum + bytes.length, 0) }
+      this.#parts.resendBudget.spend(to, peer.lastResend.bytes, now)
+    }
     peer.markSent(batches, now, options.resendMs)
     host.transport.send(to, { type: 'append', range: this.#replica.range, batches })
+  }
+
+  onConfirmation(from: string, vector: VersionVector, now: number): void {
+    const { options, resendBudget } = this.#parts
+    const peer = this.#replica.peer(from)
+    const { lastResend } = peer
+    if (lastResend !== undefined && now - lastResend.at < options.resendMs && !peer.has(vector))
+      resendBudget.confirmedPromptly(from, lastResend.bytes, now)
+    peer.lastResend = undefined
+    peer.onConfirmation(vector, now, options.resendMs)
   }
 
   /** Confirms a peer's changes after the sync that covers them. */
@@ -153,13 +168,13 @@ export class OutgoingMessages {
       if (now < peer.resendAt || peer.has(this.#replica.applied)) continue
       peer.resendAt = now + peer.confirmTimeoutMs(options.resendMs)
       if (peer.confirmed === undefined) this.requestVector(store, now)
-      else {
+      else if (this.#parts.resendBudget.allows(store, now)) {
         peer.resetSent()
         // The peer may lack a dependency that now exists only in a record. Only a copy can deliver it.
         if (++peer.resends > RESENDS_MAX) {
           peer.resends = 0
           this.#parts.host.transport.send(store, { type: 'copy-offer', range: this.#replica.range })
-        } else this.sendChanges(store, now)
+        } else this.sendChanges(store, now, true)
       }
     }
   }

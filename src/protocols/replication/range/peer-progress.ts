@@ -38,6 +38,8 @@ export class PeerProgress {
   /** Number of retransmissions without progress. */
   resends = 0
   resendAt = Number.NEGATIVE_INFINITY
+  /** The latest retransmission, until the next confirmation arrives. */
+  lastResend: { readonly at: number; readonly bytes: number } | undefined
   askedAt = Number.NEGATIVE_INFINITY
   copyOfferedAt = Number.NEGATIVE_INFINITY
   digestAt = Number.NEGATIVE_INFINITY

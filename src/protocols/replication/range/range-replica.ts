@@ -381,7 +381,7 @@ export class RangeReplica implements Replica {
     switch (message.type) {
       case 'have':
         this.peer(from).durable = message.durable
-        this.peer(from).onConfirmation(message.vector, now, this.parts.options.resendMs)
+        this.outgoing.onConfirmation(from, message.vector, now)
         break
       case 'stable':
         this.#stability.receive(from, message)

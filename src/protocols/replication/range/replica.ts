@@ -14,6 +14,7 @@ import type { ChangeLog } from './change-log.ts'
 import type { CopySlots } from './copy-slots.ts'
 import type { PeerProgress } from './peer-progress.ts'
 import type { QuorumRound } from './quorum-round.ts'
+import type { ResendBudget } from './resend-budget.ts'
 
 export type RangeRole = 'none' | 'replica' | 'activating' | 'owner' | 'outside' | 'deleting'
 
@@ -26,6 +27,7 @@ export interface ReplicaParts {
   readonly durable: boolean
   readonly batches: BatchWriter
   readonly copySlots: CopySlots
+  readonly resendBudget: ResendBudget
   /** The process's start time in monotonic ms. */
   readonly startedAt: number
   /**
@@ -117,7 +119,7 @@ export interface Replica {
     sawOtherOwner(): void
   }
   readonly outgoing: {
-    sendChanges(to: string, now: number): void
+    sendChanges(to: string, now: number, isResend?: boolean): void
     sendTail(to: string, kind: ReplicaStateMessage['kind'], number: number): void
     answer(to: string, number: number): void
     ownershipReleased(): void
