@@ -6,6 +6,7 @@
 
 import { CarillonError } from '../src/errors.ts'
 import { readJson } from '../src/lib/json.ts'
+import { omitUndefined } from '../src/lib/omit-undefined.ts'
 import type { DefinitionInput } from '../src/model/task/definition.ts'
 import { doneByText } from '../src/model/task/done-by.ts'
 import { toExportedTask } from '../src/model/task/options/export.ts'
@@ -278,10 +279,6 @@ export function parsePayload(text: string, field = 'payload'): unknown {
     const message = `${(error as Error).message.replace(/\.$/, '')}. Put strings in double quotes, such as "yes".`
     throw new CarillonError('INVALID', message, { field })
   }
-}
-
-function omitUndefined(options: object): object {
-  return Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined))
 }
 
 export interface DraftValidation {

@@ -1,6 +1,7 @@
 /** Implements `node.bulk`. An operation is a hidden task, whose handler is the loop in loop.ts. */
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
+import { omitUndefined } from '../../lib/omit-undefined.ts'
 import { type BulkAction, type BulkFilter, type BulkView, outdatedNodeError } from '../../model/task/bulk.ts'
 import { hashText } from '../../model/task/derived-ids.ts'
 import { policyText } from '../../model/task/policy.ts'
@@ -19,7 +20,7 @@ import type { Worker, WorkerClock } from '../workers/worker.ts'
 import type { BulkPlan, ChangeParts } from './change-target.ts'
 import { BulkLoop } from './loop.ts'
 import { OperationList } from './operation-list.ts'
-import { checkedBulkOptions, checkedSelection, withoutUndefined } from './options.ts'
+import { checkedBulkOptions, checkedSelection } from './options.ts'
 
 interface BulkParts extends ChangeParts {
   readonly clock: WorkerClock
@@ -120,7 +121,7 @@ export class BulkCalls implements Bulk {
       ...{ total: null, changed: 0, skipped: 0, rejected: 0, rejections: [] },
     }
     // The task comes first, so that a listed operation always has one. If this process dies, the loop lists the operation.
-    await this.#schedule(withoutUndefined({ operation, change, cutoff, by }), signal)
+    await this.#schedule(omitUndefined({ operation, change, cutoff, by }), signal)
     return this.#operations.update(operation, stored => stored, { signal })
   }
 

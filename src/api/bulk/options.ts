@@ -1,6 +1,7 @@
 /** Validates the arguments of `bulk.count()` and `bulk.start()`. Each function throws INVALID. */
 
 import { CarillonError } from '../../errors.ts'
+import { omitUndefined } from '../../lib/omit-undefined.ts'
 import { BULK_ACTIONS, type BulkAction, type BulkFilter } from '../../model/task/bulk.ts'
 import { parseRate } from '../../model/task/limits.ts'
 import { checkContentFilter } from '../../model/task/options/content-filter.ts'
@@ -28,7 +29,7 @@ export function checkedBulkOptions(options: BulkOptions | undefined): BulkOption
     throw new CarillonError('INVALID', 'payload and merge cannot be combined. Pass only one of them.', {
       field: 'merge',
     })
-  return withoutUndefined(checked)
+  return omitUndefined(checked)
 }
 
 export function checkedSelection(action: BulkAction, filter: BulkFilter, change: RetryChange): Selection {
@@ -38,14 +39,10 @@ export function checkedSelection(action: BulkAction, filter: BulkFilter, change:
   if (Buffer.byteLength(JSON.stringify(filter)) > FILTER_BYTES_MAX)
     throw invalid('filter', filter, `at most ${FILTER_BYTES_MAX} bytes as JSON`)
   checkRetryOptions(change)
-  const [field] = Object.keys(withoutUndefined(change))
+  const [field] = Object.keys(omitUndefined(change))
   if (action !== 'retry' && field !== undefined)
     throw new CarillonError('INVALID', `${field} applies only to a retry. Omit it to ${action} tasks.`, {
       field,
     })
-  return { action, filter: withoutUndefined(filter), ignoreStepChanges: change.ignoreStepChanges }
-}
-
-export function withoutUndefined<T extends object>(fields: T): T {
-  return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined)) as T
+  return { action, filter: omitUndefined(filter), ignoreStepChanges: change.ignoreStepChanges }
 }

@@ -4,6 +4,7 @@
  */
 
 import { CarillonError } from '../../errors.ts'
+import { omitUndefined } from '../../lib/omit-undefined.ts'
 import type { DefinitionInput } from '../../model/task/definition.ts'
 import { type HandlerLimit, LIMITS_WITHOUT_HANDLER } from '../../model/task/limits.ts'
 import { parseHandlerDefaults } from '../../model/task/options/options.ts'
@@ -234,8 +235,4 @@ export class HandlerRegistry {
     })
     worker.release(name)
   }
-}
-
-function omitUndefined(options: HandlerOptions): HandlerOptions {
-  return Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined))
 }
