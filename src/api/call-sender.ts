@@ -11,6 +11,7 @@ import {
   type CallResponses,
   type MethodOf,
 } from '../model/wire/calls.ts'
+import { isUnknownCallError } from '../model/wire/capabilities.ts'
 import { checkedCallOptions } from './call-options.ts'
 import type { EngineCalls } from './calls.ts'
 import { AUTO_KEY_PREFIX } from './contracts/constants.ts'
@@ -86,7 +87,7 @@ export const rethrowQueuesError = rethrowUnsupported('queue counts')
 /** Explains the "unknown method" error of an older node. A client cannot check the node's capabilities in advance. */
 function rethrowUnsupported(feature: string): (error: unknown) => never {
   return error => {
-    if (!isCarillonError(error, 'INVALID') || error.field !== 'method') throw error
+    if (!isUnknownCallError(error)) throw error
     const why = `A node in the mesh runs a Carillon version that does not support ${feature}. Upgrade all nodes first.`
     throw new CarillonError('CONFLICT', why, { cause: error })
   }

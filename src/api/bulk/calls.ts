@@ -1,6 +1,6 @@
 /** Implements `node.bulk`. An operation is a hidden task, whose handler is the loop in loop.ts. */
 
-import { CarillonError, isCarillonError } from '../../errors.ts'
+import { CarillonError } from '../../errors.ts'
 import { omitUndefined } from '../../lib/omit-undefined.ts'
 import { type BulkAction, type BulkFilter, type BulkView, outdatedNodeError } from '../../model/task/bulk.ts'
 import { hashText } from '../../model/task/derived-ids.ts'
@@ -8,6 +8,7 @@ import { policyText } from '../../model/task/policy.ts'
 import { RESERVED_HANDLERS } from '../../model/task/record-kind.ts'
 import type { ScanPage } from '../../model/wire/bulk.ts'
 import type { CallFields } from '../../model/wire/calls.ts'
+import { isUnknownCallError } from '../../model/wire/capabilities.ts'
 import { checkedCallOptions } from '../call-options.ts'
 import type { EngineCalls } from '../calls.ts'
 import { serializeValue } from '../client-calls.ts'
@@ -79,8 +80,7 @@ export class BulkCalls implements Bulk {
   /** Rejects with CONFLICT while a node runs an older version. */
   scan(request: CallFields<'scan-tasks'>, call: CallOptions): Promise<ScanPage> {
     return this.#parts.sender.query('scan-tasks', request, call).catch((error: unknown) => {
-      const isUnknownCall = isCarillonError(error, 'INVALID') && error.field === 'method'
-      throw isUnknownCall ? outdatedNodeError('change tasks in bulk', error) : error
+      throw isUnknownCallError(error) ? outdatedNodeError('change tasks in bulk', error) : error
     })
   }
 

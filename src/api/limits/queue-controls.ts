@@ -1,6 +1,5 @@
 /** Implements `pauseQueue()` and `resumeQueue()`, and sends the concurrency changes of `setLimit()`. */
 
-import { isCarillonError } from '../../errors.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
 import type { Duration } from '../../model/task/options/options.ts'
 import { checkName } from '../../model/task/options/validate.ts'
@@ -13,7 +12,7 @@ import {
 } from '../../model/task/queue-controls.ts'
 import { parseDuration } from '../../model/task/schedule/duration.ts'
 import type { CallResponses } from '../../model/wire/calls.ts'
-import { queueControlsError } from '../../model/wire/capabilities.ts'
+import { isUnknownCallError, queueControlsError } from '../../model/wire/capabilities.ts'
 import { checkedCallOptions } from '../call-options.ts'
 import type { CallSender } from '../call-sender.ts'
 import type {
@@ -68,6 +67,6 @@ export async function sendControl(
   try {
     return await sender.queryMember('control-queue', { change }, { signal })
   } catch (error) {
-    throw isCarillonError(error, 'INVALID') && error.field === 'method' ? queueControlsError() : error
+    throw isUnknownCallError(error) ? queueControlsError() : error
   }
 }

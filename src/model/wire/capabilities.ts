@@ -3,7 +3,7 @@
  * announces its capabilities in its response to the `clock` call. Version 0.3.0 announces none.
  */
 
-import { CarillonError } from '../../errors.ts'
+import { CarillonError, isCarillonError } from '../../errors.ts'
 import type { Definition } from '../task/definition.ts'
 
 export const CAPABILITIES = [
@@ -41,6 +41,11 @@ export type Capability = (typeof CAPABILITIES)[number]
 export function usesTaskConditions(definition: Definition): boolean {
   if (!definition.recurring) return definition.policy.calendars !== undefined
   return definition.runsByPeriod || definition.when?.any !== undefined
+}
+
+/** Returns true for the error with which an older node rejects a call that it does not know. */
+export function isUnknownCallError(error: unknown): boolean {
+  return isCarillonError(error, 'INVALID') && error.field === 'method'
 }
 
 export function taskConditionsError({ recurring }: Definition): CarillonError {
