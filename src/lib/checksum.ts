@@ -6,7 +6,7 @@
 
 import { crc32 as zlibCrc32 } from 'node:zlib'
 import { CarillonError } from '../errors.ts'
-import { ByteReader, CorruptBytes, utf8Of } from './bytes.ts'
+import { ByteReader, CorruptBytes, tryDecode, utf8Of } from './bytes.ts'
 
 const CHECKSUM_BYTES = 4
 
@@ -28,6 +28,11 @@ export function verifyChecksum(sealed: Uint8Array): Uint8Array {
   const bytes = sealed.subarray(CHECKSUM_BYTES)
   if (sum !== crc32(bytes)) throw new CorruptBytes('the data does not match its checksum')
   return bytes
+}
+
+/** Returns the parsed JSON, or undefined if the value is missing or does not match its checksum. */
+export function tryParseChecksummedJson<T = unknown>(bytes: Uint8Array | undefined): T | undefined {
+  return bytes && tryDecode(() => JSON.parse(utf8Of(verifyChecksum(bytes))) as T)
 }
 
 /**

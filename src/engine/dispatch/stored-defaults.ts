@@ -4,8 +4,7 @@
  */
 
 import { isTransientStoreError } from '../../errors.ts'
-import { tryDecode, utf8Of } from '../../lib/bytes.ts'
-import { toChecksummedJson, verifyChecksum } from '../../lib/checksum.ts'
+import { toChecksummedJson, tryParseChecksummedJson } from '../../lib/checksum.ts'
 import { type HandlerDefaults, isHandlerDefaults } from '../../model/task/handler-defaults.ts'
 import { processLabelIn } from '../../model/task/policy-text.ts'
 import { HANDLER_DEFAULTS_KEY } from '../store/keys.ts'
@@ -29,7 +28,7 @@ export class StoredDefaults {
 
   /** Returns the stored defaults by queue. A corrupt value is ignored, because the workers will declare theirs again. */
   start(bytes: Uint8Array | undefined): ReadonlyMap<string, HandlerDefaults> {
-    const stored: unknown = bytes && tryDecode(() => JSON.parse(utf8Of(verifyChecksum(bytes))))
+    const stored = tryParseChecksummedJson(bytes)
     if (Array.isArray(stored))
       this.#byQueue = new Map(
         stored.filter(each => typeof each?.[0] === 'string' && isHandlerDefaults(each[1])),

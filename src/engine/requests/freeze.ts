@@ -14,8 +14,7 @@
  */
 
 import { CarillonError, isTransientStoreError } from '../../errors.ts'
-import { tryDecode, utf8Of } from '../../lib/bytes.ts'
-import { toChecksummedJson, verifyChecksum } from '../../lib/checksum.ts'
+import { toChecksummedJson, tryParseChecksummedJson } from '../../lib/checksum.ts'
 import {
   FREEZE_MS_MAX,
   FREEZE_REASON_LENGTH_MAX,
@@ -77,7 +76,7 @@ export class Freeze implements FreezeCalls {
 
   /** Applies the stored state. A corrupt state is ignored, because the other nodes will send theirs. */
   start(bytes: Uint8Array | undefined): void {
-    const state: unknown = bytes && tryDecode(() => JSON.parse(utf8Of(verifyChecksum(bytes))))
+    const state = tryParseChecksummedJson(bytes)
     if (isFreezeState(state)) this.#state = state
     this.#applyStartupFreeze()
     this.refresh()

@@ -5,8 +5,7 @@
  */
 
 import { CarillonError, isTransientStoreError } from '../../errors.ts'
-import { tryDecode, utf8Of } from '../../lib/bytes.ts'
-import { toChecksummedJson, verifyChecksum } from '../../lib/checksum.ts'
+import { toChecksummedJson, tryParseChecksummedJson } from '../../lib/checksum.ts'
 import {
   areQueueControls,
   CONTROLS_MAX,
@@ -59,7 +58,7 @@ export class QueueControls {
 
   /** Applies the stored controls. A corrupt value is ignored, because the other nodes will send theirs. */
   start(bytes: Uint8Array | undefined): void {
-    const stored: unknown = bytes && tryDecode(() => JSON.parse(utf8Of(verifyChecksum(bytes))))
+    const stored = tryParseChecksummedJson(bytes)
     if (!areQueueControls(stored)) return
     for (const each of stored) this.#controls.set(controlKey(each), each)
     this.#apply()

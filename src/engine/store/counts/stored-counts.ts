@@ -5,8 +5,7 @@
  * rows, and shows whether the rows are valid. A store that has never indexed a task has neither.
  */
 
-import { tryDecode, utf8Of } from '../../../lib/bytes.ts'
-import { toChecksummedJson, verifyChecksum } from '../../../lib/checksum.ts'
+import { toChecksummedJson, tryParseChecksummedJson } from '../../../lib/checksum.ts'
 import { NO_BYTES } from '../../../model/task/record.ts'
 import { COUNTED_STATES, type CountedState, type CountGroup } from '../../../model/task/states.ts'
 import type { StoreOp } from '../../../ports/store.ts'
@@ -57,14 +56,14 @@ export class StoredCounts {
     const { summariesFrom, replicated } = this.#validity
     const [value, ...prefetched] = await store.getMany([COUNTS_HEADER_KEY, ...rowKeys(PREFETCHED_ROWS)])
     if (value === undefined) return summariesFrom === 1
-    const header = decode<Header>(value)
+    const header = tryParseChecksummedJson<Header>(value)
     if (header?.replicated !== replicated || header.summariesFrom !== summariesFrom) return false
     if (header.states !== COUNTED_STATES.length) return false
     const values =
       header.rows > PREFETCHED_ROWS
         ? await store.getMany(rowKeys(header.rows))
         : prefetched.slice(0, header.rows)
-    const rows = values.map(each => each && decode<StoredRow>(each))
+    const rows = values.map(each => tryParseChecksummedJson<StoredRow>(each))
     if (rows.some((row, number) => row === undefined && values[number] !== undefined)) return false
     for (const [number, row] of rows.entries()) {
       if (row === undefined) this.#freeNumbers.push(number)
@@ -146,8 +145,4 @@ function stateOf(cell: number): CountedState {
 
 function rowKeys(count: number): Uint8Array[] {
   return Array.from({ length: count }, (_, number) => countsRowKey(number))
-}
-
-function decode<T>(value: Uint8Array): T | undefined {
-  return tryDecode(() => JSON.parse(utf8Of(verifyChecksum(value), 0)) as T)
 }

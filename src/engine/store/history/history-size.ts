@@ -5,8 +5,7 @@
  * again before much is deleted because of them.
  */
 
-import { tryDecode, utf8Of } from '../../../lib/bytes.ts'
-import { toChecksummedJson, verifyChecksum } from '../../../lib/checksum.ts'
+import { toChecksummedJson, tryParseChecksummedJson } from '../../../lib/checksum.ts'
 import type { KeyRange, Store, StoreOp } from '../../../ports/store.ts'
 import { pagesOf, type StoreEntry } from '../pages.ts'
 import { historyKeysOlderThan, isNotesKey, NOTES_KEYS, NOTES_SIZE_KEY } from './history-format.ts'
@@ -27,7 +26,7 @@ export class HistorySize {
 
   /** `value` is stored under NOTES_SIZE_KEY. */
   open(value: Uint8Array | undefined, isFreshStore: boolean): void {
-    const stored = value && tryDecode(() => JSON.parse(utf8Of(verifyChecksum(value), 0)) as StoredSize)
+    const stored = tryParseChecksummedJson<StoredSize>(value)
     this.#isKnown = stored !== undefined || isFreshStore
     if (stored !== undefined) [this.notesBytes, this.#unmeasuredBytes] = stored
   }
