@@ -70,16 +70,23 @@ export function ConfirmDialog({
 /** The trimmed values of a form's fields, by name. An empty field is undefined. */
 export type FormFields = Readonly<Record<string, string | undefined>>
 
-interface FormProps extends Pick<ConfirmProps, 'title' | 'action' | 'closed' | 'children'> {
+interface FormProps extends Pick<ConfirmProps, 'action' | 'closed' | 'children'> {
   /** Makes the API call, and returns the notification to show. */
   submit: (fields: FormFields) => Promise<string>
   then?: () => void
   isDisabled?: boolean
 }
 
-/** Asks for the arguments of an API call. If the call fails, the dialog stays open and shows the error. */
-export function FormDialog({
-  title,
+export function FormDialog({ title, ...form }: FormProps & { title: string }): JSX.Element {
+  return (
+    <Dialog title={title} closed={form.closed}>
+      <CallForm {...form} />
+    </Dialog>
+  )
+}
+
+/** Asks for the arguments of an API call. If the call fails, the form stays open and shows the error. */
+export function CallForm({
   action,
   submit,
   then,
@@ -109,21 +116,19 @@ export function FormDialog({
     setBusy(false)
   }
   return (
-    <Dialog title={title} closed={closed}>
-      <form class="fields" onSubmit={event => void submitted(event)}>
-        {children}
-        <p class="bad" role="alert">
-          {problem}
-        </p>
-        <div class="acts">
-          <button type="submit" class="main" aria-busy={isBusy} disabled={isDisabled}>
-            {action}
-          </button>
-          <button type="button" onClick={closed}>
-            Close
-          </button>
-        </div>
-      </form>
-    </Dialog>
+    <form class="fields" onSubmit={event => void submitted(event)}>
+      {children}
+      <p class="bad" role="alert">
+        {problem}
+      </p>
+      <div class="acts">
+        <button type="submit" class="main" aria-busy={isBusy} disabled={isDisabled}>
+          {action}
+        </button>
+        <button type="button" onClick={closed}>
+          Close
+        </button>
+      </div>
+    </form>
   )
 }

@@ -6,11 +6,10 @@ import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
 import { applyMergePatch } from '../src/lib/json.ts'
 import type { RunView } from '../src/model/task/views.ts'
-import { Dialog } from './dialog.tsx'
+import { CallForm, Dialog } from './dialog.tsx'
 import { parsePayload } from './draft.ts'
 import { pluralize } from './format.ts'
-import { errorOf, LOAD_ONCE, useLoaded, useMesh } from './mesh.ts'
-import { useNotify } from './parts.tsx'
+import { LOAD_ONCE, useLoaded, useMesh } from './mesh.ts'
 import { parsePayloadPatch, redrive, redriveSummary } from './redrive.ts'
 
 export function EditPayloadDialog({
@@ -23,10 +22,7 @@ export function EditPayloadDialog({
   driven: (runs: readonly RunView[]) => void
 }): JSX.Element {
   const { calls } = useMesh()
-  const notify = useNotify()
   const [text, setText] = useState<string | undefined>()
-  const [problem, setProblem] = useState('')
-  const [isBusy, setBusy] = useState(false)
   const [newest] = runs
   const { value: task, error } = useLoaded(
     `payload ${newest?.task}`,
@@ -37,21 +33,12 @@ export function EditPayloadDialog({
   const known = task?.payload === undefined ? '' : JSON.stringify(task.payload, null, 2)
   const written = text ?? (isOne ? known : '')
   const isRecurring = task != null && task.schedule.kind !== 'at'
-  const run = async (event: SubmitEvent): Promise<void> => {
-    event.preventDefault()
-    if (isBusy) return
-    setBusy(true)
-    try {
-      const given = isOne ? parsePayload(written) : parsePayloadPatch(written)
-      const outcome = await redrive(calls, runs, payload => (isOne ? given : applyMergePatch(payload, given)))
-      driven([...outcome.started, ...outcome.well])
-      if (outcome.refused > 0) throw new Error(redriveSummary(outcome))
-      notify(redriveSummary(outcome))
-      closed()
-    } catch (error) {
-      setProblem(errorOf(error).message)
-    }
-    setBusy(false)
+  const submit = async (): Promise<string> => {
+    const given = isOne ? parsePayload(written) : parsePayloadPatch(written)
+    const outcome = await redrive(calls, runs, payload => (isOne ? given : applyMergePatch(payload, given)))
+    driven([...outcome.started, ...outcome.well])
+    if (outcome.refused > 0) throw new Error(redriveSummary(outcome))
+    return redriveSummary(outcome)
   }
   return (
     <Dialog
@@ -65,7 +52,11 @@ export function EditPayloadDialog({
       {task === null || error !== undefined ? (
         <p>{error?.message ?? 'The task has finished, and its payload is no longer stored.'}</p>
       ) : (
-        <form class="fields" onSubmit={event => void run(event)}>
+        <CallForm
+          action={isOne ? 'Retry' : `Retry ${pluralize(runs.length, 'run')}`}
+          submit={submit}
+          closed={closed}
+        >
           {isRecurring && (
             <p>
               This task is recurring, so the edited payload runs as a separate one-off task. Future runs keep
@@ -88,18 +79,7 @@ export function EditPayloadDialog({
               <pre>{known}</pre>
             </>
           )}
-          <p class="bad" role="alert">
-            {problem}
-          </p>
-          <div class="acts">
-            <button type="submit" class="main" aria-busy={isBusy}>
-              {isOne ? 'Retry' : `Retry ${pluralize(runs.length, 'run')}`}
-            </button>
-            <button type="button" onClick={closed}>
-              Close
-            </button>
-          </div>
-        </form>
+        </CallForm>
       )}
     </Dialog>
   )
