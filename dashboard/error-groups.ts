@@ -7,6 +7,7 @@ import {
   errorPattern,
   type FailureGroup,
   type Failures,
+  MESSAGE_LENGTH_MAX,
 } from '../src/model/task/failure-groups.ts'
 import type { RunView } from '../src/model/task/views.ts'
 import { type LoadState, type Mesh, useLoaded, useMesh } from './mesh.ts'
@@ -14,7 +15,6 @@ import { useQueues } from './shared-data.ts'
 import { countInQueues } from './task-filter.ts'
 
 const RUNS_LOADED_MAX = 1000
-const MESSAGE_LENGTH_MAX = 300
 /** The groups are also reloaded this often, because a retry of a recurring task changes no count. */
 const RELOAD_MS = 600_000
 const PAUSE_PER_SCAN_TIME = 4

@@ -12,12 +12,11 @@ import { readDefinition } from '../../model/task/change.ts'
 import { CALLER_BYTES, type Definition, writeDefinition } from '../../model/task/definition.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Network } from '../../ports/network.ts'
-import { nodeIdOf } from '../network/credentials.ts'
+import { nodeIdOf, SEED_BYTES } from '../network/credentials.ts'
 import { FRAME_BYTES_MAX } from '../network/options.ts'
 import { MemoryStore } from '../stores/memory-store.ts'
 import { SystemRandom } from '../system/system-random.ts'
 
-const KEY_BYTES = 32
 const TASK_COUNT = 8
 const STEP_MS_MAX = 5000
 const OPTIONS = {
@@ -49,7 +48,7 @@ class ReusableStore extends MemoryStore {
 
 export async function warmUp(clock: Clock): Promise<void> {
   // The first use of a key loads OpenSSL's decoders.
-  nodeIdOf(new Uint8Array(KEY_BYTES))
+  nodeIdOf(new Uint8Array(SEED_BYTES))
   const store = new ReusableStore()
   await store.open()
   for (const boot of [1, 2]) {

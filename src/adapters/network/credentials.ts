@@ -107,7 +107,7 @@ export class FileCredentials implements Credentials {
   }
 }
 
-const SEED_BYTES = 32
+export const SEED_BYTES = 32
 const KEY_FILE_PATTERN = /^ed25519:([A-Za-z0-9_-]{43})$/
 
 /** Generates the 32-byte seed of a new node key. */

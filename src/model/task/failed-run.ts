@@ -1,10 +1,9 @@
 /** Assigns a failed run to its failure group, by its handler and by the name, code and message pattern of its error. */
 
 import { hashText } from './derived-ids.ts'
-import { errorPattern, type FailureGroup } from './failure-groups.ts'
+import { errorPattern, type FailureGroup, MESSAGE_LENGTH_MAX } from './failure-groups.ts'
 import type { RunView } from './views.ts'
 
-const MESSAGE_LENGTH_MAX = 300
 const UNKNOWN_OUTCOME_ERROR: NonNullable<RunView['error']> = {
   name: 'RunLost',
   message: 'the outcome of the run is unknown',

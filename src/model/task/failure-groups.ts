@@ -66,6 +66,9 @@ export async function allFailures(readPart: (after?: string) => Promise<Failures
   }
 }
 
+/** Failures are grouped by this many leading characters of their error messages. */
+export const MESSAGE_LENGTH_MAX = 300
+
 /**
  * Removes the variable parts of an error message: UUIDs, numbers and long IDs that contain digits. A handler's failures
  * are grouped by the resulting pattern.
