@@ -9,7 +9,15 @@ import { brotliCompressSync, constants } from 'node:zlib'
 import { type OutputChunk, type Plugin, rolldown } from 'rolldown'
 import { cronFieldsOnly } from '../cron-parser-plugin.ts'
 import { createLoader } from './embedded-loader.ts'
-import { dependencies, failOnWarning, packageOf, root, THREADS, writeToDist } from './layout.ts'
+import {
+  dependencies,
+  failOnWarning,
+  packageOf,
+  root,
+  SHORT_LOCAL_NAMES,
+  THREADS,
+  writeToDist,
+} from './layout.ts'
 import { importAsRequire, replaceModule } from './plugins.ts'
 
 const DRIVERS = /^(?:pg|redis|mongodb|cassandra-driver)$/
@@ -34,13 +42,12 @@ export async function writeEmbedded(dashboardFile: Promise<string>): Promise<Out
       if (log.code !== 'UNRESOLVED_IMPORT' || !log.id?.includes('node_modules')) failOnWarning(level, log)
     },
   })
-  // Function and class names stay, because stack traces show them.
-  const minify = {
-    compress: false,
-    mangle: { toplevel: false, keepNames: true },
-    codegen: { removeWhitespace: false },
-  }
-  const { output } = await bundle.generate({ format: 'cjs', strict: true, comments: false, minify })
+  const { output } = await bundle.generate({
+    format: 'cjs',
+    strict: true,
+    comments: false,
+    minify: SHORT_LOCAL_NAMES,
+  })
   await bundle.close()
   const chunks = output.filter(file => file.type === 'chunk')
   // The two higher quality levels are much slower.

@@ -50,6 +50,13 @@ export function packageOf(id: string): string {
   return /^(@[^/]+\/)?[^/]+/.exec(id)?.[0] ?? ''
 }
 
+/** Minifier options that shorten only local variables. Function and class names stay, because stack traces show them. */
+export const SHORT_LOCAL_NAMES = {
+  compress: false,
+  mangle: { toplevel: false, keepNames: true },
+  codegen: { removeWhitespace: false },
+}
+
 export function writeToDist(path: string, text: string): void {
   mkdirSync(dirname(join(dist, path)), { recursive: true })
   writeFileSync(join(dist, path), text)

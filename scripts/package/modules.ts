@@ -19,6 +19,7 @@ import {
   packageOf,
   peerDependencies,
   root,
+  SHORT_LOCAL_NAMES,
   THREADS,
   writeToDist,
 } from './layout.ts'
@@ -56,6 +57,7 @@ export function writeCommonJs(): Promise<OutputChunk[]> {
       strict: true,
       exports: 'named',
       esModule: true,
+      minify: SHORT_LOCAL_NAMES,
       entryFileNames: '[name].cjs',
       chunkFileNames: 'parts/[name]-[hash].cjs',
     },
@@ -128,7 +130,7 @@ function filesOfStarts(): CodeSplittingGroup[] {
 
 /** Stops Turbopack and webpack from looking for a handler's file in the bundle. Rolldown would strip the comment. */
 function withRuntimeImports(code: string): string {
-  return code.replaceAll('await import(url)', 'await import(/* webpackIgnore: true */ url)')
+  return code.replaceAll(/await import\(([\w$]+)\)/g, 'await import(/* webpackIgnore: true */ $1)')
 }
 
 /** Escapes characters outside Latin-1, because a single one doubles the memory that V8 needs for the file's source. */
