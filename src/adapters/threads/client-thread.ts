@@ -14,7 +14,7 @@ import { SystemClock } from '../system/system-clock.ts'
 import { SystemRandom } from '../system/system-random.ts'
 import type { WatchdogRequest } from '../watchdog/messages.ts'
 import { Watchdog } from '../watchdog/watchdog.ts'
-import { MessagePortChannel } from './channels.ts'
+import { BatchingPortChannel } from './batching-channel.ts'
 import type { EngineThreadReady } from './parent-thread.ts'
 
 /** The `workerData` of a client thread. */
@@ -46,7 +46,7 @@ async function run({ port, mesh, waitMs }: ClientThreadData): Promise<void> {
     process.exit()
   }
   port.postMessage({ ready: true, isClockShifted } satisfies EngineThreadReady)
-  relay.attach(new MessagePortChannel(port))
+  relay.attach(new BatchingPortChannel(port))
   parentPort?.once('message', (request: WatchdogRequest) =>
     new Watchdog(request, {
       blocked: (incident, isOver) => {

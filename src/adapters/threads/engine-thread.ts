@@ -20,7 +20,7 @@ import { isClockShifted } from '../system/native-time.ts'
 import { SystemClock } from '../system/system-clock.ts'
 import { IncidentStore } from '../watchdog/incident-store.ts'
 import { Watchdog } from '../watchdog/watchdog.ts'
-import { MessagePortChannel } from './channels.ts'
+import { BatchingPortChannel } from './batching-channel.ts'
 import { restoreProcessFlags } from './node-flags.ts'
 import { openEngine, startWithStoreTimeout } from './open-engine.ts'
 import { type EngineThreadReady, reportStartupFailure, serveRequests, warn } from './parent-thread.ts'
@@ -68,7 +68,7 @@ async function run(data: EngineThreadData): Promise<void> {
     address,
     monitor,
   } satisfies EngineThreadReady)
-  engine.attach(new MessagePortChannel(port))
+  engine.attach(new BatchingPortChannel(port))
   const incidents = new IncidentStore(engine)
   const incidentsLoaded = incidents.open()
   const pools = serveRequests({

@@ -11,7 +11,7 @@ import type { OpenMonitor } from '../monitoring/monitor.ts'
 import { isClockShifted } from '../system/native-time.ts'
 import type { WatchdogRequest } from '../watchdog/messages.ts'
 import { Watchdog } from '../watchdog/watchdog.ts'
-import { MessagePortChannel } from './channels.ts'
+import { BatchingPortChannel } from './batching-channel.ts'
 import { restoreProcessFlags } from './node-flags.ts'
 import { type EngineThreadReady, reportStartupFailure, serveRequests } from './parent-thread.ts'
 
@@ -52,13 +52,13 @@ async function run(data: InstanceData): Promise<void> {
   const slot = opened.launcher?.running?.slot
   const address = opened.launcher?.address ?? data.mesh.listen
   port.postMessage({ ready: true, isClockShifted, slot, address, monitor } satisfies EngineThreadReady)
-  await serve(opened, new MessagePortChannel(port))
+  await serve(opened, new BatchingPortChannel(port))
   await disconnect(opened)
   process.exit()
 }
 
 /** Resolves when the instance and the handlers' workers have stopped. */
-async function serve(opened: OpenedInstance, channel: MessagePortChannel): Promise<void> {
+async function serve(opened: OpenedInstance, channel: BatchingPortChannel): Promise<void> {
   const { instance } = opened
   process.on('uncaughtException', cause => {
     if (instance.engine !== undefined) instance.engine.failed(cause)

@@ -14,7 +14,7 @@ import {
   type PoolRequest,
   WorkerPools,
 } from '../workers/worker-pools.ts'
-import { MessagePortChannel } from './channels.ts'
+import { BatchingPortChannel } from './batching-channel.ts'
 import type { LogLine } from './thread-data.ts'
 
 /** The thread's first message, which reports the result of startup. */
@@ -72,7 +72,7 @@ export function serveRequests({ attach, startWatchdog, saveLogs }: RequestHandle
   const pools = new WorkerPools({ attach, log: warn })
   parentPort?.on('message', (request: PoolRequest | AttachRequest | ExitRequest | WatchdogRequest) => {
     if ('saved' in request) void prepareExit(saveLogs, request)
-    else if ('attach' in request) attach(new MessagePortChannel(request.attach))
+    else if ('attach' in request) attach(new BatchingPortChannel(request.attach))
     else if ('watchdog' in request) startWatchdog(request)
     else pools.request(request)
   })
