@@ -291,6 +291,11 @@ export class Replication {
     for (const replica of this.#replicas.values()) replica.reactivate(now)
   }
 
+  /** The total time for which this process was suspended, or too busy to process its events. */
+  get pausedMs(): number {
+    return this.#totalPauseMs + Math.max(0, this.#host.clock.monotonic() - this.#nextTickAt - LATE_TICK_MS)
+  }
+
   /** When `tick` is next due, in monotonic ms. The host's `awake` is called if this moves earlier. */
   get nextTickAt(): number {
     return this.#nextTickAt

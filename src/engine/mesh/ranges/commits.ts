@@ -1,6 +1,7 @@
 /**
  * The commit log of a mesh. A position is committed when enough replicas have confirmed each of its changes
  * (`protocols/replication/acknowledgements.ts`). After a timeout, the caller gets NOT_DURABLE and can safely retry.
+ * The timeout excludes the pauses of this process, because confirmations wait unread during a pause.
  *
  * A mesh of two members instead commits with one copy after the timeout, so that a failed member cannot block the
  * other.
@@ -34,7 +35,7 @@ export interface CommitOptions {
 export interface CommitParts {
   readonly clock: Pick<Clock, 'monotonic'>
   readonly store: TaskStore<LiveRun>
-  readonly replication: Pick<Replication, 'acknowledge' | 'together' | 'deliverFollowUps'>
+  readonly replication: Pick<Replication, 'acknowledge' | 'together' | 'deliverFollowUps' | 'pausedMs'>
   readonly ownsTask: (task: OwnedTask) => boolean
   /** Returns the default acknowledgement level for the current mesh size. */
   readonly copies: () => AckLevel
@@ -44,6 +45,7 @@ export interface CommitParts {
 }
 
 interface PendingCommit {
+  /** The deadline in monotonic ms, minus `pausedMs`. */
   readonly until: number
   /** The number of unconfirmed changes. */
   unconfirmed: number
@@ -81,7 +83,7 @@ export class Commits implements CommitLog {
         next = Math.min(next, until)
         break
       }
-    return next
+    return next + this.#parts.replication.pausedMs
   }
 
   position(record?: LiveRecord): LogPosition {
@@ -148,7 +150,7 @@ export class Commits implements CommitLog {
     done: PendingCommit['done'],
   ): void {
     const { replication, clock } = this.#parts
-    const until = clock.monotonic() + patienceMs
+    const until = clock.monotonic() + patienceMs - replication.pausedMs
     const waiting: PendingCommit = {
       until,
       unconfirmed: 1,
@@ -188,9 +190,10 @@ export class Commits implements CommitLog {
   /** Times out the waits whose deadline has passed. */
   tick(): void {
     const now = this.#parts.clock.monotonic()
+    const { pausedMs } = this.#parts.replication
     for (const queue of [this.#quorumWaits, this.#allReplicaWaits]) {
       for (const waiting of queue) {
-        if (waiting.until > now) break
+        if (waiting.until + pausedMs > now) break
         queue.delete(waiting)
         for (const end of waiting.cancelWaits) end()
         const { copies } = waiting

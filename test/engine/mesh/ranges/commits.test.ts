@@ -19,9 +19,12 @@ function bed({
   copies = 'majority' as AckLevel,
 } = {}) {
   const asked: Asked[] = []
-  const at = { now: 0 }
+  const at = { now: 0, pausedMs: 0 }
   const commits = new Commits({ patienceMs: 5000, firmMs: 500 }, {
     replication: {
+      get pausedMs() {
+        return at.pausedMs
+      },
       acknowledge: (range: number, dot: Dot, copies: AckLevel, done: Asked['done']) => {
         const each: Asked = { ...dot, range, copies, done, isGivenUp: false }
         asked.push(each)
@@ -75,6 +78,19 @@ test('a commit that times out reports NOT_DURABLE once', () => {
   expect(asked.map(({ isGivenUp }) => isGivenUp)).toEqual([true, true])
   asked[1]?.done(2)
   expect(told).toHaveLength(1)
+})
+
+test('the timeout excludes the time for which the process was paused during the wait', () => {
+  const { commits, at } = bed()
+  const codes: Array<string | undefined> = []
+  Object.assign(at, { now: 1000, pausedMs: 700 })
+  commits.committed(TWO, error => codes.push(error?.code))
+  Object.assign(at, { now: 8999, pausedMs: 3700 })
+  commits.tick()
+  expect([codes, commits.nextAt]).toEqual([[], 9000])
+  at.now = 9000
+  commits.tick()
+  expect(codes).toEqual(['NOT_DURABLE'])
 })
 
 test.each([
