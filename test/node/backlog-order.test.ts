@@ -6,7 +6,8 @@ import { SimulatedStore } from '../../sim/simulated-store.ts'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
 import { LOW_PRIORITY_INTERVAL } from '../../src/engine/dispatch/run-queue.ts'
 import { TaskStore } from '../../src/engine/store/task-store.ts'
-import { NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
+import { toExportedTask } from '../../src/model/task/options/export.ts'
+import { listed, NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
 
 const TINY = {
   ...SHORT_SEGMENTS,
@@ -332,4 +333,25 @@ test('a restart that scans all ranges concurrently reads few large payloads at a
   expect(most).toBeGreaterThan(0)
   expect(most).toBeLessThanOrEqual(32)
   expect(new Set(await drain(bed)).size).toBe(200)
+})
+
+test('imported FIFO tasks keep their order if the lookup of the first one is slow', async () => {
+  const [source, target] = [await started(), await started()]
+  const [first] = await fill(
+    source,
+    times(5, payload => ({ payload, tenant: 'a', inOrder: true })),
+  )
+  const tasks = await source.done(listed(source.node.tasks({ whole: true })))
+  await source.stop()
+  const { load, peek } = TaskStore.prototype
+  using _peek = vi.spyOn(TaskStore.prototype, 'peek').mockImplementation(function (id) {
+    const found = peek.call(this, id)
+    return found === 'absent' ? undefined : found
+  })
+  using _load = vi.spyOn(TaskStore.prototype, 'load').mockImplementation(async function (ids) {
+    if (ids.includes(first)) await target.sleep(50)
+    return load.call(this, ids)
+  })
+  await target.done(target.node.scheduleEach(tasks.map(toExportedTask)))
+  expect(await drain(target)).toEqual([0, 1, 2, 3, 4])
 })

@@ -10,6 +10,7 @@ import type { RetryRound } from './call-order.ts'
 import type { CallServices, CallsParts } from './call-services.ts'
 import { toTaskId } from './change-tasks.ts'
 import { isCommand } from './commands.ts'
+import { orderKeysOf } from './restore.ts'
 import type { Responder } from './results.ts'
 
 export class Calls {
@@ -40,7 +41,7 @@ export class Calls {
       const { inbox } = this.#parts
       const execute = () => this.#services.commands.execute(responder, call, request, round)
       return this.#parts.order.change(
-        [{ id }],
+        request.method === 'restore' ? orderKeysOf(request) : [{ id }],
         () =>
           (method === 'cancel' ? inbox?.waitToCancel(id) : inbox?.waitFor(id))?.then(execute) ?? execute(),
       )

@@ -11,6 +11,7 @@ import { CarillonError } from '../../errors.ts'
 import { ByteReader, CorruptBytes } from '../../lib/bytes.ts'
 import { Definition } from '../../model/task/definition.ts'
 import { isFollowUpId } from '../../model/task/derived-ids.ts'
+import { backfillSourceOf } from '../../model/task/ids.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import { BEFORE_ALL_TIMES, NEVER, NO_WATERMARKS, TaskRecord } from '../../model/task/record.ts'
 import { isHidden } from '../../model/task/record-kind.ts'
@@ -18,6 +19,7 @@ import { isRunEnd } from '../../model/task/states.ts'
 import { isTaskFinished, maxOccurrencesOf, retryManually } from '../../model/task/transitions.ts'
 import type { CallRequest, CallResponses } from '../../model/wire/calls.ts'
 import type { Events } from '../events/events.ts'
+import { sequenceKeyOf } from '../runs/fifo-sequence.ts'
 import { type LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { Ownership } from '../runs/ownership.ts'
 import { withExistingJitter, withSkipsOf } from '../runs/replace-definition.ts'
@@ -79,6 +81,18 @@ export function definitionOf({ id, definition }: RestoreRequest): Definition {
     `Cannot restore "${id}": the id is reserved or differs from the id that the task was exported with.`,
     { field: 'id' },
   )
+}
+
+/**
+ * Returns the keys that order this call after earlier calls (call-order.ts). A FIFO task also waits for the earlier calls
+ * of its sequence, because the task that is created first starts first.
+ */
+export function orderKeysOf(request: RestoreRequest): Array<{ readonly id: string }> {
+  const definition = definitionOf(request)
+  // The exported options of a backfill task omit `inOrder`.
+  const sequence =
+    definition.policy.inOrder === true ? sequenceKeyOf(definition) : backfillSourceOf(request.id)
+  return sequence === undefined ? [request] : [request, { id: sequence }]
 }
 
 function create(
