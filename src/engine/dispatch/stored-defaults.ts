@@ -3,27 +3,22 @@
  * worker has connected, so it needs the defaults from before the restart.
  */
 
-import { isTransientStoreError } from '../../errors.ts'
-import { toChecksummedJson, tryParseChecksummedJson } from '../../lib/checksum.ts'
+import { tryParseChecksummedJson } from '../../lib/checksum.ts'
 import { type HandlerDefaults, isHandlerDefaults } from '../../model/task/handler-defaults.ts'
 import { processLabelIn } from '../../model/task/policy-text.ts'
 import { HANDLER_DEFAULTS_KEY } from '../store/keys.ts'
 import type { SharedStore } from '../store/retrying-store.ts'
+import { ValueWriter } from '../store/value-writer.ts'
 
 /** Beyond this number of queues, the defaults that changed longest ago are forgotten. */
 export const STORED_DEFAULTS_MAX = 1000
 
 export class StoredDefaults {
-  readonly #store: () => Pick<SharedStore, 'write'>
-  readonly #failed: (error: unknown) => void
+  readonly #writer: ValueWriter
   #byQueue = new Map<string, HandlerDefaults>()
-  #lastWrite = Promise.resolve()
-  #isWriteQueued = false
-  #isStopped = false
 
   constructor(store: () => Pick<SharedStore, 'write'>, failed: (error: unknown) => void) {
-    this.#store = store
-    this.#failed = failed
+    this.#writer = new ValueWriter({ store, failed }, HANDLER_DEFAULTS_KEY, () => [...this.#byQueue])
   }
 
   /** Returns the stored defaults by queue. A corrupt value is ignored, because the workers will declare theirs again. */
@@ -37,7 +32,7 @@ export class StoredDefaults {
   }
 
   stop(): void {
-    this.#isStopped = true
+    this.#writer.stop()
   }
 
   set(queue: string, defaults: HandlerDefaults | undefined): void {
@@ -47,19 +42,6 @@ export class StoredDefaults {
     if (defaults !== undefined) this.#byQueue.set(queue, defaults)
     if (this.#byQueue.size > STORED_DEFAULTS_MAX)
       this.#byQueue.delete(this.#byQueue.keys().next().value as string)
-    if (this.#isWriteQueued) return
-    this.#isWriteQueued = true
-    this.#lastWrite = this.#lastWrite.then(() => this.#write())
-  }
-
-  async #write(): Promise<void> {
-    this.#isWriteQueued = false
-    if (this.#isStopped) return
-    try {
-      const value = toChecksummedJson([...this.#byQueue])
-      await this.#store().write([{ type: 'put', key: HANDLER_DEFAULTS_KEY, value }], { sync: true })
-    } catch (error) {
-      if (!this.#isStopped && !isTransientStoreError(error)) this.#failed(error)
-    }
+    this.#writer.save()
   }
 }

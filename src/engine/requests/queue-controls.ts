@@ -4,8 +4,8 @@
  * controls. A change is broadcast, and clock responses carry the controls to nodes that join or return.
  */
 
-import { CarillonError, isTransientStoreError } from '../../errors.ts'
-import { toChecksummedJson, tryParseChecksummedJson } from '../../lib/checksum.ts'
+import { CarillonError } from '../../errors.ts'
+import { tryParseChecksummedJson } from '../../lib/checksum.ts'
 import {
   areQueueControls,
   CONTROLS_MAX,
@@ -19,18 +19,16 @@ import type { CallResponses, MeshCalls } from '../../model/wire/calls.ts'
 import { queueControlsError } from '../../model/wire/capabilities.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import { QUEUE_CONTROLS_KEY } from '../store/keys.ts'
-import type { SharedStore } from '../store/retrying-store.ts'
+import { ValueWriter, type ValueWriterParts } from '../store/value-writer.ts'
 
-interface QueueControlsParts {
+interface QueueControlsParts extends ValueWriterParts {
   readonly clock: Pick<Clock, 'now' | 'setTimer'>
-  readonly store: () => Pick<SharedStore, 'write'>
   /** Returns undefined on a standalone node. */
   readonly mesh: () => Pick<MeshCalls, 'nodes' | 'others' | 'capabilities'> | undefined
   /** Called with all controls after one has changed or expired. */
   readonly apply: (controls: readonly QueueControl[], now: number) => void
   /** Ends the pauses that rate limit errors or a circuit breaker have caused. Returns false if there were none. */
   readonly endAutomaticPauses: (handler: string, tenant: string | undefined) => boolean
-  readonly failed: (error: unknown) => void
 }
 
 const PEER_TIMEOUT_MS = 2000
@@ -46,14 +44,13 @@ export class QueueControls {
   readonly #controls = new Map<string, QueueControl>()
   /** When the next active control expires, in epoch ms. */
   nextExpiryAt = Number.POSITIVE_INFINITY
-  /** Resolves with false if the write failed. */
-  #lastWrite = Promise.resolve(true)
-  #isWriteQueued = false
+  readonly #writer: ValueWriter
   #resendTimer: Timer | undefined
   #isStopped = false
 
   constructor(parts: QueueControlsParts) {
     this.#parts = parts
+    this.#writer = new ValueWriter(parts, QUEUE_CONTROLS_KEY, () => this.all)
   }
 
   /** Applies the stored controls. A corrupt value is ignored, because the other nodes will send theirs. */
@@ -66,6 +63,7 @@ export class QueueControls {
 
   stop(): void {
     this.#isStopped = true
+    this.#writer.stop()
     this.#resendTimer?.cancel()
   }
 
@@ -83,7 +81,7 @@ export class QueueControls {
   joined(): void {
     if (this.#controls.size === 0) return
     this.#prune(0)
-    this.#persist()
+    this.#writer.save()
   }
 
   merge(controls: readonly QueueControl[]): void {
@@ -92,14 +90,14 @@ export class QueueControls {
     for (const each of later) this.#controls.set(controlKey(each), each)
     this.#prune(CONTROLS_MAX)
     this.#apply()
-    this.#persist()
+    this.#writer.save()
   }
 
   /** Merges a peer's controls. Responds after the sync, with the controls that supersede them. */
   async exchange(controls: readonly QueueControl[]): Promise<CallResponses['queue-controls']> {
     this.merge(controls)
     const isStored = await this.#awaitSync(PEER_SYNC_TIMEOUT_MS)
-    if (!isStored) this.#persist()
+    if (!isStored) this.#writer.save()
     return { isStored, later: controls.flatMap(each => this.#successorOf(each) ?? []) }
   }
 
@@ -215,24 +213,6 @@ export class QueueControls {
   #awaitSync(timeoutMs: number): Promise<boolean> {
     const { promise: late, resolve } = Promise.withResolvers<false>()
     const timer = this.#parts.clock.setTimer(timeoutMs, () => resolve(false))
-    return Promise.race([this.#lastWrite, late]).finally(() => timer.cancel())
-  }
-
-  /** Concurrent changes share one write. */
-  #persist(): void {
-    if (this.#isWriteQueued) return
-    this.#isWriteQueued = true
-    this.#lastWrite = this.#lastWrite.then(async () => {
-      this.#isWriteQueued = false
-      if (this.#isStopped) return false
-      try {
-        const value = toChecksummedJson(this.all)
-        await this.#parts.store().write([{ type: 'put', key: QUEUE_CONTROLS_KEY, value }], { sync: true })
-        return true
-      } catch (error) {
-        if (!isTransientStoreError(error)) this.#parts.failed(error)
-        return false
-      }
-    })
+    return Promise.race([this.#writer.lastWrite, late]).finally(() => timer.cancel())
   }
 }
