@@ -338,17 +338,73 @@ test('an operation waits while an older member is present', async () => {
 test('a stop after an interrupted batch leaves no change unaudited', async () => {
   const mesh = await meshWith(1, many(3, 'a', { after: '1h' }))
   Object.assign((mesh.node.valueOf() as { bulk: Bulk }).bulk, { caller: 'ann' })
-  const lost = loseResponses(1, () => Promise.reject(new CarillonError('NOT_DURABLE', 'lost')))
+  const response = Promise.withResolvers<never>()
+  const lost = loseResponses(1, () => response.promise)
   const { id } = await mesh.node.bulk.start('cancel', {})
   await mesh.until(() => lost.applied === 1)
   await mesh.node.bulk.stop(id)
+  response.reject(new CarillonError('NOT_DURABLE', 'lost'))
   expect(await mesh.node.bulk.wait(id)).toMatchObject({
     state: 'stopped',
-    error: expect.stringContaining('up to 3'),
+    changed: 2,
+    error: expect.stringContaining('up to 1'),
   })
   const { entries } = await mesh.node.audit({ by: 'ann', call: 'cancel' })
-  expect(new Set(entries.map(each => each.id)).size).toBe(3)
+  expect(entries.map(each => each.id).sort()).toEqual(['a0', 'a1', 'a2'])
   expect(entries.filter(each => !each.unconfirmed)).toHaveLength(2)
+})
+
+test.each(['before', 'during', 'after'])(
+  'a temporary failure %s a batch counts no skipped task as changed',
+  async when => {
+    const mesh = await meshWith(1, many(110, 'a', { after: '1h' }))
+    Object.assign((mesh.node.valueOf() as { bulk: Bulk }).bulk, { caller: 'ann' })
+    const { id } = await mesh.node.bulk.start('cancel', {}, { rate: '50/s' })
+    await mesh.advance(500)
+    // This task is in the second batch, which has been selected.
+    await mesh.node.schedule({ id: 'a60', name: 'fail', after: '2h' })
+    const failure = vi.fn(() => Promise.reject(new CarillonError('NOT_DURABLE', 'lost')))
+    const { query } = CallSender.prototype
+    if (when === 'during') loseResponses(1, failure)
+    else
+      vi.spyOn(CallSender.prototype, 'query').mockImplementation(function (this: CallSender, ...args) {
+        const isHit = (args[1] as { output?: string }).output === (when === 'before' ? 'clock' : 'targets')
+        return isHit && failure.mock.calls.length < 3 ? failure() : query.apply(this, args)
+      })
+    expect(await mesh.node.bulk.wait(id)).toMatchObject({ state: 'completed', changed: 109, skipped: 1 })
+    expect(failure).toHaveBeenCalled()
+    const { entries } = await mesh.node.audit({ by: 'ann', call: 'cancel', limit: 200 })
+    expect(entries).toHaveLength(109)
+    expect(entries.filter(each => each.unconfirmed)).toHaveLength(when === 'during' ? 1 : 0)
+  },
+)
+
+test('a batch that keeps failing is repeated with backoff', async () => {
+  const mesh = await meshWith(1, many(1, 'a'))
+  const lost = loseResponses(100, () => Promise.reject(new CarillonError('NOT_DURABLE', 'lost')))
+  const { id } = await mesh.node.bulk.start('retry', {})
+  await mesh.advance('10s')
+  expect(lost.applied).toBeLessThan(15)
+  expect(await mesh.node.bulk.get(id)).toMatchObject({ state: 'running', error: 'lost' })
+})
+
+test('a shutdown that aborts a batch loses no count', async () => {
+  const mesh = await meshWith(1, many(3, 'a', { after: '1h' }))
+  const lost = loseResponses(1, () => new Promise(() => undefined))
+  const { id } = await mesh.node.bulk.start('cancel', {})
+  await mesh.until(() => lost.applied === 1)
+  await mesh.node.close({ graceMs: 0 })
+  expect(await (await mesh.restart(0)).bulk.wait(id)).toMatchObject({ changed: 3, skipped: 0 })
+})
+
+test('a graceful shutdown counts no skipped task as changed', async () => {
+  const mesh = await meshWith(1, many(4, 'a'))
+  const { id } = await mesh.node.bulk.start('retry', {}, { rate: '1/s' })
+  await mesh.advance(500)
+  await mesh.node.cancel('a2')
+  await mesh.node.close()
+  expect(mesh.runs.length).toBeLessThan(7)
+  expect(await (await mesh.restart(0)).bulk.wait(id)).toMatchObject({ changed: 3, skipped: 1 })
 })
 
 test('a flood of events at startup does not displace the request for the bulk handler', () => {

@@ -14,27 +14,31 @@ import type { ScanOutput, ScanPage, Target } from '../../model/wire/bulk.ts'
 import { retryDetail, taskChange } from '../audit-changes.ts'
 import { changesPayload } from '../contracts/retry.ts'
 import type { Run } from '../handlers/handler-types.ts'
-import type { WorkerClock } from '../workers/worker.ts'
+import type { Worker, WorkerClock } from '../workers/worker.ts'
 import { type BulkPlan, type ChangeParts, changeTarget } from './change-target.ts'
 import type { OperationList } from './operation-list.ts'
 
 interface LoopParts extends ChangeParts {
   readonly clock: WorkerClock
   readonly operations: OperationList
+  readonly worker: Pick<Worker, 'isHandingOverWorkflows'>
 }
 
 type Progress = Pick<BulkView, 'total' | 'changed' | 'skipped' | 'rejected' | 'rejections'>
 
 /** The loop's cursor, which holds the operation's whole state. */
 interface Checkpoint {
-  /** The attempt that wrote this checkpoint. */
-  readonly attempt: number
   readonly progress: Progress
   /** The number of matches so far, while `progress.total` is null. */
   readonly counted: number
   /** The scan's cursor, or null once all targets have been selected. */
   readonly after?: string | null | undefined
   readonly targets: readonly Target[]
+  /**
+   * Set after an interruption. This many of the first targets may have been changed already. The next batch has only
+   * those targets, even if there are none, so another interruption cannot raise the number.
+   */
+  readonly inDoubt?: number | undefined
   /** The remaining pause before the next batch. A duration is unaffected by the clock of the next node. */
   readonly waitMs: number
 }
@@ -82,23 +86,35 @@ export class BulkLoop {
 
   async run(): Promise<void> {
     const progress = { total: null, changed: 0, skipped: 0, rejected: 0, rejections: [] }
-    const first: Checkpoint = { attempt: this.#run.attempt, progress, counted: 0, targets: [], waitMs: 0 }
-    const pages = this.#run.each('tasks', async (checkpoint: Checkpoint | undefined) => ({
-      items: [],
-      cursor: await this.#advanceOrFail(checkpoint ?? first),
-    }))
+    const first: Checkpoint = { progress, counted: 0, targets: [], waitMs: 0 }
+    let isFirstPage = true
+    const pages = this.#run.each('tasks', async (checkpoint: Checkpoint | undefined = first) => {
+      const next = await this.#advanceOrFail(isFirstPage ? this.#recover(checkpoint) : checkpoint)
+      isFirstPage = false
+      // During a shutdown, this process starts no further page.
+      const isLastPage = next !== undefined && this.#parts.worker.isHandingOverWorkflows
+      return { items: [], cursor: isLastPage ? { ...next, inDoubt: next.inDoubt ?? 0 } : next }
+    })
     // The page function does the work, because only its result can carry the counts into the next checkpoint.
     for await (const _ of pages);
+  }
+
+  /** The handler's previous invocation may have applied any part of the batch that was due. */
+  #recover(checkpoint: Checkpoint): Checkpoint {
+    const { inDoubt, targets, waitMs } = checkpoint
+    if (inDoubt !== undefined || targets.length === 0 || waitMs > PAUSE_MS_MAX) return checkpoint
+    return { ...checkpoint, inDoubt: Math.min(targets.length, this.#batchSize) }
   }
 
   /** Returns undefined once the operation has ended. After a temporary error, the task's retry policy repeats the page. */
   async #advanceOrFail(checkpoint: Checkpoint): Promise<Checkpoint | undefined> {
     try {
-      const next = await this.#advance(checkpoint)
-      return next && { ...next, attempt: this.#run.attempt }
+      return await this.#advance(checkpoint)
     } catch (cause) {
       const report = { ...checkpoint.progress, error: (cause as Error).message.slice(0, MESSAGE_LENGTH_MAX) }
       if (!isTemporary(cause)) return this.#end('failed', report)
+      // The page has sent no change. The next attempt can know that only from a checkpoint.
+      if (checkpoint.inDoubt === undefined) return { ...checkpoint, inDoubt: 0 }
       await this.#report(report)
       throw cause
     }
@@ -118,15 +134,19 @@ export class BulkLoop {
     if (progress.total === null) return this.#count(checkpoint)
     if (targets.length > 0 && waitMs > pauseMs) return { ...checkpoint, waitMs: waitMs - pauseMs }
     const startedAt = clock.monotonic()
-    const next = await this.#select(targets.length === 0 ? checkpoint : await this.#changeBatch(checkpoint))
+    const next = await (targets.length === 0 ? this.#select(checkpoint) : this.#changeAndSelect(checkpoint))
     return { ...next, waitMs: Math.max(0, next.waitMs - (clock.monotonic() - startedAt)) }
   }
 
-  /** An interrupted attempt may have applied any part of the batch that was due. */
-  async #stop({ attempt, progress, targets, waitMs }: Checkpoint): Promise<undefined> {
-    if (attempt === this.#run.attempt || targets.length === 0 || waitMs > PAUSE_MS_MAX)
-      return this.#end('stopped', progress)
-    const ids = targets.slice(0, this.#batchSize).map(([id]) => id)
+  async #changeAndSelect(checkpoint: Checkpoint): Promise<Checkpoint> {
+    const changed = await this.#changeBatch(checkpoint)
+    // A failed scan must not discard the batch's counts. The next page repeats the scan.
+    return this.#select(changed).catch(() => changed)
+  }
+
+  async #stop({ progress, targets, inDoubt = 0 }: Checkpoint): Promise<undefined> {
+    if (inDoubt === 0) return this.#end('stopped', progress)
+    const ids = targets.slice(0, inDoubt).map(([id]) => id)
     await this.#audit(ids, true)
     const error = `The last batch was interrupted, so the number of changed tasks may be up to ${ids.length} higher.`
     return this.#end('stopped', { ...progress, error })
@@ -156,42 +176,41 @@ export class BulkLoop {
   }
 
   async #changeBatch(checkpoint: Checkpoint): Promise<Checkpoint> {
-    const { progress, targets, attempt } = checkpoint
-    const batch = targets.slice(0, this.#batchSize)
+    const { progress, targets, inDoubt } = checkpoint
+    const isRepeated = inDoubt !== undefined
+    const batch = targets.slice(0, inDoubt ?? this.#batchSize)
     // This scan rejects if an older member has joined, which would ignore the preconditions.
     await this.#scan('clock', checkpoint)
     const results = await Promise.allSettled(
       batch.map(target => changeTarget(this.#parts, this.#plan, target)),
     )
-    const interruption = results
-      .filter(each => each.status === 'rejected')
-      .find(({ reason }) => !isCarillonError(reason) || isTemporary(reason))
-    if (interruption !== undefined) {
-      const applied = batch.filter((_, i) => results[i]?.status === 'fulfilled' && results[i].value)
-      await this.#audit(
-        applied.map(([id]) => id),
-        false,
-      )
-      throw interruption.reason
-    }
-    // An interrupted attempt has not stored which of these tasks it changed.
-    const isRepeated = attempt !== this.#run.attempt
     const changedIds: string[] = []
     const rejections: BulkRejection[] = []
+    const unanswered: Target[] = []
     for (const [i, result] of results.entries()) {
-      const [id] = batch[i] as Target
-      if (result.status === 'rejected') rejections.push(rejectionOf(id, result.reason))
-      else if (result.value || isRepeated) changedIds.push(id)
+      const target = batch[i] as Target
+      if (result.status === 'fulfilled') {
+        // The owner also skips a task that the interrupted batch has changed.
+        if (result.value || isRepeated) changedIds.push(target[0])
+      } else if (isCarillonError(result.reason) && !isTemporary(result.reason)) {
+        rejections.push(rejectionOf(target[0], result.reason))
+      } else {
+        unanswered.push(target)
+        // Only a failed page makes the loop back off.
+        if (unanswered.length === inDoubt) throw result.reason
+      }
     }
     await this.#audit(changedIds, isRepeated)
+    const answered = batch.length - unanswered.length
     return {
       ...checkpoint,
-      targets: targets.slice(batch.length),
-      waitMs: batch.length * this.#msPerTask,
+      targets: [...unanswered, ...targets.slice(batch.length)],
+      inDoubt: unanswered.length === 0 ? undefined : unanswered.length,
+      waitMs: answered * this.#msPerTask,
       progress: {
         total: progress.total,
         changed: progress.changed + changedIds.length,
-        skipped: progress.skipped + batch.length - changedIds.length - rejections.length,
+        skipped: progress.skipped + answered - changedIds.length - rejections.length,
         rejected: progress.rejected + rejections.length,
         rejections: [...progress.rejections, ...rejections].slice(0, REJECTIONS_MAX),
       },

@@ -269,6 +269,10 @@ export class Worker implements LinkUser, ExecutorHost {
     this.#host.permits?.interruptSteps()
   }
 
+  get isHandingOverWorkflows(): boolean {
+    return this.#isHandingOverWorkflows
+  }
+
   /** Returns true for a broadcast run, which no other process could continue. */
   #isBroadcast({ name, message }: HandlerRun): boolean {
     return this.#queues[message.handler]?.name === queueNameOf(name, processLabel(this.#options.worker))
