@@ -121,9 +121,12 @@ export class SortedLists {
   /** Deletes the entry if the list has it. */
   delete(list: SortedList, entry: ByteString): void {
     const at = list.rankOf(entry)
-    if (list.inMemory[at] !== entry) return this.#deleteStored(list, entry)
-    list.inMemory.splice(at, 1)
-    this.#removed(list, 1, 0)
+    if (list.inMemory[at] === entry) {
+      list.inMemory.splice(at, 1)
+      this.#removed(list, 1, 0)
+    } else this.#deleteStored(list, entry)
+    // Without this read, `lowerBound` would stay at a deleted entry.
+    this.readHead(list)
   }
 
   /** Removes the first `count` entries. `at` must have returned each of them. */
@@ -317,6 +320,7 @@ export class SortedLists {
     this.#inMemoryCount += entries.length
     this.#countStored(list, -entries.length)
     this.#removed(list, 0, keys.length - entries.length)
+    if (entries.length === 0) this.readHead(list)
     return keys
   }
 
