@@ -29,12 +29,9 @@ export function findWrongCounts(engine: Engine, disk: SimulatedDisk): string[] |
   }
   for (const [name, counts] of engine.storage.store.counts.byHandler(now))
     for (const state of QUEUE_STATES) cellOf(name, state).counted += counts[state]
-  const atWorkers = new Set(engine.execution.running().map(({ record }) => record.id))
-  for (const { record, isInMemory } of records) {
+  for (const record of records) {
     const state = queueStateOf(record, now)
-    // The index can show an attempt that this engine does not have, because requeueing a run writes nothing.
-    const isWaiting = state === 'running' && !isInMemory && !atWorkers.has(record.id)
-    if (state !== undefined) cellOf(record.definition.name, isWaiting ? 'queued' : state).found++
+    if (state !== undefined) cellOf(record.definition.name, state).found++
     else if (groupOf(record) === INTERNAL_DEAD_LETTERS) cellOf(INTERNAL_DEAD_LETTERS.name, 'dead').found++
   }
   return [...cells].flatMap(([key, { counted, found }]) =>
@@ -42,13 +39,10 @@ export function findWrongCounts(engine: Engine, disk: SimulatedDisk): string[] |
   )
 }
 
-function allRecords(
-  engine: Engine,
-  disk: SimulatedDisk,
-): Array<{ record: TaskRecord; isInMemory: boolean }> | undefined {
+function allRecords(engine: Engine, disk: SimulatedDisk): TaskRecord[] | undefined {
   const { store } = engine.storage
-  const records = [...store.records()].map((record: TaskRecord) => ({ record, isInMemory: true }))
-  const inMemory = new Set(records.map(({ record }) => record.id))
+  const records: TaskRecord[] = [...store.records()]
+  const inMemory = new Set(records.map(({ id }) => id))
   const snapshot = disk.snapshot()
   const entries = snapshot.ascending('t', 'u', Number.POSITIVE_INFINITY)
   snapshot.close()
@@ -59,7 +53,7 @@ function allRecords(
     if (range !== store.rangeOf(id) || inMemory.has(id) || store.peek(id) !== undefined) continue
     const record = tryDecode(() => decodeSnapshot(value, range, (_, at, manual) => new Run(at, manual)))
     if (record === undefined) return undefined
-    records.push({ record, isInMemory: false })
+    records.push(record)
   }
   return records
 }

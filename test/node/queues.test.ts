@@ -153,6 +153,42 @@ test('inOrder tasks count as queued when their sleep ends, even if they leave me
   expect(await rowOf(bed)).toMatchObject(NO_TASKS)
 })
 
+test('a run that is requeued after a flush stored its start is queued, and loses no attempt', async () => {
+  const lifecycle = { ...DEFAULT_OPTIONS.lifecycle, lazyStartMs: 60_000, lazyStartMsMax: 60_000 }
+  const bed = new NodeFixture({ ...TINY, lifecycle })
+  bed.handle('job', async () => {
+    await bed.sleep(20_000)
+    if (bed.now < 30_000) throw new RateLimitError({ retryAfter: '1s' })
+  })
+  await bed.start()
+  await bed.done(bed.node.schedule(times(8, () => ({ name: 'job' }))))
+  await bed.clock.advanceBy(10_000)
+  await bed.done(bed.node.pauseQueue('job'))
+  await bed.clock.advanceBy(30_000)
+  for (const record of [...bed.engine.storage.store.records()]) bed.engine.storage.store.release(record)
+  expect(bed.engine.status.tasks.inMemory).toBeLessThan(8)
+  expect(await rowOf(bed)).toMatchObject({ ...NO_TASKS, queued: 8 })
+  expect(findWrongCounts(bed.engine, bed.disk)).toEqual([])
+  await bed.done(bed.node.resumeQueue('job'))
+  await bed.clock.advanceBy(5000)
+  expect(bed.entered.map(({ attempt }) => attempt)).toEqual(times(16, () => 1))
+})
+
+test.each([{}, { inOrder: true, tenant: 'acme' }])(
+  'cancelling the oldest tasks of a backlog of %o lowers its age',
+  async options => {
+    const bed = new NodeFixture(TINY)
+    await bed.start()
+    const tasks = times(100, () => ({ name: 'job', ...options }))
+    const oldest = await bed.done(bed.node.schedule(tasks))
+    await bed.until(60_000)
+    await bed.done(bed.node.schedule(tasks))
+    await bed.done(Promise.all(oldest.map(({ id }) => bed.node.cancel(id))))
+    await bed.until(70_000)
+    expect(await rowOf(bed)).toMatchObject({ queued: 100, oldestQueuedMs: expect.closeTo(10_000, -2) })
+  },
+)
+
 test('a row shows pauses and the current concurrency', async () => {
   const bed = new NodeFixture()
   await bed.start()

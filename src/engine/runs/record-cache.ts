@@ -10,6 +10,7 @@ import { NEVER } from '../../model/task/record.ts'
 import { recordKind } from '../../model/task/record-kind.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
+import { hasStaleStart } from '../store/counts/group.ts'
 import { decodeDueSummary } from '../store/due-summary.ts'
 import { rangeOfKey, taskIdOfDueKey } from '../store/keys.ts'
 import { SortedLists } from '../store/sorted-lists.ts'
@@ -307,7 +308,7 @@ export class RecordCache {
 
   /** Returns true if the record must stay in memory even though it is indexed. Otherwise, the caller may evict it. */
   mustStayInMemory(record: LiveRecord): boolean {
-    if (recordKind(record.definition) === 'marker') return true
+    if (recordKind(record.definition) === 'marker' || hasStaleStart(record)) return true
     let isOpen = false
     for (const run of record.runs) {
       if (run.place !== 'idle') return true

@@ -2,7 +2,7 @@
 
 import type { QueuePause } from './queue-controls.ts'
 
-/** All values of {@link QueueState}. */
+/** All values of {@link QueueState}. The stored counts depend on this order. */
 export const QUEUE_STATES = [
   'scheduled',
   'queued',

@@ -10,6 +10,7 @@
  */
 
 import { CarillonError, InvariantError } from '../../errors.ts'
+import type { QueueState } from './queues.ts'
 
 export const TASK_STATES = [
   'scheduled',
@@ -35,15 +36,10 @@ export type TaskState = (typeof TASK_STATES)[number]
 /** The final task states. Such a task is retained only to deduplicate its key or to allow a manual retry. */
 export const FINAL_TASK_STATES: readonly TaskState[] = ['completed', 'cancelled', 'missed', 'dead']
 
-/** The states by which the store counts tasks. The stored counts depend on this list and its order. */
-export const COUNTED_STATES = ['scheduled', 'queued', 'retrying', 'sleeping', 'paused', 'dead'] as const
-/** A state that does not depend on the current time. A running task is stored as `queued`. */
-export type CountedState = (typeof COUNTED_STATES)[number]
-
 /** The handler name and the state under which a task is counted. */
 export interface CountGroup {
   readonly name: string
-  readonly state: CountedState
+  readonly state: QueueState
   /** True if the task becomes queued at its time in the due-time index, without a change to its record. */
   readonly isTimed?: boolean
   /** When the task becomes queued, if the due-time index has another time. That applies to a started `inOrder` task. */

@@ -106,8 +106,9 @@ export function retryLostAttempt(lifecycle: LifecycleCore, run: LiveRun, loss: A
 
 /** Requeues the run without using up an attempt. A strict run is then claimed again with a greater fence. */
 export function requeueUnstarted(lifecycle: LifecycleCore, run: LiveRun): void {
-  // A journaled start must be reverted, or it would count as a lost attempt after a restart.
-  const isWritten = run.journaledAttempts >= run.attempt
+  // A stored start must be reverted, or it would count as a lost attempt after a restart. A flush can store a start that
+  // was never journaled.
+  const isWritten = run.journaledAttempts >= run.attempt || run.record.indexedGroup?.state === 'running'
   if (isWritten) lifecycle.steps.saveProgress(run)
   returnUnstarted(run, isWritten)
   if (crashMarkOf(run).losses === 0) eraseCrashMark(run)

@@ -4,7 +4,7 @@ import { hasEnded } from '../../../model/task/merge.ts'
 import type { QueueState } from '../../../model/task/queues.ts'
 import { NEVER, type TaskRecord } from '../../../model/task/record.ts'
 import { recordKind } from '../../../model/task/record-kind.ts'
-import type { CountedState, CountGroup } from '../../../model/task/states.ts'
+import type { CountGroup } from '../../../model/task/states.ts'
 import { deadRunOf, isTaskFinished } from '../../../model/task/transitions.ts'
 import { isCreatedEarly, isPostponed } from '../../../model/task/unstarted-runs.ts'
 
@@ -31,9 +31,7 @@ export function groupOf(record: TaskRecord): CountGroup | undefined {
 export function queueStateOf(record: TaskRecord, now: number): QueueState | undefined {
   const state = countedStateOf(record)
   if (state === undefined || record.outbox || recordKind(record.definition) !== 'task') return undefined
-  if (state !== 'queued') return endsWithTime(state) && wakeTimeOf(record) <= now ? 'queued' : state
-  for (const run of record.runs) if (run.state === 'running' && record.isOpen(run)) return 'running'
-  return state
+  return endsWithTime(state) && wakeTimeOf(record) <= now ? 'queued' : state
 }
 
 /** Returns when a queued task became due. A task that was scheduled for the past has waited only since its creation. */
@@ -45,25 +43,31 @@ export function queuedSince(record: TaskRecord): number {
   return Math.max(since, record.definition.madeAt)
 }
 
-function countedStateOf(record: TaskRecord): CountedState | undefined {
+/** Returns true if the index shows a running attempt that has ended. */
+export function hasStaleStart(record: TaskRecord): boolean {
+  return record.indexedGroup?.state === 'running' && countedStateOf(record) !== 'running'
+}
+
+function countedStateOf(record: TaskRecord): QueueState | undefined {
   if (hasEnded(record)) return undefined
   if (record.nextAt === NEVER && !record.hasOpenRun) {
     if (deadRunOf(record) !== undefined) return 'dead'
     if (isTaskFinished(record)) return undefined
   }
   if (record.paused) return 'paused'
-  let state: CountedState = 'scheduled'
+  let state: QueueState = 'scheduled'
   for (const run of record.runs) {
     if (!record.isOpen(run)) continue
-    if (run.state === 'queued' || run.state === 'running') return 'queued'
-    if (isPostponed(run) || isCreatedEarly(run)) continue
+    if (run.state === 'running') return 'running'
+    if (run.state === 'queued') state = 'queued'
+    if (state === 'queued' || isPostponed(run) || isCreatedEarly(run)) continue
     if (state !== 'retrying') state = run.state === 'retrying' ? 'retrying' : 'sleeping'
   }
   // Every task with a due summary must be `queued` here, because the due loader does not load such a task.
   return !record.definition.recurring && record.nextAt <= record.definition.madeAt ? 'queued' : state
 }
 
-function endsWithTime(state: CountedState): boolean {
+function endsWithTime(state: QueueState): boolean {
   return state === 'scheduled' || state === 'retrying' || state === 'sleeping'
 }
 

@@ -6,8 +6,9 @@
  */
 
 import { toChecksummedJson, tryParseChecksummedJson } from '../../../lib/checksum.ts'
+import { QUEUE_STATES, type QueueState } from '../../../model/task/queues.ts'
 import { NO_BYTES } from '../../../model/task/record.ts'
-import { COUNTED_STATES, type CountedState, type CountGroup } from '../../../model/task/states.ts'
+import type { CountGroup } from '../../../model/task/states.ts'
 import type { StoreOp } from '../../../ports/store.ts'
 import { COUNTS_HEADER_KEY, countsRowKey } from '../keys.ts'
 import type { RetryingStore } from '../retrying-store.ts'
@@ -58,7 +59,7 @@ export class StoredCounts {
     if (value === undefined) return summariesFrom === 1
     const header = tryParseChecksummedJson<Header>(value)
     if (header?.replicated !== replicated || header.summariesFrom !== summariesFrom) return false
-    if (header.states !== COUNTED_STATES.length) return false
+    if (header.states !== QUEUE_STATES.length) return false
     const values =
       header.rows > PREFETCHED_ROWS
         ? await store.getMany(rowKeys(header.rows))
@@ -78,7 +79,7 @@ export class StoredCounts {
   }
 
   /** Returns the sum over all handlers. */
-  total(partition: number, state: CountedState): number {
+  total(partition: number, state: QueueState): number {
     const cell = cellOf(partition, state)
     let total = 0
     for (const { cells } of this.#rows.values()) total += cells.get(cell) ?? 0
@@ -101,7 +102,7 @@ export class StoredCounts {
 
   clear(partition: number): void {
     for (const row of this.#rows.values())
-      for (const state of COUNTED_STATES)
+      for (const state of QUEUE_STATES)
         if (row.cells.delete(cellOf(partition, state))) this.#changedRows.add(row)
   }
 
@@ -124,23 +125,23 @@ export class StoredCounts {
     this.#changedRows.clear()
     const header: Header = {
       ...this.#validity,
-      states: COUNTED_STATES.length,
+      states: QUEUE_STATES.length,
       rows: this.#rows.size + this.#freeNumbers.length,
     }
     ops.push({ type: 'put', key: COUNTS_HEADER_KEY, value: toChecksummedJson(header) })
   }
 }
 
-function cellOf(partition: number, state: CountedState): number {
-  return partition * COUNTED_STATES.length + COUNTED_STATES.indexOf(state)
+function cellOf(partition: number, state: QueueState): number {
+  return partition * QUEUE_STATES.length + QUEUE_STATES.indexOf(state)
 }
 
 function partitionOf(cell: number): number {
-  return Math.floor(cell / COUNTED_STATES.length)
+  return Math.floor(cell / QUEUE_STATES.length)
 }
 
-function stateOf(cell: number): CountedState {
-  return COUNTED_STATES[cell % COUNTED_STATES.length] as CountedState
+function stateOf(cell: number): QueueState {
+  return QUEUE_STATES[cell % QUEUE_STATES.length] as QueueState
 }
 
 function rowKeys(count: number): Uint8Array[] {

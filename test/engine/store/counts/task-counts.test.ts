@@ -20,18 +20,12 @@ const SCRIPTS: ReadonlyArray<readonly Verb[]> = [
   ['cancel', 'create'],
 ]
 
-/** Counts running tasks as queued, as the index does. */
 function countsOf(
   { counts }: Pick<StoreFixture['tasks'], 'counts'>,
   now: number,
   ranges?: Set<number>,
 ): CountsByHandler {
-  return new Map(
-    [...counts.byHandler(now, ranges)].map(([name, { queuedSince: _, ...row }]) => [
-      name,
-      { ...row, queued: row.queued + row.running, running: 0 },
-    ]),
-  )
+  return new Map([...counts.byHandler(now, ranges)].map(([name, { queuedSince: _, ...row }]) => [name, row]))
 }
 
 /** Compares the counts and the dead letters with a full scan, which loads no records into memory. */
@@ -150,7 +144,7 @@ test.each([
     }
     expect(bed.failures).toEqual([])
   }
-  expect([...seenStates].sort()).toEqual(['dead', 'paused', 'queued', 'retrying', 'scheduled'])
+  expect([...seenStates].sort()).toEqual(['dead', 'paused', 'queued', 'retrying', 'running', 'scheduled'])
 })
 
 test('a node counts each state in memory and in the index, and omits finished tasks', async () => {
