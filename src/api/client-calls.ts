@@ -1,7 +1,7 @@
 /** The methods of nodes and clients that need no local state. Each validates its arguments and sends requests to the engine. */
 
 import { CarillonError } from '../errors.ts'
-import { isQueueFilter } from '../model/task/bulk.ts'
+import { isQueueFilter, outdatedNodeError } from '../model/task/bulk.ts'
 import { idsOfKey } from '../model/task/derived-ids.ts'
 import type { FreezeProgress, FreezeView, Thawed } from '../model/task/freeze.ts'
 import { PAYLOAD_BYTES_MAX } from '../model/task/json-value.ts'
@@ -47,7 +47,14 @@ import type {
 } from '../model/task/views.ts'
 import type { AuditChange, AuditPage } from '../model/wire/audit.ts'
 import type { BackupPage, BackupReadRequest, BackupSnapshotSet, Inbox } from '../model/wire/backup.ts'
-import type { CallFields, CallResponses, ForgottenStore, TaskFilter } from '../model/wire/calls.ts'
+import {
+  type CallFields,
+  type CallResponses,
+  encodeRangeSet,
+  type ForgottenStore,
+  type TaskFilter,
+} from '../model/wire/calls.ts'
+import { isUnknownCallError } from '../model/wire/capabilities.ts'
 import type { CopiedRuns, RunFilter } from '../model/wire/history.ts'
 import { auditQueryOf } from './audit-query.ts'
 import { checkedCallOptions, checkSignal } from './call-options.ts'
@@ -101,7 +108,25 @@ export class ClientCalls {
         after: null,
       }
     }
-    return await this.#sender.query('tasks', { filter, after, limit, ranges }, { signal })
+    const page = this.#sender.query('tasks', { filter, after, limit, ranges }, { signal })
+    return await (isQueueFilter(filter) ? this.#rejectIfUnfiltered(page, signal) : page)
+  }
+
+  /**
+   * Version 0.4.0 ignores `queueState` and `failure`, and returns other tasks too. That version rejects a scan, so an
+   * empty scan accompanies the request for the page.
+   */
+  async #rejectIfUnfiltered<Page>(page: Promise<Page>, signal: AbortSignal | undefined): Promise<Page> {
+    const selection = { action: 'retry', filter: {} } as const
+    const probe = this.#sender
+      .query('scan-tasks', { selection, output: 'clock', limit: 0, ranges: encodeRangeSet([]) }, { signal })
+      .catch((error: unknown) => {
+        throw isUnknownCallError(error)
+          ? outdatedNodeError('list tasks by queue state or failure group', error)
+          : error
+      })
+    await Promise.all([page, probe])
+    return page
   }
 
   /**
@@ -168,9 +193,10 @@ export class ClientCalls {
   async searchTasks(search: TaskSearchFilter): Promise<TaskSearchPage> {
     const { signal, limit, cursor, ...filter } = checkedSearch(search)
     checkTaskSearchShape({ ...filter, limit, cursor })
-    return this.#sender
+    const page = this.#sender
       .query('search-tasks', { filter, ...searchPaging(search) }, { signal })
       .catch(rethrowSearchError)
+    return isQueueFilter(filter) ? this.#rejectIfUnfiltered(page, signal) : page
   }
 
   async searchRuns(search: RunsFilter): Promise<RunSearchPage> {

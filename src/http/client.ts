@@ -38,7 +38,6 @@ import { matchingRuns, matchingTasks, rethrowSearchError } from '../api/contract
 import { CarillonError, TRANSIENT_REMOTE_CODES } from '../errors.ts'
 import { isDate } from '../lib/is-date.ts'
 import type { Static } from '../lib/json-schema.ts'
-import { outdatedNodeError } from '../model/task/bulk.ts'
 import type { Failures } from '../model/task/failure-groups.ts'
 import type { FreezeProgress, FreezeView, Thawed } from '../model/task/freeze.ts'
 import { checkContentFilter } from '../model/task/options/content-filter.ts'
@@ -68,6 +67,7 @@ import type { MeshEvent } from '../model/wire/events.ts'
 import type { CopiedRuns } from '../model/wire/history.ts'
 import { TASKS_PER_REQUEST_MAX } from './contract.ts'
 import type { FailureFilter, Retried, RetryFilter } from './failures.ts'
+import { explainOutdatedNode } from './outdated-node.ts'
 import type { BulkOperation } from './route.ts'
 import type { Api } from './routes.ts'
 import type { ErrorBody } from './schemas/shared.ts'
@@ -111,15 +111,20 @@ export class HttpClient implements CommonCalls {
   ): Promise<ResponseOf<At>> {
     const [method, path] = at.split(' ') as [string, string]
     const filled = path.replace(/\{(\w+)\}/, (_, field: string) => {
+      const isMissingName = field === 'name' && !id
       // URLs treat '.' and '..' as relative path segments, even when they are percent-encoded.
-      if (id !== '.' && id !== '..') return encodeURIComponent(String(id))
+      if (id !== '.' && id !== '..' && !isMissingName) return encodeURIComponent(String(id))
       throw invalid(
         field,
         id,
-        field === 'id' ? 'a task id or run id' : 'the name of an alert, a calendar or a key',
+        field === 'id' ? 'a task id or run id' : "a name that is not empty, '.' or '..'",
       )
     })
-    return this.#transport.request<ResponseOf<At>>(method, filled, request as HttpRequest)
+    return this.#transport
+      .request<ResponseOf<At>>(method, filled, request as HttpRequest)
+      .catch((error: unknown) => {
+        throw explainOutdatedNode(at, error)
+      })
   }
 
   /**
@@ -303,16 +308,16 @@ export class HttpClient implements CommonCalls {
           body: JSON.stringify({ action, filter, ...options, after }),
           signal,
         }),
-      ).catch(rethrowBulkError)
+      )
     },
     start: async (action, filter, { signal, requestId, ...options } = {}) => {
       // JSON would drop a condition with an undefined value, and the operation would then select more tasks.
       checkContentFilter(filter ?? {})
       const body = JSON.stringify({ action, filter, ...options })
-      return this.#call('POST /v1/bulk', { body, signal, requestId }).catch(rethrowBulkError)
+      return this.#call('POST /v1/bulk', { body, signal, requestId })
     },
     get: (id, call) => this.#call('GET /v1/bulk/{id}', { ...call, id }),
-    list: async call => (await this.#call('GET /v1/bulk', call).catch(rethrowBulkError)).operations,
+    list: async call => (await this.#call('GET /v1/bulk', call)).operations,
     wait: (id, call) => pollUntilEnded(REAL_TIME, () => this.bulk.get(id, call), call?.signal),
     stop: (id, call) => this.#call('POST /v1/bulk/{id}/stop', { ...call, id }),
   }
@@ -502,12 +507,6 @@ function searchParams({ where, text, limit }: Pick<RunsFilter, 'where' | 'text' 
 } {
   checkContentFilter({ where, text })
   return { where: JSON.stringify(where), limit: limit && Math.min(limit, SEARCH_PAGE_SIZE_MAX) }
-}
-
-/** Explains the error with which an older node rejects the unknown route. */
-function rethrowBulkError(error: unknown): never {
-  const isUnknownRoute = error instanceof CarillonError && error.code === 'NOT_FOUND'
-  throw isUnknownRoute ? outdatedNodeError('change tasks in bulk', error) : error
 }
 
 function timeToQueryParam(instant: RunsFilter['since']): string | undefined {
