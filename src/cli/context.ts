@@ -110,10 +110,13 @@ export class CommandContext {
             ),
         )
         .join('')
-    return advice.replace(/`(carillon (?!help )(\w+)(?![^`]*--(?:help|data))[^`]*)`/g, (_, command, name) => {
-      // `carillon up` starts a node instead of connecting to one, so only the storage flags apply to it.
-      return `\`${command}${flagsOf(name === 'up' ? ['--data', '--store'] : CONNECTION_FLAGS)}\``
-    })
+    return advice.replace(
+      /`(carillon (?!help )(\w+)(?![^`]*--(?:help|data))[^`]*?)( -- [\w.:-]+)?`/g,
+      (_, command, name, operand = '') => {
+        // `carillon up` starts a node instead of connecting to one, so only the storage flags apply to it.
+        return `\`${command}${flagsOf(name === 'up' ? ['--data', '--store'] : CONNECTION_FLAGS)}${operand}\``
+      },
+    )
   }
 
   /** Prints one or more lines on stdout, respecting backpressure. */

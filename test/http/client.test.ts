@@ -40,6 +40,13 @@ describe('HttpClient', () => {
     expect(await client.endWithin('h', 0)).toBeNull()
   })
 
+  test('errors name the required fields, and say when a route has no options', async () => {
+    await expect(client.bulk.count('cancel', undefined as never)).rejects.toThrow(/filter/)
+    await expect(client.queues({ query: { name: 'mail' } } as never)).rejects.toThrow(
+      'No options are allowed here.',
+    )
+  })
+
   test('watches events until aborted and fails over to the next node', async () => {
     const other = await ApiFixture.open()
     // The test gives both nodes one token, as those of a mesh may have.

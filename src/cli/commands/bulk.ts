@@ -165,5 +165,5 @@ function noMatchText({ flags }: CommandContext, action: BulkAction): string {
   if (action !== 'retry') return `No matching tasks, so nothing was ${PAST_TENSE[action]}.`
   return flags.has('--ignore-step-changes')
     ? 'No runs are blocked or have failed because their workflow steps changed.'
-    : 'No tasks were retried. Bulk retry ignores tasks that have since succeeded and recurring tasks that are still active. To retry a single run, use `carillon retry RUN`.'
+    : 'No failed tasks match, so nothing was retried. Check the filter with `carillon failures`. To retry an earlier run of a recurring task, use `carillon retry RUN`.'
 }

@@ -13,6 +13,7 @@ export const QUEUE_STATE_OPTION: OptionSpec = {
 export const FAILURE_OPTION: OptionSpec = {
   flags: '--failure <id>',
   text: 'only dead tasks in this error group from `carillon failures`',
+  once: 'Run the command for each group.',
 }
 export const BULK_START_OPTIONS: readonly OptionSpec[] = [
   QUEUE_STATE_OPTION,

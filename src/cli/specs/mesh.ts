@@ -1,7 +1,7 @@
 /** Specs of the commands that operate a mesh and its members. */
 
 import type { CommandSpec } from './command.ts'
-import { CONNECTION_OPTIONS, TASK_ID_ARGUMENT, withDeprecatedAlias } from './options.ts'
+import { CONNECTION_OPTIONS, TASK_ID_ARGUMENT, tenantOption, withDeprecatedAlias } from './options.ts'
 
 export const MESH_COMMANDS: readonly CommandSpec[] = [
   {
@@ -17,7 +17,7 @@ a rate requires a declared limit.`,
     ],
     options: [
       { flags: '--concurrency <n>', text: 'maximum number of concurrent runs across all nodes' },
-      { flags: '--tenant <tenant>', text: 'change or reset the concurrency of this tenant only' },
+      tenantOption('change or reset the concurrency of this tenant only'),
       { flags: '--for <duration>', text: 'restore the declared values after this long' },
       { flags: '--reset', text: 'restore the declared values, and end a pause after a 429' },
       ...CONNECTION_OPTIONS,
@@ -37,7 +37,7 @@ a rate requires a declared limit.`,
 continue. The pause applies on all nodes and survives restarts.`,
     words: [{ name: 'name', text: 'handler name' }],
     options: [
-      { flags: '--tenant <tenant>', text: 'pause only the tasks of this tenant' },
+      tenantOption('pause only the tasks of this tenant'),
       { flags: '--for <duration>', text: 'resume automatically after this long' },
       ...CONNECTION_OPTIONS,
     ],
@@ -50,7 +50,7 @@ continue. The pause applies on all nodes and survives restarts.`,
     details: `The command also ends a pause after a 429. Without --tenant, it closes the
 circuit breaker too. A tenant that you paused separately stays paused.`,
     words: [{ name: 'name', text: 'handler name' }],
-    options: [{ flags: '--tenant <tenant>', text: 'end the pause of this tenant' }, ...CONNECTION_OPTIONS],
+    options: [tenantOption('end the pause of this tenant'), ...CONNECTION_OPTIONS],
     examples: ['carillon resume-queue mail', 'carillon resume-queue mail --tenant acme'],
     load: async () => (await import('../commands/pause-queue.ts')).resumeQueue,
   },

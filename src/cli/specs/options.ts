@@ -97,3 +97,7 @@ export const SEARCH_OPTIONS: readonly OptionSpec[] = [
   },
   { flags: '--text <text>', text: 'only if the ID, key, payload, meta, result or error contains this text' },
 ]
+
+export function tenantOption(text: string): OptionSpec {
+  return { flags: '--tenant <tenant>', text, once: 'Run the command for each tenant.' }
+}

@@ -85,7 +85,7 @@ export const TENANT_LENGTH_MAX = 200
 export const TENANT_BYTES_MAX = 3 * TENANT_LENGTH_MAX
 /** Allows only characters that JSON does not escape. */
 export const TENANT_PATTERN = /^[ !#-[\]-~\u00a0-\ud7ff\ue000-\ufffd]+$/
-export const TENANT_FORMAT_HINT = `a string of 1 to ${TENANT_LENGTH_MAX} characters without quotes or backslashes`
+export const TENANT_FORMAT_HINT = `a string of 1 to ${TENANT_LENGTH_MAX} characters without double quotes, backslashes, control characters or emoji (above U+FFFD)`
 
 export function withTenant(policyText: string, tenant: string): string {
   const rest = policyText === '' || policyText === '{}' ? '}' : `,${policyText.slice(1)}`

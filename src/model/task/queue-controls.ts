@@ -80,5 +80,6 @@ export function queuePauseText(
 
 export function resumeAdvice({ name, tenant }: QueuePause): string {
   const flag = tenant === null ? '' : ` --tenant '${tenant.replaceAll("'", "'\\''")}'`
-  return `To resume the queue, run \`carillon resume-queue ${name}${flag}\`.`
+  const words = name.startsWith('-') ? `${flag} -- ${name}` : ` ${name}${flag}`
+  return `To resume the queue, run \`carillon resume-queue${words}\`.`
 }

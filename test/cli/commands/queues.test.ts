@@ -16,3 +16,17 @@ test('queues and status show the same counts', async () => {
   await node.pauseQueue('mail')
   expect((await cli('queues')).out).toContain('The queue "mail" is paused.')
 })
+
+test('a second tenant is rejected instead of replacing the first', async () => {
+  const { cli } = await realNode({})
+  for (const command of ['pause-queue mail', 'resume-queue mail', 'limit mail --reset', 'retry --all'])
+    expect((await cli(...command.split(' '), '--tenant', 'a', '--tenant', 'b')).err).toContain('only once')
+})
+
+test('the suggested command does not turn a name with a leading hyphen into a flag', async () => {
+  const { node, cli } = await realNode({})
+  await node.pauseQueue('-x', { tenant: 'a' })
+  expect((await cli('queues', '--url', node.http?.url ?? '')).out).toMatch(
+    /resume-queue --tenant 'a' --url .* -- -x`/,
+  )
+})

@@ -94,13 +94,10 @@ export function unknownOptionsError(
 export function unknownOptionError(field: string, name: string, known: readonly string[]): CarillonError {
   const near = nearest(name.slice(0, SHOWN_LENGTH_MAX), known)
   const hint = near === undefined ? '' : `Did you mean ${near}? `
-  return new CarillonError(
-    'INVALID',
-    `${truncate(field)} is not a known option. ${hint}Valid options: ${known.join(', ')}.`,
-    {
-      field: truncate(field),
-    },
-  )
+  const valid = known.length === 0 ? 'No options are allowed here' : `Valid options: ${known.join(', ')}`
+  return new CarillonError('INVALID', `${truncate(field)} is not a known option. ${hint}${valid}.`, {
+    field: truncate(field),
+  })
 }
 
 // --- Validation of the name and JSON value of a message to a run. `node.send()` and the HTTP clients share this code,

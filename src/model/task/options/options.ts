@@ -256,8 +256,9 @@ export interface TaskOptions<
    */
   readonly priority?: number | undefined
   /**
-   * The customer or other group that the task belongs to: 1 to 200 characters without quotes or backslashes. A
-   * handler serves tenants round-robin, so a tenant with many tasks cannot starve the others. The handler's
+   * The customer or other group that the task belongs to: 1 to 200 characters without double quotes,
+   * backslashes, control characters or characters above U+FFFD, such as most emoji.
+   * A handler serves tenants round-robin, so a tenant with many tasks cannot starve the others. The handler's
    * `limit` can also apply per tenant.
    */
   readonly tenant?: string | undefined

@@ -173,11 +173,13 @@ function descriptionAt(schema: Schema, path: readonly string[]): string {
     const { description } = schemaAt(schema, path.slice(0, depth)) ?? {}
     if (description !== undefined) return description
   }
-  return 'a different value'
+  const { required = [] } = schemaAt(schema, path) ?? {}
+  return required.length === 0 ? 'a different value' : `an object with ${required.join(' and ')}`
 }
 
 /** The JSON Schema keywords that are used to generate error messages and CLI flags. */
 export interface AnySchema {
+  readonly required?: readonly string[]
   readonly type?: string
   readonly description?: string
   readonly enum?: readonly string[]
