@@ -2,6 +2,7 @@
 
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
+import { omitUndefined } from '../src/lib/omit-undefined.ts'
 import type { BulkAction, BulkFilter } from '../src/model/task/bulk.ts'
 import { BULK_WORDS, filterText } from './bulk-texts.ts'
 import { FormDialog, type FormFields } from './dialog.tsx'
@@ -47,12 +48,15 @@ function BulkDialog({
     again,
   } = useLoaded(
     `count ${action} ${JSON.stringify(filter)}`,
-    signal => bulk.count(action, filter, { signal }),
+    signal => bulk.count(action, omitUndefined(filter), { signal }),
     LOAD_ONCE,
   )
   const { verb, done } = BULK_WORDS[action]
   const start = async ({ rate, merge = '' }: FormFields): Promise<string> => {
-    await bulk.start(action, filter, { rate, ...(editsPayload && { merge: parsePayloadPatch(merge) }) })
+    await bulk.start(action, omitUndefined(filter), {
+      rate,
+      ...(editsPayload && { merge: parsePayloadPatch(merge) }),
+    })
     started?.()
     return 'The bulk operation has started. It continues if you close this page.'
   }

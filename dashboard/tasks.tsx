@@ -2,6 +2,7 @@
 
 import type { JSX, RefObject } from 'preact'
 import { useEffect, useReducer, useRef, useState } from 'preact/hooks'
+import { omitUndefined } from '../src/lib/omit-undefined.ts'
 import type { BulkFilter } from '../src/model/task/bulk.ts'
 import { QUEUE_STATES, type QueueState } from '../src/model/task/queues.ts'
 import type { TaskState } from '../src/model/task/states.ts'
@@ -136,7 +137,7 @@ export function Tasks({ place }: { place: Route }): JSX.Element {
           ) : list.current !== undefined && isCountedByQueues(matching) ? (
             <QueueCount filter={matching} noun={noun} />
           ) : rows.length > 0 && filter.state === undefined ? (
-            <ScannedCount key={version} filter={matching} />
+            <ScannedCount key={version} filter={omitUndefined(matching)} />
           ) : (
             'Tasks'
           )}

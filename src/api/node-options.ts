@@ -13,6 +13,7 @@ import type { StorePassword } from '../adapters/threads/store-password.ts'
 import type { WatchdogSettings } from '../adapters/watchdog/probe.ts'
 import { RUN_HISTORY_DEFAULTS, type RunHistoryOptions } from '../engine/store/history/options.ts'
 import { CarillonError } from '../errors.ts'
+import { isPlainObject } from '../lib/json.ts'
 import { redact, redactUrl } from '../lib/redact.ts'
 import { FREEZE_MS_MAX, type FreezeView } from '../model/task/freeze.ts'
 import { type HandlerLimit, parseHandlerLimit } from '../model/task/limits.ts'
@@ -77,11 +78,6 @@ export function checkedLimits(
   // Resolve the handlers' limit names and costs now, before the engine thread starts.
   new DeclaredLimits(entries, handlers)
   return entries
-}
-
-function isPlainObject(value: object): boolean {
-  const prototype = Object.getPrototypeOf(value) as object | null
-  return prototype === null || Object.getPrototypeOf(prototype) === null
 }
 
 const SUPPORTED_DATABASES_TEXT = DATABASE_KINDS.map(({ name, schemes }) => `${name} (${schemes[0]}://)`).join(

@@ -55,7 +55,7 @@ const SWEEP_MS = 5000
 /** A longer payload is remembered by its hash. */
 const REMEMBERED_PAYLOAD_LENGTH_MAX = 40
 
-const UNKNOWN_OUTCOME_CODES: ReadonlySet<string> = new Set([
+export const UNKNOWN_OUTCOME_CODES: ReadonlySet<string> = new Set([
   'NOT_DURABLE',
   'NOT_CONNECTED',
   'STORE_FULL',

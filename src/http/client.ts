@@ -3,7 +3,7 @@
 import { REAL_TIME } from '../adapters/system/real-time.ts'
 import type { AccessKeyCalls, ApiCaller, MemberApi } from '../api/contracts/access.ts'
 import type { AuditFilter } from '../api/contracts/audit.ts'
-import { pollUntilEnded, sumOfPages } from '../api/contracts/bulk.ts'
+import { checkFilterValues, pollUntilEnded, sumOfPages } from '../api/contracts/bulk.ts'
 import type {
   Alerts,
   BackfillOptions,
@@ -302,7 +302,7 @@ export class HttpClient implements CommonCalls {
 
   readonly bulk: Bulk = {
     count: async (action, filter, { signal, ...options } = {}) => {
-      checkContentFilter(filter ?? {})
+      checkFilterValues(filter)
       return sumOfPages(after =>
         this.#call('POST /v1/bulk/count', {
           body: JSON.stringify({ action, filter, ...options, after }),
@@ -311,8 +311,7 @@ export class HttpClient implements CommonCalls {
       )
     },
     start: async (action, filter, { signal, requestId, ...options } = {}) => {
-      // JSON would drop a condition with an undefined value, and the operation would then select more tasks.
-      checkContentFilter(filter ?? {})
+      checkFilterValues(filter)
       const body = JSON.stringify({ action, filter, ...options })
       return this.#call('POST /v1/bulk', { body, signal, requestId })
     },

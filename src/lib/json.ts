@@ -128,3 +128,8 @@ export function isJson(text: string): boolean {
     return false
   }
 }
+
+export function isPlainObject(value: object): boolean {
+  const prototype = Object.getPrototypeOf(value) as object | null
+  return prototype === null || Object.getPrototypeOf(prototype) === null
+}

@@ -40,6 +40,12 @@ describe('HttpClient', () => {
     expect(await client.endWithin('h', 0)).toBeNull()
   })
 
+  test('a bulk filter is rejected if JSON would lose one of its conditions', async () => {
+    for (const filter of [{ tenant: undefined }, { tenant: () => 'a' }, Promise.resolve({ tenant: 'a' })])
+      await expect(client.bulk.start('cancel', filter)).rejects.toMatchObject({ code: 'INVALID' })
+    expect(await client.bulk.list()).toEqual([])
+  })
+
   test('errors name the required fields, and say when a route has no options', async () => {
     await expect(client.bulk.count('cancel', undefined as never)).rejects.toThrow(/filter/)
     await expect(client.queues({ query: { name: 'mail' } } as never)).rejects.toThrow(

@@ -275,3 +275,17 @@ describe('a failed sync', () => {
     expect(await bed.done(bed.node.runs('a'))).toMatchObject([{ state: 'completed' }])
   })
 })
+
+test('a bulk operation whose start is buffered on a full disk reports that it may still run', async () => {
+  await bed.done(bed.node.schedule({ name: 'quick', after: '1h' }))
+  bed.disk.full(true)
+  const error = await bed.done(
+    bed.node.bulk.start('cancel', {}).catch(each => each),
+    20_000,
+  )
+  expect(error).toMatchObject({ code: 'STORE_FULL', message: expect.stringContaining('may still run') })
+  bed.disk.full(false)
+  await bed.clock.advanceBy(10_000)
+  const [operation] = await bed.done(bed.node.bulk.list())
+  expect(error.message).toContain(operation.id)
+})

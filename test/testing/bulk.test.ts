@@ -274,6 +274,8 @@ test('invalid arguments start nothing', async () => {
     ['delete', {}],
     ['cancel'],
     ['cancel', { handler: 'a' }],
+    ['cancel', { tenant: undefined }],
+    ['cancel', Promise.resolve({ tenant: 'a' })],
     ['cancel', { where: { 'payload.a': undefined } }],
     ['cancel', { where: huge }],
     ['cancel', {}, { rate: 'fast' }],
@@ -284,6 +286,7 @@ test('invalid arguments start nothing', async () => {
       code: 'INVALID',
     })
   await expect(node.schedule({ name: 'carillon/bulk' })).rejects.toMatchObject({ code: 'INVALID' })
+  await expect(node.bulk.wait({ id: 'a' })).rejects.toMatchObject({ code: 'INVALID' })
   await expect(node.bulk.stop('unknown')).rejects.toMatchObject({ code: 'NOT_FOUND' })
   expect(await node.bulk.list()).toEqual([])
 })

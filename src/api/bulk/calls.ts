@@ -1,9 +1,10 @@
 /** Implements `node.bulk`. An operation is a hidden task, whose handler is the loop in loop.ts. */
 
-import { CarillonError } from '../../errors.ts'
+import { CarillonError, isCarillonError } from '../../errors.ts'
 import { omitUndefined } from '../../lib/omit-undefined.ts'
 import { type BulkAction, type BulkFilter, type BulkView, outdatedNodeError } from '../../model/task/bulk.ts'
 import { hashText } from '../../model/task/derived-ids.ts'
+import { invalid } from '../../model/task/options/invalid-input.ts'
 import { policyText } from '../../model/task/policy.ts'
 import { RESERVED_HANDLERS } from '../../model/task/record-kind.ts'
 import type { ScanPage } from '../../model/wire/bulk.ts'
@@ -16,6 +17,7 @@ import { type CountPage, pollUntilEnded, sumOfPages } from '../contracts/bulk.ts
 import type { Bulk, BulkCountOptions, BulkOptions, CallOptions } from '../contracts/common-calls.ts'
 import type { Run } from '../handlers/handler-types.ts'
 import { InlineExecutor } from '../handlers/inline-executor.ts'
+import { UNKNOWN_OUTCOME_CODES } from '../request-ids.ts'
 import type { SharedSettings } from '../settings.ts'
 import type { Worker, WorkerClock } from '../workers/worker.ts'
 import type { BulkPlan, ChangeParts } from './change-target.ts'
@@ -120,13 +122,23 @@ export class BulkCalls implements Bulk {
       },
       ...{ total: null, changed: 0, skipped: 0, rejected: 0, rejections: [] },
     }
-    // The task comes first, so that a listed operation always has one. If this process dies, the loop lists the operation.
-    await this.#schedule(omitUndefined({ operation, change, cutoff, by }), signal)
-    return this.#operations.update(operation, stored => stored, { signal })
+    try {
+      // The task comes first, so that a listed operation always has one. If this process dies, the loop lists the operation.
+      await this.#schedule(omitUndefined({ operation, change, cutoff, by }), signal)
+      return await this.#operations.update(operation, stored => stored, { signal })
+    } catch (error) {
+      if (!isCarillonError(error) || !UNKNOWN_OUTCOME_CODES.has(error.code)) throw error
+      throw new CarillonError(
+        error.code,
+        `The start of the bulk operation ${id} was not confirmed, but the operation may still run. List the operations before you start another one. ${error.message}`,
+        { cause: error },
+      )
+    }
   }
 
   async get(id: string, options?: CallOptions): Promise<BulkView> {
     const call = checkedCallOptions(options, ['signal'])
+    if (typeof id !== 'string') throw invalid('id', id, 'the id field of a bulk operation')
     const operation = await this.#operations.find(id, call)
     if (operation !== undefined) return this.#endIfAbandoned(operation, call)
     throw new CarillonError(

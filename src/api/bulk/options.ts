@@ -4,10 +4,10 @@ import { CarillonError } from '../../errors.ts'
 import { omitUndefined } from '../../lib/omit-undefined.ts'
 import { BULK_ACTIONS, type BulkAction, type BulkFilter } from '../../model/task/bulk.ts'
 import { parseRate } from '../../model/task/limits.ts'
-import { checkContentFilter } from '../../model/task/options/content-filter.ts'
 import { checkBulkFilterShape, invalid } from '../../model/task/options/schema.ts'
 import type { Selection } from '../../model/wire/bulk.ts'
 import { checkedCallOptions } from '../call-options.ts'
+import { checkFilterValues } from '../contracts/bulk.ts'
 import type { BulkOptions, RetryChange } from '../contracts/common-calls.ts'
 import { checkRequestId } from '../request-ids.ts'
 import { checkRetryOptions } from '../retry-run.ts'
@@ -35,7 +35,7 @@ export function checkedBulkOptions(options: BulkOptions | undefined): BulkOption
 export function checkedSelection(action: BulkAction, filter: BulkFilter, change: RetryChange): Selection {
   if (!BULK_ACTIONS.includes(action)) throw invalid('action', action, `one of ${BULK_ACTIONS.join(', ')}`)
   checkBulkFilterShape(filter, 'filter')
-  checkContentFilter(filter)
+  checkFilterValues(filter)
   if (Buffer.byteLength(JSON.stringify(filter)) > FILTER_BYTES_MAX)
     throw invalid('filter', filter, `at most ${FILTER_BYTES_MAX} bytes as JSON`)
   checkRetryOptions(change)
@@ -44,5 +44,5 @@ export function checkedSelection(action: BulkAction, filter: BulkFilter, change:
     throw new CarillonError('INVALID', `${field} applies only to a retry. Omit it to ${action} tasks.`, {
       field,
     })
-  return { action, filter: omitUndefined(filter), ignoreStepChanges: change.ignoreStepChanges }
+  return { action, filter: { ...filter }, ignoreStepChanges: change.ignoreStepChanges }
 }

@@ -1,8 +1,11 @@
 /** The parts of bulk operations that nodes and the HTTP client share. */
 
 import { isTransientError } from '../../errors.ts'
+import { isPlainObject } from '../../lib/json.ts'
 import { backoffMs, sleep } from '../../lib/try-again.ts'
 import type { BulkAction, BulkFilter, BulkView } from '../../model/task/bulk.ts'
+import { checkContentFilter } from '../../model/task/options/content-filter.ts'
+import { invalid } from '../../model/task/options/invalid-input.ts'
 import { paginate } from '../../model/task/options/run-filter.ts'
 import type { ScanPage } from '../../model/wire/bulk.ts'
 import type { CallFields } from '../../model/wire/calls.ts'
@@ -30,6 +33,20 @@ export interface CountPage {
 const POLL_BACKOFF = { firstMs: 20, maxMs: 1000 }
 /** A failover can make a few polls fail. */
 const FAILED_POLLS_MAX = 5
+
+/** Throws INVALID for a filter that would lose a condition in JSON. The operation would then change unrelated tasks. */
+export function checkFilterValues(filter: BulkFilter): void {
+  if (typeof filter !== 'object' || filter === null || !isPlainObject(filter))
+    throw invalid('filter', filter, "a plain object, such as { name: 'email' }")
+  for (const [field, value] of Object.entries(filter))
+    if (['undefined', 'function', 'symbol'].includes(typeof value))
+      throw invalid(
+        `filter.${field}`,
+        value,
+        `a value. To select tasks regardless of ${field}, omit the field`,
+      )
+  checkContentFilter(filter)
+}
 
 export async function sumOfPages(
   readPage: (after: string | undefined) => Promise<CountPage>,

@@ -41,11 +41,11 @@ export async function changeMatching(
   change: BulkOptions = {},
 ): Promise<number> {
   const { flags } = context
-  const filter = {
+  const filter = omitUndefined({
     ...flags.texts<BulkFilter>('--state', '--name', '--tag', '--tenant'),
     ...queueFilterOf(flags),
     ...contentFilterOf(flags),
-  }
+  })
   const node = await findNode(context)
   if (flags.has('--dry-run')) {
     const count = await node.bulk.count(action, filter, { ignoreStepChanges: change.ignoreStepChanges })
