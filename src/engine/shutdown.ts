@@ -151,8 +151,8 @@ export class Shutdown {
     dispatcher.reconciler.end(isAnyLeft || execution.callPermits.hasKeptPermits)
     turns.requestTurnEnd()
     await sleep(clock, 0)
+    if (execution.registrationsWritten !== undefined) await this.#waitForWrite(execution.registrationsWritten)
     if (storage.store.writesBlockedBy !== undefined) return
-    if (execution.registrationsWritten !== undefined) await execution.registrationsWritten
     await this.#waitUntil(() => execution.limits.returnTokens(), clock.monotonic() + TOKEN_RETURN_TIMEOUT_MS)
     await storage.store.journal.drain()
     // Wait until the last outcomes are replicated. Otherwise, the next owner would repeat those runs.
@@ -245,6 +245,14 @@ export class Shutdown {
     if (this.#hasStandby) return dispatcher.counts().running - dispatcher.runningAtClients()
     const areOthersKnown = ports.isStandIn === true || clock.monotonic() >= from + JOINT_SHUTDOWN_WINDOW_MS
     return dispatcher.counts().running - (areOthersKnown ? dispatcher.runningAtClients(true) : 0)
+  }
+
+  /** Gives up if storage fails, because the write is then retried indefinitely. */
+  async #waitForWrite(write: Promise<unknown>): Promise<void> {
+    let hasEnded = false
+    const isOver = (): boolean => hasEnded || this.#engine.storage.store.writesBlockedBy !== undefined
+    await Promise.race([write, this.#waitUntil(isOver, Number.POSITIVE_INFINITY)])
+    hasEnded = true
   }
 
   #waitUntil(isDone: () => boolean, until: number): Promise<void> {

@@ -37,6 +37,14 @@ test('the runs of a killed standby restart within two seconds, and the seed is r
   expect((await runInstances({ seed: 1 }, plan)).hash).toBe(hash)
 })
 
+test.each([3, 6])(
+  'the only node closes although its database fails during the shutdown (seed %i)',
+  async seed => {
+    const plan = planOf(['close-in-outage'], { nodes: 1, latencyMs: 15 })
+    expect((await runInstances({ seed }, plan)).faults).toEqual([])
+  },
+)
+
 const eventsForAll = patchMutant('broadcast', '', Engine.prototype, 'attach', attach => {
   return function (this: unknown, channel, options) {
     return attach.call(this, channel, Object.assign({}, options, { isInstance: false }))
