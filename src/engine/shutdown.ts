@@ -176,7 +176,7 @@ export class Shutdown {
     this.#handOverSteps()
     forwardedRuns.close()
     await this.#waitUntil(
-      () => dispatcher.localAttemptCount + forwardedRuns.detached.size === 0 && isAnswered(),
+      () => !this.#awaitsLocalWorkers() && forwardedRuns.detached.size === 0 && isAnswered(),
       until,
     )
     if (ports.isStandIn !== true)
@@ -189,6 +189,17 @@ export class Shutdown {
     dispatcher.detachRemoteRuns()
     turns.requestTurnEnd()
     await this.#waitUntil(() => this.#awaitedAttempts(from) === 0, clock.monotonic() + DETACH_TIMEOUT_MS)
+  }
+
+  /**
+   * Clients keep their attempts for a standby. If all schedulers are leaving, a client may have no gateway until this
+   * engine stops, so waiting would only make its attempts time out.
+   */
+  #awaitsLocalWorkers(): boolean {
+    return [...this.#engine.execution.dispatcher.workers].some(
+      ({ isRemote, isClient, attemptCount }) =>
+        !isRemote && attemptCount > 0 && !(isClient && this.#hasStandby),
+    )
   }
 
   /** Returns a function that checks whether the calls that are now being forwarded have their responses. */
@@ -210,10 +221,11 @@ export class Shutdown {
 
   /**
    * When nodes stop together, the idle nodes must outlast the handlers of the busy nodes. Otherwise, the calls of those
-   * handlers would find no write quorum, or no owner of an unreplicated range.
+   * handlers would find no write quorum, or no owner of an unreplicated range. A standby serves those calls instead.
    */
   async #isNeededByStoppingPeers(): Promise<boolean> {
     const { mesh, ports, storage } = this.#engine
+    if (this.#hasStandby) return false
     if (mesh === undefined || ports.isStandIn === true || storage.store.writesBlockedBy !== undefined)
       return false
     const peers = (await mesh.others.statuses()).filter(({ isStandIn }) => isStandIn !== true)

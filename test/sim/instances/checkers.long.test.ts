@@ -45,6 +45,11 @@ test.each([3, 6])(
   },
 )
 
+test('a standby keeps its attempts when it leaves one closing scheduler and the other rejects it', async () => {
+  const plan = planOf(['close-together', 'close-together'], { schedulers: 2, nodes: 2 })
+  expect((await runInstances({ seed: 9 }, plan)).faults).toEqual([])
+})
+
 const eventsForAll = patchMutant('broadcast', '', Engine.prototype, 'attach', attach => {
   return function (this: unknown, channel, options) {
     return attach.call(this, channel, Object.assign({}, options, { isInstance: false }))
