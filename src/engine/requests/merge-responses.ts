@@ -24,11 +24,14 @@ export function remoteResult(id: string, { answers, isWhole }: PeerTaskReports):
   return found ?? (isWhole ? undefined : 'open')
 }
 
-/** Whether another replica has the task unfinished, or too few replicas responded to rule that out. */
+/**
+ * Whether another replica has the task unfinished, or too few replicas responded to rule that out. A finished run does
+ * not rule it out, because that run may belong to an earlier task with the same ID.
+ */
 export function isOpenRemotely({ answers, isWhole }: PeerTaskReports): boolean {
   const runs = answers.flatMap(known => known.runs)
   const tasks = answers.flatMap(({ task }) => task ?? [])
-  return (endOfTask(tasks, runs) ?? (isWhole ? undefined : 'open')) === 'open'
+  return !isWhole || endOfTask(tasks, runs) === 'open'
 }
 
 /** Merges the replicas' runs, newest first. Returns undefined if no replica knows the task. */
