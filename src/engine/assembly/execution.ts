@@ -6,6 +6,7 @@
 import { isTransientStoreError } from '../../errors.ts'
 import type { PayloadWeigher } from '../../model/task/payload-weight.ts'
 import { isBulkHandler } from '../../model/task/record-kind.ts'
+import type { RunView } from '../../model/task/views.ts'
 import type { CallRequest, CallResponses } from '../../model/wire/calls.ts'
 import { Dispatcher } from '../dispatch/dispatcher.ts'
 import type { ForwardedRun } from '../dispatch/forwarded-run.ts'
@@ -125,6 +126,11 @@ export class Execution implements LifecycleHost {
 
   sendSteps(request: CallRequest<'remote-steps'>): Promise<CallResponses['remote-steps']> {
     return this.#engine.requests.internalCalls.ask<'remote-steps'>(request)
+  }
+
+  async runsAtReplicas(taskId: string): Promise<readonly RunView[]> {
+    const reports = await this.#engine.mesh?.others.known(taskId)
+    return reports?.answers.flatMap(({ runs }) => runs) ?? []
   }
 
   /** The running attempts of this engine's own tasks. */

@@ -2,7 +2,7 @@
 
 import { expect, test, vi } from 'vitest'
 import { EpochHolder } from '../../../src/protocols/consensus/epoch-holder.ts'
-import { EXACTLY_ONCE, StrictFixture } from './strict-fixture.ts'
+import { EXACTLY_ONCE, idsOf, StrictFixture } from './strict-fixture.ts'
 
 /** Starts a saga whose two parallel steps end in about 500 and 600 ms. */
 async function booking() {
@@ -56,3 +56,24 @@ test('the steps are compensated if the next tenure publishes the cancel', async 
   await bed.until(() => undone.includes('car'), 70_000)
   expect(undone).toEqual(['hotel', 'car'])
 })
+
+test.each(['exactly-once', 'at-least-once'] as const)(
+  'the step of an %s saga is compensated if the next owner joined after the cancel',
+  async guarantee => {
+    const undone: string[] = []
+    const bed = await StrictFixture.start({
+      trip: (run, node) =>
+        run.step('car', () => node.sleep(20_000), { undo: () => void undone.push(run.taskId) }),
+    })
+    const ids = idsOf('t', 16)
+    await bed.done(bed.api.schedule(ids.map(id => ({ id, name: 'trip', guarantee }))), 10_000)
+    await bed.advance(500)
+    await bed.done(Promise.all(ids.map(id => bed.api.cancel(id))))
+    await bed.advance(4000)
+    const joined = bed.add()
+    await bed.restart(joined)
+    await bed.advance(100_000)
+    expect(ids.some(id => bed.ownerOf(id) === joined)).toBe(true)
+    expect(undone.toSorted()).toEqual(ids.toSorted())
+  },
+)

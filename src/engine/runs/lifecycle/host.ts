@@ -2,6 +2,7 @@
 
 import type { CarillonError } from '../../../errors.ts'
 import type { FreezeView } from '../../../model/task/freeze.ts'
+import type { RunView } from '../../../model/task/views.ts'
 import type { CallRequest, CallResponses } from '../../../model/wire/calls.ts'
 import type { RunDispatcher } from '../../dispatch/dispatcher.ts'
 import type { Limits } from '../../limits/limits.ts'
@@ -38,6 +39,8 @@ export interface LifecycleHost {
   diverts(run: LiveRun, event: AttemptEvent, fence?: number): boolean
   /** Sends a run's completed workflow steps to the node that now owns its task (steps/remote-steps.ts). */
   sendSteps(request: CallRequest<'remote-steps'>): Promise<CallResponses['remote-steps']>
+  /** Returns a task's recent runs as the other reachable replicas know them. Several replicas can report the same run. */
+  runsAtReplicas(taskId: string): Promise<readonly RunView[]>
 }
 
 /** Decides when the lifecycle next processes each record (record-cache.ts). */

@@ -10,6 +10,7 @@ import { ByteReader, tryDecode } from '../../../lib/bytes.ts'
 import { Definition } from '../../../model/task/definition.ts'
 import { cleanUpIdOf } from '../../../model/task/derived-ids.ts'
 import { parseRunId, runIdOf } from '../../../model/task/ids.ts'
+import { isRunEnd } from '../../../model/task/states.ts'
 import { CALL_KINDS } from '../../../model/task/steps/entries.ts'
 import type { CallRequest, CallResponses } from '../../../model/wire/calls.ts'
 import { decodeSteps, encodeSteps, type StepsMessage, shiftToClock } from '../../../model/wire/steps.ts'
@@ -106,7 +107,7 @@ export class RemoteSteps {
     const message = tryDecode(() => decodeSteps(Buffer.from(request.steps, 'base64')))
     if (message === undefined) throw new CarillonError('INVALID', `The steps of run ${id} are malformed.`)
     const definition = parseCleanUpDefinition(request, cleanUpId)
-    const wasCancelled = definition !== undefined && (await this.#wasCancelled(taskId, life, instant))
+    const wasCancelled = definition !== undefined && (await this.#wasCancelled(id, life))
     await store.loadForEngine([taskId, cleanUpId])
     const subject = store.changeTargetIn(store.rangeOf(taskId), strict)
     if (this.#isStopped || !ownership().ownsTask(subject)) return 'pending'
@@ -126,7 +127,7 @@ export class RemoteSteps {
     if (cleanUp?.record.definition.extras?.cleansUp?.life !== life) {
       if (definition === undefined || wasCancelled) return 'over'
       // The cancel may have happened during the reads above.
-      return (await this.#wasCancelled(taskId, life, instant)) ? 'pending' : 'over'
+      return (await this.#wasCancelled(id, life)) ? 'pending' : 'over'
     }
     if (!ownership().ownsTask(cleanUp.record)) return 'pending'
     if (cleanUp.state === 'waiting') cleanUps.addSteps(cleanUp, generation, entries)
@@ -134,12 +135,12 @@ export class RemoteSteps {
   }
 
   /** Resolves to true if the run's cancellation is committed. Waits for a stalled commit or an unreachable database. */
-  async confirmCancelled(id: string, life: number, instant: number): Promise<boolean> {
+  async confirmCancelled(taskId: string, runId: string, life: number): Promise<boolean> {
     const { store, retryLater } = this.#parts
     while (!this.#isStopped) {
       try {
-        if ((await store.whenCommitDecided(id)) !== 'stalled')
-          return await this.#wasCancelled(id, life, instant)
+        if ((await store.whenCommitDecided(taskId)) !== 'stalled')
+          return await this.#wasCancelled(runId, life)
       } catch (error) {
         if (!this.#isStopped && !isCarillonError(error, 'STORE_UNREACHABLE')) throw error
       }
@@ -148,14 +149,30 @@ export class RemoteSteps {
     return false
   }
 
-  async #wasCancelled(id: string, life: number, instant: number): Promise<boolean> {
+  async #wasCancelled(runId: string, life: number): Promise<boolean> {
     const { store } = this.#parts
-    await store.whenCommitDecided(id)
-    const [record] = await store.loadStored([id])
-    const ended = await store.endedRuns(id, record, RUNS_READ_MAX)
-    return ended.some(
-      each => each.life === life && each.run.instant === instant && each.run.state === 'cancelled',
-    )
+    const { taskId = runId, instant = 0 } = parseRunId(runId) ?? {}
+    await store.whenCommitDecided(taskId)
+    const [record] = await store.loadStored([taskId])
+    const ended = await store.endedRuns(taskId, record, RUNS_READ_MAX)
+    const ends = ended.filter(each => each.life === life && each.run.instant === instant)
+    const isKnown = ends.length > 0 || (record?.life === life && record.findRun(instant) !== undefined)
+    return isKnown
+      ? ends.some(({ run }) => run.state === 'cancelled')
+      : this.#needsCleanUpAtReplicas(taskId, runId)
+  }
+
+  /**
+   * Whether the other replicas know the run as cancelled, and know of no finished clean-up. A copy of a range omits
+   * finished tasks, so an owner that received the range after the cancel has to ask.
+   */
+  async #needsCleanUpAtReplicas(taskId: string, runId: string): Promise<boolean> {
+    const { host } = this.#parts
+    const runs = await host.runsAtReplicas(taskId)
+    const ends = runs.filter(({ id, state }) => id === runId && isRunEnd(state))
+    if (ends.length === 0 || ends.some(({ state }) => state !== 'cancelled')) return false
+    const cleanUps = await host.runsAtReplicas(cleanUpIdOf(taskId, runId))
+    return !cleanUps.some(({ state }) => isRunEnd(state))
   }
 
   #isCommitted({ record }: LiveRun): Promise<boolean> {

@@ -175,7 +175,7 @@ export class StrictInbox {
         const epoch = store.mesh.drafts.in(range)?.epoch
         if (epoch === checkedEpoch || this.#runOf(report) !== undefined) return undefined
         checkedEpoch = epoch
-        return lifecycle.steps.remote.confirmCancelled(task, cleanUp.life, cleanUp.instant).then(result => {
+        return lifecycle.steps.remote.confirmCancelled(task, report.run, cleanUp.life).then(result => {
           isCancelled = result
         })
       },
