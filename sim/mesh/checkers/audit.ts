@@ -185,7 +185,7 @@ function* triggerViolations({ history, task, own, endsOf }: TaskObservations): I
 
 /**
  * An acknowledged creation, pause, cancellation or skip of a recurring task stays in effect when the creation is
- * retried.
+ * retried. `cancel()` never returns false for a strict task that stays scheduled.
  */
 function* undoneCallViolations({ history, task, own }: TaskObservations): Iterable<string> {
   const { kind } = task.job
@@ -194,7 +194,12 @@ function* undoneCallViolations({ history, task, own }: TaskObservations): Iterab
   for (const { value: view, node, isFinal } of task.reads) {
     if (!isFinal || view === undefined) continue
     if (view === null && kind !== 'cancel') yield `n${node} does not know the acknowledged task`
-    if (view === null || ack === undefined) continue
+    if (view === null) continue
+    if (ack === undefined) {
+      if (isStrict(task.job) && acksOf(task, 'cancel').length > 0 && view.state !== 'cancelled')
+        yield `cancel() returned false, but n${node} reports the task as ${view.state}`
+      continue
+    }
     const isUndone = {
       pause: view.state !== 'paused',
       cancel: view.state !== 'cancelled',

@@ -169,6 +169,15 @@ test.each([
   expect(failing()).toEqual(['acknowledged'])
 })
 
+test('cancel() must not return false for a strict task that stays scheduled', () => {
+  create({ kind: 'cancel', guarantee: 'exactly-once', afterMs: 0 })
+  acknowledge('cancel', false)
+  read(null)
+  expect(failing()).toEqual([])
+  read({ state: 'scheduled', nextAt: 5000 })
+  expect(failing()).toEqual(['acknowledged'])
+})
+
 function opAt(sentAt: number, code: string): MeshOp {
   const op: Partial<MeshOp> = { caller: 'c', sentAt, sends: [], answers: [{ at: sentAt + 5, node: 0, code }] }
   return op as MeshOp
