@@ -63,7 +63,10 @@ export class InboxReader {
     const { store, ownership } = this.#parts
     if (generatedAt(id) === undefined || store.lastGenerationOf(id) !== undefined) return undefined
     if (!ownership().owns(store.rangeOf(id))) return undefined
-    return store.load([id]).then(([record]) => (record === undefined ? this.read() : undefined))
+    return store.load([id]).then(async ([record]) => {
+      // A pass may have proposed the task during the lookup. Queries see only committed tasks.
+      await (record === undefined ? this.read() : store.whenCommitDecided(id))
+    })
   }
 
   /** Like `waitFor`, but also waits for the deletion of a known task's row, because a cancellation frees the task's ID. */
