@@ -36,8 +36,12 @@ export class Fleet {
 
   async start(): Promise<void> {
     const { client } = this
+    const options =
+      this.#plan.hasClientWorker === true
+        ? this.application.optionsOf(client, () => this.onCrash(client))
+        : { handlers: {} }
     await this.growTo(this.#plan.nodes)
-    await client.process.run(async () => void this.application.watch(await client.start(0, { handlers: {} })))
+    await client.process.run(async () => void this.application.watch(await client.start(0, options)))
     await this.settle()
     await this.#ports.history.sleep(2000)
     this.#sendTraffic()

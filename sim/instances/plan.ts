@@ -38,6 +38,8 @@ export interface InstancesPlan extends ServerOptions {
   /** The number of nodes between operations. */
   readonly nodes: number
   readonly operations: readonly Operation[]
+  /** Whether the client runs handlers. Only fixed plans set this, and none with `poison`. */
+  readonly hasClientWorker?: boolean
 }
 
 export function planInstances(seed: number): InstancesPlan {

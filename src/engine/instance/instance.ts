@@ -401,7 +401,7 @@ export class Instance {
   }
 
   #accept(kind: SessionKind, channel: WorkerChannel, contact?: WorkerContact): void {
-    if (this.#isServing)
+    if (this.#isServing || this.#acceptsRedirected)
       this.engine?.attach(channel, {
         ...SESSION_OPTIONS[kind],
         names: this.engine.mesh?.names,
@@ -409,6 +409,14 @@ export class Instance {
         contact,
       })
     else channel.close()
+  }
+
+  /** Without a successor, closing schedulers wait for a client's outcomes, even if one has just redirected the client. */
+  get #acceptsRedirected(): boolean {
+    const { engine } = this
+    return (
+      this.#successor === undefined && engine?.state === 'leaving' && engine.mesh?.hasFailoverNode === true
+    )
   }
 
   /** An engine in this process reports the outage itself, and answers what it can from memory. */

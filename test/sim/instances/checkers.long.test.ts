@@ -50,6 +50,11 @@ test('a standby keeps its attempts when it leaves one closing scheduler and the 
   expect((await runInstances({ seed: 9 }, plan)).faults).toEqual([])
 })
 
+test('a client keeps its attempts when all schedulers close together without a standby', async () => {
+  const plan = planOf(['restart-all'], { schedulers: 2, nodes: 2, hasClientWorker: true })
+  expect((await runInstances({ seed: 3 }, plan)).faults).toEqual([])
+})
+
 const eventsForAll = patchMutant('broadcast', '', Engine.prototype, 'attach', attach => {
   return function (this: unknown, channel, options) {
     return attach.call(this, channel, Object.assign({}, options, { isInstance: false }))

@@ -231,7 +231,10 @@ export class Relay {
     this.#isSwitching = true
     this.#sendHello()
     session.ping(undefined, () => {
-      this.#isGatewayClosing = true
+      // The other gateway may have begun to close in the meantime.
+      this.#isSwitching = this.#host.hasOther(session.node)
+      if (this.#isSwitching) this.#isGatewayClosing = true
+      else this.#sendHello()
     })
   }
 
