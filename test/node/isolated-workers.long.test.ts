@@ -155,6 +155,7 @@ test('handlerAt runs a file inline by default, and rejects invalid locations and
   refused(FILE, { run: 'elsewhere' })
   refused(FILE, { grace: 100 })
   refused(FILE, { run: 'thread', memoryMb: 1 })
-  refused(FILE, { run: 'thread', timeout: 100 })
+  refused(FILE, { run: 'thread', deadline: 100 })
+  refused(FILE, { run: 'thread', timeout: 'soon' })
   expect(() => node.handle('x', 'file.ts' as unknown as Handler)).toThrow(/handler is "file.ts"/)
 })

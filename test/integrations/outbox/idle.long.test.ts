@@ -175,7 +175,8 @@ describe.runIf(hasPostgres)('PostgreSQL', () => {
 
   test("a role that may not create the trigger polls, and waits once the guide's migration has run", async () => {
     const guide = readFileSync(new URL('../../../docs/guides/outbox.md', import.meta.url), 'utf8')
-    const [table, trigger] = [...guide.matchAll(/```sql\n(.*?)```/gs)].map(match => match[1] as string)
+    const migration = guide.slice(guide.indexOf('## Create the table in a migration'))
+    const [table, trigger] = [...migration.matchAll(/```sql\n(.*?)```/gs)].map(match => match[1] as string)
     server.sql(`${table} create role shop login; grant select, update, delete on carillon_outbox to shop`)
     const pool = poolOf(server.url('postgres', 'shop'))
     const before = await startRelay(pool)
