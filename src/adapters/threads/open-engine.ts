@@ -19,6 +19,11 @@ import type { EngineThreadData, MeshSettings } from './thread-data.ts'
 /** Number of ranges loaded concurrently from a database, to hide its round-trip latency. */
 const RANGE_LOAD_CONCURRENCY = 16
 /**
+ * Above 1, all ranges share one wait for the flush in flight (engine/timers/due-loader.ts). Under heavy writes, a wait
+ * for each range would make a scan last longer than its lookahead.
+ */
+const LOCAL_RANGE_LOAD_CONCURRENCY = 2
+/**
  * The pause between the failure detector's pings when nodes communicate through the database. It is long, because each
  * ping costs four statements and leases already detect failures. An even longer pause would show a dead node as live
  * for longer.
@@ -202,7 +207,8 @@ function buildEngineOptions(
     dueLoader: {
       ...dueLoader,
       loadedMax,
-      ...(data.store && { rangesAtOnce: RANGE_LOAD_CONCURRENCY, readBytesMax: budget.segmentMemoryMax }),
+      rangesAtOnce: data.store === undefined ? LOCAL_RANGE_LOAD_CONCURRENCY : RANGE_LOAD_CONCURRENCY,
+      readBytesMax: budget.segmentMemoryMax,
     },
     dispatcher: { ...dispatcher, queueMax, inFlightBytesMax },
     backlogMax: Math.floor(loadedMax * 0.25),
