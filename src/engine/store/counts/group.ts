@@ -43,6 +43,12 @@ export function queuedSince(record: TaskRecord): number {
   return Math.max(since, record.definition.madeAt)
 }
 
+/** Returns true if the index counts the task as queued, and the task has neither changed nor started since. */
+export function isStillQueued({ indexedGroup, segment, runs }: TaskRecord): boolean {
+  if (indexedGroup?.state !== 'queued' || segment !== 0) return false
+  return runs.length === 0 || (runs.length === 1 && runs[0]?.state === 'queued')
+}
+
 /** Returns true if the index shows a running attempt that has ended. */
 export function hasStaleStart(record: TaskRecord): boolean {
   return record.indexedGroup?.state === 'running' && countedStateOf(record) !== 'running'

@@ -19,7 +19,7 @@ import type { StoreMeta } from '../meta.ts'
 import { pagesOf } from '../pages.ts'
 import { decodeSnapshot } from '../record-codec.ts'
 import type { RetryingStore } from '../retrying-store.ts'
-import { groupOf, INTERNAL_DEAD_LETTERS, queuedSince, queueStateOf } from './group.ts'
+import { groupOf, INTERNAL_DEAD_LETTERS, isStillQueued, queuedSince, queueStateOf } from './group.ts'
 import { OverdueCounts } from './overdue-counts.ts'
 import { INVALIDATE_COUNTS, StoredCounts } from './stored-counts.ts'
 
@@ -87,6 +87,9 @@ export class TaskCounts<R extends Run> {
         add(indexedGroup.name, indexedGroup.state, -1)
     }
     const addCurrent = (record: TaskRecord): void => {
+      // During a backlog, most records in memory are already counted correctly, and are not the oldest.
+      const known = isStillQueued(record) ? result.get((record.indexedGroup as CountGroup).name) : undefined
+      if (known !== undefined && record.indexedDue >= known.queuedSince) return
       subtractStored(record)
       const state = queueStateOf(record, now)
       if (state === undefined) {
