@@ -77,20 +77,10 @@ async function backlog(count: number): Promise<void> {
   const one = async (): Promise<void> => {
     while (left-- > 0) {
       const task = { name: `unserved-${left % 10}`, ...(left % 10 === 0 && { after: '1d' }) }
-      await scheduleWithRetries(Array(BULK).fill(task), `backlog-${left}`)
+      await node.schedule(Array(BULK).fill(task))
     }
   }
   await Promise.all([one(), one()])
-}
-
-/** A write can time out on an overloaded machine. The request ID keeps a retry from storing the tasks twice. */
-async function scheduleWithRetries(tasks: readonly object[], requestId: string, retries = 5): Promise<void> {
-  try {
-    await node.schedule(tasks as never, { requestId })
-  } catch (error) {
-    if (retries === 0) throw error
-    await scheduleWithRetries(tasks, requestId, retries - 1)
-  }
 }
 
 async function callers(count: number, parallel: number, guarantee: Guarantee): Promise<number[]> {
