@@ -112,8 +112,8 @@ export class IndexFlusher<R extends Run> {
 
   /** Starts a flush if one is due and none is running. */
   start(): void {
-    const { clearing, history } = this.#parts
-    if (this.#flushInFlight !== undefined || this.#stopped) return
+    const { clearing, history, journal } = this.#parts
+    if (this.#flushInFlight !== undefined || this.#stopped || journal.hasFailed) return
     if (!clearing.isDue && !history.needsFlush && this.#nextSegment() === undefined) return
     this.#flushInFlight = this.#run()
       .catch((error: unknown) => {
@@ -242,7 +242,7 @@ export class IndexFlusher<R extends Run> {
       try {
         return await this.#parts.journal.drain()
       } catch (error) {
-        if (this.#stopped || !isTransientStoreError(error)) throw error
+        if (this.#stopped || this.#parts.journal.hasFailed || !isTransientStoreError(error)) throw error
       }
     }
   }

@@ -55,6 +55,10 @@ test('a client keeps its attempts when all schedulers close together without a s
   expect((await runInstances({ seed: 3 }, plan)).faults).toEqual([])
 })
 
+test('a scheduler closes although its database fails during an index flush', async () => {
+  expect((await runInstances({ seed: 1015 })).faults).toEqual([])
+})
+
 const eventsForAll = patchMutant('broadcast', '', Engine.prototype, 'attach', attach => {
   return function (this: unknown, channel, options) {
     return attach.call(this, channel, Object.assign({}, options, { isInstance: false }))
