@@ -135,6 +135,8 @@ async function roles(): Promise<void> {
     ] as const) {
       await open(route)
       await holds(page, `${loaded} && text('.operations').includes('Bulk pause running')`)
+      // The page hides its actions until it has loaded the role.
+      if (role === 'operator') await holds(page, `document.querySelector('main button') !== null`)
       assert.equal(await page.evaluate(`document.querySelector('main button') !== null`), role === 'operator')
     }
   }
