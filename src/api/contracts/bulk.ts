@@ -1,7 +1,7 @@
 /** The parts of bulk operations that nodes and the HTTP client share. */
 
 import { isTransientError } from '../../errors.ts'
-import { isPlainObject } from '../../lib/json.ts'
+import { isObject, isPlainObject } from '../../lib/json.ts'
 import { backoffMs, sleep } from '../../lib/try-again.ts'
 import type { BulkAction, BulkFilter, BulkView } from '../../model/task/bulk.ts'
 import { checkContentFilter } from '../../model/task/options/content-filter.ts'
@@ -36,7 +36,7 @@ const FAILED_POLLS_MAX = 5
 
 /** Throws INVALID for a filter that would lose a condition in JSON. The operation would then change unrelated tasks. */
 export function checkFilterValues(filter: BulkFilter): void {
-  if (typeof filter !== 'object' || filter === null || !isPlainObject(filter))
+  if (!isObject(filter) || !isPlainObject(filter))
     throw invalid('filter', filter, "a plain object, such as { name: 'email' }")
   for (const [field, value] of Object.entries(filter))
     if (['undefined', 'function', 'symbol'].includes(typeof value))
