@@ -48,6 +48,10 @@ describe('HttpClient', () => {
 
   test('errors name the required fields, and say when a route has no options', async () => {
     await expect(client.bulk.count('cancel', undefined as never)).rejects.toThrow(/filter/)
+    const { body } = await bed.request('POST', '/v1/bulk/count', { action: 'cancel' })
+    expect(body).toMatchObject({
+      error: { message: expect.stringContaining('an object with action and filter') },
+    })
     await expect(client.queues({ query: { name: 'mail' } } as never)).rejects.toThrow(
       'No options are allowed here.',
     )
