@@ -17,6 +17,7 @@ const KNOWN_OPTION_NAMES: readonly (keyof TestMeshOptions)[] = [
   'concurrency',
   'profile',
   'replicas',
+  'partitions',
   'handlerMs',
   'fakeDate',
   'middleware',
@@ -56,7 +57,11 @@ function settingsOf(options: TestMeshOptions<Handlers>): MeshSettings {
   if (!Object.hasOwn(PROFILES, profile))
     throw invalid('profile', profile, `one of ${Object.keys(PROFILES).join(', ')}`)
   if (typeof fakeDate !== 'boolean') throw invalid('fakeDate', fakeDate, 'true or false')
+  const { partitions = 'majority' } = options
+  if (partitions !== 'majority' && partitions !== 'available')
+    throw invalid('partitions', partitions, 'one of majority, available')
   return {
+    partitions,
     handlers: options.handlers ?? {},
     middleware: options.middleware,
     meta: options.meta,

@@ -43,6 +43,7 @@ interface NodeSettings extends Pick<BaseClientOptions, 'middleware' | 'meta'> {
   readonly concurrency: number
   readonly profile: Profile
   readonly replicas: number
+  readonly partitions: 'majority' | 'available'
   /** The addresses of all nodes. Empty for a standalone node. */
   readonly join: readonly string[]
 }
@@ -232,7 +233,7 @@ export class SimulatedNode {
 
   #engineOptions(expect: number | undefined): Partial<EngineOptions> {
     const { store, timers, dueLoader, mesh } = DEFAULT_OPTIONS
-    const { join, replicas } = this.#settings
+    const { join, replicas, partitions } = this.#settings
     return {
       // Sync run outcomes immediately, so that they survive a crash that the test triggers next.
       store: { ...store, ranges: RANGES, journal: { ...store.journal, lazyMs: 0 } },
@@ -243,6 +244,7 @@ export class SimulatedNode {
         join,
         expect,
         replicas,
+        partitions,
         // Disable clock step detection, because skipping idle time would trigger it.
         requests: { ...mesh.requests, clockStepMsMin: Number.POSITIVE_INFINITY },
       },

@@ -39,6 +39,7 @@ export interface MeshSettings extends Pick<TestMeshOptions, 'middleware' | 'meta
   readonly concurrency: number
   readonly profile: Profile
   readonly replicas: number
+  readonly partitions: 'majority' | 'available'
   readonly handlerMs: number
   readonly fakeDate: boolean
 }
@@ -70,7 +71,7 @@ export class SimulatedTestMesh implements TestMesh {
 
   constructor(settings: MeshSettings) {
     this.#settings = settings
-    const { startAt, seed, nodes, concurrency, profile, replicas, handlerMs } = settings
+    const { startAt, seed, nodes, concurrency, profile, replicas, partitions, handlerMs } = settings
     // Start the clock early, so that bootstrapping finishes before `startAt`.
     this.#clock = new VirtualClock({ wallMs: startAt - 2 * BOOTSTRAP_MS_MAX })
     const clock = this.#clock
@@ -91,7 +92,7 @@ export class SimulatedTestMesh implements TestMesh {
       return new SimulatedNode(
         i,
         { clock, random: random.fork(`node ${i}`), host, ...timers },
-        { handlers, concurrency, profile, replicas, join, middleware, meta: settings.meta },
+        { handlers, concurrency, profile, replicas, partitions, join, middleware, meta: settings.meta },
         {
           reachable: () => this.#countReachableNodes(host),
           onActivity: () => this.#driver.recordActivity(),

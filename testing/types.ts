@@ -50,6 +50,11 @@ export interface TestMeshOptions<H = NoHandlers> {
    */
   readonly replicas?: number | undefined
   /**
+   * Which sides of a partition accept changes, like the node option `mesh.partitions`.
+   * @default 'majority'
+   */
+  readonly partitions?: 'majority' | 'available' | undefined
+  /**
    * How long a handler may take in real time, in milliseconds. If a handler takes longer, calls such as
    * `advance()` reject with `STUCK`.
    * @default 2000

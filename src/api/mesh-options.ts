@@ -75,6 +75,7 @@ export function meshSettings(options: CreateNodeOptions<Handlers>): MeshSettings
     replicas: mesh.replicas ?? (options.store !== undefined && join.length === 0 ? 1 : 3),
     schedulers: schedulersOf(options),
     ownership: mesh.ownership,
+    partitions: mesh.partitions,
     zone: mesh.zone ?? '',
     weight: mesh.weight ?? 1,
     forgetAfterMs: forgetAfterMsOf(mesh),

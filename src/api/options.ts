@@ -360,6 +360,15 @@ export interface MeshOptions {
    */
   readonly ownership?: 'spread' | 'single' | undefined
   /**
+   * Which sides of a network partition may change tasks that have an `id` or `key`, and continue workflows.
+   * - `'majority'`: only the side with a majority of the nodes. The other side rejects changes with `NOT_OWNER`.
+   * - `'available'`: every side with enough nodes to store a change. Conflicting changes are merged afterwards.
+   *
+   * A mesh of two nodes always behaves as with `'available'`. Use the same value on all nodes.
+   * @default 'majority'
+   */
+  readonly partitions?: 'majority' | 'available' | undefined
+  /**
    * The availability zone or rack of this node. A task's replicas are placed in different zones where
    * possible.
    */
@@ -530,6 +539,7 @@ const MESH_FIELD_SCHEMAS = {
   replicas: integer(1, 16),
   schedulers: integer(1, 64),
   ownership: oneOf(['spread', 'single']),
+  partitions: oneOf(['majority', 'available']),
   zone: Type.String({
     maxLength: 64,
     pattern: '^[\\x20-\\x7e]*$',

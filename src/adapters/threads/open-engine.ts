@@ -180,7 +180,7 @@ function buildEngineOptions(
   const budget = memoryBudget(data.maxMemory)
   const loadedMax = data.mesh === undefined ? budget.loadedMax : budget.meshLoadedMax
   const { payloadUnitBytes, inFlightBytesMax, localCommitBytesMax, replicationLogBytesMax } = budget
-  const { replicas, zone, weight, profile, ownership, forgetAfterMs } = data.mesh ?? mesh
+  const { replicas, zone, weight, profile, ownership, partitions, forgetAfterMs } = data.mesh ?? mesh
   // Keep segments small on small disks, because an index flush temporarily doubles a segment's space.
   const segmentBytesMax = Math.min(budget.segmentBytesMax, diskBytes / 64)
   const lazyMs = data.store === undefined ? store.journal.lazyMs : DATABASE_LAZY_COMMIT_MS
@@ -223,6 +223,7 @@ function buildEngineOptions(
       weight,
       profile,
       ownership,
+      partitions,
       forgetAfterMs,
       isAdoptable,
       probeRestMs,

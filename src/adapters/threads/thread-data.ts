@@ -50,6 +50,7 @@ export interface MeshSettings extends NetworkSettings {
   readonly schedulers?: number | undefined
   /** Defaults to the stored value, or else `spread`. */
   readonly ownership: 'spread' | 'single' | undefined
+  readonly partitions?: 'majority' | 'available' | undefined
   readonly zone: string
   readonly weight: number
   readonly forgetAfterMs?: number | undefined

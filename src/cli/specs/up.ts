@@ -149,6 +149,11 @@ code 130 or 143. A handler that blocks the event loop delays the shutdown.`,
         'mesh.ownership',
       ),
       nodeFlag(
+        '--partitions <mode>',
+        'which sides of a network partition accept changes (default: majority)',
+        'mesh.partitions',
+      ),
+      nodeFlag(
         '--forget-after <duration>',
         'remove members that are down for this long, once their tasks are fully replicated elsewhere (default: never)',
         'mesh.forgetAfter',

@@ -22,6 +22,7 @@ const MESH_ONLY_FLAGS = [
   '--schedulers',
   '--zone',
   '--ownership',
+  '--partitions',
   '--forget-after',
   '--slots',
 ] as const

@@ -1,6 +1,7 @@
 /**
- * Decides whether a set of nodes may act for the whole mesh, as the coordinator of a limit must. The nodes must
- * include a majority of the Raft voters. Unlike the roster, the voters do not accumulate nodes that have stopped.
+ * Decides whether a set of nodes may act for the whole mesh: change named tasks and settings, grant permits and advance
+ * workflows. The nodes must include a majority of the Raft voters, as a strict commit does. Unlike the roster, the
+ * voters do not accumulate nodes that have stopped.
  *
  * Invariant: in a mesh of three or more nodes, two sets that may act at the same time have a node in common. During a
  * voter change, a set therefore needs a majority of both the old and the new voters.

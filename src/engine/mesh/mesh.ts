@@ -68,6 +68,8 @@ export interface MeshOptions extends Omit<MembershipOptions, 'ranges'> {
    * operator removes members.
    */
   readonly forgetAfterMs?: number | undefined
+  /** Which sides of a partition change named tasks and advance workflows. Defaults to `majority`. */
+  readonly partitions?: 'majority' | 'available' | undefined
   readonly tasks: RangesOptions
   /** `link` limits the pending calls to each node. */
   readonly requests: ForwarderOptions & PeerStatusOptions & { readonly link: LinkLimits }
@@ -208,6 +210,8 @@ export class Mesh implements MeshCalls {
         scheduleCalls: host.scheduleCalls,
         durable: host.durable,
         probeMs: TIMINGS[options.profile].probeMs,
+        prefersAvailability: options.partitions === 'available',
+        ping: id => this.membership.ping(id as StoreId),
         meshId: () => this.membership.meshId,
         founders: () => this.membership.founders,
         markAlive: node => this.membership.markAlive(node),
@@ -469,19 +473,16 @@ export class Mesh implements MeshCalls {
     return this.ranges.replication?.holdDeliveries(except)
   }
 
-  /**
-   * Returns an error if this node can reach fewer than half of the members. With a majority of the voters, `gone`
-   * members do not count, because a mesh that has scaled down still lists them.
-   */
+  /** Returns an error if this node is on the minority side. Even if both sides are primary, settings need half of the nodes. */
   inSmallerPart(): CarillonError | undefined {
     const { stores } = this.membership.view
     const live = stores.filter(({ state }) => state === 'live').map(({ node }) => node)
-    const hasMajority = this.#missingMajority(live) === undefined
-    const counted = hasMajority ? stores.filter(({ state }) => state !== 'gone') : stores
-    if (live.length * 2 >= counted.length) return undefined
+    const missing = this.#missingMajority(live)
+    if (missing === undefined || (this.ranges.primacy.isPrimary && 2 * live.length >= stores.length))
+      return undefined
     return new CarillonError(
       'NOT_OWNER',
-      `Cannot change the mesh configuration, because this node can reach only ${live.length} of ${counted.length} nodes. Use a node that can reach at least half of them.`,
+      `Cannot change the mesh configuration, because ${missing}. Use a node that can reach a majority.`,
     )
   }
 

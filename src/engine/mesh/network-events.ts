@@ -9,7 +9,7 @@ import type { MeshRejection, Readiness } from './readiness.ts'
 
 interface Receivers {
   readonly membership: Pick<Membership, 'events'>
-  readonly ranges: Pick<Ranges, 'transport' | 'contact' | 'frame'>
+  readonly ranges: Pick<Ranges, 'transport' | 'contact' | 'primacy' | 'frame'>
   readonly channels: PeerChannels
   readonly links: PeerLinks
   readonly readiness: Readiness
@@ -50,6 +50,7 @@ export function routeNetworkEvents(
     },
     frame: (node, channel, frame) => {
       ranges.contact.received(node)
+      ranges.primacy.received(node)
       if (channel === 'calls') guard(() => channels.frame(node, frame))
       else if (channel !== 'liveness') guard(() => ranges.frame(node, channel, frame))
       else membership.events.frame(node, channel, frame)

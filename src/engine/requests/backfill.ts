@@ -236,7 +236,7 @@ async function createBatch(
   if (request.dryRun === true) return found
   const refusal = round.checkChange(
     range,
-    ownership().rejectionOf(owned) ?? parts.refusal() ?? ownership().quorumRejection(),
+    ownership().rejectionOf(owned) ?? parts.refusal() ?? ownership().decisionRejection(range),
   )
   if (refusal !== undefined) throw refusal
   for (const instant of found)

@@ -160,7 +160,7 @@ export class Commands {
       if (known.dot !== undefined) position.addAll(known.dot.range, [known.dot])
       return this.#respondAfterCommit(responder, call, JSON.parse(known.answer) as object, position, method)
     }
-    const refusal = (isFirm ? undefined : this.#parts.refusal()) ?? ownership.quorumRejection()
+    const refusal = (isFirm ? undefined : this.#parts.refusal()) ?? ownership.decisionRejection(range)
     if (refusal !== undefined) throw round.checkChange(range, refusal)
     if (!meetsPrecondition(request, record, now())) {
       // An earlier try of this change may be the cause, so wait until that try is committed.

@@ -17,7 +17,7 @@ import { hasScheduleEnded } from '../../model/task/schedule/recurrence.ts'
 import type { Recurring } from '../../model/task/schedule/schedule.ts'
 import { toSortableKeyPart } from '../../model/task/staged.ts'
 import { distinctGeneration } from '../../model/task/strict-precedence.ts'
-import { carriedOccurrenceCount, maxOccurrencesOf } from '../../model/task/transitions.ts'
+import { carriedOccurrenceCount, isTaskFinished, maxOccurrencesOf } from '../../model/task/transitions.ts'
 import { taskConditionsError, usesTaskConditions } from '../../model/wire/capabilities.ts'
 import type { ScheduleStatus } from '../../model/wire/frame.ts'
 import { FOLLOW_UPS_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
@@ -150,6 +150,7 @@ export class ScheduleCalls {
   ): ScheduledBatch {
     const { ownership, commitLog } = this.#parts
     const noQuorum = ownership().quorumRejection()
+    const undecidable = this.#undecidableRanges(definitions)
     const position = commitLog().position()
     const { isShared } = ownership()
     const { requests } = this.#parts.store
@@ -160,7 +161,8 @@ export class ScheduleCalls {
     for (let i = 0; i < definitions.length; i++) {
       const definition = definitions[i] as Definition
       const n = definition.requestNumber
-      const result = this.#scheduleOne(definition, caller, round, position, noQuorum)
+      const refusal = undecidable?.get(this.#parts.store.rangeOf(definition.id)) ?? noQuorum
+      const result = this.#scheduleOne(definition, caller, round, position, refusal)
       if (result !== undefined) {
         results ??= new Array<ScheduleResult | undefined>(definitions.length).fill(undefined)
         results[i] = result
@@ -186,6 +188,33 @@ export class ScheduleCalls {
   }
 
   /**
+   * Returns the error for each range in which the batch would change a named task although this node may not decide. The
+   * error also applies to the range's generated IDs, because the tasks of one range are retried and rejected together.
+   */
+  #undecidableRanges(definitions: readonly Definition[]): Map<number, CarillonError | undefined> | undefined {
+    const ownership = this.#parts.ownership()
+    if (!ownership.isShared) return undefined
+    let errors: Map<number, CarillonError | undefined> | undefined
+    for (const definition of definitions) {
+      if (definition.isGenerated) continue
+      const range = this.#parts.store.rangeOf(definition.id, definition.range)
+      if (ownership.mayDecide(range) || errors?.has(range) || this.#unchangedInMinority(definition)) continue
+      errors ??= new Map()
+      errors.set(range, ownership.decisionRejection(range))
+    }
+    return errors
+  }
+
+  /** Returns the task if the definition would leave it unchanged. A minority accepts such a call, so that applications can start. */
+  #unchangedInMinority(given: Definition): LiveRecord | undefined {
+    const { store, ownership } = this.#parts
+    const record = ownership().isInMinority ? store.inMemory(given.id) : undefined
+    if (record === undefined || isTaskFinished(record) || isCoalesced(given)) return undefined
+    const definition = given.recurring ? withExistingJitter(record.definition, given) : given
+    return given.ifAbsent || sameDefinition(record.definition, definition) ? record : undefined
+  }
+
+  /**
    * Schedules one task, and returns undefined if it was created. Adds the changes that the response depends on to
    * `position`.
    */
@@ -201,14 +230,23 @@ export class ScheduleCalls {
       const task = ownership().isShared ? this.#taskForOwnershipCheck(definition) : undefined
       if (task !== undefined) {
         const isEarly = !definition.isGenerated && store.isBeingCreated(definition.id)
-        const refusal = round.checkChange(
-          task.range,
-          ownership().rejectionOf(task) ?? (isEarly ? notCommittedError('stalled') : undefined),
-        )
-        if (refusal !== undefined) return refusal
+        const rejection =
+          ownership().rejectionOf(task) ?? (isEarly ? notCommittedError('stalled') : undefined)
+        const refusal = round.checkChange(task.range, rejection)
+        // On the minority side, rejected changes to named tasks must not hold back the creation of independent tasks.
+        const isIndependent =
+          rejection === undefined && definition.isGenerated && definition.policy.inOrder !== true
+        if (refusal !== undefined && !(isIndependent && ownership().isInMinority)) return refusal
         position.addStrict(task)
       }
       const known = store.requests.find(caller, definition.requestNumber, definition.madeAt, now())
+      const unchanged =
+        known === undefined && !definition.isGenerated && this.#unchangedInMinority(definition)
+      if (unchanged) {
+        // The definition must be durable. The task's later runs may be stored only on this side.
+        position.addAll(unchanged.range, [{ actor: unchanged.actor, n: unchanged.definedN }])
+        return EXISTS
+      }
       if (known === undefined && noQuorum !== undefined)
         return round.checkChange(store.rangeOf(definition.id), noQuorum)
       if (known === undefined && task !== undefined && task.definition !== definition)

@@ -43,6 +43,14 @@ export interface Ownership {
   hasOlderOwner(range: number): boolean
   /** Asks the other nodes to confirm that this node still owns the task. */
   confirm(task: OwnedTask, done: (isOwner: boolean) => void): void
+  /** True while this node is in contact with a majority. Always true if both sides of a partition may decide. */
+  readonly isPrimary: boolean
+  /** True if the membership view confirms that this node is cut off from the majority. */
+  readonly isInMinority: boolean
+  /** Returns true if this node is primary, and has caught up with the range since it was last cut off. */
+  mayDecide(range: number): boolean
+  /** Returns the error for a change to a named task, which needs both `mayDecide` and a write quorum. */
+  decisionRejection(range: number): CarillonError | undefined
   /** Returns the error for a user's change while this node cannot reach a write quorum. */
   quorumRejection(): CarillonError | undefined
   /**
@@ -72,6 +80,10 @@ export const STANDALONE_OWNERSHIP: Ownership = {
   hasApplied: () => true,
   hasOlderOwner: () => false,
   confirm: (_, done) => done(true),
+  isPrimary: true,
+  isInMinority: false,
+  mayDecide: () => true,
+  decisionRejection: () => undefined,
   quorumRejection: () => undefined,
   mayLackChanges: () => false,
   mayLackTasks: () => false,

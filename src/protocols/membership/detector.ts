@@ -185,6 +185,11 @@ export class Detector {
     if (probe !== undefined) probe.nacks = Math.min(probe.helpers, probe.nacks + 1)
   }
 
+  /** Requests a frame from the member. A missing response raises no suspicion. */
+  ping(store: StoreId): void {
+    this.#actions.ping(store, this.#nextSeq())
+  }
+
   /** Probes a member on behalf of another node. */
   probeFor(asker: string, seq: number, store: StoreId, now: number): void {
     if (this.#indirectProbes.size >= this.#options.indirectProbesMax) return
@@ -299,7 +304,7 @@ export class Detector {
       if (suspicion.isOwn || this.#suspicionDeadline(suspicion, now) <= soon) asked.push([store, suspicion])
     }
     for (const [store, suspicion] of sample(asked, SUSPECTS_PER_ROUND_MAX, this.#random)) {
-      this.#actions.ping(store, this.#nextSeq())
+      this.ping(store)
       // Direct probes prove nothing if only this node's link to the suspect is down. With few helpers, packet loss can
       // easily defeat an indirect probe, so repeat it throughout the suspicion.
       const areFew = this.#actions.helpers(store).length < timings.indirectProbeCount

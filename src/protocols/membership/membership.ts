@@ -235,6 +235,10 @@ export class Membership {
     return store
   }
 
+  ping(store: StoreId): void {
+    this.#members?.detector.ping(store)
+  }
+
   /** Returns true if the member has left or was forgotten. Its node can return only with a new member ID. */
   isRemoved(store: StoreId): boolean {
     return this.#members?.roster.isRemoved(store) === true

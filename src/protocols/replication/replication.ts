@@ -291,6 +291,12 @@ export class Replication {
     for (const replica of this.#replicas.values()) replica.reactivate(now)
   }
 
+  /** Catches up with the changes that other members made while this node was cut off from the majority. */
+  rejoin(): void {
+    const now = this.#host.clock.monotonic()
+    for (const replica of this.#replicas.values()) if (replica.acceptsOutcomes) replica.rejoin.begin(now)
+  }
+
   /** The total time for which this process was suspended, or too busy to process its events. */
   get pausedMs(): number {
     return this.#totalPauseMs + Math.max(0, this.#host.clock.monotonic() - this.#nextTickAt - LATE_TICK_MS)

@@ -13,6 +13,7 @@ import type { EpochHolder } from '../../../protocols/consensus/epoch-holder.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
 import type { Replication } from '../../../protocols/replication/replication.ts'
 import type { OwnedTask, Ownership } from '../../runs/ownership.ts'
+import type { Primacy } from './primacy.ts'
 import type { QuorumContact } from './quorum-contact.ts'
 
 export interface OwnersParts {
@@ -21,6 +22,7 @@ export interface OwnersParts {
   readonly ranges: number
   readonly actors: Pick<Actors, 'nameOf'>
   readonly contact: Pick<QuorumContact, 'hasWriteQuorum' | 'mayBePartitioned' | 'hasSpares' | 'canDiverge'>
+  readonly primacy: Pick<Primacy, 'isPrimary' | 'minorityReason'>
   readonly incarnations: Pick<IncarnationTracker, 'isLive'>
   /** Returns undefined until this node has joined a mesh. */
   readonly replication: () => Replication | undefined
@@ -216,6 +218,30 @@ export class Owners implements Ownership {
   /** Clears the cached errors, because members may have moved to other nodes. */
   viewChanged(): void {
     this.#notOwnerErrors.clear()
+  }
+
+  get isPrimary(): boolean {
+    return this.#parts.primacy.isPrimary
+  }
+
+  get isInMinority(): boolean {
+    return this.#parts.primacy.minorityReason !== undefined
+  }
+
+  mayDecide(range: number): boolean {
+    return this.isPrimary && this.#parts.replication()?.replica(range)?.rejoin.isPending !== true
+  }
+
+  decisionRejection(range: number): CarillonError | undefined {
+    const noQuorum = this.quorumRejection()
+    if (noQuorum !== undefined || this.mayDecide(range)) return noQuorum
+    const reason = this.#parts.primacy.minorityReason
+    return new CarillonError(
+      'NOT_OWNER',
+      reason === undefined
+        ? 'This node has not executed the call, because it may lack recent changes from other nodes. Retry the call.'
+        : `This node has not executed the call, because ${reason}. Retry later, or call another node. If the missing nodes are lost permanently, run \`carillon recover\`.`,
+    )
   }
 
   quorumRejection(): CarillonError | undefined {

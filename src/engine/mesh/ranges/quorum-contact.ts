@@ -14,7 +14,7 @@ import type { ReplicationView } from '../../../protocols/replication/replica-hos
  * How long this node may execute calls without hearing from any member, in failure-detector intervals. Peers need at
  * least three intervals to declare it unreachable. A lower value would delay calls after a single lost ping.
  */
-const LEASE_PROBE_INTERVALS = 2.5
+export const LEASE_PROBE_INTERVALS = 2.5
 /** Time for a returning member to announce the replica sets that it formed during a partition, ms. */
 const REJOIN_GRACE_MS = 60_000
 

@@ -32,6 +32,7 @@ import { type CommitOptions, Commits } from './commits.ts'
 import { followUpHost } from './follow-ups.ts'
 import { IncarnationTracker, Owners } from './owners.ts'
 import type { Placement } from './placement/placement.ts'
+import { Primacy } from './primacy.ts'
 import { Proposals } from './proposals.ts'
 import { QuorumContact } from './quorum-contact.ts'
 import { inspectRange, type RangeInspection } from './range-inspection.ts'
@@ -59,6 +60,9 @@ interface RangesParts {
   readonly durable: boolean
   /** The probe interval of the failure detector. */
   readonly probeMs: number
+  /** Whether `mesh.partitions` is `available`. */
+  readonly prefersAvailability: boolean
+  readonly ping: (store: string) => void
   readonly meshId: () => string | undefined
   /** Returns the members that bootstrapped the mesh. */
   readonly founders: () => readonly string[]
@@ -83,6 +87,7 @@ const SHUTDOWN_COMMIT_TIMEOUT_MS = 2000
 export class Ranges {
   readonly owners: Owners
   readonly contact: QuorumContact
+  readonly primacy: Primacy
   readonly transport: Transport
   readonly voters: Voters
   readonly #options: RangesOptions
@@ -101,6 +106,7 @@ export class Ranges {
   #nodes: ReadonlyMap<string, string> = new Map()
   readonly #earliestTimer: EarliestTimer
   #sweepAt = 0
+  #hasOwnedRanges = false
   #isStopped = false
   #isSteppedDown = false
 
@@ -115,6 +121,16 @@ export class Ranges {
     this.#incarnations = new IncarnationTracker(Buffer.from(actor.startId).toString('hex'))
     const { goneRetireMs } = options.replication
     this.contact = new QuorumContact(clock, { probeMs: parts.probeMs, goneRetireMs })
+    this.primacy = new Primacy({
+      ...{ clock, self: network.self, probeMs: parts.probeMs, ping: parts.ping },
+      voterSets: () => this.voters.nodeSets,
+      isExempt: () => this.#mayBothSidesDecide,
+      gained: () => {
+        // A node that has only just started catches up when it activates its ranges.
+        if (this.#hasOwnedRanges && !this.#isStopped) this.#replication?.rejoin()
+        requestTurnEnd()
+      },
+    })
     this.owners = new Owners(
       {
         clock,
@@ -122,6 +138,7 @@ export class Ranges {
         ranges: meta.ranges,
         actors: store.actors,
         contact: this.contact,
+        primacy: this.primacy,
         incarnations: this.#incarnations,
         replication: () => this.#replication,
         strict: () => this.#strict,
@@ -129,6 +146,7 @@ export class Ranges {
         detectClockJump: detectClockJump,
         isOlder: node => this.#parts.lacks(node, 'strict-commit'),
         changed: (range, owns) => {
+          this.#hasOwnedRanges = true
           events.record({ type: 'ownership', range, owns })
           requestTurnEnd()
         },
@@ -169,6 +187,17 @@ export class Ranges {
     return this.#commits
   }
 
+  /** A member older than 0.5.0 decides on either side anyway, and does not hand over its vote when it stops. */
+  get #mayBothSidesDecide(): boolean {
+    const { prefersAvailability, lacks } = this.#parts
+    const { stores = [], isKeptOnce = false } = this.#view ?? {}
+    return (
+      prefersAvailability ||
+      isKeptOnce ||
+      stores.some(({ node, state }) => state !== 'gone' && lacks(node, 'voter-majority'))
+    )
+  }
+
   // --- the mesh
 
   /** `quorum` is Infinity until this node has joined a mesh. */
@@ -189,6 +218,7 @@ export class Ranges {
     this.#replication?.viewChanged(members)
     this.#epochs?.viewChanged()
     this.#strict?.viewChanged()
+    this.primacy.viewChanged(view, quorum)
     this.#parts.takeover.restartLost()
     requestTurnEnd()
   }
@@ -332,6 +362,7 @@ export class Ranges {
     const now = clock.monotonic()
     if (now >= this.#sweepAt) {
       this.#sweepAt = wholeSecondWithin(SWEEP_MS, now)
+      this.primacy.tick()
       store.mesh.sweepEnded(clock.now())
     }
     store.mesh.applyOverdue()

@@ -137,8 +137,10 @@ export class IncomingMessages implements InboxHandler {
     // both have the same membership view, because another view may imply another set.
     if (message.knowsAllLists && isSameView) this.#replica.knowsAllLists = true
     if (message.kind === 'tell') this.#replica.activation.queryUnlessReleased(from)
-    if (message.kind === 'answer')
+    if (message.kind === 'answer') {
       this.#replica.round?.addResponse(from, number, { viewId, vector, ready, active, durable })
+      this.#replica.rejoin.onResponse(from, message)
+    }
     if (this.#replica.role === 'none') this.#replica.updateRole(now)
     // Send no changes to a member outside the replica set, because it would only have to delete them.
     const isListed = this.#replica.list.includes(from)

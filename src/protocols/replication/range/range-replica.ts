@@ -36,6 +36,7 @@ import { OutgoingMessages } from './outgoing.ts'
 import { PeerProgress } from './peer-progress.ts'
 import { hasWithdrawn, mayDelete, type QuorumRound } from './quorum-round.ts'
 import { RangeWriter, RemoteChanges, SavedState } from './range-changes.ts'
+import { Rejoin } from './rejoin.ts'
 import { OverdueCheck, type RangeRole, type Replica, type ReplicaParts } from './replica.ts'
 import { Stability } from './stability.ts'
 
@@ -71,6 +72,7 @@ export class RangeReplica implements Replica {
   readonly #stability = new Stability(this)
   readonly orphans = new OrphanedChanges(this)
   readonly contentCheck = new ContentCheck(this)
+  readonly rejoin = new Rejoin(this)
   round: QuorumRound | undefined
   handedOver = false
   /** True if this member may own the range although it is leaving. */
@@ -275,6 +277,7 @@ export class RangeReplica implements Replica {
   /** Performs any state transitions that the applied changes and received responses now allow. */
   #advanceState(now: number): void {
     const { self, host } = this.parts
+    this.rejoin.check(now)
     this.handover.tryTakeOver()
     if (this.role === 'activating') this.activation.check(now)
     if (this.role === 'owner' && this.round !== undefined) this.activation.confirmAndRetire(now)
@@ -438,6 +441,7 @@ export class RangeReplica implements Replica {
     if (wantsRound && this.round === undefined) this.round = this.activation.newRound(now)
     if (now >= this.activation.nextAt) this.outgoing.sendQueries(now)
     this.handover.tick(now)
+    this.rejoin.tick(now)
     if (this.list.includes(this.parts.self)) this.#stability.check()
     this.#stability.tick(now)
     this.orphans.tick(now)
@@ -453,7 +457,8 @@ export class RangeReplica implements Replica {
   /** Time of the next scheduled work, or -Infinity if the range needs every tick. */
   get #nextAt(): number {
     const acts = this.role === 'owner' || this.role === 'replica'
-    if (!acts || this.orphans.isBusy || this.handover.isSealed) return Number.NEGATIVE_INFINITY
+    if (!acts || this.orphans.isBusy || this.handover.isSealed || this.rejoin.isPending)
+      return Number.NEGATIVE_INFINITY
     return Math.min(
       this.activation.nextAt,
       this.outgoing.nextAt,

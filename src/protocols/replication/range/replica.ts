@@ -98,6 +98,7 @@ export interface Replica {
   }
   readonly contentCheck: { archiveIfRetained(head: RecordHead): void }
   readonly orphans: { adopted(dots: readonly Dot[]): void }
+  readonly rejoin: { onResponse(from: string, response: ReplicaStateMessage): void }
   readonly handover: {
     readonly isSealed: boolean
     onGrant(grant: { readonly from: string; readonly number: number; readonly vector: VersionVector }): void

@@ -1,0 +1,114 @@
+/**
+ * Decides whether this node is primary, which means that it has recently heard from a majority (engine/mesh/majority.ts).
+ * Only a primary node changes named tasks and advances workflows. The test is local, and needs no leader or round trip.
+ *
+ * Invariant: the minority side of a partition stops being primary before the majority side takes over its ranges.
+ * Frames from nodes without a vote do not count, because two minority nodes would otherwise keep each other primary.
+ */
+
+import type { Clock } from '../../../ports/clock.ts'
+import type { MemberView } from '../../../protocols/membership/view.ts'
+import { type MajorityBasis, missingMajority } from '../majority.ts'
+import { LEASE_PROBE_INTERVALS } from './quorum-contact.ts'
+
+interface PrimacyParts {
+  readonly clock: Pick<Clock, 'monotonic'>
+  /** This node's ID. */
+  readonly self: string
+  /** The probe interval of the failure detector. */
+  readonly probeMs: number
+  readonly voterSets: () => MajorityBasis['voterSets']
+  /** Whether both sides of a partition may decide, as in a mesh of two nodes. */
+  readonly isExempt: () => boolean
+  readonly ping: (store: string) => void
+  /** Called when this node becomes primary. */
+  readonly gained: () => void
+}
+
+export class Primacy {
+  readonly #parts: PrimacyParts
+  #members: MemberView['stores'] = []
+  /** When the last frame from each member's node arrived, in monotonic ms. */
+  #heardAt = new Map<string, number>()
+  #areWriteQuorumsExclusive = false
+  #isPrimary = false
+  /** `#isPrimary` needs no recomputation before this monotonic time. */
+  #validUntil = Number.POSITIVE_INFINITY
+
+  constructor(parts: PrimacyParts) {
+    this.#parts = parts
+  }
+
+  get isPrimary(): boolean {
+    if (this.#parts.clock.monotonic() >= this.#validUntil) this.#update()
+    return this.#isPrimary
+  }
+
+  /** Describes the missing majority once the membership view shows the loss. Primacy ends a few seconds earlier. */
+  get minorityReason(): string | undefined {
+    return this.isPrimary ? undefined : this.#missingSince(Number.NEGATIVE_INFINITY)
+  }
+
+  viewChanged({ stores }: MemberView, quorum: number): void {
+    this.#members = stores
+    this.#heardAt = new Map(
+      stores.map(({ node }) => [node, this.#heardAt.get(node) ?? Number.NEGATIVE_INFINITY]),
+    )
+    this.#areWriteQuorumsExclusive = 2 * quorum > this.#heardAt.size
+    this.#update()
+  }
+
+  received(node: string): void {
+    if (!this.#heardAt.has(node)) return
+    // Detect an expired lease before this frame renews it.
+    const wasPrimary = this.isPrimary
+    this.#heardAt.set(node, this.#parts.clock.monotonic())
+    if (!wasPrimary) this.#update()
+  }
+
+  /** Pings the silent voters, because the failure detector probes each member of a large mesh too rarely. Call it every second. */
+  tick(): void {
+    const { clock, probeMs, self, ping } = this.#parts
+    this.#update()
+    const since = clock.monotonic() - probeMs
+    if (this.#missingSince(since) === undefined) return
+    const voters = this.#voterSets.flat()
+    for (const { store, node, state } of this.#members) {
+      const hasVote = voters.length === 0 || voters.includes(node)
+      if (hasVote && node !== self && state === 'live' && !this.#wasHeardSince(node, since)) ping(store)
+    }
+  }
+
+  #update(): void {
+    if (this.#members.length === 0) return
+    const { clock, probeMs, gained } = this.#parts
+    const leaseMs = LEASE_PROBE_INTERVALS * probeMs
+    const since = clock.monotonic() - leaseMs
+    const wasPrimary = this.#isPrimary
+    this.#isPrimary = this.#missingSince(since) === undefined
+    this.#validUntil = Math.min(...[...this.#heardAt.values()].filter(at => at >= since)) + leaseMs
+    if (this.#isPrimary && !wasPrimary) gained()
+  }
+
+  #missingSince(since: number): string | undefined {
+    const { self, isExempt } = this.#parts
+    if (isExempt()) return undefined
+    const heard = this.#members.filter(
+      ({ node, state }) => node === self || (state === 'live' && this.#wasHeardSince(node, since)),
+    )
+    const basis = { nodes: [...this.#heardAt.keys()], voterSets: this.#voterSets, hasOlderMember: false }
+    return missingMajority(basis, [...new Set(heard.map(({ node }) => node))])
+  }
+
+  #wasHeardSince(node: string, since: number): boolean {
+    return (this.#heardAt.get(node) as number) >= since
+  }
+
+  /**
+   * If every write already needs most nodes, all nodes count as voters. A pair that replaces its dead voter with a third
+   * node would otherwise stop.
+   */
+  get #voterSets(): MajorityBasis['voterSets'] {
+    return this.#areWriteQuorumsExclusive ? [] : this.#parts.voterSets()
+  }
+}
