@@ -271,7 +271,7 @@ describe('a skip', () => {
     expect(ran(mesh)).toBe('01-01T09:00 01-02T09:00')
   })
 
-  test('in the past survives new definitions for 30 days', async () => {
+  test('in the past survives new definitions and an undo without a time', async () => {
     const mesh = await meshOf({ handlers })
     const days = { since: '2026-01-01', until: '2026-01-02', dryRun: true }
     const deployed = async (payload: number): Promise<string[]> => {
@@ -283,6 +283,14 @@ describe('a skip', () => {
     await mesh.advance('3d')
     expect(await deployed(1)).toEqual(['01-02T09:00'])
     await mesh.advance('29d')
-    expect(await deployed(2)).toEqual(['01-01T09:00', '01-02T09:00'])
+    expect(await deployed(2)).toEqual(['01-02T09:00'])
+    const { instants } = await mesh.node.skip('daily')
+    expect(await mesh.node.skip('daily', undefined, { undo: true })).toMatchObject({
+      instants,
+      nextAt: instants[0],
+    })
+    expect(await deployed(3)).toEqual(['01-02T09:00'])
+    await mesh.node.skip('daily', '2000-01-01..2999-12-31', { undo: true })
+    expect(await deployed(4)).toEqual(['01-01T09:00', '01-02T09:00'])
   })
 })

@@ -361,7 +361,7 @@ export interface Calendars {
 export interface SkipOptions extends ChangeOptions {
   /**
    * Reverses an earlier `skip()` call, so that the task runs at that time after all. If you pass no time, all
-   * of the task's `skip()` calls are reversed.
+   * upcoming skips are reversed. Past skips stay, so a backfill still omits those times.
    * @default false
    */
   readonly undo?: boolean | undefined

@@ -26,7 +26,7 @@ Skips survive deploys and appear in \`carillon ls\`. For holidays, use
       },
     ],
     options: [
-      { flags: '--undo', text: "cancel the skip, or all of the task's skips if no time is given" },
+      { flags: '--undo', text: 'cancel the skip, or all upcoming skips if no time is given' },
       { ...TZ_OPTION, text: "time zone of the date or time (default: the task's zone)" },
       ...CONNECTION_OPTIONS,
     ],

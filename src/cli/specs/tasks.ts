@@ -297,8 +297,7 @@ The backfill continues after the command exits.
 A handler reads the time of the occurrence from run.scheduledAt. A shell
 command reads it from $CARILLON_SCHEDULED_AT.
 
-The task's calendars and skips still apply. Changing a task discards its skips
-older than 30 days.`,
+The task's calendars and skips still apply.`,
     words: [TASK_ID_ARGUMENT],
     options: [
       {

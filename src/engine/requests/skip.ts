@@ -63,7 +63,9 @@ export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, re
   let changed: readonly Skip[]
   let skips: readonly Skip[]
   if (undo === true) {
-    const { from, to } = span ?? { from: 0, to: INSTANT_MAX }
+    // Past skips stay unless the caller names them, because a backfill must still omit those occurrences.
+    const pastUpTo = record.paused ? Math.floor(parts.now()) : processedUpTo
+    const { from, to } = span ?? { from: pastUpTo + 1, to: INSTANT_MAX }
     changed = before.map(each => ({ from: Math.max(each.from, from), to: Math.min(each.to, to) }))
     skips = removeSkipSpan(before, { from, to })
   } else {

@@ -94,14 +94,8 @@ export function replaceTask(parts: ReplaceParts, record: LiveRecord, given: Defi
 }
 
 /**
- * How long a past skip is retained. A later backfill needs the skip, and a partitioned owner may return with a run for
- * the skipped occurrence. Retention is limited because older versions do not run tasks that have skips.
- */
-const PAST_SKIP_RETENTION_MS = 30 * 86_400_000
-
-/**
- * Returns the definition with the record's skips. Past skips do not replace skips that the definition already has, such
- * as those from a backup.
+ * Returns the definition with the record's skips. Past skips stay, because a later backfill needs them. They do not
+ * replace skips that the definition already has, such as those from a backup.
  */
 export function withSkipsOf(
   record: LiveRecord,
@@ -111,7 +105,7 @@ export function withSkipsOf(
   if (!record.definition.hasExtendedSchedule || !definition.recurring) return definition
   const schedule = definition.schedule as RecurringSchedule
   if (dependencyIdsOf(schedule) !== undefined) return definition
-  const since = lastProcessedAt(record) - (schedule.skips === undefined ? PAST_SKIP_RETENTION_MS : 0)
+  const since = schedule.skips === undefined ? BEFORE_ALL_TIMES : lastProcessedAt(record)
   const skips = (record.definition.schedule as RecurringSchedule).skips?.filter(({ to }) => to > since) ?? []
   if (skips.length === 0) return definition
   const jitter = new Jitter(record.definition, exceptions)

@@ -25,7 +25,7 @@ export function excludedReason({ at, definition, exceptions }: OccurrenceFacts):
   if (code === 'skip')
     return {
       code,
-      text: `The occurrence is excluded: ${text}. To cancel the task's skips, run \`carillon skip ${definition.id} --undo\`.`,
+      text: `The occurrence is excluded: ${text}. To cancel the task's upcoming skips, run \`carillon skip ${definition.id} --undo\`.`,
     }
   const schedule = definition.schedule as RecurringSchedule
   const isOwn = recurrenceOf(schedule, definition.id).next(at - 1) === at
