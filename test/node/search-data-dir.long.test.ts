@@ -20,7 +20,8 @@ test('a search finds the stored tasks of all ranges', async () => {
 
   const node = await createNode(options)
   onTestFinished(() => node.close())
-  expect((await node.status()).tasks.inMemory).toBe(0)
+  // A check at startup briefly loads a page of tasks.
+  await expect.poll(async () => (await node.status()).tasks.inMemory, { timeout: 20_000 }).toBe(0)
   const find = async (filter: ContentFilter) => (await listed(node.tasks(filter))).map(({ id }) => id).sort()
   expect(await find({ where: { 'payload.customer': 'Müller-5' } })).toEqual(['t-5'])
   expect(await find({ text: 'MÜLLER' })).toEqual(ids.toSorted())
