@@ -105,6 +105,7 @@ export const SLOW_FILES: readonly string[] = [
   'sim/mesh/random-streams',
   'sim/mesh/task-checkers',
   'sim/traces',
+  'testing/one-side-decides',
   'testing/backing-off',
   'testing/bulk',
   'testing/clocks',

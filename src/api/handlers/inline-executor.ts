@@ -93,7 +93,7 @@ function warnOfLostData(run: HandlerRun, result: unknown, text: string): void {
  */
 function completeWorkflow(run: HandlerRun, host: ExecutorHost, result: unknown): void {
   const { steps } = run
-  steps.whenIdle(() => {
+  steps.whenReturned(() => {
     if (steps.hasEnded || steps.undo() || steps.suspendIfPostponed()) return
     const forgotten = steps.missingSteps()
     if (forgotten.length === 0) {

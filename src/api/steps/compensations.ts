@@ -88,6 +88,9 @@ export class Compensations {
     if (!steps.isCompensating) {
       log.recordErrors()
       await this.#commit({ kind: 'failure', key: '' }, 'done', Buffer.from(error))
+    } else if (log.hasUncommitted && this.#completed.length > 0) {
+      // The stored failure may come from a node that was cut off, while the majority completed the run.
+      await attempt.commit()
     }
     const unregistered = history.unreplayed
       .values()

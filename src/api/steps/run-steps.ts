@@ -664,6 +664,19 @@ export class RunSteps {
     this.#attempt.abort(this.#lazyChunkFetcher?.isWaiting === true)
   }
 
+  /**
+   * Called when the handler returns. Calls back once no step is in flight. A workflow with compensations also waits until
+   * its last results are committed, because another node may have rolled it back during a final sleep or wait.
+   */
+  whenReturned(done: () => void): void {
+    this.whenIdle(() => {
+      const mayBeRolledBack = this.#lazyCompensations !== undefined && this.#log.hasUncommitted
+      if (!mayBeRolledBack || this.hasEnded || this.#isStopping || this.#host.isReplayCheck) return done()
+      this.keepBusyUntil(this.#attempt.commit())
+      this.#attempt.whenIdle(done)
+    })
+  }
+
   /** Called when the handler returns. Sends the remaining entries, which are stored with the run's result. */
   complete(): void {
     this.#loops?.flushExits()

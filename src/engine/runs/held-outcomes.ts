@@ -2,6 +2,8 @@
  * Delays the outcomes of attempts that end just after this node resumes from suspension. Another node may have
  * restarted those runs in the meantime, so the outcomes wait until this node has contacted its peers. A stale outcome
  * must not be written, because an ended run wins the merge against a newer running attempt (model/task/merge.ts).
+ *
+ * The outcomes of workflows also wait here while this node is cut off from the majority (step-barrier.ts).
  */
 
 import { EarliestTimer } from '../../lib/earliest-timer.ts'
@@ -12,7 +14,7 @@ import type { LiveRun } from './live-run.ts'
 
 interface HeldOutcomesParts {
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
-  readonly isInDoubt: (range: number) => boolean
+  readonly isInDoubt: (run: LiveRun) => boolean
   /** Called with a held outcome once ownership is known. `attempt` is the number of the attempt that produced it. */
   readonly onReleased: (run: LiveRun, attempt: number, outcome: OutcomeMessage) => void
 }
@@ -47,17 +49,24 @@ export class HeldOutcomes {
 
   /** Holds the outcome if ownership of the run's range is uncertain. Otherwise, returns false. */
   hold(run: LiveRun, outcome: OutcomeMessage): boolean {
-    if (!this.#parts.isInDoubt(run.record.range)) return false
+    if (!this.#parts.isInDoubt(run)) return false
     this.#held.set(run, { attempt: run.attempt, outcome: cloneOutcome(outcome) })
     this.#earliestTimer.fireBy(this.#parts.clock.monotonic() + POLL_INTERVAL_MS)
     return true
+  }
+
+  /** Removes and returns the run's held outcome. */
+  take(run: LiveRun): HeldOutcome | undefined {
+    const held = this.#held.get(run)
+    this.#held.delete(run)
+    return held
   }
 
   /** Releases the outcomes of ranges whose ownership is now known. */
   releaseResolved(): void {
     if (this.#held.size === 0) return
     for (const [run, { attempt, outcome }] of [...this.#held]) {
-      if (this.#parts.isInDoubt(run.record.range)) continue
+      if (this.#parts.isInDoubt(run)) continue
       this.#held.delete(run)
       this.#parts.onReleased(run, attempt, outcome)
     }

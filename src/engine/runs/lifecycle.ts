@@ -237,6 +237,7 @@ export class Lifecycle implements FeatureLifecycle {
   /** Suspends, retries or ends the run, depending on the outcome that its worker reported. */
   applyOutcome(run: LiveRun, outcome: OutcomeMessage): void {
     const { followUps, kind, endedAt } = outcome
+    this.steps.barrier.release(run)
     const wasResumed = (run.steps?.attemptStartedAt ?? 0) > 0
     if (!wasResumed) run.startedAt = outcome.startedAt
     if (!run.strict) this.#lazyStarts.ended(run)

@@ -129,6 +129,11 @@ export function continueRunning(run: LiveRun): void {
   run.dispatchedN = run.n
 }
 
+/** Returns true for an at-least-once run that has used steps. No Raft commit protects its progress. */
+export function isAtLeastOnceWorkflow(run: LiveRun): boolean {
+  return run.steps !== undefined && run.steps.version > 0 && !run.isFenced
+}
+
 /** Returns true if the run is queued and its handler has never been called. */
 export function awaitsFirstAttempt(run: LiveRun): boolean {
   const isFresh = run.attempt === 0 && run.startedAt === 0 && run.steps === undefined

@@ -9,6 +9,9 @@ import type { ChangeTarget } from '../store/drafts.ts'
 /** An existing task, or the definition of a task that is about to be created. */
 export type OwnedTask = ChangeTarget
 
+/** A node that has left a range's replica set receives no changes, so catching up is `impossible` there. */
+export type CatchUpState = 'done' | 'pending' | 'impossible'
+
 export interface Ownership {
   /** True in a mesh. A standalone node owns every range. */
   readonly isShared: boolean
@@ -49,6 +52,10 @@ export interface Ownership {
   readonly isInMinority: boolean
   /** Returns true if this node is primary, and has caught up with the range since it was last cut off. */
   mayDecide(range: number): boolean
+  /** Requests the changes that the range's replicas have reported so far. The returned function tells the progress. */
+  catchUpWithReplicas(range: number): () => CatchUpState
+  /** True if a member is unreachable, and may be running this node's tasks. */
+  readonly hasUnreachableMember: boolean
   /** Returns the error for a change to a named task, which needs both `mayDecide` and a write quorum. */
   decisionRejection(range: number): CarillonError | undefined
   /** Returns the error for a user's change while this node cannot reach a write quorum. */
@@ -83,6 +90,8 @@ export const STANDALONE_OWNERSHIP: Ownership = {
   isPrimary: true,
   isInMinority: false,
   mayDecide: () => true,
+  catchUpWithReplicas: () => () => 'done',
+  hasUnreachableMember: false,
   decisionRejection: () => undefined,
   quorumRejection: () => undefined,
   mayLackChanges: () => false,

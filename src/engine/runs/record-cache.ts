@@ -223,7 +223,7 @@ export class RecordCache {
     if (draft.definition.policy.inOrder === true) this.orderedTasks.released(draft.range)
   }
 
-  /** Schedules another check of an overdue record while its owner is being queried. */
+  /** Schedules another check of a due record that this node cannot start now. */
   scheduleOverdueCheck(record: LiveRecord): void {
     const { recordTimers, store } = this.#parts
     recordTimers.arm(record, recordTimers.wall.now() + this.#overdueMs)

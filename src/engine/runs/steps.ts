@@ -17,6 +17,7 @@ import { progressNote, storeAttemptStart } from '../../model/task/steps/continua
 import { STEP_ENTRY_DEFAULTS, type StepEntry } from '../../model/task/steps/entries.ts'
 import { NOTE, noteOf, type ReplayMismatch, replayMismatchOf } from '../../model/task/steps/notes.ts'
 import { receiptOf } from '../../model/task/steps/receipts.ts'
+import { hasUndoableStep } from '../../model/task/steps/rollback.ts'
 import { Steps } from '../../model/task/steps.ts'
 import { requeue, suspend, wakeRun } from '../../model/task/transitions.ts'
 import { dependencyIdsOf } from '../../model/task/when.ts'
@@ -30,6 +31,7 @@ import type { FeatureLifecycle } from './lifecycle/feature-lifecycle.ts'
 import type { RunContext } from './lifecycle/host.ts'
 import { isCreatedEarly, type LiveRecord, LiveRun } from './live-run.ts'
 import { StepEvents } from './run-events.ts'
+import { StepBarrier } from './step-barrier.ts'
 import { ChildTasks } from './steps/children.ts'
 import { CleanUps } from './steps/clean-ups.ts'
 import { HeldRuns } from './steps/held-runs.ts'
@@ -54,6 +56,7 @@ export class StepRecorder {
   readonly cleanUps: CleanUps
   readonly remote: RemoteSteps
   readonly held: HeldRuns
+  readonly barrier: StepBarrier
   readonly #timers = new Set<Timer>()
   /** The latest chunk fetch of each run. Fetches are chained, so that responses arrive in request order. */
   readonly #lastChunkFetch = new WeakMap<LiveRun, Promise<void>>()
@@ -83,6 +86,7 @@ export class StepRecorder {
       cleanUps: this.cleanUps,
       retryLater: retry => this.#retryLater(retry),
     })
+    this.barrier = new StepBarrier(lifecycle, (run, bytes, isLate) => this.onStepMessage(run, bytes, isLate))
     this.held = new HeldRuns(parts, record => lifecycle.settle(record))
   }
 
@@ -106,6 +110,7 @@ export class StepRecorder {
   onStepMessage(run: LiveRun, bytes: Uint8Array, isLate = false): void {
     const message = decodeSteps(bytes)
     const { now, number, generation, tried, wanted } = message
+    if (!isLate && this.barrier.tryHold(run, bytes, message.entries)) return
     const localNow = this.#parts.now()
     const isLocal = isLate ? this.cleanUps.awaitsAttempt(run) : this.#parts.ownership().ownsTask(run.record)
     if (!isLocal) this.remote.send(run, message, isLate)
@@ -239,7 +244,7 @@ export class StepRecorder {
     const log = this.#parts.commitLog()
     log.committed(log.position(run.record), error => {
       if (run.handle !== handle || run.record.gone) return
-      if (error === undefined) this.acknowledge(run, number)
+      if (error === undefined) this.barrier.pass(run, () => this.acknowledge(run, number))
       else if (error.code !== 'STORE_FAILED')
         this.#retryLater(() => {
           if (run.handle === handle && !run.record.gone) this.#acknowledgeOnCommit(run, handle, number)
@@ -259,6 +264,7 @@ export class StepRecorder {
     for (const timer of this.#timers) timer.cancel()
     this.#timers.clear()
     this.held.stop()
+    this.barrier.stop()
     this.remote.stop()
   }
 
@@ -324,8 +330,7 @@ export class StepRecorder {
     // Do not compensate after a crash or an incompatible deploy. The completed steps are valid, and the run can resume
     // after a fix.
     if (isPoison(run, error) || errorCodeOf(error) === 'STEPS_CHANGED') return false
-    if (![...steps.values()].some(({ kind, state, undo }) => kind === 'step' && state === 'done' && undo))
-      return false
+    if (!hasUndoableStep(steps)) return false
     steps.add({
       ...STEP_ENTRY_DEFAULTS,
       kind: 'failure',

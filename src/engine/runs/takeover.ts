@@ -57,6 +57,8 @@ export class Takeover {
   #remotelyChangedRecords = new Map<LiveRecord, boolean>()
   /** Attempts that continue here although another node has recorded them as lost or failed. The replicas have to learn that they run. */
   readonly #continuedAttempts: LiveRun[] = []
+  /** Workflows whose local attempt was aborted, because the majority changed the task while this node was cut off. */
+  readonly #outdatedAttempts: LiveRun[] = []
   /** Attempts that may still be running on other nodes. */
   readonly #remoteAttempts = new Set<LiveRun>()
   /** Runs that may have started on a client, although no start was journaled. */
@@ -186,11 +188,21 @@ export class Takeover {
     lifecycle.attempts.heldOutcomes.releaseResolved()
     for (const run of this.#continuedAttempts.splice(0))
       if (run.place === 'sent' && !run.isFenced && !run.record.gone) lifecycle.writer.writeRun(run)
+    for (const run of this.#outdatedAttempts.splice(0)) this.#requeueUnlessSuperseded(run)
     const changed = this.#remotelyChangedRecords
     this.#remotelyChangedRecords = new Map()
     for (const [record, writesTimes] of changed) this.#settle(record, writesTimes)
     for (const range of acquired) for (const record of [...store.rangeRecords(range)]) lifecycle.adopt(record)
     if (acquired.length > 0) recordCache.acquired(acquired)
+  }
+
+  /** Lets the owner replay the workflow with the merged steps, unless another node's state of the run has won the merge. */
+  #requeueUnlessSuperseded(run: LiveRun): void {
+    const { store, lifecycle } = this.#parts
+    const { record } = run
+    if (record.gone || !record.isOpen(run) || run.place !== 'idle' || run.state !== 'running') return
+    if (run.n === run.dispatchedN || run.actor === store.actorOf(record)) lifecycle.attempts.interrupted(run)
+    else run.journaledAttempts = run.attempt
   }
 
   #settle(record: LiveRecord, writesTimes: boolean): void {
@@ -212,6 +224,10 @@ export class Takeover {
     this.#parts.handover()?.changed(record)
     for (const run of record.runs) {
       if (run.isFenced) this.#parts.ownership().noticeFence(range, run.fence)
+      if (lifecycle.steps.barrier.blocks(run) && !record.gone && record.isOpen(run)) {
+        lifecycle.steps.barrier.discard(run)
+        if (lifecycle.attempts.abandon(run)) this.#outdatedAttempts.push(run)
+      }
       if (run.place === 'idle') continue
       if (record.gone || !record.isOpen(run))
         this.#parts.lifecycle.withdrawRun(run, run.state === 'cancelled' ? 'cancelled' : 'elsewhere')

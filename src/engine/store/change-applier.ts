@@ -209,7 +209,7 @@ export class ChangeApplier<R extends Run> {
     const pause = base && pauseSnapshotOf(base)
     const conflict = base && conflictWithReplica(base, other)
     const open = base?.runs.filter(run => !isRunEnd(run.state)) ?? NONE
-    const unsuccessful = alreadyEnded.filter(run => run.state !== 'completed')
+    const wereCompleted = alreadyEnded.map(run => run.state === 'completed')
     const record =
       base === undefined || this.winsIdConflict(other, base, seen)
         ? other
@@ -220,8 +220,11 @@ export class ChangeApplier<R extends Run> {
     if (!record.outbox) {
       if (before !== undefined) history.remove(id)
       const last = hasEnded(record) || (record.nextAt === NEVER && !record.hasOpenRun)
-      // A completion on the other side of a partition replaces the outcome that this replica has stored.
-      const overridden = record === base ? unsuccessful.filter(run => run.state === 'completed') : NONE
+      // A completion or a rollback on the other side of a partition replaces the outcome that this replica has stored.
+      const overridden =
+        record === base
+          ? alreadyEnded.filter((run, i) => (run.state === 'completed') !== wereCompleted[i])
+          : NONE
       for (const run of [...overridden, ...ended])
         history.add(record, run, last && run === record.runs.at(-1), true)
     }

@@ -40,7 +40,7 @@ export function decodeHandlerName(name: string): string {
   return name.endsWith(RESERVED_NAME_SUFFIX) ? name.slice(0, -RESERVED_NAME_SUFFIX.length) : name
 }
 
-// --- A run that failed as poison has this value in its `fence` field, which at-least-once runs do not otherwise use.
+// --- A run that failed as poison has this value in its `fence` field. At-least-once runs have no fencing token.
 // Version 0.4.0 and earlier also store 1 there for a suspect. That value is ignored.
 
 export const POISON_FENCE = 2

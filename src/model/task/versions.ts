@@ -197,6 +197,12 @@ export function meshFence(epoch: number, n: number): number {
   return epoch * FENCES_PER_EPOCH + n
 }
 
+/**
+ * The fence of a cancelled at-least-once run whose steps are rolled back. Its epoch makes the cancellation win the merge
+ * against a concurrent completion, also on nodes with an older release.
+ */
+export const ROLLED_BACK_FENCE: number = meshFence(1, 0)
+
 /** Returns the epoch in a fence, or 0 if a standalone node issued the fence. */
 export function epochOf(fence: number): number {
   return Math.floor(fence / FENCES_PER_EPOCH)

@@ -12,7 +12,7 @@ import type { Clock } from '../../../ports/clock.ts'
 import type { EpochHolder } from '../../../protocols/consensus/epoch-holder.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
 import type { Replication } from '../../../protocols/replication/replication.ts'
-import type { OwnedTask, Ownership } from '../../runs/ownership.ts'
+import type { CatchUpState, OwnedTask, Ownership } from '../../runs/ownership.ts'
 import type { Primacy } from './primacy.ts'
 import type { QuorumContact } from './quorum-contact.ts'
 
@@ -21,7 +21,10 @@ export interface OwnersParts {
   readonly self: string
   readonly ranges: number
   readonly actors: Pick<Actors, 'nameOf'>
-  readonly contact: Pick<QuorumContact, 'hasWriteQuorum' | 'mayBePartitioned' | 'hasSpares' | 'canDiverge'>
+  readonly contact: Pick<
+    QuorumContact,
+    'hasWriteQuorum' | 'hasUnreachableMember' | 'mayBePartitioned' | 'hasSpares' | 'canDiverge'
+  >
   readonly primacy: Pick<Primacy, 'isPrimary' | 'minorityReason'>
   readonly incarnations: Pick<IncarnationTracker, 'isLive'>
   /** Returns undefined until this node has joined a mesh. */
@@ -230,6 +233,27 @@ export class Owners implements Ownership {
 
   mayDecide(range: number): boolean {
     return this.isPrimary && this.#parts.replication()?.replica(range)?.rejoin.isPending !== true
+  }
+
+  get hasUnreachableMember(): boolean {
+    return this.#parts.contact.hasUnreachableMember
+  }
+
+  catchUpWithReplicas(range: number): () => CatchUpState {
+    const { replication, clock, self } = this.#parts
+    const replica = replication()?.replica(range)
+    if (replica === undefined) return () => 'impossible'
+    // Later reports do not count, because a busy range would never catch up with them.
+    const reports = replica.others.map(store => ({ store, vector: replica.confirmed(store) }))
+    return () => {
+      const ahead = reports.filter(
+        ({ store, vector }) => !replica.applied.contains(vector) && replica.others.includes(store),
+      )
+      if (ahead.length === 0) return 'done'
+      if (!replica.list.includes(self)) return 'impossible'
+      for (const { store } of ahead) replica.outgoing.requestVector(store, clock.monotonic())
+      return 'pending'
+    }
   }
 
   decisionRejection(range: number): CarillonError | undefined {

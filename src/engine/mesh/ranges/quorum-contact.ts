@@ -68,6 +68,10 @@ export class QuorumContact {
     return this.#hasLiveQuorum && silenceMs < LEASE_PROBE_INTERVALS * this.#options.probeMs
   }
 
+  get hasUnreachableMember(): boolean {
+    return this.#view !== undefined && this.canDiverge && this.#unreachableCount(this.#view) > 0
+  }
+
   /** Whether a member is unreachable or may have just returned. Such a member may hold tasks of any range. */
   get mayBePartitioned(): boolean {
     const view = this.#view

@@ -8,7 +8,7 @@ import { mayRetry } from '../../../model/task/retry.ts'
 import { startAttempt } from '../../../model/task/transitions.ts'
 import { fenceText } from '../../../model/task/versions.ts'
 import { encodeRecordedSteps } from '../../../model/wire/steps.ts'
-import { type OutcomeMessage, writeRun } from '../../../model/wire/worker-protocol.ts'
+import { type OutcomeMessage, outcomeWithoutResult, writeRun } from '../../../model/wire/worker-protocol.ts'
 import type { OwnRunsHost } from '../../dispatch/due-run.ts'
 import type { AttemptLog } from '../attempt-log.ts'
 import { HeldOutcomes } from '../held-outcomes.ts'
@@ -34,7 +34,10 @@ export class Attempts implements OwnRunsHost<LiveRun> {
     this.heldOutcomes = new HeldOutcomes({
       clock,
       // Also hold outcomes during startup, because the node has not yet loaded which `when` tasks depend on them.
-      isInDoubt: range => !host.recordCache.hasStarted || ownership().isInDoubt(range),
+      isInDoubt: run =>
+        !host.recordCache.hasStarted ||
+        ownership().isInDoubt(run.record.range) ||
+        lifecycle.steps.barrier.blocks(run),
       onReleased: (run, attempt, outcome) => this.#applyHeldOutcome(run, attempt, outcome),
     })
   }
@@ -146,7 +149,19 @@ export class Attempts implements OwnRunsHost<LiveRun> {
 
   timedOut(run: LiveRun): void {
     if (run.record.tenure !== undefined && this.#context.host.diverts(run, { kind: 'timeout' })) return
-    retryAfterTimeout(this.#lifecycle, run)
+    if (!this.#lifecycle.steps.barrier.blocks(run)) return retryAfterTimeout(this.#lifecycle, run)
+    // The majority may be continuing the workflow. If it is not, the suspended run times out when it resumes.
+    const times = { startedAt: run.startedAt, endedAt: this.#context.now() }
+    this.heldOutcomes.hold(run, { ...outcomeWithoutResult(0, 'lost'), ...times, kind: 'waiting' })
+  }
+
+  /** Aborts the local attempt, or discards its held outcome. Returns false if the run has no local attempt. */
+  abandon(run: LiveRun): boolean {
+    const held = this.heldOutcomes.take(run)
+    if (held !== undefined) this.lateEnd(run, this.label(run), held.attempt, held.outcome)
+    else if (run.place === 'sent') this.#lifecycle.withdrawRun(run, 'elsewhere')
+    else return false
+    return true
   }
 
   lost(run: LiveRun, death?: string, disconnectedNode?: string): void {

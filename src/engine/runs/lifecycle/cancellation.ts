@@ -3,7 +3,9 @@
 import type { RequestDedupEntry } from '../../../model/task/change.ts'
 import { NO_BYTES } from '../../../model/task/record.ts'
 import { isRunEnd } from '../../../model/task/states.ts'
+import { hasUndoableStep } from '../../../model/task/steps/rollback.ts'
 import { cancelTask, isTaskFinished } from '../../../model/task/transitions.ts'
+import { ROLLED_BACK_FENCE } from '../../../model/task/versions.ts'
 import type { AbortReason } from '../../../model/wire/worker-protocol.ts'
 import { onceCommitted } from '../commit-log.ts'
 import { type LiveRecord, LiveRun } from '../live-run.ts'
@@ -50,6 +52,11 @@ export class Cancellation {
    */
   #withdraw(run: LiveRun, reason: AbortReason): void {
     const isElsewhere = run.state === 'running' && run.place === 'idle'
+    // An owner that knows of no competing node may itself have just been cut off. Its cancellation is then never
+    // confirmed, and must not override the majority's completion.
+    const isRolledBack = run.steps !== undefined && !run.isFenced && hasUndoableStep(run.steps)
+    if (isRolledBack && (isElsewhere || this.#lifecycle.context.ownership().hasUnreachableMember))
+      run.fence = ROLLED_BACK_FENCE
     const isHere = run.place === 'sent' && this.#abort(run, reason)
     if (run.place !== 'sent') this.#lifecycle.withdrawRun(run, reason)
     this.#lifecycle.steps.cleanUps.beforeCancel(

@@ -57,6 +57,7 @@ export class Features implements RunHooks {
     // Also release the run of a task whose new definition has no calendars.
     if (record.runs.length > 0) this.quietHours.release(record, now)
     return (
+      this.steps.barrier.tryPostpone(record, now) ||
       this.steps.tryHandleRecord(record) ||
       (record.definition.hasExtendedSchedule && this.exceptions.tryHandleRecord(record, now))
     )

@@ -53,6 +53,7 @@ interface RecordScheduler {
   /** Sets the record's timer to its next due time, or clears the timer. */
   rearm(record: LiveRecord): void
   /** Puts a due record in the backlog until its queue has room. */
+  scheduleOverdueCheck(record: LiveRecord): void
   defer(record: LiveRecord): void
   /** False if an `inOrder` task must wait for its predecessors. */
   admitOrdered(record: LiveRecord, now: number): boolean

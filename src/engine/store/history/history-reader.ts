@@ -6,6 +6,7 @@
 import { CarillonError } from '../../../errors.ts'
 import { CorruptBytes, hexOf, tryDecode } from '../../../lib/bytes.ts'
 import type { RunState } from '../../../model/task/states.ts'
+import { ROLLED_BACK_FENCE } from '../../../model/task/versions.ts'
 import type { StoreCursor } from '../../../ports/store.ts'
 import type { RetryingStore } from '../retrying-store.ts'
 import { decodeNotes, mergeNotes, type RunNotes } from './attempt-notes.ts'
@@ -169,7 +170,7 @@ export class HistoryReader {
       found.set(hexOf(entry.place), this.#decode(entry, range))
     }
     const runs = [...found].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, run]) => run)
-    return runs.filter(run => run !== undefined).slice(0, limit)
+    return withoutRolledBackCompletions(runs.filter(run => run !== undefined)).slice(0, limit)
   }
 
   /** Returns each run's notes from the process that wrote its outcome. */
@@ -279,4 +280,16 @@ async function takeNewestEntry(sources: MergeSource[]): Promise<Entry | undefine
   }
   first?.advance()
   return least
+}
+
+/** One side of a partition can complete a run that the other side cancels and rolls back. The cancellation counts. */
+function withoutRolledBackCompletions(entries: readonly HistoryRun[]): HistoryRun[] {
+  const rolledBack = entries.filter(
+    ({ ended: { run } }) => run.state === 'cancelled' && run.fence === ROLLED_BACK_FENCE,
+  )
+  return entries.filter(
+    ({ ended: { run, life } }) =>
+      run.state !== 'completed' ||
+      !rolledBack.some(({ ended }) => ended.life === life && ended.run.instant === run.instant),
+  )
 }

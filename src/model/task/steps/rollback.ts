@@ -30,3 +30,7 @@ export function hasPendingRollback(steps: Steps): boolean {
     return compensation === undefined || isRetryableUndo(compensation)
   })
 }
+
+export function hasUndoableStep(steps: Steps): boolean {
+  return [...steps.values()].some(({ kind, state, undo }) => kind === 'step' && state === 'done' && undo)
+}

@@ -1,0 +1,154 @@
+/**
+ * Keeps an at-least-once workflow from advancing on outdated state (docs/internals/replication.md, rule 21). A replica
+ * confirms that it has stored a step, even if it also holds a cancellation that this node has not applied yet.
+ *
+ * Invariants, tested by test/testing/one-side-decides.test.ts:
+ * - A handler continues after a step only if this node may decide, and has applied everything that the replicas had
+ *   when they confirmed the step.
+ * - A node that may not decide records only completed steps. A failure or a new child task would affect the run on the
+ *   majority side after the merge.
+ */
+
+import { EarliestTimer } from '../../lib/earliest-timer.ts'
+import type { StepEntry } from '../../model/task/steps/entries.ts'
+import { encodeHandOverRequest } from '../../model/wire/steps.ts'
+import type { FeatureLifecycle } from './lifecycle/feature-lifecycle.ts'
+import { isAtLeastOnceWorkflow, type LiveRecord, type LiveRun } from './live-run.ts'
+
+/** The polling interval while changes are in transit, and while this node is cut off. */
+const CATCH_UP_POLL_MS = 20
+const MINORITY_POLL_MS = 250
+
+interface HeldMessages {
+  /** Identifies the attempt that sent the messages. */
+  readonly startCount: number
+  readonly messages: Uint8Array[]
+}
+
+export class StepBarrier {
+  readonly #lifecycle: FeatureLifecycle
+  readonly #record: (run: LiveRun, bytes: Uint8Array, isLate: boolean) => void
+  readonly #timer: EarliestTimer
+  /** Each function returns true when its wait has ended. */
+  readonly #waits = new Set<() => boolean>()
+  readonly #held = new Map<LiveRun, HeldMessages>()
+
+  /** `record` receives the step messages that were held. */
+  constructor(
+    lifecycle: FeatureLifecycle,
+    record: (run: LiveRun, bytes: Uint8Array, isLate: boolean) => void,
+  ) {
+    this.#lifecycle = lifecycle
+    this.#record = record
+    this.#timer = new EarliestTimer(lifecycle.context.clock, () => this.#poll())
+  }
+
+  /** Returns true if the run is a workflow that this node must not advance now. */
+  blocks(run: LiveRun): boolean {
+    const isWorkflow = isAtLeastOnceWorkflow(run) || (this.#held.size > 0 && this.#held.has(run))
+    return isWorkflow && !this.#lifecycle.context.ownership().mayDecide(run.record.range)
+  }
+
+  /** Returns true if a blocked run is due to resume. The task is then checked again later. */
+  tryPostpone(record: LiveRecord, now: number): boolean {
+    for (const run of record.runs) {
+      if (run.state !== 'waiting' && run.state !== 'retrying') continue
+      if (record.resumeTimeOf(run) > now || !record.isOpen(run) || !this.blocks(run)) continue
+      this.#lifecycle.context.host.recordCache.scheduleOverdueCheck(record)
+      return true
+    }
+    return false
+  }
+
+  /** Returns true if the handler's step message must wait until this node may decide. */
+  tryHold(run: LiveRun, bytes: Uint8Array, entries: readonly StepEntry[]): boolean {
+    if (run.isFenced) return false
+    if (this.#lifecycle.context.ownership().mayDecide(run.record.range)) {
+      this.release(run)
+      return false
+    }
+    const held = this.#held.get(run)
+    if (held?.startCount === run.dispatchedStartCount) held.messages.push(bytes.slice())
+    else if (!entries.some(isDecision)) return false
+    else this.#held.set(run, { startCount: run.dispatchedStartCount, messages: [bytes.slice()] })
+    this.#schedulePoll()
+    return true
+  }
+
+  /** Records the held messages if their attempt is still the run's current one. A cancelled run's cleanup receives them too. */
+  release(run: LiveRun): void {
+    const held = this.#held.size === 0 ? undefined : this.#held.get(run)
+    if (held === undefined) return
+    this.#held.delete(run)
+    const isCurrent = run.state === 'running' && run.startCount === held.startCount && !run.record.gone
+    if (isCurrent || run.state === 'cancelled')
+      for (const bytes of held.messages) this.#record(run, bytes, !isCurrent)
+  }
+
+  /** Drops the held messages of an attempt that another node's changes have outdated. */
+  discard(run: LiveRun): void {
+    this.#held.delete(run)
+  }
+
+  /** Call when a step is stored. Calls `passed` once the handler may continue, unless its attempt ends first. */
+  pass(run: LiveRun, passed: () => void): void {
+    const { handle, record } = run
+    const { context, dispatcher, cancellation } = this.#lifecycle
+    const ownership = context.ownership()
+    const progress = ownership.catchUpWithReplicas(record.range)
+    const tryPass = (): boolean => {
+      if (run.handle !== handle || record.gone) return true
+      const state = ownership.mayDecide(record.range) ? progress() : 'pending'
+      if (state === 'pending') return false
+      if (this.#wasCancellationOverridden(record)) cancellation.cancelTask(record, context.hlc())
+      else {
+        // The run's owner has the missing changes, so it executes the next step.
+        if (state === 'impossible') dispatcher.sendStepUpdate(run, encodeHandOverRequest())
+        passed()
+      }
+      return true
+    }
+    if (tryPass()) return
+    this.#waits.add(tryPass)
+    this.#schedulePoll()
+  }
+
+  /** True for the cleanup of a run that a cut-off node cancelled without confirmation, while the majority completed it. */
+  #wasCancellationOverridden({ definition, range, runs }: LiveRecord): boolean {
+    const cancelled = definition.extras?.cleansUp
+    if (cancelled === undefined) return false
+    if (runs.some(({ steps }) => [...(steps?.values() ?? [])].some(({ kind }) => kind === 'undo')))
+      return false
+    const { task, life, instant } = cancelled
+    const { store } = this.#lifecycle.context
+    const record = store.stored(range, task)
+    const run =
+      (record?.life === life ? record.findRun(instant) : undefined) ??
+      store.history
+        .retainedRunsOf(range, task, record)
+        .runs.find(each => each.life === life && each.run.instant === instant)?.run
+    return run?.state === 'completed'
+  }
+
+  #poll(): void {
+    const { ownership, requestTurnEnd } = this.#lifecycle.context
+    for (const run of [...this.#held.keys()]) if (ownership().mayDecide(run.record.range)) this.release(run)
+    for (const tryPass of [...this.#waits]) if (tryPass()) this.#waits.delete(tryPass)
+    if (this.#waits.size + this.#held.size > 0) this.#schedulePoll()
+    requestTurnEnd()
+  }
+
+  #schedulePoll(): void {
+    const { clock, ownership } = this.#lifecycle.context
+    this.#timer.fireBy(clock.monotonic() + (ownership().isPrimary ? CATCH_UP_POLL_MS : MINORITY_POLL_MS))
+  }
+
+  stop(): void {
+    this.#timer.stop()
+  }
+}
+
+/** Returns true for an entry that fails a call, begins a rollback or starts child tasks. */
+function isDecision({ kind, state }: StepEntry): boolean {
+  return state === 'failed' || kind === 'failure' || kind === 'all'
+}

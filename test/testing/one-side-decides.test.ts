@@ -1,0 +1,205 @@
+/** In a partition, only the majority side changes named tasks and advances workflows. */
+
+import { describe, expect, test } from 'vitest'
+import { meshOf } from './meshes.ts'
+
+const IDS = Array.from({ length: 15 }, (_, i) => `t${i}`)
+const SPLITS = [
+  { nodes: 3, minority: [2] },
+  { nodes: 5, minority: [3, 4] },
+]
+
+/** Makes one call for each ID, and returns the distinct results or error codes. */
+async function outcomes(mesh, call) {
+  return [...new Set(await mesh.until(Promise.all(IDS.map(id => call(id).catch(({ code }) => code)))))]
+}
+
+async function finalStates(mesh, node = mesh.node) {
+  return outcomes(mesh, async id => {
+    const states = [await node.result(id), ...(await node.runs(id))].map(({ state }) => state)
+    return [...new Set(states)].join()
+  })
+}
+
+describe('changes', () => {
+  const report = (id, payload = 1) => ({ id, name: 'report', cron: '0 0 1 6 *', payload })
+
+  async function splitMesh(options, minority = [3, 4], after = '45s') {
+    const mesh = await meshOf({ nodes: 5, handlers: { report: () => 'done' }, ...options })
+    await mesh.node.schedule(IDS.map(id => report(id)))
+    await mesh.advance('5s')
+    mesh.partition(minority)
+    await mesh.advance(after)
+    return mesh
+  }
+
+  test.each(['3s', '45s'])('two of five nodes change no named task after %s', async after => {
+    const mesh = await splitMesh({}, [3, 4], after)
+    expect(await outcomes(mesh, id => mesh.nodes[4].pause(id).then(() => 'paused'))).not.toContain('paused')
+    expect(
+      await outcomes(mesh, id => mesh.nodes[4].schedule(report(id, 2)).then(() => 'stored')),
+    ).not.toContain('stored')
+    await mesh.until(mesh.node.schedule(IDS.map(id => report(id, 3))))
+    mesh.heal()
+    await mesh.advance('20s')
+    expect(await outcomes(mesh, async id => (await mesh.nodes[4].task(id)).payload)).toEqual([3])
+  })
+
+  test('the minority creates and runs tasks with generated IDs while its other calls wait', async () => {
+    const mesh = await splitMesh({})
+    const rejected = IDS.map(id => mesh.nodes[4].schedule(report(id, 2)).catch(error => error))
+    await mesh.advance('1s')
+    await mesh.until(mesh.nodes[4].schedule(IDS.map(() => ({ name: 'report' }))), { within: '3s' })
+    expect((await mesh.until(rejected[0])).message).toContain('only 2 of 5 voting nodes are reachable')
+    expect(mesh.ran('report')).toHaveLength(IDS.length)
+  })
+
+  test('an isolated node accepts an unchanged definition, so that its application can start', async () => {
+    const mesh = await splitMesh({ nodes: 3 }, [2])
+    expect(await outcomes(mesh, async id => (await mesh.nodes[2].schedule(report(id))).status)).toEqual([
+      'exists',
+    ])
+  })
+
+  test.each([
+    [{ nodes: 2 }, [1]],
+    [{ partitions: 'available' }, [3, 4]],
+  ])('both sides accept changes with %o', async (options, minority) => {
+    const mesh = await splitMesh(options, minority)
+    for (const node of [mesh.node, mesh.nodes.at(-1)])
+      expect(await outcomes(mesh, id => node.schedule(report(id, 2)).then(() => 'stored'))).toEqual([
+        'stored',
+      ])
+  })
+
+  test('a call that waits for the end of the partition sees the changes of the majority', async () => {
+    const mesh = await splitMesh({})
+    await mesh.until(mesh.node.schedule(IDS.map(id => report(id, 2))))
+    mesh.heal()
+    expect(await outcomes(mesh, async id => (await mesh.nodes[4].schedule(report(id, 2))).status)).toEqual([
+      'exists',
+    ])
+  })
+
+  test('an idle mesh of seven accepts changes without delay', async () => {
+    const mesh = await meshOf({ nodes: 7, handlers: { report: () => 'done' } })
+    await mesh.advance('15s')
+    await mesh.until(mesh.node.schedule(IDS.map(id => report(id))), { within: 1 })
+    expect(await mesh.node.task('t0')).not.toBeNull()
+  })
+})
+
+describe('workflows', () => {
+  /** Each order is charged, sleeps for ten seconds, and continues with `rest`. */
+  async function orders(options, rest, taskOptions = {}) {
+    const did = []
+    async function order(run, node) {
+      await run.step('charge', () => 1, { undo: () => void did.push('refund') })
+      await run.sleep('10s')
+      await rest(run, did, mesh, node)
+    }
+    const mesh = await meshOf({ ...options, handlers: { mail: () => void did.push('mail') } })
+    for (const [i, node] of mesh.nodes.entries()) node.handle('order', run => order(run, i))
+    await mesh.node.schedule(IDS.map(id => ({ id, name: 'order', ...taskOptions })))
+    return { mesh, did }
+  }
+
+  const ENDINGS = {
+    'a step': (run, did) => run.step('ship', () => void did.push('ship')),
+    'a follow-up': run => run.schedule({ name: 'mail' }),
+    'a child': run => run.all('mails', [{ name: 'mail' }]),
+  }
+
+  describe.each(SPLITS)('with $nodes nodes', ({ nodes, minority }) => {
+    test.each(Object.keys(ENDINGS))('a cancelled order does not continue with %s', async ending => {
+      const { mesh, did } = await orders({ nodes }, async (run, did) => {
+        await run.sleep('20s')
+        await ENDINGS[ending](run, did)
+      })
+      await mesh.advance('9s')
+      mesh.partition(minority)
+      await mesh.advance('15s')
+      expect(await outcomes(mesh, id => mesh.node.cancel(id))).toEqual([true])
+      await mesh.advance('10s')
+      mesh.heal()
+      await mesh.advance('20s')
+      expect(did).toEqual(IDS.map(() => 'refund'))
+      expect(await finalStates(mesh)).toEqual(['cancelled'])
+    })
+
+    test('a step that was executing on the minority side is the last one', async () => {
+      const { mesh, did } = await orders({ nodes }, async (run, did, mesh) => {
+        await run.step('pack', () => mesh.sleep('20s'))
+        await ENDINGS['a step'](run, did)
+      })
+      await mesh.advance('11s')
+      mesh.partition(minority)
+      await mesh.advance('15s')
+      expect(await outcomes(mesh, id => mesh.node.cancel(id))).toEqual([true])
+      await mesh.advance('10s')
+      mesh.heal()
+      await mesh.advance('70s')
+      expect(did).toEqual(IDS.map(() => 'refund'))
+    })
+
+    test('a failure on the minority side does not roll back an order that the majority continues', async () => {
+      const first = new Set()
+      const rest = async (run, did, mesh, node) => {
+        await run.step('pack', async () => {
+          first.add(node)
+          await mesh.sleep('5s')
+          if (minority.includes(node)) throw new Error('the warehouse is unreachable')
+        })
+        await run.sleep('40s')
+        await ENDINGS['a step'](run, did)
+      }
+      const { mesh, did } = await orders({ nodes }, rest, { retry: { max: 1 } })
+      await mesh.advance('11s')
+      expect(first).toContain(minority[0])
+      mesh.partition(minority)
+      await mesh.advance('30s')
+      mesh.heal()
+      await mesh.advance('40s')
+      expect(did).toEqual(IDS.map(() => 'ship'))
+      expect(await finalStates(mesh)).toEqual(['completed'])
+    })
+  })
+
+  test('an unconfirmed cancellation refunds no order that the majority has shipped', async () => {
+    const { mesh, did } = await orders({ nodes: 3 }, ENDINGS['a step'])
+    await mesh.advance('2s')
+    mesh.partition([2])
+    expect(await outcomes(mesh, id => mesh.nodes[2].cancel(id))).toContain('NOT_DURABLE')
+    await mesh.advance('20s')
+    mesh.heal()
+    await mesh.advance('20s')
+    expect(did).toEqual(IDS.map(() => 'ship'))
+  })
+
+  test('a step that fails while no side has a majority takes effect after the partition', async () => {
+    const rest = (run, _, mesh) =>
+      run.step('pack', () => mesh.sleep('5s').then(() => Promise.reject(new Error('no'))))
+    const { mesh, did } = await orders({ nodes: 3 }, rest, { retry: { max: 1 } })
+    await mesh.advance('11s')
+    mesh.partition([0], [1])
+    await mesh.advance('20s')
+    expect(did).toEqual([])
+    mesh.heal()
+    await mesh.advance('30s')
+    expect(did).toEqual(IDS.map(() => 'refund'))
+    expect(await finalStates(mesh)).toEqual(['failed'])
+  })
+
+  test('in a pair, a rolled-back order stays cancelled although the other node has completed it', async () => {
+    const { mesh } = await orders({ nodes: 2 }, run => run.sleep('20s'))
+    await mesh.advance('2s')
+    mesh.partition([1])
+    await mesh.advance('20s')
+    expect(await outcomes(mesh, id => mesh.node.cancel(id))).toEqual([true])
+    await mesh.advance('20s')
+    expect(await finalStates(mesh, mesh.nodes[1])).toEqual(['completed'])
+    mesh.heal()
+    await mesh.advance('20s')
+    expect(await finalStates(mesh)).toEqual(['cancelled'])
+  })
+})
