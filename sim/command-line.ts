@@ -27,7 +27,7 @@ export const USAGE = `npm run sim -- [options]
                         ${BACKLOG_MIX}: each seed picks a mesh mix with tasks, and tiny queues and journal segments
   --mesh                simulates a mesh instead of a standalone node; each seed picks the size (3 to 20 nodes),
                         the number of replicas, the network latency and the workload
-  --nodes COUNT         simulates a mesh with this many nodes: 1, or at least 3
+  --nodes COUNT         simulates a mesh with this many nodes
   --scenario FILE       runs a saved mesh scenario (see sim/scenarios); --seed overrides its seed
   --save-scenario FILE  saves the plan of a mesh seed as an editable scenario, without running it
   --shrink FILE         minimizes a failing mesh seed or scenario and saves the result
@@ -140,7 +140,7 @@ export function readOptions(args: string[]): Options {
     saveScenario: values['save-scenario'],
     shrink: values.shrink,
     tries: parseIntegerOption('tries', values.tries, 300, 1),
-    nodes: parseNodeCount(values.nodes),
+    nodes: values.nodes === undefined ? undefined : parseIntegerOption('nodes', values.nodes, 0, 1),
     json: values.json,
     html: values.html,
     trace: values.trace,
@@ -184,14 +184,6 @@ function checkMutants(mutantOption: string | undefined, isHunt: boolean, isMesh:
     if (!names.has(name))
       throw new Error(`--mutant is "${name}"; expected one of these mutants: ${[...names].join(', ')}`)
   }
-}
-
-/** Parses `--nodes`. Two is not allowed, because two nodes cannot agree on which of them is dead. */
-function parseNodeCount(text: string | undefined): number | undefined {
-  if (text === undefined || text === '1') return text === undefined ? undefined : 1
-  if (!/^\d+$/.test(text) || Number(text) < 3)
-    throw new Error(`--nodes is "${text}"; expected 1, or an integer of at least 3`)
-  return Number(text)
 }
 
 function parseIntegerOption(name: string, text: string | undefined, fallback: number, least: number): number {

@@ -71,7 +71,7 @@ test.each([
   [['--mutant', 'ack-at-w-1'], '--mutant ack-at-w-1 requires --mesh'],
   [['--seeds', '0'], '--seeds is "0"; expected an integer of at least 1'],
   [['--minutes', '0'], '--minutes is "0"; expected a number above 0'],
-  [['--nodes', '2'], '--nodes is "2"; expected 1, or an integer of at least 3'],
+  [['--nodes', '0'], '--nodes is "0"; expected an integer of at least 1'],
   [['--json', 'nowhere/x.json'], '--json is "nowhere/x.json": the directory nowhere does not exist'],
 ])('%j is rejected before the simulation starts', (args, why) => {
   expect(() => readOptions(args)).toThrow(why)
