@@ -7,6 +7,7 @@ import { INSTANCES_MIX } from './instances/plan.ts'
 import { LIFECYCLE_MIX } from './lifecycle/plan.ts'
 import { ANY_MIX, BACKLOG_MIX, MESH_MIXES } from './mesh/mixes.ts'
 import { MESH_MUTANTS } from './mesh/mutants.ts'
+import type { MeshPlan } from './mesh/planner.ts'
 import { meshMutantNames } from './mesh/regression-mutants.ts'
 import { readScenario, type Scenario } from './mesh/scenario.ts'
 import { MUTANTS } from './mutants/index.ts'
@@ -28,6 +29,7 @@ export const USAGE = `npm run sim -- [options]
   --mesh                simulates a mesh instead of a standalone node; each seed picks the size (3 to 20 nodes),
                         the number of replicas, the network latency and the workload
   --nodes COUNT         simulates a mesh with this many nodes
+  --partitions MODE     the nodes' mesh.partitions option: majority (default) or available
   --scenario FILE       runs a saved mesh scenario (see sim/scenarios); --seed overrides its seed
   --save-scenario FILE  saves the plan of a mesh seed as an editable scenario, without running it
   --shrink FILE         minimizes a failing mesh seed or scenario and saves the result
@@ -57,6 +59,7 @@ export interface Options {
   readonly shrink: string | undefined
   readonly tries: number
   readonly nodes: number | undefined
+  readonly partitions: MeshPlan['partitions']
   readonly json: string | undefined
   readonly html: string | undefined
   readonly trace: string | undefined
@@ -81,6 +84,7 @@ export function readOptions(args: string[]): Options {
       mix: { type: 'string' },
       mesh: { type: 'boolean', default: false },
       nodes: { type: 'string' },
+      partitions: { type: 'string' },
       scenario: { type: 'string' },
       'save-scenario': { type: 'string' },
       shrink: { type: 'string' },
@@ -119,7 +123,7 @@ export function readOptions(args: string[]): Options {
     throw new Error(`--jobs is ${jobs}; it must be 1 with --${values.verbose ? 'verbose' : 'mutants'}`)
   checkMutants(values.mutant, values.mutants, isMesh)
   const scenario = scenarioOf(values)
-  for (const option of ['save-scenario', 'shrink'] as const) {
+  for (const option of ['save-scenario', 'shrink', 'partitions'] as const) {
     if (values[option] !== undefined && !isMesh) throw new Error(`--${option} requires --mesh`)
   }
   for (const option of ['json', 'html', 'trace', 'save-scenario', 'shrink'] as const) {
@@ -141,6 +145,7 @@ export function readOptions(args: string[]): Options {
     shrink: values.shrink,
     tries: parseIntegerOption('tries', values.tries, 300, 1),
     nodes: values.nodes === undefined ? undefined : parseIntegerOption('nodes', values.nodes, 0, 1),
+    partitions: parsePartitions(values.partitions),
     json: values.json,
     html: values.html,
     trace: values.trace,
@@ -162,10 +167,11 @@ function scenarioOf({
   readonly mix?: string | undefined
   readonly minutes?: string | undefined
   readonly nodes?: string | undefined
+  readonly partitions?: string | undefined
   readonly mutants: boolean
 }): Options['scenario'] {
   if (file === undefined) return undefined
-  for (const option of ['mix', 'minutes', 'nodes', 'mutants'] as const) {
+  for (const option of ['mix', 'minutes', 'nodes', 'partitions', 'mutants'] as const) {
     if (others[option] !== undefined && others[option] !== false)
       throw new Error(`--${option} is not allowed with --scenario, because the file defines the run`)
   }
@@ -184,6 +190,11 @@ function checkMutants(mutantOption: string | undefined, isHunt: boolean, isMesh:
     if (!names.has(name))
       throw new Error(`--mutant is "${name}"; expected one of these mutants: ${[...names].join(', ')}`)
   }
+}
+
+function parsePartitions(text: string | undefined): Options['partitions'] {
+  if (text === undefined || text === 'majority' || text === 'available') return text
+  throw new Error(`--partitions is "${text}"; expected majority or available`)
 }
 
 function parseIntegerOption(name: string, text: string | undefined, fallback: number, least: number): number {

@@ -61,13 +61,14 @@ function nodeRunner(options: Options): SeedRunner {
 }
 
 function meshRunner(options: Options): SeedRunner {
-  const { minutes, mix, nodes, mutant: name } = options
+  const { minutes, mix, nodes, partitions, mutant: name } = options
+  const mode = partitions === undefined ? '' : ` --partitions ${partitions}`
   const mutant = findMeshMutant(name)
   const [option, title] = mutantLabels(name)
   return {
     run: (seed, isRerun) =>
-      runMesh({ seed, minutes, mix, nodes, mutant, ...outputOptionsFor(options, seed, isRerun) }),
-    options: ` --minutes ${minutes} --mix ${mix}${nodes === undefined ? ' --mesh' : ` --nodes ${nodes}`}${option}`,
+      runMesh({ seed, minutes, mix, nodes, partitions, mutant, ...outputOptionsFor(options, seed, isRerun) }),
+    options: ` --minutes ${minutes} --mix ${mix}${nodes === undefined ? ' --mesh' : ` --nodes ${nodes}`}${mode}${option}`,
     title: `${minutes} virtual minutes each, mix ${mix}${nodes === undefined ? ', meshes' : `, meshes of ${nodes}`}${title}`,
     canShrink: true,
     mixOf: seed => planMesh({ seed, minutes, mix, nodes }).mix,

@@ -55,8 +55,8 @@ export async function shrinkTo(options: Options, file: string): Promise<number> 
   return 0
 }
 
-function scenarioToRun({ scenario, seed, mix, minutes, nodes }: Options): Scenario {
+function scenarioToRun({ scenario, seed, mix, minutes, nodes, partitions }: Options): Scenario {
   if (scenario !== undefined) return { ...scenario.content, seed }
-  const plan = planMesh({ seed, mix, minutes, nodes })
+  const plan = planMesh({ seed, mix, minutes, nodes, partitions })
   return scenarioOf(plan, { about: `Seed ${seed}: ${describePlan(plan)}.`, seed, minutes })
 }

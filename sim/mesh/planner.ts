@@ -7,6 +7,7 @@
  * member is removed only after acknowledged changes have had time to reach all replicas, so no data loss is acceptable.
  */
 
+import type { MeshOptions } from '../../src/engine/mesh/mesh.ts'
 import type { Random } from '../../src/ports/random.ts'
 import { quorumOf, type TimingProfile } from '../../src/protocols/membership/timings.ts'
 import { LAN, type LinkConditions, WAN } from '../network/link.ts'
@@ -26,6 +27,7 @@ interface PlanOptions {
   readonly minutes: number
   /** The mesh size. By default, the seed chooses 3 to 20. */
   readonly nodes?: number | undefined
+  readonly partitions?: MeshPlan['partitions']
 }
 
 export interface NodePlan {
@@ -46,6 +48,8 @@ export interface MeshPlan {
   readonly replicas: number
   /** Whether each range has a single replica, as with a shared database. */
   readonly isKeptOnce?: boolean
+  /** The nodes' `mesh.partitions` option. */
+  readonly partitions?: MeshOptions['partitions']
   readonly profile: TimingProfile
   readonly conditions: LinkConditions
   readonly faults: readonly string[]
@@ -174,6 +178,7 @@ export function planMesh(options: PlanOptions): MeshPlan {
     nodes: [...planNodes(random, size, founding), ...reserves.map(() => SPARE_NODE_PLAN)],
     replicas,
     ...(mix.isKeptOnce === true ? { isKeptOnce: true } : {}),
+    ...(options.partitions === undefined ? {} : { partitions: options.partitions }),
     profile,
     conditions: LINK_CONDITIONS_BY_PROFILE[profile],
     faults,

@@ -15,6 +15,7 @@ import { MeshWorld } from './world.ts'
 interface MeshRunOptions extends RunOptions {
   readonly mix: string
   readonly nodes?: number | undefined
+  readonly partitions?: MeshPlan['partitions']
   /** Whether to include the clients' calls in the result, for the shrinker. */
   readonly keepsCalls?: boolean | undefined
 }
@@ -30,7 +31,7 @@ export function runMesh(options: MeshRunOptions): Promise<MeshResult> {
 /** Runs a mesh simulation and its checkers. The plan comes from a seed or from a scenario file. */
 export async function runPlan(
   plan: MeshPlan,
-  options: Omit<MeshRunOptions, 'mix' | 'nodes'>,
+  options: Omit<MeshRunOptions, 'mix' | 'nodes' | 'partitions'>,
 ): Promise<MeshResult> {
   const random = new RandomStreams(`mesh ${options.seed}`)
   const { wallMs } = plan

@@ -26,6 +26,8 @@ export interface Scenario {
   readonly nodes: number | readonly ScenarioNode[]
   /** Replicas per range. Default: 3. */
   readonly replicas?: number | undefined
+  /** The nodes' `mesh.partitions` option. Default: `majority`. */
+  readonly partitions?: MeshPlan['partitions']
   /** The network latency and timing profile. Default: `lan`. */
   readonly profile?: TimingProfile | undefined
   /** Whether faults begin during the bootstrap instead of after it. */
@@ -169,6 +171,7 @@ export function planOf(scenario: Scenario): MeshPlan {
     isCrowded: scenario.isCrowded ?? false,
     isRush: scenario.isRush ?? false,
     ...(scenario.isKeptOnce === true ? { isKeptOnce: true } : {}),
+    ...(scenario.partitions === undefined ? {} : { partitions: scenario.partitions }),
     chunkBytes: scenario.chunkBytes,
     leftDead: scenario.leftDead ?? [],
     wallMs: scenario.wallMs,
@@ -189,6 +192,7 @@ export function scenarioOf(
     isCrowded,
     isRush,
     isKeptOnce,
+    partitions,
     chunkBytes,
     leftDead,
     wallMs,
@@ -213,6 +217,7 @@ export function scenarioOf(
     ...(isCrowded ? { isCrowded } : {}),
     ...(isRush ? { isRush } : {}),
     ...(isKeptOnce === true ? { isKeptOnce } : {}),
+    ...(partitions === undefined ? {} : { partitions }),
     ...(chunkBytes === undefined ? {} : { chunkBytes }),
     ...(leftDead.length === 0 ? {} : { leftDead }),
     ...(wallMs === undefined ? {} : { wallMs }),
@@ -402,6 +407,7 @@ const SCENARIO_SCHEMA = objectSchema(
   {
     replicas: integerSchema(1, 16),
     profile: oneOf(Object.keys(LINK_CONDITIONS_BY_PROFILE)),
+    partitions: oneOf(['majority', 'available']),
     isEarly: booleanSchema(),
     isCrowded: booleanSchema(),
     isRush: booleanSchema(),

@@ -344,6 +344,7 @@ export class MeshWorld {
       zone,
       profile: this.#plan.profile,
       replicas: this.#plan.replicas,
+      partitions: this.#plan.partitions,
       isAdoptable: this.#plan.isKeptOnce,
       limits: {
         ...DEFAULT_MEMBERSHIP_OPTIONS.limits,

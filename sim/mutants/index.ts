@@ -26,6 +26,7 @@ export type Runner = (run: {
   readonly seed: number
   readonly minutes: number
   readonly mix: string
+  readonly partitions?: Mutant['partitions']
   readonly mutant?: Mutant
 }) => Promise<{ readonly faults: readonly string[] }>
 
@@ -37,7 +38,7 @@ export async function* hunt(
   for (const mutant of mutants) {
     let found: MutantResult['found']
     for (let seed = first; seed < first + seeds && found === undefined; seed++) {
-      const run = { seed, minutes: mutant.minutes ?? minutes, mix: mutant.mix }
+      const run = { seed, minutes: mutant.minutes ?? minutes, mix: mutant.mix, partitions: mutant.partitions }
       const [by] = (await runner({ ...run, mutant })).faults
       // A seed that fails anyway proves nothing about the mutant.
       if (by !== undefined && (await runner(run)).faults.length === 0) found = { seed, by }

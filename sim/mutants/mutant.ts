@@ -14,6 +14,8 @@ export interface Mutant {
   /** Describes the faulty behaviour. */
   readonly breaks: string
   readonly mix: string
+  /** Set if the bug shows only when both sides of a partition decide. */
+  readonly partitions?: 'available' | undefined
   /** Virtual minutes needed to expose the bug. Defaults to the `--minutes` option. */
   readonly minutes?: number
   apply(ports: MutantPorts): { readonly store?: StoreHook; readonly undo: () => void }
