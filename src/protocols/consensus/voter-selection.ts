@@ -63,7 +63,14 @@ export function targetVoters(state: GroupState): readonly string[] {
   }
   const size = groupSize(state, staying, availableCount)
   while (chosen.length < size) chosen.push(staying.filter(each => !chosen.includes(each)).reduce(better))
+  if (size === 5 && needlesslyDependsOnOneZone(chosen.filter(isAvailable))) chosen.length = 3
   return chosen.map(({ store }) => store)
+}
+
+/** Whether one zone has most of five voters, although three of them would survive the loss of any zone. */
+function needlesslyDependsOnOneZone(voters: readonly GroupMember[]): boolean {
+  const zones = voters.map(({ zone }) => zone)
+  return new Set(zones).size >= 3 && zones.some(zone => zones.filter(each => each === zone).length >= 3)
 }
 
 function groupSize(state: GroupState, staying: readonly GroupMember[], availableCount: number): number {
@@ -73,7 +80,10 @@ function groupSize(state: GroupState, staying: readonly GroupMember[], available
   const hasAllVoters = state.voters.every(id => present.some(({ store }) => store === id))
   const canHave = (size: number): boolean =>
     staying.length >= size && (2 * availableCount > size || (hasAllVoters && state.voters.length >= size))
-  if (state.replicas >= 5 && present.length > 3 && canHave(5)) return 5
+  // With three members left, five voters tolerate no further failure. Neither does the write quorum of five replicas, so
+  // such a mesh waits for absent members before it shrinks the group.
+  const remainingCount = state.replicas >= 5 ? present.length : availableCount
+  if (state.replicas > 1 && remainingCount > 3 && canHave(5)) return 5
   return canHave(3) ? 3 : 1
 }
 

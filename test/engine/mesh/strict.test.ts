@@ -157,7 +157,7 @@ test('an acknowledged cancel prevents the run on both sides of a partition', asy
 })
 
 test('strict tasks resume within seconds of recover(), including on non-voters', async () => {
-  bed = new MeshFixture(7, { routed: true })
+  bed = new MeshFixture(4, { routed: true })
   bed.handle('work')
   await bed.found()
   const ids = Array.from({ length: 40 }, (_, i) => `t${i}`)

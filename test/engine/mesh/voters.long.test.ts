@@ -25,8 +25,8 @@ const numbersOf = (nodes: readonly FixtureNode[]): number[] => nodes.map(({ numb
 
 test.each([
   [4, {}],
-  [5, {}],
   [6, {}],
+  [7, {}],
   [8, { replicas: 5 }],
   [2, SHARED_DATABASE],
   [6, SHARED_DATABASE],
@@ -48,8 +48,8 @@ test.each([{}, SHARED_DATABASE])(
   },
 )
 
-test('all voters of six nodes stop together', async () => {
-  await found(6)
+test('all voters of eight nodes stop together', async () => {
+  await found(8)
   await bed.stopTogether(...bed.voters)
   expect(numbersOf(bed.voters)).toEqual(numbersOf(bed.up))
   expect(await bed.nodesThatRunLimitedTasks()).not.toEqual([])
@@ -107,7 +107,7 @@ test.each(
     await bed.advance(pauseMs)
   }
   await bed.expectStrictTasksRun()
-  expect(bed.voters).toHaveLength(order.length === 2 ? 1 : 3)
+  expect(bed.voters).toHaveLength(order.length === 2 ? 1 : 5)
 })
 
 test.each(ENDS)('every machine is replaced twice (%s)', async end => {
@@ -135,7 +135,7 @@ test.each(['a', 'b', 'c'])('strict tasks survive the loss of zone %s', async los
 })
 
 test('a drain waits while its vote is needed, and ends when the other voters return', async () => {
-  await found(5)
+  await found(4)
   const [draining, ...others] = bed.voters as [FixtureNode, FixtureNode, FixtureNode]
   for (const node of others) node.crash()
   await bed.done(draining.api.drain())
@@ -147,8 +147,8 @@ test('a drain waits while its vote is needed, and ends when the other voters ret
 })
 
 test('only the side of a partition with most voters runs limited tasks', async () => {
-  await found(5)
-  const side = bed.voters.slice(0, 2)
+  await found(7)
+  const side = bed.voters.slice(0, 3)
   bed.isolate(...side)
   await bed.advance(70_000)
   expect(await bed.nodesThatRunLimitedTasks(side)).not.toEqual([])
@@ -157,7 +157,7 @@ test('only the side of a partition with most voters runs limited tasks', async (
 
 test('limits and drains need no recovery after the lost voters are forgotten', async () => {
   await found(6)
-  const [survivor, ...lost] = bed.voters as [FixtureNode, ...FixtureNode[]]
+  const [survivor, ...lost] = bed.voters.slice(0, 4) as [FixtureNode, ...FixtureNode[]]
   for (const node of lost) node.crash()
   await bed.advance(20_000)
   for (const { host } of lost) await bed.done(survivor.api.forget(host.name))
@@ -217,7 +217,8 @@ test.each([0, 500])(
       await bed.done(api.drain())
       await bed.advance(apartMs)
     }
-    await bed.drainTogether(...leaving)
+    await bed.done(Promise.all(leaving.map(({ api }) => api.closed)), 90_000)
+    for (const node of leaving) await node.stop()
     await bed.advance(from + 44_000 - bed.now)
     const runs = bed.entered.filter(({ scheduledAt }) => scheduledAt >= from && scheduledAt < from + 40_000)
     expect(ids.map(id => runs.filter(({ task }) => task === id).length)).toEqual(ids.map(() => 10))

@@ -36,6 +36,13 @@ test('any two of three members suffice, even after one member was gone', async (
   await bed.expectStrictTasksRun()
 })
 
+test('five members survive the loss of any two', async () => {
+  await found(5)
+  for (const node of bed.voters.slice(0, 2)) node.crash()
+  await bed.advance(5000)
+  await bed.expectStrictTasksRun()
+})
+
 test('limits and settings work after most nodes have stopped', async () => {
   await found(5)
   while (bed.up.length > 2) {

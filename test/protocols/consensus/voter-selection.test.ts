@@ -73,3 +73,15 @@ test('a group with a quorum reaches its target in legal steps, and never loses t
   }
   expect(stepCount).toBeGreaterThan(3000)
 })
+
+test.each([
+  ['aaaa', 3, 3],
+  ['aaaaa', 3, 5],
+  ['aaaaa', 1, 3],
+  ['aaabbc', 3, 5],
+  ['aaaabc', 3, 3],
+])('members in the zones %s with %i replicas have %i voters', (zones, replicas, count) => {
+  const live = { boot: 1, isLive: true, isConnected: true, isGone: false }
+  const members = [...zones].map((zone, i) => ({ ...live, store: `${i}`, zone }))
+  expect(targetVoters({ voters: ['0'], learners: [], leader: '0', members, replicas })).toHaveLength(count)
+})
