@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { Limits } from '../../../src/engine/limits/limits.ts'
-import { missingMajority } from '../../../src/engine/mesh/majority.ts'
 import { createLimitsMesh } from '../../../src/engine/mesh/peers/limits.ts'
 import type { LinkResponder } from '../../../src/engine/mesh/peers/links.ts'
+import { missingMajority } from '../../../src/engine/mesh/ranges/majority.ts'
 import { ManualClock } from '../dispatch/fixture.ts'
 
 /** Nodes a and b both own the limit's range. They reach the bridge node, but not each other. */

@@ -1,5 +1,5 @@
 /**
- * Decides whether this node is primary, which means that it has recently heard from a majority (engine/mesh/majority.ts).
+ * Decides whether this node is primary, which means that it has recently heard from a majority (majority.ts).
  * Only a primary node changes named tasks and advances workflows. The test is local, and needs no leader or round trip.
  *
  * Invariant: the minority side of a partition stops being primary before the majority side takes over its ranges.
@@ -8,7 +8,7 @@
 
 import type { Clock } from '../../../ports/clock.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
-import { type MajorityBasis, missingMajority } from '../majority.ts'
+import { type MajorityBasis, missingMajority } from './majority.ts'
 import { LEASE_PROBE_INTERVALS } from './quorum-contact.ts'
 
 interface PrimacyParts {

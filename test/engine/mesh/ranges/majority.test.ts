@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { missingMajority } from '../../../src/engine/mesh/majority.ts'
+import { missingMajority } from '../../../../src/engine/mesh/ranges/majority.ts'
 
 test.each([
   ['most voters suffice', 'abcdefg', ['abc'], false, 'ab', true],
