@@ -294,6 +294,8 @@ export class Takeover {
   #mayBeRunningElsewhere(run: LiveRun): boolean {
     const { ownership, clock, reconciler } = this.#parts
     if (run.isFenced && this.#parts.handover()?.isAlive(run) === true) return true
+    // A minority could not continue the workflow, and its new attempt would supersede the majority's attempt in the merge.
+    if (this.#parts.lifecycle.steps.barrier.blocks(run)) return true
     const mayLive = ownership().mayRunElsewhere(run.record.range, run.actor)
     if (mayLive && (reconciler.isEmpty || !this.#wasStartedByThisMember(run))) return true
     return this.#resumeOrAwait(run, run.attempt) || mayLive || clock.monotonic() < this.#awaitDetachedUntil
