@@ -5,7 +5,7 @@ import { dirname } from 'node:path'
 import { parseArgs } from 'node:util'
 import { INSTANCES_MIX } from './instances/plan.ts'
 import { LIFECYCLE_MIX } from './lifecycle/plan.ts'
-import { ANY_MIX, BACKLOG_MIX, MESH_MIXES } from './mesh/mixes.ts'
+import { ANY_MIX, BACKLOG_MIX, DECISIONS_MIX, MESH_MIXES } from './mesh/mixes.ts'
 import { MESH_MUTANTS } from './mesh/mutants.ts'
 import type { MeshPlan } from './mesh/planner.ts'
 import { meshMutantNames } from './mesh/regression-mutants.ts'
@@ -25,7 +25,8 @@ export const USAGE = `npm run sim -- [options]
                         ${INSTANCES_MIX}: deploys, scaling and faults on a shared database;
                         with --mesh: ${Object.keys(MESH_MIXES).join(', ')}
                         (default ${ANY_MIX}: each seed picks a mix);
-                        ${BACKLOG_MIX}: each seed picks a mesh mix with tasks, and tiny queues and journal segments
+                        ${BACKLOG_MIX}: each seed picks a mesh mix with tasks, and tiny queues and journal segments;
+                        ${DECISIONS_MIX}: conflicting calls and sagas on 2 to 7 nodes, mostly during partitions
   --mesh                simulates a mesh instead of a standalone node; each seed picks the size (3 to 20 nodes),
                         the number of replicas, the network latency and the workload
   --nodes COUNT         simulates a mesh with this many nodes
@@ -101,7 +102,7 @@ export function readOptions(args: string[]): Options {
     },
   })
   const isMesh = values.mesh || values.nodes !== undefined || values.scenario !== undefined
-  const meshMixes = [ANY_MIX, ...Object.keys(MESH_MIXES), BACKLOG_MIX]
+  const meshMixes = [ANY_MIX, ...Object.keys(MESH_MIXES), BACKLOG_MIX, DECISIONS_MIX]
   const mixes = isMesh ? meshMixes : [...Object.keys(MIXES), LIFECYCLE_MIX, INSTANCES_MIX]
   const mix = values.mix ?? (isMesh ? ANY_MIX : 'all')
   for (const option of ['mesh', 'nodes', 'minutes', 'html'] as const) {

@@ -7,6 +7,8 @@ import { MESH_FAULTS, TASK_FAULTS } from './faults/index.ts'
 export const ANY_MIX = 'any'
 /** Lets each seed pick a mix with tasks, and run it with tiny capacities (capacities.ts). */
 export const BACKLOG_MIX = 'backlog'
+/** Runs the decision workload (sim/mesh/decisions). Odd seeds get one long partition, and even seeds the faults of a task mix. */
+export const DECISIONS_MIX = 'decisions'
 
 export interface Mix {
   readonly faults: readonly string[]
@@ -185,6 +187,12 @@ export const MESH_MIXES: Readonly<Record<string, Mix>> = {
   ...PERIOD_MIXES,
   'task-audit': AUDIT_MIX,
   'strict-audit': { ...AUDIT_MIX, hasStrict: true },
+}
+
+/** Picks the mix that supplies the faults of a `decisions` seed. */
+export function drawDecisionFaults(seed: number): string {
+  const names = Object.keys(TASK_MIXES).filter(name => name !== 'task-calm')
+  return pickOf(new SeededRandom(`mesh decision mix ${seed}`), names)
 }
 
 export function drawBacklogMix(seed: number): string {

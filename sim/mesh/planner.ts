@@ -15,7 +15,16 @@ import { below, SeededRandom } from '../seeded-random.ts'
 import { type Capacities, drawCapacities } from './capacities.ts'
 import { type MeshFault, type PlannedFault, randomPermutation } from './faults/fault.ts'
 import { getMeshFault } from './faults/index.ts'
-import { ANY_MIX, BACKLOG_MIX, drawBacklogMix, drawMix, MESH_MIXES, type Mix } from './mixes.ts'
+import {
+  ANY_MIX,
+  BACKLOG_MIX,
+  DECISIONS_MIX,
+  drawBacklogMix,
+  drawDecisionFaults,
+  drawMix,
+  MESH_MIXES,
+  type Mix,
+} from './mixes.ts'
 import { DST_TRANSITIONS, type DstTransition } from './tasks/dst-schedules.ts'
 import type { TaskPlan } from './tasks/task-workload.ts'
 
@@ -104,6 +113,7 @@ const CALL_GAP_CHOICES_MS = [150, 300, 600]
  */
 const LONG_RUN_CALL_GAPS_MS = [600, 2000, 4000]
 const HIGH_LOAD_CALL_GAPS_MS = [40, 60]
+const DECISION_CALL_GAPS_MS = [600]
 export const LONG_SIMULATION_MINUTES = 3
 /** Simulations of at least this length multiply the fault rate by `SOAK_FAULT_RATE`. */
 const SOAK_MINUTES = 60
@@ -138,6 +148,7 @@ export function planMesh(options: PlanOptions): MeshPlan {
     const plan = planMesh({ ...options, nodes, mix: drawBacklogMix(options.seed) })
     return { ...plan, capacities: drawCapacities(options.seed) }
   }
+  if (options.mix === DECISIONS_MIX) return planDecisions(options)
   const name = options.mix === ANY_MIX ? drawMix(options.seed, options.nodes) : options.mix
   const mix = MESH_MIXES[name]
   if (mix === undefined) throw new Error(`there is no mix ${name}`)
@@ -220,6 +231,37 @@ export function planMesh(options: PlanOptions): MeshPlan {
         : undefined,
     isRush: mix.isRush === true,
     wallMs: night === undefined ? undefined : night.at - beforeMs,
+  }
+}
+
+function planDecisions(options: PlanOptions): MeshPlan {
+  const { seed, minutes } = options
+  const random = new SeededRandom(`mesh decisions ${seed}`)
+  const drawnSize = 2 + below(random, 6)
+  const { nodes: size = drawnSize } = options
+  const hasOneSplit = seed % 2 === 1
+  const plan = planMesh({
+    ...options,
+    nodes: size,
+    mix: hasOneSplit ? 'task-calm' : drawDecisionFaults(seed),
+  })
+  const order = randomPermutation(random, size)
+  const count = 1 + below(random, Math.floor(size / 2))
+  // Random partitions are mostly too short for either side to take over the other side's ranges.
+  const split: PlannedFault = {
+    ...{ fault: 'halves', nodes: order.slice(0, count), others: order.slice(count) },
+    atMs: (0.2 + 0.1 * random.float()) * minutes * 60_000,
+    lastsMs: (0.3 + 0.5 * random.float()) * minutes * 60_000,
+  }
+  return {
+    ...plan,
+    ...(hasOneSplit ? { faults: [split.fault], strikes: [split] } : {}),
+    mix: hasOneSplit ? DECISIONS_MIX : `${DECISIONS_MIX} with ${plan.mix}`,
+    isRush: false,
+    tasks: {
+      ...planTasks(random, DECISION_CALL_GAPS_MS, undefined),
+      ...{ calls: [], hasSteps: true, hasSagas: true, hasStrict: true, hasDecisions: true },
+    },
   }
 }
 

@@ -440,6 +440,7 @@ const SCENARIO_SCHEMA = objectSchema(
         hasPeriods: booleanSchema(),
         hasStrict: booleanSchema(),
         hasAudit: booleanSchema(),
+        hasDecisions: booleanSchema(),
         night: objectSchema(
           { tz: stringSchema('an IANA zone', 100), at: timestampSchema() },
           {},
@@ -447,7 +448,7 @@ const SCENARIO_SCHEMA = objectSchema(
         ),
         calls: list(CALL_SCHEMA, 'an array of calls'),
       },
-      'an object { clients, gapMs, recurringMax, repeatShare, embeddedShare, isBad, hasSteps, hasSagas, hasFlow, hasTiming, hasPeriods, hasStrict, hasAudit, night, calls }',
+      'an object { clients, gapMs, recurringMax, repeatShare, embeddedShare, isBad, hasSteps, hasSagas, hasFlow, hasTiming, hasPeriods, hasStrict, hasAudit, hasDecisions, night, calls }',
     ),
     mutant: stringSchema('the name of a known bug', 100),
     judge: stringSchema('the name of a judge', 100),

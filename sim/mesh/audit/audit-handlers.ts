@@ -31,7 +31,7 @@ interface HandlerPorts {
   readonly sleep: (ms: number) => Promise<void>
 }
 
-const RETRY_POLICY = { kind: 'fixed', base: 500, max: 1000 } as const
+export const RETRY_POLICY = { kind: 'fixed', base: 500, max: 1000 } as const
 
 /** The options that all tasks of the workload share. */
 export function taskOptionsOf(payload: Payload) {

@@ -14,10 +14,17 @@ export interface Reply<T = unknown> {
   readonly value: T | undefined
 }
 
-export interface Call {
-  readonly method: 'schedule' | RecurringJob['kind']
+export interface Call<Method extends string = 'schedule' | RecurringJob['kind']> {
+  readonly method: Method
   readonly sentAt: number
   readonly replies: Reply[]
+}
+
+/** The calls about one task. */
+export interface CallLog<Method extends string> {
+  readonly id: string
+  readonly calls: Call<Method>[]
+  progressAt: number
 }
 
 /** Identifies a child task or a follow-up by the invocation, or the step result, that created it. */

@@ -37,7 +37,7 @@ export class LoadBalancer {
   }
 
   /** Sends a request to a node chosen with `random`, and returns the response or error code. */
-  async send<T>(random: SeededRandom, request: Request<T>): Promise<Reply<T>> {
+  async send<T>(random: SeededRandom, request: Request<T>, timeoutMs = TIMEOUT_MS): Promise<Reply<T>> {
     const { clock, nodes } = this.#ports
     const running = nodes.filter(({ life }) => life !== undefined)
     const node = pickOf(random, running.length > 0 ? running : nodes)
@@ -45,7 +45,7 @@ export class LoadBalancer {
     const client = this.#clientOf(node)
     if (client === undefined) return { ...sent, at: sent.sentAt, error: 'NOT_CONNECTED', value: undefined }
     const controller = new AbortController()
-    const timer = clock.setTimer(TIMEOUT_MS, () => controller.abort())
+    const timer = clock.setTimer(timeoutMs, () => controller.abort())
     try {
       const value = await request(client, controller.signal)
       return { ...sent, at: clock.monotonic(), error: undefined, value }

@@ -17,7 +17,7 @@ import {
   isFailure,
   reportedOutcomesByTask,
 } from './strict-run.ts'
-import { formatTimeline, mayBeDelayedByClockReset } from './task-log.ts'
+import { formatTimeline, mayBeDelayedByClockReset, replyLines } from './task-log.ts'
 
 interface TaskObservations {
   readonly history: MeshHistory
@@ -256,12 +256,6 @@ function checkerOf(name: string, rule: AuditRule, kind?: FailureKind): MeshCheck
 }
 
 function timelineOf({ history, task, endsOf }: TaskObservations): string {
-  const calls = task.calls.flatMap(({ method, replies }, index) =>
-    replies.map(({ at, sentAt, node, error, value }) => ({
-      at,
-      text: `call ${index}, ${method}, sent to n${node} at ${formatSeconds(sentAt)}: ${error ?? value ?? 'acknowledged'}`,
-    })),
-  )
   const invocations = task.invocations.flatMap(
     ({ at, node, ticket, runId, attempt, origin, steps, returnedAt }) => {
       const details = JSON.stringify({ ...origin, ...Object.fromEntries(steps) })
@@ -275,5 +269,5 @@ function timelineOf({ history, task, endsOf }: TaskObservations): string {
     at: end.at,
     text: `${end.runId}: ${describeEnd(end)} ${end.error?.message ?? ''}`,
   }))
-  return `      ${JSON.stringify(task.job)}\n${formatTimeline(history, newTaskLog(task.id), [...calls, ...invocations, ...ends])}`
+  return `      ${JSON.stringify(task.job)}\n${formatTimeline(history, newTaskLog(task.id), [...replyLines(task.calls), ...invocations, ...ends])}`
 }

@@ -43,10 +43,9 @@ export const durabilityChecker: MeshChecker = {
       if (lost !== undefined) fail(`${lost}\n${formatTimeline(history, taskLog)}`)
     }
     for (const text of findUnjustifiedPoisonRuns(history, tasks)) fail(text)
-    if (
-      plan.tasks !== undefined &&
-      tasks.stories.size + (tasks.audit?.tasks.size ?? 0) + (tasks.timing?.entries.length ?? 0) === 0
-    )
+    const { stories, audit, timing, decisions } = tasks
+    const counts = [stories.size, audit?.tasks.size, timing?.entries.length, decisions?.tasks.length]
+    if (plan.tasks !== undefined && counts.every((count = 0) => count === 0))
       fail('the workload scheduled no tasks')
   },
 }

@@ -4,6 +4,7 @@
  */
 
 import type { InjectedFault, MeshHistory } from '../history.ts'
+import type { MeshPlan } from '../planner.ts'
 
 /** Faults that partition the network. */
 const PARTITION_FAULTS = ['halves', 'isolate', 'flip-flop', 'one-way', 'bridge', 'upgrade', 'lone-wipe']
@@ -38,6 +39,28 @@ export function hadPartition(history: MeshHistory, since: number, until: number)
 export function mayHaveSplitBrain(history: MeshHistory, since: number, until: number): boolean {
   const kinds = [...PARTITION_FAULTS, ...DELAY_FAULTS, ...MASS_OUTAGE_FAULTS, 'pause']
   return history.injectedFaults.some(each => kinds.includes(each.fault) && overlaps(each, since, until))
+}
+
+/** Whether the mesh lets both sides of a partition change named tasks and advance workflows. */
+export function decidesOnBothSides({ partitions, nodes }: MeshPlan): boolean {
+  return partitions === 'available' || nodes.filter(({ isReserve }) => isReserve !== true).length < 3
+}
+
+/** Whether two groups of nodes may have decided without each other's changes, either concurrently or in turn. */
+export function mayBothSidesHaveDecided(
+  history: MeshHistory,
+  plan: MeshPlan,
+  since: number,
+  until: number,
+): boolean {
+  if (!decidesOnBothSides(plan)) return false
+  return (
+    mayHaveSplitBrain(history, since, until) ||
+    maxNodesDown(history, since, until) >= QUORUM_LOSS_COUNT ||
+    history.alarms.some(
+      ({ at, about }) => at <= until && wasOverloaded(history, about, since - CATCH_UP_MS, at),
+    )
+  )
 }
 
 /** Whether the node was partitioned or paused during or shortly before the interval. */

@@ -9,6 +9,7 @@ import { cancelChecker } from './cancel.ts'
 import type { MeshChecker } from './checker.ts'
 import { convergenceChecker } from './convergence.ts'
 import { countsChecker } from './counts.ts'
+import { coalescingChecker, deadlineChecker, existenceChecker, finalStateChecker } from './decisions.ts'
 import { duplicatesChecker } from './duplicates.ts'
 import { durabilityChecker } from './durability.ts'
 import { falseAlarmChecker } from './false-alarm.ts'
@@ -16,9 +17,11 @@ import { flowControlChecker } from './flow.ts'
 import { dedupKeysChecker } from './keys.ts'
 import { noLeakedTimers } from './leaked-timers.ts'
 import { resourceLeakChecker } from './limits.ts'
+import { minorityChecker, progressChecker } from './majority.ts'
 import { viewAgreementChecker } from './one-view.ts'
 import { recurrenceChecker } from './recurrence.ts'
 import { requestsChecker } from './requests.ts'
+import { rollbackChecker } from './rollbacks.ts'
 import { runHistoryChecker } from './run-history.ts'
 import { sagasChecker } from './sagas.ts'
 import { steps } from './steps.ts'
@@ -41,6 +44,13 @@ export const TASK_CHECKERS: readonly MeshChecker[] = [
   steps,
   sagasChecker,
   ...AUDIT_CHECKERS,
+  finalStateChecker,
+  existenceChecker,
+  rollbackChecker,
+  coalescingChecker,
+  minorityChecker,
+  progressChecker,
+  deadlineChecker,
   flowControlChecker,
   freezeChecker,
   skipChecker,

@@ -6,6 +6,7 @@
 import { runsOf } from '../../checkers/task-log.ts'
 import type { Attempt } from '../../history.ts'
 import { AUDIT_HANDLERS } from '../audit/audit-handlers.ts'
+import { DECISION_HANDLERS } from '../decisions/decision-handlers.ts'
 import { FLOW_CONTROL_HANDLER_NAMES } from '../flow/flow-handlers.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshTaskLog } from '../tasks/mesh-op.ts'
@@ -34,7 +35,7 @@ export const runHistoryChecker: MeshChecker = {
       before = endedAt ?? before
       if (isWorkflowRun(run) || FLOW_CONTROL_HANDLER_NAMES.includes(run.name) || run.name === TIMED_HANDLER)
         continue
-      if (AUDIT_HANDLERS.includes(run.name)) continue
+      if (AUDIT_HANDLERS.includes(run.name) || DECISION_HANDLERS.includes(run.name)) continue
       const states = listed.get(id)
       if (states === undefined) listed.set(id, new Set([state]))
       else states.add(state)

@@ -29,7 +29,7 @@ import type { MeshOp } from '../tasks/mesh-op.ts'
 import { formatSeconds, type MeshChecker } from './checker.ts'
 import { explainSplitBrain, FORWARDING_MS_MAX, ownersOf } from './duplicate-causes.ts'
 import { overloadDelayMs } from './fault-queries.ts'
-import { formatTimeline, guaranteeOf, mayBeDelayedByClockReset } from './task-log.ts'
+import { formatTimeline, guaranteeOf, mayBeDelayedByClockReset, type TimelineEntry } from './task-log.ts'
 
 export const UNFINISHED_MESSAGE = 'has not ended'
 
@@ -231,11 +231,13 @@ export function formatStepTimeline(
   const task = tasks.find(each => each.story.id === id)
   const taskLog = 'taskId' in of ? task?.story : of
   const script = task?.script.actions.map((action, at) => `${at} ${JSON.stringify(action)}`).join(', ')
-  const lines = entries
-    .filter(({ taskId }) => taskId === id || taskId.startsWith(`${id}@`))
-    .flatMap(({ taskId, node, attempt, round, at, notes }) => [
-      { at, text: `n${node} invokes ${taskId}, attempt ${attempt}, round ${round}` },
-      ...notes.map(note => ({ at: note.at, text: `n${node} ${note.kind} ${note.key} ${note.value}` })),
-    ])
+  const lines = invocationLines(entries.filter(({ taskId }) => taskId === id || taskId.startsWith(`${id}@`)))
   return `${script === undefined ? '' : `      ${script}\n`}${formatTimeline(history, taskLog ?? newTaskLog(id), lines)}`
+}
+
+export function invocationLines(entries: readonly WorkflowInvocation[]): TimelineEntry[] {
+  return entries.flatMap(({ taskId, node, attempt, round, at, notes }) => [
+    { at, text: `n${node} invokes ${taskId}, attempt ${attempt}, round ${round}` },
+    ...notes.map(note => ({ at: note.at, text: `n${node} ${note.kind} ${note.key} ${note.value}` })),
+  ])
 }

@@ -2,6 +2,7 @@
 
 import { parseRunId } from '../../../src/model/task/ids.ts'
 import type { Attempt } from '../../history.ts'
+import type { Call } from '../audit/audit-history.ts'
 import type { MeshHistory } from '../history.ts'
 import { INDETERMINATE_CODES } from '../tasks/mesh-client.ts'
 import type { MeshOp, MeshTaskLog } from '../tasks/mesh-op.ts'
@@ -168,9 +169,18 @@ function isFailedOrLost({ end }: Attempt): boolean {
   return end === 'failed' || end === 'orphaned' || end === 'killed'
 }
 
-interface TimelineEntry {
+export interface TimelineEntry {
   readonly at: number
   readonly text: string
+}
+
+export function replyLines(calls: readonly Call<string>[]): TimelineEntry[] {
+  return calls.flatMap(({ method, replies }, index) =>
+    replies.map(({ at, sentAt, node, error, value }) => ({
+      at,
+      text: `call ${index}, ${method}, sent to n${node} at ${formatSeconds(sentAt)}: ${error ?? value ?? 'acknowledged'}`,
+    })),
+  )
 }
 
 /** Formats a task's events and the concurrent faults in chronological order, for a failure message. */

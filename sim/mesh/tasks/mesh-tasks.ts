@@ -9,6 +9,9 @@ import type { VirtualClock } from '../../virtual-clock.ts'
 import { auditApplication } from '../audit/audit-handlers.ts'
 import { AuditHistory } from '../audit/audit-history.ts'
 import { AuditWorkload } from '../audit/audit-workload.ts'
+import { decisionHandlers } from '../decisions/decision-handlers.ts'
+import { DecisionHistory } from '../decisions/decision-history.ts'
+import { DecisionWorkload } from '../decisions/decision-workload.ts'
 import { flowApplication } from '../flow/flow-handlers.ts'
 import { FlowHistory } from '../flow/flow-history.ts'
 import { FlowWorkload } from '../flow/flow-workload.ts'
@@ -56,6 +59,7 @@ export class MeshWorkloads {
   readonly #flowControlWorkload: FlowWorkload | undefined
   readonly #timingWorkload: TimingWorkload | undefined
   readonly #auditWorkload: AuditWorkload | undefined
+  readonly #decisionWorkload: DecisionWorkload | undefined
   readonly #workers: readonly MeshWorker[]
   readonly #taskHistory: TaskHistory
   readonly #now: () => number
@@ -117,6 +121,19 @@ export class MeshWorkloads {
           hasStrict,
         },
       )
+    const decisions = plan.hasDecisions === true ? new DecisionHistory() : undefined
+    tasks.decisions = decisions
+    this.#decisionWorkload =
+      decisions &&
+      steps &&
+      new DecisionWorkload({
+        clock,
+        random: random.fork('decisions'),
+        trace,
+        history: decisions,
+        steps,
+        nodes,
+      })
     this.#clients = clients
     this.#workers = nodes.map(node => {
       const own = random.fork(`worker ${node.number}`)
@@ -126,7 +143,11 @@ export class MeshWorkloads {
         name: 'steps',
         handlers: (sleep: (ms: number) => Promise<void>) => {
           const ports = { node: number, history: steps, sleep }
-          return { ...stepHandlers(ports), ...(plan.hasSagas === true ? sagaHandlers(ports) : {}) }
+          return {
+            ...stepHandlers(ports),
+            ...(plan.hasSagas === true ? sagaHandlers(ports) : {}),
+            ...(decisions && decisionHandlers(ports, decisions, this.#now)),
+          }
         },
       }
       const applications = [
@@ -161,13 +182,17 @@ export class MeshWorkloads {
 
   /** Whether any workflow or audited task is unfinished. */
   get isPending(): boolean {
-    return [this.#stepWorkload, this.#sagaWorkload, this.#auditWorkload].some(workload => workload?.isPending)
+    return [this.#stepWorkload, this.#sagaWorkload, this.#auditWorkload, this.#decisionWorkload].some(
+      workload => workload?.isPending,
+    )
   }
 
   /** When a run with steps or an audited task last made progress. */
   get progressAt(): number {
-    const { steps, audit } = this.#taskHistory
-    const audited = [...(audit?.tasks.values() ?? [])].map(({ progressAt }) => progressAt)
+    const { steps, audit, decisions } = this.#taskHistory
+    const audited = [...(audit?.tasks.values() ?? []), ...(decisions?.tasks ?? [])].map(
+      ({ progressAt }) => progressAt,
+    )
     return Math.max(lastProgressAt(steps?.entries ?? []), ...audited)
   }
 
@@ -179,6 +204,7 @@ export class MeshWorkloads {
     this.#flowControlWorkload?.start()
     this.#timingWorkload?.start()
     this.#auditWorkload?.start()
+    this.#decisionWorkload?.start()
   }
 
   /** Stops making new calls. Pending calls are still retried. */
@@ -189,6 +215,7 @@ export class MeshWorkloads {
     this.#flowControlWorkload?.stop()
     this.#timingWorkload?.stop()
     this.#auditWorkload?.stop()
+    this.#decisionWorkload?.stop()
   }
 
   /** Cancels all future tasks, and closes abandoned connections. */
@@ -204,6 +231,7 @@ export class MeshWorkloads {
     this.#timingWorkload?.end()
     for (const client of this.#clients) client.isOver = true
     await this.#auditWorkload?.end()
+    await this.#decisionWorkload?.end()
   }
 
   nodeReady(number: number): void {

@@ -10,6 +10,7 @@ import type { Explanation, RunView } from '../../../src/model/task/views.ts'
 import { getOrCreateTaskLog } from '../../history.ts'
 import type { AuditHistory } from '../audit/audit-history.ts'
 import type { CollectionSizes } from '../collections.ts'
+import type { DecisionHistory } from '../decisions/decision-history.ts'
 import type { FlowHistory } from '../flow/flow-history.ts'
 import type { NodeSample } from '../gauges.ts'
 import type { OutdatedZoneRule } from '../outdated-zones.ts'
@@ -66,6 +67,7 @@ export class TaskHistory {
   /** The history of the flow-control workload, if it is enabled. */
   flow: FlowHistory | undefined
   audit: AuditHistory | undefined
+  decisions: DecisionHistory | undefined
   timing: TimingHistory | undefined
   /** The run history as read from one node at the end, or undefined if the read failed. */
   pastRuns: readonly RunView[] | undefined

@@ -53,6 +53,8 @@ export interface TaskPlan {
   readonly hasStrict?: boolean | undefined
   /** Whether to add the audit workload (sim/mesh/audit). */
   readonly hasAudit?: boolean | undefined
+  /** Whether to add the decision workload (sim/mesh/decisions). Requires `hasSteps`. */
+  readonly hasDecisions?: boolean | undefined
   /** The daylight saving transition to simulate. If it is set, most recurring tasks use cron schedules. */
   readonly night?: DstTransition | undefined
 }

@@ -1,0 +1,149 @@
+/**
+ * Checks what each side may and must do while a fault lasts. The checkers do not ask the engines which nodes vote, so
+ * they call a side a minority only if no choice of voters could give that side a majority.
+ */
+
+import { TIMINGS } from '../../../src/protocols/membership/timings.ts'
+import type { InjectedFault, MeshHistory } from '../history.ts'
+import type { MeshPlan } from '../planner.ts'
+import type { TaskHistory } from '../tasks/task-history.ts'
+import { formatSeconds, type MeshChecker } from './checker.ts'
+import { decidesOnBothSides, overloadDelayMs, wasNodeRunning } from './fault-queries.ts'
+
+/** An acknowledged change of a named task, or a workflow's advance from one step to the next. */
+interface Decision {
+  readonly node: number
+  /** The decision was made between `since` and `at`. */
+  readonly since: number
+  readonly at: number
+  readonly what: string
+}
+
+/** Faults that separate `nodes` from `others` without interruption. */
+const SPLITS: readonly string[] = ['halves', 'isolate']
+/** A node notices within this many probe intervals that it has lost its majority. */
+const NOTICE_PROBES = 3
+/** The majority serves all ranges within this many probe intervals. */
+const TAKEOVER_PROBES = 20
+/** A new mesh has all its voters after this many probe intervals. */
+const ELECTION_PROBES = 5
+/** Time for the majority to acknowledge a task and start its run. */
+const PROGRESS_MS_MAX = 5000
+
+/** At most one side of a partition decides, and never a minority. */
+export const minorityChecker: MeshChecker = {
+  name: 'minority',
+  check(history, plan, fail) {
+    const { tasks, injectedFaults, starts } = history
+    if (tasks === undefined || plan.isKeptOnce === true || decidesOnBothSides(plan)) return
+    const decisions = [...acknowledgedChanges(tasks), ...workflowAdvances(tasks)]
+    for (const split of injectedFaults.filter(({ fault }) => SPLITS.includes(fault))) {
+      const { nodes, others, from, to } = split
+      const affected = [...nodes, ...others]
+      // A node that joined later reaches both sides.
+      if (starts.some(({ node }) => !affected.includes(node) && wasNodeRunning(history, node, from, to)))
+        continue
+      const lateMs = Math.max(...affected.map(node => overloadDelayMs(history, node, from, from)))
+      const noticedAt = from + NOTICE_PROBES * TIMINGS[plan.profile].probeMs + lateMs
+      const during = decisions.filter(({ since, at }) => since > noticedAt && at < to)
+      history.count('decisions during partitions', during.length)
+      const [one, other, ofMinority] = [nodes, others, minorityOf(history, plan, split) ?? []].map(side =>
+        during.find(({ node }) => side.includes(node)),
+      )
+      if (ofMinority !== undefined) fail(`${describe(ofMinority)} in the minority of ${describeFault(split)}`)
+      else if (one !== undefined && other !== undefined)
+        fail(`${describe(one)}, and ${describe(other)}, on different sides of ${describeFault(split)}`)
+    }
+  },
+}
+
+/**
+ * While a minority is unreachable, the other nodes accept and run every new named task. Either node of a pair does so
+ * too. The rule applies to a simulation's first fault, until another fault begins.
+ */
+export const progressChecker: MeshChecker = {
+  name: 'progress',
+  check(history, plan, fail) {
+    const { probes = [], probeStarts } = history.tasks?.decisions ?? {}
+    const [first, second] = history.injectedFaults
+    if (first === undefined || plan.isKeptOnce === true || plan.nodes.length < 2) return
+    if (!['halves', 'crash', 'power-cut'].includes(first.fault)) return
+    const minority = first.fault === 'halves' ? minorityOf(history, plan, first) : first.nodes
+    if (minority === undefined || !hadAllVoters(history, plan, first)) return
+    const since = first.from + TAKEOVER_PROBES * TIMINGS[plan.profile].probeMs
+    const until = Math.min(first.to, second?.from ?? first.to) - PROGRESS_MS_MAX
+    for (const { id, method, node, sentAt, at, error } of probes) {
+      if (method !== 'schedule' || minority.includes(node) || sentAt < since || sentAt > until) continue
+      history.count('probes of the majority')
+      const doneAt = Math.max(at, probeStarts?.get(id) ?? Number.POSITIVE_INFINITY)
+      if (error === undefined && doneAt <= sentAt + PROGRESS_MS_MAX) continue
+      const outcome = error === undefined ? 'did not run in time' : `failed with ${error}`
+      fail(
+        `${id} was sent to n${node} at ${formatSeconds(sentAt)}, and ${outcome} during ${describeFault(first)}`,
+        'liveness',
+      )
+    }
+  },
+}
+
+/** Returns the side that cannot have a majority of the voters: a single node, or two nodes of an intact mesh of five or more. */
+function minorityOf(
+  history: MeshHistory,
+  plan: MeshPlan,
+  split: InjectedFault,
+): readonly number[] | undefined {
+  const { nodes, others } = split
+  const hasFiveVoters = nodes.length + others.length >= 5 && hadAllVoters(history, plan, split)
+  return [nodes, others].find(side => side.length <= (hasFiveVoters ? 2 : 1))
+}
+
+function hadAllVoters(
+  { injectedFaults, tasks }: MeshHistory,
+  { profile }: MeshPlan,
+  fault: InjectedFault,
+): boolean {
+  return (
+    fault === injectedFaults[0] &&
+    fault.from > (tasks?.beganAt ?? 0) + ELECTION_PROBES * TIMINGS[profile].probeMs
+  )
+}
+
+function* acknowledgedChanges({ stories, audit, decisions }: TaskHistory): Iterable<Decision> {
+  const isChange = (method: string, value: unknown): boolean =>
+    method === 'pause' || method === 'skip' || value === true || value === 'created' || value === 'replaced'
+  for (const { id, calls } of [...(audit?.tasks.values() ?? []), ...(decisions?.tasks ?? [])])
+    for (const { method, sentAt: since, replies } of calls)
+      for (const { node, at, error, value } of replies)
+        if (error === undefined && isChange(method, value))
+          yield { node, since, at, what: `acknowledges ${method} ${id}` }
+  for (const { id, ops } of stories.values())
+    for (const { method, spec, sentAt: since, answers } of ops)
+      for (const { node, at, code } of spec?.isGenerated ? [] : answers)
+        if (['created', 'replaced', 'done'].includes(code) && isChange(method, code))
+          yield { node, since, at, what: `acknowledges ${method} ${id}` }
+}
+
+/** A cut-off node may execute the next step of each branch, but no step after that. */
+function* workflowAdvances({ steps }: TaskHistory): Iterable<Decision> {
+  // Concurrent steps have keys such as `3.0` and `3.1`.
+  const stageOf = (key: string): string | undefined => key.split('.')[0]
+  for (const entries of Map.groupBy(steps?.entries ?? [], ({ node, runId }) => `${node} ${runId}`).values()) {
+    const begun = entries
+      .flatMap(({ node, runId, notes }) => notes.map(note => ({ ...note, node, runId })))
+      .filter(({ kind }) => kind === 'begins')
+      .sort((a, b) => a.at - b.at)
+    for (const [index, { node, runId, at, key }] of begun.entries()) {
+      const before = begun[index - 1]
+      if (before !== undefined && stageOf(before.key) !== stageOf(key))
+        yield { node, since: before.at, at, what: `advances ${runId} from step "${before.key}" to "${key}"` }
+    }
+  }
+}
+
+function describe({ node, what, at }: Decision): string {
+  return `n${node} ${what} at ${formatSeconds(at)}`
+}
+
+function describeFault({ fault, nodes, others, from, to }: InjectedFault): string {
+  return `${fault} ${nodes} | ${others} from ${formatSeconds(from)} to ${formatSeconds(to)}`
+}
