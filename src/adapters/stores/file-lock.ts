@@ -22,20 +22,47 @@ interface Binding {
   tryLock(fd: number, offset: number, length: number, exclusive: boolean): void
 }
 
+type LockResult = 'locked' | 'taken' | 'unsupported'
+
+const COMMAND_TIMEOUT_MS = 5000
 /** Lock a byte far beyond the end of the file, because Windows blocks reads of locked ranges. */
 const LOCKED_BYTE_OFFSET = 2 ** 30
 
 /**
  * Locks a file, or returns undefined if any process already has the lock. Without the native addon (as on Alpine, Deno
- * and 32-bit ARM) or kernel support (gVisor), the returned lock has no effect and only LevelDB's lock applies.
+ * and 32-bit ARM) or kernel support (gVisor), the `flock` command takes the lock. If that is missing too, the returned
+ * lock has no effect and only LevelDB's lock applies.
  */
 export function lockFile(path: string): FileLock | undefined {
   const fd = openSync(path, 'r+')
   // macOS locks only whole files.
-  const result = process.platform === 'darwin' ? tryLock(fd, 0, 0) : tryLock(fd, LOCKED_BYTE_OFFSET, 1)
-  if (result !== 'taken') return lockHandle(fd)
+  const native = process.platform === 'darwin' ? tryLock(fd, 0, 0) : tryLock(fd, LOCKED_BYTE_OFFSET, 1)
+  const isTaken = native === 'unsupported' ? lockWithCommand(fd) === 'taken' : native === 'taken'
+  if (!isTaken) return lockHandle(fd)
   closeSync(fd)
   return undefined
+}
+
+/**
+ * Locks an open file with the `flock` command of BusyBox or util-linux. The lock belongs to the open file, which the
+ * command inherits, so the lock outlives the command.
+ */
+function lockWithCommand(fd: number): LockResult {
+  if (process.platform !== 'linux') return 'unsupported'
+  try {
+    const { status, stderr } = process
+      .getBuiltinModule('node:child_process')
+      .spawnSync('flock', ['-n', '3'], {
+        stdio: ['ignore', 'ignore', 'pipe', fd],
+        timeout: COMMAND_TIMEOUT_MS,
+      })
+    if (status === 0) return 'locked'
+    // BusyBox also exits with 1 after an error, but then prints a message.
+    return status === 1 && stderr.length === 0 ? 'taken' : 'unsupported'
+  } catch {
+    // The runtime's permissions forbid child processes.
+    return 'unsupported'
+  }
 }
 
 /**
@@ -96,7 +123,7 @@ function lockHandle(fd: number): FileLock {
   }
 }
 
-function tryLock(fd: number, offset: number, length: number): 'locked' | 'taken' | 'unsupported' {
+function tryLock(fd: number, offset: number, length: number): LockResult {
   const { tryLock } = binding() ?? {}
   if (tryLock === undefined) return 'unsupported'
   try {

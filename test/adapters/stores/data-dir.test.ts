@@ -13,6 +13,13 @@ import { SystemClock } from '../../../src/adapters/system/system-clock.ts'
 const clock = new SystemClock()
 const key = Uint8Array.of(1)
 const value = Uint8Array.of(2)
+const WITHOUT_ADDON = `
+  const { dlopen } = process
+  process.dlopen = (module, name, ...rest) => {
+    if (name.includes('fs-native-extensions')) throw new Error('not for this platform')
+    return dlopen(module, name, ...rest)
+  }
+`
 
 describe('openDataDir', () => {
   let parent: string
@@ -89,11 +96,8 @@ describe('openDataDir', () => {
 
   test('rejects a second open and keeps the lock when only LevelDB locking is available', async () => {
     const holder = spawnScript(`
-      const { dlopen } = process
-      process.dlopen = (module, name, ...rest) => {
-        if (name.includes('fs-native-extensions')) throw new Error('not for this platform')
-        return dlopen(module, name, ...rest)
-      }
+      ${WITHOUT_ADDON}
+      process.env.PATH = '/nonexistent'
       ${openScript(path)}
       const { store } = await openDataDir(${JSON.stringify(path)}, { clock: new SystemClock() })
       console.log(await open())
@@ -104,6 +108,33 @@ describe('openDataDir', () => {
     expect(await openElsewhere(path)).toEqual(['STORE_LOCKED', 'LEVEL_LOCKED'])
     holder.kill('SIGKILL')
   })
+
+  test.runIf(process.platform === 'linux')(
+    'keeps the lock after a copy without the native addon',
+    async () => {
+      const outputOf = async (child: ChildProcess): Promise<string> =>
+        String(await once(child.stdout as NodeJS.ReadableStream, 'data')).trim()
+      const prelude = `${WITHOUT_ADDON}${openScript(path)}`
+      const holder = spawnScript(`${prelude}
+      import { cpSync } from 'node:fs'
+      await open()
+      globalThis.held = await openDataDir(${JSON.stringify(path)}, { clock: new SystemClock() })
+      cpSync(${JSON.stringify(path)}, ${JSON.stringify(join(parent, 'copy'))}, { recursive: true })
+      console.log('copied')
+      setInterval(() => {}, 1000)
+    `)
+      const open = (): Promise<string> => outputOf(spawnScript(`${prelude}console.log(await open())`))
+      try {
+        await outputOf(holder)
+        expect(await open()).toBe('STORE_LOCKED')
+      } finally {
+        holder.kill('SIGKILL')
+      }
+      await once(holder, 'exit')
+      expect(await open()).toBe('opened')
+    },
+    60_000,
+  )
 
   test('reopens in the same process after corruption is fixed', async () => {
     await (await openDataDir(path, { clock })).close()
