@@ -8,8 +8,12 @@ import { CarillonError } from '../../errors.ts'
 import { fromBase64, toBase64, tryDecode } from '../../lib/bytes.ts'
 import type { CopiedRuns } from '../../model/wire/history.ts'
 import type { LiveRun } from '../runs/live-run.ts'
-import { decodePosition, encodePosition } from '../store/history/history-format.ts'
-import { decodeHistoryPage, type HistoryTransfer } from '../store/history/history-transfer.ts'
+import { decodeHistoryRun, decodePosition, encodePosition } from '../store/history/history-format.ts'
+import {
+  type DecodedHistoryPage,
+  decodeHistoryPage,
+  type HistoryTransfer,
+} from '../store/history/history-transfer.ts'
 import { COUNTED_STATES } from '../store/history/run-counts.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { cursorText, parseHistoryCursor } from './history.ts'
@@ -52,8 +56,30 @@ export class HistoryBackup {
         'The run history in the backup is malformed. Use an unmodified backup.',
         { field: 'runs' },
       )
-    await this.#requireHistoryTransfer().restore(own)
+    const { store } = this.#parts
+    const generations = await this.#generationsOf(own)
+    // A flush in flight could overwrite the restored entries.
+    await store.flushBatchWritten()
+    const needsFlush = await this.#requireHistoryTransfer().restore(own, generations)
+    if (needsFlush) store.journal.closeSegment()
     return {}
+  }
+
+  /** Returns the current generations of the page's recurring tasks. A task gets a new generation if its ID was used here. */
+  async #generationsOf({ runs }: DecodedHistoryPage): Promise<Map<string, number>> {
+    const { store } = this.#parts
+    const ids = new Set<string>()
+    for (const { place, value } of runs) {
+      const { id, range } = decodePosition(place)
+      if (decodeHistoryRun(value, range).ended.task?.definition.recurring === true) ids.add(id)
+    }
+    const generations = new Map<string, number>()
+    for (const record of await store.loadStored([...ids])) {
+      if (record === undefined) continue
+      if (record.definition.recurring) generations.set(record.id, record.life)
+      store.release(record)
+    }
+    return generations
   }
 
   /** Maps the entries to this mesh's ranges, and keeps those in `ranges`. Throws CorruptBytes. */

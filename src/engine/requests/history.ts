@@ -134,16 +134,29 @@ export class HistoryQueries {
       .sort(newestFirst)
   }
 
-  /** Returns the runs of one generation of a task, newest first. Defaults to the latest generation. */
+  /**
+   * Returns the runs of one generation of a task, newest first. Defaults to the latest generation. A restored task also
+   * has the runs of its latest generation in the backup.
+   */
   ofTask(id: string, life: number | undefined, limit: number): Promise<readonly RunView[]> {
     const range = this.#store.rangeOf(id)
     const read = async (past: HistoryReader): Promise<readonly RunView[]> => {
-      const all = await past.runsOfTask(range, id, limit)
+      let all = await past.runsOfTask(range, id, limit)
       const latest = life ?? Math.max(...all.map(({ ended }) => ended.life))
-      return this.#views(
-        past,
-        all.filter(({ ended }) => ended.life === latest),
+      // An earlier generation may have continued after the backup. Its runs then precede the restored runs.
+      const mayHideRestored = all.some(
+        ({ ended }) => ended.life !== latest && ended.task?.definition.recurring === true,
       )
+      if (mayHideRestored && all.length === limit && limit < PAGE_SIZE_MAX)
+        all = await past.runsOfTask(range, id, PAGE_SIZE_MAX)
+      const original = Math.max(
+        ...all.filter(run => run.restoredInto === latest).map(({ ended }) => ended.life),
+      )
+      const own = all.filter(
+        ({ ended, restoredInto }) =>
+          ended.life === latest || (restoredInto === latest && ended.life === original),
+      )
+      return this.#views(past, own.slice(0, limit))
     }
     return this.#store.readHistory(read, [])
   }

@@ -106,6 +106,7 @@ test('a restore reproduces tasks, calendars and run history without rerunning an
   await same(tasksOf)
   await same(each => each.calendars.list())
   await same(each => each.runs('daily'))
+  await same(async each => (await each.runs('dead')).map(run => [run.node, run.worker]))
   await same(async each => (await Array.fromAsync(each.runs({}))).map(({ id, state }) => [id, state]))
   await same(each => each.runs({}).counts())
   await same(each => each.logs('daily'))
@@ -131,6 +132,24 @@ test('a restore reproduces tasks, calendars and run history without rerunning an
   expect((await there.node.result('order')).result).toEqual([LARGE.length, true])
   expect((await there.node.result('parent')).result).toEqual([7])
   expect(there.did).toEqual([])
+})
+
+test('a task lists its restored runs although its ID was cancelled or scheduled again', async () => {
+  const [here, there, file] = [await noted(), await noted(), fileOf('')]
+  const yearly = { id: 'yearly', name: 'echo', cron: '0 0 1 1 *' }
+  await here.node.schedule(yearly)
+  const { id } = await here.node.result(await here.node.trigger('yearly'))
+  await here.cli('backup', file)
+  await here.node.cancel('yearly')
+  await there.node.schedule(yearly)
+  for (const { node, cli } of [here, there]) {
+    expect((await cli('restore', file)).code).toBe(0)
+    expect(await node.runs('yearly')).toMatchObject([{ id, state: 'completed' }])
+    expect(await node.runs('yearly', { limit: 1 })).toMatchObject([{ id }])
+    await node.cancel('yearly')
+    await node.schedule({ ...yearly, payload: 'new' })
+    expect(await node.runs('yearly')).toEqual([])
+  }
 })
 
 test('tasks that would run immediately are listed and require --yes', async () => {

@@ -57,10 +57,17 @@ export interface HistoryRun {
   readonly ended: EndedRun
   /** The start ID prefix of the process that wrote the outcome. It identifies the node and its attempt notes. */
   readonly start: Uint8Array
+  /**
+   * For a run from a backup, the generation that its recurring task had after the restore. The field follows the run in
+   * the stored value, where older versions ignore it.
+   */
+  readonly restoredInto?: number | undefined
   /** The retention class, as encoded by `classOf`. */
   readonly kind: number
   readonly value: Uint8Array
 }
+
+type HistoryValue = Pick<HistoryRun, 'ended' | 'start' | 'restoredInto'>
 
 /** Whether the state counts as a failure. Failures are retained longest. */
 export function isFailure(state: RunState): boolean {
@@ -88,25 +95,27 @@ export function isFailureClass(kind: number): boolean {
   return (kind & FAILURE_CLASS_FLAG) !== 0
 }
 
-export function encodeHistoryRun({ ended, start }: Pick<HistoryRun, 'ended' | 'start'>): Uint8Array {
+export function encodeHistoryRun({ ended, start, restoredInto }: HistoryValue): Uint8Array {
   writeEndedRun(runWriter, ended, false)
   entryWriter.reset()
   entryWriter.u8(FORMAT)
   entryWriter.bytes(start)
   entryWriter.lenBytes(runWriter.view())
+  if (restoredInto !== undefined) entryWriter.f64(restoredInto)
   return entryWriter.take()
 }
 
 const [runWriter, entryWriter] = [new ByteWriter(), new ByteWriter()]
 
 /** Decodes the stored value of a run history entry. Throws CorruptBytes. */
-export function decodeHistoryRun(bytes: Uint8Array, range: number): Pick<HistoryRun, 'ended' | 'start'> {
+export function decodeHistoryRun(bytes: Uint8Array, range: number): HistoryValue {
   const reader = new ByteReader(bytes)
   const format = reader.u8()
   if (format !== FORMAT)
     throw new CorruptBytes(`unsupported run history format ${format} (expected ${FORMAT})`)
   const start = reader.bytes(START_PREFIX_BYTES)
-  return { start, ended: decodeEndedRun(reader.lenBytes(ENTRY_BYTES_MAX), range) }
+  const ended = decodeEndedRun(reader.lenBytes(ENTRY_BYTES_MAX), range)
+  return { start, ended, restoredInto: reader.position < bytes.length ? reader.f64() : undefined }
 }
 
 /** Copies the run, because a retry may modify the original. A large result is omitted. */

@@ -220,14 +220,17 @@ export class HistoryTransfer {
 
   /**
    * Stores a page from a backup (engine/requests/history-backup.ts). The write is synced, because no replica could
-   * resend it.
+   * resend it. `RunHistoryStore.restore` describes `generations` and the result.
    */
-  async restore({ runs, notes, starts, counts, successes }: DecodedHistoryPage): Promise<void> {
+  async restore(
+    { runs, notes, starts, counts, successes }: DecodedHistoryPage,
+    generations: ReadonlyMap<string, number>,
+  ): Promise<boolean> {
     const past = this.#history
     for (const [start, node] of starts) past.nodesByStartId.learn(Buffer.from(start, 'hex'), node)
     const ops = [...notes, ...past.nodesByStartId.takeOps(), ...(await past.successes.restore(successes))]
     for (const [hour, range, all] of counts) ops.push(await past.counts.merge({ hour, range }, all))
-    await past.adopt(runs, ops, true)
+    return past.restore(runs, generations, ops)
   }
 }
 

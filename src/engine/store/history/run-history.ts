@@ -7,7 +7,7 @@
  * flush. Attempt notes (attempt-notes.ts) are written separately.
  */
 
-import { tryDecode } from '../../../lib/bytes.ts'
+import { hexOf, tryDecode } from '../../../lib/bytes.ts'
 import { parseChecksummedJson, toChecksummedJson } from '../../../lib/checksum.ts'
 import type { Run, TaskRecord } from '../../../model/task/record.ts'
 import { isBulkHandler } from '../../../model/task/record-kind.ts'
@@ -19,6 +19,7 @@ import { decodeNotes, encodeNotes, RECORDED_ATTEMPTS_MAX, type RunNotes } from '
 import type { EndedRun } from './ended-run.ts'
 import {
   copyForHistory,
+  decodeHistoryRun,
   decodePosition,
   encodeHistoryRun,
   encodePosition,
@@ -411,6 +412,42 @@ export class RunHistoryStore {
     for (const [i, { value }] of runs.entries())
       if (known[i] === undefined) this.onRunChanged?.(keys[i] as Uint8Array, value.length)
     if (known.includes(undefined)) this.onRunsImported()
+  }
+
+  /**
+   * Stores runs from a backup, and assigns them to the given generations of their tasks. An existing entry takes the
+   * backup's node, because restoring a dead letter records its last run under the restoring node.
+   *
+   * Returns true if an unflushed entry has changed. Replaying the journal would undo that change.
+   */
+  async restore(
+    runs: readonly Pick<UnflushedRun, 'kind' | 'place' | 'value'>[],
+    generations: ReadonlyMap<string, number>,
+    extraOps: readonly StoreOp[],
+  ): Promise<boolean> {
+    const stored = await this.#store.getMany(runs.map(({ kind, place }) => historyKey(kind, place)))
+    const unflushed = new Map(this.#unflushed.map(run => [hexOf(run.place), run.value]))
+    const changed = runs.flatMap(({ kind, place, value: given }, i) => {
+      const { range, id } = decodePosition(place)
+      const existing = unflushed.get(hexOf(place)) ?? stored[i]
+      const copy = decodeHistoryRun(given, range)
+      const { ended } = (existing && tryDecode(() => decodeHistoryRun(existing, range))) ?? copy
+      const value = encodeHistoryRun({ ended, start: copy.start, restoredInto: generations.get(id) })
+      if (existing !== undefined && Buffer.compare(existing, value) === 0) return []
+      return [{ kind, place, value, before: stored[i] }]
+    })
+    const ops = [...extraOps]
+    for (const { before, ...run } of changed) {
+      if (before !== undefined)
+        this.#size.addRuns(run.kind, -sizeOf([historyKey(run.kind, run.place), before]))
+      this.#put(run, ops)
+    }
+    const places = new Set(changed.map(({ place }) => hexOf(place)))
+    if (ops.length > 0) await this.#store.write(this.#size.counted([...ops, this.#metaOp()]), true)
+    this.#filterUnflushed(({ place }) => !places.has(hexOf(place)))
+    for (const { kind, place, value } of changed) this.onRunChanged?.(historyKey(kind, place), value.length)
+    if (changed.length > 0) this.onRunsImported()
+    return [...places].some(place => unflushed.has(place))
   }
 
   /** Writes the remaining notes. Everything else can be recovered from the journal. */
