@@ -168,6 +168,8 @@ export interface EnginePorts {
   readonly random: Random
   /** Opened by the caller; the engine closes it when it stops. */
   readonly store: Store
+  /** Writes a warning to the node's log. */
+  readonly log?: ((line: string) => void) | undefined
   /** Set if the store is in a database. */
   readonly inbox?: Inbox | undefined
   /** Set if the database has SQL views. The mirror is injected so that other nodes never load its code. */

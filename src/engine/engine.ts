@@ -125,6 +125,7 @@ export class Engine {
     await recordCache.start()
     this.requests.services.queueCounter.sampleRates()
     clockRewind.check()
+    this.execution.calendars.start()
     void this.requests.inbox?.read()
     this.mirror = this.ports.startMirror?.(this.#context)
     const startMs = this.clock.monotonic() - from
@@ -230,6 +231,7 @@ export class Engine {
     if (this.state === 'running') this.mirror?.ownershipChanged([...acquired, ...released])
     if (acquired.length > 0) mesh?.forwarder.retryNow()
     execution.clockRewind.check()
+    execution.calendarEdits.check(acquired)
     if (released.size > 0) {
       requests.services.results.released(released)
       requests.remoteStepUpdates.startPolling()
@@ -282,9 +284,9 @@ export class Engine {
    * is due when it may get one.
    */
   get nextDueAt(): number {
-    const { freeze, limits, clockRewind, recordTimers, recordCache } = this.execution
+    const { freeze, limits, clockRewind, calendarEdits, recordTimers, recordCache } = this.execution
     const { until = Number.POSITIVE_INFINITY } = freeze.view ?? {}
-    const waitEndsAt = this.clock.now() + Math.min(limits.waitMs, clockRewind.waitMs)
+    const waitEndsAt = this.clock.now() + Math.min(limits.waitMs, clockRewind.waitMs, calendarEdits.waitMs)
     const dueAt = Math.min(recordTimers.nextDueAt, waitEndsAt, until, recordCache.nextWakeAt)
     return Math.min(dueAt, this.execution.queueControls.nextExpiryAt) - this.clock.correctionMs
   }

@@ -116,7 +116,7 @@ export class Shutdown {
     await this.#finishWork(graceMs)
     events.record({ type: 'stopped', error: null })
     storage.store.stopRetrying()
-    await execution.clockRewind.stop()
+    await Promise.all([execution.clockRewind.stop(), execution.calendarEdits.stop()])
     await mesh?.stop()
     await execution.recordCache.stop()
     await storage.store.stop()

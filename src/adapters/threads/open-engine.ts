@@ -79,6 +79,7 @@ export async function openEngine(
       random: new SystemRandom(),
       store: open.store,
       inbox: open.inbox && { table: open.inbox, log },
+      log,
       startMirror,
       network: network?.network,
       Mesh: network && (await import('../../engine/mesh/mesh.ts')).Mesh,

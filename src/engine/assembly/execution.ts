@@ -23,6 +23,7 @@ import { Freeze, RUN_IDS_LISTED_MAX } from '../requests/freeze.ts'
 import { QueueControls } from '../requests/queue-controls.ts'
 import type { ResultCalls } from '../requests/results.ts'
 import type { Settings } from '../requests/settings.ts'
+import { CalendarEdits } from '../runs/calendar-edits.ts'
 import { ClockRewind } from '../runs/clock-rewind.ts'
 import type { EngineContext } from '../runs/context.ts'
 import { Recovery } from '../runs/crash-recovery.ts'
@@ -70,6 +71,7 @@ export class Execution implements LifecycleHost {
   readonly dispatcher: Dispatcher<LiveRun | ForwardedRun>
   readonly takeover: Takeover
   readonly clockRewind: ClockRewind
+  readonly calendarEdits: CalendarEdits
   readonly reconciliation: PartitionReconciler
   /** The latest write of the client registrations. Shutdown waits for it. */
   registrationsWritten: Promise<unknown> | undefined
@@ -82,7 +84,12 @@ export class Execution implements LifecycleHost {
     this.#engine = engine
     const { options } = engine
     this.freeze = this.#createFreeze(context)
-    this.calendars = new CalendarCache({ clock: context.clock, settings: () => engine.requests.settings })
+    this.calendars = new CalendarCache({
+      clock: context.clock,
+      settings: () => engine.requests.settings,
+      onEdited: at => this.calendarEdits.edited(at),
+      log: engine.ports.log,
+    })
     const lifecycle = new Lifecycle(options.lifecycle, { ...context, host: this })
     this.lifecycle = lifecycle
     this.recordTimers = this.#createTimers(context)
@@ -106,6 +113,7 @@ export class Execution implements LifecycleHost {
     this.dispatcher = this.#createDispatcher(context)
     this.queueControls = this.#createQueueControls(context)
     this.takeover = this.#createTakeover(context)
+    this.calendarEdits = new CalendarEdits({ ...context, lifecycle })
     this.clockRewind = new ClockRewind({ ...context, lifecycle })
     const { requestWindowMs } = options.store
     const hasOlderMember = (): boolean => this.#engine.mesh?.hasMemberWithout('strict-commit') === true

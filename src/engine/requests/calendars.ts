@@ -1,6 +1,6 @@
 /**
  * Caches the calendars, which are a shared setting (settings.ts). A node subscribes to the setting only once a task or
- * an alert needs a calendar.
+ * an alert needs a calendar, or a calendar changes.
  */
 
 import { isCarillonError } from '../../errors.ts'
@@ -25,6 +25,9 @@ import type { Settings } from './settings.ts'
 interface CalendarParts {
   readonly settings: () => Settings
   readonly clock: Pick<Clock, 'now' | 'defer'>
+  /** Called with the time at which an existing calendar changed. */
+  readonly onEdited: (at: number) => void
+  readonly log: ((line: string) => void) | undefined
 }
 
 /** How long a calendar stays listed as missing. A task that waits for a calendar reports it again sooner than this. */
@@ -36,11 +39,19 @@ export class CalendarCache implements NodeCalendars {
   #calendars: CalendarsByName | undefined
   #views: readonly CalendarView[] | undefined
   #isWatched = false
+  #entries: ReadonlyMap<string, SettingEntry> | undefined
+  /** The unknown calendars that are being looked up, or that a warning has named. */
+  readonly #warned = new Set<string>()
   #onLoadCallbacks: Array<() => void> = []
   readonly #missing = new Map<string, { readonly task: string; readonly at: number }>()
 
   constructor(parts: CalendarParts) {
     this.#parts = parts
+  }
+
+  /** Loads the calendars when one changes, because the change may affect a task that is not in memory. */
+  start(): void {
+    this.#parts.settings().observeNotifications('calendars', () => this.known())
   }
 
   known(): CalendarsByName | undefined {
@@ -69,6 +80,28 @@ export class CalendarCache implements NodeCalendars {
       this.#missing.set(name, { task, at: this.#parts.clock.now() })
   }
 
+  warnIfMissing(definition: Definition): void {
+    const { log } = this.#parts
+    if (log === undefined) return
+    const { id, policy } = definition
+    for (const name of calendarsOf(policy.calendars ?? definition.schedule)) {
+      if (this.#calendars?.has(name) === true || this.#warned.has(name)) continue
+      if (this.#warned.size >= MISSING_CALENDARS_MAX) return
+      this.#warned.add(name)
+      // Refresh first, because the calendar may have just been set on another node.
+      this.refresh().then(
+        () => {
+          if (this.#calendars?.has(name) !== false) this.#warned.delete(name)
+          else
+            log(
+              `Task "${id}" cannot run because the calendar "${name}" does not exist. Create it with \`carillon calendar set ${name}\`, or cancel the task.`,
+            )
+        },
+        () => this.#warned.delete(name),
+      )
+    }
+  }
+
   /** The calendars loaded so far. Reading this property starts the subscription. */
   get views(): readonly CalendarView[] {
     const known = this.known()
@@ -86,6 +119,14 @@ export class CalendarCache implements NodeCalendars {
     this.#calendars = usableCalendars(entries)
     this.#views = undefined
     this.#missing.clear()
+    for (const name of this.#calendars.keys()) this.#warned.delete(name)
+    const { onEdited, settings, clock } = this.#parts
+    if (this.#entries === undefined) onEdited(settings().editedAt('calendars'))
+    else if (
+      [...this.#entries].some(([name, { version }]) => (entries.get(name)?.version ?? version) !== version)
+    )
+      onEdited(clock.now())
+    this.#entries = entries
     for (const act of this.#onLoadCallbacks.splice(0)) this.#parts.clock.defer(act)
   }
 }

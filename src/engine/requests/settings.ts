@@ -14,6 +14,7 @@ import { hashText } from '../../model/task/derived-ids.ts'
 import type { CallRequest, CallResponses } from '../../model/wire/calls.ts'
 import {
   entriesOf,
+  lastEditedAt,
   mergeSettings,
   NO_SETTING,
   readSetting,
@@ -90,9 +91,19 @@ export class Settings {
     this.#merge(cached, setting)
   }
 
+  /** Returns when an existing entry of the cached setting last changed, or 0. */
+  editedAt(name: SettingName): number {
+    return lastEditedAt(this.#get(name).setting)
+  }
+
   /** Registers a callback for change notifications, without fetching the setting. Notifications can be lost. */
   onNotification(name: SettingName, act: () => void): void {
     this.#parts.listen()
+    this.observeNotifications(name, act)
+  }
+
+  /** Like `onNotification`, but relies on another component to subscribe. In a running node, the alerts subscribe. */
+  observeNotifications(name: SettingName, act: () => void): void {
     this.#changeCallbacks.push({ name, act })
   }
 

@@ -19,7 +19,7 @@ import type { TaskCalendarRules } from './schedule-exceptions.ts'
 const RECHECK_MS = 3_600_000
 /** The interval while a calendar is unavailable. It is short enough to sustain the alert about a missing calendar. */
 const UNAVAILABLE_RECHECK_MS = 30_000
-/** Maximum tasks that react immediately to a changed calendar. Other tasks notice the change at their next check. */
+/** Maximum tasks that react immediately to a changed calendar. A search finds the others (calendar-edits.ts). */
 const WATCHED_TASKS_MAX = 10_000
 
 export class QuietHours {

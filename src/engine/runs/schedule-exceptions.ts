@@ -4,7 +4,7 @@
  *
  * A record's stored `next` can only increase, but a calendar can change at any time. For these tasks, `next` is
  * therefore the time of the next check, and due occurrences are computed from the last processed one. Changing a
- * calendar writes no task records.
+ * calendar writes only the records whose next check would be too late (calendar-edits.ts).
  *
  * Invariants:
  * 1. An occurrence that the node's calendars exclude never runs. A task waits while its calendar is missing or not yet
@@ -46,6 +46,8 @@ export interface NodeCalendars {
   whenKnown(act: () => void): void
   /** Reports that a due task refers to a calendar that does not exist. */
   missing(name: string, task: string): void
+  /** Logs a warning if one of the task's calendars does not exist. */
+  warnIfMissing(definition: Definition): void
 }
 
 interface ExceptionParts {
@@ -77,7 +79,7 @@ const RECHECK_INTERVAL_MS = 10_000
  * Bounds the check interval of a task that moves excluded occurrences. The interval is a quarter of the time to the
  * next occurrence.
  */
-const MOVED_RECHECK_MS = { least: 300_000, most: 6 * 3_600_000 }
+export const MOVED_RECHECK_MS = { least: 300_000, most: 6 * 3_600_000 }
 /** Consecutive excluded occurrences get a history entry at most this often. */
 const HISTORY_INTERVAL_MS = 3_600_000
 const NO_CALENDARS: CalendarsByName = new Map()
@@ -229,6 +231,18 @@ export class TaskCalendarRules {
     if (next === NEVER && isOver) return NEVER
     const at = Math.min(next, Math.max(ownNext, now + RECHECK_INTERVAL_MS))
     return otherwise === undefined ? at : Math.min(at, now + recheckDelayMs(at - now))
+  }
+
+  /** Returns when a recurring task can run, if a calendar edit has moved that time to before the task's next check. */
+  earlierCheckAt(times: TaskTimes): number | undefined {
+    const { definition, next } = times
+    if (!definition.hasExtendedSchedule || isFromCompletion(scheduleOf(definition))) return undefined
+    const now = Math.floor(this.#parts.now())
+    if (next <= now + RECHECK_INTERVAL_MS) return undefined
+    const due = this.upcoming(times)
+    const isMisfire = now - due > definition.policy.misfire.afterMs
+    const at = isMisfire ? (this.of(definition)?.opensAt(now) ?? NEVER) : Math.max(due, now)
+    return at < next ? at : undefined
   }
 
   /** Starts fetching a loaded record's calendars, so that they are ready if this node takes the task over. */

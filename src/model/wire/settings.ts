@@ -82,6 +82,14 @@ export function entriesOf(setting: Setting): Map<string, SettingEntry> {
   return entries
 }
 
+/** Returns when an entry was last changed or recreated, in epoch ms. Returns 0 if entries were only added. */
+export function lastEditedAt(setting: Setting): number {
+  let latest = 0
+  for (const { life, count, at } of setting.values())
+    if (isLiveGeneration(life) && (life > 1 || count > 0)) latest = Math.max(latest, at)
+  return latest
+}
+
 function isLiveGeneration(life: number): boolean {
   return life % 2 === 1
 }

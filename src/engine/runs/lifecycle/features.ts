@@ -54,6 +54,9 @@ export class Features implements RunHooks {
   }
 
   tryHandleRecord(record: LiveRecord, now: number): boolean {
+    const { definition } = record
+    if (definition.hasExtendedSchedule || definition.policy.calendars !== undefined)
+      this.exceptions.calendars.warnIfMissing(definition)
     // Also release the run of a task whose new definition has no calendars.
     if (record.runs.length > 0) this.quietHours.release(record, now)
     return (

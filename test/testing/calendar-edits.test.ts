@@ -1,0 +1,58 @@
+/** Tests that a calendar edit immediately wakes the tasks that it allows to run earlier. */
+
+import { describe, expect, test } from 'vitest'
+import type { TestMesh } from '../../testing/index.ts'
+import { meshOf } from './meshes.ts'
+
+const handlers = { job: (): void => undefined }
+const startAt = '2030-01-24T08:00:00Z'
+const PAYROLL = {
+  name: 'job',
+  cron: '0 9 25 * *',
+  except: 'closed',
+  otherwise: 'previous',
+  misfire: 'skip',
+} as const
+const IDS = [...'abcdef']
+const starts = (mesh: TestMesh): string[] =>
+  mesh.runs.map(({ at }) => new Date(at).toISOString().slice(8, 16))
+
+describe.each([
+  [1, 'at-least-once'],
+  [3, 'at-least-once'],
+  [3, 'exactly-once'],
+] as const)('on %i nodes, a moved %s run starts on time', (nodes, guarantee) => {
+  test.each(['before', 'after'])('if a node crashes %s the edit', async when => {
+    const mesh = await meshOf({ nodes, startAt, handlers })
+    await mesh.node.calendars.set('closed', { dates: '2030-12-25' })
+    await mesh.node.schedule([...IDS, 'paused'].map(id => ({ ...PAYROLL, id, guarantee })))
+    await mesh.node.pause('paused')
+    const crash = async (): Promise<void> => {
+      await mesh.advance('5s')
+      mesh.crash(nodes - 1)
+      if (nodes === 1) await mesh.restart(0)
+    }
+    if (when === 'before') await crash()
+    await mesh.node.calendars.set('closed', { dates: '2030-01-25' })
+    if (when === 'after') await crash()
+    await mesh.advance('26h')
+    expect(starts(mesh)).toEqual(IDS.map(() => '24T09:00'))
+  })
+})
+
+test('an edit wakes tasks that have been in storage since before a restart', async () => {
+  const mesh = await meshOf({ startAt, handlers })
+  await mesh.node.calendars.set('closed', { dates: '2030-12-25' })
+  await mesh.node.calendars.set('office', { hours: '12:00-17:00' })
+  await mesh.node.schedule(Array.from({ length: 300 }, (_, i) => ({ ...PAYROLL, id: `pay-${i}` })))
+  await mesh.node.schedule({ name: 'job', only: 'office' })
+  // The journal is flushed only if it has enough changes.
+  await mesh.node.schedule(Array.from({ length: 1000 }, () => ({ name: 'job', after: '9d' })))
+  await mesh.advance('10m')
+  mesh.crash(0)
+  await mesh.restart(0)
+  await mesh.node.calendars.set('closed', { dates: '2030-01-25' })
+  await mesh.node.calendars.set('office', { hours: '08:00-17:00' })
+  await mesh.advance('1h')
+  expect(starts(mesh)).toEqual(['24T08:10', ...Array(300).fill('24T09:00')])
+})
