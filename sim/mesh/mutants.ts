@@ -38,6 +38,7 @@ import type { Mutant } from '../mutants/mutant.ts'
 import { combineMutants, patchMutant } from '../mutants/patched.ts'
 import { STORAGE_MUTANTS } from '../mutants/storage-mutants.ts'
 import { AUDIT_MUTANTS } from './audit/audit-mutants.ts'
+import { DECISION_MUTANTS } from './decisions/decision-mutants.ts'
 import { FLOW_MUTANTS } from './flow/flow-mutants.ts'
 import { PERIOD_MUTANTS } from './timing/periods.ts'
 import {
@@ -325,5 +326,6 @@ export const MESH_MUTANTS: readonly MeshMutant[] = [
   { ...UNCOMMITTED_COMPLETION_MUTANT, isLocal: false },
   { ...UNCONFIRMED_FREEZE_MUTANT, isLocal: false },
   ...AUDIT_MUTANTS.map(mutant => ({ ...mutant, isLocal: false })),
+  ...DECISION_MUTANTS.map(mutant => ({ ...mutant, isLocal: false })),
   ...MULTI_NODE_MUTANTS.map(mutant => ({ ...mutant, isLocal: false })),
 ]

@@ -29,6 +29,17 @@ import { strictChecker } from './strict.ts'
 import { timelinessChecker } from './timeliness.ts'
 import { viewIdsChecker } from './view-ids.ts'
 
+/** Only `minority` also checks workloads other than the decision workload. */
+export const DECISION_CHECKERS: readonly MeshChecker[] = [
+  finalStateChecker,
+  existenceChecker,
+  rollbackChecker,
+  coalescingChecker,
+  minorityChecker,
+  progressChecker,
+  deadlineChecker,
+]
+
 /** The checkers of user-visible task behaviour. */
 export const TASK_CHECKERS: readonly MeshChecker[] = [
   strictChecker,
@@ -44,13 +55,7 @@ export const TASK_CHECKERS: readonly MeshChecker[] = [
   steps,
   sagasChecker,
   ...AUDIT_CHECKERS,
-  finalStateChecker,
-  existenceChecker,
-  rollbackChecker,
-  coalescingChecker,
-  minorityChecker,
-  progressChecker,
-  deadlineChecker,
+  ...DECISION_CHECKERS,
   flowControlChecker,
   freezeChecker,
   skipChecker,

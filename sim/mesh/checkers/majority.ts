@@ -24,7 +24,7 @@ const SPLITS: readonly string[] = ['halves', 'isolate']
 /** A node notices within this many probe intervals that it has lost its majority. */
 const NOTICE_PROBES = 3
 /** The majority serves all ranges within this many probe intervals. */
-const TAKEOVER_PROBES = 20
+const TAKEOVER_PROBES = 15
 /** A new mesh has all its voters after this many probe intervals. */
 const ELECTION_PROBES = 5
 /** Time for the majority to acknowledge a task and start its run. */

@@ -1,0 +1,29 @@
+/** Mutants that let too many or too few nodes decide during a partition. */
+
+import { Owners } from '../../../src/engine/mesh/ranges/owners.ts'
+import { Primacy } from '../../../src/engine/mesh/ranges/primacy.ts'
+import type { Mutant } from '../../mutants/mutant.ts'
+import { patchMutant } from '../../mutants/patched.ts'
+import { DECISIONS_MIX } from '../mixes.ts'
+
+export const DECISION_MUTANTS: readonly Mutant[] = [
+  patchMutant(
+    'minority-decides',
+    'a node without a majority changes named tasks and advances workflows',
+    Primacy.prototype,
+    'isPrimary',
+    () => () => true,
+    DECISIONS_MIX,
+  ),
+  patchMutant(
+    'majority-waits',
+    'no node decides while a member is unreachable',
+    Owners.prototype,
+    'mayDecide',
+    mayDecide =>
+      function (this: unknown, range) {
+        return !(this as Owners).hasUnreachableMember && mayDecide.call(this, range)
+      },
+    DECISIONS_MIX,
+  ),
+]
