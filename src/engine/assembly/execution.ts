@@ -115,9 +115,8 @@ export class Execution implements LifecycleHost {
     this.takeover = this.#createTakeover(context)
     this.calendarEdits = new CalendarEdits({ ...context, lifecycle })
     this.clockRewind = new ClockRewind({ ...context, lifecycle })
-    const { requestWindowMs } = options.store
     const hasOlderMember = (): boolean => this.#engine.mesh?.hasMemberWithout('strict-commit') === true
-    this.reconciliation = new PartitionReconciler({ ...context, lifecycle, requestWindowMs, hasOlderMember })
+    this.reconciliation = new PartitionReconciler({ ...context, lifecycle, hasOlderMember })
   }
 
   get followUps(): FollowUpScheduler {

@@ -7,10 +7,8 @@
 import { CarillonError } from '../../errors.ts'
 import type { Update } from '../../model/task/change.ts'
 import { parseRunId } from '../../model/task/ids.ts'
-import { elapsedOccurrences } from '../../model/task/misfire.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import { NEVER } from '../../model/task/record.ts'
-import type { RecurringSchedule } from '../../model/task/schedule/schedule.ts'
 import { checkRequestedTransition, isRunEnd } from '../../model/task/states.ts'
 import { isCleanUp, mismatchBeingRechecked, replayMismatchOf } from '../../model/task/steps/notes.ts'
 import { planStepRetry, recheckHeldRun, type StepRetryOptions } from '../../model/task/steps/retry.ts'
@@ -19,9 +17,8 @@ import type { CallRequest, MeshCalls, MethodOf } from '../../model/wire/calls.ts
 import { isPoison } from '../runs/crash-marks.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
 import { isPostponed, type LiveRecord, LiveRun } from '../runs/live-run.ts'
-import type { MissedOccurrences } from '../runs/occurrences.ts'
 import type { Ownership } from '../runs/ownership.ts'
-import { isFromCompletion } from '../runs/schedule-exceptions.ts'
+import { skipPausedOccurrences } from '../runs/skips.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { restoreInbox } from './restore-inbox.ts'
 import { skip } from './skip.ts'
@@ -108,7 +105,8 @@ function cancel(parts: CommandParts, id: string, record: LiveRecord | undefined)
       return { ...answer, cancelled: false }
     }
     const cancelled = { ...answer, cancelled: true }
-    parts.lifecycle.cancellation.cancelTask(record, parts.hlc(), {
+    const hlc = parts.lifecycle.actions.command(record, 'cancel', parts.request)
+    parts.lifecycle.cancellation.cancelTask(record, hlc, {
       ...parts.request,
       answer: JSON.stringify(cancelled),
     })
@@ -127,10 +125,6 @@ function cancel(parts: CommandParts, id: string, record: LiveRecord | undefined)
 /** Stops new occurrences and the pausable runs until the task is resumed. Running attempts continue. */
 function pause(parts: CommandParts, record: LiveRecord): object {
   const answer = { id: record.id, paused: true }
-  // An already paused task normally needs no write. If this node may have missed a resume on another node, write the
-  // pause again so that its newer timestamp wins.
-  const mayBeResumed = !isStrict(record.definition.policy) && parts.ownership.mayLackChanges(record.range)
-  if (record.paused && !mayBeResumed) return answer
   // An interval from completion has a next occurrence, although its time is unknown while a run is open.
   const next = record.definition.recurring && record.hasOpenRun ? record.next : record.nextAt
   if (
@@ -151,7 +145,12 @@ function pause(parts: CommandParts, record: LiveRecord): object {
         `Cannot pause task "${record.id}": the task is queued or retrying, and a node runs Carillon 0.4.0 or earlier. Upgrade all nodes first, or cancel the task.`,
       )
   }
-  journal(parts, record, paused(parts, record, true, record.next), answer)
+  const hlc = parts.lifecycle.actions.command(record, 'pause', parts.request)
+  // An already paused task normally needs no write. If this node may have missed a resume on another node, write the
+  // pause again so that no run starts between the merge and its correction.
+  const mayBeResumed = !isStrict(record.definition.policy) && parts.ownership.mayLackChanges(record.range)
+  if (record.paused && !mayBeResumed) return answer
+  journal(parts, record, setPaused(record, true, record.next, hlc, parts.store.actorOf(record)), answer)
   const queued = record.runs.filter(run => run.place !== 'idle' && record.isRunPaused(run))
   for (const run of queued) parts.lifecycle.dispatcher.withdraw(run)
   // A triggered run may have been waiting behind a withdrawn run.
@@ -163,31 +162,13 @@ function pause(parts: CommandParts, record: LiveRecord): object {
 /** Resumes a task. A recurring task skips the occurrences of the pause, but an overdue one-off task runs now. */
 function resume(parts: CommandParts, record: LiveRecord): object {
   const answer = { id: record.id, resumed: record.paused }
+  const hlc = parts.lifecycle.actions.command(record, 'resume', parts.request)
   if (!record.paused) return answer
   const skipped = skipPausedOccurrences(parts.lifecycle, record, Math.floor(parts.now()))
   if (skipped !== undefined) parts.lifecycle.missedRuns.recordPaused(record, skipped)
-  journal(parts, record, paused(parts, record, false, record.next), answer)
+  journal(parts, record, setPaused(record, false, record.next, hlc, parts.store.actorOf(record)), answer)
   parts.lifecycle.settle(record)
   return answer
-}
-
-/** Advances a recurring task to its first occurrence after `now`, and returns any skipped occurrences. */
-export function skipPausedOccurrences(
-  lifecycle: Lifecycle,
-  record: LiveRecord,
-  now: number,
-): Omit<MissedOccurrences, 'why'> | undefined {
-  const { definition, nextAt } = record
-  const recurrence = lifecycle.occurrences.recurrence(record)
-  if (recurrence === undefined || nextAt > now) return undefined
-  if (definition.hasExtendedSchedule && !isFromCompletion(definition.schedule as RecurringSchedule))
-    return lifecycle.exceptions.skipPausedOccurrences(record, now)
-  record.next = recurrence.next(now) ?? NEVER
-  return elapsedOccurrences(recurrence, nextAt, now)
-}
-
-function paused(parts: CommandParts, record: LiveRecord, isPaused: boolean, next: number): Update<never> {
-  return setPaused(record, isPaused, next, parts.hlc(), parts.store.actorOf(record))
 }
 
 function trigger(parts: CommandParts, record: LiveRecord): object {

@@ -23,9 +23,10 @@ import { sequenceKeyOf } from '../runs/fifo-sequence.ts'
 import { type LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { Ownership } from '../runs/ownership.ts'
 import { withExistingJitter, withSkipsOf } from '../runs/replace-definition.ts'
+import { skipPausedOccurrences } from '../runs/skips.ts'
 import { decodeExport } from '../store/record-codec.ts'
 import { checkNewSchedule } from './calendars.ts'
-import { type CommandParts, skipPausedOccurrences } from './change-tasks.ts'
+import type { CommandParts } from './change-tasks.ts'
 
 type RestoreRequest = CallRequest<'restore'>
 
@@ -162,6 +163,7 @@ function create(
 
   if (previousGeneration !== undefined) store.removeResult(record)
   store.created(record)
+  lifecycle.actions.restored(record)
   if (existing !== undefined) lifecycle.disarm(existing)
   const failed = isTaskFinished(record) && !isSame ? failedRun(record) : undefined
   if (failed !== undefined) redrive(record, failed, now())

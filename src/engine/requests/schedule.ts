@@ -5,6 +5,7 @@
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import { ByteReader, CorruptBytes } from '../../lib/bytes.ts'
+import { isActive } from '../../model/task/actions/corrections.ts'
 import { Definition, withTimes } from '../../model/task/definition.ts'
 import { hashText, isFollowUpId, requestNumberOf } from '../../model/task/derived-ids.ts'
 import { isSameExplicitMeta } from '../../model/task/meta.ts'
@@ -451,6 +452,18 @@ export class ScheduleCalls {
     }
   }
 
+  reinstate(record: LiveRecord, definition: Definition, hlc: number): void {
+    const { store, lifecycle } = this.#parts
+    lifecycle.when.defineWithSubscriptions(definition, record.gone ? undefined : record, () => {
+      if (isActive(record) && replaceTask(this.#parts, record, definition, hlc)) return
+      const since = Math.max(Math.floor(definition.madeAt), record.lastAt + 1)
+      const created = this.#createRecord(definition, record.range, record.life + 1, false, 0, hlc, since)
+      store.removeResult(created)
+      lifecycle.disarm(record)
+      lifecycle.reporter.taskCreated(created)
+    })
+  }
+
   #define(given: Definition, position: LogPosition): ScheduleResult | undefined {
     const record = this.#parts.store.inMemory(given.id)
     if (record !== undefined && isBulkHandler(record.definition.name) && !given.ifAbsent)
@@ -503,7 +516,10 @@ export class ScheduleCalls {
       (!isFinished &&
         !isAdoptedByApp(known.definition, definition) &&
         (sameDefinition(known.definition, definition) || isWorkflowInProgress(known, definition)))
-    if (isSame) return this.#keepExisting(known, definition, position)
+    if (isSame) {
+      this.#parts.lifecycle.actions.matched(known, definition)
+      return this.#keepExisting(known, definition, position)
+    }
     return isFinished
       ? this.#recreate(known, definition, position)
       : this.#replace(known, definition, position)
@@ -552,7 +568,18 @@ export class ScheduleCalls {
       (previousGeneration ?? 0) + 1,
       previousGeneration === undefined,
       fired,
+      previousGeneration === undefined
+        ? undefined
+        : lifecycle.actions.timestampAfter(
+            store.stored(store.rangeOf(definition.id), definition.id)?.actions,
+          ),
     )
+    if (previousGeneration !== undefined)
+      lifecycle.actions.recreated(
+        record,
+        previousGeneration,
+        before?.definition ?? store.history.definingCallOf(record.id),
+      )
     // Do this only after the creation has succeeded. A rejected request must not erase the previous result or
     // generation.
     if (previousGeneration !== undefined) store.removeResult(record)
@@ -575,14 +602,17 @@ export class ScheduleCalls {
     return isStrict(policy) || !ownership().mayLackChanges(store.rangeOf(id)) ? copied : undefined
   }
 
+  /** `stamp` is the timestamp of the version. The first occurrence follows the time `since`. */
   #createRecord(
     definition: Definition,
     range: number,
     lifeMin: number,
     isFirstLife: boolean,
     fired = 0,
+    stamp = this.#parts.hlc(),
+    since = Math.floor(definition.madeAt),
   ): LiveRecord {
-    const { store, hlc, now, ownership, stampOf } = this.#parts
+    const { store, now, ownership, stampOf } = this.#parts
     // A single-use ID gets the same generation on every node, so concurrent creations produce the same task.
     const isSingleUseId = definition.isGenerated || isFollowUpId(definition.id)
     const floor = isSingleUseId ? Number.NEGATIVE_INFINITY : ownership().generationMin(range)
@@ -595,13 +625,11 @@ export class ScheduleCalls {
     const earliest = Math.max(Math.floor(createdAt), lifeMin, floor)
     const life = mayCollide ? distinctGeneration(earliest, definition) : earliest
     const record = new TaskRecord<LiveRun>(definition.id, range, life, isFirstLife, definition)
-    const stamp = hlc()
     record.hlc = definition.policy.inOrder === true ? Math.max(stamp, stampOf(definition) + 1) : stamp
     record.actor = store.actorOf(record)
-    record.next = this.#firstOccurrence(definition, fired)
+    record.next = this.#firstOccurrence(definition, fired, since)
     record.fired = fired
-    if (definition.hasExtendedSchedule)
-      this.#parts.lifecycle.exceptions.startVersion(record, Math.floor(definition.madeAt))
+    if (definition.hasExtendedSchedule) this.#parts.lifecycle.exceptions.startVersion(record, since)
     store.created(record)
     return record
   }
@@ -635,10 +663,10 @@ export class ScheduleCalls {
   }
 
   /** `fired` is the number of occurrences in earlier generations. */
-  #firstOccurrence(definition: Definition, fired: number): number {
+  #firstOccurrence(definition: Definition, fired: number, since: number): number {
     if (!definition.recurring) return definition.at
     const recurrence = this.#parts.lifecycle.occurrences.recurrence({ definition })
-    const first = recurrence?.next(Math.floor(definition.madeAt))
+    const first = recurrence?.next(since)
     if (first === undefined) {
       throw new CarillonError(
         'INVALID',
@@ -646,7 +674,8 @@ export class ScheduleCalls {
         { field: 'schedule' },
       )
     }
-    const isNow = (definition.schedule as Recurring).first === 'now' && fired === 0
+    const isNow =
+      (definition.schedule as Recurring).first === 'now' && fired === 0 && since <= definition.madeAt
     // The clock of the caller may be ahead.
     return isNow ? Math.floor(Math.min(definition.madeAt, this.#parts.now())) : first
   }

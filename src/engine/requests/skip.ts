@@ -8,35 +8,36 @@
 
 import { CarillonError } from '../../errors.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
-import { isStrict } from '../../model/task/policy.ts'
 import { NEVER } from '../../model/task/record.ts'
 import { readInstant } from '../../model/task/schedule/instant.ts'
 import { Jitter } from '../../model/task/schedule/jitter.ts'
 import type { Recurrence } from '../../model/task/schedule/recurrence.ts'
 import { type RecurringSchedule, type Skip, zoneNameOf } from '../../model/task/schedule/schedule.ts'
+import { addSkipSpan, removeSkipSpan, SKIPS_MAX } from '../../model/task/schedule/skip-spans.ts'
 import { checkZone, DAY_MS, INSTANT_MAX, localToInstant } from '../../model/task/schedule/zone.ts'
 import type { Skipped } from '../../model/task/views.ts'
 import { dependencyIdsOf } from '../../model/task/when.ts'
 import type { CallRequest } from '../../model/wire/calls.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
-import type { Ownership } from '../runs/ownership.ts'
-import { isFromCompletion, lastProcessedAt } from '../runs/schedule-exceptions.ts'
-import { addSkipSpan, removeSkipSpan, SKIPS_MAX, setSkips } from '../runs/skips.ts'
+import { isFromCompletion } from '../runs/schedule-exceptions.ts'
+import { processedUpToOf, setSkips } from '../runs/skips.ts'
 import type { TaskStore } from '../store/task-store.ts'
 
 interface SkipParts {
   readonly lifecycle: Lifecycle
-  readonly ownership: Pick<Ownership, 'mayLackChanges'>
   readonly store: TaskStore<LiveRun>
   readonly now: () => number
-  readonly hlc: () => number
 }
 
 /** The maximum number of occurrences listed in a response. */
 const LISTED_OCCURRENCES_MAX = 100
 
-export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, record: LiveRecord): Skipped {
+export function skip(
+  parts: SkipParts,
+  { at, tz, undo, caller, n }: CallRequest<'skip'>,
+  record: LiveRecord,
+): Skipped {
   const { exceptions } = parts.lifecycle
   const { id, definition } = record
   if (!definition.recurring)
@@ -50,7 +51,7 @@ export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, re
       'CONFLICT',
       `Cannot skip task "${id}", because it is triggered by its dependencies. Pause it, or skip a dependency.`,
     )
-  const processedUpTo = Math.min(lastProcessedAt(record), Math.max(record.lastAt, Math.floor(parts.now())))
+  const processedUpTo = processedUpToOf(record, parts.now())
   const before = schedule.skips ?? []
   const instants = recurrenceWithoutSkips(parts, record)
   const next = definition.hasExtendedSchedule ? exceptions.upcoming(record) : record.nextAt
@@ -60,14 +61,16 @@ export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, re
   const isStored = undo === true && before.some(({ from, to }) => from === span?.from && to === span.to)
   if (span !== undefined && !isStored)
     span = applyJitterToSpan(span, new Jitter(definition, exceptions.of(definition)), instants)
+  let requested: Skip
   let changed: readonly Skip[]
   let skips: readonly Skip[]
   if (undo === true) {
     // Past skips stay unless the caller names them, because a backfill must still omit those occurrences.
     const pastUpTo = record.paused ? Math.floor(parts.now()) : processedUpTo
-    const { from, to } = span ?? { from: pastUpTo + 1, to: INSTANT_MAX }
+    requested = span ?? { from: pastUpTo + 1, to: INSTANT_MAX }
+    const { from, to } = requested
     changed = before.map(each => ({ from: Math.max(each.from, from), to: Math.min(each.to, to) }))
-    skips = removeSkipSpan(before, { from, to })
+    skips = removeSkipSpan(before, requested)
   } else {
     if (span === undefined && next === NEVER)
       throw new CarillonError('CONFLICT', `Task "${id}" has no upcoming occurrence to skip.`)
@@ -83,6 +86,7 @@ export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, re
       )
     )
       span = { from: processedUpTo + 1, to }
+    requested = span
     changed = [span]
     skips = addSkipSpan(before, span)
   }
@@ -93,11 +97,10 @@ export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, re
       'TOO_MANY',
       `Task "${id}" already has the maximum of ${SKIPS_MAX} skips. To exclude more dates, set \`except\` to a calendar.`,
     )
-  // If another owner may have undone an existing skip, write the skip again so that its newer version wins.
-  const mayBeUndone =
-    undo !== true && !isStrict(definition.policy) && parts.ownership.mayLackChanges(record.range)
-  if (mayBeUndone || JSON.stringify(skips) !== JSON.stringify(before))
-    setSkips(parts, record, skips, processedUpTo)
+  const hlc = parts.lifecycle.actions.command(record, undo === true ? 'unskip' : 'skip', { caller, n }, [
+    requested,
+  ])
+  if (JSON.stringify(skips) !== JSON.stringify(before)) setSkips(parts, record, skips, processedUpTo, hlc)
   const nextAt = record.definition.hasExtendedSchedule ? exceptions.upcoming(record) : record.nextAt
   // Undoing an explicit period also lists past occurrences, which a backfill can now run.
   const listAfter = undo === true && span !== undefined ? 0 : processedUpTo

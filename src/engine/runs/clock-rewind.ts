@@ -151,12 +151,14 @@ export class ClockRewind {
 
     if (record.runs.some(run => run.n === 0 && record.isOpen(run))) store.updated(record, { times: true })
     const skips = withSkip(schedule, { from: until, to: record.lastAt }, now)
-    const definition = withSchedule(record.definition, { ...schedule, skips })
+    const before = record.definition
+    const definition = withSchedule(before, { ...schedule, skips })
     // Keeping the old timestamp lets a concurrent cancellation or replacement win.
     replaceDefinition(record, definition, next, record.fired, record.hlc, store.actorOf(record))
     record.lastAt = record.kept.findLast(instant => instant <= now) ?? BEFORE_ALL_TIMES
     lifecycle.exceptions.startVersion(record, now)
     store.created(record)
+    lifecycle.actions.replaced(record, before)
     lifecycle.adopt(record)
   }
 }

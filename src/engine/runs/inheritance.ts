@@ -1,25 +1,20 @@
 /**
  * When both sides of a partition create the same task, one version supersedes the other. This file carries user
- * actions, such as a pause or a trigger, over to the surviving version (model/task/inheritance.ts). Applying an action
+ * actions, such as a message or a trigger, over to the surviving version (model/task/inheritance.ts). Applying an action
  * twice has no further effect.
  */
 
 import { isCarillonError } from '../../errors.ts'
 import { embeddedDefinition, haveSameRequestId } from '../../model/task/inheritance.ts'
 import type { InheritanceNotice } from '../../model/task/notices.ts'
-import { wasScheduledBefore } from '../../model/task/overridden.ts'
 import { NEVER, TaskRecord } from '../../model/task/record.ts'
-import type { Skip } from '../../model/task/schedule/schedule.ts'
 import { nameOfKey } from '../../model/task/steps/keys.ts'
 import { distinctGeneration } from '../../model/task/strict-precedence.ts'
-import { addManualRun, isTaskFinished, setPaused } from '../../model/task/transitions.ts'
-import { dependencyIdsOf } from '../../model/task/when.ts'
+import { addManualRun, isTaskFinished } from '../../model/task/transitions.ts'
 import type { EndedRun } from '../store/history/ended-run.ts'
 import type { FeatureLifecycle } from './lifecycle/feature-lifecycle.ts'
 import type { RunContext } from './lifecycle/host.ts'
 import { type LiveRecord, LiveRun } from './live-run.ts'
-import { lastProcessedAt } from './schedule-exceptions.ts'
-import { addSkipSpan, SKIPS_MAX, setSkips } from './skips.ts'
 
 export interface InheritanceParts extends Pick<RunContext, 'store' | 'now' | 'hlc'> {
   readonly lifecycle: FeatureLifecycle
@@ -32,22 +27,15 @@ export function applyInheritedAction(
   record: LiveRecord,
   { inheritance }: InheritanceNotice,
 ): void {
-  const { lifecycle, store } = parts
+  const { lifecycle } = parts
   if (isTaskFinished(record) && inheritance.kind !== 'trigger') return
   switch (inheritance.kind) {
+    case 'check':
+      return
     case 'cancel':
-      if (inheritance.hlc !== undefined && !wasScheduledBefore(record, inheritance.hlc)) return
-      return lifecycle.cancellation.cancelUnlessFinished(record)
-    case 'pause': {
-      const { paused, hlc } = inheritance
-      if (hlc <= (record.pausedVersion?.hlc ?? 0)) return
-      return lifecycle.writer.journal(
-        record,
-        setPaused(record, paused, record.next, hlc, store.actorOf(record)),
-      )
-    }
+    case 'pause':
     case 'skips':
-      return addSkips(parts, record, inheritance.skips)
+      return lifecycle.actions.reportedByOlderRelease(record, inheritance)
     case 'trigger': {
       const { instant } = inheritance
       if (record.findRun(instant) !== undefined || instant === record.next) return
@@ -94,18 +82,6 @@ export function reopenFinishedTask(
   store.created(record)
   store.removeResult(record)
   return record
-}
-
-function addSkips(parts: InheritanceParts, record: LiveRecord, added: readonly Skip[]): void {
-  const { schedule } = record.definition
-  if (schedule.kind === 'at' || dependencyIdsOf(schedule) !== undefined) return
-  const before = schedule.skips ?? []
-  const done = Math.min(lastProcessedAt(record), Math.max(record.lastAt, Math.floor(parts.now())))
-  const skips = added
-    .filter(({ to }) => to > done)
-    .reduce(addSkipSpan, before)
-    .slice(-SKIPS_MAX)
-  if (JSON.stringify(skips) !== JSON.stringify(before)) setSkips(parts, record, skips, done)
 }
 
 function addMessage(

@@ -33,6 +33,8 @@ import {
 import { wireError } from '../../model/wire/frame.ts'
 import { type AbortReason, errorText, type OutcomeMessage } from '../../model/wire/worker-protocol.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
+import { ActionCorrector } from './action-corrector.ts'
+import { ActionRecorder } from './action-recorder.ts'
 import { isCoalesced } from './coalescing.ts'
 import { DeferredStartWriter } from './lazy-starts.ts'
 import { Attempts } from './lifecycle/attempts.ts'
@@ -65,6 +67,8 @@ export class Lifecycle implements FeatureLifecycle {
   readonly claimGate: ClaimGate = new ClaimGate(this)
   readonly cancellation: Cancellation = new Cancellation(this)
   readonly expiry: Expiry = new Expiry(this)
+  readonly actions: ActionRecorder
+  readonly corrector: ActionCorrector = new ActionCorrector(this)
   readonly #lazyStarts: DeferredStartWriter
 
   // API calls use these features directly.
@@ -78,6 +82,7 @@ export class Lifecycle implements FeatureLifecycle {
   constructor(options: LifecycleOptions, context: RunContext) {
     this.options = options
     this.context = context
+    this.actions = new ActionRecorder(context)
     this.writer = new RunWriter(context)
     this.events = new RunEvents(
       context.events,
@@ -131,6 +136,7 @@ export class Lifecycle implements FeatureLifecycle {
       this.hooks.unownedTaskLoaded(record)
       return host.recordCache.rearm(record)
     }
+    if (record.actions !== undefined) this.corrector.check(record)
     for (const run of [...record.runs]) {
       if (record.gone) return
       if (run.place !== 'idle' || run.state !== 'running' || !record.isOpen(run)) continue

@@ -1,10 +1,9 @@
 /**
  * Repairs what an owner could not know about an at-least-once task during a partition.
  *
- * - The owner created a task that already existed on the other side. The surviving generation inherits the users' changes of the
+ * - The owner created a task that already existed on the other side. The surviving generation inherits the triggers and messages of the
  *   other generation (model/task/inheritance.ts).
- * - Both sides changed the same generation. An overridden cancel or skip is written again (model/task/overridden.ts).
- * - Both sides executed the same `resume()` or replacement. A pause or cancel between the two executions is written again.
+ * - The merged task differs from its action log (action-corrector.ts).
  * - Both sides created the same child for different generations of its parent. The parent of the superseded child asks for the end of
  *   the surviving child.
  * - A parent retried its child, and the merge ended or discarded that retry. The child is asked for its outcome again
@@ -16,23 +15,10 @@
  * The ids of the follow-ups derive from their content, so each takes effect once. The merge itself stays a join.
  */
 
-import type { PauseSnapshot } from '../../model/task/automatic-pause.ts'
-import type { Definition, ParentRun } from '../../model/task/definition.ts'
+import type { ParentRun } from '../../model/task/definition.ts'
 import { runIdOf } from '../../model/task/ids.ts'
-import {
-  areConcurrent,
-  inheritanceNotices,
-  misdirectedActions,
-  revivesCancelled,
-} from '../../model/task/inheritance.ts'
+import { areConcurrent, inheritanceNotices, misdirectedActions } from '../../model/task/inheritance.ts'
 import { outcomeInquiriesFor } from '../../model/task/notices.ts'
-import {
-  type Conflict,
-  overriddenNotices,
-  restoredCancelNotices,
-  restoredPauseNotices,
-} from '../../model/task/overridden.ts'
-import { isStrict } from '../../model/task/policy.ts'
 import { recordKind } from '../../model/task/record-kind.ts'
 import { inquiriesForDiscardedRetry, inquiriesForFinishedRetry } from '../../model/task/retried-children.ts'
 import type { Steps } from '../../model/task/steps.ts'
@@ -47,16 +33,14 @@ import { type MissedCompletion, readMissedCompletions } from './when/missed-comp
 
 interface ReconciliationParts extends EngineContext {
   readonly lifecycle: Lifecycle
-  readonly requestWindowMs: number
   /** Whether a member runs version 0.3.0. */
   readonly hasOlderMember: () => boolean
 }
 
-type RepairCause = LiveRecord | LiveRun | Definition | ParentRun | PauseSnapshot | Steps
+type RepairCause = LiveRecord | LiveRun | ParentRun | Steps
 
 interface Repair {
   readonly record: LiveRecord
-  readonly conflict?: Conflict
   readonly followUps: () => readonly Uint8Array[]
 }
 
@@ -71,17 +55,13 @@ export class PartitionReconciler {
 
   /** Called after a change or a copied record from another node has been merged. */
   applied(applied: ApplyResult<LiveRun>): void {
-    const { record, before, ignored, ended, forgotten, conflict, copy, pausedBefore, firstResumedAt } =
-      applied
+    const { record, before, ignored, ended, forgotten, copy } = applied
+    const merged = record ?? applied.logged
+    if (merged?.actions !== undefined) this.#parts.lifecycle.corrector.check(merged)
     if (ignored !== undefined) this.#repairSupersededTask(ignored.loser, ignored.winner, copy?.receiver)
     if (record === undefined) return
     if (before !== undefined) this.#repairSupersededTask(before, record, copy?.sender)
     if (recordKind(record.definition) === 'marker') return this.#repairLateSubscription(record, copy)
-    if (conflict !== undefined) this.#repairConflict(record, conflict)
-    if (firstResumedAt !== undefined && pausedBefore !== undefined) {
-      const notices = restoredPauseNotices(record, pausedBefore, firstResumedAt, this.#parts.now())
-      if (notices.length > 0) this.#add(pausedBefore, { record, followUps: () => notices })
-    }
     this.#repairRetriedChild(record)
     // A failed run keeps its children, because the run may be reopened or retried.
     for (const run of ended)
@@ -100,17 +80,13 @@ export class PartitionReconciler {
    * vector of the replica that had the winner. If that replica had already seen the loser, the loser is merely stale.
    */
   #repairSupersededTask(loser: LiveRecord, winner: LiveRecord, seen: VersionVector | undefined): void {
-    const { now, requestWindowMs } = this.#parts
-    const cancels = restoredCancelNotices(loser, winner, requestWindowMs, now())
-    if (cancels.length > 0) this.#add(loser.definition, { record: winner, followUps: () => cancels })
+    const { now } = this.#parts
     const isConcurrent = areConcurrent(loser, winner)
     const inherits = isConcurrent || misdirectedActions(loser, winner).length > 0
     const inquires = loser.definition.extras?.parent?.life !== winner.definition.extras?.parent?.life
     const retries = inquiriesForDiscardedRetry(loser, now())
     if (!(inherits || inquires || retries.length > 0)) return
-    // A stale loser needs no repair, with one exception: a retried request recreated a cancelled task. That happens if
-    // the replica received the cancellation without the original creation, and so could not deduplicate the retry.
-    if (seen?.coversAll(loser.dots) === true && !revivesCancelled(loser, winner, requestWindowMs)) return
+    if (seen?.coversAll(loser.dots) === true) return
     this.#add(loser, {
       record: winner,
       followUps: () => [
@@ -118,21 +94,6 @@ export class PartitionReconciler {
         ...(inquires ? outcomeInquiriesFor(loser.definition, now()) : []),
         ...retries,
       ],
-    })
-  }
-
-  /**
-   * Queues a repair for concurrent changes to one task. If a batch has several conflicts for the task, the latest
-   * definitions are used.
-   */
-  #repairConflict(record: LiveRecord, { hasCancel, definitions }: Conflict): void {
-    if (record.gone || isStrict(record.definition.policy)) return
-    const earlier = this.#pendingRepairs.get(record)?.conflict
-    const conflict = { hasCancel: hasCancel || earlier?.hasCancel === true, definitions }
-    this.#add(record, {
-      record,
-      conflict,
-      followUps: () => overriddenNotices(record, conflict, this.#parts.now()),
     })
   }
 

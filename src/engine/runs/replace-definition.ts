@@ -30,13 +30,20 @@ import { isFromCompletion, lastProcessedAt } from './schedule-exceptions.ts'
 interface ReplaceParts {
   readonly store: TaskStore<LiveRun>
   readonly lifecycle: Lifecycle
-  readonly hlc: () => number
   readonly now: () => number
 }
 
-/** Replaces the definition. Returns false if processing a due occurrence ended the task first. */
-export function replaceTask(parts: ReplaceParts, record: LiveRecord, given: Definition): boolean {
-  const { store, lifecycle, hlc, now } = parts
+/**
+ * Replaces the definition. Returns false if processing a due occurrence ended the task first. A correction passes the
+ * timestamp of the original request as `requestHlc`.
+ */
+export function replaceTask(
+  parts: ReplaceParts,
+  record: LiveRecord,
+  given: Definition,
+  requestHlc?: number,
+): boolean {
+  const { store, lifecycle, now } = parts
   const before = record.definition
   const definition = withSkipsOf(
     record,
@@ -68,10 +75,12 @@ export function replaceTask(parts: ReplaceParts, record: LiveRecord, given: Defi
   const moved = progressWithNewJitter(lifecycle, record, definition, changedAt)
   const next = nextOccurrenceOf(parts, record, definition, continues, fired, moved?.since)
   lifecycle.hooks.taskReplacing(record)
-  replaceDefinition(record, definition, next, fired, hlc(), store.actorOf(record))
+  const hlc = requestHlc ?? lifecycle.actions.replacing(record, definition)
+  replaceDefinition(record, definition, next, fired, hlc, store.actorOf(record))
   if (moved !== undefined) record.lastAt = moved.lastAt
   if (definition.hasExtendedSchedule) lifecycle.exceptions.startVersion(record, moved?.since ?? changedAt)
   store.created(record)
+  if (requestHlc === undefined) lifecycle.actions.replaced(record, before)
   const isSameQueue =
     before.name === definition.name &&
     before.tenant === definition.tenant &&

@@ -1,27 +1,27 @@
 /** Changes the skipped occurrences of a recurring task. Skips are part of the schedule, so each change is a new version of the definition. */
 
 import { withSchedule } from '../../model/task/definition.ts'
+import { elapsedOccurrences } from '../../model/task/misfire.ts'
 import { NEVER } from '../../model/task/record.ts'
 import type { RecurringSchedule, Skip } from '../../model/task/schedule/schedule.ts'
 import { replaceDefinition } from '../../model/task/transitions.ts'
 import type { FeatureLifecycle } from './lifecycle/feature-lifecycle.ts'
 import type { RunContext } from './lifecycle/host.ts'
 import type { LiveRecord } from './live-run.ts'
-import { isFromCompletion } from './schedule-exceptions.ts'
+import type { MissedOccurrences } from './occurrences.ts'
+import { isFromCompletion, lastProcessedAt } from './schedule-exceptions.ts'
 
-interface SkipParts extends Pick<RunContext, 'store' | 'hlc'> {
+interface SkipParts extends Pick<RunContext, 'store'> {
   readonly lifecycle: Pick<FeatureLifecycle, 'exceptions' | 'occurrences'>
 }
 
-/** The number of skips is limited because they are stored in the task's definition. */
-export const SKIPS_MAX = 50
-
 /** Replaces the task's skips. Its origin, creation time, runs and occurrence count stay unchanged. */
 export function setSkips(
-  { store, lifecycle, hlc }: SkipParts,
+  { store, lifecycle }: SkipParts,
   record: LiveRecord,
   skips: readonly Skip[],
   done: number,
+  hlc: number,
 ): void {
   const schedule = {
     ...(record.definition.schedule as RecurringSchedule),
@@ -38,20 +38,27 @@ export function setSkips(
   // Journal unwritten runs first. The new version marks their occurrences as reached, so a crash would otherwise lose
   // them.
   if (record.runs.some(run => run.n === 0 && record.isOpen(run))) store.updated(record, { times: true })
-  replaceDefinition(record, definition, next, record.fired, hlc(), store.actorOf(record))
+  replaceDefinition(record, definition, next, record.fired, hlc, store.actorOf(record))
   if (definition.hasExtendedSchedule) lifecycle.exceptions.startVersion(record, done)
   store.created(record)
 }
 
-export function addSkipSpan(skips: readonly Skip[], span: Skip): readonly Skip[] {
-  return [...removeSkipSpan(skips, span), span].sort((a, b) => a.from - b.from)
+/** Returns the time after which occurrences can still be skipped. */
+export function processedUpToOf(record: LiveRecord, now: number): number {
+  return Math.min(lastProcessedAt(record), Math.max(record.lastAt, Math.floor(now)))
 }
 
-export function removeSkipSpan(skips: readonly Skip[], removed: Skip): Skip[] {
-  return skips
-    .flatMap(({ from, to }) => [
-      { from, to: Math.min(to, removed.from - 1) },
-      { from: Math.max(from, removed.to + 1), to },
-    ])
-    .filter(({ from, to }) => from <= to)
+/** Advances a recurring task to its first occurrence after `now`, and returns any skipped occurrences. */
+export function skipPausedOccurrences(
+  lifecycle: SkipParts['lifecycle'],
+  record: LiveRecord,
+  now: number,
+): Omit<MissedOccurrences, 'why'> | undefined {
+  const { definition, nextAt } = record
+  const recurrence = lifecycle.occurrences.recurrence(record)
+  if (recurrence === undefined || nextAt > now) return undefined
+  if (definition.hasExtendedSchedule && !isFromCompletion(definition.schedule as RecurringSchedule))
+    return lifecycle.exceptions.skipPausedOccurrences(record, now)
+  record.next = recurrence.next(now) ?? NEVER
+  return elapsedOccurrences(recurrence, nextAt, now)
 }

@@ -3,12 +3,12 @@
  * running store use this code. Journaling is the caller's job.
  */
 
-import { type PauseSnapshot, pauseSnapshotOf } from '../../model/task/automatic-pause.ts'
+import { completeLog, logAfterChange, logOfBoth } from '../../model/task/actions/inference.ts'
 import { type Change, changeTimeOf } from '../../model/task/change.ts'
 import type { Definition } from '../../model/task/definition.ts'
 import { requestNumberOf } from '../../model/task/derived-ids.ts'
-import { applyChange, hasEnded, mergeRecords } from '../../model/task/merge.ts'
-import { type Conflict, conflictWithChange, conflictWithReplica } from '../../model/task/overridden.ts'
+import { UNKNOWN_DEFINITION_REV } from '../../model/task/inheritance.ts'
+import { applyChange, hasEnded, type MergeOptions, mergeRecords } from '../../model/task/merge.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import { listOf, NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
 import { isRunEnd } from '../../model/task/states.ts'
@@ -65,11 +65,8 @@ export interface ApplyResult<R extends Run> {
    * The merge has discarded that version's schedule position.
    */
   readonly hasUnwrittenTimes?: boolean
-  /** Set if the task was paused before the merge. */
-  readonly pausedBefore?: PauseSnapshot | undefined
-  /** If the change repeats a `resume()` request that another owner has executed, the time of that execution. */
-  readonly firstResumedAt?: number | undefined
-  readonly conflict?: Conflict | undefined
+  /** The record whose action log has received a change of a superseded generation. */
+  readonly logged?: TaskRecord<R> | undefined
   readonly copy?: CopyVectors | undefined
 }
 
@@ -100,8 +97,6 @@ export class ChangeApplier<R extends Run> {
     const isOutbox = memory.isOutbox(range, change.id)
     if (base === undefined && change.definition !== undefined)
       this.#noteRecreated(change.definition, isOutbox, { range, actor })
-    const firstResumedAt =
-      change.register?.what === 'resumed' ? this.#firstExecutionAt(change, actor) : undefined
     recordRequests(requests, change, { range, actor, n }, isOutbox, now)
     const alreadyEnded = endedRunsOf(base)
     const unwritten = unjournaledRunsOf(base)
@@ -112,35 +107,34 @@ export class ChangeApplier<R extends Run> {
     }
     const isDisplaced = base !== undefined && !isOutbox && strictCreationReplaces(change, base)
     if (isDisplaced) this.#displace(base, change.life)
-    else if (base !== undefined && change.life < base.life && needsSupersededChanges(base)) {
-      const loser = this.#superseded.apply(change, base, options, now)
-      return { ...NOTHING_APPLIED, ignored: loser && { loser, winner: base } }
-    }
-    const pause = base && pauseSnapshotOf(base)
-    const conflict = base && conflictWithChange(base, change)
+    else if (base !== undefined && change.life < base.life)
+      return this.#supersededChange(base, change, options, now)
+    const log = base && logAfterChange(base, change)
     const merged = applyChange(isDisplaced ? undefined : base, change, options)
     if (merged.kind === 'none') return NOTHING_APPLIED
     const { record } = merged
+    if (log !== undefined) record.actions = log
     const before = this.#insert(base, record)
     if (!record.outbox) retainFinishedRuns(this.#parts.history, record, change, actor, n, record !== base)
     const ended = this.#collectEndedRuns(record, alreadyEnded)
     const hasUnwrittenTimes = unwritten.length > 0 && unwritten.some(isWrittenInOtherVersion)
-    const pausedBefore = record === base ? pause : undefined
-    return {
-      record,
-      before,
-      ended,
-      forgotten: NONE,
-      conflict,
-      hasUnwrittenTimes,
-      pausedBefore,
-      firstResumedAt,
-    }
+    return { record, before, ended, forgotten: NONE, hasUnwrittenTimes }
   }
 
-  #firstExecutionAt({ request }: Change, actor: number): number | undefined {
-    const first = request && this.#parts.requests.peek(request.caller, request.n)
-    return first?.dot === undefined || first.dot.actor === actor ? undefined : first.at
+  #supersededChange(
+    winner: TaskRecord<R>,
+    change: Change,
+    options: MergeOptions<R>,
+    now: number,
+  ): ApplyResult<R> {
+    const loser = needsSupersededChanges(winner)
+      ? this.#superseded.apply(change, winner, options, now)
+      : undefined
+    const log = logAfterChange(winner, change)
+    // The end of a first definition names no version, so only the rebuilt record shows which definition has finished.
+    const hasFinished = change.dropped && loser !== undefined && loser.rev !== UNKNOWN_DEFINITION_REV
+    if (log !== undefined) winner.actions = hasFinished ? completeLog(loser, log) : log
+    return { ...NOTHING_APPLIED, ignored: loser && { loser, winner }, logged: log && winner }
   }
 
   #displace(record: TaskRecord<R>, strictLife: number): void {
@@ -206,8 +200,8 @@ export class ChangeApplier<R extends Run> {
     }
     const alreadyEnded = endedRunsOf(base)
     const unwritten = unjournaledRunsOf(base)
-    const pause = base && pauseSnapshotOf(base)
-    const conflict = base && conflictWithReplica(base, other)
+    // If the copy has the higher generation, `inheritActions` has already given it the local log.
+    if (base !== undefined && base.life >= other.life) inheritActions(base, other, seen)
     const open = base?.runs.filter(run => !isRunEnd(run.state)) ?? NONE
     const wereCompleted = alreadyEnded.map(run => run.state === 'completed')
     const record =
@@ -230,8 +224,7 @@ export class ChangeApplier<R extends Run> {
     }
     const ignored = other.life < record.life ? { loser: other, winner: record } : undefined
     const hasUnwrittenTimes = unwritten.some(isWrittenInOtherVersion)
-    const pausedBefore = record === base ? pause : undefined
-    return { record, before, ended, forgotten, ignored, conflict, hasUnwrittenTimes, pausedBefore }
+    return { record, before, ended, forgotten, ignored, hasUnwrittenTimes }
   }
 
   #noteRecreated(
@@ -276,7 +269,9 @@ export class ChangeApplier<R extends Run> {
 
   /** Inserts a locally created record, and returns the record that it replaces, if any. */
   replace(record: TaskRecord<R>): TaskRecord<R> | undefined {
-    return this.#insert(this.#parts.memory.find(record.range, record.id), record)
+    const base = this.#parts.memory.find(record.range, record.id)
+    if (base?.actions !== undefined && base !== record) inheritActions(record, base, undefined)
+    return this.#insert(base, record)
   }
 
   #insert(base: TaskRecord<R> | undefined, record: TaskRecord<R>): TaskRecord<R> | undefined {
@@ -300,6 +295,22 @@ export class ChangeApplier<R extends Run> {
     memory.markPrunable(record)
     return ended
   }
+}
+
+/**
+ * Adds the actions of `other` to the log of `record`, which survives their merge. `seen` is the version vector of the
+ * member from which `record` comes. Returns true if the log may have changed.
+ */
+export function inheritActions(
+  record: TaskRecord,
+  other: TaskRecord,
+  seen: VersionVector | undefined,
+): boolean {
+  // A stale copy of an earlier task has missed that task's end. A cancelled one can still expose a retried creation.
+  if (other.life < record.life && !other.cancelled && seen?.coversAll(other.dots) === true) return false
+  const log = logOfBoth(record, other)
+  if (log !== undefined) record.actions = log
+  return log !== undefined
 }
 
 /** Returns the record's finished runs, except for the `known` ones. Allocates nothing if there are none. */

@@ -357,16 +357,20 @@ const EMPTY_SLOTS_MAX = 256
 /** The approximate memory overhead of a record and of a run, excluding their encoded data. */
 export const RECORD_OVERHEAD_BYTES = 400
 const RUN_OVERHEAD_BYTES = 200
+const ACTION_BYTES = 160
 /** The memory of a tombstone, including the deletions that its flush writes in one batch. */
 const TOMBSTONE_BYTES = 600
 /** A dropped record uses no memory, but replay reads it again. Counting this share of its size bounds the startup time. */
 const DROPPED_RECORD_SHARE = 1 / 8
 
 /** Estimates the memory of a record, in bytes. */
-export function memoryOf({ definition, runs }: TaskRecord): number {
+export function memoryOf({ definition, runs, actions: log }: TaskRecord): number {
   let bytes = RECORD_OVERHEAD_BYTES + definition.end - definition.start
   if (definition.recurring) bytes += RECURRING_OVERHEAD_BYTES
   for (const { body, steps } of runs) bytes += RUN_OVERHEAD_BYTES + body.length + (steps?.recordBytes ?? 0)
+  if (log === undefined) return bytes
+  for (const { definition: earlier = definition } of log.actions)
+    bytes += ACTION_BYTES + (earlier === definition ? 0 : earlier.end - earlier.start)
   return bytes
 }
 

@@ -30,7 +30,13 @@ import type {
 } from '../../protocols/replication/replica-host.ts'
 import { encodeState } from '../../protocols/replication/state-codec.ts'
 import type { VersionVector } from '../../protocols/replication/version-vector.ts'
-import { type ApplyResult, ChangeApplier, ENDED_RUNS_MAX, recordRequests } from './change-applier.ts'
+import {
+  type ApplyResult,
+  ChangeApplier,
+  ENDED_RUNS_MAX,
+  inheritActions,
+  recordRequests,
+} from './change-applier.ts'
 import {
   type DeferredBatch,
   DeferredChanges,
@@ -417,19 +423,22 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     if (known !== undefined && this.#applier.winsIdConflict(known, record, copy?.sender)) return
     if (known !== undefined) restoreDots(known, record, copy?.receiver)
     const hasRestoredDots = known !== undefined && restoreDots(record, known, copy?.sender)
+    const hasInherited =
+      known !== undefined && known.life < record.life && inheritActions(record, known, copy?.sender)
     if (!record.dots.every(({ actor, n }) => known?.includes(actor, n)))
       this.drafts.onRemoteChange(range, record.id)
-    // Replay does not know the sender's version vector, so the journal needs the restored dots.
+    // Replay does not know the sender's version vector, so the journal needs the restored dots and the actions.
     journal.append(
       JOURNAL_ENTRY_KIND.record,
       range,
-      hasRestoredDots ? encodeForReplica(record, this.#actors) : bytes,
+      hasRestoredDots || hasInherited ? encodeForReplica(record, this.#actors) : bytes,
     )
     const applied = this.#markUnflushed(this.#applier.record(record, copy?.receiver), journal.segment)
     host.applied?.({ ...applied, copy })
   }
 
   #markUnflushed(applied: ApplyResult<R>, segment: number): ApplyResult<R> {
+    if (applied.logged !== undefined) this.#parts.unflushed.add(applied.logged, segment)
     if (applied.record === undefined) return applied
     this.#parts.unflushed.add(applied.record, segment)
     this.#parts.memory.onChanged?.(applied.record)

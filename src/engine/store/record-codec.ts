@@ -6,11 +6,12 @@
  * (varuint count, varuint actor, varuint n), [varuint n of the definition's change, if its actor has written since],
  * [pause version], [cancel version], [schedule position], [version of the schedule position], [`closed` of other
  * versions: varuint count, version, f64], [runs, each followed by its dot: varuint n, and varuint actor if n > 0],
- * [times of retained runs], [expiry], and then the definition.
+ * [action log and times of retained runs], [expiry], and then the definition.
  */
 
 import { ByteReader, ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
 import { crc32 } from '../../lib/checksum.ts'
+import { isLogTime, logFromTimes, logToTimes } from '../../model/task/actions/codec.ts'
 import { readRuns, readTimes, writeRunState, writeTimes } from '../../model/task/change.ts'
 import { Definition } from '../../model/task/definition.ts'
 import { hasEnded } from '../../model/task/merge.ts'
@@ -67,7 +68,9 @@ export function encodeSnapshot<R extends Run>(
   isCopy = false,
 ): Uint8Array {
   // Each store decides for itself which finished runs it retains, and for how long.
-  const kept = isCopy ? NO_RETAINED_RUNS : record.kept
+  const retained = isCopy ? NO_RETAINED_RUNS : record.kept
+  const { actions } = record
+  const kept = actions === undefined ? retained : logToTimes(actions, record.definition).concat(retained)
   const expiresAt = isCopy ? NEVER : record.expiresAt
   const times =
     record.definition.recurring ||
@@ -187,6 +190,10 @@ export function decodeSnapshot<R extends Run>(
   if (closedBefore !== undefined) record.closedBefore = closedBefore
   record.ended = (flags & IS_ENDED) !== 0
   record.kept = kept
+  if (kept.length > 0 && isLogTime(kept[0] as number)) {
+    record.actions = logFromTimes(kept.filter(isLogTime))
+    record.kept = kept.filter(time => !isLogTime(time))
+  }
   record.expiresAt = expiresAt
   if (times !== undefined) Object.assign(record, times)
   if ((flags & HAS_RUNS) !== 0) {
@@ -279,7 +286,7 @@ export function encodeExport<R extends Run>(record: TaskRecord<R>): Uint8Array {
   const { paused, pausedVersion: pause } = record
   // Keep the version's timestamp, because it records when the task was paused.
   const pausedVersion = paused && pause !== undefined ? { rev: 1, hlc: pause.hlc, actor: 0 } : undefined
-  const versions = { pausedVersion, cancelVersion: undefined, timesVersion: undefined }
+  const versions = { pausedVersion, cancelVersion: undefined, timesVersion: undefined, actions: undefined }
   const copy = cloneWith(record, { runs, ...versions, closedBefore: NO_WATERMARKS, definedN: 0, dots: [] })
   return encodeSnapshot(out, copy, NO_ACTORS, true)
 }
@@ -313,6 +320,8 @@ export function headOf(record: TaskRecord): RecordHead {
 export function canonicalRecordString(record: TaskRecord, actors: Actors, prunes = false): string {
   const makeRun = (_: TaskRecord, instant: number, manual: boolean): Run => new Run(instant, manual)
   const copy = decodeFromReplica<Run>(encodeForReplica(record, actors), record.range, makeRun, actors)
+  // A replica that has dropped an earlier generation lacks that generation's actions.
+  copy.actions = undefined
   if (prunes) {
     copy.runs = copy.runs.filter(run => copy.isOpen(run))
     copy.closedBefore = []

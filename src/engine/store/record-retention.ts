@@ -3,6 +3,7 @@
  * the task has finished, so that a late change cannot revive it. An age limit and a size limit bound the wait.
  */
 
+import { nextCorrection } from '../../model/task/actions/corrections.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
 import type { Clock } from '../../ports/clock.ts'
@@ -127,7 +128,8 @@ export class RecordRetention<R extends Run> {
       const isChild = !record.outbox && record.definition.extras?.parent !== undefined
       if (
         mayBeRevived(record, retriableSince) ||
-        ((record.cancelled || isChild) && host.keepsEnds?.() === true)
+        ((record.cancelled || isChild) && host.keepsEnds?.() === true) ||
+        (record.actions !== undefined && nextCorrection(record, this.#parts.clock.now()) !== undefined)
       ) {
         this.#rangesWithRetainedEnds.add(range)
         continue

@@ -5,22 +5,16 @@
  */
 
 import type { Update } from './change.ts'
-import { isStrict } from './policy.ts'
 import type { TaskRecord } from './record.ts'
 import type { Version } from './versions.ts'
 
 const AUTOMATIC_FRACTION = 0.5
 
-/** The state of a paused task before a merge. */
-export interface PauseSnapshot {
-  readonly version: Version
-}
-
 export function automaticHlc(hlc: number): number {
   return Math.floor(hlc) + AUTOMATIC_FRACTION
 }
 
-export function isAutomatic(version: Version | undefined): boolean {
+export function isAutomatic(version: Pick<Version, 'hlc'> | undefined): boolean {
   return version !== undefined && version.hlc % 1 === AUTOMATIC_FRACTION
 }
 
@@ -33,9 +27,4 @@ export function toggleLatestRunPoison(record: TaskRecord, actor: number): Update
   const { rev, hlc } = record.pausedVersion ?? { rev: 1, hlc: 0 }
   record.pausedVersion = { rev, hlc: hlc + AUTOMATIC_FRACTION, actor }
   return { register: 'paused' }
-}
-
-export function pauseSnapshotOf(record: TaskRecord): PauseSnapshot | undefined {
-  const { paused, pausedVersion: version } = record
-  return !paused || version === undefined || isStrict(record.definition.policy) ? undefined : { version }
 }

@@ -11,7 +11,8 @@
  * - Pause or cancel: u8 value (0 resumed, 1 paused, 2 cancelled), varuint rev, f64 hlc.
  * - Times: f64 next, varuint fired, f64 lastAt, f64 closed.
  * - Runs: varuint count, runs.
- * - Request: 8 bytes caller, varuint n, utf8 response (the request id of a call other than `schedule`).
+ * - Request: 8 bytes caller, varuint n, utf8 response (the request id of a call other than `schedule`). This
+ *   section can hold new entries of the action log instead (actions/codec.ts).
  * - Task ended: no data. The record can be deleted.
  *
  * A version without an explicit actor belongs to the actor that wrote the change.
@@ -36,6 +37,8 @@
 
 import { InvariantError } from '../../errors.ts'
 import { type ByteReader, type ByteWriter, CorruptBytes, hexOf } from '../../lib/bytes.ts'
+import { ACTIONS_CALLER, logFromText, logToText } from './actions/codec.ts'
+import type { ActionLog } from './actions/log.ts'
 import {
   CALLER_BYTES,
   DEFINITION_BYTES_MAX,
@@ -101,6 +104,8 @@ export interface Update<R extends Run = Run> {
    */
   readonly news?: readonly R[]
   readonly request?: RequestDedupEntry | undefined
+  /** New entries of the action log. An update cannot have both these and a request. */
+  readonly actions?: ActionLog
   readonly dropped?: boolean
 }
 
@@ -131,7 +136,9 @@ export function writeUpdate<R extends Run>(
   update: Update<R>,
   writer: ChangeWriter,
 ): void {
-  const { request, register, news = NO_RUNS } = update
+  const { actions, register, news = NO_RUNS } = update
+  const request =
+    actions === undefined ? update.request : { caller: ACTIONS_CALLER, n: 0, answer: logToText(actions) }
   const runs = update.runs ?? (news.length > 0 ? NO_RUNS : undefined)
   const isVersioned = update.times === true || runs !== undefined || update.dropped === true
   out.u8(
@@ -239,6 +246,7 @@ export interface Change {
   /** Runs for which the change carries only new steps and no state. */
   readonly news: readonly Run[]
   readonly request: RequestDedupEntry | undefined
+  readonly actions?: ActionLog | undefined
   /** True if the task has ended, so its record can be deleted. */
   readonly dropped: boolean
 }
@@ -294,6 +302,7 @@ export function readChange(reader: ByteReader, actors: ActorCodec, known?: Defin
     request = { caller, n: reader.varuint(), answer: reader.utf8(RESPONSE_BYTES_MAX) }
   }
   if (reader.remaining > 0) throw new CorruptBytes(`${reader.remaining} unexpected bytes follow a change`)
+  const actions = request?.caller === ACTIONS_CALLER ? logFromText(request.answer) : undefined
   const dropped = (flags & TASK_ENDED_FLAG) !== 0
   return {
     id,
@@ -305,7 +314,8 @@ export function readChange(reader: ByteReader, actors: ActorCodec, known?: Defin
     times,
     runs,
     news,
-    request,
+    request: actions === undefined ? request : undefined,
+    actions,
     dropped,
   }
 }

@@ -2,8 +2,8 @@
  * Both sides of a partition may create the same at-least-once task, for example when a call is retried. The merge keeps only the greater
  * generation, the winner. This file decides what the winner inherits from the loser, and encodes that as notices.
  *
- * The rule is the outcome without a partition. Scheduling a live task again keeps its pause, its skips, its triggered runs and its messages. Scheduling a
- * cancelled task again creates a new task, unless the call repeats the original request.
+ * The rule is the outcome without a partition. Scheduling a live task again keeps its triggered runs and its messages. The
+ * action log decides the definition, the pause, the skips and the cancellation (actions/log.ts).
  */
 
 import { ByteReader, fromBase64, toBase64, utf8Of } from '../../lib/bytes.ts'
@@ -43,16 +43,12 @@ export function areConcurrent(loser: TaskRecord, winner: TaskRecord): boolean {
 }
 
 /**
- * Returns the triggers and the pause that an outdated owner applied to `loser` after the task had been created again as
+ * Returns the triggers that an outdated owner applied to `loser` after the task had been created again as
  * `winner`. The callers addressed the new task.
  */
 export function misdirectedActions(loser: TaskRecord, winner: TaskRecord): LostUserAction[] {
   if (winner.outbox || winner.cancelled || isStrict(winner.definition.policy)) return []
-  const actions = unfinishedTriggersOf(loser, winner.life)
-  const { pausedVersion, paused } = loser
-  if (pausedVersion !== undefined && !hasEnded(loser) && pausedVersion.hlc > winner.life * 1000)
-    actions.push({ kind: 'pause', paused, hlc: pausedVersion.hlc })
-  return actions
+  return unfinishedTriggersOf(loser, winner.life)
 }
 
 /** `isConcurrent` is the result of `areConcurrent` at the time of the merge. */
@@ -65,22 +61,13 @@ export function inheritanceNotices(
   const actions = isConcurrent ? userActionsToInherit(loser, winner) : misdirectedActions(loser, winner)
   return [
     ...actions.map(each =>
-      encodeInheritanceNotice(winner.id, winner.life, each, now, inheritanceContextOf(each, loser, winner)),
+      encodeInheritanceNotice(winner.id, winner.life, each, now, inheritanceContextOf(each, winner)),
     ),
     ...(isConcurrent ? loser.runs.flatMap(run => childOutcomeNotices(run, winner, now)) : []),
   ].filter(({ length }) => length <= DEFINITION_BYTES_MAX)
 }
 
-function inheritanceContextOf(
-  { kind }: LostUserAction,
-  loser: TaskRecord,
-  winner: TaskRecord,
-): InheritanceContext {
-  if (kind === 'cancel' && loser.cancelVersion !== undefined) {
-    const { caller, requestNumber } = loser.definition
-    const request = loser.rev === UNKNOWN_DEFINITION_REV ? undefined : { caller, requestNumber }
-    return { cancelled: { hlc: loser.cancelVersion.hlc, request } }
-  }
+function inheritanceContextOf({ kind }: LostUserAction, winner: TaskRecord): InheritanceContext {
   const { recurring, extras, source, start, end } = winner.definition
   // A child task's definition is omitted, because a recreated child would report a second outcome to its parent.
   if (
@@ -104,37 +91,20 @@ export function embeddedDefinition({ definition }: InheritanceNotice): Definitio
  * be the task generation that the notice addresses, or must have replaced that generation without a user intending it.
  */
 export function shouldInherit(record: TaskRecord, notice: InheritanceNotice, writtenAt: number): boolean {
-  const { life, firstLife, definition, hlc } = record
+  const { life, firstLife, definition } = record
   if (life === notice.parent.life) return true
-  if (isStrict(definition.policy)) return false
-  const { cancelled } = notice
-  const request = cancelled?.request ?? embeddedDefinition(notice)
+  if (isStrict(definition.policy) || notice.inheritance.kind === 'cancel') return false
+  const request = embeddedDefinition(notice)
   if (request !== undefined && haveSameRequestId(request, definition)) return true
-  return firstLife && (cancelled === undefined ? life <= writtenAt : hlc < cancelled.hlc)
+  return firstLife && life <= writtenAt
 }
 
 function userActionsToInherit(loser: TaskRecord, winner: TaskRecord): LostUserAction[] {
-  const { cancelVersion, pausedVersion, paused } = loser
-  if (loser.cancelled && cancelVersion !== undefined)
-    return isSameRequest(loser, winner) || winner.hlc < cancelVersion.hlc ? [{ kind: 'cancel' }] : []
   if (hasEnded(loser)) return []
-  const inherited = [
+  return [
     ...unfinishedTriggersOf(loser),
     ...loser.runs.flatMap(run => messagesOf(run, repeatsRun(loser, winner, run))),
   ]
-  if (pausedVersion !== undefined) inherited.push({ kind: 'pause', paused, hlc: pausedVersion.hlc })
-  const { schedule } = loser.definition
-  if (loser.rev !== UNKNOWN_DEFINITION_REV && schedule.kind !== 'at' && schedule.skips !== undefined)
-    inherited.push({ kind: 'skips', skips: schedule.skips })
-  return inherited
-}
-
-/**
- * Returns true if the winner repeats the request of a cancelled loser within the deduplication window. Such a winner is
- * a duplicate, and not a task that the user deliberately recreated.
- */
-export function revivesCancelled(loser: TaskRecord, winner: TaskRecord, requestWindowMs: number): boolean {
-  return loser.cancelled && isSameRequest(loser, winner) && winner.life - loser.life < requestWindowMs
 }
 
 function isSameRequest({ definition: a, rev }: TaskRecord, { definition: b }: TaskRecord): boolean {

@@ -2,8 +2,8 @@
  * Merges changes into task records during journal replay and replication. A record is a CRDT. Changes can be applied in
  * any order, provided that each actor's changes stay in sequence, and applying a change twice has no effect.
  *
- * - A higher generation (`life`) completely replaces a lower one. If the two were created concurrently,
- *   engine/runs/reconciliation.ts reapplies the user changes of the lower generation.
+ * - A higher generation (`life`) completely replaces a lower one. Only the action log outlives a generation, and
+ *   the caller merges that log (actions/inference.ts).
  * - The definition, the pause flag and the cancellation are last-writer-wins registers. A cancellation takes effect
  *   only if its version is higher than the definition's.
  * - The schedule position (`SchedulePosition`) belongs to one definition version. A higher version replaces the position, and

@@ -44,14 +44,14 @@ export interface ChildNotice {
   readonly isAnswer?: true
 }
 
-/**
- * A user's change that a merge discarded. `against` is the HLC timestamp of the overriding version (overridden.ts). It
- * gives the notice a new id if the same change is overridden again.
- */
+/** A user's change that a merge discarded. */
 export type LostUserAction =
-  | { readonly kind: 'cancel'; readonly hlc?: number; readonly against?: number }
+  /** The task differs from its action log. `state` gives each difference its own notice ID. */
+  | { readonly kind: 'check'; readonly state: string }
+  // Only releases up to 0.4.0 write the next three kinds.
+  | { readonly kind: 'cancel'; readonly hlc?: number }
   | { readonly kind: 'pause'; readonly paused: boolean; readonly hlc: number }
-  | { readonly kind: 'skips'; readonly skips: readonly Skip[]; readonly against?: number }
+  | { readonly kind: 'skips'; readonly skips: readonly Skip[] }
   | { readonly kind: 'trigger'; readonly instant: number }
   | { readonly kind: 'message'; readonly key: string; readonly json: string }
 
@@ -62,11 +62,6 @@ export type LostUserAction =
 export interface InheritanceContext {
   /** When restoring a manual trigger of a one-off task, the task's definition in base64. */
   readonly definition?: string
-  /**
-   * When restoring a cancellation, its hybrid logical clock timestamp, and the id of the request that created the
-   * cancelled task, if known.
-   */
-  readonly cancelled?: { readonly hlc: number; readonly request: TaskRequest | undefined }
 }
 
 export type TaskRequest = Pick<Definition, 'caller' | 'requestNumber'>

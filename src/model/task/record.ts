@@ -21,6 +21,7 @@
  * value in every object, and the first large value would deoptimize all code compiled for the class.
  */
 
+import { type ActionLog, revisionMinOf } from './actions/log.ts'
 import type { Definition } from './definition.ts'
 import { type CountGroup, isRunEnd, type RunState } from './states.ts'
 import { isCleanUp } from './steps/notes.ts'
@@ -105,6 +106,8 @@ export class TaskRecord<R extends Run = Run> {
   /** True if `cancelVersion` is higher than the definition's version. */
   cancelled = false
   cancelVersion: Version | undefined = undefined
+  /** In a mesh, the recent requests that changed this task or an earlier task with its ID. */
+  actions: ActionLog | undefined = undefined
   next: number
   /** The number of scheduled occurrences opened so far, which counts toward the schedule's `max`. */
   fired = 0
@@ -223,7 +226,7 @@ export class TaskRecord<R extends Run = Run> {
     // copies stay equal.
     const before = this.rev === 1 ? SUPERSEDED_FIRST_VERSION : this.version
     for (const run of this.runs) run.version ??= before
-    this.rev = this.nextRev
+    this.rev = Math.max(this.nextRev, revisionMinOf(this.actions, hlc))
     this.hlc = hlc
     this.actor = actor
     this.definition = definition
@@ -242,11 +245,12 @@ export class TaskRecord<R extends Run = Run> {
 
   setPaused(paused: boolean, hlc: number, actor: number): void {
     this.paused = paused
-    this.pausedVersion = { rev: (this.pausedVersion?.rev ?? 0) + 1, hlc, actor }
+    const rev = Math.max((this.pausedVersion?.rev ?? 0) + 1, revisionMinOf(this.actions, hlc))
+    this.pausedVersion = { rev, hlc, actor }
   }
 
   cancel(hlc: number, actor: number): void {
-    this.cancelVersion = { rev: this.nextRev, hlc, actor }
+    this.cancelVersion = { rev: Math.max(this.nextRev, revisionMinOf(this.actions, hlc)), hlc, actor }
     this.cancelled = true
   }
 

@@ -27,7 +27,7 @@ export type ScanOutput = (typeof SCAN_OUTPUTS)[number]
 
 /**
  * A selected task. For a retry, `id` is the run's ID and `revision` is its number of attempts. For the cancellation
- * of a dead task, `revision` identifies the failure. Otherwise, `revision` counts the task's pauses and resumes.
+ * of a dead task, `revision` identifies the failure. Otherwise, `revision` grows with each pause and resume.
  * `createdAt` changes when the task is replaced.
  */
 export type Target = readonly [id: string, createdAt: number, revision: number]

@@ -1,7 +1,8 @@
 /** The lifecycle as features see it. They cannot import the class, because the class creates them. */
 
 import type { RunDispatcher } from '../../dispatch/dispatcher.ts'
-import type { LiveRun } from '../live-run.ts'
+import type { ActionRecorder } from '../action-recorder.ts'
+import type { LiveRecord, LiveRun } from '../live-run.ts'
 import type { Occurrences } from '../occurrences.ts'
 import type { TaskCalendarRules } from '../schedule-exceptions.ts'
 import type { Attempts } from './attempts.ts'
@@ -19,4 +20,6 @@ export interface FeatureLifecycle extends LifecycleCore {
   readonly cancellation: Cancellation
   readonly missedRuns: MissedRuns
   readonly expiry: Expiry
+  readonly actions: ActionRecorder
+  readonly corrector: { check(record: LiveRecord): void }
 }

@@ -1,6 +1,7 @@
 /** The parts of the engine that the run lifecycle calls. engine/assembly/execution.ts provides them. */
 
 import type { CarillonError } from '../../../errors.ts'
+import type { Definition } from '../../../model/task/definition.ts'
 import type { FreezeView } from '../../../model/task/freeze.ts'
 import type { RunView } from '../../../model/task/views.ts'
 import type { CallRequest, CallResponses } from '../../../model/wire/calls.ts'
@@ -85,6 +86,8 @@ interface CrashRecovery {
 export interface FollowUpScheduler {
   /** Creates the task. Returns its record if the task waits in `range` for delivery to its own range. */
   followUp(definition: Uint8Array, range: number): LiveRecord | undefined
+  /** Gives the task a definition that a merge or a retry has overridden. A finished task is created again. */
+  reinstate(record: LiveRecord, definition: Definition, hlc: number): void
   /** The reason why these tasks cannot be created, if any. */
   followUpRefusal(definitions: readonly Uint8Array[]): CarillonError | undefined
 }

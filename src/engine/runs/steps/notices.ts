@@ -184,6 +184,11 @@ export class NoticeProcessor {
       if (isResolved || !ownership().mayLackChanges(record.range, ageMs)) lifecycle.expiry.drop(record)
       else this.#postpone(record, ageMs)
     })
+    // The task may have ended, and its action log can still revive it.
+    const stored =
+      isInheritanceNotice(record.definition) &&
+      this.#parts.store.stored(record.range, noticeTargetOf(record.id))
+    if (stored) lifecycle.corrector.check(stored)
     if (target !== undefined && !target.gone) lifecycle.settle(target)
   }
 
