@@ -47,7 +47,7 @@ export function applyInheritedAction(
 }
 
 /**
- * Creates a finished one-off task again, without a scheduled run, so that it can inherit a triggered run. `ended`: the task's finished runs,
+ * Creates a finished task again, without a scheduled run, so that it can inherit a triggered run. `ended`: the task's finished runs,
  * newest first. Returns undefined if the task was cancelled, has had a successor, or has already executed the run.
  */
 export function reopenFinishedTask(

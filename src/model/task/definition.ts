@@ -366,6 +366,26 @@ export function withSchedule({ source, start, end, name }: Definition, schedule:
   return new Definition(new ByteReader(bytes), bytes.length)
 }
 
+/** Returns a copy of a definition as a one-off task that has no parent. */
+export function asIndependentOneOff(definition: Definition): Definition {
+  const { source, start, end, payloadStart, flags, name, recurring, at, madeAt, keyTtlMs } = definition
+  const reader = new ByteReader(source, start, end)
+  definitionIdOf(reader)
+  const out = new ByteWriter(end - start)
+  out.u8(FORMAT)
+  out.u8(flags & ~(RECURRING_FLAG | HAS_EXTRAS_FLAG))
+  out.slice(source, start + 2, reader.position)
+  out.ascii(name)
+  out.f64(recurring ? Math.floor(madeAt) : at)
+  reader.ascii()
+  if (recurring) reader.utf8(JSON_BYTES_MAX)
+  else reader.f64()
+  if ((flags & HAS_POLICY_FLAG) !== 0) out.utf8(reader.utf8(JSON_BYTES_MAX))
+  if ((flags & HAS_KEY_FLAG) !== 0) out.varuint(keyTtlMs)
+  out.slice(source, payloadStart, end)
+  return new Definition(new ByteReader(out.take()), out.position)
+}
+
 /** A copy of the definition's bytes without the payload. */
 export function withoutPayload({ source, start, payloadStart }: Definition): Uint8Array {
   // Copy explicitly, because `source` may be a Buffer, whose slice() returns a view.

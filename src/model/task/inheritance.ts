@@ -6,12 +6,11 @@
  * action log decides the definition, the pause, the skips and the cancellation (actions/log.ts).
  */
 
-import { ByteReader, fromBase64, toBase64, utf8Of } from '../../lib/bytes.ts'
-import { DEFINITION_BYTES_MAX, Definition } from './definition.ts'
+import { ByteReader, fromBase64, utf8Of } from '../../lib/bytes.ts'
+import { asIndependentOneOff, DEFINITION_BYTES_MAX, Definition } from './definition.ts'
 import { hasEnded } from './merge.ts'
 import {
   encodeInheritanceNotice,
-  type InheritanceContext,
   type InheritanceNotice,
   type LostUserAction,
   type TaskRequest,
@@ -26,9 +25,6 @@ import { isChunked } from './steps/chunks.ts'
  * unknown, so the record uses the winning task's definition.
  */
 export const UNKNOWN_DEFINITION_REV = 0
-
-/** The largest definition that fits into a notice as base64, with room for the other fields. */
-const EMBEDDED_DEFINITION_BYTES_MAX = DEFINITION_BYTES_MAX * 0.7
 
 /**
  * Returns true if two tasks with the same id were created independently, for example on both sides of a partition.
@@ -61,23 +57,23 @@ export function inheritanceNotices(
   const actions = isConcurrent ? userActionsToInherit(loser, winner) : misdirectedActions(loser, winner)
   return [
     ...actions.map(each =>
-      encodeInheritanceNotice(winner.id, winner.life, each, now, inheritanceContextOf(each, winner)),
+      encodeInheritanceNotice(
+        winner.id,
+        winner.life,
+        each,
+        now,
+        each.kind === 'trigger' ? definitionForReopening(winner) : undefined,
+      ),
     ),
     ...(isConcurrent ? loser.runs.flatMap(run => childOutcomeNotices(run, winner, now)) : []),
   ].filter(({ length }) => length <= DEFINITION_BYTES_MAX)
 }
 
-function inheritanceContextOf({ kind }: LostUserAction, winner: TaskRecord): InheritanceContext {
-  const { recurring, extras, source, start, end } = winner.definition
-  // A child task's definition is omitted, because a recreated child would report a second outcome to its parent.
-  if (
-    kind !== 'trigger' ||
-    recurring ||
-    extras?.parent !== undefined ||
-    end - start > EMBEDDED_DEFINITION_BYTES_MAX
-  )
-    return {}
-  return { definition: toBase64(source.subarray(start, end)) }
+/** A reopened task must neither continue a schedule nor report a second outcome to a parent. */
+function definitionForReopening({ definition }: TaskRecord): Definition {
+  return definition.recurring || definition.extras?.parent !== undefined
+    ? asIndependentOneOff(definition)
+    : definition
 }
 
 export function embeddedDefinition({ definition }: InheritanceNotice): Definition | undefined {

@@ -4,9 +4,9 @@
  * never reaches a worker. The owner of the target range applies and deletes it in one commit.
  */
 
-import { ByteWriter } from '../../lib/bytes.ts'
+import { ByteWriter, toBase64, utf8Of } from '../../lib/bytes.ts'
 import { NOTICE_ID_SEPARATOR } from '../../lib/hash.ts'
-import { type Definition, type ParentRun, writeDefinition } from './definition.ts'
+import { DEFINITION_BYTES_MAX, type Definition, type ParentRun, writeDefinition } from './definition.ts'
 import { callerIdOfRun, hashText } from './derived-ids.ts'
 import type { Skip } from './schedule/schedule.ts'
 
@@ -55,20 +55,18 @@ export type LostUserAction =
   | { readonly kind: 'trigger'; readonly instant: number }
   | { readonly kind: 'message'; readonly key: string; readonly json: string }
 
-/**
- * Extra data for a notice that restores a user action lost in a merge. It lets the action take effect even if the
- * target task has since ended or been recreated. The data does not affect the notice's id.
- */
-export interface InheritanceContext {
-  /** When restoring a manual trigger of a one-off task, the task's definition in base64. */
-  readonly definition?: string
-}
-
 export type TaskRequest = Pick<Definition, 'caller' | 'requestNumber'>
 
-export interface InheritanceNotice extends ChildNotice, InheritanceContext {
+export interface InheritanceNotice extends ChildNotice {
   readonly inheritance: LostUserAction
+  /** For a trigger, a definition in base64 that can execute the run if the task has finished. */
+  readonly definition?: string
+  /** Replaces `definition` if the payload is too large for base64. The payload is then the last value in the notice's JSON. */
+  readonly large?: { readonly head: string; readonly payloadBytes: number }
 }
+
+/** The largest definition that fits into a notice as base64, with room for the other fields. */
+const BASE64_DEFINITION_BYTES_MAX = DEFINITION_BYTES_MAX * 0.7
 
 export function isInheritanceNotice({ name }: Pick<Definition, 'name'>): boolean {
   return name === NOTICE_NAMES.inherit
@@ -80,10 +78,30 @@ export function encodeInheritanceNotice(
   life: number,
   inheritance: LostUserAction,
   now: number,
-  context?: InheritanceContext,
+  embedded?: Definition,
 ): Uint8Array {
   const notice: InheritanceNotice = { parent: { task, life, instant: -1, child: '' }, ok: false, inheritance }
-  return writeNotice('inherit', task, JSON.stringify(notice), now, { ...notice, ...context })
+  const write = (content: InheritanceNotice): Uint8Array =>
+    writeNotice('inherit', task, JSON.stringify(notice), now, content)
+  if (embedded === undefined) return write(notice)
+  const { source, start, end, payloadStart, payload } = embedded
+  if (end - start <= BASE64_DEFINITION_BYTES_MAX)
+    return write({ ...notice, definition: toBase64(source.subarray(start, end)) })
+  const large = { head: toBase64(source.subarray(start, payloadStart)), payloadBytes: payload.length }
+  const unclosed = write({ ...notice, large }).subarray(0, -1)
+  const bytes = new Uint8Array(
+    Buffer.concat([unclosed, Buffer.from(',"payload":'), payload, Buffer.from('}')]),
+  )
+  return bytes.length <= DEFINITION_BYTES_MAX ? bytes : write(notice)
+}
+
+/** Decodes an `inherit` notice. A large definition is returned in `definition` too. */
+export function decodeInheritanceNotice({ payload }: Definition): InheritanceNotice {
+  const notice = JSON.parse(utf8Of(payload)) as InheritanceNotice
+  if (notice.large === undefined) return notice
+  const { head, payloadBytes } = notice.large
+  const bytes = Buffer.concat([Buffer.from(head, 'base64'), payload.subarray(-payloadBytes - 1, -1)])
+  return { ...notice, definition: toBase64(bytes) }
 }
 
 export interface InquiryNotice extends ChildNotice {

@@ -2,7 +2,7 @@
 
 import { afterEach, describe, expect, test } from 'vitest'
 import type { Node } from '../../../src/api/types.ts'
-import { type FixtureNode, MeshFixture } from './fixture.ts'
+import { BEGAN_AT, type FixtureNode, MeshFixture } from './fixture.ts'
 
 let bed: MeshFixture
 
@@ -35,7 +35,7 @@ async function heal(): Promise<void> {
   await bed.advance(40_000)
 }
 
-describe('unfinished triggered runs of a superseded one-off task', () => {
+describe('unfinished triggered runs of a superseded task', () => {
   /** The triggered runs outlast the partition. All later runs are short. */
   async function triggerAndCreateAgain(): Promise<{ other: FixtureNode; runIds: string[] }> {
     const [one, other] = (await split(2, 1)) as [FixtureNode, FixtureNode]
@@ -72,6 +72,32 @@ describe('unfinished triggered runs of a superseded one-off task', () => {
       await bed.expectConverged()
     },
   )
+
+  test.each([
+    ['recurring task', { every: '10s', end: BEGAN_AT + 80_000 }, 'small'],
+    ['task with the largest payload', { after: '10s' }, '"'.repeat(131_000)],
+  ])('complete after the end of a %s', async (_, schedule, payload) => {
+    bed = new MeshFixture(2, { routed: true, replicas: 2 })
+    bed.handle('work', async (run, node) => {
+      if (bed.entered.length === 1) await node.sleep(600_000)
+      return run.payload === payload
+    })
+    await bed.found()
+    const [one, other] = bed.nodes as [FixtureNode, FixtureNode]
+    bed.isolate(one)
+    await bed.advance(50_000)
+    const task = { id: 't', name: 'work', payload, ...schedule }
+    await bed.done(one.api.schedule(task))
+    const id = await bed.done(one.api.trigger('t'))
+    await bed.advance(1000)
+    await bed.done(other.api.schedule(task))
+    await bed.advance(40_000)
+    await heal()
+    expect(await bed.done(other.api.runs('t'))).toContainEqual(
+      expect.objectContaining({ id, state: 'completed', result: true }),
+    )
+    expect(await bed.done(other.api.task('t'))).toBeNull()
+  })
 
   test('do not restart if the other side has cancelled the task', async () => {
     const { other } = await triggerAndCreateAgain()

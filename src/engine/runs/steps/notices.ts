@@ -10,7 +10,7 @@ import { utf8Of } from '../../../lib/bytes.ts'
 import { shouldInherit } from '../../../model/task/inheritance.ts'
 import {
   type ChildNotice,
-  type InheritanceNotice,
+  decodeInheritanceNotice,
   type InquiryNotice,
   isCancelNotice,
   isChunkDeletionNotice,
@@ -149,7 +149,7 @@ export class NoticeProcessor {
   }
 
   /**
-   * Delivers a manual trigger that was made on the other side of a partition. If the one-off task has already finished,
+   * Delivers a manual trigger that was made on the other side of a partition. If the task has already finished,
    * it is reopened for that run.
    */
   async #deliverInheritedTrigger(record: LiveRecord): Promise<() => void> {
@@ -167,7 +167,7 @@ export class NoticeProcessor {
       commitLog().atomically(subject, () =>
         this.#deliver(
           record,
-          reopenFinishedTask(this.#parts, decodeNotice(record) as InheritanceNotice, ended),
+          reopenFinishedTask(this.#parts, decodeInheritanceNotice(record.definition), ended),
         ),
       )
     }
@@ -197,7 +197,7 @@ export class NoticeProcessor {
     const { lifecycle, children } = this.#parts
     if (isCancelNotice(record.definition)) lifecycle.cancellation.cancelUnlessFinished(target)
     else if (isInheritanceNotice(record.definition)) {
-      const notice = decodeNotice(record) as InheritanceNotice
+      const notice = decodeInheritanceNotice(record.definition)
       // The notice is for a newer instance of the task, which has not arrived yet. Its sender may have seen that
       // instance in an unfinished range copy.
       if (target.life < notice.parent.life) return false
@@ -359,6 +359,6 @@ function decodeNotice({ definition }: LiveRecord): ChildNotice {
 function mayReopen(record: LiveRecord): boolean {
   return (
     isInheritanceNotice(record.definition) &&
-    (decodeNotice(record) as InheritanceNotice).definition !== undefined
+    decodeInheritanceNotice(record.definition).definition !== undefined
   )
 }
