@@ -169,7 +169,8 @@ export class Commands {
       return this.#respondAfterCommit(responder, call, { id, skipped: true }, position, method)
     }
     const isUnknown = record === undefined && !hasEnded && store.lastGenerationOf(taskId) === undefined
-    if (isUnknown && method === 'cancel') throw notFound(id)
+    if (isUnknown && method === 'cancel')
+      return this.#finish(responder, call, request, record, { id, cancelled: false, isUnknown }, position)
     const parts = {
       lifecycle,
       ownership,
@@ -212,13 +213,25 @@ export class Commands {
     position: LogPosition,
   ): void {
     const request = { caller, n, answer: JSON.stringify(answer) }
-    if (record === undefined)
-      this.#parts.store.unjournaledRequests.add(toTaskId(id), request, this.#parts.now())
+    if (record === undefined && method === 'cancel') this.#journalWithoutTask(toTaskId(id), request, position)
     // Store the response for deduplication. Skip that for an at-most-once or exactly-once task whose record is gone,
     // because the removal may not be committed yet.
     if (position.strict.size === 0 || record?.gone === false) this.#recordRequest(record, request, madeAt)
     if (record !== undefined) position.addAll(record.range, record.dots)
     this.#respondAfterCommit(responder, call, answer, position, method)
+  }
+
+  /** Journals a cancel that found no task. Otherwise, a repetition after a crash or a failover would cancel a newer task. */
+  #journalWithoutTask(taskId: string, request: RequestDedupEntry, position: LogPosition): void {
+    const { store, ownership, commitLog, requestTurnEnd } = this.#parts
+    const range = store.rangeOf(taskId)
+    if (store.writesBlockedBy !== undefined) return
+    if (position.strict.size === 0) return position.addAll(range, [store.journalRequest(range, request)])
+    // The response is valid only if the end of the strict task commits.
+    commitLog().committed(position, error => {
+      if (error === undefined && ownership().owns(range)) store.journalRequest(range, request)
+      requestTurnEnd()
+    })
   }
 
   /**
@@ -245,6 +258,7 @@ export class Commands {
     const commitLog = this.#parts.commitLog()
     commitLog.committed(position, (error, copies) => {
       if (error !== undefined) responder.refuse(call, error)
+      else if ('isUnknown' in answer && 'id' in answer) responder.refuse(call, notFound(String(answer.id)))
       else if (method === 'trigger') responder.answer(call, { ...this.#withCurrentRunId(answer), copies })
       else if (!preventsRuns(method)) responder.answer(call, { ...answer, copies })
       else {

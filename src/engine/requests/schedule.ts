@@ -583,9 +583,6 @@ export class ScheduleCalls {
     // Do this only after the creation has succeeded. A rejected request must not erase the previous result or
     // generation.
     if (previousGeneration !== undefined) store.removeResult(record)
-    if (!definition.isGenerated)
-      for (const request of store.unjournaledRequests.take(record.id, now()))
-        store.updated(record, { request })
     if (before !== undefined) lifecycle.disarm(before)
     lifecycle.reporter.taskCreated(record)
     lifecycle.settle(record)

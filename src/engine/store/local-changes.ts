@@ -31,6 +31,8 @@ export interface RangeSink {
   wrote(bytes: Uint8Array, dots: readonly Dot[]): void
 }
 
+type ChangedRecord = Pick<TaskRecord, 'range' | 'pastDots' | 'markChangeApplied'>
+
 export interface LocalChanges {
   /** The encoding context of the change that is being written. */
   readonly writer: ChangeWriter
@@ -39,7 +41,7 @@ export interface LocalChanges {
   /** Starts a change in a range, and returns the writer for its body. */
   begin(range: number): ByteWriter
   /** Finishes the journal entry, and notes the change's ID (actor and sequence number) in the record. */
-  end(record: TaskRecord): void
+  end(record: ChangedRecord): void
 }
 
 export class StandaloneChanges implements LocalChanges {
@@ -59,7 +61,7 @@ export class StandaloneChanges implements LocalChanges {
     return this.#journal.begin(range)
   }
 
-  end(record: TaskRecord): void {
+  end(record: ChangedRecord): void {
     record.markChangeApplied(this.writer.actor, this.#journal.end(record.range))
   }
 }
@@ -130,7 +132,7 @@ export class MeshChanges implements LocalChanges {
     return out
   }
 
-  end(record: TaskRecord): void {
+  end(record: ChangedRecord): void {
     const sink = this.#currentSink as RangeSink
     const bytes = sink.isUnshared ? NO_BYTES : this.#journal.viewFrom(this.#bodyOffset)
     this.#journal.endEntry()

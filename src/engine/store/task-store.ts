@@ -15,7 +15,14 @@
 import { CarillonError, InvariantError, invariant } from '../../errors.ts'
 import { compactBytes } from '../../lib/bytes.ts'
 import { idTimePrefix } from '../../lib/id-generator.ts'
-import { type Update, writeCreated, writeEnded, writeUpdate } from '../../model/task/change.ts'
+import {
+  type RequestDedupEntry,
+  type Update,
+  writeCreated,
+  writeEnded,
+  writeRequestOnly,
+  writeUpdate,
+} from '../../model/task/change.ts'
 import { hashText, isFollowUpId } from '../../model/task/derived-ids.ts'
 import type { Lack } from '../../model/task/lost-changes.ts'
 import { isStrict } from '../../model/task/policy.ts'
@@ -23,7 +30,7 @@ import type { ProposalOutcome, Run, TaskRecord } from '../../model/task/record.t
 import { stagedItems } from '../../model/task/staged.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import { expiryOf, isTaskFinished } from '../../model/task/transitions.ts'
-import type { Actors } from '../../model/task/versions.ts'
+import type { Actors, Dot } from '../../model/task/versions.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
 import type { Store, StoreCursor, StoreOp } from '../../ports/store.ts'
@@ -63,7 +70,6 @@ import { MeshRestartData, type RestartData, StandaloneRestartData } from './rest
 import { ApiReadTimeouts, RetryingStore, type SharedStore } from './retrying-store.ts'
 import { Snapshots } from './snapshots.ts'
 import { UnflushedRecords } from './unflushed-records.ts'
-import { UnjournaledRequests } from './unjournaled-requests.ts'
 
 export interface TaskStoreOptions {
   readonly ranges: number
@@ -153,7 +159,6 @@ export class TaskStore<R extends Run> {
   readonly options: TaskStoreOptions
   readonly history: RecentResults
   readonly requests: Requests
-  readonly unjournaledRequests: UnjournaledRequests
   readonly #ports: Ports
   readonly #host: TaskStoreHost<R>
   readonly #unflushed = new UnflushedRecords<R>()
@@ -194,7 +199,6 @@ export class TaskStore<R extends Run> {
       this.requests = requests
       this.#restartData = new StandaloneRestartData(requests)
     }
-    this.unjournaledRequests = new UnjournaledRequests(options.requestWindowMs)
     this.#apiReads = new ApiReadTimeouts(ports.clock, options.journal.fullPatienceMs)
     this.#retryingStore = new RetryingStore(ports.store, ports.clock, options.fullRetryMs, why => {
       // The journal does not exist yet during the first reads at startup.
@@ -730,6 +734,19 @@ export class TaskStore<R extends Run> {
       const { caller, n, answer } = update.request
       this.requests.add(caller, n, n, this.#ports.clock.now(), answer)
     }
+  }
+
+  /** Journals a request that found no task, and returns the ID of that change. */
+  journalRequest(range: number, request: RequestDedupEntry): Dot {
+    const dot = { range, actor: 0, n: 0 }
+    writeRequestOnly(this.#changes.begin(range), request)
+    this.#changes.end({
+      range,
+      pastDots: [],
+      markChangeApplied: (actor, n) => Object.assign(dot, { actor, n }),
+    })
+    this.requests.learn(request.caller, request.n, this.#ports.clock.now(), request.answer, dot)
+    return dot
   }
 
   #journalEnd(record: TaskRecord<R>, update: Update<R>): void {

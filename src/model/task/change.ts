@@ -37,6 +37,7 @@
 
 import { InvariantError } from '../../errors.ts'
 import { type ByteReader, type ByteWriter, CorruptBytes, hexOf } from '../../lib/bytes.ts'
+import { NOTICE_ID_SEPARATOR } from '../../lib/hash.ts'
 import { ACTIONS_CALLER, logFromText, logToText } from './actions/codec.ts'
 import type { ActionLog } from './actions/log.ts'
 import {
@@ -159,11 +160,24 @@ export function writeUpdate<R extends Run>(
     for (const run of runs) writeRunUpdate(out, run, writer.actors)
     for (const run of news) writeSteps(out, run)
   }
-  if (request !== undefined) {
-    for (let i = 0; i < CALLER_BYTES * 2; i += 2) out.u8(Number.parseInt(request.caller.slice(i, i + 2), 16))
-    out.varuint(request.n)
-    out.utf8(request.answer)
-  }
+  if (request !== undefined) writeRequest(out, request)
+}
+
+/**
+ * Writes a change that only records a request. It has the form of the end of a task that cannot exist, because every
+ * release accepts such an end without a record.
+ */
+export function writeRequestOnly(out: ByteWriter, request: RequestDedupEntry): void {
+  out.u8(HAS_REQUEST_FLAG | TASK_ENDED_FLAG)
+  out.ascii(NOTICE_ID_SEPARATOR)
+  out.f64(0)
+  writeRequest(out, request)
+}
+
+function writeRequest(out: ByteWriter, { caller, n, answer }: RequestDedupEntry): void {
+  for (let i = 0; i < CALLER_BYTES * 2; i += 2) out.u8(Number.parseInt(caller.slice(i, i + 2), 16))
+  out.varuint(n)
+  out.utf8(answer)
 }
 
 /** Fast path of `writeUpdate` for the most common change, a one-off task that ends with its first run. */

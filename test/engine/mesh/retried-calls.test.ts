@@ -58,3 +58,24 @@ test('a call retried after the task has finished does not run it again', async (
   await bed.advance(1000)
   expect(bed.entered).toHaveLength(1)
 })
+
+test.each(['finished', 'unknown'])(
+  'a cancel that found its task %s does not cancel a newer task after a failover',
+  async state => {
+    const { caller, owner, task } = await founded()
+    if (state === 'finished') await bed.done(caller.api.schedule(task))
+    await bed.advance(2000)
+    const cancel = () =>
+      bed.done(caller.api.cancel(task.id, { requestId: 'cancel' }).catch(({ code }) => code))
+    const response = state === 'finished' ? false : 'NOT_FOUND'
+    expect(await cancel()).toBe(response)
+    owner.crash()
+    await bed.advance(15_000)
+    await bed.done(caller.api.schedule({ ...task, after: '1h' }))
+    expect(await cancel()).toBe(response)
+    await bed.restart(owner)
+    await bed.advance(10_000)
+    expect(await cancel()).toBe(response)
+    expect(await bed.done(caller.api.task(task.id))).toMatchObject({ state: 'scheduled' })
+  },
+)
