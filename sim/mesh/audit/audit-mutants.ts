@@ -5,7 +5,7 @@
 import { IntentStore } from '../../../src/engine/mesh/ranges/intents.ts'
 import { Owners } from '../../../src/engine/mesh/ranges/owners.ts'
 import { Proposals } from '../../../src/engine/mesh/ranges/proposals.ts'
-import { PartitionReconciler } from '../../../src/engine/runs/reconciliation.ts'
+import { ActionCorrector } from '../../../src/engine/runs/action-corrector.ts'
 import { Drafts, type RangeDrafts } from '../../../src/engine/store/drafts.ts'
 import { MeshRecords } from '../../../src/engine/store/mesh-records.ts'
 import type { Update } from '../../../src/model/task/change.ts'
@@ -82,8 +82,8 @@ export const AUDIT_MUTANTS: readonly Mutant[] = [
   patchMutant(
     'pause-not-inherited',
     'a creation that is retried on the other side of a partition undoes a pause, cancel or skip',
-    PartitionReconciler.prototype,
-    'applied',
+    ActionCorrector.prototype,
+    'check',
     () => () => undefined,
     'task-audit',
   ),

@@ -20,12 +20,14 @@ import { dependencyIdsOf } from '../../model/task/when.ts'
 import type { CallRequest } from '../../model/wire/calls.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
+import type { Ownership } from '../runs/ownership.ts'
 import { isFromCompletion } from '../runs/schedule-exceptions.ts'
 import { processedUpToOf, setSkips } from '../runs/skips.ts'
 import type { TaskStore } from '../store/task-store.ts'
 
 interface SkipParts {
   readonly lifecycle: Lifecycle
+  readonly ownership: Pick<Ownership, 'mayLackChanges'>
   readonly store: TaskStore<LiveRun>
   readonly now: () => number
 }
@@ -100,7 +102,11 @@ export function skip(
   const hlc = parts.lifecycle.actions.command(record, undo === true ? 'unskip' : 'skip', { caller, n }, [
     requested,
   ])
-  if (JSON.stringify(skips) !== JSON.stringify(before)) setSkips(parts, record, skips, processedUpTo, hlc)
+  // An older release ignores the action log, so a repeated skip needs a new version to override a concurrent undo.
+  const mayBeUndone =
+    undo !== true && record.actions !== undefined && parts.ownership.mayLackChanges(record.range)
+  if (mayBeUndone || JSON.stringify(skips) !== JSON.stringify(before))
+    setSkips(parts, record, skips, processedUpTo, hlc)
   const nextAt = record.definition.hasExtendedSchedule ? exceptions.upcoming(record) : record.nextAt
   // Undoing an explicit period also lists past occurrences, which a backfill can now run.
   const listAfter = undo === true && span !== undefined ? 0 : processedUpTo

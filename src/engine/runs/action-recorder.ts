@@ -28,16 +28,16 @@ import type { Skip } from '../../model/task/schedule/schedule.ts'
 import { SKIPS_MAX, skipSameTimes } from '../../model/task/schedule/skip-spans.ts'
 import type { DefiningCall } from '../store/history/recent-results.ts'
 import { isCoalesced } from './coalescing.ts'
-import type { EngineContext } from './context.ts'
+import type { RunContext } from './lifecycle/host.ts'
 import type { LiveRecord } from './live-run.ts'
 
 /** How long an action is retained, in request windows. The second window allows time to detect a partition. */
 const RETENTION_WINDOWS = 2
 
 export class ActionRecorder {
-  readonly #context: EngineContext
+  readonly #context: RunContext
 
-  constructor(context: EngineContext) {
+  constructor(context: RunContext) {
     this.#context = context
   }
 
@@ -152,7 +152,17 @@ export class ActionRecorder {
       log.actions.some(({ hlc }) => hlc < floor) &&
       !log.actions.some(each => each.hlc >= floor && mayBeConcurrent(each))
     const retained = canPrune ? joinLogs(log, checkpointOf(record, floor)) : log
-    this.#write(record, withActions(retained, [{ ...action, certainty }]))
+    const revisionMin = certainty === CERTAINTY.certain ? 0 : this.#revisionByTime(action)
+    this.#write(record, withActions(retained, [{ ...action, certainty, revisionMin }]))
+  }
+
+  /**
+   * With the time as the revision, the merge itself picks the later request, so a losing definition starts no run before
+   * its correction. Returns 0 for a skip, which must not outrank a replacement. Also returns 0 while a member still counts
+   * its edits, because that member's later requests would always lose.
+   */
+  #revisionByTime({ hlc, spans }: Action): number {
+    return spans.length > 0 || this.#context.host.hasMemberWithout('action-log') ? 0 : Math.floor(hlc / 1000)
   }
 
   #certaintyOf({ range }: LiveRecord, { actions }: ActionLog, { request, hlc }: Action): number {

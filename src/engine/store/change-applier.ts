@@ -36,6 +36,9 @@ export const ENDED_RUNS_MAX = 100
  */
 const DISPLACED_BYTES_MAX = 8 * 1024 * 1024
 
+/** How long a client repeats a call with the same request ID. */
+const CLIENT_RETRY_MS = 15 * 60_000
+
 interface ChangeApplierParts<R extends Run> {
   readonly memory: Memtable<R>
   readonly unflushed: UnflushedRecords<R>
@@ -307,7 +310,8 @@ export function inheritActions(
   seen: VersionVector | undefined,
 ): boolean {
   // A stale copy of an earlier task has missed that task's end. A cancelled one can still expose a retried creation.
-  if (other.life < record.life && !other.cancelled && seen?.coversAll(other.dots) === true) return false
+  const mayBeRetried = other.cancelled && record.life - other.life < CLIENT_RETRY_MS
+  if (other.life < record.life && !mayBeRetried && seen?.coversAll(other.dots) === true) return false
   const log = logOfBoth(record, other)
   if (log !== undefined) record.actions = log
   return log !== undefined

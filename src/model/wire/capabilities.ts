@@ -33,6 +33,8 @@ export const CAPABILITIES = [
   'quarantine',
   // The node applies queue pauses and run-time concurrency limits.
   'queue-controls',
+  // The node merges concurrent changes to a task by request and time.
+  'action-log',
 ] as const
 
 export type Capability = (typeof CAPABILITIES)[number]

@@ -53,6 +53,8 @@ export interface Action {
   readonly definition: Definition | undefined
   /** True if the task has run to its end under this definition. */
   readonly isFinished: boolean
+  /** The lowest revision for the version that the action writes. Only the executing owner has this field. */
+  readonly revisionMin?: number
 }
 
 export interface ActionLog {
@@ -125,16 +127,10 @@ export function mayBeConcurrent({ certainty }: Action): boolean {
   return certainty === CERTAINTY.uncertain || certainty === CERTAINTY.original
 }
 
-/**
- * Returns the lowest revision for the version that the action at `hlc` writes. If another owner may be changing the task,
- * the revision is the time. The merge then picks the later request even on an older release, and few corrections remain.
- * A skip copies the definition, so it must not outrank a replacement.
- */
+/** Returns the lowest revision for a new version with the timestamp `hlc`. */
 export function revisionMinOf(log: ActionLog | undefined, hlc: number): number {
   const action = log?.actions.at(-1)
-  return action?.hlc === hlc && mayBeConcurrent(action) && action.spans.length === 0
-    ? Math.floor(hlc / 1000)
-    : 0
+  return action?.hlc === hlc ? (action.revisionMin ?? 0) : 0
 }
 
 const NO_SPANS: readonly Skip[] = []
