@@ -138,8 +138,9 @@ export type ErrorCode =
   // Mesh errors
   /**
    * The call had no effect because no node could accept it within 10 seconds. Either the task has no reachable owner, the
-   * owner cannot reach enough replicas, or this node has not been admitted to the mesh. Fix the cause that the message
-   * names, then try again. From `run.assertOwned()`, this code means that the attempt no longer owns the run.
+   * owner cannot reach enough replicas, or this node has not been admitted to the mesh. From a read, this code means that
+   * the reachable nodes may lack the data, so the task may still exist. Fix the cause that the message names, then try
+   * again. From `run.assertOwned()`, this code means that the attempt no longer owns the run.
    */
   | 'NOT_OWNER'
   /**

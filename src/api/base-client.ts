@@ -8,7 +8,7 @@ import { memoryBudget } from '../adapters/system/memory-budget.ts'
 import { startProbe, type WatchdogSettings } from '../adapters/watchdog/probe.ts'
 import { handlerNameOf } from '../engine/events/event-types.ts'
 import { TaskCallSequencer } from '../engine/requests/call-order.ts'
-import { CarillonError } from '../errors.ts'
+import { CarillonError, isCarillonError } from '../errors.ts'
 import { printable } from '../lib/text.ts'
 import type { DefinitionInput } from '../model/task/definition.ts'
 import { idOfKey } from '../model/task/derived-ids.ts'
@@ -184,6 +184,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       event => this.#onEvent(event),
     )
     const readyWait = new ReadinessGate(waitMs => engineCalls.call({ method: 'ready', waitMs }), {
+      clock,
       isOpen: kind.isStandalone || options.isDatabaseClient === true,
       queuedMax: PENDING_CALLS_MAX,
       queuedBytesMax: unacknowledgedBytesMax,
@@ -256,7 +257,11 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       { ...options, ...kind },
     )
     const task = (id: string, signal: AbortSignal | undefined): Promise<TaskView | null> =>
-      this.task(id, { signal })
+      this.task(id, { signal }).catch((error: unknown) => {
+        // An owner that may lack the task names itself. It can still accept the new definition.
+        if (isCarillonError(error, 'NOT_OWNER') && error.owner !== undefined) return null
+        throw error
+      })
     const when = new DependencyScheduler({ clock, task, order })
     this.#scheduling = new Scheduling({
       ...{ engineCalls, readinessGate: readyWait, clock },

@@ -57,7 +57,7 @@ export class CallSender {
       return await this.query(method, fields, options)
     } catch (error) {
       if (!isCarillonError(error, 'NOT_OWNER')) throw error
-      await this.#readinessGate.ready(options?.signal)
+      await this.#readinessGate.readyForCall(options?.signal)
       return this.query(method, fields, options)
     }
   }

@@ -8,6 +8,7 @@
  * - Queued calls are sent in FIFO order.
  * - A call that is aborted in the queue is never sent. Its error explains why the mesh is not ready.
  * - If every other node rejects this node, queued calls fail with the reason, because waiting would not help.
+ * - If the node is a member of an existing mesh and cannot reach a quorum, a queued call fails after `ISOLATED_WAIT_MS`.
  */
 
 import { CarillonError, isCarillonError } from '../errors.ts'
@@ -17,6 +18,7 @@ import { isUnknownCallError, unsupportedVersionText } from '../model/wire/capabi
 import type { Clock } from '../ports/clock.ts'
 
 interface ReadinessGateOptions {
+  readonly clock: Pick<Clock, 'monotonic'>
   /** True for a standalone node, which has no mesh to wait for, and for a client whose calls must fail without a node. */
   readonly isOpen: boolean
   /** Maximum number of queued tasks and calls. */
@@ -29,6 +31,8 @@ interface ReadinessGateOptions {
 type ReadinessQuery = (waitMs: number) => Promise<CallResponses['ready']>
 
 interface QueuedCall {
+  /** When the call was made, in monotonic ms. */
+  readonly since: number
   readonly count: number
   readonly send: () => void
   readonly reject: (error: CarillonError) => void
@@ -36,6 +40,8 @@ interface QueuedCall {
 
 /** The duration of each long poll, and therefore the maximum age of `notReadyReason`. */
 const LONG_POLL_MS = 500
+/** How long a call waits on an isolated member. It exceeds the usual deadline, because a whole mesh restarts node by node. */
+const ISOLATED_WAIT_MS = 30_000
 
 export class ReadinessGate {
   readonly #query: ReadinessQuery
@@ -50,6 +56,8 @@ export class ReadinessGate {
   #pendingQuery: Promise<CallResponses['ready']> | undefined
   #stopError: CarillonError | undefined
   #notReadyReason: string | null = null
+  /** Since when every response has reported isolation, in monotonic ms. */
+  #isolatedSince = Number.POSITIVE_INFINITY
 
   constructor(query: ReadinessQuery, options: ReadinessGateOptions) {
     this.#query = query
@@ -96,6 +104,7 @@ export class ReadinessGate {
         signal?.removeEventListener('abort', abort)
       }
       const queued: QueuedCall = {
+        since: this.#options.clock.monotonic(),
         count,
         send: () => {
           dequeue()
@@ -120,7 +129,21 @@ export class ReadinessGate {
    * Resolves once a new query shows that the mesh is ready. Rejects with ABORTED, with NOT_OWNER if every other node
    * rejects this node, or with the error that stopped the engine.
    */
-  async ready(signal: AbortSignal | undefined): Promise<void> {
+  ready(signal: AbortSignal | undefined): Promise<void> {
+    return this.#waitUntilReady(signal, () => false)
+  }
+
+  /** Like `ready`, but with the deadline of a queued call. */
+  readyForCall(signal: AbortSignal | undefined): Promise<void> {
+    const since = this.#options.clock.monotonic()
+    return this.#waitUntilReady(signal, () => this.#isOverdue(since))
+  }
+
+  #isOverdue(since: number): boolean {
+    return this.#options.clock.monotonic() - Math.max(since, this.#isolatedSince) >= ISOLATED_WAIT_MS
+  }
+
+  async #waitUntilReady(signal: AbortSignal | undefined, isOverdue: () => boolean): Promise<void> {
     const aborted = Promise.withResolvers<never>()
     aborted.promise.catch(() => undefined)
     const abort = (): void => aborted.reject(abortedWhileWaiting(signal as AbortSignal, this.#notReadyReason))
@@ -132,6 +155,7 @@ export class ReadinessGate {
         const response = await Promise.race([this.#sharedPoll(waitMs), aborted.promise])
         if (response.ready) return
         if (response.isShutOut) throw joinRejectedError(response.missing)
+        if (isOverdue()) throw isolatedError(response.missing)
       }
     } finally {
       signal?.removeEventListener('abort', abort)
@@ -162,7 +186,8 @@ export class ReadinessGate {
     this.#isWatching = true
     try {
       for (let waitMs = 0; !this.#isOpen && this.#stopError === undefined; waitMs = LONG_POLL_MS) {
-        const { isShutOut, missing: notReadyReason } = await this.#sharedPoll(waitMs)
+        const { isShutOut, isIsolated, missing: notReadyReason } = await this.#sharedPoll(waitMs)
+        if (isIsolated) this.#rejectOverdue(isolatedError(notReadyReason))
         if (!isShutOut) continue
         for (const queued of [...this.#queue]) queued.reject(joinRejectedError(notReadyReason))
         break
@@ -173,6 +198,13 @@ export class ReadinessGate {
       for (const queued of [...this.#queue]) queued.reject(why)
     } finally {
       this.#isWatching = false
+    }
+  }
+
+  #rejectOverdue(error: CarillonError): void {
+    for (const queued of this.#queue) {
+      if (!this.#isOverdue(queued.since)) return
+      queued.reject(error)
     }
   }
 
@@ -199,6 +231,9 @@ export class ReadinessGate {
       else throw error
     }
     this.#notReadyReason = response.missing
+    this.#isolatedSince = response.isIsolated
+      ? Math.min(this.#isolatedSince, this.#options.clock.monotonic())
+      : Number.POSITIVE_INFINITY
     if (response.ready) this.#open()
     return response
   }
@@ -224,6 +259,13 @@ function abortedWhileWaiting(signal: AbortSignal, missing: string | null): Caril
     'ABORTED',
     `The call was cancelled by its AbortSignal and had no effect. The mesh was not ready${why || '.'}`,
     { cause: signal.reason },
+  )
+}
+
+function isolatedError(missing: string | null): CarillonError {
+  return new CarillonError(
+    'NOT_OWNER',
+    `The call had no effect, because the node did not reach the rest of its mesh within ${ISOLATED_WAIT_MS / 1000} s: ${missing}. Retry later, or await ready() first.`,
   )
 }
 

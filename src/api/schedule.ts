@@ -109,7 +109,7 @@ export class Scheduling {
       )
     // Validate the task even if no process has the handler.
     this.#buildDefinitions([task], {}, () => '')
-    await this.#parts.readinessGate.ready(signal)
+    await this.#parts.readinessGate.readyForCall(signal)
     const { processes = [], handlers } = await this.#statusFromAllNodes(signal)
     const wanted = queueNameOf(task.name, task.label)
     const targets = processes.filter(each => each.handlers.includes(wanted))
@@ -174,7 +174,7 @@ export class Scheduling {
     const defined = this.#buildDefinitions(others, call, i =>
       list.length === 1 ? '' : `[${list.indexOf(others[i]!)}]`,
     )
-    await readinessGate.ready(call.signal)
+    await readinessGate.readyForCall(call.signal)
     const parts: ImportParts = {
       engineCalls,
       task: (id, signal) => this.#parts.task(id, { signal }),

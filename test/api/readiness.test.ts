@@ -5,6 +5,7 @@ import type { CallResponses } from '../../src/model/wire/calls.ts'
 
 type Answer = CallResponses['ready']
 
+const clock = { now: 0, monotonic: (): number => clock.now }
 const NOT_YET: Answer = { ready: false, missing: 'two nodes', isShutOut: false }
 const NOW: Answer = { ready: true, missing: null, isShutOut: false }
 
@@ -22,7 +23,7 @@ class Bed {
         this.#answer = answer => (answer instanceof CarillonError ? reject(answer) : resolve(answer))
       })
     }
-    this.readyWait = new ReadinessGate(ask, { isOpen: false, queuedMax: heldMax })
+    this.readyWait = new ReadinessGate(ask, { clock, isOpen: false, queuedMax: heldMax })
   }
 
   async answer(answer: Answer | CarillonError): Promise<void> {
@@ -141,11 +142,35 @@ test('calls are not queued if the mesh became ready before the first call', asyn
 
 test('the call queue is bounded in bytes', async () => {
   const ready = Promise.withResolvers<Answer>()
-  const gate = new ReadinessGate(() => ready.promise, { isOpen: false, queuedMax: 100, queuedBytesMax: 10 })
+  const gate = new ReadinessGate(() => ready.promise, {
+    clock,
+    isOpen: false,
+    queuedMax: 100,
+    queuedBytesMax: 10,
+  })
   const call = (): Promise<string> => gate.runWhenReady(async () => 'sent', 1, undefined, 6)
   const queued = [call(), call()]
   await expect(call()).rejects.toMatchObject({ code: 'TOO_MANY' })
   ready.resolve(NOW)
   expect(await Promise.all(queued)).toEqual(['sent', 'sent'])
   expect(gate.overloadError).toBeUndefined()
+})
+
+test('only the time in isolation counts towards the deadline of a queued call', async () => {
+  const bed = new Bed()
+  const outcomes: unknown[] = []
+  const call = (n: number) => void bed.call(n).catch(({ code }) => outcomes.push(code))
+  const isolatedAfter = (ms: number): Promise<void> => {
+    clock.now += ms
+    return bed.answer({ ...NOT_YET, isIsolated: true })
+  }
+  call(1)
+  await bed.answer(NOT_YET)
+  await isolatedAfter(600_000)
+  await isolatedAfter(29_000)
+  expect(outcomes).toEqual([])
+  call(2)
+  await isolatedAfter(1000)
+  await bed.answer(NOW)
+  expect([outcomes, bed.sent]).toEqual([['NOT_OWNER'], [2]])
 })

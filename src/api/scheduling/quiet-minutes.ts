@@ -4,6 +4,7 @@
  * task ID breaks ties, so concurrent processes also spread their tasks.
  */
 
+import { isCarillonError } from '../../errors.ts'
 import { inParallel } from '../../lib/in-parallel.ts'
 import type { DefinitionInput } from '../../model/task/definition.ts'
 import {
@@ -103,8 +104,13 @@ export class AutoJitterPlanner {
 
   async #loadSnapshot(): Promise<TaskSnapshot> {
     const tasks: ForecastTask[] = []
-    for await (const { id, name, schedule, state, nextAt, occurrences } of this.#parts.tasks())
-      if (tasks.push({ id, name, schedule, state, nextAt, occurrences }) >= SAMPLED_TASKS_MAX) break
+    try {
+      for await (const { id, name, schedule, state, nextAt, occurrences } of this.#parts.tasks())
+        if (tasks.push({ id, name, schedule, state, nextAt, occurrences }) >= SAMPLED_TASKS_MAX) break
+    } catch (error) {
+      // The tasks are only a sample, so unreachable ones can be left out.
+      if (!isCarillonError(error, 'NOT_OWNER')) throw error
+    }
     const calendars = indexCalendars(tasks.some(hasCalendars) ? await this.#parts.calendars() : [])
     return { at: this.#parts.now(), tasks, calendars, forecasts: new Map() }
   }

@@ -90,7 +90,9 @@ async function writeBackupContent(
   cut: BackupSnapshotSet | undefined,
 ): Promise<BackupSummary> {
   const hasHistory = !context.flags.has('--without-history')
-  const isUnsure = [before, await node.status()].some(mayBeMissingWrites)
+  const isUnsure =
+    [before, await node.status()].some(mayBeMissingWrites) ||
+    cut?.snapshots.some(each => each.isUnsure) === true
   let [tasks, runs] = [0, 0]
   for await (const line of cut === undefined ? linesWithoutSnapshot(node) : linesOfSnapshot(node, cut)) {
     if ('history' in line && !hasHistory) continue

@@ -91,10 +91,19 @@ export function createCallServices(options: CallsOptions, parts: CallsParts): Ca
     taskSearches: new TaskSearches(parts, queries),
     scanTasks: async request => new BulkScan({ ...parts, queries }, request).read(),
     searchRuns: request => searchRuns(parts, history, request),
-    tasks: ({ filter, after, limit, ranges }) => {
+    tasks: async ({ filter, after, limit, ranges }) => {
       if (ranges === undefined) return queries.tasks(filter, after, limit)
       const owns = (range: number): boolean => parts.ownership().rejection(range) === undefined
-      return queries.tasksOf(decodeRangeSet(ranges), owns, filter, after, limit)
+      const requested = decodeRangeSet(ranges)
+      const [first] = requested
+      for (const range of requested) {
+        const missing = owns(range) ? parts.mesh()?.missingData.rangeRejection(range) : undefined
+        if (missing === undefined) continue
+        // The listing asks for an omitted range again when it gets there, and then receives the reason.
+        if (range === first) throw missing
+        requested.delete(range)
+      }
+      return queries.tasksOf(requested, owns, filter, after, limit)
     },
   }
 }

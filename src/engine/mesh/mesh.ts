@@ -32,6 +32,7 @@ import type { OpenedStore, TaskStore } from '../store/task-store.ts'
 import { AutoForget } from './auto-forget.ts'
 import { Departure, type DepartureHost } from './departure.ts'
 import { membersToForget } from './drain.ts'
+import { MissingData } from './missing-data.ts'
 import { routeNetworkEvents } from './network-events.ts'
 import { NodeNames } from './node-names.ts'
 import { ownershipMismatchError, ownershipModeOf, rangeCountMismatchError } from './ownership-mode.ts'
@@ -50,7 +51,6 @@ import { PeerStatus, type PeerStatusOptions } from './peers/peer-status.ts'
 import { QueueListing } from './peers/queue-listing.ts'
 import { MeshSearch } from './peers/search.ts'
 import { MeshTaskListing } from './peers/task-listing.ts'
-import { missingMajority } from './ranges/majority.ts'
 import type { Placement } from './ranges/placement/placement.ts'
 import { Ranges, type RangesOptions } from './ranges/ranges.ts'
 import { MeshRejection, Readiness } from './readiness.ts'
@@ -130,6 +130,7 @@ export class Mesh implements MeshCalls {
   /** The mesh interface that rate and concurrency limits use. */
   readonly forLimits: LimitsMeshAdapter
   readonly #readiness: Readiness
+  readonly missingData: MissingData
   readonly others: OtherNodes
   readonly #autoForget: AutoForget | undefined
   readonly #rejections = new Map<string, string>()
@@ -242,6 +243,12 @@ export class Mesh implements MeshCalls {
     )
     const { requests } = options
     const { owners } = this.ranges
+    this.missingData = new MissingData({
+      self: network.self,
+      store,
+      ranges: this.ranges,
+      view: () => this.membership.view,
+    })
     const peers = {
       ...{ clock, self: network.self, ranges: meta.ranges, requestTurnEnd, failed },
       view: () => this.membership.view,
@@ -252,6 +259,7 @@ export class Mesh implements MeshCalls {
       away: (range: number) => this.#replicas.unreachableText(range, this.names),
       link: (node: string) => this.links.get(node),
       capabilities: this.capabilities,
+      missingData: this.missingData,
     }
     this.links = new PeerLinks(
       {
@@ -304,7 +312,7 @@ export class Mesh implements MeshCalls {
     this.queueListing = new QueueListing({
       ...peers,
       nameOf: node => this.names.displayNameOf(node),
-      mayLackWrites: range => this.#replicas.mayLackWrites(range),
+      mayLackWrites: range => this.#replicas.mayLackWrites(range) || this.missingData.lacksCurrentCopy(range),
       waitUntilReady: waitMs => this.#readiness.waitUntilReady(waitMs),
       here: ranges => services.queueCounter.of(ranges),
     })

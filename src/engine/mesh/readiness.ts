@@ -128,7 +128,7 @@ export class Readiness {
   /** Why the node is not ready, or undefined if it is ready. */
   get missing(): string | undefined {
     const { membership, ranges } = this.#parts
-    const { isAdmitted, quorum, view, bootstrapProgress } = membership
+    const { isAdmitted, view, bootstrapProgress } = membership
     if (!isAdmitted) {
       return `${notJoinedText(membership, bootstrapProgress)}${this.#reasons(this.#options.join)}`
     }
@@ -138,7 +138,7 @@ export class Readiness {
     const { stores } = view
     const away = stores.filter(({ state }) => state !== 'live')
     const live = stores.length - away.length
-    const needed = stores.length === TWO_MEMBERS ? 1 : quorum
+    const needed = this.#liveMembersNeeded
     if (live < needed) {
       const names = away
         .slice(0, ITEMS_PER_MESSAGE_MAX)
@@ -148,6 +148,18 @@ export class Readiness {
     }
     const unserved = this.#unownedRangeCount
     return 2 * unserved < ranges ? undefined : unservedText(unserved, ranges)
+  }
+
+  get #liveMembersNeeded(): number {
+    const { view, quorum } = this.#parts.membership
+    return view.stores.length === TWO_MEMBERS ? 1 : quorum
+  }
+
+  /** False while the mesh first forms, and while a shared database's stores fail over, because both end by themselves. */
+  get #isIsolated(): boolean {
+    const { meshId, view } = this.#parts.membership
+    if (meshId === undefined || this.#options.isAdoptable === true) return false
+    return view.stores.filter(({ state }) => state === 'live').length < this.#liveMembersNeeded
   }
 
   get #unownedRangeCount(): number {
@@ -178,7 +190,12 @@ export class Readiness {
     await waitUntil(this.#parts.clock, isOver, { pauseMs: POLL_INTERVAL_MS, forMs, signal: wait.signal })
     this.#waits.delete(wait)
     const missing = this.#startupNotReadyReason ?? null
-    return { ready: missing === null, missing, isShutOut: this.#isPermanentlyRejected }
+    return {
+      ready: missing === null,
+      missing,
+      isShutOut: this.#isPermanentlyRejected,
+      ...(this.#isIsolated && { isIsolated: true }),
+    }
   }
 
   /** Ends all waits. */

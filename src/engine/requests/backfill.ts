@@ -100,6 +100,7 @@ export async function backfill(
 async function loadDefinition(parts: BackfillParts, { id }: Request, round: RetryRound): Promise<Definition> {
   const { store, ownership, mesh } = parts
   const range = store.rangeOf(id)
+  const missing = mesh()?.missingData.absenceRejection(id)
   const [record] = await store.load([id])
   if (record !== undefined) store.release(record)
   const isUnknown = record === undefined && ownership().rejection(range) === undefined
@@ -107,7 +108,7 @@ async function loadDefinition(parts: BackfillParts, { id }: Request, round: Retr
   const isElsewhere = known !== undefined && isOpenRemotely(known)
   const refusal = round.checkChange(range, isElsewhere ? notReplicatedYet(id) : ownership().rejection(range))
   if (refusal !== undefined) throw refusal
-  if (record === undefined) throw notFound(id)
+  if (record === undefined) throw round.checkChange(range, missing) ?? notFound(id)
   const why = whyNotBackfillable(record.definition)
   if (why === undefined) return record.definition
   throw new CarillonError('INVALID', `Cannot backfill task "${id}": ${why}.`, { field: 'id' })

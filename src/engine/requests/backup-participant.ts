@@ -111,7 +111,7 @@ export class BackupParticipant {
   }
 
   #takeSnapshot(backup: string): Omit<NodeSnapshot, 'node'> {
-    const { store, clock } = this.#parts
+    const { store, clock, mesh } = this.#parts
     const { ranges, inFlight, intents } = this.#requireActivePause(backup)
     if (!intents.every(intent => this.#isStored(intent)))
       throw snapshotLostError('at-most-once or exactly-once tasks are moving to another node')
@@ -130,6 +130,7 @@ export class BackupParticipant {
     return {
       ranges,
       at: clock.now(),
+      ...(ranges.some(range => mesh()?.missingData.lacksCurrentCopy(range)) && { isUnsure: true }),
       inDoubt: [
         ...new Set(inFlight.map(({ definition }) => definition.name)),
         ...(intents.length > 0 ? ['strict tasks'] : []),

@@ -1,6 +1,6 @@
 /** Maps each call method to the service that computes its response. */
 
-import { CarillonError } from '../../errors.ts'
+import { CarillonError, isCarillonError } from '../../errors.ts'
 import {
   type CallRequest,
   type CallResponses,
@@ -12,7 +12,7 @@ import { CAPABILITIES } from '../../model/wire/capabilities.ts'
 import { backfill } from './backfill.ts'
 import type { RetryRound } from './call-order.ts'
 import type { CallServices, CallsParts } from './call-services.ts'
-import type { Command } from './change-tasks.ts'
+import { type Command, toTaskId } from './change-tasks.ts'
 import { withIncidents } from './explain/incidents.ts'
 import { handleHistorySync } from './history.ts'
 import { listQueues } from './queue-list.ts'
@@ -34,17 +34,32 @@ export type CallHandlers = {
 export function callHandlers(parts: CallsParts, services: CallServices): CallHandlers {
   return {
     // Tasks
-    task: ({ id }) => services.details.task(id),
-    runs: ({ id, limit }) => services.details.runs(id, limit),
-    logs: async ({ id }) => ({ logs: await services.details.logs(id) }),
+    task: ({ id }) =>
+      readTask(
+        parts,
+        id,
+        () => services.details.task(id),
+        ({ task }) => task === null,
+      ),
+    runs: ({ id, limit }) => readTask(parts, id, () => services.details.runs(id, limit)),
+    logs: async ({ id }) => ({
+      logs: await readTask(
+        parts,
+        id,
+        () => services.details.logs(id),
+        async logs => logs.length === 0 && (await services.details.task(toTaskId(id))).task === null,
+      ),
+    }),
     quarantine: ({ isRemote }) => ({ hasConflict: parts.quarantine.conflictsWith(isRemote) }),
     known: ({ id }) => services.details.known(id),
-    forecast: async ({ id }) => ({ forecast: await services.forecaster.forecast(id) }),
+    forecast: async ({ id }) => ({
+      forecast: await readTask(parts, id, () => services.forecaster.forecast(id)),
+    }),
     queues: () => listQueues(parts, services.queueCounter),
     'queue-counts': ({ ranges }) => services.queueCounter.of(decodeRangeSet(ranges)),
     'queue-load': ({ handlers }) => services.forecaster.ownLoad(handlers),
     explain: async ({ id, at, forecast = true }) => {
-      const explanation = await services.forecaster.explain(id, at, forecast)
+      const explanation = await readTask(parts, id, () => services.forecaster.explain(id, at, forecast))
       if (!services.incidents.mayAffect(explanation)) return { explanation }
       return { explanation: withIncidents(explanation, await services.status.read(false)) }
     },
@@ -153,6 +168,22 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
       ...announcedControls(parts),
     }),
   }
+}
+
+/** Runs a query about a task. If the query finds nothing on a node that may lack the task, rejects with the reason. */
+async function readTask<T>(
+  parts: CallsParts,
+  id: string,
+  read: () => Promise<T>,
+  isAbsent?: (response: T) => boolean | Promise<boolean>,
+): Promise<T> {
+  const rejection = parts.mesh()?.missingData.absenceRejection(toTaskId(id))
+  if (rejection === undefined) return await read()
+  const response = await read().catch((error: unknown) => {
+    throw isCarillonError(error, 'NOT_FOUND') ? rejection : error
+  })
+  if (await isAbsent?.(response)) throw rejection
+  return response
 }
 
 /** A node that is still joining announces no queue controls, because they may come from its time outside the mesh. */

@@ -50,6 +50,8 @@ export class Calls {
       return this.#queryTask(responder, call, request.id, round, () =>
         Promise.resolve(this.#invokeHandler(request, responder, round)),
       )
+    const incomplete = this.#parts.mesh()?.missingData.listRejection(request)
+    if (incomplete !== undefined) throw incomplete
     const handle = this.#invokeHandler(request, responder, round)
     responder.answer(call, handle instanceof Promise ? await handle : handle)
   }

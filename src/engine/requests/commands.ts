@@ -9,6 +9,7 @@ import type { RequestDedupEntry } from '../../model/task/change.ts'
 import { parseRunId, runIdOf } from '../../model/task/ids.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import { mismatchBeingRechecked, NOTE, noteOf } from '../../model/task/steps/notes.ts'
+import { deadRunOf, isTaskFinished } from '../../model/task/transitions.ts'
 import { type CallRequest, callDefinitionOf, type MeshCalls } from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Events } from '../events/events.ts'
@@ -108,10 +109,15 @@ export class Commands {
     const taskId = toTaskId(request.id)
     const known = await (this.#parts.mesh() as MeshCalls).others.known(taskId)
     const record = await this.#loadForCommand(request)
-    const { store, ownership } = this.#parts
+    const { store, ownership, mesh } = this.#parts
     const range = store.rangeOf(taskId)
     if (record === undefined && isOpenRemotely(known))
-      throw round.checkChange(range, ownership().rejection(range) ?? notReplicatedYet(taskId))
+      throw round.checkChange(
+        range,
+        ownership().rejection(range) ??
+          mesh()?.missingData.absenceRejection(taskId) ??
+          notReplicatedYet(taskId),
+      )
     const hasEnded = known.answers.some(({ task, runs }) => task !== null || runs.length > 0)
     this.#apply(responder, call, request, round, record, hasEnded)
   }
@@ -162,6 +168,11 @@ export class Commands {
     }
     const refusal = (isFirm ? undefined : this.#parts.refusal()) ?? ownership.decisionRejection(range)
     if (refusal !== undefined) throw round.checkChange(range, refusal)
+    const isOver =
+      method !== 'restore' &&
+      (record === undefined || (isTaskFinished(record) && deadRunOf(record) === undefined))
+    const missing = isOver ? this.#parts.mesh()?.missingData.absenceRejection(taskId) : undefined
+    if (missing !== undefined) throw round.checkChange(range, missing)
     if (!meetsPrecondition(request, record, now())) {
       // An earlier try of this change may be the cause, so wait until that try is committed.
       position.addAll(range, (record ?? store.stored(range, taskId))?.dots ?? [])

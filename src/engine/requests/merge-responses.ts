@@ -69,6 +69,18 @@ export function notReplicatedYet(id: string): CarillonError {
   )
 }
 
+/** Builds the retryable error of an owner that may lack a task. The error names its sender `self` as the owner. */
+export function missingDataError(id: string, reason: string, self: string): CarillonError {
+  return new CarillonError('NOT_OWNER', `Cannot determine the state of task "${id}". ${reason}`, {
+    owner: self,
+  })
+}
+
+/** Whether `node` accepts calls for the range, and has only rejected a call about a task that it may lack. */
+export function isMissingDataError({ code, owner }: CarillonError, node: string): boolean {
+  return code === 'NOT_OWNER' && owner === node
+}
+
 // --- Merging status
 //
 // Each node knows only its own ranges, but every node should report the same mesh-wide figures. Node-specific fields,

@@ -21,7 +21,7 @@ import type { TaskStore } from '../store/task-store.ts'
 import { NO_RETRY_ROUND, type RetryRound, type TaskCallSequencer } from './call-order.ts'
 import { toTaskId } from './change-tasks.ts'
 import type { InboxReader } from './inbox-reader.ts'
-import { notReplicatedYet, remoteResult } from './merge-responses.ts'
+import { missingDataError, remoteResult } from './merge-responses.ts'
 import type { Queries } from './queries.ts'
 
 /** Receives the response to a call. It is a session or the forwarder. */
@@ -43,6 +43,9 @@ interface ResultCallsParts extends LateEventsParts {
   /** Throws if this node cannot respond for the task, for example because it is not the owner. */
   readonly check: (id: string, round: RetryRound) => void
 }
+
+const AWAITS_REPLICAS =
+  'The responsible node is waiting for other nodes that may store the task. Retry the call.'
 
 export class ResultCalls {
   readonly #parts: ResultCallsParts
@@ -194,15 +197,18 @@ export class ResultCalls {
 
   /** Looks up the result locally, and then on the other replicas. Returns undefined if the run has not finished. */
   async #findResult(id: string, wait: boolean, position: LogPosition): Promise<RunView | undefined> {
+    const mesh = this.#parts.mesh()
+    const rejection = mesh?.missingData.absenceRejection(toTaskId(id))
     try {
       return await this.#parts.queries.result(id, position)
     } catch (error) {
-      const mesh = this.#parts.mesh()
       if (mesh === undefined || !isCarillonError(error)) throw error
       const end = remoteResult(id, await mesh.others.known(toTaskId(id)))
       if (end !== 'open' && end !== undefined) return end
+      if (rejection !== undefined && (error.code === 'NOT_FOUND' || error.code === 'NO_RESULT'))
+        throw rejection
       if (end === undefined || error.code !== 'NOT_FOUND') throw error
-      if (wait) throw notReplicatedYet(id)
+      if (wait) throw missingDataError(toTaskId(id), AWAITS_REPLICAS, mesh.others.self)
       return undefined
     }
   }

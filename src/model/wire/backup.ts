@@ -21,6 +21,8 @@ export interface NodeSnapshot {
    * These tasks are in the snapshot, but may already have run.
    */
   readonly inDoubt: readonly string[]
+  /** True if the node may lack tasks that unreachable nodes store. */
+  readonly isUnsure?: boolean | undefined
 }
 
 export const BACKUP_STEPS = ['hold', 'snapshot', 'release', 'discard'] as const

@@ -376,11 +376,12 @@ export const CALLS = {
   status: defineNodeCall({ own: optional(isBoolean) }, answer<{ status: StatusView }>()),
   /**
    * Waits up to `waitMs` for this node to become ready. `missing` describes what it is waiting for. `isShutOut` means
-   * that all other nodes reject it, so waiting will not help.
+   * that all other nodes reject it, so waiting will not help. `isIsolated` means that it is a member of an existing mesh
+   * and cannot reach a quorum.
    */
   ready: defineNodeCall(
     { waitMs: isNumber },
-    answer<{ ready: boolean; missing: string | null; isShutOut: boolean }>(),
+    answer<{ ready: boolean; missing: string | null; isShutOut: boolean; isIsolated?: true }>(),
   ),
   /** Long-polls for event batches on these topics (events.ts), after the cursor `after`. */
   watch: defineNodeCall(
@@ -861,6 +862,18 @@ export interface PeerTaskReports {
   readonly isWhole: boolean
 }
 
+/** Tells whether this node may lack data that other nodes have (engine/mesh/missing-data.ts). */
+export interface MissingDataChecks {
+  /** Returns the error to send instead of reporting the task as absent or finished. Call it before the read. */
+  absenceRejection(taskId: string): CarillonError | undefined
+  /** Returns the error to send instead of listing the range. */
+  rangeRejection(range: number): CarillonError | undefined
+  /** Like `rangeRejection`, for all ranges of a search, a count or a page of the run history. */
+  listRejection(request: CallRequest): CarillonError | undefined
+  /** Whether this node is cut off from the majority, or from all replicas of the range. */
+  lacksCurrentCopy(range: number): boolean
+}
+
 /** The other nodes' attempt notes for a run. */
 export interface PeerRunNotes {
   readonly answers: readonly RunNotesReport[]
@@ -961,6 +974,7 @@ export interface MeshCalls {
   answer(request: MeshRequest): Promise<CallResponses[MeshRequest['method']]>
   /** Delivers only the outbox entries with these ids until the returned function is called. */
   holdDeliveries(except: ReadonlySet<string>): (() => void) | undefined
+  readonly missingData: MissingDataChecks
   readonly queueListing: { collect(): Promise<CollectedQueues> }
   readonly others: PeerCalls & {
     readonly self: string

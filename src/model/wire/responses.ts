@@ -184,7 +184,9 @@ export const RESPONSES = {
   'copy-history': COPIED_RUNS,
   'restore-history': ANY_OBJECT,
   'backup-step': object({
-    snapshot: optional(object({ ranges: list(integer), at: number, inDoubt: STRINGS })),
+    snapshot: optional(
+      object({ ranges: list(integer), at: number, inDoubt: STRINGS, isUnsure: optional(boolean) }),
+    ),
   }),
   'backup-read': object({
     tasks: list(object({ view: LISTED_TASK })),

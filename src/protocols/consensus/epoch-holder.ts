@@ -63,6 +63,8 @@ interface StrictRange {
   lostAt: number
   /** The epoch is not acquired before this time, monotonic ms. */
   againAt: number
+  /** When Raft last granted the epoch, monotonic ms. */
+  grantedAt: number
 }
 
 interface CommitRequest {
@@ -117,6 +119,12 @@ export class EpochHolder {
     if (this.#ranges.get(range)?.state === 'held') return !this.#parts.tenures.isStalled(range)
     this.#requestEpoch(range)
     return false
+  }
+
+  /** Returns how long this node has been waiting for the range's committed changes, or 0 if it is not waiting. */
+  catchUpMs(range: number): number {
+    const known = this.#ranges.get(range)
+    return known?.state === 'lacking' ? this.#parts.clock.monotonic() - known.grantedAt : 0
   }
 
   get waitsForVoters(): boolean {
@@ -233,7 +241,7 @@ export class EpochHolder {
     if (this.#hasResigned || !this.#parts.owns(range)) return
     let known = this.#ranges.get(range)
     if (known === undefined) {
-      const times = { lostAt: LONG_AGO, againAt: LONG_AGO }
+      const times = { lostAt: LONG_AGO, againAt: LONG_AGO, grantedAt: LONG_AGO }
       known = { state: 'none', epoch: 0, asked: undefined, needs: new Map(), wasHolder: false, ...times }
       this.#ranges.set(range, known)
     }
@@ -314,6 +322,7 @@ export class EpochHolder {
     known.epoch = epoch
     known.state = 'lacking'
     known.needs = marks
+    known.grantedAt = this.#parts.clock.monotonic()
     this.#rangesCatchingUp.add(step.range)
   }
 

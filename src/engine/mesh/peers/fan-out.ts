@@ -1,6 +1,6 @@
 /**
  * Sends a query to one replica of every range. The owner is preferred, but every replica stores the run history. A
- * query therefore succeeds as long as each range has a live replica.
+ * query therefore succeeds on the majority side as long as each range has a live replica.
  */
 
 import { CarillonError, isCarillonError } from '../../../errors.ts'
@@ -9,8 +9,10 @@ import { backoffMs, sleep } from '../../../lib/try-again.ts'
 import type { FreezeState } from '../../../model/task/freeze.ts'
 import type { StatusView } from '../../../model/task/views.ts'
 import {
+  type CallRequest,
   type CallResponses,
   encodeRangeSet,
+  type MissingDataChecks,
   type PeerCalls,
   type PeerFreezeStates,
   type PeerRequest,
@@ -28,6 +30,7 @@ export interface RangeFanOutParts extends Peers {
   readonly subject?: string
   readonly self: string
   readonly ranges: number
+  readonly missingData: Pick<MissingDataChecks, 'listRejection'>
   /** Returns the range's replica nodes, owner first. */
   readonly replicas: (range: number) => readonly string[]
 }
@@ -126,9 +129,11 @@ export class RangeFanOut {
     ranges: ReadonlySet<number>,
     { request, here, verify }: RangesQuery<M>,
   ): Promise<CallResponses[M] | CarillonError> {
-    if (node === this.#parts.self) return here(ranges)
+    const { self, missingData } = this.#parts
+    const call = request(encodeRangeSet(ranges))
+    if (node === self) return missingData.listRejection(call as CallRequest) ?? here(ranges)
     try {
-      const response = await ask<M>(this.#parts, node, request(encodeRangeSet(ranges)), RESPONSE_TIMEOUT_MS)
+      const response = await ask<M>(this.#parts, node, call, RESPONSE_TIMEOUT_MS)
       verify?.(response)
       return response
     } catch (error) {

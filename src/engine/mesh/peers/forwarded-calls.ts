@@ -36,6 +36,8 @@ export interface CallPart {
   tries: number
   /** The last node that received the part but did not respond. That node may have executed it. */
   unresponsiveNode: string | undefined
+  /** Set while the owner keeps responding that it may lack the task. `since` is in monotonic ms. */
+  missingData: { readonly error: CarillonError; readonly since: number } | undefined
   isSettled: boolean
   /**
    * `before` lists earlier pending changes to the same tasks. `followers` lists later parts that wait for this part.
@@ -84,6 +86,7 @@ export class ForwardedCall {
       inFlight: undefined,
       tries: 0,
       unresponsiveNode: undefined,
+      missingData: undefined,
       isSettled: false,
       before: EMPTY_LIST,
       followers: [],

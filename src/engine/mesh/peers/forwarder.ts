@@ -3,7 +3,7 @@
  * split by range without re-encoding, and gets its response when all parts have settled.
  *
  * - A call is resent unchanged after NOT_OWNER or a lost link. The receiver deduplicates it. Retries end at a deadline,
- *   except for calls that wait for a result.
+ *   except for calls that wait for a result. Those calls end only if the owner lacks the task's data for that long.
  * - If an earlier try may have succeeded, the caller never gets an error that implies that nothing changed. For
  *   example, a full store could reject the retry of a change that has already taken effect.
  * - Calls from other nodes are never forwarded again (engine/requests/request-router.ts), which prevents loops.
@@ -19,6 +19,7 @@ import type { TaskRequest } from '../../../model/wire/calls.ts'
 import { taskConditionsError, usesTaskConditions } from '../../../model/wire/capabilities.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import { isRetryableRejection, RejectedRounds } from '../../requests/call-order.ts'
+import { isMissingDataError } from '../../requests/merge-responses.ts'
 import type { Client, RequestRouter } from '../../requests/request-router.ts'
 import type { Responder } from '../../requests/results.ts'
 import type { ScheduleResults } from '../../requests/schedule.ts'
@@ -240,7 +241,7 @@ export class Forwarder {
 
   /**
    * Probes the range's owner by reading a task. Any response other than a retryable rejection means that the owner
-   * accepts calls.
+   * accepts calls. So does the response that the owner may lack this task.
    */
   #probeOwner({ call, range, indexes }: CallPart, onResult: (why: string | undefined) => void): void {
     const node = this.#owners.reachableOwner(range)
@@ -248,7 +249,7 @@ export class Forwarder {
     const link = node === undefined ? undefined : this.#parts.link(node)
     if (link === undefined || link.isFull) return
     const refused = (error: CarillonError): void => {
-      const isRefused = isRetryableRejection(error)
+      const isRefused = isRetryableRejection(error) && !isMissingDataError(error, link.node)
       if (isRefused) this.#owners.recordRejection(range, link.node, error.owner)
       onResult(isRefused ? lastResponseText(link.node, error) : undefined)
     }
@@ -272,6 +273,11 @@ export class Forwarder {
     }
     const refused = (error: CarillonError): void => {
       advanceRound(error)
+      const now = this.#parts.clock.monotonic()
+      const since = first.missingData?.since ?? now
+      first.missingData = isMissingDataError(error, node) ? { error, since } : undefined
+      const isOverdue = first.missingData !== undefined && now - since >= this.#options.callDeadlineMs
+      if (isOverdue && first.call.hasNoDeadline) return this.#reject(first, error)
       // The run's result has not reached a write quorum. Retry to learn the final result.
       const isOpen = first.call.hasNoDeadline && error.code === 'NOT_DURABLE'
       if (isOpen || isRetryableRejection(error) || isOutcomeUnknown(first, error))
@@ -323,6 +329,7 @@ export class Forwarder {
       if (part.isSettled) continue
       this.retryCount++
       part.inFlight = undefined
+      if (error === undefined) part.missingData = undefined
       if (error === undefined || isUndecided(error)) part.unresponsiveNode = node
       const isRedirected = this.#owners.recordRejection(part.range, node, error?.owner)
       // Follow only the first redirect immediately, because two nodes may redirect to each other.
@@ -353,7 +360,8 @@ export class Forwarder {
         const reason = part.unresponsiveNode ?? why
         const error = errors.get(reason) ?? timeoutError(part, why, callDeadlineMs, this.#parts.rejection())
         errors.set(reason, error)
-        call.rejectPart(part, outage ?? error)
+        const mayHaveChanged = call.isChange && part.unresponsiveNode !== undefined
+        call.rejectPart(part, outage ?? (mayHaveChanged ? error : (part.missingData?.error ?? error)))
       }
     }
     this.#end(calls)

@@ -73,7 +73,7 @@ export class Activation {
   isConfirmed(round: QuorumRound): boolean {
     const { list, quorum, lists, parts, applied } = this.#replica
     const all = [{ members: list, quorum }, ...lists.open]
-    const isGone = (store: string): boolean => this.#isGone(store)
+    const isGone = (store: string): boolean => this.isGone(store)
     return this.#knowsEnoughReplicaSets(round) && hasAllAcknowledged(round, all, parts.self, applied, isGone)
   }
 
@@ -90,7 +90,7 @@ export class Activation {
     let missingResponses = 0
     for (const store of view.roster()) {
       const hasResponded = store === parts.self || round.responses.get(store)?.viewId === round.viewId
-      if (!(hasResponded && round.isResponseApplied(store, parts.self, applied)) && !this.#isGone(store))
+      if (!(hasResponded && round.isResponseApplied(store, parts.self, applied)) && !this.isGone(store))
         missingResponses++
     }
     return missingResponses < view.quorum
@@ -227,7 +227,7 @@ export class Activation {
   }
 
   /** Returns true if the member was removed, or has been `gone` long enough to be ignored. */
-  #isGone(store: string): boolean {
+  isGone(store: string): boolean {
     const { host, options, view } = this.#replica.parts
     const since = view().goneSince(store)
     return since !== undefined && host.clock.now() - since >= options.goneRetireMs
@@ -236,7 +236,7 @@ export class Activation {
   #retireFormerSets(round: QuorumRound): void {
     const replica = this.#replica
     const { self } = replica.parts
-    const isGone = (store: string): boolean => this.#isGone(store)
+    const isGone = (store: string): boolean => this.isGone(store)
     // Retire a former replica set only once its changes are synced here, not merely applied. The message that announces
     // the retirement carries the synced version vector, which must cover them (trace 78).
     const retired = replica.lists.retire(list => canRetireSet(round, list, self, replica.synced, isGone))

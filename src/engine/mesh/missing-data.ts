@@ -1,0 +1,138 @@
+/**
+ * Decides whether this node may report that a task does not exist, or that a list is complete. A node that owns a range
+ * can still lack its data, in three ways:
+ *
+ * - The node is cut off from the majority, which may have created the task or reused its ID.
+ * - The node took the range over while the replicas were unreachable.
+ * - An earlier owner committed strict changes that this node has not applied yet.
+ */
+
+import { CarillonError } from '../../errors.ts'
+import { type CallRequest, decodeRangeSet, type MissingDataChecks } from '../../model/wire/calls.ts'
+import type { MemberView } from '../../protocols/membership/view.ts'
+import { responsesNeeded } from '../../protocols/replication/range/quorum-round.ts'
+import type { RangeReplica } from '../../protocols/replication/range/range-replica.ts'
+import { missingDataError } from '../requests/merge-responses.ts'
+import type { LiveRun } from '../runs/live-run.ts'
+import { findStagedItems } from '../store/staged-records.ts'
+import type { TaskStore } from '../store/task-store.ts'
+import type { Ranges } from './ranges/ranges.ts'
+
+interface MissingDataParts {
+  readonly self: string
+  readonly store: TaskStore<LiveRun>
+  readonly ranges: Pick<Ranges, 'owners' | 'contact' | 'voters' | 'strict' | 'replica'>
+  readonly view: () => MemberView
+}
+
+/** How many members of each replica set must have passed their data to this node. */
+type Evidence = 'quorum' | 'one replica'
+
+/** The lists that must cover all requested ranges. A page of `tasks` names the ranges that it covers, and a backup warns. */
+const COMPLETE_LISTS: ReadonlySet<CallRequest['method']> = new Set([
+  'history',
+  'run-counts',
+  'search-tasks',
+  'search-runs',
+  'scan-tasks',
+])
+/** If a confirmed owner still lacks a commit after this long, the commit was lost together with forgotten members. */
+const LOST_COMMIT_MS = 10_000
+const CATCHING_UP = 'The responsible node is still loading recent changes from other nodes. Retry the call.'
+
+export class MissingData implements MissingDataChecks {
+  readonly #parts: MissingDataParts
+
+  constructor(parts: MissingDataParts) {
+    this.#parts = parts
+  }
+
+  absenceRejection(id: string): CarillonError | undefined {
+    const { store, self } = this.#parts
+    const range = store.rangeOf(id)
+    // A majority node that has seen the task finish needs no other replica to confirm the end.
+    const reason =
+      this.#minorityReason(range) ??
+      (store.lastGenerationOf(id) === undefined ? this.#replicaReason(range, 'quorum') : undefined) ??
+      this.#strictReason(range)
+    return reason === undefined ? undefined : missingDataError(id, reason, self)
+  }
+
+  rangeRejection(range: number): CarillonError | undefined {
+    const reason = this.#copyReason(range) ?? this.#strictReason(range)
+    return reason === undefined ? undefined : new CarillonError('NOT_OWNER', reason)
+  }
+
+  listRejection(request: CallRequest): CarillonError | undefined {
+    if (!COMPLETE_LISTS.has(request.method) || !('ranges' in request) || request.ranges === undefined)
+      return undefined
+    for (const range of decodeRangeSet(request.ranges)) {
+      const rejection = this.rangeRejection(range)
+      if (rejection !== undefined) return rejection
+    }
+    return undefined
+  }
+
+  lacksCurrentCopy(range: number): boolean {
+    return this.#copyReason(range) !== undefined
+  }
+
+  /** A list needs only one replica of each range. With a quorum, the loss of any two nodes would stop all lists. */
+  #copyReason(range: number): string | undefined {
+    return this.#minorityReason(range) ?? this.#replicaReason(range, 'one replica')
+  }
+
+  #minorityReason(range: number): string | undefined {
+    const { owners, contact } = this.#parts.ranges
+    if (!contact.hasWriteQuorum || !owners.isPrimary)
+      return 'The responsible node cannot reach a majority of the mesh. Retry later, or call another node.'
+    return owners.mayDecide(range) ? undefined : CATCHING_UP
+  }
+
+  #replicaReason(range: number, evidence: Evidence): string | undefined {
+    const replica = this.#parts.ranges.replica(range)
+    if (replica === undefined) return undefined
+    const { stores, replicas } = this.#parts.view()
+    const missing = missingReplicas(replica, replicas, evidence)
+    if (missing.length === 0) return undefined
+    const nodes = stores.filter(({ store, state }) => state !== 'live' && missing.includes(store))
+    if (nodes.length === 0) return CATCHING_UP
+    return `The data is stored on unreachable nodes (${nodes.map(({ node }) => node).join(', ')}). Retry when they are back, or remove lost nodes with \`carillon forget\`.`
+  }
+
+  #strictReason(range: number): string | undefined {
+    const { store, ranges } = this.#parts
+    // The range has drafts once its owner has applied everything that earlier owners committed.
+    if (!ranges.owners.owns(range) || store.mesh.drafts.in(range) !== undefined) return undefined
+    // The survivor of a pair may never get the epoch. It can lack only the changes whose intents it stores.
+    const canGetEpoch = ranges.voters.status()?.missed.length === 0
+    if (!canGetEpoch && findStagedItems(store, range, 'intent').length === 0) return undefined
+    const isConfirmed = ranges.replica(range)?.lists.open.length === 0 && !ranges.replica(range)?.unsure
+    if (isConfirmed && (ranges.strict?.catchUpMs(range) ?? 0) >= LOST_COMMIT_MS) return undefined
+    return ranges.strict?.refusal(range)?.message
+  }
+}
+
+/**
+ * Returns the members that may have data which this replica lacks. An unreachable member counts only if its replica set
+ * needed temporary replicas. Any other set kept a live write quorum, which passed the data on. A mesh that loses its
+ * nodes one by one therefore stays complete, although its new owners are unconfirmed.
+ */
+function missingReplicas(replica: RangeReplica, replicaCount: number, evidence: Evidence): readonly string[] {
+  const { list, quorum, lists, unsure, round, parts } = replica
+  const view = parts.view()
+  const hasDataOf = (store: string): boolean =>
+    unsure ? round?.isResponseApplied(store, parts.self, replica.applied) === true : view.isLive(store)
+  for (const set of [{ members: list, quorum }, ...lists.open]) {
+    const absent = set.members.filter(store => !hasDataOf(store))
+    if (set.members.length - absent.length >= responsesNeeded(set)) continue
+    const missing = absent.filter(store => !replica.activation.isGone(store))
+    const live = missing.filter(store => view.isLive(store))
+    if (live.length > 0) return live
+    if (missing.length === 0 || set.members.length <= replicaCount) continue
+    // A handover confirms the successor even if its predecessor had no copy, so check confirmed owners too.
+    const hasCopy = set.members.slice(0, replicaCount).some(hasDataOf)
+    if (!hasCopy || (unsure && evidence === 'quorum')) return missing
+  }
+  return []
+}

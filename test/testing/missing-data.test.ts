@@ -1,0 +1,161 @@
+/** Tests that a node without a task's data rejects calls about the task, and that other nodes still report absence. */
+
+import { expect, test } from 'vitest'
+import type { TestMesh } from '../../testing/index.ts'
+import { meshOf } from './meshes.ts'
+
+type Node = TestMesh['node']
+
+const handlers = { renew: () => 'renewed' }
+const IDS = Array.from({ length: 24 }, (_, i) => `order-${i}`)
+const GUARANTEES = ['at-least-once', 'exactly-once', 'at-most-once'] as const
+const ORDERS = IDS.map(
+  (id, i) => ({ id, name: 'renew', after: '30d', guarantee: GUARANTEES[i % 3] }) as const,
+)
+
+/** Returns the distinct outcomes of the calls: error codes, `null`, `false` or `found`. */
+async function outcomesOf(mesh: TestMesh, calls: readonly Promise<unknown>[]): Promise<string[]> {
+  const outcomes = calls.map(call =>
+    call.then(
+      value => (value ? 'found' : String(value)),
+      ({ code }) => code as string,
+    ),
+  )
+  return [...new Set(await mesh.until(Promise.all(outcomes), { within: '50s' }))].sort()
+}
+
+function reads(node: Node): Promise<unknown>[] {
+  return IDS.map(id => node.task(id))
+}
+
+function lists(node: Node): Promise<unknown>[] {
+  return [
+    Array.fromAsync(node.tasks()),
+    Array.fromAsync(node.tasks({ text: 'order' })),
+    node.runs({}).page(),
+    node.runs({ text: 'order' }).page(),
+    node.runs({}).counts(),
+  ]
+}
+
+async function expectPromptAbsence(mesh: TestMesh, node: Node): Promise<void> {
+  const since = mesh.now
+  expect(
+    await outcomesOf(
+      mesh,
+      IDS.map(id => node.task(`no-${id}`)),
+    ),
+  ).toEqual(['null'])
+  expect(await outcomesOf(mesh, lists(node))).toEqual(['found'])
+  expect(mesh.now - since).toBeLessThan(2000)
+}
+
+/** Returns the largest minority that leaves most voters together, a node of the majority, and all member IDs. */
+async function chooseMinority(mesh: TestMesh): Promise<{ lost: number[]; node: Node; ids: string[] }> {
+  const ids = await Promise.all(mesh.nodes.map(async node => (await node.status()).store))
+  const { strict, stores = [] } = (await mesh.node.status()).mesh ?? {}
+  const votes = (i: number): number =>
+    Number(stores.some(({ store, node }) => store === ids[i] && strict?.voters.includes(node)))
+  const order = [...ids.keys()].sort((a, b) => votes(a) - votes(b))
+  return { lost: order.slice(0, ids.length >> 1), node: mesh.nodes[order.at(-1) as number] as Node, ids }
+}
+
+test.each([3, 5])('the minority of %i nodes never denies a task of the majority', async nodes => {
+  const mesh = await meshOf({ nodes, handlers })
+  await mesh.node.schedule(ORDERS.slice(0, 3).map(order => ({ ...order, after: 0 })))
+  await mesh.advance('2s')
+  const { lost, node } = await chooseMinority(mesh)
+  const minority = mesh.nodes[lost[0] as number] as Node
+  mesh.partition(lost)
+  await mesh.advance('15s')
+  await node.schedule(ORDERS)
+  const { id: generated } = await node.schedule({ name: 'renew', after: '30d' })
+  const calls = [generated, ...IDS.slice(3, 6)].flatMap(id => [
+    ...[minority.result(id), minority.runs(id), minority.explain(id), minority.logs(id)],
+    ...[minority.pause(id), minority.trigger(id), minority.retry(id), minority.send(id, 'paid', 1)],
+  ])
+  const byKey = Array.fromAsync(minority.tasks({ name: 'renew', key: 'k' }))
+  const cancels = IDS.slice(0, 3).map(id => minority.cancel(id))
+  const outcomes = await outcomesOf(mesh, [
+    ...reads(minority),
+    ...calls,
+    ...cancels,
+    ...lists(minority),
+    byKey,
+  ])
+  // A change whose retry is in flight at the deadline has an unknown outcome.
+  expect(outcomes.filter(code => code !== 'NOT_DURABLE')).toEqual(['NOT_OWNER'])
+  expect(await Array.fromAsync(node.tasks())).toHaveLength(IDS.length + 1)
+
+  mesh.heal()
+  const whileHealing: Promise<unknown>[] = []
+  for (let i = 0; i < 20; i++) {
+    whileHealing.push(...reads(minority).map(read => read.catch(() => 'rejected')))
+    await mesh.advance(300)
+  }
+  expect(await outcomesOf(mesh, whileHealing)).toEqual(['found'])
+})
+
+test('a majority without any replica of some tasks rejects reads until the lost nodes are forgotten', async () => {
+  const mesh = await meshOf({ nodes: 7, handlers })
+  // Most ranges get a strict commit, so some commits are lost with their replicas.
+  await mesh.node.schedule(
+    Array.from(
+      { length: 200 },
+      (_, i) => ({ id: `strict-${i}`, name: 'renew', after: '30d', guarantee: 'exactly-once' }) as const,
+    ),
+  )
+  await mesh.node.schedule(ORDERS)
+  await mesh.advance('5s')
+  const { lost, node, ids } = await chooseMinority(mesh)
+  for (const i of lost) mesh.crash(i)
+  // The replica sets change when the lost nodes have been unreachable for a minute.
+  for (const wait of ['15s', '45s'] as const) {
+    await mesh.advance(wait)
+    expect(await outcomesOf(mesh, reads(node))).toEqual(['NOT_OWNER', 'found'])
+    expect(await outcomesOf(mesh, lists(node))).toEqual(['NOT_OWNER'])
+  }
+  // Rejected reads must not hold back new tasks, even those whose scheduling begins with a read.
+  await node.schedule(IDS.map(id => ({ id: `new-${id}`, name: 'renew', cron: '0 0 1 6 *', jitter: 'auto' })))
+  for (const i of lost) await node.forget(ids[i] as string)
+  await mesh.advance('15s')
+  await expectPromptAbsence(mesh, node)
+})
+
+test.each([
+  [2, [0]],
+  [2, [1]],
+  [3, [0]],
+  [5, [0, 1]],
+])('a mesh of %i nodes reports absence after losing the nodes %j one by one', async (nodes, lost) => {
+  const mesh = await meshOf({ nodes, handlers })
+  await mesh.node.schedule(ORDERS)
+  await mesh.advance('2s')
+  for (const i of lost) {
+    mesh.crash(i)
+    await mesh.advance(lost.length > 1 ? '80s' : '15s')
+  }
+  await expectPromptAbsence(mesh, mesh.nodes.find((_, i) => !lost.includes(i)) as Node)
+})
+
+test('an isolated node returns the tasks that it has, and its calls time out after a restart', async () => {
+  const mesh = await meshOf({ nodes: 3, handlers })
+  await mesh.node.schedule(ORDERS)
+  await mesh.advance('2s')
+  mesh.partition([0])
+  await mesh.advance('15s')
+  expect(await outcomesOf(mesh, [...reads(mesh.node), mesh.node.logs('order-0')])).toEqual(['found'])
+  mesh.crash(0)
+  const node = await mesh.restart(0)
+  const calls = [
+    node.task('other'),
+    node.result('other'),
+    node.schedule({ id: 'other', name: 'renew' }),
+    node.broadcast({ name: 'renew' }),
+  ]
+  expect(await outcomesOf(mesh, calls)).toEqual(['NOT_OWNER'])
+  mesh.heal()
+  await mesh.advance('15s')
+  await expectPromptAbsence(mesh, node)
+  expect(mesh.runs).toEqual([])
+})
