@@ -1,6 +1,7 @@
 /** Tests that a node without a task's data rejects calls about the task, and that other nodes still report absence. */
 
 import { expect, test } from 'vitest'
+import type { ClientCalls } from '../../src/api/client-calls.ts'
 import type { TestMesh } from '../../testing/index.ts'
 import { meshOf } from './meshes.ts'
 
@@ -50,23 +51,21 @@ async function expectPromptAbsence(mesh: TestMesh, node: Node): Promise<void> {
   expect(mesh.now - since).toBeLessThan(2000)
 }
 
-/** Returns the largest minority that leaves most voters together, a node of the majority, and all member IDs. */
-async function chooseMinority(mesh: TestMesh): Promise<{ lost: number[]; node: Node; ids: string[] }> {
-  const ids = await Promise.all(mesh.nodes.map(async node => (await node.status()).store))
-  const { strict, stores = [] } = (await mesh.node.status()).mesh ?? {}
-  const votes = (i: number): number =>
-    Number(stores.some(({ store, node }) => store === ids[i] && strict?.voters.includes(node)))
-  const order = [...ids.keys()].sort((a, b) => votes(a) - votes(b))
-  return { lost: order.slice(0, ids.length >> 1), node: mesh.nodes[order.at(-1) as number] as Node, ids }
+/** Returns the members that store one of the orders, and that include less than half of the voters. */
+async function replicasOfAnOrder({ node }: TestMesh): Promise<string[]> {
+  const { voters = [] } = (await node.status()).mesh?.strict ?? {}
+  const sets = await Promise.all(IDS.map(async id => (await node.ring(id)).range?.list ?? []))
+  const found = sets.find(set => 2 * set.filter(each => voters.includes(each.node)).length < voters.length)
+  return found?.map(({ store }) => store) ?? []
 }
 
 test.each([3, 5])('the minority of %i nodes never denies a task of the majority', async nodes => {
   const mesh = await meshOf({ nodes, handlers })
   await mesh.node.schedule(ORDERS.slice(0, 3).map(order => ({ ...order, after: 0 })))
   await mesh.advance('2s')
-  const { lost, node } = await chooseMinority(mesh)
-  const minority = mesh.nodes[lost[0] as number] as Node
-  mesh.partition(lost)
+  const { node } = mesh
+  const minority = mesh.nodes.at(-1) as Node
+  mesh.partition(nodes === 3 ? [2] : [3, 4])
   await mesh.advance('15s')
   await node.schedule(ORDERS)
   const { id: generated } = await node.schedule({ name: 'renew', after: '30d' })
@@ -98,16 +97,17 @@ test.each([3, 5])('the minority of %i nodes never denies a task of the majority'
 
 test('a majority without any replica of some tasks rejects reads until the lost nodes are forgotten', async () => {
   const mesh = await meshOf({ nodes: 7, handlers })
-  // Most ranges get a strict commit, so some commits are lost with their replicas.
   await mesh.node.schedule(
     Array.from(
-      { length: 200 },
+      { length: 100 },
       (_, i) => ({ id: `strict-${i}`, name: 'renew', after: '30d', guarantee: 'exactly-once' }) as const,
     ),
   )
   await mesh.node.schedule(ORDERS)
   await mesh.advance('5s')
-  const { lost, node, ids } = await chooseMinority(mesh)
+  const ids = await Promise.all(mesh.nodes.map(async each => (await each.status()).store))
+  const lost = (await replicasOfAnOrder(mesh)).map(store => ids.indexOf(store))
+  const node = mesh.nodes.find((_, i) => !lost.includes(i)) as Node
   for (const i of lost) mesh.crash(i)
   // The replica sets change when the lost nodes have been unreachable for a minute.
   for (const wait of ['15s', '45s'] as const) {
@@ -115,6 +115,9 @@ test('a majority without any replica of some tasks rejects reads until the lost 
     expect(await outcomesOf(mesh, reads(node))).toEqual(['NOT_OWNER', 'found'])
     expect(await outcomesOf(mesh, lists(node))).toEqual(['NOT_OWNER'])
   }
+  expect((await node.queues()).partial).toBe(true)
+  const { snapshots } = await (node as unknown as ClientCalls).openBackup()
+  expect(snapshots.some(({ isUnsure }) => isUnsure)).toBe(true)
   // Rejected reads must not hold back new tasks, even those whose scheduling begins with a read.
   await node.schedule(IDS.map(id => ({ id: `new-${id}`, name: 'renew', cron: '0 0 1 6 *', jitter: 'auto' })))
   for (const i of lost) await node.forget(ids[i] as string)
@@ -136,6 +139,17 @@ test.each([
     await mesh.advance(lost.length > 1 ? '80s' : '15s')
   }
   await expectPromptAbsence(mesh, mesh.nodes.find((_, i) => !lost.includes(i)) as Node)
+})
+
+test('a mesh reports absence after a quick scale-down without draining', async () => {
+  const mesh = await meshOf({ nodes: 6, handlers })
+  await mesh.node.schedule(ORDERS)
+  for (const node of mesh.nodes.slice(2).reverse()) {
+    await mesh.advance('5s')
+    await node.close()
+  }
+  await mesh.advance('80s')
+  await expectPromptAbsence(mesh, mesh.node)
 })
 
 test('an isolated node returns the tasks that it has, and its calls time out after a restart', async () => {

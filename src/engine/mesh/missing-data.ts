@@ -130,9 +130,13 @@ function missingReplicas(replica: RangeReplica, replicaCount: number, evidence: 
     const live = missing.filter(store => view.isLive(store))
     if (live.length > 0) return live
     if (missing.length === 0 || set.members.length <= replicaCount) continue
+    // Nodes that stop gracefully in quick succession pass their data on to the temporary replicas. A crash looks the
+    // same here, so an unconfirmed owner relies on such a copy only once the mesh has replaced the missing members.
+    const needsQuorum = unsure && evidence === 'quorum'
+    if (replica.activation.hasInheritedCopy && !(needsQuorum && set.members === list)) continue
     // A handover confirms the successor even if its predecessor had no copy, so check confirmed owners too.
     const hasCopy = set.members.slice(0, replicaCount).some(hasDataOf)
-    if (!hasCopy || (unsure && evidence === 'quorum')) return missing
+    if (!hasCopy || needsQuorum) return missing
   }
   return []
 }

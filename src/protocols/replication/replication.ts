@@ -153,6 +153,7 @@ export class Replication {
         if (isFirst && isFounder && !states.has(range)) {
           replica.ready = true
           replica.knowsAllLists = true
+          replica.activation.inheritedVector = replica.applied
         }
       }
       replica.viewChanged(now)

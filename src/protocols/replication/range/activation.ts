@@ -13,6 +13,7 @@
  */
 
 import { InvariantError } from '../../../errors.ts'
+import type { VersionVector } from '../version-vector.ts'
 import { canRetireSet, hasAllAcknowledged, QuorumRound } from './quorum-round.ts'
 import type { Replica, ReplicaParts } from './replica.ts'
 
@@ -23,6 +24,11 @@ export class Activation {
   #hasSeenOtherOwner = false
   /** True just after a long suspension. Another member may own the range now, even one that is not reachable yet. */
   #hasJustResumed = false
+  /**
+   * A state of the range that a confirmed owner had, or that reached this member from such an owner through other
+   * replicas. Undefined if this member has learned none since it started or entered the replica set.
+   */
+  inheritedVector: VersionVector | undefined
 
   constructor(replica: Replica) {
     this.#replica = replica
@@ -48,6 +54,11 @@ export class Activation {
   get nextAt(): number {
     const { round } = this.#replica
     return round === undefined ? Number.POSITIVE_INFINITY : round.queriedAt + this.queryIntervalMs
+  }
+
+  /** Unlike `ready`, this stays false if the range was taken over without any of its data. */
+  get hasInheritedCopy(): boolean {
+    return this.inheritedVector !== undefined && this.#replica.applied.contains(this.inheritedVector)
   }
 
   begin(now: number): void {
@@ -99,6 +110,7 @@ export class Activation {
   /** Records that the former replica sets are fully known, and sends them to the other replicas. */
   #onAllSetsKnown(): void {
     const replica = this.#replica
+    this.inheritedVector = replica.applied
     if (replica.knowsAllLists) return
     replica.knowsAllLists = true
     this.#sendFormerSets()

@@ -144,6 +144,8 @@ export class IncomingMessages implements InboxHandler {
     if (this.#replica.role === 'none') this.#replica.updateRole(now)
     // Send no changes to a member outside the replica set, because it would only have to delete them.
     const isListed = this.#replica.list.includes(from)
+    if (isListed && ready && isSameView && message.knowsAllLists)
+      this.#replica.activation.inheritedVector ??= vector
     if (isListed && maySend) this.#replica.outgoing.sendChanges(from, now, number === 0)
     if (message.kind === 'ask')
       this.#replica.afterSync.push(() => this.#replica.outgoing.answer(from, number))

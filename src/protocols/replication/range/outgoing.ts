@@ -82,9 +82,12 @@ export class OutgoingMessages {
   }
 
   sendTail(to: string, kind: ReplicaStateMessage['kind'], number: number): void {
-    const { range, synced: vector, lists, knowsAllLists } = this.#replica
+    const { range, synced: vector, lists, list, activation } = this.#replica
     const viewId = this.#parts.view().id
     const [ready, active] = [this.#replica.isReady, this.#replica.isOpen]
+    // From a ready replica, the flag also tells the receiver that the vector includes a confirmed owner's data.
+    const lacksCopy = ready && list.includes(this.#parts.self) && !activation.hasInheritedCopy
+    const knowsAllLists = this.#replica.knowsAllLists && !lacksCopy
     this.#parts.host.transport.send(to, {
       type: 'tail',
       range,

@@ -193,7 +193,10 @@ export class RangeReplica implements Replica {
           .add(before, this.quorum, host.clock.now())
         for (const store of list)
           if (!before.includes(store) && store !== self) this.peer(store).resetProgress()
-        if (list.includes(self) && !before.includes(self)) this.ready = false
+        if (list.includes(self) && !before.includes(self)) {
+          this.ready = false
+          this.activation.inheritedVector = undefined
+        }
       }
       this.quorum = view.quorum
       this.#forgetPeers()

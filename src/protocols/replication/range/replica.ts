@@ -113,6 +113,8 @@ export interface Replica {
     compareHashes(from: string, message: BucketHashes, now: number): void
   }
   readonly activation: {
+    inheritedVector: VersionVector | undefined
+    readonly hasInheritedCopy: boolean
     newRound(now: number): QuorumRound
     membersToQuery(round: QuorumRound): Set<string>
     hasReleased(round: QuorumRound, store: string): boolean
