@@ -2,7 +2,7 @@
 
 import { CarillonError } from '../../errors.ts'
 import { ByteWriter } from '../../lib/bytes.ts'
-import { type DefinitionInput, type FailedChild, writeDefinition } from '../../model/task/definition.ts'
+import { type ChildOrigin, type DefinitionInput, writeDefinition } from '../../model/task/definition.ts'
 import { callerIdOfRun, followUpId, followUpIdPrefix, hashText } from '../../model/task/derived-ids.ts'
 import { findIdInSlot, hashSlotOfSequence } from '../../model/task/ids.ts'
 import type { Meta } from '../../model/task/meta.ts'
@@ -92,7 +92,7 @@ export class ChildDefinitions
     return { id, bytes: encodeChildDefinition(input, `${run.idempotencyKey}${stepSuffix}`, index + 1) }
   }
 
-  child(run: HandlerRun, task: TaskOptions, id: string, child: string, again?: FailedChild): Uint8Array {
+  child(run: HandlerRun, task: TaskOptions, id: string, child: string, origin: ChildOrigin): Uint8Array {
     const { message, idempotencyKey } = run
     // Here `key` only distinguishes the child from its siblings. It is not a deduplication key.
     const { key, ...rest } = task ?? {}
@@ -120,7 +120,7 @@ export class ChildDefinitions
       )
     const parent = { task: message.taskId, life: message.life, instant: message.scheduledAt, child }
     return encodeChildDefinition(
-      { ...input, id, isGenerated: false, ifAbsent: true, extras: { parent, ...again } },
+      { ...input, id, isGenerated: false, ifAbsent: true, extras: { parent, ...origin } },
       `${idempotencyKey} ${id}`,
       1,
     )

@@ -14,7 +14,7 @@ import {
   RETRY_AFTER_MS_MAX,
   RETRY_PERMIT,
 } from '../../lib/retry-permit.ts'
-import type { FailedChild } from '../../model/task/definition.ts'
+import type { ChildOrigin } from '../../model/task/definition.ts'
 import { hashText } from '../../model/task/derived-ids.ts'
 import { backfillSourceOf, runIdOf } from '../../model/task/ids.ts'
 import { type Meta, parseMeta } from '../../model/task/meta.ts'
@@ -74,7 +74,7 @@ export interface RunHost {
 /** The additional services that the worker provides to workflow runs. */
 export interface WorkflowServices {
   sendSteps(run: HandlerRun, bytes: Uint8Array): void
-  child(run: HandlerRun, task: TaskOptions, id: string, child: string, again?: FailedChild): Uint8Array
+  child(run: HandlerRun, task: TaskOptions, id: string, child: string, origin: ChildOrigin): Uint8Array
   suspend(run: HandlerRun): void
   failed(run: HandlerRun, error: string, isRetryable: boolean): void
   /**
@@ -558,8 +558,8 @@ class RunStepsHost implements StepsHost {
     this.#host.steps.sendSteps(this.#run, bytes)
   }
 
-  child(task: TaskOptions, id: string, child: string, again?: FailedChild): Uint8Array {
-    return this.#host.steps.child(this.#run, task, id, child, again)
+  child(task: TaskOptions, id: string, child: string, origin: ChildOrigin): Uint8Array {
+    return this.#host.steps.child(this.#run, task, id, child, origin)
   }
 
   suspend(): void {

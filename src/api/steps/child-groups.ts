@@ -188,10 +188,11 @@ export class ChildGroups {
     const firstKeys: Record<number, string> = {}
     const firstIds: Record<number, string> = {}
     const notes: StepEntry[] = []
+    const isDetached = Boolean(detached)
     const definitions = at.map((i, index) => {
       const [task, n] = [tasks[i] as TaskOptions, index + 1]
       const { key: dead, round } = this.#failedChildren.get(ids[i] as string) ?? {}
-      if (dead === undefined) return this.#host.child(task, `${prefix}${n}`, `${all}/${n}`)
+      if (dead === undefined) return this.#host.child(task, `${prefix}${n}`, `${all}/${n}`, { isDetached })
       const group = groupOfChild(dead)
       const again =
         noteOf<string>(this.#steps, substituteChildNoteKey(dead)) ??
@@ -202,6 +203,7 @@ export class ChildGroups {
       return this.#host.child(task, retryIdOf(`${prefix}${n}`, again), `${all}/${n}`, {
         again,
         againRound: round,
+        isDetached,
       })
     })
     const wanted: AwaitedChildren = {

@@ -6,7 +6,7 @@
  */
 
 import type { CallPermit } from '../../lib/retry-permit.ts'
-import type { FailedChild } from '../../model/task/definition.ts'
+import type { ChildOrigin } from '../../model/task/definition.ts'
 import { parseCallLimit } from '../../model/task/limits.ts'
 import { checkStepName } from '../../model/task/options/invalid-input.ts'
 import { checkStepShape, parseRetry, type TaskOptions } from '../../model/task/options/options.ts'
@@ -278,8 +278,8 @@ export interface StepsHost {
   backOffAfter?(error: unknown, step?: Pick<StepPlan, 'limit'>): number | undefined
   /** Sends an encoded step update to the engine. */
   sendSteps(bytes: Uint8Array): void
-  /** Encodes a child task. `child` is its key in the parent run, and `again` is the failed child that it retries. */
-  child(task: TaskOptions, id: string, child: string, again?: FailedChild): Uint8Array
+  /** Encodes a child task. `child` is its key in the parent run. */
+  child(task: TaskOptions, id: string, child: string, origin: ChildOrigin): Uint8Array
   /** Aborts `run.signal` during the cleanup of a cancelled run. The steps' signals are not aborted. */
   cancel(reason: Error): void
   /** Suspends the run and frees its worker slot. */

@@ -6,8 +6,7 @@
 import { isTransientStoreError } from '../../errors.ts'
 import type { PayloadWeigher } from '../../model/task/payload-weight.ts'
 import { isBulkHandler } from '../../model/task/record-kind.ts'
-import type { RunView } from '../../model/task/views.ts'
-import type { CallRequest, CallResponses } from '../../model/wire/calls.ts'
+import type { CallRequest, CallResponses, TaskRequest } from '../../model/wire/calls.ts'
 import type { Capability } from '../../model/wire/capabilities.ts'
 import { Dispatcher } from '../dispatch/dispatcher.ts'
 import type { ForwardedRun } from '../dispatch/forwarded-run.ts'
@@ -29,7 +28,12 @@ import { ClockRewind } from '../runs/clock-rewind.ts'
 import type { EngineContext } from '../runs/context.ts'
 import { Recovery } from '../runs/crash-recovery.ts'
 import { DeadLetterLimit } from '../runs/dead-letter-limit.ts'
-import type { FollowUpScheduler, LifecycleHost } from '../runs/lifecycle/host.ts'
+import type {
+  FollowUpScheduler,
+  LifecycleHost,
+  RunsAtReplicas,
+  WorkflowMethod,
+} from '../runs/lifecycle/host.ts'
 import { Lifecycle } from '../runs/lifecycle.ts'
 import type { LiveRun } from '../runs/live-run.ts'
 import { moveToBacklog } from '../runs/paused-queues.ts'
@@ -116,8 +120,7 @@ export class Execution implements LifecycleHost {
     this.takeover = this.#createTakeover(context)
     this.calendarEdits = new CalendarEdits({ ...context, lifecycle })
     this.clockRewind = new ClockRewind({ ...context, lifecycle })
-    const hasOlderMember = (): boolean => this.#engine.mesh?.hasMemberWithout('strict-commit') === true
-    this.reconciliation = new PartitionReconciler({ ...context, lifecycle, hasOlderMember })
+    this.reconciliation = new PartitionReconciler({ ...context, lifecycle })
   }
 
   get followUps(): FollowUpScheduler {
@@ -136,13 +139,14 @@ export class Execution implements LifecycleHost {
     return this.#engine.mesh?.strictRuns.handover.diverts(run, event, fence) === true
   }
 
-  sendSteps(request: CallRequest<'remote-steps'>): Promise<CallResponses['remote-steps']> {
-    return this.#engine.requests.internalCalls.ask<'remote-steps'>(request)
+  askOwner<M extends WorkflowMethod>(request: CallRequest<M> & TaskRequest): Promise<CallResponses[M]> {
+    this.#engine.turns.requestTurnEnd()
+    return this.#engine.requests.internalCalls.ask<M>(request)
   }
 
-  async runsAtReplicas(taskId: string): Promise<readonly RunView[]> {
-    const reports = await this.#engine.mesh?.others.known(taskId)
-    return reports?.answers.flatMap(({ runs }) => runs) ?? []
+  async runsAtReplicas(taskId: string): Promise<RunsAtReplicas> {
+    const { answers = [], isWhole = true } = (await this.#engine.mesh?.others.known(taskId)) ?? {}
+    return { runs: answers.flatMap(({ runs }) => runs), isWhole }
   }
 
   /** The running attempts of this engine's own tasks. */

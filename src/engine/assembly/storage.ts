@@ -83,7 +83,6 @@ function storeHost(engine: StorageHost, space: DiskSpaceMonitor): TaskStoreHost<
       engine.execution.clockRewind.merged(applied.record)
     },
     endedElsewhere: record => {
-      engine.execution.reconciliation.recordDropped(record)
       engine.execution.takeover.recordDropped(record)
     },
     beforeCopy: (range, id) => engine.execution.takeover.beforeCopy(range, id),

@@ -9,6 +9,7 @@ import {
   type Method,
 } from '../../model/wire/calls.ts'
 import { CAPABILITIES } from '../../model/wire/capabilities.ts'
+import { childStateOf, parentStateOf } from '../runs/steps/family-states.ts'
 import { backfill } from './backfill.ts'
 import type { RetryRound } from './call-order.ts'
 import type { CallServices, CallsParts } from './call-services.ts'
@@ -77,6 +78,8 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
     owned: async request => ({ owned: await services.attempts.owned(request) }),
     news: async request => ({ news: await services.attempts.news(request) }),
     'remote-steps': async request => ({ state: await parts.lifecycle.steps.remote.receive(request) }),
+    'parent-state': async request => ({ state: await parentStateOf(parts.lifecycle.context, request) }),
+    'child-state': async request => ({ state: await childStateOf(parts.lifecycle.context, request) }),
     attempt: request => delegateToMesh(parts, request),
     outbox: request => delegateToMesh(parts, request),
 

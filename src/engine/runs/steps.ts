@@ -34,6 +34,7 @@ import { StepEvents } from './run-events.ts'
 import { StepBarrier } from './step-barrier.ts'
 import { ChildTasks } from './steps/children.ts'
 import { CleanUps } from './steps/clean-ups.ts'
+import { FamilyCheck } from './steps/family-check.ts'
 import { HeldRuns } from './steps/held-runs.ts'
 import { NoticeProcessor } from './steps/notices.ts'
 import { RemoteSteps } from './steps/remote-steps.ts'
@@ -57,6 +58,7 @@ export class StepRecorder {
   readonly remote: RemoteSteps
   readonly held: HeldRuns
   readonly barrier: StepBarrier
+  readonly family: FamilyCheck
   readonly #timers = new Set<Timer>()
   /** The latest chunk fetch of each run. Fetches are chained, so that responses arrive in request order. */
   readonly #lastChunkFetch = new WeakMap<LiveRun, Promise<void>>()
@@ -87,6 +89,7 @@ export class StepRecorder {
       retryLater: retry => this.#retryLater(retry),
     })
     this.barrier = new StepBarrier(lifecycle, (run, bytes, isLate) => this.onStepMessage(run, bytes, isLate))
+    this.family = new FamilyCheck(lifecycle, parts)
     this.held = new HeldRuns(parts, record => lifecycle.settle(record))
   }
 
@@ -265,6 +268,7 @@ export class StepRecorder {
     this.#timers.clear()
     this.held.stop()
     this.barrier.stop()
+    this.family.stop()
     this.remote.stop()
   }
 
@@ -466,11 +470,6 @@ export class StepRecorder {
       ...(state === 'failed' && !isPoison(run, body) ? this.cleanUps.handOverRollback(run) : []),
       ...this.#chunks.sweepOf(run, sweepAt),
     ]
-  }
-
-  /** Returns a cancellation notice for each unfinished child of the run. */
-  childCancellationsOf(run: LiveRun): Uint8Array[] {
-    return this.#children.cancelNoticesOf(run)
   }
 
   /** Returns the notices that delete a failed task's result chunks when its record is dropped. */

@@ -91,7 +91,9 @@ export class Takeover {
   }
 
   /** Stops using unreachable members' workers, and queries the clients again, because they may hold a failed engine's attempts. */
-  viewChanged({ stores }: MemberView): void {
+  viewChanged(view: MemberView): void {
+    const { stores } = view
+    this.#parts.lifecycle.steps.family.viewChanged(view)
     // A node that has replaced its data is listed twice.
     const live = new Set(stores.flatMap(({ node, state }) => (state === 'live' ? node : [])))
     this.#parts.dispatcher.workers.setUnreachable(
@@ -193,7 +195,9 @@ export class Takeover {
     this.#remotelyChangedRecords = new Map()
     for (const [record, writesTimes] of changed) this.#settle(record, writesTimes)
     for (const range of acquired) for (const record of [...store.rangeRecords(range)]) lifecycle.adopt(record)
-    if (acquired.length > 0) recordCache.acquired(acquired)
+    if (acquired.length === 0) return
+    recordCache.acquired(acquired)
+    lifecycle.steps.family.acquired(acquired)
   }
 
   /** Lets the owner replay the workflow with the merged steps, unless another node's state of the run has won the merge. */

@@ -639,7 +639,7 @@ export class TaskStore<R extends Run> {
     return this.#apiReads.withTimeout(() => this.#reader.page(after, limit, range))
   }
 
-  get counts(): Pick<TaskCounts<R>, 'byHandler' | 'overdue'> {
+  get counts(): Pick<TaskCounts<R>, 'byHandler' | 'overdue' | 'hasStoredFamilies'> {
     return this.#counts
   }
 

@@ -73,6 +73,8 @@ export interface DefinitionInput extends EmbeddedFields {
 interface DefinitionExtras {
   /** The parent run that is waiting for this child task to end. */
   readonly parent?: ParentRun | undefined
+  /** Whether the child keeps running after its parent has ended. Releases before 0.5.0 omit this field. */
+  readonly isDetached?: boolean | undefined
   /** The id of a failed child task. If that child can be retried, it is retried instead of running this task. */
   readonly again?: string | undefined
   /** How often the failed child task (`again`) had been retried manually before this failure. Absent means 0. */
@@ -462,5 +464,5 @@ function scheduleOf(text: string): Schedule {
   return intern(scheduleCache, text, () => Object.freeze(parseObject(decodeScheduleText(text))) as Schedule)
 }
 
-/** Identifies the failure of a child that its parent retries. */
-export type FailedChild = Pick<DefinitionExtras, 'again' | 'againRound'>
+/** How a parent has started a child: detached or not, and possibly as the retry of a failed child. */
+export type ChildOrigin = Pick<DefinitionExtras, 'isDetached' | 'again' | 'againRound'>

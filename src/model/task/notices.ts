@@ -108,10 +108,9 @@ export interface InquiryNotice extends ChildNotice {
   readonly inquirer: ParentRun
   /** The id of the failed child, if the target is a request to retry that child. */
   readonly again?: string | undefined
-  /**
-   * Set if the parent has retried the child. If the child has failed in an earlier retry round, a merge has discarded
-   * the retry, so the child is retried again. Older releases report that failure instead.
-   */
+  /** Set if the request to retry `again` was sent earlier. If a merge has discarded that retry, it is repeated. */
+  readonly repeatsRetry?: true | undefined
+  /** Version 0.4.0 sets this field instead of `repeatsRetry`, and addresses the failed child itself. */
   readonly retryRound?: number
 }
 
@@ -133,18 +132,16 @@ export function outcomeInquiriesFor({ id, extras }: Definition, now: number): Ui
   return [writeNotice('inquiry', id, `${id} inquiry ${inquirer.life}`, now, notice)]
 }
 
-/**
- * Builds the notice that asks a retried child for its outcome (retried-children.ts). `inquirer` names the parent's step
- * that waits for the retry.
- */
-export function encodeRetryInquiry(
+/** Builds the notice with which a waiting parent asks a finished child again (engine/runs/steps/family-check.ts). */
+export function encodeRepeatedInquiry(
   id: string,
+  again: string | undefined,
   inquirer: ParentRun,
-  retryRound: number,
   now: number,
 ): Uint8Array {
-  const notice: InquiryNotice = { ...emptyNoticeTo(id), inquirer, retryRound }
-  return writeNotice('inquiry', id, `${id} retry ${inquirer.life} ${inquirer.child}`, now, notice)
+  const repeatsRetry = again === undefined ? undefined : true
+  const notice: InquiryNotice = { ...emptyNoticeTo(id), inquirer, again, repeatsRetry }
+  return writeNotice('inquiry', id, `${id} inquiry ${inquirer.life} ${Math.floor(now)}`, now, notice)
 }
 
 /** Returns a child outcome for a nonexistent run of the task. */

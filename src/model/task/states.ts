@@ -44,6 +44,8 @@ export interface CountGroup {
   readonly isTimed?: boolean
   /** When the task becomes queued, if the due-time index has another time. That applies to a started `inOrder` task. */
   readonly wakeAt?: number
+  /** Set for an unfinished child task, and for a task that waits for children. */
+  readonly hasFamily?: true
 }
 
 /** All values of {@link RunState}. */

@@ -8,6 +8,7 @@ import type { CarillonError } from '../../errors.ts'
 import { CorruptBytes } from '../../lib/bytes.ts'
 import type { BulkFilter } from '../task/bulk.ts'
 import { decodeCall } from '../task/compatibility-codec.ts'
+import type { FamilyState } from '../task/family.ts'
 import {
   type FreezeProgress,
   type FreezeState,
@@ -225,6 +226,16 @@ export const CALLS = {
   'remote-steps': defineTaskQuery(
     { life: isCount, strict: isBoolean, steps: isString, cleanUp: optional(isString) },
     answer<{ state: 'pending' | 'running' | 'cancelled' | 'over' }>(),
+  ),
+  /** Asks whether a run still needs the task `child`, which it started under `key`. */
+  'parent-state': defineTaskQuery(
+    { life: isNumber, instant: isNumber, child: isString, key: isString, isAttached: isBoolean },
+    answer<{ state: FamilyState }>(),
+  ),
+  /** Asks whether a child task has ended. If `id` is a request to retry a child, `again` is that child. */
+  'child-state': defineTaskQuery(
+    { again: optional(isString), key: isString },
+    answer<{ state: FamilyState }>(),
   ),
   /**
    * Returns those of `ids` that the outbox of `id`'s range may still deliver. The ids name at-most-once or exactly-once

@@ -30,6 +30,7 @@ const ANY_OBJECT = object({})
 const STRINGS = list(string)
 const CURSOR = nullable(string)
 const TIME_OR_NULL = nullable(number)
+const FAMILY_STATE = oneOf('open', 'ended', 'absent', 'unsure')
 const ATTEMPT_STATE = oneOf('pending', 'running', 'cancelled', 'over')
 
 const RUN = object({
@@ -146,6 +147,8 @@ export const RESPONSES = {
   news: object({ news: nullable(string) }),
   attempt: object({ state: ATTEMPT_STATE, news: nullable(string) }),
   'remote-steps': object({ state: ATTEMPT_STATE }),
+  'parent-state': object({ state: FAMILY_STATE }),
+  'child-state': object({ state: FAMILY_STATE }),
   outbox: object({ ids: STRINGS }),
   setting: object({ setting: nullable(string) }),
   'change-setting': object({ version: nullable(string) }),

@@ -4,7 +4,7 @@ import type { CarillonError } from '../../../errors.ts'
 import type { Definition } from '../../../model/task/definition.ts'
 import type { FreezeView } from '../../../model/task/freeze.ts'
 import type { RunView } from '../../../model/task/views.ts'
-import type { CallRequest, CallResponses } from '../../../model/wire/calls.ts'
+import type { CallRequest, CallResponses, TaskRequest } from '../../../model/wire/calls.ts'
 import type { Capability } from '../../../model/wire/capabilities.ts'
 import type { RunDispatcher } from '../../dispatch/dispatcher.ts'
 import type { Limits } from '../../limits/limits.ts'
@@ -40,10 +40,18 @@ export interface LifecycleHost {
    * caller must not apply the event, because ownership has moved or the run is being cancelled.
    */
   diverts(run: LiveRun, event: AttemptEvent, fence?: number): boolean
-  /** Sends a run's completed workflow steps to the node that now owns its task (steps/remote-steps.ts). */
-  sendSteps(request: CallRequest<'remote-steps'>): Promise<CallResponses['remote-steps']>
-  /** Returns a task's recent runs as the other reachable replicas know them. Several replicas can report the same run. */
-  runsAtReplicas(taskId: string): Promise<readonly RunView[]>
+  /** Sends a call about a workflow to the node that owns the task. */
+  askOwner<M extends WorkflowMethod>(request: CallRequest<M> & TaskRequest): Promise<CallResponses[M]>
+  runsAtReplicas(taskId: string): Promise<RunsAtReplicas>
+}
+
+export type WorkflowMethod = 'remote-steps' | 'parent-state' | 'child-state'
+
+/** A task's recent runs as the other reachable replicas know them. Several replicas can report the same run. */
+export interface RunsAtReplicas {
+  readonly runs: readonly RunView[]
+  /** False if a replica did not respond. */
+  readonly isWhole: boolean
 }
 
 /** Decides when the lifecycle next processes each record (record-cache.ts). */

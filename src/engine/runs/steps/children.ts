@@ -8,22 +8,21 @@
  */
 
 import { utf8Of } from '../../../lib/bytes.ts'
-import type { ParentRun } from '../../../model/task/definition.ts'
-import { childIdPrefix, retryIdOf } from '../../../model/task/derived-ids.ts'
+import type { Definition, ParentRun } from '../../../model/task/definition.ts'
+import { childIdPrefix } from '../../../model/task/derived-ids.ts'
+import { childrenWithoutOutcome, childTaskIdsOf } from '../../../model/task/family.ts'
 import { runIdOf } from '../../../model/task/ids.ts'
 import { type ChildNotice, writeNotice } from '../../../model/task/notices.ts'
 import { isStrict } from '../../../model/task/policy.ts'
 import type { Run } from '../../../model/task/record.ts'
 import { isRunEnd, type RunEnd } from '../../../model/task/states.ts'
 import {
-  type AwaitedChildren,
   awaitedChildrenOf,
   CALL_KINDS,
   isAbandonedEntry,
   NO_BODY,
   STEP_ENTRY_DEFAULTS,
   type StepEntry,
-  totalChildCount,
 } from '../../../model/task/steps/entries.ts'
 import { groupOfChild } from '../../../model/task/steps/keys.ts'
 import {
@@ -112,15 +111,11 @@ export class ChildTasks {
   /** Returns a cancellation notice for each unfinished child of the run, or only of the step with the key `all`. */
   cancelNoticesOf({ steps }: LiveRun, all?: string): Uint8Array[] {
     const notices: Uint8Array[] = []
-    for (const entry of steps?.open() ?? []) {
-      if (entry.kind !== 'all' || (all !== undefined && entry.key !== all)) continue
-      const wanted = awaitedChildrenOf(entry)
-      for (let n = 1; n <= totalChildCount(wanted) && wanted.detached !== true; n++) {
-        if (steps?.get('child', `${entry.key}/${n}`) !== undefined) continue
-        const own = `${wanted.prefix}${n}`
-        for (const id of childTaskIdsOf(wanted, n))
-          notices.push(writeNotice('cancel', id, id === own ? id : `${id} ${own}`, this.#parts.now()))
-      }
+    for (const { group, n } of childrenWithoutOutcome(steps, all)) {
+      if (group.detached === true) continue
+      const own = `${group.prefix}${n}`
+      for (const id of childTaskIdsOf(group, n))
+        notices.push(writeNotice('cancel', id, id === own ? id : `${id} ${own}`, this.#parts.now()))
     }
     return notices
   }
@@ -189,9 +184,11 @@ export class ChildTasks {
    * Retries a failed child for its parent, unless a user already has. Also records the key of the parent's step, so
    * that the child's next outcome is delivered only once that step has reached the parent's owner.
    */
-  retryForParentStep(run: LiveRun, key: string | undefined): void {
+  retryForParentStep(run: LiveRun, key: string | undefined, request: Definition): void {
     run.steps ??= new Steps()
-    run.steps.add(noteEntry(run.steps, NOTE.retriedAs, key))
+    const round = run.retryRound + (run.state === 'failed' ? 1 : 0)
+    const ms = request.extras?.isDetached === true ? 0 : round
+    run.steps.add({ ...noteEntry(run.steps, NOTE.retriedAs, key), ms })
     if (run.state === 'failed')
       this.#lifecycle.steps.cleanUps.withRollbackRevoked(run, () => this.#restart(run))
     else this.#lifecycle.writer.writeIncomingEntries(run)
@@ -211,7 +208,8 @@ export class ChildTasks {
       return false
     }
     if (failed !== undefined && (!isTaskFinished(failed) || run?.state === 'failed')) {
-      if (run !== undefined) this.retryForParentStep(run as LiveRun, definition.extras?.parent?.child)
+      if (run !== undefined)
+        this.retryForParentStep(run as LiveRun, definition.extras?.parent?.child, definition)
       lifecycle.expiry.drop(record)
     } else if (run?.state === 'completed')
       lifecycle.writer.writeWithFollowUps(
@@ -239,12 +237,6 @@ function finalStateOf(run: Run | undefined): RunEnd {
 
 function childNumberInGroup(group: StepEntry, child: string): number {
   return Number(child.slice(group.key.length + 1))
-}
-
-/** Returns the task IDs of child `n`. A retried child has two: the retry request and the failed task. */
-function childTaskIdsOf({ prefix, again }: AwaitedChildren, n: number): string[] {
-  const [own, failed] = [`${prefix}${n}`, again?.[n]]
-  return failed === undefined ? [own] : [retryIdOf(own, failed), failed]
 }
 
 /**

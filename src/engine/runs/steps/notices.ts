@@ -7,6 +7,7 @@
  */
 
 import { utf8Of } from '../../../lib/bytes.ts'
+import { wasRetriedFor } from '../../../model/task/family.ts'
 import { shouldInherit } from '../../../model/task/inheritance.ts'
 import {
   type ChildNotice,
@@ -230,25 +231,23 @@ export class NoticeProcessor {
     return () => undefined
   }
 
-  /** Repeats a retry that a merge discarded, if the child has failed in an earlier round. Otherwise responds. */
+  /** Repeats a retry that a merge has discarded. Otherwise responds. */
   async #executeInquiry(record: LiveRecord): Promise<() => void> {
     const { store, commitLog, lifecycle, children } = this.#parts
-    const { inquirer, retryRound } = decodeNotice(record) as InquiryNotice
-    if (retryRound === undefined) return this.#respondToInquiry(record)
-    const id = noticeTargetOf(record.id)
-    const [read] = await store.loadForEngine([id])
-    if (read === undefined) return this.#respondToInquiry(record)
-    if (!hasFailedBefore(read, retryRound)) {
-      store.release(read)
+    const { inquirer, again, repeatsRetry, retryRound } = decodeNotice(record) as InquiryNotice
+    if (repeatsRetry === undefined && retryRound === undefined) return this.#respondToInquiry(record)
+    const id = again ?? noticeTargetOf(record.id)
+    const [read, request] = await store.loadForEngine([id, noticeTargetOf(record.id)])
+    const hasRequest = again !== undefined && request !== undefined
+    if (read === undefined || hasRequest || !lacksRetry(read, inquirer.child))
       return this.#respondToInquiry(record)
-    }
     return () => {
       const subject = this.#writableTargetOf(record, id)
       if (subject === undefined) return
       const child = this.#currentRecord(id, read)
-      if (child === undefined || !hasFailedBefore(child, retryRound)) return lifecycle.settle(record)
+      if (child === undefined || !lacksRetry(child, inquirer.child)) return lifecycle.settle(record)
       commitLog().atomically(subject, () => {
-        children.retryForParentStep(child.runs.at(-1) as LiveRun, inquirer.child)
+        children.retryForParentStep(child.runs.at(-1) as LiveRun, inquirer.child, child.definition)
         lifecycle.expiry.drop(record)
       })
       lifecycle.settle(child)
@@ -347,9 +346,10 @@ export class NoticeProcessor {
   }
 }
 
-function hasFailedBefore({ runs }: LiveRecord, retryRound: number): boolean {
+/** True if the child has failed and was not retried for the parent's step. No merge discards a strict child's retry. */
+function lacksRetry({ runs, definition }: LiveRecord, key: string): boolean {
   const run = runs.at(-1)
-  return run?.state === 'failed' && run.retryRound < retryRound
+  return run?.state === 'failed' && !isStrict(definition.policy) && !wasRetriedFor(run.steps, key)
 }
 
 function decodeNotice({ definition }: LiveRecord): ChildNotice {

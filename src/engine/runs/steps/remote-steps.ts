@@ -83,7 +83,7 @@ export class RemoteSteps {
   async #deliver(run: LiveRun, request: Request, isCancelled: boolean, until: number): Promise<void> {
     const { clock, host, retryLater, lifecycle, requestTurnEnd } = this.#parts
     while (!this.#isStopped && clock.monotonic() < until) {
-      const state = await host.sendSteps(request).then(
+      const state = await host.askOwner<'remote-steps'>(request).then(
         response => response.state,
         // An owner of an earlier release rejects the method as invalid.
         (error: unknown): State => (isCarillonError(error, 'INVALID') ? 'over' : 'pending'),
@@ -168,11 +168,11 @@ export class RemoteSteps {
    */
   async #needsCleanUpAtReplicas(taskId: string, runId: string): Promise<boolean> {
     const { host } = this.#parts
-    const runs = await host.runsAtReplicas(taskId)
+    const { runs } = await host.runsAtReplicas(taskId)
     const ends = runs.filter(({ id, state }) => id === runId && isRunEnd(state))
     if (ends.length === 0 || ends.some(({ state }) => state !== 'cancelled')) return false
     const cleanUps = await host.runsAtReplicas(cleanUpIdOf(taskId, runId))
-    return !cleanUps.some(({ state }) => isRunEnd(state))
+    return !cleanUps.runs.some(({ state }) => isRunEnd(state))
   }
 
   #isCommitted({ record }: LiveRun): Promise<boolean> {

@@ -1,5 +1,6 @@
 /** Decides under which handler and state a record is counted. */
 
+import { hasOpenFamily } from '../../../model/task/family.ts'
 import { hasEnded } from '../../../model/task/merge.ts'
 import type { QueueState } from '../../../model/task/queues.ts'
 import { NEVER, type TaskRecord } from '../../../model/task/record.ts'
@@ -11,11 +12,19 @@ import { isCreatedEarly, isPostponed } from '../../../model/task/unstarted-runs.
 /** An internal record, such as the clean-up of a cancelled workflow, is counted only as a dead letter without a handler. */
 export const INTERNAL_DEAD_LETTERS: CountGroup = { name: '', state: 'dead' }
 
+/** Parents and children are also counted under this reserved name, so that the family check can skip other ranges. */
+export const FAMILIES: CountGroup = { name: '/families', state: 'sleeping' }
+
 /** Consecutive records usually have the same group, and share the object. */
 let lastGroup: CountGroup = INTERNAL_DEAD_LETTERS
 
 /** Returns undefined if the record is not counted. The result depends only on fields that the index stores. */
 export function groupOf(record: TaskRecord): CountGroup | undefined {
+  const group = queueGroupOf(record)
+  return group !== undefined && hasOpenFamily(record) ? { ...group, hasFamily: true } : group
+}
+
+function queueGroupOf(record: TaskRecord): CountGroup | undefined {
   const state = countedStateOf(record)
   if (state === undefined || record.outbox) return undefined
   if (recordKind(record.definition) !== 'task') return state === 'dead' ? INTERNAL_DEAD_LETTERS : undefined

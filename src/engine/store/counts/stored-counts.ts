@@ -78,6 +78,10 @@ export class StoredCounts {
       for (const [cell, count] of cells) yield [partitionOf(cell), { name, state: stateOf(cell) }, count]
   }
 
+  has(partition: number, { name, state }: CountGroup): boolean {
+    return this.#rows.get(name)?.cells.has(cellOf(partition, state)) === true
+  }
+
   /** Returns the sum over all handlers. */
   total(partition: number, state: QueueState): number {
     const cell = cellOf(partition, state)

@@ -19,7 +19,14 @@ import type { StoreMeta } from '../meta.ts'
 import { pagesOf } from '../pages.ts'
 import { decodeSnapshot } from '../record-codec.ts'
 import type { RetryingStore } from '../retrying-store.ts'
-import { groupOf, INTERNAL_DEAD_LETTERS, isStillQueued, queuedSince, queueStateOf } from './group.ts'
+import {
+  FAMILIES,
+  groupOf,
+  INTERNAL_DEAD_LETTERS,
+  isStillQueued,
+  queuedSince,
+  queueStateOf,
+} from './group.ts'
 import { OverdueCounts } from './overdue-counts.ts'
 import { INVALIDATE_COUNTS, StoredCounts } from './stored-counts.ts'
 
@@ -100,7 +107,7 @@ export class TaskCounts<R extends Run> {
       if (state === 'queued') counts.queuedSince = Math.min(counts.queuedSince, queuedSince(record))
     }
     for (const [range, { name, state }, count] of this.#stored.entries())
-      if (ranges?.has(range) !== false) add(name, state, count)
+      if (ranges?.has(range) !== false && name !== FAMILIES.name) add(name, state, count)
     for (const [range, { name, state }, count] of this.overdue.entries(now))
       if (ranges?.has(range) !== false) add(name, state, -count).queued += count
     for (const tombstone of memory.tombstones.values()) subtractStored(tombstone)
@@ -124,6 +131,10 @@ export class TaskCounts<R extends Run> {
     if (count > 0) for (const { indexedGroup } of this.#overlay()) if (indexedGroup?.state === 'dead') count--
     for (const record of memory.live.values()) if (deadRunOf(record) !== undefined) count++
     return count
+  }
+
+  hasStoredFamilies(range: number): boolean {
+    return this.#stored.has(range, FAMILIES)
   }
 
   storedDeadIn(partition: number): number {
@@ -172,6 +183,8 @@ export class TaskCounts<R extends Run> {
   #move(record: Tombstone, to: CountGroup | undefined, ops: StoreOp[]): void {
     const from = record.indexedGroup
     record.indexedGroup = to
+    if (from?.hasFamily !== to?.hasFamily && this.#memory.replicated)
+      this.#stored.add(record.range, FAMILIES, to?.hasFamily === true ? 1 : -1)
     if (from?.name === to?.name && from?.state === to?.state) return
     const partition = this.#memory.partitionOf(record.range)
     if (from !== undefined) this.#stored.add(partition, from, -1)

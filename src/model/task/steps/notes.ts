@@ -59,7 +59,10 @@ export const NOTE = {
   /** The start time and the progress of an attempt that continues elsewhere (continuation.ts). */
   started: '/started',
   progress: '/progress',
-  /** In a retried child task, the key under which the retrying attempt of the parent tracks this child. */
+  /**
+   * In a retried child task, the key under which the retrying attempt of the parent tracks this child. `ms` is the
+   * retry round that must end with the parent, or 0.
+   */
   retriedAs: '/retried-as',
   /** The number of the latest attempt in which a `run.each()` loop advanced. That attempt renews the run's retries. */
   advanced: '/advanced',
