@@ -9,7 +9,6 @@ import { Lifecycle } from '../../src/engine/runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../../src/engine/runs/live-run.ts'
 import { Occurrences } from '../../src/engine/runs/occurrences.ts'
 import { ChildTasks } from '../../src/engine/runs/steps/children.ts'
-import { CleanUps } from '../../src/engine/runs/steps/clean-ups.ts'
 import { StepRecorder } from '../../src/engine/runs/steps.ts'
 import { Takeover } from '../../src/engine/runs/takeover.ts'
 import { ChangeApplier } from '../../src/engine/store/change-applier.ts'
@@ -135,17 +134,20 @@ const WORKFLOW_MUTANTS: readonly Mutant[] = [
   patchMutant(
     'parent-not-notified',
     'a parent is not notified when its child task ends',
-    StepRecorder.prototype,
-    'noticesOf',
-    () => () => [],
+    ChildTasks.prototype,
+    'ended',
+    () => () => true,
     'task-calm',
   ),
   patchMutant(
     'late-step-dropped',
     'a step that finishes after its run was cancelled is left out of the cleanup',
-    CleanUps.prototype,
-    'addLateSteps',
-    () => () => undefined,
+    StepRecorder.prototype,
+    'onStepMessage',
+    original =>
+      function (this: unknown, run, bytes, isLate) {
+        if (isLate !== true) original.call(this, run, bytes)
+      },
     'task-calm',
   ),
   patchMutant(

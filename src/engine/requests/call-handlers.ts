@@ -78,6 +78,7 @@ export function callHandlers(parts: CallsParts, services: CallServices): CallHan
     owned: async request => ({ owned: await services.attempts.owned(request) }),
     news: async request => ({ news: await services.attempts.news(request) }),
     'remote-steps': async request => ({ state: await parts.lifecycle.steps.remote.receive(request) }),
+    'late-steps': async request => ({ isDone: await parts.lifecycle.steps.lateRollbacks.receive(request) }),
     'parent-state': async request => ({ state: await parentStateOf(parts.lifecycle.context, request) }),
     'child-state': async request => ({ state: await childStateOf(parts.lifecycle.context, request) }),
     attempt: request => delegateToMesh(parts, request),

@@ -301,7 +301,8 @@ export class Lifecycle implements FeatureLifecycle {
     this.writer.stampEpoch(run)
     endRun(run, state, at, body)
     // A failed run keeps its step results for a manual retry.
-    if (run.steps !== undefined && state !== 'failed' && state !== 'unknown') run.steps = run.steps.summary()
+    if (run.steps !== undefined && state !== 'failed' && state !== 'unknown')
+      this.steps.summarize(run, run.steps)
     if (run.record.tenure === undefined) this.events.count(state)
     this.advanceTask(run, this.occurrences.nextAfterEnd(run, at), request)
   }

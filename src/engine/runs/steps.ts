@@ -17,7 +17,7 @@ import { progressNote, storeAttemptStart } from '../../model/task/steps/continua
 import { STEP_ENTRY_DEFAULTS, type StepEntry } from '../../model/task/steps/entries.ts'
 import { NOTE, noteOf, type ReplayMismatch, replayMismatchOf } from '../../model/task/steps/notes.ts'
 import { receiptOf } from '../../model/task/steps/receipts.ts'
-import { hasUndoableStep } from '../../model/task/steps/rollback.ts'
+import { coverageNote, hasUndoableStep } from '../../model/task/steps/rollback.ts'
 import { Steps } from '../../model/task/steps.ts'
 import { requeue, suspend, wakeRun } from '../../model/task/transitions.ts'
 import { dependencyIdsOf } from '../../model/task/when.ts'
@@ -29,13 +29,15 @@ import { onceCommitted } from './commit-log.ts'
 import { isPoison, madeProgress } from './crash-marks.ts'
 import type { FeatureLifecycle } from './lifecycle/feature-lifecycle.ts'
 import type { RunContext } from './lifecycle/host.ts'
-import { isCreatedEarly, type LiveRecord, LiveRun } from './live-run.ts'
+import { isAtLeastOnceWorkflow, isCreatedEarly, type LiveRecord, LiveRun } from './live-run.ts'
 import { StepEvents } from './run-events.ts'
 import { StepBarrier } from './step-barrier.ts'
 import { ChildTasks } from './steps/children.ts'
-import { CleanUps } from './steps/clean-ups.ts'
+import { CleanUps, mayNeedCleanUp } from './steps/clean-ups.ts'
 import { FamilyCheck } from './steps/family-check.ts'
 import { HeldRuns } from './steps/held-runs.ts'
+import { LateRollbacks } from './steps/late-rollbacks.ts'
+import { LateSteps } from './steps/late-steps.ts'
 import { NoticeProcessor } from './steps/notices.ts'
 import { RemoteSteps } from './steps/remote-steps.ts'
 import { ResultChunks } from './steps/result-chunks.ts'
@@ -59,6 +61,8 @@ export class StepRecorder {
   readonly held: HeldRuns
   readonly barrier: StepBarrier
   readonly family: FamilyCheck
+  readonly late: LateSteps
+  readonly lateRollbacks: LateRollbacks
   readonly #timers = new Set<Timer>()
   /** The latest chunk fetch of each run. Fetches are chained, so that responses arrive in request order. */
   readonly #lastChunkFetch = new WeakMap<LiveRun, Promise<void>>()
@@ -82,10 +86,13 @@ export class StepRecorder {
       retryLater: retry => this.#retryLater(retry),
     })
     this.cleanUps = new CleanUps(lifecycle, parts, chunks)
+    this.late = new LateSteps(parts)
+    this.lateRollbacks = new LateRollbacks(lifecycle, parts, this.cleanUps)
     this.remote = new RemoteSteps({
       ...parts,
       lifecycle,
       cleanUps: this.cleanUps,
+      late: this.late,
       retryLater: retry => this.#retryLater(retry),
     })
     this.barrier = new StepBarrier(lifecycle, (run, bytes, isLate) => this.onStepMessage(run, bytes, isLate))
@@ -118,6 +125,7 @@ export class StepRecorder {
     const isLocal = isLate ? this.cleanUps.awaitsAttempt(run) : this.#parts.ownership().ownsTask(run.record)
     if (!isLocal) this.remote.send(run, message, isLate)
     if (isLate) {
+      this.late.completedAfterAbort(run, message)
       if (run.record.tenure === undefined || !this.#parts.host.diverts(run, { kind: 'steps', bytes }))
         this.afterCancel(run, bytes)
       return
@@ -269,6 +277,7 @@ export class StepRecorder {
     this.held.stop()
     this.barrier.stop()
     this.family.stop()
+    this.late.stop()
     this.remote.stop()
   }
 
@@ -460,6 +469,8 @@ export class StepRecorder {
     const { record, steps } = run
     if (record.definition.extras === undefined && steps === undefined) return NO_FOLLOW_UPS
     this.held.set(run, undefined)
+    if (state !== 'completed' && this.#parts.store.options.replicated && isAtLeastOnceWorkflow(run))
+      steps?.add(coverageNote(steps))
     const cleanUp = state === 'cancelled' ? this.cleanUps.definitionOf(run) : []
     const isRetryable = state === 'failed' || state === 'unknown'
     const sweepAt = this.#parts.now() + (isRetryable ? this.#deadMs + CHUNK_GRACE_MS : 0)
@@ -470,6 +481,13 @@ export class StepRecorder {
       ...(state === 'failed' && !isPoison(run, body) ? this.cleanUps.handOverRollback(run) : []),
       ...this.#chunks.sweepOf(run, sweepAt),
     ]
+  }
+
+  /** Drops the large results of a finished run, unless a partition may bring late steps whose rollback replays them. */
+  summarize(run: LiveRun, steps: Steps): void {
+    const mayBeReplayed = !run.isFenced && mayNeedCleanUp(run) && this.#parts.ownership().hasUnreachableMember
+    if (mayBeReplayed && hasUndoableStep(steps)) steps.markUnjournaled()
+    else run.steps = steps.summary()
   }
 
   /** Returns the notices that delete a failed task's result chunks when its record is dropped. */

@@ -249,6 +249,7 @@ export class Takeover {
         this.#parts.lifecycle.withdrawRun(run, 'elsewhere')
       }
     }
+    lifecycle.steps.late.merged(record, forgotten)
     for (const run of forgotten) this.#abandonRun(record, run)
     for (const run of ended) if (isRunEnd(run.state)) endedElsewhere(record, run)
     // Any resulting changes must follow this one in the journal, so they wait until the end of the turn.
@@ -266,6 +267,7 @@ export class Takeover {
 
   /** Abandons the runs of a record that was dropped because the task ended on other nodes. */
   recordDropped(record: LiveRecord): void {
+    this.#parts.lifecycle.steps.late.dropped(record.runs)
     for (const run of record.runs) {
       if (isRunEnd(run.state)) this.#parts.lifecycle.withdrawRun(run, 'elsewhere')
       else this.#abandonRun(record, run)

@@ -65,6 +65,11 @@ export function rollbackIdOf(task: string, runId: string, retryRound: number): s
   return findIdInSlot(hashSlotOfId(task), n => `${followUpIdPrefix(runId)}/clean-up.${retryRound}-${n}`)
 }
 
+/** Returns the id of the `count`-th cleanup task for steps that became known after the run's rollback. */
+export function lateCleanUpIdOf(task: string, runId: string, count: number): string {
+  return findIdInSlot(hashSlotOfId(task), n => `${followUpIdPrefix(runId)}/clean-up.late${count}-${n}`)
+}
+
 /** Returns the prefix that the ids of all cleanup tasks of one run share. */
 export function cleanUpIdPrefix(cleanUpId: string): string {
   return cleanUpId.slice(0, cleanUpId.lastIndexOf('.') + 1)

@@ -153,6 +153,11 @@ export function isCancelNotice({ name }: Pick<Definition, 'name'>): boolean {
   return name === NOTICE_NAMES.cancel
 }
 
+export interface ChunkDeletionNotice extends ChildNotice {
+  /** If true, the deletion waits for the end of a partition, because a late rollback would replay the results. */
+  readonly awaitsLateSteps?: boolean
+}
+
 export function isChunkDeletionNotice({ name }: Pick<Definition, 'name'>): boolean {
   return name === NOTICE_NAMES.sweep
 }
@@ -166,8 +171,10 @@ export function encodeChunkDeletionNotice(
   dedupKey: string,
   now: number,
   at: number,
+  awaitsLateSteps = false,
 ): Uint8Array {
-  return writeNotice('sweep', run.task, dedupKey, now, { parent: { ...run, life: -1 }, ok: false }, at)
+  const notice: ChunkDeletionNotice = { parent: { ...run, life: -1 }, ok: false, awaitsLateSteps }
+  return writeNotice('sweep', run.task, dedupKey, now, notice, at)
 }
 
 /** Extracts the target task's id from the id of a notice. */

@@ -29,7 +29,7 @@ import {
   writeEntries,
 } from './steps/entries.ts'
 import { groupOfChild, nameOfKey } from './steps/keys.ts'
-import { CALL_NOTE_PREFIX, NOTE, noteEntry, noteOf } from './steps/notes.ts'
+import { CALL_NOTE_PREFIX, isCoverageNote, NOTE, noteEntry, noteOf } from './steps/notes.ts'
 import {
   consumedMessagesNoteKey,
   hasReceipt,
@@ -450,7 +450,8 @@ export class Steps {
     const summary = new Steps()
     summary.generation = this.generation
     for (const entry of this.values()) {
-      if (summary.size >= SUMMARY_ENTRIES_MAX) break
+      if (isCoverageNote(entry)) summary.add(entry)
+      if (summary.size >= SUMMARY_ENTRIES_MAX) continue
       if (entry.kind === 'message' || entry.kind === 'child') continue
       if (entry.kind === 'begin' && entry.key.startsWith(CALL_NOTE_PREFIX)) continue
       const isSmall = entry.body.length <= SUMMARY_BODY_BYTES_MAX

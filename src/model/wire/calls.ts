@@ -224,8 +224,22 @@ export const CALLS = {
    * no request id. If the state is `pending`, the caller must repeat it.
    */
   'remote-steps': defineTaskQuery(
-    { life: isCount, strict: isBoolean, steps: isString, cleanUp: optional(isString) },
+    {
+      life: isCount,
+      strict: isBoolean,
+      steps: isString,
+      cleanUp: optional(isString),
+      isCancelled: optional(isBoolean),
+    },
     answer<{ state: 'pending' | 'running' | 'cancelled' | 'over' }>(),
+  ),
+  /**
+   * Sends the owner all steps of a run whose rollback may have missed some of them. `isRolledBack` is false if the sender
+   * does not know how the run has ended. The caller repeats the call until `isDone`.
+   */
+  'late-steps': defineTaskQuery(
+    { retryRound: isCount, isRolledBack: isBoolean, steps: isString, cleanUp: isString },
+    answer<{ isDone: boolean }>(),
   ),
   /** Asks whether a run still needs the task `child`, which it started under `key`. */
   'parent-state': defineTaskQuery(

@@ -31,6 +31,8 @@ export const CAPABILITIES = [
   'vector-deltas',
   // The node reports whether it is isolating a run that is suspected of a crash.
   'quarantine',
+  // The node notes which steps a rollback covers, and compensates the steps that arrive later.
+  'late-steps',
   // The node applies queue pauses and run-time concurrency limits.
   'queue-controls',
   // The node merges concurrent changes to a task by request and time.

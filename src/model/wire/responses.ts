@@ -147,6 +147,7 @@ export const RESPONSES = {
   news: object({ news: nullable(string) }),
   attempt: object({ state: ATTEMPT_STATE, news: nullable(string) }),
   'remote-steps': object({ state: ATTEMPT_STATE }),
+  'late-steps': object({ isDone: boolean }),
   'parent-state': object({ state: FAMILY_STATE }),
   'child-state': object({ state: FAMILY_STATE }),
   outbox: object({ ids: STRINGS }),

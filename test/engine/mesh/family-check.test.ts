@@ -9,7 +9,7 @@ import { type MeshFixtureOptions, RANGES } from './fixture.ts'
 import { type FixtureHandlers, idsOf, StrictFixture } from './strict-fixture.ts'
 
 async function start(size: number, handlers: FixtureHandlers, options: MeshFixtureOptions = {}) {
-  const bed = new StrictFixture(size, { routed: true, replicas: 2, partitions: 'available', ...options })
+  const bed = new StrictFixture(size, { routed: true, replicas: 2, ...options })
   onTestFinished(() => bed.stop())
   for (const [name, act] of Object.entries(handlers)) bed.handle(name, act)
   await bed.found()

@@ -15,7 +15,12 @@
  */
 
 import { ByteReader, ByteWriter, utf8Of } from '../../../lib/bytes.ts'
-import { definitionIdOf, writeDefinition } from '../../../model/task/definition.ts'
+import {
+  type Definition,
+  definitionIdOf,
+  type CancelledRun as RunIdentity,
+  writeDefinition,
+} from '../../../model/task/definition.ts'
 import { callerIdOfRun, cleanUpIdOf, rollbackIdOf } from '../../../model/task/derived-ids.ts'
 import { runIdOf } from '../../../model/task/ids.ts'
 import { policyText } from '../../../model/task/policy.ts'
@@ -33,6 +38,7 @@ import { CLEANUP_RETRY, hasPendingRollback, isRetryableUndo } from '../../../mod
 import { Steps } from '../../../model/task/steps.ts'
 import { openRun } from '../../../model/task/transitions.ts'
 import { ABORT_TEXT, type AbortReason } from '../../../model/wire/worker-protocol.ts'
+import { onceCommitted } from '../commit-log.ts'
 import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import { type LiveRecord, LiveRun } from '../live-run.ts'
@@ -64,6 +70,8 @@ export class CleanUps {
   readonly #stepsReportedByPeers = new WeakMap<LiveRun, Steps>()
   /** The cleanups whose cancelled attempt is still running on this node. */
   readonly #awaitingAttempt = new WeakSet<LiveRun>()
+  /** The runs whose cancellation this node has committed during a local attempt. */
+  readonly #confirmed = new WeakSet<LiveRun>()
 
   constructor(lifecycle: FeatureLifecycle, parts: RunContext, chunks: ResultChunks) {
     this.#lifecycle = lifecycle
@@ -74,6 +82,7 @@ export class CleanUps {
   /** Called just before the run is cancelled. */
   beforeCancel(run: LiveRun, reason: AbortReason, attempt: CancelledRun['attempt']): void {
     if (!mayNeedCleanUp(run)) return
+    if (attempt === 'here') onceCommitted(run.record, () => this.#confirmed.add(run))
     const expected = this.#stepsReportedByPeers.get(run)
     if (expected?.generation === (run.steps?.generation ?? 0)) {
       run.steps ??= new Steps()
@@ -135,15 +144,17 @@ export class CleanUps {
     return wasCompensated(cleanUp.steps) ? undefined : record
   }
 
-  /** Creates the clean-up of a run that was cancelled while its first step was executing at another node. */
+  /** Creates the clean-up for steps that another node has reported after the end of their run. */
   createLate(
     task: OwnedTask,
     definition: Uint8Array,
     generation: number,
     entries: readonly StepEntry[],
+    awaitsAttempt = true,
   ): void {
+    const attempt = awaitsAttempt ? 'elsewhere' : undefined
     const id = definitionIdOf(new ByteReader(definition))
-    const cancelled: CancelledRun = { reason: 'cancelled', attempt: 'elsewhere', cleanUp: undefined }
+    const cancelled: CancelledRun = { reason: 'cancelled', attempt, cleanUp: undefined }
     this.#pending.set(id, { cancelled, steps: stepsOf(generation, entries) })
     this.#parts
       .commitLog()
@@ -162,6 +173,17 @@ export class CleanUps {
   /** True if this node has cancelled the run during a local attempt, and still owns the task. */
   awaitsAttempt(run: LiveRun): boolean {
     return this.#cancelled.get(run)?.attempt === 'here' && this.#parts.ownership().ownsTask(run.record)
+  }
+
+  /** The draft of a strict run can show a cancellation that was never committed. */
+  isKnownAsCancelled(run: LiveRun): boolean {
+    return run.state === 'cancelled' && (!run.isFenced || this.#confirmed.has(run))
+  }
+
+  isCommitted(cleanUp: LiveRecord): Promise<boolean> {
+    const log = this.#parts.commitLog()
+    this.#parts.requestTurnEnd()
+    return new Promise(resolve => log.committed(log.position(cleanUp), error => resolve(error === undefined)))
   }
 
   /** Opens the run of a newly created cleanup task. */
@@ -272,7 +294,18 @@ export function mayNeedCleanUp({ record }: LiveRun): boolean {
 
 export function cleanUpDefinition(run: LiveRun, at: number, rollbackId?: string): Uint8Array {
   const { id: task, life, firstLife, definition } = run.record
-  const { instant } = run
+  const original = definition.extras?.cleansUp ?? { task, life, firstLife, instant: run.instant }
+  return encodeCleanUp(definition, original, at, rollbackId)
+}
+
+/** Encodes a cleanup task with the handler and payload of `definition`. */
+export function encodeCleanUp(
+  definition: Definition,
+  run: RunIdentity,
+  at: number,
+  rollbackId?: string,
+): Uint8Array {
+  const { task, life, firstLife, instant } = run
   const runId = runIdOf(task, life, firstLife, instant)
   const id = rollbackId ?? cleanUpIdOf(task, runId)
   const { guarantee, priority, label } = definition.policy
@@ -300,7 +333,7 @@ export function isBeginEntry({ kind, key }: StepEntry): boolean {
   return kind === 'begin' && key === ''
 }
 
-function stepsOf(generation: number, entries: readonly StepEntry[]): Steps {
+export function stepsOf(generation: number, entries: readonly StepEntry[]): Steps {
   const steps = new Steps()
   steps.generation = generation
   for (const entry of entries) steps.take(entry)

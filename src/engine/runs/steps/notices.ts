@@ -12,6 +12,7 @@ import { shouldInherit } from '../../../model/task/inheritance.ts'
 import {
   type ChildNotice,
   decodeInheritanceNotice,
+  type ChunkDeletionNotice,
   type InquiryNotice,
   isCancelNotice,
   isChunkDeletionNotice,
@@ -227,7 +228,14 @@ export class NoticeProcessor {
   }
 
   async #sweep(record: LiveRecord): Promise<() => void> {
-    await this.#parts.chunks.sweep(record, decodeNotice(record).parent)
+    const { chunks, ownership, now } = this.#parts
+    const { parent, awaitsLateSteps }: ChunkDeletionNotice = decodeNotice(record)
+    const ageMs = now() - record.hlc / 1000
+    if (awaitsLateSteps === true && ownership().mayLackChanges(record.range, ageMs))
+      return () => {
+        if (this.#isStillOwned(record)) this.#postpone(record, ageMs)
+      }
+    await chunks.sweep(record, parent)
     return () => undefined
   }
 

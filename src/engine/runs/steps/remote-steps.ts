@@ -25,6 +25,7 @@ import {
   isCompleted,
   mayNeedCleanUp,
 } from './clean-ups.ts'
+import type { LateSteps } from './late-steps.ts'
 
 type Request = CallRequest<'remote-steps'>
 type State = CallResponses['remote-steps']['state']
@@ -32,12 +33,15 @@ type State = CallResponses['remote-steps']['state']
 interface RemoteStepsParts extends RunContext {
   readonly lifecycle: Pick<FeatureLifecycle, 'withdrawRun'>
   readonly cleanUps: CleanUps
+  readonly late: Pick<LateSteps, 'check'>
   /** Calls back after a short delay. */
   readonly retryLater: (retry: () => void) => void
 }
 
 /** How many recent runs are searched for the cancelled run. */
 const RUNS_READ_MAX = 100
+/** How long the first step is resent. No cleanup is waiting for that step, so it can arrive late. */
+const FIRST_STEP_TIMEOUT_MS = 3_600_000
 
 export class RemoteSteps {
   readonly #parts: RemoteStepsParts
@@ -71,8 +75,9 @@ export class RemoteSteps {
       strict: run.isFenced,
       steps: base64Of(encodeSteps({ ...message, entries, children: [] })),
       cleanUp: isFirst ? base64Of(cleanUpDefinition(run, now())) : undefined,
+      isCancelled: this.#parts.cleanUps.isKnownAsCancelled(run),
     }
-    const until = clock.monotonic() + CLEANUP_WAIT_MS
+    const until = clock.monotonic() + (isFirst ? FIRST_STEP_TIMEOUT_MS : CLEANUP_WAIT_MS)
     const previous = this.#deliveries.get(run) ?? Promise.resolve()
     this.#deliveries.set(
       run,
@@ -93,6 +98,8 @@ export class RemoteSteps {
         lifecycle.withdrawRun(run, 'cancelled')
         requestTurnEnd()
       }
+      // The cleanup may have begun without these steps.
+      if (state === 'over' || state === 'cancelled') this.#parts.late.check(run)
       if (state !== 'pending' && !(state === 'running' && isCancelled)) return
       await new Promise<void>(retryLater)
     }
@@ -107,7 +114,7 @@ export class RemoteSteps {
     const message = tryDecode(() => decodeSteps(Buffer.from(request.steps, 'base64')))
     if (message === undefined) throw new CarillonError('INVALID', `The steps of run ${id} are malformed.`)
     const definition = parseCleanUpDefinition(request, cleanUpId)
-    const wasCancelled = definition !== undefined && (await this.#wasCancelled(id, life))
+    const wasCancelled = definition !== undefined && (await this.#wasCancelled(id, life, request.isCancelled))
     await store.loadForEngine([taskId, cleanUpId])
     const subject = store.changeTargetIn(store.rangeOf(taskId), strict)
     if (this.#isStopped || !ownership().ownsTask(subject)) return 'pending'
@@ -127,11 +134,11 @@ export class RemoteSteps {
     if (cleanUp?.record.definition.extras?.cleansUp?.life !== life) {
       if (definition === undefined || wasCancelled) return 'over'
       // The cancel may have happened during the reads above.
-      return (await this.#wasCancelled(id, life)) ? 'pending' : 'over'
+      return (await this.#wasCancelled(id, life)) === false ? 'over' : 'pending'
     }
     if (!ownership().ownsTask(cleanUp.record)) return 'pending'
     if (cleanUp.state === 'waiting') cleanUps.addSteps(cleanUp, generation, entries)
-    return (await this.#isCommitted(cleanUp)) ? 'cancelled' : 'pending'
+    return (await cleanUps.isCommitted(cleanUp.record)) ? 'cancelled' : 'pending'
   }
 
   /** Resolves to true if the run's cancellation is committed. Waits for a stalled commit or an unreachable database. */
@@ -140,7 +147,7 @@ export class RemoteSteps {
     while (!this.#isStopped) {
       try {
         if ((await store.whenCommitDecided(taskId)) !== 'stalled')
-          return await this.#wasCancelled(runId, life)
+          return (await this.#wasCancelled(runId, life)) === true
       } catch (error) {
         if (!this.#isStopped && !isCarillonError(error, 'STORE_UNREACHABLE')) throw error
       }
@@ -149,7 +156,8 @@ export class RemoteSteps {
     return false
   }
 
-  async #wasCancelled(runId: string, life: number): Promise<boolean> {
+  /** Resolves to undefined if only an unreachable replica may know. `senderSaysSo` counts if no replica knows the run. */
+  async #wasCancelled(runId: string, life: number, senderSaysSo = false): Promise<boolean | undefined> {
     const { store } = this.#parts
     const { taskId = runId, instant = 0 } = parseRunId(runId) ?? {}
     await store.whenCommitDecided(taskId)
@@ -159,26 +167,25 @@ export class RemoteSteps {
     const isKnown = ends.length > 0 || (record?.life === life && record.findRun(instant) !== undefined)
     return isKnown
       ? ends.some(({ run }) => run.state === 'cancelled')
-      : this.#needsCleanUpAtReplicas(taskId, runId)
+      : this.#needsCleanUpAtReplicas(taskId, runId, senderSaysSo)
   }
 
   /**
    * Whether the other replicas know the run as cancelled, and know of no finished clean-up. A copy of a range omits
    * finished tasks, so an owner that received the range after the cancel has to ask.
    */
-  async #needsCleanUpAtReplicas(taskId: string, runId: string): Promise<boolean> {
+  async #needsCleanUpAtReplicas(
+    taskId: string,
+    runId: string,
+    senderSaysSo: boolean,
+  ): Promise<boolean | undefined> {
     const { host } = this.#parts
-    const { runs } = await host.runsAtReplicas(taskId)
+    const { runs, isWhole } = await host.runsAtReplicas(taskId)
     const ends = runs.filter(({ id, state }) => id === runId && isRunEnd(state))
-    if (ends.length === 0 || ends.some(({ state }) => state !== 'cancelled')) return false
+    if (ends.length === 0 && !senderSaysSo) return isWhole ? false : undefined
+    if (ends.some(({ state }) => state !== 'cancelled')) return false
     const cleanUps = await host.runsAtReplicas(cleanUpIdOf(taskId, runId))
     return !cleanUps.runs.some(({ state }) => isRunEnd(state))
-  }
-
-  #isCommitted({ record }: LiveRun): Promise<boolean> {
-    const log = this.#parts.commitLog()
-    this.#parts.requestTurnEnd()
-    return new Promise(resolve => log.committed(log.position(record), error => resolve(error === undefined)))
   }
 }
 

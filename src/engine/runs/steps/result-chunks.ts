@@ -25,6 +25,7 @@ import {
   toChunks,
 } from '../../../model/task/steps/chunks.ts'
 import type { StepEntry } from '../../../model/task/steps/entries.ts'
+import { hasUndoableStep } from '../../../model/task/steps/rollback.ts'
 import type { Steps } from '../../../model/task/steps.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
@@ -100,7 +101,8 @@ export class ResultChunks {
     const { task, life, firstLife, instant } = ownerOf(run)
     const child = cleanUpIdOf(task, runIdOf(task, life, firstLife, instant))
     const from = `${run.record.id} ${life} ${instant} ${run.steps.generation} ${run.retryRound} ${run.state} ${at}`
-    return [encodeChunkDeletionNotice({ task, instant, child }, from, this.#parts.now(), at)]
+    const awaitsLateSteps = !run.isFenced && hasUndoableStep(run.steps)
+    return [encodeChunkDeletionNotice({ task, instant, child }, from, this.#parts.now(), at, awaitsLateSteps)]
   }
 
   /**

@@ -82,6 +82,13 @@ export const CALL_NOTE_PREFIX = '/call '
 /** Prefix of the notes that store the parallel branch of a call (api/steps/call-numbers.ts). */
 export const BRANCH_NOTE_PREFIX = `${CALL_NOTE_PREFIX}branch `
 
+/** Prefix of the notes that list the steps which were known when a run was rolled back (rollback.ts). */
+export const COVERAGE_NOTE_PREFIX = '/covered '
+
+export function isCoverageNote({ kind, key }: StepEntry): boolean {
+  return kind === 'begin' && key.startsWith(COVERAGE_NOTE_PREFIX)
+}
+
 /** The key of the note that stores the duration and position of the call that created a sleep or wait. */
 export function callOriginNoteKey(entry: Pick<StepEntry, 'kind' | 'key'>): string {
   return `${CALL_NOTE_PREFIX}origin ${entry.kind} ${stepDisplayName(entry)}`

@@ -1,8 +1,11 @@
 /** Decides which compensations of a failed workflow are still pending, and how a cleanup task retries them. */
 
+import { hashText } from '../derived-ids.ts'
 import type { RetryPolicy } from '../retry.ts'
 import type { Steps } from '../steps.ts'
-import type { StepEntry } from './entries.ts'
+import { jsonBody, parseEntryBody, STEP_ENTRY_DEFAULTS, type StepEntry } from './entries.ts'
+import { COVERAGE_NOTE_PREFIX, isCoverageNote } from './notes.ts'
+import { receiptOf } from './receipts.ts'
 
 /** How often one attempt calls an `undo` function that throws a retryable error. */
 export const UNDO_TRIES_MAX = 3
@@ -32,5 +35,35 @@ export function hasPendingRollback(steps: Steps): boolean {
 }
 
 export function hasUndoableStep(steps: Steps): boolean {
-  return [...steps.values()].some(({ kind, state, undo }) => kind === 'step' && state === 'done' && undo)
+  return [...steps.values()].some(isUndoable)
+}
+
+export function isUndoable({ kind, state, undo }: StepEntry): boolean {
+  return kind === 'step' && state === 'done' && undo
+}
+
+/**
+ * Builds the note that lists the steps which a rollback covers, by the hashes of their keys. The note's key depends on
+ * the list, so a merge keeps the notes of both sides.
+ */
+export function coverageNote(steps: Steps): StepEntry {
+  const hashes = [...steps.values()].filter(isUndoable).map(receiptOf)
+  const key = COVERAGE_NOTE_PREFIX + hashText(hashes.join()).slice(0, 12)
+  return { ...STEP_ENTRY_DEFAULTS, kind: 'begin', key, state: 'done', body: jsonBody(hashes) }
+}
+
+export function hasCoverageNote(steps: Steps): boolean {
+  return [...steps.values()].some(isCoverageNote)
+}
+
+/** Returns the completed steps with `undo` that neither the run's rollback nor one of its cleanups has covered. */
+export function uncoveredSteps(steps: Steps, ...cleanUps: ReadonlyArray<Steps | undefined>): StepEntry[] {
+  const covered = new Set<number>()
+  for (const each of [steps, ...cleanUps])
+    for (const entry of each?.values() ?? []) {
+      if (entry.kind === 'undo') covered.add(receiptOf(entry))
+      if (isCoverageNote(entry))
+        for (const hash of (parseEntryBody(entry.body) ?? []) as number[]) covered.add(hash)
+    }
+  return [...steps.values()].filter(entry => isUndoable(entry) && !covered.has(receiptOf(entry)))
 }

@@ -1,0 +1,205 @@
+/**
+ * Compensates the late steps that other nodes report (late-steps.ts), at the task's owner. The steps join the run's
+ * unfinished cleanup task. If there is none, a new cleanup task undoes only those steps.
+ *
+ * Several nodes report the same step, so the owner first looks for the step in the run's earlier cleanup tasks.
+ */
+
+import { CarillonError } from '../../../errors.ts'
+import { ByteReader, tryDecode } from '../../../lib/bytes.ts'
+import { POISON_FENCE } from '../../../model/task/compatibility-codec.ts'
+import { type CancelledRun, Definition } from '../../../model/task/definition.ts'
+import { cleanUpIdOf, lateCleanUpIdOf } from '../../../model/task/derived-ids.ts'
+import { runIdOf } from '../../../model/task/ids.ts'
+import type { Run } from '../../../model/task/record.ts'
+import type { RunEnd } from '../../../model/task/states.ts'
+import { STEP_ENTRY_DEFAULTS, type StepEntry } from '../../../model/task/steps/entries.ts'
+import { isCleanUp, isCoverageNote, NOTE, noteEntry, noteOf } from '../../../model/task/steps/notes.ts'
+import {
+  coverageNote,
+  hasCoverageNote,
+  isUndoable,
+  uncoveredSteps,
+} from '../../../model/task/steps/rollback.ts'
+import type { Steps } from '../../../model/task/steps.ts'
+import type { CallRequest } from '../../../model/wire/calls.ts'
+import { decodeSteps, shiftToClock } from '../../../model/wire/steps.ts'
+import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
+import type { RunContext } from '../lifecycle/host.ts'
+import type { LiveRecord } from '../live-run.ts'
+import { errorCodeOf } from '../views.ts'
+import { type CleanUps, encodeCleanUp, stepsOf } from './clean-ups.ts'
+import { readStoredRuns, type StoredRun } from './stored-run.ts'
+
+interface Report extends Pick<CallRequest<'late-steps'>, 'isRolledBack' | 'retryRound'> {
+  readonly definition: Definition
+  readonly of: CancelledRun
+  readonly steps: Steps
+}
+
+interface EarlierCleanUps {
+  readonly runs: ReadonlyArray<StoredRun & { readonly id: string }>
+  readonly unusedId: string
+}
+
+export class LateRollbacks {
+  readonly #lifecycle: FeatureLifecycle
+  readonly #parts: RunContext
+  readonly #cleanUps: CleanUps
+  /** The tasks whose reports are being processed. */
+  readonly #busy = new Set<string>()
+
+  constructor(lifecycle: FeatureLifecycle, parts: RunContext, cleanUps: CleanUps) {
+    this.#lifecycle = lifecycle
+    this.#parts = parts
+    this.#cleanUps = cleanUps
+  }
+
+  /** Resolves to false if the sender must repeat the report. */
+  async receive(request: CallRequest<'late-steps'>): Promise<boolean> {
+    const report = parseReport(request, this.#parts.now())
+    if (this.#busy.has(request.id)) return false
+    this.#busy.add(request.id)
+    try {
+      return await this.#process(report)
+    } finally {
+      this.#busy.delete(request.id)
+    }
+  }
+
+  async #process(report: Report): Promise<boolean> {
+    const { store, ownership } = this.#parts
+    const { of, steps } = report
+    const { runs } = await readStoredRuns(store, of.task)
+    const own = runs.find(({ life, run }) => life === of.life && run.instant === of.instant)
+    if (own?.run.steps?.generation === steps.generation) steps.merge(own.run.steps)
+    const earlier = await this.#readCleanUps(report)
+    await store.loadForEngine([of.task, ...earlier.runs.map(({ id }) => id)])
+    const range = store.rangeOf(of.task)
+    if (!ownership().owns(range) || !ownership().mayDecide(range)) return false
+
+    const verdict = verdictOn(report, own)
+    if (verdict !== 'roll back') return verdict === 'keep'
+    // Only the surviving cleanup shows which steps of a discarded cleanup remain.
+    if (isCleanUp(steps) && earlier.runs.length === 0) return true
+    const late = uncoveredSteps(stepsToReport(steps), ...earlier.runs.map(({ run }) => run.steps))
+    if (late.length === 0) return true
+    const task = store.inMemory(of.task)
+    const run = task?.life === of.life ? task.findRun(of.instant) : undefined
+    // A user has retried the run during the reads.
+    if (run?.record.isOpen(run) === true) return false
+    const subject = store.changeTargetIn(range, false)
+    let cleanUp: LiveRecord | undefined
+    this.#parts.commitLog().atomically(subject, () => {
+      const open = earlier.runs.find(({ end }) => end === undefined)
+      cleanUp = open ? this.#join(open.id, steps, late) : this.#create(report, late, earlier)
+      if (cleanUp === undefined || run?.state !== 'failed' || run.steps === undefined) return
+      // A manual retry must not rely on the steps that the cleanup undoes.
+      if (!run.steps.isCompensating) run.steps.add(failureEntry(run))
+      run.steps.add(noteEntry(run.steps, NOTE.rollback, cleanUp.id))
+      run.steps.add(coverageNote(steps))
+      this.#lifecycle.writer.writeIncomingEntries(run)
+    })
+    return cleanUp !== undefined && this.#cleanUps.isCommitted(cleanUp)
+  }
+
+  async #readCleanUps({ of: { task, life, firstLife, instant }, steps }: Report): Promise<EarlierCleanUps> {
+    const runId = runIdOf(task, life, firstLife, instant)
+    const runs: Array<StoredRun & { id: string }> = []
+    const read = async (id: string): Promise<boolean> => {
+      const [found] = (await readStoredRuns(this.#parts.store, id)).runs
+      if (found !== undefined && (found.run.steps?.generation ?? 0) >= steps.generation)
+        runs.push({ ...found, id })
+      return found !== undefined
+    }
+    const first = cleanUpIdOf(task, runId)
+    const rollback = noteOf<string>(steps, NOTE.rollback)
+    // A run that was cancelled before its first step has no cleanup yet. remote-steps.ts would use the same ID.
+    const isFirstUnused = !(await read(first)) && !hasCoverageNote(steps)
+    if (rollback !== undefined) await read(rollback)
+    for (let n = 1; ; n++) {
+      const id = lateCleanUpIdOf(task, runId, n)
+      if (!(await read(id))) return { runs, unusedId: isFirstUnused ? first : id }
+    }
+  }
+
+  /** A running attempt would not see the steps, so the report waits for its end. */
+  #join(id: string, steps: Steps, late: readonly StepEntry[]): LiveRecord | undefined {
+    const [cleanUp] = this.#parts.store.inMemory(id)?.runs ?? []
+    const own = cleanUp?.steps
+    if (cleanUp === undefined || own === undefined) return undefined
+    if (cleanUp.state === 'running' || !cleanUp.record.isOpen(cleanUp)) return undefined
+    const added = entriesToUndo(steps, late).filter(
+      ({ kind, key }) => own.get(kind === 'undo' ? 'step' : kind, key)?.state !== 'done',
+    )
+    if (added.length > 0) this.#cleanUps.addSteps(cleanUp, own.generation, added)
+    return cleanUp.record
+  }
+
+  #create(
+    { definition, of, steps }: Report,
+    late: readonly StepEntry[],
+    { runs, unusedId }: EarlierCleanUps,
+  ): LiveRecord | undefined {
+    const { store, now } = this.#parts
+    // The steps with `always` that an earlier cleanup has executed are replayed last.
+    for (const { run } of runs)
+      for (const entry of run.steps?.values() ?? [])
+        if (entry.kind === 'step' && steps.get('step', entry.key) === undefined)
+          steps.take({ ...entry, order: steps.nextOrder, undo: false })
+    const subject = store.changeTargetIn(store.rangeOf(of.task), false)
+    const bytes = encodeCleanUp(definition, of, now(), unusedId)
+    this.#cleanUps.createLate(subject, bytes, steps.generation, entriesToUndo(steps, late), false)
+    return store.inMemory(unusedId)
+  }
+}
+
+/** A run that crashed its process or no longer matches its handler keeps its steps, so that it can resume after a fix. */
+export function isRolledBack(run: Run, end: RunEnd | undefined): boolean {
+  if (end !== 'failed') return end === 'cancelled'
+  return run.fence !== POISON_FENCE && errorCodeOf(run.body) !== 'STEPS_CHANGED'
+}
+
+/** A cleanup that a merge has discarded did not undo the steps that its notes list, so the notes do not count. */
+export function stepsToReport(steps: Steps): Steps {
+  if (!isCleanUp(steps)) return steps
+  return stepsOf(
+    steps.generation,
+    [...steps.values()].filter(entry => !isCoverageNote(entry)),
+  )
+}
+
+/** The owner's state of the run takes precedence over the sender's, unless the owner has not received the end yet. */
+function verdictOn(report: Report, own: StoredRun | undefined): 'roll back' | 'keep' | 'wait' {
+  if (own === undefined || own.end === 'unknown') return report.isRolledBack ? 'roll back' : 'keep'
+  const { run, end } = own
+  if (end === undefined) return report.isRolledBack && run.retryRound <= report.retryRound ? 'wait' : 'keep'
+  if (!isRolledBack(run, end) || (run.steps?.generation ?? 0) > report.steps.generation) return 'keep'
+  return report.isRolledBack || hasCoverageNote(report.steps) ? 'roll back' : 'keep'
+}
+
+/** Returns the run's entries, with all steps except the late ones marked as undone. */
+function entriesToUndo(steps: Steps, late: readonly StepEntry[]): StepEntry[] {
+  const lateKeys = new Set(late.map(({ key }) => key))
+  return [...steps.values()].flatMap(entry => {
+    const { kind, key } = entry
+    if (kind === 'undo') return []
+    if (!isUndoable(entry) || lateKeys.has(key)) return [entry]
+    return [entry, { ...STEP_ENTRY_DEFAULTS, kind: 'undo', key, state: 'done' } as const]
+  })
+}
+
+function failureEntry({ body, endedAt }: Run): StepEntry {
+  return { ...STEP_ENTRY_DEFAULTS, kind: 'failure', key: '', state: 'done', at: endedAt, body }
+}
+
+function parseReport(request: CallRequest<'late-steps'>, now: number): Report {
+  const bytes = new Uint8Array(Buffer.from(request.cleanUp, 'base64'))
+  const definition = tryDecode(() => new Definition(new ByteReader(bytes), bytes.length))
+  const message = tryDecode(() => decodeSteps(Buffer.from(request.steps, 'base64')))
+  const of = definition?.extras?.cleansUp
+  if (definition === undefined || message === undefined || of?.task !== request.id)
+    throw new CarillonError('INVALID', `The late steps of task "${request.id}" are malformed.`)
+  const entries = message.entries.map(entry => shiftToClock(entry, message.now, now))
+  return { ...request, definition, of, steps: stepsOf(message.generation, entries) }
+}

@@ -1,0 +1,125 @@
+/** A rollback also compensates the steps that a cut-off node has completed. */
+
+import { expect, onTestFinished, test } from 'vitest'
+import { NonRetryableError, type Run } from '../../../src/index.ts'
+import { type FixtureHandlers, StrictFixture } from './strict-fixture.ts'
+
+/** Starts the task `t`, and isolates its owner after a second. */
+async function cutOff(size: number, order: FixtureHandlers[string], after = '0s') {
+  const bed = new StrictFixture(size, { routed: true, replicas: Math.min(3, size) })
+  onTestFinished(() => bed.stop())
+  bed.handle('order', order)
+  await bed.found()
+  await bed.done(bed.api.schedule({ id: 't', name: 'order', after }))
+  await bed.advance(1000)
+  const isolated = bed.ownerOf('t')
+  bed.isolate(isolated)
+  return { bed, isolated, api: bed.othersThan(isolated)[0].api }
+}
+
+function ledger() {
+  const undone: string[] = []
+  const book = (run: Run, key: string, work: () => unknown = () => undefined, bytes = 300) => {
+    const result = key.padEnd(bytes)
+    const undo = (given: string) => void undone.push(given === result ? key : `${key} without its result`)
+    return run.step(key, () => Promise.resolve(work()).then(() => result), { undo })
+  }
+  return { undone, book }
+}
+
+test.each([
+  { size: 3, when: 'during the partition', packMs: 10_000, bytes: 300 },
+  { size: 3, when: 'after the partition', packMs: 200_000, bytes: 300 },
+  { size: 3, when: 'after a chunked result', packMs: 10_000, bytes: 1_100_000 },
+  { size: 4, when: 'at a replaced replica', packMs: 10_000, bytes: 300 },
+])('a step that ends $when is undone once', async ({ size, packMs, bytes }) => {
+  const { undone, book } = ledger()
+  const { bed, api } = await cutOff(size, async (run, node) => {
+    try {
+      await book(run, 'charge', undefined, bytes)
+      const isFirst = run.attempt === 1
+      await book(run, 'pack', () => (isFirst ? node.sleep(packMs) : node.sleep(30_000).then(outOfStock)))
+      await run.waitFor('never')
+    } finally {
+      await run.step('unlock', () => void undone.push('unlock'), { always: true })
+    }
+  })
+  await bed.advance(20_000)
+  expect(await bed.done(api.cancel('t'))).toBe(true)
+  await bed.advance(100_000)
+  expect(undone).toEqual(['unlock', 'charge'])
+  await bed.heal()
+  await bed.advance(100_000)
+  expect(undone).toEqual(['unlock', 'charge', 'pack'])
+  expect(await bed.storedIds()).toEqual([])
+})
+
+test.each([true, false])(
+  'a failed run undoes a late step and starts over (earlier step: %s)',
+  async charges => {
+    const { undone, book } = ledger()
+    const packed: number[] = []
+    const { bed, api } = await cutOff(3, async (run, node) => {
+      if (charges) await book(run, 'charge')
+      await book(run, 'pack', async () => {
+        await (run.attempt === 2 ? outOfStock() : node.sleep(10_000))
+        packed.push(run.attempt)
+      })
+      await run.step('ship', () => undefined)
+    })
+    await bed.advance(30_000)
+    await bed.heal()
+    expect(undone).toEqual(charges ? ['charge', 'pack'] : ['pack'])
+    await bed.done(api.retry('t'))
+    await bed.resultOf('t')
+    expect(packed).toHaveLength(2)
+  },
+)
+
+test('the steps of a completion that loses to a rollback are undone in reverse order', async () => {
+  const { undone, book } = ledger()
+  const { bed, api } = await cutOff(2, async run => {
+    await book(run, 'charge')
+    await run.sleep('60s')
+    await book(run, 'pack')
+    await book(run, 'ship')
+  })
+  await bed.advance(50_000)
+  await bed.done(api.cancel('t'))
+  await bed.advance(30_000)
+  await bed.heal()
+  expect(undone).toEqual(['charge', 'ship', 'pack'])
+})
+
+test('a run that starts on the cut-off node after its cancellation is rolled back', async () => {
+  const { undone, book } = ledger()
+  const order = (run: Run) => book(run, 'charge').then(() => run.waitFor('never'))
+  const { bed, api } = await cutOff(3, order, '40s')
+  await bed.advance(20_000)
+  await bed.done(api.cancel('t'))
+  await bed.advance(40_000)
+  await bed.heal()
+  await bed.advance(70_000)
+  expect(undone).toEqual(['charge'])
+})
+
+test('a step is undone although the cleanup that knew it loses the merge', async () => {
+  const { undone, book } = ledger()
+  const { bed, api, isolated } = await cutOff(3, async (run, node) => {
+    await book(run, 'charge')
+    await book(run, 'pack', () =>
+      run.attempt === 1 ? node.sleep(1200) : node.sleep(30_000).then(outOfStock),
+    )
+    await run.waitFor('never')
+  })
+  await bed.advance(400)
+  await expect(bed.done(isolated.api.cancel('t'), 30_000)).rejects.toMatchObject({ code: 'NOT_DURABLE' })
+  await bed.done(api.cancel('t'))
+  await bed.advance(40_000)
+  await bed.heal()
+  expect(undone).toEqual(['charge', 'pack'])
+})
+
+function outOfStock(): never {
+  throw new NonRetryableError('out of stock')
+}
