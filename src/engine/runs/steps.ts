@@ -16,7 +16,7 @@ import { RECORD_BYTES_MAX } from '../../model/task/steps/chunks.ts'
 import { progressNote, storeAttemptStart } from '../../model/task/steps/continuation.ts'
 import { STEP_ENTRY_DEFAULTS, type StepEntry } from '../../model/task/steps/entries.ts'
 import { NOTE, noteOf, type ReplayMismatch, replayMismatchOf } from '../../model/task/steps/notes.ts'
-import { receiptOf } from '../../model/task/steps/receipts.ts'
+import { PARTITION_MESSAGES_BYTES_MAX, receiptOf } from '../../model/task/steps/receipts.ts'
 import { coverageNote, hasUndoableStep } from '../../model/task/steps/rollback.ts'
 import { Steps } from '../../model/task/steps.ts'
 import { requeue, suspend, wakeRun } from '../../model/task/transitions.ts'
@@ -186,7 +186,9 @@ export class StepRecorder {
     if (generation > steps.generation) {
       unwanted.push(...this.restartNoticesOf(run))
       const mayDiverge = this.#parts.store.options.replicated && !run.isFenced
-      steps.restart(generation, [], mayDiverge ? entries.find(({ kind }) => kind === 'begin') : undefined)
+      const begin = mayDiverge ? entries.find(({ kind }) => kind === 'begin') : undefined
+      const { hasUnreachableMember } = this.#parts.ownership()
+      steps.restart(generation, [], begin, hasUnreachableMember ? PARTITION_MESSAGES_BYTES_MAX : 0)
     }
     const rejection = children.length === 0 ? undefined : this.#parts.host.followUps.followUpRefusal(children)
     const added: StepEntry[] = []

@@ -348,14 +348,26 @@ export class Steps {
   /**
    * Restarts the workflow history under a new generation number. Only the `retained` entries and the unread messages
    * stay in effect. Pass `begin`, the first entry of the new history, if another node may restart the run concurrently.
+   * Large consumed messages then keep their bodies too, while the retained bodies total at most `messageBytesMax`.
    */
-  restart(generation: number, retained: readonly StepEntry[] = [], begin?: StepEntry): void {
+  restart(
+    generation: number,
+    retained: readonly StepEntry[] = [],
+    begin?: StepEntry,
+    messageBytesMax = 0,
+  ): void {
     const messages = [...this.values()]
       .filter(({ kind }) => kind === 'message')
       .map(each => (wasConsumedBeforeRestart(each) ? each : this.resolved(each)))
     const consumed = begin === undefined ? [] : messages.filter(each => !this.#isUnreadMessage(each))
-    const isRetained = (message: StepEntry): boolean =>
-      begin !== undefined && message.body.length <= RETAINED_MESSAGE_BYTES_MAX && !isChunked(message)
+    let bytes = messages.filter(wasConsumedBeforeRestart).reduce((sum, { body }) => sum + body.length, 0)
+    const retainedBodyOf = (message: StepEntry): Uint8Array => {
+      const { length } = message.body
+      const fits = length <= RETAINED_MESSAGE_BYTES_MAX || bytes + length <= messageBytesMax
+      if (begin === undefined || isChunked(message) || !fits) return NO_BODY
+      bytes += length
+      return message.body
+    }
     const retriedAs = this.get('begin', NOTE.retriedAs)
     this.#clear(generation)
     for (const entry of retained) this.add(entry)
@@ -365,7 +377,7 @@ export class Steps {
     for (const message of messages) {
       if (wasConsumedBeforeRestart(message)) this.take(message)
       else if (message.state === 'open') this.add(message)
-      else this.add({ ...message, tries: generation, body: isRetained(message) ? message.body : NO_BODY })
+      else this.add({ ...message, tries: generation, body: retainedBodyOf(message) })
     }
     if (begin !== undefined)
       this.add(noteEntry(this, consumedMessagesNoteKey(begin), consumed.map(receiptOf)))

@@ -23,6 +23,8 @@ export function receiptOf({ key }: StepEntry): number {
 
 /** The largest body that a consumed message retains across restarts. A run remembers about 256 such messages. */
 export const RETAINED_MESSAGE_BYTES_MAX = 512
+/** While a member is unreachable, larger bodies are retained too, up to this total. */
+export const PARTITION_MESSAGES_BYTES_MAX = 256 * 1024
 
 /**
  * Returns the key of the metadata entry that lists the messages consumed before a workflow restart. The argument is the
