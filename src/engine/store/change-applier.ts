@@ -130,9 +130,7 @@ export class ChangeApplier<R extends Run> {
     options: MergeOptions<R>,
     now: number,
   ): ApplyResult<R> {
-    const loser = needsSupersededChanges(winner)
-      ? this.#superseded.apply(change, winner, options, now)
-      : undefined
+    const loser = !winner.gone ? this.#superseded.apply(change, winner, options, now) : undefined
     const log = logAfterChange(winner, change)
     // The end of a first definition names no version, so only the rebuilt record shows which definition has finished.
     const hasFinished = change.dropped && loser !== undefined && loser.rev !== UNKNOWN_DEFINITION_REV
@@ -399,9 +397,4 @@ export function retainFinishedRuns(
     if (run.state === 'failed' || run.state === 'unknown') run.steps = now.steps
     if (isRunEnd(run.state)) history.add(record, run, isTaskFinished && run === change.runs.at(-1))
   }
-}
-
-/** A finished child counts too, because the parent of the superseded child still waits for an outcome. */
-function needsSupersededChanges({ gone, outbox, definition }: TaskRecord): boolean {
-  return !gone || (!outbox && definition.extras?.parent !== undefined)
 }

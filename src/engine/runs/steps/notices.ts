@@ -11,8 +11,8 @@ import { wasRetriedFor } from '../../../model/task/family.ts'
 import { shouldInherit } from '../../../model/task/inheritance.ts'
 import {
   type ChildNotice,
-  decodeInheritanceNotice,
   type ChunkDeletionNotice,
+  decodeInheritanceNotice,
   type InquiryNotice,
   isCancelNotice,
   isChunkDeletionNotice,
