@@ -63,7 +63,7 @@ export function isRetryableRejection(rejection: unknown): boolean {
 /** Tracks the rejected rounds of one session. */
 export class RejectedRounds {
   /** For each range, the latest round in which a change was rejected. */
-  readonly #rejectedRounds = new Map<number, number>()
+  readonly #rejectedRounds = new Map<number, RejectedRound>()
 
   at(number: number): RetryRound {
     return new NumberedRound(this.#rejectedRounds, number)
@@ -93,36 +93,41 @@ export const NO_RETRY_ROUND: RetryRound = {
   checkQuery: (_, rejection) => rejection,
 }
 
+interface RejectedRound {
+  readonly number: number
+  readonly reason: CarillonError
+  /** The error for the round's later calls. They share it, because a bulk call may need thousands. */
+  laterCallError?: CarillonError
+}
+
 class NumberedRound implements RetryRound {
-  readonly #rejectedRounds: Map<number, number>
+  readonly #rejectedRounds: Map<number, RejectedRound>
   readonly #number: number
 
-  constructor(rejectedRounds: Map<number, number>, number: number) {
+  constructor(rejectedRounds: Map<number, RejectedRound>, number: number) {
     this.#rejectedRounds = rejectedRounds
     this.#number = number
   }
 
   checkChange(range: number, rejection: CarillonError | undefined): CarillonError | undefined {
     if (rejection === undefined) return this.checkQuery(range, undefined)
-    if (isRetryableRejection(rejection) && !this.#wasRejectedIn(range))
-      this.#rejectedRounds.set(range, this.#number)
+    if (isRetryableRejection(rejection) && this.#rejectionIn(range) === undefined)
+      this.#rejectedRounds.set(range, { number: this.#number, reason: rejection })
     return rejection
   }
 
   checkQuery(range: number, rejection: CarillonError | undefined): CarillonError | undefined {
-    return rejection ?? (this.#wasRejectedIn(range) ? OUT_OF_ORDER_ERROR : undefined)
+    const earlier = rejection === undefined ? this.#rejectionIn(range) : undefined
+    if (earlier === undefined) return rejection
+    earlier.laterCallError ??= new CarillonError(
+      'NOT_OWNER',
+      `The call must wait for an earlier call, which was rejected: ${earlier.reason.message}`,
+    )
+    return earlier.laterCallError
   }
 
-  #wasRejectedIn(range: number): boolean {
-    return (
-      this.#rejectedRounds.size > 0 &&
-      this.#number <= (this.#rejectedRounds.get(range) ?? Number.NEGATIVE_INFINITY)
-    )
+  #rejectionIn(range: number): RejectedRound | undefined {
+    const latest = this.#rejectedRounds.size === 0 ? undefined : this.#rejectedRounds.get(range)
+    return latest !== undefined && this.#number <= latest.number ? latest : undefined
   }
 }
-
-/** A shared instance, because a bulk call may need thousands of these errors. */
-const OUT_OF_ORDER_ERROR = new CarillonError(
-  'NOT_OWNER',
-  'The task has just moved to this node, so the call was rejected to keep it from overtaking earlier calls. Retry the call.',
-)
