@@ -19,7 +19,7 @@ async function forAll<T>({ api }: FixtureNode, act: (node: Node, id: string) => 
 
 /** Starts a mesh, and splits it into sides that can each accept calls. Returns one node of each side. */
 async function split(sideCount: number, sideSize: number): Promise<FixtureNode[]> {
-  bed = new MeshFixture(sideCount * sideSize, { routed: true, replicas: 2 })
+  bed = new MeshFixture(sideCount * sideSize, { routed: true, replicas: 2, partitions: 'available' })
   bed.handle('work', (_, node) => node.sleep(bed.entered.length <= 2 * IDS.length ? 600_000 : 10))
   await bed.found()
   const hosts = bed.nodes.map(({ host }) => host)

@@ -48,6 +48,7 @@ export interface MeshFixtureOptions {
   readonly replicas?: number
   /** Whether other nodes can open the store of a failed node. */
   readonly isAdoptable?: boolean
+  readonly partitions?: 'available'
   readonly forgetAfterMs?: number
   readonly segmentChangesMax?: number
   readonly history?: Partial<typeof DEFAULT_OPTIONS.store.history>
@@ -135,6 +136,7 @@ export class FixtureNode {
           ...DEFAULT_OPTIONS.mesh,
           replicas,
           isAdoptable,
+          partitions: options.partitions,
           forgetAfterMs: options.forgetAfterMs,
           ...mesh,
         },

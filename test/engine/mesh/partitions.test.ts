@@ -63,6 +63,8 @@ test('a message that is sent again after NOT_DURABLE arrives once', async () => 
   await expect(send(1)).rejects.toMatchObject({ code: 'NOT_DURABLE' })
   bed.switch.heal()
   await bed.settled()
+  // The owner first catches up, and this fixture does not retry rejected calls.
+  await bed.advance(2000)
   for (const value of [1, 2, 2]) await send(value)
   await bed.advance(5000)
   expect(came).toEqual([1, 2, 2])

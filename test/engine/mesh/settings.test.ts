@@ -82,7 +82,7 @@ test('the minority side cannot change a setting and catches up after the partiti
 })
 
 test('entries added on both sides of an even split are merged afterwards', async () => {
-  bed = new MeshFixture(4, { routed: true })
+  bed = new MeshFixture(4, { routed: true, partitions: 'available' })
   await bed.found()
   const heard = watched('alerts')
   await bed.done(settingsOf(bed.nodes[0]).change('alerts', 'late', 7, null))

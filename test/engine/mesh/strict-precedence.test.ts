@@ -19,7 +19,7 @@ const plain = (options: object) => (node: Node) =>
 let strictStarts: string[]
 
 async function start(size: number): Promise<void> {
-  bed = new MeshFixture(size, { routed: true, replicas: 2, segmentChangesMax: 20 })
+  bed = new MeshFixture(size, { routed: true, replicas: 2, partitions: 'available', segmentChangesMax: 20 })
   strictStarts = []
   bed.handle('plain', () => 'plain')
   bed.handle('strict', ({ taskId }) => {
