@@ -90,6 +90,7 @@ export class SettingRecords {
       ownership().rejection(range) ??
       (isElsewhere && record === undefined ? notReplicatedYet(id) : undefined) ??
       mesh()?.inSmallerPart() ??
+      (ownership().mayDecide(range) ? undefined : ownership().decisionRejection(range)) ??
       this.#parts.refusal()
     // A bulk cancellation is a way to free disk space.
     const isExempt = refusal?.code === 'STORE_FULL' && name === 'bulk-operations'
