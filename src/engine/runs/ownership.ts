@@ -54,8 +54,8 @@ export interface Ownership {
   mayDecide(range: number): boolean
   /** Requests the changes that the range's replicas have reported so far. The returned function tells the progress. */
   catchUpWithReplicas(range: number): () => CatchUpState
-  /** True if a member is unreachable, and may be running this node's tasks. */
-  readonly hasUnreachableMember: boolean
+  /** True if a member is unreachable, or if both sides of an undetected partition would decide. */
+  readonly mayHaveRivalOwner: boolean
   /** Returns the error for a change to a named task, which needs both `mayDecide` and a write quorum. */
   decisionRejection(range: number): CarillonError | undefined
   /** Returns the error for a user's change while this node cannot reach a write quorum. */
@@ -91,7 +91,7 @@ export const STANDALONE_OWNERSHIP: Ownership = {
   isInMinority: false,
   mayDecide: () => true,
   catchUpWithReplicas: () => () => 'done',
-  hasUnreachableMember: false,
+  mayHaveRivalOwner: false,
   decisionRejection: () => undefined,
   quorumRejection: () => undefined,
   mayLackChanges: () => false,

@@ -25,7 +25,7 @@ export interface OwnersParts {
     QuorumContact,
     'hasWriteQuorum' | 'hasUnreachableMember' | 'mayBePartitioned' | 'hasSpares' | 'canDiverge'
   >
-  readonly primacy: Pick<Primacy, 'isPrimary' | 'minorityReason'>
+  readonly primacy: Pick<Primacy, 'isPrimary' | 'minorityReason' | 'isUnconditional'>
   readonly incarnations: Pick<IncarnationTracker, 'isLive'>
   /** Returns undefined until this node has joined a mesh. */
   readonly replication: () => Replication | undefined
@@ -235,8 +235,9 @@ export class Owners implements Ownership {
     return this.isPrimary && this.#parts.replication()?.replica(range)?.rejoin.isPending !== true
   }
 
-  get hasUnreachableMember(): boolean {
-    return this.#parts.contact.hasUnreachableMember
+  get mayHaveRivalOwner(): boolean {
+    const { contact, primacy } = this.#parts
+    return contact.canDiverge && (primacy.isUnconditional || contact.hasUnreachableMember)
   }
 
   catchUpWithReplicas(range: number): () => CatchUpState {
@@ -263,7 +264,7 @@ export class Owners implements Ownership {
     return new CarillonError(
       'NOT_OWNER',
       reason === undefined
-        ? 'This node has not executed the call, because it may lack recent changes from other nodes. Retry the call.'
+        ? 'This node has not executed the call, because it has lost contact with most nodes and may lack their changes. Retry the call.'
         : `This node has not executed the call, because ${reason}. Retry later, or call another node. If the missing nodes are lost permanently, run \`carillon recover\`.`,
     )
   }

@@ -49,6 +49,11 @@ export class Primacy {
     return this.isPrimary ? undefined : this.#missingSince(Number.NEGATIVE_INFINITY)
   }
 
+  /** True if this node stays primary without hearing from any other node. */
+  get isUnconditional(): boolean {
+    return this.#missingSince(Number.POSITIVE_INFINITY) === undefined
+  }
+
   viewChanged({ stores }: MemberView, quorum: number): void {
     this.#members = stores
     this.#heardAt = new Map(

@@ -69,7 +69,7 @@ export class QuorumContact {
   }
 
   get hasUnreachableMember(): boolean {
-    return this.#view !== undefined && this.canDiverge && this.#unreachableCount(this.#view) > 0
+    return this.#view !== undefined && this.#unreachableCount(this.#view) > 0
   }
 
   /** Whether a member is unreachable or may have just returned. Such a member may hold tasks of any range. */

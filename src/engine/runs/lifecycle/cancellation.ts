@@ -55,7 +55,7 @@ export class Cancellation {
     // An owner that knows of no competing node may itself have just been cut off. Its cancellation is then never
     // confirmed, and must not override the majority's completion.
     const isRolledBack = run.steps !== undefined && !run.isFenced && hasUndoableStep(run.steps)
-    if (isRolledBack && (isElsewhere || this.#lifecycle.context.ownership().hasUnreachableMember))
+    if (isRolledBack && (isElsewhere || this.#lifecycle.context.ownership().mayHaveRivalOwner))
       run.fence = ROLLED_BACK_FENCE
     const isHere = run.place === 'sent' && this.#abort(run, reason)
     if (run.place !== 'sent') this.#lifecycle.withdrawRun(run, reason)
